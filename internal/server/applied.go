@@ -52,6 +52,8 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 		size := s.prepare(&res, at)
 		s.entryApplied(e, &res, at.took(), size)
 	}
+	// As in etcd, a write is counted before any client can see it.
+	s.cfg.Metrics.Operation(ops.Puts, ops.Deletes, ops.Txns, ops.Ranges, ops.PutBytes)
 	batch := s.kv.Publish()
 	index := ents[len(ents)-1].GetIndex()
 	s.applied.Store(index)
@@ -65,7 +67,6 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 	s.reads.AppliedTo(base.Index(index))
 	s.answerAll()
 	s.answerUnread()
-	s.cfg.Metrics.Operation(ops.Puts, ops.Deletes, ops.Txns, ops.Ranges, ops.PutBytes)
 	s.batchApplied(start, len(ents))
 	s.checkpoints.BatchApplied()
 	return nil
