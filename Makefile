@@ -24,7 +24,7 @@ ALLOW      ?= 0
 ARGS       ?=
 PLATFORMS  ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-cluster bench-failover bench-catchup bench-restore etcdref cross proto dist release clean
+.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-cluster bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-16s %s\n", $$1, $$2}'
@@ -136,6 +136,9 @@ proto: ## the Go code of api/, which is committed; needs protoc
 	GOBIN=$(CURDIR)/bin/proto $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12
 	GOBIN=$(CURDIR)/bin/proto $(GO) install google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2
 	PATH="$(CURDIR)/bin/proto:$$PATH" protoc --go_out=. --go_opt=module=keelson --go-grpc_out=. --go-grpc_opt=module=keelson api/keelson/v1/*.proto
+
+kubetypes: ## the schema of Kubernetes' objects, which is committed; compares with Kubernetes' libraries, also all of SNAPSHOT=file.db
+	cd internal/kubetypes/gen && $(GO) mod tidy && $(GO) run . && $(GO) test -v . -snapshot '$(abspath $(SNAPSHOT))'
 
 dist: build ## manual pages and shell completions into dist/
 	$(GO) run ./packaging/man -bin bin -out dist/man

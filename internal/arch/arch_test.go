@@ -15,7 +15,7 @@ import (
 // layers lists the packages, lowest first. A package may import packages of
 // lower lines only; those of one line are siblings and never import each other.
 const layers = `
-base buffers decode errs table
+base buffers decode errs table kubetypes
 clock vfs
 testing/fakeclock testing/vfstest testing/golden
 testing/fakedisk
@@ -191,7 +191,7 @@ func walkBelow(t *testing.T, root string, tests bool, visit func(pkg, file strin
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && d.Name() == "testdata" {
+		if d.IsDir() && (d.Name() == "testdata" || d.Name() == "gen") { // a generator is a module of its own
 			return filepath.SkipDir
 		}
 		if d.IsDir() || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") != tests {

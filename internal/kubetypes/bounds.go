@@ -1,0 +1,59 @@
+package kubetypes
+
+import (
+	"errors"
+	"fmt"
+	"unicode/utf8"
+)
+
+const (
+	maxBytes     = 4 << 20 // the API server takes requests of up to 3 MiB
+	maxValues    = 300_000 // one for every 5 bytes of a value of 1.5 MiB, etcd's default limit
+	maxDepth     = 200
+	maxNameBytes = 2048 // sorting names for YAML copies both in each comparison
+	maxYAMLBytes = 16 << 20
+)
+
+var (
+	errDamaged  = errors.New("the value is damaged")
+	errTooLarge = errors.New("the object is too large to show")
+)
+
+// decoder has the counts of one call of Decode.
+type decoder struct{ values, unknownFields int }
+
+// count counts a value at a depth, and fails at a bound.
+func (d *decoder) count(depth int) error {
+	d.values++
+	switch {
+	case d.values > maxValues:
+		return fmt.Errorf("%w: more than %d values", errTooLarge, maxValues)
+	case depth > maxDepth:
+		return fmt.Errorf("%w: more than %d levels", errTooLarge, maxDepth)
+	}
+	return nil
+}
+
+func checkSize(b []byte) error {
+	if len(b) > maxBytes {
+		return fmt.Errorf("%w: more than %d MiB", errTooLarge, maxBytes>>20)
+	}
+	return nil
+}
+
+// set sets an entry whose name comes from the value.
+func set(m map[string]any, name string, v any) error {
+	if len(name) > maxNameBytes {
+		return fmt.Errorf("%w: a name of more than %d bytes", errTooLarge, maxNameBytes)
+	}
+	m[name] = v
+	return nil
+}
+
+// text replaces each byte that is not UTF-8, as encoding/json does.
+func text(b []byte) string {
+	if utf8.Valid(b) {
+		return string(b)
+	}
+	return string([]rune(string(b)))
+}
