@@ -36,7 +36,7 @@ func (c *ctl) configure(cmd *cobra.Command) (clientv3.Config, error) {
 	if err != nil {
 		return clientv3.Config{}, err
 	}
-	if c.out, err = c.choosePrinter(); err != nil {
+	if c.out, err = c.choosePrinter(cmd); err != nil {
 		return clientv3.Config{}, err
 	}
 	tlsConfig, err := c.globals.tlsSettings().config()

@@ -20,6 +20,7 @@ type getFlags struct {
 	consistency          string
 	minCreate, maxCreate int64
 	minMod, maxMod       int64
+	managedFields        bool
 	stream               bool
 }
 
@@ -46,6 +47,7 @@ func (c *ctl) getCommand() *cobra.Command {
 	cmd := c.command("get [options] <key> [range_end]", "Gets the key or a range of keys",
 		func(cmd *cobra.Command, args []string) error { return c.get(cmd, &f, args) })
 	f.register(cmd.Flags())
+	cmd.Flags().BoolVar(&f.managedFields, "show-managed-fields", false, "keep managedFields of Kubernetes objects (with -w yaml)")
 	must(cmd.RegisterFlagCompletionFunc("consistency", fixedValues("l", "s")))
 	must(cmd.RegisterFlagCompletionFunc("order", fixedValues("ASCEND", "DESCEND")))
 	must(cmd.RegisterFlagCompletionFunc("sort-by", fixedValues("CREATE", "KEY", "MODIFY", "VALUE", "VERSION")))
@@ -68,7 +70,7 @@ func (c *ctl) get(cmd *cobra.Command, f *getFlags, args []string) error {
 		if f.valueOnly && c.globals.writeOut != "simple" {
 			return badArguments("print-value-only is only for `--write-out=simple`")
 		}
-		return c.out.print(getAnswer{resp: (*pb.RangeResponse)(resp), valueOnly: f.valueOnly})
+		return c.out.print(getAnswer{resp: (*pb.RangeResponse)(resp), valueOnly: f.valueOnly, managedFields: f.managedFields})
 	})
 }
 

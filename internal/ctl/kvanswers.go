@@ -8,8 +8,9 @@ import (
 
 // getAnswer also shows the key that lock and elect hold.
 type getAnswer struct {
-	resp      *pb.RangeResponse
-	valueOnly bool // --print-value-only
+	resp          *pb.RangeResponse
+	valueOnly     bool // --print-value-only
+	managedFields bool // --show-managed-fields
 }
 
 func (a getAnswer) value() any { return a.resp }

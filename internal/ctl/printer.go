@@ -1,9 +1,12 @@
 package ctl
 
-import "google.golang.org/protobuf/proto"
+import (
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+)
 
-// printer prints answers in one output format to stdout, each with a single write. Several
-// goroutines may use it.
+// printer prints answers in one output format to stdout, each with a single write, except YAML.
+// Several goroutines may use it.
 type printer interface {
 	print(a answer) error
 }
@@ -31,7 +34,7 @@ type messageAnswer interface{ message() (proto.Message, error) }
 type hexAnswer interface{ hexValue() any }
 
 // choosePrinter returns the printer for --write-out, or an error for an unknown format.
-func (c *ctl) choosePrinter() (printer, error) {
+func (c *ctl) choosePrinter(cmd *cobra.Command) (printer, error) {
 	switch c.globals.writeOut {
 	case "simple":
 		return &simplePrinter{simpleWriter{out: c.Stdout, errOut: c.Stderr, hex: c.globals.hex}}, nil
@@ -43,6 +46,10 @@ func (c *ctl) choosePrinter() (printer, error) {
 		return &tablePrinter{out: c.Stdout}, nil
 	case "protobuf":
 		return &protobufPrinter{out: c.Stdout}, nil
+	case "yaml":
+		if cmd.Name() == "get" && cmd.Parent() == cmd.Root() { // other commands fail before they act, as etcd's do
+			return &yamlPrinter{out: c.Stdout}, nil
+		}
 	}
 	return nil, failf(exitUnsupported, "unsupported output format")
 }
