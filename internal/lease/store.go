@@ -33,8 +33,9 @@ func (i Info) Left() int64 {
 type Store struct {
 	minTTL int64
 
-	mu     sync.RWMutex
-	leases map[base.LeaseID]*storedLease
+	mu         sync.RWMutex
+	leases     map[base.LeaseID]*storedLease
+	withOneKey int // how many of them have exactly one key
 }
 
 // storedLease is a lease with its attached keys.
@@ -87,7 +88,10 @@ func (s *Store) replace(leases map[base.LeaseID]*storedLease) {
 			close(old.gone)
 		}
 	}
-	s.leases = leases
+	s.leases, s.withOneKey = leases, 0
+	for _, r := range leases {
+		s.countLocked(r, 1)
+	}
 }
 
 // Keys returns the keys attached to a lease in byte order, the order in which
@@ -116,6 +120,7 @@ func (s *Store) Revoke(id base.LeaseID) error {
 	if !ok {
 		return errs.ErrLeaseNotFound
 	}
+	s.countLocked(r, -1)
 	delete(s.leases, id)
 	close(r.gone)
 	return nil
@@ -139,7 +144,9 @@ func (s *Store) Move(key []byte, from, to base.LeaseID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r, ok := s.leases[from]; ok && from != 0 {
+		s.countLocked(r, -1)
 		delete(r.keys, string(key))
+		s.countLocked(r, 1)
 		r.detached(len(r.keys))
 	}
 	if r, ok := s.leases[to]; ok && to != 0 {
@@ -147,9 +154,25 @@ func (s *Store) Move(key []byte, from, to base.LeaseID) {
 			r.keys = make(map[string]struct{})
 		}
 		k := string(key)
+		s.countLocked(r, -1)
 		r.keys[k] = struct{}{}
+		s.countLocked(r, 1)
 		r.attached(k)
 	}
+}
+
+// countLocked is called with -1 before the keys of a lease change, and with 1 afterwards.
+func (s *Store) countLocked(r *storedLease, delta int) {
+	if len(r.keys) == 1 {
+		s.withOneKey += delta
+	}
+}
+
+// WithOneKey returns the number of leases that have exactly one key.
+func (s *Store) WithOneKey() int {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.withOneKey
 }
 
 // Lookup returns a lease.

@@ -277,3 +277,31 @@ func TestReplace(t *testing.T) {
 		t.Error("the end of lease 2, which was granted in another state, is not reported")
 	}
 }
+
+func TestWithOneKey(t *testing.T) {
+	s, r := NewStore(1), rand.New(rand.NewPCG(1, 2))
+	id := func() base.LeaseID { return base.LeaseID(r.IntN(6)) }
+	for step := range 2000 {
+		switch r.IntN(8) {
+		case 0, 1:
+			_, _ = s.Grant(id(), 10) // it may exist
+		case 2:
+			_ = s.Revoke(id()) // it may not exist
+		case 3:
+			from := s
+			s = s.Like()
+			s.Replace(from)
+		default:
+			s.Move([]byte{byte(r.IntN(3))}, id(), id())
+		}
+		want := 0
+		for _, l := range s.All() {
+			if keys, _ := s.Keys(l.ID); len(keys) == 1 {
+				want++
+			}
+		}
+		if got := s.WithOneKey(); got != want {
+			t.Fatalf("step %d: %d, want %d", step, got, want)
+		}
+	}
+}
