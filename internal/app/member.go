@@ -203,7 +203,7 @@ func (m *Member) build() (err error) {
 		CompactionBatch:  m.cfg.Storage.CompactionBatchLimit, CompactionPause: m.cfg.Storage.CompactionSleep,
 		SnapshotCount: m.cfg.Raft.SnapshotCount, SnapshotBytes: cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
 		IndexRecords: cmp.Or(m.out.Sizes.IndexRecords, indexRecords), IndexBytes: cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
-		CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries, SlowApply: m.cfg.Warn.Apply,
+		CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries, SlowApply: m.cfg.Warn.Apply, HideKeys: !m.cfg.LogKeys,
 		Tokens: m.tokens, Logged: m.r.logged(), BcryptCost: m.bcryptCost(), ClientCertAuth: m.cfg.ClientTLS.ClientCertAuth,
 		OpenPeerURLs: m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{
@@ -260,7 +260,7 @@ func storageVersion() string {
 
 func (m *Member) newReplica() (*replica.Replica, error) {
 	c := replica.Config{
-		ID: m.r.memberID, Log: m.r.wal, Machine: m.Server, Snapshots: m.Server, Transport: m.peers, Connected: m.peers.connected, Advanced: m.Server.Advanced,
+		ID: m.r.memberID, Log: timedLog{m.r.wal, m.traffic}, Machine: m.Server, Snapshots: m.Server, Transport: m.peers, Connected: m.peers.connected, Advanced: m.Server.Advanced,
 		Clock: m.out.Clock, Logger: m.out.Logger, Hooks: replica.Hooks{HeartbeatLate: m.out.Metrics.ServerHooks().HeartbeatLate},
 		Tick: m.cfg.Raft.Heartbeat(), ElectionTicks: m.cfg.Raft.ElectionTicks(), HeartbeatTicks: 1,
 		PreVote: m.cfg.Raft.PreVote, Applied: m.r.applied, CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries,

@@ -3,11 +3,14 @@ package app
 import (
 	"context"
 
+	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/grpc/credentials"
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/caller"
 	"keelson/internal/errs"
+	"keelson/internal/replica"
+	"keelson/internal/traffic"
 	"keelson/internal/transport"
 )
 
@@ -25,6 +28,7 @@ func (a activity) Top(ctx context.Context, r *keelsonv1.TopRequest) (*keelsonv1.
 		limit = defaultTop
 	}
 	out := &keelsonv1.TopResponse{MemberId: uint64(a.m.ID()), MemberName: a.m.cfg.Name, Leader: a.m.replica.State().Leader == a.m.ID()}
+	out.SingleKeyLeases = int64(a.m.r.machine.Leases.WithOneKey())
 	a.m.traffic.Top(limit, out)
 	return out, nil
 }
@@ -69,4 +73,16 @@ func (a activity) user(c caller.Client) string {
 		return info.State.PeerCertificates[0].Subject.CommonName
 	}
 	return ""
+}
+
+// timedLog reports the writes of the raft log to the meter, which explains slow requests with them.
+type timedLog struct {
+	replica.Log
+	meter *traffic.Meter
+}
+
+func (l timedLog) Append(hs *raftpb.HardState, ents []*raftpb.Entry, mustSync bool) error {
+	l.meter.SyncBegins()
+	defer l.meter.SyncEnds()
+	return l.Log.Append(hs, ents, mustSync)
 }

@@ -36,6 +36,8 @@ type Config struct {
 	Scrub      Scrub
 	// UsageMetrics counts keys for metrics.
 	UsageMetrics bool
+	// LogKeys allows keys in log lines about requests, and in Operations.Slow.
+	LogKeys bool
 
 	// derivedInitial means that Cluster.Initial was made from the name and follows the advertised
 	// peer URLs.
@@ -356,6 +358,7 @@ func Default() Config {
 		Backup:       Backup{Interval: 24 * time.Hour, LogInterval: 10 * time.Second, Retention: 7 * 24 * time.Hour, Keep: 30},
 		Scrub:        Scrub{Interval: 7 * 24 * time.Hour, SelfRepair: true, Digests: 10 * time.Second},
 		UsageMetrics: true,
+		LogKeys:      true,
 		Limits: Limits{
 			MaxRequestBytes:      1536 << 10,
 			MaxTxnOps:            128,

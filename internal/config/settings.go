@@ -337,6 +337,8 @@ func keelsonSettings(c *Config) []setting {
 			help: "Say on stderr how to try this member, once it serves clients, and log no warnings that matter only in production."},
 		{name: "usage-metrics", group: groupKeelson, option: boolean(&c.UsageMetrics),
 			help: "Count requests for 'etcdctl top' and 'slow', and the keys every few minutes, for metrics of the space that the largest groups take."},
+		{name: "log-keys", group: groupKeelson, option: boolean(&c.LogKeys),
+			help: "Name the keys of slow and failed requests in the log and in 'etcdctl slow'. Values are never shown."},
 		{name: "encryption-key", group: groupKeelson, option: text(&e.Key),
 			help: "Where the key that protects the data directory comes from: file:PATH, env:NAME, command:PATH, kms:unix:///SOCKET, or 'plain' to write plaintext. Of several, separated by commas, the first encrypts and the others are only used to read."},
 		{name: "encryption-key-refresh", group: groupKeelson, option: duration(&e.Refresh),

@@ -51,7 +51,7 @@ some stores need a longer --command-timeout.`,
 					return foreign(ctx, client, client.Endpoints()[0], "du", err)
 				}
 				f.Sort(a)
-				return c.out.print(&usageAnswer{a, &f, c.Clock.Now()})
+				return c.out.print(&usageAnswer{a, &f, c.Clock.Now(), c.width()})
 			})
 		}),
 	}
@@ -64,10 +64,13 @@ type usageAnswer struct {
 	*keelsonv1.UsageResponse
 	flags *report.Flags
 	now   time.Time
+	width int
 }
 
-func (a *usageAnswer) value() any             { return a.UsageResponse }
-func (a *usageAnswer) simple(w *simpleWriter) { w.printf("%s", a.flags.Text(a.UsageResponse, a.now)) }
+func (a *usageAnswer) value() any { return a.UsageResponse }
+func (a *usageAnswer) simple(w *simpleWriter) {
+	w.printf("%s", a.flags.Text(a.UsageResponse, a.now, a.width))
+}
 func (a *usageAnswer) table() (header []string, rows [][]string) {
 	return a.flags.Table(a.UsageResponse)
 }

@@ -16,3 +16,6 @@ func (p *tablePrinter) print(a answer) error {
 	_, err := io.WriteString(p.out, table.Draw(t.table()))
 	return err
 }
+
+// width returns how many columns the lines on stdout may have.
+func (c *ctl) width() int { return table.Width(childStream(c.Stdout)) }

@@ -128,8 +128,9 @@ type call struct {
 	trace   Trace
 	started time.Time // by the clock of the observer
 	arrived time.Time
-	kept    []byte // the request; nil: Message has it
-	id      uint64 // of the asynchronous request
+	agreed  time.Time // see caller.Timed
+	kept    []byte    // the request; nil: Message has it
+	id      uint64    // of the asynchronous request
 	kind    traffic.Kind
 	account *traffic.Conn // nil: nothing is counted
 }
@@ -205,7 +206,7 @@ func (x *call) block() {
 	raw := append([]byte(nil), x.Message()...)
 	x.kept = raw
 	x.Go(func(ctx context.Context) {
-		f, src, err := x.method.blocking(ctx, raw)
+		f, src, err := x.method.blocking(caller.WithTimed(ctx, x), raw)
 		if src == nil {
 			x.answer(nil, nil, f, err)
 			return
@@ -234,9 +235,10 @@ func (x *call) answer(l *lane, msg []byte, large *wire.Frame, err error) {
 	if err != nil {
 		msg = nil
 	}
-	took := x.log(func(req any) callStats { return measure(req, msg) })
-	x.count(l, len(msg), took)
-	x.keepSlow(len(msg), took, 0)
+	measured := func(req any) callStats { return measure(req, msg) }
+	took := x.log(measured)
+	x.count(l, len(msg), x.found(msg), took)
+	x.keepSlow(measured, took, 0)
 	x.kept = nil
 	if err != nil {
 		st := toStatus(err)
@@ -274,14 +276,15 @@ func (x *call) sent(bytes int) {
 func (x *call) AnswerFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
 	after := *x // x is reused when the response was sent. This has only what belongs to the call
+	measured := func(req any) callStats {
+		st := measure(req, nil)
+		st.responseSize, st.responseCount = size, count
+		return st
+	}
 	var took time.Duration
 	err := x.ReplyFrom(size, src, func() {
-		took = x.log(func(req any) callStats {
-			st := measure(req, nil)
-			st.responseSize, st.responseCount = size, count
-			return st
-		})
-		x.count(nil, size, took)
+		took = x.log(measured)
+		x.count(nil, size, count, took)
 		x.sent(size)
 	})
 	if err != nil {
@@ -289,7 +292,7 @@ func (x *call) AnswerFrom(src caller.RangeSource) {
 		return
 	}
 	total := after.hot.slow.Clock.Now().Sub(after.arrived)
-	after.keepSlow(size, total, total-took)
+	after.keepSlow(measured, total, total-took)
 }
 
 // log logs a slow call, and returns its duration. It must run before the response is sent: the call
@@ -298,18 +301,22 @@ func (x *call) log(measured func(req any) callStats) time.Duration {
 	slow := &x.hot.slow
 	took := slow.Clock.Now().Sub(x.arrived)
 	if line := slow.check(took); line != nil {
-		line.Write(statsFields(x.RemoteAddr(), x.arrived, took, x.method.name, measured(x.request()))...)
+		line.Write(slow.fields(x.RemoteAddr(), x.arrived, took, x.method.name, measured(x.request()))...)
 	}
 	return took
 }
 
+// raw returns the encoded request.
+func (x *call) raw() []byte {
+	if x.kept != nil {
+		return x.kept
+	}
+	return x.Message()
+}
+
 // request decodes the request again, for the log.
 func (x *call) request() any {
-	raw := x.kept
-	if raw == nil {
-		raw = x.Message()
-	}
-	r, err := x.method.decode(raw)
+	r, err := x.method.decode(x.raw())
 	if err != nil {
 		return nil
 	}

@@ -97,7 +97,7 @@ func (k *keepAliveStream) Message(b []byte) {
 	}
 	k.observer.Received()
 	k.trace.Request(req)
-	k.account.Count(traffic.Lease, len(b), 0, traffic.Cost(traffic.Lease, len(b)))
+	k.account.Count(traffic.Request{Kind: traffic.Lease, Written: len(b), CPU: traffic.Overhead})
 	if !k.running {
 		header := k.gate.info.Header() // it shows the revision before the renewal
 		if ttl, ok, err := k.lease.RenewNow(k.stream, req.ID); ok {

@@ -57,8 +57,13 @@ func (s *kvService) rangeStream(r *wire.RangeRequest, ss grpc.ServerStream) erro
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	to := ss.(sourceSender) // all streams of this package are
-	return s.kv.RangeStream(ss.Context(), r, func(m caller.RangeSource) error { return to.SendFrom(m.Size(), m) })
+	to, bytes := ss.(*observedStream), 0 // all streams of this package are
+	err := s.kv.RangeStream(ss.Context(), r, func(m caller.RangeSource) error {
+		bytes += m.Size()
+		return to.SendFrom(m.Size(), m)
+	})
+	countStream(to.account, r.Key, bytes)
+	return err
 }
 
 func (s *kvService) put(x *call, m *scratch) {

@@ -40,7 +40,7 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 			return nil, toStatus(err).Err()
 		}
 		if name != "Authenticate" { // the connection has no user before it
-			s.gate.accountOf(ctx)
+			s.gate.accountOf(ctx, name)
 		}
 		started := observer.Started()
 		observer.Received()
@@ -75,7 +75,7 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 		took := s.slow.Clock.Now().Sub(start)
 		if line := s.slow.check(took); line != nil {
 			from, _ := peer.FromContext(ctx)
-			line.Write(statsFields(from.Addr, start, took, method, measure(&in.req, nil))...)
+			line.Write(s.slow.fields(from.Addr, start, took, method, measure(&in.req, nil))...)
 		}
 		return resp, err
 	}
@@ -97,7 +97,7 @@ func serverStream[Req any](s *service, name string, learnerServes bool, call fun
 		if err = ss.RecvMsg(req); err == nil {
 			observer.Received()
 			trace.Request(req)
-			err = call(req, &observedStream{ServerStream: ss, ctx: ctx, observer: observer, account: s.gate.accountOf(ctx)})
+			err = call(req, &observedStream{ServerStream: ss, ctx: ctx, observer: observer, account: s.gate.accountOf(ctx, name)})
 		}
 		if err == nil {
 			observer.Handled(codes.OK, started)
@@ -151,7 +151,6 @@ type sourceSender interface {
 func (s *observedStream) SendFrom(size int, src transport.Source) error {
 	err := s.ServerStream.(sourceSender).SendFrom(size, src)
 	if err == nil {
-		s.account.Sent(size)
 		s.observer.Sent()
 	}
 	return err

@@ -17,6 +17,8 @@ type SlowLog struct {
 	Logger *zap.Logger
 	Clock  clock.Clock
 	Limit  time.Duration
+	// HideKeys leaves keys out of the lines, and out of Operations.Slow.
+	HideKeys bool
 }
 
 // slowLog is a SlowLog that knows whether the debug level is enabled.
@@ -40,15 +42,19 @@ func (l *slowLog) check(took time.Duration) *zapcore.CheckedEntry {
 	return l.Logger.Check(level, "request stats")
 }
 
-// statsFields returns the fields that etcd's line has. Counts and sizes are -1 for methods that are
+// fields returns the fields that etcd's line has. Counts and sizes are -1 for methods that are
 // not hot.
-func statsFields(remote net.Addr, start time.Time, took time.Duration, method string, st callStats) []zap.Field {
+func (l *slowLog) fields(remote net.Addr, start time.Time, took time.Duration, method string, st callStats) []zap.Field {
+	content := ""
+	if st.content != nil && !l.HideKeys {
+		content = st.content.Describe()
+	}
 	return []zap.Field{
 		zap.Time("start time", start), zap.Duration("time spent", took),
 		zap.String("remote", remote.String()), zap.String("response type", method),
 		zap.Int64("request count", st.requestCount), zap.Int("request size", st.requestSize),
 		zap.Int64("response count", st.responseCount), zap.Int("response size", st.responseSize),
-		zap.String("request content", st.content),
+		zap.String("request content", content),
 	}
 }
 
@@ -56,20 +62,20 @@ func statsFields(remote net.Addr, start time.Time, took time.Duration, method st
 type callStats struct {
 	requestCount, responseCount int64
 	requestSize, responseSize   int
-	content                     string
+	content                     interface{ Describe() string } // the request; nil for methods that are not hot
 }
 
 func measure(req any, answer []byte) callStats {
 	st := callStats{responseSize: len(answer)}
 	switch r := req.(type) {
 	case *wire.RangeRequest:
-		st.requestSize, st.content, st.responseCount = len(r.Raw), r.Describe(), int64(wire.Number(answer, 4))
+		st.requestSize, st.content, st.responseCount = len(r.Raw), r, int64(wire.Number(answer, 4))
 	case *wire.PutRequest:
-		st.requestCount, st.requestSize, st.content = 1, len(r.Raw), r.Describe()
+		st.requestCount, st.requestSize, st.content = 1, len(r.Raw), r
 	case *wire.DeleteRangeRequest:
-		st.requestSize, st.content, st.responseCount = len(r.Raw), r.Describe(), int64(wire.Number(answer, 2))
+		st.requestSize, st.content, st.responseCount = len(r.Raw), r, int64(wire.Number(answer, 2))
 	case *wire.TxnRequest:
-		st.requestCount, st.requestSize, st.content = int64(len(r.Failure)), len(r.Raw), r.Describe()
+		st.requestCount, st.requestSize, st.content = int64(len(r.Failure)), len(r.Raw), r
 		if wire.Number(answer, 2) != 0 { // succeeded
 			st.requestCount = int64(len(r.Success))
 		}

@@ -75,16 +75,17 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 
 func TestRequestMeasures(t *testing.T) {
 	txn := &wire.TxnRequest{Raw: make([]byte, 9), Success: make([]wire.RequestOp, 3), Failure: make([]wire.RequestOp, 1)}
+	get, del, put := &wire.RangeRequest{Raw: make([]byte, 5)}, &wire.DeleteRangeRequest{}, &wire.PutRequest{}
 	for name, c := range map[string]struct {
 		req, resp any
 		want      callStats
 	}{
-		"range":         {&wire.RangeRequest{Raw: make([]byte, 5)}, wire.NewRangeResponse(wire.ResponseHeader{}, nil, false, 17), callStats{0, 17, 5, 4, ""}},
-		"delete":        {&wire.DeleteRangeRequest{}, wire.NewDeleteRangeResponse(wire.ResponseHeader{}, 2, nil), callStats{0, 2, 0, 4, ""}},
-		"succeeded txn": {txn, wire.NewTxnResponse(wire.ResponseHeader{}, true, nil), callStats{3, 0, 9, 4, txn.Describe()}},
-		"failed txn":    {txn, wire.NewTxnResponse(wire.ResponseHeader{}, false, nil), callStats{1, 0, 9, 2, txn.Describe()}},
-		"refused":       {&wire.PutRequest{}, nil, callStats{requestCount: 1}},
-		"other":         {&pb.StatusRequest{}, &pb.StatusResponse{}, callStats{-1, -1, -1, -1, ""}},
+		"range":         {get, wire.NewRangeResponse(wire.ResponseHeader{}, nil, false, 17), callStats{0, 17, 5, 4, get}},
+		"delete":        {del, wire.NewDeleteRangeResponse(wire.ResponseHeader{}, 2, nil), callStats{0, 2, 0, 4, del}},
+		"succeeded txn": {txn, wire.NewTxnResponse(wire.ResponseHeader{}, true, nil), callStats{3, 0, 9, 4, txn}},
+		"failed txn":    {txn, wire.NewTxnResponse(wire.ResponseHeader{}, false, nil), callStats{1, 0, 9, 2, txn}},
+		"refused":       {put, nil, callStats{requestCount: 1, content: put}},
+		"other":         {&pb.StatusRequest{}, &pb.StatusResponse{}, callStats{-1, -1, -1, -1, nil}},
 	} {
 		var answer []byte
 		if f, ok := c.resp.(*wire.Frame); ok {

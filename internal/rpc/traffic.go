@@ -1,13 +1,15 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
-	"strings"
+	"path"
 	"time"
 
 	"keelson/internal/caller"
+	"keelson/internal/state"
 	"keelson/internal/traffic"
 	"keelson/internal/transport"
 	"keelson/internal/usage"
@@ -28,14 +30,18 @@ func (g *gate) account(a transport.Account, c caller.Client) *traffic.Conn {
 	if user := g.user(c); user != "" {
 		client = user + "@" + client
 	}
-	conn.Identify(usage.Text([]byte(client)))
+	agent, _ := c.Metadata("user-agent")
+	conn.Identify(usage.Text([]byte(client)), usage.Text([]byte(agent)))
 	return conn
 }
 
-// accountOf is account for a method that is not hot. It counts the call.
-func (g *gate) accountOf(ctx context.Context) *traffic.Conn {
+// accountOf is account for a method that is not hot. It counts the call, except a RangeStream,
+// which is counted when it ends.
+func (g *gate) accountOf(ctx context.Context, method string) *traffic.Conn {
 	conn := g.account(transport.AccountOf(ctx), caller.FromContext(ctx))
-	conn.Count(traffic.Other, 0, 0, traffic.Cost(traffic.Other, 0))
+	if method != "RangeStream" {
+		conn.Count(traffic.Request{Kind: traffic.Other, CPU: traffic.Overhead})
+	}
 	return conn
 }
 
@@ -54,54 +60,96 @@ func kindOf(name string) traffic.Kind {
 	return traffic.Lease
 }
 
-// count counts a call that is answered now, with a response of so many bytes. took is the time since
-// it came. l is as in answer.
-func (x *call) count(l *lane, bytes int, took time.Duration) {
+// Numbers of fields of RangeRequest and RangeResponse.
+const (
+	limitField     = 3
+	countOnlyField = 9
+	countField     = 4
+)
+
+// count counts a call that is answered now, with a response of so many bytes. found is the count in the
+// response to a list. took is the time since the call came. l is as in answer.
+func (x *call) count(l *lane, bytes int, found int64, took time.Duration) {
 	if x.account == nil {
 		return
 	}
-	raw, cpu := x.kept, took+traffic.Overhead
-	if raw == nil {
-		raw = x.Message()
-	}
+	raw := x.raw()
+	r := traffic.Request{Kind: x.kind, Read: bytes, CPU: took + traffic.Overhead}
 	if l != nil || x.kept != nil { // it has waited, too
-		cpu = traffic.Cost(x.kind, len(raw)+bytes)
+		r.CPU = traffic.Cost(x.kind, len(raw)+bytes)
 	}
-	written := len(raw)
-	if x.kind == traffic.Get || x.kind == traffic.List {
-		written = 0
+	if x.kind != traffic.Get && x.kind != traffic.List {
+		r.Written = len(raw)
 	}
-	if weight := x.account.Count(x.kind, written, bytes, cpu); weight > 0 && x.kind != traffic.Lease {
-		x.account.Sample(wire.FirstKey(raw, x.kind == traffic.Txn), written, bytes, cpu, weight)
+	if x.kind == traffic.List && wire.Number(raw, limitField) == 0 && wire.Number(raw, countOnlyField) == 0 {
+		r.Unpaged = found
+	}
+	if weight := x.account.Count(r); weight > 0 && x.kind != traffic.Lease {
+		x.account.Sample(r, wire.FirstKey(raw, x.kind == traffic.Txn), weight)
 	}
 }
 
-// keepSlow keeps the call for Operations.Slow if it was slow. sending is the part of the time that
-// sending a large response took.
-func (x *call) keepSlow(bytes int, took, sending time.Duration) {
+// found returns the count in msg if that is the response to a list.
+func (x *call) found(msg []byte) int64 {
+	if x.kind != traffic.List || x.account == nil {
+		return 0
+	}
+	return int64(wire.Number(msg, countField))
+}
+
+// countStream counts a RangeStream that has sent so many bytes.
+func countStream(account *traffic.Conn, key []byte, bytes int) {
+	r := traffic.Request{Kind: traffic.List, Read: bytes, CPU: traffic.Cost(traffic.List, bytes)}
+	if weight := account.Count(r); weight > 0 {
+		account.Sample(r, key, weight)
+	}
+}
+
+// Agreed implements caller.Timed.
+func (x *call) Agreed(at time.Time) { x.agreed = at }
+
+// keepSlow keeps the call for Operations.Slow if it was slow. sending is the part of took in which a
+// large response was sent.
+func (x *call) keepSlow(measured func(req any) callStats, took, sending time.Duration) {
 	if x.account == nil || took <= x.hot.slow.Limit {
 		return
 	}
-	raw := x.kept
-	if raw == nil {
-		raw = x.Message()
+	req := x.request()
+	st := measured(req)
+	s := traffic.SlowCall{
+		Request: x.outline(), RequestBytes: len(x.raw()), ResponseBytes: max(st.responseSize, 0),
+		Keys: max(st.requestCount, st.responseCount, 0), Writes: true,
+		Arrived: x.arrived, Agreed: cmp.Or(x.agreed, x.arrived), Answered: x.arrived.Add(took - sending), Sent: x.arrived.Add(took),
 	}
-	x.account.Slow(traffic.SlowCall{
-		At: x.arrived, Took: took, Sending: sending, Request: outline(x.kind, x.method, raw), RequestBytes: len(raw), ResponseBytes: bytes,
-	})
+	switch r := req.(type) {
+	case *wire.TxnRequest:
+		s.Writes = !state.IsReadOnly(r)
+	case *wire.RangeRequest:
+		s.Writes = false
+		if r.Limit > 0 {
+			s.Keys = min(s.Keys, r.Limit)
+		}
+	}
+	x.account.Slow(s)
 }
 
-// outline describes a request without values.
-func outline(kind traffic.Kind, m *hotMethod, raw []byte) string {
-	if kind == traffic.Lease {
-		return m.name[strings.LastIndexByte(m.name, '/')+1:]
+// outline describes the request without values.
+func (x *call) outline() string {
+	if x.kind == traffic.Lease {
+		return path.Base(x.method.name)
 	}
-	text := kind.String() + " " + usage.Text(wire.FirstKey(raw, kind == traffic.Txn))
-	if kind == traffic.List {
-		if limit := wire.Number(raw, 3); limit > 0 {
-			return fmt.Sprintf("%s (limit %d)", text, limit)
-		}
-		return text + " (no limit)"
+	raw, text := x.raw(), x.kind.String()
+	if !x.hot.slow.HideKeys {
+		text += " " + usage.Text(wire.FirstKey(raw, x.kind == traffic.Txn))
 	}
-	return text
+	if x.kind != traffic.List {
+		return text
+	}
+	if wire.Number(raw, countOnlyField) != 0 {
+		return text + " (count only)"
+	}
+	if limit := wire.Number(raw, limitField); limit > 0 {
+		return fmt.Sprintf("%s (limit %d)", text, limit)
+	}
+	return text + " (no limit)"
 }

@@ -15,6 +15,7 @@ import (
 	"keelson/internal/traffic"
 	"keelson/internal/transport"
 	"keelson/internal/watch"
+	"keelson/internal/wire"
 )
 
 // TestCounted: every request is counted for its client, and the key is found.
@@ -66,7 +67,8 @@ func TestOutline(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := outline(c.kind, &hotMethod{name: "/etcdserverpb.Lease/LeaseGrant"}, raw); got != want || strings.Contains(got, "secret") {
+		x := &call{kind: c.kind, kept: raw, hot: &hotMethods{}, method: &hotMethod{name: "/etcdserverpb.Lease/LeaseGrant"}}
+		if got := x.outline(); got != want || strings.Contains(got, "secret") {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}
@@ -76,16 +78,22 @@ func TestOutline(t *testing.T) {
 func TestSlowKept(t *testing.T) {
 	meter := traffic.New(clock.Real{})
 	conn := meter.Open()
-	conn.Identify("joe@10.0.0.1")
+	conn.Identify("joe@10.0.0.1", "")
 	x := &call{
 		account: conn, kind: traffic.Get, kept: []byte{10, 1, 'k'}, arrived: time.Unix(5, 0),
-		hot: &hotMethods{slow: slowLog{SlowLog: SlowLog{Limit: time.Second}}},
+		method: &hotMethod{decode: func([]byte) (any, error) { return &wire.RangeRequest{Limit: 5}, nil }},
+		hot:    &hotMethods{slow: slowLog{SlowLog: SlowLog{Limit: time.Second}}},
 	}
-	x.keepSlow(7, time.Second, 0)
-	x.keepSlow(7, 3*time.Second, 2*time.Second)
+	measured := func(any) callStats { return callStats{responseSize: 7, responseCount: 9} }
+	x.Agreed(time.Unix(5, 3e8))
+	x.keepSlow(measured, time.Second, 0)
+	x.keepSlow(measured, 3*time.Second, 2*time.Second)
 	all := meter.Slow(10)
 	if len(all) != 1 || all[0].Request != "get k" || all[0].Client != "joe@10.0.0.1" || all[0].TookUs != 3_000_000 || all[0].SendingUs != 2_000_000 || all[0].UnixMs != 5000 || all[0].ResponseBytes != 7 {
-		t.Errorf("%v", all)
+		t.Fatalf("%v", all)
+	}
+	if s := all[0]; s.RaftUs != 300_000 || s.ReadingUs != 700_000 || s.Keys != 5 {
+		t.Error(s)
 	}
 }
 
@@ -107,7 +115,7 @@ func TestWatchersCounted(t *testing.T) {
 		ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte(key)}))
 		recv(t, stream)
 	}
-	if w := client(); w.Watchers != 3 || w.Watches != 4 {
+	if w := client(); w.Watchers != 3 || w.KeyWatchers != 3 || w.Watches != 4 {
 		t.Errorf("%v", w)
 	}
 	ask(t, stream, cancelWatch(0))

@@ -137,7 +137,7 @@ func (f *watchCall) request(b []byte) error {
 	switch {
 	case req.Create != nil:
 		f.trace.Request(req.Create)
-		f.account.Count(traffic.Watch, 0, 0, traffic.Cost(traffic.Watch, len(b)))
+		f.account.CountWatch(req.Create.Range().IsSingle())
 		f.create(createRequest(req.Create))
 	case req.Cancel != nil:
 		f.stream.Cancel(req.Cancel.WatchID)

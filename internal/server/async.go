@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"errors"
 	"time"
 
@@ -136,6 +137,9 @@ func (s *Server) Abandon(id uint64, cause error) {
 func (s *Server) finish(w *waiter, out outcome, now time.Time) Lane {
 	if w.read == nil {
 		s.ended(w, &out, now)
+	}
+	if t, ok := w.to.(caller.Timed); ok {
+		t.Agreed(cmp.Or(out.at.from, now))
 	}
 	lane := w.to.Lane()
 	if out.src != nil {

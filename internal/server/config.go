@@ -91,6 +91,7 @@ type Config struct {
 	IndexBytes     int64
 	CatchUpEntries uint64
 	SlowApply      time.Duration
+	HideKeys       bool // log lines about requests have no keys
 	// PriorityRequests accepts revokes of leases longer than other requests when the member lags
 	// behind.
 	PriorityRequests bool

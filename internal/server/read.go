@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/caller"
 	"keelson/internal/clock"
 	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
@@ -24,6 +25,7 @@ func (s *Server) Linearize(ctx context.Context) error {
 	}
 	timeout := s.life.Timer(s.cfg.requestTimeout())
 	defer s.life.Release(timeout)
+	defer func() { caller.Agreed(ctx, s.cfg.Clock.Now()) }()
 	select {
 	case <-r.Done():
 		return r.Err()

@@ -29,15 +29,16 @@ func (s *Server) entryApplied(e *pb.Entry, res *state.Result, took time.Duration
 	}
 	ok := res.Err == nil || errors.Is(res.Err, errs.ErrCompacted)
 	s.cfg.Metrics.Applied(res.Kind.String(), took, ok)
+	request := func() string { return wire.DescribeRaftRequest(e.Data) }
 	if took > s.cfg.SlowApply {
 		s.slowEntries++
-		s.tookTooLong(took, "", func() string { return wire.DescribeRaftRequest(e.Data) }, answerSize(res, size), res.Err)
+		s.tookTooLong(took, "", res.Kind, request, answerSize(res, size), res.Err)
 	}
 	if ok {
 		return
 	}
 	if line := s.log.Check(zap.WarnLevel, "failed to apply request"); line != nil {
-		line.Write(zap.Duration("took", took), zap.String("request", wire.DescribeRaftRequest(e.Data)),
+		line.Write(zap.Duration("took", took), zap.String("request", s.describe(res.Kind, request)),
 			zap.String("response", ""), zap.Error(res.Err))
 	}
 }
@@ -54,7 +55,7 @@ func answerSize(res *state.Result, size int) string {
 }
 
 // tookTooLong counts and logs a request that was slow to apply or to read.
-func (s *Server) tookTooLong(took time.Duration, prefix string, request func() string, response string, err error) {
+func (s *Server) tookTooLong(took time.Duration, prefix string, kind wire.Kind, request func() string, response string, err error) {
 	s.cfg.Metrics.SlowApply()
 	line := s.log.Check(zap.WarnLevel, "apply request took too long")
 	if line == nil {
@@ -62,7 +63,7 @@ func (s *Server) tookTooLong(took time.Duration, prefix string, request func() s
 	}
 	fields := []zap.Field{
 		zap.Duration("took", took), zap.Duration("expected-duration", s.cfg.SlowApply),
-		zap.String("prefix", prefix), zap.String("request", request()), zap.String("response", response),
+		zap.String("prefix", prefix), zap.String("request", s.describe(kind, request)), zap.String("response", response),
 	}
 	if err != nil {
 		fields = append(fields, zap.Error(err))
@@ -136,13 +137,13 @@ func (s *Server) traceWrite(kind wire.Kind, body []byte, start, end time.Time, a
 		if r.UnmarshalWire(body) != nil {
 			return
 		}
-		t.operation, t.detail = "put", fmt.Sprintf("{key:%s; req_size:%d; }", shortKey(r.Key), len(body))
+		t.operation, t.detail = "put", fmt.Sprintf("{key:%s; req_size:%d; }", s.shortKey(r.Key), len(body))
 	case wire.KindDeleteRange:
 		var r wire.DeleteRangeRequest
 		if r.UnmarshalWire(body) != nil {
 			return
 		}
-		t.operation, t.detail = "delete_range", fmt.Sprintf("{range_begin:%s; range_end:%s; }", shortKey(r.Key), shortKey(r.RangeEnd))
+		t.operation, t.detail = "delete_range", fmt.Sprintf("{range_begin:%s; range_end:%s; }", s.shortKey(r.Key), s.shortKey(r.RangeEnd))
 	case wire.KindTxn:
 		t.operation, t.detail = "transaction", fmt.Sprintf("{read_only:false; req_size:%d; }", len(body))
 	case wire.KindCompaction:
@@ -160,11 +161,11 @@ func (s *Server) traceWrite(kind wire.Kind, body []byte, start, end time.Time, a
 // slowRange logs and traces a slow range.
 func (s *Server) slowRange(r *wire.RangeRequest, at span, how readSteps, size int, err error) {
 	if at.took() > s.cfg.SlowApply {
-		s.tookTooLong(at.took(), "read-only range ", r.Describe, fmt.Sprintf("range_response_count:%d size:%d", how.keys, size), err)
+		s.tookTooLong(at.took(), "read-only range ", wire.KindRange, r.Describe, fmt.Sprintf("range_response_count:%d size:%d", how.keys, size), err)
 	}
 	s.logTrace(trace{operation: "range", start: at.from,
 		detail: fmt.Sprintf("{range_begin:%s; range_end:%s; response_count:%d; response_revision:%d; }",
-			shortKey(r.Key), shortKey(r.RangeEnd), how.count, how.revision),
+			s.shortKey(r.Key), s.shortKey(r.RangeEnd), how.count, how.revision),
 		steps: []step{{"agreement among raft nodes before linearized reading", how.agreed},
 			{"range keys from the store", how.read}, {"assemble the response", at.to}}}, at.to)
 }
@@ -172,14 +173,25 @@ func (s *Server) slowRange(r *wire.RangeRequest, at span, how readSteps, size in
 // slowReadTxn logs and traces a slow transaction that only reads.
 func (s *Server) slowReadTxn(r *wire.TxnRequest, at span, agreed time.Time, responses int, err error) {
 	if at.took() > s.cfg.SlowApply {
-		s.tookTooLong(at.took(), "read-only txn ", r.Describe, fmt.Sprintf("responses:<size:%d >", responses), err)
+		s.tookTooLong(at.took(), "read-only txn ", wire.KindTxn, r.Describe, fmt.Sprintf("responses:<size:%d >", responses), err)
 	}
 	s.logTrace(trace{operation: "transaction", start: at.from, detail: fmt.Sprintf("{read_only:true; number_of_response:%d; }", len(r.Success)),
 		steps: []step{{"agreement among raft nodes before linearized reading", agreed}, {"range keys from the store", at.to}}}, at.to)
 }
 
+// describe returns the text of a request, or only its kind if keys are hidden.
+func (s *Server) describe(kind wire.Kind, request func() string) string {
+	if s.cfg.HideKeys {
+		return kind.String()
+	}
+	return request()
+}
+
 // shortKey returns the first bytes of a key, for a log line.
-func shortKey(key []byte) []byte {
+func (s *Server) shortKey(key []byte) []byte {
+	if s.cfg.HideKeys {
+		return nil
+	}
 	const shown = 256
 	return key[:min(shown, len(key))]
 }

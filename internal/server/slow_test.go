@@ -112,6 +112,15 @@ func TestTrace(t *testing.T) {
 	}
 }
 
+func TestTraceHidesKeys(t *testing.T) {
+	f, lines := observed(t, func(c *Config) { c.HideKeys = true })
+	start := f.clock.Now()
+	f.traceWrite(wire.KindPut, putRequest(t, &pb.PutRequest{Key: []byte("foo")}).Raw, start, start.Add(time.Second), span{})
+	if fields := one(t, lines, "trace"); fields["detail"] != "{key:; req_size:5; }" {
+		t.Fatalf("%v", fields)
+	}
+}
+
 // TestTraceWithoutOutcome: a request that was abandoned has no steps in the server.
 func TestTraceWithoutOutcome(t *testing.T) {
 	f, lines := observed(t, nil)

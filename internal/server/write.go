@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -99,7 +100,9 @@ func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, bo
 	}
 	s.rep.Submit()
 	out, received := s.await(ctx, w)
-	s.ended(w, &out, s.cfg.Clock.Now())
+	now := s.cfg.Clock.Now()
+	s.ended(w, &out, now)
+	caller.Agreed(ctx, cmp.Or(out.at.from, now))
 	if received {
 		s.waiters.reuse(w)
 	}

@@ -10,29 +10,37 @@ import (
 // aligned to the left, the others, which are numbers, to the right. A row may be shorter than the
 // first.
 func Align(rows [][]string, left ...int) string {
+	widths := columnWidths(rows)
+	var b strings.Builder
+	for _, row := range rows {
+		b.WriteString(strings.TrimRight(pad(row, widths, left), " ") + "\n")
+	}
+	return b.String()
+}
+
+func columnWidths(rows [][]string) []int {
 	widths := make([]int, len(rows[0]))
 	for _, row := range rows {
 		for i, cell := range row {
 			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
 		}
 	}
-	var b strings.Builder
-	for _, row := range rows {
-		var line strings.Builder
-		for i, cell := range row {
-			if i > 0 {
-				line.WriteString("  ")
-			}
-			room := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
-			if slices.Contains(left, i) {
-				line.WriteString(cell + room)
-			} else {
-				line.WriteString(room + cell)
-			}
+	return widths
+}
+
+// pad returns a row with each cell cut or filled to the width of its column.
+func pad(row []string, widths, left []int) string {
+	cells := make([]string, len(row))
+	for i, cell := range row {
+		cell = Cut(cell, widths[i])
+		room := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
+		if slices.Contains(left, i) {
+			cells[i] = cell + room
+		} else {
+			cells[i] = room + cell
 		}
-		b.WriteString(strings.TrimRight(line.String(), " ") + "\n")
 	}
-	return b.String()
+	return strings.Join(cells, "  ")
 }
 
 // Cut returns a text with width runes at most. It replaces the middle by "…".

@@ -1,123 +1,78 @@
 package traffic
 
-import "hash/maphash"
+import (
+	"container/heap"
+	"hash/maphash"
+)
 
-// sketchSize is the number of counters. Whatever has more than 1/512 of the weight has one.
-const sketchSize = 512
+const (
+	sketchSize = 512
+	// maxKeyBytes is how much of a key is kept. Longer keys with the same start count as one.
+	maxKeyBytes = 256
+)
 
-// work is what was done for a key.
-type work struct{ requests, written, read, cpu, samples int64 }
-
-func (w *work) add(o work) {
-	w.requests += o.requests
-	w.written += o.written
-	w.read += o.read
-	w.cpu += o.cpu
-	w.samples += o.samples
-}
-
-// sketch finds the keys with the most CPU time in constant memory ("Space-Saving", Metwally,
-// Agrawal, El Abbadi 2005). A key without a counter takes over a low one and its weight, which
-// is then the error of the new count.
+// sketch finds the keys with the most processor time in constant memory ("Space-Saving", Metwally,
+// Agrawal, El Abbadi 2005). A key without a counter takes over the one of the lowest rank, and keeps
+// that rank. So a key with more than 1/512 of the time has a counter, and at most 1/512 of the time is
+// missing from its counts.
 type sketch struct {
 	seed   maphash.Seed
-	n      int
-	hashes [sketchSize]uint64
-	cpu    [sketchSize]int64 // count, at most over too high
-	items  [sketchSize]counter
-	// index finds a hash: open addressing, number of the counter plus one.
-	index [4 * sketchSize]uint16
-	// hand goes round the counters to find a low one. enough is what counts as low.
-	hand   int
-	enough int64
+	byHash map[uint64]*counter // a map of strings would allocate for each new key
+	byRank counters
 }
 
 type counter struct {
-	key  []byte // its memory is reused
-	over int64
-	work // since the key has the counter
+	rank   int64 // nanoseconds of all keys that had this counter
+	place  int   // in byRank
+	hash   uint64
+	key    []byte
+	counts counts // since the key has the counter
 }
 
-// maxKeyBytes is how much of a key is kept. Longer ones with this start are one.
-const maxKeyBytes = 256
+func newSketch() *sketch { return &sketch{seed: maphash.MakeSeed(), byHash: map[uint64]*counter{}} }
 
-func newSketch() *sketch { return &sketch{seed: maphash.MakeSeed()} }
-
-// add counts w for a key. It allocates only until the memory for keys has grown.
-func (s *sketch) add(key []byte, w work) {
-	key = key[:min(len(key), maxKeyBytes)]
-	h := maphash.Bytes(s.seed, key)
-	at := s.find(h)
-	i := int(s.index[at]) - 1
-	if i < 0 {
-		i = s.n
-		if s.n < sketchSize {
-			s.n++
+func (s *sketch) add(key []byte, n *counts) {
+	hash := maphash.Bytes(s.seed, key)
+	c := s.byHash[hash]
+	if c == nil {
+		if len(s.byRank) < sketchSize {
+			c = &counter{}
+			heap.Push(&s.byRank, c)
 		} else {
-			i = s.low()
-			s.remove(s.find(s.hashes[i]))
-			at = s.find(h)
+			c = s.byRank[0]
+			delete(s.byHash, c.hash)
 		}
-		s.index[at], s.hashes[i] = uint16(i+1), h
-		c := &s.items[i]
-		*c = counter{key: append(c.key[:0], key...), over: s.cpu[i]}
+		c.hash, c.key, c.counts = hash, append(c.key[:0], key...), counts{}
+		s.byHash[hash] = c
 	}
-	s.cpu[i] += w.cpu
-	s.items[i].add(w)
+	c.counts.add(n)
+	c.rank += n[cpuNanos]
+	heap.Fix(&s.byRank, c.place)
 }
 
-// find returns the place of a hash in the index, or that where it belongs.
-func (s *sketch) find(h uint64) int {
-	at := int(h % uint64(len(s.index)))
-	for s.index[at] != 0 && s.hashes[s.index[at]-1] != h {
-		at = (at + 1) % len(s.index)
-	}
-	return at
-}
-
-// remove frees a place of the index and moves those up that were displaced by it.
-func (s *sketch) remove(free int) {
-	size := len(s.index)
-	s.index[free] = 0
-	for at := (free + 1) % size; s.index[at] != 0; at = (at + 1) % size {
-		home := int(s.hashes[s.index[at]-1] % uint64(size))
-		if (at-home+size)%size >= (at-free+size)%size {
-			s.index[free], s.index[at] = s.index[at], 0
-			free = at
+// collect adds the counts to rows. It leaves out keys that have most of their rank from other keys.
+func (s *sketch) collect(to rows) {
+	for _, c := range s.byRank {
+		if 2*c.counts[cpuNanos] >= c.rank {
+			to.get(string(c.key)).add(&c.counts)
 		}
 	}
 }
 
-// low returns a counter that is at most an eighth higher than the lowest. Usually the next ones are.
-func (s *sketch) low() int {
-	for range sketchSize {
-		s.hand = (s.hand + 1) % sketchSize
-		if s.cpu[s.hand] <= s.enough {
-			return s.hand
-		}
-	}
-	for i, cpu := range &s.cpu {
-		if cpu < s.cpu[s.hand] {
-			s.hand = i
-		}
-	}
-	s.enough = s.cpu[s.hand] + s.cpu[s.hand]/8
-	return s.hand
+// counters is a heap with the lowest rank first.
+type counters []*counter
+
+func (h counters) Len() int           { return len(h) }
+func (h counters) Less(i, j int) bool { return h[i].rank < h[j].rank }
+func (h counters) Pop() any           { panic("traffic: counters are never removed") }
+
+func (h counters) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].place, h[j].place = i, j
 }
 
-// reset forgets everything but the memory for keys.
-func (s *sketch) reset() {
-	s.n, s.enough, s.cpu, s.index = 0, 0, [sketchSize]int64{}, [4 * sketchSize]uint16{}
-}
-
-// collect adds the counts to those of another window. It leaves out keys whose count may be mostly
-// that of others.
-func (s *sketch) collect(to map[string]work) {
-	for i := range s.n {
-		if c := &s.items[i]; c.over <= c.cpu {
-			w := to[string(c.key)]
-			w.add(c.work)
-			to[string(c.key)] = w
-		}
-	}
+func (h *counters) Push(x any) {
+	c := x.(*counter)
+	c.place = len(*h)
+	*h = append(*h, c)
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -26,9 +27,9 @@ func (m *Meter) top(limit int) *keelsonv1.TopResponse {
 
 // put counts a put as package rpc does.
 func (c *Conn) put(key []byte, bytes int) {
-	cpu := Cost(Put, bytes)
-	if weight := c.Count(Put, bytes, 0, cpu); weight > 0 {
-		c.Sample(key, bytes, 0, cpu, weight)
+	r := Request{Kind: Put, Written: bytes, CPU: Cost(Put, bytes)}
+	if weight := c.Count(r); weight > 0 {
+		c.Sample(r, key, weight)
 	}
 }
 
@@ -63,36 +64,89 @@ func TestHotKeys(t *testing.T) {
 func TestNoFalseFacts(t *testing.T) {
 	s := newSketch()
 	for i := range 100_000 {
-		s.add(fmt.Appendf(nil, "%d", i), work{requests: 1, cpu: 10})
+		s.add(fmt.Appendf(nil, "%d", i), &counts{cpuNanos: 10})
 	}
-	s.add([]byte("large"), work{requests: 1, cpu: 1_000_000})
-	found := map[string]work{}
+	s.add([]byte("large"), &counts{cpuNanos: 1_000_000})
+	found := rows{}
 	s.collect(found)
-	if len(found) != 1 || found["large"].cpu != 1_000_000 {
+	if len(found) != 1 || found["large"].counts[cpuNanos] != 1_000_000 {
 		t.Errorf("%v", found)
 	}
 }
 
-// TestIndex: counters are found again, whatever was replaced before.
-func TestIndex(t *testing.T) {
-	s := newSketch()
-	r := rand.New(rand.NewPCG(3, 4))
-	for range 200_000 {
-		s.add(fmt.Appendf(nil, "%d", r.IntN(2000)), work{cpu: int64(r.IntN(100))})
+// TestSketchBound: no count is too high, and none misses more than 1/512 of the total.
+func TestSketchBound(t *testing.T) {
+	s, r := newSketch(), rand.New(rand.NewPCG(3, 4))
+	zipf := rand.NewZipf(r, 1.1, 1, 10_000_000)
+	missing, total := map[string]int64{}, int64(0)
+	for i := range uint64(100_000) {
+		key, cpu := fmt.Sprint(zipf.Uint64()+i/10_000*1000), r.Int64N(100) // the hot keys change
+		s.add([]byte(key), &counts{cpuNanos: cpu})
+		missing[key] += cpu
+		total += cpu
 	}
-	used := 0
-	for _, i := range s.index {
-		if i != 0 {
-			used++
+	for _, c := range s.byHash {
+		missing[string(c.key)] -= c.counts[cpuNanos]
+	}
+	for key, n := range missing {
+		if n < 0 || n > total/sketchSize {
+			t.Errorf("%s: %d of %d are missing", key, n, total)
 		}
 	}
-	for i := range s.n {
-		if at := s.find(s.hashes[i]); s.index[at] != uint16(i+1) {
-			t.Fatalf("counter %d is not found", i)
+	if len(s.byHash) != sketchSize || len(s.byRank) != sketchSize {
+		t.Errorf("%d and %d counters", len(s.byHash), len(s.byRank))
+	}
+}
+
+// TestShares: of two clients with a prefix each, one is ten times as busy. That shows also if each
+// request has a connection of its own.
+func TestShares(t *testing.T) {
+	for _, perConn := range []int{1, 16, 2000} {
+		m, _ := newMeter()
+		for i := range 22_000 / perConn {
+			c, name := m.Open(), []string{"busy", "quiet"}[i%11/10]
+			c.Identify(name, "")
+			for j := range perConn {
+				c.put(fmt.Appendf(nil, "%s/%d/%d", name, i, j), 100)
+			}
+			c.Close()
+		}
+		a := m.top(10)
+		for _, rows := range [][]*keelsonv1.Work{a.Clients, a.Groups} {
+			if ratio := float64(rows[0].CpuUs) / float64(rows[1].CpuUs); ratio < 9 || ratio > 11 {
+				t.Errorf("%d requests a connection: %v", perConn, rows)
+			}
 		}
 	}
-	if used != sketchSize {
-		t.Errorf("%d places in the index", used)
+}
+
+// TestSpentOn: the disk is blamed for the syncs that a write can have waited for.
+func TestSpentOn(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		syncs   []time.Duration // the write arrives 100 ms after the first begins, and waits for 1 s
+		stalled bool            // then one more begins
+		want    time.Duration
+	}{
+		"before":    {syncs: []time.Duration{90 * ms}},
+		"slow disk": {syncs: []time.Duration{400 * ms, 600 * ms, 50 * ms}, want: 900 * ms},
+		"busy disk": {syncs: slices.Repeat([]time.Duration{10 * ms}, 110), want: 20 * ms},
+		"stalled":   {stalled: true, want: 1000 * ms},
+	} {
+		m, clk := newMeter()
+		at := clk.Now().Add(100 * ms)
+		for _, took := range c.syncs {
+			m.SyncBegins()
+			clk.Advance(took)
+			m.SyncEnds()
+		}
+		if c.stalled {
+			m.SyncBegins()
+		}
+		m.Open().Slow(SlowCall{Writes: true, Arrived: at, Agreed: at.Add(1000 * ms), Answered: at.Add(1007 * ms), Sent: at.Add(1007 * ms)})
+		if s := m.Slow(1)[0]; s.SyncingUs != c.want.Microseconds() || s.SyncingUs+s.RaftUs != 1e6 || s.ApplyingUs != 7000 {
+			t.Errorf("%s: %v", name, s)
+		}
 	}
 }
 
@@ -101,7 +155,7 @@ func TestClients(t *testing.T) {
 	m, clk := newMeter()
 	for i := range 30 {
 		c := m.Open()
-		c.Identify([]string{"busy", "quiet"}[i%2])
+		c.Identify([]string{"busy", "quiet"}[i%2], "")
 		var all sync.WaitGroup
 		for range 2 {
 			all.Go(func() {
@@ -130,24 +184,28 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// TestBounds: neither clients nor slow requests need more and more memory.
+// TestBounds: neither clients nor slow requests need more and more memory. A busy client that
+// comes late keeps its name.
 func TestBounds(t *testing.T) {
 	m, clk := newMeter()
 	long := []byte(strings.Repeat("k", 1<<20))
 	for i := range 5000 {
 		c := m.Open()
-		c.Identify(fmt.Sprint(i))
+		c.Identify(fmt.Sprint(i), "")
+		if i == 3000 {
+			c.Sent(1000)
+		}
 		c.put(long, 10)
-		c.Slow(SlowCall{At: clk.Now(), Took: time.Second, Request: fmt.Sprint("put ", i)})
+		c.Slow(SlowCall{Arrived: clk.Now(), Request: fmt.Sprint("put ", i)})
 		c.Close()
 	}
-	if n := len(m.windows[0].clients); n > maxClients+1 || len(m.conns) != 0 {
+	if n := len(m.current.clients); n > maxClients || len(m.conns) != 0 {
 		t.Errorf("%d clients, %d connections", n, len(m.conns))
 	}
-	if a := m.top(1); a.Clients[0].Name != others || a.Total.Puts != 5000 || a.Total.Slow != 5000 {
+	if a := m.top(2); a.Clients[0].Name != Others || a.Clients[1].Name != "3000" || a.Total.Puts != 5000 || a.Total.Slow != 5000 {
 		t.Errorf("%v", a)
 	}
-	if all := m.Slow(1 << 30); len(all) != slowCalls || all[0].Request != "put 4999" || all[255].Request != "put 4744" {
+	if all := m.Slow(1 << 30); len(all) != ringSize || all[0].Request != "put 4999" || all[255].Request != "put 4744" {
 		t.Errorf("%d %v", len(all), all[0])
 	}
 	if all := m.Slow(2); len(all) != 2 {

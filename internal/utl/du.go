@@ -12,6 +12,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/revlog"
+	"keelson/internal/table"
 	"keelson/internal/usage"
 	"keelson/internal/usage/report"
 	"keelson/internal/wire"
@@ -104,7 +105,9 @@ type usageOfFile struct {
 }
 
 func (o usageOfFile) MarshalJSON() ([]byte, error) { return json.Marshal(o.a) }
-func (o usageOfFile) lines() string                { return o.flags.Text(o.a, o.u.Clock.Now()) }
+func (o usageOfFile) lines() string {
+	return o.flags.Text(o.a, o.u.Clock.Now(), table.Width(o.u.Stdout))
+}
 
 func (o usageOfFile) table() (header, row []string) {
 	header, _ = o.flags.Table(o.a)

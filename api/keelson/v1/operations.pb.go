@@ -1661,12 +1661,14 @@ type TopResponse struct {
 	// total is the work for all clients. clients are exact. groups and keys are estimated from one
 	// request in 16 and from all large ones. Only those are returned that certainly are among the
 	// busiest. All are sorted by cpu_us.
-	Total         *Work   `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`
-	Clients       []*Work `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
-	Groups        []*Work `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
-	Keys          []*Work `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Total   *Work   `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`
+	Clients []*Work `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
+	Groups  []*Work `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
+	Keys    []*Work `protobuf:"bytes,8,rep,name=keys,proto3" json:"keys,omitempty"`
+	// single_key_leases is the number of leases with exactly one key, in the whole cluster.
+	SingleKeyLeases int64 `protobuf:"varint,9,opt,name=single_key_leases,json=singleKeyLeases,proto3" json:"single_key_leases,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *TopResponse) Reset() {
@@ -1755,6 +1757,13 @@ func (x *TopResponse) GetKeys() []*Work {
 	return nil
 }
 
+func (x *TopResponse) GetSingleKeyLeases() int64 {
+	if x != nil {
+		return x.SingleKeyLeases
+	}
+	return 0
+}
+
 // Work is what a member did for a client, or for keys.
 type Work struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1780,7 +1789,15 @@ type Work struct {
 	// others are requests of all other kinds, such as snapshots.
 	Others int64 `protobuf:"varint,14,opt,name=others,proto3" json:"others,omitempty"`
 	// watchers is how many the clients have now. Their events are part of read_bytes.
-	Watchers      int64 `protobuf:"varint,15,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	Watchers int64 `protobuf:"varint,15,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	// key_watchers are those that watch a single key. It is estimated from the share of such watchers
+	// among all that a connection has asked for.
+	KeyWatchers int64 `protobuf:"varint,16,opt,name=key_watchers,json=keyWatchers,proto3" json:"key_watchers,omitempty"`
+	// large_lists had no limit and returned more than 10,000 keys each, large_list_keys in all.
+	LargeLists    int64 `protobuf:"varint,17,opt,name=large_lists,json=largeLists,proto3" json:"large_lists,omitempty"`
+	LargeListKeys int64 `protobuf:"varint,18,opt,name=large_list_keys,json=largeListKeys,proto3" json:"large_list_keys,omitempty"`
+	// user_agent is that of one of a client's connections.
+	UserAgent     string `protobuf:"bytes,19,opt,name=user_agent,json=userAgent,proto3" json:"user_agent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1920,6 +1937,34 @@ func (x *Work) GetWatchers() int64 {
 	return 0
 }
 
+func (x *Work) GetKeyWatchers() int64 {
+	if x != nil {
+		return x.KeyWatchers
+	}
+	return 0
+}
+
+func (x *Work) GetLargeLists() int64 {
+	if x != nil {
+		return x.LargeLists
+	}
+	return 0
+}
+
+func (x *Work) GetLargeListKeys() int64 {
+	if x != nil {
+		return x.LargeListKeys
+	}
+	return 0
+}
+
+func (x *Work) GetUserAgent() string {
+	if x != nil {
+		return x.UserAgent
+	}
+	return ""
+}
+
 type SlowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// limit is the number of requests, 0: all that the member has, at most 256.
@@ -2038,7 +2083,16 @@ type SlowCall struct {
 	ResponseBytes int64 `protobuf:"varint,5,opt,name=response_bytes,json=responseBytes,proto3" json:"response_bytes,omitempty"`
 	RequestBytes  int64 `protobuf:"varint,6,opt,name=request_bytes,json=requestBytes,proto3" json:"request_bytes,omitempty"`
 	// sending_us is the part of took_us until a large response was sent. A slow client makes it long.
-	SendingUs     int64 `protobuf:"varint,7,opt,name=sending_us,json=sendingUs,proto3" json:"sending_us,omitempty"`
+	SendingUs int64 `protobuf:"varint,7,opt,name=sending_us,json=sendingUs,proto3" json:"sending_us,omitempty"`
+	// The other parts of took_us. syncing_us: a write waited while this member wrote and synced its raft
+	// log. raft_us: the rest of the wait for a leader, a quorum and earlier entries. applying_us: a write
+	// and the rest of its batch were applied. reading_us: keys were read.
+	SyncingUs  int64 `protobuf:"varint,8,opt,name=syncing_us,json=syncingUs,proto3" json:"syncing_us,omitempty"`
+	RaftUs     int64 `protobuf:"varint,9,opt,name=raft_us,json=raftUs,proto3" json:"raft_us,omitempty"`
+	ApplyingUs int64 `protobuf:"varint,10,opt,name=applying_us,json=applyingUs,proto3" json:"applying_us,omitempty"`
+	ReadingUs  int64 `protobuf:"varint,11,opt,name=reading_us,json=readingUs,proto3" json:"reading_us,omitempty"`
+	// keys is how many were returned or changed; for a transaction, its operations.
+	Keys          int64 `protobuf:"varint,12,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2118,6 +2172,41 @@ func (x *SlowCall) GetRequestBytes() int64 {
 func (x *SlowCall) GetSendingUs() int64 {
 	if x != nil {
 		return x.SendingUs
+	}
+	return 0
+}
+
+func (x *SlowCall) GetSyncingUs() int64 {
+	if x != nil {
+		return x.SyncingUs
+	}
+	return 0
+}
+
+func (x *SlowCall) GetRaftUs() int64 {
+	if x != nil {
+		return x.RaftUs
+	}
+	return 0
+}
+
+func (x *SlowCall) GetApplyingUs() int64 {
+	if x != nil {
+		return x.ApplyingUs
+	}
+	return 0
+}
+
+func (x *SlowCall) GetReadingUs() int64 {
+	if x != nil {
+		return x.ReadingUs
+	}
+	return 0
+}
+
+func (x *SlowCall) GetKeys() int64 {
+	if x != nil {
+		return x.Keys
 	}
 	return 0
 }
@@ -2261,7 +2350,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\rlargest_bytes\x18\a \x01(\x03R\flargestBytes\"\"\n" +
 	"\n" +
 	"TopRequest\x12\x14\n" +
-	"\x05limit\x18\x01 \x01(\x05R\x05limit\"\xa1\x02\n" +
+	"\x05limit\x18\x01 \x01(\x05R\x05limit\"\xcd\x02\n" +
 	"\vTopResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1f\n" +
 	"\vmember_name\x18\x02 \x01(\tR\n" +
@@ -2271,7 +2360,8 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x05total\x18\x05 \x01(\v2\x10.keelson.v1.WorkR\x05total\x12*\n" +
 	"\aclients\x18\x06 \x03(\v2\x10.keelson.v1.WorkR\aclients\x12(\n" +
 	"\x06groups\x18\a \x03(\v2\x10.keelson.v1.WorkR\x06groups\x12$\n" +
-	"\x04keys\x18\b \x03(\v2\x10.keelson.v1.WorkR\x04keys\"\xf7\x02\n" +
+	"\x04keys\x18\b \x03(\v2\x10.keelson.v1.WorkR\x04keys\x12*\n" +
+	"\x11single_key_leases\x18\t \x01(\x03R\x0fsingleKeyLeases\"\x82\x04\n" +
 	"\x04Work\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
 	"\x04puts\x18\x02 \x01(\x03R\x04puts\x12\x12\n" +
@@ -2289,14 +2379,20 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x06cpu_us\x18\f \x01(\x03R\x05cpuUs\x12\x12\n" +
 	"\x04slow\x18\r \x01(\x03R\x04slow\x12\x16\n" +
 	"\x06others\x18\x0e \x01(\x03R\x06others\x12\x1a\n" +
-	"\bwatchers\x18\x0f \x01(\x03R\bwatchers\"#\n" +
+	"\bwatchers\x18\x0f \x01(\x03R\bwatchers\x12!\n" +
+	"\fkey_watchers\x18\x10 \x01(\x03R\vkeyWatchers\x12\x1f\n" +
+	"\vlarge_lists\x18\x11 \x01(\x03R\n" +
+	"largeLists\x12&\n" +
+	"\x0flarge_list_keys\x18\x12 \x01(\x03R\rlargeListKeys\x12\x1d\n" +
+	"\n" +
+	"user_agent\x18\x13 \x01(\tR\tuserAgent\"#\n" +
 	"\vSlowRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\"~\n" +
 	"\fSlowResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1f\n" +
 	"\vmember_name\x18\x02 \x01(\tR\n" +
 	"memberName\x120\n" +
-	"\brequests\x18\x03 \x03(\v2\x14.keelson.v1.SlowCallR\brequests\"\xd9\x01\n" +
+	"\brequests\x18\x03 \x03(\v2\x14.keelson.v1.SlowCallR\brequests\"\xe5\x02\n" +
 	"\bSlowCall\x12\x17\n" +
 	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x17\n" +
 	"\atook_us\x18\x02 \x01(\x03R\x06tookUs\x12\x16\n" +
@@ -2305,7 +2401,16 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x0eresponse_bytes\x18\x05 \x01(\x03R\rresponseBytes\x12#\n" +
 	"\rrequest_bytes\x18\x06 \x01(\x03R\frequestBytes\x12\x1d\n" +
 	"\n" +
-	"sending_us\x18\a \x01(\x03R\tsendingUs2\xd0\x06\n" +
+	"sending_us\x18\a \x01(\x03R\tsendingUs\x12\x1d\n" +
+	"\n" +
+	"syncing_us\x18\b \x01(\x03R\tsyncingUs\x12\x17\n" +
+	"\araft_us\x18\t \x01(\x03R\x06raftUs\x12\x1f\n" +
+	"\vapplying_us\x18\n" +
+	" \x01(\x03R\n" +
+	"applyingUs\x12\x1d\n" +
+	"\n" +
+	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xd0\x06\n" +
 	"\n" +
 	"Operations\x12_\n" +
 	"\x10EncryptionStatus\x12#.keelson.v1.EncryptionStatusRequest\x1a$.keelson.v1.EncryptionStatusResponse\"\x00\x12M\n" +

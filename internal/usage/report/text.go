@@ -12,9 +12,6 @@ import (
 	"keelson/internal/table"
 )
 
-// nameColumns is the room for the name of a group beside five numbers.
-const nameColumns = 30
-
 // Table returns the rows of an answer, with at most -n groups. The others are one row.
 func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]string) {
 	if f.keys {
@@ -29,14 +26,14 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 		if g.LargestBytes > 0 {
 			largest = bytes(g.LargestBytes)
 		}
-		rows = append(rows, []string{table.Cut(name, nameColumns), humanize.Comma(g.Keys), bytes(g.LiveBytes), bytes(g.HistoryBytes), humanize.Comma(g.Versions), largest})
+		rows = append(rows, []string{name, humanize.Comma(g.Keys), bytes(g.LiveBytes), bytes(g.HistoryBytes), humanize.Comma(g.Versions), largest})
 	}
 	more, rest := 0, &keelsonv1.UsageGroup{}
 	for i, g := range a.Groups {
 		if g.Kind {
 			header[0] = "KIND"
 		}
-		if i < f.rows || len(a.Groups) == f.rows+1 {
+		if i < f.shown(a) {
 			row(cmp.Or(strings.TrimPrefix(g.Name, f.prefix), g.Name), g)
 			continue
 		}
@@ -51,7 +48,7 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 	case f.by != "":
 		header[0] = "NAMESPACE"
 	case f.prefix != "" && header[0] != "KIND":
-		header[0] = table.Cut(f.prefix+"...", nameColumns)
+		header[0] = f.prefix + "..."
 	}
 	if more > 0 {
 		row(fmt.Sprintf("(%d more)", more), rest)
@@ -60,19 +57,20 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 	return header, rows
 }
 
-// Text returns an answer as plain text. now is for the age of the history.
-func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time) string {
+// Text returns an answer for a terminal of that width. now is for the age of the history.
+func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time, width int) string {
 	header, rows := f.Table(a)
 	left := 0
 	if f.keys {
 		left = len(header) - 1
 	}
 	var b strings.Builder
-	b.WriteString(table.Align(append([][]string{header}, rows...), left))
-	b.WriteByte('\n')
-	for _, g := range f.mostlyHistory(a) {
-		fmt.Fprintf(&b, "%s: %d %% is history, which the next compaction frees\n", g.Name, g.HistoryBytes*100/size(g))
+	notes := []string{""}
+	for _, g := range a.Groups[:f.shown(a)] {
+		notes = append(notes, Note(a, g))
 	}
+	b.WriteString(table.Fit(append([][]string{header}, rows...), notes, width, left))
+	b.WriteByte('\n')
 	if a.DbSizeInUse > 0 {
 		of := ""
 		if a.DbSizeQuota > 0 {
@@ -98,15 +96,21 @@ func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time) string {
 	return b.String()
 }
 
-// mostlyHistory returns up to three groups with more than 90 % history that have at least a
-// twentieth of all bytes.
-func (f *Flags) mostlyHistory(a *keelsonv1.UsageResponse) (few []*keelsonv1.UsageGroup) {
-	for _, g := range a.Groups {
-		if n := size(g); !f.keys && n > 0 && g.HistoryBytes > n/10*9 && n >= size(a.Total)/20 && len(few) < 3 {
-			few = append(few, g)
-		}
+// shown returns how many groups have a row of their own.
+func (f *Flags) shown(a *keelsonv1.UsageResponse) int {
+	if f.keys || len(a.Groups) <= f.rows+1 {
+		return len(a.Groups)
 	}
-	return few
+	return max(f.rows, 0)
+}
+
+// Note says what is unusual about a group of a, or returns "": more than 90 % of it is history, and it
+// has at least a twentieth of all bytes.
+func Note(a *keelsonv1.UsageResponse, g *keelsonv1.UsageGroup) string {
+	if n := size(g); g.HistoryBytes*10 > n*9 && n >= size(a.Total)/20 {
+		return fmt.Sprintf("%d %% is history, which the next compaction frees", g.HistoryBytes*100/n)
+	}
+	return ""
 }
 
 func bytes(n int64) string {

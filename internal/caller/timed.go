@@ -1,0 +1,27 @@
+package caller
+
+import (
+	"context"
+	"time"
+)
+
+// Timed is a request that records where it spends its time. A Completion may implement it.
+type Timed interface {
+	// Agreed is called before the answer, with the end of the wait for raft: the entry began to be
+	// applied, the read index was reached, or the wait failed.
+	Agreed(at time.Time)
+}
+
+type timedKey struct{}
+
+// WithTimed returns the context for a request that blocks. It must not be used after the answer.
+func WithTimed(ctx context.Context, t Timed) context.Context {
+	return context.WithValue(ctx, timedKey{}, t)
+}
+
+// Agreed calls the Timed of ctx, if it has one.
+func Agreed(ctx context.Context, at time.Time) {
+	if t, ok := ctx.Value(timedKey{}).(Timed); ok {
+		t.Agreed(at)
+	}
+}

@@ -1,0 +1,103 @@
+package traffic
+
+import (
+	"time"
+
+	keelsonv1 "keelson/api/keelson/v1"
+)
+
+// Kind is a kind of request.
+type Kind uint8
+
+// The kinds of requests. A List is a range with more than one key.
+const (
+	Put Kind = iota
+	Txn
+	Delete
+	Get
+	List
+	Lease
+	Watch
+	Other
+	kinds
+)
+
+func (k Kind) String() string {
+	return [kinds]string{"put", "txn", "delete", "get", "list", "lease", "watch", "other"}[k]
+}
+
+// Overhead is the time on a processor to receive and answer any request.
+const Overhead = 5 * time.Microsecond
+
+// Cost estimates the time on a processor for a request of a kind with so many bytes in both
+// directions: 16 us for a put with 1000 clients (docs/performance.md), and 1 GB/s for lists.
+func Cost(k Kind, bytes int) time.Duration {
+	if k == Put || k == Txn || k == Delete {
+		return Overhead + 11*time.Microsecond + time.Duration(bytes)
+	}
+	return Overhead + time.Duration(bytes)
+}
+
+// Request is what one request has cost.
+type Request struct {
+	Kind    Kind
+	Written int // bytes of the request, if it writes
+	Read    int // bytes of the response
+	CPU     time.Duration
+	// Unpaged is the number of keys in the response to a list without a limit.
+	Unpaged int64
+}
+
+// largeList is the number of keys above which a list should be read in pages.
+const largeList = 10_000
+
+// counts are the sums for a client, a group or a key: the requests of each Kind, then these.
+type counts [measures]int64
+
+const (
+	writtenBytes = int(kinds) + iota
+	readBytes
+	cpuNanos
+	slowRequests
+	largeLists
+	largeListKeys
+	samples // that the other sums are estimated from; 0 for a client
+	measures
+)
+
+func (c *counts) add(o *counts) {
+	for i, n := range o {
+		c[i] += n
+	}
+}
+
+func (c *counts) message(name string) *keelsonv1.Work {
+	w := &keelsonv1.Work{
+		Name: name, Puts: c[Put], Txns: c[Txn], Deletes: c[Delete], Gets: c[Get], Lists: c[List],
+		Leases: c[Lease], Watches: c[Watch], Others: c[Other],
+		WrittenBytes: c[writtenBytes], ReadBytes: c[readBytes], CpuUs: c[cpuNanos] / 1000,
+		Slow: c[slowRequests], LargeLists: c[largeLists], LargeListKeys: c[largeListKeys],
+	}
+	for _, n := range c[:kinds] {
+		w.Requests += n
+	}
+	return w
+}
+
+// rows are counts by name.
+type rows map[string]*row
+
+type row struct {
+	counts
+	// Only for clients. The watchers are set by Top.
+	userAgent             string
+	watchers, keyWatchers int64
+}
+
+// get adds the row if it is missing.
+func (r rows) get(name string) *row {
+	if r[name] == nil {
+		r[name] = &row{}
+	}
+	return r[name]
+}

@@ -1,0 +1,128 @@
+package traffic
+
+import (
+	"iter"
+	"sync"
+	"time"
+
+	keelsonv1 "keelson/api/keelson/v1"
+)
+
+// SlowCall is a slow request.
+type SlowCall struct {
+	Request                     string // without values, and safe to print
+	RequestBytes, ResponseBytes int
+	Keys                        int64 // returned or changed; operations of a transaction
+	Writes                      bool  // it goes through the raft log
+
+	Arrived  time.Time
+	Agreed   time.Time // its wait for raft ended; Arrived if it did not wait
+	Answered time.Time // the response was ready
+	Sent     time.Time // after Answered only for a response that is made while it is sent
+}
+
+// slowLog has a lock of its own, so that applying and syncing never wait for Top.
+type slowLog struct {
+	mu      sync.Mutex
+	calls   ring[*keelsonv1.SlowCall]
+	syncs   ring[period] // of at least longSync
+	syncing time.Time    // since when; zero between syncs
+}
+
+type period struct{ from, to time.Time }
+
+// longSync is the shortest sync that can matter to a slow request.
+const longSync = 5 * time.Millisecond
+
+// Slow keeps a slow request. c is not nil.
+func (c *Conn) Slow(s SlowCall) {
+	c.counts[slowRequests].Add(1)
+	call := &keelsonv1.SlowCall{
+		UnixMs: s.Arrived.UnixMilli(), Client: c.identity().name, Request: s.Request,
+		RequestBytes: int64(s.RequestBytes), ResponseBytes: int64(s.ResponseBytes), Keys: s.Keys,
+		TookUs: s.Sent.Sub(s.Arrived).Microseconds(), SendingUs: s.Sent.Sub(s.Answered).Microseconds(),
+	}
+	log := &c.meter.slow
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	if work := s.Answered.Sub(s.Agreed).Microseconds(); s.Writes {
+		call.ApplyingUs, call.SyncingUs = work, log.syncingLocked(period{s.Arrived, s.Agreed}).Microseconds()
+	} else {
+		call.ReadingUs = work
+	}
+	call.RaftUs = s.Agreed.Sub(s.Arrived).Microseconds() - call.SyncingUs
+	log.calls.add(call)
+}
+
+// syncingLocked returns how much of a wait this member's disk can explain. A write waits for two syncs
+// at most: the one under way, and its own. So the two longest count. The sum of all would blame any busy
+// disk.
+func (l *slowLog) syncingLocked(wait period) time.Duration {
+	var longest, second time.Duration
+	consider := func(p period) {
+		overlap := min(p.to.Sub(wait.from), wait.to.Sub(wait.from)) - max(p.from.Sub(wait.from), 0)
+		longest, second = max(longest, overlap), max(second, min(longest, overlap))
+	}
+	if !l.syncing.IsZero() {
+		consider(period{l.syncing, wait.to})
+	}
+	for p := range l.syncs.newestFirst() {
+		if p.to.Before(wait.from) {
+			break
+		}
+		consider(p)
+	}
+	return longest + second
+}
+
+// SyncBegins is called before the raft log is written and synced.
+func (m *Meter) SyncBegins() {
+	now := m.clock.Now()
+	m.slow.mu.Lock()
+	defer m.slow.mu.Unlock()
+	m.slow.syncing = now
+}
+
+// SyncEnds follows each SyncBegins.
+func (m *Meter) SyncEnds() {
+	now := m.clock.Now()
+	m.slow.mu.Lock()
+	defer m.slow.mu.Unlock()
+	if now.Sub(m.slow.syncing) >= longSync {
+		m.slow.syncs.add(period{m.slow.syncing, now})
+	}
+	m.slow.syncing = time.Time{}
+}
+
+// Slow returns up to limit slow requests, the newest first. They are read-only.
+func (m *Meter) Slow(limit int) (all []*keelsonv1.SlowCall) {
+	m.slow.mu.Lock()
+	defer m.slow.mu.Unlock()
+	for call := range m.slow.calls.newestFirst() {
+		all = append(all, call)
+	}
+	return all[:min(len(all), limit)]
+}
+
+const ringSize = 256
+
+// ring has the last items that were added.
+type ring[T any] struct {
+	items [ringSize]T
+	added int
+}
+
+func (r *ring[T]) add(item T) {
+	r.items[r.added%ringSize] = item
+	r.added++
+}
+
+func (r *ring[T]) newestFirst() iter.Seq[T] {
+	return func(yield func(T) bool) {
+		for age := range min(r.added, ringSize) {
+			if !yield(r.items[(r.added-1-age)%ringSize]) {
+				return
+			}
+		}
+	}
+}
