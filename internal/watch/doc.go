@@ -15,6 +15,7 @@
 //     the bytes.
 //   - A synced watcher gets the revisions of one published batch in one response, or in a few if
 //     there are many. The header has the last of them.
+//   - When a stream is behind, the queued responses of a watcher are taken as one.
 //   - A progress message is queued after all events up to its revision.
 //   - Memory is limited: Config has limits for the inbox, one watcher, one stream, and all streams.
 //     Beyond them a watcher reads history instead. Slow watchers are never cancelled and lose no

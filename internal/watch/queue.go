@@ -1,12 +1,14 @@
 package watch
 
-// queuedResponse is one queued response: events or an answer.
+// queuedResponse is one queued response: events or an answer. It has neither if its events left
+// with an earlier response.
 type queuedResponse struct {
 	w      *watcher  // nil unless events, or progress of this watcher
 	body   *body     // nil for an answer
 	answer *Response // nil for events
 	header int64     // header revision of events
 	charge int32     // its part of Stream.pendingBytes
+	next   uint16    // distance to the next events of w, 0 without a link; see gather.go
 }
 
 // responseBytes is the size of a queued response without its events.
@@ -33,6 +35,7 @@ func (s *Stream) pushEventsLocked(w *watcher, b *body, header int64) {
 		charge += b.bytes
 		s.lastPushed = b
 	}
+	s.linkLocked(w)
 	s.queue.push(queuedResponse{w: w, body: b, header: header, charge: int32(charge)})
 	s.pendingBytes += charge
 	s.pendingEvents += len(b.events)
@@ -53,6 +56,7 @@ func (s *Stream) pushAnswerLocked(w *watcher, r Response) {
 	}
 	s.queue.push(queuedResponse{w: w, answer: &r})
 	s.answers++
+	s.sinceAnswer = 0
 	s.readyLocked()
 }
 
@@ -72,7 +76,8 @@ func (s *Stream) readyLocked() {
 	}
 }
 
-// dropFrontLocked removes the oldest response and its counts. The caller calls Hub.drop for its body.
+// dropFrontLocked removes the oldest response and its counts, and empty ones behind it. The caller
+// calls Hub.drop for its body.
 func (s *Stream) dropFrontLocked() {
 	e := s.queue.front()
 	if e.answer != nil {
@@ -83,15 +88,28 @@ func (s *Stream) dropFrontLocked() {
 		if s.answers == s.hub.cfg.MaxAnswers-1 {
 			s.room.Broadcast()
 		}
+		e.answer = nil
 	} else {
-		s.pendingBytes -= int(e.charge)
-		s.pendingEvents -= len(e.body.events)
-		e.w.pendingBytes -= responseBytes + e.body.bytes
-		if s.lastPushed == e.body {
-			s.lastPushed = nil
-		}
+		s.emptyLocked(e)
 	}
-	s.queue.pop(max(queueKeepSlots, 2*s.population))
+	for s.queue.len() > 0 {
+		if e = s.queue.front(); e.body != nil || e.answer != nil {
+			break
+		}
+		s.pendingBytes -= int(e.charge)
+		s.queue.pop(max(queueKeepSlots, 2*s.population))
+	}
+}
+
+// emptyLocked removes the events of e. Its charge stays while it is in the queue, because the
+// responses behind it may share the bytes.
+func (s *Stream) emptyLocked(e *queuedResponse) {
+	s.pendingEvents -= len(e.body.events)
+	e.w.pendingBytes -= responseBytes + e.body.bytes
+	if s.lastPushed == e.body {
+		s.lastPushed = nil
+	}
+	e.w, e.body = nil, nil
 }
 
 // waitForRoom waits while too many answers are queued. Streams with a ReadyList use HasRoom

@@ -67,6 +67,8 @@ type Stream struct {
 	answers       int        // in queue
 	parked        []*watcher // paused watchers
 	lastPushed    *body      // body of the last response; its bytes are counted already
+	pushed        uint16     // responses with events so far; wraps around
+	sinceAnswer   int        // so many responses at the end of queue, at most all, are no answers
 	population    int        // number of watchers, for the size of the queue's buffer
 }
 

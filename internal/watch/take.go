@@ -42,7 +42,13 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 		}
 		w, before := front.w, s.pendingBytes
 		bytes += front.body.bytes
-		if s.takeEventsLocked(r, front, &taken) {
+		whole := s.fragmentAt == 0
+		if s.takeEventsLocked(r, front) {
+			if whole && s.queue.len() > gatherAbove {
+				bytes += s.gatherLocked(r, &taken)
+			}
+			taken.add(front.body)
+			s.dropFrontLocked()
 			resumed = s.drainedLocked(resumed, w, before)
 		}
 		w.sentSinceTick = true
@@ -61,9 +67,9 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 	return n, more, err
 }
 
-// takeEventsLocked takes the front response or a fragment of it. It reports whether it was
-// removed.
-func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse, taken *bodyRun) bool {
+// takeEventsLocked takes the front response or a fragment of it. It reports whether that was
+// the last of it.
+func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse) bool {
 	*r = Response{WatchID: e.w.id, HeaderRevision: e.header, Events: e.body.events[s.fragmentAt:]}
 	if e.w.fragment {
 		size := fragmentOverheadBytes
@@ -77,8 +83,6 @@ func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse, taken *bodyRun
 		}
 	}
 	s.fragmentAt = 0
-	taken.add(e.body)
-	s.dropFrontLocked()
 	return true
 }
 

@@ -34,10 +34,11 @@ type watcher struct {
 	collector *collector // during a catch-up pass
 
 	// Guarded by Stream.mu.
-	pendingBytes   int   // queued events, with shared bytes
-	parkedSlot     int32 // index in Stream.parked, -1 when not parked
-	sentSinceTick  bool  // events were taken since the last progress tick
-	progressQueued bool  // a progress message for it is queued
+	pendingBytes   int    // queued events, with shared bytes
+	parkedSlot     int32  // index in Stream.parked, -1 when not parked
+	lastQueued     uint16 // Stream.pushed when its last events were queued
+	sentSinceTick  bool   // events were taken since the last progress tick
+	progressQueued bool   // a progress message for it is queued
 }
 
 // watcherList is a linked list of watchers, oldest first. A watcher is in at most one.
