@@ -18,9 +18,15 @@ import (
 // took a third of all the time.
 const exportChunk = 28 << 10
 
-// clientWeight is how many bytes to a client count as one to a member: the member's disk,
-// often the one that is written to here, has to take them as well.
-const clientWeight = 4
+// So many bytes count for the pace as one byte to a member. That member's disk, often the one that
+// is written to here, has to take its bytes as well.
+const (
+	// backupWeight is for automatic backups, which are in no hurry: at least 64 MiB/s.
+	backupWeight = 4
+	// clientWeight is for a client, which waits for its snapshot: at least 384 MiB/s. etcd has no
+	// pace, and sends some 300 MB/s on two processors.
+	clientWeight = 24
+)
 
 // Export sends the state to a client as an etcd database file, followed by its SHA-256.
 // Writes go on meanwhile. The files of the state stay on disk until Export returns. Its errors
@@ -40,7 +46,7 @@ func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) er
 		fields = append(fields, zap.Int64("total-bytes", bytes), zap.String("size", humanize.Bytes(uint64(bytes))))
 		m.Logger.Info("sending database snapshot to client", fields...)
 	}}
-	if err := m.WriteDB(ctx, out, o, st); err != nil {
+	if err := m.writePaced(ctx, out, o, st, clientWeight); err != nil {
 		return err
 	}
 	if err := out.finish(); err != nil {
@@ -55,8 +61,12 @@ func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) er
 // WriteDB writes a captured state as etcd's database file, at a pace that spares the writes of this
 // member.
 func (m *Manager) WriteDB(ctx context.Context, w io.Writer, o transfer.DBOptions, st *transfer.State) error {
+	return m.writePaced(ctx, w, o, st, backupWeight)
+}
+
+func (m *Manager) writePaced(ctx context.Context, w io.Writer, o transfer.DBOptions, st *transfer.State, weight int) error {
 	defer m.startPacing()()
-	return transfer.WriteDB(ctx, w, o, st, func(bytes int) { m.awaitPace(bytes / clientWeight) })
+	return transfer.WriteDB(ctx, w, o, st, func(bytes int) { m.awaitPace(bytes / weight) })
 }
 
 // chunks cuts a file into messages.
