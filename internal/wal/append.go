@@ -194,7 +194,8 @@ func (w *WAL) flushLocked(sync bool) error {
 		t.off += int64(len(t.buf))
 		w.left.Store(t.room - t.off)
 		t.seg.end.Store(t.off)
-		if t.off > t.room/2 {
+		t.batchBytes += (int64(len(t.buf)) - t.batchBytes) / averagedBatches
+		if t.off > t.room/2 && t.batchBytes < fillBelowBytes {
 			w.spare.fill()
 		}
 	}

@@ -343,14 +343,33 @@ func TestSpareIsFilledAhead(t *testing.T) {
 	w := mustCreate(t, opts)
 	var last base.Index
 	for w.tail.seg.seq < 4 {
-		must(t, w.Append(nil, entriesOf(last+1, last+1, 1, 60_000), true))
+		must(t, w.Append(nil, entriesOf(last+1, last+1, 1, 6000), true))
 		last++
 	}
 	got, err := w.ReadEntries(1, last+1, 1<<40)
 	must(t, err)
-	wantEntries(t, got, entriesOf(1, last, 1, 60_000))
+	wantEntries(t, got, entriesOf(1, last, 1, 6000))
 	_, r := mustReopen(t, &w, opts, Position{})
 	wantEntries(t, r.Entries, got)
+}
+
+func TestSpareIsFilledOnlyForSmallBatches(t *testing.T) {
+	for bytes, want := range map[int]bool{fillBelowBytes / 2: true, 2 * fillBelowBytes: false} {
+		opts := testOptions(newDisk(t))
+		opts.SegmentBytes = DefaultFirstBytes
+		opts.FirstBytes = DefaultFirstBytes
+		w := mustCreate(t, opts)
+		awaitSpare(w)
+		for i := base.Index(1); w.tail.off < w.tail.room*3/4; i++ {
+			must(t, w.Append(nil, entriesOf(i, i, 1, bytes), true))
+		}
+		w.spare.state.Lock()
+		got := w.spare.state.filling
+		w.spare.state.Unlock()
+		if got != want {
+			t.Errorf("batches of %d bytes: spare filled: %v, want %v", bytes, got, want)
+		}
+	}
 }
 
 func TestFailedFillIsNotUsed(t *testing.T) {

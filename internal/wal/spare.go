@@ -17,6 +17,12 @@ const (
 	// fillChunkBytes is written and synced at once while a spare is filled. A
 	// sync of the log may have to wait for one chunk: 2 ms at 125 MB/s.
 	fillChunkBytes = 256 << 10
+	// fillBelowBytes is the average size of a batch below which spares are filled. The zeros cost
+	// as many bytes as the batch. They save a commit of the file system's journal, which is at
+	// least three blocks of 4 KiB.
+	fillBelowBytes = 8 << 10
+	// averagedBatches is about how many of the last batches make that average.
+	averagedBatches = 64
 )
 
 // spare keeps the next segment ready: a locked, preallocated file named 0.tmp or
@@ -30,7 +36,8 @@ const (
 // fill overwrites the ready spare with zeros in the background. Without it each
 // sync of the log also has to write file system metadata, because the blocks are
 // only reserved: on ext4 a sync after 4 to 16 KiB takes 185-205 us instead of
-// 115-120 us. The cost is that each byte of the log is written twice.
+// 115-120 us. The cost is that each byte of the log is written twice, so it is
+// done only while batches are small.
 type spare struct {
 	// Set once.
 	opts     Options

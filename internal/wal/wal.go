@@ -35,6 +35,8 @@ type WAL struct {
 		sum    chain // after the last record
 		state  hardState
 		closed bool
+		// batchBytes is the moving average of the size of a write.
+		batchBytes int64
 		// snapshot is the last record that SaveSnapshot wrote.
 		snapshot []byte
 
