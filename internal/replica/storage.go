@@ -94,15 +94,23 @@ func (s *storage) Append(ents []*pb.Entry) {
 	s.trimLocked()
 }
 
+const (
+	maxCachedEntries = 64 << 10
+	// Applied entries are cached only for followers that lag. Half of maxAppliedEntries always
+	// stays, as many as etcd keeps for them. Older ones are read from disk.
+	maxAppliedEntries = 10_000
+)
+
 // trimLocked removes the older half of a cache that is too large. So the copy costs little per
 // entry.
 func (s *storage) trimLocked() {
-	const maxEntries = 64 << 10
-	if s.bytes <= s.cacheBytes && len(s.cached) <= maxEntries {
+	// The entries that are not applied yet do not count for maxAppliedEntries.
+	waiting := int(min(s.last-min(s.applied.index, s.last), maxCachedEntries))
+	if s.bytes <= s.cacheBytes && len(s.cached) <= min(waiting+maxAppliedEntries, maxCachedEntries) {
 		return
 	}
-	drop := 0
-	for drop < len(s.cached)-1 && (s.bytes > s.cacheBytes/2 || len(s.cached)-drop > maxEntries/2) {
+	drop, keep := 0, min(waiting+maxAppliedEntries/2, maxCachedEntries/2)
+	for drop < len(s.cached)-1 && (s.bytes > s.cacheBytes/2 || len(s.cached)-drop > keep) {
 		s.bytes -= len(s.cached[drop].Data)
 		drop++
 	}

@@ -71,3 +71,19 @@ func TestVoteInKnownTerm(t *testing.T) {
 		}
 	}
 }
+
+func TestCacheKeepsFewAppliedEntries(t *testing.T) {
+	s := newStorage(&Config{Log: &memLog{}, CacheBytes: 1 << 20})
+	add := func() { s.Append([]*pb.Entry{{Index: new(uint64(s.last + 1)), Term: new(uint64(1))}}) }
+	for range 3 * maxAppliedEntries {
+		add()
+	}
+	if len(s.cached) != 3*maxAppliedEntries {
+		t.Fatalf("%d entries are cached of %d that are not applied", len(s.cached), s.last)
+	}
+	s.setApplied(applied{index: 2 * maxAppliedEntries})
+	add()
+	if kept := 2*maxAppliedEntries + 1 - s.cached[0].GetIndex(); kept != maxAppliedEntries/2 {
+		t.Errorf("%d applied entries are cached, want %d", kept, maxAppliedEntries/2)
+	}
+}
