@@ -35,7 +35,7 @@ func leaseStage(o *options) stage {
 	case o.huge:
 		n, ttlSeconds = 100_000, 40
 	}
-	st.works = append(st.works, work{name: fmt.Sprintf("expire-%d", n), per: "lease", rounds: 1, run: expiring(n, ttlSeconds)})
+	st.works = append(st.works, work{name: fmt.Sprintf("expire-%d", n), per: "lease", rounds: 1, oneClient: true, run: expiring(n, ttlSeconds)})
 	return st
 }
 

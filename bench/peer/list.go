@@ -78,12 +78,12 @@ func listedAll(m lean.Method, keys int) func(ctx context.Context, s *system) (tu
 				return nil, err
 			}
 		}
-		c, err := lean.Dial(ctx, s.addrs()[0])
+		ctx, cancel := context.WithTimeout(ctx, stuckLimit)
+		defer cancel()
+		drain, err := s.drainer(ctx)
 		if err != nil {
 			return nil, err
 		}
-		defer c.Close()
-		c.SetDeadline(time.Now().Add(5 * time.Minute))
 		if err := s.touch(ctx, keys); err != nil {
 			return nil, err
 		}
@@ -96,7 +96,7 @@ func listedAll(m lean.Method, keys int) func(ctx context.Context, s *system) (tu
 			return nil, err
 		}
 		peakAnonymous := member.Watch()
-		lists, h, mt, err := repeatList(c, m, s)
+		lists, h, mt, err := repeatList(drain, m, s)
 		anon := peakAnonymous()
 		if err != nil {
 			return nil, err
@@ -113,7 +113,7 @@ func listedAll(m lean.Method, keys int) func(ctx context.Context, s *system) (tu
 	}
 }
 
-func repeatList(c *lean.Conn, m lean.Method, s *system) (lists int64, h *load.Histogram, mt *meter, err error) {
+func repeatList(drain func(lean.Method, []byte) (int, error), m lean.Method, s *system) (lists int64, h *load.Histogram, mt *meter, err error) {
 	const fewest = 3
 	msg := appendRange(nil, prefix(keyPrefix))
 	h, mt = &load.Histogram{}, &meter{s: s}
@@ -122,7 +122,7 @@ func repeatList(c *lean.Conn, m lean.Method, s *system) (lists int64, h *load.Hi
 	}
 	for end := time.Now().Add(s.o.duration); time.Now().Before(end) || lists < fewest; lists++ {
 		begin := time.Now()
-		_, size, err := c.Drain(m, msg)
+		size, err := drain(m, msg)
 		if err != nil {
 			return 0, nil, nil, err
 		}

@@ -22,6 +22,8 @@ type options struct {
 	only                  *regexp.Regexp
 	profiles              string
 	results, label        string
+	scale                 float64
+	lean                  bool
 	quick, huge, keep     bool
 }
 
@@ -41,9 +43,11 @@ func main() {
 	flag.StringVar(&o.profiles, "pprof", "", "directory for a CPU profile of each server and work, taken in one more round")
 	flag.StringVar(&o.results, "results", "results", "directory for JSON and chart")
 	flag.StringVar(&o.label, "label", "peer", "name of the result files")
-	flag.BoolVar(&o.quick, "quick", false, "at most 5 minutes: short rounds, small data")
+	flag.BoolVar(&o.quick, "quick", false, "short rounds, small data")
 	flag.BoolVar(&o.huge, "huge", false, "also ten million keys and 100,000 leases: some 20 minutes more, 10 GB of disk")
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs")
+	flag.BoolVar(&o.lean, "lean", false, "do not repeat the works through clientv3")
+	flag.Float64Var(&o.scale, "scale", 0, "size of the stage 'kubernetes': 1 is 100,000 pods, 5000 nodes and turns of 100s (default 1, quick 0.05)")
 	flag.Parse()
 	var err error
 	if o.only, err = regexp.Compile(only); err != nil {
@@ -53,6 +57,9 @@ func main() {
 	if o.members != 1 && o.members != 3 {
 		fmt.Fprintln(os.Stderr, "-members: 1 or 3")
 		os.Exit(2)
+	}
+	if o.scale <= 0 {
+		o.scale = pick(o.quick, 0.05, 1)
 	}
 	if o.rounds == 0 {
 		o.rounds = pick(o.quick, 2, 5)
@@ -89,7 +96,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 			s.close()
 		}
 	}()
-	r := &report{LoadBefore: proc.LoadAverage(), Label: o.label, Begin: time.Now().UTC(), CPUs: runtime.NumCPU(), Rounds: o.rounds, Duration: o.duration.String(), Members: o.members, Conns: o.conns}
+	r := &report{LoadBefore: proc.LoadAverage(), Label: o.label, Begin: time.Now().UTC(), CPUs: runtime.NumCPU(), Rounds: o.rounds, Duration: o.duration.String(), Members: o.members, Conns: o.conns, Scale: o.scale}
 	fmt.Printf("Keelson and etcd on one machine of %d CPUs, in turns: %d rounds of %s each, clients on up to %d connections.\n", r.CPUs, o.rounds, o.duration, o.conns)
 	fmt.Printf("Load average of the machine before: %s.\n", r.LoadBefore)
 	fmt.Printf("CPU is that of all members per operation; the client is the load generator, which runs on the same CPUs.\n")
@@ -117,7 +124,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 // stage starts new clusters, fills them, and runs the selected works of a stage.
 func (o *options) stage(ctx context.Context, st stage, systems []*system, r *report) error {
 	var works []work
-	for _, w := range st.works {
+	for _, w := range pick(o.lean, st.works, withClientv3(st.works)) {
 		if o.only.MatchString(st.name + "/" + w.name) {
 			works = append(works, w)
 		}

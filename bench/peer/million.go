@@ -52,10 +52,10 @@ func bigStage(n int, name string) stage {
 		}
 	}
 	return stage{name: "keys-" + name, works: []work{
-		{name: "fill", per: "key", rounds: 1, run: fill, goals: []goal{{of: anonymous, bound: 1. / 3}}},
+		{name: "fill", per: "key", rounds: 1, oneClient: true, run: fill, goals: []goal{{of: anonymous, bound: 1. / 3}}},
 		{name: "list-limit-500", run: filled(listed(func(*system) rangeOf { return limited }, 500)), goals: []goal{{of: cpu, bound: 1. / 20}}},
-		{name: "restart", per: "restart", rounds: 3, run: filled(func(ctx context.Context, s *system) (turn, error) {
-			return s.killed(ctx, n)
+		{name: "restart", per: "restart", rounds: 3, oneClient: true, run: filled(func(ctx context.Context, s *system) (turn, error) {
+			return s.killed(ctx, keyPrefix, n)
 		}), goals: []goal{{of: restarted, bound: 1. / 8}, {of: anonymous, bound: 1. / 3}}},
 	}}
 }
@@ -64,7 +64,9 @@ func bigStage(n int, name string) stage {
 func (t turn) each(n float64) {
 	t[rate] *= n
 	for _, m := range []metric{cpu, client, written} {
-		t[m] /= n
+		if _, ok := t[m]; ok {
+			t[m] /= n
+		}
 	}
 }
 
@@ -85,7 +87,7 @@ func (s *system) diskUse() (float64, error) {
 
 // killed kills the members, starts them again and waits until they are healthy.
 // The CPU is that of the start.
-func (s *system) killed(ctx context.Context, n int) (turn, error) {
+func (s *system) killed(ctx context.Context, under string, n int) (turn, error) {
 	took, err := s.restart(ctx, syscall.SIGKILL)
 	if err != nil {
 		return nil, err
@@ -101,7 +103,7 @@ func (s *system) killed(ctx context.Context, n int) (turn, error) {
 	if err := s.memory(t); err != nil {
 		return nil, err
 	}
-	have, err := s.count(ctx, keyPrefix)
+	have, err := s.count(ctx, under)
 	if err == nil && have != int64(n) {
 		err = fmt.Errorf("%d keys after the restart, want %d", have, n)
 	}

@@ -7,6 +7,7 @@ import (
 
 // overviewRows are the works in the README's chart, with their titles.
 var overviewRows = []struct{ work, name string }{
+	{"kubernetes/running", "a large Kubernetes cluster"},
 	{"put-256/1000-clients", "write, 1000 clients"},
 	{"keys/get-linearizable-1000-clients", "linearizable read, 1000 clients"},
 	{"keys-1m/list-limit-500", "list 500 of a million keys"},

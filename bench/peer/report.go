@@ -25,6 +25,7 @@ type report struct {
 	Duration string    `json:"duration"`
 	Members  int       `json:"members"`
 	Conns    int       `json:"connections"`
+	Scale    float64   `json:"kubernetesScale"`
 	// LoadBefore is the load average of the machine before the run.
 	LoadBefore string       `json:"loadBefore"`
 	Works      []workResult `json:"works"`
@@ -162,7 +163,7 @@ func short(x float64) string {
 
 // printSummary prints one row per work, as Markdown.
 func (r *report) printSummary(out io.Writer) {
-	fmt.Fprintf(out, "\n| work | throughput | p50 | p99 | CPU per operation: ratio (spread), us | client us | anonymous MB | other |\n|---|---|---|---|---|---|---|---|\n")
+	fmt.Fprintf(out, "\n| work | throughput | p50 | p99 | CPU per operation: ratio (spread), us | client CPU: ratio, us | device: ratio, bytes | anonymous MB | other |\n|---|---|---|---|---|---|---|---|---|\n")
 	pair := func(w *workResult, m metric) string {
 		if len(w.Systems[0].values(m)) == 0 {
 			return ""
@@ -180,8 +181,8 @@ func (r *report) printSummary(out io.Writer) {
 				other += fmt.Sprintf("%s %s", m, pair(w, m))
 			}
 		}
-		fmt.Fprintf(out, "| %s | %s | %s | %s | %s (%s), %s | %s | %s | %s |\n", w.Name, w.ratioText(rate), w.ratioText(p50), w.ratioText(p99),
-			w.ratioText(cpu), w.spreadText(cpu), pair(w, cpu), pair(w, client), pair(w, anonymous), other)
+		fmt.Fprintf(out, "| %s | %s | %s | %s | %s (%s), %s | %s %s | %s %s | %s | %s |\n", w.Name, w.ratioText(rate), w.ratioText(p50), w.ratioText(p99),
+			w.ratioText(cpu), w.spreadText(cpu), pair(w, cpu), w.ratioText(client), pair(w, client), w.ratioText(written), pair(w, written), pair(w, anonymous), other)
 	}
 }
 

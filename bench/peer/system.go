@@ -31,6 +31,7 @@ type system struct {
 	turns   int   // number of turns so far, for unique names
 	oldRev  int64 // an old revision, from the fill of the stage
 
+	clientv3 bool // this turn uses clientv3 instead of the lean client
 	profiled bool // this turn is for a profile: the server must not be restarted
 }
 
@@ -177,15 +178,20 @@ func (s *system) fill(ctx context.Context, p string, n, size int) (turn, error) 
 
 // meter measures the members and the load generator during a turn.
 type meter struct {
-	s       *system
-	began   bool
-	members proc.Sample
-	own     time.Duration
-	begin   time.Time
-	elapsed time.Duration
+	s         *system
+	began     bool
+	members   proc.Sample
+	own       time.Duration
+	device    int64 // bytes that the block device wrote
+	hasDevice bool
+	begin     time.Time
+	elapsed   time.Duration
 }
 
 func (m *meter) edge() error {
+	if !m.began {
+		m.device, m.hasDevice = proc.DeviceWritten(m.s.dir)
+	}
 	var sum proc.Sample
 	for _, member := range m.s.cluster.Members {
 		u, err := member.Used()
@@ -199,8 +205,10 @@ func (m *meter) edge() error {
 		m.began, m.members, m.own, m.begin = true, sum, own, time.Now()
 		return nil
 	}
-	m.members = proc.Sample{CPU: sum.CPU - m.members.CPU, Written: sum.Written - m.members.Written}
+	m.members = proc.Sample{CPU: sum.CPU - m.members.CPU}
 	m.own, m.elapsed = own-m.own, time.Since(m.begin)
+	device, ok := proc.DeviceWritten(m.s.dir)
+	m.device, m.hasDevice = device-m.device, m.hasDevice && ok
 	return nil
 }
 
@@ -208,12 +216,24 @@ func (m *meter) edge() error {
 func (m *meter) turn(operations int64) (turn, error) {
 	n := float64(max(operations, 1))
 	t := turn{
-		rate:    float64(operations) / m.elapsed.Seconds(),
-		cpu:     load.Us(m.members.CPU) / n,
-		client:  load.Us(m.own) / n,
-		written: float64(m.members.Written) / n,
+		rate:   float64(operations) / m.elapsed.Seconds(),
+		cpu:    load.Us(m.members.CPU) / n,
+		client: load.Us(m.own) / n,
+	}
+	if m.hasDevice {
+		t[written] = float64(m.device) / n
 	}
 	return t, m.s.memory(t)
+}
+
+// totals is turn with the sums of CPU time and written bytes.
+func (m *meter) totals(operations int64) (turn, error) {
+	t, err := m.turn(operations)
+	t[cpuSeconds] = m.members.CPU.Seconds()
+	if m.hasDevice {
+		t[deviceMB] = load.MB(m.device)
+	}
+	return t, err
 }
 
 // memory adds the memory of the largest member.
@@ -238,7 +258,7 @@ func (t turn) latency(h *load.Histogram) {
 func (s *system) loaded(ctx context.Context, l *lean.Closed) (turn, error) {
 	m := &meter{s: s}
 	l.Edge = m.edge
-	res, err := l.Run(ctx)
+	res, err := s.run(ctx, l)
 	if err != nil {
 		return nil, err
 	}

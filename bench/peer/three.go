@@ -42,7 +42,7 @@ func threeStage(o *options) stage {
 			}},
 			all,
 			getWork(fmt.Sprintf("get-linearizable-all-members-%d-clients", n), n, keys, false),
-			{name: "fail-over", per: "kill of the leader", run: failOver},
+			{name: "fail-over", per: "kill of the leader", oneClient: true, run: failOver},
 		},
 	}
 }

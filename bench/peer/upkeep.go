@@ -17,7 +17,7 @@ const upkeepClients = 4
 func deleteStage(o *options) stage {
 	n := pick(o.quick, 10_000, 100_000)
 	return stage{name: "delete", works: []work{
-		{name: fmt.Sprintf("range-of-%d", n), per: "key", run: func(ctx context.Context, s *system) (turn, error) {
+		{name: fmt.Sprintf("range-of-%d", n), per: "key", oneClient: true, run: func(ctx context.Context, s *system) (turn, error) {
 			return s.deleteRange(ctx, n)
 		}},
 	}}
@@ -100,16 +100,15 @@ func upkeepStage(o *options) stage {
 
 // download fetches snapshots, at least one, for half the length of a turn.
 func (s *system) download(ctx context.Context, t turn) error {
-	c, err := lean.Dial(ctx, s.addrs()[0])
+	ctx, cancel := context.WithTimeout(ctx, stuckLimit)
+	defer cancel()
+	drain, err := s.drainer(ctx)
 	if err != nil {
 		return err
 	}
-	defer c.Close()
-	stop := context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)) })
-	defer stop()
 	begin, total, n := time.Now(), 0, 0
 	for n == 0 || time.Since(begin) < s.o.duration/2 {
-		_, size, err := c.Drain(snapshotMethod, nil)
+		size, err := drain(snapshotMethod, nil)
 		if err != nil {
 			return fmt.Errorf("snapshot: %w", err)
 		}

@@ -26,6 +26,7 @@ func watchStage(o *options) stage {
 		works: []work{
 			{name: "fan-out-1000-on-1-stream", per: "event", run: fanOut(1, 1, 1000), goals: fanGoals},
 			{name: "fan-out-1000-on-1000-streams", per: "event", run: fanOut(manyConns, 1000, 1), goals: fanGoals},
+			{name: "burst-300-puts-to-500-watchers", per: "event", run: burst(300, 500)},
 			{name: "latency-under-64-puts", per: "event", run: watchLatency(64), goals: []goal{{of: p99, bound: 1. / 2}}},
 			{name: fmt.Sprintf("idle-%d-on-100-streams", n), per: "watcher", rounds: 3, run: idleWatchers(100, n/100)},
 			{name: fmt.Sprintf("idle-%d-on-%d-streams", n, n), per: "watcher", rounds: 3, run: idleWatchers(n, 1)},
@@ -39,8 +40,14 @@ type watchers struct {
 	wg    sync.WaitGroup
 	errs  chan error // has space for one error of each connection
 
-	created atomic.Int64
-	all     chan struct{} // closed when all are created
+	// Instead of conns, through clientv3.
+	clients clients
+	mu      sync.Mutex
+	took    load.Histogram // guarded by mu
+
+	responses atomic.Int64 // with events
+	created   atomic.Int64
+	all       chan struct{} // closed when all are created
 
 	// For the events of one put. began is set before the put.
 	began     atomic.Int64 // ns since base
@@ -48,7 +55,7 @@ type watchers struct {
 	complete  chan struct{} // receives a value when missing becomes 0
 	base      time.Time
 	measuring atomic.Bool
-	byValue   bool // the time of the put is in the event's value; missing is not used
+	byValue   bool // the time of the put is in the event's value
 }
 
 // watchConn is the Handler of its connection's streams.
@@ -64,6 +71,9 @@ type watchConn struct {
 // created all of them.
 func (s *system) watch(ctx context.Context, conns, streams, each int, under string, byValue bool) (*watchers, error) {
 	w := &watchers{byValue: byValue, errs: make(chan error, conns), all: make(chan struct{}), complete: make(chan struct{}, 1), base: time.Now()}
+	if s.clientv3 {
+		return w, w.openClientv3(ctx, s.addrs(), conns, streams, each, under)
+	}
 	msg := appendWatch(nil, under, prefixEnd(under))
 	for i := range conns {
 		c, err := lean.Dial(ctx, s.addrs()[i%len(s.addrs())])
@@ -100,6 +110,8 @@ func (w *watchers) close() {
 	for _, c := range w.conns {
 		c.conn.Close()
 	}
+	w.clients.close()
+	w.clients = nil
 	w.wg.Wait()
 }
 
@@ -139,8 +151,17 @@ func (c *watchConn) Message(_ *lean.Stream, b []byte) {
 	if err != nil && c.broken == nil {
 		c.broken = err
 	}
-	if events > 0 && !c.of.byValue && c.of.missing.Add(-events) == 0 {
-		c.of.complete <- struct{}{}
+	c.of.arrived(events)
+}
+
+// arrived counts the events of one response.
+func (w *watchers) arrived(events int64) {
+	if events == 0 {
+		return
+	}
+	w.responses.Add(1)
+	if w.missing.Add(-events) == 0 {
+		w.complete <- struct{}{}
 	}
 }
 
@@ -175,6 +196,7 @@ func (c *watchConn) End(_ *lean.Stream, err error) {
 // events merges the latencies of all connections. Call it after close.
 func (w *watchers) events() *load.Histogram {
 	h := &load.Histogram{}
+	h.Merge(&w.took)
 	for _, c := range w.conns {
 		h.Merge(&c.took)
 	}
@@ -238,6 +260,41 @@ func (w *watchers) putInTurn(ctx context.Context, s *system, m *meter, events in
 	}
 }
 
+// burst measures watchers on one stream, and one client that puts without waiting for them. The turn
+// ends with the last event.
+func burst(puts, each int) func(ctx context.Context, s *system) (turn, error) {
+	return func(ctx context.Context, s *system) (turn, error) {
+		w, err := s.watch(ctx, 1, 1, each, watchPrefix, true)
+		if err != nil {
+			return nil, err
+		}
+		defer w.close()
+		w.missing.Store(int64(puts * each))
+		w.measuring.Store(true)
+		m, n := &meter{s: s}, 0
+		l := &lean.Closed{Addrs: s.addrs(), Conns: 1, Clients: 1}
+		l.Next = func(_ int, b []byte) (lean.Method, int, []byte, bool) {
+			n++
+			value := binary.LittleEndian.AppendUint64(nil, uint64(time.Since(w.base)))
+			return putMethod, 0, appendPut(b, appendKey(nil, watchPrefix, n), value, 0), n <= puts
+		}
+		l.Edge = func() error {
+			if m.began {
+				return errors.Join(w.wait(ctx, w.complete), m.edge())
+			}
+			return m.edge()
+		}
+		if _, err := s.run(ctx, l); err != nil {
+			return nil, err
+		}
+		w.close()
+		t, err := m.turn(int64(puts * each))
+		t.latency(w.events())
+		t[responses], t[seconds] = float64(w.responses.Load()), m.elapsed.Seconds()
+		return t, err
+	}
+}
+
 // watchLatency measures ten streams with one watcher each, which receive the puts of several
 // clients. The latency is the time from the start of a put to its event.
 func watchLatency(clients int) func(ctx context.Context, s *system) (turn, error) {
@@ -261,7 +318,7 @@ func watchLatency(clients int) func(ctx context.Context, s *system) (turn, error
 			w.measuring.Store(!m.began)
 			return m.edge()
 		}
-		res, err := l.Run(ctx)
+		res, err := s.run(ctx, l)
 		if err != nil {
 			return nil, err
 		}

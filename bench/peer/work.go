@@ -14,21 +14,27 @@ const (
 	client    metric = "client us/op"
 	anonymous metric = "anon MB"
 	resident  metric = "RSS MB"
-	written   metric = "disk B/op"
+	written   metric = "device B/op"
 
 	// Only some works have these.
-	failed     metric = "failed requests"
-	growth     metric = "RSS growth MB"
-	anonGrowth metric = "anon growth MB"
-	quietP50   metric = "quiet p50 ms"
-	quietP99   metric = "quiet p99 ms"
-	timesQuiet metric = "p99 / quiet p99"
-	seconds    metric = "seconds"
-	putP99     metric = "put p99 ms"
-	megabytes  metric = "MB/s"
-	restarted  metric = "restart s"
-	grantCPU   metric = "CPU us/grant"
-	disk       metric = "disk MB"
+	failed      metric = "failed requests"
+	growth      metric = "RSS growth MB"
+	anonGrowth  metric = "anon growth MB"
+	quietP50    metric = "quiet p50 ms"
+	quietP99    metric = "quiet p99 ms"
+	timesQuiet  metric = "p99 / quiet p99"
+	seconds     metric = "seconds"
+	putP99      metric = "put p99 ms"
+	megabytes   metric = "MB/s"
+	restarted   metric = "restart s"
+	grantCPU    metric = "CPU us/grant"
+	disk        metric = "disk MB"
+	responses   metric = "responses"
+	cpuSeconds  metric = "CPU s"
+	deviceMB    metric = "device MB"
+	updateP99   metric = "update p99 ms"
+	getP99      metric = "get p99 ms"
+	listSeconds metric = "list s"
 )
 
 // columns are the metrics in the table, in their order.
@@ -47,6 +53,9 @@ type work struct {
 	rounds int    // greatest number of rounds; 0: no limit
 	run    func(ctx context.Context, s *system) (turn, error)
 	goals  []goal
+	// oneClient means that the work is not repeated through clientv3: it uses that already, or the
+	// client does not matter.
+	oneClient bool
 }
 
 // goal is a limit for the ratio of Keelson's figure to etcd's, or for the figure itself.
@@ -66,7 +75,7 @@ type stage struct {
 
 // stages returns all stages for the given options.
 func stages(o *options) []stage {
-	var all []stage
+	all := []stage{kubernetesStage(o)}
 	all = append(all, keyStages(o)...)
 	all = append(all, listStage(o), watchStage(o), leaseStage(o), deleteStage(o), upkeepStage(o))
 	all = append(all, bigStages(o)...)

@@ -31,8 +31,8 @@ type Closed struct {
 	// Streams means that every client uses one stream for all requests. Each message has one
 	// answer.
 	Streams bool
-	// Edge, if not nil, is called at the start and at the end of the measured time, while the
-	// clients run.
+	// Edge, if not nil, is called at the start and at the end of the measured time. With a
+	// Length the clients run meanwhile.
 	Edge func() error
 }
 
@@ -98,6 +98,9 @@ func (l *Closed) Run(ctx context.Context) (*Result, error) {
 	defer stop()
 	var phase atomic.Int32
 	if l.Length == 0 {
+		if err := l.edge(); err != nil {
+			return nil, err
+		}
 		phase.Store(measured)
 	}
 	errs := make(chan error, len(lanes)) // the first broken lane ends the load
@@ -117,25 +120,25 @@ func (l *Closed) Run(ctx context.Context) (*Result, error) {
 	return total, err
 }
 
+func (l *Closed) edge() error {
+	if l.Edge == nil {
+		return nil
+	}
+	return l.Edge()
+}
+
 // time runs the phases of the load and waits for its lanes.
 func (l *Closed) time(ctx context.Context, phase *atomic.Int32, total *Result, wg *sync.WaitGroup, errs chan error, lanes []*lane) error {
-	edge := func() error {
-		if l.Edge == nil {
-			return nil
-		}
-		return l.Edge()
-	}
 	over := make(chan struct{})
 	go func() { wg.Wait(); close(over) }()
 	var err error
 	if l.Length == 0 {
-		err = edge()
 		begin := time.Now()
 		<-over
 		total.Elapsed = time.Since(begin)
 	} else {
 		if err = pause(ctx, l.WarmUp, errs); err == nil {
-			err = edge()
+			err = l.edge()
 		}
 		begin := time.Now()
 		phase.Store(measured)
@@ -146,7 +149,7 @@ func (l *Closed) time(ctx context.Context, phase *atomic.Int32, total *Result, w
 		total.Elapsed = time.Since(begin)
 	}
 	if err == nil {
-		err = edge()
+		err = l.edge()
 	}
 	for _, a := range lanes {
 		limit := time.Now().Add(drainLimit)

@@ -9,31 +9,25 @@ import (
 	"time"
 )
 
-// Sample has the CPU time, memory and writes of a process, or the sum of several processes.
+// Sample has the CPU time and the memory of a process, or the sum of several processes.
 type Sample struct {
 	CPU       time.Duration // user and system, since the start
 	Anonymous int64         // bytes of anonymous memory
 	Resident  int64         // bytes of resident memory, with mapped files
-	Written   int64         // bytes written to disks since the start
 }
 
 // Plus returns the sum of two samples.
 func (s Sample) Plus(o Sample) Sample {
-	return Sample{CPU: s.CPU + o.CPU, Anonymous: s.Anonymous + o.Anonymous, Resident: s.Resident + o.Resident, Written: s.Written + o.Written}
+	return Sample{CPU: s.CPU + o.CPU, Anonymous: s.Anonymous + o.Anonymous, Resident: s.Resident + o.Resident}
 }
 
-// Used returns the CPU time and the written bytes. These are cheap to read while a load runs.
+// Used returns the CPU time. It is cheap to read while a load runs.
 func (m *Member) Used() (Sample, error) {
 	cpu, err := cpuTime(m.Pid())
 	if err != nil {
 		return Sample{}, fmt.Errorf("%s: %w", m.Name, err)
 	}
-	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", m.Pid()))
-	if err != nil {
-		return Sample{}, fmt.Errorf("%s: %w", m.Name, err)
-	}
-	written, err := countOf(string(b), "write_bytes")
-	return Sample{CPU: cpu, Written: written}, err
+	return Sample{CPU: cpu}, nil
 }
 
 // Sample returns Used and the exact memory. It is slower: the kernel walks the page tables of the
