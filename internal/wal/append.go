@@ -195,8 +195,8 @@ func (w *WAL) flushLocked(sync bool) error {
 		w.left.Store(t.room - t.off)
 		t.seg.end.Store(t.off)
 		t.batchBytes += (int64(len(t.buf)) - t.batchBytes) / averagedBatches
-		if t.off > t.room/2 && t.batchBytes < fillBelowBytes {
-			w.spare.fill()
+		if from := min(t.room/2, fillFromBytes); t.off > from && t.batchBytes < fillBelowBytes {
+			w.spare.fill(float64(len(t.buf)) / float64(t.room-from))
 		}
 	}
 	if cap(t.buf) > keepBufferBytes {

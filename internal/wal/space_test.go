@@ -353,8 +353,9 @@ func TestSpareIsFilledAhead(t *testing.T) {
 	wantEntries(t, r.Entries, got)
 }
 
+// With small batches the zeros keep pace with the log: halfway through, half of the spare has them.
 func TestSpareIsFilledOnlyForSmallBatches(t *testing.T) {
-	for bytes, want := range map[int]bool{fillBelowBytes / 2: true, 2 * fillBelowBytes: false} {
+	for bytes, want := range map[int]int64{fillBelowBytes / 2: 4 * fillChunkBytes, 2 * fillBelowBytes: 0} {
 		opts := testOptions(newDisk(t))
 		opts.SegmentBytes = DefaultFirstBytes
 		opts.FirstBytes = DefaultFirstBytes
@@ -364,10 +365,13 @@ func TestSpareIsFilledOnlyForSmallBatches(t *testing.T) {
 			must(t, w.Append(nil, entriesOf(i, i, 1, bytes), true))
 		}
 		w.spare.state.Lock()
-		got := w.spare.state.filling
+		for w.spare.state.filling {
+			w.spare.state.changed.Wait()
+		}
+		got := w.spare.state.filled
 		w.spare.state.Unlock()
 		if got != want {
-			t.Errorf("batches of %d bytes: spare filled: %v, want %v", bytes, got, want)
+			t.Errorf("batches of %d bytes: %d bytes of zeros, want %d", bytes, got, want)
 		}
 	}
 }

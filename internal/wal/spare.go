@@ -2,6 +2,7 @@ package wal
 
 import (
 	"errors"
+	"math"
 	"strconv"
 	"sync"
 	"time"
@@ -17,9 +18,11 @@ const (
 	// fillChunkBytes is written and synced at once while a spare is filled. A
 	// sync of the log may have to wait for one chunk: 2 ms at 125 MB/s.
 	fillChunkBytes = 256 << 10
+	// fillFromBytes of a segment, or half of a small one, are written before the spare gets zeros.
+	fillFromBytes = 1 << 20
 	// fillBelowBytes is the average size of a batch below which spares are filled. The zeros cost
-	// as many bytes as the batch. They save a commit of the file system's journal, which is at
-	// least three blocks of 4 KiB.
+	// as many bytes as the batch. They save 12 KiB for each sync on ext4, and 4 KiB without a
+	// journal.
 	fillBelowBytes = 8 << 10
 	// averagedBatches is about how many of the last batches make that average.
 	averagedBatches = 64
@@ -47,21 +50,24 @@ type spare struct {
 
 	state struct {
 		sync.Mutex
-		changed sync.Cond // state.L; signalled at every change of phase
+		changed sync.Cond // state.L; signalled at every change of phase, and when filling ends
 		phase   phase
 		file    vfs.File // when ready
 		size    int64    // of the spare when ready, else of the segment before it
 		name    string   // when ready
 		err     error    // when failed
 		tried   time.Time
-		count   int // spares made, for the name
-		filling bool
+		count   int   // spares made, for the name
+		filling bool  // a fillIt is queued or being served
+		due     int64 // zeros are wanted up to here
+		filled  int64 // and written, or being written, up to here
 	}
 
 	// writing is held by take and while zeros are written. So zeros are never
 	// written to a file that the log uses, and a sync here cannot consume a
 	// write error that belongs to the log. Locked before state.
 	writing sync.Mutex
+	zeros   []byte // guarded by writing
 }
 
 type phase uint8
@@ -126,7 +132,7 @@ func (s *spare) makeNext() {
 	defer s.state.Unlock()
 	s.state.tried = s.opts.Clock.Now()
 	s.state.file, s.state.name, s.state.err = file, name, err
-	s.state.filling = false
+	s.state.filling, s.state.due, s.state.filled = false, 0, 0
 	s.state.phase = ready
 	if err != nil {
 		s.state.phase = failed
@@ -231,49 +237,64 @@ func (s *spare) retry() {
 	}
 }
 
-// fill starts filling the spare with zeros. Repeated calls are cheap.
-func (s *spare) fill() {
+// fill lets the zeros advance by a share of the spare. So they are written at the pace of the log, and
+// not in a burst that its syncs would wait for.
+func (s *spare) fill(share float64) {
 	if s.opts.NoSync {
 		return
 	}
 	s.state.Lock()
 	defer s.state.Unlock()
-	if s.state.phase == ready && !s.state.filling {
+	if s.state.phase != ready {
+		return
+	}
+	s.state.due = min(s.state.due+int64(math.Ceil(share*float64(s.state.size))), s.state.size)
+	if !s.state.filling && s.state.filled < s.state.due {
 		s.state.filling = true
 		s.requests <- fillIt
 	}
 }
 
-// fillReady writes zeros to the spare until it is full, taken or closed. After an
+// fillReady writes the zeros that are due, unless the spare is taken or closed. After an
 // error the file is deleted: after a failed sync its content is unknown.
 func (s *spare) fillReady() {
-	zeros := make([]byte, fillChunkBytes)
-	size, _ := s.ready()
-	for off := int64(0); off < size; off += fillChunkBytes {
+	for {
 		select {
 		case <-s.stop:
 			return
 		default:
 		}
-		if !s.fillChunk(zeros[:min(fillChunkBytes, size-off)], off) {
+		if !s.fillChunk() {
 			return
 		}
 	}
 }
 
-func (s *spare) fillChunk(zeros []byte, off int64) (more bool) {
+// nextChunk returns where the next zeros go. file is nil if none are due.
+func (s *spare) nextChunk() (file vfs.File, off, bytes int64) {
+	s.state.Lock()
+	defer s.state.Unlock()
+	if s.state.phase != ready || s.state.filled >= s.state.due {
+		s.state.filling = false
+		s.state.changed.Broadcast()
+		return nil, 0, 0
+	}
+	off = s.state.filled
+	s.state.filled = min(off+fillChunkBytes, s.state.size)
+	return s.state.file, off, s.state.filled - off
+}
+
+func (s *spare) fillChunk() (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
-	s.state.Lock()
-	file := s.state.file
-	if s.state.phase != ready || !s.state.filling {
-		file = nil
-	}
-	s.state.Unlock()
+	file, off, bytes := s.nextChunk()
 	if file == nil {
 		return false
 	}
-	_, err := file.WriteAt(zeros, off)
+	if s.zeros == nil {
+		s.zeros = make([]byte, fillChunkBytes)
+	}
+	_, err := file.WriteAt(s.zeros[:bytes], off)
 	if err == nil {
 		err = file.SyncData()
 	}
