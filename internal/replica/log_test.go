@@ -30,11 +30,13 @@ type memLog struct {
 	reads   int
 	stall   chan struct{} // if not nil, Append waits until it is closed
 	holds   chan struct{} // like stall, only for entries
+	stalled bool          // an Append has met stall
 }
 
 func (l *memLog) Append(hs *pb.HardState, ents []*pb.Entry, mustSync bool) error {
 	l.mu.Lock()
 	stall, holds := l.stall, l.holds
+	l.stalled = l.stalled || stall != nil
 	l.mu.Unlock()
 	if stall != nil {
 		<-stall

@@ -134,6 +134,10 @@ func TestStalledFollower(t *testing.T) {
 	stalled := c.others(l)[0]
 	answer := stalled.stallDisk()
 	propose(t, l.Replica, "stalls it")
+	c.tickUntil("its write to begin", func() (begun bool) {
+		stalled.log.set(func(l *memLog) { begun = l.stalled })
+		return begun
+	})
 	for range 15 { // longer than the election timeout, but with a leader
 		for _, n := range c.nodes {
 			n.clock.Advance(100 * time.Millisecond)
