@@ -22,9 +22,10 @@ ROW        ?=
 ONLY       ?=
 ALLOW      ?= 0
 ARGS       ?=
+SCALE      ?= 1
 PLATFORMS  ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-cluster bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
+.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-kubernetes bench-cluster bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-16s %s\n", $$1, $$2}'
@@ -113,9 +114,12 @@ bench: build ## one million keys: start-up time, memory, list and count cost, pu
 bench-big: build ## ten million keys and 20 GB of values: fill rate, memory, gets, lists, compaction, restart; needs 30 GB of disk
 	cd bench && $(GO) run ./big -bin ../bin/etcd
 
-bench-peer: build ## Keelson and etcd side by side, every kind of load, at most 25 minutes; QUICK=1: 5 minutes; ARGS='-only ^put -pprof DIR', docs/bench.md
+bench-peer: build ## Keelson and etcd side by side, every kind of load, with two clients; QUICK=1: the short form; ARGS='-only ^put -pprof DIR', docs/bench.md
 	@mkdir -p bin
 	cd bench && $(GO) build -o ../bin/bench-peer ./peer && ../bin/bench-peer -keelson ../bin/etcd $(if $(QUICK),-quick) $(ARGS)
+
+bench-kubernetes: ## the load of a large Kubernetes cluster on Keelson and on etcd, six turns of 100 s; SCALE=0.1: a tenth
+	$(MAKE) bench-peer ARGS="-only ^kubernetes/ -label kubernetes -scale $(SCALE) $(ARGS)"
 
 bench-cluster: build ## three members of Keelson and of etcd side by side, 3-4 minutes; QUICK=-quick for 40 s
 	cd bench && $(GO) run ./cluster -bin ../bin/etcd $(QUICK)
