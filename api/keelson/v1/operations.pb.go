@@ -1267,6 +1267,539 @@ func (x *ScrubNowResponse) GetMemberId() uint64 {
 	return 0
 }
 
+type AdmissionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmissionRequest) Reset() {
+	*x = AdmissionRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmissionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmissionRequest) ProtoMessage() {}
+
+func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmissionRequest.ProtoReflect.Descriptor instead.
+func (*AdmissionRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
+}
+
+type AdmissionResponse struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	MemberId   uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	MemberName string                 `protobuf:"bytes,2,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
+	// The flags --fair-queueing and --max-queue-time.
+	FairQueueing   bool  `protobuf:"varint,3,opt,name=fair_queueing,json=fairQueueing,proto3" json:"fair_queueing,omitempty"`
+	MaxQueueTimeMs int64 `protobuf:"varint,4,opt,name=max_queue_time_ms,json=maxQueueTimeMs,proto3" json:"max_queue_time_ms,omitempty"`
+	// seconds is the time that the figures of clients cover, up to a minute.
+	Seconds float64          `protobuf:"fixed64,5,opt,name=seconds,proto3" json:"seconds,omitempty"`
+	Lanes   []*AdmissionLane `protobuf:"bytes,6,rep,name=lanes,proto3" json:"lanes,omitempty"`
+	// clients have written, read many keys or were refused. They are sorted by refused, queued and
+	// cost_us, the highest first.
+	Clients []*AdmissionClient `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
+	// limits are the rules in force. limits_error is why the present --limits-file is not used.
+	Limits      []*Limit `protobuf:"bytes,8,rep,name=limits,proto3" json:"limits,omitempty"`
+	LimitsError string   `protobuf:"bytes,9,opt,name=limits_error,json=limitsError,proto3" json:"limits_error,omitempty"`
+	// memory_used is the live heap as a part of the memory limit, 0 without a limit.
+	MemoryUsed    float64 `protobuf:"fixed64,10,opt,name=memory_used,json=memoryUsed,proto3" json:"memory_used,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmissionResponse) Reset() {
+	*x = AdmissionResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmissionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmissionResponse) ProtoMessage() {}
+
+func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmissionResponse.ProtoReflect.Descriptor instead.
+func (*AdmissionResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *AdmissionResponse) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *AdmissionResponse) GetMemberName() string {
+	if x != nil {
+		return x.MemberName
+	}
+	return ""
+}
+
+func (x *AdmissionResponse) GetFairQueueing() bool {
+	if x != nil {
+		return x.FairQueueing
+	}
+	return false
+}
+
+func (x *AdmissionResponse) GetMaxQueueTimeMs() int64 {
+	if x != nil {
+		return x.MaxQueueTimeMs
+	}
+	return 0
+}
+
+func (x *AdmissionResponse) GetSeconds() float64 {
+	if x != nil {
+		return x.Seconds
+	}
+	return 0
+}
+
+func (x *AdmissionResponse) GetLanes() []*AdmissionLane {
+	if x != nil {
+		return x.Lanes
+	}
+	return nil
+}
+
+func (x *AdmissionResponse) GetClients() []*AdmissionClient {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+func (x *AdmissionResponse) GetLimits() []*Limit {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *AdmissionResponse) GetLimitsError() string {
+	if x != nil {
+		return x.LimitsError
+	}
+	return ""
+}
+
+func (x *AdmissionResponse) GetMemoryUsed() float64 {
+	if x != nil {
+		return x.MemoryUsed
+	}
+	return 0
+}
+
+type AdmissionLane struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is vital, normal or bulk.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// queued requests wait now. waited and refused count since the start of the member.
+	Queued        int64 `protobuf:"varint,2,opt,name=queued,proto3" json:"queued,omitempty"`
+	Waited        int64 `protobuf:"varint,3,opt,name=waited,proto3" json:"waited,omitempty"`
+	Refused       int64 `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmissionLane) Reset() {
+	*x = AdmissionLane{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmissionLane) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmissionLane) ProtoMessage() {}
+
+func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmissionLane.ProtoReflect.Descriptor instead.
+func (*AdmissionLane) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *AdmissionLane) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AdmissionLane) GetQueued() int64 {
+	if x != nil {
+		return x.Queued
+	}
+	return 0
+}
+
+func (x *AdmissionLane) GetWaited() int64 {
+	if x != nil {
+		return x.Waited
+	}
+	return 0
+}
+
+func (x *AdmissionLane) GetRefused() int64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+type AdmissionClient struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// name is that of Top.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// cost_us is the estimated time on a processor of what was started.
+	CostUs int64 `protobuf:"varint,2,opt,name=cost_us,json=costUs,proto3" json:"cost_us,omitempty"`
+	// queued requests wait now.
+	Queued int64 `protobuf:"varint,3,opt,name=queued,proto3" json:"queued,omitempty"`
+	// Percentiles of the time in the queue, rounded up to 100 us times a power of two. Each step of a
+	// large read counts.
+	WaitP50Us int64 `protobuf:"varint,4,opt,name=wait_p50_us,json=waitP50Us,proto3" json:"wait_p50_us,omitempty"`
+	WaitP99Us int64 `protobuf:"varint,5,opt,name=wait_p99_us,json=waitP99Us,proto3" json:"wait_p99_us,omitempty"`
+	Refused   int64 `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`
+	// refusals are the last eight, the newest first.
+	Refusals      []*Refusal `protobuf:"bytes,7,rep,name=refusals,proto3" json:"refusals,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AdmissionClient) Reset() {
+	*x = AdmissionClient{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AdmissionClient) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AdmissionClient) ProtoMessage() {}
+
+func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AdmissionClient.ProtoReflect.Descriptor instead.
+func (*AdmissionClient) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *AdmissionClient) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *AdmissionClient) GetCostUs() int64 {
+	if x != nil {
+		return x.CostUs
+	}
+	return 0
+}
+
+func (x *AdmissionClient) GetQueued() int64 {
+	if x != nil {
+		return x.Queued
+	}
+	return 0
+}
+
+func (x *AdmissionClient) GetWaitP50Us() int64 {
+	if x != nil {
+		return x.WaitP50Us
+	}
+	return 0
+}
+
+func (x *AdmissionClient) GetWaitP99Us() int64 {
+	if x != nil {
+		return x.WaitP99Us
+	}
+	return 0
+}
+
+func (x *AdmissionClient) GetRefused() int64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
+func (x *AdmissionClient) GetRefusals() []*Refusal {
+	if x != nil {
+		return x.Refusals
+	}
+	return nil
+}
+
+type Refusal struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	UnixMs int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	// request is the kind and the first key.
+	Request string `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
+	Lane    string `protobuf:"bytes,3,opt,name=lane,proto3" json:"lane,omitempty"`
+	// cost_us is 0 if the request did not reach a queue.
+	CostUs int64 `protobuf:"varint,4,opt,name=cost_us,json=costUs,proto3" json:"cost_us,omitempty"`
+	// reason is queue-full, timeout, limit or memory. text is that of the trailer keelson-reason.
+	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	Text          string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Refusal) Reset() {
+	*x = Refusal{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Refusal) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Refusal) ProtoMessage() {}
+
+func (x *Refusal) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
+func (*Refusal) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Refusal) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *Refusal) GetRequest() string {
+	if x != nil {
+		return x.Request
+	}
+	return ""
+}
+
+func (x *Refusal) GetLane() string {
+	if x != nil {
+		return x.Lane
+	}
+	return ""
+}
+
+func (x *Refusal) GetCostUs() int64 {
+	if x != nil {
+		return x.CostUs
+	}
+	return 0
+}
+
+func (x *Refusal) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *Refusal) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+// Limit is a rule of --limits-file. A limit of 0 is none.
+type Limit struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// match is like "user=batch-* prefix=/jobs/", or "all".
+	Match                 string `protobuf:"bytes,2,opt,name=match,proto3" json:"match,omitempty"`
+	RequestsPerSecond     int64  `protobuf:"varint,3,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
+	WrittenBytesPerSecond int64  `protobuf:"varint,4,opt,name=written_bytes_per_second,json=writtenBytesPerSecond,proto3" json:"written_bytes_per_second,omitempty"`
+	MaxWatchers           int64  `protobuf:"varint,5,opt,name=max_watchers,json=maxWatchers,proto3" json:"max_watchers,omitempty"`
+	Watchers              int64  `protobuf:"varint,6,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	MaxSizeBytes          int64  `protobuf:"varint,7,opt,name=max_size_bytes,json=maxSizeBytes,proto3" json:"max_size_bytes,omitempty"`
+	SizeBytes             int64  `protobuf:"varint,8,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
+	// priority is a lane, or empty.
+	Priority string `protobuf:"bytes,9,opt,name=priority,proto3" json:"priority,omitempty"`
+	// refused counts since a rule of this name is in force.
+	Refused       int64 `protobuf:"varint,10,opt,name=refused,proto3" json:"refused,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Limit) Reset() {
+	*x = Limit{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Limit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Limit) ProtoMessage() {}
+
+func (x *Limit) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Limit.ProtoReflect.Descriptor instead.
+func (*Limit) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Limit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Limit) GetMatch() string {
+	if x != nil {
+		return x.Match
+	}
+	return ""
+}
+
+func (x *Limit) GetRequestsPerSecond() int64 {
+	if x != nil {
+		return x.RequestsPerSecond
+	}
+	return 0
+}
+
+func (x *Limit) GetWrittenBytesPerSecond() int64 {
+	if x != nil {
+		return x.WrittenBytesPerSecond
+	}
+	return 0
+}
+
+func (x *Limit) GetMaxWatchers() int64 {
+	if x != nil {
+		return x.MaxWatchers
+	}
+	return 0
+}
+
+func (x *Limit) GetWatchers() int64 {
+	if x != nil {
+		return x.Watchers
+	}
+	return 0
+}
+
+func (x *Limit) GetMaxSizeBytes() int64 {
+	if x != nil {
+		return x.MaxSizeBytes
+	}
+	return 0
+}
+
+func (x *Limit) GetSizeBytes() int64 {
+	if x != nil {
+		return x.SizeBytes
+	}
+	return 0
+}
+
+func (x *Limit) GetPriority() string {
+	if x != nil {
+		return x.Priority
+	}
+	return ""
+}
+
+func (x *Limit) GetRefused() int64 {
+	if x != nil {
+		return x.Refused
+	}
+	return 0
+}
+
 type UsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// prefix of the keys that are counted; empty: all keys.
@@ -1291,7 +1824,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1303,7 +1836,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1316,7 +1849,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *UsageRequest) GetPrefix() []byte {
@@ -1393,7 +1926,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1405,7 +1938,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1418,7 +1951,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *UsageResponse) GetMemberId() uint64 {
@@ -1529,7 +2062,7 @@ type UsageGroup struct {
 
 func (x *UsageGroup) Reset() {
 	*x = UsageGroup{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1541,7 +2074,7 @@ func (x *UsageGroup) String() string {
 func (*UsageGroup) ProtoMessage() {}
 
 func (x *UsageGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1554,7 +2087,7 @@ func (x *UsageGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageGroup.ProtoReflect.Descriptor instead.
 func (*UsageGroup) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UsageGroup) GetName() string {
@@ -1616,7 +2149,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1628,7 +2161,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1641,7 +2174,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *TopRequest) GetLimit() int32 {
@@ -1673,7 +2206,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1685,7 +2218,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1698,7 +2231,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *TopResponse) GetMemberId() uint64 {
@@ -1804,7 +2337,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1816,7 +2349,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1829,7 +2362,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Work) GetName() string {
@@ -1975,7 +2508,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1987,7 +2520,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2000,7 +2533,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SlowRequest) GetLimit() int32 {
@@ -2022,7 +2555,7 @@ type SlowResponse struct {
 
 func (x *SlowResponse) Reset() {
 	*x = SlowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2034,7 +2567,7 @@ func (x *SlowResponse) String() string {
 func (*SlowResponse) ProtoMessage() {}
 
 func (x *SlowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2047,7 +2580,7 @@ func (x *SlowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowResponse.ProtoReflect.Descriptor instead.
 func (*SlowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SlowResponse) GetMemberId() uint64 {
@@ -2099,7 +2632,7 @@ type SlowCall struct {
 
 func (x *SlowCall) Reset() {
 	*x = SlowCall{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2111,7 +2644,7 @@ func (x *SlowCall) String() string {
 func (*SlowCall) ProtoMessage() {}
 
 func (x *SlowCall) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2124,7 +2657,7 @@ func (x *SlowCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCall.ProtoReflect.Descriptor instead.
 func (*SlowCall) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SlowCall) GetUnixMs() int64 {
@@ -2314,7 +2847,55 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\x06repair\x18\x05 \x01(\tR\x06repair\"\x11\n" +
 	"\x0fScrubNowRequest\"/\n" +
 	"\x10ScrubNowResponse\x12\x1b\n" +
-	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\xe3\x01\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\"\x12\n" +
+	"\x10AdmissionRequest\"\x92\x03\n" +
+	"\x11AdmissionResponse\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x1f\n" +
+	"\vmember_name\x18\x02 \x01(\tR\n" +
+	"memberName\x12#\n" +
+	"\rfair_queueing\x18\x03 \x01(\bR\ffairQueueing\x12)\n" +
+	"\x11max_queue_time_ms\x18\x04 \x01(\x03R\x0emaxQueueTimeMs\x12\x18\n" +
+	"\aseconds\x18\x05 \x01(\x01R\aseconds\x12/\n" +
+	"\x05lanes\x18\x06 \x03(\v2\x19.keelson.v1.AdmissionLaneR\x05lanes\x125\n" +
+	"\aclients\x18\a \x03(\v2\x1b.keelson.v1.AdmissionClientR\aclients\x12)\n" +
+	"\x06limits\x18\b \x03(\v2\x11.keelson.v1.LimitR\x06limits\x12!\n" +
+	"\flimits_error\x18\t \x01(\tR\vlimitsError\x12\x1f\n" +
+	"\vmemory_used\x18\n" +
+	" \x01(\x01R\n" +
+	"memoryUsed\"m\n" +
+	"\rAdmissionLane\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06queued\x18\x02 \x01(\x03R\x06queued\x12\x16\n" +
+	"\x06waited\x18\x03 \x01(\x03R\x06waited\x12\x18\n" +
+	"\arefused\x18\x04 \x01(\x03R\arefused\"\xe1\x01\n" +
+	"\x0fAdmissionClient\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\acost_us\x18\x02 \x01(\x03R\x06costUs\x12\x16\n" +
+	"\x06queued\x18\x03 \x01(\x03R\x06queued\x12\x1e\n" +
+	"\vwait_p50_us\x18\x04 \x01(\x03R\twaitP50Us\x12\x1e\n" +
+	"\vwait_p99_us\x18\x05 \x01(\x03R\twaitP99Us\x12\x18\n" +
+	"\arefused\x18\x06 \x01(\x03R\arefused\x12/\n" +
+	"\brefusals\x18\a \x03(\v2\x13.keelson.v1.RefusalR\brefusals\"\x95\x01\n" +
+	"\aRefusal\x12\x17\n" +
+	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12\x18\n" +
+	"\arequest\x18\x02 \x01(\tR\arequest\x12\x12\n" +
+	"\x04lane\x18\x03 \x01(\tR\x04lane\x12\x17\n" +
+	"\acost_us\x18\x04 \x01(\x03R\x06costUs\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x12\n" +
+	"\x04text\x18\x06 \x01(\tR\x04text\"\xd4\x02\n" +
+	"\x05Limit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05match\x18\x02 \x01(\tR\x05match\x12.\n" +
+	"\x13requests_per_second\x18\x03 \x01(\x03R\x11requestsPerSecond\x127\n" +
+	"\x18written_bytes_per_second\x18\x04 \x01(\x03R\x15writtenBytesPerSecond\x12!\n" +
+	"\fmax_watchers\x18\x05 \x01(\x03R\vmaxWatchers\x12\x1a\n" +
+	"\bwatchers\x18\x06 \x01(\x03R\bwatchers\x12$\n" +
+	"\x0emax_size_bytes\x18\a \x01(\x03R\fmaxSizeBytes\x12\x1d\n" +
+	"\n" +
+	"size_bytes\x18\b \x01(\x03R\tsizeBytes\x12\x1a\n" +
+	"\bpriority\x18\t \x01(\tR\bpriority\x12\x18\n" +
+	"\arefused\x18\n" +
+	" \x01(\x03R\arefused\"\xe3\x01\n" +
 	"\fUsageRequest\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x14\n" +
 	"\x05depth\x18\x02 \x01(\x05R\x05depth\x12\x1c\n" +
@@ -2410,7 +2991,7 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\xd0\x06\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\x9c\a\n" +
 	"\n" +
 	"Operations\x12_\n" +
 	"\x10EncryptionStatus\x12#.keelson.v1.EncryptionStatusRequest\x1a$.keelson.v1.EncryptionStatusResponse\"\x00\x12M\n" +
@@ -2422,7 +3003,8 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\tBackupNow\x12\x1c.keelson.v1.BackupNowRequest\x1a\x1d.keelson.v1.BackupNowResponse\"\x00\x12P\n" +
 	"\vBackupCheck\x12\x1e.keelson.v1.BackupCheckRequest\x1a\x1f.keelson.v1.BackupCheckResponse\"\x00\x12P\n" +
 	"\vScrubStatus\x12\x1e.keelson.v1.ScrubStatusRequest\x1a\x1f.keelson.v1.ScrubStatusResponse\"\x00\x12G\n" +
-	"\bScrubNow\x12\x1b.keelson.v1.ScrubNowRequest\x1a\x1c.keelson.v1.ScrubNowResponse\"\x00\x12>\n" +
+	"\bScrubNow\x12\x1b.keelson.v1.ScrubNowRequest\x1a\x1c.keelson.v1.ScrubNowResponse\"\x00\x12J\n" +
+	"\tAdmission\x12\x1c.keelson.v1.AdmissionRequest\x1a\x1d.keelson.v1.AdmissionResponse\"\x00\x12>\n" +
 	"\x05Usage\x12\x18.keelson.v1.UsageRequest\x1a\x19.keelson.v1.UsageResponse\"\x00\x128\n" +
 	"\x03Top\x12\x16.keelson.v1.TopRequest\x1a\x17.keelson.v1.TopResponse\"\x00\x12;\n" +
 	"\x04Slow\x12\x17.keelson.v1.SlowRequest\x1a\x18.keelson.v1.SlowResponse\"\x00B\"Z keelson/api/keelson/v1;keelsonv1b\x06proto3"
@@ -2440,7 +3022,7 @@ func file_api_keelson_v1_operations_proto_rawDescGZIP() []byte {
 }
 
 var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(EncryptionStatusResponse_State)(0), // 0: keelson.v1.EncryptionStatusResponse.State
 	(*EncryptionStatusRequest)(nil),     // 1: keelson.v1.EncryptionStatusRequest
@@ -2461,54 +3043,66 @@ var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(*Damage)(nil),                      // 16: keelson.v1.Damage
 	(*ScrubNowRequest)(nil),             // 17: keelson.v1.ScrubNowRequest
 	(*ScrubNowResponse)(nil),            // 18: keelson.v1.ScrubNowResponse
-	(*UsageRequest)(nil),                // 19: keelson.v1.UsageRequest
-	(*UsageResponse)(nil),               // 20: keelson.v1.UsageResponse
-	(*UsageGroup)(nil),                  // 21: keelson.v1.UsageGroup
-	(*TopRequest)(nil),                  // 22: keelson.v1.TopRequest
-	(*TopResponse)(nil),                 // 23: keelson.v1.TopResponse
-	(*Work)(nil),                        // 24: keelson.v1.Work
-	(*SlowRequest)(nil),                 // 25: keelson.v1.SlowRequest
-	(*SlowResponse)(nil),                // 26: keelson.v1.SlowResponse
-	(*SlowCall)(nil),                    // 27: keelson.v1.SlowCall
+	(*AdmissionRequest)(nil),            // 19: keelson.v1.AdmissionRequest
+	(*AdmissionResponse)(nil),           // 20: keelson.v1.AdmissionResponse
+	(*AdmissionLane)(nil),               // 21: keelson.v1.AdmissionLane
+	(*AdmissionClient)(nil),             // 22: keelson.v1.AdmissionClient
+	(*Refusal)(nil),                     // 23: keelson.v1.Refusal
+	(*Limit)(nil),                       // 24: keelson.v1.Limit
+	(*UsageRequest)(nil),                // 25: keelson.v1.UsageRequest
+	(*UsageResponse)(nil),               // 26: keelson.v1.UsageResponse
+	(*UsageGroup)(nil),                  // 27: keelson.v1.UsageGroup
+	(*TopRequest)(nil),                  // 28: keelson.v1.TopRequest
+	(*TopResponse)(nil),                 // 29: keelson.v1.TopResponse
+	(*Work)(nil),                        // 30: keelson.v1.Work
+	(*SlowRequest)(nil),                 // 31: keelson.v1.SlowRequest
+	(*SlowResponse)(nil),                // 32: keelson.v1.SlowResponse
+	(*SlowCall)(nil),                    // 33: keelson.v1.SlowCall
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	0,  // 0: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
 	9,  // 1: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
 	16, // 2: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
-	21, // 3: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
-	21, // 4: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
-	24, // 5: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
-	24, // 6: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
-	24, // 7: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
-	24, // 8: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
-	27, // 9: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	1,  // 10: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	3,  // 11: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	5,  // 12: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	7,  // 13: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	10, // 14: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	12, // 15: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	14, // 16: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	17, // 17: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	19, // 18: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	22, // 19: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	25, // 20: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	2,  // 21: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	4,  // 22: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	6,  // 23: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	8,  // 24: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	11, // 25: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	13, // 26: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	15, // 27: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	18, // 28: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	20, // 29: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	23, // 30: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	26, // 31: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	21, // [21:32] is the sub-list for method output_type
-	10, // [10:21] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	21, // 3: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
+	22, // 4: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
+	24, // 5: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
+	23, // 6: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
+	27, // 7: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
+	27, // 8: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
+	30, // 9: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
+	30, // 10: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
+	30, // 11: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
+	30, // 12: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
+	33, // 13: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
+	1,  // 14: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	3,  // 15: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	5,  // 16: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	7,  // 17: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	10, // 18: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	12, // 19: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	14, // 20: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	17, // 21: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	19, // 22: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	25, // 23: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	28, // 24: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	31, // 25: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	2,  // 26: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	4,  // 27: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	6,  // 28: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	8,  // 29: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	11, // 30: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	13, // 31: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	15, // 32: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	18, // 33: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	20, // 34: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	26, // 35: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	29, // 36: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	32, // 37: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	26, // [26:38] is the sub-list for method output_type
+	14, // [14:26] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_api_keelson_v1_operations_proto_init() }
@@ -2522,7 +3116,7 @@ func file_api_keelson_v1_operations_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_keelson_v1_operations_proto_rawDesc), len(file_api_keelson_v1_operations_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

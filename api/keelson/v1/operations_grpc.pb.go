@@ -29,6 +29,7 @@ const (
 	Operations_BackupCheck_FullMethodName      = "/keelson.v1.Operations/BackupCheck"
 	Operations_ScrubStatus_FullMethodName      = "/keelson.v1.Operations/ScrubStatus"
 	Operations_ScrubNow_FullMethodName         = "/keelson.v1.Operations/ScrubNow"
+	Operations_Admission_FullMethodName        = "/keelson.v1.Operations/Admission"
 	Operations_Usage_FullMethodName            = "/keelson.v1.Operations/Usage"
 	Operations_Top_FullMethodName              = "/keelson.v1.Operations/Top"
 	Operations_Slow_FullMethodName             = "/keelson.v1.Operations/Slow"
@@ -62,6 +63,8 @@ type OperationsClient interface {
 	ScrubStatus(ctx context.Context, in *ScrubStatusRequest, opts ...grpc.CallOption) (*ScrubStatusResponse, error)
 	// ScrubNow starts to read all files in the background, unless that is under way.
 	ScrubNow(ctx context.Context, in *ScrubNowRequest, opts ...grpc.CallOption) (*ScrubNowResponse, error)
+	// Admission says which clients wait or are refused, and which limits are in force.
+	Admission(ctx context.Context, in *AdmissionRequest, opts ...grpc.CallOption) (*AdmissionResponse, error)
 	// Usage says which keys fill the member. It reads no value, and also answers when the member is
 	// full or has no leader. Answers younger than 10 s may be sent again.
 	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageResponse, error)
@@ -159,6 +162,16 @@ func (c *operationsClient) ScrubNow(ctx context.Context, in *ScrubNowRequest, op
 	return out, nil
 }
 
+func (c *operationsClient) Admission(ctx context.Context, in *AdmissionRequest, opts ...grpc.CallOption) (*AdmissionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(AdmissionResponse)
+	err := c.cc.Invoke(ctx, Operations_Admission_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *operationsClient) Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(UsageResponse)
@@ -217,6 +230,8 @@ type OperationsServer interface {
 	ScrubStatus(context.Context, *ScrubStatusRequest) (*ScrubStatusResponse, error)
 	// ScrubNow starts to read all files in the background, unless that is under way.
 	ScrubNow(context.Context, *ScrubNowRequest) (*ScrubNowResponse, error)
+	// Admission says which clients wait or are refused, and which limits are in force.
+	Admission(context.Context, *AdmissionRequest) (*AdmissionResponse, error)
 	// Usage says which keys fill the member. It reads no value, and also answers when the member is
 	// full or has no leader. Answers younger than 10 s may be sent again.
 	Usage(context.Context, *UsageRequest) (*UsageResponse, error)
@@ -257,6 +272,9 @@ func (UnimplementedOperationsServer) ScrubStatus(context.Context, *ScrubStatusRe
 }
 func (UnimplementedOperationsServer) ScrubNow(context.Context, *ScrubNowRequest) (*ScrubNowResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ScrubNow not implemented")
+}
+func (UnimplementedOperationsServer) Admission(context.Context, *AdmissionRequest) (*AdmissionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Admission not implemented")
 }
 func (UnimplementedOperationsServer) Usage(context.Context, *UsageRequest) (*UsageResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Usage not implemented")
@@ -432,6 +450,24 @@ func _Operations_ScrubNow_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Operations_Admission_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(AdmissionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).Admission(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_Admission_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).Admission(ctx, req.(*AdmissionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Operations_Usage_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(UsageRequest)
 	if err := dec(in); err != nil {
@@ -524,6 +560,10 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ScrubNow",
 			Handler:    _Operations_ScrubNow_Handler,
+		},
+		{
+			MethodName: "Admission",
+			Handler:    _Operations_Admission_Handler,
 		},
 		{
 			MethodName: "Usage",
