@@ -21,6 +21,7 @@ testing/fakeclock testing/vfstest testing/golden
 testing/fakedisk
 wire config transport lifecycle encryption usage
 usage/report traffic
+admission
 wal revlog snap mvcc/keyindex dbfile obs tlsconf keyring traffic/report
 mvcc watch lease auth member alarm peer datadir timeline
 state replica peerapi

@@ -1,0 +1,289 @@
+package admission
+
+import (
+	"fmt"
+	"math"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// Config is the configuration of a Controller.
+type Config struct {
+	Fair         bool          // false: no ticket waits. Limits still hold
+	MaxQueueTime time.Duration // 0: no bound
+	Processors   int
+}
+
+// The gates of a member.
+const (
+	writes = iota
+	reads
+	bulkReads
+	gates
+)
+
+const (
+	// maxQueuedBytes of writes may wait. Beyond that, clients with at least an equal share of them
+	// are refused. Beyond twice that, all are.
+	maxQueuedBytes = 128 << 20
+	// The periods of the gates.
+	writePeriod = 500 * time.Millisecond
+	readPeriod  = 100 * time.Millisecond
+	// Parts of the memory limit at which bulk reads get one slot, and at which they may be refused.
+	memoryTight = 0.8
+	memoryFull  = 0.9
+)
+
+// Controller admits the requests of one member. Any goroutine may call its methods. None blocks.
+type Controller struct {
+	cfg   Config
+	rules atomic.Pointer[[]*Rule] // nil: there are none
+
+	mu      sync.Mutex
+	gates   [gates]gate
+	window  window
+	writers several[*flow]
+	users   several[*client]
+	memory  float64 // part of the limit that is in use
+
+	conns       map[net.Addr]*conn
+	clients     map[string]*client
+	swept       time.Time    // conns
+	counted     [2]time.Time // starts of client.counts
+	totals      [lanes]LaneTotals
+	notices     []Notice
+	limitsError string
+}
+
+// several knows whether different values were seen in the last idleAfter.
+type several[T comparable] struct {
+	yes     bool
+	last    T
+	changed time.Time
+}
+
+func (s *several[T]) see(v T, now time.Time) {
+	if v != s.last {
+		var none T
+		s.yes, s.last, s.changed = s.last != none, v, now
+	}
+}
+
+func (s *several[T]) tick(now time.Time) { s.yes = s.yes && now.Sub(s.changed) < idleAfter }
+
+// New returns a Controller without limits.
+func New(cfg Config, now time.Time) *Controller {
+	c := &Controller{cfg: cfg, conns: map[net.Addr]*conn{}, clients: map[string]*client{}, counted: [2]time.Time{now, now}}
+	c.window.size = minWindow
+	c.gates[writes].reserve = int64(minWindow)
+	slots := int64(max(cfg.Processors, 2))
+	c.gates[reads].window, c.gates[reads].reserve = slots, slots
+	c.SetMemory(0)
+	return c
+}
+
+// SetMemory sets which part of the memory limit is in use.
+func (c *Controller) SetMemory(part float64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.memory = part
+	g, slots := &c.gates[bulkReads], c.gates[reads].window/2
+	g.window, g.reserve = slots, slots
+	if part >= memoryTight {
+		g.window, g.reserve = 1, 0
+	}
+}
+
+// CheckMemory returns a *Refusal for a bulk read if the memory is nearly used up.
+func (c *Controller) CheckMemory(from Origin, r Request, now time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.Queues(from) || c.memory < memoryFull {
+		return nil
+	}
+	why := &Refusal{Memory, fmt.Sprintf("%.0f percent of the memory limit are in use", 100*c.memory)}
+	return c.refuseLocked(c.connLocked(from).client, Bulk, r.Describe(), 0, why, now)
+}
+
+// Queues reports whether requests of an origin need tickets.
+func (c *Controller) Queues(from Origin) bool { return c.cfg.Fair && from.Addr() != nil }
+
+// Write enters the ticket of a write. With start the caller starts it. An error is a *Refusal.
+// Otherwise it waits, or has left already. Applied or Leave must follow.
+func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t.state == left {
+		return false, nil
+	}
+	c.bindLocked(t, writes, from, now)
+	t.cost = writeCost + time.Duration(t.Bytes)*writeByteCost + t.conn.applying
+	t.weight = int64(t.cost)
+	c.writers.see(t.flow, now)
+	c.resizeLocked()
+	if g := t.gate; g.bytes >= 2*maxQueuedBytes || g.bytes >= maxQueuedBytes && t.conn.client.queuedBytes >= g.bytes/g.flows() {
+		return false, c.refuseTicketLocked(t, &Refusal{QueueFull, fmt.Sprintf("%d MiB of writes wait", g.bytes>>20)}, now)
+	}
+	return c.enterLocked(t, now), nil
+}
+
+// Read enters the ticket of a step of a read. With start the caller starts it. Otherwise it waits.
+// Leave must follow.
+func (c *Controller) Read(t *Ticket, from Origin, now time.Time) (start bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	at := reads
+	if t.Lane == Bulk {
+		at = bulkReads
+	}
+	c.bindLocked(t, at, from, now)
+	t.cost, t.weight = readCost+time.Duration(t.Keys)*readKeyCost+time.Duration(t.Bytes)*readByteCost, 1
+	return c.enterLocked(t, now)
+}
+
+func (c *Controller) bindLocked(t *Ticket, gate int, from Origin, now time.Time) {
+	cn := c.connLocked(from)
+	t.gate, t.conn, t.line, t.flow = &c.gates[gate], cn, &cn.lines[gate], &cn.client.flows[gate][t.Lane]
+	c.users.see(cn.client, now)
+}
+
+// resizeLocked sets the window of writes. A single flow gains nothing from waiting here.
+func (c *Controller) resizeLocked() {
+	c.gates[writes].window = math.MaxInt64
+	if c.writers.yes {
+		c.gates[writes].window = int64(c.window.size)
+	}
+}
+
+func (c *Controller) enterLocked(t *Ticket, now time.Time) (start bool) {
+	t.conn.tickets++
+	switch g := t.gate; {
+	case g.tickets == 0 && g.hasRoom():
+	case g.fitsReserve(t):
+		t.reserved = true
+	default:
+		t.state, t.since = waiting, now
+		g.push(t)
+		return false
+	}
+	c.startLocked(t, now)
+	return true
+}
+
+func (c *Controller) startLocked(t *Ticket, now time.Time) {
+	if t.gate == &c.gates[writes] && !t.reserved {
+		c.window.started(time.Duration(t.gate.weight()))
+	}
+	t.gate.start(t, now)
+	counts := &t.conn.client.counts[0]
+	counts.started++
+	counts.cost += t.cost
+}
+
+// Applied ends the ticket of a write that took so long to apply. Call Dispatch after the batch.
+func (c *Controller) Applied(t *Ticket, took time.Duration, now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t.state == running {
+		c.window.applied(t.since, now, c.writers.yes)
+		// One long time is mostly a pause of the goroutine, so it changes the mean only a little.
+		mean := &t.conn.applying
+		*mean += (min(took, 2**mean+writeCost) - *mean) / 8
+	}
+	t.leave()
+}
+
+// Leave ends a ticket in any state, also a second time. If it has not started, it never will. The
+// result is that of Dispatch.
+func (c *Controller) Leave(t *Ticket, now time.Time) (wrote bool) {
+	c.mu.Lock()
+	ran := t.state == running
+	t.leave()
+	if !ran {
+		c.mu.Unlock()
+		return false
+	}
+	return c.dispatchAndUnlock(now, nil, t.gate)
+}
+
+// Dispatch starts the writes that have room. It reports whether there were any.
+func (c *Controller) Dispatch(now time.Time) (wrote bool) {
+	c.mu.Lock()
+	return c.dispatchAndUnlock(now, nil, &c.gates[writes])
+}
+
+// LeaderChanged empties the window of writes, because they may be lost. The next Dispatch or Tick
+// fills it.
+func (c *Controller) LeaderChanged(now time.Time) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.gates[writes].nextPeriod(now)
+	c.gates[writes].nextPeriod(now)
+}
+
+// failure is a call of Request.Refuse that is due.
+type failure struct {
+	request Request
+	err     error
+}
+
+func (c *Controller) dispatchAndUnlock(now time.Time, failed []failure, at ...*gate) (wrote bool) {
+	c.resizeLocked()
+	for _, g := range at {
+		for g.tickets > 0 && g.hasRoom() {
+			t := g.pop()
+			c.waitedLocked(t, now)
+			c.startLocked(t, now)
+			if err := t.Request.Start(); err != nil {
+				t.leave()
+				failed = append(failed, failure{t.Request, err})
+			}
+			wrote = wrote || g == &c.gates[writes]
+		}
+	}
+	c.mu.Unlock()
+	for _, f := range failed {
+		f.request.Refuse(f.err)
+	}
+	return wrote
+}
+
+// Tick refuses what has waited too long and forgets idle clients. Call it about ten times a second.
+// The result is that of Dispatch.
+func (c *Controller) Tick(now time.Time) (wrote bool) {
+	c.mu.Lock()
+	c.writers.tick(now)
+	c.users.tick(now)
+	c.forgetLocked(now)
+	for i, period := range [gates]time.Duration{writePeriod, readPeriod, readPeriod} {
+		if g := &c.gates[i]; now.Sub(g.began) >= period {
+			g.nextPeriod(now)
+		}
+	}
+	failed := c.expireLocked(&c.gates[writes], nil, now)
+	if c.users.yes { // a single client would only send its reads again
+		failed = c.expireLocked(&c.gates[bulkReads], failed, now)
+	}
+	return c.dispatchAndUnlock(now, failed, &c.gates[writes], &c.gates[reads], &c.gates[bulkReads])
+}
+
+func (c *Controller) expireLocked(g *gate, failed []failure, now time.Time) []failure {
+	if c.cfg.MaxQueueTime <= 0 {
+		return failed
+	}
+	for _, t := range g.arrivedBy(now.Add(-c.cfg.MaxQueueTime)) {
+		if !t.Begun {
+			c.waitedLocked(t, now)
+			why := &Refusal{Timeout, fmt.Sprintf("waited %gs in the %v lane", c.cfg.MaxQueueTime.Seconds(), t.Lane)}
+			failed = append(failed, failure{t.Request, c.refuseTicketLocked(t, why, now)})
+		}
+	}
+	return failed
+}
+
+func (c *Controller) refuseTicketLocked(t *Ticket, why *Refusal, now time.Time) error {
+	t.leave()
+	return c.refuseLocked(t.conn.client, t.Lane, t.Request.Describe(), t.cost, why, now)
+}

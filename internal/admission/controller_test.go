@@ -1,0 +1,157 @@
+package admission
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+// request records what became of it.
+type request struct {
+	Ticket
+	started       bool
+	fail, refusal error
+}
+
+func (r *request) Start() error     { r.started = r.fail == nil; return r.fail }
+func (r *request) Refuse(err error) { r.refusal = err }
+func (r *request) Describe() string { return "Put k" }
+
+func newController() *Controller {
+	c := New(Config{Fair: true, MaxQueueTime: 5 * time.Second, Processors: 2}, epoch)
+	c.Tick(epoch)
+	return c
+}
+
+func (c *Controller) put(from Origin, bytes int) *request {
+	r := &request{}
+	r.Ticket = Ticket{Request: r, Lane: Normal, Bytes: bytes}
+	r.started, r.refusal = c.Write(&r.Ticket, from, epoch)
+	return r
+}
+
+func (c *Controller) list(from Origin, lane Lane, begun bool) *request {
+	r := &request{}
+	r.Ticket = Ticket{Request: r, Lane: lane, Begun: begun}
+	r.started = c.Read(&r.Ticket, from, epoch)
+	return r
+}
+
+// fill puts until one waits, and returns that and how many have started.
+func (c *Controller) fill(from Origin) (*request, int) {
+	for n := 0; ; n++ {
+		if r := c.put(from, 100); !r.started {
+			return r, n
+		}
+	}
+}
+
+func isRefusal(err error, want Reason) bool {
+	why, ok := errors.AsType[*Refusal](err)
+	return ok && why.Reason == want
+}
+
+func TestNoAllocationWithoutBacklog(t *testing.T) {
+	c, r, clients := newController(), &request{}, []Origin{connect(1), connect(2)}
+	if n := testing.AllocsPerRun(100, func() {
+		for _, from := range clients {
+			r.Ticket = Ticket{Request: r, Lane: c.LaneOf(from, nil, Normal), Bytes: 2 << 20}
+			if start, _ := c.Write(&r.Ticket, from, epoch); !start {
+				t.Fatal("it waits")
+			}
+			c.Applied(&r.Ticket, time.Microsecond, epoch)
+			c.Dispatch(epoch)
+		}
+	}); n > 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestLostWritesLeaveTheWindow(t *testing.T) {
+	for name, event := range map[string]func(*Controller){
+		"time":       func(c *Controller) { c.Tick(epoch.Add(writePeriod)); c.Tick(epoch.Add(2 * writePeriod)) },
+		"new leader": func(c *Controller) { c.LeaderChanged(epoch); c.Dispatch(epoch) },
+	} {
+		c, from := newController(), connect(1)
+		lost := c.put(from, 1)
+		gone, n := c.fill(from)
+		failing, last := c.put(from, 1), c.put(from, 1)
+		failing.fail = errors.New("stopped")
+		c.Leave(&gone.Ticket, epoch)
+		event(c)
+		if n+1 != maxRunning || gone.started || !errors.Is(failing.refusal, failing.fail) || !last.started {
+			t.Errorf("%s: %d started, then %v, %v, %v", name, n, gone.started, failing.refusal, last.started)
+		}
+		if c.Leave(&lost.Ticket, epoch); c.gates[writes].weight() != last.weight {
+			t.Errorf("%s: the window holds %d", name, c.gates[writes].weight())
+		}
+	}
+}
+
+func TestFullQueueRefusesItsCause(t *testing.T) {
+	c, greedy := newController(), connect(1)
+	c.fill(greedy)
+	c.put(greedy, maxQueuedBytes)
+	if a, b := c.put(greedy, 1), c.put(connect(2), 2<<20); !isRefusal(a.refusal, QueueFull) || b.refusal != nil {
+		t.Errorf("greedy: %v, other: %v", a.refusal, b.refusal)
+	}
+	c.put(greedy, 1)
+	first := c.Report(epoch).Clients[0]
+	if n := c.TakeNotices(); first.Name != "10.0.0.1" || first.Refused != 2 || first.Queued != 2 || len(n) != 1 {
+		t.Errorf("%v, log %v", first, n)
+	}
+}
+
+func TestSlowApplyingRaisesTheCost(t *testing.T) {
+	c, from := newController(), connect(1)
+	for i := range 100 {
+		r := c.put(from, 0)
+		if i == 1 && r.cost > 2*writeCost || i == 99 && r.cost < 900*time.Microsecond {
+			t.Errorf("write %d costs %v", i, r.cost)
+		}
+		c.Applied(&r.Ticket, time.Millisecond, epoch)
+	}
+}
+
+func TestReadSlots(t *testing.T) {
+	c, a := newController(), connect(1)
+	first, second, begun, late := c.list(a, Bulk, false), c.list(a, Bulk, false), c.list(a, Bulk, true), c.list(a, Bulk, false)
+	if !first.started || second.started || !c.list(a, Normal, false).started || !c.list(connect(2), Bulk, false).started {
+		t.Fatal("a bulk read must delay the next of its client, and no other")
+	}
+	if c.Leave(&first.Ticket, epoch); !second.started || begun.started {
+		t.Fatal("a slot must pass to one read")
+	}
+	if c.Tick(epoch.Add(5 * time.Second)); begun.refusal != nil || !isRefusal(late.refusal, Timeout) {
+		t.Errorf("begun: %v, not begun: %v", begun.refusal, late.refusal)
+	}
+	if c.Tick(epoch.Add(6 * time.Second)); !begun.started {
+		t.Error("a slot that is held for long still counts")
+	}
+}
+
+func TestMemory(t *testing.T) {
+	c := newController()
+	c.SetMemory(0.85)
+	if !c.list(connect(1), Bulk, false).started || c.list(connect(2), Bulk, false).started || c.CheckMemory(connect(1), &request{}, epoch) != nil {
+		t.Error("bulk reads must wait for each other")
+	}
+	if c.SetMemory(0.95); !isRefusal(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
+		t.Error("only bulk reads must be refused")
+	}
+}
+
+func TestClientsAreBoundedAndForgotten(t *testing.T) {
+	c := newController()
+	for host := range 3 * maxClients {
+		c.Leave(&c.put(connect(host), 1).Ticket, epoch)
+	}
+	if len(c.clients) != maxClients+sharedClients {
+		t.Errorf("%d clients", len(c.clients))
+	}
+	c.put(connect(1), 1) // stays in flight
+	c.Tick(epoch.Add(countPeriod))
+	if c.Tick(epoch.Add(2 * countPeriod)); len(c.clients) != 1 || len(c.conns) != 1 || c.writers.yes {
+		t.Errorf("%d clients and %d connections are left", len(c.clients), len(c.conns))
+	}
+}

@@ -1,0 +1,16 @@
+// Package admission decides which request runs next when there is a backlog, and which requests
+// exceed a limit of the operator. docs/fairness.md has the design.
+//
+//	queue.go       the order of waiting requests
+//	gate.go        what runs at once, and what waits
+//	window.go      how many writes may be in flight
+//	controller.go  the gates of a member, behind one lock
+//	clients.go     clients, connections and their counters
+//	limits.go      the rules of --limits-file; limitsfile.go parses them
+//	report.go      the answer of Operations.Admission, and metrics
+//
+// A request is either started or refused, never both. The writes of a connection start in the order
+// of their arrival. Without a backlog a request of a known connection allocates nothing.
+//
+// The package has no goroutine, clock or file. Callers pass the time and call Controller.Tick.
+package admission

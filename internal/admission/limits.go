@@ -1,0 +1,232 @@
+package admission
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/dustin/go-humanize"
+
+	"keelson/internal/traffic"
+	"keelson/internal/usage"
+)
+
+// Rule is one entry of the limits file. A limit of 0 is none.
+type Rule struct {
+	name              string
+	match             match
+	requests, written int64 // in a second
+	watchers, size    int64
+	lane              Lane
+	hasLane           bool
+
+	use *use // guarded by Controller.mu; passed on to the next rule of this name
+}
+
+type use struct {
+	requests, written       bucket
+	watchers, size, refused int64
+}
+
+// match says which requests a rule is for. A zero field matches all.
+type match struct {
+	user, cn *regexp.Regexp
+	address  netip.Prefix
+	prefix   string
+	text     string // for operators
+}
+
+func (m *match) fits(from Origin, key []byte) bool {
+	if !hasPrefix(key, m.prefix) || !fitsName(m.user, from.User) || !fitsName(m.cn, traffic.CommonName(from.Peer)) {
+		return false
+	}
+	tcp, ok := from.Addr().(*net.TCPAddr)
+	return !m.address.IsValid() || ok && m.address.Contains(tcp.AddrPort().Addr().Unmap().WithZone(""))
+}
+
+func fitsName(pattern *regexp.Regexp, name string) bool {
+	return pattern == nil || name != "" && pattern.MatchString(name)
+}
+
+func hasPrefix(key []byte, prefix string) bool {
+	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix
+}
+
+// bucket is a leaky bucket that holds one second of its rate. An empty one takes any amount, so a
+// request that is larger than the rate passes at times.
+type bucket struct {
+	level float64
+	at    time.Time
+}
+
+func (b *bucket) fits(n, rate int64, now time.Time) bool {
+	if rate == 0 {
+		b.level = 0
+	} else if now.After(b.at) {
+		b.level, b.at = max(b.level-now.Sub(b.at).Seconds()*float64(rate), 0), now
+	}
+	return n == 0 || b.level == 0 || b.level+float64(n) <= float64(rate)
+}
+
+// SetRules puts the result of ParseLimits in force. With an error the rules before stay.
+func (c *Controller) SetRules(rules []*Rule, err error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err != nil {
+		c.limitsError = usage.Text([]byte(err.Error()))
+		return
+	}
+	c.limitsError = ""
+	for _, old := range c.Rules() {
+		if i := slices.IndexFunc(rules, func(r *Rule) bool { return r.name == old.name }); i >= 0 {
+			if rules[i].use = old.use; rules[i].size == 0 || rules[i].match.prefix != old.match.prefix {
+				old.use.size = 0
+			}
+		}
+	}
+	c.rules.Store(&rules)
+}
+
+// Rules returns the rules in force. The slice is read-only.
+func (c *Controller) Rules() []*Rule {
+	if rules := c.rules.Load(); rules != nil {
+		return *rules
+	}
+	return nil
+}
+
+// SizedPrefix returns the prefix whose size the rule limits, if it does.
+func (r *Rule) SizedPrefix() (prefix []byte, ok bool) { return []byte(r.match.prefix), r.size > 0 }
+
+// SetSize sets the bytes that were counted below the prefix of a rule.
+func (c *Controller) SetSize(r *Rule, bytes int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.use.size = bytes
+}
+
+// ruleFor returns the first rule that matches, or nil. None matches the member itself.
+func (c *Controller) ruleFor(from Origin, key []byte) *Rule {
+	for _, r := range c.Rules() {
+		if from.Addr() != nil && r.match.fits(from, key) {
+			return r
+		}
+	}
+	return nil
+}
+
+// LaneOf returns the lane that a rule gives to a request for a key, or else usual.
+func (c *Controller) LaneOf(from Origin, key []byte, usual Lane) Lane {
+	if r := c.ruleFor(from, key); r != nil && r.hasLane {
+		return r.lane
+	}
+	return usual
+}
+
+// WriteLane returns the usual lane of a write. Kubernetes elects its leaders with the vital keys.
+func WriteLane(key []byte) Lane {
+	if hasPrefix(key, "/registry/leases/kube-system/") || hasPrefix(key, "/registry/masterleases/") {
+		return Vital
+	}
+	return Normal
+}
+
+// Describe returns the text for a request of a kind. It cuts a long key.
+func Describe(kind string, key []byte) string {
+	if len(key) == 0 {
+		return kind
+	}
+	return kind + " " + usage.Text(key[:min(len(key), 100)])
+}
+
+// Op is an operation of a request.
+type Op struct {
+	Key     []byte
+	Written int // bytes of key and value of a put
+}
+
+// charge is what one request takes from one rule.
+type charge struct {
+	rule           *Rule
+	key            []byte // the first
+	written, grown int64
+}
+
+// Charge counts a request for the rules that match its operations. If it exceeds one, it counts for
+// none, and the error is a *Refusal. stored returns the bytes of a key and its value, 0 if there is
+// none. It is called without the lock.
+func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key []byte) int, now time.Time) error {
+	charges := make([]charge, 0, 4)
+	for _, op := range ops {
+		r := c.ruleFor(from, op.Key)
+		if r == nil {
+			continue
+		}
+		i := slices.IndexFunc(charges, func(ch charge) bool { return ch.rule == r })
+		if i < 0 {
+			i, charges = len(charges), append(charges, charge{rule: r, key: op.Key})
+		}
+		charges[i].written += int64(op.Written)
+		if r.size > 0 && op.Written > 0 {
+			charges[i].grown += int64(max(op.Written-stored(op.Key), 0))
+		}
+	}
+	if len(charges) == 0 {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, ch := range charges {
+		if limit := ch.exceeds(now); limit != "" {
+			return c.limitedLocked(from, ch.rule, Describe(kind, ch.key), limit, now)
+		}
+	}
+	for _, ch := range charges {
+		u := ch.rule.use
+		u.requests.level++
+		u.written.level += float64(ch.written)
+		u.size += ch.grown
+	}
+	return nil
+}
+
+// exceeds returns the limit that has no room for the charge, or "".
+func (ch charge) exceeds(now time.Time) string {
+	switch r := ch.rule; {
+	case ch.grown > 0 && r.use.size+ch.grown > r.size:
+		return "size of " + humanize.Bytes(uint64(r.size))
+	case !r.use.requests.fits(1, r.requests, now):
+		return fmt.Sprintf("%d requests/s", r.requests)
+	case !r.use.written.fits(ch.written, r.written, now):
+		return humanize.Bytes(uint64(r.written)) + "/s written"
+	}
+	return ""
+}
+
+// Watch counts a new watcher. Call release once when it ends; it is nil if no rule counts the
+// watcher. An error is a *Refusal.
+func (c *Controller) Watch(from Origin, key []byte, now time.Time) (release func(), err error) {
+	r := c.ruleFor(from, key)
+	if r == nil || r.watchers == 0 {
+		return nil, nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.use.watchers >= r.watchers {
+		return nil, c.limitedLocked(from, r, Describe("Watch", key), fmt.Sprintf("%d watchers", r.watchers), now)
+	}
+	r.use.watchers++
+	return func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		r.use.watchers--
+	}, nil
+}
+
+func (c *Controller) limitedLocked(from Origin, r *Rule, request, limit string, now time.Time) error {
+	r.use.refused++
+	return c.refuseLocked(c.connLocked(from).client, r.lane, request, 0, &Refusal{Limit, fmt.Sprintf("limit %+q: %s", r.name, limit)}, now)
+}

@@ -1,0 +1,100 @@
+package admission
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/credentials"
+)
+
+func TestMistakesNameTheLine(t *testing.T) {
+	const rule = "limits:\n- name: a\n"
+	for text, want := range map[string]string{
+		"":                                     "empty",
+		"limit: []":                            "line 1: limit: expected 'limits'",
+		rule:                                   "line 2: each rule needs 'match'",
+		rule + "\tsize: 1":                     "line ",
+		rule + "  name: b":                     "line 3: name: given twice",
+		rule + "  requests: 500":               "line 3: requests: expected an amount above 0, such as 500/s",
+		rule + "  written: 0/s":                "line 3: written",
+		rule + "  priority: high":              "line 3: priority",
+		rule + "  match:\n    usr: b":          "line 4: usr: expected user",
+		rule + "  match: {prefix: [a, b]}":     "line 3: prefix: expected one text",
+		rule + "  match: {address: 10.0.0/33}": "line 3: address",
+		rule + "  match: {}\n  size: 1GB":      "line 2: 'size' needs a prefix",
+		rule + "  match: {}\n- name: a":        "line 4: each rule needs a name of its own",
+	} {
+		if _, err := ParseLimits([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %s", text, err, want)
+		}
+	}
+}
+
+func TestFirstMatchCounts(t *testing.T) {
+	c := newController()
+	c.SetRules(ParseLimits([]byte(`limits:
+- {name: user, match: {user: "b.-*", prefix: /jobs/}}
+- {name: cn, match: {cn: "*"}}
+- {name: net, match: {address: 10.0.1.0/24}}
+- {name: rest, match: {}, priority: bulk}`)))
+	certified := connect(1)
+	certified.Peer.AuthInfo = credentials.TLSInfo{State: tls.ConnectionState{PeerCertificates: []*x509.Certificate{{Subject: pkix.Name{CommonName: "x"}}}}}
+	for i, k := range []struct {
+		from      Origin
+		key, want string
+	}{
+		{Origin{connect(256).Peer, "b.-1"}, "/jobs/1", "user"},
+		{Origin{connect(256).Peer, "b.-1"}, "/job", "net"},
+		{Origin{connect(1).Peer, "bx-1"}, "/jobs/1", "rest"},
+		{certified, "", "cn"},
+	} {
+		if got := c.ruleFor(k.from, []byte(k.key)).name; got != k.want {
+			t.Errorf("case %d: %s, want %s", i, got, k.want)
+		}
+	}
+	if c.LaneOf(connect(1), nil, Vital) != Bulk || c.LaneOf(certified, nil, Vital) != Vital || c.ruleFor(Origin{}, nil) != nil {
+		t.Error("only a priority changes the lane, and no rule is for the member itself")
+	}
+}
+
+func TestCharge(t *testing.T) {
+	file := []byte(`limits:
+- {name: r, match: {prefix: r}, requests: 2/s}
+- {name: w, match: {prefix: w}, written: 100B/s}
+- {name: s, match: {prefix: s}, size: 100B}`)
+	c := newController()
+	for i, step := range []struct {
+		ms, bytes  int
+		keys, want string
+	}{
+		{0, 0, "r r r", "nil"},
+		{0, 200, "r s", `limit "s": size of 100 B`}, // does not count for r
+		{0, 0, "r", "nil"},
+		{0, 0, "r", `limit "r": 2 requests/s`},
+		{500, 0, "r", "nil"},
+		{500, 0, "x r", "requests/s"},
+		{500, 300, "w", "nil"},
+		{2000, 1, "w", "100 B/s written"},
+		{2000, 0, "w", "nil"},
+		{3000, 1, "w", "nil"},
+		{3000, 110, "s", "nil"},
+		{3000, 11, "s", "size"},
+		{3000, 10, "s", "nil"},
+	} {
+		c.SetRules(ParseLimits(file)) // keeps what was used
+		c.SetRules(ParseLimits(nil))  // keeps the rules
+		var ops []Op
+		for key := range strings.FieldsSeq(step.keys) {
+			ops = append(ops, Op{[]byte(key), step.bytes})
+		}
+		err := c.Charge(connect(1), "Txn", ops, func([]byte) int { return 10 }, epoch.Add(time.Duration(step.ms)*time.Millisecond))
+		if !strings.Contains(fmt.Sprint(err), step.want) {
+			t.Errorf("step %d: %v, want %s", i, err, step.want)
+		}
+	}
+}

@@ -1,0 +1,156 @@
+package admission
+
+import (
+	"container/heap"
+	"container/list"
+	"time"
+)
+
+// Lane is the priority of a request.
+type Lane uint8
+
+// The lanes, the most important first.
+const (
+	Vital Lane = iota
+	Normal
+	Bulk
+	lanes
+)
+
+func (l Lane) String() string { return [lanes]string{"vital", "normal", "bulk"}[l] }
+
+// stride is the inverse of a lane's share. The shares are 45 %, 45 % and 10 % if all have a backlog.
+func (l Lane) stride() time.Duration { return [lanes]time.Duration{2, 2, 9}[l] }
+
+// queue orders tickets by start-time fair queueing, first among lanes, then among the clients of a
+// lane. Each has a virtual time, which advances by the cost that it is served. The earliest is next.
+// One that was idle starts at the time of the last one served, so it cannot save up.
+type queue struct {
+	now   time.Duration // virtual, among lanes
+	lanes [lanes]struct {
+		start   time.Duration // virtual, among lanes
+		now     time.Duration // virtual, among its flows
+		flows   flowHeap
+		tickets int
+	}
+	tickets, bytes int
+}
+
+// flow is one client in one lane of a gate.
+type flow struct {
+	start   time.Duration // virtual
+	index   int           // in the heap, while it has lines
+	lines   list.List     // of *line: those whose first ticket is of this flow. They take turns
+	running int64         // weight of its tickets that have started and not left
+}
+
+// line has the waiting tickets of one connection at one gate, in the order of their arrival.
+type line struct {
+	tickets list.List
+	place   *list.Element // in flow.lines
+}
+
+func (l *line) first() *Ticket { return l.tickets.Front().Value.(*Ticket) }
+
+func (q *queue) push(t *Ticket) {
+	t.place = t.line.tickets.PushBack(t)
+	q.count(t, 1)
+	if t.line.tickets.Len() == 1 {
+		q.schedule(t)
+	}
+}
+
+func (q *queue) count(t *Ticket, n int) {
+	q.tickets += n
+	q.bytes += n * t.Bytes
+	q.lanes[t.Lane].tickets += n
+	t.conn.client.queued += n
+	t.conn.client.queuedBytes += n * t.Bytes
+}
+
+// schedule adds the line of t, which is its first ticket, to the flow of t.
+func (q *queue) schedule(t *Ticket) {
+	f, lane := t.flow, &q.lanes[t.Lane]
+	t.line.place = f.lines.PushBack(t.line)
+	if f.lines.Len() == 1 {
+		lane.start, f.start = max(lane.start, q.now), max(f.start, lane.now)
+		heap.Push(&lane.flows, f)
+	}
+}
+
+func (q *queue) remove(t *Ticket) {
+	wasFirst := t.line.first() == t
+	t.line.tickets.Remove(t.place)
+	q.count(t, -1)
+	if !wasFirst {
+		return
+	}
+	if t.flow.lines.Remove(t.line.place); t.flow.lines.Len() == 0 {
+		heap.Remove(&q.lanes[t.Lane].flows, t.flow.index)
+	}
+	if t.line.tickets.Len() > 0 {
+		q.schedule(t.line.first())
+	}
+}
+
+// pop removes the next ticket. The queue must not be empty.
+func (q *queue) pop() *Ticket {
+	next := lanes
+	for l := range lanes {
+		if len(q.lanes[l].flows) > 0 && (next == lanes || q.lanes[l].start < q.lanes[next].start) {
+			next = l
+		}
+	}
+	lane := &q.lanes[next]
+	f := lane.flows[0]
+	t := f.lines.Front().Value.(*line).first()
+	q.now, lane.now = lane.start, f.start
+	lane.start += t.cost * next.stride()
+	f.start += t.cost
+	heap.Fix(&lane.flows, 0)
+	q.remove(t)
+	return t
+}
+
+// flows returns how many flows wait.
+func (q *queue) flows() int {
+	return len(q.lanes[Vital].flows) + len(q.lanes[Normal].flows) + len(q.lanes[Bulk].flows)
+}
+
+// arrivedBy returns the tickets that have waited since a time or longer.
+func (q *queue) arrivedBy(at time.Time) (old []*Ticket) {
+	for l := range lanes {
+		for _, f := range q.lanes[l].flows {
+			for ln := f.lines.Front(); ln != nil; ln = ln.Next() {
+				for e := ln.Value.(*line).tickets.Front(); e != nil && !e.Value.(*Ticket).since.After(at); e = e.Next() {
+					old = append(old, e.Value.(*Ticket))
+				}
+			}
+		}
+	}
+	return old
+}
+
+// flowHeap implements heap.Interface. The earliest flow is first.
+type flowHeap []*flow
+
+func (h flowHeap) Len() int           { return len(h) }
+func (h flowHeap) Less(i, j int) bool { return h[i].start < h[j].start }
+
+func (h flowHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *flowHeap) Push(x any) {
+	f := x.(*flow)
+	f.index = len(*h)
+	*h = append(*h, f)
+}
+
+func (h *flowHeap) Pop() any {
+	last := len(*h) - 1
+	f := (*h)[last]
+	(*h)[last], *h = nil, (*h)[:last]
+	return f
+}
