@@ -14,6 +14,7 @@ type Config struct {
 	Fair         bool          // false: no ticket waits. Limits still hold
 	MaxQueueTime time.Duration // 0: no bound
 	Processors   int
+	HideKeys     bool // refusals are reported without their keys
 }
 
 // The gates of a member.

@@ -95,9 +95,11 @@ func TestFullQueueRefusesItsCause(t *testing.T) {
 	if a, b := c.put(greedy, 1), c.put(connect(2), 2<<20); !isRefusal(a.refusal, QueueFull) || b.refusal != nil {
 		t.Errorf("greedy: %v, other: %v", a.refusal, b.refusal)
 	}
+	c.cfg.HideKeys = true
 	c.put(greedy, 1)
 	first := c.Report(epoch).Clients[0]
-	if n := c.TakeNotices(); first.Name != "10.0.0.1" || first.Refused != 2 || first.Queued != 2 || len(n) != 1 {
+	if n := c.TakeNotices(); first.Name != "10.0.0.1" || first.Refused != 2 || first.Queued != 2 || len(n) != 1 ||
+		first.Refusals[0].Request != "Put" || first.Refusals[1].Request != "Put k" {
 		t.Errorf("%v, log %v", first, n)
 	}
 }

@@ -33,7 +33,7 @@ func (n *Node) buildGRPC() {
 		KV: s, Async: s, Lease: s.Leases, Watch: watches{n.member.hub, s}, Cluster: s.Cluster, Maintenance: maintenance, Versions: s.Versions, Operations: operations{n.member.Conversion, n.member.Backups, n.member.Scrub, s, who}, Auth: s.Users,
 		Info: s, Quota: s.Space, Health: s.Health, Observer: observer, MaxTxnOps: int(n.cfg.Limits.MaxTxnOps),
 		Slow: rpc.SlowLog{Logger: n.out.Logger, Clock: n.out.Clock, Limit: n.cfg.Warn.UnaryRequest, HideKeys: !n.cfg.LogKeys},
-		User: who.user,
+		User: s.User, LimitWatch: s.LimitWatch,
 	}
 	c := transport.Config{
 		Clock: n.out.Clock, Logger: n.out.Logger,
@@ -81,6 +81,7 @@ type scrubbing interface {
 
 type keys interface {
 	RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error)
+	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)
 	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
 }
 

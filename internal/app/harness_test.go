@@ -51,7 +51,7 @@ func openLogged(fs vfs.FS, sizes Sizes, logger *zap.Logger, adjust func(*config.
 	}
 	return StartMember(context.Background(), &cfg, Outside{
 		FS: fs, Clock: clock.Real{}, Logger: logger, Sizes: sizes,
-		Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
+		Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{Clock: clock.Real{}}),
 		Rand:    rand.New(rand.NewPCG(1, 2)),
 		LockDB:  noEtcd,
 		Getenv:  keyIn,

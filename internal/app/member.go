@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"path"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/autobackup"
 	"keelson/internal/backup"
@@ -59,6 +61,9 @@ type Outside struct {
 	// Getenv and RunProgram are for the sources of --encryption-key. May be nil without them.
 	Getenv     func(name string) string
 	RunProgram func(ctx context.Context, program string) ([]byte, error)
+	// MemoryLimit is that of the process in bytes, 0 for none. With one, LiveHeap is needed.
+	MemoryLimit int64
+	LiveHeap    func() uint64
 	// BackupStore is where backups go instead of --backup-url. May be nil.
 	BackupStore backup.Store
 	// WrapTransport wraps the transport of raft messages, for the simulation. May be nil.
@@ -144,6 +149,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m.runBackups(ctx)
 	m.runScrub(ctx)
 	m.runUsageMetrics(ctx)
+	m.runAdmission(ctx)
 	m.background.Go(func() { m.traffic.Run(ctx) })
 	m.defragAtStart()
 	if r.plan.Joining {
@@ -211,7 +217,9 @@ func (m *Member) build() (err error) {
 			NoSync: m.cfg.Storage.UnsafeNoFsync, LeaveFree: transfer.DefaultLeaveFree,
 			SegmentBytes: m.out.Sizes.RevlogSegmentBytes, TailBytes: m.out.Sizes.RevlogTailBytes,
 		},
-		HashBytes: hashedBytes(m.cfg),
+		HashBytes:   hashedBytes(m.cfg),
+		Admission:   admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime, Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys},
+		AnswerBytes: min(m.out.MemoryLimit/4, server.DefaultAnswerBytes),
 	})
 	m.replica, err = m.newReplica()
 	if err != nil {

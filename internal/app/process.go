@@ -208,6 +208,7 @@ func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 		Lookup: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV, Args: sys.Args, GitSHA: sys.Build.GitSHA,
 		LockDB: dbfile.Lock, Notify: sys.Notify, Getenv: getenv(sys.Environ), RunProgram: sys.RunProgram,
+		MemoryLimit: memoryLimit(sys.ReadFile), LiveHeap: liveHeap,
 	}
 }
 

@@ -4,10 +4,8 @@ import (
 	"context"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/grpc/credentials"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/caller"
 	"keelson/internal/errs"
 	"keelson/internal/replica"
 	"keelson/internal/traffic"
@@ -62,17 +60,6 @@ func (a activity) accounts() func() transport.Account {
 		return nil
 	}
 	return func() transport.Account { return a.m.traffic.Open() }
-}
-
-// user returns the name of a client: that of its login, or the common name of its certificate.
-func (a activity) user(c caller.Client) string {
-	if name := a.m.Server.User(c); name != "" || c.Peer() == nil {
-		return name
-	}
-	if info, ok := c.Peer().AuthInfo.(credentials.TLSInfo); ok && len(info.State.PeerCertificates) > 0 {
-		return info.State.PeerCertificates[0].Subject.CommonName
-	}
-	return ""
 }
 
 // timedLog reports the writes of the raft log to the meter, which explains slow requests with them.

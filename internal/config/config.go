@@ -33,6 +33,7 @@ type Config struct {
 	Gates      Gates
 	Encryption Encryption
 	Backup     Backup
+	Admission  Admission
 	Scrub      Scrub
 	// UsageMetrics counts keys for metrics.
 	UsageMetrics bool
@@ -73,6 +74,13 @@ type Backup struct {
 	Keep        int           // older bases
 	Recipients  string        // file with age public keys
 	Plaintext   bool          // allows S3 without Recipients
+}
+
+// Admission has the settings of queues and limits.
+type Admission struct {
+	Fair         bool
+	MaxQueueTime time.Duration
+	LimitsFile   string
 }
 
 // Scrub has the settings of the search for damage on disk.
@@ -359,6 +367,7 @@ func Default() Config {
 		Scrub:        Scrub{Interval: 7 * 24 * time.Hour, SelfRepair: true, Digests: 10 * time.Second},
 		UsageMetrics: true,
 		LogKeys:      true,
+		Admission:    Admission{Fair: true, MaxQueueTime: 5 * time.Second},
 		Limits: Limits{
 			MaxRequestBytes:      1536 << 10,
 			MaxTxnOps:            128,

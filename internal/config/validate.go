@@ -25,7 +25,7 @@ func (p *parser) validate() error {
 	checks := []func() error{
 		p.checkURLs, c.checkBootstrapFlags, c.checkDiscovery, c.Raft.check,
 		p.checkAdvertise, c.checkCompaction, c.checkTracing, p.checkGates,
-		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles, c.Encryption.check, c.Backup.check, c.Scrub.check,
+		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles, c.Encryption.check, c.Backup.check, c.Scrub.check, c.Admission.check,
 	}
 	for _, check := range checks {
 		if err := check(); err != nil {
@@ -62,6 +62,13 @@ func (b Backup) check() error {
 		if _, err := cron.ParseStandard(b.Schedule); err != nil {
 			return fmt.Errorf("--backup-schedule %q: %w", b.Schedule, err)
 		}
+	}
+	return nil
+}
+
+func (a Admission) check() error {
+	if a.MaxQueueTime < 0 {
+		return fmt.Errorf("--max-queue-time must not be below 0, it is %v", a.MaxQueueTime)
 	}
 	return nil
 }

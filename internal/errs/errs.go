@@ -203,3 +203,10 @@ func All() []*Error {
 		ErrRawDeadline,
 	}
 }
+
+// Refusals of package admission. Clients retry ErrOverloaded by themselves, so it is only for reads.
+// Its text is not etcd's, which clientv3 maps to ResourceExhausted.
+var (
+	ErrOverLimit  = &Error{ResourceExhausted, ErrRequestTooManyRequests.Text}
+	ErrOverloaded = &Error{Unavailable, ErrRequestTooManyRequests.Text + ", try again"}
+)

@@ -43,20 +43,29 @@ const (
 	madeAtOnce   = 1 << 20
 )
 
+// Sorted reports whether the order of the range is not that of the index.
+func (o *RangeOptions) Sorted() bool { return o.SortTarget != TargetKey || o.SortOrder == SortDescend }
+
+// MostKeys returns how many keys a range returns at the present revision and without its filters.
+// It costs O(log n).
+func (r *reader) MostKeys(o RangeOptions) int64 {
+	if o.CountOnly {
+		return 0
+	}
+	n := r.count(o.KeyRange, r.rev)
+	if o.Limit > 0 {
+		n = min(n, o.Limit)
+	}
+	return n
+}
+
 // Holds returns about how many bytes the Listing of a range takes until it is read. It costs
 // O(log n).
 func (r *reader) Holds(o RangeOptions) int64 {
 	const placeBytes, madeBytes = 8, 128 // of a location, and of an element without a value
-	sorted := o.SortTarget != TargetKey || o.SortOrder == SortDescend
-	n := r.count(o.KeyRange, r.rev)
+	n, sorted := r.MostKeys(o), o.Sorted()
 	if !sorted {
 		n = min(n, listedAtOnce)
-	}
-	switch {
-	case o.CountOnly:
-		return 0
-	case o.Limit > 0:
-		n = min(n, o.Limit)
 	}
 	switch {
 	case !o.KeysOnly:

@@ -48,6 +48,9 @@ func (r *Replica) Submit() {
 	}
 }
 
+// Wake is Submit for a goroutine that may hold any lock, or applies entries.
+func (r *Replica) Wake() { r.inbox.signal() }
+
 // processInbox is one pass. The raft lock is held. On the log goroutine onLog is true, and the
 // result is what that goroutine has to apply after releasing the lock.
 func (r *Replica) processInbox(onLog bool) (own *pb.Message) {

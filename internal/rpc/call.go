@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/caller"
 	"keelson/internal/traffic"
@@ -225,6 +227,9 @@ func (x *call) Answer(msg []byte, large *wire.Frame, err error) {
 // Lane implements caller.Completion.
 func (x *call) Lane() caller.Lane { return &x.hot.lane }
 
+// reasonTrailer says why package admission has refused a call.
+const reasonTrailer = "keelson-reason"
+
 // answer ends the call. With l the response is sent by the next Flush. Work that grows with the
 // response is done before l is locked, because all asynchronous calls share l.
 func (x *call) answer(l *lane, msg []byte, large *wire.Frame, err error) {
@@ -241,6 +246,9 @@ func (x *call) answer(l *lane, msg []byte, large *wire.Frame, err error) {
 	x.keepSlow(measured, took, 0)
 	x.kept = nil
 	if err != nil {
+		if why, ok := errors.AsType[*admission.Refusal](err); ok {
+			x.SetTrailer(metadata.Pairs(reasonTrailer, why.Text))
+		}
 		st := toStatus(err)
 		err = st.Err()
 		o.Handled(st.Code(), x.started)

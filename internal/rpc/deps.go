@@ -43,6 +43,9 @@ type Deps struct {
 	// connection whose transport.Account is a *traffic.Conn.
 	User      func(caller.Client) string
 	MaxTxnOps int // operations in one list of a transaction
+	// LimitWatch counts a new watcher for the limits, or returns the reason to refuse it. If release
+	// is not nil it is called when the watcher ends. Neither blocks. nil: there are no limits.
+	LimitWatch func(c caller.Client, key []byte) (release func(), reason string)
 }
 
 // Async serves hot requests without a goroutine for each. Its methods do not block and do not keep
@@ -154,6 +157,7 @@ type Operations interface {
 	BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error)
 	ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error)
 	ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error)
+	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)
 	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
 	Top(context.Context, *keelsonv1.TopRequest) (*keelsonv1.TopResponse, error)
 	Slow(context.Context, *keelsonv1.SlowRequest) (*keelsonv1.SlowResponse, error)

@@ -27,6 +27,8 @@ type gate struct {
 	observer Observer
 	tracer   Tracer // nil: no spans
 	user     func(caller.Client) string
+
+	limitWatch func(caller.Client, []byte) (func(), string) // see Deps
 }
 
 // trace starts the span of a call. ctx is only called if there are spans, because creating a

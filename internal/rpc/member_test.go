@@ -254,6 +254,10 @@ func (m *fakeMember) ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest)
 	return &keelsonv1.ScrubStatusResponse{}, m.called("ScrubStatus")
 }
 
+func (m *fakeMember) Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error) {
+	return &keelsonv1.AdmissionResponse{}, m.called("Admission")
+}
+
 func (m *fakeMember) ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error) {
 	return &keelsonv1.ScrubNowResponse{}, m.called("ScrubNow")
 }

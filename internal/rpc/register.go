@@ -19,7 +19,7 @@ func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOve
 // Register adds all services to t, whose codec must be a Codec. hs reports whether the member
 // serves. Its owner updates it.
 func Register(t *transport.Server, d Deps, hs *health.Server) {
-	g := &gate{info: d.Info, health: d.Health, observer: orDiscard(d.Observer), tracer: d.Tracer, user: d.User}
+	g := &gate{info: d.Info, health: d.Health, observer: orDiscard(d.Observer), tracer: d.Tracer, user: d.User, limitWatch: d.LimitWatch}
 	hot := newHotMethods(g, d)
 	t.OnBatchEnd(d.Async.Submit)
 
@@ -73,6 +73,7 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	unary(s, "BackupCheck", d.Operations.BackupCheck)
 	unary(s, "ScrubStatus", d.Operations.ScrubStatus)
 	unary(s, "ScrubNow", d.Operations.ScrubNow)
+	unary(s, "Admission", d.Operations.Admission)
 	unary(s, "Usage", d.Operations.Usage)
 	unary(s, "Top", d.Operations.Top)
 	unary(s, "Slow", d.Operations.Slow)

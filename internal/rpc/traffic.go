@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"net"
 	"path"
 	"time"
 
@@ -23,15 +22,8 @@ func (g *gate) account(a transport.Account, c caller.Client) *traffic.Conn {
 	if conn.IsKnown() {
 		return conn
 	}
-	client := c.Peer().Addr.String()
-	if host, _, err := net.SplitHostPort(client); err == nil {
-		client = host
-	}
-	if user := g.user(c); user != "" {
-		client = user + "@" + client
-	}
 	agent, _ := c.Metadata("user-agent")
-	conn.Identify(usage.Text([]byte(client)), usage.Text([]byte(agent)))
+	conn.Identify(traffic.ClientName(g.user(c), c.Peer()), usage.Text([]byte(agent)))
 	return conn
 }
 

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"keelson/internal/caller"
 	"keelson/internal/errs"
 	"keelson/internal/traffic"
 	"keelson/internal/transport"
@@ -74,6 +75,7 @@ type watchCall struct {
 	unregister   func() // from Health.Register; nil: the client does not require a leader
 	over         bool
 	watchers     int // that the client knows of
+	limited      limitedWatchers
 }
 
 // backlogBytes is the limit for requests that wait because the client does not read the responses.
@@ -153,16 +155,13 @@ func (f *watchCall) create(r watch.CreateRequest) {
 	if r.StartRev >= 0 {
 		reason, ok = f.service.watch.RefusalNow(f.call, r.KeyRange)
 	}
-	switch {
-	case !ok:
-		r.Key, r.End = bytes.Clone(r.Key), bytes.Clone(r.End)
-		f.asking = true
-		go f.createAsync(f.call.Context(), r)
-	case reason != "":
-		f.stream.Refuse(reason)
-	default:
-		f.stream.Create(r)
+	if ok {
+		f.createOrRefuse(f.call, r, reason)
+		return
 	}
+	r.Key, r.End = bytes.Clone(r.Key), bytes.Clone(r.End)
+	f.asking = true
+	go f.createAsync(f.call.Context(), r)
 }
 
 // createAsync is create for a client whose login is not applied here yet. It ends with the stream
@@ -170,11 +169,7 @@ func (f *watchCall) create(r watch.CreateRequest) {
 func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
 	reason := f.service.watch.Refusal(ctx, r.KeyRange)
 	f.mu.Lock()
-	if reason != "" {
-		f.stream.Refuse(reason)
-	} else {
-		f.stream.Create(r)
-	}
+	f.createOrRefuse(caller.FromContext(ctx), r, reason)
 	f.asking = false
 	f.mu.Unlock()
 	if err := f.catchUpRequests(); err != nil {
@@ -206,11 +201,12 @@ func (f *watchCall) catchUpRequests() error {
 	return nil
 }
 
-// watches counts a watcher that was created, or else canceled.
-func (f *watchCall) watches(created bool) {
+// watches counts a watcher that was created or canceled. With both it was refused.
+func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.over {
+	f.limited.answer(id, created, canceled)
+	if f.over || created == canceled {
 		return
 	}
 	delta := -1
@@ -239,6 +235,7 @@ func (f *watchCall) Done(err error) {
 	f.mu.Lock()
 	f.over, f.backlog = true, nil
 	f.account.Watchers(-f.watchers)
+	f.limited.releaseAll()
 	unregister := f.unregister
 	f.mu.Unlock()
 	if unregister != nil {

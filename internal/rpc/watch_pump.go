@@ -161,6 +161,9 @@ func (p *pumpRun) serve(s *watch.Stream) {
 
 // send queues one response. Errors are ignored: the stream has ended, and its Done is called.
 func (p *pumpRun) send(f *watchCall, r *watch.Response) {
+	if r.Created || r.Canceled { // before the client knows of it
+		f.watches(r.WatchID, r.Created, r.Canceled)
+	}
 	msg := wire.WatchResponse{
 		Header:          p.header,
 		WatchID:         r.WatchID,
@@ -191,9 +194,6 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 	}
 	p.method.Sent()
 	p.events += len(r.Events)
-	if r.Created != r.Canceled { // with both it was refused
-		f.watches(r.Created)
-	}
 	if len(r.Events) == 0 { // rare
 		p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)
 	}

@@ -15,8 +15,9 @@ import (
 // answered is a Completion that does not allocate. It is also the Lane of all calls.
 type answered struct {
 	caller.Client
-	all sync.WaitGroup
-	err error
+	all  sync.WaitGroup
+	err  error
+	from *peer.Peer
 }
 
 func (c *answered) Answer(_ []byte, _ *wire.Frame, err error) {
@@ -32,7 +33,7 @@ func (c *answered) AnswerFrom(src RangeSource) {
 func (c *answered) Keep([]byte)      {}
 func (c *answered) Lane() Lane       { return c }
 func (c *answered) Flush()           {}
-func (c *answered) Peer() *peer.Peer { return nil }
+func (c *answered) Peer() *peer.Peer { return c.from }
 
 // TestPutAllocations limits what a put allocates from PutAsync over raft, a log on a simulated
 // disk, and the machine to the response.
@@ -44,7 +45,7 @@ func TestPutAllocations(t *testing.T) {
 		reqs = append(reqs, putRequest(t, &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/pods/%08d", i), Value: make([]byte, 256)}))
 	}
 	next := 0
-	var c answered
+	c := answered{from: peerAt(1)}
 	puts := func(n int) func() {
 		return func() {
 			c.all.Add(n)

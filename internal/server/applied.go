@@ -65,6 +65,7 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 		s.cfg.Hub.Compacted(compacted)
 	}
 	s.reads.AppliedTo(base.Index(index))
+	s.wakeIf(s.Queues.Dispatch(from))
 	s.answerAll()
 	s.answerUnread()
 	s.batchApplied(start, len(ents))
@@ -137,6 +138,7 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 		return 0
 	}
 	if res.Unread != nil && res.Err == nil && !full {
+		s.ticketApplied(s.waiters.find(res.ID), at)
 		s.unread = append(s.unread, unread{res.ID, at, s.header(res.Revision), res.Unread})
 		return 0
 	}
@@ -144,6 +146,7 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 	if w == nil {
 		return 0
 	}
+	s.ticketApplied(w, at)
 	out := outcome{err: res.Err, at: at}
 	from := len(s.encoded)
 	if out.err == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/caller"
 	"keelson/internal/lifecycle"
@@ -88,7 +89,7 @@ func (s *Server) proposeAsync(kind wire.Kind, body []byte, c Completion) (id uin
 	who, err := s.proposerNow(kind, body, c)
 	if err == nil {
 		id = s.ids.next()
-		_, err = s.enqueue(id, who, addressOf(c.Peer()), 0, kind, body, c, start)
+		_, err = s.enqueue(id, who, admission.Origin{Peer: c.Peer(), User: who.Name()}, 0, kind, body, c, start)
 	}
 	if err != nil {
 		s.took(kind, start, s.cfg.Clock.Now(), err)
@@ -172,8 +173,11 @@ func (l *lanes) flush() {
 
 // ReadNow reads a range without waiting, if it is small and no round of read index is needed.
 // So a connection's reader can call it. The answer is appended to dst, or is a frame if it is
-// larger than that. Otherwise ok is false and nothing has happened.
+// larger than that. Otherwise ok is false, and the range has only been counted for the limits.
 func (s *Server) ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg []byte, large *wire.Frame, ok bool, err error) {
+	if err := s.limitRange(c, r); err != nil {
+		return dst, nil, true, err
+	}
 	if !r.Serializable && !s.linearNow() {
 		return dst, nil, false, nil
 	}
@@ -205,6 +209,9 @@ func (s *Server) ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg
 
 // TxnNow is ReadNow for a transaction of nothing but ranges.
 func (s *Server) TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []byte, ok bool, err error) {
+	if err := s.limitReadTxn(c, r); err != nil {
+		return dst, true, err
+	}
 	if !state.IsSerializable(r) && !s.linearNow() || len(r.Compare) > smallTxn || len(r.Success) > smallTxn || len(r.Failure) > smallTxn {
 		return dst, false, nil
 	}
@@ -262,7 +269,7 @@ func (s *Server) RangeAsync(r *wire.RangeRequest, c Completion) (id uint64, ok b
 		return 0, true, err
 	}
 	c.Keep(kept)
-	w := &waiter{id: s.ids.next(), to: c, from: addressOf(c.Peer()), kind: wire.KindRange, start: s.cfg.Clock.Now(), read: rd}
+	w := &waiter{id: s.ids.next(), to: c, from: admission.Origin{Peer: c.Peer(), User: who.Name()}, kind: wire.KindRange, start: s.cfg.Clock.Now(), read: rd}
 	id = w.id
 	s.waiters.put(w)
 	s.reads.JoinAsync(id)

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"golang.org/x/sync/semaphore"
-	"google.golang.org/grpc/peer"
 
 	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
@@ -32,6 +31,8 @@ type clientPart struct {
 }
 
 const (
+	// DefaultAnswerBytes is the total if Config.AnswerBytes is 0.
+	DefaultAnswerBytes = 1 << 30
 	// clientShare: one client may hold this part of the total, 128 MiB by default. littleShare: a
 	// small amount is this part of that, 4 MiB.
 	clientShare = 8
@@ -42,7 +43,7 @@ const (
 
 func newUnreadAnswers(total int64) *unreadAnswers {
 	if total <= 0 {
-		total = 1 << 30
+		total = DefaultAnswerBytes
 	}
 	client := max(total/clientShare, 1)
 	return &unreadAnswers{total: total, client: client, little: client / littleShare, by: map[net.Addr]*clientPart{}}
@@ -103,16 +104,9 @@ func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
 	}
 }
 
-// clientOf identifies the client of a call by its connection: the address of a connection is a
-// pointer that no other one has.
-func clientOf(ctx context.Context) net.Addr {
-	p, _ := peer.FromContext(ctx)
-	return addressOf(p)
-}
-
-func addressOf(p *peer.Peer) net.Addr {
-	if p == nil {
-		return nil
-	}
-	return p.Addr
+// holdMuch reports whether all responses together hold more than a small amount.
+func (u *unreadAnswers) holdMuch() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.all > u.little
 }

@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/base"
 	"keelson/internal/catchup"
@@ -95,6 +96,7 @@ type Config struct {
 	// PriorityRequests accepts revokes of leases longer than other requests when the member lags
 	// behind.
 	PriorityRequests bool
+	Admission        admission.Config
 	// See compactor.Config.
 	CompactionBatch int
 	CompactionPause time.Duration

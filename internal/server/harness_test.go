@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/admission"
 	"keelson/internal/alarm"
 	"keelson/internal/auth"
 	"keelson/internal/base"
@@ -149,6 +150,7 @@ func buildFixture(t *testing.T, p plan) *fixture {
 		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Start: clk.Now(), Version: "3.7.1", StorageVersion: "3.7.0",
 		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20, AnswerBytes: 1 << 20,
 		SnapshotCount: 1000, SnapshotBytes: 1 << 30, CatchUpEntries: 10, SlowApply: time.Second,
+		Admission: admission.Config{Fair: true, MaxQueueTime: 5 * time.Second},
 	}
 	if p.adjust != nil {
 		p.adjust(&cfg)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"keelson/internal/admission"
+	"keelson/internal/caller"
 	"keelson/internal/state"
 	"keelson/internal/wire"
 )
@@ -66,7 +68,10 @@ func (s *Server) RangeStream(ctx context.Context, r *wire.RangeRequest, send fun
 		err = who.CheckRead(r.Range())
 	}
 	if err == nil {
-		err = s.stream(ctx, r, send)
+		err = s.limitRange(caller.FromContext(ctx), r)
+	}
+	if err == nil {
+		err = s.stream(ctx, originOf(ctx, who), r, send)
 	}
 	if err == nil { // after an error some messages are sent already
 		err = who.CheckStill(s.cfg.Machine.Auth)
@@ -74,9 +79,13 @@ func (s *Server) RangeStream(ctx context.Context, r *wire.RangeRequest, send fun
 	return err
 }
 
-func (s *Server) stream(ctx context.Context, r *wire.RangeRequest, send func(RangeSource) error) error {
+func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.RangeRequest, send func(RangeSource) error) error {
 	if asksForOrder(r) {
-		return s.streamSorted(ctx, r, send)
+		return s.streamSorted(ctx, from, r, send)
+	}
+	rd, _, err := s.beginRange(from, state.RangeOptions(r))
+	if err != nil {
+		return err
 	}
 	st := s.kv.Stream(state.RangeOptions(r))
 	defer st.Close()
@@ -97,11 +106,11 @@ func (s *Server) stream(ctx context.Context, r *wire.RangeRequest, send func(Ran
 			if c.More {
 				s.pieceServed(start, nil) // etcd counts another range for the keys after the limit
 			}
-			return send(&rangeSource{s, c.Count, wire.NewRangeStreamReader(head, c.Listing, c.More, c.Count), st.Close})
+			return send(&rangeSource{s, c.Count, wire.NewRangeStreamReader(head, c.Listing, c.More, c.Count), st.Close, rd})
 		}
 		m := wire.NewRangeStreamReader(nil, c.Listing, false, 0)
 		keys = nextChunk(keys, m.Size(), target)
-		if err := send(&rangeSource{s, c.Count, m, st.Close}); err != nil {
+		if err := send(&rangeSource{s, c.Count, m, st.Close, rd}); err != nil {
 			return err
 		}
 	}

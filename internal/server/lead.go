@@ -16,6 +16,7 @@ func (s *Server) HasLeader() bool { return s.leader.Known() }
 // StateChanged follows elections. It is called with the raft lock held.
 func (s *Server) StateChanged(st replica.State) {
 	s.Leases.StateChanged(st)
+	s.Queues.LeaderChanged(s.cfg.Clock.Now())
 	if s.leader.StateChanged(st) {
 		s.cfg.Metrics.LeaderChanged()
 	}

@@ -5,6 +5,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/admission"
 	"keelson/internal/base"
 	"keelson/internal/caller"
 	"keelson/internal/catchup"
@@ -24,22 +25,23 @@ import (
 )
 
 // Parts are the parts of a member that do not belong to the path of a request. Other packages use
-// the exported ones. New sets callers and Users, Bind the others.
+// the exported ones. New sets callers, Queues and Users, Bind the others.
 type Parts struct {
-	reads       *readindex.Rounds    // combines linearizable reads
-	leader      *leader.Tracker      // knows which member leads
-	callers     *caller.Resolver     // finds the user of a request
-	Users       *users.Manager       // changes users and logs them in
-	Leases      *leases.Manager      // serves leases and revokes them when they expire
-	Cluster     *cluster.Manager     // changes the members of the cluster
-	Versions    *versions.Manager    // decides the version of the cluster and downgrades it
-	CatchUp     *catchup.Manager     // sends the state to members that are behind, and receives it
-	HashCheck   *hashcheck.Checker   // finds members whose data differs
-	Health      *health.Monitor      // knows the problems of this member
-	Space       *space.Manager       // keeps the revision log below its quota
-	checkpoints *checkpoint.Manager  // makes the applied state durable
-	compactor   *compactor.Compactor // runs compactions
-	retention   *retention.Compactor // compacts automatically
+	reads       *readindex.Rounds     // combines linearizable reads
+	leader      *leader.Tracker       // knows which member leads
+	callers     *caller.Resolver      // finds the user of a request
+	Queues      *admission.Controller // orders requests under a backlog, and has the limits
+	Users       *users.Manager        // changes users and logs them in
+	Leases      *leases.Manager       // serves leases and revokes them when they expire
+	Cluster     *cluster.Manager      // changes the members of the cluster
+	Versions    *versions.Manager     // decides the version of the cluster and downgrades it
+	CatchUp     *catchup.Manager      // sends the state to members that are behind, and receives it
+	HashCheck   *hashcheck.Checker    // finds members whose data differs
+	Health      *health.Monitor       // knows the problems of this member
+	Space       *space.Manager        // keeps the revision log below its quota
+	checkpoints *checkpoint.Manager   // makes the applied state durable
+	compactor   *compactor.Compactor  // runs compactions
+	retention   *retention.Compactor  // compacts automatically
 }
 
 // Bind connects the server with its replica, and peers with the members that are known already. It

@@ -3,9 +3,9 @@ package server
 import (
 	"context"
 	"io"
-	"net"
 	"time"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/mvcc"
 	"keelson/internal/state"
@@ -58,12 +58,12 @@ func (s *Server) rangeAgreed(ctx context.Context, r *wire.RangeRequest, start ti
 	if err != nil {
 		return nil, how, err
 	}
-	return s.rangeFor(ctx, clientOf(ctx), who, r, how)
+	return s.rangeFor(ctx, originOf(ctx, who), who, r, how)
 }
 
 // rangeFor returns the source of a range for a user. Its rights are checked before the view is
 // taken and again after that.
-func (s *Server) rangeFor(ctx context.Context, from net.Addr, who auth.Caller, r *wire.RangeRequest, how readSteps) (*rangeSource, readSteps, error) {
+func (s *Server) rangeFor(ctx context.Context, from admission.Origin, who auth.Caller, r *wire.RangeRequest, how readSteps) (*rangeSource, readSteps, error) {
 	if err := who.CheckRead(r.Range()); err != nil {
 		return nil, how, err
 	}
@@ -79,7 +79,7 @@ func (s *Server) rangeFor(ctx context.Context, from net.Addr, who auth.Caller, r
 }
 
 // rangeOnView returns the source of a range at the published view.
-func (s *Server) rangeOnView(ctx context.Context, from net.Addr, r *wire.RangeRequest, how readSteps) (*rangeSource, readSteps, error) {
+func (s *Server) rangeOnView(ctx context.Context, from admission.Origin, r *wire.RangeRequest, how readSteps) (*rangeSource, readSteps, error) {
 	l, v, err := s.list(ctx, from, r)
 	how.asked = true
 	if err != nil {
@@ -94,6 +94,7 @@ func (s *Server) rangeOnView(ctx context.Context, from net.Addr, r *wire.RangeRe
 type heldView struct {
 	*mvcc.View
 	giveBack func()
+	reader   reader
 }
 
 func (v heldView) Release() {
@@ -103,13 +104,25 @@ func (v heldView) Release() {
 
 // list locates the records of a range in the published view, when the client may hold that
 // much.
-func (s *Server) list(ctx context.Context, from net.Addr, r *wire.RangeRequest) (l *mvcc.Listing, v heldView, err error) {
+func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeRequest) (l *mvcc.Listing, v heldView, err error) {
 	o := state.RangeOptions(r)
+	var keys int
+	if v.reader, keys, err = s.beginRange(from, o); err != nil {
+		return nil, v, err
+	}
 	v.View = s.kv.View()
 	holds := v.Holds(o)
 	v.View.Release()
-	if v.giveBack, err = s.unreadBytes.acquire(ctx, from, holds); err != nil {
+	if v.giveBack, err = s.unreadBytes.acquire(ctx, from.Addr(), holds); err != nil {
 		return nil, v, err
+	}
+	if keys > smallRange && !isFiltered(r) && !o.Sorted() { // sorting and filtering may take seconds
+		release, err := s.takeSlot(ctx, v.reader, admission.Ticket{Keys: keys})
+		defer release()
+		if err != nil {
+			v.giveBack()
+			return nil, v, err
+		}
 	}
 	v.View = s.kv.View()
 	if l, err = v.List(ctx, o); err != nil {
@@ -126,7 +139,7 @@ func (s *Server) sourceOf(r *wire.Reader, count int64, v heldView) (*rangeSource
 		v.Release()
 		return nil, state.TooLarge(r.Size())
 	}
-	return &rangeSource{s: s, count: count, r: r, release: v.Release}, nil
+	return &rangeSource{s: s, count: count, r: r, release: v.Release, reader: v.reader}, nil
 }
 
 // rangeSource implements RangeSource.
@@ -135,6 +148,7 @@ type rangeSource struct {
 	count   int64
 	r       *wire.Reader
 	release func()
+	reader  reader
 }
 
 func (a *rangeSource) Size() int { return a.r.Size() }

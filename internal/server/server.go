@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/base"
 	"keelson/internal/caller"
@@ -80,6 +81,7 @@ func New(cfg Config) *Server {
 		tasks:       make(chan func(), 16),
 		failed:      make(chan error, 1),
 	}
+	s.Queues = admission.New(cfg.Admission, cfg.Clock.Now())
 	s.waiters = newWaiters(s.refused)
 	if s.cfg.Tokens == nil {
 		s.cfg.Tokens = auth.Nobody{}

@@ -24,6 +24,7 @@ func (s *Server) sweepLoop() {
 				s.largest.forget()
 			}
 			now := s.cfg.Clock.Now()
+			s.tickQueues(now)
 			s.answerLate(s.waiters.takeAsync(now.Add(-timeout)), now)
 		case <-s.life.Done():
 			s.answerStopped()

@@ -2,9 +2,9 @@ package server
 
 import (
 	"context"
-	"net"
 	"time"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/mvcc"
 	"keelson/internal/state"
@@ -61,13 +61,13 @@ func (s *Server) readUnread(u unread, v *mvcc.View) {
 
 // source returns the source of an unread answer. Closing it releases v; after an error v is
 // released already.
-func (s *Server) source(ctx context.Context, from net.Addr, v *mvcc.View, u *state.Unread, h wire.ResponseHeader) (*rangeSource, error) {
-	giveBack, err := s.unreadBytes.acquire(ctx, from, u.Holds())
+func (s *Server) source(ctx context.Context, from admission.Origin, v *mvcc.View, u *state.Unread, h wire.ResponseHeader) (*rangeSource, error) {
+	giveBack, err := s.unreadBytes.acquire(ctx, from.Addr(), u.Holds())
 	if err != nil {
 		v.Release()
 		return nil, err
 	}
-	held := heldView{v, giveBack}
+	held := heldView{v, giveBack, reader{from: from}}
 	r, err := u.Reader(ctx, v, h)
 	if err != nil {
 		held.Release()
@@ -107,7 +107,7 @@ func (s *Server) readTxn(ctx context.Context, r *wire.TxnRequest) (out outcome, 
 	case a.Unread == nil:
 		v.Release()
 	default:
-		if src, err = s.source(ctx, clientOf(ctx), v, a.Unread, h); err == nil {
+		if src, err = s.source(ctx, originOf(ctx, who), v, a.Unread, h); err == nil {
 			size = src.Size()
 		}
 	}

@@ -2,10 +2,10 @@ package server
 
 import (
 	"context"
-	"net"
 	"sync"
 	"time"
 
+	"keelson/internal/admission"
 	"keelson/internal/replica"
 	"keelson/internal/state"
 	"keelson/internal/wire"
@@ -38,13 +38,18 @@ type waiter struct {
 	id    uint64
 	kind  wire.Kind
 	start time.Time
-	from  net.Addr // the client; nil: the member itself
+	from  admission.Origin
 	prop  replica.Proposal
 	read  *read // in place of prop
 	to    Completion
 	done  chan outcome // one place: answering never blocks
 	// cancel ends the making of the answer, if that is under way; guarded by the shard.
 	cancel context.CancelFunc
+
+	// For writes, see admission.go.
+	rep    *replica.Replica
+	ticket admission.Ticket
+	key    []byte // the first one, in prop.Data
 }
 
 // waiters finds the waiter of an entry. It is split so that thousands of requests do not
@@ -91,7 +96,8 @@ func (w *waiters) reuse(wt *waiter) {
 		data = nil
 	}
 	wt.prop.Reset()
-	wt.prop.Data, wt.to, wt.from = data, nil, nil
+	wt.prop.Data, wt.to, wt.from = data, nil, admission.Origin{}
+	wt.ticket, wt.key = admission.Ticket{}, nil
 	w.pool.Put(wt)
 }
 
@@ -121,12 +127,15 @@ func (w *waiters) takeAsync(before time.Time) (late []*waiter) {
 }
 
 // has reports whether the ID has a waiter.
-func (w *waiters) has(id uint64) bool {
+func (w *waiters) has(id uint64) bool { return w.find(id) != nil }
+
+// find returns the waiter of an ID, or nil. It stays in the table.
+func (w *waiters) find(id uint64) *waiter {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
-	_, ok := s.m[id]
+	wt := s.m[id]
 	s.Unlock()
-	return ok
+	return wt
 }
 
 // take removes and returns the waiter of an ID, nil if there is none. The caller must answer
@@ -145,13 +154,13 @@ func (w *waiters) take(id uint64) *waiter {
 
 // making registers cancel, which ends the reading of an answer, and returns the client that
 // waits for it. ok is false if the ID has no waiter any more.
-func (w *waiters) making(id uint64, cancel context.CancelFunc) (from net.Addr, ok bool) {
+func (w *waiters) making(id uint64, cancel context.CancelFunc) (from admission.Origin, ok bool) {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
 	defer s.Unlock()
 	wt := s.m[id]
 	if wt == nil {
-		return nil, false
+		return from, false
 	}
 	wt.cancel = cancel
 	return wt.from, true

@@ -4,13 +4,13 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"net"
 	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/base"
 	"keelson/internal/caller"
@@ -92,7 +92,7 @@ func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, bo
 	}
 	var w *waiter
 	if err == nil {
-		w, err = s.enqueue(s.ids.next(), who, clientOf(ctx), term, kind, body, nil, start)
+		w, err = s.enqueue(s.ids.next(), who, originOf(ctx, who), term, kind, body, nil, start)
 	}
 	if err != nil {
 		s.took(kind, start, s.cfg.Clock.Now(), err)
@@ -112,24 +112,29 @@ func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, bo
 // enqueue wraps a request into an entry and queues its proposal for the next Submit of the
 // replica. The waiter of the ID is in the table; with a Completion it may be answered, and
 // used again for another request, when enqueue returns.
-func (s *Server) enqueue(id uint64, who auth.Caller, from net.Addr, term base.Term, kind wire.Kind, body []byte, to Completion, start time.Time) (*waiter, error) {
+func (s *Server) enqueue(id uint64, who auth.Caller, from admission.Origin, term base.Term, kind wire.Kind, body []byte, to Completion, start time.Time) (*waiter, error) {
 	h := wire.RequestHeader{ID: id, Username: who.Name(), AuthRevision: who.Revision()}
 	size := wire.SizeRaftRequest(h, kind, len(body))
 	if size > s.cfg.MaxRequestBytes {
 		return nil, errs.ErrRequestTooLarge
 	}
+	if err := s.limitWrite(from, kind, body); err != nil {
+		return nil, err
+	}
 	s.largest.add(size)
 	w := s.waiters.new()
-	w.id, w.kind, w.start, w.from, w.to = id, kind, start, from, to
+	w.id, w.kind, w.start, w.from, w.to, w.rep = id, kind, start, from, to, s.rep
 	w.prop.Term, w.prop.Data = term, wire.AppendRaftRequest(slices.Grow(w.prop.Data, size), h, kind, body)
+	kept := wire.BodyOf(w.prop.Data, kind, len(body))
 	if to != nil {
-		to.Keep(wire.BodyOf(w.prop.Data, kind, len(body)))
+		to.Keep(kept)
 	}
+	s.setTicket(w, kept)
 	s.waiters.put(w)
 	s.cfg.Metrics.ProposalPending(1)
-	if err := s.rep.Queue(&w.prop); err != nil && s.waiters.take(id) != nil { // else Stop has answered it
+	if err := s.queue(w); err != nil && s.waiters.take(id) != nil { // else Stop has answered it
 		s.cfg.Metrics.ProposalPending(-1)
-		return nil, proposalError(err)
+		return nil, w.refusal(err)
 	}
 	return w, nil
 }
@@ -231,7 +236,7 @@ func (s *Server) givenUp(p *replica.Proposal, cause error, start time.Time) erro
 func (s *Server) refused(id uint64, err error) {
 	if w := s.waiters.take(id); w != nil {
 		s.cfg.Metrics.ProposalFailed()
-		out := outcome{err: proposalError(err)}
+		out := outcome{err: w.refusal(err)}
 		if w.to == nil {
 			w.done <- out
 			return
@@ -278,6 +283,9 @@ func (s *Server) ProposeAsLeader(ctx context.Context, term base.Term, kind wire.
 // ended reports the end of a proposal, to the metrics and, when it took long, to the log.
 func (s *Server) ended(w *waiter, out *outcome, now time.Time) {
 	s.cfg.Metrics.ProposalPending(-1)
+	if out.at.to.IsZero() && w.hasTicket() {
+		s.wakeIf(s.Queues.Leave(&w.ticket, now))
+	}
 	s.took(w.kind, w.start, now, out.err)
 	if now.Sub(w.start) > traceLimit {
 		if req, err := wire.ParseRaftRequest(w.prop.Data); err == nil {

@@ -110,6 +110,13 @@ func (c *Call) Go(f func(ctx context.Context)) {
 	c.conn.srv.spawn(func() { f(ctx) })
 }
 
+// SetTrailer sets the trailing metadata, and keeps md. Call it before the response.
+func (c *Call) SetTrailer(md metadata.MD) {
+	c.conn.mu.Lock()
+	c.response.trailer = md
+	c.conn.mu.Unlock()
+}
+
 // Reply responds with a copy of msg.
 func (c *Call) Reply(msg []byte) { c.respond(nil, msg, nil) }
 

@@ -44,6 +44,13 @@ type Source interface {
 	Close()
 }
 
+// PacedSource is a Source that shares the processors with others.
+type PacedSource interface {
+	// AwaitTurn is called before a chunk is read, done after that. Nothing waits for the client in
+	// between.
+	AwaitTurn(bytes int) (done func())
+}
+
 // ReplyFrom responds with a message of size bytes that src produces while it is sent. The whole
 // message is never in memory, unless it is short or compressed. ReplyFrom blocks until the last
 // bytes are written or queued, or the call has ended, so it belongs into Call.Go. It closes src
@@ -245,9 +252,14 @@ func (c *conn) setStallTimerLocked(s *stream, at instant, resets bool) {
 // sendChunk reads n bytes and sends them.
 func (m *sourceSender) sendChunk(n int, onStart, end func()) error {
 	c := m.s.conn
+	done := func() {}
+	if paced, ok := m.src.(PacedSource); ok {
+		done = paced.AwaitTurn(n)
+	}
 	buf := c.srv.getChunk()
 	defer c.srv.putChunk(buf)
 	frames, err := m.readFrames((*buf)[:0], n)
+	done()
 	if err != nil {
 		c.mu.Lock()
 		c.returnWindowLocked(m.s, n)

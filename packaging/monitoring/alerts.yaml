@@ -92,6 +92,27 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B are still plaintext, as many as an hour ago"
           action: Delete etcd's files if the member was adopted (docs/encryption.md). Otherwise the log has the reason.
+      - alert: EtcdVitalRequestsWait
+        expr: histogram_quantile(0.99, rate(keelson_admission_wait_seconds_bucket{job="etcd", lane="vital"}[2m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: leader elections or lease revocations wait for more than 100 ms"
+          action: "`etcdctl top --waiting` names the clients. See docs/fairness.md."
+      - alert: EtcdRequestsRefused
+        expr: rate(keelson_admission_refused_total{job="etcd"}[2m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: requests are refused"
+          action: "`etcdctl top --waiting` names the clients and the reason."
+      - alert: EtcdLimitsFileInvalid
+        expr: keelson_admission_limits_invalid{job="etcd"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the limits file is not used"
+          action: "`etcdctl top --waiting` names the line. After a restart no limits would hold."
       - alert: EtcdDiskDamage
         expr: increase(keelson_scrub_damage_total{job="etcd"}[1d]) > 0
         labels: {severity: warning}

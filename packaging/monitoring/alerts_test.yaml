@@ -2,6 +2,39 @@
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 tests:
+  - name: a backlog and limits
+    interval: 1m
+    input_series:
+      - {series: 'keelson_admission_wait_seconds_bucket{job="etcd", instance="m1", lane="vital", le="0.0512"}', values: '0+10x30 300x30'}
+      - {series: 'keelson_admission_wait_seconds_bucket{job="etcd", instance="m1", lane="vital", le="0.2048"}', values: '0+10x60'}
+      - {series: 'keelson_admission_wait_seconds_bucket{job="etcd", instance="m1", lane="vital", le="+Inf"}', values: '0+10x60'}
+      - {series: 'keelson_admission_refused_total{job="etcd", instance="m1", lane="bulk", reason="limit"}', values: '0x30 1+1x30'}
+      - {series: 'keelson_admission_limits_invalid{job="etcd", instance="m1"}', values: '0x30 1x30'}
+    alert_rule_test:
+      - {eval_time: 33m, alertname: EtcdVitalRequestsWait}
+      - eval_time: 40m
+        alertname: EtcdVitalRequestsWait
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1, lane: vital}
+            exp_annotations:
+              summary: "m1: leader elections or lease revocations wait for more than 100 ms"
+              action: "`etcdctl top --waiting` names the clients. See docs/fairness.md."
+      - {eval_time: 33m, alertname: EtcdRequestsRefused}
+      - eval_time: 40m
+        alertname: EtcdRequestsRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1, lane: bulk, reason: limit}
+            exp_annotations:
+              summary: "m1: requests are refused"
+              action: "`etcdctl top --waiting` names the clients and the reason."
+      - {eval_time: 33m, alertname: EtcdLimitsFileInvalid}
+      - eval_time: 40m
+        alertname: EtcdLimitsFileInvalid
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m1}
+            exp_annotations:
+              summary: "m1: the limits file is not used"
+              action: "`etcdctl top --waiting` names the line. After a restart no limits would hold."
   - interval: 1m
     input_series:
       - {series: 'up{job="etcd", instance="m1"}', values: '0x20'}

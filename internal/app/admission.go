@@ -1,0 +1,118 @@
+package app
+
+import (
+	"context"
+	"math"
+	"path"
+	"runtime/debug"
+	"runtime/metrics"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/admission"
+	"keelson/internal/vfs"
+)
+
+const (
+	maxLimitsBytes = 1 << 20
+	// sizeShare is the part of a processor that counting the sizes for limits may take, 1/sizeShare.
+	sizeShare = 50
+)
+
+// runAdmission follows the limits file and the memory until ctx ends. The limits are in force when
+// it returns.
+func (m *Member) runAdmission(ctx context.Context) {
+	m.out.Metrics.CollectAdmission(m.Server.Queues)
+	if m.out.MemoryLimit > 0 {
+		m.eachSecond(ctx, func() { m.Server.Queues.SetMemory(float64(m.out.LiveHeap()) / float64(m.out.MemoryLimit)) })
+	}
+	if m.cfg.Admission.LimitsFile == "" {
+		return
+	}
+	seen := m.readLimits("")
+	m.eachSecond(ctx, func() { seen = m.readLimits(seen) })
+	var due time.Time
+	m.eachSecond(ctx, func() {
+		if start := m.out.Clock.Now(); !start.Before(due) {
+			m.Server.CountLimitedSizes(ctx)
+			due = start.Add(m.out.Clock.Now().Sub(start) * sizeShare)
+		}
+	})
+}
+
+func (m *Member) eachSecond(ctx context.Context, f func()) {
+	t := m.out.Clock.NewTicker(time.Second)
+	m.background.Go(func() {
+		defer t.Stop()
+		for {
+			select {
+			case <-t.C():
+				f()
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+}
+
+// readLimits puts the limits file in force if it has changed. before is the result of the last call.
+func (m *Member) readLimits(before string) (seen string) {
+	file := m.cfg.Admission.LimitsFile
+	data, err := vfs.ReadFile(m.out.FS, file, maxLimitsBytes)
+	if seen = "content " + string(data); err != nil {
+		seen = "error " + err.Error()
+	}
+	if seen == before {
+		return seen
+	}
+	var rules []*admission.Rule
+	if err == nil {
+		rules, err = admission.ParseLimits(data)
+	}
+	if err != nil {
+		m.out.Logger.Error("the limits file is not used, and the limits stay as they are; correct it, no restart is needed", zap.String("path", file), zap.Error(err))
+	} else {
+		m.out.Logger.Info("read the limits file", zap.String("path", file), zap.Int("rules", len(rules)))
+	}
+	m.Server.Queues.SetRules(rules, err)
+	return seen
+}
+
+// memoryLimit returns the lowest of GOMEMLIMIT and the limits of the process's cgroup and its
+// parents, in bytes. 0: there is none.
+func memoryLimit(readFile func(string) ([]byte, error)) int64 {
+	if readFile == nil { // inside another program, whose heap says nothing about the member
+		return 0
+	}
+	const root = "/sys/fs/cgroup"
+	files := []string{root + "/memory.max", root + "/memory/memory.limit_in_bytes"} // v2 and v1, in a container
+	groups, _ := readFile("/proc/self/cgroup")                                      // only Linux has it
+	for line := range strings.Lines(string(groups)) {
+		if dir, ok := strings.CutPrefix(strings.TrimSpace(line), "0::"); ok {
+			for ; len(dir) > 1; dir = path.Dir(dir) {
+				files = append(files, path.Join(root, dir, "memory.max"))
+			}
+		}
+	}
+	limit := debug.SetMemoryLimit(-1)
+	for _, name := range files {
+		text, _ := readFile(name)
+		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
+			limit = min(limit, n)
+		}
+	}
+	if limit > math.MaxInt64/2 { // how Go and cgroup v1 say "none"
+		return 0
+	}
+	return limit
+}
+
+// liveHeap returns the bytes that the last garbage collection found in use.
+func liveHeap() uint64 {
+	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
+	metrics.Read(sample)
+	return sample[0].Value.Uint64()
+}

@@ -1,0 +1,116 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"math"
+	"net"
+	"runtime/debug"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/config"
+	"keelson/internal/testing/fakedisk"
+	"keelson/internal/vfs"
+)
+
+// TestLimitsFile follows a file with limits, a mistake and no limits, as a client sees it.
+func TestLimitsFile(t *testing.T) {
+	disk := fakedisk.NewMem()
+	write := func(text string) { must(t, vfs.WriteFile(disk, "limits.yaml", []byte(text))) }
+	write("limits: [{name: jobs, match: {address: 127.0.0.1, prefix: /jobs/}, size: 1kB, watchers: 1}]")
+	m := startSized(t, disk, Sizes{}, func(c *config.Config) { c.Admission.LimitsFile = "limits.yaml" })
+	defer stopMember(t, m)
+	n := &Node{cfg: m.cfg, out: m.out, member: m}
+	n.buildGRPC()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	go func() { _ = n.grpc.Serve(l) }()
+	defer n.grpc.Stop()
+	conn, err := grpc.NewClient(l.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	must(t, err)
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	defer cancel()
+
+	tryPut := func(key, want string) {
+		t.Helper()
+		var trailer metadata.MD
+		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: make([]byte, 600)}, grpc.Trailer(&trailer))
+		if got := strings.Join(trailer["keelson-reason"], ""); got != want || err != nil && !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+			t.Fatalf("put %s: %v, reason %q, want %q", key, err, got, want)
+		}
+	}
+	until := func(done func(*keelsonv1.AdmissionResponse) bool) {
+		t.Helper()
+		for {
+			a, err := keelsonv1.NewOperationsClient(conn).Admission(ctx, &keelsonv1.AdmissionRequest{})
+			if must(t, err); done(a) {
+				return
+			}
+			<-m.out.Clock.NewTimer(patience / 1000).C()
+		}
+	}
+	const full = `limit "jobs": size of 1.0 kB`
+	put(t, m, "/jobs/a", strings.Repeat("v", 600)) // as through another member
+	until(func(a *keelsonv1.AdmissionResponse) bool { return a.Limits[0].SizeBytes > 600 })
+	tryPut("/jobs/a", "")
+	tryPut("/jobs/b", full)
+	tryPut("/other", "")
+
+	watching, endWatch := context.WithCancel(ctx)
+	defer endWatch()
+	stream, err := pb.NewWatchClient(conn).Watch(watching)
+	must(t, err)
+	create := func(key string, id int64) *pb.WatchRequest {
+		return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), WatchId: id}}}
+	}
+	for i, step := range []struct {
+		send   *pb.WatchRequest
+		reason string
+	}{
+		{create("/other", 1), ""},
+		{create("/jobs/a", 1), "duplicate"},
+		{create("/jobs/a", 2), ""},
+		{create("/jobs/b", 3), `limit "jobs": 1 watchers`},
+		{&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 2}}}, ""},
+		{create("/jobs/b", 4), ""},
+	} {
+		must(t, stream.Send(step.send))
+		r, err := stream.Recv()
+		if must(t, err); !strings.Contains(r.CancelReason, step.reason) || step.reason == "" && r.CancelReason != "" {
+			t.Fatalf("watch request %d: %v", i, r)
+		}
+	}
+	endWatch()
+	until(func(a *keelsonv1.AdmissionResponse) bool { return a.Limits[0].Watchers == 0 })
+
+	write("limits:\n- nam: jobs")
+	until(func(a *keelsonv1.AdmissionResponse) bool { return strings.HasPrefix(a.LimitsError, "line 2") })
+	tryPut("/jobs/b", full)
+	write("limits: []")
+	until(func(a *keelsonv1.AdmissionResponse) bool { return a.LimitsError == "" })
+	tryPut("/jobs/b", "")
+}
+
+func TestMemoryLimit(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
+	file := func(text string) *fstest.MapFile { return &fstest.MapFile{Data: []byte(text + "\n")} }
+	for want, files := range map[int64]fstest.MapFS{
+		0:   {"sys/fs/cgroup/memory/memory.limit_in_bytes": file("9223372036854771712")},
+		100: {"sys/fs/cgroup/memory.max": file("100"), "proc/self/cgroup": file("0::/")},
+		200: {"sys/fs/cgroup/a/memory.max": file("200"), "sys/fs/cgroup/a/b/memory.max": file("max"), "proc/self/cgroup": file("0::/a/b")},
+	} {
+		if got := memoryLimit(func(name string) ([]byte, error) { return files.ReadFile(name[1:]) }); got != want {
+			t.Errorf("%d, want %d", got, want)
+		}
+	}
+}

@@ -1,0 +1,196 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/peer"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/admission"
+	"keelson/internal/auth"
+	"keelson/internal/errs"
+	"keelson/internal/lifecycle"
+	"keelson/internal/mvcc"
+	"keelson/internal/wire"
+)
+
+// Writes and large reads of clients pass package admission, see docs/fairness.md.
+
+func originOf(ctx context.Context, who auth.Caller) admission.Origin {
+	p, _ := peer.FromContext(ctx)
+	return admission.Origin{Peer: p, User: who.Name()}
+}
+
+// Admission implements rpc.Operations.
+func (s *Server) Admission(ctx context.Context, _ *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error) {
+	if err := s.callers.CheckRoot(ctx); err != nil {
+		return nil, err
+	}
+	out := s.Queues.Report(s.cfg.Clock.Now())
+	out.MemberId, out.MemberName = uint64(s.cfg.MemberID), s.cfg.Name
+	return out, nil
+}
+
+func (s *Server) tickQueues(now time.Time) {
+	s.wakeIf(s.Queues.Tick(now))
+	for _, n := range s.Queues.TakeNotices() {
+		s.log.Warn("refused a request; 'etcdctl top --waiting' shows more", zap.String("client", n.Client), zap.String("reason", n.Text))
+	}
+}
+
+// wakeIf has raft take the writes that have left the queue. Any lock may be held.
+func (s *Server) wakeIf(wrote bool) {
+	if wrote {
+		s.rep.Wake()
+	}
+}
+
+// because returns an error that the client gets as err, with the *admission.Refusal in a trailer.
+func because(err *errs.Error, refusal error) error { return fmt.Errorf("%w: %w", err, refusal) }
+
+// firstKey returns the first key of a write, nil if it has none.
+func firstKey(kind wire.Kind, body []byte) []byte {
+	if kind == wire.KindPut || kind == wire.KindDeleteRange || kind == wire.KindTxn {
+		return wire.FirstKey(body, kind == wire.KindTxn)
+	}
+	return nil
+}
+
+// setTicket gives a write its ticket, unless it is never queued. body is part of its proposal.
+func (s *Server) setTicket(w *waiter, body []byte) {
+	if !s.Queues.Queues(w.from) {
+		return
+	}
+	lane := admission.Vital
+	switch w.key = firstKey(w.kind, body); w.kind {
+	case wire.KindLeaseRevoke:
+	case wire.KindPut, wire.KindDeleteRange, wire.KindTxn, wire.KindLeaseGrant:
+		lane = s.Queues.LaneOf(w.from, w.key, admission.WriteLane(w.key))
+	default:
+		return
+	}
+	w.ticket.Request, w.ticket.Lane, w.ticket.Bytes = w, lane, len(w.prop.Data)
+}
+
+func (w *waiter) hasTicket() bool { return w.ticket.Request != nil }
+
+// queue gives the proposal of a waiter to the replica, now or when it is its turn.
+func (s *Server) queue(w *waiter) error {
+	if !w.hasTicket() {
+		return w.Start()
+	}
+	start, err := s.Queues.Write(&w.ticket, w.from, w.start)
+	if start {
+		if err = w.Start(); err != nil {
+			s.wakeIf(s.Queues.Leave(&w.ticket, w.start))
+		}
+	}
+	return err
+}
+
+// Start implements admission.Request.
+func (w *waiter) Start() error { return w.rep.Queue(&w.prop) }
+
+// Refuse implements admission.Request.
+func (w *waiter) Refuse(err error) { w.prop.Refused(err) }
+
+// Describe implements admission.Request.
+func (w *waiter) Describe() string { return admission.Describe(w.kind.String(), w.key) }
+
+// refusal returns the error for the client of a write that will not be in the log.
+func (w *waiter) refusal(err error) error {
+	var why *admission.Refusal
+	switch {
+	case !errors.As(err, &why):
+		return proposalError(err)
+	case w.kind == wire.KindTxn && bytes.HasPrefix(w.key, []byte("/registry/")):
+		return because(errs.ErrProposalDropped, why) // kube-apiserver retries it
+	}
+	return because(errs.ErrOverLimit, why)
+}
+
+// ticketApplied frees the place of an applied write in the window. w may be nil.
+func (s *Server) ticketApplied(w *waiter, at span) {
+	if w != nil && w.hasTicket() {
+		s.Queues.Applied(&w.ticket, at.took(), at.to)
+	}
+}
+
+// A read with more keys or bytes is in the bulk lane.
+const (
+	bulkKeys  = 10_000
+	bulkBytes = 8 << 20
+)
+
+// reader is a read that may be large. The zero value never waits.
+type reader struct {
+	from admission.Origin
+	key  []byte // nil: not known
+	bulk bool
+}
+
+// readStep is a part of a read that needs a slot.
+type readStep struct {
+	reader
+	ticket admission.Ticket
+	done   chan error // one place
+}
+
+func (t *readStep) Start() error     { t.done <- nil; return nil }
+func (t *readStep) Refuse(err error) { t.done <- err }
+func (t *readStep) Describe() string { return admission.Describe("Range", t.key) }
+
+// takeSlot waits for a slot. Call release after the step, also after an error. The step must not
+// wait for the client.
+func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket) (release func(), err error) {
+	if !s.Queues.Queues(r.from) {
+		return func() {}, nil
+	}
+	t := &readStep{r, ticket, make(chan error, 1)}
+	lane := admission.Normal
+	if r.bulk {
+		lane = admission.Bulk
+	}
+	t.ticket.Request, t.ticket.Lane = t, s.Queues.LaneOf(r.from, r.key, lane)
+	if !s.Queues.Read(&t.ticket, r.from, s.cfg.Clock.Now()) {
+		select {
+		case why := <-t.done:
+			if why != nil {
+				err = because(errs.ErrOverloaded, why)
+			}
+		case <-ctx.Done():
+			err = lifecycle.ContextError(lifecycle.Cause(ctx))
+		case <-s.life.Done():
+			err = errs.ErrStopped
+		}
+	}
+	return func() { s.Queues.Leave(&t.ticket, s.cfg.Clock.Now()) }, err
+}
+
+// AwaitTurn implements transport.PacedSource.
+func (a *rangeSource) AwaitTurn(bytes int) (done func()) {
+	r := a.reader
+	r.bulk = r.bulk || a.Size() > bulkBytes
+	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes, Begun: true}) // it fails only when the member stops
+	return done
+}
+
+// beginRange returns the reader of a range, and about how many keys it returns. It refuses a bulk
+// read if memory is short and other responses will release some.
+func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (_ reader, keys int, err error) {
+	v := s.kv.View()
+	keys = int(v.MostKeys(o))
+	v.Release()
+	r := reader{from, o.Key, keys > bulkKeys}
+	if r.bulk && s.unreadBytes.holdMuch() {
+		if why := s.Queues.CheckMemory(from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
+			err = because(errs.ErrOverloaded, why)
+		}
+	}
+	return r, keys, err
+}

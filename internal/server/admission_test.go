@@ -1,0 +1,147 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/admission"
+	"keelson/internal/caller"
+	"keelson/internal/errs"
+	"keelson/internal/transport"
+)
+
+var _ transport.PacedSource = (*rangeSource)(nil)
+
+// peerAt returns a new connection of a host.
+func peerAt(host byte) *peer.Peer {
+	return &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, host)}}
+}
+
+func toldAt(p *peer.Peer) *told {
+	c := newTold()
+	c.Client = caller.FromContext(peer.NewContext(context.Background(), p))
+	return c
+}
+
+// backlog stops applying until resume. One client sends the puts k0 to k999, another one a put
+// before and after them. So there are 1002.
+func (f *fixture) backlog() (calls []*told, ids []uint64, greedy *peer.Peer, resume func()) {
+	stopped, proceed := make(chan struct{}), make(chan struct{})
+	resume = sync.OnceFunc(func() { close(proceed) })
+	f.t.Cleanup(resume)
+	later(func() error { return f.OnApply(context.Background(), func() { close(stopped); <-proceed }) })
+	await(f.t, stopped, "the apply goroutine")
+	put := func(from *peer.Peer, key string) {
+		c := toldAt(from)
+		id, err := f.PutAsync(putRequest(f.t, &pb.PutRequest{Key: []byte(key)}), c)
+		must(f.t, err)
+		calls, ids = append(calls, c), append(ids, id)
+	}
+	greedy = peerAt(2)
+	put(peerAt(1), "before")
+	for i := range 1000 {
+		put(greedy, fmt.Sprint("k", i))
+	}
+	put(peerAt(1), "after")
+	f.Submit()
+	return calls, ids, greedy, resume
+}
+
+func TestModestClientPassesBacklog(t *testing.T) {
+	for _, fair := range []bool{true, false} {
+		f := newFixture(t, true, func(c *Config) { c.Admission.Fair = fair })
+		calls, _, _, resume := f.backlog()
+		resume()
+		var last int64
+		for i, c := range calls {
+			r, resp := c.once(t), &pb.PutResponse{}
+			must(t, errors.Join(r.err, proto.Unmarshal(r.msg, resp)))
+			if passed := resp.Header.Revision < last; passed != (fair && i == len(calls)-1) {
+				t.Fatalf("fair %v: put %d has revision %d after %d", fair, i, resp.Header.Revision, last)
+			}
+			last = resp.Header.Revision
+		}
+	}
+}
+
+func TestRefusedWritesAreNotApplied(t *testing.T) {
+	f := newFixture(t, true, nil)
+	calls, ids, greedy, resume := f.backlog()
+	kube := toldAt(greedy)
+	_, _, err := f.TxnAsync(txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{
+		{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("/registry/pods/a")}}},
+	}}), kube)
+	must(t, err)
+	const canceled = 900
+	f.Abandon(ids[canceled], context.Canceled)
+	f.tickQueues(f.clock.Now().Add(5 * time.Second))
+	wantErr(t, "transaction of Kubernetes", kube.once(t).err, errs.ErrProposalDropped)
+	resume()
+	applied := int64(0)
+	for i, c := range calls {
+		switch err := c.once(t).err; {
+		case i == canceled:
+			wantErr(t, "canceled put", err, errs.ErrRawCanceled)
+		case err == nil:
+			applied++
+		default:
+			wantErr(t, "put", err, errs.ErrOverLimit)
+		}
+	}
+	must(t, f.put(&pb.PutRequest{Key: []byte("last")}))
+	if got := f.revision() - 2; got != applied || applied > 500 {
+		t.Errorf("%d writes were applied, %d acknowledged", got, applied)
+	}
+}
+
+func TestLimitsCountOnlyWithPermission(t *testing.T) {
+	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
+	enableAuth(t, f.Server)
+	f.Queues.SetRules(admission.ParseLimits([]byte("limits: [{name: a, match: {prefix: k}, requests: 2/s}]")))
+	for _, k := range []struct {
+		user string
+		want error
+	}{{"ann", errs.ErrPermissionDenied}, {"root", nil}, {"root", errs.ErrOverLimit}} {
+		ctx := peer.NewContext(withMeta("token", login(t, f.Server, k.user, k.user[:1])), peerAt(1))
+		_, _, _, err := f.ReadNow(rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), Serializable: true}), caller.FromContext(ctx), nil)
+		wantErr(t, "get of "+k.user, err, k.want)
+		_, _, err = f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")}))
+		wantErr(t, "put of "+k.user, err, k.want)
+	}
+}
+
+// TestBulkReadsWhenMemoryIsShort: one at a time is still served, and puts go on.
+func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
+	f := newFixture(t, true, nil)
+	for i := range bulkKeys/100 + 1 {
+		txn := &pb.TxnRequest{}
+		for j := range 100 {
+			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Append(nil, "k", i, j)}}})
+		}
+		_, err := caller.Whole(f.Txn(t.Context(), txnRequest(t, txn)))
+		must(t, err)
+	}
+	f.Queues.SetMemory(0.95)
+	ctx, all := peer.NewContext(t.Context(), peerAt(1)), rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+	for range 2 {
+		_, src, err := f.Range(ctx, all)
+		must(t, err)
+		_, _, err = f.Range(ctx, all)
+		wantErr(t, "second list", err, errs.ErrOverloaded)
+		_, _, err = f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("a")}))
+		must(t, err)
+		_, err = io.ReadAll(src)
+		must(t, err)
+		src.Close()
+	}
+}

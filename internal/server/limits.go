@@ -1,0 +1,135 @@
+package server
+
+import (
+	"context"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/admission"
+	"keelson/internal/base"
+	"keelson/internal/caller"
+	"keelson/internal/errs"
+	"keelson/internal/mvcc"
+	"keelson/internal/wire"
+)
+
+// The limits of --limits-file are checked before a request is proposed, never when it is applied:
+// members must not differ. A request counts only if its user has the permission. Otherwise any
+// client could use up the limit of a prefix.
+
+func (s *Server) hasLimits() bool { return len(s.Queues.Rules()) > 0 }
+
+func (s *Server) charge(from admission.Origin, kind wire.Kind, ops ...admission.Op) error {
+	if why := s.Queues.Charge(from, kind.String(), ops, s.storedBytes, s.cfg.Clock.Now()); why != nil {
+		return because(errs.ErrOverLimit, why)
+	}
+	return nil
+}
+
+// limitWrite charges a write whose permission was checked.
+func (s *Server) limitWrite(from admission.Origin, kind wire.Kind, body []byte) error {
+	if !s.hasLimits() {
+		return nil
+	}
+	switch kind {
+	case wire.KindPut:
+		var r wire.PutRequest
+		if r.UnmarshalWire(body) == nil {
+			return s.charge(from, kind, opOfPut(&r))
+		}
+	case wire.KindTxn:
+		var r wire.TxnRequest
+		if r.UnmarshalWire(body) == nil {
+			return s.charge(from, kind, txnOps(nil, &r)...)
+		}
+	case wire.KindDeleteRange, wire.KindLeaseGrant:
+		return s.charge(from, kind, admission.Op{Key: firstKey(kind, body)})
+	}
+	return nil
+}
+
+func opOfPut(r *wire.PutRequest) admission.Op {
+	return admission.Op{Key: r.Key, Written: len(r.Key) + len(r.Value)}
+}
+
+func txnOps(ops []admission.Op, r *wire.TxnRequest) []admission.Op {
+	for _, branch := range [...][]wire.RequestOp{r.Success, r.Failure} {
+		for _, op := range branch {
+			switch {
+			case op.Put != nil:
+				ops = append(ops, opOfPut(op.Put))
+			case op.Range != nil:
+				ops = append(ops, admission.Op{Key: op.Range.Key})
+			case op.DeleteRange != nil:
+				ops = append(ops, admission.Op{Key: op.DeleteRange.Key})
+			case op.Txn != nil:
+				ops = txnOps(ops, op.Txn)
+			}
+		}
+	}
+	for i := range r.Compare {
+		ops = append(ops, admission.Op{Key: r.Compare[i].Key})
+	}
+	return ops
+}
+
+// limitRange charges a range.
+func (s *Server) limitRange(c caller.Client, r *wire.RangeRequest) error {
+	if !s.hasLimits() {
+		return nil
+	}
+	if who, err := s.callers.Now(c); err == nil && who.CheckRead(r.Range()) == nil {
+		return s.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindRange, admission.Op{Key: r.Key})
+	}
+	return nil
+}
+
+// limitReadTxn charges a transaction that only reads.
+func (s *Server) limitReadTxn(c caller.Client, r *wire.TxnRequest) error {
+	if !s.hasLimits() {
+		return nil
+	}
+	if who, err := s.callers.Now(c); err == nil && s.cfg.Machine.MayTxn(who, r) == nil {
+		return s.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindTxn, txnOps(nil, r)...)
+	}
+	return nil
+}
+
+// LimitWatch implements rpc.Deps.LimitWatch.
+func (s *Server) LimitWatch(c caller.Client, key []byte) (release func(), reason string) {
+	if !s.hasLimits() {
+		return nil, ""
+	}
+	release, why := s.Queues.Watch(admission.Origin{Peer: c.Peer(), User: s.User(c)}, key, s.cfg.Clock.Now())
+	if why != nil {
+		return nil, because(errs.ErrOverLimit, why).Error()
+	}
+	return release, ""
+}
+
+// storedBytes returns the length of a key and its value, 0 if it does not exist or cannot be read.
+func (s *Server) storedBytes(key []byte) int {
+	v := s.kv.View()
+	defer v.Release()
+	var kv mvccpb.KeyValue
+	res, err := v.Range(context.Background(), mvcc.RangeOptions{KeyRange: base.KeyRange{Key: key}})
+	if err != nil || len(res.KVs) == 0 || proto.Unmarshal(res.KVs[0], &kv) != nil {
+		return 0
+	}
+	return len(kv.Key) + len(kv.Value)
+}
+
+// CountLimitedSizes counts the live bytes of each prefix whose size has a limit.
+func (s *Server) CountLimitedSizes(ctx context.Context) {
+	for _, rule := range s.Queues.Rules() {
+		if prefix, ok := rule.SizedPrefix(); ok {
+			var live int64
+			v := s.kv.View()
+			// After an error the sum is too low, which refuses nothing.
+			_ = v.Sizes(ctx, base.PrefixRange(prefix), func(_ []byte, k mvcc.KeySizes) { live += k.Live })
+			v.Release()
+			s.Queues.SetSize(rule, live)
+		}
+	}
+}
