@@ -19,6 +19,7 @@ const topInterval = 2 * time.Second
 
 func (c *ctl) topCommand() *cobra.Command {
 	var cluster, once bool
+	var waiting waitingFlags
 	f := topFlags{rows: 10}
 	cmd := c.command("top", "Shows which clients and keys make the work", func(cmd *cobra.Command, _ []string) error {
 		if orders[f.sort] == nil || f.rows < 1 {
@@ -27,6 +28,9 @@ func (c *ctl) topCommand() *cobra.Command {
 		cfg, endpoints, err := c.oneByOne(cmd, &cluster)
 		if err != nil {
 			return err
+		}
+		if waiting.given() {
+			return c.showWaiting(cfg, endpoints, waiting, f.rows)
 		}
 		out, isFile := childStream(c.Stdout).(*os.File)
 		if once || c.globals.writeOut != "simple" || !isFile || !term.IsTerminal(int(out.Fd())) {
@@ -46,6 +50,7 @@ load balancer all clients have its address.`
 	fs.BoolVar(&f.keys, "keys", false, "show the busiest keys")
 	fs.StringVar(&f.sort, "sort", "cpu", "cpu, requests, written or read")
 	fs.IntVarP(&f.rows, "rows", "n", 10, "number of rows in each table")
+	waiting.add(fs)
 	return cmd
 }
 
