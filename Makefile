@@ -25,7 +25,7 @@ ARGS       ?=
 SCALE      ?= 1
 PLATFORMS  ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-kubernetes bench-cluster bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
+.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-kubernetes bench-cluster bench-fairness bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-16s %s\n", $$1, $$2}'
@@ -123,6 +123,9 @@ bench-kubernetes: ## the load of a large Kubernetes cluster on Keelson and on et
 
 bench-cluster: build ## three members of Keelson and of etcd side by side, 3-4 minutes; QUICK=-quick for 40 s
 	cd bench && $(GO) run ./cluster -bin ../bin/etcd $(QUICK)
+
+bench-fairness: build ## a modest client beside a greedy one, with and without fair queueing, 4 minutes; PEER=build: etcd too
+	cd bench && $(GO) run ./fairness -bin ../bin/etcd -peer "$(PEER)" $(ARGS)
 
 bench-failover: build ## time without writes when the leader is killed, stopped, moved: N times each; PEER=build: etcd too
 	cd bench && $(GO) run ./failover -bin ../bin/etcd -n $(N) -peer "$(PEER)"
