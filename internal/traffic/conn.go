@@ -7,10 +7,10 @@ import (
 
 // Conn counts the requests of one connection. Any goroutine may use it. A nil Conn counts nothing.
 type Conn struct {
-	meter    *Meter
-	client   atomic.Pointer[client] // nil: not known yet
-	counts   [measures]atomic.Int64 // that are not in a window yet
-	position atomic.Uint64          // see requestStep
+	meter  *Meter
+	client atomic.Pointer[client] // nil: not known yet
+	counts [measures]atomic.Int64 // that are not in a window yet
+	phase  atomic.Uint64          // see requestStep
 
 	watchers            atomic.Int64 // now
 	watches, keyWatches atomic.Int64 // ever asked for: all, and those of a single key
@@ -37,12 +37,12 @@ const (
 	largeCPU   = time.Millisecond
 	largeBytes = 64 << 10
 
-	// Each request moves the position of its connection by requestStep, modulo 2^64. It is sampled if
-	// that ends in the first sixteenth. Taking every 16th request would miss keys of a client that
-	// repeats a sequence; steps of an irrational fraction spread evenly for any period. Connections
-	// start connStep apart, so that those with a single request are sampled evenly, too.
+	// Request n of a kind is sampled if phase + n*requestStep, modulo 2^64, is in the first sixteenth.
+	// Taking every 16th request would miss keys of a client that repeats a sequence; steps of an
+	// irrational fraction spread evenly for any period. The phase moves by phaseStep for each new
+	// connection, and whenever n starts again. So rare requests are sampled evenly, too.
 	requestStep = 0x9e3779b97f4a7c15 // 2^64 / golden ratio
-	connStep    = 0xb504f333f9de6484 // 2^64 / √2
+	phaseStep   = 0xb504f333f9de6484 // 2^64 / √2
 )
 
 // Count counts a request. If weight is not 0, the request stands for that many: the caller finds its
@@ -51,9 +51,11 @@ func (c *Conn) Count(r Request) (weight int64) {
 	if c == nil {
 		return 0
 	}
-	c.counts[r.Kind].Add(1)
+	n := uint64(c.counts[r.Kind].Add(1))
 	c.counts[cpuNanos].Add(int64(r.CPU))
-	c.counts[readBytes].Add(int64(r.Read))
+	if r.Read > 0 {
+		c.counts[readBytes].Add(int64(r.Read))
+	}
 	if r.Written > 0 {
 		c.counts[writtenBytes].Add(int64(r.Written))
 	}
@@ -64,7 +66,7 @@ func (c *Conn) Count(r Request) (weight int64) {
 		return 1
 	case r.CPU > largeCPU || r.Written+r.Read > largeBytes:
 		return 1
-	case c.position.Add(requestStep) < 1<<64/sampleEvery:
+	case c.phase.Load()+n*requestStep < 1<<64/sampleEvery:
 		return sampleEvery
 	}
 	return 0

@@ -57,7 +57,7 @@ func (m *Meter) Open() *Conn {
 	defer m.mu.Unlock()
 	m.opened++
 	c := &Conn{meter: m}
-	c.position.Store(m.opened * connStep)
+	c.phase.Store(m.opened * phaseStep)
 	m.conns[c] = struct{}{}
 	return c
 }
@@ -111,6 +111,7 @@ func (w *window) take(c *Conn) {
 	if n == (counts{}) {
 		return
 	}
+	c.phase.Add(phaseStep)
 	who := c.identity()
 	r := w.clients.get(who.name)
 	r.add(&n)

@@ -1,9 +1,6 @@
 package traffic
 
-import (
-	"container/heap"
-	"hash/maphash"
-)
+import "hash/maphash"
 
 const (
 	sketchSize = 512
@@ -12,67 +9,67 @@ const (
 )
 
 // sketch finds the keys with the most processor time in constant memory ("Space-Saving", Metwally,
-// Agrawal, El Abbadi 2005). A key without a counter takes over the one of the lowest rank, and keeps
-// that rank. So a key with more than 1/512 of the time has a counter, and at most 1/512 of the time is
-// missing from its counts.
+// Agrawal, El Abbadi 2005). A key without a counter takes over one of a low rank, and keeps
+// that rank. So a key with more than about 1/512 of the time has a counter, and about that much at
+// most is missing from its counts. No count is too high.
 type sketch struct {
 	seed   maphash.Seed
-	byHash map[uint64]*counter // a map of strings would allocate for each new key
-	byRank counters
+	byHash map[uint64]int // a map of strings would allocate for each new key
+	// The rank of a counter is the nanoseconds of all keys that had it.
+	ranks    [sketchSize]int64
+	counters [sketchSize]counter
+	// The search for a low rank goes on at next. Ranks up to low will do.
+	next int
+	low  int64
 }
 
 type counter struct {
-	rank   int64 // nanoseconds of all keys that had this counter
-	place  int   // in byRank
 	hash   uint64
 	key    []byte
 	counts counts // since the key has the counter
 }
 
-func newSketch() *sketch { return &sketch{seed: maphash.MakeSeed(), byHash: map[uint64]*counter{}} }
+func newSketch() *sketch {
+	// A map with much room needs no cleaning after deletions.
+	return &sketch{seed: maphash.MakeSeed(), byHash: make(map[uint64]int, 4*sketchSize)}
+}
 
 func (s *sketch) add(key []byte, n *counts) {
 	hash := maphash.Bytes(s.seed, key)
-	c := s.byHash[hash]
-	if c == nil {
-		if len(s.byRank) < sketchSize {
-			c = &counter{}
-			heap.Push(&s.byRank, c)
-		} else {
-			c = s.byRank[0]
-			delete(s.byHash, c.hash)
-		}
-		c.hash, c.key, c.counts = hash, append(c.key[:0], key...), counts{}
-		s.byHash[hash] = c
+	i, ok := s.byHash[hash]
+	if !ok {
+		i = s.lowRank()
+		c := &s.counters[i]
+		delete(s.byHash, c.hash)
+		*c = counter{hash: hash, key: append(c.key[:0], key...)}
+		s.byHash[hash] = i
 	}
-	c.counts.add(n)
-	c.rank += n[cpuNanos]
-	heap.Fix(&s.byRank, c.place)
+	s.counters[i].counts.add(n)
+	s.ranks[i] += n[cpuNanos]
+}
+
+// lowRank returns a counter whose rank is not above the average, and at most an eighth above the lowest.
+// That is usually the next one. A heap, for the very lowest, took much longer in BenchmarkCount.
+func (s *sketch) lowRank() int {
+	for {
+		for ; s.next < sketchSize; s.next++ {
+			if s.ranks[s.next] <= s.low {
+				return s.next
+			}
+		}
+		lowest, sum := s.ranks[0], int64(0)
+		for _, rank := range &s.ranks {
+			lowest, sum = min(lowest, rank), sum+rank
+		}
+		s.next, s.low = 0, min(lowest+lowest/8, sum/sketchSize)
+	}
 }
 
 // collect adds the counts to rows. It leaves out keys that have most of their rank from other keys.
 func (s *sketch) collect(to rows) {
-	for _, c := range s.byRank {
-		if 2*c.counts[cpuNanos] >= c.rank {
+	for _, i := range s.byHash {
+		if c := &s.counters[i]; 2*c.counts[cpuNanos] >= s.ranks[i] {
 			to.get(string(c.key)).add(&c.counts)
 		}
 	}
-}
-
-// counters is a heap with the lowest rank first.
-type counters []*counter
-
-func (h counters) Len() int           { return len(h) }
-func (h counters) Less(i, j int) bool { return h[i].rank < h[j].rank }
-func (h counters) Pop() any           { panic("traffic: counters are never removed") }
-
-func (h counters) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].place, h[j].place = i, j
-}
-
-func (h *counters) Push(x any) {
-	c := x.(*counter)
-	c.place = len(*h)
-	*h = append(*h, c)
 }

@@ -85,7 +85,7 @@ func TestSketchBound(t *testing.T) {
 		missing[key] += cpu
 		total += cpu
 	}
-	for _, c := range s.byHash {
+	for _, c := range &s.counters {
 		missing[string(c.key)] -= c.counts[cpuNanos]
 	}
 	for key, n := range missing {
@@ -93,8 +93,8 @@ func TestSketchBound(t *testing.T) {
 			t.Errorf("%s: %d of %d are missing", key, n, total)
 		}
 	}
-	if len(s.byHash) != sketchSize || len(s.byRank) != sketchSize {
-		t.Errorf("%d and %d counters", len(s.byHash), len(s.byRank))
+	if len(s.byHash) != sketchSize {
+		t.Errorf("%d counters", len(s.byHash))
 	}
 }
 
