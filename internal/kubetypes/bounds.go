@@ -8,7 +8,7 @@ import (
 
 const (
 	maxBytes     = 4 << 20 // the API server takes requests of up to 3 MiB
-	maxValues    = 300_000 // one for every 5 bytes of a value of 1.5 MiB, etcd's default limit
+	maxValues    = 100_000 // the YAML library holds some 2 kB for each until the document ends
 	maxDepth     = 200
 	maxNameBytes = 2048 // sorting names for YAML copies both in each comparison
 	maxYAMLBytes = 16 << 20

@@ -7,7 +7,8 @@ import (
 )
 
 // YAML returns the object as `kubectl get -o yaml` prints it. Control characters are escaped. It fails
-// if the text has more than 16 MiB.
+// if the text has more than 16 MiB. The largest object that Decode accepts takes some 200 MB
+// meanwhile: a server must limit concurrent calls.
 func (o *Object) YAML() ([]byte, error) {
 	var out boundedBuffer
 	e := yaml.NewEncoder(&out)

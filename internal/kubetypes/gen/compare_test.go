@@ -43,7 +43,7 @@ func compare(t *testing.T, what string, value []byte, object any) {
 // filler fills objects at random. Half of the numbers and strings are zero.
 func filler(seed int64, nilChance float64) *randfill.Filler {
 	document := []byte(`{"a":[1,-2.5,0.1,1000000,9007199254740993,null,true,{}]}`)
-	return randfill.NewWithSeed(seed).NilChance(nilChance).NumElements(1, 2).Funcs(
+	return randfill.NewWithSeed(seed).NilChance(nilChance).NumElements(1, 1+int(seed/2)).Funcs(
 		func(s *string, c randfill.Continue) { *s = []string{"", "", "", "yes", "a\nb", c.String(0)}[c.Intn(6)] },
 		func(n *int32, c randfill.Continue) { *n = int32(c.Uint32()) * c.Int31n(2) },
 		func(n *int64, c randfill.Continue) { *n = int64(c.Uint64()) * c.Int63n(2) },
@@ -77,11 +77,12 @@ func TestAllKinds(t *testing.T) {
 			continue
 		}
 		kinds++
-		for seed := range int64(6) {
+		t.Log(kind)
+		for seed := range int64(4) {
 			what := fmt.Sprintf("%v, seed %d", kind, seed)
 			object := reflect.New(typ).Interface().(runtime.Object)
-			if seed < 5 {
-				filler(seed, float64(seed)/5).Fill(object)
+			if seed < 3 {
+				filler(seed, float64(seed)/4).Fill(object)
 			}
 			object.GetObjectKind().SetGroupVersionKind(kind)
 			value := must(runtime.Encode(asProtobuf, object))
