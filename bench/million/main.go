@@ -1,6 +1,6 @@
 // Command million fills a member with a million small keys. It measures the time of the fill,
 // memory, the server CPU of lists and counts, the time until the member is healthy after a kill,
-// and the latency of puts during a compaction and reclaiming. No result makes it fail.
+// and the latency of puts during a compaction and during du. No result makes it fail.
 package main
 
 import (
@@ -51,7 +51,7 @@ func run(ctx context.Context, dir, bin string, keys, size int) error {
 		return err
 	}
 	defer b.c.Close()
-	for _, step := range []func(context.Context) error{b.fill, b.memory, b.lists, b.restart, b.memory, b.compaction} {
+	for _, step := range []func(context.Context) error{b.fill, b.memory, b.lists, b.restart, b.memory, b.compaction, b.du} {
 		if err := step(ctx); err != nil {
 			return err
 		}
