@@ -18,8 +18,8 @@ const layers = `
 base buffers decode errs table kubetypes
 clock vfs
 testing/fakeclock testing/vfstest testing/golden
-testing/fakedisk
-wire config transport lifecycle encryption usage
+testing/fakedisk testing/k8sdata
+wire config transport lifecycle encryption usage series
 usage/report traffic
 admission
 wal revlog snap mvcc/keyindex dbfile obs tlsconf keyring traffic/report
@@ -30,6 +30,8 @@ leader backup
 catchup checkpoint cluster compactor hashcheck health leases retention space users versions
 server bootstrap adopt recovery testing/adopttest
 rpc web gateway conversion autobackup scrub
+console
+console/onmember
 app ctl utl proxy
 testing/witness
 sim

@@ -62,6 +62,7 @@ func (h ServerHooks) ReadIndexFailed() { h.m.Server.ReadIndexesFailed.Inc() }
 // Request records the answer to a request.
 func (h ServerHooks) Request(kind string, took time.Duration, ok bool) {
 	h.m.Server.requestDuration.observe(kind, took, ok)
+	h.m.latencies.request(kind, took)
 }
 
 // Applied records the application of an entry.
@@ -228,7 +229,10 @@ func (m *Metrics) WALWritten(bytes int, took time.Duration) {
 }
 
 // WALSynced records one sync of the raft log.
-func (m *Metrics) WALSynced(took time.Duration) { m.Disk.WALFsync.Observe(took.Seconds()) }
+func (m *Metrics) WALSynced(took time.Duration) {
+	m.Disk.WALFsync.Observe(took.Seconds())
+	m.latencies.syncs.Observe(took)
+}
 
 func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 

@@ -43,7 +43,8 @@ type Metrics struct {
 	Proxy   ProxyMetrics
 	GRPC    *GRPC
 
-	registry *prometheus.Registry
+	registry  *prometheus.Registry
+	latencies latencies
 }
 
 // NewMetrics registers all families in registry, which must be empty.

@@ -83,6 +83,63 @@ func (EncryptionStatusResponse_State) EnumDescriptor() ([]byte, []int) {
 	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{1, 0}
 }
 
+type Event_Kind int32
+
+const (
+	// LEADER: member_id leads now; 0 if no member does.
+	Event_LEADER Event_Kind = 0
+	// DISCONNECTED, CONNECTED: the connection to member_id.
+	Event_DISCONNECTED   Event_Kind = 1
+	Event_CONNECTED      Event_Kind = 2
+	Event_ALARM_RAISED   Event_Kind = 3
+	Event_ALARM_DISARMED Event_Kind = 4
+)
+
+// Enum value maps for Event_Kind.
+var (
+	Event_Kind_name = map[int32]string{
+		0: "LEADER",
+		1: "DISCONNECTED",
+		2: "CONNECTED",
+		3: "ALARM_RAISED",
+		4: "ALARM_DISARMED",
+	}
+	Event_Kind_value = map[string]int32{
+		"LEADER":         0,
+		"DISCONNECTED":   1,
+		"CONNECTED":      2,
+		"ALARM_RAISED":   3,
+		"ALARM_DISARMED": 4,
+	}
+)
+
+func (x Event_Kind) Enum() *Event_Kind {
+	p := new(Event_Kind)
+	*p = x
+	return p
+}
+
+func (x Event_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Event_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_api_keelson_v1_operations_proto_enumTypes[1].Descriptor()
+}
+
+func (Event_Kind) Type() protoreflect.EnumType {
+	return &file_api_keelson_v1_operations_proto_enumTypes[1]
+}
+
+func (x Event_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Event_Kind.Descriptor instead.
+func (Event_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12, 0}
+}
+
 type EncryptionStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -475,6 +532,541 @@ func (x *RevisionAtResponse) GetCompactUnixMs() int64 {
 	return 0
 }
 
+type HistoryRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// limit is the number of versions, at most 1000. 0 is 1000.
+	Limit         int32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryRequest) Reset() {
+	*x = HistoryRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryRequest) ProtoMessage() {}
+
+func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
+func (*HistoryRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *HistoryRequest) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *HistoryRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type HistoryResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// revision is that of the store.
+	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	// versions has the newest first. The last one may be older than the last compaction: read a
+	// version at the revision before the next one.
+	Versions      []*KeyVersion `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *HistoryResponse) Reset() {
+	*x = HistoryResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *HistoryResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*HistoryResponse) ProtoMessage() {}
+
+func (x *HistoryResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use HistoryResponse.ProtoReflect.Descriptor instead.
+func (*HistoryResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *HistoryResponse) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *HistoryResponse) GetVersions() []*KeyVersion {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
+}
+
+type KeyVersion struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Revision int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
+	Deleted  bool                   `protobuf:"varint,2,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// unix_ms is up to ten seconds after the write; 0 if the member does not know the time.
+	UnixMs        int64 `protobuf:"varint,3,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyVersion) Reset() {
+	*x = KeyVersion{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyVersion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyVersion) ProtoMessage() {}
+
+func (x *KeyVersion) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyVersion.ProtoReflect.Descriptor instead.
+func (*KeyVersion) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *KeyVersion) GetRevision() int64 {
+	if x != nil {
+		return x.Revision
+	}
+	return 0
+}
+
+func (x *KeyVersion) GetDeleted() bool {
+	if x != nil {
+		return x.Deleted
+	}
+	return false
+}
+
+func (x *KeyVersion) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+type SeriesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// names of the series; empty: all. Unknown names are ignored.
+	//
+	//	a second:   gets, puts, txns, deletes, leases, sent_bytes, received_bytes
+	//	in seconds: read_p50, read_p99, write_p50, write_p99, sync_p50, sync_p99
+	//	amounts:    disk_bytes, in_use_bytes, keys, watchers, slow_watchers
+	Names      []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	FromUnixMs int64    `protobuf:"varint,2,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
+	// step_ms up to 5000 asks for steps of five seconds, which are kept for an hour. More asks for
+	// steps of a minute, which are kept for a day.
+	StepMs        int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeriesRequest) Reset() {
+	*x = SeriesRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeriesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeriesRequest) ProtoMessage() {}
+
+func (x *SeriesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeriesRequest.ProtoReflect.Descriptor instead.
+func (*SeriesRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *SeriesRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+func (x *SeriesRequest) GetFromUnixMs() int64 {
+	if x != nil {
+		return x.FromUnixMs
+	}
+	return 0
+}
+
+func (x *SeriesRequest) GetStepMs() int64 {
+	if x != nil {
+		return x.StepMs
+	}
+	return 0
+}
+
+type SeriesResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	StartedUnixMs int64                  `protobuf:"varint,2,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
+	// Value i of each series is that at from_unix_ms + i * step_ms.
+	FromUnixMs int64         `protobuf:"varint,3,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
+	StepMs     int64         `protobuf:"varint,4,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
+	Series     []*TimeSeries `protobuf:"bytes,5,rep,name=series,proto3" json:"series,omitempty"`
+	// events has the last 100, the newest last.
+	Events        []*Event `protobuf:"bytes,6,rep,name=events,proto3" json:"events,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SeriesResponse) Reset() {
+	*x = SeriesResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SeriesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SeriesResponse) ProtoMessage() {}
+
+func (x *SeriesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SeriesResponse.ProtoReflect.Descriptor instead.
+func (*SeriesResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SeriesResponse) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *SeriesResponse) GetStartedUnixMs() int64 {
+	if x != nil {
+		return x.StartedUnixMs
+	}
+	return 0
+}
+
+func (x *SeriesResponse) GetFromUnixMs() int64 {
+	if x != nil {
+		return x.FromUnixMs
+	}
+	return 0
+}
+
+func (x *SeriesResponse) GetStepMs() int64 {
+	if x != nil {
+		return x.StepMs
+	}
+	return 0
+}
+
+func (x *SeriesResponse) GetSeries() []*TimeSeries {
+	if x != nil {
+		return x.Series
+	}
+	return nil
+}
+
+func (x *SeriesResponse) GetEvents() []*Event {
+	if x != nil {
+		return x.Events
+	}
+	return nil
+}
+
+type TimeSeries struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// values are NaN where nothing was measured.
+	Values        []float32 `protobuf:"fixed32,2,rep,packed,name=values,proto3" json:"values,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TimeSeries) Reset() {
+	*x = TimeSeries{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TimeSeries) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TimeSeries) ProtoMessage() {}
+
+func (x *TimeSeries) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TimeSeries.ProtoReflect.Descriptor instead.
+func (*TimeSeries) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *TimeSeries) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *TimeSeries) GetValues() []float32 {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+// Event is a change that the member saw. It looks every five seconds, and misses shorter states.
+type Event struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	UnixMs   int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
+	Kind     Event_Kind             `protobuf:"varint,2,opt,name=kind,proto3,enum=keelson.v1.Event_Kind" json:"kind,omitempty"`
+	MemberId uint64                 `protobuf:"varint,3,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	// alarm is NOSPACE or CORRUPT.
+	Alarm         string `protobuf:"bytes,4,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Event) Reset() {
+	*x = Event{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Event) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Event) ProtoMessage() {}
+
+func (x *Event) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Event.ProtoReflect.Descriptor instead.
+func (*Event) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Event) GetUnixMs() int64 {
+	if x != nil {
+		return x.UnixMs
+	}
+	return 0
+}
+
+func (x *Event) GetKind() Event_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Event_LEADER
+}
+
+func (x *Event) GetMemberId() uint64 {
+	if x != nil {
+		return x.MemberId
+	}
+	return 0
+}
+
+func (x *Event) GetAlarm() string {
+	if x != nil {
+		return x.Alarm
+	}
+	return ""
+}
+
+type ConsoleCodeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsoleCodeRequest) Reset() {
+	*x = ConsoleCodeRequest{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsoleCodeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsoleCodeRequest) ProtoMessage() {}
+
+func (x *ConsoleCodeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsoleCodeRequest.ProtoReflect.Descriptor instead.
+func (*ConsoleCodeRequest) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{13}
+}
+
+type ConsoleCodeResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// code is for the link CONSOLE_URL/#c=CODE.
+	Code string `protobuf:"bytes,1,opt,name=code,proto3" json:"code,omitempty"`
+	// urls are the member's --listen-console-urls.
+	Urls          []string `protobuf:"bytes,2,rep,name=urls,proto3" json:"urls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConsoleCodeResponse) Reset() {
+	*x = ConsoleCodeResponse{}
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConsoleCodeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConsoleCodeResponse) ProtoMessage() {}
+
+func (x *ConsoleCodeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConsoleCodeResponse.ProtoReflect.Descriptor instead.
+func (*ConsoleCodeResponse) Descriptor() ([]byte, []int) {
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ConsoleCodeResponse) GetCode() string {
+	if x != nil {
+		return x.Code
+	}
+	return ""
+}
+
+func (x *ConsoleCodeResponse) GetUrls() []string {
+	if x != nil {
+		return x.Urls
+	}
+	return nil
+}
+
 type BackupStatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -483,7 +1075,7 @@ type BackupStatusRequest struct {
 
 func (x *BackupStatusRequest) Reset() {
 	*x = BackupStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -495,7 +1087,7 @@ func (x *BackupStatusRequest) String() string {
 func (*BackupStatusRequest) ProtoMessage() {}
 
 func (x *BackupStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[6]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -508,7 +1100,7 @@ func (x *BackupStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatusRequest.ProtoReflect.Descriptor instead.
 func (*BackupStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{6}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15}
 }
 
 type BackupStatusResponse struct {
@@ -550,7 +1142,7 @@ type BackupStatusResponse struct {
 
 func (x *BackupStatusResponse) Reset() {
 	*x = BackupStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +1154,7 @@ func (x *BackupStatusResponse) String() string {
 func (*BackupStatusResponse) ProtoMessage() {}
 
 func (x *BackupStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[7]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +1167,7 @@ func (x *BackupStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupStatusResponse.ProtoReflect.Descriptor instead.
 func (*BackupStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{7}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *BackupStatusResponse) GetMemberId() uint64 {
@@ -722,7 +1314,7 @@ type BackupGap struct {
 
 func (x *BackupGap) Reset() {
 	*x = BackupGap{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -734,7 +1326,7 @@ func (x *BackupGap) String() string {
 func (*BackupGap) ProtoMessage() {}
 
 func (x *BackupGap) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[8]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -747,7 +1339,7 @@ func (x *BackupGap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupGap.ProtoReflect.Descriptor instead.
 func (*BackupGap) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{8}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *BackupGap) GetFromUnixMs() int64 {
@@ -774,7 +1366,7 @@ type BackupNowRequest struct {
 
 func (x *BackupNowRequest) Reset() {
 	*x = BackupNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -786,7 +1378,7 @@ func (x *BackupNowRequest) String() string {
 func (*BackupNowRequest) ProtoMessage() {}
 
 func (x *BackupNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[9]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -799,7 +1391,7 @@ func (x *BackupNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupNowRequest.ProtoReflect.Descriptor instead.
 func (*BackupNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{9}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *BackupNowRequest) GetWait() bool {
@@ -821,7 +1413,7 @@ type BackupNowResponse struct {
 
 func (x *BackupNowResponse) Reset() {
 	*x = BackupNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -833,7 +1425,7 @@ func (x *BackupNowResponse) String() string {
 func (*BackupNowResponse) ProtoMessage() {}
 
 func (x *BackupNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[10]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -846,7 +1438,7 @@ func (x *BackupNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupNowResponse.ProtoReflect.Descriptor instead.
 func (*BackupNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{10}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *BackupNowResponse) GetMemberId() uint64 {
@@ -878,7 +1470,7 @@ type BackupCheckRequest struct {
 
 func (x *BackupCheckRequest) Reset() {
 	*x = BackupCheckRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -890,7 +1482,7 @@ func (x *BackupCheckRequest) String() string {
 func (*BackupCheckRequest) ProtoMessage() {}
 
 func (x *BackupCheckRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[11]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -903,7 +1495,7 @@ func (x *BackupCheckRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCheckRequest.ProtoReflect.Descriptor instead.
 func (*BackupCheckRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{11}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
 }
 
 type BackupCheckResponse struct {
@@ -916,7 +1508,7 @@ type BackupCheckResponse struct {
 
 func (x *BackupCheckResponse) Reset() {
 	*x = BackupCheckResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -928,7 +1520,7 @@ func (x *BackupCheckResponse) String() string {
 func (*BackupCheckResponse) ProtoMessage() {}
 
 func (x *BackupCheckResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[12]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -941,7 +1533,7 @@ func (x *BackupCheckResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupCheckResponse.ProtoReflect.Descriptor instead.
 func (*BackupCheckResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{12}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *BackupCheckResponse) GetMemberId() uint64 {
@@ -966,7 +1558,7 @@ type ScrubStatusRequest struct {
 
 func (x *ScrubStatusRequest) Reset() {
 	*x = ScrubStatusRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -978,7 +1570,7 @@ func (x *ScrubStatusRequest) String() string {
 func (*ScrubStatusRequest) ProtoMessage() {}
 
 func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[13]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -991,7 +1583,7 @@ func (x *ScrubStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusRequest.ProtoReflect.Descriptor instead.
 func (*ScrubStatusRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{13}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
 }
 
 type ScrubStatusResponse struct {
@@ -1018,7 +1610,7 @@ type ScrubStatusResponse struct {
 
 func (x *ScrubStatusResponse) Reset() {
 	*x = ScrubStatusResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1030,7 +1622,7 @@ func (x *ScrubStatusResponse) String() string {
 func (*ScrubStatusResponse) ProtoMessage() {}
 
 func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[14]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1043,7 +1635,7 @@ func (x *ScrubStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubStatusResponse.ProtoReflect.Descriptor instead.
 func (*ScrubStatusResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{14}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ScrubStatusResponse) GetMemberId() uint64 {
@@ -1124,7 +1716,7 @@ type Damage struct {
 
 func (x *Damage) Reset() {
 	*x = Damage{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1136,7 +1728,7 @@ func (x *Damage) String() string {
 func (*Damage) ProtoMessage() {}
 
 func (x *Damage) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[15]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1149,7 +1741,7 @@ func (x *Damage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Damage.ProtoReflect.Descriptor instead.
 func (*Damage) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{15}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Damage) GetUnixMs() int64 {
@@ -1195,7 +1787,7 @@ type ScrubNowRequest struct {
 
 func (x *ScrubNowRequest) Reset() {
 	*x = ScrubNowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1207,7 +1799,7 @@ func (x *ScrubNowRequest) String() string {
 func (*ScrubNowRequest) ProtoMessage() {}
 
 func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[16]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1220,7 +1812,7 @@ func (x *ScrubNowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowRequest.ProtoReflect.Descriptor instead.
 func (*ScrubNowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{16}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
 }
 
 type ScrubNowResponse struct {
@@ -1232,7 +1824,7 @@ type ScrubNowResponse struct {
 
 func (x *ScrubNowResponse) Reset() {
 	*x = ScrubNowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1244,7 +1836,7 @@ func (x *ScrubNowResponse) String() string {
 func (*ScrubNowResponse) ProtoMessage() {}
 
 func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[17]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1257,7 +1849,7 @@ func (x *ScrubNowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScrubNowResponse.ProtoReflect.Descriptor instead.
 func (*ScrubNowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{17}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ScrubNowResponse) GetMemberId() uint64 {
@@ -1275,7 +1867,7 @@ type AdmissionRequest struct {
 
 func (x *AdmissionRequest) Reset() {
 	*x = AdmissionRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1287,7 +1879,7 @@ func (x *AdmissionRequest) String() string {
 func (*AdmissionRequest) ProtoMessage() {}
 
 func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[18]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1300,7 +1892,7 @@ func (x *AdmissionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionRequest.ProtoReflect.Descriptor instead.
 func (*AdmissionRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{18}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
 }
 
 type AdmissionResponse struct {
@@ -1327,7 +1919,7 @@ type AdmissionResponse struct {
 
 func (x *AdmissionResponse) Reset() {
 	*x = AdmissionResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1931,7 @@ func (x *AdmissionResponse) String() string {
 func (*AdmissionResponse) ProtoMessage() {}
 
 func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[19]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1944,7 @@ func (x *AdmissionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionResponse.ProtoReflect.Descriptor instead.
 func (*AdmissionResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{19}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *AdmissionResponse) GetMemberId() uint64 {
@@ -1439,7 +2031,7 @@ type AdmissionLane struct {
 
 func (x *AdmissionLane) Reset() {
 	*x = AdmissionLane{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1451,7 +2043,7 @@ func (x *AdmissionLane) String() string {
 func (*AdmissionLane) ProtoMessage() {}
 
 func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[20]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1464,7 +2056,7 @@ func (x *AdmissionLane) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionLane.ProtoReflect.Descriptor instead.
 func (*AdmissionLane) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{20}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *AdmissionLane) GetName() string {
@@ -1516,7 +2108,7 @@ type AdmissionClient struct {
 
 func (x *AdmissionClient) Reset() {
 	*x = AdmissionClient{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1528,7 +2120,7 @@ func (x *AdmissionClient) String() string {
 func (*AdmissionClient) ProtoMessage() {}
 
 func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[21]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1541,7 +2133,7 @@ func (x *AdmissionClient) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdmissionClient.ProtoReflect.Descriptor instead.
 func (*AdmissionClient) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{21}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AdmissionClient) GetName() string {
@@ -1610,7 +2202,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1622,7 +2214,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[22]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1635,7 +2227,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{22}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Refusal) GetUnixMs() int64 {
@@ -1702,7 +2294,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +2306,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[23]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +2319,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{23}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Limit) GetName() string {
@@ -1824,7 +2416,7 @@ type UsageRequest struct {
 
 func (x *UsageRequest) Reset() {
 	*x = UsageRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1836,7 +2428,7 @@ func (x *UsageRequest) String() string {
 func (*UsageRequest) ProtoMessage() {}
 
 func (x *UsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[24]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1849,7 +2441,7 @@ func (x *UsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageRequest.ProtoReflect.Descriptor instead.
 func (*UsageRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{24}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UsageRequest) GetPrefix() []byte {
@@ -1926,7 +2518,7 @@ type UsageResponse struct {
 
 func (x *UsageResponse) Reset() {
 	*x = UsageResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1938,7 +2530,7 @@ func (x *UsageResponse) String() string {
 func (*UsageResponse) ProtoMessage() {}
 
 func (x *UsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[25]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1951,7 +2543,7 @@ func (x *UsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageResponse.ProtoReflect.Descriptor instead.
 func (*UsageResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{25}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UsageResponse) GetMemberId() uint64 {
@@ -2062,7 +2654,7 @@ type UsageGroup struct {
 
 func (x *UsageGroup) Reset() {
 	*x = UsageGroup{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2074,7 +2666,7 @@ func (x *UsageGroup) String() string {
 func (*UsageGroup) ProtoMessage() {}
 
 func (x *UsageGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[26]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2087,7 +2679,7 @@ func (x *UsageGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UsageGroup.ProtoReflect.Descriptor instead.
 func (*UsageGroup) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{26}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UsageGroup) GetName() string {
@@ -2149,7 +2741,7 @@ type TopRequest struct {
 
 func (x *TopRequest) Reset() {
 	*x = TopRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2161,7 +2753,7 @@ func (x *TopRequest) String() string {
 func (*TopRequest) ProtoMessage() {}
 
 func (x *TopRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[27]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2174,7 +2766,7 @@ func (x *TopRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopRequest.ProtoReflect.Descriptor instead.
 func (*TopRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{27}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *TopRequest) GetLimit() int32 {
@@ -2206,7 +2798,7 @@ type TopResponse struct {
 
 func (x *TopResponse) Reset() {
 	*x = TopResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2810,7 @@ func (x *TopResponse) String() string {
 func (*TopResponse) ProtoMessage() {}
 
 func (x *TopResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[28]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2823,7 @@ func (x *TopResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopResponse.ProtoReflect.Descriptor instead.
 func (*TopResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{28}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *TopResponse) GetMemberId() uint64 {
@@ -2337,7 +2929,7 @@ type Work struct {
 
 func (x *Work) Reset() {
 	*x = Work{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2349,7 +2941,7 @@ func (x *Work) String() string {
 func (*Work) ProtoMessage() {}
 
 func (x *Work) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[29]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2362,7 +2954,7 @@ func (x *Work) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Work.ProtoReflect.Descriptor instead.
 func (*Work) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{29}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Work) GetName() string {
@@ -2508,7 +3100,7 @@ type SlowRequest struct {
 
 func (x *SlowRequest) Reset() {
 	*x = SlowRequest{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2520,7 +3112,7 @@ func (x *SlowRequest) String() string {
 func (*SlowRequest) ProtoMessage() {}
 
 func (x *SlowRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[30]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2533,7 +3125,7 @@ func (x *SlowRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowRequest.ProtoReflect.Descriptor instead.
 func (*SlowRequest) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{30}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SlowRequest) GetLimit() int32 {
@@ -2555,7 +3147,7 @@ type SlowResponse struct {
 
 func (x *SlowResponse) Reset() {
 	*x = SlowResponse{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2567,7 +3159,7 @@ func (x *SlowResponse) String() string {
 func (*SlowResponse) ProtoMessage() {}
 
 func (x *SlowResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[31]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2580,7 +3172,7 @@ func (x *SlowResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowResponse.ProtoReflect.Descriptor instead.
 func (*SlowResponse) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{31}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SlowResponse) GetMemberId() uint64 {
@@ -2632,7 +3224,7 @@ type SlowCall struct {
 
 func (x *SlowCall) Reset() {
 	*x = SlowCall{}
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +3236,7 @@ func (x *SlowCall) String() string {
 func (*SlowCall) ProtoMessage() {}
 
 func (x *SlowCall) ProtoReflect() protoreflect.Message {
-	mi := &file_api_keelson_v1_operations_proto_msgTypes[32]
+	mi := &file_api_keelson_v1_operations_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +3249,7 @@ func (x *SlowCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowCall.ProtoReflect.Descriptor instead.
 func (*SlowCall) Descriptor() ([]byte, []int) {
-	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{32}
+	return file_api_keelson_v1_operations_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SlowCall) GetUnixMs() int64 {
@@ -2784,7 +3376,51 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"\aunix_ms\x18\x02 \x01(\x03R\x06unixMs\x12$\n" +
 	"\x0eoldest_unix_ms\x18\x03 \x01(\x03R\foldestUnixMs\x12)\n" +
 	"\x10compact_revision\x18\x04 \x01(\x03R\x0fcompactRevision\x12&\n" +
-	"\x0fcompact_unix_ms\x18\x05 \x01(\x03R\rcompactUnixMs\"\x15\n" +
+	"\x0fcompact_unix_ms\x18\x05 \x01(\x03R\rcompactUnixMs\"8\n" +
+	"\x0eHistoryRequest\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x05R\x05limit\"a\n" +
+	"\x0fHistoryResponse\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x03R\brevision\x122\n" +
+	"\bversions\x18\x02 \x03(\v2\x16.keelson.v1.KeyVersionR\bversions\"[\n" +
+	"\n" +
+	"KeyVersion\x12\x1a\n" +
+	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x18\n" +
+	"\adeleted\x18\x02 \x01(\bR\adeleted\x12\x17\n" +
+	"\aunix_ms\x18\x03 \x01(\x03R\x06unixMs\"`\n" +
+	"\rSeriesRequest\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\x12 \n" +
+	"\ffrom_unix_ms\x18\x02 \x01(\x03R\n" +
+	"fromUnixMs\x12\x17\n" +
+	"\astep_ms\x18\x03 \x01(\x03R\x06stepMs\"\xeb\x01\n" +
+	"\x0eSeriesResponse\x12\x1b\n" +
+	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12&\n" +
+	"\x0fstarted_unix_ms\x18\x02 \x01(\x03R\rstartedUnixMs\x12 \n" +
+	"\ffrom_unix_ms\x18\x03 \x01(\x03R\n" +
+	"fromUnixMs\x12\x17\n" +
+	"\astep_ms\x18\x04 \x01(\x03R\x06stepMs\x12.\n" +
+	"\x06series\x18\x05 \x03(\v2\x16.keelson.v1.TimeSeriesR\x06series\x12)\n" +
+	"\x06events\x18\x06 \x03(\v2\x11.keelson.v1.EventR\x06events\"8\n" +
+	"\n" +
+	"TimeSeries\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
+	"\x06values\x18\x02 \x03(\x02R\x06values\"\xda\x01\n" +
+	"\x05Event\x12\x17\n" +
+	"\aunix_ms\x18\x01 \x01(\x03R\x06unixMs\x12*\n" +
+	"\x04kind\x18\x02 \x01(\x0e2\x16.keelson.v1.Event.KindR\x04kind\x12\x1b\n" +
+	"\tmember_id\x18\x03 \x01(\x04R\bmemberId\x12\x14\n" +
+	"\x05alarm\x18\x04 \x01(\tR\x05alarm\"Y\n" +
+	"\x04Kind\x12\n" +
+	"\n" +
+	"\x06LEADER\x10\x00\x12\x10\n" +
+	"\fDISCONNECTED\x10\x01\x12\r\n" +
+	"\tCONNECTED\x10\x02\x12\x10\n" +
+	"\fALARM_RAISED\x10\x03\x12\x12\n" +
+	"\x0eALARM_DISARMED\x10\x04\"\x14\n" +
+	"\x12ConsoleCodeRequest\"=\n" +
+	"\x13ConsoleCodeResponse\x12\x12\n" +
+	"\x04code\x18\x01 \x01(\tR\x04code\x12\x12\n" +
+	"\x04urls\x18\x02 \x03(\tR\x04urls\"\x15\n" +
 	"\x13BackupStatusRequest\"\x8d\x05\n" +
 	"\x14BackupStatusResponse\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x04R\bmemberId\x12\x17\n" +
@@ -2991,14 +3627,17 @@ const file_api_keelson_v1_operations_proto_rawDesc = "" +
 	"applyingUs\x12\x1d\n" +
 	"\n" +
 	"reading_us\x18\v \x01(\x03R\treadingUs\x12\x12\n" +
-	"\x04keys\x18\f \x01(\x03R\x04keys2\x9c\a\n" +
+	"\x04keys\x18\f \x01(\x03R\x04keys2\xf7\b\n" +
 	"\n" +
 	"Operations\x12_\n" +
 	"\x10EncryptionStatus\x12#.keelson.v1.EncryptionStatusRequest\x1a$.keelson.v1.EncryptionStatusResponse\"\x00\x12M\n" +
 	"\n" +
 	"RotateKeys\x12\x1d.keelson.v1.RotateKeysRequest\x1a\x1e.keelson.v1.RotateKeysResponse\"\x00\x12M\n" +
 	"\n" +
-	"RevisionAt\x12\x1d.keelson.v1.RevisionAtRequest\x1a\x1e.keelson.v1.RevisionAtResponse\"\x00\x12S\n" +
+	"RevisionAt\x12\x1d.keelson.v1.RevisionAtRequest\x1a\x1e.keelson.v1.RevisionAtResponse\"\x00\x12D\n" +
+	"\aHistory\x12\x1a.keelson.v1.HistoryRequest\x1a\x1b.keelson.v1.HistoryResponse\"\x00\x12A\n" +
+	"\x06Series\x12\x19.keelson.v1.SeriesRequest\x1a\x1a.keelson.v1.SeriesResponse\"\x00\x12P\n" +
+	"\vConsoleCode\x12\x1e.keelson.v1.ConsoleCodeRequest\x1a\x1f.keelson.v1.ConsoleCodeResponse\"\x00\x12S\n" +
 	"\fBackupStatus\x12\x1f.keelson.v1.BackupStatusRequest\x1a .keelson.v1.BackupStatusResponse\"\x00\x12J\n" +
 	"\tBackupNow\x12\x1c.keelson.v1.BackupNowRequest\x1a\x1d.keelson.v1.BackupNowResponse\"\x00\x12P\n" +
 	"\vBackupCheck\x12\x1e.keelson.v1.BackupCheckRequest\x1a\x1f.keelson.v1.BackupCheckResponse\"\x00\x12P\n" +
@@ -3021,88 +3660,108 @@ func file_api_keelson_v1_operations_proto_rawDescGZIP() []byte {
 	return file_api_keelson_v1_operations_proto_rawDescData
 }
 
-var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_api_keelson_v1_operations_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_api_keelson_v1_operations_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_api_keelson_v1_operations_proto_goTypes = []any{
 	(EncryptionStatusResponse_State)(0), // 0: keelson.v1.EncryptionStatusResponse.State
-	(*EncryptionStatusRequest)(nil),     // 1: keelson.v1.EncryptionStatusRequest
-	(*EncryptionStatusResponse)(nil),    // 2: keelson.v1.EncryptionStatusResponse
-	(*RotateKeysRequest)(nil),           // 3: keelson.v1.RotateKeysRequest
-	(*RotateKeysResponse)(nil),          // 4: keelson.v1.RotateKeysResponse
-	(*RevisionAtRequest)(nil),           // 5: keelson.v1.RevisionAtRequest
-	(*RevisionAtResponse)(nil),          // 6: keelson.v1.RevisionAtResponse
-	(*BackupStatusRequest)(nil),         // 7: keelson.v1.BackupStatusRequest
-	(*BackupStatusResponse)(nil),        // 8: keelson.v1.BackupStatusResponse
-	(*BackupGap)(nil),                   // 9: keelson.v1.BackupGap
-	(*BackupNowRequest)(nil),            // 10: keelson.v1.BackupNowRequest
-	(*BackupNowResponse)(nil),           // 11: keelson.v1.BackupNowResponse
-	(*BackupCheckRequest)(nil),          // 12: keelson.v1.BackupCheckRequest
-	(*BackupCheckResponse)(nil),         // 13: keelson.v1.BackupCheckResponse
-	(*ScrubStatusRequest)(nil),          // 14: keelson.v1.ScrubStatusRequest
-	(*ScrubStatusResponse)(nil),         // 15: keelson.v1.ScrubStatusResponse
-	(*Damage)(nil),                      // 16: keelson.v1.Damage
-	(*ScrubNowRequest)(nil),             // 17: keelson.v1.ScrubNowRequest
-	(*ScrubNowResponse)(nil),            // 18: keelson.v1.ScrubNowResponse
-	(*AdmissionRequest)(nil),            // 19: keelson.v1.AdmissionRequest
-	(*AdmissionResponse)(nil),           // 20: keelson.v1.AdmissionResponse
-	(*AdmissionLane)(nil),               // 21: keelson.v1.AdmissionLane
-	(*AdmissionClient)(nil),             // 22: keelson.v1.AdmissionClient
-	(*Refusal)(nil),                     // 23: keelson.v1.Refusal
-	(*Limit)(nil),                       // 24: keelson.v1.Limit
-	(*UsageRequest)(nil),                // 25: keelson.v1.UsageRequest
-	(*UsageResponse)(nil),               // 26: keelson.v1.UsageResponse
-	(*UsageGroup)(nil),                  // 27: keelson.v1.UsageGroup
-	(*TopRequest)(nil),                  // 28: keelson.v1.TopRequest
-	(*TopResponse)(nil),                 // 29: keelson.v1.TopResponse
-	(*Work)(nil),                        // 30: keelson.v1.Work
-	(*SlowRequest)(nil),                 // 31: keelson.v1.SlowRequest
-	(*SlowResponse)(nil),                // 32: keelson.v1.SlowResponse
-	(*SlowCall)(nil),                    // 33: keelson.v1.SlowCall
+	(Event_Kind)(0),                     // 1: keelson.v1.Event.Kind
+	(*EncryptionStatusRequest)(nil),     // 2: keelson.v1.EncryptionStatusRequest
+	(*EncryptionStatusResponse)(nil),    // 3: keelson.v1.EncryptionStatusResponse
+	(*RotateKeysRequest)(nil),           // 4: keelson.v1.RotateKeysRequest
+	(*RotateKeysResponse)(nil),          // 5: keelson.v1.RotateKeysResponse
+	(*RevisionAtRequest)(nil),           // 6: keelson.v1.RevisionAtRequest
+	(*RevisionAtResponse)(nil),          // 7: keelson.v1.RevisionAtResponse
+	(*HistoryRequest)(nil),              // 8: keelson.v1.HistoryRequest
+	(*HistoryResponse)(nil),             // 9: keelson.v1.HistoryResponse
+	(*KeyVersion)(nil),                  // 10: keelson.v1.KeyVersion
+	(*SeriesRequest)(nil),               // 11: keelson.v1.SeriesRequest
+	(*SeriesResponse)(nil),              // 12: keelson.v1.SeriesResponse
+	(*TimeSeries)(nil),                  // 13: keelson.v1.TimeSeries
+	(*Event)(nil),                       // 14: keelson.v1.Event
+	(*ConsoleCodeRequest)(nil),          // 15: keelson.v1.ConsoleCodeRequest
+	(*ConsoleCodeResponse)(nil),         // 16: keelson.v1.ConsoleCodeResponse
+	(*BackupStatusRequest)(nil),         // 17: keelson.v1.BackupStatusRequest
+	(*BackupStatusResponse)(nil),        // 18: keelson.v1.BackupStatusResponse
+	(*BackupGap)(nil),                   // 19: keelson.v1.BackupGap
+	(*BackupNowRequest)(nil),            // 20: keelson.v1.BackupNowRequest
+	(*BackupNowResponse)(nil),           // 21: keelson.v1.BackupNowResponse
+	(*BackupCheckRequest)(nil),          // 22: keelson.v1.BackupCheckRequest
+	(*BackupCheckResponse)(nil),         // 23: keelson.v1.BackupCheckResponse
+	(*ScrubStatusRequest)(nil),          // 24: keelson.v1.ScrubStatusRequest
+	(*ScrubStatusResponse)(nil),         // 25: keelson.v1.ScrubStatusResponse
+	(*Damage)(nil),                      // 26: keelson.v1.Damage
+	(*ScrubNowRequest)(nil),             // 27: keelson.v1.ScrubNowRequest
+	(*ScrubNowResponse)(nil),            // 28: keelson.v1.ScrubNowResponse
+	(*AdmissionRequest)(nil),            // 29: keelson.v1.AdmissionRequest
+	(*AdmissionResponse)(nil),           // 30: keelson.v1.AdmissionResponse
+	(*AdmissionLane)(nil),               // 31: keelson.v1.AdmissionLane
+	(*AdmissionClient)(nil),             // 32: keelson.v1.AdmissionClient
+	(*Refusal)(nil),                     // 33: keelson.v1.Refusal
+	(*Limit)(nil),                       // 34: keelson.v1.Limit
+	(*UsageRequest)(nil),                // 35: keelson.v1.UsageRequest
+	(*UsageResponse)(nil),               // 36: keelson.v1.UsageResponse
+	(*UsageGroup)(nil),                  // 37: keelson.v1.UsageGroup
+	(*TopRequest)(nil),                  // 38: keelson.v1.TopRequest
+	(*TopResponse)(nil),                 // 39: keelson.v1.TopResponse
+	(*Work)(nil),                        // 40: keelson.v1.Work
+	(*SlowRequest)(nil),                 // 41: keelson.v1.SlowRequest
+	(*SlowResponse)(nil),                // 42: keelson.v1.SlowResponse
+	(*SlowCall)(nil),                    // 43: keelson.v1.SlowCall
 }
 var file_api_keelson_v1_operations_proto_depIdxs = []int32{
 	0,  // 0: keelson.v1.EncryptionStatusResponse.state:type_name -> keelson.v1.EncryptionStatusResponse.State
-	9,  // 1: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
-	16, // 2: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
-	21, // 3: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
-	22, // 4: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
-	24, // 5: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
-	23, // 6: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
-	27, // 7: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
-	27, // 8: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
-	30, // 9: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
-	30, // 10: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
-	30, // 11: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
-	30, // 12: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
-	33, // 13: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
-	1,  // 14: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
-	3,  // 15: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
-	5,  // 16: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
-	7,  // 17: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
-	10, // 18: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
-	12, // 19: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
-	14, // 20: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
-	17, // 21: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
-	19, // 22: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
-	25, // 23: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
-	28, // 24: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
-	31, // 25: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
-	2,  // 26: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
-	4,  // 27: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
-	6,  // 28: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
-	8,  // 29: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
-	11, // 30: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
-	13, // 31: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
-	15, // 32: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
-	18, // 33: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
-	20, // 34: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
-	26, // 35: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
-	29, // 36: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
-	32, // 37: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
-	26, // [26:38] is the sub-list for method output_type
-	14, // [14:26] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	10, // 1: keelson.v1.HistoryResponse.versions:type_name -> keelson.v1.KeyVersion
+	13, // 2: keelson.v1.SeriesResponse.series:type_name -> keelson.v1.TimeSeries
+	14, // 3: keelson.v1.SeriesResponse.events:type_name -> keelson.v1.Event
+	1,  // 4: keelson.v1.Event.kind:type_name -> keelson.v1.Event.Kind
+	19, // 5: keelson.v1.BackupStatusResponse.gaps:type_name -> keelson.v1.BackupGap
+	26, // 6: keelson.v1.ScrubStatusResponse.damage:type_name -> keelson.v1.Damage
+	31, // 7: keelson.v1.AdmissionResponse.lanes:type_name -> keelson.v1.AdmissionLane
+	32, // 8: keelson.v1.AdmissionResponse.clients:type_name -> keelson.v1.AdmissionClient
+	34, // 9: keelson.v1.AdmissionResponse.limits:type_name -> keelson.v1.Limit
+	33, // 10: keelson.v1.AdmissionClient.refusals:type_name -> keelson.v1.Refusal
+	37, // 11: keelson.v1.UsageResponse.groups:type_name -> keelson.v1.UsageGroup
+	37, // 12: keelson.v1.UsageResponse.total:type_name -> keelson.v1.UsageGroup
+	40, // 13: keelson.v1.TopResponse.total:type_name -> keelson.v1.Work
+	40, // 14: keelson.v1.TopResponse.clients:type_name -> keelson.v1.Work
+	40, // 15: keelson.v1.TopResponse.groups:type_name -> keelson.v1.Work
+	40, // 16: keelson.v1.TopResponse.keys:type_name -> keelson.v1.Work
+	43, // 17: keelson.v1.SlowResponse.requests:type_name -> keelson.v1.SlowCall
+	2,  // 18: keelson.v1.Operations.EncryptionStatus:input_type -> keelson.v1.EncryptionStatusRequest
+	4,  // 19: keelson.v1.Operations.RotateKeys:input_type -> keelson.v1.RotateKeysRequest
+	6,  // 20: keelson.v1.Operations.RevisionAt:input_type -> keelson.v1.RevisionAtRequest
+	8,  // 21: keelson.v1.Operations.History:input_type -> keelson.v1.HistoryRequest
+	11, // 22: keelson.v1.Operations.Series:input_type -> keelson.v1.SeriesRequest
+	15, // 23: keelson.v1.Operations.ConsoleCode:input_type -> keelson.v1.ConsoleCodeRequest
+	17, // 24: keelson.v1.Operations.BackupStatus:input_type -> keelson.v1.BackupStatusRequest
+	20, // 25: keelson.v1.Operations.BackupNow:input_type -> keelson.v1.BackupNowRequest
+	22, // 26: keelson.v1.Operations.BackupCheck:input_type -> keelson.v1.BackupCheckRequest
+	24, // 27: keelson.v1.Operations.ScrubStatus:input_type -> keelson.v1.ScrubStatusRequest
+	27, // 28: keelson.v1.Operations.ScrubNow:input_type -> keelson.v1.ScrubNowRequest
+	29, // 29: keelson.v1.Operations.Admission:input_type -> keelson.v1.AdmissionRequest
+	35, // 30: keelson.v1.Operations.Usage:input_type -> keelson.v1.UsageRequest
+	38, // 31: keelson.v1.Operations.Top:input_type -> keelson.v1.TopRequest
+	41, // 32: keelson.v1.Operations.Slow:input_type -> keelson.v1.SlowRequest
+	3,  // 33: keelson.v1.Operations.EncryptionStatus:output_type -> keelson.v1.EncryptionStatusResponse
+	5,  // 34: keelson.v1.Operations.RotateKeys:output_type -> keelson.v1.RotateKeysResponse
+	7,  // 35: keelson.v1.Operations.RevisionAt:output_type -> keelson.v1.RevisionAtResponse
+	9,  // 36: keelson.v1.Operations.History:output_type -> keelson.v1.HistoryResponse
+	12, // 37: keelson.v1.Operations.Series:output_type -> keelson.v1.SeriesResponse
+	16, // 38: keelson.v1.Operations.ConsoleCode:output_type -> keelson.v1.ConsoleCodeResponse
+	18, // 39: keelson.v1.Operations.BackupStatus:output_type -> keelson.v1.BackupStatusResponse
+	21, // 40: keelson.v1.Operations.BackupNow:output_type -> keelson.v1.BackupNowResponse
+	23, // 41: keelson.v1.Operations.BackupCheck:output_type -> keelson.v1.BackupCheckResponse
+	25, // 42: keelson.v1.Operations.ScrubStatus:output_type -> keelson.v1.ScrubStatusResponse
+	28, // 43: keelson.v1.Operations.ScrubNow:output_type -> keelson.v1.ScrubNowResponse
+	30, // 44: keelson.v1.Operations.Admission:output_type -> keelson.v1.AdmissionResponse
+	36, // 45: keelson.v1.Operations.Usage:output_type -> keelson.v1.UsageResponse
+	39, // 46: keelson.v1.Operations.Top:output_type -> keelson.v1.TopResponse
+	42, // 47: keelson.v1.Operations.Slow:output_type -> keelson.v1.SlowResponse
+	33, // [33:48] is the sub-list for method output_type
+	18, // [18:33] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_api_keelson_v1_operations_proto_init() }
@@ -3115,8 +3774,8 @@ func file_api_keelson_v1_operations_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_api_keelson_v1_operations_proto_rawDesc), len(file_api_keelson_v1_operations_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   33,
+			NumEnums:      2,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -24,6 +24,9 @@ const (
 	Operations_EncryptionStatus_FullMethodName = "/keelson.v1.Operations/EncryptionStatus"
 	Operations_RotateKeys_FullMethodName       = "/keelson.v1.Operations/RotateKeys"
 	Operations_RevisionAt_FullMethodName       = "/keelson.v1.Operations/RevisionAt"
+	Operations_History_FullMethodName          = "/keelson.v1.Operations/History"
+	Operations_Series_FullMethodName           = "/keelson.v1.Operations/Series"
+	Operations_ConsoleCode_FullMethodName      = "/keelson.v1.Operations/ConsoleCode"
 	Operations_BackupStatus_FullMethodName     = "/keelson.v1.Operations/BackupStatus"
 	Operations_BackupNow_FullMethodName        = "/keelson.v1.Operations/BackupNow"
 	Operations_BackupCheck_FullMethodName      = "/keelson.v1.Operations/BackupCheck"
@@ -52,6 +55,14 @@ type OperationsClient interface {
 	// RevisionAt says which revision the store had at a time of the last day, or when it got a
 	// revision. Any user may ask.
 	RevisionAt(ctx context.Context, in *RevisionAtRequest, opts ...grpc.CallOption) (*RevisionAtResponse, error)
+	// History lists the versions of a key that the store still has, also those before a delete. Any
+	// user who may read the key may ask.
+	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
+	// Series returns figures and events since the member's start, a day at most. Any user may ask.
+	Series(ctx context.Context, in *SeriesRequest, opts ...grpc.CallOption) (*SeriesResponse, error)
+	// ConsoleCode returns a code that signs in to the member's console with the rights of the caller.
+	// It is good once, for 60 seconds. Any user may ask.
+	ConsoleCode(ctx context.Context, in *ConsoleCodeRequest, opts ...grpc.CallOption) (*ConsoleCodeResponse, error)
 	// BackupStatus says what the repository of --backup-url has. Every member with that flag answers.
 	BackupStatus(ctx context.Context, in *BackupStatusRequest, opts ...grpc.CallOption) (*BackupStatusResponse, error)
 	// BackupNow makes a backup of the whole state. Only the member that makes the backups does.
@@ -106,6 +117,36 @@ func (c *operationsClient) RevisionAt(ctx context.Context, in *RevisionAtRequest
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RevisionAtResponse)
 	err := c.cc.Invoke(ctx, Operations_RevisionAt_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operationsClient) History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(HistoryResponse)
+	err := c.cc.Invoke(ctx, Operations_History_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operationsClient) Series(ctx context.Context, in *SeriesRequest, opts ...grpc.CallOption) (*SeriesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SeriesResponse)
+	err := c.cc.Invoke(ctx, Operations_Series_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *operationsClient) ConsoleCode(ctx context.Context, in *ConsoleCodeRequest, opts ...grpc.CallOption) (*ConsoleCodeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConsoleCodeResponse)
+	err := c.cc.Invoke(ctx, Operations_ConsoleCode_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -219,6 +260,14 @@ type OperationsServer interface {
 	// RevisionAt says which revision the store had at a time of the last day, or when it got a
 	// revision. Any user may ask.
 	RevisionAt(context.Context, *RevisionAtRequest) (*RevisionAtResponse, error)
+	// History lists the versions of a key that the store still has, also those before a delete. Any
+	// user who may read the key may ask.
+	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
+	// Series returns figures and events since the member's start, a day at most. Any user may ask.
+	Series(context.Context, *SeriesRequest) (*SeriesResponse, error)
+	// ConsoleCode returns a code that signs in to the member's console with the rights of the caller.
+	// It is good once, for 60 seconds. Any user may ask.
+	ConsoleCode(context.Context, *ConsoleCodeRequest) (*ConsoleCodeResponse, error)
 	// BackupStatus says what the repository of --backup-url has. Every member with that flag answers.
 	BackupStatus(context.Context, *BackupStatusRequest) (*BackupStatusResponse, error)
 	// BackupNow makes a backup of the whole state. Only the member that makes the backups does.
@@ -257,6 +306,15 @@ func (UnimplementedOperationsServer) RotateKeys(context.Context, *RotateKeysRequ
 }
 func (UnimplementedOperationsServer) RevisionAt(context.Context, *RevisionAtRequest) (*RevisionAtResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevisionAt not implemented")
+}
+func (UnimplementedOperationsServer) History(context.Context, *HistoryRequest) (*HistoryResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method History not implemented")
+}
+func (UnimplementedOperationsServer) Series(context.Context, *SeriesRequest) (*SeriesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Series not implemented")
+}
+func (UnimplementedOperationsServer) ConsoleCode(context.Context, *ConsoleCodeRequest) (*ConsoleCodeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConsoleCode not implemented")
 }
 func (UnimplementedOperationsServer) BackupStatus(context.Context, *BackupStatusRequest) (*BackupStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BackupStatus not implemented")
@@ -356,6 +414,60 @@ func _Operations_RevisionAt_Handler(srv interface{}, ctx context.Context, dec fu
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(OperationsServer).RevisionAt(ctx, req.(*RevisionAtRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operations_History_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(HistoryRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).History(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_History_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).History(ctx, req.(*HistoryRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operations_Series_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SeriesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).Series(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_Series_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).Series(ctx, req.(*SeriesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Operations_ConsoleCode_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConsoleCodeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(OperationsServer).ConsoleCode(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Operations_ConsoleCode_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(OperationsServer).ConsoleCode(ctx, req.(*ConsoleCodeRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -540,6 +652,18 @@ var Operations_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "RevisionAt",
 			Handler:    _Operations_RevisionAt_Handler,
+		},
+		{
+			MethodName: "History",
+			Handler:    _Operations_History_Handler,
+		},
+		{
+			MethodName: "Series",
+			Handler:    _Operations_Series_Handler,
+		},
+		{
+			MethodName: "ConsoleCode",
+			Handler:    _Operations_ConsoleCode_Handler,
 		},
 		{
 			MethodName: "BackupStatus",
