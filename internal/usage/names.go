@@ -34,6 +34,13 @@ func (g *Grouping) Name(key []byte) []byte {
 	return name
 }
 
+// Start returns what the keys of a key's group begin with. It is part of key, or nil if the key has no
+// part behind the name of the group.
+func (g *Grouping) Start(key []byte) []byte {
+	start, _, _ := g.group(key)
+	return start
+}
+
 // group returns the name of a key's group, and what all keys of that group begin with that are next
 // to this one; nil if the next key may be in another group.
 func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {

@@ -1,0 +1,189 @@
+package console
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/testing/fakeclock"
+)
+
+// passwordHost is the host m1, where every user has the password "right".
+type passwordHost struct{}
+
+func (passwordHost) Anonymous(*http.Request) *Login { return nil }
+func (passwordHost) TakesPasswords() bool           { return true }
+func (passwordHost) HasName(name string) bool       { return name == "m1" }
+func (passwordHost) SignIn(_ context.Context, user, password string) (*Login, error) {
+	if password != "right" {
+		return nil, errors.New("wrong")
+	}
+	return &Login{User: user}, nil
+}
+
+// browser has a console without a cluster: a request that reaches a handler panics.
+type browser struct {
+	*Console
+	clock         *fakeclock.Clock
+	cookie, proof string
+}
+
+func newBrowser() *browser {
+	c := fakeclock.New(time.Unix(1_800_000_000, 0))
+	return &browser{Console: New(Config{Host: passwordHost{}, Clock: c, Logger: zap.NewNop()}), clock: c}
+}
+
+func (b *browser) post(path, body string, changes ...func(*http.Request)) *httptest.ResponseRecorder {
+	r, w := httptest.NewRequest(http.MethodPost, "https://m1:2381/api/"+path, strings.NewReader(body)), httptest.NewRecorder()
+	r.Header = http.Header{"Origin": {"https://m1:2381"}, "X-Keelson-Console": {"1"}, "X-Keelson-Proof": {b.proof}, "Cookie": {b.cookie}}
+	for _, change := range changes {
+		change(r)
+	}
+	b.ServeHTTP(w, r)
+	var a loginAnswer
+	if json.Unmarshal(w.Body.Bytes(), &a) == nil && a.Proof != "" && a.Proof != b.proof {
+		b.cookie, b.proof = w.Header().Get("Set-Cookie"), a.Proof
+	}
+	return w
+}
+
+func (b *browser) signIn(user, password string) int {
+	return b.post("login", fmt.Sprintf(`{"user":%q,"password":%q}`, user, password)).Code
+}
+
+func (b *browser) isSignedIn() bool {
+	return strings.Contains(b.post("login", "{}").Body.String(), `"signed_in":true`)
+}
+
+func TestEveryPathRefusesStrangers(t *testing.T) {
+	b := newBrowser()
+	b.signIn("ann", "right")
+	if !strings.HasPrefix(b.cookie, "__Host-keelson=") || !strings.HasSuffix(b.cookie, "; Path=/; HttpOnly; Secure; SameSite=Strict") {
+		t.Errorf("cookie %s", b.cookie)
+	}
+	header := func(name, value string) func(*http.Request) {
+		return func(r *http.Request) { r.Header.Set(name, value) }
+	}
+	for _, path := range Paths() {
+		for name, c := range map[string]struct {
+			change func(*http.Request)
+			status int
+		}{
+			"no cookie":     {header("Cookie", ""), 401},
+			"only a cookie": {header("X-Keelson-Proof", ""), 401},
+			"no origin":     {header("Origin", ""), 403},
+			"other port":    {header("Origin", "https://m1:8080"), 403},
+			"a form":        {header("X-Keelson-Console", ""), 403},
+			"preflight":     {func(r *http.Request) { r.Method = http.MethodOptions }, 403},
+			"DNS rebinding": {func(r *http.Request) { r.Host = "evil.test"; r.Header.Set("Origin", "https://evil.test") }, 421},
+		} {
+			if path == "login" && c.status == 401 {
+				c.status = 200
+			}
+			w := b.post(path, "{}", c.change)
+			if w.Code != c.status || w.Header().Get("Content-Security-Policy") == "" || strings.Contains(w.Body.String(), b.proof) {
+				t.Errorf("%s, %s: %d %s", path, name, w.Code, w.Body)
+			}
+		}
+		if slices.Contains([]string{"put", "delete", "compact", "disarm", "move-leader"}, path) && b.post(path, "{}").Code != 403 {
+			t.Errorf("%s works in a read-only console", path)
+		}
+	}
+}
+
+func TestSessionsEnd(t *testing.T) {
+	b := newBrowser()
+	b.signIn("ann", "right")
+	if b.clock.Advance(31 * time.Minute); b.isSignedIn() {
+		t.Error("an idle session stays")
+	}
+	b.signIn("ann", "right")
+	for age := time.Duration(0); age < 13*time.Hour; age += 29 * time.Minute {
+		if b.isSignedIn() != (age < 12*time.Hour) {
+			t.Fatalf("a busy session after %v", age)
+		}
+		b.clock.Advance(29 * time.Minute)
+	}
+	b.signIn("ann", "right")
+	if b.post("logout", "{}"); b.isSignedIn() {
+		t.Error("the cookie works after signing out")
+	}
+}
+
+func TestOneUserCannotDisplaceAnother(t *testing.T) {
+	root := newBrowser()
+	greedy := *root
+	root.signIn("root", "right")
+	for range 2 * maxSessions {
+		root.clock.Advance(time.Second)
+		greedy.signIn("ann", "right")
+	}
+	if n := len(root.sessions.byCookie); n != maxSessions || !root.isSignedIn() || !greedy.isSignedIn() {
+		t.Errorf("%d sessions, root signed in: %v", n, root.isSignedIn())
+	}
+}
+
+func TestCodesWorkOnce(t *testing.T) {
+	b := newBrowser()
+	use := func(code string) int { return b.post("login", `{"code":"`+code+`"}`).Code }
+	first, second := b.NewCode(&Login{}, time.Minute), b.NewCode(&Login{}, time.Minute)
+	got := []int{use("guess"), use(first), use(first)}
+	b.clock.Advance(61 * time.Second)
+	if got = append(got, use(second)); !slices.Equal(got, []int{401, 200, 401, 401}) {
+		t.Error(got)
+	}
+}
+
+func TestWrongPasswordsAreLimited(t *testing.T) {
+	b := newBrowser()
+	var got []int
+	for _, password := range strings.Fields("a b c right d e right") {
+		got = append(got, b.signIn("ann", password))
+	}
+	got = append(got, b.post("login", `{"user":"ann","password":"right"}`, func(r *http.Request) { r.RemoteAddr = "192.0.2.2:1" }).Code)
+	b.clock.Advance(time.Minute)
+	if got = append(got, b.signIn("ann", "right")); !slices.Equal(got, []int{401, 401, 401, 200, 401, 401, 429, 200, 200}) {
+		t.Error(got)
+	}
+}
+
+func TestFilesAreSmallAndLibrariesUnchanged(t *testing.T) {
+	files, size := loadFiles().byName, 0
+	for name, content := range files {
+		if !strings.HasSuffix(name, ".js") && !strings.HasSuffix(name, ".css") {
+			continue
+		}
+		size += len(content)
+		library, ok := strings.CutPrefix(name, "lib/")
+		if ok && !strings.Contains(string(files["lib/SHA256SUMS"]), fmt.Sprintf("%x  %s\n", sha256.Sum256(content), library)) {
+			t.Errorf("%s differs from its release: make vendor-console", name)
+		}
+		if !ok && strings.Contains(strings.ToLower(string(content)), "innerhtml") {
+			t.Errorf("%s makes markup from text", name)
+		}
+	}
+	if size > 200_000 {
+		t.Errorf("a browser loads %d bytes", size)
+	}
+}
+
+func TestOneUserGetsHalfOfTheSlots(t *testing.T) {
+	b := newBrowser()
+	for b.requests.take("ann") {
+	}
+	for user, want := range map[string]int{"ann": 503, "root": 200} {
+		if b.signIn(user, "right"); b.post("logout", "{}").Code != want || b.requests.all != maxRequests/2 {
+			t.Errorf("%s does not get %d, or keeps a slot", user, want)
+		}
+	}
+}

@@ -1,0 +1,65 @@
+package console
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"path"
+	"strings"
+)
+
+//go:embed web
+var embedded embed.FS
+
+// files are the static files. Their paths begin with a hash of all of them, so browsers may keep them.
+type files struct {
+	prefix string
+	index  []byte
+	byName map[string][]byte
+}
+
+var contentTypes = map[string]string{
+	".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".svg": "image/svg+xml", ".txt": "text/plain; charset=utf-8",
+}
+
+// loadFiles reads the embedded files. It adds pages.js, which exports each file of web/pages.
+func loadFiles() *files {
+	f, hash := &files{byName: map[string][]byte{}}, sha256.New()
+	var pages []byte
+	err := fs.WalkDir(embedded, "web", func(file string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		name := strings.TrimPrefix(file, "web/")
+		if page, ok := strings.CutPrefix(name, "pages/"); ok {
+			pages = fmt.Appendf(pages, "export { default as %s } from './%s'\n", strings.TrimSuffix(page, ".js"), name)
+		}
+		f.byName[name], err = embedded.ReadFile(file)
+		hash.Write(f.byName[name])
+		return err
+	})
+	if err != nil {
+		panic(err) // embedded files can be read
+	}
+	f.byName["pages.js"] = pages
+	f.prefix = fmt.Sprintf("/static/%.6x/", hash.Sum(nil))
+	f.index = bytes.ReplaceAll(f.byName["index.html"], []byte("/static/"), []byte(f.prefix))
+	return f
+}
+
+func (f *files) serve(w http.ResponseWriter, r *http.Request) {
+	body, contentType := f.index, "text/html; charset=utf-8"
+	if r.URL.Path != "/" {
+		body, contentType = f.byName[strings.TrimPrefix(r.URL.Path, f.prefix)], contentTypes[path.Ext(r.URL.Path)]
+		if body == nil || contentType == "" {
+			http.NotFound(w, r)
+			return
+		}
+		w.Header().Set("Cache-Control", "max-age=31536000, immutable")
+	}
+	w.Header().Set("Content-Type", contentType)
+	_, _ = w.Write(body) // the browser is gone
+}

@@ -1,0 +1,185 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"keelson/internal/base"
+)
+
+// sortedKeys is a Cluster that answers ranges. It refuses one with a forbidden key.
+type sortedKeys struct {
+	Cluster
+	keys []string
+	may  func(key string) bool
+	sent int
+}
+
+func (c *sortedKeys) Invoke(_ context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
+	q, a := request.(*pb.RangeRequest), response.(*pb.RangeResponse)
+	from, _ := slices.BinarySearch(c.keys, string(q.Key))
+	for _, key := range c.keys[from:] {
+		if !(base.KeyRange{Key: q.Key, End: q.RangeEnd}).Contains([]byte(key)) {
+			break
+		}
+		if !c.may(key) {
+			return rpctypes.ErrGRPCPermissionDenied
+		}
+		a.Count++
+		if a.More = a.Count > q.Limit; !a.More {
+			a.Kvs = append(a.Kvs, &mvccpb.KeyValue{Key: []byte(key)})
+			c.sent++
+		}
+	}
+	return nil
+}
+
+func callOn(c Cluster) *call {
+	return &call{session: &session{Login: &Login{User: "ann", Cluster: c}}, now: func() time.Time { return time.Time{} }}
+}
+
+// walk opens all groups and pages below a prefix, and checks their counts.
+func walk(t *testing.T, x *call, prefix Key) (keys []string) {
+	for q := (treeRequest{Prefix: prefix}); ; {
+		answer, err := tree(t.Context(), x, q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a := answer.(*treeAnswer)
+		for _, row := range a.Rows {
+			below := []string{string(row.Path)}
+			if row.Group {
+				if below = walk(t, x, row.Path); len(below) != int(row.Keys) {
+					t.Fatalf("%q counts %d of %d keys", row.Path, row.Keys, len(below))
+				}
+			}
+			keys = append(keys, below...)
+		}
+		if len(a.Rows) > treeRows || len(keys)+int(a.More) != int(a.Keys) {
+			t.Fatalf("%q: %d keys so far, %+v", prefix, len(keys), a)
+		}
+		if q.From = a.Next; a.More == 0 {
+			return keys
+		}
+	}
+}
+
+func TestTreeHasEachReadableKeyOnce(t *testing.T) {
+	for seed := range uint64(30) {
+		r := rand.New(rand.NewPCG(seed, 0))
+		word := func(length int) (w string) {
+			for range 1 + r.IntN(length) {
+				w += string([]byte{"\x00./0ab\xff"[r.IntN(7)]})
+			}
+			return w
+		}
+		var granted []base.KeyRange
+		var spans []span
+		for i := range 1 + r.IntN(12) {
+			granted = append(granted, base.PrefixRange([]byte(word(2))))
+			spans = append(spans, spanOf(granted[i]))
+		}
+		c := &sortedKeys{may: func(key string) bool {
+			return seed%3 == 0 || slices.ContainsFunc(granted, func(r base.KeyRange) bool { return r.Contains([]byte(key)) })
+		}}
+		for range 1000 {
+			c.keys = append(c.keys, word(6))
+		}
+		slices.Sort(c.keys)
+		c.keys = slices.Compact(c.keys)
+		x := callOn(c)
+		x.readable.Store(&readable{spans: merge(spans)})
+		if got, want := walk(t, x, ""), slices.DeleteFunc(c.keys, func(key string) bool { return !c.may(key) }); !slices.Equal(got, want) {
+			t.Fatalf("seed %d: %d keys, want %d", seed, len(got), len(want))
+		}
+	}
+}
+
+func TestTreeSkipsGroups(t *testing.T) {
+	c := &sortedKeys{may: func(string) bool { return true }}
+	for _, kind := range []string{"example.com/shops", "minions", "services/specs"} {
+		for i := range 1000 {
+			c.keys = append(c.keys, fmt.Sprintf("/registry/%s/%03d", kind, i))
+		}
+	}
+	a, err := tree(t.Context(), callOn(c), treeRequest{Prefix: kubernetesPrefix, Kinds: true})
+	want := "[{/registry/example.com/shops/ example.com/shops true 1000} {/registry/minions/ nodes true 1000} {/registry/services/specs/ services true 1000}]"
+	if err != nil || fmt.Sprint(a.(*treeAnswer).Rows) != want || c.sent > 3*seekKeys {
+		t.Errorf("%v, %v after reading %d keys", a, err, c.sent)
+	}
+}
+
+func FuzzKeyText(f *testing.F) {
+	for _, key := range []string{"", "größe", `\x41`, `\`, "\x00\xff\u202e\ufffd\n"} {
+		f.Add(key)
+	}
+	f.Fuzz(func(t *testing.T, key string) {
+		var back Key
+		text, _ := Key(key).MarshalText()
+		if back.UnmarshalText(text) != nil || string(back) != key || strings.ContainsFunc(string(text), func(r rune) bool { return !strconv.IsPrint(r) }) {
+			t.Errorf("%q is %q, and then %q", key, text, back)
+		}
+	})
+}
+
+func TestSecretsAreHiddenInEveryFormat(t *testing.T) {
+	for _, value := range []string{`{"apiVersion":"v1","kind":"Secret","metadata":{},"data":{"a":"ZZZZZZZZ"}}`, "k8s\x00ZZZZZZZZ", "ZZZZZZZZ"} {
+		kv := &mvccpb.KeyValue{Key: []byte("/registry/secrets/a/b"), Value: []byte(value)}
+		for _, format := range []string{"yaml", "json", "text", "hex"} {
+			for _, asked := range []bool{false, true} {
+				if v, err := show(kv, valueOptions{Format: format, Secret: asked}); err != nil || strings.Contains(v.Text+v.Note, "ZZZZ") != asked {
+					t.Errorf("%q as %s, asked %v: %q, %v", value, format, asked, v.Text, err)
+				}
+			}
+		}
+		if name, _ := nameChange(&mvccpb.KeyValue{}, kv); name != "Changed" {
+			t.Errorf("the version is called %s", name)
+		}
+	}
+}
+
+func TestNamesOfChanges(t *testing.T) {
+	for _, c := range [][3]string{
+		{"blue", "red", "blue → red"},
+		{"\x00", "\x00\x00", "1 → 2 bytes"},
+		{`{"metadata":{"generation":1},"spec":{"replicas":3},"status":{"a":1}}`, `{"metadata":{"generation":2},"spec":{"replicas":5},"status":{"a":2}}`, "replicas 3 → 5"},
+		{`[{"image":"images.example.com/shop/cart:1.0"}]`, `[{"image":"images.example.com/shop/cart:1.1"}]`, "image …1.0 → …1.1"},
+		{`{"b":[],"c":{}}`, `{"a":1,"b":[1],"c":[]}`, "a added, 2 more"},
+		{`{"n":9007199254740992}`, `{"n":9007199254740993}`, "n 9007199254740992 → 9007199254740993"},
+	} {
+		if got, _ := nameChange(&mvccpb.KeyValue{Value: []byte(c[0])}, &mvccpb.KeyValue{Value: []byte(c[1])}); got != c[2] {
+			t.Errorf("got %s, want %s", got, c[2])
+		}
+	}
+}
+
+func TestBatchesAreBounded(t *testing.T) {
+	var b batcher
+	for i := range 1000 {
+		b.add(&pb.WatchResponse{Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: make([]byte, 5000), ModRevision: int64(i)}}}})
+	}
+	next, _ := b.take()
+	if last := next.Events[len(next.Events)-1]; next.Count != 1000 || len(next.Events) != batchEvents || last.Revision != 999 || len(last.Key) != maxListedKey {
+		t.Errorf("%d of %d events, up to %d", len(next.Events), next.Count, last.Revision)
+	}
+}
+
+func TestIndentationIsBounded(t *testing.T) {
+	for _, depth := range []int{1, 60, 9000} {
+		value := strings.Repeat("[", depth) + strings.Repeat("0,", 200_000) + "0" + strings.Repeat("]", depth)
+		if v, err := show(&mvccpb.KeyValue{Value: []byte(value)}, valueOptions{Format: "json"}); err != nil || v.Text != value {
+			t.Errorf("depth %d: %d bytes as %s, %v", depth, len(v.Text), v.Format, err)
+		}
+	}
+}

@@ -1,0 +1,302 @@
+package console
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
+
+	keelsonv1 "keelson/api/keelson/v1"
+)
+
+// Levels of a problem. "bad" sorts first.
+const (
+	actNow   = "bad"
+	lookAtIt = "warn"
+)
+
+const (
+	farBehind        = 10_000 // entries
+	nearlyFull       = 80     // percent of the quota
+	manyElections    = 3
+	manyElectionsFor = 10 * time.Minute
+)
+
+// problem is something that an operator may have to act on.
+type problem struct {
+	Level    string `json:"level"`
+	Short    string `json:"short"` // for the navigation
+	Sentence string `json:"sentence"`
+	Context  string `json:"context"`
+	Steps    []step `json:"steps"`
+	Space    bool   `json:"space,omitempty"` // the page adds what takes the space
+}
+
+// step is one step of the way out.
+type step struct {
+	Title   string `json:"title"`
+	Text    string `json:"text"`
+	Command string `json:"command,omitempty"`
+	Action  string `json:"action,omitempty"` // the path that does the same as the command
+}
+
+// statusCommand names all endpoints, because --cluster needs a leader.
+func (o *overview) statusCommand() string {
+	var urls []string
+	for _, m := range o.Members {
+		if m.started {
+			urls = append(urls, shellWord(m.URL))
+		}
+	}
+	return "etcdctl endpoint status -w table --endpoints " + strings.Join(urls, ",")
+}
+
+// problems applies all rules, the most urgent first.
+func (o *overview) problems() []problem {
+	all := []problem{}
+	for _, rule := range []func() []problem{o.noLeader, o.corrupt, o.full, o.missing, o.behind, o.troubles, o.elections} {
+		all = append(all, rule()...)
+	}
+	slices.SortStableFunc(all, func(a, b problem) int { return cmp.Compare(a.Level, b.Level) })
+	return all
+}
+
+// lasting returns " for 7 minutes", or nothing if the start is not known.
+func (o *overview) lasting(since int64) string {
+	if since == 0 || o.Now-since < 1000 {
+		return ""
+	}
+	return " for " + strings.TrimSpace(humanize.RelTime(time.UnixMilli(since), time.UnixMilli(o.Now), "", ""))
+}
+
+// voters returns the number of voting members, and the names of those that do not answer.
+func (o *overview) voters() (n int, silent []string) {
+	for _, m := range o.Members {
+		if !m.Learner {
+			if n++; !m.Answers {
+				silent = append(silent, m.Name)
+			}
+		}
+	}
+	return n, silent
+}
+
+func (o *overview) noLeader() []problem {
+	if o.leader != nil {
+		return nil
+	}
+	if !slices.ContainsFunc(o.Members, func(m *member) bool { return m.Answers && m.Seen > 0 }) {
+		return []problem{{
+			Level: lookAtIt, Short: "State not known", Sentence: "No member has told its state.", Context: "etcd may show it only to users with the role root.",
+			Steps: []step{{Title: "Ask the members directly.", Command: o.statusCommand()}},
+		}}
+	}
+	since := int64(0)
+	if e := o.lastEvent(func(e *keelsonv1.Event) bool { return e.Kind == keelsonv1.Event_LEADER }); e.GetMemberId() == 0 {
+		since = e.GetUnixMs()
+	}
+	voters, silent := o.voters()
+	p := problem{
+		Level: actNow, Short: "No leader", Sentence: "No leader" + o.lasting(since) + ": nothing can be written.",
+		Context: fmt.Sprintf("At least %d of %d members must run and reach each other.", voters/2+1, voters),
+		Steps:   []step{{Title: "Start the missing members.", Text: "Nothing is lost if they come back. This shows which ones answer.", Command: o.statusCommand()}},
+	}
+	if len(silent) > 0 {
+		p.Context = "No answer from " + english.WordSeries(silent, "and") + ". " + p.Context
+		p.Steps = append(p.Steps, step{
+			Title: "If they are lost for good, recover from what is left.", Command: "etcdutl recover DATA-DIRECTORY",
+			Text: "Run this on a member that has its data. It changes nothing, and says what may be lost.",
+		})
+	}
+	return []problem{p}
+}
+
+// alarmText is an alarm among the errors of a status. Listing alarms would need a leader.
+var alarmText = regexp.MustCompile(`(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)`)
+
+// alarm returns the members that have an alarm, and since when it is raised.
+func (o *overview) alarm(kind string) (members []uint64, since int64) {
+	for _, m := range o.Members {
+		for _, text := range m.errors {
+			if found := alarmText.FindStringSubmatch(text); found != nil && found[2] == kind {
+				id, _ := strconv.ParseUint(found[1], 10, 64) // 0: no member in particular
+				members = append(members, id)
+			}
+		}
+	}
+	if e := o.lastEvent(func(e *keelsonv1.Event) bool { return e.Alarm == kind }); e.GetKind() == keelsonv1.Event_ALARM_RAISED {
+		since = e.UnixMs
+	}
+	slices.Sort(members)
+	return slices.Compact(members), since
+}
+
+func (o *overview) corrupt() (all []problem) {
+	members, _ := o.alarm("CORRUPT")
+	for _, id := range members {
+		p := problem{
+			Level: actNow, Short: "Data differs", Sentence: "The members hold different data.",
+			Context: "Reads and writes are refused until the alarm is disarmed.",
+			Steps:   []step{{Title: "Compare the members.", Text: "Equal hashes at one revision mean equal data.", Command: "etcdctl endpoint hashkv --cluster -w table"}},
+		}
+		if m := o.member(id); m != nil && len(o.Members) > 1 {
+			p.Sentence = m.Name + " holds other data than the rest of the cluster."
+			p.Steps = append(p.Steps, step{Title: "Remove " + m.Name + " if it is the one that differs.", Text: "Add it again later, with an empty data directory.", Command: "etcdctl member remove " + m.ID})
+		}
+		p.Steps = append(p.Steps, step{"Allow requests again.", "Do this last.", "etcdctl alarm disarm", "disarm"})
+		all = append(all, p)
+	}
+	return all
+}
+
+func (o *overview) full() []problem {
+	defrag := step{Title: "Give the room back to the disk.", Text: "Requests go on meanwhile; no member pauses.", Command: "etcdctl defrag --cluster"}
+	var percent, quota int64
+	for _, m := range o.Members {
+		counted := m.InUse // etcd counts its whole file
+		if m.Answers && !m.Keelson {
+			counted, defrag.Text = m.Disk, "Each member of etcd stops answering while it does this."
+		}
+		if m.Answers && m.Quota > 0 && counted*100/m.Quota >= percent {
+			percent, quota = counted*100/m.Quota, m.Quota
+		}
+	}
+	compact := step{"Remove all old versions, for good.", "Every key stays as it is now. Earlier changes can no longer be undone.", fmt.Sprintf("etcdctl compact %d", o.Revision), "compact"}
+	lasting := step{Title: "Keep it from coming back.", Text: "If history filled it, set --auto-compaction-retention. If live keys did, delete some, or raise --quota-backend-bytes."}
+	if members, since := o.alarm("NOSPACE"); len(members) > 0 {
+		p := problem{
+			Level: actNow, Short: "No writes", Sentence: "Writes are refused: the database is full.", Context: "Reads and deletes still work.", Space: true,
+			Steps: []step{compact, defrag, {"Allow writes again.", "If the database is still full, the alarm comes back.", "etcdctl alarm disarm", "disarm"}, lasting},
+		}
+		if corrupt, _ := o.alarm("CORRUPT"); len(corrupt) > 0 { // the command would disarm that one, too
+			p.Steps = []step{compact, defrag, lasting}
+		}
+		if d := o.lasting(since); d != "" {
+			p.Context += " The alarm has been raised" + d + "."
+		}
+		return []problem{p}
+	}
+	if percent < nearlyFull {
+		return nil
+	}
+	return []problem{{
+		Level: lookAtIt, Short: "Nearly full", Sentence: fmt.Sprintf("The database is %d %% full.", percent), Space: true,
+		Context: "At " + humanize.Bytes(uint64(quota)) + " writes are refused.", Steps: []step{compact, defrag, lasting},
+	}}
+}
+
+func (o *overview) missing() (all []problem) {
+	voters, silent := o.voters()
+	spare := voters - len(silent) - (voters/2 + 1)
+	nospace, _ := o.alarm("NOSPACE")
+	corrupt, _ := o.alarm("CORRUPT")
+	for _, m := range o.Members {
+		if m.Answers {
+			continue
+		}
+		p := problem{Level: lookAtIt, Short: m.Name + " is missing", Sentence: m.Name + " does not answer.", Steps: []step{
+			{Title: "Ask it directly.", Text: "Then read its log on " + m.Address + ". The console got: " + printable(shorten(m.failure, 200)),
+				Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL)},
+		}}
+		if o.leader != nil && o.Now-m.Since > time.Minute.Milliseconds() {
+			p.Steps = append(p.Steps, step{Title: "If it is lost for good, remove it.", Text: "Then add a new member.", Command: "etcdctl member remove " + m.ID})
+		}
+		if !m.started {
+			p.Sentence = "The member " + m.Name + " was added, but has not started."
+			p.Steps[0] = step{Title: "Start it on " + m.Address + ".", Text: "It needs --initial-cluster-state=existing, and all members in --initial-cluster.", Command: "etcdctl member list"}
+		} else if d := o.lasting(m.Since); d != "" {
+			p.Sentence = m.Name + " has not answered" + d + "."
+		}
+		if o.leader != nil && o.leader.Answers && spare >= 0 && len(nospace)+len(corrupt) == 0 {
+			p.Sentence += " Reads and writes still work."
+		}
+		switch {
+		case spare == 0:
+			p.Context = "If one more member fails, writes stop."
+		case spare > 0:
+			p.Context = fmt.Sprintf("Writes stop if %d more members fail.", spare+1)
+		case o.leader != nil:
+			p.Context = "The cluster still names a leader. It may be only the console that cannot reach this member."
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+var plainWord = regexp.MustCompile(`^[\w./:@-]+$`)
+
+// shellWord quotes text for a POSIX shell.
+func shellWord(text string) string {
+	if plainWord.MatchString(text) {
+		return text
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+func (o *overview) behind() (all []problem) {
+	for _, m := range o.Members {
+		p := problem{
+			Level: lookAtIt, Short: m.Name + " is behind", Sentence: fmt.Sprintf("%s is %s entries behind the leader.", m.Name, humanize.Comma(int64(m.Behind))),
+			Context: "Its clients wait longer, or read old data.",
+			Steps:   []step{{Title: "See whether it catches up.", Text: "If not, look at the disk and the network of " + m.Address + ".", Command: o.statusCommand()}},
+		}
+		cutOff := o.leader != nil && m.Seen > 0 && m.leader == 0
+		if cutOff {
+			p.Short, p.Sentence = m.Name+" is cut off", m.Name+" runs, but does not reach the leader."
+		}
+		if m.Answers && (cutOff || m.Behind >= farBehind) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// troubles has what members say about themselves, in the sentences of package health.
+func (o *overview) troubles() (all []problem) {
+	for _, m := range o.Members {
+		for _, text := range m.troubles {
+			what, why, _ := strings.Cut(printable(text), ": ")
+			p := problem{Level: lookAtIt, Short: "Look at " + m.Name, Sentence: "On " + m.Name + ", " + what + "."}
+			if why != "" {
+				p.Context = strings.ToUpper(why[:1]) + why[1:] + "."
+			}
+			next := step{Title: "Look at the machine " + m.Address + ".", Text: "This shows the requests that had to wait.", Command: "etcdctl slow --endpoints " + shellWord(m.URL)}
+			switch {
+			case strings.Contains(text, "voting members"): // noLeader and behind say it
+				continue
+			case slices.Contains(m.errors, text):
+				p.Level, p.Short, p.Space = actNow, "Disk full", true
+				next = step{Title: "Make room on " + m.Address + ".", Text: "Writes work again as soon as there is some. This shows what the keys take.", Command: "etcdctl du"}
+			case strings.Contains(text, "certificate"):
+				next = step{Title: "Replace the certificate and its key on " + m.Address + ".", Text: "New connections use the new files, without a restart. Then check it.",
+					Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL)}
+			}
+			p.Steps = []step{next}
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+func (o *overview) elections() []problem {
+	n := 0
+	for _, h := range o.Events {
+		if h.Mark != "" && o.Now-h.Time <= manyElectionsFor.Milliseconds() {
+			n++
+		}
+	}
+	if n <= manyElections {
+		return nil
+	}
+	return []problem{{
+		Level: lookAtIt, Short: "Leader changes", Sentence: fmt.Sprintf("The leader changed %d times in %.0f minutes.", n, manyElectionsFor.Minutes()),
+		Context: "Writes wait during each election.",
+		Steps:   []step{{Title: "Look for a slow disk or network.", Text: "If the members are far apart, raise --election-timeout.", Command: "etcdctl slow"}},
+	}}
+}

@@ -1,0 +1,176 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Remote is a Cluster that is reached by client URLs, with the credentials of a client. Keys are read
+// from one member, so that revisions do not go back. When that one fails, Members chooses another.
+type Remote struct {
+	client  *clientv3.Client
+	cluster uint64
+	// given has the endpoints of the client by member. They may be tunnels, so they are preferred to
+	// advertised URLs.
+	given map[uint64]string
+
+	mu      sync.Mutex
+	current string
+	others  []string // the endpoints of all members
+	conns   map[string]*grpc.ClientConn
+}
+
+// NewRemote finds the members behind the endpoints of a client. It fails if none answers before ctx ends.
+// The Remote changes the client's endpoints. Close it before the client.
+func NewRemote(ctx context.Context, client *clientv3.Client) (*Remote, error) {
+	list, err := client.MemberList(ctx, clientv3.WithSerializable())
+	if err != nil {
+		return nil, err
+	}
+	endpoints := client.Endpoints()
+	r := &Remote{client: client, cluster: list.Header.ClusterId, current: endpoints[0], given: map[uint64]string{}, conns: map[string]*grpc.ClientConn{}}
+	for _, endpoint := range slices.Backward(endpoints) {
+		if a, err := r.list(ctx, endpoint); err == nil {
+			r.given[a.Header.MemberId], r.current = endpoint, endpoint
+		}
+	}
+	r.use(r.current, list.Members)
+	return r, nil
+}
+
+// Close closes the connections to the members.
+func (r *Remote) Close() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, conn := range r.conns {
+		_ = conn.Close() // it fails only if it is closed
+	}
+}
+
+// Size returns the number of members when they were last listed.
+func (r *Remote) Size() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.others)
+}
+
+// Members implements Cluster.
+func (r *Remote) Members(ctx context.Context) (list *pb.MemberListResponse, err error) {
+	r.mu.Lock()
+	endpoints := append([]string{r.current}, r.others...)
+	r.mu.Unlock()
+	for i, endpoint := range endpoints {
+		if i > 0 && endpoint == endpoints[0] {
+			continue
+		}
+		if list, err = r.list(ctx, endpoint); err == nil {
+			r.use(endpoint, list.Members)
+			break
+		}
+	}
+	return list, err
+}
+
+func (r *Remote) list(ctx context.Context, endpoint string) (*pb.MemberListResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*memberTimeout)
+	defer cancel()
+	list, err := pb.NewClusterClient(endpointConn{r, endpoint}).MemberList(ctx, &pb.MemberListRequest{})
+	if err == nil && list.Header.GetClusterId() != r.cluster {
+		return nil, status.Errorf(codes.Unavailable, "another cluster answers at %s", endpoint)
+	}
+	return list, err
+}
+
+// use makes an endpoint the current one, and closes the connections to removed members.
+func (r *Remote) use(endpoint string, members []*pb.Member) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.current != endpoint {
+		r.client.SetEndpoints(endpoint) // the client gets new tokens there
+	}
+	r.current, r.others = endpoint, nil
+	for _, m := range members {
+		r.others = append(r.others, r.endpointOf(m))
+	}
+	maps.DeleteFunc(r.conns, func(endpoint string, conn *grpc.ClientConn) bool {
+		return endpoint != r.current && !slices.Contains(r.others, endpoint) && conn.Close() == nil
+	})
+}
+
+func (r *Remote) endpointOf(m *pb.Member) string {
+	if r.given[m.ID] != "" || len(m.ClientURLs) == 0 {
+		return r.given[m.ID]
+	}
+	return m.ClientURLs[0]
+}
+
+// Member implements Cluster.
+func (r *Remote) Member(m *pb.Member) grpc.ClientConnInterface {
+	return endpointConn{r, r.endpointOf(m)}
+}
+
+func (r *Remote) currentConn() endpointConn {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return endpointConn{r, r.current}
+}
+
+// Invoke implements grpc.ClientConnInterface.
+func (r *Remote) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	return r.currentConn().Invoke(ctx, method, request, response, options...)
+}
+
+// NewStream implements grpc.ClientConnInterface.
+func (r *Remote) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	return r.currentConn().NewStream(ctx, d, method, options...)
+}
+
+// endpointConn is a connection to one endpoint. It is opened by the first call.
+type endpointConn struct {
+	r        *Remote
+	endpoint string
+}
+
+func (c endpointConn) open() (*grpc.ClientConn, error) {
+	if c.endpoint == "" {
+		return nil, status.Error(codes.Unavailable, "the member has not started")
+	}
+	c.r.mu.Lock()
+	defer c.r.mu.Unlock()
+	if conn := c.r.conns[c.endpoint]; conn != nil {
+		return conn, nil
+	}
+	conn, err := c.r.client.Dial(c.endpoint)
+	if err == nil {
+		c.r.conns[c.endpoint] = conn
+	}
+	return conn, err
+}
+
+func (c endpointConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	conn, err := c.open()
+	if err != nil {
+		return err
+	}
+	if err = conn.Invoke(ctx, method, request, response, append(options, grpc.MaxCallRecvMsgSize(math.MaxInt32))...); status.Code(err) == codes.Unavailable {
+		conn.ResetConnectBackoff() // else a member that is back is missing for up to two more minutes
+	}
+	return err
+}
+
+func (c endpointConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	conn, err := c.open()
+	if err != nil {
+		return nil, err
+	}
+	return conn.NewStream(ctx, d, method, append(options, grpc.MaxCallRecvMsgSize(math.MaxInt32))...)
+}

@@ -1,0 +1,150 @@
+package console
+
+import (
+	"context"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// cookieFor returns the session's cookie without a value. Without TLS the name has the port, so that
+// two consoles on one machine do not replace each other's cookie.
+func cookieFor(r *http.Request) *http.Cookie {
+	c := &http.Cookie{Name: "keelson-" + (&url.URL{Host: r.Host}).Port(), Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	if r.TLS != nil {
+		c.Name, c.Secure = "__Host-keelson", true
+	}
+	return c
+}
+
+// sessionOf returns the session of a request, nil if it has to sign in.
+func (c *Console) sessionOf(r *http.Request) *session {
+	if cookie, err := r.Cookie(cookieFor(r).Name); err == nil {
+		if s := c.sessions.find(cookie.Value, r.Header.Get("X-Keelson-Proof")); s != nil {
+			return s
+		}
+	}
+	if c.cfg.Host != nil {
+		if l := c.cfg.Host.Anonymous(r); l != nil {
+			return &session{Login: l}
+		}
+	}
+	return nil
+}
+
+type loginRequest struct{ Code, User, Password string }
+
+type loginAnswer struct {
+	OnMember  bool   `json:"on_member"`
+	Passwords bool   `json:"passwords"`
+	SignedIn  bool   `json:"signed_in"`
+	Proof     string `json:"proof,omitempty"`
+	User      string `json:"user,omitempty"`
+	Write     bool   `json:"write,omitempty"`
+}
+
+// login signs in with a code or a password. With neither it describes the current session.
+func (c *Console) login(ctx context.Context, x *call, q loginRequest) (_ any, err error) {
+	a := loginAnswer{OnMember: c.cfg.Host != nil, Passwords: c.cfg.Host != nil && c.cfg.Host.TakesPasswords()}
+	var l *Login
+	switch {
+	case q.Code != "":
+		if l = c.sessions.useCode(q.Code); l == nil {
+			return nil, signInError("This link was used already, or is too old.")
+		}
+		if c.cfg.CodeUsed != nil {
+			c.cfg.CodeUsed()
+		}
+	case q.User != "" && a.Passwords:
+		if l, err = c.checkPassword(ctx, x.r, q); err != nil {
+			return nil, err
+		}
+	case q.User != "":
+		return nil, signInError("This console takes no passwords.")
+	default:
+		if x.session != nil {
+			a.SignedIn, a.Proof, a.User, a.Write = true, x.proof, x.User, c.cfg.Write
+		}
+		return a, nil
+	}
+	cookie := cookieFor(x.r)
+	cookie.Value, a.Proof = c.sessions.begin(l)
+	http.SetCookie(x.w, cookie)
+	c.cfg.Logger.Info("signed in to the console", zap.String("user", l.User), zap.String("remote-addr", x.r.RemoteAddr))
+	a.SignedIn, a.User, a.Write = true, l.User, c.cfg.Write
+	return a, nil
+}
+
+func (c *Console) checkPassword(ctx context.Context, r *http.Request, q loginRequest) (*Login, error) {
+	address, _, _ := net.SplitHostPort(r.RemoteAddr)
+	// The attempt counts before it is checked, so that parallel ones are limited, too.
+	if !c.failures.add(address, c.cfg.Clock.Now()) {
+		return nil, busyError("Too many attempts. Try again in a minute.")
+	}
+	l, err := c.cfg.Host.SignIn(ctx, q.User, q.Password)
+	switch status.Code(err) {
+	case codes.OK:
+		c.failures.remove(address)
+		return l, nil
+	case codes.DeadlineExceeded, codes.Unavailable:
+		return nil, &apiError{http.StatusServiceUnavailable, "unavailable", "The password could not be checked: signing in needs a cluster with a leader."}
+	}
+	return nil, signInError("The name or the password is wrong.")
+}
+
+func (c *Console) logout(_ context.Context, x *call, _ none) (any, error) {
+	c.sessions.end(x.session)
+	cookie := cookieFor(x.r)
+	cookie.MaxAge = -1
+	http.SetCookie(x.w, cookie)
+	return none{}, nil
+}
+
+const (
+	maxFailures = 5 // of one address in a minute
+	// maxAddresses is how many addresses may fail in a minute. Others have to wait; codes still work.
+	maxAddresses = 1024
+)
+
+// failures counts wrong passwords by address.
+type failures struct {
+	mu        sync.Mutex
+	byAddress map[string]failure
+}
+
+type failure struct {
+	count int
+	last  time.Time
+}
+
+// add counts a failure. It returns false if the address has had too many.
+func (fs *failures) add(address string, now time.Time) bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.byAddress == nil {
+		fs.byAddress = map[string]failure{}
+	}
+	maps.DeleteFunc(fs.byAddress, func(_ string, f failure) bool { return f.count == 0 || now.Sub(f.last) >= time.Minute })
+	f, known := fs.byAddress[address]
+	if f.count >= maxFailures || !known && len(fs.byAddress) >= maxAddresses {
+		return false
+	}
+	fs.byAddress[address] = failure{f.count + 1, now}
+	return true
+}
+
+// remove takes back one failure.
+func (fs *failures) remove(address string) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if f := fs.byAddress[address]; f.count > 0 {
+		fs.byAddress[address] = failure{f.count - 1, f.last}
+	}
+}

@@ -1,0 +1,127 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const (
+	batchInterval = 250 * time.Millisecond
+	// batchEvents is how many events a batch lists. Older ones are only counted.
+	batchEvents = 250
+)
+
+type watchRequest struct{ Prefix Key }
+
+// batch is one line of the answer. The last one may have an error instead.
+type batch struct {
+	Time   int64     `json:"time"`
+	Count  int       `json:"count"`
+	Events []event   `json:"events,omitempty"` // the oldest first
+	Error  *apiError `json:"error,omitempty"`
+}
+
+type event struct {
+	listedKey
+	Kind     string `json:"kind"` // new, changed or deleted
+	Revision int64  `json:"revision"`
+	Bytes    int    `json:"bytes"`
+}
+
+// batcher collects the next batch. It never waits for the browser, so the watcher does not fall behind.
+type batcher struct {
+	mu       sync.Mutex
+	starting int // watchers that the member has not confirmed yet
+	next     batch
+}
+
+// watch streams the events below a prefix, without values. The first line comes when the watchers exist.
+func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, error) {
+	parts, err := x.readableParts(ctx, prefixSpan(q.Prefix))
+	if err != nil {
+		return nil, err
+	}
+	var receiving sync.WaitGroup
+	defer receiving.Wait()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stream, err := pb.NewWatchClient(x.Cluster).Watch(clientv3.WithRequireLeader(ctx))
+	if err != nil {
+		return nil, err
+	}
+	b := &batcher{starting: len(parts)}
+	receiving.Go(func() { cancel(b.receive(stream)) })
+	for _, s := range parts {
+		create := &pb.WatchCreateRequest{Key: []byte(s.from), RangeEnd: s.end(), Fragment: true}
+		_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // receive gets the error
+	}
+	t := c.cfg.Clock.NewTicker(batchInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C():
+		case <-ctx.Done():
+			return batch{Error: asAPIError(context.Cause(ctx))}, nil
+		}
+		next, started := b.take()
+		if c.sessionOf(x.r) == nil {
+			return batch{Error: asAPIError(signInError("The session has ended."))}, nil
+		}
+		next.Time = x.now().UnixMilli()
+		if started && x.send(next) != nil {
+			return nil, nil // the browser is gone
+		}
+	}
+}
+
+func (b *batcher) receive(stream pb.Watch_WatchClient) error {
+	for {
+		res, err := stream.Recv()
+		switch {
+		case err != nil:
+			return err
+		case strings.Contains(res.CancelReason, rpctypes.ErrPermissionDenied.Error()):
+			return rpctypes.ErrGRPCPermissionDenied
+		case res.Canceled:
+			return errors.New("the member ended the watch: " + res.CancelReason)
+		}
+		b.add(res)
+	}
+}
+
+func (b *batcher) add(res *pb.WatchResponse) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if res.Created {
+		b.starting--
+	}
+	b.next.Count += len(res.Events)
+	for _, e := range res.Events {
+		kind := "changed"
+		if e.Type == mvccpb.Event_DELETE {
+			kind = "deleted"
+		} else if e.Kv.Version == 1 {
+			kind = "new"
+		}
+		kept := b.next.Events[max(len(b.next.Events)+1-batchEvents, 0):]
+		b.next.Events = append(kept, event{listed(e.Kv.Key), kind, e.Kv.ModRevision, len(e.Kv.Value)})
+	}
+}
+
+func (b *batcher) take() (next batch, started bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.starting > 0 {
+		return batch{}, false
+	}
+	next, b.next = b.next, batch{}
+	return next, true
+}

@@ -1,0 +1,67 @@
+// Who fills the cluster, and who hits it? The tables of etcdctl du, top and slow.
+import { Bar, CopyCommand, Failure, Header, Key, Section, Status, Switch, Table, Time, html } from '../ui.js'
+import { here, link, useApp, useData } from '../data.js'
+import { bytes, clock, etcdctl, latency, number, orNone, percent, rate } from '../format.js'
+
+export default { title: 'Space & load', place: 22, hotkey: 's', View }
+
+const size = g => (g.live_bytes ?? 0) + (g.history_bytes ?? 0)
+const figure = (title, width, field, format, look = '') => ({ title, width, look: 'num ' + look, sort: row => row[field], cell: row => format(row[field], row) })
+const amber = (odd, text) => odd ? html`<b class="warn">${text}</b>` : text
+
+export function UsageTable({ data: { groups, total }, asked: { by, prefix = '' }, limit = 8 }) {
+  const what = by ?? (groups.some(g => g.kind) ? 'kind' : 'prefix'), most = Math.max(...groups.map(size))
+  const target = ({ name = '', kind }) => !kind && !name.startsWith('"') && (by === 'key' ? link('history', { key: name }) : name.endsWith('/') && link('space', { prefix: name }))
+  const name = g => g === total ? 'Total' : html`<a href=${target(g) || null} class=${target(g) ? '' : 'quiet'}><${Key} text=${g.name?.startsWith(prefix) && g.name.slice(prefix.length) || g.name} max="60" /></a>`
+  return html`<${Table} key=${what + prefix} rows=${groups} total=${total} id=${g => g.name} hint=${g => g.hint} limit=${limit} what=${what} columns=${[
+    { title: what[0].toUpperCase() + what.slice(1), width: by === 'key' ? 25 : 14, cell: name, sort: g => g.name },
+    figure('Keys', 5.5, 'keys', number, 't2 wide'), figure('Live', 5, 'live_bytes', n => orNone(n, bytes)),
+    figure('History', 5, 'history_bytes', (n, g) => amber(g.hint, orNone(n, bytes))),
+    { width: 8, look: 'wide', cell: g => html`<${Bar} value=${g.live_bytes} second=${g.history_bytes} of=${most} />` },
+    figure('Versions', 5.5, 'versions', number, 't2 wider'), figure('Largest', 5, 'largest_bytes', n => orNone(n, bytes), 't2 wider')]} />`
+}
+
+// Client shows USER@ADDRESS.
+export function Client({ name = '' }) {
+  const at = name.lastIndexOf('@')
+  return at < 0 ? html`<${Key} text=${name} />` : html`<${Key} text=${name.slice(0, at)} /> <span class="t3">${name.slice(at + 1)}</span>`
+}
+
+function Work({ title, rows, load: { seconds, total } }) {
+  const perSecond = (n = 0) => bytes(n / seconds), clients = title === 'Client'
+  return rows.length > 0 && html`<div class="after"><${Table} rows=${rows} id=${w => w.name} hint=${w => w.hint} limit=${5} what=${title.toLowerCase()} columns=${[
+    { title, width: 14, sort: w => w.name, cell: w => clients ? html`<${Client} name=${w.name} />` : html`<${Key} text=${w.name} max="32" />` },
+    figure('Requests/s', 5.5, 'requests', (n = 0) => rate(n / seconds), 't2 wide'), figure('Written/s', 5, 'written_bytes', perSecond, 't2 wide'),
+    figure('Read/s', 5, 'read_bytes', perSecond, 't2 wide'), figure('CPU', 3.5, 'cpu_us', (n, w) => amber(w.hint, percent(Math.min(n ?? 0, total.cpu_us), total.cpu_us))),
+    { width: 4.5, look: 'wide', cell: w => html`<${Bar} value=${w.cpu_us} of=${total.cpu_us} />` },
+    ...clients ? [figure('Watchers', 5.5, 'watchers', n => orNone(n), 't2 wider'), figure('Slow', 5, 'slow', n => orNone(n), 't2 wider')] : [{ width: 10.5, look: 'wider', cell: () => '' }]]} /></div>`
+}
+
+const slowColumns = [
+  { title: 'Request', cell: s => html`<code><${Key} text=${s.request} /></code>` },
+  { title: 'Client', width: 11, look: 'wide', cell: s => html`<${Client} name=${s.client} />` },
+  figure('Time', 6.5, 'unix_ms', at => html`<${Time} at=${at} />`, 't2 wide'), figure('Took', 5, 'took_us', (n = 0) => latency(n / 1e6)),
+  figure('Answer', 5, 'response_bytes', bytes, 't2 wide'), { title: 'Spent on', look: 'wider wraps t2', cell: s => s.spent_on },
+]
+
+function View({ params: { prefix = '', by } }) {
+  const usage = useData('usage', { prefix, by }, 15000), { data: load, error } = useData('load', {}, 5000), { data: u } = usage, { count } = useApp()
+  if (usage.error && usage.error.kind === error?.kind && !u) return html`<${Header} name="Space & load" sentence="Space and load are not known." />
+    <${Failure} error=${error} lacks="count space by key, or requests by client" />`
+  const [largest] = u?.groups ?? [], busy = load?.clients.find(w => w.hint)
+  const space = u && (largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'take' : 'takes'} ${percent(size(largest), size(u.total))} of the space${prefix && ' of this prefix'}.` : 'No key takes any space.')
+  return html`
+    <${Header} name="Space & load" level=${busy && 'warn'} sentence=${busy ? html`<${Key} text=${busy.name} max="60" /> ${busy.hint.split(/[:;]/)[0]}.` : space}
+      tools=${html`<${CopyCommand} text=${etcdctl('du', prefix ? [prefix] : [], { key: '--keys', namespace: '--by namespace' }[by])} />`}>
+      ${busy && space} ${u && `${bytes(u.db_size_in_use)}${u.db_size_quota ? ' of ' + bytes(u.db_size_quota) : ''} are in use, ${bytes(u.db_size)} on disk.`}<//>
+    <${Section} title="Who fills it" note=${u && html`${prefix && html`<${Key} text=${prefix} /> (<a href=${here({ prefix: '' })}>all keys</a>), `}counted on ${u.member_name} at ${clock(u.unix_ms)}`}
+      tools=${html`<span class="legend bars wide"><span><i />live</span><span><i />history</span></span>
+        <${Switch} name="by" value=${by} options=${[['', 'Groups'], ...count.data?.kubernetes ? [['namespace', 'Namespaces']] : [], ['key', 'Largest keys']]} />`}>
+      <${Failure} error=${usage.error} />${u && html`<${UsageTable} ...${usage} />`}<//>
+    <${Section} title="Who hits it" note=${load && `last ${number(load.seconds)} seconds on ${load.members.join(', ')}: ${rate((load.total.requests ?? 0) / load.seconds)} requests per second`}>
+      <${Failure} error=${error} />${load && html`<${Work} title="Client" rows=${load.clients} load=${load} />
+        <${Work} title="Group" rows=${load.groups} load=${load} /><${Work} title="Key" rows=${load.keys} load=${load} />
+        ${load.notes?.map(note => html`<p class="after row"><${Status} level="warn" />${note}</p>`)}`}<//>
+    ${load && html`<${Section} title="Slow requests" note="longer than --warning-unary-request-duration">
+      ${load.slow.length ? html`<${Table} columns=${slowColumns} rows=${load.slow} limit=${10} what="request" />` : html`<p class="t2">None since the members started.</p>`}<//>`}`
+}
