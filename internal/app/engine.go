@@ -12,6 +12,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/caller"
 	"keelson/internal/config"
+	"keelson/internal/console/onmember"
 	"keelson/internal/conversion"
 	"keelson/internal/rpc"
 	"keelson/internal/server"
@@ -30,7 +31,7 @@ func (n *Node) buildGRPC() {
 		maintenance = notServingWhileDefragmenting{s, n.health}
 	}
 	deps := rpc.Deps{
-		KV: s, Async: s, Lease: s.Leases, Watch: watches{n.member.hub, s}, Cluster: s.Cluster, Maintenance: maintenance, Versions: s.Versions, Operations: operations{n.member.Conversion, n.member.Backups, n.member.Scrub, s, who}, Auth: s.Users,
+		KV: s, Async: s, Lease: s.Leases, Watch: watches{n.member.hub, s}, Cluster: s.Cluster, Maintenance: maintenance, Versions: s.Versions, Operations: operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s, who}, Auth: s.Users,
 		Info: s, Quota: s.Space, Health: s.Health, Observer: observer, MaxTxnOps: int(n.cfg.Limits.MaxTxnOps),
 		Slow: rpc.SlowLog{Logger: n.out.Logger, Clock: n.out.Clock, Limit: n.cfg.Warn.UnaryRequest, HideKeys: !n.cfg.LogKeys},
 		User: s.User, LimitWatch: s.LimitWatch,
@@ -60,6 +61,7 @@ func (n *Node) buildGRPC() {
 
 // operations serves keelson.v1.Operations.
 type operations struct {
+	*webConsole
 	*conversion.Manager
 	backups
 	scrubbing
@@ -82,11 +84,15 @@ type scrubbing interface {
 type keys interface {
 	RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error)
 	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)
+	History(context.Context, *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error)
 	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
 }
 
-// connInfo returns the client's certificate for handlers.
+// connInfo returns the client's certificate for handlers, or the user of the console.
 func connInfo(c net.Conn) credentials.AuthInfo {
+	if own, ok := c.(*onmember.Conn); ok {
+		return own.Caller
+	}
 	_, info, err := web.GRPCCredentials().ServerHandshake(c)
 	if err != nil {
 		return nil

@@ -31,6 +31,7 @@ import (
 	"keelson/internal/replica"
 	"keelson/internal/retention"
 	"keelson/internal/scrub"
+	"keelson/internal/series"
 	"keelson/internal/server"
 	"keelson/internal/tlsconf"
 	"keelson/internal/traffic"
@@ -92,7 +93,8 @@ type Member struct {
 	hub     *watch.Hub
 	replica *replica.Replica
 	peers   peers
-	records *scrub.Records // nil without --self-repair
+	series  *series.Recorder // nil with --usage-metrics=false
+	records *scrub.Records   // nil without --self-repair
 	traffic *traffic.Meter
 
 	outlived   chan error    // see Outlived
@@ -150,6 +152,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m.runScrub(ctx)
 	m.runUsageMetrics(ctx)
 	m.runAdmission(ctx)
+	m.runSeries(ctx)
 	m.background.Go(func() { m.traffic.Run(ctx) })
 	m.defragAtStart()
 	if r.plan.Joining {

@@ -34,10 +34,12 @@ type Node struct {
 	// otherHTTP2 serves HTTP/2 requests other than gRPC on the same connections. May be nil.
 	otherHTTP2 atomic.Pointer[http.Handler]
 	health     *health.Server
+	console    *webConsole
 	gateway    *gateway.Gateway // nil when it is switched off
 	tracing    *obs.Tracing     // nil when it is switched off
 
 	peers, clients, metrics []bound
+	consoles                []bound
 	fronts                  []*web.Front // for clients and metrics
 	peerFronts              []*web.Front
 
@@ -99,6 +101,7 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 		return nil, err
 	}
 	n.logRecovered()
+	n.console = n.newConsole()
 	n.buildGRPC()
 	n.serveEarly()
 	n.logServing()
@@ -189,6 +192,7 @@ func (n *Node) bind(ctx context.Context) error {
 		{"--listen-client-urls", n.cfg.Listen.Client, false, &n.clients},
 		{"--listen-client-http-urls", n.cfg.Listen.ClientHTTP, true, &n.clients},
 		{"--listen-metrics-urls", n.cfg.Listen.Metrics, false, &n.metrics},
+		{"--listen-console-urls", n.cfg.Listen.Console, false, &n.consoles},
 	} {
 		for _, u := range group.urls {
 			var err error
@@ -203,7 +207,7 @@ func (n *Node) bind(ctx context.Context) error {
 // serveEarly serves peers and metrics, which need no ready member.
 func (n *Node) serveEarly() {
 	pages := n.pages()
-	handler := web.LimitStalls(n.member.PeerHandler(), n.out.Clock, peerTimeout)
+	handler := web.LimitStalls(n.console.withRelay(n.member.PeerHandler()), n.out.Clock, peerTimeout)
 	conns := web.NewConns(peerConns).MakeWay(n.out.Clock)
 	for _, b := range n.peers {
 		n.peerFronts = append(n.peerFronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
@@ -228,6 +232,9 @@ func (n *Node) serveClients() error {
 	if limit <= reservedDescriptors {
 		return fmt.Errorf("file descriptor limit of etcd process is too low; please set higher than %d, it is %d", reservedDescriptors, limit)
 	}
+	if err := n.serveConsole(); err != nil {
+		return err
+	}
 	if err := n.openGateway(); err != nil {
 		return err
 	}
@@ -237,7 +244,7 @@ func (n *Node) serveClients() error {
 		h := web.NewClientHandler(all)
 		n.otherHTTP2.Store(&h)
 	}
-	conns := web.NewConns(clientConns).MakeWay(n.out.Clock)
+	conns := web.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).MakeWay(n.out.Clock)
 	for _, b := range n.clients {
 		var pages http.Handler
 		var serve func(net.Listener) error
@@ -306,6 +313,7 @@ func (n *Node) close() {
 	close(n.closing)
 	n.running.Wait()
 	n.member.hub.Close() // ends watch streams
+	n.console.host.Calls.Close()
 	n.stopGRPC()
 	shutdown(n.fronts, lg)
 	n.closeGateway(lg)
@@ -339,7 +347,7 @@ func shutdown(fronts []*web.Front, lg *zap.Logger) {
 const gracePeriod = time.Second
 
 func (n *Node) closeListeners() {
-	for _, group := range [][]bound{n.peers, n.clients, n.metrics} {
+	for _, group := range [][]bound{n.peers, n.clients, n.metrics, n.consoles} {
 		for _, b := range group {
 			if err := b.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 				n.out.Logger.Debug("closing a listener", zap.Error(err))

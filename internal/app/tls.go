@@ -28,7 +28,7 @@ func openSides(cfg *config.Config, out Outside) (s sides, err error) {
 	}
 	clients := append(listened.Client[:len(listened.Client):len(listened.Client)], listened.ClientHTTP...)
 	files := cfg.ClientTLS
-	if !config.AnySecure(clients, listened.Metrics) && !files.Auto {
+	if !config.AnySecure(clients, listened.Metrics, listened.Console) && !files.Auto {
 		warnIgnored(out.Logger, "client", files, clients)
 		return s, nil
 	}

@@ -100,6 +100,15 @@ func (v *View) CheckPassword(user, password string) error {
 	return nil
 }
 
+// PasswordHash returns the hash of a user's password, "" without a password. It differs after each change.
+func (v *View) PasswordHash(user string) (hash string, exists bool) {
+	u, exists := v.users[user]
+	if !exists {
+		return "", false
+	}
+	return string(u.Password), true
+}
+
 // hashOf returns the hash of a user's password. If there is none it returns the error, and the hash
 // of root for the same cost.
 func (v *View) hashOf(user string) (hash []byte, refusal error) {

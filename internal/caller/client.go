@@ -67,3 +67,12 @@ type rootKey struct{}
 
 // AsRoot returns a context for what the member does by itself.
 func AsRoot(ctx context.Context) context.Context { return context.WithValue(ctx, rootKey{}, true) }
+
+// InProcess is the credentials.AuthInfo of a connection that the member makes to itself, for a user
+// whom it has authenticated. No connection from the network has it.
+type InProcess struct {
+	User string // "": none
+}
+
+// AuthType implements credentials.AuthInfo.
+func (InProcess) AuthType() string { return "in-process" }

@@ -55,9 +55,15 @@ func (r *Resolver) identify(c Client, revision uint64) (*auth.Identity, error) {
 }
 
 // certified takes the common name of a verified certificate for the user's name, also
-// when it is empty.
+// when it is empty. An InProcess connection names its user itself.
 func (r *Resolver) certified(c Client, revision uint64) *auth.Identity {
-	if _, gateway := c.Metadata(MetaGateway); !r.Certificates || gateway || c.Peer() == nil {
+	if c.Peer() == nil {
+		return nil
+	}
+	if own, _ := c.Peer().AuthInfo.(InProcess); own.User != "" {
+		return &auth.Identity{Name: own.User, Revision: revision}
+	}
+	if _, gateway := c.Metadata(MetaGateway); !r.Certificates || gateway {
 		return nil
 	}
 	info, _ := c.Peer().AuthInfo.(credentials.TLSInfo)

@@ -35,6 +35,8 @@ type Config struct {
 	Backup     Backup
 	Admission  Admission
 	Scrub      Scrub
+	// ConsoleWrite allows changes through the web console.
+	ConsoleWrite bool
 	// UsageMetrics counts keys for metrics.
 	UsageMetrics bool
 	// LogKeys allows keys in log lines about requests, and in Operations.Slow.
@@ -52,7 +54,9 @@ type Listen struct {
 	Client     URLs
 	ClientHTTP URLs
 	// Metrics serves /metrics and the health paths only.
-	Metrics      URLs
+	Metrics URLs
+	// Console serves the web console.
+	Console      URLs
 	ReusePort    bool
 	ReuseAddress bool
 }

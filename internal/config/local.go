@@ -2,7 +2,6 @@ package config
 
 import (
 	"net/netip"
-	"strings"
 )
 
 // LocalAddress returns the local address for connections to other members with the gate
@@ -25,8 +24,7 @@ func (c *Config) LocalAddress() string {
 // without TLS or without a check of certificates.
 func (c *Config) OpenPeerURLs() (open []string) {
 	for _, u := range c.Listen.Peer {
-		ip, err := netip.ParseAddr(u.Hostname())
-		local := strings.HasPrefix(u.Scheme, "unix") || u.Hostname() == "localhost" || err == nil && ip.IsLoopback()
+		local := IsUnix(u) || IsLoopback(u)
 		verified := IsSecure(u) && (c.PeerTLS.ClientCertAuth || c.PeerTLS.TrustedCAFile != "")
 		if !local && !verified {
 			open = append(open, u.String())

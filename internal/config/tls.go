@@ -132,7 +132,7 @@ func (c *Config) checkTLSFiles() error {
 	if err := c.PeerTLS.check(); err != nil {
 		return err
 	}
-	if AnySecure(c.Listen.Client, c.Listen.ClientHTTP, c.Listen.Metrics) {
+	if AnySecure(c.Listen.Client, c.Listen.ClientHTTP, c.Listen.Metrics, c.Listen.Console) {
 		if err := c.ClientTLS.check(); err != nil {
 			return err
 		}

@@ -97,6 +97,9 @@ func (p *parser) checkURLs() error {
 	if err := checkBind(c.Listen.Metrics); err != nil {
 		return err
 	}
+	if err := c.checkConsole(); err != nil {
+		return err
+	}
 	if err := checkHost(c.Advertise.Peer); err != nil {
 		return fmt.Errorf(`--initial-advertise-peer-urls %q must be "host:port" (%w)`, c.Advertise.Peer.String(), err)
 	}

@@ -262,6 +262,18 @@ func (m *fakeMember) ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*kee
 	return &keelsonv1.ScrubNowResponse{}, m.called("ScrubNow")
 }
 
+func (m *fakeMember) History(context.Context, *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error) {
+	return &keelsonv1.HistoryResponse{}, m.called("History")
+}
+
+func (m *fakeMember) Series(context.Context, *keelsonv1.SeriesRequest) (*keelsonv1.SeriesResponse, error) {
+	return &keelsonv1.SeriesResponse{}, m.called("Series")
+}
+
+func (m *fakeMember) ConsoleCode(context.Context, *keelsonv1.ConsoleCodeRequest) (*keelsonv1.ConsoleCodeResponse, error) {
+	return &keelsonv1.ConsoleCodeResponse{}, m.called("ConsoleCode")
+}
+
 func (m *fakeMember) RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error) {
 	return &keelsonv1.RevisionAtResponse{}, m.called("RevisionAt")
 }

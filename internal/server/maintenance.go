@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/alarm"
+	"keelson/internal/auth"
 	"keelson/internal/caller"
 	"keelson/internal/errs"
 	"keelson/internal/health"
@@ -139,6 +140,15 @@ func (s *Server) Machine() *state.Machine { return s.cfg.Machine }
 // CheckRoot returns an error unless the caller may administrate: authentication is off, or the
 // user has the role root.
 func (s *Server) CheckRoot(ctx context.Context) error { return s.callers.CheckRoot(ctx) }
+
+// KnownCaller returns the user of a call. While authentication is on, a call without one is an error.
+func (s *Server) KnownCaller(ctx context.Context) (auth.Caller, error) {
+	who, err := s.callers.Of(ctx)
+	if err == nil {
+		err = who.CheckKnown()
+	}
+	return who, err
+}
 
 // User returns the name that a client has logged in with, "" if it has not, or authentication is off.
 func (s *Server) User(c caller.Client) string {

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
+	"keelson/internal/errs"
 	"keelson/internal/snap"
 	"keelson/internal/timeline"
 )
@@ -56,6 +58,42 @@ func (s *Server) RevisionAt(ctx context.Context, r *keelsonv1.RevisionAtRequest)
 	}
 	if ok {
 		out.Revision, out.UnixMs = p.Revision, p.Time.UnixMilli()
+	}
+	return out, nil
+}
+
+// maxHistory is the most versions that History returns.
+const maxHistory = 1000
+
+// History implements rpc.Operations.
+func (s *Server) History(ctx context.Context, r *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error) {
+	if len(r.Key) == 0 {
+		return nil, errs.ErrEmptyKey
+	}
+	v := s.kv.View() // before the check, so that the data is not newer than the permission
+	defer v.Release()
+	who, err := s.callers.Of(ctx)
+	if err == nil {
+		err = who.CheckRead(base.KeyRange{Key: r.Key})
+	}
+	if err != nil {
+		return nil, err
+	}
+	limit := int(r.Limit)
+	if limit <= 0 || limit > maxHistory {
+		limit = maxHistory
+	}
+	now := s.cfg.Clock.Now()
+	noted, _ := s.times.At(now)
+	out := &keelsonv1.HistoryResponse{Revision: v.Revision()}
+	for _, k := range v.KeyHistory(r.Key, limit) {
+		version := &keelsonv1.KeyVersion{Revision: k.Revision, Deleted: k.Deleted}
+		if p, ok := s.times.When(k.Revision); ok {
+			version.UnixMs = p.Time.UnixMilli()
+		} else if k.Revision > noted.Revision {
+			version.UnixMs = now.UnixMilli()
+		}
+		out.Versions = append(out.Versions, version)
 	}
 	return out, nil
 }

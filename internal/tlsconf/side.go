@@ -143,6 +143,15 @@ func (s *Side) Server(protocols ...string) *tls.Config {
 	return c
 }
 
+// ServerForBrowsers is Server without a request for the client's certificate.
+func (s *Side) ServerForBrowsers() *tls.Config { return s.base() }
+
+// IsFor reports whether the server's certificate is valid for a host name.
+func (s *Side) IsFor(host string) bool {
+	own, err := s.load(s.o.Files.CertFile, s.o.Files.KeyFile)
+	return err == nil && own.Leaf != nil && own.Leaf.VerifyHostname(host) == nil
+}
+
 // Client returns the configuration for dialling. Servers are verified by the CA file, or by the
 // system's CAs without one.
 func (s *Side) Client() *tls.Config {

@@ -1,0 +1,109 @@
+package app
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/config"
+	"keelson/internal/console"
+	"keelson/internal/console/onmember"
+	"keelson/internal/errs"
+	"keelson/internal/server"
+	"keelson/internal/web"
+)
+
+const (
+	// consoleIdle is how long the connection of a browser may be idle.
+	consoleIdle = time.Minute
+	// consoleCodeLife is how long the link of `etcdctl console --at` works.
+	consoleCodeLife = time.Minute
+)
+
+// webConsole is the console of a node, and its answers to the consoles of other members.
+type webConsole struct {
+	server  *server.Server
+	host    *onmember.Host
+	handler *console.Console // nil without --listen-console-urls
+}
+
+// newConsole returns the console. Its calls can be made once buildGRPC has run.
+func (n *Node) newConsole() *webConsole {
+	m := n.member
+	c := &webConsole{server: m.Server, host: &onmember.Host{
+		Config: n.cfg, TLS: n.tls.client,
+		Calls: &onmember.Calls{
+			MemberID: m.ID(), ClusterID: m.r.clusterID, Members: m.r.machine.Members.All, Auth: m.r.machine.Auth, Peers: m.peers.RoundTripper(),
+			Serve: func(conn net.Conn) { n.grpc.ServeConn(conn) },
+		},
+	}}
+	if len(n.cfg.Listen.Console) > 0 {
+		cfg := console.Config{Write: n.cfg.ConsoleWrite, Host: c.host, Clock: n.out.Clock, Logger: n.out.Logger}
+		if token := n.cfg.Cluster.Token; token != config.Default().Cluster.Token {
+			cfg.Name = token
+		}
+		c.handler = console.New(cfg)
+	}
+	return c
+}
+
+// consoleConns limits the connections of browsers. They are taken from those of clients.
+func (n *Node) consoleConns() int {
+	if len(n.consoles) == 0 {
+		return 0
+	}
+	return min(256, max(1, clientConns()/8))
+}
+
+// serveConsole serves browsers. The member must be ready: only then it knows whether there are users.
+func (n *Node) serveConsole() error {
+	if err := n.console.host.Check(); err != nil {
+		return err
+	}
+	conns := web.NewConns(n.consoleConns).MakeWay(n.out.Clock)
+	for _, b := range n.consoles {
+		front := web.FrontConfig{HTTP: n.console.handler, IdleTimeout: consoleIdle, Clock: n.out.Clock, Logger: n.out.Logger}
+		if b.secure {
+			front.Secure = &web.Secure{Config: n.tls.client.ServerForBrowsers(), Rejected: n.tls.client.Rejected, Only: !b.plain}
+		}
+		n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), front))
+		n.out.Logger.Info("serving the console", zap.String("url", b.url.Scheme+"://"+b.Addr().String()), zap.Bool("console-write", n.cfg.ConsoleWrite))
+	}
+	return nil
+}
+
+// withRelay adds the calls of other members' consoles to the handler of the peer port.
+func (c *webConsole) withRelay(peers http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != onmember.RelayPath {
+			peers.ServeHTTP(w, r)
+			return
+		}
+		select {
+		case <-c.server.Ready():
+			c.host.Calls.ServeHTTP(w, r)
+		default:
+			http.Error(w, "the member is starting", http.StatusServiceUnavailable)
+		}
+	})
+}
+
+// ConsoleCode implements rpc.Operations.
+func (c *webConsole) ConsoleCode(ctx context.Context, _ *keelsonv1.ConsoleCodeRequest) (*keelsonv1.ConsoleCodeResponse, error) {
+	who, err := c.server.KnownCaller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if c.handler == nil {
+		return nil, errs.New(errs.FailedPrecondition, "this member has no console: start it with --listen-console-urls, or run `etcdctl console` without --at")
+	}
+	login, err := c.host.LoginOf(who)
+	if err != nil {
+		return nil, err
+	}
+	return &keelsonv1.ConsoleCodeResponse{Code: c.handler.NewCode(login, consoleCodeLife), Urls: c.host.Config.Listen.Console.Strings()}, nil
+}
