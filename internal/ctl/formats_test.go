@@ -54,6 +54,7 @@ var formatMatrix = []struct{ formats, line string }{
 	{"sjftp", "du"},
 	{"sjft", "top"},
 	{"sjft", "slow"},
+	{"fixed", "console --at http://m1:2381"},
 	{"sjft", "encryption status"},
 	{"sjft", "encryption rotate"},
 	{"sjft", "scrub status"},

@@ -57,7 +57,7 @@ func (c *ctl) rootCommand() *cobra.Command {
 		c.watchCommand(), c.compactionCommand(), c.leaseCommand(), c.undoCommand())
 	add(groupCluster, c.memberCommand(), c.endpointCommand(), c.alarmCommand(),
 		c.defragCommand(), c.snapshotCommand(), c.moveLeaderCommand(), c.downgradeCommand(), c.encryptionCommand(), c.backupCommand(),
-		c.scrubCommand(), c.duCommand(), c.topCommand(), c.slowCommand())
+		c.scrubCommand(), c.duCommand(), c.topCommand(), c.slowCommand(), c.consoleCommand())
 	add(groupSync, c.lockCommand(), c.electCommand())
 	add(groupAuth, c.authCommand(), c.userCommand(), c.roleCommand())
 	add(groupTools, c.versionCommand(), c.optionsCommand(), c.completionCommand(),
