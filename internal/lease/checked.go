@@ -49,7 +49,7 @@ func (s *Store) AllKeys(id base.LeaseID, caller any, allowed func(key string) bo
 func (s *Store) someKeys(id base.LeaseID, caller any, allowed func(key string) bool) (all, more bool) {
 	s.mu.RLock()
 	r, ok := s.leases[id]
-	done := !ok || len(r.keys) == 0 || r.order != nil && r.upTo[caller] == len(r.order)
+	done := !ok || r.keys.len == 0 || r.order != nil && r.upTo[caller] == len(r.order)
 	s.mu.RUnlock()
 	if done {
 		return true, false
@@ -60,17 +60,14 @@ func (s *Store) someKeys(id base.LeaseID, caller any, allowed func(key string) b
 		return true, false
 	}
 	if r.order == nil {
-		r.order = make([]string, 0, len(r.keys))
-		for k := range r.keys {
-			r.order = append(r.order, k)
-		}
+		r.order = r.keys.all()
 	}
 	if _, known := r.upTo[caller]; !known && len(r.upTo) >= maxCallers || r.upTo == nil {
 		r.upTo = make(map[any]int)
 	}
 	at := r.upTo[caller]
 	for end := min(at+checkedAtOnce, len(r.order)); at < end; at++ {
-		if _, attached := r.keys[r.order[at]]; attached && !allowed(r.order[at]) {
+		if r.keys.has(r.order[at]) && !allowed(r.order[at]) {
 			break
 		}
 	}

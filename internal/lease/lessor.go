@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"cmp"
 	"container/heap"
 	"slices"
 	"sync"
@@ -183,13 +184,21 @@ func (l *Lessor) Remaining(id base.LeaseID) (time.Duration, error) {
 
 // ByRemaining returns all lease IDs by remaining time, nil if this member does not lead.
 func (l *Lessor) ByRemaining() []base.LeaseID {
+	type remaining struct {
+		id   base.LeaseID
+		left time.Duration
+	}
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	if !l.primary {
+		l.mu.Unlock()
 		return nil
 	}
-	order := slices.Clone(l.expiry.items)
-	slices.SortFunc(order, func(a, b *item) int { return a.expires.Compare(b.expires) })
+	order, now := make([]remaining, len(l.expiry.items)), l.clock.Now()
+	for i, it := range l.expiry.items {
+		order[i] = remaining{it.id, it.expires.Sub(now)}
+	}
+	l.mu.Unlock() // renewals and the apply goroutine do not wait for the sort
+	slices.SortFunc(order, func(a, b remaining) int { return cmp.Compare(a.left, b.left) })
 	ids := make([]base.LeaseID, len(order))
 	for i, it := range order {
 		ids[i] = it.id

@@ -41,7 +41,7 @@ type Store struct {
 // storedLease is a lease with its attached keys.
 type storedLease struct {
 	Info
-	keys map[string]struct{}
+	keys keySet
 	gone chan struct{} // closed when the lease is revoked
 	checked
 }
@@ -98,18 +98,12 @@ func (s *Store) replace(leases map[base.LeaseID]*storedLease) {
 // revoking it deletes them, and whether the lease exists.
 func (s *Store) Keys(id base.LeaseID) ([]string, bool) {
 	s.mu.RLock()
+	defer s.mu.RUnlock()
 	r, ok := s.leases[id]
 	if !ok {
-		s.mu.RUnlock()
 		return nil, false
 	}
-	keys := make([]string, 0, len(r.keys))
-	for k := range r.keys {
-		keys = append(keys, k)
-	}
-	s.mu.RUnlock()
-	slices.Sort(keys) // without the lock
-	return keys, true
+	return r.keys.all(), true
 }
 
 // Revoke removes a lease. The caller has deleted its keys in the same log entry.
@@ -145,17 +139,14 @@ func (s *Store) Move(key []byte, from, to base.LeaseID) {
 	defer s.mu.Unlock()
 	if r, ok := s.leases[from]; ok && from != 0 {
 		s.countLocked(r, -1)
-		delete(r.keys, string(key))
+		r.keys.remove(string(key))
 		s.countLocked(r, 1)
-		r.detached(len(r.keys))
+		r.detached(r.keys.len)
 	}
 	if r, ok := s.leases[to]; ok && to != 0 {
-		if r.keys == nil {
-			r.keys = make(map[string]struct{})
-		}
 		k := string(key)
 		s.countLocked(r, -1)
-		r.keys[k] = struct{}{}
+		r.keys.add(k)
 		s.countLocked(r, 1)
 		r.attached(k)
 	}
@@ -163,7 +154,7 @@ func (s *Store) Move(key []byte, from, to base.LeaseID) {
 
 // countLocked is called with -1 before the keys of a lease change, and with 1 afterwards.
 func (s *Store) countLocked(r *storedLease, delta int) {
-	if len(r.keys) == 1 {
+	if r.keys.len == 1 {
 		s.withOneKey += delta
 	}
 }

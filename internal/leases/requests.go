@@ -3,6 +3,7 @@ package leases
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -122,6 +123,7 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 	res.TTL, res.GrantedTTL = int64(left/time.Second), in.TTL
 	if keys {
 		all, _ := m.Machine.Leases.Keys(id)
+		res.Keys = slices.Grow(res.Keys, len(all))
 		for _, k := range all {
 			res.Keys = append(res.Keys, []byte(k))
 		}

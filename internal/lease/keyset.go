@@ -1,0 +1,78 @@
+package lease
+
+import (
+	"slices"
+	"sort"
+)
+
+// keySet is the keys of a lease in byte order. A revocation needs this order, and sorting 300,000
+// keys then would delay all writes. The zero value is empty.
+type keySet struct {
+	chunks [][]string // ascending; none is empty
+	len    int
+}
+
+// chunkKeys is the most keys of a chunk. A change moves at most 4 KiB within it.
+const chunkKeys = 256
+
+// find returns the position of key, or where it has to be inserted.
+func (s *keySet) find(key string) (chunk, i int, found bool) {
+	if s.len == 0 {
+		return 0, 0, false
+	}
+	chunk = sort.Search(len(s.chunks)-1, func(c int) bool { return s.chunks[c+1][0] > key })
+	i, found = slices.BinarySearch(s.chunks[chunk], key)
+	return chunk, i, found
+}
+
+func (s *keySet) has(key string) bool {
+	_, _, found := s.find(key)
+	return found
+}
+
+func (s *keySet) add(key string) {
+	c, i, found := s.find(key)
+	if found {
+		return
+	}
+	if s.len++; s.len == 1 {
+		s.chunks = [][]string{{key}}
+		return
+	}
+	keys := slices.Insert(s.chunks[c], i, key)
+	if len(keys) == chunkKeys {
+		s.chunks = slices.Insert(s.chunks, c+1, slices.Clone(keys[chunkKeys/2:]))
+		keys = slices.Clone(keys[:chunkKeys/2])
+	}
+	s.chunks[c] = keys
+}
+
+func (s *keySet) remove(key string) {
+	c, i, found := s.find(key)
+	if !found {
+		return
+	}
+	s.len--
+	if s.chunks[c] = without(s.chunks[c], i); len(s.chunks[c]) == 0 {
+		s.chunks = without(s.chunks, c)
+	}
+}
+
+// without removes element i. It moves nothing for the first one, because a range is deleted in
+// ascending order.
+func without[T any](s []T, i int) []T {
+	if i > 0 {
+		return slices.Delete(s, i, i+1)
+	}
+	clear(s[:1])
+	return s[1:]
+}
+
+// all returns a copy of the keys, which is not nil.
+func (s *keySet) all() []string {
+	keys := make([]string, 0, s.len)
+	for _, chunk := range s.chunks {
+		keys = append(keys, chunk...)
+	}
+	return keys
+}
