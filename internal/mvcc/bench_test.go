@@ -14,7 +14,12 @@ import (
 // filled returns a member on the real disk with n keys of 40 bytes and values of 64, each
 // written once.
 func filled(b testing.TB, n int) *member {
-	m := newMemberOpts(b, revlog.Options{FS: vfs.OS{}, Dir: b.TempDir() + "/revlog"})
+	return filledWith(b, n, revlog.Options{})
+}
+
+func filledWith(b testing.TB, n int, opts revlog.Options) *member {
+	opts.FS, opts.Dir = vfs.OS{}, b.TempDir()+"/revlog"
+	m := newMemberOpts(b, opts)
 	value := make([]byte, 64)
 	for from := 0; from < n; from += 100 {
 		tx := m.Begin()

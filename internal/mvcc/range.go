@@ -114,6 +114,9 @@ func (c *collector) run(rev int64) (err error) {
 	}
 	root := &c.r.root
 	lo, hi := c.o.Bounds()
+	if rev == c.r.rev && c.runFirst(lo, hi) {
+		return c.err
+	}
 	if c.plan.sort && c.plan.fetchLimit == 0 && c.r.sorts != nil && root.Count(lo, hi) > fewSorted {
 		select {
 		case c.r.sorts <- struct{}{}:

@@ -2,10 +2,13 @@ package mvcc
 
 import (
 	"bytes"
+	"cmp"
+	"math"
 	"slices"
 	"sort"
 
 	"keelson/internal/base"
+	"keelson/internal/mvcc/keyindex"
 )
 
 // item is one key of a sorted range. Its record is read after the limit was applied, unless
@@ -75,9 +78,37 @@ func sortItems(items []item, target int32, descend bool) {
 	sort.Sort(by)
 }
 
+// runFirst answers a request for the oldest or youngest key at the current revision without
+// collecting the others. Each contender for a lock or an election makes one. It returns false for
+// other requests, and if several keys are first: only sortItems knows their order.
+func (c *collector) runFirst(lo, hi []byte) bool {
+	var order keyindex.Order
+	switch o := c.o; {
+	case o.Limit != 1 || c.plan.fetchLimit != 0:
+		return false
+	case o.SortTarget == TargetCreate && !o.filtersMod():
+		order = keyindex.Order{By: Create, Min: o.MinCreate, Max: o.MaxCreate}
+	case o.SortTarget == TargetMod && !o.filtersCreate():
+		order = keyindex.Order{By: Mod, Min: o.MinMod, Max: o.MaxMod}
+	default:
+		return false
+	}
+	order.Max, order.Descend = cmp.Or(order.Max, math.MaxInt64), c.plan.descend
+	first := c.r.root.First(lo, hi, order)
+	if first.Tied {
+		return false
+	}
+	c.latest, c.count, c.more = true, c.r.root.Count(lo, hi), first.More
+	if first.Found {
+		c.addItem(first.Key, first.Entry)
+	}
+	c.finish()
+	return true
+}
+
 // onlyFirst moves the first item of the sorted order to the front, without sorting. If another
 // item is equal to it, it changes nothing and returns false, because only sortItems knows which
-// one is first. Locks and elections ask for the oldest or youngest key all the time.
+// one is first.
 func onlyFirst(items []item, target int32, descend bool) bool {
 	if len(items) == 0 || target != TargetVersion && target != TargetCreate && target != TargetMod {
 		return false

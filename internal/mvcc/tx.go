@@ -105,13 +105,29 @@ func (tx *Tx) DeleteRange(kr base.KeyRange, each func(key []byte, last Entry)) (
 	}
 	s, before := tx.s, tx.subs
 	lo, hi := kr.Bounds()
-	s.pending = slices.Grow(s.pending, int(s.tree.Peek().Count(lo, hi))) // otherwise growing would copy it several times
+	tx.expect(int(s.tree.Peek().Count(lo, hi)))
 	err = s.tree.Delete(lo, hi, func(key []byte, last Entry) (base.Revision, error) {
 		each(key, last)
 		m := tx.ended(key, last.Mod)
 		return m.Rev, tx.record(&m)
 	})
 	return tx.subs - before, err
+}
+
+// DeleteKeys deletes those of the keys that are live. The keys must ascend.
+func (tx *Tx) DeleteKeys(keys []string) error {
+	tx.mustBeOpen()
+	tx.expect(len(keys))
+	return tx.s.tree.DeleteKeys(keys, func(key []byte, last Entry) (base.Revision, error) {
+		m := tx.ended(key, last.Mod)
+		return m.Rev, tx.record(&m)
+	})
+}
+
+// expect allocates memory for n changes. Growing step by step would take five times as much.
+func (tx *Tx) expect(n int) {
+	tx.s.pending = slices.Grow(tx.s.pending, n)
+	tx.s.log.Expect(n)
 }
 
 // ended returns the record of a delete and puts its payload into s.buf.

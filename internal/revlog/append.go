@@ -3,6 +3,7 @@ package revlog
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -30,11 +31,13 @@ type appender struct {
 	encrypted []byte
 	// warned is set after the warning that an outdated segment stays in use.
 	warned bool
+	// expected is how many of the records that Expect has announced are still to come.
+	expected int
 }
 
 // start makes the empty segment f the active one.
 func (a *appender) start(f *segFile) {
-	*a = appender{file: f, tailOff: firstRecord(f.key), limit: f.room, last: a.last, gap: int(overhead(f.key)), encrypted: a.encrypted}
+	*a = appender{file: f, tailOff: firstRecord(f.key), limit: f.room, last: a.last, gap: int(overhead(f.key)), encrypted: a.encrypted, expected: a.expected}
 }
 
 // end returns the length of the segment.
@@ -89,6 +92,13 @@ func (l *Log) Append(m *Meta, kv []byte) (stored []byte, err error) {
 			return nil, l.fail(err)
 		}
 	}
+	if a.expected > 0 {
+		if len(a.tab.pos) == cap(a.tab.pos) {
+			fit := (a.limit - a.end()) / int64(a.gap+leastRecordBytes+len(kv))
+			a.tab.pos = slices.Grow(a.tab.pos, min(a.expected, int(fit)))
+		}
+		a.expected--
+	}
 	a.tab.add(m.Rev, a.end())
 	from := len(a.tail)
 	tail, at := sealRecord(a.tail[:from+a.gap], m, kv)
@@ -98,6 +108,10 @@ func (l *Log) Append(m *Meta, kv []byte) (stored []byte, err error) {
 	a.tail, a.last = tail, m.Rev
 	return tail[at:len(tail):len(tail)], nil
 }
+
+// Expect announces n records of about the same size. The table of each segment then grows once for
+// them. Applier only.
+func (l *Log) Expect(n int) { l.app.expected = n }
 
 // makeRoom makes sure that a record of bound bytes fits into the active segment. A
 // record larger than a segment gets a larger segment for itself.

@@ -39,10 +39,8 @@ func (a *apply) leaseRevoke() error {
 	tx := a.KV.Begin()
 	defer tx.End()
 	a.res.Done = Operations{Deletes: len(keys)}.together()
-	for _, k := range keys {
-		if _, err := tx.Delete([]byte(k)); err != nil {
-			return err
-		}
+	if err := tx.DeleteKeys(keys); err != nil {
+		return err
 	}
 	a.res.Revoked = r.ID
 	return a.Leases.Revoke(r.ID)

@@ -98,7 +98,7 @@ func (t *Tree) remove(k *child, key []byte) {
 	n := t.own(k)
 	if n.leaf() {
 		i, _ := n.dir().search(n.body, key)
-		t.dropKey(n, i)
+		n.dropKey(i)
 		return
 	}
 	i := n.keys().childFor(key)
@@ -116,15 +116,12 @@ func (t *Tree) remove(k *child, key []byte) {
 }
 
 // dropKey removes key i of a leaf with its older versions.
-func (t *Tree) dropKey(n *node, i int) {
+func (n *node) dropKey(i int) {
 	items, records := n.items(), 0
 	if items == 1 {
 		n.block, n.body, n.side = nil, nil, nil
 		return
 	}
-	defer t.clearList()
-	t.unpackLeaf(n, 0, i)
-	t.unpackLeaf(n, i+1, items)
 	if n.side != nil {
 		s := n.slot(i)
 		records = n.side.retained(s.newest(), i)
@@ -134,12 +131,28 @@ func (t *Tree) dropKey(n *node, i int) {
 		if n.side.cuts != nil {
 			n.side.cuts = slices.Delete(n.side.cuts, i, i+1)
 		}
-		n.side.deltas = nil
+		if n.side.deltas.count() > 0 { // they name offsets, which change
+			var buf [maxSlots]slot
+			n.rewrite(n.slots(buf[:0]))
+		}
 	}
-	n.block, n.body = packLeaf(t.list, t.slots)
-	n.ownFrom = 0
+	n.cutRecord(i)
 	if n.side != nil {
 		n.dropped(records)
+	}
+}
+
+// cutRecord removes key i from the directory and the body of a leaf without deltas. It decodes no
+// other record.
+func (n *node) cutRecord(i int) {
+	from := n.dir().offset(i)
+	_, to := recordAt(n.body, from)
+	to += readSlot(n.body[to:], new(slot))
+	n.block = n.dir().remove(i, to-from).block
+	if from >= int(n.ownFrom) && 4*len(n.body) > 3*cap(n.body) {
+		n.body = slices.Delete(n.body, from, to)
+	} else { // readers may use the body, or a quarter of its memory is unused
+		n.body, n.ownFrom = slices.Concat(n.body[:from], n.body[to:]), 0
 	}
 }
 

@@ -2,6 +2,7 @@ package keyindex
 
 import (
 	"slices"
+	"sort"
 
 	"keelson/internal/base"
 )
@@ -20,12 +21,22 @@ func (t *Tree) Delete(lo, hi []byte, end func(key []byte, e Entry) (base.Revisio
 	return d.below(&t.root, lo, hi)
 }
 
+// DeleteKeys is Delete for those of the keys that are live. The keys must ascend.
+func (t *Tree) DeleteKeys(keys []string, end func(key []byte, e Entry) (base.Revision, error)) error {
+	if len(keys) == 0 {
+		return nil
+	}
+	t.lookups++
+	d := deleter{t: t, tmp: t.pool.get(), end: end}
+	defer t.pool.put(d.tmp)
+	return d.listed(&t.root, keys)
+}
+
 type deleter struct {
 	t     *Tree
 	tmp   *scratch
 	end   func(key []byte, e Entry) (base.Revision, error)
 	slots []slot // of a leaf; reused
-	ended []int  // numbers of the deleted keys of the leaf
 }
 
 // below deletes keys below k. The writer owns the memory of k.
@@ -35,7 +46,11 @@ func (d *deleter) below(k *child, lo, hi []byte) error {
 	}
 	from, to := k.n.within(lo, hi)
 	if k.n.leaf() {
-		return d.leaf(k, from, to)
+		which := make([]uint8, 0, maxSlots)
+		for i := from; i < to; i++ {
+			which = append(which, uint8(i))
+		}
+		return d.leaf(k, which)
 	}
 	n := d.t.own(k)
 	for i := from; i < to; i++ {
@@ -57,41 +72,77 @@ func (d *deleter) below(k *child, lo, hi []byte) error {
 	return nil
 }
 
-func (d *deleter) leaf(k *child, from, to int) (err error) {
-	if from >= to {
+// listed is below for a list of keys.
+func (d *deleter) listed(k *child, keys []string) error {
+	if k.live == 0 {
 		return nil
 	}
+	if k.n.leaf() {
+		which := make([]uint8, 0, maxSlots)
+		for _, key := range keys {
+			if i, ok := k.n.dir().search(k.n.body, []byte(key)); ok {
+				which = append(which, uint8(i))
+			}
+		}
+		return d.leaf(k, which)
+	}
 	n := d.t.own(k)
-	d.slots, d.ended = n.slots(d.slots[:0]), d.ended[:0]
-	h := &n.ensureSide().history
-	h.reserve(to - from)
-	keys := n.join(d.tmp, from, to)
-	for i := from; i < to; i++ {
-		was := d.slots[i]
+	for len(keys) > 0 {
+		i := n.keys().childFor([]byte(keys[0]))
+		count := 1 + sort.Search(len(keys)-1, func(j int) bool { return n.keys().childFor([]byte(keys[j+1])) > i })
+		child := &n.children[i]
+		k.live -= child.live
+		err := d.listed(child, keys[:count])
+		k.live += child.live
+		if err != nil {
+			return err
+		}
+		keys = keys[count:]
+	}
+	return nil
+}
+
+// The number of a key in a leaf fits into a byte.
+const _ = uint8(maxSlots - 1)
+
+// leaf deletes the live ones among the keys with these numbers. A few become deltas. For more the
+// body is written again.
+func (d *deleter) leaf(k *child, which []uint8) (err error) {
+	if len(which) == 0 {
+		return nil
+	}
+	n, live := d.t.own(k), k.live
+	many := len(which) > maxDeltas/2
+	if many {
+		d.slots = n.slots(d.slots[:0])
+	}
+	keys := n.join(d.tmp, 0, 0)
+	for j, at := range which {
+		i := int(at)
+		key := keys.key(i)
+		was := keys.slot
 		if was.tombstone() {
 			continue
 		}
 		var rev base.Revision
-		if rev, err = d.end(keys.key(i), n.unpack(&was, i)); err != nil {
+		if rev, err = d.end(key, n.unpack(&was, i)); err != nil {
 			break
 		}
 		mustFollow(was.revision(), rev)
+		h := &n.ensureSide().history
+		h.reserve(min(len(which)-j, int(k.live)))
 		s := makeSlot(Entry{Mod: rev, Tombstone: true})
 		s.setNewest(h.push(was.newest(), was.main, was.sub, false))
-		d.slots[i], d.ended = s, append(d.ended, i)
-	}
-	k.live -= int64(len(d.ended))
-	if len(d.ended) <= maxDeltas/2 {
-		for _, i := range d.ended {
-			n.setSlot(i, d.slots[i])
+		n.setLease(i, 0, n.items())
+		if k.live--; many {
+			d.slots[i] = s
+		} else {
+			n.setSlot(i, s)
+			keys = n.join(d.tmp, 0, 0) // setSlot may have replaced the body
 		}
-	} else {
+	}
+	if many && k.live < live {
 		n.rewrite(d.slots)
-	}
-	if n.side.leases != nil {
-		for _, i := range d.ended {
-			n.side.leases[i] = 0
-		}
 	}
 	return err
 }
@@ -99,6 +150,6 @@ func (d *deleter) leaf(k *child, from, to int) (err error) {
 // reserve allocates memory for more versions.
 func (h *history) reserve(more int) {
 	if cap(h.log)-len(h.log) < more {
-		h.log = append(slices.Grow([]record(nil), len(h.log)+more), h.log...)
+		h.log = append(slices.Grow([]record(nil), len(h.log)+max(more, len(h.log)/4)), h.log...)
 	}
 }

@@ -92,6 +92,23 @@ func (d dir) insert(i int, head uint32, offset int) dir {
 	return dir{out}
 }
 
+// remove returns a copy of the directory without key i, for a body without its record of size
+// bytes.
+func (d dir) remove(i, size int) dir {
+	n, plen, gone := d.count(), d.prefixLen(), uint16(d.offset(i))
+	out := newBlock(len(d.block)-headBytes-offsetBytes, n-1, plen)
+	head, offset := blockHeader+plen+headBytes*i, d.offsetsAt()+offsetBytes*i
+	copy(out[blockHeader:], d.block[blockHeader:head])
+	copy(out[head:], d.block[head+headBytes:offset])
+	copy(out[offset-headBytes:], d.block[offset+offsetBytes:])
+	for rest := out[d.offsetsAt()-headBytes:]; len(rest) >= offsetBytes; rest = rest[offsetBytes:] {
+		if at := binary.LittleEndian.Uint16(rest); at > gone {
+			binary.LittleEndian.PutUint16(rest, at-uint16(size))
+		}
+	}
+	return dir{out}
+}
+
 // packLeaf builds the directory and the body of a leaf from sorted, distinct keys and their
 // slots. There must be at least one.
 func packLeaf(list []splitKey, slots []slot) (block, []byte) {

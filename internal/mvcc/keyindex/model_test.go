@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sort"
@@ -142,7 +143,7 @@ func compare(r Root, m model, lo, hi []byte, rev int64) error {
 	return compareNumbers(r, lo, hi)
 }
 
-// compareNumbers compares AllCompare with a Scan, for numbers of the keys and numbers close to
+// compareNumbers compares AllCompare and First with a Scan, for numbers of the keys and numbers close to
 // them.
 func compareNumbers(r Root, lo, hi []byte) error {
 	var live []Entry
@@ -156,7 +157,14 @@ func compareNumbers(r Root, lo, hi []byte) error {
 			v := live[i].Number(n)
 			asked = append(asked, v-1, v, v+1)
 		}
-		for _, v := range asked {
+		for i, v := range asked {
+			o := Order{By: n, Min: math.MinInt64, Max: v, Descend: i%2 == 0}
+			if i%4 < 2 {
+				o.Min, o.Max = v, math.MaxInt64
+			}
+			if err := compareFirst(r, lo, hi, o, live); err != nil {
+				return err
+			}
 			for set := range 8 { // the accepted orders, as bits
 				holds := func(order int) bool { return set>>(order+1)&1 == 1 }
 				want := !slices.ContainsFunc(live, func(e Entry) bool { return !holds(cmp.Compare(e.Number(n), v)) })
@@ -165,6 +173,27 @@ func compareNumbers(r Root, lo, hi []byte) error {
 				}
 			}
 		}
+	}
+	return nil
+}
+
+// compareFirst compares First with the live keys of its range.
+func compareFirst(r Root, lo, hi []byte, o Order, live []Entry) error {
+	got := r.First(lo, hi, o)
+	first := got.Entry.Number(o.By)
+	selected, equal := 0, 0
+	for _, e := range live {
+		if v := e.Number(o.By); o.Min <= v && v <= o.Max {
+			if selected++; v == first {
+				equal++
+			} else if v > first == o.Descend {
+				return fmt.Errorf("First(%+v) is %+v, but there is %+v", o, got, e)
+			}
+		}
+	}
+	e, _ := r.Get(got.Key)
+	if got.Found != (selected > 0) || got.More != (selected > 1) || got.Tied != (equal > 1) || got.Found && (equal == 0 || e != got.Entry) {
+		return fmt.Errorf("First(%+v) is %+v: %d keys, %d with its number", o, got, selected, equal)
 	}
 	return nil
 }
@@ -303,7 +332,7 @@ func runModel(seed uint64, steps int, makeKey func(*rand.Rand) string) error {
 				hi = []byte(makeKey(r))
 			}
 			var err error
-			if sub, err = deleteBoth(tree, m, lo, hi, main, sub, r.IntN(100)); err != nil {
+			if sub, err = deleteBoth(tree, m, lo, hi, main, sub, r.IntN(100), []int{0, 0, 1, 2, 30}[step%5]); err != nil {
 				return fmt.Errorf("step %d: %w", step, err)
 			}
 		case op < 985:
@@ -356,23 +385,36 @@ func runModel(seed uint64, steps int, makeKey func(*rand.Rand) string) error {
 	return nil
 }
 
-// deleteBoth deletes at most so many keys of a range.
-func deleteBoth(tree *Tree, m model, lo, hi []byte, main, sub int64, most int) (int64, error) {
-	var want, got []string
+// deleteBoth deletes at most so many keys of a range. With a stride it lists every so many of them,
+// and some that do not exist, for DeleteKeys.
+func deleteBoth(tree *Tree, m model, lo, hi []byte, main, sub int64, most, stride int) (int64, error) {
+	var want, got, listed []string
 	enough := errors.New("enough")
-	for _, key := range m.sorted() {
-		if k := m[key]; inRange(key, lo, hi) && !k.latest.Tombstone && len(want) < most {
+	for i, key := range m.sorted() {
+		if !inRange(key, lo, hi) || stride > 0 && i%stride != 0 {
+			continue
+		}
+		if listed = append(listed, key); m[key+"\x00"] == nil {
+			listed = append(listed, key+"\x00")
+		}
+		if k := m[key]; !k.latest.Tombstone && len(want) < most {
 			want = append(want, fmt.Sprintf("%q %v", key, k.latest))
 			m.put(key, Entry{Mod: base.Revision{Main: main, Sub: sub + int64(len(want)) - 1}, Tombstone: true})
 		}
 	}
-	err := tree.Delete(lo, hi, func(key []byte, e Entry) (base.Revision, error) {
+	end := func(key []byte, e Entry) (base.Revision, error) {
 		if len(got) == most {
 			return base.Revision{}, enough
 		}
 		got = append(got, fmt.Sprintf("%q %v", key, e))
 		return base.Revision{Main: main, Sub: sub + int64(len(got)) - 1}, nil
-	})
+	}
+	var err error
+	if stride > 0 {
+		err = tree.DeleteKeys(listed, end)
+	} else {
+		err = tree.Delete(lo, hi, end)
+	}
 	if err != nil && (!errors.Is(err, enough) || len(got) < most) {
 		return 0, err
 	}
