@@ -6,6 +6,7 @@ import (
 
 	"github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 )
 
 // errTooLong is for objects beyond the limit.
@@ -16,18 +17,30 @@ var errTooLong = errors.New("a JSON object in the request is too long")
 type marshaler struct {
 	runtime.HTTPBodyMarshaler
 	limit int
+	slots slots
 }
 
 func newMarshaler(limit int) *marshaler {
-	return &marshaler{limit: limit, HTTPBodyMarshaler: runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
+	return &marshaler{limit: limit, slots: newSlots(), HTTPBodyMarshaler: runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
 		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 	}}}
 }
 
+// Marshal implements runtime.Marshaler.
+func (m *marshaler) Marshal(v any) ([]byte, error) {
+	answer, _ := v.(proto.Message)
+	if chunk, ok := v.(map[string]any); ok { // of a stream
+		answer, _ = chunk["result"].(proto.Message)
+	}
+	slot := m.slots.take(proto.Size(answer))
+	defer slot.release()
+	return m.HTTPBodyMarshaler.Marshal(v)
+}
+
 // NewDecoder implements runtime.Marshaler.
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
-	b := &boundedReader{from: r}
+	b := &objectReader{from: r, of: m}
 	counted, _ := r.(*body)
 	if counted != nil {
 		b.from = readerFunc(counted.read)
@@ -37,7 +50,8 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 		if counted != nil {
 			counted.begin()
 		}
-		b.left = m.limit
+		b.read = 0
+		defer b.slot.release()
 		return d.Decode(v)
 	})
 }
@@ -46,17 +60,22 @@ type readerFunc func(p []byte) (int, error)
 
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
-// boundedReader returns an error after a number of bytes.
-type boundedReader struct {
+// objectReader gives a decoder an object in pieces, up to the limit. It holds a slot from one Read
+// to the next, which is when the decoder works.
+type objectReader struct {
 	from io.Reader
-	left int
+	of   *marshaler
+	read int // bytes of the object
+	slot slot
 }
 
-func (b *boundedReader) Read(p []byte) (int, error) {
-	if b.left <= 0 {
+func (b *objectReader) Read(p []byte) (int, error) {
+	b.slot.release()
+	if b.read >= b.of.limit {
 		return 0, errTooLong
 	}
-	n, err := b.from.Read(p[:min(len(p), b.left)])
-	b.left -= n
+	n, err := b.from.Read(p[:min(len(p), b.of.limit-b.read, pieceBytes)])
+	b.read += n
+	b.slot = b.of.slots.take(b.read)
 	return n, err
 }
