@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"runtime"
+	"slices"
 	"sync/atomic"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -25,8 +27,10 @@ const (
 	firstRead = 256 << 10
 	// keptBuffer is the largest buffer that a stream keeps.
 	keptBuffer = 1 << 20
-	// readingLimit limits all bytes that a Transport is reading at one time.
+	// readingLimit limits the bytes of an allowance.
 	readingLimit = 1 << 30
+	// otherPosts is allowance.others for POST requests.
+	otherPosts = 64 << 20
 )
 
 var (
@@ -38,14 +42,22 @@ var (
 	errStray   = errors.New("message of a type that this stream does not carry")
 )
 
-// allowance counts the bytes that all readers of a Transport hold before raft has them.
-type allowance struct{ used atomic.Int64 }
+// allowance counts the bytes that readers hold before raft has them.
+type allowance struct {
+	used atomic.Int64
+	// others, if not 0: a reader gets no more than firstRead while the other readers hold so much.
+	// So only one very long message is read at a time.
+	others int64
+}
 
-func (a *allowance) take(n int) error {
-	if a.used.Add(int64(n)) > readingLimit {
-		a.used.Add(int64(-n))
+// take adds n bytes to taken, which is what one reader holds.
+func (a *allowance) take(n int, taken *int) error {
+	all, mine := a.used.Add(int64(n)), int64(*taken+n)
+	if all > readingLimit || a.others > 0 && mine > firstRead && all-mine > a.others {
+		a.give(n)
 		return errCrowded
 	}
+	*taken += n
 	return nil
 }
 
@@ -58,11 +70,10 @@ func readExactly(r io.Reader, buf []byte, n uint64, a *allowance, taken *int) ([
 	for {
 		size := min(n, uint64(max(2*len(buf), firstRead)))
 		if uint64(cap(buf)) < size {
-			if err := a.take(int(size)); err != nil {
+			if err := a.take(int(size), taken); err != nil {
 				return buf, err
 			}
-			*taken += int(size)
-			buf = append(make([]byte, 0, size), buf...)
+			buf = grown(buf, int(size))
 		}
 		got := len(buf)
 		buf = buf[:size]
@@ -73,6 +84,19 @@ func readExactly(r io.Reader, buf []byte, n uint64, a *allowance, taken *int) ([
 			return buf, nil
 		}
 	}
+}
+
+// grown returns a copy of b with a capacity of size. It copies in pieces: the runtime cannot
+// interrupt a copy, and a garbage collection stops all other goroutines until it can.
+func grown(b []byte, size int) []byte {
+	out := make([]byte, 0, size)
+	for piece := range slices.Chunk(b, keptBuffer) {
+		if len(out) > 0 {
+			runtime.Gosched()
+		}
+		out = append(out, piece...)
+	}
+	return out
 }
 
 // unexpected turns io.EOF inside a frame into io.ErrUnexpectedEOF.
@@ -220,10 +244,9 @@ func (d *decoder) entry(room int, taken *int) (*pb.Entry, int, error) {
 	if room < entryCost || n > uint64(room-entryCost) {
 		return nil, 0, fmt.Errorf("%w: another entry of %d bytes", errTooLong, n)
 	}
-	if err := d.memory.take(entryCost); err != nil {
+	if err := d.memory.take(entryCost, taken); err != nil {
 		return nil, 0, err
 	}
-	*taken += entryCost
 	b, err := readExactly(d.r, nil, n, d.memory, taken)
 	if err != nil {
 		return nil, 0, err

@@ -109,9 +109,9 @@ func (t *Transport) serveMessage(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	taken := 0
-	defer func() { t.reading.give(taken) }()
+	defer func() { t.posts.give(taken) }()
 	b, err := readAll(&steadyBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout},
-		r.ContentLength, &t.reading, &taken)
+		r.ContentLength, &t.posts, &taken)
 	if err != nil {
 		t.logRefused("failed to read Raft message", r, zap.Error(err))
 		refuse(w, http.StatusBadRequest, "error reading raft message")
@@ -153,11 +153,10 @@ func readAll(r io.Reader, claimed int64, a *allowance, taken *int) ([]byte, erro
 			if size > messageLimit {
 				return nil, errTooLong
 			}
-			if err := a.take(size); err != nil {
+			if err := a.take(size, taken); err != nil {
 				return nil, err
 			}
-			*taken += size
-			b = append(make([]byte, 0, size), b...)
+			b = grown(b, size)
 		}
 		n, err := r.Read(b[len(b):cap(b)])
 		b = b[:len(b)+n]

@@ -94,7 +94,7 @@ func (t *Transport) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	body := &steadyBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout}
-	m, n, err := readEnvelope(body, &t.reading)
+	m, n, err := readEnvelope(body, &t.posts)
 	if err != nil {
 		t.logRefused("failed to decode Raft message", r, zap.Error(err))
 		refuse(w, http.StatusBadRequest, fmt.Sprintf("failed to decode raft message (%v)", err))

@@ -24,7 +24,8 @@ type Transport struct {
 	streams             tripper   // for streams, and probes of new connections
 	pipelines           tripper   // for single requests
 	snapshots           tripper   // for snapshots
-	reading             allowance // bytes being read
+	reading             allowance // bytes being read from streams, which this member has opened
+	posts               allowance // bytes being read from requests, which any host can send
 	incoming            incoming  // the snapshot being received
 	removed             sync.Once // for Raft.Removed
 
@@ -50,7 +51,7 @@ var (
 // New returns a Transport without peers. It starts no goroutines. cfg.Version must be valid.
 func New(cfg Config) *Transport {
 	cfg = cfg.withDefaults()
-	t := &Transport{cfg: cfg, logger: cfg.Logger}
+	t := &Transport{cfg: cfg, logger: cfg.Logger, posts: allowance{others: otherPosts}}
 	var err error
 	if t.release, err = parseRelease(cfg.Version); err != nil {
 		panic("peer: " + err.Error()) // a constant of the program

@@ -7,12 +7,17 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/clock"
 )
 
 // encodeAll encodes messages, nil for a heartbeat, as one connection would.
@@ -202,6 +207,35 @@ func TestCrowd(t *testing.T) {
 	}
 	if got := a.used.Load(); got != readingLimit-firstRead {
 		t.Errorf("%d bytes are in use after it", got)
+	}
+}
+
+// TestCrowdOfPosts: beside unfinished requests a long one is refused and a short one is not. They
+// take nothing from the streams. Alone, a request may be longer than the limit for the others.
+func TestCrowdOfPosts(t *testing.T) {
+	tr := New(Config{ID: 2, ClusterID: testCluster, Version: "3.7.1", Raft: newRecorder(), Clock: clock.Real{}, Logger: zap.NewNop()})
+	post := func(size int) int {
+		b, err := proto.Marshal(appendMessage(1, 2, 2, 1, 2, 2, string(make([]byte, size))))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r, w := httptest.NewRequest(http.MethodPost, pathRaft, bytes.NewReader(b)), httptest.NewRecorder()
+		r.Header.Set(headerCluster, tr.cfg.ClusterID.String())
+		r.Header.Set(headerVersion, "3.7.1")
+		tr.Handler().ServeHTTP(w, r)
+		return w.Code
+	}
+	unfinished := 0
+	if err := tr.posts.take(2*otherPosts, &unfinished); err != nil {
+		t.Fatalf("the only request: %v", err)
+	}
+	if long, short := post(3<<20), post(100); long != http.StatusBadRequest || short != http.StatusNoContent {
+		t.Errorf("status %d for a long request and %d for a short one", long, short)
+	}
+	tr.posts.give(unfinished)
+	tr.reading.used.Store(readingLimit)
+	if long := post(3 << 20); long != http.StatusNoContent || tr.posts.used.Load() != 0 {
+		t.Errorf("afterwards: status %d, %d bytes are in use", long, tr.posts.used.Load())
 	}
 }
 
