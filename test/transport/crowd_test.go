@@ -1,31 +1,28 @@
 package transport
 
 import (
-	"context"
 	"fmt"
-	"net/http"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/metadata"
 )
 
 // load is a set of expensive requests to a member: a fixed number, or as many as are answered
 // within loadTime.
 type load struct {
-	name   string
-	memory int64                // limit of the peak of resident memory, MiB
-	short  bool                 // part of TestCrowd
-	json   bool                 // the other client calls over JSON
-	files  int                  // limit of the member's file descriptors, if not 0
-	fill   func(c *crowd) error // runs before the measurement; may be nil
-	run    func(c *crowd)
+	name     string
+	memory   int64                // limit of the peak of resident memory, MiB
+	short    bool                 // part of TestCrowd
+	json     bool                 // the other client calls over JSON
+	restarts bool                 // run restarts the member
+	files    int                  // limit of the member's file descriptors, if not 0
+	fill     func(c *crowd) error // runs before the measurement; may be nil
+	run      func(c *crowd)
 }
 
 const (
@@ -68,7 +65,7 @@ func BenchmarkCrowd(b *testing.B) {
 	if os.Getenv(etcdVariable) != "" {
 		engines = []string{etcd, keelson}
 	}
-	fmt.Println("\n| load | worst call, ms | p99, ms | CPU, s | memory, MiB | bound | our answers | promise |\n|---|---|---|---|---|---|---|---|")
+	fmt.Println("\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | bound | our answers | promise |\n|---|---|---|---|---|---|---|---|---|---|")
 	for _, l := range loads() {
 		seen := map[string]outcome{}
 		for _, engine := range engines {
@@ -84,10 +81,13 @@ func BenchmarkCrowd(b *testing.B) {
 			})
 		}
 		if ours, ok := seen[keelson]; ok {
-			theirs := seen[etcd]
-			fmt.Printf("| %s | %d : %d | %d : %d | %.1f : %.1f | %d : %d | %d | %s | %s |\n",
-				l.name, theirs.slowest.Milliseconds(), ours.slowest.Milliseconds(), theirs.p99.Milliseconds(), ours.p99.Milliseconds(),
-				theirs.cpu.Seconds(), ours.cpu.Seconds(), theirs.peak, ours.peak, l.memory, ours.answers, l.judge(ours))
+			cells := ours.cells()
+			if theirs, ok := seen[etcd]; ok {
+				for i, cell := range theirs.cells() {
+					cells[i] = cell + " : " + cells[i]
+				}
+			}
+			fmt.Printf("| %s | %s | %d | %s | %s |\n", l.name, strings.Join(cells, " | "), l.memory, ours.answers, l.judge(ours))
 		}
 	}
 }
@@ -96,9 +96,17 @@ func BenchmarkCrowd(b *testing.B) {
 type outcome struct {
 	slowest, p99 time.Duration // latency of the other client's puts and gets, which run one after the other
 	peak         int64         // resident memory, MiB
+	anonymous    int64         // the same without mapped files, sampled every 10 ms
+	machine      time.Duration // longest delay of a process that only sleeps and syncs, see probe
 	cpu          time.Duration
 	answers      string
 	err          error // the member has ended, or a call of the other client has failed
+}
+
+// cells returns the figures for the table.
+func (o outcome) cells() []string {
+	return strings.Fields(fmt.Sprintf("%d %d %d %.1f %d %d",
+		o.slowest.Milliseconds(), o.machine.Milliseconds(), o.p99.Milliseconds(), o.cpu.Seconds(), o.peak, o.anonymous))
 }
 
 func (l load) judge(o outcome) string {
@@ -130,12 +138,7 @@ func (l load) against(t testing.TB, engine string) outcome {
 			t.Fatalf("%s: fill: %v; it said:\n%s", engine, err, m.said)
 		}
 	}
-	calls := c.otherClient(t)
-	if l.json {
-		calls = c.otherJSONClient()
-	}
-	v := newVictim(5*time.Millisecond, calls...) // each call every 10 ms
-	v.greet(t, engine)
+	v, machine := other{Address: m.Plain, Token: c.token, JSON: l.json, Restarts: l.restarts}.start(t)
 	before, err := m.usage()
 	if err == nil {
 		err = m.resetPeak()
@@ -144,7 +147,6 @@ func (l load) against(t testing.TB, engine string) outcome {
 		t.Fatal(err)
 	}
 	c.victim = v
-	v.start()
 	l.run(c)
 	o := outcome{err: v.finish(), answers: c.cuts()}
 	after, err := m.usage()
@@ -157,58 +159,15 @@ func (l load) against(t testing.TB, engine string) outcome {
 	if failure := c.failure.Load(); failure != nil && o.err == nil {
 		o.err = *failure
 	}
-	if m.restarted.Load() {
+	if l.restarts {
 		before.CPUMicros = 0
 	}
 	o.peak, o.cpu = after.PeakRSS>>20, time.Duration(after.CPUMicros-before.CPUMicros)*time.Microsecond
-	all := slices.Concat(v.took...)
-	slices.Sort(all)
+	o.machine, o.anonymous = *machine, m.anonymous.Load()>>20
+	all := slices.Sorted(slices.Values(v.took))
 	o.slowest, o.p99 = all[len(all)-1], all[len(all)*99/100]
 	return o
 }
 
-// otherClient returns the put and the get of the ordinary client. If the member restarts meanwhile,
-// they wait for it.
-func (c *crowd) otherClient(t testing.TB) []func(context.Context) error {
-	kv := pb.NewKVClient(c.member.dial(t, false, quickly))
-	lasting := func(call func(context.Context, grpc.CallOption) error) func(context.Context) error {
-		return func(ctx context.Context) error {
-			for {
-				err := call(metadata.AppendToOutgoingContext(ctx, "token", c.token), grpc.WaitForReady(c.member.restarted.Load()))
-				if err == nil || !c.member.restarted.Load() || ctx.Err() != nil {
-					return err
-				}
-			}
-		}
-	}
-	return []func(context.Context) error{
-		lasting(func(ctx context.Context, o grpc.CallOption) error {
-			_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("other"), Value: []byte("v")}, o)
-			return err
-		}),
-		lasting(func(ctx context.Context, o grpc.CallOption) error {
-			_, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("other")}, o)
-			return err
-		}),
-	}
-}
-
 // quickly makes a client reconnect without the usual pause of a second.
 var quickly = grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1, MaxDelay: 10 * time.Millisecond}, MinConnectTimeout: time.Second})
-
-// otherJSONClient returns the same calls through the JSON gateway.
-func (c *crowd) otherJSONClient() []func(context.Context) error {
-	post := func(path, body string) func(context.Context) error {
-		return func(ctx context.Context) error {
-			code, err := c.post(ctx, path, strings.NewReader(body))
-			if err == nil && code != http.StatusOK {
-				err = fmt.Errorf("%s: status %d", path, code)
-			}
-			return err
-		}
-	}
-	return []func(context.Context) error{
-		post("/v3/kv/put", `{"key":"b3RoZXI=","value":"dg=="}`),
-		post("/v3/kv/range", `{"key":"b3RoZXI="}`),
-	}
-}

@@ -63,7 +63,7 @@ func txnLoads() []load {
 		}},
 		{name: "txn: 120 compares of values over 20 MB", memory: 512, fill: large, run: func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) }},
 		{name: "txn: 120 compares of values, 100,000 keys", memory: 512, fill: many, run: func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) }},
-		{name: "start after 1,260 compares, 20,000 keys", memory: 512, short: true, fill: func(c *crowd) error {
+		{name: "start after 1,260 compares, 20,000 keys", memory: 512, short: true, restarts: true, fill: func(c *crowd) error {
 			err := c.putMany("t/", 20_000, 10, 0)
 			c.call(c.conn, kvTxn, compares(1260, versions()))
 			return err

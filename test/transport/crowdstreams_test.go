@@ -94,16 +94,13 @@ func watchLoads() []load {
 		{name: "watchers created and cancelled, 8 clients", memory: 512, run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				s, err := pb.NewWatchClient(conn).Watch(c.ctx)
-				for i := int64(1); i < 2000 && err == nil; i++ {
+				for i := int64(1); i <= 2000 && err == nil; i++ {
 					err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, WatchId: i}}})
 					if err == nil {
 						err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: i}}})
 					}
 				}
-				if err == nil {
-					err = s.CloseSend()
-				}
-				for err == nil {
+				for i := 0; i < 2*2000 && err == nil; i++ { // the member does not end the stream
 					_, err = s.Recv()
 				}
 				c.ended(err)

@@ -69,7 +69,7 @@ func jsonLoads() []load {
 		}},
 		{name: "JSON: 100 WebSockets, messages of 15 MB", memory: 2048, json: true, run: func(c *crowd) {
 			c.push(100, c.member.Plain, "GET /v3/watch HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"+
-				"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", 15<<20, []byte("\x81\xff\x00\x00\x00\x00\x00\xf0\x00\x00\x00\x00\x00\x00")...)
+				"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", 15<<20, []byte("\x81\xff\x00\x00\x00\x00\x00\xf0\x00\x00\x00\x00\x00\x00"+`{"key":"`)...)
 		}},
 		{name: "JSON: ranges over 60 MB, 8 clients", memory: 2048, json: true, fill: filled("j/", 60, 1<<20), run: posts(8, "/v3/kv/range", `{"key":"AA==","range_end":"AA=="}`)},
 		{name: "JSON: ranges over 60 MB, 30 unread", memory: 2048, json: true, fill: filled("j/", 60, 1<<20), run: func(c *crowd) {

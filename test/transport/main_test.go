@@ -10,7 +10,7 @@ import (
 
 // Variables for other processes of the test binary.
 const (
-	roleVariable   = "KEELSON_TRANSPORT_ROLE"   // "server", "h2spec" or nothing: the tests
+	roleVariable   = "KEELSON_TRANSPORT_ROLE"   // "server", "h2spec", "other" or nothing: the tests
 	serverVariable = "KEELSON_TRANSPORT_SERVER" // serverConfig, JSON
 	specVariable   = "KEELSON_TRANSPORT_SPEC"   // arguments of h2spec, JSON
 )
@@ -24,6 +24,8 @@ func TestMain(m *testing.M) {
 		exit(serveUntilTold())
 	case "h2spec":
 		exit(visitBySpec())
+	case "other":
+		exit(callAsOther())
 	default:
 		exit(fmt.Errorf("unknown role %q", role))
 	}

@@ -35,7 +35,7 @@ type member struct {
 	files         int                     // limit of file descriptors, if not 0
 	last          atomic.Pointer[measure] // last measure of the guard
 	excessive     bool                    // it was killed because of its memory; read after ended
-	restarted     atomic.Bool
+	anonymous     atomic.Int64            // highest measure.Anonymous since resetPeak
 }
 
 // buildKeelson builds Keelson's server into builtDir, once.
@@ -119,6 +119,9 @@ func (m *member) guard(over chan struct{}) {
 				continue // it has ended
 			}
 			m.last.Store(&u)
+			if most := m.anonymous.Load(); u.Anonymous > most {
+				m.anonymous.CompareAndSwap(most, u.Anonymous)
+			}
 			if u.RSS > mostMemory {
 				m.excessive = true
 				m.cmd.Process.Kill()
@@ -167,6 +170,7 @@ func (m *member) usage() (measure, error) {
 
 // resetPeak resets the peak of the memory.
 func (m *member) resetPeak() error {
+	m.anonymous.Store(0)
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.cmd.Process.Pid), []byte("5"), 0)
 }
 
@@ -194,6 +198,8 @@ func memoryOf(pid int) (m measure, err error) {
 		switch name {
 		case "VmRSS":
 			m.RSS = kib << 10
+		case "RssAnon":
+			m.Anonymous = kib << 10
 		case "VmHWM":
 			m.PeakRSS = kib << 10
 		}
@@ -203,7 +209,6 @@ func memoryOf(pid int) (m measure, err error) {
 
 // restart kills the process and starts a new one.
 func (m *member) restart() error {
-	m.restarted.Store(true)
 	m.kill()
 	return m.start()
 }

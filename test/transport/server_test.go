@@ -24,6 +24,7 @@ type address struct {
 type measure struct {
 	CPUMicros  int64 // user and system, since the process began
 	RSS        int64 // bytes, now
+	Anonymous  int64 // bytes of RSS that are not mapped files
 	PeakRSS    int64 // bytes, since "settle"
 	Goroutines int
 	Waiting    int64 // running calls of Wait

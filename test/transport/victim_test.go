@@ -22,11 +22,11 @@ type victim struct {
 	served *sync.Cond
 	failed error
 	count  int64
-	took   [][]time.Duration // latencies since start, by the index of the call
+	took   []time.Duration // latencies since start
 }
 
 func newVictim(every time.Duration, calls ...func(context.Context) error) *victim {
-	v := &victim{calls: calls, every: every, stop: make(chan struct{}), done: make(chan struct{}), took: make([][]time.Duration, len(calls))}
+	v := &victim{calls: calls, every: every, stop: make(chan struct{}), done: make(chan struct{})}
 	v.served = sync.NewCond(&v.mu)
 	return v
 }
@@ -57,7 +57,7 @@ func (v *victim) greet(t testing.TB, engine string) {
 			t.Fatalf("%s: before the attack: %v", engine, err)
 		}
 	}
-	clear(v.took)
+	v.took = nil
 }
 
 func (v *victim) call() error {
@@ -66,15 +66,20 @@ func (v *victim) call() error {
 	which := v.count % int64(len(v.calls))
 	start := time.Now()
 	err := v.calls[which](ctx)
+	v.record(time.Since(start), err)
+	return err
+}
+
+// record counts a call that has ended.
+func (v *victim) record(took time.Duration, err error) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.took[which] = append(v.took[which], time.Since(start))
+	v.took = append(v.took, took)
 	v.count++
 	if err != nil && v.failed == nil {
 		v.failed = err
 	}
 	v.served.Broadcast()
-	return err
 }
 
 // start makes calls until finish.
@@ -113,10 +118,4 @@ func (v *victim) finish() error {
 }
 
 // slowest returns the longest latency. Call it after finish.
-func (v *victim) slowest() time.Duration {
-	var most time.Duration
-	for _, took := range v.took {
-		most = max(most, slices.Max(took))
-	}
-	return most
-}
+func (v *victim) slowest() time.Duration { return slices.Max(v.took) }

@@ -1,0 +1,179 @@
+package transport
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+)
+
+// other is the ordinary client beside a load. It runs in a process of its own. In the process of
+// the load it would wait for the goroutines and the garbage collector of the load's clients.
+type other struct {
+	Address, Token string
+	JSON           bool
+	Restarts       bool   // calls wait for a member that restarts
+	Probe          string // a file on the member's disk
+}
+
+// otherCall is what the process reports after each call.
+type otherCall struct {
+	Took time.Duration
+	Err  string
+	// Machine is the longest time that the probe has taken so far.
+	Machine time.Duration
+}
+
+// otherPause is the time between two calls. There is a put and a get every 10 ms.
+const otherPause = 5 * time.Millisecond
+
+// start starts the process and returns after its first calls. machine is valid after v.finish.
+func (o other) start(t testing.TB) (v *victim, machine *time.Duration) {
+	t.Helper()
+	o.Probe = filepath.Join(t.TempDir(), "probe")
+	config, err := json.Marshal(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd, said := exec.Command(os.Args[0], string(config)), new(tail)
+	cmd.Env, cmd.Stderr = append(os.Environ(), roleVariable+"=other"), said
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		cmd.Process.Kill()
+		cmd.Wait()
+	})
+	v, machine = newVictim(0), new(time.Duration)
+	go func() {
+		defer close(v.done)
+		for reports := json.NewDecoder(out); ; {
+			var call otherCall
+			err := reports.Decode(&call)
+			if err != nil {
+				err = fmt.Errorf("the other client has ended: %w: %s", err, said)
+				time.Sleep(otherPause)
+			} else if *machine = call.Machine; call.Err != "" {
+				err = errors.New(call.Err)
+			}
+			v.record(call.Took, err)
+			select {
+			case <-v.stop:
+				return
+			default:
+			}
+		}
+	}()
+	v.wait(1)
+	return v, machine
+}
+
+// callAsOther is the main function of the process. It runs until it is killed or its output is
+// closed.
+func callAsOther() error {
+	var o other
+	if err := json.Unmarshal([]byte(os.Args[1]), &o); err != nil {
+		return err
+	}
+	c := &crowd{member: &member{server: new(server)}, ctx: context.Background()}
+	c.member.Plain = o.Address
+	calls := o.grpcCalls(c)
+	if o.JSON {
+		calls = jsonCalls(c)
+	}
+	var machine atomic.Int64
+	go func() { exit(probe(o.Probe, &machine)) }()
+	out, pause := json.NewEncoder(os.Stdout), time.Tick(otherPause)
+	for i := 0; ; i++ {
+		<-pause
+		ctx, cancel := answerContext()
+		start := time.Now()
+		err := calls[i%len(calls)](ctx)
+		cancel()
+		call := otherCall{Took: time.Since(start), Machine: time.Duration(machine.Load())}
+		if err != nil {
+			call.Err = err.Error()
+		} else if i < len(calls) {
+			continue // the first calls open the connection
+		}
+		if err := out.Encode(call); err != nil {
+			return err
+		}
+	}
+}
+
+// probe measures what the machine alone adds to a put: it sleeps, writes a byte and syncs it, again
+// and again. longest is the longest time beyond the sleep, in nanoseconds.
+func probe(name string, longest *atomic.Int64) error {
+	const pause = 2 * otherPause
+	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|syscall.O_DSYNC, 0o600)
+	for first := true; err == nil; first = false {
+		start := time.Now()
+		time.Sleep(pause)
+		if _, err = f.WriteAt([]byte{1}, 0); !first { // the first write allocates a block
+			longest.Store(max(longest.Load(), int64(time.Since(start)-pause)))
+		}
+	}
+	return err
+}
+
+// grpcCalls returns the put and the get. Like etcd's client, they try again if users or roles have
+// changed during the call.
+func (o other) grpcCalls(c *crowd) []func(context.Context) error {
+	kv, wait := pb.NewKVClient(c.dial()), grpc.WaitForReady(o.Restarts)
+	retried := func(call func(context.Context) error) func(context.Context) error {
+		return func(ctx context.Context) error {
+			for {
+				err := call(metadata.AppendToOutgoingContext(ctx, "token", o.Token))
+				if err == nil || ctx.Err() != nil || !o.Restarts && !errors.Is(err, rpctypes.ErrGRPCAuthOldRevision) {
+					return err
+				}
+			}
+		}
+	}
+	return []func(context.Context) error{
+		retried(func(ctx context.Context) error {
+			_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("other"), Value: []byte("v")}, wait)
+			return err
+		}),
+		retried(func(ctx context.Context) error {
+			_, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("other")}, wait)
+			return err
+		}),
+	}
+}
+
+// jsonCalls returns the same calls through the JSON gateway.
+func jsonCalls(c *crowd) []func(context.Context) error {
+	post := func(path, body string) func(context.Context) error {
+		return func(ctx context.Context) error {
+			code, err := c.post(ctx, path, strings.NewReader(body))
+			if err == nil && code != http.StatusOK {
+				err = fmt.Errorf("%s: status %d", path, code)
+			}
+			return err
+		}
+	}
+	return []func(context.Context) error{
+		post("/v3/kv/put", `{"key":"b3RoZXI=","value":"dg=="}`),
+		post("/v3/kv/range", `{"key":"b3RoZXI="}`),
+	}
+}
