@@ -36,6 +36,9 @@ const (
 	clientMessages = 2
 	totalMessages  = 8
 	littleShare    = 8
+	// ownShare is the part of what counts as small that each client may always hold, 64 KiB by
+	// default. Otherwise 80 clients could fill the total and the reserve.
+	ownShare = 32
 	// reserve is a part of the total.
 	reserve = 4
 	// stallTime is the time for one read within a request, and for one write of pieceBytes.
@@ -106,7 +109,13 @@ func (b *body) takeLocked(n int64) {
 
 func (b *body) mayHoldLocked() bool {
 	mine, all := b.from.requestBytes.Load(), b.budget.requests.Load()
-	return mine <= b.budget.client && (all <= b.budget.total || all <= b.budget.total+b.budget.total/reserve && mine <= b.budget.little)
+	switch {
+	case mine <= b.budget.little/ownShare:
+		return true
+	case mine <= b.budget.little:
+		return all <= b.budget.total+b.budget.total/reserve
+	}
+	return mine <= b.budget.client && all <= b.budget.total
 }
 
 // answers counts an answer that has to be sent.

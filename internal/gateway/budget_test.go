@@ -101,3 +101,14 @@ func TestBody(t *testing.T) {
 		t.Errorf("%d and %d bytes are held after the end", b.requests.Load(), b.answers.Load())
 	}
 }
+
+// TestReserveUsedUp: a short request passes although many clients have filled the reserve, too.
+func TestReserveUsedUp(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	g.budget.requests.Add(2 * g.budget.total)
+	for key, want := range map[string]int{"YWI=": 200, strings.Repeat("YWJj", 100): 400} {
+		if answer, body := post(t, url+"/v3/kv/range", `{"key":"`+key+`"}`); answer.StatusCode != want {
+			t.Errorf("a key of %d bytes: %s %s", len(key), answer.Status, body)
+		}
+	}
+}
