@@ -79,9 +79,6 @@ func New(cfg Config, now time.Time) *Controller {
 	c := &Controller{cfg: cfg, conns: map[net.Addr]*conn{}, clients: map[string]*client{}, counted: [2]time.Time{now, now}}
 	c.window.size = minWindow
 	c.gates[writes].reserve = int64(minWindow)
-	slots := int64(max(cfg.Processors, 2))
-	c.gates[reads].window, c.gates[reads].reserve = slots, slots
-	c.SetMemory(0)
 	return c
 }
 
@@ -90,11 +87,6 @@ func (c *Controller) SetMemory(part float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.memory = part
-	g, slots := &c.gates[bulkReads], c.gates[reads].window/2
-	g.window, g.reserve = slots, slots
-	if part >= memoryTight {
-		g.window, g.reserve = 1, 0
-	}
 }
 
 // CheckMemory returns a *Refusal for a bulk read if the memory is nearly used up.
@@ -123,7 +115,6 @@ func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, e
 	t.cost = writeCost + time.Duration(t.Bytes)*writeByteCost + t.conn.applying
 	t.weight = int64(t.cost)
 	c.writers.see(t.flow, now)
-	c.resizeLocked()
 	if g := t.gate; g.bytes >= 2*maxQueuedBytes || g.bytes >= maxQueuedBytes && t.conn.client.queuedBytes >= g.bytes/g.flows() {
 		return false, c.refuseTicketLocked(t, &Refusal{QueueFull, fmt.Sprintf("%d MiB of writes wait", g.bytes>>20)}, now)
 	}
@@ -150,15 +141,25 @@ func (c *Controller) bindLocked(t *Ticket, gate int, from Origin, now time.Time)
 	c.users.see(cn.client, now)
 }
 
-// resizeLocked sets the window of writes. A single flow gains nothing from waiting here.
+// resizeLocked sets the windows. Small ones cost throughput, so a single client gets large ones.
 func (c *Controller) resizeLocked() {
-	c.gates[writes].window = math.MaxInt64
+	w, r, b := &c.gates[writes], &c.gates[reads], &c.gates[bulkReads]
+	processors := int64(max(c.cfg.Processors, 2))
+	w.window, r.window, b.window = math.MaxInt64, 2*processors, 2*processors
+	r.reserve, b.reserve = processors, processors/2
 	if c.writers.yes {
-		c.gates[writes].window = int64(c.window.size)
+		w.window = int64(c.window.size)
+	}
+	if c.users.yes {
+		r.window, b.window = processors, processors/2
+	}
+	if c.memory >= memoryTight {
+		b.window, b.reserve = 1, 0
 	}
 }
 
 func (c *Controller) enterLocked(t *Ticket, now time.Time) (start bool) {
+	c.resizeLocked()
 	t.conn.tickets++
 	switch g := t.gate; {
 	case g.tickets == 0 && g.hasRoom():

@@ -67,6 +67,15 @@ func TestNoAllocationWithoutBacklog(t *testing.T) {
 	}
 }
 
+func BenchmarkWriteWithoutBacklog(b *testing.B) {
+	c, r, from := newController(), &request{}, connect(1)
+	for b.Loop() {
+		r.Ticket = Ticket{Request: r, Lane: Normal, Bytes: 300}
+		_, _ = c.Write(&r.Ticket, from, epoch)
+		c.Applied(&r.Ticket, time.Microsecond, epoch.Add(time.Millisecond))
+	}
+}
+
 func TestLostWritesLeaveTheWindow(t *testing.T) {
 	for name, event := range map[string]func(*Controller){
 		"time":       func(c *Controller) { c.Tick(epoch.Add(writePeriod)); c.Tick(epoch.Add(2 * writePeriod)) },
@@ -117,6 +126,13 @@ func TestSlowApplyingRaisesTheCost(t *testing.T) {
 
 func TestReadSlots(t *testing.T) {
 	c, a := newController(), connect(1)
+	for i := range 5 {
+		if c.list(a, Bulk, false).started != (i < 4) {
+			t.Fatal("a single client must have two slots for each processor")
+		}
+	}
+	c = newController()
+	c.put(connect(2), 1)
 	first, second, begun, late := c.list(a, Bulk, false), c.list(a, Bulk, false), c.list(a, Bulk, true), c.list(a, Bulk, false)
 	if !first.started || second.started || !c.list(a, Normal, false).started || !c.list(connect(2), Bulk, false).started {
 		t.Fatal("a bulk read must delay the next of its client, and no other")
