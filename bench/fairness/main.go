@@ -15,6 +15,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -67,7 +68,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.bin, "bin", "../bin/etcd", "Keelson's server binary")
 	flag.StringVar(&o.peer, "peer", "", "etcd's server binary; 'build' builds it; empty: no comparison")
-	flag.StringVar(&o.only, "only", "", "regular expression for the rows")
+	flag.StringVar(&o.only, "only", "", "regular expression for the rows, which are like '100 lists, fair'")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds of each row")
 	flag.IntVar(&o.keys, "keys", 50_000, "keys of a list")
 	flag.IntVar(&o.bytes, "bytes", 100, "bytes of their values; etcd needs memory for 100 lists")
@@ -91,15 +92,19 @@ func (o *options) run(ctx context.Context, dir string) error {
 	}
 	fmt.Println("| B | server | A put p50, ms | p99 | renewal p99 | errors | B puts/s | lists/s | errors | CPU us/put | peak MB |\n|---|---|---|---|---|---|---|---|---|---|---|")
 	for _, r := range rows {
-		if !only.MatchString(r.name) {
-			continue
-		}
 		seen := make([][columns][]float64, len(names))
 		for range o.rounds {
 			for i, name := range names {
+				if !only.MatchString(r.name + ", " + name) {
+					continue
+				}
 				got, err := o.round(ctx, bins[i], filepath.Join(dir, "data"), name == "fair", r)
+				if ctx.Err() != nil {
+					return ctx.Err()
+				}
 				if err != nil {
-					return fmt.Errorf("%s, %s: %w", r.name, name, err)
+					fmt.Printf("| %s | %s | a round failed: %v |\n", r.name, name, err)
+					continue
 				}
 				for c, v := range got {
 					seen[i][c] = append(seen[i][c], v)
@@ -107,6 +112,9 @@ func (o *options) run(ctx context.Context, dir string) error {
 			}
 		}
 		for i, name := range names {
+			if len(seen[i][0]) == 0 {
+				continue
+			}
 			fmt.Printf("| %s | %s |", r.name, name)
 			for c, values := range seen[i] {
 				fmt.Printf(" %s |", cell(c, values))
@@ -227,16 +235,22 @@ func (o *options) greedy(ctx context.Context, m *proc.Member, r row, got *[colum
 		for i := range requests {
 			requests[i], _ = proto.Marshal(request(i)) // it has no text that could be invalid
 		}
+		var sent atomic.Int64
 		l := lean.Closed{Addrs: []string{m.Addr()}, Conns: 16, Clients: clients, WarmUp: warmUp, Length: o.length,
 			Next: func(_ int, b []byte) (lean.Method, int, []byte, bool) {
+				sent.Add(1)
 				return method, 0, append(b, requests[rand.IntN(len(requests))]...), true
 			}}
 		all.Go(func() {
+			start := time.Now()
 			res, err := l.Run(ctx)
 			mu.Lock()
 			defer mu.Unlock()
 			if failed = errors.Join(failed, err); err == nil {
 				got[column] = float64(res.Answered()) / res.Elapsed.Seconds()
+				if column == listRate { // one may take longer than the round
+					got[column] = float64(sent.Load()-int64(res.Errors)) / time.Since(start).Seconds()
+				}
 				got[errorsB] += float64(res.Errors)
 			}
 		})
