@@ -16,8 +16,6 @@ import (
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
 	"keelson/internal/base"
 	"keelson/internal/bootstrap"
 	"keelson/internal/checkpoint"
@@ -26,8 +24,6 @@ import (
 	"keelson/internal/datadir"
 	"keelson/internal/errs"
 	"keelson/internal/keyring"
-	"keelson/internal/lease"
-	"keelson/internal/member"
 	"keelson/internal/mvcc"
 	"keelson/internal/revlog"
 	"keelson/internal/scrub"
@@ -305,44 +301,21 @@ func (r *recovered) justReceived() bool {
 // openStores opens the revision log and creates the stores.
 func (rc *recoverer) openStores(r *recovered, ck *snap.Checkpoint) (err error) {
 	start := rc.clock.Now()
-	leases := lease.NewStore(minLeaseTTL(rc.cfg))
-	r.machine = &state.Machine{Leases: leases, Members: member.NewStore(rc.cfg.Cluster.MaxLearners), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+	r.machine = state.NewMachine(minLeaseTTL(rc.cfg), rc.cfg.Cluster.MaxLearners)
 	opts := revlog.Options{
 		FS: rc.fs, Keys: r.ring.Keys(), Dir: r.revlogDir, Logger: rc.logger, Clock: rc.clock, NoSync: rc.cfg.Storage.UnsafeNoFsync,
 		SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes, Repair: repair(rc.records),
 	}
-	pos := mvcc.EmptyPosition()
-	if ck == nil {
-		r.log, err = revlog.Create(opts)
-	} else {
-		newest := len(r.checkpoints) - 1
-		m := r.checkpoints[newest].Manifest
-		opts.Older = make([]revlog.Manifest, newest)
+	if ck != nil {
+		opts.Older = make([]revlog.Manifest, len(r.checkpoints)-1)
 		for i := range opts.Older {
 			opts.Older[i] = r.checkpoints[i].Manifest
 		}
-		pos = mvcc.Position{Revision: ck.Revision, CompactRev: ck.CompactRev, Scheduled: ck.ScheduledCompact}
-		if pos.HashCache, err = r.machine.Restore(ck.Sections); err != nil {
-			return err
-		}
-		conf := new(raftpb.ConfState)
-		if err := proto.Unmarshal(ck.ConfState, conf); err != nil {
-			return fmt.Errorf("checkpoint %d: configuration: %w", ck.Applied, err)
-		}
-		if err := r.machine.Members.Follow(conf, rc.logger); err != nil {
-			return err
-		}
-		r.log, err = revlog.Open(opts, m)
 	}
-	if err != nil {
+	kv := mvcc.Config{Logger: rc.logger, HashMaxBytes: hashedBytes(rc.cfg), FS: r.files(rc.fs), IndexFile: path.Join(r.snapDir, mvcc.IndexFileName)}
+	if r.log, err = r.machine.Open(ck, opts, kv); err != nil {
 		return err
 	}
-	kv := mvcc.Config{Log: r.log, Logger: rc.logger, HashMaxBytes: hashedBytes(rc.cfg),
-		FS: r.files(rc.fs), IndexFile: path.Join(r.snapDir, mvcc.IndexFileName)}
-	if r.machine.KV, err = mvcc.Open(kv, pos); err != nil {
-		return err
-	}
-	r.machine.AttachLeases()
 	rc.logger.Info("opened backend db", zap.String("path", r.revlogDir), zap.Duration("took", rc.clock.Now().Sub(start))) // etcd's text
 	return nil
 }

@@ -13,14 +13,11 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
 	"keelson/internal/base"
 	"keelson/internal/clock"
 	"keelson/internal/datadir"
 	"keelson/internal/dbfile"
 	"keelson/internal/encryption"
-	"keelson/internal/lease"
 	"keelson/internal/member"
 	"keelson/internal/mvcc"
 	"keelson/internal/revlog"
@@ -135,15 +132,9 @@ func (r *Report) try(ctx context.Context, src Source, ck *snap.Checkpoint) (*Sur
 
 // openStores opens the stores as a start does.
 func (s *Survivor) openStores(src Source, ck *snap.Checkpoint) (err error) {
-	s.machine = &state.Machine{
-		Leases: lease.NewStore(minLeaseTTL), Members: member.NewStore(math.MaxInt), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
-	}
-	opts := revlog.Options{FS: s.files, Keys: src.Keys, Clock: src.Clock, NoSync: true, Inline: true}
-	pos := mvcc.EmptyPosition()
-	if ck == nil {
-		opts.Dir = path.Join(src.Dirs.Member, "revlog-recovered")
-		s.log, err = revlog.Create(opts)
-	} else {
+	s.machine = state.NewMachine(minLeaseTTL, math.MaxInt)
+	opts := revlog.Options{FS: s.files, Keys: src.Keys, Dir: path.Join(src.Dirs.Member, "revlog-recovered"), Clock: src.Clock, NoSync: true, Inline: true}
+	if ck != nil {
 		m, failed := revlog.ParseManifest(ck.Log)
 		if failed != nil {
 			return failed
@@ -157,27 +148,9 @@ func (s *Survivor) openStores(src Source, ck *snap.Checkpoint) (err error) {
 		}); err != nil {
 			return err
 		}
-		pos = mvcc.Position{Revision: ck.Revision, CompactRev: ck.CompactRev, Scheduled: ck.ScheduledCompact}
-		if pos.HashCache, err = s.machine.Restore(ck.Sections); err != nil {
-			return err
-		}
-		conf := new(raftpb.ConfState)
-		if err := proto.Unmarshal(ck.ConfState, conf); err != nil {
-			return err
-		}
-		if err := s.machine.Members.Follow(conf, zap.NewNop()); err != nil {
-			return err
-		}
-		s.log, err = revlog.Open(opts, m)
 	}
-	if err != nil {
-		return err
-	}
-	if s.machine.KV, err = mvcc.Open(mvcc.Config{Log: s.log, Logger: zap.NewNop(), HashMaxBytes: 1}, pos); err != nil {
-		return err
-	}
-	s.machine.AttachLeases()
-	return nil
+	s.log, err = s.machine.Open(ck, opts, mvcc.Config{Logger: zap.NewNop(), HashMaxBytes: 1})
+	return err
 }
 
 // publishEvery limits how many entries are applied before the next publish.

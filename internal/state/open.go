@@ -1,0 +1,53 @@
+package state
+
+import (
+	"errors"
+	"fmt"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/alarm"
+	"keelson/internal/auth"
+	"keelson/internal/lease"
+	"keelson/internal/member"
+	"keelson/internal/mvcc"
+	"keelson/internal/revlog"
+	"keelson/internal/snap"
+)
+
+// NewMachine returns a Machine with empty stores and no KV. minLeaseTTL is in seconds.
+func NewMachine(minLeaseTTL int64, maxLearners int) *Machine {
+	return &Machine{Leases: lease.NewStore(minLeaseTTL), Members: member.NewStore(maxLearners), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+}
+
+// Open gives a new Machine the state of a checkpoint, or the empty state if ck is nil. It sets
+// kv.Log. Without an error the caller must close KV and then the log.
+func (m *Machine) Open(ck *snap.Checkpoint, opts revlog.Options, kv mvcc.Config) (_ *revlog.Log, err error) {
+	pos := mvcc.EmptyPosition()
+	if ck == nil {
+		kv.Log, err = revlog.Create(opts)
+	} else {
+		pos = mvcc.Position{Revision: ck.Revision, CompactRev: ck.CompactRev, Scheduled: ck.ScheduledCompact}
+		if pos.HashCache, err = m.Restore(ck.Sections); err != nil {
+			return nil, err
+		}
+		conf := new(raftpb.ConfState)
+		manifest, bad := revlog.ParseManifest(ck.Log)
+		if err := errors.Join(bad, proto.Unmarshal(ck.ConfState, conf)); err != nil {
+			return nil, fmt.Errorf("checkpoint %d: %w", ck.Applied, err)
+		}
+		if err := m.Members.Follow(conf, kv.Logger); err != nil {
+			return nil, err
+		}
+		kv.Log, err = revlog.Open(opts, manifest)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if m.KV, err = mvcc.Open(kv, pos); err != nil {
+		return nil, errors.Join(err, kv.Log.Close())
+	}
+	m.AttachLeases()
+	return kv.Log, nil
+}
