@@ -11,20 +11,23 @@ import (
 	"slices"
 	"strings"
 
+	"keelson/internal/clock"
 	"keelson/internal/vfs"
 )
 
 // dirStore keeps objects as files of a directory.
 type dirStore struct {
-	fs   vfs.FS
-	root string
+	fs    vfs.FS
+	root  string
+	clock clock.Clock
+	turn  chan struct{} // has a token during a call to fs, see limited
 }
 
 func newDirStore(u *url.URL, o Outside) (Store, error) {
 	if u.Host != "" || !path.IsAbs(u.Path) || u.RawQuery != "" {
 		return nil, fmt.Errorf("backup URL %q: a directory is file:///PATH, without options", u.Redacted())
 	}
-	return &dirStore{o.FS, path.Clean(u.Path)}, nil
+	return &dirStore{o.FS, path.Clean(u.Path), o.Clock, make(chan struct{}, 1)}, nil
 }
 
 func (s *dirStore) String() string { return "file://" + s.root }
@@ -44,15 +47,21 @@ const unfinished = ".part"
 // Put implements Store.
 func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, error) {
 	name = path.Join(s.root, name)
-	if err := s.fs.MkdirAll(path.Dir(name)); err != nil {
-		return 0, s.failed("write", err)
-	}
-	f, err := s.fs.Create(name + unfinished)
+	f, err := limited(ctx, s, func() (vfs.File, error) {
+		if err := s.fs.MkdirAll(path.Dir(name)); err != nil {
+			return nil, err
+		}
+		return s.fs.Create(name + unfinished)
+	})
 	if err != nil {
 		return 0, s.failed("write", err)
 	}
-	n, err := io.Copy(&fileWriter{ctx: ctx, f: f}, r)
-	return n, s.failed("write", vfs.Replace(s.fs, f, name, err))
+	out := &limitedFile{ctx: ctx, store: s, move: (&fileWriter{ctx: ctx, f: f}).Write}
+	n, err := io.Copy(out, r)
+	if out.hung != nil {
+		return n, err
+	}
+	return n, s.failed("write", s.do(ctx, func() error { return vfs.Replace(s.fs, f, name, err) }))
 }
 
 // fileWriter writes a file from its start on.
@@ -73,21 +82,20 @@ func (w *fileWriter) Write(b []byte) (n int, err error) {
 }
 
 // Get implements Store.
-func (s *dirStore) Get(_ context.Context, name string) (io.ReadCloser, error) {
-	f, err := s.fs.Open(path.Join(s.root, name))
+func (s *dirStore) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	f, err := limited(ctx, s, func() (vfs.File, error) { return s.fs.Open(path.Join(s.root, name)) })
 	if err != nil {
 		return nil, s.failed("read", err)
 	}
-	return &fileReader{io.NewSectionReader(f, 0, 1<<62), f}, nil
-}
-
-type fileReader struct {
-	io.Reader
-	io.Closer
+	return &limitedFile{ctx: ctx, store: s, file: f, move: io.NewSectionReader(f, 0, 1<<62).Read}, nil
 }
 
 // List implements Store.
-func (s *dirStore) List(_ context.Context, prefix string) ([]Object, error) {
+func (s *dirStore) List(ctx context.Context, prefix string) ([]Object, error) {
+	return limited(ctx, s, func() ([]Object, error) { return s.list(prefix) })
+}
+
+func (s *dirStore) list(prefix string) ([]Object, error) {
 	var all []Object
 	var walk func(dir string) error
 	walk = func(dir string) error {
@@ -123,7 +131,11 @@ func (s *dirStore) List(_ context.Context, prefix string) ([]Object, error) {
 }
 
 // Delete implements Store. It deletes directories that become empty.
-func (s *dirStore) Delete(_ context.Context, name string) error {
+func (s *dirStore) Delete(ctx context.Context, name string) error {
+	return s.do(ctx, func() error { return s.remove(name) })
+}
+
+func (s *dirStore) remove(name string) error {
 	err := s.fs.Remove(path.Join(s.root, name))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return s.failed("delete", err)

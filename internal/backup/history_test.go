@@ -19,6 +19,7 @@ import (
 
 	"keelson/internal/alarm"
 	"keelson/internal/base"
+	"keelson/internal/clock"
 	"keelson/internal/dbfile"
 	"keelson/internal/lease"
 	"keelson/internal/member"
@@ -185,7 +186,7 @@ func newRepository(t *testing.T) (*Repository, *fakedisk.Mem, []age.Identity) {
 	id, err := age.GenerateX25519Identity()
 	must(t, err)
 	disk := fakedisk.NewMem()
-	s, err := OpenStore("file:///backup/etcd", Outside{FS: disk})
+	s, err := OpenStore("file:///backup/etcd", Outside{FS: disk, Clock: clock.Real{}})
 	must(t, err)
 	r := &Repository{Store: s, Cluster: 0xabc, Recipients: Recipients{id.Recipient()}}
 	must(t, r.Claim(t.Context()))

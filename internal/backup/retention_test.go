@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"keelson/internal/base"
+	"keelson/internal/clock"
 	"keelson/internal/revlog"
 	"keelson/internal/testing/fakedisk"
 )
@@ -82,7 +83,7 @@ func TestObjectLock(t *testing.T) {
 	}
 	faulty := fakedisk.NewFaulty(disk)
 	locked := faulty.Inject(fakedisk.Rule{Op: fakedisk.OpRemove, Err: errors.Join(errors.New("locked"), fs.ErrPermission)})
-	r.Store, err = OpenStore("file:///backup/etcd", Outside{FS: faulty})
+	r.Store, err = OpenStore("file:///backup/etcd", Outside{FS: faulty, Clock: clock.Real{}})
 	must(t, err)
 	merge := func() (int, int, error) {
 		cat, err := ReadCatalog(t.Context(), r.Store)

@@ -151,3 +151,8 @@ func unseal(in io.Reader, name string, ids []age.Identity) (io.ReadCloser, error
 	}
 	return d.IOReadCloser(), nil
 }
+
+type fileReader struct {
+	io.Reader
+	io.Closer
+}

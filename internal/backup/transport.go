@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// stalledAfter ends a connection on which no byte has moved.
+	// stalledAfter ends a connection on which no byte has moved, and the wait for a file system.
 	stalledAfter = 5 * time.Minute
 	dialTimeout  = 10 * time.Second
 	// maxRefusalBytes limits the text of an error of S3.

@@ -12,6 +12,7 @@ import (
 
 	"keelson/internal/backup"
 	"keelson/internal/base"
+	"keelson/internal/clock"
 	"keelson/internal/dbfile"
 	"keelson/internal/revlog"
 	"keelson/internal/testing/adopttest"
@@ -30,7 +31,7 @@ func backupOf(t *testing.T) (url, identity, whole string) {
 	identity = dir + "/key.txt"
 	must(t, vfs.WriteFile(vfs.OS{}, identity, []byte(id.String()+"\n")))
 	url = "file://" + dir + "/repository"
-	store, err := backup.OpenStore(url, backup.Outside{FS: vfs.OS{}})
+	store, err := backup.OpenStore(url, backup.Outside{FS: vfs.OS{}, Clock: clock.Real{}})
 	must(t, err)
 	r := &backup.Repository{Store: store, Cluster: adopttest.ClusterID, Recipients: backup.Recipients{id.Recipient()}}
 	must(t, r.Claim(t.Context()))

@@ -1,0 +1,91 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+)
+
+// A call to a network file system may never return, and cannot be interrupted. So a dirStore makes its
+// calls on another goroutine, one at a time. A call that hangs keeps that one goroutine, and no later
+// call overtakes it. The garbage collector closes its file.
+
+// cancelGrace is how long a call may take after its context has ended. A disk that works finishes
+// and cleans up within it.
+const cancelGrace = 5 * time.Second
+
+var errHangs = errors.New("the file system does not answer (is its server running?)")
+
+// limited returns the result of call, or errHangs after stalledAfter. call may still run then, so it
+// must not use memory of the caller.
+func limited[T any](ctx context.Context, s *dirStore, call func() (T, error)) (T, error) {
+	var (
+		result, none T
+		err          error
+	)
+	t := s.clock.NewTimer(stalledAfter)
+	defer t.Stop()
+	for turn, ended, done := s.turn, ctx.Done(), make(chan struct{}); ; {
+		select {
+		case turn <- struct{}{}:
+			turn = nil
+			go func() {
+				result, err = call()
+				<-s.turn
+				close(done)
+			}()
+		case <-done:
+			return result, err
+		case <-ended:
+			ended = nil
+			t.Reset(cancelGrace)
+		case <-t.C():
+			return none, fmt.Errorf("%s: %w", s, errHangs)
+		}
+	}
+}
+
+// do is limited for a call without a result.
+func (s *dirStore) do(ctx context.Context, call func() error) error {
+	_, err := limited(ctx, s, func() (struct{}, error) { return struct{}{}, call() })
+	return err
+}
+
+// limitedFile reads or writes a file of a dirStore.
+type limitedFile struct {
+	ctx   context.Context
+	store *dirStore
+	file  io.Closer
+	move  func([]byte) (int, error) // Read or Write of the file
+	buf   []byte                    // for move
+	hung  error                     // errHangs: move may still use buf
+}
+
+// pass calls move with a copy of b.
+func (f *limitedFile) pass(b []byte) (int, error) {
+	if f.hung != nil {
+		return 0, f.hung
+	}
+	f.buf = append(f.buf[:0], b...)
+	n, err := limited(f.ctx, f.store, func() (int, error) { return f.move(f.buf) })
+	if errors.Is(err, errHangs) {
+		f.hung = err
+	}
+	return n, err
+}
+
+func (f *limitedFile) Write(b []byte) (int, error) { return f.pass(b) }
+
+func (f *limitedFile) Read(b []byte) (int, error) {
+	n, err := f.pass(b)
+	return copy(b, f.buf[:n]), err
+}
+
+func (f *limitedFile) Close() error {
+	if f.hung != nil {
+		return f.hung
+	}
+	return f.store.do(f.ctx, f.file.Close)
+}
