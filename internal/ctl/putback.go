@@ -86,13 +86,36 @@ type putBack struct {
 	skipped                   [][]byte // changed by others meanwhile
 }
 
+// progressInterval is the time before the first line about progress, and between two.
+const progressInterval = 5 * time.Second
+
+// progress returns a function that takes how many keys are done, and sometimes prints that on stderr.
+// total is 0 if it is not known.
+func (p *putBack) progress(verb string, total int) func(done int) {
+	last := p.c.Clock.Now()
+	return func(done int) {
+		now := p.c.Clock.Now()
+		if now.Sub(last) < progressInterval || done < putBackKeys {
+			return
+		}
+		last = now
+		count := countKeys(done)
+		if total > 0 {
+			count = humanize.Comma(int64(done)) + " of " + countKeys(total)
+		}
+		fmt.Fprintln(p.c.Stderr, verb, count)
+	}
+}
+
 // compare finds the changes. Both states are read page by page.
 func (p *putBack) compare() error {
 	then, now := p.past.keys(), p.pages(0)
 	if p.flags.toPrefix != "" {
 		now = &keyPages{done: true} // the current keys do not matter
 	}
-	for {
+	show := p.progress("compared", 0)
+	for n := 0; ; n++ {
+		show(n)
 		old, err := then.first()
 		if err != nil {
 			return err
@@ -138,8 +161,9 @@ func (p *putBack) compare() error {
 
 // leaveEqual drops keys that were written since and have the value of then.
 func (p *putBack) leaveEqual() error {
-	kept := p.changes[:0]
+	kept, show := p.changes[:0], p.progress("compared the values of", len(p.changes))
 	for rest := p.changes; len(rest) > 0; {
+		show(len(p.changes) - len(rest))
 		some := rest[:min(len(rest), pageValues)]
 		rest = rest[len(some):]
 		changed := slices.DeleteFunc(slices.Clone(some), func(ch change) bool { return ch.word() != keyChanged })
@@ -252,7 +276,7 @@ func (k *keyPages) next() { k.page = k.page[1:] }
 
 // apply makes the changes.
 func (p *putBack) apply() error {
-	progress := 0
+	progress, show := 0, p.progress("wrote", len(p.changes))
 	var batch []write
 	size := 0
 	flush := func() error {
@@ -264,6 +288,7 @@ func (p *putBack) apply() error {
 	for rest := p.changes; len(rest) > 0; {
 		some := rest[:min(len(rest), pageValues)]
 		rest = rest[len(some):]
+		show(progress)
 		writes, err := p.read(some)
 		if err != nil {
 			return p.unfinished(progress, err)
