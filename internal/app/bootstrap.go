@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -30,15 +31,21 @@ func (rc *recoverer) plan(ctx context.Context) (p bootstrap.Plan, err error) {
 	return p, err
 }
 
-// withDeps calls f with clients for other members and for discovery.
-func (rc *recoverer) withDeps(f func(bootstrap.Deps)) {
+// connect returns a client for peer ports, and the function that closes it.
+func (rc *recoverer) connect() (http.RoundTripper, func()) {
 	client := peer.New(peer.Config{
 		Version: config.Version, Clock: rc.clock, Logger: rc.logger,
 		DialTimeout: dialTimeout(rc.cfg), DialContext: rc.dialPeer, TLS: rc.peerTLS,
 	})
-	defer client.Stop()
+	return client.RoundTripper(), client.Stop
+}
+
+// withDeps calls f with clients for other members and for discovery.
+func (rc *recoverer) withDeps(f func(bootstrap.Deps)) {
+	client, stop := rc.connect()
+	defer stop()
 	f(bootstrap.Deps{
-		Peers:  &peerapi.Client{HTTP: client.RoundTripper()},
+		Peers:  &peerapi.Client{HTTP: client},
 		Lookup: rc.lookup, LookupSRV: rc.lookupSRV, OpenRegistry: bootstrap.OpenRegistry,
 		Clock: rc.clock, Logger: rc.logger,
 	})

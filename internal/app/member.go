@@ -59,6 +59,10 @@ type Outside struct {
 
 	// Notify reports to the init daemon that a start takes long. May be nil.
 	Notify func(state string) error
+	// Repairing is called when a start begins to repair the member. May be nil.
+	Repairing func()
+	// Restarts is set if the caller starts the member again after repair.ErrRestart.
+	Restarts bool
 	// Getenv and RunProgram are for the sources of --encryption-key. May be nil without them.
 	Getenv     func(name string) string
 	RunProgram func(ctx context.Context, program string) ([]byte, error)
@@ -97,7 +101,7 @@ type Member struct {
 	records *scrub.Records   // nil without --self-repair
 	traffic *traffic.Meter
 
-	outlived   chan error    // see Outlived
+	ended      chan error    // see Ended
 	stopping   chan struct{} // closed by Stop
 	background sync.WaitGroup
 
@@ -122,7 +126,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	}
 	rc := recoverer{records: records, cfg: cfg, fs: out.FS, clock: out.Clock, logger: out.Logger, sizes: out.Sizes,
 		lookup: out.Lookup, lookupSRV: out.LookupSRV, dialPeer: out.DialPeer, peerTLS: out.toPeers(), lockDB: out.LockDB, notify: out.Notify, getenv: out.Getenv, runProgram: out.RunProgram,
-		onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
+		repairing: out.Repairing, onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
 	r, err := rc.run(ctx)
 	if err != nil {
 		return nil, err
@@ -130,7 +134,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if err := checkLearners(r, cfg.Cluster.MaxLearners); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
-	m := &Member{cfg: cfg, out: out, r: r, tokens: tokens, outlived: make(chan error, 1), stopping: files.stopped, records: records}
+	m := &Member{cfg: cfg, out: out, r: r, tokens: tokens, ended: make(chan error, 1), stopping: files.stopped, records: records}
 	if err := m.build(); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
@@ -150,6 +154,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	m.runEncryption(ctx)
 	m.runBackups(ctx)
 	m.runScrub(ctx)
+	m.runRepair(ctx)
 	m.runUsageMetrics(ctx)
 	m.runAdmission(ctx)
 	m.runSeries(ctx)
@@ -216,7 +221,7 @@ func (m *Member) build() (err error) {
 		Tokens: m.tokens, Logged: m.r.logged(), BcryptCost: m.bcryptCost(), ClientCertAuth: m.cfg.ClientTLS.ClientCertAuth,
 		OpenPeerURLs: m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{
-			Keys: m.r.ring.Keys(), Repair: repair(m.records),
+			Keys: m.r.ring.Keys(), Repair: recordSource(m.records),
 			NoSync: m.cfg.Storage.UnsafeNoFsync, LeaveFree: transfer.DefaultLeaveFree,
 			SegmentBytes: m.out.Sizes.RevlogSegmentBytes, TailBytes: m.out.Sizes.RevlogTailBytes,
 		},
@@ -339,7 +344,7 @@ func (m *Member) Stop() error {
 
 // PeerHandler returns the handler for the peer URLs.
 func (m *Member) PeerHandler() http.Handler {
-	h := peerapi.NewHandler(m.Server.Local(), m.peers.Handler(), m.out.Logger)
+	h := m.withRepairs(peerapi.NewHandler(m.Server.Local(), m.peers.Handler(), m.out.Logger))
 	if m.r.firstRevision == 0 {
 		return h
 	}

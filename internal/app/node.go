@@ -97,7 +97,7 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 		return nil, err
 	}
 	out.PeerTLS = n.tls.peer
-	if n.member, err = StartMember(ctx, cfg, out); err != nil {
+	if err := n.startMember(ctx, out); err != nil {
 		return nil, err
 	}
 	n.logRecovered()
@@ -123,7 +123,7 @@ func (n *Node) run() {
 	case err := <-failed:
 		n.fail(err)
 		return
-	case err := <-n.member.Outlived():
+	case err := <-n.member.Ended():
 		n.fail(err)
 		return
 	case <-n.member.Server.Cluster.Removed():
@@ -140,7 +140,7 @@ func (n *Node) run() {
 	select {
 	case err := <-failed:
 		n.fail(err)
-	case err := <-n.member.Outlived():
+	case err := <-n.member.Ended():
 		n.fail(err)
 	case <-n.member.Server.Cluster.Removed():
 		n.fail(nil)

@@ -67,9 +67,19 @@ func (m *Member) newPeers() peers {
 	return peers{t, &peerapi.Client{HTTP: t.RoundTripper()}}
 }
 
-// Outlived has an error when another member says that the cluster was recovered without this one. It
-// can do nothing more then.
-func (m *Member) Outlived() <-chan error { return m.outlived }
+// Ended has an error when the member must be stopped: the cluster was recovered without it, or the
+// error is repair.ErrRestart.
+func (m *Member) Ended() <-chan error { return m.ended }
+
+// end passes err to Ended. It returns false if that has an error already.
+func (m *Member) end(err error) bool {
+	select {
+	case m.ended <- err:
+		return true
+	default:
+		return false
+	}
+}
 
 // outlivedBy ends a member of a lost cluster that was recovered without it.
 func (m *Member) outlivedBy(recovered string) {
@@ -77,10 +87,8 @@ func (m *Member) outlivedBy(recovered string) {
 		Err:  fmt.Errorf("this member belongs to the cluster before the recovery of %s", recovered),
 		Next: "empty its data directory, and let it join the new cluster: etcdctl member add, then --initial-cluster-state=existing",
 	}
-	select {
-	case m.outlived <- err:
+	if m.end(err) {
 		m.out.Logger.Error("the cluster was recovered without this member", zap.Error(err))
-	default:
 	}
 }
 

@@ -1,6 +1,7 @@
 package app
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -27,6 +29,7 @@ import (
 	"keelson/internal/dbfile"
 	"keelson/internal/errs"
 	"keelson/internal/obs"
+	"keelson/internal/repair"
 	"keelson/internal/vfs"
 )
 
@@ -134,47 +137,76 @@ func run(ctx context.Context, sys System, cfg config.Config, out config.Outcome,
 		return Exit{Code: 1}, out.Err
 	}
 	setLibraryLogs(cfg.Log, lg, logs.Text)
-	metrics := newMetrics(cfg, sys)
-	metrics.CountDroppedLines(logs.Dropped)
-	return runMember(ctx, sys, cfg, lg, metrics, start)
-}
-
-// runMember starts the member and waits for its end or a signal.
-func runMember(ctx context.Context, sys System, cfg config.Config, lg *zap.Logger, metrics *obs.Metrics, start StartFunc) (Exit, error) {
 	cfg = useDefaultHost(cfg, lg)
 	if exit, err := checkDataDir(sys.FS, cfg.DataDir, lg); err != nil {
 		return exit, err
 	}
-	m, err := start(ctx, &cfg, outside(sys, lg, metrics))
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	ready := sync.OnceFunc(func() {
+		go awaitSignal(ctx, sys.Signals(), stop, lg)
+		notifyReady(sys.Notify, lg)
+		if cfg.Log.Welcome {
+			_, _ = io.WriteString(sys.Stderr, welcome(cfg, sys.Args[0]))
+		}
+	})
+	err := repair.ErrRestart
+	for errors.Is(err, repair.ErrRestart) {
+		env := outside(sys, lg, newMetrics(cfg, sys))
+		env.Metrics.CountDroppedLines(logs.Dropped)
+		env.Restarts = true
+		err = runMember(ctx, cfg, env, start, ready)
+	}
+	var got signalError
+	switch {
+	case err != nil:
+		return Exit{Code: 1}, err
+	case errors.As(context.Cause(ctx), &got) && sys.PID != 1: // the kernel ignores default actions there
+		return Exit{Signal: got.Signal}, nil
+	}
+	return Exit{}, nil
+}
+
+// signalError is the cause of a context that a signal has ended.
+type signalError struct{ syscall.Signal }
+
+func (e signalError) Error() string { return e.String() }
+
+func awaitSignal(ctx context.Context, signals <-chan syscall.Signal, stop context.CancelCauseFunc, lg *zap.Logger) {
+	select {
+	case sig := <-signals:
+		lg.Info("received signal; shutting down", zap.Stringer("signal", sig))
+		stop(signalError{sig})
+	case <-ctx.Done():
+	}
+}
+
+// runMember starts the member, calls ready when it serves, and waits for its end or that of ctx.
+func runMember(ctx context.Context, cfg config.Config, out Outside, start StartFunc, ready func()) error {
+	lg := out.Logger
+	m, err := start(ctx, &cfg, out)
 	if err != nil {
+		if ctx.Err() != nil {
+			return nil // a signal during a repair
+		}
 		if !logDiscoveryUsedUp(lg, err) {
 			lg.Fatal("discovery failed", zap.Error(err)) // etcd's line for all other errors of a start
 		}
-		return Exit{Code: 1}, err
+		return err
 	}
 	select {
 	case <-m.Ready():
+		ready()
 	case <-m.Done():
-		if exit, err := stoppedItself(m, lg); err != nil {
-			return exit, err
-		}
-		return Exit{Code: 1}, errRemoved
-	}
-	signals := sys.Signals()
-	notifyReady(sys.Notify, lg)
-	if cfg.Log.Welcome {
-		_, _ = io.WriteString(sys.Stderr, welcome(cfg, sys.Args[0]))
+		return cmp.Or(stoppedItself(m, lg), error(errRemoved))
+	case <-ctx.Done():
 	}
 	select {
 	case <-m.Done():
 		return stoppedItself(m, lg)
-	case sig := <-signals:
-		lg.Info("received signal; shutting down", zap.Stringer("signal", sig))
+	case <-ctx.Done():
 		m.Close()
-		if sys.PID == 1 { // the kernel ignores default actions there
-			return Exit{}, nil
-		}
-		return Exit{Signal: sig}, nil
+		return nil
 	}
 }
 
@@ -239,16 +271,15 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 	return n, nil
 }
 
-// stoppedItself returns the exit after a listener or the storage failed, or after the member was
-// removed, which is no failure.
-func stoppedItself(m Running, lg *zap.Logger) (Exit, error) {
+// stoppedItself closes a member that is done, and returns the reason. That it was removed is no
+// error.
+func stoppedItself(m Running, lg *zap.Logger) error {
 	err := m.Err()
 	m.Close()
-	if err != nil {
+	if err != nil && !errors.Is(err, repair.ErrRestart) {
 		lg.Fatal("listener failed", zap.Error(err))
-		return Exit{Code: 1}, err
 	}
-	return Exit{}, nil
+	return err
 }
 
 func notifyReady(notify func(state string) error, lg *zap.Logger) {
@@ -351,7 +382,7 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 	}
 	hasMember, hasProxy := slices.Contains(names, "member"), slices.Contains(names, "proxy")
 	for _, name := range names {
-		if name != "member" && name != "proxy" {
+		if name != "member" && name != "proxy" && !strings.HasPrefix(name, repair.KeptPrefix) {
 			lg.Warn("found invalid file under data directory", zap.String("filename", path.Join(dir, name)), zap.String("data-dir", dir))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 
 	"keelson/internal/clock"
 	"keelson/internal/config"
+	"keelson/internal/repair"
 	"keelson/internal/testing/fakeclock"
 	"keelson/internal/testing/fakedisk"
 	"keelson/internal/vfs"
@@ -181,6 +182,24 @@ func TestRefusedConfiguration(t *testing.T) {
 	p = newProc("--log-outputs=/no/such/dir/x.log")
 	if exit := p.run(); exit.Code != 1 || !has(p.messages(t), "warn failed to verify flags") {
 		t.Errorf("%+v %s", exit, p.stderr.String())
+	}
+}
+
+// TestSignalDuringRepair: the member is started again for a repair, and a signal ends that start.
+func TestSignalDuringRepair(t *testing.T) {
+	p := newProc("--name=n")
+	p.member.err = repair.ErrRestart
+	p.sys.Notify = func(string) error { close(p.member.done); return nil }
+	exit := Main(t.Context(), p.sys, func(ctx context.Context, _ *config.Config, _ Outside) (Running, error) {
+		if !p.member.closed {
+			return p.member, nil
+		}
+		p.signals <- syscall.SIGTERM
+		<-ctx.Done()
+		return nil, ctx.Err()
+	})
+	if exit != (Exit{Signal: syscall.SIGTERM}) || strings.Contains(p.stderr.String(), "fatal") {
+		t.Errorf("%+v\n%s", exit, p.stderr.String())
 	}
 }
 

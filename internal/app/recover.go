@@ -25,6 +25,7 @@ import (
 	"keelson/internal/errs"
 	"keelson/internal/keyring"
 	"keelson/internal/mvcc"
+	"keelson/internal/repair"
 	"keelson/internal/revlog"
 	"keelson/internal/scrub"
 	"keelson/internal/snap"
@@ -38,6 +39,7 @@ import (
 //	<data-dir>/member/LOCK                 one process at a time
 //	<data-dir>/member/keyring              data keys, if files are encrypted
 //	<data-dir>/member/scrub                which files were read to find damage
+//	<data-dir>/member/repair               a repair in progress
 //	<data-dir>/member/wal/*.wal            raft log, etcd's format
 //	<data-dir>/member/snap/*.ckpt          checkpoints
 //	<data-dir>/member/snap/keys.index      the key index, to start sooner
@@ -57,6 +59,7 @@ type recovered struct {
 	paths
 	lock      io.Closer
 	ring      *keyring.Ring // nil without encryption
+	repair    *repair.Manager
 	memberID  base.MemberID
 	clusterID base.ClusterID
 	// firstRevision is the revision of the keys before the raft log, 0 if not known.
@@ -109,6 +112,7 @@ type recoverer struct {
 	getenv     func(name string) string
 	runProgram func(ctx context.Context, program string) ([]byte, error)
 	notify     func(state string) error
+	repairing  func()
 	sizes      Sizes
 	onWrite    func(int, time.Duration)
 	onSync     func(time.Duration)
@@ -137,6 +141,21 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 	if err := rc.checkOwner(); err != nil {
 		return err
 	}
+	r.repair = rc.newRepair(r)
+	return r.repair.Open(ctx, func() error {
+		claimed := *r
+		err := rc.open(ctx, r)
+		if err != nil {
+			r.lock = nil // it stays locked
+			err = errors.Join(err, r.close())
+			*r = claimed
+		}
+		return err
+	})
+}
+
+// open opens the files in a locked directory, or creates those of a new member.
+func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	ck, older, err := snap.Load(r.files(rc.fs), r.snapDir, rc.logger)
 	if err != nil && !errors.Is(err, snap.ErrNone) {
 		return err
@@ -304,7 +323,7 @@ func (rc *recoverer) openStores(r *recovered, ck *snap.Checkpoint) (err error) {
 	r.machine = state.NewMachine(minLeaseTTL(rc.cfg), rc.cfg.Cluster.MaxLearners)
 	opts := revlog.Options{
 		FS: rc.fs, Keys: r.ring.Keys(), Dir: r.revlogDir, Logger: rc.logger, Clock: rc.clock, NoSync: rc.cfg.Storage.UnsafeNoFsync,
-		SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes, Repair: repair(rc.records),
+		SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes, Repair: recordSource(rc.records),
 	}
 	if ck != nil {
 		opts.Older = make([]revlog.Manifest, len(r.checkpoints)-1)
@@ -371,6 +390,10 @@ func (rc *recoverer) openLog(r *recovered, ck *snap.Checkpoint) (err error) {
 	}
 	if r.wal, r.replay, err = wal.Open(rc.walOptions(r), from); err != nil {
 		return err
+	}
+	if term, stored := uint64(r.appliedTerm), r.replay.HardState; stored.GetTerm() < term {
+		// A repair has fetched a state of a later term. This member has not voted in it.
+		r.replay.HardState = &raftpb.HardState{Term: &term, Vote: proto.Uint64(0), Commit: proto.Uint64(stored.GetCommit())}
 	}
 	var meta pb.Metadata
 	if err := proto.Unmarshal(r.replay.Metadata, &meta); err != nil {

@@ -13,8 +13,8 @@ import (
 // scrubFile is the name of the file in the member's directory that has the position of the scrub.
 const scrubFile = "scrub"
 
-// repair returns the Repair of revlog.Options.
-func repair(r *scrub.Records) func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error) {
+// recordSource returns the Repair of revlog.Options.
+func recordSource(r *scrub.Records) func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error) {
 	if r == nil {
 		return nil
 	}

@@ -32,6 +32,7 @@ server bootstrap adopt recovery testing/adopttest
 rpc web gateway conversion autobackup scrub
 console
 console/onmember
+repair
 app ctl utl proxy
 testing/witness
 sim

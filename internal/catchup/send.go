@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/errs"
 	"keelson/internal/transfer"
 )
 
@@ -53,6 +54,42 @@ func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 	defer m.startPacing()()
 	err = m.Peers.SendSnapshot(ctx, msg, format, func(w io.Writer) error { return m.write(ctx, w, format, st) })
 	return err == nil
+}
+
+// Write writes this member's state as records, for a member that has asked for it. Before that it
+// calls begin with the message for transfer.Receive. The pace and the log are kept as for Send.
+func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begin func(*pb.Message) error) (err error) {
+	if !m.recipients.begin(to) {
+		return fmt.Errorf("the state is being sent to %s already", to)
+	}
+	defer func() { m.recipients.end(to, err == nil, m.Clock.Now()) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.Life.Context(), cancel)()
+	done := make(chan error)
+	// A stop waits for this goroutine, which reads the revision log.
+	if !m.Life.Go("write state", func() { done <- m.writeCaptured(ctx, w, begin) }) {
+		return errs.ErrStopped
+	}
+	return <-done
+}
+
+func (m *Manager) writeCaptured(ctx context.Context, w io.Writer, begin func(*pb.Message) error) error {
+	st, release, err := m.Member.Capture(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	msg, err := describe(&pb.Message{}, st, transfer.FormatRecords)
+	if err == nil {
+		err = begin(msg)
+	}
+	if err != nil {
+		return err
+	}
+	end := m.startPacing()
+	defer end()
+	return m.write(ctx, w, transfer.FormatRecords, st)
 }
 
 // describe returns msg for the state that is really sent. It may be newer than the one that

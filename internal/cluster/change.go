@@ -95,6 +95,29 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 	return &pb.MemberUpdateResponse{Header: m.header(), Members: pbMembers(all)}, nil
 }
 
+// Replace removes a member and adds a learner, as two changes: etcd knows no joint ones. It leaves out
+// what is done already. The caller has checked that the cluster can do without the old member.
+func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member.Member) (err error) {
+	if _, bad := config.ParseURLList(learner.PeerURLs); bad != nil {
+		return errs.ErrMemberBadURLs
+	}
+	voters := len(m.Members.Voters())
+	unchanged := func() error { // by another change that this one had to wait for
+		if len(m.Members.Voters()) != voters {
+			return errs.ErrUnhealthy
+		}
+		return nil
+	}
+	if !m.Members.IsRemoved(old) {
+		_, err = m.change(ctx, unchanged, raftpb.ConfChangeRemoveNode, old, nil)
+	}
+	if _, added := m.Members.Get(learner.ID); err == nil && !added {
+		learner.IsLearner = true
+		_, err = m.change(ctx, func() error { return nil }, raftpb.ConfChangeAddLearnerNode, learner.ID, &member.Change{Member: learner})
+	}
+	return err
+}
+
 // changePause is the pause before a change is tried again that met another one.
 const changePause = 50 * time.Millisecond
 

@@ -78,12 +78,16 @@ type Member interface {
 // called from any goroutine.
 type Checker struct {
 	Config
+	// Repairs is set while this member acts on Outvoted. The leader then delays its alarm.
+	Repairs atomic.Bool
+
+	outvoted chan struct{}
 	equality atomic.Pointer[Equality]
 }
 
 // New returns a Checker. Nothing runs yet.
 func New(cfg Config) *Checker {
-	c := &Checker{Config: cfg}
+	c := &Checker{Config: cfg, outvoted: make(chan struct{}, 1)}
 	c.equality.Store(&Equality{})
 	return c
 }

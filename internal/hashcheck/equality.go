@@ -3,12 +3,14 @@ package hashcheck
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
 
 	"keelson/internal/alarm"
 	"keelson/internal/base"
+	"keelson/internal/lifecycle"
 	"keelson/internal/member"
 	"keelson/internal/peerapi"
 )
@@ -21,10 +23,16 @@ type Equality struct {
 	Time  time.Time
 	// Different are the members that differed from this one in the last comparison.
 	Different []base.MemberID
+
+	since time.Time // of the first of the comparisons in a row that found a difference
 }
 
 // Equality returns the last result of CompareDigests.
 func (c *Checker) Equality() Equality { return *c.equality.Load() }
+
+// Outvoted has a value after a comparison in which a majority of the voters had one digest, and this
+// member another one.
+func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
 
 // RunDigests calls CompareDigests at every DigestInterval. It returns when the member stops.
 func (c *Checker) RunDigests() {
@@ -51,7 +59,8 @@ type peerDigests struct {
 }
 
 // CompareDigests compares the digests of this member with those of the others. The leader raises the
-// alarm of the members that differ from the majority.
+// alarm of the members that differ from the majority. The alarm stops all writes, so a single member
+// that repairs itself gets time for that.
 func (c *Checker) CompareDigests(ctx context.Context) {
 	peers := c.askDigests(ctx)
 	own, err := c.Member.Digests(ctx) // after the others, which may be behind
@@ -65,7 +74,9 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	by := map[uint64][]base.MemberID{0: {c.ID}} // by the difference of the digests
 	last := *c.equality.Load()
 	next := Equality{Index: last.Index, Time: last.Time}
+	repairs := map[base.MemberID]bool{c.ID: own.Repairs}
 	for _, p := range peers {
+		repairs[p.id] = p.reply.Repairs
 		theirs, ours, ok := common(p.reply, own)
 		if !ok {
 			continue
@@ -81,13 +92,38 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 			c.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.ID), zap.Stringer("remote-peer-id", p.id), zap.Uint64("index", uint64(index)))
 		}
 	}
-	if len(next.Different) > 0 {
-		next.Index, next.Time = last.Index, last.Time
+	if len(next.Different) == 0 {
+		c.equality.Store(&next)
+		return
+	}
+	next.Index, next.Time, next.since = last.Index, last.Time, last.since
+	if len(last.Different) == 0 {
+		next.since = c.Clock.Now()
 	}
 	c.equality.Store(&next)
-	if len(next.Different) > 0 && c.Leader.Term() != 0 {
-		c.alarmDifferent(ctx, split(by, len(peers)+1))
+	for difference, ids := range by {
+		if difference != 0 && c.areQuorum(ids) {
+			lifecycle.Signal(c.outvoted)
+		}
 	}
+	r := split(by, len(peers)+1)
+	single := r.majority && len(r.different) == 1 && len(r.different[0].members) == 1
+	// The member needs a comparison of its own, and an answer of the leader.
+	waits := single && repairs[r.different[0].members[0]] && c.Clock.Now().Sub(next.since) < c.DigestInterval+2*c.RequestTimeout
+	if !waits && c.Leader.Term() != 0 {
+		c.alarmDifferent(ctx, r)
+	}
+}
+
+// areQuorum reports whether a majority of the voters is among ids.
+func (c *Checker) areQuorum(ids []base.MemberID) bool {
+	voters, n := c.Members.Voters(), 0
+	for _, v := range voters {
+		if slices.Contains(ids, v.ID) {
+			n++
+		}
+	}
+	return n >= member.Quorum(len(voters))
 }
 
 // alarmDifferent raises the alarms that are not raised yet.

@@ -10,7 +10,8 @@
 // # Repair
 //
 // Records gets a damaged record from another member, for the read that has met it, and has the segment
-// written again. A damaged checkpoint is replaced by a new one.
+// written again. A damaged checkpoint is replaced by a new one. After three repairs within a week
+// files are no longer repaired; reads still get records from other members.
 //
 // # Goroutines
 //

@@ -68,7 +68,8 @@ type Config struct {
 // Manager reads the files of a member. All methods but Run may be called from any goroutine.
 type Manager struct {
 	Config
-	asked chan struct{} // wakes Run
+	asked  chan struct{} // wakes Run
+	saving chan struct{} // has a token while the position is written
 
 	mu sync.Mutex
 	// Guarded by mu.
@@ -93,12 +94,19 @@ const (
 	RaftLog    = "raft_log"
 )
 
+// Kinds of repairs of a whole member, by package repair.
+const (
+	State      = "state"      // segments or checkpoints could not be opened
+	Divergence = "divergence" // the data differed from that of the majority
+	Identity   = "identity"   // the raft log could not be opened
+)
+
 // Kinds has all kinds.
-var Kinds = []string{Values, Checkpoint, RaftLog}
+var Kinds = []string{Values, Checkpoint, RaftLog, State, Divergence, Identity}
 
 // New returns a Manager that continues at the position on disk.
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, asked: make(chan struct{}, 1), counts: newCounts()}
+	m := &Manager{Config: cfg, asked: make(chan struct{}, 1), saving: make(chan struct{}, 1), counts: newCounts()}
 	m.load()
 	return m
 }
@@ -252,31 +260,60 @@ func (m *Manager) readAll(ctx context.Context) {
 // damaged reports a finding and repairs it.
 func (m *Manager) damaged(ctx context.Context, f file, err error) {
 	m.Logger.Error("a file is damaged", zap.String("file", f.name), zap.Error(err))
-	d := Damage{Time: m.Clock.Now(), File: f.name, Reason: err.Error()}
+	d := Describe(m.Clock.Now(), f.name, err)
+	if m.Records != nil {
+		d.Repair = m.repair(ctx, f)
+	}
+	if ctx.Err() == nil { // otherwise the next start finds it again
+		m.Record(f.kind, d)
+	}
+}
+
+// Describe returns the damage that err reports. file is used if err names none.
+func Describe(now time.Time, file string, err error) Damage {
+	d := Damage{Time: now, File: file, Reason: err.Error()}
 	var (
 		record     *revlog.CorruptError
 		entry      *wal.CorruptError
 		checkpoint *snap.CorruptError
+		foreign    *wal.ForeignError
 	)
 	switch {
 	case errors.As(err, &record):
 		d.File, d.Offset, d.Reason = record.File, record.Offset, record.Reason
 	case errors.As(err, &entry):
-		d.Offset, d.Reason = entry.Offset, entry.Reason
+		d.File, d.Offset, d.Reason = entry.File, entry.Offset, entry.Reason
 	case errors.As(err, &checkpoint):
-		d.Offset, d.Reason = checkpoint.Offset, checkpoint.Reason
+		d.File, d.Offset, d.Reason = checkpoint.File, checkpoint.Offset, checkpoint.Reason
+	case errors.As(err, &foreign):
+		d.File, d.Reason = foreign.Dir, foreign.Reason
 	}
-	m.mu.Lock()
-	m.counts.Damage[f.kind]++
-	m.mu.Unlock()
-	if m.Records != nil {
-		d.Repair = m.repair(ctx, f)
-	}
-	if ctx.Err() != nil {
-		return // the next start finds it again
-	}
-	m.update(func(p *position) { p.add(d) })
+	return d
+}
+
+// Record adds a finding and its repair to the status, the metrics and the log.
+func (m *Manager) Record(kind string, d Damage) {
+	m.update(func(p *position) {
+		m.counts.Damage[kind]++
+		switch {
+		case d.Repair != "":
+			m.counts.Repaired[kind]++
+			if !p.hasRepaired(d) {
+				p.Repairs = append(p.Repairs.After(d.Time.Add(-repairTime)), Repair{d.Time, kind})
+			}
+		case m.Records != nil:
+			m.counts.Failed[kind]++
+		}
+		p.add(d)
+	})
 	m.save()
+	if d.Repair == "" {
+		return
+	}
+	m.Logger.Warn("a damaged file is repaired", zap.String("file", d.File), zap.String("how", d.Repair))
+	if err := m.position().Repairs.Check(m.Clock.Now()); err != nil {
+		m.Logger.Error("the next damage will not be repaired", zap.Error(err))
+	}
 }
 
 // ScrubStatus implements rpc.Operations.

@@ -22,6 +22,7 @@ type position struct {
 	UnderWay bool     `json:"underWay"`
 	After    string   `json:"after,omitempty"`
 	Damage   []Damage `json:"damage,omitempty"` // the newest last
+	Repairs  Repairs  `json:"repairs,omitempty"`
 }
 
 // Damage is a part of a file that is not as it was written.
@@ -45,6 +46,14 @@ func (p *position) add(d Damage) {
 	p.Damage = kept[max(len(kept)-mostDamage, 0):]
 }
 
+// hasRepaired reports whether a repair is counted already. A start may report the one of the start
+// before, and a file that is not needed is found by each reading until it is deleted.
+func (p *position) hasRepaired(d Damage) bool {
+	return slices.ContainsFunc(p.Damage, func(old Damage) bool {
+		return old.File == d.File && old.Repair == d.Repair && (old.Time.Equal(d.Time) || d.Repair == notNeeded)
+	})
+}
+
 // unrepaired reports whether damage was found since a time that could not be repaired.
 func (p *position) unrepaired(since time.Time) bool {
 	return slices.ContainsFunc(p.Damage, func(d Damage) bool { return d.Repair == "" && d.Time.After(since) })
@@ -52,13 +61,17 @@ func (p *position) unrepaired(since time.Time) bool {
 
 const maxPositionBytes = 1 << 20
 
-// load reads the position. Without one, the files are read after an interval.
-func (m *Manager) load() {
-	var p position
-	b, err := vfs.ReadFile(m.FS, m.File, maxPositionBytes)
+func readPosition(fsys vfs.FS, file string) (p position, err error) {
+	b, err := vfs.ReadFile(fsys, file, maxPositionBytes)
 	if err == nil {
 		err = json.Unmarshal(b, &p)
 	}
+	return p, err
+}
+
+// load reads the position. Without one, the files are read after an interval.
+func (m *Manager) load() {
+	p, err := readPosition(m.FS, m.File)
 	if err == nil {
 		m.at = p
 		return
@@ -72,6 +85,8 @@ func (m *Manager) load() {
 
 // save writes the position. An error is only logged: a restart would read some files again.
 func (m *Manager) save() {
+	m.saving <- struct{}{}
+	defer func() { <-m.saving }()
 	b, err := json.Marshal(m.position())
 	if err == nil {
 		var f vfs.File

@@ -13,11 +13,8 @@ import (
 	"keelson/internal/wal"
 )
 
-// A disk with suspectRepairs within suspectTime is reported as broken.
-const (
-	suspectRepairs = 3
-	suspectTime    = 7 * 24 * time.Hour
-)
+// notNeeded is the repair of a file of the raft log.
+const notNeeded = "not needed any more"
 
 // repair makes a damaged file unnecessary, and returns how. "" means that it failed.
 //
@@ -26,7 +23,14 @@ const (
 //	raft log     the log continues in a new file. With a checkpoint of an entry in that, a start no
 //	             longer reads the damaged one
 func (m *Manager) repair(ctx context.Context, f file) (how string) {
-	err := m.replace(ctx, f)
+	at := m.position()
+	if at.hasRepaired(Damage{File: f.name, Repair: notNeeded}) {
+		return notNeeded
+	}
+	err := at.Repairs.Check(m.Clock.Now())
+	if err == nil {
+		err = m.replace(ctx, f)
+	}
 	applied := m.Applied()
 	if err == nil {
 		err = m.TakeCheckpoint(ctx)
@@ -40,24 +44,7 @@ func (m *Manager) repair(ctx context.Context, f file) (how string) {
 	case f.kind != RaftLog:
 		how = "written again"
 	case m.isOld(f.name, applied):
-		how = "not needed any more"
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if how == "" {
-		m.counts.Failed[f.kind]++
-		return ""
-	}
-	m.counts.Repaired[f.kind]++
-	m.Logger.Warn("a damaged file is repaired", zap.String("file", f.name), zap.String("how", how))
-	recent := 1
-	for _, d := range m.at.Damage {
-		if m.Clock.Now().Sub(d.Time) < suspectTime {
-			recent++
-		}
-	}
-	if recent >= suspectRepairs {
-		m.Logger.Error("replace the disk: it has damaged files again and again", zap.Int("within-a-week", recent))
+		how = notNeeded
 	}
 	return how
 }

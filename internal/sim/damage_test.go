@@ -22,7 +22,8 @@ import (
 
 // The files of a stopped or killed member are damaged. Then the member must have all writes that it
 // acknowledged, or refuse to start with an error that says what to do. In a cluster of three it may
-// also catch up from the others. No write may be lost by that.
+// also catch up from the others, or repair itself. It keeps its ID.
+// No write may be lost by that.
 
 // nextSteps are the possible instructions in the error of a refused start.
 var nextSteps = []string{"remove this member from the cluster", "restore a snapshot", "bring back", "bring the file back",
@@ -79,9 +80,9 @@ var damages = []damage{
 		s.isRefused(s.b.start(context.Background()))
 		s.take(mounted, s.walDir())
 	}},
-	{name: "revision log missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(revlogDir) }},
-	{name: "revision log older", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.old, revlogDir) }},
-	{name: "revision log of another member", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.other, revlogDir) }},
+	{name: "revision log missing", alone: refused, ofThree: whole, do: func(s *scene) { s.remove(revlogDir) }},
+	{name: "revision log older", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.old, revlogDir) }},
+	{name: "revision log of another member", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.other, revlogDir) }},
 	{name: "newest checkpoint missing", do: func(s *scene) { s.remove(s.newest(snapDir, ".ckpt")) }},
 	{name: "checkpoints missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(snapDir) }},
 	{name: "checkpoints older", alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, snapDir) }},
@@ -197,6 +198,9 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 	}
 	if members > 1 {
 		s.write(5) // the others continue
+	}
+	if s.c.journal.count("removed member") > 0 {
+		t.Error("it has lost its ID")
 	}
 }
 

@@ -3,6 +3,8 @@ package sim
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -12,10 +14,13 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
+	"keelson/internal/repair"
+	"keelson/internal/scrub"
+	"keelson/internal/testing/fakedisk"
 )
 
-// TestDivergence: a member that applies one key differently gets the alarm CORRUPT within ten seconds. The
-// members were equal before, also after a restart.
+// TestDivergence: a member that applies one key differently and cannot restart gets the alarm CORRUPT
+// within ten seconds. The members were equal before, also after a restart.
 func TestDivergence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, plainSeed, 3, false)
@@ -28,16 +33,7 @@ func TestDivergence(t *testing.T) {
 		s.allEqual(25 * time.Second)
 
 		victim := s.b.life.Load().ID()
-		s.c.chaos.mu.Lock()
-		s.c.chaos.tamper = func(m *raftpb.Message) {
-			for _, e := range m.Entries {
-				if base.MemberID(m.GetTo()) == victim {
-					e.Data = bytes.ReplaceAll(e.Data, []byte("k200"), []byte("k2oo"))
-				}
-			}
-		}
-		s.c.chaos.mu.Unlock()
-		s.write(1)
+		s.diverge(victim)
 		start := s.c.now()
 		alarms := func() (who []uint64) {
 			var r pb.AlarmResponse
@@ -57,6 +53,110 @@ func TestDivergence(t *testing.T) {
 			t.Errorf("alarms of %x after %v, want one of %v", alarms(), took, victim)
 		}
 	})
+}
+
+// diverge makes a write that each of these followers applies with another key.
+func (s *scene) diverge(victims ...base.MemberID) {
+	key := fmt.Append(nil, "k", s.acked)
+	tamper := func(f func(*raftpb.Message)) {
+		s.c.chaos.mu.Lock()
+		defer s.c.chaos.mu.Unlock()
+		s.c.chaos.tamper = f
+	}
+	tamper(func(m *raftpb.Message) {
+		if i := slices.Index(victims, base.MemberID(m.GetTo())); i >= 0 {
+			for _, e := range m.Entries {
+				e.Data = bytes.ReplaceAll(e.Data, key, append([]byte{'k', 'a' + byte(i)}, key[2:]...))
+			}
+		}
+	})
+	s.write(1)
+	passTime(context.Background(), 5*glance)
+	tamper(nil)
+}
+
+// restartingScene returns a cluster whose members stop for a repair. s.b is a follower.
+func restartingScene(t *testing.T, members int) *scene {
+	s := &scene{t: t, c: newCluster(plainSeed, members, nothing)}
+	for _, b := range s.c.present() {
+		b.restarts = true
+		s.revive(b)
+	}
+	s.c.allServe()
+	s.write(100)
+	s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
+	return s
+}
+
+// TestDivergenceRepaired: a follower or leader that differs stops by itself, and its next start repairs
+// it. There is no alarm, so writes go on.
+func TestDivergenceRepaired(t *testing.T) {
+	for _, leads := range []bool{false, true} {
+		for i, e := range endings {
+			if !*allRepairs && i != map[bool]int{true: 0, false: 2}[leads] {
+				continue
+			}
+			t.Run(fmt.Sprint("leads ", leads, ", ", e.name), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := restartingScene(t, 3)
+					defer s.end()
+					l, start := s.b.life.Load(), time.Now()
+					s.diverge(l.ID())
+					if leads {
+						must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), l.ID()))
+					}
+					err := s.whileWriting(func() error {
+						select {
+						case err := <-l.Ended():
+							return err
+						case <-time.After(patience):
+							return nil
+						}
+					})
+					if took := time.Since(start); !errors.Is(err, repair.ErrRestart) || took > 15*time.Second || s.c.leader() == l {
+						t.Fatalf("%v after %v", err, took)
+					}
+					e.end(s.b)
+					s.c.must("its end", s.b.hasEnded)
+					s.b.damaged = true
+					must(t, s.whileWriting(func() error { return s.b.start(context.Background()) }))
+					s.allEqual(25 * time.Second)
+					s.isRenewed(scrub.Divergence, l.ID())
+				})
+			})
+		}
+	}
+}
+
+// TestDivergenceStays: without a clear majority there is the alarm, and no member stops.
+func TestDivergenceStays(t *testing.T) {
+	for _, c := range []struct{ members, differ, down int }{{2, 1, 0}, {3, 2, 0}, {3, 1, 1}, {5, 2, 0}} {
+		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := restartingScene(t, c.members)
+				defer s.end()
+				leader := s.c.leader()
+				followers := slices.DeleteFunc(s.c.present(), func(b *box) bool { return b == leader.box })
+				var victims []base.MemberID
+				for _, b := range followers[:c.differ] {
+					victims = append(victims, b.life.Load().ID())
+				}
+				for _, b := range followers[c.differ:][:c.down] {
+					b.powerCut(fakedisk.CrashKeep)
+				}
+				s.diverge(victims...)
+				passTime(context.Background(), 30*time.Second)
+				if len(leader.Server.Alarms()) == 0 {
+					t.Error("no alarm")
+				}
+				for _, b := range s.c.present() {
+					if l := b.life.Load(); l != nil && len(l.Ended()) > 0 {
+						t.Errorf("%s stops", b.name)
+					}
+				}
+			})
+		})
+	}
 }
 
 // allEqual waits until each member has found, within the time, that it is equal to the others.

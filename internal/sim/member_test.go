@@ -42,6 +42,9 @@ type box struct {
 	keys    string        // --encryption-key
 	keyAge  time.Duration // --encryption-rotation
 
+	noRepair bool // --self-repair=false
+	restarts bool // the test starts the member again after repair.ErrRestart
+
 	clock *machineClock
 	pause gate // shut while the machine is frozen
 
@@ -100,6 +103,7 @@ func (b *box) config() (*config.Config, error) {
 	cfg.Cluster.Initial, cfg.Cluster.State, cfg.Cluster.Token = b.initial, b.state, fmt.Sprint("seed-", b.c.seed)
 	cfg.Cluster.StrictReconfig = false
 	cfg.Encryption.Key, cfg.Encryption.Refresh, cfg.Encryption.Rotation = b.keys, 5*time.Second, b.keyAge
+	cfg.Scrub.SelfRepair = !b.noRepair
 	cfg.Backup.LogInterval = time.Second
 	cfg.Auth.BcryptCost, cfg.ClientTLS.ClientCertAuth = 4, true
 	urls, err := config.ParseURLs([]string{b.url()})
@@ -135,6 +139,12 @@ func (b *box) start(ctx context.Context) error {
 		Metrics:       obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
 		Rand:          rand.New(rand.NewPCG(b.c.seed, uint64(b.place))),
 		Getenv:        keyIn,
+		Restarts:      b.restarts,
+		Repairing: func() {
+			if !b.damaged { // the repair would hide a bug
+				b.c.problem("%s finds damage in its files", b.name)
+			}
+		},
 	})
 	if err != nil {
 		return err

@@ -181,7 +181,7 @@ func (s *scene) endsOld(b *box) {
 	s.revive(b)
 	s.c.must("the old member to end", func() bool {
 		select {
-		case err := <-b.life.Load().Outlived():
+		case err := <-b.life.Load().Ended():
 			return strings.Contains(err.Error(), "this member belongs to the cluster before the recovery of")
 		default:
 			return false

@@ -70,6 +70,30 @@ func Verify(fs vfs.FS, dir string, yield func(Record) error) (Summary, error) {
 // Decrypt is Verify, but also decrypts every entry if keys is not nil. The error may then be about
 // a key, as that of Open.
 func Decrypt(fs vfs.FS, dir string, keys *encryption.Keys, yield func(Record) error) (Summary, error) {
+	return verify(fs, dir, &history{keys: keys}, yield)
+}
+
+// Inspect reads the whole log, like Decrypt, and compares it with its mark. damaged means that bytes
+// of it have changed; the summary covers the records before them. An error means that the right log
+// may be whole: files or keys are missing, or this is another log or an older copy.
+func Inspect(opts Options, mark Mark) (sum Summary, damaged bool, err error) {
+	h := &history{keys: opts.Keys, from: Position{Mark: mark}}
+	sum, err = verify(opts.FS, opts.Dir, h, nil)
+	var damage *CorruptError
+	switch {
+	case h.encrypted && opts.Keys == nil:
+		return sum, false, errors.New("wal: the log is encrypted")
+	case errors.As(err, &damage) && damage.Hint == hintReplace:
+		return sum, true, nil
+	case err != nil:
+		return sum, false, err
+	case sum.Torn != "" && sum.LastIndex < mark.Index: // a crash does not tear what was synced
+		return sum, true, nil
+	}
+	return sum, false, h.checkOrigin()
+}
+
+func verify(fs vfs.FS, dir string, h *history, yield func(Record) error) (Summary, error) {
 	infos, err := Segments(fs, dir)
 	if err != nil {
 		return Summary{}, err
@@ -82,8 +106,7 @@ func Decrypt(fs vfs.FS, dir string, keys *encryption.Keys, yield func(Record) er
 	if err := checkSequence(dir, infos); err != nil {
 		return sum, err
 	}
-	first := max(infos[0].First, 1) - 1
-	h := &history{from: Position{Index: first}, keys: keys}
+	h.from.Index = max(infos[0].First, 1) - 1
 	s := &scanner{}
 	h.begin(s, infos[0])
 	for i, info := range infos {

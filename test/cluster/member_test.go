@@ -63,6 +63,7 @@ func (m *member) writeConfig(s settings, initialCluster, state string) error {
 		fmt.Sprintf("snapshot-count: %d", s.snapshotCount),
 		fmt.Sprintf("snapshot-catchup-entries: %d", s.catchUpEntries),
 		"log-outputs: [stderr]",
+		"self-repair: false", // a repair would hide a bug; etcd ignores the key
 		"",
 	}
 	return os.WriteFile(m.configFile(), []byte(strings.Join(lines, "\n")), 0o600)

@@ -41,6 +41,13 @@ func TestDisasterDay(t *testing.T) {
 		"RECIPIENTS="+file("recipients", own.Recipient().String()), "IDENTITY="+file("identity", own.String()), "OTHER="+file("other", other.String()))
 }
 
+// TestDivergence: the process of a member that differs stops serving, repairs it and serves again.
+func TestDivergence(t *testing.T) {
+	t.Parallel()
+	buildTools(t)
+	playScript(t, "divergence.txt")
+}
+
 // buildTools builds etcdctl and etcdutl.
 func buildTools(t *testing.T) {
 	t.Helper()

@@ -1,0 +1,127 @@
+package app
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"path"
+	"strings"
+
+	"keelson/internal/config"
+	"keelson/internal/datadir"
+	"keelson/internal/repair"
+	"keelson/internal/transfer"
+	"keelson/internal/web"
+)
+
+// newRepair returns what repairs the files of r. The keyring is open.
+func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
+	var urls []string
+	initial, _ := config.ParseInitialCluster(rc.cfg.Cluster.Initial) // only a first start needs the flag
+	for name, us := range initial {
+		if name != rc.cfg.Name && len(initial) > 1 {
+			urls = append(urls, us.Strings()...)
+		}
+	}
+	return &repair.Manager{Config: repair.Config{
+		Enabled: rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster, Name: rc.cfg.Name, Peers: urls,
+		FS: rc.fs, Dirs: datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir), ScrubFile: path.Join(r.memberDir, scrubFile), WAL: rc.walOptions(r),
+		Transfer: transfer.Options{
+			FS: rc.fs, Keys: r.ring.Keys(), StateDir: r.memberDir, Clock: rc.clock, Logger: rc.logger,
+			SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes,
+		},
+		Connect: rc.connect, Alive: rc.askForTime, Clock: rc.clock, Logger: rc.logger,
+		Begin: func() {
+			if rc.repairing != nil {
+				rc.repairing()
+			}
+		},
+	}}
+}
+
+// runRepair finishes the repair of this start, and ends the member if it needs another one.
+func (m *Member) runRepair(ctx context.Context) {
+	m.r.repair.Report(m.Scrub)
+	m.background.Go(func() {
+		if err := m.r.repair.Run(ctx, m.Server, m.Scrub, m.out.Restarts); err != nil {
+			m.end(err)
+		}
+	})
+}
+
+// withRepairs adds the requests of damaged members to the handler of the peer port.
+func (m *Member) withRepairs(next http.Handler) http.Handler {
+	if !m.cfg.Scrub.SelfRepair {
+		return next
+	}
+	leader := &repair.Leader{Server: m.Server, FirstRevision: m.r.firstRevision, Logger: m.out.Logger}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, repair.Path) {
+			leader.ServeHTTP(w, r)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// startMember starts the member. A repair may take minutes, so connections do not wait for it as
+// they do for a start. That uses up the listeners, and they are opened again.
+func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
+	repaired := false
+	out.Repairing = func() {
+		repaired = true
+		n.serveRepairing()
+	}
+	if n.member, err = StartMember(ctx, n.cfg, out); !repaired {
+		return err
+	}
+	shutdown(n.fronts, out.Logger)
+	n.fronts, n.peers, n.clients, n.metrics = nil, nil, nil, nil
+	if err != nil {
+		return err
+	}
+	if err = n.bind(ctx); err != nil {
+		_ = n.member.Stop() // err says more
+	}
+	return err
+}
+
+// serveRepairing answers probes, and refuses members and gRPC clients. These get Unavailable, or use
+// another endpoint.
+func (n *Node) serveRepairing() {
+	for _, b := range n.peers {
+		_ = b.Close() // if it stays open, the next bind fails
+	}
+	conns := web.NewConns(metricsConns).MakeWay(n.out.Clock)
+	serve := func(b bound, secure *web.Secure) {
+		n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
+			HTTP: http.HandlerFunc(repairingPage), GRPC: closeEach, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
+		}))
+	}
+	for _, b := range n.clients {
+		serve(b, n.tls.forClients(b))
+	}
+	for _, b := range n.metrics {
+		serve(b, n.tls.forMetrics(b, n.cfg.ClientTLS))
+	}
+}
+
+// repairingPage fails all requests but /livez: a restart would only begin the transfer again.
+func repairingPage(w http.ResponseWriter, r *http.Request) {
+	if strings.HasPrefix(r.URL.Path, "/livez") {
+		_, _ = w.Write([]byte("ok\n")) // or the client is gone
+		return
+	}
+	http.Error(w, "this member is being repaired", http.StatusServiceUnavailable)
+}
+
+// closeEach closes every connection of a listener.
+func closeEach(l net.Listener) error {
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return err
+		}
+		_ = c.Close() // nothing was written
+	}
+}

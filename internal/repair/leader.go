@@ -1,0 +1,147 @@
+package repair
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/alarm"
+	"keelson/internal/base"
+	"keelson/internal/caller"
+	"keelson/internal/errs"
+	"keelson/internal/member"
+	"keelson/internal/scrub"
+	"keelson/internal/server"
+)
+
+// Leader serves Path on the peer port. It acts only while this member leads.
+type Leader struct {
+	Server        *server.Server
+	FirstRevision int64 // 0: not known
+	Logger        *zap.Logger
+
+	busy     atomic.Bool   // one request is served at a time
+	replaced scrub.Repairs // guarded by busy
+}
+
+func (l *Leader) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var req request
+	c := l.Server.Cluster
+	switch {
+	case r.Method != http.MethodPost || decode(r.Body, &req) != nil:
+		http.Error(w, "not a request for a repair", http.StatusBadRequest)
+	case r.Header.Get(headerCluster) != c.ClusterID.String(),
+		req.FirstRevision != 0 && l.FirstRevision != 0 && req.FirstRevision != l.FirstRevision:
+		http.Error(w, "the files are of another cluster", http.StatusConflict)
+	case c.Leader.Term() == 0:
+		w.WriteHeader(http.StatusMisdirectedRequest)
+		_ = json.NewEncoder(w).Encode(c.Members.All()) // or the member is gone
+	case !l.busy.CompareAndSwap(false, true):
+		http.Error(w, "another repair is in progress", http.StatusConflict)
+	default:
+		defer l.busy.Store(false)
+		_, _ = io.Copy(io.Discard, io.LimitReader(r.Body, maxJSONBytes)) // ends the time limit for reading
+		if err := l.serve(r.Context(), w, strings.TrimPrefix(r.URL.Path, Path), &req); err != nil {
+			http.Error(w, err.Error(), http.StatusConflict)
+		}
+	}
+}
+
+func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, req *request) error {
+	c := l.Server.Cluster
+	limited, cancel := c.Life.WithTimeout(ctx, silence)
+	defer cancel()
+	if step == stepPromote {
+		_, err := c.Promote(caller.AsRoot(limited), req.idAfter())
+		return err
+	}
+	v, err := l.look(limited)
+	if err != nil {
+		return err
+	}
+	switch step {
+	case stepCheck:
+		if err := v.checkFirst(req); err != nil {
+			return err
+		}
+		own, _ := c.Members.Get(req.Member.ID)
+		return json.NewEncoder(w).Encode(own)
+	case stepReplace:
+		return l.replace(limited, v, req)
+	case stepState:
+		if err := v.checkState(req); err != nil {
+			return err
+		}
+		return l.send(ctx, w, req.idAfter())
+	}
+	return fmt.Errorf("unknown step %q", step)
+}
+
+// look returns the cluster as of a linearizable read.
+func (l *Leader) look(ctx context.Context) (*view, error) {
+	s, c := l.Server, l.Server.Cluster
+	if s.HashCheck.DigestInterval > 0 {
+		s.HashCheck.CompareDigests(ctx)
+	}
+	if err := s.Linearize(ctx); err != nil {
+		return nil, err
+	}
+	progress, leads := c.Progress(ctx)
+	if !leads {
+		return nil, errs.ErrNotLeader
+	}
+	v := &view{now: c.Clock.Now(), term: progress.Term, applied: s.Applied(), replaced: l.replaced}
+	v.suspects = append(v.suspects, s.HashCheck.Equality().Different...)
+	for _, a := range s.Machine().Alarms.List(alarm.Corrupt) {
+		v.suspects = append(v.suspects, a.Member)
+	}
+	for _, m := range c.Members.All() {
+		p := progress.Members[m.ID]
+		runs := m.ID == c.ID || p.RecentActive && c.Leader.ConnectedSince(m.ID, v.now)
+		v.members = append(v.members, seen{Member: m, match: p.Match, runs: runs, healthy: runs && !p.Snapshot})
+	}
+	return v, nil
+}
+
+// replace does what is left of step 4.
+func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
+	c := l.Server.Cluster
+	if req.Kind != scrub.Identity {
+		return errors.New("the member keeps its ID")
+	}
+	if !c.Members.IsRemoved(req.Member.ID) {
+		if err := v.checkFirst(req); err != nil {
+			return err
+		}
+		l.Logger.Warn("replacing a member whose raft log is damaged", zap.String("name", req.Member.Name),
+			zap.Stringer("old-member-id", req.Member.ID), zap.Stringer("new-member-id", req.idAfter()))
+		l.replaced = append(l.replaced.After(v.now.Add(-replacementTime)), scrub.Repair{Time: v.now, Kind: req.Kind})
+	}
+	return c.Replace(ctx, req.Member.ID, member.Member{ID: req.idAfter(), Name: req.Member.Name, PeerURLs: req.Member.PeerURLs})
+}
+
+// send writes the state. It returns an error only if it has written nothing.
+func (l *Leader) send(ctx context.Context, w http.ResponseWriter, to base.MemberID) error {
+	begun := false
+	err := l.Server.CatchUp.Write(ctx, w, to, func(msg *raftpb.Message) error {
+		b, err := proto.Marshal(msg)
+		w.Header().Set(headerSnapshot, base64.StdEncoding.EncodeToString(b))
+		begun = err == nil
+		return err
+	})
+	if begun && err != nil { // the member sees that the end is missing
+		l.Logger.Warn("failed to send the state for a repair", zap.Stringer("to", to), zap.Error(err))
+		return nil
+	}
+	return err
+}
