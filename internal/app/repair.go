@@ -54,7 +54,7 @@ func (m *Member) withRepairs(next http.Handler) http.Handler {
 	if !m.cfg.Scrub.SelfRepair {
 		return next
 	}
-	leader := &repair.Leader{Server: m.Server, FirstRevision: m.r.firstRevision, Logger: m.out.Logger}
+	leader := &repair.Leader{Server: m.Server, FirstRevision: m.r.firstRevision, MaxLearners: m.cfg.Cluster.MaxLearners, Logger: m.out.Logger}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, repair.Path) {
 			leader.ServeHTTP(w, r)

@@ -12,12 +12,13 @@ import (
 
 // view is what the leader knows of its cluster.
 type view struct {
-	now      time.Time
-	term     base.Term
-	applied  base.Index
-	members  []seen
-	suspects []base.MemberID // have another digest or the alarm CORRUPT; 0 is an unknown member
-	replaced scrub.Repairs
+	now        time.Time
+	term       base.Term
+	applied    base.Index
+	members    []seen
+	suspects   []base.MemberID // have another digest or the alarm CORRUPT; 0 is an unknown member
+	replaced   scrub.Repairs
+	noLearners bool // --max-learners is 0
 }
 
 // seen is a member as the leader sees it.
@@ -37,6 +38,9 @@ func (v *view) checkFirst(req *request) error {
 		if m.ID != req.Member.ID && (m.IsLearner || !m.healthy) {
 			return fmt.Errorf("member %s is not a healthy voter", m.ID)
 		}
+	}
+	if v.noLearners {
+		return errors.New("--max-learners allows no learner")
 	}
 	return checkReplacements(v.replaced, v.now)
 }

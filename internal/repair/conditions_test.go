@@ -39,6 +39,7 @@ func TestConditions(t *testing.T) {
 		{"it differs", "", func(v *view, _ *request) { v.suspects = []base.MemberID{1} }},
 		{"another differs", all, func(v *view, _ *request) { v.suspects = []base.MemberID{1, 2} }},
 		{"an unknown one differs", all, func(v *view, _ *request) { v.suspects = []base.MemberID{0} }},
+		{"no learners", "identity", func(v *view, _ *request) { v.noLearners = true }},
 		{"two today", "identity", func(v *view, _ *request) { v.replaced = replaced(23 * time.Hour) }},
 		{"one today", "", func(v *view, _ *request) { v.replaced = replaced(25 * time.Hour) }},
 	} {

@@ -67,12 +67,11 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 	return j, m.checkLimits(j.Kind)
 }
 
-// knownPeers returns the URLs of other members in the flags, the job and the newest checkpoint that
-// can be read. Some may be out of date.
-func (m *Manager) knownPeers() []string {
-	urls := slices.Clone(m.Peers)
+// knownPeers returns the URLs of other members in the job, and in the newest checkpoint that can be
+// read. The flags count only without one: they may name the members from before --force-new-cluster.
+func (m *Manager) knownPeers() (urls []string) {
 	if m.job != nil {
-		urls = append(urls, m.job.Peers...)
+		urls = m.job.Peers
 	}
 	indexes, _ := snap.List(m.FS, m.Dirs.Checkpoints) // then the flags must do
 	for _, index := range indexes {
@@ -85,7 +84,7 @@ func (m *Manager) knownPeers() []string {
 			return m.withPeers(urls, stores.Members.All())
 		}
 	}
-	return m.withPeers(urls, nil)
+	return m.withPeers(slices.Concat(urls, m.Peers), nil)
 }
 
 // withPeers returns urls and those of the other members, each once.

@@ -28,6 +28,7 @@ import (
 type Leader struct {
 	Server        *server.Server
 	FirstRevision int64 // 0: not known
+	MaxLearners   int
 	Logger        *zap.Logger
 
 	busy     atomic.Bool   // one request is served at a time
@@ -100,7 +101,7 @@ func (l *Leader) look(ctx context.Context) (*view, error) {
 	if !leads {
 		return nil, errs.ErrNotLeader
 	}
-	v := &view{now: c.Clock.Now(), term: progress.Term, applied: s.Applied(), replaced: l.replaced}
+	v := &view{now: c.Clock.Now(), term: progress.Term, applied: s.Applied(), replaced: l.replaced, noLearners: l.MaxLearners < 1}
 	v.suspects = append(v.suspects, s.HashCheck.Equality().Different...)
 	for _, a := range s.Machine().Alarms.List(alarm.Corrupt) {
 		v.suspects = append(v.suspects, a.Member)
@@ -125,7 +126,11 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 		}
 		l.Logger.Warn("replacing a member whose raft log is damaged", zap.String("name", req.Member.Name),
 			zap.Stringer("old-member-id", req.Member.ID), zap.Stringer("new-member-id", req.idAfter()))
-		l.replaced = append(l.replaced.After(v.now.Add(-replacementTime)), scrub.Repair{Time: v.now, Kind: req.Kind})
+		defer func() {
+			if c.Members.IsRemoved(req.Member.ID) {
+				l.replaced = append(l.replaced.After(v.now.Add(-replacementTime)), scrub.Repair{Time: v.now, Kind: req.Kind})
+			}
+		}()
 	}
 	return c.Replace(ctx, req.Member.ID, member.Member{ID: req.idAfter(), Name: req.Member.Name, PeerURLs: req.Member.PeerURLs})
 }

@@ -23,7 +23,7 @@ import (
 type Config struct {
 	Enabled   bool // otherwise only a state that was received already is put in place
 	Name      string
-	Peers     []string // URLs of other members, in addition to those in checkpoints
+	Peers     []string // URLs of other members, if no checkpoint can be read
 	FS        vfs.FS
 	Dirs      datadir.Dirs // locked by the caller
 	ScrubFile string       // has the earlier repairs
