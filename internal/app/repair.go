@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"path"
+	"slices"
 	"strings"
 
 	"keelson/internal/config"
@@ -76,7 +77,7 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 		return err
 	}
 	shutdown(n.fronts, out.Logger)
-	n.fronts, n.peers, n.clients, n.metrics = nil, nil, nil, nil
+	n.fronts, n.peers, n.clients, n.metrics, n.consoles = nil, nil, nil, nil, nil
 	if err != nil {
 		return err
 	}
@@ -89,7 +90,7 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 // serveRepairing answers probes, and refuses members and gRPC clients. These get Unavailable, or use
 // another endpoint.
 func (n *Node) serveRepairing() {
-	for _, b := range n.peers {
+	for _, b := range slices.Concat(n.peers, n.consoles) {
 		_ = b.Close() // if it stays open, the next bind fails
 	}
 	conns := web.NewConns(metricsConns).MakeWay(n.out.Clock)

@@ -115,6 +115,27 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	}
 }
 
+// ConfirmData returns an error unless a majority of the voters, not counting one member, has the HashKV
+// of this one. It reads every record of every member: digests cover only the changes since they began.
+func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID) error {
+	own, _, err := c.KV.HashKV(ctx, 0)
+	if err != nil {
+		return c.ReadError(err)
+	}
+	const applyTime = 200 * time.Millisecond // for followers to reach the revision
+	c.Life.Sleep(ctx, applyTime)
+	equal := []base.MemberID{c.ID}
+	for _, p := range c.ask(ctx, own.Revision) {
+		if p.id != without && sameCompaction(own, p) && p.reply.Hash == own.Hash {
+			equal = append(equal, p.id)
+		}
+	}
+	if !c.areQuorum(equal) {
+		return errors.New("no majority confirms the data of the leader")
+	}
+	return nil
+}
+
 // areQuorum reports whether a majority of the voters is among ids.
 func (c *Checker) areQuorum(ids []base.MemberID) bool {
 	voters, n := c.Members.Voters(), 0

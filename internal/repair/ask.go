@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"time"
 
 	"keelson/internal/lifecycle"
@@ -31,6 +32,7 @@ const (
 	stepPromote = "promote"
 
 	headerCluster  = "X-Etcd-Cluster-ID"
+	headerBytes    = "X-Keelson-Bytes" // of the state, in the answer to stepCheck
 	headerSnapshot = "X-Keelson-State" // raft's message for the state, in base64
 )
 
@@ -49,11 +51,18 @@ var errNoLeader = errors.New("no leader answers that runs Keelson with --self-re
 
 // agree does steps 2 and 3.
 func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) error {
-	err := m.ask(ctx, j, stepCheck, patience, func(_ http.Header, body io.Reader) error { return decode(body, &j.Member) })
+	err := m.ask(ctx, j, stepCheck, patience, func(h http.Header, body io.Reader) error {
+		need, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // 0: the transfer shows it
+		need += need / 4                                        // sidecars
+		if free, err := m.FS.FreeBytes(m.Dirs.Member); err == nil && free < need {
+			return fmt.Errorf("a second copy of the data needs %d bytes: %w", need, vfs.ErrNoSpace)
+		}
+		return decode(body, &j.Member)
+	})
 	if err != nil {
 		return err
 	}
-	j.Promote = j.Kind == scrub.Identity && !j.Member.IsLearner || m.job != nil && m.job.Promote
+	j.Promote = j.Kind == scrub.Identity && !j.Member.IsLearner
 	return m.save(j)
 }
 

@@ -45,7 +45,7 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 	}
 	j.request = request{
 		Kind: scrub.State, Member: member.Member{Name: m.Name},
-		Committed: max(mark.Index, base.Index(log.HardState.GetCommit())), Last: log.LastIndex, LastTerm: log.LastTerm,
+		Committed: max(mark.Index, base.Index(log.HardState.GetCommit())), Last: log.LastIndex, LastTerm: max(log.LastTerm, mark.Term),
 	}
 	var badIDs error
 	j.Member.ID, j.Cluster, badIDs = wal.ParseMetadata(log.Metadata)
@@ -59,6 +59,8 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 		old.Committed, old.Last, old.LastTerm, old.Peers = j.Committed, j.Last, j.LastTerm, j.Peers
 		old.FirstRevision = j.FirstRevision
 		return old, nil
+	case old != nil && old.Received != "": // another try would delete the original files
+		return nil, errors.New("replace the disk: files were damaged again before the last repair was over")
 	case damaged:
 		j.Kind = scrub.Identity
 	case mark.Index == 0:

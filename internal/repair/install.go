@@ -141,6 +141,11 @@ func (m *Manager) moveAway(from, to string, match func(name string) bool) error 
 			return err
 		}
 	}
+	if noDir == nil {
+		if err := m.FS.SyncDir(to); err != nil {
+			return err
+		}
+	}
 	return m.FS.SyncDir(from)
 }
 

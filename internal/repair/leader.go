@@ -63,6 +63,9 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 	limited, cancel := c.Life.WithTimeout(ctx, silence)
 	defer cancel()
 	if step == stepPromote {
+		if req.Kind != scrub.Identity || !c.Members.IsRemoved(req.Member.ID) {
+			return errors.New("the learner does not replace a member")
+		}
 		_, err := c.Promote(caller.AsRoot(limited), req.idAfter())
 		return err
 	}
@@ -75,12 +78,19 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 		if err := v.checkFirst(req); err != nil {
 			return err
 		}
+		if err := l.Server.HashCheck.ConfirmData(limited, req.Member.ID); err != nil {
+			return err
+		}
+		w.Header().Set(headerBytes, fmt.Sprint(l.Server.Log().Stats().LiveBytes))
 		own, _ := c.Members.Get(req.Member.ID)
 		return json.NewEncoder(w).Encode(own)
 	case stepReplace:
 		return l.replace(limited, v, req)
 	case stepState:
 		if err := v.checkState(req); err != nil {
+			return err
+		}
+		if err := l.Server.HashCheck.ConfirmData(limited, req.Member.ID); err != nil { // the leader may be another one now
 			return err
 		}
 		return l.send(ctx, w, req.idAfter())

@@ -65,6 +65,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 			damage = open() // it may have been an error of the memory
 		}
 		if damage == nil && waiting {
+			m.Logger.Warn("starting without a repair that had begun", zap.String("reason", m.job.Damage.Reason))
 			return m.drop()
 		}
 		if !m.Enabled || !isDamage(damage) {

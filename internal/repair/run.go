@@ -37,7 +37,7 @@ func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager
 		return nil
 	}
 	s.HashCheck.Repairs.Store(true)
-	for {
+	for reported := false; ; {
 		select {
 		case <-s.HashCheck.Outvoted():
 		case <-ctx.Done():
@@ -49,7 +49,8 @@ func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager
 			m.Logger.Warn("the data of this member differs from that of the majority; it stops serving until it is repaired")
 			return ErrRestart
 		}
-		if ctx.Err() == nil && s.HashCheck.Repairs.Swap(false) { // now the leader raises the alarm
+		if ctx.Err() == nil && !reported { // the leader raises the alarm if this lasts
+			reported = true
 			m.Logger.Error("this member cannot repair itself", zap.Error(err))
 			list.Record(scrub.Divergence, d)
 		}

@@ -100,6 +100,7 @@ func TestDivergenceRepaired(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := restartingScene(t, 3)
 					defer s.end()
+					s.allEqual(25 * time.Second) // the next comparison is ten seconds away
 					l, start := s.b.life.Load(), time.Now()
 					s.diverge(l.ID())
 					if leads {

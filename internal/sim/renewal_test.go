@@ -1,8 +1,8 @@
 package sim
 
 import (
-	"flag"
 	"context"
+	"flag"
 	"fmt"
 	"path"
 	"slices"
@@ -194,7 +194,7 @@ func TestRenewalPowerCuts(t *testing.T) {
 					s.write(2)
 					cut = s.startUntil(n)
 					s.b.powerCut(modes[n%len(modes)])
-					if l := s.c.leader(); n%2 == 0 {
+					if l := s.c.leader(); l != nil && n%2 == 0 {
 						l.box.powerCut(fakedisk.CrashLose)
 						s.revive(l.box)
 					}
