@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"net"
 	"net/url"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"keelson/embed"
+	"keelson/internal/testing/ports"
 )
 
 func Example() {
@@ -161,15 +161,10 @@ func TestRemoved(t *testing.T) {
 // memberConfig returns the configuration of a member in memory, with a free port in
 // its peer URL.
 func memberConfig(t *testing.T, name string) *embed.Config {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
 	c := embed.NewConfig()
 	c.Name, c.InMemory, c.LogLevel = name, true, "error"
 	c.ListenClientUrls = []url.URL{{Scheme: "http", Host: "127.0.0.1:0"}}
-	c.ListenPeerUrls = []url.URL{{Scheme: "http", Host: l.Addr().String()}}
+	c.ListenPeerUrls = []url.URL{{Scheme: "http", Host: ports.Address(t)}}
 	c.AdvertisePeerUrls = c.ListenPeerUrls
 	c.InitialCluster = c.InitialClusterFromName(name)
 	return c

@@ -17,7 +17,7 @@ import (
 const layers = `
 base buffers decode errs table kubetypes
 clock vfs
-testing/fakeclock testing/vfstest testing/golden
+testing/fakeclock testing/vfstest testing/golden testing/ports
 testing/fakedisk testing/k8sdata
 wire config transport lifecycle encryption usage series
 usage/report traffic

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"keelson/internal/testing/ports"
 )
 
 // TestCause: the error of a call that reached no server has the cause and a hint.
@@ -31,11 +33,7 @@ func TestCause(t *testing.T) {
 	plain := httptest.NewServer(nil)
 	defer plain.Close()
 	trusting := secure.Client().Transport.(*http.Transport).TLSClientConfig
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	closed.Close()
+	closed := ports.Address(t)
 
 	host := func(s *httptest.Server) string { return s.Listener.Addr().String() }
 	for _, row := range []struct {
@@ -43,7 +41,7 @@ func TestCause(t *testing.T) {
 		tls            *tls.Config
 		want           string // empty: the server answers
 	}{
-		{"nothing listens", closed.Addr().String(), nil, "connection refused"},
+		{"nothing listens", closed, nil, "connection refused"},
 		{"unknown host", "http://nowhere.invalid:1", nil, "nowhere.invalid"},
 		{"unknown authority", "https://" + host(secure), nil, "--cacert"},
 		{"plain to TLS", "http://" + host(secure), trusting, "try https://" + host(secure)},
@@ -58,13 +56,13 @@ func TestCause(t *testing.T) {
 				row.want == "" && err != context.DeadlineExceeded {
 				t.Errorf("%q, want %q", err, row.want)
 			}
-			if again := c.withCause(err, clientv3.Config{}, closed.Addr().String()); row.want != "" && again != err {
+			if again := c.withCause(err, clientv3.Config{}, closed); row.want != "" && again != err {
 				t.Errorf("a second cause: %v", again)
 			}
 		})
 	}
 	c := &ctl{Process: Process{Dial: (&net.Dialer{}).DialContext}}
-	if err := c.withCause(io.EOF, clientv3.Config{}, closed.Addr().String()); err != io.EOF {
+	if err := c.withCause(io.EOF, clientv3.Config{}, closed); err != io.EOF {
 		t.Errorf("a refusal got a cause: %v", err)
 	}
 }

@@ -2,13 +2,9 @@ package cluster
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
-	"sync"
 	"testing"
 )
 
@@ -51,25 +47,4 @@ func newNetwork(t testing.TB, l *links) network {
 	}
 	t.Cleanup(n.close)
 	return n
-}
-
-// takenPorts has the ports that freeAddr has returned.
-var takenPorts sync.Map
-
-// freeAddr returns a free address. Its port is below the ephemeral ports, so that it is still free
-// when a member restarts.
-func freeAddr() (string, error) {
-	for range 1000 {
-		port := 15000 + rand.IntN(17000)
-		if _, taken := takenPorts.LoadOrStore(port, true); taken {
-			continue
-		}
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			continue
-		}
-		defer l.Close()
-		return l.Addr().String(), nil
-	}
-	return "", errors.New("no free port found")
 }

@@ -8,6 +8,8 @@ import (
 	"os/exec"
 	"sync"
 	"time"
+
+	"keelson/internal/testing/ports"
 )
 
 // relays is a network of TCP relays on loopback, one for every peer URL. A relay finds the member
@@ -21,7 +23,7 @@ type relays struct {
 	procs  map[int]int // member -> process ID
 	closed bool
 	starts *thread     // starts the members
-	closer []io.Closer // listeners
+	closer []io.Closer // listeners and reserved ports
 	conns  map[net.Conn]bool
 }
 
@@ -46,15 +48,15 @@ func (r *relays) place(i int) (place, error) {
 	if p, ok := r.places[i]; ok {
 		return p, nil
 	}
-	client, err1 := freeAddr()
-	listen, err2 := freeAddr()
+	client, clientPort, err1 := ports.Reserve()
+	listen, peerPort, err2 := ports.Reserve()
 	l, err3 := net.Listen("tcp", "127.0.0.1:0")
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return place{}, err
 	}
 	p := place{clientAddr: client, peerListen: listen, peerAddr: l.Addr().String()}
 	r.places[i] = p
-	r.closer = append(r.closer, l)
+	r.closer = append(r.closer, l, clientPort, peerPort)
 	go r.accept(i, l, listen)
 	return p, nil
 }

@@ -66,17 +66,9 @@ func newPair(t *testing.T, settings clusterSettings) *pair {
 	t.Cleanup(func() { <-pairs })
 	p := &pair{}
 	p.each(func(i int, kind string) {
-		for try := 0; ; try++ {
-			c, err := foundCluster(t, kind, settings)
-			if err == nil {
-				p.sides[i] = c
-				return
-			}
-			// Another process may have taken the free port.
-			if try == 2 || !strings.Contains(err.Error(), "address already in use") {
-				t.Error(err)
-				return
-			}
+		var err error
+		if p.sides[i], err = foundCluster(t, kind, settings); err != nil {
+			t.Error(err)
 		}
 	})
 	if t.Failed() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/url"
 	"os"
@@ -190,33 +191,17 @@ func startKeelson(t testing.TB, opts serverOptions) *server {
 	return s
 }
 
-// launch starts a member of either kind. If another process has taken its port, it tries again with
-// other ports.
-func launch(t testing.TB, kind string, opts serverOptions) (s *server, err error) {
+// launch starts a server, which is killed at the end of the test.
+func launch(t testing.TB, kind string, opts serverOptions) (*server, error) {
 	if opts.name == "" {
 		opts.name = "m"
 	}
-	chosen := opts
-	for try := 0; try < 3; try++ {
-		chosen = opts
-		if chosen.clientURL == "" {
-			chosen.clientURL = freeURL(t)
-		}
-		if chosen.peerURL == "" {
-			chosen.peerURL = freeURL(t)
-		}
-		if s, err = launchOnce(t, kind, chosen); err == nil {
-			t.Cleanup(s.kill)
-			return s, nil
-		}
-		if !strings.Contains(err.Error(), "address already in use") {
-			break
-		}
+	if opts.clientURL == "" {
+		opts.clientURL = freeURL(t)
 	}
-	return nil, err
-}
-
-func launchOnce(t testing.TB, kind string, opts serverOptions) (*server, error) {
+	if opts.peerURL == "" {
+		opts.peerURL = freeURL(t)
+	}
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -249,7 +234,11 @@ func launchOnce(t testing.TB, kind string, opts serverOptions) (*server, error) 
 		s.cmd.Env = append(cleanEnvironment(), roleVariable+"=keeper")
 		ready = "ready to serve client requests"
 	}
-	return s, s.start(ready)
+	if err := s.start(ready); err != nil {
+		return nil, err
+	}
+	t.Cleanup(s.kill)
+	return s, nil
 }
 
 // start starts the child with its output in a file, and returns when a line contains ready.
@@ -410,12 +399,25 @@ func cleanEnvironment() []string {
 	return out
 }
 
+// freeURL returns a URL whose port is reserved until the end of the test, in the way of
+// internal/testing/ports. This module does not import Keelson's, so that etcd keeps its dependencies.
 func freeURL(t testing.TB) string {
 	t.Helper()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer listener.Close()
-	return "http://" + listener.Addr().String()
+	for range 1000 {
+		addr := fmt.Sprintf("127.0.0.1:%d", 15_000+rand.IntN(17_000))
+		reservation, err := net.ListenPacket("udp", addr)
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { reservation.Close() })
+		conn, err := net.Dial("tcp", addr)
+		if err != nil {
+			return "http://" + addr
+		}
+		conn.Close()
+	}
+	t.Fatal("no free port")
+	return ""
 }
 
 func mustURL(text string) url.URL {

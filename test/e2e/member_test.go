@@ -2,17 +2,14 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -21,6 +18,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"keelson/internal/testing/ports"
 )
 
 const (
@@ -241,28 +240,8 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// takenPorts has the ports that freeAddr has returned.
-var takenPorts sync.Map
-
-// freeAddr returns a free address. Its port is below the ephemeral ports, so that it is still free
-// when a member restarts.
-func freeAddr(t testing.TB) string {
-	t.Helper()
-	for range 1000 {
-		port := 15000 + rand.IntN(17000)
-		if _, taken := takenPorts.LoadOrStore(port, true); taken {
-			continue
-		}
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			continue
-		}
-		l.Close()
-		return l.Addr().String()
-	}
-	t.Fatal(errors.New("no free port found"))
-	return ""
-}
+// freeAddr returns an address that is reserved until the end of the test.
+func freeAddr(t testing.TB) string { return ports.Address(t) }
 
 // seeded returns a random source. KEELSON_SEED sets its seed.
 func seeded(t testing.TB) *rand.Rand {

@@ -3,7 +3,6 @@ package table
 import (
 	"bufio"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +16,7 @@ import (
 	// The binary is built from this package. The import makes `go test` run again after a change
 	// there, instead of using a cached result.
 	_ "keelson/internal/app"
+	"keelson/internal/testing/ports"
 )
 
 // TestTable runs the table against Keelson's real binary, or against the server in
@@ -44,7 +44,7 @@ func startKeelson(t *testing.T) string {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("go build ./cmd/etcd: %v\n%s", err, out)
 	}
-	client, peer := freeAddress(t), freeAddress(t)
+	client, peer := ports.Address(t), ports.Address(t)
 	cmd := exec.Command(binary, "--name=m", "--data-dir="+filepath.Join(t.TempDir(), "data"),
 		"--listen-client-urls=http://"+client, "--advertise-client-urls=http://"+client,
 		"--listen-peer-urls=http://"+peer, "--initial-advertise-peer-urls=http://"+peer,
@@ -93,16 +93,6 @@ func await(said io.Reader, log *strings.Builder, ready chan struct{}) {
 			close(ready)
 		}
 	}
-}
-
-func freeAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 // withoutVariables returns the environment without variables that configure a server.

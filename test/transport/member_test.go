@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"keelson/internal/testing/ports"
 )
 
 // etcdVariable names an etcd 3.7 to compare with.
@@ -60,7 +60,7 @@ func startMember(t testing.TB, engine string, files int) *member {
 		}
 	}
 	m := &member{server: &server{engine: engine}, binary: binary, files: files}
-	m.Plain, m.peer, m.metrics = freeAddress(t), freeAddress(t), freeAddress(t)
+	m.Plain, m.peer, m.metrics = ports.Address(t), ports.Address(t), ports.Address(t)
 	dir := t.TempDir()
 	m.config = filepath.Join(dir, "config.json")
 	config, err := json.Marshal(map[string]any{
@@ -172,21 +172,6 @@ func (m *member) usage() (measure, error) {
 func (m *member) resetPeak() error {
 	m.anonymous.Store(0)
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.cmd.Process.Pid), []byte("5"), 0)
-}
-
-// freeAddress returns a free address. Its port is below the ephemeral ports, so that it is still
-// free when a member restarts.
-func freeAddress(t testing.TB) string {
-	t.Helper()
-	for range 1000 {
-		l, err := net.Listen("tcp", "127.0.0.1:"+strconv.Itoa(15_000+rand.IntN(17_000)))
-		if err == nil {
-			defer l.Close()
-			return l.Addr().String()
-		}
-	}
-	t.Fatal("no free port on 127.0.0.1")
-	return ""
 }
 
 // memoryOf reads the resident memory of a process.

@@ -10,7 +10,8 @@ import (
 // Ports are below the ephemeral ports (from 32768 on Linux). While a member is down, its clients
 // dial its port again and again. If it were an ephemeral port, the kernel could choose it as the
 // local port of such a connection, and the member could not listen on it again.
-const lowestPort, highestPort = 15_000, 32_000
+// Those from 15000 on belong to the tests of other modules, which may run at the same time.
+const lowestPort, highestPort = 10_000, 15_000
 
 func freePorts(n int) ([]int, error) {
 	var ports []int

@@ -1,0 +1,28 @@
+package ports
+
+import (
+	"net"
+	"testing"
+)
+
+// TestReserve: an address is refused while it is reserved, and while a server listens on it.
+func TestReserve(t *testing.T) {
+	addr, reservation, err := Reserve()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := reserve(addr); err == nil {
+		t.Error("it is reserved twice")
+	}
+	l, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if err := reservation.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := reserve(addr); err == nil {
+		t.Error("it is reserved while a server listens")
+	}
+}
