@@ -34,6 +34,7 @@ func (t *Tracker) Ask(ctx context.Context, pause time.Duration, ask func(ctx con
 			}
 		}
 		if !t.Life.Sleep(ctx, max(pause, time.Millisecond)) {
+			<-ctx.Done() // when the member stops, ctx ends a moment later
 			return lifecycle.WaitError(ctx)
 		}
 	}

@@ -12,6 +12,8 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/errs"
+	"keelson/internal/leader"
+	"keelson/internal/lifecycle"
 	"keelson/internal/member"
 	"keelson/internal/wire"
 )
@@ -350,5 +352,21 @@ func TestForwardToNewMember(t *testing.T) {
 	members.Apply(raftpb.ConfChangeAddNode, member.Change{Member: m})
 	if err := result(c, "the renewal", renewed); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// TestStopBetweenQuestions: a request that waits to ask the leader again ends with ErrStopped. Clients
+// try another member after that error, but not after ErrCanceled.
+func TestStopBetweenQuestions(t *testing.T) {
+	cfg := newFixture(t, true, nil).leader.Config
+	for range 100 {
+		cfg.Life = lifecycle.New(cfg.Clock)
+		err := leader.New(cfg).Ask(t.Context(), time.Second, func(context.Context, string) (bool, error) {
+			cfg.Life.Stop()
+			return false, nil
+		})
+		if !errors.Is(err, errs.ErrStopped) {
+			t.Fatal(err)
+		}
 	}
 }
