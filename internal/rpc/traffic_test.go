@@ -122,6 +122,9 @@ func TestWatchersCounted(t *testing.T) {
 	recv(t, stream)
 	m.put(1, "b", make([]byte, 1000))
 	recv(t, stream)
+	// Bytes are counted after they are queued, but before the next response.
+	m.put(1, "b", nil)
+	recv(t, stream)
 	if w := client(); w.Watchers != 2 || w.ReadBytes < 1000 {
 		t.Errorf("%v", w)
 	}

@@ -177,6 +177,12 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 	if msg.Header.Revision = r.HeaderRevision; len(p.head) == 0 || p.revision != r.HeaderRevision {
 		p.head, p.revision = msg.AppendHeader(p.head[:0]), r.HeaderRevision
 	}
+	// Count first: another goroutine may write what is queued at any time.
+	p.method.Sent()
+	p.events += len(r.Events)
+	if len(r.Events) == 0 { // rare
+		p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)
+	}
 	bytes := 0
 	for _, ev := range r.Events {
 		bytes += len(ev)
@@ -191,10 +197,5 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 		p.sent += len(p.message)
 		f.trace.Answer(p.message)
 		_ = p.out.Send(f.call, p.message)
-	}
-	p.method.Sent()
-	p.events += len(r.Events)
-	if len(r.Events) == 0 { // rare
-		p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)
 	}
 }
