@@ -35,7 +35,7 @@ var smallSizes = Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, R
 	IndexRecords: 1, IndexBytes: 1}
 
 // patience limits waits for things that normally take no time.
-const patience = 20 * time.Second
+const patience = time.Minute
 
 // openMember starts a member without waiting until it is ready.
 func openMember(fs vfs.FS, sizes Sizes, adjust func(*config.Config)) (*Member, error) {

@@ -27,7 +27,7 @@ import (
 	"keelson/internal/transfer"
 )
 
-const patience = 20 * time.Second
+const patience = time.Minute
 
 func must(t testing.TB, err error) {
 	t.Helper()

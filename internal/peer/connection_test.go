@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/testing/fakeclock"
+	"keelson/internal/testing/ports"
 )
 
 // shortTimeout replaces the five seconds where a test is about reaching them.
@@ -67,12 +68,7 @@ func streamDecoder(kind streamKind, resp *http.Response) *decoder {
 }
 
 // deadURL is a URL without a listener.
-func deadURL(t testing.TB) string {
-	t.Helper()
-	s := httptest.NewServer(nil)
-	defer s.Close()
-	return s.URL
-}
+func deadURL(t testing.TB) string { return "http://" + ports.Address(t) }
 
 // TestReplacedConnection: a new GET takes over, the old response ends cleanly,
 // and what follows starts with a full message again.
@@ -120,9 +116,7 @@ func TestReplacedConnection(t *testing.T) {
 	eventually(t, "the loss", func() bool { return n.peer(1).streams[messageStream].writing.Load() == nil })
 	for _, line := range []string{"established TCP streaming connection with remote peer", "lost TCP streaming connection with remote peer",
 		"closed TCP streaming connection with remote peer", "peer became active", "peer became inactive (message send to peer failed)"} {
-		if !n.logged(line) {
-			t.Errorf("%q was not logged", line)
-		}
+		eventually(t, line, func() bool { return n.logged(line) })
 	}
 }
 

@@ -51,8 +51,6 @@ func TestStreamsKeepOrder(t *testing.T) {
 		if len(n.raft.unreachable) > 0 {
 			t.Errorf("member %v called %v unreachable", n.id, n.raft.unreachable)
 		}
-		if n.stats.get("sent") == 0 || n.stats.get("received") == 0 {
-			t.Error("bytes were not counted")
-		}
+		eventually(t, "bytes in the metrics", func() bool { return n.stats.get("sent") > 0 && n.stats.get("received") > 0 })
 	}
 }

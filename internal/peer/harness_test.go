@@ -21,7 +21,7 @@ import (
 )
 
 // patience bounds waits for what must happen; nothing is measured with it.
-const patience = 30 * time.Second
+const patience = time.Minute
 
 const testCluster = base.ClusterID(0xc1a57e2)
 

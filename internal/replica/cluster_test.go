@@ -31,6 +31,10 @@ func newCluster(t *testing.T, adjust func(*Config)) *cluster { return newCluster
 // newClusterOf creates n replicas. The given number of them are the first members. The others can
 // be added later.
 func newClusterOf(t *testing.T, n, first int, adjust func(*Config)) *cluster {
+	// The test moves the clocks as fast as it can. With several processors, it would go on while the
+	// kernel holds up the thread of a member, which would miss its timeouts.
+	procs := runtime.GOMAXPROCS(1)
+	t.Cleanup(func() { runtime.GOMAXPROCS(procs) })
 	c := &cluster{t: t, first: first, cut: map[base.MemberID]bool{}}
 	var peers []Peer
 	for i := range first {

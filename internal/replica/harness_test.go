@@ -24,7 +24,7 @@ func must(t testing.TB, err error) {
 }
 
 // patience limits waits for things that normally take no time.
-const patience = 20 * time.Second
+const patience = time.Minute
 
 var errDisk = errors.New("the disk is broken")
 

@@ -231,14 +231,18 @@ func TestRemoveLeader(t *testing.T) {
 			return true
 		})
 		must(t, l.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}))
-		c.tickUntil("the removal", func() bool { return !c.isMember(l) && !l.State().IsLeader })
+		// After a transfer the next leader removes it, and it may never learn of the commit.
+		c.tickUntil("the removal", func() bool { return (!lost || !c.isMember(l)) && !l.State().IsLeader })
 		c.tickUntil("a new leader", func() bool { return rest[0].State().IsLeader || rest[1].State().IsLeader })
 		c.mu.Lock()
 		if asked == 0 {
 			t.Error("no leadership transfer was started")
 		}
 		c.mu.Unlock()
-		c.proposeUntil(c.leader(), "after", rest...)
+		for _, n := range rest { // a leader sends entries to the member until it has applied the removal itself
+			c.tickUntil("the removal everywhere", func() bool { return !slices.Contains(n.confState(t).GetVoters(), uint64(l.id)) })
+		}
+		c.proposeUntil(c.leaderAmong(rest), "after", rest...)
 		if l.hasApplied("after") {
 			t.Error("the removed member continues")
 		}

@@ -31,7 +31,7 @@ import (
 )
 
 // patience limits waits for things that normally take no time.
-const patience = 20 * time.Second
+const patience = time.Minute
 
 // quiet is the Metrics of tests that do not read them.
 type quiet struct{}

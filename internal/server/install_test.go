@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -169,7 +170,8 @@ func TestInstall(t *testing.T) {
 	g.put("missed", 20)
 	g.forget()
 
-	// Reads and writes run all the time.
+	// Reads and writes run all the time, on all processors.
+	runtime.SetDefaultGOMAXPROCS()
 	held := g.behind.kv.View()
 	var stop atomic.Bool
 	var wg sync.WaitGroup

@@ -87,7 +87,6 @@ func TestOperationsAreCounted(t *testing.T) {
 			must(t, err)
 			fr.Free()
 		}
-		must(t, f.OnApply(t.Context(), func() {})) // the metrics are updated after the response
 		if got := y.String(); got != step.want {
 			t.Errorf("%s, want %s", got, step.want)
 		}
@@ -174,4 +173,32 @@ func TestReadsOfProbesAreCounted(t *testing.T) {
 	if g.Read(ctx, true) == nil || y.requests.Load() != 4 || y.served.Load() != 3 || y.ranges.Load() != before+3 {
 		t.Errorf("%d requests, %d served, %d ranges", y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
 	}
+}
+
+// onPut calls a function when puts are counted.
+type onPut struct {
+	quiet
+	counted func()
+}
+
+func (o onPut) Operation(puts, _, _, _ int, _ int64) {
+	if puts > 0 {
+		o.counted()
+	}
+}
+
+// TestCountedBeforeAnswered: when a put is counted, it has no answer yet and cannot be read.
+func TestCountedBeforeAnswered(t *testing.T) {
+	var f *fixture
+	c, visible := newTold(), make(chan bool, 1)
+	f = newFixture(t, true, func(cfg *Config) {
+		cfg.Metrics = onPut{counted: func() { visible <- len(c.got) > 0 || f.revision() > 1 }}
+	})
+	_, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: []byte("k")}), c)
+	must(t, err)
+	f.Submit()
+	if await(t, visible, "the count") {
+		t.Error("a client could see the put before it was counted")
+	}
+	must(t, c.once(t).err)
 }

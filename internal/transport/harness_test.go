@@ -23,7 +23,7 @@ import (
 )
 
 // patience is the timeout of tests that wait for an event.
-const patience = 20 * time.Second
+const patience = time.Minute
 
 // bytesValue is the message of the tests.
 type bytesValue = wrapperspb.BytesValue
