@@ -205,7 +205,7 @@ func (c *cluster) client(ms ...*member) *clientv3.Client {
 		Endpoints: endpoints, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{
 			grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return c.net.dial(ctx, addr) }),
-			grpc.WithConnectParams(grpc.ConnectParams{Backoff: quickBackoff(), MinConnectTimeout: time.Second}),
+			grpc.WithConnectParams(grpc.ConnectParams{Backoff: quickBackoff(), MinConnectTimeout: patience}),
 		},
 	})
 	if err != nil {

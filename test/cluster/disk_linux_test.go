@@ -139,7 +139,11 @@ func (d *disk) fill(leave int64) error {
 		return err
 	}
 	defer f.Close()
-	return unix.Fallocate(int(f.Fd()), 0, 0, size)
+	// The member may have taken space since Statfs. Then the disk is full, too.
+	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); !errors.Is(err, unix.ENOSPC) {
+		return err
+	}
+	return nil
 }
 
 // free deletes the file of fill.

@@ -65,6 +65,12 @@ func (c *cluster) grow(binary string) error {
 	if err := m.writeConfig(c.set, strings.Join(peers, ","), "existing"); err != nil {
 		return err
 	}
+	// The new member asks any other one for the members, and ends if it is not among them.
+	for _, other := range c.presentBut(m) {
+		if err := c.awaitServing(other); err != nil {
+			return fmt.Errorf("%s does not apply the addition of %s: %w", other.name, m.name, err)
+		}
+	}
 	c.start(m)
 	err = c.eventually(func(ctx context.Context) error {
 		_, err := cli.MemberPromote(ctx, id)

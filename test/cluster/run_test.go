@@ -63,12 +63,13 @@ func (h history) play(t *testing.T, seed uint64, length time.Duration) {
 		h.load(&l)
 	}
 	r.begin(l)
-	// On a busy machine the clients need more time for enough operations.
+	// On a busy machine the clients need more time for enough operations, and the fault for its effect.
 	for end := time.Now().Add(patience); ; {
 		trouble, over := context.WithTimeout(context.Background(), max(length, h.atLeast))
 		h.nemesis(trouble, c)
 		over()
-		if r.worked.Load() >= witness.Enough || !time.Now().Before(end) || t.Failed() {
+		enough := r.worked.Load() >= witness.Enough && (h.proof == "" || c.logged(h.proof))
+		if enough || !time.Now().Before(end) || t.Failed() {
 			break
 		}
 	}
@@ -281,7 +282,7 @@ func (c *cluster) awaitNoLeases(m *member) error {
 // judge checks the record. If there are errors, it keeps the record with the logs of the members.
 func (r *run) judge(t *testing.T, rec *witness.Record) {
 	t.Helper()
-	dir := filepath.Join(keepDir(), fmt.Sprintf("%s-%d", rec.Name, rec.Seed))
+	dir := filepath.Join(keepDir(), strings.ReplaceAll(t.Name(), "/", "-")) // two tests have histories of the same name
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}

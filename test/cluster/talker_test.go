@@ -73,7 +73,7 @@ func talk(addresses string) error {
 
 func send(kept map[string]net.Conn, addr string, echoes *atomic.Int64) error {
 	if kept[addr] == nil {
-		conn, err := net.DialTimeout("tcp", addr, time.Second)
+		conn, err := net.DialTimeout("tcp", addr, patience)
 		if err != nil {
 			return err
 		}

@@ -93,7 +93,7 @@ func TestAuth(t *testing.T) {
 			defer a.close()
 			a.kinds = newTally()
 			seed := firstSeed(t)
-			for deadline := time.Now().Add(runTime(t) / 4); time.Now().Before(deadline); seed++ {
+			for least, deadline := seed+5, time.Now().Add(runTime(t)/4); seed < least || time.Now().Before(deadline); seed++ {
 				if err := a.play(seed); err != nil {
 					t.Fatalf("seed %d: %v\n    %s", seed, err, strings.Join(a.trace[max(0, len(a.trace)-12):], "\n    "))
 				}

@@ -26,7 +26,10 @@ type question struct {
 	// removesItself means that the member removes itself. etcd stops at once, and may answer with an
 	// error because of that.
 	removesItself bool
-	note          string
+	// changesVersion means that the leader changes the cluster version at its next check. The
+	// answer has the version before or after that.
+	changesVersion bool
+	note           string
 }
 
 func (q question) String() string {
@@ -123,7 +126,7 @@ func (c *cluster) say(answer proto.Message, err error) string {
 	case *pb.SnapshotResponse:
 		m.RemainingBytes, m.Blob = 0, nil // row S4 of docs/compat.md
 	case *pb.LeaseTimeToLiveResponse:
-		m.TTL = m.TTL / 10 // a busy machine may need some seconds
+		m.TTL = min(m.TTL, 1) // same compares it
 		sortBytes(m.Keys)
 	case *pb.LeaseLeasesResponse:
 		sortLeases(m.Leases)
@@ -149,6 +152,9 @@ func (p *pair) same(t *testing.T, q question) (answers [2]proto.Message) {
 	p.each(func(i int, _ string) {
 		p.sides[i].settle(q)
 		answer, err := p.sides[i].send(q)
+		if d, ok := answer.(*pb.DowngradeResponse); ok && q.changesVersion && d.Version == "3.6" {
+			d.Version = "3.7"
+		}
 		answers[i], said[i] = answer, p.sides[i].say(answer, err)
 		if q.limit != 0 && time.Since(began) > q.limit-100*time.Millisecond {
 			said[i] = "the client's timeout" // either the client or the server notices it first, with different texts
@@ -159,6 +165,11 @@ func (p *pair) same(t *testing.T, q question) (answers [2]proto.Message) {
 	})
 	if testing.Verbose() {
 		t.Logf("%v %s: %s", time.Since(began).Round(time.Millisecond), q, short(said[0]))
+	}
+	theirs, _ := answers[0].(*pb.LeaseTimeToLiveResponse)
+	ours, _ := answers[1].(*pb.LeaseTimeToLiveResponse)
+	if d := theirs.GetTTL() - ours.GetTTL(); max(d, -d) >= 10 { // a busy machine may need some seconds
+		t.Errorf("%s: TTL %d of etcd, %d of Keelson", q, theirs.GetTTL(), ours.GetTTL())
 	}
 	if q.removesItself && said[0] == "Unavailable: etcdserver: server stopped" && answers[1] != nil {
 		return answers
@@ -175,7 +186,9 @@ func (c *cluster) settle(q question) {
 	switch q.m.path {
 	case rpcMemberAdd.path, rpcMemberRemove.path, rpcMemberUpdate.path, rpcMemberPromote.path:
 		if leader := c.leader(q.at); leader != "" && leader != "?" {
-			ask[pb.MemberListResponse](c, leader, rpcMemberList, &pb.MemberListRequest{Linearizable: true}) // the next question shows an error
+			for _, at := range []string{leader, q.at} { // both check the change
+				ask[pb.MemberListResponse](c, at, rpcMemberList, &pb.MemberListRequest{Linearizable: true}) // the next question shows an error
+			}
 		}
 	}
 }

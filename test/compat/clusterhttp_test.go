@@ -86,6 +86,12 @@ func (c *cluster) series(at string) []string {
 		switch found[1] {
 		case "etcd_network_peer_received_bytes_total": // row N1 of docs/compat.md
 		case "etcd_network_peer_sent_failures_total", "etcd_network_peer_sent_bytes_total", "etcd_network_disconnected_peers_total": // a matter of timing
+		case "etcd_network_peer_round_trip_time_seconds_sum":
+			// A member that was never started may have been removed before its first probe.
+			name := strings.TrimSuffix(strings.TrimPrefix(found[2], `{To="<`), `>"}`)
+			if n := c.node(name); n != nil && n.life() != nil {
+				out = append(out, found[1]+found[2])
+			}
 		default:
 			// IDs that were not replaced by a name belong to removed members.
 			out = append(out, found[1]+goneID.ReplaceAllString(found[2], "<gone>"))

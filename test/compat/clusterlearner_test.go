@@ -83,8 +83,9 @@ func (p *pair) sameLines(t *testing.T, name string, lines ...string) {
 func removals(t *testing.T, p *pair) {
 	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("new"), note: "a follower"})
 	p.exits(t, "new", "removed")
+	// A removed member may never get the entry that removes it. Then its peers refuse it.
 	p.sameLines(t, "new", `"server error"`, "the member has been permanently removed from the cluster",
-		"data-dir used by this member must be removed", `"removed member"`, `"added member"`, `"promote member"`)
+		"data-dir used by this member must be removed", `"added member"`, `"promote member"`)
 	p.sameLines(t, "m3", `"set cluster version from store"`, `"restarting local member"`)
 	p.sameLines(t, "m1", `"removed member"`, `"added member"`, `"promote member"`, `"updated member"`, `"applied a configuration change through raft"`,
 		`"set initial cluster version"`, `"updated cluster version"`, `"enabled capabilities for version"`, `"peer became active"`,

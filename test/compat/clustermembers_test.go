@@ -196,6 +196,12 @@ func learner(t *testing.T, p *pair) {
 	})
 	p.same(t, question{at: "m2", m: rpcMemberList, request: listLinear, note: "after the promotion"})
 	p.same(t, question{at: "m2", m: rpcMemberPromote, request: promote("new"), note: "again"})
+	p.must(t, func(c *cluster) error {
+		return waitFor("the learner applies its promotion", func() bool {
+			_, err := ask[pb.MemberListResponse](c, "new", rpcMemberList, &pb.MemberListRequest{Linearizable: true})
+			return err == nil
+		})
+	})
 	p.same(t, question{at: "new", m: rpcStatus, request: statusOf, note: "after the promotion"})
 	p.same(t, question{at: "m1", m: rpcMoveLeader, request: moveTo("new")})
 	p.lead(t, "m1", "m1", "m2", "m3", "new")

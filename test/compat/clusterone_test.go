@@ -55,8 +55,8 @@ func downgrades(t *testing.T, p *pair) {
 	everything := func(state string) {
 		t.Helper()
 		for _, version := range versions {
-			p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(validate, version), note: state + " validate " + version})
-			if version != "3.6" {
+			valid := p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(validate, version), note: state + " validate " + version})
+			if valid[0] == nil { // a valid target would start a downgrade; 3.6 has several spellings
 				p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(enable, version), note: state + " enable " + version})
 			}
 		}
@@ -65,8 +65,7 @@ func downgrades(t *testing.T, p *pair) {
 	}
 	everything("none")
 	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, "x"), note: "cancel none"})
-	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(enable, "3.6.4"), note: "enable"})
-	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(enable, "3.6"), note: "enable again"})
+	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(enable, "3.6.4"), note: "enable", changesVersion: true})
 	p.must(t, func(c *cluster) error {
 		return waitFor("the cluster version goes down", func() bool {
 			out, err := ask[pb.StatusResponse](c, "m1", rpcStatus, &pb.StatusRequest{})
@@ -76,10 +75,10 @@ func downgrades(t *testing.T, p *pair) {
 	everything("under way")
 	p.samePage(t, "m1", "/version", clientPort)
 	p.samePage(t, "m1", "/downgrade/enabled", peerPort)
-	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, ""), note: "cancel"})
-	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, ""), note: "cancel again"})
+	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, ""), note: "cancel", changesVersion: true})
 	p.samePage(t, "m1", "/downgrade/enabled", peerPort)
 	p.must(t, func(c *cluster) error { return storageIs(c, "m1", "3.7.0") })
+	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, ""), note: "cancel again"})
 	p.same(t, question{at: "m1", m: rpcStatus, request: statusOf, note: "after the downgrade"})
 	p.sameLines(t, "m1", "The server is ready to downgrade", "the cluster has been downgraded", "updated storage version", `"updated cluster version"`,
 		`"cluster version is updated"`, `"set initial cluster version"`, "updating cluster version using v3 API",

@@ -68,7 +68,9 @@ func harmless(at string) (out []question) {
 func noQuorum(t *testing.T, p *pair, at string) {
 	calls := everyCall(at)
 	const long = 18 * time.Second
-	all := append(asked(calls, func(q *question) { q.limit = 2 * time.Second }), asked(calls, func(q *question) { q.limit = long })...)
+	// Those with a short timeout come first and alone, so that immediate answers are in time.
+	p.allSame(t, asked(calls, func(q *question) { q.limit = 2 * time.Second }))
+	all := asked(calls, func(q *question) { q.limit = long })
 	all = append(all, asked(everyCall(at), func(q *question) { q.leader, q.limit = true, long })...)
 	pages := make(chan struct{})
 	go func() {

@@ -116,8 +116,10 @@ func foundCluster(t *testing.T, kind string, settings clusterSettings) (*cluster
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	if err := c.learn(settings.names[0]); err != nil {
-		return nil, err
+	for _, name := range settings.names { // after this read, each knows the names of all
+		if err := c.learn(name); err != nil {
+			return nil, err
+		}
 	}
 	// etcd sets the storage version some seconds after the start.
 	for _, name := range settings.names {

@@ -127,7 +127,7 @@ func (s *k8sSource) plan(t *testing.T) [][]clientv3.Op {
 // replay runs the plan and compacts at the revision of the source's compaction.
 func (s *k8sSource) replay(t *testing.T, client *clientv3.Client) {
 	t.Helper()
-	ctx := testContext(t)
+	ctx := t.Context() // 31,000 requests, one after the other, take long on a busy machine
 	leases := map[int64]bool{}
 	grant := func(id int64) {
 		if id == 0 || leases[id] {

@@ -144,7 +144,7 @@ func opExpiry(r *run, g *gen) error {
 		defer poll.Stop()
 		for until := time.Now().Add(callLimit); time.Now().Before(until); <-poll.C {
 			out, err := call(context.Background(), s.conn, rpcTimeToLive.path, body)
-			if a, ok := interpret(rpcTimeToLive, out, err).message.(*pb.LeaseTimeToLiveResponse); ok && a.TTL == -1 {
+			if a, ok := interpret(rpcTimeToLive, out, err).message.(*pb.LeaseTimeToLiveResponse); ok && a.GrantedTTL == 0 { // an overdue lease may have the TTL -1, too
 				return
 			}
 		}

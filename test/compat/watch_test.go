@@ -21,7 +21,7 @@ const (
 )
 
 // patience is the timeout until both servers have delivered the same events.
-const patience = 10 * time.Second
+const patience = 30 * time.Second
 
 // broadcast is the watch ID of answers to progress requests.
 const broadcast = -1

@@ -11,9 +11,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 )
 
 // debianCtl runs Debian's etcdctl (3.4, package etcd-client) with one member. It is the oldest
@@ -279,9 +281,13 @@ func debianWatch(t *testing.T, c debianCtl) {
 }
 
 func debianLease(t *testing.T, c debianCtl) {
+	start := time.Now()
 	id := c.match(`lease ([0-9a-f]{16}) granted with TTL\(100s\)\n`, "lease", "grant", "100")[1]
 	c.expect("OK\n", "put", "leased", "value", "--lease="+id)
-	c.match(`lease `+id+` granted with TTL\(100s\), remaining\((99|100)s\), attached keys\(\[leased\]\)\n`, "lease", "timetolive", id, "--keys")
+	left := c.match(`lease `+id+` granted with TTL\(100s\), remaining\((\d+)s\), attached keys\(\[leased\]\)\n`, "lease", "timetolive", id, "--keys")[1]
+	if n, took := must(strconv.Atoi(left))(t), time.Since(start); n > 100 || n < 99-int(took.Seconds()) {
+		t.Errorf("%d of 100 s remain after %v", n, took)
+	}
 	c.expect("lease "+id+" keepalived with TTL(100)\n", "lease", "keep-alive", "--once", id)
 	c.match(`found 1 leases\n`+id+`\n`, "lease", "list")
 	c.expect("lease "+id+" revoked\n", "lease", "revoke", id)

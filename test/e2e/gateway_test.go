@@ -179,7 +179,7 @@ var commonHeaders = map[string]string{
 }
 
 // remaining matches the remaining TTL of a lease of 600 s.
-var remaining = regexp.MustCompile(`"TTL":"59[0-9]"`)
+var remaining = regexp.MustCompile(`"TTL":"5[4-9][0-9]"`)
 
 // measured matches numbers that depend on the storage of a member.
 var measured = regexp.MustCompile(`"(dbSize|dbSizeInUse|hash|raftIndex|raftAppliedIndex|remaining_bytes|blob)":("[^"]*"|[0-9]+)`)

@@ -187,7 +187,10 @@ func (l *ledger) follow(ctx context.Context, t *testing.T, cli *clientv3.Client,
 	}
 	wg.Go(func() {
 		for r := range w {
-			if err := r.Err(); err != nil && ctx.Err() == nil {
+			l.mu.Lock()
+			overtaken := r.CompactRevision > 0 && r.CompactRevision <= l.asked // the writers do not wait for this watch
+			l.mu.Unlock()
+			if err := r.Err(); err != nil && ctx.Err() == nil && !overtaken {
 				t.Errorf("watch: %v", err)
 			}
 			if err := l.note(r.Events); err != nil {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"sync"
 	"testing"
 
 	// The binaries are built from these packages. The imports make `go test` run again after a
@@ -49,6 +50,15 @@ func run(m *testing.M) int {
 
 // build builds a command into binDir, like the Makefile.
 func build(pkg string) error {
+	once, _ := builds.LoadOrStore(pkg, sync.OnceValue(func() error { return compile(pkg) }))
+	return once.(func() error)()
+}
+
+// builds has a function for each package that compiles it once. A second build could write a program
+// while another test runs it.
+var builds sync.Map
+
+func compile(pkg string) error {
 	cmd := exec.Command("go", "build", "-trimpath", "-o", binDir+string(filepath.Separator), pkg)
 	cmd.Dir = repoRoot
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")

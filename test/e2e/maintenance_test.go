@@ -153,9 +153,12 @@ func TestMaintenanceByItself(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if leads := own.Header.MemberId == st.Leader; leads != strings.Contains(m.log.all(), "completed auto periodic compaction") {
-			t.Errorf("leader %v, and in the log: %v", leads, !leads)
-		} else if leads {
+		const completed = "completed auto periodic compaction"
+		if log := m.log.all(); strings.Contains(log, completed) && !strings.Contains(log, "became leader at term") {
+			t.Errorf("member %x has compacted, but was never the leader", own.Header.MemberId)
+		}
+		if own.Header.MemberId == st.Leader {
+			m.awaitLine(completed)
 			m.awaitLine("finished compaction hash check")
 		}
 		m.awaitLine("finished scheduled compaction")

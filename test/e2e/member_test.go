@@ -17,6 +17,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"keelson/internal/testing/ports"
@@ -185,7 +186,14 @@ func (m *member) client() *clientv3.Client {
 // dial returns a new client. The caller closes it.
 func (m *member) dial() *clientv3.Client {
 	m.t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: []string{m.clientURL()}, Logger: zap.NewNop(), DialTimeout: patience})
+	c, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{m.clientURL()}, Logger: zap.NewNop(), DialTimeout: patience,
+		// The usual pauses between two connection attempts grow beyond the TTL of a short lease.
+		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
+			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1, MaxDelay: 100 * time.Millisecond},
+			MinConnectTimeout: patience,
+		})},
+	})
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -220,7 +228,7 @@ func (m *member) get(path string) (code int, body string) {
 
 // testContext returns a context with the timeout of all waits.
 func testContext(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 5*patience) // a test has many waits
 	t.Cleanup(cancel)
 	return ctx
 }

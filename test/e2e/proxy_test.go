@@ -7,7 +7,6 @@ import (
 	"io"
 	"net/http"
 	"os/exec"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -254,14 +253,10 @@ func TestGRPCProxyWatches(t *testing.T) {
 			}
 		}
 	}
-	_, metrics := m.get("/metrics")
-	var inCluster int
-	if found := regexp.MustCompile(`etcd_debugging_mvcc_watcher_total (\d+)`).FindStringSubmatch(metrics); found != nil {
-		fmt.Sscan(found[1], &inCluster)
-	}
-	if inCluster < 1 || inCluster > 4 {
-		t.Errorf("for %d watchers there are %d in the cluster", watchers, inCluster)
-	}
+	eventually(t, "the member has 1 to 4 watchers for all of them", func() bool {
+		n := m.metrics()["etcd_debugging_mvcc_watcher_total"].sum
+		return n >= 1 && n <= 4
+	})
 }
 
 func TestGRPCProxyLeases(t *testing.T) {
@@ -302,9 +297,10 @@ func TestGRPCProxyLeases(t *testing.T) {
 		return err == nil && len(r.Kvs) == 1 && r.Kvs[0].Lease != 0
 	})
 	for path, want := range map[string]string{"/health": `{"health":"true","reason":""}`, "/proxy/health": `{"health":"true","reason":""}`, "/nope": "404 page not found\n"} {
-		if _, body := gatewayGet(t, "http://"+addr+path); body != want {
-			t.Errorf("%s: %q", path, body)
-		}
+		eventually(t, path+" is "+want, func() bool { // a proxy is not healthy while a read takes a second
+			_, body := gatewayGet(t, "http://"+addr+path)
+			return body == want
+		})
 	}
 	if _, metrics := gatewayGet(t, "http://"+addr+"/metrics"); !strings.Contains(metrics, "etcd_server_has_leader 1") {
 		t.Error("/metrics does not show the member's")
@@ -335,15 +331,14 @@ func TestGRPCProxyTLS(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
 		transport := &http.Transport{TLSClientConfig: trustAll.Clone(), ForceAttemptHTTP2: http2}
 		defer transport.CloseIdleConnections()
-		r, err := (&http.Client{Transport: transport}).Get("https://" + addr + "/proxy/health")
-		if err != nil {
-			t.Fatal(err)
-		}
-		body, err := io.ReadAll(r.Body)
-		r.Body.Close()
-		if err != nil || string(body) != `{"health":"true","reason":""}` || (r.ProtoMajor == 2) != http2 {
-			t.Errorf("%s %q, %v", r.Proto, body, err)
-		}
+		eventually(t, "the proxy is healthy", func() bool { // it is not while a read takes a second
+			r := must((&http.Client{Transport: transport}).Get("https://" + addr + "/proxy/health"))(t)
+			defer r.Body.Close()
+			if (r.ProtoMajor == 2) != http2 {
+				t.Fatalf("the protocol is %s", r.Proto)
+			}
+			return string(must(io.ReadAll(r.Body))(t)) == `{"health":"true","reason":""}`
+		})
 	}
 }
 

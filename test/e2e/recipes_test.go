@@ -21,12 +21,12 @@ func TestServiceRegistry(t *testing.T) {
 	m := startMember(t)
 	ctx := testContext(t)
 
-	one := register(ctx, t, m, "10.0.0.1:80")
-	two := register(ctx, t, m, "10.0.0.2:80")
+	one := register(ctx, t, m, "10.0.0.1:80", 5)
+	two := register(ctx, t, m, "10.0.0.2:80", 60)
 	d := discover(ctx, t, m)
 	d.expect("10.0.0.1:80 10.0.0.2:80")
 
-	three := register(ctx, t, m, "10.0.0.3:80")
+	three := register(ctx, t, m, "10.0.0.3:80", 10) // it is renewed across restarts
 	d.next(ctx)
 	d.expect("10.0.0.1:80 10.0.0.2:80 10.0.0.3:80")
 
@@ -41,7 +41,7 @@ func TestServiceRegistry(t *testing.T) {
 	// After a restart of the member, the running instance is still registered, and the watch
 	// continues.
 	m.restart()
-	again := register(ctx, t, m, "10.0.0.1:80")
+	again := register(ctx, t, m, "10.0.0.1:80", 60)
 	d.next(ctx)
 	d.expect("10.0.0.1:80 10.0.0.3:80")
 
@@ -63,10 +63,10 @@ type instance struct {
 	die   context.CancelFunc
 }
 
-func register(ctx context.Context, t *testing.T, m *member, addr string) instance {
+func register(ctx context.Context, t *testing.T, m *member, addr string, ttl int64) instance {
 	t.Helper()
 	cli := m.client()
-	g := must(cli.Grant(ctx, 3))(t)
+	g := must(cli.Grant(ctx, ttl))(t)
 	alive, die := context.WithCancel(ctx)
 	t.Cleanup(die)
 	keep := must(cli.KeepAlive(alive, g.ID))(t)
@@ -143,8 +143,8 @@ func TestLeaderElection(t *testing.T) {
 	ctx := testContext(t)
 	sessions := make([]*concurrency.Session, 3)
 	candidates := make([]*concurrency.Election, 3)
-	for i := range sessions {
-		sessions[i] = must(concurrency.NewSession(m.client(), concurrency.WithTTL(3)))(t)
+	for i, ttl := range []int{60, 5, 60} { // the second one will expire
+		sessions[i] = must(concurrency.NewSession(m.client(), concurrency.WithTTL(ttl)))(t)
 		candidates[i] = concurrency.NewElection(sessions[i], "election")
 	}
 	observer := concurrency.NewElection(must(concurrency.NewSession(m.client()))(t), "election")

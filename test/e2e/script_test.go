@@ -29,6 +29,7 @@ import (
 //	env NAME=VALUE         a variable for all later commands; variables are expanded
 //	serve NAME: COMMAND    starts a server in the background
 //	ready NAME...          waits until they serve
+//	applied URLS           waits until these members have applied all that is committed
 //	stop NAME              SIGTERM; the exit status must show this signal
 //	kill NAME...           SIGKILL
 //	start NAME             the same command again, and waits until it serves
@@ -66,7 +67,7 @@ func playScript(t *testing.T, name string, variables ...string) {
 	t.Helper()
 	text := string(must(os.ReadFile(filepath.Join("testdata", name)))(t))
 	s := &script{docSession: newDocSession(t), commands: map[string]string{}, lost: map[string]int64{}, start: time.Now()}
-	s.exports = variables
+	s.exports = append(variables, "ETCDCTL_DIAL_TIMEOUT=20s", "ETCDCTL_COMMAND_TIMEOUT=20s")
 	t.Cleanup(func() {
 		if s.writer != nil {
 			s.writer.halt()
@@ -106,6 +107,8 @@ func (s *script) step(where, line string) {
 		s.server(where, verb, rest)
 	case "$", "!", "until", "same":
 		s.shell(where, verb, rest)
+	case "applied":
+		s.awaitApplied(s.expand(rest))
 	case "fetch":
 		s.fetch(where, rest)
 	case "out":
@@ -196,6 +199,17 @@ func (s *script) awaitServing(where, name string) {
 		s.t.Fatalf("%s: there is no server %s", where, name)
 	} else if _, ok := p.log.await(s.t, readyLine); !ok {
 		s.t.Fatalf("%s: %s ended with %v\n%s", where, name, p.cmd.ProcessState, p.log.tail(20))
+	}
+}
+
+// awaitApplied makes a linearizable read at each member. The answer to a write implies only that the
+// member that answers has applied it.
+func (s *script) awaitApplied(urls string) {
+	s.t.Helper()
+	for url := range strings.SplitSeq(urls, ",") {
+		c := s.client(url)
+		defer c.Close()
+		must(c.Get(testContext(s.t), "none"))(s.t)
 	}
 }
 

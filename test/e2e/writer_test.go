@@ -50,13 +50,16 @@ func (w *writer) loop(ctx context.Context) {
 	for ctx.Err() == nil {
 		key := fmt.Sprintf("%s%08d", w.prefix, w.written)
 		try, cancel := context.WithTimeout(ctx, writeTimeout)
-		r, err := w.client.Put(try, key, key)
+		r, err := w.client.Put(try, key, key, clientv3.WithPrevKV())
 		cancel()
-		switch code := status.Code(err); {
+		switch code := status.Code(fromClient(err)); {
 		case err == nil:
 			w.longest, last = max(w.longest, time.Since(last)), time.Now()
 			w.written++
 			w.acknowledged[key] = r.Header.Revision
+			if r.PrevKv != nil { // an attempt without an answer has written it before
+				w.acknowledged[key] = r.PrevKv.CreateRevision
+			}
 		case ctx.Err() != nil:
 			return
 		case code == codes.Unavailable || code == codes.DeadlineExceeded || try.Err() != nil:

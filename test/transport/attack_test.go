@@ -147,6 +147,7 @@ func (a *attacker) connect() (*wire, bool) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	w.limit = stallLimit
 	a.conns = append(a.conns, w)
 	return w, true
 }

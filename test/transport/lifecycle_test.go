@@ -172,6 +172,7 @@ func TestKeepAlive(t *testing.T) {
 func TestClientGoesAway(t *testing.T) {
 	for _, engine := range engines(t) {
 		t.Run(engine, func(t *testing.T) {
+			t.Parallel()
 			s := start(t, serverConfig{Engine: engine, Streams: 100})
 			waiting := func(n int64) func(measure) bool { return func(m measure) bool { return m.Waiting == n } }
 			for how, leave := range map[string]func(context.CancelFunc, *grpc.ClientConn){
@@ -196,7 +197,7 @@ func TestClientGoesAway(t *testing.T) {
 			defer w.Close()
 			w.hello()
 			for i := range 20 {
-				w.to.WriteData(w.open(false, grpcFields([]string{slowWait, inlineWait}[i%2], "grpc-timeout", "500m")...), true, framed(nil))
+				w.to.WriteData(w.open(false, grpcFields([]string{slowWait, inlineWait}[i%2], "grpc-timeout", "3S")...), true, framed(nil))
 			}
 			w.flush()
 			until(t, s, "20 calls wait", waiting(20))

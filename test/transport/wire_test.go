@@ -21,7 +21,8 @@ type wire struct {
 	from    *http2.Framer // reads from Conn
 	block   bytes.Buffer
 	encoder *hpack.Encoder
-	next    uint32 // next stream
+	next    uint32        // next stream
+	limit   time.Duration // of a write
 }
 
 // dialWire connects without sending anything. hello starts HTTP/2.
@@ -33,7 +34,7 @@ func dialWire(addr string, config *tls.Config) (*wire, error) {
 	if config != nil {
 		conn = tls.Client(conn, config)
 	}
-	w := &wire{Conn: conn, next: 1}
+	w := &wire{Conn: conn, next: 1, limit: answerLimit}
 	w.to = http2.NewFramer(&w.out, nil)
 	w.to.AllowIllegalWrites = true
 	w.from = http2.NewFramer(nil, conn)
@@ -49,10 +50,10 @@ func (w *wire) hello(settings ...http2.Setting) error {
 	return w.flush()
 }
 
-// flush writes the collected frames. It returns an error after stallLimit: a server may stop
+// flush writes the collected frames. It returns an error after w.limit: a server may stop
 // reading.
 func (w *wire) flush() error {
-	w.SetWriteDeadline(time.Now().Add(stallLimit))
+	w.SetWriteDeadline(time.Now().Add(w.limit))
 	_, err := w.Conn.Write(w.out.Bytes())
 	w.out.Reset()
 	return err
