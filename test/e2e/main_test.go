@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -25,6 +26,11 @@ func etcdBinary() string { return filepath.Join(binDir, "etcd") }
 
 func TestMain(m *testing.M) {
 	flag.Parse()
+	// A background job of a script ignores SIGINT, and its children would, too. They do not inherit a
+	// handler.
+	if signal.Ignored(os.Interrupt) {
+		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
+	}
 	os.Exit(run(m))
 }
 
