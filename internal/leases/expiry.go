@@ -31,21 +31,19 @@ func (m *Manager) Run() {
 	defer t.Stop()
 	slots := make(chan struct{}, revokesAtOnce)
 	for {
+		// A process may have been stopped for a while, and another leader elected. What
+		// follows is proposed for this term only, so it cannot end leases that were
+		// renewed there.
+		if term := m.Leader.Term(); term != 0 {
+			m.revokeExpired(term, slots)
+			m.checkpoint(m.Life.Context(), term, func() []lease.Info { return m.lessor.Checkpoints(checkpointsAtOnce) })
+		}
 		select {
 		case <-m.Life.Done():
 			return
 		case <-t.C():
 		case <-m.Leader.Changed():
 		}
-		// A process may have been stopped for a while, and another leader elected. What
-		// follows is proposed for this term only, so it cannot end leases that were
-		// renewed there.
-		term := m.Leader.Term()
-		if term == 0 {
-			continue
-		}
-		m.revokeExpired(term, slots)
-		m.checkpoint(m.Life.Context(), term, func() []lease.Info { return m.lessor.Checkpoints(checkpointsAtOnce) })
 	}
 }
 
