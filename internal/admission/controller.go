@@ -32,6 +32,8 @@ const (
 	// The periods of the gates.
 	writePeriod = 500 * time.Millisecond
 	readPeriod  = 100 * time.Millisecond
+	// outageAfter without an applied write, a backlog is not taken for overload.
+	outageAfter = time.Second
 	// Parts of the memory limit at which bulk reads get one slot, and at which they may be refused.
 	memoryTight = 0.8
 	memoryFull  = 0.9
@@ -47,7 +49,10 @@ type Controller struct {
 	window  window
 	writers several[*flow]
 	users   several[*client]
-	memory  float64 // part of the limit that is in use
+	listers several[*client] // of bulk reads
+	applied time.Time        // the last write
+	resumed time.Time        // the first write that was applied after a pause of outageAfter
+	memory  float64          // part of the limit that is in use
 
 	conns       map[net.Addr]*conn
 	clients     map[string]*client
@@ -131,6 +136,9 @@ func (c *Controller) Read(t *Ticket, from Origin, now time.Time) (start bool) {
 		at = bulkReads
 	}
 	c.bindLocked(t, at, from, now)
+	if at == bulkReads {
+		c.listers.see(t.conn.client, now)
+	}
 	t.cost, t.weight = readCost+time.Duration(t.Keys)*readKeyCost+time.Duration(t.Bytes)*readByteCost, 1
 	return c.enterLocked(t, now)
 }
@@ -188,6 +196,10 @@ func (c *Controller) startLocked(t *Ticket, now time.Time) {
 func (c *Controller) Applied(t *Ticket, took time.Duration, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if now.Sub(c.applied) > outageAfter {
+		c.resumed = now
+	}
+	c.applied = now
 	if t.state == running {
 		c.window.applied(t.since, now, c.writers.yes)
 		// One long time is mostly a pause of the goroutine, so it changes the mean only a little.
@@ -258,14 +270,19 @@ func (c *Controller) Tick(now time.Time) (wrote bool) {
 	c.mu.Lock()
 	c.writers.tick(now)
 	c.users.tick(now)
+	c.listers.tick(now)
 	c.forgetLocked(now)
 	for i, period := range [gates]time.Duration{writePeriod, readPeriod, readPeriod} {
 		if g := &c.gates[i]; now.Sub(g.began) >= period {
 			g.nextPeriod(now)
 		}
 	}
-	failed := c.expireLocked(&c.gates[writes], nil, now)
-	if c.users.yes { // a single client would only send its reads again
+	var failed []failure
+	// A wait during an outage does not count. The request timeout ends it, as in etcd.
+	if now.Sub(c.applied) <= outageAfter && now.Sub(c.resumed) >= c.cfg.MaxQueueTime {
+		failed = c.expireLocked(&c.gates[writes], failed, now)
+	}
+	if c.listers.yes { // a single client would only send its reads again
 		failed = c.expireLocked(&c.gates[bulkReads], failed, now)
 	}
 	return c.dispatchAndUnlock(now, failed, &c.gates[writes], &c.gates[reads], &c.gates[bulkReads])
@@ -276,7 +293,7 @@ func (c *Controller) expireLocked(g *gate, failed []failure, now time.Time) []fa
 		return failed
 	}
 	for _, t := range g.arrivedBy(now.Add(-c.cfg.MaxQueueTime)) {
-		if !t.Begun {
+		if !t.NoExpiry && t.Lane != Vital {
 			c.waitedLocked(t, now)
 			why := &Refusal{Timeout, fmt.Sprintf("waited %gs in the %v lane", c.cfg.MaxQueueTime.Seconds(), t.Lane)}
 			failed = append(failed, failure{t.Request, c.refuseTicketLocked(t, why, now)})

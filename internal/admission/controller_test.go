@@ -32,7 +32,7 @@ func (c *Controller) put(from Origin, bytes int) *request {
 
 func (c *Controller) list(from Origin, lane Lane, begun bool) *request {
 	r := &request{}
-	r.Ticket = Ticket{Request: r, Lane: lane, Begun: begun}
+	r.Ticket = Ticket{Request: r, Lane: lane, NoExpiry: begun}
 	r.started = c.Read(&r.Ticket, from, epoch)
 	return r
 }
@@ -171,5 +171,33 @@ func TestClientsAreBoundedAndForgotten(t *testing.T) {
 	c.Tick(epoch.Add(countPeriod))
 	if c.Tick(epoch.Add(2 * countPeriod)); len(c.clients) != 1 || len(c.conns) != 1 || c.writers.yes {
 		t.Errorf("%d clients and %d connections are left", len(c.clients), len(c.conns))
+	}
+}
+
+func TestListsBehindTheirOwnClientDoNotExpire(t *testing.T) {
+	c, a := newController(), connect(1)
+	c.put(connect(2), 1)
+	c.list(a, Bulk, false)
+	second := c.list(a, Bulk, false)
+	if c.Tick(epoch.Add(5 * time.Second)); second.started || second.refusal != nil {
+		t.Errorf("started: %v, refusal: %v", second.started, second.refusal)
+	}
+}
+
+func TestWritesExpireOnlyUnderOverload(t *testing.T) {
+	for name, appliedAt := range map[string][]int{
+		"overload": {0, 1, 2, 3, 4, 5}, "outage": nil, "outage has begun": {0, 1}, "outage has ended": {0, 5},
+	} {
+		c, from, vital := newController(), connect(1), &request{}
+		normal, _ := c.fill(from)
+		vital.Ticket = Ticket{Request: vital, Lane: Vital}
+		vital.started, vital.refusal = c.Write(&vital.Ticket, from, epoch)
+		for _, second := range appliedAt {
+			c.Applied(&Ticket{}, 0, epoch.Add(time.Duration(second)*time.Second))
+		}
+		c.Tick(epoch.Add(5 * time.Second))
+		if isRefusal(normal.refusal, Timeout) != (name == "overload") || vital.refusal != nil {
+			t.Errorf("%s: normal: %v, vital: %v", name, normal.refusal, vital.refusal)
+		}
 	}
 }

@@ -20,11 +20,11 @@ type Request interface {
 // Ticket is one write, or one step of a read. The caller sets the exported fields. It may overwrite
 // a ticket that has started and left.
 type Ticket struct {
-	Request Request
-	Lane    Lane
-	Bytes   int  // written or copied
-	Keys    int  // that a read locates
-	Begun   bool // a later step of a read, which is never refused
+	Request  Request
+	Lane     Lane
+	Bytes    int  // written or copied
+	Keys     int  // that a read locates
+	NoExpiry bool // Config.MaxQueueTime does not apply. It never does in the vital lane
 
 	// Guarded by Controller.mu.
 	state    ticketState

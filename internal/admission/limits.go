@@ -155,11 +155,18 @@ type charge struct {
 	written, grown int64
 }
 
+// sizedPut is a put below a size limit.
+type sizedPut struct {
+	Op
+	charge int // index
+}
+
 // Charge counts a request for the rules that match its operations. If it exceeds one, it counts for
 // none, and the error is a *Refusal. stored returns the bytes of a key and its value, 0 if there is
-// none. It is called without the lock.
+// none. It is called without the lock, and only if the rates allow the request.
 func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key []byte) int, now time.Time) error {
 	charges := make([]charge, 0, 4)
+	var sized []sizedPut
 	for _, op := range ops {
 		r := c.ruleFor(from, op.Key)
 		if r == nil {
@@ -171,24 +178,42 @@ func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key 
 		}
 		charges[i].written += int64(op.Written)
 		if r.size > 0 && op.Written > 0 {
-			charges[i].grown += int64(max(op.Written-stored(op.Key), 0))
+			sized = append(sized, sizedPut{op, i})
 		}
 	}
 	if len(charges) == 0 {
 		return nil
 	}
+	if len(sized) > 0 {
+		c.mu.Lock()
+		err := c.checkLocked(from, kind, charges, now)
+		c.mu.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	for _, put := range sized {
+		charges[put.charge].grown += int64(max(put.Written-stored(put.Key), 0))
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, ch := range charges {
-		if limit := ch.exceeds(now); limit != "" {
-			return c.limitedLocked(from, ch.rule, Describe(kind, ch.key), limit, now)
-		}
+	if err := c.checkLocked(from, kind, charges, now); err != nil {
+		return err
 	}
 	for _, ch := range charges {
 		u := ch.rule.use
 		u.requests.level++
 		u.written.level += float64(ch.written)
 		u.size += ch.grown
+	}
+	return nil
+}
+
+func (c *Controller) checkLocked(from Origin, kind string, charges []charge, now time.Time) error {
+	for _, ch := range charges {
+		if limit := ch.exceeds(now); limit != "" {
+			return c.limitedLocked(from, ch.rule, Describe(kind, ch.key), limit, now)
+		}
 	}
 	return nil
 }

@@ -98,3 +98,14 @@ func TestCharge(t *testing.T) {
 		}
 	}
 }
+
+func TestRateIsCheckedBeforeValuesAreRead(t *testing.T) {
+	c, read := newController(), 0
+	c.SetRules(ParseLimits([]byte("limits: [{name: s, match: {prefix: s}, size: 1MB, requests: 1/s}]")))
+	for i := range 2 {
+		err := c.Charge(connect(1), "Put", []Op{{[]byte("s"), 1}}, func([]byte) int { read++; return 0 }, epoch)
+		if isRefusal(err, Limit) != (i == 1) || read != 1 {
+			t.Errorf("put %d: %v after %d reads", i, err, read)
+		}
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/admission"
+	"keelson/internal/server"
 	"keelson/internal/vfs"
 )
 
@@ -41,6 +42,14 @@ func (m *Member) runAdmission(ctx context.Context) {
 			due = start.Add(m.out.Clock.Now().Sub(start) * sizeShare)
 		}
 	})
+}
+
+// answerBytes returns server.Config.AnswerBytes.
+func (m *Member) answerBytes() int64 {
+	if !m.cfg.Admission.Fair {
+		return server.DefaultAnswerBytes
+	}
+	return min(m.out.MemoryLimit/4, server.DefaultAnswerBytes)
 }
 
 func (m *Member) eachSecond(ctx context.Context, f func()) {

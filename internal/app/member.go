@@ -227,7 +227,7 @@ func (m *Member) build() (err error) {
 		},
 		HashBytes:   hashedBytes(m.cfg),
 		Admission:   admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime, Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys},
-		AnswerBytes: min(m.out.MemoryLimit/4, server.DefaultAnswerBytes),
+		AnswerBytes: m.answerBytes(),
 	})
 	m.replica, err = m.newReplica()
 	if err != nil {

@@ -75,7 +75,10 @@ func (s *Server) setTicket(w *waiter, body []byte) {
 		return
 	}
 	w.ticket.Request, w.ticket.Lane, w.ticket.Bytes = w, lane, len(w.prop.Data)
+	w.ticket.NoExpiry = w.kind == wire.KindLeaseGrant // kube-apiserver does not retry it
 }
+
+func isKubernetesKey(key []byte) bool { return bytes.HasPrefix(key, []byte("/registry/")) }
 
 func (w *waiter) hasTicket() bool { return w.ticket.Request != nil }
 
@@ -108,7 +111,7 @@ func (w *waiter) refusal(err error) error {
 	switch {
 	case !errors.As(err, &why):
 		return proposalError(err)
-	case w.kind == wire.KindTxn && bytes.HasPrefix(w.key, []byte("/registry/")):
+	case w.kind == wire.KindTxn && isKubernetesKey(w.key):
 		return because(errs.ErrProposalDropped, why) // kube-apiserver retries it
 	}
 	return because(errs.ErrOverLimit, why)
@@ -132,6 +135,8 @@ type reader struct {
 	from admission.Origin
 	key  []byte // nil: not known
 	bulk bool
+
+	beforeWait func() // called if no slot is free; may be nil
 }
 
 // readStep is a part of a read that needs a slot.
@@ -157,7 +162,11 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 		lane = admission.Bulk
 	}
 	t.ticket.Request, t.ticket.Lane = t, s.Queues.LaneOf(r.from, r.key, lane)
+	t.ticket.NoExpiry = ticket.NoExpiry || isKubernetesKey(r.key)
 	if !s.Queues.Read(&t.ticket, r.from, s.cfg.Clock.Now()) {
+		if r.beforeWait != nil {
+			r.beforeWait()
+		}
 		select {
 		case why := <-t.done:
 			if why != nil {
@@ -173,10 +182,11 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 }
 
 // AwaitTurn implements transport.PacedSource.
-func (a *rangeSource) AwaitTurn(bytes int) (done func()) {
+func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
 	r := a.reader
+	r.beforeWait = beforeWait
 	r.bulk = r.bulk || a.Size() > bulkBytes
-	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes, Begun: true}) // it fails only when the member stops
+	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes, NoExpiry: true}) // it fails only when the member stops
 	return done
 }
 
@@ -186,7 +196,7 @@ func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (_ reade
 	v := s.kv.View()
 	keys = int(v.MostKeys(o))
 	v.Release()
-	r := reader{from, o.Key, keys > bulkKeys}
+	r := reader{from: from, key: o.Key, bulk: keys > bulkKeys}
 	if r.bulk && s.unreadBytes.holdMuch() {
 		if why := s.Queues.CheckMemory(from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
 			err = because(errs.ErrOverloaded, why)

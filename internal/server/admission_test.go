@@ -84,6 +84,9 @@ func TestRefusedWritesAreNotApplied(t *testing.T) {
 	must(t, err)
 	const canceled = 900
 	f.Abandon(ids[canceled], context.Canceled)
+	for i := range 6 { // as if writes were applied all the time
+		f.Queues.Applied(&admission.Ticket{}, 0, f.clock.Now().Add(time.Duration(i)*time.Second))
+	}
 	f.tickQueues(f.clock.Now().Add(5 * time.Second))
 	wantErr(t, "transaction of Kubernetes", kube.once(t).err, errs.ErrProposalDropped)
 	resume()
@@ -132,6 +135,11 @@ func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 		must(t, err)
 	}
 	f.Queues.SetMemory(0.95)
+	for range clientShare / 4 { // slow readers hold a quarter of the total
+		release, err := f.unreadBytes.acquire(t.Context(), peerAt(2).Addr, f.unreadBytes.client)
+		must(t, err)
+		defer release()
+	}
 	ctx, all := peer.NewContext(t.Context(), peerAt(1)), rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
 	for range 2 {
 		_, src, err := f.Range(ctx, all)
@@ -143,5 +151,22 @@ func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 		_, err = io.ReadAll(src)
 		must(t, err)
 		src.Close()
+	}
+}
+
+func TestListsOfKubernetesDoNotExpire(t *testing.T) {
+	for key, want := range map[string]error{"/registry/pods/": nil, "/other/": errs.ErrOverloaded} {
+		f := newFixture(t, true, nil)
+		f.Queues.SetMemory(0.85) // one slot
+		now := f.clock.Now()
+		f.tickQueues(now.Add(5 * time.Second)) // no period ends after this
+		first, err := f.takeSlot(t.Context(), reader{from: admission.Origin{Peer: peerAt(1)}, bulk: true}, admission.Ticket{})
+		must(t, err)
+		second, err := f.takeSlot(t.Context(), reader{from: admission.Origin{Peer: peerAt(2)}, key: []byte(key), bulk: true, beforeWait: func() {
+			f.tickQueues(now.Add(5 * time.Second))
+			first()
+		}}, admission.Ticket{})
+		second()
+		wantErr(t, key, err, want)
 	}
 }

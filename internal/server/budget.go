@@ -104,9 +104,9 @@ func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
 	}
 }
 
-// holdMuch reports whether all responses together hold more than a small amount.
+// holdMuch reports whether all responses together hold more than a quarter of the total.
 func (u *unreadAnswers) holdMuch() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	return u.all > u.little
+	return u.all > u.total/4
 }

@@ -47,8 +47,8 @@ type Source interface {
 // PacedSource is a Source that shares the processors with others.
 type PacedSource interface {
 	// AwaitTurn is called before a chunk is read, done after that. Nothing waits for the client in
-	// between.
-	AwaitTurn(bytes int) (done func())
+	// between. If it has to wait, it first calls beforeWait, once.
+	AwaitTurn(bytes int, beforeWait func()) (done func())
 }
 
 // ReplyFrom responds with a message of size bytes that src produces while it is sent. The whole
@@ -105,10 +105,11 @@ type sourceSender struct {
 	src       Source // nil: it is closed
 	prefixBuf [prefixBytes]byte
 	// prefix is the part of prefixBuf that is not sent yet.
-	prefix  []byte
-	left    int  // bytes that are not sent yet, with the prefix
-	started bool // the client may have received part of the message
-	p       chunk
+	prefix   []byte
+	left     int  // bytes that are not sent yet, with the prefix
+	started  bool // the client may have received part of the message
+	p        chunk
+	turnDone func() // from AwaitTurn; nil: it has no turn
 
 	since   instant // when the client had last granted window for a whole chunk
 	granted int     // window granted since then
@@ -137,7 +138,7 @@ func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool,
 		return m.started, err
 	}
 	for m.left > 0 {
-		n, st := m.grant()
+		n, st := m.grantInTurn()
 		switch st {
 		case grantClosed:
 			return m.started, errStreamClosed
@@ -164,7 +165,15 @@ func (s *stream) reserve(n int) bool {
 	return true
 }
 
+func (m *sourceSender) endTurn() {
+	if m.turnDone != nil {
+		m.turnDone()
+		m.turnDone = nil
+	}
+}
+
 func (m *sourceSender) close() {
+	m.endTurn()
 	if m.src != nil {
 		m.src.Close()
 		m.src = nil
@@ -180,7 +189,29 @@ const (
 	grantClosed
 )
 
-// grant waits for window for the next chunk.
+// grantInTurn waits for window and for the turn of a PacedSource. It holds neither while it waits
+// for the other. If the window is gone after a wait for the turn, the chunk is read outside of it.
+func (m *sourceSender) grantInTurn() (int, grantResult) {
+	n, st := m.grant()
+	paced, ok := m.src.(PacedSource)
+	if !ok || st != grantOK {
+		return n, st
+	}
+	returned := false
+	m.turnDone = paced.AwaitTurn(n, func() {
+		returned = true
+		c := m.s.conn
+		c.mu.Lock()
+		c.returnWindowLocked(m.s, n)
+		c.unlockAndNotify()
+	})
+	if returned {
+		return m.grant()
+	}
+	return n, st
+}
+
+// grant waits for window for the next chunk. It ends the turn before it waits.
 func (m *sourceSender) grant() (n int, st grantResult) {
 	s := m.s
 	c := s.conn
@@ -190,6 +221,11 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 		c.sendHeadersLocked(s)
 	}
 	if !c.tryGrantLocked(s, min(m.left, chunkBytes)) {
+		if m.turnDone != nil {
+			c.unlockAndNotify()
+			m.endTurn()
+			c.mu.Lock()
+		}
 		m.awaitWindowUnlocking()
 	}
 	n, s.chunks.granted, s.chunks.wanted = s.chunks.granted, 0, 0
@@ -252,14 +288,10 @@ func (c *conn) setStallTimerLocked(s *stream, at instant, resets bool) {
 // sendChunk reads n bytes and sends them.
 func (m *sourceSender) sendChunk(n int, onStart, end func()) error {
 	c := m.s.conn
-	done := func() {}
-	if paced, ok := m.src.(PacedSource); ok {
-		done = paced.AwaitTurn(n)
-	}
 	buf := c.srv.getChunk()
 	defer c.srv.putChunk(buf)
 	frames, err := m.readFrames((*buf)[:0], n)
-	done()
+	m.endTurn()
 	if err != nil {
 		c.mu.Lock()
 		c.returnWindowLocked(m.s, n)

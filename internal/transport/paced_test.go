@@ -1,0 +1,56 @@
+package transport
+
+import (
+	"bytes"
+	"context"
+	"sync"
+	"testing"
+
+	"keelson/internal/testing/fakeclock"
+)
+
+// pacedSource has to wait for each turn.
+type pacedSource struct {
+	*testSource
+	wait, done func()
+}
+
+func (p pacedSource) AwaitTurn(_ int, beforeWait func()) func() {
+	beforeWait()
+	p.wait()
+	return p.done
+}
+
+func TestWindowAndTurnAreNotHeldWhileWaiting(t *testing.T) {
+	waits, proceed, ended := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	resume := sync.OnceFunc(func() { close(proceed) })
+	defer resume()
+	want := pattern(2 * shortBytes)
+	src := pacedSource{
+		newTestSource(bytes.NewReader(want)),
+		sync.OnceFunc(func() { close(waits); <-proceed }), sync.OnceFunc(func() { close(ended) }),
+	}
+	s := fromOn(t, still(fakeclock.New(epoch())), len(want), src)
+	s.HandleUnary("/test.Inline/WholeWindow", func(c *Call) {
+		c.Go(func(context.Context) {
+			const size = 65535 - prefixBytes
+			if err := c.ReplyFrom(size, newTestSource(bytes.NewReader(want[:size])), func() {}); err != nil {
+				c.Fail(err)
+			}
+		})
+	})
+	c := raw(t, listen(t, s))
+	id := c.call("/test.Inline/From", "")
+	<-waits
+	_, end := c.body(c.call("/test.Inline/WholeWindow", ""), 1)
+	wantIn(t, end, "grpc-status=0")
+	resume()
+	<-ended // although the connection has no window
+	c.must(c.fr.WriteWindowUpdate(0, 1<<20))
+	data, end := c.body(id, 1<<18)
+	wantIn(t, end, "grpc-status=0")
+	if !bytes.Equal(data, framed(string(want))) {
+		t.Fatalf("%d bytes came, or others", len(data))
+	}
+	src.onlyOnce(t)
+}
