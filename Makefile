@@ -45,7 +45,7 @@ test: build ## all tests: unit, architecture, the real binaries with real client
 TEST_TIMEOUT ?= 40m
 
 # Most of them wait for clocks and other processes, so two run at a time.
-TESTS := test-packages test-clusters test-compat test-transport test-backup test-packaging test-bench
+TESTS := test-packages test-clusters test-compat test-transport test-backup test-console test-packaging test-bench
 .PHONY: $(TESTS)
 test-packages:
 	$(GO) test -timeout $(TEST_TIMEOUT) $$($(GO) list ./... | grep -v /test/cluster)
@@ -57,6 +57,8 @@ test-transport:
 	cd test/transport && $(GO) test -timeout $(TEST_TIMEOUT) ./...
 test-backup:
 	cd test/backup && $(GO) test -timeout $(TEST_TIMEOUT) ./...
+test-console:
+	cd test/console && $(GO) test -timeout $(TEST_TIMEOUT)
 test-packaging:
 	cd packaging/release && $(GO) test -timeout $(TEST_TIMEOUT) ./...
 test-bench:
@@ -72,7 +74,7 @@ lint: ## gofmt, go vet, staticcheck
 	@test -z "$$(gofmt -l cmd internal packaging test bench 2>/dev/null)" || { echo "not gofmt-clean:"; gofmt -l cmd internal packaging test bench; exit 1; }
 	$(GO) vet ./...
 	$(STATICCHECK) ./...
-	for m in test/compat test/transport test/backup bench packaging/release; do (cd $$m && $(GO) vet ./... && $(STATICCHECK) ./...) || exit 1; done
+	for m in test/compat test/transport test/backup test/console bench packaging/release; do (cd $$m && $(GO) vet ./... && $(STATICCHECK) ./...) || exit 1; done
 
 race: ## the unit tests with the race detector
 	CGO_ENABLED=1 $(GO) test -race -timeout 15m ./internal/...
@@ -106,6 +108,19 @@ cluster-long: build ## the same of Keelson alone, longer histories, for MINUTES 
 
 cluster-control: etcdref ## the control experiment: the same trouble for etcd
 	KEELSON_CLUSTER_BIN=$(CURDIR)/bin/etcdref $(GO) test -count=1 -timeout 15m -run TestHistories -v ./test/cluster/
+
+.PHONY: console-test bench-console screenshots vendor-console
+console-test: etcdref ## every page of the web console in Chromium; pictures of them go to bin/screenshots
+	cd test/console && KEELSON_REQUIRE_CHROMIUM=1 KEELSON_ETCD_BIN=$(CURDIR)/bin/etcdref KEELSON_SCREENSHOTS=$(CURDIR)/bin/screenshots $(GO) test -timeout 20m -v
+
+bench-console: ## the key browser and du with ten million keys, and puts beside them
+	cd test/console && $(GO) test -run '^$$' -bench LargeStore -benchtime 1x -timeout 30m
+
+screenshots: ## the two pictures of the console in the README; 6 minutes, needs Chromium and KEELSON_TESTDATA
+	cd test/console && KEELSON_REQUIRE_CHROMIUM=1 KEELSON_REQUIRE_TESTDATA=1 $(GO) test -run '^$$' -bench ReadmePictures -benchtime 1x
+
+vendor-console: ## the JavaScript libraries of the console, which are committed; needs npm
+	bash internal/console/vendor.sh
 
 etcdref: # etcd 3.7 as a process, from its Go module
 	@mkdir -p bin

@@ -3,11 +3,8 @@ package transfer
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"context"
-	"errors"
 	"io"
-	"os"
 	"path/filepath"
 	"reflect"
 	"testing"
@@ -19,6 +16,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/dbfile"
 	"keelson/internal/mvcc"
+	"keelson/internal/testing/k8sdata"
 	"keelson/internal/vfs"
 )
 
@@ -32,43 +30,9 @@ const (
 	k8sMember    = 12328053997652247864
 )
 
-// k8sData opens a file with the data of a real control plane, which is not in the repository.
-// It looks in $KEELSON_TESTDATA, then in shared/data next to any parent directory.
-func k8sData(t *testing.T, name string) io.Reader {
-	t.Helper()
-	places := []string{os.Getenv("KEELSON_TESTDATA")}
-	if places[0] == "" {
-		at, err := os.Getwd()
-		must(t, err)
-		places = nil
-		for ; at != filepath.Dir(at); at = filepath.Dir(at) {
-			places = append(places, filepath.Join(at, "shared", "data"))
-		}
-	}
-	for _, dir := range places {
-		f, err := vfs.OS{}.Open(filepath.ToSlash(filepath.Join(dir, name)))
-		if errors.Is(err, os.ErrNotExist) {
-			continue
-		}
-		must(t, err)
-		t.Cleanup(func() { must(t, f.Close()) })
-		size, err := f.Size()
-		must(t, err)
-		z, err := gzip.NewReader(io.NewSectionReader(f, 0, size))
-		must(t, err)
-		return z
-	}
-	why := "the Kubernetes data is not there: name its directory in KEELSON_TESTDATA"
-	if os.Getenv("KEELSON_REQUIRE_TESTDATA") != "" { // .ci/run
-		t.Fatal(why)
-	}
-	t.Skip(why)
-	return nil
-}
-
 // k8sState returns the database as etcd left it.
 func k8sState(t *testing.T) []byte {
-	r := tar.NewReader(k8sData(t, "k8s-datadir.tar.gz"))
+	r := tar.NewReader(k8sdata.Open(t, "k8s-datadir.tar.gz"))
 	for {
 		h, err := r.Next()
 		must(t, err)
@@ -91,7 +55,7 @@ func messageOf(c *dbfile.Content) *pb.Message {
 // TestKubernetes imports the database of a real etcd: revisions, hash, leases and members are
 // those that etcd reports. Exporting it gives the same content.
 func TestKubernetes(t *testing.T) {
-	snapshot, err := io.ReadAll(k8sData(t, "k8s.db.gz"))
+	snapshot, err := io.ReadAll(k8sdata.Open(t, "k8s.db.gz"))
 	must(t, err)
 	for what, b := range map[string][]byte{"snapshot": snapshot, "data directory": k8sState(t)} {
 		t.Run(what, func(t *testing.T) {

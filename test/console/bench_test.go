@@ -1,0 +1,126 @@
+package console
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+)
+
+var millions = flag.Int("millions", 10, "keys of BenchmarkLargeStore")
+
+// every calls work at an interval until the returned function is called.
+func every(t testing.TB, interval time.Duration, work func(i int)) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for i, tick := 0, time.Tick(interval); ctx.Err() == nil; i++ {
+			work(i)
+			select {
+			case <-tick:
+			case <-ctx.Done():
+			}
+		}
+	})
+	return func() { cancel(); running.Wait() }
+}
+
+// BenchmarkLargeStore measures the first page of the key browser, and 500 puts a second beside five open
+// consoles and beside du, in turns with a quiet member.
+func BenchmarkLargeStore(b *testing.B) {
+	m := startCluster(b, plan{settings: settings{"max-txn-ops": 1000, "unsafe-no-fsync": false}})[0]
+	var fill errgroup.Group
+	fill.SetLimit(4)
+	for batch := range *millions * 1000 {
+		fill.Go(func() error {
+			ops := make([]clientv3.Op, 1000)
+			for i := range ops {
+				ops[i] = clientv3.OpPut(fmt.Sprintf("tenant-%04d/%08d", batch/10, 1000*batch+i), "v")
+			}
+			_, err := m.Txn(b.Context()).Then(ops...).Commit()
+			return err
+		})
+	}
+	check(b, fill.Wait())
+	v, took := newVisitor(b, m.console), map[string][]float64{}
+	timed := func(work func()) float64 {
+		start := time.Now()
+		work()
+		return time.Since(start).Seconds() * 1000
+	}
+	du := func(int) { m.ctl("du tenant-00 --fresh") } // a million keys
+	consoles := func(i int) {                         // five tabs on the page Cluster; one of them opens Keys every two seconds
+		v.post("overview", `{}`)
+		v.post([]string{"tree", "series", "count", "series", "checks"}[i%5], `{}`)
+	}
+	for range 7 {
+		took["ms/first-page"] = append(took["ms/first-page"], timed(func() { v.expect("tree", `{}`, 200) }))
+		took["ms/du"] = append(took["ms/du"], timed(func() { du(0) }))
+		for name, work := range map[string]func(int){"quiet": func(int) {}, "consoles": consoles, "du": du} {
+			stop, tick, puts := every(b, 400*time.Millisecond, work), time.Tick(2*time.Millisecond), make([]float64, 1000)
+			for i := range puts {
+				<-tick
+				puts[i] = timed(func() { m.put("probe", "v") })
+			}
+			stop()
+			slices.Sort(puts)
+			took["ms/put-p99-"+name] = append(took["ms/put-p99-"+name], puts[989])
+		}
+	}
+	for unit, all := range took {
+		slices.Sort(all)
+		b.ReportMetric(all[len(all)/2], unit)
+	}
+}
+
+// BenchmarkReadmePictures is `make screenshots`. Three members with the data of a real control plane
+// serve requests for five minutes, so that the plots have something to show.
+func BenchmarkReadmePictures(b *testing.B) {
+	ms, ctx := startCluster(b, plan{members: 3, kubernetes: true, settings: settings{"unsafe-no-fsync": false}}), b.Context()
+	leases := must(ms[0].Get(ctx, "/registry/leases/", clientv3.WithPrefix()))(b).Kvs
+	session := must(ms[0].Grant(ctx, 600))(b).ID
+	for i, kv := range leases {
+		events := ms[i%3].Watch(ctx, string(kv.Key))
+		go func() {
+			for range events {
+			}
+		}()
+	}
+	defer every(b, 50*time.Millisecond, func(i int) { // errors are those of the change of the leader
+		m, kv := ms[i%3], leases[i%len(leases)]
+		for range int(4.5 + math.Sin(float64(i)/230) + math.Sin(float64(i)/71)) {
+			_, _ = m.Get(ctx, string(kv.Key))
+		}
+		_, _ = m.Txn(ctx).Then(clientv3.OpPut(string(kv.Key), string(kv.Value))).Commit()
+		if i%3 == 0 {
+			_, _ = m.KeepAliveOnce(ctx, session)
+		}
+	})()
+	for minute := range 5 {
+		fmt.Println(5-minute, "minutes of load to go")
+		<-time.After(time.Minute)
+		for _, m := range ms {
+			if s := must(m.Status(ctx, m.url))(b); minute == 2 && s.Leader != s.Header.MemberId {
+				m.ctl(fmt.Sprintf("move-leader %x --endpoints %s,%s,%s", s.Header.MemberId, ms[0].url, ms[1].url, ms[2].url))
+				break
+			}
+		}
+	}
+	page := openTab(b, ms[0].console)
+	page.shows("All well", "Database in use")
+	page.screenshot("../../docs/console-cluster.png", "light")
+	page.look("load")
+	pod := must(ms[0].Get(ctx, "/registry/pods/", clientv3.WithPrefix(), clientv3.WithLimit(1)))(b).Kvs[0]
+	page.visit("keys?key="+string(pod.Key), "kind: Pod")
+	page.until(`document.querySelector('.tree [aria-current]') && !document.querySelector('.loading')`)
+	page.screenshot("../../docs/console-keys.png", "dark")
+	page.visit("space", "configmaps", "127.0.0.1")
+	page.look("load-space")
+}

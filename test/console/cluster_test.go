@@ -1,0 +1,202 @@
+package console
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"keelson/internal/testing/k8sdata"
+	"keelson/internal/testing/ports"
+
+	// The programs are built from these packages. The imports make `go test` notice changes there.
+	_ "keelson/internal/app"
+	_ "keelson/internal/ctl"
+)
+
+// patience is how long a test waits for something that must happen.
+const patience = 2 * time.Minute
+
+var binDir string
+
+func TestMain(m *testing.M) {
+	var err error
+	if binDir, err = os.MkdirTemp("", "keelson-console-"); err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(binDir)
+	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", binDir+string(filepath.Separator), "./cmd/...")
+	build.Dir, build.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
+	if out, err := build.CombinedOutput(); err != nil {
+		panic(fmt.Sprintf("%v\n%s", err, out))
+	}
+	m.Run()
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func must[T any](v T, err error) func(testing.TB) T {
+	return func(t testing.TB) T {
+		t.Helper()
+		check(t, err)
+		return v
+	}
+}
+
+// eventually calls try until it succeeds.
+func eventually(t testing.TB, try func(context.Context) error) {
+	t.Helper()
+	start := time.Now()
+	for tick := time.Tick(100 * time.Millisecond); ; <-tick {
+		ctx, cancel := context.WithTimeout(t.Context(), patience/4)
+		err := try(ctx)
+		cancel()
+		if err == nil {
+			return
+		}
+		if time.Since(start) > patience {
+			t.Fatal(err)
+		}
+	}
+}
+
+// command returns a program of binDir, or one with a path. It ends with the test.
+func command(t testing.TB, program string, args ...string) *exec.Cmd {
+	if !filepath.IsAbs(program) {
+		program = filepath.Join(binDir, program)
+	}
+	cmd := exec.CommandContext(t.Context(), program, args...)
+	cmd.SysProcAttr = dieWithParent()
+	t.Cleanup(func() { _ = cmd.Wait() })
+	return cmd
+}
+
+func run(t testing.TB, program string, args ...string) string {
+	t.Helper()
+	out, err := command(t, program, args...).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", program, args, err, out)
+	}
+	return string(out)
+}
+
+type settings = map[string]any
+
+// plan describes a cluster. The zero value is one empty member with a console.
+type plan struct {
+	members    int
+	program    string
+	kubernetes bool   // begin with the snapshot of a real control plane
+	scheme     string // of client and console URLs
+	ctl        []string
+	settings   settings
+}
+
+type member struct {
+	*clientv3.Client // without TLS and user
+	t                testing.TB
+	url, console     string
+	ctlFlags         []string
+	process          *exec.Cmd
+}
+
+func startCluster(t testing.TB, p plan) []*member {
+	dir, members := t.TempDir(), make([]*member, cmp.Or(p.members, 1))
+	var peers []string
+	for i := range members {
+		peers = append(peers, fmt.Sprintf("m%d=http://%s", i+1, ports.Address(t)))
+	}
+	snapshot, all, scheme := filepath.Join(dir, "k8s.db"), strings.Join(peers, ","), cmp.Or(p.scheme, "http")+"://"
+	if p.kubernetes {
+		check(t, os.WriteFile(snapshot, must(io.ReadAll(k8sdata.Open(t, "k8s.db.gz")))(t), 0o600))
+	}
+	for i := range members {
+		name, peer, _ := strings.Cut(peers[i], "=")
+		m, data := &member{t: t, url: scheme + ports.Address(t), console: scheme + ports.Address(t)}, filepath.Join(dir, name)
+		m.ctlFlags = append([]string{"--endpoints", m.url, "--command-timeout=1m", "--dial-timeout=1m"}, p.ctl...)
+		if p.kubernetes {
+			run(t, "etcdutl", "snapshot", "restore", snapshot, "--name", name, "--data-dir", data, "--initial-cluster", all, "--initial-advertise-peer-urls", peer)
+		}
+		s := settings{
+			"name": name, "data-dir": data, "initial-cluster": all, "initial-cluster-token": "north-1", "listen-peer-urls": peer, "initial-advertise-peer-urls": peer,
+			"listen-client-urls": m.url, "advertise-client-urls": m.url, "listen-console-urls": m.console, "unsafe-no-fsync": true, "bcrypt-cost": 4, "log-level": "warn",
+		}
+		maps.Copy(s, p.settings)
+		check(t, os.WriteFile(data+".json", must(json.Marshal(s))(t), 0o600))
+		var log strings.Builder
+		t.Cleanup(func() {
+			if t.Failed() {
+				t.Logf("end of the log of %s:\n%s", name, log.String()[max(log.Len()-2000, 0):])
+			}
+		})
+		m.process = command(t, cmp.Or(p.program, "etcd"), "--config-file", data+".json")
+		m.process.Stderr, members[i] = &log, m
+	}
+	for _, m := range members {
+		check(t, m.process.Start())
+	}
+	for _, m := range members {
+		eventually(t, func(context.Context) error {
+			return command(t, "etcdctl", append([]string{"get", "x"}, m.ctlFlags...)...).Run()
+		})
+		if p.scheme == "" {
+			m.Client = must(clientv3.New(clientv3.Config{Endpoints: []string{m.url}, Logger: zap.NewNop()}))(t)
+			t.Cleanup(func() { m.Close() })
+		}
+	}
+	return members
+}
+
+func (m *member) kill() {
+	check(m.t, m.process.Process.Kill())
+	_ = m.process.Wait()
+}
+
+// ctl runs lines of etcdctl, and returns the output of the last one.
+func (m *member) ctl(lines ...string) (out string) {
+	m.t.Helper()
+	for _, line := range lines {
+		out = run(m.t, "etcdctl", append(strings.Fields(line), m.ctlFlags...)...)
+	}
+	return out
+}
+
+func (m *member) put(key, value string, options ...clientv3.OpOption) (revision int64) {
+	m.t.Helper()
+	return must(m.Put(m.t.Context(), key, value, options...))(m.t).Header.Revision
+}
+
+// enableAuth adds root, and ann who may read shop/ and the key motd. Both have the password pw.
+func (m *member) enableAuth() {
+	m.ctl("user add root:pw", "user add ann:pw", "role add shop", "role grant-permission shop read shop/ --prefix", "role grant-permission shop read motd",
+		"user grant-role ann shop", "auth enable")
+}
+
+var linkPattern = regexp.MustCompile(`https?://\S+#c=\S+`)
+
+// ctlConsole starts `etcdctl console`, and returns its link.
+func (m *member) ctlConsole(flags ...string) string {
+	cmd := command(m.t, "etcdctl", append(append([]string{"console"}, flags...), m.ctlFlags...)...)
+	out := must(cmd.StdoutPipe())(m.t)
+	cmd.Stderr = os.Stderr
+	check(m.t, cmd.Start())
+	return linkPattern.FindString(must(bufio.NewReader(out).ReadString('\n'))(m.t))
+}

@@ -1,0 +1,8 @@
+package console
+
+import "syscall"
+
+// dieWithParent makes the kernel kill the child when the test process ends.
+func dieWithParent() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+}
