@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"net/url"
 	"strings"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -74,6 +75,8 @@ type Console struct {
 	failures          failures
 	known             lastKnown
 	requests, streams *slots
+	// decoding is held while a value is decoded. A hostile one can take 200 MB.
+	decoding sync.Mutex
 }
 
 // New returns a Console.

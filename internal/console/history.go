@@ -50,7 +50,7 @@ type version struct {
 }
 
 // history lists the versions of a key, each named by what it changed.
-func history(ctx context.Context, x *call, q historyRequest) (any, error) {
+func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, error) {
 	limit := min(max(q.Limit, 1), maxVersions)
 	ask := &keelsonv1.HistoryRequest{Key: []byte(q.Key), Limit: int32(limit + 1)}
 	found, err := x.operations().History(ctx, ask)
@@ -78,7 +78,7 @@ func history(ctx context.Context, x *call, q historyRequest) (any, error) {
 				v.Name = "Created"
 			}
 			if newer.GetVersion() > 1 && read <= historyBytes {
-				a.Versions[i-1].Name, a.Versions[i-1].Setting = nameChange(kv, newer)
+				a.Versions[i-1].Name, a.Versions[i-1].Setting = c.nameChange(kv, newer)
 			}
 		}
 		a.Versions = append(a.Versions, v)
@@ -111,10 +111,12 @@ func (x *call) walkBack(ctx context.Context, q *keelsonv1.HistoryRequest) (*keel
 }
 
 // nameChange describes the difference of two versions in a few words, such as "replicas 3 → 5".
-func nameChange(older, newer *mvccpb.KeyValue) (name string, setting bool) {
+func (c *Console) nameChange(older, newer *mvccpb.KeyValue) (name string, setting bool) {
 	if bytes.Equal(older.Value, newer.Value) {
 		return "Written again, the same", false
 	}
+	c.decoding.Lock()
+	defer c.decoding.Unlock()
 	a, b := decode(older, valueOptions{}), decode(newer, valueOptions{})
 	switch {
 	case a.SecretHidden || b.SecretHidden:

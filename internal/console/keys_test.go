@@ -143,7 +143,7 @@ func TestSecretsAreHiddenInEveryFormat(t *testing.T) {
 				}
 			}
 		}
-		if name, _ := nameChange(&mvccpb.KeyValue{}, kv); name != "Changed" {
+		if name, _ := new(Console).nameChange(&mvccpb.KeyValue{}, kv); name != "Changed" {
 			t.Errorf("the version is called %s", name)
 		}
 	}
@@ -158,7 +158,7 @@ func TestNamesOfChanges(t *testing.T) {
 		{`{"b":[],"c":{}}`, `{"a":1,"b":[1],"c":[]}`, "a added, 2 more"},
 		{`{"n":9007199254740992}`, `{"n":9007199254740993}`, "n 9007199254740992 → 9007199254740993"},
 	} {
-		if got, _ := nameChange(&mvccpb.KeyValue{Value: []byte(c[0])}, &mvccpb.KeyValue{Value: []byte(c[1])}); got != c[2] {
+		if got, _ := new(Console).nameChange(&mvccpb.KeyValue{Value: []byte(c[0])}, &mvccpb.KeyValue{Value: []byte(c[1])}); got != c[2] {
 			t.Errorf("got %s, want %s", got, c[2])
 		}
 	}

@@ -58,6 +58,9 @@ func decode(kv *mvccpb.KeyValue, o valueOptions) (v shownValue) {
 	switch {
 	case err == nil:
 		v.Note = fmt.Sprintf("decoded from %s %s", object.APIVersion, object.Kind)
+		if object.UnknownFields > 0 {
+			v.Note += "; fields of a newer Kubernetes are left out"
+		}
 		v.object, v.ManagedFields, v.SecretHidden = object, object.ManagedFields, object.SecretHidden
 		v.Formats = []string{"yaml", "json", "text", "hex"}
 	case errors.As(err, &encrypted):
@@ -168,7 +171,7 @@ type keyAnswer struct {
 	shownValue
 }
 
-func readKey(ctx context.Context, x *call, q keyRequest) (any, error) {
+func (c *Console) readKey(ctx context.Context, x *call, q keyRequest) (any, error) {
 	res, err := x.kv().Range(ctx, &pb.RangeRequest{Key: []byte(q.Key), Revision: q.At, KeysOnly: q.NoValue, Serializable: true})
 	if err != nil || len(res.Kvs) == 0 {
 		return keyAnswer{}, err
@@ -182,6 +185,8 @@ func readKey(ctx context.Context, x *call, q keyRequest) (any, error) {
 		a.Lease = leaseID(kv.Lease)
 	}
 	if !q.NoValue {
+		c.decoding.Lock()
+		defer c.decoding.Unlock()
 		a.shownValue, err = show(kv, q.valueOptions)
 	}
 	return a, err
