@@ -3,8 +3,10 @@ package recovery
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math"
 	"path"
 	"slices"
@@ -65,6 +67,11 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	} else {
 		return nil, fmt.Errorf("%s has no raft log that says whose data this is: %w", src.Dirs.WAL, cmp.Or(damage, err, errors.New("its first record is missing")))
 	}
+	if err := checkDivergence(src); err != nil {
+		r.note(err)
+		r.Data, r.Log, r.Term, r.Index = Damaged, damage == nil, log.LastTerm, log.LastIndex
+		return &Survivor{Report: r}, nil
+	}
 	checkpoints, err := snap.List(src.FS, src.Dirs.Checkpoints)
 	if err != nil {
 		return nil, err
@@ -102,6 +109,31 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	}
 	r.Data, r.Log, r.Term, r.Index = Damaged, damage == nil, log.LastTerm, log.LastIndex
 	return &Survivor{Report: r}, nil
+}
+
+// checkDivergence returns an error if the member stopped because its data differed, and still has that
+// data. Package repair writes the file: docs/flow-repair.md.
+func checkDivergence(src Source) error {
+	name := path.Join(src.Dirs.Member, "repair")
+	var job struct{ Kind, Received string }
+	b, err := vfs.ReadFile(src.FS, name, 1<<20)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err := cmp.Or(err, json.Unmarshal(b, &job)); err != nil {
+		return fmt.Errorf("a repair had begun, and its reason cannot be read: %w; to use the data anyway, delete %s", err, name)
+	}
+	if job.Kind != "divergence" {
+		return nil
+	}
+	if job.Received == "" {
+		return fmt.Errorf("the member stopped because its data differs from that of the majority; to use it anyway, delete %s", name)
+	}
+	waiting, err := snap.List(src.FS, path.Join(src.Dirs.Member, job.Received))
+	if len(waiting) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return errors.New("its data differs from that of the majority; start the member once, to put the state in place that it has received")
+	}
+	return nil
 }
 
 func (r *Report) note(err error) {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,6 +15,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
+	"keelson/internal/clock"
+	"keelson/internal/datadir"
+	"keelson/internal/recovery"
 	"keelson/internal/repair"
 	"keelson/internal/scrub"
 	"keelson/internal/testing/fakedisk"
@@ -119,6 +123,12 @@ func TestDivergenceRepaired(t *testing.T) {
 					}
 					e.end(s.b)
 					s.c.must("its end", s.b.hasEnded)
+					left, err := recovery.Read(t.Context(), recovery.Source{FS: s.b.disk, Dirs: datadir.Of(dataDir, ""), Clock: clock.Real{}})
+					must(t, err)
+					if r := left.Report; r.Data != recovery.Damaged || !strings.Contains(r.Damage, "differs") {
+						t.Errorf("etcdutl recover reports %s: %s", r.Data, r.Damage)
+					}
+					must(t, left.Close())
 					s.b.damaged = true
 					must(t, s.whileWriting(func() error { return s.b.start(context.Background()) }))
 					s.allEqual(25 * time.Second)
