@@ -95,8 +95,9 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 	return &pb.MemberUpdateResponse{Header: m.header(), Members: pbMembers(all)}, nil
 }
 
-// Replace removes a member and adds a learner, as two changes: etcd knows no joint ones. It leaves out
-// what is done already. The caller has checked that the cluster can do without the old member.
+// Replace removes a member and adds a learner, as two changes: etcd knows no joint ones. It does nothing
+// if both are done. It fails if only the first is: that removal may be an operator's. The caller has
+// checked that the cluster can do without the old member.
 func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member.Member) (err error) {
 	if _, bad := config.ParseURLList(learner.PeerURLs); bad != nil {
 		return errs.ErrMemberBadURLs
@@ -108,10 +109,13 @@ func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member
 		}
 		return nil
 	}
-	if !m.Members.IsRemoved(old) {
-		_, err = m.change(ctx, unchanged, raftpb.ConfChangeRemoveNode, old, nil)
+	if m.Members.IsRemoved(old) {
+		if _, added := m.Members.Get(learner.ID); !added {
+			return errors.New("the member was removed, and does not add itself again")
+		}
+		return nil
 	}
-	if _, added := m.Members.Get(learner.ID); err == nil && !added {
+	if _, err = m.change(ctx, unchanged, raftpb.ConfChangeRemoveNode, old, nil); err == nil {
 		learner.IsLearner = true
 		_, err = m.change(ctx, func() error { return nil }, raftpb.ConfChangeAddLearnerNode, learner.ID, &member.Change{Member: learner})
 	}

@@ -147,7 +147,7 @@ func (c *Checker) ask(ctx context.Context, rev int64) []peerHash {
 	others := c.others()
 	got := make(chan peerHash, len(others))
 	for _, m := range others {
-		go func() { got <- c.askMember(ctx, m, rev) }()
+		go func() { got <- c.askMember(ctx, m, rev, c.RequestTimeout) }()
 	}
 	all := make([]peerHash, 0, len(others))
 	for range others {
@@ -162,10 +162,10 @@ func (c *Checker) others() []member.Member {
 }
 
 // askMember tries the URLs of a member one after the other.
-func (c *Checker) askMember(ctx context.Context, m member.Member, rev int64) peerHash {
+func (c *Checker) askMember(ctx context.Context, m member.Member, rev int64, timeout time.Duration) peerHash {
 	p := peerHash{id: m.ID, urls: m.PeerURLs, err: errNoURL}
 	for _, url := range m.PeerURLs {
-		ctx, cancel := c.Life.WithTimeout(ctx, c.RequestTimeout)
+		ctx, cancel := c.Life.WithTimeout(ctx, timeout)
 		p.reply, p.err = c.Peers.HashKV(ctx, url, c.ClusterID, rev)
 		cancel()
 		if p.err == nil {

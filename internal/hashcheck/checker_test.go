@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -15,6 +17,7 @@ import (
 	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
 	"keelson/internal/member"
+	"keelson/internal/mvcc"
 	"keelson/internal/peerapi"
 )
 
@@ -50,5 +53,44 @@ func TestAsk(t *testing.T) {
 	}
 	if want := "[2 7 false true 3 7 true false 4 0 false false]"; fmt.Sprint(got) != want {
 		t.Errorf("%v, want %s", got, want)
+	}
+}
+
+// namedPeers answer as the first word of the URL says.
+type namedPeers struct{ urls }
+
+func (namedPeers) HashKV(ctx context.Context, url string, _ base.ClusterID, _ int64) (peerapi.HashKVReply, error) {
+	name := strings.Fields(url)[0]
+	select {
+	case <-time.After(map[string]time.Duration{"slow": time.Minute, "frozen": time.Hour}[name]):
+		return map[string]peerapi.HashKVReply{"differs": {Hash: 1}, "compacted": {CompactRevision: 1}}[name], nil
+	case <-ctx.Done():
+		return peerapi.HashKVReply{}, ctx.Err()
+	}
+}
+
+// TestConfirm: member 1 leads, and member 2 asks for a repair of 1 GiB.
+func TestConfirm(t *testing.T) {
+	for others, want := range map[string]string{
+		"equal": "true 0s", "differs": "false 0s", "compacted": "false 0s", "equal differs differs": "false 0s",
+		"slow": "true 1m0s", "frozen": "false 4m23s", "frozen equal slow": "true 1m0s",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			members := member.NewStore(1)
+			for i, name := range strings.Fields("equal equal " + others) {
+				m := member.Member{ID: base.MemberID(i + 1), PeerURLs: []string{fmt.Sprint(name, " ", i)}}
+				members.Apply(raftpb.ConfChangeAddNode, member.Change{Member: m})
+			}
+			c := New(Config{
+				ID: 1, Members: members, Peers: namedPeers{},
+				RequestTimeout: 7 * time.Second, Life: lifecycle.New(clock.Real{}), Logger: zap.NewNop(),
+			})
+			defer c.Life.Stop()
+			start := time.Now()
+			err := c.confirm(t.Context(), mvcc.KVHash{}, 2, 1<<30)
+			if got := fmt.Sprint(err == nil, time.Since(start)); got != want {
+				t.Errorf("%s: %s, want %s", others, got, want)
+			}
+		})
 	}
 }

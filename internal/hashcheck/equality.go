@@ -12,6 +12,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/lifecycle"
 	"keelson/internal/member"
+	"keelson/internal/mvcc"
 	"keelson/internal/peerapi"
 )
 
@@ -117,21 +118,38 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 
 // ConfirmData returns an error unless a majority of the voters, not counting one member, has the HashKV
 // of this one. It reads every record of every member: digests cover only the changes since they began.
-func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID) error {
+// bytes is the size of the store. The time limit of the others grows with it.
+func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes int64) error {
 	own, _, err := c.KV.HashKV(ctx, 0)
 	if err != nil {
 		return c.ReadError(err)
 	}
 	const applyTime = 200 * time.Millisecond // for followers to reach the revision
 	c.Life.Sleep(ctx, applyTime)
+	return c.confirm(ctx, own, without, bytes)
+}
+
+// slowestHash is the lowest speed of HashKV that ConfirmData waits for, in bytes per second.
+const slowestHash = 4 << 20
+
+// confirm returns as soon as a majority has the hash, so a frozen member does not delay it.
+func (c *Checker) confirm(ctx context.Context, own mvcc.KVHash, without base.MemberID, bytes int64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timeout := c.RequestTimeout + time.Duration(bytes/slowestHash)*time.Second
+	others := slices.DeleteFunc(c.others(), func(m member.Member) bool { return m.ID == without || m.IsLearner })
+	got := make(chan peerHash, len(others))
+	for _, m := range others {
+		go func() { got <- c.askMember(ctx, m, own.Revision, timeout) }()
+	}
 	equal := []base.MemberID{c.ID}
-	for _, p := range c.ask(ctx, own.Revision) {
-		if p.id != without && sameCompaction(own, p) && p.reply.Hash == own.Hash {
+	for left := len(others); !c.areQuorum(equal); left-- {
+		if left == 0 {
+			return errors.New("no majority confirms the data of the leader")
+		}
+		if p := <-got; sameCompaction(own, p) && p.reply.Hash == own.Hash {
 			equal = append(equal, p.id)
 		}
-	}
-	if !c.areQuorum(equal) {
-		return errors.New("no majority confirms the data of the leader")
 	}
 	return nil
 }

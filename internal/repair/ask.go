@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
 	"strconv"
 	"time"
 
@@ -19,6 +21,7 @@ import (
 
 // A request is a POST of its JSON to Path and a step. The status of the answer is
 //
+//	102  the leader still compares hashes; another status follows
 //	200  done; for stepCheck with the member as JSON, for stepState with headerSnapshot and the records
 //	421  not the leader; with all members as JSON
 //	409  refused; with the reason
@@ -43,7 +46,7 @@ const (
 	askPause      = 500 * time.Millisecond
 	// silence is how long the leader may send nothing.
 	silence = 30 * time.Second
-	// aliveInterval is the time between two calls of Config.Alive during a transfer.
+	// aliveInterval is the time between two calls of Config.Alive while the leader works.
 	aliveInterval = 10 * time.Second
 )
 
@@ -95,6 +98,12 @@ func (m *Manager) post(ctx context.Context, client http.RoundTripper, j *job, ur
 	}
 	ctx, progress, cancel := lifecycle.WithStallLimit(ctx, m.Clock, silence)
 	defer cancel()
+	alive := m.Alive
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(int, textproto.MIMEHeader) error {
+		progress()
+		alive()
+		return nil
+	}})
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(b))
 	if err != nil {
 		return err

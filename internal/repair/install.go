@@ -9,8 +9,10 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
@@ -118,14 +120,23 @@ func (m *Manager) switchTo(ck *snap.Checkpoint) error {
 	return err
 }
 
-// moveAway moves the matching names to another directory, and deletes what cannot be moved. from
-// itself stays: it may be a mount point.
+// isCrossDevice reports whether a rename failed because its target is on another file system.
+func isCrossDevice(err error) bool {
+	const notSameDevice = syscall.Errno(17) // ERROR_NOT_SAME_DEVICE
+	return errors.Is(err, syscall.EXDEV) || runtime.GOOS == "windows" && errors.Is(err, notSameDevice)
+}
+
+// moveAway moves the matching names to another directory. It deletes them if that is on another file
+// system or has no room. from itself stays: it may be a mount point.
 func (m *Manager) moveAway(from, to string, match func(name string) bool) error {
 	names, err := m.FS.List(from)
 	if err != nil {
 		return err
 	}
 	noDir := errors.Join(m.FS.MkdirAll(to), m.FS.SyncDir(path.Dir(to)), m.FS.SyncDir(m.Dirs.Data))
+	if noDir != nil && !errors.Is(noDir, vfs.ErrNoSpace) {
+		return noDir
+	}
 	for _, name := range names {
 		if !match(name) {
 			continue
@@ -135,7 +146,10 @@ func (m *Manager) moveAway(from, to string, match func(name string) bool) error 
 			if err = m.FS.Rename(old, kept); err == nil {
 				continue
 			}
-			m.Logger.Warn("a replaced file cannot be kept", zap.String("file", old), zap.Error(errors.Join(noDir, err)))
+			if err = errors.Join(noDir, err); !isCrossDevice(err) && !errors.Is(err, vfs.ErrNoSpace) {
+				return err
+			}
+			m.Logger.Warn("a replaced file cannot be kept", zap.String("file", old), zap.Error(err))
 		}
 		if err := m.FS.RemoveAll(old); err != nil {
 			return err
@@ -151,16 +165,21 @@ func (m *Manager) moveAway(from, to string, match func(name string) bool) error 
 
 // keep adds the data keys to the replaced files, or deletes these if there is no room.
 func (m *Manager) keep(kept string) error {
-	free, err := m.FS.FreeBytes(kept)
-	if err == nil && free < keptFreeBytes {
+	ring, err := vfs.ReadFile(m.FS, path.Join(m.Dirs.Member, keyring.FileName), maxJSONBytes)
+	switch free, unknown := m.FS.FreeBytes(m.Dirs.Data); {
+	case unknown == nil && free < keptFreeBytes:
 		err = vfs.ErrNoSpace
+	case errors.Is(err, fs.ErrNotExist): // not encrypted
+		err = nil
+	case err == nil:
+		err = errors.Join(m.FS.MkdirAll(kept), vfs.WriteFile(m.FS, path.Join(kept, keyring.FileName), ring), m.FS.SyncDir(kept))
 	}
-	if ring, none := vfs.ReadFile(m.FS, path.Join(m.Dirs.Member, keyring.FileName), maxJSONBytes); err == nil && none == nil {
-		err = errors.Join(vfs.WriteFile(m.FS, path.Join(kept, keyring.FileName), ring), m.FS.SyncDir(kept))
-	}
-	if err != nil {
+	if errors.Is(err, vfs.ErrNoSpace) {
 		m.Logger.Warn("the replaced files are not kept", zap.Error(err))
 		return m.dropKept()
+	}
+	if err != nil {
+		return err
 	}
 	m.Logger.Warn("the replaced files are kept; remove them when you do not need them", zap.String("directory", kept))
 	return nil

@@ -36,7 +36,8 @@ func (r *request) idAfter() base.MemberID {
 	return member.NewID(nil, "replaces "+r.Member.ID.String(), nil)
 }
 
-// job is a repair that the leader has agreed to: the content of member/repair.
+// job is a repair that the leader has agreed to: the content of member/repair. Package recovery
+// reads its kind and Received.
 type job struct {
 	request
 	Damage scrub.Damage `json:"damage"`

@@ -18,6 +18,7 @@ import (
 	"keelson/internal/alarm"
 	"keelson/internal/base"
 	"keelson/internal/caller"
+	"keelson/internal/clock"
 	"keelson/internal/errs"
 	"keelson/internal/member"
 	"keelson/internal/scrub"
@@ -78,7 +79,7 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 		if err := v.checkFirst(req); err != nil {
 			return err
 		}
-		if err := l.Server.HashCheck.ConfirmData(limited, req.Member.ID); err != nil {
+		if err := l.confirm(ctx, w, req); err != nil {
 			return err
 		}
 		w.Header().Set(headerBytes, fmt.Sprint(l.Server.Log().Stats().LiveBytes))
@@ -90,12 +91,37 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 		if err := v.checkState(req); err != nil {
 			return err
 		}
-		if err := l.Server.HashCheck.ConfirmData(limited, req.Member.ID); err != nil { // the leader may be another one now
+		if err := l.confirm(ctx, w, req); err != nil { // the leader may be another one now
 			return err
 		}
 		return l.send(ctx, w, req.idAfter())
 	}
 	return fmt.Errorf("unknown step %q", step)
+}
+
+// confirm returns an error unless a quorum without the member has the data of this one. It may take
+// minutes.
+func (l *Leader) confirm(ctx context.Context, w http.ResponseWriter, req *request) error {
+	s := l.Server
+	return whileProcessing(w, s.Cluster.Clock, func() error {
+		return s.HashCheck.ConfirmData(ctx, req.Member.ID, s.Log().Stats().LiveBytes)
+	})
+}
+
+// whileProcessing calls f, and sends the status 102 at every aliveInterval until it returns.
+func whileProcessing(w http.ResponseWriter, c clock.Clock, f func() error) error {
+	t := c.NewTicker(aliveInterval)
+	defer t.Stop()
+	done := make(chan error, 1)
+	go func() { done <- f() }()
+	for {
+		select {
+		case <-t.C():
+			w.WriteHeader(http.StatusProcessing)
+		case err := <-done:
+			return err
+		}
+	}
 }
 
 // look returns the cluster as of a linearizable read.
@@ -124,7 +150,7 @@ func (l *Leader) look(ctx context.Context) (*view, error) {
 	return v, nil
 }
 
-// replace does what is left of step 4.
+// replace does step 4, unless it is done.
 func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 	c := l.Server.Cluster
 	if req.Kind != scrub.Identity {
@@ -142,6 +168,9 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 			}
 		}()
 	}
+	// The second change must follow the first also if the member is gone: no later request makes it.
+	ctx, cancel := c.Life.WithTimeout(context.WithoutCancel(ctx), silence)
+	defer cancel()
 	return c.Replace(ctx, req.Member.ID, member.Member{ID: req.idAfter(), Name: req.Member.Name, PeerURLs: req.Member.PeerURLs})
 }
 

@@ -6,6 +6,7 @@ import (
 	"path"
 	"strings"
 	"sync"
+	"syscall"
 
 	"keelson/internal/vfs"
 )
@@ -16,7 +17,7 @@ var ErrPowerLost = errors.New("simulated power loss")
 // Errors for renaming and removing a mounted directory.
 var (
 	errBusy        = errors.New("device or resource busy")
-	errCrossDevice = errors.New("invalid cross-device link")
+	errCrossDevice = syscall.EXDEV
 )
 
 var errOutOfFile = errors.New("no such byte")
