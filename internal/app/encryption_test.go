@@ -452,14 +452,16 @@ func TestConversionOfAFullDisk(t *testing.T) {
 			var err error
 			for i := 0; err == nil; i++ {
 				_, err = request{wire.KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "%s%04d", source, i), Value: bytes.Repeat([]byte(marker), 60)}}.send(t.Context(), t, m)
+				synctest.Wait() // with segments this small, the puts would outrun the creation of spares
 			}
 			if !errors.Is(err, errs.ErrNoSpace) {
 				t.Fatal(err)
 			}
 			want := everything(t, m.Server.Machine())
+			used := disk.UsedBytes() // the power cut may drop spares, but the disk does not shrink
 			disk = disk.Crash(fakedisk.CrashRandom, 1)
-			_ = m.Stop()                             // its disk has no power
-			disk.SetQuota(disk.UsedBytes() + 16<<10) // no room for a segment
+			_ = m.Stop()                                        // its disk has no power
+			disk.SetQuota(max(used, disk.UsedBytes()) + 16<<10) // no room for a segment
 			core, lines := observer.New(zap.InfoLevel)
 			m, err = openLogged(disk, sizes, zap.New(core), withKey(source))
 			must(t, err)

@@ -91,7 +91,6 @@ func watch(ctx context.Context, conn *grpc.ClientConn, s *witness.WatchSession, 
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	defer cancel()
-	asking.Go(func() { askProgress(ctx, stream) })
 	for {
 		r, err := stream.Recv()
 		if err != nil {
@@ -101,6 +100,8 @@ func watch(ctx context.Context, conn *grpc.ClientConn, s *witness.WatchSession, 
 		case r.Canceled:
 			return fmt.Errorf("canceled: %s (compact revision %d)", r.CancelReason, r.CompactRevision)
 		case r.Created:
+			// Not earlier: etcd holds events back until it has sent this answer, but not progress.
+			asking.Go(func() { askProgress(ctx, stream) })
 			continue
 		}
 		a := answerOf(r, now())
