@@ -116,7 +116,7 @@ console-test: etcdref ## every page of the web console in Chromium; pictures of 
 bench-console: ## the key browser and du with ten million keys, and puts beside them
 	cd test/console && $(GO) test -run '^$$' -bench LargeStore -benchtime 1x -timeout 30m
 
-screenshots: ## the two pictures of the console in the README; 6 minutes, needs Chromium and KEELSON_TESTDATA
+screenshots: ## the two pictures of the console in the README; 4 minutes, needs Chromium and KEELSON_TESTDATA
 	cd test/console && KEELSON_REQUIRE_CHROMIUM=1 KEELSON_REQUIRE_TESTDATA=1 $(GO) test -run '^$$' -bench ReadmePictures -benchtime 1x
 
 vendor-console: ## the JavaScript libraries of the console, which are committed; needs npm

@@ -12,6 +12,8 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
+
+	keelsonv1 "keelson/api/keelson/v1"
 )
 
 var millions = flag.Int("millions", 10, "keys of BenchmarkLargeStore")
@@ -55,12 +57,16 @@ func BenchmarkLargeStore(b *testing.B) {
 		work()
 		return time.Since(start).Seconds() * 1000
 	}
-	du := func(int) { m.ctl("du tenant-00 --fresh") } // a million keys
-	consoles := func(i int) {                         // five tabs on the page Cluster; one of them opens Keys every two seconds
+	du := func(int) { // a million keys
+		if _, err := keelsonv1.NewOperationsClient(m.ActiveConnection()).Usage(b.Context(), &keelsonv1.UsageRequest{Prefix: []byte("tenant-00"), Fresh: true}); err != nil {
+			b.Error(err)
+		}
+	}
+	consoles := func(i int) { // five tabs on the page Cluster; one of them opens Keys every two seconds
 		v.post("overview", `{}`)
 		v.post([]string{"tree", "series", "count", "series", "checks"}[i%5], `{}`)
 	}
-	for range 7 {
+	for range 5 {
 		took["ms/first-page"] = append(took["ms/first-page"], timed(func() { v.expect("tree", `{}`, 200) }))
 		took["ms/du"] = append(took["ms/du"], timed(func() { du(0) }))
 		for name, work := range map[string]func(int){"quiet": func(int) {}, "consoles": consoles, "du": du} {
@@ -81,7 +87,7 @@ func BenchmarkLargeStore(b *testing.B) {
 }
 
 // BenchmarkReadmePictures is `make screenshots`. Three members with the data of a real control plane
-// serve requests for five minutes, so that the plots have something to show.
+// serve requests for three minutes, so that the plots have something to show.
 func BenchmarkReadmePictures(b *testing.B) {
 	ms, ctx := startCluster(b, plan{members: 3, kubernetes: true, settings: settings{"unsafe-no-fsync": false}}), b.Context()
 	leases := must(ms[0].Get(ctx, "/registry/leases/", clientv3.WithPrefix()))(b).Kvs
@@ -103,11 +109,11 @@ func BenchmarkReadmePictures(b *testing.B) {
 			_, _ = m.KeepAliveOnce(ctx, session)
 		}
 	})()
-	for minute := range 5 {
-		fmt.Println(5-minute, "minutes of load to go")
+	for minute := range 3 {
+		fmt.Println(3-minute, "minutes of load to go")
 		<-time.After(time.Minute)
 		for _, m := range ms {
-			if s := must(m.Status(ctx, m.url))(b); minute == 2 && s.Leader != s.Header.MemberId {
+			if s := must(m.Status(ctx, m.url))(b); minute == 1 && s.Leader != s.Header.MemberId {
 				m.ctl(fmt.Sprintf("move-leader %x --endpoints %s,%s,%s", s.Header.MemberId, ms[0].url, ms[1].url, ms[2].url))
 				break
 			}

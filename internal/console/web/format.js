@@ -5,7 +5,7 @@ export const NONE = '–'
 export const number = (n = 0) => n === null ? NONE : Math.round(n).toLocaleString('en-US')
 export const orNone = (n, format = number) => n ? format(n) : NONE
 export const plural = (n = 0, one, many = one + 's') => `${number(n)} ${n === 1 ? one : many}`
-export const percent = (part = 0, all) => `${all ? Math.round(100 * part / all) : 0} %`
+export const percent = (part = 0, all) => `${all ? Math.floor(100 * part / all) : 0} %`
 export const rate = (n = 0) => n > 0 && n < 9.95 ? String(+Math.max(n, 0.1).toFixed(1)) : number(n)
 
 export function bytes(n = 0) {
