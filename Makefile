@@ -38,7 +38,7 @@ build: ## the three binaries into bin/
 	@mkdir -p bin
 	$(BUILD) -o bin/ ./cmd/...
 
-test: build ## all tests: unit, architecture, the real binaries with real clients, clusters under trouble, a slice of the comparison with etcd; about 10 minutes the first time, and downloads what they need
+test: build ## all tests: unit, architecture, the real binaries with real clients, clusters under trouble, a slice of the comparison with etcd; about 15 minutes the first time, and downloads what they need
 	$(MAKE) -j2 $(TESTS)
 
 # Of one test binary. It only ends a hang: a busy machine needs ten times as long as an idle one.

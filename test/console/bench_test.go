@@ -35,7 +35,7 @@ func every(t testing.TB, interval time.Duration, work func(i int)) (stop func())
 }
 
 // BenchmarkLargeStore measures the first page of the key browser, and 500 puts a second beside five open
-// consoles and beside du, in turns with a quiet member.
+// consoles, that page and du, in turns with a quiet member.
 func BenchmarkLargeStore(b *testing.B) {
 	m := startCluster(b, plan{settings: settings{"max-txn-ops": 1000, "unsafe-no-fsync": false}})[0]
 	var fill errgroup.Group
@@ -62,14 +62,15 @@ func BenchmarkLargeStore(b *testing.B) {
 			b.Error(err)
 		}
 	}
-	consoles := func(i int) { // five tabs on the page Cluster; one of them opens Keys every two seconds
+	consoles := func(i int) { // five tabs on the page Cluster
 		v.post("overview", `{}`)
-		v.post([]string{"tree", "series", "count", "series", "checks"}[i%5], `{}`)
+		v.post([]string{"series", "count", "series", "checks"}[i%4], `{}`)
 	}
+	firstPage := func(int) { v.expect("tree", `{}`, 200) }
 	for range 5 {
-		took["ms/first-page"] = append(took["ms/first-page"], timed(func() { v.expect("tree", `{}`, 200) }))
+		took["ms/first-page"] = append(took["ms/first-page"], timed(func() { firstPage(0) }))
 		took["ms/du"] = append(took["ms/du"], timed(func() { du(0) }))
-		for name, work := range map[string]func(int){"quiet": func(int) {}, "consoles": consoles, "du": du} {
+		for name, work := range map[string]func(int){"quiet": func(int) {}, "consoles": consoles, "first-page": firstPage, "du": du} {
 			stop, tick, puts := every(b, 400*time.Millisecond, work), time.Tick(2*time.Millisecond), make([]float64, 1000)
 			for i := range puts {
 				<-tick
