@@ -203,7 +203,9 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *snap.Checkpoint) 
 	own := r.id()
 	r.CommittedRevision, r.Removed = s.machine.KV.Revision(), members.IsRemoved(own)
 	r.Voters = []Voters{{r.Index, votersOf(members)}}
-	bootstrap := ck == nil // a log begins with one entry for each first member: together they are one configuration
+	// A log begins with one entry of term 1 for each first member: together they are one configuration.
+	// A checkpoint may be older than some of them.
+	bootstrap := from.Term <= 1
 	for i, e := range entries {
 		bootstrap = bootstrap && e.GetType() == raftpb.EntryConfChange
 		res, err := s.machine.Apply(e, func(uint64) bool { return false })

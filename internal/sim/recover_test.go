@@ -86,14 +86,14 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	}
 
 	disk := fakedisk.NewMem()
-	var names []string
+	var names, reports []string
 	for _, b := range order[:survivors] {
 		rc, out, stderr := b.etcdutl(b.disk, "recover", "report", dataDir)
 		if rc != 0 {
 			t.Fatal(rc, stderr)
 		}
 		must(t, vfs.WriteFile(disk, b.name, []byte(out)))
-		names = append(names, b.name)
+		names, reports = append(names, b.name), append(reports, out)
 	}
 	first := order[0]
 	rc, out, stderr := first.etcdutl(disk, append([]string{"recover", "plan", "-o", "plan", "-w", "json"}, names...)...)
@@ -108,7 +108,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 		t.Fatal(rc, err, stderr)
 	}
 	if want := survivors >= members-member.Quorum(members)+1; p.NothingLost != want {
-		t.Errorf("nothing lost: %v", p.NothingLost)
+		t.Errorf("nothing lost: %v; the reports:\n%s", p.NothingLost, reports)
 	}
 	b := s.c.boxes[int(p.Survivor.Name[1]-'0')]
 	s.takePlan(disk, b)

@@ -31,7 +31,8 @@ var harms = []struct {
 			b[0] ^= 1 // they may have been equal
 		})
 	}},
-	{"a cut", func(f vfs.File, size int64) error { return f.Truncate(size / 2) }},
+	// An odd length is inside a record of the raft log. The length of a file that the log has released is not known.
+	{"a cut", func(f vfs.File, size int64) error { return f.Truncate(size/2 | 1) }},
 }
 
 func rewrite(f vfs.File, off, n int64, change func([]byte)) error {
