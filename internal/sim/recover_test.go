@@ -20,6 +20,8 @@ import (
 	"keelson/internal/datadir"
 	"keelson/internal/member"
 	"keelson/internal/recovery"
+	"keelson/internal/revlog"
+	"keelson/internal/snap"
 	"keelson/internal/testing/fakedisk"
 	"keelson/internal/utl"
 	"keelson/internal/vfs"
@@ -321,6 +323,16 @@ func TestRecoverDamage(t *testing.T) {
 			return r, stderr
 		}
 		want, _ := read(b.disk)
+		// Random bits seldom hit what only the newest checkpoint has. So one case of each segment is its last byte there.
+		s.disk = b.disk
+		ck, err := snap.Read(b.disk, s.newest(snapDir, ".ckpt"))
+		must(t, err)
+		manifest, err := revlog.ParseManifest(ck.Log)
+		must(t, err)
+		ends := map[string]int64{}
+		for _, segment := range manifest.Segments {
+			ends[fmt.Sprintf("%016x.seg", segment.ID)] = segment.Bytes
+		}
 		seen := map[string]int{}
 		for _, dir := range []string{"snap", "revlog", "wal"} {
 			names, err := b.disk.List(memberDir + "/" + dir)
@@ -334,7 +346,11 @@ func TestRecoverDamage(t *testing.T) {
 					if info.Size == 0 {
 						continue
 					}
-					must(t, s.disk.Corrupt(file, s.c.rng.Int64N(min(4000, info.Size)), 1<<s.c.rng.IntN(8)))
+					at := s.c.rng.Int64N(min(4000, info.Size))
+					if i == 1 && ends[name] > 0 {
+						at = ends[name] - 1
+					}
+					must(t, s.disk.Corrupt(file, at, 1<<s.c.rng.IntN(8)))
 					if newest := s.newest(snapDir, ".ckpt"); i%3 == 0 {
 						s.remove(newest)
 					}
