@@ -55,6 +55,9 @@ const (
 
 // damage is a row of the table.
 type damage struct {
+	// checkpoints are taken before the end, so that so many have a copy of the newest data key.
+	checkpoints int
+
 	name           string
 	ownDisk        bool     // the raft log is at --wal-dir
 	keyring        bool     // it is one of the keyring, so the members encrypt
@@ -92,7 +95,7 @@ var damages = []damage{
 	{name: "all but the raft log older", ownDisk: true, alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
 	{name: "everything older", alone: earlier, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
 	{name: "keyring missing", keyring: true, do: func(s *scene) { s.remove(keyringFile) }},
-	{name: "keyring missing, newest checkpoint damaged", keyring: true, do: func(s *scene) {
+	{name: "keyring missing, newest checkpoint damaged", keyring: true, checkpoints: 2, do: func(s *scene) {
 		s.remove(keyringFile)
 		must(s.t, s.disk.Corrupt(s.newest(snapDir, ".ckpt"), 20, 1))
 	}},
@@ -163,6 +166,12 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 		}
 	}
 	s.write(35)
+	for range d.checkpoints {
+		s.write(1)
+		l := s.b.life.Load()
+		s.c.must("the write", func() bool { return l.writes() >= int64(s.acked) })
+		must(t, l.Server.TakeCheckpoint(context.Background(), 2))
+	}
 	if d.copied != nil {
 		s.copied, s.had = fakedisk.NewMem(), s.acked
 	}
