@@ -167,7 +167,9 @@ func (b *box) watch(l *life) {
 		}
 		b.c.mu.Lock()
 		expected := b.broken || b.disk != l.disk || b.damaged
-		b.failure = err
+		if b.disk == l.disk { // otherwise the error is that of a power cut
+			b.failure = err
+		}
 		b.c.mu.Unlock()
 		if !expected {
 			b.c.problem("%s stopped by itself: %v", b.name, err)
