@@ -40,7 +40,7 @@ func (l *DeferredRange) IsSingle() bool { return l.single }
 // finds its records again when they are read.
 func (v *View) ListDeferred(ctx context.Context, l *DeferredRange, keep bool) (*Listing, error) {
 	r := l.from
-	r.log, r.sorts = v.log, v.sorts
+	r.log, r.walks = v.log, v.walks
 	if !l.single {
 		list, err := r.List(ctx, l.o)
 		if err == nil && !keep && list.Len() > 0 {

@@ -127,19 +127,19 @@ func TestListIsReadLate(t *testing.T) {
 	}
 }
 
-// TestSortsAtOnce: large sorted lists wait for each other, small ones do not.
+// TestSortsAtOnce: large sorted or filtered lists wait for each other, small ones do not.
 func TestSortsAtOnce(t *testing.T) {
 	m := newMemberOpts(t, revlog.Options{FS: fakedisk.NewMem()})
 	tx := m.Begin()
-	for i := range fewSorted + 1 {
+	for i := range shortWalk + 1 {
 		must(t, tx.Put(binary.BigEndian.AppendUint32(nil, uint32(i)), nil, 0))
 	}
 	tx.End()
 	m.Publish()
 	v := m.View()
 	defer v.Release()
-	for range cap(m.sorts) {
-		m.sorts <- struct{}{}
+	for range cap(m.walks) {
+		m.walks <- struct{}{}
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -147,11 +147,14 @@ func TestSortsAtOnce(t *testing.T) {
 	if _, err := v.List(ctx, o); !errors.Is(err, context.Canceled) {
 		t.Errorf("a long list: %v", err)
 	}
+	if _, err := v.List(ctx, RangeOptions{KeyRange: everything, MinMod: 1, Limit: 2}); !errors.Is(err, context.Canceled) {
+		t.Errorf("a filtered list: %v", err)
+	}
 	o.Key = binary.BigEndian.AppendUint32(nil, 1)
 	if _, err := v.List(t.Context(), o); err != nil {
 		t.Errorf("a short list: %v", err)
 	}
-	<-m.sorts
+	<-m.walks
 	o.KeyRange = everything
 	for range 3 {
 		if _, err := v.List(t.Context(), o); err != nil {

@@ -25,7 +25,7 @@ func Open(cfg Config, p Position) (*Store, error) {
 		return nil, err
 	}
 	s := &Store{cfg: cfg, log: cfg.Log, compactRev: p.CompactRev, finished: p.CompactRev, indexLag: -1,
-		sorts: make(chan struct{}, runtime.GOMAXPROCS(0))}
+		walks: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	last, err := s.openIndex(p)
 	if err != nil {
 		return nil, err

@@ -117,10 +117,11 @@ func (c *collector) run(rev int64) (err error) {
 	if rev == c.r.rev && c.runFirst(lo, hi) {
 		return c.err
 	}
-	if c.plan.sort && c.plan.fetchLimit == 0 && c.r.sorts != nil && root.Count(lo, hi) > fewSorted {
+	visitsAll := c.plan.sort && c.plan.fetchLimit == 0 || c.o.filtersMod() || c.o.filtersCreate()
+	if visitsAll && c.r.walks != nil && root.Count(lo, hi) > shortWalk {
 		select {
-		case c.r.sorts <- struct{}{}:
-			defer func() { <-c.r.sorts }()
+		case c.r.walks <- struct{}{}:
+			defer func() { <-c.r.walks }()
 		case <-c.ctx.Done():
 			return context.Cause(c.ctx)
 		}
@@ -139,8 +140,8 @@ func (c *collector) run(rev int64) (err error) {
 	return c.err
 }
 
-// fewSorted keys or less are sorted without waiting for reader.sorts.
-const fewSorted = 10_000
+// shortWalk keys or less are sorted or filtered without waiting for reader.walks.
+const shortWalk = 10_000
 
 // runOne is run for one live key at the current revision, whose entry is e.
 func (c *collector) runOne(e Entry) (err error) {

@@ -17,10 +17,10 @@ type reader struct {
 	rev        int64        // the current revision of this state
 	compactRev int64        // reads below it are refused; or NeverCompacted
 	pending    []base.Event // changes after log, in revision order; only in a transaction
-	// sorts is a semaphore with a slot for each processor. A large sorted range takes one,
-	// because it needs 100 bytes per key until the limit is applied. nil in a transaction,
-	// which never waits.
-	sorts chan struct{}
+	// walks is a semaphore with a slot for each processor. A large sorted or filtered range takes
+	// one, because it may visit all of its keys in one piece. Sorting also needs 100 bytes per key.
+	// nil in a transaction, which never waits.
+	walks chan struct{}
 }
 
 // Revision returns the current revision of this state.

@@ -59,7 +59,7 @@ type Store struct {
 	// Set once.
 	dead     func(base.Revision) // called for each version that the index drops; see compact.go
 	indexLag int64               // see IndexLag; negative: no index file
-	sorts    chan struct{}       // see reader.sorts
+	walks    chan struct{}       // see reader.walks
 
 	// Any goroutine. view has one reference for the store; nil after Close.
 	view   atomic.Pointer[View]
@@ -143,7 +143,7 @@ func (s *Store) installView() {
 		root:       s.tree.Freeze(),
 		rev:        s.rev,
 		compactRev: s.compactRev,
-		sorts:      s.sorts,
+		walks:      s.walks,
 	}}
 	v.refs.Store(1)
 	s.dirty = false
