@@ -173,6 +173,10 @@ func CheckWork(ctx context.Context, v *mvcc.View, r *wire.TxnRequest, bytes int6
 	return w.txn(r)
 }
 
+// storeWeight is how many times a value counts that is stored again (ignore_value). Writing it takes
+// about so many times as long as comparing it.
+const storeWeight = 16
+
 // work is what a transaction may still do.
 type work struct {
 	ctx           context.Context
@@ -189,7 +193,7 @@ func (w *work) txn(r *wire.TxnRequest) error {
 			}
 		}
 		if c.Target == wire.CompareValue {
-			if err := w.read(c.Range()); err != nil {
+			if err := w.read(c.Range(), 1); err != nil {
 				return err
 			}
 		}
@@ -199,7 +203,7 @@ func (w *work) txn(r *wire.TxnRequest) error {
 			var err error
 			switch op := &ops[i]; {
 			case op.Put != nil && op.Put.IgnoreValue:
-				err = w.read(base.KeyRange{Key: op.Put.Key})
+				err = w.read(base.KeyRange{Key: op.Put.Key}, storeWeight)
 			case op.Txn != nil:
 				err = w.txn(op.Txn)
 			}
@@ -219,12 +223,12 @@ func (w *work) visit(kr base.KeyRange) error {
 	return err
 }
 
-func (w *work) read(kr base.KeyRange) error {
+func (w *work) read(kr base.KeyRange, weight int64) error {
 	l, err := w.view.List(w.ctx, mvcc.RangeOptions{KeyRange: kr})
 	if err != nil {
 		return err
 	}
-	if w.bytes -= int64(l.Bytes()); w.bytes < 0 {
+	if w.bytes -= weight * int64(l.Bytes()); w.bytes < 0 {
 		return errs.ErrRequestTooLarge
 	}
 	return nil

@@ -69,8 +69,8 @@ func TestCheckWork(t *testing.T) {
 		{"values of everything, often", `compare:{key:"k" range_end:"l" target:VALUE result:NOT_EQUAL value:"7"}`, 6, false, errs.ErrRequestTooLarge},
 		{"a number that no key has", `compare:{key:"k" range_end:"l" target:MOD result:NOT_EQUAL mod_revision:7}`, 128, false, nil},
 		{"the same, often", `compare:{key:"k" range_end:"l" target:MOD result:NOT_EQUAL mod_revision:7}`, 1000, false, errs.ErrTooManyOps},
-		{"values written again", `success:{request_put:{key:"k001" ignore_value:true}}`, 128, false, nil},
-		{"too many of them", `failure:{request_put:{key:"k001" ignore_value:true}}`, 500, false, errs.ErrRequestTooLarge},
+		{"values written again", `success:{request_put:{key:"k001" ignore_value:true}}`, 24, false, nil},
+		{"too many of them", `failure:{request_put:{key:"k001" ignore_value:true}}`, 26, false, errs.ErrRequestTooLarge},
 	} {
 		r := decodedTxn(t, strings.Repeat(row.text+"\n", row.times))
 		if got := IsLight(r); got != row.light {

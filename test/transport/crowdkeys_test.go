@@ -144,6 +144,18 @@ func rangeLoads() []load {
 	rewrite := func(prev bool) *pb.PutRequest {
 		return &pb.PutRequest{Key: []byte("r/00000000"), IgnoreValue: true, PrevKv: prev}
 	}
+	storeAgain := func(values int) func(*crowd) {
+		return func(c *crowd) {
+			var t pb.TxnRequest
+			for i := range values {
+				t.Success = append(t.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
+					RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "r/%08d", i), IgnoreValue: true}}})
+			}
+			for range 10 {
+				c.call(c.conn, kvTxn, &t)
+			}
+		}
+	}
 	atOnce := func(method string, request message) func(*crowd) {
 		return func(c *crowd) {
 			body := marshal(request)
@@ -176,16 +188,8 @@ func rangeLoads() []load {
 		{name: "5,000 puts at once store 100 KB again", memory: 512, fill: hundredKB, run: func(c *crowd) {
 			parallel(5000, func(int) { c.call(c.conn, kvPut, rewrite(false)) })
 		}},
-		{name: "txn: 120 values of 1 MB stored again", memory: 1024, fill: filled("r/", 120, 1<<20), run: func(c *crowd) {
-			var t pb.TxnRequest
-			for i := range 120 {
-				t.Success = append(t.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{
-					RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "r/%08d", i), IgnoreValue: true}}})
-			}
-			for range 10 {
-				c.call(c.conn, kvTxn, &t)
-			}
-		}},
+		{name: "txn: 120 values of 1 MB stored again", memory: 1024, fill: filled("r/", 120, 1<<20), run: storeAgain(120)},
+		{name: "txn: 23 values of 1 MB stored again", memory: 1024, fill: filled("r/", 23, 1<<20), run: storeAgain(23)}, // the most that is accepted
 		{name: "a value grows to 1 MB, 1,000 clients store it again", memory: 512, fill: hundredKB, run: func(c *crowd) {
 			until, grown, other := time.Now().Add(loadTime), text(1<<20), c.dial()
 			parallel(1000, func(client int) {
