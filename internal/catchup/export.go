@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"hash"
 	"io"
+	"sync"
 
 	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -31,8 +32,18 @@ const (
 // Export sends the state to a client as an etcd database file, followed by its SHA-256.
 // Writes go on meanwhile. The files of the state stay on disk until Export returns. Its errors
 // are those of send, of ctx, and *revlog.CorruptError for damaged storage.
+//
+// The layout of the file needs all records before the client has taken a byte. So one is computed at
+// a time, and other calls wait for that. None waits for the client of another.
 func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) error) error {
 	start := m.Clock.Now()
+	select {
+	case m.layouts <- struct{}{}:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	planned := sync.OnceFunc(func() { <-m.layouts })
+	defer planned()
 	st, release, err := m.Member.Capture(ctx)
 	if err != nil {
 		return err
@@ -42,6 +53,7 @@ func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) er
 	fields := []zap.Field{zap.String("storage-version", version)}
 	out := &chunks{send: send, version: version, digest: sha256.New(), buf: make([]byte, 0, exportChunk)}
 	o := transfer.DBOptions{StorageVersion: version, Planned: func(bytes int64) {
+		planned()
 		out.left = bytes
 		fields = append(fields, zap.Int64("total-bytes", bytes), zap.String("size", humanize.Bytes(uint64(bytes))))
 		m.Logger.Info("sending database snapshot to client", fields...)

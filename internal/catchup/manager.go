@@ -79,6 +79,7 @@ type Manager struct {
 	recipients recipients
 	sends      chan struct{} // has a token for each state being sent to a member
 	receives   chan struct{} // has a token while a state is being received
+	layouts    chan struct{} // has a token while the layout of a snapshot for a client is computed
 	pending    pending
 }
 
@@ -90,7 +91,7 @@ func New(cfg Config) *Manager {
 	}
 	return &Manager{
 		Config: cfg, recipients: newRecipients(),
-		sends: make(chan struct{}, sendsAtOnce), receives: make(chan struct{}, 1),
+		sends: make(chan struct{}, sendsAtOnce), receives: make(chan struct{}, 1), layouts: make(chan struct{}, 1),
 	}
 }
 
