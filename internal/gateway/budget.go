@@ -9,8 +9,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/clock"
 )
@@ -20,7 +21,7 @@ import (
 //	requests  from their first byte to the end of the call; beyond the limit a request is
 //	          refused when more of it arrives
 //	answers   until the client has read them; beyond the limit a large one is refused
-//	          before it is encoded
+//	          before it is decoded
 //
 // A part of the total is reserved for small ones, so that a few large ones do not block all others.
 // A client that stalls for stallTime in the middle is disconnected.
@@ -118,23 +119,42 @@ func (b *body) mayHoldLocked() bool {
 	return mine <= b.budget.client && all <= b.budget.total
 }
 
-// answers counts an answer that has to be sent.
-func (b *body) answers(m any) error {
-	msg, ok := m.(proto.Message)
-	if !ok {
-		return nil
-	}
-	n := int64(proto.Size(msg))
+// answers counts an answer of n bytes that has to be sent. A client may hold half of the total. The
+// only answer may have any size.
+func (b *body) answers(n int64) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if before := b.budget.answers.Load(); n > b.budget.little && before > 0 && before+n > b.budget.total {
+	if b.over {
+		return nil
+	}
+	b.answer += n
+	mine, all := b.from.answerBytes.Add(n), b.budget.answers.Add(n)
+	if n > b.budget.little/ownShare && mine > max(n, b.budget.total/2) || n > b.budget.little && all > max(n, b.budget.total) {
+		b.releaseAnswerLocked(n)
 		return errTooManyAnswers
 	}
-	if !b.over {
-		b.answer += n
-		b.budget.answers.Add(n)
-	}
 	return nil
+}
+
+func (b *body) releaseAnswerLocked(n int64) {
+	b.answer -= n
+	b.from.answerBytes.Add(-n)
+	b.budget.answers.Add(-n)
+}
+
+// answerCodec counts an answer before it is decoded, so that a refused one is never copied.
+type answerCodec struct {
+	encoding.CodecV2
+	body    *body
+	refusal error // gRPC would turn it into Internal
+}
+
+// Unmarshal implements encoding.CodecV2.
+func (c *answerCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	if c.refusal = c.body.answers(int64(data.Len())); c.refusal != nil {
+		return nil
+	}
+	return c.CodecV2.Unmarshal(data, v)
 }
 
 // end releases the request's part.
@@ -142,7 +162,7 @@ func (b *body) end() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.takeLocked(-b.object)
-	b.budget.answers.Add(-b.answer)
+	b.releaseAnswerLocked(b.answer)
 	b.over = true
 }
 

@@ -12,8 +12,6 @@ import (
 	"testing"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -81,23 +79,26 @@ func TestBody(t *testing.T) {
 	if _, err := one.read(p); !errors.Is(err, errTooManyRequests) {
 		t.Errorf("more than %d bytes of one client: %v", b.client, err)
 	}
-	large := &pb.RangeResponse{Kvs: nil, Header: &pb.ResponseHeader{}, More: true}
-	for range 1000 {
-		large.Kvs = append(large.Kvs, nil)
+	other := &body{budget: b, from: new(connection)}
+	for _, row := range []struct {
+		name  string
+		of    *body
+		bytes int64
+		want  error
+	}{
+		{"the only answer", one, 2 * b.total, nil},
+		{"a large one of another client", other, b.little + 1, errTooManyAnswers},
+		{"a small one of that client", other, b.little, nil},
+		{"a small one of the first", one, b.little, errTooManyAnswers},
+		{"a tiny one of the first", one, b.little / ownShare, nil},
+	} {
+		if err := row.of.answers(row.bytes); !errors.Is(err, row.want) {
+			t.Errorf("%s: %v", row.name, err)
+		}
 	}
-	if err := one.answers(large); err != nil {
-		t.Errorf("the only answer: %v", err)
-	}
-	b.answers.Add(b.total)
-	if err := one.answers(large); !errors.Is(err, errTooManyAnswers) {
-		t.Errorf("one answer too many: %v", err)
-	}
-	if err := one.answers(&pb.PutResponse{}); err != nil {
-		t.Errorf("a small answer: %v", err)
-	}
-	b.answers.Add(-b.total)
+	other.end()
 	one.end()
-	if b.requests.Load() != 0 || b.answers.Load() != 0 || one.from.requestBytes.Load() != 0 {
+	if b.requests.Load() != 0 || b.answers.Load() != 0 || one.from.requestBytes.Load() != 0 || one.from.answerBytes.Load() != 0 {
 		t.Errorf("%d and %d bytes are held after the end", b.requests.Load(), b.answers.Load())
 	}
 }
@@ -110,5 +111,14 @@ func TestReserveUsedUp(t *testing.T) {
 		if answer, body := post(t, url+"/v3/kv/range", `{"key":"`+key+`"}`); answer.StatusCode != want {
 			t.Errorf("a key of %d bytes: %s %s", len(key), answer.Status, body)
 		}
+	}
+}
+
+func TestAnswerRefused(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	g.budget.little = 0
+	g.budget.answers.Add(g.budget.total)
+	if answer, body := post(t, url+"/v3/kv/range", `{"key":"YWI="}`); answer.StatusCode != http.StatusTooManyRequests {
+		t.Errorf("%s %s", answer.Status, body)
 	}
 }

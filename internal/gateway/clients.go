@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/peer"
 )
 
@@ -35,8 +37,8 @@ type connection struct {
 	// spoiled is set if calls were cancelled or may still run. Then it is not reused for another
 	// client.
 	spoiled atomic.Bool
-	// requestBytes is the memory of the client's requests, see budget.
-	requestBytes atomic.Int64
+	// The memory of the client's requests and answers, see budget.
+	requestBytes, answerBytes atomic.Int64
 
 	// Guarded by clients.mu.
 	peer     *peer.Peer
@@ -119,14 +121,12 @@ var _ grpc.ClientConnInterface = calls{}
 // Invoke implements grpc.ClientConnInterface.
 func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	b := ctx.Value(bodyKey{}).(*body)
-	err := b.from.Invoke(ctx, method, args, reply, opts...)
+	codec := &answerCodec{CodecV2: encoding.GetCodecV2("proto"), body: b}
+	err := b.from.Invoke(ctx, method, args, reply, append(opts, grpc.ForceCodecV2(codec))...)
 	if ctx.Err() != nil {
 		b.from.spoiled.Store(true)
 	}
-	if err == nil {
-		err = b.answers(reply)
-	}
-	return err
+	return cmp.Or(err, codec.refusal)
 }
 
 // NewStream implements grpc.ClientConnInterface.

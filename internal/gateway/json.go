@@ -20,21 +20,27 @@ type marshaler struct {
 	slots slots
 }
 
+var jsonOptions = protojson.MarshalOptions{UseProtoNames: true}
+
 func newMarshaler(limit int) *marshaler {
 	return &marshaler{limit: limit, slots: newSlots(), HTTPBodyMarshaler: runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
-		MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
+		MarshalOptions:   jsonOptions,
 		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
 	}}}
 }
 
 // Marshal implements runtime.Marshaler.
 func (m *marshaler) Marshal(v any) ([]byte, error) {
-	answer, _ := v.(proto.Message)
+	answer, unary := v.(proto.Message)
 	if chunk, ok := v.(map[string]any); ok { // of a stream
 		answer, _ = chunk["result"].(proto.Message)
 	}
-	slot := m.slots.take(proto.Size(answer))
+	size := proto.Size(answer)
+	slot := m.slots.take(size)
 	defer slot.release()
+	if unary && size >= hugeBytes { // a buffer that grows step by step would take five times the memory
+		return jsonOptions.MarshalAppend(make([]byte, 0, size+size/2), answer)
+	}
 	return m.HTTPBodyMarshaler.Marshal(v)
 }
 
