@@ -35,6 +35,9 @@ func main() {
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
 	}
+	if os.Getenv("GOMEMLIMIT") == "" {
+		app.LimitHeap(os.ReadFile)
+	}
 	// Without a reader, writes to stdout and stderr return an error. The member continues.
 	signal.Ignore(syscall.SIGPIPE)
 	var children sync.Mutex

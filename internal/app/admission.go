@@ -119,6 +119,14 @@ func memoryLimit(readFile func(string) ([]byte, error)) int64 {
 	return limit
 }
 
+// LimitHeap makes the garbage collector keep the process below nine tenths of the memory limit of its
+// cgroup, if there is one. Otherwise the kernel could kill a member whose heap is one third garbage.
+func LimitHeap(readFile func(string) ([]byte, error)) {
+	if limit := memoryLimit(readFile); limit > 0 {
+		debug.SetMemoryLimit(limit / 10 * 9)
+	}
+}
+
 // liveHeap returns the bytes that the last garbage collection found in use.
 func liveHeap() uint64 {
 	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}

@@ -114,3 +114,13 @@ func TestMemoryLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestLimitHeap(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(math.MaxInt64))
+	for limit, want := range map[string]int64{"max": math.MaxInt64, "100000000000": 90e9} {
+		LimitHeap(func(string) ([]byte, error) { return []byte(limit), nil })
+		if got := debug.SetMemoryLimit(math.MaxInt64); got != want {
+			t.Errorf("memory.max %s: %d, want %d", limit, got, want)
+		}
+	}
+}

@@ -287,6 +287,9 @@ func (n *Node) pages() web.Config {
 	}
 }
 
+// listenerError is the error of a listener that accepts no more connections.
+type listenerError struct{ error }
+
 // listenerFailed returns the error of a listener that failed.
 func (n *Node) listenerFailed() <-chan error {
 	all := slices.Concat(n.fronts, n.peerFronts)
@@ -295,7 +298,7 @@ func (n *Node) listenerFailed() <-chan error {
 		n.ended.Go(func() {
 			<-f.Done()
 			if err := f.Err(); err != nil {
-				failed <- err
+				failed <- listenerError{err}
 			}
 		})
 	}

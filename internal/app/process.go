@@ -276,8 +276,11 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 func stoppedItself(m Running, lg *zap.Logger) error {
 	err := m.Err()
 	m.Close()
-	if err != nil && !errors.Is(err, repair.ErrRestart) {
+	switch {
+	case errors.As(err, new(listenerError)):
 		lg.Fatal("listener failed", zap.Error(err))
+	case err != nil && !errors.Is(err, repair.ErrRestart):
+		lg.Fatal("this member cannot continue", zap.Error(err))
 	}
 	return err
 }

@@ -299,11 +299,14 @@ func TestStoppedItself(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 
-	p = newProc()
-	p.member.err = errors.New("boom")
-	p.member.ready, p.member.done = nil, closedChan()
-	if exit := p.run(); exit != (Exit{Code: 1}) || !has(p.messages(t), "fatal listener failed") || !p.member.closed {
-		t.Errorf("%+v %s", exit, p.stderr.String())
+	boom := errors.New("boom")
+	for want, err := range map[string]error{"fatal listener failed": listenerError{boom}, "fatal this member cannot continue": boom} {
+		p = newProc()
+		p.member.err = err
+		p.member.ready, p.member.done = nil, closedChan()
+		if exit := p.run(); exit != (Exit{Code: 1}) || !has(p.messages(t), want) || !p.member.closed {
+			t.Errorf("%+v %s", exit, p.stderr.String())
+		}
 	}
 
 	p = newProc()
