@@ -130,7 +130,7 @@ bench: build ## one million keys: start-up time, memory, list and count cost, pu
 	cd bench && $(GO) run ./million -bin ../bin/etcd
 
 bench-big: build ## ten million keys and 20 GB of values: fill rate, memory, gets, lists, compaction, restart; needs 30 GB of disk
-	cd bench && $(GO) run ./big -bin ../bin/etcd
+	cd bench && $(GO) run ./big -bin ../bin/etcd $(ARGS)
 
 bench-peer: build ## Keelson and etcd side by side, every kind of load, with two clients; QUICK=1: the short form; ARGS='-only ^put -pprof DIR', docs/bench.md
 	@mkdir -p bin

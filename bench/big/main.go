@@ -1,17 +1,20 @@
 // Command big fills a member with ten million keys and twenty gigabytes of values. It
-// measures the rate of the fill by tenths, memory, gets and lists, a compaction under
-// load, and the time until the member is healthy after a kill. No result makes it fail.
+// measures the rate of the fill by tenths, memory, gets, lists and du, a compaction under
+// load, the time until the member is healthy after a kill, and with -join a new member that
+// catches up. No result makes it fail.
 // The directory for temporary files needs space for the values, 20 % more, and half a
 // gigabyte for the raft log.
 package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"time"
 
@@ -25,13 +28,14 @@ func main() {
 	bin := flag.String("bin", "../bin/etcd", "server binary")
 	keys := flag.Int("keys", 10_000_000, "keys to fill in")
 	size := flag.Int("size", 2000, "bytes of a value")
+	join := flag.Bool("join", false, "add a member at the end; needs twice the disk space")
 	keep := flag.Bool("keep", false, "keep data and log")
 	limit := flag.Duration("limit", 2*time.Hour, "give up after this time")
 	flag.Parse()
 	os.Exit(proc.Main("big", *keep, func(ctx context.Context, dir string) error {
 		ctx, cancel := context.WithTimeoutCause(ctx, *limit, fmt.Errorf("not done after %v", *limit))
 		defer cancel()
-		return run(ctx, dir, *bin, *keys, *size)
+		return run(ctx, dir, *bin, *keys, *size, *join)
 	}))
 }
 
@@ -39,15 +43,16 @@ func main() {
 type bench struct {
 	m      *proc.Member
 	c      *clientv3.Client
+	bin    string
 	dir    string
 	keys   int
 	size   int
 	random string // values are parts of it
 }
 
-func run(ctx context.Context, dir, bin string, keys, size int) error {
+func run(ctx context.Context, dir, bin string, keys, size int, join bool) error {
 	var err error
-	b := &bench{dir: dir, keys: keys, size: size}
+	b := &bench{bin: bin, dir: dir, keys: keys, size: size}
 	noise := make([]byte, size+1<<20)
 	for i := range noise {
 		noise[i] = byte(rand.Uint32())
@@ -66,11 +71,51 @@ func run(ctx context.Context, dir, bin string, keys, size int) error {
 	defer b.c.Close()
 	fmt.Printf("%d keys, %.1f GB of values, load average %s\n", keys, float64(keys)*float64(size)/1e9, proc.LoadAverage())
 	for _, step := range []func(context.Context) error{
-		b.fill, b.memory, b.gets, b.lists, b.memory, b.restart, b.memory, b.gets, b.compaction, b.memory, b.restart,
+		b.fill, b.memory, b.gets, b.lists, b.du, b.memory, b.restart, b.memory, b.gets, b.compaction, b.memory, b.restart,
 	} {
 		if err := step(ctx); err != nil {
 			return err
 		}
+	}
+	if join {
+		return b.join(ctx)
+	}
+	return nil
+}
+
+// du counts all keys with the etcdctl beside the server binary.
+func (b *bench) du(ctx context.Context) error {
+	begin := time.Now()
+	out, err := exec.CommandContext(ctx, filepath.Join(filepath.Dir(b.bin), "etcdctl"), "--endpoints", b.m.ClientURL, "du").CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("etcdctl du: %w: %s", err, out)
+	}
+	fmt.Printf("du                      %8.2f s\n", time.Since(begin).Seconds())
+	return nil
+}
+
+// join adds a learner and waits until it has all keys.
+func (b *bench) join(ctx context.Context) error {
+	m, err := b.m.NewJoiner(filepath.Join(b.dir, "joiner"))
+	if err != nil {
+		return err
+	}
+	if _, err := b.c.MemberAddAsLearner(ctx, []string{m.PeerURL}); err != nil {
+		return err
+	}
+	begin := time.Now()
+	if err := m.Launch(); err != nil {
+		return err
+	}
+	defer m.Kill()
+	sender, receiver := b.m.Watch(), m.Watch()
+	if err := m.WaitHealthy(ctx); err != nil {
+		return err
+	}
+	fmt.Printf("a new member is healthy %8.1f s; peak of anonymous memory %.0f MB, at the leader %.0f MB\n",
+		time.Since(begin).Seconds(), load.MB(receiver()), load.MB(sender()))
+	if keys, err := m.Metric(ctx, "etcd_debugging_mvcc_keys_total"); err != nil || int(keys) < b.keys {
+		return errors.Join(err, fmt.Errorf("the new member has %.0f keys, want %d", keys, b.keys))
 	}
 	return nil
 }

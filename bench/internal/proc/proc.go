@@ -39,6 +39,16 @@ func New(bin, dir string) (*Member, error) {
 	return c.Members[0], nil
 }
 
+// NewJoiner prepares a second member for the cluster of m. The caller adds it to the cluster.
+func (m *Member) NewJoiner(dir string) (*Member, error) {
+	j, err := New(m.bin, dir)
+	if err != nil {
+		return nil, err
+	}
+	j.Name = "joiner"
+	return j, j.configure(m.Name+"="+m.PeerURL+","+j.Name+"="+j.PeerURL, "", Settings{"initial-cluster-state": "existing"})
+}
+
 // PutDataUnder makes the data directory a link to one below dir. Call it before the first start.
 func (m *Member) PutDataUnder(dir string) error {
 	dir = filepath.Join(dir, "data")
@@ -58,7 +68,7 @@ func (m *Member) configure(initialCluster, token string, more Settings) error {
 		"listen-client-urls": m.ClientURL, "advertise-client-urls": m.ClientURL,
 		"listen-peer-urls": m.PeerURL, "initial-advertise-peer-urls": m.PeerURL,
 		"initial-cluster": initialCluster, "initial-cluster-token": token, "initial-cluster-state": "new",
-		"quota-backend-bytes": 32 << 30, "log-level": "warn",
+		"quota-backend-bytes": 256 << 30, "log-level": "warn",
 	}
 	for k, v := range more {
 		s[k] = v
