@@ -111,6 +111,7 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 		opened = s.request.opened
 		s.state.remoteClosed = true // further frames for it are errors
 		c.abortLocked(s, errCanceled)
+		c.reader.woken++
 	}
 	c.unlockAndNotify()
 	switch {

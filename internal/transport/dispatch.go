@@ -21,6 +21,7 @@ func (c *conn) handleFrames() error {
 		if err := c.handleFrame(h, payload); err != nil {
 			return err
 		}
+		c.reader.yieldToHandlers()
 	}
 	return nil
 }

@@ -50,6 +50,7 @@ func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	ctx := context.WithValue(s.contextLocked(), http.LocalAddrContextKey, c.nc.LocalAddr())
 	c.mu.Unlock()
 	w := &responseWriter{call: call, header: http.Header{}, headRequest: req.Method == http.MethodHead}
+	c.reader.woken++
 	c.srv.spawn(func() { w.serve(c.srv.cfg.HTTP, req.WithContext(ctx)) })
 	return nil
 }

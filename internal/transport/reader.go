@@ -5,6 +5,7 @@ import (
 	"log"
 	"net"
 	"os"
+	"runtime"
 	"strings"
 	"time"
 
@@ -23,6 +24,8 @@ const (
 	// shrinkAfter is how long a connection is silent before its read buffer shrinks to
 	// smallestRead. Output buffers go back to a pool after each write.
 	shrinkAfter = instant(5 * time.Second)
+	// wokenAtOnce is how many handlers a read may start or cancel without a pause.
+	wokenAtOnce = 16
 )
 
 // reader is the state of the reader goroutine. No other goroutine uses it.
@@ -37,6 +40,7 @@ type reader struct {
 	resets, controls bucket
 	requests         bool    // this read brought requests
 	deferred         []*Call // wait to be started
+	woken            int     // handlers of this read that were started or cancelled, see yieldToHandlers
 }
 
 // readBuffer has what was read from the socket. bytes[start:end] is not handled yet.
@@ -101,6 +105,7 @@ func (c *conn) handleRead(n int) {
 		r.buffer.start, r.buffer.end = 0, 0
 		return
 	}
+	r.woken = 0
 	c.mu.Lock()
 	c.mu.out.batch = true
 	c.mu.Unlock()
@@ -125,6 +130,16 @@ func (c *conn) handleRead(n int) {
 		c.unlockAndNotify()
 	}
 	c.awaitWritten()
+}
+
+// yieldToHandlers lets other goroutines run after each handler beyond wokenAtOnce. One read may have a
+// thousand requests. With all their goroutines in the run queue, each step of another client's
+// request would wait for them.
+func (r *reader) yieldToHandlers() {
+	if r.woken > wokenAtOnce {
+		r.woken--
+		runtime.Gosched()
+	}
 }
 
 // scheduleShrinkLocked arms a timer for shrink.

@@ -39,6 +39,7 @@ func (s *Server) runSingle(c *Call) {
 	c.contextUsed = true
 	ss := &serverStream{s: &c.stream, srv: s, msg: c.msg}
 	ss.ctx = grpc.NewContextWithServerTransportStream(c.stream.context(), transportStream{&c.stream})
+	c.conn.reader.woken++
 	s.spawn(func() {
 		st := statusOf(ss.run(c.headers.target.registered))
 		buffers.Pool.Put(c.pooled) // codecs keep no reference to it
@@ -56,6 +57,7 @@ func (r *registeredStream) start() {
 	c := r.conn
 	ss := &serverStream{s: &r.stream, srv: c.srv, in: r}
 	ss.ctx = grpc.NewContextWithServerTransportStream(r.stream.context(), transportStream{&r.stream})
+	c.reader.woken++
 	c.srv.spawn(func() {
 		st := statusOf(ss.run(r.headers.target.registered))
 		c.mu.Lock()

@@ -73,6 +73,7 @@ func (c *conn) startDeferredCalls() {
 		}
 		r.requests = true
 		c.startCall(call)
+		r.yieldToHandlers()
 	}
 	c.updateConnWindow()
 }
