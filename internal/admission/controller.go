@@ -14,7 +14,8 @@ type Config struct {
 	Fair         bool          // false: no ticket waits. Limits still hold
 	MaxQueueTime time.Duration // 0: no bound
 	Processors   int
-	HideKeys     bool // refusals are reported without their keys
+	HideKeys     bool  // refusals are reported without their keys
+	Writes       int64 // for simulations: the window holds so many writes, without a reserve. 0: the usual size
 }
 
 // The gates of a member.
@@ -83,7 +84,14 @@ func (s *several[T]) tick(now time.Time) { s.yes = s.yes && now.Sub(s.changed) <
 func New(cfg Config, now time.Time) *Controller {
 	c := &Controller{cfg: cfg, conns: map[net.Addr]*conn{}, clients: map[string]*client{}, counted: [2]time.Time{now, now}}
 	c.window.size = minWindow
-	c.gates[writes].reserve = int64(minWindow)
+	for i := range c.gates {
+		c.gates[i].most = maxRunning
+	}
+	if cfg.Writes > 0 {
+		c.gates[writes].most = cfg.Writes
+	} else {
+		c.gates[writes].reserve = int64(minWindow)
+	}
 	return c
 }
 

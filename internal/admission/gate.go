@@ -61,6 +61,7 @@ const maxRunning = 4096
 type gate struct {
 	queue
 	window  int64
+	most    int64 // tickets in the window
 	reserve int64 // in addition, for flows far below their share
 
 	period uint64
@@ -73,7 +74,7 @@ type load struct{ tickets, weight, reserved int64 }
 func (g *gate) weight() int64 { return g.loads[0].weight + g.loads[1].weight }
 
 func (g *gate) hasRoom() bool {
-	return g.weight() < g.window && g.loads[0].tickets+g.loads[1].tickets < maxRunning
+	return g.weight() < g.window && g.loads[0].tickets+g.loads[1].tickets < g.most
 }
 
 // fitsReserve reports whether t may pass those that wait: its flow stays below half of an equal

@@ -86,6 +86,7 @@ type Sizes struct {
 	CheckpointBytes    int64 // raft log after which a checkpoint is due
 	IndexRecords       int64 // records after which an index file is written
 	IndexBytes         int64 // raft log after which it is written again
+	WindowWrites       int64 // admission.Config.Writes
 }
 
 // Member is a running member without listeners.
@@ -225,8 +226,9 @@ func (m *Member) build() (err error) {
 			NoSync: m.cfg.Storage.UnsafeNoFsync, LeaveFree: transfer.DefaultLeaveFree,
 			SegmentBytes: m.out.Sizes.RevlogSegmentBytes, TailBytes: m.out.Sizes.RevlogTailBytes,
 		},
-		HashBytes:   hashedBytes(m.cfg),
-		Admission:   admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime, Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys},
+		HashBytes: hashedBytes(m.cfg),
+		Admission: admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime,
+			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites},
 		AnswerBytes: m.answerBytes(),
 	})
 	m.replica, err = m.newReplica()

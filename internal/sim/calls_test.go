@@ -44,22 +44,23 @@ type callAnswer struct {
 	err error
 }
 
-// identity is the token or certificate of a client. The zero value has neither.
+// identity is the token, certificate and address of a client. The zero value has none. Only requests
+// with an address pass package admission.
 type identity struct {
 	token string
-	cert  *peer.Peer
+	peer  *peer.Peer
 }
 
 // operator has a certificate for root.
-var operator = identity{cert: &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{
+var operator = identity{peer: &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{
 	VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: auth.Root}}}}}}}}
 
 func (i identity) context(ctx context.Context) context.Context {
 	if i.token != "" {
 		ctx = metadata.NewIncomingContext(ctx, metadata.Pairs("token", i.token))
 	}
-	if i.cert != nil {
-		ctx = peer.NewContext(ctx, i.cert)
+	if i.peer != nil {
+		ctx = peer.NewContext(ctx, i.peer)
 	}
 	return ctx
 }
@@ -68,7 +69,7 @@ func (i identity) context(ctx context.Context) context.Context {
 func (i identity) Metadata(key string) (string, bool) {
 	return i.token, key == "token" && i.token != ""
 }
-func (i identity) Peer() *peer.Peer { return i.cert }
+func (i identity) Peer() *peer.Peer { return i.peer }
 
 func (c *clientCall) Metadata(key string) (string, bool) { return c.as.Metadata(key) }
 func (c *clientCall) Peer() *peer.Peer                   { return c.as.Peer() }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 
 	"keelson/internal/errs"
 	"keelson/internal/testing/fakedisk"
@@ -35,8 +37,9 @@ func newLoad(c *cluster, callers, holders int, hurried bool) *load {
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	begin := func(run func(*client)) {
 		k := &client{load: l, id: len(l.all), rng: rand.New(rand.NewPCG(c.seed, uint64(1000+len(l.all)))), seen: map[string]int64{}}
+		k.as.peer = &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, byte(k.id/2)), Port: k.id}}
 		if c.planted == everybodyIsRoot {
-			k.as = operator
+			k.as.peer.AuthInfo = operator.peer.AuthInfo
 		}
 		l.all = append(l.all, k)
 		l.running.Go(func() { run(k) })
@@ -152,7 +155,7 @@ func (k *client) do(op *witness.Operation) {
 			Call: op.Call, Return: op.Return, If: op.If, Then: op.Then, Else: op.Else, Lease: op.Lease, TTL: op.TTL,
 			Outcome: witness.Unknown, Code: codeOf(err).String(), Error: err.Error()}
 		// A lease that is refused because of permissions may exist.
-		if errors.Is(err, errs.ErrLeaseNotFound) || errors.Is(err, errs.ErrPermissionDenied) && len(op.Then) > 0 {
+		if errors.Is(err, errs.ErrLeaseNotFound) || (errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
 			op.Outcome = witness.Refused
 		}
 	}

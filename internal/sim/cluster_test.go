@@ -33,6 +33,7 @@ type cluster struct {
 	lives   atomic.Int64
 	ending  sync.WaitGroup // stopped lives and their goroutines
 	locked  bool           // authentication is enabled
+	crowded bool           // see script
 	aim     aim
 	backups backup.Store // of all members; nil: no backups
 

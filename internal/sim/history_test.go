@@ -42,6 +42,8 @@ type script struct {
 	aim aim
 	// hurried is for how long clients send requests without a pause.
 	hurried time.Duration
+	// crowded members propose one write at a time. The others wait, and some are refused.
+	crowded bool
 	// backups gets backups, which are compared with the history at the end. nil: there are none.
 	backups *bucket
 }
@@ -49,6 +51,7 @@ type script struct {
 // play runs the history, in a bubble, and returns what was recorded.
 func (s script) play() (*witness.Record, *journal) {
 	c := newCluster(s.seed, s.members, s.planted)
+	c.crowded = s.crowded
 	h := &history{c: c}
 	if s.backups != nil {
 		c.backups = s.backups

@@ -128,8 +128,12 @@ func (b *box) start(ctx context.Context) error {
 	b.searchLocked()
 	b.c.mu.Unlock()
 	b.c.journal.note("%s starts", b.name)
+	sizes := smallSizes
+	if b.c.crowded {
+		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
+	}
 	l.Member, err = app.StartMember(ctx, cfg, app.Outside{
-		FS: d, Clock: b.clock, Sizes: smallSizes,
+		FS: d, Clock: b.clock, Sizes: sizes,
 		DialPeer: func(ctx context.Context, _, to string) (net.Conn, error) {
 			return b.c.net.dial(ctx, b.place, to, l.isGone)
 		},

@@ -6,12 +6,14 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"keelson/internal/clock"
+	"keelson/internal/errs"
 	"keelson/internal/testing/witness"
 )
 
@@ -30,7 +32,7 @@ var (
 
 // scriptOf returns the script for a seed.
 func scriptOf(seed uint64, steps int) script {
-	s := script{seed: seed, members: 3 + 2*int((seed+1)%2), steps: steps, planted: plant(*simPlant)}
+	s := script{seed: seed, members: 3 + 2*int((seed+1)%2), steps: steps, planted: plant(*simPlant), crowded: seed%5 == 0}
 	if *simSteps > 0 {
 		s.steps = *simSteps
 	}
@@ -82,19 +84,30 @@ func TestHurriedClients(t *testing.T) {
 	}
 }
 
+// TestBacklog: writes wait at each of three members. None is both refused and applied.
+func TestBacklog(t *testing.T) {
+	for seed := uint64(1); seed <= 20; seed++ {
+		rec := judge(t, script{seed: seed, members: 3, hurried: 2 * time.Second, crowded: true})
+		if slices.ContainsFunc(rec.Operations, func(op witness.Operation) bool { return strings.Contains(op.Error, errs.ErrOverLimit.Text) }) {
+			return
+		}
+	}
+	t.Error("no write was refused")
+}
+
 // TestMembersChange: members are added, promoted and replaced while others lose power.
 func TestMembersChange(t *testing.T) {
 	judge(t, script{seed: 1, members: 3, steps: 8, only: []string{"new member for old", "power cut of one"}})
 }
 
 // judge runs a history and reports its problems.
-func judge(t *testing.T, s script) {
+func judge(t *testing.T, s script) *witness.Record {
 	t.Helper()
 	rec, j := play(t, s)
 	v := witness.Check(rec, "")
 	t.Logf("%s; %d terms, %d states installed", v.Summary(rec), len(j.leaders), j.count("applied snapshot"))
 	if len(v.Problems) == 0 {
-		return
+		return rec
 	}
 	again := fmt.Sprintf("go test ./internal/sim -v -run '^%s$'", t.Name())
 	if t.Name() == "TestSim" { // the other tests have one script each
@@ -108,9 +121,10 @@ func judge(t *testing.T, s script) {
 			t.Error(err)
 		}
 		keep(t, fmt.Sprintf("sim-%d.json", s.seed), b)
-		return
+		return rec
 	}
 	t.Log(j.newest(150))
+	return rec
 }
 
 func keep(t *testing.T, name string, b []byte) {
