@@ -101,7 +101,7 @@ func fetch(refs []recordRef) (cached bool) {
 			continue
 		}
 		from, to := s.src.extent(s.i)
-		if first && vfs.Resident(data, from) {
+		if first && vfs.Resident(data, (from+to)/2) { // a Locator has read its head
 			return true
 		}
 		first = false

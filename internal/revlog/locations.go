@@ -96,12 +96,19 @@ func (l *Locator) Find(revs []base.Revision, sizes []int) error {
 // cache. Each check is a system call, which costs as much as copying a dozen records.
 type prefetch struct{ skip, skipped int }
 
-// mostSkipped is how many batches are skipped at most after one that was cached.
-const mostSkipped = 15
+// mostSkipped is how many batches are skipped at most after one that was cached. A batch counts once more
+// for each skippedBytes of its first record.
+const (
+	mostSkipped  = 15
+	skippedBytes = 2 << 10
+)
 
 func (f *prefetch) fetch(refs []recordRef) {
-	if f.skipped < f.skip {
-		f.skipped++
+	if len(refs) == 0 {
+		return
+	}
+	from, to := refs[0].src.extent(refs[0].i)
+	if f.skipped += 1 + int(to-from)/skippedBytes; f.skipped <= f.skip {
 		return
 	}
 	f.skipped = 0

@@ -82,6 +82,10 @@ func (s *source) repaired(i int, r *Record, cause error) error {
 	return nil
 }
 
+// longRecordBytes is the size from which a record is requested from the disk as a whole. Otherwise each
+// of its pages would be a read of its own.
+const longRecordBytes = 32 << 10
+
 // stored is record without repair.
 func (s *source) stored(i int, r *Record, memory []byte) error {
 	from, to := s.extent(i)
@@ -90,6 +94,9 @@ func (s *source) stored(i int, r *Record, memory []byte) error {
 	case from >= s.tailOff:
 		return s.checked(i, r, openRecord(s.tail[from+overhead(key)-s.tailOff:to-s.tailOff], r))
 	case mp != nil && to <= int64(len(mp.data)):
+		if to-from >= longRecordBytes && !vfs.Resident(mp.data, (from+to)/2) {
+			vfs.WillNeed(mp.data, from, to)
+		}
 		return s.checked(i, r, openMapped(mp.data[from:to], key, r, memory))
 	}
 	b := make([]byte, to-from)
