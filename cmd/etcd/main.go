@@ -31,12 +31,20 @@ var gitSHA string
 // the memory.
 const gcPercent = 50
 
+// ballastBytes are allocated and never touched, so they take no memory. They let the heap grow by 16 MiB
+// more before a collection. A small heap would otherwise be collected dozens of times a second.
+const ballastBytes = 32 << 20
+
 func main() {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(gcPercent)
-	}
 	if os.Getenv("GOMEMLIMIT") == "" {
 		app.LimitHeap(os.ReadFile)
+	}
+	var ballast []byte
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(gcPercent)
+		if debug.SetMemoryLimit(-1) >= 32*ballastBytes { // the ballast counts for that limit
+			ballast = make([]byte, ballastBytes)
+		}
 	}
 	// Without a reader, writes to stdout and stderr return an error. The member continues.
 	signal.Ignore(syscall.SIGPIPE)
@@ -60,6 +68,7 @@ func main() {
 
 		RunProgram: programs(&children),
 	}, app.Start)
+	runtime.KeepAlive(ballast)
 	if exit.Signal != 0 {
 		raise(exit.Signal)
 	}
