@@ -3,9 +3,9 @@ package mvcc
 import (
 	"context"
 	"hash/crc32"
-	"runtime"
 
 	"keelson/internal/base"
+	"keelson/internal/clock"
 	"keelson/internal/errs"
 	"keelson/internal/revlog"
 )
@@ -50,14 +50,27 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (h KVHash, currentRev int
 	return h, v.rev, err
 }
 
-// yieldEvery is how many records are hashed before other goroutines may run, about 0.05 ms.
-const yieldEvery = 64
+// A long read yields its processor after yieldBytes, about 0.1 ms. Each record counts recordBytes more
+// than it has.
+const (
+	yieldBytes  = 256 << 10
+	recordBytes = 1 << 10
+)
 
-// yield lets other goroutines run, which could otherwise wait for 10 ms. It returns ctx's
-// error.
-func yield(ctx context.Context) error {
-	runtime.Gosched()
-	return ctx.Err()
+// longRead is the progress of a read of many records. The zero value is its start.
+type longRead struct {
+	yielder clock.Yielder
+	bytes   int // since the last yield
+}
+
+// step counts a record. Now and then it yields, and returns the cause if ctx has ended.
+func (l *longRead) step(ctx context.Context, bytes int) error {
+	if l.bytes += recordBytes + bytes; l.bytes < yieldBytes {
+		return nil
+	}
+	l.bytes = 0
+	l.yielder.Yield()
+	return context.Cause(ctx)
 }
 
 // hashPlan defines what a hash covers.
@@ -76,10 +89,9 @@ type hashPlan struct {
 func (v *View) hashKV(ctx context.Context, p hashPlan) (KVHash, error) {
 	h := bucketHash{crc: crc32.Checksum([]byte(hashSeed), castagnoli)}
 	var stopped error
-	n := 0
+	var read longRead
 	err := v.log.Scan(base.Revision{}, base.Revision{Main: max(p.rev, 0) + 1}, func(r revlog.Record) bool {
-		if n++; n%yieldEvery == 0 && yield(ctx) != nil {
-			stopped = context.Cause(ctx)
+		if stopped = read.step(ctx, len(r.KV)); stopped != nil {
 			return false
 		}
 		if r.Rev.Main <= p.compactRev && !v.hashes(&r.Meta, p) {
@@ -136,10 +148,9 @@ func (s *Store) Hash(ctx context.Context) (hash uint32, revision int64, err erro
 	defer v.Release()
 	h := bucketHash{crc: crc32.Checksum([]byte(hashSeed), castagnoli)}
 	var stopped error
-	n := 0
+	var read longRead
 	err = v.Records(func(r revlog.Record) bool {
-		if n++; n%yieldEvery == 0 && yield(ctx) != nil {
-			stopped = context.Cause(ctx)
+		if stopped = read.step(ctx, len(r.KV)); stopped != nil {
 			return false
 		}
 		h.add(&r)

@@ -30,7 +30,7 @@ func (v *View) Sizes(ctx context.Context, kr base.KeyRange, add func(key []byte,
 		}
 		return n
 	}
-	records := 0
+	var read longRead
 	lo, hi := kr.Bounds()
 	v.root.ScanAll(lo, hi, func(key []byte, olds []keyindex.Old, latest Entry) bool {
 		s := KeySizes{Records: int64(len(olds)) + 1}
@@ -43,8 +43,8 @@ func (v *View) Sizes(ctx context.Context, kr base.KeyRange, add func(key []byte,
 			s.Live = n
 		}
 		add(key, s)
-		if records += len(olds) + 1; records >= yieldEvery && failed == nil {
-			records, failed = 0, yield(ctx)
+		if failed == nil {
+			failed = read.step(ctx, int(s.Records)*recordBytes)
 		}
 		return failed == nil
 	})

@@ -3,8 +3,9 @@ package revlog
 import (
 	"errors"
 	"io/fs"
-	"runtime"
 	"slices"
+
+	"keelson/internal/clock"
 )
 
 // recordReader reads the records of one sealed segment from its file, in order.
@@ -14,6 +15,7 @@ type recordReader struct {
 	memory []byte // the current record, decrypted
 	// limiter is called before each read of the file with its number of bytes.
 	limiter func(bytes int)
+	yielder clock.Yielder
 }
 
 // read returns record i in plaintext. raw and r are valid until the next call.
@@ -21,7 +23,7 @@ func (c *recordReader) read(i int, r *Record) (raw []byte, err error) {
 	s := c.src
 	from, to := s.extent(i)
 	if !c.chunk.has(from, to) {
-		runtime.Gosched() // otherwise other goroutines may wait 10 ms for the processor
+		c.yielder.Yield()
 		c.limiter(int(max(to-from, min(chunkBytes, s.end-from))))
 	}
 	if raw, err = c.chunk.next(s, i, from, to); err != nil {

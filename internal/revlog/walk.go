@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"runtime"
 
 	"keelson/internal/base"
+	"keelson/internal/clock"
 	"keelson/internal/encryption"
 	"keelson/internal/vfs"
 )
@@ -31,6 +31,8 @@ type walker struct {
 	memory []byte // the current record, decrypted
 	last   base.Revision
 	rec    Record // the current one; here it is allocated once
+
+	yielder clock.Yielder
 }
 
 // walkSegment walks over the first n bytes of the file of segment id, whose key is key.
@@ -113,7 +115,7 @@ func (w *walker) at(off, n int64) ([]byte, error) {
 		return nil, w.corrupt(off, fmt.Sprintf("the segment ends at byte %d", w.bytes))
 	}
 	if have := w.off + int64(len(w.buf)); off+n > have {
-		runtime.Gosched() // otherwise other goroutines may wait 10 ms for the processor
+		w.yielder.Yield()
 		want := min(max(n, walkBytes), w.bytes-off)
 		if int64(cap(w.buf)) < want {
 			w.buf = make([]byte, want)

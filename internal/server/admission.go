@@ -183,6 +183,7 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 
 // AwaitTurn implements transport.PacedSource.
 func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
+	a.yielder.Yield()
 	r := a.reader
 	r.beforeWait = beforeWait
 	r.bulk = r.bulk || a.Size() > bulkBytes

@@ -106,11 +106,11 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 			if c.More {
 				s.pieceServed(start, nil) // etcd counts another range for the keys after the limit
 			}
-			return send(&rangeSource{s, c.Count, wire.NewRangeStreamReader(head, c.Listing, c.More, c.Count), st.Close, rd})
+			return send(&rangeSource{s: s, count: c.Count, r: wire.NewRangeStreamReader(head, c.Listing, c.More, c.Count), release: st.Close, reader: rd})
 		}
 		m := wire.NewRangeStreamReader(nil, c.Listing, false, 0)
 		keys = nextChunk(keys, m.Size(), target)
-		if err := send(&rangeSource{s, c.Count, m, st.Close, rd}); err != nil {
+		if err := send(&rangeSource{s: s, count: c.Count, r: m, release: st.Close, reader: rd}); err != nil {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"keelson/internal/admission"
 	"keelson/internal/auth"
+	"keelson/internal/clock"
 	"keelson/internal/mvcc"
 	"keelson/internal/state"
 	"keelson/internal/vfs"
@@ -149,6 +150,7 @@ type rangeSource struct {
 	r       *wire.Reader
 	release func()
 	reader  reader
+	yielder clock.Yielder
 }
 
 func (a *rangeSource) Size() int { return a.r.Size() }

@@ -16,9 +16,6 @@ import (
 // usageReused is how long an answer of Usage is sent again for the same question.
 const usageReused = 10 * time.Second
 
-// usageTurn is how many keys are counted between two calls of giveWay, about 0.04 ms.
-const usageTurn = 128
-
 // usageCount lets one goroutine at a time count keys. Its place holds the last count.
 type usageCount chan lastUsage
 
@@ -71,17 +68,9 @@ func (s *Server) countKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*kee
 	start := s.cfg.Clock.Now()
 	v := s.kv.View()
 	defer v.Release()
-	tally, keys, given := usage.New(r), 0, time.Duration(0)
+	tally := usage.New(r)
 	if err := v.Sizes(ctx, base.PrefixRange(r.Prefix), func(key []byte, k mvcc.KeySizes) {
 		tally.Add(key, usage.Sizes{Live: k.Live, History: k.History, Versions: k.Records})
-		if keys++; keys%usageTurn != 0 {
-			return
-		}
-		// On a busy machine the count takes twice as long at most.
-		if now := s.cfg.Clock.Now(); given < now.Sub(start)/2 {
-			giveWay()
-			given += s.cfg.Clock.Now().Sub(now)
-		}
 	}); err != nil {
 		return nil, err
 	}
