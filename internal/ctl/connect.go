@@ -117,6 +117,14 @@ func (c *ctl) request(cmd *cobra.Command, calls func(context.Context, *clientv3.
 	return calls(ctx, client)
 }
 
+// limitedByFlag is limited for work that grows with the store. It has no default timeout.
+func (c *ctl) limitedByFlag(cmd *cobra.Command) (context.Context, context.CancelFunc) {
+	if cmd.Flags().Changed("command-timeout") {
+		return c.limited()
+	}
+	return context.WithCancel(context.Background())
+}
+
 // bareCommand returns a command for one request without arguments. extra is the error text for
 // arguments.
 func (c *ctl) bareCommand(use, short, extra string, calls func(context.Context, *clientv3.Client) error) *cobra.Command {

@@ -31,8 +31,8 @@ what older versions and deletions take until a compaction. Both are bytes in the
 files of the member, so together they are its size in use.
 
 One member answers from its index. It reads no value, and also answers when it
-is full or has no leader. It needs about a second for a million keys, so that
-some stores need a longer --command-timeout.`,
+is full or has no leader. It needs about a second for a million keys, so there
+is no timeout unless --command-timeout is given.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error {
 			prefix := ""
 			if len(args) > 1 {
@@ -45,7 +45,9 @@ some stores need a longer --command-timeout.`,
 				return badArguments("%v", err)
 			}
 			r.Fresh = fresh
-			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			return c.request(cmd, func(_ context.Context, client *clientv3.Client) error {
+				ctx, cancel := c.limitedByFlag(cmd)
+				defer cancel()
 				a, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).Usage(ctx, r)
 				if err != nil {
 					return foreign(ctx, client, client.Endpoints()[0], "du", err)

@@ -40,13 +40,8 @@ func (c *ctl) snapshotCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			// There is no default timeout for snapshots.
-			ctx := context.Background()
-			if cmd.Flags().Changed("command-timeout") {
-				limited, cancel := c.limited()
-				defer cancel()
-				ctx = limited
-			}
+			ctx, cancel := c.limitedByFlag(cmd)
+			defer cancel()
 			if err := c.saveSnapshot(ctx, cfg, args[0]); err != nil {
 				return fail(exitInterrupted, err)
 			}
