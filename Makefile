@@ -23,6 +23,7 @@ ONLY       ?=
 ALLOW      ?= 0
 ARGS       ?=
 SCALE      ?= 1
+MODULES    ?= test/compat test/transport test/backup test/console bench packaging/release
 PLATFORMS  ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
 .PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-kubernetes bench-cluster bench-fairness bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
@@ -74,7 +75,7 @@ lint: ## gofmt, go vet, staticcheck
 	@test -z "$$(gofmt -l cmd internal packaging test bench 2>/dev/null)" || { echo "not gofmt-clean:"; gofmt -l cmd internal packaging test bench; exit 1; }
 	$(GO) vet ./...
 	$(STATICCHECK) ./...
-	for m in test/compat test/transport test/backup test/console bench packaging/release; do (cd $$m && $(GO) vet ./... && $(STATICCHECK) ./...) || exit 1; done
+	for m in $(MODULES); do (cd $$m && $(GO) vet ./... && $(STATICCHECK) ./...) || exit 1; done
 
 race: ## the unit tests with the race detector
 	CGO_ENABLED=1 $(GO) test -race -timeout 15m ./internal/...
