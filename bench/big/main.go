@@ -88,7 +88,8 @@ func (b *bench) du(ctx context.Context) error {
 	begin := time.Now()
 	out, err := exec.CommandContext(ctx, filepath.Join(filepath.Dir(b.bin), "etcdctl"), "--endpoints", b.m.ClientURL, "du").CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("etcdctl du: %w: %s", err, out)
+		fmt.Printf("du failed: %v: %s\n", err, out) // etcd has none
+		return nil
 	}
 	fmt.Printf("du                      %8.2f s\n", time.Since(begin).Seconds())
 	return nil

@@ -290,6 +290,8 @@ func (n *Node) pages() web.Config {
 // listenerError is the error of a listener that accepts no more connections.
 type listenerError struct{ error }
 
+func (e listenerError) Unwrap() error { return e.error }
+
 // listenerFailed returns the error of a listener that failed.
 func (n *Node) listenerFailed() <-chan error {
 	all := slices.Concat(n.fronts, n.peerFronts)

@@ -45,10 +45,10 @@ is no timeout unless --command-timeout is given.`,
 				return badArguments("%v", err)
 			}
 			r.Fresh = fresh
-			return c.request(cmd, func(_ context.Context, client *clientv3.Client) error {
-				ctx, cancel := c.limitedByFlag(cmd)
+			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+				counting, cancel := c.limitedByFlag(cmd)
 				defer cancel()
-				a, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).Usage(ctx, r)
+				a, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).Usage(counting, r)
 				if err != nil {
 					return foreign(ctx, client, client.Endpoints()[0], "du", err)
 				}

@@ -149,6 +149,9 @@ type answerCodec struct {
 	refusal error // gRPC would turn it into Internal
 }
 
+// Name implements encoding.CodecV2. A name would be added to the content type, which clients see.
+func (*answerCodec) Name() string { return "" }
+
 // Unmarshal implements encoding.CodecV2.
 func (c *answerCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	if c.refusal = c.body.answers(int64(data.Len())); c.refusal != nil {

@@ -180,6 +180,10 @@ func (l *Listing) forget(r *reader, o RangeOptions) {
 
 // locateNext locates the next elements.
 func (l *Listing) locateNext() error {
+	if !l.rest.o.Sorted() { // a response that has begun does not wait for the sorts of others
+		r := *l.rest.r
+		r.walks, l.rest.r = nil, &r
+	}
 	next, err := l.rest.list(context.Background())
 	if err != nil {
 		return err

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"keelson/internal/base"
 	"keelson/internal/revlog"
@@ -147,9 +149,20 @@ func TestSortsAtOnce(t *testing.T) {
 	if _, err := v.List(ctx, o); !errors.Is(err, context.Canceled) {
 		t.Errorf("a long list: %v", err)
 	}
-	if _, err := v.List(ctx, RangeOptions{KeyRange: everything, MinMod: 1, Limit: 2}); !errors.Is(err, context.Canceled) {
-		t.Errorf("a filtered list: %v", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		r := v.reader
+		r.walks = make(chan struct{}) // no slot is free
+		for _, row := range []struct {
+			limit int64
+			want  error
+		}{{2, nil}, {0, context.DeadlineExceeded}} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if _, err := r.List(ctx, RangeOptions{KeyRange: everything, MinMod: 1, Limit: row.limit}); !errors.Is(err, row.want) {
+				t.Errorf("a filtered list with limit %d: %v", row.limit, err)
+			}
+		}
+	})
 	o.Key = binary.BigEndian.AppendUint32(nil, 1)
 	if _, err := v.List(t.Context(), o); err != nil {
 		t.Errorf("a short list: %v", err)

@@ -117,13 +117,10 @@ func (c *collector) run(rev int64) (err error) {
 	if rev == c.r.rev && c.runFirst(lo, hi) {
 		return c.err
 	}
-	visitsAll := c.plan.sort && c.plan.fetchLimit == 0 || c.o.filtersMod() || c.o.filtersCreate()
-	if visitsAll && c.r.walks != nil && root.Count(lo, hi) > shortWalk {
-		select {
-		case c.r.walks <- struct{}{}:
-			defer func() { <-c.r.walks }()
-		case <-c.ctx.Done():
-			return context.Cause(c.ctx)
+	defer c.releaseSlot()
+	if c.plan.sort && c.plan.fetchLimit == 0 && c.r.walks != nil && root.Count(lo, hi) > shortWalk {
+		if c.takeSlot(); c.err != nil {
+			return c.err
 		}
 	}
 	if c.latest = rev == c.r.rev; c.latest {
@@ -142,6 +139,26 @@ func (c *collector) run(rev int64) (err error) {
 
 // shortWalk keys or less are sorted or filtered without waiting for reader.walks.
 const shortWalk = 10_000
+
+// takeSlot waits for a slot of reader.walks, unless the collector has one. It may set c.err.
+func (c *collector) takeSlot() {
+	if c.hasSlot || c.r.walks == nil {
+		return
+	}
+	select {
+	case c.r.walks <- struct{}{}:
+		c.hasSlot = true
+	case <-c.ctx.Done():
+		c.err = context.Cause(c.ctx)
+	}
+}
+
+func (c *collector) releaseSlot() {
+	if c.hasSlot {
+		c.hasSlot = false
+		<-c.r.walks
+	}
+}
 
 // runOne is run for one live key at the current revision, whose entry is e.
 func (c *collector) runOne(e Entry) (err error) {
@@ -210,7 +227,8 @@ type collector struct {
 	parts, cut bool
 	made       int // bytes of elements without values
 
-	visited int // for checking ctx now and then
+	hasSlot bool // of reader.walks
+	visited int  // for checking ctx now and then
 	count   int64
 	taken   int64    // keys that passed, if not sorted
 	full    bool     // fetchLimit is reached; the walk continues to the next key that passes
@@ -269,6 +287,9 @@ func (c *collector) visitOld(key []byte, mod base.Revision) bool {
 func (c *collector) visit(key []byte, e Entry) bool {
 	if c.visited++; c.visited%ctxEvery == 0 && c.ctx.Err() != nil {
 		c.err = context.Cause(c.ctx)
+	}
+	if c.visited == shortWalk+1 && (c.o.filtersMod() || c.o.filtersCreate()) {
+		c.takeSlot()
 	}
 	if c.err != nil {
 		return false

@@ -8,8 +8,8 @@ import (
 	"keelson/internal/wire"
 )
 
-// mostValues is how many values of the largest size a transaction may read while it is applied:
-// twice the operations that --max-txn-ops allows without nesting.
+// mostValues is how many values of the largest size a transaction may compare while it is applied:
+// twice the operations that --max-txn-ops allows without nesting. It may store fewer again.
 const mostValues = 256
 
 // checkWork refuses a transaction that would delay other writes for long.

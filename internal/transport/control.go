@@ -111,7 +111,9 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 		opened = s.request.opened
 		s.state.remoteClosed = true // further frames for it are errors
 		c.abortLocked(s, errCanceled)
-		c.reader.woken++
+		if s.ctx != nil { // a handler may wait for it
+			c.reader.woken++
+		}
 	}
 	c.unlockAndNotify()
 	switch {
