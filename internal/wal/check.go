@@ -1,6 +1,7 @@
 package wal
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"path"
@@ -44,8 +45,9 @@ func (w *WAL) Check(name string, limiter func(bytes int)) (err error) {
 // checkAll reads all frames of the segment, which has to end with the last one.
 func (s *scanner) checkAll(limiter func(bytes int)) error {
 	read := int64(-1)
+	var types typeCheck
 	for {
-		_, ok, err := s.next()
+		f, ok, err := s.next()
 		if s.windowOff != read {
 			read = s.windowOff
 			limiter(len(s.window))
@@ -59,10 +61,45 @@ func (s *scanner) checkAll(limiter func(bytes int)) error {
 		case err != nil:
 			return err
 		case ok:
+			if err := types.check(f); err != nil {
+				return corrupt(s.file.Name(), f.off, "%v", err)
+			}
 			continue
 		case s.off < s.size:
 			return corrupt(s.file.Name(), s.off, "zeros where a record should be")
 		}
 		return nil
 	}
+}
+
+// typeCheck checks that the records of one segment are what their types say. The checksum does not cover
+// the type. It refuses only what a start would refuse.
+type typeCheck struct {
+	records   int
+	metadata  []byte
+	encrypted bool
+}
+
+func (c *typeCheck) check(f frame) (err error) {
+	if c.records++; c.records == 2 {
+		c.metadata = bytes.Clone(f.data)
+	}
+	if err := checkPlace(f.kind, c.records); err != nil {
+		return err
+	}
+	switch f.kind {
+	case KindMetadata:
+		if !bytes.Equal(f.data, c.metadata) {
+			err = errMetadata
+		}
+	case KindKey:
+		c.encrypted = true
+	case KindEntry, KindEncryptedEntry:
+		_, err = parseEntryRecord(f.record, c.encrypted)
+	case KindState:
+		_, err = parseHardState(f.data)
+	case KindSnapshot:
+		_, err = parseSnapshot(f.data)
+	}
+	return err
 }

@@ -124,3 +124,23 @@ func TestDamagedLengthIsNotATornWrite(t *testing.T) {
 		must(t, disk.Corrupt(name, off+at, 0x40))
 	}
 }
+
+// TestCheckFindsEveryFlippedBit: the scrub finds what would stop the next start.
+func TestCheckFindsEveryFlippedBit(t *testing.T) {
+	disk := newDisk(t)
+	flipLog(t, disk)
+	clean, err := Verify(disk, testDir, nil)
+	must(t, err)
+	w, _ := mustOpen(t, testOptions(disk), Position{})
+	for _, info := range clean.Segments[:2] {
+		name := path.Join(testDir, info.Name)
+		must(t, w.Check(info.Name, func(int) {}))
+		for bit := range info.Bytes * 8 {
+			must(t, disk.Corrupt(name, bit/8, 1<<(bit%8)))
+			if err := w.Check(info.Name, func(int) {}); !errors.As(err, new(*CorruptError)) {
+				t.Errorf("bit %d of byte %d of %s: %v", bit%8, bit/8, info.Name, err)
+			}
+			must(t, disk.Corrupt(name, bit/8, 1<<(bit%8)))
+		}
+	}
+}

@@ -92,17 +92,10 @@ func (h *history) classify(s *scanner, seg *segment, cause error, last bool) (to
 // the checksum does not cover the record type.
 func (h *history) add(seg *segment, f frame) error {
 	h.inSegment++
-	if h.inSegment == 1 && f.kind != KindCRC {
-		return fmt.Errorf("the segment begins with a record of type %v, not crc", f.kind)
-	}
-	if h.inSegment == 2 && f.kind != KindMetadata {
-		return fmt.Errorf("the second record has type %v, not metadata", f.kind)
+	if err := checkPlace(f.kind, h.inSegment); err != nil {
+		return err
 	}
 	switch f.kind {
-	case KindCRC:
-		if h.inSegment > 1 {
-			return fmt.Errorf("a crc record in the middle of a segment")
-		}
 	case KindMetadata:
 		return h.addMetadata(f.data)
 	case KindKey:
@@ -121,6 +114,21 @@ func (h *history) add(seg *segment, f frame) error {
 	return nil
 }
 
+// checkPlace checks the type of record n of a segment, counted from 1.
+func checkPlace(kind Kind, n int) error {
+	switch {
+	case n == 1 && kind != KindCRC:
+		return fmt.Errorf("the segment begins with a record of type %v, not crc", kind)
+	case n == 2 && kind != KindMetadata:
+		return fmt.Errorf("the second record has type %v, not metadata", kind)
+	case n != 1 && kind == KindCRC:
+		return fmt.Errorf("a crc record in the middle of a segment")
+	case n != 3 && kind == KindKey:
+		return fmt.Errorf("a key record in the middle of a segment")
+	}
+	return nil
+}
+
 func (h *history) addMetadata(b []byte) error {
 	if h.metadata == nil {
 		h.metadata = append([]byte{}, b...)
@@ -133,9 +141,6 @@ func (h *history) addMetadata(b []byte) error {
 
 // addKey finds the key of the segment.
 func (h *history) addKey(seg *segment, info []byte) (err error) {
-	if h.inSegment != 3 {
-		return fmt.Errorf("a key record in the middle of a segment")
-	}
 	h.encrypted = true
 	if h.keys == nil && !h.collect {
 		_, err = encryption.DataKeyNumber(h.metadata, info)
