@@ -85,6 +85,7 @@ func (s *Server) switchState(r *catchup.Received) error {
 
 // notifyInstalled does step 4.
 func (s *Server) notifyInstalled(r *catchup.Received) {
+	s.Space.Installed()
 	s.compactor.Restart()
 	s.showAlarms()
 	s.Users.Installed()

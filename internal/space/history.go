@@ -30,6 +30,17 @@ func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, 
 	return complete, err
 }
 
+// Installed keeps the history of a received state, if that of the state before was kept. It runs on the
+// apply goroutine.
+func (m *Manager) Installed() {
+	m.history.mu.Lock()
+	kept := m.history.log != nil
+	m.history.mu.Unlock()
+	if kept {
+		m.keepHistory(0)
+	}
+}
+
 func (m *Manager) keepHistory(from int64) int64 {
 	h := &m.history
 	h.mu.Lock()

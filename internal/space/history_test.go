@@ -89,4 +89,13 @@ func TestKeepHistory(t *testing.T) {
 		t.Errorf("%d bytes are still kept", m.HistoryBytes())
 	}
 	keep(50, kv.Revision()+1)
+
+	// As after a received state, the hold is that of another log.
+	m.free.Store(1 << 40)
+	log.Hold(1 << 60)
+	m.history.log = new(revlog.Log)
+	m.Installed()
+	from := kv.Revision() + 1
+	churn()
+	keep(from, from)
 }
