@@ -374,11 +374,17 @@ func (b *bucket) compare(c *cluster, rec *witness.Record) {
 	}
 	ctx := context.Background()
 	var r *backup.Reader
-	c.must("the backup of all revisions", func() (ok bool) {
+	b.mu.Lock()
+	b.rng = nil // the faults are over
+	b.mu.Unlock()
+	if !c.until(10*time.Minute, func() bool { // more than the longest pause after an error
 		var err error
 		r, err = backup.NewReader(ctx, b.Store, nil)
 		return err == nil && r.Latest().Revision == rec.FinalRev
-	})
+	}) {
+		c.problem("revision %d is not backed up", rec.FinalRev)
+		return
+	}
 	for i := range int64(40) {
 		revision := rec.FinalRev - i*(rec.FinalRev-r.Bases[0].Revision)/39 // back to the first base
 		m, err := r.AtRevision(ctx, revision)

@@ -173,10 +173,13 @@ func TestDivergenceStays(t *testing.T) {
 // allEqual waits until each member has found, within the time, that it is equal to the others.
 func (s *scene) allEqual(within time.Duration) {
 	s.t.Helper()
-	start := time.Now()
+	start := map[*box]time.Time{}
+	for _, b := range s.c.present() {
+		start[b] = b.clock.Now()
+	}
 	if !s.c.until(within, func() bool {
 		for _, b := range s.c.present() {
-			if e := b.life.Load().Server.HashCheck.Equality(); !e.Time.After(start) || len(e.Different) > 0 {
+			if e := b.life.Load().Server.HashCheck.Equality(); !e.Time.After(start[b]) || len(e.Different) > 0 {
 				return false
 			}
 		}

@@ -24,7 +24,14 @@ var harms = []struct {
 	do   func(f vfs.File, size int64) error
 }{
 	{"a bit", func(f vfs.File, size int64) error { return rewrite(f, size/2, 1, func(b []byte) { b[0] ^= 4 }) }},
-	{"zeros", func(f vfs.File, size int64) error { return rewrite(f, size/2, size/4, func(b []byte) { clear(b) }) }},
+	{"zeros", func(f vfs.File, size int64) error {
+		return rewrite(f, size/2, size/4, func(b []byte) {
+			same := slices.Max(b) == 0 // inside a value
+			if clear(b); same {
+				b[0] = 1
+			}
+		})
+	}},
 	{"exchanged bytes", func(f vfs.File, size int64) error {
 		return rewrite(f, size/2, size/2, func(b []byte) {
 			slices.Reverse(b)

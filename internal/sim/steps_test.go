@@ -3,6 +3,7 @@ package sim
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 
@@ -43,12 +44,13 @@ func TestPowerCutsWhileInstalling(t *testing.T) {
 		old.powerCut(fakedisk.CrashRandom)
 		s.revive(old)
 		s.overwrite()
-		installed := s.c.journal.count("applied snapshot")
+		s.b = b
+		before := s.named(memberDir, "revlog") // each state has its own directory
 		reached = s.cutWhileStarting(b, step)
 		s.revive(b)
 		s.put("after")
 		s.c.equal(0)
-		if s.c.journal.count("applied snapshot") == installed {
+		if !slices.ContainsFunc(s.named(memberDir, "revlog"), func(dir string) bool { return !slices.Contains(before, dir) }) {
 			t.Errorf("power cut at step %d: the member got no state", step)
 		}
 		return reached
