@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -58,6 +59,24 @@ func (s *Store) CompactionHashes() []KVHash {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return slices.Clone(h.mu.done)
+}
+
+// AwaitHashes waits for the hashes of the compactions so far. Until then they keep old segments on
+// disk. Any goroutine may call it.
+func (s *Store) AwaitHashes(ctx context.Context) error {
+	h := s.hashes.Load()
+	h.mu.Lock()
+	last := cmp.Or(h.mu.waiting, h.mu.running)
+	h.mu.Unlock()
+	if last == nil {
+		return nil
+	}
+	select {
+	case <-last.ended:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // hashable reports whether the data is small enough for Config.HashMaxBytes.

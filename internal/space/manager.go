@@ -107,6 +107,9 @@ type Manager struct {
 	overfull  chan struct{} // wakes RunAlarm
 	reclaimed lifecycle.Gate
 
+	rewriting chan struct{} // has a token during rewriteOne
+	oldFiles  bool          // a checkpoint may delete some; guarded by rewriting
+
 	used, live    atomic.Int64              // bytes of the segments, and of the needed records
 	free          atomic.Int64              // free bytes of the disk, see look
 	refusedWrites atomic.Pointer[time.Time] // when the last refused write was logged
@@ -121,7 +124,7 @@ type Manager struct {
 
 // New returns a Manager for the recovered state.
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, reclaims: make(chan struct{}, 1), overfull: make(chan struct{}, 1)}
+	m := &Manager{Config: cfg, reclaims: make(chan struct{}, 1), overfull: make(chan struct{}, 1), rewriting: make(chan struct{}, 1)}
 	m.BatchApplied(cfg.Clock.Now())
 	return m
 }

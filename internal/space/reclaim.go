@@ -112,26 +112,48 @@ func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
 // The old files are deleted after the next checkpoint. On a full disk rewrite takes that checkpoint
 // itself.
 func (m *Manager) rewrite(ctx context.Context, how func() (share float64, limit func(int))) (rewrote bool, err error) {
-	held := false // there are old files that a checkpoint would delete
 	for {
 		share, limit := how()
-		more, err := m.Member.Log().Reclaim(ctx, share, limit)
+		more, err := m.rewriteOne(ctx, share, limit)
 		switch {
 		case errors.Is(err, revlog.ErrRetired):
 			return false, nil // the whole log is deleted
-		case errors.Is(err, vfs.ErrNoSpace) && held:
-			if err := m.Checkpoints.Take(ctx, 1); err != nil {
-				return rewrote, err
-			}
-			held = false
-			continue
 		case err != nil || !more:
 			return rewrote, err
 		}
-		rewrote, held = true, true
+		rewrote = true
 		m.Measure()
 		m.reclaimed.Open()
 	}
+}
+
+// rewriteOne is one step of rewrite. RunReclaim and Defragment take turns. Otherwise one could use the
+// space that the other has just freed, and that one would give up.
+func (m *Manager) rewriteOne(ctx context.Context, share float64, limit func(int)) (rewrote bool, err error) {
+	select {
+	case m.rewriting <- struct{}{}:
+		defer func() { <-m.rewriting }()
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	rewrote, err = m.Member.Log().Reclaim(ctx, share, limit)
+	if errors.Is(err, vfs.ErrNoSpace) && m.oldFiles {
+		if err := m.deleteOldFiles(ctx); err != nil {
+			return false, err
+		}
+		m.oldFiles = false
+		rewrote, err = m.Member.Log().Reclaim(ctx, share, limit)
+	}
+	m.oldFiles = m.oldFiles || rewrote
+	return rewrote, err
+}
+
+// deleteOldFiles deletes the segments that were rewritten, unless a client still reads them.
+func (m *Manager) deleteOldFiles(ctx context.Context) error {
+	if err := m.KV.AwaitHashes(ctx); err != nil {
+		return err
+	}
+	return m.Checkpoints.Take(ctx, 1)
 }
 
 // Defragment rewrites all segments with dead records now. Reads and writes continue.
@@ -180,8 +202,10 @@ func (m *Manager) defragment(ctx context.Context) error {
 	if err != nil && !errors.Is(err, vfs.ErrNoSpace) {
 		return err
 	}
-	// A file is deleted when no checkpoint needs it.
-	return errors.Join(rotated, err, m.Checkpoints.Take(ctx, 1))
+	if rotated != nil || err != nil {
+		return errors.Join(rotated, err, m.deleteOldFiles(ctx))
+	}
+	return m.Checkpoints.Take(ctx, 1) // a file is deleted when no checkpoint needs it
 }
 
 // Sizes returns the log fields for the size of the revision log, with the names that etcd has for
