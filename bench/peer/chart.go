@@ -14,7 +14,7 @@ import (
 // highest. A bar goes from 1, which is etcd, to the ratio. The line at its end is the spread.
 const (
 	rowHeight   = 18
-	nameWidth   = 260
+	nameWidth   = 350
 	panelWidth  = 240
 	panelGap    = 50
 	headHeight  = 60
