@@ -73,6 +73,9 @@ type Outside struct {
 	BackupStore backup.Store
 	// WrapTransport wraps the transport of raft messages, for the simulation. May be nil.
 	WrapTransport func(replica.Transport) replica.Transport
+	// LocalReads: a read that fails does not ask other members. It is for simulations with watchers. The
+	// watch hub would wait with its mutex held, and simulated time does not pass then.
+	LocalReads bool
 }
 
 // LockDB is the type of dbfile.Lock.
@@ -122,7 +125,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	files := &scarcity{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
 	out.FS = files.patient(out.FS)
 	var records *scrub.Records
-	if cfg.Scrub.SelfRepair {
+	if cfg.Scrub.SelfRepair && !out.LocalReads {
 		records = scrub.NewRecords(out.Clock, out.Logger)
 	}
 	rc := recoverer{records: records, cfg: cfg, fs: out.FS, clock: out.Clock, logger: out.Logger, sizes: out.Sizes,
