@@ -173,6 +173,9 @@ func (m *Manager) reserveLocked() error {
 	return err
 }
 
+// leastLogRoom is the room below which the raft log counts as full, in bytes.
+const leastLogRoom = 4 << 10
+
 // release does step 4 of the package comment.
 func (m *Manager) release(c *capture, keep int) error {
 	oldest, newest, err := m.releaseFiles(c, keep)
@@ -194,6 +197,13 @@ func (m *Manager) release(c *capture, keep int) error {
 		return err
 	}
 	m.WAL.AwaitRoom()
+	// After a start the revision log may have taken the space of the raft log's next file. Without
+	// that file not even a delete can be written.
+	if room, ahead := m.WAL.Room(); !ahead && room < leastLogRoom {
+		if err := m.Member.Log().GiveUpSpare(m.WAL.RetrySpare); err != nil {
+			return err
+		}
+	}
 	m.Member.Log().MakeSpares()
 	if m.Space.OK() != nil {
 		m.Logger.Warn("the disk is full, and nothing is left that could be given back")

@@ -281,3 +281,24 @@ func TestAwaitRoom(t *testing.T) {
 		}
 	})
 }
+
+// TestRaftLogGetsASpare: on a full disk a full raft log gets the space of a spare of the revision log.
+func TestRaftLogGetsASpare(t *testing.T) {
+	f := newFixture(t)
+	w, err := wal.Create(wal.Options{FS: f.disk, Dir: "m/small", Clock: f.Clock, SegmentBytes: 32 << 10}, []byte("meta"))
+	must(t, err)
+	defer func() { must(t, w.Close()) }()
+	f.WAL.AwaitRoom()
+	w.AwaitRoom()
+	f.WAL, f.full, f.applied = w, vfs.ErrNoSpace, 1
+	f.disk.SetQuota(f.disk.UsedBytes() + 8<<10) // for the checkpoint
+	for index, room := uint64(1), int64(leastLogRoom); room >= leastLogRoom; index++ {
+		must(t, w.Append(nil, []*pb.Entry{{Index: &index, Term: proto.Uint64(1), Data: make([]byte, 500)}}, true))
+		w.AwaitRoom()
+		room, _ = w.Room()
+	}
+	must(t, f.take(1))
+	if !w.AwaitRoom() {
+		t.Error("the raft log has no next file")
+	}
+}

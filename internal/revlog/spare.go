@@ -85,6 +85,26 @@ func (l *Log) MakeSpares() {
 	}
 }
 
+// GiveUpSpare deletes a spare, unless it is the last one. It calls take, which may use the space, before
+// another one is created.
+func (l *Log) GiveUpSpare(take func()) error {
+	l.spareMu.Lock()
+	defer l.spareMu.Unlock()
+	l.mu.Lock()
+	have := len(l.mu.spares)
+	l.mu.Unlock()
+	if have < spares {
+		return nil
+	}
+	sf := l.popSpare(0)
+	if sf == nil { // the log was closed
+		return nil
+	}
+	err := errors.Join(sf.close(), l.removeSegment(sf.id))
+	take()
+	return err
+}
+
 func (l *Log) makeSpares() error {
 	l.spareMu.Lock()
 	defer l.spareMu.Unlock()

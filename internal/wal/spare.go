@@ -237,6 +237,13 @@ func (s *spare) retry() {
 	}
 }
 
+// RetrySpare tries at once to create the next segment, if that has failed, and waits for the result.
+func (w *WAL) RetrySpare() {
+	w.spare.await()
+	w.spare.retry()
+	w.spare.await()
+}
+
 // fill lets the zeros advance by a share of the spare. So they are written at the pace of the log, and
 // not in a burst that its syncs would wait for.
 func (s *spare) fill(share float64) {
