@@ -43,6 +43,31 @@ func TestDiskPutBack(t *testing.T) {
 	}
 }
 
+// TestFormerLeaderAfterRestart: the first message after a restart is from a former leader, with an
+// entry that was never committed. That is no sign of a lost log.
+func TestFormerLeaderAfterRestart(t *testing.T) {
+	c := newCluster(t, nil)
+	l := c.leader()
+	c.proposeUntil(l, "a", c.nodes...)
+	c.proposeUntil(l, "b", c.nodes...)
+	f := c.others(l)[0]
+	c.setCut(f.id, true)
+	f.Stop()
+	term := f.State().Term
+	f.log.set(func(g *memLog) { g.hard.Commit = proto.Uint64(uint64(len(g.ents))) })
+	c.restart(f)
+	if got := f.State().Term; got != term {
+		t.Errorf("term %d after the restart, want %d", got, term)
+	}
+	c.tickUntil("the replay", func() bool { return f.applied.Load() == uint64(f.log.last()) })
+	stale := message(pb.MsgApp, uint64(l.id), uint64(term)-1)
+	stale.To, stale.Index, stale.LogTerm = proto.Uint64(uint64(f.id)), proto.Uint64(uint64(f.log.last())-1), stale.Term
+	f.Receive(stale)
+	f.settle(t)
+	c.setCut(f.id, false)
+	c.proposeUntil(f, "after", c.nodes...)
+}
+
 // TestLogWithoutItsEnd: a start with such a log returns an error instead of a panic.
 func TestLogWithoutItsEnd(t *testing.T) {
 	_, err := New(Config{

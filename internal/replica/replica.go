@@ -138,7 +138,10 @@ func New(cfg Config) (_ *Replica, err error) {
 	r.roomy, _ = cfg.Machine.(RoomyMachine)
 	r.applied.Store(uint64(cfg.Applied))
 	r.appliedTerm.Store(uint64(st.applied.term))
-	r.commit.Store(r.rn.BasicStatus().HardState.GetCommit())
+	hard := r.rn.BasicStatus().HardState // raft reports only changes of it
+	r.commit.Store(hard.GetCommit())
+	r.term.Store(hard.GetTerm())
+	r.state.Term = base.Term(hard.GetTerm())
 	return r, nil
 }
 
