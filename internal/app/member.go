@@ -26,6 +26,7 @@ import (
 	"keelson/internal/clock"
 	"keelson/internal/config"
 	"keelson/internal/conversion"
+	"keelson/internal/mvcc"
 	"keelson/internal/obs"
 	"keelson/internal/peerapi"
 	"keelson/internal/replica"
@@ -73,9 +74,6 @@ type Outside struct {
 	BackupStore backup.Store
 	// WrapTransport wraps the transport of raft messages, for the simulation. May be nil.
 	WrapTransport func(replica.Transport) replica.Transport
-	// LocalReads: a read that fails does not ask other members. It is for simulations with watchers. The
-	// watch hub would wait with its mutex held, and simulated time does not pass then.
-	LocalReads bool
 }
 
 // LockDB is the type of dbfile.Lock.
@@ -125,7 +123,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	files := &scarcity{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
 	out.FS = files.patient(out.FS)
 	var records *scrub.Records
-	if cfg.Scrub.SelfRepair && !out.LocalReads {
+	if cfg.Scrub.SelfRepair {
 		records = scrub.NewRecords(out.Clock, out.Logger)
 	}
 	rc := recoverer{records: records, cfg: cfg, fs: out.FS, clock: out.Clock, logger: out.Logger, sizes: out.Sizes,
@@ -198,6 +196,7 @@ func (m *Member) build() (err error) {
 	}
 	m.hub = watch.NewHub(watch.Config{
 		Source: func() watch.SourceView { return m.r.machine.KV.View() }, Clock: m.out.Clock, Logger: m.out.Logger, Rand: m.out.Rand,
+		LocalSource:      func() watch.SourceView { return mvcc.LocalView{View: m.r.machine.KV.View()} },
 		MaxFragmentBytes: int(m.cfg.Limits.MaxRequestBytes) + maxRequestSlack,
 		ProgressInterval: m.cfg.Watch.ProgressNotifyInterval,
 	})

@@ -9,9 +9,33 @@ import (
 	"keelson/internal/revlog"
 )
 
+// LocalView is a View whose Scan and KVAt never wait for other members: a damaged record is an
+// error.
+type LocalView struct{ *View }
+
+// Scan is like View.Scan.
+func (v LocalView) Scan(from, to int64, yield func(base.Event) bool) error {
+	return v.scan(v.log.Local(), from, to, yield)
+}
+
+// KVAt is like View.KVAt.
+func (v LocalView) KVAt(rev base.Revision) (payload []byte, ok bool, err error) {
+	return kvAt(v.log.Local(), rev)
+}
+
+// recordReader is a *revlog.View or a revlog.Local.
+type recordReader interface {
+	Get(rev base.Revision) ([]byte, error)
+	Scan(from, to base.Revision, yield func(revlog.Record) bool) error
+}
+
 // Scan yields the changes with from <= main <= to in revision order, for watches. The error is
 // errs.ErrCompacted if from is below CompactRevision. An event is valid until yield returns.
 func (v *View) Scan(from, to int64, yield func(base.Event) bool) error {
+	return v.scan(v.log, from, to, yield)
+}
+
+func (v *View) scan(log recordReader, from, to int64, yield func(base.Event) bool) error {
 	if from < v.compactRev {
 		return errs.ErrCompacted
 	}
@@ -19,7 +43,7 @@ func (v *View) Scan(from, to int64, yield func(base.Event) bool) error {
 	if from > to {
 		return nil
 	}
-	return v.log.Scan(base.Revision{Main: from}, base.Revision{Main: to + 1}, func(r revlog.Record) bool {
+	return log.Scan(base.Revision{Main: from}, base.Revision{Main: to + 1}, func(r revlog.Record) bool {
 		// At exactly the compact revision a version may be dead already: put and deleted in one
 		// transaction. It may be reclaimed at any time, so it is never returned.
 		if r.Rev.Main <= v.compactRev && !v.retains(&r.Meta) {
@@ -59,10 +83,14 @@ func shownPrev(m *revlog.Meta, root keyindex.Root, compactRev int64) base.Revisi
 // have the record. Compacted records may be reclaimed at any time. So rev must come from Scan
 // of this view, or be above CompactRevision.
 func (v *View) KVAt(rev base.Revision) (payload []byte, ok bool, err error) {
+	return kvAt(v.log, rev)
+}
+
+func kvAt(log recordReader, rev base.Revision) (payload []byte, ok bool, err error) {
 	if rev.IsZero() {
 		return nil, false, nil
 	}
-	payload, err = v.log.Get(rev)
+	payload, err = log.Get(rev)
 	switch {
 	case err == nil:
 		return payload, true, nil

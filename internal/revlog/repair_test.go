@@ -3,6 +3,7 @@ package revlog
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"testing"
 
 	"keelson/internal/base"
@@ -86,6 +87,10 @@ func TestRepairedReads(t *testing.T) {
 			for _, mask := range []byte{1, 0x80} {
 				before, what := repaired, fmt.Sprintf("%s: byte %d, bits %#x", how, off, mask)
 				flip(off, mask)
+				failed := v.Local().Scan(base.Revision{}, base.Revision{Main: 100}, func(Record) bool { return true }) != nil
+				if !failed || !slices.ContainsFunc(revs, func(rev base.Revision) bool { _, err := v.Local().Get(rev); return err != nil }) {
+					t.Errorf("%s: a local read finds no damage", what)
+				}
 				readAll(what)
 				flip(off, mask)
 				if repaired == before {

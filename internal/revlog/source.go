@@ -27,6 +27,7 @@ type source struct {
 	end     int64
 	tail    []byte
 	tailOff int64
+	local   bool // Options.Repair is not used
 }
 
 // extent returns the start and end offset of record i.
@@ -62,7 +63,7 @@ func (s *source) record(i int, r *Record, memory []byte) error {
 // repaired reads record i from elsewhere. cause is the error of reading it here, which it returns if
 // there is no other copy.
 func (s *source) repaired(i int, r *Record, cause error) error {
-	if s.file.repair == nil {
+	if s.file.repair == nil || s.local {
 		return cause
 	}
 	sum := make([]byte, 4)

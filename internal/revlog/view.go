@@ -84,15 +84,37 @@ func (v *View) Record(rev base.Revision) (Record, error) {
 // Stored returns the record of rev as AppendRecord encodes it. If it is damaged, that is an error, also
 // with Options.Repair.
 func (v *View) Stored(rev base.Revision) ([]byte, error) {
-	src, i, ok := v.find(rev)
-	if !ok {
-		return nil, ErrNotFound
-	}
 	var r Record
-	if err := src.stored(i, &r, nil); err != nil {
+	if err := v.Local().read(rev, &r); err != nil {
 		return nil, err
 	}
 	return AppendRecord(make([]byte, 0, recordBound(&r.Meta, r.KV)), &r), nil
+}
+
+// Local reads a view without Options.Repair, so it never waits for other members.
+type Local struct{ view *View }
+
+// Local returns a reader that is valid as long as v.
+func (v *View) Local() Local { return Local{v} }
+
+// Get is like View.Get.
+func (l Local) Get(rev base.Revision) ([]byte, error) {
+	var r Record
+	err := l.read(rev, &r)
+	return r.KV, err
+}
+
+func (l Local) read(rev base.Revision, r *Record) error {
+	src, i, ok := l.view.find(rev)
+	if !ok {
+		return ErrNotFound
+	}
+	return src.stored(i, r, nil)
+}
+
+// Scan is like View.Scan.
+func (l Local) Scan(from, to base.Revision, yield func(r Record) bool) error {
+	return l.view.scan(from, to, true, yield)
 }
 
 func (v *View) read(rev base.Revision, r *Record) error {
@@ -117,19 +139,27 @@ func (v *View) find(rev base.Revision) (src *source, i int, ok bool) {
 // until yield returns false. A record is valid until yield returns. They include dead records
 // that are not reclaimed yet.
 func (v *View) Scan(from, to base.Revision, yield func(r Record) bool) error {
+	return v.scan(from, to, false, yield)
+}
+
+func (v *View) scan(from, to base.Revision, local bool, yield func(r Record) bool) error {
 	if !from.Less(to) {
 		return nil
+	}
+	scan := func(src source) (more bool, err error) {
+		src.local = local
+		return src.scan(src.tab.lowerBound(from), to, yield)
 	}
 	for g := v.set.lowerBound(from); g < len(v.set.sealed); g++ {
 		src := &v.set.sealed[g].source
 		if !src.tab.first().Less(to) {
 			return nil
 		}
-		if more, err := src.scan(src.tab.lowerBound(from), to, yield); !more {
+		if more, err := scan(*src); !more {
 			return err
 		}
 	}
-	_, err := v.active.scan(v.active.tab.lowerBound(from), to, yield)
+	_, err := scan(v.active)
 	return err
 }
 

@@ -34,7 +34,6 @@ type cluster struct {
 	ending  sync.WaitGroup // stopped lives and their goroutines
 	locked  bool           // authentication is enabled
 	crowded bool           // see script
-	watched bool           // it has watchers
 	aim     aim
 	backups backup.Store // of all members; nil: no backups
 

@@ -51,7 +51,7 @@ type script struct {
 // play runs the history, in a bubble, and returns what was recorded.
 func (s script) play() (*witness.Record, *journal) {
 	c := newCluster(s.seed, s.members, s.planted)
-	c.crowded, c.watched = s.crowded, true
+	c.crowded = s.crowded
 	h := &history{c: c}
 	if s.backups != nil {
 		c.backups = s.backups

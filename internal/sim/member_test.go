@@ -143,7 +143,6 @@ func (b *box) start(ctx context.Context) error {
 		Metrics:       obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
 		Rand:          rand.New(rand.NewPCG(b.c.seed, uint64(b.place))),
 		Getenv:        keyIn,
-		LocalReads:    b.c.watched,
 		Restarts:      b.restarts,
 		Repairing: func() {
 			if !b.damaged { // the repair would hide a bug

@@ -22,7 +22,7 @@ func TestBrokenHistory(t *testing.T) {
 		s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 2})
 		s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 5})
 		h.expectByWatcher(s,
-			"0@6: created", "0@6: k=a/2 k=a/3", `0@6: canceled reason="`+errBroken.Error()+`"`,
+			"0@6: created", "0@6: k=a/2 k=a/3", `0@3: canceled reason="`+errBroken.Error()+`"`,
 			"1@6: created", "1@6: k=a/5 k=a/6")
 		if n := logs.FilterMessageSnippet("history cannot be read").Len(); n != 1 {
 			t.Errorf("%d log lines", n)
@@ -75,7 +75,7 @@ func TestBrokenPreviousValueInHistory(t *testing.T) {
 		got := strings.Join(h.drain(s), "\n")
 		for _, want := range []string{
 			"0@4: j=2/3(was 1/2)",
-			`1@4: canceled reason="` + errBroken.Error() + `"`,
+			`1@2: canceled reason="` + errBroken.Error() + `"`,
 			"2@4: k=b/3 ka=/3 k=c/4",
 			"3@4: k=c/4(was b/3)",
 		} {
@@ -90,4 +90,51 @@ func TestBrokenPreviousValueInHistory(t *testing.T) {
 			t.Error("nothing was logged")
 		}
 	})
+}
+
+// While a previous value is fetched from another member, other watchers get their events.
+func TestFetchedPreviousValue(t *testing.T) {
+	inBubble(t, Config{}, func(h *harness) {
+		arrived := make(chan struct{})
+		h.store.fetch = func() { <-arrived }
+		h.write(put("k", "a")) // 2
+		h.settle()
+		s := h.hub.NewStream()
+		s.Create(CreateRequest{KeyRange: single("k")})
+		s.Create(CreateRequest{KeyRange: prefix("k"), PrevKV: true})
+		h.drain(s)
+		h.store.breakAt(2, 0, errBroken)
+		h.write(put("ka", "x"), put("k", "b"))
+		h.expect(s, "0@3: k=b/3")
+		h.write(put("k", "c"))
+		h.expect(s, "0@4: k=c/4")
+		close(arrived)
+		h.expect(s, "1@4: ka=x/3 k=b/3(was a/2) k=c/4(was b/3)")
+	})
+}
+
+// A pass reads the gap to the matcher with the hub's lock held. It leaves damaged records there to the
+// next pass.
+func TestDamageInTheGap(t *testing.T) {
+	for _, damaged := range []int64{2, 5} { // the previous value, the event
+		inBubble(t, Config{}, func(h *harness) {
+			arrived := make(chan struct{})
+			h.store.fetch = func() { <-arrived }
+			h.write(put("x", ""), put("k", "a")) // 2
+			h.write(put("ka", "x"))
+			h.settle()
+			h.store.breakAt(3, 0, errBroken) // holds up the first pass
+			h.store.breakAt(damaged, 1, errBroken)
+			s := h.hub.NewStream()
+			s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 3, PrevKV: true})
+			h.drain(s)
+			h.write(put("kb", "y"))
+			h.write(put("kc", "z"), put("k", "b")) // 5
+			h.settle()
+			arrived <- struct{}{}
+			h.expect(s, "0@5: ka=x/3 kb=y/4")
+			close(arrived)
+			h.expect(s, "0@5: kc=z/5 k=b/5(was a/2)")
+		})
+	}
 }

@@ -33,6 +33,7 @@ const (
 type pass struct {
 	hub        *Hub
 	view       SourceView
+	local      bool // view is of Config.LocalSource
 	collectors []*collector
 	set        matchSet
 	open       int // collectors that are not full
@@ -211,7 +212,10 @@ func (p *pass) match(ev *base.Event) {
 			e, err := shared.forInterest(g.interest, ev, &prevs)
 			if err != nil { // the error concerns only watchers that want the previous value
 				l.rollBack()
-				l.err, l.full = err, true
+				l.full, l.next = true, ev.Rev.Main
+				if !p.local {
+					l.err = err
+				}
 				p.open--
 				continue
 			}
@@ -257,9 +261,9 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 	header := p.view.Revision()
 	if err == nil && end == header+1 && end <= h.matched && h.matched-end < gapRevisions && p.open > 0 {
 		p.view.Release()
-		p.view = h.cfg.Source()
+		p.view, p.local = h.cfg.LocalSource(), true
 		header = p.view.Revision()
-		end, err = p.scan(end, h.matched, gapEvents)
+		end, _ = p.scan(end, h.matched, gapEvents) // the next pass repeats a read that failed
 	}
 	compacted := max(h.compacted, p.view.CompactRevision())
 	p.view.Release()
@@ -287,7 +291,7 @@ func (h *Hub) placeLocked(l *collector, compacted int64) {
 		h.cancelCompactedLocked(w, compacted)
 		l.err = nil
 	case l.err != nil:
-		h.failLocked(w, l.err, h.matched)
+		h.failLocked(w, l.err)
 	case w.next > h.matched:
 		h.toSyncedLocked(w)
 	case h.parkIfFullLocked(w):

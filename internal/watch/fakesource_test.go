@@ -34,6 +34,7 @@ type fakeStore struct {
 	latest    map[string]*mvccpb.KeyValue
 	values    map[base.Revision][]byte
 	unread    map[base.Revision]error // reading these fails
+	fetch     func()                  // if set, views that are not local call it instead of failing
 	onScan    func(rev int64)         // called, unlocked, before each event a scan yields
 	onAcquire func()                  // called, unlocked, when a view was acquired
 	views     int                     // acquired and not released
@@ -133,12 +134,19 @@ func (f *fakeStore) Acquire() SourceView {
 	return v
 }
 
+func (f *fakeStore) AcquireLocal() SourceView {
+	v := f.Acquire().(*fakeView)
+	v.local = true
+	return v
+}
+
 type fakeView struct {
 	store     *fakeStore
 	revision  int64
 	compacted int64
 	history   []base.Event
 	released  bool
+	local     bool
 }
 
 func (v *fakeView) Revision() int64        { return v.revision }
@@ -161,10 +169,7 @@ func (v *fakeView) Scan(from, to int64, yield func(base.Event) bool) error {
 		if hook != nil {
 			hook(ev.Rev.Main)
 		}
-		v.store.mu.Lock()
-		err := v.store.unread[ev.Rev]
-		v.store.mu.Unlock()
-		if err != nil {
+		if err := v.read(ev.Rev); err != nil {
 			return err
 		}
 		// The bytes are good for this call only; what keeps them sees garbage.
@@ -185,15 +190,27 @@ func (v *fakeView) Scan(from, to int64, yield func(base.Event) bool) error {
 	return nil
 }
 
+// read returns the error of reading a record.
+func (v *fakeView) read(rev base.Revision) error {
+	v.store.mu.Lock()
+	err, fetch := v.store.unread[rev], v.store.fetch
+	v.store.mu.Unlock()
+	if err == nil || fetch == nil || v.local {
+		return err
+	}
+	fetch()
+	return nil
+}
+
 func (v *fakeView) KVAt(rev base.Revision) ([]byte, bool, error) {
 	if v.released {
 		panic("read of a released view")
 	}
-	v.store.mu.Lock()
-	defer v.store.mu.Unlock()
-	if err := v.store.unread[rev]; err != nil {
+	if err := v.read(rev); err != nil {
 		return nil, false, err
 	}
+	v.store.mu.Lock()
+	defer v.store.mu.Unlock()
 	kv, ok := v.store.values[rev]
 	return kv, ok, nil
 }

@@ -32,7 +32,7 @@ func inBubble(t *testing.T, cfg Config, f func(h *harness)) {
 	synctest.Test(t, func(t *testing.T) {
 		store := newFakeStore()
 		clk := fakeclock.New(time.Unix(1_700_000_000, 0))
-		cfg.Source, cfg.Clock = store.Acquire, clk
+		cfg.Source, cfg.LocalSource, cfg.Clock = store.Acquire, store.AcquireLocal, clk
 		h := &harness{t: t, store: store, hub: NewHub(cfg), clock: clk}
 		h.hub.Start()
 		f(h)

@@ -22,6 +22,10 @@ var ErrClosed = errors.New("watch: closed")
 // Config holds a hub's dependencies and limits. Limits of 0 get defaults.
 type Config struct {
 	Source Source
+	// LocalSource is read with the hub's lock held. Its views must fail rather than wait for another
+	// member. What fails there is read again from Source, without the lock. nil means Source.
+	LocalSource Source
+
 	Clock  clock.Clock
 	Logger *zap.Logger
 	// Rand is for the jitter of progress messages, used under the hub's lock. nil means no jitter.
@@ -79,6 +83,9 @@ func (c Config) withDefaults() Config {
 	if c.ProgressInterval == 0 {
 		c.ProgressInterval = defaultProgressInterval
 	}
+	if c.LocalSource == nil {
+		c.LocalSource = c.Source
+	}
 	if c.Logger == nil {
 		c.Logger = zap.NewNop()
 	}
@@ -132,7 +139,7 @@ func NewHub(cfg Config) *Hub {
 	}
 	h.unsyncedFilled.L = &h.mu
 	h.inbox = newInbox(h.cfg.InboxBytes, &h.watchers)
-	h.round.prevs.source = cfg.Source
+	h.round.prevs.source = h.cfg.LocalSource
 	view := cfg.Source()
 	h.matched = view.Revision()
 	view.Release()

@@ -1,10 +1,6 @@
 package watch
 
-import (
-	"go.uber.org/zap"
-
-	"keelson/internal/base"
-)
+import "keelson/internal/base"
 
 // match is the loop of the matcher.
 func (h *Hub) match() {
@@ -97,14 +93,12 @@ func (h *Hub) findLocked(main int64, events []base.Event) {
 				continue
 			}
 			c := r.chainOf(g)
-			if c.err != nil {
+			if c.failedAt != 0 {
 				continue
 			}
 			e, err := shared.forInterest(g.interest, ev, &r.prevs)
 			if err != nil {
-				h.cfg.Logger.Error("previous value for a watch event cannot be read, the watchers that ask for it are cancelled",
-					zap.Int64("revision", main), zap.Int("watchers", len(g.watchers)), zap.Error(err))
-				r.fail(c, main, err)
+				r.fail(c, main)
 				continue
 			}
 			r.append(c, e, main)
@@ -121,7 +115,7 @@ func (h *Hub) queueFoundLocked() {
 		if c.first != 0 {
 			h.queueChainLocked(c)
 		}
-		if c.err != nil {
+		if c.failedAt != 0 {
 			h.failChainLocked(c)
 		}
 	}
@@ -192,13 +186,14 @@ func (h *Hub) queueLateLocked(w *watcher, first int32, header int64) {
 	h.queuedEvents.Add(uint64(len(b.events)))
 }
 
-// failChainLocked cancels the watchers of a group that need the event that cannot be encoded. The
-// round has no events after its revision.
+// failChainLocked makes the watchers of a group unsynced that need the event that cannot be encoded.
+// A pass then gets its previous value from another member, or cancels them. The round has no events
+// after its revision.
 func (h *Hub) failChainLocked(c *chain) {
 	g := c.group
 	for i := len(g.watchers) - 1; i >= 0; i-- { // backwards, because watchers are removed
 		if w := g.watchers[i]; w.next <= c.failedAt {
-			h.failLocked(w, c.err, c.failedAt-1)
+			h.toUnsyncedLocked(w, c.failedAt)
 		}
 	}
 }
@@ -228,12 +223,10 @@ func (h *Hub) cancelCompactedLocked(w *watcher, compacted int64) {
 	w.stream.pushAnswer(Response{WatchID: w.id, Canceled: true, CompactRevision: compacted})
 }
 
-// failLocked cancels w, which got all events up to revision, because the next one cannot be read.
-func (h *Hub) failLocked(w *watcher, err error, revision int64) {
-	if w.state == cancelled {
-		return
-	}
+// failLocked cancels w because its next event cannot be read. The header has the revision up to
+// which w got all events.
+func (h *Hub) failLocked(w *watcher, err error) {
 	h.toCancelledLocked(w)
 	w.stream.watchers.remove(w.id)
-	w.stream.pushAnswer(Response{WatchID: w.id, Canceled: true, CancelReason: err.Error(), HeaderRevision: revision})
+	w.stream.pushAnswer(Response{WatchID: w.id, Canceled: true, CancelReason: err.Error(), HeaderRevision: w.next - 1})
 }

@@ -45,8 +45,7 @@ type round struct {
 type chain struct {
 	group          *group
 	first, last, n int32
-	err            error // why the event of failedAt could not be encoded
-	failedAt       int64
+	failedAt       int64 // revision of an event that could not be encoded, or 0
 }
 
 // link is one event of a chain.
@@ -91,10 +90,10 @@ func (r *round) append(c *chain, event *body, main int64) {
 	c.n++
 }
 
-// fail ends c before revision main because of err.
-func (r *round) fail(c *chain, main int64, err error) {
+// fail ends c before revision main.
+func (r *round) fail(c *chain, main int64) {
 	r.broken = true
-	kept := chain{group: c.group, err: err, failedAt: main}
+	kept := chain{group: c.group, failedAt: main}
 	for i := c.first; i != 0 && r.links[i-1].main < main; i = r.links[i-1].next {
 		if kept.first == 0 {
 			kept.first = i

@@ -197,8 +197,8 @@ func TestBrokenInBatch(t *testing.T) {
 		h.store.breakAt(3, 1, errBroken)
 		keys := []string{"k", "k", "k"}
 		h.writeTogether(3, func(i int) []change { return []change{put("kk", fmt.Sprint(i)), put(keys[i], fmt.Sprint(i))} }) // 3 to 5
-		h.expect(s, "1@4: kk=0/3 k=0/3 kk=1/4 k=1/4", "0@3: kk=0/3 k=0/3(was a/2)", `0@3: canceled reason="`+errBroken.Error()+`"`,
-			"1@5: kk=2/5 k=2/5", "2@5: kk=2/5(was 1/4) k=2/5(was 1/4)")
+		h.expectByWatcher(s, "0@3: kk=0/3 k=0/3(was a/2)", `0@3: canceled reason="`+errBroken.Error()+`"`,
+			"1@4: kk=0/3 k=0/3 kk=1/4 k=1/4", "1@5: kk=2/5 k=2/5", "2@5: kk=2/5(was 1/4) k=2/5(was 1/4)")
 	})
 }
 
