@@ -1,19 +1,24 @@
 // Command fairness measures what a greedy client does to a modest one (docs/fairness.md). Client A
 // sends 500 puts and 1000 lease renewals a second from 127.0.0.2. Client B keeps many requests in
-// flight from 127.0.0.1. Keelson with and without --fair-queueing, and etcd, take turns. Figures are
+// flight from 127.0.0.1, in a process of its own. Keelson with and without --fair-queueing, and etcd,
+// take turns. In the turn "apart" B has another member, so only the machine is shared. Figures are
 // medians of the rounds; errors are sums. No result makes it fail.
 package main
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -73,7 +78,11 @@ func main() {
 	flag.IntVar(&o.keys, "keys", 50_000, "keys of a list")
 	flag.IntVar(&o.bytes, "bytes", 100, "bytes of their values; etcd needs memory for 100 lists")
 	flag.DurationVar(&o.length, "length", 3*time.Second, "time of a round")
+	addrB := flag.String("client-b", "", "be client B of the row -only at this address; the command starts itself so")
 	flag.Parse()
+	if *addrB != "" {
+		os.Exit(proc.Main("fairness", false, func(ctx context.Context, _ string) error { return o.clientB(ctx, *addrB) }))
+	}
 	os.Exit(proc.Main("fairness", false, o.run))
 }
 
@@ -82,7 +91,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
-	names, bins := []string{"fair", "not fair"}, []string{o.bin, o.bin}
+	names, bins := []string{"fair", "not fair", "apart"}, []string{o.bin, o.bin, o.bin}
 	if o.peer != "" {
 		peer, err := proc.Peer(ctx, o.peer, "../test/compat", dir)
 		if err != nil {
@@ -98,7 +107,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 				if !only.MatchString(r.name + ", " + name) {
 					continue
 				}
-				got, err := o.round(ctx, bins[i], filepath.Join(dir, "data"), name == "fair", r)
+				got, err := o.round(ctx, bins[i], filepath.Join(dir, "data"), name, r)
 				if ctx.Err() != nil {
 					return ctx.Err()
 				}
@@ -140,16 +149,35 @@ func cell(column int, values []float64) string {
 	return fmt.Sprintf("%.3g", v)
 }
 
-// round measures a row on a new member.
-func (o *options) round(ctx context.Context, bin, dir string, fair bool, r row) (got [columns]float64, err error) {
+// start starts a member that has the keys for a row.
+func (o *options) start(ctx context.Context, bin, dir string, fair bool, r row) (*proc.Cluster, error) {
 	c, err := proc.NewCluster(bin, dir, 1, proc.Settings{"fair-queueing": fair, "quota-backend-bytes": int64(8 << 30)})
+	if err != nil {
+		return nil, err
+	}
+	if err = c.Start(ctx); err == nil && r.lists > 0 {
+		err = o.fill(ctx, c.Members[0])
+	}
+	if err != nil {
+		c.Close()
+	}
+	return c, err
+}
+
+// round measures one turn of a row on a new member.
+func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got [columns]float64, err error) {
+	defer os.RemoveAll(dir)
+	c, err := o.start(ctx, bin, dir, turn == "fair", r)
 	if err != nil {
 		return got, err
 	}
-	defer os.RemoveAll(dir)
 	defer c.Close()
-	if err := c.Start(ctx); err != nil {
-		return got, err
+	ofB := c
+	if turn == "apart" {
+		if ofB, err = o.start(ctx, bin, filepath.Join(dir, "b"), false, r); err != nil {
+			return got, err
+		}
+		defer ofB.Close()
 	}
 	m, dialer := c.Members[0], net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn, err := grpc.NewClient(m.Addr(), grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -160,9 +188,6 @@ func (o *options) round(ctx context.Context, bin, dir string, fair bool, r row) 
 	defer conn.Close()
 	kv, leases := pb.NewKVClient(conn), pb.NewLeaseClient(conn)
 	lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600})
-	if err == nil && r.lists > 0 {
-		err = o.fill(ctx, kv)
-	}
 	if err != nil {
 		return got, err
 	}
@@ -171,8 +196,8 @@ func (o *options) round(ctx context.Context, bin, dir string, fair bool, r row) 
 		return err
 	})
 	renewals := load.StartPaced(ctx, time.Millisecond, 10*time.Second, func(ctx context.Context) error { return renew(ctx, leases, lease.ID) })
-	peak, from := m.Watch(), time.Now().Add(warmUp)
-	err = o.greedy(ctx, m, r, &got)
+	peak, from := ofB.Members[0].Watch(), time.Now().Add(warmUp)
+	err = o.greedy(ctx, ofB.Members[0], r, &got)
 	puts.Stop()
 	renewals.Stop()
 	got[memory] = load.MB(peak())
@@ -206,7 +231,13 @@ func renew(ctx context.Context, leases pb.LeaseClient, id int64) error {
 	return err
 }
 
-func (o *options) fill(ctx context.Context, kv pb.KVClient) error {
+func (o *options) fill(ctx context.Context, m *proc.Member) error {
+	c, err := proc.Dial(m.ClientURL)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	kv := pb.NewKVClient(c.ActiveConnection())
 	value := make([]byte, o.bytes)
 	for i := 0; i < o.keys; {
 		txn := &pb.TxnRequest{}
@@ -224,6 +255,38 @@ const warmUp = 500 * time.Millisecond
 
 // greedy runs the load of B and sets its columns.
 func (o *options) greedy(ctx context.Context, m *proc.Member, r row, got *[columns]float64) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	var out bytes.Buffer
+	b := exec.CommandContext(ctx, self, "-client-b", m.Addr(), "-only", r.name, "-length", o.length.String())
+	b.Stdout, b.Stderr = &out, os.Stderr
+	if err := b.Start(); err != nil {
+		return err
+	}
+	time.Sleep(warmUp)
+	before, err1 := m.CPU()
+	time.Sleep(o.length)
+	after, err2 := m.CPU()
+	if err := errors.Join(err1, err2, b.Wait()); err != nil {
+		return err
+	}
+	err = json.Unmarshal(out.Bytes(), got)
+	if got[putRate] > 0 && r.lists == 0 {
+		got[cpuPerPut] = load.Us(after-before) / o.length.Seconds() / got[putRate]
+	}
+	return err
+}
+
+// clientB is the process of B. It prints its columns as JSON.
+func (o *options) clientB(ctx context.Context, addr string) error {
+	i := slices.IndexFunc(rows, func(r row) bool { return r.name == o.only })
+	if i < 0 {
+		return fmt.Errorf("there is no row %q", o.only)
+	}
+	r := rows[i]
+	var got [columns]float64
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	var failed error
@@ -236,7 +299,7 @@ func (o *options) greedy(ctx context.Context, m *proc.Member, r row, got *[colum
 			requests[i], _ = proto.Marshal(request(i)) // it has no text that could be invalid
 		}
 		var sent atomic.Int64
-		l := lean.Closed{Addrs: []string{m.Addr()}, Conns: 16, Clients: clients, WarmUp: warmUp, Length: o.length,
+		l := lean.Closed{Addrs: []string{addr}, Conns: 16, Clients: clients, WarmUp: warmUp, Length: o.length,
 			Next: func(_ int, b []byte) (lean.Method, int, []byte, bool) {
 				sent.Add(1)
 				return method, 0, append(b, requests[rand.IntN(len(requests))]...), true
@@ -259,13 +322,6 @@ func (o *options) greedy(ctx context.Context, m *proc.Member, r row, got *[colum
 		return &pb.PutRequest{Key: fmt.Append(nil, "b/", i), Value: []byte(load.NewValues(r.bytes).Next())}
 	})
 	run(listRate, r.lists, "/etcdserverpb.KV/Range", func(int) proto.Message { return &pb.RangeRequest{Key: []byte("list/"), RangeEnd: []byte("list0")} })
-	time.Sleep(warmUp)
-	before, err1 := m.CPU()
-	time.Sleep(o.length)
-	after, err2 := m.CPU()
 	all.Wait()
-	if got[putRate] > 0 && r.lists == 0 {
-		got[cpuPerPut] = load.Us(after-before) / o.length.Seconds() / got[putRate]
-	}
-	return errors.Join(failed, err1, err2)
+	return errors.Join(failed, json.NewEncoder(os.Stdout).Encode(got))
 }
