@@ -21,7 +21,8 @@ import (
 //	time since the last one                 its size at a pace, a faster one while
 //	                                        few writes come
 //
-// A compaction makes the file worthless, so one that has finished makes it due, too.
+// A finished compaction makes it due, too: the old file is slower to load, and has the names of
+// deleted keys. So does a received state, for which the old file cannot be used.
 const (
 	// indexPerSecond is what index files may take of the disk in the long run, under
 	// load and while it is quiet.
@@ -40,6 +41,7 @@ const (
 type index struct {
 	bytes     int64         // of raft log since the last one
 	compacted int64         // its compaction
+	origin    uint32        // of its revision log
 	size      int64         // its length, 0 when there is none
 	next      time.Time     // not before
 	settled   *writtenIndex // what size and next are from
@@ -55,9 +57,9 @@ type writtenIndex struct {
 const bytesPerRecord = 100
 
 func (m *Manager) recoveredIndex() index {
-	i := index{compacted: m.Compactor.Finished()}
-	if lag, loaded := m.Machine.KV.IndexLag(); loaded {
-		i.bytes = lag * bytesPerRecord
+	i := index{origin: m.Member.Log().Origin()}
+	if file, lag := m.Machine.KV.LoadedIndex(); file.Revision > 0 {
+		i.bytes, i.compacted = lag*bytesPerRecord, file.CompactRev
 		if info, err := m.FS.Stat(m.indexFile()); err == nil {
 			i.size = info.Size
 		}
@@ -74,7 +76,7 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	switch {
 	case now.Before(i.next), m.Compactor.UnderWay(), m.Member.Log().Stats().Records < m.IndexRecords, m.Space.OK() != nil:
 		return false
-	case i.size == 0:
+	case i.size == 0, i.origin != m.Member.Log().Origin():
 		return true
 	}
 	if !m.pace.quiet && now.Before(i.next.Add(atPace(i.size, indexPerSecond)-atPace(i.size, indexPerSecondQuiet))) {
@@ -101,7 +103,7 @@ func (m *Manager) offerIndex(c *capture) {
 	i.next = now.Add(indexRetry)
 	select {
 	case m.images <- c.image:
-		i.bytes, i.compacted = 0, c.ck.CompactRev
+		i.bytes, i.compacted, i.origin = 0, c.ck.CompactRev, c.image.Origin()
 	default: // the one before is still being written
 	}
 }

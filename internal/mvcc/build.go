@@ -3,6 +3,7 @@ package mvcc
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -31,8 +32,8 @@ const (
 )
 
 // buildIndex builds the index from the versions vs, which are all live, and from the index file
-// x, which has the older ones, or is nil. An error means that x is damaged; vs cannot be used
-// again then.
+// x, which has the older ones, or is nil. An error means that x is damaged or does not fit; vs
+// cannot be used again then.
 func buildIndex(vs *versions, x *indexFile) (*keyindex.Tree, error) {
 	weight := len(vs.all)
 	if x != nil {
@@ -75,8 +76,8 @@ func buildIndex(vs *versions, x *indexFile) (*keyindex.Tree, error) {
 		for _, n := range seen {
 			sum += n
 		}
-		if sum != x.Versions {
-			return nil, errIndexFile
+		if sum != x.wanted {
+			return nil, fmt.Errorf("it has %d live records up to revision %d; the revision log has %d", sum, x.Revision, x.wanted)
 		}
 	}
 	for _, l := range loaders[1:] {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 
+	"keelson/internal/base"
 	"keelson/internal/decode"
 	"keelson/internal/vfs"
 )
@@ -51,7 +52,9 @@ type IndexInfo struct {
 	Revision int64
 	// CompactRev is the last compaction at that time; none was unfinished.
 	CompactRev int64
-	Keys       int64
+	// Origin is that of the revision log, see revlog.Log.Origin.
+	Origin uint32
+	Keys   int64
 	// Versions is the number of versions of all keys.
 	Versions int64
 }
@@ -71,6 +74,9 @@ type indexFile struct {
 	IndexInfo
 	file   vfs.File
 	blocks []indexBlock
+	// live selects the versions that readers yield; nil selects all. wanted is how many that must be.
+	live   func(base.Revision) bool
+	wanted int64
 }
 
 var errIndexFile = errors.New("contents are malformed behind a valid checksum")
@@ -82,7 +88,7 @@ func appendIndexHeader(b []byte, info IndexInfo) []byte {
 	b = binary.LittleEndian.AppendUint32(b, 0)
 	b = binary.LittleEndian.AppendUint64(b, uint64(info.Revision))
 	b = binary.LittleEndian.AppendUint64(b, uint64(info.CompactRev))
-	return binary.LittleEndian.AppendUint64(b, 0)
+	return binary.LittleEndian.AppendUint64(b, uint64(info.Origin))
 }
 
 // appendIndexFooter appends the footer of a file with this header and table.
@@ -157,9 +163,11 @@ func (x *indexFile) load() error {
 	x.IndexInfo = IndexInfo{
 		Revision:   int64(binary.LittleEndian.Uint64(header[16:])),
 		CompactRev: int64(binary.LittleEndian.Uint64(header[24:])),
+		Origin:     binary.LittleEndian.Uint32(header[32:]),
 		Keys:       int64(binary.LittleEndian.Uint64(footer)),
 		Versions:   int64(binary.LittleEndian.Uint64(footer[8:])),
 	}
+	x.wanted = x.Versions
 	return x.parseTable(table, int(blocks), int64(tableAt))
 }
 

@@ -101,6 +101,40 @@ func TestIndexFile(t *testing.T) {
 	}
 }
 
+// TestIndexFileBeforeCompactions: the file is used after compactions below and above its revision,
+// also if the last one is unfinished.
+func TestIndexFileBeforeCompactions(t *testing.T) {
+	for seed := range uint64(40) {
+		rnd := rand.New(rand.NewPCG(seed, 1))
+		m := newMember(t)
+		var l logs
+		m.cfg.Logger = l.logger()
+		keys := 1 + rnd.IntN(300)
+		churn(m, rnd, 200, keys)
+		m.writeImage(m.imageOf())
+		for round := range 3 {
+			churn(m, rnd, 50, keys)
+			must(t, m.Compact(m.Revision()-rnd.Int64N(m.Revision()-max(m.CompactRevision(), 1))))
+			m.Publish()
+			more, err := m.CompactStep(1 + rnd.IntN(500))
+			must(t, err)
+			if _, ok := m.Image(); ok == more {
+				t.Fatalf("seed %d: unfinished: %v, image: %v", seed, more, ok)
+			}
+			if rnd.IntN(2) == 0 {
+				must(t, m.log.Rotate())
+				_, err := m.log.Reclaim(t.Context(), 0, nil)
+				must(t, err)
+			}
+			want := dumpIndex(m.tree)
+			m.reopen()
+			if got := dumpIndex(m.tree); got != want || l.loaded != round+1 {
+				t.Fatalf("seed %d, round %d: loaded %d times:\n%s\nwant\n%s", seed, round, l.loaded, got, want)
+			}
+		}
+	}
+}
+
 // TestIndexFileInBlocks: a file with many blocks is loaded in parts that start inside a block.
 // Some keys are long, or prefixes of each other.
 func TestIndexFileInBlocks(t *testing.T) {
@@ -144,23 +178,16 @@ func TestIndexFileRefused(t *testing.T) {
 			m.writeImage(m.imageOf())
 			return before
 		}},
-		{"a compaction since", func(m *member, _ *rand.Rand) checkpoint {
-			m.writeImage(m.imageOf())
-			m.compact(m.Revision() - 5)
+		{"of a later compaction", func(m *member, _ *rand.Rand) checkpoint {
+			im := m.imageOf()
+			im.info.CompactRev = 5
+			m.writeImage(im)
 			return m.checkpoint()
 		}},
-		{"a compaction under way", func(m *member, _ *rand.Rand) checkpoint {
-			m.writeImage(m.imageOf())
-			if err := m.Compact(m.Revision() - 5); err != nil {
-				m.t.Fatal(err)
-			}
-			m.Publish()
-			if _, err := m.CompactStep(10); err != nil {
-				m.t.Fatal(err)
-			}
-			if _, ok := m.Image(); ok {
-				m.t.Fatal("an image of half a compaction")
-			}
+		{"another log", func(m *member, _ *rand.Rand) checkpoint {
+			im := m.imageOf()
+			im.info.Origin++
+			m.writeImage(im)
 			return m.checkpoint()
 		}},
 		{"another history", func(m *member, rnd *rand.Rand) checkpoint {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"math"
+	"slices"
 	"sort"
 
 	"keelson/internal/base"
@@ -63,6 +64,12 @@ func (r *indexReader) next() bool {
 		if r.hi != nil && bytes.Compare(r.key, r.hi) >= 0 {
 			r.block, r.left = len(r.x.blocks), 0
 			return false
+		}
+		if live := r.x.live; live != nil {
+			if !live(r.latest.Mod) { // a compaction drops the oldest versions first
+				continue
+			}
+			r.olds = slices.DeleteFunc(r.olds, func(o keyindex.Old) bool { return !live(o.Rev) })
 		}
 		r.seen += int64(len(r.olds)) + 1
 		return true

@@ -25,11 +25,14 @@ func (s *Store) Image() (im Image, ok bool) {
 		return Image{}, false
 	}
 	v := s.view.Load()
-	return Image{root: v.root, info: IndexInfo{Revision: s.rev, CompactRev: s.compactRev}}, true
+	return Image{root: v.root, info: IndexInfo{Revision: s.rev, CompactRev: s.compactRev, Origin: s.log.Origin()}}, true
 }
 
 // Revision returns the store's revision at that moment.
 func (im Image) Revision() int64 { return im.info.Revision }
+
+// Origin returns that of the revision log at that moment.
+func (im Image) Origin() uint32 { return im.info.Origin }
 
 // indexPiece is the size of one write.
 const indexPiece = 256 << 10

@@ -24,7 +24,7 @@ func Open(cfg Config, p Position) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{cfg: cfg, log: cfg.Log, compactRev: p.CompactRev, finished: p.CompactRev, indexLag: -1,
+	s := &Store{cfg: cfg, log: cfg.Log, compactRev: p.CompactRev, finished: p.CompactRev,
 		walks: make(chan struct{}, runtime.GOMAXPROCS(0))}
 	last, err := s.openIndex(p)
 	if err != nil {
@@ -65,9 +65,9 @@ func (s *Store) openIndex(p Position) (last int64, err error) {
 	return vs.last(), err
 }
 
-// IndexLag returns how many records Open has read in addition to the index file. loaded is
-// false if it used no index file.
-func (s *Store) IndexLag() (records int64, loaded bool) { return max(s.indexLag, 0), s.indexLag >= 0 }
+// LoadedIndex returns the index file that Open has used, and how many records it has read in addition.
+// Both are zero if it used none.
+func (s *Store) LoadedIndex() (file IndexInfo, lag int64) { return s.indexFile, s.indexLag }
 
 // dropIndexFile deletes a file that cannot be used, so that it is not tried again when the log
 // has changed.
@@ -78,33 +78,35 @@ func dropIndexFile(cfg *Config) error {
 	return cfg.FS.SyncDir(path.Dir(cfg.IndexFile))
 }
 
-// loadIndex builds the index from the index file and the records after it. This works only if no
-// compaction has started since the file was written, because the records do not show which older
-// versions it has dropped. The total number of versions must match the log, which detects a file of
-// another history.
+// loadIndex builds the index from the index file and the records after it. If a compaction has
+// started since the file was written, the log says which of its versions are still live. The total
+// number of versions must match the log.
 func (s *Store) loadIndex(p Position) (last int64, err error) {
 	x, err := openIndexFile(s.cfg.FS, s.cfg.IndexFile)
 	if err != nil {
 		return 0, err
 	}
 	defer x.close() // read only: the error does not matter
-	if x.Revision > p.Revision || x.CompactRev != p.CompactRev || x.CompactRev != p.Scheduled {
-		return 0, fmt.Errorf("it is of revision %d, compacted at %d; the checkpoint is of revision %d, compacted at %d and %d",
-			x.Revision, x.CompactRev, p.Revision, p.CompactRev, p.Scheduled)
+	if x.Origin != s.log.Origin() {
+		return 0, errors.New("it is of another revision log: the member has received a state")
+	}
+	if x.Revision > p.Revision || x.CompactRev > p.CompactRev {
+		return 0, fmt.Errorf("it is of revision %d, compacted at %d; the checkpoint is of revision %d, compacted at %d",
+			x.Revision, x.CompactRev, p.Revision, p.CompactRev)
 	}
 	vs, err := readVersions(s.log, x.Revision)
 	if err != nil {
 		return 0, err
 	}
 	st := s.log.Stats()
-	if live := st.Records - st.DeadRecords; live != x.Versions+int64(len(vs.all)) {
-		return 0, fmt.Errorf("it has %d records up to revision %d, behind which are %d; the revision log has %d",
-			x.Versions, x.Revision, len(vs.all), live)
+	x.wanted = st.Records - st.DeadRecords - int64(len(vs.all))
+	if x.CompactRev < max(p.CompactRev, p.Scheduled) && x.wanted < x.Versions {
+		x.live = s.log.Live()
 	}
 	if s.tree, err = buildIndex(vs, x); err != nil {
 		return 0, err
 	}
-	s.indexLag = int64(len(vs.all))
+	s.indexFile, s.indexLag = x.IndexInfo, int64(len(vs.all))
 	s.cfg.Logger.Info("loaded the index file", zap.String("file", s.cfg.IndexFile), zap.Int64("revision", x.Revision),
 		zap.Int64("keys", x.Keys), zap.Int64("records-since", s.indexLag))
 	return vs.last(), nil

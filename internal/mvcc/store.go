@@ -57,9 +57,10 @@ func EmptyPosition() Position {
 // Store is the key space of one member.
 type Store struct {
 	// Set once.
-	dead     func(base.Revision) // called for each version that the index drops; see compact.go
-	indexLag int64               // see IndexLag; negative: no index file
-	walks    chan struct{}       // see reader.walks
+	dead      func(base.Revision) // called for each version that the index drops; see compact.go
+	indexLag  int64               // see LoadedIndex
+	indexFile IndexInfo
+	walks     chan struct{} // see reader.walks
 
 	// Any goroutine. view has one reference for the store; nil after Close.
 	view   atomic.Pointer[View]

@@ -34,3 +34,9 @@ func (v *View) Release() {
 		panic("mvcc: View released twice")
 	}
 }
+
+// Prefetch is revlog.View.Prefetch for the current value of a key.
+func (v *View) Prefetch(key []byte) (cached bool) {
+	e, ok := v.Get(key)
+	return !ok || v.log.Prefetch(e.Mod)
+}

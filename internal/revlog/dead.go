@@ -121,3 +121,20 @@ func (l *Log) deadLocked(v *View) []marks {
 	}
 	return append(all, l.mu.activeDead.snapshot())
 }
+
+// Live returns a function that reports whether the log now has a record of rev that is not dead. It
+// reads no files, and any goroutine may call it. Live is for the applier only.
+func (l *Log) Live() func(rev base.Revision) bool {
+	v := l.Publish()
+	defer v.Release() // the position tables are on the heap
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	dead := l.deadLocked(v)
+	return func(rev base.Revision) bool {
+		p, ok := v.locate(rev)
+		if p.segment == inActive {
+			p.segment = uint32(len(dead) - 1)
+		}
+		return ok && !dead[p.segment].has(int(p.record))
+	}
+}

@@ -2,6 +2,7 @@ package revlog
 
 import (
 	"fmt"
+	"hash/crc32"
 	"path"
 	"slices"
 	"strings"
@@ -49,6 +50,10 @@ func manifestDir(dir string) string {
 	}
 	return name
 }
+
+// Origin tells a received log from the logs that the member had before. It is the CRC-32C of
+// Manifest.Dir, and so 0 for a log that the member created.
+func (l *Log) Origin() uint32 { return crc32.Checksum([]byte(manifestDir(l.opts.Dir)), crcTable) }
 
 // DirName returns the name of the log's directory inside the member's.
 func (m Manifest) DirName() string {

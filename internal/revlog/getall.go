@@ -110,6 +110,13 @@ func fetch(refs []recordRef) (cached bool) {
 	return first // nothing is mapped
 }
 
+// Prefetch reports whether the record of rev can be read without waiting for the disk. If not, it
+// starts that read. It takes a system call.
+func (v *View) Prefetch(rev base.Revision) (cached bool) {
+	src, i, ok := v.find(rev)
+	return !ok || fetch([]recordRef{{src, i}})
+}
+
 // touch reads the first bytes of each mapped record into the processor's cache. It
 // ignores faults: decoding the record reports them with their position.
 func touch(refs []recordRef, bytes int64) {
