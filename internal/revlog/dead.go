@@ -1,6 +1,7 @@
 package revlog
 
 import (
+	"math"
 	"math/bits"
 	"slices"
 
@@ -128,13 +129,38 @@ func (l *Log) Live() func(rev base.Revision) bool {
 	v := l.Publish()
 	defer v.Release() // the position tables are on the heap
 	l.mu.Lock()
-	defer l.mu.Unlock()
 	dead := l.deadLocked(v)
+	l.mu.Unlock()
+	last, leading := leadingLive(v.sources(), dead)
 	return func(rev base.Revision) bool {
+		if age := uint64(last - rev.Main); age < uint64(len(leading)) && rev.Sub < int64(leading[age]) {
+			return true
+		}
 		p, ok := v.locate(rev)
 		if p.segment == inActive {
 			p.segment = uint32(len(dead) - 1)
 		}
 		return ok && !dead[p.segment].has(int(p.record))
 	}
+}
+
+// leadingLive counts the live records at the start of each main revision, up to 255. leading[i] is
+// for revision last-i. A lookup there is one cache miss, and several in the position tables. Old
+// revisions are left out, so that it takes at most four bytes for each record.
+func leadingLive(sources []*source, dead []marks) (last int64, leading []uint8) {
+	var records int64
+	for _, src := range sources {
+		last, records = max(last, src.tab.last().Main), records+int64(len(src.tab.pos))
+	}
+	leading = make([]uint8, min(last, 4*records))
+	for g, src := range sources {
+		for i := range src.tab.pos {
+			rev := src.tab.rev(i)
+			age := last - rev.Main
+			if age < int64(len(leading)) && rev.Sub == int64(leading[age]) && rev.Sub < math.MaxUint8 && !dead[g].has(i) {
+				leading[age]++
+			}
+		}
+	}
+	return last, leading
 }
