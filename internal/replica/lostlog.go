@@ -51,6 +51,9 @@ func (r *Replica) compareApplied(m *pb.Message) {
 	if m.GetType() != pb.MsgApp || m.GetIndex() >= uint64(applied) || m.GetTerm() < uint64(r.state.Term) {
 		return
 	}
+	if r.installing > 0 { // applied may be that of the snapshot, while the log still has uncommitted entries
+		return
+	}
 	compare := func(index, term uint64) {
 		if own, err := r.storage.Term(index); err == nil && index <= uint64(applied) && own != term {
 			panic(&LostLogError{Differs: true, Reason: fmt.Sprintf(

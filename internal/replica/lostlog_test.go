@@ -9,6 +9,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
 )
 
 // TestDiskPutBack: a member whose log has lost acknowledged entries stops at the first message of
@@ -66,6 +68,42 @@ func TestFormerLeaderAfterRestart(t *testing.T) {
 	f.settle(t)
 	c.setCut(f.id, false)
 	c.proposeUntil(f, "after", c.nodes...)
+}
+
+// slowSnapshotLog signals each SaveSnapshot and waits for a second receive.
+type slowSnapshotLog struct {
+	Log
+	step chan struct{}
+}
+
+func (l slowSnapshotLog) SaveSnapshot(index base.Index, term base.Term, conf *pb.ConfState) error {
+	l.step <- struct{}{}
+	l.step <- struct{}{}
+	return l.Log.SaveSnapshot(index, term, conf)
+}
+
+// TestLateProbeDuringInstall: uncommitted entries below a snapshot do not count as applied.
+func TestLateProbeDuringInstall(t *testing.T) {
+	step := make(chan struct{})
+	n := newNode(t, 1, nil, func(c *Config) { c.Snapshots, c.Log = c.Machine.(*memMachine), slowSnapshotLog{c.Log, step} })
+	n.Start()
+	old := message(pb.MsgApp, 2, 2)
+	old.Entries = []*pb.Entry{{Index: proto.Uint64(1), Term: old.Term}}
+	n.Receive(old)
+	snapshot, probe := message(pb.MsgSnap, 3, 3), message(pb.MsgApp, 3, 3)
+	st := memState{conf: &pb.ConfState{Voters: []uint64{1, 2, 3}}}
+	for i := range uint64(5) {
+		st.ents = append(st.ents, &pb.Entry{Index: proto.Uint64(i + 1), Term: snapshot.Term})
+	}
+	n.machine.receive(st)
+	snapshot.Snapshot, probe.Index, probe.LogTerm = st.message(), proto.Uint64(1), probe.Term
+	n.Receive(snapshot)
+	await(t, step, "the installation")
+	n.Receive(probe)
+	n.settle(t)
+	<-step
+	n.Stop()
+	must(t, n.machine.failure)
 }
 
 // TestLogWithoutItsEnd: a start with such a log returns an error instead of a panic.

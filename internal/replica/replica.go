@@ -138,6 +138,13 @@ func New(cfg Config) (_ *Replica, err error) {
 	r.roomy, _ = cfg.Machine.(RoomyMachine)
 	r.applied.Store(uint64(cfg.Applied))
 	r.appliedTerm.Store(uint64(st.applied.term))
+	r.lastQueued = uint64(st.last)
+	for i, e := range cfg.Entries {
+		if e.GetIndex() > uint64(cfg.Applied) { // these still need room in the machine
+			r.queuedBytes = entriesBytes(cfg.Entries[i:])
+			break
+		}
+	}
 	hard := r.rn.BasicStatus().HardState // raft reports only changes of it
 	r.commit.Store(hard.GetCommit())
 	r.term.Store(hard.GetTerm())

@@ -152,3 +152,21 @@ func TestFullMachineInCluster(t *testing.T) {
 	})
 	c.agree()
 }
+
+// TestReplayTakesRoom: after a start, the entries that are not applied yet have their room in the
+// machine.
+func TestReplayTakesRoom(t *testing.T) {
+	n := alone(t)
+	propose(t, n.Replica, "stored")
+	n.machine.untilApplied("stored")
+	n.Stop()
+	n.machine = newMachine(t)
+	n.machine.leave(1000)
+	n.build(t, nil, func(c *Config) {
+		c.HardState, c.Last, c.Entries, c.Applied = n.log.hard, n.log.last(), n.log.ents, 1
+	})
+	n.measureRoom()
+	if want := 1000 - entriesBytes(n.log.ents[1:]); n.space.bytes != want {
+		t.Errorf("room for %d bytes, want %d", n.space.bytes, want)
+	}
+}
