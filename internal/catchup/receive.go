@@ -3,6 +3,7 @@ package catchup
 import (
 	"context"
 	"io"
+	"slices"
 	"sync"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -88,14 +89,26 @@ func (m *Manager) prepare(r *Received) (err error) {
 	return nil
 }
 
-// Take returns the state that was received with a snapshot, nil if there is none.
-func (m *Manager) Take(s *pb.Snapshot) *Received { return m.pending.take(positionOf(s)) }
+// Take returns the state that was received with a snapshot, for its installation; nil if there is
+// none. It deletes other states that are not newer.
+func (m *Manager) Take(s *pb.Snapshot) *Received {
+	r := m.pending.take(positionOf(s))
+	for _, old := range m.pending.takeUpTo(positionOf(s).Index) {
+		m.discardLater(old)
+	}
+	return r
+}
 
 // Ignore deletes the state that was received with a snapshot, in the background: raft does
 // not need it. It does not block.
 func (m *Manager) Ignore(s *pb.Snapshot) {
-	r := m.Take(s)
-	if r != nil && !m.Life.Go("discard state", func() { m.Discard(r) }) {
+	if r := m.pending.take(positionOf(s)); r != nil {
+		m.discardLater(r)
+	}
+}
+
+func (m *Manager) discardLater(r *Received) {
+	if !m.Life.Go("discard state", func() { m.Discard(r) }) {
 		m.pending.add(r) // Close deletes it
 	}
 }
@@ -119,16 +132,11 @@ type pending struct {
 	closed bool
 }
 
-// add keeps r. It returns the state that has to be discarded, if any: the oldest one, or r
-// itself when there is one of its position already.
+// add keeps r. It returns the state that has to be discarded, if any. A repeated state is kept
+// too: raft may have accepted the first message, and ignore the second.
 func (p *pending) add(r *Received) (surplus *Received) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, have := range p.states {
-		if have.Position == r.Position {
-			return r
-		}
-	}
 	if p.closed {
 		return r
 	}
@@ -150,6 +158,19 @@ func (p *pending) take(at Position) *Received {
 		}
 	}
 	return nil
+}
+
+// takeUpTo removes the states at or below an index and returns them.
+func (p *pending) takeUpTo(index base.Index) (taken []*Received) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.states = slices.DeleteFunc(p.states, func(r *Received) bool {
+		if r.Index <= index {
+			taken = append(taken, r)
+		}
+		return r.Index <= index
+	})
+	return taken
 }
 
 // close removes all states and returns them. No state can be added any more.

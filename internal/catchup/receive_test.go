@@ -103,8 +103,8 @@ func TestPending(t *testing.T) {
 	var p pending
 	mk := func(i base.Index) *Received { return &Received{Position: Position{i, 1}} }
 	first := mk(1)
-	if p.add(first) != nil || p.add(mk(1)) == first {
-		t.Fatal("the second of one position must go, not the first")
+	if p.add(mk(1)) != nil || p.add(first) != nil || p.take(first.Position) == nil {
+		t.Fatal("each message must have its state")
 	}
 	if p.add(mk(2)) != nil || p.add(mk(3)) != nil || p.add(mk(4)) != first {
 		t.Fatal("not bounded")
@@ -112,7 +112,10 @@ func TestPending(t *testing.T) {
 	if p.take(Position{2, 2}) != nil || p.take(Position{2, 1}) == nil || p.take(Position{2, 1}) != nil {
 		t.Fatal("taken wrongly")
 	}
-	if left := p.close(); len(left) != 2 {
+	if old := p.takeUpTo(3); len(old) != 1 || old[0].Index != 3 {
+		t.Fatalf("up to 3: %v", old)
+	}
+	if left := p.close(); len(left) != 1 {
 		t.Fatalf("%d states are left", len(left))
 	}
 	if r := mk(9); p.add(r) != r {

@@ -99,6 +99,9 @@ func describe(msg *pb.Message, st *transfer.State, format string) (*pb.Message, 
 	if asked := msg.GetSnapshot().GetMetadata().GetIndex(); uint64(ck.Applied) < asked {
 		return nil, fmt.Errorf("the state is of index %d, raft asked for %d", ck.Applied, asked)
 	}
+	if term := msg.GetTerm(); term != 0 && uint64(ck.AppliedTerm) > term {
+		return nil, fmt.Errorf("the state is of term %d, and this member was the leader of term %d", ck.AppliedTerm, term)
+	}
 	conf := new(pb.ConfState)
 	if err := proto.Unmarshal(ck.ConfState, conf); err != nil {
 		return nil, err

@@ -23,6 +23,11 @@ func TestDescribe(t *testing.T) {
 	if _, err := describe(&pb.Message{Snapshot: snapshotAt(21, 1)}, st, transfer.FormatRecords); err == nil {
 		t.Error("the state is older than raft asked for")
 	}
+	term := uint64(5)
+	st.Checkpoint.AppliedTerm = 6
+	if _, err := describe(&pb.Message{Term: &term, Snapshot: snapshotAt(10, 1)}, st, transfer.FormatRecords); err == nil {
+		t.Error("a former leader sends entries of a later term")
+	}
 }
 
 // TestOldStateIsNotSent: raft hears that a state could not be sent which is older than it asked
