@@ -12,7 +12,8 @@ import (
 // common. It belongs to the apply goroutine.
 type Digests struct {
 	known  bool
-	shift  uint64 // added to each sum
+	shift  uint64     // added to each sum
+	since  base.Index // see peerapi.Digest
 	recent [keptDigests]peerapi.Digest
 	steps  [keptDigests]peerapi.Digest
 }
@@ -37,7 +38,7 @@ func (d *Digests) Reply() peerapi.DigestReply {
 	for _, kept := range [][keptDigests]peerapi.Digest{d.recent, d.steps} {
 		for _, p := range kept {
 			if p.Index > 0 {
-				r.Points = append(r.Points, peerapi.Digest{Index: p.Index, Sum: p.Sum + d.shift})
+				r.Points = append(r.Points, peerapi.Digest{Index: p.Index, Sum: p.Sum + d.shift, Since: d.since})
 			}
 		}
 	}
@@ -49,34 +50,41 @@ func (d *Digests) Reply() peerapi.DigestReply {
 func (d *Digests) Agree(at peerapi.Digest) {
 	for _, p := range d.recent {
 		if p.Index == at.Index {
-			d.known, d.shift = true, at.Sum-p.Sum
+			d.known, d.shift, d.since = true, at.Sum-p.Sum, at.Since
 			return
 		}
 	}
 	for _, p := range d.steps {
 		if p.Index == at.Index {
-			d.known, d.shift = true, at.Sum-p.Sum
+			d.known, d.shift, d.since = true, at.Sum-p.Sum, at.Since
 		}
 	}
 }
 
 const digestVersion = 1
 
-// AppendTo appends the digest of a state for its checkpoint: version u8, sum u64. It appends nothing if it
-// is not known.
+// AppendTo appends the digest of a state for its checkpoint: version u8, sum u64, and since u64 unless
+// that is 0. It appends nothing if the digest is not known.
 func (d *Digests) AppendTo(dst []byte, sum uint64) []byte {
 	if !d.known {
 		return dst
 	}
-	return binary.LittleEndian.AppendUint64(append(dst, digestVersion), sum+d.shift)
+	dst = binary.LittleEndian.AppendUint64(append(dst, digestVersion), sum+d.shift)
+	if d.since != 0 {
+		dst = binary.LittleEndian.AppendUint64(dst, uint64(d.since))
+	}
+	return dst
 }
 
 // Restore begins at a state. b is from its checkpoint, empty if that has no digest; sum is that of the
 // store. The digest of an empty state is 0.
 func (d *Digests) Restore(b []byte, index base.Index, sum uint64) {
 	*d = Digests{known: index == 0, shift: -sum}
-	if len(b) == 9 && b[0] == digestVersion {
+	if (len(b) == 9 || len(b) == 17) && b[0] == digestVersion {
 		d.known, d.shift = true, binary.LittleEndian.Uint64(b[1:])-sum
+		if len(b) == 17 {
+			d.since = base.Index(binary.LittleEndian.Uint64(b[9:]))
+		}
 	}
 	d.Note(index, sum)
 }

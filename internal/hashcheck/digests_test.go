@@ -68,12 +68,14 @@ func TestAgree(t *testing.T) {
 		name  string
 		known int // a member whose state has a digest, or 0
 		etcd  bool
+		began int // a member that has begun its digest among members of etcd, or 0
 		away  int // a member that does not answer, or 0
 		equal bool
 	}{
 		{name: "none knows", equal: true},
 		{name: "the last one knows", known: 3, equal: true},
 		{name: "with etcd", etcd: true, equal: true},
+		{name: "two beginnings", known: 3, began: 2, etcd: true, equal: true},
 		{name: "one is away", away: 3},
 		{name: "one is away, another knows", away: 3, known: 2, equal: true},
 	} {
@@ -97,6 +99,9 @@ func TestAgree(t *testing.T) {
 					stored = []byte{digestVersion, 1, 2, 3, 4, 5, 6, 7, 8}
 				}
 				m.Restore(stored, m.applied, m.sum)
+				if id == c.began {
+					m.Agree(peerapi.Digest{Index: m.applied, Since: m.applied})
+				}
 				if id != c.away {
 					peers[url] = m
 				}
@@ -125,6 +130,7 @@ func TestStored(t *testing.T) {
 	a, b := &digestMember{}, &digestMember{sum: 9, applied: 3000}
 	a.Restore(nil, 0, 0)
 	a.apply(3000)
+	a.Agree(peerapi.Digest{Index: 2990, Since: 2990})
 	b.Restore(a.AppendTo(nil, a.sum), 3000, b.sum)
 	a.apply(70)
 	b.apply(70)

@@ -79,8 +79,12 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	for _, p := range peers {
 		repairs[p.id] = p.reply.Repairs
 		theirs, ours, ok := common(p.reply, own)
-		if !ok {
+		if !ok || theirs.Since < ours.Since {
 			continue
+		}
+		if theirs.Since > ours.Since { // it took over etcd's data, and this member has replayed the log
+			_ = c.Member.AgreeDigest(ctx, theirs) // or it stops
+			return
 		}
 		index, difference := ours.Index, theirs.Sum-ours.Sum
 		by[difference] = append(by[difference], p.id)
@@ -197,7 +201,8 @@ func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, pee
 		first = first && (errors.Is(p.err, peerapi.ErrNoDigests) || p.err == nil && !p.reply.Known && c.ID < p.id)
 	}
 	if first {
-		_ = c.Member.AgreeDigest(ctx, own.Points[0])
+		at := own.Points[0].Index
+		_ = c.Member.AgreeDigest(ctx, peerapi.Digest{Index: at, Since: at})
 	}
 }
 
@@ -207,13 +212,13 @@ func common(a, b peerapi.DigestReply) (ofA, ofB peerapi.Digest, ok bool) {
 	if !a.Known {
 		return ofA, ofB, false
 	}
-	sums := make(map[base.Index]uint64, len(b.Points))
+	points := make(map[base.Index]peerapi.Digest, len(b.Points))
 	for _, p := range b.Points {
-		sums[p.Index] = p.Sum
+		points[p.Index] = p
 	}
 	for _, p := range a.Points {
-		if sum, both := sums[p.Index]; both && p.Index >= ofA.Index {
-			ofA, ofB, ok = p, peerapi.Digest{Index: p.Index, Sum: sum}, true
+		if q, both := points[p.Index]; both && p.Index >= ofA.Index {
+			ofA, ofB, ok = p, q, true
 		}
 	}
 	return ofA, ofB, ok

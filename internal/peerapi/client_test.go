@@ -67,7 +67,7 @@ func TestRoundTrip(t *testing.T) {
 	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 2, Sub: 1}); err != nil || r.Rev != (base.Revision{Main: 2, Sub: 1}) || string(r.KV) != "value" {
 		t.Errorf("record: %v %v", r, err)
 	}
-	if d, err := c.Digests(ctx, url, recordedCluster); err != nil || !d.Known || len(d.Points) != 1 || d.Points[0] != (Digest{7, 1<<64 - 1}) {
+	if d, err := c.Digests(ctx, url, recordedCluster); err != nil || !d.Known || len(d.Points) != 1 || d.Points[0] != (Digest{Index: 7, Sum: 1<<64 - 1}) {
 		t.Errorf("digests: %v %v", d, err)
 	}
 	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 3}); err == nil || isAnswer(err) {

@@ -65,6 +65,8 @@ type DigestReply struct {
 type Digest struct {
 	Index base.Index `json:"index"`
 	Sum   uint64     `json:"sum"`
+	// Since is the entry after which Sum was 0. Only digests with the same one can be compared.
+	Since base.Index `json:"since,omitempty"`
 }
 
 // LeaseTTLReply is the state of a lease. Times are in seconds.
