@@ -117,6 +117,15 @@ func (v *View) Prefetch(rev base.Revision) (cached bool) {
 	return !ok || fetch([]recordRef{{src, i}})
 }
 
+// Await returns when the record of rev is in the page cache. It waits in a system call. A page fault
+// would keep one of Go's processors from running other goroutines.
+func (v *View) Await(rev base.Revision) {
+	if src, i, ok := v.find(rev); ok && !fetch([]recordRef{{src, i}}) {
+		from, to := src.extent(i)
+		_ = src.readAt(make([]byte, 1), (from+to)/2) // reading the record reports errors
+	}
+}
+
 // touch reads the first bytes of each mapped record into the processor's cache. It
 // ignores faults: decoding the record reports them with their position.
 func touch(refs []recordRef, bytes int64) {

@@ -112,7 +112,7 @@ func (w *waiter) refusal(err error) error {
 	case !errors.As(err, &why):
 		return proposalError(err)
 	case w.kind == wire.KindTxn && isKubernetesKey(w.key):
-		return because(errs.ErrProposalDropped, why) // kube-apiserver retries it
+		return because(errs.ErrProposalDropped, why) // kube-apiserver retries it, but not yet in 1.34
 	}
 	return because(errs.ErrOverLimit, why)
 }

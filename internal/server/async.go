@@ -194,14 +194,13 @@ func (s *Server) ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg
 		return dst, nil, false, nil
 	}
 	start := s.cfg.Clock.Now()
-	msg, large, how, err := s.readSmall(r, v, dst, sourceBytes)
-	if errors.Is(err, errLarge) {
+	msg, large, how, err := s.readSmall(r, v, dst, sourceBytes, start)
+	if errors.Is(err, errNotInline) {
 		return dst, nil, false, nil
 	}
 	if err == nil {
 		err = who.CheckStill(s.cfg.Machine.Auth)
 	}
-	how.agreed = start
 	made := outcome{msg: msg[len(dst):], frame: large}
 	s.rangeDone(r, start, how, made.size(), err)
 	return msg, large, true, err

@@ -74,16 +74,15 @@ func (s *Server) readFor(w *waiter, err error, dst []byte, room *int, out *lanes
 		}
 		var large *wire.Frame
 		var how readSteps
-		dst, large, how, err = s.readSmall(&w.read.req, v, dst, min(sourceBytes, max(smallMessage+1, *room)))
+		dst, large, how, err = s.readSmall(&w.read.req, v, dst, min(sourceBytes, max(smallMessage+1, *room)), agreed)
 		v.Release()
-		if errors.Is(err, errLarge) {
+		if errors.Is(err, errNotInline) {
 			s.readLarge(w, agreed)
 			return dst
 		}
 		if err == nil {
 			err = w.read.who.CheckStill(s.cfg.Machine.Auth)
 		}
-		how.agreed = agreed
 		made := outcome{err: err, msg: dst, frame: large}
 		*room -= made.size()
 		s.rangeDone(&w.read.req, w.start, how, made.size(), err)
@@ -111,8 +110,8 @@ func (s *Server) readLarge(w *waiter, agreed time.Time) {
 // smallRange is how many keys are read without a goroutine of their own: some ten microseconds.
 const smallRange = 64
 
-// errLarge means that a few keys hold more than may be read now.
-var errLarge = errors.New("the answer is large")
+// errNotInline means that a few keys hold more than may be read now, or are not in the page cache.
+var errNotInline = errors.New("the read needs a goroutine")
 
 // isSmallRange reports whether a range touches few keys.
 func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
@@ -133,24 +132,28 @@ func isFiltered(r *wire.RangeRequest) bool {
 	return r.MinModRevision != 0 || r.MaxModRevision != 0 || r.MinCreateRevision != 0 || r.MaxCreateRevision != 0
 }
 
-// readSmall reads a small range of less than most bytes into dst, or into a frame. After errLarge no
+// readSmall reads a small range of less than most bytes into dst, or into a frame. After errNotInline no
 // answer was made.
-func (s *Server) readSmall(r *wire.RangeRequest, v *mvcc.View, dst []byte, most int) (msg []byte, large *wire.Frame, how readSteps, err error) {
-	how.asked = true
+func (s *Server) readSmall(r *wire.RangeRequest, v *mvcc.View, dst []byte, most int, now time.Time) (msg []byte, large *wire.Frame, how readSteps, err error) {
+	how.asked, how.agreed = true, now
 	if !r.Range().IsSingle() {
 		return s.readList(r, v, dst, most, how)
+	}
+	if isGet(r) && s.cold.isCold(v, r.Key) {
+		return dst, nil, how, errNotInline
 	}
 	res, err := v.Range(context.Background(), state.RangeOptions(r))
 	if err != nil {
 		return dst, nil, how, s.readError(err)
 	}
 	how.read, how.count, how.revision, how.keys = s.cfg.Clock.Now(), res.Count, v.Revision(), len(res.KVs)
+	s.cold.took(how.read.Sub(now))
 	h := s.header(v.Revision())
 	switch {
 	case how.keys == 0 || len(res.KVs[0]) <= smallMessage:
 		return wire.AppendRangeResponse(dst, h, res.KVs, res.More, res.Count), nil, how, nil
 	case len(res.KVs[0]) >= most:
-		return dst, nil, how, errLarge
+		return dst, nil, how, errNotInline
 	}
 	return dst, wire.NewRangeResponse(h, res.KVs, res.More, res.Count), how, nil
 }
@@ -165,7 +168,7 @@ func (s *Server) readList(r *wire.RangeRequest, v *mvcc.View, dst []byte, most i
 	src := &rangeSource{s: s, r: wire.NewRangeReader(s.header(v.Revision()), l, l.More, l.Count)}
 	switch size := src.Size(); {
 	case size >= most:
-		return dst, nil, how, errLarge
+		return dst, nil, how, errNotInline
 	case size > smallMessage:
 		large, err = wire.ReadFrame(size, src)
 		return dst, large, how, err

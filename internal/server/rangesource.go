@@ -126,6 +126,9 @@ func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeR
 		}
 	}
 	v.View = s.kv.View()
+	if isGet(r) {
+		s.cold.await(v.View, r.Key)
+	}
 	if l, err = v.List(ctx, o); err != nil {
 		v.Release()
 		return nil, v, s.readError(err)

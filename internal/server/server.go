@@ -49,6 +49,7 @@ type Server struct {
 	// Any goroutine.
 	applied atomic.Uint64
 	fault   fault
+	cold    coldReads
 	revlog  atomic.Pointer[revlog.Log] // replaced by Install
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
@@ -72,7 +73,8 @@ type Server struct {
 // New returns a server for opened logs and stores. Bind must be called before Start.
 func New(cfg Config) *Server {
 	s := &Server{
-		cfg: cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
+		cold: coldReads{waiting: make(chan struct{}, diskWaits)},
+		cfg:  cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
 		ids:         newIDs(cfg.MemberID, cfg.Start),
 		life:        lifecycle.New(cfg.Clock),
 		unreadBytes: newUnreadAnswers(cfg.AnswerBytes),

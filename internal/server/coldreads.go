@@ -1,0 +1,61 @@
+package server
+
+import (
+	"sync/atomic"
+	"time"
+
+	"keelson/internal/mvcc"
+	"keelson/internal/wire"
+)
+
+// coldReads finds the gets whose value is not in the page cache. They get a goroutine, because the
+// requests behind them would wait for the disk too. Asking the kernel takes a system call. So it is
+// asked only for a while after a slow get.
+type coldReads struct {
+	checks  atomic.Int32  // gets that are still to be checked
+	waiting chan struct{} // a semaphore of diskWaits
+}
+
+const (
+	// slowGet is less than a read from a fast disk, and many times a get from memory.
+	slowGet = 50 * time.Microsecond
+	// Gets that are checked after a slow one, which may only have been preempted, and after a cold one.
+	checksAfterSlow = 16
+	checksAfterCold = 1024
+	// diskWaits gets wait for the disk at a time, each on a thread. The others wait for these.
+	diskWaits = 16
+)
+
+// took is told the duration of each get that was read inline.
+func (c *coldReads) took(d time.Duration) {
+	if d > slowGet && c.checks.Load() < checksAfterSlow {
+		c.checks.Store(checksAfterSlow)
+	}
+}
+
+// isCold reports whether the value of key is known to be on the disk. Its read has then been started.
+func (c *coldReads) isCold(v interface{ Prefetch(key []byte) bool }, key []byte) bool {
+	if c.checks.Load() <= 0 {
+		return false
+	}
+	if v.Prefetch(key) {
+		c.checks.Add(-1)
+		return false
+	}
+	c.checks.Store(checksAfterCold)
+	return true
+}
+
+// await waits on the goroutine of a get until its value is in the page cache.
+func (c *coldReads) await(v *mvcc.View, key []byte) {
+	if c.checks.Load() > 0 {
+		c.waiting <- struct{}{}
+		v.Await(key)
+		<-c.waiting
+	}
+}
+
+// isGet reports whether r reads the current value of one key.
+func isGet(r *wire.RangeRequest) bool {
+	return r.Range().IsSingle() && r.Revision == 0 && !r.CountOnly && !r.KeysOnly
+}

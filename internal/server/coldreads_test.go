@@ -1,0 +1,37 @@
+package server
+
+import "testing"
+
+// pageCache has all keys but "cold". It counts the questions.
+type pageCache struct{ asked int }
+
+func (p *pageCache) Prefetch(key []byte) bool {
+	p.asked++
+	return string(key) != "cold"
+}
+
+func TestColdReads(t *testing.T) {
+	var c coldReads
+	expect := func(after string, checks int) {
+		t.Helper()
+		var cache pageCache
+		for range 2 * checksAfterCold {
+			if c.isCold(&cache, []byte("warm")) {
+				t.Fatal("a cached value is cold")
+			}
+			c.took(slowGet)
+		}
+		if cache.asked != checks {
+			t.Errorf("%d checks after %s, want %d", cache.asked, after, checks)
+		}
+	}
+	expect("the start", 0)
+	c.took(2 * slowGet)
+	expect("a slow get", checksAfterSlow)
+	c.took(2 * slowGet)
+	if !c.isCold(&pageCache{}, []byte("cold")) {
+		t.Error("a value on the disk is not cold")
+	}
+	c.took(2 * slowGet)
+	expect("a cold get", checksAfterCold)
+}
