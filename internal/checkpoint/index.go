@@ -47,7 +47,7 @@ type index struct {
 	settled   *writtenIndex // what size and next are from
 }
 
-// writtenIndex is the last index file that was written.
+// writtenIndex is the last index file that was written. After a failure its size is 0.
 type writtenIndex struct {
 	size int64
 	at   time.Time
@@ -74,9 +74,11 @@ func (m *Manager) indexFile() string { return path.Join(m.Dir, mvcc.IndexFileNam
 func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	i := &m.index
 	switch {
-	case now.Before(i.next), m.Compactor.UnderWay(), m.Member.Log().Stats().Records < m.IndexRecords, m.Space.OK() != nil:
+	case now.Before(i.next), m.Compactor.UnderWay(), m.Space.OK() != nil:
 		return false
-	case i.size == 0, i.origin != m.Member.Log().Origin():
+	case i.size == 0: // a store that has shrunk replaces the file that it has
+		return m.Member.Log().Stats().Records >= m.IndexRecords
+	case i.origin != m.Member.Log().Origin():
 		return true
 	}
 	if !m.pace.quiet && now.Before(i.next.Add(atPace(i.size, indexPerSecond)-atPace(i.size, indexPerSecondQuiet))) {
@@ -170,6 +172,7 @@ func (m *Manager) writeIndex(im mvcc.Image) {
 	case errors.Is(err, errs.ErrStopped):
 	case err != nil:
 		m.Logger.Warn("failed to write the index file; the next start makes the index from the revision log", zap.Error(err))
+		m.written.Store(&writtenIndex{at: now.Add(indexRetry)})
 	default:
 		m.Logger.Info("wrote the index file", zap.Int64("revision", im.Revision()), zap.Int64("bytes", size), zap.Duration("took", now.Sub(start)))
 		m.written.Store(&writtenIndex{size, now})

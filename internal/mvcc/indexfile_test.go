@@ -184,6 +184,20 @@ func TestIndexFileRefused(t *testing.T) {
 			m.writeImage(im)
 			return m.checkpoint()
 		}},
+		{"other keys at the same revisions", func(m *member, _ *rand.Rand) checkpoint {
+			other := newMember(m.t)
+			for other.Revision() < m.Revision() {
+				tx := other.Begin()
+				for sub := range 4 {
+					must(m.t, tx.Put(fmt.Append(nil, other.Revision(), sub), nil, 0))
+				}
+				tx.End()
+				other.Publish()
+			}
+			m.writeImage(other.imageOf())
+			m.compact(m.Revision())
+			return m.checkpoint()
+		}},
 		{"another log", func(m *member, _ *rand.Rand) checkpoint {
 			im := m.imageOf()
 			im.info.Origin++

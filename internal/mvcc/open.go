@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -15,7 +16,7 @@ import (
 
 // Open opens a store from a log and the position captured with the log's manifest. It rebuilds
 // the index from the metadata of the live records, and from the index file if that is usable.
-// It reads no values. An unfinished compaction is continued.
+// It reads at most a few values. An unfinished compaction is continued.
 func Open(cfg Config, p Position) (*Store, error) {
 	if p.Revision < 1 || p.CompactRev < NeverCompacted {
 		return nil, fmt.Errorf("mvcc: impossible position: revision %d, compact revision %d", p.Revision, p.CompactRev)
@@ -106,10 +107,33 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 	if s.tree, err = buildIndex(vs, x); err != nil {
 		return 0, err
 	}
+	if x.live != nil && !s.samplesMatch(x) {
+		return 0, errors.New("its keys are not those of the revision log")
+	}
 	s.indexFile, s.indexLag = x.IndexInfo, int64(len(vs.all))
 	s.cfg.Logger.Info("loaded the index file", zap.String("file", s.cfg.IndexFile), zap.Int64("revision", x.Revision),
 		zap.Int64("keys", x.Keys), zap.Int64("records-since", s.indexLag))
 	return vs.last(), nil
+}
+
+// samplesMatch compares some keys of the loaded index with their records. The number of live versions
+// proves little: other data may have had the same revisions.
+func (s *Store) samplesMatch(x *indexFile) bool {
+	const samples = 16
+	root, v := s.tree.Freeze(), s.log.Publish()
+	defer v.Release()
+	match := true
+	for i := 0; i < len(x.blocks) && match; i += len(x.blocks)/samples + 1 {
+		root.Scan(x.blocks[i].first, nil, func(key []byte, e Entry) bool {
+			if e.Mod.Main > x.Revision {
+				return true
+			}
+			kv, err := v.Local().Get(e.Mod)
+			match = err != nil || bytes.Equal(keyOf(kv), key) // damage says nothing about the file
+			return false
+		})
+	}
+	return match
 }
 
 // afterMain is after every record of a main revision.
