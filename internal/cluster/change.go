@@ -140,6 +140,9 @@ func (m *Manager) change(ctx context.Context, check func() error, typ raftpb.Con
 		if err := check(); err != nil {
 			return nil, err
 		}
+		if err := m.checkLearners(ctx, cc); err != nil {
+			return nil, err
+		}
 		all, err := m.Member.ProposeChange(ctx, cc)
 		switch {
 		case err == nil:
@@ -152,6 +155,26 @@ func (m *Manager) change(ctx context.Context, check func() error, typ raftpb.Con
 			return nil, cmp.Or(ctx.Err(), error(errs.ErrStopped))
 		}
 	}
+}
+
+// checkLearners keeps a learner beyond --max-learners out of the log. It would be refused when it is
+// applied, but not by a member that replays the entry with a higher limit.
+func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) error {
+	if cc.GetType() != raftpb.ConfChangeAddLearnerNode {
+		return nil
+	}
+	tooMany := func() bool {
+		_, err := m.Members.Validate(cc)
+		return errors.Is(err, errs.ErrTooManyLearners)
+	}
+	if !tooMany() {
+		return nil
+	}
+	// A promotion may not be applied here yet.
+	if err := m.Member.Linearize(ctx); err != nil || !tooMany() {
+		return err
+	}
+	return errs.ErrTooManyLearners
 }
 
 // header returns the header of a response; those about members have no revision.

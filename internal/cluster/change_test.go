@@ -78,3 +78,31 @@ func TestChangeWaits(t *testing.T) {
 		})
 	}
 }
+
+// behind is a Member that applies something when it catches up. It cannot propose.
+type behind struct {
+	Member
+	apply func()
+}
+
+func (b behind) Linearize(context.Context) error { b.apply(); return nil }
+
+func (behind) ProposeChange(context.Context, *raftpb.ConfChange) ([]member.Member, error) {
+	return nil, errs.ErrProposalDropped
+}
+
+// TestSurplusLearnerIsNotProposed, unless the other learner has gone meanwhile.
+func TestSurplusLearnerIsNotProposed(t *testing.T) {
+	members, first := member.NewStore(1), member.Change{Member: member.Member{ID: 2, IsLearner: true}}
+	members.Apply(raftpb.ConfChangeAddLearnerNode, first)
+	add := func(want error, meanwhile func()) {
+		t.Helper()
+		m := New(Config{Member: behind{apply: meanwhile}, Members: members})
+		_, err := m.change(t.Context(), func() error { return nil }, raftpb.ConfChangeAddLearnerNode, 3, &member.Change{Member: member.Member{ID: 3, IsLearner: true}})
+		if !errors.Is(err, want) {
+			t.Errorf("%v, want %v", err, want)
+		}
+	}
+	add(errs.ErrTooManyLearners, func() {})
+	add(errs.ErrProposalDropped, func() { members.Apply(raftpb.ConfChangeRemoveNode, first) })
+}
