@@ -50,8 +50,8 @@ func (f fullness) percent() int {
 	return 0
 }
 
-// Measure updates the size of the segments. It may be called from any goroutine.
-func (m *Manager) Measure() {
+// measureLog updates the size of the segments. It may be called from any goroutine.
+func (m *Manager) measureLog() {
 	sizes := m.Member.Log().Stats()
 	m.used.Store(sizes.Bytes)
 	m.live.Store(sizes.LiveBytes)

@@ -131,7 +131,7 @@ func New(cfg Config) *Manager {
 
 // BatchApplied is called on the apply goroutine after each batch.
 func (m *Manager) BatchApplied(now time.Time) {
-	m.Measure()
+	m.measureLog()
 	m.look(now)
 }
 
@@ -168,7 +168,7 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 		if !m.Compactor.AwaitFor(ctx, compactPatience) {
 			return errs.ErrNoSpace // no alarm: there may be room after the compaction
 		}
-		if m.Measure(); m.exceeds(cost) {
+		if m.measureLog(); m.exceeds(cost) {
 			m.raiseAlarm(ctx)
 			return errs.ErrNoSpace
 		}

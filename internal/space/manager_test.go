@@ -109,6 +109,7 @@ func TestFullDisk(t *testing.T) {
 			t.Errorf("%v after %d checkpoints, reported %d times; want %v after %d", err, f.taken, told, want, taken)
 		}
 	}
+	m.Measure()
 	check(errs.ErrNoSpace, 1)
 	check(errs.ErrNoSpace, 1)
 	clk.Advance(fullDiskPause)
@@ -120,4 +121,9 @@ func TestFullDisk(t *testing.T) {
 		log.MakeSpares()
 	}
 	check(nil, 3)
+	before, _ := m.Room()
+	m.Measure()
+	if after, _ := m.Room(); after <= before {
+		t.Errorf("room for %d bytes after space was freed, %d before", after, before)
+	}
 }

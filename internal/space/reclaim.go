@@ -122,7 +122,7 @@ func (m *Manager) rewrite(ctx context.Context, how func() (share float64, limit 
 			return rewrote, err
 		}
 		rewrote = true
-		m.Measure()
+		m.measureLog()
 		m.reclaimed.Open()
 	}
 }
@@ -175,7 +175,7 @@ func (m *Manager) Defragment(ctx context.Context) error {
 		return err
 	}
 	took, after := m.Clock.Now().Sub(start), m.Member.Log().Stats()
-	m.Measure()
+	m.measureLog()
 	m.Metrics.DefragDone(took)
 	m.Logger.Info("finished defragmenting directory", append(Sizes(after), path,
 		zap.Int64("current-db-size-bytes-diff", after.Bytes-before.Bytes),

@@ -39,6 +39,17 @@ func (m *Manager) look(now time.Time) {
 		return
 	}
 	m.lookedAt = now
+	m.measureDisk()
+}
+
+// Measure updates the sizes and the free space after a checkpoint or an installation. A member whose
+// next entry does not fit applies nothing, so only its checkpoints notice that space was freed.
+func (m *Manager) Measure() {
+	m.measureLog()
+	m.measureDisk()
+}
+
+func (m *Manager) measureDisk() {
 	free, err := m.FS.FreeBytes(m.Dir)
 	if err != nil {
 		free = math.MaxInt64 // unknown; the logs report a full disk
