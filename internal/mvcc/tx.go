@@ -105,7 +105,7 @@ func (tx *Tx) DeleteRange(kr base.KeyRange, each func(key []byte, last Entry)) (
 	}
 	s, before := tx.s, tx.subs
 	lo, hi := kr.Bounds()
-	tx.expect(int(s.tree.Peek().Count(lo, hi)))
+	tx.Expect(int(s.tree.Peek().Count(lo, hi)))
 	err = s.tree.Delete(lo, hi, func(key []byte, last Entry) (base.Revision, error) {
 		each(key, last)
 		m := tx.ended(key, last.Mod)
@@ -117,15 +117,15 @@ func (tx *Tx) DeleteRange(kr base.KeyRange, each func(key []byte, last Entry)) (
 // DeleteKeys deletes those of the keys that are live. The keys must ascend.
 func (tx *Tx) DeleteKeys(keys []string) error {
 	tx.mustBeOpen()
-	tx.expect(len(keys))
+	tx.Expect(len(keys))
 	return tx.s.tree.DeleteKeys(keys, func(key []byte, last Entry) (base.Revision, error) {
 		m := tx.ended(key, last.Mod)
 		return m.Rev, tx.record(&m)
 	})
 }
 
-// expect allocates memory for n changes. Growing step by step would take five times as much.
-func (tx *Tx) expect(n int) {
+// Expect allocates memory for n changes. Growing step by step would take five times as much.
+func (tx *Tx) Expect(n int) {
 	tx.s.pending = slices.Grow(tx.s.pending, n)
 	tx.s.log.Expect(n)
 }

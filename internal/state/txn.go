@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"slices"
 
 	"keelson/internal/base"
 	"keelson/internal/errs"
@@ -31,6 +32,10 @@ func (a *apply) txn() error {
 	}
 	t.done = Operations{}
 	t.ranges, t.write, t.rev = tx, tx, tx
+	tx.Expect(t.puts)
+	if t.want {
+		t.parts = slices.Grow(t.parts, t.ops)
+	}
 	t.restart()
 	if err := t.run(&a.txnReq); err != nil {
 		return err
@@ -103,8 +108,9 @@ type txn struct {
 	rev    revisioner
 	done   Operations
 
-	path []bool
-	next int
+	path      []bool
+	next      int
+	ops, puts int // on the path, counted by check
 
 	parts   []part // what the operations answer
 	left    int    // bytes of pairs that may still be read at once
@@ -243,6 +249,7 @@ func (t *txn) check(r *wire.TxnRequest, rev int64) error {
 
 func (t *txn) checkBranch(r *wire.TxnRequest, rev int64) error {
 	ops, _ := t.branch(r)
+	t.ops += len(ops)
 	for i := range ops {
 		var err error
 		switch op := &ops[i]; {
@@ -255,6 +262,7 @@ func (t *txn) checkBranch(r *wire.TxnRequest, rev int64) error {
 				err = errs.ErrCompacted
 			}
 		case op.Put != nil:
+			t.puts++
 			err = t.checkPut(op.Put, t.read, &t.done)
 		case op.Txn != nil:
 			err = t.checkBranch(op.Txn, rev)

@@ -79,9 +79,14 @@ func (d *deleter) listed(k *child, keys []string) error {
 	}
 	if k.n.leaf() {
 		which := make([]uint8, 0, maxSlots)
+		dir, next := k.n.dir(), 0
 		for _, key := range keys {
-			if i, ok := k.n.dir().search(k.n.body, []byte(key)); ok {
-				which = append(which, uint8(i))
+			i, ok := next, next < dir.count() && dir.key(k.n.body, next).is(key) // the keys are often neighbours
+			if !ok {
+				i, ok = dir.search(k.n.body, []byte(key))
+			}
+			if ok {
+				which, next = append(which, uint8(i)), i+1
 			}
 		}
 		return d.leaf(k, which)

@@ -57,3 +57,7 @@ func separator(left, right splitKey) []byte {
 	right.copyRange(sep, 0, len(sep))
 	return sep
 }
+
+func (s splitKey) is(key string) bool {
+	return len(key) == s.len() && key[len(s.prefix):] == string(s.suffix) && key[:len(s.prefix)] == string(s.prefix)
+}
