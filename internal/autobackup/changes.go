@@ -224,7 +224,7 @@ func writeRecords(w *backup.LogWriter, v *mvcc.View, f backup.LogFile) error {
 func (m *Manager) stateChanged(ck *snap.Checkpoint) (digest [sha256.Size]byte, changed bool) {
 	h := sha256.New()
 	for _, s := range ck.Sections {
-		if s.Name != state.SectionHashes && s.Name != server.SectionTimes {
+		if s.Name != state.SectionHashes && s.Name != server.SectionTimes && s.Name != server.SectionDigest {
 			h.Write([]byte(s.Name))
 			h.Write(s.Data)
 		}
