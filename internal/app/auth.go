@@ -53,3 +53,11 @@ func (r *recovered) logged() base.Index {
 	}
 	return r.applied
 }
+
+// loggedTerm returns the term of that entry, 0 if there is none to replay.
+func (r *recovered) loggedTerm() base.Term {
+	if n := len(r.replay.Entries); n > 0 {
+		return base.Term(r.replay.Entries[n-1].GetTerm())
+	}
+	return 0
+}

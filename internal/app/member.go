@@ -221,7 +221,7 @@ func (m *Member) build() (err error) {
 		SnapshotCount: m.cfg.Raft.SnapshotCount, SnapshotBytes: cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
 		IndexRecords: cmp.Or(m.out.Sizes.IndexRecords, indexRecords), IndexBytes: cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
 		CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries, SlowApply: m.cfg.Warn.Apply, HideKeys: !m.cfg.LogKeys,
-		Tokens: m.tokens, Logged: m.r.logged(), BcryptCost: m.bcryptCost(), ClientCertAuth: m.cfg.ClientTLS.ClientCertAuth,
+		Tokens: m.tokens, Logged: m.r.logged(), LoggedTerm: m.r.loggedTerm(), BcryptCost: m.bcryptCost(), ClientCertAuth: m.cfg.ClientTLS.ClientCertAuth,
 		OpenPeerURLs: m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{
 			Keys: m.r.ring.Keys(), Repair: recordSource(m.records),

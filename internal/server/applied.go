@@ -124,7 +124,7 @@ func (s *Server) follow(e *pb.Entry, res *state.Result) error {
 		s.showAlarms()
 	}
 	if res.Auth != nil {
-		s.Users.Applied(base.Index(e.GetIndex()), res.Auth)
+		s.Users.Applied(base.Index(e.GetIndex()), base.Term(e.GetTerm()), res.Auth)
 	}
 	return nil
 }

@@ -315,7 +315,7 @@ func TestTokensOfMembers(t *testing.T) {
 	}
 	tokens := l.cfg.Tokens
 	tokens.ForgetAll()
-	l.Users.Recovered = l.Applied() + 1
+	l.Users.Recovered, l.Users.RecoveredTerm = l.Applied()+1, l.rep.State().Term
 	result(c, "another login", later(func() error { token = login(t, l.Server, "ann", "a"); return nil }))
 	if _, ok := tokens.Identify(token, 1); ok {
 		t.Error("a login of before the start gave a token")

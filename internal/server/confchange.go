@@ -28,7 +28,7 @@ const changeAgain = 2 * time.Second
 // refused when they are applied, because the member exists already, or does not any more.
 // Only an update could be applied twice, and undo another one, so it is proposed once.
 func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]member.Member, error) {
-	id := s.ids.next()
+	id, log := s.ids.next(), s.revlog.Load()
 	cc.Id = proto.Uint64(id)
 	w := s.waiters.new()
 	w.id, w.start, w.prop.Conf = id, s.cfg.Clock.Now(), cc
@@ -52,6 +52,9 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 			s.waiters.giveUp(w)
 			return slices.DeleteFunc(s.cfg.Machine.Members.All(), func(m member.Member) bool { return m.ID == s.cfg.MemberID }), nil
 		case out := <-w.done:
+			if out.err != nil && s.revlog.Load() != log { // a received state may contain the first proposal
+				return nil, errs.ErrTimeout
+			}
 			if out.err != nil {
 				return nil, out.err
 			}

@@ -104,8 +104,9 @@ type Config struct {
 	// Tokens issues and checks the tokens of users. Without it logins are refused. Logins up to the
 	// index Logged were in the log at the start. Their simple tokens were lost with the last
 	// process.
-	Tokens auth.Tokens
-	Logged base.Index
+	Tokens     auth.Tokens
+	Logged     base.Index
+	LoggedTerm base.Term // of the entry at Logged; 0 if there is none to replay
 	// BcryptCost is the cost of password hashes.
 	BcryptCost int
 	// ClientCertAuth uses the common name of a client certificate as the user.

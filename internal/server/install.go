@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
@@ -12,6 +13,8 @@ import (
 	"keelson/internal/checkpoint"
 	"keelson/internal/mvcc"
 	"keelson/internal/revlog"
+	"keelson/internal/snap"
+	"keelson/internal/state"
 )
 
 // Install replaces the state of the member by a received one, on the apply goroutine. A crash
@@ -59,10 +62,14 @@ func (s *Server) switchState(r *catchup.Received) error {
 			return errors.Join(err, r.Incoming.Close())
 		}
 		s.cfg.Metrics.InstallSyncTook(s.cfg.Clock.Now().Sub(start))
-		if old, err = s.kv.Replace(r.Store); err != nil {
+		// Permissions come first: nobody may read the new keys with the old ones. The leases come with
+		// their keys.
+		isLeases := func(s snap.Section) bool { return s.Name == state.SectionLeases }
+		if _, err := m.Restore(slices.DeleteFunc(slices.Clone(ck.Sections), isLeases)); err != nil {
 			return err
 		}
-		if _, err := m.Restore(ck.Sections); err != nil {
+		s.Users.Installed()
+		if old, err = s.kv.Replace(r.Store); err != nil {
 			return err
 		}
 		m.Leases.Replace(r.Leases)
@@ -88,7 +95,6 @@ func (s *Server) notifyInstalled(r *catchup.Received) {
 	s.Space.Installed()
 	s.compactor.Restart()
 	s.showAlarms()
-	s.Users.Installed()
 	s.Versions.Restored()
 	s.applied.Store(uint64(r.Index))
 	s.cfg.Hub.Publish(base.Batch{Revision: s.kv.Revision()})

@@ -313,6 +313,25 @@ func TestInstallEndsWaits(t *testing.T) {
 	}
 }
 
+// authHook is told each change of the permissions.
+type authHook func()
+
+func (h authHook) AuthRevision(uint64) { h() }
+
+// TestInstallPermissionsFirst: the keys of a received state are not visible before its permissions.
+func TestInstallPermissionsFirst(t *testing.T) {
+	g := newLagging(t)
+	g.cutOff(g.behind.id, true)
+	g.put("secret", 1)
+	g.forget()
+	visible := make(chan int64, 10)
+	must(t, g.behind.OnApply(t.Context(), func() { g.behind.Users.Metrics = authHook(func() { visible <- g.behind.revision() }) }))
+	g.cutOff(g.behind.id, false)
+	if rev := result(g.testCluster, "the permissions", visible); rev == g.l.revision() {
+		t.Errorf("revision %d was visible before", rev)
+	}
+}
+
 // TestJoinBySnapshot: a new member gets the state if the log does not have the first entries any
 // more. It is ready without waiting for a timeout.
 func TestJoinBySnapshot(t *testing.T) {

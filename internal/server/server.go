@@ -104,7 +104,8 @@ func New(cfg Config) *Server {
 	s.restoreDigests(cfg.Sections, cfg.Applied)
 	s.showAlarms()
 	s.Users = users.New(users.Config{
-		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, BcryptCost: cfg.BcryptCost, OpenPeerURLs: cfg.OpenPeerURLs,
+		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, RecoveredTerm: cfg.LoggedTerm,
+		BcryptCost: cfg.BcryptCost, OpenPeerURLs: cfg.OpenPeerURLs,
 		Member: s, Header: s.pbHeader, Metrics: cfg.Metrics, Logger: s.log,
 	})
 	s.appliedTerm = cfg.AppliedTerm

@@ -16,6 +16,11 @@ const SectionTimes = "times"
 
 // noteRevisions fills the Timeline until the server stops.
 func (s *Server) noteRevisions() {
+	select {
+	case <-s.ready: // before that, the revision is one of the past
+	case <-s.life.Done():
+		return
+	}
 	t := s.cfg.Clock.NewTicker(timeline.Step)
 	defer t.Stop()
 	for {

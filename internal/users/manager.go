@@ -21,9 +21,11 @@ type Config struct {
 	Store  *auth.Store
 	Tokens auth.Tokens
 	// Recovered is the last entry that was in the log when the member started. Logins up
-	// to it give no tokens: those ended with the process before.
-	Recovered  base.Index
-	BcryptCost int
+	// to it give no tokens: those ended with the process before. RecoveredTerm is its term. An
+	// entry of a later term has replaced one that was not committed.
+	Recovered     base.Index
+	RecoveredTerm base.Term
+	BcryptCost    int
 	// OpenPeerURLs are own addresses where every client can act as a member.
 	OpenPeerURLs []string
 	Member       Member
@@ -154,11 +156,11 @@ func (m *Manager) checkPassword(ctx context.Context, v *auth.View, r *pb.Authent
 	})
 }
 
-// Applied updates the tokens after a request was applied at an index.
-func (m *Manager) Applied(index base.Index, r *state.AuthResult) {
+// Applied updates the tokens after a request was applied at an index and term.
+func (m *Manager) Applied(index base.Index, term base.Term, r *state.AuthResult) {
 	switch {
 	case r.Login.User != "":
-		if index > m.Recovered {
+		if index > m.Recovered || term > m.RecoveredTerm {
 			m.Tokens.Note(r.Login)
 		}
 	case r.Disabled:

@@ -129,15 +129,19 @@ func TestTokensEnd(t *testing.T) {
 	}{
 		{"not yet", func(*Manager) {}, true},
 		{"another state", (*Manager).Installed, false},
-		{"authentication is off", func(m *Manager) { m.Applied(9, &state.AuthResult{Disabled: true}) }, false},
-		{"the user changed", func(m *Manager) { m.Applied(9, &state.AuthResult{Outdated: "ann"}) }, false},
-		{"another user changed", func(m *Manager) { m.Applied(9, &state.AuthResult{Outdated: "bob"}) }, true},
+		{"authentication is off", func(m *Manager) { m.Applied(9, 2, &state.AuthResult{Disabled: true}) }, false},
+		{"the user changed", func(m *Manager) { m.Applied(9, 2, &state.AuthResult{Outdated: "ann"}) }, false},
+		{"another user changed", func(m *Manager) { m.Applied(9, 2, &state.AuthResult{Outdated: "bob"}) }, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			m := newManager(t, &fake{})
-			m.Recovered = 7
-			m.Applied(7, login("old"))
-			m.Applied(8, login("ann"))
+			m.Recovered, m.RecoveredTerm = 7, 2
+			m.Applied(6, 3, login("new"))
+			if _, ok := m.Tokens.Identify("new.0", 1); !ok {
+				t.Error("a login that replaced an uncommitted entry gave no token")
+			}
+			m.Applied(7, 2, login("old"))
+			m.Applied(8, 2, login("ann"))
 			c.end(m)
 			if _, ok := m.Tokens.Identify("old.0", 1); ok {
 				t.Error("a login that the member had in its log at the start gave a token")
