@@ -15,6 +15,7 @@ import (
 	"keelson/internal/errs"
 	"keelson/internal/testing/fakedisk"
 	"keelson/internal/wal"
+	"keelson/internal/wire"
 )
 
 // found is a disk after a power cut, and what the client knew at that time.
@@ -205,6 +206,64 @@ func TestPowerCutsWhileFounding(t *testing.T) {
 		stopMember(t, m)
 	}
 	t.Logf("%d power cuts", len(c.found))
+}
+
+// TestKillThenPowerCut kills the member before each sync of a directory. The next process sees names that
+// are not durable, and acknowledges a write. Then the power is cut.
+func TestKillThenPowerCut(t *testing.T) {
+	ownDisk := func(c *config.Config) { c.WALDir = "fast/wal" }
+	for _, c := range []struct {
+		name   string
+		disk   *fakedisk.Mem
+		adjust func(*config.Config)
+		puts   int
+	}{
+		{"encrypted", fakedisk.NewMem(), withKey("env:A"), 40},
+		{"raft log apart", fakedisk.NewMem(), func(c *config.Config) { c.WALDir = "wal" }, 40},
+		{"in new directories", fakedisk.NewMem(), func(c *config.Config) { c.DataDir, c.WALDir = "a/b/data", "c/d/wal" }, 0},
+		{"from etcd", stoppedEtcd(t, ""), nil, 0},
+		{"from etcd, raft log apart", stoppedEtcd(t, "fast/wal"), ownDisk, 0},
+	} {
+		var mu sync.Mutex
+		var kills []found
+		c.disk.OnOp(func(n int, op fakedisk.Op, name string) {
+			if op == fakedisk.OpSyncDir {
+				mu.Lock()
+				defer mu.Unlock()
+				kills = append(kills, found{disk: c.disk.CrashClone(fakedisk.CrashKill, 0), step: n, call: name})
+			}
+		})
+		m := startSized(t, c.disk, smallSizes, c.adjust)
+		for i := range c.puts {
+			rev := put(t, m, "k", strings.Repeat("v", 1000))
+			if i%20 == 19 {
+				_, err := request{wire.KindCompaction, &pb.CompactionRequest{Revision: rev}}.send(t.Context(), t, m)
+				must(t, err)
+				_, err = m.Server.Defragment(t.Context(), &pb.DefragmentRequest{})
+				must(t, err)
+			}
+		}
+		stopMember(t, m)
+		for _, f := range kills {
+			t.Run(fmt.Sprint(c.name, ", step ", f.step, ", ", f.call), func(t *testing.T) {
+				m := startSized(t, f.disk, smallSizes, c.adjust)
+				for _, a := range m.Server.Alarms() { // etcd's files have one
+					_, err := m.Server.Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(a.Member), Alarm: pb.AlarmType_NOSPACE})
+					must(t, err)
+				}
+				rev := put(t, m, "after the kill", "x")
+				cuts := []*fakedisk.Mem{f.disk.CrashClone(fakedisk.CrashLose, 0), f.disk.CrashClone(fakedisk.CrashRandom, uint64(f.step))}
+				stopMember(t, m)
+				for _, disk := range cuts {
+					m := startSized(t, disk, smallSizes, c.adjust)
+					if res := get(t, m, "after the kill"); len(res.Kvs) != 1 || res.Kvs[0].ModRevision != rev {
+						t.Errorf("revision %d was acknowledged, now %v", rev, res)
+					}
+					stopMember(t, m)
+				}
+			})
+		}
+	}
 }
 
 // TestManyWritersPowerCut: many clients write at the same time, so that entries share a sync. All

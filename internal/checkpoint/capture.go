@@ -111,6 +111,7 @@ func (m *Manager) makeDurable(c *capture) error {
 	if _, err := snap.Write(m.files, m.Dir, &c.ck); err != nil {
 		return err
 	}
+	c.log.Keep(c.manifest)
 	m.Metrics.CheckpointSyncTook(m.Clock.Now().Sub(start))
 	m.size = sizeOf(&c.ck)
 	if n := len(m.kept); n > 0 && m.kept[n-1].Applied == c.ck.Applied {

@@ -319,6 +319,7 @@ func (m *Manager) Replace(ck *snap.Checkpoint, kept Kept, install func() error) 
 	if err := install(); err != nil {
 		return err
 	}
+	m.Member.Log().Keep(kept.Manifest)
 	m.since = since{}
 	m.kept, m.size = []Kept{kept}, sizeOf(ck)
 	if err := snap.Purge(m.FS, m.Dir, 1); err != nil { // the next start ignores what is left

@@ -2,6 +2,7 @@ package checkpoint
 
 import (
 	"context"
+	"fmt"
 	"path"
 	"slices"
 	"testing"
@@ -204,6 +205,35 @@ func TestAllKeptAreWhole(t *testing.T) {
 	}
 	if f.first != 2 {
 		t.Errorf("the raft log begins at %d, the older checkpoint is of 2", f.first)
+	}
+}
+
+// TestNewestStaysWhole: the segments of a checkpoint stay until the next one is on the disk, also if
+// it was received, or the raft log has not recorded it.
+func TestNewestStaysWhole(t *testing.T) {
+	for _, received := range []bool{true, false} {
+		t.Run(fmt.Sprint("received ", received), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFixture(t)
+				f.rewrite()
+				f.applied = 1
+				c := f.capture()
+				if received {
+					must(t, f.log.SyncTo(c.manifest))
+					must(t, f.Replace(&c.ck, Kept{1, c.manifest}, func() error { return nil }))
+				} else {
+					must(t, f.makeDurable(&c))
+				}
+				f.rewrite()
+				f.Machine.KV.Renew()
+				f.Machine.KV.Publish()
+				f.capture()
+				synctest.Wait() // for deletions
+				log, err := revlog.Open(revlog.Options{FS: f.disk.CrashClone(fakedisk.CrashKill, 0), Dir: "m/revlog", SegmentBytes: 32 << 10}, c.manifest)
+				must(t, err)
+				must(t, log.Close())
+			})
+		})
 	}
 }
 

@@ -163,18 +163,13 @@ func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) erro
 	if cc.GetType() != raftpb.ConfChangeAddLearnerNode {
 		return nil
 	}
-	tooMany := func() bool {
-		_, err := m.Members.Validate(cc)
-		return errors.Is(err, errs.ErrTooManyLearners)
+	if m.Member.Linearize(ctx) != nil {
+		return ctx.Err() // otherwise the proposal waits for a leader, as in etcd
 	}
-	if !tooMany() {
-		return nil
-	}
-	// A promotion may not be applied here yet.
-	if err := m.Member.Linearize(ctx); err != nil || !tooMany() {
+	if _, err := m.Members.Validate(cc); errors.Is(err, errs.ErrTooManyLearners) {
 		return err
 	}
-	return errs.ErrTooManyLearners
+	return nil
 }
 
 // header returns the header of a response; those about members have no revision.

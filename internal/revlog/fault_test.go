@@ -303,3 +303,22 @@ func TestUnknownVersionsAreRefused(t *testing.T) {
 		t.Errorf("a sidecar of version 2: %v", err)
 	}
 }
+
+// TestSyncWithoutSpace: a failed sync may have dropped the data. It is not repeated, whatever its error is.
+func TestSyncWithoutSpace(t *testing.T) {
+	for _, rule := range []fakedisk.Rule{{Op: fakedisk.OpSync, Name: "*.seg"}, {Op: fakedisk.OpSyncDir}} {
+		disk := fakedisk.NewFaulty(fakedisk.NewMem())
+		l, err := Create(Options{FS: disk, Dir: "d", Inline: true})
+		must(t, err)
+		_, err = l.Append(&Meta{Rev: base.Revision{Main: 2}, Key: []byte("k")}, []byte("v"))
+		must(t, err)
+		rule.Err, rule.Times = vfs.ErrNoSpace, 1
+		disk.Inject(rule)
+		for range 2 {
+			if err := l.SyncTo(l.Capture()); err == nil || errors.Is(err, vfs.ErrNoSpace) {
+				t.Errorf("%v: %v", rule.Op, err)
+			}
+		}
+		_ = l.Close() // it has failed
+	}
+}

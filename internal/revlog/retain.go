@@ -38,6 +38,16 @@ func (l *Log) Retain(ms ...Manifest) {
 	}
 }
 
+// Keep adds a checkpoint to those of Retain. It must be called before the next Capture, which releases
+// the files of m. It does not use the disk.
+func (l *Log) Keep(m Manifest) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range m.Segments {
+		l.mu.retained[s.ID] = true
+	}
+}
+
 // removeUnused closes the files that are in no set, and deletes those that no checkpoint
 // names either. After Close it deletes nothing: the directory may be open again.
 func (l *Log) removeUnused() {

@@ -1,9 +1,11 @@
 package server
 
 import (
+	"context"
 	"sync/atomic"
 	"time"
 
+	"keelson/internal/lifecycle"
 	"keelson/internal/mvcc"
 	"keelson/internal/wire"
 )
@@ -47,11 +49,17 @@ func (c *coldReads) isCold(v interface{ Prefetch(key []byte) bool }, key []byte)
 }
 
 // await waits on the goroutine of a get until its value is in the page cache.
-func (c *coldReads) await(v *mvcc.View, key []byte) {
-	if c.checks.Load() > 0 {
-		c.waiting <- struct{}{}
+func (c *coldReads) await(ctx context.Context, v *mvcc.View, key []byte) error {
+	if c.checks.Load() <= 0 || v.Prefetch(key) {
+		return nil
+	}
+	select {
+	case c.waiting <- struct{}{}:
 		v.Await(key)
 		<-c.waiting
+		return nil
+	case <-ctx.Done():
+		return lifecycle.ContextError(ctx.Err())
 	}
 }
 

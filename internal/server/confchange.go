@@ -28,7 +28,7 @@ const changeAgain = 2 * time.Second
 // refused when they are applied, because the member exists already, or does not any more.
 // Only an update could be applied twice, and undo another one, so it is proposed once.
 func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]member.Member, error) {
-	id, log := s.ids.next(), s.revlog.Load()
+	id, log, repeated := s.ids.next(), s.revlog.Load(), false
 	cc.Id = proto.Uint64(id)
 	w := s.waiters.new()
 	w.id, w.start, w.prop.Conf = id, s.cfg.Clock.Now(), cc
@@ -52,7 +52,7 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 			s.waiters.giveUp(w)
 			return slices.DeleteFunc(s.cfg.Machine.Members.All(), func(m member.Member) bool { return m.ID == s.cfg.MemberID }), nil
 		case out := <-w.done:
-			if out.err != nil && s.revlog.Load() != log { // a received state may contain the first proposal
+			if out.err != nil && repeated && s.revlog.Load() != log { // a received state may contain the first proposal
 				return nil, errs.ErrTimeout
 			}
 			if out.err != nil {
@@ -63,6 +63,7 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 			if cc.GetType() == raftpb.ConfChangeUpdateNode || !s.HasLeader() {
 				continue
 			}
+			repeated = true
 			// That this one is refused says nothing about the one before.
 			if err := s.rep.Propose(&replica.Proposal{Conf: cc}); err != nil {
 				s.log.Debug("a configuration change was not proposed again", zap.Error(err))

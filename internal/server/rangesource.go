@@ -127,7 +127,10 @@ func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeR
 	}
 	v.View = s.kv.View()
 	if isGet(r) {
-		s.cold.await(v.View, r.Key)
+		if err := s.cold.await(ctx, v.View, r.Key); err != nil {
+			v.Release()
+			return nil, v, err
+		}
 	}
 	if l, err = v.List(ctx, o); err != nil {
 		v.Release()

@@ -30,7 +30,7 @@ const (
 
 // crashMode returns a random mode for unsynced data.
 func crashMode(rng *rand.Rand) fakedisk.CrashMode {
-	return [...]fakedisk.CrashMode{fakedisk.CrashRandom, fakedisk.CrashLose, fakedisk.CrashRandom, fakedisk.CrashKeep}[rng.IntN(4)]
+	return [...]fakedisk.CrashMode{fakedisk.CrashRandom, fakedisk.CrashLose, fakedisk.CrashRandom, fakedisk.CrashKill}[rng.IntN(4)]
 }
 
 // cut stops the power of some machines at the same time.

@@ -91,7 +91,8 @@ func Read(fsys vfs.FS, name string) (*Checkpoint, error) {
 
 // Load reads all checkpoints of a directory. It returns the newest valid one, and the older
 // ones, newest first, whose files must be kept too. Damaged ones are logged and renamed, so
-// that Purge does not count them. If a file cannot be read, that is logged.
+// that Purge does not count them. So are unreadable ones that are newer than the one returned: the
+// start deletes their segments.
 //
 // The error is ErrNone if there is no checkpoint, a *VersionError if a later release wrote the
 // newest valid one, and one of encryption.IsKeyError if a file cannot be decrypted. If none can
@@ -103,6 +104,7 @@ func Load(fsys vfs.FS, dir string, logger *zap.Logger) (newest *Checkpoint, olde
 	}
 	var good []*Checkpoint
 	var bad []error
+	var aside []string
 	for _, index := range indexes {
 		c, err := readAt(fsys, dir, index)
 		var foreign *VersionError
@@ -111,6 +113,9 @@ func Load(fsys vfs.FS, dir string, logger *zap.Logger) (newest *Checkpoint, olde
 		}
 		if err != nil {
 			bad = append(bad, err)
+			if damaged := new(CorruptError); len(good) == 0 || errors.As(err, &damaged) {
+				aside = append(aside, dir+"/"+FileName(index))
+			}
 			logger.Warn("a checkpoint cannot be used, trying the one before",
 				zap.String("file", dir+"/"+FileName(index)), zap.Error(err))
 			continue
@@ -119,7 +124,7 @@ func Load(fsys vfs.FS, dir string, logger *zap.Logger) (newest *Checkpoint, olde
 	}
 	switch {
 	case len(good) > 0:
-		putAside(fsys, dir, bad, logger)
+		putAside(fsys, dir, aside, logger)
 		return good[0], good[1:], nil
 	case len(bad) > 0:
 		return nil, nil, fmt.Errorf("no checkpoint can be used, restore the member from a snapshot "+
@@ -141,14 +146,10 @@ func readAt(fsys vfs.FS, dir string, index base.Index) (*Checkpoint, error) {
 
 // putAside renames the damaged files. An error is only logged: the files are ignored in any
 // case.
-func putAside(fsys vfs.FS, dir string, bad []error, logger *zap.Logger) {
+func putAside(fsys vfs.FS, dir string, names []string, logger *zap.Logger) {
 	renamed := false
-	for _, err := range bad {
-		var damaged *CorruptError
-		if !errors.As(err, &damaged) {
-			continue // the file itself may be valid
-		}
-		if err := fsys.Rename(damaged.File, damaged.File+brokenSuffix); err != nil {
+	for _, name := range names {
+		if err := fsys.Rename(name, name+brokenSuffix); err != nil {
 			logger.Warn("a damaged checkpoint cannot be put aside", zap.Error(err))
 			continue
 		}

@@ -50,11 +50,15 @@ func (m *Manager) Measure() {
 }
 
 func (m *Manager) measureDisk() {
+	before := m.free.Load()
 	free, err := m.FS.FreeBytes(m.Dir)
 	if err != nil {
 		free = math.MaxInt64 // unknown; the logs report a full disk
 	}
-	m.free.Store(free)
+	for !m.free.CompareAndSwap(before, free) { // of two readings at the same time, the lower one counts
+		before = m.free.Load()
+		free = min(free, before)
+	}
 }
 
 // Room returns how many bytes the entries in progress may need: half of what the

@@ -76,6 +76,10 @@ func (w *WAL) load(h *history) error {
 	if err := w.removeSpares(); err != nil {
 		return err
 	}
+	// The last process may have been killed right after it had renamed a segment.
+	if err := w.barrier(func() error { return w.opts.FS.SyncDir(w.opts.Dir) }); err != nil {
+		return err
+	}
 	return w.repairTail(s, w.index.segs[len(w.index.segs)-1], torn)
 }
 

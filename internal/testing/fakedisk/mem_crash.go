@@ -19,6 +19,9 @@ const (
 	CrashLose
 	// CrashKeep keeps all of them.
 	CrashKeep
+	// CrashKill ends only the process. All changes are kept, but they are still not durable: the next
+	// crash may lose them.
+	CrashKill
 )
 
 func (c CrashMode) String() string {
@@ -27,6 +30,8 @@ func (c CrashMode) String() string {
 		return "lose"
 	case CrashKeep:
 		return "keep"
+	case CrashKill:
+		return "kill"
 	}
 	return "random"
 }
@@ -38,17 +43,56 @@ func (m *Mem) Crash(mode CrashMode, seed uint64) *Mem {
 }
 
 // CrashClone returns the disk as it would be if the power were lost now. m is not changed. On the
-// new disk everything is durable, and no file is open or locked. It has the quota, but not the
+// new disk everything is durable, except after CrashKill. No file is open or locked. It has the quota, but not the
 // settings of OnOp, OnWrite and StopAfter. seed is for CrashRandom: the same calls and the same seed result
 // in the same disk.
 func (m *Mem) CrashClone(mode CrashMode, seed uint64) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	clone := &Mem{noMap: m.noMap, quota: m.quota, stopAfter: -1}
+	if mode == CrashKill {
+		copies := map[*memNode]*memNode{nil: nil}
+		clone.root = clone.copyNode(m.root, copies)
+		for _, op := range m.pending {
+			var changes []nameChange
+			for _, c := range op.changes {
+				changes = append(changes, nameChange{clone.copyNode(c.dir, copies), c.base, clone.copyNode(c.node, copies)})
+			}
+			clone.pending = append(clone.pending, nameOp{changes})
+		}
+		return clone
+	}
 	rng := rand.New(rand.NewPCG(seed, uint64(mode)))
 	names := m.survivingNamesLocked(mode, rng)
-	clone := &Mem{noMap: m.noMap, quota: m.quota, stopAfter: -1}
 	clone.root = clone.adopt(m.root, names, mode, rng)
 	return clone
+}
+
+// copyNode copies both states of n, and of the nodes below it, to the new disk.
+func (m *Mem) copyNode(n *memNode, copies map[*memNode]*memNode) *memNode {
+	if c, ok := copies[n]; ok {
+		return c
+	}
+	c := *n
+	copies[n] = &c
+	c.opens, c.holder = 0, nil
+	c.names, c.durableNames = maps.Clone(n.names), maps.Clone(n.durableNames)
+	for _, names := range []map[string]*memNode{c.names, c.durableNames} {
+		for name, below := range names {
+			names[name] = m.copyNode(below, copies)
+		}
+	}
+	c.live.pages, c.durable.pages, c.dirty = maps.Clone(n.live.pages), maps.Clone(n.durable.pages), maps.Clone(n.dirty)
+	for i := range c.dirty {
+		if p := c.live.pages[i]; p != nil { // it is changed in place
+			own := *p
+			c.live.pages[i] = &own
+		}
+	}
+	if c.linked && !c.isDir {
+		m.used += c.live.charged()
+	}
+	return &c
 }
 
 // namesAfter are the names of each directory after the crash.
