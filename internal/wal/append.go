@@ -192,6 +192,7 @@ func (w *WAL) flushLocked(sync bool) error {
 			w.opts.OnWrite(len(t.buf), w.opts.Clock.Now().Sub(start))
 		}
 		t.off += int64(len(t.buf))
+		t.unsynced += int64(len(t.buf))
 		w.left.Store(t.room - t.off)
 		t.seg.end.Store(t.off)
 		t.batchBytes += (int64(len(t.buf)) - t.batchBytes) / averagedBatches
@@ -211,8 +212,10 @@ func (w *WAL) flushLocked(sync bool) error {
 func (w *WAL) syncLocked() error {
 	start := w.opts.Clock.Now()
 	if err := w.tail.seg.file.SyncData(); err != nil {
+		w.writeAgainLocked()
 		return w.fail("sync "+w.tail.seg.name, err)
 	}
+	w.tail.unsynced = 0
 	took := w.opts.Clock.Now().Sub(start)
 	if w.opts.OnSync != nil {
 		w.opts.OnSync(took)
@@ -222,6 +225,16 @@ func (w *WAL) syncLocked() error {
 			zap.Duration("took", took), zap.Duration("expected-duration", slowSync))
 	}
 	return nil
+}
+
+// writeAgainLocked writes the bytes of a failed sync once more, as far as it can. Linux may keep them in
+// the page cache as clean pages. The next process would read them, and its sync would not write them.
+func (w *WAL) writeAgainLocked() {
+	t := &w.tail
+	b := make([]byte, min(t.unsynced, t.off))
+	if n, _ := t.seg.file.ReadAt(b, t.off-int64(len(b))); n == len(b) {
+		_, _ = t.seg.file.WriteAt(b, t.off-int64(n))
+	}
 }
 
 // publishLocked makes the entries of the batch visible to readers.

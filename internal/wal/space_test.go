@@ -402,3 +402,23 @@ func TestFailedFillIsNotUsed(t *testing.T) {
 	_, r := mustReopen(t, &w, opts, Position{})
 	wantEntries(t, r.Entries, entriesOf(1, last, 1, 500))
 }
+
+// TestFailedSyncWritesAgain: the batch of a failed sync is dirty again for the next process.
+func TestFailedSyncWritesAgain(t *testing.T) {
+	disk := fakedisk.NewMem()
+	faulty := fakedisk.NewFaulty(disk)
+	w, err := Create(Options{FS: faulty, Dir: testDir}, nil)
+	must(t, err)
+	must(t, w.Append(nil, marked(1, 2), true))
+	var writes []string
+	disk.OnWrite(func(name string, b []byte) {
+		if strings.HasSuffix(name, ".wal") {
+			writes = append(writes, string(b))
+		}
+	})
+	faulty.Inject(fakedisk.Rule{Op: fakedisk.OpSync, Name: "*.wal", Err: errors.New("input/output error")})
+	if err := w.Append(nil, marked(3, 4), true); err == nil || len(writes) != 2 || writes[0] != writes[1] {
+		t.Errorf("%v after the writes %q", err, writes)
+	}
+	_ = w.Close() // it has failed
+}

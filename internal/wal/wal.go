@@ -37,6 +37,7 @@ type WAL struct {
 		closed bool
 		// batchBytes is the moving average of the size of a write.
 		batchBytes int64
+		unsynced   int64 // bytes written since the last sync of a batch
 		// snapshot is the last record that SaveSnapshot wrote.
 		snapshot []byte
 
