@@ -161,7 +161,10 @@ func (a *adoption) finish() (err error) {
 	if err := a.checkDisks(all); err != nil {
 		return err
 	}
-	err = a.carryOut(all.Present)
+	err = a.FS.SyncDir(path.Dir(name)) // the run that wrote the plan may have been killed
+	if err == nil {
+		err = a.carryOut(all.Present)
+	}
 	if err == nil {
 		err = a.carryOut(all.Next)
 	}
@@ -287,11 +290,12 @@ func (a *adoption) removeDirs(name string) error {
 	return nil
 }
 
-// makeDir creates a directory and syncs its parent.
+// makeDir creates a directory and syncs its parents.
 func (a *adoption) makeDir(dir string) error {
 	if err := a.FS.MkdirAll(dir); err != nil {
 		return err
 	}
+	vfs.SyncParents(a.FS, path.Dir(dir))
 	return a.FS.SyncDir(path.Dir(dir))
 }
 

@@ -148,3 +148,29 @@ func TestLongAdoption(t *testing.T) {
 		t.Errorf("asked %d times", asked)
 	}
 }
+
+// TestKillWhileAdopting kills the first start before each sync of the member's directory. The power is
+// cut during the second one.
+func TestKillWhileAdopting(t *testing.T) {
+	// start returns the state, and the disks of crashes before these syncs.
+	start := func(disk *fakedisk.Mem, mode fakedisk.CrashMode) (state string, crashed []*fakedisk.Mem) {
+		disk.OnOp(func(_ int, op fakedisk.Op, name string) {
+			if op == fakedisk.OpSyncDir && name == dataDir+"/member" {
+				crashed = append(crashed, disk.CrashClone(mode, 0))
+			}
+		})
+		m := startSized(t, disk, smallSizes, nil)
+		state = everything(t, m.Server.Machine())
+		stopMember(t, m)
+		return state, crashed
+	}
+	want, kills := start(stoppedEtcd(t, ""), fakedisk.CrashKill)
+	for i, killed := range kills {
+		_, cuts := start(killed, fakedisk.CrashLose)
+		for j, cut := range cuts {
+			if got, _ := start(cut, fakedisk.CrashLose); got != want {
+				t.Fatalf("kill %d, power cut %d:\n%s", i, j, diff(got, want))
+			}
+		}
+	}
+}

@@ -173,7 +173,7 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 		}
 	}
 	if rc.cfg.WALDir != "" {
-		rc.syncParents(r.walDir)
+		vfs.SyncParents(rc.fs, r.walDir)
 	}
 	if r.checkpoints, err = keptCheckpoints(ck, older); err != nil {
 		return err
@@ -232,7 +232,7 @@ func (rc *recoverer) claim(r *recovered) (err error) {
 			return fmt.Errorf("cannot access data directory: %w", err)
 		}
 	}
-	rc.syncParents(path.Dir(rc.cfg.DataDir))
+	vfs.SyncParents(rc.fs, path.Dir(rc.cfg.DataDir))
 	lock := path.Join(r.memberDir, "LOCK")
 	r.lock, err = rc.fs.Lock(lock)
 	switch {
@@ -244,14 +244,6 @@ func (rc *recoverer) claim(r *recovered) (err error) {
 	}
 	// The last process may have been killed right after it had renamed a checkpoint.
 	return rc.fs.SyncDir(r.snapDir)
-}
-
-// syncParents makes the path to a directory durable. Any part of it may be new. Errors are ignored:
-// directories that the member has not created may be read-only or unreadable.
-func (rc *recoverer) syncParents(dir string) {
-	for parent := path.Dir(dir); parent != dir; dir, parent = parent, path.Dir(parent) {
-		_ = rc.fs.SyncDir(parent)
-	}
 }
 
 // checkOwner returns an error if the directory has files of etcd. An etcd that was started here may

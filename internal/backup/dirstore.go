@@ -51,6 +51,7 @@ func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, er
 		if err := s.fs.MkdirAll(path.Dir(name)); err != nil {
 			return nil, err
 		}
+		vfs.SyncParents(s.fs, path.Dir(name))
 		return s.fs.Create(name + unfinished)
 	})
 	if err != nil {
@@ -136,7 +137,11 @@ func (s *dirStore) Delete(ctx context.Context, name string) error {
 }
 
 func (s *dirStore) remove(name string) error {
-	err := s.fs.Remove(path.Join(s.root, name))
+	// The file that replaces this one may be from a process that was killed before its sync.
+	err := s.fs.SyncDir(path.Join(s.root, path.Dir(name)))
+	if err == nil {
+		err = s.fs.Remove(path.Join(s.root, name))
+	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return s.failed("delete", err)
 	}

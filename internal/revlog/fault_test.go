@@ -322,3 +322,15 @@ func TestSyncWithoutSpace(t *testing.T) {
 		_ = l.Close() // it has failed
 	}
 }
+
+// TestKeyUsesReadError: a segment that cannot be read is not left out. Its data key would be deleted.
+func TestKeyUsesReadError(t *testing.T) {
+	disk, broken := fakedisk.NewFaulty(fakedisk.NewMem()), errors.New("input/output error")
+	l, err := Create(Options{FS: disk, Dir: "d", Inline: true})
+	must(t, err)
+	must(t, l.Close())
+	disk.Inject(fakedisk.Rule{Op: fakedisk.OpRead, Err: broken, Times: 1})
+	if _, err := KeyUses(disk, "d"); !errors.Is(err, broken) {
+		t.Error(err)
+	}
+}

@@ -3,6 +3,7 @@ package revlog
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 
 	"keelson/internal/encryption"
@@ -53,7 +54,10 @@ func keyUse(fsys vfs.FS, name string, id uint64) (number uint32, bytes int64, er
 		return 0, 0, err
 	}
 	head := make([]byte, encryptedHeaderBytes)
-	n, _ := f.ReadAt(head, 0) // a short file has a damaged header
+	n, rerr := f.ReadAt(head, 0)
+	if rerr != nil && !errors.Is(rerr, io.EOF) { // a short file has a damaged header
+		return 0, 0, rerr
+	}
 	if why := checkHeader(head[:n], id); why != "" {
 		return 0, 0, &encryption.FormatError{Reason: why, Damaged: true}
 	}

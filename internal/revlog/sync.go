@@ -123,7 +123,7 @@ func (l *Log) syncUpTo(sf *segFile, n int64) error {
 	written := sf.write.written
 	sf.write.Unlock()
 	if err := l.syncFile(sf.f); err != nil {
-		return syncError(err)
+		return vfs.SyncError(err)
 	}
 	sf.synced = written
 	return nil
@@ -141,7 +141,7 @@ func (l *Log) finish(g *segment) error {
 		return err
 	}
 	if err := l.syncFile(sf.f); err != nil {
-		return syncError(err)
+		return vfs.SyncError(err)
 	}
 	sf.synced = g.info.Bytes
 	if sf.mapping.Load() == nil {
@@ -192,15 +192,6 @@ func (l *Log) storageError(err error) error {
 	return l.fail(err)
 }
 
-// syncError hides vfs.ErrNoSpace in the error of a sync, so that it fails the log. The kernel may have
-// dropped the data, and a second sync would succeed.
-func syncError(err error) error {
-	if errors.Is(err, vfs.ErrNoSpace) {
-		return errors.New(err.Error())
-	}
-	return err
-}
-
 func (l *Log) syncFile(f vfs.File) error {
 	if l.opts.NoSync {
 		return nil
@@ -214,5 +205,5 @@ func (l *Log) syncDir() error {
 	if !l.dirDirty.Swap(false) || l.opts.NoSync {
 		return nil
 	}
-	return syncError(l.opts.FS.SyncDir(l.opts.Dir))
+	return vfs.SyncError(l.opts.FS.SyncDir(l.opts.Dir))
 }

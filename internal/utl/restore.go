@@ -288,11 +288,13 @@ func (u *utl) putInPlace(built, final datadir.Dirs) error {
 			return err
 		}
 	}
+	vfs.SyncParents(u.FS, final.Data)
 	if err := vfs.Move(u.FS, built.Member, final.Member); err != nil {
 		return err
 	}
 	if built.WALInside() {
 		return nil
 	}
+	vfs.SyncParents(u.FS, final.WAL)
 	return vfs.Move(u.FS, built.WAL, final.WAL)
 }
