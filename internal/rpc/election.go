@@ -34,7 +34,7 @@ func (s *recipe) campaign(ctx context.Context, r *wire.CampaignRequest) (*wire.F
 	if err != nil {
 		return nil, recipeError(err)
 	}
-	if _, err := s.awaitTurn(ctx, contenderPrefix(r.Name), me.Rev-1); err != nil {
+	if _, _, err := s.awaitTurn(ctx, contenderPrefix(r.Name), me.Rev-1); err != nil {
 		if ctx.Err() != nil {
 			_, _ = s.withdraw(context.WithoutCancel(ctx), &me)
 		}

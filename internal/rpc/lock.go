@@ -6,6 +6,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"keelson/internal/base"
 	"keelson/internal/wire"
 )
 
@@ -42,12 +43,12 @@ func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.Requ
 	if err != nil {
 		return nil, err
 	}
-	waited, err := s.awaitTurn(ctx, prefix, mine-1)
+	waited, free, err := s.awaitTurn(ctx, prefix, mine-1)
 	if err != nil {
 		s.giveUp(ctx, key)
 		return nil, err
 	}
-	if !waited {
+	if at := txn.Header.GetRevision(); !waited && (free == at || s.wasAlone(ctx, prefix, at)) {
 		return txn.Header, nil
 	}
 	still, err := s.read(ctx, &pb.RangeRequest{Key: key})
@@ -59,6 +60,13 @@ func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.Requ
 		return nil, errSessionExpired
 	}
 	return still.Header, nil
+}
+
+// wasAlone reports whether prefix is known to have had one key at a revision. If not, an owner may have
+// left since then, and the header of the response must not be older than that.
+func (s *recipe) wasAlone(ctx context.Context, prefix []byte, revision int64) bool {
+	resp, err := s.read(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: base.PrefixRange(prefix).End, Revision: revision, CountOnly: true, Serializable: true})
+	return err == nil && resp.Count == 1
 }
 
 // createRevision returns the create revision of the contender's key. txn has created the key, or

@@ -16,6 +16,8 @@ import (
 // memKV is a key space with only the ranges, transactions and watches that locks and elections
 // need.
 type memKV struct {
+	onRange func(*wire.RangeRequest) *wire.Frame // called before each range, which it may answer
+
 	mu      sync.Mutex
 	rev     int64
 	keys    map[string]wire.KeyValueView
@@ -79,6 +81,11 @@ func (s *memKV) rangeLocked(r *wire.RangeRequest) (kvs [][]byte) {
 }
 
 func (s *memKV) Range(_ context.Context, r *wire.RangeRequest) (*wire.Frame, error) {
+	if s.onRange != nil {
+		if f := s.onRange(r); f != nil {
+			return f, nil
+		}
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	kvs := s.rangeLocked(r)

@@ -77,16 +77,17 @@ func oldest(prefix []byte) *pb.RangeRequest {
 
 // awaitTurn waits until no key under prefix was created at or before revision last. It watches the
 // newest of them and then looks again. Serializable reads are enough: this member has applied the
-// transaction that created the caller's key, and the others are older.
-func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (waited bool, err error) {
+// transaction that created the caller's key, and the others are older. free is the revision at which
+// there was none.
+func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (waited bool, free int64, err error) {
 	for ; ; waited = true {
 		resp, err := s.read(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: base.PrefixRange(prefix).End, Limit: 1,
 			SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_DESCEND, MaxCreateRevision: last, Serializable: true})
 		if err != nil || len(resp.Kvs) == 0 {
-			return waited, err
+			return waited, resp.GetHeader().GetRevision(), err
 		}
 		if err := s.awaitDelete(ctx, resp.Kvs[0].Key, resp.Header.Revision); err != nil {
-			return waited, err
+			return waited, 0, err
 		}
 	}
 }

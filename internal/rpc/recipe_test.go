@@ -16,6 +16,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/errs"
 	"keelson/internal/watch"
+	"keelson/internal/wire"
 )
 
 // message encodes fields numbered from 1: byte strings and integers. nil is an absent field.
@@ -142,6 +143,38 @@ func TestLock(t *testing.T) {
 	}
 	if got := <-second; got.err != nil || string(fieldOf(t, got.resp, 2)) != "name/2" || revisionOf(t, got.resp) != 6 {
 		t.Fatalf("second: %x, %v", got.resp, got.err)
+	}
+}
+
+// TestLockHeader: the revision of a lock is never before the release by its last owner. Without one it
+// is that of the transaction.
+func TestLockHeader(t *testing.T) {
+	for _, c := range []struct {
+		released         string
+		contenders, want int64
+	}{{"name", 2, 4}, {"other", 1, 3}} {
+		store, release := newMemKV(), make(chan string, 1)
+		store.onRange = func(r *wire.RangeRequest) *wire.Frame {
+			select {
+			case key := <-release: // between the transaction and the first read
+				if _, err := store.DeleteRange(t.Context(), &wire.DeleteRangeRequest{Key: []byte(key)}); err != nil {
+					t.Error(err)
+				}
+			default:
+			}
+			if r.Revision == 3 {
+				return wire.NewRangeResponse(wire.ResponseHeader{}, nil, false, c.contenders)
+			}
+			return nil
+		}
+		r := serve(t, &fakeMember{kv: store, watch: store})
+		if _, err := r.invokeRaw(t.Context(), methodLock, message(c.released, 1)); err != nil {
+			t.Fatal(err)
+		}
+		release <- c.released + "/1"
+		if resp, err := r.invokeRaw(t.Context(), methodLock, message("name", 2)); err != nil || revisionOf(t, resp) != c.want {
+			t.Errorf("%s is released: %x, %v; want revision %d", c.released, resp, err, c.want)
+		}
 	}
 }
 
