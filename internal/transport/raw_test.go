@@ -2,7 +2,9 @@ package transport
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"testing"
@@ -21,6 +23,8 @@ type rawClient struct {
 	enc  *hpack.Encoder
 	head bytes.Buffer
 	next uint32 // stream identifier
+
+	mayBeCut bool // a write to a closed connection is no failure
 }
 
 // raw connects and sends the client's preface and SETTINGS.
@@ -53,7 +57,7 @@ func rawOn(t testing.TB, nc net.Conn) *rawClient {
 
 func (c *rawClient) must(err error) {
 	c.t.Helper()
-	if err != nil {
+	if err != nil && !(c.mayBeCut && errors.Is(err, io.ErrClosedPipe)) {
 		c.t.Fatal(err)
 	}
 }
@@ -214,6 +218,7 @@ func TestClientErrors(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			client := raw(t, listen(t, serverOf(t, Config{})))
+			client.mayBeCut = true
 			go func() { // it blocks if the server does not read
 				c.send(client)
 				_ = client.fr.WritePing(false, [8]byte{0: 1})
