@@ -28,7 +28,7 @@ const (
 	diskWaits = 16
 )
 
-// took is told the duration of each get that was read inline.
+// took records the duration of each get that was read inline.
 func (c *coldReads) took(d time.Duration) {
 	if d > slowGet && c.checks.Load() < checksAfterSlow {
 		c.checks.Store(checksAfterSlow)

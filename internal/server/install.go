@@ -62,7 +62,7 @@ func (s *Server) switchState(r *catchup.Received) error {
 			return errors.Join(err, r.Incoming.Close())
 		}
 		s.cfg.Metrics.InstallSyncTook(s.cfg.Clock.Now().Sub(start))
-		// Permissions come first: nobody may read the new keys with the old ones. The leases come with
+		// Restore permissions first, so that the old ones never apply to the new keys. Leases come with
 		// their keys.
 		isLeases := func(s snap.Section) bool { return s.Name == state.SectionLeases }
 		if _, err := m.Restore(slices.DeleteFunc(slices.Clone(ck.Sections), isLeases)); err != nil {

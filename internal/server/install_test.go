@@ -313,7 +313,7 @@ func TestInstallEndsWaits(t *testing.T) {
 	}
 }
 
-// authHook is told each change of the permissions.
+// authHook is called at each change of the permissions.
 type authHook func()
 
 func (h authHook) AuthRevision(uint64) { h() }
