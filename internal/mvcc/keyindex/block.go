@@ -6,7 +6,7 @@ import (
 )
 
 // block is the start of a sorted set of keys: keys of an inner node, dir of a leaf. It is
-// immutable, so a node and its copies share it.
+// immutable once its node is frozen, so a node and its copies share it.
 //
 //	+---+------+--------+----------+-----
 //	| n | plen | prefix | n x head | ...

@@ -14,7 +14,7 @@ import (
 //	+-------+------------+-------------+
 //	          4 each       2 each
 //
-// An insert copies the directory, six bytes per key, and little else. Two bytes are enough for
+// An insert copies at most the directory, six bytes per key. Two bytes are enough for
 // an offset, see maxSlots and maxSuffixBytes: a single long key has no suffix.
 //
 //	body  [rec 17][rec 3][rec 40] .. [rec n] (room)
@@ -74,21 +74,21 @@ func (d dir) search(body, key []byte) (int, bool) {
 	return lo, false
 }
 
-// insert returns a copy of the directory with a new key i.
-func (d dir) insert(i int, head uint32, offset int) dir {
-	n, plen := d.count(), d.prefixLen()
-	out := newBlock(len(d.block)+headBytes+offsetBytes, n+1, plen)
-	src, dst := blockHeader+plen, blockHeader+plen
-	copy(out[blockHeader:dst], d.block[blockHeader:])
-
-	copy(out[dst:], d.block[src:src+headBytes*i])
-	binary.LittleEndian.PutUint32(out[dst+headBytes*i:], head)
-	copy(out[dst+headBytes*(i+1):], d.block[src+headBytes*i:src+headBytes*n])
-
-	src, dst = src+headBytes*n, dst+headBytes*(n+1)
-	copy(out[dst:], d.block[src:src+offsetBytes*i])
-	binary.LittleEndian.PutUint16(out[dst+offsetBytes*i:], uint16(offset))
-	copy(out[dst+offsetBytes*(i+1):], d.block[src+offsetBytes*i:])
+// insert returns the directory with a new key i. If no other node has its memory, it is changed in
+// place while the size class of its allocation has room.
+func (d dir) insert(i int, head uint32, offset int, own bool) dir {
+	n, size := d.count(), len(d.block)+headBytes+offsetBytes
+	headAt, offsetAt := blockHeader+d.prefixLen()+headBytes*i, d.offsetsAt()+offsetBytes*i
+	out := d.block
+	if !own || cap(out) < size {
+		out = append(slices.Grow(block(nil), size), d.block[:headAt]...)
+	}
+	out = out[:size]
+	copy(out[offsetAt+headBytes+offsetBytes:], d.block[offsetAt:])
+	copy(out[headAt+headBytes:], d.block[headAt:offsetAt])
+	binary.LittleEndian.PutUint16(out[offsetAt+headBytes:], uint16(offset))
+	binary.LittleEndian.PutUint32(out[headAt:], head)
+	binary.LittleEndian.PutUint32(out, uint32(n+1))
 	return dir{out}
 }
 

@@ -11,7 +11,7 @@
 //	+---+-----------+-------------+
 //	    v           v
 //	+-------+   +-------+
-//	| leaf  |   | leaf  |   dir : six bytes per key in key order, common prefix once; immutable
+//	| leaf  |   | leaf  |   dir : six bytes per key in key order, common prefix once
 //	+-------+   +-------+   body: the rest of each key and its latest version, in order of
 //	                              insertion, no pointers; copies of the leaf share it
 //	                        side: leases, older versions and deltas, if any

@@ -36,6 +36,7 @@ type node struct {
 	side     *side  // leaf: nil if no key needs it
 	body     []byte // leaf: a record for each key, see dir
 	ownFrom  uint16 // leaf: records from this offset on are in no other node
+	ownDir   bool   // leaf: block is in no other node
 	// extremes is nil until it is needed after a change.
 	extremes atomic.Pointer[extremes]
 }
@@ -159,7 +160,7 @@ func (n *node) add(i int, key []byte, s *slot) bool {
 	if more := recordBytes(len(suffix), s); cap(n.body)-len(n.body) < more {
 		n.body, n.ownFrom = growBody(n.body, more, items+1), 0
 	}
-	n.block = d.insert(i, headOf(suffix), len(n.body)).block
+	n.block, n.ownDir = d.insert(i, headOf(suffix), len(n.body), n.ownDir).block, true
 	n.body = appendRecord(n.body, suffix, s)
 	return true
 }
