@@ -144,8 +144,9 @@ func Describe(kind string, key []byte) string {
 
 // Op is an operation of a request.
 type Op struct {
-	Key     []byte
-	Written int // bytes of key and value of a put
+	Key      []byte
+	Written  int  // bytes of key and value of a put
+	SameSize bool // the put stores the present value again
 }
 
 // charge is what one request takes from one rule.
@@ -177,7 +178,7 @@ func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key 
 			i, charges = len(charges), append(charges, charge{rule: r, key: op.Key})
 		}
 		charges[i].written += int64(op.Written)
-		if r.size > 0 && op.Written > 0 {
+		if r.size > 0 && op.Written > 0 && !op.SameSize {
 			sized = append(sized, sizedPut{op, i})
 		}
 	}

@@ -90,7 +90,7 @@ func TestCharge(t *testing.T) {
 		c.SetRules(ParseLimits(nil))  // keeps the rules
 		var ops []Op
 		for key := range strings.FieldsSeq(step.keys) {
-			ops = append(ops, Op{[]byte(key), step.bytes})
+			ops = append(ops, Op{Key: []byte(key), Written: step.bytes})
 		}
 		err := c.Charge(connect(1), "Txn", ops, func([]byte) int { return 10 }, epoch.Add(time.Duration(step.ms)*time.Millisecond))
 		if !strings.Contains(fmt.Sprint(err), step.want) {
@@ -103,7 +103,7 @@ func TestRateIsCheckedBeforeValuesAreRead(t *testing.T) {
 	c, read := newController(), 0
 	c.SetRules(ParseLimits([]byte("limits: [{name: s, match: {prefix: s}, size: 1MB, requests: 1/s}]")))
 	for i := range 2 {
-		err := c.Charge(connect(1), "Put", []Op{{[]byte("s"), 1}}, func([]byte) int { read++; return 0 }, epoch)
+		err := c.Charge(connect(1), "Put", []Op{{Key: []byte("s"), Written: 1}}, func([]byte) int { read++; return 0 }, epoch)
 		if isRefusal(err, Limit) != (i == 1) || read != 1 {
 			t.Errorf("put %d: %v after %d reads", i, err, read)
 		}

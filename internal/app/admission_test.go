@@ -4,22 +4,33 @@ import (
 	"context"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"net"
 	"runtime/debug"
 	"strings"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
+	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/admission"
+	"keelson/internal/clock"
 	"keelson/internal/config"
+	"keelson/internal/obs"
 	"keelson/internal/testing/fakedisk"
 	"keelson/internal/vfs"
+	"keelson/internal/wire"
 )
 
 // TestLimitsFile follows a file with limits, a mistake and no limits, as a client sees it.
@@ -123,4 +134,45 @@ func TestLimitHeap(t *testing.T) {
 			t.Errorf("memory.max %s: %d, want %d", limit, got, want)
 		}
 	}
+}
+
+// TestAdmissionIsReported: the memory in use reaches the queues, and a refusal the metrics and the log.
+func TestAdmissionIsReported(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cfg, registry := config.Default(), prometheus.NewRegistry()
+		cfg.DataDir = dataDir
+		core, logs := observer.New(zap.WarnLevel)
+		m, err := StartMember(t.Context(), &cfg, Outside{
+			FS: fakedisk.NewMem(), Clock: clock.Real{}, Logger: zap.New(core), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
+			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
+			MemoryLimit: 64 << 20, LiveHeap: func() uint64 { return 48 << 20 },
+		})
+		must(t, err)
+		defer stopMember(t, m)
+		must(t, awaitReady(m))
+		m.Server.Queues.SetRules(admission.ParseLimits([]byte("limits: [{name: a, match: {address: 10.0.0.1}, requests: 1/s}]")))
+		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}})
+		for i := range 3 {
+			if _, err := (request{wire.KindLeaseGrant, &pb.LeaseGrantRequest{TTL: 60}}).send(ctx, t, m); (err == nil) != (i == 0) {
+				t.Errorf("grant %d: %v", i, err)
+			}
+		}
+		pass(2 * time.Second)
+		if used := m.Server.Queues.Report(time.Now()).MemoryUsed; used != 0.75 || m.answerBytes() != 16<<20 {
+			t.Errorf("%v of the memory is used, responses may hold %d bytes", used, m.answerBytes())
+		}
+		all, err := registry.Gather()
+		must(t, err)
+		var refused float64
+		for _, f := range all {
+			for _, series := range f.Metric {
+				if f.GetName() == "keelson_admission_refused_total" {
+					refused += series.Counter.GetValue()
+				}
+			}
+		}
+		if lines := logs.FilterMessageSnippet("refused a request").Len(); refused != 2 || lines != 1 {
+			t.Errorf("%v refusals in the metrics, %d in the log", refused, lines)
+		}
+	})
 }

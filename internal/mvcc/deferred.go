@@ -36,6 +36,14 @@ func (v *View) DeferRange(o RangeOptions) *DeferredRange {
 // IsSingle reports whether the result has one pair at most.
 func (l *DeferredRange) IsSingle() bool { return l.single }
 
+// Extent returns the options of the range and its MostKeys. It costs O(log n).
+func (l *DeferredRange) Extent() (o RangeOptions, keys int) {
+	if l.single {
+		return l.o, 1
+	}
+	return l.o, int(l.from.MostKeys(l.o))
+}
+
 // ListDeferred is List for a deferred range. Without keep the Listing has only the sizes, and
 // finds its records again when they are read.
 func (v *View) ListDeferred(ctx context.Context, l *DeferredRange, keep bool) (*Listing, error) {

@@ -179,6 +179,9 @@ func (o *RangeOptions) passesCreate(create int64) bool {
 	return (o.MaxCreate == 0 || create <= o.MaxCreate) && (o.MinCreate == 0 || create >= o.MinCreate)
 }
 
+// Filtered reports whether a revision filter is set.
+func (o *RangeOptions) Filtered() bool { return o.filtersMod() || o.filtersCreate() }
+
 func (o *RangeOptions) filtersMod() bool    { return o.MinMod != 0 || o.MaxMod != 0 }
 func (o *RangeOptions) filtersCreate() bool { return o.MinCreate != 0 || o.MaxCreate != 0 }
 

@@ -135,6 +135,8 @@ type reader struct {
 	from admission.Origin
 	key  []byte // nil: not known
 	bulk bool
+	// begun is set if it must not be refused: a write is applied, or a part of the response is sent.
+	begun bool
 
 	beforeWait func() // called if no slot is free; may be nil
 }
@@ -162,7 +164,7 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 		lane = admission.Bulk
 	}
 	t.ticket.Request, t.ticket.Lane = t, s.Queues.LaneOf(r.from, r.key, lane)
-	t.ticket.NoExpiry = ticket.NoExpiry || isKubernetesKey(r.key)
+	t.ticket.NoExpiry = r.begun || isKubernetesKey(r.key)
 	if !s.Queues.Read(&t.ticket, r.from, s.cfg.Clock.Now()) {
 		if r.beforeWait != nil {
 			r.beforeWait()
@@ -185,23 +187,54 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
 	a.yielder.Yield()
 	r := a.reader
-	r.beforeWait = beforeWait
+	r.beforeWait, r.begun = beforeWait, true
 	r.bulk = r.bulk || a.Size() > bulkBytes
-	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes, NoExpiry: true}) // it fails only when the member stops
+	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes}) // it fails only when the member stops
 	return done
 }
 
-// beginRange returns the reader of a range, and about how many keys it returns. It refuses a bulk
-// read if memory is short and other responses will release some.
-func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (_ reader, keys int, err error) {
+// takeWalkSlot is takeSlot for locating about so many keys of a range. A few need no slot. Nor do
+// sorting and filtering, which may take seconds.
+func (s *Server) takeWalkSlot(ctx context.Context, r reader, o mvcc.RangeOptions, keys int) (release func(), err error) {
+	if keys <= smallRange || o.Filtered() || o.Sorted() {
+		return func() {}, nil
+	}
+	return s.takeSlot(ctx, r, admission.Ticket{Keys: keys})
+}
+
+// queuedView locates each range of a transaction in a slot.
+type queuedView struct {
+	s *Server
+	heldView
+}
+
+// ListDeferred implements state.Lister.
+func (v *queuedView) ListDeferred(ctx context.Context, l *mvcc.DeferredRange, keep bool) (*mvcc.Listing, error) {
+	o, keys := l.Extent()
+	release, err := v.s.takeWalkSlot(ctx, v.reader, o, keys)
+	defer release()
+	if err != nil {
+		return nil, err
+	}
+	return v.View.ListDeferred(ctx, l, keep)
+}
+
+// beginRange is beginRead for a range. It also returns about how many keys that has.
+func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reader, keys int, err error) {
 	v := s.kv.View()
 	keys = int(v.MostKeys(o))
 	v.Release()
-	r := reader{from: from, key: o.Key, bulk: keys > bulkKeys}
-	if r.bulk && s.unreadBytes.holdMuch() {
-		if why := s.Queues.CheckMemory(from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
+	r, err = s.beginRead(reader{from: from, key: o.Key}, keys)
+	return r, keys, err
+}
+
+// beginRead returns r with its lane. It refuses a bulk read if memory is short and other responses
+// will release some.
+func (s *Server) beginRead(r reader, keys int) (_ reader, err error) {
+	if r.bulk = keys > bulkKeys; r.bulk && !r.begun && s.unreadBytes.holdMuch() {
+		if why := s.Queues.CheckMemory(r.from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
 			err = because(errs.ErrOverloaded, why)
 		}
 	}
-	return r, keys, err
+	return r, err
 }

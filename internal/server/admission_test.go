@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -17,7 +18,9 @@ import (
 	"keelson/internal/admission"
 	"keelson/internal/caller"
 	"keelson/internal/errs"
+	"keelson/internal/state"
 	"keelson/internal/transport"
+	"keelson/internal/wire"
 )
 
 var _ transport.PacedSource = (*rangeSource)(nil)
@@ -123,8 +126,88 @@ func TestLimitsCountOnlyWithPermission(t *testing.T) {
 	}
 }
 
-// TestBulkReadsWhenMemoryIsShort: one at a time is still served, and puts go on.
-func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
+func txnOf(ops ...*pb.RequestOp) *pb.TxnRequest { return &pb.TxnRequest{Success: ops} }
+
+func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
+// send sends a request of the KV service like package rpc, and reads its response. A RangeRequest is streamed.
+func (f *fixture) send(ctx context.Context, m proto.Message) (err error) {
+	switch m := m.(type) {
+	case *pb.PutRequest:
+		_, err = caller.Whole(f.Put(ctx, putRequest(f.t, m)))
+	case *pb.TxnRequest:
+		r, done := txnRequest(f.t, m), false
+		if state.IsReadOnly(r) {
+			_, done, err = f.TxnNow(r, caller.FromContext(ctx), nil)
+		}
+		if !done {
+			_, err = caller.Whole(f.Txn(ctx, r))
+		}
+	case *pb.RangeRequest:
+		err = f.RangeStream(ctx, rangeRequest(f.t, m), func(src RangeSource) error { src.Close(); return nil })
+	case *pb.DeleteRangeRequest:
+		var r wire.DeleteRangeRequest
+		body, _ := proto.Marshal(m)
+		must(f.t, r.UnmarshalWire(body))
+		_, err = caller.Whole(f.DeleteRange(ctx, &r))
+	}
+	return err
+}
+
+// TestLimitsOfEachRequest: the first request uses up the limit, and the second one is refused.
+func TestLimitsOfEachRequest(t *testing.T) {
+	k := []byte("k")
+	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{putOp("k")}}}}
+	for _, c := range []struct {
+		limit   string
+		request proto.Message
+		second  error
+	}{
+		{"requests: 1/s", &pb.DeleteRangeRequest{Key: k}, errs.ErrOverLimit},
+		{"requests: 1/s", &pb.RangeRequest{Key: k}, errs.ErrOverLimit},
+		{"requests: 1/s", txnOf(rangeOp(&pb.RangeRequest{Key: k})), errs.ErrOverLimit},
+		{"requests: 1/s", txnOf(putOp("a"), nested), errs.ErrOverLimit},
+		{"requests: 1/s", &pb.TxnRequest{Compare: []*pb.Compare{{Key: k}}}, errs.ErrOverLimit},
+		{"requests: 1/s", txnOf(putOp("a")), nil},
+		{"written: 1kB/s", &pb.PutRequest{Key: k, IgnoreValue: true}, errs.ErrOverLimit},
+		{"size: 1B", &pb.PutRequest{Key: k, IgnoreValue: true}, nil},
+	} {
+		f := newFixture(t, true, nil)
+		must(t, f.put(&pb.PutRequest{Key: k, Value: make([]byte, 900)}))
+		f.Queues.SetRules(admission.ParseLimits([]byte("limits: [{name: a, match: {prefix: k}, " + c.limit + "}]")))
+		ctx := peer.NewContext(t.Context(), peerAt(1))
+		must(t, f.send(ctx, c.request))
+		wantErr(t, fmt.Sprint(c.limit, " ", c.request), f.send(ctx, c.request), c.second)
+	}
+}
+
+func TestLanesOfWrites(t *testing.T) {
+	f := newFixture(t, true, nil)
+	for _, c := range []struct {
+		kind    wire.Kind
+		request proto.Message
+		lane    admission.Lane
+	}{
+		{wire.KindTxn, txnOf(putOp("/registry/leases/kube-system/kube-scheduler")), admission.Vital},
+		{wire.KindTxn, txnOf(putOp("/registry/leases/kube-node-lease/a")), admission.Normal},
+		{wire.KindPut, &pb.PutRequest{Key: []byte("/registry/masterleases/10.0.0.1")}, admission.Vital},
+		{wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}, admission.Vital},
+		{wire.KindLeaseGrant, &pb.LeaseGrantRequest{TTL: 5}, admission.Normal},
+	} {
+		body, err := proto.Marshal(c.request)
+		must(t, err)
+		w := &waiter{kind: c.kind, from: admission.Origin{Peer: peerAt(1)}}
+		f.setTicket(w, body)
+		if !w.hasTicket() || w.ticket.Lane != c.lane || w.ticket.NoExpiry != (c.kind == wire.KindLeaseGrant) {
+			t.Errorf("%v: lane %v, no expiry %v", c.request, w.ticket.Lane, w.ticket.NoExpiry)
+		}
+	}
+}
+
+// withBulkKeys returns a member whose keys k... are a bulk read.
+func withBulkKeys(t *testing.T) *fixture {
 	f := newFixture(t, true, nil)
 	for i := range bulkKeys/100 + 1 {
 		txn := &pb.TxnRequest{}
@@ -134,18 +217,56 @@ func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 		_, err := caller.Whole(f.Txn(t.Context(), txnRequest(t, txn)))
 		must(t, err)
 	}
+	return f
+}
+
+func bulkRange() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")} }
+
+// TestEachBulkReadWaits: ranges in transactions and streams need a slot too. The response to a write
+// is never refused.
+func TestEachBulkReadWaits(t *testing.T) {
+	all := bulkRange()
+	for request, want := range map[proto.Message]error{
+		txnOf(rangeOp(all)): errs.ErrOverloaded, txnOf(putOp("a"), rangeOp(all)): nil, all: nil,
+	} {
+		f := withBulkKeys(t)
+		f.Queues.SetMemory(0.85) // one slot
+		late := f.clock.Now().Add(5 * time.Second)
+		f.tickQueues(late) // no period ends after this
+		release, err := f.takeSlot(t.Context(), reader{from: admission.Origin{Peer: peerAt(1)}, bulk: true}, admission.Ticket{})
+		must(t, err)
+		done := later(func() error { return f.send(peer.NewContext(t.Context(), peerAt(2)), request) })
+		for f.Queues.Report(late).Lanes[admission.Bulk].Queued == 0 {
+			if runtime.Gosched(); len(done) > 0 {
+				t.Fatalf("%v did not wait", request)
+			}
+		}
+		f.tickQueues(late)
+		release()
+		err = await(t, done, "the response")
+		if _, why := errors.AsType[*admission.Refusal](err); !errors.Is(err, want) || why != (want != nil) {
+			t.Errorf("%v: %v, want %v", request, err, want)
+		}
+	}
+}
+
+// TestBulkReadsWhenMemoryIsShort: one at a time is still served, and puts go on.
+func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
+	f := withBulkKeys(t)
 	f.Queues.SetMemory(0.95)
 	for range clientShare / 4 { // slow readers hold a quarter of the total
 		release, err := f.unreadBytes.acquire(t.Context(), peerAt(2).Addr, f.unreadBytes.client)
 		must(t, err)
 		defer release()
 	}
-	ctx, all := peer.NewContext(t.Context(), peerAt(1)), rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+	ctx, all := peer.NewContext(t.Context(), peerAt(1)), rangeRequest(t, bulkRange())
 	for range 2 {
 		_, src, err := f.Range(ctx, all)
 		must(t, err)
 		_, _, err = f.Range(ctx, all)
 		wantErr(t, "second list", err, errs.ErrOverloaded)
+		wantErr(t, "transaction", f.send(ctx, txnOf(rangeOp(bulkRange()))), errs.ErrOverloaded)
+		must(t, f.send(peer.NewContext(t.Context(), peerAt(3)), txnOf(putOp("a"), rangeOp(bulkRange()))))
 		_, _, err = f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("a")}))
 		must(t, err)
 		_, err = io.ReadAll(src)

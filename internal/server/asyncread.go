@@ -118,7 +118,7 @@ func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
 	if r.Range().IsSingle() {
 		return true
 	}
-	if r.SortOrder == 0 && !isFiltered(r) && r.Revision == 0 && (r.CountOnly || r.Limit > 0 && r.Limit <= smallRange) {
+	if o := state.RangeOptions(r); r.SortOrder == 0 && !o.Filtered() && r.Revision == 0 && (r.CountOnly || r.Limit > 0 && r.Limit <= smallRange) {
 		return true // the other keys are only counted, in the index
 	}
 	if r.Revision != 0 {
@@ -126,10 +126,6 @@ func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
 	}
 	res, err := v.Range(context.Background(), mvcc.RangeOptions{KeyRange: r.Range(), CountOnly: true})
 	return err == nil && res.Count <= smallRange
-}
-
-func isFiltered(r *wire.RangeRequest) bool {
-	return r.MinModRevision != 0 || r.MaxModRevision != 0 || r.MinCreateRevision != 0 || r.MaxCreateRevision != 0
 }
 
 // readSmall reads a small range of less than most bytes into dst, or into a frame. After errNotInline no

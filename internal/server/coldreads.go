@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"keelson/internal/lifecycle"
-	"keelson/internal/mvcc"
 	"keelson/internal/wire"
 )
 
@@ -28,6 +27,12 @@ const (
 	diskWaits = 16
 )
 
+// cachedValues is a part of *mvcc.View.
+type cachedValues interface {
+	Prefetch(key []byte) bool
+	Await(key []byte)
+}
+
 // took records the duration of each get that was read inline.
 func (c *coldReads) took(d time.Duration) {
 	if d > slowGet && c.checks.Load() < checksAfterSlow {
@@ -36,7 +41,7 @@ func (c *coldReads) took(d time.Duration) {
 }
 
 // isCold reports whether the value of key is known to be on the disk. Its read has then been started.
-func (c *coldReads) isCold(v interface{ Prefetch(key []byte) bool }, key []byte) bool {
+func (c *coldReads) isCold(v cachedValues, key []byte) bool {
 	if c.checks.Load() <= 0 {
 		return false
 	}
@@ -49,7 +54,7 @@ func (c *coldReads) isCold(v interface{ Prefetch(key []byte) bool }, key []byte)
 }
 
 // await waits on the goroutine of a get until its value is in the page cache.
-func (c *coldReads) await(ctx context.Context, v *mvcc.View, key []byte) error {
+func (c *coldReads) await(ctx context.Context, v cachedValues, key []byte) error {
 	if c.checks.Load() <= 0 || v.Prefetch(key) {
 		return nil
 	}
@@ -59,7 +64,7 @@ func (c *coldReads) await(ctx context.Context, v *mvcc.View, key []byte) error {
 		<-c.waiting
 		return nil
 	case <-ctx.Done():
-		return lifecycle.ContextError(ctx.Err())
+		return lifecycle.ContextError(lifecycle.Cause(ctx))
 	}
 }
 

@@ -1,6 +1,11 @@
 package server
 
-import "testing"
+import (
+	"context"
+	"testing"
+
+	"keelson/internal/errs"
+)
 
 // pageCache has all keys but "cold". It counts the questions.
 type pageCache struct{ asked int }
@@ -8,6 +13,20 @@ type pageCache struct{ asked int }
 func (p *pageCache) Prefetch(key []byte) bool {
 	p.asked++
 	return string(key) != "cold"
+}
+
+func (*pageCache) Await([]byte) {}
+
+// TestColdReadIsCanceled: a get that waits for other cold gets ends with its call.
+func TestColdReadIsCanceled(t *testing.T) {
+	c := coldReads{waiting: make(chan struct{}, 1)}
+	c.took(2 * slowGet)
+	must(t, c.await(t.Context(), &pageCache{}, []byte("cold")))
+	c.waiting <- struct{}{}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	must(t, c.await(ctx, &pageCache{}, []byte("warm")))
+	wantErr(t, "cold get", c.await(ctx, &pageCache{}, []byte("cold")), errs.ErrRawCanceled)
 }
 
 func TestColdReads(t *testing.T) {

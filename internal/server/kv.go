@@ -2,10 +2,12 @@ package server
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"keelson/internal/admission"
 	"keelson/internal/caller"
+	"keelson/internal/mvcc"
 	"keelson/internal/state"
 	"keelson/internal/wire"
 )
@@ -83,17 +85,24 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 	if asksForOrder(r) {
 		return s.streamSorted(ctx, from, r, send)
 	}
-	rd, _, err := s.beginRange(from, state.RangeOptions(r))
+	rd, all, err := s.beginRange(from, state.RangeOptions(r))
 	if err != nil {
 		return err
 	}
+	rd.begun = true // the first message needs no slot
 	st := s.kv.Stream(state.RangeOptions(r))
 	defer st.Close()
 	var head *wire.ResponseHeader
 	target := min(s.cfg.MaxRequestBytes, mostStreamTarget)
 	for keys := firstChunkKeys; ; {
+		release, err := s.takeWalkSlot(ctx, rd, mvcc.RangeOptions{}, min(keys, all))
+		if err != nil {
+			release()
+			return err
+		}
 		start := s.cfg.Clock.Now()
 		c, err := st.Next(ctx, keys)
+		release()
 		s.pieceServed(start, err)
 		if err != nil {
 			return s.readError(err)
@@ -132,5 +141,8 @@ func nextChunk(keys, size, target int) int {
 // readError returns refusals. Other errors are storage errors, which are reported to the member:
 // they must never look like an empty response.
 func (s *Server) readError(err error) error {
+	if _, ok := errors.AsType[*admission.Refusal](err); ok {
+		return err // with its reason
+	}
 	return s.fault.check(err)
 }

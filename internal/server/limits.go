@@ -11,6 +11,7 @@ import (
 	"keelson/internal/caller"
 	"keelson/internal/errs"
 	"keelson/internal/mvcc"
+	"keelson/internal/state"
 	"keelson/internal/wire"
 )
 
@@ -36,12 +37,12 @@ func (s *Server) limitWrite(from admission.Origin, kind wire.Kind, body []byte) 
 	case wire.KindPut:
 		var r wire.PutRequest
 		if r.UnmarshalWire(body) == nil {
-			return s.charge(from, kind, opOfPut(&r))
+			return s.charge(from, kind, s.opOfPut(&r))
 		}
 	case wire.KindTxn:
 		var r wire.TxnRequest
 		if r.UnmarshalWire(body) == nil {
-			return s.charge(from, kind, txnOps(nil, &r)...)
+			return s.charge(from, kind, s.txnOps(nil, &r)...)
 		}
 	case wire.KindDeleteRange, wire.KindLeaseGrant:
 		return s.charge(from, kind, admission.Op{Key: firstKey(kind, body)})
@@ -49,22 +50,27 @@ func (s *Server) limitWrite(from admission.Origin, kind wire.Kind, body []byte) 
 	return nil
 }
 
-func opOfPut(r *wire.PutRequest) admission.Op {
+func (s *Server) opOfPut(r *wire.PutRequest) admission.Op {
+	if r.IgnoreValue {
+		v := s.kv.View()
+		defer v.Release()
+		return admission.Op{Key: r.Key, Written: state.PutReads(v, r, len(r.Key)), SameSize: true}
+	}
 	return admission.Op{Key: r.Key, Written: len(r.Key) + len(r.Value)}
 }
 
-func txnOps(ops []admission.Op, r *wire.TxnRequest) []admission.Op {
+func (s *Server) txnOps(ops []admission.Op, r *wire.TxnRequest) []admission.Op {
 	for _, branch := range [...][]wire.RequestOp{r.Success, r.Failure} {
 		for _, op := range branch {
 			switch {
 			case op.Put != nil:
-				ops = append(ops, opOfPut(op.Put))
+				ops = append(ops, s.opOfPut(op.Put))
 			case op.Range != nil:
 				ops = append(ops, admission.Op{Key: op.Range.Key})
 			case op.DeleteRange != nil:
 				ops = append(ops, admission.Op{Key: op.DeleteRange.Key})
 			case op.Txn != nil:
-				ops = txnOps(ops, op.Txn)
+				ops = s.txnOps(ops, op.Txn)
 			}
 		}
 	}
@@ -91,7 +97,7 @@ func (s *Server) limitReadTxn(c caller.Client, r *wire.TxnRequest) error {
 		return nil
 	}
 	if who, err := s.callers.Now(c); err == nil && s.cfg.Machine.MayTxn(who, r) == nil {
-		return s.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindTxn, txnOps(nil, r)...)
+		return s.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindTxn, s.txnOps(nil, r)...)
 	}
 	return nil
 }

@@ -117,13 +117,11 @@ func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeR
 	if v.giveBack, err = s.unreadBytes.acquire(ctx, from.Addr(), holds); err != nil {
 		return nil, v, err
 	}
-	if keys > smallRange && !isFiltered(r) && !o.Sorted() { // sorting and filtering may take seconds
-		release, err := s.takeSlot(ctx, v.reader, admission.Ticket{Keys: keys})
-		defer release()
-		if err != nil {
-			v.giveBack()
-			return nil, v, err
-		}
+	release, err := s.takeWalkSlot(ctx, v.reader, o, keys)
+	defer release()
+	if err != nil {
+		v.giveBack()
+		return nil, v, err
 	}
 	v.View = s.kv.View()
 	if isGet(r) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"keelson/internal/admission"
 	"keelson/internal/auth"
 	"keelson/internal/mvcc"
 	"keelson/internal/state"
@@ -52,7 +51,7 @@ func (s *Server) readUnread(u unread, v *mvcc.View) {
 		v.Release()
 		return
 	}
-	src, err := s.source(ctx, from, v, u.answer, u.header)
+	src, err := s.source(ctx, reader{from: from, begun: true}, v, u.answer, u.header)
 	out := outcome{src: src, err: err, at: u.at}
 	if w := s.waiters.made(u.id, out); w != nil {
 		s.finish(w, out, s.cfg.Clock.Now()).Flush()
@@ -61,14 +60,18 @@ func (s *Server) readUnread(u unread, v *mvcc.View) {
 
 // source returns the source of an unread answer. Closing it releases v; after an error v is
 // released already.
-func (s *Server) source(ctx context.Context, from admission.Origin, v *mvcc.View, u *state.Unread, h wire.ResponseHeader) (*rangeSource, error) {
-	giveBack, err := s.unreadBytes.acquire(ctx, from.Addr(), u.Holds())
+func (s *Server) source(ctx context.Context, rd reader, v *mvcc.View, u *state.Unread, h wire.ResponseHeader) (_ *rangeSource, err error) {
+	var keys int
+	rd.key, keys = u.Extent()
+	held := heldView{View: v}
+	if held.reader, err = s.beginRead(rd, keys); err == nil {
+		held.giveBack, err = s.unreadBytes.acquire(ctx, rd.from.Addr(), u.Holds())
+	}
 	if err != nil {
 		v.Release()
 		return nil, err
 	}
-	held := heldView{v, giveBack, reader{from: from}}
-	r, err := u.Reader(ctx, v, h)
+	r, err := u.Reader(ctx, &queuedView{s, held}, h)
 	if err != nil {
 		held.Release()
 		return nil, s.readError(err)
@@ -107,7 +110,7 @@ func (s *Server) readTxn(ctx context.Context, r *wire.TxnRequest) (out outcome, 
 	case a.Unread == nil:
 		v.Release()
 	default:
-		if src, err = s.source(ctx, originOf(ctx, who), v, a.Unread, h); err == nil {
+		if src, err = s.source(ctx, reader{from: originOf(ctx, who)}, v, a.Unread, h); err == nil {
 			size = src.Size()
 		}
 	}

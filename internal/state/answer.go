@@ -84,10 +84,29 @@ func (u *Unread) Deleted() int64 {
 	return u.parts[0].count
 }
 
+// Lister is an *mvcc.View, or calls one.
+type Lister interface {
+	ListDeferred(ctx context.Context, l *mvcc.DeferredRange, keep bool) (*mvcc.Listing, error)
+}
+
+// Extent returns the first key of the largest range to read, and about how many keys all have.
+func (u *Unread) Extent() (key []byte, keys int) {
+	most := 0
+	for i := range u.parts {
+		if l := u.parts[i].later; l != nil {
+			o, n := l.Extent()
+			if keys += n; n > most {
+				key, most = o.Key, n
+			}
+		}
+	}
+	return key, keys
+}
+
 // Reader returns the response. It reads the pairs from v while the response is read, so v must not
 // be released before. For an applied request v is the view that is published next. A response above
 // MaxAnswerBytes is refused, as in etcd.
-func (u *Unread) Reader(ctx context.Context, v *mvcc.View, h wire.ResponseHeader) (*wire.Reader, error) {
+func (u *Unread) Reader(ctx context.Context, v Lister, h wire.ResponseHeader) (*wire.Reader, error) {
 	b := builder{ctx: ctx, view: v}
 	if u.kind != wire.KindTxn {
 		prevs, _, err := b.pairs(&u.parts[0])
@@ -109,9 +128,9 @@ func (u *Unread) Reader(ctx context.Context, v *mvcc.View, h wire.ResponseHeader
 // builder encodes parts.
 type builder struct {
 	ctx  context.Context
-	view *mvcc.View // nil: no part is read later
-	size int        // bytes of the pairs so far
-	kept int        // number of pairs whose location is stored
+	view Lister // nil: no part is read later
+	size int    // bytes of the pairs so far
+	kept int    // number of pairs whose location is stored
 }
 
 // mostKept is for how many pairs the location is stored between the computation of the size and the
