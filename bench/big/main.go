@@ -113,8 +113,12 @@ func (b *bench) join(ctx context.Context) error {
 	if err := m.WaitHealthy(ctx); err != nil {
 		return err
 	}
-	fmt.Printf("a new member is healthy %8.1f s; peak of anonymous memory %.0f MB, at the leader %.0f MB\n",
-		time.Since(begin).Seconds(), load.MB(receiver()), load.MB(sender()))
+	cpu, err := m.CPU()
+	if err != nil {
+		return err
+	}
+	fmt.Printf("a new member is healthy %8.1f s, %.1f s CPU; peak of anonymous memory %.0f MB, at the leader %.0f MB\n",
+		time.Since(begin).Seconds(), cpu.Seconds(), load.MB(receiver()), load.MB(sender()))
 	if keys, err := m.Metric(ctx, "etcd_debugging_mvcc_keys_total"); err != nil || int(keys) < b.keys {
 		return errors.Join(err, fmt.Errorf("the new member has %.0f keys, want %d", keys, b.keys))
 	}

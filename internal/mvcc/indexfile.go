@@ -67,16 +67,16 @@ type indexBlock struct {
 	versions int64
 	sum      uint32
 	first    []byte // its first key
+	data     []byte // its entries, or nil if they are in a file
 }
 
-// indexFile is an opened index file.
+// indexFile is an opened index file, or a run in memory, which has no file.
 type indexFile struct {
 	IndexInfo
 	file   vfs.File
 	blocks []indexBlock
-	// live selects the versions that readers yield; nil selects all. wanted is how many that must be.
-	live   func(base.Revision) bool
-	wanted int64
+	// live selects the versions that readers yield; nil selects all.
+	live func(base.Revision) bool
 }
 
 var errIndexFile = errors.New("contents are malformed behind a valid checksum")
@@ -167,7 +167,6 @@ func (x *indexFile) load() error {
 		Keys:       int64(binary.LittleEndian.Uint64(footer)),
 		Versions:   int64(binary.LittleEndian.Uint64(footer[8:])),
 	}
-	x.wanted = x.Versions
 	return x.parseTable(table, int(blocks), int64(tableAt))
 }
 

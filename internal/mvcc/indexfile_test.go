@@ -159,7 +159,7 @@ func TestIndexFileInBlocks(t *testing.T) {
 	if len(x.blocks) < 10 {
 		t.Fatalf("%d blocks", len(x.blocks))
 	}
-	got, err := buildIndex(&versions{}, x)
+	got, err := buildIndex([]*indexFile{x}, x.Versions)
 	must(t, err)
 	if dumpIndex(got) != dumpIndex(tree) {
 		t.Fatal("loaded something else")
@@ -377,7 +377,7 @@ func FuzzIndexBlock(f *testing.F) {
 			return
 		}
 		defer x.close()
-		tree, err := buildIndex(&versions{}, x)
+		tree, err := buildIndex([]*indexFile{x}, x.Versions)
 		if err != nil {
 			return
 		}

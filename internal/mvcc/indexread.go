@@ -30,7 +30,6 @@ type indexReader struct {
 	key    []byte
 	olds   []keyindex.Old
 	latest Entry
-	seen   int64 // versions yielded so far
 	err    error
 }
 
@@ -71,7 +70,6 @@ func (r *indexReader) next() bool {
 			}
 			r.olds = slices.DeleteFunc(r.olds, func(o keyindex.Old) bool { return !live(o.Rev) })
 		}
-		r.seen += int64(len(r.olds)) + 1
 		return true
 	}
 }
@@ -92,12 +90,15 @@ func (r *indexReader) nextBlock() bool {
 		return false
 	}
 	k := &r.x.blocks[r.block]
-	if int64(cap(r.buf)) < k.bytes {
-		r.buf = make([]byte, k.bytes+indexBlockBytes/8)
-	}
-	b := r.buf[:k.bytes]
-	if n, err := r.x.file.ReadAt(b, k.offset); n < len(b) {
-		return r.fail(r.x.damage(r.block, err))
+	b := k.data
+	if b == nil {
+		if int64(cap(r.buf)) < k.bytes {
+			r.buf = make([]byte, k.bytes+indexBlockBytes/8)
+		}
+		b = r.buf[:k.bytes]
+		if n, err := r.x.file.ReadAt(b, k.offset); n < len(b) {
+			return r.fail(r.x.damage(r.block, err))
+		}
 	}
 	if crc32.Checksum(b, castagnoli) != k.sum {
 		return r.fail(r.x.damage(r.block, errors.New("checksum does not match")))
@@ -131,10 +132,10 @@ func (r *indexReader) entry() bool {
 		e.Mod.Sub = c.Number()
 	}
 	if flags&indexCreate != 0 {
-		e.Create = main - c.Number()
+		e.Create = main - int64(c.Uvarint()) // any number is valid, as in the log
 	}
 	if flags&indexPuts != 0 {
-		e.Version = c.Number()
+		e.Version = int64(c.Uvarint())
 	}
 	if flags&indexLease != 0 {
 		e.Lease = base.LeaseID(c.Uvarint())

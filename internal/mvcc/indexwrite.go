@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -46,7 +47,7 @@ func (im Image) Write(fsys vfs.FS, name string, pace func(bytes int) error) (siz
 	if err != nil {
 		return 0, fmt.Errorf("index file: %w", err)
 	}
-	w := indexWriter{file: f, info: im.info, pace: pace}
+	w := indexWriter{file: f, enc: blockEncoder{info: im.info}, pace: pace}
 	if err := vfs.Replace(fsys, f, name, w.write(im.root)); err != nil {
 		return 0, fmt.Errorf("index file: %w", err)
 	}
@@ -55,25 +56,20 @@ func (im Image) Write(fsys vfs.FS, name string, pace func(bytes int) error) (siz
 
 // indexWriter writes one file from start to end.
 type indexWriter struct {
-	file vfs.File
-	pace func(int) error
-	info IndexInfo
-	off  int64  // of buf in the file
-	buf  []byte // not written yet
-
-	block  indexBlock // the current one; offset is its start in buf
-	last   []byte     // the last key
+	file   vfs.File
+	pace   func(int) error
+	enc    blockEncoder
+	off    int64  // of buf in the file
+	buf    []byte // not written yet
 	table  []byte
 	blocks int
 }
 
 func (w *indexWriter) write(root keyindex.Root) (err error) {
-	header := appendIndexHeader(nil, w.info)
+	header := appendIndexHeader(nil, w.enc.info)
 	w.buf = append(make([]byte, 0, indexPiece+2*indexBlockBytes), header...)
-	w.block.offset = int64(len(w.buf))
 	root.ScanAll(nil, nil, func(key []byte, olds []keyindex.Old, latest Entry) bool {
-		w.add(key, olds, latest)
-		if int64(len(w.buf))-w.block.offset >= indexBlockBytes {
+		if w.enc.add(key, olds, latest) {
 			w.endBlock()
 			if len(w.buf) >= indexPiece {
 				err = w.flush()
@@ -87,22 +83,38 @@ func (w *indexWriter) write(root keyindex.Root) (err error) {
 	w.endBlock()
 	tableAt := w.off + int64(len(w.buf))
 	w.buf = append(w.buf, w.table...)
-	w.buf = appendIndexFooter(w.buf, w.info, header, w.table, w.blocks, tableAt)
+	w.buf = appendIndexFooter(w.buf, w.enc.info, header, w.table, w.blocks, tableAt)
 	return w.flush()
 }
 
-// add appends an entry. The first key of a block is stored whole.
-func (w *indexWriter) add(key []byte, olds []keyindex.Old, e Entry) {
-	shared := 0
-	if w.block.keys == 0 {
-		w.block.first = append([]byte(nil), key...)
-	} else {
-		shared = common(w.last, key)
+// blockEncoder encodes entries in key order. It counts those of finished blocks in info.
+type blockEncoder struct {
+	info  IndexInfo
+	block indexBlock // the current one
+	last  []byte     // its last key
+}
+
+// add appends an entry, and reports whether the block is full.
+func (enc *blockEncoder) add(key []byte, olds []keyindex.Old, e Entry) bool {
+	b := &enc.block
+	if b.keys == 0 {
+		b.first = bytes.Clone(key)
 	}
-	w.last = append(w.last[:0], key...)
-	w.block.keys++
-	w.block.versions += int64(len(olds)) + 1
-	w.buf = appendIndexEntry(w.buf, w.info.Revision, shared, key, olds, e)
+	b.keys++
+	b.versions += int64(len(olds)) + 1
+	b.data = appendIndexEntry(b.data, enc.info.Revision, common(enc.last, key), key, olds, e)
+	enc.last = append(enc.last[:0], key...)
+	return len(b.data) >= indexBlockBytes
+}
+
+// endBlock returns the current block and starts the next. Its data is valid until the next add.
+func (enc *blockEncoder) endBlock() indexBlock {
+	b := enc.block
+	b.bytes, b.sum = int64(len(b.data)), crc32.Checksum(b.data, castagnoli)
+	enc.info.Keys += b.keys
+	enc.info.Versions += b.versions
+	enc.block, enc.last = indexBlock{data: b.data[:0]}, enc.last[:0]
+	return b
 }
 
 // appendIndexEntry appends the entry of a key that has shared bytes in common with the previous
@@ -152,17 +164,13 @@ func appendIndexEntry(b []byte, rev int64, shared int, key []byte, olds []keyind
 	return b
 }
 
-// endBlock adds the current block to the table.
+// endBlock adds the current block to the buffer and the table.
 func (w *indexWriter) endBlock() {
-	if w.block.keys > 0 {
-		b := w.buf[w.block.offset:]
-		w.block.bytes, w.block.sum = int64(len(b)), crc32.Checksum(b, castagnoli)
-		w.table = appendIndexRow(w.table, &w.block)
+	if b := w.enc.endBlock(); b.keys > 0 {
+		w.buf = append(w.buf, b.data...)
+		w.table = appendIndexRow(w.table, &b)
 		w.blocks++
-		w.info.Keys += w.block.keys
-		w.info.Versions += w.block.versions
 	}
-	w.block = indexBlock{offset: int64(len(w.buf))}
 }
 
 // flush writes the buffer and starts its writeback, so that the sync at the end is short.
@@ -174,6 +182,5 @@ func (w *indexWriter) flush() error {
 	vfs.StartWriteback(w.file, w.off, int64(n))
 	w.off += int64(n)
 	w.buf = w.buf[:0]
-	w.block.offset = 0
 	return w.pace(n)
 }

@@ -58,12 +58,21 @@ func (s *Store) openIndex(p Position) (last int64, err error) {
 			}
 		}
 	}
-	vs, err := readVersions(s.log, 0)
+	runs, err := readRuns(s.log.Metas, 0, runBytes)
 	if err != nil {
 		return 0, err
 	}
-	s.tree, err = buildIndex(vs, nil)
-	return vs.last(), err
+	last, versions := totals(runs)
+	s.tree, err = buildIndex(runs, versions)
+	return last, err
+}
+
+// totals returns the last main revision of some runs, and the number of their versions.
+func totals(runs []*indexFile) (last, versions int64) {
+	for _, x := range runs {
+		last, versions = x.Revision, versions+x.Versions
+	}
+	return last, versions
 }
 
 // LoadedIndex returns the index file that Open has used, and how many records it has read in addition.
@@ -95,25 +104,26 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 		return 0, fmt.Errorf("it is of revision %d, compacted at %d; the checkpoint is of revision %d, compacted at %d",
 			x.Revision, x.CompactRev, p.Revision, p.CompactRev)
 	}
-	vs, err := readVersions(s.log, x.Revision)
+	runs, err := readRuns(s.log.Metas, x.Revision, runBytes)
 	if err != nil {
 		return 0, err
 	}
 	st := s.log.Stats()
-	x.wanted = st.Records - st.DeadRecords - int64(len(vs.all))
-	if x.CompactRev < max(p.CompactRev, p.Scheduled) && x.wanted < x.Versions {
+	live := st.Records - st.DeadRecords
+	last, lag := totals(runs)
+	if x.CompactRev < max(p.CompactRev, p.Scheduled) && live-lag < x.Versions {
 		x.live = s.log.Live()
 	}
-	if s.tree, err = buildIndex(vs, x); err != nil {
+	if s.tree, err = buildIndex(append(runs, x), live); err != nil {
 		return 0, err
 	}
 	if x.live != nil && !s.samplesMatch(x) {
 		return 0, errors.New("its keys are not those of the revision log")
 	}
-	s.indexFile, s.indexLag = x.IndexInfo, int64(len(vs.all))
+	s.indexFile, s.indexLag = x.IndexInfo, lag
 	s.cfg.Logger.Info("loaded the index file", zap.String("file", s.cfg.IndexFile), zap.Int64("revision", x.Revision),
 		zap.Int64("keys", x.Keys), zap.Int64("records-since", s.indexLag))
-	return vs.last(), nil
+	return last, nil
 }
 
 // samplesMatch compares some keys of the loaded index with their records. The number of live versions

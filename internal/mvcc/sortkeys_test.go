@@ -22,17 +22,19 @@ func versionsOf(metas []revlog.Meta) *versions {
 	return vs
 }
 
-// sortByKey returns the positions of metas, sorted by key and then by position, after splitting
-// them into at most this many parts.
-func sortByKey(metas []revlog.Meta, parts int) (order []uint32) {
-	vs := versionsOf(metas)
-	for _, p := range vs.split(pivots(vs, nil, parts)) {
-		sortDigits(vs, p.digits, p.shared)
-		for _, d := range p.digits {
-			order = append(order, d.pos)
-		}
+// sortByKey returns the positions of metas, sorted by key and then by position.
+func sortByKey(metas []revlog.Meta) (order []uint32) {
+	for _, d := range versionsOf(metas).sorted() {
+		order = append(order, d.pos)
 	}
 	return order
+}
+
+// runsOf sorts metas into runs of a size.
+func runsOf(t testing.TB, metas []revlog.Meta, size int) []*indexFile {
+	runs, err := readRuns(func(_ base.Revision, yield func([]revlog.Meta) error) error { return yield(metas) }, 0, size)
+	must(t, err)
+	return runs
 }
 
 // plainOrder returns the expected result of sortByKey.
@@ -57,8 +59,7 @@ func TestSortByKey(t *testing.T) {
 			}
 			metas[i].Key = key
 		}
-		parts := min(rnd.IntN(6), len(metas))
-		if got, want := sortByKey(metas, parts), plainOrder(metas); !slices.Equal(got, want) {
+		if got, want := sortByKey(metas), plainOrder(metas); !slices.Equal(got, want) {
 			t.Fatalf("round %d:\n%v\nwant\n%v", round, got, want)
 		}
 	}
@@ -73,28 +74,36 @@ func FuzzSortByKey(f *testing.F) {
 		for _, key := range bytes.Split(b, []byte{0xff}) {
 			metas = append(metas, revlog.Meta{Key: key})
 		}
-		if got, want := sortByKey(metas, min(3, len(metas))), plainOrder(metas); !slices.Equal(got, want) {
+		if got, want := sortByKey(metas), plainOrder(metas); !slices.Equal(got, want) {
 			t.Fatalf("%v, want %v", got, want)
 		}
 	})
 }
 
-// TestBuildIndex: an index that is loaded in parts equals one made by single changes.
+// TestBuildIndex: an index that is merged from runs equals one made by single changes. Runs end
+// inside revisions, and share keys.
 func TestBuildIndex(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
-	for _, n := range []int{0, 1, 10, 3 * leastPart} {
+	for _, c := range []struct{ versions, keys, runs int }{
+		{0, 1, 0}, {1, 1, 1}, {10, 1, 10}, {1000, 20, 50}, {8 * leastPart, 8 * leastPart, 1}, {8 * leastPart, 8 * leastPart, 2}, {8 * leastPart, 100, 256},
+	} {
+		n := c.versions
 		var metas []revlog.Meta
 		want := keyindex.New()
 		for i := range n {
-			rev := base.Revision{Main: int64(i + 2), Sub: int64(i % 3)}
-			m := revlog.Meta{Rev: rev, Key: fmt.Appendf(nil, "k%06d", rnd.IntN(n)), Lease: base.LeaseID(i / 100 % 2)}
+			rev := base.Revision{Main: int64(i/3 + 2), Sub: int64(i % 3)}
+			m := revlog.Meta{Rev: rev, Key: fmt.Appendf(nil, "k%06d", rnd.IntN(c.keys)), Lease: base.LeaseID(i / 100 % 2)}
 			if m.Tombstone = rnd.IntN(10) == 0; !m.Tombstone {
-				m.Create, m.Version = rev.Main-1, 7
+				m.Create, m.Version = rev.Main+1-rnd.Int64N(3), rnd.Int64N(4)-1
 			}
 			metas = append(metas, m)
 			want.Put(m.Key, Entry{Mod: rev, Create: m.Create, Version: m.Version, Lease: m.Lease, Tombstone: m.Tombstone})
 		}
-		got, err := buildIndex(versionsOf(metas), nil)
+		runs := runsOf(t, metas, n/max(c.runs, 1)*(versionBytes+len("k000000")))
+		if len(runs) != c.runs || n > leastPart && len(pivots(runs)) == 0 {
+			t.Fatalf("%+v: %d runs, %d pivots", c, len(runs), len(pivots(runs)))
+		}
+		got, err := buildIndex(runs, int64(n))
 		must(t, err)
 		if a, b := dumpIndex(got), dumpIndex(want); a != b || got.Len() != want.Len() {
 			t.Fatalf("%d versions, %d keys:\n%s\nwant %d keys:\n%s", n, got.Len(), a, want.Len(), b)
@@ -116,29 +125,14 @@ func dumpIndex(t *keyindex.Tree) string {
 	return b.String()
 }
 
-func BenchmarkSortByKey(b *testing.B) {
-	metas := make([]revlog.Meta, 1_000_000)
-	rnd := rand.New(rand.NewPCG(1, 2))
-	for i := range metas {
-		metas[i].Key = fmt.Appendf(nil, "/registry/pods/namespace-%d/pod-%08x", rnd.IntN(50), rnd.Uint32())
-	}
-	vs := versionsOf(metas)
-	for b.Loop() {
-		for _, p := range vs.split(pivots(vs, nil, 8)) {
-			sortDigits(vs, p.digits, p.shared)
-		}
-	}
-}
-
 func BenchmarkBuildIndex(b *testing.B) {
 	metas := make([]revlog.Meta, 1_000_000)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for i := range metas {
 		metas[i] = revlog.Meta{Rev: base.Revision{Main: int64(i + 2)}, Key: fmt.Appendf(nil, "/registry/pods/namespace-%d/pod-%08x", rnd.IntN(50), rnd.Uint32())}
 	}
-	vs := versionsOf(metas)
 	for b.Loop() {
-		if _, err := buildIndex(vs, nil); err != nil {
+		if _, err := buildIndex(runsOf(b, metas, runBytes), int64(len(metas))); err != nil {
 			b.Fatal(err)
 		}
 	}
