@@ -211,11 +211,9 @@ func (w *WAL) flushLocked(sync bool) error {
 
 func (w *WAL) syncLocked() error {
 	start := w.opts.Clock.Now()
-	if err := w.tail.seg.file.SyncData(); err != nil {
-		w.writeAgainLocked()
+	if err := w.syncTailLocked(w.tail.seg.file.SyncData); err != nil {
 		return w.fail("sync "+w.tail.seg.name, err)
 	}
-	w.tail.unsynced = 0
 	took := w.opts.Clock.Now().Sub(start)
 	if w.opts.OnSync != nil {
 		w.opts.OnSync(took)
@@ -227,14 +225,20 @@ func (w *WAL) syncLocked() error {
 	return nil
 }
 
-// writeAgainLocked writes the bytes of a failed sync once more, as far as it can. Linux may keep them in
-// the page cache as clean pages. The next process would read them, and its sync would not write them.
-func (w *WAL) writeAgainLocked() {
+// syncTailLocked calls a sync of the last segment. If that fails, it writes the unsynced bytes once more,
+// as far as it can. Linux may keep them in the page cache as clean pages. The next process would read
+// them, and its sync would not write them.
+func (w *WAL) syncTailLocked(sync func() error) error {
 	t := &w.tail
-	b := make([]byte, min(t.unsynced, t.off))
-	if n, _ := t.seg.file.ReadAt(b, t.off-int64(len(b))); n == len(b) {
-		_, _ = t.seg.file.WriteAt(b, t.off-int64(n))
+	err := w.barrier(sync)
+	if err != nil {
+		b := make([]byte, min(t.unsynced, t.off))
+		if n, _ := t.seg.file.ReadAt(b, t.off-int64(len(b))); n == len(b) {
+			_, _ = t.seg.file.WriteAt(b, t.off-int64(n))
+		}
 	}
+	t.unsynced = 0
+	return err
 }
 
 // publishLocked makes the entries of the batch visible to readers.

@@ -102,7 +102,7 @@ func (w *WAL) moveLocked(next *segment, tmp string, info []byte) (off int64, err
 	if err := t.seg.file.Truncate(t.off); err != nil {
 		return 0, err
 	}
-	if err := w.barrier(t.seg.file.Sync); err != nil {
+	if err := w.syncTailLocked(t.seg.file.Sync); err != nil {
 		return 0, err
 	}
 	w.encodeHeadLocked(info)

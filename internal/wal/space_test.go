@@ -418,7 +418,10 @@ func TestFailedSyncWritesAgain(t *testing.T) {
 	})
 	faulty.Inject(fakedisk.Rule{Op: fakedisk.OpSync, Name: "*.wal", Err: errors.New("input/output error")})
 	if err := w.Append(nil, marked(3, 4), true); err == nil || len(writes) != 2 || writes[0] != writes[1] {
-		t.Errorf("%v after the writes %q", err, writes)
+		t.Fatalf("%v after the writes %q", err, writes)
 	}
 	_ = w.Close() // it has failed
+	if _, _, err := Open(Options{FS: faulty, Dir: testDir}, Position{}); err == nil || len(writes) != 3 || !strings.HasSuffix(writes[2], writes[0]) {
+		t.Errorf("the next start: %v after the writes %q", err, writes)
+	}
 }

@@ -50,7 +50,8 @@ func (w *WAL) repairTail(s *scanner, seg *segment, torn *badFrame) error {
 	w.tail.seg, w.tail.off, w.tail.room = seg, s.off, room
 	w.left.Store(room - s.off)
 	seg.end.Store(s.off)
-	return w.barrier(seg.file.Sync)
+	w.tail.unsynced = s.off // it is not known what the last process has synced
+	return w.syncTailLocked(seg.file.Sync)
 }
 
 // keepBroken copies the segment up to end to a .broken file, for diagnosis. On a

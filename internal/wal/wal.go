@@ -37,7 +37,7 @@ type WAL struct {
 		closed bool
 		// batchBytes is the moving average of the size of a write.
 		batchBytes int64
-		unsynced   int64 // bytes written since the last sync of a batch
+		unsynced   int64 // bytes written since the last sync
 		// snapshot is the last record that SaveSnapshot wrote.
 		snapshot []byte
 
@@ -159,8 +159,8 @@ func (w *WAL) Close() error {
 	}
 	w.tail.closed = true
 	var errs []error
-	if w.failed() == nil && !w.opts.NoSync {
-		if err := w.tail.seg.file.SyncData(); err != nil {
+	if w.failed() == nil {
+		if err := w.syncTailLocked(w.tail.seg.file.SyncData); err != nil {
 			errs = append(errs, w.fail("sync at close", err))
 		}
 	}
