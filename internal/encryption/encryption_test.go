@@ -268,3 +268,16 @@ func FuzzOpen(f *testing.F) {
 		}
 	})
 }
+
+// TestReadErrorIsNoDamage: the data key of a file that counts as damaged may be deleted.
+func TestReadErrorIsNoDamage(t *testing.T) {
+	disk, cause := fakedisk.NewFaulty(fakedisk.NewMem()), errors.New("input/output error")
+	write(t, encryption.FS{FS: disk, Keys: keysOf(1, 1)}, "f", text(10), rand.New(rand.NewPCG(1, 2)))
+	for nth := 1; nth <= 2; nth++ {
+		disk.Clear()
+		disk.Inject(fakedisk.Rule{Op: fakedisk.OpRead, Nth: nth, Err: cause})
+		if _, _, err := encryption.ReadKeyring(disk, "f"); !errors.Is(err, cause) {
+			t.Errorf("read %d fails: %v", nth, err)
+		}
+	}
+}

@@ -111,10 +111,9 @@ func readInfo(f vfs.File) (i fileInfo, err error) {
 	head := make([]byte, fileHeadBytes+InfoBytes)
 	n, err := f.ReadAt(head, 0)
 	switch {
+	case err != nil && !errors.Is(err, io.EOF):
+		return i, err
 	case n < len(fileMagic) || string(head[:len(fileMagic)]) != fileMagic:
-		if err != nil && !errors.Is(err, io.EOF) {
-			return i, err
-		}
 		return i, errPlaintext
 	case n < len(head):
 		return i, &FormatError{Reason: "the file ends inside its header", Damaged: true}
@@ -127,8 +126,11 @@ func readInfo(f vfs.File) (i fileInfo, err error) {
 		return i, &FormatError{Reason: fmt.Sprintf("a keyring of %d bytes", keyring), Damaged: true}
 	}
 	i.text = make([]byte, keyring)
-	if n, err := f.ReadAt(i.text, int64(len(head))); n < len(i.text) {
-		return i, &FormatError{Reason: fmt.Sprintf("the keyring cannot be read: %v", err), Damaged: true}
+	switch n, err := f.ReadAt(i.text, int64(len(head))); {
+	case err != nil && !errors.Is(err, io.EOF):
+		return i, err
+	case n < len(i.text):
+		return i, &FormatError{Reason: "the file ends inside its keyring", Damaged: true}
 	}
 	i.header = append(head[:fileHeadBytes:fileHeadBytes], i.text...)
 	i.info = head[fileHeadBytes:]
