@@ -402,7 +402,7 @@ func dirsOf(layout string) datadir.Dirs {
 	return inside
 }
 
-// TestStuck: any failed step leaves the original in its place, and the next run succeeds.
+// TestStuck: any failed step but the last leaves the original in its place, and the next run succeeds.
 func TestStuck(t *testing.T) {
 	stuck := errors.New("stuck")
 	for layout, original := range layouts(t) {
@@ -415,6 +415,11 @@ func TestStuck(t *testing.T) {
 				_, err := Run(t.Context(), options(faulty, d))
 				if err == nil && rule.Hits() == 0 {
 					break
+				}
+				if errors.Is(err, errPlanLeft) {
+					if err = nil; Due(disk, d) {
+						_, err = Run(t.Context(), options(disk, d))
+					}
 				}
 				if err == nil {
 					look(t, disk, d)

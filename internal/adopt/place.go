@@ -138,8 +138,10 @@ func (a *adoption) addMoves(moves *[]move, p place, from, to string) error {
 	return nil
 }
 
-// finish executes the plan, which an earlier run may have executed in part. After an error it
-// undoes everything.
+var errPlanLeft = errors.New("all files are in place, but the plan cannot be deleted; check the disk and start again")
+
+// finish executes the plan, which an earlier run may have executed in part. After any error but
+// errPlanLeft it undoes everything.
 func (a *adoption) finish() (err error) {
 	name := planFile(a.target)
 	f, err := a.FS.OpenReadWrite(name)
@@ -171,11 +173,11 @@ func (a *adoption) finish() (err error) {
 	if err == nil {
 		err = a.removeDirs(adoptingDir)
 	}
-	if err == nil {
-		err = a.removePlan()
-	}
 	if err != nil {
 		return errors.Join(err, a.undo(all))
+	}
+	if err := a.removePlan(); err != nil { // no undo: without the plan nothing may move
+		return fmt.Errorf("%w: %w", errPlanLeft, err)
 	}
 	return nil
 }
@@ -295,7 +297,9 @@ func (a *adoption) makeDir(dir string) error {
 	if err := a.FS.MkdirAll(dir); err != nil {
 		return err
 	}
-	vfs.SyncParents(a.FS, path.Dir(dir))
+	if err := vfs.SyncParents(a.FS, path.Dir(dir)); err != nil {
+		return err
+	}
 	return a.FS.SyncDir(path.Dir(dir))
 }
 

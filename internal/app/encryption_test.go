@@ -128,7 +128,7 @@ func TestNothingIsPlaintext(t *testing.T) {
 				stopMember(t, m)
 			} else {
 				old := disk
-				disk = disk.Crash([]fakedisk.CrashMode{fakedisk.CrashRandom, fakedisk.CrashKeep}[life%2], uint64(life))
+				disk = disk.Crash([]fakedisk.CrashMode{fakedisk.CrashRandom, fakedisk.CrashKill}[life%2], uint64(life))
 				_ = m.Stop() // its disk has no power
 				old.OnWrite(nil)
 			}

@@ -173,7 +173,9 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 		}
 	}
 	if rc.cfg.WALDir != "" {
-		vfs.SyncParents(rc.fs, r.walDir)
+		if err := vfs.SyncParents(rc.fs, r.walDir); err != nil {
+			return err
+		}
 	}
 	if r.checkpoints, err = keptCheckpoints(ck, older); err != nil {
 		return err
@@ -232,7 +234,9 @@ func (rc *recoverer) claim(r *recovered) (err error) {
 			return fmt.Errorf("cannot access data directory: %w", err)
 		}
 	}
-	vfs.SyncParents(rc.fs, path.Dir(rc.cfg.DataDir))
+	if err := vfs.SyncParents(rc.fs, path.Dir(rc.cfg.DataDir)); err != nil {
+		return err
+	}
 	lock := path.Join(r.memberDir, "LOCK")
 	r.lock, err = rc.fs.Lock(lock)
 	switch {

@@ -51,7 +51,9 @@ func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, er
 		if err := s.fs.MkdirAll(path.Dir(name)); err != nil {
 			return nil, err
 		}
-		vfs.SyncParents(s.fs, path.Dir(name))
+		if err := vfs.SyncParents(s.fs, path.Dir(name)); err != nil {
+			return nil, err
+		}
 		return s.fs.Create(name + unfinished)
 	})
 	if err != nil {

@@ -23,3 +23,23 @@ func TestPutIsDurable(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestDeleteAfterKill: an object is deleted only when the one that replaces it is durable.
+func TestDeleteAfterKill(t *testing.T) {
+	for seed := range uint64(20) {
+		disk := fakedisk.NewMem()
+		s, err := newDirStore(&url.URL{Path: "/b"}, Outside{FS: disk, Clock: clock.Real{}})
+		if err == nil {
+			_, err = s.Put(t.Context(), "log/old", strings.NewReader("x"))
+		}
+		if err == nil {
+			_, err = disk.Create("/b/log/new") // by a process that was killed
+		}
+		if err == nil {
+			err = s.Delete(t.Context(), "log/old")
+		}
+		if names, _ := disk.Crash(fakedisk.CrashRandom, seed).List("/b/log"); err != nil || len(names) == 0 {
+			t.Fatalf("seed %d: objects %v, error %v", seed, names, err)
+		}
+	}
+}

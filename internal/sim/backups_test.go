@@ -338,7 +338,7 @@ func TestBackupClock(t *testing.T) {
 		s.saved(b, s.put("k"))
 		machine := s.c.present()[0]
 		for i, jump := range []time.Duration{365 * 24 * time.Hour, -365 * 24 * time.Hour} {
-			machine.powerCut(fakedisk.CrashKeep)
+			machine.powerCut(fakedisk.CrashKill)
 			machine.clock.jump(jump)
 			s.revive(machine)
 			s.c.must("another base", func() bool { return len(s.saved(b, s.put("k")).Bases) >= i+2 })

@@ -122,7 +122,7 @@ var endings = []struct {
 	end  func(*box)
 }{
 	{"orderly stop", (*box).stop},
-	{"kill", func(b *box) { b.powerCut(fakedisk.CrashKeep) }},
+	{"kill", func(b *box) { b.powerCut(fakedisk.CrashKill) }},
 	{"power cut", func(b *box) { b.powerCut(fakedisk.CrashLose) }},
 }
 
@@ -285,7 +285,7 @@ func TestOldDiskElects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, encryptedSeed, 3, false)
 		defer s.end()
-		kill := func(b *box) { b.powerCut(fakedisk.CrashKeep) } // no checkpoint: the others receive entries
+		kill := func(b *box) { b.powerCut(fakedisk.CrashKill) } // no checkpoint: the others receive entries
 		s.write(5)
 		s.c.must("a leader", func() bool { s.b = s.follower(); return s.b != nil })
 		kill(s.b)

@@ -153,7 +153,7 @@ func TestDivergenceStays(t *testing.T) {
 					victims = append(victims, b.life.Load().ID())
 				}
 				for _, b := range followers[c.differ:][:c.down] {
-					b.powerCut(fakedisk.CrashKeep)
+					b.powerCut(fakedisk.CrashKill)
 				}
 				s.diverge(victims...)
 				passTime(context.Background(), 30*time.Second)

@@ -64,7 +64,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 		}
 	}
 	mode := func() fakedisk.CrashMode {
-		return []fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashKeep, fakedisk.CrashRandom}[rng.IntN(3)]
+		return []fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashKill, fakedisk.CrashRandom}[rng.IntN(3)]
 	}
 	write(5)
 	for range 2 {
@@ -276,6 +276,10 @@ func TestRecoverPowerCuts(t *testing.T) {
 				disk := b.disk.CrashClone(fakedisk.CrashKeep, 1)
 				disk.StopAfter(step)
 				_, done = util(disk, "apply", "plan", dataDir, "--yes")
+				killed := disk.CrashClone(fakedisk.CrashKill, 0)
+				if out, ok := util(killed, "apply", "plan", dataDir, "--yes"); !ok || whose(killed.Crash(fakedisk.CrashLose, 0)) != p.NewCluster {
+					t.Errorf("killed at step %d, repeated, and then a power cut: the recovery is lost\n%s", step, out)
+				}
 				disk = disk.CrashClone([]fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashRandom}[step%2], uint64(step))
 				state := whose(disk)
 				dirs := datadir.Of(dataDir, b.walDir)

@@ -35,7 +35,7 @@ func (s *scene) down() base.MemberID {
 func (s *scene) kill() base.MemberID {
 	passTime(context.Background(), 2*time.Second) // it stores its progress
 	id := s.b.life.Load().ID()
-	s.b.powerCut(fakedisk.CrashKeep)
+	s.b.powerCut(fakedisk.CrashKill)
 	s.disk, s.b.damaged = s.b.disk, true
 	return id
 }
@@ -172,7 +172,7 @@ var renewals = []string{scrub.State, scrub.Identity}
 // TestRenewalPowerCuts cuts the power before calls that change the disk, from the start to the end
 // of a repair. Every other time the leader is lost, too.
 func TestRenewalPowerCuts(t *testing.T) {
-	modes := []fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashRandom, fakedisk.CrashKeep}
+	modes := []fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashRandom, fakedisk.CrashKill}
 	stride := 13
 	if *allRepairs {
 		stride = 1

@@ -124,7 +124,10 @@ func (a *application) run(ctx context.Context) (err error) {
 // moveOnce renames a directory, unless an earlier run did, or there is none: a member that joins
 // empty has no new directories.
 func (a *application) moveOnce(from, to string) error {
-	if _, err := a.FS.Stat(to); !errors.Is(err, fs.ErrNotExist) {
+	switch _, err := a.FS.Stat(to); {
+	case err == nil:
+		return a.FS.SyncDir(path.Dir(to)) // that run may have been killed
+	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	if _, err := a.FS.Stat(from); errors.Is(err, fs.ErrNotExist) {

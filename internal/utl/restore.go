@@ -288,13 +288,17 @@ func (u *utl) putInPlace(built, final datadir.Dirs) error {
 			return err
 		}
 	}
-	vfs.SyncParents(u.FS, final.Data)
+	if err := vfs.SyncParents(u.FS, final.Data); err != nil {
+		return err
+	}
 	if err := vfs.Move(u.FS, built.Member, final.Member); err != nil {
 		return err
 	}
 	if built.WALInside() {
 		return nil
 	}
-	vfs.SyncParents(u.FS, final.WAL)
+	if err := vfs.SyncParents(u.FS, final.WAL); err != nil {
+		return err
+	}
 	return vfs.Move(u.FS, built.WAL, final.WAL)
 }

@@ -205,6 +205,23 @@ func TestRestoreCutOff(t *testing.T) {
 	}
 }
 
+// TestRestoreIsDurable: the member survives a power cut, with the directories that were created for it.
+func TestRestoreIsDurable(t *testing.T) {
+	snapshot, err := vfs.ReadFile(vfs.OS{}, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}), 1<<20)
+	must(t, err)
+	for _, flag := range []string{"", " --wal-dir /x/y/wal"} {
+		disk := fakedisk.NewMem()
+		must(t, vfs.WriteFile(disk, "snapshot", snapshot))
+		rc, _, stderr := command(disk, "snapshot restore snapshot --data-dir /a/b/c"+flag)
+		if rc == 0 {
+			rc, _, stderr = command(disk.Crash(fakedisk.CrashLose, 0), "verify /a/b/c"+flag)
+		}
+		if rc != 0 {
+			t.Errorf("%q: %s", flag, stderr)
+		}
+	}
+}
+
 // TestRestoreAfterKill: files of a killed run do not prevent the next one.
 func TestRestoreAfterKill(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})

@@ -3,6 +3,7 @@ package vfs
 import (
 	"errors"
 	"path"
+	"syscall"
 )
 
 // Move renames a file within a directory and syncs the directory.
@@ -22,10 +23,13 @@ func SyncError(err error) error {
 	return err
 }
 
-// SyncParents makes the path to a directory durable. Any part of it may be new. Errors are ignored:
-// directories that others have created may be read-only or unreadable.
-func SyncParents(fsys FS, dir string) {
+// SyncParents makes the path to a directory durable. Any part of it may be new. It returns only I/O errors
+// and a lack of space or descriptors: directories that others have created may be read-only or unreadable.
+func SyncParents(fsys FS, dir string) error {
 	for parent := path.Dir(dir); parent != dir; dir, parent = parent, path.Dir(parent) {
-		_ = fsys.SyncDir(parent)
+		if err := fsys.SyncDir(parent); errors.Is(err, syscall.EIO) || errors.Is(err, ErrNoSpace) || TooManyFiles(err) {
+			return SyncError(err)
+		}
 	}
+	return nil
 }
