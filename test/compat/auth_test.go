@@ -235,7 +235,8 @@ func (a *authRun) perform(g *gen) error {
 	}
 	kinds := []operation{
 		{"auth", 200, opAuth}, {"range", 100, opRange}, {"range stream", 20, opRangeStream}, {"put", 120, opPut},
-		{"delete", 50, opDelete}, {"txn", 120, opTxn}, {"grant", 25, opGrant}, {"revoke", 20, opRevoke},
+		{"delete", 50, opDelete}, {"txn", 120, opTxn}, {"expensive txn", 2, opExpensiveTxn},
+		{"grant", 25, opGrant}, {"revoke", 20, opRevoke},
 		{"keep alive", 15, opKeepAlive}, {"time to live", 20, opTimeToLive}, {"leases", 15, opLeases},
 		{"members", 10, opMemberList}, {"status", 10, opStatus}, {"alarm", 10, opAlarm},
 		{"login", 80, func(*run, *gen) error {

@@ -1,8 +1,10 @@
 package compat
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math"
 
@@ -25,6 +27,7 @@ func operations() []operation {
 		{"put", 160, opPut},
 		{"delete range", 60, opDelete},
 		{"txn", 200, opTxn},
+		{"expensive txn", 2, opExpensiveTxn},
 		{"compact", 18, opCompact},
 		{"hash", 40, opHashKV},
 		{"grant", 35, opGrant},
@@ -90,6 +93,42 @@ func opDelete(r *run, g *gen) error {
 
 func opTxn(r *run, g *gen) error {
 	_, err := r.must(rpcTxn, g.txnRequest(2))
+	return err
+}
+
+// opExpensiveTxn creates more keys than a leaf of the index has, and more bytes than are read while a
+// request is applied. A transaction then compares, reads and changes them many times.
+func opExpensiveTxn(r *run, g *gen) error {
+	const keys = 300
+	key := func(i int) []byte { return fmt.Appendf(nil, "b/%03d", i) }
+	put := func(q *pb.PutRequest) *pb.RequestOp {
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: q}}
+	}
+	txns := []*pb.TxnRequest{{}, {}, {}}
+	for i := range keys {
+		txns[i%3].Success = append(txns[i%3].Success, put(&pb.PutRequest{Key: key(i), Value: bytes.Repeat(key(g.IntN(9)), 60)}))
+	}
+	c := g.compare()
+	c.Key, c.RangeEnd = key(g.IntN(keys)), key(keys)
+	q := &pb.TxnRequest{Compare: []*pb.Compare{c}}
+	for i, writes := 0, g.IntN(4) > 0; i < 12; i++ {
+		read := g.rangeRequest()
+		read.Key, read.RangeEnd, read.Revision = key(g.IntN(keys/2)), key(keys), 0
+		read.SortOrder, read.SortTarget = pb.RangeRequest_SortOrder(g.IntN(3)), pb.RangeRequest_KEY
+		q.Success = append(q.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: read}})
+		if writes {
+			q.Success = append(q.Success, put(&pb.PutRequest{Key: key(20 * i), IgnoreValue: g.chance(2), PrevKv: true}),
+				&pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{
+					Key: key(20*i + 1), RangeEnd: key(20*i + g.IntN(20)), PrevKv: true}}})
+		}
+	}
+	q.Failure = q.Success[3:]
+	for _, txn := range append(txns, q) {
+		if _, err := r.must(rpcTxn, txn); err != nil {
+			return err
+		}
+	}
+	_, err := r.must(rpcDelete, &pb.DeleteRangeRequest{Key: key(0), RangeEnd: key(keys), PrevKv: true})
 	return err
 }
 
