@@ -151,7 +151,7 @@ func cell(column int, values []float64) string {
 
 // start starts a member that has the keys for a row.
 func (o *options) start(ctx context.Context, bin, dir string, fair bool, r row) (*proc.Cluster, error) {
-	c, err := proc.NewCluster(bin, dir, 1, proc.Settings{"fair-queueing": fair, "quota-backend-bytes": int64(8 << 30)})
+	c, err := proc.NewCluster(bin, dir, 1, proc.Settings{"fair-queueing": fair, "enable-pprof": true, "quota-backend-bytes": int64(8 << 30)})
 	if err != nil {
 		return nil, err
 	}

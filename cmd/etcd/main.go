@@ -66,13 +66,31 @@ func main() {
 		Clock:    clock.Real{},
 		Proxy:    runProxy,
 
-		RunProgram: programs(&children),
+		RunProgram:   programs(&children),
+		OnContention: addProcessors,
 	}, app.Start)
 	runtime.KeepAlive(ballast)
 	if exit.Signal != 0 {
 		raise(exit.Signal)
 	}
 	os.Exit(exit.Code)
+}
+
+// spareProcessors is by how much GOMAXPROCS exceeds the number of CPUs while clients contend.
+const spareProcessors = 4
+
+// addProcessors raises GOMAXPROCS, or sets it back. When all its processors are busy, Go polls the
+// network only every 10 ms, and runs goroutines in the order of their arrival. With spare ones the
+// kernel decides, which prefers threads that have run little. A value from the environment stays,
+// and so does one from a cgroup's quota: more threads would be throttled sooner.
+func addProcessors(on bool) {
+	switch {
+	case os.Getenv("GOMAXPROCS") != "":
+	case !on:
+		runtime.SetDefaultGOMAXPROCS()
+	case runtime.GOMAXPROCS(0) == runtime.NumCPU():
+		runtime.GOMAXPROCS(runtime.NumCPU() + spareProcessors)
+	}
 }
 
 // runProxy runs `etcd gateway` and `etcd grpc-proxy`. Signals have their default actions.

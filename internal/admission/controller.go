@@ -16,6 +16,9 @@ type Config struct {
 	Processors   int
 	HideKeys     bool  // refusals are reported without their keys
 	Writes       int64 // for simulations: the window holds so many writes, without a reserve. 0: the usual size
+	// OnContention is called by Tick: with true when requests wait while several clients are active,
+	// and with false ten seconds after the last time. May be nil.
+	OnContention func(bool)
 }
 
 // The gates of a member.
@@ -45,15 +48,16 @@ type Controller struct {
 	cfg   Config
 	rules atomic.Pointer[[]*Rule] // nil: there are none
 
-	mu      sync.Mutex
-	gates   [gates]gate
-	window  window
-	writers several[*flow]
-	users   several[*client]
-	listers several[*client] // of bulk reads
-	applied time.Time        // the last write
-	resumed time.Time        // the first write that was applied after a pause of outageAfter
-	memory  float64          // part of the limit that is in use
+	mu        sync.Mutex
+	gates     [gates]gate
+	window    window
+	writers   several[*flow]
+	users     several[*client]
+	listers   several[*client] // of bulk reads
+	applied   time.Time        // the last write
+	resumed   time.Time        // the first write that was applied after a pause of outageAfter
+	memory    float64          // part of the limit that is in use
+	contended time.Time        // the last tick with contention; zero after OnContention(false)
 
 	conns       map[net.Addr]*conn
 	clients     map[string]*client
@@ -279,6 +283,9 @@ func (c *Controller) Tick(now time.Time) (wrote bool) {
 	c.writers.tick(now)
 	c.users.tick(now)
 	c.listers.tick(now)
+	if was := !c.contended.IsZero(); c.contendedLocked(now) != was && c.cfg.OnContention != nil {
+		defer c.cfg.OnContention(!was) // without the lock
+	}
 	c.forgetLocked(now)
 	for i, period := range [gates]time.Duration{writePeriod, readPeriod, readPeriod} {
 		if g := &c.gates[i]; now.Sub(g.began) >= period {
@@ -294,6 +301,17 @@ func (c *Controller) Tick(now time.Time) (wrote bool) {
 		failed = c.expireLocked(&c.gates[bulkReads], failed, now)
 	}
 	return c.dispatchAndUnlock(now, failed, &c.gates[writes], &c.gates[reads], &c.gates[bulkReads])
+}
+
+// contendedLocked reports whether several clients had a backlog in the last idleAfter.
+func (c *Controller) contendedLocked(now time.Time) bool {
+	switch {
+	case c.users.yes && c.gates[writes].tickets+c.gates[reads].tickets+c.gates[bulkReads].tickets > 0:
+		c.contended = now
+	case now.Sub(c.contended) >= idleAfter:
+		c.contended = time.Time{}
+	}
+	return !c.contended.IsZero()
 }
 
 func (c *Controller) expireLocked(g *gate, failed []failure, now time.Time) []failure {

@@ -2,6 +2,7 @@ package admission
 
 import (
 	"errors"
+	"slices"
 	"testing"
 	"time"
 )
@@ -200,4 +201,22 @@ func TestWritesExpireOnlyUnderOverload(t *testing.T) {
 			t.Errorf("%s: normal: %v, vital: %v", name, normal.refusal, vital.refusal)
 		}
 	}
+}
+
+func TestContention(t *testing.T) {
+	c, calls := newController(), []bool{}
+	c.cfg.OnContention = func(on bool) { calls = append(calls, on) }
+	tick := func(after time.Duration, want ...bool) {
+		t.Helper()
+		if c.Tick(epoch.Add(after)); !slices.Equal(calls, want) {
+			t.Fatalf("calls %v, want %v", calls, want)
+		}
+	}
+	waits, _ := c.fill(connect(1))
+	tick(0) // a single client
+	c.list(connect(2), Normal, false)
+	tick(0, true)
+	c.Leave(&waits.Ticket, epoch)
+	tick(idleAfter-1, true)
+	tick(idleAfter, true, false)
 }

@@ -70,6 +70,8 @@ type Outside struct {
 	// MemoryLimit is that of the process in bytes, 0 for none. With one, LiveHeap is needed.
 	MemoryLimit int64
 	LiveHeap    func() uint64
+	// OnContention is admission.Config.OnContention. May be nil.
+	OnContention func(bool)
 	// BackupStore is where backups go instead of --backup-url. May be nil.
 	BackupStore backup.Store
 	// WrapTransport wraps the transport of raft messages, for the simulation. May be nil.
@@ -230,7 +232,8 @@ func (m *Member) build() (err error) {
 		},
 		HashBytes: hashedBytes(m.cfg),
 		Admission: admission.Config{Fair: m.cfg.Admission.Fair, MaxQueueTime: m.cfg.Admission.MaxQueueTime,
-			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites},
+			Processors: runtime.GOMAXPROCS(0), HideKeys: !m.cfg.LogKeys, Writes: m.out.Sizes.WindowWrites,
+			OnContention: m.out.OnContention},
 		AnswerBytes: m.answerBytes(),
 	})
 	m.replica, err = m.newReplica()

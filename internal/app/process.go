@@ -53,6 +53,8 @@ type System struct {
 	RunProgram func(ctx context.Context, program string) ([]byte, error)
 	// Proxy runs `etcd gateway` or `etcd grpc-proxy` and returns the exit code.
 	Proxy func(ctx context.Context) int
+	// OnContention is admission.Config.OnContention. May be nil.
+	OnContention func(bool)
 }
 
 // Running is a member with its listeners.
@@ -240,7 +242,7 @@ func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 		Lookup: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV, Args: sys.Args, GitSHA: sys.Build.GitSHA,
 		LockDB: dbfile.Lock, Notify: sys.Notify, Getenv: getenv(sys.Environ), RunProgram: sys.RunProgram,
-		MemoryLimit: memoryLimit(sys.ReadFile), LiveHeap: liveHeap,
+		MemoryLimit: memoryLimit(sys.ReadFile), LiveHeap: liveHeap, OnContention: sys.OnContention,
 	}
 }
 
