@@ -139,7 +139,7 @@ func (a *adoption) run(ctx context.Context) error {
 	if err = a.build(ctx); err == nil {
 		err = a.putInPlace()
 	}
-	if err != nil {
+	if err != nil && !errors.Is(err, errPlanLeft) {
 		err = errors.Join(err, a.giveBack())
 	}
 	return errors.Join(err, locks.close())

@@ -412,7 +412,15 @@ func TestStuck(t *testing.T) {
 				disk := original.CrashClone(fakedisk.CrashKeep, 0)
 				faulty := fakedisk.NewFaulty(disk)
 				rule := faulty.Inject(fakedisk.Rule{Op: op, Nth: nth, Times: 1, Err: stuck})
+				planned := false
+				disk.OnOp(func(_ int, op fakedisk.Op, name string) {
+					has := cutOff(disk, d)
+					if planned = planned || has; planned && !has && op == fakedisk.OpRename {
+						t.Errorf("%s is renamed after the plan was deleted", name)
+					}
+				})
 				_, err := Run(t.Context(), options(faulty, d))
+				disk.OnOp(nil)
 				if err == nil && rule.Hits() == 0 {
 					break
 				}
