@@ -67,7 +67,7 @@ func main() {
 		Proxy:    runProxy,
 
 		RunProgram:   programs(&children),
-		OnContention: addProcessors,
+		OnContention: onContention(),
 	}, app.Start)
 	runtime.KeepAlive(ballast)
 	if exit.Signal != 0 {
@@ -76,13 +76,25 @@ func main() {
 	os.Exit(exit.Code)
 }
 
+// onContention returns a function that has a goroutine call addProcessors, which waits for the garbage
+// collector. It is called twice in ten seconds at most.
+func onContention() func(bool) {
+	changes := make(chan bool, 16)
+	go func() {
+		for on := range changes {
+			addProcessors(on)
+		}
+	}()
+	return func(on bool) { changes <- on }
+}
+
 // spareProcessors is by how much GOMAXPROCS exceeds the number of CPUs while clients contend.
 const spareProcessors = 4
 
 // addProcessors raises GOMAXPROCS, or sets it back. When all its processors are busy, Go polls the
 // network only every 10 ms, and runs goroutines in the order of their arrival. With spare ones the
 // kernel decides, which prefers threads that have run little. A value from the environment stays,
-// and so does one from a cgroup's quota: more threads would be throttled sooner.
+// and so does a lower one from a cgroup's quota: more threads would be throttled sooner.
 func addProcessors(on bool) {
 	switch {
 	case os.Getenv("GOMAXPROCS") != "":

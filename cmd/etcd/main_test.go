@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"runtime"
 	"testing"
 )
@@ -8,10 +9,11 @@ import (
 func TestAddProcessors(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
 	cpus := runtime.NumCPU()
+	quota := cmp.Or(cpus-1, 2)
 	for _, c := range []struct {
 		variable     string
 		before, want int
-	}{{"2", cpus, cpus}, {"", cpus + 1, cpus + 1}, {"", cpus, cpus + spareProcessors}} {
+	}{{"2", cpus, cpus}, {"", quota, quota}, {"", cpus, cpus + spareProcessors}} {
 		t.Setenv("GOMAXPROCS", c.variable)
 		runtime.GOMAXPROCS(c.before)
 		if addProcessors(true); runtime.GOMAXPROCS(0) != c.want {

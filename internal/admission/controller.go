@@ -17,7 +17,7 @@ type Config struct {
 	HideKeys     bool  // refusals are reported without their keys
 	Writes       int64 // for simulations: the window holds so many writes, without a reserve. 0: the usual size
 	// OnContention is called by Tick: with true when requests wait while several clients are active,
-	// and with false ten seconds after the last time. May be nil.
+	// and with false ten seconds after the last time. It must not block. May be nil.
 	OnContention func(bool)
 }
 
