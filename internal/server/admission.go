@@ -193,10 +193,10 @@ func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
 	return done
 }
 
-// takeWalkSlot is takeSlot for locating about so many keys of a range. A few need no slot. Nor do
-// sorting and filtering, which may take seconds.
+// takeWalkSlot is takeSlot for locating about so many keys of a range. A few need no slot, unless
+// they are part of a bulk read. Nor do sorting and filtering, which may take seconds.
 func (s *Server) takeWalkSlot(ctx context.Context, r reader, o mvcc.RangeOptions, keys int) (release func(), err error) {
-	if keys <= smallRange || o.Filtered() || o.Sorted() {
+	if keys <= 1 || keys <= smallRange && !r.bulk || o.Filtered() || o.Sorted() {
 		return func() {}, nil
 	}
 	return s.takeSlot(ctx, r, admission.Ticket{Keys: keys})
@@ -206,20 +206,25 @@ func (s *Server) takeWalkSlot(ctx context.Context, r reader, o mvcc.RangeOptions
 type queuedView struct {
 	s *Server
 	heldView
+	wait context.Context // ends the waits for slots
 }
+
+// appliedWait is how long the ranges of an applied write wait for slots in all. After that they are
+// located without: a timeout would lose the response.
+const appliedWait = time.Second
 
 // ListDeferred implements state.Lister.
 func (v *queuedView) ListDeferred(ctx context.Context, l *mvcc.DeferredRange, keep bool) (*mvcc.Listing, error) {
 	o, keys := l.Extent()
-	release, err := v.s.takeWalkSlot(ctx, v.reader, o, keys)
+	release, err := v.s.takeWalkSlot(v.wait, v.reader, o, keys)
 	defer release()
-	if err != nil {
+	if err != nil && !v.reader.begun {
 		return nil, err
 	}
 	return v.View.ListDeferred(ctx, l, keep)
 }
 
-// beginRange is beginRead for a range. It also returns about how many keys that has.
+// beginRange is beginRead for a range. It also returns an estimate of its keys.
 func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reader, keys int, err error) {
 	v := s.kv.View()
 	keys = int(v.MostKeys(o))

@@ -223,11 +223,11 @@ func withBulkKeys(t *testing.T) *fixture {
 func bulkRange() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")} }
 
 // TestEachBulkReadWaits: ranges in transactions and streams need a slot too. The response to a write
-// is never refused.
+// is not refused, and waits for a limited time.
 func TestEachBulkReadWaits(t *testing.T) {
 	all := bulkRange()
 	for request, want := range map[proto.Message]error{
-		txnOf(rangeOp(all)): errs.ErrOverloaded, txnOf(putOp("a"), rangeOp(all)): nil, all: nil,
+		txnOf(rangeOp(all)): errs.ErrOverloaded, txnOf(putOp("a"), rangeOp(all)): nil, all: errs.ErrOverloaded,
 	} {
 		f := withBulkKeys(t)
 		f.Queues.SetMemory(0.85) // one slot
@@ -242,8 +242,9 @@ func TestEachBulkReadWaits(t *testing.T) {
 			}
 		}
 		f.tickQueues(late)
-		release()
+		f.clock.Advance(appliedWait)
 		err = await(t, done, "the response")
+		release()
 		if _, why := errors.AsType[*admission.Refusal](err); !errors.Is(err, want) || why != (want != nil) {
 			t.Errorf("%v: %v, want %v", request, err, want)
 		}

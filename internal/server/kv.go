@@ -89,7 +89,6 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 	if err != nil {
 		return err
 	}
-	rd.begun = true // the first message needs no slot
 	st := s.kv.Stream(state.RangeOptions(r))
 	defer st.Close()
 	var head *wire.ResponseHeader
@@ -103,6 +102,7 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 		start := s.cfg.Clock.Now()
 		c, err := st.Next(ctx, keys)
 		release()
+		rd.begun = true
 		s.pieceServed(start, err)
 		if err != nil {
 			return s.readError(err)

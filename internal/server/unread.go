@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"keelson/internal/auth"
+	"keelson/internal/lifecycle"
 	"keelson/internal/mvcc"
 	"keelson/internal/state"
 	"keelson/internal/wire"
@@ -71,7 +72,13 @@ func (s *Server) source(ctx context.Context, rd reader, v *mvcc.View, u *state.U
 		v.Release()
 		return nil, err
 	}
-	r, err := u.Reader(ctx, &queuedView{s, held}, h)
+	queued := &queuedView{s, held, ctx}
+	if rd.begun && keys > smallRange {
+		var cancel context.CancelFunc
+		queued.wait, _, cancel = lifecycle.WithStallLimit(ctx, s.cfg.Clock, appliedWait)
+		defer cancel()
+	}
+	r, err := u.Reader(ctx, queued, h)
 	if err != nil {
 		held.Release()
 		return nil, s.readError(err)

@@ -84,12 +84,12 @@ func (u *Unread) Deleted() int64 {
 	return u.parts[0].count
 }
 
-// Lister is an *mvcc.View, or calls one.
+// Lister locates the records of a range, like *mvcc.View.
 type Lister interface {
 	ListDeferred(ctx context.Context, l *mvcc.DeferredRange, keep bool) (*mvcc.Listing, error)
 }
 
-// Extent returns the first key of the largest range to read, and about how many keys all have.
+// Extent returns the first key of the largest range to read, and an estimate of the keys of all ranges.
 func (u *Unread) Extent() (key []byte, keys int) {
 	most := 0
 	for i := range u.parts {
