@@ -381,3 +381,26 @@ func TestLearnerIsReady(t *testing.T) {
 	must(t, err)
 	fr.Free()
 }
+
+// TestProposedAgainAfterInstall: a received state may contain the first proposal of a change. So if
+// the repeated one is refused, the outcome is unknown.
+func TestProposedAgainAfterInstall(t *testing.T) {
+	g := newLagging(t)
+	add := func(nd *node) <-chan error {
+		return later(func() error {
+			_, err := nd.ProposeChange(t.Context(), &raftpb.ConfChange{
+				Type: raftpb.ConfChangeAddLearnerNode.Enum(), NodeId: proto.Uint64(4), Context: []byte(`{"id":4,"isLearner":true}`),
+			})
+			return err
+		})
+	}
+	g.cutOff(g.behind.id, true)
+	repeated := add(g.behind)
+	must(t, result(g.testCluster, "the addition", add(g.l))) // stands for the first proposal
+	g.forget()
+	g.catchUp()
+	wantErr(t, "the repeated change", result(g.testCluster, "the answer", repeated), errs.ErrTimeout)
+	if err := result(g.testCluster, "the refusal", add(g.behind)); err == nil || errors.Is(err, errs.ErrTimeout) {
+		t.Errorf("a new change: %v, want a refusal", err)
+	}
+}
