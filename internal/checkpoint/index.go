@@ -76,6 +76,8 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	switch {
 	case now.Before(i.next), m.Compactor.UnderWay(), m.Space.OK() != nil:
 		return false
+	case i.settled != nil && i.settled.size == 0: // the last one has failed
+		return true
 	case i.size == 0: // a store that has shrunk replaces the file that it has
 		return m.Member.Log().Stats().Records >= m.IndexRecords
 	case i.origin != m.Member.Log().Origin():

@@ -18,6 +18,9 @@ func TestIndexOfShrunkenStore(t *testing.T) {
 	if !f.indexDue(0, f.Clock.Now()) {
 		t.Error("no file is due after a compaction")
 	}
+	if f.index.settle(&writtenIndex{at: f.Clock.Now()}); !f.indexDue(0, f.Clock.Now()) {
+		t.Error("a failed file is not tried again")
+	}
 }
 
 // compacted is a Compactor that has finished a compaction.
