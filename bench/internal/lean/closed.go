@@ -62,8 +62,8 @@ const (
 	after
 )
 
-// drainLimit bounds the wait for the last answers of a load.
-const drainLimit = 20 * time.Second
+// drainLimit bounds the wait for the last answers of a load. They may be 100 lists of a gigabyte.
+const drainLimit = 5 * time.Minute
 
 // stuckLimit bounds loads without a length, in case the server never answers.
 const stuckLimit = 15 * time.Minute
