@@ -76,3 +76,10 @@ type InProcess struct {
 
 // AuthType implements credentials.AuthInfo.
 func (InProcess) AuthType() string { return "in-process" }
+
+// A client inside the process has an address of PipeNetwork. It gets the size of a large response in
+// the header SizeHeader, so that it can refuse the response before that is in its memory.
+const (
+	PipeNetwork = "pipe"
+	SizeHeader  = "keelson-response-bytes"
+)

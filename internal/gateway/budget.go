@@ -21,7 +21,7 @@ import (
 //	requests  from their first byte to the end of the call; beyond the limit a request is
 //	          refused when more of it arrives
 //	answers   until the client has read them; beyond the limit a large one is refused
-//	          before it is decoded
+//	          before it is received, or else before it is decoded
 //
 // A part of the total is reserved for small ones, so that a few large ones do not block all others.
 // A client that stalls for stallTime in the middle is disconnected.
@@ -147,6 +147,15 @@ type answerCodec struct {
 	encoding.CodecV2
 	body    *body
 	refusal error // gRPC would turn it into Internal
+	counted bool
+}
+
+// admits counts the answer at its first call, and reports whether it fits.
+func (c *answerCodec) admits(bytes int) bool {
+	if !c.counted {
+		c.counted, c.refusal = true, c.body.answers(int64(bytes))
+	}
+	return c.refusal == nil
 }
 
 // Name implements encoding.CodecV2. A name would be added to the content type, which clients see.
@@ -154,7 +163,7 @@ func (*answerCodec) Name() string { return "" }
 
 // Unmarshal implements encoding.CodecV2.
 func (c *answerCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	if c.refusal = c.body.answers(int64(data.Len())); c.refusal != nil {
+	if !c.admits(data.Len()) {
 		return nil
 	}
 	return c.CodecV2.Unmarshal(data, v)

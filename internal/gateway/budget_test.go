@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bufio"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+
+	"keelson/internal/caller"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -120,5 +125,25 @@ func TestAnswerRefused(t *testing.T) {
 	g.budget.answers.Add(g.budget.total)
 	if answer, body := post(t, url+"/v3/kv/range", `{"key":"YWI="}`); answer.StatusCode != http.StatusTooManyRequests {
 		t.Errorf("%s %s", answer.Status, body)
+	}
+}
+
+// TestAnswerRefusedByItsHeader: the gateway does not wait for an answer that it has no room for.
+func TestAnswerRefusedByItsHeader(t *testing.T) {
+	for _, want := range []int{http.StatusOK, http.StatusTooManyRequests} {
+		_, g, url := newTestGateway(t, grpc.UnaryInterceptor(func(ctx context.Context, r any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+			_ = grpc.SendHeader(ctx, metadata.Pairs(caller.SizeHeader, "1000000"))
+			if want != http.StatusOK {
+				<-ctx.Done()
+			}
+			return handle(ctx, r)
+		}))
+		if want != http.StatusOK {
+			g.budget.answers.Add(1)
+		}
+		answer, body := post(t, url+"/v3/kv/range", `{"key":"YWI="}`)
+		if answer.StatusCode != want || answer.Header.Get("Grpc-Metadata-"+caller.SizeHeader) != "" {
+			t.Errorf("%s %v %s", answer.Status, answer.Header, body)
+		}
 	}
 }

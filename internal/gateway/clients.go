@@ -5,12 +5,15 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/peer"
+
+	"keelson/internal/caller"
 )
 
 // clients is the gRPC connections of the gateway, one for each client connection with requests. So
@@ -118,15 +121,34 @@ type calls struct{}
 
 var _ grpc.ClientConnInterface = calls{}
 
-// Invoke implements grpc.ClientConnInterface.
+// Invoke implements grpc.ClientConnInterface. It uses a stream to see the header before the answer.
 func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	b := ctx.Value(bodyKey{}).(*body)
 	codec := &answerCodec{CodecV2: encoding.GetCodecV2("proto"), body: b}
-	err := b.from.Invoke(ctx, method, args, reply, append(opts, grpc.ForceCodecV2(codec))...)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	s, err := b.from.NewStream(ctx, &grpc.StreamDesc{}, method, append(opts, grpc.ForceCodecV2(codec))...)
+	if err == nil {
+		err = s.SendMsg(args)
+	}
+	if err == nil {
+		header, _ := s.Header() // RecvMsg returns the error
+		for _, text := range header[caller.SizeHeader] {
+			if n, err := strconv.Atoi(text); err == nil && !codec.admits(n) {
+				cancel()
+			}
+		}
+		err = s.RecvMsg(reply)
+	}
+	for _, o := range opts {
+		if o, ok := o.(grpc.HeaderCallOption); ok { // the client gets these headers
+			o.HeaderAddr.Delete(caller.SizeHeader)
+		}
+	}
 	if ctx.Err() != nil {
 		b.from.spoiled.Store(true)
 	}
-	return cmp.Or(err, codec.refusal)
+	return cmp.Or(codec.refusal, err)
 }
 
 // NewStream implements grpc.ClientConnInterface.

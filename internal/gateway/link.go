@@ -4,6 +4,8 @@ import (
 	"context"
 	"net"
 	"sync"
+
+	"keelson/internal/caller"
 )
 
 // link is a listener in memory: dial and Accept return the two ends of a connection. dial waits for
@@ -58,7 +60,7 @@ func (c farEnd) RemoteAddr() net.Addr { return c.from }
 
 type farAddr struct{ _ byte } // pointers to nothing may be equal
 
-func (*farAddr) Network() string { return "pipe" }
+func (*farAddr) Network() string { return caller.PipeNetwork }
 func (*farAddr) String() string  { return "pipe" }
 
 type linkAddr struct{}

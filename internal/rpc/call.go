@@ -3,6 +3,7 @@ package rpc
 import (
 	"context"
 	"errors"
+	"strconv"
 	"sync"
 	"time"
 
@@ -283,6 +284,9 @@ func (x *call) sent(bytes int) {
 // AnswerFrom implements caller.Completion. The duration ends when the response begins to be sent.
 func (x *call) AnswerFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
+	if from := x.RemoteAddr(); from != nil && from.Network() == caller.PipeNetwork {
+		x.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))
+	}
 	after := *x // x is reused when the response was sent. This has only what belongs to the call
 	measured := func(req any) callStats {
 		st := measure(req, nil)

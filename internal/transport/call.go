@@ -110,6 +110,13 @@ func (c *Call) Go(f func(ctx context.Context)) {
 	c.conn.srv.spawn(func() { f(ctx) })
 }
 
+// SetHeader sets the leading metadata, and keeps md. Call it before the response.
+func (c *Call) SetHeader(md metadata.MD) {
+	c.conn.mu.Lock()
+	c.response.header = md
+	c.conn.mu.Unlock()
+}
+
 // SetTrailer sets the trailing metadata, and keeps md. Call it before the response.
 func (c *Call) SetTrailer(md metadata.MD) {
 	c.conn.mu.Lock()

@@ -72,9 +72,9 @@ func jsonLoads() []load {
 				"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", 15<<20, []byte("\x81\xff\x00\x00\x00\x00\x00\xf0\x00\x00\x00\x00\x00\x00"+`{"key":"`)...)
 		}},
 		{name: "JSON: ranges over 60 MB, 8 clients", memory: 2048, json: true, fill: filled("j/", 60, 1<<20), run: posts(8, "/v3/kv/range", `{"key":"AA==","range_end":"AA=="}`)},
-		{name: "JSON: ranges over 60 MB, 30 unread", memory: 2048, json: true, fill: filled("j/", 60, 1<<20), run: func(c *crowd) {
+		{name: "JSON: ranges over 60 MB, 100 unread", memory: 1536, short: true, json: true, fill: filled("j/", 60, 1<<20), run: func(c *crowd) {
 			body := `{"key":"AA==","range_end":"AA=="}`
-			c.push(30, c.member.Plain, fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body), 0)
+			c.push(100, c.member.Plain, fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body), 0)
 		}},
 		{name: "JSON: logins with passwords of 1.9 MB, 60 clients", memory: 1024, fill: func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) },
 			run: posts(60, "/v3/auth/authenticate", `{"name":"root","password":"`+strings.Repeat("x", 1_900_000)+`"}`)},
