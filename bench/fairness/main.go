@@ -204,7 +204,9 @@ func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got 
 	took := func(p *load.Paced) (all []time.Duration) {
 		for _, s := range p.Since(from) {
 			if s.Err != nil {
-				got[errorsA]++
+				if got[errorsA]++; got[errorsA] == 1 {
+					fmt.Fprintf(os.Stderr, "%s, %s: first error of A, after %v: %v\n", r.name, turn, s.Begin.Sub(from).Round(time.Millisecond), s.Err)
+				}
 			}
 			if s.Begin.Before(from.Add(o.length)) {
 				all = append(all, s.Took())
