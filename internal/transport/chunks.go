@@ -67,7 +67,6 @@ func (c *conn) grantLocked(s *stream, want int) {
 	o.send.consume(s, n)
 	o.chunks.granted += n
 	c.addQueuedLocked(n)
-	c.mu.keepalive.dataSent = true
 	s.chunks.wanted, s.chunks.granted = 0, n
 	s.waiting.wakeSender()
 }

@@ -106,9 +106,11 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	}
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[h.stream], h.stream > c.mu.streams.last
-	var opened instant
+	counts := false // without a stream the response was complete
 	if s != nil {
-		opened = s.request.opened
+		age := instant(c.lastRead.Load()) - s.request.opened
+		answered := s.response.headersSent && age > 0 // and the client may have seen it
+		counts = !answered && age < uncountedAfter
 		s.state.remoteClosed = true // further frames for it are errors
 		c.abortLocked(s, errCanceled)
 		if s.ctx != nil { // a handler may wait for it
@@ -119,9 +121,7 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	switch {
 	case idle:
 		return protocolError("RST_STREAM of an idle stream")
-	case s == nil: // the response was complete when the client sent the reset
-		return c.countEmptyFrame()
-	case instant(c.lastRead.Load())-opened >= uncountedAfter:
+	case !counts:
 		return nil
 	}
 	return c.countReset()

@@ -48,8 +48,8 @@ type Limits struct {
 	// connections that have more than 64 KiB in flight. It must be less than the size at which the
 	// member refuses requests.
 	TotalInflightBytes int
-	// ResetBurst and ResetsPerSecond limit the resets of streams that are younger than a second.
-	// Resets by the server because of a client's error count, too. ControlBurst and
+	// ResetBurst and ResetsPerSecond limit the resets of streams that are younger than a second
+	// and have no response. Resets by the server because of a client's error count, too. ControlBurst and
 	// ControlPerSecond limit frames without content. The connection is closed beyond these limits,
 	// with ENHANCE_YOUR_CALM.
 	ResetBurst, ResetsPerSecond    int

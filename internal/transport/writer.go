@@ -104,6 +104,7 @@ func (c *conn) writeUnlocking() {
 	}
 	for _, p := range chunks {
 		if err == nil {
+			c.mu.keepalive.dataSent = true
 			err = c.writeBytesUnlocking(p.frames)
 		}
 		c.chunkWrittenLocked(p, err == nil)
