@@ -188,6 +188,7 @@ func TestConcurrentReaders(t *testing.T) {
 			})
 		}
 		manifests := make(chan Manifest, 1)
+		var capturing atomic.Bool // there is one checkpoint at a time
 		background.Go(func() {
 			for man := range manifests {
 				if err := m.log.SyncTo(man); err != nil {
@@ -197,6 +198,7 @@ func TestConcurrentReaders(t *testing.T) {
 					t.Errorf("manifest: %v", err)
 				}
 				m.log.Retain(man)
+				capturing.Store(false)
 				if _, err := m.log.Reclaim(context.Background(), 0.2, nil); err != nil {
 					t.Errorf("Reclaim: %v", err)
 				}
@@ -211,11 +213,8 @@ func TestConcurrentReaders(t *testing.T) {
 			if i%20 == 0 {
 				m.killOld(m.main - 10)
 			}
-			if i%10 == 0 {
-				select {
-				case manifests <- m.log.Capture():
-				default:
-				}
+			if i%10 == 0 && !capturing.Swap(true) {
+				manifests <- m.log.Capture()
 			}
 		}
 		close(done)
