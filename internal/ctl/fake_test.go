@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -93,7 +94,8 @@ func (f *fakeServer) takeCalls() []string {
 	defer f.mu.Unlock()
 	calls := f.mu.calls
 	f.mu.calls = nil
-	return calls
+	// clientv3 creates a watcher again if it has ended before Watch returns.
+	return slices.CompactFunc(calls, func(a, b string) bool { return a == b && strings.HasPrefix(a, "Watch ") })
 }
 
 func fakeHeader(revision int64) *pb.ResponseHeader {
