@@ -106,11 +106,15 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	}
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[h.stream], h.stream > c.mu.streams.last
-	counts := false // without a stream the response was complete
+	var counted *bucket // without a stream the response was complete
 	if s != nil {
-		age := instant(c.lastRead.Load()) - s.request.opened
-		answered := s.response.headersSent && age > 0 // and the client may have seen it
-		counts = !answered && age < uncountedAfter
+		switch age := instant(c.lastRead.Load()) - s.request.opened; {
+		case age >= uncountedAfter:
+		case s.response.headersSent && age > 0: // the client may have seen it
+			counted = &c.reader.answeredResets
+		default:
+			counted = &c.reader.resets
+		}
 		s.state.remoteClosed = true // further frames for it are errors
 		c.abortLocked(s, errCanceled)
 		if s.ctx != nil { // a handler may wait for it
@@ -121,10 +125,10 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	switch {
 	case idle:
 		return protocolError("RST_STREAM of an idle stream")
-	case !counts:
+	case counted == nil:
 		return nil
 	}
-	return c.countReset()
+	return c.countReset(counted)
 }
 
 // windowUpdateFrame enlarges a flow-control window for what the server sends.

@@ -12,9 +12,9 @@ type bucket struct {
 
 // take reports whether another event is allowed.
 func (b *bucket) take(now instant) bool {
-	if passed := time.Duration(now - b.at); passed >= time.Second {
-		b.used = max(0, b.used-int(min(passed/time.Second, 1<<20))*b.perSecond)
-		b.at = now
+	if seconds := (now - b.at) / instant(time.Second); seconds > 0 {
+		b.used = max(0, b.used-int(min(seconds, 1<<20))*b.perSecond)
+		b.at += seconds * instant(time.Second)
 	}
 	b.used++
 	return b.used <= b.burst
@@ -32,9 +32,13 @@ func (c *conn) countEmptyFrame() error {
 // reset all its open streams at once. An attacker gains nothing by waiting that long.
 const uncountedAfter = instant(time.Second)
 
-// countReset counts the reset of a new stream and returns an error if there are too many.
-func (c *conn) countReset() error {
-	if !c.reader.resets.take(instant(c.lastRead.Load())) {
+// answeredResets is how many times more resets are allowed of new streams that have a response.
+// clientv3 ends each KeepAliveOnce so.
+const answeredResets = 50
+
+// countReset counts the reset of a new stream in b and returns an error if there are too many.
+func (c *conn) countReset(b *bucket) error {
+	if !b.take(instant(c.lastRead.Load())) {
 		return floodError("too many resets")
 	}
 	return nil

@@ -94,3 +94,31 @@ func TestPingsBetweenChunks(t *testing.T) {
 		wantIn(t, client.until("ping"), "ping ack=true")
 	}
 }
+
+// TestManyCancelsAfterResponse: the resets of TestCancelAfterResponse have a limit too.
+func TestManyCancelsAfterResponse(t *testing.T) {
+	clk := fakeclock.New(epoch())
+	cfg := still(clk)
+	cfg.Limits.ResetBurst = 1
+	client := raw(t, listen(t, serverOf(t, cfg)))
+	for range answeredResets + 1 {
+		id := client.open(false, "/test.Inline/Bidi")
+		client.must(client.fr.WriteData(id, false, framed("")))
+		wantIn(t, client.until("data"), "data")
+		clk.Advance(time.Microsecond)
+		client.must(client.fr.WriteRSTStream(id, http2.ErrCodeCancel))
+	}
+	wantIn(t, client.until("goaway"), "ENHANCE_YOUR_CALM")
+}
+
+// TestBucketKeepsItsRate: fractions of a second count.
+func TestBucketKeepsItsRate(t *testing.T) {
+	b := bucket{burst: 30, perSecond: 10}
+	for round := range 100 {
+		for range 19 {
+			if !b.take(instant(round) * instant(1900*time.Millisecond)) {
+				t.Fatalf("refused in round %d", round)
+			}
+		}
+	}
+}

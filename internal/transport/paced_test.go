@@ -5,7 +5,10 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"keelson/internal/clock"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -53,4 +56,23 @@ func TestWindowAndTurnAreNotHeldWhileWaiting(t *testing.T) {
 		t.Fatalf("%d bytes came, or others", len(data))
 	}
 	src.onlyOnce(t)
+}
+
+// TestWaitForTurnIsNoStall: only the wait for window counts against the client.
+func TestWaitForTurnIsNoStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		want := pattern(2 * restBytes)
+		src := pacedSource{newTestSource(bytes.NewReader(want)), func() { time.Sleep(time.Duration(2 * stalledAfter)) }, func() {}}
+		cfg := still(nil)
+		cfg.Clock = clock.Real{}
+		c := raw(t, listen(t, fromOn(t, cfg, len(want), src)))
+		c.must(c.nc.SetReadDeadline(time.Time{}))
+		id := c.call("/test.Inline/From", "")
+		wantIn(t, c.until("data"), "data")
+		time.Sleep(time.Duration(stalledAfter / 2))
+		c.must(c.fr.WriteWindowUpdate(0, 1<<30))
+		c.must(c.fr.WriteWindowUpdate(id, 1<<30))
+		_, end := c.body(id, 1)
+		wantIn(t, end, "grpc-status=0")
+	})
 }

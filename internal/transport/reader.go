@@ -36,11 +36,12 @@ type reader struct {
 	discarding   bool // the connection has failed: input is discarded
 	headers      headerDecoder
 	window       int // flow-control window of the connection: bytes that the client may still send
-	// resets and controls bound the rate of resets and of frames without content.
-	resets, controls bucket
-	requests         bool    // this read brought requests
-	deferred         []*Call // wait to be started
-	woken            int     // handlers of this read that were started or cancelled, see yieldToHandlers
+	// These bound the rate of resets, before and after a response, and of frames without content.
+	resets, answeredResets, controls bucket
+
+	requests bool    // this read brought requests
+	deferred []*Call // wait to be started
+	woken    int     // handlers of this read that were started or cancelled, see yieldToHandlers
 }
 
 // readBuffer has what was read from the socket. bytes[start:end] is not handled yet.
@@ -63,6 +64,7 @@ func (r *reader) init(c *conn) {
 	r.headers.decoder.SetMaxStringLength(limits.MaxHeaderBytes)
 	r.window = max(initialWindow, limits.ConnWindowBytes)
 	r.resets = bucket{burst: limits.ResetBurst, perSecond: limits.ResetsPerSecond}
+	r.answeredResets = bucket{burst: answeredResets * limits.ResetBurst, perSecond: answeredResets * limits.ResetsPerSecond}
 	r.controls = bucket{burst: limits.ControlBurst, perSecond: limits.ControlPerSecond}
 }
 

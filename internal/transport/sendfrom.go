@@ -111,8 +111,8 @@ type sourceSender struct {
 	p        chunk
 	turnDone func() // from AwaitTurn; nil: it has no turn
 
-	since   instant // when the client had last granted window for a whole chunk
-	granted int     // window granted since then
+	granted int     // window that the client has granted; it starts at 0 again after a whole chunk
+	waited  instant // for that window
 }
 
 // sendFrom sends a message of size bytes and closes src. It calls onStart before it sends the first
@@ -129,7 +129,7 @@ func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool,
 			return s.sendCompressedFrom(size, src, held, onStart, end)
 		}
 	}
-	m := &sourceSender{s: s, src: src, left: prefixBytes + size, since: s.conn.srv.time.now()}
+	m := &sourceSender{s: s, src: src, left: prefixBytes + size}
 	putPrefix(m.prefixBuf[:], 0, size)
 	m.prefix = m.prefixBuf[:]
 	defer m.close()
@@ -226,7 +226,9 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 			m.endTurn()
 			c.mu.Lock()
 		}
-		m.awaitWindowUnlocking()
+		began := c.srv.time.now()
+		m.awaitWindowUnlocking(began + stalledAfter - m.waited)
+		m.waited += c.srv.time.now() - began
 	}
 	n, s.chunks.granted, s.chunks.wanted = s.chunks.granted, 0, 0
 	switch {
@@ -240,14 +242,14 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 		return 0, grantStalled
 	}
 	if m.granted += n; m.granted >= chunkBytes {
-		m.granted, m.since = 0, c.srv.time.now()
+		m.granted, m.waited = 0, 0
 	}
 	return n, grantOK
 }
 
 // awaitWindowUnlocking waits until the stream has window or is closed. It also returns if the
-// client is slow and the rest is short.
-func (m *sourceSender) awaitWindowUnlocking() {
+// client is slow and the rest is short. The stream is reset at resetAt.
+func (m *sourceSender) awaitWindowUnlocking(resetAt instant) {
 	s := m.s
 	c := s.conn
 	if !s.state.closed {
@@ -258,7 +260,7 @@ func (m *sourceSender) awaitWindowUnlocking() {
 			if m.left <= restBytes && c.mayQueueLocked(m.left) {
 				return
 			}
-			c.setStallTimerLocked(s, m.since+stalledAfter, true)
+			c.setStallTimerLocked(s, resetAt, true)
 		}
 		s.waiting.sender = make(chan struct{})
 		wait := s.waiting.sender

@@ -20,10 +20,17 @@ func (c *Call) halfClosed() *status.Status {
 	if full {
 		c.retain()
 		cn.mu.Lock()
+		var exceeded *status.Status
 		if !c.state.closed {
 			cn.setHeldLocked(&c.stream, len(c.msg))
+			if c.compressor != nil { // flow control limits only the compressed bytes
+				exceeded = cn.bufferedFullLocked()
+			}
 		}
 		cn.mu.Unlock()
+		if exceeded != nil {
+			return exceeded
+		}
 		cn.reader.deferred = append(cn.reader.deferred, c)
 		return nil
 	}
