@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
+	"google.golang.org/grpc/peer"
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
@@ -131,8 +132,11 @@ func (w watches) RefusalNow(c caller.Client, keys base.KeyRange) (reason string,
 	return w.s.WatchRefusalNow(c, keys)
 }
 
-func (w watches) NewStream(context.Context) rpc.WatchStream { return w.hub.NewStream() }
+func (w watches) NewStream(ctx context.Context) rpc.WatchStream {
+	from, _ := peer.FromContext(ctx)
+	return w.hub.NewStream(from)
+}
 
-func (w watches) NewServedStream(l *watch.ReadyList, owner any) *watch.Stream {
-	return w.hub.NewServedStream(l, owner)
+func (w watches) NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream {
+	return w.hub.NewServedStream(l, owner, client)
 }

@@ -2,6 +2,7 @@ package caller
 
 import (
 	"context"
+	"encoding/binary"
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -83,3 +84,26 @@ const (
 	PipeNetwork = "pipe"
 	SizeHeader  = "keelson-response-bytes"
 )
+
+// A client that sets the metadata MetaAnnounceSizes on a stream gets an announcement before each
+// message of AnnouncedFrom bytes or more. That is a message of AnnouncementBytes with the size, in a
+// field that no response has.
+const (
+	MetaAnnounceSizes = "keelson-announce-sizes"
+	AnnouncedFrom     = 64 << 10
+	AnnouncementBytes = len(announcementTag) + 4
+	announcementTag   = "\xc5\x3e" // field 1000, fixed32
+)
+
+// Announcement returns that of a message of size bytes.
+func Announcement(size int) []byte {
+	return binary.LittleEndian.AppendUint32([]byte(announcementTag), uint32(size))
+}
+
+// Announced returns the size in an announcement, and 0 for any other message.
+func Announced(message []byte) int {
+	if len(message) != AnnouncementBytes || string(message[:len(announcementTag)]) != announcementTag {
+		return 0
+	}
+	return int(binary.LittleEndian.Uint32(message[len(announcementTag):]))
+}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
@@ -22,6 +23,7 @@ import (
 //	          refused when more of it arrives
 //	answers   until the client has read them; beyond the limit a large one is refused
 //	          before it is received, or else before it is decoded
+//	streams   a large message until the client has read it; beyond the limit it waits (streams.go)
 //
 // A part of the total is reserved for small ones, so that a few large ones do not block all others.
 // A client that stalls for stallTime in the middle is disconnected.
@@ -30,6 +32,8 @@ type budget struct {
 	client, total     int64 // limits of requests, for one client and for all
 	little            int64 // what counts as small
 	requests, answers atomic.Int64
+	// Large messages of streams, up to little and beyond. Each has total bytes.
+	streamed, streamedHuge *semaphore.Weighted
 }
 
 const (
@@ -52,7 +56,9 @@ func newBudget(c clock.Clock, messageLimit int) *budget {
 		c = clock.Real{}
 	}
 	n := int64(messageLimit)
-	return &budget{clock: c, client: clientMessages * n, total: totalMessages * n, little: n / littleShare}
+	total := totalMessages * n
+	return &budget{clock: c, client: clientMessages * n, total: total, little: n / littleShare,
+		streamed: semaphore.NewWeighted(total), streamedHuge: semaphore.NewWeighted(total)}
 }
 
 var (
@@ -67,6 +73,7 @@ type body struct {
 	budget *budget
 	// deadline sets the deadline of reads, the zero time for none.
 	deadline func(time.Time) error
+	streamed []streamedPart // owned by the goroutine that sends the answer
 
 	mu sync.Mutex
 	// Guarded by mu.
@@ -82,8 +89,8 @@ func (b *body) begin() {
 	b.takeLocked(-b.object)
 }
 
-// read reads a piece of an object.
-func (b *body) read(p []byte) (int, error) {
+// Read reads a piece of an object, or of a form.
+func (b *body) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	inObject := b.object > 0
 	b.mu.Unlock()
@@ -171,6 +178,7 @@ func (c *answerCodec) Unmarshal(data mem.BufferSlice, v any) error {
 
 // end releases the request's part.
 func (b *body) end() {
+	b.releaseStreamed()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.takeLocked(-b.object)

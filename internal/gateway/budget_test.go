@@ -74,14 +74,14 @@ func TestBody(t *testing.T) {
 	one.begin()
 	p := make([]byte, 900)
 	for range 2 {
-		if _, err := one.read(p); err != nil {
+		if _, err := one.Read(p); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if len(deadlines) != 2 || !deadlines[0].Equal(clk.Now().Add(stallTime)) || !deadlines[1].IsZero() {
 		t.Errorf("deadlines %v, want one for the second read", deadlines)
 	}
-	if _, err := one.read(p); !errors.Is(err, errTooManyRequests) {
+	if _, err := one.Read(p); !errors.Is(err, errTooManyRequests) {
 		t.Errorf("more than %d bytes of one client: %v", b.client, err)
 	}
 	other := &body{budget: b, from: new(connection)}
@@ -145,5 +145,15 @@ func TestAnswerRefusedByItsHeader(t *testing.T) {
 		if answer.StatusCode != want || answer.Header.Get("Grpc-Metadata-"+caller.SizeHeader) != "" {
 			t.Errorf("%s %v %s", answer.Status, answer.Header, body)
 		}
+	}
+}
+
+// TestFormIsCounted: with this header the library reads the body as a form.
+func TestFormIsCounted(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	_, body := post(t, url+"/v3/kv/range", strings.Repeat("a", int(g.budget.client)+1),
+		"Content-Type: application/x-www-form-urlencoded", "X-HTTP-Method-Override: POST")
+	if want := strings.ReplaceAll(errTooManyRequests.Error(), " ", ""); !strings.Contains(body, want) {
+		t.Errorf("got %.200s", body)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/peer"
@@ -20,7 +21,8 @@ import (
 // the gRPC server's limits for a client (waiting calls, unread answers, cancelled calls) apply to
 // each client separately.
 type clients struct {
-	dial func() (*grpc.ClientConn, error)
+	dial          func() (*grpc.ClientConn, error)
+	streamedBytes int64 // of connection.streamed
 
 	mu struct {
 		sync.Mutex
@@ -42,6 +44,7 @@ type connection struct {
 	spoiled atomic.Bool
 	// The memory of the client's requests and answers, see budget.
 	requestBytes, answerBytes atomic.Int64
+	streamed                  *semaphore.Weighted
 
 	// Guarded by clients.mu.
 	peer     *peer.Peer
@@ -70,7 +73,7 @@ func (c *clients) take(ctx context.Context) (*connection, error) {
 		if err != nil {
 			return nil, err
 		}
-		one = &connection{ClientConn: conn}
+		one = &connection{ClientConn: conn, streamed: semaphore.NewWeighted(c.streamedBytes)}
 	}
 	if one.requests++; one.requests == 1 {
 		c.mu.active[one] = struct{}{}
@@ -149,11 +152,4 @@ func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ..
 		b.from.spoiled.Store(true)
 	}
 	return cmp.Or(codec.refusal, err)
-}
-
-// NewStream implements grpc.ClientConnInterface.
-func (calls) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	one := ctx.Value(bodyKey{}).(*body).from
-	one.spoiled.Store(true) // most streams end by cancellation
-	return one.NewStream(ctx, desc, method, opts...)
 }

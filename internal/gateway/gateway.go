@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/peer"
 
 	"keelson/internal/buffers"
+	"keelson/internal/caller"
 	"keelson/internal/clock"
 )
 
@@ -63,6 +64,7 @@ func New(c Config) (*Gateway, error) {
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler(g.messageLimit)))
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.clients.dial, g.budget = g.dial, newBudget(c.Clock, g.messageLimit)
+	g.clients.streamedBytes = g.budget.total / streamShare
 	g.clients.mu.active, g.clients.mu.byPeer = map[*connection]struct{}{}, map[*peer.Peer]*connection{}
 	if err := errors.Join(
 		gw.RegisterKVHandlerClient(g.ctx, g.mux, pb.NewKVClient(calls{})),
@@ -92,6 +94,7 @@ func (g *Gateway) dial() (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // it never leaves the process
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithDisableServiceConfig(),
+		grpc.WithStaticStreamWindowSize(caller.AnnouncedFrom), grpc.WithStaticConnWindowSize(1<<20), // a stream receives little ahead
 		experimental.WithBufferPool(buffers.Pool),
 		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
 	)

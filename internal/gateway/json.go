@@ -48,9 +48,6 @@ func (m *marshaler) Marshal(v any) ([]byte, error) {
 func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	b := &objectReader{from: r, of: m}
 	counted, _ := r.(*body)
-	if counted != nil {
-		b.from = readerFunc(counted.read)
-	}
 	d := m.HTTPBodyMarshaler.NewDecoder(b)
 	return runtime.DecoderFunc(func(v any) error {
 		if counted != nil {

@@ -136,6 +136,9 @@ func (s *socket) Write(p []byte) (int, error) {
 		if err := s.send(line); err != nil {
 			return 0, err
 		}
+		if cap(s.line) > pieceBytes { // an idle socket keeps no large buffer
+			s.line = nil
+		}
 		s.line = append(s.line[:0], rest...)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"time"
+	"unsafe"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -125,7 +126,7 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 		all, _ := m.Machine.Leases.Keys(id)
 		res.Keys = slices.Grow(res.Keys, len(all))
 		for _, k := range all {
-			res.Keys = append(res.Keys, []byte(k))
+			res.Keys = append(res.Keys, unsafe.Slice(unsafe.StringData(k), len(k))) // responses only read it
 		}
 	}
 	return res, nil

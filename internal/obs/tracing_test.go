@@ -202,7 +202,7 @@ func TestSpansOfStreams(t *testing.T) {
 		{WatchID: 2, Created: true},
 		{WatchID: 0, Canceled: true},
 	} {
-		watches.Answer(m.Frame().Bytes())
+		watches.Answer(m.AppendBody(nil))
 	}
 	watches.End(context.Canceled)
 	watches.Request(&wire.WatchCreateRequest{Key: []byte("late")})

@@ -12,7 +12,7 @@ import (
 
 // registerAuth adds the methods of etcdserverpb.Auth. All but Authenticate only differ in their
 // kind and in the fields of the response.
-func registerAuth(s *service, a Auth) {
+func registerAuth(s *service, a Auth, lists *lists) {
 	unary(s, "Authenticate", a.Authenticate)
 	authMethod[pb.AuthEnableRequest](s, a, "AuthEnable", wire.KindAuthEnable,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthEnableResponse{Header: h} })
@@ -25,14 +25,14 @@ func registerAuth(s *service, a Auth) {
 
 	authMethod[pb.AuthUserAddRequest](s, a, "UserAdd", wire.KindAuthUserAdd,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserAddResponse{Header: h} })
-	authMethod[pb.AuthUserGetRequest](s, a, "UserGet", wire.KindAuthUserGet,
+	unary(s, "UserGet", listing(lists, authCall[pb.AuthUserGetRequest](a, wire.KindAuthUserGet,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthUserGetResponse{Header: h, Roles: r.Names}
-		})
-	authMethod[pb.AuthUserListRequest](s, a, "UserList", wire.KindAuthUserList,
+		})))
+	unary(s, "UserList", listing(lists, authCall[pb.AuthUserListRequest](a, wire.KindAuthUserList,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthUserListResponse{Header: h, Users: r.Names}
-		})
+		})))
 	authMethod[pb.AuthUserDeleteRequest](s, a, "UserDelete", wire.KindAuthUserDelete,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserDeleteResponse{Header: h} })
 	authMethod[pb.AuthUserChangePasswordRequest](s, a, "UserChangePassword", wire.KindAuthUserChangePassword,
@@ -46,14 +46,14 @@ func registerAuth(s *service, a Auth) {
 
 	authMethod[pb.AuthRoleAddRequest](s, a, "RoleAdd", wire.KindAuthRoleAdd,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthRoleAddResponse{Header: h} })
-	authMethod[pb.AuthRoleGetRequest](s, a, "RoleGet", wire.KindAuthRoleGet,
+	unary(s, "RoleGet", listing(lists, authCall[pb.AuthRoleGetRequest](a, wire.KindAuthRoleGet,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthRoleGetResponse{Header: h, Perm: r.Permissions}
-		})
-	authMethod[pb.AuthRoleListRequest](s, a, "RoleList", wire.KindAuthRoleList,
+		})))
+	unary(s, "RoleList", listing(lists, authCall[pb.AuthRoleListRequest](a, wire.KindAuthRoleList,
 		func(h *pb.ResponseHeader, r *state.AuthResult) any {
 			return &pb.AuthRoleListResponse{Header: h, Roles: r.Names}
-		})
+		})))
 	authMethod[pb.AuthRoleDeleteRequest](s, a, "RoleDelete", wire.KindAuthRoleDelete,
 		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthRoleDeleteResponse{Header: h} })
 	authMethod[pb.AuthRoleGrantPermissionRequest](s, a, "RoleGrantPermission", wire.KindAuthRoleGrantPermission,
@@ -70,11 +70,18 @@ func authMethod[Req any, P interface {
 	*Req
 	proto.Message
 }](s *service, a Auth, name string, kind wire.Kind, answer func(*pb.ResponseHeader, *state.AuthResult) any) {
-	unary(s, name, func(ctx context.Context, r *Req) (any, error) {
+	unary(s, name, authCall[Req, P](a, kind, answer))
+}
+
+func authCall[Req any, P interface {
+	*Req
+	proto.Message
+}](a Auth, kind wire.Kind, answer func(*pb.ResponseHeader, *state.AuthResult) any) func(context.Context, *Req) (any, error) {
+	return func(ctx context.Context, r *Req) (any, error) {
 		header, result, err := a.AuthRequest(ctx, kind, P(r))
 		if err != nil {
 			return nil, err
 		}
 		return answer(header, result), nil
-	})
+	}
 }

@@ -97,8 +97,8 @@ type Lease interface {
 // Watch serves etcdserverpb.Watch. Locks and elections also use it, to wait for one key.
 type Watch interface {
 	// NewServedStream opens a Watch stream. l gets the stream when it has something to send.
-	NewServedStream(l *watch.ReadyList, owner any) *watch.Stream
-	// NewStream opens a stream whose responses are read with Next.
+	NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream
+	// NewStream opens a stream whose responses are read with Next, for the client of ctx.
 	NewStream(ctx context.Context) WatchStream
 	// Refusal returns why the client may not watch the keys, or "" if it may.
 	Refusal(ctx context.Context, keys base.KeyRange) (reason string)

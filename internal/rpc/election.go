@@ -6,11 +6,11 @@ import (
 	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/caller"
 	"keelson/internal/watch"
 	"keelson/internal/wire"
 )
@@ -125,33 +125,31 @@ func (s *recipe) resign(ctx context.Context, r *wire.ResignRequest) (*wire.Frame
 
 // leader is Election.Leader.
 func (s *recipe) leader(ctx context.Context, r *wire.LeaderRequest) (*wire.Frame, error) {
-	resp, err := s.read(ctx, oldest(contenderPrefix(r.Name)))
+	header, kv, err := s.readLeader(ctx, contenderPrefix(r.Name))
+	if err == nil && kv == nil {
+		err = errNoLeader
+	}
 	if err != nil {
 		return nil, recipeError(err)
 	}
-	if len(resp.Kvs) == 0 {
-		return nil, recipeError(errNoLeader)
+	return wire.NewLeaderResponse(header, kv), nil
+}
+
+// readLeader returns the encoded KeyValue of the leader, nil if there is none.
+func (s *recipe) readLeader(ctx context.Context, prefix []byte) (header wire.ResponseHeader, kv []byte, err error) {
+	resp, err := s.read(ctx, oldest(prefix))
+	if err == nil && len(resp.Kvs) > 0 {
+		kv, err = proto.Marshal(resp.Kvs[0])
 	}
-	frame, err := leaderResponse(headerOf(resp.Header), resp.Kvs[0])
-	if err != nil {
-		return nil, recipeError(err)
-	}
-	return frame, nil
+	return headerOf(resp.GetHeader()), kv, err
 }
 
 // observe is Election.Observe. It sends the leader's value, then each new value, then the next
 // leader, until the client cancels.
 func (s *recipe) observe(r *wire.LeaderRequest, ss grpc.ServerStream) error {
 	prefix := contenderPrefix(r.Name)
-	send := func(h wire.ResponseHeader, kv *mvccpb.KeyValue) error {
-		frame, err := leaderResponse(h, kv)
-		if err != nil {
-			return err
-		}
-		return ss.SendMsg(frame)
-	}
 	for {
-		err := s.observeOne(ss.Context(), prefix, send)
+		err := s.observeOne(ss, prefix)
 		switch {
 		case err == nil: // the leader's key was deleted
 		case ss.Context().Err() != nil:
@@ -164,50 +162,63 @@ func (s *recipe) observe(r *wire.LeaderRequest, ss grpc.ServerStream) error {
 }
 
 // observeOne follows one leader until its key is deleted.
-func (s *recipe) observeOne(ctx context.Context, prefix []byte, send func(wire.ResponseHeader, *mvccpb.KeyValue) error) error {
-	resp, err := s.read(ctx, oldest(prefix))
+func (s *recipe) observeOne(ss grpc.ServerStream, prefix []byte) error {
+	key, revision, err := s.sendFirst(ss, prefix)
 	if err != nil {
 		return err
 	}
-	header := headerOf(resp.Header)
-	var kv *mvccpb.KeyValue
-	if len(resp.Kvs) > 0 {
-		kv = resp.Kvs[0]
-	} else if header, kv, err = s.awaitFirst(ctx, prefix, header.Revision); err != nil {
-		return err
-	}
-	if err := send(header, kv); err != nil {
-		return err
-	}
-	return s.follow(ctx, watch.CreateRequest{KeyRange: base.KeyRange{Key: kv.Key}, StartRev: header.Revision + 1},
-		func(h wire.ResponseHeader, ev *mvccpb.Event) (bool, error) {
-			if ev.Type == mvccpb.Event_DELETE {
+	return s.follow(ss.Context(), watch.CreateRequest{KeyRange: base.KeyRange{Key: key}, StartRev: revision + 1},
+		func(h wire.ResponseHeader, isDelete bool, kv []byte) (bool, error) {
+			if isDelete {
 				return true, nil
 			}
-			return false, send(h, ev.Kv)
+			return false, sendLeader(ss, h, kv)
 		})
 }
 
-// awaitFirst waits for the first contender after revision from. The revision of the header is that
-// of the put, although the response may have later events.
-func (s *recipe) awaitFirst(ctx context.Context, prefix []byte, from int64) (header wire.ResponseHeader, kv *mvccpb.KeyValue, err error) {
-	all := base.PrefixRange(prefix)
-	err = s.follow(ctx, watch.CreateRequest{KeyRange: all, StartRev: from},
-		func(h wire.ResponseHeader, ev *mvccpb.Event) (bool, error) {
-			if ev.Type == mvccpb.Event_DELETE {
-				return false, nil
-			}
-			h.Revision = ev.Kv.ModRevision
-			header, kv = h, ev.Kv
-			return true, nil
-		})
-	return header, kv, err
-}
-
-func leaderResponse(h wire.ResponseHeader, kv *mvccpb.KeyValue) (*wire.Frame, error) {
-	encoded, err := proto.Marshal(kv)
+// sendFirst sends the present leader, or waits for the first contender. It returns its key and the
+// revision of the response.
+func (s *recipe) sendFirst(ss grpc.ServerStream, prefix []byte) (key []byte, revision int64, err error) {
+	var header wire.ResponseHeader
+	var present []byte
+	sent, err := s.lists.build(ss.Context(), func() (_ int, err error) {
+		header, present, err = s.readLeader(ss.Context(), prefix)
+		return len(present), err
+	})
 	if err != nil {
-		return nil, err
+		return nil, 0, err
 	}
-	return wire.NewLeaderResponse(h, encoded), nil
+	defer sent()
+	send := func(h wire.ResponseHeader, isDelete bool, kv []byte) (bool, error) {
+		var leader wire.KeyValueView
+		if err := leader.UnmarshalWire(kv); err != nil || isDelete {
+			return false, err
+		}
+		if present == nil { // the watcher's response may have later events
+			h.Revision = leader.ModRevision
+		}
+		key, revision = bytes.Clone(leader.Key), h.Revision
+		return true, sendLeader(ss, h, kv)
+	}
+	if present != nil {
+		_, err = send(header, false, present)
+	} else {
+		err = s.follow(ss.Context(), watch.CreateRequest{KeyRange: base.PrefixRange(prefix), StartRev: header.Revision}, send)
+	}
+	return key, revision, err
+}
+
+// sendLeader sends a LeaderResponse. It does not copy a large kv, which other observers share.
+func sendLeader(ss grpc.ServerStream, h wire.ResponseHeader, kv []byte) error {
+	if len(kv) < largeListBytes {
+		return ss.SendMsg(wire.NewLeaderResponse(h, kv))
+	}
+	content, size := wire.SharedLeaderResponse(h, kv)
+	if _, ok := caller.FromContext(ss.Context()).Metadata(caller.MetaAnnounceSizes); ok && size >= caller.AnnouncedFrom {
+		announcement, _ := wire.ReadFrame(caller.AnnouncementBytes, bytes.NewReader(caller.Announcement(size))) // it has so many
+		if err := ss.SendMsg(announcement); err != nil {
+			return err
+		}
+	}
+	return ss.(sourceSender).SendFrom(size, content)
 }

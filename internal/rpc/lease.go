@@ -13,6 +13,7 @@ import (
 
 // leaseService is etcdserverpb.Lease without LeaseKeepAlive (keepalive.go).
 type leaseService struct {
+	lists *lists
 	lease Lease
 	async Async
 	quota Quota
@@ -64,4 +65,11 @@ func (s *leaseService) revokeBlocking(ctx context.Context, r *wire.LeaseRevokeRe
 
 func (s *leaseService) list(ctx context.Context, _ *wire.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
 	return s.lease.LeaseLeases(ctx)
+}
+
+func (s *leaseService) timeToLive(ctx context.Context, r *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	if r.Keys {
+		return listing(s.lists, s.lease.LeaseTimeToLive)(ctx, r)
+	}
+	return s.lease.LeaseTimeToLive(ctx, r)
 }

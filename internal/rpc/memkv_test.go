@@ -135,7 +135,7 @@ func (s *memKV) Txn(_ context.Context, r *wire.TxnRequest) (*wire.Frame, error) 
 
 func (s *memKV) NewStream(context.Context) WatchStream         { return &memStream{store: s} }
 func (s *memKV) Refusal(context.Context, base.KeyRange) string { return "" }
-func (s *memKV) NewServedStream(*watch.ReadyList, any) *watch.Stream {
+func (s *memKV) NewServedStream(*watch.ReadyList, watch.Owner, any) *watch.Stream {
 	panic("not used")
 }
 func (s *memKV) RefusalNow(caller.Client, base.KeyRange) (string, bool) { panic("not used") }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -29,6 +28,7 @@ type recipe struct {
 	lease *leaseService
 	watch Watch
 	info  Info
+	lists *lists
 }
 
 // recipeLeaseTTL is the TTL, in seconds, of the lease for a caller without one. Only the caller can
@@ -95,13 +95,12 @@ func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (wait
 // awaitDelete waits for the deletion of key at or after revision from.
 func (s *recipe) awaitDelete(ctx context.Context, key []byte, from int64) error {
 	return s.follow(ctx, watch.CreateRequest{KeyRange: base.KeyRange{Key: key}, StartRev: from},
-		func(_ wire.ResponseHeader, ev *mvccpb.Event) (bool, error) {
-			return ev.Type == mvccpb.Event_DELETE, nil
-		})
+		func(_ wire.ResponseHeader, isDelete bool, _ []byte) (bool, error) { return isDelete, nil })
 }
 
-// follow calls visit with the events of one watcher until that returns true or an error.
-func (s *recipe) follow(ctx context.Context, req watch.CreateRequest, visit func(wire.ResponseHeader, *mvccpb.Event) (enough bool, err error)) error {
+// follow calls visit with the events of one watcher until that returns true or an error. kv is an
+// encoded KeyValue that other watchers share.
+func (s *recipe) follow(ctx context.Context, req watch.CreateRequest, visit func(h wire.ResponseHeader, isDelete bool, kv []byte) (enough bool, err error)) error {
 	stream := s.watch.NewStream(ctx)
 	defer stream.Close()
 	createWatcher(ctx, s.watch, stream, req)
@@ -116,11 +115,11 @@ func (s *recipe) follow(ctx context.Context, req watch.CreateRequest, visit func
 		header := s.info.Header()
 		header.Revision = resp.HeaderRevision
 		for _, encoded := range resp.Events {
-			ev := new(mvccpb.Event)
-			if err := proto.Unmarshal(encoded, ev); err != nil {
+			isDelete, kv, err := wire.EventOf(encoded)
+			if err != nil {
 				return fmt.Errorf("watch event: %w", err)
 			}
-			if enough, err := visit(header, ev); err != nil || enough {
+			if enough, err := visit(header, isDelete, kv); err != nil || enough {
 				return err
 			}
 		}

@@ -21,6 +21,7 @@ func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOve
 func Register(t *transport.Server, d Deps, hs *health.Server) {
 	g := &gate{info: d.Info, health: d.Health, observer: orDiscard(d.Observer), tracer: d.Tracer, user: d.User, limitWatch: d.LimitWatch}
 	hot := newHotMethods(g, d)
+	lists := newLists()
 	t.OnBatchEnd(d.Async.Submit)
 
 	kv := &kvService{kv: d.KV, async: d.Async, quota: d.Quota, maxTxnOps: d.MaxTxnOps}
@@ -33,13 +34,13 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	unary(s, "Compact", d.KV.Compact)
 	t.RegisterService(&s.desc, nil)
 
-	leases := &leaseService{lease: d.Lease, async: d.Async, quota: d.Quota}
+	leases := &leaseService{lease: d.Lease, async: d.Async, quota: d.Quota, lists: lists}
 	handle(hot, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant, leases.grantBlocking)
 	handle(hot, t, "etcdserverpb.Lease", "LeaseRevoke", leases.revoke, leases.revokeBlocking)
 	t.HandleStream("/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, d.Lease).open)
 	s = newService(g, hot.slow, "etcdserverpb.Lease")
-	unary(s, "LeaseTimeToLive", d.Lease.LeaseTimeToLive)
-	unary(s, "LeaseLeases", leases.list)
+	unary(s, "LeaseTimeToLive", leases.timeToLive)
+	unary(s, "LeaseLeases", listing(lists, leases.list))
 	t.RegisterService(&s.desc, nil)
 
 	t.HandleStream("/etcdserverpb.Watch/Watch", newWatchService(g, d.Watch).open)
@@ -83,10 +84,10 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	t.RegisterService(&s.desc, nil)
 
 	s = newService(g, hot.slow, "etcdserverpb.Auth")
-	registerAuth(s, d.Auth)
+	registerAuth(s, d.Auth, lists)
 	t.RegisterService(&s.desc, nil)
 
-	recipes := &recipe{kv: kv, lease: leases, watch: d.Watch, info: d.Info}
+	recipes := &recipe{kv: kv, lease: leases, watch: d.Watch, info: d.Info, lists: lists}
 	s = newService(g, hot.slow, "v3lockpb.Lock")
 	unary(s, "Lock", recipes.lock)
 	unary(s, "Unlock", recipes.unlock)
@@ -95,7 +96,7 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	s = newService(g, hot.slow, "v3electionpb.Election")
 	unary(s, "Campaign", recipes.campaign)
 	unary(s, "Proclaim", recipes.proclaim)
-	unary(s, "Leader", recipes.leader)
+	unary(s, "Leader", listing(lists, recipes.leader))
 	serverStream(s, "Observe", false, recipes.observe)
 	unary(s, "Resign", recipes.resign)
 	t.RegisterService(&s.desc, nil)

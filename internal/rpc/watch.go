@@ -53,18 +53,20 @@ func newWatchService(g *gate, w Watch) *watchService {
 
 // watchCall is one Watch stream.
 type watchCall struct {
-	service *watchService
-	call    *transport.Stream
-	pump    *watchPump
-	stream  *watch.Stream
-	trace   Trace
-	account *traffic.Conn
-	started time.Time
+	service   *watchService
+	call      *transport.Stream
+	pump      *watchPump
+	stream    *watch.Stream
+	trace     Trace
+	account   *traffic.Conn
+	started   time.Time
+	announces bool // see caller.MetaAnnounceSizes
 	// ended is the status that the member ended the stream with. Only the first one counts.
 	ended atomic.Pointer[status.Status]
 
 	// Owned by the pump.
-	unchecked int // bytes sent since the pump checked the queue of the connection
+	unchecked  int  // bytes sent since the pump checked the queue of the connection
+	drainFirst bool // the next response is taken when that queue is empty
 
 	waiting atomic.Bool // backlog is not empty; written with mu held
 	mu      sync.Mutex
@@ -80,7 +82,12 @@ type watchCall struct {
 
 // backlogBytes is the limit for requests that wait because the client does not read the responses.
 // A stream that exceeds it ends. Blocking the reader would delay all other calls on the connection.
-const backlogBytes = 1 << 20
+const backlogBytes = 4 << 20
+
+// requestBytes is the memory of a request in the backlog.
+func requestBytes(b []byte) int { return len(b) + 32 }
+
+var errUnreadAnswers = status.Error(codes.ResourceExhausted, "etcdserver: too many watch requests whose answers were not read")
 
 // open starts a stream.
 func (s *watchService) open(call *transport.Stream) (transport.StreamHandler, error) {
@@ -92,8 +99,9 @@ func (s *watchService) open(call *transport.Stream) (transport.StreamHandler, er
 		return nil, err
 	}
 	f := &watchCall{service: s, call: call, trace: trace, started: s.observer.Started(), account: s.gate.account(call.Account(), call)}
+	_, f.announces = call.Metadata(caller.MetaAnnounceSizes)
 	f.pump = s.pumps[maphash.Comparable(s.seed, call.Peer())%uint64(len(s.pumps))]
-	f.stream = s.watch.NewServedStream(f.pump.enter(), f)
+	f.stream = s.watch.NewServedStream(f.pump.enter(), f, call.Peer())
 	if wantsLeader {
 		unregister := s.gate.health.Register(func() { f.end(errs.ErrNoLeader) })
 		f.mu.Lock()
@@ -113,14 +121,17 @@ func (f *watchCall) Message(b []byte) {
 	f.mu.Lock()
 	var err error
 	switch {
+	case f.stream.IsOverLimit():
+		err = errUnreadAnswers
 	case len(f.backlog) == 0 && !f.asking && f.stream.HasRoom():
 		err = f.request(b)
 	case f.backlogBytes+len(b) > backlogBytes:
-		err = status.Error(codes.ResourceExhausted, "etcdserver: too many watch requests whose answers were not read")
+		err = errUnreadAnswers
 	default:
 		f.waiting.Store(true)
 		f.backlog = append(f.backlog, append([]byte(nil), b...))
-		f.backlogBytes += len(b)
+		f.backlogBytes += requestBytes(b)
+		f.stream.Hold(requestBytes(b))
 	}
 	f.mu.Unlock()
 	if err != nil {
@@ -189,7 +200,8 @@ func (f *watchCall) catchUpRequests() error {
 		b := f.backlog[0]
 		f.backlog[0] = nil
 		f.backlog = f.backlog[1:]
-		f.backlogBytes -= len(b)
+		f.backlogBytes -= requestBytes(b)
+		f.stream.Hold(-requestBytes(b))
 		if err := f.request(b); err != nil {
 			return err
 		}
@@ -216,6 +228,9 @@ func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.watchers += delta
 	f.account.Watchers(delta)
 }
+
+// Stalled implements watch.Owner.
+func (f *watchCall) Stalled() { f.call.Reset() }
 
 // HalfClosed does nothing: the watchers stay.
 func (f *watchCall) HalfClosed() {}

@@ -47,9 +47,9 @@ func newHubStore(t *testing.T, cfg watch.Config) *hubStore {
 	return s
 }
 
-func (s *hubStore) NewStream(context.Context) WatchStream { return s.hub.NewStream() }
-func (s *hubStore) NewServedStream(l *watch.ReadyList, owner any) *watch.Stream {
-	return s.hub.NewServedStream(l, owner)
+func (s *hubStore) NewStream(context.Context) WatchStream { return s.hub.NewStream(nil) }
+func (s *hubStore) NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream {
+	return s.hub.NewServedStream(l, owner, client)
 }
 
 // Refusal refuses keys with the suffix "secret". It waits for known if the prefix is "later".

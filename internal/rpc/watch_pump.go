@@ -5,6 +5,7 @@ import (
 	"runtime/pprof"
 	"sync"
 
+	"keelson/internal/caller"
 	"keelson/internal/transport"
 	"keelson/internal/watch"
 	"keelson/internal/wire"
@@ -16,7 +17,8 @@ import (
 //
 // A client that does not read does not delay others. Its stream is skipped while the send queue of
 // the stream is long. Its events stay in the watch hub, which limits their memory. The stream is
-// ready again when the queue has drained.
+// ready again when the queue has drained. Large responses are not copied, nor any for a connection
+// with a backlog: they count for the hub's limits until they are sent.
 type watchPump struct {
 	// Set once.
 	info     Info
@@ -39,9 +41,8 @@ const (
 	// read costs in addition to the hub's limits. It is about as much as with grpc-go.
 	queueHighBytes = 32 << 10
 	queueLowBytes  = 16 << 10
-	// spliceBytes is the size from which a response gets its own buffer, which the transport takes
-	// without a copy.
-	spliceBytes = 16 << 10
+	// keepMessageBytes is the size of the largest buffer that is kept for the next round.
+	keepMessageBytes = 16 << 10
 )
 
 // enter adds a stream and returns its ready list.
@@ -110,7 +111,7 @@ func (p *pumpRun) round(ready []*watch.Stream) {
 	}
 	p.sent, p.events = 0, 0
 	clear(p.responses[:])
-	if cap(p.message) > spliceBytes {
+	if cap(p.message) > keepMessageBytes {
 		p.message = nil
 	}
 }
@@ -125,15 +126,22 @@ func (p *pumpRun) serve(s *watch.Stream) {
 	f := s.Owner().(*watchCall)
 	before := p.sent
 	for {
-		if f.unchecked >= queueLowBytes {
-			if f.call.Queued() > queueHighBytes {
+		high, low, limit := queueHighBytes, queueLowBytes, turnBytes
+		if f.call.IsBacklogged() {
+			f.drainFirst, limit = true, 1
+		}
+		if f.drainFirst {
+			high, low = 0, 0
+		}
+		if f.unchecked >= low {
+			if f.call.Queued() > high {
 				p.flush()
-				f.call.OnDrain(queueLowBytes, func() { p.list.Return(s) })
+				f.call.OnDrain(low, func() { p.list.Return(s) })
 				return
 			}
-			f.unchecked = 0
+			f.unchecked, f.drainFirst = 0, false
 		}
-		n, more, err := s.Take(p.responses[:], turnBytes)
+		n, more, err := s.Take(p.responses[:], limit)
 		if err != nil {
 			f.end(err)
 			return
@@ -183,15 +191,15 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 	if len(r.Events) == 0 { // rare
 		p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)
 	}
-	bytes := 0
-	for _, ev := range r.Events {
-		bytes += len(ev)
-	}
-	if bytes >= spliceBytes {
-		frame := msg.Frame()
-		p.sent += len(frame.Bytes())
-		f.trace.Answer(frame.Bytes())
-		_ = p.out.SendBuffer(f.call, frame.Buffer())
+	if r.Shared { // it has events, which traces ignore
+		content, size := msg.Shared()
+		size += r.EventBytes
+		p.sent += size
+		f.drainFirst = true
+		if f.announces && size >= caller.AnnouncedFrom {
+			_ = p.out.Send(f.call, caller.Announcement(size))
+		}
+		_ = p.out.SendShared(f.call, size, content)
 	} else {
 		p.message = msg.AppendBody(append(p.message[:0], p.head...))
 		p.sent += len(p.message)

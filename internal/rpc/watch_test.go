@@ -57,9 +57,9 @@ func TestWatch(t *testing.T) {
 	if seen[0] != 3 || seen[9] != 3 {
 		t.Errorf("events by watcher: %v", seen)
 	}
-	m.put(1, "a", bytes.Repeat([]byte("v"), 3*spliceBytes)) // each in a frame of its own
+	m.put(1, "a", bytes.Repeat([]byte("v"), 3*keepMessageBytes)) // shared, not copied
 	for range 2 {
-		if got := recv(t, stream); got.Header.Revision != 5 || len(got.Events[0].Kv.Value) != 3*spliceBytes {
+		if got := recv(t, stream); got.Header.Revision != 5 || len(got.Events[0].Kv.Value) != 3*keepMessageBytes {
 			t.Errorf("header %v", got.Header)
 		}
 	}
@@ -275,7 +275,7 @@ func TestWatchIsTheHubs(t *testing.T) {
 	store := newHubStore(t, watch.Config{MaxFragmentBytes: 3000})
 	rng := rand.New(rand.NewPCG(1, 2))
 	store.put(20, "k", []byte("old"))
-	a, b := serveWatch(t, &fakeMember{}, store).open(t, t.Context()), store.hub.NewStream()
+	a, b := serveWatch(t, &fakeMember{}, store).open(t, t.Context()), store.hub.NewStream(nil)
 	defer b.Close()
 	const watchers = 40
 	for i := range int64(watchers) {

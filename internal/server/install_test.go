@@ -102,7 +102,7 @@ type watcher struct {
 }
 
 func watchFrom(ctx context.Context, nd *node, start int64) (*watcher, *watch.Stream) {
-	w, st := &watcher{}, nd.cfg.Hub.NewStream()
+	w, st := &watcher{}, nd.cfg.Hub.NewStream(nil)
 	st.Create(watch.CreateRequest{KeyRange: base.KeyRange{Key: []byte{0}, End: []byte{0}}, StartRev: start})
 	go func() {
 		for {

@@ -17,7 +17,7 @@ type pumped struct {
 
 func newPumped(h *watch.Hub) *pumped {
 	p := &pumped{list: watch.NewReadyList(), responses: make(chan watch.Response), closed: make(chan struct{})}
-	p.Stream = h.NewServedStream(p.list, p)
+	p.Stream = h.NewServedStream(p.list, p, nil)
 	go p.run()
 	return p
 }
@@ -68,6 +68,9 @@ func (p *pumped) Next(ctx context.Context) (watch.Response, error) {
 		return watch.Response{}, ctx.Err()
 	}
 }
+
+// Stalled implements watch.Owner.
+func (p *pumped) Stalled() { p.Stream.Close() }
 
 // Close ends the stream.
 func (p *pumped) Close() {

@@ -131,4 +131,11 @@ func (c *conn) mayQueueLocked(n int) bool {
 	return c.mu.out.send.queued+n <= c.srv.cfg.Limits.MaxQueuedBytes && !c.queuedFullLocked()
 }
 
+// queuedExcessiveLocked reports that the connection has queued far more than deferring its calls can
+// prevent: its open streams go on sending.
+func (c *conn) queuedExcessiveLocked() bool {
+	l, n := &c.srv.cfg.Limits, c.mu.out.send.queued
+	return n > 4*l.MaxQueuedBytes || n > l.MaxQueuedBytes/4 && c.srv.budget.full(l)
+}
+
 func (b *budget) full(l *Limits) bool { return b.queued.Load() >= int64(l.TotalQueuedBytes) }

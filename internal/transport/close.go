@@ -107,7 +107,7 @@ func (c *conn) removeLocked(s *stream) {
 	c.dropChunkLocked(s)
 	c.mu.streams.remember(s.id, s.state.remoteClosed)
 	c.setHeldLocked(s, 0)
-	c.addQueuedLocked(-s.send.bytes)
+	c.addQueuedLocked(s.send.shared - s.send.bytes)
 	s.send.free()
 	c.dropUncompressedLocked(s)
 	s.waiting.onDrain = nil

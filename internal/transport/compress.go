@@ -23,10 +23,34 @@ const maxCompressors = 4
 // Otherwise data is the content of buf, and sendLocked takes over its reference.
 func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
 	if s.compressor != nil && (len(data) > 0 || s.send.uncompressed != nil) {
-		c.compressLocked(s, data, buf)
+		if buf == nil {
+			data = append([]byte(nil), data...)
+		}
+		c.compressLocked(s, segment{data: data, buf: buf})
 		return
 	}
 	c.writeMessageLocked(s, 0, data, buf)
+}
+
+// sendSharedLocked queues a message of Replies.SendShared. The result of compression is not shared.
+// If the limits have no room for it, the message is sent uncompressed, which every client accepts.
+func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
+	if c.sendHeadersLocked(s); s.state.closed {
+		return
+	}
+	g := segment{shared: &io.LimitedReader{R: content, N: int64(size)}}
+	if s.compressor != nil && c.mayQueueLocked(size) && !c.srv.budget.full(&c.srv.cfg.Limits) {
+		c.compressLocked(s, g)
+		return
+	}
+	g.prefixLeft = prefixBytes
+	putPrefix(g.prefix[:], 0, size)
+	if u := s.send.uncompressed; u != nil {
+		u.messages = append(u.messages, g)
+		u.passing += g.len()
+		return
+	}
+	c.queueLocked(s, g)
 }
 
 // compressQueue has the streams that need a compressor. It is guarded by conn.mu.
@@ -35,11 +59,8 @@ type compressQueue struct {
 	workers int       // running compressors
 }
 
-// compressLocked queues a message for a compressor. Its arguments are those of sendLocked.
-func (c *conn) compressLocked(s *stream, data []byte, buf mem.Buffer) {
-	if buf == nil {
-		data = append([]byte(nil), data...)
-	}
+// compressLocked queues a message without prefix for a compressor.
+func (c *conn) compressLocked(s *stream, g segment) {
 	if s.send.uncompressed == nil {
 		s.send.uncompressed = new(uncompressedQueue)
 		if call, ok := s.receiver.(*Call); ok {
@@ -51,9 +72,9 @@ func (c *conn) compressLocked(s *stream, data []byte, buf mem.Buffer) {
 			c.srv.workers.run(c.compressQueued)
 		}
 	}
-	s.send.uncompressed.messages = append(s.send.uncompressed.messages, segment{data: data, buf: buf})
-	s.send.uncompressed.bytes += len(data)
-	c.addQueuedLocked(len(data))
+	s.send.uncompressed.messages = append(s.send.uncompressed.messages, g)
+	s.send.uncompressed.bytes += g.len()
+	c.addQueuedLocked(g.len())
 }
 
 // compressQueued is one compressor. It ends when the queue is empty.
@@ -68,15 +89,13 @@ func (c *conn) compressQueued() {
 			g := u.messages[0]
 			u.messages[0] = segment{}
 			u.messages = u.messages[1:]
-			c.unlockAndNotify()
-			size, rest := len(g.data), g.data
-			p, err := s.compress(size, func(n int) (b []byte, _ error) {
-				b, rest = rest[:n], rest[n:]
-				return b, nil
-			})
-			g.free()
-			c.mu.Lock()
-			c.writeCompressedLocked(s, size, p, err)
+			if g.prefixLeft > 0 {
+				u.passing -= g.len()
+				c.queueLocked(s, g)
+				c.wakeLocked()
+			} else {
+				c.compressUnlocking(s, g)
+			}
 		}
 		if len(s.send.uncompressed.messages) > 0 {
 			q.streams = append(q.streams, s)
@@ -97,8 +116,22 @@ func (c *conn) compressQueued() {
 	c.unlockAndNotify()
 }
 
-// writeCompressedLocked sends a compressed message. size is its length before.
-func (c *conn) writeCompressedLocked(s *stream, size int, p *compressedMessage, err error) {
+// compressUnlocking compresses a message and sends it.
+func (c *conn) compressUnlocking(s *stream, g segment) {
+	c.unlockAndNotify()
+	var p *compressedMessage
+	var err error
+	size, rest := g.len(), g.data
+	if g.shared != nil {
+		p, err = s.compressFrom(size, g.shared)
+	} else {
+		p, err = s.compress(size, func(n int) (b []byte, _ error) {
+			b, rest = rest[:n], rest[n:]
+			return b, nil
+		})
+	}
+	g.free()
+	c.mu.Lock()
 	switch {
 	case s.state.closed:
 		return // dropUncompressedLocked has subtracted size
@@ -218,7 +251,8 @@ func (c *conn) reserveCompression(size int) (held int) {
 // sendCompressedFrom is sendFrom with compression. held was reserved for it.
 func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end func()) (sent bool, err error) {
 	c := s.conn
-	p, err := s.compressSource(size, src)
+	p, err := s.compressFrom(size, src)
+	src.Close()
 	if err == nil && onStart != nil {
 		onStart()
 	}
@@ -242,9 +276,8 @@ func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end
 	return true, nil
 }
 
-// compressSource compresses the message of src and closes src.
-func (s *stream) compressSource(size int, src Source) (*compressedMessage, error) {
-	defer src.Close()
+// compressFrom compresses the message of src.
+func (s *stream) compressFrom(size int, src io.Reader) (*compressedMessage, error) {
 	c := s.conn
 	buf := c.srv.getChunk()
 	defer c.srv.putChunk(buf)

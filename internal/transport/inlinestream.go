@@ -4,7 +4,7 @@ import (
 	"context"
 	"net"
 
-	"google.golang.org/grpc/mem"
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
@@ -160,26 +160,38 @@ func (s *Stream) SendHeader(md metadata.MD) error {
 	return nil
 }
 
-// Send queues a copy of a message and wakes the connection. The queue has no limit of its own, see
-// Queued.
-func (s *Stream) Send(b []byte) error { return s.sendMessage(nil, b, nil) }
+// Send queues a copy of a message and wakes the connection. The handler should limit the queue, see
+// Queued. The stream is reset if its client does not read and all its streams have queued too much.
+func (s *Stream) Send(b []byte) error { return s.sendMessage(nil, b) }
 
-// SendBuffer queues a message. It takes over the reference of b, also when it fails.
-func (s *Stream) SendBuffer(b mem.Buffer) error { return s.sendMessage(nil, b.ReadOnlyData(), b) }
-
-func (s *Stream) sendMessage(r *Replies, b []byte, buf mem.Buffer) error {
+func (s *Stream) sendMessage(r *Replies, b []byte) error {
 	c := s.conn
 	c.mu.Lock()
 	defer c.unlockAndNotify()
-	if s.state.closed || s.response.ended {
-		if buf != nil {
-			buf.Free()
-		}
+	if !s.maySendLocked() {
 		return errStreamClosed
 	}
-	c.sendLocked(&s.stream, b, buf)
+	c.sendLocked(&s.stream, b, nil)
 	c.wakeOrGatherLocked(r)
 	return nil
+}
+
+// maySendLocked reports that the stream takes another message. It resets one that exceeds the
+// limits.
+func (s *Stream) maySendLocked() bool {
+	if s.queuedBytes() > 0 && s.conn.queuedExcessiveLocked() {
+		s.conn.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+	}
+	return !s.state.closed && !s.response.ended
+}
+
+// Reset ends the stream at once and drops its queued messages. The code is INTERNAL_ERROR, after
+// which clientv3 opens another stream.
+func (s *Stream) Reset() {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
 }
 
 // Queued returns how many bytes wait for flow control or compression. A handler that sends without
@@ -188,6 +200,19 @@ func (s *Stream) Queued() int {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	return s.queuedBytes()
+}
+
+// IsBacklogged reports that much of the connection's output waits for the client. A handler should
+// then queue one message at a time.
+func (s *Stream) IsBacklogged() bool {
+	c := s.conn
+	much := c.srv.cfg.Limits.MaxQueuedBytes / 8
+	if c.srv.budget.queued.Load() <= int64(much) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.out.send.queued > much
 }
 
 // OnDrain calls f once when Queued is at most limit. The call may come before OnDrain returns, on
@@ -204,12 +229,16 @@ func (s *Stream) OnDrain(limit int, f func()) {
 	c.notifyDrainedLocked(&s.stream)
 }
 
-// Finish ends the stream with the status of err, after the queued messages.
+// Finish ends the stream with the status of err, after the queued messages. If much of a shared
+// message is queued, it resets the stream: after Done nothing would limit these bytes.
 func (s *Stream) Finish(err error) { s.finish(nil, err) }
 
 func (s *Stream) finish(r *Replies, err error) {
 	c := s.conn
 	c.mu.Lock()
+	if u := s.send.uncompressed; s.send.shared > sendAheadBytes || u != nil && u.passing > sendAheadBytes {
+		c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+	}
 	c.endResponseLocked(&s.stream, statusOf(err))
 	c.wakeOrGatherLocked(r)
 	c.unlockAndNotify()

@@ -24,7 +24,7 @@ type Limits struct {
 	// less than 64 KiB of header lists.
 	TotalOpenHeaderBytes int
 	// MaxQueuedBytes limits the responses that wait for the client to read. Calls beyond the limit
-	// are deferred.
+	// are deferred. Beyond four times the limit, inline streams that are not read are reset.
 	MaxQueuedBytes int
 	// TotalPartialBytes limits the bytes of MaxPartialBytes for all connections. Calls beyond the
 	// limit end with RESOURCE_EXHAUSTED. Requests in a single frame are not counted. Connections
@@ -49,9 +49,9 @@ type Limits struct {
 	// member refuses requests.
 	TotalInflightBytes int
 	// ResetBurst and ResetsPerSecond limit the resets of streams that are younger than a second
-	// and have no response. Resets by the server because of a client's error count, too. ControlBurst and
-	// ControlPerSecond limit frames without content. The connection is closed beyond these limits,
-	// with ENHANCE_YOUR_CALM.
+	// and have no response. Resets by the server because of a client's error count, too. Streams with
+	// a response have 50 times these limits. ControlBurst and ControlPerSecond limit frames without
+	// content. The connection is closed beyond these limits, with ENHANCE_YOUR_CALM.
 	ResetBurst, ResetsPerSecond    int
 	ControlBurst, ControlPerSecond int
 }

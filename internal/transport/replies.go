@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"io"
 	"sync"
 
 	"google.golang.org/grpc/mem"
@@ -23,11 +24,22 @@ func (r *Replies) ReplyBuffer(c *Call, b mem.Buffer) { c.respond(r, b.ReadOnlyDa
 func (r *Replies) Fail(c *Call, err error) { c.fail(r, err) }
 
 // Send is Stream.Send.
-func (r *Replies) Send(s *Stream, b []byte) error { return s.sendMessage(r, b, nil) }
+func (r *Replies) Send(s *Stream, b []byte) error { return s.sendMessage(r, b) }
 
-// SendBuffer is Stream.SendBuffer.
-func (r *Replies) SendBuffer(s *Stream, b mem.Buffer) error {
-	return s.sendMessage(r, b.ReadOnlyData(), b)
+// SendShared queues a message whose bytes other streams send too, without a copy. content is read
+// as flow control allows, with the connection's lock held. It must have size bytes, and neither block
+// nor fail. These bytes count for Stream.Queued. They do not count for Limits: their owner has to
+// limit them.
+func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if !s.maySendLocked() {
+		return errStreamClosed
+	}
+	c.sendSharedLocked(&s.stream, size, content)
+	c.wakeOrGatherLocked(r)
+	return nil
 }
 
 // Finish is Stream.Finish.

@@ -75,6 +75,12 @@ func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buf
 	g := segment{prefixLeft: prefixBytes, data: data, buf: buf}
 	putPrefix(g.prefix[:], flag, len(data))
 	if buf == nil {
+		if last := s.send.lastWithRoom(total); last != nil {
+			last.data = append(append(last.data, g.prefix[:]...), data...)
+			s.send.bytes += total
+			c.addQueuedLocked(total)
+			return
+		}
 		g.data = append([]byte(nil), data...)
 	}
 	c.queueLocked(s, g)

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"encoding/binary"
+	"io"
 
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/mem"
@@ -13,6 +14,7 @@ type sendQueue struct {
 	windowDelta  int
 	segments     []segment
 	bytes        int
+	shared       int                // of bytes, those of shared messages
 	first        int32              // the first segment that is not sent
 	blockedIndex int32              // place in connSend.blocked, counted from 1; 0: not there
 	uncompressed *uncompressedQueue // nil: none
@@ -26,12 +28,20 @@ type segment struct {
 	prefix     [prefixBytes]byte
 	prefixLeft int // bytes of prefix that are not sent yet
 	data       []byte
-	buf        mem.Buffer // owns data; nil: data is ordinary memory
+	buf        mem.Buffer        // owns data; nil: data is ordinary memory
+	shared     *io.LimitedReader // has the content instead of data, see Replies.SendShared; nil: none
 }
 
 const prefixBytes = 5 // Compressed-Flag and Message-Length
 
-func (g *segment) len() int { return g.prefixLeft + len(g.data) }
+func (g *segment) len() int { return g.prefixLeft + len(g.data) + g.sharedLen() }
+
+func (g *segment) sharedLen() int {
+	if g.shared == nil {
+		return 0
+	}
+	return int(g.shared.N)
+}
 
 func (g *segment) free() {
 	if g.buf != nil {
@@ -50,8 +60,21 @@ func putPrefix(p []byte, flag byte, length int) {
 func (c *conn) queueLocked(s *stream, g segment) {
 	s.send.segments = append(s.send.segments, g)
 	s.send.bytes += g.len()
-	c.addQueuedLocked(g.len())
+	s.send.shared += g.sharedLen()
+	c.addQueuedLocked(g.len() - g.sharedLen())
 	c.markReadyLocked(s)
+}
+
+// lastWithRoom returns the last segment if n bytes may be appended to it, else nil. A segment of its
+// own would take several times the memory of a short message.
+func (q *sendQueue) lastWithRoom(n int) *segment {
+	if q.bytes == 0 {
+		return nil
+	}
+	if g := &q.segments[len(q.segments)-1]; g.buf == nil && g.shared == nil && len(g.data)+n <= 1<<10 {
+		return g
+	}
+	return nil
 }
 
 // appendData appends one DATA frame with n bytes of the queue.
@@ -74,6 +97,12 @@ func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []b
 		out = append(out, g.data[:k]...)
 		g.data = g.data[k:]
 		n -= k
+		if k = min(n, g.sharedLen()); k > 0 {
+			out = append(out, make([]byte, k)...)
+			_, _ = io.ReadFull(g.shared, out[len(out)-k:]) // it reads from memory
+			q.shared -= k
+			n -= k
+		}
 		if g.len() == 0 {
 			g.free()
 			q.first++
@@ -91,7 +120,7 @@ func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []b
 
 // free releases the queued data.
 func (q *sendQueue) free() {
-	q.bytes = 0
+	q.bytes, q.shared = 0, 0
 	if len(q.segments) > 0 {
 		for i := int(q.first); i < len(q.segments); i++ {
 			q.segments[i].free()
@@ -104,6 +133,7 @@ func (q *sendQueue) free() {
 type uncompressedQueue struct {
 	messages []segment
 	bytes    int // also counts the message that is being compressed
+	passing  int // bytes of messages that have their prefix: they wait for their turn, and are sent as they are
 }
 
 // dropUncompressedLocked drops the uncompressed messages of a closed stream. Its compressor removes
@@ -118,7 +148,7 @@ func (c *conn) dropUncompressedLocked(s *stream) {
 	}
 	u.messages = nil
 	c.addQueuedLocked(-u.bytes)
-	u.bytes = 0
+	u.bytes, u.passing = 0, 0
 }
 
 // queuedBytes counts the bytes that wait for flow control or compression.
@@ -126,7 +156,7 @@ func (s *stream) queuedBytes() int {
 	if s.send.uncompressed == nil {
 		return s.send.bytes
 	}
-	return s.send.bytes + s.send.uncompressed.bytes
+	return s.send.bytes + s.send.uncompressed.bytes + s.send.uncompressed.passing
 }
 
 // sendWaiters wait until the send queue is short. They are guarded by conn.mu.

@@ -170,11 +170,12 @@ func (c *conn) scheduleLocked() {
 			continue
 		}
 		o.send.consume(s, n)
-		c.addQueuedLocked(-n)
+		shared := s.send.shared
 		s.send.bytes -= n
 		c.mu.keepalive.dataSent = true
 		endStream := s.send.bytes == 0 && s.response.ended && s.response.http && len(s.response.trailer) == 0
 		o.bytes = s.send.appendData(o.begin(c.srv), s.id, n, endStream)
+		c.addQueuedLocked(shared - s.send.shared - n)
 		if s.send.bytes > 0 || s.chunks.wanted > 0 {
 			c.markReadyLocked(s)
 		} else if s.response.ended && s.send.uncompressed == nil {

@@ -55,7 +55,7 @@ func BenchmarkFanOut(b *testing.B) {
 			defer h.Close()
 			var streams []*Stream
 			for range c.streams {
-				s := h.NewStream()
+				s := h.NewStream(nil)
 				for range c.watchers {
 					s.Create(CreateRequest{KeyRange: single("key")})
 				}
@@ -104,7 +104,7 @@ func BenchmarkFanOutServed(b *testing.B) {
 			dst := make([]Response, 64)
 			var ready []*Stream
 			for range c.streams {
-				s := h.NewServedStream(l, nil)
+				s := h.NewServedStream(l, nil, nil)
 				for range c.watchers {
 					s.Create(CreateRequest{KeyRange: prefix("key")})
 				}
@@ -134,7 +134,7 @@ func BenchmarkFanOutThousandSenders(b *testing.B) {
 	var senders sync.WaitGroup
 	var round sync.WaitGroup
 	for range 1000 {
-		s := h.NewStream()
+		s := h.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("key")})
 		takeQueued(b, s, 1)
 		senders.Go(func() {
@@ -164,7 +164,7 @@ func BenchmarkFanOutThousandSenders(b *testing.B) {
 func BenchmarkPublish(b *testing.B) {
 	for _, kind := range []string{"keys", "ranges"} {
 		h := newIdleHub()
-		s := h.NewStream()
+		s := h.NewStream(nil)
 		for i := range 10_000 {
 			k := fmt.Sprintf("/registry/pods/ns%05d/", i)
 			if kind == "keys" {
@@ -209,7 +209,7 @@ func BenchmarkPublish(b *testing.B) {
 func BenchmarkCreateCancel(b *testing.B) {
 	h := newIdleHub()
 	defer h.Close()
-	s := h.NewStream()
+	s := h.NewStream(nil)
 	for i := range 10_000 {
 		s.Create(CreateRequest{KeyRange: prefix(fmt.Sprintf("%05d", i))})
 	}
@@ -235,7 +235,7 @@ func BenchmarkCatchUp(b *testing.B) {
 			defer h.Close()
 			b.ReportAllocs()
 			for b.Loop() {
-				s := h.NewStream()
+				s := h.NewStream(nil)
 				for range watchers {
 					s.Create(CreateRequest{KeyRange: prefix("key"), StartRev: 2})
 				}
@@ -268,9 +268,9 @@ func TestDeliveryAllocations(t *testing.T) {
 			defer h.Close()
 			l := NewReadyList()
 			dst := make([]Response, 16)
-			streams := []*Stream{h.NewStream(), h.NewStream()}
+			streams := []*Stream{h.NewStream(nil), h.NewStream(nil)}
 			if c.served {
-				streams = []*Stream{h.NewServedStream(l, nil), h.NewServedStream(l, nil)}
+				streams = []*Stream{h.NewServedStream(l, nil, nil), h.NewServedStream(l, nil, nil)}
 			}
 			for range 50 {
 				for _, s := range streams {
@@ -341,20 +341,20 @@ func TestIdleMemory(t *testing.T) {
 	}
 	key := func(i int) string { return fmt.Sprintf("/registry/pods/namespace-%06d/", i) }
 	measure("a watcher of one key", 400, func(h *Hub, l *ReadyList) {
-		s := h.NewServedStream(l, nil)
+		s := h.NewServedStream(l, nil, nil)
 		for i := range many {
 			s.Create(CreateRequest{KeyRange: single(key(i))})
 		}
 	})
 	measure("a watcher of a prefix, 62 bytes of it the prefix", 440, func(h *Hub, l *ReadyList) {
-		s := h.NewServedStream(l, nil)
+		s := h.NewServedStream(l, nil, nil)
 		for i := range many {
 			s.Create(CreateRequest{KeyRange: prefix(key(i))})
 		}
 	})
 	measure("a stream with a watcher of a prefix", 1024, func(h *Hub, l *ReadyList) {
 		for i := range many {
-			h.NewServedStream(l, nil).Create(CreateRequest{KeyRange: prefix(key(i))})
+			h.NewServedStream(l, nil, nil).Create(CreateRequest{KeyRange: prefix(key(i))})
 		}
 	})
 }
@@ -363,13 +363,13 @@ func TestIdleMemory(t *testing.T) {
 func TestManyWatchers(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		const many = 10_000
-		one := h.hub.NewStream()
+		one := h.hub.NewStream(nil)
 		for range many {
 			one.Create(CreateRequest{KeyRange: single("k")})
 		}
 		var streams []*Stream
 		for range many {
-			s := h.hub.NewStream()
+			s := h.hub.NewStream(nil)
 			s.Create(CreateRequest{KeyRange: prefix("k")})
 			streams = append(streams, s)
 		}

@@ -1,19 +1,25 @@
 package watch
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"keelson/internal/wire"
+)
 
 // body is the events of a response: marshalled mvccpb.Event messages. It is immutable and shared by
 // all watchers with the same events. refs counts the queued responses with it.
 type body struct {
-	events [][]byte
-	bytes  int // of all events
-	refs   atomic.Int32
-	solo   [1][]byte // memory of events if there is one
+	events  [][]byte
+	bytes   int   // of all events
+	framing int32 // bytes of their tags and lengths in a response
+	refs    atomic.Int32
+	reader  *client   // that it was read from history for; nil: none
+	solo    [1][]byte // memory of events if there is one
 }
 
 // newBody returns the body of one event.
 func newBody(event []byte) *body {
-	b := &body{bytes: len(event)}
+	b := &body{bytes: len(event), framing: int32(wire.SizeFraming(len(event)))}
 	b.solo[0] = event
 	b.events = b.solo[:]
 	return b
@@ -33,6 +39,7 @@ func join(parts []*body) *body {
 	for _, p := range parts {
 		b.events = append(b.events, p.events...)
 		b.bytes += p.bytes
+		b.framing += p.framing
 	}
 	return b
 }
@@ -40,13 +47,22 @@ func join(parts []*body) *body {
 // hold counts n more queued responses with b.
 func (h *Hub) hold(b *body, n int32) {
 	if b.refs.Add(n) == n {
-		h.queuedBytes.Add(int64(b.bytes))
+		h.count(b, int64(b.bytes))
 	}
 }
 
 // drop counts n queued responses less with b.
 func (h *Hub) drop(b *body, n int32) {
 	if n > 0 && b.refs.Add(-n) == 0 {
-		h.queuedBytes.Add(-int64(b.bytes))
+		h.count(b, -int64(b.bytes))
+	}
+}
+
+func (h *Hub) count(b *body, bytes int64) {
+	if b.reader != nil {
+		b.reader.history.Add(bytes)
+	}
+	if now := h.queuedBytes.Add(bytes); (now >= h.cfg.TotalBytes) != (now-bytes >= h.cfg.TotalBytes) {
+		h.wakeTimekeeper() // see relieve
 	}
 }

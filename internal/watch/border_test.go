@@ -53,7 +53,7 @@ func TestLongRevisionsInHistory(t *testing.T) {
 				}
 				h.settle()
 				for first := range sizes { // one begins at each revision
-					s := h.hub.NewStream()
+					s := h.hub.NewStream(nil)
 					s.Create(CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: int64(first) + 2})
 					got := h.whole(s)
 					for i, n := range sizes {
@@ -86,7 +86,7 @@ func TestLongRevisionInGap(t *testing.T) {
 					})
 					return func(int64) { meanwhile() }
 				}()
-				s := h.hub.NewStream()
+				s := h.hub.NewStream(nil)
 				s.Create(CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: 2})
 				got := h.whole(s)
 				for i, n := range append([]int{3}, sizes...) {
@@ -120,7 +120,7 @@ func TestBatchDuringCreate(t *testing.T) {
 				inBubble(t, Config{}, func(h *harness) {
 					h.write(put("k", "a")) // 2
 					h.settle()
-					s := h.hub.NewStream()
+					s := h.hub.NewStream(nil)
 					turn := sync.OnceFunc(func() { h.write(put("k", "b")) }) // 3
 					if at == "progress is scheduled" {
 						h.hub.cfg.Clock = turningClock{h.clock, turn}

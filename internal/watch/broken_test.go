@@ -18,7 +18,7 @@ func TestBrokenHistory(t *testing.T) {
 		}
 		h.store.breakAt(4, 1, errBroken)
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 2})
 		s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 5})
 		h.expectByWatcher(s,
@@ -42,7 +42,7 @@ func TestBrokenPreviousValue(t *testing.T) {
 		h.write(put("k", "b")) // 3
 		h.write(put("k", "c")) // 4
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Create(CreateRequest{KeyRange: prefix("k"), PrevKV: true})
 		h.drain(s)
@@ -63,7 +63,7 @@ func TestBrokenPreviousValueInHistory(t *testing.T) {
 		h.write(put("k", "c"))                               // 4
 		h.settle()
 		h.store.breakAt(2, 0, errBroken) // what k was before 3
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		for _, req := range []CreateRequest{
 			{KeyRange: prefix("j"), StartRev: 3, PrevKV: true},
 			{KeyRange: prefix("k"), StartRev: 3, PrevKV: true},
@@ -99,7 +99,7 @@ func TestFetchedPreviousValue(t *testing.T) {
 		h.store.fetch = func() { <-arrived }
 		h.write(put("k", "a")) // 2
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Create(CreateRequest{KeyRange: prefix("k"), PrevKV: true})
 		h.drain(s)
@@ -125,7 +125,7 @@ func TestDamageInTheGap(t *testing.T) {
 			h.settle()
 			h.store.breakAt(3, 0, errBroken) // holds up the first pass
 			h.store.breakAt(damaged, 1, errBroken)
-			s := h.hub.NewStream()
+			s := h.hub.NewStream(nil)
 			s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 3, PrevKV: true})
 			h.drain(s)
 			h.write(put("kb", "y"))

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"errors"
+	"math"
 	"slices"
 
 	"go.uber.org/zap"
@@ -19,6 +20,10 @@ const (
 	passEvents    = 10_000   // events read
 	passMatches   = 64 << 10 // events found, counted per watcher
 	passBytes     = 16 << 20 // bytes encoded, shared ones once
+
+	// A revision is read as a whole. passWide watchers of a pass may get more than wideEvents of one.
+	// The others get it in a later pass.
+	passWide, wideEvents = 8, 4096
 
 	// maxResponseRevisions limits the distinct revisions in one catch-up response.
 	maxResponseRevisions = 1000
@@ -43,11 +48,13 @@ type pass struct {
 	limit   int // of events for the current scan
 	matches int
 	bytes   int
+	wide    int // collectors with more than wideEvents of a revision
 
 	// The revision being read; 0 between scans.
 	main    int64
 	touched []*collector
 	hits    []*group
+	stopped []*watcher // by the present event; they are still in set
 	last    *collector // the one queued last
 }
 
@@ -97,7 +104,7 @@ func (h *Hub) nextPass() *pass {
 		return nil
 	}
 	p := &pass{hub: h, view: h.cfg.Source(), chunk: h.cfg.WatcherBytes / 2}
-	if h.queuedBytes.Load() >= h.cfg.TotalBytes {
+	if h.isFull() {
 		p.chunk = h.cfg.WatcherBytes / 64 // the total limit is reached: small steps
 	}
 	compacted := max(h.compacted, p.view.CompactRevision())
@@ -125,6 +132,8 @@ func (h *Hub) fillLocked(p *pass, compacted int64) {
 		case w.next > first+passWindow || w.next < first-passWindow:
 		case h.parkIfFullLocked(w):
 			h.toPausedLocked(w, w.next)
+		case !h.admits(w, int64(w.needs)):
+			h.toStarvedLocked(w)
 		default:
 			h.leaveLocked(w)
 			h.setStateLocked(w, scanning)
@@ -209,14 +218,17 @@ func (p *pass) match(ev *base.Event) {
 			if l.full || ev.Rev.Main < l.next {
 				continue
 			}
+			if len(l.found)-l.whole == wideEvents {
+				if p.wide++; p.wide > passWide {
+					p.stop(l)
+					continue
+				}
+			}
 			e, err := shared.forInterest(g.interest, ev, &prevs)
 			if err != nil { // the error concerns only watchers that want the previous value
-				l.rollBack()
-				l.full, l.next = true, ev.Rev.Main
-				if !p.local {
+				if p.stop(l); !p.local {
 					l.err = err
 				}
-				p.open--
 				continue
 			}
 			if l.whole == len(l.found) {
@@ -228,6 +240,18 @@ func (p *pass) match(ev *base.Event) {
 		}
 	}
 	p.bytes += shared.bytes()
+	for _, w := range p.stopped {
+		p.set.remove(w)
+	}
+	p.stopped = p.stopped[:0]
+}
+
+// stop ends the response of a collector before the present revision.
+func (p *pass) stop(l *collector) {
+	l.rollBack()
+	l.full, l.next = true, p.main
+	p.open--
+	p.stopped = append(p.stopped, l.w)
 }
 
 // endRevision completes the present revision, and closes the collectors that are full.
@@ -271,9 +295,14 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 	for _, l := range p.collectors {
 		l.w.collector, l.w.group = nil, nil
 		if l.w.state != scanning {
+			l.w.keys = keySet{}
 			continue
 		}
-		p.queue(l, header)
+		if !p.queue(l, header) {
+			l.err = nil
+			h.toStarvedLocked(l.w)
+			continue
+		}
 		if !l.full && l.next <= end { // else the pass stopped before its part
 			l.next, l.err = end, err
 		}
@@ -318,21 +347,28 @@ func (h *Hub) logUnreadable(p *pass, end int64) {
 }
 
 // queue queues the collected events as one response. Watchers with the same events share it, as
-// after a common loss of connection.
-func (p *pass) queue(l *collector, header int64) {
+// after a common loss of connection. It returns false if there is no memory for the response.
+func (p *pass) queue(l *collector, header int64) bool {
 	if len(l.found) == 0 {
-		return
+		return true
 	}
-	if p.last != nil && slices.Equal(p.last.found, l.found) {
-		l.body = p.last.body
-	} else {
-		l.body = join(l.found)
-	}
-	p.last = l
 	s := l.w.stream
+	switch {
+	case p.last != nil && slices.Equal(p.last.found, l.found):
+		l.body = p.last.body
+	case !p.hub.admits(l.w, int64(l.bytes)):
+		l.w.needs = int32(min(l.bytes, math.MaxInt32))
+		return false
+	default:
+		if l.body = join(l.found); l.body.reader == nil {
+			l.body.reader = s.client
+		}
+	}
+	p.last, l.w.needs = l, 0
 	p.hub.hold(l.body, 1)
 	p.hub.queuedEvents.Add(uint64(len(l.found)))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.pushEventsLocked(l.w, l.body, header)
+	return true
 }

@@ -14,7 +14,7 @@ func TestCreateAnswers(t *testing.T) {
 		}
 		h.compact(4)
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		for _, c := range []struct {
 			name string
 			req  CreateRequest
@@ -66,7 +66,7 @@ func TestCreateAheadOfPublish(t *testing.T) {
 		h.write(put("k", "a")) // 2
 		h.settle()
 		b3 := h.store.apply(put("k", "b"))
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})              // after 3
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 3}) // from 3
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2}) // history
@@ -81,7 +81,7 @@ func TestCreateAheadOfPublish(t *testing.T) {
 
 func TestCancel(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Create(CreateRequest{KeyRange: prefix("k"), WatchID: 5})
 		h.write(put("k", "a"))
@@ -105,7 +105,7 @@ func TestCancelAfterCompaction(t *testing.T) {
 		h.write(put("k", "b"))
 		h.compact(3)
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2})
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2, WatchID: 8})
 		h.expect(s, "0@3: created", "0@0: canceled compact=3", "8@3: created", "8@0: canceled compact=3")
@@ -121,7 +121,7 @@ func TestCancelAfterCompaction(t *testing.T) {
 
 func TestCreateOnClosed(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k"), ProgressNotify: true})
 		s.Close()
 		s.Close()
@@ -135,7 +135,7 @@ func TestCreateOnClosed(t *testing.T) {
 		h.write(put("k", "a"))
 		h.settle()
 		h.hub.Close()
-		late := h.hub.NewStream()
+		late := h.hub.NewStream(nil)
 		late.Create(CreateRequest{KeyRange: single("k")})
 		if _, err := nextNow(late); err != ErrClosed {
 			t.Errorf("Next on a closed hub: %v", err)
@@ -148,7 +148,7 @@ func TestCreateOnClosed(t *testing.T) {
 // Requests wait while the client does not read their answers.
 func TestAnswersAreBounded(t *testing.T) {
 	inBubble(t, Config{MaxAnswers: 4}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		made := make(chan int, 100)
 		go func() {
 			for i := range 20 {
@@ -180,7 +180,7 @@ func TestAnswersAreBounded(t *testing.T) {
 // not look at the store, which may be closed as well.
 func TestAfterClose(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("x")})
 		h.hub.Close()
 		h.store.closed = true

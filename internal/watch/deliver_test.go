@@ -14,7 +14,7 @@ import (
 
 func TestLiveDelivery(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("a")})
 		s.Create(CreateRequest{KeyRange: prefix("a"), NoPut: true})
 		s.Create(CreateRequest{KeyRange: prefix("a"), NoDelete: true, PrevKV: true})
@@ -59,7 +59,7 @@ func TestPreviousValueCompacted(t *testing.T) {
 		b4 := h.store.apply(del("k"))   // 4, the matcher has not heard of it
 		h.store.apply(put("other", "")) // 5
 		h.compact(4)
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 4, PrevKV: true})
 		h.hub.Publish(b4)
 		h.expect(s, "0@5: created", "0@4: -k/4")
@@ -75,7 +75,7 @@ func TestSharedBytes(t *testing.T) {
 		first := make(map[bool]*byte)
 		var streams []*Stream
 		for i := range 20 {
-			s := h.hub.NewStream()
+			s := h.hub.NewStream(nil)
 			s.Create(CreateRequest{KeyRange: single("k"), PrevKV: i%2 == 1})
 			streams = append(streams, s)
 		}
@@ -103,7 +103,7 @@ func TestSharedBytes(t *testing.T) {
 func TestFragments(t *testing.T) {
 	const limit = 1000
 	inBubble(t, Config{MaxFragmentBytes: limit}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("k"), Fragment: true})
 		s.Create(CreateRequest{KeyRange: prefix("k")})
 		h.drain(s)
@@ -154,7 +154,7 @@ func TestHistoryInBigResponses(t *testing.T) {
 			h.write(put("k", fmt.Sprint(i)), put("l", ""))
 		}
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 2})
 		s.Create(CreateRequest{KeyRange: base.KeyRange{Key: []byte("a"), End: []byte{0}}, StartRev: 1002})
 		sizes := map[int64]string{}
@@ -182,7 +182,7 @@ func TestHistoryIsShared(t *testing.T) {
 			h.write(put("k", fmt.Sprint(i)))
 		}
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		block := make(chan struct{}) // holds the worker until all are there
 		h.store.onScan = func(int64) { <-block }
 		for range 500 {
@@ -205,7 +205,7 @@ func TestHistoryIsShared(t *testing.T) {
 
 func TestCountsWhileOpen(t *testing.T) {
 	inBubble(t, Config{WatcherBytes: 200}, func(h *harness) {
-		a, b := h.hub.NewStream(), h.hub.NewStream()
+		a, b := h.hub.NewStream(nil), h.hub.NewStream(nil)
 		a.Create(CreateRequest{KeyRange: single("k")})
 		a.Create(CreateRequest{KeyRange: single("x")})
 		b.Create(CreateRequest{KeyRange: single("k"), StartRev: 99})

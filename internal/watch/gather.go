@@ -55,6 +55,7 @@ func (s *Stream) gatherLocked(r *Response, taken *bodyRun) (added int) {
 		at += int(e.next)
 		e = s.queue.at(at)
 		r.Events, r.HeaderRevision = append(r.Events, e.body.events...), e.header
+		r.EventBytes += e.body.bytes + int(e.body.framing)
 		taken.add(e.body)
 		s.emptyLocked(e)
 	}

@@ -9,7 +9,7 @@ import (
 
 // manyWatchers returns a stream with n watchers of the key k, and nothing queued.
 func (h *harness) manyWatchers(n int, fragment bool) *Stream {
-	s := h.hub.NewStream()
+	s := h.hub.NewStream(nil)
 	for range n {
 		s.Create(CreateRequest{KeyRange: single("k"), Fragment: fragment})
 	}

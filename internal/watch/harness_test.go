@@ -14,6 +14,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/testing/fakeclock"
+	"keelson/internal/wire"
 )
 
 // harness is a hub on a fake store inside a synctest bubble: settle waits
@@ -41,6 +42,9 @@ func inBubble(t *testing.T, cfg Config, f func(h *harness)) {
 			t.Errorf("%d views were not released", n)
 		}
 		st := h.hub.Stats()
+		if n := h.hub.stateBytes.Load(); n != 0 || len(h.hub.clients) > 0 {
+			t.Errorf("after Close: %d clients hold %d bytes", len(h.hub.clients), n)
+		}
 		if st.Streams != 0 || st.Watchers != 0 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {
 			t.Errorf("after Close: %+v", st)
 		}
@@ -134,6 +138,9 @@ func (h *harness) compare(lines, want []string) {
 // printResponse prints a response as "id@header: flags events".
 func printResponse(t *testing.T, r Response) string {
 	t.Helper()
+	if size := len((&wire.WatchResponse{Events: r.Events}).AppendBody(nil)); r.EventBytes != size {
+		t.Errorf("EventBytes is %d, the events take %d", r.EventBytes, size)
+	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d@%d:", r.WatchID, r.HeaderRevision)
 	if r.Created {

@@ -39,6 +39,9 @@ type Config struct {
 	WatcherBytes int
 	StreamBytes  int
 	TotalBytes   int64
+	// StateBytes limits the watchers of all clients, and the answers to their requests. One client
+	// may hold a quarter. Creates beyond that are refused.
+	StateBytes int64
 	// MaxFragmentBytes limits a fragment of a response.
 	MaxFragmentBytes int
 	// MaxAnswers limits the queued answers to a stream's own requests. Further requests wait.
@@ -59,6 +62,7 @@ const (
 	defaultWatcherBytes     = 1 << 20
 	defaultStreamBytes      = 16 << 20
 	defaultTotalBytes       = 256 << 20
+	defaultStateBytes       = 1 << 30
 	defaultMaxFragmentBytes = 2 << 20
 	defaultMaxAnswers       = 16 << 10
 	defaultProgressInterval = 10 * time.Minute
@@ -79,6 +83,9 @@ func (c Config) withDefaults() Config {
 	orInt(&c.Workers, max(1, min(mostWorkers, runtime.GOMAXPROCS(0)/2)))
 	if c.TotalBytes == 0 {
 		c.TotalBytes = defaultTotalBytes
+	}
+	if c.StateBytes == 0 {
+		c.StateBytes = defaultStateBytes
 	}
 	if c.ProgressInterval == 0 {
 		c.ProgressInterval = defaultProgressInterval
@@ -104,23 +111,27 @@ type Hub struct {
 	watchers     atomic.Int64
 	slowWatchers atomic.Int64
 	queuedEvents atomic.Uint64
-	queuedBytes  atomic.Int64 // of the response bodies in queues, each counted once
+	queuedBytes  atomic.Int64 // of the response bodies that are queued or being sent, each counted once
+	stateBytes   atomic.Int64 // sum of client.state
 
 	mu             sync.Mutex
 	unsyncedFilled sync.Cond // signalled when a watcher becomes unsynced and when the hub closes
 
 	// Guarded by mu.
-	closed        bool
-	matched       int64 // all events up to here are queued for synced watchers; only the matcher advances it
-	compacted     int64 // newest known compaction; -1 if none
-	streams       map[*Stream]struct{}
-	matching      matchSet    // the synced watchers, by key
-	synced        watcherList // the same watchers as matching
-	unsynced      watcherList
-	paused        watcherList
-	progressAsked []*Stream // waiting for matched to reach their askedAt
-	ticks         tickHeap
-	staged        []*ReadyList // to notify when the lock is released
+	closed             bool
+	matched            int64 // all events up to here are queued for synced watchers; only the matcher advances it
+	compacted          int64 // newest known compaction; -1 if none
+	streams            map[*Stream]struct{}
+	clients            map[any]*client
+	retriedAt, sweptAt time.Time   // see relieve
+	matching           matchSet    // the synced watchers, by key
+	synced             watcherList // the same watchers as matching
+	unsynced           watcherList
+	paused             watcherList
+	starved            watcherList
+	progressAsked      []*Stream // waiting for matched to reach their askedAt
+	ticks              tickHeap
+	staged             []*ReadyList // to notify when the lock is released
 
 	ticksChanged chan struct{} // one token, for the timekeeper
 	round        round         // owned by the matcher
@@ -134,6 +145,7 @@ func NewHub(cfg Config) *Hub {
 		done:      make(chan struct{}),
 		compacted: -1,
 		streams:   make(map[*Stream]struct{}),
+		clients:   make(map[any]*client),
 
 		ticksChanged: make(chan struct{}, 1),
 	}

@@ -88,7 +88,11 @@ func (h *Hub) findLocked(main int64, events []base.Event) {
 		r.groups = h.matching.appendMatches(r.groups[:0], ev.Key)
 		r.cost += 1 + len(r.groups)
 		var shared sharedEvent
-		for _, g := range r.groups {
+		for n, g := range r.groups {
+			if n >= wideGroups && r.cost >= wideCost && !g.watchers[0].keys.isSingle() {
+				h.shedLocked(r.chainOf(g), main)
+				continue
+			}
 			if !g.interest.wants(ev) {
 				continue
 			}
@@ -105,6 +109,21 @@ func (h *Hub) findLocked(main int64, events []base.Event) {
 		}
 		r.bytes += shared.bytes()
 	}
+}
+
+// shedLocked makes the watchers of a group unsynced at revision main, which the round is matching.
+func (h *Hub) shedLocked(c *chain, main int64) {
+	if c.failedAt == 0 {
+		h.round.fail(c, main)
+	}
+	if c.first != 0 {
+		h.queueChainLocked(c)
+	}
+	for g := c.group; len(g.watchers) > 0; {
+		w := g.watchers[len(g.watchers)-1]
+		h.toUnsyncedLocked(w, max(w.next, main))
+	}
+	*c = chain{group: c.group}
 }
 
 // queueFoundLocked queues what the round found.
@@ -204,7 +223,7 @@ func (h *Hub) applyCompaction(rev int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.compacted = max(h.compacted, rev)
-	for _, list := range []*watcherList{&h.unsynced, &h.paused} {
+	for _, list := range []*watcherList{&h.unsynced, &h.paused, &h.starved} {
 		for w := list.first; w != nil; {
 			following := w.newer
 			if w.next < h.compacted {
@@ -227,6 +246,6 @@ func (h *Hub) cancelCompactedLocked(w *watcher, compacted int64) {
 // which w got all events.
 func (h *Hub) failLocked(w *watcher, err error) {
 	h.toCancelledLocked(w)
-	w.stream.watchers.remove(w.id)
+	w.stream.removeLocked(w.id)
 	w.stream.pushAnswer(Response{WatchID: w.id, Canceled: true, CancelReason: err.Error(), HeaderRevision: w.next - 1})
 }

@@ -73,10 +73,10 @@ func runModel(t *testing.T, seed uint64) {
 	for i := range 2 + rng.IntN(6) {
 		s := &modelStream{model: m, watchers: map[int64]*modelWatcher{}, slow: rng.IntN(3) == 0}
 		if rng.IntN(2) == 0 {
-			s.s = m.hub.NewStream()
+			s.s = m.hub.NewStream(nil)
 			clients.Go(func() { s.receive() })
 		} else {
-			s.s = m.hub.NewServedStream(list, s)
+			s.s = m.hub.NewServedStream(list, s, i%2)
 			clients.Go(func() { s.ask() })
 		}
 		streams = append(streams, s)
@@ -367,6 +367,9 @@ func (m *model) serve(l *ReadyList, rng *rand.Rand) {
 		}
 	}
 }
+
+// Stalled implements Owner. The model's streams are slow on purpose, and go on.
+func (*modelStream) Stalled() {}
 
 // ask does the asking of receive for a stream that serve receives for.
 func (s *modelStream) ask() {

@@ -9,14 +9,17 @@ type Response struct {
 	Created         bool
 	Canceled        bool
 	Fragment        bool // the next response continues this one
+	Shared          bool // Events count for the hub's limits until the next response is taken: they need no copy
 	CompactRevision int64
 	CancelReason    string
 	// Events are marshalled mvccpb.Event messages. They are immutable, shared, and may be kept.
 	Events [][]byte
+	// EventBytes is their size in a WatchResponse, with tags and lengths.
+	EventBytes int
 }
 
 // Next waits for the stream's next response. The error is ctx's or ErrClosed. One goroutine at a
-// time may call it, and only for streams without a ReadyList.
+// time may call it, and only for streams without a ReadyList. Call it when the last response is sent.
 func (s *Stream) Next(ctx context.Context) (Response, error) {
 	var one [1]Response
 	for {

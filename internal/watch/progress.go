@@ -1,5 +1,7 @@
 package watch
 
+import "slices"
+
 // Progress handles a progress request. It queues one message for the stream if all its watchers are
 // synced and have reached their start, else nothing: the client asks again. The message has at
 // least the store's revision at the time of the call, so it may have to wait for the matcher.
@@ -56,13 +58,14 @@ func (h *Hub) answerProgressLocked(s *Stream) {
 	}
 }
 
-// reachedStartsLocked reports whether all watchers have reached their start.
+// reachedStartsLocked reports whether all watchers have reached their start. It looks at each
+// of those only once.
 func (s *Stream) reachedStartsLocked() bool {
-	reached := true
-	if s.latest > s.hub.matched {
-		s.watchers.each(func(w *watcher) {
-			reached = reached && (w.state == cancelled || w.progressAt <= s.hub.matched)
-		})
+	for n := len(s.ahead); n > 0; n-- {
+		if w := s.ahead[n-1]; w.state != cancelled && w.progressAt > s.hub.matched {
+			return false
+		}
+		s.ahead = slices.Delete(s.ahead, n-1, n)
 	}
-	return reached
+	return true
 }

@@ -11,7 +11,7 @@ import (
 
 func TestManualProgress(t *testing.T) {
 	inBubble(t, Config{WatcherBytes: 1 << 10}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Progress() // no watchers
 		h.expect(s)
 		s.Create(CreateRequest{KeyRange: single("k")})
@@ -51,7 +51,7 @@ func TestManualProgress(t *testing.T) {
 // Asking often while the matcher is behind costs one answer, not many.
 func TestManualProgressIsShared(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s, gone := h.hub.NewStream(), h.hub.NewStream()
+		s, gone := h.hub.NewStream(nil), h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
 		gone.Create(CreateRequest{KeyRange: single("k")})
 		h.drain(s)
@@ -92,7 +92,7 @@ func (h *harness) sender(s *Stream) (got func() string) {
 func TestPeriodicProgress(t *testing.T) {
 	inBubble(t, Config{ProgressInterval: 10 * time.Second}, func(h *harness) {
 		h.write(put("k", "0"))
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		got := h.sender(s)
 		check := func(want ...string) {
 			t.Helper()
@@ -129,7 +129,7 @@ func TestPeriodicProgress(t *testing.T) {
 // take them out does not pile progress messages up.
 func TestPeriodicProgressOfBusySender(t *testing.T) {
 	inBubble(t, Config{ProgressInterval: time.Second}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("quiet"), ProgressNotify: true})
 		s.Create(CreateRequest{KeyRange: single("k")})
 		for i := range 10 {
@@ -162,7 +162,7 @@ func TestProgressJitter(t *testing.T) {
 	inBubble(t, Config{ProgressInterval: time.Minute, Rand: rand.New(rand.NewPCG(1, 2))}, func(h *harness) {
 		seen := map[time.Duration]bool{}
 		for range 10 {
-			s := h.hub.NewStream()
+			s := h.hub.NewStream(nil)
 			if s.interval < time.Minute || s.interval >= 66*time.Second {
 				t.Errorf("interval %v", s.interval)
 			}

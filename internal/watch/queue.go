@@ -24,7 +24,7 @@ func (s *Stream) isFullLocked(w *watcher) bool {
 	cfg := &s.hub.cfg
 	return w.pendingBytes >= cfg.WatcherBytes ||
 		s.pendingBytes >= cfg.StreamBytes ||
-		w.pendingBytes > 0 && s.hub.queuedBytes.Load() >= cfg.TotalBytes
+		w.pendingBytes > 0 && s.hub.isFull()
 }
 
 // pushEventsLocked queues b for w. The caller has counted the response with Hub.hold, and holds Hub.mu
@@ -56,6 +56,7 @@ func (s *Stream) pushAnswerLocked(w *watcher, r Response) {
 	}
 	s.queue.push(queuedResponse{w: w, answer: &r})
 	s.answers++
+	s.chargeLocked(r.answerBytes())
 	s.sinceAnswer = 0
 	s.readyLocked()
 }
@@ -82,6 +83,7 @@ func (s *Stream) dropFrontLocked() {
 	e := s.queue.front()
 	if e.answer != nil {
 		s.answers--
+		s.chargeLocked(-e.answer.answerBytes())
 		if e.w != nil {
 			e.w.progressQueued = false
 		}
@@ -98,6 +100,7 @@ func (s *Stream) dropFrontLocked() {
 		}
 		s.pendingBytes -= int(e.charge)
 		s.queue.pop(max(queueKeepSlots, 2*s.population))
+		s.taken++
 	}
 }
 

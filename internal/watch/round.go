@@ -21,6 +21,10 @@ const (
 	// roundBytes limits the events of a response, unless it is one revision. Larger responses save
 	// nothing, and a transport has to hold one for each stream that does not read.
 	roundBytes = 32 << 10
+	// When a round has cost wideCost within one revision, an event goes to wideGroups groups at most.
+	// The other groups read the revision from history. So overlapping ranges do not multiply a large
+	// revision.
+	wideCost, wideGroups = 256 << 10, 8
 	// roundKeep is the largest buffer that is kept for the next round.
 	roundKeep = 64 << 10
 )

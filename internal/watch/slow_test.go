@@ -34,9 +34,9 @@ func (h *harness) receive(s *Stream, id, from, to int64) {
 // while the store moves on, and continues where it was.
 func TestSlowWatcher(t *testing.T) {
 	inBubble(t, Config{WatcherBytes: 4 << 10}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
-		fast := h.hub.NewStream()
+		fast := h.hub.NewStream(nil)
 		fast.Create(CreateRequest{KeyRange: single("k")})
 		h.drain(fast)
 		for i := range 1000 {
@@ -63,7 +63,7 @@ func TestSlowWatcher(t *testing.T) {
 // of them continues.
 func TestSlowStream(t *testing.T) {
 	inBubble(t, Config{StreamBytes: 8 << 10}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		for i := range 50 {
 			s.Create(CreateRequest{KeyRange: prefix(fmt.Sprintf("k%02d", i))})
 		}
@@ -98,7 +98,7 @@ func TestSlowStream(t *testing.T) {
 // continue.
 func TestTotalBudget(t *testing.T) {
 	inBubble(t, Config{TotalBytes: 4 << 10}, func(h *harness) {
-		stuck := h.hub.NewStream()
+		stuck := h.hub.NewStream(nil)
 		stuck.Create(CreateRequest{KeyRange: prefix("k")})
 		for range 200 {
 			h.write(put("k", strings.Repeat("v", 100)))
@@ -107,7 +107,7 @@ func TestTotalBudget(t *testing.T) {
 		if st := h.hub.Stats(); st.PendingBytes < 3<<10 || st.PendingBytes > 5<<10 {
 			t.Errorf("%+v", st)
 		}
-		other := h.hub.NewStream()
+		other := h.hub.NewStream(nil)
 		other.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 2})
 		h.receive(other, 0, 2, 201)
 		h.write(put("k", "w"))
@@ -120,7 +120,7 @@ func TestTotalBudget(t *testing.T) {
 // concerned reads them from history.
 func TestInboxOverflow(t *testing.T) {
 	inBubble(t, Config{InboxBytes: 2 << 10}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 150})
 		h.write(put("k", "first"))
@@ -150,7 +150,7 @@ func TestInboxOverflow(t *testing.T) {
 // A snapshot replaces the store: the revision jumps without events.
 func TestStoreReplaced(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k")})
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 30})
 		h.write(put("k", "a"))
@@ -174,7 +174,7 @@ func TestStoreReplaced(t *testing.T) {
 
 func TestCompactionHitsOnlyTheSlow(t *testing.T) {
 	inBubble(t, Config{WatcherBytes: 1 << 10}, func(h *harness) {
-		slow, fast := h.hub.NewStream(), h.hub.NewStream()
+		slow, fast := h.hub.NewStream(nil), h.hub.NewStream(nil)
 		slow.Create(CreateRequest{KeyRange: single("k")})
 		fast.Create(CreateRequest{KeyRange: single("k")})
 		h.drain(fast)
@@ -220,7 +220,7 @@ func TestHandOverUnderWrites(t *testing.T) {
 						h.write(put("k", "new"))
 					}
 				}
-				s := h.hub.NewStream()
+				s := h.hub.NewStream(nil)
 				s.Create(CreateRequest{KeyRange: single("k"), StartRev: 5})
 				h.settle()
 				h.receive(s, 0, 5, h.store.current())
@@ -257,7 +257,7 @@ func TestCompactionDuringHandOver(t *testing.T) {
 				runtime.Gosched()
 			}
 		}
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 2})
 		s.Create(CreateRequest{KeyRange: single("k")})
 		got := h.drain(s)
@@ -281,7 +281,7 @@ func TestCancelDuringPass(t *testing.T) {
 			h.write(put("k", "a"))
 		}
 		h.settle()
-		s, closed := h.hub.NewStream(), h.hub.NewStream()
+		s, closed := h.hub.NewStream(nil), h.hub.NewStream(nil)
 		reading, proceed := make(chan struct{}), make(chan struct{})
 		h.store.onScan = func(rev int64) {
 			if rev == 6 {

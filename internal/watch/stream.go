@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 const (
 	reasonEmptyRange  = "mvcc: watcher range is empty"
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
+	reasonTooMany     = "etcdserver: too many watchers on this connection, or on this member"
 )
 
 // noWatchID is the id in responses that concern no watcher, and in progress messages for all of a
@@ -40,7 +42,8 @@ type Stream struct {
 	born     time.Time
 	interval time.Duration // between progress ticks, jitter included
 	served   *ReadyList    // nil: Next serves the stream
-	owner    any           // see Owner
+	owner    Owner         // nil without a ReadyList
+	client   *client
 	notify   chan struct{} // wakes Next; holds one token
 
 	// Guarded by Hub.mu.
@@ -48,7 +51,7 @@ type Stream struct {
 	nextID    int64
 	active    int        // watchers that are not cancelled
 	slow      int        // of these, not synced
-	latest    int64      // highest progressAt of all watchers so far
+	ahead     []*watcher // watchers whose progressAt was above matched, see reachedStartsLocked
 	askedAt   int64      // a requested progress message is sent when matched is here; 0: none
 	notifiers []*watcher // watchers with periodic progress; cancelled ones are removed at a tick
 	tickAt    time.Time  // of the next progress tick
@@ -69,24 +72,35 @@ type Stream struct {
 	lastPushed    *body      // body of the last response; its bytes are counted already
 	pushed        uint16     // responses with events so far; wraps around
 	sinceAnswer   int        // so many responses at the end of queue, at most all, are no answers
+	charged       int        // its part of client.state
+	sending       []*body    // of the Shared responses of the last take
+	taken, sent   int64      // responses that have left the queue; of these, those known to be sent
+	sweptUpTo     int64      // see sweep
 	population    int        // number of watchers, for the size of the queue's buffer
 }
 
-// NewStream opens a stream for Next.
-func (h *Hub) NewStream() *Stream {
-	return h.open(&Stream{notify: make(chan struct{}, 1)})
+// NewStream opens a stream for Next. Streams with an equal client share the limits of a client. nil
+// shares them with no other.
+func (h *Hub) NewStream(client any) *Stream {
+	return h.open(&Stream{notify: make(chan struct{}, 1)}, client)
 }
 
-// NewServedStream opens a stream for Take. l returns it when there is something to take. Owner
-// returns owner.
-func (h *Hub) NewServedStream(l *ReadyList, owner any) *Stream {
-	return h.open(&Stream{served: l, owner: owner})
+// Owner sends the responses of a stream with a ReadyList.
+type Owner interface {
+	// Stalled asks to end the stream: its client does not read, and memory is short. It must not
+	// block. No lock is held.
+	Stalled()
+}
+
+// NewServedStream is NewStream for Take. l returns the stream when there is something to take.
+func (h *Hub) NewServedStream(l *ReadyList, owner Owner, client any) *Stream {
+	return h.open(&Stream{served: l, owner: owner}, client)
 }
 
 // Owner returns the owner given to NewServedStream.
-func (s *Stream) Owner() any { return s.owner }
+func (s *Stream) Owner() Owner { return s.owner }
 
-func (h *Hub) open(s *Stream) *Stream {
+func (h *Hub) open(s *Stream, client any) *Stream {
 	s.hub, s.born, s.interval = h, h.cfg.Clock.Now(), h.cfg.ProgressInterval
 	s.room.L = &s.mu
 	h.mu.Lock()
@@ -94,7 +108,7 @@ func (h *Hub) open(s *Stream) *Stream {
 	if jitter := int64(s.interval / 10); h.cfg.Rand != nil && jitter > 0 {
 		s.interval += time.Duration(h.cfg.Rand.Int64N(jitter))
 	}
-	h.streams[s] = struct{}{}
+	h.streams[s], s.client = struct{}{}, h.joinLocked(client)
 	if h.closed {
 		h.closeStreamLocked(s)
 	}
@@ -161,6 +175,9 @@ func (s *Stream) refusalLocked(req CreateRequest) string {
 	if w := s.watchers.get(req.WatchID); req.WatchID != 0 && w != nil && w.state != cancelled {
 		return reasonDuplicateID
 	}
+	if !s.fits(req.bytes(), s.hub.cfg.StateBytes) {
+		return reasonTooMany
+	}
 	return ""
 }
 
@@ -183,17 +200,38 @@ func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
 		progressAt: max(req.StartRev, revision),
 		parkedSlot: -1,
 	}
+	if s.watchers.get(id) != nil { // cancelled by a compaction
+		s.removeLocked(id)
+	}
 	s.watchers.put(w)
 	s.active++
-	s.latest = max(s.latest, w.progressAt)
+	if w.progressAt > s.hub.matched {
+		s.ahead = s.appendLocked(s.ahead, w)
+	}
 	if w.notify {
-		s.notifiers = append(s.notifiers, w)
+		s.notifiers = s.appendLocked(s.notifiers, w)
 		s.hub.startTicksLocked(s)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.population = s.watchers.len()
+	s.chargeLocked(req.bytes())
 	return w
+}
+
+// appendLocked appends w to a list that keeps cancelled watchers for a while. It removes them when
+// they are more than half.
+func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
+	if len(list) > 2*s.active {
+		list = slices.DeleteFunc(list, func(w *watcher) bool { return w.state == cancelled })
+	}
+	return append(list, w)
+}
+
+// removeLocked forgets the id of a cancelled watcher.
+func (s *Stream) removeLocked(id int64) {
+	s.watchers.remove(id)
+	s.Hold(-watcherBytes)
 }
 
 func (r *CreateRequest) interest() (i interest) {
@@ -236,7 +274,7 @@ func (s *Stream) Cancel(id int64) {
 		return
 	}
 	h.toCancelledLocked(w)
-	s.watchers.remove(id)
+	s.removeLocked(id)
 	revision, _ := h.present()
 	s.pushAnswer(Response{WatchID: id, Canceled: true, HeaderRevision: revision})
 }
@@ -254,7 +292,7 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 	}
 	delete(h.streams, s)
 	s.watchers.each(h.toCancelledLocked)
-	s.watchers, s.notifiers = watcherTable{}, nil
+	s.watchers, s.notifiers, s.ahead = watcherTable{}, nil, nil
 	h.stopTicksLocked(s)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -266,6 +304,8 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 			h.drop(b, 1)
 		}
 	}
+	s.sentLocked()
+	h.partLocked(s)
 	s.notified = false
 	s.readyLocked()
 	s.room.Broadcast()

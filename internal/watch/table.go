@@ -23,17 +23,11 @@ func (t *watcherTable) get(id int64) *watcher {
 	return nil
 }
 
-// put adds w. It replaces a watcher with the same id.
+// put adds w, whose id must be new.
 func (t *watcherTable) put(w *watcher) {
 	if t.many != nil {
 		t.many[w.id] = w
 		return
-	}
-	for i := range t.few {
-		if t.few[i].id == w.id {
-			t.few[i] = w
-			return
-		}
 	}
 	t.few = append(t.few, w)
 	if len(t.few) <= tableFew {

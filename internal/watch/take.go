@@ -4,14 +4,12 @@ import (
 	"math"
 	"sync"
 
-	"google.golang.org/protobuf/encoding/protowire"
+	"keelson/internal/wire"
 )
 
 const (
 	// fragmentOverheadBytes is more than an encoded WatchResponse takes without its events.
 	fragmentOverheadBytes = 64
-	// responseEventField is the number of the field that holds an event.
-	responseEventField = 11
 
 	maxInt = math.MaxInt
 )
@@ -20,6 +18,9 @@ const (
 // after the response with which the events reach limitBytes. If more is true, call Take again or
 // return the stream with ReadyList.Return. Otherwise the list returns the stream when there is
 // more. The error is ErrClosed.
+//
+// A response is Shared if it is large, or reaches limitBytes alone. Make the next call when it is
+// sent.
 func (s *Stream) Take(dst []Response, limitBytes int) (n int, more bool, err error) {
 	return s.take(dst, limitBytes)
 }
@@ -31,6 +32,7 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 	taken := bodyRun{hub: s.hub}
 	bytes := 0
 	s.mu.Lock()
+	s.sentLocked()
 	for n < len(dst) && bytes < limitBytes && s.queue.len() > 0 {
 		r := &dst[n]
 		n++
@@ -43,18 +45,24 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 		w, before := front.w, s.pendingBytes
 		bytes += front.body.bytes
 		whole := s.fragmentAt == 0
-		if s.takeEventsLocked(r, front) {
-			if whole && s.queue.len() > gatherAbove {
+		complete := s.takeEventsLocked(r, front)
+		r.Shared = front.body.bytes >= min(largeBytes, limitBytes)
+		if complete {
+			if whole && !r.Shared && s.queue.len() > gatherAbove {
 				bytes += s.gatherLocked(r, &taken)
 			}
-			taken.add(front.body)
+			if r.Shared {
+				s.sending = append(s.sending, front.body)
+			} else {
+				taken.add(front.body)
+			}
 			s.dropFrontLocked()
 			resumed = s.drainedLocked(resumed, w, before)
 		}
 		w.sentSinceTick = true
 	}
-	if more = s.queue.len() > 0; !more {
-		s.notified = false
+	if more = s.queue.len() > 0 || len(s.sending) > 0; !more {
+		s.notified, s.sent = false, s.taken
 	}
 	if n == 0 && s.closed {
 		err = ErrClosed
@@ -71,15 +79,17 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 // the last of it.
 func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse) bool {
 	*r = Response{WatchID: e.w.id, HeaderRevision: e.header, Events: e.body.events[s.fragmentAt:]}
-	if e.w.fragment {
-		size := fragmentOverheadBytes
+	if !e.w.fragment {
+		r.EventBytes = e.body.bytes + int(e.body.framing)
+	} else {
 		for i, ev := range r.Events {
-			size += protowire.SizeTag(responseEventField) + protowire.SizeBytes(len(ev))
-			if i > 0 && size >= s.hub.cfg.MaxFragmentBytes {
+			size := wire.SizeFraming(len(ev)) + len(ev)
+			if i > 0 && fragmentOverheadBytes+r.EventBytes+size >= s.hub.cfg.MaxFragmentBytes {
 				r.Fragment, r.Events = true, r.Events[:i]
 				s.fragmentAt += i
 				return false
 			}
+			r.EventBytes += size
 		}
 	}
 	s.fragmentAt = 0

@@ -12,8 +12,17 @@ import (
 	"keelson/internal/base"
 )
 
+// owner notes what happens to a stream.
+type owner struct {
+	name    string
+	lines   []string
+	stalled bool
+}
+
+func (o *owner) Stalled() { o.stalled = true }
+
 // serve takes everything out of the streams that l names, until it is closed,
-// in random portions, and notes it with the stream's owner, a *[]string.
+// in random portions, and notes it with the stream's owner.
 func (h *harness) serve(l *ReadyList, rng *rand.Rand) {
 	var ready []*Stream
 	for {
@@ -22,14 +31,14 @@ func (h *harness) serve(l *ReadyList, rng *rand.Rand) {
 			return
 		}
 		for _, s := range ready {
-			lines := s.Owner().(*[]string)
+			o := s.Owner().(*owner)
 			dst := make([]Response, 1+rng.IntN(5))
 			n, more, err := s.Take(dst, 1+rng.IntN(2000))
 			for _, r := range dst[:n] {
-				*lines = append(*lines, printResponse(h.t, r))
+				o.lines = append(o.lines, printResponse(h.t, r))
 			}
 			if err != nil {
-				*lines = append(*lines, err.Error())
+				o.lines = append(o.lines, err.Error())
 			}
 			if more {
 				l.Return(s)
@@ -47,10 +56,10 @@ func TestTakeIsNext(t *testing.T) {
 			cfg := Config{MaxFragmentBytes: 100 + rng.IntN(400), ProgressInterval: time.Second, Workers: 1}
 			inBubble(t, cfg, func(h *harness) {
 				list := NewReadyList()
-				var taken []string
-				served := h.hub.NewServedStream(list, &taken)
+				var o owner
+				served := h.hub.NewServedStream(list, &o, nil)
 				go h.serve(list, rand.New(rand.NewPCG(seed, 4)))
-				blocking := h.hub.NewStream()
+				blocking := h.hub.NewStream(nil)
 				next := h.sender(blocking)
 				for range 150 {
 					randomStep(h, rng, blocking, served)
@@ -58,6 +67,7 @@ func TestTakeIsNext(t *testing.T) {
 				blocking.Close()
 				served.Close()
 				want := byWatcher(strings.Split(next(), "\n"))
+				taken := o.lines
 				n := len(taken) - 1
 				if n < 50 || taken[n] != ErrClosed.Error() {
 					t.Fatalf("%d responses, the last is %s", n, taken[n])
@@ -144,7 +154,7 @@ func (h *harness) writeTogether(n int, changes func(i int) []change) {
 // header; watchers that found the same share it, also across keys and streams.
 func TestBatchIsOneResponse(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		a, b := h.hub.NewStream(), h.hub.NewStream()
+		a, b := h.hub.NewStream(nil), h.hub.NewStream(nil)
 		a.Create(CreateRequest{KeyRange: prefix("k")})
 		a.Create(CreateRequest{KeyRange: single("k1")})
 		a.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 3})
@@ -168,7 +178,7 @@ func TestBatchIsOneResponse(t *testing.T) {
 // A batch of more than a response should hold is several.
 func TestLongBatchIsSplit(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("k")})
 		h.drain(s)
 		h.writeTogether(30, func(int) []change { return []change{put("k", strings.Repeat("v", 10<<10))} })
@@ -189,7 +199,7 @@ func TestBrokenInBatch(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a"), put("j", "a")) // 2
 		h.settle()
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Create(CreateRequest{KeyRange: prefix("k"), PrevKV: true})
 		s.Create(CreateRequest{KeyRange: prefix("k")})
 		s.Create(CreateRequest{KeyRange: prefix("k"), PrevKV: true, StartRev: 5})
@@ -205,13 +215,13 @@ func TestBrokenInBatch(t *testing.T) {
 func TestReadyList(t *testing.T) {
 	inBubble(t, Config{MaxAnswers: 2}, func(h *harness) {
 		l := NewReadyList()
-		a, b := h.hub.NewServedStream(l, "a"), h.hub.NewServedStream(l, "b")
+		a, b := h.hub.NewServedStream(l, &owner{name: "a"}, nil), h.hub.NewServedStream(l, &owner{name: "b"}, nil)
 		named := func() (out string) {
 			h.settle()
 			l.mu.Lock()
 			defer l.mu.Unlock()
 			for _, s := range l.streams {
-				out += s.Owner().(string)
+				out += s.Owner().(*owner).name
 			}
 			return out
 		}
@@ -281,7 +291,7 @@ func TestNobodyWatches(t *testing.T) {
 		if n := h.hub.inbox.queuedBytes(); n != 0 {
 			t.Errorf("%d bytes are still queued", n)
 		}
-		s := h.hub.NewStream()
+		s := h.hub.NewStream(nil)
 		s.Progress()
 		b := h.store.apply(put("k", "b")) // 7 is visible, but not published
 		s.Create(CreateRequest{KeyRange: single("k"), StartRev: 6})

@@ -67,7 +67,11 @@ func (h *Hub) keepTime() {
 	var timer clock.Timer
 	var due <-chan time.Time
 	for {
-		if wait := h.tickDue(); wait > 0 {
+		wait := h.tickDue()
+		if retry := h.relieve(); retry > 0 && (wait == 0 || retry < wait) {
+			wait = retry
+		}
+		if wait > 0 {
 			if timer == nil {
 				timer = h.cfg.Clock.NewTimer(wait)
 				due = timer.C()

@@ -9,13 +9,14 @@ const (
 	unsynced                      // waits for a catch-up worker; in Hub.unsynced
 	scanning                      // in a catch-up pass
 	paused                        // waits for its queue to drain; in Hub.paused
+	starved                       // waits for memory, see pressure.go; in Hub.starved
 	cancelled                     // nothing is queued for it any more
 )
 
 // watcher is one watcher of a stream. There may be very many, so it takes only 128 bytes plus its
 // keys.
 type watcher struct {
-	// Set once.
+	// Set once, but keys are cleared when it is cancelled.
 	stream     *Stream
 	id         int64
 	keys       keySet
@@ -27,6 +28,7 @@ type watcher struct {
 	// Guarded by Hub.mu.
 	state     watcherState
 	slot      int32    // index in its group
+	needs     int32    // bytes of its next response from history, if that was too large once; else 0
 	next      int64    // its events below next are queued or sent, those from next on are not
 	older     *watcher // in the list of its state
 	newer     *watcher
@@ -86,6 +88,8 @@ func (h *Hub) leaveLocked(w *watcher) {
 		h.unsynced.remove(w)
 	case paused:
 		h.paused.remove(w)
+	case starved:
+		h.starved.remove(w)
 	}
 }
 
@@ -113,6 +117,15 @@ func (h *Hub) toPausedLocked(w *watcher, next int64) {
 	h.paused.push(w)
 }
 
+// toStarvedLocked has w wait until there is memory for its next response.
+func (h *Hub) toStarvedLocked(w *watcher) {
+	h.leaveLocked(w)
+	h.setStateLocked(w, starved)
+	if h.starved.push(w); h.starved.n == 1 {
+		h.wakeTimekeeper()
+	}
+}
+
 // toCancelledLocked cancels w: nothing more is queued for it. A pass drops what it has found for
 // it.
 func (h *Hub) toCancelledLocked(w *watcher) {
@@ -123,6 +136,10 @@ func (h *Hub) toCancelledLocked(w *watcher) {
 	h.setStateLocked(w, cancelled)
 	h.watchers.Add(-1)
 	w.stream.unpark(w)
+	w.stream.Hold(-len(w.keys.key) - len(w.keys.end))
+	if w.collector == nil { // else its pass may still use them
+		w.keys = keySet{}
+	}
 }
 
 func (h *Hub) setStateLocked(w *watcher, to watcherState) {
@@ -144,7 +161,7 @@ func (h *Hub) setStateLocked(w *watcher, to watcherState) {
 }
 
 // slow reports whether a watcher in state s reads history.
-func slow(s watcherState) bool { return s == unsynced || s == scanning || s == paused }
+func slow(s watcherState) bool { return s == unsynced || s == scanning || s == paused || s == starved }
 
 // resume makes paused watchers unsynced again. Their stream has unparked them.
 func (h *Hub) resume(ws []*watcher) {

@@ -3,6 +3,7 @@ package wire
 import (
 	"bytes"
 	"testing"
+	"testing/iotest"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -146,10 +147,13 @@ func encoders() []encoder {
 			for _, e := range p.Events {
 				w.Events = append(w.Events, marshal(t, e))
 			}
-			if frame := w.Frame(); len(frame.Bytes()) != w.Size() {
-				t.Fatalf("Size says %d, encoded are %d bytes", w.Size(), len(frame.Bytes()))
+			r, size := w.Shared()
+			size += sizeMessages(w.Events)
+			frame, err := ReadFrame(size, iotest.OneByteReader(r))
+			if err != nil || !bytes.Equal(frame.Bytes(), w.AppendBody(w.AppendHeader(nil))) {
+				t.Fatalf("the shared message differs from the appended one: %v", err)
 			}
-			return w.Frame()
+			return frame
 		}},
 		{"leasegrant", func() proto.Message { return &etcdserverpb.LeaseGrantResponse{Header: header()} }, func(_ *testing.T, m proto.Message) *Frame {
 			p := m.(*etcdserverpb.LeaseGrantResponse)

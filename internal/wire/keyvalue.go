@@ -64,6 +64,20 @@ func AppendEvent(dst []byte, isDelete bool, kv, key []byte, modRev int64, prevKV
 	return appendOptional(dst, 3, prevKV)
 }
 
+// EventOf returns the type and the encoded KeyValue of an encoded mvccpb.Event, which kv aliases.
+func EventOf(b []byte) (isDelete bool, kv []byte, err error) {
+	r := reader{b: b}
+	for r.next() {
+		switch r.tag {
+		case 1<<3 | typeVarint:
+			isDelete = r.isTrue()
+		case 2<<3 | typeBytes:
+			kv = r.sub
+		}
+	}
+	return isDelete, kv, r.err
+}
+
 // SizeEvent returns the number of bytes that AppendEvent appends.
 func SizeEvent(isDelete bool, kv, key []byte, modRev int64, prevKV []byte) int {
 	if isDelete {

@@ -11,20 +11,6 @@ type WatchResponse struct {
 	Events                      [][]byte
 }
 
-// Size returns the encoded size in bytes.
-func (m *WatchResponse) Size() int {
-	return m.Header.sizeField() + sizeVarint(uint64(m.WatchID)) +
-		sizeBool(m.Created) + sizeBool(m.Canceled) +
-		sizeVarint(uint64(m.CompactRevision)) + sizeBytes(len(m.CancelReason)) +
-		sizeBool(m.Fragment) + sizeMessages(m.Events)
-}
-
-func (m *WatchResponse) Frame() *Frame {
-	f := newFrame(m.Size())
-	*f.data = m.AppendBody(m.Header.appendField(*f.data))
-	return f
-}
-
 // AppendBody appends m without its header. Responses with the same header can share the result of
 // AppendHeader: the header and the body together are the message.
 func (m *WatchResponse) AppendBody(dst []byte) []byte {
@@ -34,8 +20,10 @@ func (m *WatchResponse) AppendBody(dst []byte) []byte {
 	dst = appendVarint(dst, 5, uint64(m.CompactRevision))
 	dst = appendBytes(dst, 6, m.CancelReason)
 	dst = appendBool(dst, 7, m.Fragment)
-	return appendMessages(dst, 11, m.Events)
+	return appendMessages(dst, watchEventsField, m.Events)
 }
+
+const watchEventsField = 11
 
 // AppendHeader appends the header of a response.
 func (m *WatchResponse) AppendHeader(dst []byte) []byte { return m.Header.appendField(dst) }

@@ -1,0 +1,83 @@
+package watch
+
+import "time"
+
+// A revision is never split, so one response may have any size, and each watcher that reads
+// history may get another one. While the responses of all streams have reached Config.TotalBytes:
+//
+//   - a client gets a response from history only within its own share. Its other watchers are
+//     starved: they wait without holding memory
+//   - streams that do not read are ended, so that the wait ends
+
+const (
+	// historyShare is the part of Config.TotalBytes that each client may always hold, 8 MiB by
+	// default.
+	historyShare = 32
+	// retryInterval is how often all starved watchers are looked at. The first ones are looked at
+	// as soon as memory is free.
+	retryInterval = 100 * time.Millisecond
+	// stallTime is how long a stream may take to send what it has queued.
+	stallTime = time.Minute
+	// largeBytes is the size from which a response is Shared.
+	largeBytes = 16 << 10
+)
+
+func (h *Hub) isFull() bool { return h.queuedBytes.Load() >= h.cfg.TotalBytes }
+
+// admits reports whether w may get a response of so many bytes from history.
+func (h *Hub) admits(w *watcher, bytes int64) bool {
+	return !h.isFull() || w.stream.client.history.Load()+bytes <= h.cfg.TotalBytes/historyShare
+}
+
+// relieve retries starved watchers and ends stalled streams. It returns the time until it is due
+// again, 0 if there is no pressure. The timekeeper calls it.
+func (h *Hub) relieve() time.Duration {
+	now := h.cfg.Clock.Now()
+	var stalled []*Stream
+	h.mu.Lock()
+	look := passWatchers
+	if now.Sub(h.retriedAt) >= retryInterval {
+		h.retriedAt, look = now, h.starved.n
+	}
+	for w := h.starved.first; w != nil && look > 0; look-- {
+		following := w.newer
+		if h.admits(w, int64(w.needs)) {
+			h.toUnsyncedLocked(w, w.next)
+		}
+		w = following
+	}
+	full, waiting := h.isFull(), h.starved.n > 0
+	if full && now.Sub(h.sweptAt) >= stallTime {
+		h.sweptAt = now
+		for s := range h.streams {
+			if s.sweep() && s.owner != nil {
+				stalled = append(stalled, s)
+			}
+		}
+	}
+	h.mu.Unlock()
+	for _, s := range stalled {
+		s.owner.Stalled()
+	}
+	if full || waiting {
+		return retryInterval
+	}
+	return 0
+}
+
+// sweep reports that the stream holds events, and has not sent what it had at the sweep before.
+func (s *Stream) sweep() (stalled bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	stalled = s.sent < s.sweptUpTo && (s.pendingBytes > 0 || len(s.sending) > 0)
+	s.sweptUpTo = s.taken + int64(s.queue.len())
+	return stalled
+}
+
+// sentLocked releases the responses that were taken before.
+func (s *Stream) sentLocked() {
+	for _, b := range s.sending {
+		s.hub.drop(b, 1)
+	}
+	s.sending, s.sent = nil, s.taken
+}

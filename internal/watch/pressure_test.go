@@ -1,0 +1,163 @@
+package watch
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"keelson/internal/base"
+)
+
+// events drains a stream and counts its events.
+func (h *harness) events(s *Stream) (n int) {
+	for _, r := range h.drainResponses(s) {
+		n += len(r.Events)
+	}
+	return n
+}
+
+// TestLargeHistoryWaits: a client that requests a large revision again and again holds little more
+// than the total. Another client reads short history meanwhile. No event is lost.
+func TestLargeHistoryWaits(t *testing.T) {
+	const total, size = 1 << 20, 300_000
+	inBubble(t, Config{TotalBytes: total}, func(h *harness) {
+		h.write(put("large", strings.Repeat("v", size)))
+		h.write(put("small", "v"))
+		var greedy []*Stream
+		for range 20 {
+			s := h.hub.NewStream("greedy")
+			s.Create(CreateRequest{KeyRange: single("large"), StartRev: 1})
+			h.settle()
+			greedy = append(greedy, s)
+		}
+		if held := h.hub.Stats().PendingBytes; held < total || held > total+size+100 {
+			t.Errorf("%d bytes are held", held)
+		}
+		other := h.hub.NewStream("other")
+		other.Create(CreateRequest{KeyRange: single("small"), StartRev: 1})
+		h.expect(other, "0@3: created", "0@3: small=v/3")
+		for i, s := range greedy {
+			if n := h.events(s); n != 1 {
+				t.Errorf("stream %d got %d events", i, n)
+			}
+		}
+	})
+}
+
+// TestStalledStreams: only under pressure, and only streams that do not read, are ended. A large
+// response counts until it is sent.
+func TestStalledStreams(t *testing.T) {
+	const size = 600_000
+	inBubble(t, Config{TotalBytes: 1 << 20}, func(h *harness) {
+		var queued, taken, reading owner
+		streams := map[*owner]*Stream{}
+		for _, o := range []*owner{&queued, &taken, &reading} {
+			streams[o] = h.hub.NewServedStream(NewReadyList(), o, o)
+			streams[o].Create(CreateRequest{KeyRange: single("k")})
+		}
+		take := func(o *owner) (more bool) {
+			_, more, _ = streams[o].Take(make([]Response, 10), maxInt)
+			return more
+		}
+		write := func() {
+			h.write(put("k", strings.Repeat("v", size)))
+			h.settle()
+			for take(&reading) {
+			}
+		}
+		wait := func() {
+			for range 3 {
+				h.clock.Advance(stallTime)
+				h.settle()
+			}
+		}
+		write()
+		take(&taken)
+		if wait(); queued.stalled || taken.stalled {
+			t.Error("ended without pressure")
+		}
+		write()
+		if wait(); !queued.stalled || !taken.stalled || reading.stalled {
+			t.Errorf("ended: %v, %v, %v", queued.stalled, taken.stalled, reading.stalled)
+		}
+		streams[&queued].Close()
+		if held := h.hub.Stats().PendingBytes; held < 2*size {
+			t.Errorf("%d bytes are held while the first response is sent", held)
+		}
+	})
+}
+
+// TestOverlappingRanges: the matcher and a pass serve a large revision to few distinct ranges at a
+// time. All get each event once, also those of the revisions around it.
+func TestOverlappingRanges(t *testing.T) {
+	const ranges, keys = 70, wideEvents + 100
+	inBubble(t, Config{}, func(h *harness) {
+		var streams []*Stream
+		for i := range ranges {
+			s := h.hub.NewStream(nil)
+			s.Create(CreateRequest{KeyRange: base.KeyRange{Key: []byte("k"), End: fmt.Append(nil, "z", i)}})
+			streams = append(streams, s)
+		}
+		var changes []change
+		for i := range keys {
+			changes = append(changes, put(fmt.Sprint("k", i), ""))
+		}
+		first, large, last := h.store.apply(put("k", "")), h.store.apply(changes...), h.store.apply(put("k", ""))
+		passes := 0
+		h.hub.mu.Lock()
+		source := h.hub.cfg.Source
+		h.hub.cfg.Source = func() SourceView { passes++; return source() }
+		h.hub.mu.Unlock()
+		h.hub.Publish(base.Batch{Revision: last.Revision, Events: append(append(first.Events, large.Events...), last.Events...)})
+		if h.settle(); passes < (ranges-wideGroups)/passWide {
+			t.Errorf("only %d passes", passes)
+		}
+		for i, s := range streams {
+			if n := h.events(s); n != keys+2 {
+				t.Errorf("stream %d got %d events", i, n)
+			}
+		}
+	})
+}
+
+// TestStateOfClients: watchers are refused beyond the share of their client, on all its streams.
+func TestStateOfClients(t *testing.T) {
+	const limit = 1 << 20
+	inBubble(t, Config{StateBytes: limit}, func(h *harness) {
+		create := func(s *Stream, keyBytes int) bool {
+			s.Create(CreateRequest{KeyRange: single(strings.Repeat("k", keyBytes)), ProgressNotify: true})
+			all := h.drainResponses(s)
+			return all[len(all)-1].CancelReason == ""
+		}
+		const large = limit/clientShare - 1000
+		first, second := h.hub.NewStream(0), h.hub.NewStream(0)
+		if !create(first, large) || create(second, 2000) {
+			t.Error("two streams do not have one share")
+		}
+		for id := range int64(100) {
+			if first.Cancel(id); !create(first, large) {
+				t.Fatal("a cancelled watcher counts")
+			}
+		}
+		if n := len(first.notifiers) + len(first.ahead); n > 4 {
+			t.Errorf("%d watchers are kept", n)
+		}
+		for client := 1; client <= clientShare; client++ {
+			if got := create(h.hub.NewStream(client), large); got != (client < clientShare) {
+				t.Errorf("client %d: %v", client, got)
+			}
+		}
+		if small := h.hub.NewStream("small"); !create(small, 3000) || small.IsOverLimit() {
+			t.Error("a small client is refused for the others")
+		}
+		for range limit / clientShare / answerBytes {
+			first.Progress()
+		}
+		if !second.IsOverLimit() {
+			t.Error("unread answers do not count")
+		}
+		if first.Close(); second.IsOverLimit() {
+			t.Error("a closed stream counts")
+		}
+	})
+}
