@@ -36,7 +36,7 @@ const etcd = "etcd"
 
 func loads() []load {
 	nothing := []load{{name: "nothing", memory: 256, run: (*crowd).linger}} // the latency of the other client without a load
-	return slices.Concat(nothing, txnLoads(), gzipLoads(), rangeLoads(), watchLoads(), upkeepLoads(), leaseLoads(), authLoads(), lockLoads(), jsonLoads(), frameLoads(), connectionLoads())
+	return slices.Concat(nothing, txnLoads(), gzipLoads(), rangeLoads(), watchLoads(), fanOutLoads(), upkeepLoads(), leaseLoads(), authLoads(), lockLoads(), jsonLoads(), frameLoads(), connectionLoads())
 }
 
 // TestCrowd runs some of the loads. It checks results that do not depend on time: the member still

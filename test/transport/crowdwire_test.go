@@ -32,7 +32,7 @@ func jsonLoads() []load {
 		}
 	}
 	return []load{
-		{name: "JSON: 100 locks wait, names of 200 KB", memory: 512, json: true, run: func(c *crowd) {
+		{name: "JSON: 100 locks wait, names of 200 KB", memory: 512, short: true, json: true, run: func(c *crowd) {
 			body := `{"name":"` + base64.StdEncoding.EncodeToString(text(200_000)) + `"}`
 			for range 100 {
 				go c.post(c.ctx, "/v3/lock/lock", strings.NewReader(body))
@@ -76,6 +76,18 @@ func jsonLoads() []load {
 			body := `{"key":"AA==","range_end":"AA=="}`
 			c.push(100, c.member.Plain, fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body), 0)
 		}},
+		{name: "JSON: 500 watchers, 10 puts of 1 MB unread", memory: 1536, json: true, run: func(c *crowd) {
+			c.jsonWatchers(500, `{"key":"dw=="}`)
+			for range 10 {
+				c.call(c.conn, kvPut, &pb.PutRequest{Key: []byte("w"), Value: text(1 << 20)})
+			}
+			c.linger()
+		}},
+		{name: "JSON: 100 watchers, delete of 30 MB unread", memory: 1536, short: true, json: true, fill: filled("j/", 30, 1<<20), run: func(c *crowd) {
+			c.jsonWatchers(100, `{"key":"ai8=","range_end":"ajA=","prev_kv":true}`)
+			c.deleteBelow("j/")
+			c.linger()
+		}},
 		{name: "JSON: logins with passwords of 1.9 MB, 60 clients", memory: 1024, fill: func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) },
 			run: posts(60, "/v3/auth/authenticate", `{"name":"root","password":"`+strings.Repeat("x", 1_900_000)+`"}`)},
 		{name: "JSON: 1,000 nested objects and a million numbers", memory: 1024, json: true,
@@ -112,6 +124,20 @@ func (c *crowd) jsonWatch() (still func() error) {
 			return fmt.Errorf("the watch of another client ended: %s", last)
 		default:
 			return nil
+		}
+	}
+}
+
+// jsonWatchers creates n watchers through the gateway, and reads nothing after their creation.
+func (c *crowd) jsonWatchers(n int, create string) {
+	for range n {
+		r, err := http.NewRequestWithContext(c.ctx, http.MethodPost, "http://"+c.member.Plain+"/v3/watch", strings.NewReader(`{"create_request":`+create+`}`))
+		if err == nil {
+			_, err = http.DefaultClient.Do(r) // the end of the context closes the body
+		}
+		if err != nil {
+			c.failure.Store(&err)
+			return
 		}
 	}
 }
@@ -239,6 +265,7 @@ func connectionLoads() []load {
 		{name: "1,000 connections for 500 files: peers' port", memory: 512, short: true, files: descriptors, run: idle(peer, "")},
 		{name: "1,000 connections for 500 files: metrics' port", memory: 512, short: true, files: descriptors, run: idle(metrics, "")},
 		{name: "1,000 half requests for 500 files: peers' port", memory: 512, files: descriptors, run: idle(peer, "POST /raft HTTP/1.1\r\nHost: a\r\n")},
+		{name: "1,000 half requests for 500 files: clients' port", memory: 512, files: descriptors, run: idle(client, "GET /health HTTP/1.1\r\nHost: a\r\nX: ")},
 		{name: "peers' port: 50 unfinished messages of 60 MB", memory: 1024, run: func(c *crowd) {
 			c.push(50, c.member.peer, c.fromPeer(64_000_000), 60<<20)
 		}},
