@@ -1,9 +1,13 @@
 package wire
 
 import (
+	"bytes"
+	"runtime"
+	"slices"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/encoding/protowire"
 )
 
 func putInput(tb testing.TB) []byte {
@@ -71,6 +75,46 @@ func TestEncodeAllocations(t *testing.T) {
 	for _, c := range cases {
 		if got := testing.AllocsPerRun(100, c.run); got > c.max {
 			t.Errorf("%s: %v allocations, at most %v allowed", c.name, got, c.max)
+		}
+	}
+}
+
+// allocated returns how many bytes f allocates.
+func allocated(f func()) uint64 {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	f()
+	runtime.ReadMemStats(&after)
+	return after.TotalAlloc - before.TotalAlloc
+}
+
+func field(num protowire.Number, parts ...[]byte) []byte {
+	return protowire.AppendBytes(protowire.AppendTag(nil, num, protowire.BytesType), slices.Concat(parts...))
+}
+
+// TestRepeatedFieldsAllocateLittle: merging is linear, and a replaced member of a oneof costs nothing.
+func TestRepeatedFieldsAllocateLittle(t *testing.T) {
+	const n = 5000
+	merged := bytes.Repeat(field(4, field(1)), n) // request_txn with one compare
+	alternating := bytes.Repeat(slices.Concat(field(1), field(2)), n)
+	for _, c := range []struct {
+		name  string
+		m     interface{ UnmarshalWire([]byte) error }
+		input []byte
+		most  uint64
+	}{
+		{"merged txn", new(TxnRequest), field(2, merged), n * 512},
+		{"replaced txn", new(TxnRequest), field(2, merged, field(2)), n},
+		{"range and put in turn", new(TxnRequest), field(2, alternating), n},
+		{"create and cancel in turn", new(WatchRequest), alternating, n},
+		{"filters", new(WatchRequest), field(1, field(5, make([]byte, 20*n))), 20 * n * 9},
+	} {
+		if got := allocated(func() {
+			if err := c.m.UnmarshalWire(c.input); err != nil {
+				t.Fatal(err)
+			}
+		}); got > c.most {
+			t.Errorf("%s: %d bytes allocated for %d, at most %d allowed", c.name, got, len(c.input), c.most)
 		}
 	}
 }

@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"slices"
+
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
@@ -115,6 +117,7 @@ func (r *reader) enums(dst []int32) ([]int32, error) {
 	if r.tag&7 == typeVarint {
 		return append(dst, r.enum()), nil
 	}
+	dst = slices.Grow(dst, len(r.sub))
 	packed := reader{b: r.sub}
 	for len(packed.b) > 0 {
 		v, err := packed.varint()

@@ -2,7 +2,9 @@ package wire
 
 import (
 	"bytes"
+	"fmt"
 	"reflect"
+	"slices"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -311,4 +313,26 @@ func FuzzDecode(f *testing.F) {
 			checkDecode(t, d, input)
 		}
 	})
+}
+
+// TestSkippedPartsAreChecked: what is replaced, or beyond the limit, must be valid all the same.
+func TestSkippedPartsAreChecked(t *testing.T) {
+	bad, two := []byte{0x80}, slices.Concat(field(1), field(1), field(2), field(2))
+	inputs := [][]byte{
+		field(2, field(1, bad), field(2)),
+		field(2, field(4, field(3, field(2, bad))), field(2)),
+		field(2, field(4, field(9, bad)), field(2)),
+		slices.Concat(two, field(1, bad)),
+		slices.Concat(two, field(1, field(3, bad))),
+		slices.Concat(two, field(2, field(4, field(1, bad)))),
+	}
+	for _, n := range []int{maxDepth/2 - 2, maxDepth/2 - 1, maxDepth / 2} {
+		inputs = append(inputs, field(2, field(4, nested(n, nil)), field(2)))
+	}
+	for i, b := range inputs {
+		got, want := new(TxnRequest).UnmarshalLimited(b, 1), proto.Unmarshal(b, new(etcdserverpb.TxnRequest))
+		if fmt.Sprint(got) != fmt.Sprint(want) {
+			t.Errorf("input %d: %v, want %v", i, got, want)
+		}
+	}
 }

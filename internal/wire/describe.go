@@ -181,7 +181,7 @@ func DescribeRaftRequest(data []byte) string {
 		return fmt.Sprintf("not readable, %d bytes", len(data))
 	}
 	header := fmt.Sprintf("header:<ID:%d > ", r.Header.ID)
-	if r.Kind.Known() && kinds[r.Kind].message != nil {
+	if r.Kind.Known() && kinds[r.Kind].message != nil && (r.Kind != KindTxn || !IsLongTxn(r.Body)) {
 		m := kinds[r.Kind].message()
 		if m.UnmarshalWire(r.Body) == nil {
 			return header + kinds[r.Kind].field + ":<" + m.Describe() + ">"

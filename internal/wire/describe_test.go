@@ -66,3 +66,12 @@ func TestDescribeIsBounded(t *testing.T) {
 		t.Errorf("%d bytes", len(d))
 	}
 }
+
+// TestLongTxnIsNotDescribed: it would be decoded again on the apply goroutine.
+func TestLongTxnIsNotDescribed(t *testing.T) {
+	body := field(2, field(4, bytes.Repeat(field(1), 10_000)))
+	got := DescribeRaftRequest(AppendRaftRequest(nil, RequestHeader{ID: 9}, KindTxn, body))
+	if want := "header:<ID:9 > kind:6 size:20008 "; got != want {
+		t.Errorf("%.80q, want %q", got, want)
+	}
+}

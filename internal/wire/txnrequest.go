@@ -1,6 +1,10 @@
 package wire
 
-import "keelson/internal/base"
+import (
+	"math"
+
+	"keelson/internal/base"
+)
 
 // TxnRequest is etcdserverpb.TxnRequest.
 type TxnRequest struct {
@@ -49,38 +53,44 @@ type RequestOp struct {
 }
 
 // UnmarshalWire decodes b, which m then aliases.
-func (m *TxnRequest) UnmarshalWire(b []byte) error {
+func (m *TxnRequest) UnmarshalWire(b []byte) error { return m.UnmarshalLimited(b, math.MaxInt) }
+
+// UnmarshalLimited is UnmarshalWire for a request that is refused if a list has more than maxOps
+// elements. Of such a list it keeps maxOps+1. The others are only checked.
+func (m *TxnRequest) UnmarshalLimited(b []byte, maxOps int) error {
 	*m = TxnRequest{Raw: b}
-	return m.merge(b, maxDepth)
+	return m.merge(b, maxDepth, maxOps)
 }
 
 // merge adds the fields of b to m. depth is how many more messages may be nested, including this
 // one.
-func (m *TxnRequest) merge(b []byte, depth int) error {
+func (m *TxnRequest) merge(b []byte, depth, maxOps int) error {
 	if depth--; depth < 0 {
 		return errTooDeep{}
 	}
-	m.grow(b)
+	m.grow(b, maxOps)
 	r := reader{b: b}
 	for r.next() {
-		switch r.tag {
-		case 1<<3 | typeBytes:
+		switch {
+		case r.tag == 1<<3|typeBytes && len(m.Compare) <= maxOps:
 			m.Compare = append(m.Compare, Compare{})
 			r.err = m.Compare[len(m.Compare)-1].merge(r.sub, depth)
-		case 2<<3 | typeBytes:
+		case r.tag == 2<<3|typeBytes && len(m.Success) <= maxOps:
 			m.Success = append(m.Success, RequestOp{})
-			r.err = m.Success[len(m.Success)-1].merge(r.sub, depth)
-		case 3<<3 | typeBytes:
+			r.err = m.Success[len(m.Success)-1].decode(r.sub, depth, maxOps)
+		case r.tag == 3<<3|typeBytes && len(m.Failure) <= maxOps:
 			m.Failure = append(m.Failure, RequestOp{})
-			r.err = m.Failure[len(m.Failure)-1].merge(r.sub, depth)
+			r.err = m.Failure[len(m.Failure)-1].decode(r.sub, depth, maxOps)
+		default:
+			r.err = txnShape.of(r.tag).skip(r.sub, depth)
 		}
 	}
 	return r.err
 }
 
-// grow allocates room for exactly the elements that b adds, so each list is allocated once. It
-// stops at malformed input, for which merge returns the error.
-func (m *TxnRequest) grow(b []byte) {
+// grow allocates room for the elements that b adds, so each list is allocated once. It stops at
+// malformed input, for which merge returns the error.
+func (m *TxnRequest) grow(b []byte, maxOps int) {
 	var compares, success, failure int
 	r := reader{b: b}
 	for r.next() {
@@ -93,16 +103,18 @@ func (m *TxnRequest) grow(b []byte) {
 			failure++
 		}
 	}
-	m.Compare = withRoom(m.Compare, compares)
-	m.Success = withRoom(m.Success, success)
-	m.Failure = withRoom(m.Failure, failure)
+	m.Compare = withRoom(m.Compare, compares, maxOps)
+	m.Success = withRoom(m.Success, success, maxOps)
+	m.Failure = withRoom(m.Failure, failure, maxOps)
 }
 
-func withRoom[T any](list []T, more int) []T {
-	if more == 0 {
+// withRoom at least doubles a list that is full: a message may be merged many times.
+func withRoom[T any](list []T, more, maxOps int) []T {
+	n := min(len(list)+more-1, maxOps) + 1
+	if n <= cap(list) {
 		return list
 	}
-	return append(make([]T, 0, len(list)+more), list...)
+	return append(make([]T, 0, max(n, 2*len(list))), list...)
 }
 
 func (m *Compare) merge(b []byte, depth int) error {
@@ -144,38 +156,56 @@ func (m *Compare) clearOperand() {
 	m.Version, m.CreateRevision, m.ModRevision, m.Value, m.Lease = 0, 0, 0, nil, 0
 }
 
-// merge adds b to the operation. A message of the same oneof member is merged with the one that is
-// there, another member replaces it.
-func (m *RequestOp) merge(b []byte, depth int) error {
+// decode sets an empty operation. A message of the same oneof member is merged with the one before,
+// another member replaces it. Those that are replaced are only checked.
+func (m *RequestOp) decode(b []byte, depth, maxOps int) error {
 	if depth--; depth < 0 {
 		return errTooDeep{}
 	}
 	r := reader{b: b}
+	kept := -1
 	for r.next() {
+		if len(r.b) > 0 && opShape.of(r.tag) != noMessage { // usually there is one field
+			if kept < 0 {
+				kept = afterLastChange(r)
+			}
+			if len(r.b) > kept {
+				r.err = opShape.of(r.tag).skip(r.sub, depth)
+				continue
+			}
+		}
 		switch r.tag {
 		case 1<<3 | typeBytes:
-			if m.Range == nil {
-				*m = RequestOp{Range: new(RangeRequest)}
-			}
-			r.err = mergeLeaf(m.Range, r.sub, depth)
+			r.err = mergeLeaf(made(&m.Range), r.sub, depth)
 		case 2<<3 | typeBytes:
-			if m.Put == nil {
-				*m = RequestOp{Put: new(PutRequest)}
-			}
-			r.err = mergeLeaf(m.Put, r.sub, depth)
+			r.err = mergeLeaf(made(&m.Put), r.sub, depth)
 		case 3<<3 | typeBytes:
-			if m.DeleteRange == nil {
-				*m = RequestOp{DeleteRange: new(DeleteRangeRequest)}
-			}
-			r.err = mergeLeaf(m.DeleteRange, r.sub, depth)
+			r.err = mergeLeaf(made(&m.DeleteRange), r.sub, depth)
 		case 4<<3 | typeBytes:
-			if m.Txn == nil {
-				*m = RequestOp{Txn: new(TxnRequest)}
-			}
-			r.err = m.Txn.merge(r.sub, depth)
+			r.err = made(&m.Txn).merge(r.sub, depth, maxOps)
 		}
 	}
 	return r.err
+}
+
+// afterLastChange returns how many bytes follow the first field of an operation that is not
+// replaced. r is at a member of the oneof.
+func afterLastChange(r reader) int {
+	tag, rest := r.tag, len(r.b)
+	for r.next() {
+		if r.tag != tag && opShape.of(r.tag) != noMessage {
+			tag, rest = r.tag, len(r.b)
+		}
+	}
+	return rest
+}
+
+// made returns *p, which it allocates if it is nil.
+func made[T any](p **T) *T {
+	if *p == nil {
+		*p = new(T)
+	}
+	return *p
 }
 
 // mergeLeaf decodes a message that contains no other messages.
@@ -184,4 +214,58 @@ func mergeLeaf(m interface{ merge([]byte) error }, b []byte, depth int) error {
 		return errTooDeep{}
 	}
 	return m.merge(b)
+}
+
+// shape tells which fields of a message in a transaction are messages.
+type shape uint8
+
+const (
+	noMessage shape = iota
+	leafShape
+	opShape
+	txnShape
+)
+
+// of returns the shape of a field.
+func (s shape) of(tag uint64) shape {
+	switch num := tag >> 3; {
+	case tag&7 != typeBytes:
+	case s == txnShape && num == 1, s == opShape && num <= 3:
+		return leafShape
+	case s == txnShape && num <= 3:
+		return opShape
+	case s == opShape && num == 4:
+		return txnShape
+	}
+	return noMessage
+}
+
+// skip returns the error that decoding b would return. It allocates nothing.
+func (s shape) skip(b []byte, depth int) error {
+	if s == noMessage {
+		return nil
+	}
+	if depth--; depth < 0 {
+		return errTooDeep{}
+	}
+	r := reader{b: b}
+	for r.next() {
+		r.err = s.of(r.tag).skip(r.sub, depth)
+	}
+	return r.err
+}
+
+// longTxn is more fields than a transaction has within the default of --max-txn-ops, without nesting.
+const longTxn = 8 << 10
+
+// IsLongTxn reports whether a transaction has too many fields to decode it again for a log line.
+func IsLongTxn(b []byte) bool { return len(b) > longTxn && txnShape.countDown(b, longTxn) == 0 }
+
+// countDown returns n minus the number of fields in b, nested ones too. It stops at 0.
+func (s shape) countDown(b []byte, n int) int {
+	r := reader{b: b}
+	for s != noMessage && n > 0 && r.next() {
+		n = s.of(r.tag).countDown(r.sub, n-1)
+	}
+	return n
 }

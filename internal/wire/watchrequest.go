@@ -40,17 +40,21 @@ type WatchCancelRequest struct {
 // UnmarshalWire decodes b, which m then aliases.
 func (m *WatchRequest) UnmarshalWire(b []byte) error {
 	*m = WatchRequest{}
+	var create *WatchCreateRequest // allocated once, however often it is replaced
+	var cancel *WatchCancelRequest
 	r := reader{b: b}
 	for r.next() {
 		switch r.tag {
 		case 1<<3 | typeBytes:
 			if m.Create == nil {
-				*m = WatchRequest{Create: new(WatchCreateRequest)}
+				*made(&create) = WatchCreateRequest{}
+				*m = WatchRequest{Create: create}
 			}
 			r.err = m.Create.merge(r.sub)
 		case 2<<3 | typeBytes:
 			if m.Cancel == nil {
-				*m = WatchRequest{Cancel: new(WatchCancelRequest)}
+				*made(&cancel) = WatchCancelRequest{}
+				*m = WatchRequest{Cancel: cancel}
 			}
 			r.err = m.Cancel.merge(r.sub)
 		case 3<<3 | typeBytes:
