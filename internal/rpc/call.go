@@ -35,12 +35,22 @@ type hotMethods struct {
 	slow    slowLog
 	lane    lane
 	scratch sync.Pool // of *scratch
+
+	maxTxnOps int
 }
 
 func newHotMethods(g *gate, d Deps) *hotMethods {
-	h := &hotMethods{gate: g, async: d.Async, slow: newSlowLog(d.Slow)}
+	h := &hotMethods{gate: g, async: d.Async, slow: newSlowLog(d.Slow), maxTxnOps: d.MaxTxnOps}
 	h.scratch.New = func() any { return new(scratch) }
 	return h
+}
+
+// unmarshal decodes a request. Lists that checkTxn refuses are not decoded to their end.
+func (h *hotMethods) unmarshal(r wireRequest, raw []byte) error {
+	if txn, ok := r.(*wire.TxnRequest); ok {
+		return txn.UnmarshalLimited(raw, h.maxTxnOps)
+	}
+	return r.UnmarshalWire(raw)
 }
 
 // hotMethod is one hot method.
@@ -63,11 +73,11 @@ func handle[R any, P interface {
 	m := &hotMethod{name: "/" + service + "/" + name, kind: kindOf(name), observer: h.gate.observer.Method(service, name, Unary), serve: serve}
 	m.decode = func(raw []byte) (any, error) {
 		r := P(new(R))
-		return r, r.UnmarshalWire(raw)
+		return r, h.unmarshal(r, raw)
 	}
 	m.blocking = func(ctx context.Context, raw []byte) (*wire.Frame, caller.RangeSource, error) {
 		r := P(new(R))
-		if err := r.UnmarshalWire(raw); err != nil {
+		if err := h.unmarshal(r, raw); err != nil {
 			return nil, nil, err
 		}
 		return blocking(ctx, r)
@@ -166,7 +176,7 @@ func (h *hotMethods) run(c *transport.Call, m *hotMethod) {
 // admit decodes the request into r and checks it at the gate. It returns false if the call was
 // refused, and has answered it then.
 func (x *call) admit(r wireRequest) bool {
-	if err := r.UnmarshalWire(x.Message()); err != nil {
+	if err := x.hot.unmarshal(r, x.Message()); err != nil {
 		err = unaryDecodeError(err)
 		x.trace.End(err)
 		x.Fail(err)
@@ -326,8 +336,11 @@ func (x *call) raw() []byte {
 	return x.Message()
 }
 
-// request decodes the request again, for the log.
+// request decodes the request again, for the log. It may run on the apply goroutine.
 func (x *call) request() any {
+	if x.kind == traffic.Txn && wire.IsLongTxn(x.raw()) {
+		return undecoded(x.raw())
+	}
 	r, err := x.method.decode(x.raw())
 	if err != nil {
 		return nil

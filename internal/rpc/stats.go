@@ -65,6 +65,9 @@ type callStats struct {
 	content                     interface{ Describe() string } // the request; nil for methods that are not hot
 }
 
+// undecoded is a request of which only the size is logged.
+type undecoded []byte
+
 func measure(req any, answer []byte) callStats {
 	st := callStats{responseSize: len(answer)}
 	switch r := req.(type) {
@@ -79,6 +82,8 @@ func measure(req any, answer []byte) callStats {
 		if wire.Number(answer, 2) != 0 { // succeeded
 			st.requestCount = int64(len(r.Success))
 		}
+	case undecoded:
+		st.requestCount, st.requestSize = -1, len(r)
 	default:
 		return callStats{requestCount: -1, responseCount: -1, requestSize: -1, responseSize: -1}
 	}
