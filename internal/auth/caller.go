@@ -107,16 +107,6 @@ func (c Caller) check(kr base.KeyRange, do authpb.Permission_Type) error {
 	return nil
 }
 
-func (u *account) may(do authpb.Permission_Type, kr base.KeyRange) bool {
-	switch {
-	case kr.IsEmpty():
-		return coverNothing(u.granted, do, kr)
-	case do == authpb.Permission_READ:
-		return u.read.cover(kr)
-	}
-	return u.write.cover(kr)
-}
-
 // CheckStill returns an error if the store has changed since the permissions were checked: the data
 // that was read may be newer.
 func (c Caller) CheckStill(s *Store) error {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"sort"
+	"sync"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	"go.etcd.io/etcd/pkg/v3/adt"
@@ -71,10 +72,56 @@ func allows(p *authpb.Permission, do authpb.Permission_Type) bool {
 	return p.PermType == do || p.PermType == authpb.Permission_READWRITE
 }
 
+// grants are the permissions of a list of roles. All users with that list share them. What checks
+// need is built by the first one: a change of a role does not pay for all its users.
+type grants struct {
+	list        string         // the names of the roles
+	roles       []*authpb.Role // nil for one that does not exist
+	once        sync.Once      // for the intervals
+	read, write access
+}
+
+// access is the keys that may be read, or those that may be written.
+type access struct {
+	treeOnce sync.Once
+	in       intervals
+	tree     adt.IntervalTree
+}
+
+func (g *grants) granted() (all []*authpb.Permission) {
+	for _, r := range g.roles {
+		all = append(all, r.GetKeyPermission()...)
+	}
+	return all
+}
+
+func (g *grants) may(do authpb.Permission_Type, kr base.KeyRange) bool {
+	a := &g.write
+	if do == authpb.Permission_READ {
+		a = &g.read
+	}
+	if kr.IsEmpty() {
+		a.treeOnce.Do(func() { a.tree = treeOf(g.granted(), do) })
+		return coverNothing(a.tree, kr)
+	}
+	g.once.Do(func() { g.read.in, g.write.in = rights(g.granted()) })
+	return a.in.cover(kr)
+}
+
 // coverNothing is cover for a range that ends before it begins. All members have to agree on the
 // answer, because a transaction with such a range may write too. etcd's answer depends on the
-// structure of its interval tree, so that tree is used here.
-func coverNothing(granted []*authpb.Permission, do authpb.Permission_Type, kr base.KeyRange) bool {
+// structure of its interval tree, so that tree is used here. Each interval that it visits contains
+// the first key, so Contains is true if there is one. It would visit all.
+func coverNothing(tree adt.IntervalTree, kr base.KeyRange) (found bool) {
+	tree.Visit(adt.NewBytesAffineInterval(kr.Key, kr.End), func(*adt.IntervalValue) bool {
+		found = true
+		return false
+	})
+	return found
+}
+
+// treeOf returns etcd's interval tree of the permissions that allow do.
+func treeOf(granted []*authpb.Permission, do authpb.Permission_Type) adt.IntervalTree {
 	tree := adt.NewIntervalTree()
 	for _, p := range granted {
 		switch r := rangeOf(p); {
@@ -87,5 +134,5 @@ func coverNothing(granted []*authpb.Permission, do authpb.Permission_Type, kr ba
 			tree.Insert(adt.NewBytesAffineInterval(r.Key, r.End), nil)
 		}
 	}
-	return tree.Contains(adt.NewBytesAffineInterval(kr.Key, kr.End))
+	return tree
 }

@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+	"go.etcd.io/etcd/pkg/v3/adt"
 
 	"keelson/internal/base"
 )
@@ -56,8 +58,12 @@ func TestRightsModel(t *testing.T) {
 				t.Fatalf("intervals overlap or touch: %q", read)
 			}
 		}
+		tree := treeOf(role.KeyPermission, authpb.Permission_READ)
 		kr := pick()
 		for kr.IsEmpty() {
+			if want := tree.Contains(adt.NewBytesAffineInterval(kr.Key, kr.End)); coverNothing(tree, kr) != want {
+				t.Fatalf("range [%q, %q) with %v: etcd says %v", kr.Key, kr.End, role, want)
+			}
 			kr = pick()
 		}
 		want := true
@@ -73,7 +79,7 @@ func TestRightsModel(t *testing.T) {
 		if got := read.cover(kr); got != want {
 			t.Fatalf("range [%q, %q) with %v: %v, want %v", kr.Key, kr.End, role, got, want)
 		}
-		if !kr.IsSingle() && !kr.IsFromKey() && coverNothing(role.KeyPermission, authpb.Permission_READ, kr) != want {
+		if !kr.IsSingle() && !kr.IsFromKey() && tree.Contains(adt.NewBytesAffineInterval(kr.Key, kr.End)) != want {
 			t.Fatalf("range [%q, %q) with %v: etcd says %v", kr.Key, kr.End, role, !want)
 		}
 		if want {
@@ -112,5 +118,88 @@ func BenchmarkCheckRead(b *testing.B) {
 		if who.CheckRead(kr) != nil {
 			b.Fatal("denied")
 		}
+	}
+}
+
+// withPermissions returns a store in which eve's role has n permissions more.
+func withPermissions(t *testing.T, n int) *Store {
+	s := sample(t)
+	for i := range n {
+		must(t, s.GrantPermission("apps", &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: fmt.Appendf(nil, "k%04d", i)}))
+	}
+	return s
+}
+
+// TestInvertedRangesShareTheTree: a transaction may have 77,000 of them.
+func TestInvertedRangesShareTheTree(t *testing.T) {
+	v := withPermissions(t, 300).View()
+	who := v.For(&Identity{Name: "eve", Revision: v.Revision()})
+	kr := base.KeyRange{Key: []byte("k0100"), End: []byte("k0100")}
+	if n := testing.AllocsPerRun(10, func() { must(t, who.CheckRead(kr)) }); n > 10 {
+		t.Errorf("%v allocations for a check", n)
+	}
+}
+
+// TestUsersShareRights: the permissions of a role are not copied for each of its users.
+func TestUsersShareRights(t *testing.T) {
+	const n = 300
+	s := withPermissions(t, n)
+	allocates := func(what string, f func()) {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		f()
+		runtime.ReadMemStats(&after)
+		if got := after.TotalAlloc - before.TotalAlloc; got > n*2048 {
+			t.Errorf("%s: %d bytes allocated", what, got)
+		}
+	}
+	each := func(f func(name string)) {
+		for i := range n {
+			f(fmt.Sprint("u", i))
+		}
+	}
+	mayRead := func(key string) func(string) {
+		return func(name string) {
+			must(t, s.View().For(&Identity{Name: name, Revision: s.View().Revision()}).CheckRead(base.KeyRange{Key: []byte(key)}))
+		}
+	}
+	each(func(name string) {
+		must(t, s.AddUser(name, "", nil))
+		must(t, s.GrantRole(name, "apps"))
+	})
+	allocates("checks", func() { each(mayRead("k0001")) })
+	allocates("a grant, and checks", func() {
+		must(t, s.GrantPermission("apps", &authpb.Permission{Key: []byte("x")}))
+		each(mayRead("x"))
+	})
+	each(func(name string) {
+		must(t, s.AddRole(name))
+		must(t, s.GrantRole(name, name))
+	})
+	allocates("a grant, if each user has a role of its own too", func() {
+		must(t, s.GrantPermission("apps", &authpb.Permission{Key: []byte("y")}))
+	})
+	each(mayRead("y"))
+}
+
+// countedTree counts the intervals that are visited.
+type countedTree struct {
+	adt.IntervalTree
+	visited int
+}
+
+func (c *countedTree) Visit(in adt.Interval, f adt.IntervalVisitor) {
+	c.IntervalTree.Visit(in, func(v *adt.IntervalValue) bool { c.visited++; return f(v) })
+}
+
+// TestInvertedRangeVisitsOneInterval: however many permissions contain its key.
+func TestInvertedRangeVisitsOneInterval(t *testing.T) {
+	var granted []*authpb.Permission
+	for i := range 100 {
+		granted = append(granted, &authpb.Permission{Key: fmt.Append(nil, "a", i), RangeEnd: []byte("z")})
+	}
+	tree := &countedTree{IntervalTree: treeOf(granted, authpb.Permission_READ)}
+	if !coverNothing(tree, base.KeyRange{Key: []byte("c"), End: []byte("b")}) || tree.visited != 1 {
+		t.Errorf("denied, or %d intervals visited", tree.visited)
 	}
 }

@@ -3,6 +3,7 @@ package auth
 import (
 	"bytes"
 	"encoding/base64"
+	"fmt"
 	"maps"
 	"slices"
 	"sort"
@@ -171,16 +172,27 @@ func without(roles []string, role string) (left []string) {
 	return left
 }
 
-// putUsers stores users with the present permissions of their roles.
+// putUsers stores users with the present permissions of their roles. After a change of a role, us
+// must be all that have it.
 func (v *View) putUsers(us ...*authpb.User) {
 	v.users = maps.Clone(v.users)
 	for _, u := range us {
-		a := &account{User: u, root: slices.Contains(u.Roles, Root)}
-		for _, role := range u.Roles {
-			a.granted = append(a.granted, v.roles[role].GetKeyPermission()...)
+		delete(v.users, string(u.Name))
+	}
+	shared := map[string]*grants{}
+	for _, a := range v.users {
+		shared[a.list] = a.grants
+	}
+	for _, u := range us {
+		list := fmt.Sprintf("%q", u.Roles)
+		if shared[list] == nil {
+			roles := make([]*authpb.Role, len(u.Roles))
+			for i, name := range u.Roles {
+				roles[i] = v.roles[name]
+			}
+			shared[list] = &grants{list: list, roles: roles}
 		}
-		a.read, a.write = rights(a.granted)
-		v.users[string(u.Name)] = a
+		v.users[string(u.Name)] = &account{User: u, root: slices.Contains(u.Roles, Root), grants: shared[list]}
 	}
 }
 

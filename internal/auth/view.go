@@ -22,9 +22,8 @@ type View struct {
 // account is a user with the permissions of all roles.
 type account struct {
 	*authpb.User
-	root        bool
-	read, write intervals
-	granted     []*authpb.Permission // in the order of the roles
+	root bool
+	*grants
 }
 
 // Enabled reports whether authentication is on.
