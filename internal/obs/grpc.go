@@ -1,6 +1,7 @@
 package obs
 
 import (
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,9 @@ type GRPC struct {
 	streamFailures           *prometheus.CounterVec
 	watch                    *WatchMetrics
 
+	versionsMu sync.Mutex
+	versions   map[string]string // the labels of clientRequests
+
 	core map[method]*MethodSeries // never changed after construction
 }
 
@@ -59,6 +63,7 @@ func newGRPC(f families, n *NetworkMetrics, srv *ServerMetrics, w *WatchMetrics,
 		received: f.counters("grpc_server_msg_received_total", "Messages received.", labels...),
 		sent:     f.counters("grpc_server_msg_sent_total", "Messages sent.", labels...),
 		core:     map[method]*MethodSeries{},
+		versions: map[string]string{},
 		clock:    c,
 		watch:    w,
 	}
@@ -195,10 +200,32 @@ func (g *GRPC) ClientRequest(kind, version string) {
 	}
 	c := latest.Load()
 	if c == nil || c.version != version {
+		version = g.versionLabel(version)
 		c = &clientSeries{version, g.clientRequests.WithLabelValues(kind, version)}
 		latest.Store(c)
 	}
 	c.requests.Inc()
+}
+
+// Any client chooses its version. So many get a label, of so many bytes at most.
+const (
+	mostVersions = 64
+	versionBytes = 32
+)
+
+// versionLabel returns the label of a client's version, "other" beyond the limits.
+func (g *GRPC) versionLabel(version string) string {
+	g.versionsMu.Lock()
+	defer g.versionsMu.Unlock()
+	if label, ok := g.versions[version]; ok {
+		return label
+	}
+	if len(version) > versionBytes || len(g.versions) == mostVersions {
+		return "other"
+	}
+	label := strings.Clone(version) // it may be part of a longer string
+	g.versions[label] = label
+	return label
 }
 
 // clientSeries is the counter of one client version. The last one is cached, because most clients

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/systemd"
 	"go.uber.org/zap"
+	"go.uber.org/zap/buffer"
 	"go.uber.org/zap/zapcore"
 	"gopkg.in/natefinch/lumberjack.v2"
 
@@ -108,7 +109,7 @@ func NewLog(o LogOptions) (*Log, error) {
 			}
 			sinks = append(sinks, l.start(&output{sink: sink, encode: encode, errors: stderr}))
 		}
-		core = zapcore.NewCore(encoder, zapcore.NewMultiWriteSyncer(sinks...), level)
+		core = zapcore.NewCore(cutting{encoder}, zapcore.NewMultiWriteSyncer(sinks...), level)
 	}
 	l.Logger = zap.New(core, loggerOptions(o.Clock)...)
 	return l, nil
@@ -186,6 +187,33 @@ func newEncoder(format string) (zapcore.Encoder, error) {
 		return zapcore.NewConsoleEncoder(encoderConfig()), nil
 	}
 	return nil, fmt.Errorf("unknown log format: %s, supported values json, console", format)
+}
+
+// Fields may have what a client has sent. In a line above lineBytes each is cut to fieldBytes.
+const (
+	lineBytes  = 256 << 10
+	fieldBytes = 4 << 10
+)
+
+// cutting is an encoder that cuts long lines.
+type cutting struct{ zapcore.Encoder }
+
+func (c cutting) Clone() zapcore.Encoder { return cutting{c.Encoder.Clone()} }
+
+func (c cutting) EncodeEntry(e zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
+	line, err := c.Encoder.EncodeEntry(e, fields)
+	if err != nil || line.Len() <= lineBytes {
+		return line, err
+	}
+	fields = slices.Clone(fields) // line is not freed: the pool would keep its memory
+	for i, f := range fields {
+		values := zapcore.NewMapObjectEncoder()
+		f.AddTo(values)
+		if text := fmt.Sprint(values.Fields[f.Key]); len(text) > fieldBytes {
+			fields[i] = zap.String(f.Key, fmt.Sprintf("%s... (%d bytes)", text[:fieldBytes], len(text)))
+		}
+	}
+	return c.Encoder.EncodeEntry(e, fields)
 }
 
 // open opens a file, stdout or journald.

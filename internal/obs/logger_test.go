@@ -137,3 +137,18 @@ func TestRotation(t *testing.T) {
 		t.Errorf("%d files, %v", len(files), err)
 	}
 }
+
+// TestLongLinesAreCut: fields may have what a client has sent.
+func TestLongLinesAreCut(t *testing.T) {
+	o, path := fileOptions(t)
+	lg, err := NewLog(o)
+	must(t, err)
+	long := strings.Repeat("\x00", 1<<20)
+	lg.With(zap.Int("n", 1)).Warn("hello", zap.String("s", long), zap.ByteString("b", []byte(long)),
+		zap.Strings("list", []string{long}), zap.Error(errors.New(long)), zap.Int("short", 7))
+	lg.Close()
+	line := readLines(t, path)[0]
+	if len(line) > 256<<10 || !json.Valid([]byte(line)) || !strings.Contains(line, `"n":1,`) || !strings.HasSuffix(line, `"short":7}`) {
+		t.Errorf("a line of %d bytes: %.200s", len(line), line)
+	}
+}

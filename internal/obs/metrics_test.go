@@ -322,3 +322,20 @@ func TestOpenReads(t *testing.T) {
 		t.Errorf("%d reads are open", n)
 	}
 }
+
+// TestClientVersionsAreBounded: any client chooses the label.
+func TestClientVersionsAreBounded(t *testing.T) {
+	m, reg := newTestMetrics(false)
+	m.GRPC.ClientRequest("unary", strings.Repeat("x", 1000))
+	for i := range 1000 {
+		m.GRPC.ClientRequest("unary", fmt.Sprint(i))
+	}
+	m.GRPC.ClientRequest("unary", "0")
+	got := map[string]float64{}
+	for _, m := range gather(t, reg)["etcd_server_client_requests_total"].GetMetric() {
+		got[m.GetLabel()[0].GetValue()] = m.GetCounter().GetValue()
+	}
+	if len(got) != 65 || got["0"] != 2 || got["other"] != 1001-64 {
+		t.Errorf("%d series, %v requests of the first version, %v of others", len(got), got["0"], got["other"])
+	}
+}

@@ -146,11 +146,14 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 	}
 }
 
+// loggedName is how many bytes of a name are logged: any client chooses it.
+const loggedName = 256
+
 func (m *Manager) checkPassword(ctx context.Context, v *auth.View, r *pb.AuthenticateRequest) error {
 	return m.limited(ctx, func() error {
 		err := v.CheckPassword(r.Name, r.Password)
 		if err != nil && !errors.Is(err, errs.ErrAuthNotEnabled) {
-			m.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name), zap.Error(err))
+			m.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name[:min(len(r.Name), loggedName)]), zap.Error(err))
 		}
 		return err
 	})

@@ -4,12 +4,14 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/auth"
@@ -163,5 +165,20 @@ func TestHashingIsBounded(t *testing.T) {
 	cancel()
 	if _, _, err := m.AuthRequest(ctx, wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Password: "a"}); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
+	}
+}
+
+// TestFailedLoginLogsLittle: any client chooses the name.
+func TestFailedLoginLogsLittle(t *testing.T) {
+	hash, err := auth.HashPassword("r", 4)
+	must(t, err)
+	core, lines := observer.New(zap.WarnLevel)
+	m := newManager(t, &fake{})
+	m.Store, m.Logger = storeOf(t, hash), zap.New(core)
+	if _, err := m.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: strings.Repeat("x", 1<<20)}); !errors.Is(err, errs.ErrAuthFailed) {
+		t.Fatal(err)
+	}
+	if name := lines.All()[0].ContextMap()["user"].(string); len(name) != 256 {
+		t.Errorf("%d bytes of the name are logged", len(name))
 	}
 }
