@@ -137,14 +137,22 @@ type builder struct {
 // read: 8 bytes each. The others are searched again.
 const mostKept = 64 << 10
 
-// Holds is about how many bytes the Reader of the answer holds.
+// pathBytes is about the size of the nodes of the index that one write copies.
+const pathBytes = 4 << 10
+
+// Holds is about how many bytes the Reader of the answer holds. A range keeps the nodes that later
+// writes have replaced.
 func (u *Unread) Holds() int64 {
+	var held int64
 	for i := range u.parts {
-		if l := u.parts[i].later; l != nil && !l.IsSingle() {
-			return 8 * mostKept
+		switch p := &u.parts[i]; {
+		case held == 0 && p.later != nil && !p.later.IsSingle():
+			held = 8 * mostKept
+		case held > 0 && (p.op == opPut || p.op == opDelete):
+			held += pathBytes
 		}
 	}
-	return int64(8 * len(u.parts))
+	return max(held, int64(8*len(u.parts)))
 }
 
 // append appends the responses of parts to d.

@@ -77,13 +77,59 @@ const (
 	leastVisits = 4 << 10
 	// fewValues may be read without adding them up.
 	fewValues = 16
+	// mostCopies is the limit for writes that copy nodes of the index again, see copies.
+	mostCopies = 4 << 10
 )
 
 // IsLight reports whether a transaction can only read little while it is applied, whatever is
 // stored. Then CheckWork is not necessary.
 func IsLight(r *wire.TxnRequest) bool {
 	values := fewValues
-	return isLight(r, &values)
+	return isLight(r, &values) && !copiesTooMuch(r)
+}
+
+// copies counts the writes of nested transactions that copy nodes of the index again. A range that
+// is read later keeps a state of the index until it is answered, so the writes after it copy their
+// nodes. For the first state each node is copied once, as for any view. Both branches count.
+type copies struct {
+	listed         bool // since the last write
+	states, writes int
+}
+
+func copiesTooMuch(r *wire.TxnRequest) bool {
+	if len(r.Raw) <= mostCopies {
+		return false
+	}
+	var c copies
+	c.txn(r, false)
+	return c.writes > mostCopies
+}
+
+func (c *copies) txn(r *wire.TxnRequest, nested bool) {
+	for _, ops := range [...][]wire.RequestOp{r.Success, r.Failure} {
+		for i := range ops {
+			switch op := &ops[i]; {
+			case op.Range != nil:
+				c.listed = c.listed || !op.Range.Range().IsSingle() || op.Range.Revision > 0
+			case op.Put != nil:
+				c.write(nested)
+			case op.DeleteRange != nil:
+				c.listed = c.listed || op.DeleteRange.PrevKV && !op.DeleteRange.Range().IsSingle()
+				c.write(nested)
+			case op.Txn != nil:
+				c.txn(op.Txn, true)
+			}
+		}
+	}
+}
+
+func (c *copies) write(nested bool) {
+	if c.listed {
+		c.states, c.listed = c.states+1, false
+	}
+	if nested && c.states > 1 {
+		c.writes++
+	}
 }
 
 func isLight(r *wire.TxnRequest, values *int) bool {
@@ -166,9 +212,12 @@ func visitsKeys(c *wire.Compare) bool {
 	return !c.Range().IsSingle() && (c.Target == wire.CompareValue || c.Result == wire.CompareNotEqual)
 }
 
-// CheckWork refuses a transaction that would visit too many keys while it is applied, or read more
-// than the given number of bytes of values. Both branches count.
+// CheckWork refuses a transaction that would visit too many keys while it is applied, copy too much
+// of the index, or read more than the given number of bytes of values. Both branches count.
 func CheckWork(ctx context.Context, v *mvcc.View, r *wire.TxnRequest, bytes int64) error {
+	if copiesTooMuch(r) {
+		return errs.ErrTooManyOps
+	}
 	w := work{ctx: ctx, view: v, visits: v.Keys() + mostVisits, bytes: bytes}
 	return w.txn(r)
 }

@@ -98,3 +98,51 @@ func TestDeletedBy(t *testing.T) {
 		t.Errorf("deletes of %q", keys)
 	}
 }
+
+// TestWritesBetweenLists: each list keeps a state of the index, and the writes after it copy nodes.
+func TestWritesBetweenLists(t *testing.T) {
+	const list = `success:{request_range:{key:"k" range_end:"l" limit:1}} `
+	// ops returns n puts with a text after each, in nested transactions of 30 or in none.
+	ops := func(n int, after string, nested bool) string {
+		var b strings.Builder
+		for i := range n {
+			if nested && i%30 == 0 {
+				b.WriteString(`success:{request_txn:{`)
+			}
+			fmt.Fprintf(&b, `success:{request_put:{key:"k%05d"}} %s`, i, after)
+			if nested && i%30 == 29 {
+				b.WriteString(`}} `)
+			}
+		}
+		return b.String()
+	}
+	f := newFeed(t)
+	v := f.KV.View()
+	defer v.Release()
+	for _, row := range []struct {
+		name, text string
+		want       error
+	}{
+		{"lists", ops(6000, list, true), errs.ErrTooManyOps},
+		{"old revisions", ops(6000, `success:{request_range:{key:"k" revision:1}} `, true), errs.ErrTooManyOps},
+		{"deletes that answer", ops(6000, `success:{request_delete_range:{key:"a" range_end:"b" prev_kv:true}} `, true), errs.ErrTooManyOps},
+		{"fewer", ops(3000, list, true), nil},
+		{"not nested", ops(6000, list, false), nil},
+		{"single keys", ops(6000, `success:{request_range:{key:"k"}} `, true), nil},
+		{"lists before and after", list + list + ops(6000, "", true) + list, nil},
+	} {
+		r := decodedTxn(t, row.text)
+		if err := CheckWork(t.Context(), v, r, 1<<20); !errors.Is(err, row.want) || IsLight(r) != (row.want == nil) {
+			t.Errorf("%s: %v, light: %t, want %v", row.name, err, IsLight(r), row.want)
+		}
+	}
+
+	var res Result
+	var err error
+	r := txnOf(t, ops(3000, list, true))
+	got := allocated(func() { res, err = f.request(wire.KindTxn, r) })
+	must(t, err)
+	if holds := res.Unread.Holds(); holds < int64(got)/2 {
+		t.Errorf("the answer counts %d bytes, and %d were allocated", holds, got)
+	}
+}
