@@ -199,15 +199,36 @@ func breakAfterRewrite(t *testing.T, source string) {
 	startsWithoutNewest(t, disk, adjust)
 }
 
-// TestRaftLogGone: a checkpoint without a raft log is refused.
+// TestRaftLogGone: a checkpoint or a revision log without a raft log is refused.
 func TestRaftLogGone(t *testing.T) {
+	for _, gone := range [][]string{{"wal"}, {"wal", "snap"}} {
+		disk := fakedisk.NewMem()
+		m := startMember(t, disk)
+		put(t, m, "k", "v")
+		stopMember(t, m)
+		for _, dir := range gone {
+			must(t, disk.RemoveAll(path.Join(dataDir, "member", dir)))
+		}
+		if _, err := openMember(disk, Sizes{}, nil); err == nil || !strings.Contains(err.Error(), "no raft log") {
+			t.Fatalf("without %v: %v", gone, err)
+		}
+	}
+}
+
+// TestSmallDisk: with the default sizes a member serves on a disk of 70 MB, and leaves room on it.
+func TestSmallDisk(t *testing.T) {
+	const size = 70_000_000
 	disk := fakedisk.NewMem()
-	m := startMember(t, disk)
-	put(t, m, "k", "v")
-	stopMember(t, m)
-	must(t, disk.RemoveAll(path.Join(dataDir, "member/wal")))
-	if _, err := openMember(disk, Sizes{}, nil); err == nil || !strings.Contains(err.Error(), "no raft log") {
-		t.Fatal(err)
+	disk.SetQuota(size)
+	for range 2 {
+		m := startMember(t, disk)
+		for i := range 100 {
+			put(t, m, fmt.Sprint("k", i), "v")
+		}
+		if used := disk.UsedBytes(); used > size/4 {
+			t.Errorf("%d bytes are used", used)
+		}
+		stopMember(t, m)
 	}
 }
 
