@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/auth"
@@ -436,6 +437,52 @@ func TestOpenPeerPortIsWarnedOf(t *testing.T) {
 		enableAuth(t, f.Server)
 		if n := warnings(); n != len(urls) {
 			t.Errorf("%v: %d warnings", urls, n)
+		}
+	}
+}
+
+// TestStrangersWriteLittle: a client without permissions cannot fill the raft log.
+func TestStrangersWriteLittle(t *testing.T) {
+	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
+	enableAuth(t, f.Server)
+	nobody, ann := context.Background(), withMeta("token", login(t, f.Server, "ann", "a"))
+	long := strings.Repeat("x", f.cfg.MaxRequestBytes/2)
+	pad := func(m proto.Message, text string) proto.Message {
+		m.ProtoReflect().SetUnknown(protowire.AppendString(protowire.AppendTag(nil, 99, protowire.BytesType), text))
+		return m
+	}
+	nested := func() *pb.TxnRequest {
+		return &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{}}}}}
+	}
+	for i, row := range []struct {
+		ctx  context.Context
+		kind wire.Kind
+		m    proto.Message
+		want error
+	}{
+		{nobody, wire.KindAuthStatus, pad(&pb.AuthStatusRequest{}, long), nil},
+		{nobody, wire.KindAuthStatus, pad(&pb.AuthStatusRequest{}, long+long+"x"), errs.ErrRequestTooLarge},
+		{nobody, wire.KindAuthUserGet, &pb.AuthUserGetRequest{Name: long}, errs.ErrUserEmpty},
+		{nobody, wire.KindAuthUserGet, pad(&pb.AuthUserGetRequest{}, long), errs.ErrUserNotFound},
+		{nobody, wire.KindAuthRoleGet, &pb.AuthRoleGetRequest{Role: long}, errs.ErrUserEmpty},
+		{ann, wire.KindAuthUserGet, &pb.AuthUserGetRequest{Name: long}, errs.ErrPermissionDenied},
+		{ann, wire.KindAuthUserGet, pad(&pb.AuthUserGetRequest{Name: "ann"}, long), nil},
+		{ann, wire.KindAuthRoleGet, &pb.AuthRoleGetRequest{Role: long}, errs.ErrPermissionDenied},
+		{ann, wire.KindAuthRoleGet, pad(&pb.AuthRoleGetRequest{Role: "own"}, long), nil},
+		{ann, wire.KindAlarm, pad(&pb.AlarmRequest{}, long), nil},
+		{nobody, wire.KindTxn, nested(), nil},
+		{nobody, wire.KindTxn, pad(nested(), long), errs.ErrUserEmpty},
+	} {
+		f.largest.now.Store(0)
+		var err error
+		if r, ok := row.m.(*pb.TxnRequest); ok {
+			_, err = caller.Whole(f.Txn(row.ctx, txnRequest(t, r)))
+		} else {
+			_, err = f.Propose(row.ctx, row.kind, row.m)
+		}
+		wantErr(t, fmt.Sprint("row ", i), err, row.want)
+		if n := f.largest.now.Load(); n > 1024 {
+			t.Errorf("row %d: %d bytes were proposed", i, n)
 		}
 	}
 }

@@ -271,6 +271,10 @@ func (s *Server) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (
 // this member does not lead in that term any more. The result is nil for requests whose answer
 // is encoded when they are applied: put, delete, txn and compaction.
 func (s *Server) ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error) {
+	// Unknown fields stay out of the raft log. A request that is too large with them is refused.
+	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 && proto.Size(m) <= s.cfg.MaxRequestBytes {
+		r.SetUnknown(nil)
+	}
 	body, err := proto.Marshal(m)
 	if err != nil {
 		return nil, err

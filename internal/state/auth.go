@@ -70,22 +70,45 @@ func (a *apply) roles(_ *pb.AuthRoleListRequest, out *AuthResult) error {
 	return nil
 }
 
-// user returns the roles of a user. Every user may read his own.
-func (a *apply) user(r *pb.AuthUserGetRequest, out *AuthResult) (err error) {
-	if err := a.caller.CheckRoot(); err != nil && r.Name != a.caller.Name() {
-		return err
+func (a *apply) decodeUserGet() error {
+	var r pb.AuthUserGetRequest
+	err := proto.Unmarshal(a.body, &r)
+	a.name = r.Name
+	return err
+}
+
+func (a *apply) decodeRoleGet() error {
+	var r pb.AuthRoleGetRequest
+	err := proto.Unmarshal(a.body, &r)
+	a.name = r.Role
+	return err
+}
+
+// mayGetUser: every user may read his own roles.
+func (a *apply) mayGetUser() error {
+	if a.name == a.caller.Name() {
+		return nil
 	}
+	return a.caller.CheckRoot()
+}
+
+// mayGetRole: users may read the permissions of their own roles.
+func (a *apply) mayGetRole() error {
+	if a.Auth.View().HasRole(a.caller.Name(), a.name) {
+		return nil
+	}
+	return a.caller.CheckRoot()
+}
+
+// user returns the roles of a user.
+func (a *apply) user(r *pb.AuthUserGetRequest, out *AuthResult) (err error) {
 	out.Names, err = a.Auth.View().RolesOf(r.Name)
 	return err
 }
 
-// role returns the permissions of a role. Users may read those of their own roles.
+// role returns the permissions of a role.
 func (a *apply) role(r *pb.AuthRoleGetRequest, out *AuthResult) (err error) {
-	v := a.Auth.View()
-	if err := a.caller.CheckRoot(); err != nil && !v.HasRole(a.caller.Name(), r.Role) {
-		return err
-	}
-	out.Permissions, err = v.PermissionsOf(r.Role)
+	out.Permissions, err = a.Auth.View().PermissionsOf(r.Role)
 	return err
 }
 

@@ -28,7 +28,7 @@ type Rules struct {
 	decode         func(*apply) error // for cost, may and run
 	cost           func(*apply) int64 // bytes of the space quota; above 0 it is refused on NOSPACE
 	stopsOnCorrupt bool               // refused while there is a CORRUPT alarm
-	may            func(*apply) error // checks permissions for keys, if run does not
+	may            func(*apply) error // checks permissions, if run does not
 	run            func(*apply) error // applies the request; a refusal is an *errs.Error
 }
 
@@ -65,7 +65,7 @@ var kinds = [...]*Rules{
 	wire.KindAuthStatus:               {run: ofAuth((*apply).authStatus)},
 	wire.KindAuthUserAdd:              {root: true, run: ofAuth((*apply).addUser)},
 	wire.KindAuthUserDelete:           {root: true, run: ofAuth((*apply).deleteUser)},
-	wire.KindAuthUserGet:              {run: ofAuth((*apply).user)},
+	wire.KindAuthUserGet:              {decode: (*apply).decodeUserGet, may: (*apply).mayGetUser, run: ofAuth((*apply).user)},
 	wire.KindAuthUserChangePassword:   {root: true, run: ofAuth((*apply).changePassword)},
 	wire.KindAuthUserGrantRole:        {root: true, run: ofAuth((*apply).grantRole)},
 	wire.KindAuthUserRevokeRole:       {root: true, run: ofAuth((*apply).revokeRole)},
@@ -73,7 +73,7 @@ var kinds = [...]*Rules{
 	wire.KindAuthRoleList:             {root: true, run: ofAuth((*apply).roles)},
 	wire.KindAuthRoleAdd:              {root: true, run: ofAuth((*apply).addRole)},
 	wire.KindAuthRoleDelete:           {root: true, run: ofAuth((*apply).deleteRole)},
-	wire.KindAuthRoleGet:              {run: ofAuth((*apply).role)},
+	wire.KindAuthRoleGet:              {decode: (*apply).decodeRoleGet, may: (*apply).mayGetRole, run: ofAuth((*apply).role)},
 	wire.KindAuthRoleGrantPermission:  {root: true, run: ofAuth((*apply).grantPermission)},
 	wire.KindAuthRoleRevokePermission: {root: true, run: ofAuth((*apply).revokePermission)},
 }

@@ -190,11 +190,12 @@ type apply struct {
 	putReq    wire.PutRequest // decoded body, by kind
 	deleteReq wire.DeleteRangeRequest
 	txnReq    wire.TxnRequest
+	name      string // of a UserGet or RoleGet
 }
 
 // forget drops all references to the memory of the entry.
 func (a *apply) forget() {
-	a.res, a.body, a.caller = nil, nil, auth.Caller{}
+	a.res, a.body, a.caller, a.name = nil, nil, auth.Caller{}, ""
 	a.putReq, a.deleteReq, a.txnReq = wire.PutRequest{}, wire.DeleteRangeRequest{}, wire.TxnRequest{}
 }
 

@@ -19,8 +19,15 @@ func (m *Machine) Refusal(c auth.Caller, kind wire.Kind, body []byte) error {
 	if _, err := a.admit(); isRefusal(err) {
 		return err
 	}
+	// A transaction without keys needs no permission. Clients without a user must not fill the raft
+	// log with it. This is not checked when it is applied.
+	if kind == wire.KindTxn && len(body) > anonymousTxnBytes {
+		return c.CheckKnown()
+	}
 	return nil
 }
+
+const anonymousTxnBytes = 1 << 10
 
 func (a *apply) mayPutIt() error    { return a.mayPut(a.caller, &a.putReq) }
 func (a *apply) mayDeleteIt() error { return mayDelete(a.caller, &a.deleteReq) }
