@@ -290,9 +290,15 @@ func (c *conn) setStallTimerLocked(s *stream, at instant, resets bool) {
 // sendChunk reads n bytes and sends them.
 func (m *sourceSender) sendChunk(n int, onStart, end func()) error {
 	c := m.s.conn
-	buf := c.srv.getChunk()
-	defer c.srv.putChunk(buf)
-	frames, err := m.readFrames((*buf)[:0], n)
+	var frames []byte
+	if n <= maxFrameBytes { // very many streams may have little window each
+		frames = make([]byte, 0, frameHeaderBytes+n)
+	} else {
+		buf := c.srv.getChunk()
+		defer c.srv.putChunk(buf)
+		frames = (*buf)[:0]
+	}
+	frames, err := m.readFrames(frames, n)
 	m.endTurn()
 	if err != nil {
 		c.mu.Lock()

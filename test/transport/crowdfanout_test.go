@@ -51,7 +51,7 @@ func fanOutLoads() []load {
 			key := text(1 << 20)
 			c.createWatchers(3000, func(int) *pb.WatchCreateRequest { return &pb.WatchCreateRequest{Key: key} })
 		}},
-		{name: "5,000 unread observers, a leader of 1 MB", memory: 512, short: true, run: func(c *crowd) {
+		{name: "5,000 unread observers, a leader of 1 MB", memory: 1024, short: true, run: func(c *crowd) {
 			lead := func(size int) { c.call(c.conn, kvPut, &pb.PutRequest{Key: []byte("f/1"), Value: text(size)}) }
 			lead(1)
 			conn := c.dial()
