@@ -111,7 +111,7 @@ func (g *grants) may(do authpb.Permission_Type, kr base.KeyRange) bool {
 // coverNothing is cover for a range that ends before it begins. All members have to agree on the
 // answer, because a transaction with such a range may write too. etcd's answer depends on the
 // structure of its interval tree, so that tree is used here. Each interval that it visits contains
-// the first key, so Contains is true if there is one. It would visit all.
+// the first key, so one is enough. Contains would visit all.
 func coverNothing(tree adt.IntervalTree, kr base.KeyRange) (found bool) {
 	tree.Visit(adt.NewBytesAffineInterval(kr.Key, kr.End), func(*adt.IntervalValue) bool {
 		found = true

@@ -95,7 +95,7 @@ const (
 	announcementTag   = "\xc5\x3e" // field 1000, fixed32
 )
 
-// Announcement returns that of a message of size bytes.
+// Announcement returns the message that announces one of size bytes.
 func Announcement(size int) []byte {
 	return binary.LittleEndian.AppendUint32([]byte(announcementTag), uint32(size))
 }

@@ -34,6 +34,7 @@ type budget struct {
 	requests, answers atomic.Int64
 	// Large messages of streams, up to little and beyond. Each has total bytes.
 	streamed, streamedHuge *semaphore.Weighted
+	waiting                atomic.Int64 // streams that wait for streamed
 }
 
 const (
@@ -73,7 +74,10 @@ type body struct {
 	budget *budget
 	// deadline sets the deadline of reads, the zero time for none.
 	deadline func(time.Time) error
-	streamed []streamedPart // owned by the goroutine that sends the answer
+
+	// Owned by the goroutine that sends the answer.
+	streamed   []streamedPart
+	writeUntil time.Time // see writeDeadline
 
 	mu sync.Mutex
 	// Guarded by mu.
@@ -190,7 +194,7 @@ func (b *body) end() {
 type writer struct {
 	http.ResponseWriter
 	control *http.ResponseController
-	clock   clock.Clock
+	body    *body
 }
 
 // Write implements http.ResponseWriter.
@@ -199,7 +203,7 @@ func (w *writer) Write(p []byte) (written int, err error) {
 	for first := true; first || len(p) > 0 && err == nil; first = false {
 		piece := p[:min(len(p), pieceBytes)]
 		p = p[len(piece):]
-		_ = w.control.SetWriteDeadline(w.clock.Now().Add(stallTime)) // Write returns the error
+		_ = w.control.SetWriteDeadline(w.body.writeDeadline()) // Write returns the error
 		var n int
 		n, err = w.ResponseWriter.Write(piece)
 		written += n
@@ -210,7 +214,7 @@ func (w *writer) Write(p []byte) (written int, err error) {
 // Flush implements http.Flusher.
 func (w *writer) Flush() {
 	defer w.mayStall()
-	_ = w.control.SetWriteDeadline(w.clock.Now().Add(stallTime))
+	_ = w.control.SetWriteDeadline(w.body.writeDeadline())
 	_ = w.control.Flush() // the next Write returns the error
 }
 

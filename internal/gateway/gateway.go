@@ -118,7 +118,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r = r.WithContext(context.WithValue(r.Context(), bodyKey{}, b))
 	r.Body = b
-	g.mux.ServeHTTP(&writer{w, control, g.budget.clock}, r)
+	g.mux.ServeHTTP(&writer{w, control, b}, r)
 	_ = control.SetWriteDeadline(g.budget.clock.Now().Add(stallTime)) // for the rest of the answer
 }
 

@@ -37,7 +37,7 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 		return
 	}
 	conn.SetReadLimit(int64(g.messageLimit))
-	s := &socket{Conn: conn, clock: g.budget.clock, header: http.Header{}}
+	s := &socket{Conn: conn, clock: g.budget.clock, body: b, header: http.Header{}}
 	ctx, cancel := context.WithCancel(context.WithValue(g.ctx, bodyKey{}, b))
 	defer cancel()
 	messages, feed := io.Pipe()
@@ -90,6 +90,7 @@ func innerRequest(ctx context.Context, r *http.Request, body io.ReadCloser) *htt
 type socket struct {
 	*websocket.Conn
 	clock  clock.Clock
+	body   *body
 	header http.Header
 	line   []byte // incomplete line
 }
@@ -153,7 +154,7 @@ func (s *socket) send(line []byte) error {
 		return err
 	}
 	for piece := range slices.Chunk(line, pieceBytes) {
-		_ = s.SetWriteDeadline(s.clock.Now().Add(stallTime)) // the write reports the error
+		_ = s.SetWriteDeadline(s.body.writeDeadline()) // the write reports the error
 		if _, err := message.Write(piece); err != nil {
 			return err
 		}

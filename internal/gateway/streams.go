@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"time"
 
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
@@ -17,8 +18,8 @@ import (
 // server announces the size of a large message, and the stream waits for memory before it receives
 // the message. Until then flow control keeps it at the server.
 
-// streamShare is the part of the memory for streams that one client may hold. The only message
-// may have any size.
+// One client may hold 1/streamShare of the memory for streams. A message that is larger than a limit
+// waits until it is the only one.
 const streamShare = 4
 
 // NewStream implements grpc.ClientConnInterface.
@@ -43,7 +44,7 @@ type stream struct {
 	codec sizeCodec
 }
 
-// RecvMsg implements grpc.ClientStream. The caller has sent the message before.
+// RecvMsg implements grpc.ClientStream. The previous message is written, so its memory is released.
 func (s *stream) RecvMsg(m any) error {
 	s.body.releaseStreamed()
 	for {
@@ -79,9 +80,14 @@ func (c *sizeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 // awaitStreamed waits until the stream may hold a message of n bytes. Messages up to budget.little
 // do not wait for longer ones of other clients.
 func (b *body) awaitStreamed(ctx context.Context, n int64) error {
-	all := b.budget.streamed
-	if n > b.budget.little {
-		all = b.budget.streamedHuge
+	all := b.budget.streamedHuge
+	if n <= b.budget.little {
+		all = b.budget.streamed
+		b.budget.waiting.Add(1)
+		defer func() {
+			b.budget.waiting.Add(-1)
+			b.writeUntil = b.budget.clock.Now().Add(stallTime)
+		}()
 	}
 	for _, part := range []streamedPart{{b.from.streamed, min(n, b.budget.total/streamShare)}, {all, min(n, b.budget.total)}} {
 		if err := part.of.Acquire(ctx, part.bytes); err != nil {
@@ -102,5 +108,14 @@ func (b *body) releaseStreamed() {
 	for _, part := range b.streamed {
 		part.of.Release(part.bytes)
 	}
-	b.streamed = nil
+	b.streamed, b.writeUntil = nil, time.Time{}
+}
+
+// writeDeadline returns the deadline for the next piece of an answer. While streams wait for memory,
+// a message up to budget.little has one deadline for all its pieces.
+func (b *body) writeDeadline() time.Time {
+	if !b.writeUntil.IsZero() && b.budget.waiting.Load() > 0 {
+		return b.writeUntil
+	}
+	return b.budget.clock.Now().Add(stallTime)
 }

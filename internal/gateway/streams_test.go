@@ -6,11 +6,14 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 
 	"keelson/internal/caller"
+	"keelson/internal/testing/fakeclock"
 )
 
 // announcing announces each message.
@@ -62,5 +65,21 @@ func TestStreamWaitsForMemory(t *testing.T) {
 	}
 	if err := huge.Acquire(t.Context(), g.budget.total); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestSlowReaderMakesWay: the pieces of a message extend its deadline only while no stream waits.
+func TestSlowReaderMakesWay(t *testing.T) {
+	clk := fakeclock.New(time.Unix(100, 0))
+	b := &body{budget: newBudget(clk, 1000), from: &connection{streamed: semaphore.NewWeighted(1000)}}
+	if err := b.awaitStreamed(t.Context(), 100); err != nil {
+		t.Fatal(err)
+	}
+	clk.Advance(time.Second)
+	for waiting, want := range []time.Duration{stallTime, stallTime - time.Second} {
+		b.budget.waiting.Store(int64(waiting))
+		if got := b.writeDeadline().Sub(clk.Now()); got != want {
+			t.Errorf("%d wait: %v are left, want %v", waiting, got, want)
+		}
 	}
 }

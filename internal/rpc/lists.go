@@ -21,7 +21,7 @@ type lists struct {
 
 	mu    sync.Mutex
 	turns map[*peer.Peer]*listTurns // connections with calls
-	held  int                       // bytes of large responses that are not sent yet
+	held  int                       // bytes of huge responses that are not sent yet
 }
 
 // listTurns are those of one connection.
@@ -31,8 +31,8 @@ type listTurns struct {
 }
 
 const (
-	listsOfConnection = 4
-	listsBuilding     = 32
+	listsOfConnection = 8
+	listsBuilding     = 64
 	// A response is large from largeListBytes on. One of more than hugeListBytes is refused if it
 	// would exceed totalListBytes, unless it is the only one.
 	largeListBytes = 16 << 10
@@ -95,18 +95,26 @@ func (l *lists) enter(from *peer.Peer) *listTurns {
 	return t
 }
 
+// huge returns what a response counts for totalListBytes.
+func huge(bytes int) int {
+	if bytes <= hugeListBytes {
+		return 0
+	}
+	return bytes
+}
+
 // hold counts a response, and reports whether it is within the limit.
 func (l *lists) hold(bytes int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.held += bytes
-	return bytes <= hugeListBytes || l.held <= max(bytes, totalListBytes)
+	l.held += huge(bytes)
+	return huge(bytes) == 0 || l.held <= max(bytes, totalListBytes)
 }
 
 func (l *lists) leave(from *peer.Peer, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.held -= bytes
+	l.held -= huge(bytes)
 	t := l.turns[from]
 	if t.calls--; t.calls == 0 {
 		delete(l.turns, from)

@@ -64,6 +64,9 @@ type watchCall struct {
 	// ended is the status that the member ended the stream with. Only the first one counts.
 	ended atomic.Pointer[status.Status]
 
+	sentBytes       atomic.Int64 // passed to the transport
+	readWhenStalled int64        // of these, what the client had read at the last call of Stalled
+
 	// Owned by the pump.
 	unchecked  int  // bytes sent since the pump checked the queue of the connection
 	drainFirst bool // the next response is taken when that queue is empty
@@ -131,7 +134,7 @@ func (f *watchCall) Message(b []byte) {
 		f.waiting.Store(true)
 		f.backlog = append(f.backlog, append([]byte(nil), b...))
 		f.backlogBytes += requestBytes(b)
-		f.stream.Hold(requestBytes(b))
+		f.stream.ChargeRequests(requestBytes(b))
 	}
 	f.mu.Unlock()
 	if err != nil {
@@ -201,7 +204,7 @@ func (f *watchCall) catchUpRequests() error {
 		f.backlog[0] = nil
 		f.backlog = f.backlog[1:]
 		f.backlogBytes -= requestBytes(b)
-		f.stream.Hold(-requestBytes(b))
+		f.stream.ChargeRequests(-requestBytes(b))
 		if err := f.request(b); err != nil {
 			return err
 		}
@@ -229,8 +232,16 @@ func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.account.Watchers(delta)
 }
 
+// readingBytes is how much a client has to read from one call of Stalled to the next.
+const readingBytes = 1 << 20
+
 // Stalled implements watch.Owner.
-func (f *watchCall) Stalled() { f.call.Reset() }
+func (f *watchCall) Stalled() {
+	before := f.readWhenStalled
+	if f.readWhenStalled = f.sentBytes.Load() - int64(f.call.Queued()); f.readWhenStalled-before < readingBytes {
+		f.call.Reset()
+	}
+}
 
 // HalfClosed does nothing: the watchers stay.
 func (f *watchCall) HalfClosed() {}

@@ -151,6 +151,7 @@ func (p *pumpRun) serve(s *watch.Stream) {
 			p.send(f, &p.responses[i])
 		}
 		f.account.Sent(p.sent - begin)
+		f.sentBytes.Add(int64(p.sent - begin))
 		f.unchecked += p.sent - begin
 		p.unflushed += p.sent - begin
 		if err := f.catchUpRequests(); err != nil {

@@ -47,7 +47,7 @@ func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
 	putPrefix(g.prefix[:], 0, size)
 	if u := s.send.uncompressed; u != nil {
 		u.messages = append(u.messages, g)
-		u.passing += g.len()
+		u.bypassBytes += g.len()
 		return
 	}
 	c.queueLocked(s, g)
@@ -90,7 +90,7 @@ func (c *conn) compressQueued() {
 			u.messages[0] = segment{}
 			u.messages = u.messages[1:]
 			if g.prefixLeft > 0 {
-				u.passing -= g.len()
+				u.bypassBytes -= g.len()
 				c.queueLocked(s, g)
 				c.wakeLocked()
 			} else {

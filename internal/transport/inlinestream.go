@@ -236,7 +236,7 @@ func (s *Stream) Finish(err error) { s.finish(nil, err) }
 func (s *Stream) finish(r *Replies, err error) {
 	c := s.conn
 	c.mu.Lock()
-	if u := s.send.uncompressed; s.send.shared > sendAheadBytes || u != nil && u.passing > sendAheadBytes {
+	if u := s.send.uncompressed; s.send.shared > sendAheadBytes || u != nil && u.bypassBytes > sendAheadBytes {
 		c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
 	}
 	c.endResponseLocked(&s.stream, statusOf(err))

@@ -133,7 +133,9 @@ func (q *sendQueue) free() {
 type uncompressedQueue struct {
 	messages []segment
 	bytes    int // also counts the message that is being compressed
-	passing  int // bytes of messages that have their prefix: they wait for their turn, and are sent as they are
+	// bypassBytes are those of messages that have their prefix. They wait for their turn, and are sent
+	// as they are.
+	bypassBytes int
 }
 
 // dropUncompressedLocked drops the uncompressed messages of a closed stream. Its compressor removes
@@ -148,7 +150,7 @@ func (c *conn) dropUncompressedLocked(s *stream) {
 	}
 	u.messages = nil
 	c.addQueuedLocked(-u.bytes)
-	u.bytes, u.passing = 0, 0
+	u.bytes, u.bypassBytes = 0, 0
 }
 
 // queuedBytes counts the bytes that wait for flow control or compression.
@@ -156,7 +158,7 @@ func (s *stream) queuedBytes() int {
 	if s.send.uncompressed == nil {
 		return s.send.bytes
 	}
-	return s.send.bytes + s.send.uncompressed.bytes + s.send.uncompressed.passing
+	return s.send.bytes + s.send.uncompressed.bytes + s.send.uncompressed.bypassBytes
 }
 
 // sendWaiters wait until the send queue is short. They are guarded by conn.mu.

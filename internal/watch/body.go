@@ -9,12 +9,12 @@ import (
 // body is the events of a response: marshalled mvccpb.Event messages. It is immutable and shared by
 // all watchers with the same events. refs counts the queued responses with it.
 type body struct {
-	events  [][]byte
-	bytes   int   // of all events
-	framing int32 // bytes of their tags and lengths in a response
-	refs    atomic.Int32
-	reader  *client   // that it was read from history for; nil: none
-	solo    [1][]byte // memory of events if there is one
+	events    [][]byte
+	bytes     int   // of all events
+	framing   int32 // bytes of their tags and lengths in a response
+	refs      atomic.Int32
+	chargedTo *client   // counts it as history; nil: none
+	solo      [1][]byte // memory of events if there is one
 }
 
 // newBody returns the body of one event.
@@ -59,10 +59,10 @@ func (h *Hub) drop(b *body, n int32) {
 }
 
 func (h *Hub) count(b *body, bytes int64) {
-	if b.reader != nil {
-		b.reader.history.Add(bytes)
+	if b.chargedTo != nil {
+		b.chargedTo.historyBytes.Add(bytes)
 	}
 	if now := h.queuedBytes.Add(bytes); (now >= h.cfg.TotalBytes) != (now-bytes >= h.cfg.TotalBytes) {
-		h.wakeTimekeeper() // see relieve
+		h.wakeTimekeeper() // see handlePressure
 	}
 }

@@ -21,7 +21,7 @@ const (
 	passMatches   = 64 << 10 // events found, counted per watcher
 	passBytes     = 16 << 20 // bytes encoded, shared ones once
 
-	// A revision is read as a whole. passWide watchers of a pass may get more than wideEvents of one.
+	// A revision is read as a whole. passWide collectors of a pass may get more than wideEvents of one.
 	// The others get it in a later pass.
 	passWide, wideEvents = 8, 4096
 
@@ -42,6 +42,7 @@ type pass struct {
 	collectors []*collector
 	set        matchSet
 	open       int // collectors that are not full
+	byWanted   map[wanted]*collector
 	chunk      int // bytes that fill a collector
 
 	events  int // read by the current scan
@@ -62,6 +63,7 @@ type pass struct {
 // is where the following response starts.
 type collector struct {
 	w         *watcher
+	source    *collector // collects for it: itself, or an earlier one that wants the same
 	next      int64
 	found     []*body // single events
 	body      *body   // all of found, once queued
@@ -103,7 +105,7 @@ func (h *Hub) nextPass() *pass {
 	if h.closed {
 		return nil
 	}
-	p := &pass{hub: h, view: h.cfg.Source(), chunk: h.cfg.WatcherBytes / 2}
+	p := &pass{hub: h, view: h.cfg.Source(), chunk: h.cfg.WatcherBytes / 2, byWanted: map[wanted]*collector{}}
 	if h.isFull() {
 		p.chunk = h.cfg.WatcherBytes / 64 // the total limit is reached: small steps
 	}
@@ -155,11 +157,22 @@ func (h *Hub) parkIfFullLocked(w *watcher) bool {
 }
 
 func (p *pass) add(w *watcher) {
-	l := &collector{w: w, next: w.next}
+	key := wanted{w.keys, w.interest, w.next}
+	l := &collector{w: w, next: w.next, source: p.byWanted[key]}
 	w.collector = l
 	p.collectors = append(p.collectors, l)
-	p.set.add(w)
-	p.open++
+	if l.source == nil {
+		l.source, p.byWanted[key] = l, l
+		p.set.add(w)
+		p.open++
+	}
+}
+
+// wanted is equal for watchers that get the same response.
+type wanted struct {
+	keys     keySet
+	interest interest
+	next     int64
 }
 
 // scan collects the events of whole revisions up to to, until a limit is reached. It returns the
@@ -293,12 +306,15 @@ func (h *Hub) finishPass(p *pass, end int64, err error) {
 	p.view.Release()
 
 	for _, l := range p.collectors {
+		l.next, l.full, l.err = l.source.next, l.source.full, l.source.err
+	}
+	for _, l := range p.collectors {
 		l.w.collector, l.w.group = nil, nil
 		if l.w.state != scanning {
 			l.w.keys = keySet{}
 			continue
 		}
-		if !p.queue(l, header) {
+		if !p.queue(l.w, l.source, header) {
 			l.err = nil
 			h.toStarvedLocked(l.w)
 			continue
@@ -348,27 +364,28 @@ func (h *Hub) logUnreadable(p *pass, end int64) {
 
 // queue queues the collected events as one response. Watchers with the same events share it, as
 // after a common loss of connection. It returns false if there is no memory for the response.
-func (p *pass) queue(l *collector, header int64) bool {
+func (p *pass) queue(w *watcher, l *collector, header int64) bool {
 	if len(l.found) == 0 {
 		return true
 	}
-	s := l.w.stream
+	s := w.stream
 	switch {
+	case l.body != nil:
 	case p.last != nil && slices.Equal(p.last.found, l.found):
 		l.body = p.last.body
-	case !p.hub.admits(l.w, int64(l.bytes)):
-		l.w.needs = int32(min(l.bytes, math.MaxInt32))
+	case !p.hub.admits(w, int64(l.bytes)):
+		w.needs = int32(min(l.bytes, math.MaxInt32))
 		return false
 	default:
-		if l.body = join(l.found); l.body.reader == nil {
-			l.body.reader = s.client
+		if l.body = join(l.found); l.body.chargedTo == nil {
+			l.body.chargedTo = s.client
 		}
 	}
-	p.last, l.w.needs = l, 0
+	p.last, w.needs = l, 0
 	p.hub.hold(l.body, 1)
 	p.hub.queuedEvents.Add(uint64(len(l.found)))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.pushEventsLocked(l.w, l.body, header)
+	s.pushEventsLocked(w, l.body, header)
 	return true
 }

@@ -4,22 +4,31 @@ import "sync/atomic"
 
 // client is the memory that the streams of one connection hold.
 type client struct {
-	key     any
-	streams int          // guarded by Hub.mu
-	state   atomic.Int64 // bytes of watchers, queued answers and Stream.Hold
-	history atomic.Int64 // bytes of responses from history that are not sent yet
+	key          any
+	streams      int // guarded by Hub.mu
+	bytes        [memoryKinds]atomic.Int64
+	historyBytes atomic.Int64 // of responses from history that are not sent yet
 }
 
+// memoryKind is what Config.ClientsBytes limits. Each kind has that limit.
+type memoryKind int
+
 const (
-	// One client may hold 1/clientShare of Config.StateBytes, and 1/littleShare whatever the others
+	ofWatchers memoryKind = iota
+	ofRequests            // their queued answers, and Stream.ChargeRequests
+	memoryKinds
+)
+
+const (
+	// One client may hold 1/clientShare of Config.ClientsBytes, and 1/littleShare whatever the others
 	// hold.
 	clientShare, littleShare = 4, 256
 	// The memory of a watcher without its keys, and of an answer without its reason.
 	watcherBytes, answerBytes = 256, 128
 )
 
-// joinLocked returns the client of a new stream. A stream without a key has its own.
-func (h *Hub) joinLocked(key any) *client {
+// clientLocked returns the client of a new stream. A stream without a key has its own.
+func (h *Hub) clientLocked(key any) *client {
 	c := h.clients[key]
 	if c == nil {
 		c = &client{key: key}
@@ -31,42 +40,45 @@ func (h *Hub) joinLocked(key any) *client {
 	return c
 }
 
-// partLocked follows the end of a stream. Stream.mu is held too.
-func (h *Hub) partLocked(s *Stream) {
-	s.chargeLocked(-s.charged)
+// releaseClientLocked releases what a closed stream was charged. Stream.mu is held too.
+func (h *Hub) releaseClientLocked(s *Stream) {
+	for kind := range memoryKinds {
+		s.chargeLocked(kind, -s.charged[kind])
+	}
 	if s.client.streams--; s.client.streams == 0 {
 		delete(h.clients, s.client.key)
 	}
 }
 
 // chargeLocked counts n more bytes for the client. Stream.mu is held.
-func (s *Stream) chargeLocked(n int) {
-	s.charged += n
-	s.client.state.Add(int64(n))
-	s.hub.stateBytes.Add(int64(n))
+func (s *Stream) chargeLocked(kind memoryKind, n int) {
+	s.charged[kind] += n
+	s.client.bytes[kind].Add(int64(n))
+	s.hub.clientsBytes[kind].Add(int64(n))
 }
 
-// fits reports whether the client may hold n more bytes if all clients may hold limit.
-func (s *Stream) fits(n int, limit int64) bool {
-	mine, all := s.client.state.Load()+int64(n), s.hub.stateBytes.Load()+int64(n)
-	return mine <= limit/littleShare || mine <= limit/clientShare && all <= limit
-}
-
-// Hold counts n bytes that the caller keeps for the stream, such as requests that wait. A negative
-// n releases them. Close releases all.
-func (s *Stream) Hold(n int) {
+func (s *Stream) charge(kind memoryKind, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.closed {
-		s.chargeLocked(n)
+		s.chargeLocked(kind, n)
 	}
 }
 
-// IsOverLimit reports that the client holds a quarter more than it may use for watchers. It does
-// not read the answers to its requests, so the caller must pass no more of them.
-func (s *Stream) IsOverLimit() bool {
-	return !s.fits(0, s.hub.cfg.StateBytes+s.hub.cfg.StateBytes/4)
+// fits reports whether the client may hold n more bytes.
+func (s *Stream) fits(kind memoryKind, n int) bool {
+	limit := s.hub.cfg.ClientsBytes
+	mine, all := s.client.bytes[kind].Load()+int64(n), s.hub.clientsBytes[kind].Load()+int64(n)
+	return mine <= limit/littleShare || mine <= limit/clientShare && all <= limit
 }
+
+// ChargeRequests counts n bytes of requests that the caller keeps for later. A negative n releases
+// them. Close releases all.
+func (s *Stream) ChargeRequests(n int) { s.charge(ofRequests, n) }
+
+// IsOverLimit reports that the client has too many requests whose answers it has not read, on all
+// its streams. The caller must pass no more of them.
+func (s *Stream) IsOverLimit() bool { return !s.fits(ofRequests, 0) }
 
 func (r *CreateRequest) bytes() int { return watcherBytes + len(r.Key) + len(r.End) }
 

@@ -39,9 +39,9 @@ type Config struct {
 	WatcherBytes int
 	StreamBytes  int
 	TotalBytes   int64
-	// StateBytes limits the watchers of all clients, and the answers to their requests. One client
-	// may hold a quarter. Creates beyond that are refused.
-	StateBytes int64
+	// ClientsBytes limits the watchers of all clients, and separately the answers to their requests.
+	// One client may hold a quarter. Beyond that, creates are refused or IsOverLimit is true.
+	ClientsBytes int64
 	// MaxFragmentBytes limits a fragment of a response.
 	MaxFragmentBytes int
 	// MaxAnswers limits the queued answers to a stream's own requests. Further requests wait.
@@ -62,7 +62,7 @@ const (
 	defaultWatcherBytes     = 1 << 20
 	defaultStreamBytes      = 16 << 20
 	defaultTotalBytes       = 256 << 20
-	defaultStateBytes       = 1 << 30
+	defaultClientsBytes     = 1 << 30
 	defaultMaxFragmentBytes = 2 << 20
 	defaultMaxAnswers       = 16 << 10
 	defaultProgressInterval = 10 * time.Minute
@@ -84,8 +84,8 @@ func (c Config) withDefaults() Config {
 	if c.TotalBytes == 0 {
 		c.TotalBytes = defaultTotalBytes
 	}
-	if c.StateBytes == 0 {
-		c.StateBytes = defaultStateBytes
+	if c.ClientsBytes == 0 {
+		c.ClientsBytes = defaultClientsBytes
 	}
 	if c.ProgressInterval == 0 {
 		c.ProgressInterval = defaultProgressInterval
@@ -111,27 +111,27 @@ type Hub struct {
 	watchers     atomic.Int64
 	slowWatchers atomic.Int64
 	queuedEvents atomic.Uint64
-	queuedBytes  atomic.Int64 // of the response bodies that are queued or being sent, each counted once
-	stateBytes   atomic.Int64 // sum of client.state
+	queuedBytes  atomic.Int64              // of the response bodies that are queued or being sent, each counted once
+	clientsBytes [memoryKinds]atomic.Int64 // sums of client.bytes
 
 	mu             sync.Mutex
 	unsyncedFilled sync.Cond // signalled when a watcher becomes unsynced and when the hub closes
 
 	// Guarded by mu.
-	closed             bool
-	matched            int64 // all events up to here are queued for synced watchers; only the matcher advances it
-	compacted          int64 // newest known compaction; -1 if none
-	streams            map[*Stream]struct{}
-	clients            map[any]*client
-	retriedAt, sweptAt time.Time   // see relieve
-	matching           matchSet    // the synced watchers, by key
-	synced             watcherList // the same watchers as matching
-	unsynced           watcherList
-	paused             watcherList
-	starved            watcherList
-	progressAsked      []*Stream // waiting for matched to reach their askedAt
-	ticks              tickHeap
-	staged             []*ReadyList // to notify when the lock is released
+	closed               bool
+	matched              int64 // all events up to here are queued for synced watchers; only the matcher advances it
+	compacted            int64 // newest known compaction; -1 if none
+	streams              map[*Stream]struct{}
+	clients              map[any]*client
+	retriedAt, checkedAt time.Time   // see handlePressure
+	matching             matchSet    // the synced watchers, by key
+	synced               watcherList // the same watchers as matching
+	unsynced             watcherList
+	paused               watcherList
+	starved              watcherList
+	progressAsked        []*Stream // waiting for matched to reach their askedAt
+	ticks                tickHeap
+	staged               []*ReadyList // to notify when the lock is released
 
 	ticksChanged chan struct{} // one token, for the timekeeper
 	round        round         // owned by the matcher

@@ -10,8 +10,7 @@ import "time"
 //   - streams that do not read are ended, so that the wait ends
 
 const (
-	// historyShare is the part of Config.TotalBytes that each client may always hold, 8 MiB by
-	// default.
+	// Each client may always hold 1/historyShare of Config.TotalBytes, 8 MiB by default.
 	historyShare = 32
 	// retryInterval is how often all starved watchers are looked at. The first ones are looked at
 	// as soon as memory is free.
@@ -26,12 +25,12 @@ func (h *Hub) isFull() bool { return h.queuedBytes.Load() >= h.cfg.TotalBytes }
 
 // admits reports whether w may get a response of so many bytes from history.
 func (h *Hub) admits(w *watcher, bytes int64) bool {
-	return !h.isFull() || w.stream.client.history.Load()+bytes <= h.cfg.TotalBytes/historyShare
+	return !h.isFull() || w.stream.client.historyBytes.Load()+bytes <= h.cfg.TotalBytes/historyShare
 }
 
-// relieve retries starved watchers and ends stalled streams. It returns the time until it is due
+// handlePressure retries starved watchers and ends stalled streams. It returns the time until it is due
 // again, 0 if there is no pressure. The timekeeper calls it.
-func (h *Hub) relieve() time.Duration {
+func (h *Hub) handlePressure() time.Duration {
 	now := h.cfg.Clock.Now()
 	var stalled []*Stream
 	h.mu.Lock()
@@ -47,17 +46,21 @@ func (h *Hub) relieve() time.Duration {
 		w = following
 	}
 	full, waiting := h.isFull(), h.starved.n > 0
-	if full && now.Sub(h.sweptAt) >= stallTime {
-		h.sweptAt = now
+	if full && now.Sub(h.checkedAt) >= stallTime {
+		h.checkedAt = now
 		for s := range h.streams {
-			if s.sweep() && s.owner != nil {
+			if s.checkStalled() {
 				stalled = append(stalled, s)
 			}
 		}
 	}
 	h.mu.Unlock()
 	for _, s := range stalled {
-		s.owner.Stalled()
+		if s.owner != nil {
+			s.owner.Stalled()
+		} else {
+			s.Close()
+		}
 	}
 	if full || waiting {
 		return retryInterval
@@ -65,12 +68,12 @@ func (h *Hub) relieve() time.Duration {
 	return 0
 }
 
-// sweep reports that the stream holds events, and has not sent what it had at the sweep before.
-func (s *Stream) sweep() (stalled bool) {
+// checkStalled reports that the stream holds events, and has not sent what it had at the check before.
+func (s *Stream) checkStalled() (stalled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	stalled = s.sent < s.sweptUpTo && (s.pendingBytes > 0 || len(s.sending) > 0)
-	s.sweptUpTo = s.taken + int64(s.queue.len())
+	stalled = s.sent < s.queuedAtCheck && (s.pendingBytes > 0 || len(s.sending) > 0)
+	s.queuedAtCheck = s.taken + int64(s.queue.len())
 	return stalled
 }
 

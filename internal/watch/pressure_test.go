@@ -59,6 +59,8 @@ func TestStalledStreams(t *testing.T) {
 			_, more, _ = streams[o].Take(make([]Response, 10), maxInt)
 			return more
 		}
+		blocking := h.hub.NewStream(nil)
+		blocking.Create(CreateRequest{KeyRange: single("k")})
 		write := func() {
 			h.write(put("k", strings.Repeat("v", size)))
 			h.settle()
@@ -79,6 +81,9 @@ func TestStalledStreams(t *testing.T) {
 		write()
 		if wait(); !queued.stalled || !taken.stalled || reading.stalled {
 			t.Errorf("ended: %v, %v, %v", queued.stalled, taken.stalled, reading.stalled)
+		}
+		if _, err := nextNow(blocking); err != ErrClosed {
+			t.Errorf("a stream for Next: %v", err)
 		}
 		streams[&queued].Close()
 		if held := h.hub.Stats().PendingBytes; held < 2*size {
@@ -120,10 +125,35 @@ func TestOverlappingRanges(t *testing.T) {
 	})
 }
 
+// TestEqualWatchersShareAPass: also a large revision is read once for all that resume together.
+func TestEqualWatchersShareAPass(t *testing.T) {
+	const watchers, keys = 3 * passWide, wideEvents + 1
+	inBubble(t, Config{}, func(h *harness) {
+		var streams []*Stream
+		for range watchers {
+			s := h.hub.NewStream(nil)
+			s.Create(CreateRequest{KeyRange: prefix("k")})
+			streams = append(streams, s)
+		}
+		var changes []change
+		for i := range keys {
+			changes = append(changes, put(fmt.Sprint("k", i), ""))
+		}
+		h.hub.Publish(base.Batch{Revision: h.store.apply(changes...).Revision}) // all become unsynced
+		h.settle()
+		held := h.hub.Stats().PendingBytes
+		for _, s := range streams {
+			if r := h.drainResponses(s)[1]; len(r.Events) != keys || held > int64(r.EventBytes) {
+				t.Fatalf("%d events of %d bytes; %d bytes were held", len(r.Events), r.EventBytes, held)
+			}
+		}
+	})
+}
+
 // TestStateOfClients: watchers are refused beyond the share of their client, on all its streams.
 func TestStateOfClients(t *testing.T) {
 	const limit = 1 << 20
-	inBubble(t, Config{StateBytes: limit}, func(h *harness) {
+	inBubble(t, Config{ClientsBytes: limit}, func(h *harness) {
 		create := func(s *Stream, keyBytes int) bool {
 			s.Create(CreateRequest{KeyRange: single(strings.Repeat("k", keyBytes)), ProgressNotify: true})
 			all := h.drainResponses(s)
@@ -150,7 +180,10 @@ func TestStateOfClients(t *testing.T) {
 		if small := h.hub.NewStream("small"); !create(small, 3000) || small.IsOverLimit() {
 			t.Error("a small client is refused for the others")
 		}
-		for range limit / clientShare / answerBytes {
+		if first.IsOverLimit() {
+			t.Error("watchers count as unread answers")
+		}
+		for range limit/clientShare/answerBytes + 1 {
 			first.Progress()
 		}
 		if !second.IsOverLimit() {

@@ -58,8 +58,8 @@ func (h *Hub) answerProgressLocked(s *Stream) {
 	}
 }
 
-// reachedStartsLocked reports whether all watchers have reached their start. It looks at each
-// of those only once.
+// reachedStartsLocked reports whether all watchers have reached their start. Those that have
+// are dropped from ahead.
 func (s *Stream) reachedStartsLocked() bool {
 	for n := len(s.ahead); n > 0; n-- {
 		if w := s.ahead[n-1]; w.state != cancelled && w.progressAt > s.hub.matched {

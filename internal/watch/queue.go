@@ -56,7 +56,7 @@ func (s *Stream) pushAnswerLocked(w *watcher, r Response) {
 	}
 	s.queue.push(queuedResponse{w: w, answer: &r})
 	s.answers++
-	s.chargeLocked(r.answerBytes())
+	s.chargeLocked(ofRequests, r.answerBytes())
 	s.sinceAnswer = 0
 	s.readyLocked()
 }
@@ -83,7 +83,7 @@ func (s *Stream) dropFrontLocked() {
 	e := s.queue.front()
 	if e.answer != nil {
 		s.answers--
-		s.chargeLocked(-e.answer.answerBytes())
+		s.chargeLocked(ofRequests, -e.answer.answerBytes())
 		if e.w != nil {
 			e.w.progressQueued = false
 		}

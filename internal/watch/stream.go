@@ -64,19 +64,19 @@ type Stream struct {
 	// Guarded by mu.
 	notified      bool // the taker was notified of the content, or of Close
 	queue         fifo[queuedResponse]
-	fragmentAt    int        // events of the first response that were taken
-	pendingBytes  int        // of events in queue
-	pendingEvents int        // in queue
-	answers       int        // in queue
-	parked        []*watcher // paused watchers
-	lastPushed    *body      // body of the last response; its bytes are counted already
-	pushed        uint16     // responses with events so far; wraps around
-	sinceAnswer   int        // so many responses at the end of queue, at most all, are no answers
-	charged       int        // its part of client.state
-	sending       []*body    // of the Shared responses of the last take
-	taken, sent   int64      // responses that have left the queue; of these, those known to be sent
-	sweptUpTo     int64      // see sweep
-	population    int        // number of watchers, for the size of the queue's buffer
+	fragmentAt    int              // events of the first response that were taken
+	pendingBytes  int              // of events in queue
+	pendingEvents int              // in queue
+	answers       int              // in queue
+	parked        []*watcher       // paused watchers
+	lastPushed    *body            // body of the last response; its bytes are counted already
+	pushed        uint16           // responses with events so far; wraps around
+	sinceAnswer   int              // so many responses at the end of queue, at most all, are no answers
+	charged       [memoryKinds]int // its part of client.bytes
+	sending       []*body          // of the Shared responses of the last take
+	taken, sent   int64            // responses that have left the queue; of these, those known to be sent
+	queuedAtCheck int64            // see checkStalled
+	population    int              // number of watchers, for the size of the queue's buffer
 }
 
 // NewStream opens a stream for Next. Streams with an equal client share the limits of a client. nil
@@ -87,8 +87,9 @@ func (h *Hub) NewStream(client any) *Stream {
 
 // Owner sends the responses of a stream with a ReadyList.
 type Owner interface {
-	// Stalled asks to end the stream: its client does not read, and memory is short. It must not
-	// block. No lock is held.
+	// Stalled means that memory is short, and that the stream has not sent in a minute what it had
+	// queued. The owner ends it, unless its client still reads. It must not block. One goroutine calls
+	// it, with no lock held. A stream for Next is closed instead.
 	Stalled()
 }
 
@@ -108,7 +109,7 @@ func (h *Hub) open(s *Stream, client any) *Stream {
 	if jitter := int64(s.interval / 10); h.cfg.Rand != nil && jitter > 0 {
 		s.interval += time.Duration(h.cfg.Rand.Int64N(jitter))
 	}
-	h.streams[s], s.client = struct{}{}, h.joinLocked(client)
+	h.streams[s], s.client = struct{}{}, h.clientLocked(client)
 	if h.closed {
 		h.closeStreamLocked(s)
 	}
@@ -175,7 +176,7 @@ func (s *Stream) refusalLocked(req CreateRequest) string {
 	if w := s.watchers.get(req.WatchID); req.WatchID != 0 && w != nil && w.state != cancelled {
 		return reasonDuplicateID
 	}
-	if !s.fits(req.bytes(), s.hub.cfg.StateBytes) {
+	if !s.fits(ofWatchers, req.bytes()) {
 		return reasonTooMany
 	}
 	return ""
@@ -215,7 +216,7 @@ func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.population = s.watchers.len()
-	s.chargeLocked(req.bytes())
+	s.chargeLocked(ofWatchers, req.bytes())
 	return w
 }
 
@@ -231,7 +232,7 @@ func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
 // removeLocked forgets the id of a cancelled watcher.
 func (s *Stream) removeLocked(id int64) {
 	s.watchers.remove(id)
-	s.Hold(-watcherBytes)
+	s.charge(ofWatchers, -watcherBytes)
 }
 
 func (r *CreateRequest) interest() (i interest) {
@@ -305,7 +306,7 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 		}
 	}
 	s.sentLocked()
-	h.partLocked(s)
+	h.releaseClientLocked(s)
 	s.notified = false
 	s.readyLocked()
 	s.room.Broadcast()

@@ -68,7 +68,7 @@ func (h *Hub) keepTime() {
 	var due <-chan time.Time
 	for {
 		wait := h.tickDue()
-		if retry := h.relieve(); retry > 0 && (wait == 0 || retry < wait) {
+		if retry := h.handlePressure(); retry > 0 && (wait == 0 || retry < wait) {
 			wait = retry
 		}
 		if wait > 0 {

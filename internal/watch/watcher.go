@@ -136,7 +136,7 @@ func (h *Hub) toCancelledLocked(w *watcher) {
 	h.setStateLocked(w, cancelled)
 	h.watchers.Add(-1)
 	w.stream.unpark(w)
-	w.stream.Hold(-len(w.keys.key) - len(w.keys.end))
+	w.stream.charge(ofWatchers, -len(w.keys.key)-len(w.keys.end))
 	if w.collector == nil { // else its pass may still use them
 		w.keys = keySet{}
 	}
