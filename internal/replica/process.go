@@ -37,6 +37,10 @@ func (r *Replica) processOrWake() {
 
 // Submit has raft process the proposals that were queued with Queue. It never blocks.
 func (r *Replica) Submit() {
+	if !r.unsubmitted.Load() { // as after reads
+		return
+	}
+	r.unsubmitted.Store(false)
 	switch busy := r.storing.Load() > 0; {
 	case !busy:
 		r.processOrWake()

@@ -77,6 +77,8 @@ type Replica struct {
 	storing  atomic.Int32 // batches of entries queued for the log
 	viaLog   atomic.Int32 // batches that pass through the log goroutine before they are applied
 
+	unsubmitted atomic.Bool // Queue was called after the last Submit
+
 	appliedBytes atomic.Int64 // bytes of all entries applied since the start
 
 	stopOnce sync.Once
@@ -205,7 +207,9 @@ func (r *Replica) Propose(p *Proposal) error {
 // Queue queues a proposal like Propose, but raft sees it only after Submit. One Submit is enough
 // for several proposals.
 func (r *Replica) Queue(p *Proposal) error {
-	return r.inbox.putProposal(p, r.cfg.MaxPendingBytes)
+	err := r.inbox.putProposal(p, r.cfg.MaxPendingBytes)
+	r.unsubmitted.Store(true)
+	return err
 }
 
 // ReadIndex requests a read index: a commit index not older than this call. Machine.ReadIndex gets
