@@ -75,7 +75,7 @@ func TestStalledWatch(t *testing.T) {
 	recv(t, stream)
 	f := <-store.opened
 	store.put(1, "a", make([]byte, readingBytes))
-	for recv(t, stream); f.sentBytes.Load() < readingBytes; {
+	for recv(t, stream); f.sentAtCheck.Load() < readingBytes; {
 		runtime.Gosched()
 	}
 	f.Stalled()

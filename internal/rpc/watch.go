@@ -53,26 +53,29 @@ func newWatchService(g *gate, w Watch) *watchService {
 
 // watchCall is one Watch stream.
 type watchCall struct {
+	// The fields that the pump needs for each response come first: they share a cache line.
+	call    *transport.Stream
+	account *traffic.Conn
+	// Owned by the pump.
+	sent       int64 // bytes passed to the transport
+	checked    int64 // of these, before the send queue was last found short
+	drainFirst bool  // the next response is taken when that queue is empty
+
+	waiting atomic.Bool // backlog is not empty; written with mu held
+
 	service   *watchService
-	call      *transport.Stream
 	pump      *watchPump
 	stream    *watch.Stream
 	trace     Trace
-	account   *traffic.Conn
 	started   time.Time
 	announces bool // see caller.MetaAnnounceSizes
 	// ended is the status that the member ended the stream with. Only the first one counts.
 	ended atomic.Pointer[status.Status]
 
-	sentBytes       atomic.Int64 // passed to the transport
-	readWhenStalled int64        // of these, what the client had read at the last call of Stalled
+	sentAtCheck     atomic.Int64 // sent, when the pump last looked at the send queue
+	readWhenStalled int64        // what the client had read at the last call of Stalled
 
-	// Owned by the pump.
-	unchecked  int  // bytes sent since the pump checked the queue of the connection
-	drainFirst bool // the next response is taken when that queue is empty
-
-	waiting atomic.Bool // backlog is not empty; written with mu held
-	mu      sync.Mutex
+	mu sync.Mutex
 	// Guarded by mu.
 	asking       bool     // createAsync runs; requests have to wait for it
 	backlog      [][]byte // requests that wait until the stream has room for the responses
@@ -238,7 +241,7 @@ const readingBytes = 1 << 20
 // Stalled implements watch.Owner.
 func (f *watchCall) Stalled() {
 	before := f.readWhenStalled
-	if f.readWhenStalled = f.sentBytes.Load() - int64(f.call.Queued()); f.readWhenStalled-before < readingBytes {
+	if f.readWhenStalled = f.sentAtCheck.Load() - int64(f.call.Queued()); f.readWhenStalled-before < readingBytes {
 		f.call.Reset()
 	}
 }

@@ -133,13 +133,13 @@ func (p *pumpRun) serve(s *watch.Stream) {
 		if f.drainFirst {
 			high, low = 0, 0
 		}
-		if f.unchecked >= low {
-			if f.call.Queued() > high {
+		if f.sent-f.checked >= int64(low) {
+			if f.sentAtCheck.Store(f.sent); f.call.Queued() > high {
 				p.flush()
 				f.call.OnDrain(low, func() { p.list.Return(s) })
 				return
 			}
-			f.unchecked, f.drainFirst = 0, false
+			f.checked, f.drainFirst = f.sent, false
 		}
 		n, more, err := s.Take(p.responses[:], limit)
 		if err != nil {
@@ -151,8 +151,7 @@ func (p *pumpRun) serve(s *watch.Stream) {
 			p.send(f, &p.responses[i])
 		}
 		f.account.Sent(p.sent - begin)
-		f.sentBytes.Add(int64(p.sent - begin))
-		f.unchecked += p.sent - begin
+		f.sent += int64(p.sent - begin)
 		p.unflushed += p.sent - begin
 		if err := f.catchUpRequests(); err != nil {
 			f.end(err)
@@ -170,41 +169,49 @@ func (p *pumpRun) serve(s *watch.Stream) {
 
 // send queues one response. Errors are ignored: the stream has ended, and its Done is called.
 func (p *pumpRun) send(f *watchCall, r *watch.Response) {
-	if r.Created || r.Canceled { // before the client knows of it
-		f.watches(r.WatchID, r.Created, r.Canceled)
-	}
-	msg := wire.WatchResponse{
-		Header:          p.header,
-		WatchID:         r.WatchID,
-		Created:         r.Created,
-		Canceled:        r.Canceled,
-		Fragment:        r.Fragment,
-		CompactRevision: r.CompactRevision,
-		CancelReason:    r.CancelReason,
-		Events:          r.Events,
-	}
-	if msg.Header.Revision = r.HeaderRevision; len(p.head) == 0 || p.revision != r.HeaderRevision {
+	if len(p.head) == 0 || p.revision != r.HeaderRevision {
+		msg := wire.WatchResponse{Header: p.header}
+		msg.Header.Revision = r.HeaderRevision
 		p.head, p.revision = msg.AppendHeader(p.head[:0]), r.HeaderRevision
 	}
 	// Count first: another goroutine may write what is queued at any time.
 	p.method.Sent()
 	p.events += len(r.Events)
-	if len(r.Events) == 0 { // rare
-		p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)
+	p.message = append(p.message[:0], p.head...)
+	switch {
+	case len(r.Events) == 0:
+		p.appendAnswer(f, r)
+	case r.Shared:
+		p.sendShared(f, r)
+		return
+	default:
+		p.message = wire.AppendWatchEvents(p.message, r.WatchID, r.Fragment, r.Events)
 	}
-	if r.Shared { // it has events, which traces ignore
-		content, size := msg.Shared()
-		size += r.EventBytes
-		p.sent += size
-		f.drainFirst = true
-		if f.announces && size >= caller.AnnouncedFrom {
-			_ = p.out.Send(f.call, caller.Announcement(size))
-		}
-		_ = p.out.SendShared(f.call, size, content)
-	} else {
-		p.message = msg.AppendBody(append(p.message[:0], p.head...))
-		p.sent += len(p.message)
-		f.trace.Answer(p.message)
-		_ = p.out.Send(f.call, p.message)
+	p.sent += len(p.message)
+	_ = p.out.Send(f.call, p.message)
+}
+
+// appendAnswer completes the message of a response without events.
+func (p *pumpRun) appendAnswer(f *watchCall, r *watch.Response) {
+	if r.Created || r.Canceled { // before the client knows of it
+		f.watches(r.WatchID, r.Created, r.Canceled)
 	}
+	p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)
+	msg := wire.WatchResponse{WatchID: r.WatchID, Created: r.Created, Canceled: r.Canceled,
+		CompactRevision: r.CompactRevision, CancelReason: r.CancelReason}
+	p.message = msg.AppendBody(p.message)
+	f.trace.Answer(p.message)
+}
+
+// sendShared queues a response without copying its events.
+func (p *pumpRun) sendShared(f *watchCall, r *watch.Response) {
+	msg := wire.WatchResponse{WatchID: r.WatchID, Fragment: r.Fragment, Events: r.Events}
+	content, size := msg.Shared(p.head)
+	size += r.EventBytes
+	p.sent += size
+	f.drainFirst = true
+	if f.announces && size >= caller.AnnouncedFrom {
+		_ = p.out.Send(f.call, caller.Announcement(size))
+	}
+	_ = p.out.SendShared(f.call, size, content)
 }

@@ -57,26 +57,28 @@ type Stream struct {
 	tickAt    time.Time  // of the next progress tick
 	tickSlot  int        // index in Hub.ticks+1; 0: no ticks
 
-	mu     sync.Mutex
-	room   sync.Cond // signalled when answers falls below the limit, and by Close
-	closed bool      // written with both locks held: either is enough to read it
+	room sync.Cond // signalled when answers falls below the limit, and by Close
 
-	// Guarded by mu.
-	notified      bool // the taker was notified of the content, or of Close
+	mu     sync.Mutex
+	closed bool // written with both locks held: either is enough to read it
+
+	// Guarded by mu. What each response needs comes first.
+	notified      bool   // the taker was notified of the content, or of Close
+	pushed        uint16 // responses with events so far; wraps around
 	queue         fifo[queuedResponse]
-	fragmentAt    int              // events of the first response that were taken
-	pendingBytes  int              // of events in queue
-	pendingEvents int              // in queue
+	fragmentAt    int     // events of the first response that were taken
+	pendingBytes  int     // of events in queue
+	pendingEvents int     // in queue
+	lastPushed    *body   // body of the last response; its bytes are counted already
+	sinceAnswer   int     // so many responses at the end of queue, at most all, are no answers
+	population    int     // number of watchers, for the size of the queue's buffer
+	taken, sent   int64   // responses that have left the queue; of these, those known to be sent
+	sending       []*body // of the Shared responses of the last take
+
 	answers       int              // in queue
 	parked        []*watcher       // paused watchers
-	lastPushed    *body            // body of the last response; its bytes are counted already
-	pushed        uint16           // responses with events so far; wraps around
-	sinceAnswer   int              // so many responses at the end of queue, at most all, are no answers
 	charged       [memoryKinds]int // its part of client.bytes
-	sending       []*body          // of the Shared responses of the last take
-	taken, sent   int64            // responses that have left the queue; of these, those known to be sent
 	queuedAtCheck int64            // see checkStalled
-	population    int              // number of watchers, for the size of the queue's buffer
 }
 
 // NewStream opens a stream for Next. Streams with an equal client share the limits of a client. nil

@@ -32,7 +32,9 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 	taken := bodyRun{hub: s.hub}
 	bytes := 0
 	s.mu.Lock()
-	s.sentLocked()
+	if s.sent != s.taken {
+		s.sentLocked()
+	}
 	for n < len(dst) && bytes < limitBytes && s.queue.len() > 0 {
 		r := &dst[n]
 		n++

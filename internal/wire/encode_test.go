@@ -147,7 +147,7 @@ func encoders() []encoder {
 			for _, e := range p.Events {
 				w.Events = append(w.Events, marshal(t, e))
 			}
-			r, size := w.Shared()
+			r, size := w.Shared(w.AppendHeader(nil))
 			size += sizeMessages(w.Events)
 			frame, err := ReadFrame(size, iotest.OneByteReader(r))
 			if err != nil || !bytes.Equal(frame.Bytes(), w.AppendBody(w.AppendHeader(nil))) {

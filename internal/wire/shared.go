@@ -15,11 +15,11 @@ type SharedMessage struct {
 // SizeFraming returns the size of the tag and the length of an element of n bytes.
 func SizeFraming(n int) int { return sizeMessage(n) - n }
 
-// Shared returns a reader of m, and its size without the events.
-func (m *WatchResponse) Shared() (r *SharedMessage, headBytes int) {
+// Shared returns a reader of header and body, see AppendBody, and their size without the events.
+func (m *WatchResponse) Shared(header []byte) (r *SharedMessage, headBytes int) {
 	head := *m
 	head.Events = nil
-	r = &SharedMessage{pending: head.AppendBody(m.AppendHeader(make([]byte, 0, 64))), elements: m.Events, field: watchEventsField}
+	r = &SharedMessage{pending: head.AppendBody(append(make([]byte, 0, 64), header...)), elements: m.Events, field: watchEventsField}
 	return r, len(r.pending)
 }
 
