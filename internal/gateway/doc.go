@@ -17,6 +17,7 @@
 // A JSON object may be eight times as long as the largest gRPC message, which base64 with escaped
 // characters can need. Longer ones are refused like invalid JSON. The memory of requests and
 // answers is limited for each client and for all, and stalled clients are disconnected (budget.go).
+// Large messages of streams wait for memory (streams.go).
 // Only a few goroutines convert large objects at one time (slots.go).
 //
 // Not here: host names, origins and the old prefix /v3beta/ (web), and the methods (rpc, server).

@@ -12,6 +12,8 @@
 //	                                                     responses by pumps
 //	all others           method.go                       a goroutine for each call
 //
+// lists.go limits the memory of large responses of the last kind.
+//
 // Order of checks for a unary call (gate.go): decode; capability; learner; client API version;
 // leader, if the client requires one; space quota; rules for the request itself; the server. A
 // stream passes the gate before its first message is read. All methods are counted, traced, and

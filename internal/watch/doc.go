@@ -18,8 +18,9 @@
 //   - When a stream is behind, the queued responses of a watcher are taken as one.
 //   - A progress message is queued after all events up to its revision.
 //   - Memory is limited: Config has limits for the inbox, one watcher, one stream, and all streams.
-//     Beyond them a watcher reads history instead. Slow watchers are never cancelled and lose no
-//     events. A limit may be exceeded by one response per watcher, since a revision is never split.
+//     Beyond them a watcher reads history instead. Slow watchers lose no events. A revision is never
+//     split, so one response may exceed a limit. pressure.go bounds that: it may end streams that do
+//     not read. client.go limits the watchers and unread answers of a connection.
 //
 // # Not here
 //
@@ -41,13 +42,15 @@
 //	 +------------------------------------------ synced <--- Create, start 0
 //	              queue full                                 or in the future
 //
+// An unsynced or scanning watcher whose next response has no memory is starved until it has.
+//
 // # Goroutines
 //
 // Start starts them and Close ends them:
 //
 //	matcher             takes batches from the inbox, matches them and queues responses
 //	catch-up workers    read history for unsynced watchers; Config.Workers of them
-//	timekeeper          queues periodic progress messages
+//	timekeeper          queues periodic progress messages; runs handlePressure
 //
 // # Locks
 //
