@@ -37,8 +37,9 @@ type conn struct {
 	wake        chan struct{}      // the writer goroutine has work
 	done        chan struct{}      // closed when the connection has ended
 
-	reader   reader
-	lastRead atomic.Int64 // instant
+	reader       reader
+	lastRead     atomic.Int64 // instant
+	httpHandlers atomic.Int64 // that run
 
 	// The Server's list of connections. Guarded by Server.mu.
 	nextConn, previousConn *conn

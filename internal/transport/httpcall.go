@@ -32,6 +32,9 @@ type httpCall struct {
 
 // openHTTP runs the http.Handler on a goroutine of its own.
 func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
+	if c.httpHandlers.Load() >= int64(c.srv.cfg.Limits.MaxHTTPHandlers) {
+		return c.refuseStream(id, http2.ErrCodeRefusedStream)
+	}
 	req, err := c.request(h, endStream)
 	if err != nil {
 		return c.respondHeadersOnly(id, "", &refusal{http.StatusBadRequest, status.New(codes.Internal, err.Error())}, endStream)
@@ -51,7 +54,11 @@ func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	c.mu.Unlock()
 	w := &responseWriter{call: call, header: http.Header{}, headRequest: req.Method == http.MethodHead}
 	c.reader.woken++
-	c.srv.spawn(func() { w.serve(c.srv.cfg.HTTP, req.WithContext(ctx)) })
+	c.httpHandlers.Add(1)
+	c.srv.spawn(func() {
+		defer c.httpHandlers.Add(-1)
+		w.serve(c.srv.cfg.HTTP, req.WithContext(ctx))
+	})
 	return nil
 }
 

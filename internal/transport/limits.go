@@ -38,6 +38,9 @@ type Limits struct {
 	// MaxStreams limits the open streams of a connection if Config.MaxConcurrentStreams is 0 or
 	// higher. SETTINGS does not announce it.
 	MaxStreams int
+	// MaxHTTPHandlers limits the running requests of a connection that are not gRPC. Each takes far
+	// more memory than a stream. More are refused with REFUSED_STREAM.
+	MaxHTTPHandlers int
 	// MaxInflight limits the inline unary calls of a connection that have no response yet.
 	// Cancelled calls count. More calls are deferred.
 	MaxInflight int
@@ -72,6 +75,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.TotalPartialBytes, 1 << 30},
 		{&l.TotalQueuedBytes, 1 << 30},
 		{&l.MaxStreams, 1 << 17},
+		{&l.MaxHTTPHandlers, 1 << 13},
 		{&l.MaxInflight, 1 << 16},
 		{&l.MaxInflightBytes, 16 << 20},
 		{&l.TotalInflightBytes, 64 << 20}, // half of what package replica queues

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"fmt"
 	"io"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -116,4 +117,14 @@ func TestDeferredCompressedCalls(t *testing.T) {
 	}
 	client.must(client.fr.WritePing(false, [8]byte{1}))
 	wantIn(t, client.until("ping ack=true"), "headers 7 end=true :status=200 content-type=application/grpc grpc-status=8")
+}
+
+func TestHTTPHandlersAreLimited(t *testing.T) {
+	waits := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	client := raw(t, listen(t, serverOf(t, Config{HTTP: waits, Limits: Limits{MaxHTTPHandlers: 2}})))
+	for range 3 {
+		client.open(true, "/", ":method", "GET", "content-type", "")
+	}
+	client.call("/test.Inline/Unary", "")
+	wantIn(t, client.until("headers 7"), "reset 5 REFUSED_STREAM")
 }

@@ -48,9 +48,10 @@ type Config struct {
 // NewClientHandler returns the handler for client URLs.
 func NewClientHandler(c Config) http.Handler {
 	mux := http.NewServeMux()
-	c.installHealth(mux)
+	costly := newCostlyPages()
+	c.installHealth(mux, costly)
 	mux.HandleFunc("/version", c.version)
-	mux.HandleFunc("/debug/vars", c.debugVars)
+	mux.Handle("/debug/vars", costly.limit(http.HandlerFunc(c.debugVars)))
 	if c.Gateway != nil {
 		mux.Handle("/v3/", c.Gateway)
 		mux.Handle("/keelson/", c.Gateway)
@@ -69,12 +70,12 @@ func NewClientHandler(c Config) http.Handler {
 // because monitoring systems and probes use it.
 func NewMetricsHandler(c Config) http.Handler {
 	mux := http.NewServeMux()
-	c.installHealth(mux)
+	c.installHealth(mux, newCostlyPages())
 	return mux
 }
 
-func (c *Config) installHealth(mux *http.ServeMux) {
-	mux.Handle("/metrics", c.Metrics)
+func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
+	mux.Handle("/metrics", costly.limit(c.Metrics))
 	mux.Handle("/health", &healthPage{c.Health, c.Observe, c.Logger})
 	installProbe(mux, "livez", livezChecks(c.Health), nil, c.Observe, c.Logger)
 	installProbe(mux, "readyz", readyzChecks(c.Health), c.Troubles, c.Observe, c.Logger)
