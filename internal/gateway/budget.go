@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net/http"
@@ -33,8 +34,7 @@ type budget struct {
 	little            int64 // what counts as small
 	requests, answers atomic.Int64
 	// Large messages of streams, up to little and beyond. Each has total bytes.
-	streamed, streamedHuge *semaphore.Weighted
-	waiting                atomic.Int64 // streams that wait for streamed
+	streamed, streamedHuge streamPool
 }
 
 const (
@@ -50,6 +50,8 @@ const (
 	// stallTime is the time for one read within a request, and for one write of pieceBytes.
 	stallTime  = 30 * time.Second
 	pieceBytes = 64 << 10
+	// messageBytes is counted for each JSON object inside a request: "{}" is decoded to so many.
+	messageBytes = 128
 )
 
 func newBudget(c clock.Clock, messageLimit int) *budget {
@@ -59,7 +61,7 @@ func newBudget(c clock.Clock, messageLimit int) *budget {
 	n := int64(messageLimit)
 	total := totalMessages * n
 	return &budget{clock: c, client: clientMessages * n, total: total, little: n / littleShare,
-		streamed: semaphore.NewWeighted(total), streamedHuge: semaphore.NewWeighted(total)}
+		streamed: streamPool{Weighted: semaphore.NewWeighted(total)}, streamedHuge: streamPool{Weighted: semaphore.NewWeighted(total)}}
 }
 
 var (
@@ -76,8 +78,7 @@ type body struct {
 	deadline func(time.Time) error
 
 	// Owned by the goroutine that sends the answer.
-	streamed   []streamedPart
-	writeUntil time.Time // see writeDeadline
+	streamed streamedMessage
 
 	mu sync.Mutex
 	// Guarded by mu.
@@ -105,7 +106,11 @@ func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.takeLocked(int64(n)); !b.mayHoldLocked() {
+	nested := bytes.Count(p[:n], []byte("{"))
+	if !inObject {
+		nested = max(0, nested-1)
+	}
+	if b.takeLocked(int64(n + nested*messageBytes)); !b.mayHoldLocked() {
 		return 0, errTooManyRequests
 	}
 	return n, err

@@ -157,3 +157,12 @@ func TestFormIsCounted(t *testing.T) {
 		t.Errorf("got %.200s", body)
 	}
 }
+
+// TestObjectsAreCounted: an empty object takes far more memory than its three bytes.
+func TestObjectsAreCounted(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	_, body := post(t, url+"/v3/kv/txn", `{"compare":[`+strings.Repeat("{},", int(g.budget.client)/messageBytes)+"{}]}")
+	if want := strings.ReplaceAll(errTooManyRequests.Error(), " ", ""); !strings.Contains(body, want) {
+		t.Errorf("got %.200s", body)
+	}
+}

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -77,45 +78,59 @@ func (c *sizeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return c.CodecV2.Unmarshal(data, v)
 }
 
+// streamPool is memory for the messages of all streams.
+type streamPool struct {
+	*semaphore.Weighted
+	waiting atomic.Int64 // streams
+}
+
+// streamedMessage is what a stream holds for the message that it sends.
+type streamedMessage struct {
+	pool       *streamPool // nil: none
+	own, bytes int64       // of its connection's memory, and of the pool
+	writeUntil time.Time
+}
+
+// leastRate is in bytes a second, see writeDeadline.
+const leastRate = 1 << 20
+
 // awaitStreamed waits until the stream may hold a message of n bytes. Messages up to budget.little
 // do not wait for longer ones of other clients.
 func (b *body) awaitStreamed(ctx context.Context, n int64) error {
-	all := b.budget.streamedHuge
-	if n <= b.budget.little {
-		all = b.budget.streamed
-		b.budget.waiting.Add(1)
-		defer func() {
-			b.budget.waiting.Add(-1)
-			b.writeUntil = b.budget.clock.Now().Add(stallTime)
-		}()
+	m := streamedMessage{pool: &b.budget.streamed, own: min(n, b.budget.total/streamShare), bytes: min(n, b.budget.total)}
+	if n > b.budget.little {
+		m.pool = &b.budget.streamedHuge
 	}
-	for _, part := range []streamedPart{{b.from.streamed, min(n, b.budget.total/streamShare)}, {all, min(n, b.budget.total)}} {
-		if err := part.of.Acquire(ctx, part.bytes); err != nil {
+	if err := b.from.streamed.Acquire(ctx, m.own); err != nil {
+		return err
+	}
+	if !m.pool.TryAcquire(m.bytes) {
+		m.pool.waiting.Add(1)
+		defer m.pool.waiting.Add(-1)
+		if err := m.pool.Acquire(ctx, m.bytes); err != nil {
+			b.from.streamed.Release(m.own)
 			return err
 		}
-		b.streamed = append(b.streamed, part)
 	}
+	m.writeUntil = b.budget.clock.Now().Add(stallTime + time.Duration(n/leastRate)*time.Second)
+	b.streamed = m
 	return nil
 }
 
-// streamedPart is what a stream holds of one limit.
-type streamedPart struct {
-	of    *semaphore.Weighted
-	bytes int64
-}
-
 func (b *body) releaseStreamed() {
-	for _, part := range b.streamed {
-		part.of.Release(part.bytes)
+	if m := b.streamed; m.pool != nil {
+		m.pool.Release(m.bytes)
+		b.from.streamed.Release(m.own)
+		b.streamed = streamedMessage{}
 	}
-	b.streamed, b.writeUntil = nil, time.Time{}
 }
 
-// writeDeadline returns the deadline for the next piece of an answer. While streams wait for memory,
-// a message up to budget.little has one deadline for all its pieces.
+// writeDeadline returns the deadline for the next piece of an answer. While other streams wait for
+// its memory, a message must be read at leastRate.
 func (b *body) writeDeadline() time.Time {
-	if !b.writeUntil.IsZero() && b.budget.waiting.Load() > 0 {
-		return b.writeUntil
+	stall := b.budget.clock.Now().Add(stallTime)
+	if m := &b.streamed; m.pool != nil && m.pool.waiting.Load() > 0 && m.writeUntil.Before(stall) {
+		return m.writeUntil
 	}
-	return b.budget.clock.Now().Add(stallTime)
+	return stall
 }

@@ -39,7 +39,7 @@ func TestStreamWaitsForMemory(t *testing.T) {
 		}
 		return handle(impl, ss)
 	}))
-	huge := g.budget.streamedHuge
+	huge := &g.budget.streamedHuge
 	if !huge.TryAcquire(1) {
 		t.Fatal("no budget")
 	}
@@ -54,7 +54,7 @@ func TestStreamWaitsForMemory(t *testing.T) {
 		text, _ := bufio.NewReader(answer.Body).ReadString('\n')
 		line <- text
 	}()
-	for huge.TryAcquire(0) { // until the stream waits
+	for huge.waiting.Load() == 0 {
 		if runtime.Gosched(); len(line) > 0 {
 			t.Fatalf("received without budget: %s", <-line)
 		}
@@ -77,7 +77,7 @@ func TestSlowReaderMakesWay(t *testing.T) {
 	}
 	clk.Advance(time.Second)
 	for waiting, want := range []time.Duration{stallTime, stallTime - time.Second} {
-		b.budget.waiting.Store(int64(waiting))
+		b.budget.streamed.waiting.Store(int64(waiting))
 		if got := b.writeDeadline().Sub(clk.Now()); got != want {
 			t.Errorf("%d wait: %v are left, want %v", waiting, got, want)
 		}
