@@ -76,6 +76,18 @@ func (r *reader) Holds(o RangeOptions) int64 {
 	return min(n*madeBytes, madeAtOnce)
 }
 
+// KeysHold returns how many bytes a list of keys without values takes until it is read, if all its
+// elements take so many. It corrects Holds, which does not know the length of keys.
+func KeysHold(o RangeOptions, bytes int) int64 {
+	switch {
+	case !o.KeysOnly:
+		return 0
+	case o.Sorted():
+		return int64(bytes)
+	}
+	return int64(min(bytes, madeAtOnce))
+}
+
 // List returns the same result as Range, but reads only the records that it needs for sorting
 // and filtering.
 func (r *reader) List(ctx context.Context, o RangeOptions) (*Listing, error) {
@@ -101,11 +113,6 @@ func (r *reader) List(ctx context.Context, o RangeOptions) (*Listing, error) {
 		l.More, next = part.More, part.rest
 	}
 	return l, nil
-}
-
-// list is collect without reading the records.
-func (r *reader) list(ctx context.Context, o *RangeOptions, rev int64, exact bool) (*Listing, error) {
-	return r.listed(ctx, o, exact, false, func(c *collector) error { return c.run(rev) })
 }
 
 // list locates the next elements.

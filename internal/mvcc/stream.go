@@ -37,7 +37,8 @@ func (s *Store) Stream(o RangeOptions) *Stream {
 	return &Stream{s: s, o: o, left: o.Limit}
 }
 
-// Next reads up to maxKeys keys, at least 1. It must not be called after the last chunk.
+// Next reads up to maxKeys keys, at least 1, and no more than a Listing has at a time. It must not be
+// called after the last chunk.
 func (st *Stream) Next(ctx context.Context, maxKeys int) (Chunk, error) {
 	st.Close()
 	v := st.s.View()
@@ -62,9 +63,12 @@ func (st *Stream) Next(ctx context.Context, maxKeys int) (Chunk, error) {
 	if o.IsSingle() {
 		o.Limit = 0
 	}
-	l, err := v.list(ctx, &o, st.rev, false)
+	l, err := v.listed(ctx, &o, false, true, func(c *collector) error { return c.run(st.rev) })
 	if err != nil {
 		return Chunk{}, err
+	}
+	if l.rest != nil { // the next chunk has it
+		l.rest, l.More = nil, true
 	}
 	if st.o.Limit > 0 {
 		st.left -= int64(l.Len())

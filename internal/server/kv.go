@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"keelson/internal/admission"
@@ -53,7 +54,7 @@ type readSteps struct {
 // buffers.
 const (
 	firstChunkKeys   = 10
-	maxChunkKeys     = 1 << 20
+	maxChunkKeys     = 64 << 10
 	mostStreamTarget = 1000 << 10
 )
 
@@ -89,6 +90,11 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 	if err != nil {
 		return err
 	}
+	giveBack, err := s.unreadBytes.acquire(ctx, from.Addr(), max(8*int64(min(all, maxChunkKeys)), mvcc.KeysHold(state.RangeOptions(r), math.MaxInt)))
+	if err != nil {
+		return err
+	}
+	defer giveBack()
 	st := s.kv.Stream(state.RangeOptions(r))
 	defer st.Close()
 	var head *wire.ResponseHeader

@@ -107,13 +107,26 @@ func (v heldView) Release() {
 // much.
 func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeRequest) (l *mvcc.Listing, v heldView, err error) {
 	o := state.RangeOptions(r)
+	view := s.kv.View()
+	holds := view.Holds(o)
+	view.Release()
+	if l, v, err = s.listHolding(ctx, from, r, holds); err != nil {
+		return nil, v, err
+	}
+	if need := mvcc.KeysHold(o, l.Bytes()); need > 4*max(holds, leastHeld) { // the keys are long
+		v.Release()
+		return s.listHolding(ctx, from, r, need)
+	}
+	return l, v, nil
+}
+
+// listHolding is list for a result that holds so many bytes.
+func (s *Server) listHolding(ctx context.Context, from admission.Origin, r *wire.RangeRequest, holds int64) (l *mvcc.Listing, v heldView, err error) {
+	o := state.RangeOptions(r)
 	var keys int
 	if v.reader, keys, err = s.beginRange(from, o); err != nil {
 		return nil, v, err
 	}
-	v.View = s.kv.View()
-	holds := v.Holds(o)
-	v.View.Release()
 	if v.giveBack, err = s.unreadBytes.acquire(ctx, from.Addr(), holds); err != nil {
 		return nil, v, err
 	}

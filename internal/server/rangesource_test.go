@@ -7,10 +7,12 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"net"
 	"runtime"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/peer"
 
 	"keelson/internal/caller"
 	"keelson/internal/errs"
@@ -250,4 +252,32 @@ func TestRangeFromDamaged(t *testing.T) {
 		t.Errorf("after %d bytes: %v", read, err)
 	}
 	await(t, f.Failure(), "the member's failure")
+}
+
+// TestLongKeysCount: a list of keys counts with their length, and a stream holds a part of them.
+func TestLongKeysCount(t *testing.T) {
+	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
+	const keys, size = 8, 600_000
+	for i := range keys {
+		must(t, f.put(&pb.PutRequest{Key: bytes.Repeat([]byte{byte('a' + i)}, size)}))
+	}
+	ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: new(net.TCPAddr)})
+	r := rangeRequest(t, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), KeysOnly: true})
+	count := int64(0)
+	check := func(src RangeSource) error {
+		defer src.Close()
+		f.unreadBytes.mu.Lock()
+		defer f.unreadBytes.mu.Unlock()
+		if count++; f.unreadBytes.all < size {
+			t.Errorf("%d bytes are counted", f.unreadBytes.all)
+		}
+		return nil
+	}
+	must(t, f.RangeStream(ctx, r, check))
+	if count < keys/2 {
+		t.Errorf("only %d messages", count)
+	}
+	_, src, err := f.Range(ctx, r)
+	must(t, err)
+	must(t, check(src))
 }
