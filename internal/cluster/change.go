@@ -35,9 +35,16 @@ func (m *Manager) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.
 // errAlone refuses a new member where Config.Alone is set.
 var errAlone = errs.New(errs.Unimplemented, "etcdserver: this member runs alone, without a peer transport")
 
+// maxPeerURLs limits the work for a new member: as in etcd, its URLs are parsed before the caller is
+// checked.
+const maxPeerURLs = 1024
+
 // MemberAdd adds a voter or a learner. Like etcd it keeps a URL that is given twice: the ID
 // of the new member depends on it.
 func (m *Manager) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
+	if len(r.PeerURLs) > maxPeerURLs {
+		return nil, errs.ErrMemberBadURLs
+	}
 	urls, err := config.ParseURLList(r.PeerURLs)
 	if err != nil {
 		return nil, errs.ErrMemberBadURLs

@@ -4,13 +4,19 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/errs"
 	"keelson/internal/transport"
 )
 
 // recvOverheadBytes is how much larger than a raft request a message may be. The limit on raft
 // requests does not include the envelope.
 const recvOverheadBytes = 512 << 10
+
+// maxHealthRequestBytes limits a request of Health.Watch. It needs no login, and is kept while the
+// call runs.
+const maxHealthRequestBytes = 1 << 10
 
 // MaxMessageBytes returns the size of the largest message that a client may send, for a given limit
 // on raft requests.
@@ -105,6 +111,9 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	unary(s, "Check", hs.Check)
 	unary(s, "List", hs.List)
 	serverStream(s, "Watch", false, func(req *healthpb.HealthCheckRequest, ss grpc.ServerStream) error {
+		if proto.Size(req) > maxHealthRequestBytes {
+			return errs.ErrRequestTooLarge
+		}
 		return hs.Watch(req, &grpc.GenericServerStream[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{ServerStream: ss})
 	})
 	t.RegisterService(&s.desc, nil)

@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -98,4 +99,13 @@ func TestEmptyRequestsCount(t *testing.T) {
 	}
 	_, err := stream.Recv()
 	wantStatus(t, err, codes.ResourceExhausted, status.Convert(errUnreadAnswers).Message())
+}
+
+func TestLongHealthWatch(t *testing.T) {
+	request := &healthpb.HealthCheckRequest{Service: strings.Repeat("s", maxHealthRequestBytes)}
+	stream, err := healthpb.NewHealthClient(serve(t, &fakeMember{}).conn).Watch(t.Context(), request)
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	wantStatus(t, err, codes.InvalidArgument, "etcdserver: request is too large")
 }

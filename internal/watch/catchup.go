@@ -286,6 +286,9 @@ func (p *pass) endRevision() {
 
 // rollBack removes the events of the incomplete revision.
 func (l *collector) rollBack() {
+	for _, e := range l.found[l.whole:] {
+		l.bytes -= responseBytes + e.bytes
+	}
 	clear(l.found[l.whole:])
 	l.found = l.found[:l.whole]
 }
