@@ -90,6 +90,24 @@ func fanOutLoads() []load {
 			}}.run(c.attacker)
 			c.linger()
 		}},
+		{name: "10 keys of 1 MB: 1,000 unread lists and streams", memory: 1024, fill: func(c *crowd) (err error) {
+			for i := 0; i < 10 && err == nil; i++ {
+				_, err = c.kv.Put(c.ctx, &pb.PutRequest{Key: append([]byte("f/"), text(1<<20)...)})
+			}
+			return err
+		}, run: func(c *crowd) {
+			conn := c.dial()
+			for i := range 1000 {
+				c.unread(conn, kvRange+[]string{"", "Stream"}[i%2], marshal(&pb.RangeRequest{Key: from, RangeEnd: to, KeysOnly: true}))
+			}
+			c.linger()
+		}},
+		{name: "metrics, 8,000 times unread", memory: 512, run: func(c *crowd) {
+			flood{connections: 1, rounds: 8000, reads: true, round: func(w *wire) {
+				w.open(true, ":method", "GET", ":scheme", "http", ":authority", "a", ":path", "/metrics")
+			}}.run(c.attacker)
+			c.linger()
+		}},
 		{name: "txn: one operation repeated 390,000 times", memory: 512, short: true, run: func(c *crowd) {
 			op := append(bytes.Repeat([]byte{0x22, 2, 0x0a, 0}, 390_000), marshal(put("k", nil, 0))...)
 			request := protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), op)
