@@ -52,6 +52,7 @@ func (m *Manager) capture() capture {
 	c.ck.Log = c.manifest.AppendTo(nil)
 	c.image, c.whole = kv.Image()
 	m.since = since{}
+	m.pending.Store(true)
 	return c
 }
 
@@ -112,6 +113,7 @@ func (m *Manager) makeDurable(c *capture) error {
 		return err
 	}
 	c.log.Keep(c.manifest)
+	m.pending.Store(false)
 	m.Metrics.CheckpointSyncTook(m.Clock.Now().Sub(start))
 	m.size = sizeOf(&c.ck)
 	if n := len(m.kept); n > 0 && m.kept[n-1].Applied == c.ck.Applied {

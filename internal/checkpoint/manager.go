@@ -125,6 +125,8 @@ type Manager struct {
 	cleared  lifecycle.Gate
 	logged   atomic.Int64 // bytes of raft log that were applied, as of the last batch
 
+	pending atomic.Bool // the last capture is not on the disk: a stop or a full disk may drop it
+
 	images  chan mvcc.Image // to RunIndex
 	written atomic.Pointer[writtenIndex]
 
@@ -295,7 +297,7 @@ func (m *Manager) take(keep int) error {
 // nothing to apply again. It must not be called after a failure: the machine may have
 // stopped in the middle of an entry.
 func (m *Manager) Last() {
-	if m.since.entries == 0 {
+	if m.since.entries == 0 && !m.pending.Load() {
 		return
 	}
 	c := m.capture()

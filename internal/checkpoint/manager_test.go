@@ -332,3 +332,14 @@ func TestRaftLogGetsASpare(t *testing.T) {
 		t.Error("the raft log has no next file")
 	}
 }
+
+// TestLastAfterDroppedCapture: a stop may end Run between a capture and its write.
+func TestLastAfterDroppedCapture(t *testing.T) {
+	f := newFixture(t)
+	f.applied = 7
+	f.capture()
+	f.Last()
+	if got := f.onDisk(); !slices.Equal(got, []base.Index{7}) {
+		t.Errorf("checkpoints %v", got)
+	}
+}
