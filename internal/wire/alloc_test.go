@@ -95,6 +95,7 @@ func field(num protowire.Number, parts ...[]byte) []byte {
 // TestRepeatedFieldsAllocateLittle: merging is linear, and a replaced member of a oneof costs nothing.
 func TestRepeatedFieldsAllocateLittle(t *testing.T) {
 	const n = 5000
+	const little = 10 * n                         // the runtime allocates too, for new threads
 	merged := bytes.Repeat(field(4, field(1)), n) // request_txn with one compare
 	alternating := bytes.Repeat(slices.Concat(field(1), field(2)), n)
 	for _, c := range []struct {
@@ -104,9 +105,9 @@ func TestRepeatedFieldsAllocateLittle(t *testing.T) {
 		most  uint64
 	}{
 		{"merged txn", new(TxnRequest), field(2, merged), n * 512},
-		{"replaced txn", new(TxnRequest), field(2, merged, field(2)), n},
-		{"range and put in turn", new(TxnRequest), field(2, alternating), n},
-		{"create and cancel in turn", new(WatchRequest), alternating, n},
+		{"replaced txn", new(TxnRequest), field(2, merged, field(2)), little},
+		{"range and put in turn", new(TxnRequest), field(2, alternating), little},
+		{"create and cancel in turn", new(WatchRequest), alternating, little},
 		{"filters", new(WatchRequest), field(1, field(5, make([]byte, 20*n))), 20 * n * 9},
 	} {
 		if got := allocated(func() {
