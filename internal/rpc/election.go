@@ -44,9 +44,9 @@ func (s *recipe) campaign(ctx context.Context, r *wire.CampaignRequest) (*wire.F
 }
 
 // enter creates the contender's key and returns its create revision in me. If the key exists, it
-// gets the new value.
+// gets the new value. As in acquire, the transaction is not cancelled.
 func (s *recipe) enter(ctx context.Context, me *wire.LeaderKey, value []byte) (*pb.ResponseHeader, error) {
-	txn, err := s.transact(ctx, &pb.TxnRequest{
+	txn, err := s.transact(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(me.Key, 0)},
 		Success: []*pb.RequestOp{putOp(me.Key, value, me.Lease)},
 		Failure: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: me.Key})},

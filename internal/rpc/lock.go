@@ -29,9 +29,10 @@ func (s *recipe) lock(ctx context.Context, r *wire.LockRequest) (*wire.Frame, er
 
 // acquire creates key and waits until it is the oldest one. If key exists, the same lease created
 // it and keeps its place. The transaction has only the key, because names may be long and all of it
-// is written to the raft log.
+// is written to the raft log. It is not cancelled with the call: a key that it has created must be
+// deleted again, or it would get the lock without a client.
 func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.RequestOp) (*pb.ResponseHeader, error) {
-	txn, err := s.transact(ctx, &pb.TxnRequest{
+	txn, err := s.transact(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(key, 0)},
 		Success: []*pb.RequestOp{enter},
 		Failure: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: key})},

@@ -16,7 +16,8 @@ import (
 // memKV is a key space with only the ranges, transactions and watches that locks and elections
 // need.
 type memKV struct {
-	onRange func(*wire.RangeRequest) *wire.Frame // called before each range, which it may answer
+	onRange  func(*wire.RangeRequest) *wire.Frame // called before each range, which it may answer
+	afterTxn func(context.Context) error          // called when a transaction is applied, which it may fail
 
 	mu      sync.Mutex
 	rev     int64
@@ -103,7 +104,7 @@ func (s *memKV) DeleteRange(_ context.Context, r *wire.DeleteRangeRequest) (*wir
 }
 
 // Txn compares create revisions only.
-func (s *memKV) Txn(_ context.Context, r *wire.TxnRequest) (*wire.Frame, error) {
+func (s *memKV) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.logged += len(r.Raw)
@@ -128,6 +129,11 @@ func (s *memKV) Txn(_ context.Context, r *wire.TxnRequest) (*wire.Frame, error) 
 		case op.DeleteRange != nil:
 			s.changeLocked(memEvent{isDelete: true, kv: wire.KeyValueView{Key: op.DeleteRange.Key}})
 			responses.DeleteRangeOp(s.rev, 1, wire.Pairs{})
+		}
+	}
+	if s.afterTxn != nil {
+		if err := s.afterTxn(ctx); err != nil {
+			return nil, err
 		}
 	}
 	return wire.NewTxnResponse(s.header(), succeeded, responses.Bytes), nil

@@ -377,3 +377,30 @@ func TestContenderKeys(t *testing.T) {
 		}
 	}
 }
+
+// TestCancelWhileEntering: a contender that leaves before its transaction is answered has no key.
+func TestCancelWhileEntering(t *testing.T) {
+	for _, method := range []string{methodLock, methodCampaign} {
+		r, store := serveRecipes(t)
+		if _, err := r.invokeRaw(t.Context(), method, message("name", 1)); err != nil {
+			t.Fatal(err)
+		}
+		<-r.counters.finished
+		ctx, cancel := context.WithCancel(t.Context())
+		store.mu.Lock()
+		store.afterTxn = func(server context.Context) error {
+			if cancel(); server.Done() != nil {
+				<-server.Done()
+			}
+			return server.Err()
+		}
+		store.mu.Unlock()
+		_, _ = r.invokeRaw(ctx, method, message("name", 2)) // it is cancelled
+		<-r.counters.finished
+		store.mu.Lock()
+		if _, left := store.keys["name/2"]; left {
+			t.Errorf("%s leaves its key", method)
+		}
+		store.mu.Unlock()
+	}
+}
