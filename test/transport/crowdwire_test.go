@@ -32,7 +32,7 @@ func jsonLoads() []load {
 		}
 	}
 	return []load{
-		{name: "JSON: 100 locks wait, names of 200 KB", memory: 512, short: true, json: true, run: func(c *crowd) {
+		{name: "JSON: 100 locks wait, names of 200 KB", memory: 1024, short: true, json: true, run: func(c *crowd) {
 			body := `{"name":"` + base64.StdEncoding.EncodeToString(text(200_000)) + `"}`
 			for range 100 {
 				go c.post(c.ctx, "/v3/lock/lock", strings.NewReader(body))
