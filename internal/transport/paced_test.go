@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"keelson/internal/clock"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -62,14 +61,16 @@ func TestWindowAndTurnAreNotHeldWhileWaiting(t *testing.T) {
 func TestWaitForTurnIsNoStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		want := pattern(2 * restBytes)
-		src := pacedSource{newTestSource(bytes.NewReader(want)), func() { time.Sleep(time.Duration(2 * stalledAfter)) }, func() {}}
-		cfg := still(nil)
-		cfg.Clock = clock.Real{}
-		c := raw(t, listen(t, fromOn(t, cfg, len(want), src)))
-		c.must(c.nc.SetReadDeadline(time.Time{}))
+		clk := fakeclock.New(epoch())
+		src := pacedSource{newTestSource(bytes.NewReader(want)), sync.OnceFunc(func() { clk.Advance(time.Duration(2 * stalledAfter)) }), func() {}}
+		c := raw(t, listen(t, fromOn(t, still(clk), len(want), src)))
 		id := c.call("/test.Inline/From", "")
 		wantIn(t, c.until("data"), "data")
-		time.Sleep(time.Duration(stalledAfter / 2))
+		for range 3 {
+			synctest.Wait()
+			clk.Advance(time.Duration(stalledAfter / 4))
+		}
+		synctest.Wait()
 		c.must(c.fr.WriteWindowUpdate(0, 1<<30))
 		c.must(c.fr.WriteWindowUpdate(id, 1<<30))
 		_, end := c.body(id, 1)
