@@ -4,7 +4,7 @@ import "fmt"
 
 // Version is the compatible version of etcd. Clients and tools read it from --version, /version and
 // Status, and depend on it.
-const Version = "3.7.1"
+const Version = "3.7.5"
 
 // KeelsonVersion is the version of Keelson itself. It is in VersionHeader, which etcd's clients
 // ignore.
