@@ -22,6 +22,7 @@ ROW        ?=
 ONLY       ?=
 ALLOW      ?= 0
 ARGS       ?=
+SEED       ?=
 SCALE      ?= 1
 MODULES    ?= test/compat test/transport test/backup test/console bench packaging/release
 PLATFORMS  ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
@@ -89,8 +90,17 @@ compat-long: build ## random requests to Keelson and to etcd for MINUTES minutes
 crash: build ## kill -9 under load, N times
 	KEELSON_CRASH_ROUNDS=$(N) $(GO) test -timeout 30m -run 'TestCrash' -v ./test/e2e/...
 
-sim: ## clusters with simulated disks, networks and clocks, in virtual time, new seeds for TIME (docs/simulation.md)
-	$(GO) test -count=1 -timeout 0 ./internal/sim -run '^TestSim$$' -v -sim.time $(TIME) -sim.first $$(date +%s)
+# The overlay lets a seed decide the order of goroutines. It is tied to Go's runtime, so `make test` does not use it.
+SIM := $(GO) test -tags replay -overlay bin/replay/overlay.json -count=1 -v ./internal/sim
+.PHONY: sim-overlay sim-replay
+sim-overlay:
+	$(GO) run ./test/replay "$$($(GO) env GOROOT)" bin/replay
+
+sim: sim-overlay ## clusters with simulated disks, networks and clocks: new seeds for TIME, or an exact replay of SEED=n (docs/simulation.md)
+	$(SIM) -timeout 0 -run '^TestSim$$' $(if $(SEED),-sim.seed $(SEED),-sim.time $(TIME) -sim.first $$(date +%s)) $(ARGS)
+
+sim-replay: sim-overlay ## checks that a few fixed seeds replay exactly, also in another process
+	$(SIM) -timeout 20m -run '^TestReplay'
 
 mutants: ## plants bugs and sees whether the tests notice: ONLY=name, ALLOW=n missed ones (docs/mutants.md)
 	$(GO) run ./test/mutants -only '$(ONLY)' -allow $(ALLOW) $(ARGS)

@@ -46,6 +46,8 @@ type script struct {
 	crowded bool
 	// backups gets backups, which are compared with the history at the end. nil: there are none.
 	backups *bucket
+	// twice makes a build that can replay play the history again and compare the two runs.
+	twice bool
 }
 
 // play runs the history, in a bubble, and returns what was recorded.
