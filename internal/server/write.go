@@ -121,6 +121,10 @@ func (s *Server) enqueue(id uint64, who auth.Caller, from admission.Origin, term
 	if err := s.limitWrite(from, kind, body); err != nil {
 		return nil, err
 	}
+	body, err := wire.Portable(kind, body)
+	if err != nil {
+		return nil, err
+	}
 	s.largest.add(size)
 	w := s.waiters.new()
 	w.id, w.kind, w.start, w.from, w.to, w.rep = id, kind, start, from, to, s.rep
