@@ -7,9 +7,11 @@ import (
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/authpb"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/decode"
+	"keelson/internal/wire"
 )
 
 // The checkpoint section has the entries of etcd's auth buckets, so a state can be converted
@@ -82,20 +84,19 @@ func (s *Store) AppendTo(dst []byte) ([]byte, error) {
 		entries = append(entries, Entry{bucketState, []byte(keyEnabled), []byte{1}})
 	}
 	entries = append(entries, Entry{bucketState, []byte(keyRevision), binary.BigEndian.AppendUint64(nil, v.revision)})
-	add := func(bucket, name string, m proto.Message) error {
-		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-		entries = append(entries, Entry{bucket, []byte(name), b})
-		return err
-	}
 	for _, name := range v.Users() {
-		if err := add(bucketUsers, name, v.users[name].User); err != nil {
+		b, err := marshalUser(v.users[name].User)
+		if err != nil {
 			return nil, err
 		}
+		entries = append(entries, Entry{bucketUsers, []byte(name), b})
 	}
 	for _, name := range v.Roles() {
-		if err := add(bucketRoles, name, v.roles[name]); err != nil {
+		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.roles[name])
+		if err != nil {
 			return nil, err
 		}
+		entries = append(entries, Entry{bucketRoles, []byte(name), b})
 	}
 	for _, e := range entries {
 		var err error
@@ -104,6 +105,20 @@ func (s *Store) AppendTo(dst []byte) ([]byte, error) {
 		}
 	}
 	return dst, nil
+}
+
+// marshalUser encodes a user. It writes the roles by hand because etcd 3.5 and 3.6 accept names
+// that are not valid UTF-8, which proto.Marshal rejects.
+func marshalUser(u *authpb.User) ([]byte, error) {
+	const rolesField = 3
+	b, err := proto.Marshal(&authpb.User{Name: u.Name, Password: u.Password})
+	if err != nil {
+		return nil, err
+	}
+	for _, role := range u.Roles {
+		b = protowire.AppendString(protowire.AppendTag(b, rolesField, protowire.BytesType), role)
+	}
+	return proto.MarshalOptions{}.MarshalAppend(b, &authpb.User{Options: u.Options})
 }
 
 // Restore replaces the content of the store by a section. An empty section is an unused store.
@@ -118,11 +133,11 @@ func (s *Store) Restore(section []byte) error {
 		switch {
 		case e.Bucket == bucketUsers:
 			u := &authpb.User{}
-			err = proto.Unmarshal(e.Value, u)
+			err = wire.UnmarshalLenient(e.Value, u)
 			users = append(users, u)
 		case e.Bucket == bucketRoles:
 			r := &authpb.Role{}
-			err = proto.Unmarshal(e.Value, r)
+			err = wire.UnmarshalLenient(e.Value, r)
 			next.roles[string(r.Name)] = r
 		case string(e.Key) == keyEnabled:
 			next.enabled = len(e.Value) == 1 && e.Value[0] == 1

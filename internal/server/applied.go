@@ -1,7 +1,10 @@
 package server
 
 import (
+	"time"
+
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
 
 	"keelson/internal/base"
 	"keelson/internal/errs"
@@ -116,7 +119,11 @@ func (s *Server) follow(e *pb.Entry, res *state.Result) error {
 	case res.Granted.ID != 0, res.Revoked != 0, res.Checkpoints != nil:
 		s.Leases.Applied(res)
 	case res.Version != "":
-		return s.Versions.Changed(res.VersionBefore, res.Version)
+		if err := s.Versions.Changed(res.VersionBefore, res.Version); err != nil {
+			return &state.InvalidEntryError{Err: err}
+		}
+	case res.SkippedV2Write:
+		s.warnOfV2Write(e)
 	case e.GetType() == pb.EntryNormal && len(e.Data) == 0:
 		s.firstOfTerm(base.Term(e.GetTerm()))
 	}
@@ -127,6 +134,17 @@ func (s *Server) follow(e *pb.Entry, res *state.Result) error {
 		s.Users.Applied(base.Index(e.GetIndex()), base.Term(e.GetTerm()), res.Auth)
 	}
 	return nil
+}
+
+// warnOfV2Write tells the operator, at most once a minute, that clients still write v2 keys.
+func (s *Server) warnOfV2Write(e *pb.Entry) {
+	now := s.cfg.Clock.Now()
+	if !s.v2Warned.IsZero() && now.Sub(s.v2Warned) < time.Minute {
+		return
+	}
+	s.v2Warned = now
+	s.log.Warn("skipped a write to the v2 API of an etcd member; Keelson does not store v2 keys, "+
+		"so copy them to the v3 API before you migrate more members", zap.Uint64("index", e.GetIndex()))
 }
 
 // prepare encodes the answer to an entry if the entry has a waiter here. It must run before

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -18,6 +19,7 @@ import (
 	"keelson/internal/mvcc"
 	"keelson/internal/replica"
 	"keelson/internal/revlog"
+	"keelson/internal/state"
 	"keelson/internal/timeline"
 	"keelson/internal/users"
 	"keelson/internal/vfs"
@@ -61,6 +63,7 @@ type Server struct {
 	slowEntries int      // in it
 	alarms      shownAlarms
 	digests     hashcheck.Digests
+	v2Warned    time.Time // when a skipped v2 write was last logged
 
 	tasks chan func() // for the apply goroutine, see OnApply
 
@@ -151,6 +154,11 @@ func (s *Server) Failed(err error) {
 	}
 	select {
 	case s.failed <- err:
+		var invalid *state.InvalidEntryError
+		if errors.As(err, &invalid) {
+			s.log.Error("cannot apply a committed raft entry; this member stops", zap.Error(err))
+			return
+		}
 		s.log.Error("storage failed; this member stops and acknowledges nothing more", zap.Error(err))
 	default:
 	}

@@ -35,9 +35,9 @@ func (a *apply) admit() (cost int64, err error) {
 	return cost, nil
 }
 
-func (a *apply) decodePut() error    { return a.putReq.UnmarshalWire(a.body) }
-func (a *apply) decodeDelete() error { return a.deleteReq.UnmarshalWire(a.body) }
-func (a *apply) decodeTxn() error    { return a.txnReq.UnmarshalWire(a.body) }
+func (a *apply) decodePut() error    { return a.unmarshalWire(a.putReq.UnmarshalWire) }
+func (a *apply) decodeDelete() error { return a.unmarshalWire(a.deleteReq.UnmarshalWire) }
+func (a *apply) decodeTxn() error    { return a.unmarshalWire(a.txnReq.UnmarshalWire) }
 
 func (a *apply) putCost() int64   { return PutCost(&a.putReq) }
 func (a *apply) txnCost() int64   { return TxnCost(&a.txnReq) }

@@ -1,8 +1,11 @@
 package state
 
 import (
+	"encoding/base64"
+
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/auth"
@@ -31,7 +34,7 @@ type authRequest[M any] interface {
 func ofAuth[M any, P authRequest[M]](do func(*apply, P, *AuthResult) error) func(*apply) error {
 	return func(a *apply) error {
 		r, out := P(new(M)), &AuthResult{}
-		if err := proto.Unmarshal(a.body, r); err != nil {
+		if err := a.unmarshal(r); err != nil {
 			return err
 		}
 		if err := do(a, r, out); err != nil {
@@ -72,14 +75,14 @@ func (a *apply) roles(_ *pb.AuthRoleListRequest, out *AuthResult) error {
 
 func (a *apply) decodeUserGet() error {
 	var r pb.AuthUserGetRequest
-	err := proto.Unmarshal(a.body, &r)
+	err := a.unmarshal(&r)
 	a.name = r.Name
 	return err
 }
 
 func (a *apply) decodeRoleGet() error {
 	var r pb.AuthRoleGetRequest
-	err := proto.Unmarshal(a.body, &r)
+	err := a.unmarshal(&r)
 	a.name = r.Role
 	return err
 }
@@ -113,7 +116,7 @@ func (a *apply) role(r *pb.AuthRoleGetRequest, out *AuthResult) (err error) {
 }
 
 func (a *apply) addUser(r *pb.AuthUserAddRequest, _ *AuthResult) error {
-	return a.Auth.AddUser(r.Name, r.HashedPassword, r.Options)
+	return a.Auth.AddUser(r.Name, passwordHash(r.Password, r.HashedPassword), r.Options)
 }
 
 func (a *apply) deleteUser(r *pb.AuthUserDeleteRequest, out *AuthResult) error {
@@ -123,7 +126,19 @@ func (a *apply) deleteUser(r *pb.AuthUserDeleteRequest, out *AuthResult) error {
 
 func (a *apply) changePassword(r *pb.AuthUserChangePasswordRequest, out *AuthResult) error {
 	out.Outdated = r.Name
-	return a.Auth.ChangePassword(r.Name, r.HashedPassword)
+	return a.Auth.ChangePassword(r.Name, passwordHash(r.Password, r.HashedPassword))
+}
+
+// passwordHash returns the base64 hash for a request. etcd 3.4 put the password itself into the
+// entry, and such entries remain in the log of a cluster that was upgraded to 3.5. As in etcd, each
+// member then picks its own salt: the hashes differ, but they accept the same password.
+func passwordHash(password, hashed string) string {
+	if password == "" || hashed != "" {
+		return hashed
+	}
+	const maxBytes = 72 // bcrypt ignores the rest; a longer password is its only error here
+	hash, _ := bcrypt.GenerateFromPassword([]byte(password[:min(len(password), maxBytes)]), bcrypt.DefaultCost)
+	return base64.StdEncoding.EncodeToString(hash)
 }
 
 func (a *apply) grantRole(r *pb.AuthUserGrantRoleRequest, _ *AuthResult) error {

@@ -2,10 +2,10 @@ package state
 
 import (
 	"fmt"
+	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/membershippb"
-	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/alarm"
 	"keelson/internal/base"
@@ -15,7 +15,7 @@ import (
 
 func (a *apply) alarm() error {
 	var r pb.AlarmRequest
-	if err := proto.Unmarshal(a.body, &r); err != nil {
+	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
 	al := alarm.Alarm{Member: base.MemberID(r.MemberID), Kind: alarm.Kind(r.Alarm)}
@@ -39,28 +39,37 @@ func (a *apply) alarm() error {
 
 func (a *apply) clusterVersion() error {
 	var r membershippb.ClusterVersionSetRequest
-	if err := proto.Unmarshal(a.body, &r); err != nil {
+	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
-	a.res.Version, a.res.VersionBefore = r.Ver, a.Members.SetVersion(r.Ver)
+	a.setVersion(r.Ver)
 	return nil
+}
+
+func (a *apply) setVersion(version string) {
+	a.res.VersionBefore = a.Members.SetVersion(version)
+	a.res.Version = version
 }
 
 func (a *apply) memberAttributes() error {
 	var r membershippb.ClusterMemberAttrSetRequest
-	if err := proto.Unmarshal(a.body, &r); err != nil {
+	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
 	at := r.GetMemberAttributes()
-	if !a.Members.SetAttributes(base.MemberID(r.Member_ID), at.GetName(), at.GetClientUrls()) {
-		return fmt.Errorf("attributes of member %x, which is not in the cluster", r.Member_ID)
+	return a.setAttributes(base.MemberID(r.Member_ID), at.GetName(), at.GetClientUrls())
+}
+
+func (a *apply) setAttributes(id base.MemberID, name string, clientURLs []string) error {
+	if !a.Members.SetAttributes(id, strings.ToValidUTF8(name, "\uFFFD"), clientURLs) {
+		return invalid(fmt.Errorf("attributes of member %s, which is not in the cluster", id))
 	}
 	return nil
 }
 
 func (a *apply) downgrade() error {
 	var r membershippb.DowngradeInfoSetRequest
-	if err := proto.Unmarshal(a.body, &r); err != nil {
+	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
 	a.Members.SetDowngrade(member.Downgrade{Enabled: r.Enabled, Target: r.Ver})

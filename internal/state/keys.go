@@ -145,7 +145,7 @@ func (m *Machine) deleteTx(tx *mvcc.Tx, r *wire.DeleteRangeRequest, want, mayRea
 // readRange applies a range from the raft log. Keelson does not propose ranges.
 func (a *apply) readRange() error {
 	var r wire.RangeRequest
-	if err := r.UnmarshalWire(a.body); err != nil || !a.want {
+	if err := a.unmarshalWire(r.UnmarshalWire); err != nil || !a.want {
 		return err
 	}
 	if err := a.caller.CheckRead(r.Range()); err != nil {
@@ -172,7 +172,7 @@ func RangeOptions(r *wire.RangeRequest) mvcc.RangeOptions {
 
 func (a *apply) compact() error {
 	var r wire.CompactionRequest
-	if err := r.UnmarshalWire(a.body); err != nil {
+	if err := a.unmarshalWire(r.UnmarshalWire); err != nil {
 		return err
 	}
 	if err := a.KV.Compact(r.Revision); err != nil {

@@ -1,7 +1,7 @@
 package state
 
 import (
-	"fmt"
+	"errors"
 
 	"keelson/internal/base"
 	"keelson/internal/wire"
@@ -53,6 +53,7 @@ var kinds = [...]*Rules{
 	wire.KindLeaseRevoke:     {NeedsUser: true, Urgent: true, Stores: true, stopsOnCorrupt: true, run: (*apply).leaseRevoke},
 	wire.KindLeaseCheckpoint: {run: (*apply).leaseCheckpoint},
 
+	wire.KindV2:                   {run: (*apply).v2},
 	wire.KindAlarm:                {run: (*apply).alarm},
 	wire.KindClusterVersionSet:    {run: (*apply).clusterVersion},
 	wire.KindClusterMemberAttrSet: {run: (*apply).memberAttributes},
@@ -80,7 +81,7 @@ var kinds = [...]*Rules{
 
 // unknown are the rules for requests of a newer version.
 var unknown = Rules{run: func(a *apply) error {
-	return fmt.Errorf("this version does not know requests of kind %d: the log was written by a newer version, use that one", a.res.Kind)
+	return invalid(errors.New("the request is of an unknown kind"))
 }}
 
 // RulesOf returns the rules of a kind, never nil.

@@ -2,7 +2,6 @@ package state
 
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
 	"keelson/internal/errs"
@@ -12,7 +11,7 @@ import (
 
 func (a *apply) leaseGrant() error {
 	var r wire.LeaseGrantRequest
-	if err := r.UnmarshalWire(a.body); err != nil {
+	if err := a.unmarshalWire(r.UnmarshalWire); err != nil {
 		return err
 	}
 	in, err := a.Leases.Grant(r.ID, r.TTL)
@@ -26,7 +25,7 @@ func (a *apply) leaseGrant() error {
 // leaseRevoke deletes the lease and its keys. All keys are deleted in one revision, in byte order.
 func (a *apply) leaseRevoke() error {
 	var r wire.LeaseRevokeRequest
-	if err := r.UnmarshalWire(a.body); err != nil {
+	if err := a.unmarshalWire(r.UnmarshalWire); err != nil {
 		return err
 	}
 	if err := a.MayWriteLease(a.caller, r.ID); err != nil {
@@ -48,7 +47,7 @@ func (a *apply) leaseRevoke() error {
 
 func (a *apply) leaseCheckpoint() error {
 	var r pb.LeaseCheckpointRequest
-	if err := proto.Unmarshal(a.body, &r); err != nil {
+	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
 	for _, c := range r.Checkpoints {

@@ -68,6 +68,9 @@ type Result struct {
 	// The new cluster version and the one before. Both are empty if it has not changed.
 	Version, VersionBefore string
 
+	// SkippedV2Write is set if the entry wrote to the v2 key space, which we do not store.
+	SkippedV2Write bool
+
 	// Configuration changes. Conf is nil if the change was invalid.
 	IsConf  bool
 	Conf    *pb.ConfChange
@@ -120,7 +123,7 @@ func (m *Machine) Apply(e *pb.Entry, want func(id uint64) bool) (Result, error) 
 	case e.GetType() == pb.EntryConfChange:
 		err = m.applyConf(e.Data, want, &m.res)
 	case e.GetType() != pb.EntryNormal:
-		err = fmt.Errorf("entry of unknown type %v", e.GetType())
+		err = invalid(fmt.Errorf("entry of unknown type %v", e.GetType()))
 	case len(e.Data) > 0:
 		err = m.applyRequest(e.Data, want, &m.res)
 	}
@@ -136,13 +139,13 @@ func (m *Machine) Apply(e *pb.Entry, want func(id uint64) bool) (Result, error) 
 func (m *Machine) applyConf(data []byte, want func(uint64) bool, res *Result) error {
 	cc := &pb.ConfChange{}
 	if err := proto.Unmarshal(data, cc); err != nil {
-		return fmt.Errorf("configuration change: %w", err)
+		return invalid(fmt.Errorf("configuration change: %w", err))
 	}
 	res.IsConf, res.ID = true, cc.GetId()
 	ch, err := m.Members.Validate(cc)
 	if err != nil {
 		if !isRefusal(err) {
-			return err
+			return invalid(err)
 		}
 		res.Err = err
 		return nil
@@ -159,13 +162,14 @@ func (m *Machine) applyConf(data []byte, want func(uint64) bool, res *Result) er
 func (m *Machine) applyRequest(data []byte, want func(uint64) bool, res *Result) error {
 	req, err := wire.ParseRaftRequest(data)
 	if err != nil {
-		return err
+		return invalid(err)
 	}
-	if req.Header.ID == 0 {
-		return fmt.Errorf("request of kind %d has no ID", req.Kind)
+	if req.Header.ID == 0 && req.Kind != wire.KindV2 {
+		return invalid(fmt.Errorf("request of kind %d has no ID", req.Kind))
 	}
 	res.ID, res.Kind = req.Header.ID, req.Kind
 	a := &m.now
+	a.kind = req.Kind
 	a.Machine, a.rules, a.res, a.body, a.want = m, RulesOf(req.Kind), res, req.Body, want(req.Header.ID)
 	if v := m.Auth.View(); v.Enabled() {
 		a.caller = v.For(&auth.Identity{Name: req.Header.Username, Revision: req.Header.AuthRevision})
@@ -180,6 +184,7 @@ func (m *Machine) applyRequest(data []byte, want func(uint64) bool, res *Result)
 // apply applies one request. Its memory is reused.
 type apply struct {
 	*Machine
+	kind  wire.Kind
 	rules *Rules
 	res   *Result
 	body  []byte

@@ -15,7 +15,7 @@ func (m *Machine) Refusal(c auth.Caller, kind wire.Kind, body []byte) error {
 	if c.CheckRoot() == nil { // also if authentication is off
 		return nil
 	}
-	a := &apply{Machine: m, rules: RulesOf(kind), body: body, caller: c}
+	a := &apply{Machine: m, kind: kind, rules: RulesOf(kind), body: body, caller: c}
 	if _, err := a.admit(); isRefusal(err) {
 		return err
 	}

@@ -98,6 +98,9 @@ func entryText(e *raftpb.Entry) string {
 
 // requestName returns the name of a request's field in a raft entry.
 func requestName(kind wire.Kind) string {
+	if kind == wire.KindV2 {
+		return "v2"
+	}
 	fields := (&pb.InternalRaftRequest{}).ProtoReflect().Descriptor().Fields()
 	if f := fields.ByNumber(protoreflect.FieldNumber(kind)); f != nil {
 		return string(f.Name())

@@ -4,6 +4,10 @@ package wire
 // etcdserverpb.InternalRaftRequest. 0 is none.
 type Kind int32
 
+// KindV2 is a request for the v2 store of etcd 3.5, see V2Request. We apply it but never propose
+// it, because etcd 3.6 and 3.7 panic on most such requests.
+const KindV2 Kind = 2
+
 // The kinds of etcd 3.7. A kind that is not in this list must never be proposed, because members
 // that run etcd would stop.
 const (
@@ -48,6 +52,7 @@ var kinds = [...]*struct {
 	field   string
 	message func() described
 }{
+	KindV2:                       {name: "V2"},
 	KindRange:                    {name: "Range", field: "range", message: message[RangeRequest]},
 	KindPut:                      {name: "Put", field: "put", message: message[PutRequest]},
 	KindDeleteRange:              {name: "DeleteRange", field: "delete_range", message: message[DeleteRangeRequest]},

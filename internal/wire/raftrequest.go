@@ -1,10 +1,8 @@
 package wire
 
 import (
-	"errors"
 	"fmt"
 	"slices"
-	"unicode/utf8"
 
 	"google.golang.org/protobuf/encoding/protowire"
 )
@@ -19,7 +17,7 @@ const (
 // the request.
 type RequestHeader struct {
 	ID           uint64
-	Username     string // valid UTF-8
+	Username     string // etcd 3.5 and 3.6 do not check that it is valid UTF-8
 	AuthRevision uint64
 }
 
@@ -76,7 +74,8 @@ type RaftRequest struct {
 
 // ParseRaftRequest decodes an InternalRaftRequest. Body aliases b, unless the field appears more
 // than once: then protobuf demands that they are merged. Two requests of different kinds are an
-// error, because no member proposes that.
+// error, because no member proposes that. For a v2 request, bare or wrapped, Body is the encoded
+// V2Request.
 func ParseRaftRequest(b []byte) (req RaftRequest, err error) {
 	var oldID uint64
 	r := reader{b: b}
@@ -88,6 +87,8 @@ func ParseRaftRequest(b []byte) (req RaftRequest, err error) {
 		case r.tag&7 != typeBytes:
 		case num == raftFieldHeader:
 			r.err = req.Header.merge(r.sub)
+		case kind == KindV2 && req.Kind == 0:
+			return parseV2(b, r.sub)
 		case !kind.Known():
 		case req.Kind == 0:
 			req.Kind, req.Body = kind, r.sub
@@ -113,9 +114,6 @@ func (h *RequestHeader) merge(b []byte) error {
 		case 1<<3 | typeVarint:
 			h.ID = r.num
 		case 2<<3 | typeBytes:
-			if !utf8.Valid(r.sub) {
-				return errors.New("user name is not valid UTF-8")
-			}
 			h.Username = string(r.sub)
 		case 3<<3 | typeVarint:
 			h.AuthRevision = r.num

@@ -1,0 +1,53 @@
+package state
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strconv"
+
+	"keelson/internal/base"
+	"keelson/internal/wire"
+)
+
+// The paths at which etcd 3.5 keeps cluster metadata in its v2 store. Clients of the v2 API cannot
+// write them, because their keys are below /1.
+const v2VersionPath = "/0/version"
+
+var v2AttributesPath = regexp.MustCompile(`^/0/members/([[:xdigit:]]{1,16})/attributes$`)
+
+// v2 applies a request for etcd's v2 store. Member attributes and the cluster version take effect
+// like their v3 counterparts. We have no v2 key space, so a write to it is skipped and reported in
+// the result. It must not stop the member: the entry is committed, and the v3 data is unaffected.
+func (a *apply) v2() error {
+	var r wire.V2Request
+	if err := r.UnmarshalWire(a.body); err != nil {
+		return invalid(err)
+	}
+	switch r.Method {
+	case "QGET", "SYNC": // a quorum read, and the expiry of v2 keys
+		return nil
+	case "PUT":
+		if r.Path == v2VersionPath {
+			a.setVersion(string(r.Value))
+			return nil
+		}
+		if match := v2AttributesPath.FindStringSubmatch(r.Path); match != nil {
+			return a.v2Attributes(match[1], r.Value)
+		}
+	}
+	a.res.SkippedV2Write = true
+	return nil
+}
+
+func (a *apply) v2Attributes(hexID string, value []byte) error {
+	id, _ := strconv.ParseUint(hexID, 16, 64) // the pattern admits only valid numbers
+	var attributes struct {
+		Name       string   `json:"name"`
+		ClientURLs []string `json:"clientURLs"`
+	}
+	if err := json.Unmarshal(value, &attributes); err != nil {
+		return invalid(fmt.Errorf("attributes of member %s: %w", hexID, err))
+	}
+	return a.setAttributes(base.MemberID(id), attributes.Name, attributes.ClientURLs)
+}
