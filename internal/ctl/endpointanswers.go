@@ -116,7 +116,6 @@ func (a endpointStatusAnswer) fields(w *fieldsWriter) {
 		w.field("Leader", s.Leader)
 		w.field("IsLearner", s.IsLearner)
 		w.field("RaftIndex", s.RaftIndex)
-		w.field("RaftTerm", s.RaftTerm)
 		w.field("RaftAppliedIndex", s.RaftAppliedIndex)
 		w.field("Errors", s.Errors)
 		w.quoted("Endpoint", one.Endpoint)

@@ -41,6 +41,9 @@ func parseCompare(line string) (clientv3.Cmp, error) {
 		return numberCompare(line, clientv3.ModRevision(key), operator, number, numberErr)
 	case "val", "value":
 		return clientv3.Compare(clientv3.Value(key), operator, operand), nil
+	case "lease":
+		id, err := strconv.ParseInt(operand, 16, 64) // as etcdctl prints lease IDs
+		return numberCompare(line, clientv3.LeaseValue(key), operator, id, err)
 	}
 	return clientv3.Cmp{}, failf(exitInput, "malformed comparison: %s (unknown target %s)", line, target)
 }
