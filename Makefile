@@ -11,6 +11,7 @@ GIT_SHA    := $(shell git rev-parse --short=9 HEAD 2>/dev/null || echo unknown)
 LDFLAGS    := -s -w -X main.gitSHA=$(GIT_SHA)
 BUILD      := $(GO) build -ldflags '$(LDFLAGS)'
 STATICCHECK := $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.8.2
+GOVULNCHECK := $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0
 TIME       ?= 60s
 PKG        ?= ./internal/wire
 MINUTES    ?= 30
@@ -27,7 +28,7 @@ SCALE      ?= 1
 MODULES    ?= test/compat test/transport test/backup test/console bench packaging/release
 PLATFORMS  ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
 
-.PHONY: help run build test upgrade-test check lint race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-kubernetes bench-cluster bench-fairness bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
+.PHONY: help run build test upgrade-test check lint vulncheck race fuzz compat-long crash sim mutants cluster-test cluster-long cluster-control transport-test crowd bench bench-big bench-peer bench-kubernetes bench-cluster bench-fairness bench-failover bench-catchup bench-restore etcdref cross proto kubetypes dist release clean
 
 help: ## this list
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-16s %s\n", $$1, $$2}'
@@ -77,6 +78,9 @@ lint: ## gofmt, go vet, staticcheck
 	$(GO) vet ./...
 	$(STATICCHECK) ./...
 	for m in $(MODULES); do (cd $$m && $(GO) vet ./... && $(STATICCHECK) ./...) || exit 1; done
+
+vulncheck: ## known vulnerabilities in the code that the programs can reach; needs access to vuln.go.dev
+	$(GOVULNCHECK) ./cmd/... ./embed/...
 
 race: ## the unit tests with the race detector
 	CGO_ENABLED=1 $(GO) test -race -timeout 15m ./internal/...
