@@ -181,7 +181,7 @@ func TestDump(t *testing.T) {
 }
 
 func TestCommandLine(t *testing.T) {
-	if rc, stdout, _ := command(nil, "version"); rc != 0 || stdout != "etcdutl version: 3.7.1\nAPI version: 3.7\n" {
+	if rc, stdout, _ := command(nil, "version"); rc != 0 || stdout != "etcdutl version: 3.7.5\nAPI version: 3.7\n" {
 		t.Errorf("rc %d, %q", rc, stdout)
 	}
 	if rc, stdout, _ := command(nil, "completion bash"); rc != 0 || !strings.Contains(stdout, "etcdutl") {

@@ -99,7 +99,7 @@ spec:
       # The image has no shell: Kubernetes puts the names into the arguments.
       containers:
       - name: etcd
-        image: keelson/etcd:3.7.1-0.1.0
+        image: keelson/etcd:3.7.5-0.1.0
         imagePullPolicy: IfNotPresent
         env:
         - name: POD_NAME

@@ -21,7 +21,7 @@ spec:
       type: RuntimeDefault
   containers:
   - name: etcd
-    image: keelson/etcd:3.7.1-0.1.0
+    image: keelson/etcd:3.7.5-0.1.0
     imagePullPolicy: IfNotPresent
     command:
     - etcd

@@ -387,7 +387,7 @@ func clientMaintenance(t *testing.T, m *member) {
 	ctx, cli := testContext(t), m.client()
 	must(cli.Put(ctx, "maintenance", "1"))(t)
 	s := must(cli.Status(ctx, m.clientURL()))(t)
-	if s.Version != "3.7.1" || s.Leader != s.Header.MemberId || s.DbSize < s.DbSizeInUse || s.RaftAppliedIndex == 0 || s.IsLearner || len(s.Errors) != 0 {
+	if s.Version != "3.7.5" || s.Leader != s.Header.MemberId || s.DbSize < s.DbSizeInUse || s.RaftAppliedIndex == 0 || s.IsLearner || len(s.Errors) != 0 {
 		t.Errorf("status: %v", s)
 	}
 	list := must(cli.MemberList(ctx))(t)

@@ -350,7 +350,7 @@ func debianCluster(t *testing.T, c debianCtl) {
 	if !regexp.MustCompile(url+` is healthy: successfully committed proposal: took = `).MatchString(stderr) || err != nil {
 		t.Errorf("endpoint health: %v %s", err, stderr)
 	}
-	c.match(url+`, `+id+`, 3\.7\.1, [0-9.]+ [kM]?B, true, false, \d+, \d+, \d+, \n`, "endpoint", "status")
+	c.match(url+`, `+id+`, 3\.7\.5, [0-9.]+ [kM]?B, true, false, \d+, \d+, \d+, \n`, "endpoint", "status")
 	c.match(url+`, \d+\n`, "endpoint", "hashkv")
 	c.refused("etcdserver: bad leader transferee", "move-leader", "1234")
 	c.refused("etcdserver: re-configuration failed due to not enough started members", "member", "remove", id)

@@ -32,7 +32,7 @@ func identity() []string {
 }
 
 // TestGatewayTranscript compares the answers of the JSON gateway, with their headers, with those of
-// etcd 3.7.1. In the file, a line that begins with "> " is a request:
+// etcd 3.7. In the file, a line that begins with "> " is a request:
 //
 //	> METHOD path [Header: value] ... body
 //
@@ -40,7 +40,7 @@ func identity() []string {
 // bytes in base64 and `\n` for a new line. The answer follows the request. All requests go to one
 // member with new data, in their order.
 func TestGatewayTranscript(t *testing.T) {
-	path := filepath.Join("testdata", "gateway-etcd-3.7.1.txt")
+	path := filepath.Join("testdata", "gateway-etcd-3.7.txt")
 	file, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

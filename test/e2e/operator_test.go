@@ -83,7 +83,7 @@ func TestExitCodes(t *testing.T) {
 func TestVersion(t *testing.T) {
 	t.Parallel()
 	got := runEtcd(t, nil, "--version")
-	want := regexp.MustCompile(`^etcd Version: 3\.7\.1\nGit SHA: .+\nGo Version: go1\.\S+\nGo OS/Arch: ` + runtime.GOOS + "/" + runtime.GOARCH + `\nKeelson Version: 0\.\d+\.\d+\n$`)
+	want := regexp.MustCompile(`^etcd Version: 3\.7\.5\nGit SHA: .+\nGo Version: go1\.\S+\nGo OS/Arch: ` + runtime.GOOS + "/" + runtime.GOARCH + `\nKeelson Version: 0\.\d+\.\d+\n$`)
 	if got.code != 0 || !want.MatchString(got.stdout) || got.stderr != "" {
 		t.Errorf("--version: %+v", got)
 	}
@@ -106,7 +106,7 @@ func TestPages(t *testing.T) {
 		{"/livez?verbose", 200, "[+]serializable_read ok\nok\n"},
 		{"/readyz/linearizable_read", 200, "ok\n"},
 		{"/readyz/nothing", 404, "404 page not found\n"},
-		{"/version", 200, `{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}`},
+		{"/version", 200, `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}`},
 		{"/v2/keys", 404, "404 page not found\n"},
 		{"/debug/pprof/", 404, "404 page not found\n"},
 	} {
@@ -124,7 +124,7 @@ func TestPages(t *testing.T) {
 	for _, line := range []string{
 		`etcd_server_has_leader 1`, `etcd_server_is_leader 1`, `etcd_mvcc_put_total 1`, `etcd_server_quota_backend_bytes 2.147483648e+09`,
 		`grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1`,
-		`etcd_server_version{server_version="3.7.1"} 1`,
+		`etcd_server_version{server_version="3.7.5"} 1`,
 	} {
 		if !strings.Contains(metrics, "\n"+line+"\n") {
 			t.Errorf("/metrics lacks %s", line)

@@ -6,7 +6,7 @@
 //
 // The rows are in rows/*.txt. [Run] sends the requests of each row over gRPC, without the retries
 // of clientv3, and compares the answers. Two tests use it: TestTable of this package starts the
-// real Keelson binary. TestTable of test/compat starts etcd 3.7.1 with the same rows: this proves
+// real Keelson binary. TestTable of test/compat starts etcd 3.7.5 with the same rows: this proves
 // that the expected answers are those of etcd.
 //
 // # Reading a row
