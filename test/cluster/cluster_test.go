@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -34,6 +35,7 @@ type settings struct {
 	heartbeatMillis, electionMillis int
 	snapshotCount, catchUpEntries   int
 	disks                           bool                    // one disk per member
+	quickReconfig                   bool                    // do not wait five seconds between membership changes
 	binary                          func(number int) string // of a new member
 }
 
@@ -60,6 +62,9 @@ type cluster struct {
 
 	// latest is the common deadline of all waits at the end of a history. It is zero before.
 	latest time.Time
+
+	// mayHaveStaleLeader is set once a member has been paused or cut off from the others.
+	mayHaveStaleLeader atomic.Bool
 
 	mu      sync.Mutex
 	members []*member // by number, also removed ones

@@ -45,6 +45,51 @@ func (w *worker) runLeases(ctx context.Context) {
 	}
 }
 
+const (
+	// heldSeconds is the TTL of the leases of holdLeases. It is long enough that a leader which grants
+	// only the unused part of a lease cuts it by more than the extension after an election.
+	heldSeconds = 7
+	// heldMargin is how long before the end of its lease a holder stops relying on it.
+	heldMargin = time.Second
+)
+
+// holdLeases behaves like the holder of a lock: it renews its lease late, and considers the lease lost
+// once its TTL has nearly passed. It always lets the lease expire in the end, so that the checker can
+// compare the time of expiry with the last TTL that was granted.
+func (w *worker) holdLeases(ctx context.Context) {
+	defer func() { w.cli.Close() }()
+	for n := 0; ctx.Err() == nil; n++ {
+		if w.pinned.isRemoved() {
+			w.move()
+		}
+		grant := witness.Operation{Kind: witness.Grant, TTL: heldSeconds}
+		w.do(&grant)
+		if grant.Outcome != witness.OK {
+			wait(ctx, 100*time.Millisecond)
+			continue
+		}
+		// Every lease has a key of its own, because a later put would detach a shared key from it.
+		key := fmt.Sprintf("%s%d/%d", leasePrefix, w.id, n)
+		put := witness.Step{Kind: witness.Put, Key: key, Value: fmt.Sprintf("c%d-%d", w.id, n), Lease: grant.Lease}
+		w.do(&witness.Operation{Kind: witness.Put, Then: []witness.Step{put}})
+		granted := grant.Call
+		for range 1 + w.rng.IntN(2) {
+			wait(ctx, time.Duration(2000+w.rng.IntN(3000))*time.Millisecond)
+			age := time.Duration(w.c.now() - granted)
+			if ctx.Err() != nil || age > heldSeconds*time.Second-heldMargin {
+				break
+			}
+			renewal := witness.Operation{Kind: witness.KeepAlive, Lease: grant.Lease}
+			w.do(&renewal)
+			if renewal.Outcome == witness.OK {
+				granted = renewal.Call
+				// The next election would extend the lease and hide a renewal that was too short.
+				w.do(&witness.Operation{Kind: witness.TimeToLive, Lease: grant.Lease})
+			}
+		}
+	}
+}
+
 // hang attaches two keys to the lease, in one txn or one after the other.
 func (w *worker) hang(n int, lease int64) {
 	var steps []witness.Step

@@ -62,6 +62,8 @@ func (m *member) writeConfig(s settings, initialCluster, state string) error {
 		fmt.Sprintf("election-timeout: %d", s.electionMillis),
 		fmt.Sprintf("snapshot-count: %d", s.snapshotCount),
 		fmt.Sprintf("snapshot-catchup-entries: %d", s.catchUpEntries),
+		fmt.Sprintf("SnapshotCatchUpEntries: %d", s.catchUpEntries), // its name in etcd 3.5
+		fmt.Sprintf("strict-reconfig-check: %t", !s.quickReconfig),
 		"log-outputs: [stderr]",
 		"self-repair: false", // a repair would hide a bug; etcd ignores the key
 		"",
@@ -97,6 +99,13 @@ func (m *member) start(n network) error {
 	}()
 	m.proc, m.paused = p, false
 	return nil
+}
+
+// setBinary chooses the program for the next start.
+func (m *member) setBinary(binary string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.binary = binary
 }
 
 // cleanEnviron returns the environment without variables of the server.

@@ -17,6 +17,7 @@ func partitions(ctx context.Context, c *cluster) {
 // partition makes one fault and ends it after a while.
 func (c *cluster) partition(ctx context.Context) {
 	faults := []func(context.Context, *cluster){minorityLeader, isolation, bridge, oneWay, flapping, delayAndLoss}
+	c.mayHaveStaleLeader.Store(true)
 	faults[c.rng.IntN(len(faults))](ctx, c)
 	c.links.heal()
 	c.note("network healed")
@@ -135,6 +136,7 @@ func catchUps(ctx context.Context, c *cluster) {
 		if kill {
 			m.kill()
 		} else {
+			c.mayHaveStaleLeader.Store(true)
 			c.links.split([]int{m.number}, c.others(m))
 		}
 		wait(ctx, c.millis(1500, 3000))

@@ -36,6 +36,7 @@ func (c *cluster) pauseSome(ctx context.Context) {
 		all := c.present()
 		ms = all[:len(all)/2+1]
 	}
+	c.mayHaveStaleLeader.Store(true)
 	for _, m := range ms {
 		c.note("pause %s", m.name)
 		m.pause()

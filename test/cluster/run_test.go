@@ -34,6 +34,7 @@ type history struct {
 // load has the number and kind of the clients.
 type load struct {
 	workers, leaseWorkers int
+	leaseHolders          int // see holdLeases
 	think                 time.Duration
 	bulkBytes             int // if not 0, one more worker writes values of this size
 }
@@ -48,8 +49,7 @@ func (h history) play(t *testing.T, seed uint64, length time.Duration) {
 	}
 	if s.disks {
 		if why := disksMissing(); why != nil {
-			t.Logf("NOT RUN: %v", why)
-			return
+			t.Skipf("this history needs a loop device for each member: %v", why)
 		}
 	}
 	c := newCluster(t, seed, s)
@@ -125,6 +125,10 @@ func (r *run) begin(l load) {
 		m := members[i%len(members)]
 		launch(&worker{pinned: m, cli: r.c.client(m)}, (*worker).runLeases)
 	}
+	for i := range l.leaseHolders {
+		m := members[i%len(members)]
+		launch(&worker{pinned: m, cli: r.c.client(m)}, (*worker).holdLeases)
+	}
 	if l.bulkBytes > 0 {
 		launch(&worker{cli: r.c.client(members...), valueSize: l.bulkBytes}, (*worker).runBulk)
 	}
@@ -181,8 +185,8 @@ func (r *run) finish(name string) *witness.Record {
 	}
 	for _, m := range c.members {
 		rec.Members = append(rec.Members, m.name+" "+m.binary)
-		if isEtcd(m.binary) {
-			rec.Etcds++
+		if isEtcd(m.binary) && c.mayHaveStaleLeader.Load() {
+			rec.StaleEtcdLeader = true
 		}
 	}
 	c.note("end")

@@ -189,6 +189,12 @@ func (w *worker) send(ctx context.Context, op *witness.Operation) error {
 			op.TTL = r.TTL
 		}
 		return err
+	case witness.TimeToLive:
+		r, err := w.cli.TimeToLive(ctx, clientv3.LeaseID(op.Lease))
+		if err == nil {
+			op.TTL = r.TTL
+		}
+		return err
 	case witness.Revoke:
 		_, err := w.cli.Revoke(ctx, clientv3.LeaseID(op.Lease))
 		return err

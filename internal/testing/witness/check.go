@@ -36,10 +36,10 @@ func Check(r *Record, dir string) Verdict {
 	}
 	v.Problems = append(v.Problems, checkLedger(r)...)
 	v.Problems = append(v.Problems, checkWatches(r)...)
-	// If an etcd leader is paused, another leader may revoke a lease. After the pause the old
-	// leader may still renew the lease, because it believes that it leads as long as its clock has
-	// ticked recently. So with etcd members such errors are known behaviour and not problems.
-	if leases := checkLeases(r); r.Etcds > 0 {
+	// A deposed etcd leader keeps renewing leases until it learns of its successor, who may revoke them
+	// in the meantime. That is the only excuse for an early expiry; the mere presence of etcd is none.
+	leases := checkLeases(r)
+	if r.StaleEtcdLeader {
 		v.Known = leases
 	} else {
 		v.Problems = append(v.Problems, leases...)

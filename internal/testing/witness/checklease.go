@@ -14,7 +14,7 @@ func checkLeases(r *Record) []string {
 	byLease := map[int64][]*Operation{}
 	for i := range r.Operations {
 		switch op := &r.Operations[i]; op.Kind {
-		case Grant, KeepAlive, Revoke:
+		case Grant, KeepAlive, Revoke, TimeToLive:
 			byLease[op.Lease] = append(byLease[op.Lease], op)
 		}
 	}
@@ -28,12 +28,16 @@ func checkLeases(r *Record) []string {
 	}
 	for lease, ops := range byLease {
 		for _, op := range ops {
-			if op.Kind != KeepAlive || op.Outcome != Refused {
-				continue
-			}
-			if by, until := promisedUntil(ops, op.Call); until > op.Return {
+			by, until := promisedUntil(ops, op.Call)
+			secondsLeft := (until - op.Return) / int64(time.Second)
+			switch {
+			case until <= op.Return:
+			case op.Kind == KeepAlive && op.Outcome == Refused:
 				bad("lease %x: keepalive refused at %s, but the %s answered at %s keeps it until %s", lease,
 					at(op.Return), by.Kind, at(by.Return), at(until))
+			case op.Kind == TimeToLive && op.Outcome == OK && op.TTL < secondsLeft:
+				bad("lease %x: %d s are left at %s, but the %s that returned at %s keeps it until %s", lease,
+					op.TTL, at(op.Return), by.Kind, at(by.Return), at(until))
 			}
 		}
 	}
@@ -76,7 +80,7 @@ func promisedUntil(ops []*Operation, by int64) (*Operation, int64) {
 		switch {
 		case op.Kind == Revoke && op.Call < by:
 			return nil, 0
-		case op.Kind == Revoke || op.Outcome != OK || op.Return > by:
+		case op.Kind == Revoke || op.Kind == TimeToLive || op.Outcome != OK || op.Return > by:
 		case op.Call+op.TTL*int64(time.Second) > until:
 			best, until = op, op.Call+op.TTL*int64(time.Second)
 		}

@@ -36,7 +36,7 @@ func (l *ledger) problem(op *Operation, format string, args ...any) {
 
 func (l *ledger) Operation(op *Operation) {
 	switch {
-	case op.Kind == Grant || op.Kind == KeepAlive || op.Kind == Revoke:
+	case op.Kind == Grant || op.Kind == KeepAlive || op.Kind == Revoke || op.Kind == TimeToLive:
 	case op.Outcome == OK:
 		l.answered(op)
 	default:

@@ -11,7 +11,6 @@ type Record struct {
 	Seed       uint64
 	Network    string
 	Members    []string // name and binary
-	Etcds      int      // how many of them are etcd
 	Journal    []string // faults and restarts of the members
 	Operations []Operation
 	Watches    []WatchSession
@@ -19,6 +18,9 @@ type Record struct {
 	Final      []Event      // all events, read from revision 1 at the end
 	FinalRev   int64
 	End        EndState
+
+	// StaleEtcdLeader is set if an etcd member may have been paused or cut off while it was the leader.
+	StaleEtcdLeader bool `json:",omitempty"`
 }
 
 // Compaction is a requested compaction.
@@ -61,6 +63,8 @@ const (
 	Grant     = "grant"
 	KeepAlive = "keepalive"
 	Revoke    = "revoke"
+	// TimeToLive asks for the remaining time of a lease. The response is rounded down to seconds.
+	TimeToLive = "timetolive"
 )
 
 // Outcomes of operations.

@@ -141,6 +141,12 @@ var violations = []struct {
 		op.Call, op.Return, op.Outcome = sec(7), sec(7.1), Refused
 		r.Operations = append(r.Operations, op)
 	}, []string{"keepalive refused"}},
+	{"renewal shorter than its TTL", func(r *Record) {
+		op := r.Operations[7]
+		op.Kind, op.TTL = TimeToLive, 0
+		op.Call, op.Return = sec(6.2), sec(6.3)
+		r.Operations = append(r.Operations, op)
+	}, []string{"0 s are left"}},
 	{"lease takes another's key", func(r *Record) {
 		r.Final = append(r.Final, Event{Key: "register/1", Delete: true, Pair: Pair{Mod: 6}})
 	}, []string{"has l/1"}},
