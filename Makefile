@@ -15,6 +15,7 @@ GOVULNCHECK := $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0
 TIME       ?= 60s
 PKG        ?= ./internal/wire
 MINUTES    ?= 30
+SOAK       ?= 0
 N          ?= 20
 GB         ?= 1
 PEER       ?=
@@ -112,6 +113,10 @@ mutants: ## plants bugs and sees whether the tests notice: ONLY=name, ALLOW=n mi
 cluster-test: etcdref ## clusters under every kind of trouble, of Keelson alone and together with etcd 3.7: some 3 minutes
 	KEELSON_ETCD_BIN=$(CURDIR)/bin/etcdref $(GO) test -count=1 -timeout 15m -v ./test/cluster/...
 
+migration-test: etcdref old-etcds ## random migrations from etcd 3.5, 3.6 and 3.7 and back, with faults; SOAK=10 repeats them for ten minutes
+	KEELSON_ETCD_BIN=$(CURDIR)/bin/etcdref KEELSON_ETCD35_BIN=$(CURDIR)/bin/etcd35 KEELSON_ETCD36_BIN=$(CURDIR)/bin/etcd36 \
+	  KEELSON_CLUSTER_MINUTES=$(SOAK) $(GO) test -count=1 -timeout 0 -run TestMigration ./test/cluster/
+
 transport-test: ## the gRPC engine beside grpc-go: h2spec, gRPC's interop client, attacks; prints the tables of docs/transport-conformance.md
 	cd test/transport && $(GO) test -count=1 -timeout 10m -v ./...
 
@@ -140,6 +145,12 @@ vendor-console: ## the JavaScript libraries of the console, which are committed;
 etcdref: # etcd 3.7 as a process, from its Go module
 	@mkdir -p bin
 	cd test/compat && $(GO) build -o ../../bin/etcdref ./etcdref
+
+.PHONY: old-etcds migration-test
+old-etcds: # etcd 3.5 and 3.6 as processes, from their Go modules
+	@mkdir -p bin
+	cd test/etcd35 && $(GO) build -o ../../bin/etcd35 ./program
+	cd test/etcd36 && $(GO) build -o ../../bin/etcd36 .
 
 bench: build ## one million keys: start-up time, memory, list and count cost, puts under compaction
 	cd bench && $(GO) run ./million -bin ../bin/etcd

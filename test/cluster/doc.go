@@ -47,12 +47,20 @@
 // Everything ends with the test, even if it is killed: the kernel kills members when the thread
 // ends that started them, namespaces have no names, and a guard process unmounts the disks.
 //
+// # Migration
+//
+// TestMigration moves clusters of etcd 3.5, 3.6 and 3.7 to Keelson and back, in place or by replacing
+// members, while it restarts and kills members of both kinds and transfers the leadership.
+// `make migration-test` builds the three etcd releases and runs it.
+//
 // # Variables
 //
 //	KEELSON_CLUSTER_BIN=PATH     the server, which must accept --config-file, such as
 //	                             test/compat/etcdref to test etcd in the same way;
 //	                             default: Keelson, built from this tree
-//	KEELSON_ETCD_BIN=PATH        etcd 3.7 for TestMixed, which needs it
+//	KEELSON_ETCD_BIN=PATH        etcd 3.7 for TestMixed and TestMigration
+//	KEELSON_ETCD35_BIN=PATH      etcd 3.5 for TestMigration
+//	KEELSON_ETCD36_BIN=PATH      etcd 3.6 for TestMigration
 //	KEELSON_CLUSTER_MINUTES=N    long histories, again and again for N minutes
 //	KEELSON_CLUSTER_SEED=N       the first seed; each history logs its own. The same seed
 //	                             gives the same faults and requests, but another timing

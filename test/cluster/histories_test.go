@@ -2,8 +2,6 @@ package cluster
 
 import (
 	"fmt"
-	"os"
-	"os/exec"
 	"testing"
 	"time"
 )
@@ -45,15 +43,7 @@ func TestHistories(t *testing.T) {
 // TestMixed runs histories in clusters of Keelson and etcd members. The log is short, so the leader
 // sends a snapshot to each member that joins or was down.
 func TestMixed(t *testing.T) {
-	etcd := os.Getenv("KEELSON_ETCD_BIN")
-	if etcd == "" {
-		t.Log("NOT RUN: KEELSON_ETCD_BIN names no etcd")
-		return
-	}
-	etcd, err := exec.LookPath(etcd)
-	if err != nil {
-		t.Fatal(err)
-	}
+	etcd := etcdBinary(t, "3.7")
 	// Member i is etcd if its letter is e. After the last letter the first one follows.
 	kinds := func(letters string) func(*settings) {
 		return func(s *settings) {

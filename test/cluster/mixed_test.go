@@ -39,7 +39,11 @@ func (c *cluster) rollBinaries(binary string) error {
 // leadNewest makes the newest member the leader.
 func (c *cluster) leadNewest() error {
 	ms := c.present()
-	to := ms[len(ms)-1]
+	return c.makeLeader(ms[len(ms)-1])
+}
+
+// makeLeader transfers the leadership to the given member, retrying until it leads.
+func (c *cluster) makeLeader(to *member) error {
 	err := c.eventually(func(ctx context.Context) error {
 		l := c.leader(ctx)
 		switch {
