@@ -14,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
 
 	"keelson/internal/testing/fakeclock"
 	"keelson/internal/testing/ports"
@@ -306,6 +307,9 @@ func TestMismatchedCluster(t *testing.T) {
 	b.AddPeer(1, []string{a.server.URL})
 	eventually(t, "the line here", func() bool { return a.logged("request cluster ID mismatch") })
 	eventually(t, "the line there", func() bool { return b.logged("request sent was ignored by remote peer due to cluster ID mismatch") })
+	if b.logs.FilterField(zap.String("error", "cluster ID mismatch")).Len() == 0 {
+		t.Errorf(`no log line has the field "error":"cluster ID mismatch", which startup scripts wait for`)
+	}
 	c := newNode(t, 3, func(c *Config) { c.Version = "2.9.0" })
 	c.AddPeer(1, []string{a.server.URL})
 	eventually(t, "the line there", func() bool {

@@ -172,13 +172,15 @@ func (t *Transport) logIgnored(id base.MemberID, reason string, h http.Header) {
 	case textIncompatible:
 		t.logger.Warn("request sent was ignored by remote peer due to server version incompatibility",
 			zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-peer-id", id),
-			zap.String("remote-peer-server-version", h.Get(headerVersion)))
+			zap.String("remote-peer-server-version", h.Get(headerVersion)),
+			zap.String("error", reason))
 	case textClusterMismatch:
 		t.logger.Warn("request sent was ignored by remote peer due to cluster ID mismatch",
 			zap.Stringer("remote-peer-id", id),
 			zap.String("remote-peer-cluster-id", h.Get(headerCluster)),
 			zap.Stringer("local-member-id", t.cfg.ID),
 			zap.Stringer("local-member-cluster-id", t.cfg.ClusterID),
+			zap.String("error", reason), // the startup script of Bitnami's image waits for this field
 			zap.String("hint", hintRestored))
 	}
 }
