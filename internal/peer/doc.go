@@ -8,6 +8,7 @@
 //     reported with Raft.Unreachable.
 //   - Each queue is limited in messages and bytes. A silent peer is disconnected after five
 //     seconds.
+//   - If only one of two members can connect to the other, messages still flow both ways.
 //   - A received message is checked before raft gets it: receiver, sender, type, and order of
 //     entries. Memory grows with the received bytes, and is limited for all connections together.
 //   - No answer makes an etcd member exit wrongly: there is no 403, a 410 only for removed members,

@@ -206,7 +206,8 @@ type probeReply struct {
 }
 
 // serveProbing answers a probe with this member's time.
-func (t *Transport) serveProbing(w http.ResponseWriter, _ *http.Request) {
+func (t *Transport) serveProbing(w http.ResponseWriter, r *http.Request) {
+	t.reportUnread(w.Header(), r)
 	// An error means that the client is gone.
 	_ = json.NewEncoder(w).Encode(probeReply{OK: true, Now: t.cfg.Clock.Now()})
 }

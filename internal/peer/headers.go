@@ -26,6 +26,9 @@ const (
 	headerFirstRevision = "X-Keelson-First-Revision"
 	// headerRecovered has Config.Recovered, in answers to members of the lost cluster.
 	headerRecovered = "X-Keelson-Recovered"
+	// headerUnread, in the response to a probe, names a stream of the prober that the responding
+	// member cannot read. It is repeated for each such stream.
+	headerUnread = "X-Keelson-Unread-Stream"
 )
 
 // minClusterVersion is the oldest cluster version that this server can join.

@@ -25,6 +25,10 @@ type peer struct {
 
 	streams [2]*streamWriter // by kind
 	pipe    *pipeline
+
+	// See oneway.go. Both are indexed by the kind of stream.
+	cannotRead [2]atomic.Bool // this member's last attempt to read the peer's stream failed
+	unread     [2]atomic.Bool // the peer reported the same about this member's stream
 }
 
 // newPeer returns a peer. start starts its goroutines.
@@ -53,14 +57,14 @@ func (p *peer) stop() {
 	p.activity.end()
 }
 
-// send queues a message for the first open connection: its stream, the message stream, the
+// send queues a message for the first usable connection: its stream, the message stream, the
 // pipeline.
 func (p *peer) send(m *pb.Message) {
 	what := closed
-	if m.GetType() == pb.MsgApp {
+	if m.GetType() == pb.MsgApp && !p.unread[msgAppStream].Load() {
 		what = p.streams[msgAppStream].q.put(m)
 	}
-	if what == closed {
+	if what == closed && !p.unread[messageStream].Load() {
 		what = p.streams[messageStream].q.put(m)
 	}
 	if what == closed {

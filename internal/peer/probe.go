@@ -28,7 +28,7 @@ const (
 )
 
 // prober measures the round-trip time to a peer and the difference of the clocks, and only reports
-// them.
+// them. The pipeline's prober also learns which streams the peer cannot read.
 type prober struct {
 	p      *peer
 	name   string
@@ -76,7 +76,10 @@ func (b *prober) probe() {
 	ctx, cancel := context.WithTimeout(b.p.ctx, t.cfg.DialTimeout+t.cfg.ReadTimeout)
 	defer cancel()
 	start := t.cfg.Clock.Now()
-	remote, err := b.ask(ctx)
+	remote, unread, err := b.ask(ctx)
+	if b.name == probePipeline {
+		b.p.setUnread(unread)
+	}
 	if b.health = err; err != nil {
 		b.tried++
 		return
@@ -90,29 +93,31 @@ func (b *prober) probe() {
 	b.drift = now.Sub(remote) - took/2
 }
 
-func (b *prober) ask(ctx context.Context) (remote time.Time, err error) {
+// ask returns the peer's time, and the names of this member's streams that the peer cannot read.
+func (b *prober) ask(ctx context.Context) (remote time.Time, unread []string, err error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at(b.p.urls.nth(b.tried), pathProbing), nil)
 	if err != nil {
-		return remote, err
+		return remote, nil, err
 	}
+	req.Header.Set(headerFrom, b.p.t.cfg.ID.String())
 	resp, err := b.client.RoundTrip(req)
 	if err != nil {
-		return remote, err
+		return remote, nil, err
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return remote, fmt.Errorf("the peer answered a probe with %d", resp.StatusCode)
+		return remote, nil, fmt.Errorf("the peer answered a probe with %d", resp.StatusCode)
 	}
 	var reply probeReply
 	if err := json.NewDecoder(io.LimitReader(resp.Body, refusalBytes)).Decode(&reply); err != nil {
-		return remote, fmt.Errorf("answer to a probe: %w", err)
+		return remote, nil, fmt.Errorf("answer to a probe: %w", err)
 	}
 	if !reply.OK {
-		return remote, errors.New("the peer says that it is not well")
+		return remote, nil, errors.New("the peer says that it is not well")
 	}
 	// Read to the end, so that the connection can be used again.
 	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, refusalBytes))
-	return reply.Now, err
+	return reply.Now, resp.Header.Values(headerUnread), err
 }
 
 // sample reports the present values and returns the time until the next report.

@@ -74,6 +74,9 @@ func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind) {
 		refuse(w, http.StatusInternalServerError, "streams need a connection of their own")
 		return
 	}
+	if err := limitRetransmission(hijacked, t.cfg.WriteTimeout); err != nil {
+		t.logger.Debug("failed to limit retransmissions on a stream", zap.Error(err))
+	}
 	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout}
 	if err := conn.startResponse(h, t.cfg.Clock.Now()); err != nil {
 		conn.cut()

@@ -38,6 +38,7 @@ var (
 func (r *streamReader) run() {
 	for r.awaitRedial() {
 		err := r.session()
+		r.p.cannotRead[r.kind].Store(true)
 		if errors.Is(err, errGone) {
 			r.p.t.reportRemoved(r.p.id)
 			return
@@ -74,6 +75,7 @@ func (r *streamReader) session() error {
 		return err
 	}
 	defer resp.Body.Close()
+	r.p.cannotRead[r.kind].Store(false)
 	r.p.activity.succeeded()
 	t.logger.Info("established TCP streaming connection with remote peer", r.fields()...)
 	err = r.read(resp.Body)

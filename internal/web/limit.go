@@ -245,6 +245,9 @@ func countRequests(next http.Handler) http.Handler {
 }
 
 // NetConn is the connection below, as with tls.Conn.
+func (c *limited) NetConn() net.Conn { return c.Conn }
+
+// NetConn is the connection below, as with tls.Conn.
 func (s *sniffed) NetConn() net.Conn { return s.Conn }
 
 // NetConn is the connection below, as with tls.Conn.
