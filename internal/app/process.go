@@ -26,6 +26,7 @@ import (
 
 	"keelson/internal/clock"
 	"keelson/internal/config"
+	"keelson/internal/datadir"
 	"keelson/internal/dbfile"
 	"keelson/internal/errs"
 	"keelson/internal/obs"
@@ -387,7 +388,7 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 	}
 	hasMember, hasProxy := slices.Contains(names, "member"), slices.Contains(names, "proxy")
 	for _, name := range names {
-		if name != "member" && name != "proxy" && !strings.HasPrefix(name, repair.KeptPrefix) {
+		if name != "member" && name != "proxy" && !strings.HasPrefix(name, datadir.ReplacedPrefix) {
 			lg.Warn("found invalid file under data directory", zap.String("filename", path.Join(dir, name)), zap.String("data-dir", dir))
 		}
 	}

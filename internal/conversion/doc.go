@@ -6,7 +6,7 @@
 //	checkpoints, sidecars, index    replaced by the next ones
 //	raft log                        deleted when a checkpoint has its entries
 //
-// Files of etcd that an adoption has kept are plaintext and stay: the operator removes them.
+// Files that an adoption or a repair has kept are plaintext and stay: the operator removes them.
 //
 // The package also serves keelson.v1.Operations.EncryptionStatus and RotateKeys. Run is its only
 // goroutine.

@@ -71,7 +71,8 @@ func (m *Manager) Run(ctx context.Context) {
 		return
 	}
 	if u := Originals(m.FS, m.Dirs); u.Files > 0 && m.Ring.Keys().Enabled() {
-		m.Logger.Warn("etcd's files, which the adoption has kept, are plaintext: delete them when you do not need them", zap.Int64("files", u.Files), zap.String("size", humanize.Bytes(uint64(u.Bytes))))
+		m.Logger.Warn("files that an adoption or a repair has kept are plaintext: delete them when you do not need them",
+			zap.Int64("files", u.Files), zap.String("size", humanize.Bytes(uint64(u.Bytes))))
 	}
 	for ctx.Err() == nil {
 		keyring := m.Ring.Keys().Keyring()

@@ -9,6 +9,7 @@ import (
 	"keelson/internal/adopt"
 	"keelson/internal/datadir"
 	"keelson/internal/encryption"
+	"keelson/internal/keyring"
 	"keelson/internal/revlog"
 	"keelson/internal/vfs"
 	"keelson/internal/wal"
@@ -110,17 +111,34 @@ func (s Survey) whole(fsys vfs.FS, dir string, suffixes ...string) error {
 	return nil
 }
 
-// Originals returns the plaintext files that an adoption has kept.
+// Originals returns the plaintext files that an adoption or a repair has kept. Only the operator
+// removes them.
 func Originals(fsys vfs.FS, dirs datadir.Dirs) (u Use) {
 	old, _ := adopt.Original(fsys, dirs)
-	for _, dir := range []string{old.Checkpoints, old.WAL} {
-		names, _ := fsys.List(dir) // it may be missing
-		for _, name := range names {
-			if info, err := fsys.Stat(path.Join(dir, name)); err == nil && !info.IsDir {
-				u.Files++
-				u.Bytes += info.Size
-			}
+	u.addTree(fsys, old.Checkpoints)
+	u.addTree(fsys, old.WAL)
+	for _, dir := range dirs.Replaced(fsys) {
+		// A repair stores the keyring with the files of an encrypted member.
+		if _, err := fsys.Stat(path.Join(dir, keyring.FileName)); err != nil {
+			u.addTree(fsys, dir)
 		}
 	}
 	return u
+}
+
+// addTree counts all files below dir, which may be missing.
+func (u *Use) addTree(fsys vfs.FS, dir string) {
+	names, _ := fsys.List(dir)
+	for _, name := range names {
+		name = path.Join(dir, name)
+		info, err := fsys.Stat(name)
+		switch {
+		case err != nil:
+		case info.IsDir:
+			u.addTree(fsys, name)
+		default:
+			u.Files++
+			u.Bytes += info.Size
+		}
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"path"
+	"strings"
 
 	"keelson/internal/snap"
 	"keelson/internal/vfs"
@@ -68,4 +69,22 @@ func (d Dirs) HasDB(fsys vfs.FS) bool {
 func (d Dirs) HasCheckpoint(fsys vfs.FS) bool {
 	indexes, err := snap.List(fsys, d.Checkpoints)
 	return err == nil && len(indexes) > 0
+}
+
+// ReplacedPrefix begins the name of each directory with files that a repair has replaced.
+const ReplacedPrefix = "member.damaged-"
+
+// Replaced returns the directories with files that repairs have replaced. They are in the data
+// directory, unless the files were on another file system.
+func (d Dirs) Replaced(fsys vfs.FS) []string {
+	var all []string
+	for _, dir := range []string{d.Data, d.Member, d.Checkpoints, d.WAL} {
+		names, _ := fsys.List(dir) // it may be missing
+		for _, name := range names {
+			if strings.HasPrefix(name, ReplacedPrefix) {
+				all = append(all, path.Join(dir, name))
+			}
+		}
+	}
+	return all
 }

@@ -55,10 +55,9 @@ var errNoLeader = errors.New("no leader answers that runs Keelson with --self-re
 // agree does steps 2 and 3.
 func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) error {
 	err := m.ask(ctx, j, stepCheck, patience, func(h http.Header, body io.Reader) error {
-		need, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // 0: the transfer shows it
-		need += need / 4                                        // sidecars
-		if free, err := m.FS.FreeBytes(m.Dirs.Member); err == nil && free < need {
-			return fmt.Errorf("a second copy of the data needs %d bytes: %w", need, vfs.ErrNoSpace)
+		stateBytes, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // 0: the transfer shows it
+		if err := m.checkSpace(j.Kind, stateBytes); err != nil {
+			return err
 		}
 		return decode(body, &j.Member)
 	})

@@ -59,7 +59,7 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 		old.Committed, old.Last, old.LastTerm, old.Peers = j.Committed, j.Last, j.LastTerm, j.Peers
 		old.FirstRevision = j.FirstRevision
 		return old, nil
-	case old != nil && old.Received != "": // another try would delete the original files
+	case old != nil && old.Received != "":
 		return nil, errors.New("replace the disk: files were damaged again before the last repair was over")
 	case damaged:
 		j.Kind = scrub.Identity

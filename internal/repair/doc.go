@@ -8,7 +8,7 @@
 // # Files
 //
 //	<data-dir>/member/repair           the repair in progress, as JSON
-//	<data-dir>/member.damaged-<time>/  the files that the last repair has replaced
+//	<data-dir>/member.damaged-<time>/  the files that a repair has replaced; never deleted
 //
 // Package scrub repairs single files, and keeps the list of all repairs.
 package repair

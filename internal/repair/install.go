@@ -9,31 +9,17 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
-	"runtime"
-	"slices"
-	"strings"
-	"syscall"
 
 	"go.etcd.io/raft/v3/raftpb"
-	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/encryption"
-	"keelson/internal/keyring"
-	"keelson/internal/mvcc"
 	"keelson/internal/revlog"
 	"keelson/internal/scrub"
 	"keelson/internal/snap"
 	"keelson/internal/transfer"
 	"keelson/internal/vfs"
 	"keelson/internal/wal"
-)
-
-const (
-	// KeptPrefix begins the name of the directory with the replaced files.
-	KeptPrefix = "member.damaged-"
-	// keptFreeBytes must be free for it to stay: some segments of both logs.
-	keptFreeBytes = 1 << 30
 )
 
 // files returns the file system for checkpoints.
@@ -77,7 +63,8 @@ func (m *Manager) install() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("finish the repair of this member: %w; start it again, or %s", err, byHand)
+		return fmt.Errorf("finish the repair of this member: %w; no data was deleted, so fix the cause and start it again, or %s",
+			err, byHand)
 	}
 	// Also after a process that was killed here. If the checkpoint came back after raft has run, step
 	// 7 would replace a raft log with votes.
@@ -90,29 +77,14 @@ func (m *Manager) install() error {
 // switchTo replaces the old files. It may be repeated until raft runs.
 func (m *Manager) switchTo(ck *snap.Checkpoint) error {
 	j := m.job
-	kept := path.Join(m.Dirs.Data, KeptPrefix+j.Damage.Time.UTC().Format("20060102T150405Z"))
-	if err := m.moveAway(m.Dirs.Checkpoints, path.Join(kept, "snap"), func(name string) bool {
-		return strings.Contains(name, ".ckpt") || name == mvcc.IndexFileName || name == wal.MarkName && j.Kind == scrub.Identity
-	}); err != nil {
-		return err
-	}
-	if err := m.moveAway(m.Dirs.Member, kept, func(name string) bool { return revlog.IsDirName(name) && name != j.Received }); err != nil {
-		return err
-	}
-	if j.Kind == scrub.Identity {
-		if err := m.moveAway(m.Dirs.WAL, path.Join(kept, "wal"), func(name string) bool { return strings.Contains(name, ".wal") }); err != nil {
+	if !j.SetAside {
+		if err := m.setAside(); err != nil {
 			return err
 		}
 	}
-	if err := m.keep(kept); err != nil {
-		return err
-	}
+	m.publishKept()
 	if j.Kind == scrub.Identity {
-		w, err := wal.Create(m.WAL, wal.AppendFirstRevision(wal.AppendMetadata(nil, j.idAfter(), j.Cluster), j.FirstRevision))
-		if err != nil {
-			return err
-		}
-		if err := w.Close(); err != nil {
+		if err := m.createRaftLog(); err != nil {
 			return err
 		}
 	}
@@ -120,94 +92,22 @@ func (m *Manager) switchTo(ck *snap.Checkpoint) error {
 	return err
 }
 
-// isCrossDevice reports whether a rename failed because its target is on another file system.
-func isCrossDevice(err error) bool {
-	const notSameDevice = syscall.Errno(17) // ERROR_NOT_SAME_DEVICE
-	return errors.Is(err, syscall.EXDEV) || runtime.GOOS == "windows" && errors.Is(err, notSameDevice)
-}
-
-// moveAway moves the matching names to another directory. It deletes them if that is on another file
-// system or has no room. from itself stays: it may be a mount point.
-func (m *Manager) moveAway(from, to string, match func(name string) bool) error {
-	names, err := m.FS.List(from)
+// createRaftLog creates an empty raft log with the member's new ID. The old raft log has been set
+// aside, so any segment that is there now is the empty one of an interrupted attempt.
+func (m *Manager) createRaftLog() error {
+	leftovers, err := wal.Segments(m.FS, m.Dirs.WAL)
 	if err != nil {
 		return err
 	}
-	noDir := errors.Join(m.FS.MkdirAll(to), m.FS.SyncDir(path.Dir(to)), m.FS.SyncDir(m.Dirs.Data))
-	if noDir != nil && !errors.Is(noDir, vfs.ErrNoSpace) {
-		return noDir
-	}
-	for _, name := range names {
-		if !match(name) {
-			continue
-		}
-		old, kept := path.Join(from, name), path.Join(to, name)
-		if _, err := m.FS.Stat(kept); err != nil { // otherwise old is from an attempt that was cut off
-			if err = m.FS.Rename(old, kept); err == nil {
-				continue
-			}
-			if err = errors.Join(noDir, err); !isCrossDevice(err) && !errors.Is(err, vfs.ErrNoSpace) {
-				return err
-			}
-			m.Logger.Warn("a replaced file cannot be kept", zap.String("file", old), zap.Error(err))
-		}
-		if err := m.FS.RemoveAll(old); err != nil {
+	for _, segment := range leftovers {
+		if err := m.FS.Remove(path.Join(m.Dirs.WAL, segment.Name)); err != nil {
 			return err
 		}
 	}
-	if noDir == nil {
-		if err := m.FS.SyncDir(to); err != nil {
-			return err
-		}
-	}
-	return m.FS.SyncDir(from)
-}
-
-// keep adds the data keys to the replaced files, or deletes these if there is no room.
-func (m *Manager) keep(kept string) error {
-	ring, err := vfs.ReadFile(m.FS, path.Join(m.Dirs.Member, keyring.FileName), maxJSONBytes)
-	switch free, unknown := m.FS.FreeBytes(m.Dirs.Data); {
-	case unknown == nil && free < keptFreeBytes:
-		err = vfs.ErrNoSpace
-	case errors.Is(err, fs.ErrNotExist): // not encrypted
-		err = nil
-	case err == nil:
-		err = errors.Join(m.FS.MkdirAll(kept), vfs.WriteFile(m.FS, path.Join(kept, keyring.FileName), ring), m.FS.SyncDir(kept))
-	}
-	if errors.Is(err, vfs.ErrNoSpace) {
-		m.Logger.Warn("the replaced files are not kept", zap.Error(err))
-		return m.dropKept()
-	}
+	j := m.job
+	w, err := wal.Create(m.WAL, wal.AppendFirstRevision(wal.AppendMetadata(nil, j.idAfter(), j.Cluster), j.FirstRevision))
 	if err != nil {
 		return err
 	}
-	m.Logger.Warn("the replaced files are kept; remove them when you do not need them", zap.String("directory", kept))
-	return nil
-}
-
-// keptDirs returns the directories with replaced files.
-func (m *Manager) keptDirs() []string {
-	names, _ := m.FS.List(m.Dirs.Data) // then they stay
-	return slices.DeleteFunc(names, func(n string) bool { return !strings.HasPrefix(n, KeptPrefix) })
-}
-
-// dropKept deletes the replaced files.
-func (m *Manager) dropKept() (err error) {
-	for _, name := range m.keptDirs() {
-		err = errors.Join(err, m.FS.RemoveAll(path.Join(m.Dirs.Data, name)))
-	}
-	return err
-}
-
-// dropPlaintext deletes replaced files from the time before the member was encrypted.
-func (m *Manager) dropPlaintext() {
-	if m.Transfer.Keys == nil {
-		return
-	}
-	for _, name := range m.keptDirs() {
-		dir := path.Join(m.Dirs.Data, name)
-		if _, err := m.FS.Stat(path.Join(dir, keyring.FileName)); errors.Is(err, fs.ErrNotExist) {
-			m.Logger.Warn("removing replaced files that are not encrypted", zap.String("directory", dir), zap.Error(m.FS.RemoveAll(dir)))
-		}
-	}
+	return w.Close()
 }

@@ -46,6 +46,10 @@ type job struct {
 	// Received is the new one, when it is complete.
 	Old      []string `json:"old"`
 	Received string   `json:"received,omitempty"`
+	// Kept is the name of the directories for the replaced files, and SetAside is set once all of
+	// these files are durably there.
+	Kept     string `json:"kept,omitempty"`
+	SetAside bool   `json:"setAside,omitempty"`
 	// Promote is set if the member was a voter, and is a learner because of a repair.
 	Promote bool `json:"promote,omitempty"`
 }

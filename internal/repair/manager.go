@@ -55,7 +55,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	if err := m.install(); err != nil {
 		return err
 	}
-	m.dropPlaintext()
+	m.remindOfKept()
 	waiting := m.job != nil && m.job.Received == ""
 	var damage error
 	if waiting && m.Enabled && m.job.Kind != scrub.State {
@@ -82,6 +82,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	if err := m.install(); err != nil {
 		return err
 	}
+	m.remindOfKept()
 	return open()
 }
 
@@ -110,9 +111,6 @@ func (m *Manager) fetch(ctx context.Context, damage error) error {
 		if err := m.ask(ctx, j, stepReplace, startPatience, nil); err != nil {
 			return err
 		}
-	}
-	if err := m.dropKept(); err != nil {
-		return err
 	}
 	err = m.ask(ctx, j, stepState, startPatience, func(h http.Header, body io.Reader) error { return m.receive(ctx, j, h, body) })
 	if err != nil {

@@ -3,12 +3,10 @@ package repair
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,8 +15,8 @@ import (
 
 	"keelson/internal/clock"
 	"keelson/internal/datadir"
-	"keelson/internal/keyring"
 	"keelson/internal/testing/fakedisk"
+	"keelson/internal/transfer"
 	"keelson/internal/vfs"
 	"keelson/internal/wal"
 )
@@ -33,9 +31,11 @@ func must(t *testing.T, err error) {
 func newManager(t *testing.T, disk vfs.FS) *Manager {
 	dirs := datadir.Of("/data", "")
 	must(t, disk.MkdirAll(dirs.Checkpoints))
+	must(t, disk.MkdirAll(dirs.WAL))
 	return &Manager{Config: Config{
 		Enabled: true, FS: disk, Dirs: dirs, WAL: wal.Options{FS: disk, Dir: dirs.WAL, Clock: clock.Real{}, SegmentBytes: 1 << 16},
-		Begin: func() { t.Fatal("a repair begins") }, Alive: func() {}, Clock: clock.Real{}, Logger: zap.NewNop(),
+		Transfer: transfer.Options{SegmentBytes: 1 << 16},
+		Begin:    func() { t.Fatal("a repair begins") }, Alive: func() {}, Clock: clock.Real{}, Logger: zap.NewNop(),
 	}}
 }
 
@@ -83,15 +83,29 @@ func TestSlowHashes(t *testing.T) {
 	})
 }
 
+// TestNoRoom checks that a repair does not begin unless the old files and the new ones fit.
 func TestNoRoom(t *testing.T) {
-	for quota, want := range map[int64]error{1 << 20: vfs.ErrNoSpace, 2 << 20: nil} {
+	for _, c := range []struct {
+		name           string
+		quota, raftLog int64
+		want           error
+	}{
+		{"enough", 2 << 20, 0, nil},
+		{"no space for the snapshot", 1 << 20, 0, vfs.ErrNoSpace},
+		{"no space for the next segments", 1_300_000, 0, vfs.ErrNoSpace},
+		{"no space for a copy of the raft log", 3 << 20, 1 << 20, vfs.ErrNoSpace},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			disk := fakedisk.NewMem()
-			disk.SetQuota(quota)
 			m := newManager(t, disk)
+			must(t, vfs.WriteFile(disk, m.Dirs.WAL+"/"+firstSegment, make([]byte, c.raftLog)))
+			disk.SetQuota(c.quota)
 			err := agreeWith(t, m, 0)
-			if _, noJob := disk.Stat(m.jobFile()); !errors.Is(err, want) || (noJob == nil) != (want == nil) {
-				t.Errorf("%d bytes: %v; the job: %v", quota, err, noJob)
+			if !errors.Is(err, c.want) {
+				t.Errorf("%s: agree returned %v, want %v", c.name, err, c.want)
+			}
+			if _, err := disk.Stat(m.jobFile()); (err == nil) != (c.want == nil) {
+				t.Errorf("%s: Stat of the job returned %v; want a job only if the repair begins", c.name, err)
 			}
 		})
 	}
@@ -103,37 +117,11 @@ func TestNoSecondTry(t *testing.T) {
 	w, err := wal.Create(m.WAL, wal.AppendMetadata(nil, 1, 2))
 	must(t, err)
 	must(t, w.Close())
-	must(t, m.FS.MkdirAll("/data/"+KeptPrefix+"1"))
+	must(t, m.FS.MkdirAll("/data/"+datadir.ReplacedPrefix+"1"))
 	must(t, m.FS.MkdirAll("/data/member/revlog-9"))
 	must(t, m.save(&job{Peers: []string{"http://leader"}, Received: "revlog-9"}))
 	err = m.Open(t.Context(), func() error { return &wal.CorruptError{} })
-	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") || len(m.keptDirs()) != 1 {
-		t.Errorf("%v; kept: %v", err, m.keptDirs())
-	}
-}
-
-// TestOldFilesStay: only another file system or a full one is a reason to delete them.
-func TestOldFilesStay(t *testing.T) {
-	const kept = "/data/" + KeptPrefix + "1"
-	for _, rule := range []fakedisk.Rule{
-		{Op: fakedisk.OpRename, Err: syscall.EXDEV},
-		{Op: fakedisk.OpRename, Err: vfs.ErrNoSpace}, {Op: fakedisk.OpRename, Err: fs.ErrPermission},
-		{Op: fakedisk.OpMkdir, Err: vfs.ErrNoSpace}, {Op: fakedisk.OpMkdir, Err: fs.ErrPermission},
-		{Op: fakedisk.OpWrite, Err: vfs.ErrNoSpace}, {Op: fakedisk.OpWrite, Err: fs.ErrPermission},
-	} {
-		disk := fakedisk.NewFaulty(fakedisk.NewMem())
-		m := newManager(t, disk)
-		must(t, vfs.WriteFile(disk, "/data/member/old", nil))
-		must(t, vfs.WriteFile(disk, "/data/member/"+keyring.FileName, []byte("keys")))
-		disk.Inject(rule)
-		err := m.moveAway(m.Dirs.Member, kept, func(name string) bool { return name == "old" })
-		if err == nil {
-			err = m.keep(kept)
-		}
-		_, notHere := disk.Stat("/data/member/old")
-		_, notThere := disk.Stat(kept + "/old")
-		if stays := errors.Is(rule.Err, fs.ErrPermission); (err != nil) != stays || (notHere == nil || notThere == nil) != stays {
-			t.Errorf("%+v: %v; %v; %v", rule, err, notHere, notThere)
-		}
+	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") || len(m.Dirs.Replaced(m.FS)) != 1 {
+		t.Errorf("%v; kept: %v", err, m.Dirs.Replaced(m.FS))
 	}
 }

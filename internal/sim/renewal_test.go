@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
-	"keelson/internal/repair"
+	"keelson/internal/datadir"
 	"keelson/internal/scrub"
 	"keelson/internal/testing/fakedisk"
 	"keelson/internal/vfs"
@@ -96,7 +96,7 @@ func (s *scene) isRenewed(kind string, old base.MemberID) {
 	if got := scrub.ReadRepairs(s.b.disk, memberDir+"/scrub"); len(got) != 1 || got[0].Kind != kind {
 		s.t.Errorf("repairs %v, want one of kind %s", got, kind)
 	}
-	if kept := s.named(dataDir, repair.KeptPrefix); len(kept) != 1 {
+	if kept := s.named(dataDir, datadir.ReplacedPrefix); len(kept) != 1 {
 		s.t.Errorf("kept: %v", kept)
 	}
 	// It starts again, and is the only one that has the last writes when the leader is lost.
@@ -259,7 +259,7 @@ func (s *scene) staysDown(reason string) {
 		log, err := vfs.ReadFile(s.disk, s.newest(s.walDir(), ".wal"), 1<<20)
 		must(s.t, err)
 		_, noJob := s.disk.Stat(memberDir + "/repair")
-		return fmt.Sprint(log[:64], noJob, s.named(dataDir, repair.KeptPrefix), s.c.journal.count("removed member"))
+		return fmt.Sprint(log[:64], noJob, s.named(dataDir, datadir.ReplacedPrefix), s.c.journal.count("removed member"))
 	}
 	before := state()
 	err := s.b.start(context.Background())
@@ -312,8 +312,8 @@ func TestRenewalRefused(t *testing.T) {
 			}
 			s.revive(s.b)
 			s.equal()
-			if kept := s.named(dataDir, repair.KeptPrefix); len(kept) != 1 {
-				s.t.Errorf("kept: %v", kept)
+			if kept := s.named(dataDir, datadir.ReplacedPrefix); len(kept) != times+1 {
+				s.t.Errorf("directories with replaced files: got %v, want one for each of %d repairs", kept, times+1)
 			}
 		},
 	} {
