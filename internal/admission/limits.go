@@ -10,8 +10,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"keelson/internal/safetext"
 	"keelson/internal/traffic"
-	"keelson/internal/usage"
 )
 
 // Rule is one entry of the limits file. A limit of 0 is none.
@@ -76,7 +76,7 @@ func (c *Controller) SetRules(rules []*Rule, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if err != nil {
-		c.limitsError = usage.Text([]byte(err.Error()))
+		c.limitsError = safetext.Key([]byte(err.Error()))
 		return
 	}
 	c.limitsError = ""
@@ -139,7 +139,7 @@ func Describe(kind string, key []byte) string {
 	if len(key) == 0 {
 		return kind
 	}
-	return kind + " " + usage.Text(key[:min(len(key), 100)])
+	return kind + " " + safetext.Key(key[:min(len(key), 100)])
 }
 
 // Op is an operation of a request.

@@ -68,7 +68,17 @@ func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 		}
 		out.Lanes = append(out.Lanes, lane)
 	}
+	c.reportClients(out, now)
+	slices.SortFunc(out.Clients, func(a, b *keelsonv1.AdmissionClient) int {
+		return cmp.Or(cmp.Compare(b.Refused, a.Refused), cmp.Compare(b.Queued, a.Queued), cmp.Compare(b.CostUs, a.CostUs), cmp.Compare(a.Name, b.Name))
+	})
+	return out
+}
+
+// reportClients adds the clients and their limits to out.
+func (c *Controller) reportClients(out *keelsonv1.AdmissionResponse, now time.Time) {
 	c.mu.Lock()
+	defer c.mu.Unlock()
 	out.Seconds, out.LimitsError, out.MemoryUsed = now.Sub(c.counted[1]).Seconds(), c.limitsError, c.memory
 	for _, cl := range c.clients {
 		a, b := &cl.counts[0], &cl.counts[1]
@@ -81,11 +91,6 @@ func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 	for _, r := range c.Rules() {
 		out.Limits = append(out.Limits, r.report())
 	}
-	c.mu.Unlock()
-	slices.SortFunc(out.Clients, func(a, b *keelsonv1.AdmissionClient) int {
-		return cmp.Or(cmp.Compare(b.Refused, a.Refused), cmp.Compare(b.Queued, a.Queued), cmp.Compare(b.CostUs, a.CostUs), cmp.Compare(a.Name, b.Name))
-	})
-	return out
 }
 
 func (r *Rule) report() *keelsonv1.Limit {

@@ -59,7 +59,7 @@ func (m *Member) eachSecond(ctx context.Context, f func()) {
 		for {
 			select {
 			case <-t.C():
-				f()
+				m.out.Metrics.Guard.Run("admission", f)
 			case <-ctx.Done():
 				return
 			}

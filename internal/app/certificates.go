@@ -21,16 +21,20 @@ func (n *Node) watchCertificates(ctx context.Context) {
 	t := n.out.Clock.NewTicker(certificateCheck)
 	defer t.Stop()
 	for {
-		// The text changes each day.
-		sentence := n.tls.ending(n.out.Clock.Now(), n.out.Metrics)
-		if n.member.Server.Health.SetTrouble(health.Certificate, sentence) && sentence != "" {
-			n.out.Logger.Warn(sentence + ": replace it")
-		}
+		n.out.Metrics.Guard.Run("certificates", n.checkCertificates)
 		select {
 		case <-t.C():
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+func (n *Node) checkCertificates() {
+	// The text changes each day.
+	sentence := n.tls.ending(n.out.Clock.Now(), n.out.Metrics)
+	if n.member.Server.Health.SetTrouble(health.Certificate, sentence) && sentence != "" {
+		n.out.Logger.Warn(sentence + ": replace it")
 	}
 }
 

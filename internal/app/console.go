@@ -43,6 +43,7 @@ func (n *Node) newConsole() *webConsole {
 	}}
 	if len(n.cfg.Listen.Console) > 0 {
 		cfg := console.Config{Write: n.cfg.ConsoleWrite, Host: c.host, Clock: n.out.Clock, Logger: n.out.Logger}
+		cfg.Guard = n.out.Metrics.Guard
 		if token := n.cfg.Cluster.Token; token != config.Default().Cluster.Token {
 			cfg.Name = token
 		}

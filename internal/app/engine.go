@@ -35,7 +35,7 @@ func (n *Node) buildGRPC() {
 		KV: s, Async: s, Lease: s.Leases, Watch: watches{n.member.hub, s}, Cluster: s.Cluster, Maintenance: maintenance, Versions: s.Versions, Operations: operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s, who}, Auth: s.Users,
 		Info: s, Quota: s.Space, Health: s.Health, Observer: observer, MaxTxnOps: int(n.cfg.Limits.MaxTxnOps),
 		Slow: rpc.SlowLog{Logger: n.out.Logger, Clock: n.out.Clock, Limit: n.cfg.Warn.UnaryRequest, HideKeys: !n.cfg.LogKeys},
-		User: s.User, LimitWatch: s.LimitWatch,
+		User: s.User, LimitWatch: s.LimitWatch, Guard: n.out.Metrics.Guard,
 	}
 	c := transport.Config{
 		Clock: n.out.Clock, Logger: n.out.Logger,

@@ -203,6 +203,8 @@ func (m *Member) build() (err error) {
 		ProgressInterval: m.cfg.Watch.ProgressNotifyInterval,
 	})
 	m.traffic = traffic.New(m.out.Clock)
+	m.traffic.Guard = m.out.Metrics.Guard
+	m.traffic.HideKeys = !m.cfg.LogKeys
 	m.peers = m.newPeers()
 	if m.records != nil {
 		m.records.Connect(&scrub.Others{ID: m.r.memberID, Cluster: m.r.clusterID, Members: m.r.machine.Members, Peers: m.peers})
@@ -223,6 +225,7 @@ func (m *Member) build() (err error) {
 		SnapshotCount: m.cfg.Raft.SnapshotCount, SnapshotBytes: cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
 		IndexRecords: cmp.Or(m.out.Sizes.IndexRecords, indexRecords), IndexBytes: cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
 		CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries, SlowApply: m.cfg.Warn.Apply, HideKeys: !m.cfg.LogKeys,
+		Guard:  m.out.Metrics.Guard,
 		Tokens: m.tokens, Logged: m.r.logged(), LoggedTerm: m.r.loggedTerm(), BcryptCost: m.bcryptCost(), ClientCertAuth: m.cfg.ClientTLS.ClientCertAuth,
 		OpenPeerURLs: m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{

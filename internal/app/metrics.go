@@ -35,10 +35,10 @@ func (n *Node) refreshGauges() {
 	m.MVCC.OpenReads.Set(float64(1 + m.GRPC.OpenReads())) // the store itself uses one
 	m.MVCC.InUseBytes.Set(float64(sizes.LiveBytes))
 	v := n.member.r.machine.KV.View()
+	defer v.Release()
 	m.MVCC.Keys.Set(float64(v.Keys()))
 	m.MVCC.CurrentRevision.Set(float64(v.Revision()))
 	m.MVCC.CompactRevision.Set(float64(v.CompactRevision()))
-	v.Release()
 	w := n.member.hub.Stats()
 	m.Watch.Streams.Set(float64(w.Streams))
 	m.Watch.Watchers.Set(float64(w.Watchers))

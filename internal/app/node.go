@@ -283,6 +283,7 @@ func (n *Node) pages() web.Config {
 		Health: s, Troubles: s.Health.Troubles, Observe: n.out.Metrics, Versions: s.Versions.All, Metrics: n.out.Metrics.Handler(n.refreshGauges), Vars: n.vars,
 		Pprof:         n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
 		Traces:        n.cfg.Log.Debug(),
+		Guard:         n.out.Metrics.Guard,
 		HostWhitelist: n.cfg.HTTP.HostWhitelist, CORS: n.cfg.HTTP.CORS, Logger: n.out.Logger,
 	}
 }

@@ -155,7 +155,7 @@ func run(ctx context.Context, sys System, cfg config.Config, out config.Outcome,
 	})
 	err := repair.ErrRestart
 	for errors.Is(err, repair.ErrRestart) {
-		env := outside(sys, lg, newMetrics(cfg, sys))
+		env := outside(sys, lg, newMetrics(cfg, sys, lg))
 		env.Metrics.CountDroppedLines(logs.Dropped)
 		env.Restarts = true
 		err = runMember(ctx, cfg, env, start, ready)
@@ -250,15 +250,18 @@ func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 // Embed starts a member in another program, which handles signals and configures the logs of the
 // libraries. With a nil lg the configuration determines the log, and Close closes it.
 func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.Logger, sys System) (*Node, error) {
-	metrics := newMetrics(cfg, sys)
 	closeLog := func() {}
+	var dropped func() uint64
 	if lg == nil {
 		logs, err := obs.NewLog(logOptions(cfg.Log, sys))
 		if err != nil {
 			return nil, err
 		}
-		metrics.CountDroppedLines(logs.Dropped)
-		lg, closeLog = logs.Logger, logs.Close
+		lg, closeLog, dropped = logs.Logger, logs.Close, logs.Dropped
+	}
+	metrics := newMetrics(cfg, sys, lg)
+	if dropped != nil {
+		metrics.CountDroppedLines(dropped)
 	}
 	for _, n := range notes {
 		lg.Log(n.Level, n.Msg, n.Fields...)
@@ -323,10 +326,10 @@ func setLibraryLogs(l config.Log, lg *zap.Logger, text io.Writer) {
 }
 
 // newMetrics returns the member's metrics, with those of the configuration set.
-func newMetrics(cfg config.Config, sys System) *obs.Metrics {
+func newMetrics(cfg config.Config, sys System, lg *zap.Logger) *obs.Metrics {
 	o := obs.MetricsOptions{
 		ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, GitSHA: sys.Build.GitSHA,
-		Extensive: cfg.HTTP.ExtensiveMetrics(), Clock: sys.Clock,
+		Extensive: cfg.HTTP.ExtensiveMetrics(), Clock: sys.Clock, Logger: lg, HideKeys: !cfg.LogKeys,
 	}
 	for _, g := range config.KnownGates() {
 		o.Features = append(o.Features, obs.Feature{Name: g.Name, Stage: g.Stage, Enabled: cfg.Gates.Enabled(g.Name)})

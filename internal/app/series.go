@@ -23,7 +23,7 @@ func (m *Member) runSeries(ctx context.Context) {
 		for {
 			select {
 			case <-t.C():
-				m.series.Add(m.sample())
+				m.out.Metrics.Guard.Run("series", func() { m.series.Add(m.sample()) })
 			case <-ctx.Done():
 				return
 			}
@@ -38,8 +38,8 @@ func (m *Member) sample() *series.Sample {
 	s.DiskBytes, s.InUseBytes = float64(sizes.Bytes), float64(sizes.LiveBytes)
 	s.Watchers, s.SlowWatchers = float64(watches.Watchers), float64(watches.SlowWatchers)
 	v := m.r.machine.KV.View()
+	defer v.Release()
 	s.Keys = float64(v.Keys())
-	v.Release()
 	for _, other := range m.r.machine.Members.All() {
 		s.Members = append(s.Members, other.ID)
 		if other.ID != m.ID() && !m.peers.connected(other.ID) {

@@ -18,6 +18,7 @@ func openTracing(ctx context.Context, cfg *config.Config, lg *zap.Logger) (*obs.
 	}
 	t, err := obs.NewTracing(ctx, obs.TracingConfig{
 		Address: c.Address, ServiceName: c.ServiceName, InstanceID: c.InstanceID, PerMillion: c.PerMillion, Logger: lg,
+		HideKeys: !cfg.LogKeys,
 	})
 	if err != nil {
 		return nil, err

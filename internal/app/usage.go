@@ -22,7 +22,7 @@ func (m *Member) runUsageMetrics(ctx context.Context) {
 		return
 	}
 	var last atomic.Pointer[keelsonv1.UsageResponse]
-	m.out.Metrics.CollectUsage(last.Load)
+	m.out.Metrics.CollectUsage(last.Load, m.cfg.MetricsKeyGroups)
 	m.background.Go(func() {
 		pause := usageInterval / 10 // a start has more important work
 		for {
@@ -34,7 +34,11 @@ func (m *Member) runUsageMetrics(ctx context.Context) {
 				return
 			}
 			pause = usageInterval
-			a, err := m.Server.CountKeys(ctx, &keelsonv1.UsageRequest{})
+			var a *keelsonv1.UsageResponse
+			err := m.out.Metrics.Guard.Do("usage", func() (err error) {
+				a, err = m.Server.CountKeys(ctx, &keelsonv1.UsageRequest{})
+				return err
+			})
 			if err != nil {
 				if ctx.Err() == nil {
 					m.out.Logger.Warn("the keys could not be counted for metrics", zap.Error(err))

@@ -2,8 +2,12 @@ package app
 
 import (
 	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -47,5 +51,31 @@ func usageMetrics(t *testing.T) {
 			t.Errorf("--usage-metrics=%v: slow: %v", on, err)
 		}
 		must(t, m.Stop())
+	}
+}
+
+func TestMetricsNameKeysOnlyOnRequest(t *testing.T) {
+	for _, byGroup := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			m := startSized(t, fakedisk.NewMem(), Sizes{}, func(c *config.Config) {
+				if byGroup {
+					c.MetricsKeyGroups = true
+				}
+			})
+			defer stopMember(t, m)
+			put(t, m, "confidential", "v")
+			put(t, m, "/registry/\xff/x", "v")
+			pass(time.Minute)
+			w := httptest.NewRecorder()
+			m.out.Metrics.Handler(nil).ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+			want := "keelson_keyspace_keys 2\n"
+			if byGroup {
+				want = `keelson_keyspace_keys{group="confidential"} 1`
+			}
+			page := w.Body.String()
+			if !strings.Contains(page, want) || strings.Contains(page, "confidential") != byGroup {
+				t.Errorf("--metrics-key-groups=%v: want %q, and key names only with the flag; got\n%s", byGroup, want, page)
+			}
+		})
 	}
 }

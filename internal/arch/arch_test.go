@@ -15,7 +15,7 @@ import (
 // layers lists the packages, lowest first. A package may import packages of
 // lower lines only; those of one line are siblings and never import each other.
 const layers = `
-base buffers decode errs table kubetypes
+base buffers decode errs table kubetypes safetext
 clock vfs
 testing/fakeclock testing/vfstest testing/golden testing/ports
 testing/fakedisk testing/k8sdata

@@ -39,7 +39,9 @@ type Config struct {
 	ConsoleWrite bool
 	// UsageMetrics counts keys for metrics.
 	UsageMetrics bool
-	// LogKeys allows keys in log lines about requests, and in Operations.Slow.
+	// MetricsKeyGroups adds the names of the largest groups of keys to those metrics.
+	MetricsKeyGroups bool
+	// LogKeys allows the keys of requests in log lines, in spans, and in the reports of Operations.
 	LogKeys bool
 
 	// derivedInitial means that Cluster.Initial was made from the name and follows the advertised

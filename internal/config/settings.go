@@ -336,9 +336,13 @@ func keelsonSettings(c *Config) []setting {
 		{name: "welcome", group: groupKeelson, option: boolean(&c.Log.Welcome),
 			help: "Say on stderr how to try this member, once it serves clients, and log no warnings that matter only in production."},
 		{name: "usage-metrics", group: groupKeelson, option: boolean(&c.UsageMetrics),
-			help: "Count requests for 'etcdctl top' and 'slow', and the keys every few minutes, for metrics of the space that the largest groups take."},
+			help: "Count requests for 'etcdctl top' and 'slow', and the keys every few minutes, for metrics of the space that they take."},
+		{name: "metrics-key-groups", group: groupKeelson, option: boolean(&c.MetricsKeyGroups),
+			help: "Break those metrics down by the 50 largest groups of keys. " +
+				"Anyone who can reach /metrics then sees these key prefixes, without logging in."},
 		{name: "log-keys", group: groupKeelson, option: boolean(&c.LogKeys),
-			help: "Name the keys of slow and failed requests in the log and in 'etcdctl slow'. Values are never shown."},
+			help: "Name the keys of requests in the log, in traces, and in 'etcdctl top' and 'slow'. " +
+				"Values are never shown."},
 		{name: "fair-queueing", group: groupKeelson, option: boolean(&c.Admission.Fair),
 			help: "Under a backlog, give clients equal shares instead of serving requests in the order of their arrival."},
 		{name: "max-queue-time", group: groupKeelson, option: duration(&c.Admission.MaxQueueTime),

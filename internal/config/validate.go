@@ -26,11 +26,19 @@ func (p *parser) validate() error {
 		p.checkURLs, c.checkBootstrapFlags, c.checkDiscovery, c.Raft.check,
 		p.checkAdvertise, c.checkCompaction, c.checkTracing, p.checkGates,
 		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles, c.Encryption.check, c.Backup.check, c.Scrub.check, c.Admission.check,
+		c.checkKeyNames,
 	}
 	for _, check := range checks {
 		if err := check(); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+func (c *Config) checkKeyNames() error {
+	if c.MetricsKeyGroups && !c.LogKeys {
+		return errors.New("--metrics-key-groups shows key names, but --log-keys=false hides them; remove one of the flags")
 	}
 	return nil
 }

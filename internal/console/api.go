@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/lifecycle"
 )
 
 // routeKind decides what a request needs, and how long it may take.
@@ -87,6 +88,13 @@ type call struct {
 	now      func() time.Time
 	// memberTimeout is how long askEach waits.
 	memberTimeout time.Duration
+	guard         *lifecycle.Guard
+}
+
+// guarded wraps a function that the request runs on another goroutine, so that a panic becomes an
+// error.
+func (x *call) guarded(f func() error) func() error {
+	return func() error { return x.guard.Do(guardTask, f) }
 }
 
 func (x *call) kv() pb.KVClient { return pb.NewKVClient(x.Cluster) }
@@ -102,6 +110,7 @@ const (
 func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) {
 	w.Header().Set("Content-Type", "application/json")
 	x := &call{session: c.sessionOf(r), w: w, r: r, now: c.cfg.Clock.Now, memberTimeout: memberTimeout}
+	x.guard = c.cfg.Guard
 	// Requests without a session are small, and must not hold up the others.
 	if kind := c.routes[name].kind; x.session != nil && kind != public {
 		slots := c.requests

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"keelson/internal/clock"
+	"keelson/internal/lifecycle"
 )
 
 // Cluster makes calls with the rights of one user. Its own calls go to any one member.
@@ -54,7 +55,12 @@ type Config struct {
 	CodeUsed func()
 	Clock    clock.Clock
 	Logger   *zap.Logger
+	// Guard recovers panics of requests and of the goroutines that they start. It may be nil.
+	Guard *lifecycle.Guard
 }
+
+// guardTask names the console in the log line about a panic.
+const guardTask = "console"
 
 const (
 	maxRequests = 32
@@ -99,6 +105,10 @@ const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 
 
 // ServeHTTP implements http.Handler.
 func (c *Console) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c.cfg.Guard.Handler(guardTask, http.HandlerFunc(c.serve)).ServeHTTP(w, r)
+}
+
+func (c *Console) serve(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentSecurityPolicy)
 	h.Set("X-Content-Type-Options", "nosniff")

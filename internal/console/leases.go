@@ -44,7 +44,7 @@ func leases(ctx context.Context, x *call, q struct{ Limit int }) (any, error) {
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(parallelCalls)
 	for i := range rows {
-		calls.Go(func() error {
+		calls.Go(x.guarded(func() error {
 			l, err := client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: all.Leases[i].ID, Keys: true})
 			if err != nil {
 				return err
@@ -55,7 +55,7 @@ func leases(ctx context.Context, x *call, q struct{ Limit int }) (any, error) {
 				rows[i].First = append(rows[i].First, listed(key))
 			}
 			return nil
-		})
+		}))
 	}
 	if err := calls.Wait(); err != nil {
 		return nil, err

@@ -53,7 +53,11 @@ func askEach[T any](ctx context.Context, x *call, members []*pb.Member, ask func
 	var calls sync.WaitGroup
 	for i, m := range members {
 		calls.Go(func() {
-			a, err := ask(ctx, m, x.Cluster.Member(m))
+			var a T
+			err := x.guard.Do(guardTask, func() (err error) {
+				a, err = ask(ctx, m, x.Cluster.Member(m))
+				return err
+			})
 			all[i] = answerOf[T]{hexID(m.ID), nameOf(m), a, asAPIError(err)}
 		})
 	}

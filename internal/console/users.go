@@ -75,24 +75,24 @@ func users(ctx context.Context, x *call, _ none) (any, error) {
 	calls, ctx := errgroup.WithContext(ctx)
 	calls.SetLimit(parallelCalls)
 	for i := range a.Users {
-		calls.Go(func() error {
+		calls.Go(x.guarded(func() error {
 			res, err := auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: userNames[i]})
 			a.Users[i].Name = Key(userNames[i])
 			for _, name := range res.GetRoles() {
 				a.Users[i].Roles = append(a.Users[i].Roles, Key(name))
 			}
 			return err
-		})
+		}))
 	}
 	for i := range a.Roles {
-		calls.Go(func() error {
+		calls.Go(x.guarded(func() error {
 			res, err := auth.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: roleNames[i]})
 			a.Roles[i].Name = Key(roleNames[i])
 			for _, p := range res.GetPerm() {
 				a.Roles[i].Permissions = append(a.Roles[i].Permissions, describe(p))
 			}
 			return err
-		})
+		}))
 	}
 	return a, calls.Wait()
 }

@@ -58,7 +58,8 @@ func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, erro
 		return nil, err
 	}
 	b := &batcher{starting: len(parts)}
-	receiving.Go(func() { cancel(b.receive(stream)) })
+	receive := x.guarded(func() error { return b.receive(stream) })
+	receiving.Go(func() { cancel(receive()) })
 	for _, s := range parts {
 		create := &pb.WatchCreateRequest{Key: []byte(s.from), RangeEnd: s.end(), Fragment: true}
 		_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // receive gets the error

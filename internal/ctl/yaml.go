@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v2"
 
 	"keelson/internal/kubetypes"
-	"keelson/internal/usage"
+	"keelson/internal/safetext"
 )
 
 // yamlPrinter prints the answer of get, a document for each key.
@@ -43,7 +43,7 @@ func objectYAML(kv *mvccpb.KeyValue, managedFields bool) (string, error) {
 		return "", err
 	}
 	o.SetResourceVersion(kv.ModRevision)
-	comment := "# " + usage.Text(kv.Key) + "\n"
+	comment := "# " + safetext.Key(kv.Key) + "\n"
 	if o.UnknownFields > 0 {
 		comment += fmt.Sprintf("# incomplete: fields of another release of Kubernetes are left out (%d)\n", o.UnknownFields)
 	}

@@ -39,6 +39,7 @@ type Config struct {
 	Clock   clock.Clock
 	Life    *lifecycle.Group
 	Logger  *zap.Logger
+	Guard   *lifecycle.Guard // may be nil
 }
 
 // Metrics are the metrics that a Monitor sets and reads.
@@ -99,7 +100,7 @@ func (m *Monitor) Run() {
 		case <-m.Life.Done():
 			return
 		}
-		m.look(&last)
+		m.Guard.Run("health", func() { m.look(&last) })
 		if m.Leader.Known() {
 			missed = 0
 			m.SetTrouble(NoMajority, "")
@@ -107,7 +108,7 @@ func (m *Monitor) Run() {
 		}
 		if missed++; missed >= leaderlessPolls {
 			m.endStreams()
-			m.reportNoLeader()
+			m.Guard.Run("health", m.reportNoLeader)
 		}
 	}
 }

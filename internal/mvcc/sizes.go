@@ -44,7 +44,7 @@ func (v *View) Sizes(ctx context.Context, kr base.KeyRange, add func(key []byte,
 		}
 		add(key, s)
 		if failed == nil {
-			failed = read.step(ctx, int(s.Records)*recordBytes)
+			failed = read.step(ctx, len(key)+int(s.Records)*recordBytes)
 		}
 		return failed == nil
 	})

@@ -19,7 +19,7 @@ func WatchDescriptors(ctx context.Context, fs vfs.FS, c clock.Clock, m *Metrics,
 	tick := c.NewTicker(descriptorInterval)
 	defer tick.Stop()
 	for {
-		countDescriptors(fs, m, lg)
+		m.Guard.Run("file descriptors", func() { countDescriptors(fs, m, lg) })
 		select {
 		case <-tick.C():
 		case <-ctx.Done():

@@ -1,7 +1,6 @@
 package obs
 
 import (
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,8 +32,7 @@ type GRPC struct {
 	streamFailures           *prometheus.CounterVec
 	watch                    *WatchMetrics
 
-	versionsMu sync.Mutex
-	versions   map[string]string // the labels of clientRequests
+	versions boundedLabel // of clientRequests
 
 	core map[method]*MethodSeries // never changed after construction
 }
@@ -63,7 +61,6 @@ func newGRPC(f families, n *NetworkMetrics, srv *ServerMetrics, w *WatchMetrics,
 		received: f.counters("grpc_server_msg_received_total", "Messages received.", labels...),
 		sent:     f.counters("grpc_server_msg_sent_total", "Messages sent.", labels...),
 		core:     map[method]*MethodSeries{},
-		versions: map[string]string{},
 		clock:    c,
 		watch:    w,
 	}
@@ -200,33 +197,15 @@ func (g *GRPC) ClientRequest(kind, version string) {
 	}
 	c := latest.Load()
 	if c == nil || c.version != version {
-		version = g.versionLabel(version)
+		version = g.versions.value(version, versionBytes)
 		c = &clientSeries{version, g.clientRequests.WithLabelValues(kind, version)}
 		latest.Store(c)
 	}
 	c.requests.Inc()
 }
 
-// Any client chooses its version. So many get a label, of so many bytes at most.
-const (
-	mostVersions = 64
-	versionBytes = 32
-)
-
-// versionLabel returns the label of a client's version, "other" beyond the limits.
-func (g *GRPC) versionLabel(version string) string {
-	g.versionsMu.Lock()
-	defer g.versionsMu.Unlock()
-	if label, ok := g.versions[version]; ok {
-		return label
-	}
-	if len(version) > versionBytes || len(g.versions) == mostVersions {
-		return "other"
-	}
-	label := strings.Clone(version) // it may be part of a longer string
-	g.versions[label] = label
-	return label
-}
+// versionBytes is the length of the longest client version that gets a series of its own.
+const versionBytes = 32
 
 // clientSeries is the counter of one client version. The last one is cached, because most clients
 // have the same version and a look-up costs more than counting.

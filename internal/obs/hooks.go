@@ -241,7 +241,8 @@ func (h ServerHooks) PromoteSucceeded() { h.m.Server.LearnerPromoteSuccesses.Inc
 
 // PromoteFailed counts a refused promotion.
 func (h ServerHooks) PromoteFailed(reason string) {
-	h.m.Server.LearnerPromoteFailures.WithLabelValues(reason).Inc()
+	const maxReasonBytes = 256
+	h.m.Server.LearnerPromoteFailures.WithLabelValues(h.m.promoteReasons.value(reason, maxReasonBytes)).Inc()
 }
 
 // ClusterVersion sets the cluster version, "major.minor".

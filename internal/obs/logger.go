@@ -15,6 +15,7 @@ import (
 	"gopkg.in/natefinch/lumberjack.v2"
 
 	"keelson/internal/clock"
+	"keelson/internal/safetext"
 )
 
 // LogOptions is the configuration of a Log.
@@ -109,7 +110,7 @@ func NewLog(o LogOptions) (*Log, error) {
 			}
 			sinks = append(sinks, l.start(&output{sink: sink, encode: encode, errors: stderr}))
 		}
-		core = zapcore.NewCore(cutting{encoder}, zapcore.NewMultiWriteSyncer(sinks...), level)
+		core = zapcore.NewCore(sanitizing{cutting{encoder}}, zapcore.NewMultiWriteSyncer(sinks...), level)
 	}
 	l.Logger = zap.New(core, loggerOptions(o.Clock)...)
 	return l, nil
@@ -214,6 +215,25 @@ func (c cutting) EncodeEntry(e zapcore.Entry, fields []zapcore.Field) (*buffer.B
 		}
 	}
 	return c.Encoder.EncodeEntry(e, fields)
+}
+
+// sanitizing is an encoder whose lines are safe to show on a terminal and have no secrets that
+// safetext recognizes.
+type sanitizing struct{ zapcore.Encoder }
+
+func (s sanitizing) Clone() zapcore.Encoder { return sanitizing{s.Encoder.Clone()} }
+
+func (s sanitizing) EncodeEntry(e zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
+	// The console format writes the fields as JSON, but the message as it is.
+	e.Message = safetext.Escape(e.Message)
+	line, err := s.Encoder.EncodeEntry(e, fields)
+	if err != nil {
+		return nil, err
+	}
+	text := safetext.JSON(safetext.HideSecrets(line.String()))
+	line.Reset()
+	line.AppendString(text)
+	return line, nil
 }
 
 // open opens a file, stdout or journald.

@@ -7,9 +7,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"go.uber.org/zap"
 
 	"keelson/internal/base"
 	"keelson/internal/clock"
+	"keelson/internal/lifecycle"
+	"keelson/internal/safetext"
 )
 
 // MetricsOptions is the configuration of the metrics.
@@ -21,6 +24,10 @@ type MetricsOptions struct {
 	Extensive bool
 	Clock     clock.Clock
 	Features  []Feature
+	// Logger gets the panics that Metrics.Guard recovers. If it is nil, panics are not recovered.
+	Logger *zap.Logger
+	// HideKeys is lifecycle.Guard.HideKeys.
+	HideKeys bool
 }
 
 // Feature is a feature gate for etcd_server_feature_enabled.
@@ -42,20 +49,27 @@ type Metrics struct {
 	Process ProcessMetrics
 	Proxy   ProxyMetrics
 	GRPC    *GRPC
+	// Guard recovers the panics of the member's observers and counts them. It may be nil.
+	Guard *lifecycle.Guard
 
-	registry  *prometheus.Registry
-	latencies latencies
+	registry       guardedRegistry
+	logger         *zap.Logger // may be nil
+	latencies      latencies
+	promoteReasons boundedLabel
 }
 
 // NewMetrics registers all families in registry, which must be empty.
 func NewMetrics(registry *prometheus.Registry, o MetricsOptions) *Metrics {
-	registry.MustRegister(
+	f := families{registry}
+	guarded := guardedRegistry{registry, newGuard(f, o)}
+	guarded.MustRegister(
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 	)
-	f := families{registry}
 	m := &Metrics{
-		registry: registry,
+		Guard:    guarded.guard,
+		registry: guarded,
+		logger:   o.Logger,
 		Server:   newServerMetrics(f),
 		MVCC:     newMVCCMetrics(f),
 		Disk:     newDiskMetrics(f),
@@ -78,15 +92,31 @@ func NewMetrics(registry *prometheus.Registry, o MetricsOptions) *Metrics {
 	return m
 }
 
+// newGuard returns a guard that counts panics in a metric, or nil if there is no logger.
+func newGuard(f families, o MetricsOptions) *lifecycle.Guard {
+	if o.Logger == nil {
+		return nil
+	}
+	// The counter has no label, so that it exists from the start and an alert sees the first panic.
+	panics := f.counter("keelson_recovered_panics_total",
+		"Panics in code that only observes the member. Each is a bug; the log has the stack.")
+	return &lifecycle.Guard{Logger: o.Logger, Count: panics.Inc, HideKeys: o.HideKeys}
+}
+
 // Handler returns the handler for /metrics, in the text format or in protobuf. onScrape may be nil.
 // It is called before each answer, also concurrently, to update gauges. Call Handler once.
 func (m *Metrics) Handler(onScrape func()) http.Handler {
-	answer := promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, promhttp.HandlerOpts{}))
+	// One broken metric must not hide all the others.
+	opts := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}
+	if m.logger != nil {
+		opts.ErrorLog = zap.NewStdLog(m.logger)
+	}
+	answer := promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, opts))
 	if onScrape == nil {
 		return answer
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		onScrape()
+		m.Guard.Run(metricsTask, onScrape)
 		answer.ServeHTTP(w, r)
 	})
 }
@@ -106,9 +136,9 @@ func (m *Metrics) SetMember(id base.MemberID) {
 // SetClusterVersion sets "major.minor". The series of the old version stays at 0.
 func (m *Metrics) SetClusterVersion(old, current string) {
 	if old != "" && old != current {
-		m.Server.clusterVersion.WithLabelValues(old).Set(0)
+		m.Server.clusterVersion.WithLabelValues(safetext.Escape(old)).Set(0)
 	}
-	m.Server.clusterVersion.WithLabelValues(current).Set(1)
+	m.Server.clusterVersion.WithLabelValues(safetext.Escape(current)).Set(1)
 }
 
 // flag returns 1 or 0.

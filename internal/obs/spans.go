@@ -1,6 +1,7 @@
 package obs
 
 import (
+	"slices"
 	"strings"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -48,6 +49,14 @@ func describe(req any) (string, []attribute.KeyValue) {
 		}
 	}
 	return "", nil
+}
+
+// keyAttributes are the attributes whose values are keys.
+var keyAttributes = []attribute.Key{"key", "range_begin", "range_end", "compare_first_key", "success_first_key"}
+
+// withoutKeys removes the keyAttributes.
+func withoutKeys(all []attribute.KeyValue) []attribute.KeyValue {
+	return slices.DeleteFunc(all, func(a attribute.KeyValue) bool { return slices.Contains(keyAttributes, a.Key) })
 }
 
 // describeRange has what Range and RangeStream both tell.

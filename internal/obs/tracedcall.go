@@ -3,11 +3,13 @@ package obs
 import (
 	"context"
 	"sync"
+	"unicode/utf8"
 
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"keelson/internal/wire"
@@ -62,6 +64,9 @@ func (c *TracedCall) Request(req any) {
 	}
 	if name == "" {
 		return
+	}
+	if c.t.hideKeys {
+		about = withoutKeys(about)
 	}
 	_, span := c.t.requests.Start(c.ctx, name, trace.WithAttributes(about...))
 	c.mu.Lock()
@@ -139,6 +144,9 @@ func (c *TracedCall) End(err error) {
 	}
 	c.mu.waiting, c.mu.watchers = nil, nil
 	c.mu.Unlock()
+	if st := status.Convert(err); !utf8.ValidString(st.Message()) { // the span has the message
+		err = status.Error(st.Code(), printable([]byte(st.Message())))
+	}
 	c.t.calls.HandleRPC(c.ctx, &stats.End{Error: err})
 }
 

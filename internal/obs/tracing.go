@@ -28,6 +28,8 @@ type TracingConfig struct {
 	// itself.
 	PerMillion int
 	Logger     *zap.Logger
+	// HideKeys leaves keys out of the spans.
+	HideKeys bool
 }
 
 // Tracing creates OpenTelemetry spans for calls to the member, like etcd, and sends them to a
@@ -44,7 +46,8 @@ type Tracing struct {
 	requests oteltrace.Tracer
 	// calls creates the spans of calls. It is the handler that etcd gives to grpc-go. Here
 	// TracedCall calls it.
-	calls stats.Handler
+	calls    stats.Handler
+	hideKeys bool
 }
 
 // scope is the instrumentation scope of request spans. Dashboards use it.
@@ -68,6 +71,7 @@ func NewTracing(ctx context.Context, c TracingConfig) (*Tracing, error) {
 	)
 	return &Tracing{
 		provider: provider,
+		hideKeys: c.HideKeys,
 		requests: provider.Tracer(scope),
 		calls: otelgrpc.NewServerHandler(
 			otelgrpc.WithTracerProvider(provider),

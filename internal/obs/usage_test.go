@@ -14,7 +14,7 @@ import (
 func TestUsage(t *testing.T) {
 	m := NewMetrics(prometheus.NewRegistry(), MetricsOptions{})
 	var last *keelsonv1.UsageResponse
-	m.CollectUsage(func() *keelsonv1.UsageResponse { return last })
+	m.CollectUsage(func() *keelsonv1.UsageResponse { return last }, true)
 	count := func() (groups int, live float64) {
 		t.Helper()
 		all, err := m.registry.Gather()

@@ -323,7 +323,9 @@ func (x *call) log(measured func(req any) callStats) time.Duration {
 	slow := &x.hot.slow
 	took := slow.Clock.Now().Sub(x.arrived)
 	if line := slow.check(took); line != nil {
-		line.Write(slow.fields(x.RemoteAddr(), x.arrived, took, x.method.name, measured(x.request()))...)
+		x.hot.gate.guard.Run("request log", func() {
+			line.Write(slow.fields(x.RemoteAddr(), x.arrived, took, x.method.name, measured(x.request()))...)
+		})
 	}
 	return took
 }

@@ -6,7 +6,9 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
 
+	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/buffers"
+	"keelson/internal/safetext"
 	"keelson/internal/wire"
 )
 
@@ -60,22 +62,41 @@ func decode(data mem.BufferSlice, v any) error {
 
 // Marshal encodes v. The buffer of a frame belongs to the transport from now on, which returns it
 // to the pool when the bytes are written. The frame must not be used again.
+//
+// The strings in responses of keelson.v1.Operations end up on terminals, so they are always escaped.
+// Those of etcd's API are escaped only if the response could not be encoded otherwise.
 func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case *wire.Frame:
 		c.observer.BytesSent(len(m.Bytes()))
 		return mem.BufferSlice{m.Buffer()}, nil
 	case proto.Message:
-		size := proto.Size(m)
-		buf := wire.GetBuffer(size)
-		out, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(*buf, m)
-		if err != nil {
-			wire.PutBuffer(buf)
-			return nil, err
+		if isOperations(m) {
+			return c.marshal(safetext.Message(m))
 		}
-		*buf = out
-		c.observer.BytesSent(size)
-		return mem.BufferSlice{mem.NewBuffer(buf, buffers.Pool)}, nil
+		out, err := c.marshal(m)
+		if err != nil { // a string is not valid UTF-8
+			return c.marshal(safetext.Message(m))
+		}
+		return out, nil
 	}
 	return nil, fmt.Errorf("cannot encode %T: neither a frame nor a proto message", v)
+}
+
+func (c Codec) marshal(m proto.Message) (mem.BufferSlice, error) {
+	size := proto.Size(m)
+	buf := wire.GetBuffer(size)
+	out, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(*buf, m)
+	if err != nil {
+		wire.PutBuffer(buf)
+		return nil, err
+	}
+	*buf = out
+	c.observer.BytesSent(size)
+	return mem.BufferSlice{mem.NewBuffer(buf, buffers.Pool)}, nil
+}
+
+// isOperations reports whether m is a request or response of keelson.v1.Operations.
+func isOperations(m proto.Message) bool {
+	return m.ProtoReflect().Descriptor().ParentFile() == keelsonv1.File_api_keelson_v1_operations_proto
 }

@@ -45,9 +45,6 @@ func TestCodecMarshal(t *testing.T) {
 		}
 		got.Free()
 	}
-	if _, err := c.Marshal(&pb.StatusResponse{Version: "\xff"}); err == nil {
-		t.Error("a string that is not UTF-8 was encoded")
-	}
 	if _, err := c.Marshal("text"); err == nil {
 		t.Error("a string was encoded")
 	}

@@ -11,6 +11,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
 	"keelson/internal/caller"
+	"keelson/internal/lifecycle"
 	"keelson/internal/state"
 	"keelson/internal/watch"
 	"keelson/internal/wire"
@@ -39,6 +40,9 @@ type Deps struct {
 	Observer    Observer // nil: no metrics
 	Tracer      Tracer   // nil: no spans
 	Slow        SlowLog
+	// Guard recovers panics of methods that only report, and of the reports about slow calls. It may
+	// be nil.
+	Guard *lifecycle.Guard
 	// User returns the name of the user of a call, "" if it has none. It is asked once for each
 	// connection whose transport.Account is a *traffic.Conn.
 	User      func(caller.Client) string

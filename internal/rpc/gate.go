@@ -7,9 +7,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/caller"
 	"keelson/internal/errs"
+	"keelson/internal/lifecycle"
 	"keelson/internal/wire"
 )
 
@@ -27,6 +27,7 @@ type gate struct {
 	observer Observer
 	tracer   Tracer // nil: no spans
 	user     func(caller.Client) string
+	guard    *lifecycle.Guard // may be nil
 
 	limitWatch func(caller.Client, []byte) (func(), string) // see Deps
 }
@@ -74,7 +75,7 @@ func learnerServes(req any) bool {
 	case *wire.RangeRequest:
 		return r.Serializable
 	case proto.Message: // each member answers for itself
-		return r.ProtoReflect().Descriptor().ParentFile() == keelsonv1.File_api_keelson_v1_operations_proto
+		return isOperations(r)
 	}
 	return false
 }

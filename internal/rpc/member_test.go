@@ -24,6 +24,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/caller"
 	"keelson/internal/clock"
+	"keelson/internal/lifecycle"
 	"keelson/internal/state"
 	"keelson/internal/transport"
 	"keelson/internal/wire"
@@ -48,6 +49,7 @@ type fakeMember struct {
 	kv       *memKV // serves the KV methods if it is set
 	slow     SlowLog
 	tracer   Tracer
+	guard    *lifecycle.Guard
 	during   func() // called by every method
 	async    Async  // nil: a fakeAsync
 	watch    Watch
@@ -364,7 +366,7 @@ func (m *fakeMember) deps(o Observer) Deps {
 		m.async = &fakeAsync{fakeMember: m}
 	}
 	return Deps{KV: m, Async: m.async, Lease: m, Watch: m.watch, Cluster: m, Maintenance: m, Versions: m, Operations: m, Auth: m, Info: m,
-		Quota: m, Health: m, Observer: o, MaxTxnOps: 128, Slow: m.slow, Tracer: m.tracer}
+		Quota: m, Health: m, Observer: o, MaxTxnOps: 128, Slow: m.slow, Tracer: m.tracer, Guard: m.guard}
 }
 
 // serve starts the services of a member. They stop when the test ends.

@@ -82,6 +82,17 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 	s.desc.Methods = append(s.desc.Methods, grpc.MethodDesc{MethodName: name, Handler: handler})
 }
 
+// guardedUnary is unary for a method that changes nothing. If it panics, only the call fails.
+func guardedUnary[Req, Resp any](s *service, name string, call func(context.Context, *Req) (Resp, error)) {
+	unary(s, name, func(ctx context.Context, req *Req) (resp Resp, err error) {
+		err = s.gate.guard.Do(name, func() (err error) {
+			resp, err = call(ctx, req)
+			return err
+		})
+		return resp, err
+	})
+}
+
 // serverStream adds a method with one request and a stream of responses. The context of the stream
 // is that of admitStream.
 func serverStream[Req any](s *service, name string, learnerServes bool, call func(*Req, grpc.ServerStream) error) {

@@ -26,6 +26,7 @@ func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOve
 // serves. Its owner updates it.
 func Register(t *transport.Server, d Deps, hs *health.Server) {
 	g := &gate{info: d.Info, health: d.Health, observer: orDiscard(d.Observer), tracer: d.Tracer, user: d.User, limitWatch: d.LimitWatch}
+	g.guard = d.Guard
 	hot := newHotMethods(g, d)
 	lists := newLists()
 	t.OnBatchEnd(d.Async.Submit)
@@ -62,7 +63,7 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	maintenance := &maintenanceService{d.Maintenance, d.Health}
 	s = newService(g, hot.slow, "etcdserverpb.Maintenance")
 	unary(s, "Alarm", d.Maintenance.Alarm)
-	unary(s, "Status", maintenance.status)
+	guardedUnary(s, "Status", maintenance.status)
 	unary(s, "Defragment", d.Maintenance.Defragment)
 	unary(s, "Hash", d.Maintenance.Hash)
 	unary(s, "HashKV", d.Maintenance.HashKV)
@@ -72,21 +73,21 @@ func Register(t *transport.Server, d Deps, hs *health.Server) {
 	t.RegisterService(&s.desc, nil)
 
 	s = newService(g, hot.slow, "keelson.v1.Operations")
-	unary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
+	guardedUnary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
 	unary(s, "RotateKeys", d.Operations.RotateKeys)
-	unary(s, "RevisionAt", d.Operations.RevisionAt)
-	unary(s, "History", d.Operations.History)
-	unary(s, "Series", d.Operations.Series)
-	unary(s, "ConsoleCode", d.Operations.ConsoleCode)
-	unary(s, "BackupStatus", d.Operations.BackupStatus)
+	guardedUnary(s, "RevisionAt", d.Operations.RevisionAt)
+	guardedUnary(s, "History", d.Operations.History)
+	guardedUnary(s, "Series", d.Operations.Series)
+	guardedUnary(s, "ConsoleCode", d.Operations.ConsoleCode)
+	guardedUnary(s, "BackupStatus", d.Operations.BackupStatus)
 	unary(s, "BackupNow", d.Operations.BackupNow)
-	unary(s, "BackupCheck", d.Operations.BackupCheck)
-	unary(s, "ScrubStatus", d.Operations.ScrubStatus)
+	guardedUnary(s, "BackupCheck", d.Operations.BackupCheck)
+	guardedUnary(s, "ScrubStatus", d.Operations.ScrubStatus)
 	unary(s, "ScrubNow", d.Operations.ScrubNow)
-	unary(s, "Admission", d.Operations.Admission)
-	unary(s, "Usage", d.Operations.Usage)
-	unary(s, "Top", d.Operations.Top)
-	unary(s, "Slow", d.Operations.Slow)
+	guardedUnary(s, "Admission", d.Operations.Admission)
+	guardedUnary(s, "Usage", d.Operations.Usage)
+	guardedUnary(s, "Top", d.Operations.Top)
+	guardedUnary(s, "Slow", d.Operations.Slow)
 	t.RegisterService(&s.desc, nil)
 
 	s = newService(g, hot.slow, "etcdserverpb.Auth")

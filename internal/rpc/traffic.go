@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"keelson/internal/caller"
+	"keelson/internal/safetext"
 	"keelson/internal/state"
 	"keelson/internal/traffic"
 	"keelson/internal/transport"
-	"keelson/internal/usage"
 	"keelson/internal/wire"
 )
 
@@ -23,7 +23,7 @@ func (g *gate) account(a transport.Account, c caller.Client) *traffic.Conn {
 		return conn
 	}
 	agent, _ := c.Metadata("user-agent")
-	conn.Identify(traffic.ClientName(g.user(c), c.Peer()), usage.Text([]byte(agent)))
+	conn.Identify(traffic.ClientName(g.user(c), c.Peer()), safetext.Key([]byte(agent)))
 	return conn
 }
 
@@ -106,6 +106,10 @@ func (x *call) keepSlow(measured func(req any) callStats, took, sending time.Dur
 	if x.account == nil || took <= x.hot.slow.Limit {
 		return
 	}
+	x.hot.gate.guard.Run("slow requests", func() { x.recordSlow(measured, took, sending) })
+}
+
+func (x *call) recordSlow(measured func(req any) callStats, took, sending time.Duration) {
 	req := x.request()
 	st := measured(req)
 	s := traffic.SlowCall{
@@ -132,7 +136,7 @@ func (x *call) outline() string {
 	}
 	raw, text := x.raw(), x.kind.String()
 	if !x.hot.slow.HideKeys {
-		text += " " + usage.Text(wire.FirstKey(raw, x.kind == traffic.Txn))
+		text += " " + safetext.Key(wire.FirstKey(raw, x.kind == traffic.Txn))
 	}
 	if x.kind != traffic.List {
 		return text

@@ -82,7 +82,7 @@ func TestSlowKept(t *testing.T) {
 	x := &call{
 		account: conn, kind: traffic.Get, kept: []byte{10, 1, 'k'}, arrived: time.Unix(5, 0),
 		method: &hotMethod{decode: func([]byte) (any, error) { return &wire.RangeRequest{Limit: 5}, nil }},
-		hot:    &hotMethods{slow: slowLog{SlowLog: SlowLog{Limit: time.Second}}},
+		hot:    &hotMethods{gate: &gate{}, slow: slowLog{SlowLog: SlowLog{Limit: time.Second}}},
 	}
 	measured := func(any) callStats { return callStats{responseSize: 7, responseCount: 9} }
 	x.Agreed(time.Unix(5, 3e8))

@@ -15,6 +15,7 @@ import (
 	"keelson/internal/encryption"
 	"keelson/internal/health"
 	"keelson/internal/leases"
+	"keelson/internal/lifecycle"
 	"keelson/internal/retention"
 	"keelson/internal/revlog"
 	"keelson/internal/snap"
@@ -93,6 +94,8 @@ type Config struct {
 	CatchUpEntries uint64
 	SlowApply      time.Duration
 	HideKeys       bool // log lines about requests have no keys
+	// Guard recovers panics of work that only observes the member. It may be nil.
+	Guard *lifecycle.Guard
 	// PriorityRequests accepts revokes of leases longer than other requests when the member lags
 	// behind.
 	PriorityRequests bool

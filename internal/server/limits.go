@@ -130,12 +130,16 @@ func (s *Server) storedBytes(key []byte) int {
 func (s *Server) CountLimitedSizes(ctx context.Context) {
 	for _, rule := range s.Queues.Rules() {
 		if prefix, ok := rule.SizedPrefix(); ok {
-			var live int64
-			v := s.kv.View()
-			// After an error the sum is too low, which refuses nothing.
-			_ = v.Sizes(ctx, base.PrefixRange(prefix), func(_ []byte, k mvcc.KeySizes) { live += k.Live })
-			v.Release()
-			s.Queues.SetSize(rule, live)
+			s.Queues.SetSize(rule, s.liveBytes(ctx, prefix))
 		}
 	}
+}
+
+// liveBytes returns the size of the newest versions of the keys with a prefix.
+func (s *Server) liveBytes(ctx context.Context, prefix []byte) (live int64) {
+	v := s.kv.View()
+	defer v.Release()
+	// After an error the sum is too low, which rejects nothing.
+	_ = v.Sizes(ctx, base.PrefixRange(prefix), func(_ []byte, k mvcc.KeySizes) { live += k.Live })
+	return live
 }

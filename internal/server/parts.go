@@ -81,7 +81,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.Space.Checkpoints = s.checkpoints
 	s.Health = health.New(health.Config{
 		ElectionTimeout: c.ElectionTimeout, Members: c.Machine.Members, Leader: s.leader, SpaceOK: s.Space.OK,
-		Metrics: c.Metrics, Clock: c.Clock, Life: s.life, Logger: s.log,
+		Metrics: c.Metrics, Clock: c.Clock, Life: s.life, Logger: s.log, Guard: c.Guard,
 	})
 	s.retention = retention.New(retention.Config{
 		Policy: c.Retention, KV: s.kv, Leader: s.leader, Member: s, Clock: c.Clock, Life: s.life, Logger: s.log,

@@ -181,10 +181,12 @@ func (s *Server) slowReadTxn(r *wire.TxnRequest, at span, agreed time.Time, resp
 
 // describe returns the text of a request, or only its kind if keys are hidden.
 func (s *Server) describe(kind wire.Kind, request func() string) string {
-	if s.cfg.HideKeys {
-		return kind.String()
+	text := kind.String()
+	if !s.cfg.HideKeys {
+		// A panic here would come back at every startup, when the entry is applied again.
+		s.cfg.Guard.Run("request log", func() { text = request() })
 	}
-	return request()
+	return text
 }
 
 // shortKey returns the first bytes of a key, for a log line.

@@ -24,7 +24,7 @@ func (s *Server) noteRevisions() {
 	t := s.cfg.Clock.NewTicker(timeline.Step)
 	defer t.Stop()
 	for {
-		s.times.Note(s.cfg.Clock.Now(), s.revision())
+		s.cfg.Guard.Run("timeline", func() { s.times.Note(s.cfg.Clock.Now(), s.revision()) })
 		select {
 		case <-t.C():
 		case <-s.life.Done():

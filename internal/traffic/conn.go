@@ -79,7 +79,7 @@ func (c *Conn) Sample(r Request, key []byte, weight int64) {
 	if r.Unpaged > largeList {
 		n[largeLists], n[largeListKeys] = 1, r.Unpaged
 	}
-	c.meter.sample(key, &n)
+	c.meter.Guard.Run("traffic", func() { c.meter.sample(key, &n) })
 }
 
 // Sent counts bytes that are not the response to a Request: events and snapshots.

@@ -10,6 +10,7 @@ import (
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/clock"
+	"keelson/internal/lifecycle"
 	"keelson/internal/usage"
 )
 
@@ -22,6 +23,11 @@ const (
 
 // Meter adds up the requests of all connections. Any goroutine may use it.
 type Meter struct {
+	// Guard recovers panics of the counting. It may be nil. Set it before the first use.
+	Guard *lifecycle.Guard
+	// HideKeys turns off the counting by key and by group. Set it before the first use.
+	HideKeys bool
+
 	clock    clock.Clock
 	grouping usage.Grouping
 	slow     slowLog
@@ -70,7 +76,7 @@ func (m *Meter) close(c *Conn) {
 }
 
 func (m *Meter) sample(key []byte, n *counts) {
-	if !m.mu.TryLock() {
+	if m.HideKeys || !m.mu.TryLock() {
 		return
 	}
 	defer m.mu.Unlock()
@@ -86,7 +92,7 @@ func (m *Meter) Run(ctx context.Context) {
 	for {
 		select {
 		case <-t.C():
-			m.rotate()
+			m.Guard.Run("traffic", m.rotate)
 		case <-ctx.Done():
 			return
 		}

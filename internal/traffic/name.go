@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"keelson/internal/usage"
+	"keelson/internal/safetext"
 )
 
 // ClientName returns "user@host". Without a user it takes the common name of the certificate.
@@ -20,7 +20,7 @@ func ClientName(user string, p *peer.Peer) string {
 	if user = cmp.Or(user, CommonName(p)); user != "" {
 		name = user + "@" + name
 	}
-	return usage.Text([]byte(name))
+	return safetext.Key([]byte(name))
 }
 
 // CommonName returns that of the client's certificate, "" if it has none.

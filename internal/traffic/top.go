@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/usage"
+	"keelson/internal/safetext"
 )
 
 // Top sets what was done in the last 30 to 60 seconds, for up to limit clients, groups and keys.
@@ -58,7 +58,7 @@ func (r *row) clientMessage(name string) *keelsonv1.Work {
 // estimates returns groups or keys. It leaves out those with one sample that stands for 16 requests.
 func estimates(from rows) (all []*keelsonv1.Work) {
 	for key, r := range from {
-		if w := r.message(usage.Text([]byte(key))); r.counts[samples] > 1 || w.Requests == 1 {
+		if w := r.message(safetext.Key([]byte(key))); r.counts[samples] > 1 || w.Requests == 1 {
 			all = append(all, w)
 		}
 	}

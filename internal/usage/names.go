@@ -3,13 +3,15 @@ package usage
 import (
 	"bytes"
 	"cmp"
-	"strconv"
 
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
 // noNamespace is the group of keys without a namespace.
 const noNamespace = "(no namespace)"
+
+// slash separates the parts of Kubernetes keys.
+var slash = []byte("/")
 
 // Grouping decides which group a key belongs to.
 type Grouping struct {
@@ -51,7 +53,7 @@ func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 			return nil, []byte(noNamespace), false
 		}
 		at, _ := resource(key, len(g.kubernetes))
-		if end := partEnd(key, at, "/"); end > at && end < len(key) {
+		if end := partEnd(key, at, slash); end > at && end < len(key) {
 			return key[:end], key[at : end-1], false
 		}
 		return nil, []byte(noNamespace), false
@@ -66,8 +68,8 @@ func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 	if bytes.HasPrefix(key[end:], g.delimiter) { // "/a/b" has the parts "/a/" and "b"
 		end += len(g.delimiter)
 	}
-	for range g.depth {
-		end = partEnd(key, end, string(g.delimiter))
+	for depth := 0; depth < g.depth && end < len(key); depth++ {
+		end = partEnd(key, end, g.delimiter)
 	}
 	if end == len(key) && !bytes.HasSuffix(key, g.delimiter) {
 		return nil, key, false
@@ -76,8 +78,8 @@ func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 }
 
 // partEnd returns where the part ends that begins at from, with its delimiter.
-func partEnd(key []byte, from int, delimiter string) int {
-	if i := bytes.Index(key[from:], []byte(delimiter)); i >= 0 {
+func partEnd(key []byte, from int, delimiter []byte) int {
+	if i := bytes.Index(key[from:], delimiter); i >= 0 {
 		return from + i + len(delimiter)
 	}
 	return len(key)
@@ -92,7 +94,7 @@ func partEnd(key []byte, from int, delimiter string) int {
 //	services/specs/NAMESPACE/NAME              services
 //	services/endpoints/NAMESPACE/NAME          endpoints
 func resource(key []byte, from int) (end int, name []byte) {
-	end = partEnd(key, from, "/")
+	end = partEnd(key, from, slash)
 	name = bytes.TrimSuffix(key[from:end], []byte("/"))
 	if string(name) == "minions" {
 		return end, []byte("nodes")
@@ -100,7 +102,7 @@ func resource(key []byte, from int) (end int, name []byte) {
 	if end == len(key) || string(name) != "services" && !bytes.Contains(name, []byte(".")) {
 		return end, name
 	}
-	second := partEnd(key, end, "/")
+	second := partEnd(key, end, slash)
 	switch string(key[from:second]) {
 	case "services/specs/":
 		return second, []byte("services")
@@ -108,20 +110,4 @@ func resource(key []byte, from int) (end int, name []byte) {
 		return second, []byte("endpoints")
 	}
 	return second, bytes.TrimSuffix(key[from:second], []byte("/"))
-}
-
-// maxText is how much of a key is shown.
-const maxText = 512
-
-// Text returns a key, or the start of one, for people. If it has bytes that cannot be shown it is
-// quoted as in Go. It ends with "..." if it is longer than 512 bytes.
-func Text(key []byte) string {
-	more := ""
-	if len(key) > maxText {
-		key, more = key[:maxText], "..."
-	}
-	if quoted := strconv.Quote(string(key)); quoted[1:len(quoted)-1] != string(key) {
-		return quoted + more
-	}
-	return string(key) + more
 }

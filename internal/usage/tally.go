@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/safetext"
 )
 
 const (
@@ -109,7 +110,7 @@ func (t *Tally) addKey(key []byte, s Sizes) {
 	if s.Live+s.History <= t.least {
 		return
 	}
-	g := &keelsonv1.UsageGroup{Name: Text(key)}
+	g := &keelsonv1.UsageGroup{Name: safetext.Key(key)}
 	add(g, s)
 	if t.keys = append(t.keys, g); len(t.keys) >= 2*t.largest {
 		slices.SortFunc(t.keys, mostBytes)
@@ -136,9 +137,7 @@ func (t *Tally) Answer(to *keelsonv1.UsageResponse) {
 	}
 	to.Groups = t.fold(slices.Collect(maps.Values(t.groups)), maxAnswered)
 	for _, g := range to.Groups {
-		if !g.Kind {
-			g.Name = Text([]byte(g.Name))
-		}
+		g.Name = safetext.Key([]byte(g.Name))
 	}
 	if t.others != nil {
 		to.Groups = append(to.Groups, t.others)

@@ -50,7 +50,7 @@ func TestGroups(t *testing.T) {
 		{&keelsonv1.UsageRequest{Prefix: []byte("app"), Delimiter: ":"}, plain[2:7], "app/a/b/c=1 app/a/b/d=1 app/a/e=1 app/f=1 app:g=1"},
 		{&keelsonv1.UsageRequest{Prefix: []byte("app/a"), Depth: 1}, plain[2:5], "app/a/b/=2 app/a/e=1"},
 		{&keelsonv1.UsageRequest{}, []string{"", "\x1b[2J/x", "line\nline", "\xff\xfe", strings.Repeat("x", 1<<20)},
-			`=1 "\x1b[2J/"=1 "\xff\xfe"=1 "line\nline"=1 ` + strings.Repeat("x", maxText) + "...=1"},
+			`=1 "\x1b[2J/"=1 "\xff\xfe"=1 "line\nline"=1 ` + strings.Repeat("x", 512) + "...=1"},
 	} {
 		if got := groupsOf(c.r, c.keys...); got != c.want {
 			t.Errorf("%v:\n%s, want\n%s", c.r, got, c.want)

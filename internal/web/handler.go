@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/trace"
 
 	"keelson/internal/config"
+	"keelson/internal/lifecycle"
 )
 
 // Config is the configuration of the handlers.
@@ -43,6 +44,8 @@ type Config struct {
 	// for the gateway. May be nil.
 	IgnoresNames func() bool
 	Logger       *zap.Logger
+	// Guard logs and counts panics of the handlers. It may be nil.
+	Guard *lifecycle.Guard
 }
 
 // NewClientHandler returns the handler for client URLs.
@@ -63,7 +66,8 @@ func NewClientHandler(c Config) http.Handler {
 		mux.HandleFunc("/debug/requests", func(w http.ResponseWriter, r *http.Request) { trace.Render(w, r, true) })
 		mux.HandleFunc("/debug/events", func(w http.ResponseWriter, r *http.Request) { trace.RenderEvents(w, r, true) })
 	}
-	return &access{hosts: c.HostWhitelist, origins: c.CORS, ignoresNames: c.IgnoresNames, next: mux, lg: c.Logger}
+	h := &access{hosts: c.HostWhitelist, origins: c.CORS, ignoresNames: c.IgnoresNames, next: mux, lg: c.Logger}
+	return c.Guard.Handler("http", h)
 }
 
 // NewMetricsHandler returns the handler for metrics URLs. It does not check hosts and origins,
@@ -71,7 +75,7 @@ func NewClientHandler(c Config) http.Handler {
 func NewMetricsHandler(c Config) http.Handler {
 	mux := http.NewServeMux()
 	c.installHealth(mux, newCostlyPages())
-	return mux
+	return c.Guard.Handler("http", mux)
 }
 
 func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {

@@ -51,6 +51,12 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the space quota is history"
           action: See with etcdctl du whose it is, and compact. Kubernetes does so every 5 minutes; others need --auto-compaction-retention.
+      - alert: EtcdRecoveredPanic
+        expr: increase(keelson_recovered_panics_total{job="etcd"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} recovered from a panic; some metrics or status reports may be missing"
+          action: The member keeps serving. Report the stack in the log line "recovered from a panic" as a bug.
       - alert: EtcdAlarm
         expr: etcd_debugging_server_alarms{job="etcd"} > 0
         labels: {severity: critical}

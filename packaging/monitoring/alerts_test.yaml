@@ -46,11 +46,19 @@ tests:
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", instance="m2", le="0.512"}', values: '0+10x20'}
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", instance="m2", le="+Inf"}', values: '0+10x20'}
       - {series: 'keelson_server_disk_full{job="etcd", instance="m2"}', values: '0x9 1x10'}
-      - {series: 'keelson_keyspace_bytes{job="etcd", instance="m2", group="leases", state="history"}', values: '30x80'}
-      - {series: 'keelson_keyspace_bytes{job="etcd", instance="m2", group="pods", state="history"}', values: '20x80'}
-      - {series: 'keelson_keyspace_bytes{job="etcd", instance="m2", group="pods", state="live"}', values: '20x80'}
+      - {series: 'keelson_keyspace_bytes{job="etcd", instance="m2", state="history"}', values: '50x80'}
+      - {series: 'keelson_keyspace_bytes{job="etcd", instance="m2", state="live"}', values: '20x80'}
+      - {series: 'keelson_recovered_panics_total{job="etcd", instance="m2"}', values: '0x9 1x10'}
       - {series: 'etcd_server_quota_backend_bytes{job="etcd", instance="m2"}', values: '100x80'}
     alert_rule_test:
+      - {eval_time: 9m, alertname: EtcdRecoveredPanic}
+      - eval_time: 10m
+        alertname: EtcdRecoveredPanic
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: m2}
+            exp_annotations:
+              summary: "m2 recovered from a panic; some metrics or status reports may be missing"
+              action: The member keeps serving. Report the stack in the log line "recovered from a panic" as a bug.
       - {eval_time: 59m, alertname: EtcdHistory}
       - eval_time: 61m
         alertname: EtcdHistory

@@ -108,7 +108,8 @@ func TestUsageOfHostileKeys(t *testing.T) {
 	withEtcdctl(t)
 	m := startMember(t, allSlow)
 	c, ok := m.client(), succeeds(t)
-	for _, key := range []string{strings.Repeat("€", 1<<20/3), "\xff\x00\u009b\u202e\"", "\x1b[2J\r\n/a"} {
+	for _, key := range []string{strings.Repeat("€", 1<<20/3), "\xff\x00\u009b\u202e\"", "\x1b[2J\r\n/a",
+		"/registry/\xff/x", "/registry/\a/x"} {
 		for range 2 { // large requests are sampled, unless the window changes just then
 			ok(c.Put(testContext(t), key, strings.Repeat("v", 100<<10)))
 		}
@@ -166,6 +167,13 @@ func TestLogKeys(t *testing.T) {
 			t.Error("a put with an unknown lease succeeded")
 		}
 		slow := m.inspect("slow", "delete")
+		for range 2 { // large requests are sampled, unless the window changes just then
+			ok(c.Put(ctx, key, strings.Repeat("v", 100<<10)))
+		}
+		top := m.inspect("top --keys", "")
+		if strings.Contains(top, key) != shown {
+			t.Errorf("--log-keys=%v: top shows\n%s", shown, top)
+		}
 		m.terminate()
 		log := m.log.all()
 		if strings.Contains(slow, key) != shown || strings.Contains(log, key) != shown || !strings.Contains(log, "failed to apply request") {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/pflag"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/usage"
+	"keelson/internal/safetext"
 )
 
 // Flags are those of du.
@@ -52,7 +52,7 @@ func (f *Flags) Request(prefix string) (*keelsonv1.UsageRequest, error) {
 	case f.rows < 1 || f.depth < 0 || f.delimiter == "" || f.kubernetes == "":
 		return nil, fmt.Errorf("-n is at least 1, --depth is not negative, --delimiter and --kubernetes-prefix are not empty")
 	}
-	f.prefix = usage.Text([]byte(prefix))
+	f.prefix = safetext.Key([]byte(prefix))
 	r := &keelsonv1.UsageRequest{
 		Prefix: []byte(prefix), Depth: int32(f.depth), Delimiter: f.delimiter, ByNamespace: f.by != "", KubernetesPrefix: f.kubernetes,
 	}
