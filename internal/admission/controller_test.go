@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"keelson/internal/base"
 )
 
 // request records what became of it.
@@ -56,7 +58,7 @@ func TestNoAllocationWithoutBacklog(t *testing.T) {
 	c, r, clients := newController(), &request{}, []Origin{connect(1), connect(2)}
 	if n := testing.AllocsPerRun(100, func() {
 		for _, from := range clients {
-			r.Ticket = Ticket{Request: r, Lane: c.LaneOf(from, nil, Normal), Bytes: 2 << 20}
+			r.Ticket = Ticket{Request: r, Lane: c.LaneOf(from, base.KeyRange{}, Normal), Bytes: 2 << 20}
 			if start, _ := c.Write(&r.Ticket, from, epoch); !start {
 				t.Fatal("it waits")
 			}

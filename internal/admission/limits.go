@@ -1,15 +1,18 @@
 package admission
 
 import (
+	"bytes"
 	"fmt"
 	"net"
 	"net/netip"
 	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
+	"keelson/internal/base"
 	"keelson/internal/safetext"
 	"keelson/internal/traffic"
 )
@@ -39,8 +42,31 @@ type match struct {
 	text     string // for operators
 }
 
-func (m *match) fits(from Origin, key []byte) bool {
-	if !hasPrefix(key, m.prefix) || !fitsName(m.user, from.User) || !fitsName(m.cn, traffic.CommonName(from.Peer)) {
+// overlaps reports whether a key with the prefix can be among keys. An empty range counts as its first
+// key.
+func (m *match) overlaps(keys base.KeyRange) bool {
+	if hasPrefix(keys.Key, m.prefix) {
+		return true
+	}
+	// Otherwise the range has to start before the prefix and end after it.
+	return string(keys.Key) < m.prefix && (keys.IsFromKey() || m.prefix < string(keys.End))
+}
+
+// covers reports whether all keys of a range that overlaps the prefix have the prefix.
+func (m *match) covers(keys base.KeyRange) bool {
+	switch {
+	case !hasPrefix(keys.Key, m.prefix):
+		return false
+	case keys.IsSingle() || m.prefix == "":
+		return true
+	}
+	own := base.PrefixRange([]byte(m.prefix))
+	return own.IsFromKey() || !keys.IsFromKey() && bytes.Compare(keys.End, own.End) <= 0
+}
+
+// fitsClient reports whether the user, the certificate and the address match.
+func (m *match) fitsClient(from Origin) bool {
+	if !fitsName(m.user, from.User) || !fitsName(m.cn, traffic.CommonName(from.Peer)) {
 		return false
 	}
 	tcp, ok := from.Addr().(*net.TCPAddr)
@@ -108,22 +134,47 @@ func (c *Controller) SetSize(r *Rule, bytes int64) {
 	r.use.size = bytes
 }
 
-// ruleFor returns the first rule that matches, or nil. None matches the member itself.
-func (c *Controller) ruleFor(from Origin, key []byte) *Rule {
+// rulesFor returns each rule that is the first to match some key of the range, so that a client
+// cannot avoid a rule by widening its range. covered reports whether one of them matches the whole
+// range. No rule matches the member itself. dst is an empty slice whose memory is reused.
+func (c *Controller) rulesFor(dst []*Rule, from Origin, keys base.KeyRange) (rules []*Rule, covered bool) {
+	if from.Addr() == nil {
+		return dst, false
+	}
 	for _, r := range c.Rules() {
-		if from.Addr() != nil && r.match.fits(from, key) {
-			return r
+		if !r.match.overlaps(keys) || !r.match.fitsClient(from) {
+			continue
+		}
+		shadows := func(earlier *Rule) bool { return strings.HasPrefix(r.match.prefix, earlier.match.prefix) }
+		if !slices.ContainsFunc(dst, shadows) {
+			dst = append(dst, r)
+		}
+		if r.match.covers(keys) {
+			return dst, true
 		}
 	}
-	return nil
+	return dst, false
 }
 
-// LaneOf returns the lane that a rule gives to a request for a key, or else usual.
-func (c *Controller) LaneOf(from Origin, key []byte, usual Lane) Lane {
-	if r := c.ruleFor(from, key); r != nil && r.hasLane {
-		return r.lane
+// usualRules is how many rules of one range fit on the stack.
+const usualRules = 4
+
+// LaneOf returns the least important lane that any key of the range has. A key has the lane of its
+// rule, or else usual.
+func (c *Controller) LaneOf(from Origin, keys base.KeyRange, usual Lane) Lane {
+	rules, covered := c.rulesFor(make([]*Rule, 0, usualRules), from, keys)
+	lane := usual
+	if covered {
+		lane = Vital
 	}
-	return usual
+	for _, r := range rules {
+		if r.hasLane {
+			lane = max(lane, r.lane)
+		} else {
+			lane = max(lane, usual)
+		}
+	}
+	return lane
 }
 
 // WriteLane returns the usual lane of a write. Kubernetes elects its leaders with the vital keys.
@@ -145,8 +196,9 @@ func Describe(kind string, key []byte) string {
 // Op is an operation of a request.
 type Op struct {
 	Key      []byte
-	Written  int  // bytes of key and value of a put
-	SameSize bool // the put stores the present value again
+	End      []byte // of a range, as in base.KeyRange
+	Written  int    // bytes of key and value of a put
+	SameSize bool   // the put stores the present value again
 }
 
 // charge is what one request takes from one rule.
@@ -168,18 +220,18 @@ type sizedPut struct {
 func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key []byte) int, now time.Time) error {
 	charges := make([]charge, 0, 4)
 	var sized []sizedPut
+	rules := make([]*Rule, 0, usualRules)
 	for _, op := range ops {
-		r := c.ruleFor(from, op.Key)
-		if r == nil {
-			continue
-		}
-		i := slices.IndexFunc(charges, func(ch charge) bool { return ch.rule == r })
-		if i < 0 {
-			i, charges = len(charges), append(charges, charge{rule: r, key: op.Key})
-		}
-		charges[i].written += int64(op.Written)
-		if r.size > 0 && op.Written > 0 && !op.SameSize {
-			sized = append(sized, sizedPut{op, i})
+		rules, _ = c.rulesFor(rules[:0], from, base.KeyRange{Key: op.Key, End: op.End})
+		for _, r := range rules {
+			i := slices.IndexFunc(charges, func(ch charge) bool { return ch.rule == r })
+			if i < 0 {
+				i, charges = len(charges), append(charges, charge{rule: r, key: op.Key})
+			}
+			charges[i].written += int64(op.Written)
+			if r.size > 0 && op.Written > 0 && !op.SameSize {
+				sized = append(sized, sizedPut{op, i})
+			}
 		}
 	}
 	if len(charges) == 0 {
@@ -234,21 +286,28 @@ func (ch charge) exceeds(now time.Time) string {
 
 // Watch counts a new watcher. Call release once when it ends; it is nil if no rule counts the
 // watcher. An error is a *Refusal.
-func (c *Controller) Watch(from Origin, key []byte, now time.Time) (release func(), err error) {
-	r := c.ruleFor(from, key)
-	if r == nil || r.watchers == 0 {
+func (c *Controller) Watch(from Origin, keys base.KeyRange, now time.Time) (release func(), err error) {
+	matching, _ := c.rulesFor(nil, from, keys)
+	rules := slices.DeleteFunc(matching, func(r *Rule) bool { return r.watchers == 0 })
+	if len(rules) == 0 {
 		return nil, nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r.use.watchers >= r.watchers {
-		return nil, c.limitedLocked(from, r, Describe("Watch", key), fmt.Sprintf("%d watchers", r.watchers), now)
+	for _, r := range rules {
+		if r.use.watchers >= r.watchers {
+			return nil, c.limitedLocked(from, r, Describe("Watch", keys.Key), fmt.Sprintf("%d watchers", r.watchers), now)
+		}
 	}
-	r.use.watchers++
+	for _, r := range rules {
+		r.use.watchers++
+	}
 	return func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		r.use.watchers--
+		for _, r := range rules {
+			r.use.watchers--
+		}
 	}, nil
 }
 

@@ -5,11 +5,14 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc/credentials"
+
+	"keelson/internal/base"
 )
 
 func TestMistakesNameTheLine(t *testing.T) {
@@ -53,13 +56,82 @@ func TestFirstMatchCounts(t *testing.T) {
 		{Origin{connect(1).Peer, "bx-1"}, "/jobs/1", "rest"},
 		{certified, "", "cn"},
 	} {
-		if got := c.ruleFor(k.from, []byte(k.key)).name; got != k.want {
+		got := ruleNames(c, k.from, base.KeyRange{Key: []byte(k.key)})
+		if got != k.want {
 			t.Errorf("case %d: %s, want %s", i, got, k.want)
 		}
 	}
-	if c.LaneOf(connect(1), nil, Vital) != Bulk || c.LaneOf(certified, nil, Vital) != Vital || c.ruleFor(Origin{}, nil) != nil {
+	var noKey base.KeyRange
+	if c.LaneOf(connect(1), noKey, Vital) != Bulk || c.LaneOf(certified, noKey, Vital) != Vital ||
+		ruleNames(c, Origin{}, noKey) != "" {
 		t.Error("only a priority changes the lane, and no rule is for the member itself")
 	}
+}
+
+// ruleNames returns the names of the rules for a range, separated by spaces.
+func ruleNames(c *Controller, from Origin, keys base.KeyRange) string {
+	rules, _ := c.rulesFor(nil, from, keys)
+	var names []string
+	for _, r := range rules {
+		names = append(names, r.name)
+	}
+	return strings.Join(names, " ")
+}
+
+func TestRangeMatchesEveryPrefixThatItOverlaps(t *testing.T) {
+	c := newController()
+	c.SetRules(ParseLimits([]byte(`limits:
+- {name: jobs, match: {prefix: /jobs/}, priority: bulk}
+- {name: shadowed, match: {prefix: /jobs/old/}}
+- {name: locks, match: {prefix: /locks/}, priority: vital}
+- {name: rest, match: {}}`)))
+	for _, test := range []struct {
+		key, end, rules string
+		lane            Lane
+	}{
+		{"/jobs/", "/jobs0", "jobs", Bulk},
+		{"/jobs", "/jobs0", "jobs rest", Bulk},
+		{"/jobs", "/jobs/", "rest", Normal},
+		{"/jobs", "/jobs/\x00", "jobs rest", Bulk},
+		{"/jobs", "", "rest", Normal},
+		{"/jobs0", "/k", "rest", Normal},
+		{"/z", "/a", "rest", Normal},
+		{"/locks/", "/locks0", "locks", Vital},
+		{"/locks/", "\x00", "locks rest", Normal},
+		{"\x00", "\x00", "jobs locks rest", Bulk},
+	} {
+		keys := base.KeyRange{Key: []byte(test.key), End: []byte(test.end)}
+		rules, lane := ruleNames(c, connect(1), keys), c.LaneOf(connect(1), keys, Normal)
+		if rules != test.rules || lane != test.lane {
+			t.Errorf("range %q: got rules %q and lane %v, want %q and %v", keys, rules, lane, test.rules, test.lane)
+		}
+	}
+}
+
+func TestWideWatcherCountsForEveryRule(t *testing.T) {
+	c := newController()
+	c.SetRules(ParseLimits([]byte(`limits:
+- {name: a, match: {prefix: a/}, watchers: 2}
+- {name: b, match: {prefix: b/}, watchers: 1}`)))
+	wantWatchers := func(when string, want ...int64) {
+		t.Helper()
+		got := []int64{c.Rules()[0].use.watchers, c.Rules()[1].use.watchers}
+		if !slices.Equal(got, want) {
+			t.Errorf("watchers of the rules %s: got %v, want %v", when, got, want)
+		}
+	}
+	both := base.KeyRange{Key: []byte("a"), End: []byte("c")}
+	release, err := c.Watch(connect(1), both, epoch)
+	if err != nil || release == nil {
+		t.Fatalf("first watcher: got error %v, counted %v; want it counted", err, release != nil)
+	}
+	_, err = c.Watch(connect(1), both, epoch)
+	if err == nil {
+		t.Error("second watcher: got no error, want the limit of rule b")
+	}
+	wantWatchers("after the rejection", 1, 1)
+	release()
+	wantWatchers("after the release", 0, 0)
 }
 
 func TestCharge(t *testing.T) {

@@ -49,7 +49,7 @@ type Deps struct {
 	MaxTxnOps int // operations in one list of a transaction
 	// LimitWatch counts a new watcher for the limits, or returns the reason to refuse it. If release
 	// is not nil it is called when the watcher ends. Neither blocks. nil: there are no limits.
-	LimitWatch func(c caller.Client, key []byte) (release func(), reason string)
+	LimitWatch func(c caller.Client, keys base.KeyRange) (release func(), reason string)
 }
 
 // Async serves hot requests without a goroutine for each. Its methods do not block and do not keep

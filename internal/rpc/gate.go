@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"keelson/internal/base"
 	"keelson/internal/caller"
 	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
@@ -29,7 +30,7 @@ type gate struct {
 	user     func(caller.Client) string
 	guard    *lifecycle.Guard // may be nil
 
-	limitWatch func(caller.Client, []byte) (func(), string) // see Deps
+	limitWatch func(caller.Client, base.KeyRange) (func(), string) // see Deps
 }
 
 // trace starts the span of a call. ctx is only called if there are spans, because creating a

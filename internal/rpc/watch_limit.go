@@ -18,7 +18,7 @@ type limitedWatchers struct {
 func (f *watchCall) createOrRefuse(c caller.Client, r watch.CreateRequest, reason string) {
 	var release func()
 	if limit := f.service.gate.limitWatch; reason == "" && limit != nil && !f.over {
-		release, reason = limit(c, r.Key)
+		release, reason = limit(c, r.KeyRange)
 	}
 	f.limited.ask(release)
 	if reason != "" {

@@ -13,6 +13,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/admission"
 	"keelson/internal/auth"
+	"keelson/internal/base"
 	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
 	"keelson/internal/mvcc"
@@ -70,7 +71,7 @@ func (s *Server) setTicket(w *waiter, body []byte) {
 	switch w.key = firstKey(w.kind, body); w.kind {
 	case wire.KindLeaseRevoke:
 	case wire.KindPut, wire.KindDeleteRange, wire.KindTxn, wire.KindLeaseGrant:
-		lane = s.Queues.LaneOf(w.from, w.key, admission.WriteLane(w.key))
+		lane = s.Queues.LaneOf(w.from, base.KeyRange{Key: w.key}, admission.WriteLane(w.key))
 	default:
 		return
 	}
@@ -134,6 +135,7 @@ const (
 type reader struct {
 	from admission.Origin
 	key  []byte // nil: not known
+	end  []byte // of the range that starts at key
 	bulk bool
 	// begun is set if it must not be refused: a write is applied, or a part of the response is sent.
 	begun bool
@@ -163,7 +165,7 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 	if r.bulk {
 		lane = admission.Bulk
 	}
-	t.ticket.Request, t.ticket.Lane = t, s.Queues.LaneOf(r.from, r.key, lane)
+	t.ticket.Request, t.ticket.Lane = t, s.Queues.LaneOf(r.from, base.KeyRange{Key: r.key, End: r.end}, lane)
 	t.ticket.NoExpiry = r.begun || isKubernetesKey(r.key)
 	if !s.Queues.Read(&t.ticket, r.from, s.cfg.Clock.Now()) {
 		if r.beforeWait != nil {
@@ -229,7 +231,7 @@ func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reade
 	v := s.kv.View()
 	keys = int(v.MostKeys(o))
 	v.Release()
-	r, err = s.beginRead(reader{from: from, key: o.Key}, keys)
+	r, err = s.beginRead(reader{from: from, key: o.Key, end: o.End}, keys)
 	return r, keys, err
 }
 

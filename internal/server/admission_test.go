@@ -159,6 +159,7 @@ func (f *fixture) send(ctx context.Context, m proto.Message) (err error) {
 // TestLimitsOfEachRequest: the first request uses up the limit, and the second one is refused.
 func TestLimitsOfEachRequest(t *testing.T) {
 	k := []byte("k")
+	before, after := []byte("a"), []byte("z")
 	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{putOp("k")}}}}
 	for _, c := range []struct {
 		limit   string
@@ -171,6 +172,11 @@ func TestLimitsOfEachRequest(t *testing.T) {
 		{"requests: 1/s", txnOf(putOp("a"), nested), errs.ErrOverLimit},
 		{"requests: 1/s", &pb.TxnRequest{Compare: []*pb.Compare{{Key: k}}}, errs.ErrOverLimit},
 		{"requests: 1/s", txnOf(putOp("a")), nil},
+		{"requests: 1/s", &pb.RangeRequest{Key: before, RangeEnd: after}, errs.ErrOverLimit},
+		{"requests: 1/s", &pb.DeleteRangeRequest{Key: before, RangeEnd: after}, errs.ErrOverLimit},
+		{"requests: 1/s", txnOf(rangeOp(&pb.RangeRequest{Key: before, RangeEnd: after})), errs.ErrOverLimit},
+		{"requests: 1/s", &pb.TxnRequest{Compare: []*pb.Compare{{Key: before, RangeEnd: after}}}, errs.ErrOverLimit},
+		{"requests: 1/s", &pb.RangeRequest{Key: before, RangeEnd: k}, nil},
 		{"written: 1kB/s", &pb.PutRequest{Key: k, IgnoreValue: true}, errs.ErrOverLimit},
 		{"size: 1B", &pb.PutRequest{Key: k, IgnoreValue: true}, nil},
 	} {

@@ -44,11 +44,18 @@ func (s *Server) limitWrite(from admission.Origin, kind wire.Kind, body []byte) 
 		if r.UnmarshalWire(body) == nil {
 			return s.charge(from, kind, s.txnOps(nil, &r)...)
 		}
-	case wire.KindDeleteRange, wire.KindLeaseGrant:
-		return s.charge(from, kind, admission.Op{Key: firstKey(kind, body)})
+	case wire.KindDeleteRange:
+		var r wire.DeleteRangeRequest
+		if r.UnmarshalWire(body) == nil {
+			return s.charge(from, kind, opOfRange(r.Range()))
+		}
+	case wire.KindLeaseGrant:
+		return s.charge(from, kind, admission.Op{})
 	}
 	return nil
 }
+
+func opOfRange(keys base.KeyRange) admission.Op { return admission.Op{Key: keys.Key, End: keys.End} }
 
 func (s *Server) opOfPut(r *wire.PutRequest) admission.Op {
 	if r.IgnoreValue {
@@ -66,16 +73,16 @@ func (s *Server) txnOps(ops []admission.Op, r *wire.TxnRequest) []admission.Op {
 			case op.Put != nil:
 				ops = append(ops, s.opOfPut(op.Put))
 			case op.Range != nil:
-				ops = append(ops, admission.Op{Key: op.Range.Key})
+				ops = append(ops, opOfRange(op.Range.Range()))
 			case op.DeleteRange != nil:
-				ops = append(ops, admission.Op{Key: op.DeleteRange.Key})
+				ops = append(ops, opOfRange(op.DeleteRange.Range()))
 			case op.Txn != nil:
 				ops = s.txnOps(ops, op.Txn)
 			}
 		}
 	}
 	for i := range r.Compare {
-		ops = append(ops, admission.Op{Key: r.Compare[i].Key})
+		ops = append(ops, opOfRange(r.Compare[i].Range()))
 	}
 	return ops
 }
@@ -86,7 +93,7 @@ func (s *Server) limitRange(c caller.Client, r *wire.RangeRequest) error {
 		return nil
 	}
 	if who, err := s.callers.Now(c); err == nil && who.CheckRead(r.Range()) == nil {
-		return s.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindRange, admission.Op{Key: r.Key})
+		return s.charge(admission.Origin{Peer: c.Peer(), User: who.Name()}, wire.KindRange, opOfRange(r.Range()))
 	}
 	return nil
 }
@@ -103,11 +110,11 @@ func (s *Server) limitReadTxn(c caller.Client, r *wire.TxnRequest) error {
 }
 
 // LimitWatch implements rpc.Deps.LimitWatch.
-func (s *Server) LimitWatch(c caller.Client, key []byte) (release func(), reason string) {
+func (s *Server) LimitWatch(c caller.Client, keys base.KeyRange) (release func(), reason string) {
 	if !s.hasLimits() {
 		return nil, ""
 	}
-	release, why := s.Queues.Watch(admission.Origin{Peer: c.Peer(), User: s.User(c)}, key, s.cfg.Clock.Now())
+	release, why := s.Queues.Watch(admission.Origin{Peer: c.Peer(), User: s.User(c)}, keys, s.cfg.Clock.Now())
 	if why != nil {
 		return nil, because(errs.ErrOverLimit, why).Error()
 	}
