@@ -115,11 +115,11 @@ func runProxy(ctx context.Context) int {
 
 // programs returns keyring.RunProgram for this process. It locks children while a program runs, so
 // that reap does not collect its exit status.
-func programs(children *sync.Mutex) func(context.Context, string) ([]byte, error) {
-	return func(ctx context.Context, program string) ([]byte, error) {
+func programs(children *sync.Mutex) keyring.RunFunc {
+	return func(ctx context.Context, program string, withheld []string) ([]byte, error) {
 		children.Lock()
 		defer children.Unlock()
-		return keyring.RunProgram(ctx, program)
+		return keyring.RunProgram(ctx, program, withheld)
 	}
 }
 

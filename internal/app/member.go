@@ -26,6 +26,7 @@ import (
 	"keelson/internal/clock"
 	"keelson/internal/config"
 	"keelson/internal/conversion"
+	"keelson/internal/keyring"
 	"keelson/internal/mvcc"
 	"keelson/internal/obs"
 	"keelson/internal/peerapi"
@@ -66,7 +67,7 @@ type Outside struct {
 	Restarts bool
 	// Getenv and RunProgram are for the sources of --encryption-key. May be nil without them.
 	Getenv     func(name string) string
-	RunProgram func(ctx context.Context, program string) ([]byte, error)
+	RunProgram keyring.RunFunc
 	// MemoryLimit is that of the process in bytes, 0 for none. With one, LiveHeap is needed.
 	MemoryLimit int64
 	LiveHeap    func() uint64

@@ -29,8 +29,10 @@ import (
 	"keelson/internal/datadir"
 	"keelson/internal/dbfile"
 	"keelson/internal/errs"
+	"keelson/internal/keyring"
 	"keelson/internal/obs"
 	"keelson/internal/repair"
+	"keelson/internal/safetext"
 	"keelson/internal/vfs"
 )
 
@@ -51,7 +53,7 @@ type System struct {
 	Clock  clock.Clock
 	// RunProgram runs a program without arguments and returns its output: keyring.RunProgram, but
 	// process 1 must not collect the program's exit status elsewhere.
-	RunProgram func(ctx context.Context, program string) ([]byte, error)
+	RunProgram keyring.RunFunc
 	// Proxy runs `etcd gateway` or `etcd grpc-proxy` and returns the exit code.
 	Proxy func(ctx context.Context) int
 	// OnContention is admission.Config.OnContention. May be nil.
@@ -96,6 +98,7 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 		Args: sys.Args[1:], Environ: sys.Environ, ReadFile: sys.ReadFile, Build: sys.Build,
 	})
 	if out.Done {
+		out.Stderr = safetext.HideSecrets(out.Stderr)
 		fmt.Fprint(sys.Stderr, out.Stderr)
 		fmt.Fprint(sys.Stdout, out.Stdout)
 		if cause, usage, _ := strings.Cut(out.Stderr, "\n"); out.Code != 0 && usage != "" {
@@ -115,7 +118,7 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 	exit, err := run(ctx, sys, cfg, out, logs, start)
 	if err != nil {
 		// In the queue of the log, because stderr may block.
-		_, _ = io.WriteString(logs.Text, failureLine(err, cfg.DataDir))
+		_, _ = io.WriteString(logs.Text, safetext.HideSecrets(failureLine(err, cfg.DataDir)))
 	}
 	return exit
 }

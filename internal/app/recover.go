@@ -110,7 +110,7 @@ type recoverer struct {
 	peerTLS    *tls.Config
 	lockDB     LockDB
 	getenv     func(name string) string
-	runProgram func(ctx context.Context, program string) ([]byte, error)
+	runProgram keyring.RunFunc
 	notify     func(state string) error
 	repairing  func()
 	sizes      Sizes

@@ -78,7 +78,7 @@ func newBucketStore(u *url.URL, o Outside) (Store, error) {
 	}
 	var err error
 	switch {
-	case s.bucket == "" || u.User != nil:
+	case s.bucket == "" || u.User != nil || strings.Contains(s.bucket, ":"): // a password may have a slash
 		return nil, errors.New("backup URL: it must be s3://BUCKET/PREFIX, without credentials")
 	case sse == "AES256" && keyID == "":
 		s.sse = encrypt.NewSSE()
@@ -92,7 +92,7 @@ func newBucketStore(u *url.URL, o Outside) (Store, error) {
 	}
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Scheme != "https" && at.Scheme != "http" || at.Host == "" || strings.Trim(at.Path, "/") != "" {
-		return nil, fmt.Errorf("backup URL: endpoint %q must be https://HOST:PORT", endpoint)
+		return nil, errors.New("backup URL: endpoint must be https://HOST:PORT")
 	}
 	s.credentials = credentials.NewChainCredentials([]credentials.Provider{
 		&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Transport: connections}},

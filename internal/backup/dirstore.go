@@ -3,7 +3,6 @@ package backup
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"io/fs"
 	"net/url"
@@ -25,7 +24,7 @@ type dirStore struct {
 
 func newDirStore(u *url.URL, o Outside) (Store, error) {
 	if u.Host != "" || !path.IsAbs(u.Path) || u.RawQuery != "" {
-		return nil, fmt.Errorf("backup URL %q: a directory is file:///PATH, without options", u.Redacted())
+		return nil, errors.New("backup URL: a directory is file:///PATH, without options")
 	}
 	return &dirStore{o.FS, path.Clean(u.Path), o.Clock, make(chan struct{}, 1)}, nil
 }

@@ -147,13 +147,16 @@ func TestURLs(t *testing.T) {
 		"https://bucket":                           "must start with file:/// or s3://",
 		"s3:///prefix":                             "s3://BUCKET/PREFIX",
 		"s3://key:secret@bucket/prefix":            "without credentials",
+		"s3://key:secret/x@bucket/prefix":          "without credentials",
+		"s3://key:12/secret@bucket/prefix":         "without credentials",
+		"s3://b?endpoint=key:secret@minio":         "must be https://HOST:PORT",
 		"s3://bucket/prefix?secret-key=x":          `unknown option "secret-key"`,
 		"s3://bucket/prefix?endpoint=minio:9000":   "must be https://HOST:PORT",
 		"s3://bucket/prefix?sse=yes":               "sse is AES256",
 		"s3://bucket/prefix?ca-file=/missing/file": "ca-file: ",
 	} {
 		_, err := OpenStore(url, Outside{FS: fakedisk.NewMem()})
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret@")) {
+		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), ":secret")) {
 			t.Errorf("%s: %v", url, err)
 		}
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -54,14 +55,15 @@ type Outside struct {
 	Clock clock.Clock
 }
 
-// OpenStore returns the store of a URL. It does not connect yet.
+// OpenStore returns the store of a URL. It does not connect yet. Its errors do not quote the URL,
+// which may have credentials by mistake.
 //
 //	file:///DIRECTORY
 //	s3://BUCKET/PREFIX?endpoint=...&region=...&path-style=true&ca-file=...&sse=...&sse-key-id=...&storage-class=...
 func OpenStore(address string, o Outside) (Store, error) {
 	u, err := url.Parse(address)
 	if err != nil {
-		return nil, fmt.Errorf("backup URL: %w", err)
+		return nil, errors.New("backup URL: it must be s3://BUCKET/PREFIX or file:///PATH, without credentials")
 	}
 	switch u.Scheme {
 	case "file":
@@ -69,5 +71,5 @@ func OpenStore(address string, o Outside) (Store, error) {
 	case "s3":
 		return newBucketStore(u, o)
 	}
-	return nil, fmt.Errorf("backup URL %q: it must start with file:/// or s3://", u.Redacted())
+	return nil, errors.New("backup URL: it must start with file:/// or s3://")
 }

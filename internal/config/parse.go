@@ -10,6 +10,8 @@ import (
 
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"keelson/internal/safetext"
 )
 
 // Input is the input of Parse.
@@ -149,26 +151,33 @@ func envName(flagName string) string {
 	return "ETCD_" + strings.ToUpper(strings.ReplaceAll(flagName, "-", "_"))
 }
 
-// secretFlag is the flag whose value must not be logged or shown.
-const (
-	secretFlag = "discovery-password"
-	hidden     = "***"
-)
+// hidden is shown in place of a secret.
+const hidden = safetext.Hidden
 
-// HideSecrets returns a command line without secrets.
+// isSecretFlag reports whether the value of a flag must not be logged or shown. --encryption-key and
+// --backup-url take no secrets, but they are where operators paste one by mistake.
+func isSecretFlag(name string) bool {
+	return name == "discovery-password" || name == "encryption-key" || name == "backup-url"
+}
+
+// HideSecrets returns a command line without secrets, for the log and for /debug/vars.
 func HideSecrets(args []string) []string {
-	args = slices.Clone(args)
+	shown := make([]string, len(args))
+	valueIsSecret := false // the previous argument is a secret flag without "="
 	for i, arg := range args {
 		name, _, joined := strings.Cut(arg, "=")
+		isSecret := strings.HasPrefix(name, "-") && isSecretFlag(strings.TrimLeft(name, "-"))
 		switch {
-		case strings.TrimPrefix(strings.TrimPrefix(name, "-"), "-") != secretFlag || name == secretFlag:
-		case joined:
-			args[i] = name + "=" + hidden
-		case i+1 < len(args):
-			args[i+1] = hidden
+		case valueIsSecret:
+			shown[i] = hidden
+		case isSecret && joined:
+			shown[i] = name + "=" + hidden
+		default:
+			shown[i] = safetext.HideSecrets(arg)
 		}
+		valueIsSecret = isSecret && !joined
 	}
-	return args
+	return shown
 }
 
 // readEnv sets the flags that are not on the command line from the environment.
@@ -196,7 +205,7 @@ func (p *parser) readEnv() Outcome {
 			bad = fmt.Errorf("invalid value %q for %s: %w", value, key, err)
 			return
 		}
-		if f.Name == secretFlag {
+		if isSecretFlag(f.Name) {
 			value = hidden
 		}
 		p.note(zap.InfoLevel, "recognized and used environment variable",

@@ -56,7 +56,7 @@ func (b Backup) check() error {
 	case b.URL == "":
 		return nil
 	case scheme != "s3" && scheme != "file":
-		return fmt.Errorf("--backup-url must begin with s3:// or file://, it is %q", b.URL)
+		return errors.New("--backup-url must begin with s3:// or file://") // the value may have a password
 	case scheme == "s3" && b.Recipients == "" && !b.Plaintext:
 		return errors.New("backups hold every secret of the cluster: give --backup-recipients to encrypt them, or --backup-plaintext if the bucket may have them as they are")
 	case b.Interval < time.Minute && b.Schedule == "":

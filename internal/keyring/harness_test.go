@@ -104,7 +104,7 @@ func (s *harness) options(spec string) keyring.Options {
 	return keyring.Options{
 		FS: s.disk, Member: memberDir, Sources: sources, Clock: clock.Real{}, Logger: zap.New(s.core),
 		Getenv: func(name string) string { return s.env[name] },
-		RunProgram: func(_ context.Context, program string) ([]byte, error) {
+		RunProgram: func(_ context.Context, program string, _ []string) ([]byte, error) {
 			return []byte("printed:" + secret(program)), nil
 		},
 		Dial: s.kms.dial, Refresh: time.Minute, Rotation: week, DataDirs: []string{"data"},

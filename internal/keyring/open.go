@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"runtime"
 	"time"
 
 	"go.uber.org/zap"
@@ -29,8 +30,8 @@ type Options struct {
 
 	// What the sources need.
 	Getenv     func(name string) string
-	RunProgram func(ctx context.Context, program string) ([]byte, error) // see the function RunProgram
-	Dial       DialFunc                                                  // nil: a net.Dialer
+	RunProgram RunFunc
+	Dial       DialFunc // nil: a net.Dialer
 
 	// The rest is for Open only.
 
@@ -58,6 +59,7 @@ func Open(ctx context.Context, o Options) (*Ring, error) {
 		o.Logger.Warn("the keyring is lost; using the copy in a checkpoint", zap.String("checkpoint", copyIn))
 	}
 	o.warnOfKeysInside()
+	o.warnOfExposedKeys()
 	r := &Ring{o: o}
 	for giveUp := o.Clock.Now().Add(startTimeout); ; {
 		err := r.start(ctx, entries, copyIn != "")
@@ -166,6 +168,25 @@ func (o *Options) warnOfKeysInside() {
 				o.Logger.Warn("the key file is inside the data that it protects: a copy of the directory has the key, too",
 					zap.String("key-file", s.place), zap.String("directory", dir))
 			}
+		}
+	}
+}
+
+// warnOfExposedKeys warns about key files that every user can read or write, or that the group can
+// write. The group may read them, because that is how Kubernetes shares a secret with a pod's user.
+func (o *Options) warnOfExposedKeys() {
+	const exposed = 0o026
+	if runtime.GOOS == "windows" { // the mode does not show which users have access
+		return
+	}
+	for _, s := range o.Sources.list {
+		if s.kind != fromFile {
+			continue
+		}
+		info, err := o.FS.Stat(s.place) // an error is reported when the file is read
+		if err == nil && info.Mode&exposed != 0 {
+			o.Logger.Warn("other users have access to the key file; restrict it with chmod 600",
+				zap.String("key-file", s.place), zap.Stringer("mode", info.Mode))
 		}
 	}
 }

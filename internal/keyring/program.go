@@ -5,18 +5,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/exec"
+	"slices"
+	"strings"
 	"time"
 )
 
+// RunFunc is the type of RunProgram.
+type RunFunc func(ctx context.Context, program string, withheld []string) ([]byte, error)
+
 // RunProgram runs a program without arguments and returns its output. If ctx ends, the program is
-// killed. Its messages on stderr are dropped, because they may have keys.
+// killed. Its messages on stderr are dropped, because they may have keys. It inherits the
+// environment of this process, except for the variables that withheld names.
 //
 // In process 1 the caller must make sure that no other code collects the program's exit status: see
 // cmd/etcd.
-func RunProgram(ctx context.Context, program string) ([]byte, error) {
+func RunProgram(ctx context.Context, program string, withheld []string) ([]byte, error) {
 	var out output
 	cmd := exec.CommandContext(ctx, program)
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(variable string) bool {
+		name, _, _ := strings.Cut(variable, "=")
+		// Windows ignores the case of names.
+		return slices.ContainsFunc(withheld, func(w string) bool { return strings.EqualFold(w, name) })
+	})
 	cmd.Stdout = &out
 	cmd.WaitDelay = time.Second // a process that it started may keep its stdout open
 	if err := cmd.Run(); err != nil {

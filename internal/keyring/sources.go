@@ -69,6 +69,21 @@ func ParseSources(spec string) (s Sources, err error) {
 	return s, nil
 }
 
+// secretVariables returns the environment variables in which the member gets secrets: the keys of the
+// env: sources, the credentials for backups, and passwords. A command: source must not inherit them.
+func (s Sources) secretVariables() []string {
+	names := []string{
+		"AWS_ACCESS_KEY_ID", "AWS_ACCESS_KEY", "AWS_SECRET_ACCESS_KEY", "AWS_SECRET_KEY", "AWS_SESSION_TOKEN",
+		"ETCD_DISCOVERY_PASSWORD", "ETCD_ROOT_PASSWORD", "ETCDCTL_PASSWORD", "ETCDCTL_USER",
+	}
+	for _, source := range s.list {
+		if source.kind == fromEnv {
+			names = append(names, source.place)
+		}
+	}
+	return names
+}
+
 func (s source) String() string {
 	if s.kind == fromKMS {
 		return "kms:unix://" + s.place
@@ -100,7 +115,7 @@ func (s source) look(ctx context.Context, o *Options) (outerKeys, error) {
 		text = []byte(o.Getenv(s.place))
 	case fromCommand:
 		err = within(ctx, o.Clock, commandTimeout, func(ctx context.Context) (err error) {
-			text, err = o.RunProgram(ctx, s.place)
+			text, err = o.RunProgram(ctx, s.place, o.Sources.secretVariables())
 			return err
 		})
 	}

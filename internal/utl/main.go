@@ -17,6 +17,8 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/dbfile"
 	"keelson/internal/encryption"
+	"keelson/internal/keyring"
+	"keelson/internal/safetext"
 	"keelson/internal/vfs"
 )
 
@@ -36,7 +38,7 @@ type Outside struct {
 	LockDB func(name string, timeout time.Duration) (io.Closer, error)
 	// Getenv and RunProgram are for --encryption-key, see keyring.Options.
 	Getenv     func(name string) string
-	RunProgram func(ctx context.Context, program string) ([]byte, error)
+	RunProgram keyring.RunFunc
 }
 
 // Main runs one command line (without the program's name) and returns the exit
@@ -78,7 +80,7 @@ func Run(out Outside, args []string) int {
 		fmt.Fprintln(out.Stderr, cmd.UsageString())
 	}
 	// Cobra has printed the error before the usage. Like etcd, print it again after the usage.
-	fmt.Fprintf(out.Stderr, "Error: %v\n", err)
+	fmt.Fprintf(out.Stderr, "Error: %s\n", safetext.HideSecrets(err.Error()))
 	var f *failure
 	if errors.As(err, &f) {
 		return f.code
