@@ -23,6 +23,7 @@ import (
 	"keelson/internal/member"
 	"keelson/internal/revlog"
 	"keelson/internal/snap"
+	"keelson/internal/state"
 	"keelson/internal/testing/adopttest"
 	"keelson/internal/testing/fakedisk"
 	"keelson/internal/vfs"
@@ -252,7 +253,7 @@ func TestMembersFollowRaft(t *testing.T) {
 // TestConfAt: the configuration of the last snapshot with the later changes, as applied by
 // etcd.
 func TestConfAt(t *testing.T) {
-	var log confChanges
+	var log membershipEntries
 	for i, c := range []struct {
 		typ   raftpb.ConfChangeType
 		id    uint64
@@ -264,22 +265,23 @@ func TestConfAt(t *testing.T) {
 	} {
 		data, err := proto.Marshal(&raftpb.ConfChange{Type: c.typ.Enum(), NodeId: proto.Uint64(c.id)})
 		must(t, err)
-		must(t, log.add(&raftpb.Entry{Index: proto.Uint64(c.index), Term: proto.Uint64(uint64(i)), Type: raftpb.EntryConfChange.Enum(), Data: data}))
+		e := &raftpb.Entry{Index: &c.index, Term: proto.Uint64(uint64(i)), Type: raftpb.EntryConfChange.Enum(), Data: data}
+		log.add(e, state.Classify(e))
 	}
 	snapshot := func(index base.Index, voters ...uint64) wal.Snapshot {
 		return wal.Snapshot{Index: index, ConfState: &raftpb.ConfState{Voters: voters}}
 	}
 	for _, c := range []struct {
-		applied   base.Index
-		snapshots []wal.Snapshot
-		want      string
+		applied base.Index
+		from    wal.Snapshot
+		want    string
 	}{
-		{0, nil, "[] []"}, {2, nil, "[1] [2]"}, {3, nil, "[1 2] []"}, {6, nil, "[1 2] [3]"}, {7, nil, "[2] [3]"},
-		{7, []wal.Snapshot{{}, snapshot(6, 1, 5), snapshot(8, 4)}, "[5] []"}, {7, []wal.Snapshot{{}, {Index: 5}}, "[] []"},
+		{applied: 0, want: "[] []"}, {applied: 2, want: "[1] [2]"}, {applied: 3, want: "[1 2] []"},
+		{applied: 6, want: "[1 2] [3]"}, {applied: 7, want: "[2] [3]"}, {7, snapshot(6, 1, 5), "[5] []"},
 	} {
-		got := confAt(c.applied, c.snapshots, log, func(id base.MemberID) bool { return id != 99 })
+		got := confAt(c.applied, c.from, log, func(id base.MemberID) bool { return id != 99 })
 		if text := fmt.Sprint(got.GetVoters(), got.GetLearners()); text != c.want {
-			t.Errorf("at %d behind %v: %s, want %s", c.applied, c.snapshots, text, c.want)
+			t.Errorf("at %d behind %v: %s, want %s", c.applied, c.from, text, c.want)
 		}
 	}
 }

@@ -2,63 +2,125 @@ package adopt
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 
+	"github.com/coreos/go-semver/semver"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
+	"keelson/internal/dbfile"
+	"keelson/internal/state"
+	"keelson/internal/transfer"
 	"keelson/internal/wal"
 )
 
-// confChanges are the configuration changes of a raft log, ascending by index.
-type confChanges []indexedChange
+// membershipEntries are the entries of a raft log that change the membership or the cluster
+// version, ascending by index.
+type membershipEntries []*raftpb.Entry
 
-type indexedChange struct {
-	index  base.Index
-	change *raftpb.ConfChange
-}
-
-// add adds the next entry of the log. It overrides those from its index on.
-func (c *confChanges) add(e *raftpb.Entry) error {
-	at := base.Index(e.GetIndex())
-	for n := len(*c); n > 0 && (*c)[n-1].index >= at; n-- {
+// add takes the next entry of the log, which overrides those from its index on.
+func (c *membershipEntries) add(e *raftpb.Entry, class state.EntryClass) {
+	for n := len(*c); n > 0 && (*c)[n-1].GetIndex() >= e.GetIndex(); n-- {
 		*c = (*c)[:n-1]
 	}
-	if e.GetType() != raftpb.EntryConfChange {
-		return nil
+	if class == state.MembershipEntry {
+		*c = append(*c, e)
 	}
-	cc := new(raftpb.ConfChange)
-	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
-		return fmt.Errorf("configuration change in entry %d: %w", at, err)
+}
+
+// between yields the entries after one index and up to another. The change is nil unless the entry
+// is a valid configuration change.
+func (c membershipEntries) between(after, last base.Index) iter.Seq2[*raftpb.Entry, *raftpb.ConfChange] {
+	return func(yield func(*raftpb.Entry, *raftpb.ConfChange) bool) {
+		for _, e := range c {
+			if index := base.Index(e.GetIndex()); index <= after || index > last {
+				continue
+			}
+			change := new(raftpb.ConfChange)
+			if e.GetType() != raftpb.EntryConfChange || proto.Unmarshal(e.GetData(), change) != nil {
+				change = nil
+			}
+			if !yield(e, change) {
+				return
+			}
+		}
 	}
-	*c = append(*c, indexedChange{at, cc})
+}
+
+// resolveMembers finds the members and raft's configuration at the applied index.
+func (o *original) resolveMembers() error {
+	applied := o.applied.Index
+	var last wal.Snapshot
+	for _, s := range o.log.Snapshots {
+		if s.Index <= applied {
+			last = s
+		}
+	}
+	from, replayable := o.originAt(applied)
+	writtenBy34 := last.Index > 0 && last.ConfState == nil
+	if writtenBy34 {
+		if from.index == 0 {
+			return fmt.Errorf("the members are unknown because the .snap file of entry %d is missing or damaged in %s: "+
+				"put it back, or replace this member", last.Index, o.Checkpoints)
+		}
+		last = wal.Snapshot{Index: from.index, ConfState: from.conf}
+	}
+	if replayable && (writtenBy34 || usesV2Store(o.db.ClusterVersion)) {
+		if err := o.replayMembers(from); err != nil {
+			return err
+		}
+	}
+	o.conf = confAt(applied, last, o.entries, func(id base.MemberID) bool {
+		return o.lists(id) && !slices.Contains(o.db.Removed, id)
+	})
 	return nil
 }
 
-// confAt returns raft's configuration at an applied index: that of the last snapshot in the
-// log, with the changes after it. etcd's list of members may differ: 3.5 did not store every
-// promotion, and removed members came back. The result is nil if the log does not have it, for
-// example one created by etcd 3.4.
-//
-// If an added member is not known, etcd has rejected the change when it applied the entry.
-func confAt(applied base.Index, snapshots []wal.Snapshot, changes confChanges, known func(base.MemberID) bool) *raftpb.ConfState {
-	var from wal.Snapshot
-	for _, s := range snapshots {
-		if s.Index <= applied {
-			from = s
-		}
-	}
-	if from.Index > 0 && from.ConfState == nil {
-		return nil
-	}
-	conf := &raftpb.ConfState{Voters: slices.Clone(from.ConfState.GetVoters()), Learners: slices.Clone(from.ConfState.GetLearners())}
-	for _, c := range changes {
-		id, typ := c.change.GetNodeId(), c.change.GetType()
-		if c.index <= from.Index || c.index > applied || typ == raftpb.ConfChangeUpdateNode {
+// usesV2Store reports whether a member of a cluster with this version may have run etcd 3.5.
+func usesV2Store(clusterVersion string) bool {
+	v, err := semver.NewVersion(clusterVersion)
+	return err != nil || v.LessThan(semver.Version{Major: 3, Minor: 6})
+}
+
+// replayMembers rebuilds the membership as etcd 3.5 does at startup, from a snapshot and the
+// entries after it, and corrects the database's content with the result.
+func (o *original) replayMembers(from origin) error {
+	for e, change := range o.entries.between(from.index, o.applied.Index) {
+		// We do not know etcd's limit of learners, but it stored every learner that it accepted.
+		id := base.MemberID(change.GetNodeId())
+		if change.GetType() == raftpb.ConfChangeAddLearnerNode && !o.lists(id) && !slices.Contains(o.db.Removed, id) {
 			continue
 		}
-		if typ != raftpb.ConfChangeRemoveNode && !known(base.MemberID(id)) {
+		if err := state.ApplyMembership(from.members, e); err != nil {
+			return fmt.Errorf("entry %d: %w", e.GetIndex(), err)
+		}
+	}
+	return transfer.CorrectMembers(&o.db.Content, from.members)
+}
+
+// lists reports whether the database lists a member.
+func (o *original) lists(id base.MemberID) bool {
+	return slices.ContainsFunc(o.db.Members, func(m dbfile.Member) bool { return m.ID == id })
+}
+
+// confAt returns raft's configuration at an applied index: that of a snapshot, with the changes
+// after it. The result is nil if the log does not have it. A change that adds someone who is not a
+// member at the applied index is skipped, because etcd rejected it or removed the member later.
+func confAt(
+	applied base.Index, from wal.Snapshot, entries membershipEntries, isMember func(base.MemberID) bool,
+) *raftpb.ConfState {
+	conf := &raftpb.ConfState{
+		Voters:   slices.Clone(from.ConfState.GetVoters()),
+		Learners: slices.Clone(from.ConfState.GetLearners()),
+	}
+	for _, change := range entries.between(from.Index, applied) {
+		id, typ := change.GetNodeId(), change.GetType()
+		if change == nil || typ == raftpb.ConfChangeUpdateNode {
+			continue
+		}
+		if typ != raftpb.ConfChangeRemoveNode && !isMember(base.MemberID(id)) {
 			continue
 		}
 		is := func(other uint64) bool { return other == id }

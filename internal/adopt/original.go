@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
@@ -13,13 +12,14 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/datadir"
 	"keelson/internal/dbfile"
+	"keelson/internal/transfer"
 	"keelson/internal/wal"
 )
 
 // original is the etcd member to adopt.
 type original struct {
 	datadir.Dirs
-	log    wal.Summary
+	*history
 	db     *dbfile.File
 	dbName string
 	// applied is the position of the database in the raft log. Index 0: the member has not
@@ -37,39 +37,50 @@ func (o *original) close() error { return o.db.Close() }
 //	   name, use that one
 func (a *adoption) read() (*original, error) {
 	o := &original{Dirs: a.Source, dbName: a.Source.DB()}
-	terms := map[base.Index]base.Term{}
-	var changes confChanges
 	var err error
 	if o.db, err = dbfile.Read(a.FS, o.dbName); err != nil {
 		return nil, err
 	}
-	at := o.db.Applied
-	o.log, err = wal.Verify(a.FS, o.WAL, func(r wal.Record) error {
-		if r.Entry == nil {
-			return nil
+	if err := a.locate(o); err != nil {
+		return nil, errors.Join(err, o.close())
+	}
+	return o, nil
+}
+
+// locate reads the raft log and finds the database's position and members in it.
+func (a *adoption) locate(o *original) (err error) {
+	var logged wal.Position // of the last entry that the database has applied
+	o.history, err = readHistory(a.FS, o.Dirs, func(e *raftpb.Entry) {
+		if e.GetIndex() == uint64(o.db.Applied) {
+			logged = wal.Position{Index: o.db.Applied, Term: base.Term(e.GetTerm())}
 		}
-		if r.Entry.GetIndex() == uint64(at) {
-			terms[at] = base.Term(r.Entry.GetTerm())
-		}
-		return changes.add(r.Entry)
 	})
 	if err != nil {
-		return nil, errors.Join(err, o.close())
+		return err
+	}
+	if err := o.checkVersion(); err != nil {
+		return err
 	}
 	if err := a.useReceived(o); err != nil {
-		return nil, errors.Join(err, o.close())
+		return err
 	}
 	o.applied = wal.Position{Index: o.db.Applied, Term: o.db.AppliedTerm}
-	if o.applied.Term == 0 { // databases before 3.5.0 do not have it
-		o.applied.Term = terms[o.applied.Index]
+	for _, s := range o.log.Snapshots {
+		if s.Index == o.applied.Index {
+			// A restore with etcd 3.4 leaves the term of the old cluster in the database.
+			o.applied.Term = s.Term
+		}
 	}
-	if err := o.check(); err != nil {
-		return nil, errors.Join(err, o.close())
+	if o.applied.Term == 0 && logged.Index == o.applied.Index { // databases before 3.5.0 do not have it
+		o.applied.Term = logged.Term
 	}
-	o.conf = confAt(o.applied.Index, o.log.Snapshots, changes, func(id base.MemberID) bool {
-		return slices.Contains(o.db.Removed, id) || slices.ContainsFunc(o.db.Members, func(m dbfile.Member) bool { return m.ID == id })
-	})
-	return o, nil
+	if err := o.resolveMembers(); err != nil {
+		return err
+	}
+	if o.hasV2Keys {
+		a.Logger.Warn(transfer.V2KeysWarning)
+	}
+	return o.check()
 }
 
 // useReceived switches to the database received with the last snapshot of the log, if the

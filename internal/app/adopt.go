@@ -30,7 +30,7 @@ func (rc *recoverer) adoptEtcd(ctx context.Context, r *recovered) error {
 	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
 	if !adopt.Due(rc.fs, dirs) {
 		rc.warnOfOriginal(dirs)
-		return nil
+		return rc.checkLostDB(r, dirs)
 	}
 	begin := rc.clock.Now()
 	rc.logger.Info("the data directory was written by etcd; adopting it",
@@ -54,6 +54,16 @@ func (rc *recoverer) adoptEtcd(ctx context.Context, r *recovered) error {
 		zap.Int64("current-rev", got.Revision), zap.Duration("took", rc.clock.Now().Sub(begin)))
 	rc.warnOfOriginal(dirs)
 	return nil
+}
+
+// checkLostDB lets a directory of etcd without its database start from the raft log alone.
+func (rc *recoverer) checkLostDB(r *recovered, dirs datadir.Dirs) (err error) {
+	r.lostDB, err = adopt.LostDB(rc.fs, dirs)
+	if r.lostDB && err == nil {
+		rc.logger.Warn("etcd's database is missing; rebuilding the data from the raft log, which is complete",
+			zap.String("path", dirs.DB()))
+	}
+	return err
 }
 
 func (rc *recoverer) warnOfOriginal(dirs datadir.Dirs) {

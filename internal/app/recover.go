@@ -74,6 +74,7 @@ type recovered struct {
 	applied     base.Index
 	appliedTerm base.Term
 	isNew       bool
+	lostDB      bool           // the raft log is etcd's, and its snapshot records have no checkpoints
 	plan        bootstrap.Plan // of a new member
 }
 
@@ -392,7 +393,7 @@ func (rc *recoverer) openLog(r *recovered, ck *snap.Checkpoint) (err error) {
 	}
 	// Without syncs the state may be newer than the log after a power cut.
 	if !rc.cfg.Storage.UnsafeNoFsync {
-		from.Followed = !r.justReceived()
+		from.Followed = !r.justReceived() && !r.lostDB
 		if from.Mark, err = wal.ReadMark(rc.fs, path.Join(r.snapDir, wal.MarkName)); err != nil {
 			rc.logger.Warn("it is not known how far the raft log was applied; whether it is the right one is checked less strictly", zap.Error(err))
 		}

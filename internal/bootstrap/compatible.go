@@ -48,6 +48,9 @@ func (s *starter) compatible(ctx context.Context, ms []member.Member, own base.M
 		switch {
 		case err != nil:
 			lg.Warn("failed to parse cluster version of remote member", zap.Error(err))
+		case member.TooOld(text):
+			lg.Warn("cluster version of remote member is not compatible; upgrade every member to etcd 3.5 first")
+			return false
 		case v.LessThan(low):
 			lg.Warn("cluster version of remote member is not compatible; too low", zap.Stringer("minimum-cluster-version-supported", low))
 			return false

@@ -89,6 +89,7 @@ func TestCompatible(t *testing.T) {
 	}{
 		{"3.7.0", "3.7.0", "", true}, {"3.0.0", "", "", true}, {"3.6.0", "not_decided", "false", true},
 		{"", "3.5.0", "", true}, {"2.9.9", "3.7.0", "", false}, {"3.7.0", "3.8.0", "", false}, {"3.7.1", "", "", false},
+		{"3.4.0", "", "", false}, {"3.5.0", "3.3.0", "", false},
 		{"4.0.0", "", "", false}, {"", "", "", false}, {"not_decided", "unknown", "", false}, {"3.7", "3.7.0", "", true},
 		{"3.8.0", "3.8.0", "true", true}, {"3.7.0", "", "true", false}, {"3.9.0", "", "true", false}, {"3.8.0-rc.1+x", "", "true", true},
 	} {

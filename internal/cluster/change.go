@@ -90,7 +90,10 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 		return nil, err
 	}
 	updated := member.Member{ID: base.MemberID(r.ID), PeerURLs: r.PeerURLs}
-	if _, known := m.Members.Get(updated.ID); known { // an unknown one is refused as such
+	current, known := m.Members.Get(updated.ID)
+	// Many releases of etcd 3.5 replace this flag along with the URLs, and would list a learner as a voter.
+	updated.IsLearner = current.IsLearner
+	if known { // an unknown one is refused as such
 		if _, err := config.ParseURLList(r.PeerURLs); err != nil {
 			return nil, errs.ErrMemberBadURLs
 		}

@@ -24,20 +24,25 @@ func (a *apply) v2() error {
 	if err := r.UnmarshalWire(a.body); err != nil {
 		return invalid(err)
 	}
-	switch r.Method {
-	case "QGET", "SYNC": // a quorum read, and the expiry of v2 keys
+	switch class := classifyV2(&r); {
+	case class != MembershipEntry:
+		a.res.SkippedV2Write = class == V2WriteEntry
 		return nil
-	case "PUT":
-		if r.Path == v2VersionPath {
-			a.setVersion(string(r.Value))
-			return nil
-		}
-		if match := v2AttributesPath.FindStringSubmatch(r.Path); match != nil {
-			return a.v2Attributes(match[1], r.Value)
-		}
+	case r.Path == v2VersionPath:
+		a.setVersion(string(r.Value))
+		return nil
 	}
-	a.res.SkippedV2Write = true
-	return nil
+	return a.v2Attributes(v2AttributesPath.FindStringSubmatch(r.Path)[1], r.Value)
+}
+
+func classifyV2(r *wire.V2Request) EntryClass {
+	switch {
+	case r.Method == "QGET", r.Method == "SYNC": // a quorum read, and the expiry of v2 keys
+		return OtherEntry
+	case r.Method == "PUT" && (r.Path == v2VersionPath || v2AttributesPath.MatchString(r.Path)):
+		return MembershipEntry
+	}
+	return V2WriteEntry
 }
 
 func (a *apply) v2Attributes(hexID string, value []byte) error {

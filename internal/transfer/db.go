@@ -78,8 +78,8 @@ func (b *builder) save(name string, body io.Reader) error {
 	return errors.Join(err, f.Close())
 }
 
-// importDB converts a database to a log and a checkpoint. It ignores the message's Data, which
-// only etcd before 3.7 uses.
+// importDB converts a database to a log and a checkpoint. The membership comes from the message
+// if it has one, see CorrectMembers.
 func importDB(b *builder, m *pb.Message, f *dbfile.File) (*snap.Checkpoint, error) {
 	meta := m.GetSnapshot().GetMetadata()
 	ck := positionOf(&f.Content)
@@ -88,6 +88,9 @@ func importDB(b *builder, m *pb.Message, f *dbfile.File) (*snap.Checkpoint, erro
 		return nil, err
 	}
 	if err := checkMessage(ck, m); err != nil {
+		return nil, err
+	}
+	if err := b.correctFromMessage(&f.Content, m); err != nil {
 		return nil, err
 	}
 	if ck.Sections, err = b.importSections(&f.Content, meta.GetConfState()); err != nil {

@@ -9,7 +9,8 @@ import (
 )
 
 // etcd's snapshot messages also have the membership as a dump of its v2 store. Version 3.7
-// writes it and does not read it; 3.6 reads it, and exits if that fails.
+// writes it and does not read it; 3.6 exits if it cannot be read; 3.5 takes its members and the
+// cluster version from it.
 //
 //	/0/members/<id>/raftAttributes, attributes    /0/removed_members/<id>
 //	/0/version                                    /1
@@ -45,8 +46,8 @@ func (n *v2Node) leaf(name, value string) {
 	c.Children, c.Value = nil, value
 }
 
-// MembershipData returns the Data of the snapshot message for a state in FormatDB. Members of
-// this software ignore it.
+// MembershipData returns the Data of the snapshot message for a state in FormatDB. etcd 3.5 and
+// 3.6 need it.
 func MembershipData(s *State) ([]byte, error) {
 	st, err := readSections(&s.Checkpoint)
 	if err != nil {

@@ -22,7 +22,8 @@ const patience = 2 * time.Minute
 // member is a member of the cluster. Its program changes from etcd to Keelson.
 type member struct {
 	name, dir    string
-	client, peer string // URLs
+	client, peer string   // URLs
+	flags        []string // in addition to the usual ones
 	cmd          *exec.Cmd
 }
 
@@ -37,13 +38,16 @@ func newMember(t *testing.T, name string) *member {
 		defer l.Close()
 		*url = "http://" + l.Addr().String()
 	}
-	t.Cleanup(func() {
-		if m.cmd != nil {
-			_ = m.cmd.Process.Kill()
-			_ = m.cmd.Wait()
-		}
-	})
+	t.Cleanup(m.kill)
 	return m
+}
+
+func (m *member) kill() {
+	if m.cmd != nil {
+		_ = m.cmd.Process.Kill()
+		_ = m.cmd.Wait()
+		m.cmd = nil
+	}
 }
 
 func (m *member) start(t *testing.T, program, cluster, state string) {
@@ -57,6 +61,7 @@ func (m *member) start(t *testing.T, program, cluster, state string) {
 		"--listen-client-urls="+m.client, "--advertise-client-urls="+m.client,
 		"--listen-peer-urls="+m.peer, "--initial-advertise-peer-urls="+m.peer,
 		"--initial-cluster="+cluster, "--initial-cluster-state="+state)
+	m.cmd.Args = append(m.cmd.Args, m.flags...)
 	m.cmd.Stdout, m.cmd.Stderr = log, log
 	if err := m.cmd.Start(); err != nil {
 		t.Fatal(err)

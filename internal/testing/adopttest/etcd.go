@@ -2,6 +2,7 @@ package adopttest
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"path"
@@ -30,6 +31,8 @@ type Etcd struct {
 	Version   string
 	TornBytes int // of an incomplete write at the end of the log
 	AuthOn    bool
+	// ClusterVersion is 3.7.0 if empty.
+	ClusterVersion string
 	// Members are the members in the database; nil: only this one, a voter.
 	Members []dbfile.Member
 }
@@ -63,12 +66,13 @@ func (e Etcd) WriteDB(t testing.TB, disk vfs.FS, name string) {
 		auth = append([]dbfile.AuthEntry{{Bucket: "auth", Key: []byte("authEnabled"), Value: []byte{1}}}, auth...)
 	}
 	plan, err := dbfile.NewPlan(t.Context(), &dbfile.Content{
-		Applied: e.Applied, AppliedTerm: e.Term, CompactRev: -1, StorageVersion: e.Version, ClusterVersion: "3.7.0",
-		Members: e.Members,
-		Removed: []base.MemberID{7},
-		Leases:  []dbfile.Lease{{ID: 5, TTL: 100, Remaining: 40}},
-		Alarms:  []dbfile.Alarm{{Member: OwnID, Kind: 1}},
-		Auth:    auth,
+		Applied: e.Applied, AppliedTerm: e.Term, CompactRev: -1, StorageVersion: e.Version,
+		ClusterVersion: cmp.Or(e.ClusterVersion, "3.7.0"),
+		Members:        e.Members,
+		Removed:        []base.MemberID{7},
+		Leases:         []dbfile.Lease{{ID: 5, TTL: 100, Remaining: 40}},
+		Alarms:         []dbfile.Alarm{{Member: OwnID, Kind: 1}},
+		Auth:           auth,
 		Records: func(yield func(base.Revision, bool, []byte) bool) error {
 			for i := range e.Records {
 				rev := int64(i + 2)
