@@ -196,8 +196,10 @@ func ContentOf(s *State, storageVersion string) (*dbfile.Content, error) {
 			return nil, err
 		}
 	}
+	// Lease checkpoints are left out. With its default flags etcd never clears one, and would renew
+	// the lease to the checkpointed TTL from then on, while it reports the full TTL.
 	for _, l := range st.leases.All() {
-		c.Leases = append(c.Leases, dbfile.Lease{ID: l.ID, TTL: l.TTL, Remaining: l.Remaining})
+		c.Leases = append(c.Leases, dbfile.Lease{ID: l.ID, TTL: l.TTL})
 	}
 	for _, a := range st.alarms.List(alarm.None) {
 		c.Alarms = append(c.Alarms, dbfile.Alarm{Member: a.Member, Kind: int32(a.Kind)})

@@ -78,7 +78,6 @@ func newNode(t testing.TB) *node {
 	n.small.members.SetVersion("3.7.0")
 	_, err = n.small.leases.Grant(77, 600)
 	must(t, err)
-	n.small.leases.Checkpoint(77, 44)
 	n.small.alarms.Activate(alarm.Alarm{Member: 2, Kind: alarm.NoSpace})
 	return n
 }

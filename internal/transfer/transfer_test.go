@@ -396,3 +396,22 @@ func TestAuthIsKept(t *testing.T) {
 		t.Fatal("auth got lost on the way")
 	}
 }
+
+// TestLeaseCheckpointsStayWithKeelson checks that another Keelson member gets lease checkpoints, and that
+// a database, which etcd may read, has none.
+func TestLeaseCheckpointsStayWithKeelson(t *testing.T) {
+	from := newNode(t)
+	from.small.leases.Checkpoint(77, 44)
+	if got := exported(t, from).Content.Leases; len(got) != 1 || got[0].TTL != 600 || got[0].Remaining != 0 {
+		t.Errorf("leases in the database = %+v, want one of 600 s without a remaining TTL", got)
+	}
+	b, m := from.records()
+	in, err := Receive(t.Context(), options(newNode(t).fs), m, FormatRecords, bytes.NewReader(b))
+	must(t, err)
+	defer in.Close()
+	small, err := readSections(in.Checkpoint)
+	must(t, err)
+	if got, _ := small.leases.Lookup(77); got.Remaining != 44 {
+		t.Errorf("lease received as records = %+v, want a remaining TTL of 44 s", got)
+	}
+}
