@@ -75,6 +75,22 @@ func newStreamTripper(cfg Config) tripper { return newTripper(cfg, cfg.ReadTimeo
 // reads.
 func newPipelineTripper(cfg Config) tripper { return newTripper(cfg, 0, 16) }
 
+// maxRequestConns limits the connections to one member for the requests of package peerapi. Further
+// requests wait for a free connection.
+const maxRequestConns = 512
+
+// newRequestTripper returns the client for the requests of package peerapi. An etcd leader needs a
+// connection for each lease renewal in flight, and a TLS handshake costs far more than a renewal, so
+// every connection is kept until it has been idle for idleLimit.
+func newRequestTripper(cfg Config) tripper {
+	t := newTripper(cfg, 0, maxRequestConns)
+	for _, tr := range []*http.Transport{t.tcp, t.unix} {
+		tr.MaxConnsPerHost = maxRequestConns
+		tr.ReadBufferSize, tr.WriteBufferSize = 0, 0 // the small defaults
+	}
+	return t
+}
+
 // newSnapshotTripper returns the client for snapshots. It keeps no connections, because a snapshot
 // cannot be repeated when a kept connection turns out to be closed.
 func newSnapshotTripper(cfg Config) tripper { return newTripper(cfg, 0, 0) }

@@ -22,7 +22,8 @@ type Transport struct {
 	logger              *zap.Logger
 	release, minRelease release
 	streams             tripper   // for streams, and probes of new connections
-	pipelines           tripper   // for single requests
+	pipelines           tripper   // for single raft messages and probes
+	requests            tripper   // for package peerapi
 	snapshots           tripper   // for snapshots
 	reading             allowance // bytes being read from streams, which this member has opened
 	posts               allowance // bytes being read from requests, which any host can send
@@ -58,6 +59,7 @@ func New(cfg Config) *Transport {
 	}
 	t.minRelease, _ = parseRelease(minClusterVersion)
 	t.streams, t.pipelines, t.snapshots = newStreamTripper(cfg), newPipelineTripper(cfg), newSnapshotTripper(cfg)
+	t.requests = newRequestTripper(cfg)
 	t.gate.clock = cfg.Clock
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.mu.peers = map[base.MemberID]*peer{}
@@ -146,7 +148,7 @@ func (t *Transport) SnapshotFormat(id base.MemberID) string {
 
 // RoundTripper returns an HTTP client for other requests to members. Requests need their own
 // deadline.
-func (t *Transport) RoundTripper() http.RoundTripper { return t.pipelines }
+func (t *Transport) RoundTripper() http.RoundTripper { return t.requests }
 
 // reportRemoved reports once that this member was removed.
 func (t *Transport) reportRemoved(by base.MemberID) {
@@ -198,7 +200,7 @@ func (t *Transport) Stop() {
 		p.stop()
 	}
 	t.mu.running.Wait()
-	for _, c := range []tripper{t.streams, t.pipelines, t.snapshots} {
+	for _, c := range []tripper{t.streams, t.pipelines, t.requests, t.snapshots} {
 		c.closeIdle()
 	}
 }
