@@ -194,6 +194,16 @@ func (s *Stream) Reset() {
 	c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
 }
 
+// Throttle stops or resumes granting flow-control window to the client. A handler with a backlog uses
+// it to slow the client down. Messages that fit into the window already granted still arrive.
+func (s *Stream) Throttle(on bool) {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	s.recv.throttled = on
+	c.updateWindowLocked(&s.stream, s.recv.missing)
+}
+
 // Queued returns how many bytes wait for flow control or compression. A handler that sends without
 // end must stop at some limit, and continue when OnDrain calls it.
 func (s *Stream) Queued() int {

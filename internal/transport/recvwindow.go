@@ -24,12 +24,13 @@ type connRecv struct {
 
 // streamRecv is the flow control for what the client sends on a stream. It is guarded by conn.mu.
 type streamRecv struct {
-	window   int  // bytes that the client may still send
-	unread   int  // bytes that wait for the handler
-	held     int  // share of connRecv.buffered
-	missing  int  // bytes of an incomplete message that have not arrived
-	admitted int  // share of connRecv.admitted
-	deferred bool // is in connRecv.deferred
+	window    int  // bytes that the client may still send
+	unread    int  // bytes that wait for the handler
+	held      int  // share of connRecv.buffered
+	missing   int  // bytes of an incomplete message that have not arrived
+	admitted  int  // share of connRecv.admitted
+	deferred  bool // is in connRecv.deferred
+	throttled bool // the handler has a backlog, see Stream.Throttle
 }
 
 // updateConnWindow sends WINDOW_UPDATE for the connection. It does not while calls are deferred, so
@@ -58,7 +59,7 @@ func (c *conn) consumedLocked(s *stream, n int) {
 // or the missing bytes of an incomplete message.
 func (c *conn) updateWindowLocked(s *stream, missing int) {
 	s.recv.missing = missing
-	if s.state.remoteClosed || s.state.closed || !c.admitMessageLocked(s) {
+	if s.state.remoteClosed || s.state.closed || s.recv.throttled || !c.admitMessageLocked(s) {
 		return
 	}
 	whole := c.srv.cfg.Limits.StreamWindowBytes
