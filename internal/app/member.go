@@ -222,6 +222,7 @@ func (m *Member) build() (err error) {
 		ElectionTimeout: m.cfg.Raft.ElectionTimeout(), QuotaBytes: quota,
 		MaxRequestBytes:  int(m.cfg.Limits.MaxRequestBytes),
 		PriorityRequests: m.cfg.Gates.Enabled(config.GatePriorityRequest),
+		LeaseCheckpoints: m.cfg.Gates.Enabled(config.GateLeaseCheckpoint),
 		CompactionBatch:  m.cfg.Storage.CompactionBatchLimit, CompactionPause: m.cfg.Storage.CompactionSleep,
 		SnapshotCount: m.cfg.Raft.SnapshotCount, SnapshotBytes: cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
 		IndexRecords: cmp.Or(m.out.Sizes.IndexRecords, indexRecords), IndexBytes: cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
@@ -341,8 +342,7 @@ func withCommit(c replica.Config) replica.Config {
 	return c
 }
 
-// Stop saves remaining lease TTLs, takes a last checkpoint, and stops the member. Close the
-// listeners before.
+// Stop takes a last checkpoint and stops the member. Close the listeners first.
 func (m *Member) Stop() error {
 	close(m.stopping)
 	m.hub.Close()

@@ -36,9 +36,7 @@ const (
 	GateTxnModeWriteWithSharedBuffer = "TxnModeWriteWithSharedBuffer"
 )
 
-// KnownGates returns the table, in name order. Keelson always persists the
-// remaining TTL of leases; LeaseCheckpoint keeps etcd's default here because
-// operators and metrics read it.
+// KnownGates returns the table, in name order.
 func KnownGates() []Gate {
 	return []Gate{
 		{GateAllAlpha, Alpha, false},

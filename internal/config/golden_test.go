@@ -153,8 +153,8 @@ Clients and other members have separate files: ` + "`--cert-file`" + ` and its r
 
 ## Leases
 
-Leases keep their remaining time across restarts whether or not LeaseCheckpoint is on: the gate is shown with etcd's default
-because tools read it.
+As in etcd, a restart or a leader change gives every lease its full TTL again. With the gate LeaseCheckpoint, a lease that has not been
+renewed for five minutes keeps its remaining time instead, provided that all members run Keelson. Checkpoints are always persisted.
 
 ## Differences from etcd
 

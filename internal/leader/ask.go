@@ -10,9 +10,11 @@ import (
 	"keelson/internal/member"
 )
 
-// Ask calls ask for the leader's peer URLs in turn until it says that its answer is
-// final, after each round with a pause. When another member becomes leader meanwhile
-// that one is asked. When this member itself leads, ask is called with an empty URL.
+// Ask calls ask for each of the leader's peer URLs in turn until ask reports a final result, and
+// pauses after each round. If this member leads, ask is called with an empty URL.
+//
+// When the leader changes, the context of ask is canceled and the new leader is asked at once,
+// because the old one may never respond.
 //
 // Failures end as etcd's do: ErrNoLeader when none was known in the end, ErrTimeout
 // after the request timeout, ErrCanceled.
@@ -20,7 +22,7 @@ func (t *Tracker) Ask(ctx context.Context, pause time.Duration, ask func(ctx con
 	ctx, cancel := t.Life.WithTimeout(ctx, t.RequestTimeout)
 	defer cancel()
 	for {
-		leader, err := t.await(ctx)
+		leader, epoch, err := t.await(ctx)
 		if err != nil {
 			return err
 		}
@@ -28,13 +30,26 @@ func (t *Tracker) Ask(ctx context.Context, pause time.Duration, ask func(ctx con
 		if leader.ID == t.ID {
 			urls = []string{""}
 		}
-		for _, url := range urls {
-			if final, err := ask(ctx, url); final {
-				return err
-			}
+		round, endRound := context.WithCancel(ctx)
+		stop := context.AfterFunc(epoch, endRound)
+		final := false
+		for i := 0; i < len(urls) && !final; i++ {
+			final, err = ask(round, urls[i])
 		}
-		if !t.Life.Sleep(ctx, max(pause, time.Millisecond)) {
-			<-ctx.Done() // when the member stops, ctx ends a moment later
+		if errors.Is(err, errs.ErrCanceled) && epoch.Err() != nil {
+			final = false
+		}
+		if !final {
+			t.Life.Sleep(round, max(pause, time.Millisecond))
+		}
+		stop()
+		endRound()
+		switch {
+		case final:
+			return err
+		case t.Life.Stopping():
+			return errs.ErrStopped
+		case ctx.Err() != nil:
 			return lifecycle.WaitError(ctx)
 		}
 	}
@@ -44,27 +59,28 @@ func (t *Tracker) Ask(ctx context.Context, pause time.Duration, ask func(ctx con
 // away may follow a leader before it has applied the entry that added it.
 const unknownPause = 100 * time.Millisecond
 
-// await waits until a leader is known that is among the members known here.
-func (t *Tracker) await(ctx context.Context) (member.Member, error) {
+// await waits until a leader is known that is among the members known here. The returned
+// context ends when the leader changes.
+func (t *Tracker) await(ctx context.Context) (member.Member, context.Context, error) {
 	again := t.Life.Timer(unknownPause)
 	defer t.Life.Release(again)
 	for {
-		changed := t.Changed()
+		epoch := t.currentEpoch()
 		if m, ok := t.Members.Get(t.Replica.State().Leader); ok {
 			if ctx.Err() != nil {
-				return m, lifecycle.WaitError(ctx)
+				return m, nil, lifecycle.WaitError(ctx)
 			}
-			return m, nil
+			return m, epoch, nil
 		}
 		select {
-		case <-changed:
+		case <-epoch.Done():
 		case <-again.C():
 			again.Reset(unknownPause)
 		case <-ctx.Done():
 			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-				return member.Member{}, errs.ErrNoLeader
+				return member.Member{}, nil, errs.ErrNoLeader
 			}
-			return member.Member{}, lifecycle.WaitError(ctx)
+			return member.Member{}, nil, lifecycle.WaitError(ctx)
 		}
 	}
 }

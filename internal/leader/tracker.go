@@ -43,15 +43,20 @@ type Peers interface {
 type Tracker struct {
 	Config
 
-	mu      sync.Mutex
-	changed chan struct{}
-	now     base.MemberID // 0 while no leader is known
-	last    base.MemberID // the last that was known
-	since   time.Time     // when this member began to lead; zero while it does not
+	mu    sync.Mutex
+	epoch context.Context // ends when the leader changes
+	end   context.CancelFunc
+	now   base.MemberID // 0 while no leader is known
+	last  base.MemberID // the last that was known
+	since time.Time     // when this member began to lead; zero while it does not
 }
 
 // New returns a Tracker that knows of no leader yet.
-func New(cfg Config) *Tracker { return &Tracker{Config: cfg, changed: make(chan struct{})} }
+func New(cfg Config) *Tracker {
+	t := &Tracker{Config: cfg}
+	t.epoch, t.end = context.WithCancel(context.Background())
+	return t
+}
 
 // Known reports whether a leader is known.
 func (t *Tracker) Known() bool { return t.Replica.State().Leader != 0 }
@@ -73,10 +78,12 @@ func (t *Tracker) Since() time.Time {
 }
 
 // Changed returns a channel that is closed when the leader changes.
-func (t *Tracker) Changed() <-chan struct{} {
+func (t *Tracker) Changed() <-chan struct{} { return t.currentEpoch().Done() }
+
+func (t *Tracker) currentEpoch() context.Context {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.changed
+	return t.epoch
 }
 
 // StateChanged follows elections. It reports whether a leader appeared: the first one
@@ -94,8 +101,8 @@ func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	close(t.changed)
-	t.changed = make(chan struct{})
+	t.end()
+	t.epoch, t.end = context.WithCancel(context.Background())
 	return appeared
 }
 
@@ -120,37 +127,40 @@ func (t *Tracker) note(st replica.State) (appeared bool, before base.MemberID) {
 	return appeared, before
 }
 
-// Confirm returns when this member led for certain at some moment of the last election
-// timeout: a quorum followed it. A process that was stopped for a while finds its last
-// proof too old and asks again. ErrNotPrimaryLessor when it does not lead any more.
+// maxProofAge limits the age of a proof of leadership when the election timeout is longer than the
+// default, because the next leader may run with the default.
+const maxProofAge = time.Second
+
+// Confirm returns once a quorum is known to have followed this member at some time t0 that is at
+// most one election timeout before the call. A process that was paused finds its last proof too
+// old and asks again. Confirm does not wait for entries to be applied. It returns
+// ErrNotPrimaryLessor if this member does not lead.
 //
-// That is enough for leases, however the next leader comes about. Proven at t0, this
-// one renews a lease until t0 + timeout at most and promises no more than
+// That is enough to renew leases, however the next leader comes about. A renewal that was requested
+// before the call promises no more than
 //
 //	t0 + election timeout + TTL
 //
-// The next one was elected after t0, and gives every lease from then on
+// The next leader is elected after t0, and gives every lease from then on
 //
 //	election timeout + TTL            (lease.Lessor.Promote)
 //
-// A lease with a checkpoint would get less; a renewal clears that before it is
-// answered.
+// A lease with a checkpoint could get less, so a renewal clears the checkpoint before it returns.
 func (t *Tracker) Confirm(ctx context.Context) error {
+	oldest := t.oldestProof()
 	for {
 		changed := t.Changed()
 		term := t.Term()
 		if term == 0 {
 			return errs.ErrNotPrimaryLessor
 		}
-		if t.Confirmed(term) {
+		if t.confirmedSince(term, oldest) {
 			return nil
 		}
-		r := t.Reads.Join()
+		proved := t.Reads.Proved()
 		select {
-		case <-r.Done():
-			if r.Err() == nil && r.Term() == term && t.Term() == term {
-				return nil
-			}
+		case <-t.Reads.Join().Done():
+		case <-proved:
 		case <-changed:
 		case <-ctx.Done():
 			return lifecycle.WaitError(ctx)
@@ -161,10 +171,50 @@ func (t *Tracker) Confirm(ctx context.Context) error {
 }
 
 // Confirmed is Confirm without waiting, for the leader of a term.
-func (t *Tracker) Confirmed(term base.Term) bool {
-	return t.Replica.Alone() != replica.NotAlone || // no other member can lead
-		t.Reads.Confirmed(term, t.Clock.Now().Add(-t.ElectionTimeout))
+func (t *Tracker) Confirmed(term base.Term) bool { return t.confirmedSince(term, t.oldestProof()) }
+
+func (t *Tracker) oldestProof() time.Time {
+	return t.Clock.Now().Add(-min(t.ElectionTimeout, maxProofAge))
 }
+
+func (t *Tracker) confirmedSince(term base.Term, oldest time.Time) bool {
+	return t.onlyVoter() || t.Reads.Confirmed(term, oldest)
+}
+
+// onlyVoter reports whether this member leads and no other member can.
+func (t *Tracker) onlyVoter() bool { return t.Replica.Alone() != replica.NotAlone }
+
+// Verify returns once this member has applied everything that the cluster had committed at the time
+// of the call, and still leads. Confirm is not enough to report that something does not exist,
+// because a newer leader may have created it since the last proof. Verify returns the errors of
+// Confirm and CatchUp.
+func (t *Tracker) Verify(ctx context.Context) error {
+	changed := t.Changed()
+	term := t.Term()
+	if term == 0 {
+		return errs.ErrNotPrimaryLessor
+	}
+	onlyVoter := t.onlyVoter()
+	if err := t.CatchUp(ctx); err != nil || onlyVoter {
+		return err
+	}
+	r := t.Reads.Join()
+	select {
+	case <-r.Done():
+		if r.Err() == nil && r.Term() == term {
+			return nil
+		}
+	case <-changed:
+	case <-ctx.Done():
+		return lifecycle.WaitError(ctx)
+	case <-t.Life.Done():
+		return errs.ErrStopped
+	}
+	return errs.ErrNotPrimaryLessor
+}
+
+// Verified reports whether Verify would succeed without waiting.
+func (t *Tracker) Verified() bool { return t.onlyVoter() && t.Applied() >= t.Replica.Committed() }
 
 // applyWait is how long CatchUp waits.
 const applyWait = time.Second
@@ -190,9 +240,6 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 		return errs.ErrStopped
 	}
 }
-
-// CaughtUp is CatchUp without waiting.
-func (t *Tracker) CaughtUp() bool { return t.Applied() >= t.Replica.Committed() }
 
 // TimeoutError says why a wait for consensus that began at start may have taken too
 // long: a member that became leader soon after it may have lost the proposal, or the

@@ -3,6 +3,7 @@ package lease
 import (
 	"cmp"
 	"container/heap"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -19,61 +20,70 @@ const (
 	// spreadPerSecond limits the leases that expire in one second after a change of the leader.
 	spreadPerSecond = 750
 	spreadFrom      = 1000
-	// A lease that is not renewed is checkpointed after half its TTL, but at an interval of
-	// minCheckpoint to maxCheckpoint. Clients renew after a third of the TTL, so renewed leases
-	// need no checkpoints.
-	minCheckpoint = 10 * time.Second
-	maxCheckpoint = 5 * time.Minute
+	// CheckpointInterval is how long a lease goes without a renewal before its remaining TTL is
+	// checkpointed, and the time between further checkpoints.
+	CheckpointInterval = 5 * time.Minute
 )
 
 // Lessor holds the expiry times of leases, between Promote and Demote. Methods may be called from
 // any goroutine.
 type Lessor struct {
-	clock clock.Clock
+	clock       clock.Clock
+	checkpoints bool // whether checkpoints are scheduled
 
 	mu      sync.Mutex
 	primary bool
 	items   map[base.LeaseID]*item
 	expiry  itemHeap
 	check   itemHeap
+	// checkpointed holds the leases that have a checkpoint in the log, or on its way there.
+	checkpointed map[base.LeaseID]struct{}
 }
 
-// item is the times of one lease. It is in both heaps.
+// item holds the times of one lease.
 type item struct {
 	id        base.LeaseID
 	ttl       int64     // granted, seconds
-	remaining int64     // last checkpoint, 0 none
 	expires   time.Time // when the lease expires
 	due       time.Time // when Due returns it next
-	checkAt   time.Time // when its remaining TTL is next checkpointed
+	checkAt   time.Time // when its remaining TTL is next checkpointed; zero if it is not in Lessor.check
 	expiryPos int
 	checkPos  int
 }
 
-// NewLessor returns a Lessor without leases.
-func NewLessor(c clock.Clock) *Lessor {
-	l := &Lessor{clock: c}
+// NewLessor returns a Lessor without leases. Unless checkpoints is set, Checkpoints never returns
+// anything.
+func NewLessor(c clock.Clock, checkpoints bool) *Lessor {
+	l := &Lessor{clock: c, checkpoints: checkpoints}
 	l.clearLocked()
 	return l
 }
 
 func (l *Lessor) clearLocked() {
 	l.items = make(map[base.LeaseID]*item)
+	l.checkpointed = make(map[base.LeaseID]struct{})
 	l.expiry = itemHeap{less: func(a, b *item) bool { return a.due.Before(b.due) }, pos: func(it *item) *int { return &it.expiryPos }}
 	l.check = itemHeap{less: func(a, b *item) bool { return a.checkAt.Before(b.checkAt) }, pos: func(it *item) *int { return &it.checkPos }}
 }
 
-// Promote starts expiry: this member became leader. Each lease gets its remaining time plus extend
-// (one election timeout), because clients could not renew without a leader. So leases never expire
-// early. If very many expire together they are spread out.
+// Promote starts expiry because this member has become the leader. Each lease gets its full TTL
+// plus extend (one election timeout), because clients could not renew without a leader. If very
+// many leases would expire together, they are spread out.
 func (l *Lessor) Promote(all []Info, extend time.Duration) {
+	l.promote(all, extend, func(in Info) int64 { return in.TTL })
+}
+
+// Resume is like Promote, but a lease with a checkpoint only gets the TTL of that checkpoint.
+func (l *Lessor) Resume(all []Info, extend time.Duration) { l.promote(all, extend, Info.Left) }
+
+func (l *Lessor) promote(all []Info, extend time.Duration, ttl func(Info) int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.clearLocked()
 	l.primary = true
 	now := l.clock.Now()
 	for _, in := range all {
-		l.addLocked(in, now.Add(extend+seconds(in.Left())), now)
+		l.addLocked(in, now.Add(extend+seconds(ttl(in))), now)
 	}
 	if len(all) >= spreadFrom {
 		l.spreadLocked(now)
@@ -124,17 +134,31 @@ func (l *Lessor) Revoked(id base.LeaseID) {
 	if it, ok := l.items[id]; ok {
 		delete(l.items, id)
 		heap.Remove(&l.expiry, it.expiryPos)
-		heap.Remove(&l.check, it.checkPos)
+		delete(l.checkpointed, id)
+		if !it.checkAt.IsZero() {
+			heap.Remove(&l.check, it.checkPos)
+		}
 	}
 }
 
-// Checkpointed records an applied checkpoint, in seconds.
+// Checkpointed records an applied checkpoint, in seconds. 0 clears it. The expiry does not change.
 func (l *Lessor) Checkpointed(id base.LeaseID, remaining int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if it, ok := l.items[id]; ok {
-		it.remaining = remaining
+	if l.items[id] != nil && remaining > 0 {
+		l.checkpointed[id] = struct{}{}
+	} else {
+		delete(l.checkpointed, id)
 	}
+}
+
+// WithCheckpoint returns the leases that have a checkpoint, ordered by ID.
+func (l *Lessor) WithCheckpoint() []base.LeaseID {
+	l.mu.Lock()
+	ids := slices.Collect(maps.Keys(l.checkpointed))
+	l.mu.Unlock()
+	slices.Sort(ids)
+	return ids
 }
 
 // Renewal is the result of Renew.
@@ -160,12 +184,12 @@ func (l *Lessor) Renew(id base.LeaseID) (Renewal, error) {
 	if !now.Before(it.expires) {
 		return Renewal{TTL: it.ttl, Expired: true}, nil
 	}
-	r := Renewal{TTL: it.ttl, Clear: it.remaining > 0}
+	_, checkpointed := l.checkpointed[id]
 	it.expires = now.Add(seconds(it.ttl))
 	it.due = it.expires
 	heap.Fix(&l.expiry, it.expiryPos)
 	l.scheduleCheckLocked(it, now)
-	return r, nil
+	return Renewal{TTL: it.ttl, Clear: checkpointed}, nil
 }
 
 // Remaining returns the remaining time of a lease, negative if it has expired.
@@ -206,6 +230,12 @@ func (l *Lessor) ByRemaining() []base.LeaseID {
 	return ids
 }
 
+// Expired reports whether a lease exists and has expired.
+func (l *Lessor) Expired(id base.LeaseID) bool {
+	left, err := l.Remaining(id)
+	return err == nil && left <= 0
+}
+
 // Due returns up to limit expired leases. It returns a lease again after RevokeRetry, if it still
 // exists.
 func (l *Lessor) Due(limit int) []base.LeaseID {
@@ -231,26 +261,12 @@ func (l *Lessor) Checkpoints(limit int) []Info {
 	var out []Info
 	for len(out) < limit && l.check.Len() > 0 && !now.Before(l.check.items[0].checkAt) {
 		it := l.check.items[0]
-		if in, ok := it.leftAt(now); ok {
-			it.remaining = in.Remaining
+		in, ok := it.leftAt(now)
+		if ok && in.Remaining < it.ttl {
+			l.checkpointed[it.id] = struct{}{}
 			out = append(out, in)
 		}
 		l.scheduleCheckLocked(it, now)
-	}
-	return out
-}
-
-// CheckpointAll is Checkpoints for all leases that have used a second or more, for an orderly stop.
-func (l *Lessor) CheckpointAll() []Info {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	now := l.clock.Now()
-	var out []Info
-	for _, it := range l.expiry.items {
-		if in, ok := it.leftAt(now); ok && in.Remaining < it.ttl && in.Remaining != it.remaining {
-			it.remaining = in.Remaining
-			out = append(out, in)
-		}
 	}
 	return out
 }
@@ -265,35 +281,24 @@ func (it *item) leftAt(now time.Time) (Info, bool) {
 	return Info{ID: it.id, TTL: it.ttl, Remaining: int64((left + time.Second - 1) / time.Second)}, true
 }
 
-// Next returns when Due or Checkpoints may next return something. ok is false without leases.
-func (l *Lessor) Next() (at time.Time, ok bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !l.primary || l.expiry.Len() == 0 {
-		return time.Time{}, false
-	}
-	at = l.expiry.items[0].due
-	if c := l.check.items[0].checkAt; c.Before(at) {
-		at = c
-	}
-	return at, true
-}
-
 func (l *Lessor) addLocked(in Info, expires, now time.Time) {
-	it := &item{id: in.ID, ttl: in.TTL, remaining: in.Remaining, expires: expires, due: expires}
-	it.checkAt = now.Add(it.checkInterval())
+	it := &item{id: in.ID, ttl: in.TTL, expires: expires, due: expires}
 	l.items[in.ID] = it
 	heap.Push(&l.expiry, it)
-	heap.Push(&l.check, it)
+	if in.Remaining > 0 {
+		l.checkpointed[in.ID] = struct{}{}
+	}
+	if l.checkpoints && seconds(in.TTL) > CheckpointInterval {
+		it.checkAt = now.Add(CheckpointInterval)
+		heap.Push(&l.check, it)
+	}
 }
 
 func (l *Lessor) scheduleCheckLocked(it *item, now time.Time) {
-	it.checkAt = now.Add(it.checkInterval())
-	heap.Fix(&l.check, it.checkPos)
-}
-
-func (it *item) checkInterval() time.Duration {
-	return min(max(seconds(it.ttl)/2, minCheckpoint), maxCheckpoint)
+	if !it.checkAt.IsZero() {
+		it.checkAt = now.Add(CheckpointInterval)
+		heap.Fix(&l.check, it.checkPos)
+	}
 }
 
 // seconds converts a TTL; the longest one allowed (285 years) fits a Duration.

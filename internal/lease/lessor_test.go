@@ -15,7 +15,7 @@ import (
 
 func fakeLessor() (*Lessor, *fakeclock.Clock) {
 	clk := fakeclock.New(time.Date(2026, 1, 2, 3, 4, 5, 678, time.UTC))
-	return NewLessor(clk), clk
+	return NewLessor(clk, true), clk
 }
 
 func remaining(t *testing.T, l *Lessor, id base.LeaseID) time.Duration {
@@ -40,11 +40,8 @@ func TestIdleLessor(t *testing.T) {
 	if _, err := l.Remaining(1); !errors.Is(err, errs.ErrNotPrimaryLessor) {
 		t.Fatal(err)
 	}
-	if l.ByRemaining() != nil || l.Checkpoints(10) != nil || l.CheckpointAll() != nil {
+	if l.ByRemaining() != nil || l.Checkpoints(10) != nil {
 		t.Fatal("an idle lessor has leases")
-	}
-	if _, ok := l.Next(); ok {
-		t.Fatal("an idle lessor waits for something")
 	}
 	l.Promote(nil, time.Second)
 	if _, err := l.Renew(1); !errors.Is(err, errs.ErrLeaseNotFound) {
@@ -100,7 +97,7 @@ func TestExpiry(t *testing.T) {
 
 func TestRenew(t *testing.T) {
 	l, clk := fakeLessor()
-	l.Promote([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 10, Remaining: 3}}, 0)
+	l.Resume([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 10, Remaining: 3}}, 0)
 	clk.Advance(9 * time.Second)
 	if r, err := l.Renew(1); err != nil || r != (Renewal{TTL: 10}) {
 		t.Fatalf("%+v, %v", r, err)
@@ -122,15 +119,32 @@ func TestRenew(t *testing.T) {
 	}
 }
 
-// TestPromote: what is left plus the extension, checkpoints respected; what an
-// earlier term knew is forgotten.
-func TestPromote(t *testing.T) {
+// TestPromoteIgnoresCheckpoints checks that a lease gets its full TTL, and that its checkpoint is still
+// known so that it can be cleared.
+func TestPromoteIgnoresCheckpoints(t *testing.T) {
+	l, _ := fakeLessor()
+	l.Promote([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 100, Remaining: 7}}, time.Second)
+	if got := remaining(t, l, 2); got != 101*time.Second {
+		t.Errorf("remaining time of a lease with a checkpoint = %v, want 101s", got)
+	}
+	if got := l.WithCheckpoint(); !slices.Equal(got, []base.LeaseID{2}) {
+		t.Errorf("WithCheckpoint() = %v, want lease 2", got)
+	}
+	l.Revoked(2)
+	if got := l.WithCheckpoint(); len(got) != 0 {
+		t.Errorf("WithCheckpoint() after the revocation = %v, want none", got)
+	}
+}
+
+// TestResume checks that leases get what is left plus the extension, and that the leases of an
+// earlier term are forgotten.
+func TestResume(t *testing.T) {
 	l, clk := fakeLessor()
 	l.Promote(nil, 0)
 	l.Granted(Info{ID: 9, TTL: 5})
 	l.Demote()
 	clk.Advance(time.Hour)
-	l.Promote([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 100, Remaining: 7}}, 1500*time.Millisecond)
+	l.Resume([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 100, Remaining: 7}}, 1500*time.Millisecond)
 	if got := remaining(t, l, 1); got != 11500*time.Millisecond {
 		t.Errorf("full TTL: %v left", got)
 	}
@@ -206,12 +220,8 @@ func TestSpread(t *testing.T) {
 			}
 			// The heaps agree with it: walking the clock hands out each once.
 			seen := map[base.LeaseID]bool{}
-			for range 100_000 {
-				at, ok := l.Next()
-				if !ok {
-					break
-				}
-				clk.Set(at)
+			for range 4000 {
+				clk.Advance(time.Second)
 				l.Checkpoints(c.n)
 				for _, id := range l.Due(c.n) {
 					if seen[id] {
@@ -246,67 +256,36 @@ func TestDueIsBounded(t *testing.T) {
 	}
 }
 
-// TestCheckpoints: a lease that is not renewed is checkpointed every half TTL, within the limits,
-// and a renewed one never. The remaining time is rounded up.
+// TestCheckpoints checks that a lease is checkpointed after each CheckpointInterval without a renewal,
+// with its remaining time rounded up, and only if checkpoints are enabled.
 func TestCheckpoints(t *testing.T) {
 	l, clk := fakeLessor()
-	l.Promote(nil, 0)
-	l.Granted(Info{ID: 1, TTL: 60})
-	l.Granted(Info{ID: 2, TTL: 4})       // ends before its first turn
-	l.Granted(Info{ID: 3, TTL: 100_000}) // every five minutes at least
-	clk.Advance(29_999 * time.Millisecond)
-	if got := l.Checkpoints(10); got != nil {
-		t.Fatalf("early: %v", got)
+	disabled := NewLessor(clk, false)
+	all := []Info{{ID: 1, TTL: 1000}, {ID: 2, TTL: 300}, {ID: 3, TTL: 1000}}
+	l.Promote(all, time.Second)
+	disabled.Promote(all, time.Second)
+	check := func(when string, want ...Info) {
+		t.Helper()
+		if got := l.Checkpoints(10); !slices.Equal(got, want) {
+			t.Fatalf("checkpoints %s = %v, want %v", when, got, want)
+		}
+		if got := disabled.Checkpoints(10); got != nil {
+			t.Fatalf("checkpoints %s although they are disabled = %v, want none", when, got)
+		}
+	}
+	clk.Advance(CheckpointInterval - time.Millisecond)
+	check("before the interval")
+	if _, err := l.Renew(3); err != nil {
+		t.Fatal(err)
 	}
 	clk.Advance(500 * time.Millisecond)
-	if got := l.Checkpoints(10); !reflect.DeepEqual(got, []Info{{ID: 1, TTL: 60, Remaining: 30}}) {
-		t.Fatalf("%v", got) // 29.501 s are left
-	}
-	if got := l.Checkpoints(10); got != nil {
-		t.Fatalf("at once again: %v", got)
-	}
-	for range 40 { // kept alive: silent
-		clk.Advance(20 * time.Second)
-		if _, err := l.Renew(1); err != nil {
-			t.Fatal(err)
-		}
-		for _, in := range l.Checkpoints(10) {
-			if in.ID == 1 {
-				t.Fatalf("a healthy lease was checkpointed: %v", in)
-			}
-		}
-	}
-	clk.Advance(maxCheckpoint)
-	got := l.Checkpoints(1)
-	if len(got) != 1 {
-		t.Fatalf("limit 1 gave %v", got)
-	}
-	got = append(got, l.Checkpoints(10)...)
-	if len(got) != 1 || got[0].ID != 3 {
-		t.Fatalf("the long lease is to be checkpointed, the one that is over not: %v", got)
-	}
-}
-
-func TestCheckpointAll(t *testing.T) {
-	l, clk := fakeLessor()
-	l.Promote(nil, 0)
-	for id, ttl := range []int64{1: 100, 2: 200, 3: 1, 4: 50} {
-		if id > 0 {
-			l.Granted(Info{ID: base.LeaseID(id), TTL: ttl})
-		}
-	}
-	clk.Advance(999 * time.Millisecond)
-	if got := l.CheckpointAll(); got != nil {
-		t.Fatalf("less than a second used: %v", got)
-	}
-	clk.Advance(9500 * time.Millisecond) // 10.499 s
-	l.Checkpointed(4, 40)                // replicated already: 39.501 left
-	got := l.CheckpointAll()
-	slices.SortFunc(got, func(a, b Info) int { return int(a.ID - b.ID) })
-	want := []Info{{ID: 1, TTL: 100, Remaining: 90}, {ID: 2, TTL: 200, Remaining: 190}}
-	if !reflect.DeepEqual(got, want) {
-		t.Fatalf("%v, want %v", got, want)
-	}
+	check("after the interval", Info{ID: 1, TTL: 1000, Remaining: 701}) // 700.501 s are left
+	check("right after the last ones")
+	l.Revoked(3)
+	clk.Advance(CheckpointInterval)
+	check("after the second interval", Info{ID: 1, TTL: 1000, Remaining: 401})
+	clk.Advance(time.Hour)
+	check("of an expired lease")
 }
 
 // TestManyLeasesAgainstModel runs random calls against a map of deadlines.
@@ -414,9 +393,9 @@ func TestRenewDoesNotAllocate(t *testing.T) {
 // renewal must take it back, even if it is not applied yet.
 func TestCheckpointOnItsWay(t *testing.T) {
 	c := fakeclock.New(time.Unix(0, 0))
-	l := NewLessor(c)
-	l.Promote([]Info{{ID: 1, TTL: 60}}, 0)
-	c.Advance(31 * time.Second)
+	l := NewLessor(c, true)
+	l.Promote([]Info{{ID: 1, TTL: 329}}, 0)
+	c.Advance(CheckpointInterval)
 	if got := l.Checkpoints(10); len(got) != 1 || got[0].Remaining != 29 {
 		t.Fatalf("%+v", got)
 	}

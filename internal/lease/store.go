@@ -19,8 +19,7 @@ type Info struct {
 	Remaining int64
 }
 
-// Left returns the TTL that the lease has under a new leader: the last checkpoint, or the granted
-// TTL.
+// Left returns the TTL of the last checkpoint, or the granted TTL if there is none.
 func (i Info) Left() int64 {
 	if i.Remaining > 0 {
 		return i.Remaining

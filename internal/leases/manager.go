@@ -2,6 +2,7 @@ package leases
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,6 +25,10 @@ type Config struct {
 	Machine         *state.Machine // has the leases, and knows who may read and write them
 	ElectionTimeout time.Duration
 	RequestTimeout  time.Duration // of each call
+	// Checkpoints is the feature gate LeaseCheckpoint. IsKeelson reports whether a member is known
+	// to run Keelson; it is only called if Checkpoints is set, and must not block.
+	Checkpoints bool
+	IsKeelson   func(base.MemberID) bool
 
 	Leader  Leader
 	Callers *caller.Resolver
@@ -49,7 +54,8 @@ type Leader interface {
 	Confirm(ctx context.Context) error
 	Confirmed(term base.Term) bool
 	CatchUp(ctx context.Context) error
-	CaughtUp() bool
+	Verify(ctx context.Context) error
+	Verified() bool
 	Ask(ctx context.Context, pause time.Duration, ask func(ctx context.Context, url string) (final bool, err error)) error
 }
 
@@ -57,6 +63,7 @@ type Leader interface {
 // any other error means that there is none.
 type Peers interface {
 	RenewLease(ctx context.Context, url string, id base.LeaseID) (ttl int64, err error)
+	RenewLeases(ctx context.Context, url string, ids []base.LeaseID) (ttls []int64, err error)
 	LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error)
 }
 
@@ -83,14 +90,20 @@ type Manager struct {
 	lessor *lease.Lessor
 	// checkpointing has one place. It is held while checkpoints are put into the log.
 	checkpointing chan struct{}
-	// started is the last term in which this member started the lessor. Owned by the
-	// goroutine that applies entries.
-	started base.Term
+	// started is the last term in which this member started the lessor. Only the goroutine that
+	// applies entries changes it.
+	started    atomic.Uint64
+	forwarding forwarding
 }
 
 // New returns a Manager. Nothing runs yet.
 func New(cfg Config) *Manager {
-	return &Manager{Config: cfg, lessor: lease.NewLessor(cfg.Clock), checkpointing: make(chan struct{}, 1)}
+	return &Manager{
+		Config:        cfg,
+		lessor:        lease.NewLessor(cfg.Clock, cfg.Checkpoints),
+		checkpointing: make(chan struct{}, 1),
+		forwarding:    forwarding{newest: make(map[string]*batch)},
+	}
 }
 
 // StateChanged follows elections. It is called with the raft lock held and does not block.
@@ -105,15 +118,29 @@ func (m *Manager) StateChanged(st replica.State) {
 // is the leader of that term, and a new one. Raft replaces a refused configuration change
 // by an empty entry, which looks the same and must not start the lessor again.
 func (m *Manager) FirstOfTerm(term base.Term) bool {
-	if term <= m.started || m.Leader.Term() != term {
+	if uint64(term) <= m.started.Load() || m.Leader.Term() != term {
 		return false
 	}
-	m.started = term
-	m.lessor.Promote(m.Machine.Leases.All(), m.ElectionTimeout)
+	if m.usesCheckpoints() {
+		m.lessor.Resume(m.Machine.Leases.All(), m.ElectionTimeout)
+	} else {
+		m.lessor.Promote(m.Machine.Leases.All(), m.ElectionTimeout)
+	}
+	m.started.Store(uint64(term))
 	if m.Leader.Term() != term {
 		m.lessor.Demote() // StateChanged came before Promote
 	}
 	return true
+}
+
+// lessorTerm returns the term in which this member leads, or 0 if it does not lead or has not started
+// the lessor in that term yet.
+func (m *Manager) lessorTerm() base.Term {
+	term := m.Leader.Term()
+	if uint64(term) != m.started.Load() {
+		return 0
+	}
+	return term
 }
 
 // Applied is called when an entry that granted, revoked or checkpointed leases is applied.

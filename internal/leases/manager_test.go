@@ -3,12 +3,13 @@ package leases
 import (
 	"context"
 	"errors"
+	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
@@ -19,6 +20,7 @@ import (
 	"keelson/internal/lease"
 	"keelson/internal/lifecycle"
 	"keelson/internal/member"
+	"keelson/internal/peerapi"
 	"keelson/internal/replica"
 	"keelson/internal/state"
 	"keelson/internal/testing/fakeclock"
@@ -28,11 +30,15 @@ import (
 // fake is a Manager's member. It leads in term, with a proof unless unproven is set.
 type fake struct {
 	*Manager
-	clock     *fakeclock.Clock
-	term      base.Term
-	unproven  error
-	proposals chan proposal
-	behind    func() // what is left to be applied; CaughtUp finds it applied
+	clock      *fakeclock.Clock
+	term       base.Term
+	unproven   error
+	proposals  chan proposal
+	behind     func() // what is left to be applied; Verify and Verified find it applied
+	unverified error  // the result of Verify
+	url        string // of the leader; empty while this member leads
+	changed    chan struct{}
+	etcd       base.MemberID // the member that runs etcd, if any
 }
 
 // proposal waits until answer gets its outcome.
@@ -43,7 +49,7 @@ type proposal struct {
 }
 
 func (f *fake) Term() base.Term               { return f.term }
-func (f *fake) Changed() <-chan struct{}      { return nil }
+func (f *fake) Changed() <-chan struct{}      { return f.changed }
 func (f *fake) Confirm(context.Context) error { return f.unproven }
 func (f *fake) Confirmed(base.Term) bool      { return f.unproven == nil }
 func (f *fake) CatchUp(context.Context) error { return nil }
@@ -52,15 +58,93 @@ func (f *fake) LeaseRevoked()                 {}
 func (f *fake) LeaseRenewed()                 {}
 func (f *fake) LeaseExpired()                 {}
 
-func (f *fake) CaughtUp() bool {
+func (f *fake) Verify(context.Context) error {
 	if f.behind != nil {
 		f.behind()
 	}
-	return true
+	return f.unverified
 }
 
-func (f *fake) Ask(context.Context, time.Duration, func(context.Context, string) (bool, error)) error {
-	return errs.ErrNoLeader
+func (f *fake) Verified() bool { return f.Verify(context.Background()) == nil }
+
+type askFunc = func(ctx context.Context, url string) (final bool, err error)
+
+func (f *fake) Ask(ctx context.Context, pause time.Duration, ask askFunc) error {
+	for {
+		if final, err := ask(ctx, f.url); final {
+			return err
+		}
+		if !f.Life.Sleep(ctx, pause) {
+			return errs.ErrCanceled
+		}
+	}
+}
+
+// advance moves the clock and lets all goroutines react.
+func (f *fake) advance(d time.Duration) {
+	synctest.Wait()
+	f.clock.Advance(d)
+	synctest.Wait()
+}
+
+// renewal is a call of LeaseRenewAll in the background.
+type renewal struct {
+	mu   sync.Mutex
+	ttls []int64
+	err  error
+}
+
+func (f *fake) renew(ctx context.Context, ids ...base.LeaseID) *renewal {
+	r := &renewal{}
+	go func() {
+		err := f.LeaseRenewAll(ctx, ids, func(_ base.LeaseID, ttl int64) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.ttls = append(r.ttls, ttl)
+		})
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.err = err
+	}()
+	synctest.Wait()
+	return r
+}
+
+// want checks the responses so far.
+func (r *renewal) want(t *testing.T, when string, ttls ...int64) {
+	t.Helper()
+	synctest.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.err != nil || !slices.Equal(r.ttls, ttls) {
+		t.Fatalf("responses %s = %v, %v; want %v", when, r.ttls, r.err, ttls)
+	}
+}
+
+// firstIDs returns the IDs 1 to n.
+func firstIDs(n int) []base.LeaseID {
+	ids := make([]base.LeaseID, n)
+	for i := range ids {
+		ids[i] = base.LeaseID(i + 1)
+	}
+	return ids
+}
+
+func (f *fake) grant(t *testing.T, id base.LeaseID, ttl int64) {
+	t.Helper()
+	in, err := f.Machine.Leases.Grant(id, ttl)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Applied(&state.Result{Granted: in})
+}
+
+func (f *fake) revoke(t *testing.T, id base.LeaseID) {
+	t.Helper()
+	if err := f.Machine.Leases.Revoke(id); err != nil {
+		t.Fatal(err)
+	}
+	f.Applied(&state.Result{Revoked: id})
 }
 
 func (f *fake) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error) {
@@ -80,19 +164,25 @@ func (f *fake) ProposeAsLeader(ctx context.Context, term base.Term, _ wire.Kind,
 
 // newFake returns a member that leads in term 3 and has n leases of 100 seconds, with the
 // IDs 1 to n.
-func newFake(t *testing.T, n int) *fake {
+func newFake(t *testing.T, n int, options ...func(*Config)) *fake {
 	f := &fake{clock: fakeclock.New(time.Unix(1e9, 0)), term: 3, proposals: make(chan proposal, 1000)}
+	f.changed = make(chan struct{})
 	m := &state.Machine{Leases: lease.NewStore(1), Members: member.NewStore(1), Auth: auth.NewStore()}
 	for id := range n {
 		if _, err := m.Leases.Grant(base.LeaseID(id+1), 100); err != nil {
 			t.Fatal(err)
 		}
 	}
-	f.Manager = New(Config{
+	cfg := Config{
 		Machine: m, ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second,
 		Leader: f, Member: f, Callers: &caller.Resolver{Store: m.Auth, Tokens: auth.Nobody{}},
 		Clock: f.clock, Life: lifecycle.New(f.clock), Logger: zap.NewNop(), Metrics: f,
-	})
+		IsKeelson: func(id base.MemberID) bool { return id != f.etcd },
+	}
+	for _, option := range options {
+		option(&cfg)
+	}
+	f.Manager = New(cfg)
 	if !f.FirstOfTerm(f.term) {
 		t.Fatal("the lessor was not started")
 	}
@@ -110,13 +200,8 @@ func TestRevocations(t *testing.T) {
 		synctest.Wait()
 		f.clock.Advance(100 * time.Second) // and the election timeout is left
 		synctest.Wait()
-		for len(f.proposals) > 0 {
-			p := <-f.proposals
-			if _, ok := p.request.(*pb.LeaseCheckpointRequest); !ok {
-				t.Fatalf("early: %v", p.request)
-			}
-			p.answer <- nil
-			synctest.Wait()
+		if len(f.proposals) > 0 {
+			t.Fatalf("proposed %v before any lease expired, want nothing", (<-f.proposals).request)
 		}
 		failed := map[int64]bool{}
 		f.clock.Advance(time.Second)
@@ -143,73 +228,24 @@ func TestRevocations(t *testing.T) {
 	})
 }
 
-// TestCheckpointsOfOneTerm: remaining TTLs are proposed for the term in which they were
-// collected, at most 1000 in an entry, and no more after an error.
-func TestCheckpointsOfOneTerm(t *testing.T) {
+// TestRevocationSparesNewLease checks that a revocation that had to wait for its turn does not hit a
+// lease that was granted with the same ID meanwhile.
+func TestRevocationSparesNewLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t, 0)
+		f := newFake(t, revokesAtOnce)
 		defer f.Life.Stop()
-		go f.checkpoint(t.Context(), f.term, func() []lease.Info {
-			f.term++ // elected again
-			return make([]lease.Info, 2500)
-		})
-		for i, answer := range []error{nil, errs.ErrProposalDropped} {
-			p := <-f.proposals
-			if n := len(p.request.(*pb.LeaseCheckpointRequest).Checkpoints); p.term != 3 || n != 1000 {
-				t.Fatalf("entry %d: %d checkpoints, for term %d", i, n, p.term)
+		const last = 99
+		f.grant(t, last, 102)
+		f.Life.Go("leases", f.Run)
+		f.advance(time.Hour)
+		f.revoke(t, last)
+		f.grant(t, last, 100)
+		(<-f.proposals).answer <- nil
+		synctest.Wait()
+		for len(f.proposals) > 0 {
+			if (<-f.proposals).request.(*pb.LeaseRevokeRequest).ID == last {
+				t.Fatal("the new lease was revoked, want it to keep its TTL")
 			}
-			p.answer <- answer
-		}
-		synctest.Wait()
-		if len(f.proposals) > 0 {
-			t.Fatal("went on after an error")
-		}
-	})
-}
-
-// TestRenewalClearsCheckpoint: a checkpoint that is on its way into the log gets there
-// before the one that clears it, and the renewal is answered after both.
-func TestRenewalClearsCheckpoint(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFake(t, 1)
-		defer f.Life.Stop()
-		f.clock.Advance(10 * time.Second)
-		if _, ok, err := f.RenewNow(nil, 1); !ok || err != nil {
-			t.Fatal(ok, err)
-		}
-		f.clock.Advance(10 * time.Second)
-		go f.Save()
-		saved := <-f.proposals
-		if c := saved.request.(*pb.LeaseCheckpointRequest).Checkpoints; len(c) != 1 || c[0].Remaining_TTL != 90 {
-			t.Fatal(c)
-		}
-		if _, ok, _ := f.RenewNow(nil, 1); ok {
-			t.Fatal("renewed, and the next leader would revoke it early")
-		}
-		renewed := make(chan error, 1)
-		go func() {
-			ttl, err := f.LeaseRenew(t.Context(), 1)
-			if ttl != 100 {
-				t.Errorf("TTL %d", ttl)
-			}
-			renewed <- err
-		}()
-		synctest.Wait()
-		if len(f.proposals)+len(renewed) > 0 {
-			t.Fatal("did not wait for the checkpoint")
-		}
-		saved.answer <- nil
-		cleared := <-f.proposals
-		if c := cleared.request.(*pb.LeaseCheckpointRequest).Checkpoints; cleared.term != 0 || len(c) != 1 || c[0].ID != 1 || c[0].Remaining_TTL != 0 {
-			t.Fatal(cleared)
-		}
-		synctest.Wait()
-		if len(renewed) > 0 {
-			t.Fatal("answered before the checkpoint was cleared")
-		}
-		cleared.answer <- nil
-		if err := <-renewed; err != nil {
-			t.Fatal(err)
 		}
 	})
 }
@@ -263,56 +299,75 @@ func TestFirstOfTerm(t *testing.T) {
 	}
 }
 
-// TestExpiredIsNotRenewed: who renews a lease that is being revoked waits until it is gone.
+// TestLessorOfEarlierTerm checks that a member that was elected again does not renew leases before it
+// has applied the entries of the leaders in between.
+func TestLessorOfEarlierTerm(t *testing.T) {
+	f := newFake(t, 1)
+	defer f.Life.Stop()
+	f.term += 2
+	if _, ok, _ := f.RenewNow(nil, 1); ok {
+		t.Error("RenewNow responded, want it to wait")
+	}
+	if _, err := f.RenewLeaseHere(t.Context(), 1); !errors.Is(err, errs.ErrNotPrimaryLessor) {
+		t.Errorf("RenewLeaseHere = %v, want ErrNotPrimaryLessor", err)
+	}
+}
+
+// TestExpiredIsNotRenewed checks that the response for an expired lease waits for its revocation, and
+// that the leases behind it are kept alive meanwhile.
 func TestExpiredIsNotRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t, 1)
 		defer f.Life.Stop()
 		f.clock.Advance(time.Hour)
+		f.grant(t, 2, 50)
+		f.grant(t, 3, 2)
 		if _, ok, _ := f.RenewNow(nil, 1); ok {
-			t.Error("answered at once")
+			t.Error("RenewNow responded for an expired lease, want it to wait")
 		}
-		renewed := make(chan error, 1)
+		ttls, err := f.RenewLeasesHere(t.Context(), []base.LeaseID{1, 2, 4})
+		want := []int64{peerapi.RenewalPending, 50, peerapi.RenewalNotFound}
+		if err != nil || !slices.Equal(ttls, want) {
+			t.Errorf("RenewLeasesHere = %v, %v; want %v", ttls, err, want)
+		}
+		single := make(chan error, 1)
 		go func() {
-			_, err := f.LeaseRenew(t.Context(), 1)
-			renewed <- err
+			_, err := f.RenewLeaseHere(t.Context(), 1)
+			single <- err
 		}()
-		if synctest.Wait(); len(renewed) > 0 {
-			t.Fatalf("answered before the lease is revoked: %v", <-renewed)
+		r := f.renew(t.Context(), 2, 1, 3)
+		for range 5 {
+			f.advance(time.Second)
 		}
-		if err := f.Machine.Leases.Revoke(1); err != nil {
-			t.Fatal(err)
+		r.want(t, "before the revocation", 50)
+		if len(single) > 0 {
+			t.Fatalf("RenewLeaseHere = %v before the revocation, want it to wait", <-single)
 		}
-		if err := <-renewed; !errors.Is(err, errs.ErrLeaseNotFound) {
-			t.Error(err)
+		f.revoke(t, 1)
+		f.advance(forwardPause)
+		r.want(t, "after the revocation", 50, 0, 2)
+		if err := <-single; !errors.Is(err, errs.ErrLeaseNotFound) {
+			t.Errorf("RenewLeaseHere = %v, want ErrLeaseNotFound", err)
 		}
 	})
 }
 
-// TestSaveEnds: a stop waits less long for the other members than for the own disk.
-func TestSaveEnds(t *testing.T) {
-	for voters, limit := range map[int]time.Duration{1: 7 * time.Second, 3: saveTimeout} {
-		synctest.Test(t, func(t *testing.T) {
-			f := newFake(t, 1)
-			defer f.Life.Stop()
-			for id := range voters {
-				f.Machine.Members.Apply(raftpb.ConfChangeAddNode, member.Change{Member: member.Member{ID: base.MemberID(id + 1)}})
-			}
-			f.clock.Advance(10 * time.Second)
-			saved := make(chan struct{})
-			go func() { f.Save(); close(saved) }()
-			<-f.proposals // and no answer
-			synctest.Wait()
-			f.clock.Advance(limit - 1)
-			synctest.Wait()
-			select {
-			case <-saved:
-				t.Errorf("%d voters: gave up too early", voters)
-			default:
-			}
-			f.clock.Advance(1)
-			<-saved
-		})
+// TestMissingLeaseNeedsQuorum checks that a leader whose proof is recent, but which may have been
+// deposed since, does not report a lease as missing. Its successor may have granted the lease.
+func TestMissingLeaseNeedsQuorum(t *testing.T) {
+	f := newFake(t, 1)
+	defer f.Life.Stop()
+	f.unverified = errs.ErrNotPrimaryLessor
+	if _, ok, err := f.RenewNow(nil, 2); ok {
+		t.Errorf("RenewNow responded with %v, want it to wait", err)
+	}
+	ttls, err := f.RenewLeasesHere(t.Context(), []base.LeaseID{2, 1})
+	want := []int64{peerapi.RenewalPending, 100}
+	if err != nil || !slices.Equal(ttls, want) {
+		t.Errorf("RenewLeasesHere = %v, %v; want %v", ttls, err, want)
+	}
+	if _, err := f.LeaseTimeToLiveHere(t.Context(), 2, false); !errors.Is(err, errs.ErrNotPrimaryLessor) {
+		t.Errorf("LeaseTimeToLiveHere = %v, want ErrNotPrimaryLessor", err)
 	}
 }
 

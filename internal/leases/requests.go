@@ -16,7 +16,8 @@ import (
 	"keelson/internal/wire"
 )
 
-// forwardPause is the pause after all of the leader's URLs were tried without an answer.
+// forwardPause is the pause before the leader is asked again, after it failed to respond or left a
+// renewal pending.
 const forwardPause = 50 * time.Millisecond
 
 // LeaseGrant creates a lease.
@@ -84,15 +85,10 @@ func (m *Manager) caller(ctx context.Context) (auth.Caller, error) {
 // timeToLive asks the leader for the remaining TTL of a lease. ErrLeaseNotFound when there
 // is no such lease.
 func (m *Manager) timeToLive(ctx context.Context, id base.LeaseID, keys bool) (left peerapi.LeaseTTLReply, err error) {
-	if m.Leader.Term() != 0 {
-		if left, err = m.timeToLiveHere(ctx, id, keys); !errors.Is(err, errs.ErrNotPrimaryLessor) {
-			return left, err
-		}
-	}
 	err = m.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
 		if url == "" {
 			left, err = m.timeToLiveHere(ctx, id, keys)
-			return !errors.Is(err, errs.ErrNotPrimaryLessor), err
+			return !errors.Is(err, errs.ErrNotPrimaryLessor) && !errors.Is(err, errs.ErrLeaderChanged), err
 		}
 		left, err = m.Peers.LeaseTimeToLive(ctx, url, id, keys)
 		return err == nil || errors.Is(err, errs.ErrLeaseNotFound), err
@@ -111,6 +107,12 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 		return res, err
 	}
 	left, err := m.lessor.Remaining(id)
+	if errors.Is(err, errs.ErrLeaseNotFound) {
+		if err := m.Leader.Verify(ctx); err != nil {
+			return res, err
+		}
+		left, err = m.lessor.Remaining(id)
+	}
 	switch {
 	case errors.Is(err, errs.ErrNotPrimaryLessor):
 		return res, errs.ErrLeaderChanged

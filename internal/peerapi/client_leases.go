@@ -66,12 +66,17 @@ func decodeTimeToLive(b []byte) (LeaseTTLReply, error) {
 	return LeaseTTLReply{ID: base.LeaseID(answer.ID), TTL: answer.TTL, GrantedTTL: answer.GrantedTTL, Keys: answer.Keys}, nil
 }
 
-// askLease posts a request. The empty idempotency key lets net/http repeat it when an idle
+// postIdempotent posts a request. The empty idempotency key lets net/http repeat it when an idle
 // connection was just closed. etcd closes those after five seconds. The key is not sent.
-func (c *Client) askLease(ctx context.Context, url string, body []byte, limit int64) (*reply, error) {
+func (c *Client) postIdempotent(ctx context.Context, url, kind string, body []byte, limit int64) (*reply, error) {
 	header := http.Header{"X-Idempotency-Key": nil}
-	header.Set("Content-Type", "application/protobuf")
-	r, err := c.send(ctx, http.MethodPost, url, header, body, limit)
+	header.Set("Content-Type", kind)
+	return c.send(ctx, http.MethodPost, url, header, body, limit)
+}
+
+// askLease posts a request about one lease.
+func (c *Client) askLease(ctx context.Context, url string, body []byte, limit int64) (*reply, error) {
+	r, err := c.postIdempotent(ctx, url, "application/protobuf", body, limit)
 	switch {
 	case err != nil:
 		return nil, err

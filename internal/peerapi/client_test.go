@@ -127,6 +127,7 @@ func asks(c *Client) map[string]func(ctx context.Context, url string) error {
 		"digests":   func(ctx context.Context, u string) error { return last(c.Digests(ctx, u, 1)) },
 		"record":    func(ctx context.Context, u string) error { return last(c.Record(ctx, u, 1, base.Revision{Main: 2})) },
 		"renew":     func(ctx context.Context, u string) error { return last(c.RenewLease(ctx, u, 1)) },
+		"renewals":  func(ctx context.Context, u string) error { return last(c.RenewLeases(ctx, u, []base.LeaseID{1})) },
 		"ttl":       func(ctx context.Context, u string) error { return last(c.LeaseTimeToLive(ctx, u, 1, true)) },
 	}
 }

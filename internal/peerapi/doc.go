@@ -10,6 +10,7 @@
 //	GET  /members/hashkv           hash of the key space at a revision
 //	POST /leases                   renew a lease (protobuf)
 //	POST /leases/internal          remaining time of a lease (protobuf)
+//	POST /keelson/v1/renewals      renew many leases (Keelson only, see renewals.go)
 //	GET  /downgrade/enabled        whether a downgrade is in progress
 //
 // Errors of package errs are answers of the other member, and final. After any other error the next

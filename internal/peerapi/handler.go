@@ -35,6 +35,7 @@ func NewHandler(local Local, raft http.Handler, lg *zap.Logger) http.Handler {
 	mux.HandleFunc(pathRecords, only(http.MethodGet, h.record))
 	mux.HandleFunc(pathDigests, only(http.MethodGet, h.digests))
 	mux.HandleFunc(pathLeases, h.lease(h.renew))
+	mux.HandleFunc(pathRenewals, only(http.MethodPost, h.renewals))
 	mux.HandleFunc(pathLeaseInternal, h.lease(h.timeToLive))
 	return mux
 }

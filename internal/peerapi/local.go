@@ -28,6 +28,9 @@ type Local interface {
 	// errs.ErrLeaseNotFound, ErrNotPrimaryLessor and ErrTimeoutWaitAppliedIndex (more than a second
 	// behind) are passed on.
 	RenewLeaseHere(ctx context.Context, id base.LeaseID) (ttl int64, err error)
+	// RenewLeasesHere renews up to MaxRenewals leases if this member leads. It returns a result for
+	// each: the TTL in seconds, RenewalNotFound or RenewalPending.
+	RenewLeasesHere(ctx context.Context, ids []base.LeaseID) (ttls []int64, err error)
 	// LeaseTimeToLiveHere returns the remaining time of a lease. Its errors are those of
 	// RenewLeaseHere.
 	LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (LeaseTTLReply, error)
@@ -101,7 +104,8 @@ const (
 	pathLeases        = "/leases"
 	pathLeaseInternal = "/leases/internal"
 	pathDowngrade     = "/downgrade/enabled"
-	pathRecords       = "/keelson/v1/records" // etcd does not have it, nor the next one
+	pathRecords       = "/keelson/v1/records" // etcd has neither this path nor the following ones
+	pathRenewals      = "/keelson/v1/renewals"
 	pathDigests       = "/keelson/v1/digests"
 )
 

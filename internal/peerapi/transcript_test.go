@@ -220,6 +220,14 @@ func (recordedMember) RenewLeaseHere(_ context.Context, id base.LeaseID) (int64,
 	return 600, nil
 }
 
+func (recordedMember) RenewLeasesHere(_ context.Context, ids []base.LeaseID) ([]int64, error) {
+	ttls := make([]int64, len(ids))
+	for i, id := range ids {
+		ttls[i] = map[base.LeaseID]int64{7: 600, -9: RenewalPending}[id]
+	}
+	return ttls, nil
+}
+
 func (recordedMember) LeaseTimeToLiveHere(_ context.Context, id base.LeaseID, keys bool) (LeaseTTLReply, error) {
 	if id != 7 {
 		return LeaseTTLReply{}, errs.ErrLeaseNotFound

@@ -38,6 +38,7 @@ type Rounds struct {
 	// lagging rounds have their index and wait until it is applied. They are sorted by index.
 	lagging []*Round
 	ended   []Ended
+	proved  chan struct{} // closed with the next proof; nil while nobody waits for one
 	wake    chan struct{} // has a token while ended is not empty
 }
 
@@ -160,6 +161,10 @@ func (q *Rounds) Answer(id uint64, index base.Index) {
 	// other member led at the start.
 	if r.term != 0 && q.cfg.Leads() == r.term {
 		q.proof.Store(&proof{r.term, r.began})
+		if q.proved != nil {
+			close(q.proved)
+			q.proved = nil
+		}
 	} else {
 		r.term = 0
 	}
@@ -194,6 +199,17 @@ func (q *Rounds) Until(index base.Index) *Round {
 func (q *Rounds) Confirmed(term base.Term, oldest time.Time) bool {
 	p := q.proof.Load()
 	return p != nil && p.term == term && !p.at.Before(oldest)
+}
+
+// Proved returns a channel that is closed when a quorum next confirms that this member leads. Unlike
+// the end of a round, that does not wait for entries to be applied.
+func (q *Rounds) Proved() <-chan struct{} {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.proved == nil {
+		q.proved = make(chan struct{})
+	}
+	return q.proved
 }
 
 // AppliedTo ends the rounds that waited for an index up to this one.

@@ -89,10 +89,11 @@ type KV interface {
 type Lease interface {
 	LeaseGrant(context.Context, *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
-	// LeaseRenew returns the granted TTL in seconds. errs.ErrLeaseNotFound is an answer (TTL 0).
-	// Any other error ends the client's stream.
-	LeaseRenew(ctx context.Context, id base.LeaseID) (ttl int64, err error)
-	// RenewNow is LeaseRenew without waiting. If ok is false, use LeaseRenew.
+	// LeaseRenewAll renews leases and calls respond for each in order, with the granted TTL in seconds
+	// or 0 if the lease does not exist. An error ends the client's stream.
+	LeaseRenewAll(ctx context.Context, ids []base.LeaseID, respond func(id base.LeaseID, ttl int64)) error
+	// RenewNow renews one lease without waiting. If ok is false, use LeaseRenewAll.
+	// errs.ErrLeaseNotFound is a response (TTL 0).
 	RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool, err error)
 	LeaseTimeToLive(context.Context, *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
 	LeaseLeases(context.Context) (*pb.LeaseLeasesResponse, error)

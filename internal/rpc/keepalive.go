@@ -15,15 +15,18 @@ import (
 	"keelson/internal/wire"
 )
 
-// Limits of one LeaseKeepAlive stream: renewals that wait, and bytes of responses that the client
-// has not read. A stream that exceeds them ends.
+// Limits of one LeaseKeepAlive stream. Reaching them slows the client down but does not end the stream.
 const (
-	maxRenewalsWaiting = 16 << 10
+	// maxRenewalsWaiting is the backlog at which the client gets no more flow-control window. It can
+	// still use up the window that it has.
+	maxRenewalsWaiting = 2 << 10
+	// maxKeepAliveQueued is how many bytes of responses may be unread before renewals wait.
 	maxKeepAliveQueued = 4 << 20
 )
 
-// keepAlives serves LeaseKeepAlive. The connection's reader answers a renewal at once if it can.
-// Otherwise a goroutine answers this renewal and the ones after it, in order, until none waits.
+// keepAlives serves LeaseKeepAlive. The connection's reader responds to a renewal at once if it can.
+// Otherwise a goroutine takes over until no renewal is left. It passes on all waiting renewals
+// together, so that they share a round trip to the leader, and responds in the order of the requests.
 type keepAlives struct {
 	gate     *gate
 	lease    Lease
@@ -99,41 +102,78 @@ func (k *keepAliveStream) Message(b []byte) {
 	k.trace.Request(req)
 	k.account.Count(traffic.Request{Kind: traffic.Lease, Written: len(b), CPU: traffic.Overhead})
 	if !k.running {
-		header := k.gate.info.Header() // it shows the revision before the renewal
-		if ttl, ok, err := k.lease.RenewNow(k.stream, req.ID); ok {
-			k.sendLocked(header, req.ID, ttl, err)
+		if k.renewNowLocked(req.ID) {
 			return
 		}
 		k.running = true
 		go k.catchUp()
 	}
-	if len(k.waiting) >= maxRenewalsWaiting {
-		k.finishLocked(status.Error(codes.ResourceExhausted, "etcdserver: too many lease renewals wait for an answer"))
-		return
-	}
 	k.waiting = append(k.waiting, req.ID)
+	if len(k.waiting) == maxRenewalsWaiting {
+		k.stream.Throttle(true)
+	}
 }
 
-// catchUp answers the renewals that wait.
-func (k *keepAliveStream) catchUp() {
-	for {
-		k.mu.Lock()
-		if len(k.waiting) == 0 || k.ended != nil {
-			k.running, k.waiting = false, nil
-			if k.halfClosed || k.broken != nil {
-				k.finishLocked(k.broken)
-			}
-			k.mu.Unlock()
-			return
-		}
-		id := k.waiting[0]
-		k.waiting = k.waiting[1:]
-		k.mu.Unlock()
-		header := k.gate.info.Header()
-		ttl, err := k.lease.LeaseRenew(k.ctx, id)
-		k.mu.Lock()
+// renewNowLocked responds to a renewal if that is possible without waiting, and reports whether it did.
+func (k *keepAliveStream) renewNowLocked(id base.LeaseID) bool {
+	if k.stream.Queued() > maxKeepAliveQueued {
+		return false
+	}
+	header := k.gate.info.Header() // it shows the revision before the renewal
+	ttl, ok, err := k.lease.RenewNow(k.stream, id)
+	if ok {
 		k.sendLocked(header, id, ttl, err)
-		k.mu.Unlock()
+	}
+	return ok
+}
+
+// catchUp responds to the renewals that wait.
+func (k *keepAliveStream) catchUp() {
+	for ids := k.takeWaiting(); len(ids) > 0; ids = k.takeWaiting() {
+		k.awaitReader()
+		header := k.gate.info.Header()
+		err := k.lease.LeaseRenewAll(k.ctx, ids, func(id base.LeaseID, ttl int64) {
+			k.mu.Lock()
+			defer k.mu.Unlock()
+			k.sendLocked(header, id, ttl, nil)
+		})
+		if err != nil {
+			k.mu.Lock()
+			k.finishLocked(err)
+			k.mu.Unlock()
+		}
+	}
+}
+
+// takeWaiting returns the renewals that wait. If it returns none, catchUp must return.
+func (k *keepAliveStream) takeWaiting() []base.LeaseID {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	ids := k.waiting
+	k.waiting = nil
+	if len(ids) >= maxRenewalsWaiting {
+		k.stream.Throttle(false)
+	}
+	if len(ids) > 0 && k.ended == nil {
+		return ids
+	}
+	k.running = false
+	if k.halfClosed || k.broken != nil {
+		k.finishLocked(k.broken)
+	}
+	return nil
+}
+
+// awaitReader waits while the client has too many unread responses, or until the stream ends.
+func (k *keepAliveStream) awaitReader() {
+	if k.stream.Queued() <= maxKeepAliveQueued {
+		return
+	}
+	drained := make(chan struct{})
+	k.stream.OnDrain(maxKeepAliveQueued/2, func() { close(drained) })
+	select {
+	case <-drained:
+	case <-k.ctx.Done():
 	}
 }
 
@@ -146,8 +186,6 @@ func (k *keepAliveStream) sendLocked(h wire.ResponseHeader, id base.LeaseID, ttl
 	case err != nil:
 		k.finishLocked(err)
 	case k.ended != nil:
-	case k.stream.Queued() > maxKeepAliveQueued:
-		k.finishLocked(status.Error(codes.ResourceExhausted, "etcdserver: answers to lease renewals are not read"))
 	default:
 		k.buf = wire.AppendLeaseKeepAliveResponse(k.buf[:0], h, id, ttl)
 		k.trace.Answer(k.buf)

@@ -3,6 +3,8 @@ package rpc
 import (
 	"fmt"
 	"io"
+	"runtime"
+	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -111,4 +113,48 @@ func TestKeepAliveLeaderLost(t *testing.T) {
 	lost()
 	_, err = stream.Recv()
 	wantError(t, err, errs.ErrNoLeader)
+}
+
+// TestKeepAliveBacklog checks that a client that sends renewals faster than they are served is slowed
+// down, keeps its stream, and gets all responses in order.
+func TestKeepAliveBacklog(t *testing.T) {
+	const (
+		renewals = 40_000
+		// The backlog is bounded by maxRenewalsWaiting and one flow-control window of requests.
+		maxBacklog = maxRenewalsWaiting + (64<<10)/7
+	)
+	var sent atomic.Int64
+	backlog := make(chan struct{})
+	m := &fakeMember{ttl: func(id base.LeaseID) (int64, error) {
+		<-backlog
+		for range 20 { // stay slower than the client
+			if sent.Load() < renewals {
+				runtime.Gosched()
+			}
+		}
+		return int64(id), nil
+	}}
+	stream, err := pb.NewLeaseClient(serve(t, m).conn).LeaseKeepAlive(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	go func() {
+		for id := int64(1); id <= renewals; id++ {
+			if stream.Send(&pb.LeaseKeepAliveRequest{ID: id}) != nil {
+				return
+			}
+			if sent.Add(1) == 2*maxRenewalsWaiting {
+				close(backlog)
+			}
+		}
+	}()
+	for id := int64(1); id <= renewals; id++ {
+		resp, err := stream.Recv()
+		if err != nil || resp.ID != id || resp.TTL != id {
+			t.Fatalf("response %d = %v, %v; want that ID and TTL", id, resp, err)
+		}
+	}
+	if got := m.largestRenewal.Load(); got < 2 || got > maxBacklog {
+		t.Errorf("largest batch of renewals = %d, want 2 to %d", got, maxBacklog)
+	}
 }

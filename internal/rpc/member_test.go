@@ -3,9 +3,11 @@ package rpc
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -24,6 +26,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/caller"
 	"keelson/internal/clock"
+	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
 	"keelson/internal/state"
 	"keelson/internal/transport"
@@ -36,6 +39,8 @@ const maxRequestBytes = 1572864
 // fakeMember is a server that records the calls and returns what the test has set. It is healthy by
 // default.
 type fakeMember struct {
+	largestRenewal atomic.Int64 // the most leases in one call of LeaseRenewAll
+
 	mu       sync.Mutex
 	calls    []string
 	incap    bool
@@ -162,8 +167,19 @@ func (m *fakeMember) LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (*pb
 	return &pb.LeaseRevokeResponse{}, m.called("LeaseRevoke")
 }
 
-func (m *fakeMember) LeaseRenew(_ context.Context, id base.LeaseID) (int64, error) { return m.ttl(id) }
-func (m *fakeMember) RenewNow(caller.Client, base.LeaseID) (int64, bool, error)    { return 0, false, nil }
+func (m *fakeMember) LeaseRenewAll(_ context.Context, ids []base.LeaseID, respond func(base.LeaseID, int64)) error {
+	m.largestRenewal.Store(max(m.largestRenewal.Load(), int64(len(ids))))
+	for _, id := range ids {
+		ttl, err := m.ttl(id)
+		if err != nil && !errors.Is(err, errs.ErrLeaseNotFound) {
+			return err
+		}
+		respond(id, ttl)
+	}
+	return nil
+}
+
+func (m *fakeMember) RenewNow(caller.Client, base.LeaseID) (int64, bool, error) { return 0, false, nil }
 
 func (m *fakeMember) LeaseTimeToLive(_ context.Context, r *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return &pb.LeaseTimeToLiveResponse{ID: int64(r.ID), TTL: 59, GrantedTTL: 60}, m.called("LeaseTimeToLive")

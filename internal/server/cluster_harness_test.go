@@ -391,6 +391,16 @@ func (nd lines) RenewLease(ctx context.Context, url string, id base.LeaseID) (in
 	return ttl, overHTTP(err, errs.ErrLeaseNotFound)
 }
 
+func (nd lines) RenewLeases(ctx context.Context, url string, ids []base.LeaseID) ([]int64, error) {
+	l, err := nd.ask("renew", url)
+	if err != nil {
+		<-ctx.Done() // a machine that has vanished does not reject connections
+		return nil, err
+	}
+	ttls, err := l.RenewLeasesHere(ctx, ids)
+	return ttls, overHTTP(err)
+}
+
 func (nd lines) LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
 	l, err := nd.ask("ttl", url)
 	if err != nil {

@@ -99,6 +99,8 @@ type Config struct {
 	// PriorityRequests accepts revokes of leases longer than other requests when the member lags
 	// behind.
 	PriorityRequests bool
+	// LeaseCheckpoints replicates the remaining TTLs of long leases, see package leases.
+	LeaseCheckpoints bool
 	Admission        admission.Config
 	// See compactor.Config.
 	CompactionBatch int

@@ -77,8 +77,8 @@ func TestLeasesAnywhere(t *testing.T) {
 	}
 }
 
-// TestForwardAcrossElection: if the leader is lost during a renewal, the next leader gets the
-// request.
+// TestForwardAcrossElection: if the leader vanishes during a renewal and never responds, the next
+// leader gets the request.
 func TestForwardAcrossElection(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
@@ -155,6 +155,53 @@ func TestDeposedLeaderEndsNoLease(t *testing.T) {
 	}
 }
 
+// TestDeposedLeaderKnowsNoNewLease checks that a leader that was deposed a moment ago, and whose proof is
+// still recent, does not deny a lease that its successor has granted.
+func TestDeposedLeaderKnowsNoNewLease(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	old := c.leader()
+	c.grant(old, 7, 60)
+	if _, err := c.renew(old, 7); err != nil {
+		t.Fatal(err)
+	}
+	c.pause(old.id)
+	c.grant(c.leader(), 8, 60)
+	deliver := c.resume(old, 0)
+	renewed := later(func() error { _, err := old.Leases.LeaseRenew(context.Background(), 8); return err })
+	old.settle()
+	deliver()
+	if err := result(c, "the renewal", renewed); err != nil {
+		t.Errorf("renewing the new lease at the old leader: %v, want success", err)
+	}
+}
+
+// TestRenewWhileApplyIsStuck checks that the leader can prove its leadership and renew leases while it
+// applies a slow entry.
+func TestRenewWhileApplyIsStuck(t *testing.T) {
+	c := newCluster(t, 3, nil)
+	l := c.leader()
+	c.grant(l, 7, 60)
+	for range 150 { // let any proof get too old
+		c.advance(10 * time.Millisecond)
+	}
+	l = c.leader()
+	must(t, c.run("a put", func() error { return l.put(&pb.PutRequest{Key: []byte("k")}) }))
+	stuck, release := make(chan struct{}), make(chan struct{})
+	defer close(release)
+	go l.OnApply(t.Context(), func() { //nolint:errcheck // only the wait matters
+		close(stuck)
+		<-release
+	})
+	<-stuck
+	// The clocks stand still from here on, because advancing them waits for the apply goroutine.
+	f := c.others(l)[0]
+	must(t, await(t, later(func() error { return f.put(&pb.PutRequest{Key: []byte("k")}) }), "a put at a follower"))
+	renewed := later(func() error { _, err := l.Leases.LeaseRenew(t.Context(), 7); return err })
+	if err := await(t, renewed, "the renewal"); err != nil {
+		t.Errorf("renewing while an entry is being applied: %v, want success", err)
+	}
+}
+
 // TestPausedLeaderAsksAgain: a leader that was stopped for less than an election timeout is still
 // the leader, but must confirm that before it answers.
 func TestPausedLeaderAsksAgain(t *testing.T) {
@@ -219,8 +266,8 @@ func TestMoveLeader(t *testing.T) {
 	}
 }
 
-// TestStopHandsOver: a leader that stops replicates the remaining TTLs and transfers the leadership
-// to the member with the longest connection.
+// TestStopHandsOver: a leader that stops transfers the leadership to the member with the longest
+// connection, which gives leases their full TTL.
 func TestStopHandsOver(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -245,16 +292,11 @@ func TestStopHandsOver(t *testing.T) {
 	if st := heir.rep.State(); !st.IsLeader || st.Term != term+1 {
 		t.Fatalf("%+v, want a leader of term %d", st, term+1)
 	}
-	c.until("the checkpoint of the lease", func() bool {
-		in, ok := heir.cfg.Machine.Leases.Lookup(7)
-		return ok && in.Remaining > 50 && in.Remaining < 60
-	})
-	// After a renewal the next leader has the full TTL.
-	if ttl, err := c.renew(heir, 7); err != nil || ttl != 60 {
-		t.Fatalf("%d, %v", ttl, err)
+	if r, err := c.ttl(heir, 7); err != nil || r.TTL < 60 {
+		t.Errorf("time to live under the new leader = %v, %v; want at least 60 s", r, err)
 	}
 	if in, _ := heir.cfg.Machine.Leases.Lookup(7); in.Remaining != 0 {
-		t.Fatalf("%+v", in)
+		t.Errorf("lease after the handover = %+v, want no checkpoint", in)
 	}
 }
 

@@ -113,6 +113,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	})
 	s.Leases = leases.New(leases.Config{
 		Machine: c.Machine, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
+		Checkpoints: c.LeaseCheckpoints, IsKeelson: s.isKeelson,
 		Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
 		NextID: s.ids.next, Revision: s.revision, Header: s.pbHeader,
 		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,

@@ -16,6 +16,7 @@ import (
 	"keelson/internal/leases"
 	"keelson/internal/member"
 	"keelson/internal/peerapi"
+	"keelson/internal/transfer"
 	"keelson/internal/versions"
 )
 
@@ -34,6 +35,12 @@ type Peers interface {
 	// Questions to one URL of a member, see peerapi.Client: an *errs.Error is
 	// the member's answer, any other error means that there is none.
 
+}
+
+// isKeelson reports whether a member is known to run Keelson. Only Keelson announces its own snapshot
+// format when it connects.
+func (s *Server) isKeelson(id base.MemberID) bool {
+	return id == s.cfg.MemberID || s.peers.SnapshotFormat(id) == transfer.FormatRecords
 }
 
 // noPeers are the Peers of a member that runs alone.
@@ -59,6 +66,9 @@ func (noPeers) Promote(context.Context, string, base.MemberID, string) ([]member
 }
 func (noPeers) RenewLease(context.Context, string, base.LeaseID) (int64, error) {
 	return 0, errNoTransport
+}
+func (noPeers) RenewLeases(context.Context, string, []base.LeaseID) ([]int64, error) {
+	return nil, errNoTransport
 }
 func (noPeers) LeaseTimeToLive(context.Context, string, base.LeaseID, bool) (peerapi.LeaseTTLReply, error) {
 	return peerapi.LeaseTTLReply{}, errNoTransport

@@ -124,11 +124,9 @@ func (s *Server) Ready() <-chan struct{} { return s.ready }
 func (s *Server) Failure() <-chan error { return s.failed }
 
 // Stop stops the server, then the replica, and takes a last checkpoint, so that the next start has
-// no entries to apply. A leader first replicates the remaining TTLs of leases and transfers the
-// leadership.
+// no entries to apply. A leader first transfers the leadership.
 func (s *Server) Stop() {
 	s.stopOnce.Do(func() {
-		s.Leases.Save()
 		if !s.broken.Load() { // otherwise the replica has stopped already
 			s.leader.Resign()
 		}

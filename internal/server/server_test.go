@@ -157,23 +157,23 @@ func TestLeaseEnds(t *testing.T) {
 }
 
 func TestRenewPaths(t *testing.T) {
-	f := newFixture(t, true, nil)
+	f := newFixture(t, true, func(c *Config) { c.LeaseCheckpoints = true })
 	if _, err := f.Leases.LeaseRenew(t.Context(), 99); !errors.Is(err, errs.ErrLeaseNotFound) {
 		t.Fatal(err)
 	}
 	// The response is sent after a checkpoint of the lease is cleared through the log.
-	f.grant(7, 100)
-	f.clock.Advance(50 * time.Second)
+	f.grant(7, 350)
+	f.clock.Advance(5 * time.Minute)
 	limit := time.After(patience)
 	for in, _ := f.cfg.Machine.Leases.Lookup(7); in.Remaining != 50; in, _ = f.cfg.Machine.Leases.Lookup(7) {
 		select {
 		case <-limit:
-			t.Fatalf("no checkpoint after half of the TTL: %+v", in)
+			t.Fatalf("no checkpoint after five minutes: %+v", in)
 		default:
 			runtime.Gosched()
 		}
 	}
-	if ttl, err := f.Leases.LeaseRenew(t.Context(), 7); err != nil || ttl != 100 {
+	if ttl, err := f.Leases.LeaseRenew(t.Context(), 7); err != nil || ttl != 350 {
 		t.Fatalf("%d, %v", ttl, err)
 	}
 	if in, _ := f.cfg.Machine.Leases.Lookup(7); in.Remaining != 0 {
@@ -212,17 +212,6 @@ func TestRenewWithoutPrimary(t *testing.T) {
 	f.stop()
 	if err := await(t, got, "the server's end"); !errors.Is(err, errs.ErrStopped) {
 		t.Fatal(err)
-	}
-}
-
-// TestOrderlyStopSavesLeases: a graceful stop replicates the remaining TTLs.
-func TestOrderlyStopSavesLeases(t *testing.T) {
-	f := newFixture(t, true, nil)
-	f.grant(7, 100)
-	f.clock.Advance(3500 * time.Millisecond)
-	f.stop()
-	if in, _ := f.cfg.Machine.Leases.Lookup(7); in.Remaining != 97 {
-		t.Fatalf("%+v, want 97 s left", in)
 	}
 }
 

@@ -104,8 +104,8 @@ func (r *run) exchange(m method, requests [][]byte) error {
 	return nil
 }
 
-// timeTolerance is the greatest difference of remaining TTLs, in seconds. A restart of etcd resets
-// every lease to its full TTL (docs/compat.md, row L1). No pair of servers runs longer than this.
+// timeTolerance is the greatest difference of remaining TTLs, in seconds. The two servers do not grant or
+// restart at the same moment. No pair of servers runs longer than this.
 const timeTolerance = 300
 
 func opTimeToLive(r *run, g *gen) error {

@@ -249,7 +249,7 @@ func TestIgnoredInterrupt(t *testing.T) {
 	}
 }
 
-// TestLeaseAcrossRestart: a restart does not reset a lease to its full TTL.
+// TestLeaseAcrossRestart: as in etcd, a restart gives a lease its full TTL again.
 func TestLeaseAcrossRestart(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
@@ -262,10 +262,10 @@ func TestLeaseAcrossRestart(t *testing.T) {
 		return must(cli.TimeToLive(ctx, lease, clientv3.WithAttachedKeys()))(t).TTL
 	}
 	eventually(t, "the remaining TTL is 57 s", func() bool { return left() <= 57 })
+	restarted := time.Now()
 	m.restart()
-	// The remaining TTL is stored in seconds, rounded up, so that a lease never expires early.
-	if ttl := left(); ttl > 58 || ttl < 30 {
-		t.Errorf("after the restart %d s are left, want 58 or less", ttl)
+	if ttl := left(); ttl < 60-int64(time.Since(restarted).Seconds())-1 {
+		t.Errorf("remaining TTL %v after the restart = %d s, want the full 60 s less that time", time.Since(restarted), ttl)
 	}
 	// The short lease expires soon.
 	select {
