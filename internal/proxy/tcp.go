@@ -106,20 +106,35 @@ func copyHalf(to, from net.Conn) {
 	_ = from.Close()
 }
 
-// connect returns a connection to a backend, nil if none can be reached.
+// connect returns a connection to a backend, or nil if none can be reached.
 func (f *forwarder) connect(ctx context.Context) net.Conn {
+	failed := map[*backend]bool{}
 	for ctx.Err() == nil {
 		b := f.pick()
 		if b == nil {
-			return nil
+			break
 		}
 		out, err := f.dial(ctx, b.address)
 		if err == nil {
 			return out
 		}
+		failed[b] = true
 		if ctx.Err() == nil {
 			f.setDead(b, true)
-			f.lg.Warn("deactivated endpoint", zap.String("address", b.address), zap.Duration("interval", f.delay), zap.Error(err))
+			f.lg.Warn("deactivated endpoint",
+				zap.String("address", b.address), zap.Duration("interval", f.delay), zap.Error(err))
+		}
+	}
+	// Every backend is deactivated. Try them anyway: otherwise one connection that arrives at a bad
+	// moment would lock out all clients until the next retry.
+	for _, b := range f.deadOnes() {
+		if failed[b] {
+			continue
+		}
+		out, err := f.dial(ctx, b.address)
+		if err == nil {
+			f.activate(b)
+			return out
 		}
 	}
 	return nil
@@ -202,6 +217,10 @@ func (f *forwarder) revive(ctx context.Context, b *backend) {
 		return
 	}
 	_ = c.Close() // only a test
+	f.activate(b)
+}
+
+func (f *forwarder) activate(b *backend) {
 	f.setDead(b, false)
 	f.lg.Info("activated", zap.String("address", b.address))
 }

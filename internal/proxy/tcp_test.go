@@ -109,6 +109,30 @@ func TestForward(t *testing.T) {
 	<-done
 }
 
+// A connection that found every backend down must not lock out the next one.
+func TestDeactivatedBackendsAreTheLastResort(t *testing.T) {
+	f, l := newTestForwarder(t, net.SRV{Target: "a"}, net.SRV{Target: "b"})
+	defer l.Close()
+	up, dials := "", 0
+	f.dial = func(_ context.Context, address string) (net.Conn, error) {
+		dials++
+		if address != up {
+			return nil, errors.New("connection refused")
+		}
+		return &net.TCPConn{}, nil
+	}
+	if c := f.connect(t.Context()); c != nil || dials != 2 {
+		t.Fatalf("with both backends down: got connection %v after %d dials, want none after 2", c, dials)
+	}
+	up = "b:0"
+	if f.connect(t.Context()) == nil {
+		t.Error("after b came back: got no connection, want one")
+	}
+	if got := len(f.deadOnes()); got != 1 {
+		t.Errorf("deactivated backends: got %d, want 1", got)
+	}
+}
+
 // command runs Main.
 func command(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
