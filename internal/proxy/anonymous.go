@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/grpc"
 )
 
 // anonymous checks whether the cluster accepts requests without a token, that is, whether
@@ -58,7 +57,7 @@ func (a *anonymous) ask() {
 			return
 		}
 		ctx, cancel := context.WithTimeout(a.ctx, connectTimeout)
-		_, r.err = a.kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, Serializable: true, CountOnly: true}, grpc.WaitForReady(true))
+		_, r.err = a.kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, Serializable: true, CountOnly: true})
 		cancel()
 		close(r.done)
 	}

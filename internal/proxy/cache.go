@@ -66,28 +66,27 @@ func cacheKey(r *pb.RangeRequest) string {
 	return string(b)
 }
 
-// get returns the cached answer. compacted means that its revision is compacted.
-func (c *cache) get(r *pb.RangeRequest) (answer *pb.RangeResponse, compacted bool) {
+// get returns the cached response, or nil. Requests for a compacted revision are left to the cluster,
+// which checks permissions before it reports the compaction.
+func (c *cache) get(r *pb.RangeRequest) *pb.RangeResponse {
 	key := cacheKey(r)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.mu.entries[key]
-	if r.Revision > 0 && r.Revision < c.mu.compacted {
-		if e != nil {
-			c.dropLocked(e)
-		}
-		return nil, true
-	}
 	if e == nil {
-		return nil, false
+		return nil
+	}
+	if r.Revision > 0 && r.Revision < c.mu.compacted {
+		c.dropLocked(e)
+		return nil
 	}
 	c.mu.recent.MoveToFront(e.place)
-	return e.answer, false
+	return e.answer
 }
 
 // begin registers a request. Call end afterwards.
 func (c *cache) begin(r *pb.RangeRequest) *cachedAnswer {
-	e := &cachedAnswer{request: cacheKey(r), key: r.Key, end: r.RangeEnd, pinned: r.Revision != 0}
+	e := &cachedAnswer{request: cacheKey(r), key: r.Key, end: r.RangeEnd, pinned: r.Revision > 0}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.indexLocked(e)

@@ -21,10 +21,7 @@ func fill(c *cache, r *pb.RangeRequest, count int64) {
 }
 
 func cached(c *cache, r *pb.RangeRequest) int64 {
-	answer, compacted := c.get(r)
-	if compacted {
-		return -2
-	}
+	answer := c.get(r)
 	if answer == nil {
 		return -1
 	}
@@ -106,12 +103,23 @@ func TestCacheBoundsAndCompaction(t *testing.T) {
 		t.Errorf("at the compacted revision: %d", got)
 	}
 	c.compact(6)
-	if got := cached(c, old); got != -2 {
+	if got := cached(c, old); got != -1 {
 		t.Errorf("below the compacted revision: %d", got)
 	}
 	linear := &pb.RangeRequest{Key: []byte("l")}
 	fill(c, linear, 4)
 	if got := cached(c, single("l")); got != 4 {
 		t.Errorf("a linearizable answer serves serializable readers: %d", got)
+	}
+}
+
+// A negative revision means the current one, so a write must invalidate the response.
+func TestCacheNegativeRevision(t *testing.T) {
+	c := newCache(func(int) {})
+	r := &pb.RangeRequest{Key: []byte("k"), Revision: -1, Serializable: true}
+	fill(c, r, 1)
+	c.invalidate(r.Key, nil)
+	if got := c.get(r); got != nil {
+		t.Errorf("cached response after a write: got %v, want none", got)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// callLogger logs all requests and answers as JSON, except those of unknown types: locks and
-// elections.
+// callLogger logs all requests and responses as JSON. It omits the content of those with credentials
+// and of those whose types are unknown (locks and elections).
 type callLogger struct{ lg *zap.Logger }
 
 func (l callLogger) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, call grpc.UnaryHandler) (any, error) {
@@ -58,6 +58,10 @@ func (l callLogger) of(ctx context.Context, fullMethod string) loggedCall {
 	c := loggedCall{lg: l.lg.With(zap.String("grpc.service", service), zap.String("grpc.method", name))}
 	if p, ok := peer.FromContext(ctx); ok {
 		c.lg = c.lg.With(zap.Stringer("peer.address", p.Addr))
+	}
+	switch name {
+	case "Authenticate", "UserAdd", "UserChangePassword":
+		return c // without a descriptor, the passwords and tokens in these messages are not logged
 	}
 	if d, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(service + "." + name)); err == nil {
 		c.method, _ = d.(protoreflect.MethodDescriptor)

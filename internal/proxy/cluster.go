@@ -54,9 +54,9 @@ func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest
 		return s.direct.MemberList(forCluster(ctx), r)
 	}
 	if s.registered != nil {
-		members, err := s.registered.members()
-		if err != nil || len(members) > 0 {
-			return &pb.MemberListResponse{Members: members}, err
+		members := s.registered.members()
+		if len(members) > 0 {
+			return &pb.MemberListResponse{Members: members}, nil
 		}
 	}
 	return &pb.MemberListResponse{Members: []*pb.Member{{Name: s.hostname, ClientURLs: []string{s.advertise}}}}, nil
@@ -97,19 +97,22 @@ type described struct {
 	Name string `json:"name"`
 }
 
-func (r *registry) members() ([]*pb.Member, error) {
+// members returns the registered proxies. It skips other keys under the prefix, so that one stray
+// write cannot break MemberList for every client.
+func (r *registry) members() []*pb.Member {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var members []*pb.Member
 	for _, key := range slices.Sorted(maps.Keys(r.mu.known)) {
 		e := r.mu.known[key]
 		var d described
-		if err := json.Unmarshal([]byte(fmt.Sprint(e.Metadata)), &d); err != nil {
-			return nil, err
+		err := json.Unmarshal([]byte(fmt.Sprint(e.Metadata)), &d)
+		if err != nil || e.Addr == "" {
+			continue
 		}
 		members = append(members, &pb.Member{Name: d.Name, ClientURLs: []string{e.Addr}})
 	}
-	return members, nil
+	return members
 }
 
 // follow updates known until ctx ends.
@@ -119,6 +122,10 @@ func (r *registry) follow(ctx context.Context) {
 		if err != nil {
 			r.lg.Warn("failed to establish endpoint watch", zap.String("prefix", r.prefix), zap.Error(err))
 		} else {
+			// A new channel starts with the full list, and does not report what was deleted meanwhile.
+			r.mu.Lock()
+			clear(r.mu.known)
+			r.mu.Unlock()
 			for all := range updates {
 				r.update(all)
 			}

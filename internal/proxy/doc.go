@@ -9,19 +9,23 @@
 //	grpcproxy*.go      options, listeners, pages of the gRPC proxy
 //	kv.go cache.go     ranges, cached for serializable reads
 //	watch*.go          many watchers of a range, one watch in the cluster
-//	lease.go renewals.go  many streams of renewals, one in the cluster
+//	lease.go           leases; renewals are forwarded in batches
+//	upstream.go        the connection to the cluster, which all clients share
 //	cluster.go         proxies as members
 //	relay.go           all other methods, as bytes
 //
 // Flags, defaults, texts, log lines and pages are those of etcd. Each request is sent with the
-// client's token. A shared watch uses the token of its first client. The permissions of others are
-// checked by a read before they join it.
+// client's token. A shared watch uses the token of the client that opened it. The permissions of
+// others are checked by a read before they join it.
 //
-// The cache is limited to 2048 answers and 64 MiB. The queue of a watch stream has 1024 responses.
-// A client that does not read them is disconnected and resumes. Connections are limited by the file
-// descriptors of the process.
+// The proxy resumes watches, but does not retry other calls. An error goes only to the client that
+// caused it.
+//
+// The cache is limited to 2048 responses and 64 MiB. The watchers of a client that does not read
+// pause when its queue is full, and catch up later. Connections are limited by the file descriptors
+// of the process.
 //
 // Goroutines: the gateway has two per connection and one that retries failed endpoints. The gRPC
-// proxy has those of its listeners, one per watch in the cluster, two per client stream, one per
-// shared stream of renewals, and those of the registration. All end with the context given to Main.
+// proxy has those of its listeners, one per watch in the cluster, three per watch stream, two per
+// stream of renewals, and those of the registration. All end with the context given to Main.
 package proxy

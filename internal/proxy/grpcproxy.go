@@ -35,6 +35,8 @@ type grpcProxy struct {
 	tls     proxyTLS
 
 	client *clientv3.Client
+	// uncached is client.KV without the cache of --experimental-leasing-prefix, which ignores permissions.
+	uncached clientv3.KV
 	// self is a client of the proxy itself, for /proxy/health. nil if the proxy has no address.
 	self   *clientv3.Client
 	server *grpc.Server
@@ -43,7 +45,6 @@ type grpcProxy struct {
 	ctx      context.Context // ends with the proxy
 	routines sync.WaitGroup  // the registration's
 	feeds    *feeds
-	renewals *renewals
 }
 
 // connectTimeout limits connecting to the cluster.
@@ -125,6 +126,7 @@ func (p *grpcProxy) connect() error {
 		MaxCallSendMsgSize: p.o.maxSendBytes, MaxCallRecvMsgSize: p.o.maxRecvBytes,
 		DialKeepAliveTime: p.o.dialKeepAlive, DialKeepAliveTimeout: p.o.dialKeepAliveWait,
 		PermitWithoutStream: p.o.permitWithoutStream,
+		DialOptions:         upstreamOptions(p.o.maxRecvBytes),
 		TLS:                 p.tls.cluster, Logger: p.lg.Named("client"),
 	})
 	if err != nil {
@@ -141,6 +143,7 @@ func (p *grpcProxy) connect() error {
 		p.client.Watcher = namespace.NewWatcher(p.client.Watcher, p.o.namespace)
 		p.client.Lease = namespace.NewLease(p.client.Lease, p.o.namespace)
 	}
+	p.uncached = p.client.KV
 	if p.o.leasingPrefix != "" {
 		// The client ends it. The returned function would only wait.
 		if p.client.KV, _, err = leasing.NewKV(p.client, p.o.leasingPrefix); err != nil {
@@ -183,7 +186,6 @@ func (p *grpcProxy) buildServer() error {
 	p.server = grpc.NewServer(p.serverOptions()...)
 	conn := p.client.ActiveConnection()
 	p.feeds = newFeeds(p.ctx, p.client.Watcher, p.metrics, p.lg)
-	p.renewals = newRenewals(p.ctx, pb.NewLeaseClient(conn))
 	hostname, err := p.sys.Hostname()
 	if err != nil {
 		hostname = "" // only informative
@@ -198,14 +200,18 @@ func (p *grpcProxy) buildServer() error {
 	}
 	pb.RegisterKVServer(p.server, &kvService{
 		kv: p.client.KV, cache: newCache(func(n int) { p.metrics.CacheKeys.Set(float64(n)) }), metrics: p.metrics,
-		anonymous: &anonymous{ctx: p.ctx, kv: pb.NewKVClient(conn)},
+		anonymous:           &anonymous{ctx: p.ctx, kv: pb.NewKVClient(conn)},
+		anonymousWithLeader: &anonymous{ctx: clientv3.WithRequireLeader(p.ctx), kv: pb.NewKVClient(conn)},
 	})
-	pb.RegisterWatchServer(p.server, &watchService{kv: p.client.KV, feeds: p.feeds, clock: p.sys.Clock, lg: p.lg})
-	pb.RegisterLeaseServer(p.server, &leaseService{direct: pb.NewLeaseClient(conn), lease: p.client.Lease, renewals: p.renewals})
+	pb.RegisterWatchServer(p.server, &watchService{kv: p.uncached, feeds: p.feeds, lg: p.lg})
+	pb.RegisterLeaseServer(p.server, &leaseService{direct: pb.NewLeaseClient(conn), lease: p.client.Lease})
 	pb.RegisterClusterServer(p.server, cluster)
 	registerRelays(p.server, conn)
 	return nil
 }
+
+// minRequestLimit is gRPC's default limit for requests. A larger --max-send-bytes raises it.
+const minRequestLimit = 4 << 20
 
 func (p *grpcProxy) serverOptions() []grpc.ServerOption {
 	unary := []grpc.UnaryServerInterceptor{p.metrics.unary}
@@ -217,7 +223,7 @@ func (p *grpcProxy) serverOptions() []grpc.ServerOption {
 	o := []grpc.ServerOption{
 		grpc.Creds(web.GRPCCredentials()), grpc.ForceServerCodec(codec{}),
 		grpc.ChainUnaryInterceptor(unary...), grpc.ChainStreamInterceptor(streams...),
-		grpc.MaxConcurrentStreams(math.MaxUint32),
+		grpc.MaxConcurrentStreams(math.MaxUint32), grpc.MaxRecvMsgSize(max(minRequestLimit, p.o.maxSendBytes)),
 	}
 	if p.o.keepAliveMin > 0 {
 		o = append(o, grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: p.o.keepAliveMin}))
@@ -314,7 +320,6 @@ func (p *grpcProxy) close(cancel context.CancelFunc) {
 	p.routines.Wait()
 	if p.feeds != nil {
 		p.feeds.running.Wait()
-		p.renewals.running.Wait()
 	}
 	p.lg.Info("stop listening gRPC proxy client requests", zap.String("address", p.o.listen))
 }

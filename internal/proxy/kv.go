@@ -14,26 +14,28 @@ import (
 // revisions.
 type kvService struct {
 	pb.UnsafeKVServer
-	kv        clientv3.KV
-	cache     *cache
-	anonymous *anonymous
-	metrics   *metrics
+	kv      clientv3.KV
+	cache   *cache
+	metrics *metrics
+	// These check whether the cluster would serve a cached request, without and with "require leader".
+	anonymous, anonymousWithLeader *anonymous
 }
 
 // Range serves serializable requests from the cache if possible, and caches answers. The cache does
 // not know permissions. So requests with a user bypass it, and it serves others only while the
 // cluster accepts requests without a user.
 func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	isUser := identify(ctx).isUser()
+	id := identify(ctx)
+	isUser := id.isUser()
 	if r.Serializable && !isUser {
-		answer, compacted := s.cache.get(r)
-		switch {
-		case compacted:
+		check := s.anonymous
+		if id.needsLeader {
+			check = s.anonymousWithLeader
+		}
+		cached := s.cache.get(r)
+		if cached != nil && check.allowed(ctx) == nil {
 			s.metrics.CacheHits.Inc()
-			return nil, rpctypes.ErrGRPCCompacted
-		case answer != nil && s.anonymous.allowed(ctx) == nil:
-			s.metrics.CacheHits.Inc()
-			return answer, nil
+			return cached, nil
 		}
 		s.metrics.CacheMisses.Inc()
 	}
@@ -115,7 +117,7 @@ func (s *kvService) forgetWritten(ops []*pb.RequestOp) {
 	}
 }
 
-// Compact also makes the cache refuse compacted revisions.
+// Compact also stops the cache from serving compacted revisions.
 func (s *kvService) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
 	var opts []clientv3.CompactOption
 	if r.Physical {

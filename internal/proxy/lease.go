@@ -7,23 +7,20 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
 )
 
-// leaseService is etcdserverpb.Lease. Clients with the same identity share one stream of renewals
-// to the cluster.
+// leaseService is etcdserverpb.Lease.
 type leaseService struct {
 	pb.UnsafeLeaseServer
-	// direct is for grants: the client library cannot request an ID.
+	// direct is for grants, because the client library cannot request an ID, and for renewals.
 	direct pb.LeaseClient
 	// lease may have a namespace, for attached keys.
-	lease    clientv3.Lease
-	renewals *renewals
+	lease clientv3.Lease
 }
 
 // LeaseGrant forwards the request.
 func (s *leaseService) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	return s.direct.LeaseGrant(forCluster(ctx), r, grpc.WaitForReady(true))
+	return s.direct.LeaseGrant(forCluster(ctx), r)
 }
 
 // LeaseRevoke forwards the request.
@@ -52,45 +49,63 @@ func (s *leaseService) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 	return s.direct.LeaseLeases(forCluster(ctx), r)
 }
 
-// LeaseKeepAlive answers each renewal, for one lease in the order of requests. Requests before the
-// client closed its side are answered.
+// maxRenewalBatch limits the renewals of one client stream that are forwarded together. Further ones
+// wait in the client. A batch fits into the smallest HTTP/2 flow control window, so sending it never
+// waits for responses to be read.
+const maxRenewalBatch = 1024
+
+// LeaseKeepAlive forwards every renewal and returns the member's responses in order.
+//
+// Clients never share a stream to the cluster, because a member handles the renewals of a stream
+// one after another and ends the stream at the first error. Each batch gets a new stream, so an idle
+// client holds none and does not notice when a member restarts.
 func (s *leaseService) LeaseKeepAlive(client pb.Lease_LeaseKeepAliveServer) error {
-	ctx, cancel := context.WithCancelCause(client.Context())
-	defer cancel(nil)
-	shared := s.renewals.acquire(identify(ctx))
-	defer s.renewals.release(shared)
-	call := &renewalCall{answers: make(chan *pb.LeaseKeepAliveResponse, renewalsOutstanding), slots: make(chan struct{}, renewalsOutstanding), end: cancel}
+	ctx, cancel := context.WithCancel(forCluster(client.Context()))
+	defer cancel()
+	requests := make(chan *pb.LeaseKeepAliveRequest, maxRenewalBatch)
+	var receiveErr error
 	go func() { // ends with this call
-		for {
-			r, err := client.Recv()
-			if err == nil {
-				err = call.reserve(ctx)
-			}
-			if err == nil {
-				err = shared.ask(r.GetID(), call)
-			}
-			switch {
-			case errors.Is(err, io.EOF):
-				call.awaitLast(ctx)
-				return
-			case err != nil:
-				cancel(err)
-				return
-			}
-		}
+		defer close(requests)
+		receiveErr = receiveAll(ctx, client.Recv, requests)
 	}()
+	for first := range requests {
+		batch := []*pb.LeaseKeepAliveRequest{first}
+		for len(requests) > 0 && len(batch) < maxRenewalBatch {
+			batch = append(batch, <-requests)
+		}
+		if err := s.renew(ctx, batch, client); err != nil {
+			return err
+		}
+	}
+	return toStatus(receiveErr)
+}
+
+// renew forwards one batch of renewals and sends the responses to the client.
+func (s *leaseService) renew(
+	ctx context.Context, batch []*pb.LeaseKeepAliveRequest, client pb.Lease_LeaseKeepAliveServer,
+) error {
+	cluster, err := s.direct.LeaseKeepAlive(ctx)
+	if err != nil {
+		return err
+	}
+	for _, r := range batch {
+		if cluster.Send(r) != nil {
+			break // Recv returns the reason
+		}
+	}
+	if err := cluster.CloseSend(); err != nil {
+		return err
+	}
 	for {
-		select {
-		case r := <-call.answers:
-			if err := client.Send(r); err != nil {
-				return err
-			}
-			<-call.slots
-		case <-ctx.Done():
-			if err := context.Cause(ctx); !errors.Is(err, errAnswered) {
-				return toStatus(err)
-			}
+		r, err := cluster.Recv()
+		if errors.Is(err, io.EOF) {
 			return nil
+		}
+		if err != nil {
+			return err
+		}
+		if err := client.Send(r); err != nil {
+			return err
 		}
 	}
 }

@@ -83,8 +83,10 @@ func branchOp(o *pb.RequestOp) (clientv3.Op, error) {
 		op, key = deleteOp(q.RequestDeleteRange), q.RequestDeleteRange.GetKey()
 	case *pb.RequestOp_RequestTxn:
 		return txnOp(q.RequestTxn)
+	default:
+		return op, rpctypes.ErrGRPCKeyNotFound // what a member says about an empty operation
 	}
-	if len(key) == 0 { // of nothing, too
+	if len(key) == 0 {
 		return op, rpctypes.ErrGRPCEmptyKey
 	}
 	return op, nil

@@ -151,7 +151,7 @@ func (r relay) stream(method string) grpc.StreamHandler {
 		if err == nil {
 			err = cluster.SendMsg(req)
 		}
-		if err == nil {
+		if err == nil || errors.Is(err, io.EOF) { // after io.EOF, RecvMsg returns the member's error
 			err = cluster.CloseSend()
 		}
 		for err == nil {

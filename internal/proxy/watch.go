@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
+	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-
-	"keelson/internal/clock"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 )
 
 // watchService is etcdserverpb.Watch. A watcher belongs to a client's stream and to a feed, a watch
@@ -21,141 +24,205 @@ import (
 //	                             |
 //	       queue per stream <----+
 //
-// A small read with the client's identity checks its permissions and returns the present revision.
-// The watcher starts after it, or at the requested revision. It can join any feed that is not ahead
-// of that.
+// Because a feed may run on another client's token, a read with the client's own token checks its
+// permissions before each watcher is created.
 type watchService struct {
 	pb.UnsafeWatchServer
-	kv    clientv3.KV
-	feeds *feeds
-	clock clock.Clock
-	lg    *zap.Logger
+	kv      clientv3.KV // must ask the cluster every time
+	feeds   *feeds
+	lg      *zap.Logger
+	streams atomic.Uint64 // how many have been opened
 }
 
-// Watch serves one client stream. Another goroutine sends.
-func (s *watchService) Watch(client pb.Watch_WatchServer) error {
-	ctx, cancel := context.WithCancelCause(client.Context())
-	defer cancel(nil)
-	q := newStreamQueue(ctx, cancel, s.clock)
-	stream := &watchStream{watchService: s, client: client, ctx: ctx, id: identify(ctx), queue: q, watchers: map[int64]*watcher{}}
-	go func() { // ends with the client's context
-		if err := stream.receive(); !errors.Is(err, io.EOF) {
-			cancel(err)
-		}
-		stream.leaveAll(client.Context())
-	}()
-	for {
-		r, err := q.next()
-		if err != nil {
-			return toStatus(err)
-		}
-		if err := client.Send(r); err != nil {
-			return err
-		}
-	}
-}
-
-// watchStream is one client's stream. Only the receiving goroutine uses its fields.
+// watchStream is one client's stream.
 type watchStream struct {
 	*watchService
-	client   pb.Watch_WatchServer
-	ctx      context.Context
-	id       identity
-	queue    *streamQueue
+	number uint64
+	ctx    context.Context
+	stop   context.CancelCauseFunc // ends the stream with an error
+	id     identity
+	queue  *streamQueue
+
+	// Used only by serve.
 	watchers map[int64]*watcher
 	nextID   int64
 }
 
-// receive handles requests until the client closes its side.
-func (s *watchStream) receive() error {
+// Watch serves one client stream. It sends the responses; two more goroutines, which end with the
+// stream, receive the requests and handle them.
+func (s *watchService) Watch(client pb.Watch_WatchServer) error {
+	ctx, cancel := context.WithCancelCause(client.Context())
+	defer cancel(nil)
+	stream := &watchStream{
+		watchService: s, number: s.streams.Add(1), ctx: ctx, stop: cancel, id: identify(ctx),
+		queue: newStreamQueue(), watchers: map[int64]*watcher{},
+	}
+	requests := make(chan *pb.WatchRequest)
+	go func() {
+		err := receiveAll(ctx, client.Recv, requests)
+		if err != nil { // a client that only closes its side keeps its watchers
+			cancel(err)
+		}
+	}()
+	go stream.serve(requests)
 	for {
-		r, err := s.client.Recv()
+		r, err := stream.queue.next(ctx)
+		if err != nil {
+			return toStatus(err)
+		}
+		if err := sendWatchResponse(client, r); err != nil {
+			return err
+		}
+	}
+}
+
+// receiveAll passes a client's requests to a channel. It returns nil if the client closes its side.
+func receiveAll[T any](ctx context.Context, receive func() (T, error), requests chan<- T) error {
+	for {
+		r, err := receive()
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
 		if err != nil {
 			return err
 		}
-		switch q := r.RequestUnion.(type) {
-		case *pb.WatchRequest_CreateRequest:
-			if err := s.create(q.CreateRequest); err != nil {
-				return err
-			}
-		case *pb.WatchRequest_CancelRequest:
-			s.cancel(q.CancelRequest.GetWatchId())
-		default:
-			s.lg.Error("not supported request type by gRPC proxy", zap.Stringer("request", r))
+		select {
+		case requests <- r:
+		case <-ctx.Done():
+			return context.Cause(ctx)
 		}
 	}
 }
 
-// leaveAll removes the watchers from their feeds when the stream ends. A client that closed only
-// its own side continues to watch.
-func (s *watchStream) leaveAll(client context.Context) {
-	<-client.Done()
+// fragmentBytes limits the events in one fragment. It is the default of --max-request-bytes.
+const fragmentBytes = 3 << 19
+
+// sendWatchResponse sends a response, in fragments if it is large and the watcher asked for them.
+func sendWatchResponse(client pb.Watch_WatchServer, r queuedResponse) error {
+	if !r.mayFragment {
+		return client.Send(r.WatchResponse)
+	}
+	first, size := 0, 0
+	for i, e := range r.Events {
+		n := proto.Size(e)
+		if i > first && size+n > fragmentBytes {
+			part := &pb.WatchResponse{Header: r.Header, WatchId: r.WatchId, Events: r.Events[first:i], Fragment: true}
+			if err := client.Send(part); err != nil {
+				return err
+			}
+			first, size = i, 0
+		}
+		size += n
+	}
+	return client.Send(&pb.WatchResponse{Header: r.Header, WatchId: r.WatchId, Events: r.Events[first:]})
+}
+
+// serve handles requests and resumes paused watchers until the stream ends. It does neither while
+// the client is not reading.
+func (s *watchStream) serve(requests <-chan *pb.WatchRequest) {
+	for s.ctx.Err() == nil {
+		accepted := requests
+		if s.queue.backlogged() {
+			accepted = nil
+		}
+		select {
+		case r := <-accepted:
+			s.handle(r)
+		case <-s.queue.changed:
+			w := s.queue.takePaused()
+			if w != nil {
+				s.feeds.resume(w)
+			}
+		case <-s.ctx.Done():
+		}
+	}
 	for _, w := range s.watchers {
-		s.feeds.leave(w)
+		s.feeds.remove(w)
 	}
 }
 
-// create handles one request. An error ends the stream.
-func (s *watchStream) create(r *pb.WatchCreateRequest) error {
+func (s *watchStream) handle(r *pb.WatchRequest) {
+	switch q := r.RequestUnion.(type) {
+	case *pb.WatchRequest_CreateRequest:
+		s.create(q.CreateRequest)
+	case *pb.WatchRequest_CancelRequest:
+		s.cancel(q.CancelRequest.GetWatchId())
+	default:
+		s.lg.Error("not supported request type by gRPC proxy", zap.Stringer("request", r))
+	}
+}
+
+// rejection returns the response to a create request that failed.
+func rejection(header *pb.ResponseHeader, reason string) *pb.WatchResponse {
+	return &pb.WatchResponse{
+		Header: header, WatchId: clientv3.InvalidWatchID, Created: true, Canceled: true, CancelReason: reason,
+	}
+}
+
+// create handles a create request. It makes a member's checks in a member's order, and rejects with
+// a member's texts.
+func (s *watchStream) create(r *pb.WatchCreateRequest) {
 	key, end := r.GetKey(), r.GetRangeEnd()
 	if len(key) == 0 {
 		key = []byte{0}
 	}
-	refuse := func(header *pb.ResponseHeader, reason string) error {
-		return s.queue.push(nil, &pb.WatchResponse{
-			Header: header, WatchId: clientv3.InvalidWatchID, Created: true, Canceled: true, CancelReason: reason,
-		})
-	}
 	if r.StartRevision < 0 {
-		return refuse(&pb.ResponseHeader{}, rpctypes.ErrCompacted.Error())
+		s.queue.push(rejection(&pb.ResponseHeader{}, rpctypes.ErrCompacted.Error()))
+		return
 	}
-	if len(end) > 0 && string(end) != "\x00" && string(end) <= string(key) {
-		return refuse(&pb.ResponseHeader{}, "mvcc: watcher range is empty")
-	}
-	now, err := s.kv.Do(s.id.outgoing(s.ctx), rangeOp(&pb.RangeRequest{Key: key, RangeEnd: end, Serializable: true, CountOnly: true, Limit: 1}))
+	check := &pb.RangeRequest{Key: key, RangeEnd: end, Serializable: true, CountOnly: true, Limit: 1}
+	read, err := s.kv.Do(s.id.outgoing(s.ctx), rangeOp(check))
 	if err != nil {
-		return refuse(&pb.ResponseHeader{}, rpctypes.ErrorDesc(err))
+		s.reject(toStatus(err))
+		return
 	}
-	header := now.Get().Header
-	id, reason := s.chooseID(r.WatchId)
-	if reason != "" {
-		return refuse(header, reason)
+	now := read.Get().Header
+	if len(end) > 0 && string(end) != "\x00" && string(end) <= string(key) {
+		s.queue.push(rejection(now, "mvcc: watcher range is empty"))
+		return
 	}
-	w := &watcher{id: id, queue: s.queue, next: r.StartRevision, progress: r.ProgressNotify, prevKV: r.PrevKv, header: header}
-	w.noPuts, w.noDeletes = filters(r.Filters)
-	if w.next == 0 {
-		w.next = header.GetRevision() + 1
+	if r.WatchId != 0 && s.watchers[r.WatchId] != nil {
+		s.queue.push(rejection(now, "mvcc: duplicate watch ID provided on the WatchStream"))
+		return
 	}
-	s.watchers[id] = w
-	if err := s.queue.push(w, &pb.WatchResponse{Header: header, WatchId: id, Created: true}); err != nil {
-		return err
+	w := &watcher{
+		id: s.chooseID(r.WatchId), stream: s, next: r.StartRevision, progress: r.ProgressNotify, fragment: r.Fragment,
+		key: feedKey{
+			key: string(key), end: string(end), prevKV: r.PrevKv, needsLeader: s.id.needsLeader,
+			noPuts:    slices.Contains(r.Filters, pb.WatchCreateRequest_NOPUT),
+			noDeletes: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
+		},
 	}
-	s.lg.Debug("create watcher", zap.ByteString("key", key), zap.ByteString("end", end), zap.Int64("watcherId", id))
-	s.feeds.join(watchRange{string(key), string(end), s.id.needsLeader}, w, s.id)
-	return nil
+	s.queue.setWatchers(len(s.watchers) + 1)
+	err = s.feeds.add(w, now)
+	if err != nil {
+		s.reject(toStatus(err))
+		return
+	}
+	s.watchers[w.id] = w
+	s.lg.Debug("create watcher", zap.ByteString("key", key), zap.ByteString("end", end), zap.Int64("watcherId", w.id))
 }
 
-// chooseID returns the requested ID, or the next free one.
-func (s *watchStream) chooseID(wanted int64) (id int64, refusal string) {
+// reject reports the cluster's error for a create request. If the cluster is unavailable it ends the
+// stream instead, because clients retry a stream but give up on a rejected watcher.
+func (s *watchStream) reject(err error) {
+	if status.Code(err) == codes.Unavailable {
+		s.stop(err)
+		return
+	}
+	s.queue.push(rejection(&pb.ResponseHeader{}, err.Error()))
+}
+
+// chooseID returns the requested ID, or the next free one if the client left the choice to us.
+func (s *watchStream) chooseID(wanted int64) int64 {
 	if wanted != 0 {
-		if s.watchers[wanted] != nil {
-			return 0, "mvcc: duplicate watch ID provided on the WatchStream"
-		}
-		return wanted, ""
+		return wanted
 	}
 	for s.watchers[s.nextID] != nil {
 		s.nextID++
 	}
 	s.nextID++
-	return s.nextID - 1, ""
-}
-
-func filters(list []pb.WatchCreateRequest_FilterType) (noPuts, noDeletes bool) {
-	for _, f := range list {
-		noPuts = noPuts || f == pb.WatchCreateRequest_NOPUT
-		noDeletes = noDeletes || f == pb.WatchCreateRequest_NODELETE
-	}
-	return noPuts, noDeletes
+	return s.nextID - 1
 }
 
 // cancel cancels a watcher. An unknown one is ignored.
@@ -165,7 +232,10 @@ func (s *watchStream) cancel(id int64) {
 		return
 	}
 	delete(s.watchers, id)
-	s.feeds.leave(w)
+	s.queue.setWatchers(len(s.watchers))
 	s.lg.Debug("cancel watcher", zap.Int64("watcherId", id))
-	s.queue.cancel(w)
+	header := s.feeds.remove(w)
+	if header != nil {
+		s.queue.push(&pb.WatchResponse{Header: header, WatchId: id, Canceled: true})
+	}
 }

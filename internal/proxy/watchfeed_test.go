@@ -2,183 +2,358 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"testing"
-	"time"
+	"testing/synctest"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"keelson/internal/clock"
-	"keelson/internal/testing/fakeclock"
 )
 
-// fakeWatcher is the watch of the cluster. The test sends the events.
-type fakeWatcher struct {
+// fakeCluster stands in for the cluster behind a watchService. The test sends the events. Its
+// helpers return when all goroutines are idle.
+type fakeCluster struct {
 	clientv3.Watcher
-	opened chan *clusterWatch
+	clientv3.KV
+	t       *testing.T
+	service *watchService
+
+	mu       sync.Mutex
+	revision int64
+	expired  string // a token that the cluster rejects
+	watches  []*clusterWatch
 }
 
+// clusterWatch is a watch that the proxy has opened.
 type clusterWatch struct {
-	ctx context.Context
-	out chan clientv3.WatchResponse
+	ctx   context.Context
+	start int64
+	out   chan clientv3.WatchResponse
 }
 
-func (f *fakeWatcher) Watch(ctx context.Context, _ string, _ ...clientv3.OpOption) clientv3.WatchChan {
-	w := &clusterWatch{ctx: ctx, out: make(chan clientv3.WatchResponse)}
-	f.opened <- w
+// withCluster runs a test against a cluster at revision 100.
+func withCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
+	m := newMetrics(clock.Real{})
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeCluster{t: t, revision: 100}
+		c.service = &watchService{kv: c, feeds: newFeeds(t.Context(), c, m, zap.NewNop()), lg: zap.NewNop()}
+		test(t, c)
+	})
+}
+
+func (c *fakeCluster) Do(context.Context, clientv3.Op) (clientv3.OpResponse, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return (&clientv3.GetResponse{Header: &pb.ResponseHeader{Revision: c.revision}}).OpResponse(), nil
+}
+
+func (c *fakeCluster) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := &clusterWatch{ctx: ctx, start: clientv3.OpGet(key, opts...).Rev(), out: make(chan clientv3.WatchResponse, 1)}
+	context.AfterFunc(ctx, func() { close(w.out) })
+	md, _ := metadata.FromOutgoingContext(ctx)
+	if slices.Contains(md.Get("token"), c.expired) {
+		w.out <- clientv3.WatchResponse{Canceled: true, CancelReason: "invalid auth token"}
+		return w.out
+	}
+	w.out <- clientv3.WatchResponse{Header: &pb.ResponseHeader{Revision: c.revision}, Created: true}
+	c.watches = append(c.watches, w)
 	return w.out
 }
 
-// send sends events at the given revisions.
-func (w *clusterWatch) send(revs ...int64) {
-	r := clientv3.WatchResponse{Header: &pb.ResponseHeader{Revision: 1000}}
-	for _, rev := range revs {
-		r.Events = append(r.Events, (*clientv3.Event)(&mvccpb.Event{
-			Kv: &mvccpb.KeyValue{Key: []byte("k"), ModRevision: rev}, PrevKv: &mvccpb.KeyValue{Key: []byte("k")},
-		}))
+// change changes the fields of the cluster.
+func (c *fakeCluster) change(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+// open returns the open watches, after checking their start revisions.
+func (c *fakeCluster) open(want ...int64) []*clusterWatch {
+	c.t.Helper()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var open []*clusterWatch
+	var got []int64
+	for _, w := range c.watches {
+		if w.ctx.Err() == nil {
+			open = append(open, w)
+			got = append(got, w.start)
+		}
 	}
+	if !slices.Equal(got, want) {
+		c.t.Fatalf("start revisions of the watches in the cluster: got %v, want %v", got, want)
+	}
+	return open
+}
+
+func (w *clusterWatch) respond(r clientv3.WatchResponse) {
 	w.out <- r
+	synctest.Wait()
 }
 
-type feedBench struct {
-	t     *testing.T
-	feeds *feeds
-	fake  *fakeWatcher
-	ctx   context.Context
+// send sends events at the given revisions, or a progress notification if there are none.
+func (w *clusterWatch) send(header int64, revisions ...int64) {
+	r := clientv3.WatchResponse{Header: &pb.ResponseHeader{Revision: header}}
+	for _, rev := range revisions {
+		r.Events = append(r.Events, &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("k"), ModRevision: rev}})
+	}
+	w.respond(r)
 }
 
-func newFeedBench(t *testing.T) *feedBench {
-	ctx, cancel := context.WithCancel(context.Background())
-	fake := &fakeWatcher{opened: make(chan *clusterWatch, 10)}
-	m := newMetrics(clock.Real{})
-	b := &feedBench{t: t, feeds: newFeeds(ctx, fake, m, zap.NewNop()), fake: fake, ctx: ctx}
-	t.Cleanup(cancel)
-	return b
+// watchClient is a client's stream. It reads only when the test does.
+type watchClient struct {
+	grpc.ServerStream
+	t         *testing.T
+	ctx       context.Context
+	leave     context.CancelFunc
+	requests  chan *pb.WatchRequest
+	responses chan *pb.WatchResponse
+	ended     chan error
 }
 
-// watch adds a watcher with its own stream.
-func (b *feedBench) watch(next int64) *watcher {
-	ctx, stop := context.WithCancelCause(b.ctx)
-	w := &watcher{queue: newStreamQueue(ctx, stop, fakeclock.New(time.Unix(1, 0))), next: next}
-	b.feeds.join(watchRange{key: "k"}, w, identity{})
+func (w *watchClient) Context() context.Context { return w.ctx }
+
+func (w *watchClient) Recv() (*pb.WatchRequest, error) {
+	select {
+	case r := <-w.requests:
+		return r, nil
+	case <-w.ctx.Done():
+		return nil, w.ctx.Err()
+	}
+}
+
+func (w *watchClient) Send(r *pb.WatchResponse) error {
+	select {
+	case w.responses <- r:
+		return nil
+	case <-w.ctx.Done():
+		return w.ctx.Err()
+	}
+}
+
+// watch opens a stream with one watcher and reads its "created" response. md is pairs of metadata.
+func (c *fakeCluster) watch(r *pb.WatchCreateRequest, md ...string) *watchClient {
+	c.t.Helper()
+	ctx, cancel := context.WithCancel(metadata.NewIncomingContext(c.t.Context(), metadata.Pairs(md...)))
+	w := &watchClient{
+		t: c.t, ctx: ctx, leave: cancel,
+		requests: make(chan *pb.WatchRequest), responses: make(chan *pb.WatchResponse), ended: make(chan error, 1),
+	}
+	go func() { w.ended <- c.service.Watch(w) }()
+	w.requests <- &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}
+	w.expect("created")
 	return w
 }
 
-// revisions returns the revisions of the next events of a watcher.
-func (b *feedBench) revisions(w *watcher, want string) {
-	b.t.Helper()
-	r, err := w.queue.next()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	var got []int64
-	for _, e := range r.Events {
-		got = append(got, e.Kv.ModRevision)
-		if e.PrevKv != nil {
-			b.t.Error("an event has the previous value, which was not requested")
+func from(revision int64) *pb.WatchCreateRequest {
+	return &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision}
+}
+
+// read describes everything that the client has received since the last call.
+func (w *watchClient) read() (got []string) {
+	for {
+		synctest.Wait()
+		select {
+		case err := <-w.ended:
+			return append(got, status.Code(err).String())
+		case r := <-w.responses:
+			switch {
+			case r.Canceled:
+				got = append(got, fmt.Sprint("canceled@", r.CompactRevision))
+			case r.Created:
+				got = append(got, "created")
+			case len(r.Events) == 0:
+				got = append(got, fmt.Sprint("progress@", r.Header.Revision))
+			}
+			for _, e := range r.Events {
+				got = append(got, fmt.Sprint(e.Kv.ModRevision))
+			}
+		default:
+			return got
 		}
 	}
-	if fmt.Sprint(got) != want {
-		b.t.Errorf("got the revisions %v, want %s", got, want)
+}
+
+func (w *watchClient) expect(want string) {
+	w.t.Helper()
+	if got := strings.Join(w.read(), " "); got != want {
+		w.t.Errorf("the client received %q, want %q", got, want)
 	}
 }
 
-func TestFeedShared(t *testing.T) {
-	b := newFeedBench(t)
-	first, second, late := b.watch(10), b.watch(10), b.watch(12)
-	w := <-b.fake.opened
-	w.send(10, 11)
-	b.revisions(first, "[10 11]")
-	b.revisions(second, "[10 11]")
-	w.send(12)
-	b.revisions(first, "[12]")
-	b.revisions(late, "[12]")
-	if len(b.fake.opened) != 0 {
-		t.Error("more than one watch in the cluster")
-	}
-	b.feeds.leave(first)
-	b.feeds.leave(second)
-	if w.ctx.Err() != nil {
-		t.Error("the watch ended while a client needs it")
-	}
-	b.feeds.leave(late)
-	<-w.ctx.Done()
-	close(w.out)
-	b.feeds.running.Wait()
+func TestWatchersShareAFeed(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		first, second, future := c.watch(from(0)), c.watch(from(101)), c.watch(from(103))
+		feed := c.open(0)[0]
+		feed.send(102, 101, 102)
+		first.expect("101 102")
+		first.leave()
+		feed.send(103, 103)
+		second.expect("101 102 103")
+		future.expect("103")
+		second.leave()
+		future.leave()
+		synctest.Wait()
+		c.open()
+	})
 }
 
-// TestFeedCatchesUp: a watcher with an old start revision gets its own watch. It ends when it has
-// reached the shared one.
-func TestFeedCatchesUp(t *testing.T) {
-	b := newFeedBench(t)
-	now := b.watch(90)
-	ahead := <-b.fake.opened
-	ahead.send(95)
-	b.revisions(now, "[95]")
-	old := b.watch(3)
-	behind := <-b.fake.opened
-	behind.send(3, 4) // the header has revision 1000, but there are more events
-	b.revisions(old, "[3 4]")
-	if behind.ctx.Err() != nil {
-		t.Fatal("joined too early")
-	}
-	behind.send(5, 95)
-	b.revisions(old, "[5 95]")
-	<-behind.ctx.Done()
-	ahead.send(95, 96)
-	b.revisions(old, "[96]")
-	b.revisions(now, "[96]")
+func TestWatcherJoinsAfterCatchingUp(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		live, old := c.watch(from(0)), c.watch(from(3))
+		feeds := c.open(0, 3)
+		feeds[0].send(101, 101)
+		feeds[1].send(101, 3, 4) // more events follow, despite the header
+		c.open(0, 3)
+		feeds[1].send(102, 101, 102)
+		c.open(0)
+		feeds[0].send(103, 102, 103)
+		live.expect("101 102 103")
+		old.expect("3 4 101 102 103")
+	})
 }
 
-func TestFeedFails(t *testing.T) {
-	b := newFeedBench(t)
-	w := b.watch(2)
-	cluster := <-b.fake.opened
-	cluster.out <- clientv3.WatchResponse{Header: &pb.ResponseHeader{Revision: 50}, Canceled: true, CompactRevision: 9}
-	r, err := w.queue.next()
-	if err != nil || !r.Canceled || r.CompactRevision != 9 {
-		t.Errorf("compacted: %v, %v", r, err)
-	}
-	gone := b.watch(3)
-	close((<-b.fake.opened).out)
-	if _, err := gone.queue.next(); err == nil {
-		t.Error("the stream continues without the cluster")
-	}
-	b.feeds.running.Wait()
-	if len(b.feeds.mu.byRange) != 0 {
-		t.Errorf("left: %v", b.feeds.mu.byRange)
-	}
+// A watcher in the past or the future neither delays nor cancels the others, whoever came first.
+func TestStartRevisionsAreIsolated(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		future, before := c.watch(from(1000)), c.watch(from(2))
+		live, alsoLive := c.watch(from(0)), c.watch(from(0))
+		after := c.watch(from(3))
+		feeds := c.open(1000, 2, 0, 3)
+		feeds[2].send(101, 101)
+		feeds[1].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 50})
+		feeds[3].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 50})
+		feeds[2].send(102, 102)
+		before.expect("canceled@50")
+		after.expect("canceled@50")
+		live.expect("101 102")
+		alsoLive.expect("101 102")
+		future.expect("")
+	})
 }
 
-func TestQueueOfSlowClient(t *testing.T) {
-	ctx, stop := context.WithCancelCause(t.Context())
-	c := fakeclock.New(time.Unix(1, 0))
-	q := newStreamQueue(ctx, stop, c)
-	w := &watcher{queue: q}
-	for range streamQueueLength {
-		if !q.tryPush(w, &pb.WatchResponse{}) {
-			t.Fatal("full too early")
+func TestCompactionCancelsOnlyWatchersThatLostEvents(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		early := c.watch(from(0))
+		c.change(func() { c.revision = 200 })
+		late := c.watch(from(0))
+		c.open(0)[0].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 150})
+		c.open(201)[0].send(201, 201)
+		early.expect("canceled@150")
+		late.expect("201")
+	})
+}
+
+func TestExpiredTokenEndsOnlyItsOwnStream(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		ann, bob := c.watch(from(0), "token", "ann"), c.watch(from(0), "token", "bob")
+		c.change(func() { c.expired = "ann" })
+		c.open(0)[0].respond(clientv3.WatchResponse{Canceled: true, CancelReason: "invalid auth token"})
+		c.open(101)[0].send(101, 101)
+		bob.expect("101")
+		// Ann is either told to reconnect, or has joined Bob's new feed.
+		if got := ann.read(); len(got) != 1 || got[0] != "Unavailable" && got[0] != "101" {
+			t.Errorf("the client with the expired token received %q, want Unavailable or event 101", got)
 		}
-	}
-	done := make(chan error)
-	go func() { done <- q.push(w, &pb.WatchResponse{}) }()
-	if _, err := q.next(); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-done; err != nil {
-		t.Errorf("there was room again: %v", err)
-	}
-	stop(errSlow)
-	if err := q.push(w, &pb.WatchResponse{}); err == nil {
-		t.Error("pushed into a full queue")
-	}
-	q.cancel(w)
-	if !w.gone || !q.tryPush(w, &pb.WatchResponse{WatchId: 99}) {
-		t.Error("a watcher that is gone needs no room")
+	})
+}
+
+func TestFailedWatchIsRetriedOnce(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		w := c.watch(from(0))
+		c.open(0)[0].respond(clientv3.WatchResponse{Canceled: true})
+		w.expect("")
+		c.open(101)[0].respond(clientv3.WatchResponse{Canceled: true})
+		w.expect("Unavailable")
+		c.open()
+	})
+}
+
+func TestLostLeaderEndsOnlyStreamsThatRequireOne(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		strict := c.watch(from(0), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		relaxed := c.watch(from(0))
+		feeds := c.open(0, 0)
+		feeds[0].respond(clientv3.WatchResponse{Canceled: true, CancelReason: rpctypes.ErrNoLeader.Error()})
+		feeds[1].send(101, 101)
+		relaxed.expect("101")
+		err := <-strict.ended
+		if !errors.Is(err, rpctypes.ErrGRPCNoLeader) {
+			t.Errorf("the stream that requires a leader ended with %v, want %v", err, rpctypes.ErrGRPCNoLeader)
+		}
+	})
+}
+
+func TestProgressNeverPrecedesEvents(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		notified := func(revision int64) *watchClient {
+			r := from(revision)
+			r.ProgressNotify = true
+			return c.watch(r)
+		}
+		live, silent, old, future := notified(0), c.watch(from(0)), notified(5), notified(500)
+		feeds := c.open(0, 5)
+		feeds[0].send(110)
+		feeds[1].send(110, 5)
+		feeds[1].send(110)
+		c.open(0)
+		live.expect("progress@110")
+		old.expect("5 progress@110")
+		silent.expect("")
+		future.expect("")
+	})
+}
+
+// A client that stops reading holds up nobody, and loses nothing.
+func TestSlowClientPausesAndCatchesUp(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		slow, fast := c.watch(from(0)), c.watch(from(0))
+		feed := c.open(0)[0]
+		const buffered = 1 + streamQueueLength + queuedPerWatcher // one response is being sent
+		const last = 100 + buffered + 2
+		for rev := int64(101); rev <= last && !t.Failed(); rev++ {
+			feed.send(rev, rev)
+			fast.expect(fmt.Sprint(rev))
+		}
+		c.change(func() { c.revision = last })
+		c.open(0)
+		if got := len(slow.read()); got != buffered {
+			t.Fatalf("the slow client received %d buffered responses, want %d", got, buffered)
+		}
+		c.open(0, last-1)[1].send(last, last-1, last)
+		c.open(0)
+		feed.send(last+1, last+1)
+		slow.expect(fmt.Sprint(last-1, last, last+1))
+	})
+}
+
+func TestStreamError(t *testing.T) {
+	for _, row := range []struct {
+		err  error
+		want codes.Code
+	}{
+		{nil, codes.Unavailable},
+		{rpctypes.ErrInvalidAuthToken, codes.Unavailable},
+		{status.Error(codes.ResourceExhausted, "received message larger than max"), codes.ResourceExhausted},
+	} {
+		if got := status.Code(streamError(row.err)); got != row.want {
+			t.Errorf("streamError(%v) has code %v, want %v", row.err, got, row.want)
+		}
 	}
 }
 

@@ -2,171 +2,133 @@ package proxy
 
 import (
 	"context"
-	"errors"
 	"sync"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
-
-	"keelson/internal/clock"
 )
 
-// watcher is one watcher of a client.
-type watcher struct {
-	// Set once.
-	id                int64 // on its stream
-	queue             *streamQueue
-	progress, prevKV  bool
-	noPuts, noDeletes bool
-
-	// next is the first revision not yet sent. The feed changes it.
-	next int64
-	// feed is guarded by the mutex of the feeds.
-	feed *feed
-
-	// Guarded by the mutex of queue.
-	header *pb.ResponseHeader // the last one sent
-	gone   bool               // cancelled: nothing more is sent
-}
-
-// take returns the part of a response for this watcher, nil for none.
-func (w *watcher) take(r *clientv3.WatchResponse) *pb.WatchResponse {
-	if len(r.Events) == 0 {
-		if !w.progress || r.Header.GetRevision()+1 < w.next {
-			return nil
-		}
-		w.next = r.Header.GetRevision() + 1
-		return &pb.WatchResponse{Header: r.Header, WatchId: w.id}
-	}
-	events := make([]*mvccpb.Event, 0, len(r.Events))
-	last := w.next - 1
-	for _, have := range r.Events {
-		e := (*mvccpb.Event)(have)
-		if e.Kv.ModRevision < w.next {
-			continue
-		}
-		last = e.Kv.ModRevision
-		if w.noPuts && e.Type == mvccpb.Event_PUT || w.noDeletes && e.Type == mvccpb.Event_DELETE {
-			continue
-		}
-		if !w.prevKV && e.PrevKv != nil {
-			e = &mvccpb.Event{Type: e.Type, Kv: e.Kv}
-		}
-		events = append(events, e)
-	}
-	w.next = last + 1
-	if len(events) == 0 {
-		return nil
-	}
-	return &pb.WatchResponse{Header: r.Header, WatchId: w.id, Events: events}
-}
-
-// Limits of a client's queue.
+// A client's queue holds streamQueueLength responses, plus queuedPerWatcher for each of its
+// watchers, because one write may produce a response for all of them. Beyond that, watchers pause
+// and later catch up from the cluster's history.
 const (
 	streamQueueLength = 1024
-	// pushTimeout is how long a queue may be full.
-	pushTimeout = 50 * time.Millisecond
+	queuedPerWatcher  = 16
 )
 
-// errSlow ends the stream of a client that does not read.
-var errSlow = errors.New("failed to put a watch response on the watcher's proxy stream channel,err is timeout")
+// queuedResponse is a response that waits to be sent.
+type queuedResponse struct {
+	*pb.WatchResponse
+	mayFragment bool
+}
 
-// streamQueue is the responses for one client. Many goroutines push, one takes.
+// streamQueue holds the responses for one client stream, and its watchers that wait to be resumed.
+// Adding to it never blocks.
 type streamQueue struct {
-	ctx   context.Context
-	stop  context.CancelCauseFunc
-	clock clock.Clock
-	ready chan struct{} // something waits; one element
-	room  chan struct{} // something was taken; one element
+	ready   chan struct{} // tells the sender that there is a response
+	changed chan struct{} // tells the stream that the queue has drained or that a watcher has paused
 
-	mu struct {
-		sync.Mutex
-		waiting []*pb.WatchResponse
-	}
+	mu       sync.Mutex
+	waiting  []queuedResponse
+	paused   []*watcher
+	watchers int
 }
 
-func newStreamQueue(ctx context.Context, stop context.CancelCauseFunc, c clock.Clock) *streamQueue {
-	return &streamQueue{ctx: ctx, stop: stop, clock: c, ready: make(chan struct{}, 1), room: make(chan struct{}, 1)}
+func newStreamQueue() *streamQueue {
+	return &streamQueue{ready: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 }
 
-// tryPush adds a response unless the queue is full. Responses for a cancelled watcher are dropped.
-func (q *streamQueue) tryPush(w *watcher, r *pb.WatchResponse) bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	if w != nil && w.gone {
-		return true
-	}
-	if len(q.mu.waiting) >= streamQueueLength {
-		return false
-	}
-	q.addLocked(w, r)
-	return true
-}
-
-func (q *streamQueue) addLocked(w *watcher, r *pb.WatchResponse) {
-	if w != nil {
-		w.header, w.gone = r.Header, r.Canceled
-	}
-	q.mu.waiting = append(q.mu.waiting, r)
+func signal(c chan struct{}) {
 	select {
-	case q.ready <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
 }
 
-// push waits for room, up to pushTimeout: other watchers wait behind it.
-func (q *streamQueue) push(w *watcher, r *pb.WatchResponse) error {
-	if q.tryPush(w, r) {
-		return nil
-	}
-	t := q.clock.NewTimer(pushTimeout)
-	defer t.Stop()
-	for {
-		select {
-		case <-q.room:
-			if q.tryPush(w, r) {
-				return nil
-			}
-		case <-q.ctx.Done():
-			return context.Cause(q.ctx)
-		case <-t.C():
-			q.stop(errSlow)
-			return errSlow
-		}
-	}
-}
-
-// cancel queues the cancellation of a watcher by its client. Nothing is sent for it afterwards.
-func (q *streamQueue) cancel(w *watcher) {
+// setWatchers records how many watchers the stream has.
+func (q *streamQueue) setWatchers(n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if !w.gone { // may exceed the limit: the client is active
-		q.addLocked(w, &pb.WatchResponse{Header: w.header, WatchId: w.id, Canceled: true})
-	}
+	q.watchers = n
 }
 
-// next waits for a response. Its error is the reason why the stream ends.
-func (q *streamQueue) next() (*pb.WatchResponse, error) {
-	for {
-		q.mu.Lock()
-		if len(q.mu.waiting) > 0 {
-			r := q.mu.waiting[0]
-			q.mu.waiting[0] = nil
-			q.mu.waiting = q.mu.waiting[1:]
-			q.mu.Unlock()
-			select {
-			case q.room <- struct{}{}:
-			default:
-			}
+// offer adds events or a progress notification. It returns false if the queue is full.
+func (q *streamQueue) offer(r *pb.WatchResponse, mayFragment bool) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) >= streamQueueLength+queuedPerWatcher*q.watchers {
+		return false
+	}
+	q.waiting = append(q.waiting, queuedResponse{r, mayFragment})
+	signal(q.ready)
+	return true
+}
+
+// push adds a "created" or "canceled" response, even to a full queue. There are at most two for each
+// request, and the stream takes no requests while it is backlogged.
+func (q *streamQueue) push(r *pb.WatchResponse) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waiting = append(q.waiting, queuedResponse{WatchResponse: r})
+	signal(q.ready)
+}
+
+// backlogged reports whether the client must read before the stream does more work for it.
+func (q *streamQueue) backlogged() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.waiting) >= streamQueueLength
+}
+
+// resumeLater hands a watcher that has left its feed back to its stream.
+func (q *streamQueue) resumeLater(w *watcher) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.paused = append(q.paused, w)
+	signal(q.changed)
+}
+
+// takePaused returns the next watcher to resume, or nil if there is none or the client is backlogged.
+func (q *streamQueue) takePaused() *watcher {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.paused) == 0 || len(q.waiting) >= streamQueueLength {
+		return nil
+	}
+	w := q.paused[0]
+	q.paused[0] = nil
+	q.paused = q.paused[1:]
+	if len(q.paused) > 0 {
+		signal(q.changed)
+	}
+	return w
+}
+
+// next waits for a response. Its error is the reason why ctx ended.
+func (q *streamQueue) next(ctx context.Context) (queuedResponse, error) {
+	for ctx.Err() == nil {
+		r, ok := q.pop()
+		if ok {
 			return r, nil
 		}
-		q.mu.Unlock()
 		select {
 		case <-q.ready:
-		case <-q.ctx.Done():
-			return nil, context.Cause(q.ctx)
+		case <-ctx.Done():
 		}
 	}
+	return queuedResponse{}, context.Cause(ctx)
+}
+
+func (q *streamQueue) pop() (queuedResponse, bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.waiting) == 0 {
+		return queuedResponse{}, false
+	}
+	r := q.waiting[0]
+	q.waiting[0] = queuedResponse{}
+	q.waiting = q.waiting[1:]
+	if len(q.waiting) == streamQueueLength/2 {
+		signal(q.changed)
+	}
+	return r, true
 }

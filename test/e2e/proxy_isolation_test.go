@@ -1,0 +1,209 @@
+package e2e
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// rawWatch opens a stream with one watcher and returns it with its first response. Unlike clientv3,
+// it does not hide errors by reconnecting.
+func rawWatch(
+	ctx context.Context, t *testing.T, conn *grpc.ClientConn, r *pb.WatchCreateRequest,
+) (pb.Watch_WatchClient, *pb.WatchResponse) {
+	t.Helper()
+	s := must(pb.NewWatchClient(conn).Watch(ctx))(t)
+	err := s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s, must(s.Recv())(t)
+}
+
+// eventsThrough describes the events that a watcher receives, up to the given revision.
+func eventsThrough(t *testing.T, s pb.Watch_WatchClient, revision int64) (events []string) {
+	t.Helper()
+	for last := int64(0); last < revision; {
+		r := must(s.Recv())(t)
+		if r.Canceled {
+			t.Fatalf("waiting for revision %d: got %v, want events", revision, r)
+		}
+		for _, e := range r.Events {
+			last = e.Kv.ModRevision
+			events = append(events, fmt.Sprintf("%v %s@%d=%s was %s", e.Type, e.Kv.Key, last, e.Kv.Value, e.PrevKv.GetValue()))
+		}
+	}
+	return events
+}
+
+// TestGRPCProxyRandomWatchers creates watchers with random options between random writes, among
+// clients that leave or ask for compacted revisions. Each must see what a direct watcher sees.
+func TestGRPCProxyRandomWatchers(t *testing.T) {
+	t.Parallel()
+	m := startMember(t, "--unsafe-no-fsync")
+	proxy := clientOf(t, startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)).ActiveConnection()
+	c, ctx, random := m.client(), testContext(t), seeded(t)
+	const compacted = 10
+	var revision int64
+	for revision < compacted+1 {
+		revision = must(c.Put(ctx, "old", "v"))(t).Header.Revision
+	}
+	must(c.Compact(ctx, compacted))(t)
+
+	type pair struct {
+		request         *pb.WatchCreateRequest
+		proxied, direct pb.Watch_WatchClient
+	}
+	var pairs []pair
+	for i := range 150 {
+		key := fmt.Sprint("k", random.IntN(3))
+		writes := []clientv3.Op{clientv3.OpPut(key, fmt.Sprint(i)), clientv3.OpDelete(key), clientv3.OpPut("other", "")}
+		txn := c.Txn(ctx).Then(writes[random.IntN(len(writes))], clientv3.OpPut("k9", fmt.Sprint(i)))
+		revision = must(txn.Commit())(t).Header.Revision
+
+		r := &pb.WatchCreateRequest{Key: []byte("k0"), PrevKv: random.IntN(2) == 0, Fragment: random.IntN(2) == 0}
+		if random.IntN(4) > 0 {
+			r.RangeEnd = []byte("l")
+		}
+		if random.IntN(4) == 0 {
+			r.Filters = []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_FilterType(random.IntN(2))}
+		}
+		if random.IntN(2) == 0 { // in the past or the near future
+			r.StartRevision = compacted + 1 + random.Int64N(revision-compacted+3)
+		}
+		var racing sync.WaitGroup // these writes race with the creation of the watcher
+		racing.Go(func() {
+			for range 3 {
+				if _, err := c.Put(ctx, "k0", "racing"); err != nil {
+					t.Errorf("concurrent put: %v", err)
+				}
+			}
+		})
+		switch random.IntN(4) {
+		case 0:
+			r.StartRevision = 2
+			s, _ := rawWatch(ctx, t, proxy, r)
+			if got := must(s.Recv())(t); !got.Canceled || got.CompactRevision != compacted {
+				t.Fatalf("watch at a compacted revision: got %v, want a cancellation at %d", got, compacted)
+			}
+		case 1:
+			brief, leave := context.WithCancel(ctx)
+			rawWatch(brief, t, proxy, r)
+			leave()
+		default:
+			proxied, created := rawWatch(ctx, t, proxy, r)
+			if r.StartRevision == 0 {
+				r.StartRevision = created.Header.Revision + 1
+			}
+			direct, _ := rawWatch(ctx, t, c.ActiveConnection(), r)
+			pairs = append(pairs, pair{r, proxied, direct})
+		}
+		racing.Wait()
+	}
+	// Every watcher sees at least one of the last two revisions.
+	for range 5 {
+		revision = must(c.Put(ctx, "k0", "last"))(t).Header.Revision
+	}
+	must(c.Delete(ctx, "k0"))(t)
+	for _, p := range pairs {
+		last := revision + 1
+		if slices.Contains(p.request.Filters, pb.WatchCreateRequest_NODELETE) {
+			last = revision
+		}
+		got, want := eventsThrough(t, p.proxied, last), eventsThrough(t, p.direct, last)
+		if !slices.Equal(got, want) {
+			t.Fatalf("events of %v through the proxy:\ngot  %q\nwant %q", p.request, got, want)
+		}
+	}
+}
+
+// A response above --max-recv-bytes breaks a gRPC stream to the member. Only the client that asked
+// for it may notice. Responses are split for clients that ask for fragments.
+func TestGRPCProxyLargeWatchResponses(t *testing.T) {
+	t.Parallel()
+	m := startMember(t)
+	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--max-recv-bytes=4000000")
+	proxy, c, ctx := clientOf(t, addr).ActiveConnection(), m.client(), testContext(t)
+	for _, key := range []string{"a0", "a1", "b0", "b1", "b2"} {
+		must(c.Put(ctx, key, strings.Repeat("x", 1<<20)))(t)
+	}
+	plain, _ := rawWatch(ctx, t, proxy, &pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c")})
+	tooLarge, _ := rawWatch(ctx, t, proxy, &pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("c"), PrevKv: true})
+	split, _ := rawWatch(ctx, t, proxy,
+		&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("b"), PrevKv: true, Fragment: true})
+	revision := must(c.Delete(ctx, "a", clientv3.WithRange("c")))(t).Header.Revision
+
+	_, err := tooLarge.Recv()
+	if status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("the watcher of 5 MiB got %v, want ResourceExhausted", err)
+	}
+	if got := eventsThrough(t, plain, revision); len(got) != 5 {
+		t.Errorf("the watcher without previous values got %q, want 5 deletions", got)
+	}
+	for _, more := range []bool{true, false} {
+		r := must(split.Recv())(t)
+		if len(r.Events) != 1 || r.Fragment != more {
+			t.Fatalf("got %d events with fragment=%v, want 1 with fragment=%v", len(r.Events), r.Fragment, more)
+		}
+	}
+}
+
+func TestGRPCProxyWatchPermissions(t *testing.T) {
+	t.Parallel()
+	m := startMember(t, "--bcrypt-cost=4")
+	enableAuth(t, m.client())
+	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)
+	proxy := clientOf(t, addr).ActiveConnection()
+	ctx, root, direct := testContext(t), m.withPassword("root", "r"), m.conn()
+	login := func(name, password string) context.Context {
+		token := must(m.client().Authenticate(ctx, name, password))(t).Token
+		return metadata.AppendToOutgoingContext(ctx, "token", token)
+	}
+	asAnn, asRoot := login("ann", "a"), login("root", "r")
+	invalid := metadata.AppendToOutgoingContext(ctx, "token", "abcdefghijklmnop.3")
+
+	// Rejections are a member's, also if there is a feed to join.
+	secret := &pb.WatchCreateRequest{Key: []byte("secret")}
+	rawWatch(asRoot, t, proxy, secret)
+	for name, ctx := range map[string]context.Context{"no token": ctx, "ann": asAnn, "an invalid token": invalid} {
+		for _, r := range []*pb.WatchCreateRequest{secret, {Key: []byte("z"), RangeEnd: []byte("y")}} {
+			_, got := rawWatch(ctx, t, proxy, r)
+			_, want := rawWatch(ctx, t, direct, r)
+			if !got.Canceled || got.CancelReason != want.CancelReason {
+				t.Errorf("watching %v with %s: got %v, want %v", r, name, got, want)
+			}
+		}
+	}
+	_, err := pb.NewKVClient(proxy).Range(invalid, &pb.RangeRequest{Key: []byte("k")})
+	if !errors.Is(err, rpctypes.ErrGRPCInvalidAuthToken) {
+		t.Errorf("a read with an invalid token: got %v, want %v", err, rpctypes.ErrGRPCInvalidAuthToken)
+	}
+
+	// Ann opens a feed that root joins. Then she is deleted and all tokens expire with a restart.
+	rawWatch(asAnn, t, proxy, &pb.WatchCreateRequest{Key: []byte("ann/1")})
+	rootThroughProxy := must(clientv3.New(clientv3.Config{
+		Endpoints: []string{addr}, Username: "root", Password: "r", Logger: zap.NewNop(),
+	}))(t)
+	defer rootThroughProxy.Close()
+	events := rootThroughProxy.Watch(ctx, "ann/1", clientv3.WithCreatedNotify())
+	<-events
+	must(root.UserDelete(ctx, "ann"))(t)
+	m.restart()
+	must(m.withPassword("root", "r").Put(ctx, "ann/1", "v"))(t)
+	if r := <-events; len(r.Events) != 1 {
+		t.Errorf("root's watcher after the restart: got %v and error %v, want one event", r.Events, r.Err())
+	}
+}
