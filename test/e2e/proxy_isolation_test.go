@@ -43,7 +43,8 @@ func eventsThrough(t *testing.T, s pb.Watch_WatchClient, revision int64) (events
 		}
 		for _, e := range r.Events {
 			last = e.Kv.ModRevision
-			events = append(events, fmt.Sprintf("%v %s@%d=%s was %s", e.Type, e.Kv.Key, last, e.Kv.Value, e.PrevKv.GetValue()))
+			event := fmt.Sprintf("%v %s@%d=%s was %s", e.Type, e.Kv.Key, last, e.Kv.Value, e.PrevKv.GetValue())
+			events = append(events, event)
 		}
 	}
 	return events
