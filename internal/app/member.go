@@ -232,7 +232,7 @@ func (m *Member) build() (err error) {
 		OpenPeerURLs: m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{
 			Keys: m.r.ring.Keys(), Repair: recordSource(m.records),
-			NoSync: m.cfg.Storage.UnsafeNoFsync, LeaveFree: transfer.DefaultLeaveFree,
+			NoSync: m.cfg.Storage.UnsafeNoFsync,
 			SegmentBytes: m.out.Sizes.RevlogSegmentBytes, TailBytes: m.out.Sizes.RevlogTailBytes,
 		},
 		HashBytes: hashedBytes(m.cfg),

@@ -21,9 +21,10 @@ import (
 const (
 	// holdLog is how long the log is held for a member that makes no progress.
 	holdLog = 30 * time.Second
-	// holdFree is how much of the disk must stay free for the log to be held: some segments
-	// of both logs, so that no write is refused for it.
-	holdFree = 1 << 30
+	// holdFree is how much of the disk must stay free for the log to be held. It is small so that
+	// small volumes hold the log too. If a log needs a larger segment than that and cannot create it,
+	// the next checkpoint releases the raft log regardless of any hold.
+	holdFree = 32 << 20
 )
 
 // HoldsLog reports whether the log below an index must stay for members that catch up.

@@ -58,7 +58,7 @@ func (b *builder) add(r *revlog.Record) error {
 	}
 	if b.bytes-b.checked >= checkEvery || b.records == 0 {
 		b.checked = b.bytes
-		if err := b.checkLimits(); err != nil {
+		if err := b.checkLimits(b.bytes); err != nil {
 			return err
 		}
 	}
@@ -75,7 +75,16 @@ func (b *builder) add(r *revlog.Record) error {
 	return nil
 }
 
-func (b *builder) checkLimits() error {
+// headroomShare: a transfer leaves 1/headroomShare of the bytes it has received free, up to
+// maxHeadroom. That is the size of the next segment that the new revision log will need. No more is
+// necessary, because the logs in use have preallocated their own next segments.
+const (
+	headroomShare = 16
+	maxHeadroom   = revlog.DefaultSegmentBytes
+)
+
+// checkLimits ends a transfer that was canceled, or that is about to fill the disk.
+func (b *builder) checkLimits(received int64) error {
 	if err := context.Cause(b.ctx); err != nil {
 		return err
 	}
@@ -83,8 +92,9 @@ func (b *builder) checkLimits() error {
 	if err != nil {
 		return err
 	}
-	if free < b.o.LeaveFree {
-		return fmt.Errorf("%d bytes of %s are free, %d must stay: %w", free, b.o.StateDir, b.o.LeaveFree, vfs.ErrNoSpace)
+	if headroom := min(received/headroomShare, maxHeadroom); free < headroom {
+		return fmt.Errorf("only %d bytes are free in %s after receiving %d bytes, and %d must stay free: %w",
+			free, b.o.StateDir, received, headroom, vfs.ErrNoSpace)
 	}
 	return nil
 }

@@ -57,7 +57,7 @@ func (b *builder) save(name string, body io.Reader) error {
 	for err == nil {
 		if off-checked >= checkEvery {
 			checked = off
-			if err = b.checkLimits(); err != nil {
+			if err = b.checkLimits(off); err != nil {
 				break
 			}
 		}

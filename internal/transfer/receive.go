@@ -37,16 +37,9 @@ type Options struct {
 	SegmentBytes int64
 	TailBytes    int
 	Repair       func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error) // the revision log's
-	// LeaveFree is how many bytes of the disk must stay free. Receive fails before it uses the
-	// space that the current state needs.
-	LeaveFree int64
 
 	inline bool // revlog's Inline, for deterministic tests
 }
-
-// DefaultLeaveFree is enough for a few segments of the raft log and of the revision log during
-// a transfer.
-const DefaultLeaveFree = 512 << 20
 
 // maxStateBytes bounds the state before the records: the small stores.
 const maxStateBytes = 1 << 30

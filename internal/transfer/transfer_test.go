@@ -218,10 +218,12 @@ func TestFullDisk(t *testing.T) {
 			to.checkpoint()
 		}
 		disk.SetQuota(disk.UsedBytes() + 10<<20)
-		o := options(disk)
-		o.LeaveFree = 20 << 20
-		if _, err := Receive(t.Context(), o, m, format, bytes.NewReader(b)); !errors.Is(err, vfs.ErrNoSpace) {
-			t.Fatalf("what must stay free: %v", err)
+		in, err := Receive(t.Context(), options(disk), m, format, bytes.NewReader(b))
+		if err != nil {
+			t.Fatalf("receiving %d bytes with 10 MiB free: got %v, want success", len(b), err)
+		}
+		if err := in.Discard(); err != nil {
+			t.Fatal(err)
 		}
 	}
 }
