@@ -121,11 +121,11 @@ func (s *spare) run() {
 func (s *spare) makeNext() {
 	s.state.Lock()
 	name := s.opts.path(strconv.Itoa(s.state.count%2) + spareSuffix)
-	size := s.state.size
+	size, failedBefore := s.state.size, s.state.err != nil
 	s.state.Unlock()
 	size = s.opts.nextBytes(size)
 	file, err := makeSegmentFile(s.opts.FS, name, size)
-	if err != nil {
+	if err != nil && !failedBefore { // on a full disk this is retried every second
 		s.opts.Logger.Warn("cannot prepare the next log segment", zap.String("path", name), zap.Error(err))
 	}
 	s.state.Lock()
