@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -85,44 +86,79 @@ func timedOut(err error) bool {
 // cause returns why an endpoint does not answer HTTP/2, and what may help. "" means that it
 // answers.
 func (c *ctl) cause(ctx context.Context, settings *tls.Config, endpoint string) string {
-	network, address, host, secure := dialTarget(endpoint, settings)
-	conn, err := c.Dial(ctx, network, address)
-	if err != nil {
-		return dialCause(err)
+	conn, cause := c.connectTo(ctx, settings, endpoint, "h2")
+	if conn == nil {
+		return cause
 	}
 	defer conn.Close()
-	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetDeadline(deadline) // an error means that there are no deadlines
-	}
-	if secure {
-		if settings == nil {
-			settings = &tls.Config{MinVersion: tls.VersionTLS12}
-		}
-		settings = settings.Clone()
-		settings.NextProtos = []string{"h2"}
-		if settings.ServerName == "" {
-			settings.ServerName = host
-		}
-		encrypted := tls.Client(conn, settings)
-		if err := encrypted.HandshakeContext(ctx); err != nil {
-			return tlsCause(err)
-		}
-		conn = encrypted
-	}
-	if _, err := io.WriteString(conn, http2Preface); err != nil {
-		return err.Error()
+	_, err := io.WriteString(conn, http2Preface)
+	if err != nil {
+		return cmp.Or(c.storageCause(ctx, settings, endpoint), err.Error())
 	}
 	header := make([]byte, 9) // of the server's SETTINGS frame
 	_, err = io.ReadFull(conn, header)
-	switch {
-	case err == nil && header[3] == 4:
+	if err == nil && header[3] == 4 {
 		return ""
+	}
+	if cause := c.storageCause(ctx, settings, endpoint); cause != "" {
+		return cause
+	}
+	_, address, _, secure := dialTarget(endpoint, settings)
+	switch {
 	case secure && err != nil:
 		return tlsCause(err)
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return "connected, but the server does not answer"
 	}
 	return "the server does not speak HTTP/2 without TLS; try https://" + address
+}
+
+// storageCause returns why a member closes the connections of gRPC clients, as its /readyz reports
+// it. It returns "" if the member's storage check passes or the page cannot be read.
+func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint string) string {
+	conn, _ := c.connectTo(ctx, settings, endpoint, "http/1.1")
+	if conn == nil {
+		return ""
+	}
+	defer conn.Close()
+	_, err := io.WriteString(conn, "GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n")
+	if err != nil {
+		return ""
+	}
+	page, _ := io.ReadAll(io.LimitReader(conn, 4<<10)) // a part of the page is enough
+	_, rest, _ := strings.Cut(string(page), "\n[-]storage failed: ")
+	reason, _, _ := strings.Cut(rest, "\n")
+	return reason
+}
+
+// connectTo dials an endpoint, and does the TLS handshake for an ALPN protocol if the endpoint uses
+// TLS. If that fails, it returns nil and the cause.
+func (c *ctl) connectTo(ctx context.Context, settings *tls.Config, endpoint, protocol string) (net.Conn, string) {
+	network, address, host, secure := dialTarget(endpoint, settings)
+	conn, err := c.Dial(ctx, network, address)
+	if err != nil {
+		return nil, dialCause(err)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		_ = conn.SetDeadline(deadline) // an error means that there are no deadlines
+	}
+	if !secure {
+		return conn, ""
+	}
+	if settings == nil {
+		settings = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	settings = settings.Clone()
+	settings.NextProtos = []string{protocol}
+	if settings.ServerName == "" {
+		settings.ServerName = host
+	}
+	encrypted := tls.Client(conn, settings)
+	if err := encrypted.HandshakeContext(ctx); err != nil {
+		_ = conn.Close() // the handshake's error says more
+		return nil, tlsCause(err)
+	}
+	return encrypted, ""
 }
 
 // dialTarget parses an endpoint like clientv3.

@@ -32,6 +32,10 @@ func TestCause(t *testing.T) {
 	defer strict.Close()
 	plain := httptest.NewServer(nil)
 	defer plain.Close()
+	withdrawn := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		http.Error(w, "[-]storage failed: the disk is full", http.StatusServiceUnavailable)
+	}))
+	defer withdrawn.Close()
 	trusting := secure.Client().Transport.(*http.Transport).TLSClientConfig
 	closed := ports.Address(t)
 
@@ -47,6 +51,7 @@ func TestCause(t *testing.T) {
 		{"plain to TLS", "http://" + host(secure), trusting, "try https://" + host(secure)},
 		{"TLS to plain", "https://" + host(plain), nil, "does not speak TLS"},
 		{"no client certificate", host(strict), trusting, "check --cert and --key"},
+		{"member rejects gRPC", host(withdrawn), nil, ": the disk is full)"},
 		{"reachable", host(secure), trusting, ""},
 	} {
 		t.Run(row.name, func(t *testing.T) {
