@@ -5,8 +5,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
-	"google.golang.org/grpc/health"
-	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"keelson/internal/server"
 )
@@ -41,11 +39,11 @@ func (m *Member) defragAtStart() {
 // feature gate StopGRPCServiceOnDefrag). Requests are served all the same.
 type notServingWhileDefragmenting struct {
 	*server.Server
-	health *health.Server
+	health *grpcHealth
 }
 
 func (a notServingWhileDefragmenting) Defragment(ctx context.Context, r *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
-	a.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
-	defer a.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
+	a.health.addDefragmentations(1)
+	defer a.health.addDefragmentations(-1)
 	return a.Server.Defragment(ctx, r)
 }

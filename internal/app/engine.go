@@ -6,7 +6,6 @@ import (
 	"net/http"
 
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/peer"
 
 	keelsonv1 "keelson/api/keelson/v1"
@@ -24,8 +23,8 @@ import (
 
 func (n *Node) buildGRPC() {
 	observer := grpcObserver{n.out.Metrics.GRPC}
-	n.health = health.NewServer()
 	s := n.member.Server
+	n.health = newGRPCHealth(s.Health.Unfit)
 	who := activity{n.member}
 	var maintenance rpc.Maintenance = s
 	if n.cfg.Gates.Enabled(config.GateStopGRPCServiceOnDefrag) {
@@ -57,7 +56,8 @@ func (n *Node) buildGRPC() {
 		deps.Tracer = tracer{n.tracing}
 	}
 	n.grpc = transport.New(c)
-	rpc.Register(n.grpc, deps, n.health)
+	rpc.Register(n.grpc, deps, n.health.Server)
+	s.Health.OnConditionChange(n.followCondition())
 }
 
 // operations serves keelson.v1.Operations.

@@ -232,7 +232,7 @@ func (m *Member) build() (err error) {
 		OpenPeerURLs: m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{
 			Keys: m.r.ring.Keys(), Repair: recordSource(m.records),
-			NoSync: m.cfg.Storage.UnsafeNoFsync,
+			NoSync:       m.cfg.Storage.UnsafeNoFsync,
 			SegmentBytes: m.out.Sizes.RevlogSegmentBytes, TailBytes: m.out.Sizes.RevlogTailBytes,
 		},
 		HashBytes: hashedBytes(m.cfg),
@@ -289,7 +289,10 @@ func storageVersion() string {
 func (m *Member) newReplica() (*replica.Replica, error) {
 	c := replica.Config{
 		ID: m.r.memberID, Log: timedLog{m.r.wal, m.traffic}, Machine: m.Server, Snapshots: m.Server, Transport: m.peers, Connected: m.peers.connected, Advanced: m.Server.Advanced,
-		Clock: m.out.Clock, Logger: m.out.Logger, Hooks: replica.Hooks{HeartbeatLate: m.out.Metrics.ServerHooks().HeartbeatLate},
+		Clock: m.out.Clock, Logger: m.out.Logger,
+		Hooks: replica.Hooks{
+			HeartbeatLate: m.out.Metrics.ServerHooks().HeartbeatLate, ConditionChanged: m.Server.ConditionChanged,
+		},
 		Tick: m.cfg.Raft.Heartbeat(), ElectionTicks: m.cfg.Raft.ElectionTicks(), HeartbeatTicks: 1,
 		PreVote: m.cfg.Raft.PreVote, Applied: m.r.applied, CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries,
 	}

@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/grpc/health"
 
 	"keelson/internal/base"
 	"keelson/internal/config"
@@ -33,7 +32,7 @@ type Node struct {
 	grpc   *transport.Server
 	// otherHTTP2 serves HTTP/2 requests other than gRPC on the same connections. May be nil.
 	otherHTTP2 atomic.Pointer[http.Handler]
-	health     *health.Server
+	health     *grpcHealth
 	console    *webConsole
 	gateway    *gateway.Gateway // nil when it is switched off
 	tracing    *obs.Tracing     // nil when it is switched off
@@ -273,7 +272,7 @@ func (n *Node) serveClients() error {
 func (n *Node) front(b bound, conns *web.Conns, pages http.Handler, serve func(net.Listener) error, secure *web.Secure) {
 	n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
 		HTTP: pages, GRPC: serve, AllHTTP2: true, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
-		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams),
+		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.Server.Health.Withdrawn,
 	}))
 }
 
@@ -281,6 +280,7 @@ func (n *Node) pages() web.Config {
 	s := n.member.Server
 	return web.Config{
 		Health: s, Troubles: s.Health.Troubles, Observe: n.out.Metrics, Versions: s.Versions.All, Metrics: n.out.Metrics.Handler(n.refreshGauges), Vars: n.vars,
+		Storage:       s.Health,
 		Pprof:         n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
 		Traces:        n.cfg.Log.Debug(),
 		Guard:         n.out.Metrics.Guard,

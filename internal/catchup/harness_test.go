@@ -48,6 +48,10 @@ type fixture struct {
 	to      *fixture     // what the Peers reach; nil: no connection
 	sent    chan outcome // reported to raft
 	held    atomic.Int32 // states that were captured and not released
+
+	unsendable chan base.MemberID // calls of CannotSendSnapshot
+	missed     atomic.Uint64      // the last index given to SnapshotNotReceived
+	readErr    error              // if set, reading the records of a captured state fails
 }
 
 type outcome struct {
@@ -66,6 +70,7 @@ func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, disk: disk, sent: make(chan outcome, 10), machine: &state.Machine{
 		KV: kv, Leases: lease.NewStore(2), Members: member.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
 	}}
+	f.unsendable = make(chan base.MemberID, 10)
 	f.machine.Members.Apply(pb.ConfChangeAddNode, member.Change{Member: member.Member{ID: 1, PeerURLs: []string{"http://a"}}})
 	life := lifecycle.New(clock.Real{})
 	f.Manager = New(Config{
@@ -91,6 +96,9 @@ func (f *fixture) CheckVersion(string) error { return f.tooOld }
 func (f *fixture) Capture(context.Context) (*transfer.State, func(), error) {
 	pos, v := f.machine.KV.Capture(), f.machine.KV.View()
 	st := &transfer.State{Records: v.Records}
+	if f.readErr != nil {
+		st.Records = func(func(revlog.Record) bool) error { return f.readErr }
+	}
 	ck := &st.Checkpoint
 	ck.Applied, ck.AppliedTerm = f.applied, 1
 	ck.Revision, ck.CompactRev, ck.ScheduledCompact = pos.Revision, pos.CompactRev, pos.Scheduled
@@ -105,6 +113,8 @@ func (f *fixture) Capture(context.Context) (*transfer.State, func(), error) {
 
 func (f *fixture) Progress(context.Context) (replica.Progress, bool) { return replica.Progress{}, true }
 func (f *fixture) SnapshotSent(to base.MemberID, ok bool)            { f.sent <- outcome{to, ok} }
+func (f *fixture) CannotSendSnapshot(to base.MemberID)               { f.unsendable <- to }
+func (f *fixture) SnapshotNotReceived(index base.Index)              { f.missed.Store(uint64(index)) }
 func (f *fixture) SnapshotTook(time.Duration)                        {}
 func (f *fixture) SnapshotFormat(base.MemberID) string               { return transfer.FormatRecords }
 

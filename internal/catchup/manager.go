@@ -34,6 +34,9 @@ type Config struct {
 	// empty StateDir is the directory around SnapDir.
 	Transfer  transfer.Options
 	HashBytes int64 // mvcc.Config.HashMaxBytes
+	// FreeSpace deletes files that the member can do without. It is called when a snapshot did not
+	// fit on the disk, and may be nil.
+	FreeSpace func()
 }
 
 // Member is what a Manager needs of the member it belongs to.
@@ -55,6 +58,10 @@ type Replica interface {
 	Progress(ctx context.Context) (replica.Progress, bool)
 	// SnapshotSent reports the end of a transfer to raft.
 	SnapshotSent(to base.MemberID, ok bool)
+	// CannotSendSnapshot reports that this member's state is too damaged to send.
+	CannotSendSnapshot(to base.MemberID)
+	// SnapshotNotReceived reports that the transfer of a snapshot to this member failed.
+	SnapshotNotReceived(index base.Index)
 }
 
 // Peers are the connections to the other members.
@@ -77,6 +84,7 @@ type Manager struct {
 
 	pace       pacer
 	recipients recipients
+	retries    retries
 	sends      chan struct{} // has a token for each state being sent to a member
 	receives   chan struct{} // has a token while a state is being received
 	layouts    chan struct{} // has a token while the layout of a snapshot for a client is computed

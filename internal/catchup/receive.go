@@ -2,6 +2,7 @@ package catchup
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"keelson/internal/mvcc"
 	"keelson/internal/state"
 	"keelson/internal/transfer"
+	"keelson/internal/vfs"
 )
 
 // Received is a state of another member. It is durable and its index is built, but it is not
@@ -55,11 +57,23 @@ func (m *Manager) Receive(ctx context.Context, msg *pb.Message, format string, b
 		_, err := io.Copy(io.Discard, body) // raft will ignore it
 		return err
 	}
+	err := m.store(ctx, msg, format, body)
+	if err != nil {
+		m.Replica.SnapshotNotReceived(at.Index)
+	}
+	if errors.Is(err, vfs.ErrNoSpace) && m.FreeSpace != nil {
+		m.FreeSpace()
+	}
+	return err
+}
+
+// store receives a state and keeps it until raft decides.
+func (m *Manager) store(ctx context.Context, msg *pb.Message, format string, body io.Reader) error {
 	in, err := transfer.Receive(ctx, m.Transfer, msg, format, body)
 	if err != nil {
 		return err
 	}
-	r := &Received{Position: at, Incoming: in}
+	r := &Received{Position: positionOf(msg.GetSnapshot()), Incoming: in}
 	if err := m.prepare(r); err != nil {
 		m.Discard(r)
 		return err

@@ -2,6 +2,7 @@ package catchup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/errs"
+	"keelson/internal/revlog"
 	"keelson/internal/transfer"
 )
 
@@ -19,15 +21,30 @@ import (
 const sendsAtOnce = 2
 
 // Send sends this member's state to msg.To, in the background, as
-// replica.Snapshots.SendSnapshot demands. It does not block.
+// replica.Snapshots.SendSnapshot demands. It does not block. After a failed transfer the next one
+// to that member is delayed, and raft waits for it like for a slow one.
 func (m *Manager) Send(msg *pb.Message) {
 	to := base.MemberID(msg.GetTo())
-	if !m.recipients.begin(to) || !m.Life.Go("send state", func() {
-		ok := m.send(msg, to)
-		m.recipients.end(to, ok, m.Clock.Now())
-	}) {
+	delay, ok := m.retries.begin(to, m.Clock.Now())
+	if ok && m.Life.Go("send state", func() { m.sendAfter(delay, msg, to) }) {
+		return
+	}
+	m.Replica.SnapshotSent(to, false)
+}
+
+func (m *Manager) sendAfter(delay time.Duration, msg *pb.Message, to base.MemberID) {
+	if delay > 0 && !m.Life.Sleep(m.Life.Context(), delay) {
+		return
+	}
+	start := m.Clock.Now()
+	sent := false
+	if m.recipients.begin(to) {
+		sent = m.send(msg, to)
+		m.recipients.end(to, sent, m.Clock.Now())
+	} else {
 		m.Replica.SnapshotSent(to, false)
 	}
+	m.retries.end(to, sent, start, m.Clock.Now())
 }
 
 func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
@@ -53,6 +70,9 @@ func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 	// Paced until the answer: the receiver's last syncs may be on a device we share.
 	defer m.startPacing()()
 	err = m.Peers.SendSnapshot(ctx, msg, format, func(w io.Writer) error { return m.write(ctx, w, format, st) })
+	if _, damaged := errors.AsType[*revlog.CorruptError](err); damaged {
+		m.Replica.CannotSendSnapshot(to)
+	}
 	return err == nil
 }
 

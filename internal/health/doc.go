@@ -8,6 +8,9 @@
 // Without a leader for three election timeouts, the monitor also ends the streams whose
 // clients asked for one.
 //
-// Run is one goroutine that wakes up every election timeout; server starts it, and it ends
-// with the member.
+// Package replica decides whether the member can do its job at all. The monitor tells it when the
+// disk is full, and passes its verdict on to the probes and listeners (condition.go).
+//
+// Run, RunDisk and RunCondition are one goroutine each; server starts them, and they end with the
+// member.
 package health

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -35,11 +36,14 @@ type Config struct {
 	Leader          *leader.Tracker
 	// SpaceOK returns an error while the disk is too full for writes.
 	SpaceOK func() error
-	Metrics Metrics
-	Clock   clock.Clock
-	Life    *lifecycle.Group
-	Logger  *zap.Logger
-	Guard   *lifecycle.Guard // may be nil
+	// CheckDisk tries to free space if SpaceOK fails, and calls ReportDiskFull if it cannot.
+	CheckDisk func(context.Context) error
+	Replica   Replica
+	Metrics   Metrics
+	Clock     clock.Clock
+	Life      *lifecycle.Group
+	Logger    *zap.Logger
+	Guard     *lifecycle.Guard // may be nil
 }
 
 // Metrics are the metrics that a Monitor sets and reads.
@@ -54,14 +58,20 @@ type Metrics interface {
 type Monitor struct {
 	Config
 
+	changed chan struct{} // wakes RunCondition
+
 	mu       sync.Mutex
+	observer func()
 	troubles map[Trouble]string
 	streams  map[*func()]struct{}
 }
 
 // New returns a Monitor. Nothing runs yet.
 func New(cfg Config) *Monitor {
-	return &Monitor{Config: cfg, troubles: map[Trouble]string{}, streams: map[*func()]struct{}{}}
+	return &Monitor{
+		Config: cfg, changed: make(chan struct{}, 1),
+		troubles: map[Trouble]string{}, streams: map[*func()]struct{}{},
+	}
 }
 
 // Register makes the monitor call lost, once, when no leader was known for three election
@@ -135,10 +145,6 @@ func (m *Monitor) look(o *observed) {
 	}
 	o.at = now
 
-	if m.Trouble(DiskFull) != "" && m.SpaceOK() == nil {
-		m.SetTrouble(DiskFull, "")
-		m.Logger.Info("the disk has room again")
-	}
 	if now.Sub(o.syncsAt) >= syncPeriod {
 		m.lookAtSyncs(o, now)
 	}

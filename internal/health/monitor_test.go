@@ -64,10 +64,6 @@ func TestTroubles(t *testing.T) {
 	}
 	expect(Paused, "")
 
-	m.SetTrouble(DiskFull, "full")
-	expect(DiskFull, "full")
-	tick(time.Second, 0, 0)
-	expect(DiskFull, "") // it has room
 	if all := m.Troubles(); len(all) != 0 {
 		t.Errorf("%q", all)
 	}

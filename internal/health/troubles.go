@@ -5,15 +5,17 @@ type Trouble string
 
 // Kinds of trouble.
 const (
-	DiskFull    Trouble = "disk_full"          // writes are refused
-	NoMajority  Trouble = "waits_for_majority" // there is no leader
-	DiskSlow    Trouble = "disk_slow"
-	Paused      Trouble = "paused" // the process did not run for a while
-	Certificate Trouble = "certificate_ends"
+	DiskFull     Trouble = "disk_full"          // writes are refused
+	NotFollowing Trouble = "not_following"      // entries cannot be stored or applied
+	Withdrawn    Trouble = "withdrawn"          // clients are turned away
+	NoMajority   Trouble = "waits_for_majority" // there is no leader
+	DiskSlow     Trouble = "disk_slow"
+	Paused       Trouble = "paused" // the process did not run for a while
+	Certificate  Trouble = "certificate_ends"
 )
 
 // order is that of Troubles.
-var order = []Trouble{DiskFull, NoMajority, DiskSlow, Paused, Certificate}
+var order = []Trouble{DiskFull, NotFollowing, Withdrawn, NoMajority, DiskSlow, Paused, Certificate}
 
 // SetTrouble sets the sentence about a kind of trouble; an empty one ends it. It reports
 // whether the sentence changed.

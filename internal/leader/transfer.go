@@ -2,6 +2,7 @@ package leader
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -54,7 +55,10 @@ func (t *Tracker) Resign() {
 		t.Logger.Info("skipped leadership transfer for single voting member cluster", local...)
 		return
 	}
-	to := t.longestConnected(vs)
+	to := t.longestConnected(t.withoutImpaired(vs))
+	if to == 0 {
+		to = t.longestConnected(vs)
+	}
 	if to == 0 {
 		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(errs.ErrUnhealthy))...)
 		return
@@ -66,6 +70,15 @@ func (t *Tracker) Resign() {
 	if err := t.TransferTo(ctx, to); err != nil {
 		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(err))...)
 	}
+}
+
+// withoutImpaired returns the voters that have not reported a full or stalled disk. The others may
+// decline the leadership.
+func (t *Tracker) withoutImpaired(vs []member.Member) []member.Member {
+	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), t.ElectionTimeout)
+	defer cancel()
+	progress, _ := t.Replica.Progress(ctx)
+	return slices.DeleteFunc(slices.Clone(vs), func(v member.Member) bool { return progress.Members[v.ID].Impaired })
 }
 
 // longestConnected returns the voter that most likely has all of the log; 0 when none

@@ -78,7 +78,11 @@ func newServerMetrics(f families) ServerMetrics {
 		healthchecks:   f.counters("etcd_server_healthchecks_total", "Health checks by result.", "type", "name", "status"),
 
 		troubles: map[string]prometheus.Gauge{
-			"disk_full":          f.gauge("keelson_server_disk_full", "1 while writes are refused because the disk is full, else 0."),
+			"disk_full": f.gauge("keelson_server_disk_full", "1 while writes are refused because the disk is full, else 0."),
+			"not_following": f.gauge("keelson_server_not_following",
+				"1 while this member cannot store or apply the cluster's writes, else 0."),
+			"withdrawn": f.gauge("keelson_server_withdrawn",
+				"1 while this member turns clients away because healthier members can serve them, else 0."),
 			"waits_for_majority": f.gauge("keelson_server_waits_for_majority", "1 while there is no leader for more than three election timeouts, else 0."),
 			"disk_slow":          f.gauge("keelson_server_disk_slow", "1 while a sync of the raft log takes 100 ms or more on average, else 0."),
 			"paused":             f.gauge("keelson_server_paused", "1 for a minute after the process did not run for seconds, else 0."),

@@ -100,6 +100,8 @@ type Hooks struct {
 	// DiskStalled reports that a write of the log takes longer than the election timeout, and later
 	// that it ended. The raft lock is held.
 	DiskStalled func(stalled bool)
+	// ConditionChanged reports that Replica.Condition has a new result. The raft lock is held.
+	ConditionChanged func()
 	// Dropped reports a peer's message without room. The raft lock may be held.
 	Dropped func(t pb.MessageType)
 }

@@ -32,10 +32,11 @@
 // (install.go). A configuration change is applied only when the commit index that covers it is
 // durable, so a member never restarts with an older configuration.
 //
-// A member with a stalled disk transfers the leadership and does not campaign (stall.go). A leader
-// that is to be removed transfers the leadership first (members.go). A member whose log has lost
-// acknowledged entries stops (lostlog.go). Messages over which raft would panic are refused
-// (receive.go).
+// A member whose disk is full or stalled leaves the leadership and its clients to healthier members
+// (condition.go). A leader that is to be removed transfers the leadership first (members.go). A
+// follower gets a snapshot in place of entries that the leader cannot read (unreadable.go). A member
+// whose log has lost acknowledged entries stops (lostlog.go). Messages over which raft would panic
+// are refused (receive.go).
 //
 // # Limits
 //

@@ -28,6 +28,7 @@ type memLog struct {
 	room    int64 // decreases with each append
 	appends int
 	reads   int
+	damaged base.Index    // ReadEntries fails for ranges with this entry
 	stall   chan struct{} // if not nil, Append waits until it is closed
 	holds   chan struct{} // like stall, only for entries
 	stalled bool          // an Append has met stall
@@ -149,6 +150,8 @@ func (l *memLog) ReadEntries(lo, hi base.Index, maxBytes uint64) ([]*pb.Entry, e
 	defer l.mu.Unlock()
 	l.reads++
 	switch {
+	case lo <= l.damaged && l.damaged < hi:
+		return nil, errDisk
 	case lo <= l.before:
 		return nil, wal.ErrCompacted
 	case hi-1 > l.last():

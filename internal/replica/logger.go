@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"strings"
 
 	"go.uber.org/zap"
@@ -33,11 +34,15 @@ func (l raftLogger) Fatal(v ...any)            { l.s.Panic(v...) }
 func (l raftLogger) Fatalf(f string, v ...any) { l.s.Panicf(f, v...) }
 func (l raftLogger) Panic(v ...any)            { l.s.Panic(v...) }
 
-// Panicf panics with a *LostLogError if the log has lost entries. That stops the member in order.
-// All other panics are bugs.
+// Panicf panics with a *LostLogError if the log has lost entries, or with an *unreadableError. Both
+// stop the member gracefully. All other panics are bugs.
 func (l raftLogger) Panicf(f string, v ...any) {
 	if lost := lostLog(f, v); lost != nil {
 		panic(lost)
+	}
+	if strings.HasPrefix(f, "error scanning unapplied entries") {
+		// The entries were applied a moment ago, so storage has reported them as compacted.
+		panic(&unreadableError{fmt.Errorf(f, v...)})
 	}
 	l.s.Panicf(f, v...)
 }

@@ -17,9 +17,7 @@ func (r *Replica) loop() {
 	ticker := r.cfg.Clock.NewTicker(r.cfg.Tick)
 	defer ticker.Stop()
 	r.raftMu.Lock()
-	r.campaignIfAlone()
-	r.processReady()
-	r.queueCommitted(false)
+	r.firstPass()
 	r.raftMu.Unlock()
 	for {
 		tick := false
@@ -40,19 +38,40 @@ func (r *Replica) loop() {
 	}
 }
 
+// firstPass hands out the committed entries that were not applied before the start.
+func (r *Replica) firstPass() {
+	defer r.stopIfUnreadable()
+	r.campaignIfAlone()
+	r.processReady()
+	r.queueCommitted(false)
+}
+
 // tick advances raft's clock.
 func (r *Replica) tick() {
+	if r.stopped() {
+		return
+	}
+	defer r.stopIfUnreadable()
+	r.ticks++
 	r.watchDisk(r.cfg.Clock.Now())
+	r.updateCondition()
+	r.handOverIfWorseOff()
 	if applied := r.applied.Load(); applied != r.reported && r.cfg.Advanced != nil {
 		r.reported = applied
 		r.cfg.Advanced()
 	}
-	if r.disk.stalled && !r.state.IsLeader {
+	if r.logStalled && !r.state.IsLeader {
 		return // it could not store its own vote
 	}
-	r.rn.Tick()
+	if r.defersCampaign() {
+		// Raft's clock must still advance, because a follower ignores requests for its vote until
+		// an election timeout has passed without a heartbeat.
+		r.rn.TickQuiesced()
+	} else {
+		r.rn.Tick()
+		r.campaignIfLeaderLost()
+	}
 	r.beforeRemoval.ticks = max(r.beforeRemoval.ticks-1, 0)
-	r.campaignIfLeaderLost()
 	r.sendTransferAfterRemoval()
 	if r.state.Leader == 0 {
 		r.campaignIfAlone()
@@ -256,12 +275,13 @@ func (r *Replica) route(msgs []*pb.Message) (out []*pb.Message) {
 			r.queueApply(m)
 		case m.GetType() == pb.MsgSnap:
 			r.sendSnapshot(m)
-		case r.disk.silent && (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat):
+		case r.handover.silent && (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat):
 			// The others are to elect a leader that can store.
 		default:
 			if m.GetType() == pb.MsgHeartbeat {
 				r.observeHeartbeat(base.MemberID(m.GetTo()))
 			}
+			r.writeSeverity(m)
 			out = append(out, m)
 		}
 	}
@@ -330,6 +350,9 @@ func (r *Replica) publishState(rd *raft.Ready) {
 	}
 	if now.IsLeader != r.state.IsLeader {
 		r.beats.reset()
+		r.handover = handover{}
+		clear(r.condition.followers)
+		r.condition.cluster = report{severity: disabled, at: r.ticks} // until the next leader reports
 	}
 	if now.Leader != r.state.Leader {
 		r.logLeader(r.state.Leader, now)

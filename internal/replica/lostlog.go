@@ -66,17 +66,14 @@ func (r *Replica) compareApplied(m *pb.Message) {
 	}
 }
 
-// stopIfLost recovers from such a panic in a pass and stops the replica. Raft is not used
-// afterwards.
+// stopIfLost recovers from such a panic in a pass, or from an *unreadableError, and stops the
+// replica. Raft is not used afterwards.
 func (r *Replica) stopIfLost() {
 	p := recover()
 	if p == nil {
 		return
 	}
-	lost, ok := p.(*LostLogError)
-	if !ok {
-		panic(p)
-	}
+	err := storageFailure(p)
 	r.held = append(r.held, r.in.proposals...) // the loop refuses them when it ends
-	r.fail(lost)
+	r.fail(err)
 }

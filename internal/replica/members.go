@@ -30,13 +30,14 @@ type MemberProgress struct {
 	Learner      bool
 	RecentActive bool // the leader had an answer within the last one or two election timeouts
 	Snapshot     bool // it waits for a snapshot
+	Impaired     bool // it is a voter that has reported a Cause
 }
 
 // Progress returns how far the members are. It returns false if this member does not lead, or if
 // ctx ends first.
 func (r *Replica) Progress(ctx context.Context) (Progress, bool) {
 	got := make(chan *Progress, 1)
-	if !r.Do(func(rn *raft.RawNode) { got <- progressOf(rn) }) {
+	if !r.Do(func(rn *raft.RawNode) { got <- r.progressOf(rn) }) {
 		return Progress{}, false
 	}
 	select {
@@ -51,7 +52,7 @@ func (r *Replica) Progress(ctx context.Context) (Progress, bool) {
 	return Progress{}, false
 }
 
-func progressOf(rn *raft.RawNode) *Progress {
+func (r *Replica) progressOf(rn *raft.RawNode) *Progress {
 	st := rn.Status()
 	if st.RaftState != raft.StateLeader {
 		return nil
@@ -61,6 +62,7 @@ func progressOf(rn *raft.RawNode) *Progress {
 		p.Members[base.MemberID(id)] = MemberProgress{
 			Match: base.Index(pr.Match), Learner: pr.IsLearner,
 			RecentActive: pr.RecentActive, Snapshot: pr.PendingSnapshot > 0,
+			Impaired: r.condition.followers[base.MemberID(id)].severity != working,
 		}
 	}
 	return p
@@ -72,7 +74,7 @@ func progressOf(rn *raft.RawNode) *Progress {
 func (r *Replica) AdvanceTicks(n int) {
 	r.Do(func(rn *raft.RawNode) {
 		for range min(n, r.cfg.ElectionTicks-1) {
-			if r.state.Leader != 0 || r.disk.stalled {
+			if r.state.Leader != 0 || r.condition.Cause != Healthy {
 				return
 			}
 			rn.Tick()
@@ -115,6 +117,9 @@ func (r *Replica) transfersFirst(removal bool) bool {
 	h := &r.beforeRemoval
 	if !r.state.IsLeader {
 		return false
+	}
+	if r.isHandingOver() {
+		return true
 	}
 	if h.term == r.state.Term || !removal {
 		return h.term == r.state.Term && h.ticks > 0

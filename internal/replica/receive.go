@@ -127,6 +127,7 @@ func (r *Replica) SnapshotSent(id base.MemberID, ok bool) {
 func (r *Replica) receive(msgs []*pb.Message) {
 	for _, m := range msgs {
 		r.heard(m)
+		r.readSeverity(m)
 		r.compareApplied(m)
 		switch {
 		case m.GetType() == pb.MsgApp && (r.fitsMachine(m.Entries...) != fits || !r.room.takeAll(m.Entries)):
@@ -135,8 +136,8 @@ func (r *Replica) receive(msgs []*pb.Message) {
 			r.forwarded.add(m, &r.cfg)
 		case m.GetType() == pb.MsgSnap:
 			r.receiveSnapshot(m)
-		case m.GetType() == pb.MsgTimeoutNow && r.disk.stalled:
-			r.log.Warn("asked to take over the leadership, but the disk is stalled")
+		case m.GetType() == pb.MsgTimeoutNow && (r.logStalled || r.isOutdone()):
+			r.log.Warn("declined to take over the leadership", zap.Stringer("reason", r.condition.Cause))
 		case m.GetType() == pb.MsgTransferLeader:
 			// Without the term: raft panics over it when it forwards the request.
 			r.step(&pb.Message{Type: m.Type, From: m.From, To: m.To})
@@ -189,11 +190,15 @@ func (r *Replica) takeForwarded() {
 			room = r.fitsMachine(m.Entries...)
 		}
 		if room == fitsNot {
-			r.dropped(m.GetType())
-			r.transferIfFull()
-			continue
+			// The sender would learn nothing until its timeout, so the shortage counts at once, and
+			// the proposal is kept for the next leader if a healthy one can take over.
+			r.condition.shortSince = r.ticks - r.cfg.ElectionTicks
+			if r.quorumSeverity(disabled) != working {
+				r.dropped(m.GetType())
+				continue
+			}
 		}
-		if room == fitsLater || r.state.IsLeader && !r.room.takeAll(m.Entries) {
+		if room != fits || r.state.IsLeader && !r.room.takeAll(m.Entries) {
 			for _, later := range waiting[i:] {
 				r.forwarded.add(later, &r.cfg)
 			}

@@ -42,8 +42,10 @@ type Replica struct {
 	conf          *pb.ConfState // raft's configuration
 	restored      int           // snapshots that raft accepted
 	installing    int           // of these, not installed yet
-	disk          diskWatch
-	fullAsked     time.Time // last transfer because of a full disk
+	ticks         int           // since the start
+	logStalled    bool
+	condition     conditionWatch // some fields are atomic
+	handover      handover
 	beats         heartbeats
 	absence       absence
 	beforeRemoval transferBeforeRemoval

@@ -383,7 +383,11 @@ func TestStorage(t *testing.T) {
 			t.Fatalf("term of %d: %d, %v", i, term, err)
 		}
 		got, err := s.Entries(i, min(i+20, 101), 1<<20)
-		if err != nil || len(got) != int(min(20, 101-i)) || got[0].GetIndex() != i {
+		want := min(20, 101-i)
+		if cached := s.cached[0].GetIndex(); i < cached {
+			want = min(want, cached-i) // a read from disk ends where the cache begins
+		}
+		if err != nil || len(got) != int(want) || got[0].GetIndex() != i {
 			t.Fatalf("entries from %d: %d, %v", i, len(got), err)
 		}
 		if one, err := s.Entries(i, 101, 0); err != nil || len(one) == 0 || one[0].GetIndex() != i {

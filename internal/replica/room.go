@@ -12,11 +12,12 @@ import (
 //	entries of a leader  are dropped; the leader sends them again
 //
 // Committed entries must be applied, which takes room in the machine. An entry waits until it fits
-// together with those not yet applied. If it would not fit even after them, it is refused (own) or
-// dropped (forwarded).
+// together with those not yet applied. If it would not fit even after them, it is refused (own), or
+// dropped unless another member can take over (forwarded).
 //
 // Usually the log is just creating the next segment, and a pass follows. If it cannot,
-// Machine.LogFull is called, and what waits is tried again in each pass, at least once per tick.
+// Machine.LogFull is called, and what waits is tried again in each pass, at least once per tick. If
+// the shortage lasts, the member's condition becomes OutOfSpace (condition.go).
 
 // recordBytes is more than the log writes for an entry in addition to its data, encrypted or not.
 const recordBytes = 96
@@ -98,6 +99,7 @@ func (r *Replica) fitsMachine(ents ...*pb.Entry) fit {
 		return fitsLater // a pass follows when something is applied
 	}
 	r.cfg.Machine.LogFull()
+	r.noteShortage()
 	return fitsNot
 }
 
@@ -112,6 +114,7 @@ func (r *Replica) awaitRoom() {
 		if ahead {
 			r.inbox.signal()
 		} else {
+			r.condition.logExhausted.Store(true)
 			r.cfg.Machine.LogFull()
 		}
 	})

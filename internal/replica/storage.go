@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
@@ -22,6 +23,7 @@ import (
 // The log goroutine appends entries after they are durable. Raft reads them.
 type storage struct {
 	log        Log
+	logger     *zap.Logger
 	hardState  *pb.HardState
 	confState  *pb.ConfState
 	cacheBytes int
@@ -37,6 +39,8 @@ type storage struct {
 
 	// reads limits what raft reads from disk to send. Guarded by the raft lock.
 	reads readBudget
+	// reported is the first index of the last failed read that was logged. Guarded by the raft lock.
+	reported base.Index
 }
 
 // applied is the last applied entry and its configuration.
@@ -48,7 +52,8 @@ type applied struct {
 
 func newStorage(c *Config) *storage {
 	s := &storage{
-		log: c.Log, hardState: c.HardState, confState: c.ConfState, cacheBytes: c.CacheBytes, canSend: c.Snapshots != nil,
+		log: c.Log, logger: c.Logger, hardState: c.HardState, confState: c.ConfState,
+		cacheBytes: c.CacheBytes, canSend: c.Snapshots != nil,
 		first: max(c.First, 1), firstTerm: c.FirstTerm, last: c.Last,
 	}
 	if s.confState == nil {
@@ -152,13 +157,19 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		s.mu.Unlock()
 		return append([]*pb.Entry(nil), ents...), nil
 	}
+	if len(s.cached) > 0 {
+		hi = min(hi, s.cached[0].GetIndex()) // the copies on disk of cached entries may be damaged
+	}
 	s.mu.Unlock()
 	if !s.reads.allow(lo) {
 		return nil, nil // raft sends an empty message, or none
 	}
 	ents, err := s.log.ReadEntries(base.Index(lo), base.Index(hi), min(maxSize, maxReadBytes))
 	s.reads.done(lo, len(ents))
-	return ents, raftError(err)
+	if err != nil {
+		return nil, s.readFailed(base.Index(lo), err)
+	}
+	return ents, nil
 }
 
 // A leader reads the entries for a lagging follower from disk, with the raft lock held, and that
@@ -200,16 +211,16 @@ func (b *readBudget) done(lo uint64, n int) {
 	}
 }
 
-// raftError returns raft's errors for entries that are not in the log on disk. Raft handles these,
-// and takes all others for broken storage.
+// raftError translates an error of Log.Term. Raft panics over all but these two, and handles both by
+// sending a snapshot.
 func raftError(err error) error {
 	switch {
-	case errors.Is(err, wal.ErrCompacted):
-		return raft.ErrCompacted
+	case err == nil:
+		return nil
 	case errors.Is(err, wal.ErrUnavailable):
 		return raft.ErrUnavailable
 	}
-	return err
+	return raft.ErrCompacted
 }
 
 // limit returns the first entries of ents up to maxSize bytes, at least one.

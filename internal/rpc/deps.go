@@ -200,6 +200,8 @@ type Quota interface {
 type Health interface {
 	// Troubles returns one sentence for each current problem.
 	Troubles() []string
+	// Withdrawn reports whether clients should use other members. It never blocks.
+	Withdrawn() bool
 	// Register registers a function that is called once, when there was no known leader for three
 	// election timeouts. unregister may be called at any time.
 	Register(lost func()) (unregister func())

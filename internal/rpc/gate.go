@@ -43,13 +43,18 @@ func (g *gate) trace(ctx func() context.Context, method string) Trace {
 }
 
 // admit checks a call: a unary one after its request is decoded, a stream before its first message.
-// serves is true if a learner may serve the call.
+// serves is true if a member that may be behind, such as a learner, may serve the call.
 func (g *gate) admit(c caller.Client, kind MethodKind, serves bool) (wantsLeader bool, err error) {
 	if !g.info.IsCapable() {
 		return false, errs.ErrNotCapable
 	}
 	if !serves && g.info.IsLearner() {
 		return false, errs.ErrNotSupportedForLearner
+	}
+	if !serves && g.health.Withdrawn() {
+		// Most gRPC clients cannot even connect now. This is for JSON and in-process clients, which
+		// get what etcd returns while it exits.
+		return false, errs.ErrStopped
 	}
 	version, ok := c.Metadata(metaClientVersion)
 	if !ok {

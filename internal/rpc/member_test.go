@@ -213,6 +213,8 @@ func (m *fakeMember) Alarm(context.Context, *pb.AlarmRequest) (*pb.AlarmResponse
 	return &pb.AlarmResponse{}, m.called("Alarm")
 }
 
+func (m *fakeMember) Withdrawn() bool { return false }
+
 func (m *fakeMember) Troubles() []string { return []string{"m\u00fcde"} }
 
 func (m *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {

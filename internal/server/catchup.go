@@ -7,6 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/catchup"
@@ -33,6 +34,13 @@ func (s *Server) Snapshot(ctx context.Context, _ *etcdserverpb.SnapshotRequest, 
 		return s.fault.check(err)
 	}
 	return err
+}
+
+// purgeRaftLog deletes the released files of the raft log, which only --max-wals keeps.
+func (s *Server) purgeRaftLog() {
+	if err := s.cfg.WAL.PurgeReleased(); err != nil {
+		s.log.Warn("failed to delete released files of the raft log", zap.Error(err))
+	}
 }
 
 // catchupMember has the functions that package catchup needs.

@@ -10,7 +10,6 @@ import (
 	"keelson/internal/auth"
 	"keelson/internal/caller"
 	"keelson/internal/errs"
-	"keelson/internal/health"
 	"keelson/internal/state"
 	"keelson/internal/wire"
 )
@@ -41,8 +40,9 @@ func (s *Server) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRes
 	if st.Leader == 0 {
 		res.Errors = append(res.Errors, errs.ErrNoLeader.Text)
 	}
-	if full := s.Health.Trouble(health.DiskFull); full != "" { // the other troubles refuse nothing: tools take any error for a member that is ill
-		res.Errors = append(res.Errors, full)
+	// Tools take any error for a member that is down, so troubles that reject nothing are left out.
+	if reason := s.Health.Unfit(); reason != "" {
+		res.Errors = append(res.Errors, reason)
 	}
 	for _, a := range s.cfg.Machine.Alarms.List(alarm.None) {
 		res.Errors = append(res.Errors, fmt.Sprintf("memberID:%d alarm:%s", uint64(a.Member), a.Kind))

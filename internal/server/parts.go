@@ -66,10 +66,8 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.Space = space.New(space.Config{
 		ID: c.MemberID, Quota: c.QuotaBytes, Member: s, KV: s.kv, Alarms: c.Machine.Alarms, WAL: c.WAL,
 		FS: c.FS, Dir: c.SnapDir, Compactor: s.compactor, Ready: s.ready,
-		DiskFull: func() {
-			s.Health.SetTrouble(health.DiskFull, "the disk is full: writes are refused until there is room")
-		},
-		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
+		DiskFull: func() { s.Health.ReportDiskFull() },
+		Clock:    c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
 	})
 	s.checkpoints = checkpoint.New(checkpoint.Config{
 		Member: s, Machine: c.Machine, Replica: r, WAL: c.WAL, Space: s.Space, Compactor: s.compactor,
@@ -81,6 +79,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.Space.Checkpoints = s.checkpoints
 	s.Health = health.New(health.Config{
 		ElectionTimeout: c.ElectionTimeout, Members: c.Machine.Members, Leader: s.leader, SpaceOK: s.Space.OK,
+		CheckDisk: s.Space.CheckDisk, Replica: r,
 		Metrics: c.Metrics, Clock: c.Clock, Life: s.life, Logger: s.log, Guard: c.Guard,
 	})
 	s.retention = retention.New(retention.Config{
@@ -109,7 +108,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	s.CatchUp = catchup.New(catchup.Config{
 		Member: catchupMember{s}, Machine: c.Machine, Replica: r, Peers: s.peers, Metrics: c.Metrics,
 		Life: s.life, Clock: c.Clock, Logger: s.log, FS: c.FS, SnapDir: c.SnapDir,
-		Transfer: c.Receive, HashBytes: c.HashBytes,
+		Transfer: c.Receive, HashBytes: c.HashBytes, FreeSpace: s.purgeRaftLog,
 	})
 	s.Leases = leases.New(leases.Config{
 		Machine: c.Machine, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
@@ -128,6 +127,8 @@ func (s *Server) Start() {
 	s.life.Go("compactor", s.compactor.Run)
 	s.life.Go("leases", s.Leases.Run)
 	s.life.Go("monitor", s.Health.Run)
+	s.life.Go("disk monitor", s.Health.RunDisk)
+	s.life.Go("condition", s.Health.RunCondition)
 	s.life.Go("publisher", func() {
 		if s.Cluster.Publish() {
 			close(s.ready)

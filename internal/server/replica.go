@@ -42,6 +42,9 @@ func (s *Server) Weight(data []byte) int64 { return s.Space.Weight(data) }
 // LogFull is called when entries wait because the raft log has no room.
 func (s *Server) LogFull() { s.checkpoints.MakeRoom() }
 
+// ConditionChanged is called with the raft lock held when the replica's condition has changed.
+func (s *Server) ConditionChanged() { s.Health.ConditionChanged() }
+
 // Advanced is called with a raft tick when entries were applied since the last one.
 func (s *Server) Advanced() { s.checkpoints.Advanced() }
 

@@ -152,6 +152,15 @@ func (m *Manager) OK() error {
 	return nil
 }
 
+// CheckDisk returns errs.ErrNoSpace if the disk is too full for writes. It first releases the files
+// that are not strictly needed, and calls Config.DiskFull if that is not enough.
+func (m *Manager) CheckDisk(ctx context.Context) error {
+	if err := m.OK(); err != nil {
+		return m.makeRoom(ctx, err)
+	}
+	return nil
+}
+
 // CheckQuota refuses a request of cost bytes if the quota is used up or the disk is full. If the
 // quota is used up it raises the alarm. Before it refuses, it waits some seconds for space to be
 // released.
@@ -159,10 +168,8 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 	if cost <= 0 {
 		return nil
 	}
-	if err := m.OK(); err != nil {
-		if err := m.makeRoom(ctx, err); err != nil {
-			return err
-		}
+	if err := m.CheckDisk(ctx); err != nil {
+		return err
 	}
 	if m.exceeds(cost) {
 		if !m.Compactor.AwaitFor(ctx, compactPatience) {

@@ -187,6 +187,20 @@ func (s *Server) remove(c *conn) {
 	s.mu.changed.Broadcast()
 }
 
+// Disconnect closes all connections, which ends the contexts of running calls. The Server keeps
+// accepting new connections.
+func (s *Server) Disconnect() {
+	var conns []*conn
+	s.mu.Lock()
+	for c := s.mu.conns; c != nil; c = c.nextConn {
+		conns = append(conns, c)
+	}
+	s.mu.Unlock()
+	for _, c := range conns {
+		c.closeSocket() // without the lock, because closing a TLS connection writes to it
+	}
+}
+
 // GracefulStop closes the listeners and asks clients to open no more streams. It waits for running
 // calls and for the connections.
 func (s *Server) GracefulStop() { s.stop(true) }

@@ -8,6 +8,7 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"slices"
 	"sync"
 	"syscall"
 	"time"
@@ -35,6 +36,9 @@ type FrontConfig struct {
 	GRPC func(net.Listener) error
 	// AllHTTP2 passes all HTTP/2 connections to GRPC, also those of clients that support HTTP/1.1.
 	AllHTTP2 bool
+	// RejectGRPC reports whether new connections of gRPC clients are to be closed at once. Clients
+	// that offer HTTP/1.1, such as probes, are still served. It may be nil.
+	RejectGRPC func() bool
 	// Secure is nil for a listener without TLS.
 	Secure        *Secure
 	SniffTimeout  time.Duration // 0 is DefaultSniffTimeout
@@ -223,7 +227,7 @@ func (f *Front) route(c net.Conn) {
 	}
 	known, to := f.identify(c)
 	f.letGo(c)
-	if to == nil {
+	if to == nil || to == f.grpcConn && f.rejectsGRPC(known) {
 		_ = c.Close()
 		return
 	}
@@ -231,6 +235,19 @@ func (f *Front) route(c net.Conn) {
 		l.request(1) // gRPC does not report its calls
 	}
 	to.put(known)
+}
+
+// rejectsGRPC reports whether an HTTP/2 connection is to be closed because of RejectGRPC.
+func (f *Front) rejectsGRPC(c net.Conn) bool {
+	if f.cfg.RejectGRPC == nil || !f.cfg.RejectGRPC() {
+		return false
+	}
+	secure, ok := c.(*tls.Conn)
+	if !ok {
+		return true
+	}
+	raw, ok := secure.NetConn().(*offering)
+	return !ok || !slices.Contains(raw.protocols, alpnHTTP1)
 }
 
 // identify returns the connection for its server and the queue of that server, nil if there is

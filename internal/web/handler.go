@@ -22,7 +22,9 @@ type Config struct {
 	Health Health
 	// Troubles returns texts about problems of a working member.
 	Troubles func() []string
-	Observe  HealthObserver
+	// Storage says whether the member can do its job. It may be nil.
+	Storage StorageHealth
+	Observe HealthObserver
 	// Versions returns the versions of the program, the cluster and the storage; ""
 	// is not decided yet.
 	Versions func() (server, cluster, storage string)
@@ -80,9 +82,12 @@ func NewMetricsHandler(c Config) http.Handler {
 
 func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
 	mux.Handle("/metrics", costly.limit(c.Metrics))
-	mux.Handle("/health", &healthPage{c.Health, c.Observe, c.Logger})
-	installProbe(mux, "livez", livezChecks(c.Health), nil, c.Observe, c.Logger)
-	installProbe(mux, "readyz", readyzChecks(c.Health), c.Troubles, c.Observe, c.Logger)
+	mux.Handle("/health", &healthPage{c.Health, c.Storage, c.Observe, c.Logger})
+	installProbe(mux, probe{kind: "livez", checks: livezChecks(c.Health), observe: c.Observe, lg: c.Logger})
+	installProbe(mux, probe{
+		kind: "readyz", checks: readyzChecks(c.Health), storage: c.Storage, notes: c.Troubles,
+		observe: c.Observe, lg: c.Logger,
+	})
 }
 
 // versionAnswer is the body of /version, in this order.

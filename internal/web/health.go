@@ -25,6 +25,14 @@ type Health interface {
 	Read(ctx context.Context, linearizable bool) error
 }
 
+// StorageHealth says whether the member's storage lets it do its job. Its methods never block.
+type StorageHealth interface {
+	// Unfit returns why the member cannot do its job, or "" if it can.
+	Unfit() string
+	// Withdrawn reports whether the member has left its clients to healthier members.
+	Withdrawn() bool
+}
+
 // HealthObserver gets the results, for metrics.
 type HealthObserver interface {
 	// HealthAnswered reports an answer of /health.
@@ -42,6 +50,7 @@ type healthAnswer struct {
 // healthPage serves /health.
 type healthPage struct {
 	health  Health
+	storage StorageHealth // may be nil
 	observe HealthObserver
 	lg      *zap.Logger
 }
@@ -87,6 +96,9 @@ func (p *healthPage) whyUnhealthy(ctx context.Context, excluded []string, serial
 		}
 		return "ALARM UNKNOWN"
 	}
+	if reason := p.storageProblem(excluded, serializable); reason != "" {
+		return "STORAGE ERROR:" + reason
+	}
 	if !serializable && !p.health.HasLeader() {
 		p.lg.Warn("serving /health false; no leader")
 		return "RAFT NO LEADER"
@@ -96,6 +108,20 @@ func (p *healthPage) whyUnhealthy(ctx context.Context, excluded []string, serial
 		return "RANGE ERROR:" + err.Error()
 	}
 	return ""
+}
+
+// storageProblem returns why the member cannot do its job, or "". Liveness probes exclude NOSPACE or
+// ask for a serializable check, and should not restart a member that is still its clients' best
+// choice. For them only a member that has withdrawn is unhealthy.
+func (p *healthPage) storageProblem(excluded []string, serializable bool) string {
+	if p.storage == nil {
+		return ""
+	}
+	lenient := serializable || slices.Contains(excluded, alarm.NoSpace.String())
+	if lenient && !p.storage.Withdrawn() {
+		return ""
+	}
+	return p.storage.Unfit()
 }
 
 // isAuthError reports whether a read failed only for lack of permissions, which is healthy.

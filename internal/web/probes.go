@@ -52,17 +52,23 @@ type probe struct {
 	kind    string // "livez"
 	path    string // "/livez/serializable_read"
 	checks  []check
+	storage StorageHealth   // checked before the others; may be nil
 	notes   func() []string // additional lines; may be nil
 	observe HealthObserver
 	lg      *zap.Logger
 }
 
-// installProbe registers the path of a kind, and one path below it for each check.
-func installProbe(mux *http.ServeMux, kind string, checks []check, notes func() []string, o HealthObserver, lg *zap.Logger) {
-	mux.Handle("/"+kind, &probe{kind, "/" + kind, checks, notes, o, lg})
-	for _, c := range checks {
-		path := "/" + kind + "/" + c.name
-		mux.Handle(path, &probe{kind, path, []check{c}, nil, o, lg})
+// storageCheck names the check of StorageHealth. etcd does not have it, so it has a line only when
+// it fails.
+const storageCheck = "storage"
+
+// installProbe registers the path of p's kind, and one path below it for each check.
+func installProbe(mux *http.ServeMux, p probe) {
+	p.path = "/" + p.kind
+	mux.Handle(p.path, &p)
+	for _, c := range p.checks {
+		one := &probe{kind: p.kind, path: p.path + "/" + c.name, checks: []check{c}, observe: p.observe, lg: p.lg}
+		mux.Handle(one.path, one)
 	}
 }
 
@@ -95,6 +101,12 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // run runs the checks that are not excluded, one after the other.
 func (p *probe) run(ctx context.Context, excluded []string) (lines string, ok bool) {
 	p.warnUnknown(excluded)
+	if p.storage != nil && !slices.Contains(excluded, storageCheck) {
+		if reason := p.storage.Unfit(); reason != "" {
+			// The other checks are skipped because their reads could wait for the request timeout.
+			return fmt.Sprintf("[-]%s failed: %s\n", storageCheck, reason), false
+		}
+	}
 	var b strings.Builder
 	ok = true
 	for _, c := range p.checks {
@@ -117,7 +129,8 @@ func (p *probe) run(ctx context.Context, excluded []string) (lines string, ok bo
 func (p *probe) warnUnknown(excluded []string) {
 	var unknown []string
 	for _, name := range excluded {
-		if name != "" && !slices.ContainsFunc(p.checks, func(c check) bool { return c.name == name }) {
+		known := name == storageCheck || slices.ContainsFunc(p.checks, func(c check) bool { return c.name == name })
+		if name != "" && !known {
 			unknown = append(unknown, name)
 		}
 	}

@@ -67,8 +67,8 @@ func TestDiskFull(t *testing.T) {
 	}
 	rev := must(cli.Get(ctx, "none"))(t).Header.Revision
 	must(cli.Compact(ctx, rev, clientv3.WithCompactPhysical()))(t)
-	if code, body := m.get("/readyz"); code != 200 {
-		t.Errorf("/readyz on a full disk: %d %s", code, body)
+	if code, body := m.get("/readyz?exclude=storage"); code != 200 {
+		t.Errorf("/readyz without the storage check on a full disk: got %d %s, want 200", code, body)
 	}
 	checkFull("compacted")
 

@@ -1,0 +1,300 @@
+package replica
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+)
+
+// A member whose storage does not work keeps running, where etcd would exit. It must not hold up
+// the cluster or its clients because of that. So with each tick it determines why it cannot do its
+// job (a Cause), and compares the severity of that with what the other members can offer:
+//
+//	leader     hands over if a quorum of the other voters is better off (handover.go)
+//	follower   lets healthier members campaign first. If the leader and a quorum are better off, it
+//	           rejects the leadership and withdraws from its clients.
+//
+// Nothing moves when all members are equally affected, so a single member or a cluster whose disks
+// are all full keeps serving what it can.
+//
+// Severities travel in the RejectHint field of heartbeats and their responses, which raft ignores
+// in these messages. A follower sends its own, and a leader sends the cluster's. etcd members leave
+// the field empty and so count as healthy, which is right because they exit when they are not.
+
+// Cause is the reason why a member cannot do its job.
+type Cause uint8
+
+// The causes. If there are several, the last one in this list is reported.
+const (
+	Healthy        Cause = iota
+	DiskFull             // writes are rejected, but deletes still fit into preallocated space
+	SnapshotFailed       // the member needs a snapshot, and the last transfer failed
+	OutOfSpace           // entries do not fit into the raft log or the state machine
+	ApplyStalled         // committed entries are not being applied
+	LogStalled           // a write to the raft log does not return
+)
+
+// String describes the cause for operators. It is empty for Healthy.
+func (c Cause) String() string {
+	return [...]string{
+		DiskFull:       "the disk is full: writes are refused until there is room",
+		SnapshotFailed: "this member is behind the cluster and failed to receive a snapshot",
+		OutOfSpace:     "the disk is full: this member cannot store new raft entries",
+		ApplyStalled:   "this member has stopped applying committed entries; its data disk may be stalled",
+		LogStalled:     "the disk of the raft log is stalled",
+	}[c]
+}
+
+// severity ranks causes so that members can compare them. The values are sent to other members.
+type severity uint64
+
+const (
+	working  severity = 0
+	degraded severity = 1 // follows the cluster, and serves reads and deletes
+	disabled severity = 2 // does not follow the cluster
+)
+
+func (c Cause) severity() severity {
+	switch c {
+	case Healthy:
+		return working
+	case DiskFull:
+		return degraded
+	}
+	return disabled
+}
+
+// Condition says whether a member can do its job.
+type Condition struct {
+	Cause Cause
+	// Withdrawn means that other members serve better than this one, so clients should use them.
+	Withdrawn bool
+}
+
+// These periods are in election timeouts.
+const (
+	// applyPatience is how long committed entries may wait without any being applied. It is generous
+	// because a single entry, such as a delete of millions of keys, can take seconds.
+	applyPatience = 10
+	// shortageMemory is how long a lack of space counts after an entry last failed to fit. A leader
+	// resends entries with each heartbeat, so a lasting shortage is seen again much sooner.
+	shortageMemory = 2
+	// electionGrace covers an election, which takes up to two timeouts. A member with a problem waits
+	// this long before it campaigns, and stays withdrawn this long without hearing from a leader.
+	electionGrace = 3
+)
+
+// stallPatience is how long a stalled member keeps its clients, in addition to two election
+// timeouts. The sum is the request timeout. Stalls often end by themselves, and until then the
+// waiting requests can still succeed.
+const stallPatience = 5 * time.Second
+
+// conditionWatch holds what the condition is derived from. Times are values of Replica.ticks.
+type conditionWatch struct {
+	// Set by any goroutine.
+	diskFull       atomic.Bool
+	logExhausted   atomic.Bool   // an entry waits and the log has no next segment; cleared by each tick
+	failedSnapshot atomic.Uint64 // index of the last snapshot that could not be received
+	published      atomic.Pointer[Condition]
+
+	// Guarded by the raft lock.
+	Condition
+	shortSince, shortUntil int    // the current shortage of space
+	applied                uint64 // the applied index at appliedAt
+	appliedAt              int    // when applying last advanced or had nothing to do
+	followers              map[base.MemberID]report
+	cluster                report // from the leader's last heartbeat
+	outdoneFor             int    // consecutive ticks in which the cluster was better off
+	outdoneAt              int    // the last of these ticks
+}
+
+// report is a severity that another member sent, and the tick at which it arrived.
+type report struct {
+	severity severity
+	at       int
+}
+
+// Condition returns this member's condition as of the last tick.
+func (r *Replica) Condition() Condition {
+	if c := r.condition.published.Load(); c != nil {
+		return *c
+	}
+	return Condition{}
+}
+
+// SetDiskFull reports whether this member rejects writes for lack of disk space.
+func (r *Replica) SetDiskFull(full bool) { r.condition.diskFull.Store(full) }
+
+// SnapshotNotReceived reports that the transfer of a snapshot to this member failed. The member
+// counts as disabled until it has applied that index, by whatever means.
+func (r *Replica) SnapshotNotReceived(index base.Index) {
+	r.condition.failedSnapshot.Store(uint64(index))
+}
+
+// noteShortage records that an entry did not fit on the disk.
+func (r *Replica) noteShortage() {
+	c := &r.condition
+	if r.ticks >= c.shortUntil {
+		c.shortSince = r.ticks
+	}
+	c.shortUntil = r.ticks + shortageMemory*r.cfg.ElectionTicks
+}
+
+// isOutOfSpace reports whether entries have failed to fit for half an election timeout. A shorter
+// shortage is normal on a small disk, and ends when a checkpoint has released old files.
+func (r *Replica) isOutOfSpace() bool {
+	c := &r.condition
+	lastSeen := c.shortUntil - shortageMemory*r.cfg.ElectionTicks
+	return r.ticks < c.shortUntil && lastSeen-c.shortSince >= r.cfg.ElectionTicks/2
+}
+
+// diagnose returns the most serious cause that applies now.
+func (r *Replica) diagnose() Cause {
+	c := &r.condition
+	if c.logExhausted.Swap(false) {
+		r.noteShortage()
+	}
+	applied := r.applied.Load()
+	if applied != c.applied || applied >= r.commit.Load() {
+		c.applied, c.appliedAt = applied, r.ticks
+	}
+	switch {
+	case r.logStalled:
+		return LogStalled
+	case r.ticks-c.appliedAt > applyPatience*r.cfg.ElectionTicks:
+		return ApplyStalled
+	case r.isOutOfSpace():
+		return OutOfSpace
+	case applied < c.failedSnapshot.Load():
+		return SnapshotFailed
+	case c.diskFull.Load():
+		return DiskFull
+	}
+	return Healthy
+}
+
+// updateCondition runs with each tick.
+func (r *Replica) updateCondition() {
+	c := &r.condition
+	before := c.Condition
+	c.Cause = r.diagnose()
+	if r.isOutdone() {
+		c.outdoneFor++
+		c.outdoneAt = r.ticks
+	} else {
+		c.outdoneFor = 0
+	}
+	switch {
+	case c.Cause == Healthy || r.ticks-c.outdoneAt > electionGrace*r.cfg.ElectionTicks:
+		c.Withdrawn = false
+	case c.outdoneFor > r.withdrawalTicks():
+		c.Withdrawn = true
+	}
+	if c.Condition == before {
+		return
+	}
+	now := c.Condition
+	c.published.Store(&now)
+	if r.cfg.Hooks.ConditionChanged != nil {
+		r.cfg.Hooks.ConditionChanged()
+	}
+}
+
+// withdrawalTicks returns how long the cluster must be better off before this member withdraws.
+func (r *Replica) withdrawalTicks() int {
+	ticks := 2 * r.cfg.ElectionTicks
+	if cause := r.condition.Cause; cause == LogStalled || cause == ApplyStalled {
+		ticks += int(stallPatience / r.cfg.Tick)
+	}
+	return ticks
+}
+
+// isOutdone reports whether this member follows a leader that, together with a quorum, is better
+// off than this member.
+func (r *Replica) isOutdone() bool {
+	c := &r.condition
+	return !r.state.IsLeader && r.state.Leader != 0 && r.isRecent(c.cluster) && c.cluster.severity < c.Cause.severity()
+}
+
+func (r *Replica) isRecent(rep report) bool { return r.ticks-rep.at <= r.cfg.ElectionTicks }
+
+// defersCampaign reports whether this member leaves the next election to healthier ones. It does
+// campaign in the end, because the others may be no better, or it may have the longest log.
+func (r *Replica) defersCampaign() bool {
+	own := r.condition.Cause.severity()
+	if own == working || r.state.IsLeader {
+		return false
+	}
+	timeouts := electionGrace + int(own-degraded)
+	return r.ticks-r.condition.cluster.at <= timeouts*r.cfg.ElectionTicks
+}
+
+// readSeverity records the severity in a heartbeat or in a response to one.
+func (r *Replica) readSeverity(m *pb.Message) {
+	c := &r.condition
+	if m.GetTerm() < uint64(r.state.Term) {
+		return
+	}
+	rep := report{severity: min(severity(m.GetRejectHint()), disabled), at: r.ticks}
+	switch m.GetType() {
+	case pb.MsgHeartbeat:
+		c.cluster = rep
+	case pb.MsgHeartbeatResp:
+		if !slices.Contains(r.conf.GetVoters(), m.GetFrom()) {
+			return
+		}
+		if c.followers == nil {
+			c.followers = map[base.MemberID]report{}
+		}
+		c.followers[base.MemberID(m.GetFrom())] = rep
+	}
+}
+
+// writeSeverity adds the severity to an outgoing heartbeat or response to one.
+func (r *Replica) writeSeverity(m *pb.Message) {
+	s := working
+	switch m.GetType() {
+	case pb.MsgHeartbeat:
+		s = max(r.condition.Cause.severity(), r.quorumSeverity(r.condition.Cause.severity()))
+	case pb.MsgHeartbeatResp:
+		s = r.condition.Cause.severity()
+	}
+	if s != working {
+		m.RejectHint = proto.Uint64(uint64(s))
+	}
+}
+
+// severityOf returns what this leader knows of another voter. One that does not respond is disabled.
+func (r *Replica) severityOf(id base.MemberID) severity {
+	rep, ok := r.condition.followers[id]
+	if !ok || !r.isRecent(rep) {
+		return disabled
+	}
+	return rep.severity
+}
+
+// quorumSeverity returns the worst severity in the healthiest quorum of voters, with own standing
+// in for this member's.
+func (r *Replica) quorumSeverity(own severity) severity {
+	voters := r.conf.GetVoters()
+	var count [disabled + 1]int
+	for _, id := range voters {
+		if base.MemberID(id) == r.cfg.ID {
+			count[own]++
+		} else {
+			count[r.severityOf(base.MemberID(id))]++
+		}
+	}
+	switch quorum := len(voters)/2 + 1; {
+	case count[working] >= quorum:
+		return working
+	case count[working]+count[degraded] >= quorum:
+		return degraded
+	}
+	return disabled
+}

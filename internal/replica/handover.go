@@ -1,0 +1,83 @@
+package replica
+
+import (
+	"slices"
+
+	"go.etcd.io/raft/v3"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+)
+
+// maxHandoverAttempts is how many voters a leader asks to take over before it falls silent.
+const maxHandoverAttempts = 2
+
+// handover is a leader's effort to give up the leadership because of its condition. The leader asks
+// one voter after another, for an election timeout each, and holds proposals meanwhile because raft
+// would drop them. If none takes over, it stops sending entries and heartbeats, so that the others
+// hold an election. publishState resets it when the leadership ends.
+type handover struct {
+	asked  []base.MemberID
+	until  int // the tick at which the current attempt is over
+	silent bool
+}
+
+// handOverIfWorseOff runs with each tick.
+func (r *Replica) handOverIfWorseOff() {
+	h, cause := &r.handover, r.condition.Cause
+	switch {
+	case !r.state.IsLeader || r.isHandingOver():
+		return
+	case cause == Healthy:
+		*h = handover{}
+		return
+	case h.silent:
+		return // the followers' reports age without heartbeats, so they no longer decide
+	case r.quorumSeverity(disabled) >= cause.severity():
+		*h = handover{}
+		return
+	}
+	if len(h.asked) < maxHandoverAttempts && r.handOver(cause.String(), cause.severity()-1, h.asked) {
+		return
+	}
+	h.silent = true
+	r.log.Error("no member took over the leadership; stopping heartbeats so that the others elect a leader",
+		zap.Stringer("reason", cause))
+}
+
+func (r *Replica) isHandingOver() bool { return r.ticks < r.handover.until }
+
+// handOver starts a leadership transfer to the healthiest and then most up-to-date voter that is not
+// in except and whose severity is at most worst. It returns false if there is no such voter.
+func (r *Replica) handOver(why string, worst severity, except []base.MemberID) bool {
+	progress := r.rn.Status().Progress
+	var to base.MemberID
+	for _, voter := range r.conf.GetVoters() {
+		id := base.MemberID(voter)
+		s := r.severityOf(id)
+		if id == r.cfg.ID || s > worst || slices.Contains(except, id) {
+			continue
+		}
+		if to == 0 || s < worst || progress[voter].Match > progress[uint64(to)].Match {
+			to, worst = id, s
+		}
+	}
+	if to == 0 {
+		return false
+	}
+	r.log.Warn("leadership transfer starting", zap.Stringer("to", to), zap.String("reason", why))
+	r.handover.asked = append(r.handover.asked, to)
+	r.handover.until = r.ticks + r.cfg.ElectionTicks + 1 // raft gives up after an election timeout
+	r.rn.TransferLeader(uint64(to))
+	return true
+}
+
+// CannotSendSnapshot reports that this member's state is unreadable, so it cannot help the member
+// that needs it. If this member leads, it asks another healthy voter to take over and send its own.
+func (r *Replica) CannotSendSnapshot(to base.MemberID) {
+	r.Do(func(*raft.RawNode) {
+		if r.state.IsLeader && !r.isHandingOver() {
+			r.handOver("damaged data prevents sending a snapshot", working, []base.MemberID{to})
+		}
+	})
+}
