@@ -296,7 +296,8 @@ func (c *Controller) Watch(from Origin, keys base.KeyRange, now time.Time) (rele
 	defer c.mu.Unlock()
 	for _, r := range rules {
 		if r.use.watchers >= r.watchers {
-			return nil, c.limitedLocked(from, r, Describe("Watch", keys.Key), fmt.Sprintf("%d watchers", r.watchers), now)
+			limit := fmt.Sprintf("%d watchers", r.watchers)
+			return nil, c.limitedLocked(from, r, Describe("Watch", keys.Key), limit, now)
 		}
 	}
 	for _, r := range rules {

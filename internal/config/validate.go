@@ -38,7 +38,7 @@ func (p *parser) validate() error {
 
 func (c *Config) checkKeyNames() error {
 	if c.MetricsKeyGroups && !c.LogKeys {
-		return errors.New("--metrics-key-groups shows key names, but --log-keys=false hides them; remove one of the flags")
+		return errors.New("--metrics-key-groups shows key names, but --log-keys=false hides them; remove one of them")
 	}
 	return nil
 }

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"strings"
 	"testing"
+
+	"keelson/internal/safetext"
 )
 
 func TestDescribe(t *testing.T) {
@@ -74,4 +76,18 @@ func TestLongTxnIsNotDescribed(t *testing.T) {
 	if want := "header:<ID:9 > kind:6 size:20008 "; got != want {
 		t.Errorf("%.80q, want %q", got, want)
 	}
+}
+
+// FuzzDescribe checks that any raft entry can be described for the log, in printable text.
+func FuzzDescribe(f *testing.F) {
+	hostileKey := []byte("\x0a\x04\xff\x1b\n\x00") // field 1 of a request
+	for _, kind := range []Kind{KindPut, KindDeleteRange, KindRange, KindTxn, KindLeaseGrant} {
+		f.Add(AppendRaftRequest(nil, RequestHeader{ID: 9, Username: "\x1b\u202e"}, kind, hostileKey))
+	}
+	f.Fuzz(func(t *testing.T, entry []byte) {
+		got := DescribeRaftRequest(entry)
+		if !safetext.IsPrintable(got) {
+			t.Errorf("entry %q: got %q, want printable text", entry, got)
+		}
+	})
 }
