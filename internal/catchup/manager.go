@@ -30,6 +30,9 @@ type Config struct {
 	Logger  *zap.Logger
 	FS      vfs.FS
 	SnapDir string // checkpoints
+	// Diverged is called when a snapshot is rejected because it does not continue this member's data.
+	// It must not block, and may be nil.
+	Diverged func()
 	// Transfer is how a received state is built. FS, Clock and Logger are those above. An
 	// empty StateDir is the directory around SnapDir.
 	Transfer  transfer.Options

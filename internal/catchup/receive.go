@@ -98,6 +98,9 @@ func (m *Manager) prepare(r *Received) (err error) {
 	if s.KV, err = r.Incoming.Open(mvcc.Config{Logger: m.Logger, HashMaxBytes: m.HashBytes}); err != nil {
 		return err
 	}
+	if err := m.checkHistory(s.KV); err != nil {
+		return err
+	}
 	s.AttachLeases()
 	r.Store, r.Leases = s.KV, s.Leases
 	return nil

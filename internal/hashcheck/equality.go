@@ -35,6 +35,10 @@ func (c *Checker) Equality() Equality { return *c.equality.Load() }
 // member another one.
 func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
 
+// SignalOutvoted makes Outvoted ready, for a difference from the leader that was found by other means
+// than digests. A repair compares the leader's data with the majority's before it begins.
+func (c *Checker) SignalOutvoted() { lifecycle.Signal(c.outvoted) }
+
 // RunDigests calls CompareDigests at every DigestInterval. It returns when the member stops.
 func (c *Checker) RunDigests() {
 	if c.DigestInterval <= 0 {
