@@ -13,6 +13,7 @@ import (
 	"keelson/internal/console"
 	"keelson/internal/console/onmember"
 	"keelson/internal/errs"
+	"keelson/internal/member"
 	"keelson/internal/server"
 	"keelson/internal/web"
 )
@@ -37,7 +38,8 @@ func (n *Node) newConsole() *webConsole {
 	c := &webConsole{server: m.Server, host: &onmember.Host{
 		Config: n.cfg, TLS: n.tls.client,
 		Calls: &onmember.Calls{
-			MemberID: m.ID(), ClusterID: m.r.clusterID, Members: m.r.machine.Members.All, Auth: m.r.machine.Auth, Peers: m.peers.RoundTripper(),
+			MemberID: m.ID(), ClusterID: m.r.clusterID, Members: m.r.machine.Members.All, Auth: m.r.machine.Auth,
+			Peers: m.peers.HTTP, Logger: n.out.Logger,
 			Serve: func(conn net.Conn) { n.grpc.ServeConn(conn) },
 		},
 	}}
@@ -77,20 +79,15 @@ func (n *Node) serveConsole() error {
 	return nil
 }
 
-// withRelay adds the calls of other members' consoles to the handler of the peer port.
-func (c *webConsole) withRelay(peers http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path != onmember.RelayPath {
-			peers.ServeHTTP(w, r)
-			return
-		}
-		select {
-		case <-c.server.Ready():
-			c.host.Calls.ServeHTTP(w, r)
-		default:
-			http.Error(w, "the member is starting", http.StatusServiceUnavailable)
-		}
-	})
+// serveRelay serves the calls of other members' consoles. One member's console shows the whole
+// cluster, so this does not depend on --listen-console-urls here.
+func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from member.Member) {
+	select {
+	case <-c.server.Ready():
+		c.host.Calls.ServeRelay(w, r, from)
+	default:
+		http.Error(w, "the member is starting", http.StatusServiceUnavailable)
+	}
 }
 
 // ConsoleCode implements rpc.Operations.

@@ -61,8 +61,10 @@ type Outside struct {
 
 	// Notify reports to the init daemon that a start takes long. May be nil.
 	Notify func(state string) error
-	// Repairing is called when a start begins to repair the member. May be nil.
-	Repairing func()
+	// Repairing is called, at most once, when startup needs data from other members to repair this one.
+	// They call back to verify its requests, so the caller must serve the handler on the peer URLs
+	// until StartMember returns. May be nil.
+	Repairing func(peers http.Handler)
 	// Restarts is set if the caller starts the member again after repair.ErrRestart.
 	Restarts bool
 	// Getenv and RunProgram are for the sources of --encryption-key. May be nil without them.
@@ -106,6 +108,9 @@ type Member struct {
 	records *scrub.Records   // nil without --self-repair
 	traffic *traffic.Meter
 
+	calls    *peerapi.Calls    // this member's requests to Keelson's own peer endpoints
+	verifier *peerapi.Verifier // of the other members' requests
+
 	ended      chan error    // see Ended
 	stopping   chan struct{} // closed by Stop
 	background sync.WaitGroup
@@ -123,6 +128,15 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if err != nil {
 		return nil, err
 	}
+	calls, err := newCalls(out.Secret)
+	if err != nil {
+		return nil, err
+	}
+	repairing := sync.OnceFunc(func() {
+		if out.Repairing != nil {
+			out.Repairing(peerHandlerDuringRepair(calls))
+		}
+	})
 	files := &scarcity{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
 	out.FS = files.patient(out.FS)
 	var records *scrub.Records
@@ -131,7 +145,7 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	}
 	rc := recoverer{records: records, cfg: cfg, fs: out.FS, clock: out.Clock, logger: out.Logger, sizes: out.Sizes,
 		lookup: out.Lookup, lookupSRV: out.LookupSRV, dialPeer: out.DialPeer, peerTLS: out.toPeers(), lockDB: out.LockDB, notify: out.Notify, getenv: out.Getenv, runProgram: out.RunProgram,
-		repairing: out.Repairing, onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
+		repairing: repairing, calls: calls, onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
 	r, err := rc.run(ctx)
 	if err != nil {
 		return nil, err
@@ -139,12 +153,12 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if err := checkLearners(r, cfg.Cluster.MaxLearners); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
-	m := &Member{cfg: cfg, out: out, r: r, tokens: tokens, ended: make(chan error, 1), stopping: files.stopped, records: records}
+	m := &Member{cfg: cfg, out: out, r: r, tokens: tokens, ended: make(chan error, 1), stopping: files.stopped, records: records, calls: calls}
 	if err := m.build(); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
 	if !r.isNew && cfg.Gates.Enabled(config.GateInitialCorruptCheck) {
-		if err := m.Server.HashCheck.AtStart(ctx); err != nil {
+		if err := m.checkAtStart(ctx, repairing); err != nil {
 			out.Logger.Error("checkInitialHashKV failed", zap.Error(err))
 			m.peers.Stop()
 			return nil, errors.Join(err, r.close())
@@ -207,9 +221,10 @@ func (m *Member) build() (err error) {
 	m.traffic.Guard = m.out.Metrics.Guard
 	m.traffic.HideKeys = !m.cfg.LogKeys
 	m.peers = m.newPeers()
-	if m.records != nil {
-		m.records.Connect(&scrub.Others{ID: m.r.memberID, Cluster: m.r.clusterID, Members: m.r.machine.Members, Peers: m.peers})
+	m.verifier = &peerapi.Verifier{
+		Members: m.r.machine.Members, HTTP: m.peers.RoundTripper(), Clock: m.out.Clock, Logger: m.out.Logger,
 	}
+	m.fetchRecordsFrom(m.peers)
 	m.Server = server.New(server.Config{
 		Peers: m.peers, LaxReconfig: !m.cfg.Cluster.StrictReconfig, DowngradeCheck: m.cfg.Cluster.DowngradeCheck,
 		CorruptCheck: m.cfg.Checks.Corrupt, CompactHashCheck: compactHashCheck(m.cfg), DigestInterval: m.cfg.Scrub.Digests, Retention: retention.Policy{Period: m.cfg.Compaction.Period, Revisions: m.cfg.Compaction.Revisions},
@@ -358,7 +373,7 @@ func (m *Member) Stop() error {
 
 // PeerHandler returns the handler for the peer URLs.
 func (m *Member) PeerHandler() http.Handler {
-	h := m.withRepairs(peerapi.NewHandler(m.Server.Local(), m.peers.Handler(), m.out.Logger))
+	h := m.withExtensions(peerapi.NewHandler(m.Server.Local(), m.peers.Handler(), m.out.Logger))
 	if m.r.firstRevision == 0 {
 		return h
 	}

@@ -17,6 +17,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/config"
+	"keelson/internal/console/onmember"
 	"keelson/internal/gateway"
 	"keelson/internal/obs"
 	"keelson/internal/transport"
@@ -206,17 +207,24 @@ func (n *Node) bind(ctx context.Context) error {
 // serveEarly serves peers and metrics, which need no ready member.
 func (n *Node) serveEarly() {
 	pages := n.pages()
-	handler := web.LimitStalls(n.console.withRelay(n.member.PeerHandler()), n.out.Clock, peerTimeout)
-	conns := web.NewConns(peerConns).MakeWay(n.out.Clock)
-	for _, b := range n.peers {
-		n.peerFronts = append(n.peerFronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
-			HTTP: handler, Secure: n.tls.forPeers(b, n.cfg.PeerTLS), HeaderTimeout: peerTimeout, IdleTimeout: peerTimeout, Clock: n.out.Clock, Logger: n.out.Logger,
-		}))
-	}
-	conns = web.NewConns(metricsConns).MakeWay(n.out.Clock)
+	relay := n.member.verifier.Guard(n.console.serveRelay)
+	n.peerFronts = n.servePeers(route(onmember.RelayPath, relay, n.member.PeerHandler()))
+	conns := web.NewConns(metricsConns).MakeWay(n.out.Clock)
 	for _, b := range n.metrics {
 		n.front(b, conns, web.NewMetricsHandler(pages), nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}
+}
+
+// servePeers serves a handler on the peer URLs.
+func (n *Node) servePeers(handler http.Handler) (fronts []*web.Front) {
+	handler = web.LimitStalls(handler, n.out.Clock, peerTimeout)
+	conns := web.NewConns(peerConns).MakeWay(n.out.Clock)
+	for _, b := range n.peers {
+		fronts = append(fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
+			HTTP: handler, Secure: n.tls.forPeers(b, n.cfg.PeerTLS), HeaderTimeout: peerTimeout, IdleTimeout: peerTimeout, Clock: n.out.Clock, Logger: n.out.Logger,
+		}))
+	}
+	return fronts
 }
 
 // peerTimeout is how long another member's connection may be idle, during a request or between two.

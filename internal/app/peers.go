@@ -2,9 +2,12 @@ package app
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"io"
 	"net"
+	"net/http"
+	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -16,6 +19,7 @@ import (
 	"keelson/internal/peer"
 	"keelson/internal/peerapi"
 	"keelson/internal/recovery"
+	"keelson/internal/repair"
 )
 
 // peers holds the connections to other members and the client for requests to them.
@@ -64,7 +68,47 @@ func (m *Member) newPeers() peers {
 		ReadTimeout: m.cfg.Cluster.PeerReadTimeout, WriteTimeout: m.cfg.Cluster.PeerWriteTimeout,
 		DialTimeout: dialTimeout(m.cfg), DialContext: dial, TLS: m.out.toPeers(),
 	})
-	return peers{t, &peerapi.Client{HTTP: t.RoundTripper()}}
+	return peers{t, &peerapi.Client{HTTP: m.calls.Transport(t.RoundTripper(), m.r.memberID)}}
+}
+
+// newCalls returns the record of this member's requests to Keelson's own peer endpoints.
+func newCalls(random io.Reader) (*peerapi.Calls, error) {
+	if random == nil {
+		random = rand.Reader
+	}
+	var secret [32]byte
+	if _, err := io.ReadFull(random, secret[:]); err != nil {
+		return nil, fmt.Errorf("read random bytes: %w", err)
+	}
+	return peerapi.NewCalls(secret), nil
+}
+
+// withExtensions adds the endpoints of the features that are turned on to etcd's peer protocol.
+func (m *Member) withExtensions(h http.Handler) http.Handler {
+	local, v := m.Server.Local(), m.verifier
+	h = route(peerapi.ConfirmPath, m.calls, h)
+	if m.cfg.Scrub.Digests > 0 {
+		h = route(peerapi.DigestsPath, v.Guard(peerapi.DigestsHandler(local)), h)
+	}
+	if m.cfg.Scrub.SelfRepair {
+		h = route(peerapi.RecordsPath, v.Guard(peerapi.RecordsHandler(local, m.out.Logger)), h)
+		h = route(repair.Path, v.Hide(&repair.Leader{
+			Server: m.Server, FirstRevision: m.r.firstRevision, MaxLearners: m.cfg.Cluster.MaxLearners,
+			Verify: v.Verify, Logger: m.out.Logger,
+		}), h)
+	}
+	return h
+}
+
+// route sends the requests whose path begins with prefix to h, and all others to rest.
+func route(prefix string, h, rest http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, prefix) {
+			h.ServeHTTP(w, r)
+			return
+		}
+		rest.ServeHTTP(w, r)
+	})
 }
 
 // Ended has an error when the member must be stopped: the cluster was recovered without it, or the

@@ -25,6 +25,7 @@ import (
 	"keelson/internal/errs"
 	"keelson/internal/keyring"
 	"keelson/internal/mvcc"
+	"keelson/internal/peerapi"
 	"keelson/internal/repair"
 	"keelson/internal/revlog"
 	"keelson/internal/scrub"
@@ -114,6 +115,7 @@ type recoverer struct {
 	runProgram keyring.RunFunc
 	notify     func(state string) error
 	repairing  func()
+	calls      *peerapi.Calls
 	sizes      Sizes
 	onWrite    func(int, time.Duration)
 	onSync     func(time.Duration)

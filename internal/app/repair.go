@@ -5,11 +5,11 @@ import (
 	"net"
 	"net/http"
 	"path"
-	"slices"
 	"strings"
 
 	"keelson/internal/config"
 	"keelson/internal/datadir"
+	"keelson/internal/peerapi"
 	"keelson/internal/repair"
 	"keelson/internal/transfer"
 	"keelson/internal/web"
@@ -31,12 +31,11 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 			FS: rc.fs, Keys: r.ring.Keys(), StateDir: r.memberDir, Clock: rc.clock, Logger: rc.logger,
 			SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes,
 		},
-		Connect: rc.connect, Alive: rc.askForTime, Clock: rc.clock, Logger: rc.logger,
-		Begin: func() {
-			if rc.repairing != nil {
-				rc.repairing()
-			}
+		Connect: func() (http.RoundTripper, func()) {
+			client, stop := rc.connect()
+			return rc.calls.Transport(client, 0), stop // the body of each request names the member
 		},
+		Begin: rc.repairing, Alive: rc.askForTime, Clock: rc.clock, Logger: rc.logger,
 	}}
 }
 
@@ -50,28 +49,21 @@ func (m *Member) runRepair(ctx context.Context) {
 	})
 }
 
-// withRepairs adds the requests of damaged members to the handler of the peer port.
-func (m *Member) withRepairs(next http.Handler) http.Handler {
-	if !m.cfg.Scrub.SelfRepair {
-		return next
-	}
-	leader := &repair.Leader{Server: m.Server, FirstRevision: m.r.firstRevision, MaxLearners: m.cfg.Cluster.MaxLearners, Logger: m.out.Logger}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, repair.Path) {
-			leader.ServeHTTP(w, r)
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
+// peerHandlerDuringRepair confirms this member's requests. It closes the connection of any other
+// request without a response, so that the member appears to be down.
+func peerHandlerDuringRepair(calls *peerapi.Calls) http.Handler {
+	return route(peerapi.ConfirmPath, calls, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		panic(http.ErrAbortHandler)
+	}))
 }
 
 // startMember starts the member. A repair may take minutes, so connections do not wait for it as
 // they do for a start. That uses up the listeners, and they are opened again.
 func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	repaired := false
-	out.Repairing = func() {
+	out.Repairing = func(peers http.Handler) {
 		repaired = true
-		n.serveRepairing()
+		n.serveRepairing(peers)
 	}
 	if n.member, err = StartMember(ctx, n.cfg, out); !repaired {
 		return err
@@ -87,12 +79,13 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	return err
 }
 
-// serveRepairing answers probes, and refuses members and gRPC clients. These get Unavailable, or use
-// another endpoint.
-func (n *Node) serveRepairing() {
-	for _, b := range slices.Concat(n.peers, n.consoles) {
+// serveRepairing responds to probes, serves peers on the peer URLs, and rejects gRPC clients. These
+// get Unavailable, or use another endpoint.
+func (n *Node) serveRepairing(peers http.Handler) {
+	for _, b := range n.consoles {
 		_ = b.Close() // if it stays open, the next bind fails
 	}
+	n.fronts = append(n.fronts, n.servePeers(peers)...)
 	conns := web.NewConns(metricsConns).MakeWay(n.out.Clock)
 	serve := func(b bound, secure *web.Secure) {
 		n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{

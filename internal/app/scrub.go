@@ -21,6 +21,32 @@ func recordSource(r *scrub.Records) func(base.Revision, uint32, *revlog.CorruptE
 	return r.Get
 }
 
+// fetchRecordsFrom sets where damaged records come from.
+func (m *Member) fetchRecordsFrom(peers scrub.Peers) {
+	if m.records != nil {
+		m.records.Connect(&scrub.Others{ID: m.r.memberID, Cluster: m.r.clusterID, Members: m.r.machine.Members, Peers: peers})
+	}
+}
+
+// checkAtStart runs the initial corruption check. It reads every record while the peer port is not
+// served yet, so it calls repairing before it fetches a damaged one.
+func (m *Member) checkAtStart(ctx context.Context, repairing func()) error {
+	m.fetchRecordsFrom(announcedPeers{m.peers, repairing})
+	defer m.fetchRecordsFrom(m.peers)
+	return m.Server.HashCheck.AtStart(ctx)
+}
+
+// announcedPeers calls a function before each request.
+type announcedPeers struct {
+	scrub.Peers
+	announce func()
+}
+
+func (p announcedPeers) Record(ctx context.Context, url string, cluster base.ClusterID, rev base.Revision) (revlog.Record, error) {
+	p.announce()
+	return p.Peers.Record(ctx, url, cluster, rev)
+}
+
 // runScrub looks for damage on disk until ctx ends.
 func (m *Member) runScrub(ctx context.Context) {
 	m.Scrub = scrub.New(scrub.Config{

@@ -32,7 +32,13 @@ func serve(t *testing.T, h http.Handler) (*Client, string) {
 
 // TestRoundTrip: what one member says, another hears.
 func TestRoundTrip(t *testing.T) {
-	h := NewHandler(recordedMember{}, nil, zap.NewNop())
+	h := http.NewServeMux()
+	h.Handle("/", NewHandler(recordedMember{}, nil, zap.NewNop()))
+	for path, serve := range map[string]MemberHandler{
+		RecordsPath: RecordsHandler(recordedMember{}, zap.NewNop()), DigestsPath: DigestsHandler(recordedMember{}),
+	} {
+		h.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) { serve(w, r, member.Member{}) })
+	}
 	c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set(HeaderFirstRevision, "21")
 		h.ServeHTTP(w, r)

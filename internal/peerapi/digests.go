@@ -9,16 +9,21 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/config"
 	"keelson/internal/errs"
+	"keelson/internal/member"
 )
 
-// ErrNoDigests means that a member has no digests: it is etcd, or an old release.
+// ErrNoDigests means that a member has no digests: it is etcd or an old release, or has turned
+// them off.
 var ErrNoDigests = errors.New("the member has no digests")
 
 // errOtherRelease means that digests must not be compared: a release may correct how entries are
 // applied.
 var errOtherRelease = errors.New("the member has another release")
 
-func (h *handler) digests(w http.ResponseWriter, r *http.Request) {
+// DigestsHandler sends the latest digests. They are checksums, so requests are not logged.
+func DigestsHandler(local Local) MemberHandler { return (&handler{local: local}).digests }
+
+func (h *handler) digests(w http.ResponseWriter, r *http.Request, _ member.Member) {
 	w.Header().Set(config.VersionHeader, config.KeelsonVersion)
 	if r.Header.Get(headerClusterID) != h.local.ClusterID().String() {
 		http.Error(w, textClusterMismatch, http.StatusPreconditionFailed)
@@ -36,7 +41,7 @@ func (h *handler) digests(w http.ResponseWriter, r *http.Request) {
 func (c *Client) Digests(ctx context.Context, url string, cluster base.ClusterID) (DigestReply, error) {
 	header := http.Header{}
 	header.Set(headerClusterID, cluster.String())
-	r, err := c.send(ctx, http.MethodGet, url+pathDigests, header, nil, maxSmallReply)
+	r, err := c.send(ctx, http.MethodGet, url+DigestsPath, header, nil, maxSmallReply)
 	switch {
 	case err != nil:
 		return DigestReply{}, err

@@ -13,6 +13,9 @@
 //	POST /keelson/v1/renewals      renew many leases (Keelson only, see renewals.go)
 //	GET  /downgrade/enabled        whether a downgrade is in progress
 //
+// Keelson's own endpoints for records and digests are served separately, behind a Verifier, which
+// checks that the caller is a current member.
+//
 // Errors of package errs are answers of the other member, and final. After any other error the next
 // URL may be tried. Redirects are errors, because members send none.
 //
@@ -21,5 +24,5 @@
 // The context limits the time of a call; Local has to limit that of a request.
 //
 // Not here: /raft (package peer), the meaning of answers (Local), connections and TLS, the choice
-// of URLs, and retries. The package has no goroutines.
+// of URLs, and retries. Only Verifier starts goroutines, one for each URL that it calls back.
 package peerapi

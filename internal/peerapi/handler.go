@@ -32,8 +32,6 @@ func NewHandler(local Local, raft http.Handler, lg *zap.Logger) http.Handler {
 	mux.HandleFunc(pathPromote, only(http.MethodPost, h.promote))
 	mux.HandleFunc(pathHashKV, only(http.MethodGet, h.hashKV))
 	mux.HandleFunc(pathDowngrade, only(http.MethodGet, h.downgrade))
-	mux.HandleFunc(pathRecords, only(http.MethodGet, h.record))
-	mux.HandleFunc(pathDigests, only(http.MethodGet, h.digests))
 	mux.HandleFunc(pathLeases, h.lease(h.renew))
 	mux.HandleFunc(pathRenewals, only(http.MethodPost, h.renewals))
 	mux.HandleFunc(pathLeaseInternal, h.lease(h.timeToLive))

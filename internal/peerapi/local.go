@@ -104,9 +104,13 @@ const (
 	pathLeases        = "/leases"
 	pathLeaseInternal = "/leases/internal"
 	pathDowngrade     = "/downgrade/enabled"
-	pathRecords       = "/keelson/v1/records" // etcd has neither this path nor the following ones
-	pathRenewals      = "/keelson/v1/renewals"
-	pathDigests       = "/keelson/v1/digests"
+	pathRenewals      = "/keelson/v1/renewals" // etcd does not have it
+)
+
+// More paths that etcd does not have. Serve them only behind a Verifier.
+const (
+	RecordsPath = "/keelson/v1/records"
+	DigestsPath = "/keelson/v1/digests"
 )
 
 // HeaderFirstRevision is the revision of the keys before the sender's raft log. Members with

@@ -6,13 +6,20 @@ import (
 	"net/http"
 	"strconv"
 
+	"go.uber.org/zap"
+
 	"keelson/internal/base"
 	"keelson/internal/errs"
+	"keelson/internal/member"
 	"keelson/internal/revlog"
 )
 
-// record sends a record of the revision log: /keelson/v1/records?revision=MAIN&sub=SUB.
-func (h *handler) record(w http.ResponseWriter, r *http.Request) {
+// RecordsHandler sends a record of the revision log: RecordsPath?revision=MAIN&sub=SUB.
+func RecordsHandler(local Local, lg *zap.Logger) MemberHandler {
+	return (&handler{local: local, lg: lg}).record
+}
+
+func (h *handler) record(w http.ResponseWriter, r *http.Request, caller member.Member) {
 	cluster := h.local.ClusterID().String()
 	if r.Header.Get(headerClusterID) != cluster {
 		http.Error(w, textClusterMismatch, http.StatusPreconditionFailed)
@@ -29,6 +36,7 @@ func (h *handler) record(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusNotFound)
 		return
 	}
+	Audit(h.lg, "sending a record to a member whose copy is damaged", r, caller, zap.Int64("revision", main))
 	send(w, "application/octet-stream", b)
 }
 
@@ -37,7 +45,7 @@ func (h *handler) record(w http.ResponseWriter, r *http.Request) {
 func (c *Client) Record(ctx context.Context, url string, cluster base.ClusterID, rev base.Revision) (revlog.Record, error) {
 	header := http.Header{}
 	header.Set(headerClusterID, cluster.String())
-	r, err := c.send(ctx, http.MethodGet, fmt.Sprintf("%s%s?revision=%d&sub=%d", url, pathRecords, rev.Main, rev.Sub), header, nil, maxRecordReply)
+	r, err := c.send(ctx, http.MethodGet, fmt.Sprintf("%s%s?revision=%d&sub=%d", url, RecordsPath, rev.Main, rev.Sub), header, nil, maxRecordReply)
 	switch {
 	case err != nil:
 		return revlog.Record{}, err

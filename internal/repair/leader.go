@@ -21,6 +21,7 @@ import (
 	"keelson/internal/clock"
 	"keelson/internal/errs"
 	"keelson/internal/member"
+	"keelson/internal/peerapi"
 	"keelson/internal/scrub"
 	"keelson/internal/server"
 )
@@ -31,6 +32,8 @@ type Leader struct {
 	FirstRevision int64 // 0: not known
 	MaxLearners   int
 	Logger        *zap.Logger
+	// Verify is peerapi.Verifier.Verify.
+	Verify func(*http.Request, base.MemberID) (member.Member, error)
 
 	busy     atomic.Bool   // one request is served at a time
 	replaced scrub.Repairs // guarded by busy
@@ -48,19 +51,36 @@ func (l *Leader) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case c.Leader.Term() == 0:
 		w.WriteHeader(http.StatusMisdirectedRequest)
 		_ = json.NewEncoder(w).Encode(c.Members.All()) // or the member is gone
-	case !l.busy.CompareAndSwap(false, true):
-		http.Error(w, "another repair is in progress", http.StatusConflict)
 	default:
-		defer l.busy.Store(false)
 		_, _ = io.Copy(io.Discard, io.LimitReader(r.Body, maxJSONBytes)) // ends the time limit for reading
-		if err := l.serve(r.Context(), w, strings.TrimPrefix(r.URL.Path, Path), &req); err != nil {
+		if err := l.admit(w, r, &req); err != nil {
 			http.Error(w, err.Error(), http.StatusConflict)
 		}
 	}
 }
 
-func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, req *request) error {
-	c := l.Server.Cluster
+// admit serves a request if it comes from the very member that it asks to repair.
+func (l *Leader) admit(w http.ResponseWriter, r *http.Request, req *request) error {
+	id := req.Member.ID
+	if _, replaced := l.Server.Cluster.Members.Get(req.idAfter()); replaced {
+		id = req.idAfter()
+	}
+	damaged, err := l.Verify(r, id)
+	if err != nil {
+		return err
+	}
+	req.Member.PeerURLs = damaged.PeerURLs // a repair never moves a member
+	if !l.busy.CompareAndSwap(false, true) {
+		return errors.New("another repair is in progress")
+	}
+	defer l.busy.Store(false)
+	return l.serve(w, r, req, damaged)
+}
+
+func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, damaged member.Member) error {
+	ctx, c := r.Context(), l.Server.Cluster
+	step := strings.TrimPrefix(r.URL.Path, Path)
+	audit := func(text string) { peerapi.Audit(l.Logger, text, r, damaged, zap.String("kind", req.Kind)) }
 	limited, cancel := c.Life.WithTimeout(ctx, silence)
 	defer cancel()
 	if step == stepPromote {
@@ -68,6 +88,9 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 			return errors.New("the learner does not replace a member")
 		}
 		_, err := c.Promote(caller.AsRoot(limited), req.idAfter())
+		if err == nil {
+			audit("promoted a member after its repair")
+		}
 		return err
 	}
 	v, err := l.look(limited)
@@ -86,6 +109,7 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 		own, _ := c.Members.Get(req.Member.ID)
 		return json.NewEncoder(w).Encode(own)
 	case stepReplace:
+		audit("a member asks to be replaced because its raft log is damaged")
 		return l.replace(limited, v, req)
 	case stepState:
 		if err := v.checkState(req); err != nil {
@@ -94,6 +118,7 @@ func (l *Leader) serve(ctx context.Context, w http.ResponseWriter, step string, 
 		if err := l.confirm(ctx, w, req); err != nil { // the leader may be another one now
 			return err
 		}
+		audit("sending a snapshot to a member for its repair")
 		return l.send(ctx, w, req.idAfter())
 	}
 	return fmt.Errorf("unknown step %q", step)

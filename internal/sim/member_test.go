@@ -132,6 +132,7 @@ func (b *box) start(ctx context.Context) error {
 	if b.c.crowded {
 		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
 	}
+	stopRepairing := func() {}
 	l.Member, err = app.StartMember(ctx, cfg, app.Outside{
 		FS: d, Clock: b.clock, Sizes: sizes,
 		DialPeer: func(ctx context.Context, _, to string) (net.Conn, error) {
@@ -144,12 +145,17 @@ func (b *box) start(ctx context.Context) error {
 		Rand:          rand.New(rand.NewPCG(b.c.seed, uint64(b.place))),
 		Getenv:        keyIn,
 		Restarts:      b.restarts,
-		Repairing: func() {
+		Repairing: func(peers http.Handler) {
+			host := b.c.net.listen(b.place)
+			server := &http.Server{Handler: peers, ErrorLog: log.New(io.Discard, "", 0)}
+			b.c.ending.Go(func() { _ = server.Serve(host) })
+			stopRepairing = func() { _, _ = host.Close(), server.Close() }
 			if !b.damaged { // the repair would hide a bug
 				b.c.problem("%s finds damage in its files", b.name)
 			}
 		},
 	})
+	stopRepairing()
 	if err != nil {
 		return err
 	}

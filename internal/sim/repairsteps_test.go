@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
+	"keelson/internal/base"
 	"keelson/internal/member"
 	"keelson/internal/repair"
 	"keelson/internal/scrub"
@@ -31,6 +32,11 @@ func TestRepairStepsRefused(t *testing.T) {
 			s.c.must("a leader", func() bool { return s.c.leader() != nil })
 			l := &repair.Leader{Server: s.c.leader().Server, MaxLearners: 1, Logger: zap.NewNop()}
 			c := l.Server.Cluster
+			l.Verify = func(_ *http.Request, id base.MemberID) (member.Member, error) {
+				m, _ := c.Members.Get(id) // as if an operator removed the member just after it confirmed
+				m.PeerURLs = []string{"http://" + address(s.b.place)}
+				return m, nil
+			}
 			ask := func(step, kind string, m member.Member, want string) {
 				t.Helper()
 				b, err := json.Marshal(map[string]any{"kind": kind, "member": m})

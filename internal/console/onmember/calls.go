@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials/insecure"
@@ -31,7 +32,8 @@ type Calls struct {
 	// Serve serves a Conn with the member's gRPC server, until it is closed.
 	Serve func(net.Conn)
 	// Peers sends requests to peer URLs.
-	Peers http.RoundTripper
+	Peers  http.RoundTripper
+	Logger *zap.Logger
 
 	mu     sync.Mutex
 	closed bool

@@ -7,8 +7,10 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
@@ -17,9 +19,11 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"keelson/internal/console"
+	"keelson/internal/member"
+	"keelson/internal/peerapi"
 )
 
-// RelayPath is where Calls must be served on the peer port.
+// RelayPath is where Calls.ServeRelay must be served on the peer port.
 const RelayPath = "/keelson/v1/console"
 
 const (
@@ -42,8 +46,9 @@ type relayResponse struct {
 	Message []byte
 }
 
-// ServeHTTP makes a call for the console of another member.
-func (c *Calls) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// ServeRelay makes a call for the console of another member. It trusts the name of the user in the
+// request, so it must be served behind a peerapi.Verifier.
+func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from member.Member) {
 	if r.Method != http.MethodPost || r.Header.Get(headerClusterID) != c.ClusterID.String() {
 		http.Error(w, "cluster ID mismatch", http.StatusPreconditionFailed)
 		return
@@ -58,6 +63,10 @@ func (c *Calls) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if _, exists := c.Auth.View().PasswordHash(q.User); !exists {
 		q.User = "" // unknown names must not displace the connections of users
 	}
+	if !isPolled(q.Method) {
+		peerapi.Audit(c.Logger, "serving a call from the console of another member", r, from,
+			zap.String("method", q.Method), zap.String("user", q.User))
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
 	defer cancel()
 	var a relayResponse
@@ -65,6 +74,12 @@ func (c *Calls) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	a.Code, a.Error, a.Message = s.Code(), s.Message(), response.ProtoReflect().GetUnknown()
 	w.Header().Set("Content-Type", "application/json")
 	_ = json.NewEncoder(w).Encode(a) // the other member is gone
+}
+
+// isPolled reports whether a method only returns the figures that open pages keep requesting. Such
+// calls reveal no keys or leases and change nothing, so they are not logged.
+func isPolled(method string) bool {
+	return strings.HasSuffix(method, "Status") || strings.HasSuffix(method, "/Series")
 }
 
 // relay is a connection to another member, for one user.
