@@ -5,6 +5,7 @@ import (
 	"path"
 
 	"keelson/internal/base"
+	"keelson/internal/keyring"
 	"keelson/internal/obs"
 	"keelson/internal/revlog"
 	"keelson/internal/scrub"
@@ -52,6 +53,7 @@ func (m *Member) runScrub(ctx context.Context) {
 	m.Scrub = scrub.New(scrub.Config{
 		MemberID: m.r.memberID, Interval: m.cfg.Scrub.Interval, FS: m.out.FS, Files: m.r.files(m.out.FS),
 		File: path.Join(m.r.memberDir, scrubFile), Checkpoints: m.r.snapDir, RaftLog: m.r.walDir,
+		Ring: m.r.ring, KeyringFile: path.Join(m.r.memberDir, keyring.FileName),
 		Log: m.Server.Log, WAL: m.r.wal, Seal: m.seal, Limiter: m.Server.Space.Limiter,
 		Records: m.records, TakeCheckpoint: func(ctx context.Context) error { return m.Server.TakeCheckpoint(ctx, 1) }, Applied: m.Server.Applied, Equality: m.Server.HashCheck.Equality, CheckRoot: m.Server.CheckRoot,
 		Clock: m.out.Clock, Logger: m.out.Logger,

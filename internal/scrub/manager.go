@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"path"
@@ -18,6 +19,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/clock"
 	"keelson/internal/hashcheck"
+	"keelson/internal/keyring"
 	"keelson/internal/lifecycle"
 	"keelson/internal/revlog"
 	"keelson/internal/snap"
@@ -48,6 +50,9 @@ type Config struct {
 
 	Log func() *revlog.Log // returns the current revision log
 	WAL *wal.WAL
+	// Ring is nil without encryption. KeyringFile is the name of its file.
+	Ring        *keyring.Ring
+	KeyringFile string
 	// Seal seals the active segment of the revision log, so that it is read, too.
 	Seal func(context.Context) error
 	// Records gets damaged records from other members. nil: damage is not repaired.
@@ -92,6 +97,7 @@ const (
 	Values     = "values" // of the revision log
 	Checkpoint = "checkpoint"
 	RaftLog    = "raft_log"
+	Keyring    = "keyring"
 )
 
 // Kinds of repairs of a whole member, by package repair.
@@ -102,7 +108,7 @@ const (
 )
 
 // Kinds has all kinds.
-var Kinds = []string{Values, Checkpoint, RaftLog, State, Divergence, Identity}
+var Kinds = []string{Values, Checkpoint, RaftLog, Keyring, State, Divergence, Identity}
 
 // New returns a Manager that continues at the position on disk.
 func New(cfg Config) *Manager {
@@ -172,31 +178,59 @@ type file struct {
 	check      func(limiter func(bytes int)) error
 }
 
-// files returns all files by name.
-func (m *Manager) files() (all []file, err error) {
-	names, err := m.FS.List(m.Checkpoints)
-	if err != nil {
-		return nil, err
+// files returns all files, sorted by name. A directory that cannot be listed is returned as a file
+// whose check fails, so that the scrub does not report success without reading it.
+func (m *Manager) files() []file {
+	var all []file
+	list := func(kind, dir string) []string {
+		names, err := m.FS.List(dir)
+		if err != nil {
+			failure := fmt.Errorf("%w: %s", errUnavailable, err.Error())
+			all = append(all, file{kind, dir, func(func(int)) error { return failure }})
+		}
+		return names
 	}
-	for _, name := range names {
+	for _, name := range list(Checkpoint, m.Checkpoints) {
 		if name := path.Join(m.Checkpoints, name); strings.HasSuffix(name, ".ckpt") {
 			all = append(all, file{Checkpoint, name, func(limiter func(int)) error { return m.checkpoint(name, limiter) }})
 		}
 	}
-	if names, err = m.FS.List(m.RaftLog); err != nil {
-		return nil, err
-	}
-	for _, name := range names {
+	names := slices.Concat(list(RaftLog, m.RaftLog), m.WAL.InUse())
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
 		if strings.HasSuffix(name, ".wal") {
-			all = append(all, file{RaftLog, path.Join(m.RaftLog, name), func(limiter func(int)) error { return m.WAL.Check(name, limiter) }})
+			all = append(all, file{RaftLog, path.Join(m.RaftLog, name), func(limiter func(int)) error { return m.raftLog(name, limiter) }})
 		}
 	}
-	log := m.Log()
-	for _, name := range log.Sealed() {
-		all = append(all, file{Values, name, func(limiter func(int)) error { return log.Check(name, limiter) }})
+	for _, name := range m.Log().Sealed() {
+		all = append(all, file{Values, name, func(limiter func(int)) error { return m.segment(name, limiter) }})
+	}
+	if m.Ring != nil {
+		all = append(all, file{Keyring, m.KeyringFile, func(func(int)) error { return m.Ring.Check() }})
 	}
 	slices.SortFunc(all, func(a, b file) int { return cmp.Compare(a.name, b.name) })
-	return all, nil
+	return all
+}
+
+// errUnavailable is the damage of a file or directory that a startup needs and that is not there.
+// It differs from fs.ErrNotExist, which means that the member deleted the file during the scrub.
+var errUnavailable = errors.New("it is missing or unreadable")
+
+func (m *Manager) raftLog(name string, limiter func(int)) error {
+	err := m.WAL.Check(name, limiter)
+	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.WAL.InUse(), name) {
+		return errUnavailable
+	}
+	return err
+}
+
+func (m *Manager) segment(name string, limiter func(int)) error {
+	// The log reads through open files, so it does not notice that one was deleted.
+	_, err := m.FS.Stat(name)
+	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.Log().Sealed(), name) {
+		return errUnavailable
+	}
+	return m.Log().Check(name, limiter)
 }
 
 func (m *Manager) checkpoint(name string, limiter func(int)) error {
@@ -211,10 +245,7 @@ func (m *Manager) checkpoint(name string, limiter func(int)) error {
 
 // readAll reads the files after the position. It returns early when ctx ends.
 func (m *Manager) readAll(ctx context.Context) {
-	all, err := m.files()
-	if err != nil {
-		m.Logger.Warn("cannot look for damage on disk", zap.Error(err))
-	}
+	all := m.files()
 	pause, saved := m.Limiter(bytesPerS), m.Clock.Now()
 	limiter := func(n int) {
 		m.mu.Lock()
@@ -261,7 +292,8 @@ func (m *Manager) readAll(ctx context.Context) {
 func (m *Manager) damaged(ctx context.Context, f file, err error) {
 	m.Logger.Error("a file is damaged", zap.String("file", f.name), zap.Error(err))
 	d := Describe(m.Clock.Now(), f.name, err)
-	if m.Records != nil {
+	// Only a segment can be written again when it is gone: the log still has it open.
+	if m.Records != nil && (f.kind == Values || !errors.Is(err, errUnavailable)) {
 		d.Repair = m.repair(ctx, f)
 	}
 	if ctx.Err() == nil { // otherwise the next start finds it again

@@ -1,6 +1,7 @@
 package scrub_test
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"math/rand/v2"
@@ -20,6 +21,7 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/obs"
 	"keelson/internal/testing/fakedisk"
+	"keelson/internal/vfs"
 	"keelson/internal/wire"
 )
 
@@ -165,5 +167,106 @@ func TestInterval(t *testing.T) {
 			}
 			must(t, m.Stop())
 		}
+	})
+}
+
+const keyringFile = "data/member/keyring"
+
+// running starts an encrypted member with some data and two data keys.
+func running(t *testing.T) (*app.Member, *fakedisk.Mem) {
+	disk := fakedisk.NewMem()
+	m := start(t, disk, "env:KEY")
+	_, err := m.Conversion.RotateKeys(t.Context(), &keelsonv1.RotateKeysRequest{})
+	must(t, err)
+	put(t, m)
+	return m, disk
+}
+
+func wantDamage(t *testing.T, found []*keelsonv1.Damage, file string, repaired bool) {
+	t.Helper()
+	if len(found) != 1 || found[0].File != file || (found[0].Repair != "") != repaired {
+		t.Errorf("the scrub found %v, want only %s with repaired=%v", found, file, repaired)
+	}
+}
+
+func readFile(t *testing.T, disk *fakedisk.Mem, name string) []byte {
+	t.Helper()
+	b, err := vfs.ReadFile(disk, name, 1<<20)
+	must(t, err)
+	return b
+}
+
+func TestKeyringIsRewritten(t *testing.T) {
+	for name, harm := range map[string]func(disk *fakedisk.Mem, text []byte) error{
+		"flipped bit": func(disk *fakedisk.Mem, _ []byte) error { return disk.Corrupt(keyringFile, 60, 1) },
+		"deleted":     func(disk *fakedisk.Mem, _ []byte) error { return disk.Remove(keyringFile) },
+		"last line lost": func(disk *fakedisk.Mem, text []byte) error {
+			return vfs.WriteFile(disk, keyringFile, text[:bytes.IndexByte(text, '\n')+1])
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m, disk := running(t)
+				defer func() { must(t, m.Stop()) }()
+				want := readFile(t, disk, keyringFile)
+				must(t, harm(disk, want))
+				wantDamage(t, scrub(t, m), keyringFile, true)
+				if got := readFile(t, disk, keyringFile); !bytes.Equal(got, want) {
+					t.Errorf("the keyring is %q, want %q", got, want)
+				}
+			})
+		})
+	}
+}
+
+// TestForeignKeyringStays checks that the scrub does not overwrite keys that it does not have.
+func TestForeignKeyringStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		other, otherDisk := running(t)
+		must(t, other.Stop())
+		foreign := readFile(t, otherDisk, keyringFile)
+		m, disk := running(t)
+		defer func() { must(t, m.Stop()) }()
+		must(t, vfs.WriteFile(disk, keyringFile, foreign))
+		wantDamage(t, scrub(t, m), keyringFile, false)
+		if got := readFile(t, disk, keyringFile); !bytes.Equal(got, foreign) {
+			t.Errorf("the keyring is %q, want it unchanged: %q", got, foreign)
+		}
+	})
+}
+
+// TestDeletedFiles deletes files that the member has open, and that its next startup needs.
+func TestDeletedFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := fakedisk.NewMem()
+		m := start(t, disk, "")
+		put(t, m)
+		scrub(t, m) // seals the active segment
+		segment := m.Server.Log().Sealed()[0]
+		must(t, disk.Remove(segment))
+		wantDamage(t, scrub(t, m), segment, true)
+		must(t, m.Stop())
+
+		m = start(t, disk, "")
+		raftLog := newest(t, disk, "data/member/wal", ".wal")
+		must(t, disk.Remove(raftLog))
+		wantDamage(t, scrub(t, m)[1:], raftLog, false)
+		must(t, m.Stop())
+	})
+}
+
+// TestRepairLimit checks that the fourth damaged file in a week stays damaged, also after a restart.
+func TestRepairLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, disk := running(t)
+		for range 3 {
+			must(t, disk.Remove(keyringFile))
+			wantDamage(t, scrub(t, m), keyringFile, true)
+		}
+		must(t, m.Stop())
+		m = start(t, disk, "env:KEY")
+		must(t, disk.Corrupt(keyringFile, 60, 1))
+		wantDamage(t, scrub(t, m), keyringFile, false)
+		must(t, m.Stop())
 	})
 }

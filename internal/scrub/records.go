@@ -157,17 +157,17 @@ func (r *Records) askLocked(rev base.Revision) (all []revlog.Record) {
 }
 
 // choose returns the record with this checksum. The checksum itself may be damaged, or not be known.
-// Then it returns what most members have.
+// Then it returns what more than half of the responding members have: a tie would be a guess.
 func choose(all []revlog.Record, sum uint32) (best revlog.Record, ok bool) {
 	votes := map[string]int{}
-	most := 0
 	for _, r := range all {
 		if revlog.Checksum(&r) == sum {
 			return r, true
 		}
-		if votes[string(r.KV)]++; votes[string(r.KV)] > most {
-			best, most = r, votes[string(r.KV)]
+		votes[string(r.KV)]++
+		if 2*votes[string(r.KV)] > len(all) {
+			best, ok = r, true
 		}
 	}
-	return best, most > 0
+	return best, ok
 }

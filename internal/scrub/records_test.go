@@ -31,6 +31,7 @@ func TestChoose(t *testing.T) {
 	}{
 		{"checksum", []revlog.Record{wrong, wrong, right}, revlog.Checksum(&right), "right"},
 		{"majority", []revlog.Record{wrong, right, right}, 0, "right"},
+		{"tie", []revlog.Record{wrong, right}, 0, ""},
 		{"one", []revlog.Record{right}, 0, "right"},
 		{"none", nil, 0, ""},
 	} {

@@ -20,6 +20,7 @@ const notNeeded = "not needed any more"
 //
 //	segment      written again, with the damaged records from other members
 //	checkpoint   a new one is taken: all that it has is in memory
+//	keyring      written again from memory
 //	raft log     the log continues in a new file. With a checkpoint of an entry in that, a start no
 //	             longer reads the damaged one
 func (m *Manager) repair(ctx context.Context, f file) (how string) {
@@ -53,6 +54,8 @@ func (m *Manager) replace(ctx context.Context, f file) error {
 	switch f.kind {
 	case Checkpoint:
 		return nil
+	case Keyring:
+		return m.Ring.Rewrite()
 	case RaftLog:
 		return m.leave(ctx, f.name)
 	}

@@ -103,3 +103,14 @@ func (c *typeCheck) check(f frame) (err error) {
 	}
 	return err
 }
+
+// InUse returns the base names of the segments that the log has not released.
+func (w *WAL) InUse() []string {
+	w.index.RLock()
+	defer w.index.RUnlock()
+	names := make([]string, len(w.index.segs))
+	for i, seg := range w.index.segs {
+		names[i] = path.Base(seg.name)
+	}
+	return names
+}
