@@ -111,6 +111,7 @@ func (m *Monitor) lookAtDisk() {
 	} else if m.SpaceOK() == nil {
 		m.SetTrouble(DiskFull, "")
 		m.Logger.Info("the disk has room again")
+		m.ConditionChanged() // Unfit may have reported it without the replica ever noticing
 	}
 	m.Replica.SetDiskFull(m.Trouble(DiskFull) != "")
 }

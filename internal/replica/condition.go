@@ -97,10 +97,10 @@ const stallPatience = 5 * time.Second
 // conditionWatch holds what the condition is derived from. Times are values of Replica.ticks.
 type conditionWatch struct {
 	// Set by any goroutine.
-	diskFull       atomic.Bool
-	logExhausted   atomic.Bool   // an entry waits and the log has no next segment; cleared by each tick
-	failedSnapshot atomic.Uint64 // index of the last snapshot that could not be received
-	published      atomic.Pointer[Condition]
+	diskFull     atomic.Bool
+	logExhausted atomic.Bool   // an entry waits and the log has no next segment; cleared by each tick
+	stuckBelow   atomic.Uint64 // applying this index ends SnapshotFailed
+	published    atomic.Pointer[Condition]
 
 	// Guarded by the raft lock.
 	Condition
@@ -131,9 +131,10 @@ func (r *Replica) Condition() Condition {
 func (r *Replica) SetDiskFull(full bool) { r.condition.diskFull.Store(full) }
 
 // SnapshotNotReceived reports that the transfer of a snapshot to this member failed. The member
-// counts as disabled until it has applied that index, by whatever means.
+// counts as disabled until it applies something again. It does not wait for the snapshot's index,
+// because nothing has verified that number.
 func (r *Replica) SnapshotNotReceived(index base.Index) {
-	r.condition.failedSnapshot.Store(uint64(index))
+	r.condition.stuckBelow.Store(uint64(min(index, r.Applied()+1)))
 }
 
 // noteShortage records that an entry did not fit on the disk.
@@ -170,7 +171,7 @@ func (r *Replica) diagnose() Cause {
 		return ApplyStalled
 	case r.isOutOfSpace():
 		return OutOfSpace
-	case applied < c.failedSnapshot.Load():
+	case applied < c.stuckBelow.Load():
 		return SnapshotFailed
 	case c.diskFull.Load():
 		return DiskFull

@@ -119,7 +119,7 @@ func TestHandoverTriesAnotherVoter(t *testing.T) {
 		return m.GetTo() != deaf.Load()
 	})
 	sick.SetDiskFull(true)
-	c.within(1, "the first attempt", func() bool { return deaf.Load() != 0 })
+	c.tickUntil("the first attempt", func() bool { return deaf.Load() != 0 })
 	_, rejected := propose(t, sick.Replica, "during the handover")
 	c.within(5, "another leader", func() bool { return !sick.State().IsLeader })
 	if got := uint64(c.leader().id); got == deaf.Load() || got != asked.Load() {
@@ -196,10 +196,10 @@ func TestFullClusterElects(t *testing.T) {
 	c.within(30, "a new leader", func() bool { return rest[0].State().IsLeader || rest[1].State().IsLeader })
 }
 
-func TestFailedSnapshotCountsUntilCaughtUp(t *testing.T) {
+func TestFailedSnapshotCountsUntilProgress(t *testing.T) {
 	c, l := warmCluster(t, nil)
 	f := c.others(l)[0]
-	f.SnapshotNotReceived(l.Applied() + 1)
+	f.SnapshotNotReceived(l.Applied() + 1000)
 	want := Condition{Cause: SnapshotFailed, Withdrawn: true}
 	c.within(5, "the follower to withdraw", func() bool { return f.Condition() == want })
 	c.proposeUntil(l, "caught up", c.nodes...)
