@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -51,7 +50,7 @@ func (s *system) grant(ctx context.Context, first, n int, ttlSeconds int64) (tur
 }
 
 // keepAlives renews leases, every client on its own stream. LeaseKeepAliveRequest has the field ID
-// 1. The TTL of the answer (field 3) must not be 0.
+// 1.
 func keepAlives(clients int) func(ctx context.Context, s *system) (turn, error) {
 	return func(ctx context.Context, s *system) (turn, error) {
 		l := s.closed(clients)
@@ -59,17 +58,7 @@ func keepAlives(clients int) func(ctx context.Context, s *system) (turn, error) 
 		l.Next = func(client int, b []byte) (lean.Method, int, []byte, bool) {
 			return keepAliveMethod, 0, appendInt(b, 1, int64(client%leases+1)), true
 		}
-		l.Check = func(_, _ int, b []byte) error {
-			alive := false
-			err := fields(b, func(field int, v uint64, _ []byte) error {
-				alive = alive || field == 3 && v > 0
-				return nil
-			})
-			if err == nil && !alive {
-				err = errors.New("the lease is gone")
-			}
-			return err
-		}
+		l.Check = checkRenewed
 		return s.loaded(ctx, l)
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"keelson/bench/internal/proc"
 )
 
 // profile runs one more turn of each system and saves a CPU profile of the leader.
@@ -19,7 +21,7 @@ func (o *options) profile(ctx context.Context, w work, name string, systems []*s
 		return err
 	}
 	for _, s := range systems {
-		addr, err := s.leader(ctx)
+		leader, _, err := s.cluster.Leader(ctx)
 		if err != nil {
 			return err
 		}
@@ -27,7 +29,7 @@ func (o *options) profile(ctx context.Context, w work, name string, systems []*s
 		done := make(chan error, 1)
 		seconds := max(1, int((o.warmUp() + o.duration).Seconds()))
 		go func() {
-			done <- fetch(ctx, fmt.Sprintf("http://%s/debug/pprof/profile?seconds=%d", addr, seconds), file)
+			done <- fetch(ctx, s.cluster.Members[leader], fmt.Sprintf("/debug/pprof/profile?seconds=%d", seconds), file)
 		}()
 		s.profiled = true
 		_, err = w.run(ctx, s)
@@ -43,12 +45,13 @@ func (o *options) profile(ctx context.Context, w work, name string, systems []*s
 	return nil
 }
 
-func fetch(ctx context.Context, url, file string) error {
+func fetch(ctx context.Context, m *proc.Member, path, file string) error {
+	url := m.ClientURL + path
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err
 	}
-	res, err := http.DefaultClient.Do(req)
+	res, err := m.HTTP().Do(req)
 	if err != nil {
 		return err
 	}

@@ -41,7 +41,8 @@ func (s *system) fresh(ctx context.Context, st stage) error {
 	s.stage = st
 	s.made++
 	s.data = filepath.Join(s.dir, fmt.Sprintf("%s-%d", s.name, s.made))
-	c, err := proc.NewCluster(s.bin, s.data, max(st.members, s.o.members), s.settings)
+	newCluster := pick(st.tls, proc.NewTLSCluster, proc.NewCluster)
+	c, err := newCluster(s.bin, s.data, max(st.members, s.o.members), s.settings)
 	if err != nil {
 		return err
 	}
@@ -262,6 +263,11 @@ func (s *system) loaded(ctx context.Context, l *lean.Closed) (turn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return m.requests(res)
+}
+
+// requests returns the usage and latency per request of a load.
+func (m *meter) requests(res *lean.Result) (turn, error) {
 	if res.Answered() == 0 {
 		return nil, errors.Join(errors.New("no request was answered"), res.LastError)
 	}
@@ -271,7 +277,7 @@ func (s *system) loaded(ctx context.Context, l *lean.Closed) (turn, error) {
 	}
 	t.latency(res.All())
 	if res.Errors > 0 {
-		fmt.Printf("  ! %s: %d requests failed, the last with: %v\n", s.name, res.Errors, res.LastError)
+		fmt.Printf("  ! %s: %d requests failed, the last with: %v\n", m.s.name, res.Errors, res.LastError)
 		t[failed] = float64(res.Errors)
 	}
 	return t, nil

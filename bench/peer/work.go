@@ -69,6 +69,7 @@ type goal struct {
 type stage struct {
 	name    string
 	members int
+	tls     bool // mutual TLS on all ports
 	fill    func(ctx context.Context, s *system) error
 	works   []work
 }
@@ -79,7 +80,7 @@ func stages(o *options) []stage {
 	all = append(all, keyStages(o)...)
 	all = append(all, listStage(o), watchStage(o), leaseStage(o), deleteStage(o), upkeepStage(o))
 	all = append(all, bigStages(o)...)
-	return append(all, threeStage(o))
+	return append(all, threeStage(o), tlsStage(o))
 }
 
 // counts returns the client counts of loads that run with several.

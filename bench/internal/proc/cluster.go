@@ -2,6 +2,7 @@ package proc
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -11,7 +12,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 )
 
 // Cluster is a cluster on this machine.
@@ -23,6 +23,15 @@ type Cluster struct {
 // NewCluster prepares n members of the given binary, with data under dir. more is added to each
 // configuration file.
 func NewCluster(bin, dir string, n int, more Settings) (*Cluster, error) {
+	return newCluster(bin, dir, n, more, nil)
+}
+
+// newCluster uses TLS if config, which is for clients, is not nil.
+func newCluster(bin, dir string, n int, more Settings, config *tls.Config) (*Cluster, error) {
+	scheme := "http"
+	if config != nil {
+		scheme = "https"
+	}
 	ports, err := freePorts(2 * n)
 	if err != nil {
 		return nil, err
@@ -35,9 +44,9 @@ func NewCluster(bin, dir string, n int, more Settings) (*Cluster, error) {
 	var initial []string
 	for i := range n {
 		m := &Member{
-			Name: fmt.Sprintf("m%d", i+1), bin: bin,
-			ClientURL: fmt.Sprintf("http://127.0.0.1:%d", ports[2*i]),
-			PeerURL:   fmt.Sprintf("http://127.0.0.1:%d", ports[2*i+1]),
+			Name: fmt.Sprintf("m%d", i+1), bin: bin, tls: config,
+			ClientURL: fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[2*i]),
+			PeerURL:   fmt.Sprintf("%s://127.0.0.1:%d", scheme, ports[2*i+1]),
 		}
 		m.Dir = filepath.Join(dir, m.Name)
 		c.Members = append(c.Members, m)
@@ -134,7 +143,7 @@ func URLs(members []*Member) []string {
 // Client returns a client that is connected only to member i. The cluster closes it.
 func (c *Cluster) Client(i int) (*clientv3.Client, error) {
 	if c.admin[i] == nil {
-		client, err := Dial(c.Members[i].ClientURL)
+		client, err := c.Members[i].Dial()
 		if err != nil {
 			return nil, err
 		}
@@ -224,5 +233,5 @@ func (c *Cluster) Others(place int) []int {
 // Dial connects a client to the given URLs. The client does not log, because these programs stop
 // members on purpose.
 func Dial(urls ...string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: urls, DialTimeout: 5 * time.Second, Logger: zap.NewNop()})
+	return dial(nil, urls...)
 }

@@ -15,7 +15,7 @@ func (m *Member) Metric(ctx context.Context, name string) (float64, error) {
 	if err != nil {
 		return 0, err
 	}
-	res, err := http.DefaultClient.Do(req)
+	res, err := m.HTTP().Do(req)
 	if err != nil {
 		return 0, err
 	}

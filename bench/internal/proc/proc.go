@@ -2,6 +2,7 @@ package proc
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -24,6 +25,7 @@ type Member struct {
 	Modest    bool // run with the lowest priority
 
 	bin      string
+	tls      *tls.Config // for clients; nil without TLS
 	cmd      *exec.Cmd
 	logFile  *os.File
 	ended    chan struct{} // closed when the process is gone
@@ -140,7 +142,7 @@ func (m *Member) healthy(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	res, err := http.DefaultClient.Do(req)
+	res, err := m.HTTP().Do(req)
 	if err != nil {
 		return false
 	}
