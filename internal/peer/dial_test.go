@@ -1,11 +1,15 @@
 package peer
 
 import (
+	"context"
 	"crypto/tls"
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -45,4 +49,45 @@ func TestTLS(t *testing.T) {
 	b.raft.until(t, "a message", func() bool { return len(b.raft.got) == 1 })
 	b.RemovePeer(1)
 	a.RemovePeer(2)
+}
+
+// TestRequestConnectionsAreReused checks that a second wave of concurrent requests needs no new
+// connections.
+func TestRequestConnectionsAreReused(t *testing.T) {
+	const concurrent = 64
+	var arrived sync.WaitGroup
+	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		arrived.Done()
+		arrived.Wait()
+	}))
+	defer server.Close()
+	var dials atomic.Int64
+	client := newRequestTripper(Config{
+		DialTimeout: time.Minute, WriteTimeout: time.Minute,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			dials.Add(1)
+			return new(net.Dialer).DialContext(ctx, network, address)
+		},
+	})
+	client.tcp.IdleConnTimeout = 0 // a busy machine may take longer between the waves
+	defer client.closeIdle()
+	for range 2 {
+		arrived.Add(concurrent)
+		var wave sync.WaitGroup
+		for range concurrent {
+			wave.Go(func() {
+				resp, err := (&http.Client{Transport: client}).Get(server.URL)
+				if err != nil {
+					t.Error(err)
+					arrived.Done()
+					return
+				}
+				resp.Body.Close()
+			})
+		}
+		wave.Wait()
+	}
+	if got := dials.Load(); got != concurrent {
+		t.Errorf("connections for two waves of %d requests = %d, want %d", concurrent, got, concurrent)
+	}
 }
