@@ -46,6 +46,32 @@ func (m *Manager) maintainCheckpoints(term base.Term) {
 	}
 }
 
+// ClearInherited clears the checkpoints that exist when the member starts with the gate off, whoever
+// leads. Older releases checkpoint every lease when they shut down for an upgrade, and an etcd member
+// that takes over would never clear those. It returns when that is done or the member stops.
+func (m *Manager) ClearInherited() {
+	if m.Checkpoints {
+		return
+	}
+	select {
+	case <-m.Ready:
+	case <-m.Life.Done():
+		return
+	}
+	for {
+		var ids []base.LeaseID
+		for _, in := range m.Machine.Leases.All() {
+			if in.Remaining > 0 {
+				ids = append(ids, in.ID)
+			}
+		}
+		err := m.clearCheckpoints(m.Life.Context(), 0, ids)
+		if err == nil || !m.Life.Sleep(m.Life.Context(), expiryInterval) {
+			return
+		}
+	}
+}
+
 // writeCheckpoints puts the remaining TTLs that are due into the log.
 func (m *Manager) writeCheckpoints(ctx context.Context, term base.Term) error {
 	for {

@@ -142,3 +142,24 @@ func TestClearFollowsCheckpoint(t *testing.T) {
 		r.want(t, "after the checkpoint is cleared", 1000)
 	})
 }
+
+// TestClearInherited checks that a follower clears the checkpoints that it finds at startup, unless its
+// gate is on.
+func TestClearInherited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ready := make(chan struct{})
+		withReady := func(c *Config) { c.Ready = ready }
+		f := newFollower(t, &remote{}, 3, withCheckpoints, withReady)
+		defer f.Life.Stop()
+		gated := newFollower(t, &remote{}, 3, withCheckpoints, withReady, withGate)
+		defer gated.Life.Stop()
+		f.Life.Go("clear", f.ClearInherited)
+		gated.Life.Go("clear", gated.ClearInherited)
+		f.wantNoProposal(t, "before the log is applied")
+		close(ready)
+		(<-f.proposals).answer <- errs.ErrTimeout
+		f.advance(expiryInterval)
+		f.commitCheckpoints(t, 0, 3, 0)
+		gated.wantNoProposal(t, "with the gate on")
+	})
+}

@@ -23,8 +23,8 @@
 //
 // # Goroutines
 //
-// Run, started by server, is idle while this member does not lead. It starts one goroutine for each
-// revocation, at most revokesAtOnce. Each batch of forwarded renewals has a goroutine that ends when
-// no caller waits for it any more (forward.go). All end with the member. Each call ends with its
-// context, after the request timeout, or with the member.
+// Package server starts Run and ClearInherited. Run is idle while this member does not lead. It starts
+// one goroutine for each revocation, at most revokesAtOnce. Each batch of forwarded renewals has a
+// goroutine that ends when no caller waits for it any more (forward.go). All end with the member.
+// Each call ends with its context, after the request timeout, or with the member.
 package leases

@@ -30,6 +30,9 @@ type Config struct {
 	Checkpoints bool
 	IsKeelson   func(base.MemberID) bool
 
+	// Ready is closed when the member has caught up with the log after its startup.
+	Ready <-chan struct{}
+
 	Leader  Leader
 	Callers *caller.Resolver
 	Peers   Peers

@@ -114,8 +114,8 @@ func (m *Manager) RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool
 	return r.TTL, true, nil
 }
 
-// RenewLeasesHere serves a batch of renewals from a member that takes this one for the leader. The
-// results are those of peerapi.Client.RenewLeases. It returns ErrNotPrimaryLessor if this member
+// RenewLeasesHere serves a batch of renewals from a member that takes this one for the leader. It
+// returns the same results as peerapi.Client.RenewLeases, or ErrNotPrimaryLessor if this member
 // cannot prove that it leads.
 func (m *Manager) RenewLeasesHere(ctx context.Context, ids []base.LeaseID) ([]int64, error) {
 	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)

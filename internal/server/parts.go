@@ -113,7 +113,7 @@ func (s *Server) Bind(r *replica.Replica) {
 	})
 	s.Leases = leases.New(leases.Config{
 		Machine: c.Machine, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
-		Checkpoints: c.LeaseCheckpoints, IsKeelson: s.isKeelson,
+		Checkpoints: c.LeaseCheckpoints, IsKeelson: s.isKeelson, Ready: s.ready,
 		Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
 		NextID: s.ids.next, Revision: s.revision, Header: s.pbHeader,
 		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
@@ -127,6 +127,7 @@ func (s *Server) Start() {
 	s.life.Go("index writer", s.checkpoints.RunIndex)
 	s.life.Go("compactor", s.compactor.Run)
 	s.life.Go("leases", s.Leases.Run)
+	s.life.Go("inherited lease checkpoints", s.Leases.ClearInherited)
 	s.life.Go("monitor", s.Health.Run)
 	s.life.Go("disk monitor", s.Health.RunDisk)
 	s.life.Go("condition", s.Health.RunCondition)
