@@ -17,7 +17,7 @@ import (
 func (rc *recoverer) openKeyring(ctx context.Context, r *recovered) error {
 	sources, err := keyring.ParseSources(rc.cfg.Encryption.Key)
 	if err != nil {
-		return err
+		return rc.cfg.NameVariables(err, "encryption-key")
 	}
 	r.ring, err = keyring.Open(ctx, keyring.Options{
 		FS: rc.fs, Member: r.memberDir, Sources: sources, Clock: rc.clock,

@@ -7,11 +7,11 @@ import (
 )
 
 func TestBackupFlags(t *testing.T) {
-	c := ok(t, "--backup-url s3://b/p --backup-recipients keys.txt", []string{"ETCD_BACKUP_SCHEDULE=0 2,14 * * *"}, "")
+	c := ok(t, "--backup-url s3://b/p --backup-recipients keys.txt", []string{"KEELSON_BACKUP_SCHEDULE=0 2,14 * * *"}, "")
 	if b := c.Backup; b.Recipients != "keys.txt" || b.Schedule != "0 2,14 * * *" || b.LogInterval != 10*time.Second {
 		t.Errorf("%+v", b)
 	}
-	if _, out := parse("--backup-url file:///b", []string{"ETCD_BACKUP_SCHEDULE=daily"}, ""); out.Err == nil {
+	if _, out := parse("--backup-url file:///b", []string{"KEELSON_BACKUP_SCHEDULE=daily"}, ""); out.Err == nil {
 		t.Error("accepted a schedule that is none")
 	}
 	for args, want := range map[string]string{

@@ -47,6 +47,8 @@ type Config struct {
 	// derivedInitial means that Cluster.Initial was made from the name and follows the advertised
 	// peer URLs.
 	derivedInitial bool
+	// fromEnviron lists the flags that were set by KEELSON_* variables.
+	fromEnviron []string
 }
 
 // Listen has the URLs of the listeners.

@@ -114,7 +114,7 @@ func TestFlagsThatAreGone(t *testing.T) {
 			value = ""
 		}
 		_, flag := parse("--"+name+"="+value, nil, "")
-		_, env := parse("", []string{envName(name) + "=" + value}, "")
+		_, env := parse("", []string{variableName(etcdPrefix, name) + "=" + value}, "")
 		_, file := parse("--config-file=f", nil, name+": "+strings.Replace(value, "1s", "1000000000", 1)+"\n")
 		if !accepted {
 			if want := "flag provided but not defined: -" + name + "\n"; flag.Code != 2 || !strings.HasPrefix(flag.Stderr, want) {

@@ -49,13 +49,12 @@ func (p *parser) readFile(path string) Outcome {
 	p.note(zap.InfoLevel,
 		"loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
 		zap.String("path", path))
+	p.noteOverriddenByFile()
 	clear(p.former) // flags do not count
 	if out := p.takeFile(top); out.Done || out.Err != nil {
 		return out
 	}
-	if err := p.takeFormerKeys(top); err != nil {
-		return Outcome{Err: err}
-	}
+	p.takeFormerKeys(top)
 	p.noteUnknownKeys(top)
 	p.fileDefaults()
 	return Outcome{}

@@ -21,7 +21,8 @@ type former struct {
 	gate string // the feature gate that replaces it
 	// note says why a setting without a successor has no effect.
 	note string
-	// harmless has the values that may be ignored, nil for all. Others are refused with note.
+	// harmless has the values that may be ignored, nil for all. Others are rejected with note
+	// on the command line.
 	harmless []string
 	isBool   bool
 }
@@ -159,32 +160,47 @@ func (p *parser) formerName(f former) string {
 
 // takeFormerKeys reads former settings from the configuration file, with the format of their
 // successors.
-func (p *parser) takeFormerKeys(top object) error {
+func (p *parser) takeFormerKeys(top object) {
 	for _, f := range formers() {
-		raw, ok, err := lookup(top, f.name)
-		if err != nil {
-			return err
-		}
-		if !ok {
+		raw, ok := top.get(f.name)
+		if !ok || string(raw) == "null" {
 			continue
 		}
-		value, err := fileText(raw)
-		if s, known := find(p.table, f.flag); known && s.fileKey() != "" {
-			probe := Default()
-			of, _ := find(settings(&probe), f.flag)
-			if err := of.file(raw); err != nil {
-				return fileError(f.name, err)
-			}
-			value = of.String()
-		} else if err != nil {
-			return fileError(f.name, err)
-		}
-		if err := f.check(value); err != nil {
-			return fmt.Errorf("%s: %w", f.name, err)
+		value, err := f.fileValue(raw)
+		if err != nil || f.check(value) != nil {
+			p.ignoreFormer(f.name, f.name)
+			continue
 		}
 		p.former[f.name] = value
 	}
-	return nil
+}
+
+// fileValue converts a value from the configuration file to the syntax of the command line.
+func (f former) fileValue(raw json.RawMessage) (string, error) {
+	probe := Default()
+	successor, ok := find(settings(&probe), f.flag)
+	if !ok || successor.fileKey() == "" {
+		return fileText(raw)
+	}
+	err := successor.file(raw)
+	return successor.String(), err
+}
+
+func isFormer(flagName string) bool {
+	return slices.ContainsFunc(formers(), func(f former) bool { return f.name == flagName })
+}
+
+// ignoreFormer warns about a variable or file key, spelled as given, whose value is not usable for
+// the former flag. It is not an error, because etcd 3.7 starts with any value. The value is not
+// logged, because a name such as ETCD_PROXY may belong to another program.
+func (p *parser) ignoreFormer(given, flagName string) {
+	msg := given + " is ignored: etcd 3.7 has no such setting, and the value is not supported for --" + flagName
+	for _, f := range formers() {
+		if f.name == flagName && f.note != "" {
+			msg = given + " is ignored: " + f.note
+		}
+	}
+	p.note(zap.WarnLevel, msg)
 }
 
 // noteUnknownKeys adds warnings for unknown keys of the file, such as misspelt ones.

@@ -75,7 +75,7 @@ func formerDoc() string {
 		case f.gate != "":
 			now = "feature gate `" + f.gate + "`"
 		case f.harmless != nil:
-			now = "refused: " + now
+			now = "not supported: " + now
 		default:
 			now = "no effect: " + now
 		}
@@ -88,7 +88,8 @@ const formerHead = `
 ## Former names
 
 etcd 3.5 and 3.6 had flags that etcd 3.7 refuses. They are accepted here with a warning, as flags, variables and keys of the
-file. A setting that is given under both names has the value of the present one.
+file. A setting that is given under both names has the value of the present one. An unsupported value is an error
+on the command line; in a variable or in the file it is ignored with a warning, because etcd 3.7 starts with it.
 
 | Flag of etcd 3.5 or 3.6 | Now |
 |---|---|
@@ -120,6 +121,9 @@ Keelson has the flags, environment variables and configuration file of etcd 3.7,
 
 - **Flags**: write ` + "`--pre-vote`" + ` or ` + "`--pre-vote=false`" + `, and durations as ` + "`5s`" + ` or ` + "`1h30m`" + `.
 - **Environment variables**: ` + "`--data-dir`" + ` is ` + "`ETCD_DATA_DIR`" + `. Setting a flag and its variable together is an error.
+  The [flags that etcd does not have](#not-flags-of-etcd) use another prefix: ` + "`--backup-url`" + ` is
+  ` + "`KEELSON_BACKUP_URL`" + `. As in etcd, ` + "`ETCD_BACKUP_URL`" + ` is ignored with a warning, so variables that
+  belong to your own scripts never change a member.
 - **File** (` + "`--config-file`" + ` or ` + "`ETCD_CONFIG_FILE`" + `, YAML or JSON): all other flags and variables are then ignored, except the two
   raft timeouts. Write durations in nanoseconds, and several URLs as one text with commas. Other lists are YAML lists.
 - **Exit codes**: 2 for an unknown flag or a value that cannot be read, 1 for settings that are refused.
@@ -149,7 +153,7 @@ Clients and other members have separate files: ` + "`--cert-file`" + ` and its r
 - ` + "`--auto-tls`" + ` and ` + "`--peer-auto-tls`" + ` make self-signed certificates under ` + "`fixtures/`" + ` in the data directory: encryption without knowing who is at
   the other end. They are valid for ` + "`--self-signed-cert-validity`" + ` years and never renewed: remove the directory and restart. Given files win;
   client certificates are not asked for in this mode.
-- A handshake may take 10 seconds. Refused connections are logged as ` + "`rejected connection on client endpoint`" + ` or ` + "`... peer endpoint`" + `.
+- A handshake may take two minutes, or 10 seconds on a peer URL. Refused connections are logged as ` + "`rejected connection on client endpoint`" + ` or ` + "`... peer endpoint`" + `.
 
 ## Leases
 

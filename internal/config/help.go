@@ -11,10 +11,11 @@ func UsageText() string {
 
   etcd [flags]
     Run a member. Every --flag-name can also be given as ETCD_FLAG_NAME in the
-    environment, but not both ways at once.
+    environment, but not both ways at once. Flags that etcd does not have use
+    KEELSON_FLAG_NAME instead.
 
   etcd --config-file FILE
-    Run a member as the YAML or JSON file says; other flags and ETCD_*
+    Run a member as the YAML or JSON file says; other flags and environment
     variables are then ignored.
 
   etcd --version

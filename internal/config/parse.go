@@ -146,11 +146,6 @@ func getenv(environ []string, key string) string {
 	return ""
 }
 
-// envName returns the variable of a flag.
-func envName(flagName string) string {
-	return "ETCD_" + strings.ToUpper(strings.ReplaceAll(flagName, "-", "_"))
-}
-
 // hidden is shown in place of a secret.
 const hidden = safetext.Hidden
 
@@ -190,20 +185,27 @@ func (p *parser) readEnv() Outcome {
 		})
 	}
 	onCommandLine := map[string]bool{}
-	p.flags.Visit(func(f *flag.Flag) { onCommandLine[envName(f.Name)] = true })
+	p.flags.Visit(func(f *flag.Flag) { onCommandLine[p.variableOf(f.Name)] = true })
 
 	used := map[string]bool{}
 	var bad error
 	p.flags.VisitAll(func(f *flag.Flag) {
-		key := envName(f.Name)
+		key := p.variableOf(f.Name)
 		value := getenv(p.in.Environ, key)
 		if onCommandLine[key] || value == "" {
 			return
 		}
 		used[key] = true
-		if err := p.flags.Set(f.Name, value); err != nil {
+		err := p.flags.Set(f.Name, value)
+		switch {
+		case err != nil && isFormer(f.Name):
+			p.ignoreFormer(key, f.Name)
+			return
+		case err != nil:
 			bad = fmt.Errorf("invalid value %q for %s: %w", value, key, err)
 			return
+		case p.isKeelsonFlag(f.Name):
+			p.c.fromEnviron = append(p.c.fromEnviron, f.Name)
 		}
 		if isSecretFlag(f.Name) {
 			value = hidden
@@ -231,7 +233,15 @@ func (p *parser) checkUnusedEnv(used, onCommandLine map[string]bool) *Note {
 			return &Note{zap.FatalLevel,
 				"conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
 				[]zap.Field{zap.String("environment-variable", key)}}
-		case strings.HasPrefix(key, "ETCD_"):
+		case strings.HasPrefix(key, keelsonPrefix):
+			// Only the name is logged, because such a variable may hold encryption keys.
+			if !strings.Contains(p.c.Encryption.Key, "env:"+key) {
+				p.note(zap.WarnLevel, "unrecognized environment variable", zap.String("environment-variable", key))
+			}
+		case strings.HasPrefix(key, etcdPrefix):
+			if p.noteMisplacedVariable(key) {
+				continue
+			}
 			if strings.Contains(key, "PASSWORD") { // some images have such variables
 				kv = key + "=" + hidden
 			}

@@ -346,7 +346,7 @@ func keelsonSettings(c *Config) []setting {
 		{name: "fair-queueing", group: groupKeelson, option: boolean(&c.Admission.Fair),
 			help: "Under a backlog, give clients equal shares instead of serving requests in the order of their arrival."},
 		{name: "max-queue-time", group: groupKeelson, option: duration(&c.Admission.MaxQueueTime),
-			help: "How long a request may wait for its share before it is refused (0: until its deadline)."},
+			help: "How long a write may wait for its share before it is refused (0: until its deadline)."},
 		{name: "limits-file", group: groupKeelson, option: text(&c.Admission.LimitsFile),
 			help: "YAML file with limits for users, certificates, addresses and prefixes. Changes need no restart."},
 		{name: "listen-console-urls", group: groupKeelson, option: urls(&c.Listen.Console),

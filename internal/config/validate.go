@@ -25,7 +25,12 @@ func (p *parser) validate() error {
 	checks := []func() error{
 		p.checkURLs, c.checkBootstrapFlags, c.checkDiscovery, c.Raft.check,
 		p.checkAdvertise, c.checkCompaction, c.checkTracing, p.checkGates,
-		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles, c.Encryption.check, c.Backup.check, c.Scrub.check, c.Admission.check,
+		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles,
+		c.namingVariables(c.Encryption.check, "encryption-key-refresh", "encryption-rotation"),
+		c.namingVariables(c.Backup.check, "backup-url", "backup-interval", "backup-schedule", "backup-log-interval",
+			"backup-retention", "backup-keep"),
+		c.namingVariables(c.Scrub.check, "scrub-interval", "digest-interval"),
+		c.namingVariables(c.Admission.check, "max-queue-time"),
 		c.checkKeyNames,
 	}
 	for _, check := range checks {
@@ -106,7 +111,7 @@ func (p *parser) checkURLs() error {
 		return err
 	}
 	if err := c.checkConsole(); err != nil {
-		return err
+		return c.NameVariables(err, "listen-console-urls")
 	}
 	if err := checkHost(c.Advertise.Peer); err != nil {
 		return fmt.Errorf(`--initial-advertise-peer-urls %q must be "host:port" (%w)`, c.Advertise.Peer.String(), err)

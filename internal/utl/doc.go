@@ -17,7 +17,7 @@
 // encryption, recover, verify and dump are additional.
 //
 // All commands find out by themselves that a data directory is encrypted, and use the key of
-// --encryption-key or ETCD_ENCRYPTION_KEY. With such a key, restore and adopt make encrypted
+// --encryption-key or KEELSON_ENCRYPTION_KEY. With such a key, restore and adopt make encrypted
 // members.
 //
 // # Guarantees

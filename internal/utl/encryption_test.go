@@ -107,7 +107,7 @@ func TestKeyVariable(t *testing.T) {
 	disk, _ := encryptedMembers(t)
 	for flag, want := range map[string]int{"": 0, "--encryption-key=file:other": 1} {
 		var out strings.Builder
-		env := func(name string) string { return map[string]string{"ETCD_ENCRYPTION_KEY": "file:keys"}[name] }
+		env := func(name string) string { return map[string]string{"KEELSON_ENCRYPTION_KEY": "file:keys"}[name] }
 		args := strings.Fields("hashkv r " + flag)
 		if rc := Run(Outside{FS: disk, Stdout: &out, Stderr: &out, Getenv: env}, args); rc != want {
 			t.Errorf("%q: rc %d, %s", flag, rc, out.String())

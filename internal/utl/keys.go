@@ -12,7 +12,7 @@ import (
 
 // keyVariable is used without --encryption-key. It is that of the server, so that both work in the
 // same environment.
-const keyVariable = "ETCD_ENCRYPTION_KEY"
+const keyVariable = "KEELSON_ENCRYPTION_KEY"
 
 // keySource returns the value of --encryption-key, "" if no key was given.
 func (u *utl) keySource() string {
@@ -25,7 +25,11 @@ func (u *utl) keySource() string {
 func (u *utl) keyringOptions(memberDir string) (keyring.Options, error) {
 	sources, err := keyring.ParseSources(u.keySource())
 	if err != nil {
-		return keyring.Options{}, fmt.Errorf("--encryption-key: %w", err)
+		origin := "--encryption-key"
+		if u.encryptionKey == "" {
+			origin = keyVariable
+		}
+		return keyring.Options{}, fmt.Errorf("%s: %w", origin, err)
 	}
 	return keyring.Options{
 		FS: u.FS, Member: memberDir, Sources: sources, Clock: u.Clock, Getenv: u.Getenv, RunProgram: u.RunProgram, Logger: u.logger(),
@@ -52,6 +56,10 @@ func (u *utl) unlockIfGiven(ctx context.Context, p datadir.Dirs) error {
 
 // newKeys makes the keyring of a new member, if a key was given, or opens the one that is there.
 func (u *utl) newKeys(ctx context.Context, p datadir.Dirs) (*encryption.Keys, error) {
+	if u.keySource() == "" && u.Getenv("ETCD_ENCRYPTION_KEY") != "" {
+		u.logger().Warn("ETCD_ENCRYPTION_KEY is ignored, so the new member is not encrypted; " +
+			"set " + keyVariable + " or --encryption-key to encrypt it")
+	}
 	o, err := u.keyringOptions(p.Member)
 	if err != nil {
 		return nil, err

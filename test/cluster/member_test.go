@@ -112,7 +112,7 @@ func (m *member) setBinary(binary string) {
 func cleanEnviron() []string {
 	var env []string
 	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "ETCD") {
+		if !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "KEELSON_") {
 			env = append(env, v)
 		}
 	}

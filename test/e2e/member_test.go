@@ -126,7 +126,7 @@ func (m *member) launch() {
 func cleanEnviron() []string {
 	var env []string
 	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "ETCD") {
+		if !strings.HasPrefix(v, "ETCD") && !strings.HasPrefix(v, "KEELSON_") {
 			env = append(env, v)
 		}
 	}

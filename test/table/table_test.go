@@ -99,7 +99,7 @@ func await(said io.Reader, log *strings.Builder, ready chan struct{}) {
 func withoutVariables() []string {
 	var out []string
 	for _, v := range os.Environ() {
-		if !strings.HasPrefix(v, "ETCD_") {
+		if !strings.HasPrefix(v, "ETCD_") && !strings.HasPrefix(v, "KEELSON_") {
 			out = append(out, v)
 		}
 	}
