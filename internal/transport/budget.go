@@ -11,6 +11,7 @@ import (
 // responses that go straight to the output, are not counted.
 type budget struct {
 	buffered    atomic.Int64 // sum of connRecv.buffered
+	admitted    atomic.Int64 // sum of connRecv.admitted
 	queued      atomic.Int64 // sum of connSend.queued
 	inflight    atomic.Int64 // sum of callCounts.bytes beyond littleInflight
 	headerBytes atomic.Int64 // sum of streamTable.headerBytes beyond littleHeaderBytes
@@ -110,7 +111,9 @@ func (c *conn) resumeCallsLocked() {
 // continue.
 func (c *conn) bufferedFullLocked() *status.Status {
 	l := &c.srv.cfg.Limits
-	if c.mu.recv.buffered > l.MaxPartialBytes {
+	// A client may fill the initial window of each stream without asking, so a burst of long requests
+	// must not count against it.
+	if c.mu.recv.buffered > l.MaxPartialBytes+len(c.mu.streams.open)*l.StreamWindowBytes {
 		return status.New(codes.ResourceExhausted, "too many unfinished requests on this connection")
 	}
 	total, limit := int(c.srv.budget.buffered.Load()), l.TotalPartialBytes
@@ -139,3 +142,8 @@ func (c *conn) queuedExcessiveLocked() bool {
 }
 
 func (b *budget) full(l *Limits) bool { return b.queued.Load() >= int64(l.TotalQueuedBytes) }
+
+// underPressure reports whether clients that have stopped reading must give up what they hold.
+func (s *Server) underPressure() bool {
+	return s.budget.full(&s.cfg.Limits) || s.cfg.UnderPressure != nil && s.cfg.UnderPressure()
+}

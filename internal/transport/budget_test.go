@@ -53,12 +53,12 @@ func TestTotalPartialBytes(t *testing.T) {
 
 // TestMessageWithoutEnd checks that a complete message counts until END_STREAM arrives.
 func TestMessageWithoutEnd(t *testing.T) {
-	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxPartialBytes: 50_000}})))
+	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{TotalPartialBytes: 50_000}})))
 	message := framed(strings.Repeat("x", 10_000))
 	for range 6 {
 		client.must(client.fr.WriteData(client.open(false, "/test.Inline/Unary"), false, message))
 	}
-	wantIn(t, client.until("headers 11 end=true"), "too many unfinished requests on this connection")
+	wantIn(t, client.until("headers 11 end=true"), "too many unfinished requests")
 }
 
 // TestTotalQueuedBytes checks the limit for responses to clients that do not read. The calls of

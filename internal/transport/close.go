@@ -13,7 +13,7 @@ func (c *conn) refuseStream(id uint32, code http2.ErrCode) error {
 	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
 	c.wakeLocked()
 	c.unlockAndNotify()
-	return c.countReset(&c.reader.resets)
+	return c.countReset()
 }
 
 // resetStream resets a stream, open or not, because of a stream error (RFC 9113, section 5.4.2).
@@ -29,7 +29,7 @@ func (c *conn) resetStream(id uint32, code http2.ErrCode) error {
 	if idle { // an idle stream cannot be reset
 		return connError{code, "a bad frame of an idle stream"}
 	}
-	return c.countReset(&c.reader.resets)
+	return c.countReset()
 }
 
 // resetLocked resets an open stream. err is that of abortLocked.

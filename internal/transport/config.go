@@ -34,9 +34,13 @@ type Config struct {
 	// KeepAliveInterval is how long a connection may be silent before the server pings. 0 is 2
 	// hours.
 	KeepAliveInterval time.Duration
-	// KeepAliveTimeout is how long the client may take to acknowledge a ping, or to read what one
-	// write sends. 0 is 20 seconds.
+	// KeepAliveTimeout is how long the client may take to acknowledge a ping or, under pressure, to
+	// read what one write sends. 0 is 20 seconds.
 	KeepAliveTimeout time.Duration
+	// UnderPressure reports whether unread responses hold resources that are needed elsewhere. Clients
+	// that have stopped reading are cut off only while it returns true or Limits.TotalQueuedBytes is
+	// reached. It is called with a connection's lock held and must not block. It may be nil.
+	UnderPressure func() bool
 
 	// HTTP serves requests that are not gRPC. If it is nil, they get status 415, as with grpc-go.
 	HTTP http.Handler
@@ -79,6 +83,9 @@ type Observer interface {
 func (c Config) withDefaults() Config {
 	const defaultMessageBytes = 4 << 20 // of grpc-go
 	c.Limits = c.Limits.withDefaults()
+	if n := c.MaxConcurrentStreams; n > 0 && int64(n) < int64(c.Limits.MaxStreams) {
+		c.Limits.MaxStreams = int(n)
+	}
 	c.MaxRecvBytes = cmp.Or(c.MaxRecvBytes, defaultMessageBytes)
 	c.KeepAliveMinTime = cmp.Or(c.KeepAliveMinTime, defaultMinPing)
 	c.KeepAliveInterval = cmp.Or(c.KeepAliveInterval, defaultPingInterval)

@@ -37,9 +37,8 @@ type conn struct {
 	wake        chan struct{}      // the writer goroutine has work
 	done        chan struct{}      // closed when the connection has ended
 
-	reader       reader
-	lastRead     atomic.Int64 // instant
-	httpHandlers atomic.Int64 // that run
+	reader   reader
+	lastRead atomic.Int64 // instant
 
 	// The Server's list of connections. Guarded by Server.mu.
 	nextConn, previousConn *conn
@@ -53,6 +52,7 @@ type conn struct {
 		// Receiving.
 		recv            connRecv
 		calls           callCounts
+		http            httpHandlers
 		readBufferGrown bool // the read buffer shrinks when the connection is silent
 		// Sending.
 		out      output
@@ -120,9 +120,7 @@ func (c *conn) appendPreface() {
 		{ID: http2.SettingMaxFrameSize, Val: maxFrameBytes},
 		{ID: http2.SettingInitialWindowSize, Val: uint32(limits.StreamWindowBytes)},
 		{ID: http2.SettingMaxHeaderListSize, Val: uint32(limits.MaxHeaderBytes)},
-	}
-	if n := c.srv.cfg.MaxConcurrentStreams; n > 0 {
-		settings = append(settings, http2.Setting{ID: http2.SettingMaxConcurrentStreams, Val: n})
+		{ID: http2.SettingMaxConcurrentStreams, Val: uint32(limits.MaxStreams)},
 	}
 	out := appendSettings(c.mu.out.begin(c.srv), settings...)
 	if more := limits.ConnWindowBytes - initialWindow; more > 0 {

@@ -106,15 +106,8 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	}
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[h.stream], h.stream > c.mu.streams.last
-	var counted *bucket // without a stream the response was complete
-	if s != nil {
-		switch age := instant(c.lastRead.Load()) - s.request.opened; {
-		case age >= uncountedAfter:
-		case s.response.headersSent && age > 0: // the client may have seen it
-			counted = &c.reader.answeredResets
-		default:
-			counted = &c.reader.resets
-		}
+	if s != nil { // without a stream the response was complete
+		c.countCancelLocked(s)
 		s.state.remoteClosed = true // further frames for it are errors
 		c.abortLocked(s, errCanceled)
 		if s.ctx != nil { // a handler may wait for it
@@ -122,13 +115,10 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 		}
 	}
 	c.unlockAndNotify()
-	switch {
-	case idle:
+	if idle {
 		return protocolError("RST_STREAM of an idle stream")
-	case counted == nil:
-		return nil
 	}
-	return c.countReset(counted)
+	return nil
 }
 
 // windowUpdateFrame enlarges a flow-control window for what the server sends.

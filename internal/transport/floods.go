@@ -16,8 +16,11 @@ func (b *bucket) take(now instant) bool {
 		b.used = max(0, b.used-int(min(seconds, 1<<20))*b.perSecond)
 		b.at += seconds * instant(time.Second)
 	}
+	if b.used >= b.burst {
+		return false
+	}
 	b.used++
-	return b.used <= b.burst
+	return true
 }
 
 // countEmptyFrame counts a frame without content and returns an error if there are too many.
@@ -32,13 +35,43 @@ func (c *conn) countEmptyFrame() error {
 // reset all its open streams at once. An attacker gains nothing by waiting that long.
 const uncountedAfter = instant(time.Second)
 
-// answeredResets is how many times more resets are allowed of new streams that have a response.
-// clientv3 ends each KeepAliveOnce so.
-const answeredResets = 50
+// cancelPause is how long the reader pauses for each cancellation beyond the limit, which allows
+// 20,000 a second. The connection is not closed, because a busy client with short deadlines looks
+// the same as a rapid reset attack.
+const cancelPause = 50 * time.Microsecond
 
-// countReset counts the reset of a new stream in b and returns an error if there are too many.
-func (c *conn) countReset(b *bucket) error {
-	if !b.take(instant(c.lastRead.Load())) {
+// countCancelLocked counts the client's reset of a stream, unless the stream is old or the client
+// may have seen a response. clientv3 ends each KeepAliveOnce by canceling it after the response.
+func (c *conn) countCancelLocked(s *stream) {
+	now := instant(c.lastRead.Load())
+	age := now - s.request.opened
+	if age >= uncountedAfter || s.response.headersSent && age > 0 {
+		return
+	}
+	if !c.reader.cancels.take(now) {
+		c.reader.pause += cancelPause
+	}
+}
+
+// pauseAfterCancels makes the reader wait for the time that the client owes for its cancellations.
+// It waits only for a millisecond or more, because shorter timers are imprecise.
+func (c *conn) pauseAfterCancels() {
+	if c.reader.pause < time.Millisecond {
+		return
+	}
+	timer := c.srv.cfg.Clock.NewTimer(c.reader.pause)
+	defer timer.Stop()
+	c.reader.pause = 0
+	select {
+	case <-timer.C():
+	case <-c.srv.ctx.Done():
+	}
+}
+
+// countReset counts a reset that a client's error has caused and returns an error if there are too
+// many.
+func (c *conn) countReset() error {
+	if !c.reader.resets.take(instant(c.lastRead.Load())) {
 		return floodError("too many resets")
 	}
 	return nil

@@ -13,7 +13,7 @@ import (
 )
 
 // TestResetsAfterStall checks that a client may reset many old calls at once. Many resets of new
-// calls end the connection (TestFloods).
+// calls slow the connection down (TestManyCancellationsAreSlowedDown).
 func TestResetsAfterStall(t *testing.T) {
 	clk := fakeclock.New(epoch())
 	client := raw(t, listen(t, serverOf(t, Config{Clock: clk, Limits: Limits{ResetBurst: 5, ResetsPerSecond: 1}})))
@@ -93,22 +93,6 @@ func TestPingsBetweenChunks(t *testing.T) {
 		client.must(client.fr.WritePing(false, [8]byte{1}))
 		wantIn(t, client.until("ping"), "ping ack=true")
 	}
-}
-
-// TestManyCancelsAfterResponse: the resets of TestCancelAfterResponse have a limit too.
-func TestManyCancelsAfterResponse(t *testing.T) {
-	clk := fakeclock.New(epoch())
-	cfg := still(clk)
-	cfg.Limits.ResetBurst = 1
-	client := raw(t, listen(t, serverOf(t, cfg)))
-	for range answeredResets + 1 {
-		id := client.open(false, "/test.Inline/Bidi")
-		client.must(client.fr.WriteData(id, false, framed("")))
-		wantIn(t, client.until("data"), "data")
-		clk.Advance(time.Microsecond)
-		client.must(client.fr.WriteRSTStream(id, http2.ErrCodeCancel))
-	}
-	wantIn(t, client.until("goaway"), "ENHANCE_YOUR_CALM")
 }
 
 // TestBucketKeepsItsRate: fractions of a second count.

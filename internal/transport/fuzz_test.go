@@ -58,7 +58,7 @@ func FuzzConnection(f *testing.F) {
 		s := serverOf(t, Config{HTTP: testPages(), MaxRecvBytes: 1 << 16})
 		defer s.GracefulStop()
 		hello := appendSettings([]byte(http2.ClientPreface))
-		c := s.open(&scriptConn{script: append(hello, script...), piece: max(1, piece)})
+		c := s.open(&scriptConn{script: append(hello, script...), piece: max(1, piece)}, true)
 		s.serve(c)
 		s.handlers.Wait()
 		c.mu.Lock()

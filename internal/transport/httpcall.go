@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"container/list"
 	"context"
 	"fmt"
 	"io"
@@ -28,13 +29,44 @@ type httpCall struct {
 	expectsContinue bool          // the client waits for status 100 before it sends the body
 	// Deadlines of http.ResponseController; 0: none.
 	readDeadline, writeDeadline instant
+
+	run     func()        // runs the handler
+	queued  *list.Element // in httpHandlers.waiting; nil if the call does not wait
+	counted bool          // in httpHandlers.running
 }
 
-// openHTTP runs the http.Handler on a goroutine of its own.
-func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
-	if c.httpHandlers.Load() >= int64(c.srv.cfg.Limits.MaxHTTPHandlers) {
-		return c.refuseStream(id, http2.ErrCodeRefusedStream)
+// httpHandlers enforces Limits.MaxHTTPHandlers for a connection. It is guarded by conn.mu.
+type httpHandlers struct {
+	running int
+	waiting list.List // of *httpCall, oldest first; each is an open stream, so MaxStreams bounds it
+}
+
+// startHTTPHandlersLocked starts waiting handlers as far as the limit allows.
+func (c *conn) startHTTPHandlersLocked() {
+	h := &c.mu.http
+	for h.waiting.Len() > 0 && h.running < c.srv.cfg.Limits.MaxHTTPHandlers {
+		call := h.waiting.Remove(h.waiting.Front()).(*httpCall)
+		call.queued, call.counted = nil, true
+		h.running++
+		c.mu.notify.calls = append(c.mu.notify.calls, func() { c.srv.spawn(call.run) })
 	}
+}
+
+// stopCounting gives the call's place among the running handlers to a waiting one. It may be called
+// more than once.
+func (h *httpCall) stopCounting() {
+	c := h.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if h.counted {
+		h.counted = false
+		c.mu.http.running--
+		c.startHTTPHandlersLocked()
+	}
+}
+
+// openHTTP runs the http.Handler on a goroutine of its own, as soon as the limit allows.
+func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	req, err := c.request(h, endStream)
 	if err != nil {
 		return c.respondHeadersOnly(id, "", &refusal{http.StatusBadRequest, status.New(codes.Internal, err.Error())}, endStream)
@@ -49,16 +81,20 @@ func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 		call.bodyErr = io.EOF
 	}
 	c.addStream(s, id, h, endStream)
-	c.mu.Lock()
-	ctx := context.WithValue(s.contextLocked(), http.LocalAddrContextKey, c.nc.LocalAddr())
-	c.mu.Unlock()
-	w := &responseWriter{call: call, header: http.Header{}, headRequest: req.Method == http.MethodHead}
 	c.reader.woken++
-	c.httpHandlers.Add(1)
-	c.srv.spawn(func() {
-		defer c.httpHandlers.Add(-1)
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if s.state.closed {
+		return nil
+	}
+	ctx := context.WithValue(s.contextLocked(), http.LocalAddrContextKey, c.nc.LocalAddr())
+	call.run = func() {
+		defer call.stopCounting()
+		w := &responseWriter{call: call, header: http.Header{}, headRequest: req.Method == http.MethodHead}
 		w.serve(c.srv.cfg.HTTP, req.WithContext(ctx))
-	})
+	}
+	call.queued = c.mu.http.waiting.PushBack(call)
+	c.startHTTPHandlersLocked()
 	return nil
 }
 
@@ -151,6 +187,13 @@ func (h *httpCall) closed(err error) {
 	if err == nil {
 		err = errCanceled
 	}
+	c := h.conn
+	c.mu.Lock()
+	if h.queued != nil {
+		c.mu.http.waiting.Remove(h.queued)
+		h.queued = nil
+	}
+	c.mu.Unlock()
 	h.endBody(err)
 }
 

@@ -74,6 +74,8 @@ func (w *responseWriter) FlushError() error {
 	if w.status == 0 {
 		w.status = http.StatusOK
 	}
+	// Otherwise enough watches would make all later requests of the connection wait forever.
+	w.call.stopCounting()
 	return w.flush(nil, false)
 }
 

@@ -22,6 +22,9 @@ const lingerTime = instant(time.Second)
 
 // keepalive has the pings of a connection, and its timers. It is guarded by conn.mu.
 type keepalive struct {
+	// disabled means that the server neither sends pings nor counts early ones as strikes.
+	disabled bool
+
 	armed          instant // the earliest tick that was requested; 0: none
 	handshakeUntil instant // when the first SETTINGS must have arrived; 0: they have
 
@@ -78,7 +81,7 @@ func (c *conn) pingFrame(h frameHeader, payload []byte) error {
 	k := &c.mu.keepalive
 	last := k.lastPing
 	k.lastPing = now
-	if k.dataSent {
+	if k.dataSent || k.disabled {
 		k.dataSent, k.strikes = false, 0
 		return nil
 	}

@@ -13,8 +13,8 @@ type Limits struct {
 	StreamWindowBytes int
 	ConnWindowBytes   int
 	// MaxPartialBytes limits the messages of a connection that are incomplete or wait for their
-	// handler. Long messages wait for each other from a part of it on (recvwindow.go). Calls beyond
-	// the limit end with RESOURCE_EXHAUSTED.
+	// handler. Long messages wait for each other from a part of it on (recvwindow.go). Calls end with
+	// RESOURCE_EXHAUSTED if the connection holds this much more than the windows of its streams.
 	MaxPartialBytes int
 	// MaxOpenHeaderBytes limits the header lists of a connection's open streams. The size of a list
 	// is that of RFC 9113, section 6.5.2. Lists from the same cached header block count once. Calls
@@ -36,10 +36,11 @@ type Limits struct {
 	// connection may exceed the limit a little.
 	TotalQueuedBytes int
 	// MaxStreams limits the open streams of a connection if Config.MaxConcurrentStreams is 0 or
-	// higher. SETTINGS does not announce it.
+	// higher. SETTINGS announces the limit, so that clients wait for a free stream.
 	MaxStreams int
 	// MaxHTTPHandlers limits the running requests of a connection that are not gRPC. Each takes far
-	// more memory than a stream. More are refused with REFUSED_STREAM.
+	// more memory than a stream. More requests wait. A handler that flushes its response is a stream
+	// that may never end, so it stops counting.
 	MaxHTTPHandlers int
 	// MaxInflight limits the inline unary calls of a connection that have no response yet.
 	// Cancelled calls count. More calls are deferred.
@@ -51,10 +52,10 @@ type Limits struct {
 	// connections that have more than 64 KiB in flight. It must be less than the size at which the
 	// member refuses requests.
 	TotalInflightBytes int
-	// ResetBurst and ResetsPerSecond limit the resets of streams that are younger than a second
-	// and have no response. Resets by the server because of a client's error count, too. Streams with
-	// a response have 50 times these limits. ControlBurst and ControlPerSecond limit frames without
-	// content. The connection is closed beyond these limits, with ENHANCE_YOUR_CALM.
+	// ResetBurst and ResetsPerSecond limit the resets that the server sends because of a client's
+	// error. ControlBurst and ControlPerSecond limit frames without content. The connection is closed
+	// beyond these limits, with ENHANCE_YOUR_CALM. A client that cancels new calls beyond ResetBurst
+	// and ResetsPerSecond is only slowed down.
 	ResetBurst, ResetsPerSecond    int
 	ControlBurst, ControlPerSecond int
 }
@@ -78,7 +79,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.MaxHTTPHandlers, 1 << 13},
 		{&l.MaxInflight, 1 << 16},
 		{&l.MaxInflightBytes, 16 << 20},
-		{&l.TotalInflightBytes, 64 << 20}, // half of what package replica queues
+		{&l.TotalInflightBytes, 64 << 20}, // at most half of what package replica queues
 		{&l.ResetBurst, 20000},            // as many watches may end at once
 		{&l.ResetsPerSecond, 1000},
 		{&l.ControlBurst, 10000},

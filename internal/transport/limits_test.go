@@ -29,9 +29,6 @@ func TestTooManyStreams(t *testing.T) {
 func TestFloods(t *testing.T) {
 	limits := Limits{ResetBurst: 50, ControlBurst: 50, MaxHeaderBytes: 1000}
 	for name, send := range map[string]func(c *rawClient, i int) error{
-		"resets": func(c *rawClient, i int) error {
-			return c.fr.WriteRSTStream(c.call("/test.Inline/Wait", ""), http2.ErrCodeCancel)
-		},
 		"resets by us": func(c *rawClient, i int) error {
 			return c.fr.WriteWindowUpdate(c.call("/test.Inline/Wait", ""), 0)
 		},
@@ -79,17 +76,6 @@ func TestLongHeaders(t *testing.T) {
 	wantIn(t, client.until("reset"), "reset 1 FRAME_SIZE_ERROR")
 	client.call("/test.Inline/Unary", "")
 	client.until("headers 3 end=true")
-}
-
-// TestPartialMessages checks the limit for incomplete messages.
-func TestPartialMessages(t *testing.T) {
-	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxPartialBytes: 100000}})))
-	message := framed(strings.Repeat("x", 50000))
-	for range 10 {
-		id := client.open(false, "/test.Inline/Unary")
-		client.must(client.fr.WriteData(id, false, message[:16000]))
-	}
-	wantIn(t, client.until("headers 13 end=true"), "too many unfinished requests")
 }
 
 // TestDeferredCalls checks that calls beyond the limit wait, stay in order and get a response.

@@ -26,7 +26,7 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 		return c.refuseStream(id, http2.ErrCodeFrameSize)
 	case h.refusal != nil && !http:
 		return c.respondHeadersOnly(id, h.subtype, h.refusal, endStream)
-	case open >= cfg.Limits.MaxStreams || cfg.MaxConcurrentStreams > 0 && open >= int(cfg.MaxConcurrentStreams):
+	case open >= cfg.Limits.MaxStreams:
 		return c.refuseStream(id, http2.ErrCodeRefusedStream)
 	case h.contentLength > 0 && endStream:
 		return c.refuseStream(id, http2.ErrCodeProtocol)

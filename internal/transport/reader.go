@@ -36,8 +36,9 @@ type reader struct {
 	discarding   bool // the connection has failed: input is discarded
 	headers      headerDecoder
 	window       int // flow-control window of the connection: bytes that the client may still send
-	// These bound the rate of resets, before and after a response, and of frames without content.
-	resets, answeredResets, controls bucket
+	// These bound the rate of resets by the server, of cancellations, and of frames without content.
+	resets, cancels, controls bucket
+	pause                     time.Duration // owed for cancellations beyond the limit
 
 	requests bool    // this read brought requests
 	deferred []*Call // wait to be started
@@ -64,7 +65,7 @@ func (r *reader) init(c *conn) {
 	r.headers.decoder.SetMaxStringLength(limits.MaxHeaderBytes)
 	r.window = max(initialWindow, limits.ConnWindowBytes)
 	r.resets = bucket{burst: limits.ResetBurst, perSecond: limits.ResetsPerSecond}
-	r.answeredResets = bucket{burst: answeredResets * limits.ResetBurst, perSecond: answeredResets * limits.ResetsPerSecond}
+	r.cancels = r.resets
 	r.controls = bucket{burst: limits.ControlBurst, perSecond: limits.ControlPerSecond}
 }
 
@@ -78,6 +79,7 @@ func (c *conn) readLoop() {
 			c.srv.cfg.Observer.BytesRead(n)
 			r.buffer.end += n
 			c.handleRead(n)
+			c.pauseAfterCancels()
 		}
 		switch {
 		case err == nil:

@@ -6,13 +6,14 @@ package transport
 //	              exception is a connection with deferred calls
 //	stream        gets a fixed window, less the bytes that wait for the handler. A
 //	              longer message gets window for its missing bytes
-//	long messages share a part of MaxPartialBytes. More of them wait until others
-//	              are complete. One is always admitted
+//	long messages share a part of MaxPartialBytes, and on all connections a part of
+//	              TotalPartialBytes. More of them wait until others are complete.
+//	              One is always admitted on each connection
 //
-// So incomplete requests of a connection are bounded by the windows of its streams plus that part,
-// and always by MaxPartialBytes. TotalPartialBytes bounds those of all connections (budget.go).
+// So incomplete requests of a connection are bounded by the windows of its streams plus that part.
+// TotalPartialBytes bounds those of all connections (budget.go).
 
-// 1/longShare of MaxPartialBytes is for long messages.
+// 1/longShare of MaxPartialBytes and of TotalPartialBytes is for long messages.
 const longShare = 4
 
 // connRecv is what a connection holds of requests. It is guarded by conn.mu.
@@ -86,9 +87,10 @@ func (c *conn) admitMessageLocked(s *stream) bool {
 		return true
 	case s.recv.missing <= s.recv.window:
 		return false // the window is large enough already
-	case c.mu.recv.admitted == 0 || c.mu.recv.admitted+s.recv.missing <= c.srv.cfg.Limits.MaxPartialBytes/longShare:
+	case c.mayAdmitLocked(s.recv.missing):
 		s.recv.admitted = s.recv.missing
 		c.mu.recv.admitted += s.recv.admitted
+		c.srv.budget.admitted.Add(int64(s.recv.admitted))
 		return true
 	case !s.recv.deferred:
 		s.recv.deferred = true
@@ -97,8 +99,23 @@ func (c *conn) admitMessageLocked(s *stream) bool {
 	return false
 }
 
+// mayAdmitLocked reports whether the client may send n more bytes of long messages. If not, another
+// message of this connection is on its way, so a connection never has to wait for other clients.
+func (c *conn) mayAdmitLocked(n int) bool {
+	l, own := &c.srv.cfg.Limits, c.mu.recv.admitted
+	if own == 0 {
+		return true
+	}
+	total := int(c.srv.budget.admitted.Load())
+	return own+n <= l.MaxPartialBytes/longShare && total+n <= l.TotalPartialBytes/longShare
+}
+
 // releaseAdmittedLocked follows a long message that is complete or was cancelled.
 func (c *conn) releaseAdmittedLocked(s *stream) {
+	if s.recv.admitted == 0 {
+		return
+	}
+	c.srv.budget.admitted.Add(-int64(s.recv.admitted))
 	c.mu.recv.admitted -= s.recv.admitted
 	s.recv.admitted = 0
 }
@@ -115,7 +132,7 @@ func (c *conn) requestEndedLocked(s *stream) {
 func (c *conn) resumeMessagesLocked() {
 	for len(c.mu.recv.deferred) > 0 {
 		s := c.mu.recv.deferred[0]
-		if c.mu.recv.admitted > 0 && c.mu.recv.admitted+s.recv.missing > c.srv.cfg.Limits.MaxPartialBytes/longShare {
+		if !c.mayAdmitLocked(s.recv.missing) {
 			return
 		}
 		c.mu.recv.deferred[0] = nil

@@ -147,7 +147,7 @@ func TestFlushToMany(t *testing.T) {
 // TestNonblockingWriteIsNoStall checks that a nonblocking write does not count as one that blocks
 // for too long.
 func TestNonblockingWriteIsNoStall(t *testing.T) {
-	s := serverOf(t, Config{})
+	s := serverOf(t, Config{UnderPressure: func() bool { return true }})
 	there, here := net.Pipe()
 	defer there.Close()
 	c := newConn(s, here)

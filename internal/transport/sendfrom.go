@@ -26,7 +26,7 @@ import (
 // The Source may hold resources, so a client that grants no window must not hold it up for long.
 // After slowAfter without window, a short rest of the message is read as a whole and queued like
 // any message, if the limits allow it. The Source is closed then. A stream with a longer rest is
-// reset after stalledAfter.
+// reset after stalledAfter, but only under pressure (Config.UnderPressure).
 const (
 	// shortBytes is the longest response that is read as a whole at once.
 	shortBytes = 128 << 10
@@ -58,8 +58,8 @@ type PacedSource interface {
 //
 // An error comes from src, and nothing was sent: the call still needs a response. If src fails
 // later, or ends early, ReplyFrom resets the stream with INTERNAL_ERROR, because the client already
-// knows the length of the message. A client that grants less than a chunk of window in a minute is
-// reset with ENHANCE_YOUR_CALM, which it sees as RESOURCE_EXHAUSTED.
+// knows the length of the message. Under pressure, a client that grants less than a chunk of window
+// in a minute is reset with ENHANCE_YOUR_CALM, which it sees as RESOURCE_EXHAUSTED.
 func (c *Call) ReplyFrom(size int, src Source, onStart func()) error {
 	sent, err := c.sendFrom(size, src, onStart, func() { c.respondLocked(nil) })
 	switch {

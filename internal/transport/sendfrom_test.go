@@ -25,7 +25,7 @@ import (
 // still returns a Config with clk and without keepalive pings.
 func still(clk *fakeclock.Clock) Config {
 	const never = 100_000 * time.Hour
-	return Config{Clock: clk, KeepAliveInterval: never, KeepAliveTimeout: never}
+	return Config{Clock: clk, KeepAliveInterval: never, KeepAliveTimeout: never, UnderPressure: func() bool { return true }}
 }
 
 // fromOn is fromServer with a Config and one source.
@@ -170,19 +170,6 @@ func replyFromManySlow(t *testing.T, size int) {
 			t.Errorf("%d bytes came", bytes)
 		}
 	}
-}
-
-// A client that grants no window for a long message is reset.
-func TestReplyFromStalledClient(t *testing.T) {
-	clk := fakeclock.New(epoch())
-	const size = restBytes + 2*chunkBytes
-	src := newTestSource(bytes.NewReader(make([]byte, size)))
-	c := raw(t, listen(t, fromOn(t, still(clk), size, src)))
-	c.call("/test.Inline/From", "")
-	stop := keepMoving(clk, time.Duration(stalledAfter))
-	wantIn(t, c.until("reset"), "reset 1 ENHANCE_YOUR_CALM")
-	stop()
-	src.onlyOnce(t)
 }
 
 // gated is a source that waits before its first byte.

@@ -65,7 +65,14 @@ func (s *Server) OnBatchEnd(f func()) { s.batchEnd = f }
 
 // Serve accepts connections until l fails or the Server is stopped. It returns nil in the second
 // case. It closes l.
-func (s *Server) Serve(l net.Listener) error {
+func (s *Server) Serve(l net.Listener) error { return s.serveListener(l, true) }
+
+// ServeWithoutKeepAlive is like Serve, but clients of l may ping as often as the limit on control
+// frames allows, and the server never pings them. That is how gRPC behaves when it is served through
+// net/http.
+func (s *Server) ServeWithoutKeepAlive(l net.Listener) error { return s.serveListener(l, false) }
+
+func (s *Server) serveListener(l net.Listener, keepAlive bool) error {
 	s.mu.Lock()
 	if s.ctx.Err() != nil {
 		s.mu.Unlock()
@@ -75,7 +82,7 @@ func (s *Server) Serve(l net.Listener) error {
 	s.accepting.Add(1)
 	s.mu.listeners[l] = struct{}{}
 	s.mu.Unlock()
-	err := s.accept(l)
+	err := s.accept(l, keepAlive)
 	_ = l.Close() // err has the reason
 	s.mu.Lock()
 	delete(s.mu.listeners, l)
@@ -93,7 +100,7 @@ func (s *Server) Serve(l net.Listener) error {
 }
 
 // accept accepts connections. After a temporary error it waits and tries again.
-func (s *Server) accept(l net.Listener) error {
+func (s *Server) accept(l net.Listener, keepAlive bool) error {
 	const firstPause, longestPause = 5 * time.Millisecond, time.Second
 	pause := firstPause
 	for {
@@ -102,7 +109,7 @@ func (s *Server) accept(l net.Listener) error {
 			pause = firstPause
 			s.accepting.Add(1)
 			go func() {
-				c := s.open(nc)
+				c := s.open(nc, keepAlive)
 				s.accepting.Done()
 				if c != nil {
 					s.serve(c)
@@ -129,7 +136,7 @@ func (s *Server) accept(l net.Listener) error {
 // ServeConn serves one HTTP/2 connection until it has ended. The TLS handshake must be complete, or
 // Config.ConnInfo does it.
 func (s *Server) ServeConn(nc net.Conn) {
-	if c := s.open(nc); c != nil {
+	if c := s.open(nc, true); c != nil {
 		s.serve(c)
 	}
 }
@@ -141,8 +148,9 @@ func (s *Server) serve(c *conn) {
 }
 
 // open adds a new connection to the list. It returns nil if the Server was stopped.
-func (s *Server) open(nc net.Conn) *conn {
+func (s *Server) open(nc net.Conn, keepAlive bool) *conn {
 	c := newConn(s, nc)
+	c.mu.keepalive.disabled = !keepAlive
 	s.mu.Lock()
 	draining := s.mu.draining
 	if s.mu.stopped || s.ctx.Err() != nil && !draining {

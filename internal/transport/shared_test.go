@@ -5,7 +5,6 @@ import (
 	"compress/gzip"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 	"testing"
 
@@ -104,7 +103,7 @@ func TestUnreadStreamsAreReset(t *testing.T) {
 
 // TestDeferredCompressedCalls: they count with their size after decompression.
 func TestDeferredCompressedCalls(t *testing.T) {
-	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxInflight: 1, MaxPartialBytes: 250_000}})))
+	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxInflight: 1, MaxPartialBytes: 10_000}})))
 	client.call("/test.Inline/Wait", "")
 	var packed bytes.Buffer
 	w := gzip.NewWriter(&packed)
@@ -117,14 +116,4 @@ func TestDeferredCompressedCalls(t *testing.T) {
 	}
 	client.must(client.fr.WritePing(false, [8]byte{1}))
 	wantIn(t, client.until("ping ack=true"), "headers 7 end=true :status=200 content-type=application/grpc grpc-status=8")
-}
-
-func TestHTTPHandlersAreLimited(t *testing.T) {
-	waits := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	client := raw(t, listen(t, serverOf(t, Config{HTTP: waits, Limits: Limits{MaxHTTPHandlers: 2}})))
-	for range 3 {
-		client.open(true, "/", ":method", "GET", "content-type", "")
-	}
-	client.call("/test.Inline/Unary", "")
-	wantIn(t, client.until("headers 7"), "reset 5 REFUSED_STREAM")
 }

@@ -23,11 +23,17 @@ func (c *conn) tick(now instant) {
 		c.mu.readBufferGrown = false
 		c.mu.notify.calls = append(c.mu.notify.calls, c.interruptRead)
 	}
+	writeStalled := o.writeAt != 0 && o.writeAt+timeout <= now
+	if writeStalled && !c.srv.underPressure() {
+		writeStalled = false
+		o.writeAt = now // check again after another timeout
+	}
 	expired := k.handshakeUntil != 0 && k.handshakeUntil <= now ||
-		o.writeAt != 0 && o.writeAt+timeout <= now ||
+		writeStalled ||
 		k.pingAt != 0 && k.pingAt+timeout <= now ||
 		c.mu.drain.tickLocked(c, now)
-	if !expired && k.handshakeUntil == 0 && k.pingAt == 0 && lastRead+c.srv.cfg.pingAfter() <= now && !c.mu.closed {
+	mayPing := !k.disabled && k.handshakeUntil == 0 && k.pingAt == 0 && !c.mu.closed
+	if !expired && mayPing && lastRead+c.srv.cfg.pingAfter() <= now {
 		k.pingAt = now
 		o.bytes = appendPing(o.begin(c.srv), 0, [8]byte{pingPayload: pingPlain})
 		c.wakeLocked()
@@ -50,7 +56,7 @@ func (c *conn) armNextLocked(lastRead instant) {
 	switch {
 	case k.pingAt != 0:
 		ping = k.pingAt + timeout
-	case k.handshakeUntil == 0 && !c.mu.closed:
+	case k.handshakeUntil == 0 && !c.mu.closed && !k.disabled:
 		ping = lastRead + c.srv.cfg.pingAfter()
 	}
 	if o.writeAt != 0 {
@@ -86,7 +92,7 @@ func (c *conn) expireTimersLocked(now instant) {
 			c.resetLocked(s, http2.ErrCodeCancel, context.DeadlineExceeded)
 			continue
 		case s.chunks.wanted > 0:
-			c.stalledLocked(s)
+			c.stalledLocked(s, now)
 		default: // it has got window since
 			s.timer.stallAt = 0
 		}
@@ -94,11 +100,16 @@ func (c *conn) expireTimersLocked(now instant) {
 	}
 }
 
-// stalledLocked handles a stream that has waited for window until timer.stallAt. It resets the
-// stream, or wakes the goroutine that sends its message.
-func (c *conn) stalledLocked(s *stream) {
+// stalledLocked handles a stream that has waited for window until timer.stallAt. After a short
+// wait it wakes the goroutine that sends the message. After a long one it resets the stream if the
+// server needs the resources that the stream holds.
+func (c *conn) stalledLocked(s *stream, now instant) {
 	s.timer.stallAt = 0
 	if s.timer.stallResets {
+		if !c.srv.underPressure() {
+			s.timer.stallAt = now + stalledAfter
+			return
+		}
 		c.resetLocked(s, http2.ErrCodeEnhanceYourCalm, errCanceled)
 		return
 	}

@@ -115,8 +115,8 @@ func (c *conn) writeUnlocking() {
 	}
 }
 
-// A write of writeTimeoutBytes may take KeepAliveTimeout. Longer writes may take proportionally
-// longer.
+// Under pressure, a write of writeTimeoutBytes may take KeepAliveTimeout. Longer writes may take
+// proportionally longer.
 const writeTimeoutBytes = 128 << 10
 
 // writeBytesUnlocking makes one write call.
