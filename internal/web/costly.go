@@ -13,21 +13,30 @@ type costlyPages struct {
 	making chan struct{}
 
 	mu   sync.Mutex
-	open map[string]int // requests by remote address
+	open map[string]*pageTurns // by remote address
 }
 
-// pagesOfConnection is how many requests for them one connection may have.
+// pageTurns limits the pages that are buffered for one connection.
+type pageTurns struct {
+	taken    chan struct{}
+	requests int // guarded by costlyPages.mu
+}
+
+// pagesOfConnection is how many unread pages one connection may have. Its other requests wait.
 const pagesOfConnection = 16
 
 func newCostlyPages() *costlyPages {
-	return &costlyPages{making: make(chan struct{}, 1), open: map[string]int{}}
+	return &costlyPages{making: make(chan struct{}, 1), open: map[string]*pageTurns{}}
 }
 
 func (c *costlyPages) limit(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		defer c.count(r.RemoteAddr, -1)
-		if c.count(r.RemoteAddr, 1) > pagesOfConnection {
-			http.Error(w, "too many requests for this page on one connection", http.StatusTooManyRequests)
+		turns := c.enter(r.RemoteAddr)
+		defer c.leave(r.RemoteAddr)
+		select {
+		case turns.taken <- struct{}{}:
+			defer func() { <-turns.taken }()
+		case <-r.Context().Done():
 			return
 		}
 		select {
@@ -44,14 +53,26 @@ func (c *costlyPages) limit(next http.Handler) http.Handler {
 	})
 }
 
-func (c *costlyPages) count(from string, n int) int {
+func (c *costlyPages) enter(from string) *pageTurns {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	n += c.open[from]
-	if c.open[from] = n; n == 0 {
+	turns := c.open[from]
+	if turns == nil {
+		turns = &pageTurns{taken: make(chan struct{}, pagesOfConnection)}
+		c.open[from] = turns
+	}
+	turns.requests++
+	return turns
+}
+
+func (c *costlyPages) leave(from string) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	turns := c.open[from]
+	turns.requests--
+	if turns.requests == 0 {
 		delete(c.open, from)
 	}
-	return n
 }
 
 // bufferedPage keeps the body of an answer.

@@ -18,7 +18,7 @@ func (u unread) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestUnreadPages: a connection has few requests for costly pages, and delays no other.
+// TestUnreadPages: a connection has few unread pages. Its other requests wait; other connections do not.
 func TestUnreadPages(t *testing.T) {
 	for _, path := range []string{"/metrics", "/debug/vars"} {
 		synctest.Test(t, func(t *testing.T) {
@@ -28,8 +28,11 @@ func TestUnreadPages(t *testing.T) {
 				go h.ServeHTTP(unread{httptest.NewRecorder(), gone}, httptest.NewRequest("GET", path, nil))
 			}
 			synctest.Wait()
-			if w := get(h, "GET", path); w.Code != http.StatusTooManyRequests {
-				t.Errorf("%s, one more: %d", path, w.Code)
+			oneMore := make(chan int, 1)
+			go func() { oneMore <- get(h, "GET", path).Code }()
+			synctest.Wait()
+			if len(oneMore) > 0 {
+				t.Fatalf("%s beyond the limit: got status %d, want the request to wait", path, <-oneMore)
 			}
 			w, other := httptest.NewRecorder(), httptest.NewRequest("GET", path, nil)
 			other.RemoteAddr = "127.0.0.1:1"
@@ -37,8 +40,8 @@ func TestUnreadPages(t *testing.T) {
 				t.Errorf("%s, another connection: %d", path, w.Code)
 			}
 			close(gone)
-			if synctest.Wait(); get(h, "GET", path).Code != http.StatusOK {
-				t.Errorf("%s is still refused", path)
+			if code := <-oneMore; code != http.StatusOK {
+				t.Errorf("%s after waiting: got status %d, want 200", path, code)
 			}
 		})
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"log"
+	"math"
 	"net"
 	"net/http"
 	"slices"
@@ -21,8 +22,9 @@ import (
 
 // Default limits of a Front.
 const (
-	// DefaultSniffTimeout is the time for the first bytes of a connection, and for a TLS handshake.
-	DefaultSniffTimeout = 10 * time.Second
+	// DefaultHandshakeTimeout is the time for a TLS handshake. It is grpc-go's, the longest that any
+	// of etcd's listeners allows.
+	DefaultHandshakeTimeout = 2 * time.Minute
 	// DefaultHeaderTimeout is the time for the headers of an HTTP request.
 	DefaultHeaderTimeout = 5 * time.Minute
 )
@@ -40,13 +42,13 @@ type FrontConfig struct {
 	// that offer HTTP/1.1, such as probes, are still served. It may be nil.
 	RejectGRPC func() bool
 	// Secure is nil for a listener without TLS.
-	Secure        *Secure
-	SniffTimeout  time.Duration // 0 is DefaultSniffTimeout
-	HeaderTimeout time.Duration // 0 is DefaultHeaderTimeout
+	Secure           *Secure
+	HandshakeTimeout time.Duration // 0 is DefaultHandshakeTimeout
+	HeaderTimeout    time.Duration // 0 is DefaultHeaderTimeout
 	// MaxConcurrentStreams limits the requests on one HTTP/2 connection of the HTTP server. 0 is
 	// net/http's default.
 	MaxConcurrentStreams int
-	// IdleTimeout closes connections without a request. 0 keeps them.
+	// IdleTimeout closes connections without a request, including new ones. 0 keeps them.
 	IdleTimeout time.Duration
 	Clock       clock.Clock
 	Logger      *zap.Logger
@@ -59,8 +61,9 @@ type FrontConfig struct {
 //	  accept     |  one per   +-- queue "grpc" --> grpc.Server
 //	             |  new conn  |
 //
-// Until SniffTimeout a silent connection needs one goroutine and 24 bytes, or the buffers of a TLS
-// handshake.
+// A silent connection needs one goroutine and 24 bytes, or the buffers of a TLS handshake. Clients
+// may connect long before their first request, so without IdleTimeout such a connection is closed
+// only when its descriptor is needed (Conns.MakeWay).
 type Front struct {
 	cfg      FrontConfig
 	listener net.Listener
@@ -84,8 +87,8 @@ type Front struct {
 
 // Serve starts serving l, which the Front closes.
 func Serve(l net.Listener, cfg FrontConfig) *Front {
-	if cfg.SniffTimeout == 0 {
-		cfg.SniffTimeout = DefaultSniffTimeout
+	if cfg.HandshakeTimeout == 0 {
+		cfg.HandshakeTimeout = DefaultHandshakeTimeout
 	}
 	if cfg.HeaderTimeout == 0 {
 		cfg.HeaderTimeout = DefaultHeaderTimeout
@@ -111,7 +114,9 @@ func Serve(l net.Listener, cfg FrontConfig) *Front {
 
 func (f *Front) start() {
 	httpFrom := net.Listener(f.httpConn)
-	if f.cfg.Secure != nil || f.cfg.GRPC != nil {
+	// net/http starts HeaderTimeout when it gets a connection, so one that may stay idle is held back
+	// until its first byte.
+	if f.cfg.Secure != nil || f.cfg.GRPC != nil || f.cfg.IdleTimeout == 0 {
 		f.run(f.acceptLoop)
 	} else {
 		httpFrom = f.listener
@@ -122,13 +127,24 @@ func (f *Front) start() {
 			ReadHeaderTimeout: f.cfg.HeaderTimeout,
 			IdleTimeout:       f.cfg.IdleTimeout,
 			ConnContext:       withPeer,
-			HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: f.cfg.MaxConcurrentStreams},
+			HTTP2:             f.http2Config(),
 			ErrorLog:          log.New(io.Discard, "", 0), // do not log errors of clients
 		}
 		f.run(func() error { return f.http.Serve(httpFrom) })
 	}
 	if f.cfg.GRPC != nil {
 		f.run(func() error { return f.cfg.GRPC(f.grpcConn) })
+	}
+}
+
+func (f *Front) http2Config() *http.HTTP2Config {
+	return &http.HTTP2Config{
+		// net/http would replace a larger value with its default of 250.
+		MaxConcurrentStreams: min(f.cfg.MaxConcurrentStreams, math.MaxInt32),
+		// Requests that wait for memory leave their bodies unread. They must not use up the window of
+		// the connection, which the requests that hold the memory need in order to finish.
+		MaxReceiveBufferPerStream:     64 << 10,
+		MaxReceiveBufferPerConnection: 1 << 30,
 	}
 }
 
@@ -290,8 +306,10 @@ func (f *Front) letGo(c net.Conn) {
 
 // sniff reads until the protocol is known and returns how many bytes of head are filled.
 func (f *Front) sniff(c net.Conn, head []byte) (n int, p protocol, err error) {
-	if err := c.SetReadDeadline(f.cfg.Clock.Now().Add(f.cfg.SniffTimeout)); err != nil {
-		return 0, protocolUnknown, err
+	if f.cfg.IdleTimeout > 0 {
+		if err := c.SetReadDeadline(f.cfg.Clock.Now().Add(f.cfg.IdleTimeout)); err != nil {
+			return 0, protocolUnknown, err
+		}
 	}
 	for p = protocolUnknown; p == protocolUnknown; p = f.classify(head[:n]) {
 		k, err := c.Read(head[n:])

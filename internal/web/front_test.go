@@ -3,9 +3,11 @@ package web
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"os"
@@ -14,13 +16,16 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/net/http2"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/test/bufconn"
 
 	"keelson/internal/clock"
 	"keelson/internal/testing/fakeclock"
@@ -163,12 +168,12 @@ func TestPrefaceByteByByte(t *testing.T) {
 	shutdown(t, f)
 }
 
-// TestHalfOpen: a connection that does not say what it speaks is dropped, and
+// TestHalfOpen: with IdleTimeout, a connection that does not say what it speaks is dropped, and
 // others are served meanwhile.
 func TestHalfOpen(t *testing.T) {
 	srv := grpc.NewServer()
 	cfg := frontConfig(srv)
-	cfg.SniffTimeout = 500 * time.Millisecond
+	cfg.IdleTimeout = 500 * time.Millisecond
 	f := Serve(listen(t), cfg)
 	silent, stalled := dial(t, f), dial(t, f)
 	if _, err := stalled.Write([]byte(preface[:9])); err != nil {
@@ -389,4 +394,48 @@ func FuzzClassify(f *testing.F) {
 			t.Errorf("%q: %v, want %v", data, got, want)
 		}
 	})
+}
+
+// A client may connect long before it sends its first request.
+func TestLateFirstRequest(t *testing.T) {
+	for _, withGRPC := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			cfg := frontConfig(nil)
+			if withGRPC {
+				srv := grpc.NewServer()
+				defer srv.Stop()
+				cfg = frontConfig(srv)
+			}
+			l := bufconn.Listen(1 << 10)
+			f := Serve(l, cfg)
+			defer shutdown(t, f)
+			c, err := l.Dial()
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			time.Sleep(time.Hour)
+			if got := fetch(t, c, "/late"); got != "hello /late" {
+				t.Errorf("with gRPC %v: got %q, want the page", withGRPC, got)
+			}
+		})
+	}
+}
+
+// The default of --max-concurrent-streams is too large for net/http, which would allow only 250.
+func TestUnlimitedStreams(t *testing.T) {
+	f := newSecureFront(t, func(c *FrontConfig) { c.GRPC, c.MaxConcurrentStreams = nil, math.MaxInt })
+	c, err := tls.Dial("tcp", f.Addr().String(), f.tls("h2"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	frame, err := http2.NewFramer(c, c).ReadFrame()
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, _ := frame.(*http2.SettingsFrame).Value(http2.SettingMaxConcurrentStreams)
+	if got != math.MaxInt32 {
+		t.Errorf("got a limit of %d streams, want %d", got, math.MaxInt32)
+	}
 }

@@ -22,7 +22,7 @@ type Conns struct {
 	mu struct {
 		sync.Mutex
 		open    int
-		changed chan struct{} // closed when a connection is closed
+		changed chan struct{} // closed when a connection is closed, or is the first to be idle
 		idle    list.List     // of *limited without a request, with clock; longest first
 	}
 }
@@ -96,12 +96,17 @@ func (c *Conns) acquire(closed <-chan struct{}) bool {
 	}
 }
 
+// notifyLocked wakes the listeners that wait in acquire.
+func (c *Conns) notifyLocked() {
+	close(c.mu.changed)
+	c.mu.changed = make(chan struct{})
+}
+
 func (c *Conns) release(l *limited) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.open--
-	close(c.mu.changed)
-	c.mu.changed = make(chan struct{})
+	c.notifyLocked()
 	if l == nil {
 		return
 	}
@@ -183,6 +188,9 @@ func (c *Conns) hold(nc net.Conn) *limited {
 func (c *limited) idleLocked() {
 	c.since = c.conns.clock.Now()
 	c.idle = c.conns.mu.idle.PushBack(c)
+	if c.conns.mu.idle.Len() == 1 {
+		c.conns.notifyLocked()
+	}
 }
 
 func (c *limited) Close() error {

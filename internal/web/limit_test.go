@@ -5,10 +5,12 @@ import (
 	"net"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 
+	"keelson/internal/clock"
 	"keelson/internal/testing/fakeclock"
 )
 
@@ -124,4 +126,24 @@ func TestClosedDuringRequest(t *testing.T) {
 	if n := c.mu.idle.Len(); n != 0 || c.mu.open != 0 {
 		t.Errorf("%d to make way, %d open", n, c.mu.open)
 	}
+}
+
+// A new connection that found all others busy gets the place of the first one to become idle.
+func TestMakeWayAfterRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewConns(func() int { return 1 }).MakeWay(clock.Real{})
+		conn, other := net.Pipe()
+		defer other.Close()
+		c.acquire(nil)
+		busy := c.hold(conn)
+		busy.request(1)
+		acquired := make(chan bool, 1)
+		go func() { acquired <- c.acquire(t.Context().Done()) }()
+		synctest.Wait()
+		busy.request(-1)
+		time.Sleep(2 * leastIdle)
+		if len(acquired) == 0 {
+			t.Error("the new connection still waits, want it to replace the idle one")
+		}
+	})
 }

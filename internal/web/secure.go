@@ -38,8 +38,8 @@ type offering struct {
 // errNoH2 is grpc-go's text for a gRPC client without ALPN.
 var errNoH2 = errors.New("credentials: cannot check peer: missing selected ALPN property")
 
-// secure does the TLS handshake within SniffTimeout, and Check within the same time again, because
-// it may use DNS.
+// secure does the TLS handshake within HandshakeTimeout, and Check within the same time again,
+// because it may use DNS.
 //
 // If both HTTP and gRPC are served it then chooses the server. Clients that offer only h2 are gRPC
 // clients and get the gRPC engine. Browsers, curl and probes offer HTTP/1.1 too and get the HTTP
@@ -48,12 +48,12 @@ func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 	s := f.cfg.Secure
 	raw := &offering{Conn: c}
 	conn := tls.Server(raw, f.handshake)
-	err := conn.SetDeadline(f.cfg.Clock.Now().Add(f.cfg.SniffTimeout))
+	err := conn.SetDeadline(f.cfg.Clock.Now().Add(f.cfg.HandshakeTimeout))
 	if err == nil {
 		err = conn.Handshake()
 	}
 	if err == nil && s.Check != nil {
-		ctx, cancel := context.WithTimeout(f.ctx, f.cfg.SniffTimeout)
+		ctx, cancel := context.WithTimeout(f.ctx, f.cfg.HandshakeTimeout)
 		err = s.Check(ctx, conn)
 		cancel()
 	}

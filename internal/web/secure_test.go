@@ -207,7 +207,7 @@ func TestCheckAfterHandshake(t *testing.T) {
 }
 
 func TestHandshakeThatStalls(t *testing.T) {
-	f := newSecureFront(t, func(c *FrontConfig) { c.SniffTimeout, c.Secure.Only = time.Millisecond, true })
+	f := newSecureFront(t, func(c *FrontConfig) { c.HandshakeTimeout, c.Secure.Only = time.Millisecond, true })
 	stalled := dial(t, f.Front)
 	if _, err := stalled.Write([]byte{0x16, 3, 1}); err != nil {
 		t.Fatal(err)
@@ -223,7 +223,7 @@ func TestHandshakeThatStalls(t *testing.T) {
 func TestShutdownDuringHandshake(t *testing.T) {
 	asked := make(chan struct{})
 	f := newSecureFront(t, func(c *FrontConfig) {
-		c.SniffTimeout = time.Hour
+		c.HandshakeTimeout = time.Hour
 		c.Secure.Check = func(ctx context.Context, _ *tls.Conn) error {
 			close(asked)
 			<-ctx.Done()
