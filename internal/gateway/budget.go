@@ -2,229 +2,235 @@ package gateway
 
 import (
 	"bytes"
-	"errors"
+	"context"
 	"io"
 	"net/http"
 	"sync"
-	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/semaphore"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/encoding"
-	"google.golang.org/grpc/mem"
-	"google.golang.org/grpc/status"
 
 	"keelson/internal/clock"
 )
 
-// budget limits the memory of JSON outside of the gRPC server, counted in encoded bytes:
+// budget limits the memory of JSON outside of the gRPC server, counted in encoded bytes. A request
+// counts until its call ends, and a response until the client has read it. What does not fit waits.
 //
-//	requests  from their first byte to the end of the call; beyond the limit a request is
-//	          refused when more of it arrives
-//	answers   until the client has read them; beyond the limit a large one is refused
-//	          before it is received, or else before it is decoded
-//	streams   a large message until the client has read it; beyond the limit it waits (streams.go)
-//
-// A part of the total is reserved for small ones, so that a few large ones do not block all others.
-// A client that stalls for stallTime in the middle is disconnected.
+// Requests and responses each have one pool for objects up to the size of a gRPC message and one for
+// longer ones, so that a few huge objects do not hold up ordinary ones. Small objects never wait.
 type budget struct {
-	clock             clock.Clock
-	client, total     int64 // limits of requests, for one client and for all
-	little            int64 // what counts as small
-	requests, answers atomic.Int64
-	// Large messages of streams, up to little and beyond. Each has total bytes.
-	streamed, streamedHuge streamPool
+	free       int64 // objects up to this size need no grant
+	large      int64 // longer objects are huge
+	maxRequest int64 // limit for one request, including the cost of its nested objects
+	perClient  int64 // size of connection.responses
+
+	requests, hugeRequests   *pool
+	responses, hugeResponses *pool
 }
 
 const (
 	// In units of the longest message in JSON, 16 MiB by default.
 	clientMessages = 2
-	totalMessages  = 8
-	littleShare    = 8
-	// ownShare is the part of what counts as small that each client may always hold, 64 KiB by
-	// default. Otherwise 80 clients could fill the total and the reserve.
-	ownShare = 32
-	// reserve is a part of the total.
-	reserve = 4
-	// stallTime is the time for one read within a request, and for one write of pieceBytes.
-	stallTime  = 30 * time.Second
+	poolMessages   = 8
+	// 1/freeShare of a gRPC message needs no grant, 64 KiB by default.
+	freeShare = 32
+	// pieceBytes is the most that is read from a request at once.
 	pieceBytes = 64 << 10
 	// messageBytes is counted for each JSON object inside a request: "{}" is decoded to so many.
 	messageBytes = 128
 )
 
 func newBudget(c clock.Clock, messageLimit int) *budget {
-	if c == nil {
-		c = clock.Real{}
-	}
 	n := int64(messageLimit)
-	total := totalMessages * n
-	return &budget{clock: c, client: clientMessages * n, total: total, little: n / littleShare,
-		streamed: streamPool{Weighted: semaphore.NewWeighted(total)}, streamedHuge: streamPool{Weighted: semaphore.NewWeighted(total)}}
+	return &budget{
+		free:          n / escapedBytes / freeShare,
+		large:         n / escapedBytes,
+		maxRequest:    clientMessages * n,
+		perClient:     clientMessages * n,
+		requests:      newPool(c, poolMessages*n),
+		hugeRequests:  newPool(c, poolMessages*n),
+		responses:     newPool(c, poolMessages*n),
+		hugeResponses: newPool(c, poolMessages*n),
+	}
 }
-
-var (
-	errTooManyRequests = errors.New("too many unfinished JSON requests")
-	errTooManyAnswers  = status.Error(codes.ResourceExhausted, "too many JSON answers wait for their clients to read")
-)
 
 // body is the part of the budget that a request or a WebSocket uses.
 type body struct {
 	io.ReadCloser
+	ctx    context.Context // ends the waits for memory
+	length int64           // of the whole body; negative if unknown
 	from   *connection
 	budget *budget
-	// deadline sets the deadline of reads, the zero time for none.
-	deadline func(time.Time) error
+	// disconnect makes all reads and writes fail. Any goroutine may call it until end returns.
+	disconnect func()
 
-	// Owned by the goroutine that sends the answer.
-	streamed streamedMessage
+	// Owned by the goroutine that sends the response.
+	response response
 
-	mu sync.Mutex
-	// Guarded by mu.
-	object int64 // bytes of the object being read, or whose call runs
-	answer int64
-	over   bool
+	// mu guards the request, because a stream reads it on a goroutine that may outlive the handler.
+	mu          sync.Mutex
+	object      int64 // bytes of the object being read, or whose call runs
+	allowed     int64 // how far object may grow with the grants that it has
+	grant, huge *grant
+	decoded     bool // the object is complete; whatever follows it is discarded or starts the next one
+	over        bool
+}
+
+// response is the memory for the message that is being sent to the client.
+type response struct {
+	bytes       int64
+	own, shared *grant // from the pool of the connection, and from that of the budget
 }
 
 // begin is called before an object is read. The one before now belongs to its call.
 func (b *body) begin() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.takeLocked(-b.object)
+	b.releaseRequestLocked()
 }
 
-// Read reads a piece of an object, or of a form.
-func (b *body) Read(p []byte) (int, error) {
-	b.mu.Lock()
-	inObject := b.object > 0
-	b.mu.Unlock()
-	if inObject { // between objects there is no deadline
-		_ = b.deadline(b.budget.clock.Now().Add(stallTime)) // an error means that deadlines are not supported
-		defer func() { _ = b.deadline(time.Time{}) }()
-	}
-	n, err := b.ReadCloser.Read(p)
+func (b *body) releaseRequestLocked() {
+	b.grant.release()
+	b.huge.release()
+	b.grant, b.huge = nil, nil
+	b.object, b.allowed, b.decoded = 0, 0, false
+}
+
+// finishObject is called when an object is decoded. It returns the memory that was reserved but not
+// needed.
+func (b *body) finishObject() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	nested := bytes.Count(p[:n], []byte("{"))
-	if !inObject {
-		nested = max(0, nested-1)
+	b.decoded = true
+	if b.huge != nil {
+		b.grant.release()
 	}
-	if b.takeLocked(int64(n + nested*messageBytes)); !b.mayHoldLocked() {
-		return 0, errTooManyRequests
+	b.grant.keep(b.object)
+	b.huge.keep(b.object)
+}
+
+// Read reads a piece of an object, or of a form. It waits if the object needs more memory.
+func (b *body) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err := b.count(p[:n]); err != nil {
+		return 0, err
 	}
 	return n, err
 }
 
-func (b *body) takeLocked(n int64) {
-	if !b.over {
-		b.object += n
-		b.from.requestBytes.Add(n)
-		b.budget.requests.Add(n)
-	}
-}
-
-func (b *body) mayHoldLocked() bool {
-	mine, all := b.from.requestBytes.Load(), b.budget.requests.Load()
-	switch {
-	case mine <= b.budget.little/ownShare:
-		return true
-	case mine <= b.budget.little:
-		return all <= b.budget.total+b.budget.total/reserve
-	}
-	return mine <= b.budget.client && all <= b.budget.total
-}
-
-// answers counts an answer of n bytes that has to be sent. A client may hold half of the total. The
-// only answer may have any size.
-func (b *body) answers(n int64) error {
+// count adds a piece to the object. Requests that each waited for a little more could deadlock, so an
+// object reserves all that it may need at once. If it turns out to be huge it waits a second time,
+// but the holders of that pool never wait.
+func (b *body) count(piece []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.over {
+	if b.over || b.decoded {
 		return nil
 	}
-	b.answer += n
-	mine, all := b.from.answerBytes.Add(n), b.budget.answers.Add(n)
-	if n > b.budget.little/ownShare && mine > max(n, b.budget.total/2) || n > b.budget.little && all > max(n, b.budget.total) {
-		b.releaseAnswerLocked(n)
-		return errTooManyAnswers
+	nested := bytes.Count(piece, []byte("{"))
+	if b.object == 0 {
+		nested = max(0, nested-1)
 	}
+	b.object += int64(len(piece) + nested*messageBytes)
+	if b.object > b.budget.maxRequest {
+		return errTooLong
+	}
+	if b.object <= max(b.allowed, b.budget.free) {
+		return nil
+	}
+
+	from, to, size := b.budget.requests, &b.grant, b.budget.large
+	if b.length >= 0 {
+		size = min(size, b.length+b.budget.free) // with some room for nested objects
+	}
+	if max(b.object, b.length) > size {
+		from, to, size = b.budget.hugeRequests, &b.huge, b.budget.maxRequest
+	}
+	b.grant.keep(b.allowed) // the wait is not the client's fault
+	b.mu.Unlock()
+	g, err := from.acquire(b.ctx, size)
+	b.mu.Lock()
+	if err != nil {
+		return err
+	}
+	if b.over {
+		g.release()
+		return context.Canceled
+	}
+	*to, b.allowed = g, size
+	g.startTransfer(max(b.length, b.budget.large), b.disconnect)
 	return nil
 }
 
-func (b *body) releaseAnswerLocked(n int64) {
-	b.answer -= n
-	b.from.answerBytes.Add(-n)
-	b.budget.answers.Add(-n)
-}
-
-// answerCodec counts an answer before it is decoded, so that a refused one is never copied.
-type answerCodec struct {
-	encoding.CodecV2
-	body    *body
-	refusal error // gRPC would turn it into Internal
-	counted bool
-}
-
-// admits counts the answer at its first call, and reports whether it fits.
-func (c *answerCodec) admits(bytes int) bool {
-	if !c.counted {
-		c.counted, c.refusal = true, c.body.answers(int64(bytes))
-	}
-	return c.refusal == nil
-}
-
-// Name implements encoding.CodecV2. A name would be added to the content type, which clients see.
-func (*answerCodec) Name() string { return "" }
-
-// Unmarshal implements encoding.CodecV2.
-func (c *answerCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	if !c.admits(data.Len()) {
+// awaitResponse waits until the request may hold a response of n bytes.
+func (b *body) awaitResponse(ctx context.Context, n int64) error {
+	if n <= b.budget.free {
 		return nil
 	}
-	return c.CodecV2.Unmarshal(data, v)
+	own, err := b.from.responses.acquire(ctx, n)
+	if err != nil {
+		return err
+	}
+	from := b.budget.responses
+	if n > b.budget.large {
+		from = b.budget.hugeResponses
+	}
+	shared, err := from.acquire(ctx, n)
+	if err != nil {
+		own.release()
+		return err
+	}
+	b.response = response{bytes: n, own: own, shared: shared}
+	return nil
+}
+
+// startWrite is called before a response is written. The time for converting it does not count
+// against the client.
+func (b *body) startWrite() {
+	r := &b.response
+	r.own.startTransfer(r.bytes, b.disconnect)
+	r.shared.startTransfer(r.bytes, b.disconnect)
+}
+
+func (b *body) releaseResponse() {
+	b.response.own.release()
+	b.response.shared.release()
+	b.response = response{}
 }
 
 // end releases the request's part.
 func (b *body) end() {
-	b.releaseStreamed()
+	b.releaseResponse()
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.takeLocked(-b.object)
-	b.releaseAnswerLocked(b.answer)
+	b.releaseRequestLocked()
 	b.over = true
 }
 
-// writer sends an answer in pieces with a deadline each.
+// disconnectHTTP returns body.disconnect for an HTTP request.
+func disconnectHTTP(w http.ResponseWriter) func() {
+	return func() {
+		control, past := http.NewResponseController(w), time.Unix(1, 0)
+		// These fail only if the connection is closed already.
+		_ = control.SetReadDeadline(past)
+		_ = control.SetWriteDeadline(past)
+	}
+}
+
+// writer tells the budget when a response begins to depend on the client.
 type writer struct {
 	http.ResponseWriter
-	control *http.ResponseController
-	body    *body
+	body *body
 }
 
 // Write implements http.ResponseWriter.
-func (w *writer) Write(p []byte) (written int, err error) {
-	defer w.mayStall()
-	for first := true; first || len(p) > 0 && err == nil; first = false {
-		piece := p[:min(len(p), pieceBytes)]
-		p = p[len(piece):]
-		_ = w.control.SetWriteDeadline(w.body.writeDeadline()) // Write returns the error
-		var n int
-		n, err = w.ResponseWriter.Write(piece)
-		written += n
-	}
-	return written, err
+func (w *writer) Write(p []byte) (int, error) {
+	w.body.startWrite()
+	return w.ResponseWriter.Write(p)
 }
 
 // Flush implements http.Flusher.
 func (w *writer) Flush() {
-	defer w.mayStall()
-	_ = w.control.SetWriteDeadline(w.body.writeDeadline())
-	_ = w.control.Flush() // the next Write returns the error
+	_ = http.NewResponseController(w.ResponseWriter).Flush() // the next Write returns the error
 }
-
-// mayStall removes the deadline until the next answer.
-func (w *writer) mayStall() { _ = w.control.SetWriteDeadline(time.Time{}) }
 
 // Unwrap is for http.ResponseController.
 func (w *writer) Unwrap() http.ResponseWriter { return w.ResponseWriter }

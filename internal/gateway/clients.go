@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,9 +11,11 @@ import (
 	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/peer"
 
 	"keelson/internal/caller"
+	"keelson/internal/clock"
 )
 
 // clients is the gRPC connections of the gateway, one for each client connection with requests. So
@@ -22,7 +23,8 @@ import (
 // each client separately.
 type clients struct {
 	dial          func() (*grpc.ClientConn, error)
-	streamedBytes int64 // of connection.streamed
+	clock         clock.Clock
+	responseBytes int64 // of connection.responses
 
 	mu struct {
 		sync.Mutex
@@ -42,9 +44,11 @@ type connection struct {
 	// spoiled is set if calls were cancelled or may still run. Then it is not reused for another
 	// client.
 	spoiled atomic.Bool
-	// The memory of the client's requests and answers, see budget.
-	requestBytes, answerBytes atomic.Int64
-	streamed                  *semaphore.Weighted
+	// responses is the client's share of the memory for responses, see budget.
+	responses *pool
+	// receiving is held while a response of unknown size is received and waits for memory. The other
+	// ones stay with the gRPC server meanwhile, whose limits apply to them.
+	receiving *semaphore.Weighted
 
 	// Guarded by clients.mu.
 	peer     *peer.Peer
@@ -73,7 +77,11 @@ func (c *clients) take(ctx context.Context) (*connection, error) {
 		if err != nil {
 			return nil, err
 		}
-		one = &connection{ClientConn: conn, streamed: semaphore.NewWeighted(c.streamedBytes)}
+		one = &connection{
+			ClientConn: conn,
+			responses:  newPool(c.clock, c.responseBytes),
+			receiving:  semaphore.NewWeighted(1),
+		}
 	}
 	if one.requests++; one.requests == 1 {
 		c.mu.active[one] = struct{}{}
@@ -127,7 +135,7 @@ var _ grpc.ClientConnInterface = calls{}
 // Invoke implements grpc.ClientConnInterface. It uses a stream to see the header before the answer.
 func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	b := ctx.Value(bodyKey{}).(*body)
-	codec := &answerCodec{CodecV2: encoding.GetCodecV2("proto"), body: b}
+	codec := &responseCodec{CodecV2: encoding.GetCodecV2("proto")}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	s, err := b.from.NewStream(ctx, &grpc.StreamDesc{}, method, append(opts, grpc.ForceCodecV2(codec))...)
@@ -135,13 +143,7 @@ func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ..
 		err = s.SendMsg(args)
 	}
 	if err == nil {
-		header, _ := s.Header() // RecvMsg returns the error
-		for _, text := range header[caller.SizeHeader] {
-			if n, err := strconv.Atoi(text); err == nil && !codec.admits(n) {
-				cancel()
-			}
-		}
-		err = s.RecvMsg(reply)
+		err = receive(ctx, s, codec, reply)
 	}
 	for _, o := range opts {
 		if o, ok := o.(grpc.HeaderCallOption); ok { // the client gets these headers
@@ -151,5 +153,45 @@ func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ..
 	if ctx.Err() != nil {
 		b.from.spoiled.Store(true)
 	}
-	return cmp.Or(codec.refusal, err)
+	return err
+}
+
+// receive receives the response of a unary call when there is memory for it. The server announces the
+// size of a large range, which then stays with the server. Other responses wait before they are decoded.
+func receive(ctx context.Context, s grpc.ClientStream, codec *responseCodec, reply any) error {
+	b := ctx.Value(bodyKey{}).(*body)
+	header, _ := s.Header() // RecvMsg returns the error
+	if sizes := header[caller.SizeHeader]; len(sizes) > 0 {
+		size, _ := strconv.ParseInt(sizes[0], 10, 64) // our own server wrote it
+		codec.err = b.awaitResponse(ctx, size)
+		return s.RecvMsg(reply)
+	}
+	codec.err = b.from.receiving.Acquire(ctx, 1)
+	if codec.err == nil {
+		defer b.from.receiving.Release(1)
+		codec.await = func(size int64) error { return b.awaitResponse(ctx, size) }
+	}
+	return s.RecvMsg(reply)
+}
+
+// responseCodec decodes a response only if there is memory for it.
+type responseCodec struct {
+	encoding.CodecV2
+	await func(size int64) error // waits for memory; nil if that was done before
+	err   error                  // why there is no memory
+}
+
+// Name implements encoding.CodecV2. A name would be added to the content type, which clients see.
+func (*responseCodec) Name() string { return "" }
+
+// Unmarshal implements encoding.CodecV2.
+func (c *responseCodec) Unmarshal(data mem.BufferSlice, v any) error {
+	if c.await != nil {
+		c.err = c.await(int64(data.Len()))
+		c.await = nil
+	}
+	if c.err != nil {
+		return c.err
+	}
+	return c.CodecV2.Unmarshal(data, v)
 }

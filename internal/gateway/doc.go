@@ -15,12 +15,13 @@
 // each message of the client, and one line of the answer in each message to it (socket.go).
 //
 // A JSON object may be eight times as long as the largest gRPC message, which base64 with escaped
-// characters can need. Longer ones are refused like invalid JSON. The memory of requests and
-// answers is limited for each client and for all, and stalled clients are disconnected (budget.go).
-// Large messages of streams wait for memory (streams.go).
+// characters can need. Longer ones are refused like invalid JSON. Large requests and responses
+// wait for memory (budget.go, streams.go). A slow client is disconnected only while others wait for
+// the memory that it holds (pool.go).
 // Only a few goroutines convert large objects at one time (slots.go).
 //
 // Not here: host names, origins and the old prefix /v3beta/ (web), and the methods (rpc, server).
 //
 // Goroutines: one accepts connections in memory, and one reads each WebSocket. Close waits for all.
+// A pool has one goroutine while requests wait for it.
 package gateway

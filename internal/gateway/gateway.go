@@ -60,11 +60,14 @@ type Gateway struct {
 
 // New returns a Gateway. Close ends its goroutines.
 func New(c Config) (*Gateway, error) {
+	if c.Clock == nil {
+		c.Clock = clock.Real{}
+	}
 	g := &Gateway{link: newLink(), messageLimit: escapedBytes * c.MaxMessageBytes, lg: c.Logger}
 	g.mux = runtime.NewServeMux(runtime.WithMarshalerOption(runtime.MIMEWildcard, newMarshaler(g.messageLimit)))
 	g.ctx, g.stop = context.WithCancel(context.Background())
 	g.clients.dial, g.budget = g.dial, newBudget(c.Clock, g.messageLimit)
-	g.clients.streamedBytes = g.budget.total / streamShare
+	g.clients.clock, g.clients.responseBytes = c.Clock, g.budget.perClient
 	g.clients.mu.active, g.clients.mu.byPeer = map[*connection]struct{}{}, map[*peer.Peer]*connection{}
 	if err := errors.Join(
 		gw.RegisterKVHandlerClient(g.ctx, g.mux, pb.NewKVClient(calls{})),
@@ -109,8 +112,10 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer g.clients.give(one)
-	control := http.NewResponseController(w)
-	b := &body{ReadCloser: r.Body, from: one, budget: g.budget, deadline: control.SetReadDeadline}
+	b := &body{
+		ReadCloser: r.Body, ctx: r.Context(), length: r.ContentLength,
+		from: one, budget: g.budget, disconnect: disconnectHTTP(w),
+	}
 	defer b.end()
 	if websocket.IsWebSocketUpgrade(r) {
 		g.serveSocket(w, r, b)
@@ -118,8 +123,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r = r.WithContext(context.WithValue(r.Context(), bodyKey{}, b))
 	r.Body = b
-	g.mux.ServeHTTP(&writer{w, control, b}, r)
-	_ = control.SetWriteDeadline(g.budget.clock.Now().Add(stallTime)) // for the rest of the answer
+	g.mux.ServeHTTP(&writer{w, b}, r)
 }
 
 // begin registers a WebSocket until serving.Done. After Close it returns false.

@@ -52,16 +52,13 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	return runtime.DecoderFunc(func(v any) error {
 		if counted != nil {
 			counted.begin()
+			defer counted.finishObject()
 		}
 		b.read = 0
 		defer b.slot.release()
 		return d.Decode(v)
 	})
 }
-
-type readerFunc func(p []byte) (int, error)
-
-func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // objectReader gives a decoder an object in pieces, up to the limit. It holds a slot from one Read
 // to the next, which is when the decoder works.

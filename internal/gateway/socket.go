@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/gorilla/websocket"
 	"go.uber.org/zap"
@@ -37,12 +36,12 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 		return
 	}
 	conn.SetReadLimit(int64(g.messageLimit))
-	s := &socket{Conn: conn, clock: g.budget.clock, body: b, header: http.Header{}}
+	s := &socket{Conn: conn, clock: g.clients.clock, body: b, header: http.Header{}}
 	ctx, cancel := context.WithCancel(context.WithValue(g.ctx, bodyKey{}, b))
 	defer cancel()
 	messages, feed := io.Pipe()
-	b.ReadCloser = messages
-	b.deadline = func(time.Time) error { return nil } // copyTo sets the connection's deadlines
+	b.ReadCloser, b.ctx, b.length = messages, ctx, -1
+	b.disconnect = cancel
 	var reading sync.WaitGroup
 	defer reading.Wait()
 	// The reader waits for a message, or until the call has read the last one. Closing both ends
@@ -95,20 +94,14 @@ type socket struct {
 	line   []byte // incomplete line
 }
 
-// copyTo writes each message of the client to w as a line, until one of them is closed. The client
-// may pause between messages, but not within one.
+// copyTo writes each message of the client to w as a line, until one of them is closed.
 func (s *socket) copyTo(w io.Writer) {
 	for {
-		_ = s.SetReadDeadline(time.Time{}) // the read reports the error
 		_, message, err := s.NextReader()
 		if err != nil {
 			return
 		}
-		_, err = io.Copy(w, readerFunc(func(p []byte) (int, error) {
-			_ = s.SetReadDeadline(s.clock.Now().Add(stallTime))
-			return message.Read(p)
-		}))
-		if err != nil {
+		if _, err := io.Copy(w, message); err != nil {
 			return
 		}
 		if _, err := w.Write([]byte{'\n'}); err != nil {
@@ -144,7 +137,7 @@ func (s *socket) Write(p []byte) (int, error) {
 	}
 }
 
-// send sends a message in pieces with a deadline each. It ignores an empty one.
+// send sends a message. It ignores an empty one.
 func (s *socket) send(line []byte) error {
 	if len(line) == 0 {
 		return nil
@@ -153,8 +146,8 @@ func (s *socket) send(line []byte) error {
 	if err != nil {
 		return err
 	}
+	s.body.startWrite()
 	for piece := range slices.Chunk(line, pieceBytes) {
-		_ = s.SetWriteDeadline(s.body.writeDeadline()) // the write reports the error
 		if _, err := message.Write(piece); err != nil {
 			return err
 		}

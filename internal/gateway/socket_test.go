@@ -107,7 +107,7 @@ func TestSocketGone(t *testing.T) {
 	}
 }
 
-// TestSocketBounds: a message of many frames has one bound, and ends in time.
+// TestSocketBounds: a message of many frames has one bound.
 func TestSocketBounds(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	half := strings.Repeat("a", g.messageLimit*2/3)
@@ -117,17 +117,32 @@ func TestSocketBounds(t *testing.T) {
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
 		t.Errorf("two frames that are too long together: %v", err)
 	}
+}
 
-	_, g, url = newTestGateway(t)
-	g.budget.clock = fakeclock.New(time.Unix(100, 0)) // each deadline has passed
-	c, _ = openSocket(t, url, "/v3/kv/put", nil)
-	write(t, c, frame(final|websocket.TextMessage, half)[:100])
-	if err := c.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
+// A WebSocket that stops in the middle of a large message is closed when others need its memory.
+func TestUnfinishedSocketMakesWay(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	clk := fakeclock.New(time.Unix(100, 0))
+	p := g.budget.requests
+	p.mu.Lock()
+	p.clock = clk
+	p.mu.Unlock()
+	c, _ := openSocket(t, url, "/v3/kv/put", nil)
+	write(t, c, frame(websocket.TextMessage, `{"key":"`+strings.Repeat("a", 1000)))
+	awaitPool(t, p, "the message holds memory", func() bool { return len(p.timed) == 1 })
+	clk.Advance(stallTime)
+	p.evictOverdue()
+	if err := c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := c.ReadMessage(); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Errorf("a message that does not go on: %v", err)
+	var err error
+	for err == nil {
+		_, _, err = c.ReadMessage()
 	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal("the WebSocket is still open, want it to be closed")
+	}
+	fill(t, p) // nothing has leaked
 }
 
 func TestInnerRequest(t *testing.T) {

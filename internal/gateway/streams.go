@@ -2,10 +2,7 @@ package gateway
 
 import (
 	"context"
-	"sync/atomic"
-	"time"
 
-	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/encoding"
 	"google.golang.org/grpc/mem"
@@ -18,10 +15,6 @@ import (
 // The server shares a large event between its watchers, but each JSON stream needs copies. So the
 // server announces the size of a large message, and the stream waits for memory before it receives
 // the message. Until then flow control keeps it at the server.
-
-// One client may hold 1/streamShare of the memory for streams. A message that is larger than a limit
-// waits until it is the only one.
-const streamShare = 4
 
 // NewStream implements grpc.ClientConnInterface.
 func (calls) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
@@ -47,12 +40,12 @@ type stream struct {
 
 // RecvMsg implements grpc.ClientStream. The previous message is written, so its memory is released.
 func (s *stream) RecvMsg(m any) error {
-	s.body.releaseStreamed()
+	s.body.releaseResponse()
 	for {
 		if err := s.ClientStream.RecvMsg(m); err != nil || s.codec.announced == 0 {
 			return err
 		}
-		if err := s.body.awaitStreamed(s.ctx, int64(s.codec.announced)); err != nil {
+		if err := s.body.awaitResponse(s.ctx, int64(s.codec.announced)); err != nil {
 			return status.FromContextError(err).Err()
 		}
 	}
@@ -64,7 +57,7 @@ type sizeCodec struct {
 	announced int // by the last message; 0: it was no announcement
 }
 
-// Name implements encoding.CodecV2, see answerCodec.
+// Name implements encoding.CodecV2, see responseCodec.
 func (*sizeCodec) Name() string { return "" }
 
 // Unmarshal implements encoding.CodecV2.
@@ -76,61 +69,4 @@ func (c *sizeCodec) Unmarshal(data mem.BufferSlice, v any) error {
 		return nil
 	}
 	return c.CodecV2.Unmarshal(data, v)
-}
-
-// streamPool is memory for the messages of all streams.
-type streamPool struct {
-	*semaphore.Weighted
-	waiting atomic.Int64 // streams
-}
-
-// streamedMessage is what a stream holds for the message that it sends.
-type streamedMessage struct {
-	pool       *streamPool // nil: none
-	own, bytes int64       // of its connection's memory, and of the pool
-	writeUntil time.Time
-}
-
-// leastRate is in bytes a second, see writeDeadline.
-const leastRate = 1 << 20
-
-// awaitStreamed waits until the stream may hold a message of n bytes. Messages up to budget.little
-// do not wait for longer ones of other clients.
-func (b *body) awaitStreamed(ctx context.Context, n int64) error {
-	m := streamedMessage{pool: &b.budget.streamed, own: min(n, b.budget.total/streamShare), bytes: min(n, b.budget.total)}
-	if n > b.budget.little {
-		m.pool = &b.budget.streamedHuge
-	}
-	if err := b.from.streamed.Acquire(ctx, m.own); err != nil {
-		return err
-	}
-	if !m.pool.TryAcquire(m.bytes) {
-		m.pool.waiting.Add(1)
-		defer m.pool.waiting.Add(-1)
-		if err := m.pool.Acquire(ctx, m.bytes); err != nil {
-			b.from.streamed.Release(m.own)
-			return err
-		}
-	}
-	m.writeUntil = b.budget.clock.Now().Add(stallTime + time.Duration(n/leastRate)*time.Second)
-	b.streamed = m
-	return nil
-}
-
-func (b *body) releaseStreamed() {
-	if m := b.streamed; m.pool != nil {
-		m.pool.Release(m.bytes)
-		b.from.streamed.Release(m.own)
-		b.streamed = streamedMessage{}
-	}
-}
-
-// writeDeadline returns the deadline for the next piece of an answer. While other streams wait for
-// its memory, a message must be read at leastRate.
-func (b *body) writeDeadline() time.Time {
-	stall := b.budget.clock.Now().Add(stallTime)
-	if m := &b.streamed; m.pool != nil && m.pool.waiting.Load() > 0 && m.writeUntil.Before(stall) {
-		return m.writeUntil
-	}
-	return stall
 }
