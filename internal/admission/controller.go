@@ -12,7 +12,7 @@ import (
 // Config is the configuration of a Controller.
 type Config struct {
 	Fair         bool          // false: no ticket waits. Limits still hold
-	MaxQueueTime time.Duration // 0: no bound
+	MaxQueueTime time.Duration // for writes; 0: no bound. Reads wait until their deadline, as in etcd
 	Processors   int
 	HideKeys     bool  // refusals are reported without their keys
 	Writes       int64 // for simulations: the window holds so many writes, without a reserve. 0: the usual size
@@ -31,8 +31,9 @@ const (
 
 const (
 	// maxQueuedBytes of writes may wait. Beyond that, clients with at least an equal share of them
-	// are refused. Beyond twice that, all are.
-	maxQueuedBytes = 128 << 20
+	// are refused. Beyond twice that, all are. tightQueuedBytes takes its place when memory is short.
+	maxQueuedBytes   = 1 << 30
+	tightQueuedBytes = 128 << 20
 	// The periods of the gates.
 	writePeriod = 500 * time.Millisecond
 	readPeriod  = 100 * time.Millisecond
@@ -53,11 +54,10 @@ type Controller struct {
 	window    window
 	writers   several[*flow]
 	users     several[*client]
-	listers   several[*client] // of bulk reads
-	applied   time.Time        // the last write
-	resumed   time.Time        // the first write that was applied after a pause of outageAfter
-	memory    float64          // part of the limit that is in use
-	contended time.Time        // the last tick with contention; zero after OnContention(false)
+	applied   time.Time // the last write
+	resumed   time.Time // the first write that was applied after a pause of outageAfter
+	memory    float64   // part of the limit that is in use
+	contended time.Time // the last tick with contention; zero after OnContention(false)
 
 	conns       map[net.Addr]*conn
 	clients     map[string]*client
@@ -132,7 +132,11 @@ func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, e
 	t.cost = writeCost + time.Duration(t.Bytes)*writeByteCost + t.conn.applying
 	t.weight = int64(t.cost)
 	c.writers.see(t.flow, now)
-	if g := t.gate; g.bytes >= 2*maxQueuedBytes || g.bytes >= maxQueuedBytes && t.conn.client.queuedBytes >= g.bytes/g.flows() {
+	g, limit := t.gate, maxQueuedBytes
+	if c.memory >= memoryTight {
+		limit = tightQueuedBytes
+	}
+	if g.bytes >= 2*limit || g.bytes >= limit && t.conn.client.queuedBytes >= g.bytes/g.flows() {
 		return false, c.refuseTicketLocked(t, &Refusal{QueueFull, fmt.Sprintf("%d MiB of writes wait", g.bytes>>20)}, now)
 	}
 	return c.enterLocked(t, now), nil
@@ -148,9 +152,6 @@ func (c *Controller) Read(t *Ticket, from Origin, now time.Time) (start bool) {
 		at = bulkReads
 	}
 	c.bindLocked(t, at, from, now)
-	if at == bulkReads {
-		c.listers.see(t.conn.client, now)
-	}
 	t.cost, t.weight = readCost+time.Duration(t.Keys)*readKeyCost+time.Duration(t.Bytes)*readByteCost, 1
 	return c.enterLocked(t, now)
 }
@@ -276,13 +277,12 @@ func (c *Controller) dispatchAndUnlock(now time.Time, failed []failure, at ...*g
 	return wrote
 }
 
-// Tick refuses what has waited too long and forgets idle clients. Call it about ten times a second.
+// Tick rejects writes that have waited too long and forgets idle clients. Call it about ten times a second.
 // The result is that of Dispatch.
 func (c *Controller) Tick(now time.Time) (wrote bool) {
 	c.mu.Lock()
 	c.writers.tick(now)
 	c.users.tick(now)
-	c.listers.tick(now)
 	if was := !c.contended.IsZero(); c.contendedLocked(now) != was && c.cfg.OnContention != nil {
 		defer c.cfg.OnContention(!was) // without the lock
 	}
@@ -296,9 +296,6 @@ func (c *Controller) Tick(now time.Time) (wrote bool) {
 	// A wait during an outage does not count. The request timeout ends it, as in etcd.
 	if now.Sub(c.applied) <= outageAfter && now.Sub(c.resumed) >= c.cfg.MaxQueueTime {
 		failed = c.expireLocked(&c.gates[writes], failed, now)
-	}
-	if c.listers.yes { // a single client would only send its reads again
-		failed = c.expireLocked(&c.gates[bulkReads], failed, now)
 	}
 	return c.dispatchAndUnlock(now, failed, &c.gates[writes], &c.gates[reads], &c.gates[bulkReads])
 }

@@ -33,9 +33,9 @@ func (c *Controller) put(from Origin, bytes int) *request {
 	return r
 }
 
-func (c *Controller) list(from Origin, lane Lane, begun bool) *request {
+func (c *Controller) list(from Origin, lane Lane) *request {
 	r := &request{}
-	r.Ticket = Ticket{Request: r, Lane: lane, NoExpiry: begun}
+	r.Ticket = Ticket{Request: r, Lane: lane}
 	r.started = c.Read(&r.Ticket, from, epoch)
 	return r
 }
@@ -116,6 +116,20 @@ func TestFullQueueRefusesItsCause(t *testing.T) {
 	}
 }
 
+func TestBurstIsRejectedOnlyWhenMemoryIsShort(t *testing.T) {
+	c, from := newController(), connect(1)
+	c.fill(from)
+	for i := range 300 {
+		if r := c.put(from, 1<<20); r.refusal != nil {
+			t.Fatalf("write %d: got %v, want it to wait", i, r.refusal)
+		}
+	}
+	c.SetMemory(memoryTight)
+	if r := c.put(from, 1<<20); !isRefusal(r.refusal, QueueFull) {
+		t.Errorf("when memory is short: got %v, want a full queue", r.refusal)
+	}
+}
+
 func TestSlowApplyingRaisesTheCost(t *testing.T) {
 	c, from := newController(), connect(1)
 	for i := range 100 {
@@ -130,23 +144,23 @@ func TestSlowApplyingRaisesTheCost(t *testing.T) {
 func TestReadSlots(t *testing.T) {
 	c, a := newController(), connect(1)
 	for i := range 5 {
-		if c.list(a, Bulk, false).started != (i < 4) {
+		if c.list(a, Bulk).started != (i < 4) {
 			t.Fatal("a single client must have two slots for each processor")
 		}
 	}
 	c = newController()
 	c.put(connect(2), 1)
-	first, second, begun, late := c.list(a, Bulk, false), c.list(a, Bulk, false), c.list(a, Bulk, true), c.list(a, Bulk, false)
-	if !first.started || second.started || !c.list(a, Normal, false).started || !c.list(connect(2), Bulk, false).started {
+	first, second, third, late := c.list(a, Bulk), c.list(a, Bulk), c.list(a, Bulk), c.list(a, Bulk)
+	if !first.started || second.started || !c.list(a, Normal).started || !c.list(connect(2), Bulk).started {
 		t.Fatal("a bulk read must delay the next of its client, and no other")
 	}
-	if c.Leave(&first.Ticket, epoch); !second.started || begun.started {
+	if c.Leave(&first.Ticket, epoch); !second.started || third.started {
 		t.Fatal("a slot must pass to one read")
 	}
-	if c.Tick(epoch.Add(5 * time.Second)); begun.refusal != nil || !isRefusal(late.refusal, Timeout) {
-		t.Errorf("begun: %v, not begun: %v", begun.refusal, late.refusal)
+	if c.Tick(epoch.Add(5 * time.Second)); third.refusal != nil || late.refusal != nil {
+		t.Errorf("reads that waited for 5s: got %v and %v, want them to keep waiting", third.refusal, late.refusal)
 	}
-	if c.Tick(epoch.Add(6 * time.Second)); !begun.started {
+	if c.Tick(epoch.Add(6 * time.Second)); !third.started {
 		t.Error("a slot that is held for long still counts")
 	}
 }
@@ -154,7 +168,7 @@ func TestReadSlots(t *testing.T) {
 func TestMemory(t *testing.T) {
 	c := newController()
 	c.SetMemory(0.85)
-	if !c.list(connect(1), Bulk, false).started || c.list(connect(2), Bulk, false).started || c.CheckMemory(connect(1), &request{}, epoch) != nil {
+	if !c.list(connect(1), Bulk).started || c.list(connect(2), Bulk).started || c.CheckMemory(connect(1), &request{}, epoch) != nil {
 		t.Error("bulk reads must wait for each other")
 	}
 	if c.SetMemory(0.95); !isRefusal(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
@@ -177,19 +191,9 @@ func TestClientsAreBoundedAndForgotten(t *testing.T) {
 	}
 }
 
-func TestListsBehindTheirOwnClientDoNotExpire(t *testing.T) {
-	c, a := newController(), connect(1)
-	c.put(connect(2), 1)
-	c.list(a, Bulk, false)
-	second := c.list(a, Bulk, false)
-	if c.Tick(epoch.Add(5 * time.Second)); second.started || second.refusal != nil {
-		t.Errorf("started: %v, refusal: %v", second.started, second.refusal)
-	}
-}
-
 func TestWritesExpireOnlyUnderOverload(t *testing.T) {
 	for name, appliedAt := range map[string][]int{
-		"overload": {0, 1, 2, 3, 4, 5}, "outage": nil, "outage has begun": {0, 1}, "outage has ended": {0, 5},
+		"overload": {0, 1, 2, 3, 4, 5}, "outage": nil, "outage has third": {0, 1}, "outage has ended": {0, 5},
 	} {
 		c, from, vital := newController(), connect(1), &request{}
 		normal, _ := c.fill(from)
@@ -216,7 +220,7 @@ func TestContention(t *testing.T) {
 	}
 	waits, _ := c.fill(connect(1))
 	tick(0) // a single client
-	c.list(connect(2), Normal, false)
+	c.list(connect(2), Normal)
 	tick(0, true)
 	c.Leave(&waits.Ticket, epoch)
 	tick(idleAfter-1, true)

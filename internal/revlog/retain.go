@@ -48,6 +48,23 @@ func (l *Log) Keep(m Manifest) {
 	}
 }
 
+// HasObsoleteFiles reports whether files that the log no longer reads are still open, so that
+// releasing old views would free disk space. It does not use the disk.
+func (l *Log) HasObsoleteFiles() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.mu.retired || l.mu.closed {
+		return l.mu.retired && !l.mu.removed
+	}
+	open := 0
+	for _, sf := range l.mu.onDisk {
+		if sf != nil {
+			open++
+		}
+	}
+	return open > len(l.mu.set.sealed)+1 // with the active segment
+}
+
 // removeUnused closes the files that are in no set, and deletes those that no checkpoint
 // names either. After Close it deletes nothing: the directory may be open again.
 func (l *Log) removeUnused() {

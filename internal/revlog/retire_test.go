@@ -35,7 +35,13 @@ func TestRetire(t *testing.T) {
 		must(t, m.log.SyncTo(man))
 		m.log.Retain(man)
 		old, newest := m.log.Publish(), m.log.Publish()
+		if m.log.HasObsoleteFiles() {
+			t.Error("a log that has replaced nothing reports obsolete files")
+		}
 		gone := m.log.Retire()
+		if !m.log.HasObsoleteFiles() {
+			t.Error("a retired log with open views reports no obsolete files")
+		}
 
 		if err := m.log.SyncTo(man); !errors.Is(err, ErrRetired) {
 			t.Fatalf("SyncTo: %v", err)
@@ -202,4 +208,25 @@ func TestRecordOutsideOfSegments(t *testing.T) {
 	if err := DecodeRecord(b, &got); err == nil {
 		t.Fatal("a changed byte went through")
 	}
+}
+
+// A view keeps the segments that Reclaim has replaced, and the log reports that.
+func TestHasObsoleteFiles(t *testing.T) {
+	opts := smallOptions(fakedisk.NewMem())
+	opts.Inline = true
+	m := newModel(t, mustCreate(t, opts), 3)
+	m.write(300, 200)
+	old := m.log.Publish()
+	m.killOld(m.main)
+	_, err := m.log.Reclaim(t.Context(), 0.1, nil)
+	must(t, err)
+	if !m.log.HasObsoleteFiles() {
+		t.Error("with a view from before Reclaim: got no obsolete files, want some")
+	}
+	old.Release()
+	m.log.Retain()
+	if m.log.HasObsoleteFiles() {
+		t.Error("after the view was released: got obsolete files, want none")
+	}
+	must(t, m.log.Close())
 }

@@ -184,7 +184,7 @@ func (s *recipe) sendFirst(ss grpc.ServerStream, prefix []byte) (key []byte, rev
 	sent, err := s.lists.build(ss.Context(), func() (_ int, err error) {
 		header, present, err = s.readLeader(ss.Context(), prefix)
 		return len(present), err
-	})
+	}, func() { present = nil })
 	if err != nil {
 		return nil, 0, err
 	}

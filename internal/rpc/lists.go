@@ -4,10 +4,10 @@ import (
 	"context"
 	"sync"
 
+	"golang.org/x/sync/semaphore"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/errs"
 	"keelson/internal/wire"
 )
 
@@ -19,9 +19,10 @@ import (
 type lists struct {
 	building chan struct{} // a token for each response that is being built
 
+	memory *semaphore.Weighted // for huge responses that are not sent yet
+
 	mu    sync.Mutex
 	turns map[*peer.Peer]*listTurns // connections with calls
-	held  int                       // bytes of huge responses that are not sent yet
 }
 
 // listTurns are those of one connection.
@@ -33,45 +34,65 @@ type listTurns struct {
 const (
 	listsOfConnection = 8
 	listsBuilding     = 64
-	// A response is large from largeListBytes on. One of more than hugeListBytes is refused if it
-	// would exceed totalListBytes, unless it is the only one.
+	// A response is large from largeListBytes on. One of more than hugeListBytes waits if it would
+	// exceed totalListBytes, unless it is the only one.
 	largeListBytes = 16 << 10
 	hugeListBytes  = 4 << 20
 	totalListBytes = 256 << 20
 )
 
 func newLists() *lists {
-	return &lists{building: make(chan struct{}, listsBuilding), turns: map[*peer.Peer]*listTurns{}}
+	return &lists{
+		building: make(chan struct{}, listsBuilding),
+		memory:   semaphore.NewWeighted(totalListBytes),
+		turns:    map[*peer.Peer]*listTurns{},
+	}
 }
 
-// build runs f, which builds a response and returns its size, in a turn. Without an error, the
-// caller must call sent when the response is sent.
-func (l *lists) build(ctx context.Context, f func() (bytes int, err error)) (sent func(), err error) {
+// build runs f, which builds a response and returns its size, in a turn. If the response has to wait
+// for memory, build calls discard, which must drop it, and runs f again after the wait. Without an
+// error, the caller must call sent when the response is sent.
+func (l *lists) build(ctx context.Context, f func() (bytes int, err error), discard func()) (sent func(), err error) {
 	from, _ := peer.FromContext(ctx)
 	turns := l.enter(from)
 	if err := takeToken(ctx, turns.taken); err != nil {
-		l.leave(from, 0)
+		l.leave(from)
 		return nil, err
 	}
-	var bytes int
-	if err = takeToken(ctx, l.building); err == nil {
-		bytes, err = f()
-		<-l.building
+	var held int64
+	sent = func() {
+		l.memory.Release(held)
+		<-turns.taken
+		l.leave(from)
+	}
+	bytes, err := l.run(ctx, f)
+	if err == nil && bytes > hugeListBytes {
+		need := int64(min(bytes, totalListBytes))
+		if l.memory.TryAcquire(need) {
+			held = need
+			return sent, nil
+		}
+		discard()
+		err = l.memory.Acquire(ctx, need)
+		if err == nil {
+			held = need
+			bytes, err = l.run(ctx, f)
+		}
 	}
 	if err != nil || bytes < largeListBytes {
-		<-turns.taken
-		l.leave(from, 0)
+		sent()
 		return func() {}, err
 	}
-	sent = func() {
-		<-turns.taken
-		l.leave(from, bytes)
-	}
-	if !l.hold(bytes) {
-		sent()
-		return nil, errs.ErrRequestTooManyRequests
-	}
 	return sent, nil
+}
+
+// run calls f when few enough other responses are being built.
+func (l *lists) run(ctx context.Context, f func() (int, error)) (bytes int, err error) {
+	if err := takeToken(ctx, l.building); err != nil {
+		return 0, err
+	}
+	defer func() { <-l.building }()
+	return f()
 }
 
 func takeToken(ctx context.Context, tokens chan<- struct{}) error {
@@ -95,26 +116,9 @@ func (l *lists) enter(from *peer.Peer) *listTurns {
 	return t
 }
 
-// huge returns what a response counts for totalListBytes.
-func huge(bytes int) int {
-	if bytes <= hugeListBytes {
-		return 0
-	}
-	return bytes
-}
-
-// hold counts a response, and reports whether it is within the limit.
-func (l *lists) hold(bytes int) bool {
+func (l *lists) leave(from *peer.Peer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.held += huge(bytes)
-	return huge(bytes) == 0 || l.held <= max(bytes, totalListBytes)
-}
-
-func (l *lists) leave(from *peer.Peer, bytes int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.held -= huge(bytes)
 	t := l.turns[from]
 	if t.calls--; t.calls == 0 {
 		delete(l.turns, from)
@@ -132,7 +136,7 @@ func listing[Req, Resp any](l *lists, call func(context.Context, *Req) (Resp, er
 				return len(frame.Bytes()), nil
 			}
 			return proto.Size(any(resp).(proto.Message)), nil
-		})
+		}, func() { resp = *new(Resp) })
 		if err == nil {
 			context.AfterFunc(ctx, sent) // it ends when the response is sent
 		}

@@ -3,21 +3,21 @@ package rpc
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"google.golang.org/grpc/peer"
-
-	"keelson/internal/errs"
 )
 
 func TestListsLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLists()
+		var discarded atomic.Int64
 		client := func() context.Context { return peer.NewContext(t.Context(), new(peer.Peer)) }
 		build := func(ctx context.Context, bytes int, want error) func() {
 			t.Helper()
-			sent, err := l.build(ctx, func() (int, error) { return bytes, nil })
+			sent, err := l.build(ctx, func() (int, error) { return bytes, nil }, func() { discarded.Add(1) })
 			if !errors.Is(err, want) {
 				t.Errorf("%d bytes: %v, want %v", bytes, err, want)
 			}
@@ -34,16 +34,27 @@ func TestListsLimits(t *testing.T) {
 		built := false
 		go func() { build(greedy, 10, nil); built = true }()
 		build(other, hugeListBytes, nil)()
-		build(other, hugeListBytes+1, errs.ErrRequestTooManyRequests)
+		hugeBuilt := false
+		go func() {
+			build(other, hugeListBytes+1, nil)()
+			hugeBuilt = true
+		}()
 		cancel()
 		if synctest.Wait(); built {
 			t.Error("built without a turn")
 		}
+		if hugeBuilt || discarded.Load() != 1 {
+			t.Errorf("huge response without memory: built %v, discarded %d times; want it to be discarded and to wait",
+				hugeBuilt, discarded.Load())
+		}
 		for _, sent := range unread {
 			sent()
 		}
-		if synctest.Wait(); !built || l.held != 0 || len(l.turns) != 0 {
-			t.Errorf("built: %v; %d bytes of %d connections are held", built, l.held, len(l.turns))
+		synctest.Wait()
+		allFree := l.memory.TryAcquire(totalListBytes)
+		if !built || !hugeBuilt || !allFree || len(l.turns) != 0 {
+			t.Errorf("at the end: built %v and %v, memory free %v, %d connections; want true for all and none",
+				built, hugeBuilt, allFree, len(l.turns))
 		}
 	})
 }

@@ -88,7 +88,8 @@ type watchCall struct {
 
 // backlogBytes is the limit for requests that wait because the client does not read the responses.
 // A stream that exceeds it ends. Blocking the reader would delay all other calls on the connection.
-const backlogBytes = 4 << 20
+// It allows a client to send as many create requests at once as a connection may have watchers.
+const backlogBytes = 64 << 20
 
 // requestBytes is the memory of a request in the backlog.
 func requestBytes(b []byte) int { return len(b) + 32 }

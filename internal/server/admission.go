@@ -166,7 +166,6 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 		lane = admission.Bulk
 	}
 	t.ticket.Request, t.ticket.Lane = t, s.Queues.LaneOf(r.from, base.KeyRange{Key: r.key, End: r.end}, lane)
-	t.ticket.NoExpiry = r.begun || isKubernetesKey(r.key)
 	if !s.Queues.Read(&t.ticket, r.from, s.cfg.Clock.Now()) {
 		if r.beforeWait != nil {
 			r.beforeWait()

@@ -228,12 +228,12 @@ func withBulkKeys(t *testing.T) *fixture {
 
 func bulkRange() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")} }
 
-// TestEachBulkReadWaits: ranges in transactions and streams need a slot too. The response to a write
-// is not refused, and waits for a limited time.
+// TestEachBulkReadWaits: ranges in transactions and streams need a slot too. No read is rejected
+// for waiting, and the response to a write waits for a limited time.
 func TestEachBulkReadWaits(t *testing.T) {
 	all := bulkRange()
-	for request, want := range map[proto.Message]error{
-		txnOf(rangeOp(all)): errs.ErrOverloaded, txnOf(putOp("a"), rangeOp(all)): nil, all: errs.ErrOverloaded,
+	for request, writes := range map[proto.Message]bool{
+		txnOf(rangeOp(all)): false, txnOf(putOp("a"), rangeOp(all)): true, all: false,
 	} {
 		f := withBulkKeys(t)
 		f.Queues.SetMemory(0.85) // one slot
@@ -249,10 +249,13 @@ func TestEachBulkReadWaits(t *testing.T) {
 		}
 		f.tickQueues(late)
 		f.clock.Advance(appliedWait)
+		if !writes {
+			release()
+		}
 		err = await(t, done, "the response")
 		release()
-		if _, why := errors.AsType[*admission.Refusal](err); !errors.Is(err, want) || why != (want != nil) {
-			t.Errorf("%v: %v, want %v", request, err, want)
+		if err != nil {
+			t.Errorf("%v: got %v, want a response", request, err)
 		}
 	}
 }
@@ -279,22 +282,5 @@ func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 		_, err = io.ReadAll(src)
 		must(t, err)
 		src.Close()
-	}
-}
-
-func TestListsOfKubernetesDoNotExpire(t *testing.T) {
-	for key, want := range map[string]error{"/registry/pods/": nil, "/other/": errs.ErrOverloaded} {
-		f := newFixture(t, true, nil)
-		f.Queues.SetMemory(0.85) // one slot
-		now := f.clock.Now()
-		f.tickQueues(now.Add(5 * time.Second)) // no period ends after this
-		first, err := f.takeSlot(t.Context(), reader{from: admission.Origin{Peer: peerAt(1)}, bulk: true}, admission.Ticket{})
-		must(t, err)
-		second, err := f.takeSlot(t.Context(), reader{from: admission.Origin{Peer: peerAt(2)}, key: []byte(key), bulk: true, beforeWait: func() {
-			f.tickQueues(now.Add(5 * time.Second))
-			first()
-		}}, admission.Ticket{})
-		second()
-		wantErr(t, key, err, want)
 	}
 }

@@ -7,25 +7,27 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
 )
 
 // unreadAnswers limits the memory for responses that are read while they are sent: the locations of
 // their records. Each client has a share of the total. If a client exceeds it, its requests wait
-// for its own responses. If all clients together exceed the total, clients with more than a small
-// amount get an error. So a client that does not read its responses does not affect others.
+// for its own responses. If all clients together exceed the total, the same happens to clients with
+// more than a small amount. So a client that does not read its responses does not affect others.
 type unreadAnswers struct {
 	total, client, little int64
 
-	mu  sync.Mutex
-	all int64
-	by  map[net.Addr]*clientPart // clients that hold memory or wait
+	mu    sync.Mutex
+	all   int64
+	by    map[net.Addr]*clientPart // clients that hold memory or wait
+	freed chan struct{}            // closed when memory is released; nil if nobody waits for that
 }
 
 // clientPart is the memory for the responses of one client.
 type clientPart struct {
-	sem   *semaphore.Weighted
+	sem *semaphore.Weighted
+	// turn is held by the one request of the client that may wait for the total.
+	turn  chan struct{}
 	held  int64 // guarded by unreadAnswers.mu, as users
 	users int   // responses that hold memory or wait
 }
@@ -61,15 +63,15 @@ func (u *unreadAnswers) acquire(ctx context.Context, from net.Addr, bytes int64)
 		u.leave(from, p, 0)
 		return nil, lifecycle.ContextError(err)
 	}
-	release = func() {
+	if err := u.take(ctx, p, n); err != nil {
+		p.sem.Release(n)
+		u.leave(from, p, 0)
+		return nil, lifecycle.ContextError(err)
+	}
+	return func() {
 		p.sem.Release(n)
 		u.leave(from, p, n)
-	}
-	if !u.take(p, n) {
-		release()
-		return nil, errs.ErrRequestTooManyRequests
-	}
-	return release, nil
+	}, nil
 }
 
 func (u *unreadAnswers) enter(from net.Addr) *clientPart {
@@ -77,21 +79,48 @@ func (u *unreadAnswers) enter(from net.Addr) *clientPart {
 	defer u.mu.Unlock()
 	p := u.by[from]
 	if p == nil {
-		p = &clientPart{sem: semaphore.NewWeighted(u.client)}
+		p = &clientPart{sem: semaphore.NewWeighted(u.client), turn: make(chan struct{}, 1)}
 		u.by[from] = p
 	}
 	p.users++
 	return p
 }
 
-// take counts n bytes if the client may hold them, otherwise it returns false.
-func (u *unreadAnswers) take(p *clientPart, n int64) bool {
+// take waits until the total allows the client n more bytes, and counts them.
+func (u *unreadAnswers) take(ctx context.Context, p *clientPart, n int64) error {
+	select {
+	case p.turn <- struct{}{}:
+		defer func() { <-p.turn }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	for {
+		freed := u.tryTake(p, n)
+		if freed == nil {
+			return nil
+		}
+		select {
+		case <-freed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// tryTake counts n bytes and returns nil if the client may hold them. Otherwise it returns a channel
+// that is closed when it is worth trying again.
+func (u *unreadAnswers) tryTake(p *clientPart, n int64) <-chan struct{} {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	before := p.held
-	p.held += n
-	u.all += n
-	return u.all <= u.total || before == 0 || p.held <= u.little
+	if u.all+n <= u.total || p.held == 0 || p.held+n <= u.little {
+		p.held += n
+		u.all += n
+		return nil
+	}
+	if u.freed == nil {
+		u.freed = make(chan struct{})
+	}
+	return u.freed
 }
 
 func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
@@ -99,6 +128,10 @@ func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
 	defer u.mu.Unlock()
 	p.held -= n
 	u.all -= n
+	if n > 0 && u.freed != nil {
+		close(u.freed)
+		u.freed = nil
+	}
 	if p.users--; p.users == 0 {
 		delete(u.by, from)
 	}
@@ -109,4 +142,21 @@ func (u *unreadAnswers) holdMuch() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.all > u.total/4
+}
+
+// holdAny reports whether any response is being sent.
+func (u *unreadAnswers) holdAny() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.all > 0
+}
+
+// UnderPressure reports whether the responses that clients have not read yet hold much memory, or may
+// keep files on disk that the member no longer needs. It does not block.
+func (s *Server) UnderPressure() bool {
+	if !s.unreadBytes.holdAny() {
+		return false
+	}
+	retired := s.retiredLog.Load()
+	return s.unreadBytes.holdMuch() || s.revlog.Load().HasObsoleteFiles() || retired != nil && retired.HasObsoleteFiles()
 }

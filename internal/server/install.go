@@ -84,6 +84,7 @@ func (s *Server) switchState(r *catchup.Received) error {
 		return err
 	}
 	old.Retire()
+	s.retiredLog.Store(old)
 	if v := m.Members.Version(); v != before && v != "" {
 		return s.Versions.Changed(before, v)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -83,8 +84,8 @@ func TestIDs(t *testing.T) {
 	}
 }
 
-// TestUnreadAnswersOfClients: a client waits only for its own responses. It is refused only if it
-// has a lot of memory while all clients together exceed the total.
+// TestUnreadAnswersOfClients: a client waits only for its own responses. It waits sooner
+// while all clients together exceed the total, and is never rejected.
 func TestUnreadAnswersOfClients(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
@@ -124,12 +125,26 @@ func TestUnreadAnswersOfClients(t *testing.T) {
 	r, err = hold(ctx, 9, 100<<10)
 	must(t, err)
 	release = append(release, r)
-	_, err = hold(ctx, 9, 100<<10)
-	wantErr(t, "more than a little while all hold too much", err, errs.ErrRequestTooManyRequests)
+	beyondTotal := later(func() error {
+		r, err := hold(ctx, 9, 100<<10)
+		if err == nil {
+			r()
+		}
+		return err
+	})
+	for waits := false; !waits; runtime.Gosched() {
+		if len(beyondTotal) > 0 {
+			t.Fatalf("more than a little while all hold too much: got %v, want it to wait", <-beyondTotal)
+		}
+		u.mu.Lock()
+		waits = u.freed != nil
+		u.mu.Unlock()
+	}
 	for _, r := range slices.Backward(release) { // the response of the client that waits is released last
 		r()
 	}
 	must(t, await(t, waiting, "room"))
+	must(t, await(t, beyondTotal, "memory of the total"))
 	if u.all != 0 || len(u.by) != 0 {
 		t.Errorf("%d bytes and %d clients are left", u.all, len(u.by))
 	}

@@ -49,10 +49,11 @@ type Server struct {
 	usage       usageCount
 
 	// Any goroutine.
-	applied atomic.Uint64
-	fault   fault
-	cold    coldReads
-	revlog  atomic.Pointer[revlog.Log] // replaced by Install
+	applied    atomic.Uint64
+	fault      fault
+	cold       coldReads
+	revlog     atomic.Pointer[revlog.Log] // replaced by Install
+	retiredLog atomic.Pointer[revlog.Log] // the one that the last snapshot replaced; may be nil
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
 	appliedTerm base.Term
