@@ -52,6 +52,16 @@ func (m *Member) answerBytes() int64 {
 	return min(m.out.MemoryLimit/4, server.DefaultAnswerBytes)
 }
 
+// pendingBytes returns replica.Config.MaxPendingBytes. Each connection may have a large write in
+// flight whatever the others do, so the limit has to allow for hundreds of them where memory permits.
+func (m *Member) pendingBytes() int {
+	const minBytes, maxBytes = 128 << 20, 1 << 30
+	if m.out.MemoryLimit == 0 {
+		return maxBytes
+	}
+	return int(min(max(m.out.MemoryLimit/4, minBytes), maxBytes))
+}
+
 func (m *Member) eachSecond(ctx context.Context, f func()) {
 	t := m.out.Clock.NewTicker(time.Second)
 	m.background.Go(func() {

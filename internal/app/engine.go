@@ -48,6 +48,7 @@ func (n *Node) buildGRPC() {
 			http.Error(w, "gRPC only", http.StatusUnsupportedMediaType)
 		}),
 		Codec: rpc.NewCodec(observer), ConnInfo: connInfo, Account: who.accounts(),
+		UnderPressure: s.UnderPressure,
 	}
 	if interval, timeout := n.cfg.GRPC.KeepAliveInterval, n.cfg.GRPC.KeepAliveTimeout; interval > 0 && timeout > 0 {
 		c.KeepAliveInterval, c.KeepAliveTimeout = interval, timeout

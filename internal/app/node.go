@@ -221,7 +221,8 @@ func (n *Node) servePeers(handler http.Handler) (fronts []*web.Front) {
 	conns := web.NewConns(peerConns).MakeWay(n.out.Clock)
 	for _, b := range n.peers {
 		fronts = append(fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
-			HTTP: handler, Secure: n.tls.forPeers(b, n.cfg.PeerTLS), HeaderTimeout: peerTimeout, IdleTimeout: peerTimeout, Clock: n.out.Clock, Logger: n.out.Logger,
+			HTTP: handler, Secure: n.tls.forPeers(b, n.cfg.PeerTLS), HandshakeTimeout: peerHandshakeTimeout,
+			HeaderTimeout: peerTimeout, IdleTimeout: peerTimeout, Clock: n.out.Clock, Logger: n.out.Logger,
 		}))
 	}
 	return fronts
@@ -229,6 +230,9 @@ func (n *Node) servePeers(handler http.Handler) (fronts []*web.Front) {
 
 // peerTimeout is how long another member's connection may be idle, during a request or between two.
 const peerTimeout = 5 * time.Second
+
+// peerHandshakeTimeout is how long the TLS handshake of another member may take, as in etcd.
+const peerHandshakeTimeout = 10 * time.Second
 
 // serveClients serves clients when the member is ready.
 func (n *Node) serveClients() error {
@@ -263,6 +267,11 @@ func (n *Node) serveClients() error {
 			serve, traffic = n.grpc.Serve, "grpc"
 		default:
 			pages, serve = web.NewClientHandler(all), n.grpc.Serve
+			if b.secure {
+				// On such a port etcd serves gRPC through net/http, which ignores the keepalive flags, so
+				// its clients may ping at any rate.
+				serve = n.grpc.ServeWithoutKeepAlive
+			}
 		}
 		n.out.Logger.Info("ready to serve client requests")
 		n.front(b, conns, pages, serve, n.tls.forClients(b))
