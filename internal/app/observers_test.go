@@ -79,7 +79,9 @@ func TestSecretsInFlagsAreNotLogged(t *testing.T) {
 		{args: []string{"--advertise-client-urls=ftp://ann:" + secret + "@host"}},
 		{args: []string{"--discovery-endpoints=http://ann:" + secret + "@host:2379"}},
 		{environ: "ETCD_ENCRYPTION_KEY=" + secret},
+		{environ: "KEELSON_ENCRYPTION_KEY=" + secret},
 		{environ: "ETCD_BACKUP_URL=s3://bucket?secret-key=" + secret},
+		{environ: "KEELSON_BACKUP_URL=s3://bucket?secret-key=" + secret},
 	} {
 		p := newProc(test.args...)
 		p.sys.Environ = strings.Fields(test.environ)

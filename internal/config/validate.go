@@ -31,7 +31,7 @@ func (p *parser) validate() error {
 			"backup-retention", "backup-keep"),
 		c.namingVariables(c.Scrub.check, "scrub-interval", "digest-interval"),
 		c.namingVariables(c.Admission.check, "max-queue-time"),
-		c.checkKeyNames,
+		c.namingVariables(c.checkKeyNames, "metrics-key-groups", "log-keys"),
 	}
 	for _, check := range checks {
 		if err := check(); err != nil {
