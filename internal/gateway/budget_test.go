@@ -77,7 +77,7 @@ func TestSlowClientIsEvictedOnlyWhenOthersWait(t *testing.T) {
 			_, _ = p.acquire(ctx, 1) // it times out
 		}
 		wait(stallTime - time.Second)
-		time.Sleep(time.Hour)
+		<-time.After(time.Hour) // virtual time
 		wait(evictInterval / 2)
 		if evicted.Load() {
 			t.Fatal("the client was evicted although nobody waited for long after it was overdue")

@@ -35,10 +35,11 @@ func TestServeWithoutKeepAlive(t *testing.T) {
 		client := raw(t, l)
 		for i := range 4 * maxPingStrikes {
 			got := client.roundTrip()
-			if !strings.Contains(got, "ping ack=true") || strings.Contains(got, "goaway") || strings.Contains(got, "ping ack=false") {
+			unwanted := strings.Contains(got, "goaway") || strings.Contains(got, "ping ack=false")
+			if unwanted || !strings.Contains(got, "ping ack=true") {
 				t.Fatalf("ping %d: got %q, want an acknowledgement, no GOAWAY and no ping of the server", i, got)
 			}
-			time.Sleep(2 * time.Second)
+			<-time.After(2 * time.Second) // virtual time
 		}
 	})
 }
@@ -55,12 +56,12 @@ func TestPausedConnectionIsClosedOnlyUnderPressure(t *testing.T) {
 			s.ServeConn(there) // its first write blocks, because the client does not read
 			closed <- struct{}{}
 		}()
-		time.Sleep(3 * defaultPingTimeout)
+		<-time.After(3 * defaultPingTimeout) // virtual time
 		if len(closed) > 0 {
 			t.Fatal("the paused connection was closed without pressure")
 		}
 		pressure.Store(true)
-		time.Sleep(2 * defaultPingTimeout)
+		<-time.After(2 * defaultPingTimeout) // virtual time
 		if len(closed) == 0 {
 			t.Error("the paused connection is still open under pressure")
 		}

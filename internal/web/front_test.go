@@ -414,7 +414,7 @@ func TestLateFirstRequest(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			time.Sleep(time.Hour)
+			<-time.After(time.Hour) // virtual time
 			if got := fetch(t, c, "/late"); got != "hello /late" {
 				t.Errorf("with gRPC %v: got %q, want the page", withGRPC, got)
 			}

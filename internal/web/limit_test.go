@@ -141,7 +141,7 @@ func TestMakeWayAfterRequest(t *testing.T) {
 		go func() { acquired <- c.acquire(t.Context().Done()) }()
 		synctest.Wait()
 		busy.request(-1)
-		time.Sleep(2 * leastIdle)
+		<-time.After(2 * leastIdle) // virtual time
 		if len(acquired) == 0 {
 			t.Error("the new connection still waits, want it to replace the idle one")
 		}
