@@ -24,7 +24,7 @@ func (c *conn) tick(now instant) {
 		c.mu.notify.calls = append(c.mu.notify.calls, c.interruptRead)
 	}
 	writeStalled := o.writeAt != 0 && o.writeAt+timeout <= now
-	if writeStalled && !c.srv.underPressure() {
+	if writeStalled && !c.mu.closed && !c.srv.underPressure() {
 		writeStalled = false
 		o.writeAt = now // check again after another timeout
 	}
