@@ -21,8 +21,8 @@ const (
 
 	// A leader that does not accept batches gets up to singlesPerRound renewals of one stream before
 	// the stream gets its responses, in up to singlesAtOnce concurrent requests.
-	singlesPerRound = 128
-	singlesAtOnce   = 8
+	singlesPerRound = 256
+	singlesAtOnce   = 32
 	// staleAfter is how long a TTL may have waited behind an expired lease before it is renewed again.
 	staleAfter = 250 * time.Millisecond
 )

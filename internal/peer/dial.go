@@ -77,7 +77,7 @@ func newPipelineTripper(cfg Config) tripper { return newTripper(cfg, 0, 16) }
 
 // maxRequestConns limits the connections to one member for the requests of package peerapi. Further
 // requests wait for a free connection.
-const maxRequestConns = 512
+const maxRequestConns = 1024
 
 // newRequestTripper returns the client for the requests of package peerapi. An etcd leader needs a
 // connection for each lease renewal in flight, and a TLS handshake costs far more than a renewal, so
