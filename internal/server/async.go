@@ -60,7 +60,7 @@ func (s *Server) TxnAsync(r *wire.TxnRequest, c Completion) (id uint64, ok bool,
 	if state.IsReadOnly(r) {
 		return 0, false, nil
 	}
-	if !state.IsLight(r) {
+	if !state.IsLight(r) || s.mayFailOnlyHere(r) {
 		return 0, true, auth.ErrAhead
 	}
 	if err := s.Space.TxnFits(r); err != nil {

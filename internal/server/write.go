@@ -50,6 +50,11 @@ func (s *Server) txn(ctx context.Context, r *wire.TxnRequest) (outcome, error) {
 	if err := s.checkWork(ctx, r); err != nil {
 		return outcome{}, err
 	}
+	if s.mayFailOnlyHere(r) {
+		if err := s.checkRevisions(ctx, r); err != nil {
+			return outcome{}, err
+		}
+	}
 	if err := s.Space.TxnFits(r); err != nil {
 		return outcome{}, err
 	}

@@ -72,6 +72,23 @@ func (m *Machine) ReadTxn(ctx context.Context, v *mvcc.View, r *wire.TxnRequest,
 	return a, t.done.together(), err
 }
 
+// CheckTxn returns the error with which a transaction would fail in the state of a view. It executes
+// no operation.
+func (m *Machine) CheckTxn(v *mvcc.View, r *wire.TxnRequest) error {
+	t := txn{Machine: m, read: v}
+	if err := t.decide(r); err != nil {
+		return err
+	}
+	return t.check(r, v.Revision())
+}
+
+// ReadsAtRevision reports whether a range of a transaction, not counting nested ones, asks for a
+// revision.
+func ReadsAtRevision(r *wire.TxnRequest) bool {
+	atRevision := func(op wire.RequestOp) bool { return op.Range != nil && op.Range.Revision != 0 }
+	return slices.ContainsFunc(r.Success, atRevision) || slices.ContainsFunc(r.Failure, atRevision)
+}
+
 // IsReadOnly reports whether all operations of both branches are ranges. A transaction with a
 // nested one counts as a write, as in etcd.
 func IsReadOnly(r *wire.TxnRequest) bool {

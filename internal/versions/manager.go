@@ -126,6 +126,12 @@ func (m *Manager) cluster() *semver.Version {
 	return v
 }
 
+// Before37 reports whether the cluster may have members of etcd 3.6 or older.
+func (m *Manager) Before37() bool {
+	v := m.cluster()
+	return v == nil || v.LessThan(version.V3_7)
+}
+
 // IsCapable reports whether this program can serve requests at the present cluster
 // version. Every request asks, so the answer is kept until the version changes.
 func (m *Manager) IsCapable() bool {

@@ -2,6 +2,7 @@ package etcd35
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -63,6 +65,14 @@ func logAndSnapshots(t *testing.T, old, keelson string, hasV2 bool) {
 		t.Fatal(err)
 	}
 	c.agree("a delete with an empty range end")
+
+	// etcd would drop the range from this transaction and carry out the put.
+	future := clientv3.OpGet("k2", clientv3.WithRev(1000))
+	_, err := dial(t, b.client).Txn(ctx).Then(future, clientv3.OpPut("never", "")).Commit()
+	if !errors.Is(err, rpctypes.ErrFutureRev) {
+		t.Errorf("a transaction that reads a future revision: got %v, want %v", err, rpctypes.ErrFutureRev)
+	}
+	c.agree("a transaction that failed")
 
 	c.moveLeader(a)
 	c.dropOldEntries(a)

@@ -1,0 +1,39 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"keelson/internal/errs"
+	"keelson/internal/state"
+	"keelson/internal/wire"
+)
+
+// mayFailOnlyHere reports whether members of etcd 3.5 or 3.6 could carry out a transaction that we
+// reject. Unless they proposed the transaction, they drop its ranges before they apply it, and so
+// do not notice that the revision of a range is compacted or in the future.
+func (s *Server) mayFailOnlyHere(r *wire.TxnRequest) bool {
+	return state.ReadsAtRevision(r) && s.Versions.Before37()
+}
+
+// checkRevisions keeps such a transaction out of the raft log if it would fail now. A compaction
+// that is committed between this check and the transaction can still cause the difference.
+func (s *Server) checkRevisions(ctx context.Context, r *wire.TxnRequest) error {
+	if err := s.Linearize(ctx); err != nil {
+		return err
+	}
+	who, err := s.callers.Of(ctx)
+	if err != nil {
+		return err
+	}
+	if err := s.cfg.Machine.Refusal(who, wire.KindTxn, r.Raw); err != nil {
+		return err
+	}
+	v := s.kv.View()
+	defer v.Release()
+	err = s.cfg.Machine.CheckTxn(v, r)
+	if errors.Is(err, errs.ErrCompacted) || errors.Is(err, errs.ErrFutureRev) {
+		return err
+	}
+	return nil // all members find any other error when they apply the entry
+}
