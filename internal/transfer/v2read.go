@@ -15,8 +15,9 @@ import (
 )
 
 // V2KeysWarning is logged when etcd's v2 store has keys of clients.
-const V2KeysWarning = "etcd's v2 key space is not empty; Keelson does not store v2 keys, and an etcd member loses them " +
-	"when it receives a snapshot from Keelson, so copy them to the v3 API before you migrate more members"
+const V2KeysWarning = "clients have written keys with etcd's v2 API; Keelson does not store v2 keys, and an etcd " +
+	"member loses them when it receives a snapshot from Keelson, so copy them to the v3 API before you migrate " +
+	"more members"
 
 // ReadV2Store adds the membership and the cluster version in a dump of etcd's v2 store to members.
 // The dump is the Data of a raft snapshot. hasKeys reports whether clients have stored v2 keys.

@@ -1,7 +1,8 @@
 // Package wire encodes and decodes the hot protobuf messages without reflection. The byte fields of
 // a decoded request alias the received buffer. A response is encoded in one pass into a Frame of
 // exactly the right size; stored key-values and watch events are copied without decoding them. The
-// package also puts an encoded request into the InternalRaftRequest of a raft entry.
+// package also puts an encoded request into the InternalRaftRequest of a raft entry, and deals
+// with the encodings that versions of etcd read differently, see Portable and UnmarshalLenient.
 //
 // Tests compare the package with google's protobuf and the generated types:
 //   - A decoder accepts exactly the inputs that proto.Unmarshal accepts, with the same result:
