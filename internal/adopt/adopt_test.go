@@ -265,7 +265,8 @@ func TestConfAt(t *testing.T) {
 	} {
 		data, err := proto.Marshal(&raftpb.ConfChange{Type: c.typ.Enum(), NodeId: proto.Uint64(c.id)})
 		must(t, err)
-		e := &raftpb.Entry{Index: &c.index, Term: proto.Uint64(uint64(i)), Type: raftpb.EntryConfChange.Enum(), Data: data}
+		e := &raftpb.Entry{Index: &c.index, Type: raftpb.EntryConfChange.Enum(), Data: data}
+		e.Term = proto.Uint64(uint64(i))
 		log.add(e, state.Classify(e))
 	}
 	snapshot := func(index base.Index, voters ...uint64) wal.Snapshot {

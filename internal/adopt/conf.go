@@ -105,7 +105,7 @@ func (o *original) lists(id base.MemberID) bool {
 	return slices.ContainsFunc(o.db.Members, func(m dbfile.Member) bool { return m.ID == id })
 }
 
-// confAt returns raft's configuration at an applied index: that of a snapshot, with the changes
+// confAt returns raft's configuration at an applied index: a snapshot's, with the changes
 // after it. The result is nil if the log does not have it. A change that adds someone who is not a
 // member at the applied index is skipped, because etcd rejected it or removed the member later.
 func confAt(

@@ -88,8 +88,9 @@ func (h *history) checkVersion() error {
 		}
 	}
 	if v := o.members.Version(); member.TooOld(v) {
-		return fmt.Errorf("the cluster version is %s, and Keelson needs 3.5 or later: upgrade every member to etcd 3.5, "+
-			"and wait until /version shows the cluster version 3.5.0; or restore a snapshot with `etcdutl snapshot restore`", v)
+		return fmt.Errorf("the cluster version is %s, and Keelson needs 3.5 or later: "+
+			"upgrade every member to etcd 3.5, and wait until /version shows the cluster version 3.5.0; "+
+			"or restore a snapshot with `etcdutl snapshot restore`", v)
 	}
 	return nil
 }

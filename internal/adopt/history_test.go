@@ -110,9 +110,10 @@ func TestMembersOfEtcd35(t *testing.T) {
 func TestRestoredByEtcd34(t *testing.T) {
 	disk, record := fakedisk.NewMem(), wal.Snapshot{Index: 1, Term: 1}
 	must(t, disk.MkdirAll(inside.Checkpoints))
+	log := wal.Summary{FirstIndex: 1, Snapshots: []wal.Snapshot{{}, record}}
 	o := &original{
 		Dirs:    inside,
-		history: &history{fs: disk, dirs: inside, log: wal.Summary{FirstIndex: 1, Snapshots: []wal.Snapshot{{}, record}}},
+		history: &history{fs: disk, dirs: inside, log: log},
 		applied: wal.Position{Index: 1, Term: 1},
 		db: &dbfile.File{Content: dbfile.Content{
 			ClusterVersion: "3.7.0", Members: []dbfile.Member{{ID: 5}}, Removed: []base.MemberID{adopttest.OwnID},
@@ -123,7 +124,8 @@ func TestRestoredByEtcd34(t *testing.T) {
 	}
 	writeSnapFile(t, disk, record)
 	must(t, o.resolveMembers())
-	if got := fmt.Sprintf("%x", o.conf.GetVoters()); got != "[abc]" || !o.lists(adopttest.OwnID) || len(o.db.Removed) > 0 {
+	got := fmt.Sprintf("%x", o.conf.GetVoters())
+	if got != "[abc]" || !o.lists(adopttest.OwnID) || len(o.db.Removed) > 0 {
 		t.Errorf("voters %s, members %v, removed %v; want abc as voter and member", got, o.db.Members, o.db.Removed)
 	}
 }

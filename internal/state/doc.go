@@ -3,9 +3,8 @@
 // whether the request is permitted, changes the state, and returns the result.
 //
 // It has no clock, no network, no goroutines and no randomness. Members that apply the same entries
-// have the same state, byte for byte (passwordHash has the one exception).
-// So the result of an entry never depends on local conditions,
-// such as the free space of the disk.
+// have the same state, byte for byte (passwordHash has the one exception). So the result of an
+// entry never depends on local conditions, such as the free space of the disk.
 //
 // Changes of two stores that belong together (a lease and its keys) are made in one entry. A
 // refused request changes nothing, and Apply returns no error for it. An error of Apply is a

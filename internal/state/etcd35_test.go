@@ -53,10 +53,11 @@ func TestV2Requests(t *testing.T) {
 				must(t, errors.Join(err, res.Err))
 				isWrite := name == "PUT" || name == "POST" || name == "DELETE"
 				if res.SkippedV2Write != isWrite || res.Revision != 1 {
-					t.Errorf("%s: SkippedV2Write = %v at revision %d, want %v at 1", name, res.SkippedV2Write, res.Revision, isWrite)
+					t.Errorf("%s: SkippedV2Write = %v at revision %d, want %v at 1",
+						name, res.SkippedV2Write, res.Revision, isWrite)
 				}
 				if (res.Version == "3.5.0") != (name == "version") {
-					t.Errorf("%s: reported cluster version %q, want 3.5.0 from the version entry only", name, res.Version)
+					t.Errorf("%s: reported cluster version %q, want 3.5.0 only from its entry", name, res.Version)
 				}
 			}
 			if got := f.Members.Version(); got != "3.5.0" {
@@ -128,15 +129,15 @@ func TestPasswordsFromEtcd34(t *testing.T) {
 }
 
 func TestInvalidEntriesDoNotBlameTheDisk(t *testing.T) {
-	header := wire.RequestHeader{ID: 1}
+	header, truncated := wire.RequestHeader{ID: 1}, []byte{0x0a, 5}
 	for name, e := range map[string]struct {
 		typ  raftpb.EntryType
 		data []byte
 	}{
 		"not protobuf":        {raftpb.EntryNormal, []byte{0xff}},
 		"unknown kind":        {raftpb.EntryNormal, wire.AppendRaftRequest(nil, header, 77, nil)},
-		"truncated put":       {raftpb.EntryNormal, wire.AppendRaftRequest(nil, header, wire.KindPut, []byte{0x0a, 5})},
-		"truncated user":      {raftpb.EntryNormal, wire.AppendRaftRequest(nil, header, wire.KindAuthUserAdd, []byte{0x0a, 5})},
+		"truncated put":       {raftpb.EntryNormal, wire.AppendRaftRequest(nil, header, wire.KindPut, truncated)},
+		"truncated user":      {raftpb.EntryNormal, wire.AppendRaftRequest(nil, header, wire.KindAuthUserAdd, truncated)},
 		"unknown member":      {raftpb.EntryNormal, etcd35Log(t)["attributes"]},
 		"change without JSON": {raftpb.EntryConfChange, []byte{0x18, 1}},
 		"joint change":        {raftpb.EntryConfChangeV2, nil},

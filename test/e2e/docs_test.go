@@ -67,7 +67,7 @@ func TestLinks(t *testing.T) {
 func TestErrorTexts(t *testing.T) {
 	t.Parallel()
 	var source strings.Builder
-	for _, pkg := range []string{"app", "bootstrap", "config", "ctl", "errs", "health", "keyring", "watch"} {
+	for _, pkg := range []string{"adopt", "app", "bootstrap", "config", "ctl", "errs", "health", "keyring", "server", "watch"} {
 		for _, name := range must(filepath.Glob(filepath.Join(repoRoot, "internal", pkg, "*.go")))(t) {
 			source.Write(must(os.ReadFile(name))(t))
 		}
