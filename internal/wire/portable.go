@@ -46,26 +46,33 @@ func newRequest(kind Kind) proto.Message {
 	return entry.NewField(field).Message().Interface()
 }
 
-// layout describes the usual encoding of a message.
-type layout struct {
-	varints, bytes uint64     // bit n-1 is set if field n has this wire type
-	rangeEnd       uint64     // the number of the field range_end, if there is one
-	messages       [5]*layout // by field number
-	oneField       bool       // the message is a single oneof
-}
+// layout is a message whose usual encoding is described in layouts. 0 is none.
+type layout uint8
 
-var (
-	rangeLayout   = layout{bytes: fieldSet(1, 2), varints: fieldSet(3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13), rangeEnd: 2}
-	putLayout     = layout{bytes: fieldSet(1, 2), varints: fieldSet(3, 4, 5, 6)}
-	deleteLayout  = layout{bytes: fieldSet(1, 2), varints: fieldSet(3), rangeEnd: 2}
-	compareLayout = layout{bytes: fieldSet(3, 7, 64), varints: fieldSet(1, 2, 4, 5, 6, 8), rangeEnd: 64}
-	opLayout      = layout{bytes: fieldSet(1, 2, 3, 4), oneField: true}
-	txnLayout     = layout{bytes: fieldSet(1, 2, 3), messages: [5]*layout{1: &compareLayout, 2: &opLayout, 3: &opLayout}}
+const (
+	rangeLayout layout = iota + 1
+	putLayout
+	deleteLayout
+	compareLayout
+	opLayout
+	txnLayout
 )
 
-func init() {
-	// Transactions nest, so this cannot be part of the declaration.
-	opLayout.messages = [5]*layout{1: &rangeLayout, 2: &putLayout, 3: &deleteLayout, 4: &txnLayout}
+var layouts = [...]struct {
+	varints, bytes uint64    // bit n-1 is set if field n has this wire type
+	rangeEnd       uint64    // the number of the field range_end, if there is one
+	messages       [5]layout // by field number
+	oneField       bool      // the message is a single oneof
+}{
+	rangeLayout:   {bytes: fieldSet(1, 2), varints: fieldSet(3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13), rangeEnd: 2},
+	putLayout:     {bytes: fieldSet(1, 2), varints: fieldSet(3, 4, 5, 6)},
+	deleteLayout:  {bytes: fieldSet(1, 2), varints: fieldSet(3), rangeEnd: 2},
+	compareLayout: {bytes: fieldSet(3, 7, 64), varints: fieldSet(1, 2, 4, 5, 6, 8), rangeEnd: 64},
+	opLayout: {
+		bytes: fieldSet(1, 2, 3, 4), oneField: true,
+		messages: [5]layout{1: rangeLayout, 2: putLayout, 3: deleteLayout, 4: txnLayout},
+	},
+	txnLayout: {bytes: fieldSet(1, 2, 3), messages: [5]layout{1: compareLayout, 2: opLayout, 3: opLayout}},
 }
 
 func fieldSet(numbers ...int) (set uint64) {
@@ -77,7 +84,8 @@ func fieldSet(numbers ...int) (set uint64) {
 
 // matches reports whether b has the usual encoding. The request was decoded before, so its depth
 // is bounded.
-func (l *layout) matches(b []byte) bool {
+func (m layout) matches(b []byte) bool {
+	l := &layouts[m]
 	r := reader{b: b}
 	for r.next() {
 		num := r.tag >> 3
@@ -88,7 +96,7 @@ func (l *layout) matches(b []byte) bool {
 			return false
 		case l.oneField && len(r.b) > 0, num == l.rangeEnd && len(r.sub) == 0:
 			return false
-		case num < uint64(len(l.messages)) && l.messages[num] != nil && !l.messages[num].matches(r.sub):
+		case num < uint64(len(l.messages)) && l.messages[num] != 0 && !l.messages[num].matches(r.sub):
 			return false
 		}
 	}
