@@ -49,6 +49,7 @@ type Mem struct {
 	off       bool
 	onOp      func(n int, op Op, name string)
 	onWrite   func(name string, b []byte)
+	isFull    func(name string) bool // see KeepFull
 }
 
 var _ vfs.FS = (*Mem)(nil)
@@ -81,6 +82,16 @@ func (m *Mem) SetQuota(n int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.quota = n
+}
+
+// KeepFull simulates a volume that another program keeps full, so that any space that is freed is
+// taken at once. isFull reports whether a file or directory is on that volume; an open file goes by
+// the name that it was opened with. Such files can use only the pages that they already have. isFull
+// must not use the Mem. A nil function ends the shortage.
+func (m *Mem) KeepFull(isFull func(name string) bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.isFull = isFull
 }
 
 // UsedBytes returns the used space with the reserved one.
@@ -249,8 +260,11 @@ func (m *Mem) freeLocked(n *memNode) {
 	}
 }
 
-// roomLocked returns ErrNoSpace if the disk has no room for more pages.
-func (m *Mem) roomLocked(pages int64) error {
+// roomLocked returns ErrNoSpace if the named file cannot get that many more pages.
+func (m *Mem) roomLocked(name string, pages int64) error {
+	if pages > 0 && m.isFull != nil && m.isFull(name) {
+		return vfs.ErrNoSpace
+	}
 	if pages > 0 && m.quota > 0 && (m.used+pages)*pageBytes > m.quota {
 		return vfs.ErrNoSpace
 	}

@@ -43,13 +43,13 @@ func (m *Mem) Crash(mode CrashMode, seed uint64) *Mem {
 }
 
 // CrashClone returns the disk as it would be if the power were lost now. m is not changed. On the
-// new disk everything is durable, except after CrashKill. No file is open or locked. It has the quota, but not the
-// settings of OnOp, OnWrite and StopAfter. seed is for CrashRandom: the same calls and the same seed result
-// in the same disk.
+// new disk everything is durable, except after CrashKill. No file is open or locked. It keeps the
+// settings of SetQuota and KeepFull, but not those of OnOp, OnWrite and StopAfter. seed is for
+// CrashRandom: the same calls and the same seed result in the same disk.
 func (m *Mem) CrashClone(mode CrashMode, seed uint64) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	clone := &Mem{noMap: m.noMap, quota: m.quota, stopAfter: -1}
+	clone := &Mem{noMap: m.noMap, quota: m.quota, isFull: m.isFull, stopAfter: -1}
 	if mode == CrashKill {
 		copies := map[*memNode]*memNode{nil: nil}
 		clone.root = clone.copyNode(m.root, copies)
@@ -299,5 +299,25 @@ func (m *Mem) Corrupt(name string, off int64, mask byte) error {
 		fresh[at] ^= mask
 		n.durable.pages[i] = &fresh
 	}
+	return nil
+}
+
+// CutShort removes the bytes of a file from size on, in both states, like a damaged file system.
+// Unlike File.Truncate, it does not count as a call and does not need a sync.
+func (m *Mem) CutShort(name string, size int64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n, err := m.lookupLocked(name)
+	if err == nil && (n.isDir || size < 0 || size >= n.live.size) {
+		err = errOutOfFile
+	}
+	if err != nil {
+		return vfs.PathError("cut", name, err)
+	}
+	m.used -= n.live.charged()
+	n.truncate(size)
+	m.used += n.live.charged()
+	n.durable.size = min(n.durable.size, size)
+	n.durable = n.durable.cut()
 	return nil
 }

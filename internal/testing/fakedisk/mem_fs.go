@@ -38,7 +38,7 @@ func (m *Mem) createLocked(name string) (*memNode, error) {
 		}
 		return n, nil
 	}
-	if err := m.roomLocked(1); err != nil {
+	if err := m.roomLocked(name, 1); err != nil {
 		return nil, err
 	}
 	n := newMemFile()
@@ -277,6 +277,9 @@ func (m *Mem) FreeBytes(dir string) (int64, error) {
 	defer m.mu.Unlock()
 	if _, err := m.lookupLocked(dir); err != nil {
 		return 0, vfs.PathError("freebytes", dir, err)
+	}
+	if m.isFull != nil && m.isFull(dir) {
+		return 0, nil
 	}
 	quota := m.quota
 	if quota == 0 {
