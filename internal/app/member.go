@@ -310,7 +310,7 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 		},
 		Tick: m.cfg.Raft.Heartbeat(), ElectionTicks: m.cfg.Raft.ElectionTicks(), HeartbeatTicks: 1,
 		PreVote: m.cfg.Raft.PreVote, Applied: m.r.applied, CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries,
-		MaxPendingBytes: m.pendingBytes(),
+		MaxPendingBytes: m.pendingBytes(), ReachedBy: m.peers.ReachedBy,
 	}
 	if wrap := m.out.WrapTransport; wrap != nil {
 		c.Transport = wrap(c.Transport)

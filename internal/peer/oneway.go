@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"keelson/internal/base"
 )
 
 // The reader of a stream sends nothing, so the writer cannot tell from the stream whether its
@@ -53,6 +55,12 @@ func (p *peer) setUnread(names []string) {
 			zap.String("hint", "check that the peer can connect to this member's peer URLs"))
 		p.t.cfg.Raft.Unreachable(p.id) // the messages written since the cut are lost
 	}
+}
+
+// ReachedBy reports whether a peer can connect to this member, judging by whether it reads a stream.
+func (t *Transport) ReachedBy(id base.MemberID) bool {
+	p := t.peer(id)
+	return p != nil && p.streams[messageStream].writing.Load() != nil && !p.unread[messageStream].Load()
 }
 
 // limitRetransmission makes the kernel close a TCP connection when data remains unacknowledged for

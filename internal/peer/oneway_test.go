@@ -85,6 +85,10 @@ func TestOneWayCut(t *testing.T) {
 	if !other.connected(1) {
 		t.Fatal("member 2's streams are closed; want them open, as after a silent cut")
 	}
+	if other.ReachedBy(1) || !cut.ReachedBy(2) {
+		t.Errorf("member 1 reaches 2: %v, member 2 reaches 1: %v; want only the latter",
+			other.ReachedBy(1), cut.ReachedBy(2))
+	}
 	exchange(1)
 	other.raft.until(t, "raft to learn of lost messages", func() bool { return len(other.raft.unreachable) > 0 })
 

@@ -132,6 +132,9 @@ type Config struct {
 	// hears from its leader nor is connected to it campaigns right after the election timeout. May
 	// be nil. Called with the raft lock held. It must not block.
 	Connected func(id base.MemberID) bool
+	// ReachedBy reports whether another member can connect to this one, rather than only the other
+	// way around. It may be nil. It is called with the raft lock held, and must not block.
+	ReachedBy func(id base.MemberID) bool
 	// Advanced is called with each tick after which entries were applied. May be nil. Called with
 	// the raft lock held. It must not block.
 	Advanced func()

@@ -45,6 +45,28 @@ func (r *Replica) handOverIfWorseOff() {
 		zap.Stringer("reason", cause))
 }
 
+// unreachablePatience is how many election timeouts a leader waits for some voter to connect to it.
+const unreachablePatience = 3
+
+// handOverIfUnreachable runs with each tick. If a firewall blocks only the leader's peer port, raft
+// keeps working over the connections that the leader opens. But followers must connect to the leader
+// to forward lease renewals, so the leases of all their clients would expire.
+func (r *Replica) handOverIfUnreachable() {
+	reaches := func(voter uint64) bool {
+		return base.MemberID(voter) != r.cfg.ID && r.cfg.ReachedBy(base.MemberID(voter))
+	}
+	if !r.state.IsLeader || r.cfg.ReachedBy == nil || slices.ContainsFunc(r.conf.GetVoters(), reaches) {
+		r.unreachedFor = 0
+		return
+	}
+	r.unreachedFor++
+	if r.unreachedFor < unreachablePatience*r.cfg.ElectionTicks || r.isHandingOver() {
+		return
+	}
+	r.unreachedFor = 0
+	r.handOver("no other member can connect to this member's peer URLs", working, nil)
+}
+
 func (r *Replica) isHandingOver() bool { return r.ticks < r.handover.until }
 
 // handOver starts a leadership transfer to the healthiest and then most up-to-date voter that is not

@@ -56,6 +56,7 @@ func (r *Replica) tick() {
 	r.watchDisk(r.cfg.Clock.Now())
 	r.updateCondition()
 	r.handOverIfWorseOff()
+	r.handOverIfUnreachable()
 	if applied := r.applied.Load(); applied != r.reported && r.cfg.Advanced != nil {
 		r.reported = applied
 		r.cfg.Advanced()

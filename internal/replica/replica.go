@@ -46,6 +46,7 @@ type Replica struct {
 	logStalled    bool
 	condition     conditionWatch // some fields are atomic
 	handover      handover
+	unreachedFor  int // ticks for which no voter has been able to connect to this leader
 	beats         heartbeats
 	absence       absence
 	beforeRemoval transferBeforeRemoval
