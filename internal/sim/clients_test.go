@@ -36,12 +36,7 @@ func newLoad(c *cluster, callers, holders int, hurried bool) *load {
 	l := &load{c: c, hurried: hurried}
 	l.ctx, l.stop = context.WithCancel(context.Background())
 	begin := func(run func(*client)) {
-		k := &client{load: l, id: len(l.all), rng: rand.New(rand.NewPCG(c.seed, uint64(1000+len(l.all)))), seen: map[string]int64{}}
-		k.as.peer = &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, byte(k.id/2)), Port: k.id}}
-		if c.planted == everybodyIsRoot {
-			k.as.peer.AuthInfo = operator.peer.AuthInfo
-		}
-		l.all = append(l.all, k)
+		k := l.newClient()
 		l.running.Go(func() { run(k) })
 	}
 	for range callers {
@@ -51,6 +46,18 @@ func newLoad(c *cluster, callers, holders int, hurried bool) *load {
 		begin((*client).holdLeases)
 	}
 	return l
+}
+
+// newClient adds a client whose operations become part of the record. Only the main goroutine calls it.
+func (l *load) newClient() *client {
+	id := len(l.all)
+	k := &client{load: l, id: id, rng: rand.New(rand.NewPCG(l.c.seed, uint64(1000+id))), seen: map[string]int64{}}
+	k.as.peer = &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, byte(id/2)), Port: id}}
+	if l.c.planted == everybodyIsRoot {
+		k.as.peer.AuthInfo = operator.peer.AuthInfo
+	}
+	l.all = append(l.all, k)
+	return k
 }
 
 // end stops the clients and returns their operations.
@@ -131,12 +138,14 @@ func (k *client) choose() (op witness.Operation) {
 	return op
 }
 
-// do sends a request and records the result.
-func (k *client) do(op *witness.Operation) {
+// do sends a request to a random member and records the result.
+func (k *client) do(op *witness.Operation) { k.doAt(k.load.c.some(k.rng, 1)[0], op) }
+
+// doAt sends a request to the given member and records the result.
+func (k *client) doAt(b *box, op *witness.Operation) {
 	op.Client = k.id
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	b := k.load.c.some(k.rng, 1)[0]
 	op.Member = b.place
 	op.Call = k.load.c.now()
 	number, err := b.ask(ctx, func(l *life) error {

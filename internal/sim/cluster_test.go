@@ -37,6 +37,8 @@ type cluster struct {
 	aim     aim
 	backups backup.Store // of all members; nil: no backups
 
+	scrubInterval time.Duration // --scrub-interval; 0 is the default
+
 	mu       sync.Mutex
 	boxes    []*box
 	cuts     uint64
@@ -176,10 +178,17 @@ func (c *cluster) calm() {
 		b.goOn()
 		c.mu.Lock()
 		b.drive.letGo()
-		b.disk.SetQuota(0)
+		b.disk.SetQuota(b.capacity)
+		b.disk.KeepFull(nil)
 		c.mu.Unlock()
 		b.clock.run(1)
-		c.must("an orderly stop of "+b.name, b.hasEnded)
+		if b.isDamaged() {
+			continue // its repair needs the other members, so it comes last
+		}
+		c.must("the startup or shutdown of "+b.name+" to end", b.hasEnded)
+		b.revive()
+	}
+	for _, b := range c.present() {
 		b.revive()
 	}
 }
@@ -195,8 +204,12 @@ func (b *box) revive() {
 		b.disk.PowerOff()
 		b.crashLocked(fakedisk.CrashRandom)
 	}
+	inBackground := b.damaged || b.starved
+	if down && !left && inBackground && b.abort == nil {
+		b.startInBackgroundLocked()
+	}
 	b.c.mu.Unlock()
-	if !down || left {
+	if !down || left || inBackground {
 		return
 	}
 	if err := b.start(context.Background()); err != nil {

@@ -10,6 +10,8 @@
 //	drive_test.go     the disk: fakedisk.Mem. A power cut loses or damages data that is not
 //	                  synced. The disk can be full or return errors. Syncs of the raft log
 //	                  take time and can stall
+//	diskfaults_test.go
+//	                  small disks, disks that another program keeps full, and damaged files
 //	network_test.go   connections between members: delayed, closed, one-way, silent
 //	messages_test.go  raft messages: lost, repeated, late
 //	clock_test.go     a clock for each member. The wall clock can jump while the monotonic
@@ -34,11 +36,10 @@
 // # What the seed decides
 //
 // The seed decides the faults with their times, members and parameters; the requests of the clients
-// and their pauses; which unsynced bytes survive a power cut; and the delay of each message. It
-// does not decide the order of goroutines that are ready at the same time, the choice of a select
-// with several ready cases, or the order of maps. So two runs with the same seed are similar but
-// not equal, and the leader at a given time may differ. To reproduce a failure, run its seed
-// several times (-test.count). So far every failure came back within five runs.
+// and their pauses; which unsynced bytes survive a power cut; and the delay of each message. In
+// "make sim" it also decides the order of goroutines, of select cases and of maps, so a history
+// replays exactly (replay_test.go). A plain "go test" leaves those to the Go runtime, so two runs of
+// a seed are only similar.
 //
 // # A history
 //
@@ -47,6 +48,8 @@
 //	rounds  each has one to three faults of the table in faults_test.go, which overlap. After
 //	        most rounds all faults end and writes must be acknowledged. After the others the
 //	        next round starts at once
+//	outage  a fault of a minority stays in place while the other members must serve
+//	        (liveness_test.go)
 //	finish  all faults are repaired, clients stop, leases expire. After a last write all
 //	        members must be equal: HashKV, indexes, term, and the content of a checkpoint.
 //	        Conversions to other encryption must be complete
@@ -72,9 +75,9 @@
 //
 // # Commands
 //
-//	go test ./internal/sim                                    a few short histories
-//	make sim TIME=10m                                         as many as possible in that time
-//	go test ./internal/sim -run '^TestSim$' -sim.seed 7 -v    one history; a failure prints this
+//	go test ./internal/sim   a few short histories
+//	make sim TIME=10m        as many as possible in that time
+//	make sim SEED=7          an exact replay of one history; a failure prints this
 //
 // Flags: sim_test.go. TestPlantedFaultsAreFound plants faults that the checks must find.
 package sim

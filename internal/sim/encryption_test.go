@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/datadir"
 	"keelson/internal/testing/witness"
 	"keelson/internal/vfs"
 )
@@ -121,6 +122,9 @@ func (c *cluster) converted() {
 func (b *box) search(dir string) {
 	names, err := b.disk.List(dir)
 	for _, name := range names {
+		if strings.HasPrefix(name, datadir.ReplacedPrefix) {
+			continue // a repair keeps the replaced files as they were
+		}
 		name = path.Join(dir, name)
 		var info vfs.Info
 		var text []byte

@@ -175,9 +175,20 @@ var faults = []fault{
 		return func() {
 			h.c.mu.Lock()
 			defer h.c.mu.Unlock()
-			b.disk.SetQuota(0)
+			b.disk.SetQuota(b.capacity)
 		}
 	}},
+	{"disk kept full", 3, goOn, func(h *history, rng *rand.Rand) func() {
+		return h.c.either(rng).keepFull([]volume{wholeDisk, raftLogDisk, dataDisk}[rng.IntN(3)])
+	}},
+	{"small disk", 2, goOn, func(h *history, rng *rand.Rand) func() {
+		h.c.either(rng).shrinkDisk(rng) // for the rest of the history
+		return nil
+	}},
+	{"bit flip in a running member", 3, goOn, damageRunning(flipBit)},
+	{"truncation in a running member", 2, goOn, damageRunning(truncate)},
+	{"bit flip in a stopped member", 3, goOn, damageStopped(flipBit)},
+	{"truncation in a stopped member", 2, goOn, damageStopped(truncate)},
 
 	{"a wall clock jumps", 5, goOn, func(h *history, rng *rand.Rand) func() {
 		for _, b := range h.c.some(rng, 1+rng.IntN(len(h.c.present()))) {

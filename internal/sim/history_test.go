@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/clock"
+	"keelson/internal/testing/fakedisk"
 	"keelson/internal/testing/witness"
 )
 
@@ -28,6 +29,7 @@ type history struct {
 	without  []period       // when clients had no permissions; owned by the job that revokes them
 
 	compacted []witness.Compaction // owned by the main goroutine
+	mayDamage bool                 // see script.damage
 }
 
 // script has the parameters of a history.
@@ -46,6 +48,12 @@ type script struct {
 	crowded bool
 	// backups gets backups, which are compared with the history at the end. nil: there are none.
 	backups *bucket
+	// damage allows the faults that damage files. Histories without them keep the stricter checks
+	// that no member exits or finds damage.
+	damage bool
+	// outages are the permanent faults that follow the rounds, each on a different member. aim
+	// chooses the first member.
+	outages []outage
 	// twice makes a build that can replay play the history again and compare the two runs.
 	twice bool
 }
@@ -54,11 +62,15 @@ type script struct {
 func (s script) play() (*witness.Record, *journal) {
 	c := newCluster(s.seed, s.members, s.planted)
 	c.crowded = s.crowded
-	h := &history{c: c}
+	c.scrubInterval = 5 * time.Second
+	h := &history{c: c, mayDamage: s.damage}
 	if s.backups != nil {
 		c.backups = s.backups
 	}
 	for _, b := range c.present() {
+		if s.damage && c.rng.IntN(2) == 0 {
+			b.disk = fakedisk.NewMemWithoutMap() // a simulated mapping is a copy, which hides damage from reads
+		}
 		if err := b.start(context.Background()); err != nil {
 			c.problem("%s does not start: %v", b.name, err)
 		}
@@ -76,6 +88,9 @@ func (s script) play() (*witness.Record, *journal) {
 			if h.round(s.choose); len(c.problems) > 0 {
 				break
 			}
+		}
+		if len(c.problems) == 0 && len(s.outages) > 0 {
+			h.endure(s)
 		}
 		if len(c.problems) == 0 {
 			h.finish(rec)
@@ -150,7 +165,7 @@ func (h *history) round(choose func(*rand.Rand) fault) {
 // singly runs the faults of one member, one after the other. The other members must acknowledge
 // writes meanwhile.
 func (h *history) singly(s script) {
-	if s.aim == anyone {
+	if s.aim == anyone || len(s.outages) > 0 {
 		return
 	}
 	for _, f := range faults {
@@ -184,13 +199,34 @@ func (h *history) job(f func()) <-chan struct{} {
 	return done
 }
 
+// every calls f at an interval until stop is called.
+func (h *history) every(interval time.Duration, f func()) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := h.job(func() {
+		for passTime(ctx, interval) {
+			f()
+		}
+	})
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+// settle ends all faults and waits until every member serves with intact files.
+func (h *history) settle() bool {
+	h.c.calm()
+	h.jobs.Wait()
+	h.c.calm() // for members that were started by a job after the first call
+	h.resolveDamage()
+	return h.c.allServe()
+}
+
 // finish ends all faults, waits until the cluster is idle, and records the state of all members.
 func (h *history) finish(rec *witness.Record) {
 	c := h.c
-	c.calm()
-	h.jobs.Wait()
-	c.calm() // for members that were started by a job after the first call
-	c.allServe()
+	h.settle()
+	c.checkNoFalseDamage()
 	passTime(context.Background(), time.Second)
 	rec.Operations = h.load.end()
 	h.denied(rec.Operations)

@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log"
@@ -19,6 +21,7 @@ import (
 	"keelson/internal/config"
 	"keelson/internal/obs"
 	"keelson/internal/testing/fakedisk"
+	"keelson/internal/vfs"
 	"keelson/internal/web"
 )
 
@@ -54,12 +57,17 @@ type box struct {
 	broken bool // the disk has lost power or returned errors
 	left   bool // not a member, or removed
 	id     uint64
-	ended  chan struct{} // closed at the end of a graceful stop; nil: there was none
+	ended  chan struct{} // closed at the end of a graceful stop or a background start; nil: there was none
 	booted time.Time     // wall time of the last start
 	again  bool          // the next start has the same wall time
 
-	damaged bool  // by damage_test.go: the member may stop by itself
-	failure error // why it stopped
+	abort    context.CancelFunc // cancels the background start; nil if none is running
+	capacity int64              // size of the disk in bytes; 0 is unlimited
+	starved  bool               // another program has kept the disk full, so the member may exit for lack of space
+
+	damaged bool  // its files were damaged, so the member may exit
+	failure error // why it last exited or refused to start
+	exits   int   // how often it did
 
 	life atomic.Pointer[life] // nil while the member is down
 }
@@ -73,6 +81,8 @@ type life struct {
 	gone   chan struct{} // closed when the member has left the network
 	host   *host
 	server *http.Server
+
+	metrics *obs.Metrics
 }
 
 func (l *life) isGone() bool {
@@ -104,6 +114,7 @@ func (b *box) config() (*config.Config, error) {
 	cfg.Cluster.StrictReconfig = false
 	cfg.Encryption.Key, cfg.Encryption.Refresh, cfg.Encryption.Rotation = b.keys, 5*time.Second, b.keyAge
 	cfg.Scrub.SelfRepair = !b.noRepair
+	cfg.Scrub.Interval = cmp.Or(b.c.scrubInterval, cfg.Scrub.Interval)
 	cfg.Backup.LogInterval = time.Second
 	cfg.Auth.BcryptCost, cfg.ClientTLS.ClientCertAuth = 4, true
 	urls, err := config.ParseURLs([]string{b.url()})
@@ -113,11 +124,12 @@ func (b *box) config() (*config.Config, error) {
 
 // start starts the member with its disk. A new member asks the others first, until ctx ends.
 func (b *box) start(ctx context.Context) error {
-	cfg, err := b.config()
-	if err != nil {
-		return err
-	}
 	b.c.mu.Lock()
+	cfg, err := b.config()
+	if err != nil || ctx.Err() != nil {
+		b.c.mu.Unlock()
+		return cmp.Or(err, ctx.Err())
+	}
 	l := &life{box: b, disk: b.disk, number: b.c.lives.Add(1), gone: make(chan struct{})}
 	d := newDrive(b.disk, rand.New(rand.NewPCG(b.c.seed, uint64(l.number))), b.c.planted)
 	b.drive, b.broken = d, false
@@ -133,6 +145,7 @@ func (b *box) start(ctx context.Context) error {
 		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
 	}
 	stopRepairing := func() {}
+	l.metrics = obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{})
 	l.Member, err = app.StartMember(ctx, cfg, app.Outside{
 		FS: d, Clock: b.clock, Sizes: sizes,
 		DialPeer: func(ctx context.Context, _, to string) (net.Conn, error) {
@@ -141,16 +154,22 @@ func (b *box) start(ctx context.Context) error {
 		WrapTransport: b.c.chaos.wrap,
 		BackupStore:   b.c.backups,
 		Logger:        zap.New(journalCore{j: b.c.journal, name: b.name}),
-		Metrics:       obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
+		Metrics:       l.metrics,
 		Rand:          rand.New(rand.NewPCG(b.c.seed, uint64(b.place))),
 		Getenv:        keyIn,
 		Restarts:      b.restarts,
 		Repairing: func(peers http.Handler) {
+			b.c.mu.Lock()
+			if b.disk != l.disk { // after a power cut, the address belongs to the next life
+				b.c.mu.Unlock()
+				return
+			}
 			host := b.c.net.listen(b.place)
+			b.c.mu.Unlock()
 			server := &http.Server{Handler: peers, ErrorLog: log.New(io.Discard, "", 0)}
 			b.c.ending.Go(func() { _ = server.Serve(host) })
 			stopRepairing = func() { _, _ = host.Close(), server.Close() }
-			if !b.damaged { // the repair would hide a bug
+			if !b.isDamaged() { // the repair would hide a bug
 				b.c.problem("%s finds damage in its files", b.name)
 			}
 		},
@@ -159,12 +178,65 @@ func (b *box) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	b.c.mu.Lock()
+	defer b.c.mu.Unlock()
+	if b.disk != l.disk { // a power cut overtook a background start
+		close(l.gone)
+		l.abandon()
+		return fakedisk.ErrPowerLost
+	}
 	l.host = b.c.net.listen(b.place)
 	l.server = &http.Server{Handler: web.LimitStalls(l.PeerHandler(), clock.Real{}, peerPatience), ErrorLog: log.New(io.Discard, "", 0)}
+	b.life.Store(l)
 	b.c.ending.Go(func() { _ = l.server.Serve(l.host) })
 	b.c.ending.Go(func() { b.watch(l) })
-	b.life.Store(l)
 	return nil
+}
+
+// startInBackgroundLocked starts a member whose start may fail, or may take long because it repairs
+// the member. Other faults, including power cuts, continue in the meantime.
+func (b *box) startInBackgroundLocked() {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	b.ended = ended
+	b.abort = cancel
+	b.c.ending.Go(func() {
+		defer close(ended)
+		defer cancel()
+		err := b.start(ctx)
+		b.c.mu.Lock()
+		if ctx.Err() != nil {
+			b.c.mu.Unlock()
+			return
+		}
+		b.abort = nil
+		expected := b.mayFailLocked(err)
+		if err != nil {
+			b.failedLocked(err)
+		}
+		b.c.mu.Unlock()
+		if err != nil && expected {
+			b.c.journal.note("%s refuses to start: %v", b.name, err)
+		} else if err != nil {
+			b.c.problem("%s does not start: %v", b.name, err)
+		}
+	})
+}
+
+// mayFailLocked reports whether the faults of the member's disk excuse exiting with err.
+func (b *box) mayFailLocked(err error) bool {
+	return b.broken || b.damaged || b.starved && errors.Is(err, vfs.ErrNoSpace)
+}
+
+func (b *box) failedLocked(err error) {
+	b.failure = err
+	b.exits++
+}
+
+func (b *box) isDamaged() bool {
+	b.c.mu.Lock()
+	defer b.c.mu.Unlock()
+	return b.damaged
 }
 
 // watch stops a member that reports an error that it cannot recover from, as its process would.
@@ -176,9 +248,9 @@ func (b *box) watch(l *life) {
 			return
 		}
 		b.c.mu.Lock()
-		expected := b.broken || b.disk != l.disk || b.damaged
+		expected := b.disk != l.disk || b.mayFailLocked(err)
 		if b.disk == l.disk { // otherwise the error is that of a power cut
-			b.failure = err
+			b.failedLocked(err)
 		}
 		b.c.mu.Unlock()
 		if !expected {
@@ -203,6 +275,11 @@ func (l *life) die() {
 	_ = l.host.Close()
 	l.box.c.net.cutOff(l.box.place)
 	_ = l.server.Close()
+	l.abandon()
+}
+
+// abandon stops the member's goroutines without a graceful shutdown.
+func (l *life) abandon() {
 	l.Server.Failed(fakedisk.ErrPowerLost) // otherwise it would wait for the others when it stops
 	l.box.c.ending.Go(func() { _ = l.Stop() })
 }
@@ -227,12 +304,23 @@ func (b *box) crashLocked(mode fakedisk.CrashMode) {
 	b.drive.letGo()
 	b.c.cuts++
 	b.ended = nil // a life that is still stopping has the old disk
+	if b.abort != nil {
+		b.abort()
+		b.abort = nil
+	}
 	b.disk = b.disk.CrashClone(mode, b.c.seed*1_000_003+b.c.cuts)
-	b.disk.SetQuota(0)
+	b.disk.SetQuota(b.capacity)
 }
 
 // stop starts a graceful stop. A faulty disk may delay it.
 func (b *box) stop() {
+	b.c.mu.Lock()
+	starting := b.abort != nil
+	b.c.mu.Unlock()
+	if starting { // a signal ends a starting process at once
+		b.powerCut(fakedisk.CrashKill)
+		return
+	}
 	l := b.life.Swap(nil)
 	if l == nil {
 		return
@@ -246,7 +334,7 @@ func (b *box) stop() {
 		defer close(ended)
 		err := l.Stop()
 		b.c.mu.Lock()
-		expected := b.broken || b.disk != l.disk
+		expected := b.disk != l.disk || b.broken || b.starved && errors.Is(err, vfs.ErrNoSpace)
 		b.c.mu.Unlock()
 		if err != nil && !expected {
 			b.c.problem("%s stops: %v", b.name, err)

@@ -18,7 +18,8 @@ const most = 9
 // replaceMember adds a learner, promotes it, and removes another member. This may continue after
 // the end of the fault, until the round is over. Only one runs at a time.
 func replaceMember(h *history, rng *rand.Rand) (end func()) {
-	if len(h.c.boxes) >= most || !h.changing.CompareAndSwap(false, true) {
+	// The repair of a damaged member changes the membership too, and needs the only learner slot.
+	if h.c.damagedBox() != nil || len(h.c.boxes) >= most || !h.changing.CompareAndSwap(false, true) {
 		return nil
 	}
 	h.job(func() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -73,6 +74,14 @@ func (ws *watchers) farthest() (revision int64) {
 		revision = max(revision, w.reached.Load())
 	}
 	return revision
+}
+
+// reachedAt returns the newest revision that the watcher of a box has received.
+func (ws *watchers) reachedAt(b *box) int64 {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	i := slices.IndexFunc(ws.all, func(w *watcher) bool { return w.box == b })
+	return ws.all[i].reached.Load()
 }
 
 // follow opens one watch and receives its events until the life or the watch ends.
