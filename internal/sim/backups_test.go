@@ -353,6 +353,8 @@ func TestBackupClock(t *testing.T) {
 func TestBackupsOfHistories(t *testing.T) {
 	for seed := uint64(1); seed <= 3; seed++ {
 		s := scriptOf(seed, 6)
+		s.damage = false // TestSim covers damage and outages
+		s.outages = nil
 		synctest.Test(t, func(t *testing.T) {
 			s.backups = newBucket(t)
 			s.backups.rng = rand.New(rand.NewPCG(seed, 5))

@@ -147,7 +147,8 @@ func (b *box) damageFile(rng *rand.Rand, how corruption) {
 	defer b.c.mu.Unlock()
 	synced := b.disk.CrashClone(fakedisk.CrashLose, 0)
 	suffix := damageable[rng.IntN(len(damageable))]
-	names := slices.DeleteFunc(filesBelow(synced, memberDir), func(n string) bool { return !strings.HasSuffix(n, suffix) })
+	names := filesBelow(synced, memberDir)
+	names = slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })
 	rng.Shuffle(len(names), func(i, j int) { names[i], names[j] = names[j], names[i] })
 	for _, name := range names {
 		content, _ := vfs.ReadFile(synced, name, 1<<30) // on an error the file is skipped
@@ -231,9 +232,10 @@ func (h *history) resolveDamage() {
 			return false
 		}
 		status := l.scrubStatus()
-		// The pass before this one may have begun before the last damage, so wait for a later one. The
-		// member's own schedule will not do, because its wall clock may have jumped.
-		if status.CompleteUnixMs < since.Add(time.Second).UnixMilli() || status.CompleteUnixMs > b.clock.Now().UnixMilli() {
+		// Wait for a scrub that began after the last damage. The member's own schedule will not do,
+		// because its wall clock may have jumped.
+		completed := time.UnixMilli(status.CompleteUnixMs)
+		if completed.Before(since.Add(time.Second)) || completed.After(b.clock.Now()) {
 			_, _ = l.Scrub.ScrubNow(operator.context(context.Background()), nil) // on an error the wait times out
 			passTime(context.Background(), time.Second)
 			return false

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -64,6 +65,8 @@ var outages = []outage{
 	partition("connections refused forever", weather{shut: true}, (*cluster).around),
 	partition("outgoing connections refused forever", weather{shut: true}, (*cluster).from),
 	partition("incoming connections refused forever", weather{shut: true}, (*cluster).to),
+	partition("outgoing connections filtered forever", weather{filtered: true}, (*cluster).from),
+	partition("incoming connections filtered forever", weather{filtered: true}, (*cluster).to),
 	partition("packets lost forever", weather{swallowed: true}, (*cluster).around),
 	partition("outgoing packets lost forever", weather{swallowed: true}, (*cluster).from),
 	partition("incoming packets lost forever", weather{swallowed: true}, (*cluster).to),
@@ -360,11 +363,17 @@ func (v *visitor) probe(path string) bool {
 	return err == nil
 }
 
+var allOutages = flag.Bool("sim.outages", false, "make TestLiveness play the expensive outages in both roles")
+
 // TestLiveness plays each outage on the leader and on a follower of three members. TestSim adds
 // clusters of five, with up to two outages at once.
 func TestLiveness(t *testing.T) {
 	for i, o := range outages {
 		for j, role := range []string{"leader", "follower"} {
+			// These are expensive, because each raft message becomes an HTTP request of its own.
+			if role == "follower" && strings.Contains(o.name, " connections ") && !*allOutages {
+				continue
+			}
 			t.Run(o.name+" at the "+role, func(t *testing.T) {
 				aim := []aim{leaders, followers}[j]
 				judge(t, script{seed: *simFirst + uint64(2*i+j), members: 3, aim: aim, outages: []outage{o}})
