@@ -24,10 +24,10 @@ import (
 	"keelson/internal/wal"
 )
 
-// A repair never deletes the files that it replaces, nor those of earlier repairs. The majority
-// may be wrong, for example because its disks were wiped, and then these files are the only copy
-// of the data. That applies to every kind of repair: a member that cannot open its files cannot
-// compare them with the other members' either.
+// A repair never deletes the files that it replaces, or that earlier repairs replaced. The
+// majority may be wrong, for example because its disks were wiped, and then these files are the
+// only copy of the data. That applies to every kind of repair: a member that cannot open its files
+// cannot compare them with the other members' either.
 
 // minHeadroom is the free space that even the smallest store needs for the segments of its logs.
 const minHeadroom = 16 << 20

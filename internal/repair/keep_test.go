@@ -18,7 +18,7 @@ import (
 const firstSegment = "0000000000000000-0000000000000000.wal"
 
 // oldFiles are the files of a member before its repair. Each contains its own name. The checkpoint
-// has the name of the new one, and the earlier repair has the time of this one.
+// has the name of the new one, and the earlier repairs have the time of this one.
 var oldFiles = []string{
 	"/data/member/keyring",
 	"/data/member/revlog/1.seg",
@@ -26,6 +26,8 @@ var oldFiles = []string{
 	"/data/member/wal/" + firstSegment,
 	"/data/" + datadir.ReplacedPrefix + "20010909T014640Z/revlog/1.seg",
 	"/data/" + datadir.ReplacedPrefix + "20010909T014640Z/keyring",
+	"/data/member/" + datadir.ReplacedPrefix + "20010909T014640Z-2/snap/" + snap.FileName(9),
+	"/data/member/" + datadir.ReplacedPrefix + "20010909T014640Z/snap/" + snap.FileName(9),
 }
 
 // beforeInstall returns the disk of a member that has received the leader's snapshot.
