@@ -25,8 +25,12 @@ import (
 // combinations with the number of members.
 func isEncrypted(seed uint64) bool { return seed%4 < 2 }
 
-// keyIn is the environment of all members: each variable has one key, with its name as ID.
+// keyIn is the environment of all members. Each variable holds one key, with its name as the ID, except
+// for the KEELSON_ variables, which the programs would read as settings.
 func keyIn(variable string) string {
+	if strings.HasPrefix(variable, "KEELSON_") {
+		return ""
+	}
 	secret := sha256.Sum256([]byte(variable))
 	return variable + ":" + base64.StdEncoding.EncodeToString(secret[:])
 }
