@@ -29,6 +29,8 @@ func (v *View) CheckContinues(earlier *View) error {
 		switch {
 		case r.Tombstone || r.Create > earlier.rev:
 			// earlier knows nothing about this record.
+		case r.Create == 0:
+			// This is not a key, but the placeholder with which a restore or a recovery raises the revision.
 		case r.Rev.Main > earlier.rev:
 			// The key has existed since before earlier.rev.
 			_, deleted, found := earlier.root.At(r.Key, earlier.rev)
