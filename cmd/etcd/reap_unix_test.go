@@ -13,7 +13,7 @@ func TestProgramsOfProcess1(t *testing.T) {
 	go reap(&children) // until the tests end
 	run := programs(&children)
 	for i := range 100 {
-		if out, err := run(t.Context(), "pwd"); err != nil || len(out) == 0 {
+		if out, err := run(t.Context(), "pwd", nil); err != nil || len(out) == 0 {
 			t.Fatalf("run %d: %q, error %v", i, out, err)
 		}
 	}
