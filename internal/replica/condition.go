@@ -87,6 +87,10 @@ const (
 	// electionGrace covers an election, which takes up to two timeouts. A member with a problem waits
 	// this long before it campaigns, and stays withdrawn this long without hearing from a leader.
 	electionGrace = 3
+	// stallMemory is how long a follower keeps reporting a stalled raft log to its leader. A slow disk
+	// counts as stalled only near the end of each write. Without this memory, its member would look
+	// healthy most of the time, and equally slow members would pass the leadership around.
+	stallMemory = 3
 )
 
 // stallPatience is how long a stalled member keeps its clients, in addition to two election
@@ -105,6 +109,7 @@ type conditionWatch struct {
 	// Guarded by the raft lock.
 	Condition
 	shortSince, shortUntil int    // the current shortage of space
+	stallReportedUntil     int    // see stallMemory
 	applied                uint64 // the applied index at appliedAt
 	appliedAt              int    // when applying last advanced or had nothing to do
 	followers              map[base.MemberID]report
@@ -184,6 +189,9 @@ func (r *Replica) updateCondition() {
 	c := &r.condition
 	before := c.Condition
 	c.Cause = r.diagnose()
+	if c.Cause == LogStalled {
+		c.stallReportedUntil = r.ticks + stallMemory*r.cfg.ElectionTicks
+	}
 	if r.isOutdone() {
 		c.outdoneFor++
 		c.outdoneAt = r.ticks
@@ -264,6 +272,9 @@ func (r *Replica) writeSeverity(m *pb.Message) {
 		s = max(r.condition.Cause.severity(), r.quorumSeverity(r.condition.Cause.severity()))
 	case pb.MsgHeartbeatResp:
 		s = r.condition.Cause.severity()
+		if r.ticks < r.condition.stallReportedUntil {
+			s = disabled
+		}
 	}
 	if s != working {
 		m.RejectHint = proto.Uint64(uint64(s))

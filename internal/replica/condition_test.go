@@ -106,6 +106,31 @@ func TestForwardedProposalSurvivesHandover(t *testing.T) {
 	c.within(5, "the proposal to be applied", func() bool { return f.hasApplied("forwarded once") })
 }
 
+// Slow disks stall at different moments. The leader stays if the others have only just recovered.
+func TestNoHandoverAmongSlowDisks(t *testing.T) {
+	c, leader := warmCluster(t, nil)
+	term := leader.State().Term
+	isStalled := func(n *node) bool { return n.Condition().Cause == LogStalled }
+	first, second := c.others(leader)[0], c.others(leader)[1]
+	resumeFirst := first.stallDisk()
+	resumeSecond := second.stallDisk()
+	propose(t, leader.Replica, "stalls the followers")
+	c.within(10, "the followers to stall", func() bool { return isStalled(first) && isStalled(second) })
+
+	// The leader's write begins while the followers still wait, and outlasts theirs.
+	resumeLeader := leader.stallDisk()
+	propose(t, leader.Replica, "stalls the leader")
+	c.tickUntil("the leader's write to begin", func() bool { return leader.writing.Load() != nil })
+	resumeFirst()
+	resumeSecond()
+	c.run(2)
+	resumeLeader()
+	c.proposeUntil(c.leader(), "recovered", c.nodes...)
+	if got := c.leader().State().Term; got != term {
+		t.Errorf("term after all disks were slow = %d, want %d", got, term)
+	}
+}
+
 // If the first voter does not take over, the leader asks the next one.
 func TestHandoverTriesAnotherVoter(t *testing.T) {
 	c, sick := warmCluster(t, nil)
