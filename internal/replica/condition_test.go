@@ -131,6 +131,25 @@ func TestNoHandoverAmongSlowDisks(t *testing.T) {
 	}
 }
 
+// The leader starts to write an entry before its followers do, so it notices a common stall first.
+func TestNoHandoverBeforeFollowersReportStall(t *testing.T) {
+	c, leader := warmCluster(t, nil)
+	term := leader.State().Term
+	follower := c.others(leader)[0]
+	resumeLeader := leader.stallDisk()
+	resumeFollower := follower.stallDisk()
+	propose(t, leader.Replica, "stalls a majority")
+	isWriting := func() bool { return leader.writing.Load() != nil && follower.writing.Load() != nil }
+	c.tickUntil("both writes to begin", isWriting)
+	c.run(2)
+	resumeLeader()
+	resumeFollower()
+	c.proposeUntil(c.leader(), "recovered", c.nodes...)
+	if got := c.leader().State().Term; got != term {
+		t.Errorf("term after two of three disks stalled = %d, want %d", got, term)
+	}
+}
+
 // If the first voter does not take over, the leader asks the next one.
 func TestHandoverTriesAnotherVoter(t *testing.T) {
 	c, sick := warmCluster(t, nil)

@@ -12,6 +12,11 @@ import (
 // maxHandoverAttempts is how many voters a leader asks to take over before it falls silent.
 const maxHandoverAttempts = 2
 
+// stallReportDelay is how many heartbeats a leader with a stalled raft log waits before it hands over.
+// Followers whose disks stall on the same entry need that long to notice and report it, and an election
+// that depends on their votes would take longer than the stall.
+const stallReportDelay = 3
+
 // handover is a leader's effort to give up the leadership because of its condition. The leader asks
 // one voter after another, for an election timeout each, and holds proposals meanwhile because raft
 // would drop them. If none takes over, it stops sending entries and heartbeats, so that the others
@@ -20,6 +25,7 @@ type handover struct {
 	asked  []base.MemberID
 	until  int // the tick at which the current attempt is over
 	silent bool
+	waited int // ticks spent waiting for the followers' reports; see stallReportDelay
 }
 
 // handOverIfWorseOff runs with each tick.
@@ -35,6 +41,9 @@ func (r *Replica) handOverIfWorseOff() {
 		return // the followers' reports age without heartbeats, so they no longer decide
 	case r.quorumSeverity(disabled) >= cause.severity():
 		*h = handover{}
+		return
+	case cause == LogStalled && h.waited < stallReportDelay*r.cfg.HeartbeatTicks:
+		h.waited++
 		return
 	}
 	if len(h.asked) < maxHandoverAttempts && r.handOver(cause.String(), cause.severity()-1, h.asked) {
