@@ -375,7 +375,7 @@ func Default() Config {
 		Scrub:        Scrub{Interval: 7 * 24 * time.Hour, SelfRepair: true, Digests: 10 * time.Second},
 		UsageMetrics: true,
 		LogKeys:      true,
-		Admission:    Admission{Fair: true, MaxQueueTime: 5 * time.Second},
+		Admission:    Admission{Fair: true},
 		Limits: Limits{
 			MaxRequestBytes:      1536 << 10,
 			MaxTxnOps:            128,

@@ -17,6 +17,7 @@ import (
 
 	"keelson/internal/admission"
 	"keelson/internal/caller"
+	"keelson/internal/config"
 	"keelson/internal/errs"
 	"keelson/internal/state"
 	"keelson/internal/transport"
@@ -283,4 +284,19 @@ func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 		must(t, err)
 		src.Close()
 	}
+}
+
+func TestQueuedWritesTimeOutAsInEtcd(t *testing.T) {
+	f := newFixture(t, true, func(c *Config) { c.Admission.MaxQueueTime = config.Default().Admission.MaxQueueTime })
+	calls, _, _, _ := f.backlog()
+	start := f.clock.Now()
+	timeout := f.cfg.requestTimeout()
+	for waited := time.Duration(0); waited < timeout; waited += 500 * time.Millisecond {
+		f.Queues.Applied(&admission.Ticket{}, 0, start.Add(waited)) // the cluster is busy, not down
+		f.tickQueues(start.Add(waited))
+	}
+	f.answerLate(f.waiters.takeAsync(start.Add(time.Hour)), start.Add(timeout))
+	const queued = 900
+	want := f.leader.TimeoutError(start)
+	wantErr(t, "put that was still queued at the request timeout", calls[queued].once(t).err, want)
 }

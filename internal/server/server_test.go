@@ -85,7 +85,7 @@ func TestAbandoned(t *testing.T) {
 	}{
 		{"canceled in time", context.Canceled, false, now, errs.ErrRawCanceled},
 		{"canceled too late", context.Canceled, true, now, errs.ErrCanceled},
-		{"deadline in time", context.DeadlineExceeded, false, now, errs.ErrRawDeadline},
+		{"deadline while queued behind others", context.DeadlineExceeded, false, now, errs.ErrTimeout},
 		{"deadline too late", context.DeadlineExceeded, true, now, errs.ErrTimeout},
 		{"a leader took over meanwhile", context.DeadlineExceeded, true, elected.Add(-time.Second), errs.ErrTimeoutDueToLeaderFail},
 		{"long before the leader", context.DeadlineExceeded, true, elected.Add(-3 * time.Second), errs.ErrTimeout},

@@ -235,7 +235,9 @@ func (s *Server) givenUp(p *replica.Proposal, cause error, start time.Time) erro
 		return errs.ErrRawCanceled
 	case errors.Is(cause, context.Canceled):
 		return errs.ErrCanceled
-	case unproposed:
+	case unproposed && !s.leader.Known():
+		// etcd holds a proposal back only while it has no leader. A write that times out in one of our
+		// queues would have been proposed there, so it gets the usual timeout error.
 		return errs.ErrRawDeadline
 	}
 	return s.leader.TimeoutError(start)
