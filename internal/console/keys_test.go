@@ -28,6 +28,9 @@ type sortedKeys struct {
 
 func (c *sortedKeys) Invoke(_ context.Context, _ string, request, response any, _ ...grpc.CallOption) error {
 	q, a := request.(*pb.RangeRequest), response.(*pb.RangeResponse)
+	if len(q.Key)+len(q.RangeEnd) > 2<<20 { // the default limit of a member
+		return rpctypes.ErrGRPCRequestTooLarge
+	}
 	from, _ := slices.BinarySearch(c.keys, string(q.Key))
 	for _, key := range c.keys[from:] {
 		if !(base.KeyRange{Key: q.Key, End: q.RangeEnd}).Contains([]byte(key)) {
@@ -103,6 +106,21 @@ func TestTreeHasEachReadableKeyOnce(t *testing.T) {
 		if got, want := walk(t, x, ""), slices.DeleteFunc(c.keys, func(key string) bool { return !c.may(key) }); !slices.Equal(got, want) {
 			t.Fatalf("seed %d: %d keys, want %d", seed, len(got), len(want))
 		}
+	}
+}
+
+func TestTreeWithHugeKeys(t *testing.T) {
+	huge := strings.Repeat("x", 1_400_000)
+	c := &sortedKeys{may: func(string) bool { return true }}
+	c.keys = []string{"/" + huge + "/a", "/a/" + huge, "/registry/" + huge + "/b/c", huge + "/", "z"}
+	slices.Sort(c.keys)
+	got := walk(t, callOn(c), "")
+	if !slices.Equal(got, c.keys) {
+		t.Errorf("walking the tree found %d keys, want all %d in order", len(got), len(c.keys))
+	}
+	_, err := tree(t.Context(), callOn(c), treeRequest{Prefix: kubernetesPrefix, Kinds: true})
+	if err != nil {
+		t.Errorf("tree by kinds: %v, want no error", err)
 	}
 }
 

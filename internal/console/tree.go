@@ -20,6 +20,10 @@ const (
 	// seekKeys is the number of keys that one read returns.
 	seekKeys = 16
 
+	// maxGroupBytes is the longest prefix that forms a group. Keys below a longer one are listed one by
+	// one, because a range request has the prefix twice and could exceed the limit for requests.
+	maxGroupBytes = 16 << 10
+
 	kubernetesPrefix = "/registry/"
 )
 
@@ -63,13 +67,13 @@ type treeRow struct {
 func (q *treeRequest) rowOf(key []byte) treeRow {
 	if q.Kinds && q.Prefix == kubernetesPrefix {
 		kinds := usage.NewGrouping(&keelsonv1.UsageRequest{})
-		if start := kinds.Start(key); len(start) > len(q.Prefix) {
+		if start := kinds.Start(key); len(start) > len(q.Prefix) && len(start) <= maxGroupBytes {
 			return treeRow{Path: Key(start), Kind: Key(kinds.Name(key)), Group: true}
 		}
 		return treeRow{Path: Key(key)}
 	}
 	from := max(len(q.Prefix), 1) // "/a/b" has the parts "/a/" and "b"
-	if i := strings.IndexByte(string(key[from:]), '/'); i >= 0 {
+	if i := strings.IndexByte(string(key[from:]), '/'); i >= 0 && from+i < maxGroupBytes {
 		return treeRow{Path: Key(key[:from+i+1]), Group: true}
 	}
 	return treeRow{Path: Key(key)}
