@@ -68,7 +68,7 @@ func send(w http.ResponseWriter, contentType string, body []byte) {
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
-		panic(fmt.Sprintf("peerapi: %#v: %v", v, err))
+		panic(fmt.Sprintf("peerapi: encode %T: %v", v, err))
 	}
 	return b
 }

@@ -63,7 +63,8 @@ func (l *Loader) checkOrder(key []byte) {
 		return
 	}
 	if bytes.Compare(prev, key) >= 0 {
-		panic(fmt.Sprintf("keyindex: key %q does not follow %q", key, prev))
+		// Panics reach the log even with --log-keys=false, so they never quote keys.
+		panic(fmt.Sprintf("keyindex: a key of %d bytes does not follow the previous key of %d", len(key), len(prev)))
 	}
 }
 
@@ -110,7 +111,7 @@ func (l *Loader) Append(o *Loader) {
 		n := o.parts[0].n
 		first := n.dir().key(n.body, 0)
 		if last := (splitKey{suffix: l.last}); !last.below(first) {
-			panic(fmt.Sprintf("keyindex: keys from %q%q do not follow %q", first.prefix, first.suffix, l.last))
+			panic("keyindex: the appended keys do not follow the loaded keys")
 		}
 		o.parts[0].sep = separator(splitKey{suffix: l.last}, first)
 	}

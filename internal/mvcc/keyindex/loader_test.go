@@ -200,3 +200,36 @@ func TestAppendOutOfOrder(t *testing.T) {
 		}()
 	}
 }
+
+func TestPanicsDoNotQuoteKeys(t *testing.T) {
+	low, high := []byte("SEKRET-a"), []byte("SEKRET-b")
+	for name, misuse := range map[string]func(){
+		"Add out of order": func() {
+			l := NewLoader()
+			l.Add(high, nil, putEntry(2))
+			l.Add(low, nil, putEntry(3))
+		},
+		"Append out of order": func() {
+			l, o := NewLoader(), NewLoader()
+			l.Add(high, nil, putEntry(2))
+			o.Add(low, nil, putEntry(3))
+			l.Append(o)
+		},
+		"stale cursor": func() {
+			tree := New()
+			cursor := tree.Locate(low)
+			tree.Put(high, putEntry(2))
+			tree.PutAt(&cursor, putEntry(3))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			defer func() {
+				text, _ := recover().(string)
+				if text == "" || strings.Contains(text, "SEKRET") {
+					t.Errorf("panic = %q, want a message without keys", text)
+				}
+			}()
+			misuse()
+		})
+	}
+}

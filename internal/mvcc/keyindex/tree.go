@@ -85,7 +85,7 @@ func (t *Tree) Put(key []byte, e Entry) {
 // PutAt is Put for the key at a valid Cursor.
 func (t *Tree) PutAt(cursor *Cursor, e Entry) {
 	if !t.Valid(cursor) {
-		panic(fmt.Sprintf("keyindex: cursor %d of key %q is used after %d", cursor.of, cursor.key, t.lookups))
+		panic(fmt.Sprintf("keyindex: cursor of lookup %d is used after lookup %d", cursor.of, t.lookups))
 	}
 	t.lookups++
 	s := makeSlot(e)
