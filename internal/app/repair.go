@@ -9,6 +9,7 @@ import (
 
 	"keelson/internal/config"
 	"keelson/internal/datadir"
+	"keelson/internal/member"
 	"keelson/internal/peerapi"
 	"keelson/internal/repair"
 	"keelson/internal/transfer"
@@ -25,7 +26,8 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 		}
 	}
 	return &repair.Manager{Config: repair.Config{
-		Enabled: rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster, Name: rc.cfg.Name, Peers: urls,
+		Enabled: rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster,
+		Name:    member.ValidName(rc.cfg.Name), Peers: urls,
 		FS: rc.fs, Dirs: datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir), ScrubFile: path.Join(r.memberDir, scrubFile), WAL: rc.walOptions(r),
 		Transfer: transfer.Options{
 			FS: rc.fs, Keys: r.ring.Keys(), StateDir: r.memberDir, Clock: rc.clock, Logger: rc.logger,

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/membershippb"
 	"go.uber.org/zap"
 
+	"keelson/internal/member"
 	"keelson/internal/wire"
 )
 
@@ -20,7 +21,7 @@ const publishPause = 100 * time.Millisecond
 func (m *Manager) Publish() bool {
 	req := &membershippb.ClusterMemberAttrSetRequest{
 		Member_ID:        uint64(m.ID),
-		MemberAttributes: &membershippb.Attributes{Name: m.Name, ClientUrls: m.ClientURLs},
+		MemberAttributes: &membershippb.Attributes{Name: member.ValidName(m.Name), ClientUrls: m.ClientURLs},
 	}
 	fields := []zap.Field{
 		zap.Stringer("local-member-id", m.ID),
@@ -65,7 +66,7 @@ func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
 	}()
 	_, err := m.Member.Propose(ctx, wire.KindClusterMemberAttrSet, req)
 	if own, ok := m.Members.Get(m.ID); err != nil && ctx.Err() != nil && !m.Life.Stopping() && ok &&
-		own.Name == m.Name && slices.Equal(own.ClientURLs, m.ClientURLs) {
+		own.Name == member.ValidName(m.Name) && slices.Equal(own.ClientURLs, m.ClientURLs) {
 		return nil
 	}
 	return err

@@ -345,3 +345,11 @@ func TestStatus(t *testing.T) {
 		}
 	}
 }
+
+func TestNameThatIsNotUTF8(t *testing.T) {
+	f := newFixture(t, true, func(c *Config) { c.Name = "gr\xfc\xdfe" }) // waits until the member serves
+	own, _ := f.cfg.Machine.Members.Get(ownID)
+	if want := "gr\uFFFD\uFFFDe"; own.Name != want {
+		t.Errorf("published name = %q, want %q", own.Name, want)
+	}
+}

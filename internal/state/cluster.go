@@ -2,7 +2,6 @@ package state
 
 import (
 	"fmt"
-	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/membershippb"
@@ -61,7 +60,7 @@ func (a *apply) memberAttributes() error {
 }
 
 func (a *apply) setAttributes(id base.MemberID, name string, clientURLs []string) error {
-	if !a.Members.SetAttributes(id, strings.ToValidUTF8(name, "\uFFFD"), clientURLs) {
+	if !a.Members.SetAttributes(id, member.ValidName(name), clientURLs) {
 		return invalid(fmt.Errorf("attributes of member %s, which is not in the cluster", id))
 	}
 	return nil

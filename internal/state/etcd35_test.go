@@ -88,6 +88,21 @@ func TestNamesThatAreNotUTF8(t *testing.T) {
 	}
 }
 
+func TestMemberNameThatIsNotUTF8(t *testing.T) {
+	f := newFeed(t)
+	_, err := f.entry(raftpb.EntryConfChange, etcd35Log(t)["bootstrap"])
+	must(t, err)
+	request := protowire.AppendTag(nil, 1, protowire.VarintType)
+	request = protowire.AppendVarint(request, uint64(f.Members.All()[0].ID))
+	request = withField(request, 2, withField(nil, 1, []byte("gr\xfc\xdfe")))
+	header := withField(nil, 100, []byte{1 << 3, 1}) // with the request ID 1
+	res, err := f.entry(raftpb.EntryNormal, withField(header, protowire.Number(wire.KindClusterMemberAttrSet), request))
+	must(t, errors.Join(err, res.Err))
+	if got, want := f.Members.All()[0].Name, "gr\uFFFD\uFFFDe"; got != want {
+		t.Errorf("member name = %q, want %q, which etcd reads back from its JSON", got, want)
+	}
+}
+
 // etcd 3.5 and 3.6 pass on unknown fields whose numbers are out of range.
 func TestMalformedUnknownFields(t *testing.T) {
 	junk := append(protowire.AppendVarint(nil, 1<<30<<3), 1)
