@@ -7,6 +7,7 @@ import (
 	"crypto/rsa"
 	"errors"
 	"fmt"
+	"io/fs"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -46,6 +47,10 @@ func newSigned(c TokenConfig, options map[string]string) (*signed, error) {
 	for i, option := range [...]string{"pub-key", "priv-key"} {
 		if name := options[option]; name != "" {
 			if pem[i], err = c.Read(name); err != nil {
+				var pathErr *fs.PathError
+				if option == "priv-key" && errors.As(err, &pathErr) {
+					err = pathErr.Err // the name may be the key itself, given by mistake
+				}
 				return nil, fmt.Errorf("%w: %s: %w", errOptions, option, err)
 			}
 		}

@@ -70,7 +70,8 @@ func (s *starter) discover(ctx context.Context, own base.MemberID, self config.I
 
 func (s *starter) joinRegistry(ctx context.Context, own base.MemberID, self config.InitialCluster) (ic config.InitialCluster, err error) {
 	d := s.cfg.Discovery
-	lg := s.Logger.With(zap.String("discovery-token", d.Token), zap.String("discovery-endpoints", strings.Join(d.Endpoints, ",")))
+	endpoints := strings.Join(d.Addresses(), ",")
+	lg := s.Logger.With(zap.String("discovery-token", d.Token), zap.String("discovery-endpoints", endpoints))
 	service, err := s.OpenRegistry(d, lg)
 	if err != nil {
 		return nil, err

@@ -35,7 +35,7 @@ type Registration struct {
 // error if the service is not reachable.
 func OpenRegistry(d config.Discovery, lg *zap.Logger) (Registry, error) {
 	cfg, err := clientv3.NewClientConfig(&clientv3.ConfigSpec{
-		Endpoints: d.Endpoints, RequestTimeout: d.RequestTimeout, DialTimeout: d.DialTimeout,
+		Endpoints: d.Addresses(), RequestTimeout: d.RequestTimeout, DialTimeout: d.DialTimeout,
 		KeepAliveTime: d.KeepAliveTime, KeepAliveTimeout: d.KeepAliveTimeout,
 		MaxCallSendMsgSize: d.MaxRequestBytes, MaxCallRecvMsgSize: d.MaxRecvBytes,
 		Secure: &clientv3.SecureConfig{

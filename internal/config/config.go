@@ -1,6 +1,10 @@
 package config
 
-import "time"
+import (
+	"regexp"
+	"strings"
+	"time"
+)
 
 // Config is the configuration of a member. "0 means the default" is already resolved. It does not
 // change after Parse (UseDefaultHost returns a changed copy).
@@ -315,6 +319,22 @@ type Discovery struct {
 func (d Discovery) set() bool {
 	return d.SRVDomain != "" || d.SRVName != "" || len(d.Endpoints) > 0
 }
+
+// Addresses returns the endpoints without user names and passwords. etcd's client does not log in with
+// those, but it would repeat them in its log lines and errors.
+func (d Discovery) Addresses() []string {
+	addresses := make([]string, len(d.Endpoints))
+	for i, endpoint := range d.Endpoints {
+		addresses[i] = endpoint
+		if !strings.HasPrefix(endpoint, "unix:") && !strings.HasPrefix(endpoint, "unixs:") {
+			addresses[i] = userinfo.ReplaceAllString(endpoint, "${1}")
+		}
+	}
+	return addresses
+}
+
+// userinfo matches an endpoint up to the "@" before its host.
+var userinfo = regexp.MustCompile(`^([^:/@]*://)?.*@`)
 
 // Tracing has the settings of OpenTelemetry.
 type Tracing struct {

@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -149,31 +150,45 @@ func getenv(environ []string, key string) string {
 // hidden is shown in place of a secret.
 const hidden = safetext.Hidden
 
-// isSecretFlag reports whether the value of a flag must not be logged or shown. --encryption-key and
-// --backup-url take no secrets, but they are where operators paste one by mistake.
-func isSecretFlag(name string) bool {
-	return name == "discovery-password" || name == "encryption-key" || name == "backup-url"
+// shownValue returns the value of a flag as it may be logged or shown.
+func shownValue(flag, value string) string {
+	switch flag {
+	case "discovery-password":
+		return hidden
+	case "encryption-key", "backup-url": // they take no secrets, but operators paste one by mistake
+		return hidden
+	case "discovery-user":
+		user, _, hasPassword := strings.Cut(value, ":") // the syntax of etcdctl --user
+		if hasPassword {
+			return user + ":" + hidden
+		}
+	case "discovery-endpoints":
+		value = strings.Join(Discovery{Endpoints: strings.Split(value, ",")}.Addresses(), ",")
+	}
+	return safetext.HideSecrets(value)
 }
 
 // HideSecrets returns a command line without secrets, for the log and for /debug/vars.
 func HideSecrets(args []string) []string {
 	shown := make([]string, len(args))
-	valueIsSecret := false // the previous argument is a secret flag without "="
+	previous := "" // the name of the previous argument, if that is a flag without "="
 	for i, arg := range args {
-		name, _, joined := strings.Cut(arg, "=")
-		isSecret := strings.HasPrefix(name, "-") && isSecretFlag(strings.TrimLeft(name, "-"))
+		shown[i] = shownValue(previous, arg)
+		previous = ""
+		name, value, joined := strings.Cut(arg, "=")
 		switch {
-		case valueIsSecret:
-			shown[i] = hidden
-		case isSecret && joined:
-			shown[i] = name + "=" + hidden
-		default:
-			shown[i] = safetext.HideSecrets(arg)
+		case !strings.HasPrefix(name, "-"):
+		case !joined:
+			previous = strings.TrimLeft(name, "-")
+		case shown[i] != hidden:
+			shown[i] = name + "=" + shownValue(strings.TrimLeft(name, "-"), value)
 		}
-		valueIsSecret = isSecret && !joined
 	}
 	return shown
 }
+
+// secretVariable matches the names of unknown environment variables whose values are not logged.
+var secretVariable = regexp.MustCompile(`PASS|PWD|SECRET|TOKEN|KEY|CREDENTIAL|AUTH|USER`)
 
 // readEnv sets the flags that are not on the command line from the environment.
 func (p *parser) readEnv() Outcome {
@@ -207,11 +222,8 @@ func (p *parser) readEnv() Outcome {
 		case p.isKeelsonFlag(f.Name):
 			p.c.fromEnviron = append(p.c.fromEnviron, f.Name)
 		}
-		if isSecretFlag(f.Name) {
-			value = hidden
-		}
 		p.note(zap.InfoLevel, "recognized and used environment variable",
-			zap.String("variable-name", key), zap.String("variable-value", value))
+			zap.String("variable-name", key), zap.String("variable-value", shownValue(f.Name, value)))
 	})
 	if fatal := p.checkUnusedEnv(used, onCommandLine); fatal != nil {
 		return Outcome{Fatal: fatal}
@@ -242,7 +254,7 @@ func (p *parser) checkUnusedEnv(used, onCommandLine map[string]bool) *Note {
 			if p.noteMisplacedVariable(key) {
 				continue
 			}
-			if strings.Contains(key, "PASSWORD") { // some images have such variables
+			if secretVariable.MatchString(key) || strings.Contains(p.c.Encryption.Key, "env:"+key) {
 				kv = key + "=" + hidden
 			}
 			p.note(zap.WarnLevel, "unrecognized environment variable", zap.String("environment-variable", kv))

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
+	"unicode"
 
 	"keelson/internal/clock"
 	"keelson/internal/errs"
 	"keelson/internal/lifecycle"
+	"keelson/internal/safetext"
 	"keelson/internal/vfs"
 )
 
@@ -88,7 +91,38 @@ func (s source) String() string {
 	if s.kind == fromKMS {
 		return "kms:unix://" + s.place
 	}
-	return s.kind + ":" + s.place
+	return s.kind + ":" + s.shownPlace()
+}
+
+// shownPlace returns the place for messages. Operators sometimes paste a key where a name belongs, or
+// give a program arguments, which may be credentials.
+func (s source) shownPlace() string {
+	place, rest := s.place, ""
+	space := strings.IndexFunc(place, unicode.IsSpace)
+	if space >= 0 && (s.kind != fromFile || pastedKey.MatchString(place)) {
+		place, rest = place[:space], " "+safetext.Hidden
+	}
+	if pastedKey.MatchString(place) {
+		return safetext.Hidden
+	}
+	return place + rest
+}
+
+// pastedKey matches 32 bytes in base64, with or without the padding, and an assignment to a variable.
+var pastedKey = regexp.MustCompile(`=|(^|[:\s"'])[A-Za-z0-9+/]{43}($|[\s"'])`)
+
+// withoutPlace removes the place from an error about reading s, if messages must not show it.
+func (s source) withoutPlace(err error) error {
+	if s.shownPlace() == s.place {
+		return err
+	}
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	if s.kind == fromCommand {
+		return fmt.Errorf("%w; command: takes the path of a program, without arguments", err)
+	}
+	return err
 }
 
 // outerKeys are the keys that a source has at the moment.
@@ -120,7 +154,7 @@ func (s source) look(ctx context.Context, o *Options) (outerKeys, error) {
 		})
 	}
 	if err != nil {
-		return nil, err
+		return nil, s.withoutPlace(err)
 	}
 	return parseKeyLines(string(text))
 }

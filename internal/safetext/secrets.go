@@ -20,6 +20,8 @@ var secrets = []struct {
 	{"@", regexp.MustCompile(`(://[^\s"\\/:@]*:)[^\s"\\/]+@`), "${1}" + Hidden + "@"},
 	// A key for --encryption-key, which is an ID, a colon and 32 bytes in base64.
 	{"=", regexp.MustCompile(`(:)[A-Za-z0-9+/]{43}=`), "${1}" + Hidden},
+	// The signing key of --auth-token. It should be the name of a file, but HS256 invites a passphrase.
+	{"priv-key=", regexp.MustCompile(`(priv-key=)[^,"\\\n]+`), "${1}" + Hidden},
 	// The private key for encrypted backups.
 	{"AGE-SECRET-KEY-", regexp.MustCompile(`(AGE-SECRET-KEY-)[A-Z0-9-]+`), "${1}" + Hidden},
 	// A private key in PEM format, with real or escaped line breaks.
