@@ -222,6 +222,7 @@ func (m *Member) build() (err error) {
 	m.traffic.HideKeys = !m.cfg.LogKeys
 	m.peers = m.newPeers()
 	m.verifier = &peerapi.Verifier{
+		Panics:  m.out.Metrics.Guard,
 		Members: m.r.machine.Members, HTTP: m.peers.RoundTripper(), Clock: m.out.Clock, Logger: m.out.Logger,
 	}
 	m.fetchRecordsFrom(m.peers)

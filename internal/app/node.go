@@ -217,6 +217,8 @@ func (n *Node) serveEarly() {
 
 // servePeers serves a handler on the peer URLs.
 func (n *Node) servePeers(handler http.Handler) (fronts []*web.Front) {
+	// net/http would recover a panic as well, but it would neither log nor count it.
+	handler = n.out.Metrics.Guard.Handler("peer port", handler)
 	handler = web.LimitStalls(handler, n.out.Clock, peerTimeout)
 	conns := web.NewConns(peerConns).MakeWay(n.out.Clock)
 	for _, b := range n.peers {

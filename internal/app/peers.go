@@ -60,7 +60,7 @@ func (m *Member) newPeers() peers {
 		Formerly: formerly, Recovered: recovered, Outlived: m.outlivedBy,
 		ID: m.r.memberID, ClusterID: m.r.clusterID, FirstRevision: m.r.firstRevision, URLs: m.cfg.Advertise.Peer.Strings(), Version: config.Version,
 		Raft: raftReceiver{m}, Snapshots: raftReceiver{m}, Clock: m.out.Clock, Logger: m.out.Logger,
-		Metrics: m.out.Metrics.PeerHooks(m.r.memberID),
+		Metrics: m.out.Metrics.PeerHooks(m.r.memberID), Guard: m.out.Metrics.Guard,
 		Name: func(id base.MemberID) string {
 			mb, _ := m.r.machine.Members.Get(id)
 			return mb.Name
@@ -94,7 +94,7 @@ func (m *Member) withExtensions(h http.Handler) http.Handler {
 		h = route(peerapi.RecordsPath, v.Guard(peerapi.RecordsHandler(local, m.out.Logger)), h)
 		h = route(repair.Path, v.Hide(&repair.Leader{
 			Server: m.Server, FirstRevision: m.r.firstRevision, MaxLearners: m.cfg.Cluster.MaxLearners,
-			Verify: v.Verify, Logger: m.out.Logger,
+			Verify: v.Verify, Logger: m.out.Logger, Guard: m.out.Metrics.Guard,
 		}), h)
 	}
 	return h

@@ -14,6 +14,8 @@ import (
 )
 
 const (
+	forwardTask = "forward renewals"
+
 	// batchPatience is how long a batch waits for the response to the one before it. Renewals that
 	// arrive meanwhile share a request, and a lone renewal is sent at once. The limit keeps a stuck
 	// request or a long round trip from delaying everybody else.
@@ -103,7 +105,7 @@ func (m *Manager) joinBatch(url string, ids []base.LeaseID) (b *batch, offset in
 	if b == nil || b.closed || len(b.ids)+len(ids) > peerapi.MaxRenewals {
 		ctx, cancel := context.WithCancel(m.Life.Context())
 		previous, next := b, &batch{cancel: cancel, done: make(chan struct{})}
-		if !m.Life.Go("forward renewals", func() { m.sendBatch(ctx, url, next, previous) }) {
+		if !m.Life.Go(forwardTask, func() { m.sendBatch(ctx, url, next, previous) }) {
 			cancel()
 			return nil, 0
 		}
@@ -144,7 +146,10 @@ func (m *Manager) sendBatch(ctx context.Context, url string, b, previous *batch)
 	b.closed = true
 	f.mu.Unlock()
 
-	b.ttls, b.err = m.Peers.RenewLeases(ctx, url, b.ids)
+	b.err = m.Guard.Do(forwardTask, func() (err error) {
+		b.ttls, err = m.Peers.RenewLeases(ctx, url, b.ids)
+		return err
+	})
 
 	f.mu.Lock()
 	if f.newest[url] == b {
@@ -192,9 +197,9 @@ func (m *Manager) forwardSingly(ctx context.Context, url string, ids []base.Leas
 	}
 	var helpers sync.WaitGroup
 	for range min(len(ids), singlesAtOnce) - 1 {
-		helpers.Go(work)
+		helpers.Go(func() { m.Guard.Run(forwardTask, work) })
 	}
-	work()
+	m.Guard.Run(forwardTask, work)
 	helpers.Wait()
 	if m.Clock.Now().Sub(start) > staleAfter {
 		return withoutStale(ttls)

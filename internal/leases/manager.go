@@ -48,6 +48,8 @@ type Config struct {
 	Life    *lifecycle.Group
 	Logger  *zap.Logger
 	Metrics Metrics
+	// Guard recovers panics while a response of the leader is read. May be nil.
+	Guard *lifecycle.Guard
 }
 
 // Leader is what leases need of a leader.Tracker, which describes the methods.

@@ -15,7 +15,7 @@ import (
 var ErrPanicked = errs.New(errs.Internal, "internal error; the member's log has the details")
 
 // Guard keeps a panic in code that only observes the member, such as a metrics collector or a status
-// page, from crashing the process.
+// page, from crashing the process. It does the same for code that decodes what other members send.
 //
 // Never use it around code that changes replicated state or files: after a panic there, only a
 // restart brings the member back to a known state. Guarded code must release its locks and views

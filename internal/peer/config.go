@@ -12,6 +12,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/clock"
+	"keelson/internal/lifecycle"
 )
 
 // Config holds a Transport's dependencies and settings.
@@ -36,6 +37,8 @@ type Config struct {
 	Clock     clock.Clock
 	Logger    *zap.Logger
 	Metrics   Metrics // may be nil
+	// Guard recovers panics in the goroutines that read what other members send. May be nil.
+	Guard *lifecycle.Guard
 	// Name returns the name of a member for the log. May be nil.
 	Name func(base.MemberID) string
 

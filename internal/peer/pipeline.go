@@ -67,7 +67,7 @@ func (l *pipeline) run() {
 			}
 			continue
 		}
-		l.send(msgs[0])
+		l.t.cfg.Guard.Run("peer pipeline", func() { l.send(msgs[0]) })
 		l.q.release(msgs...)
 	}
 }

@@ -63,7 +63,7 @@ func (b *prober) run() {
 		case <-b.p.ctx.Done():
 			return
 		case <-ticker.C():
-			b.probe()
+			b.p.t.cfg.Guard.Run("peer probe", b.probe)
 		case <-sample.C():
 			sample.Reset(b.sample())
 		}

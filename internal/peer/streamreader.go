@@ -37,7 +37,8 @@ var (
 // run returns when the peer is stopped or reports that this member was removed.
 func (r *streamReader) run() {
 	for r.awaitRedial() {
-		err := r.session()
+		// A session only decodes messages and queues them, so it is safe to dial again after a panic.
+		err := r.p.t.cfg.Guard.Do("peer stream", r.session)
 		r.p.cannotRead[r.kind].Store(true)
 		if errors.Is(err, errGone) {
 			r.p.t.reportRemoved(r.p.id)

@@ -124,6 +124,7 @@ type Verifier struct {
 	HTTP    http.RoundTripper // for calling back
 	Clock   clock.Clock
 	Logger  *zap.Logger
+	Panics  *lifecycle.Guard // recovers panics while calling back; may be nil
 
 	mu      sync.Mutex
 	nextLog time.Time
@@ -181,7 +182,11 @@ func (v *Verifier) callBack(r *http.Request, caller member.Member) error {
 	client, call := Client{HTTP: v.HTTP}, callID(r)
 	confirmed := make(chan bool, len(caller.PeerURLs))
 	for _, url := range caller.PeerURLs {
-		go func() { confirmed <- client.confirm(ctx, url, call) }()
+		go func() {
+			ok := false
+			v.Panics.Run("confirm a peer request", func() { ok = client.confirm(ctx, url, call) })
+			confirmed <- ok
+		}()
 	}
 	for range caller.PeerURLs {
 		if <-confirmed {

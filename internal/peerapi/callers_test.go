@@ -12,6 +12,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/clock"
+	"keelson/internal/lifecycle"
 	"keelson/internal/member"
 )
 
@@ -80,5 +81,19 @@ func TestVerifier(t *testing.T) {
 	}
 	if logs.Len() == 0 {
 		t.Error("no rejection was logged")
+	}
+}
+
+func TestPanicWhileCallingBackRejectsTheRequest(t *testing.T) {
+	members := member.NewStore(1)
+	members.Apply(pb.ConfChangeAddNode, member.Change{Member: member.Member{ID: 1, PeerURLs: []string{"http://one"}}})
+	v := &Verifier{
+		Members: members, Clock: clock.Real{}, Logger: zap.NewNop(),
+		HTTP:   hosts{"one": http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") })},
+		Panics: &lifecycle.Guard{Logger: zap.NewNop(), Count: func() {}},
+	}
+	_, err := v.Verify(httptest.NewRequest(http.MethodGet, RecordsPath, nil), 1)
+	if err == nil {
+		t.Error("Verify accepted the request, want an error")
 	}
 }

@@ -25,8 +25,9 @@ func (h *handler) record(w http.ResponseWriter, r *http.Request, caller member.M
 		http.Error(w, textClusterMismatch, http.StatusPreconditionFailed)
 		return
 	}
-	main, err := strconv.ParseInt(r.FormValue("revision"), 10, 64)
-	sub, badSub := strconv.ParseInt(r.FormValue("sub"), 10, 64)
+	query := r.URL.Query() // FormValue would also read a multipart body, into temporary files
+	main, err := strconv.ParseInt(query.Get("revision"), 10, 64)
+	sub, badSub := strconv.ParseInt(query.Get("sub"), 10, 64)
 	if err != nil || badSub != nil {
 		http.Error(w, "revision and sub must be numbers", http.StatusBadRequest)
 		return

@@ -20,6 +20,7 @@ import (
 	"keelson/internal/caller"
 	"keelson/internal/clock"
 	"keelson/internal/errs"
+	"keelson/internal/lifecycle"
 	"keelson/internal/member"
 	"keelson/internal/peerapi"
 	"keelson/internal/scrub"
@@ -32,6 +33,7 @@ type Leader struct {
 	FirstRevision int64 // 0: not known
 	MaxLearners   int
 	Logger        *zap.Logger
+	Guard         *lifecycle.Guard // may be nil
 	// Verify is peerapi.Verifier.Verify.
 	Verify func(*http.Request, base.MemberID) (member.Member, error)
 
@@ -129,7 +131,9 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 func (l *Leader) confirm(ctx context.Context, w http.ResponseWriter, req *request) error {
 	s := l.Server
 	return whileProcessing(w, s.Cluster.Clock, func() error {
-		return s.HashCheck.ConfirmData(ctx, req.Member.ID, s.Log().Stats().LiveBytes)
+		return l.Guard.Do("compare hashes for a repair", func() error {
+			return s.HashCheck.ConfirmData(ctx, req.Member.ID, s.Log().Stats().LiveBytes)
+		})
 	})
 }
 

@@ -116,7 +116,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		Checkpoints: c.LeaseCheckpoints, IsKeelson: s.isKeelson, Ready: s.ready,
 		Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
 		NextID: s.ids.next, Revision: s.revision, Header: s.pbHeader,
-		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
+		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics, Guard: c.Guard,
 	})
 }
 
