@@ -10,7 +10,7 @@
 //	kv.go cache.go     ranges, cached for serializable reads
 //	watch*.go          many watchers of a range, one watch in the cluster
 //	lease.go           leases; renewals are forwarded in batches
-//	upstream.go        the connection to the cluster, which all clients share
+//	upstream.go        the connection to the cluster, which all clients share except for replays
 //	cluster.go         proxies as members
 //	relay.go           all other methods, as bytes
 //
@@ -22,8 +22,8 @@
 // caused it.
 //
 // The cache is limited to 2048 responses and 64 MiB. The watchers of a client that does not read
-// pause when its queue is full, and catch up later. Connections are limited by the file descriptors
-// of the process.
+// pause when its queue is full, and catch up later. History is fetched only as fast as the client reads
+// it. Connections are limited by the file descriptors of the process.
 //
 // Goroutines: the gateway has two per connection and one that retries failed endpoints. The gRPC
 // proxy has those of its listeners, one per watch in the cluster, three per watch stream, two per

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"math/rand/v2"
 	"net"
@@ -121,14 +122,9 @@ func (p *grpcProxy) connect() error {
 	if len(members) == 0 {
 		members = p.o.endpoints
 	}
-	p.client, err = clientv3.New(clientv3.Config{
-		Context: p.ctx, Endpoints: members, AutoSyncInterval: p.o.autoSync, DialTimeout: connectTimeout,
-		MaxCallSendMsgSize: p.o.maxSendBytes, MaxCallRecvMsgSize: p.o.maxRecvBytes,
-		DialKeepAliveTime: p.o.dialKeepAlive, DialKeepAliveTimeout: p.o.dialKeepAliveWait,
-		PermitWithoutStream: p.o.permitWithoutStream,
-		DialOptions:         upstreamOptions(p.o.maxRecvBytes),
-		TLS:                 p.tls.cluster, Logger: p.lg.Named("client"),
-	})
+	cfg := p.clientConfig(members)
+	cfg.DialTimeout = connectTimeout
+	p.client, err = clientv3.New(cfg)
 	if err != nil {
 		return err
 	}
@@ -151,6 +147,32 @@ func (p *grpcProxy) connect() error {
 		}
 	}
 	return nil
+}
+
+// clientConfig returns the configuration for a client of the cluster that connects in the background.
+func (p *grpcProxy) clientConfig(members []string) clientv3.Config {
+	return clientv3.Config{
+		Context: p.ctx, Endpoints: members, AutoSyncInterval: p.o.autoSync,
+		MaxCallSendMsgSize: p.o.maxSendBytes, MaxCallRecvMsgSize: p.o.maxRecvBytes,
+		DialKeepAliveTime: p.o.dialKeepAlive, DialKeepAliveTimeout: p.o.dialKeepAliveWait,
+		PermitWithoutStream: p.o.permitWithoutStream,
+		DialOptions:         upstreamOptions(p.o.maxRecvBytes),
+		TLS:                 p.tls.cluster, Logger: p.lg.Named("client"),
+	}
+}
+
+// dialForReplays opens another connection to the cluster.
+func (p *grpcProxy) dialForReplays() (clientv3.Watcher, io.Closer, error) {
+	cfg := p.clientConfig(p.client.Endpoints())
+	cfg.DialOptions = append(cfg.DialOptions, replayOptions(p.sys.Clock)...)
+	c, err := clientv3.New(cfg)
+	if err != nil {
+		return nil, nil, err
+	}
+	if p.o.namespace != "" {
+		c.Watcher = namespace.NewWatcher(c.Watcher, p.o.namespace)
+	}
+	return c.Watcher, c, nil
 }
 
 // orderPause is the time between two attempts to read the cluster's revision.
@@ -185,7 +207,7 @@ func (p *grpcProxy) connectSelf() (err error) {
 func (p *grpcProxy) buildServer() error {
 	p.server = grpc.NewServer(p.serverOptions()...)
 	conn := p.client.ActiveConnection()
-	p.feeds = newFeeds(p.ctx, p.client.Watcher, p.metrics, p.lg)
+	p.feeds = newFeeds(p.ctx, p.client.Watcher, newReplayPool(p.dialForReplays), p.metrics, p.lg)
 	hostname, err := p.sys.Hostname()
 	if err != nil {
 		hostname = "" // only informative
@@ -319,6 +341,7 @@ func (p *grpcProxy) close(cancel context.CancelFunc) {
 	}
 	p.routines.Wait()
 	if p.feeds != nil {
+		p.feeds.history.close()
 		p.feeds.running.Wait()
 	}
 	p.lg.Info("stop listening gRPC proxy client requests", zap.String("address", p.o.listen))

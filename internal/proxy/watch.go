@@ -17,7 +17,8 @@ import (
 )
 
 // watchService is etcdserverpb.Watch. A watcher belongs to a client's stream and to a feed, a watch
-// in the cluster that watchers of the same range share (watchfeed.go).
+// in the cluster that watchers of the same range share (watchfeed.go). A watcher that is behind its
+// feed catches up with a replay, a watch of its own.
 //
 //	client --stream--> watcher --+
 //	client --stream--> watcher --+--> feed --> one watch in the cluster
@@ -37,11 +38,12 @@ type watchService struct {
 // watchStream is one client's stream.
 type watchStream struct {
 	*watchService
-	number uint64
-	ctx    context.Context
-	stop   context.CancelCauseFunc // ends the stream with an error
-	id     identity
-	queue  *streamQueue
+	number  uint64
+	address string // of the client's connection
+	ctx     context.Context
+	stop    context.CancelCauseFunc // ends the stream with an error
+	id      identity
+	queue   *streamQueue
 
 	// Used only by serve.
 	watchers map[int64]*watcher
@@ -55,7 +57,7 @@ func (s *watchService) Watch(client pb.Watch_WatchServer) error {
 	defer cancel(nil)
 	stream := &watchStream{
 		watchService: s, number: s.streams.Add(1), ctx: ctx, stop: cancel, id: identify(ctx),
-		queue: newStreamQueue(), watchers: map[int64]*watcher{},
+		address: clientAddress(ctx), queue: newStreamQueue(), watchers: map[int64]*watcher{},
 	}
 	requests := make(chan *pb.WatchRequest)
 	go func() {
@@ -73,6 +75,7 @@ func (s *watchService) Watch(client pb.Watch_WatchServer) error {
 		if err := sendWatchResponse(client, r); err != nil {
 			return err
 		}
+		stream.queue.sent(r)
 	}
 }
 
@@ -97,16 +100,28 @@ func receiveAll[T any](ctx context.Context, receive func() (T, error), requests 
 // fragmentBytes limits the events in one fragment. It is the default of --max-request-bytes.
 const fragmentBytes = 3 << 19
 
-// sendWatchResponse sends a response, in fragments if it is large and the watcher asked for them.
+// pieceBytes is the size from which a response is split between two revisions. gRPC accepts a message
+// of any size before flow control blocks the sender, so whole responses would hide for too long that
+// a client is not reading.
+const pieceBytes = 128 << 10
+
+// sendWatchResponse sends a response, in pieces if it is large. A revision is split only if the
+// watcher asked for fragments.
 func sendWatchResponse(client pb.Watch_WatchServer, r queuedResponse) error {
-	if !r.mayFragment {
+	if len(r.Events) < 2 {
 		return client.Send(r.WatchResponse)
 	}
 	first, size := 0, 0
 	for i, e := range r.Events {
 		n := proto.Size(e)
-		if i > first && size+n > fragmentBytes {
-			part := &pb.WatchResponse{Header: r.Header, WatchId: r.WatchId, Events: r.Events[first:i], Fragment: true}
+		continues := i > first && e.Kv.ModRevision == r.Events[i-1].Kv.ModRevision
+		limit := pieceBytes
+		if continues {
+			limit = fragmentBytes
+		}
+		if i > first && size+n > limit && (r.mayFragment || !continues) {
+			part := &pb.WatchResponse{Header: r.Header, WatchId: r.WatchId, Events: r.Events[first:i]}
+			part.Fragment = continues
 			if err := client.Send(part); err != nil {
 				return err
 			}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strconv"
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -12,7 +11,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 )
@@ -42,7 +40,8 @@ func (k feedKey) options(start int64) []clientv3.OpOption {
 	return opts
 }
 
-// watcher is one watcher of a client.
+// watcher is one watcher of a client. It gets its events from its replay if it has one, and
+// otherwise from its feed. With neither, it is waiting to be resumed or has been canceled.
 type watcher struct {
 	id       int64 // unique on its stream
 	key      feedKey
@@ -51,57 +50,58 @@ type watcher struct {
 	fragment bool
 
 	// Guarded by feeds.mu.
-	next     int64              // first revision not yet queued; 0 means "from now on" until it is created
-	feed     *feed              // nil while the watcher waits to be resumed, and after it was canceled
+	next     int64 // first revision not yet queued; 0 means "from now on" until it is created
+	feed     *feed
+	replay   *replay
 	header   *pb.ResponseHeader // of the last response queued; nil until the watcher is created
+	resuming bool               // the watcher is on its stream's list of watchers to resume
 	canceled bool
 }
 
-// feed is one watch in the cluster.
+// feed is a watch in the cluster that started at the current revision. Watchers share it.
 type feed struct {
 	key  feedKey
 	stop context.CancelFunc
-	// openedAt is the member's revision when it created the watch.
-	openedAt int64
-	// owner is set if the watch runs on a gRPC stream of that watcher's client, so that a failure
-	// cannot be the fault of another client.
-	owner *watcher
 
 	// Guarded by feeds.mu.
 	next     int64 // all further events have this revision or a higher one
 	watchers map[*watcher]struct{}
 }
 
+// replay is a watch in the cluster that serves one watcher until it can join a feed.
+type replay struct {
+	stop     context.CancelFunc
+	openedAt int64 // the member's revision when it created the watch
+}
+
 // feeds manages the proxy's watches in the cluster. Three rules keep clients apart:
 //
-//   - Only a feed that follows the present is shared, and there is at most one for each key. A
-//     watcher that needs earlier events has a private feed until it has caught up.
+//   - History never travels with the feeds. A watcher that needs earlier events gets them from a
+//     replay, on a gRPC stream that belongs to its client and is read only as fast as that client
+//     reads (watchreplay.go).
 //   - A feed never waits for a client. If a client's queue is full, its watcher leaves the feed and
-//     is resumed when the queue has drained.
+//     is resumed with a replay when the queue has drained.
 //   - A feed's error is not passed on, because it may be due to another client's token or to another
-//     watch on the same gRPC stream. Each watcher is resumed with its own token, on a gRPC stream
-//     that belongs to its client. Only an error from there reaches the client.
+//     watch on the same gRPC stream. Each watcher is resumed with a replay, which uses its own token.
+//     Only an error from there reaches the client.
 //
-// A watcher neither misses nor repeats a revision, because it only joins a feed that is not ahead
-// of it and skips the events that it already has.
+// A watcher neither misses nor repeats a revision, because it only takes events from a feed that is
+// not ahead of it and skips the events that it already has.
 type feeds struct {
-	ctx     context.Context // ends with the proxy
-	watch   clientv3.Watcher
+	ctx     context.Context  // ends with the proxy
+	live    clientv3.Watcher // for feeds
+	history *replayPool      // for replays
 	metrics *metrics
 	lg      *zap.Logger
-	running sync.WaitGroup // one for each feed
+	running sync.WaitGroup // one for each feed and each replay
 
 	mu     sync.Mutex
 	shared map[feedKey]*feed
 }
 
-func newFeeds(ctx context.Context, watch clientv3.Watcher, m *metrics, lg *zap.Logger) *feeds {
-	return &feeds{ctx: ctx, watch: watch, metrics: m, lg: lg, shared: map[feedKey]*feed{}}
+func newFeeds(ctx context.Context, live clientv3.Watcher, history *replayPool, m *metrics, lg *zap.Logger) *feeds {
+	return &feeds{ctx: ctx, live: live, history: history, metrics: m, lg: lg, shared: map[feedKey]*feed{}}
 }
-
-// streamMetadataKey names the client stream in the metadata of an isolated watch. Members ignore it,
-// but clientv3 opens a separate gRPC stream for each distinct set of metadata.
-const streamMetadataKey = "proxy-stream"
 
 // errInterrupted ends a stream whose watcher cannot be resumed, typically because its token has
 // expired. Clients react as they do when a member restarts: they reconnect with a fresh token.
@@ -110,43 +110,44 @@ var errInterrupted = status.Error(codes.Unavailable, "the gRPC proxy could not r
 // add starts a new watcher whose permissions have been checked, and queues its "created" response.
 // now is the header of a read made after the request arrived. After an error, w is not watching.
 func (f *feeds) add(w *watcher, now *pb.ResponseHeader) error {
+	needsHistory := w.next != 0 && w.next <= now.GetRevision()
 	f.mu.Lock()
-	start := w.next
-	d := f.shared[w.key]
-	joins := d != nil && (start == 0 || d.next <= start)
-	if joins {
-		header := proto.CloneOf(now)
-		header.Revision = max(now.GetRevision(), d.next-1)
-		w.announceLocked(header)
-		f.attachLocked(w, d)
-	}
+	joined := f.joinLocked(w, now)
 	f.mu.Unlock()
-	if joins {
+	if !joined && !needsHistory {
+		joined = f.openFeed(w, now)
+	}
+	if joined {
 		return nil
 	}
-	if f.open(w, start, false) == nil {
-		return nil
-	}
-	return f.open(w, start, true)
+	return f.openReplay(w, now)
 }
 
-// resume continues a watcher that has left its feed, or ends its stream if that is not possible.
+// resume moves a watcher toward a feed: it starts a replay for a watcher that is behind, and a feed
+// for one whose replay has reached the present. If a replay fails, resume ends the watcher's stream.
 func (f *feeds) resume(w *watcher) {
 	f.mu.Lock()
-	start := w.next
-	canceled := w.canceled
-	d := f.shared[w.key]
-	joins := !canceled && d != nil && d.next <= start
-	if joins {
-		f.attachLocked(w, d)
-	}
+	w.resuming = false
+	done := w.canceled || f.joinLocked(w, nil)
+	replaying := w.replay != nil
 	f.mu.Unlock()
-	if joins || canceled {
-		return
+	switch {
+	case done:
+	case replaying:
+		f.openFeed(w, nil) // after a failure, the replay's next response causes another attempt
+	default:
+		err := f.openReplay(w, nil)
+		if err != nil {
+			w.stream.stop(streamError(err))
+		}
 	}
-	err := f.open(w, start, true)
-	if err != nil {
-		w.stream.stop(streamError(err))
+}
+
+// resumeLaterLocked asks the watcher's stream to call resume once its client is reading.
+func (w *watcher) resumeLaterLocked() {
+	if !w.resuming {
+		w.resuming = true
+		w.stream.queue.resumeLater(w)
 	}
 }
 
@@ -159,37 +160,21 @@ func streamError(err error) error {
 	return errInterrupted
 }
 
-// open starts a private feed for w, with the identity of its client. If isolated is set, the watch
-// uses a gRPC stream that no other client's watch is opened on. open waits until a member has
-// created the watch, or until the client leaves.
-func (f *feeds) open(w *watcher, start int64, isolated bool) error {
-	ctx, cancel := context.WithCancel(w.stream.id.outgoing(f.ctx))
-	d := &feed{key: w.key, stop: cancel, watchers: map[*watcher]struct{}{}}
-	if isolated {
-		d.owner = w
-		ctx = metadata.AppendToOutgoingContext(ctx, streamMetadataKey, strconv.FormatUint(w.stream.number, 10))
+// joinLocked makes w take its events from the feed for its key, and ends its replay. It returns
+// false if there is no feed, or if the feed is ahead of w. now is needed only for a new watcher.
+func (f *feeds) joinLocked(w *watcher, now *pb.ResponseHeader) bool {
+	d := f.shared[w.key]
+	if d == nil || w.next != 0 && w.next < d.next {
+		return false
 	}
-	f.lg.Debug("watch", zap.String("key", w.key.key))
-	keepOpen := context.AfterFunc(w.stream.ctx, cancel)
-	responses := f.watch.Watch(ctx, w.key.key, w.key.options(start)...)
-	first := <-responses
-	keepOpen()
-	if !first.Created || first.Err() != nil {
-		cancel()
-		return cmp.Or(first.Err(), errInterrupted)
-	}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if w.header == nil {
-		w.announceLocked(first.Header)
+		header := proto.CloneOf(now)
+		header.Revision = max(now.GetRevision(), d.next-1)
+		w.announceLocked(header)
 	}
-	d.openedAt = first.Header.GetRevision()
-	d.next = w.next
 	f.attachLocked(w, d)
-	f.shareLocked(d, d.openedAt)
-	f.running.Go(func() { f.run(d, responses) })
-	return nil
+	w.stopReplayLocked()
+	return true
 }
 
 // announceLocked queues the "created" response.
@@ -201,100 +186,211 @@ func (w *watcher) announceLocked(header *pb.ResponseHeader) {
 	w.stream.queue.push(&pb.WatchResponse{Header: header, WatchId: w.id, Created: true})
 }
 
-// run delivers the responses of a feed until its watch ends.
-func (f *feeds) run(d *feed, responses clientv3.WatchChan) {
-	for {
-		r, open := <-responses
-		ended := !open || r.Err() != nil
+// upstreamWatch is a watch that a member has created.
+type upstreamWatch struct {
+	responses clientv3.WatchChan
+	createdAt int64 // the member's revision
+	stop      context.CancelFunc
+}
+
+// watch opens a watch for w's key. It waits for the member's response even if w's client leaves,
+// because clientv3 abandons a watch in the cluster if it is canceled while being created.
+func (f *feeds) watch(ctx context.Context, cluster clientv3.Watcher, w *watcher, start int64) (upstreamWatch, error) {
+	f.lg.Debug("watch", zap.String("key", w.key.key))
+	ctx, cancel := context.WithCancel(ctx)
+	responses := cluster.Watch(ctx, w.key.key, w.key.options(start)...)
+	first := <-responses
+	if !first.Created || first.Err() != nil {
+		cancel()
+		return upstreamWatch{}, cmp.Or(first.Err(), errInterrupted)
+	}
+	return upstreamWatch{responses: responses, createdAt: first.Header.GetRevision(), stop: cancel}, nil
+}
+
+// follow calls deliver for each response of a watch, and then end with the response that ended the
+// watch, or with the zero value if there was none. It holds f.mu during both calls.
+func (f *feeds) follow(u upstreamWatch, deliver, end func(*clientv3.WatchResponse)) {
+	for ended := false; !ended; {
+		r, open := <-u.responses
+		ended = !open || r.Err() != nil
 		f.mu.Lock()
 		if ended {
-			f.failLocked(d, &r)
+			end(&r)
 		} else {
-			f.deliverLocked(d, &r)
+			deliver(&r)
 		}
 		f.mu.Unlock()
-		if ended {
-			return
-		}
 	}
 }
 
-// deliverLocked passes events or a progress notification to the watchers of a feed.
-func (f *feeds) deliverLocked(d *feed, r *clientv3.WatchResponse) {
-	// The header of a response with events says nothing about the events that are still to come.
-	next := r.Header.GetRevision() + 1
-	if len(r.Events) > 0 {
-		next = r.Events[len(r.Events)-1].Kv.ModRevision + 1
+// openFeed starts the feed for w's key with the identity of w's client, and reports whether w has
+// joined it. If w is still replaying, it keeps the feed open until it has caught up with it.
+func (f *feeds) openFeed(w *watcher, now *pb.ResponseHeader) (joined bool) {
+	u, err := f.watch(w.stream.id.outgoing(f.ctx), f.live, w, 0)
+	if err != nil {
+		return false
 	}
-	d.next = max(d.next, next)
+	d := &feed{key: w.key, stop: u.stop, next: u.createdAt + 1, watchers: map[*watcher]struct{}{}}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.shared[d.key] == nil { // otherwise another client was faster
+		f.shared[d.key] = d
+	}
+	joined = !w.canceled && f.joinLocked(w, now)
+	if w.replay != nil {
+		f.attachLocked(w, f.shared[d.key])
+	}
+	if len(d.watchers) == 0 {
+		f.closeLocked(d)
+		return joined
+	}
+	deliver := func(r *clientv3.WatchResponse) { f.broadcastLocked(d, newBatch(r)) }
+	end := func(r *clientv3.WatchResponse) { f.feedEndedLocked(d, r.Err()) }
+	f.running.Go(func() { f.follow(u, deliver, end) })
+	return joined
+}
+
+// batch is a member's response with events, or a progress notification.
+type batch struct {
+	header *pb.ResponseHeader
+	events []*clientv3.Event
+	next   int64 // the first revision that the batch does not cover
+	bytes  int   // approximate memory use
+}
+
+func newBatch(r *clientv3.WatchResponse) batch {
+	const overhead = 256 // of a decoded response or event
+	b := batch{header: r.Header, events: r.Events, next: r.Header.GetRevision() + 1, bytes: overhead}
+	for _, e := range r.Events {
+		// The header of a response with events says nothing about the events that are still to come.
+		b.next = e.Kv.ModRevision + 1
+		b.bytes += overhead + len(e.Kv.Key) + len(e.Kv.Value) + len(e.PrevKv.GetValue())
+	}
+	return b
+}
+
+// broadcastLocked passes a batch to the watchers of a feed.
+func (f *feeds) broadcastLocked(d *feed, b batch) {
+	d.next = max(d.next, b.next)
 	if len(d.watchers) > 1 {
 		f.metrics.Events.Add(float64(len(d.watchers) - 1))
 	}
 	for w := range d.watchers {
-		if !w.deliverLocked(r, next) {
+		switch {
+		case w.replay != nil:
+			if w.stream.queue.replayGate() != nil { // the watcher will not catch up soon
+				f.detachLocked(w)
+			}
+		case w.stream.queue.full():
 			f.detachLocked(w)
-			w.stream.queue.resumeLater(w)
+			w.resumeLaterLocked()
+		default:
+			w.deliverLocked(b)
 		}
 	}
-	f.shareLocked(d, r.Header.GetRevision())
 }
 
-// deliverLocked queues the part of r that is new to the watcher. next is the first revision that r
-// does not cover. It returns false, and changes nothing, if the client's queue is full.
-func (w *watcher) deliverLocked(r *clientv3.WatchResponse, next int64) bool {
-	events := r.Events
+// deliverLocked queues the part of a batch that is new to the watcher.
+func (w *watcher) deliverLocked(b batch) {
+	events := b.events
 	for len(events) > 0 && events[0].Kv.ModRevision < w.next {
 		events = events[1:]
 	}
-	wantsProgress := len(r.Events) == 0 && w.progress && next >= w.next
+	wantsProgress := len(b.events) == 0 && w.progress && b.next >= w.next
 	if len(events) > 0 || wantsProgress {
-		if !w.stream.queue.offer(&pb.WatchResponse{Header: r.Header, WatchId: w.id, Events: events}, w.fragment) {
-			return false
-		}
-		w.header = r.Header
+		r := &pb.WatchResponse{Header: b.header, WatchId: w.id, Events: events}
+		w.stream.queue.add(queuedResponse{WatchResponse: r, mayFragment: w.fragment, bytes: b.bytes})
+		w.header = b.header
 	}
-	w.next = max(w.next, next)
-	return true
+	w.next = max(w.next, b.next)
 }
 
-// shareLocked moves the watcher of a private feed to the shared feed once it has caught up. If there
-// is no shared feed, d becomes it, unless d is replaying history or waiting for a future revision.
-// revision is the member's latest known revision.
-func (f *feeds) shareLocked(d *feed, revision int64) {
-	shared := f.shared[d.key]
-	switch {
-	case len(d.watchers) == 0 || shared == d:
-	case shared == nil:
-		if d.openedAt < d.next && d.next <= revision+1 {
-			f.shared[d.key] = d
-		}
-	case shared.next <= d.next:
-		for w := range d.watchers {
-			f.detachLocked(w)
-			f.attachLocked(w, shared)
-		}
-	}
-}
-
-// failLocked handles the end of a feed's watch. r is its last response, or the zero value if there
-// was none.
-func (f *feeds) failLocked(d *feed, r *clientv3.WatchResponse) {
-	err := r.Err()
+// feedEndedLocked handles the end of a feed's watch.
+func (f *feeds) feedEndedLocked(d *feed, err error) {
 	for w := range d.watchers {
 		f.detachLocked(w)
 		switch {
 		case f.ctx.Err() != nil:
 			w.stream.stop(errClosing())
-		case w.next < r.CompactRevision:
-			w.canceled = true
-			w.stream.queue.push(&pb.WatchResponse{
-				Header: r.Header, WatchId: w.id, Canceled: true, CompactRevision: r.CompactRevision,
-			})
-		case w == d.owner, errors.Is(err, rpctypes.ErrNoLeader): // needsLeader is part of the key
-			w.stream.stop(streamError(err))
-		default:
-			w.stream.queue.resumeLater(w)
+		case errors.Is(err, rpctypes.ErrNoLeader): // needsLeader is part of the key
+			w.stream.stop(err)
+		case w.replay == nil:
+			w.resumeLaterLocked()
 		}
+	}
+}
+
+// openReplay starts a replay for a watcher that has neither a feed nor a replay. now is needed only
+// for a new watcher.
+func (f *feeds) openReplay(w *watcher, now *pb.ResponseHeader) error {
+	cluster, release, err := f.history.acquire(w.stream.address)
+	if err != nil {
+		return err
+	}
+	start := cmp.Or(w.next, now.GetRevision()+1)
+	u, err := f.watch(w.stream.replayContext(f.ctx), cluster, w, start)
+	if err != nil {
+		release()
+		return err
+	}
+	p := &replay{stop: u.stop, openedAt: u.createdAt}
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if w.header == nil {
+		w.announceLocked(now)
+	}
+	w.replay = p
+	f.catchUpLocked(w)
+	deliver := func(r *clientv3.WatchResponse) {
+		if w.replay == p {
+			w.deliverLocked(newBatch(r))
+			f.catchUpLocked(w)
+		}
+	}
+	end := func(r *clientv3.WatchResponse) {
+		if w.replay == p {
+			f.replayEndedLocked(w, r)
+		}
+	}
+	f.running.Go(func() {
+		defer release()
+		f.follow(u, deliver, end)
+	})
+	return nil
+}
+
+// catchUpLocked moves a replaying watcher to its feed if it can. If the watcher has left the history
+// behind and there is no feed yet, it asks for one.
+func (f *feeds) catchUpLocked(w *watcher) {
+	if f.joinLocked(w, nil) || w.next <= w.replay.openedAt {
+		return
+	}
+	if f.shared[w.key] == nil {
+		w.resumeLaterLocked()
+	}
+}
+
+// replayEndedLocked handles the end of a replay's watch. r is its last response.
+func (f *feeds) replayEndedLocked(w *watcher, r *clientv3.WatchResponse) {
+	f.cancelLocked(w)
+	switch {
+	case f.ctx.Err() != nil:
+		w.stream.stop(errClosing())
+	case w.next < r.CompactRevision:
+		w.stream.queue.push(&pb.WatchResponse{
+			Header: r.Header, WatchId: w.id, Canceled: true, CompactRevision: r.CompactRevision,
+		})
+	default:
+		w.stream.stop(streamError(r.Err()))
+	}
+}
+
+func (w *watcher) stopReplayLocked() {
+	if w.replay != nil {
+		w.replay.stop()
+		w.replay = nil
 	}
 }
 
@@ -306,15 +402,24 @@ func (f *feeds) remove(w *watcher) *pb.ResponseHeader {
 	if w.canceled {
 		return nil
 	}
-	w.canceled = true
-	if w.feed != nil {
-		f.detachLocked(w)
-	}
+	f.cancelLocked(w)
 	return w.header
 }
 
-// attachLocked adds a watcher to a feed. The gauge counts watchers without a watch of their own.
+func (f *feeds) cancelLocked(w *watcher) {
+	w.canceled = true
+	w.stopReplayLocked()
+	if w.feed != nil {
+		f.detachLocked(w)
+	}
+}
+
+// attachLocked adds a watcher to a feed, unless it is there already. The gauge counts watchers
+// without a watch of their own.
 func (f *feeds) attachLocked(w *watcher, d *feed) {
+	if w.feed == d {
+		return
+	}
 	d.watchers[w] = struct{}{}
 	w.feed = d
 	if len(d.watchers) > 1 {
@@ -331,6 +436,10 @@ func (f *feeds) detachLocked(w *watcher) {
 		f.metrics.Watchers.Dec()
 		return
 	}
+	f.closeLocked(d)
+}
+
+func (f *feeds) closeLocked(d *feed) {
 	d.stop()
 	if f.shared[d.key] == d {
 		delete(f.shared, d.key)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -49,7 +50,8 @@ func withCluster(t *testing.T, test func(*testing.T, *fakeCluster)) {
 	m := newMetrics(clock.Real{})
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeCluster{t: t, revision: 100}
-		c.service = &watchService{kv: c, feeds: newFeeds(t.Context(), c, m, zap.NewNop()), lg: zap.NewNop()}
+		history := newReplayPool(func() (clientv3.Watcher, io.Closer, error) { return c, nil, nil })
+		c.service = &watchService{kv: c, feeds: newFeeds(t.Context(), c, history, m, zap.NewNop()), lg: zap.NewNop()}
 		test(t, c)
 	})
 }
@@ -99,6 +101,20 @@ func (c *fakeCluster) open(want ...int64) []*clusterWatch {
 		c.t.Fatalf("start revisions of the watches in the cluster: got %v, want %v", got, want)
 	}
 	return open
+}
+
+// openAt returns the open watch with the given start revision.
+func (c *fakeCluster) openAt(start int64) *clusterWatch {
+	c.t.Helper()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, w := range c.watches {
+		if w.ctx.Err() == nil && w.start == start {
+			return w
+		}
+	}
+	c.t.Fatalf("no watch in the cluster starts at revision %d, want one", start)
+	return nil
 }
 
 func (w *clusterWatch) respond(r clientv3.WatchResponse) {
@@ -228,17 +244,47 @@ func TestWatcherJoinsAfterCatchingUp(t *testing.T) {
 	})
 }
 
+// A replay never becomes a feed, because it is read only as fast as its own client reads.
+func TestReplayHandsOverToANewFeed(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		old := c.watch(from(3))
+		c.change(func() { c.revision = 102 })
+		c.open(3)[0].send(102, 3, 101)
+		watches := c.open(3, 0)
+		live := c.watch(from(0))
+		watches[1].send(103, 103)
+		watches[0].send(103, 102, 103)
+		c.open(0)[0].send(104, 104)
+		old.expect("3 101 102 103 104")
+		live.expect("103 104")
+	})
+}
+
+// A feed stops queuing for a client after a number of bytes, however few responses that is.
+func TestLargeEventsFillTheQueue(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		c.watch(from(0))
+		feed := c.open(0)[0]
+		value := make([]byte, streamQueueBytes)
+		for _, revision := range []int64{101, 102} {
+			event := &mvccpb.Event{Kv: &mvccpb.KeyValue{ModRevision: revision, Value: value}}
+			feed.respond(clientv3.WatchResponse{Events: []*mvccpb.Event{event}})
+		}
+		c.open()
+	})
+}
+
 // A watcher in the past or the future neither delays nor cancels the others, whoever came first.
 func TestStartRevisionsAreIsolated(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster) {
 		future, before := c.watch(from(1000)), c.watch(from(2))
 		live, alsoLive := c.watch(from(0)), c.watch(from(0))
 		after := c.watch(from(3))
-		feeds := c.open(1000, 2, 0, 3)
-		feeds[2].send(101, 101)
+		feeds := c.open(0, 2, 3)
+		feeds[0].send(101, 101)
 		feeds[1].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 50})
-		feeds[3].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 50})
-		feeds[2].send(102, 102)
+		feeds[2].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 50})
+		feeds[0].send(102, 102)
 		before.expect("canceled@50")
 		after.expect("canceled@50")
 		live.expect("101 102")
@@ -253,7 +299,8 @@ func TestCompactionCancelsOnlyWatchersThatLostEvents(t *testing.T) {
 		c.change(func() { c.revision = 200 })
 		late := c.watch(from(0))
 		c.open(0)[0].respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 150})
-		c.open(201)[0].send(201, 201)
+		c.openAt(101).respond(clientv3.WatchResponse{Canceled: true, CompactRevision: 150})
+		c.open(0)[0].send(201, 201)
 		early.expect("canceled@150")
 		late.expect("201")
 	})
@@ -264,7 +311,7 @@ func TestExpiredTokenEndsOnlyItsOwnStream(t *testing.T) {
 		ann, bob := c.watch(from(0), "token", "ann"), c.watch(from(0), "token", "bob")
 		c.change(func() { c.expired = "ann" })
 		c.open(0)[0].respond(clientv3.WatchResponse{Canceled: true, CancelReason: "invalid auth token"})
-		c.open(101)[0].send(101, 101)
+		c.open(0)[0].send(101, 101)
 		bob.expect("101")
 		// Ann is either told to reconnect, or has joined Bob's new feed.
 		if got := ann.read(); len(got) != 1 || got[0] != "Unavailable" && got[0] != "101" {
@@ -276,6 +323,7 @@ func TestExpiredTokenEndsOnlyItsOwnStream(t *testing.T) {
 func TestFailedWatchIsRetriedOnce(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster) {
 		w := c.watch(from(0))
+		c.change(func() { c.revision = 101 })
 		c.open(0)[0].respond(clientv3.WatchResponse{Canceled: true})
 		w.expect("")
 		c.open(101)[0].respond(clientv3.WatchResponse{Canceled: true})

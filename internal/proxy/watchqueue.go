@@ -8,17 +8,23 @@ import (
 )
 
 // A client's queue holds streamQueueLength responses, plus queuedPerWatcher for each of its
-// watchers, because one write may produce a response for all of them. Beyond that, watchers pause
-// and later catch up from the cluster's history.
+// watchers, because one write may produce a response for all of them. Beyond that, or beyond
+// streamQueueBytes, watchers leave their feeds and later catch up from the cluster's history.
+//
+// Replays wait as soon as the queue holds replayQueueBytes, because waiting costs them nothing. The
+// responses that are already on their way from a member may exceed either limit.
 const (
 	streamQueueLength = 1024
 	queuedPerWatcher  = 16
+	streamQueueBytes  = 16 << 20
+	replayQueueBytes  = 256 << 10
 )
 
 // queuedResponse is a response that waits to be sent.
 type queuedResponse struct {
 	*pb.WatchResponse
 	mayFragment bool
+	bytes       int
 }
 
 // streamQueue holds the responses for one client stream, and its watchers that wait to be resumed.
@@ -31,6 +37,8 @@ type streamQueue struct {
 	waiting  []queuedResponse
 	paused   []*watcher
 	watchers int
+	bytes    int           // of the waiting responses and the one being sent
+	gate     chan struct{} // see replayGate
 }
 
 func newStreamQueue() *streamQueue {
@@ -51,35 +59,48 @@ func (q *streamQueue) setWatchers(n int) {
 	q.watchers = n
 }
 
-// offer adds events or a progress notification. It returns false if the queue is full.
-func (q *streamQueue) offer(r *pb.WatchResponse, mayFragment bool) bool {
+// full reports whether feeds must stop adding to the queue.
+func (q *streamQueue) full() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.waiting) >= streamQueueLength+queuedPerWatcher*q.watchers {
-		return false
-	}
-	q.waiting = append(q.waiting, queuedResponse{r, mayFragment})
-	signal(q.ready)
-	return true
+	return len(q.waiting) >= streamQueueLength+queuedPerWatcher*q.watchers || q.bytes >= streamQueueBytes
 }
 
-// push adds a "created" or "canceled" response, even to a full queue. There are at most two for each
-// request, and the stream takes no requests while it is backlogged.
-func (q *streamQueue) push(r *pb.WatchResponse) {
+// replayGate returns nil if replays may go on, and otherwise a channel that is closed when they may.
+func (q *streamQueue) replayGate() <-chan struct{} {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.waiting = append(q.waiting, queuedResponse{WatchResponse: r})
+	return q.gate
+}
+
+// add adds a response, even to a full queue.
+func (q *streamQueue) add(r queuedResponse) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.waiting = append(q.waiting, r)
+	q.bytes += r.bytes
+	if q.bytes >= replayQueueBytes && q.gate == nil {
+		q.gate = make(chan struct{})
+	}
 	signal(q.ready)
 }
+
+// push adds a "created" or "canceled" response. There are at most two for each request, and the
+// stream takes no requests while it is backlogged.
+func (q *streamQueue) push(r *pb.WatchResponse) { q.add(queuedResponse{WatchResponse: r}) }
 
 // backlogged reports whether the client must read before the stream does more work for it.
 func (q *streamQueue) backlogged() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting) >= streamQueueLength
+	return q.backloggedLocked()
 }
 
-// resumeLater hands a watcher that has left its feed back to its stream.
+func (q *streamQueue) backloggedLocked() bool {
+	return len(q.waiting) >= streamQueueLength || q.bytes >= streamQueueBytes
+}
+
+// resumeLater hands a watcher that needs a replay or a feed back to its stream.
 func (q *streamQueue) resumeLater(w *watcher) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -91,7 +112,7 @@ func (q *streamQueue) resumeLater(w *watcher) {
 func (q *streamQueue) takePaused() *watcher {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.paused) == 0 || len(q.waiting) >= streamQueueLength {
+	if len(q.paused) == 0 || q.backloggedLocked() {
 		return nil
 	}
 	w := q.paused[0]
@@ -131,4 +152,18 @@ func (q *streamQueue) pop() (queuedResponse, bool) {
 		signal(q.changed)
 	}
 	return r, true
+}
+
+// sent releases the bytes of a response that next returned.
+func (q *streamQueue) sent(r queuedResponse) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.bytes -= r.bytes
+	if q.bytes < replayQueueBytes && q.gate != nil {
+		close(q.gate)
+		q.gate = nil
+	}
+	if q.bytes < streamQueueBytes/2 && q.bytes+r.bytes >= streamQueueBytes/2 {
+		signal(q.changed)
+	}
 }

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
@@ -159,6 +161,96 @@ func TestGRPCProxyLargeWatchResponses(t *testing.T) {
 		if len(r.Events) != 1 || r.Fragment != more {
 			t.Fatalf("got %d events with fragment=%v, want 1 with fragment=%v", len(r.Events), r.Fragment, more)
 		}
+	}
+}
+
+// A client that does not read leaves its history in the cluster, and gets all of it later.
+func TestGRPCProxyUnreadHistory(t *testing.T) {
+	t.Parallel()
+	m := startMember(t, "--unsafe-no-fsync")
+	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--namespace=ns/")
+	c, ctx := m.client(), testContext(t)
+	const values, size = 48, 512 << 10
+	for range values {
+		must(c.Put(ctx, "ns/k", strings.Repeat("x", size)))(t)
+	}
+	// A fixed window keeps the client's gRPC library from reading on its behalf.
+	conn := must(grpc.NewClient(addr,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10)))(t)
+	defer conn.Close()
+	unread, _ := rawWatch(ctx, t, conn, &pb.WatchCreateRequest{Key: []byte("k"), StartRevision: 1})
+
+	revision := must(c.Put(ctx, "ns/other", "v"))(t).Header.Revision
+	other, leave := context.WithCancel(ctx)
+	s, _ := rawWatch(other, t, clientOf(t, addr).ActiveConnection(),
+		&pb.WatchCreateRequest{Key: []byte("other"), StartRevision: revision})
+	eventsThrough(t, s, revision)
+	leave()
+	eventually(t, "the proxy has closed the watches of the client that left and of the one that does not read", func() bool {
+		return m.metrics()["etcd_debugging_mvcc_watcher_total"].sum == 0
+	})
+	sent := m.metrics()["etcd_network_client_grpc_sent_bytes_total"].sum
+	if sent > values*size/2 {
+		t.Errorf("the member sent %.0f bytes, want less than half of the %d bytes of history", sent, values*size)
+	}
+	expectRevisions(t, unread, 2, revision-1, 1)
+}
+
+// expectRevisions checks that a watcher receives each revision from first to last exactly once and in
+// order, with the given number of events, and that only fragments split a revision.
+func expectRevisions(t *testing.T, s pb.Watch_WatchClient, first, last, events int64) {
+	t.Helper()
+	for seen := int64(0); seen < (last-first+1)*events; {
+		r := must(s.Recv())(t)
+		for _, e := range r.Events {
+			want := first + seen/events
+			if e.Kv.ModRevision != want {
+				t.Fatalf("event %d has revision %d, want %d", seen, e.Kv.ModRevision, want)
+			}
+			seen++
+		}
+		if r.Canceled || r.Fragment != (seen%events != 0) {
+			t.Fatalf("after %d events: got canceled=%v and fragment=%v, want the next revision or its next fragment",
+				seen, r.Canceled, r.Fragment)
+		}
+	}
+}
+
+// Watchers neither miss nor repeat events when the member is killed, whether they are on a feed or
+// replaying history, and whether or not they have had an event before.
+func TestGRPCProxyWatchesSurviveKill(t *testing.T) {
+	t.Parallel()
+	m := startMember(t)
+	proxy := clientOf(t, startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)).ActiveConnection()
+	ctx, value := testContext(t), strings.Repeat("x", 300<<10)
+	var revision int64
+	write := func(times int) {
+		c := m.client()
+		for range times { // with previous values, a revision needs two fragments
+			puts := []clientv3.Op{clientv3.OpPut("k0", value), clientv3.OpPut("k1", value), clientv3.OpPut("k2", value)}
+			revision = must(c.Txn(ctx).Then(puts...).Commit())(t).Header.Revision
+		}
+	}
+	firstRevisions := map[pb.Watch_WatchClient]int64{}
+	watch := func(end string, start int64, fragment bool) {
+		s, _ := rawWatch(ctx, t, proxy, &pb.WatchCreateRequest{
+			Key: []byte("k"), RangeEnd: []byte(end), StartRevision: start, PrevKv: fragment, Fragment: fragment,
+		})
+		firstRevisions[s] = cmp.Or(start, revision+1)
+	}
+	write(4)
+	for round := range 2 {
+		end := fmt.Sprint("l", round) // a new range gets a new feed
+		for _, fragment := range []bool{false, true} {
+			watch(end, 0, fragment)
+			watch(end, 2, fragment)
+		}
+		m.kill()
+		m.start()
+		write(2)
+	}
+	for s, first := range firstRevisions {
+		expectRevisions(t, s, first, revision, 3)
 	}
 }
 
