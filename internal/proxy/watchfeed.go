@@ -72,6 +72,9 @@ type feed struct {
 type replay struct {
 	stop     context.CancelFunc
 	openedAt int64 // the member's revision when it created the watch
+	// noFeed is set once the watcher has failed to open a feed, typically because its token has
+	// expired. It does not try again, but may still join another client's feed. Guarded by feeds.mu.
+	noFeed bool
 }
 
 // feeds manages the proxy's watches in the cluster. Three rules keep clients apart:
@@ -130,11 +133,12 @@ func (f *feeds) resume(w *watcher) {
 	w.resuming = false
 	done := w.canceled || f.joinLocked(w, nil)
 	replaying := w.replay != nil
+	done = done || replaying && w.replay.noFeed
 	f.mu.Unlock()
 	switch {
 	case done:
 	case replaying:
-		f.openFeed(w, nil) // after a failure, the replay's next response causes another attempt
+		f.openFeed(w, nil)
 	default:
 		err := f.openReplay(w, nil)
 		if err != nil {
@@ -227,13 +231,15 @@ func (f *feeds) follow(u upstreamWatch, deliver, end func(*clientv3.WatchRespons
 // joined it. If w is still replaying, it keeps the feed open until it has caught up with it.
 func (f *feeds) openFeed(w *watcher, now *pb.ResponseHeader) (joined bool) {
 	u, err := f.watch(w.stream.id.outgoing(f.ctx), f.live, w, 0)
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	if err != nil {
+		if w.replay != nil {
+			w.replay.noFeed = true
+		}
 		return false
 	}
 	d := &feed{key: w.key, stop: u.stop, next: u.createdAt + 1, watchers: map[*watcher]struct{}{}}
-
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	if f.shared[d.key] == nil { // otherwise another client was faster
 		f.shared[d.key] = d
 	}

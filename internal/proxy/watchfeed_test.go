@@ -35,6 +35,7 @@ type fakeCluster struct {
 	mu       sync.Mutex
 	revision int64
 	expired  string // a token that the cluster rejects
+	rejected int    // watches with that token
 	watches  []*clusterWatch
 }
 
@@ -69,6 +70,7 @@ func (c *fakeCluster) Watch(ctx context.Context, key string, opts ...clientv3.Op
 	context.AfterFunc(ctx, func() { close(w.out) })
 	md, _ := metadata.FromOutgoingContext(ctx)
 	if slices.Contains(md.Get("token"), c.expired) {
+		c.rejected++
 		w.out <- clientv3.WatchResponse{Canceled: true, CancelReason: "invalid auth token"}
 		return w.out
 	}
@@ -316,6 +318,20 @@ func TestExpiredTokenEndsOnlyItsOwnStream(t *testing.T) {
 		// Ann is either told to reconnect, or has joined Bob's new feed.
 		if got := ann.read(); len(got) != 1 || got[0] != "Unavailable" && got[0] != "101" {
 			t.Errorf("the client with the expired token received %q, want Unavailable or event 101", got)
+		}
+	})
+}
+
+func TestReplayOutlivesItsToken(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		ann := c.watch(from(3), "token", "ann")
+		c.change(func() { c.expired = "ann" })
+		for revision := int64(101); revision <= 103; revision++ {
+			c.open(3)[0].send(revision, revision)
+		}
+		ann.expect("101 102 103")
+		if c.rejected != 1 {
+			t.Errorf("the proxy tried the expired token %d times, want 1", c.rejected)
 		}
 	})
 }

@@ -186,7 +186,7 @@ func TestGRPCProxyUnreadHistory(t *testing.T) {
 		&pb.WatchCreateRequest{Key: []byte("other"), StartRevision: revision})
 	eventsThrough(t, s, revision)
 	leave()
-	eventually(t, "the proxy has closed the watches of the client that left and of the one that does not read", func() bool {
+	eventually(t, "the proxy has closed both clients' watches in the cluster", func() bool {
 		return m.metrics()["etcd_debugging_mvcc_watcher_total"].sum == 0
 	})
 	sent := m.metrics()["etcd_network_client_grpc_sent_bytes_total"].sum
