@@ -102,6 +102,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
 		Checkpoint:        func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpoint.Keep) },
 		RequestCheckpoint: s.checkpoints.Request,
+		CompactLog:        r.Compact,
 		Metrics:           s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.Cluster.ConnectPeers()

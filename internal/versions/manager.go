@@ -45,10 +45,12 @@ type Config struct {
 	// one taken in the background.
 	Checkpoint        func(context.Context) error
 	RequestCheckpoint func()
-	Metrics           Metrics
-	Clock             clock.Clock
-	Life              *lifecycle.Group
-	Logger            *zap.Logger
+	// CompactLog stops offering other members the raft entries below first.
+	CompactLog func(first base.Index) error
+	Metrics    Metrics
+	Clock      clock.Clock
+	Life       *lifecycle.Group
+	Logger     *zap.Logger
 }
 
 // Peers are the connections to the other members.
@@ -190,7 +192,7 @@ func (m *Manager) Changed(before, now string) error {
 	m.Logger.Info("enabled capabilities for version", zap.String("cluster-version", short(v)))
 	m.Metrics.ClusterVersion(version.Cluster(before), short(v))
 	if was, err := parse(before); err == nil && v.LessThan(*was) {
-		m.RequestCheckpoint() // as etcd does: nothing in the log is newer than the version then
+		m.RequestCheckpoint() // as etcd does, so that a restart replays no entry of the higher version
 	}
 	lifecycle.Signal(m.changed)
 	return nil
@@ -305,6 +307,7 @@ func (m *Manager) RunStorage() {
 	t := m.Clock.NewTicker(check)
 	defer t.Stop()
 	for {
+		m.hideLogStart()
 		m.updateStorage()
 		select {
 		case <-m.changed:
@@ -312,6 +315,21 @@ func (m *Manager) RunStorage() {
 		case <-m.Life.Done():
 			return
 		}
+	}
+}
+
+// hideLogStart makes new members start from a snapshot while the cluster runs at the version that a
+// downgrade leads to. The raft log may then contain an entry that sets our own version, and an older
+// etcd panics when it replays that entry. A member cannot tell after a restart whether there was a
+// downgrade, so this depends on the cluster version alone.
+func (m *Manager) hideLogStart() {
+	v := m.cluster()
+	if v == nil || *v != below(m.own) {
+		return
+	}
+	err := m.CompactLog(2)
+	if err != nil && m.Life.Context().Err() == nil {
+		m.Logger.Warn("failed to compact the start of the raft log; will retry", zap.Error(err))
 	}
 }
 
