@@ -2,6 +2,7 @@ package bootstrap
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -72,6 +73,9 @@ const (
 // Decide determines the first members. An error is final for this start and says what to
 // change. After a *DiscoveryError the token of the discovery service cannot be used again.
 func Decide(ctx context.Context, cfg *config.Config, d Deps) (Plan, error) {
+	if cfg.Cluster.Unsupported != "" {
+		return Plan{}, errors.New(cfg.Cluster.Unsupported)
+	}
 	s := starter{cfg: cfg, Deps: d}
 	initial, err := s.initial(ctx)
 	if err != nil {

@@ -55,6 +55,8 @@ func TestRefused(t *testing.T) {
 	lookup := hosts(map[string]string{"one": "10.0.0.1", "uno": "10.0.0.9 10.0.0.1", "two": "10.0.0.2", "none": ""})
 	for _, row := range []struct{ args, want string }{
 		{"--name=n", ""},
+		{"--name=n --proxy=on", "--proxy cannot be used without existing data: there is no v2 proxy; " +
+			"use `etcd gateway start` or `etcd grpc-proxy start`"},
 		{"--name=n --initial-cluster=n=http://one:1 --initial-advertise-peer-urls=http://one:1", ""},
 		{"--name=n --initial-cluster=n=http://one:1 --initial-advertise-peer-urls=http://uno:1", ""},
 		{"--name=n --initial-cluster=n=http://[::1]:1 --initial-advertise-peer-urls=http://[0:0::1]:1", ""},

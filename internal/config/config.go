@@ -123,6 +123,9 @@ type Cluster struct {
 	Token          string
 	StrictReconfig bool
 	MaxLearners    int
+	// Unsupported, if not empty, says why a member without data must not start: a flag of an older
+	// etcd asks for a way to bootstrap that no longer exists.
+	Unsupported string
 	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete. 0
 	// is never.
 	DowngradeCheck time.Duration

@@ -1,7 +1,6 @@
 package config
 
 import (
-	"flag"
 	"fmt"
 	"slices"
 	"strings"
@@ -54,14 +53,12 @@ func (p *parser) noteMisplacedVariable(key string) bool {
 // variable although a configuration file is used. Otherwise the operator could believe that
 // encryption or backups are on.
 func (p *parser) noteOverriddenByFile() {
-	onCommandLine := map[string]bool{}
-	p.flags.Visit(func(f *flag.Flag) { onCommandLine[f.Name] = true })
 	for _, s := range p.table {
 		if s.group != groupKeelson {
 			continue
 		}
 		var ignored []string
-		if onCommandLine[s.name] {
+		if p.onCommandLine[s.name] {
 			ignored = append(ignored, "--"+s.name)
 		}
 		for _, prefix := range []string{keelsonPrefix, etcdPrefix} {

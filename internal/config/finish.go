@@ -42,6 +42,9 @@ func (p *parser) deprecations() {
 	if p.given["max-snapshots"] {
 		p.note(zap.WarnLevel, "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.")
 	}
+	if p.c.Discovery.Fallback == "proxy" {
+		p.note(zap.WarnLevel, "--discovery-fallback=proxy has no effect: there is no v2 proxy")
+	}
 	if p.given["v2-deprecation"] {
 		p.note(zap.WarnLevel, "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.")
 	}
@@ -65,7 +68,7 @@ func (p *parser) raisePeerTimeouts() {
 // derive sets values that depend on other settings.
 func (p *parser) derive() {
 	c := &p.c
-	if !p.fromFile && p.given["listen-client-urls"] && !p.given["advertise-client-urls"] {
+	if !p.fromFile && p.given["listen-client-urls"] && !p.given["advertise-client-urls"] && !p.mayBeProxy() {
 		c.Advertise.Client = nil
 	}
 	if p.fromFile && c.TLS.SelfSignedYears == 0 {
@@ -116,6 +119,11 @@ func (p *parser) fillDefaults() {
 		c.Raft.SnapshotCatchUpEntries = defaultCatchUpEntries
 		p.note(zap.InfoLevel, "updating snapshot catch-up entries to default",
 			zap.Uint64("given-snapshot-catchup-entries", 0), zap.Uint64("updated-snapshot-catchup-entries", defaultCatchUpEntries))
+	}
+	if c.Limits.MaxRequestBytes == 0 { // the member could not even publish its own name
+		c.Limits.MaxRequestBytes = Default().Limits.MaxRequestBytes
+		p.note(zap.WarnLevel, "max-request-bytes is 0, which would reject every write; using the default",
+			zap.Uint("max-request-bytes", c.Limits.MaxRequestBytes))
 	}
 	setIfZero(&c.Storage.CompactionBatchLimit, 1000)
 	setIfZero(&c.Storage.CompactionSleep, 10*time.Millisecond)

@@ -21,8 +21,8 @@ type former struct {
 	gate string // the feature gate that replaces it
 	// note says why a setting without a successor has no effect.
 	note string
-	// harmless has the values that may be ignored, nil for all. Others are rejected with note
-	// on the command line.
+	// harmless has the values that can always be ignored, nil for all. Other values decide what a
+	// member without data becomes, so on the command line they prevent a bootstrap.
 	harmless []string
 	isBool   bool
 }
@@ -56,8 +56,8 @@ func formers() []former {
 		former{name: "experimental-enable-v2v3", note: noV2},
 		former{name: "proxy", note: noProxy, harmless: []string{"", "off", "false"}}, // YAML reads off as false
 		former{name: "discovery-proxy", note: "there is no v2 discovery"},
-		former{name: "discovery", harmless: []string{""}, note: "there is no v2 discovery; remove it from a member that has data, " +
-			"and start a new cluster with --initial-cluster or --discovery-endpoints"},
+		former{name: "discovery", harmless: []string{""}, note: "there is no v2 discovery; " +
+			"start a new cluster with --initial-cluster or --discovery-endpoints"},
 	)
 	for _, name := range []string{"dial-timeout", "failure-wait", "read-timeout", "refresh-interval", "write-timeout"} {
 		all = append(all, former{name: "proxy-" + name, note: noProxy})
@@ -66,7 +66,7 @@ func formers() []former {
 	return all
 }
 
-// check returns an error for a value that the successor refuses or that cannot be ignored.
+// check returns an error for a value that the successor rejects.
 func (f former) check(value string) error {
 	switch {
 	case f.flag != "":
@@ -77,10 +77,13 @@ func (f former) check(value string) error {
 		if _, err := strconv.ParseBool(value); err != nil {
 			return errParse
 		}
-	case f.harmless != nil && !slices.Contains(f.harmless, value):
-		return fmt.Errorf("%s", f.note)
 	}
 	return nil
+}
+
+// needsData reports whether the value can be ignored only by a member that already has data.
+func (f former) needsData(value string) bool {
+	return f.harmless != nil && !slices.Contains(f.harmless, value)
 }
 
 // find returns the setting of a flag.
@@ -140,11 +143,25 @@ func (p *parser) takeFormers() error {
 			if p.c.Gates, err = p.c.Gates.with(f.gate + "=" + strconv.FormatBool(on)); err != nil {
 				return err
 			}
+		case f.needsData(value) && p.fromFile:
+			p.ignoreFormer(f.name, f.name)
+		case f.needsData(value) && !p.onCommandLine[f.name]:
+			p.ignoreFormer(variableName(etcdPrefix, f.name), f.name)
+		case f.needsData(value):
+			p.note(zap.WarnLevel, p.formerName(f)+" has no effect on a member that has data: "+f.note)
+			p.c.Cluster.Unsupported = fmt.Sprintf("--%s cannot be used without existing data: %s", f.name, f.note)
 		default:
 			p.note(zap.WarnLevel, p.formerName(f)+" has no effect: "+f.note)
 		}
 	}
 	return nil
+}
+
+// mayBeProxy reports whether etcd 3.5 could have become a v2 proxy with these settings, in which case
+// it did not require --advertise-client-urls.
+func (p *parser) mayBeProxy() bool {
+	fallsBack := p.former["discovery"] != "" && p.c.Discovery.Fallback == "proxy"
+	return fallsBack || p.former["proxy"] == "on" || p.former["proxy"] == "readonly"
 }
 
 func (p *parser) renamed(f former, now string) {
@@ -188,6 +205,10 @@ func (f former) fileValue(raw json.RawMessage) (string, error) {
 
 func isFormer(flagName string) bool {
 	return slices.ContainsFunc(formers(), func(f former) bool { return f.name == flagName })
+}
+
+func formerNeedsData(flagName, value string) bool {
+	return slices.ContainsFunc(formers(), func(f former) bool { return f.name == flagName && f.needsData(value) })
 }
 
 // ignoreFormer warns about a variable or file key, spelled as given, whose value is not usable for

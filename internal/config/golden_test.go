@@ -75,7 +75,7 @@ func formerDoc() string {
 		case f.gate != "":
 			now = "feature gate `" + f.gate + "`"
 		case f.harmless != nil:
-			now = "not supported: " + now
+			now = "no effect on a member that has data, and an error without data: " + now
 		default:
 			now = "no effect: " + now
 		}
@@ -88,8 +88,12 @@ const formerHead = `
 ## Former names
 
 etcd 3.5 and 3.6 had flags that etcd 3.7 refuses. They are accepted here with a warning, as flags, variables and keys of the
-file. A setting that is given under both names has the value of the present one. An unsupported value is an error
-on the command line; in a variable or in the file it is ignored with a warning, because etcd 3.7 starts with it.
+file. A setting that is given under both names has the value of the present one. A member that has data ignores
+the v2 discovery and proxy settings with a warning. A member without data refuses to start if they are on the command line; in a
+variable or in the file they are ignored, because etcd 3.7 starts with them.
+
+These values of etcd 3.5 are also accepted with a warning: --discovery-fallback=proxy and --v2-deprecation=not-yet have no effect,
+an empty --auto-compaction-mode turns automatic compaction off, and --max-request-bytes=0 selects the default.
 
 | Flag of etcd 3.5 or 3.6 | Now |
 |---|---|

@@ -323,7 +323,7 @@ func v2Deprecation() option {
 	o.set = func(s string) error {
 		for w := range strings.SplitSeq(s, ",") {
 			switch w {
-			case "write-only", "write-only-skip-check", "write-only-drop-data", "gone":
+			case "not-yet", "write-only", "write-only-skip-check", "write-only-drop-data", "gone":
 			default:
 				return fmt.Errorf("invalid value %q", w)
 			}

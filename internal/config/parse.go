@@ -68,6 +68,8 @@ type parser struct {
 	flags *flag.FlagSet
 	// given holds the flag names (or file keys) the operator set.
 	given map[string]bool
+	// onCommandLine holds the names of the flags that were given as arguments.
+	onCommandLine map[string]bool
 	// fromFile: names in messages are file keys, not flags.
 	fromFile bool
 	// former has the values of renamed settings.
@@ -102,6 +104,9 @@ func Parse(in Input) (Config, Outcome) {
 	if version {
 		return p.c, Outcome{Done: true, Stdout: in.Build.VersionText()}
 	}
+
+	p.onCommandLine = map[string]bool{}
+	p.flags.Visit(func(f *flag.Flag) { p.onCommandLine[f.Name] = true })
 
 	if file == "" {
 		file = getenv(in.Environ, "ETCD_CONFIG_FILE")
@@ -219,6 +224,8 @@ func (p *parser) readEnv() Outcome {
 		case err != nil:
 			bad = fmt.Errorf("invalid value %q for %s: %w", value, key, err)
 			return
+		case formerNeedsData(f.Name, value):
+			return // takeFormers warns, without the value, which may belong to another program
 		case p.isKeelsonFlag(f.Name):
 			p.c.fromEnviron = append(p.c.fromEnviron, f.Name)
 		}

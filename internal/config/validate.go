@@ -19,12 +19,9 @@ import (
 // mistakes is reported.
 func (p *parser) validate() error {
 	c := &p.c
-	if c.Discovery.Fallback == "proxy" {
-		return fmt.Errorf("v2 proxy is deprecated, and --discovery-fallback can't be configured as %q", "proxy")
-	}
 	checks := []func() error{
 		p.checkURLs, c.checkBootstrapFlags, c.checkDiscovery, c.Raft.check,
-		p.checkAdvertise, c.checkCompaction, c.checkTracing, p.checkGates,
+		p.checkAdvertise, p.checkCompaction, c.checkTracing, p.checkGates,
 		c.checkHashTime, p.checkName, c.TLS.check, c.checkTLSFiles,
 		c.namingVariables(c.Encryption.check, "encryption-key-refresh", "encryption-rotation"),
 		c.namingVariables(c.Backup.check, "backup-url", "backup-interval", "backup-schedule", "backup-log-interval",
@@ -176,11 +173,16 @@ func (p *parser) checkAdvertise() error {
 	return nil
 }
 
-func (c *Config) checkCompaction() error {
+func (p *parser) checkCompaction() error {
+	c := &p.c
 	switch c.Compaction.Mode {
 	case CompactPeriodic, CompactRevision:
 	case "":
-		return errors.New("undefined auto-compaction-mode")
+		// etcd 3.5 accepts an empty mode and then never compacts. Guessing a mode could delete
+		// history that the old member kept.
+		p.note(zap.WarnLevel, "auto-compaction-mode is empty, so automatic compaction is off; "+
+			"set it to 'periodic' or 'revision' to use auto-compaction-retention")
+		c.Compaction = Default().Compaction
 	default:
 		return fmt.Errorf("unknown auto-compaction-mode %q", c.Compaction.Mode)
 	}
