@@ -152,7 +152,7 @@ func (a *adoption) check() error {
 	case cutOff(a.FS, from):
 		return fmt.Errorf("an adoption of %s was cut off: finish it first with `etcdutl adopt %s`", from.Data, from.Data)
 	case from.HasDB(a.FS):
-	case from.HasCheckpoint(a.FS):
+	case from.HasCheckpoint(a.FS), from.Guarded(a.FS):
 		return fmt.Errorf("%s is a data directory of Keelson already", from.Data)
 	default:
 		_, err := a.FS.Stat(from.DB())

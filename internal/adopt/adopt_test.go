@@ -478,6 +478,15 @@ func TestPowerCuts(t *testing.T) {
 			if cutOff(c.disk, d) {
 				finished++
 			}
+			// Without a database or the guard, etcd must at least find the rest of its own files.
+			if !d.HasDB(c.disk) && !d.Guarded(c.disk) {
+				for name := range before {
+					in, file, _ := strings.Cut(name, "/")
+					if file != "db" && !exists(c.disk, path.Join(place(in).of(d), file)) {
+						t.Fatalf("%s: %s was moved before the guard was created", c.at, name)
+					}
+				}
+			}
 			if cutOff(c.disk, d) { // and again, while the next run completes it
 				c.disk.StopAfter(i % 30)
 				_, _ = Run(t.Context(), options(c.disk, d))
@@ -487,6 +496,9 @@ func TestPowerCuts(t *testing.T) {
 				if _, err := Run(t.Context(), options(c.disk, d)); err != nil {
 					t.Fatalf("%s: %v", c.at, err)
 				}
+			}
+			if !d.Guarded(c.disk) {
+				t.Fatalf("%s: the adopted member has no guard against etcd", c.at)
 			}
 			if !maps.Equal(before, originalFiles(t, c.disk, d)) {
 				t.Fatalf("%s: the original is not what it was", c.at)

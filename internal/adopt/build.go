@@ -31,6 +31,11 @@ func (a *adoption) build(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	if a.To != "" { // in place, the guard is created when etcd's database is moved away
+		if err := a.target.Guard(a.FS); err != nil {
+			return err
+		}
+	}
 	if err := a.unlock(ctx); err != nil {
 		return err
 	}

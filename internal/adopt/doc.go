@@ -10,6 +10,7 @@
 //   - If Run returns an error, the original is unchanged and etcd can continue. If Run is
 //     interrupted, by a signal or a power failure, there is either the original or a complete
 //     new member. The next Run starts again or completes it.
+//   - The guard of package datadir replaces etcd's database before any other file moves.
 //   - Memory does not grow with the data, except for the small stores.
 //
 // # Left to others

@@ -199,9 +199,40 @@ func (a *adoption) checkDisks(all plan) error {
 	return nil
 }
 
-// carryOut does the moves that are not done yet. A move is done if the new name exists. It
-// syncs the directories.
+// carryOut does the moves that are not done yet. etcd's database is the first file to leave and the
+// last to return, and the guard takes its place in between, so etcd cannot start on a mix of files.
 func (a *adoption) carryOut(moves []move) error {
+	var leaving, others, returning []move
+	for _, m := range moves {
+		dir := m.In.of(a.target)
+		switch a.target.DB() {
+		case path.Join(dir, m.From):
+			leaving = append(leaving, m)
+		case path.Join(dir, m.To):
+			returning = append(returning, m)
+		default:
+			others = append(others, m)
+		}
+	}
+	if len(leaving) > 0 {
+		if err := a.rename(leaving); err != nil {
+			return err
+		}
+		if err := a.target.Guard(a.FS); err != nil {
+			return err
+		}
+	}
+	if err := a.rename(others); err != nil || len(returning) == 0 {
+		return err
+	}
+	if err := a.target.Unguard(a.FS); err != nil {
+		return err
+	}
+	return a.rename(returning)
+}
+
+// rename does the moves whose new name does not exist yet, and syncs the directories.
+func (a *adoption) rename(moves []move) error {
 	dirs := map[string]bool{}
 	for _, m := range moves {
 		dir := m.In.of(a.target)

@@ -53,6 +53,9 @@ func (rc *recoverer) withDeps(f func(bootstrap.Deps)) {
 
 // createLog creates an empty raft log with the IDs of the plan.
 func (rc *recoverer) createLog(r *recovered) error {
+	if err := rc.keepEtcdOut(); err != nil {
+		return err
+	}
 	r.memberID, r.clusterID = r.plan.MemberID, r.plan.ClusterID
 	meta, err := proto.Marshal(&pb.Metadata{NodeID: proto.Uint64(uint64(r.memberID)), ClusterID: proto.Uint64(uint64(r.clusterID))})
 	if err != nil {

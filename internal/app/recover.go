@@ -43,6 +43,7 @@ import (
 //	<data-dir>/member/repair               a repair in progress
 //	<data-dir>/member/wal/*.wal            raft log, etcd's format
 //	<data-dir>/member/snap/*.ckpt          checkpoints
+//	<data-dir>/member/snap/db/             keeps etcd from starting here
 //	<data-dir>/member/snap/keys.index      the key index, to start sooner
 //	<data-dir>/member/snap/raftlog.mark    how far the raft log was applied
 //	<data-dir>/member/revlog/*.seg, *.idx  values and their sidecars
@@ -136,13 +137,20 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 	if err := rc.claim(r); err != nil {
 		return err
 	}
+	if err := rc.checkOwner(); err != nil {
+		return err
+	}
+	// A directory without data stays usable for etcd until createLog, in case the bootstrap fails.
+	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
+	if wal.Exist(rc.fs, dirs.WAL) || dirs.HasCheckpoint(rc.fs) {
+		if err := rc.keepEtcdOut(); err != nil {
+			return err
+		}
+	}
 	if r.ring == nil { // an adoption has opened it
 		if err := rc.openKeyring(ctx, r); err != nil {
 			return err
 		}
-	}
-	if err := rc.checkOwner(); err != nil {
-		return err
 	}
 	r.repair = rc.newRepair(r)
 	return r.repair.Open(ctx, func() error {
@@ -253,8 +261,21 @@ func (rc *recoverer) claim(r *recovered) (err error) {
 	return rc.fs.SyncDir(r.snapDir)
 }
 
-// checkOwner returns an error if the directory has files of etcd. An etcd that was started here may
-// have created an empty database before it failed. Adopting that would discard the checkpoints.
+// keepEtcdOut creates the guard that keeps etcd from starting on the data directory. A full disk is
+// not an error, because the member has to start before it can free any space.
+func (rc *recoverer) keepEtcdOut() error {
+	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
+	err := dirs.Guard(rc.fs)
+	if errors.Is(err, vfs.ErrNoSpace) {
+		rc.logger.Warn("failed to protect the data directory from being opened by etcd; will retry at the next startup",
+			zap.String("path", dirs.DB()), zap.Error(err))
+		return nil
+	}
+	return err
+}
+
+// checkOwner returns an error if the directory has files of etcd. If the guard was missing, an etcd
+// that was started here has created a database. Adopting that would discard the checkpoints.
 func (rc *recoverer) checkOwner() error {
 	if d := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir); d.HasDB(rc.fs) {
 		return fmt.Errorf("data directory %s is Keelson's, but another program, such as etcd, made %s in it: "+

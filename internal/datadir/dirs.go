@@ -60,8 +60,8 @@ func (d Dirs) DB() string { return path.Join(d.Checkpoints, "db") }
 
 // HasDB reports whether etcd's database exists: etcd has used this data directory.
 func (d Dirs) HasDB(fsys vfs.FS) bool {
-	_, err := fsys.Stat(d.DB())
-	return err == nil
+	info, err := fsys.Stat(d.DB())
+	return err == nil && !info.IsDir
 }
 
 // HasCheckpoint reports whether there is a checkpoint: this software has used the data

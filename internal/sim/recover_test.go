@@ -347,7 +347,7 @@ func TestRecoverDamage(t *testing.T) {
 					file := memberDir + "/" + dir + "/" + name
 					info, err := s.disk.Stat(file)
 					must(t, err)
-					if info.Size == 0 {
+					if info.IsDir || info.Size == 0 {
 						continue
 					}
 					at := s.c.rng.Int64N(min(4000, info.Size))

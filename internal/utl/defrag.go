@@ -37,8 +37,11 @@ func (u *utl) defragCommand() *cobra.Command {
 	return cmd
 }
 
-// missing returns etcd's error for a directory without a member.
+// missing returns the error for a directory without a checkpoint. It is etcd's if there is no member.
 func (u *utl) missing(p datadir.Dirs) error {
+	if p.Guarded(u.FS) {
+		return fmt.Errorf("%s holds no checkpoint", p.Checkpoints)
+	}
 	_, err := u.FS.Stat(p.DB())
 	return err
 }

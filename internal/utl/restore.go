@@ -193,6 +193,9 @@ func (u *utl) restoreInto(ctx context.Context, p datadir.Dirs, r restoration, pl
 	if err := errors.Join(in.Log.Close(), in.Commit(p.Checkpoints)); err != nil {
 		return err
 	}
+	if err := p.Guard(u.FS); err != nil {
+		return err
+	}
 	return u.createRaftLog(p, plan)
 }
 

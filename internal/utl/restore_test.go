@@ -13,6 +13,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/clock"
+	"keelson/internal/datadir"
 	"keelson/internal/dbfile"
 	"keelson/internal/member"
 	"keelson/internal/revlog"
@@ -129,6 +130,9 @@ func TestRestore(t *testing.T) {
 	ids := []base.MemberID{
 		member.NewID([]string{"http://a:1", "http://a:2"}, "tok", nil),
 		member.NewID([]string{"http://b:1"}, "tok", nil), member.NewID([]string{"http://c:1"}, "tok", nil),
+	}
+	if !datadir.Of(dir, "").Guarded(vfs.OS{}) {
+		t.Error("the restored directory has no guard against etcd")
 	}
 	sum, err := wal.Verify(vfs.OS{}, dir+"/member/wal", nil)
 	must(t, err)

@@ -188,6 +188,9 @@ func TestUnusableDataDir(t *testing.T) {
 	m := newMember(t, both)
 	m.start()
 	m.terminate()
+	if err := os.RemoveAll(filepath.Join(both, "member", "snap", "db")); err != nil {
+		t.Fatal(err)
+	}
 	if err := os.WriteFile(filepath.Join(both, "member", "snap", "db"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
