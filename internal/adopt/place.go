@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 
+	"go.uber.org/zap"
+
 	"keelson/internal/datadir"
 	"keelson/internal/keyring"
 	"keelson/internal/revlog"
@@ -218,7 +220,10 @@ func (a *adoption) carryOut(moves []move) error {
 		if err := a.rename(leaving); err != nil {
 			return err
 		}
-		if err := a.target.Guard(a.FS); err != nil {
+		err := a.target.Guard(a.FS)
+		if errors.Is(err, datadir.ErrNoGuard) {
+			a.Logger.Warn("adopting without the guard against etcd; never start etcd on this data directory", zap.Error(err))
+		} else if err != nil {
 			return err
 		}
 	}

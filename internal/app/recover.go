@@ -266,8 +266,8 @@ func (rc *recoverer) claim(r *recovered) (err error) {
 func (rc *recoverer) keepEtcdOut() error {
 	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
 	err := dirs.Guard(rc.fs)
-	if errors.Is(err, vfs.ErrNoSpace) {
-		rc.logger.Warn("failed to protect the data directory from being opened by etcd; will retry at the next startup",
+	if errors.Is(err, datadir.ErrNoGuard) || errors.Is(err, vfs.ErrNoSpace) {
+		rc.logger.Warn("starting without the guard against etcd; never start etcd on this data directory",
 			zap.String("path", dirs.DB()), zap.Error(err))
 		return nil
 	}

@@ -2,6 +2,7 @@ package datadir
 
 import (
 	"errors"
+	"fmt"
 	"path"
 
 	"keelson/internal/vfs"
@@ -19,6 +20,11 @@ import (
 // message. It also keeps tools that skip empty directories from dropping the guard.
 const guardHint = "KEELSON-DATA-etcd-cannot-run-here-do-not-remove"
 
+// ErrNoGuard means that the file system did not create the guard's directory. The member can run
+// without it. This happens on a full disk, and on an overlayfs without extended attributes, which
+// cannot replace a file of its lower layer with a directory.
+var ErrNoGuard = errors.New("cannot protect the data directory from being opened by etcd")
+
 // Guarded reports whether the guard exists, which keeps etcd from starting on the directory.
 func (d Dirs) Guarded(fsys vfs.FS) bool {
 	info, err := fsys.Stat(d.DB())
@@ -33,7 +39,7 @@ func (d Dirs) Guard(fsys vfs.FS) error {
 		return nil
 	}
 	if err := fsys.MkdirAll(d.DB()); err != nil {
-		return err
+		return fmt.Errorf("%w: %w", ErrNoGuard, err)
 	}
 	if err := fsys.SyncDir(d.Checkpoints); err != nil {
 		return err
