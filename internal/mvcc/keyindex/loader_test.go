@@ -106,9 +106,11 @@ func TestBrokenPreconditions(t *testing.T) {
 		}},
 		{"large sub", []string{"5/4294967296", "4294967295"}, func() { New().Put([]byte("k"), at(5, 1<<32)) }},
 		{"negative sub", []string{"5/-1"}, func() { New().Put([]byte("k"), at(5, -1)) }},
-		{"same key twice", []string{"k000000"}, func() { loader(1).Add([]byte("k000000"), nil, at(5, 0)) }},
-		{"keys go back", []string{"k000005", "k000004"}, func() { loader(6).Add([]byte("k000004"), nil, at(5, 0)) }},
-		{"keys go back across leaves", []string{fmt.Sprintf("k%06d", fillSlots-1), "k"}, func() { loader(fillSlots).Add([]byte("k"), nil, at(5, 0)) }},
+		{"same key twice", []string{"does not follow"}, func() { loader(1).Add([]byte("k000000"), nil, at(5, 0)) }},
+		{"keys go back", []string{"does not follow"}, func() { loader(6).Add([]byte("k000004"), nil, at(5, 0)) }},
+		{"keys go back across leaves", []string{"does not follow"}, func() {
+			loader(fillSlots).Add([]byte("k"), nil, at(5, 0))
+		}},
 		{"olds out of order", []string{"3/0", "2/0"}, func() {
 			loader(0).Add([]byte("k"), []Old{{Rev: base.Revision{Main: 3}}, {Rev: base.Revision{Main: 2}}}, at(5, 0))
 		}},
@@ -122,6 +124,9 @@ func TestBrokenPreconditions(t *testing.T) {
 				if !strings.Contains(text, want) {
 					t.Errorf("panic text %q does not show %s", text, want)
 				}
+			}
+			if strings.Contains(text, "k0000") {
+				t.Errorf("panic text %q quotes a key, which must not reach the log", text)
 			}
 		})
 	}
