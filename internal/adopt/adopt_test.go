@@ -415,10 +415,14 @@ func TestStuck(t *testing.T) {
 				disk := original.CrashClone(fakedisk.CrashKeep, 0)
 				faulty := fakedisk.NewFaulty(disk)
 				rule := faulty.Inject(fakedisk.Rule{Op: op, Nth: nth, Times: 1, Err: stuck})
+				var mu sync.Mutex // the raft log prepares its next file in another goroutine
 				planned := false
 				disk.OnOp(func(_ int, op fakedisk.Op, name string) {
+					mu.Lock()
+					defer mu.Unlock()
 					has := cutOff(disk, d)
-					if planned = planned || has; planned && !has && op == fakedisk.OpRename {
+					planned = planned || has
+					if planned && !has && op == fakedisk.OpRename {
 						t.Errorf("%s is renamed after the plan was deleted", name)
 					}
 				})

@@ -1,3 +1,6 @@
+// The race detector makes sync.Pool drop items, which adds allocations.
+//go:build !race
+
 package revlog
 
 import (
