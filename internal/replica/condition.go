@@ -20,7 +20,8 @@ import (
 //	           rejects the leadership and withdraws from its clients.
 //
 // Nothing moves when all members are equally affected, so a single member or a cluster whose disks
-// are all full keeps serving what it can.
+// are all full keeps serving what it can. A slow raft log counts in these comparisons, but the member
+// stays ready unless its clients would be better off elsewhere (isMerelySlow).
 //
 // Severities travel in the RejectHint field of heartbeats and their responses, which raft ignores
 // in these messages. A follower sends its own, and a leader sends the cluster's. etcd members leave
@@ -32,6 +33,7 @@ type Cause uint8
 // The causes. If there are several, the last one in this list is reported.
 const (
 	Healthy        Cause = iota
+	CommitStalled        // there is a leader, but new entries do not commit
 	DiskFull             // writes are rejected, but deletes still fit into preallocated space
 	SnapshotFailed       // the member needs a snapshot, and the last transfer failed
 	OutOfSpace           // entries do not fit into the raft log or the state machine
@@ -42,6 +44,7 @@ const (
 // String describes the cause for operators. It is empty for Healthy.
 func (c Cause) String() string {
 	return [...]string{
+		CommitStalled:  "the cluster does not commit writes: a majority of its members does not store new raft entries",
 		DiskFull:       "the disk is full: writes are refused until there is room",
 		SnapshotFailed: "this member is behind the cluster and failed to receive a snapshot",
 		OutOfSpace:     "the disk is full: this member cannot store new raft entries",
@@ -57,11 +60,12 @@ const (
 	working  severity = 0
 	degraded severity = 1 // follows the cluster, and serves reads and deletes
 	disabled severity = 2 // does not follow the cluster
+	stuck    severity = 3 // describes only a cluster: its leader cannot commit
 )
 
 func (c Cause) severity() severity {
 	switch c {
-	case Healthy:
+	case Healthy, CommitStalled: // the latter says nothing about which member is at fault
 		return working
 	case DiskFull:
 		return degraded
@@ -69,7 +73,7 @@ func (c Cause) severity() severity {
 	return disabled
 }
 
-// Condition says whether a member can do its job.
+// Condition says whether a member can do its job. A member that is merely slow is Healthy.
 type Condition struct {
 	Cause Cause
 	// Withdrawn means that other members serve better than this one, so clients should use them.
@@ -93,10 +97,11 @@ const (
 	stallMemory = 3
 )
 
-// stallPatience is how long a stalled member keeps its clients, in addition to two election
-// timeouts. The sum is the request timeout. Stalls often end by themselves, and until then the
-// waiting requests can still succeed.
-const stallPatience = 5 * time.Second
+// stallPatience returns the request timeout in ticks. It is how long a stall may last before the member
+// gives up on it. Stalls often end by themselves, and until then the waiting requests can still succeed.
+func (r *Replica) stallPatience() int {
+	return 2*r.cfg.ElectionTicks + int(5*time.Second/r.cfg.Tick)
+}
 
 // conditionWatch holds what the condition is derived from. Times are values of Replica.ticks.
 type conditionWatch struct {
@@ -107,11 +112,14 @@ type conditionWatch struct {
 	published    atomic.Pointer[Condition]
 
 	// Guarded by the raft lock.
-	Condition
+	Condition                     // unlike the published one, it has the cause of a member that is merely slow
 	shortSince, shortUntil int    // the current shortage of space
 	stallReportedUntil     int    // see stallMemory
 	applied                uint64 // the applied index at appliedAt
 	appliedAt              int    // when applying last advanced or had nothing to do
+	committed              uint64 // the commit index at committedAt
+	committedAt            int    // when committing last advanced, had nothing to do, or had no leader
+	commitStalled          bool   // also if Cause is a more serious one
 	followers              map[base.MemberID]report
 	cluster                report // from the leader's last heartbeat
 	outdoneFor             int    // consecutive ticks in which the cluster was better off
@@ -159,7 +167,21 @@ func (r *Replica) isOutOfSpace() bool {
 	return r.ticks < c.shortUntil && lastSeen-c.shortSince >= r.cfg.ElectionTicks/2
 }
 
-// diagnose returns the most serious cause that applies now.
+// isCommitStalled reports whether entries have waited for a request timeout without any being
+// committed. Followers also take the leader's word for it, because the entries may never reach their logs.
+func (r *Replica) isCommitStalled() bool {
+	c := &r.condition
+	commit := r.commit.Load()
+	if commit != c.committed || commit >= r.lastQueued || r.state.Leader == 0 {
+		c.committed, c.committedAt = commit, r.ticks
+	}
+	if r.isRecent(c.cluster) && c.cluster.severity == stuck {
+		return true
+	}
+	return r.ticks-c.committedAt > r.stallPatience()
+}
+
+// diagnose returns the most serious cause that applies now, apart from LogStalled.
 func (r *Replica) diagnose() Cause {
 	c := &r.condition
 	if c.logExhausted.Swap(false) {
@@ -169,9 +191,8 @@ func (r *Replica) diagnose() Cause {
 	if applied != c.applied || applied >= r.commit.Load() {
 		c.applied, c.appliedAt = applied, r.ticks
 	}
+	c.commitStalled = r.isCommitStalled()
 	switch {
-	case r.logStalled:
-		return LogStalled
 	case r.ticks-c.appliedAt > applyPatience*r.cfg.ElectionTicks:
 		return ApplyStalled
 	case r.isOutOfSpace():
@@ -180,6 +201,8 @@ func (r *Replica) diagnose() Cause {
 		return SnapshotFailed
 	case c.diskFull.Load():
 		return DiskFull
+	case c.commitStalled:
+		return CommitStalled
 	}
 	return Healthy
 }
@@ -187,9 +210,10 @@ func (r *Replica) diagnose() Cause {
 // updateCondition runs with each tick.
 func (r *Replica) updateCondition() {
 	c := &r.condition
-	before := c.Condition
-	c.Cause = r.diagnose()
-	if c.Cause == LogStalled {
+	other := r.diagnose()
+	c.Cause = other
+	if r.logStalled {
+		c.Cause = LogStalled
 		c.stallReportedUntil = r.ticks + stallMemory*r.cfg.ElectionTicks
 	}
 	if r.isOutdone() {
@@ -199,28 +223,37 @@ func (r *Replica) updateCondition() {
 		c.outdoneFor = 0
 	}
 	switch {
-	case c.Cause == Healthy || r.ticks-c.outdoneAt > electionGrace*r.cfg.ElectionTicks:
+	case c.Cause.severity() == working || r.ticks-c.outdoneAt > electionGrace*r.cfg.ElectionTicks:
 		c.Withdrawn = false
 	case c.outdoneFor > r.withdrawalTicks():
 		c.Withdrawn = true
 	}
-	if c.Condition == before {
+	now := c.Condition
+	if r.isMerelySlow(other) {
+		now = Condition{}
+	}
+	if now == r.Condition() {
 		return
 	}
-	now := c.Condition
 	c.published.Store(&now)
 	if r.cfg.Hooks.ConditionChanged != nil {
 		r.cfg.Hooks.ConditionChanged()
 	}
 }
 
+// isMerelySlow reports whether a stalled raft log is no reason to turn to another member: nothing else
+// is wrong, the cluster still commits, and it has not been better off than this member for long.
+func (r *Replica) isMerelySlow(other Cause) bool {
+	c := &r.condition
+	return r.logStalled && other == Healthy && !c.Withdrawn && c.outdoneFor <= r.cfg.ElectionTicks
+}
+
 // withdrawalTicks returns how long the cluster must be better off before this member withdraws.
 func (r *Replica) withdrawalTicks() int {
-	ticks := 2 * r.cfg.ElectionTicks
 	if cause := r.condition.Cause; cause == LogStalled || cause == ApplyStalled {
-		ticks += int(stallPatience / r.cfg.Tick)
+		return r.stallPatience()
 	}
-	return ticks
+	return 2 * r.cfg.ElectionTicks
 }
 
 // isOutdone reports whether this member follows a leader that, together with a quorum, is better
@@ -249,7 +282,7 @@ func (r *Replica) readSeverity(m *pb.Message) {
 	if m.GetTerm() < uint64(r.state.Term) {
 		return
 	}
-	rep := report{severity: min(severity(m.GetRejectHint()), disabled), at: r.ticks}
+	rep := report{severity: min(severity(m.GetRejectHint()), stuck), at: r.ticks}
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
 		c.cluster = rep
@@ -260,6 +293,7 @@ func (r *Replica) readSeverity(m *pb.Message) {
 		if c.followers == nil {
 			c.followers = map[base.MemberID]report{}
 		}
+		rep.severity = min(rep.severity, disabled)
 		c.followers[base.MemberID(m.GetFrom())] = rep
 	}
 }
@@ -270,6 +304,9 @@ func (r *Replica) writeSeverity(m *pb.Message) {
 	switch m.GetType() {
 	case pb.MsgHeartbeat:
 		s = max(r.condition.Cause.severity(), r.quorumSeverity(r.condition.Cause.severity()))
+		if r.condition.commitStalled {
+			s = stuck
+		}
 	case pb.MsgHeartbeatResp:
 		s = r.condition.Cause.severity()
 		if r.ticks < r.condition.stallReportedUntil {

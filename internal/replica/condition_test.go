@@ -106,11 +106,61 @@ func TestForwardedProposalSurvivesHandover(t *testing.T) {
 	c.within(5, "the proposal to be applied", func() bool { return f.hasApplied("forwarded once") })
 }
 
+func (n *node) isLogStalled() bool {
+	n.raftMu.Lock()
+	defer n.raftMu.Unlock()
+	return n.logStalled
+}
+
+// Members whose disks are all slow stay ready for as long as their writes can still succeed.
+func TestEquallySlowMembersStayReady(t *testing.T) {
+	c, leader := warmCluster(t, nil)
+	var resumes []func()
+	for _, n := range c.nodes {
+		resumes = append(resumes, n.stallDisk())
+	}
+	propose(t, leader.Replica, "slow everywhere")
+	for _, n := range c.nodes {
+		c.tickUntil("the write to begin", func() bool { return n.writing.Load() != nil })
+	}
+	c.run(3)
+	for _, n := range c.nodes {
+		if !n.isLogStalled() || n.Condition() != (Condition{}) {
+			t.Errorf("member %d during a slow write: stalled is %v, condition %+v; want true and no cause",
+				n.id, n.isLogStalled(), n.Condition())
+		}
+	}
+	for _, n := range c.nodes {
+		c.within(6, "an endless write to count", func() bool { return n.Condition() == Condition{Cause: LogStalled} })
+	}
+	for _, resume := range resumes {
+		resume()
+	}
+}
+
+// Heartbeats keep a leader in office, and reads work, even if none of its entries is ever stored.
+func TestNoMemberIsReadyWhileNothingCommits(t *testing.T) {
+	for _, lost := range []pb.MessageType{pb.MsgApp, pb.MsgAppResp} {
+		t.Run(lost.String(), func(t *testing.T) {
+			c, leader := warmCluster(t, nil)
+			c.setFilter(func(m *pb.Message) bool { return m.GetType() != lost })
+			propose(t, leader.Replica, "waits")
+			for _, n := range c.nodes {
+				c.within(10, "the stall to count", func() bool { return n.Condition() == Condition{Cause: CommitStalled} })
+			}
+			c.setFilter(func(*pb.Message) bool { return true })
+			for _, n := range c.nodes {
+				c.within(5, "the member to recover", func() bool { return n.Condition() == Condition{} })
+			}
+		})
+	}
+}
+
 // Slow disks stall at different moments. The leader stays if the others have only just recovered.
 func TestNoHandoverAmongSlowDisks(t *testing.T) {
 	c, leader := warmCluster(t, nil)
 	term := leader.State().Term
-	isStalled := func(n *node) bool { return n.Condition().Cause == LogStalled }
+	isStalled := func(n *node) bool { return n.isLogStalled() }
 	first, second := c.others(leader)[0], c.others(leader)[1]
 	resumeFirst := first.stallDisk()
 	resumeSecond := second.stallDisk()

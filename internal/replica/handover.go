@@ -34,7 +34,7 @@ func (r *Replica) handOverIfWorseOff() {
 	switch {
 	case !r.state.IsLeader || r.isHandingOver():
 		return
-	case cause == Healthy:
+	case cause.severity() == working:
 		*h = handover{}
 		return
 	case h.silent:

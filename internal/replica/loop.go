@@ -295,6 +295,7 @@ func (r *Replica) queueAppend(m *pb.Message) {
 		r.queueCommitted(false) // what was committed before it is applied first
 		r.restored++
 		r.installing++
+		r.lastQueued = m.Snapshot.GetMetadata().GetIndex() // it replaces the whole log
 		r.conf = m.Snapshot.GetMetadata().GetConfState()
 	}
 	bytes := entriesBytes(m.Entries)
