@@ -12,6 +12,7 @@ import (
 
 	"keelson/internal/config"
 	"keelson/internal/errs"
+	"keelson/internal/vfs"
 )
 
 // failureLine returns the line on stderr for a failed start: cause and next step. The log has the
@@ -26,7 +27,7 @@ func failureLine(err error, dataDir string) string {
 			cause = advice.Cause
 		}
 		next = advice.Next
-	case errors.Is(err, syscall.ENOSPC):
+	case errors.Is(err, syscall.ENOSPC), errors.Is(err, vfs.ErrNoSpace):
 		next = "make room on that disk; nothing is lost"
 	case errors.Is(err, syscall.EROFS):
 		next = "mount that disk for writing"

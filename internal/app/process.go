@@ -17,6 +17,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
@@ -34,6 +35,7 @@ import (
 	"keelson/internal/repair"
 	"keelson/internal/safetext"
 	"keelson/internal/vfs"
+	"keelson/internal/wal"
 )
 
 // System holds what the process uses of its operating system.
@@ -162,6 +164,9 @@ func run(ctx context.Context, sys System, cfg config.Config, out config.Outcome,
 		env.Metrics.CountDroppedLines(logs.Dropped)
 		env.Restarts = true
 		err = runMember(ctx, cfg, env, start, ready)
+		if waitsForSpace(err, cfg, env) {
+			err = pauseForSpace(ctx, err, env)
+		}
 	}
 	var got signalError
 	switch {
@@ -171,6 +176,34 @@ func run(ctx context.Context, sys System, cfg config.Config, out config.Outcome,
 		return Exit{Signal: got.Signal}, nil
 	}
 	return Exit{}, nil
+}
+
+// spacePause is the time between attempts to start on a full disk.
+const spacePause = 5 * time.Second
+
+// waitsForSpace reports whether the process outlasts err because free space is all that the member
+// lacks. That happens when the entries that it applies again at startup no longer fit. Creating a member
+// or converting etcd's data directory fails instead, because an operator is waiting for the result.
+func waitsForSpace(err error, cfg config.Config, out Outside) bool {
+	if !errors.Is(err, vfs.ErrNoSpace) {
+		return false
+	}
+	dirs := datadir.Of(cfg.DataDir, cfg.WALDir)
+	return wal.Exist(out.FS, dirs.WAL) && !dirs.HasDB(out.FS)
+}
+
+// pauseForSpace returns repair.ErrRestart when the next attempt is due, or nil if ctx ends first.
+func pauseForSpace(ctx context.Context, cause error, out Outside) error {
+	out.Logger.Error("this member cannot start because its disk is full; free some space and it starts by itself",
+		zap.Duration("retry-in", spacePause), zap.Error(cause))
+	pause := out.Clock.NewTimer(spacePause)
+	defer pause.Stop()
+	select {
+	case <-pause.C():
+		return repair.ErrRestart
+	case <-ctx.Done():
+		return nil
+	}
 }
 
 // signalError is the cause of a context that a signal has ended.
@@ -195,7 +228,7 @@ func runMember(ctx context.Context, cfg config.Config, out Outside, start StartF
 		if ctx.Err() != nil {
 			return nil // a signal during a repair
 		}
-		if !logDiscoveryUsedUp(lg, err) {
+		if !waitsForSpace(err, cfg, out) && !logDiscoveryUsedUp(lg, err) {
 			lg.Fatal("discovery failed", zap.Error(err)) // etcd's line for all other errors of a start
 		}
 		return err
@@ -204,12 +237,12 @@ func runMember(ctx context.Context, cfg config.Config, out Outside, start StartF
 	case <-m.Ready():
 		ready()
 	case <-m.Done():
-		return cmp.Or(stoppedItself(m, lg), error(errRemoved))
+		return cmp.Or(stoppedItself(m, cfg, out), error(errRemoved))
 	case <-ctx.Done():
 	}
 	select {
 	case <-m.Done():
-		return stoppedItself(m, lg)
+		return stoppedItself(m, cfg, out)
 	case <-ctx.Done():
 		m.Close()
 		return nil
@@ -282,13 +315,14 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 
 // stoppedItself closes a member that is done, and returns the reason. That it was removed is no
 // error.
-func stoppedItself(m Running, lg *zap.Logger) error {
+func stoppedItself(m Running, cfg config.Config, out Outside) error {
+	lg := out.Logger
 	err := m.Err()
 	m.Close()
 	switch {
 	case errors.As(err, new(listenerError)):
 		lg.Fatal("listener failed", zap.Error(err))
-	case err != nil && !errors.Is(err, repair.ErrRestart):
+	case err != nil && !errors.Is(err, repair.ErrRestart) && !waitsForSpace(err, cfg, out):
 		lg.Fatal("this member cannot continue", zap.Error(err))
 	}
 	return err

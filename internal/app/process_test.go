@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"keelson/internal/clock"
@@ -200,6 +202,50 @@ func TestSignalDuringRepair(t *testing.T) {
 	})
 	if exit != (Exit{Signal: syscall.SIGTERM}) || strings.Contains(p.stderr.String(), "fatal") {
 		t.Errorf("%+v\n%s", exit, p.stderr.String())
+	}
+}
+
+// An existing member outlasts a full disk, whether that fails its recovery or the replay afterward.
+func TestStartWaitsForSpace(t *testing.T) {
+	const segment = "member/wal/0000000000000000-0000000000000000.wal"
+	for _, row := range []struct {
+		name   string
+		files  []string
+		starts int
+		want   Exit
+	}{
+		{"existing member", []string{segment}, 3, Exit{Signal: syscall.SIGTERM}},
+		{"new member", nil, 1, Exit{Code: 1}},
+		{"etcd's directory", []string{segment, "member/snap/db"}, 1, Exit{Code: 1}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newProc("--data-dir=data")
+			p.sys.Clock = clock.Real{}
+			for _, name := range row.files {
+				must(t, p.sys.FS.MkdirAll(path.Dir("data/"+name)))
+				must(t, vfs.WriteFile(p.sys.FS, "data/"+name, []byte("x")))
+			}
+			starts := 0
+			exit := Main(t.Context(), p.sys, func(context.Context, *config.Config, Outside) (Running, error) {
+				starts++
+				switch starts {
+				case 1:
+					return nil, vfs.ErrNoSpace
+				case 2:
+					return &fakeMember{done: closedChan(), err: vfs.ErrNoSpace}, nil
+				}
+				p.signals <- syscall.SIGTERM
+				return p.member, nil
+			})
+			if exit != row.want || starts != row.starts {
+				t.Errorf("%s: got %+v after %d starts, want %+v after %d", row.name, exit, starts, row.want, row.starts)
+			}
+			for _, text := range []string{`"fatal"`, "make room on that disk"} {
+				if got, want := strings.Contains(p.stderr.String(), text), exit.Code != 0; got != want {
+					t.Errorf("%s: the log contains %s: got %v, want %v", row.name, text, got, want)
+				}
+			}
+		})
 	}
 }
 
