@@ -172,7 +172,8 @@ func (r *Replica) isOutOfSpace() bool {
 func (r *Replica) isCommitStalled() bool {
 	c := &r.condition
 	commit := r.commit.Load()
-	if commit != c.committed || commit >= r.lastQueued || r.state.Leader == 0 {
+	waiting := commit < r.lastQueued || r.isOutOfSpace() // entries that do not fit wait outside the log
+	if commit != c.committed || !waiting || r.state.Leader == 0 {
 		c.committed, c.committedAt = commit, r.ticks
 	}
 	if r.isRecent(c.cluster) && c.cluster.severity == stuck {

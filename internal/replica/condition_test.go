@@ -145,8 +145,9 @@ func TestNoMemberIsReadyWhileNothingCommits(t *testing.T) {
 			c, leader := warmCluster(t, nil)
 			c.setFilter(func(m *pb.Message) bool { return m.GetType() != lost })
 			propose(t, leader.Replica, "waits")
+			want := Condition{Cause: CommitStalled}
 			for _, n := range c.nodes {
-				c.within(10, "the stall to count", func() bool { return n.Condition() == Condition{Cause: CommitStalled} })
+				c.within(10, "the stall to count", func() bool { return n.Condition() == want })
 			}
 			c.setFilter(func(*pb.Message) bool { return true })
 			for _, n := range c.nodes {
@@ -154,6 +155,19 @@ func TestNoMemberIsReadyWhileNothingCommits(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A full leader that has nobody to hand over to appends nothing, and its healthy follower must know.
+func TestFollowerOfFullLeaderIsNotReady(t *testing.T) {
+	c, leader := warmCluster(t, nil)
+	absent, healthy := c.others(leader)[0], c.others(leader)[1]
+	c.setCut(absent.id, true)
+	c.run(2)
+	leader.log.fill(0)
+	propose(t, healthy.Replica, "does not fit")
+	c.within(15, "the stall to count", func() bool { return healthy.Condition().Cause == CommitStalled })
+	leader.log.empty()
+	c.within(5, "the follower to recover", func() bool { return healthy.Condition() == Condition{} })
 }
 
 // Slow disks stall at different moments. The leader stays if the others have only just recovered.
