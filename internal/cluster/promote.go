@@ -65,7 +65,7 @@ func (m *Manager) promoteAsLeader(ctx context.Context, id base.MemberID) ([]memb
 	return m.change(ctx, m.checkPromote, raftpb.ConfChangeAddNode, id, &member.Change{Member: member.Member{ID: id}, IsPromote: true})
 }
 
-// checkLearner checks that a member has nearly all of the leader's log.
+// checkLearner checks that a member is healthy and has nearly all of the leader's log.
 func (m *Manager) checkLearner(ctx context.Context, id base.MemberID) error {
 	p, ok := m.Progress(ctx)
 	switch {
@@ -77,6 +77,11 @@ func (m *Manager) checkLearner(ctx context.Context, id base.MemberID) error {
 	learner, known := p.Members[id]
 	if !known {
 		return errs.ErrMemberNotFound
+	}
+	if learner.Impaired {
+		m.Logger.Error("rejecting promote learner: learner is not ready",
+			zap.String("reason", "the learner reports a problem; see its /readyz"))
+		return errs.ErrLearnerNotReady
 	}
 	if share := float64(learner.Match) / float64(p.Members[m.ID].Match); share < readyShare {
 		m.Logger.Error("rejecting promote learner: learner is not ready",

@@ -28,6 +28,9 @@ func (m *Monitor) Unfit() string {
 // Withdrawn reports whether this member turns clients away because other members can serve them.
 func (m *Monitor) Withdrawn() bool { return m.Replica.Condition().Withdrawn }
 
+// Diverged reports whether this member has withdrawn because its data differs from the majority's.
+func (m *Monitor) Diverged() bool { return m.Replica.Condition().Cause == replica.Diverged }
+
 // OnConditionChange sets a function that is called after the result of Unfit or Withdrawn has changed.
 func (m *Monitor) OnConditionChange(f func()) {
 	m.mu.Lock()

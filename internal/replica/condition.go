@@ -39,6 +39,7 @@ const (
 	OutOfSpace           // entries do not fit into the raft log or the state machine
 	ApplyStalled         // committed entries are not being applied
 	LogStalled           // a write to the raft log does not return
+	Diverged             // a majority of the voters has different data
 )
 
 // String describes the cause for operators. It is empty for Healthy.
@@ -50,6 +51,7 @@ func (c Cause) String() string {
 		OutOfSpace:     "the disk is full: this member cannot store new raft entries",
 		ApplyStalled:   "this member has stopped applying committed entries; its data disk may be stalled",
 		LogStalled:     "the disk of the raft log is stalled",
+		Diverged:       "this member's data differs from the majority's",
 	}[c]
 }
 
@@ -107,6 +109,7 @@ func (r *Replica) stallPatience() int {
 type conditionWatch struct {
 	// Set by any goroutine.
 	diskFull     atomic.Bool
+	diverged     atomic.Bool
 	logExhausted atomic.Bool   // an entry waits and the log has no next segment; cleared by each tick
 	stuckBelow   atomic.Uint64 // applying this index ends SnapshotFailed
 	published    atomic.Pointer[Condition]
@@ -142,6 +145,10 @@ func (r *Replica) Condition() Condition {
 
 // SetDiskFull reports whether this member rejects writes for lack of disk space.
 func (r *Replica) SetDiskFull(full bool) { r.condition.diskFull.Store(full) }
+
+// SetDiverged reports whether a majority of the voters has different data. Such a member withdraws with
+// the next tick, however the others are doing, because wrong responses are worse than none.
+func (r *Replica) SetDiverged(diverged bool) { r.condition.diverged.Store(diverged) }
 
 // SnapshotNotReceived reports that the transfer of a snapshot to this member failed. The member
 // counts as disabled until it applies something again. It does not wait for the snapshot's index,
@@ -217,6 +224,9 @@ func (r *Replica) updateCondition() {
 		c.Cause = LogStalled
 		c.stallReportedUntil = r.ticks + stallMemory*r.cfg.ElectionTicks
 	}
+	if c.diverged.Load() {
+		c.Cause = Diverged
+	}
 	if r.isOutdone() {
 		c.outdoneFor++
 		c.outdoneAt = r.ticks
@@ -224,6 +234,8 @@ func (r *Replica) updateCondition() {
 		c.outdoneFor = 0
 	}
 	switch {
+	case c.Cause == Diverged:
+		c.Withdrawn = true
 	case c.Cause.severity() == working || r.ticks-c.outdoneAt > electionGrace*r.cfg.ElectionTicks:
 		c.Withdrawn = false
 	case c.outdoneFor > r.withdrawalTicks():
@@ -288,7 +300,7 @@ func (r *Replica) readSeverity(m *pb.Message) {
 	case pb.MsgHeartbeat:
 		c.cluster = rep
 	case pb.MsgHeartbeatResp:
-		if !slices.Contains(r.conf.GetVoters(), m.GetFrom()) {
+		if !slices.Contains(r.conf.GetVoters(), m.GetFrom()) && !slices.Contains(r.conf.GetLearners(), m.GetFrom()) {
 			return
 		}
 		if c.followers == nil {

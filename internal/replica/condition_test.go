@@ -70,6 +70,10 @@ func TestSickLeaderHandsOverAndWithdraws(t *testing.T) {
 			n.SetDiskFull(true)
 			return func() { n.SetDiskFull(false) }
 		},
+		Diverged: func(n *node) func() {
+			n.SetDiverged(true)
+			return func() { n.SetDiverged(false) }
+		},
 		OutOfSpace: func(n *node) func() {
 			n.log.fill(0)
 			return n.log.empty
@@ -94,6 +98,20 @@ func TestSickLeaderHandsOverAndWithdraws(t *testing.T) {
 			c.within(5, "the member to recover", func() bool { return sick.Condition() == Condition{} })
 			c.agree()
 		})
+	}
+}
+
+// A diverged leader must not send snapshots or expire leases, so it hands over even if the next leader
+// needs it for a quorum.
+func TestDivergedLeaderHandsOverWithoutHealthyQuorum(t *testing.T) {
+	c, diverged := warmCluster(t, nil)
+	healthy, stuck := c.others(diverged)[0], c.others(diverged)[1]
+	stuck.SnapshotNotReceived(diverged.Applied() + 1000)
+	c.run(1)
+	diverged.SetDiverged(true)
+	c.within(5, "the healthy member to lead", func() bool { return healthy.State().IsLeader })
+	if got, want := diverged.Condition(), (Condition{Cause: Diverged, Withdrawn: true}); got != want {
+		t.Errorf("condition of the former leader = %+v, want %+v", got, want)
 	}
 }
 

@@ -39,6 +39,8 @@ func (r *Replica) handOverIfWorseOff() {
 		return
 	case h.silent:
 		return // the followers' reports age without heartbeats, so they no longer decide
+	case cause == Diverged && r.quorumSeverity(working) < disabled:
+		// Its raft log is sound, so it can be part of the next leader's quorum.
 	case r.quorumSeverity(disabled) >= cause.severity():
 		*h = handover{}
 		return

@@ -30,7 +30,7 @@ type MemberProgress struct {
 	Learner      bool
 	RecentActive bool // the leader had an answer within the last one or two election timeouts
 	Snapshot     bool // it waits for a snapshot
-	Impaired     bool // it is a voter that has reported a Cause
+	Impaired     bool // it has reported a Cause
 }
 
 // Progress returns how far the members are. It returns false if this member does not lead, or if

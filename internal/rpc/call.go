@@ -184,7 +184,7 @@ func (x *call) admit(r wireRequest) bool {
 	}
 	x.trace.Request(r)
 	x.arrived = x.hot.slow.Clock.Now()
-	if _, err := x.hot.gate.admit(x.Call, Unary, learnerServes(r)); err != nil {
+	if _, err := x.hot.gate.admit(x.Call, Unary, x.hot.gate.learnerServes(r)); err != nil {
 		x.log(func(req any) callStats { return measure(req, nil) })
 		err = toStatus(err).Err()
 		x.trace.End(err)

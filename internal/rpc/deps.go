@@ -202,6 +202,8 @@ type Health interface {
 	Troubles() []string
 	// Withdrawn reports whether clients should use other members. It never blocks.
 	Withdrawn() bool
+	// Diverged reports whether the member has withdrawn because its data is wrong. It never blocks.
+	Diverged() bool
 	// Register registers a function that is called once, when there was no known leader for three
 	// election timeouts. unregister may be called at any time.
 	Register(lost func()) (unregister func())

@@ -72,14 +72,14 @@ func (g *gate) admit(c caller.Client, kind MethodKind, serves bool) (wantsLeader
 	return wantsLeader, nil
 }
 
-// learnerServes reports whether a learner may serve a unary call. It serves serializable reads and
-// its own status.
-func learnerServes(req any) bool {
+// learnerServes reports whether a learner may serve a unary call. It serves its own status, and
+// serializable reads unless its data is known to be wrong. So does a member that has withdrawn.
+func (g *gate) learnerServes(req any) bool {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
 		return true
 	case *wire.RangeRequest:
-		return r.Serializable
+		return r.Serializable && !g.health.Diverged()
 	case proto.Message: // each member answers for itself
 		return isOperations(r)
 	}

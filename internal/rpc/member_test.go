@@ -46,6 +46,7 @@ type fakeMember struct {
 	incap    bool
 	learner  bool
 	leadless bool
+	diverged bool // never changes
 	lost     func() // registered with the leader monitor
 
 	err      error // returned by every method
@@ -213,7 +214,9 @@ func (m *fakeMember) Alarm(context.Context, *pb.AlarmRequest) (*pb.AlarmResponse
 	return &pb.AlarmResponse{}, m.called("Alarm")
 }
 
-func (m *fakeMember) Withdrawn() bool { return false }
+func (m *fakeMember) Withdrawn() bool { return m.diverged }
+
+func (m *fakeMember) Diverged() bool { return m.diverged }
 
 func (m *fakeMember) Troubles() []string { return []string{"m\u00fcde"} }
 

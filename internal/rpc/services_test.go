@@ -219,6 +219,15 @@ func TestGateClientVersion(t *testing.T) {
 	}
 }
 
+func TestDivergedMemberServesNoReads(t *testing.T) {
+	r := serve(t, &fakeMember{diverged: true})
+	_, err := pb.NewKVClient(r.conn).Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true})
+	wantError(t, err, errs.ErrStopped)
+	if _, err := pb.NewMaintenanceClient(r.conn).Status(t.Context(), &pb.StatusRequest{}); err != nil {
+		t.Errorf("Status returned %v, want success", err)
+	}
+}
+
 func TestLearnerServes(t *testing.T) {
 	m := &fakeMember{learner: true}
 	r := serve(t, m)

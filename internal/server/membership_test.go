@@ -182,6 +182,17 @@ func TestPromote(t *testing.T) {
 	c.cutOff(4, false)
 	c.until("the learner to catch up", func() bool { return learner.Applied() == c.leader().Applied() && learner.IsLearner() })
 	c.until("its announcement", func() bool { return closed(learner.Ready()) })
+	isImpaired := func() bool {
+		progress, _ := c.leader().rep.Progress(t.Context())
+		return progress.Members[4].Impaired
+	}
+	learner.rep.SetDiverged(true)
+	c.until("the learner to report its condition", isImpaired)
+	if err := promote(f, 4); !errors.Is(err, errs.ErrLearnerNotReady) {
+		t.Errorf("promoting a withdrawn learner returned %v, want %v", err, errs.ErrLearnerNotReady)
+	}
+	learner.rep.SetDiverged(false)
+	c.until("the learner to recover", func() bool { return !isImpaired() })
 	must(t, promote(f, 4))
 	c.until("its vote", func() bool { return !learner.IsLearner() })
 	if n := func() int { c.mu.Lock(); defer c.mu.Unlock(); return c.calls["promote secret"] }(); n < 4 {
