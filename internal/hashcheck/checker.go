@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -13,7 +14,6 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
 	"keelson/internal/clock"
 	"keelson/internal/errs"
@@ -40,10 +40,12 @@ type Config struct {
 
 	KV      *mvcc.Store
 	Members *member.Store
-	Alarms  *alarm.Store
 	Leader  *leader.Tracker
 	Peers   Peers
 	Member  Member
+	Ready   <-chan struct{} // closed when the member has caught up after startup
+	// SetDiverged withdraws this member from its clients, or lets it return. It must not block.
+	SetDiverged func(bool)
 	// ReadError turns an error of KV into the one to return. It stops the member when
 	// the storage is broken.
 	ReadError func(error) error
@@ -78,11 +80,12 @@ type Member interface {
 // called from any goroutine.
 type Checker struct {
 	Config
-	// Repairs is set while this member acts on Outvoted. The leader then delays its alarm.
-	Repairs atomic.Bool
 
 	outvoted chan struct{}
 	equality atomic.Pointer[Equality]
+
+	mu      sync.Mutex // orders the conclusions of concurrent comparisons
+	verdict verdict
 }
 
 // New returns a Checker. Nothing runs yet.

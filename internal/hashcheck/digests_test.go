@@ -106,7 +106,7 @@ func TestAgree(t *testing.T) {
 					peers[url] = m
 				}
 				all = append(all, New(Config{ID: base.MemberID(id), Members: members, Peers: peers, Member: digestReader{m}, RequestTimeout: time.Hour,
-					Clock: clock.Real{}, Life: life, Logger: zap.NewNop()}))
+					SetDiverged: func(bool) {}, Clock: clock.Real{}, Life: life, Logger: zap.NewNop()}))
 			}
 			for range 3 {
 				for i, k := range all {

@@ -12,6 +12,9 @@
 // and that ends with the member. Both raise the CORRUPT alarm of a member that differs,
 // through the log. Until the alarm is disarmed, the cluster refuses writes.
 //
+// CompareDigests is a cheap fourth check that is on by default. It raises no alarm: a member
+// that a majority outvotes withdraws, and the others keep serving.
+//
 // CompareAt compares one revision for a backup, and raises no alarm.
 //
 // AtStart and Compare read every record of every member. The other members are asked at

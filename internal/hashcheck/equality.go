@@ -8,7 +8,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
 	"keelson/internal/lifecycle"
 	"keelson/internal/member"
@@ -24,35 +23,40 @@ type Equality struct {
 	Time  time.Time
 	// Different are the members that differed from this one in the last comparison.
 	Different []base.MemberID
+	// Outvoted means that a majority of the voters has another digest, so this member has withdrawn.
+	Outvoted bool
 
-	since time.Time // of the first of the comparisons in a row that found a difference
+	tied bool // members differ, and no majority was found for or against this member's data
 }
 
 // Equality returns the last result of CompareDigests.
 func (c *Checker) Equality() Equality { return *c.equality.Load() }
 
-// Outvoted has a value after a comparison in which a majority of the voters had one digest, and this
-// member another one.
+// Outvoted has a value after each comparison that leaves this member outvoted.
 func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
 
 // SignalOutvoted makes Outvoted ready, for a difference from the leader that was found by other means
 // than digests. A repair compares the leader's data with the majority's before it begins.
 func (c *Checker) SignalOutvoted() { lifecycle.Signal(c.outvoted) }
 
-// RunDigests calls CompareDigests at every DigestInterval. It returns when the member stops.
+// RunDigests calls CompareDigests at every DigestInterval, and as soon as the member is ready, because
+// it may have been outvoted before it restarted. It returns when the member stops.
 func (c *Checker) RunDigests() {
 	if c.DigestInterval <= 0 {
 		return
 	}
 	t := c.Clock.NewTicker(c.DigestInterval)
 	defer t.Stop()
+	ready := c.Ready
 	for {
 		select {
+		case <-ready:
+			ready = nil
 		case <-t.C():
-			c.CompareDigests(c.Life.Context())
 		case <-c.Life.Done():
 			return
 		}
+		c.CompareDigests(c.Life.Context())
 	}
 }
 
@@ -63,9 +67,8 @@ type peerDigests struct {
 	err   error
 }
 
-// CompareDigests compares the digests of this member with those of the others. The leader raises the
-// alarm of the members that differ from the majority. The alarm stops all writes, so a single member
-// that repairs itself gets time for that.
+// CompareDigests compares this member's digests with the other members', and withdraws this member
+// while it is outvoted. It never raises an alarm, because that would stop the healthy members too.
 func (c *Checker) CompareDigests(ctx context.Context) {
 	peers := c.askDigests(ctx)
 	own, err := c.Member.Digests(ctx) // after the others, which may be behind
@@ -76,51 +79,54 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 		c.beginDigests(ctx, own, peers)
 		return
 	}
-	by := map[uint64][]base.MemberID{0: {c.ID}} // by the difference of the digests
-	last := *c.equality.Load()
-	next := Equality{Index: last.Index, Time: last.Time}
-	repairs := map[base.MemberID]bool{c.ID: own.Repairs}
 	for _, p := range peers {
-		repairs[p.id] = p.reply.Repairs
 		theirs, ours, ok := common(p.reply, own)
-		if !ok || theirs.Since < ours.Since {
-			continue
-		}
-		if theirs.Since > ours.Since { // it took over etcd's data, and this member has replayed the log
+		if ok && theirs.Since > ours.Since { // it took over etcd's data, and this member has replayed the log
 			_ = c.Member.AgreeDigest(ctx, theirs) // or it stops
 			return
 		}
-		index, difference := ours.Index, theirs.Sum-ours.Sum
-		by[difference] = append(by[difference], p.id)
-		if difference == 0 {
-			next.Index, next.Time = index, c.Clock.Now()
+	}
+	c.conclude(own, peers)
+}
+
+// conclude publishes the result of a comparison and acts on it.
+func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.verdict = c.verdict.revise(own, peers, c.Members.Voters())
+	last := c.Equality()
+	next := Equality{Index: last.Index, Time: last.Time, Outvoted: c.verdict.outvoted}
+	equal := []base.MemberID{c.ID}
+	var equalAt base.Index
+	for _, p := range peers {
+		theirs, ours, ok := common(p.reply, own)
+		if !ok || theirs.Since != ours.Since {
+			continue
+		}
+		if theirs.Sum == ours.Sum {
+			equal = append(equal, p.id)
+			equalAt = ours.Index
 			continue
 		}
 		next.Different = append(next.Different, p.id)
-		if len(last.Different) == 0 {
-			c.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.ID), zap.Stringer("remote-peer-id", p.id), zap.Uint64("index", uint64(index)))
+		if !slices.Contains(last.Different, p.id) {
+			c.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.ID),
+				zap.Stringer("remote-peer-id", p.id), zap.Uint64("index", uint64(ours.Index)))
 		}
 	}
-	if len(next.Different) == 0 {
-		c.equality.Store(&next)
-		return
+	if len(next.Different) == 0 && len(equal) > 1 && !next.Outvoted {
+		next.Index, next.Time = equalAt, c.Clock.Now()
 	}
-	next.Index, next.Time, next.since = last.Index, last.Time, last.since
-	if len(last.Different) == 0 {
-		next.since = c.Clock.Now()
+	next.tied = len(next.Different) > 0 && !next.Outvoted && !c.areQuorum(equal)
+	if next.tied && !last.tied {
+		c.Logger.Error("members have different data, and no majority shows which is right; all keep serving",
+			zap.String("hint", "compare the members with etcdctl endpoint hashkv --cluster, and replace the odd one"),
+			zap.Stringers("different-member-ids", next.Different))
 	}
 	c.equality.Store(&next)
-	for difference, ids := range by {
-		if difference != 0 && c.areQuorum(ids) {
-			lifecycle.Signal(c.outvoted)
-		}
-	}
-	r := split(by, len(peers)+1)
-	single := r.majority && len(r.different) == 1 && len(r.different[0].members) == 1
-	// The member needs a comparison of its own, and an answer of the leader.
-	waits := single && repairs[r.different[0].members[0]] && c.Clock.Now().Sub(next.since) < c.DigestInterval+2*c.RequestTimeout
-	if !waits && c.Leader.Term() != 0 {
-		c.alarmDifferent(ctx, r)
+	c.SetDiverged(next.Outvoted)
+	if next.Outvoted {
+		lifecycle.Signal(c.outvoted)
 	}
 }
 
@@ -171,26 +177,6 @@ func (c *Checker) areQuorum(ids []base.MemberID) bool {
 		}
 	}
 	return n >= member.Quorum(len(voters))
-}
-
-// alarmDifferent raises the alarms that are not raised yet.
-func (c *Checker) alarmDifferent(ctx context.Context, r comparison) {
-	ids := []base.MemberID{0} // without a majority it is unknown which data is right
-	if r.majority {
-		ids = nil
-		for _, g := range r.different {
-			ids = append(ids, g.members...)
-		}
-	}
-	raised := map[base.MemberID]bool{}
-	for _, a := range c.Alarms.List(alarm.Corrupt) {
-		raised[a.Member] = true
-	}
-	for _, id := range ids {
-		if !raised[id] {
-			c.raiseAlarm(ctx, id)
-		}
-	}
 }
 
 // beginDigests agrees with the others on where digests begin, after a start with a state without one. If no

@@ -60,8 +60,8 @@ type DigestReply struct {
 	// Known is false while the member has not agreed with the others on where digests begin.
 	Known  bool     `json:"known"`
 	Points []Digest `json:"points"` // in any order
-	// Repairs is set if the member repairs itself when it differs from the majority.
-	Repairs bool `json:"repairs,omitempty"`
+	// Outvoted is set while the member has withdrawn because a majority has another digest.
+	Outvoted bool `json:"outvoted,omitempty"`
 }
 
 // Digest is the digest after the entry at Index.

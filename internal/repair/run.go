@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -36,7 +37,6 @@ func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager
 	if m.job != nil && !m.finish(ctx, s) || !m.Enabled || !restarts {
 		return nil
 	}
-	s.HashCheck.Repairs.Store(true)
 	for reported := false; ; {
 		select {
 		case <-s.HashCheck.Outvoted():
@@ -49,13 +49,28 @@ func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager
 			m.Logger.Warn("the data of this member differs from that of the majority; it stops serving until it is repaired")
 			return ErrRestart
 		}
-		if ctx.Err() == nil && !reported { // the leader raises the alarm if this lasts
+		if ctx.Err() == nil && !reported {
 			reported = true
 			m.Logger.Error("this member cannot repair itself", zap.Error(err))
 			list.Record(scrub.Divergence, d)
 		}
+		pause := min(retryFactor*m.Clock.Now().Sub(d.Time), maxRetryPause)
+		if !s.Cluster.Life.Sleep(ctx, pause) {
+			return nil
+		}
+		select {
+		case <-s.HashCheck.Outvoted(): // drop a signal that may be out of date by now
+		default:
+		}
 	}
 }
+
+// An attempt to begin a repair may make all members hash their data. So the pause after a failed
+// attempt is retryFactor times as long as the attempt, up to maxRetryPause.
+const (
+	retryFactor   = 4
+	maxRetryPause = 5 * time.Minute
+)
 
 // finish returns false if ctx ends before the job is done.
 func (m *Manager) finish(ctx context.Context, s *server.Server) bool {

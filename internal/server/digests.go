@@ -25,7 +25,7 @@ func (s *Server) Digests(ctx context.Context) (peerapi.DigestReply, error) {
 	if err := s.OnApply(ctx, func() { r = s.digests.Reply() }); err != nil {
 		return peerapi.DigestReply{}, err // the function may still run
 	}
-	r.Repairs = s.HashCheck.Repairs.Load()
+	r.Outvoted = s.HashCheck.Equality().Outvoted
 	return r, nil
 }
 

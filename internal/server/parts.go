@@ -87,7 +87,8 @@ func (s *Server) Bind(r *replica.Replica) {
 	})
 	s.HashCheck = hashcheck.New(hashcheck.Config{
 		ID: c.MemberID, ClusterID: c.ClusterID, Interval: c.CorruptCheck, CompactionInterval: c.CompactHashCheck, DigestInterval: c.DigestInterval,
-		RequestTimeout: c.requestTimeout(), KV: s.kv, Members: c.Machine.Members, Alarms: c.Machine.Alarms, Leader: s.leader, Peers: s.peers,
+		RequestTimeout: c.requestTimeout(), KV: s.kv, Members: c.Machine.Members, Leader: s.leader, Peers: s.peers,
+		Ready: s.ready, SetDiverged: r.SetDiverged,
 		Member: s, ReadError: s.readError, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.Cluster = cluster.New(cluster.Config{

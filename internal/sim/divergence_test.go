@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
@@ -23,8 +22,8 @@ import (
 	"keelson/internal/testing/fakedisk"
 )
 
-// TestDivergence: a member that applies one key differently and cannot restart gets the alarm CORRUPT
-// within ten seconds. The members were equal before, also after a restart.
+// TestDivergence: a member that applies one key differently and cannot repair itself withdraws within
+// ten seconds, and at once after a restart. It gives up the leadership, and the others keep accepting writes.
 func TestDivergence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, plainSeed, 3, false)
@@ -38,25 +37,41 @@ func TestDivergence(t *testing.T) {
 
 		victim := s.b.life.Load().ID()
 		s.diverge(victim)
-		start := s.c.now()
-		alarms := func() (who []uint64) {
-			var r pb.AlarmResponse
-			if l := s.c.leader(); l != nil {
-				got, err := l.Server.Alarm(operator.context(context.Background()), &pb.AlarmRequest{})
-				if err == nil {
-					r.Alarms = got.Alarms
-				}
-			}
-			for _, a := range r.Alarms {
-				who = append(who, a.MemberID)
-			}
-			return who
+		must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim))
+		if !s.c.until(10*time.Second+time.Second/4, s.b.isWithdrawn) {
+			t.Fatal("the member did not withdraw within one digest interval")
 		}
-		s.c.must("an alarm", func() bool { return len(alarms()) > 0 })
-		if took := time.Duration(s.c.now() - start); took > 10*time.Second+time.Second/4 || !slices.Equal(alarms(), []uint64{uint64(victim)}) {
-			t.Errorf("alarms of %x after %v, want one of %v", alarms(), took, victim)
+		s.c.must("another leader", func() bool {
+			l := s.c.leader()
+			return l != nil && l.box != s.b
+		})
+		passTime(t.Context(), 30*time.Second)
+		s.wantWithdrawn(victim)
+
+		s.stop(s.b)
+		s.revive(s.b)
+		if !s.c.until(3*time.Second, s.b.isWithdrawn) {
+			t.Error("the member did not withdraw within three seconds of its restart")
 		}
 	})
+}
+
+// wantWithdrawn checks that exactly these members have withdrawn, and that the cluster accepts writes.
+func (s *scene) wantWithdrawn(want ...base.MemberID) {
+	s.t.Helper()
+	for _, b := range s.c.present() {
+		l := b.life.Load()
+		if l == nil || b.hasEnded() {
+			continue
+		}
+		if got := b.isWithdrawn(); got != slices.Contains(want, l.ID()) {
+			s.t.Errorf("%s: withdrawn is %v, want %v", b.name, got, !got)
+		}
+		if alarms := l.Server.Alarms(); len(alarms) > 0 {
+			s.t.Fatalf("%s has the alarms %v, want none", b.name, alarms)
+		}
+	}
+	s.write(1)
 }
 
 // diverge makes a write that each of these followers applies with another key.
@@ -139,7 +154,8 @@ func TestDivergenceRepaired(t *testing.T) {
 	}
 }
 
-// TestDivergenceStays: without a clear majority there is the alarm, and no member stops.
+// TestDivergenceStays: if no repair is possible, no member stops and writes go on. Members withdraw
+// only if a majority outvotes them.
 func TestDivergenceStays(t *testing.T) {
 	for _, c := range []struct{ members, differ, down int }{{2, 1, 0}, {3, 2, 0}, {3, 1, 1}, {5, 2, 0}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
@@ -157,9 +173,13 @@ func TestDivergenceStays(t *testing.T) {
 				}
 				s.diverge(victims...)
 				passTime(context.Background(), 30*time.Second)
-				if len(leader.Server.Alarms()) == 0 {
-					t.Error("no alarm")
+				if len(leader.Server.HashCheck.Equality().Different) != c.differ {
+					t.Errorf("the leader found %+v, want %d different members", leader.Server.HashCheck.Equality(), c.differ)
 				}
+				if equal := c.members - c.differ - c.down; equal <= c.members/2 {
+					victims = nil
+				}
+				s.wantWithdrawn(victims...)
 				for _, b := range s.c.present() {
 					if l := b.life.Load(); l != nil && len(l.Ended()) > 0 {
 						t.Errorf("%s stops", b.name)

@@ -130,7 +130,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has other data than {{ $value }} other members"
-          action: See `etcdctl alarm list`, and "Members that differ" in docs/maintenance.md.
+          action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/maintenance.md.
       - alert: EtcdRepairFailed
         expr: increase(keelson_repairs_total{job="etcd", result="failure"}[1d]) > 0
         labels: {severity: critical}

@@ -180,4 +180,4 @@ tests:
           - exp_labels: {severity: critical, job: etcd, instance: m1}
             exp_annotations:
               summary: "m1 has other data than 2 other members"
-              action: See `etcdctl alarm list`, and "Members that differ" in docs/maintenance.md.
+              action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/maintenance.md.
