@@ -46,7 +46,7 @@ type fakeMember struct {
 	incap    bool
 	learner  bool
 	leadless bool
-	diverged bool // never changes
+	diverged bool   // never changes
 	lost     func() // registered with the leader monitor
 
 	err      error // returned by every method
