@@ -107,9 +107,10 @@ const pieceBytes = 128 << 10
 
 // sendWatchResponse sends a response, in pieces if it is large. A revision is split only if the
 // watcher asked for fragments.
-func sendWatchResponse(client pb.Watch_WatchServer, r queuedResponse) error {
-	if len(r.Events) < 2 {
-		return client.Send(r.WatchResponse)
+func sendWatchResponse(client pb.Watch_WatchServer, q queuedResponse) error {
+	r := q.response
+	if r.Created || r.Canceled {
+		return client.Send(r)
 	}
 	first, size := 0, 0
 	for i, e := range r.Events {
@@ -119,8 +120,8 @@ func sendWatchResponse(client pb.Watch_WatchServer, r queuedResponse) error {
 		if continues {
 			limit = fragmentBytes
 		}
-		if i > first && size+n > limit && (r.mayFragment || !continues) {
-			part := &pb.WatchResponse{Header: r.Header, WatchId: r.WatchId, Events: r.Events[first:i]}
+		if i > first && size+n > limit && (q.mayFragment || !continues) {
+			part := &pb.WatchResponse{Header: r.Header, WatchId: q.watchID, Events: r.Events[first:i]}
 			part.Fragment = continues
 			if err := client.Send(part); err != nil {
 				return err
@@ -129,7 +130,7 @@ func sendWatchResponse(client pb.Watch_WatchServer, r queuedResponse) error {
 		}
 		size += n
 	}
-	return client.Send(&pb.WatchResponse{Header: r.Header, WatchId: r.WatchId, Events: r.Events[first:]})
+	return client.Send(&pb.WatchResponse{Header: r.Header, WatchId: q.watchID, Events: r.Events[first:]})
 }
 
 // serve handles requests and resumes paused watchers until the stream ends. It does neither while
@@ -137,7 +138,7 @@ func sendWatchResponse(client pb.Watch_WatchServer, r queuedResponse) error {
 func (s *watchStream) serve(requests <-chan *pb.WatchRequest) {
 	for s.ctx.Err() == nil {
 		accepted := requests
-		if s.queue.backlogged() {
+		if s.queue.full() {
 			accepted = nil
 		}
 		select {
@@ -208,7 +209,6 @@ func (s *watchStream) create(r *pb.WatchCreateRequest) {
 			noDeletes: slices.Contains(r.Filters, pb.WatchCreateRequest_NODELETE),
 		},
 	}
-	s.queue.setWatchers(len(s.watchers) + 1)
 	err = s.feeds.add(w, now)
 	if err != nil {
 		s.reject(toStatus(err))
@@ -247,7 +247,6 @@ func (s *watchStream) cancel(id int64) {
 		return
 	}
 	delete(s.watchers, id)
-	s.queue.setWatchers(len(s.watchers))
 	s.lg.Debug("cancel watcher", zap.Int64("watcherId", id))
 	header := s.feeds.remove(w)
 	if header != nil {

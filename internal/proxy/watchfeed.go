@@ -259,19 +259,21 @@ func (f *feeds) openFeed(w *watcher, now *pb.ResponseHeader) (joined bool) {
 
 // batch is a member's response with events, or a progress notification.
 type batch struct {
-	header *pb.ResponseHeader
-	events []*clientv3.Event
-	next   int64 // the first revision that the batch does not cover
-	bytes  int   // approximate memory use
+	*pb.WatchResponse
+	next  int64 // the first revision that the batch does not cover
+	bytes int   // approximate memory use
 }
 
 func newBatch(r *clientv3.WatchResponse) batch {
-	const overhead = 256 // of a decoded response or event
-	b := batch{header: r.Header, events: r.Events, next: r.Header.GetRevision() + 1, bytes: overhead}
+	b := batch{
+		WatchResponse: &pb.WatchResponse{Header: r.Header, Events: r.Events},
+		next:          r.Header.GetRevision() + 1,
+		bytes:         responseBytes,
+	}
 	for _, e := range r.Events {
 		// The header of a response with events says nothing about the events that are still to come.
 		b.next = e.Kv.ModRevision + 1
-		b.bytes += overhead + len(e.Kv.Key) + len(e.Kv.Value) + len(e.PrevKv.GetValue())
+		b.bytes += responseBytes + len(e.Kv.Key) + len(e.Kv.Value) + len(e.PrevKv.GetValue())
 	}
 	return b
 }
@@ -288,26 +290,33 @@ func (f *feeds) broadcastLocked(d *feed, b batch) {
 			if w.stream.queue.replayGate() != nil { // the watcher will not catch up soon
 				f.detachLocked(w)
 			}
-		case w.stream.queue.full():
+		case !w.stream.queue.full():
+			w.deliverLocked(b)
+		case len(b.Events) == 0: // a client that is not reading can do without a progress notification
+			w.next = max(w.next, b.next)
+		default:
+			// The watcher has missed nothing before this batch, so it needs no older history.
+			w.next = max(w.next, b.Events[0].Kv.ModRevision)
 			f.detachLocked(w)
 			w.resumeLaterLocked()
-		default:
-			w.deliverLocked(b)
 		}
 	}
 }
 
 // deliverLocked queues the part of a batch that is new to the watcher.
 func (w *watcher) deliverLocked(b batch) {
-	events := b.events
+	events := b.Events
 	for len(events) > 0 && events[0].Kv.ModRevision < w.next {
 		events = events[1:]
 	}
-	wantsProgress := len(b.events) == 0 && w.progress && b.next >= w.next
+	wantsProgress := len(b.Events) == 0 && w.progress && b.next >= w.next
 	if len(events) > 0 || wantsProgress {
-		r := &pb.WatchResponse{Header: b.header, WatchId: w.id, Events: events}
-		w.stream.queue.add(queuedResponse{WatchResponse: r, mayFragment: w.fragment, bytes: b.bytes})
-		w.header = b.header
+		r := b.WatchResponse
+		if len(events) < len(b.Events) {
+			r = &pb.WatchResponse{Header: b.Header, Events: events}
+		}
+		w.stream.queue.add(queuedResponse{response: r, watchID: w.id, mayFragment: w.fragment}, b.bytes)
+		w.header = b.Header
 	}
 	w.next = max(w.next, b.next)
 }

@@ -133,6 +133,14 @@ func (w *clusterWatch) send(header int64, revisions ...int64) {
 	w.respond(r)
 }
 
+const largeValueBytes = 1 << 20
+
+// sendLarge sends an event with a value of largeValueBytes.
+func (w *clusterWatch) sendLarge(rev int64) {
+	kv := &mvccpb.KeyValue{Key: []byte("k"), ModRevision: rev, Value: make([]byte, largeValueBytes)}
+	w.respond(clientv3.WatchResponse{Header: &pb.ResponseHeader{Revision: rev}, Events: []*mvccpb.Event{{Kv: kv}}})
+}
+
 // watchClient is a client's stream. It reads only when the test does.
 type watchClient struct {
 	grpc.ServerStream
@@ -388,10 +396,10 @@ func TestSlowClientPausesAndCatchesUp(t *testing.T) {
 	withCluster(t, func(t *testing.T, c *fakeCluster) {
 		slow, fast := c.watch(from(0)), c.watch(from(0))
 		feed := c.open(0)[0]
-		const buffered = 1 + streamQueueLength + queuedPerWatcher // one response is being sent
+		const buffered = streamQueueBytes / largeValueBytes
 		const last = 100 + buffered + 2
 		for rev := int64(101); rev <= last && !t.Failed(); rev++ {
-			feed.send(rev, rev)
+			feed.sendLarge(rev)
 			fast.expect(fmt.Sprint(rev))
 		}
 		c.change(func() { c.revision = last })
@@ -428,4 +436,50 @@ func TestToStatus(t *testing.T) {
 	if got := toStatus(context.Canceled).Error(); got != "rpc error: code = Canceled desc = context canceled" {
 		t.Error(got)
 	}
+}
+
+// TestSharedEventsFillTheQueueOnce checks that a client with many watchers of one range is not taken for
+// a slow reader, which would send its watchers to a history that may be compacted.
+func TestSharedEventsFillTheQueueOnce(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		const watchers, writes = 200, 300
+		client := c.watch(from(0))
+		for range watchers - 1 {
+			client.requests <- &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: from(0)}}
+			<-client.responses
+		}
+		feed := c.open(0)[0]
+		feed.sendLarge(101)
+		for rev := int64(102); rev <= 100+writes; rev++ {
+			feed.send(rev, rev)
+		}
+		perWatcher := map[int64]int{}
+		for range watchers * writes {
+			perWatcher[(<-client.responses).WatchId]++
+		}
+		for id := range int64(watchers) {
+			if perWatcher[id] != writes {
+				t.Fatalf("watcher %d received %d responses, want %d", id, perWatcher[id], writes)
+			}
+		}
+		c.open(0)
+	})
+}
+
+// TestPausedWatcherResumesAtItsFirstMissedEvent checks that a watcher of a quiet key does not ask for
+// history that it has no use for, because that history may be compacted.
+func TestPausedWatcherResumesAtItsFirstMissedEvent(t *testing.T) {
+	withCluster(t, func(t *testing.T, c *fakeCluster) {
+		client := c.watch(from(0))
+		feed := c.open(0)[0]
+		for rev := range int64(streamQueueBytes / largeValueBytes) {
+			feed.sendLarge(101 + rev)
+		}
+		feed.send(400) // a progress notification
+		c.open(0)
+		feed.send(500, 500)
+		c.change(func() { c.revision = 500 })
+		client.read()
+		c.open(500)
+	})
 }

@@ -7,24 +7,27 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// A client's queue holds streamQueueLength responses, plus queuedPerWatcher for each of its
-// watchers, because one write may produce a response for all of them. Beyond that, or beyond
-// streamQueueBytes, watchers leave their feeds and later catch up from the cluster's history.
+// A client's queue holds streamQueueBytes. Beyond that, watchers leave their feeds and later catch up
+// from the cluster's history. Events that several watchers of the stream share count only once, because
+// one write may produce a response for each of thousands of watchers.
 //
 // Replays wait as soon as the queue holds replayQueueBytes, because waiting costs them nothing. The
 // responses that are already on their way from a member may exceed either limit.
 const (
-	streamQueueLength = 1024
-	queuedPerWatcher  = 16
-	streamQueueBytes  = 16 << 20
-	replayQueueBytes  = 256 << 10
+	streamQueueBytes = 16 << 20
+	replayQueueBytes = 256 << 10
+
+	entryBytes    = 24  // the size of a queuedResponse
+	responseBytes = 256 // the approximate size of a decoded response or event, without keys and values
 )
 
 // queuedResponse is a response that waits to be sent.
 type queuedResponse struct {
-	*pb.WatchResponse
+	// A response with events or progress is shared by the watchers of a feed. It is sent with watchID.
+	response    *pb.WatchResponse
+	watchID     int64
+	bytes       int32 // what the entry counts toward the queue's size
 	mayFragment bool
-	bytes       int
 }
 
 // streamQueue holds the responses for one client stream, and its watchers that wait to be resumed.
@@ -33,12 +36,11 @@ type streamQueue struct {
 	ready   chan struct{} // tells the sender that there is a response
 	changed chan struct{} // tells the stream that the queue has drained or that a watcher has paused
 
-	mu       sync.Mutex
-	waiting  []queuedResponse
-	paused   []*watcher
-	watchers int
-	bytes    int           // of the waiting responses and the one being sent
-	gate     chan struct{} // see replayGate
+	mu      sync.Mutex
+	waiting []queuedResponse
+	paused  []*watcher
+	bytes   int           // of the waiting responses and the one being sent
+	gate    chan struct{} // see replayGate
 }
 
 func newStreamQueue() *streamQueue {
@@ -52,18 +54,12 @@ func signal(c chan struct{}) {
 	}
 }
 
-// setWatchers records how many watchers the stream has.
-func (q *streamQueue) setWatchers(n int) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.watchers = n
-}
-
-// full reports whether feeds must stop adding to the queue.
+// full reports whether the client must read before feeds add to the queue, and before the stream does
+// more work for it.
 func (q *streamQueue) full() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return len(q.waiting) >= streamQueueLength+queuedPerWatcher*q.watchers || q.bytes >= streamQueueBytes
+	return q.bytes >= streamQueueBytes
 }
 
 // replayGate returns nil if replays may go on, and otherwise a channel that is closed when they may.
@@ -73,12 +69,16 @@ func (q *streamQueue) replayGate() <-chan struct{} {
 	return q.gate
 }
 
-// add adds a response, even to a full queue.
-func (q *streamQueue) add(r queuedResponse) {
+// add adds a response of the given size in bytes, even to a full queue.
+func (q *streamQueue) add(r queuedResponse, size int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	r.bytes = entryBytes
+	if n := len(q.waiting); n == 0 || q.waiting[n-1].response != r.response {
+		r.bytes += int32(min(size, streamQueueBytes)) // a larger response fills the queue all the same
+	}
 	q.waiting = append(q.waiting, r)
-	q.bytes += r.bytes
+	q.bytes += int(r.bytes)
 	if q.bytes >= replayQueueBytes && q.gate == nil {
 		q.gate = make(chan struct{})
 	}
@@ -86,18 +86,9 @@ func (q *streamQueue) add(r queuedResponse) {
 }
 
 // push adds a "created" or "canceled" response. There are at most two for each request, and the
-// stream takes no requests while it is backlogged.
-func (q *streamQueue) push(r *pb.WatchResponse) { q.add(queuedResponse{WatchResponse: r}) }
-
-// backlogged reports whether the client must read before the stream does more work for it.
-func (q *streamQueue) backlogged() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return q.backloggedLocked()
-}
-
-func (q *streamQueue) backloggedLocked() bool {
-	return len(q.waiting) >= streamQueueLength || q.bytes >= streamQueueBytes
+// stream takes no requests while its queue is full. push takes ownership of r.
+func (q *streamQueue) push(r *pb.WatchResponse) {
+	q.add(queuedResponse{response: r}, responseBytes)
 }
 
 // resumeLater hands a watcher that needs a replay or a feed back to its stream.
@@ -108,11 +99,11 @@ func (q *streamQueue) resumeLater(w *watcher) {
 	signal(q.changed)
 }
 
-// takePaused returns the next watcher to resume, or nil if there is none or the client is backlogged.
+// takePaused returns the next watcher to resume, or nil if there is none or the queue is full.
 func (q *streamQueue) takePaused() *watcher {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.paused) == 0 || q.backloggedLocked() {
+	if len(q.paused) == 0 || q.bytes >= streamQueueBytes {
 		return nil
 	}
 	w := q.paused[0]
@@ -148,9 +139,6 @@ func (q *streamQueue) pop() (queuedResponse, bool) {
 	r := q.waiting[0]
 	q.waiting[0] = queuedResponse{}
 	q.waiting = q.waiting[1:]
-	if len(q.waiting) == streamQueueLength/2 {
-		signal(q.changed)
-	}
 	return r, true
 }
 
@@ -158,12 +146,12 @@ func (q *streamQueue) pop() (queuedResponse, bool) {
 func (q *streamQueue) sent(r queuedResponse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.bytes -= r.bytes
+	q.bytes -= int(r.bytes)
 	if q.bytes < replayQueueBytes && q.gate != nil {
 		close(q.gate)
 		q.gate = nil
 	}
-	if q.bytes < streamQueueBytes/2 && q.bytes+r.bytes >= streamQueueBytes/2 {
+	if q.bytes < streamQueueBytes/2 && q.bytes+int(r.bytes) >= streamQueueBytes/2 {
 		signal(q.changed)
 	}
 }
