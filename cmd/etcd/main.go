@@ -19,6 +19,7 @@ import (
 	"keelson/internal/clock"
 	"keelson/internal/config"
 	"keelson/internal/keyring"
+	"keelson/internal/lifecycle"
 	"keelson/internal/proxy"
 	"keelson/internal/vfs"
 )
@@ -68,6 +69,7 @@ func main() {
 
 		RunProgram:   programs(&children),
 		OnContention: onContention(),
+		HoldSignals:  lifecycle.HoldSignals,
 	}, app.Start)
 	runtime.KeepAlive(ballast)
 	if exit.Signal != 0 {

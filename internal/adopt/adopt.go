@@ -42,6 +42,9 @@ type Options struct {
 	// Step starts a long step of about this many bytes. add is called often with the bytes that
 	// are done, end at the end.
 	Step func(what string, bytes int64) (add func(bytes int), end func())
+	// HoldSignals, if not nil, delays the signals that end the process until release is called. It is
+	// called before files are moved.
+	HoldSignals func() (release func())
 }
 
 // Adopted describes the adopted member.
@@ -56,9 +59,8 @@ type Adopted struct {
 
 // Subdirectories of each of the member's directories during an adoption.
 const (
-	adoptingDir = "adopting" // the new member, until it is complete
+	adoptingDir = "adopting" // Keelson's files, before they are put in place or deleted
 	originalDir = "etcd"     // the original of an adopted member
-	undoneDir   = "undone"   // a Keelson member that Undo removes
 )
 
 // Due reports whether Run must adopt the directory: it is one of etcd, or an adoption was
@@ -67,6 +69,10 @@ const (
 func Due(fsys vfs.FS, d datadir.Dirs) bool {
 	return cutOff(fsys, d) || d.HasDB(fsys) && !d.HasCheckpoint(fsys)
 }
+
+// Interrupted reports whether Run or Undo has left work that one of them must finish before etcd can
+// use the directory.
+func Interrupted(fsys vfs.FS, d datadir.Dirs) bool { return cutOff(fsys, d) || d.Fenced(fsys) }
 
 func cutOff(fsys vfs.FS, d datadir.Dirs) bool { return exists(fsys, planFile(d)) }
 
@@ -98,7 +104,7 @@ func (a *adoption) unlock(ctx context.Context) (err error) {
 	return err
 }
 
-// Run adopts a member, or completes an interrupted Run.
+// Run adopts a member, also after an interrupted Run or Undo.
 func Run(ctx context.Context, o Options) (Adopted, error) {
 	a := &adoption{Options: o, target: o.Source}
 	if o.To != "" {
@@ -107,11 +113,8 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 	a.building = a.target.Subdir(adoptingDir)
 	var err error
 	due := true
-	if o.To == "" && cutOff(o.FS, o.Source) {
-		if err = a.unlock(ctx); err == nil {
-			err = a.finish()
-		}
-		due = o.Source.HasDB(o.FS) // false after an interrupted Undo
+	if o.To == "" && Interrupted(o.FS, o.Source) {
+		due, err = a.resumeRun(ctx)
 	}
 	if err == nil && due {
 		err = a.run(ctx)
@@ -126,6 +129,37 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 			"or restore all members from a snapshot if it is the only one", err)
 	}
 	return Adopted{}, err
+}
+
+// resumeRun completes the moves of an interrupted Run, or reverses those of an interrupted Undo. due
+// is true if there were none, and the member has yet to be converted.
+func (a *adoption) resumeRun(ctx context.Context) (due bool, err error) {
+	switch {
+	case cutOff(a.FS, a.target):
+		err := a.resume(func(all plan) error {
+			if err := a.checkUnchanged(all); err != nil {
+				return err
+			}
+			if err := a.unlock(ctx); err != nil {
+				return err
+			}
+			defer a.holdSignals()()
+			return a.finish(all)
+		})
+		return a.target.HasDB(a.FS), err
+	case a.target.HasDB(a.FS) || !a.target.Subdir(originalDir).HasDB(a.FS):
+		return true, nil
+	}
+	// The member is converted, and only the fence is left.
+	locks, err := a.lockLog()
+	if err != nil {
+		return false, err
+	}
+	err = a.unlock(ctx)
+	if err == nil {
+		err = a.giveBack()
+	}
+	return false, errors.Join(err, locks.close())
 }
 
 func (a *adoption) run(ctx context.Context) error {
@@ -158,9 +192,8 @@ func (a *adoption) check() error {
 		_, err := a.FS.Stat(from.DB())
 		return fmt.Errorf("%s is no data directory of etcd: %w", from.Data, err)
 	}
-	if !wal.Exist(a.FS, from.WAL) {
-		return fmt.Errorf("there is a database of etcd in %s, but no raft log in %s: say with --wal-dir where it is, "+
-			"or, if this etcd has never served, move %s away to start empty", from.Checkpoints, from.WAL, from.Member)
+	if err := a.checkLog(); err != nil {
+		return err
 	}
 	if a.To != "" {
 		names, err := a.FS.List(a.To)
@@ -176,6 +209,16 @@ func (a *adoption) check() error {
 		}
 	}
 	return nil
+}
+
+// checkLog returns an error if the raft log that belongs to etcd's database is missing.
+func (a *adoption) checkLog() error {
+	from := a.Source
+	if wal.Exist(a.FS, from.WAL) {
+		return nil
+	}
+	return fmt.Errorf("there is a database of etcd in %s, but no raft log in %s: say with --wal-dir where it is, "+
+		"or, if this etcd has never served, move %s away to start empty", from.Checkpoints, from.WAL, from.Member)
 }
 
 type closers []io.Closer
@@ -236,16 +279,28 @@ func (a *adoption) busy(err error) error {
 	return fmt.Errorf("%s is in use by a running member: stop it first: %w", a.Source.Data, err)
 }
 
-// Undo restores the directory of an adopted member for etcd. It fails if the member has voted
-// or appended entries since the adoption, because etcd's files do not have them.
+// Undo restores the directory of an adopted member for etcd, also after an interrupted Run or Undo.
+// If it returns nil, etcd can start with all its data. It fails if the member has voted or appended
+// entries since the adoption, because etcd's files do not have them.
 func Undo(o Options) (err error) {
 	a := &adoption{Options: o, target: o.Source, building: o.Source.Subdir(adoptingDir)}
-	kept, ok := Original(o.FS, o.Source)
+	kept := o.Source.Subdir(originalDir)
+	hasDB, hasOriginal := o.Source.HasDB(o.FS), kept.HasDB(o.FS)
 	switch {
-	case cutOff(o.FS, o.Source):
-		return a.finish()
-	case !ok:
+	case !hasDB && !hasOriginal:
 		return fmt.Errorf("%s holds no files of an etcd that was adopted", o.Source.Data)
+	case cutOff(o.FS, o.Source):
+		return a.resume(func(all plan) error {
+			defer a.holdSignals()()
+			return a.undo(all)
+		})
+	case hasDB && (hasOriginal || o.Source.HasCheckpoint(o.FS) && !o.Source.Fenced(o.FS)):
+		return fmt.Errorf("data directory %s is Keelson's, but another program, such as etcd, created %s in it: "+
+			"move that file away first", o.Source.Data, o.Source.DB())
+	case hasDB: // etcd's files are in place, and at most the cleanup is left
+		return a.discardPlan()
+	case !wal.Exist(o.FS, kept.WAL):
+		return fmt.Errorf("etcd's raft log is not in %s: use the --wal-dir that the member was adopted with", kept.WAL)
 	}
 	locks, err := a.lockLog()
 	if err != nil {
@@ -261,10 +316,10 @@ func Undo(o Options) (err error) {
 		return fmt.Errorf("the member in %s has run since it was adopted, and etcd's files do not know what it has promised: "+
 			"go back with a snapshot, or replace the member", o.Source.Data)
 	}
-	if err := a.exchange(undoneDir, originalDir); err != nil {
+	if err := a.sweep(); err != nil {
 		return err
 	}
-	return a.giveBack()
+	return a.putBack()
 }
 
 // describe reads the result from the files of the new member.

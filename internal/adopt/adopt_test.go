@@ -432,7 +432,7 @@ func TestStuck(t *testing.T) {
 					break
 				}
 				if errors.Is(err, errPlanLeft) {
-					if err = nil; Due(disk, d) {
+					if err = nil; Interrupted(disk, d) {
 						_, err = Run(t.Context(), options(disk, d))
 					}
 				}
@@ -528,7 +528,7 @@ func TestCutOffWithAnotherLogDir(t *testing.T) {
 	disk := etcd(t, good, outside)
 	var cut *fakedisk.Mem
 	disk.OnOp(func(n int, _ fakedisk.Op, _ string) {
-		if cut == nil && cutOff(disk, outside) {
+		if cut == nil && outside.Guarded(disk) {
 			cut = disk.CrashClone(fakedisk.CrashKeep, uint64(n))
 		}
 	})
@@ -543,30 +543,16 @@ func TestCutOffWithAnotherLogDir(t *testing.T) {
 }
 
 // TestUndo: as long as the adopted member has not voted or appended entries, etcd's files can
-// be restored. After a power failure there is one complete member.
+// be restored.
 func TestUndo(t *testing.T) {
 	for layout, disk := range layouts(t) {
 		d, before := dirsOf(layout), adopttest.Files(t, disk, "")
-		if err := Undo(options(disk, d)); err == nil || !strings.Contains(err.Error(), "holds no files of an etcd") {
-			t.Error(err)
-		}
+		must(t, Undo(options(disk, d))) // there is nothing to undo yet
 		_, err := Run(t.Context(), options(disk, d))
 		must(t, err)
-		var cuts []*fakedisk.Mem
-		disk.OnOp(func(n int, _ fakedisk.Op, _ string) {
-			cuts = append(cuts, disk.CrashClone(fakedisk.CrashRandom, uint64(n)))
-		})
 		must(t, Undo(options(disk, d)))
-		disk.OnOp(nil)
 		if !maps.Equal(before, adopttest.Files(t, disk, "")) {
 			t.Errorf("%s: something is not as it was", layout)
-		}
-		for _, cut := range cuts {
-			if Due(cut, d) {
-				_, err := Run(t.Context(), options(cut, d))
-				must(t, err)
-			}
-			look(t, cut, d)
 		}
 		_, err = Run(t.Context(), options(disk, d))
 		must(t, err)

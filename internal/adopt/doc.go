@@ -7,10 +7,14 @@
 //   - Term, vote and every entry of the raft log are kept, including uncommitted entries.
 //   - No byte of the original is changed, and every file stays on its disk. etcd's locks are
 //     held meanwhile.
-//   - If Run returns an error, the original is unchanged and etcd can continue. If Run is
-//     interrupted, by a signal or a power failure, there is either the original or a complete
-//     new member. The next Run starts again or completes it.
-//   - The guard of package datadir replaces etcd's database before any other file moves.
+//   - If converting fails, the original is unchanged and etcd can continue.
+//   - Wherever Run or Undo is interrupted, either etcd is kept from starting, or all its files
+//     are in place and there is no plan. The next Run ends with a Keelson member, and the next
+//     Undo with etcd's.
+//   - The fence of package datadir exists for as long as the plan does. The guard replaces
+//     etcd's database before any other file moves.
+//   - An etcd that gets past the fence loses no writes. A plan is discarded if etcd's files are
+//     in place, and Run stops if they have changed after some were moved.
 //   - Memory does not grow with the data, except for the small stores.
 //
 // # Left to others
@@ -27,9 +31,8 @@
 // In each of member/, member/snap/ and the raft log's directory, which may be on different
 // disks, mount points or links:
 //
-//	adopting/   the new member, until it is complete
+//	adopting/   Keelson's files, before they are put in place or deleted
 //	etcd/       the original of an adopted member
 //
-// No directory is ever renamed. member/adopting.plan lists the files to move. Once it exists,
-// the adoption is decided: the next Run or start completes it.
+// No directory is ever renamed. member/adopting.plan lists the files to move.
 package adopt

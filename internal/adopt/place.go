@@ -20,9 +20,13 @@ import (
 
 // plan lists the files to move. No directory is renamed: overlayfs does not support that, and a
 // directory may be a mount point or a link. Each file stays on its disk.
+//
+// A plan has no direction. Run executes it forward and Undo backward, whichever of them wrote it.
 type plan struct {
-	Present []move `json:"present"` // of the current member: x to etcd/x
-	Next    []move `json:"next"`    // of the new member: adopting/y to y
+	Present []move `json:"present"` // etcd's files: x to etcd/x
+	Next    []move `json:"next"`    // Keelson's files: adopting/y to y
+	// Fingerprint identifies the state of etcd's files that Keelson's files correspond to.
+	Fingerprint uint32 `json:"fingerprint"`
 }
 
 // move renames a file. From and To are relative to a directory of the member.
@@ -75,23 +79,57 @@ const tmpSuffix = ".tmp"
 // maxPlanBytes is enough for 100,000 files.
 const maxPlanBytes = 16 << 20
 
-// putInPlace moves the original away and the new member to its place. From the moment the plan
-// has its final name, an interrupted run is completed by the next one.
+// putInPlace moves the original away and the new member to its place.
 func (a *adoption) putInPlace() error {
-	return a.exchange(originalDir, adoptingDir)
-}
-
-// exchange moves the files of the current member to subdirectory away, and those of the new
-// member from subdirectory in.
-func (a *adoption) exchange(away, in string) error {
 	var all plan
 	for _, p := range places {
 		if a.To == "" {
-			if err := a.addMoves(&all.Present, p, "", away); err != nil {
+			if err := a.addMoves(&all.Present, p, "", originalDir); err != nil {
 				return err
 			}
 		}
-		if err := a.addMoves(&all.Next, p, in, ""); err != nil {
+		if err := a.addMoves(&all.Next, p, adoptingDir, ""); err != nil {
+			return err
+		}
+	}
+	defer a.holdSignals()()
+	if err := a.writePlan(all); err != nil {
+		return err
+	}
+	return a.withPlan(a.finish)
+}
+
+// putBack is the reverse of putInPlace.
+func (a *adoption) putBack() error {
+	var ours, original []move
+	for _, p := range places {
+		err := errors.Join(a.addMoves(&ours, p, "", adoptingDir), a.addMoves(&original, p, originalDir, ""))
+		if err != nil {
+			return err
+		}
+	}
+	defer a.holdSignals()()
+	if err := a.writePlan(plan{Present: reversed(original), Next: reversed(ours)}); err != nil {
+		return errors.Join(err, a.liftFence())
+	}
+	return a.withPlan(a.undo)
+}
+
+func (a *adoption) holdSignals() (release func()) {
+	if a.HoldSignals == nil {
+		return func() {}
+	}
+	return a.HoldSignals()
+}
+
+// writePlan fences etcd out and then durably writes the plan.
+func (a *adoption) writePlan(all plan) (err error) {
+	all.Fingerprint, err = a.fingerprint(all.Present)
+	if err != nil {
+		return err
+	}
+	if a.To == "" {
+		if err := a.target.Fence(a.FS); err != nil {
 			return err
 		}
 	}
@@ -106,7 +144,7 @@ func (a *adoption) exchange(away, in string) error {
 	if err := vfs.Move(a.FS, name+tmpSuffix, name); err != nil {
 		return errors.Join(err, a.removePlan())
 	}
-	return a.finish()
+	return nil
 }
 
 // addMoves adds the moves of the member's files between two subdirectories of a place.
@@ -140,32 +178,12 @@ func (a *adoption) addMoves(moves *[]move, p place, from, to string) error {
 	return nil
 }
 
-var errPlanLeft = errors.New("all files are in place, but the plan cannot be deleted; check the disk and start again")
+var errPlanLeft = errors.New("all files are in place, but cleaning up failed; check the disk and start again")
 
 // finish executes the plan, which an earlier run may have executed in part. After any error but
 // errPlanLeft it undoes everything.
-func (a *adoption) finish() (err error) {
-	name := planFile(a.target)
-	f, err := a.FS.OpenReadWrite(name)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, f.Close()) }()
-	if err := f.TryLock(); err != nil {
-		return fmt.Errorf("another process is adopting %s: %w", a.target.Data, err)
-	}
-	b, err := vfs.ReadFile(a.FS, name, maxPlanBytes)
-	if err != nil {
-		return err
-	}
-	var all plan
-	if err := json.Unmarshal(b, &all); err != nil {
-		return fmt.Errorf("%s: %w", name, err)
-	}
-	if err := a.checkDisks(all); err != nil {
-		return err
-	}
-	err = a.FS.SyncDir(path.Dir(name)) // the run that wrote the plan may have been killed
+func (a *adoption) finish(all plan) error {
+	err := a.FS.SyncDir(a.target.Member) // the run that wrote the plan may have been killed
 	if err == nil {
 		err = a.carryOut(all.Present)
 	}
@@ -178,31 +196,35 @@ func (a *adoption) finish() (err error) {
 	if err != nil {
 		return errors.Join(err, a.undo(all))
 	}
-	if err := a.removePlan(); err != nil { // no undo: without the plan nothing may move
+	err = a.removePlan()
+	if err == nil {
+		err = a.liftFence()
+	}
+	if err != nil { // no undo: without the plan nothing may move
 		return fmt.Errorf("%w: %w", errPlanLeft, err)
 	}
 	return nil
 }
 
-// checkDisks checks that the same disks are mounted as in the interrupted run.
-func (a *adoption) checkDisks(all plan) error {
-	for _, m := range slices.Concat(all.Present, all.Next) {
-		dir := m.In.of(a.target)
-		before, err1 := a.has(path.Join(dir, m.From))
-		after, err2 := a.has(path.Join(dir, m.To))
-		if err := errors.Join(err1, err2); err != nil {
-			return err
-		}
-		if !before && !after {
-			return fmt.Errorf("the adoption of %s was cut off, and %s is not in %s as it was then: mount the same disks, and use the --wal-dir of that time",
-				a.target.Data, m.From, dir)
-		}
+// liftFence removes the fence unless it is still needed, which it is while there is a plan, and while
+// neither etcd's database nor the guard exists.
+func (a *adoption) liftFence() error {
+	planned, err := a.has(planFile(a.target))
+	if err != nil || planned || !exists(a.FS, a.target.DB()) {
+		return err
 	}
-	return nil
+	if err := a.FS.SyncDir(a.target.Member); err != nil { // the plan must not return after a power failure
+		return err
+	}
+	if !a.target.Fenced(a.FS) { // a killed run may have removed it without syncing
+		return a.FS.SyncDir(a.target.Data)
+	}
+	return a.target.Unfence(a.FS)
 }
 
 // carryOut does the moves that are not done yet. etcd's database is the first file to leave and the
-// last to return, and the guard takes its place in between, so etcd cannot start on a mix of files.
+// last to return, and the guard takes its place in between. That also stops an etcd that ignores the
+// fence, except in the moment between the two steps.
 func (a *adoption) carryOut(moves []move) error {
 	var leaving, others, returning []move
 	for _, m := range moves {
@@ -265,14 +287,21 @@ func (a *adoption) rename(moves []move) error {
 	return nil
 }
 
-// undo undoes the plan.
+func reversed(moves []move) []move {
+	back := make([]move, len(moves))
+	for i, m := range moves {
+		back[i] = move{m.In, m.To, m.From}
+	}
+	return back
+}
+
+// undo executes the plan backward, from wherever an earlier run has left it, and deletes Keelson's files.
 func (a *adoption) undo(all plan) error {
+	if err := a.FS.SyncDir(a.target.Member); err != nil { // the run that wrote the plan may have been killed
+		return err
+	}
 	for _, moves := range [][]move{all.Next, all.Present} {
-		back := make([]move, len(moves))
-		for i, m := range moves {
-			back[i] = move{m.In, m.To, m.From}
-		}
-		if err := a.carryOut(back); err != nil {
+		if err := a.carryOut(reversed(moves)); err != nil {
 			return err
 		}
 	}
@@ -282,13 +311,19 @@ func (a *adoption) undo(all plan) error {
 	return a.giveBack()
 }
 
-// giveBack deletes the files of a run that has failed or was undone. If only files of etcd are left
-// that includes the keyring: nothing needs it, and the next start would ask for its key.
+// giveBack deletes the files of a run that has failed or was undone, and lets etcd in again. If only
+// files of etcd are left that includes the keyring: nothing needs it, and the next start would ask for
+// its key.
 func (a *adoption) giveBack() error {
-	if err := a.sweep(); err != nil || a.To != "" || cutOff(a.FS, a.target) || !Due(a.FS, a.target) {
+	if err := a.sweep(); err != nil || a.To != "" || cutOff(a.FS, a.target) {
 		return err
 	}
-	return a.FS.RemoveAll(path.Join(a.target.Member, keyring.FileName))
+	if Due(a.FS, a.target) {
+		if err := a.FS.RemoveAll(path.Join(a.target.Member, keyring.FileName)); err != nil {
+			return err
+		}
+	}
+	return a.liftFence()
 }
 
 // removePlan deletes the plan and syncs the directory.
@@ -308,7 +343,11 @@ func (a *adoption) sweep() error {
 	if a.To != "" {
 		return a.FS.RemoveAll(a.target.Member)
 	}
-	all := []error{a.removeDirs(adoptingDir), a.removeDirs(undoneDir), a.FS.RemoveAll(planFile(a.target) + tmpSuffix)}
+	// A killed run may have deleted its plan without syncing. The plan must not outlive its files.
+	if err := a.FS.SyncDir(a.target.Member); err != nil {
+		return err
+	}
+	all := []error{a.removeDirs(adoptingDir), a.FS.RemoveAll(planFile(a.target) + tmpSuffix)}
 	kept := a.target.Subdir(originalDir)
 	for _, dir := range []string{kept.Checkpoints, kept.WAL, kept.Member, path.Join(a.target.Member, revlog.DefaultDirName)} {
 		if names, err := a.FS.List(dir); err == nil && len(names) == 0 {
@@ -346,4 +385,13 @@ func (a *adoption) has(name string) (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// hasFile is like has, but does not count a directory.
+func (a *adoption) hasFile(name string) (bool, error) {
+	info, err := a.FS.Stat(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil && !info.IsDir, err
 }

@@ -37,17 +37,18 @@ func (rc *recoverer) adoptEtcd(ctx context.Context, r *recovered) error {
 		zap.String("data-dir", dirs.Data), zap.String("wal-dir", dirs.WAL))
 	got, err := adopt.Run(ctx, adopt.Options{
 		FS: rc.fs, Clock: rc.clock, Logger: rc.logger, Source: dirs, LockDB: rc.lockDB, Patience: etcdExitTimeout,
-		Step: rc.adoptionStep,
+		Step: rc.adoptionStep, HoldSignals: rc.holdSignals,
 		Keys: func(context.Context, string) (*encryption.Keys, error) {
 			err := rc.openKeyring(ctx, r)
 			return r.ring.Keys(), err
 		},
 	})
 	switch {
-	case err != nil && dirs.HasDB(rc.fs):
+	case err != nil && dirs.HasDB(rc.fs) && !adopt.Interrupted(rc.fs, dirs):
 		return fmt.Errorf("data directory %s was written by etcd and is as it was, since it cannot be adopted: %w", dirs.Data, err)
 	case err != nil:
-		return fmt.Errorf("the adoption of data directory %s was cut off and cannot be finished: %w", dirs.Data, err)
+		return fmt.Errorf("the adoption of data directory %s was cut off and cannot be finished "+
+			"(`etcdutl adopt --undo` goes back to etcd): %w", dirs.Data, err)
 	}
 	rc.logger.Info("adopted the data directory of etcd",
 		zap.Stringer("local-member-id", got.Member), zap.Stringer("cluster-id", got.Cluster), zap.Uint64("term", got.Term),

@@ -81,6 +81,9 @@ func TestPowerCutsWhileAdopting(t *testing.T) {
 			if got := everything(t, m.Server.Machine()); m.ID() != adopttest.OwnID || got != want {
 				t.Fatalf("power cut at step %d (%s): member %s\n%s", f.step, f.call, m.ID(), diff(got, want))
 			}
+			if datadir.Of(dataDir, walDir).Fenced(f.disk) {
+				t.Fatalf("power cut at step %d (%s): the fence is left after the next start", f.step, f.call)
+			}
 			stopMember(t, m)
 		}
 		t.Logf("raft log in %q: %d power cuts", walDir, len(c.found))

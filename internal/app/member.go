@@ -61,6 +61,8 @@ type Outside struct {
 
 	// Notify reports to the init daemon that a start takes long. May be nil.
 	Notify func(state string) error
+	// HoldSignals delays signals while an adoption moves files, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func() (release func())
 	// Repairing is called, at most once, when startup needs data from other members to repair this one.
 	// They call back to verify its requests, so the caller must serve the handler on the peer URLs
 	// until StartMember returns. May be nil.
@@ -145,7 +147,8 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	}
 	rc := recoverer{records: records, cfg: cfg, fs: out.FS, clock: out.Clock, logger: out.Logger, sizes: out.Sizes,
 		lookup: out.Lookup, lookupSRV: out.LookupSRV, dialPeer: out.DialPeer, peerTLS: out.toPeers(), lockDB: out.LockDB, notify: out.Notify, getenv: out.Getenv, runProgram: out.RunProgram,
-		repairing: repairing, calls: calls, onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
+		holdSignals: out.HoldSignals,
+		repairing:   repairing, calls: calls, onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
 	r, err := rc.run(ctx)
 	if err != nil {
 		return nil, err

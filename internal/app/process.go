@@ -51,8 +51,10 @@ type System struct {
 	Signals func() <-chan syscall.Signal
 	// Notify reports to the init daemon, if there is one.
 	Notify func(state string) error
-	FS     vfs.FS
-	Clock  clock.Clock
+	// HoldSignals delays signals while an adoption moves files, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func() (release func())
+	FS          vfs.FS
+	Clock       clock.Clock
 	// RunProgram runs a program without arguments and returns its output: keyring.RunProgram, but
 	// process 1 must not collect the program's exit status elsewhere.
 	RunProgram keyring.RunFunc
@@ -279,6 +281,7 @@ func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 		Lookup: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV, Args: sys.Args, GitSHA: sys.Build.GitSHA,
 		LockDB: dbfile.Lock, Notify: sys.Notify, Getenv: getenv(sys.Environ), RunProgram: sys.RunProgram,
+		HoldSignals: sys.HoldSignals,
 		MemoryLimit: memoryLimit(sys.ReadFile), LiveHeap: liveHeap, OnContention: sys.OnContention,
 	}
 }
@@ -426,7 +429,8 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 		lg.Warn("check file permission", zap.Error(fmt.Errorf("directory %q exist, but the permission is %q. "+
 			"The recommended permission is %q to prevent possible unprivileged access to the data", dir, st.Mode, privateDir)))
 	}
-	hasMember, hasProxy := slices.Contains(names, "member"), slices.Contains(names, "proxy")
+	hasMember := slices.Contains(names, "member")
+	hasProxy := slices.Contains(names, "proxy") && !datadir.Of(dir, "").Fenced(files)
 	for _, name := range names {
 		if name != "member" && name != "proxy" && !strings.HasPrefix(name, datadir.ReplacedPrefix) {
 			lg.Warn("found invalid file under data directory", zap.String("filename", path.Join(dir, name)), zap.String("data-dir", dir))

@@ -18,8 +18,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap"
+
 	"keelson/internal/clock"
 	"keelson/internal/config"
+	"keelson/internal/datadir"
 	"keelson/internal/repair"
 	"keelson/internal/testing/fakeclock"
 	"keelson/internal/testing/fakedisk"
@@ -382,6 +385,16 @@ func TestDataDir(t *testing.T) {
 		if exit := p.run(); exit.Code != row.code || !has(p.messages(t), row.want) {
 			t.Errorf("%s: %+v %s", row.dirs, exit, p.stderr.String())
 		}
+	}
+}
+
+// TestDataDirWithFence checks that the fence of an interrupted adoption is not taken for a v2 proxy.
+func TestDataDirWithFence(t *testing.T) {
+	disk := fakedisk.NewMem()
+	must(t, disk.MkdirAll("d/member"))
+	must(t, datadir.Of("d", "").Fence(disk))
+	if _, err := checkDataDir(disk, "d", zap.NewNop()); err != nil {
+		t.Errorf("checkDataDir returned %v, want nil", err)
 	}
 }
 

@@ -120,6 +120,8 @@ type recoverer struct {
 	sizes      Sizes
 	onWrite    func(int, time.Duration)
 	onSync     func(time.Duration)
+
+	holdSignals func() (release func())
 }
 
 func (rc *recoverer) run(ctx context.Context) (*recovered, error) {
@@ -271,7 +273,10 @@ func (rc *recoverer) keepEtcdOut() error {
 			zap.String("path", dirs.DB()), zap.Error(err))
 		return nil
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return dirs.Unfence(rc.fs) // left if an adoption was interrupted at its very end
 }
 
 // checkOwner returns an error if the directory has files of etcd. If the guard was missing, an etcd

@@ -4,9 +4,11 @@
 //	<data-dir>/member/snap/       checkpoints
 //	<data-dir>/member/snap/db     etcd's database, or a directory that keeps etcd from starting
 //	<data-dir>/member/wal/        raft log, unless --wal-dir puts it elsewhere
+//	<data-dir>/proxy              a file that keeps etcd from starting while files move
 //	<data-dir>/member.<what>/     a member that is being restored
 //	<wal-dir>.<what>/             its raft log, if --wal-dir is set
 //	<each of them>/<what>/        the files of another member, on the same disk
 //
-// Only Guard and Unguard change anything on disk. It has no goroutine. It does not lock the directories.
+// It changes nothing on disk but the guard and the fence. It has no goroutine, and does not lock
+// the directories.
 package datadir

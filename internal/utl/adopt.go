@@ -26,6 +26,7 @@ func (u *utl) adoptCommand() *cobra.Command {
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			source := datadir.Of(args[0], walDir)
 			o := adopt.Options{FS: vfs.WithOwnerOf(u.FS, source.DB()), Clock: u.Clock, Logger: u.logger(), Source: source, To: to, LockDB: u.LockDB, Patience: u.timeout}
+			o.HoldSignals = u.HoldSignals
 			if undo {
 				return adopt.Undo(o)
 			}

@@ -39,10 +39,12 @@ type Outside struct {
 	// Getenv and RunProgram are for --encryption-key, see keyring.Options.
 	Getenv     func(name string) string
 	RunProgram keyring.RunFunc
+	// HoldSignals delays signals while an adoption moves files, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func() (release func())
 }
 
 // Main runs one command line (without the program's name) and returns the exit
-// code. out has Stdin, Stdout, Stderr, Getenv and RunProgram; the rest is that of the system.
+// code. out has Stdin, Stdout, Stderr, Getenv, RunProgram and HoldSignals; the rest is the system's.
 func Main(args []string, out Outside) int {
 	out.FS, out.Clock, out.Dial = vfs.OS{}, clock.Real{}, new(net.Dialer).DialContext
 	out.Width, out.Lookup, out.LockDB = terminalWidth(out.Stderr), net.DefaultResolver.LookupHost, dbfile.Lock
