@@ -94,6 +94,7 @@ type adoption struct {
 	target   datadir.Dirs // of the adopted member
 	building datadir.Dirs // where it is built
 	keys     *encryption.Keys
+	watcher  dbfile.Watcher // of etcd's database while it is locked; may be nil
 }
 
 // unlock gets the data keys. The target's directory exists.
@@ -111,7 +112,10 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 		a.target = datadir.Of(o.To, "")
 	}
 	a.building = a.target.Subdir(adoptingDir)
-	var err error
+	err := o.Source.CheckFinished(o.FS)
+	if err != nil {
+		return Adopted{}, err
+	}
 	due := true
 	if o.To == "" && Interrupted(o.FS, o.Source) {
 		due, err = a.resumeRun(ctx)
@@ -170,8 +174,16 @@ func (a *adoption) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = a.build(ctx); err == nil {
+	// The locks come first, so that the fence of a running member or another adoption is left alone.
+	err = a.fence()
+	if err == nil {
+		err = a.build(ctx)
+	}
+	if err == nil {
 		err = a.putInPlace()
+	}
+	if err == nil && a.To != "" {
+		return errors.Join(a.unmarkTarget(), locks.close())
 	}
 	if err != nil && !errors.Is(err, errPlanLeft) {
 		err = errors.Join(err, a.giveBack())
@@ -196,6 +208,9 @@ func (a *adoption) check() error {
 		return err
 	}
 	if a.To != "" {
+		if exists(a.FS, a.target.AdoptingMark()) { // left by an interrupted Run, and never used
+			return nil
+		}
 		names, err := a.FS.List(a.To)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) || len(names) > 0 {
 			return fmt.Errorf("data-dir %q not empty or could not be read", a.To)
@@ -246,6 +261,7 @@ func (a *adoption) lock() (closers, error) {
 		}
 		return nil, wrong
 	}
+	a.watcher, _ = l.(dbfile.Watcher)
 	log, err := a.lockLog()
 	if err != nil {
 		return nil, errors.Join(err, l.Close())
@@ -291,6 +307,9 @@ func Undo(o Options) (err error) {
 		return fmt.Errorf("%s holds no files of an etcd that was adopted", o.Source.Data)
 	case cutOff(o.FS, o.Source):
 		return a.resume(func(all plan) error {
+			if err := a.checkLogUnused(all); err != nil {
+				return err
+			}
 			defer a.holdSignals()()
 			return a.undo(all)
 		})
@@ -307,14 +326,8 @@ func Undo(o Options) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, locks.close()) }()
-	then, err1 := wal.Verify(o.FS, kept.WAL, nil)
-	now, err2 := wal.Verify(o.FS, o.Source.WAL, nil)
-	if err := errors.Join(err1, err2); err != nil {
+	if err := a.compareLogs(); err != nil {
 		return err
-	}
-	if then.LastIndex != now.LastIndex || then.HardState.GetTerm() != now.HardState.GetTerm() || then.HardState.GetVote() != now.HardState.GetVote() {
-		return fmt.Errorf("the member in %s has run since it was adopted, and etcd's files do not know what it has promised: "+
-			"go back with a snapshot, or replace the member", o.Source.Data)
 	}
 	if err := a.sweep(); err != nil {
 		return err

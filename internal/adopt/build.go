@@ -9,6 +9,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/transfer"
+	"keelson/internal/vfs"
 	"keelson/internal/wal"
 )
 
@@ -24,7 +25,10 @@ func (a *adoption) build(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, o.close()) }()
 	dirs := []string{a.building.Member, a.building.Checkpoints, a.building.WAL}
 	if a.To != "" {
-		dirs = append([]string{a.target.Data, a.target.Member, a.target.Checkpoints, a.target.WAL}, dirs...)
+		if err := a.markTarget(); err != nil {
+			return err
+		}
+		dirs = append([]string{a.target.Member, a.target.Checkpoints, a.target.WAL}, dirs...)
 	}
 	for _, dir := range dirs {
 		if err := a.makeDir(dir); err != nil {
@@ -33,6 +37,11 @@ func (a *adoption) build(ctx context.Context) (err error) {
 	}
 	if a.To != "" { // in place, the guard is created when etcd's database is moved away
 		if err := a.target.Guard(a.FS); err != nil {
+			return err
+		}
+	}
+	if a.To != "" && !a.Source.WALInside() {
+		if err := vfs.WriteFile(a.FS, a.target.CopyMark(), nil); err != nil { // its directory is synced with the moves
 			return err
 		}
 	}
@@ -55,6 +64,28 @@ func (a *adoption) build(ctx context.Context) (err error) {
 		return err
 	}
 	return errors.Join(a.markLog(w, max(o.applied.Index, base.Index(replay.HardState.GetCommit()))), w.Close())
+}
+
+// markTarget creates the directory To with the mark that keeps Keelson from starting in it.
+func (a *adoption) markTarget() error {
+	if err := a.FS.MkdirAll(a.To); err != nil {
+		return err
+	}
+	if err := vfs.WriteFile(a.FS, a.target.AdoptingMark(), nil); err != nil {
+		return err
+	}
+	return errors.Join(a.FS.SyncDir(a.To), vfs.SyncParents(a.FS, path.Clean(a.To)))
+}
+
+// unmarkTarget removes the mark, once the member in To is complete or deleted.
+func (a *adoption) unmarkTarget() error {
+	if !exists(a.FS, a.target.AdoptingMark()) {
+		return nil
+	}
+	if err := a.FS.SyncDir(a.To); err != nil {
+		return err
+	}
+	return errors.Join(a.FS.Remove(a.target.AdoptingMark()), a.FS.SyncDir(a.To))
 }
 
 // markLog writes the mark of the raft log. etcd's own log and copies of it still exist, and the

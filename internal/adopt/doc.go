@@ -11,8 +11,10 @@
 //   - Wherever Run or Undo is interrupted, either etcd is kept from starting, or all its files
 //     are in place and there is no plan. The next Run ends with a Keelson member, and the next
 //     Undo with etcd's.
-//   - The fence of package datadir exists for as long as the plan does. The guard replaces
-//     etcd's database before any other file moves.
+//   - The fence of package datadir exists from before the copy until the plan is gone. The guard
+//     replaces etcd's database before any other file moves.
+//   - Run gives way to an etcd that is waiting for the database's lock, where the system shows it.
+//   - Another directory as the target is marked until the member in it is complete.
 //   - An etcd that gets past the fence loses no writes. A plan is discarded if etcd's files are
 //     in place, and Run stops if they have changed after some were moved.
 //   - Memory does not grow with the data, except for the small stores.

@@ -92,6 +92,9 @@ func (a *adoption) putInPlace() error {
 			return err
 		}
 	}
+	if err := a.checkWaiter(); err != nil {
+		return err
+	}
 	defer a.holdSignals()()
 	if err := a.writePlan(all); err != nil {
 		return err
@@ -122,16 +125,31 @@ func (a *adoption) holdSignals() (release func()) {
 	return a.HoldSignals()
 }
 
+// fence keeps etcd from starting on a member that is converted in place.
+func (a *adoption) fence() error {
+	if a.To != "" {
+		return nil
+	}
+	return a.target.Fence(a.FS)
+}
+
+// checkWaiter returns an error if an etcd got past the fence and is waiting for the database's lock. It
+// has the file open, so neither a move nor the guard would keep it from running when the lock is free.
+func (a *adoption) checkWaiter() error {
+	if a.To != "" || a.watcher == nil || !a.watcher.Awaited() {
+		return nil
+	}
+	return a.busy(fmt.Errorf("another process has opened %s", a.Source.DB()))
+}
+
 // writePlan fences etcd out and then durably writes the plan.
 func (a *adoption) writePlan(all plan) (err error) {
 	all.Fingerprint, err = a.fingerprint(all.Present)
 	if err != nil {
 		return err
 	}
-	if a.To == "" {
-		if err := a.target.Fence(a.FS); err != nil {
-			return err
-		}
+	if err := a.fence(); err != nil {
+		return err
 	}
 	b, err := json.Marshal(all)
 	if err != nil {
@@ -248,6 +266,9 @@ func (a *adoption) carryOut(moves []move) error {
 		} else if err != nil {
 			return err
 		}
+		if err := a.checkWaiter(); err != nil { // from here on no etcd can open the database
+			return err
+		}
 	}
 	if err := a.rename(others); err != nil || len(returning) == 0 {
 		return err
@@ -305,6 +326,9 @@ func (a *adoption) undo(all plan) error {
 			return err
 		}
 	}
+	if a.target.Subdir(originalDir).HasDB(a.FS) { // its place was taken right after the guard had gone
+		return a.newDatabaseError()
+	}
 	if err := a.removePlan(); err != nil {
 		return err
 	}
@@ -315,8 +339,11 @@ func (a *adoption) undo(all plan) error {
 // files of etcd are left that includes the keyring: nothing needs it, and the next start would ask for
 // its key.
 func (a *adoption) giveBack() error {
-	if err := a.sweep(); err != nil || a.To != "" || cutOff(a.FS, a.target) {
+	if err := a.sweep(); err != nil || cutOff(a.FS, a.target) {
 		return err
+	}
+	if a.To != "" {
+		return a.unmarkTarget()
 	}
 	if Due(a.FS, a.target) {
 		if err := a.FS.RemoveAll(path.Join(a.target.Member, keyring.FileName)); err != nil {
@@ -337,11 +364,11 @@ func (a *adoption) removePlan() error {
 
 // sweep deletes the files of an unfinished run.
 func (a *adoption) sweep() error {
-	if decided, err := a.has(planFile(a.target)); err != nil || decided {
-		return err
-	}
 	if a.To != "" {
 		return a.FS.RemoveAll(a.target.Member)
+	}
+	if decided, err := a.has(planFile(a.target)); err != nil || decided {
+		return err
 	}
 	// A killed run may have deleted its plan without syncing. The plan must not outlive its files.
 	if err := a.FS.SyncDir(a.target.Member); err != nil {

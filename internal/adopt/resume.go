@@ -11,7 +11,9 @@ import (
 	"slices"
 	"strings"
 
+	"keelson/internal/dbfile"
 	"keelson/internal/vfs"
+	"keelson/internal/wal"
 )
 
 // resume deals with the plan of an interrupted Run or Undo. If all of etcd's files are in place, it
@@ -23,13 +25,19 @@ func (a *adoption) resume(proceed func(plan) error) error {
 		return err
 	}
 	if hasDB && moved {
-		return fmt.Errorf("etcd was started while the files of %s were being moved, and created a new database, %s; "+
-			"the member's own database is %s: stop etcd, move the new database out of the data directory, "+
-			"and run `etcdutl adopt --undo %[1]s`",
-			a.target.Data, a.target.DB(), a.target.Subdir(originalDir).DB())
+		return a.newDatabaseError()
 	}
 	if hasDB { // the database is the first file to leave and the last to return
 		return a.discardPlan()
+	}
+	// An etcd that was waiting for the lock when the last run was killed may be running now. Other
+	// errors are ignored, so that a damaged database can still be put back.
+	lock, err := a.LockDB(a.target.Subdir(originalDir).DB(), a.Patience)
+	if errors.Is(err, dbfile.ErrBusy) {
+		return a.busy(err)
+	}
+	if err == nil {
+		defer lock.Close()
 	}
 	return a.withPlan(func(all plan) error {
 		if err := a.target.Fence(a.FS); err != nil { // someone may have removed it
@@ -37,6 +45,13 @@ func (a *adoption) resume(proceed func(plan) error) error {
 		}
 		return proceed(all)
 	})
+}
+
+func (a *adoption) newDatabaseError() error {
+	return fmt.Errorf("etcd was started while the files of %s were being moved, and created a new database, %s; "+
+		"the member's own database is %s: stop etcd, move the new database out of the data directory, "+
+		"and run `etcdutl adopt --undo %[1]s`",
+		a.target.Data, a.target.DB(), a.target.Subdir(originalDir).DB())
 }
 
 // discardPlan deletes the plan and the new member. All of etcd's files are in place.
@@ -159,4 +174,34 @@ func (a *adoption) checkUnchanged(all plan) error {
 	}
 	return fmt.Errorf("etcd's files in %s have changed since they were converted, so the converted data is out of date: "+
 		"run `etcdutl adopt --undo %[1]s` to put them back, and then start etcd or Keelson", a.target.Data)
+}
+
+// checkLogUnused returns an error if an etcd has appended to Keelson's raft log, which an undo deletes.
+// That takes a log that is in place, and it changes etcd's database too.
+func (a *adoption) checkLogUnused(all plan) error {
+	for _, m := range all.Next {
+		if m.In == inWAL && strings.HasSuffix(m.From, ".wal") && exists(a.FS, path.Join(a.target.WAL, m.From)) {
+			return nil
+		}
+	}
+	sum, err := a.fingerprint(all.Present)
+	if err != nil || sum == all.Fingerprint {
+		return err
+	}
+	return a.compareLogs()
+}
+
+// compareLogs returns an error if the raft log in place has entries or a vote that the original lacks.
+func (a *adoption) compareLogs() error {
+	then, err1 := wal.Verify(a.FS, a.target.Subdir(originalDir).WAL, nil)
+	now, err2 := wal.Verify(a.FS, a.target.WAL, nil)
+	if err := errors.Join(err1, err2); err != nil {
+		return err
+	}
+	was, is := then.HardState, now.HardState
+	if then.LastIndex != now.LastIndex || was.GetTerm() != is.GetTerm() || was.GetVote() != is.GetVote() {
+		return fmt.Errorf("the member in %s has run since it was adopted, and etcd's files do not know what it has "+
+			"promised: go back with a snapshot, or replace the member", a.target.Data)
+	}
+	return nil
 }

@@ -32,7 +32,7 @@ func interruptions(disk *fakedisk.Mem, d datadir.Dirs, what string, work func())
 		mu.Lock()
 		defer mu.Unlock()
 		modes := []fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashRandom, fakedisk.CrashKill}
-		if !Interrupted(disk, d) && strings.Contains(name, "/"+adoptingDir+"/") {
+		if !cutOff(disk, d) && strings.Contains(name, "/"+adoptingDir+"/") {
 			if n%8 != 0 {
 				return
 			}
@@ -217,7 +217,7 @@ func TestSignalsHeld(t *testing.T) {
 	disk.OnOp(func(_ int, op fakedisk.Op, name string) {
 		mu.Lock()
 		defer mu.Unlock()
-		if !held && Interrupted(disk, inside) {
+		if !held && cutOff(disk, inside) {
 			t.Errorf("signals are not held at %v %s", op, name)
 		}
 	})

@@ -3,6 +3,7 @@ package app
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"maps"
 	"strings"
 	"testing"
@@ -176,4 +177,33 @@ func TestKillWhileAdopting(t *testing.T) {
 			}
 		}
 	}
+}
+
+// TestStartOnUnfinished checks that a start refuses what etcdutl has not finished, and the wrong raft log.
+func TestStartOnUnfinished(t *testing.T) {
+	d := datadir.Of(dataDir, "")
+	for left, want := range map[string]string{
+		d.AdoptingMark(): "the conversion into",
+		d.WithSuffix(datadir.RestoringSuffix).Member: "the restore into",
+		d.CopyMark(): "start without --wal-dir",
+	} {
+		disk := fakedisk.NewMem()
+		must(t, disk.MkdirAll(left))
+		m, err := openMember(disk, smallSizes, func(c *config.Config) { c.WALDir = "w" })
+		if err == nil {
+			stopMember(t, m)
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("start with %s: got error %v, want %q", left, err, want)
+		}
+	}
+}
+
+// TestUnreadableParent starts a member whose directories are in one that it may not open.
+func TestUnreadableParent(t *testing.T) {
+	disk := fakedisk.NewFaulty(fakedisk.NewMem())
+	disk.Inject(fakedisk.Rule{Op: fakedisk.OpSyncDir, Name: "closed", Err: fs.ErrPermission})
+	m, err := openMember(disk, smallSizes, func(c *config.Config) { c.DataDir, c.WALDir = "closed/d", "closed/w" })
+	must(t, err)
+	stopMember(t, m)
 }

@@ -133,6 +133,13 @@ func (rc *recoverer) run(ctx context.Context) (*recovered, error) {
 }
 
 func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
+	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
+	if err := dirs.CheckFinished(rc.fs); err != nil {
+		return err
+	}
+	if err := dirs.CheckWALDir(rc.fs); err != nil {
+		return err
+	}
 	if err := rc.adoptEtcd(ctx, r); err != nil {
 		return err
 	}
@@ -143,7 +150,6 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 		return err
 	}
 	// A directory without data stays usable for etcd until createLog, in case the bootstrap fails.
-	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
 	if wal.Exist(rc.fs, dirs.WAL) || dirs.HasCheckpoint(rc.fs) {
 		if err := rc.keepEtcdOut(); err != nil {
 			return err
@@ -239,15 +245,12 @@ func (rc *recoverer) checkNew(r *recovered, ck *snap.Checkpoint) error {
 
 // claim locks the directory for this process.
 func (rc *recoverer) claim(r *recovered) (err error) {
-	if datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir).CutOff(rc.fs) {
-		return fmt.Errorf("a recovery of %s was cut off: repeat `etcdutl recover apply` with the same plan", rc.cfg.DataDir)
-	}
-	for _, dir := range []string{rc.cfg.DataDir, r.memberDir, r.snapDir} {
+	for _, dir := range []string{r.memberDir, r.snapDir} {
 		if err := rc.makeDir(dir); err != nil {
 			return fmt.Errorf("cannot access data directory: %w", err)
 		}
 	}
-	if err := vfs.SyncParents(rc.fs, path.Dir(rc.cfg.DataDir)); err != nil {
+	if err := vfs.SyncParents(rc.fs, path.Clean(rc.cfg.DataDir)); err != nil {
 		return err
 	}
 	lock := path.Join(r.memberDir, "LOCK")

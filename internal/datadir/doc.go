@@ -4,7 +4,8 @@
 //	<data-dir>/member/snap/       checkpoints
 //	<data-dir>/member/snap/db     etcd's database, or a directory that keeps etcd from starting
 //	<data-dir>/member/wal/        raft log, unless --wal-dir puts it elsewhere
-//	<data-dir>/proxy              a file that keeps etcd from starting while files move
+//	<data-dir>/proxy              a file that keeps etcd from starting during a conversion
+//	<data-dir>/member.adopting    a file that marks the unfinished target of a conversion
 //	<data-dir>/member.<what>/     a member that is being restored
 //	<wal-dir>.<what>/             its raft log, if --wal-dir is set
 //	<each of them>/<what>/        the files of another member, on the same disk

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
@@ -24,5 +25,25 @@ func Lock(name string, timeout time.Duration) (io.Closer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	return db, nil
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return lock{db, file}, nil
 }
+
+// Watcher is implemented by the result of Lock.
+type Watcher interface {
+	// Awaited reports whether another process has the database open for writing, as an etcd does while
+	// it waits for the lock. It also works after a rename. It is false where the system cannot tell.
+	Awaited() bool
+}
+
+type lock struct {
+	db   *bolt.DB
+	file *os.File
+}
+
+func (l lock) Awaited() bool { return hasWriter(l.file) }
+
+func (l lock) Close() error { return errors.Join(l.file.Close(), l.db.Close()) }

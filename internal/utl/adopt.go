@@ -66,5 +66,8 @@ func (u *utl) adopt(ctx context.Context, o adopt.Options) error {
 	}
 	_, err = fmt.Fprintf(u.Stdout, "adopted %s: member %s of cluster %s, term %d, revision %d%s\nthe original is in %s and %s\n",
 		target.Data, got.Member, got.Cluster, got.Term, got.Revision, compacted, got.Original.Checkpoints, got.Original.WAL)
+	if err == nil && o.To != "" && !o.Source.WALInside() {
+		_, err = fmt.Fprintf(u.Stdout, "the new raft log is in %s: start Keelson without --wal-dir\n", target.WAL)
+	}
 	return err
 }

@@ -122,7 +122,7 @@ func (u *utl) restore(ctx context.Context, source string, r restoration, load im
 }
 
 // restoringSuffix marks an incomplete directory.
-const restoringSuffix = ".restoring"
+const restoringSuffix = datadir.RestoringSuffix
 
 // restorePlan determines the members. The checks and their order are those of a first start.
 func (u *utl) restorePlan(ctx context.Context, r restoration) (bootstrap.Plan, error) {

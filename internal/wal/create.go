@@ -87,5 +87,9 @@ func (w *WAL) writeFirst(info []byte) error {
 	if err := vfs.Replace(w.opts.FS, file, w.opts.path(segmentName(0, 0)), err); err != nil {
 		return err
 	}
-	return w.opts.FS.SyncDir(path.Dir(path.Clean(w.opts.Dir)))
+	err = w.opts.FS.SyncDir(path.Dir(path.Clean(w.opts.Dir)))
+	if errors.Is(err, fs.ErrPermission) { // the parent of --wal-dir may belong to another user
+		return nil
+	}
+	return err
 }

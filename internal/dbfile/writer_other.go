@@ -1,0 +1,8 @@
+//go:build !linux
+
+package dbfile
+
+import "os"
+
+// hasWriter is false because only Linux can tell whether a file is open for writing.
+func hasWriter(*os.File) bool { return false }
