@@ -4,11 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"time"
 
 	bolt "go.etcd.io/bbolt"
 	bolterrors "go.etcd.io/bbolt/errors"
+
+	"keelson/internal/vfs"
 )
 
 // ErrBusy means that another process has the database open for writing.
@@ -25,11 +26,11 @@ func Lock(name string, timeout time.Duration) (io.Closer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	file, err := os.Open(name)
+	probe, err := vfs.ProbeWriters(name)
 	if err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	return lock{db, file}, nil
+	return lock{db, probe}, nil
 }
 
 // Watcher is implemented by the result of Lock.
@@ -40,10 +41,10 @@ type Watcher interface {
 }
 
 type lock struct {
-	db   *bolt.DB
-	file *os.File
+	db    *bolt.DB
+	probe vfs.WriterProbe
 }
 
-func (l lock) Awaited() bool { return hasWriter(l.file) }
+func (l lock) Awaited() bool { return l.probe.HasWriter() }
 
-func (l lock) Close() error { return errors.Join(l.file.Close(), l.db.Close()) }
+func (l lock) Close() error { return errors.Join(l.probe.Close(), l.db.Close()) }

@@ -1,6 +1,6 @@
 //go:build !linux
 
-package dbfile
+package vfs
 
 import "os"
 

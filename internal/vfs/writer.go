@@ -1,0 +1,18 @@
+package vfs
+
+import "os"
+
+// WriterProbe watches a file of the operating system for writers, also after the file is renamed.
+type WriterProbe struct{ file *os.File }
+
+// ProbeWriters opens a probe for the named file.
+func ProbeWriters(name string) (WriterProbe, error) {
+	file, err := os.Open(name)
+	return WriterProbe{file}, err
+}
+
+// HasWriter reports whether the file is open for writing. It is false where the system cannot tell.
+func (p WriterProbe) HasWriter() bool { return hasWriter(p.file) }
+
+// Close releases the probe.
+func (p WriterProbe) Close() error { return p.file.Close() }
