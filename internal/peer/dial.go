@@ -67,6 +67,20 @@ func (t tripper) closeIdle() {
 	t.unix.CloseIdleConnections()
 }
 
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// dialUntil makes dial give up when life ends. net/http goes on dialing after the request that asked
+// for the connection has been canceled, so a dial could otherwise outlive the Transport.
+func dialUntil(life context.Context, dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		stop := context.AfterFunc(life, cancel)
+		defer stop()
+		return dial(ctx, network, address)
+	}
+}
+
 // newStreamTripper returns the client for streams, and for probes with new connections. A silent
 // connection is closed after ReadTimeout.
 func newStreamTripper(cfg Config) tripper { return newTripper(cfg, cfg.ReadTimeout, 0) }

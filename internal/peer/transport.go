@@ -58,10 +58,11 @@ func New(cfg Config) *Transport {
 		panic("peer: " + err.Error()) // a constant of the program
 	}
 	t.minRelease, _ = parseRelease(minClusterVersion)
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	cfg.DialContext = dialUntil(t.ctx, cfg.DialContext)
 	t.streams, t.pipelines, t.snapshots = newStreamTripper(cfg), newPipelineTripper(cfg), newSnapshotTripper(cfg)
 	t.requests = newRequestTripper(cfg)
 	t.gate.clock = cfg.Clock
-	t.ctx, t.cancel = context.WithCancel(context.Background())
 	t.mu.peers = map[base.MemberID]*peer{}
 	t.mu.remotes = map[base.MemberID]*remote{}
 	return t
