@@ -114,6 +114,7 @@ func (f *fixture) Capture(context.Context) (*transfer.State, func(), error) {
 func (f *fixture) Progress(context.Context) (replica.Progress, bool) { return replica.Progress{}, true }
 func (f *fixture) SnapshotSent(to base.MemberID, ok bool)            { f.sent <- outcome{to, ok} }
 func (f *fixture) CannotSendSnapshot(to base.MemberID)               { f.unsendable <- to }
+func (f *fixture) SnapshotRejected(base.MemberID)                    {}
 func (f *fixture) SnapshotNotReceived(index base.Index)              { f.missed.Store(uint64(index)) }
 func (f *fixture) SnapshotTook(time.Duration)                        {}
 func (f *fixture) SnapshotFormat(base.MemberID) string               { return transfer.FormatRecords }

@@ -9,6 +9,9 @@ import (
 	"keelson/internal/mvcc"
 )
 
+// textOtherHistory is how the sender of a snapshot recognizes the rejection in the response.
+const textOtherHistory = "the snapshot does not continue this member's data"
+
 // checkHistory rejects a snapshot that does not continue this member's data. Installing a snapshot
 // deletes the old files, which is harmless only if the snapshot contains all their writes. It does
 // not if, for example, the other members lost their disks and bootstrapped the cluster again.
@@ -21,9 +24,10 @@ func (m *Manager) checkHistory(received *mvcc.Store) error {
 		return err
 	}
 	m.Logger.Error("rejected a snapshot that would replace different data; this member may have the only copy of it", zap.Error(err),
-		zap.String("hint", "unless the member repairs itself, copy its data directory, then replace the member"))
+		zap.String("hint", "the leader's data may be the wrong one: compare the other members with "+
+			"etcdctl endpoint hashkv --cluster, and copy this member's data directory, before you replace any member"))
 	if m.Diverged != nil {
 		m.Diverged()
 	}
-	return fmt.Errorf("the snapshot does not continue this member's data: %w", err)
+	return fmt.Errorf("%s: %w", textOtherHistory, err)
 }

@@ -33,6 +33,9 @@ type Config struct {
 	// Diverged is called when a snapshot is rejected because it does not continue this member's data.
 	// It must not block, and may be nil.
 	Diverged func()
+	// IsOutvoted reports whether a majority has other data than this member, which then sends its own to
+	// no member. It may be nil.
+	IsOutvoted func() bool
 	// Transfer is how a received state is built. FS, Clock and Logger are those above. An
 	// empty StateDir is the directory around SnapDir.
 	Transfer  transfer.Options
@@ -63,6 +66,8 @@ type Replica interface {
 	SnapshotSent(to base.MemberID, ok bool)
 	// CannotSendSnapshot reports that this member's state is too damaged to send.
 	CannotSendSnapshot(to base.MemberID)
+	// SnapshotRejected reports that a member's data contradicts this member's snapshot.
+	SnapshotRejected(by base.MemberID)
 	// SnapshotNotReceived reports that the transfer of a snapshot to this member failed.
 	SnapshotNotReceived(index base.Index)
 }

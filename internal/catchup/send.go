@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -55,7 +56,7 @@ func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 		return false
 	}
 	ctx, format := m.Life.Context(), m.Peers.SnapshotFormat(to)
-	st, release, err := m.Member.Capture(ctx)
+	st, release, err := m.captureForMember(ctx)
 	if err == nil {
 		defer release()
 		msg, err = describe(msg, st, format)
@@ -73,7 +74,20 @@ func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 	if _, damaged := errors.AsType[*revlog.CorruptError](err); damaged {
 		m.Replica.CannotSendSnapshot(to)
 	}
+	if err != nil && strings.Contains(err.Error(), textOtherHistory) {
+		m.Replica.SnapshotRejected(to)
+	}
 	return err == nil
+}
+
+var errOutvoted = errors.New("this member sends no snapshots, because its data differs from the majority's")
+
+// captureForMember captures the state, unless it is known to be wrong.
+func (m *Manager) captureForMember(ctx context.Context) (st *transfer.State, release func(), err error) {
+	if m.IsOutvoted != nil && m.IsOutvoted() {
+		return nil, nil, errOutvoted
+	}
+	return m.Member.Capture(ctx)
 }
 
 // Write writes this member's state as records, for a member that has asked for it. Before that it
@@ -95,7 +109,7 @@ func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begi
 }
 
 func (m *Manager) writeCaptured(ctx context.Context, w io.Writer, begin func(*pb.Message) error) error {
-	st, release, err := m.Member.Capture(ctx)
+	st, release, err := m.captureForMember(ctx)
 	if err != nil {
 		return err
 	}

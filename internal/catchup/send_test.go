@@ -1,6 +1,8 @@
 package catchup
 
 import (
+	"errors"
+	"io"
 	"testing"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -47,4 +49,17 @@ func TestSendOnce(t *testing.T) {
 	to := uint64(2)
 	f.Send(&pb.Message{To: &to})
 	f.awaitSent(outcome{2, false})
+}
+
+func TestOutvotedMemberSendsNoSnapshot(t *testing.T) {
+	f := newFixture(t)
+	f.applied, f.to = 5, newFixture(t)
+	f.IsOutvoted = func() bool { return true }
+	to := uint64(2)
+	f.Send(&pb.Message{To: &to, Snapshot: snapshotAt(5, 1)})
+	f.awaitSent(outcome{2, false})
+	err := f.Write(t.Context(), io.Discard, 3, func(*pb.Message) error { return nil })
+	if !errors.Is(err, errOutvoted) {
+		t.Errorf("Write for a repair returned %v, want %v", err, errOutvoted)
+	}
 }

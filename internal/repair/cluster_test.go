@@ -15,6 +15,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"go.uber.org/zap/zaptest/observer"
+
 	"keelson/internal/config"
 	"keelson/internal/datadir"
 	"keelson/internal/member"
@@ -117,6 +119,12 @@ func TestOnlyCopySurvives(t *testing.T) {
 				rejected := cl.logs.FilterMessageSnippet("rejected a snapshot").Len() > 0
 				if rejected != c.snapshot {
 					t.Errorf("the member rejected a snapshot: %v, want %v", rejected, c.snapshot)
+				}
+				handedOver := cl.logs.Filter(func(e observer.LoggedEntry) bool {
+					return strings.Contains(fmt.Sprint(e.ContextMap()["reason"]), "rejected this member's snapshot")
+				}).Len() > 0
+				if handedOver != c.snapshot {
+					t.Errorf("the leader handed over after a rejection: %v, want %v", handedOver, c.snapshot)
 				}
 				cl.stop(2)
 				must(t, cl.start(2))

@@ -62,7 +62,7 @@ const (
 	working  severity = 0
 	degraded severity = 1 // follows the cluster, and serves reads and deletes
 	disabled severity = 2 // does not follow the cluster
-	stuck    severity = 3 // describes only a cluster: its leader cannot commit
+	stuck    severity = 3 // is sent only for a cluster: its leader cannot commit
 )
 
 func (c Cause) severity() severity {
@@ -127,6 +127,9 @@ type conditionWatch struct {
 	cluster                report // from the leader's last heartbeat
 	outdoneFor             int    // consecutive ticks in which the cluster was better off
 	outdoneAt              int    // the last of these ticks
+	logMovedAt             int    // when the raft log was last not stalled
+
+	rejectedAt map[base.MemberID]int // when each member last rejected a snapshot; see SnapshotRejected
 }
 
 // report is a severity that another member sent, and the tick at which it arrived.
@@ -223,6 +226,8 @@ func (r *Replica) updateCondition() {
 	if r.logStalled {
 		c.Cause = LogStalled
 		c.stallReportedUntil = r.ticks + stallMemory*r.cfg.ElectionTicks
+	} else {
+		c.logMovedAt = r.ticks
 	}
 	if c.diverged.Load() {
 		c.Cause = Diverged
@@ -270,10 +275,15 @@ func (r *Replica) withdrawalTicks() int {
 }
 
 // isOutdone reports whether this member follows a leader that, together with a quorum, is better
-// off than this member.
+// off than this member. A cluster that commits, however slowly, is better off than a member whose raft
+// log has not moved for a request timeout.
 func (r *Replica) isOutdone() bool {
 	c := &r.condition
-	return !r.state.IsLeader && r.state.Leader != 0 && r.isRecent(c.cluster) && c.cluster.severity < c.Cause.severity()
+	own := c.Cause.severity()
+	if r.ticks-c.logMovedAt > r.stallPatience() {
+		own = stuck
+	}
+	return !r.state.IsLeader && r.state.Leader != 0 && r.isRecent(c.cluster) && c.cluster.severity < own
 }
 
 func (r *Replica) isRecent(rep report) bool { return r.ticks-rep.at <= r.cfg.ElectionTicks }

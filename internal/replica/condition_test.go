@@ -372,3 +372,33 @@ func TestUnreadableUnappliedEntryStopsMember(t *testing.T) {
 		t.Errorf("the member stopped with %v, want %v", n.machine.failure, errDisk)
 	}
 }
+
+// A member may reject the snapshots of all leaders, so each of them hands over only once.
+func TestLeaderWithRejectedSnapshotHandsOverOnce(t *testing.T) {
+	c, first := warmCluster(t, nil)
+	needy, second := c.others(first)[0], c.others(first)[1]
+	first.SnapshotRejected(needy.id)
+	c.within(3, "the third member to lead", func() bool { return second.State().IsLeader })
+	c.run(1)
+	second.SnapshotRejected(needy.id)
+	c.within(3, "the first leader to lead again", func() bool { return first.State().IsLeader })
+	c.run(1)
+	term := first.State().Term
+	first.SnapshotRejected(needy.id)
+	c.run(3)
+	if got := first.State().Term; got != term {
+		t.Errorf("term after another rejection = %d, want %d", got, term)
+	}
+}
+
+func TestStalledFollowerWithdrawsFromImpairedClusterThatCommits(t *testing.T) {
+	c, l := warmCluster(t, nil)
+	stalled, other := c.others(l)[0], c.others(l)[1]
+	l.SnapshotNotReceived(l.Applied() + 1)
+	other.SnapshotNotReceived(other.Applied() + 1)
+	l.blockApply()
+	other.blockApply()
+	stalled.stallDisk()
+	propose(t, l.Replica, "committed by the other two")
+	c.within(60, "the stalled follower to withdraw", func() bool { return stalled.Condition().Withdrawn })
+}

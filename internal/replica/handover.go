@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -112,5 +113,31 @@ func (r *Replica) CannotSendSnapshot(to base.MemberID) {
 		if r.state.IsLeader && !r.isHandingOver() {
 			r.handOver("damaged data prevents sending a snapshot", working, []base.MemberID{to})
 		}
+	})
+}
+
+// rejectionMemory is how many election timeouts a member remembers that another rejected its snapshot.
+// It is much longer than the pause between two transfers.
+const rejectionMemory = 600
+
+// SnapshotRejected reports that a member's data contradicts this member's snapshot. Either may be
+// wrong, so a leader lets another voter try. It does that only once while the rejections continue,
+// because the member may reject the snapshots of all leaders.
+func (r *Replica) SnapshotRejected(by base.MemberID) {
+	r.Do(func(*raft.RawNode) {
+		c := &r.condition
+		maps.DeleteFunc(c.rejectedAt, func(_ base.MemberID, at int) bool {
+			return r.ticks-at > rejectionMemory*r.cfg.ElectionTicks
+		})
+		if _, tried := c.rejectedAt[by]; !tried {
+			const why = "a member rejected this member's snapshot because their data differs"
+			if !r.state.IsLeader || r.isHandingOver() || !r.handOver(why, working, []base.MemberID{by}) {
+				return
+			}
+		}
+		if c.rejectedAt == nil {
+			c.rejectedAt = map[base.MemberID]int{}
+		}
+		c.rejectedAt[by] = r.ticks
 	})
 }

@@ -111,7 +111,8 @@ func (s *Server) Bind(r *replica.Replica) {
 		Member: catchupMember{s}, Machine: c.Machine, Replica: r, Peers: s.peers, Metrics: c.Metrics,
 		Life: s.life, Clock: c.Clock, Logger: s.log, FS: c.FS, SnapDir: c.SnapDir,
 		Transfer: c.Receive, HashBytes: c.HashBytes, FreeSpace: s.purgeRaftLog,
-		Diverged: s.HashCheck.SignalOutvoted,
+		Diverged:   s.HashCheck.SignalOutvoted,
+		IsOutvoted: func() bool { return s.HashCheck.Equality().Outvoted },
 	})
 	s.Leases = leases.New(leases.Config{
 		Machine: c.Machine, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
