@@ -72,6 +72,8 @@ type Member interface {
 	Digests(ctx context.Context) (peerapi.DigestReply, error)
 	// AgreeDigest makes the digests known: the one after an entry is that of the other members.
 	AgreeDigest(ctx context.Context, at peerapi.Digest) error
+	// ConfirmDigests calls Digests.Confirm, and has the result stored.
+	ConfirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) error
 	// Propose puts a request into the log and waits until it is applied.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
 }

@@ -39,6 +39,11 @@ func (m *digestMember) AgreeDigest(_ context.Context, at peerapi.Digest) error {
 	return nil
 }
 
+func (m *digestMember) ConfirmDigests(_ context.Context, others map[base.MemberID]peerapi.DigestReply) error {
+	m.Confirm(others)
+	return nil
+}
+
 type digestReader struct{ *digestMember }
 
 func (m digestReader) Digests(context.Context) (peerapi.DigestReply, error) { return m.Reply(), nil }
@@ -96,9 +101,9 @@ func TestAgree(t *testing.T) {
 				m := &digestMember{applied: 5000, sum: uint64(id) * 77} // each has other changes since its start
 				var stored []byte
 				if id == c.known {
-					stored = []byte{digestVersion, 1, 2, 3, 4, 5, 6, 7, 8}
+					stored = []byte{1, 1, 2, 3, 4, 5, 6, 7, 8}
 				}
-				m.Restore(stored, m.applied, m.sum)
+				m.Restore(base.MemberID(id), stored, m.applied, m.sum)
 				if id == c.began {
 					m.Agree(peerapi.Digest{Index: m.applied, Since: m.applied})
 				}
@@ -128,10 +133,10 @@ func TestAgree(t *testing.T) {
 // TestStored: a state continues with the digest of its checkpoint, and Note does not allocate.
 func TestStored(t *testing.T) {
 	a, b := &digestMember{}, &digestMember{sum: 9, applied: 3000}
-	a.Restore(nil, 0, 0)
+	a.Restore(1, nil, 0, 0)
 	a.apply(3000)
 	a.Agree(peerapi.Digest{Index: 2990, Since: 2990})
-	b.Restore(a.AppendTo(nil, a.sum), 3000, b.sum)
+	b.Restore(2, a.AppendTo(nil, a.sum), 3000, b.sum)
 	a.apply(70)
 	b.apply(70)
 	last := func(m *digestMember) peerapi.Digest {
@@ -143,4 +148,37 @@ func TestStored(t *testing.T) {
 	if n := testing.AllocsPerRun(100, func() { a.apply(1) }); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
+}
+
+// A copy votes only against the members that it has been equal to, and restarts do not change that.
+func TestCopyBecomesWitness(t *testing.T) {
+	good, bad := &digestMember{}, &digestMember{}
+	good.Restore(1, nil, 0, 0)
+	bad.Restore(3, nil, 0, 0)
+	bad.sum++
+	good.apply(10)
+	bad.apply(10)
+	m := &digestMember{applied: 10}
+	m.Restore(2, bad.AppendTo(nil, bad.sum), m.applied, m.sum)
+	check := func(when string, want ...base.MemberID) {
+		t.Helper()
+		for _, restarted := range []bool{false, true} {
+			got := slices.DeleteFunc([]base.MemberID{1, 3, 4}, func(id base.MemberID) bool {
+				return !isWitness(m.Reply(), id)
+			})
+			if !slices.Equal(got, want) {
+				t.Errorf("%s (restarted: %v): votes against %v, want %v", when, restarted, got, want)
+			}
+			m.Restore(2, m.AppendTo(nil, m.sum), m.applied, m.sum)
+		}
+	}
+	check("after the snapshot")
+	m.Confirm(map[base.MemberID]peerapi.DigestReply{1: good.Reply(), 3: bad.Reply()})
+	check("equal to its source", 3)
+	m.Confirm(map[base.MemberID]peerapi.DigestReply{1: {}, 3: {}})
+	check("the others are down", 3)
+	m.Confirm(map[base.MemberID]peerapi.DigestReply{1: bad.Reply(), 3: {}})
+	check("equal to all", 1, 3, 4)
+	m.Agree(peerapi.Digest{Index: 10, Since: 10})
+	check("after adopting a digest")
 }

@@ -86,6 +86,13 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 			return
 		}
 	}
+	if own.Copied {
+		others := map[base.MemberID]peerapi.DigestReply{}
+		for _, p := range peers {
+			others[p.id] = p.reply
+		}
+		_ = c.Member.ConfirmDigests(ctx, others) // fails only if the member stops
+	}
 	c.conclude(own, peers)
 }
 
@@ -93,11 +100,12 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.verdict = c.verdict.revise(own, peers, c.Members.Voters())
+	c.verdict = c.verdict.revise(c.ID, own, peers, c.Members.Voters())
 	last := c.Equality()
 	next := Equality{Index: last.Index, Time: last.Time, Outvoted: c.verdict.outvoted}
 	equal := []base.MemberID{c.ID}
 	var equalAt base.Index
+	disputed := false // a member that differs still serves
 	for _, p := range peers {
 		theirs, ours, ok := common(p.reply, own)
 		if !ok || theirs.Since != ours.Since {
@@ -109,6 +117,7 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 			continue
 		}
 		next.Different = append(next.Different, p.id)
+		disputed = disputed || !p.reply.Outvoted
 		if !slices.Contains(last.Different, p.id) {
 			c.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.ID),
 				zap.Stringer("remote-peer-id", p.id), zap.Uint64("index", uint64(ours.Index)))
@@ -117,10 +126,11 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 	if len(next.Different) == 0 && len(equal) > 1 && !next.Outvoted {
 		next.Index, next.Time = equalAt, c.Clock.Now()
 	}
-	next.tied = len(next.Different) > 0 && !next.Outvoted && !c.areQuorum(equal)
+	next.tied = disputed && !next.Outvoted && !c.areQuorum(equal)
 	if next.tied && !last.tied {
-		c.Logger.Error("members have different data, and no majority shows which is right; all keep serving",
-			zap.String("hint", "compare the members with etcdctl endpoint hashkv --cluster, and replace the odd one"),
+		c.Logger.Error("members have different data, and no majority shows which is right; this member keeps serving",
+			zap.String("hint", "compare the members' data before you replace any; "+
+				"a member that has received a snapshot only repeats its sender's data"),
 			zap.Stringers("different-member-ids", next.Different))
 	}
 	c.equality.Store(&next)

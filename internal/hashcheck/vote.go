@@ -20,7 +20,7 @@ type verdict struct {
 // entry is conclusive, the verdict stands, so an outvoted member does not return just because the others
 // are unreachable. Entries before the one that decided last are ignored, because they may predate the
 // divergence.
-func (v verdict) revise(own peerapi.DigestReply, peers []peerDigests, voters []member.Member) verdict {
+func (v verdict) revise(id base.MemberID, own peerapi.DigestReply, peers []peerDigests, voters []member.Member) verdict {
 	points := slices.Clone(own.Points)
 	slices.SortFunc(points, func(a, b peerapi.Digest) int { return cmp.Compare(b.Index, a.Index) })
 	quorum := member.Quorum(len(voters))
@@ -28,7 +28,7 @@ func (v verdict) revise(own peerapi.DigestReply, peers []peerDigests, voters []m
 		if at.Index < v.index {
 			break
 		}
-		against, missing := tally(at, peers, voters)
+		against, missing := tally(id, at, peers, voters)
 		if against >= quorum {
 			return verdict{outvoted: true, index: at.Index}
 		}
@@ -41,8 +41,8 @@ func (v verdict) revise(own peerapi.DigestReply, peers []peerDigests, voters []m
 
 // tally returns the size of the largest group of voters that share a digest other than own, and the
 // number of voters that have no digest for that entry. Outvoted members outvote nobody, so a member
-// withdraws only if a majority has not.
-func tally(own peerapi.Digest, peers []peerDigests, voters []member.Member) (against, missing int) {
+// withdraws only if a majority has not. A copy that disagrees counts as missing; see witness.go.
+func tally(id base.MemberID, own peerapi.Digest, peers []peerDigests, voters []member.Member) (against, missing int) {
 	votes := map[uint64]int{}
 	for _, p := range peers {
 		if !slices.ContainsFunc(voters, func(m member.Member) bool { return m.ID == p.id }) {
@@ -56,6 +56,10 @@ func tally(own peerapi.Digest, peers []peerDigests, voters []member.Member) (aga
 			continue
 		}
 		sum := p.reply.Points[i].Sum
+		if sum != own.Sum && !isWitness(p.reply, id) {
+			missing++
+			continue
+		}
 		if sum != own.Sum && !p.reply.Outvoted {
 			votes[sum]++
 			against = max(against, votes[sum])

@@ -10,14 +10,14 @@ import (
 )
 
 // parseDigests reads one letter for the digest after each entry from 1 on, or "." if the member does not
-// have it. A leading "!" marks an outvoted member, and a leading "~" digests with another beginning.
+// have it. A leading "!" marks an outvoted member, "+" a copy, and "~" digests with another beginning.
 func parseDigests(text string) peerapi.DigestReply {
-	reply := peerapi.DigestReply{Known: true, Outvoted: text[0] == '!'}
+	reply := peerapi.DigestReply{Known: true, Outvoted: text[0] == '!', Copied: text[0] == '+'}
 	var since base.Index
 	if text[0] == '~' {
 		since = 1
 	}
-	for i, sum := range strings.TrimLeft(text, "!~") {
+	for i, sum := range strings.TrimLeft(text, "!~+") {
 		if sum != '.' {
 			reply.Points = append(reply.Points, peerapi.Digest{Index: base.Index(i + 1), Sum: uint64(sum), Since: since})
 		}
@@ -45,6 +45,9 @@ func TestVerdict(t *testing.T) {
 		{name: "an outvoted learner", digests: "x a a .", learner: 1, want: true},
 		{name: "a learner has no vote", digests: "x a a .", learner: 2},
 		{name: "an outvoted member has no vote", digests: "x a !a"},
+		{name: "a copy has no vote", digests: "x a +a"},
+		{name: "a majority without the copy", digests: "x a a a +a", want: true},
+		{name: "a copy replaces one of the majority", digests: "axy abc +..c", before: outvoted, want: true},
 		{name: "another beginning", digests: "x ~a ~a"},
 		{name: "the others are at different entries", digests: "axyz abc abcd", want: true},
 		{name: "equal digests after different entries", digests: "xx a. .a"},
@@ -64,7 +67,7 @@ func TestVerdict(t *testing.T) {
 				voters = append(voters, member.Member{ID: id})
 			}
 		}
-		if got := c.before.revise(all[0].reply, all[1:], voters); got.outvoted != c.want {
+		if got := c.before.revise(1, all[0].reply, all[1:], voters); got.outvoted != c.want {
 			t.Errorf("%s (%s): outvoted is %v, want %v", c.name, c.digests, got.outvoted, c.want)
 		}
 	}

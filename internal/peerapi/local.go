@@ -62,6 +62,10 @@ type DigestReply struct {
 	Points []Digest `json:"points"` // in any order
 	// Outvoted is set while the member has withdrawn because a majority has another digest.
 	Outvoted bool `json:"outvoted,omitempty"`
+	// Copied is set if the member got its data or its digest from another one, and has not been equal to
+	// all members since. Its vote then counts only against those in Agreed, which it has been equal to.
+	Copied bool            `json:"copied,omitempty"`
+	Agreed []base.MemberID `json:"agreed,omitempty"`
 }
 
 // Digest is the digest after the entry at Index.

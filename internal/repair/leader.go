@@ -104,6 +104,11 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 		if err := v.checkFirst(req); err != nil {
 			return err
 		}
+		if req.Kind == scrub.Divergence {
+			if err := l.Server.HashCheck.CheckWitnesses(limited, req.Member.ID); err != nil {
+				return err
+			}
+		}
 		if err := l.confirm(ctx, w, req); err != nil {
 			return err
 		}

@@ -16,7 +16,7 @@ const SectionDigest = "digest"
 func (s *Server) restoreDigests(sections []snap.Section, applied base.Index) {
 	ck := snap.Checkpoint{Sections: sections}
 	data, _ := ck.Section(SectionDigest)
-	s.digests.Restore(data, applied, s.kv.Digest())
+	s.digests.Restore(s.cfg.MemberID, data, applied, s.kv.Digest())
 }
 
 // Digests implements hashcheck.Member.
@@ -32,4 +32,13 @@ func (s *Server) Digests(ctx context.Context) (peerapi.DigestReply, error) {
 // AgreeDigest implements hashcheck.Member.
 func (s *Server) AgreeDigest(ctx context.Context, at peerapi.Digest) error {
 	return s.OnApply(ctx, func() { s.digests.Agree(at) })
+}
+
+// ConfirmDigests implements hashcheck.Member.
+func (s *Server) ConfirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) error {
+	return s.OnApply(ctx, func() {
+		if s.digests.Confirm(others) {
+			s.checkpoints.Request()
+		}
+	})
 }

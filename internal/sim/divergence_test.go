@@ -208,3 +208,58 @@ func (s *scene) allEqual(within time.Duration) {
 		s.t.Error("the members do not find that they are equal")
 	}
 }
+
+// TestCopyIsNoWitness: a member that got a snapshot from a diverged leader does not outvote the correct
+// member, even after restarts. If it got the snapshot before the divergence, it does outvote the leader.
+func TestCopyIsNoWitness(t *testing.T) {
+	for _, copiedBefore := range []bool{false, true} {
+		t.Run(fmt.Sprint("copied before ", copiedBefore), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newScene(t, plainSeed, 3, false)
+				defer s.end()
+				s.write(100)
+				good := s.c.leader().box
+				others := slices.DeleteFunc(s.c.present(), func(b *box) bool { return b == good })
+				bad, copied := others[0], others[1]
+				victim := bad.life.Load().ID()
+				s.stop(copied)
+				s.write(100) // it is too far behind for the raft log
+				var want []base.MemberID
+				if copiedBefore {
+					s.revive(copied)
+					s.allEqual(25 * time.Second)
+					passTime(t.Context(), time.Second)
+					copied.powerCut(fakedisk.CrashKill)
+					s.c.must("its end", copied.hasEnded)
+					want = append(want, victim)
+				}
+				s.diverge(victim)
+				if !copiedBefore {
+					s.write(100)
+					must(t, s.c.leader().Server.Cluster.Leader.TransferTo(t.Context(), victim))
+				}
+				s.revive(copied)
+				passTime(t.Context(), 25*time.Second)
+				s.wantWithdrawn(want...)
+				for _, b := range []*box{copied, good} {
+					s.stop(b)
+					s.revive(b)
+					passTime(t.Context(), 25*time.Second)
+				}
+				s.wantWithdrawn(want...)
+				if copiedBefore {
+					s.stop(copied)
+					s.write(100)
+					s.revive(copied) // a new copy does not undo the verdict
+					passTime(t.Context(), 25*time.Second)
+					s.wantWithdrawn(want...)
+					must(t, good.life.Load().Server.HashCheck.CheckWitnesses(t.Context(), victim))
+					return
+				}
+				if err := bad.life.Load().Server.HashCheck.CheckWitnesses(t.Context(), good.life.Load().ID()); err == nil {
+					t.Error("CheckWitnesses allows a repair of the correct member, want an error")
+				}
+			})
+		})
+	}
+}
