@@ -167,7 +167,7 @@ func (u *utl) restoreTarget(p datadir.Dirs) error {
 	if _, err := u.FS.Stat(p.WAL); err == nil {
 		return fmt.Errorf("wal-dir %q exists", p.WAL)
 	}
-	return nil
+	return u.FS.RemoveAll(p.WithSuffix(restoringSuffix).WAL)
 }
 
 func (u *utl) restoreInto(ctx context.Context, p datadir.Dirs, r restoration, plan bootstrap.Plan, load importer) error {

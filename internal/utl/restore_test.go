@@ -427,3 +427,16 @@ func TestVerifyNoMember(t *testing.T) {
 		}
 	}
 }
+
+// TestRestoreAfterKillWithWALDir checks that the raft log of a killed run does not prevent the next one.
+func TestRestoreAfterKillWithWALDir(t *testing.T) {
+	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
+	dir := filepath.ToSlash(t.TempDir())
+	for _, name := range []string{"/killed", "/repeated"} {
+		rc, _, stderr := onDisk(vfs.OS{}, "snapshot", "restore", file, "--data-dir", dir+name, "--wal-dir", dir+"/wal")
+		if rc != 0 {
+			t.Fatalf("restore into %s: exit code %d, want 0: %s", name, rc, stderr)
+		}
+		must(t, vfs.OS{}.Rename(dir+"/wal", dir+"/wal.restoring"))
+	}
+}
