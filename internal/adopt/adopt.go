@@ -42,9 +42,10 @@ type Options struct {
 	// Step starts a long step of about this many bytes. add is called often with the bytes that
 	// are done, end at the end.
 	Step func(what string, bytes int64) (add func(bytes int), end func())
-	// HoldSignals, if not nil, delays the signals that end the process until release is called. It is
-	// called before files are moved.
-	HoldSignals func() (release func())
+	// HoldSignals, if not nil, delays the signals that end the process until release is called, and
+	// calls onSignal when one arrives. A signal cancels the copy, so that etcd can start again, but the
+	// moves are always completed.
+	HoldSignals func(onSignal func()) (release func())
 }
 
 // Adopted describes the adopted member.
@@ -112,6 +113,10 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 		a.target = datadir.Of(o.To, "")
 	}
 	a.building = a.target.Subdir(adoptingDir)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	release := a.holdSignals(cancel)
+	defer release()
 	err := o.Source.CheckFinished(o.FS)
 	if err != nil {
 		return Adopted{}, err
@@ -147,7 +152,6 @@ func (a *adoption) resumeRun(ctx context.Context) (due bool, err error) {
 			if err := a.unlock(ctx); err != nil {
 				return err
 			}
-			defer a.holdSignals()()
 			return a.finish(all)
 		})
 		return a.target.HasDB(a.FS), err
@@ -300,6 +304,8 @@ func (a *adoption) busy(err error) error {
 // entries since the adoption, because etcd's files do not have them.
 func Undo(o Options) (err error) {
 	a := &adoption{Options: o, target: o.Source, building: o.Source.Subdir(adoptingDir)}
+	release := a.holdSignals(func() {})
+	defer release()
 	kept := o.Source.Subdir(originalDir)
 	hasDB, hasOriginal := o.Source.HasDB(o.FS), kept.HasDB(o.FS)
 	switch {
@@ -310,7 +316,6 @@ func Undo(o Options) (err error) {
 			if err := a.checkLogUnused(all); err != nil {
 				return err
 			}
-			defer a.holdSignals()()
 			return a.undo(all)
 		})
 	case hasDB && (hasOriginal || o.Source.HasCheckpoint(o.FS) && !o.Source.Fenced(o.FS)):

@@ -95,7 +95,6 @@ func (a *adoption) putInPlace() error {
 	if err := a.checkWaiter(); err != nil {
 		return err
 	}
-	defer a.holdSignals()()
 	if err := a.writePlan(all); err != nil {
 		return err
 	}
@@ -111,18 +110,17 @@ func (a *adoption) putBack() error {
 			return err
 		}
 	}
-	defer a.holdSignals()()
 	if err := a.writePlan(plan{Present: reversed(original), Next: reversed(ours)}); err != nil {
 		return errors.Join(err, a.liftFence())
 	}
 	return a.withPlan(a.undo)
 }
 
-func (a *adoption) holdSignals() (release func()) {
+func (a *adoption) holdSignals(onSignal func()) (release func()) {
 	if a.HoldSignals == nil {
 		return func() {}
 	}
-	return a.HoldSignals()
+	return a.HoldSignals(onSignal)
 }
 
 // fence keeps etcd from starting on a member that is converted in place.

@@ -1,6 +1,7 @@
 package adopt
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -210,7 +211,7 @@ func TestSignalsHeld(t *testing.T) {
 		held = to
 	}
 	o := options(disk, inside)
-	o.HoldSignals = func() func() {
+	o.HoldSignals = func(func()) func() {
 		set(true)
 		return func() { set(false) }
 	}
@@ -225,5 +226,28 @@ func TestSignalsHeld(t *testing.T) {
 	must(t, errors.Join(err, Undo(o)))
 	if held {
 		t.Error("signals are still held at the end")
+	}
+}
+
+// TestSignalDuringCopy checks that a signal during the copy leaves the directory to etcd, because an
+// operator who stops a slow conversion is likely to put etcd back.
+func TestSignalDuringCopy(t *testing.T) {
+	disk := etcd(t, good, inside)
+	o := options(disk, inside)
+	var interrupt func()
+	o.HoldSignals = func(onSignal func()) func() {
+		interrupt = onSignal
+		return func() {}
+	}
+	o.Step = func(string, int64) (func(int), func()) {
+		interrupt()
+		return func(int) {}, func() {}
+	}
+	_, err := Run(t.Context(), o)
+	if !errors.Is(err, context.Canceled) {
+		t.Fatalf("Run returned %v, want %v", err, context.Canceled)
+	}
+	if inside.Fenced(disk) || !inside.HasDB(disk) {
+		t.Errorf("fenced: %v, has etcd's database: %v; want false and true", inside.Fenced(disk), inside.HasDB(disk))
 	}
 }

@@ -61,8 +61,8 @@ type Outside struct {
 
 	// Notify reports to the init daemon that a start takes long. May be nil.
 	Notify func(state string) error
-	// HoldSignals delays signals while an adoption moves files, see lifecycle.HoldSignals. May be nil.
-	HoldSignals func() (release func())
+	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func(onSignal func()) (release func())
 	// Repairing is called, at most once, when startup needs data from other members to repair this one.
 	// They call back to verify its requests, so the caller must serve the handler on the peer URLs
 	// until StartMember returns. May be nil.

@@ -51,8 +51,8 @@ type System struct {
 	Signals func() <-chan syscall.Signal
 	// Notify reports to the init daemon, if there is one.
 	Notify func(state string) error
-	// HoldSignals delays signals while an adoption moves files, see lifecycle.HoldSignals. May be nil.
-	HoldSignals func() (release func())
+	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func(onSignal func()) (release func())
 	FS          vfs.FS
 	Clock       clock.Clock
 	// RunProgram runs a program without arguments and returns its output: keyring.RunProgram, but

@@ -121,7 +121,7 @@ type recoverer struct {
 	onWrite    func(int, time.Duration)
 	onSync     func(time.Duration)
 
-	holdSignals func() (release func())
+	holdSignals func(onSignal func()) (release func())
 }
 
 func (rc *recoverer) run(ctx context.Context) (*recovered, error) {

@@ -14,11 +14,13 @@ func TestHoldSignals(t *testing.T) {
 	seen := make(chan os.Signal, 1)
 	signal.Notify(seen, syscall.SIGTERM)
 	defer signal.Stop(seen)
-	release := HoldSignals()
+	noticed := make(chan struct{})
+	release := HoldSignals(func() { close(noticed) })
 	if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
 		t.Fatal(err)
 	}
 	<-seen
+	<-noticed
 	release()
 	<-seen
 }

@@ -39,8 +39,8 @@ type Outside struct {
 	// Getenv and RunProgram are for --encryption-key, see keyring.Options.
 	Getenv     func(name string) string
 	RunProgram keyring.RunFunc
-	// HoldSignals delays signals while an adoption moves files, see lifecycle.HoldSignals. May be nil.
-	HoldSignals func() (release func())
+	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func(onSignal func()) (release func())
 }
 
 // Main runs one command line (without the program's name) and returns the exit
