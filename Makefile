@@ -13,7 +13,7 @@ BUILD      := $(GO) build -ldflags '$(LDFLAGS)'
 STATICCHECK := $(GO) run honnef.co/go/tools/cmd/staticcheck@v0.8.2
 GOVULNCHECK := $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0
 TIME       ?= 60s
-PKG        ?= ./internal/wire
+PKG        ?= ./internal/base/wire
 MINUTES    ?= 30
 SOAK       ?= 0
 N          ?= 20
@@ -86,7 +86,7 @@ vulncheck: ## known vulnerabilities in the code that the programs can reach; nee
 race: ## the unit tests with the race detector
 	CGO_ENABLED=1 $(GO) test -race -timeout 15m ./internal/...
 
-fuzz: ## one package's fuzz targets: make fuzz PKG=./internal/wal TIME=60s
+fuzz: ## one package's fuzz targets: make fuzz PKG=./internal/storage/wal TIME=60s
 	@for f in $$($(GO) test -list '^Fuzz' $(PKG) | grep ^Fuzz); do $(GO) test -run '^$$' -fuzz "^$$f$$" -fuzztime $(TIME) $(PKG) || exit 1; done
 
 compat-long: build ## random requests to Keelson and to etcd for MINUTES minutes, answers compared
@@ -96,7 +96,7 @@ crash: build ## kill -9 under load, N times
 	KEELSON_CRASH_ROUNDS=$(N) $(GO) test -timeout 30m -run 'TestCrash' -v ./test/e2e/...
 
 # The overlay lets a seed decide the order of goroutines. It is tied to Go's runtime, so `make test` does not use it.
-SIM := $(GO) test -tags replay -overlay bin/replay/overlay.json -count=1 -v ./internal/sim
+SIM := $(GO) test -tags replay -overlay bin/replay/overlay.json -count=1 -v ./test/sim
 .PHONY: sim-overlay sim-replay
 sim-overlay:
 	$(GO) run ./test/replay "$$($(GO) env GOROOT)" bin/replay
@@ -140,7 +140,7 @@ screenshots: ## the two pictures of the console in the README; 4 minutes, needs 
 	cd test/console && KEELSON_REQUIRE_CHROMIUM=1 KEELSON_REQUIRE_TESTDATA=1 $(GO) test -run '^$$' -bench ReadmePictures -benchtime 1x
 
 vendor-console: ## the JavaScript libraries of the console, which are committed; needs npm
-	bash internal/console/vendor.sh
+	bash internal/frontend/console/vendor.sh
 
 etcdref: # etcd 3.7 as a process, from its Go module
 	@mkdir -p bin
@@ -189,7 +189,7 @@ proto: ## the Go code of api/, which is committed; needs protoc
 	PATH="$(CURDIR)/bin/proto:$$PATH" protoc --go_out=. --go_opt=module=keelson --go-grpc_out=. --go-grpc_opt=module=keelson api/keelson/v1/*.proto
 
 kubetypes: ## the schema of Kubernetes' objects, which is committed; compares with Kubernetes' libraries, also all of SNAPSHOT=file.db
-	cd internal/kubetypes/gen && $(GO) mod tidy && $(GO) run . && $(GO) test -v . -snapshot '$(abspath $(SNAPSHOT))'
+	cd internal/frontend/kubetypes/gen && $(GO) mod tidy && $(GO) run . && $(GO) test -v . -snapshot '$(abspath $(SNAPSHOT))'
 
 dist: build ## manual pages and shell completions into dist/
 	$(GO) run ./packaging/man -bin bin -out dist/man

@@ -12,10 +12,10 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/app"
-	"keelson/internal/clock"
-	"keelson/internal/keyring"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/vfs"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/storage/encryption/keyring"
 )
 
 // ErrMemberRemoved is the reason why a member stops that was removed from its cluster.
@@ -63,7 +63,7 @@ func StartEtcd(in *Config) (*Etcd, error) {
 	}
 	sys := app.System{Stderr: os.Stderr, FS: vfs.OS{}, Clock: clock.Real{}, Environ: os.Environ(), RunProgram: keyring.RunProgram}
 	if e.cfg.InMemory {
-		sys.FS = fakedisk.NewMem()
+		sys.FS = memfs.NewMem()
 	}
 	if e.node, err = app.Embed(context.Background(), cfg, notes, e.cfg.logger, sys); err != nil {
 		return nil, err

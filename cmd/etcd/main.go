@@ -16,12 +16,12 @@ import (
 	"github.com/coreos/go-systemd/v22/daemon"
 
 	"keelson/internal/app"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/keyring"
-	"keelson/internal/lifecycle"
-	"keelson/internal/proxy"
-	"keelson/internal/vfs"
+	"keelson/internal/frontend/proxy"
+	"keelson/internal/storage/encryption/keyring"
 )
 
 // gitSHA is set by the linker: -ldflags "-X main.gitSHA=...".

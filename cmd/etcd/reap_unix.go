@@ -12,7 +12,7 @@ import (
 
 // reap waits for orphaned processes if this is process 1, as in a container. Otherwise they would
 // stay as zombies. It collects the exit status of every child. While children is locked it collects
-// none: the server waits for a program that it has started (internal/arch checks that it starts no
+// none: the server waits for a program that it has started (test/arch checks that it starts no
 // others). The goroutine runs until the process ends.
 func reap(children *sync.Mutex) {
 	ended := make(chan os.Signal, 1)

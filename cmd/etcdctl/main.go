@@ -12,12 +12,12 @@ import (
 	"golang.org/x/term"
 	"google.golang.org/grpc/grpclog"
 
-	"keelson/internal/clock"
-	"keelson/internal/ctl"
+	"keelson/internal/base/clock"
+	"keelson/internal/cli/etcdctl"
 )
 
 func main() {
-	p := ctl.Process{
+	p := etcdctl.Process{
 		Stdin:   os.Stdin,
 		Stdout:  os.Stdout,
 		Stderr:  os.Stderr,
@@ -38,7 +38,7 @@ func main() {
 	if fd := int(os.Stderr.Fd()); term.IsTerminal(fd) {
 		p.StderrWidth = func() int { return columns(fd) }
 	}
-	os.Exit(ctl.Main(os.Args[1:], p))
+	os.Exit(etcdctl.Main(os.Args[1:], p))
 }
 
 // readPassword reads a line without echo. A signal ends the process, after the echo is restored.

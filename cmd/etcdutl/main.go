@@ -4,13 +4,13 @@ package main
 import (
 	"os"
 
-	"keelson/internal/keyring"
-	"keelson/internal/lifecycle"
-	"keelson/internal/utl"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/cli/etcdutl"
+	"keelson/internal/storage/encryption/keyring"
 )
 
 func main() {
-	os.Exit(utl.Main(os.Args[1:], utl.Outside{
+	os.Exit(etcdutl.Main(os.Args[1:], etcdutl.Outside{
 		Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv, RunProgram: keyring.RunProgram,
 		HoldSignals: lifecycle.HoldSignals,
 	}))

@@ -12,9 +12,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/admission"
+	"keelson/internal/base/vfs"
 	"keelson/internal/server"
-	"keelson/internal/vfs"
+	"keelson/internal/server/admission"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 // runAdmission follows the limits file and the memory until ctx ends. The limits are in force when
 // it returns.
 func (m *Member) runAdmission(ctx context.Context) {
-	m.out.Metrics.CollectAdmission(m.Server.Queues)
+	m.out.Metrics.Register(admissionCollector(m.Server.Queues))
 	if m.out.MemoryLimit > 0 {
 		m.eachSecond(ctx, func() { m.Server.Queues.SetMemory(float64(m.out.LiveHeap()) / float64(m.out.MemoryLimit)) })
 	}

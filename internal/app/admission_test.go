@@ -24,18 +24,18 @@ import (
 	"google.golang.org/grpc/peer"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/admission"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/obs"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
+	"keelson/internal/server/admission"
+	"keelson/internal/telemetry/obs"
 )
 
 // TestLimitsFile follows a file with limits, a mistake and no limits, as a client sees it.
 func TestLimitsFile(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	write := func(text string) { must(t, vfs.WriteFile(disk, "limits.yaml", []byte(text))) }
 	write("limits: [{name: jobs, match: {address: 127.0.0.1, prefix: /jobs/}, size: 1kB, watchers: 1}]")
 	m := startSized(t, disk, Sizes{}, func(c *config.Config) { c.Admission.LimitsFile = "limits.yaml" })
@@ -143,7 +143,7 @@ func TestAdmissionIsReported(t *testing.T) {
 		cfg.DataDir = dataDir
 		core, logs := observer.New(zap.WarnLevel)
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS: fakedisk.NewMem(), Clock: clock.Real{}, Logger: zap.New(core), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
+			FS: memfs.NewMem(), Clock: clock.Real{}, Logger: zap.New(core), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
 			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
 			MemoryLimit: 64 << 20, LiveHeap: func() uint64 { return 48 << 20 },
 		})

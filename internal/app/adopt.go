@@ -8,9 +8,9 @@ import (
 	"github.com/dustin/go-humanize"
 	"go.uber.org/zap"
 
-	"keelson/internal/adopt"
-	"keelson/internal/datadir"
-	"keelson/internal/encryption"
+	"keelson/internal/ops/adopt"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption"
 )
 
 const (

@@ -13,24 +13,24 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/datadir"
-	"keelson/internal/dbfile"
-	"keelson/internal/errs"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/etcddb"
 	"keelson/internal/testing/adopttest"
 	"keelson/internal/testing/fakeclock"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/wire"
 )
 
 // stoppedEtcd returns a disk with the data directory of an etcd member.
-func stoppedEtcd(t testing.TB, walDir string) *fakedisk.Mem {
+func stoppedEtcd(t testing.TB, walDir string) *memfs.Mem {
 	t.Helper()
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	e := adopttest.Etcd{Terms: []uint64{1, 1, 2}, Commit: 3, Applied: 3, Term: 2, Records: 20}
 	e.Write(t, disk, datadir.Of(dataDir, walDir))
-	return disk.Crash(fakedisk.CrashKeep, 0)
+	return disk.Crash(memfs.CrashKeep, 0)
 }
 
 // TestStartOnEtcd: the member continues as Keelson with all data. A second start finds nothing to
@@ -99,7 +99,7 @@ func TestStartBesideEtcd(t *testing.T) {
 	cfg := config.Default()
 	cfg.DataDir = dataDir
 	rc := recoverer{cfg: &cfg, fs: disk, clock: clock.Real{}, logger: zap.NewNop(),
-		lockDB: func(string, time.Duration) (io.Closer, error) { return nil, dbfile.ErrBusy }}
+		lockDB: func(string, time.Duration) (io.Closer, error) { return nil, etcddb.ErrBusy }}
 	_, err := rc.run(t.Context())
 	if err == nil || !strings.Contains(err.Error(), "is as it was") || !strings.Contains(err.Error(), "stop it first") {
 		t.Error(err)
@@ -111,7 +111,7 @@ func TestStartBesideEtcd(t *testing.T) {
 
 // TestStartOnEtcdWithUsers: authentication stays enabled.
 func TestStartOnEtcdWithUsers(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	e := adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1, Records: 2, AuthOn: true}
 	e.Write(t, disk, datadir.Of(dataDir, ""))
 	m := startSized(t, disk, Sizes{}, nil)
@@ -157,9 +157,9 @@ func TestLongAdoption(t *testing.T) {
 // cut during the second one.
 func TestKillWhileAdopting(t *testing.T) {
 	// start returns the state, and the disks of crashes before these syncs.
-	start := func(disk *fakedisk.Mem, mode fakedisk.CrashMode) (state string, crashed []*fakedisk.Mem) {
-		disk.OnOp(func(_ int, op fakedisk.Op, name string) {
-			if op == fakedisk.OpSyncDir && name == dataDir+"/member" {
+	start := func(disk *memfs.Mem, mode memfs.CrashMode) (state string, crashed []*memfs.Mem) {
+		disk.OnOp(func(_ int, op memfs.Op, name string) {
+			if op == memfs.OpSyncDir && name == dataDir+"/member" {
 				crashed = append(crashed, disk.CrashClone(mode, 0))
 			}
 		})
@@ -168,11 +168,11 @@ func TestKillWhileAdopting(t *testing.T) {
 		stopMember(t, m)
 		return state, crashed
 	}
-	want, kills := start(stoppedEtcd(t, ""), fakedisk.CrashKill)
+	want, kills := start(stoppedEtcd(t, ""), memfs.CrashKill)
 	for i, killed := range kills {
-		_, cuts := start(killed, fakedisk.CrashLose)
+		_, cuts := start(killed, memfs.CrashLose)
 		for j, cut := range cuts {
-			if got, _ := start(cut, fakedisk.CrashLose); got != want {
+			if got, _ := start(cut, memfs.CrashLose); got != want {
 				t.Fatalf("kill %d, power cut %d:\n%s", i, j, diff(got, want))
 			}
 		}
@@ -187,7 +187,7 @@ func TestStartOnUnfinished(t *testing.T) {
 		d.WithSuffix(datadir.RestoringSuffix).Member: "the restore into",
 		d.CopyMark(): "start without --wal-dir",
 	} {
-		disk := fakedisk.NewMem()
+		disk := memfs.NewMem()
 		must(t, disk.MkdirAll(left))
 		m, err := openMember(disk, smallSizes, func(c *config.Config) { c.WALDir = "w" })
 		if err == nil {
@@ -201,8 +201,8 @@ func TestStartOnUnfinished(t *testing.T) {
 
 // TestUnreadableParent starts a member whose directories are in one that it may not open.
 func TestUnreadableParent(t *testing.T) {
-	disk := fakedisk.NewFaulty(fakedisk.NewMem())
-	disk.Inject(fakedisk.Rule{Op: fakedisk.OpSyncDir, Name: "closed", Err: fs.ErrPermission})
+	disk := memfs.NewFaulty(memfs.NewMem())
+	disk.Inject(memfs.Rule{Op: memfs.OpSyncDir, Name: "closed", Err: fs.ErrPermission})
 	m, err := openMember(disk, smallSizes, func(c *config.Config) { c.DataDir, c.WALDir = "closed/d", "closed/w" })
 	must(t, err)
 	stopMember(t, m)

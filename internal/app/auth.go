@@ -7,10 +7,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/auth"
 	"keelson/internal/base"
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/vfs"
+	"keelson/internal/state/auth"
 )
 
 // newTokens returns the tokens for --auth-token.

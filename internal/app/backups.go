@@ -7,17 +7,17 @@ import (
 
 	"github.com/robfig/cron/v3"
 
-	"keelson/internal/autobackup"
-	"keelson/internal/backup"
 	"keelson/internal/base"
-	"keelson/internal/member"
-	"keelson/internal/transfer"
+	"keelson/internal/ops/backup"
+	"keelson/internal/ops/backup/scheduler"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/transfer"
 )
 
 // newBackups returns the backups that the flags ask for. Nothing runs yet.
-func (m *Member) newBackups() (*autobackup.Manager, error) {
+func (m *Member) newBackups() (*scheduler.Manager, error) {
 	b := &m.cfg.Backup
-	c := autobackup.Config{
+	c := scheduler.Config{
 		MemberID: m.r.memberID, ClusterID: m.r.clusterID, Store: m.out.BackupStore,
 		Interval: b.Interval, LogInterval: b.LogInterval, Retention: backup.Retention{Every: b.Retention, Keep: b.Keep},
 		OnDuty: m.makesBackups, Server: m.Server, Clock: m.out.Clock, Logger: m.out.Logger,
@@ -38,7 +38,7 @@ func (m *Member) newBackups() (*autobackup.Manager, error) {
 			return nil, fmt.Errorf("--backup-schedule: %w", err)
 		}
 	}
-	return autobackup.New(c), nil
+	return scheduler.New(c), nil
 }
 
 // runBackups makes backups until ctx ends.
@@ -58,10 +58,10 @@ func (m *Member) makesBackups() bool {
 
 // isOnDuty reports whether own makes the backups: the leader does. If that runs etcd, the voter with
 // the lowest ID does that is connected and does not. voters are by ID.
-func isOnDuty(own, leader base.MemberID, voters []member.Member, isKeelson func(base.MemberID) bool) bool {
+func isOnDuty(own, leader base.MemberID, voters []membership.Member, isKeelson func(base.MemberID) bool) bool {
 	if leader == own || leader == 0 || isKeelson(leader) {
 		return leader == own
 	}
-	first := slices.IndexFunc(voters, func(m member.Member) bool { return m.ID == own || isKeelson(m.ID) })
+	first := slices.IndexFunc(voters, func(m membership.Member) bool { return m.ID == own || isKeelson(m.ID) })
 	return first >= 0 && voters[first].ID == own
 }

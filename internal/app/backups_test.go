@@ -4,12 +4,12 @@ import (
 	"testing"
 
 	"keelson/internal/base"
-	"keelson/internal/member"
+	"keelson/internal/state/membership"
 )
 
 // TestOnDuty: exactly one member makes the backups, also while etcd leads.
 func TestOnDuty(t *testing.T) {
-	voters := []member.Member{{ID: 1}, {ID: 2}, {ID: 3}}
+	voters := []membership.Member{{ID: 1}, {ID: 2}, {ID: 3}}
 	for _, c := range []struct {
 		name         string
 		leader, want base.MemberID

@@ -13,13 +13,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/bootstrap"
 	"keelson/internal/config"
-	"keelson/internal/member"
-	"keelson/internal/peer"
-	"keelson/internal/peerapi"
-	"keelson/internal/replica"
-	"keelson/internal/wal"
+	"keelson/internal/consensus/bootstrap"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/consensus/rafthttp"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/state/membership"
+	"keelson/internal/storage/wal"
 )
 
 // LookupSRV is the type of net.Resolver.LookupSRV.
@@ -33,7 +33,7 @@ func (rc *recoverer) plan(ctx context.Context) (p bootstrap.Plan, err error) {
 
 // connect returns a client for peer ports, and the function that closes it.
 func (rc *recoverer) connect() (http.RoundTripper, func()) {
-	client := peer.New(peer.Config{
+	client := rafthttp.New(rafthttp.Config{
 		Version: config.Version, Clock: rc.clock, Logger: rc.logger,
 		DialTimeout: dialTimeout(rc.cfg), DialContext: rc.dialPeer, TLS: rc.peerTLS,
 	})
@@ -140,7 +140,7 @@ func firstPeers(p bootstrap.Plan) ([]replica.Peer, error) {
 }
 
 // others returns the peer URLs of all members except own.
-func others(all []member.Member, own base.MemberID) map[base.MemberID][]string {
+func others(all []membership.Member, own base.MemberID) map[base.MemberID][]string {
 	urls := map[base.MemberID][]string{}
 	for _, m := range all {
 		if m.ID != own {

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"keelson/internal/health"
-	"keelson/internal/obs"
-	"keelson/internal/tlsconf"
+	"keelson/internal/config/tlsconf"
+	"keelson/internal/server/health"
+	"keelson/internal/telemetry/obs"
 )
 
 const (

@@ -6,16 +6,16 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"keelson/internal/clock"
-	"keelson/internal/obs"
-	"keelson/internal/testing/fakedisk"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/telemetry/obs"
 )
 
 // TestCertificatesThatEnd: a certificate is reported from 30 days before it expires, and after that.
 func TestCertificatesThatEnd(t *testing.T) {
 	cfg := tlsConfig(t, "http://127.0.0.1:1", "https://127.0.0.1:2")
 	cfg.PeerTLS.Auto = true // valid for a year
-	s, _, err := opened(fakedisk.NewMem(), cfg)
+	s, _, err := opened(memfs.NewMem(), cfg)
 	must(t, err)
 	file, end, err := s.peer.Ends()
 	must(t, err)

@@ -15,10 +15,10 @@ import (
 	"go.uber.org/zap"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/obs"
-	"keelson/internal/testing/fakedisk"
+	"keelson/internal/telemetry/obs"
 	"keelson/internal/testing/ports"
 )
 
@@ -26,7 +26,7 @@ import (
 type servingNode struct {
 	*Node
 	url  string
-	disk *fakedisk.Mem
+	disk *memfs.Mem
 }
 
 func startServingNodes(t *testing.T, count int) []*servingNode {
@@ -42,7 +42,7 @@ func startServingNodes(t *testing.T, count int) []*servingNode {
 	}
 	var nodes []*servingNode
 	for i := range count {
-		n := &servingNode{url: "http://" + ports.Address(t), disk: fakedisk.NewMem()}
+		n := &servingNode{url: "http://" + ports.Address(t), disk: memfs.NewMem()}
 		cfg := config.Default()
 		cfg.Name, cfg.DataDir, cfg.Cluster.Initial = fmt.Sprint("m", i), dataDir, strings.Join(initial, ",")
 		cfg.Listen.Peer, cfg.Advertise.Peer = parse(peers[i]), parse(peers[i])

@@ -9,13 +9,13 @@ import (
 	"go.uber.org/zap"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/errs"
 	"keelson/internal/config"
-	"keelson/internal/console"
-	"keelson/internal/console/onmember"
-	"keelson/internal/errs"
-	"keelson/internal/member"
+	"keelson/internal/frontend/console"
+	"keelson/internal/frontend/console/hosted"
+	"keelson/internal/frontend/httpserver"
 	"keelson/internal/server"
-	"keelson/internal/web"
+	"keelson/internal/state/membership"
 )
 
 const (
@@ -28,16 +28,16 @@ const (
 // webConsole is the console of a node, and its answers to the consoles of other members.
 type webConsole struct {
 	server  *server.Server
-	host    *onmember.Host
+	host    *hosted.Host
 	handler *console.Console // nil without --listen-console-urls
 }
 
 // newConsole returns the console. Its calls can be made once buildGRPC has run.
 func (n *Node) newConsole() *webConsole {
 	m := n.member
-	c := &webConsole{server: m.Server, host: &onmember.Host{
+	c := &webConsole{server: m.Server, host: &hosted.Host{
 		Config: n.cfg, TLS: n.tls.client,
-		Calls: &onmember.Calls{
+		Calls: &hosted.Calls{
 			MemberID: m.ID(), ClusterID: m.r.clusterID, Members: m.r.machine.Members.All, Auth: m.r.machine.Auth,
 			Peers: m.peers.HTTP, Logger: n.out.Logger,
 			Serve: func(conn net.Conn) { n.grpc.ServeConn(conn) },
@@ -67,13 +67,13 @@ func (n *Node) serveConsole() error {
 	if err := n.console.host.Check(); err != nil {
 		return err
 	}
-	conns := web.NewConns(n.consoleConns).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(n.consoleConns).MakeWay(n.out.Clock)
 	for _, b := range n.consoles {
-		front := web.FrontConfig{HTTP: n.console.handler, IdleTimeout: consoleIdle, Clock: n.out.Clock, Logger: n.out.Logger}
+		front := httpserver.FrontConfig{HTTP: n.console.handler, IdleTimeout: consoleIdle, Clock: n.out.Clock, Logger: n.out.Logger}
 		if b.secure {
-			front.Secure = &web.Secure{Config: n.tls.client.ServerForBrowsers(), Rejected: n.tls.client.Rejected, Only: !b.plain}
+			front.Secure = &httpserver.Secure{Config: n.tls.client.ServerForBrowsers(), Rejected: n.tls.client.Rejected, Only: !b.plain}
 		}
-		n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), front))
+		n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), front))
 		n.out.Logger.Info("serving the console", zap.String("url", b.url.Scheme+"://"+b.Addr().String()), zap.Bool("console-write", n.cfg.ConsoleWrite))
 	}
 	return nil
@@ -81,7 +81,7 @@ func (n *Node) serveConsole() error {
 
 // serveRelay serves the calls of other members' consoles. One member's console shows the whole
 // cluster, so this does not depend on --listen-console-urls here.
-func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from member.Member) {
+func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from membership.Member) {
 	select {
 	case <-c.server.Ready():
 		c.host.Calls.ServeRelay(w, r, from)

@@ -11,16 +11,16 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/errs"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/wal"
-	"keelson/internal/wire"
+	"keelson/internal/storage/wal"
 )
 
 // found is a disk after a power cut, and what the client knew at that time.
 type found struct {
-	disk   *fakedisk.Mem
+	disk   *memfs.Mem
 	step   int    // of the disk
 	call   string // the call that did not take place
 	acked  int    // requests with a response
@@ -30,7 +30,7 @@ type found struct {
 
 // cutter copies the disk before every stride-th step.
 type cutter struct {
-	disk          *fakedisk.Mem
+	disk          *memfs.Mem
 	stride        int
 	seed          uint64
 	adjust        func(*config.Config) // for starts on the copies; may be nil
@@ -40,11 +40,11 @@ type cutter struct {
 	found []found
 }
 
-func (c *cutter) cut(n int, op fakedisk.Op, name string) {
+func (c *cutter) cut(n int, op memfs.Op, name string) {
 	if n%c.stride != 0 {
 		return
 	}
-	mode := [...]fakedisk.CrashMode{fakedisk.CrashLose, fakedisk.CrashRandom, fakedisk.CrashKeep, fakedisk.CrashRandom}[n/c.stride%4]
+	mode := [...]memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom, memfs.CrashKeep, memfs.CrashRandom}[n/c.stride%4]
 	// Requests that are acknowledged by now must be in the copy. Those that are sent later must
 	// not.
 	f := found{step: n, call: fmt.Sprintf("%v %s, %v", op, name, mode), acked: int(c.acked.Load()), adjust: c.adjust}
@@ -69,7 +69,7 @@ func TestPowerCuts(t *testing.T) {
 
 func cutPower(t *testing.T, seed uint64) {
 	ref := newReference(t)
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	c := &cutter{disk: disk, stride: 5 + int(seed), seed: seed, adjust: withKey([]string{"", "env:A"}[seed%2])}
 	disk.OnOp(c.cut)
 	states := []string{everything(t, ref.machine)} // after each request
@@ -101,7 +101,7 @@ func cutPower(t *testing.T, seed uint64) {
 		}
 		// The next member starts after a power cut, so that some cuts happen during a recovery.
 		disk.OnOp(nil)
-		disk = disk.Crash(fakedisk.CrashRandom, seed)
+		disk = disk.Crash(memfs.CrashRandom, seed)
 		_ = m.Stop() // its disk has no power
 		c.disk = disk
 		disk.OnOp(c.cut)
@@ -182,7 +182,7 @@ func diff(got, want string) string {
 // TestPowerCutsWhileFounding stops the power at each step of the first start of a new member. The
 // next start must create or complete the same member.
 func TestPowerCutsWhileFounding(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	c := &cutter{disk: disk, stride: 1, seed: 5}
 	disk.OnOp(c.cut)
 	m := startSized(t, disk, smallSizes, nil)
@@ -214,23 +214,23 @@ func TestKillThenPowerCut(t *testing.T) {
 	ownDisk := func(c *config.Config) { c.WALDir = "fast/wal" }
 	for _, c := range []struct {
 		name   string
-		disk   *fakedisk.Mem
+		disk   *memfs.Mem
 		adjust func(*config.Config)
 		puts   int
 	}{
-		{"encrypted", fakedisk.NewMem(), withKey("env:A"), 40},
-		{"raft log apart", fakedisk.NewMem(), func(c *config.Config) { c.WALDir = "wal" }, 40},
-		{"in new directories", fakedisk.NewMem(), func(c *config.Config) { c.DataDir, c.WALDir = "a/b/data", "c/d/wal" }, 0},
+		{"encrypted", memfs.NewMem(), withKey("env:A"), 40},
+		{"raft log apart", memfs.NewMem(), func(c *config.Config) { c.WALDir = "wal" }, 40},
+		{"in new directories", memfs.NewMem(), func(c *config.Config) { c.DataDir, c.WALDir = "a/b/data", "c/d/wal" }, 0},
 		{"from etcd", stoppedEtcd(t, ""), nil, 0},
 		{"from etcd, raft log apart", stoppedEtcd(t, "fast/wal"), ownDisk, 0},
 	} {
 		var mu sync.Mutex
 		var kills []found
-		c.disk.OnOp(func(n int, op fakedisk.Op, name string) {
-			if op == fakedisk.OpSyncDir {
+		c.disk.OnOp(func(n int, op memfs.Op, name string) {
+			if op == memfs.OpSyncDir {
 				mu.Lock()
 				defer mu.Unlock()
-				kills = append(kills, found{disk: c.disk.CrashClone(fakedisk.CrashKill, 0), step: n, call: name})
+				kills = append(kills, found{disk: c.disk.CrashClone(memfs.CrashKill, 0), step: n, call: name})
 			}
 		})
 		m := startSized(t, c.disk, smallSizes, c.adjust)
@@ -252,7 +252,7 @@ func TestKillThenPowerCut(t *testing.T) {
 					must(t, err)
 				}
 				rev := put(t, m, "after the kill", "x")
-				cuts := []*fakedisk.Mem{f.disk.CrashClone(fakedisk.CrashLose, 0), f.disk.CrashClone(fakedisk.CrashRandom, uint64(f.step))}
+				cuts := []*memfs.Mem{f.disk.CrashClone(memfs.CrashLose, 0), f.disk.CrashClone(memfs.CrashRandom, uint64(f.step))}
 				stopMember(t, m)
 				for _, disk := range cuts {
 					m := startSized(t, disk, smallSizes, c.adjust)
@@ -269,7 +269,7 @@ func TestKillThenPowerCut(t *testing.T) {
 // TestManyWritersPowerCut: many clients write at the same time, so that entries share a sync. All
 // acknowledged writes survive.
 func TestManyWritersPowerCut(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startSized(t, disk, smallSizes, func(c *config.Config) { c.Raft.SnapshotCount = 40 })
 	const writers, writes = 8, 40
 	type ack struct {
@@ -279,16 +279,16 @@ func TestManyWritersPowerCut(t *testing.T) {
 	var mu sync.Mutex
 	var acks []ack
 	type moment struct {
-		disk *fakedisk.Mem
+		disk *memfs.Mem
 		acks []ack
 	}
 	var moments []moment
-	disk.OnOp(func(n int, _ fakedisk.Op, _ string) {
+	disk.OnOp(func(n int, _ memfs.Op, _ string) {
 		if n%29 == 0 {
 			mu.Lock()
 			known := acks[:len(acks):len(acks)]
 			mu.Unlock()
-			clone := disk.CrashClone(fakedisk.CrashRandom, uint64(n))
+			clone := disk.CrashClone(memfs.CrashRandom, uint64(n))
 			mu.Lock()
 			moments = append(moments, moment{clone, known})
 			mu.Unlock()
@@ -334,7 +334,7 @@ func TestRefusedIsKnown(t *testing.T) {
 // TestFoundingWithAnotherConfiguration: an interrupted bootstrap cannot be completed with a
 // configuration for another member.
 func TestFoundingWithAnotherConfiguration(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	c := &cutter{disk: disk, stride: 1}
 	disk.OnOp(c.cut)
 	stopMember(t, startSized(t, disk, smallSizes, nil))

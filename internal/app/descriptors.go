@@ -6,9 +6,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/clock"
-	"keelson/internal/obs"
-	"keelson/internal/vfs"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/telemetry/obs"
 )
 
 // How the limit of file descriptors is divided, so that there are always some for files.

@@ -5,12 +5,12 @@ import (
 	"path"
 	"strings"
 
-	"keelson/internal/conversion"
-	"keelson/internal/datadir"
-	"keelson/internal/encryption"
-	"keelson/internal/keyring"
-	"keelson/internal/obs"
-	"keelson/internal/vfs"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/reencrypt"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/telemetry/obs"
 )
 
 // openKeyring unlocks the data keys. No other process uses the directory.
@@ -33,7 +33,7 @@ func (r *recovered) files(fsys vfs.FS) vfs.FS { return encryption.FS{FS: fsys, K
 
 // runEncryption keeps the keyring up to date and converts files until ctx ends.
 func (m *Member) runEncryption(ctx context.Context) {
-	m.Conversion = conversion.New(conversion.Config{
+	m.Conversion = reencrypt.New(reencrypt.Config{
 		MemberID: m.r.memberID, Ring: m.r.ring, FS: m.out.FS, Dirs: datadir.Of(path.Dir(m.r.memberDir), m.cfg.WALDir),
 		Clock: m.out.Clock, Logger: m.out.Logger, Reclaim: m.reclaimOutdated, CheckRoot: m.Server.CheckRoot,
 		Checkpoint: m.Server.TakeCheckpoint,

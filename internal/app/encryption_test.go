@@ -21,16 +21,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/conversion"
-	"keelson/internal/datadir"
-	"keelson/internal/dbfile"
-	"keelson/internal/errs"
+	"keelson/internal/ops/reencrypt"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/etcddb"
 	"keelson/internal/testing/adopttest"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
 )
 
 // marker is in every key, value, user, role and lease-bound key of these tests.
@@ -42,7 +42,7 @@ type leaks struct {
 	names map[string]int
 }
 
-func (l *leaks) watch(disk *fakedisk.Mem) {
+func (l *leaks) watch(disk *memfs.Mem) {
 	disk.OnWrite(func(name string, b []byte) {
 		if bytes.Contains(b, []byte(marker)) {
 			l.mu.Lock()
@@ -113,7 +113,7 @@ func useEverything(t *testing.T, m *Member, life int) {
 // whatever the member does and however it ends.
 func TestNothingIsPlaintext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk, found := fakedisk.NewMem(), leaks{}
+		disk, found := memfs.NewMem(), leaks{}
 		for life := range 6 {
 			found.watch(disk)
 			m := startSized(t, disk, smallSizes, withKey("env:A"))
@@ -128,7 +128,7 @@ func TestNothingIsPlaintext(t *testing.T) {
 				stopMember(t, m)
 			} else {
 				old := disk
-				disk = disk.Crash([]fakedisk.CrashMode{fakedisk.CrashRandom, fakedisk.CrashKill}[life%2], uint64(life))
+				disk = disk.Crash([]memfs.CrashMode{memfs.CrashRandom, memfs.CrashKill}[life%2], uint64(life))
 				_ = m.Stop() // its disk has no power
 				old.OnWrite(nil)
 			}
@@ -145,7 +145,7 @@ func TestNothingIsPlaintext(t *testing.T) {
 }
 
 // convertingMember starts a member that writes its files again, and returns its log.
-func convertingMember(t *testing.T, disk *fakedisk.Mem, source string) (*Member, *observer.ObservedLogs) {
+func convertingMember(t *testing.T, disk *memfs.Mem, source string) (*Member, *observer.ObservedLogs) {
 	t.Helper()
 	core, lines := observer.New(zap.InfoLevel)
 	m, err := openLogged(disk, smallSizes, zap.New(core), withKey(source))
@@ -156,14 +156,14 @@ func convertingMember(t *testing.T, disk *fakedisk.Mem, source string) (*Member,
 
 // awaitConverted waits until the member has written everything again and logged it. If a start finds
 // nothing to write again, there is no line.
-func awaitConverted(t *testing.T, m *Member, disk *fakedisk.Mem, lines *observer.ObservedLogs, to string) {
+func awaitConverted(t *testing.T, m *Member, disk *memfs.Mem, lines *observer.ObservedLogs, to string) {
 	t.Helper()
 	begun := func() bool { return lines.FilterMessageSnippet("writing files again").Len() > 0 }
 	done := func() bool { return lines.FilterMessage("everything in "+dataDir+" is "+to+" now").Len() > 0 }
 	pass(time.Second)
 	for wait := 0; begun() && !done(); wait++ {
 		if wait > 600 {
-			s, err := conversion.Look(disk, datadir.Of(dataDir, ""))
+			s, err := reencrypt.Look(disk, datadir.Of(dataDir, ""))
 			t.Errorf("not %s after %d s: %v, %v\n%s", to, wait, s, err, listing(t, disk, dataDir))
 			return
 		}
@@ -172,7 +172,7 @@ func awaitConverted(t *testing.T, m *Member, disk *fakedisk.Mem, lines *observer
 	isConverted(t, m, disk, to)
 }
 
-func isConverted(t *testing.T, m *Member, disk *fakedisk.Mem, to string) {
+func isConverted(t *testing.T, m *Member, disk *memfs.Mem, to string) {
 	t.Helper()
 	status, err := m.Conversion.EncryptionStatus(t.Context(), &keelsonv1.EncryptionStatusRequest{})
 	must(t, err)
@@ -190,9 +190,9 @@ func isConverted(t *testing.T, m *Member, disk *fakedisk.Mem, to string) {
 }
 
 // noPlaintext searches all files but those that an adoption keeps.
-func noPlaintext(t *testing.T, disk *fakedisk.Mem, text string) {
+func noPlaintext(t *testing.T, disk *memfs.Mem, text string) {
 	t.Helper()
-	disk = disk.CrashClone(fakedisk.CrashKeep, 0) // the member may change it
+	disk = disk.CrashClone(memfs.CrashKeep, 0) // the member may change it
 	for name, content := range adopttest.Files(t, disk, dataDir) {
 		if strings.Contains(content, text) && path.Base(path.Dir(name)) != "etcd" {
 			t.Errorf("%q is in %s", text, name)
@@ -212,7 +212,7 @@ func TestConversion(t *testing.T) {
 }
 
 func convertBoth(t *testing.T, idle bool) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startSized(t, disk, smallSizes, withKey(""))
 	useEverything(t, m, 0)
 	stopMember(t, m)
@@ -260,8 +260,8 @@ func convertBoth(t *testing.T, idle bool) {
 // TestStartErrors: each reason for which encrypted files cannot be read has its own error, which says
 // what to do. Such a start changes no file.
 func TestStartErrors(t *testing.T) {
-	stopped := func(writes int) *fakedisk.Mem {
-		disk := fakedisk.NewMem()
+	stopped := func(writes int) *memfs.Mem {
+		disk := memfs.NewMem()
 		for life := range 2 { // each stop leaves a checkpoint
 			m := startSized(t, disk, smallSizes, withKey("env:A"))
 			for i := range writes {
@@ -272,13 +272,13 @@ func TestStartErrors(t *testing.T) {
 		return disk
 	}
 	own, other := stopped(200), stopped(200)
-	newest := func(disk *fakedisk.Mem, dir, suffix string) string {
+	newest := func(disk *memfs.Mem, dir, suffix string) string {
 		names, err := disk.List(dir)
 		must(t, err)
 		return path.Join(dir, slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })))
 	}
 	// exchange replaces a file by one of the other member.
-	exchange := func(disk *fakedisk.Mem, dir, suffix string) {
+	exchange := func(disk *memfs.Mem, dir, suffix string) {
 		b, err := vfs.ReadFile(other, newest(other, dir, suffix), 1<<30)
 		must(t, err)
 		must(t, vfs.WriteFile(disk, newest(disk, dir, suffix), b))
@@ -286,20 +286,20 @@ func TestStartErrors(t *testing.T) {
 	const member = dataDir + "/member"
 	for _, c := range []struct {
 		name, source, want string
-		do                 func(disk *fakedisk.Mem)
+		do                 func(disk *memfs.Mem)
 	}{
 		{name: "no key", source: "", want: `under the key "A" (env); start with --encryption-key and that key`},
 		{name: "only plain", source: "plain", want: `under the key "A" (env); start with --encryption-key and that key`},
 		{name: "wrong key", source: "env:B", want: `under the key "A" (env): --encryption-key: env:B: that key is not there; add it`},
-		{name: "keyring of another member", source: "env:A", want: "ckpt: the file was encrypted under another key", do: func(disk *fakedisk.Mem) { exchange(disk, member, "keyring") }},
-		{name: "segment of another member", source: "env:A", want: "seg: the file was encrypted under another key", do: func(disk *fakedisk.Mem) { exchange(disk, member+"/revlog", ".seg") }},
-		{name: "checkpoint of another member", source: "env:A", want: "ckpt: the file was encrypted under another key", do: func(disk *fakedisk.Mem) { exchange(disk, member+"/snap", ".ckpt") }},
-		{name: "raft log of another member", source: "env:A", want: "wal: the file was encrypted under another key", do: func(disk *fakedisk.Mem) { exchange(disk, member+"/wal", ".wal") }},
-		{name: "bit in keyring", source: "env:A", want: "move the keyring away", do: func(disk *fakedisk.Mem) { must(t, disk.Corrupt(member+"/keyring", 100, 1)) }},
-		{name: "bit in segment", source: "env:A", want: "seg is damaged at byte 0: the checksum", do: func(disk *fakedisk.Mem) { must(t, disk.Corrupt(newest(disk, member+"/revlog", ".seg"), 50, 1)) }},
-		{name: "bit in raft log", source: "env:A", want: "wal is damaged at offset 64: checksum", do: func(disk *fakedisk.Mem) { must(t, disk.Corrupt(newest(disk, member+"/wal", ".wal"), 100, 1)) }},
+		{name: "keyring of another member", source: "env:A", want: "ckpt: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member, "keyring") }},
+		{name: "segment of another member", source: "env:A", want: "seg: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member+"/revlog", ".seg") }},
+		{name: "checkpoint of another member", source: "env:A", want: "ckpt: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member+"/snap", ".ckpt") }},
+		{name: "raft log of another member", source: "env:A", want: "wal: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member+"/wal", ".wal") }},
+		{name: "bit in keyring", source: "env:A", want: "move the keyring away", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(member+"/keyring", 100, 1)) }},
+		{name: "bit in segment", source: "env:A", want: "seg is damaged at byte 0: the checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/revlog", ".seg"), 50, 1)) }},
+		{name: "bit in raft log", source: "env:A", want: "wal is damaged at offset 64: checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/wal", ".wal"), 100, 1)) }},
 	} {
-		disk := own.CrashClone(fakedisk.CrashKeep, 0)
+		disk := own.CrashClone(memfs.CrashKeep, 0)
 		if c.do != nil {
 			c.do(disk)
 		}
@@ -324,7 +324,7 @@ func TestStartErrors(t *testing.T) {
 // nothing else happens.
 func TestRotateWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := fakedisk.NewMem()
+		disk := memfs.NewMem()
 		m := startSized(t, disk, Sizes{}, withKey("env:A"))
 		useEverything(t, m, 0)
 		pass(time.Minute)
@@ -332,7 +332,7 @@ func TestRotateWhileIdle(t *testing.T) {
 			res, err := m.Conversion.RotateKeys(t.Context(), &keelsonv1.RotateKeysRequest{})
 			must(t, err)
 			pass(time.Minute)
-			s, err := conversion.Look(disk, datadir.Of(dataDir, ""))
+			s, err := reencrypt.Look(disk, datadir.Of(dataDir, ""))
 			must(t, err)
 			if len(s) != 1 || s[res.DataKey].Files == 0 {
 				t.Errorf("files by data key after the change to %d: %v\n%s", res.DataKey, s, listing(t, disk, "."))
@@ -346,7 +346,7 @@ func TestRotateWhileIdle(t *testing.T) {
 // member is idle. So a member whose keyring is lost does not need an outer key that was replaced.
 func TestLostKeyring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := fakedisk.NewMem()
+		disk := memfs.NewMem()
 		keys := func(ids ...string) {
 			var lines []string
 			for _, id := range ids {
@@ -362,7 +362,7 @@ func TestLostKeyring(t *testing.T) {
 			pass(2 * time.Minute)
 			keys(ids...)
 			pass(3 * time.Minute)
-			disk = disk.Crash(fakedisk.CrashLose, 0)
+			disk = disk.Crash(memfs.CrashLose, 0)
 			_ = m.Stop() // its disk has no power
 			must(t, disk.Remove(dataDir+"/member/keyring"))
 			keys(ids[0])
@@ -378,7 +378,7 @@ func TestLostKeyring(t *testing.T) {
 // TestLeftOverPlaintext: what a crash or damage has left of a plaintext member does not stay either.
 func TestLeftOverPlaintext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := fakedisk.NewMem()
+		disk := memfs.NewMem()
 		for life := range 2 { // each stop leaves a checkpoint
 			m := startSized(t, disk, Sizes{}, withKey(""))
 			useEverything(t, m, life)
@@ -411,7 +411,7 @@ func TestAdoptionWithKey(t *testing.T) {
 		cfg := config.Default()
 		cfg.DataDir, cfg.Encryption.Key = dataDir, "env:A"
 		rc := recoverer{cfg: &cfg, fs: disk, clock: clock.Real{}, logger: zap.NewNop(), getenv: keyIn,
-			lockDB: func(string, time.Duration) (io.Closer, error) { return nil, dbfile.ErrBusy }}
+			lockDB: func(string, time.Duration) (io.Closer, error) { return nil, etcddb.ErrBusy }}
 		if _, err := rc.run(t.Context()); err == nil || !maps.Equal(before, adopttest.Files(t, disk, "")) {
 			t.Errorf("beside a running etcd: %v\n%s", err, listing(t, disk, "."))
 		}
@@ -445,7 +445,7 @@ func TestAdoptionWithKey(t *testing.T) {
 func TestConversionOfAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sizes := Sizes{WALSegmentBytes: 32 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
-		disk := fakedisk.NewMem()
+		disk := memfs.NewMem()
 		m := startSized(t, disk, sizes, withKey(""))
 		for _, source := range []string{"env:A", "plain,env:A"} {
 			disk.SetQuota(disk.UsedBytes() + 200<<10)
@@ -459,7 +459,7 @@ func TestConversionOfAFullDisk(t *testing.T) {
 			}
 			want := everything(t, m.Server.Machine())
 			used := disk.UsedBytes() // the power cut may drop spares, but the disk does not shrink
-			disk = disk.Crash(fakedisk.CrashRandom, 1)
+			disk = disk.Crash(memfs.CrashRandom, 1)
 			_ = m.Stop()                                        // its disk has no power
 			disk.SetQuota(max(used, disk.UsedBytes()) + 16<<10) // no room for a segment
 			core, lines := observer.New(zap.InfoLevel)

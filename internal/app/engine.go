@@ -10,15 +10,15 @@ import (
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
-	"keelson/internal/caller"
 	"keelson/internal/config"
-	"keelson/internal/console/onmember"
-	"keelson/internal/conversion"
-	"keelson/internal/rpc"
+	"keelson/internal/frontend/console/hosted"
+	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/frontend/httpserver"
+	"keelson/internal/frontend/rpc"
+	"keelson/internal/ops/reencrypt"
 	"keelson/internal/server"
-	"keelson/internal/transport"
-	"keelson/internal/watch"
-	"keelson/internal/web"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/watch"
 )
 
 func (n *Node) buildGRPC() {
@@ -36,7 +36,7 @@ func (n *Node) buildGRPC() {
 		Slow: rpc.SlowLog{Logger: n.out.Logger, Clock: n.out.Clock, Limit: n.cfg.Warn.UnaryRequest, HideKeys: !n.cfg.LogKeys},
 		User: s.User, LimitWatch: s.LimitWatch, Guard: n.out.Metrics.Guard,
 	}
-	c := transport.Config{
+	c := grpcserver.Config{
 		Clock: n.out.Clock, Logger: n.out.Logger,
 		MaxRecvBytes: rpc.MaxMessageBytes(int(n.cfg.Limits.MaxRequestBytes)), MaxConcurrentStreams: n.cfg.Limits.MaxConcurrentStreams,
 		KeepAliveMinTime: max(n.cfg.GRPC.KeepAliveMinTime, 0),
@@ -56,7 +56,7 @@ func (n *Node) buildGRPC() {
 	if n.tracing != nil {
 		deps.Tracer = tracer{n.tracing}
 	}
-	n.grpc = transport.New(c)
+	n.grpc = grpcserver.New(c)
 	rpc.Register(n.grpc, deps, n.health.Server)
 	s.Health.OnConditionChange(n.followCondition())
 }
@@ -64,7 +64,7 @@ func (n *Node) buildGRPC() {
 // operations serves keelson.v1.Operations.
 type operations struct {
 	*webConsole
-	*conversion.Manager
+	*reencrypt.Manager
 	backups
 	scrubbing
 	keys
@@ -92,10 +92,10 @@ type keys interface {
 
 // connInfo returns the client's certificate for handlers, or the user of the console.
 func connInfo(c net.Conn) credentials.AuthInfo {
-	if own, ok := c.(*onmember.Conn); ok {
+	if own, ok := c.(*hosted.Conn); ok {
 		return own.Caller
 	}
-	_, info, err := web.GRPCCredentials().ServerHandshake(c)
+	_, info, err := httpserver.GRPCCredentials().ServerHandshake(c)
 	if err != nil {
 		return nil
 	}

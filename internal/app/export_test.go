@@ -23,12 +23,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/errs"
-	"keelson/internal/obs"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
+	"keelson/internal/telemetry/obs"
 )
 
 // startOnDisk starts a member in a real directory, because bbolt cannot use a simulated disk.

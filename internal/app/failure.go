@@ -10,9 +10,9 @@ import (
 	"strings"
 	"syscall"
 
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/errs"
-	"keelson/internal/vfs"
 )
 
 // failureLine returns the line on stderr for a failed start: cause and next step. The log has the

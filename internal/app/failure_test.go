@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"testing"
 
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/vfs"
 )
 
 // TestFailedStart: the last line on stderr after a failed start is plain text with the cause and

@@ -14,11 +14,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/errs"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
 )
 
 var errBroken = errors.New("the drive is broken")
@@ -26,15 +26,15 @@ var errBroken = errors.New("the drive is broken")
 // TestRaftLogFails: a failed write or sync of the raft log stops the member. No request is
 // acknowledged after that. Those that were acknowledged before are there after a restart.
 func TestRaftLogFails(t *testing.T) {
-	for _, op := range []fakedisk.Op{fakedisk.OpSync, fakedisk.OpWrite} {
+	for _, op := range []memfs.Op{memfs.OpSync, memfs.OpWrite} {
 		t.Run(op.String(), func(t *testing.T) {
-			disk := fakedisk.NewMem()
-			faulty := fakedisk.NewFaulty(disk)
+			disk := memfs.NewMem()
+			faulty := memfs.NewFaulty(disk)
 			m := startSized(t, faulty, Sizes{}, nil)
 			for i := range 20 {
 				put(t, m, fmt.Sprint("k", i), "v")
 			}
-			faulty.Inject(fakedisk.Rule{Op: op, Name: "*.wal", Err: errBroken})
+			faulty.Inject(memfs.Rule{Op: op, Name: "*.wal", Err: errBroken})
 			q := request{wire.KindPut, &pb.PutRequest{Key: []byte("lost"), Value: []byte("v")}}
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
@@ -59,7 +59,7 @@ func TestRaftLogFails(t *testing.T) {
 				t.Fatal("a put was acknowledged after the failure")
 			}
 
-			m = startSized(t, disk.CrashClone(fakedisk.CrashLose, 0), Sizes{}, nil)
+			m = startSized(t, disk.CrashClone(memfs.CrashLose, 0), Sizes{}, nil)
 			for i := range 20 {
 				if len(get(t, m, fmt.Sprint("k", i)).Kvs) != 1 {
 					t.Fatalf("k%d is gone", i)
@@ -76,7 +76,7 @@ func TestRaftLogFails(t *testing.T) {
 // TestNothingIsStoredAfterAFailure: if the machine has stopped in the middle of an entry, the stop
 // must not take a checkpoint. Its applied index would not fit the state.
 func TestNothingIsStoredAfterAFailure(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startMember(t, disk)
 	put(t, m, "k", "v")
 	m.Server.Failed(errBroken)
@@ -104,7 +104,7 @@ func checkpoints(t testing.TB, fs vfs.FS) (names []string) {
 // TestBrokenCheckpoint: if the newest checkpoint is damaged, the one before and the raft log result
 // in the same state.
 func TestBrokenCheckpoint(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	adjust := func(c *config.Config) { c.Raft.SnapshotCount = 20 }
 	for life := range 2 { // each stop leaves a checkpoint
 		m := startSized(t, disk, smallSizes, adjust)
@@ -133,9 +133,9 @@ func TestBrokenCheckpoint(t *testing.T) {
 
 // startsWithoutNewest damages the newest checkpoint in many ways. The member must start with the
 // same state each time.
-func startsWithoutNewest(t *testing.T, disk *fakedisk.Mem, adjust func(*config.Config)) {
+func startsWithoutNewest(t *testing.T, disk *memfs.Mem, adjust func(*config.Config)) {
 	t.Helper()
-	m := startSized(t, disk.CrashClone(fakedisk.CrashKeep, 0), smallSizes, adjust)
+	m := startSized(t, disk.CrashClone(memfs.CrashKeep, 0), smallSizes, adjust)
 	want := everything(t, m.Server.Machine())
 	stopMember(t, m)
 	names := checkpoints(t, disk)
@@ -143,7 +143,7 @@ func startsWithoutNewest(t *testing.T, disk *fakedisk.Mem, adjust func(*config.C
 	info, err := disk.Stat(newest)
 	must(t, err)
 	for off := int64(0); off < info.Size; off += 1 + info.Size/40 {
-		broken := disk.CrashClone(fakedisk.CrashKeep, 0)
+		broken := disk.CrashClone(memfs.CrashKeep, 0)
 		must(t, broken.Corrupt(newest, off, 0x40))
 		m := startSized(t, broken, smallSizes, adjust)
 		if got := everything(t, m.Server.Machine()); got != want {
@@ -163,7 +163,7 @@ func TestBrokenCheckpointAfterRewrite(t *testing.T) {
 }
 
 func breakAfterRewrite(t *testing.T, source string) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	adjust := func(c *config.Config) { c.Raft.SnapshotCount, c.Encryption.Key = 1<<20, source }
 	sizes := smallSizes
 	sizes.CheckpointBytes, sizes.IndexBytes, sizes.IndexRecords = 1<<30, 1<<30, 1<<30 // no other checkpoints
@@ -202,7 +202,7 @@ func breakAfterRewrite(t *testing.T, source string) {
 // TestRaftLogGone: a checkpoint or a revision log without a raft log is refused.
 func TestRaftLogGone(t *testing.T) {
 	for _, gone := range [][]string{{"wal"}, {"wal", "snap"}} {
-		disk := fakedisk.NewMem()
+		disk := memfs.NewMem()
 		m := startMember(t, disk)
 		put(t, m, "k", "v")
 		stopMember(t, m)
@@ -218,7 +218,7 @@ func TestRaftLogGone(t *testing.T) {
 // TestSmallDisk: with the default sizes a member serves on a disk of 70 MB, and leaves room on it.
 func TestSmallDisk(t *testing.T) {
 	const size = 70_000_000
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	disk.SetQuota(size)
 	for range 2 {
 		m := startMember(t, disk)
@@ -235,7 +235,7 @@ func TestSmallDisk(t *testing.T) {
 // TestSecondProcess: a start on a data directory that is in use is refused. Afterwards the
 // directory can be used.
 func TestSecondProcess(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startMember(t, disk)
 	if _, err := openMember(disk, Sizes{}, nil); err == nil || !strings.Contains(err.Error(), "in use") {
 		t.Fatal(err)
@@ -256,7 +256,7 @@ func TestFullDisk(t *testing.T) {
 
 func fillDisk(t *testing.T, source string) {
 	sizes := Sizes{WALSegmentBytes: 32 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startSized(t, disk, sizes, withKey(source))
 	disk.SetQuota(disk.UsedBytes() + 400<<10)
 	q := func(i int) request {
@@ -297,7 +297,7 @@ func fillDisk(t *testing.T, source string) {
 	default:
 	}
 	full := everything(t, m.Server.Machine())
-	crashed := disk.CrashClone(fakedisk.CrashLose, 0)
+	crashed := disk.CrashClone(memfs.CrashLose, 0)
 
 	disk.SetQuota(0)
 	deadline, cancel := context.WithTimeout(t.Context(), patience)
@@ -332,7 +332,7 @@ func TestLongFullDisk(t *testing.T) {
 	// As with real sizes, there are many checkpoints for each file of the raft log. So a late one
 	// on a busy machine does not matter.
 	sizes := Sizes{WALSegmentBytes: 256 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startSized(t, disk, sizes, nil)
 	disk.SetQuota(disk.UsedBytes() + 600<<10)
 	var err error
@@ -356,8 +356,8 @@ func TestLongFullDisk(t *testing.T) {
 // stop the member. Smaller deletes and compactions free space.
 func TestWayOutOfAFullDisk(t *testing.T) {
 	sizes := Sizes{WALSegmentBytes: 256 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
-	disk := fakedisk.NewMem()
-	faulty := fakedisk.NewFaulty(disk)
+	disk := memfs.NewMem()
+	faulty := memfs.NewFaulty(disk)
 	m := startSized(t, faulty, sizes, nil)
 	q := func(i int) request {
 		return request{wire.KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "k%05d", i), Value: make([]byte, 300)}}
@@ -368,7 +368,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		must(t, err)
 	}
 	// There is no room for a segment, even if a checkpoint releases space.
-	full := faulty.Inject(fakedisk.Rule{Op: fakedisk.OpPreallocate, Name: "*.seg", Err: vfs.ErrNoSpace})
+	full := faulty.Inject(memfs.Rule{Op: memfs.OpPreallocate, Name: "*.seg", Err: vfs.ErrNoSpace})
 	var err error
 	for ; err == nil && stored < 2000; stored++ {
 		_, err = q(stored).send(t.Context(), t, m)
@@ -454,7 +454,7 @@ func TestQuotaOfCompactedHistory(t *testing.T) {
 		{"70 percent", 270, 120, 10},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			m := startSized(t, fakedisk.NewMem(), smallSizes, func(c *config.Config) { c.Storage.QuotaBytes = quota })
+			m := startSized(t, memfs.NewMem(), smallSizes, func(c *config.Config) { c.Storage.QuotaBytes = quota })
 			put := func(i int) {
 				t.Helper()
 				q := request{wire.KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "k%04d", i), Value: make([]byte, value)}}
@@ -488,7 +488,7 @@ func TestQuotaOfCompactedHistory(t *testing.T) {
 // TestQuota: if the space quota is exceeded, one alarm is raised. Writes are refused until it is
 // disarmed, even if space is released. Deletes are accepted.
 func TestQuota(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	m := startSized(t, disk, smallSizes, func(c *config.Config) { c.Storage.QuotaBytes = 100 << 10 })
 	q := request{wire.KindPut, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 1000)}}
 	var err error
@@ -538,13 +538,13 @@ func TestQuota(t *testing.T) {
 // TestTooManyOpenFiles: checkpoints and both logs wait for a file descriptor. The member continues
 // and loses nothing. A start without free descriptors returns an error.
 func TestTooManyOpenFiles(t *testing.T) {
-	disk := fakedisk.NewMem()
-	faulty := fakedisk.NewFaulty(disk)
+	disk := memfs.NewMem()
+	faulty := memfs.NewFaulty(disk)
 	m := startSized(t, faulty, smallSizes, func(c *config.Config) { c.Raft.SnapshotCount = 20 })
 	const times = 5
-	var rules []*fakedisk.Injection
+	var rules []*memfs.Injection
 	for _, name := range []string{"*.ckpt.tmp", "*.seg", "*.tmp", "snap", "wal", "revlog"} {
-		rules = append(rules, faulty.Inject(fakedisk.Rule{Op: fakedisk.OpCreate | fakedisk.OpOpen | fakedisk.OpSyncDir, Name: name, Err: syscall.EMFILE, Times: times}))
+		rules = append(rules, faulty.Inject(memfs.Rule{Op: memfs.OpCreate | memfs.OpOpen | memfs.OpSyncDir, Name: name, Err: syscall.EMFILE, Times: times}))
 	}
 	for i := range 400 {
 		put(t, m, fmt.Sprintf("k%02d", i%50), strings.Repeat("v", 100))
@@ -559,7 +559,7 @@ func TestTooManyOpenFiles(t *testing.T) {
 	want := everything(t, m.Server.Machine())
 	faulty.Clear()
 	stopMember(t, m)
-	faulty.Inject(fakedisk.Rule{Op: fakedisk.OpOpen, Err: syscall.EMFILE})
+	faulty.Inject(memfs.Rule{Op: memfs.OpOpen, Err: syscall.EMFILE})
 	if _, err := openMember(faulty, smallSizes, nil); !errors.Is(err, syscall.EMFILE) {
 		t.Errorf("a start without descriptors: %v", err)
 	}

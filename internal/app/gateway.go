@@ -3,9 +3,9 @@ package app
 import (
 	"go.uber.org/zap"
 
-	"keelson/internal/gateway"
-	"keelson/internal/rpc"
-	"keelson/internal/web"
+	"keelson/internal/frontend/httpserver"
+	"keelson/internal/frontend/jsongateway"
+	"keelson/internal/frontend/rpc"
 )
 
 // openGateway creates the JSON gateway, unless it is switched off.
@@ -13,7 +13,7 @@ func (n *Node) openGateway() (err error) {
 	if !n.cfg.GRPC.Gateway {
 		return nil
 	}
-	n.gateway, err = gateway.New(gateway.Config{
+	n.gateway, err = jsongateway.New(jsongateway.Config{
 		Serve:           n.grpc.Serve,
 		MaxMessageBytes: rpc.MaxMessageBytes(int(n.cfg.Limits.MaxRequestBytes)),
 		Clock:           n.out.Clock,
@@ -23,7 +23,7 @@ func (n *Node) openGateway() (err error) {
 }
 
 // withGateway adds the gateway to the pages of a client listener.
-func (n *Node) withGateway(pages web.Config) web.Config {
+func (n *Node) withGateway(pages httpserver.Config) httpserver.Config {
 	if n.gateway != nil {
 		pages.Gateway = n.gateway
 		pages.IgnoresNames = func() bool { return n.cfg.ClientTLS.ClientCertAuth && n.member.Server.Machine().Auth.View().Enabled() }

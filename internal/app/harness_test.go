@@ -16,16 +16,16 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/mvcc"
-	"keelson/internal/obs"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/telemetry/obs"
 )
 
 const dataDir = "d.etcd"

@@ -18,28 +18,28 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/admission"
-	"keelson/internal/auth"
-	"keelson/internal/autobackup"
-	"keelson/internal/backup"
 	"keelson/internal/base"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/conversion"
-	"keelson/internal/keyring"
-	"keelson/internal/mvcc"
-	"keelson/internal/obs"
-	"keelson/internal/peerapi"
-	"keelson/internal/replica"
-	"keelson/internal/retention"
-	"keelson/internal/scrub"
-	"keelson/internal/series"
+	"keelson/internal/config/tlsconf"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/ops/backup"
+	"keelson/internal/ops/backup/scheduler"
+	"keelson/internal/ops/reencrypt"
+	"keelson/internal/ops/scrub"
 	"keelson/internal/server"
-	"keelson/internal/tlsconf"
-	"keelson/internal/traffic"
-	"keelson/internal/transfer"
-	"keelson/internal/vfs"
-	"keelson/internal/watch"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/retention"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/transfer"
+	"keelson/internal/state/watch"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/telemetry/obs"
+	"keelson/internal/telemetry/series"
+	"keelson/internal/telemetry/traffic"
 )
 
 // Outside holds what a member uses of its environment.
@@ -83,7 +83,7 @@ type Outside struct {
 	WrapTransport func(replica.Transport) replica.Transport
 }
 
-// LockDB is the type of dbfile.Lock.
+// LockDB is the type of etcddb.Lock.
 type LockDB func(name string, timeout time.Duration) (io.Closer, error)
 
 // Sizes are limits without a flag. 0 is the default. Tests use small ones.
@@ -118,8 +118,8 @@ type Member struct {
 	background sync.WaitGroup
 
 	Server     *server.Server
-	Conversion *conversion.Manager
-	Backups    *autobackup.Manager
+	Conversion *reencrypt.Manager
+	Backups    *scheduler.Manager
 	Scrub      *scrub.Manager
 }
 

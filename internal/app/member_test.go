@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"testing"
 
-	"keelson/internal/testing/fakedisk"
+	"keelson/internal/base/vfs/memfs"
 )
 
 // TestRestart: acknowledged writes are there after a graceful stop and after a crash, with the same
 // revisions. The IDs are those of an etcd member without flags.
 func TestRestart(t *testing.T) {
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	m := startMember(t, fs)
 	if m.ID().String() != "8e9e05c52164694d" {
 		t.Fatalf("member ID %s", m.ID())
@@ -27,7 +27,7 @@ func TestRestart(t *testing.T) {
 		t.Fatalf("after an orderly stop: %v", got)
 	}
 	put(t, m, "k07", "after")
-	crashed := fs.CrashClone(fakedisk.CrashLose, 1)
+	crashed := fs.CrashClone(memfs.CrashLose, 1)
 	must(t, m.Stop())
 
 	m = startMember(t, crashed)

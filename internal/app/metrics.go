@@ -2,8 +2,8 @@ package app
 
 import (
 	"keelson/internal/base"
-	"keelson/internal/obs"
-	"keelson/internal/rpc"
+	"keelson/internal/frontend/rpc"
+	"keelson/internal/telemetry/obs"
 )
 
 // grpcObserver passes the observations of package rpc to the metrics.

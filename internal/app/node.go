@@ -17,11 +17,11 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/config"
-	"keelson/internal/console/onmember"
-	"keelson/internal/gateway"
-	"keelson/internal/obs"
-	"keelson/internal/transport"
-	"keelson/internal/web"
+	"keelson/internal/frontend/console/hosted"
+	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/frontend/httpserver"
+	"keelson/internal/frontend/jsongateway"
+	"keelson/internal/telemetry/obs"
 )
 
 // Node is a member with its listeners.
@@ -30,18 +30,18 @@ type Node struct {
 	out    Outside
 	member *Member
 	tls    sides
-	grpc   *transport.Server
+	grpc   *grpcserver.Server
 	// otherHTTP2 serves HTTP/2 requests other than gRPC on the same connections. May be nil.
 	otherHTTP2 atomic.Pointer[http.Handler]
 	health     *grpcHealth
 	console    *webConsole
-	gateway    *gateway.Gateway // nil when it is switched off
-	tracing    *obs.Tracing     // nil when it is switched off
+	gateway    *jsongateway.Gateway // nil when it is switched off
+	tracing    *obs.Tracing         // nil when it is switched off
 
 	peers, clients, metrics []bound
 	consoles                []bound
-	fronts                  []*web.Front // for clients and metrics
-	peerFronts              []*web.Front
+	fronts                  []*httpserver.Front // for clients and metrics
+	peerFronts              []*httpserver.Front
 
 	ready, done, closing chan struct{}
 	err                  error          // why it stopped; read after done
@@ -181,7 +181,7 @@ func (n *Node) Err() error { return n.err }
 
 // bind opens all listeners, peers first.
 func (n *Node) bind(ctx context.Context) error {
-	o := web.ListenOptions{ReusePort: n.cfg.Listen.ReusePort, ReuseAddress: n.cfg.Listen.ReuseAddress, FS: n.out.FS}
+	o := httpserver.ListenOptions{ReusePort: n.cfg.Listen.ReusePort, ReuseAddress: n.cfg.Listen.ReuseAddress, FS: n.out.FS}
 	for _, group := range []struct {
 		flag     string
 		urls     config.URLs
@@ -208,21 +208,21 @@ func (n *Node) bind(ctx context.Context) error {
 func (n *Node) serveEarly() {
 	pages := n.pages()
 	relay := n.member.verifier.Guard(n.console.serveRelay)
-	n.peerFronts = n.servePeers(route(onmember.RelayPath, relay, n.member.PeerHandler()))
-	conns := web.NewConns(metricsConns).MakeWay(n.out.Clock)
+	n.peerFronts = n.servePeers(route(hosted.RelayPath, relay, n.member.PeerHandler()))
+	conns := httpserver.NewConns(metricsConns).MakeWay(n.out.Clock)
 	for _, b := range n.metrics {
-		n.front(b, conns, web.NewMetricsHandler(pages), nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
+		n.front(b, conns, httpserver.NewMetricsHandler(pages), nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}
 }
 
 // servePeers serves a handler on the peer URLs.
-func (n *Node) servePeers(handler http.Handler) (fronts []*web.Front) {
+func (n *Node) servePeers(handler http.Handler) (fronts []*httpserver.Front) {
 	// net/http would recover a panic as well, but it would neither log nor count it.
 	handler = n.out.Metrics.Guard.Handler("peer port", handler)
-	handler = web.LimitStalls(handler, n.out.Clock, peerTimeout)
-	conns := web.NewConns(peerConns).MakeWay(n.out.Clock)
+	handler = httpserver.LimitStalls(handler, n.out.Clock, peerTimeout)
+	conns := httpserver.NewConns(peerConns).MakeWay(n.out.Clock)
 	for _, b := range n.peers {
-		fronts = append(fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
+		fronts = append(fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 			HTTP: handler, Secure: n.tls.forPeers(b, n.cfg.PeerTLS), HandshakeTimeout: peerHandshakeTimeout,
 			HeaderTimeout: peerTimeout, IdleTimeout: peerTimeout, Clock: n.out.Clock, Logger: n.out.Logger,
 		}))
@@ -254,21 +254,21 @@ func (n *Node) serveClients() error {
 	all, httpOnly := n.withGateway(n.pages()), n.withGateway(n.pages())
 	split := len(n.cfg.Listen.ClientHTTP) > 0
 	if !split {
-		h := web.NewClientHandler(all)
+		h := httpserver.NewClientHandler(all)
 		n.otherHTTP2.Store(&h)
 	}
-	conns := web.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).MakeWay(n.out.Clock)
 	for _, b := range n.clients {
 		var pages http.Handler
 		var serve func(net.Listener) error
 		traffic := "grpc+http"
 		switch {
 		case b.httpOnly:
-			pages, traffic = web.NewClientHandler(httpOnly), "http"
+			pages, traffic = httpserver.NewClientHandler(httpOnly), "http"
 		case split:
 			serve, traffic = n.grpc.Serve, "grpc"
 		default:
-			pages, serve = web.NewClientHandler(all), n.grpc.Serve
+			pages, serve = httpserver.NewClientHandler(all), n.grpc.Serve
 			if b.secure {
 				// On such a port etcd serves gRPC through net/http, which ignores the keepalive flags, so
 				// its clients may ping at any rate.
@@ -288,16 +288,16 @@ func (n *Node) serveClients() error {
 	return nil
 }
 
-func (n *Node) front(b bound, conns *web.Conns, pages http.Handler, serve func(net.Listener) error, secure *web.Secure) {
-	n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
+func (n *Node) front(b bound, conns *httpserver.Conns, pages http.Handler, serve func(net.Listener) error, secure *httpserver.Secure) {
+	n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 		HTTP: pages, GRPC: serve, AllHTTP2: true, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
 		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.Server.Health.Withdrawn,
 	}))
 }
 
-func (n *Node) pages() web.Config {
+func (n *Node) pages() httpserver.Config {
 	s := n.member.Server
-	return web.Config{
+	return httpserver.Config{
 		Health: s, Troubles: s.Health.Troubles, Observe: n.out.Metrics, Versions: s.Versions.All, Metrics: n.out.Metrics.Handler(n.refreshGauges), Vars: n.vars,
 		Storage:       s.Health,
 		Pprof:         n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
@@ -358,7 +358,7 @@ func (n *Node) close() {
 }
 
 // shutdown closes listeners and waits up to gracePeriod for requests.
-func shutdown(fronts []*web.Front, lg *zap.Logger) {
+func shutdown(fronts []*httpserver.Front, lg *zap.Logger) {
 	ctx, cancel := context.WithTimeout(context.Background(), gracePeriod)
 	defer cancel()
 	for _, f := range fronts {

@@ -13,10 +13,10 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zaptest/observer"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/obs"
-	"keelson/internal/testing/fakedisk"
+	"keelson/internal/telemetry/obs"
 )
 
 // brokenClock panics when one of some functions asks it for the time.
@@ -45,7 +45,7 @@ func TestBackgroundObserversSurvivePanics(t *testing.T) {
 			"(*Server).countKeys", "(*Member).sample", "(*Meter).rotate", "(*Monitor).look", "(*Server).noteRevisions",
 		}}
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS: fakedisk.NewMem(), Clock: broken, Logger: zap.NewNop(), Metrics: metrics,
+			FS: memfs.NewMem(), Clock: broken, Logger: zap.NewNop(), Metrics: metrics,
 			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
 			MemoryLimit: 1 << 30, LiveHeap: func() uint64 { panic("bug") },
 		})

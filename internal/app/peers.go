@@ -14,17 +14,17 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
+	"keelson/internal/base/errs"
 	"keelson/internal/config"
-	"keelson/internal/errs"
-	"keelson/internal/peer"
-	"keelson/internal/peerapi"
-	"keelson/internal/recovery"
-	"keelson/internal/repair"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/consensus/rafthttp"
+	"keelson/internal/ops/lostquorum"
+	"keelson/internal/ops/repair"
 )
 
 // peers holds the connections to other members and the client for requests to them.
 type peers struct {
-	*peer.Transport
+	*rafthttp.Transport
 	*peerapi.Client
 }
 
@@ -55,8 +55,8 @@ func (m *Member) newPeers() peers {
 	if dial == nil {
 		dial = dialFrom(m.cfg.LocalAddress())
 	}
-	formerly, recovered := recovery.Former(m.out.FS, m.cfg.DataDir, m.r.clusterID)
-	t := peer.New(peer.Config{
+	formerly, recovered := lostquorum.Former(m.out.FS, m.cfg.DataDir, m.r.clusterID)
+	t := rafthttp.New(rafthttp.Config{
 		Formerly: formerly, Recovered: recovered, Outlived: m.outlivedBy,
 		ID: m.r.memberID, ClusterID: m.r.clusterID, FirstRevision: m.r.firstRevision, URLs: m.cfg.Advertise.Peer.Strings(), Version: config.Version,
 		Raft: raftReceiver{m}, Snapshots: raftReceiver{m}, Clock: m.out.Clock, Logger: m.out.Logger,

@@ -25,17 +25,17 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/safetext"
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/datadir"
-	"keelson/internal/dbfile"
-	"keelson/internal/errs"
-	"keelson/internal/keyring"
-	"keelson/internal/obs"
-	"keelson/internal/repair"
-	"keelson/internal/safetext"
-	"keelson/internal/vfs"
-	"keelson/internal/wal"
+	"keelson/internal/ops/repair"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/storage/wal"
+	"keelson/internal/telemetry/obs"
 )
 
 // System holds what the process uses of its operating system.
@@ -280,7 +280,7 @@ func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 		FS: sys.FS, Clock: sys.Clock, Logger: lg, Metrics: metrics,
 		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
 		Lookup: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV, Args: sys.Args, GitSHA: sys.Build.GitSHA,
-		LockDB: dbfile.Lock, Notify: sys.Notify, Getenv: getenv(sys.Environ), RunProgram: sys.RunProgram,
+		LockDB: etcddb.Lock, Notify: sys.Notify, Getenv: getenv(sys.Environ), RunProgram: sys.RunProgram,
 		HoldSignals: sys.HoldSignals,
 		MemoryLimit: memoryLimit(sys.ReadFile), LiveHeap: liveHeap, OnContention: sys.OnContention,
 	}

@@ -20,13 +20,13 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/datadir"
-	"keelson/internal/repair"
+	"keelson/internal/ops/repair"
+	"keelson/internal/storage/datadir"
 	"keelson/internal/testing/fakeclock"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/vfs"
 )
 
 // fakeMember is a Running whose end the test decides.
@@ -85,7 +85,7 @@ func newProc(args ...string) *proc {
 		ReadFile: func(string) ([]byte, error) { return nil, errors.New("no file") },
 		Signals:  func() <-chan syscall.Signal { return p.signals },
 		Notify:   func(s string) error { p.notified = append(p.notified, s); return nil },
-		FS:       fakedisk.NewMem(),
+		FS:       memfs.NewMem(),
 		Clock:    fakeclock.New(time.Unix(1700000000, 0)),
 		Proxy:    func(context.Context) int { return 7 },
 	}
@@ -390,7 +390,7 @@ func TestDataDir(t *testing.T) {
 
 // TestDataDirWithFence checks that the fence of an interrupted adoption is not taken for a v2 proxy.
 func TestDataDirWithFence(t *testing.T) {
-	disk := fakedisk.NewMem()
+	disk := memfs.NewMem()
 	must(t, disk.MkdirAll("d/member"))
 	must(t, datadir.Of("d", "").Fence(disk))
 	if _, err := checkDataDir(disk, "d", zap.NewNop()); err != nil {

@@ -17,22 +17,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/bootstrap"
-	"keelson/internal/checkpoint"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs"
 	"keelson/internal/config"
-	"keelson/internal/datadir"
-	"keelson/internal/errs"
-	"keelson/internal/keyring"
-	"keelson/internal/mvcc"
-	"keelson/internal/peerapi"
-	"keelson/internal/repair"
-	"keelson/internal/revlog"
-	"keelson/internal/scrub"
-	"keelson/internal/snap"
+	"keelson/internal/consensus/bootstrap"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/ops/repair"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/server/checkpointer"
 	"keelson/internal/state"
-	"keelson/internal/vfs"
-	"keelson/internal/wal"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 )
 
 // Names inside the data directory.
@@ -71,8 +71,8 @@ type recovered struct {
 	log         *revlog.Log
 	wal         *wal.WAL
 	replay      wal.Replay
-	checkpoints []checkpoint.Kept
-	sections    []snap.Section // of the newest
+	checkpoints []checkpointer.Kept
+	sections    []checkpoint.Section // of the newest
 	applied     base.Index
 	appliedTerm base.Term
 	isNew       bool
@@ -175,8 +175,8 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 
 // open opens the files in a locked directory, or creates those of a new member.
 func (rc *recoverer) open(ctx context.Context, r *recovered) error {
-	ck, older, err := snap.Load(r.files(rc.fs), r.snapDir, rc.logger)
-	if err != nil && !errors.Is(err, snap.ErrNone) {
+	ck, older, err := checkpoint.Load(r.files(rc.fs), r.snapDir, rc.logger)
+	if err != nil && !errors.Is(err, checkpoint.ErrNone) {
 		return err
 	}
 	r.isNew = !wal.Exist(rc.fs, r.walDir)
@@ -231,7 +231,7 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 
 // checkNew returns an error if a member without a raft log has other files. The raft log is created
 // first, so it was lost, or its disk is not mounted.
-func (rc *recoverer) checkNew(r *recovered, ck *snap.Checkpoint) error {
+func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 	names, err := rc.fs.List(r.memberDir)
 	if err != nil {
 		return err
@@ -297,10 +297,10 @@ func (rc *recoverer) checkOwner() error {
 // more, because the raft log after them was never here.
 func (rc *recoverer) removeReplaced(r *recovered) error {
 	own := path.Base(r.revlogDir)
-	of := func(k checkpoint.Kept) bool { return k.Manifest.DirName() == own }
+	of := func(k checkpointer.Kept) bool { return k.Manifest.DirName() == own }
 	if first := slices.IndexFunc(r.checkpoints, of); first > 0 {
 		r.checkpoints = r.checkpoints[first:]
-		if err := snap.Purge(rc.fs, r.snapDir, len(r.checkpoints)); err != nil {
+		if err := checkpoint.Purge(rc.fs, r.snapDir, len(r.checkpoints)); err != nil {
 			return err
 		}
 	}
@@ -326,7 +326,7 @@ func (rc *recoverer) makeDir(dir string) error {
 //	                     empty and delete their files
 //	a state received     first the stores. The raft log may be older, and drops its entries for
 //	                     the state only if that is complete
-func (rc *recoverer) openBoth(r *recovered, ck *snap.Checkpoint) error {
+func (rc *recoverer) openBoth(r *recovered, ck *checkpoint.Checkpoint) error {
 	switch {
 	case r.isNew:
 		return rc.openStores(r, ck)
@@ -359,7 +359,7 @@ func (r *recovered) justReceived() bool {
 }
 
 // openStores opens the revision log and creates the stores.
-func (rc *recoverer) openStores(r *recovered, ck *snap.Checkpoint) (err error) {
+func (rc *recoverer) openStores(r *recovered, ck *checkpoint.Checkpoint) (err error) {
 	start := rc.clock.Now()
 	r.machine = state.NewMachine(minLeaseTTL(rc.cfg), rc.cfg.Cluster.MaxLearners)
 	opts := revlog.Options{
@@ -391,16 +391,16 @@ func minLeaseTTL(cfg *config.Config) int64 {
 	return int64((d + time.Second - 1) / time.Second)
 }
 
-func keptCheckpoints(newest *snap.Checkpoint, older []*snap.Checkpoint) (kept []checkpoint.Kept, err error) {
+func keptCheckpoints(newest *checkpoint.Checkpoint, older []*checkpoint.Checkpoint) (kept []checkpointer.Kept, err error) {
 	if newest == nil {
 		return nil, nil
 	}
-	for _, ck := range append([]*snap.Checkpoint{newest}, older...) {
+	for _, ck := range append([]*checkpoint.Checkpoint{newest}, older...) {
 		m, err := revlog.ParseManifest(ck.Log)
 		if err != nil {
 			return nil, err
 		}
-		kept = append(kept, checkpoint.Kept{Applied: ck.Applied, Manifest: m})
+		kept = append(kept, checkpointer.Kept{Applied: ck.Applied, Manifest: m})
 	}
 	slices.Reverse(kept)
 	return kept, nil
@@ -414,7 +414,7 @@ func (rc *recoverer) walOptions(r *recovered) wal.Options {
 }
 
 // openLog opens the raft log from the checkpoint on.
-func (rc *recoverer) openLog(r *recovered, ck *snap.Checkpoint) (err error) {
+func (rc *recoverer) openLog(r *recovered, ck *checkpoint.Checkpoint) (err error) {
 	from := wal.Position{Index: r.applied, Term: r.appliedTerm}
 	if ck != nil {
 		from.ConfState = &raftpb.ConfState{}

@@ -11,15 +11,15 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
-	"keelson/internal/lease"
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/revlog"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/revlog"
 )
 
 // reference is a Machine on a disk without faults. It applies the same requests one by one, so it
@@ -33,14 +33,14 @@ type reference struct {
 
 func newReference(t testing.TB) *reference {
 	t.Helper()
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	must(t, fs.MkdirAll("r"))
 	log, err := revlog.Create(revlog.Options{FS: fs, Dir: "r", NoSync: true, Inline: true})
 	must(t, err)
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(t, err)
 	r := &reference{t: t, log: log, machine: &state.Machine{
-		KV: kv, Leases: lease.NewStore(2), Members: member.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
+		KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
 	}}
 	t.Cleanup(func() {
 		kv.Close()

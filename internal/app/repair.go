@@ -8,12 +8,12 @@ import (
 	"strings"
 
 	"keelson/internal/config"
-	"keelson/internal/datadir"
-	"keelson/internal/member"
-	"keelson/internal/peerapi"
-	"keelson/internal/repair"
-	"keelson/internal/transfer"
-	"keelson/internal/web"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/frontend/httpserver"
+	"keelson/internal/ops/repair"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/datadir"
 )
 
 // newRepair returns what repairs the files of r. The keyring is open.
@@ -27,7 +27,7 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 	}
 	return &repair.Manager{Config: repair.Config{
 		Enabled: rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster,
-		Name:    member.ValidName(rc.cfg.Name), Peers: urls,
+		Name:    membership.ValidName(rc.cfg.Name), Peers: urls,
 		FS: rc.fs, Dirs: datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir), ScrubFile: path.Join(r.memberDir, scrubFile), WAL: rc.walOptions(r),
 		Transfer: transfer.Options{
 			FS: rc.fs, Keys: r.ring.Keys(), StateDir: r.memberDir, Clock: rc.clock, Logger: rc.logger,
@@ -88,9 +88,9 @@ func (n *Node) serveRepairing(peers http.Handler) {
 		_ = b.Close() // if it stays open, the next bind fails
 	}
 	n.fronts = append(n.fronts, n.servePeers(peers)...)
-	conns := web.NewConns(metricsConns).MakeWay(n.out.Clock)
-	serve := func(b bound, secure *web.Secure) {
-		n.fronts = append(n.fronts, web.Serve(conns.Limit(b.Listener), web.FrontConfig{
+	conns := httpserver.NewConns(metricsConns).MakeWay(n.out.Clock)
+	serve := func(b bound, secure *httpserver.Secure) {
+		n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 			HTTP: http.HandlerFunc(repairingPage), GRPC: closeEach, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
 		}))
 	}

@@ -5,10 +5,10 @@ import (
 	"path"
 
 	"keelson/internal/base"
-	"keelson/internal/keyring"
-	"keelson/internal/obs"
-	"keelson/internal/revlog"
-	"keelson/internal/scrub"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/telemetry/obs"
 )
 
 // scrubFile is the name of the file in the member's directory that has the position of the scrub.

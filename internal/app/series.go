@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/errs"
-	"keelson/internal/series"
+	"keelson/internal/base/errs"
+	"keelson/internal/telemetry/series"
 )
 
 // runSeries records the member's figures for plots until ctx ends.

@@ -8,14 +8,14 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/wire"
 )
 
 // TestTooManyLearners: a start with more learners than --max-learners allows is refused.
 func TestTooManyLearners(t *testing.T) {
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	m := startMember(t, fs)
 	_, err := m.Server.Cluster.MemberAdd(t.Context(), &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}, IsLearner: true})
 	must(t, err)
@@ -30,7 +30,7 @@ func TestTooManyLearners(t *testing.T) {
 
 // TestDefragmentAtStart: enough dead space is freed automatically, and the member serves meanwhile.
 func TestDefragmentAtStart(t *testing.T) {
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	value := strings.Repeat("v", 64<<10)
 	m := startMember(t, fs)
 	for range 27 { // all in the first segment: a full one is rewritten in the background

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/config"
-	"keelson/internal/tlsconf"
-	"keelson/internal/web"
+	"keelson/internal/config/tlsconf"
+	"keelson/internal/frontend/httpserver"
 )
 
 // sides is the TLS configuration of a node.
@@ -97,14 +97,14 @@ func warnIgnored(lg *zap.Logger, endpoint string, files config.TLSFiles, urls co
 // TLS for the three kinds of listeners. Only clients may use HTTP/2. Members and clients of metrics
 // must connect from an address in their certificate.
 
-func (s sides) forClients(b bound) *web.Secure {
+func (s sides) forClients(b bound) *httpserver.Secure {
 	if !b.secure {
 		return nil
 	}
-	return &web.Secure{Config: s.client.Server("h2"), Rejected: s.client.Rejected, Only: !b.plain}
+	return &httpserver.Secure{Config: s.client.Server("h2"), Rejected: s.client.Rejected, Only: !b.plain}
 }
 
-func (s sides) forMetrics(b bound, files config.TLSFiles) *web.Secure {
+func (s sides) forMetrics(b bound, files config.TLSFiles) *httpserver.Secure {
 	front := s.forClients(b)
 	if front != nil && !files.SkipClientSANVerify {
 		front.Check = s.client.CheckAddress
@@ -112,11 +112,11 @@ func (s sides) forMetrics(b bound, files config.TLSFiles) *web.Secure {
 	return front
 }
 
-func (s sides) forPeers(b bound, files config.TLSFiles) *web.Secure {
+func (s sides) forPeers(b bound, files config.TLSFiles) *httpserver.Secure {
 	if !b.secure {
 		return nil
 	}
-	front := &web.Secure{Config: s.peer.Server(), Rejected: s.peer.Rejected, Only: !b.plain}
+	front := &httpserver.Secure{Config: s.peer.Server(), Rejected: s.peer.Rejected, Only: !b.plain}
 	if !files.SkipClientSANVerify {
 		front.Check = s.peer.CheckAddress
 	}
@@ -132,7 +132,7 @@ func (o Outside) toPeers() *tls.Config {
 }
 
 // listen adds the listener of a URL to a group. One address can serve both with and without TLS.
-func (n *Node) listen(ctx context.Context, to []bound, b bound, o web.ListenOptions) ([]bound, error) {
+func (n *Node) listen(ctx context.Context, to []bound, b bound, o httpserver.ListenOptions) ([]bound, error) {
 	network, address := config.Address(b.url)
 	b.secure, b.plain = config.IsSecure(b.url), !config.IsSecure(b.url)
 	for i := range to {
@@ -145,7 +145,7 @@ func (n *Node) listen(ctx context.Context, to []bound, b bound, o web.ListenOpti
 		to[i].secure, to[i].plain = to[i].secure || b.secure, to[i].plain || b.plain
 		return to, nil
 	}
-	l, err := web.Listen(ctx, network, address, o)
+	l, err := httpserver.Listen(ctx, network, address, o)
 	if err != nil {
 		return to, err // the error has the address, as in etcd
 	}

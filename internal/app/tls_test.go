@@ -8,10 +8,10 @@ import (
 	"go.uber.org/zap/zapcore"
 	"go.uber.org/zap/zaptest/observer"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/vfs"
 )
 
 // tlsConfig returns a configuration with these URLs.
@@ -49,7 +49,7 @@ func opened(fs vfs.FS, cfg *config.Config) (s sides, lines string, err error) {
 func TestNoTLSAskedFor(t *testing.T) {
 	cfg := tlsConfig(t, "http://127.0.0.1:1,unix://s", "http://127.0.0.1:2")
 	cfg.ClientTLS = config.TLSFiles{CertFile: "missing", KeyFile: "missing", ClientCertAuth: true}
-	s, lines, err := opened(fakedisk.NewMem(), cfg)
+	s, lines, err := opened(memfs.NewMem(), cfg)
 	if err != nil || s.client != nil || s.peer == nil || s.peer.Showing() {
 		t.Fatalf("%+v %v", s, err)
 	}
@@ -64,7 +64,7 @@ scheme is http or unix while --client-cert-auth is enabled; ignoring client cert
 }
 
 func TestAutoTLSSides(t *testing.T) {
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	cfg := tlsConfig(t, "http://127.0.0.1:1,https://127.0.0.1:1", "http://127.0.0.1:2")
 	cfg.ClientTLS.Auto, cfg.PeerTLS.Auto, cfg.PeerTLS.ClientCertAuth = true, true, true
 	s, lines, err := opened(fs, cfg)
@@ -104,7 +104,7 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 	}
 
 	cfg.TLS.SelfSignedYears = 0
-	if _, lines, err = opened(fakedisk.NewMem(), cfg); err == nil || !strings.HasPrefix(lines, "failed to get peer self-signed certs\n") {
+	if _, lines, err = opened(memfs.NewMem(), cfg); err == nil || !strings.HasPrefix(lines, "failed to get peer self-signed certs\n") {
 		t.Errorf("%s%v", lines, err)
 	}
 }
@@ -112,7 +112,7 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 func TestServerNameFromSRV(t *testing.T) {
 	cfg := tlsConfig(t, "http://127.0.0.1:1", "http://127.0.0.1:2")
 	cfg.Discovery.SRVDomain = "cluster.example"
-	s, _, err := opened(fakedisk.NewMem(), cfg)
+	s, _, err := opened(memfs.NewMem(), cfg)
 	if err != nil || s.peer.Client().ServerName != "cluster.example" {
 		t.Errorf("%v %v", s.peer.Client().ServerName, err)
 	}

@@ -6,8 +6,8 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/config"
-	"keelson/internal/obs"
-	"keelson/internal/rpc"
+	"keelson/internal/frontend/rpc"
+	"keelson/internal/telemetry/obs"
 )
 
 // openTracing returns nil if tracing is off. Methods of a nil *obs.Tracing do nothing.

@@ -6,10 +6,10 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/errs"
-	"keelson/internal/replica"
-	"keelson/internal/traffic"
-	"keelson/internal/transport"
+	"keelson/internal/base/errs"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/telemetry/traffic"
 )
 
 // activity serves Top and Slow of keelson.v1.Operations.
@@ -55,11 +55,11 @@ func (a activity) check(ctx context.Context) error {
 }
 
 // accounts returns what opens the counters of a connection, nil if requests are not counted.
-func (a activity) accounts() func() transport.Account {
+func (a activity) accounts() func() grpcserver.Account {
 	if !a.m.cfg.UsageMetrics {
 		return nil
 	}
-	return func() transport.Account { return a.m.traffic.Open() }
+	return func() grpcserver.Account { return a.m.traffic.Open() }
 }
 
 // timedLog reports the writes of the raft log to the meter, which explains slow requests with them.

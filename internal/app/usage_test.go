@@ -13,10 +13,10 @@ import (
 	"go.uber.org/zap"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
 	"keelson/internal/config"
-	"keelson/internal/obs"
-	"keelson/internal/testing/fakedisk"
+	"keelson/internal/telemetry/obs"
 )
 
 // TestUsageMetrics: the metrics come some time after the start, and requests are counted, unless that
@@ -29,7 +29,7 @@ func usageMetrics(t *testing.T) {
 		cfg.DataDir, cfg.UsageMetrics = dataDir, on
 		registry := prometheus.NewRegistry()
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS: fakedisk.NewMem(), Clock: clock.Real{}, Logger: zap.NewNop(), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
+			FS: memfs.NewMem(), Clock: clock.Real{}, Logger: zap.NewNop(), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
 			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
 		})
 		must(t, err)
@@ -57,7 +57,7 @@ func usageMetrics(t *testing.T) {
 func TestMetricsNameKeysOnlyOnRequest(t *testing.T) {
 	for _, byGroup := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			m := startSized(t, fakedisk.NewMem(), Sizes{}, func(c *config.Config) {
+			m := startSized(t, memfs.NewMem(), Sizes{}, func(c *config.Config) {
 				if byGroup {
 					c.MetricsKeyGroups = true
 				}

@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
-	"keelson/internal/safetext"
+	"keelson/internal/base/safetext"
 )
 
 // Input is the input of Parse.

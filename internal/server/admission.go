@@ -11,13 +11,13 @@ import (
 	"google.golang.org/grpc/peer"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/admission"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/lifecycle"
-	"keelson/internal/mvcc"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/admission"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
 )
 
 // Writes and large reads of clients pass package admission, see docs/fairness.md.
@@ -184,7 +184,7 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 	return func() { s.Queues.Leave(&t.ticket, s.cfg.Clock.Now()) }, err
 }
 
-// AwaitTurn implements transport.PacedSource.
+// AwaitTurn implements grpcserver.PacedSource.
 func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
 	a.yielder.Yield()
 	r := a.reader

@@ -15,16 +15,16 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/admission"
-	"keelson/internal/caller"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
 	"keelson/internal/config"
-	"keelson/internal/errs"
+	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/transport"
-	"keelson/internal/wire"
 )
 
-var _ transport.PacedSource = (*rangeSource)(nil)
+var _ grpcserver.PacedSource = (*rangeSource)(nil)
 
 // peerAt returns a new connection of a host.
 func peerAt(host byte) *peer.Peer {

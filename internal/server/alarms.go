@@ -3,7 +3,7 @@ package server
 import (
 	"go.uber.org/zap"
 
-	"keelson/internal/alarm"
+	"keelson/internal/state/alarm"
 )
 
 // shownAlarms are the alarms that the metrics show.

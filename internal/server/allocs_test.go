@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/peer"
 
-	"keelson/internal/caller"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 )
 
 // answered is a Completion that does not allocate. It is also the Lane of all calls.

@@ -7,10 +7,10 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/mvcc"
 )
 
 // answer is an outcome that is sent when the batch is published.

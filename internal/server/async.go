@@ -5,13 +5,13 @@ import (
 	"errors"
 	"time"
 
-	"keelson/internal/admission"
-	"keelson/internal/auth"
-	"keelson/internal/caller"
-	"keelson/internal/lifecycle"
-	"keelson/internal/replica"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/auth"
 )
 
 // Asynchronous requests need no goroutine that waits. The method queues the request and

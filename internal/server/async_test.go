@@ -15,11 +15,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/lease"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/lease"
 )
 
 // told is a Completion and its Lane. It counts responses and flushes.

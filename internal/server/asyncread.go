@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"keelson/internal/auth"
-	"keelson/internal/errs"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
 )
 
 // read is an asynchronous range that waits for a read-index round.

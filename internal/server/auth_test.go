@@ -20,12 +20,12 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
 	"keelson/internal/testing/fakeclock"
-	"keelson/internal/wire"
 )
 
 // withUsers configures a server with simple tokens and fast password hashes.

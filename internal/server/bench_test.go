@@ -15,20 +15,20 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
-	"keelson/internal/caller"
-	"keelson/internal/clock"
-	"keelson/internal/lease"
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/replica"
-	"keelson/internal/revlog"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/vfs"
-	"keelson/internal/wal"
-	"keelson/internal/watch"
-	"keelson/internal/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/watch"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 )
 
 // benchServer returns a single member with a real disk and clock.
@@ -50,7 +50,7 @@ func benchServer(b *testing.B) *Server {
 	})
 	s := New(Config{
 		MemberID: ownID, ClusterID: 5, Name: "m", ClientURLs: []string{"http://localhost:2379"},
-		Machine: &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: member.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()},
+		Machine: &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()},
 		Log:     log, WAL: w, Hub: hub, FS: disk, SnapDir: dir + "/snap",
 		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Start: clk.Now(), Version: "3.7.1", StorageVersion: "3.7.0",
 		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20, AnswerBytes: 1 << 20,

@@ -14,11 +14,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
 )
 
 // Time passes between a decision of the member and its effect. These tests change permissions,

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"keelson/internal/lifecycle"
+	"keelson/internal/base/lifecycle"
 )
 
 // unreadAnswers limits the memory for responses that are read while they are sent: the locations of

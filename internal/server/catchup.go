@@ -10,11 +10,11 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/catchup"
-	"keelson/internal/mvcc"
-	"keelson/internal/revlog"
-	"keelson/internal/snap"
-	"keelson/internal/transfer"
+	"keelson/internal/server/catchup"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/revlog"
 )
 
 // SendSnapshot implements replica.Snapshots, as do SnapshotIgnored and Install.
@@ -65,7 +65,7 @@ func (m catchupMember) Capture(ctx context.Context) (*transfer.State, func(), er
 
 // Capture returns the state as of the last applied entry, without the checkpoint's Log. The caller
 // releases the view, whose files stay on disk until then.
-func (s *Server) Capture(ctx context.Context) (ck snap.Checkpoint, v *mvcc.View, err error) {
+func (s *Server) Capture(ctx context.Context) (ck checkpoint.Checkpoint, v *mvcc.View, err error) {
 	var failed error
 	err = s.OnApply(ctx, func() {
 		conf := s.cfg.Machine.Members.ConfState()
@@ -82,16 +82,16 @@ func (s *Server) Capture(ctx context.Context) (ck snap.Checkpoint, v *mvcc.View,
 
 // Describe returns a checkpoint of what is applied, without its Log. It runs on the apply
 // goroutine.
-func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck snap.Checkpoint, err error) {
-	ck = snap.Checkpoint{
+func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.Checkpoint, err error) {
+	ck = checkpoint.Checkpoint{
 		Applied: s.Applied(), AppliedTerm: s.appliedTerm,
 		Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled,
 	}
 	if ck.ConfState, err = proto.Marshal(conf); err == nil {
 		ck.Sections, err = s.cfg.Machine.Sections(pos.HashCache)
-		ck.Sections = append(ck.Sections, snap.Section{Name: SectionTimes, Data: s.times.AppendTo(nil)})
+		ck.Sections = append(ck.Sections, checkpoint.Section{Name: SectionTimes, Data: s.times.AppendTo(nil)})
 		if digest := s.digests.AppendTo(nil, s.kv.Digest()); digest != nil {
-			ck.Sections = append(ck.Sections, snap.Section{Name: SectionDigest, Data: digest})
+			ck.Sections = append(ck.Sections, checkpoint.Section{Name: SectionDigest, Data: digest})
 		}
 	}
 	return ck, err

@@ -8,17 +8,17 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/mvcc"
-	"keelson/internal/mvcc/keyindex"
-	"keelson/internal/snap"
-	"keelson/internal/wal"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/mvcc/keyindex"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/wal"
 )
 
 // newest returns the applied index of the newest checkpoint, 0 if there is none.
 func (f *fixture) newest() (applied uint64) {
 	f.t.Helper()
-	indexes, err := snap.List(f.disk, "m/snap")
+	indexes, err := checkpoint.List(f.disk, "m/snap")
 	must(f.t, err)
 	if len(indexes) > 0 {
 		applied = uint64(indexes[0])

@@ -16,11 +16,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/member"
-	"keelson/internal/peerapi"
-	"keelson/internal/replica"
-	"keelson/internal/transfer"
+	"keelson/internal/base/errs"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/transfer"
 )
 
 // testCluster is several members in one process. Messages are delivered at once. Those of a member
@@ -373,7 +373,7 @@ func (nd lines) Version(_ context.Context, url string) (peerapi.Versions, error)
 	return peerapi.Versions{Server: server, Cluster: cluster, Storage: storage}, nil
 }
 
-func (nd lines) Promote(ctx context.Context, url string, id base.MemberID, token string) ([]member.Member, error) {
+func (nd lines) Promote(ctx context.Context, url string, id base.MemberID, token string) ([]membership.Member, error) {
 	l, err := nd.ask("promote "+token, url)
 	if err != nil {
 		return nil, err
@@ -428,7 +428,7 @@ func (nd lines) Digests(ctx context.Context, url string, _ base.ClusterID) (peer
 }
 
 // describe returns members as text: name and learner, by ID.
-func describe(ms []member.Member) string {
+func describe(ms []membership.Member) string {
 	var b strings.Builder
 	for _, m := range ms {
 		fmt.Fprintf(&b, "%x:%s", uint64(m.ID), m.Name)

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"keelson/internal/lifecycle"
-	"keelson/internal/wire"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
 )
 
 // coldReads finds the gets whose value is not in the page cache. They get a goroutine, because the

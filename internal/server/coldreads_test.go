@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
 )
 
 // pageCache has all keys but "cold". It counts the questions.

@@ -10,10 +10,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/lifecycle"
-	"keelson/internal/member"
-	"keelson/internal/replica"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/state/membership"
 )
 
 // changeAgain is how long a change of the membership waits before it is proposed again. A
@@ -27,7 +27,7 @@ const changeAgain = 2 * time.Second
 // All proposals have the same ID: the first one in the log is answered, and the others are
 // refused when they are applied, because the member exists already, or does not any more.
 // Only an update could be applied twice, and undo another one, so it is proposed once.
-func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]member.Member, error) {
+func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error) {
 	id, log, repeated := s.ids.next(), s.revlog.Load(), false
 	cc.Id = proto.Uint64(id)
 	w := s.waiters.new()
@@ -50,7 +50,7 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 		select {
 		case <-removed:
 			s.waiters.giveUp(w)
-			return slices.DeleteFunc(s.cfg.Machine.Members.All(), func(m member.Member) bool { return m.ID == s.cfg.MemberID }), nil
+			return slices.DeleteFunc(s.cfg.Machine.Members.All(), func(m membership.Member) bool { return m.ID == s.cfg.MemberID }), nil
 		case out := <-w.done:
 			if out.err != nil && repeated && s.revlog.Load() != log { // a received state may contain the first proposal
 				return nil, errs.ErrTimeout

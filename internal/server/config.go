@@ -5,27 +5,27 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/admission"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/catchup"
-	"keelson/internal/checkpoint"
-	"keelson/internal/clock"
-	"keelson/internal/compactor"
-	"keelson/internal/encryption"
-	"keelson/internal/health"
-	"keelson/internal/leases"
-	"keelson/internal/lifecycle"
-	"keelson/internal/retention"
-	"keelson/internal/revlog"
-	"keelson/internal/snap"
-	"keelson/internal/space"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/authsvc"
+	"keelson/internal/server/catchup"
+	"keelson/internal/server/checkpointer"
+	"keelson/internal/server/compactor"
+	"keelson/internal/server/health"
+	"keelson/internal/server/leasesvc"
+	"keelson/internal/server/retention"
+	"keelson/internal/server/space"
 	"keelson/internal/state"
-	"keelson/internal/transfer"
-	"keelson/internal/users"
-	"keelson/internal/vfs"
-	"keelson/internal/wal"
-	"keelson/internal/watch"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/transfer"
+	"keelson/internal/state/watch"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 )
 
 // maxApplyLag is how many committed entries may wait to be applied before new requests are
@@ -54,13 +54,13 @@ type Config struct {
 	// The state after recovery.
 	Applied     base.Index
 	AppliedTerm base.Term
-	Checkpoints []checkpoint.Kept // checkpoints on disk, oldest first, all of this Log
-	Sections    []snap.Section    // of the newest one
+	Checkpoints []checkpointer.Kept  // checkpoints on disk, oldest first, all of this Log
+	Sections    []checkpoint.Section // of the newest one
 
 	// Peers has the connections to the other members. nil is for a member that runs alone and
 	// refuses to add others.
 	Peers Peers
-	// LaxReconfig disables the checks of cluster.Config.Strict.
+	// LaxReconfig disables the checks of membersvc.Config.Strict.
 	LaxReconfig bool
 	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete; 0
 	// is never.
@@ -99,7 +99,7 @@ type Config struct {
 	// PriorityRequests accepts revokes of leases longer than other requests when the member lags
 	// behind.
 	PriorityRequests bool
-	// LeaseCheckpoints replicates the remaining TTLs of long leases, see package leases.
+	// LeaseCheckpoints replicates the remaining TTLs of long leases, see package leasesvc.
 	LeaseCheckpoints bool
 	Admission        admission.Config
 	// See compactor.Config.
@@ -127,10 +127,10 @@ type Config struct {
 // Metrics are the metrics that a Server sets. They are called from many goroutines.
 type Metrics interface {
 	health.Metrics
-	users.Metrics
+	authsvc.Metrics
 
 	catchup.Metrics
-	leases.Metrics
+	leasesvc.Metrics
 	ProposalPending(delta int)
 	ProposalFailed()
 	ReadIndexSlow()
@@ -142,7 +142,7 @@ type Metrics interface {
 	Operation(puts, deletes, txns, ranges int, putBytes int64)
 	LeaderChanged()
 	compactor.Metrics
-	checkpoint.Metrics
+	checkpointer.Metrics
 	space.Metrics
 	HashTook(d time.Duration)   // of the whole state
 	HashKVTook(d time.Duration) // of the key space at a revision

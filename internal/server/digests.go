@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"keelson/internal/base"
-	"keelson/internal/peerapi"
-	"keelson/internal/snap"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/storage/checkpoint"
 )
 
 // SectionDigest is the section of a checkpoint with the digest of its state, see hashcheck.Digests. Others
@@ -13,8 +13,8 @@ import (
 const SectionDigest = "digest"
 
 // restoreDigests begins with the digest of a checkpoint.
-func (s *Server) restoreDigests(sections []snap.Section, applied base.Index) {
-	ck := snap.Checkpoint{Sections: sections}
+func (s *Server) restoreDigests(sections []checkpoint.Section, applied base.Index) {
+	ck := checkpoint.Checkpoint{Sections: sections}
 	data, _ := ck.Section(SectionDigest)
 	s.digests.Restore(s.cfg.MemberID, data, applied, s.kv.Digest())
 }

@@ -12,22 +12,22 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/admission"
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/lease"
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/replica"
-	"keelson/internal/revlog"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/watch"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
 	"keelson/internal/testing/fakeclock"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/wal"
-	"keelson/internal/watch"
-	"keelson/internal/wire"
 )
 
 // patience limits waits for things that normally take no time.
@@ -81,7 +81,7 @@ type fixture struct {
 	*Server
 	t     *testing.T
 	clock *fakeclock.Clock
-	disk  *fakedisk.Mem
+	disk  *memfs.Mem
 	rep   *replica.Replica
 	stop  func()
 }
@@ -128,7 +128,7 @@ func (f *fixture) awaitVersion() {
 // buildFixture creates a fixture without starting it.
 func buildFixture(t *testing.T, p plan) *fixture {
 	t.Helper()
-	disk, clk := fakedisk.NewMem(), fakeclock.New(time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC))
+	disk, clk := memfs.NewMem(), fakeclock.New(time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC))
 	for _, d := range []string{"m", "m/snap", "m/revlog"} {
 		must(t, disk.MkdirAll(d))
 		must(t, disk.SyncDir(path.Dir(d)))
@@ -139,7 +139,7 @@ func buildFixture(t *testing.T, p plan) *fixture {
 	must(t, err)
 	w, err := wal.Create(wal.Options{FS: disk, Dir: "m/wal", Clock: clk, SegmentBytes: 64 << 10}, []byte("meta"))
 	must(t, err)
-	m := &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: member.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+	m := &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
 	hub := watch.NewHub(watch.Config{
 		Source: func() watch.SourceView { return kv.View() }, Clock: clk, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, 1)),
 		MaxFragmentBytes: 1 << 20, ProgressInterval: time.Minute,

@@ -11,12 +11,12 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/retention"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/server/retention"
+	"keelson/internal/state/alarm"
 )
 
 // differ writes a key without raft. All members have the same key and revision, but the wrong

@@ -9,12 +9,12 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
-	"keelson/internal/catchup"
-	"keelson/internal/checkpoint"
-	"keelson/internal/mvcc"
-	"keelson/internal/revlog"
-	"keelson/internal/snap"
+	"keelson/internal/server/catchup"
+	"keelson/internal/server/checkpointer"
 	"keelson/internal/state"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/revlog"
 )
 
 // Install replaces the state of the member by a received one, on the apply goroutine. A crash
@@ -56,7 +56,7 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 func (s *Server) switchState(r *catchup.Received) error {
 	var old *revlog.Log
 	m, ck, before := s.cfg.Machine, r.Incoming.Checkpoint, s.cfg.Machine.Members.Version()
-	err := s.checkpoints.Replace(ck, checkpoint.Kept{Applied: ck.Applied, Manifest: r.Incoming.Manifest}, func() (err error) {
+	err := s.checkpoints.Replace(ck, checkpointer.Kept{Applied: ck.Applied, Manifest: r.Incoming.Manifest}, func() (err error) {
 		start := s.cfg.Clock.Now()
 		if err := r.Incoming.Commit(s.cfg.SnapDir); err != nil {
 			return errors.Join(err, r.Incoming.Close())
@@ -64,7 +64,7 @@ func (s *Server) switchState(r *catchup.Received) error {
 		s.cfg.Metrics.InstallSyncTook(s.cfg.Clock.Now().Sub(start))
 		// Restore permissions first, so that the old ones never apply to the new keys. Leases come with
 		// their keys.
-		isLeases := func(s snap.Section) bool { return s.Name == state.SectionLeases }
+		isLeases := func(s checkpoint.Section) bool { return s.Name == state.SectionLeases }
 		if _, err := m.Restore(slices.DeleteFunc(slices.Clone(ck.Sections), isLeases)); err != nil {
 			return err
 		}

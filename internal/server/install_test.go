@@ -15,13 +15,13 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/mvcc"
-	"keelson/internal/snap"
-	"keelson/internal/watch"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/watch"
+	"keelson/internal/storage/checkpoint"
 )
 
 // lagging is a cluster of three. The third member, which does not lead, is cut off while the others
@@ -226,7 +226,7 @@ func TestInstall(t *testing.T) {
 	await(t, old.Retire(), "the old log to go")
 
 	// A start finds the new state. Entries are applied and checkpoints are taken as before.
-	newest, older, err := snap.Load(g.behind.disk.CrashClone(0, 0), "m/snap", zap.NewNop())
+	newest, older, err := checkpoint.Load(g.behind.disk.CrashClone(0, 0), "m/snap", zap.NewNop())
 	if err != nil || newest.Applied <= base.Index(g.cutAt) || len(older) > 1 {
 		t.Fatalf("%v, %v, %v", newest, older, err)
 	}
@@ -389,7 +389,7 @@ func TestInstallRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.SnapshotIgnored(snapshotAt(1000, 9)) // no effect
-	indexes, lerr := snap.List(f.disk, "m/snap")
+	indexes, lerr := checkpoint.List(f.disk, "m/snap")
 	if lerr != nil || len(indexes) != 0 {
 		t.Fatalf("%v, %v", indexes, lerr)
 	}

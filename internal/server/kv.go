@@ -6,11 +6,11 @@ import (
 	"math"
 	"time"
 
-	"keelson/internal/admission"
-	"keelson/internal/caller"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/mvcc"
 )
 
 // readRetry is how often an unanswered read-index round is repeated.

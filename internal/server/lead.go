@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/replica"
+	"keelson/internal/base/errs"
+	"keelson/internal/consensus/replica"
 )
 
 // HasLeader reports whether a leader is known.

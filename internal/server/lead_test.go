@@ -11,11 +11,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/leader"
-	"keelson/internal/lifecycle"
-	"keelson/internal/member"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/state/membership"
 )
 
 func (c *testCluster) grant(nd *node, id base.LeaseID, ttl int64) {
@@ -386,12 +386,12 @@ func TestForwardToNewMember(t *testing.T) {
 	f := c.others(l)[0]
 	members := f.cfg.Machine.Members
 	m, _ := members.Get(l.id)
-	members.Apply(raftpb.ConfChangeRemoveNode, member.Change{Member: m})
+	members.Apply(raftpb.ConfChangeRemoveNode, membership.Change{Member: m})
 	renewed := later(func() error { _, err := f.Leases.LeaseRenew(t.Context(), 7); return err })
 	for range 10 {
 		c.advance(10 * time.Millisecond)
 	}
-	members.Apply(raftpb.ConfChangeAddNode, member.Change{Member: m})
+	members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: m})
 	if err := result(c, "the renewal", renewed); err != nil {
 		t.Fatal(err)
 	}

@@ -6,13 +6,13 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/admission"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/mvcc"
 )
 
 // The limits of --limits-file are checked before a request is proposed, never when it is applied:

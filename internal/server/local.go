@@ -6,27 +6,27 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/leases"
-	"keelson/internal/member"
-	"keelson/internal/peerapi"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/server/caller"
+	"keelson/internal/server/leasesvc"
+	"keelson/internal/state/membership"
 )
 
 // Local returns the handler for requests of other members.
 func (s *Server) Local() peerapi.Local { return local{s.Leases, s} }
 
 type local struct {
-	*leases.Manager
+	*leasesvc.Manager
 	s *Server
 }
 
 func (l local) ClusterID() base.ClusterID { return l.s.cfg.ClusterID }
 
-func (l local) Members() []member.Member { return l.s.cfg.Machine.Members.All() }
+func (l local) Members() []membership.Member { return l.s.cfg.Machine.Members.All() }
 
 func (l local) Versions() (server, cluster, storage string) { return l.s.Versions.All() }
 
-func (l local) PromoteMember(ctx context.Context, id uint64, token string) ([]member.Member, error) {
+func (l local) PromoteMember(ctx context.Context, id uint64, token string) ([]membership.Member, error) {
 	return l.s.Cluster.Promote(caller.WithToken(ctx, token), base.MemberID(id))
 }
 

@@ -6,12 +6,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
 )
 
 // Status returns the state of this member.

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/member"
-	"keelson/internal/replica"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/membership"
 )
 
 func (c *testCluster) addMember(nd *node, urls []string, learner bool) (*pb.MemberAddResponse, error) {
@@ -135,7 +135,7 @@ func (c *testCluster) join(learner bool) *node {
 	if learner {
 		typ = raftpb.ConfChangeAddLearnerNode
 	}
-	ch := &member.Change{Member: member.Member{ID: id, PeerURLs: []string{nodeURL(id)}, IsLearner: learner}}
+	ch := &membership.Change{Member: membership.Member{ID: id, PeerURLs: []string{nodeURL(id)}, IsLearner: learner}}
 	data, err := json.Marshal(ch)
 	must(c.t, err)
 	must(c.t, c.run("the addition", func() error {
@@ -205,7 +205,7 @@ func TestPromote(t *testing.T) {
 func TestPromoteStrict(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	for id := base.MemberID(10); id < 12; id++ { // voters that never start; raft still has a quorum
-		c.nodes[0].cfg.Machine.Members.Apply(raftpb.ConfChangeAddNode, member.Change{Member: member.Member{ID: id}})
+		c.nodes[0].cfg.Machine.Members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: id}})
 	}
 	_, err := c.nodes[0].Cluster.MemberPromote(t.Context(), &pb.MemberPromoteRequest{ID: 1})
 	if !errors.Is(err, errs.ErrMemberNotEnoughStarted) {
@@ -369,7 +369,7 @@ func TestToldOfRemoval(t *testing.T) {
 	answer := make(chan error, 1)
 	go func() {
 		all, err := f.ProposeChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(ownID)})
-		if err == nil && slices.ContainsFunc(all, func(m member.Member) bool { return m.ID == ownID }) {
+		if err == nil && slices.ContainsFunc(all, func(m membership.Member) bool { return m.ID == ownID }) {
 			err = errors.New("it is still listed")
 		}
 		answer <- err

@@ -11,9 +11,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
 )
 
 // tally counts what a server reports to its metrics.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/wire"
 )
 
 // mayFailOnlyHere reports whether members of etcd 3.5 or 3.6 could carry out a transaction that we

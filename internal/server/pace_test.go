@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"keelson/internal/base"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // TestPriorityRequests: with the feature gate, leases can be revoked while other requests are

@@ -5,23 +5,23 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/admission"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/catchup"
-	"keelson/internal/checkpoint"
-	"keelson/internal/cluster"
-	"keelson/internal/compactor"
-	"keelson/internal/hashcheck"
-	"keelson/internal/health"
-	"keelson/internal/leader"
-	"keelson/internal/leases"
-	"keelson/internal/readindex"
-	"keelson/internal/replica"
-	"keelson/internal/retention"
-	"keelson/internal/space"
-	"keelson/internal/users"
-	"keelson/internal/versions"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/consensus/readindex"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/authsvc"
+	"keelson/internal/server/caller"
+	"keelson/internal/server/catchup"
+	"keelson/internal/server/checkpointer"
+	"keelson/internal/server/compactor"
+	"keelson/internal/server/hashcheck"
+	"keelson/internal/server/health"
+	"keelson/internal/server/leasesvc"
+	"keelson/internal/server/membersvc"
+	"keelson/internal/server/retention"
+	"keelson/internal/server/space"
+	"keelson/internal/server/versionsvc"
 )
 
 // Parts are the parts of a member that do not belong to the path of a request. Other packages use
@@ -31,15 +31,15 @@ type Parts struct {
 	leader      *leader.Tracker       // knows which member leads
 	callers     *caller.Resolver      // finds the user of a request
 	Queues      *admission.Controller // orders requests under a backlog, and has the limits
-	Users       *users.Manager        // changes users and logs them in
-	Leases      *leases.Manager       // serves leases and revokes them when they expire
-	Cluster     *cluster.Manager      // changes the members of the cluster
-	Versions    *versions.Manager     // decides the version of the cluster and downgrades it
+	Users       *authsvc.Manager      // changes users and logs them in
+	Leases      *leasesvc.Manager     // serves leases and revokes them when they expire
+	Cluster     *membersvc.Manager    // changes the members of the cluster
+	Versions    *versionsvc.Manager   // decides the version of the cluster and downgrades it
 	CatchUp     *catchup.Manager      // sends the state to members that are behind, and receives it
 	HashCheck   *hashcheck.Checker    // finds members whose data differs
 	Health      *health.Monitor       // knows the problems of this member
 	Space       *space.Manager        // keeps the revision log below its quota
-	checkpoints *checkpoint.Manager   // makes the applied state durable
+	checkpoints *checkpointer.Manager // makes the applied state durable
 	compactor   *compactor.Compactor  // runs compactions
 	retention   *retention.Compactor  // compacts automatically
 }
@@ -69,7 +69,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		DiskFull: func() { s.Health.ReportDiskFull() },
 		Clock:    c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
 	})
-	s.checkpoints = checkpoint.New(checkpoint.Config{
+	s.checkpoints = checkpointer.New(checkpointer.Config{
 		Member: s, Machine: c.Machine, Replica: r, WAL: c.WAL, Space: s.Space, Compactor: s.compactor,
 		HoldsLog: func(below base.Index) bool { return s.CatchUp.HoldsLog(below) },
 		FS:       c.FS, Keys: c.Keys, Dir: c.SnapDir, Kept: c.Checkpoints, Entries: c.SnapshotCount, Bytes: c.SnapshotBytes,
@@ -91,17 +91,17 @@ func (s *Server) Bind(r *replica.Replica) {
 		Ready: s.ready, SetDiverged: r.SetDiverged,
 		Member: s, ReadError: s.readError, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
-	s.Cluster = cluster.New(cluster.Config{
+	s.Cluster = membersvc.New(membersvc.Config{
 		ID: c.MemberID, ClusterID: c.ClusterID, Name: c.Name, ClientURLs: c.ClientURLs,
 		Strict: !c.LaxReconfig, Alone: c.Peers == nil, RequestTimeout: c.requestTimeout(),
 		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
 		Progress: r.Progress, Metrics: s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
-	s.Versions = versions.New(versions.Config{
+	s.Versions = versionsvc.New(versionsvc.Config{
 		ID: c.MemberID, ClusterID: c.ClusterID, Server: c.Version, Storage: c.StorageVersion,
 		DowngradeCheck: c.DowngradeCheck, RequestTimeout: c.requestTimeout(),
 		Members: c.Machine.Members, Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,
-		Checkpoint:        func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpoint.Keep) },
+		Checkpoint:        func(ctx context.Context) error { return s.checkpoints.Take(ctx, checkpointer.Keep) },
 		RequestCheckpoint: s.checkpoints.Request,
 		CompactLog:        r.Compact,
 		Metrics:           s.counts, Clock: c.Clock, Life: s.life, Logger: s.log,
@@ -114,7 +114,7 @@ func (s *Server) Bind(r *replica.Replica) {
 		Diverged:   s.HashCheck.SignalOutvoted,
 		IsOutvoted: func() bool { return s.HashCheck.Equality().Outvoted },
 	})
-	s.Leases = leases.New(leases.Config{
+	s.Leases = leasesvc.New(leasesvc.Config{
 		Machine: c.Machine, ElectionTimeout: c.ElectionTimeout, RequestTimeout: c.requestTimeout(),
 		Checkpoints: c.LeaseCheckpoints, IsKeelson: s.isKeelson, Ready: s.ready,
 		Leader: s.leader, Callers: s.callers, Peers: s.peers, Member: s,

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"keelson/internal/errs"
-	"keelson/internal/replica"
+	"keelson/internal/base/errs"
+	"keelson/internal/consensus/replica"
 	"keelson/internal/state"
 )
 

@@ -9,15 +9,15 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"keelson/internal/base"
-	"keelson/internal/catchup"
-	"keelson/internal/cluster"
-	"keelson/internal/hashcheck"
-	"keelson/internal/leader"
-	"keelson/internal/leases"
-	"keelson/internal/member"
-	"keelson/internal/peerapi"
-	"keelson/internal/transfer"
-	"keelson/internal/versions"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/server/catchup"
+	"keelson/internal/server/hashcheck"
+	"keelson/internal/server/leasesvc"
+	"keelson/internal/server/membersvc"
+	"keelson/internal/server/versionsvc"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/transfer"
 )
 
 // Peers are the connections to the other members. Methods without a context are called on the
@@ -26,9 +26,9 @@ import (
 type Peers interface {
 	hashcheck.Peers
 	leader.Peers
-	cluster.Peers
-	versions.Peers
-	leases.Peers
+	membersvc.Peers
+	versionsvc.Peers
+	leasesvc.Peers
 
 	catchup.Peers
 
@@ -61,7 +61,7 @@ func (noPeers) SendSnapshot(context.Context, *pb.Message, string, func(io.Writer
 func (noPeers) Version(context.Context, string) (peerapi.Versions, error) {
 	return peerapi.Versions{}, errNoTransport
 }
-func (noPeers) Promote(context.Context, string, base.MemberID, string) ([]member.Member, error) {
+func (noPeers) Promote(context.Context, string, base.MemberID, string) ([]membership.Member, error) {
 	return nil, errNoTransport
 }
 func (noPeers) RenewLease(context.Context, string, base.LeaseID) (int64, error) {
@@ -83,8 +83,8 @@ func (noPeers) Digests(context.Context, string, base.ClusterID) (peerapi.DigestR
 
 // ClusterMetrics are the metrics about other members. They are called from many goroutines.
 type ClusterMetrics interface {
-	cluster.Metrics
-	versions.Metrics
+	membersvc.Metrics
+	versionsvc.Metrics
 	SnapshotApplying(underWay bool)
 }
 

@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
 )
 
 // TestQuotaOfAnotherMember: a member whose quota is exceeded by the writes of another member's

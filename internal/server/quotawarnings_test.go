@@ -10,8 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
+	"keelson/internal/state/alarm"
 )
 
 // counting are metrics that record the warnings and alarms.

@@ -5,13 +5,13 @@ import (
 	"io"
 	"time"
 
-	"keelson/internal/admission"
-	"keelson/internal/auth"
-	"keelson/internal/clock"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/admission"
 	"keelson/internal/state"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
 )
 
 // A large answer is not built in memory. Its records are read from the files when the
@@ -22,7 +22,7 @@ import (
 //	[---------------------------- view pinned ------------------------------------]
 //
 // The checksum of a record is verified when it is copied into a piece. So damage may be found
-// after the first pieces were sent: see transport.Call.ReplyFrom for what the client gets.
+// after the first pieces were sent: see grpcserver.Call.ReplyFrom for what the client gets.
 
 // sourceBytes is the size from which an answer is never built by a goroutine that others wait for.
 const sourceBytes = 128 << 10

@@ -14,10 +14,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/peer"
 
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/revlog"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/storage/revlog"
 )
 
 // whole reads the result of RangeFrom in pieces of a given size.

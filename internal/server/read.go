@@ -5,10 +5,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/caller"
-	"keelson/internal/clock"
-	"keelson/internal/errs"
-	"keelson/internal/lifecycle"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/server/caller"
 )
 
 // Linearize waits until everything that was committed at the time of the call is visible here. It

@@ -3,9 +3,9 @@ package server
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"keelson/internal/replica"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
 	"keelson/internal/state"
-	"keelson/internal/wire"
 )
 
 // Limits for Quick.

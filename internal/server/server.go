@@ -9,21 +9,21 @@ import (
 
 	"go.uber.org/zap"
 
-	"keelson/internal/admission"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/hashcheck"
-	"keelson/internal/lifecycle"
-	"keelson/internal/mvcc"
-	"keelson/internal/replica"
-	"keelson/internal/revlog"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/authsvc"
+	"keelson/internal/server/caller"
+	"keelson/internal/server/hashcheck"
 	"keelson/internal/state"
-	"keelson/internal/timeline"
-	"keelson/internal/users"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/state/timeline"
+	"keelson/internal/storage/revlog"
 )
 
 // Server serves the requests of one member.
@@ -107,7 +107,7 @@ func New(cfg Config) *Server {
 	s.restoreTimes(cfg.Sections)
 	s.restoreDigests(cfg.Sections, cfg.Applied)
 	s.showAlarms()
-	s.Users = users.New(users.Config{
+	s.Users = authsvc.New(authsvc.Config{
 		Store: cfg.Machine.Auth, Tokens: s.cfg.Tokens, Recovered: cfg.Logged, RecoveredTerm: cfg.LoggedTerm,
 		BcryptCost: cfg.BcryptCost, OpenPeerURLs: cfg.OpenPeerURLs,
 		Member: s, Header: s.pbHeader, Metrics: cfg.Metrics, Logger: s.log,

@@ -11,12 +11,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/replica"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/alarm"
 )
 
 // TestWaitEnds: the error of an ended wait says whether the request may have been executed. Errors

@@ -8,9 +8,9 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/wire"
 )
 
 // Log lines about slow requests. Messages and fields are those of etcd, because people and

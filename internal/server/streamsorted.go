@@ -3,9 +3,9 @@ package server
 import (
 	"context"
 
-	"keelson/internal/admission"
-	"keelson/internal/mvcc"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/admission"
+	"keelson/internal/state/mvcc"
 )
 
 // asksForOrder reports whether a streamed range is sorted by something other than the key. A

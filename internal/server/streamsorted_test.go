@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/caller"
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/server/caller"
 )
 
 // streamed returns all messages of a streamed range as one response, and their number.

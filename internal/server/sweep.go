@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
 )
 
 // sweeps is how many times in a request timeout the asynchronous requests are searched for

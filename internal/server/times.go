@@ -6,9 +6,9 @@ import (
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/snap"
-	"keelson/internal/timeline"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/timeline"
+	"keelson/internal/storage/checkpoint"
 )
 
 // SectionTimes is the section of a checkpoint with the Timeline. Others may leave it out.
@@ -35,7 +35,7 @@ func (s *Server) noteRevisions() {
 
 // restoreTimes takes the Timeline of a checkpoint. It is only a help for people, so a malformed one
 // is ignored.
-func (s *Server) restoreTimes(sections []snap.Section) {
+func (s *Server) restoreTimes(sections []checkpoint.Section) {
 	for _, sec := range sections {
 		if sec.Name == SectionTimes {
 			_ = s.times.Restore(sec.Data)

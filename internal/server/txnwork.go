@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/wire"
 )
 
 // mostValues is how many values of the largest size a transaction may compare while it is applied:

@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
-	"keelson/internal/auth"
-	"keelson/internal/lifecycle"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
 )
 
 // Large answers, and those beyond some MB of a batch, are not read while their entry is applied

@@ -8,9 +8,9 @@ import (
 
 	keelsonv1 "keelson/api/keelson/v1"
 	"keelson/internal/base"
-	"keelson/internal/lifecycle"
-	"keelson/internal/mvcc"
-	"keelson/internal/usage"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/telemetry/usage"
 )
 
 // usageReused is how long an answer of Usage is sent again for the same question.

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	keelsonv1 "keelson/api/keelson/v1"
-	"keelson/internal/alarm"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/alarm"
 )
 
 func (f *fixture) usageOf(r *keelsonv1.UsageRequest) *keelsonv1.UsageResponse {

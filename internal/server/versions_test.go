@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/etcd/api/v3/membershippb"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/member"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/membership"
 )
 
 // TestClusterVersion: it starts as the lowest version of all members. It rises when the last old
@@ -72,7 +72,7 @@ func TestMixedVersions(t *testing.T) {
 	c.until("its end", func() bool { return closed(c.nodes[2].Failure()) })
 }
 
-// TestTooNewVersionStops: see versions.Manager.Changed.
+// TestTooNewVersionStops: see versionsvc.Manager.Changed.
 func TestTooNewVersionStops(t *testing.T) {
 	f := newFixture(t, true, nil)
 	got := later(func() error {
@@ -163,7 +163,7 @@ func TestDowngrade(t *testing.T) {
 		t.Fatal("ended although one member has the old program")
 	}
 	must(t, l.OnApply(t.Context(), func() { l.Versions.Server = "3.6.5" }))
-	c.until("the end", func() bool { return f.cfg.Machine.Members.DowngradeJob() == (member.Downgrade{}) })
+	c.until("the end", func() bool { return f.cfg.Machine.Members.DowngradeJob() == (membership.Downgrade{}) })
 }
 
 // TestCancelDowngrade: a downgrade can be canceled before the programs are replaced. Then the

@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"keelson/internal/admission"
-	"keelson/internal/replica"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
 	"keelson/internal/state"
-	"keelson/internal/wire"
 )
 
 // outcome is the result for a waiter: an error, an encoded response, or the result of the machine

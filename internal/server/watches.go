@@ -7,10 +7,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
 )
 
 // Permissions are checked when a watcher is created. As in etcd, the watcher stays when they are

@@ -10,15 +10,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/admission"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/caller"
-	"keelson/internal/errs"
-	"keelson/internal/lifecycle"
-	"keelson/internal/replica"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
 	"keelson/internal/state"
-	"keelson/internal/wire"
+	"keelson/internal/state/auth"
 )
 
 // Put stores a key-value pair. A small answer is returned as a frame, another one as a source that

@@ -3,8 +3,8 @@ package state
 import (
 	"errors"
 
-	"keelson/internal/alarm"
-	"keelson/internal/errs"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/alarm"
 )
 
 // admit decodes a request and returns its cost. It refuses the request because of its caller or of

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // TestApplyAllocations limits what applying an entry allocates in a batch: parts of growing

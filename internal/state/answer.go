@@ -4,9 +4,9 @@ import (
 	"context"
 	"fmt"
 
-	"keelson/internal/errs"
-	"keelson/internal/mvcc"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/mvcc"
 )
 
 // The response to a transaction is not part of the replicated state, and it may be larger than the

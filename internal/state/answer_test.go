@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // txnOf parses a transaction.

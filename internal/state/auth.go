@@ -8,7 +8,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/auth"
+	"keelson/internal/state/auth"
 )
 
 // AuthResult is the result of a request to the auth store.

@@ -9,9 +9,9 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/revlog"
-	"keelson/internal/vfs"
-	"keelson/internal/wire"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/storage/revlog"
 )
 
 func requestBytes(t testing.TB, kind wire.Kind, m proto.Message) []byte {

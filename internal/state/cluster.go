@@ -6,10 +6,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/membershippb"
 
-	"keelson/internal/alarm"
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/member"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/membership"
 )
 
 func (a *apply) alarm() error {
@@ -60,7 +60,7 @@ func (a *apply) memberAttributes() error {
 }
 
 func (a *apply) setAttributes(id base.MemberID, name string, clientURLs []string) error {
-	if !a.Members.SetAttributes(id, member.ValidName(name), clientURLs) {
+	if !a.Members.SetAttributes(id, membership.ValidName(name), clientURLs) {
 		return invalid(fmt.Errorf("attributes of member %s, which is not in the cluster", id))
 	}
 	return nil
@@ -71,6 +71,6 @@ func (a *apply) downgrade() error {
 	if err := a.unmarshal(&r); err != nil {
 		return err
 	}
-	a.Members.SetDowngrade(member.Downgrade{Enabled: r.Enabled, Target: r.Ver})
+	a.Members.SetDowngrade(membership.Downgrade{Enabled: r.Enabled, Target: r.Ver})
 	return nil
 }

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // TestOperationsCount: the counts are those of etcd 3.7.1 for the same requests in the same order.

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/auth"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/auth"
 )
 
 // etcd35Log returns the entries captured from etcd 3.5, by name.

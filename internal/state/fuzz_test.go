@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/member"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/membership"
 )
 
 // hashed is dump and the hash of the history.
@@ -124,7 +124,7 @@ func TestMalformedEntries(t *testing.T) {
 		"broken alarm":        {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindAlarm, []byte{0xff})},
 		"broken checkpoint":   {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindLeaseCheckpoint, []byte{0x0a, 9})},
 		"broken conf":         {raftpb.EntryConfChange, []byte{0xff}},
-		"conf of another":     {raftpb.EntryConfChange, confBytes(t, 5, member.Change{Member: member.Member{ID: 6}})},
+		"conf of another":     {raftpb.EntryConfChange, confBytes(t, 5, membership.Change{Member: membership.Member{ID: 6}})},
 		"unknown entry type":  {raftpb.EntryConfChangeV2, nil},
 		"unknown entry type9": {raftpb.EntryType(9), nil},
 	} {
@@ -143,7 +143,7 @@ func TestMalformedEntries(t *testing.T) {
 	}
 }
 
-func confBytes(t testing.TB, id uint64, ch member.Change) []byte {
+func confBytes(t testing.TB, id uint64, ch membership.Change) []byte {
 	ctx, err := json.Marshal(ch)
 	must(t, err)
 	b, err := proto.Marshal(&raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: &id, Context: ctx})
@@ -158,7 +158,7 @@ func FuzzApply(f *testing.F) {
 		f.Add(entryBytes(rng), false)
 	}
 	f.Add([]byte{0x22, 2, 0x0a, 0, 0xa2, 0x06, 2, 8, 1}, false)
-	f.Add(confBytes(f, 5, member.Change{Member: member.Member{ID: 5, PeerURLs: []string{"http://x"}}}), true)
+	f.Add(confBytes(f, 5, membership.Change{Member: membership.Member{ID: 5, PeerURLs: []string{"http://x"}}}), true)
 	f.Fuzz(func(t *testing.T, data []byte, conf bool) {
 		typ := raftpb.EntryNormal
 		if conf {

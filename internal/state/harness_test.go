@@ -7,14 +7,14 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
-	"keelson/internal/lease"
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/revlog"
-	"keelson/internal/testing/fakedisk"
-	"keelson/internal/wire"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/revlog"
 )
 
 // feed is a Machine with a log in memory, and the entries for it.
@@ -27,7 +27,7 @@ type feed struct {
 
 func newFeed(t testing.TB) *feed {
 	t.Helper()
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	must(t, fs.MkdirAll("r"))
 	return newFeedOn(t, revlog.Options{FS: fs, Dir: "r", NoSync: true, Inline: true, SegmentBytes: 64 << 10, TailBytes: 4 << 10})
 }
@@ -44,7 +44,7 @@ func newFeedOn(t testing.TB, opts revlog.Options) *feed {
 		must(t, log.Close())
 	})
 	return &feed{t: t, Machine: &Machine{
-		KV: kv, Leases: lease.NewStore(2), Members: member.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
+		KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
 	}}
 }
 

@@ -3,7 +3,7 @@ package state
 import (
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // InvalidEntryError means that a committed entry cannot be applied because of its content. The

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/mvcc"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/mvcc"
 )
 
 func (a *apply) put() error {

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"keelson/internal/base"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // Rules are the properties of one kind of request: what applying it does, and what is checked

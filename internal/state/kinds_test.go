@@ -3,7 +3,7 @@ package state
 import (
 	"testing"
 
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // TestEveryKindHasItsRow: an entry of a kind without a row would stop the member.

@@ -4,9 +4,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/lease"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/lease"
 )
 
 func (a *apply) leaseGrant() error {

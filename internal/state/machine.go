@@ -6,13 +6,13 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/lease"
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
 )
 
 // Machine is the replicated state of one member. Only the apply goroutine may call Apply and the
@@ -21,7 +21,7 @@ import (
 type Machine struct {
 	KV      *mvcc.Store
 	Leases  *lease.Store
-	Members *member.Store
+	Members *membership.Store
 	Alarms  *alarm.Store
 	Auth    *auth.Store
 
@@ -74,8 +74,8 @@ type Result struct {
 	// Configuration changes. Conf is nil if the change was invalid.
 	IsConf  bool
 	Conf    *pb.ConfChange
-	Change  member.Change   // its content
-	Members []member.Member // after the change, if the result is wanted
+	Change  membership.Change   // its content
+	Members []membership.Member // after the change, if the result is wanted
 }
 
 // Operations are the numbers of operations of a request, counted as in etcd. A compare is a range.

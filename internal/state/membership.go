@@ -3,8 +3,8 @@ package state
 import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"keelson/internal/member"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/membership"
 )
 
 // EntryClass says which part of the state an entry concerns, for programs that read a raft log
@@ -37,7 +37,7 @@ func Classify(e *pb.Entry) EntryClass {
 
 // ApplyMembership applies a MembershipEntry to members. As in Apply, a configuration change that
 // is rejected changes nothing and is not an error.
-func ApplyMembership(members *member.Store, e *pb.Entry) error {
+func ApplyMembership(members *membership.Store, e *pb.Entry) error {
 	m := &Machine{Members: members}
 	if e.GetType() == pb.EntryConfChange {
 		return m.applyConf(e.GetData(), func(uint64) bool { return false }, new(Result))

@@ -7,23 +7,23 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
-	"keelson/internal/lease"
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/revlog"
-	"keelson/internal/snap"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/revlog"
 )
 
 // NewMachine returns a Machine with empty stores and no KV. minLeaseTTL is in seconds.
 func NewMachine(minLeaseTTL int64, maxLearners int) *Machine {
-	return &Machine{Leases: lease.NewStore(minLeaseTTL), Members: member.NewStore(maxLearners), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+	return &Machine{Leases: lease.NewStore(minLeaseTTL), Members: membership.NewStore(maxLearners), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
 }
 
 // Open gives a new Machine the state of a checkpoint, or the empty state if ck is nil. It sets
 // kv.Log. Without an error the caller must close KV and then the log.
-func (m *Machine) Open(ck *snap.Checkpoint, opts revlog.Options, kv mvcc.Config) (_ *revlog.Log, err error) {
+func (m *Machine) Open(ck *checkpoint.Checkpoint, opts revlog.Options, kv mvcc.Config) (_ *revlog.Log, err error) {
 	pos := mvcc.EmptyPosition()
 	if ck == nil {
 		kv.Log, err = revlog.Create(opts)

@@ -7,27 +7,27 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/member"
-	"keelson/internal/mvcc"
-	"keelson/internal/revlog"
-	"keelson/internal/snap"
-	"keelson/internal/testing/fakedisk"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/revlog"
 )
 
 // TestOpenFollowsConfState: a member that the checkpoint lists as a learner votes if raft says so.
 func TestOpenFollowsConfState(t *testing.T) {
-	fs := fakedisk.NewMem()
+	fs := memfs.NewMem()
 	must(t, fs.MkdirAll("r"))
 	opts := revlog.Options{FS: fs, Dir: "r", Inline: true, SegmentBytes: 64 << 10, TailBytes: 4 << 10}
 	kv := mvcc.Config{Logger: zap.NewNop()}
 	m := NewMachine(2, 1)
 	log, err := m.Open(nil, opts, kv)
 	must(t, err)
-	m.Members.Apply(raftpb.ConfChangeAddNode, member.Change{Member: member.Member{ID: 1}})
-	m.Members.Apply(raftpb.ConfChangeAddLearnerNode, member.Change{Member: member.Member{ID: 2, IsLearner: true}})
+	m.Members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: 1}})
+	m.Members.Apply(raftpb.ConfChangeAddLearnerNode, membership.Change{Member: membership.Member{ID: 2, IsLearner: true}})
 	manifest, pos := log.Capture(), mvcc.EmptyPosition()
 	must(t, log.SyncTo(manifest))
-	ck := &snap.Checkpoint{Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled, Log: manifest.AppendTo(nil)}
+	ck := &checkpoint.Checkpoint{Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled, Log: manifest.AppendTo(nil)}
 	ck.Sections, err = m.Sections(nil)
 	must(t, err)
 	ck.ConfState, err = proto.Marshal(&raftpb.ConfState{Voters: []uint64{1, 2}})

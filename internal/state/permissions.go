@@ -1,9 +1,9 @@
 package state
 
 import (
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/auth"
 )
 
 // The permissions that requests need while authentication is on. They are checked when an entry is

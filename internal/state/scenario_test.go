@@ -13,12 +13,12 @@ import (
 	"google.golang.org/protobuf/encoding/prototext"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/alarm"
-	"keelson/internal/auth"
 	"keelson/internal/base"
-	"keelson/internal/mvcc"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/mvcc"
 	"keelson/internal/testing/golden"
-	"keelson/internal/wire"
 )
 
 // TestScenarios runs the scripts in testdata. A case is

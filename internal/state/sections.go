@@ -2,8 +2,8 @@ package state
 
 import (
 	"keelson/internal/base"
-	"keelson/internal/mvcc"
-	"keelson/internal/snap"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
 )
 
 // Names of the sections of a checkpoint, each in the encoding of its store.
@@ -19,7 +19,7 @@ const (
 
 // Sections encodes all stores except the key space for a checkpoint. hashes are the cached hashes
 // of compactions.
-func (m *Machine) Sections(hashes []byte) ([]snap.Section, error) {
+func (m *Machine) Sections(hashes []byte) ([]checkpoint.Section, error) {
 	members, err := m.Members.AppendTo(nil)
 	if err != nil {
 		return nil, err
@@ -28,7 +28,7 @@ func (m *Machine) Sections(hashes []byte) ([]snap.Section, error) {
 	if err != nil {
 		return nil, err
 	}
-	return []snap.Section{
+	return []checkpoint.Section{
 		{Name: SectionLeases, Data: m.Leases.AppendTo(nil)},
 		{Name: SectionMembers, Data: members},
 		{Name: SectionAlarms, Data: m.Alarms.AppendTo(nil)},
@@ -39,7 +39,7 @@ func (m *Machine) Sections(hashes []byte) ([]snap.Section, error) {
 
 // Restore loads the stores from the sections of a checkpoint. It returns the cached hashes of
 // compactions.
-func (m *Machine) Restore(secs []snap.Section) (hashes []byte, err error) {
+func (m *Machine) Restore(secs []checkpoint.Section) (hashes []byte, err error) {
 	var users []byte
 	for _, s := range secs {
 		switch s.Name {

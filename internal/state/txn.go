@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"keelson/internal/base"
-	"keelson/internal/errs"
-	"keelson/internal/mvcc"
-	"keelson/internal/wire"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/mvcc"
 )
 
 // A transaction runs in three steps. First it is decided which branches are executed, nested ones

@@ -7,7 +7,7 @@ import (
 	"strconv"
 
 	"keelson/internal/base"
-	"keelson/internal/wire"
+	"keelson/internal/base/wire"
 )
 
 // The paths at which etcd 3.5 keeps cluster metadata in its v2 store. Clients of the v2 API cannot

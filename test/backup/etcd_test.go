@@ -15,9 +15,9 @@ import (
 	"go.etcd.io/etcd/server/v3/storage/mvcc"
 	"go.uber.org/zap"
 
-	"keelson/internal/backup"
-	"keelson/internal/clock"
-	"keelson/internal/vfs"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/backup"
 )
 
 // unpack decompresses like `zstd -d`. It uses the tool if that is installed.

@@ -21,12 +21,12 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/backup"
 	"keelson/internal/base"
-	"keelson/internal/clock"
-	"keelson/internal/dbfile"
-	"keelson/internal/revlog"
-	"keelson/internal/vfs"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/backup"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/storage/revlog"
 )
 
 // bucket is an S3 server in memory with the bucket "backups".
@@ -96,7 +96,7 @@ func (b *brokenBody) Write(p []byte) (int, error) {
 }
 
 // content returns records of random bytes, which do not compress.
-func content(t *testing.T, records, valueBytes int) *dbfile.Content {
+func content(t *testing.T, records, valueBytes int) *etcddb.Content {
 	rng := rand.NewChaCha8([32]byte{1})
 	var all [][]byte
 	for i := range records {
@@ -109,9 +109,9 @@ func content(t *testing.T, records, valueBytes int) *dbfile.Content {
 		must(t, err)
 		all = append(all, b)
 	}
-	return &dbfile.Content{
+	return &etcddb.Content{
 		Applied: 9, AppliedTerm: 2, ConfState: []byte(`{"voters":[1]}`), CompactRev: -1, StorageVersion: "3.7.0", ClusterVersion: "3.7.0",
-		Members: []dbfile.Member{{ID: 1, JSON: []byte(`{"id":1,"peerURLs":["http://localhost:2380"],"name":"m1"}`)}},
+		Members: []etcddb.Member{{ID: 1, JSON: []byte(`{"id":1,"peerURLs":["http://localhost:2380"],"name":"m1"}`)}},
 		Records: func(yield func(base.Revision, bool, []byte) bool) error {
 			for i, b := range all {
 				if !yield(base.Revision{Main: int64(i + 2)}, false, b) {
@@ -127,7 +127,7 @@ func content(t *testing.T, records, valueBytes int) *dbfile.Content {
 var begin = time.Date(2026, 12, 18, 2, 0, 0, 0, time.UTC)
 
 // back writes a base with the revisions up to upTo, and log files of 10 revisions up to last.
-func back(t *testing.T, r *backup.Repository, c *dbfile.Content, upTo, last int64) backup.Manifest {
+func back(t *testing.T, r *backup.Repository, c *etcddb.Content, upTo, last int64) backup.Manifest {
 	t.Helper()
 	must(t, r.Claim(t.Context()))
 	first := *c
@@ -138,7 +138,7 @@ func back(t *testing.T, r *backup.Repository, c *dbfile.Content, upTo, last int6
 	}
 	m, err := r.WriteBase(t.Context(), backup.BaseInfo{Member: 1, Revision: upTo, CompactRevision: -1, Time: begin.Add(time.Duration(upTo) * time.Second)},
 		func(w io.Writer) error {
-			p, err := dbfile.NewPlan(t.Context(), &first)
+			p, err := etcddb.NewPlan(t.Context(), &first)
 			if err != nil {
 				return err
 			}
@@ -201,7 +201,7 @@ func TestS3(t *testing.T) {
 	must(t, err)
 	var got, want bytes.Buffer
 	must(t, state.WriteSnapshot(t.Context(), &got))
-	p, err := dbfile.NewPlan(t.Context(), c)
+	p, err := etcddb.NewPlan(t.Context(), c)
 	must(t, err)
 	must(t, p.Write(t.Context(), &want))
 	if !bytes.HasPrefix(got.Bytes(), want.Bytes()) {

@@ -1,4 +1,4 @@
-// Package cluster tests the guarantees of a cluster from outside. Members are real processes, with
+// Package membersvc tests the guarantees of a cluster from outside. Members are real processes, with
 // a network that can be cut and disks that can be frozen. Clients record all their operations, and
 // checkers verify the records.
 //
@@ -16,7 +16,7 @@
 //
 // # What is checked
 //
-// By package witness, which internal/sim shares:
+// By package witness, which test/sim shares:
 //
 //   - checkRegisters: the operations on each key are linearizable. porcupine checks that without the
 //     revisions. If it does not finish in time, that is reported.

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestTable runs the compatibility table of test/table with etcd: this proves that its expected
+// TestTable runs the compatibility table of test/apitable with etcd: this proves that its expected
 // answers are those of etcd. The table is in the product's module. Its test binary runs as a
 // separate process, so that etcd is built with the library versions of its release.
 //
@@ -15,10 +15,10 @@ import (
 func TestTable(t *testing.T) {
 	t.Parallel()
 	binary := filepath.Join(t.TempDir(), "table.test.exe")
-	build := exec.Command("go", "test", "-c", "-o", binary, "./test/table")
+	build := exec.Command("go", "test", "-c", "-o", binary, "./test/apitable")
 	build.Dir = filepath.Join("..", "..")
 	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("go test -c ./test/table: %v\n%s", err, out)
+		t.Fatalf("go test -c ./test/apitable: %v\n%s", err, out)
 	}
 	ask := func() ([]byte, error) {
 		etcd := startEtcd(t, serverOptions{dir: filepath.Join(t.TempDir(), "etcd"), noSync: true})

@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"keelson/internal/console"
+	"keelson/internal/frontend/console"
 	"keelson/internal/testing/ports"
 )
 

@@ -24,7 +24,7 @@ import (
 
 	// The programs are built from these packages. The imports make `go test` notice changes there.
 	_ "keelson/internal/app"
-	_ "keelson/internal/ctl"
+	_ "keelson/internal/cli/etcdctl"
 )
 
 // patience is how long a test waits for something that must happen.

@@ -10,9 +10,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"keelson/internal/datadir"
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/datadir"
 	"keelson/internal/testing/adopttest"
-	"keelson/internal/vfs"
 )
 
 // diskLayout is a layout of etcd's data directory on several disks. In its commands and flags, $T
@@ -52,7 +52,7 @@ func TestDiskLayouts(t *testing.T) {
 	namespace := []string{"unshare", "--user", "--map-root-user", "--mount"}
 	err := exec.Command(namespace[0], append(namespace[1:], "true")...).Run()
 	if err != nil {
-		t.Logf("this machine cannot make mount namespaces, so only links are tested: %v; internal/adopt tests the rest on a simulated disk", err)
+		t.Logf("this machine cannot make mount namespaces, so only links are tested: %v; internal/ops/adopt tests the rest on a simulated disk", err)
 	}
 	for _, l := range diskLayouts {
 		if l.mount != "" && err != nil {

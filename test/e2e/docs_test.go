@@ -13,8 +13,8 @@ import (
 	"time"
 
 	// The same as in main_test.go, for the other programs.
-	_ "keelson/internal/ctl"
-	_ "keelson/internal/utl"
+	_ "keelson/internal/cli/etcdctl"
+	_ "keelson/internal/cli/etcdutl"
 )
 
 // TestDocs runs the commands of all pages, from top to bottom, and compares their output with the

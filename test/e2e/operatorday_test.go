@@ -8,7 +8,7 @@ import (
 	"filippo.io/age"
 
 	// The same as in main_test.go, for the third binary.
-	_ "keelson/internal/utl"
+	_ "keelson/internal/cli/etcdutl"
 )
 
 // TestOperatorsDay does the usual work of an operator on a cluster, from the first start to the

@@ -1,5 +1,5 @@
-// Package transport tests gRPC server engines from outside, with ordinary clients and with
-// attackers. The engines are Keelson's (internal/transport), and grpc-go's server as the baseline.
+// Package grpcserver tests gRPC server engines from outside, with ordinary clients and with
+// attackers. The engines are Keelson's (internal/frontend/grpcserver), and grpc-go's server as the baseline.
 //
 // # Job
 //

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"keelson/internal/transport"
+	"keelson/internal/frontend/grpcserver"
 )
 
 // badProto returns grpc-go's status for a message that cannot be decoded.
@@ -26,7 +26,7 @@ func wanted(s *testpb.EchoStatus) error {
 }
 
 // inlineUnaryCall implements UnaryCall of the interop service as an inline handler.
-func inlineUnaryCall(c *transport.Call) {
+func inlineUnaryCall(c *grpcserver.Call) {
 	var in testpb.SimpleRequest
 	if err := proto.Unmarshal(c.Message(), &in); err != nil {
 		c.Fail(badProto(err))
@@ -51,7 +51,7 @@ const queueLimit = 64 << 10
 // inlineOutput implements StreamingOutputCall and FullDuplexCall as inline streams. It sends the
 // requested answers in order, as fast as the client reads.
 type inlineOutput struct {
-	stream *transport.Stream
+	stream *grpcserver.Stream
 
 	mu      sync.Mutex
 	sizes   []int32 // sizes of the next answers
@@ -61,7 +61,7 @@ type inlineOutput struct {
 	over    bool
 }
 
-func openOutput(s *transport.Stream) (transport.StreamHandler, error) {
+func openOutput(s *grpcserver.Stream) (grpcserver.StreamHandler, error) {
 	return &inlineOutput{stream: s}, nil
 }
 
@@ -140,7 +140,7 @@ func (o *inlineOutput) drained() {
 
 // inlineSum implements StreamingInputCall as an inline stream.
 type inlineSum struct {
-	stream *transport.Stream
+	stream *grpcserver.Stream
 	sum    int32
 }
 

@@ -6,15 +6,15 @@ import (
 
 	"google.golang.org/grpc/mem"
 
-	"keelson/internal/transport"
+	"keelson/internal/frontend/grpcserver"
 )
 
 // handleInlineEcho registers the echo service with inline handlers. They return messages without
 // decoding them.
-func handleInlineEcho(s *transport.Server) {
+func handleInlineEcho(s *grpcserver.Server) {
 	method := func(name string) string { return "/" + inlineEchoService + "/" + name }
-	s.HandleUnary(method("Unary"), func(c *transport.Call) { c.Reply(c.Message()) })
-	s.HandleUnary(method("Tell"), func(c *transport.Call) {
+	s.HandleUnary(method("Unary"), func(c *grpcserver.Call) { c.Reply(c.Message()) })
+	s.HandleUnary(method("Tell"), func(c *grpcserver.Call) {
 		text := knows(c.Context(), c.Method(), c.Peer(), c.AllMetadata())
 		// A message with one field, Payload.body.
 		c.Reply(append(appendLength([]byte{0x12}, len(text)), text...))
@@ -22,7 +22,7 @@ func handleInlineEcho(s *transport.Server) {
 	later := &laterEcho{wake: make(chan struct{}, 1)}
 	go later.run()
 	s.HandleUnary(method("Later"), later.take)
-	s.HandleStream(method("Stream"), func(s *transport.Stream) (transport.StreamHandler, error) {
+	s.HandleStream(method("Stream"), func(s *grpcserver.Stream) (grpcserver.StreamHandler, error) {
 		return &inlineEcho{s}, nil
 	})
 }
@@ -34,7 +34,7 @@ func appendLength(b []byte, n int) []byte {
 	return append(b, byte(n))
 }
 
-type inlineEcho struct{ stream *transport.Stream }
+type inlineEcho struct{ stream *grpcserver.Stream }
 
 func (e *inlineEcho) Message(b []byte) { e.stream.Send(b) }
 func (e *inlineEcho) HalfClosed()      { e.stream.Finish(nil) }
@@ -50,11 +50,11 @@ type laterEcho struct {
 }
 
 type laterCall struct {
-	call    *transport.Call
+	call    *grpcserver.Call
 	message []byte
 }
 
-func (l *laterEcho) take(c *transport.Call) {
+func (l *laterEcho) take(c *grpcserver.Call) {
 	c.OnAbandon(func(error) {}) // the call is answered anyway
 	l.mu.Lock()
 	l.waiting = append(l.waiting, laterCall{c, bytes.Clone(c.Message())})
@@ -66,7 +66,7 @@ func (l *laterEcho) take(c *transport.Call) {
 }
 
 func (l *laterEcho) run() {
-	var replies transport.Replies
+	var replies grpcserver.Replies
 	for range l.wake {
 		l.mu.Lock()
 		calls := l.waiting

@@ -7,15 +7,15 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/interop"
 
-	"keelson/internal/clock"
-	"keelson/internal/transport"
+	"keelson/internal/base/clock"
+	"keelson/internal/frontend/grpcserver"
 )
 
 // serveKeelson sets the limits that a member configures. All others are the engine's defaults, as
 // in production.
 func serveKeelson(c serverConfig, plain, secure net.Listener) running {
 	every, timeout := c.keepAlive()
-	config := transport.Config{
+	config := grpcserver.Config{
 		Clock: clock.Real{}, Logger: zap.NewNop(),
 		MaxRecvBytes: maxRecvBytes, MaxConcurrentStreams: c.Streams,
 		KeepAliveMinTime: keepAliveMinTime, KeepAliveInterval: every, KeepAliveTimeout: timeout,
@@ -27,7 +27,7 @@ func serveKeelson(c serverConfig, plain, secure net.Listener) running {
 	if c.Pages {
 		config.HTTP = pages()
 	}
-	s := transport.New(config)
+	s := grpcserver.New(config)
 	registerOrdinary(s, c.counts)
 	// Methods without an inline handler get an ordinary one.
 	desc := inlineDesc(c.counts)
@@ -40,11 +40,11 @@ func serveKeelson(c serverConfig, plain, secure net.Listener) running {
 	return s
 }
 
-func handleInline(s *transport.Server, counts *counters) {
+func handleInline(s *grpcserver.Server, counts *counters) {
 	method := func(name string) string { return "/" + inlineService + "/" + name }
-	s.HandleUnary(method("EmptyCall"), func(c *transport.Call) { c.Reply(nil) })
+	s.HandleUnary(method("EmptyCall"), func(c *grpcserver.Call) { c.Reply(nil) })
 	s.HandleUnary(method("UnaryCall"), inlineUnaryCall)
-	s.HandleUnary(method("Wait"), func(c *transport.Call) {
+	s.HandleUnary(method("Wait"), func(c *grpcserver.Call) {
 		counts.waiting.Add(1)
 		c.OnAbandon(func(err error) {
 			counts.waiting.Add(-1)
@@ -53,7 +53,7 @@ func handleInline(s *transport.Server, counts *counters) {
 	})
 	s.HandleStream(method("StreamingOutputCall"), openOutput)
 	s.HandleStream(method("FullDuplexCall"), openOutput)
-	s.HandleStream(method("StreamingInputCall"), func(s *transport.Stream) (transport.StreamHandler, error) {
+	s.HandleStream(method("StreamingInputCall"), func(s *grpcserver.Stream) (grpcserver.StreamHandler, error) {
 		return &inlineSum{stream: s}, nil
 	})
 }

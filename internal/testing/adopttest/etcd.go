@@ -13,11 +13,11 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"keelson/internal/base"
-	"keelson/internal/datadir"
-	"keelson/internal/dbfile"
-	"keelson/internal/vfs"
-	"keelson/internal/wal"
-	"keelson/internal/wire"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/storage/wal"
 )
 
 // Etcd describes the data of an etcd member. The zero value is a member without entries.
@@ -34,7 +34,7 @@ type Etcd struct {
 	// ClusterVersion is 3.7.0 if empty.
 	ClusterVersion string
 	// Members are the members in the database; nil: only this one, a voter.
-	Members []dbfile.Member
+	Members []etcddb.Member
 }
 
 // IDs of the cluster and the member.
@@ -57,21 +57,21 @@ func (e Etcd) WriteDB(t testing.TB, disk vfs.FS, name string) {
 		e.Version = "3.7.0"
 	}
 	if e.Members == nil {
-		e.Members = []dbfile.Member{{ID: OwnID, JSON: []byte(`{"id":2748,"peerURLs":["http://a:1"],"name":"a"}`)}}
+		e.Members = []etcddb.Member{{ID: OwnID, JSON: []byte(`{"id":2748,"peerURLs":["http://a:1"],"name":"a"}`)}}
 	}
 	root, err := proto.Marshal(&authpb.User{Name: []byte("root"), Roles: []string{"root"}})
 	must(t, err)
-	auth := []dbfile.AuthEntry{{Bucket: "authUsers", Key: []byte("root"), Value: root}}
+	auth := []etcddb.AuthEntry{{Bucket: "authUsers", Key: []byte("root"), Value: root}}
 	if e.AuthOn {
-		auth = append([]dbfile.AuthEntry{{Bucket: "auth", Key: []byte("authEnabled"), Value: []byte{1}}}, auth...)
+		auth = append([]etcddb.AuthEntry{{Bucket: "auth", Key: []byte("authEnabled"), Value: []byte{1}}}, auth...)
 	}
-	plan, err := dbfile.NewPlan(t.Context(), &dbfile.Content{
+	plan, err := etcddb.NewPlan(t.Context(), &etcddb.Content{
 		Applied: e.Applied, AppliedTerm: e.Term, CompactRev: -1, StorageVersion: e.Version,
 		ClusterVersion: cmp.Or(e.ClusterVersion, "3.7.0"),
 		Members:        e.Members,
 		Removed:        []base.MemberID{7},
-		Leases:         []dbfile.Lease{{ID: 5, TTL: 100, Remaining: 40}},
-		Alarms:         []dbfile.Alarm{{Member: OwnID, Kind: 1}},
+		Leases:         []etcddb.Lease{{ID: 5, TTL: 100, Remaining: 40}},
+		Alarms:         []etcddb.Alarm{{Member: OwnID, Kind: 1}},
 		Auth:           auth,
 		Records: func(yield func(base.Revision, bool, []byte) bool) error {
 			for i := range e.Records {

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"keelson/internal/clock"
+	"keelson/internal/base/clock"
 )
 
 // Clock is a clock.Clock whose time changes only by Advance, AdvanceToNext and Set. Timers and

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"keelson/internal/vfs"
+	"keelson/internal/base/vfs"
 )
 
 var update = flag.Bool("update", false, "rewrite the files with expected texts; then read the diff")

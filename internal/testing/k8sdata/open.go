@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"keelson/internal/vfs"
+	"keelson/internal/base/vfs"
 )
 
 // Open returns the decompressed content of a file. It looks in $KEELSON_TESTDATA, or else in shared/data

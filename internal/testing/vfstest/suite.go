@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"keelson/internal/vfs"
+	"keelson/internal/base/vfs"
 )
 
 // Run tests an FS. It calls open for each test. open returns an FS and an empty directory.

@@ -12,7 +12,7 @@
 //	checklease.go      no lease has expired before its TTL
 //	check.go           all members have the same state at the end; failed reads can be retried
 //
-// Two kinds of tests use the package: internal/sim, with whole members in one process, and
+// Two kinds of tests use the package: test/sim, with whole members in one process, and
 // test/cluster, with processes. It writes no file except a picture of a history that is not
 // linearizable. It has no clock.
 package witness

@@ -1,0 +1,39 @@
+package app
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"keelson/internal/server/admission"
+)
+
+// admissionCollector returns the metrics of the request queues and limits.
+func admissionCollector(c *admission.Controller) prometheus.Collector {
+	desc := func(name, help string, labels ...string) *prometheus.Desc {
+		return prometheus.NewDesc(name, help, labels, nil)
+	}
+	waits := desc("keelson_admission_wait_seconds", "Time in the queue, of requests that had to wait.", "lane")
+	queued := desc("keelson_admission_queued", "Requests that wait in the queue.", "lane")
+	refused := desc("keelson_admission_refused_total", "Requests that were refused because of a backlog or a limit.", "lane", "reason")
+	invalid := desc("keelson_admission_limits_invalid", "1 if the limits file cannot be read or has a mistake.")
+	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		totals, isInvalid := c.Totals()
+		for l, t := range totals {
+			lane := admission.Lane(l).String()
+			buckets, below := map[float64]uint64{}, uint64(0)
+			for i, n := range t.Waits.Buckets[:len(t.Waits.Buckets)-1] {
+				below += uint64(n)
+				buckets[admission.Bound(i).Seconds()] = below
+			}
+			out <- prometheus.MustNewConstHistogram(waits, uint64(t.Waits.Count), t.Waits.Sum.Seconds(), buckets, lane)
+			out <- prometheus.MustNewConstMetric(queued, prometheus.GaugeValue, float64(t.Queued), lane)
+			for reason, n := range t.Refused {
+				out <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(n), lane, admission.Reason(reason).String())
+			}
+		}
+		value := 0.0
+		if isInvalid {
+			value = 1
+		}
+		out <- prometheus.MustNewConstMetric(invalid, prometheus.GaugeValue, value)
+	})
+}

@@ -1,0 +1,138 @@
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"runtime/pprof"
+	"sync"
+	"time"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+)
+
+// Group is the goroutines of a member, and waits that end with it. All methods may be
+// called from any goroutine.
+type Group struct {
+	clock  clock.Clock
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	mu     sync.Mutex // so that no goroutine is added while Stop waits
+	wg     sync.WaitGroup
+	timers sync.Pool // of stopped ones: each request needs one for its timeout
+}
+
+// New makes a group whose waits follow c.
+func New(c clock.Clock) *Group {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	return &Group{clock: c, ctx: ctx, cancel: cancel}
+}
+
+// Context ends when Stop is called.
+func (g *Group) Context() context.Context { return g.ctx }
+
+// Done is closed when Stop is called.
+func (g *Group) Done() <-chan struct{} { return g.ctx.Done() }
+
+// Stopping reports whether Stop was called.
+func (g *Group) Stopping() bool { return g.ctx.Err() != nil }
+
+// Go runs f on a goroutine of its own, which profiles show by name. f must return soon
+// after Done. It is not run, and Go returns false, when Stop was called before.
+func (g *Group) Go(name string, f func()) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.Stopping() {
+		return false
+	}
+	g.wg.Add(1)
+	go pprof.Do(g.ctx, pprof.Labels("server", name), func(context.Context) {
+		defer g.wg.Done()
+		f()
+	})
+	return true
+}
+
+// Stop ends all waits and returns when all goroutines have ended.
+func (g *Group) Stop() {
+	g.mu.Lock()
+	g.cancel(errs.ErrStopped)
+	g.mu.Unlock()
+	g.wg.Wait()
+}
+
+// Timer returns a timer of the group's clock that fires after d. Give it back with
+// Release.
+func (g *Group) Timer(d time.Duration) clock.Timer {
+	if t, ok := g.timers.Get().(clock.Timer); ok {
+		t.Reset(d)
+		return t
+	}
+	return g.clock.NewTimer(d)
+}
+
+// Release stops a timer and keeps it for another Timer.
+func (g *Group) Release(t clock.Timer) {
+	t.Stop()
+	g.timers.Put(t)
+}
+
+// Sleep waits for d; false when ctx or the group ends first.
+func (g *Group) Sleep(ctx context.Context, d time.Duration) bool {
+	t := g.Timer(d)
+	defer g.Release(t)
+	select {
+	case <-t.C():
+		return true
+	case <-ctx.Done():
+	case <-g.Done():
+	}
+	return false
+}
+
+// WithTimeout returns a context that ends after d or with the group. WaitError
+// returns the reason.
+func (g *Group) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	t := g.Timer(d)
+	go func() {
+		defer g.Release(t)
+		select {
+		case <-t.C():
+			cancel(context.DeadlineExceeded)
+		case <-g.Done():
+			cancel(errs.ErrStopped)
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(context.Canceled) }
+}
+
+// Cause says how a context ended: ErrStopped if it belongs to a group that was stopped,
+// else as ctx.Err does.
+func Cause(ctx context.Context) error {
+	if errors.Is(context.Cause(ctx), errs.ErrStopped) {
+		return errs.ErrStopped
+	}
+	return ctx.Err()
+}
+
+// WaitError returns the error for a client whose wait ended with ctx: ErrStopped, ErrTimeout or
+// ErrCanceled. The request may still be executed.
+func WaitError(ctx context.Context) error {
+	switch cause := context.Cause(ctx); {
+	case errors.Is(cause, errs.ErrStopped):
+		return errs.ErrStopped
+	case errors.Is(cause, context.DeadlineExceeded):
+		return errs.ErrTimeout
+	}
+	return errs.ErrCanceled
+}
+
+// Signal leaves a token in a channel with room for one, unless there is one already.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

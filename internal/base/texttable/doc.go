@@ -1,0 +1,2 @@
+// Package texttable draws the tables of the command line tools.
+package texttable

@@ -1,0 +1,272 @@
+package memfs
+
+import (
+	"errors"
+	"io/fs"
+	"path"
+	"strings"
+	"sync"
+	"syscall"
+
+	"keelson/internal/base/vfs"
+)
+
+// ErrPowerLost is the error of all calls of a Mem without power.
+var ErrPowerLost = errors.New("simulated power loss")
+
+// Errors for renaming and removing a mounted directory.
+var (
+	errBusy        = errors.New("device or resource busy")
+	errCrossDevice = syscall.EXDEV
+)
+
+var errOutOfFile = errors.New("no such byte")
+
+// Mem is a simulated disk in memory. It stores written data and durable data separately. A test can
+// stop the power at any time and read what a real disk might contain then:
+//
+//	content of a file     durable after Sync or SyncData of it
+//	names in a directory  durable after SyncDir of it; a rename between two
+//	                      directories after SyncDir of either
+//
+// CrashClone returns the disk after the loss. A Mem may be used from any goroutine.
+//
+// Space is counted in pages of 4096 bytes. Each page that is written, or reserved by Preallocate,
+// counts. Holes and directories do not.
+type Mem struct {
+	noMap bool // set once
+
+	mu sync.Mutex
+	// Everything below is guarded by mu.
+	root    *memNode
+	pending []nameOp // changes of names that are not durable, oldest first
+	quota   int64    // bytes; 0 is no limit
+	used    int64    // pages
+	ops     int
+	volumes uint64 // number of mounted volumes
+	// stopAfter is the number of changes until the power is lost; negative: never.
+	stopAfter int
+	off       bool
+	onOp      func(n int, op Op, name string)
+	onWrite   func(name string, b []byte)
+	isFull    func(name string) bool // see KeepFull
+}
+
+var _ vfs.FS = (*Mem)(nil)
+
+// nameOp is a change of names that is atomic in a crash.
+type nameOp struct {
+	changes []nameChange
+}
+
+// nameChange sets a name of a directory; a nil node removes it.
+type nameChange struct {
+	dir  *memNode
+	base string
+	node *memNode
+}
+
+// NewMem returns an empty disk with unlimited space.
+func NewMem() *Mem { return &Mem{root: newMemDir(), stopAfter: -1} }
+
+// NewMemWithoutMap returns an empty disk whose files cannot be mapped, as on some systems.
+func NewMemWithoutMap() *Mem {
+	m := NewMem()
+	m.noMap = true
+	return m
+}
+
+// SetQuota limits the disk to n bytes in whole pages; 0 is no limit. If more is used already, every
+// new page is refused.
+func (m *Mem) SetQuota(n int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.quota = n
+}
+
+// KeepFull simulates a volume that another program keeps full, so that any space that is freed is
+// taken at once. isFull reports whether a file or directory is on that volume; an open file goes by
+// the name that it was opened with. Such files can use only the pages that they already have. isFull
+// must not use the Mem. A nil function ends the shortage.
+func (m *Mem) KeepFull(isFull func(name string) bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.isFull = isFull
+}
+
+// UsedBytes returns the used space with the reserved one.
+func (m *Mem) UsedBytes() int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.used * pageBytes
+}
+
+// Mount makes a directory the root of a volume. It cannot be renamed or removed, and no file can be
+// renamed into or out of it. The quota of the Mem applies to all volumes.
+func (m *Mem) Mount(dir string) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n, err := m.lookupLocked(dir)
+	if err == nil && !n.isDir {
+		err = errors.New("not a directory")
+	}
+	if err != nil {
+		return vfs.PathError("mount", dir, err)
+	}
+	m.volumes++
+	from := n.volume
+	var visit func(*memNode)
+	visit = func(n *memNode) {
+		if !n.isDir || n.volume != from {
+			return
+		}
+		n.volume = m.volumes
+		for _, below := range n.names {
+			visit(below)
+		}
+	}
+	visit(n)
+	return nil
+}
+
+// Ops returns the number of calls of kind OpChange.
+func (m *Mem) Ops() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.ops
+}
+
+// OnOp sets a function that is called before each call of kind OpChange, with its number counted
+// from 1. fn runs on the goroutine of the call without a lock, so it may use the Mem: CrashClone
+// returns the disk before the call. nil removes the function.
+func (m *Mem) OnOp(fn func(n int, op Op, name string)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.onOp = fn
+}
+
+// OnWrite sets a function that is called with the name and the bytes of each write, also of those
+// that are not durable in the end. fn must not use the Mem.
+func (m *Mem) OnWrite(fn func(name string, b []byte)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.onWrite = fn
+}
+
+// StopAfter lets the first n calls of kind OpChange succeed, counted from the creation of the Mem.
+// Then the power is lost: all calls except Close return ErrPowerLost. A negative n is no limit.
+func (m *Mem) StopAfter(n int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.stopAfter = n
+}
+
+// PowerOff stops the power now.
+func (m *Mem) PowerOff() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.off = true
+}
+
+// enter starts a call: it counts it, calls the function of OnOp and checks the power. If there is
+// no error, it returns with mu held.
+func (m *Mem) enter(op Op, name string) error {
+	m.mu.Lock()
+	if op.Has(OpChange) && !m.off {
+		if m.stopAfter >= 0 && m.ops >= m.stopAfter {
+			m.off = true
+		} else {
+			m.ops++
+			m.tellHookLocked(op, name)
+		}
+	}
+	if m.off {
+		m.mu.Unlock()
+		return vfs.PathError(op.String(), name, ErrPowerLost)
+	}
+	return nil
+}
+
+// tellHookLocked releases mu while the function of OnOp runs.
+func (m *Mem) tellHookLocked(op Op, name string) {
+	if m.onOp == nil {
+		return
+	}
+	hook, n := m.onOp, m.ops
+	m.mu.Unlock()
+	defer m.mu.Lock()
+	hook(n, op, name)
+}
+
+// lookupLocked returns the node with a name.
+func (m *Mem) lookupLocked(name string) (*memNode, error) {
+	n := m.root
+	for _, part := range splitName(name) {
+		if !n.isDir {
+			return nil, fs.ErrNotExist
+		}
+		next, ok := n.names[part]
+		if !ok {
+			return nil, fs.ErrNotExist
+		}
+		n = next
+	}
+	return n, nil
+}
+
+// parentLocked returns the directory of a name.
+func (m *Mem) parentLocked(name string) (dir *memNode, base string, err error) {
+	parts := splitName(name)
+	if len(parts) == 0 {
+		return nil, "", fs.ErrInvalid
+	}
+	dir, err = m.lookupLocked(path.Join(parts[:len(parts)-1]...))
+	if err == nil && !dir.isDir {
+		err = fs.ErrNotExist
+	}
+	return dir, parts[len(parts)-1], err
+}
+
+// splitName returns the parts of a name; the root has none.
+func splitName(name string) []string {
+	name = strings.Trim(path.Clean("/"+name), "/")
+	if name == "" {
+		return nil
+	}
+	return strings.Split(name, "/")
+}
+
+// setNamesLocked makes one atomic change of names and adds it to pending.
+func (m *Mem) setNamesLocked(changes ...nameChange) {
+	for _, c := range changes {
+		if old := c.dir.names[c.base]; old != nil {
+			old.linked = false
+		}
+		delete(c.dir.names, c.base)
+	}
+	for _, c := range changes {
+		if c.node != nil {
+			c.dir.names[c.base] = c.node
+			c.node.linked = true
+		}
+	}
+	m.pending = append(m.pending, nameOp{changes: changes})
+}
+
+// freeLocked releases the space of a file without names and handles.
+func (m *Mem) freeLocked(n *memNode) {
+	if n != nil && !n.isDir && !n.linked && n.opens == 0 {
+		m.used -= n.live.charged()
+	}
+}
+
+// roomLocked returns ErrNoSpace if the named file cannot get that many more pages.
+func (m *Mem) roomLocked(name string, pages int64) error {
+	if pages > 0 && m.isFull != nil && m.isFull(name) {
+		return vfs.ErrNoSpace
+	}
+	if pages > 0 && m.quota > 0 && (m.used+pages)*pageBytes > m.quota {
+		return vfs.ErrNoSpace
+	}
+	return nil
+}

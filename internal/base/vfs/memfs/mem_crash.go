@@ -1,0 +1,323 @@
+package memfs
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+
+	"keelson/internal/base/vfs"
+)
+
+// CrashMode is what happens to changes that are not durable when the power is lost.
+type CrashMode uint8
+
+const (
+	// CrashRandom decides by the seed. Each change of names is kept or lost. The unsynced bytes of
+	// a file are all lost, all kept, kept up to some sector, or kept in some sectors.
+	CrashRandom CrashMode = iota
+	// CrashLose loses all of them.
+	CrashLose
+	// CrashKeep keeps all of them.
+	CrashKeep
+	// CrashKill ends only the process. All changes are kept, but they are still not durable: the next
+	// crash may lose them.
+	CrashKill
+)
+
+func (c CrashMode) String() string {
+	switch c {
+	case CrashLose:
+		return "lose"
+	case CrashKeep:
+		return "keep"
+	case CrashKill:
+		return "kill"
+	}
+	return "random"
+}
+
+// Crash stops the power and returns the disk after it is back.
+func (m *Mem) Crash(mode CrashMode, seed uint64) *Mem {
+	m.PowerOff()
+	return m.CrashClone(mode, seed)
+}
+
+// CrashClone returns the disk as it would be if the power were lost now. m is not changed. On the
+// new disk everything is durable, except after CrashKill. No file is open or locked. It keeps the
+// settings of SetQuota and KeepFull, but not those of OnOp, OnWrite and StopAfter. seed is for
+// CrashRandom: the same calls and the same seed result in the same disk.
+func (m *Mem) CrashClone(mode CrashMode, seed uint64) *Mem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	clone := &Mem{noMap: m.noMap, quota: m.quota, isFull: m.isFull, stopAfter: -1}
+	if mode == CrashKill {
+		copies := map[*memNode]*memNode{nil: nil}
+		clone.root = clone.copyNode(m.root, copies)
+		for _, op := range m.pending {
+			var changes []nameChange
+			for _, c := range op.changes {
+				changes = append(changes, nameChange{clone.copyNode(c.dir, copies), c.base, clone.copyNode(c.node, copies)})
+			}
+			clone.pending = append(clone.pending, nameOp{changes})
+		}
+		return clone
+	}
+	rng := rand.New(rand.NewPCG(seed, uint64(mode)))
+	names := m.survivingNamesLocked(mode, rng)
+	clone.root = clone.adopt(m.root, names, mode, rng)
+	return clone
+}
+
+// copyNode copies both states of n, and of the nodes below it, to the new disk.
+func (m *Mem) copyNode(n *memNode, copies map[*memNode]*memNode) *memNode {
+	if c, ok := copies[n]; ok {
+		return c
+	}
+	c := *n
+	copies[n] = &c
+	c.opens, c.holder = 0, nil
+	c.names, c.durableNames = maps.Clone(n.names), maps.Clone(n.durableNames)
+	for _, names := range []map[string]*memNode{c.names, c.durableNames} {
+		for name, below := range names {
+			names[name] = m.copyNode(below, copies)
+		}
+	}
+	c.live.pages, c.durable.pages, c.dirty = maps.Clone(n.live.pages), maps.Clone(n.durable.pages), maps.Clone(n.dirty)
+	for i := range c.dirty {
+		if p := c.live.pages[i]; p != nil { // it is changed in place
+			own := *p
+			c.live.pages[i] = &own
+		}
+	}
+	if c.linked && !c.isDir {
+		m.used += c.live.charged()
+	}
+	return &c
+}
+
+// namesAfter are the names of each directory after the crash.
+type namesAfter map[*memNode]map[string]*memNode
+
+// of returns the names of dir. They start as the durable ones.
+func (a namesAfter) of(dir *memNode) map[string]*memNode {
+	if a[dir] == nil {
+		a[dir] = maps.Clone(dir.durableNames)
+	}
+	return a[dir]
+}
+
+// survivingNamesLocked applies the pending changes that reached the disk to the durable names. A
+// journalling file system would not lose every subset of the changes. So code that is correct on
+// this disk is correct on those.
+func (m *Mem) survivingNamesLocked(mode CrashMode, rng *rand.Rand) namesAfter {
+	after := namesAfter{}
+	for _, op := range m.pending {
+		if mode == CrashLose || mode == CrashRandom && rng.IntN(2) == 0 {
+			continue
+		}
+		for _, c := range op.changes {
+			if c.node == nil {
+				delete(after.of(c.dir), c.base)
+				continue
+			}
+			// If an earlier rename of the node was lost but not this one, the node must not have
+			// two names.
+			m.unnameLocked(after, c.node)
+			after.of(c.dir)[c.base] = c.node
+		}
+	}
+	return after
+}
+
+// unnameLocked removes the names of n from the directories that are in after, and from those where
+// they are durable.
+func (m *Mem) unnameLocked(after namesAfter, n *memNode) {
+	for _, op := range m.pending {
+		for _, c := range op.changes {
+			names := after.of(c.dir)
+			if names[c.base] == n {
+				delete(names, c.base)
+			}
+		}
+	}
+}
+
+// adopt copies the rest of n, and of the nodes below it, to the new disk. It goes in the order of
+// names, so that the result depends only on the seed.
+func (m *Mem) adopt(n *memNode, names namesAfter, mode CrashMode, rng *rand.Rand) *memNode {
+	if !n.isDir {
+		c := n.survive(mode, rng)
+		m.used += c.charged()
+		return &memNode{
+			live:    c,
+			durable: content{size: c.size, reserved: c.reserved, pages: maps.Clone(c.pages)},
+			dirty:   map[int64]struct{}{},
+			linked:  true,
+		}
+	}
+	dir := newMemDir()
+	dir.volume = n.volume
+	below := names.of(n)
+	for _, name := range slices.Sorted(maps.Keys(below)) {
+		dir.names[name] = m.adopt(below[name], names, mode, rng)
+	}
+	dir.durableNames = maps.Clone(dir.names)
+	return dir
+}
+
+// survive returns the content of a file after a crash.
+func (n *memNode) survive(mode CrashMode, rng *rand.Rand) content {
+	unsynced := len(n.dirty) > 0 || n.live.size != n.durable.size || n.live.reserved != n.durable.reserved
+	if !unsynced {
+		return content{n.durable.size, n.durable.reserved, maps.Clone(n.durable.pages)}
+	}
+	switch mode {
+	case CrashLose:
+		return n.mix(n.durable.size, func(int64) bool { return false })
+	case CrashKeep:
+		return n.mix(n.live.size, func(int64) bool { return true })
+	}
+	size := n.durable.size
+	switch rng.IntN(3) {
+	case 0:
+		size = n.live.size
+	case 1: // a file that grows may have a part of the new length
+		if grown := n.live.size - n.durable.size; grown > 0 {
+			size += rng.Int64N(grown + 1)
+		}
+	}
+	switch rng.IntN(4) {
+	case 0:
+		return n.mix(size, func(int64) bool { return false })
+	case 1:
+		return n.mix(size, func(int64) bool { return true })
+	case 2:
+		end := rng.Int64N(n.live.size/sectorBytes + 2)
+		return n.mix(size, func(s int64) bool { return s < end })
+	}
+	return n.mix(size, func(int64) bool { return rng.IntN(2) == 0 })
+}
+
+// mix returns a content of the given length. Sectors are live if keep returns true, otherwise
+// durable. Sectors after the live end are always durable: a lost truncation has removed no bytes.
+func (n *memNode) mix(size int64, keep func(sector int64) bool) content {
+	c := content{size: size, reserved: n.durable.reserved, pages: maps.Clone(n.durable.pages)}
+	if size == n.live.size {
+		c.reserved = n.live.reserved
+	}
+	for _, i := range slices.Sorted(maps.Keys(n.dirty)) {
+		var fresh page
+		if old := n.durable.pages[i]; old != nil {
+			fresh = *old
+		}
+		for s := i * sectorsPerPage; s < (i+1)*sectorsPerPage; s++ {
+			if s*sectorBytes >= n.live.size || !keep(s) {
+				continue
+			}
+			dst := fresh[s%sectorsPerPage*sectorBytes:][:sectorBytes]
+			clear(dst)
+			copy(dst, n.live.sector(s))
+		}
+		if fresh == (page{}) {
+			delete(c.pages, i)
+		} else {
+			c.pages[i] = &fresh
+		}
+	}
+	return c.cut()
+}
+
+// cut removes the bytes after the end, so that they are zeros if the file grows.
+func (c content) cut() content {
+	for i := range c.pages {
+		if i >= pagesFor(c.size) {
+			delete(c.pages, i)
+		}
+	}
+	last, in := c.size/pageBytes, c.size%pageBytes
+	if old := c.pages[last]; old != nil && in != 0 {
+		fresh := *old
+		clear(fresh[in:])
+		c.pages[last] = &fresh
+	}
+	c.reserved = min(c.reserved, pagesFor(c.size))
+	return c
+}
+
+// commitNamesLocked makes the names of dir durable: all pending changes of it. If such a change is
+// also one of another directory, earlier changes of that one become durable, too. So no older
+// change is applied after a newer one.
+func (m *Mem) commitNamesLocked(dir *memNode) {
+	dirs := map[*memNode]bool{dir: true}
+	commit := make([]bool, len(m.pending))
+	for i := len(m.pending) - 1; i >= 0; i-- {
+		for _, c := range m.pending[i].changes {
+			commit[i] = commit[i] || dirs[c.dir]
+		}
+		if commit[i] {
+			for _, c := range m.pending[i].changes {
+				dirs[c.dir] = true
+			}
+		}
+	}
+	var rest []nameOp
+	for i, op := range m.pending {
+		if !commit[i] {
+			rest = append(rest, op)
+			continue
+		}
+		for _, c := range op.changes {
+			if c.node == nil {
+				delete(c.dir.durableNames, c.base)
+			} else {
+				c.dir.durableNames[c.base] = c.node
+			}
+		}
+	}
+	m.pending = rest
+}
+
+// Corrupt inverts the bits of mask in the byte at off, in both states, like a failing drive.
+func (m *Mem) Corrupt(name string, off int64, mask byte) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n, err := m.lookupLocked(name)
+	if err == nil && (n.isDir || off < 0 || off >= n.live.size) {
+		err = errOutOfFile
+	}
+	if err != nil {
+		return vfs.PathError("corrupt", name, err)
+	}
+	i, at := off/pageBytes, off%pageBytes
+	durable := n.durable.pages[i] != nil
+	m.used -= n.live.charged()
+	n.ownPage(i)
+	m.used += n.live.charged()
+	n.live.pages[i][at] ^= mask
+	if durable {
+		fresh := *n.durable.pages[i]
+		fresh[at] ^= mask
+		n.durable.pages[i] = &fresh
+	}
+	return nil
+}
+
+// CutShort removes the bytes of a file from size on, in both states, like a damaged file system.
+// Unlike File.Truncate, it does not count as a call and does not need a sync.
+func (m *Mem) CutShort(name string, size int64) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	n, err := m.lookupLocked(name)
+	if err == nil && (n.isDir || size < 0 || size >= n.live.size) {
+		err = errOutOfFile
+	}
+	if err != nil {
+		return vfs.PathError("cut", name, err)
+	}
+	m.used -= n.live.charged()
+	n.truncate(size)
+	m.used += n.live.charged()
+	n.durable.size = min(n.durable.size, size)
+	n.durable = n.durable.cut()
+	return nil
+}

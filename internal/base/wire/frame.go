@@ -1,0 +1,75 @@
+package wire
+
+import (
+	"io"
+
+	"google.golang.org/grpc/mem"
+
+	"keelson/internal/base/bufpool"
+)
+
+// Frame is one encoded response message. It has one owner at a time. The last owner calls either
+// Free or Buffer, once.
+type Frame struct {
+	data  *[]byte // a pooled buffer, or &small
+	small []byte
+}
+
+// newFrame returns an empty frame with room for size bytes.
+func newFrame(size int) *Frame {
+	f := new(Frame)
+	if mem.IsBelowBufferPoolingThreshold(size) {
+		f.small = make([]byte, 0, size)
+		f.data = &f.small
+	} else {
+		f.data = GetBuffer(size)
+	}
+	return f
+}
+
+// ReadFrame reads a message of size bytes from r.
+func ReadFrame(size int, r io.Reader) (*Frame, error) {
+	f := newFrame(size)
+	*f.data = (*f.data)[:size]
+	if _, err := io.ReadFull(r, *f.data); err != nil {
+		f.Free()
+		return nil, err
+	}
+	return f, nil
+}
+
+// Bytes returns the message. It is valid until Free or Buffer.
+func (f *Frame) Bytes() []byte { return *f.data }
+
+// Free returns the buffer to the pool. The frame must not be used afterwards.
+func (f *Frame) Free() {
+	PutBuffer(f.data)
+	f.data = nil
+}
+
+// Buffer returns the bytes as a buffer with a reference count. The last Free returns it to the
+// pool. The frame must not be used afterwards.
+func (f *Frame) Buffer() mem.Buffer {
+	b := mem.NewBuffer(f.data, bufpool.Pool)
+	f.data = nil
+	return b
+}
+
+// GetBuffer returns an empty buffer with room for at least size bytes. Small buffers are not
+// pooled, because allocating them is cheaper. The limit is grpc's.
+func GetBuffer(size int) *[]byte {
+	if mem.IsBelowBufferPoolingThreshold(size) {
+		b := make([]byte, 0, size)
+		return &b
+	}
+	b := bufpool.Pool.Get(size)
+	*b = (*b)[:0]
+	return b
+}
+
+// PutBuffer returns a buffer of GetBuffer to the pool. Its bytes must not be used afterwards.
+func PutBuffer(b *[]byte) {
+	if !mem.IsBelowBufferPoolingThreshold(cap(*b)) {
+		bufpool.Pool.Put(b)
+	}
+}

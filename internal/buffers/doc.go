@@ -1,3 +1,0 @@
-// Package buffers has the pool that messages on their way to and from clients take their
-// memory from. It owns no goroutine.
-package buffers

@@ -1,0 +1,97 @@
+package etcdctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// rootName is the name of the user and the role with all permissions.
+const rootName = "root"
+
+func (c *ctl) authCommand() *cobra.Command {
+	return group("auth <subcommand>", "Enables or disables authentication",
+		c.authEnableCommand(), c.authDisableCommand(), c.authStatusCommand())
+}
+
+func (c *ctl) authEnableCommand() *cobra.Command {
+	return c.bareCommand("enable", "Enables authentication", "auth enable command does not accept any arguments",
+		func(ctx context.Context, client *clientv3.Client) error {
+			if err := enableAuth(ctx, client); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintln(c.Stdout, "Authentication Enabled")
+			return err
+		})
+}
+
+// enableAuth grants the role root to the user root if only that is missing. The user must exist,
+// because a password is needed.
+func enableAuth(ctx context.Context, client *clientv3.Client) error {
+	_, err := client.AuthEnable(ctx)
+	if !errors.Is(err, rpctypes.ErrRootRoleNotExist) {
+		return err
+	}
+	if _, err := client.RoleAdd(ctx, rootName); err != nil && !errors.Is(err, rpctypes.ErrRoleAlreadyExist) {
+		return err
+	}
+	if _, err := client.UserGrantRole(ctx, rootName, rootName); err != nil {
+		return err
+	}
+	_, err = client.AuthEnable(ctx)
+	return err
+}
+
+func (c *ctl) authDisableCommand() *cobra.Command {
+	return c.bareCommand("disable", "Disables authentication", "auth disable command does not accept any arguments",
+		func(ctx context.Context, client *clientv3.Client) error {
+			if _, err := client.AuthDisable(ctx); err != nil {
+				return err
+			}
+			_, err := fmt.Fprintln(c.Stdout, "Authentication Disabled")
+			return err
+		})
+}
+
+func (c *ctl) authStatusCommand() *cobra.Command {
+	return c.bareCommand("status", "Shows whether authentication is enabled", "auth status command does not accept any arguments",
+		func(ctx context.Context, client *clientv3.Client) error {
+			resp, err := client.AuthStatus(ctx)
+			return c.show(authStatusAnswer{(*pb.AuthStatusResponse)(resp)}, err)
+		})
+}
+
+type authStatusAnswer struct{ resp *pb.AuthStatusResponse }
+
+func (a authStatusAnswer) value() any { return a.resp }
+
+func (a authStatusAnswer) simple(w *simpleWriter) {
+	w.printf("Authentication Status: %v\nAuthRevision: %d\n", a.resp.Enabled, a.resp.AuthRevision)
+}
+
+// changeAnswer is the answer to a change of a user or role: a text, and the header from the server.
+type changeAnswer struct {
+	text string
+	resp headed
+}
+
+// headed is a message that has a header.
+type headed interface {
+	proto.Message
+	GetHeader() *pb.ResponseHeader
+}
+
+func changed(resp headed, format string, args ...any) changeAnswer {
+	return changeAnswer{text: fmt.Sprintf(format, args...), resp: resp}
+}
+
+func (a changeAnswer) value() any             { return a.resp }
+func (a changeAnswer) simple(w *simpleWriter) { w.printf("%s\n", a.text) }
+func (a changeAnswer) fields(w *fieldsWriter) { w.header(a.resp.GetHeader()) }

@@ -1,0 +1,212 @@
+package etcdctl
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/url"
+	"os"
+	"strings"
+	"syscall"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// A call that did not reach a server ends with its deadline, without a reason from the RPC library.
+// So each endpoint is dialled again, step by step. The first step that fails is the reason.
+
+// Time limits for that.
+const (
+	causeTimeout      = 2 * time.Second // for all endpoints together
+	maxCauseEndpoints = 3
+)
+
+// http2Preface is the start of an HTTP/2 connection: the preface and an empty SETTINGS frame (RFC
+// 9113, section 3.4).
+const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
+
+// withCause adds the reason why the endpoints cannot be reached to an error. It does not change
+// errors from a server.
+func (c *ctl) withCause(err error, cfg clientv3.Config, endpoints ...string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), causeTimeout)
+	defer cancel()
+	return c.explain(ctx, err, cfg, endpoints...)
+}
+
+// explain is withCause with the time limit of ctx.
+func (c *ctl) explain(ctx context.Context, err error, cfg clientv3.Config, endpoints ...string) error {
+	var known *unreachable
+	if c.Dial == nil || err == nil || !timedOut(err) || errors.As(err, &known) {
+		return err
+	}
+	endpoints = endpoints[:min(len(endpoints), maxCauseEndpoints)]
+	found := make([]chan string, len(endpoints))
+	for i, endpoint := range endpoints {
+		found[i] = make(chan string, 1)
+		go func() { found[i] <- c.cause(ctx, cfg.TLS, endpoint) }() // ends with ctx
+	}
+	var causes []string
+	for i, endpoint := range endpoints {
+		if cause := <-found[i]; cause != "" {
+			causes = append(causes, endpoint+": "+cause)
+		}
+	}
+	if len(causes) == 0 {
+		return err
+	}
+	return &unreachable{err, strings.Join(causes, "; ")}
+}
+
+// unreachable is the error of a call that reached no endpoint, with the reason.
+type unreachable struct {
+	err    error
+	causes string
+}
+
+func (u *unreachable) Error() string { return fmt.Sprintf("%v (%s)", u.err, u.causes) }
+func (u *unreachable) Unwrap() error { return u.err }
+
+// timedOut reports whether err may be due to a missing connection.
+func timedOut(err error) bool {
+	if errors.Is(err, context.DeadlineExceeded) {
+		return true
+	}
+	code := status.Code(err)
+	return code == codes.DeadlineExceeded || code == codes.Unavailable
+}
+
+// cause returns why an endpoint does not answer HTTP/2, and what may help. "" means that it
+// answers.
+func (c *ctl) cause(ctx context.Context, settings *tls.Config, endpoint string) string {
+	conn, cause := c.connectTo(ctx, settings, endpoint, "h2")
+	if conn == nil {
+		return cause
+	}
+	defer conn.Close()
+	_, err := io.WriteString(conn, http2Preface)
+	if err != nil {
+		return cmp.Or(c.storageCause(ctx, settings, endpoint), err.Error())
+	}
+	header := make([]byte, 9) // of the server's SETTINGS frame
+	_, err = io.ReadFull(conn, header)
+	if err == nil && header[3] == 4 {
+		return ""
+	}
+	if cause := c.storageCause(ctx, settings, endpoint); cause != "" {
+		return cause
+	}
+	_, address, _, secure := dialTarget(endpoint, settings)
+	switch {
+	case secure && err != nil:
+		return tlsCause(err)
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return "connected, but the server does not answer"
+	}
+	return "the server does not speak HTTP/2 without TLS; try https://" + address
+}
+
+// storageCause returns why a member closes the connections of gRPC clients, as its /readyz reports
+// it. It returns "" if the member's storage check passes or the page cannot be read.
+func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint string) string {
+	conn, _ := c.connectTo(ctx, settings, endpoint, "http/1.1")
+	if conn == nil {
+		return ""
+	}
+	defer conn.Close()
+	_, err := io.WriteString(conn, "GET /readyz HTTP/1.0\r\nHost: localhost\r\n\r\n")
+	if err != nil {
+		return ""
+	}
+	page, _ := io.ReadAll(io.LimitReader(conn, 4<<10)) // a part of the page is enough
+	_, rest, _ := strings.Cut(string(page), "\n[-]storage failed: ")
+	reason, _, _ := strings.Cut(rest, "\n")
+	return reason
+}
+
+// connectTo dials an endpoint, and does the TLS handshake for an ALPN protocol if the endpoint uses
+// TLS. If that fails, it returns nil and the cause.
+func (c *ctl) connectTo(ctx context.Context, settings *tls.Config, endpoint, protocol string) (net.Conn, string) {
+	network, address, host, secure := dialTarget(endpoint, settings)
+	conn, err := c.Dial(ctx, network, address)
+	if err != nil {
+		return nil, dialCause(err)
+	}
+	if deadline, ok := ctx.Deadline(); ok {
+		_ = conn.SetDeadline(deadline) // an error means that there are no deadlines
+	}
+	if !secure {
+		return conn, ""
+	}
+	if settings == nil {
+		settings = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
+	settings = settings.Clone()
+	settings.NextProtos = []string{protocol}
+	if settings.ServerName == "" {
+		settings.ServerName = host
+	}
+	encrypted := tls.Client(conn, settings)
+	if err := encrypted.HandshakeContext(ctx); err != nil {
+		_ = conn.Close() // the handshake's error says more
+		return nil, tlsCause(err)
+	}
+	return encrypted, ""
+}
+
+// dialTarget parses an endpoint like clientv3.
+func dialTarget(endpoint string, settings *tls.Config) (network, address, host string, secure bool) {
+	scheme, rest, found := strings.Cut(endpoint, "://")
+	switch {
+	case !found:
+		scheme, rest = "", endpoint
+	case strings.HasPrefix(scheme, "unix"):
+		return "unix", rest, "localhost", scheme == "unixs"
+	default:
+		if u, err := url.Parse(endpoint); err == nil {
+			rest = u.Host
+		}
+	}
+	host, _, err := net.SplitHostPort(rest)
+	if err != nil {
+		host = rest
+	}
+	return "tcp", rest, host, scheme == "https" || scheme == "" && settings != nil
+}
+
+func dialCause(err error) string {
+	var dns *net.DNSError
+	switch {
+	case errors.As(err, &dns):
+		return dns.Error()
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return "connection refused; is a member running there?"
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		return "no answer to the connection attempt; check the address and firewalls"
+	}
+	return err.Error()
+}
+
+func tlsCause(err error) string {
+	var unknown x509.UnknownAuthorityError
+	var plain tls.RecordHeaderError
+	var alert tls.AlertError
+	switch {
+	case errors.As(err, &unknown):
+		return unknown.Error() + "; give its CA with --cacert"
+	case errors.As(err, &plain):
+		return "the server does not speak TLS; try http://"
+	case errors.As(err, &alert), strings.Contains(err.Error(), "remote error: tls:"):
+		return err.Error() + "; check --cert and --key"
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
+		return "connected, but the server does not answer"
+	}
+	return err.Error()
+}

@@ -1,0 +1,53 @@
+package etcdctl
+
+import (
+	"errors"
+	"fmt"
+)
+
+// Exit codes. Scripts depend on them.
+const (
+	exitOK          = 0
+	exitError       = 1   // the server refused, time ran out, or cobra refused the command line
+	exitConnection  = 2   // no client; also refusals of lease queries
+	exitInput       = 3   // invalid input on stdin
+	exitUnsupported = 4   // unsupported value of a flag
+	exitInterrupted = 5   // the server ended a watch; a snapshot was not saved
+	exitArguments   = 128 // wrong arguments, unusable TLS files
+)
+
+// failure is an error with an exit code. A nil err means that the command has printed the error.
+type failure struct {
+	code int
+	err  error
+}
+
+func (f *failure) Error() string {
+	if f.err == nil {
+		return fmt.Sprintf("exit code %d", f.code)
+	}
+	return f.err.Error()
+}
+
+func (f *failure) Unwrap() error { return f.err }
+
+func fail(code int, err error) error { return &failure{code: code, err: err} }
+
+func failf(code int, format string, args ...any) error {
+	return &failure{code: code, err: fmt.Errorf(format, args...)}
+}
+
+// badArguments returns the error for a wrong number or kind of arguments.
+func badArguments(format string, args ...any) error { return failf(exitArguments, format, args...) }
+
+// silent returns an error that only sets the exit code.
+func silent(code int) error { return &failure{code: code} }
+
+// asFailure returns err with an exit code. Plain errors are refusals of the server.
+func asFailure(err error) *failure {
+	var f *failure
+	if errors.As(err, &f) {
+		return f
+	}
+	return &failure{code: exitError, err: err}
+}

@@ -1,0 +1,134 @@
+package etcdctl
+
+import (
+	"bytes"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+)
+
+// formatMatrix has the output formats that each command supports: s, j, f, t and p for their first
+// letters. "fixed" commands always print the same text. "any" ones ignore the format.
+var formatMatrix = []struct{ formats, line string }{
+	{"sjfp", "get alpha"},
+	{"sjfp", "put alpha four"},
+	{"sjfp", "del alpha"},
+	{"sjfp", "txn"},
+	{"sjfp", "watch alpha"}, // exit code 5 in all formats
+	{"sjfp", "lock l1"},
+	{"sjfp", "elect e1 prop"},
+	{"sjfp", "lease grant 5"},
+	{"sjf", "lease revoke 5"},
+	{"sjfp", "lease timetolive 5"},
+	{"sjfp", "lease list"},
+	{"sjfp", "lease keep-alive 5 --once"},
+	{"sjftp", "member list"},
+	{"sjp", "member add n --peer-urls=http://n:2380"},
+	{"sjp", "member remove 6"},
+	{"sjp", "member update 6 --peer-urls=http://n:2380"},
+	{"sjp", "member promote 6"},
+	{"sjft", "endpoint status"},
+	{"sjft", "endpoint hashkv"},
+	{"sjft", "endpoint health"}, // ends with exit code 1: the fake has alarms
+	{"sjfp", "alarm list"},
+	{"sjfp", "alarm disarm"},
+	{"sjfp", "role add r2"},
+	{"sjfp", "role delete r2"},
+	{"sjfp", "role get r2"},
+	{"sjfp", "role list"},
+	{"sjfp", "role grant-permission r2 read k"},
+	{"sjfp", "role revoke-permission r2 k"},
+	{"sjfp", "user add u1:pw"},
+	{"sjfp", "user delete u1"},
+	{"sjp", "user get u1"},
+	{"sjp", "user list"},
+	{"sjfp", "user passwd u1 --interactive=false"},
+	{"sjfp", "user grant-role u1 r1"},
+	{"sjfp", "user revoke-role u1 r1"},
+	{"sjp", "auth status"},
+	{"sjp", "move-leader 6"},
+	{"sjp", "downgrade validate 3.6"},
+	{"sjp", "downgrade enable 3.6"},
+	{"sjp", "downgrade cancel"},
+	{"sjftp", "du"},
+	{"sjft", "top"},
+	{"sjft", "slow"},
+	{"fixed", "console --at http://m1:2381"},
+	{"sjft", "encryption status"},
+	{"sjft", "encryption rotate"},
+	{"sjft", "scrub status"},
+	{"sjft", "scrub now"},
+	{"fixed", "compaction 5"},
+	{"fixed", "defrag"},
+	{"fixed", "snapshot save $DIR/s.db"},
+	{"fixed", "auth enable"},
+	{"fixed", "auth disable"},
+	{"fixed", "make-mirror demo:2379 --rev 4"},
+	{"fixed", "check perf --prefix m/"},      // refused: the prefix has keys
+	{"fixed", "check datascale --prefix m/"}, // likewise
+	{"sjftp", "backup status"},
+	{"sjp", "backup now"},
+	{"sj", "backup check"},
+	{"fixed", "backup restore-keys alpha --url file:///none"}, // refused: there is no backup
+	{"sj", "undo alpha --rev 3 --dry-run"},
+	{"any", "version"},
+	{"any", "completion bash"},
+	{"any", "options"},
+	{"any", "help"},
+}
+
+func TestFormatMatrix(t *testing.T) {
+	dir := t.TempDir()
+	run := func(line, format string) (rc int, stderr string) {
+		fake := newFakeServer(t)
+		fake.auth.rootGranted = true
+		interrupts := make(chan struct{}, 1)
+		var errOut bytes.Buffer
+		args := append([]string{"--endpoints=demo:2379", "--command-timeout=1m", "-w", format}, strings.Fields(strings.ReplaceAll(line, "$DIR", dir))...)
+		rc = Main(args, Process{
+			Stdin: strings.NewReader("\n\n\n"), Stdout: &triggerBuffer{trigger: func() { interrupts <- struct{}{} }}, Stderr: &errOut,
+			Clock: frozenClock{}, DialOptions: fake.dialOptions(), Interrupts: func() <-chan struct{} { return interrupts },
+		})
+		return rc, errOut.String()
+	}
+	for _, row := range formatMatrix {
+		usual, _ := run(row.line, "simple")
+		for _, format := range []string{"simple", "json", "fields", "table", "protobuf"} {
+			rc, stderr := run(row.line, format)
+			refused := rc == exitUnsupported && strings.Contains(stderr, "support")
+			shown := row.formats == "fixed" || row.formats == "any" || strings.Contains(row.formats, format[:1])
+			if refused == shown || shown && rc != usual {
+				t.Errorf("%s -w %s: rc %d (simple: %d), %s", row.line, format, rc, usual, stderr)
+			}
+		}
+		rc, stderr := run(row.line, "xml")
+		if refused := rc == exitUnsupported && stderr == "Error: unsupported output format\n"; refused == (row.formats == "any") {
+			t.Errorf("%s -w xml: rc %d, %s", row.line, rc, stderr)
+		}
+	}
+}
+
+// Each command has a row above. Hidden ones only print the new command.
+func TestFormatMatrixIsComplete(t *testing.T) {
+	known := map[string]bool{}
+	root := (&ctl{}).rootCommand()
+	root.InitDefaultHelpCmd()
+	for _, row := range formatMatrix {
+		cmd, _, err := root.Find(strings.Fields(row.line))
+		if err != nil {
+			t.Fatal(err)
+		}
+		known[cmd.CommandPath()] = true
+	}
+	var walk func(cmd *cobra.Command)
+	walk = func(cmd *cobra.Command) {
+		if cmd.Runnable() && !cmd.Hidden && !known[cmd.CommandPath()] {
+			t.Errorf("%s is in no row", cmd.CommandPath())
+		}
+		for _, sub := range cmd.Commands() {
+			walk(sub)
+		}
+	}
+	walk(root)
+}

@@ -1,0 +1,137 @@
+package etcdctl
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func (c *ctl) memberCommand() *cobra.Command {
+	return group("member <subcommand>", "Membership related commands",
+		c.memberAddCommand(), c.memberRemoveCommand(), c.memberUpdateCommand(),
+		c.memberPromoteCommand(), c.memberListCommand())
+}
+
+func (c *ctl) memberAddCommand() *cobra.Command {
+	var peerURLs string
+	var learner bool
+	cmd := c.command("add <memberName> [options]", "Adds a member into the cluster", func(cmd *cobra.Command, args []string) error {
+		if err := checkMemberAdd(args, peerURLs); err != nil {
+			return err
+		}
+		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			add := client.MemberAdd
+			if learner {
+				add = client.MemberAddAsLearner
+			}
+			resp, err := add(ctx, strings.Split(peerURLs, ","))
+			return c.show(memberAddAnswer{resp: resp, name: args[0], peerURLs: peerURLs}, err)
+		})
+	})
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma separated peer URLs of the new member")
+	cmd.Flags().BoolVar(&learner, "learner", false, "add it as a member without a vote")
+	return cmd
+}
+
+func checkMemberAdd(args []string, peerURLs string) error {
+	if len(args) < 1 {
+		return badArguments("member name not provided")
+	}
+	if len(args) > 1 {
+		text := "too many arguments"
+		for _, arg := range args {
+			if strings.HasPrefix(arg, "http") {
+				text += fmt.Sprintf(", did you mean --peer-urls=%s", arg)
+			}
+		}
+		return badArguments("%s", text)
+	}
+	if peerURLs == "" {
+		return badArguments("member peer urls not provided")
+	}
+	return nil
+}
+
+func (c *ctl) memberRemoveCommand() *cobra.Command {
+	return c.command("remove <memberID>", "Removes a member from the cluster", func(cmd *cobra.Command, args []string) error {
+		id, err := memberID(args)
+		if err != nil {
+			return err
+		}
+		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			resp, err := client.MemberRemove(ctx, id)
+			return c.show(memberChangeAnswer{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
+		})
+	})
+}
+
+func (c *ctl) memberUpdateCommand() *cobra.Command {
+	var peerURLs string
+	cmd := c.command("update <memberID> [options]", "Updates a member in the cluster",
+		func(cmd *cobra.Command, args []string) error {
+			id, err := memberID(args)
+			if err != nil {
+				return err
+			}
+			if peerURLs == "" {
+				return badArguments("member peer urls not provided")
+			}
+			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+				resp, err := client.MemberUpdate(ctx, id, strings.Split(peerURLs, ","))
+				return c.show(memberChangeAnswer{id: id, done: "updated in", resp: (*pb.MemberUpdateResponse)(resp)}, err)
+			})
+		})
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma separated new peer URLs")
+	return cmd
+}
+
+func (c *ctl) memberPromoteCommand() *cobra.Command {
+	return c.command("promote <memberID>", "Gives a learner its vote", func(cmd *cobra.Command, args []string) error {
+		id, err := memberID(args)
+		if err != nil {
+			return err
+		}
+		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			resp, err := client.MemberPromote(ctx, id)
+			return c.show(memberChangeAnswer{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
+		})
+	})
+}
+
+func (c *ctl) memberListCommand() *cobra.Command {
+	var consistency string
+	cmd := c.command("list", "Lists all members in the cluster", func(cmd *cobra.Command, _ []string) error {
+		var opts []clientv3.OpOption
+		switch consistency {
+		case "l":
+		case "s":
+			opts = append(opts, clientv3.WithSerializable())
+		default:
+			return failf(exitUnsupported, "unknown consistency flag %q", consistency)
+		}
+		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+			resp, err := client.MemberList(ctx, opts...)
+			return c.show(memberListAnswer{resp}, err)
+		})
+	})
+	cmd.Flags().StringVar(&consistency, "consistency", "l", "linearizable (l) or serializable (s)")
+	must(cmd.RegisterFlagCompletionFunc("consistency", fixedValues("l", "s")))
+	return cmd
+}
+
+func memberID(args []string) (uint64, error) {
+	if len(args) != 1 {
+		return 0, badArguments("member ID is not provided")
+	}
+	id, err := strconv.ParseUint(args[0], 16, 64)
+	if err != nil {
+		return 0, badArguments("bad member ID arg (%w), expecting ID in Hex", err)
+	}
+	return id, nil
+}

@@ -1,0 +1,80 @@
+package etcdctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/status"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	keelsonv1 "keelson/api/keelson/v1"
+)
+
+// operationsCommand returns a command for something that etcd does not have. ask is called for each
+// endpoint, and show with the answers that came. command is its name in messages.
+func operationsCommand[T any](c *ctl, use, short, command string, cluster *bool,
+	ask func(context.Context, keelsonv1.OperationsClient, string) (T, error), show func([]T) error) *cobra.Command {
+	return c.command(use, short, func(cmd *cobra.Command, _ []string) error {
+		cfg, endpoints, err := c.oneByOne(cmd, cluster)
+		if err != nil {
+			return err
+		}
+		return operate(c, cfg, endpoints, command, ask, show)
+	})
+}
+
+// operate does the work of an operationsCommand.
+func operate[T any](c *ctl, cfg clientv3.Config, endpoints []string, command string,
+	ask func(context.Context, keelsonv1.OperationsClient, string) (T, error), show func([]T) error) error {
+	var all []T
+	last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
+		one, err := ask(ctx, keelsonv1.NewOperationsClient(client.ActiveConnection()), endpoint)
+		if err != nil {
+			return foreign(ctx, client, endpoint, command, err)
+		}
+		all = append(all, one)
+		return nil
+	}, func(_ string, err error) {
+		text := err.Error()
+		var u *unreachable
+		if errors.As(err, &u) {
+			text = u.causes
+		}
+		fmt.Fprintf(c.Stderr, "Error: %s\n", text)
+	})
+	if err != nil {
+		return err
+	}
+	if len(all) > 0 {
+		if err := show(all); err != nil {
+			return err
+		}
+	}
+	if last != nil {
+		return silent(exitError)
+	}
+	return nil
+}
+
+// refusal is a gRPC status that shows only its message.
+type refusal struct{ *status.Status }
+
+func (r refusal) Error() string              { return r.Message() }
+func (r refusal) GRPCStatus() *status.Status { return r.Status }
+
+// foreign names the server in an error, and says so if it does not have the method.
+func foreign(ctx context.Context, client *clientv3.Client, endpoint, command string, err error) error {
+	address := endpoint[strings.LastIndexByte(endpoint, '/')+1:]
+	if !isUnimplemented(err) {
+		return fmt.Errorf("%s: %w", address, refusal{status.Convert(err)})
+	}
+	version := "a server"
+	if s, err := client.Status(ctx, endpoint); err == nil {
+		version = "etcd " + s.Version
+	}
+	return fmt.Errorf("%s runs %s, which has no %q", address, version, "etcdctl "+command)
+}

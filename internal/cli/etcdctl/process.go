@@ -1,0 +1,140 @@
+package etcdctl
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc"
+
+	"keelson/internal/base/clock"
+)
+
+// Process holds what the program uses of its environment. The caller of Main sets it.
+type Process struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Environ        []string // NAME=value, as os.Environ gives it
+	Clock          clock.Clock
+
+	// Interrupts starts catching SIGINT and SIGTERM, which otherwise kill the
+	// process, and returns the channel they arrive on.
+	Interrupts func() <-chan struct{}
+	// LookupSRV finds the records of _service._tcp.domain.
+	LookupSRV func(ctx context.Context, service, domain string) ([]*net.SRV, error)
+	// ReadPassword reads a line without echo. nil if stdin is no terminal: then the line is read
+	// from Stdin.
+	ReadPassword func() (string, error)
+	// StderrWidth returns the columns of the terminal on stderr. nil if it is none: then a progress
+	// bar shows only its end.
+	StderrWidth func() int
+	// HTTP requests a server's metrics. nil is a transport with the TLS settings of the flags.
+	HTTP http.RoundTripper
+	// LogGRPC sets the output for the log of the RPC library. It is called at most once, before the
+	// first connection.
+	LogGRPC func(w io.Writer)
+	// Dial connects to an endpoint to find out why a call got no answer. May be nil.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// DialOptions are added to those of every connection.
+	DialOptions []grpc.DialOption
+}
+
+// Main runs one command line (without the program's name) and returns the exit code.
+func Main(args []string, p Process) int {
+	shared := &sync.Mutex{}
+	p.Stdout = &lockedWriter{mu: shared, w: p.Stdout}
+	p.Stderr = &lockedWriter{mu: shared, w: p.Stderr}
+	c := &ctl{Process: p, stdin: bufio.NewReader(p.Stdin)}
+	defer c.close()
+
+	root := c.rootCommand()
+	root.SetArgs(args)
+	root.SetIn(c.stdin)
+	root.SetOut(p.Stdout)
+	root.SetErr(p.Stderr)
+
+	cmd, err := root.ExecuteC()
+	if err == nil {
+		return exitOK
+	}
+	if !c.started {
+		explainRefusal(p.Stderr, cmd, err)
+		return exitError
+	}
+	f := asFailure(err)
+	if f.err != nil {
+		fmt.Fprintf(p.Stderr, "Error: %v\n", c.withCause(f.err, c.client, c.client.Endpoints...))
+	}
+	return f.code
+}
+
+// explainRefusal prints the error for invalid command lines: unknown words and wrong flags.
+func explainRefusal(w io.Writer, cmd *cobra.Command, err error) {
+	fmt.Fprintf(w, "Error: %v\n", err)
+	if strings.HasPrefix(err.Error(), "unknown command") {
+		fmt.Fprintf(w, "Run '%s --help' for usage.\n", cmd.CommandPath())
+		return
+	}
+	fmt.Fprintln(w, cmd.UsageString())
+}
+
+// ctl is one run of the program.
+type ctl struct {
+	Process
+	stdin   *bufio.Reader // shared by all readers of stdin, so that no bytes are lost
+	globals globals
+	started bool            // a command runs: errors are not about flags
+	closers []func()        // run in reverse when the program ends
+	out     printer         // set by configure
+	client  clientv3.Config // set by configure
+}
+
+func (c *ctl) close() {
+	for i := len(c.closers) - 1; i >= 0; i-- {
+		c.closers[i]()
+	}
+}
+
+// getenv returns the value of a variable, empty if unset. The last of several equal names counts,
+// as in a shell.
+func (c *ctl) getenv(name string) string {
+	value := ""
+	for _, entry := range c.Environ {
+		if k, v, ok := strings.Cut(entry, "="); ok && k == name {
+			value = v
+		}
+	}
+	return value
+}
+
+// childStream returns the stream for a child process: the file itself if possible, so that the
+// child can use the terminal.
+func childStream(w io.Writer) io.Writer {
+	if locked, ok := w.(*lockedWriter); ok {
+		if f, ok := locked.w.(*os.File); ok {
+			return f
+		}
+	}
+	return w
+}
+
+// lockedWriter makes each Write atomic for concurrent goroutines. Stdout and stderr share the lock,
+// because both may be one terminal.
+type lockedWriter struct {
+	mu *sync.Mutex
+	w  io.Writer
+}
+
+func (l *lockedWriter) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.w.Write(b)
+}

@@ -1,0 +1,135 @@
+package etcdctl
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func (c *ctl) roleCommand() *cobra.Command {
+	return group("role <subcommand>", "Role related commands",
+		c.roleAddCommand(), c.roleDeleteCommand(), c.roleGetCommand(), c.roleListCommand(),
+		c.roleGrantPermissionCommand(), c.roleRevokePermissionCommand())
+}
+
+func (c *ctl) roleAddCommand() *cobra.Command {
+	return c.accountCommand("add <role name>", "Adds a new role", 1,
+		"role add command requires role name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.RoleAdd(ctx, args[0])
+			return c.show(changed((*pb.AuthRoleAddResponse)(resp), "Role %s created", args[0]), err)
+		})
+}
+
+func (c *ctl) roleDeleteCommand() *cobra.Command {
+	return c.accountCommand("delete <role name>", "Deletes a role", 1,
+		"role delete command requires role name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.RoleDelete(ctx, args[0])
+			return c.show(changed((*pb.AuthRoleDeleteResponse)(resp), "Role %s deleted", args[0]), err)
+		})
+}
+
+func (c *ctl) roleGetCommand() *cobra.Command {
+	return c.accountCommand("get <role name>", "Gets detailed information of a role", 1,
+		"role get command requires role name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.RoleGet(ctx, args[0])
+			return c.show(roleGetAnswer{name: args[0], resp: (*pb.AuthRoleGetResponse)(resp)}, err)
+		})
+}
+
+func (c *ctl) roleListCommand() *cobra.Command {
+	return c.accountCommand("list", "Lists all roles", 0, "role list command requires no arguments",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.RoleList(ctx)
+			return c.show(roleListAnswer{(*pb.AuthRoleListResponse)(resp)}, err)
+		})
+}
+
+func (c *ctl) roleGrantPermissionCommand() *cobra.Command {
+	var f permissionFlags
+	cmd := c.command("grant-permission [flags] <role> <type> <key> [endkey]", "Grants a permission on keys to a role",
+		func(cmd *cobra.Command, args []string) error {
+			if len(args) < 3 {
+				return badArguments("role grant command requires role name, permission type, and key [endkey] as its argument")
+			}
+			kind, err := clientv3.StrToPermissionType(args[1])
+			if err != nil {
+				return fail(exitArguments, err)
+			}
+			key, end, err := f.keys(args[2], args[3:])
+			if err != nil {
+				return err
+			}
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			resp, err := client.RoleGrantPermission(context.Background(), args[0], key, end, kind)
+			return c.show(changed((*pb.AuthRoleGrantPermissionResponse)(resp), "Role %s updated", args[0]), err)
+		})
+	f.register(cmd.Flags())
+	return cmd
+}
+
+func (c *ctl) roleRevokePermissionCommand() *cobra.Command {
+	var f permissionFlags
+	cmd := c.command("revoke-permission [options] <role name> <key> [endkey]", "Revokes a permission on keys from a role",
+		func(cmd *cobra.Command, args []string) error {
+			if len(args) < 2 {
+				return badArguments("role revoke-permission command requires role name and key [endkey] as its argument")
+			}
+			key, end, err := f.keys(args[1], args[2:])
+			if err != nil {
+				return err
+			}
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			resp, err := client.RoleRevokePermission(context.Background(), args[0], key, end)
+			return c.show(revokedPermission(args[0], args[1], end, (*pb.AuthRoleRevokePermissionResponse)(resp)), err)
+		})
+	f.register(cmd.Flags())
+	return cmd
+}
+
+// permissionFlags are the flags for the keys of a permission.
+type permissionFlags struct{ prefix, fromKey bool }
+
+func (f *permissionFlags) register(fs *pflag.FlagSet) {
+	fs.BoolVar(&f.prefix, "prefix", false, "the keys with this prefix")
+	fs.BoolVar(&f.fromKey, "from-key", false, "this key and all behind it in byte order")
+}
+
+// openEnd is the end of a range to the end of the key space.
+const openEnd = "\x00"
+
+// keys returns the range of a permission. end is empty for one key. An empty key is the whole key
+// space with a range flag, otherwise the first possible key, and then end is ignored.
+func (f *permissionFlags) keys(key string, rest []string) (begin, end string, err error) {
+	switch {
+	case f.prefix && f.fromKey && (key == "" || len(rest) == 0):
+		return "", "", badArguments("--from-key and --prefix flags are mutually exclusive")
+	case key == "" && (f.prefix || f.fromKey):
+		return "\x00", openEnd, nil
+	case key == "":
+		return "\x00", "", nil
+	case len(rest) > 0 && f.prefix:
+		return "", "", badArguments("unexpected endkey argument with --prefix flag")
+	case len(rest) > 0 && f.fromKey:
+		return "", "", badArguments("unexpected endkey argument with --from-key flag")
+	case len(rest) > 0:
+		return key, rest[0], nil
+	case f.prefix:
+		return key, clientv3.GetPrefixRangeEnd(key), nil
+	case f.fromKey:
+		return key, openEnd, nil
+	}
+	return key, "", nil
+}

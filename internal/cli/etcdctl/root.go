@@ -1,0 +1,147 @@
+package etcdctl
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"keelson/internal/config"
+)
+
+const (
+	groupKV      = "kv"
+	groupCluster = "cluster"
+	groupSync    = "concurrency"
+	groupAuth    = "authentication"
+	groupTools   = "utility"
+)
+
+const optionsHint = `Use "etcdctl options" for the flags that all commands share.` + "\n"
+
+// helpColumns is the width of the help.
+const helpColumns = 80
+
+// rootCommand returns the tree of commands.
+func (c *ctl) rootCommand() *cobra.Command {
+	cobra.EnablePrefixMatching = true // for `etcdctl compact 5`, which is documented
+	root := &cobra.Command{
+		Use:   "etcdctl",
+		Short: "Command line client of a Keelson or etcd v3 server.",
+
+		// Main prints errors.
+		SilenceErrors: true,
+		SilenceUsage:  true,
+	}
+	root.CompletionOptions.DisableDefaultCmd = true // ours takes the shell as an argument
+	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", fmt.Sprintf(".FlagUsagesWrapped %d ", helpColumns)))
+	c.globals.register(root.PersistentFlags())
+	root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
+	registerCompletions(root)
+
+	root.AddGroup(
+		&cobra.Group{ID: groupKV, Title: "Key-value commands"},
+		&cobra.Group{ID: groupCluster, Title: "Cluster maintenance commands"},
+		&cobra.Group{ID: groupSync, Title: "Concurrency commands"},
+		&cobra.Group{ID: groupAuth, Title: "Authentication commands"},
+		&cobra.Group{ID: groupTools, Title: "Utility commands"},
+	)
+	add := func(group string, commands ...*cobra.Command) {
+		for _, cmd := range commands {
+			cmd.GroupID = group
+			root.AddCommand(cmd)
+		}
+	}
+	add(groupKV, c.getCommand(), c.putCommand(), c.delCommand(), c.txnCommand(),
+		c.watchCommand(), c.compactionCommand(), c.leaseCommand(), c.undoCommand())
+	add(groupCluster, c.memberCommand(), c.endpointCommand(), c.alarmCommand(),
+		c.defragCommand(), c.snapshotCommand(), c.moveLeaderCommand(), c.downgradeCommand(), c.encryptionCommand(), c.backupCommand(),
+		c.scrubCommand(), c.duCommand(), c.topCommand(), c.slowCommand(), c.consoleCommand())
+	add(groupSync, c.lockCommand(), c.electCommand())
+	add(groupAuth, c.authCommand(), c.userCommand(), c.roleCommand())
+	add(groupTools, c.versionCommand(), c.optionsCommand(), c.completionCommand(),
+		c.makeMirrorCommand(), c.checkCommand())
+	root.SetHelpCommand(c.helpCommand())
+	root.SetHelpCommandGroupID(groupTools)
+
+	help := root.HelpFunc()
+	root.SetHelpFunc(func(cmd *cobra.Command, args []string) {
+		help(cmd, args)
+		fmt.Fprint(c.Stdout, optionsHint)
+	})
+	return root
+}
+
+// run returns body for cobra. Its errors are printed by Main, without the usage.
+func (c *ctl) run(body func(cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		c.started = true
+		return body(cmd, args)
+	}
+}
+
+// command returns a command with a body.
+func (c *ctl) command(use, short string, body func(cmd *cobra.Command, args []string) error) *cobra.Command {
+	return &cobra.Command{Use: use, Short: short, RunE: c.run(body)}
+}
+
+// group returns a command with subcommands only. Alone it shows its help.
+func group(use, short string, commands ...*cobra.Command) *cobra.Command {
+	cmd := &cobra.Command{Use: use, Short: short}
+	cmd.AddCommand(commands...)
+	return cmd
+}
+
+func (c *ctl) helpCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "help [command]",
+		Short: "Helps about any command",
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) (names []string, _ cobra.ShellCompDirective) {
+			topic, _, err := cmd.Root().Find(args)
+			if err != nil {
+				return nil, cobra.ShellCompDirectiveNoFileComp
+			}
+			for _, sub := range topic.Commands() {
+				if sub.IsAvailableCommand() && strings.HasPrefix(sub.Name(), typed) {
+					names = append(names, cobra.CompletionWithDesc(sub.Name(), sub.Short))
+				}
+			}
+			return names, cobra.ShellCompDirectiveNoFileComp
+		},
+		RunE: c.run(func(cmd *cobra.Command, args []string) error {
+			topic, _, err := cmd.Root().Find(args)
+			if topic == nil || err != nil {
+				fmt.Fprintf(c.Stderr, "Unknown help topic %#q\n%s", args, cmd.Root().UsageString())
+				return nil
+			}
+			topic.InitDefaultHelpFlag() // so that it is listed
+			return topic.Help()
+		}),
+	}
+}
+
+func (c *ctl) versionCommand() *cobra.Command {
+	return c.command("version", "Prints the version of etcdctl", func(*cobra.Command, []string) error {
+		_, err := fmt.Fprintf(c.Stdout, "etcdctl version: %s\nAPI version: %s\n", config.Version, apiVersion(config.Version))
+		return err
+	})
+}
+
+// apiVersion returns major and minor of a version.
+func apiVersion(version string) string {
+	return version[:strings.LastIndexByte(version, '.')]
+}
+
+func (c *ctl) optionsCommand() *cobra.Command {
+	return c.command("options", "Shows the global command-line flags", func(cmd *cobra.Command, _ []string) error {
+		shown := pflag.NewFlagSet("options", pflag.ContinueOnError)
+		cmd.Root().PersistentFlags().VisitAll(func(f *pflag.Flag) {
+			visible := *f
+			visible.Hidden = false
+			shown.AddFlag(&visible)
+		})
+		_, err := fmt.Fprintf(c.Stdout, "The following options can be passed to any command:\n\n%s", shown.FlagUsagesWrapped(helpColumns))
+		return err
+	})
+}

@@ -1,0 +1,156 @@
+package etcdctl
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func (c *ctl) snapshotCommand() *cobra.Command {
+	save := &cobra.Command{
+		Use:   "save <filename>",
+		Short: "Stores a member's backend snapshot to a given file",
+		Example: `  # everything that the cluster holds, asked of one member
+  etcdctl --endpoints=https://10.0.0.1:2379 --cacert=ca.crt \
+    --cert=client.crt --key=client.key snapshot save backup.db
+
+  # as root, when users are on; the date in the name
+  etcdctl --user=root:password snapshot save backup-$(date +%F).db
+
+  # compressed on the way
+  set -o pipefail; etcdctl snapshot save /dev/stdout | gzip > backup.db.gz
+
+  # is it intact? what is in it?
+  etcdutl snapshot status backup.db -w table`,
+		RunE: c.run(func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return badArguments("snapshot save expects one argument <filename>")
+			}
+			cfg, err := c.configure(cmd)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := c.limitedByFlag(cmd)
+			defer cancel()
+			if err := c.saveSnapshot(ctx, cfg, args[0]); err != nil {
+				return fail(exitInterrupted, err)
+			}
+			return nil
+		}),
+	}
+	return group("snapshot <subcommand>", "Manages member snapshots", save, c.movedCommand("restore"), c.movedCommand("status"))
+}
+
+// movedCommand returns an error for a command that etcdctl had before 3.6. etcdctl prints help and
+// exits with 0, which scripts would take for a successful restore.
+func (c *ctl) movedCommand(name string) *cobra.Command {
+	return &cobra.Command{
+		Use:                name,
+		Hidden:             true,
+		DisableFlagParsing: true,
+		RunE: c.run(func(*cobra.Command, []string) error {
+			return fmt.Errorf("snapshot %[1]s has moved to another program: etcdutl snapshot %[1]s", name)
+		}),
+	}
+}
+
+// saveSnapshot downloads a snapshot and checks it before it replaces path. For a pipe or a device
+// the check comes after the write.
+func (c *ctl) saveSnapshot(ctx context.Context, cfg clientv3.Config, path string) (err error) {
+	if len(cfg.Endpoints) != 1 {
+		return fmt.Errorf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)
+	}
+	client, err := clientv3.New(cfg)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	log := c.logger(zapcore.InfoLevel)
+
+	file, err := createOut(path)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, file.discard())
+		}
+	}()
+	messages := c.Stdout
+	if sameFile(file.File, c.Stdout) {
+		messages = c.Stderr
+	}
+	if file.target != "" {
+		log.Info("created temporary db file", zap.String("path", file.Name()))
+	}
+
+	start := c.Clock.Now()
+	resp, err := client.SnapshotWithVersion(ctx)
+	if err != nil {
+		return err
+	}
+	defer resp.Snapshot.Close()
+	log.Info("fetching snapshot", zap.String("endpoint", cfg.Endpoints[0]))
+	size, err := copyChecked(file, resp.Snapshot)
+	if err != nil {
+		return err
+	}
+	log.Info("fetched snapshot", zap.String("endpoint", cfg.Endpoints[0]),
+		zap.String("size", humanize.Bytes(uint64(size))),
+		zap.Duration("took", c.Clock.Now().Sub(start)),
+		zap.String("etcd-version", resp.Version))
+	if err := file.commit(); err != nil {
+		return err
+	}
+	log.Info("saved", zap.String("path", path))
+	fmt.Fprintf(messages, "Snapshot saved at %s\n", path)
+	if resp.Version != "" { // the storage version, which servers before 3.6 do not name
+		fmt.Fprintf(messages, "Server version %s\n", resp.Version)
+	}
+	return nil
+}
+
+// copyChecked copies a snapshot and compares the SHA-256 at its end. A database has whole sectors
+// of 512 bytes, so the size shows whether there is a sum.
+func copyChecked(dst io.Writer, src io.Reader) (size int64, err error) {
+	sum := sha256.New()
+	var tail []byte // the last bytes read: the checksum, if there is one
+	buf := make([]byte, 256<<10)
+	for {
+		n, readErr := src.Read(buf)
+		if n > 0 {
+			if _, err := dst.Write(buf[:n]); err != nil {
+				return size, fmt.Errorf("could not write snapshot: %w", err)
+			}
+			size += int64(n)
+			tail = append(tail, buf[:n]...)
+			if extra := len(tail) - sha256.Size; extra > 0 {
+				sum.Write(tail[:extra])
+				tail = append(tail[:0], tail[extra:]...)
+			}
+		}
+		if errors.Is(readErr, io.EOF) {
+			break
+		}
+		if readErr != nil {
+			return size, fmt.Errorf("could not write snapshot: %w", readErr)
+		}
+	}
+	if size%512 != sha256.Size {
+		return size, fmt.Errorf("sha256 checksum not found [bytes: %d]", size)
+	}
+	if got := sum.Sum(nil); !bytes.Equal(got, tail) {
+		return size, fmt.Errorf("expected sha256 %v, got %v", tail, got)
+	}
+	return size, nil
+}

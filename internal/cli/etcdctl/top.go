@@ -1,0 +1,137 @@
+package etcdctl
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/term"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/telemetry/traffic/report"
+)
+
+// topInterval is the time between two refreshes.
+const topInterval = 2 * time.Second
+
+func (c *ctl) topCommand() *cobra.Command {
+	var cluster, once bool
+	var waiting waitingFlags
+	f := topFlags{rows: 10}
+	cmd := c.command("top", "Shows which clients and keys make the work", func(cmd *cobra.Command, _ []string) error {
+		if orders[f.sort] == nil || f.rows < 1 {
+			return badArguments("--sort is cpu, requests, written or read, and -n is at least 1")
+		}
+		cfg, endpoints, err := c.oneByOne(cmd, &cluster)
+		if err != nil {
+			return err
+		}
+		if waiting.given() {
+			return c.showWaiting(cfg, endpoints, waiting, f.rows)
+		}
+		out, isFile := childStream(c.Stdout).(*os.File)
+		if once || c.globals.writeOut != "simple" || !isFile || !term.IsTerminal(int(out.Fd())) {
+			return operate(c, cfg, endpoints, "top", askTop, func(all []*keelsonv1.TopResponse) error { return c.showTop(&f, all) })
+		}
+		return c.refreshTop(cfg, endpoints, &f)
+	})
+	cmd.Long = `Shows which clients and keys make the work, in the last 30 to 60 seconds. On a
+terminal it goes on until it is interrupted.
+
+CPU is the share of the estimated time on a processor. Clients are counted
+exactly, keys from one request in 16 and all large ones. Behind a proxy or a
+load balancer all clients have its address.`
+	fs := cmd.Flags()
+	fs.BoolVar(&cluster, "cluster", false, "add up all members of the cluster")
+	fs.BoolVar(&once, "once", false, "print once, also on a terminal")
+	fs.BoolVar(&f.keys, "keys", false, "show the busiest keys")
+	fs.StringVar(&f.sort, "sort", "cpu", "cpu, requests, written or read")
+	fs.IntVarP(&f.rows, "rows", "n", 10, "number of rows in each table")
+	waiting.add(fs)
+	return cmd
+}
+
+func askTop(ctx context.Context, o keelsonv1.OperationsClient, _ string) (*keelsonv1.TopResponse, error) {
+	return o.Top(ctx, &keelsonv1.TopRequest{Limit: 1000})
+}
+
+func (c *ctl) showTop(f *topFlags, all []*keelsonv1.TopResponse) error {
+	sum := report.Sum(all)
+	report.Sort(sum, orders[f.sort])
+	return c.out.print(&topAnswer{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, c.width()})
+}
+
+// refreshTop draws the tables again and again, until it is interrupted or no member answers.
+func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) error {
+	interrupted := c.Interrupts()
+	for {
+		var all []*keelsonv1.TopResponse
+		err := operate(c, cfg, endpoints, "top", askTop, func(answers []*keelsonv1.TopResponse) error {
+			all = answers
+			return nil
+		})
+		if all == nil {
+			return err
+		}
+		fmt.Fprint(c.Stdout, "\x1b[H\x1b[2J")
+		if missing := len(endpoints) - len(all); missing > 0 {
+			fmt.Fprintf(c.Stdout, "no answer from %d of %d endpoints: --once shows why\n", missing, len(endpoints))
+		}
+		if err := c.showTop(f, all); err != nil {
+			return err
+		}
+		t := c.Clock.NewTimer(topInterval)
+		select {
+		case <-t.C():
+		case <-interrupted:
+			t.Stop()
+			return nil
+		}
+	}
+}
+
+type topFlags struct {
+	keys bool
+	sort string
+	rows int
+}
+
+// orders are the values of --sort of top.
+var orders = map[string]func(w *keelsonv1.Work) int64{
+	"cpu":      (*keelsonv1.Work).GetCpuUs,
+	"requests": (*keelsonv1.Work).GetRequests,
+	"written":  (*keelsonv1.Work).GetWrittenBytes,
+	"read":     (*keelsonv1.Work).GetReadBytes,
+}
+
+type topAnswer struct {
+	report.Top
+	width int
+}
+
+// value is the answer of each member.
+func (a *topAnswer) value() any                                { return a.Members }
+func (a *topAnswer) simple(w *simpleWriter)                    { w.printf("%s", a.Text(a.width)) }
+func (a *topAnswer) table() (header []string, rows [][]string) { return a.Table() }
+
+func (a *topAnswer) fields(w *fieldsWriter) {
+	w.field("Seconds", a.Sum.Seconds)
+	rows := func(name string, all []*keelsonv1.Work) {
+		for _, one := range all {
+			w.quoted(name, one.Name)
+			w.field("Requests", one.Requests)
+			w.field("WrittenBytes", one.WrittenBytes)
+			w.field("ReadBytes", one.ReadBytes)
+			w.field("CPUMicroseconds", one.CpuUs)
+			w.field("Slow", one.Slow)
+			w.field("Watchers", one.Watchers)
+			w.blank()
+		}
+	}
+	rows("Client", a.Sum.Clients)
+	rows("Prefix", a.Sum.Groups)
+	rows("Key", a.Sum.Keys)
+}

@@ -1,0 +1,206 @@
+package etcdctl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+func (c *ctl) userCommand() *cobra.Command {
+	return group("user <subcommand>", "User related commands",
+		c.userAddCommand(), c.userDeleteCommand(), c.userGetCommand(), c.userListCommand(),
+		c.userPasswdCommand(), c.userGrantRoleCommand(), c.userRevokeRoleCommand())
+}
+
+// accountCommand returns a command about users or roles with count arguments. As in etcdctl there
+// is no deadline: a script that adds users may start before its cluster.
+func (c *ctl) accountCommand(use, short string, count int, wrongCount string,
+	call func(ctx context.Context, client *clientv3.Client, args []string) error) *cobra.Command {
+	return c.command(use, short, func(cmd *cobra.Command, args []string) error {
+		if len(args) != count {
+			return badArguments("%s", wrongCount)
+		}
+		client, err := c.connect(cmd)
+		if err != nil {
+			return err
+		}
+		return call(context.Background(), client, args)
+	})
+}
+
+type userAddFlags struct {
+	password    string
+	noPassword  bool
+	interactive bool
+}
+
+func (c *ctl) userAddCommand() *cobra.Command {
+	var f userAddFlags
+	cmd := c.command("add <user name or user:password> [options]", "Adds a new user", func(cmd *cobra.Command, args []string) error {
+		if len(args) != 1 {
+			return badArguments("user add command requires user name as its argument")
+		}
+		name, password, err := c.newUser(args[0], &f)
+		if err != nil {
+			return err
+		}
+		client, err := c.connect(cmd)
+		if err != nil {
+			return err
+		}
+		resp, err := client.UserAddWithOptions(context.Background(), name, password,
+			&clientv3.UserAddOptions{NoPassword: f.noPassword})
+		return c.show(changed((*pb.AuthUserAddResponse)(resp), "User %s created", name), err)
+	})
+	cmd.Flags().BoolVar(&f.interactive, "interactive", true, "ask for the password twice; false reads it once from stdin")
+	cmd.Flags().StringVar(&f.password, "new-user-password", "", "password of the new user")
+	cmd.Flags().BoolVar(&f.noPassword, "no-password", false, "a user without password, who logs in by certificate only")
+	return cmd
+}
+
+// newUser returns name and password of a new user. The argument is split at a colon unless a flag
+// concerns the password.
+func (c *ctl) newUser(arg string, f *userAddFlags) (name, password string, err error) {
+	if f.noPassword {
+		return arg, "", nil
+	}
+	if f.password != "" {
+		return arg, f.password, nil
+	}
+	name, password, found := strings.Cut(arg, ":")
+	if found && name == "" {
+		return "", "", badArguments("empty user name is not allowed")
+	}
+	if !found {
+		password, err = c.newPassword(name, f.interactive)
+	}
+	return name, password, err
+}
+
+// newPassword prompts for a password twice, or reads the first word of the next line of stdin,
+// which may be empty.
+func (c *ctl) newPassword(name string, interactive bool) (string, error) {
+	if !interactive {
+		line, err := c.stdin.ReadString('\n')
+		if err != nil && !errors.Is(err, io.EOF) {
+			return "", askingFailed(err)
+		}
+		if words := strings.Fields(line); len(words) > 0 {
+			return words[0], nil
+		}
+		return "", nil
+	}
+	first, err := c.askPassword(fmt.Sprintf("Password of %s: ", name))
+	if err != nil {
+		return "", askingFailed(err)
+	}
+	if first == "" {
+		return "", badArguments("empty password")
+	}
+	second, err := c.askPassword(fmt.Sprintf("Type password of %s again for confirmation: ", name))
+	if err != nil {
+		return "", askingFailed(err)
+	}
+	if first != second {
+		return "", badArguments("given passwords are different")
+	}
+	return first, nil
+}
+
+func (c *ctl) userDeleteCommand() *cobra.Command {
+	return c.accountCommand("delete <user name>", "Deletes a user", 1,
+		"user delete command requires user name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.UserDelete(ctx, args[0])
+			return c.show(changed((*pb.AuthUserDeleteResponse)(resp), "User %s deleted", args[0]), err)
+		})
+}
+
+func (c *ctl) userGetCommand() *cobra.Command {
+	var detail bool
+	cmd := c.accountCommand("get <user name> [options]", "Gets detailed information of a user", 1,
+		"user get command requires user name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.UserGet(ctx, args[0])
+			if err == nil && detail {
+				return c.showRolesOf(client, args[0], resp.Roles)
+			}
+			return c.show(userGetAnswer{name: args[0], resp: (*pb.AuthUserGetResponse)(resp)}, err)
+		})
+	cmd.Flags().BoolVar(&detail, "detail", false, "show what each role of the user permits")
+	return cmd
+}
+
+// showRolesOf prints the roles of a user. The frame is always plain text, each role has the output
+// format.
+func (c *ctl) showRolesOf(client *clientv3.Client, user string, roles []string) error {
+	fmt.Fprintf(c.Stdout, "User: %s\n", user)
+	for _, role := range roles {
+		fmt.Fprintln(c.Stdout)
+		resp, err := client.RoleGet(context.Background(), role)
+		if err != nil {
+			return err
+		}
+		if err := c.out.print(roleGetAnswer{name: role, resp: (*pb.AuthRoleGetResponse)(resp)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *ctl) userListCommand() *cobra.Command {
+	return c.accountCommand("list", "Lists all users", 0, "user list command requires no arguments",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.UserList(ctx)
+			return c.show(userListAnswer{(*pb.AuthUserListResponse)(resp)}, err)
+		})
+}
+
+func (c *ctl) userPasswdCommand() *cobra.Command {
+	var interactive bool
+	cmd := c.command("passwd <user name> [options]", "Changes the password of a user",
+		func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return badArguments("user passwd command requires user name as its argument")
+			}
+			password, err := c.newPassword(args[0], interactive)
+			if err != nil {
+				return err
+			}
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			resp, err := client.UserChangePassword(context.Background(), args[0], password)
+			return c.show(changed((*pb.AuthUserChangePasswordResponse)(resp), "Password updated"), err)
+		})
+	cmd.Flags().BoolVar(&interactive, "interactive", true, "ask for the password twice; false reads it once from stdin")
+	return cmd
+}
+
+func (c *ctl) userGrantRoleCommand() *cobra.Command {
+	return c.accountCommand("grant-role <user name> <role name>", "Grants a role to a user", 2,
+		"user grant command requires user name and role name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.UserGrantRole(ctx, args[0], args[1])
+			return c.show(changed((*pb.AuthUserGrantRoleResponse)(resp),
+				"Role %s is granted to user %s", args[1], args[0]), err)
+		})
+}
+
+func (c *ctl) userRevokeRoleCommand() *cobra.Command {
+	return c.accountCommand("revoke-role <user name> <role name>", "Revokes a role from a user", 2,
+		"user revoke-role requires user name and role name as its argument",
+		func(ctx context.Context, client *clientv3.Client, args []string) error {
+			resp, err := client.UserRevokeRole(ctx, args[0], args[1])
+			return c.show(changed((*pb.AuthUserRevokeRoleResponse)(resp),
+				"Role %s is revoked from user %s", args[1], args[0]), err)
+		})
+}

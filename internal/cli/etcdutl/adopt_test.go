@@ -1,0 +1,104 @@
+package etcdutl
+
+import (
+	"bytes"
+	"io"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/testing/adopttest"
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// onDisk runs a command line with real files.
+func onDisk(fs vfs.FS, args ...string) (rc int, stdout, stderr string) {
+	var out, errOut bytes.Buffer
+	rc = Run(Outside{FS: fs, Clock: clock.Real{}, Stdout: &out, Stderr: &errOut, LockDB: etcddb.Lock, Getenv: noEnv}, args)
+	return rc, out.String(), errOut.String()
+}
+
+// etcdDir creates a data directory of etcd and returns its name.
+func etcdDir(t testing.TB, e adopttest.Etcd) string {
+	t.Helper()
+	dir := filepath.ToSlash(t.TempDir()) + "/d"
+	e.Write(t, vfs.OS{}, datadir.Of(dir, ""))
+	return dir
+}
+
+// TestAdopt tests the command line. Package adopt tests the conversion.
+func TestAdopt(t *testing.T) {
+	dir := etcdDir(t, adopttest.Etcd{Terms: []uint64{1, 2}, Commit: 2, Applied: 2, Term: 2, Records: 3})
+	trial := filepath.ToSlash(t.TempDir()) + "/trial"
+	_, hash, _ := onDisk(vfs.OS{}, "hashkv", dir)
+	for _, c := range []struct {
+		args     []string
+		original string
+	}{
+		{[]string{"--to", trial}, dir + "/member/snap and " + dir + "/member/wal"},
+		{nil, dir + "/member/snap/etcd and " + dir + "/member/wal/etcd"},
+	} {
+		to := dir
+		if c.args != nil {
+			to = trial
+		}
+		want := "adopted " + to + ": member abc of cluster def, term 2, revision 4\nthe original is in " + c.original + "\n"
+		if rc, stdout, stderr := onDisk(vfs.OS{}, append([]string{"adopt", dir}, c.args...)...); rc != 0 || stdout != want || stderr != "" {
+			t.Fatalf("rc %d, %s%s, want %s", rc, stdout, stderr, want)
+		}
+		if rc, _, stderr := onDisk(vfs.OS{}, "verify", to); rc != 0 {
+			t.Errorf("verify: %s", stderr)
+		}
+		if _, got, stderr := onDisk(vfs.OS{}, "hashkv", to); got != hash || hash == "" {
+			t.Errorf("hashkv %s%s, of etcd's directory %s", got, stderr, hash)
+		}
+	}
+	for _, args := range [][]string{{"adopt", dir, "--undo"}, {"adopt", dir}} {
+		if rc, _, stderr := onDisk(vfs.OS{}, args...); rc != 0 || stderr != "" {
+			t.Errorf("%q: rc %d, %s", args, rc, stderr)
+		}
+	}
+	if rc, stdout, stderr := onDisk(vfs.OS{}, "adopt", dir); rc != 1 || stdout != "" || !strings.Contains(stderr, "is a data directory of Keelson already") {
+		t.Errorf("twice: rc %d, %s%s", rc, stdout, stderr)
+	}
+}
+
+// TestAdoptBusyDatabase: the command waits for the lock up to --timeout.
+func TestAdoptBusyDatabase(t *testing.T) {
+	dir := etcdDir(t, adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1})
+	var waited time.Duration
+	var errOut bytes.Buffer
+	rc := Run(Outside{FS: vfs.OS{}, Clock: clock.Real{}, Stdout: io.Discard, Stderr: &errOut, Getenv: noEnv,
+		LockDB: func(_ string, d time.Duration) (io.Closer, error) { waited = d; return nil, etcddb.ErrBusy }},
+		[]string{"adopt", dir, "--timeout", "3s"})
+	if rc != 1 || waited != 3*time.Second || !strings.Contains(errOut.String(), "a running etcd has it open") {
+		t.Errorf("rc %d after %v: %s", rc, waited, &errOut)
+	}
+}
+
+// TestEtcdsDirectory: commands that do not work on etcd's data directory name those that do.
+func TestEtcdsDirectory(t *testing.T) {
+	dir := etcdDir(t, adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1})
+	for line, want := range map[string]string{
+		"verify " + dir:                                        "etcdutl snapshot status " + dir + "/member/snap/db",
+		"defrag --data-dir " + dir:                             "defragment it with the etcdutl of that release",
+		"migrate --target-version 3.6 --data-dir " + dir:       "migrate it with the etcdutl of that release",
+		"snapshot status " + dir + "/member/snap/db -w fields": "",
+	} {
+		rc, stdout, stderr := onDisk(vfs.OS{}, strings.Fields(line)...)
+		if refused := want != ""; (rc != 0) != refused || (stdout == "") != refused || !strings.Contains(stderr, want) {
+			t.Errorf("%s: rc %d, %s%s", line, rc, stdout, stderr)
+		}
+	}
+}

@@ -1,0 +1,64 @@
+package etcdutl
+
+import (
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/revlog"
+)
+
+// withIndex creates the index file of a store with two keys.
+func withIndex(t *testing.T) vfs.FS {
+	t.Helper()
+	disk := newMember(t, true)
+	scratch := memfs.NewMem()
+	must(t, scratch.MkdirAll("log"))
+	log, err := revlog.Create(revlog.Options{FS: scratch, Dir: "log", SegmentBytes: 4096, Inline: true})
+	must(t, err)
+	defer log.Close()
+	s, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
+	must(t, err)
+	defer s.Close()
+	for _, key := range []string{"k", "l", "l"} {
+		tx := s.Begin()
+		must(t, tx.Put([]byte(key), []byte("v"), 5))
+		tx.End()
+	}
+	s.Publish()
+	im, ok := s.Image()
+	if !ok {
+		t.Fatal("no image")
+	}
+	if _, err := im.Write(disk, "d/member/snap/"+mvcc.IndexFileName, func(int) error { return nil }); err != nil {
+		t.Fatal(err)
+	}
+	return disk
+}
+
+// TestIndexFile: the file is verified and printed. Damage is reported, but does not fail the check
+// of the member.
+func TestIndexFile(t *testing.T) {
+	disk := withIndex(t)
+	if rc, stdout, stderr := command(disk, "verify d"); rc != 0 || !strings.Contains(stdout, "\nindex: keys 2, records 3, up to revision 4\nall files are intact\n") {
+		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
+	}
+	want := "put rev=2/0 key=\"k\" create=2 version=1 lease=5 older=0\nput rev=4/0 key=\"l\" create=3 version=2 lease=5 older=1\n"
+	if rc, stdout, stderr := command(disk, "dump index d"); rc != 0 || stdout != want {
+		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
+	}
+	flipBit(t, disk, "d/member/snap/"+mvcc.IndexFileName, 45)
+	if rc, stdout, stderr := command(disk, "verify d"); rc != 0 || !strings.Contains(stdout, "\nindex: damaged, the next start makes another one: ") {
+		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
+	}
+	if rc, _, stderr := command(disk, "dump index d"); rc != 1 || !strings.Contains(stderr, "keys.index: block 0 at 40: checksum does not match") {
+		t.Errorf("rc %d, %s", rc, stderr)
+	}
+	if rc, _, stderr := command(newMember(t, true), "dump index d"); rc != 1 || !strings.Contains(stderr, "keys.index") {
+		t.Errorf("rc %d, %s", rc, stderr)
+	}
+}

@@ -1,0 +1,22 @@
+package etcdutl
+
+import (
+	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
+
+	"keelson/internal/base/clock"
+)
+
+// logger logs to stderr in the console format of etcdutl, because scripts read it:
+//
+//	time TAB level TAB caller TAB message TAB {"key": "value"}
+func (u *utl) logger() *zap.Logger {
+	encoder := zapcore.NewConsoleEncoder(zapcore.EncoderConfig{
+		TimeKey: "ts", LevelKey: "level", NameKey: "logger", CallerKey: "caller", MessageKey: "msg",
+		LineEnding: zapcore.DefaultLineEnding, EncodeLevel: zapcore.LowercaseLevelEncoder,
+		EncodeTime: zapcore.RFC3339TimeEncoder, EncodeDuration: zapcore.StringDurationEncoder,
+		EncodeCaller: zapcore.ShortCallerEncoder,
+	})
+	core := zapcore.NewCore(encoder, zapcore.Lock(zapcore.AddSync(u.Stderr)), zapcore.InfoLevel)
+	return zap.New(core, zap.AddCaller(), zap.WithClock(clock.ForLogs(u.Clock)))
+}

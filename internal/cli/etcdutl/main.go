@@ -1,0 +1,206 @@
+package etcdutl
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/safetext"
+	"keelson/internal/base/vfs"
+	"keelson/internal/config"
+	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/encryption/keyring"
+	"keelson/internal/storage/etcddb"
+)
+
+// Outside holds what the program uses of the system.
+type Outside struct {
+	FS             vfs.FS
+	Clock          clock.Clock
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	// Dial connects to other members.
+	Dial func(ctx context.Context, network, address string) (net.Conn, error)
+	// Width returns the number of columns if Stderr is a terminal. nil shows no progress.
+	Width func() int
+	// Lookup resolves the host names of peer URLs.
+	Lookup config.Lookup
+	// LockDB locks etcd's database file, see etcddb.Lock.
+	LockDB func(name string, timeout time.Duration) (io.Closer, error)
+	// Getenv and RunProgram are for --encryption-key, see keyring.Options.
+	Getenv     func(name string) string
+	RunProgram keyring.RunFunc
+	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
+	HoldSignals func(onSignal func()) (release func())
+}
+
+// Main runs one command line (without the program's name) and returns the exit
+// code. out has Stdin, Stdout, Stderr, Getenv, RunProgram and HoldSignals; the rest is the system's.
+func Main(args []string, out Outside) int {
+	out.FS, out.Clock, out.Dial = vfs.OS{}, clock.Real{}, new(net.Dialer).DialContext
+	out.Width, out.Lookup, out.LockDB = terminalWidth(out.Stderr), net.DefaultResolver.LookupHost, etcddb.Lock
+	return Run(out, args)
+}
+
+// terminalWidth returns nil if w is no terminal.
+func terminalWidth(w io.Writer) func() int {
+	f, ok := w.(*os.File)
+	if !ok || !term.IsTerminal(int(f.Fd())) {
+		return nil
+	}
+	return func() int {
+		width, _, err := term.GetSize(int(f.Fd()))
+		if err != nil || width <= 0 {
+			return 80
+		}
+		return width
+	}
+}
+
+// Run is Main with another system: everything in out is set.
+func Run(out Outside, args []string) int {
+	u := &utl{Outside: out}
+	root := u.rootCommand()
+	root.SetArgs(args)
+	root.SetOut(out.Stdout)
+	root.SetErr(out.Stderr)
+	root.SilenceUsage = true // cobra would print it to stdout
+	cmd, err := root.ExecuteContextC(context.Background())
+	if err == nil {
+		return 0
+	}
+	if _, _, unknown := root.Find(args); unknown == nil && !u.began {
+		fmt.Fprintln(out.Stderr, cmd.UsageString())
+	}
+	// Cobra has printed the error before the usage. Like etcd, print it again after the usage.
+	fmt.Fprintf(out.Stderr, "Error: %s\n", safetext.HideSecrets(err.Error()))
+	var f *failure
+	if errors.As(err, &f) {
+		return f.code
+	}
+	return exitError
+}
+
+// Exit codes. Scripts depend on them.
+const (
+	exitError       = 1
+	exitNotNeeded   = 3   // the cluster can run without a recovery
+	exitUnsupported = 4   // unsupported output format
+	exitArguments   = 128 // wrong arguments
+)
+
+// failure is an error with an exit code.
+type failure struct {
+	code int
+	error
+}
+
+func (f *failure) Unwrap() error { return f.error }
+
+func failf(code int, format string, args ...any) error {
+	return &failure{code, fmt.Errorf(format, args...)}
+}
+
+// utl is one run of the program.
+type utl struct {
+	Outside
+	format  string
+	timeout time.Duration // for locks; 0: no limit
+	began   bool          // the command line was valid
+
+	encryptionKey string           // --encryption-key
+	keys          *encryption.Keys // of the data directory, see unlock; nil: plaintext, or without its key
+}
+
+func (u *utl) rootCommand() *cobra.Command {
+	cobra.EnablePrefixMatching = true // as in etcdctl
+	root := &cobra.Command{
+		Use:   "etcdutl",
+		Short: "Works on the files of a member that is stopped.",
+	}
+	root.SetHelpTemplate("{{.UsageString}}")
+	flags := root.PersistentFlags()
+	flags.StringVarP(&u.format, "write-out", "w", "simple", "set the output format (fields, json, protobuf, simple, table)")
+	flags.DurationVar(&u.timeout, "timeout", 10*time.Second, "time to wait to obtain a file lock on db file, 0 to block indefinitely")
+	flags.StringVar(&u.encryptionKey, "encryption-key", "",
+		"where the key of the data directory comes from, as for etcd: file:PATH, env:NAME, command:PATH or kms:unix:///SOCKET (default $"+keyVariable+")")
+	if err := root.RegisterFlagCompletionFunc("write-out", cobra.FixedCompletions(
+		[]string{"fields", "json", "protobuf", "simple", "table"}, cobra.ShellCompDirectiveDefault)); err != nil {
+		panic(err) // the flag is defined above
+	}
+	root.CompletionOptions.DisableDefaultCmd = true
+	root.AddCommand(
+		u.adoptCommand(), u.backupCommand(), u.certsCommand(), u.completionCommand(), u.defragCommand(), u.dumpCommand(), u.duCommand(), u.encryptionCommand(),
+		u.hashKVCommand(), u.migrateCommand(), u.recoverCommand(), u.snapshotCommand(), u.verifyCommand(), u.versionCommand(),
+	)
+	return root
+}
+
+// body runs a command. Its errors do not print the usage.
+func (u *utl) body(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, args []string) error {
+		cmd.SilenceErrors, u.began = true, true
+		return run(cmd.Context(), args)
+	}
+}
+
+// requireDir makes flags for directories mandatory.
+func requireDir(cmd *cobra.Command, names ...string) {
+	for _, name := range names {
+		if err := errors.Join(cmd.MarkFlagRequired(name), cmd.MarkFlagDirname(name)); err != nil {
+			panic(err) // the flags are defined where this is called
+		}
+	}
+}
+
+func (u *utl) versionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:   "version",
+		Short: "Prints the version of etcdutl",
+		RunE: u.body(func(context.Context, []string) error {
+			_, err := fmt.Fprintf(u.Stdout, "etcdutl version: %s\nAPI version: %s\n", config.Version, minorOf(config.Version))
+			return err
+		}),
+	}
+}
+
+// minorOf returns "3.7" for "3.7.1".
+func minorOf(version string) string { return version[:strings.LastIndexByte(version, '.')] }
+
+func (u *utl) snapshotCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "snapshot <subcommand>", Short: "Manages etcd node snapshots"}
+	cmd.AddCommand(u.restoreCommand(), u.statusCommand())
+	return cmd
+}
+
+func (u *utl) completionCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:                   "completion [bash|zsh|fish|powershell]",
+		Short:                 "Generates a completion script for a shell",
+		DisableFlagsInUseLine: true,
+		ValidArgs:             []string{"bash", "zsh", "fish", "powershell"},
+		Args:                  cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cmd.SilenceErrors, u.began = true, true
+			switch root := cmd.Root(); args[0] {
+			case "bash":
+				return root.GenBashCompletion(u.Stdout)
+			case "zsh":
+				return root.GenZshCompletion(u.Stdout)
+			case "fish":
+				return root.GenFishCompletion(u.Stdout, true)
+			default:
+				return root.GenPowerShellCompletionWithDesc(u.Stdout)
+			}
+		},
+	}
+}

@@ -1,0 +1,54 @@
+package etcdutl
+
+import (
+	"errors"
+	"path"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/consensus/bootstrap"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/wal"
+)
+
+// restoredTerm is the term of the first entries of a restored cluster.
+const restoredTerm = 1
+
+// createRaftLog writes the first raft log of a restored member, like etcd except for a field of the
+// metadata: the members as entries 1 to N, committed and part of the state. A mark next to the
+// checkpoint prevents a start with another log, such as an old one in --wal-dir.
+func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
+	contexts, err := plan.FirstContexts()
+	if err != nil {
+		return err
+	}
+	n := uint64(len(plan.Members))
+	entries := make([]*raftpb.Entry, n)
+	conf := &raftpb.ConfState{}
+	for i, m := range plan.Members {
+		change := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(uint64(m.ID)), Context: contexts[i]}
+		data, err := proto.Marshal(change)
+		if err != nil {
+			return err
+		}
+		entries[i] = &raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: proto.Uint64(restoredTerm), Index: proto.Uint64(uint64(i + 1)), Data: data}
+		conf.Voters = append(conf.Voters, uint64(m.ID))
+	}
+	metadata := wal.AppendFirstRevision(wal.AppendMetadata(nil, plan.MemberID, plan.ClusterID), plan.FirstRevision)
+	w, err := wal.Create(wal.Options{FS: u.FS, Keys: u.keys, Dir: p.WAL, Clock: u.Clock}, metadata)
+	if err != nil {
+		return err
+	}
+	vote := uint64(plan.Members[0].ID)
+	err = w.Append(&raftpb.HardState{Term: proto.Uint64(restoredTerm), Vote: &vote, Commit: &n}, entries, true)
+	if err == nil {
+		m, _ := w.Mark(base.Index(n)) // appended above
+		err = wal.WriteMark(u.FS, path.Join(p.Checkpoints, wal.MarkName), m, true)
+	}
+	if err == nil {
+		err = w.SaveSnapshot(base.Index(n), restoredTerm, conf)
+	}
+	return errors.Join(err, w.Close())
+}

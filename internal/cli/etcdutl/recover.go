@@ -1,0 +1,397 @@
+package etcdutl
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/texttable"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/adopt"
+	"keelson/internal/ops/backup"
+	"keelson/internal/ops/lostquorum"
+	"keelson/internal/state/membership"
+	"keelson/internal/storage/datadir"
+)
+
+// recovering has the flags of all commands of `recover`.
+type recovering struct {
+	*utl
+	walDir, certFile, keyFile string
+}
+
+func (u *utl) recoverCommand() *cobra.Command {
+	r := &recovering{utl: u}
+	cmd := &cobra.Command{
+		Use:   "recover <data-dir>",
+		Short: "Makes a new cluster from the survivors of one that has lost its majority",
+		Long: "Says whether a cluster needs a recovery, and how to go on. It changes nothing.\n" +
+			"Exit code 3 means that the cluster can run without one. Directories of etcd 3.5 to 3.7 work too, while etcd is stopped.",
+		Args: cobra.ExactArgs(1),
+		RunE: u.body(func(ctx context.Context, args []string) error { return r.look(ctx, args[0]) }),
+	}
+	f := cmd.PersistentFlags()
+	f.StringVar(&r.walDir, "wal-dir", "", "Raft log outside of the data directory")
+	f.StringVar(&r.certFile, "cert", "", "Certificate of this member, if the others require one")
+	f.StringVar(&r.keyFile, "key", "", "Key of the certificate")
+	report := &cobra.Command{
+		Use:   "report <data-dir>",
+		Short: "Prints what a member has, as JSON for `recover plan`",
+		Long:  "Reads all files of a member and prints a report for `recover plan`: small, without keys and values. It changes nothing.",
+		Args:  cobra.ExactArgs(1),
+		RunE: u.body(func(ctx context.Context, args []string) error {
+			s, err := r.read(ctx, datadir.Of(args[0], r.walDir))
+			if err != nil {
+				return err
+			}
+			return errors.Join(u.printJSON(s.Report), s.close())
+		}),
+	}
+	cmd.AddCommand(report, r.planCommand(), r.applyCommand())
+	return cmd
+}
+
+func (u *utl) printJSON(v any) error {
+	b, err := json.MarshalIndent(v, "", "  ")
+	if err != nil {
+		return err
+	}
+	_, err = fmt.Fprintf(u.Stdout, "%s\n", b)
+	return err
+}
+
+// survivor is a Survivor whose files may be a copy.
+type survivor struct {
+	*lostquorum.Survivor
+	close func() error
+}
+
+// copyDir has the adopted copy of a directory of etcd while it is read.
+const copyDir = "recover.tmp"
+
+// read reads a data directory. One of etcd is first adopted to a copy.
+func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err error) {
+	remove := func() error { return nil }
+	if p.HasDB(r.FS) && !p.HasCheckpoint(r.FS) {
+		to := path.Join(p.Data, copyDir)
+		remove = func() error { return r.FS.RemoveAll(to) }
+		if err := remove(); err != nil { // left by a run that was killed
+			return s, err
+		}
+		_, err := adopt.Run(ctx, adopt.Options{
+			FS: vfs.WithOwnerOf(r.FS, p.Data), Clock: r.Clock, Logger: zap.NewNop(), Source: p, To: to, LockDB: r.LockDB, Patience: r.timeout,
+			Step: func(what string, bytes int64) (func(int), func()) {
+				bar := r.progress(what, bytes)
+				return bar.add, bar.end
+			},
+		})
+		if err != nil {
+			return s, errors.Join(err, remove())
+		}
+		p = datadir.Of(to, "")
+	} else if err := r.unlock(ctx, p); err != nil {
+		return s, err
+	}
+	bar := r.progress("reading", r.sizeOfLog(p))
+	s.Survivor, err = lostquorum.Read(ctx, lostquorum.Source{FS: r.FS, Dirs: p, Keys: r.keys, Clock: r.Clock, Progress: bar.add})
+	bar.end()
+	if err != nil {
+		return s, errors.Join(err, remove())
+	}
+	s.close = func() error { return errors.Join(s.Survivor.Close(), remove()) }
+	return s, nil
+}
+
+// sizeOfLog returns the size of all revision logs, for the progress.
+func (u *utl) sizeOfLog(p datadir.Dirs) (bytes int64) {
+	dirs, _ := u.FS.List(p.Member) // read again by those who need it
+	for _, dir := range dirs {
+		if !strings.HasPrefix(dir, "revlog") {
+			continue
+		}
+		names, _ := u.FS.List(path.Join(p.Member, dir))
+		for _, name := range names {
+			bytes += u.sizeOf(path.Join(p.Member, dir, name))
+		}
+	}
+	return bytes
+}
+
+// outlook is the result of `recover DIR`.
+type outlook struct {
+	Report  lostquorum.Report `json:"report"`
+	Others  []otherMember     `json:"others"`
+	Missing int               `json:"missing"` // voters that have to come back for a majority; 0: it is there
+	dir     string
+}
+
+type otherMember struct {
+	ID      string   `json:"id"`
+	Name    string   `json:"name"`
+	URLs    []string `json:"peer_urls"`
+	Learner bool     `json:"learner,omitempty"`
+	Answers bool     `json:"answers"`
+}
+
+func (r *recovering) look(ctx context.Context, dir string) error {
+	show, err := r.printer()
+	if err != nil {
+		return err
+	}
+	s, err := r.read(ctx, datadir.Of(dir, r.walDir))
+	if err != nil {
+		return err
+	}
+	o := outlook{Report: s.Report, dir: dir}
+	if err := s.close(); err != nil {
+		return err
+	}
+	if o.Others, err = r.ask(ctx, o.Report.Cluster, o.Report.Members, o.Report.Member); err != nil {
+		return err
+	}
+	start := o.running()
+	if err := show(o); err != nil || o.Missing > 0 {
+		return err
+	}
+	return &failure{exitNotNeeded, &lostquorum.NotNeededError{Start: start}}
+}
+
+// running sets Missing and returns the members that can run: this one and those that answer.
+func (o *outlook) running() (names []string) {
+	voters := 0
+	for _, m := range o.Report.Members {
+		if m.IsLearner {
+			continue
+		}
+		voters++
+		own := m.ID.String() == o.Report.Member && o.Report.Data == lostquorum.Whole && o.Report.Log
+		if own || slices.ContainsFunc(o.Others, func(a otherMember) bool { return a.Answers && a.ID == m.ID.String() }) {
+			names = append(names, nameOf(m))
+		}
+	}
+	o.Missing = max(0, membership.Quorum(voters)-len(names))
+	return names
+}
+
+func nameOf(m membership.Member) string {
+	if m.Name == "" {
+		return m.ID.String()
+	}
+	return m.Name
+}
+
+func (o outlook) table() (header, row []string) {
+	r := o.Report
+	return []string{"MEMBER", "TERM", "INDEX", "REVISION", "DATA", "MISSING VOTERS"},
+		[]string{r.Name, fmt.Sprint(r.Term), fmt.Sprint(r.Index), fmt.Sprint(r.Revision), r.Data, fmt.Sprint(o.Missing)}
+}
+
+func (o outlook) fields() []field {
+	r := o.Report
+	all := []field{{"Member", r.Member}, {"Name", r.Name}, {"Cluster", r.Cluster}, {"Term", r.Term}, {"Index", r.Index},
+		{"Revision", r.Revision}, {"Data", r.Data}, {"MissingVoters", o.Missing}}
+	for _, m := range o.Others {
+		all = append(all, field{"Other", m.Name}, field{"Answers", m.Answers})
+	}
+	return all
+}
+
+func (o outlook) lines() string {
+	var b strings.Builder
+	r := o.Report
+	if r.Data == lostquorum.Damaged {
+		return fmt.Sprintf("Member %s of cluster %s: its data cannot be used.\n  %s\n"+
+			"Look for data of the other members. If there is none, restore a backup: etcdutl backup restore, or etcdutl snapshot restore.\n", r.Member, r.Cluster, r.Damage)
+	}
+	var voters, silent []string
+	for _, m := range r.Members {
+		if !m.IsLearner {
+			voters = append(voters, nameOf(m))
+		}
+	}
+	fmt.Fprintf(&b, "Member %s (%s) of a cluster of %d voters: %s.\n", r.Name, r.Member, len(voters), strings.Join(voters, " "))
+	data := "whole: every byte read and right"
+	if r.Damage != "" {
+		data = r.Data + ": " + r.Damage
+	}
+	fmt.Fprintf(&b, "  data     %s\n  newest   revision %s; raft term %d, index %s\n", data, humanize.Comma(r.Revision), r.Term, humanize.Comma(int64(r.Index)))
+	for i, m := range o.Others {
+		title, answer := "others", "answers"
+		if i > 0 {
+			title = ""
+		}
+		if !m.Answers {
+			answer = "no answer"
+			if !m.Learner {
+				silent = append(silent, m.Name)
+			}
+		}
+		fmt.Fprintf(&b, "  %-8s %s %s %s\n", title, m.Name, strings.Join(m.URLs, ","), answer)
+	}
+	if r.Removed {
+		fmt.Fprintf(&b, "%s was removed from the cluster; its data ends there.\n", r.Name)
+	}
+	if o.Missing == 0 {
+		return b.String()
+	}
+	back := "it"
+	if len(silent) > 1 {
+		back = fmt.Sprintf("%d of %s", o.Missing, strings.Join(silent, ", "))
+	} else if len(silent) == 1 {
+		back = silent[0]
+	}
+	fmt.Fprintf(&b, "A majority is missing. If %s can come back, bring it back: nothing is lost then. Otherwise:\n"+
+		"  1. on each machine that still has data:   etcdutl recover report %s > %s.json\n"+
+		"  2. anywhere, with all these files:        etcdutl recover plan *.json -o recovery.plan\n", back, o.dir, r.Name)
+	return b.String()
+}
+
+func (r *recovering) planCommand() *cobra.Command {
+	var out, backupURL, identity string
+	var oldData bool
+	cmd := &cobra.Command{
+		Use:   "plan <report>...",
+		Short: "Decides from the reports of all survivors which one goes on, and says what may be lost",
+		Args:  cobra.MinimumNArgs(1),
+		RunE: r.body(func(ctx context.Context, args []string) error {
+			show, err := r.printer()
+			if err != nil {
+				return err
+			}
+			reports := make([]lostquorum.Report, len(args))
+			for i, name := range args {
+				if err := r.readJSON(name, &reports[i]); err != nil {
+					return err
+				}
+			}
+			o := lostquorum.Options{Now: r.Clock.Now(), Raise: raisedBy, AcceptOldData: oldData}
+			if backupURL != "" {
+				if o.Backup, err = r.newestBackup(ctx, backupURL, identity, reports[0].Cluster); err != nil {
+					return err
+				}
+			}
+			p, err := lostquorum.Make(reports, o)
+			var unneeded *lostquorum.NotNeededError
+			switch {
+			case errors.As(err, &unneeded):
+				return &failure{exitNotNeeded, err}
+			case errors.Is(err, lostquorum.ErrNoData) && o.Backup != nil:
+				return fmt.Errorf("%w\n  etcdutl backup restore %s --data-dir DIR", err, backupURL)
+			case err != nil:
+				return err
+			}
+			if out != "" {
+				b, err := json.MarshalIndent(p, "", "  ")
+				if err == nil {
+					err = vfs.WriteFile(r.FS, out, append(b, '\n'))
+				}
+				if err != nil {
+					return err
+				}
+			}
+			return show(planAnswer{p, out, o.Backup})
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVarP(&out, "output", "o", "", "File for the plan")
+	f.StringVar(&backupURL, "with-backup", "", "Repository of the cluster's automatic backups. If it is newer than all survivors, its data is used")
+	f.StringVar(&identity, "identity", "", "File with the private keys of age that decrypt the backups")
+	f.BoolVar(&oldData, "accept-old-data", false, "Go on with the data of a member that was removed from the cluster earlier")
+	return cmd
+}
+
+// maxPlanBytes bounds the files of reports and plans.
+const maxPlanBytes = 16 << 20
+
+func (u *utl) readJSON(name string, to any) error {
+	b, err := vfs.ReadFile(u.FS, name, maxPlanBytes)
+	if err == nil {
+		err = json.Unmarshal(b, to)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	return nil
+}
+
+// newestBackup returns the newest state of a repository, which must be the cluster's.
+func (u *utl) newestBackup(ctx context.Context, url, identity, cluster string) (*lostquorum.Backup, error) {
+	store, err := u.openStore(url)
+	if err != nil {
+		return nil, err
+	}
+	if of, err := backup.ClusterOf(ctx, store); err != nil || of != cluster {
+		return nil, errors.Join(err, fmt.Errorf("%s has backups of cluster %q, the survivors are of %s", url, of, cluster))
+	}
+	_, m, err := u.openBackup(ctx, url, wanted{identity: identity, at: "latest"})
+	return &lostquorum.Backup{URL: url, Revision: m.Revision}, err
+}
+
+// planAnswer prints a plan.
+type planAnswer struct {
+	*lostquorum.Plan
+	file  string
+	asked *lostquorum.Backup // of --with-backup
+}
+
+func (a planAnswer) survivors() []lostquorum.Survived {
+	return append([]lostquorum.Survived{a.Survivor}, a.Others...)
+}
+
+func (a planAnswer) table() (header, row []string) {
+	return []string{"SURVIVOR", "TERM", "INDEX", "REVISION", "NOTHING LOST", "KEPT REVISION", "NEW REVISION"}, []string{
+		a.Survivor.Name, fmt.Sprint(a.Survivor.Term), fmt.Sprint(a.Survivor.Index), fmt.Sprint(a.Survivor.Revision),
+		fmt.Sprint(a.NothingLost), fmt.Sprint(a.KeptRevision), fmt.Sprint(a.NewRevision),
+	}
+}
+
+func (a planAnswer) fields() []field {
+	return []field{
+		{"Survivor", a.Survivor.Name}, {"Term", a.Survivor.Term}, {"Index", a.Survivor.Index}, {"Revision", a.Survivor.Revision},
+		{"NothingLost", a.NothingLost}, {"KeptRevision", a.KeptRevision}, {"NewRevision", a.NewRevision}, {"NewCluster", a.NewCluster},
+	}
+}
+
+func (a planAnswer) lines() string {
+	var rows [][]string
+	for i, s := range a.survivors() {
+		data := s.Data
+		switch {
+		case i == 0:
+			data += "  <- everything else follows from it"
+		case s.Removed:
+			data += ", removed earlier"
+		case slices.Contains(a.Differ, s.Name):
+			data += ", differs at the same revision"
+		}
+		rows = append(rows, []string{s.Name, fmt.Sprint(s.Term), humanize.Comma(int64(s.Index)), humanize.Comma(s.Revision), data})
+	}
+	backups := ""
+	switch {
+	case a.NothingLost || a.Backup != nil:
+	case a.asked == nil:
+		backups = " A backup may have them: --with-backup URL"
+	default:
+		backups = fmt.Sprintf(" The backup does not have them: it ends at revision %s.", humanize.Comma(a.asked.Revision))
+	}
+	text := texttable.Draw([]string{"SURVIVOR", "TERM", "INDEX", "REVISION", "DATA"}, rows) +
+		"WHAT MAY BE LOST\n  " + a.MayBeLost() + backups + "\nWHAT WILL HAPPEN\n  " + a.WillHappen() + "\n"
+	if a.file != "" {
+		text += fmt.Sprintf("Then, on the machine of each survivor, %s first:\n  etcdutl recover apply %s DATA-DIR\n", a.Survivor.Name, a.file)
+	}
+	return text
+}
+
+func (u *utl) clusterID(hex string) (id base.ClusterID, err error) {
+	_, err = fmt.Sscanf(hex, "%x", &id)
+	return id, err
+}

@@ -1,0 +1,217 @@
+package etcdutl
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/lostquorum"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/testing/adopttest"
+)
+
+// recoverWith runs `etcdutl recover`. No other member answers.
+func recoverWith(stdin string, args ...string) (rc int, stdout, stderr string) {
+	return recoverAmong(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no route") }, stdin, args...)
+}
+
+func recoverAmong(dial func(ctx context.Context, network, address string) (net.Conn, error), stdin string, args ...string) (rc int, stdout, stderr string) {
+	var out, errOut bytes.Buffer
+	rc = Run(Outside{
+		FS: vfs.OS{}, Clock: clock.Real{}, Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errOut, LockDB: etcddb.Lock, Getenv: noEnv,
+		Dial: dial,
+	}, append([]string{"recover"}, args...))
+	return rc, out.String(), errOut.String()
+}
+
+// lostMember is etcd's member a, which is left of a, b and c. It has revision 11.
+func lostMember(t *testing.T) (dir string) {
+	t.Helper()
+	members := []etcddb.Member{}
+	for id, text := range map[base.MemberID]string{
+		adopttest.OwnID: `{"id":2748,"peerURLs":["http://a:1"],"name":"a","clientURLs":["http://a:2"]}`,
+		1:               `{"id":1,"peerURLs":["http://b:1"],"name":"b"}`, 2: `{"id":2,"peerURLs":["http://c:1"],"name":"c"}`,
+	} {
+		members = append(members, etcddb.Member{ID: id, JSON: []byte(text)})
+	}
+	return etcdDir(t, adopttest.Etcd{Terms: []uint64{1, 2, 2}, Commit: 3, Applied: 3, Term: 2, Records: 10, Members: members})
+}
+
+// TestRecoverEtcd goes through all steps with a data directory of etcd, as the page does.
+func TestRecoverEtcd(t *testing.T) {
+	dir := lostMember(t)
+	_, hash, _ := onDisk(vfs.OS{}, "hashkv", dir)
+	ok := func(want string, args ...string) string {
+		t.Helper()
+		rc, stdout, stderr := recoverWith("yes\n", args...)
+		if rc != 0 || !strings.Contains(stdout, want) {
+			t.Fatalf("%q: %d, %s%s\nwant %s", args, rc, stdout, stderr, want)
+		}
+		return stdout
+	}
+	text := ok("Member a (abc) of a cluster of 3 voters: b c a.\n  data     whole: every byte read and right\n  newest   revision 11; raft term 2, index 3\n"+
+		"  others   b http://b:1 no answer\n           c http://c:1 no answer\nA majority is missing. If 1 of b, c can come back, bring it back", dir)
+	if !strings.Contains(text, "etcdutl recover report "+dir+" > a.json") {
+		t.Error(text)
+	}
+	ok(`"missing":1`, dir, "-w", "json")
+	work := filepath.ToSlash(t.TempDir())
+	report := ok(`"revision": 11,`, "report", dir)
+	if strings.Contains(report, "key1") {
+		t.Errorf("a report has keys: %s", report)
+	}
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
+	plan := work + "/plan"
+	ok("up to revision 11 is kept", "plan", work+"/a.json", "-o", plan)
+	if _, again, _ := onDisk(vfs.OS{}, "hashkv", dir); again != hash {
+		t.Errorf("hashkv %s, before it was %s", again, hash)
+	}
+	if rc, _, stderr := recoverWith("no\n", "apply", plan, dir); rc != 1 || !strings.Contains(stderr, "nothing was changed") {
+		t.Error(rc, stderr)
+	}
+	for range 2 { // the second time nothing is left to do
+		out := ok("a is the only member of the new cluster", "apply", plan, dir)
+		if !strings.Contains(out, "etcdctl --endpoints http://a:2 member add b --peer-urls=http://b:1\n") ||
+			!strings.Contains(out, "etcd --name c --initial-cluster-state existing --initial-cluster a=http://a:1,b=http://b:1,c=http://c:1 ...\n") {
+			t.Error(out)
+		}
+	}
+	if _, got, stderr := onDisk(vfs.OS{}, "hashkv", dir); !strings.Contains(got, ", 1000000011, 1000000011\n") {
+		t.Errorf("hashkv %s%s", got, stderr)
+	}
+	names, err := vfs.OS{}.List(dir)
+	must(t, err)
+	if len(names) != 3 || names[0] != "RECOVERED" || names[1] != "member" || !strings.HasPrefix(names[2], "member.before-") {
+		t.Errorf("%q", names)
+	}
+	// The new cluster has its majority, and the plan is about the old one.
+	if rc, _, stderr := recoverWith("", dir); rc != 3 || !strings.Contains(stderr, "You do not need this. Start a.") {
+		t.Error(rc, stderr)
+	}
+}
+
+// TestRecoverFromBackup: a backup that is newer than all survivors replaces their data.
+func TestRecoverFromBackup(t *testing.T) {
+	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
+	url, identity, _ := backupOf(t)
+	_, report, _ := recoverWith("", "report", dir)
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
+	rc, out, stderr := recoverWith("", "plan", work+"/a.json", "-o", work+"/plan", "-w", "json", "--with-backup", url, "--identity", identity)
+	var p lostquorum.Plan
+	if err := json.Unmarshal([]byte(out), &p); rc != 0 || err != nil || p.KeptRevision != 51 || p.NewRevision != 51+raisedBy {
+		t.Fatal(rc, out, stderr)
+	}
+	if rc, out, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes", "--identity", identity); rc != 0 {
+		t.Fatal(rc, out, stderr)
+	}
+	if _, got, stderr := onDisk(vfs.OS{}, "hashkv", dir); !strings.Contains(got, ", 1000000051, ") {
+		t.Errorf("hashkv %s%s", got, stderr)
+	}
+	newer := strings.Replace(report, fmt.Sprintf(`"revision": %d`, p.Survivor.Revision), `"revision": 60`, 1)
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/c.json", []byte(newer)))
+	if _, out, _ := recoverWith("", "plan", work+"/c.json", "--with-backup", url, "--identity", identity); !strings.Contains(out, "The backup does not have them: it ends at revision 51.") {
+		t.Error(out)
+	}
+	foreign := strings.Replace(report, `"cluster": "def"`, `"cluster": "fed"`, 1)
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/b.json", []byte(foreign)))
+	if rc, _, stderr := recoverWith("", "plan", work+"/b.json", "--with-backup", url, "--identity", identity); rc != 1 || !strings.Contains(stderr, `backups of cluster "def"`) {
+		t.Error(rc, stderr)
+	}
+}
+
+// TestRecoverRefuses: a plan is only for the directories and the state that it was made from.
+func TestRecoverRefuses(t *testing.T) {
+	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
+	_, report, _ := recoverWith("", "report", dir)
+	for name, c := range map[string]struct{ from, to, want string }{
+		"changed": {`"index": 3`, `"index": 2`, "has changed since its report"},
+		"other":   {`"member": "abc"`, `"member": "1"`, "the plan is not about member abc"},
+	} {
+		must(t, vfs.WriteFile(vfs.OS{}, work+"/r", []byte(strings.Replace(report, c.from, c.to, 1))))
+		if rc, out, stderr := recoverWith("", "plan", work+"/r", "-o", work+"/plan"); rc != 0 {
+			t.Fatal(name, out, stderr)
+		}
+		if rc, _, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes"); rc != 1 || !strings.Contains(stderr, c.want) {
+			t.Errorf("%s: %d, %s", name, rc, stderr)
+		}
+	}
+	if names, err := (vfs.OS{}).List(dir); err != nil || len(names) != 1 {
+		t.Errorf("%v, %q", err, names)
+	}
+}
+
+// TestRecoverOthersRun: nothing is recovered while a majority can run, also if it answers only members
+// with a certificate. Another cluster at the same address does not count.
+func TestRecoverOthersRun(t *testing.T) {
+	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
+	_, report, _ := recoverWith("", "report", dir)
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/r", []byte(report)))
+	must(t, vfs.WriteFile(vfs.OS{}, work+"/s", []byte(strings.ReplaceAll(report, "http://b", "https://b"))))
+	for _, name := range []string{"r", "s"} {
+		if rc, _, stderr := recoverWith("", "plan", work+"/"+name, "-o", work+"/plan-"+name); rc != 0 {
+			t.Fatal(stderr)
+		}
+	}
+	cluster := "fed"
+	members := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("X-Etcd-Cluster-ID", cluster)
+		_, _ = io.WriteString(w, "[]")
+	})
+	plain, secure := httptest.NewServer(members), httptest.NewUnstartedServer(members)
+	defer plain.Close()
+	secure.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	secure.Config.ErrorLog = log.New(io.Discard, "", 0)
+	secure.StartTLS()
+	defer secure.Close()
+	dial := func(to net.Addr) func(context.Context, string, string) (net.Conn, error) {
+		return func(ctx context.Context, _, address string) (net.Conn, error) {
+			if address != "b:1" {
+				return nil, errors.New("no route")
+			}
+			return new(net.Dialer).DialContext(ctx, "tcp", to.String())
+		}
+	}
+	if rc, out, stderr := recoverAmong(dial(plain.Listener.Addr()), "", dir); rc != 0 || !strings.Contains(out, "b http://b:1 no answer") {
+		t.Error(rc, out, stderr)
+	}
+	cluster = "def"
+	if rc, out, stderr := recoverAmong(dial(plain.Listener.Addr()), "", dir); rc != 3 || !strings.Contains(stderr, "You do not need this. Start b and a.") {
+		t.Error(rc, out, stderr)
+	}
+	for name, to := range map[string]net.Addr{"r": plain.Listener.Addr(), "s": secure.Listener.Addr()} {
+		if rc, out, stderr := recoverAmong(dial(to), "", "apply", work+"/plan-"+name, dir, "--yes"); rc != 3 {
+			t.Error(name, rc, out, stderr)
+		}
+	}
+}
+
+// TestRecoverRestored: the raft log of a restored member begins at entry 1, but it does not have the
+// keys of the snapshot. So it cannot replace a damaged checkpoint.
+func TestRecoverRestored(t *testing.T) {
+	dir, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}))
+	if _, out, stderr := recoverWith("", "report", dir); !strings.Contains(out, `"revision": 21`) {
+		t.Error(out, stderr)
+	}
+	flipBit(t, vfs.OS{}, dir+"/member/snap/"+checkpoint.FileName(1), 40)
+	if rc, out, stderr := recoverWith("", "report", dir); rc != 0 || !strings.Contains(out, `"data": "damaged"`) {
+		t.Error(rc, out, stderr)
+	}
+	if rc, out, stderr := recoverWith("", dir); rc != 0 || !strings.Contains(out, "its data cannot be used") {
+		t.Error(rc, out, stderr)
+	}
+}

@@ -1,0 +1,292 @@
+package etcdutl
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/config"
+	"keelson/internal/consensus/bootstrap"
+	"keelson/internal/ops/lostquorum"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/wal"
+)
+
+func (r *recovering) applyCommand() *cobra.Command {
+	var yes bool
+	var identity string
+	cmd := &cobra.Command{
+		Use:   "apply <plan> <data-dir>",
+		Short: "Carries out a plan in the data directory of a stopped survivor",
+		Long: "Carries out a plan in the data directory of a stopped survivor: the one that goes on becomes a cluster of one, the others are\n" +
+			"emptied to join it. The old data is kept. A second run with the same plan continues where the first one ended.",
+		Args: cobra.ExactArgs(2),
+		RunE: r.body(func(ctx context.Context, args []string) error {
+			show, err := r.printer()
+			if err != nil {
+				return err
+			}
+			a := application{recovering: r, identity: identity, final: datadir.Of(args[1], r.walDir)}
+			if err := r.readJSON(args[0], &a.plan); err != nil {
+				return err
+			}
+			if a.plan.Version != lostquorum.ReportVersion {
+				return fmt.Errorf("%s is no plan that this program knows: make it with the same release", args[0])
+			}
+			if !yes {
+				if err := a.confirm(); err != nil {
+					return err
+				}
+			}
+			if err := a.run(ctx); err != nil {
+				return err
+			}
+			return show(a.result())
+		}),
+	}
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
+	cmd.Flags().StringVar(&identity, "identity", "", "File with the private keys of age, if the plan uses a backup")
+	return cmd
+}
+
+// application is one run of `recover apply`.
+type application struct {
+	*recovering
+	plan     lostquorum.Plan
+	identity string
+	final    datadir.Dirs
+	own      string // member ID of the directory
+}
+
+func (a *application) confirm() error {
+	fmt.Fprintf(a.Stderr, "%s\n%s\nGo on? Type yes: ", a.plan.MayBeLost(), a.plan.WillHappen())
+	line, err := bufio.NewReader(a.Stdin).ReadString('\n')
+	if strings.TrimSpace(line) != "yes" {
+		return errors.Join(errors.New("nothing was changed"), err)
+	}
+	return nil
+}
+
+// formerSuffix marks the old directories.
+func (a *application) formerSuffix() string { return ".before-" + a.plan.Stamp() }
+
+// run does these steps. Each is durable before the next one, and a second run finds out how far the
+// first one got:
+//
+//	1  build the new member in member.recovering
+//	2  rename the old directories, the raft log first
+//	3  rename the new ones, the raft log last
+//	4  write RECOVERED
+//
+// Between 2 and 3 there is no member. A start then refuses to make a new one (datadir.CutOff).
+func (a *application) run(ctx context.Context) (err error) {
+	a.FS = vfs.WithOwnerOf(a.FS, a.final.Data)
+	former, building := a.final.WithSuffix(a.formerSuffix()), a.final.WithSuffix(datadir.RecoveringSuffix)
+	_, movedMember := a.FS.Stat(former.Member)
+	_, movedLog := a.FS.Stat(former.WAL)
+	if errors.Is(movedMember, fs.ErrNotExist) && errors.Is(movedLog, fs.ErrNotExist) {
+		if err := a.prepare(ctx, building); err != nil {
+			return err
+		}
+	}
+	steps := [][2]string{{a.final.Member, former.Member}, {building.Member, a.final.Member}}
+	if !a.final.WALInside() {
+		steps = append([][2]string{{a.final.WAL, former.WAL}}, append(steps, [2]string{building.WAL, a.final.WAL})...)
+	}
+	for _, s := range steps {
+		if err := a.moveOnce(s[0], s[1]); err != nil {
+			return fmt.Errorf("%w; if it is a mounted disk, recover a copy of the directory", err)
+		}
+	}
+	b, err := json.MarshalIndent(a.plan, "", "  ")
+	if err != nil {
+		return err
+	}
+	if err := vfs.WriteFile(a.FS, path.Join(a.final.Data, lostquorum.FileName), append(b, '\n')); err != nil {
+		return err
+	}
+	return a.FS.SyncDir(a.final.Data)
+}
+
+// moveOnce renames a directory, unless an earlier run did, or there is none: a member that joins
+// empty has no new directories.
+func (a *application) moveOnce(from, to string) error {
+	switch _, err := a.FS.Stat(to); {
+	case err == nil:
+		return a.FS.SyncDir(path.Dir(to)) // that run may have been killed
+	case !errors.Is(err, fs.ErrNotExist):
+		return err
+	}
+	if _, err := a.FS.Stat(from); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return vfs.Move(a.FS, from, to)
+}
+
+// prepare checks that the plan fits the directory, and builds the new member.
+func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err error) {
+	lock := io.Closer(nil)
+	if a.final.HasDB(a.FS) {
+		lock, err = a.LockDB(a.final.DB(), a.timeout)
+	} else {
+		lock, err = a.lock(a.final)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	if err := errors.Join(a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL)); err != nil { // of a run that was killed
+		return err
+	}
+	log, err := wal.Verify(a.FS, a.final.WAL, nil)
+	id, cluster, metaErr := wal.ParseMetadata(log.Metadata)
+	if metaErr != nil || len(log.Metadata) == 0 {
+		return errors.Join(err, metaErr, fmt.Errorf("there is no raft log in %s", a.final.WAL))
+	}
+	a.own = id.String()
+	survivors := planAnswer{Plan: &a.plan}.survivors()
+	if cluster.String() != a.plan.Cluster || !slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID == id }) {
+		return fmt.Errorf("the plan is not about member %s of cluster %s: make a report of %s, and the plan anew", id, cluster, a.final.Data)
+	}
+	if err := a.checkOthers(ctx); err != nil {
+		return err
+	}
+	if id != a.plan.Survivor.ID {
+		return nil
+	}
+	s, err := a.read(ctx, a.final)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.close()) }()
+	if s.Report.Term != a.plan.Survivor.Term || s.Report.Index != a.plan.Survivor.Index || s.Report.Data == lostquorum.Damaged {
+		return fmt.Errorf("%s has changed since its report: make the report and the plan anew", a.final.Data)
+	}
+	first := a.plan.FirstMember()
+	plan := bootstrap.Plan{MemberID: first.ID, ClusterID: membership.NewClusterID([]base.MemberID{first.ID}), Members: []membership.Member{first}}
+	if err := a.restoreInto(ctx, building, restoration{bump: uint64(a.plan.Raise)}, plan, a.source(s)); err != nil {
+		return errors.Join(err, a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL))
+	}
+	for _, dir := range []string{building.Checkpoints, building.Member, a.final.Data, path.Dir(building.WAL)} {
+		if err := a.FS.SyncDir(dir); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// source imports the survivor's state, or the backup of the plan.
+func (a *application) source(s survivor) importer {
+	r := restoration{bump: uint64(a.plan.Raise)}
+	return func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
+		if a.plan.Backup == nil {
+			c, bytes, err := s.Content(config.Version)
+			if err != nil {
+				return nil, err
+			}
+			return a.importContent(ctx, p, c, bytes, r, plan)
+		}
+		from, m, err := a.openBackup(ctx, a.plan.Backup.URL, wanted{identity: a.identity, revision: a.plan.Backup.Revision})
+		if err != nil {
+			return nil, err
+		}
+		return a.importBackup(ctx, from, m, p, r, plan)
+	}
+}
+
+// checkOthers asks the other members. Those that answer may have newer data than the plan knows.
+func (a *application) checkOthers(ctx context.Context) error {
+	survivors := planAnswer{Plan: &a.plan}.survivors()
+	others, err := a.ask(ctx, a.plan.Cluster, append([]membership.Member{a.plan.Survivor.Member}, a.plan.Join...), a.own)
+	if err != nil {
+		return err
+	}
+	up, unknown := 0, []string{}
+	if slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID.String() == a.own && s.CanStart() }) {
+		up = 1
+	}
+	for _, o := range others {
+		if !o.Answers {
+			continue
+		}
+		if !o.Learner {
+			up++
+		}
+		if !slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID.String() == o.ID }) {
+			unknown = append(unknown, o.Name)
+		}
+	}
+	switch {
+	case up >= membership.Quorum(a.plan.Voters):
+		return failf(exitNotNeeded, "a majority of the members can run: start this one without a recovery")
+	case len(unknown) > 0:
+		return fmt.Errorf("%s answers, and the plan does not know its data: make a report there, and the plan anew", strings.Join(unknown, ", "))
+	}
+	return nil
+}
+
+// applied is the result of `recover apply`.
+type applied struct {
+	Member     string   `json:"member"`
+	NewCluster string   `json:"new_cluster"`
+	Former     string   `json:"former_data"`
+	Next       []string `json:"next"` // commands; the first one is a step of the user
+}
+
+func (a *application) result() applied {
+	p := &a.plan
+	out := applied{NewCluster: p.NewCluster, Former: a.final.WithSuffix(a.formerSuffix()).Member}
+	if a.final.HasCheckpoint(a.FS) {
+		out.Member = p.Survivor.Name
+		out.Next = append(out.Next, "start "+p.Survivor.Name+" as before: with the same flags, but another --backup-url")
+	} else {
+		out.Next = append(out.Next, "wait until "+p.Survivor.Name+" runs")
+	}
+	endpoint := "http://127.0.0.1:2379"
+	if urls := p.Survivor.ClientURLs; len(urls) > 0 {
+		endpoint = urls[0]
+	}
+	initial := p.Survivor.Name + "=" + strings.Join(p.Survivor.PeerURLs, ","+p.Survivor.Name+"=")
+	for _, m := range p.Join {
+		name := nameOf(m)
+		initial += "," + name + "=" + strings.Join(m.PeerURLs, ","+name+"=")
+		out.Next = append(out.Next,
+			fmt.Sprintf("etcdctl --endpoints %s member add %s --peer-urls=%s", endpoint, name, strings.Join(m.PeerURLs, ",")),
+			fmt.Sprintf("etcd --name %s --initial-cluster-state existing --initial-cluster %s ...", name, initial))
+	}
+	return out
+}
+
+func (r applied) table() (header, row []string) {
+	return []string{"MEMBER", "NEW CLUSTER", "FORMER DATA"}, []string{r.Member, r.NewCluster, r.Former}
+}
+
+func (r applied) fields() []field {
+	all := []field{{"Member", r.Member}, {"NewCluster", r.NewCluster}, {"FormerData", r.Former}}
+	for _, n := range r.Next {
+		all = append(all, field{"Next", n})
+	}
+	return all
+}
+
+func (r applied) lines() string {
+	text := "This directory is empty now, and the member can join the new cluster."
+	if r.Member != "" {
+		text = fmt.Sprintf("%s is the only member of the new cluster %s.", r.Member, r.NewCluster)
+	}
+	return fmt.Sprintf("%s The former data is in %s.\nNext, one member after the other, each with an empty data directory and its other flags:\n  %s\n",
+		text, r.Former, strings.Join(r.Next, "\n  "))
+}

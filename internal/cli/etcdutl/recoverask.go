@@ -1,0 +1,88 @@
+package etcdutl
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/state/membership"
+)
+
+// answerTimeout is how long another member has for its answer.
+const answerTimeout = 3 * time.Second
+
+// ask asks the other members whether they run.
+func (r *recovering) ask(ctx context.Context, cluster string, members []membership.Member, own string) ([]otherMember, error) {
+	expected, err := r.clusterID(cluster)
+	if err != nil {
+		return nil, err
+	}
+	// Who answers need not be proved: a wrong answer can only prevent a recovery.
+	conf := &tls.Config{InsecureSkipVerify: true} //nolint:gosec
+	if r.certFile != "" {
+		cert, err := r.certificate()
+		if err != nil {
+			return nil, err
+		}
+		conf.Certificates = []tls.Certificate{cert}
+	}
+	transport := &http.Transport{DialContext: r.Dial, TLSClientConfig: conf}
+	defer transport.CloseIdleConnections()
+	client := peerapi.Client{HTTP: transport}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timer := r.Clock.NewTimer(answerTimeout)
+	defer timer.Stop()
+	others := []otherMember{}
+	for _, m := range members {
+		if m.ID.String() != own {
+			others = append(others, otherMember{ID: m.ID.String(), Name: nameOf(m), URLs: m.PeerURLs, Learner: m.IsLearner})
+		}
+	}
+	var asking sync.WaitGroup
+	for i := range others {
+		asking.Go(func() {
+			for _, url := range others[i].URLs {
+				_, its, err := client.Members(ctx, url)
+				others[i].Answers = others[i].Answers || err == nil && its == expected || refusesCertificate(err)
+			}
+		})
+	}
+	done := make(chan struct{})
+	go func() {
+		asking.Wait()
+		close(done)
+	}()
+	select {
+	case <-done:
+	case <-timer.C():
+		cancel()
+		<-done
+	}
+	return others, nil
+}
+
+// refusesCertificate reports whether a TLS server has answered, but not to a client without the
+// right certificate.
+func refusesCertificate(err error) bool {
+	var op *net.OpError
+	return errors.As(err, &op) && op.Op == "remote error"
+}
+
+func (r *recovering) certificate() (cert tls.Certificate, err error) {
+	certPEM, err := vfs.ReadFile(r.FS, r.certFile, maxPlanBytes)
+	if err != nil {
+		return cert, err
+	}
+	keyPEM, err := vfs.ReadFile(r.FS, r.keyFile, maxPlanBytes)
+	if err != nil {
+		return cert, err
+	}
+	return tls.X509KeyPair(certPEM, keyPEM)
+}

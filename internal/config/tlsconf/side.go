@@ -1,0 +1,210 @@
+package tlsconf
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs"
+	"keelson/internal/config"
+)
+
+// Options is the configuration of a Side.
+type Options struct {
+	// Endpoint is "client" or "peer", for log lines.
+	Endpoint string
+	Files    config.TLSFiles
+	Policy   config.TLSPolicy
+	// SelfSigned means that each member created its own files with SelfSigned, so members cannot
+	// verify each other.
+	SelfSigned bool
+	// ServerName is the required name in a server's certificate. "" is the dialled host.
+	ServerName string
+	FS         vfs.FS
+	Logger     *zap.Logger
+	Resolver   Resolver // nil is the system's
+}
+
+// Resolver is for CheckAddress. *net.Resolver implements it.
+type Resolver interface {
+	LookupAddr(ctx context.Context, ip string) (names []string, err error)
+	LookupHost(ctx context.Context, name string) (ips []string, err error)
+}
+
+// Side is the TLS configuration of a member for clients or for other members.
+type Side struct {
+	o       Options
+	low     uint16
+	high    uint16
+	suites  []uint16
+	caPool  *x509.CertPool // nil: the system's
+	showing bool           // there is a certificate to show
+}
+
+// Open reads the CA files and checks that certificates and keys are valid. They may change later.
+// Without a certificate only Client works.
+func Open(o Options) (*Side, error) {
+	if o.Resolver == nil {
+		o.Resolver = net.DefaultResolver
+	}
+	s := &Side{o: o, showing: o.Files.Given()}
+	var err error
+	if s.low, s.high, err = o.Policy.Versions(); err != nil {
+		return nil, err
+	}
+	if s.suites, err = o.Policy.Suites(); err != nil {
+		return nil, err
+	}
+	if s.showing {
+		if _, err := s.load(o.Files.CertFile, o.Files.KeyFile); err != nil {
+			return nil, s.unusable(err, "cert-file", "key-file")
+		}
+	}
+	if o.Files.ClientCertFile != "" {
+		if _, err := s.load(o.Files.ClientCertFile, o.Files.ClientKeyFile); err != nil {
+			return nil, s.unusable(err, "client-cert-file", "client-key-file")
+		}
+	}
+	if o.Files.TrustedCAFile == "" {
+		return s, nil
+	}
+	o.Logger.Info("Loading cert pool", zap.Strings("cs", []string{o.Files.TrustedCAFile}), zap.Stringer("tlsinfo", o.Files))
+	if s.caPool, err = s.loadCAs(o.Files.TrustedCAFile); err != nil {
+		return nil, s.unusable(err, "trusted-ca-file")
+	}
+	return s, nil
+}
+
+// unusable adds the flags of invalid files to err.
+func (s *Side) unusable(err error, names ...string) error {
+	prefix := "--"
+	if s.o.Endpoint == "peer" {
+		prefix = "--peer-"
+	}
+	flags := prefix + strings.Join(names, " and "+prefix)
+	next := "correct " + flags
+	if errors.Is(err, fs.ErrPermission) {
+		next = "let the user of this process read what " + flags + " name"
+	}
+	return &errs.Advice{Err: err, Next: next}
+}
+
+// Showing reports whether there is an own certificate, which Server needs.
+func (s *Side) Showing() bool { return s.showing }
+
+// Ends returns which of the own certificate files expires first, and when. It reads the files
+// again.
+func (s *Side) Ends() (file string, at time.Time, err error) {
+	for _, pair := range [][2]string{{s.o.Files.CertFile, s.o.Files.KeyFile}, {s.o.Files.ClientCertFile, s.o.Files.ClientKeyFile}} {
+		if pair[0] == "" {
+			continue
+		}
+		loaded, err := s.load(pair[0], pair[1])
+		if err != nil {
+			return "", at, err
+		}
+		for _, der := range loaded.Certificate {
+			cert, err := x509.ParseCertificate(der)
+			if err != nil {
+				return "", at, err
+			}
+			if file == "" || cert.NotAfter.Before(at) {
+				file, at = pair[0], cert.NotAfter
+			}
+		}
+	}
+	return file, at, nil
+}
+
+// Server returns the configuration of listeners. protocols are offered by ALPN.
+func (s *Side) Server(protocols ...string) *tls.Config {
+	c := s.base()
+	c.NextProtos = protocols
+	c.ClientCAs = s.caPool
+	if s.o.Files.TrustedCAFile != "" || s.o.Files.ClientCertAuth {
+		c.ClientAuth = tls.RequireAndVerifyClientCert
+	}
+	c.VerifyConnection = func(cs tls.ConnectionState) error {
+		if err := s.checkAllowed(cs); err != nil {
+			return err
+		}
+		return s.checkRevoked(cs)
+	}
+	return c
+}
+
+// ServerForBrowsers is Server without a request for the client's certificate.
+func (s *Side) ServerForBrowsers() *tls.Config { return s.base() }
+
+// IsFor reports whether the server's certificate is valid for a host name.
+func (s *Side) IsFor(host string) bool {
+	own, err := s.load(s.o.Files.CertFile, s.o.Files.KeyFile)
+	return err == nil && own.Leaf != nil && own.Leaf.VerifyHostname(host) == nil
+}
+
+// Client returns the configuration for dialling. Servers are verified by the CA file, or by the
+// system's CAs without one.
+func (s *Side) Client() *tls.Config {
+	c := s.base()
+	c.RootCAs = s.caPool
+	c.ServerName = s.o.ServerName
+	c.InsecureSkipVerify = s.o.SelfSigned
+	c.VerifyConnection = s.checkAllowed
+	return c
+}
+
+// base returns the common configuration.
+func (s *Side) base() *tls.Config {
+	c := &tls.Config{MinVersion: s.low, MaxVersion: s.high, CipherSuites: s.suites}
+	if !s.showing {
+		return c
+	}
+	// Without Certificates these functions are called for each handshake.
+	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+		return s.reload(s.o.Files.CertFile, s.o.Files.KeyFile, "peer")
+	}
+	certFile, keyFile := s.o.Files.CertFile, s.o.Files.KeyFile
+	if s.o.Files.ClientCertFile != "" {
+		certFile, keyFile = s.o.Files.ClientCertFile, s.o.Files.ClientKeyFile
+	}
+	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return s.reload(certFile, keyFile, "client")
+	}
+	return c
+}
+
+// maxFileBytes limits each file. Bundles of all public CAs have some 250 KiB.
+const maxFileBytes = 1 << 20
+
+func (s *Side) loadCAs(file string) (*x509.CertPool, error) {
+	rest, err := vfs.ReadFile(s.o.FS, file, maxFileBytes)
+	if err != nil {
+		return nil, err
+	}
+	pool, found := x509.NewCertPool(), false
+	for block := new(pem.Block); ; found = true {
+		if block, rest = pem.Decode(rest); block == nil {
+			break
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", file, err)
+		}
+		pool.AddCert(cert)
+	}
+	if !found {
+		// Without a certificate all verifications would fail later.
+		return nil, fmt.Errorf("no certificate found in %s", file)
+	}
+	return pool, nil
+}

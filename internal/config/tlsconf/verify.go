@@ -1,0 +1,60 @@
+package tlsconf
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+
+	"keelson/internal/base/vfs"
+)
+
+// checkAllowed checks the other end's certificate against the allowed names, also for resumed
+// sessions.
+func (s *Side) checkAllowed(cs tls.ConnectionState) error {
+	f := &s.o.Files
+	if len(f.AllowedCNs) == 0 && len(f.AllowedHostnames) == 0 {
+		return nil
+	}
+	for _, chain := range cs.VerifiedChains {
+		if len(chain) > 0 && s.allowed(chain[0]) {
+			return nil
+		}
+	}
+	return errors.New("client certificate authentication failed")
+}
+
+func (s *Side) allowed(leaf *x509.Certificate) bool {
+	if len(s.o.Files.AllowedCNs) > 0 {
+		return slices.Contains(s.o.Files.AllowedCNs, leaf.Subject.CommonName)
+	}
+	return slices.ContainsFunc(s.o.Files.AllowedHostnames, func(name string) bool { return leaf.VerifyHostname(name) == nil })
+}
+
+// checkRevoked checks the client's certificates against the list of revoked ones. If the list
+// cannot be read all clients are refused.
+func (s *Side) checkRevoked(cs tls.ConnectionState) error {
+	if s.o.Files.CRLFile == "" || len(cs.PeerCertificates) == 0 {
+		return nil
+	}
+	raw, err := vfs.ReadFile(s.o.FS, s.o.Files.CRLFile, maxCRLBytes)
+	if err != nil {
+		return err
+	}
+	list, err := x509.ParseRevocationList(raw)
+	if err != nil {
+		return err
+	}
+	for _, cert := range cs.PeerCertificates {
+		for _, revoked := range list.RevokedCertificateEntries {
+			if revoked.SerialNumber.Cmp(cert.SerialNumber) == 0 {
+				return fmt.Errorf("transport: certificate serial %x revoked", cert.SerialNumber.Bytes())
+			}
+		}
+	}
+	return nil
+}
+
+// maxCRLBytes limits the list of revoked certificates, some half a million.
+const maxCRLBytes = 16 << 20

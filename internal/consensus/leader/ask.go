@@ -1,0 +1,86 @@
+package leader
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/state/membership"
+)
+
+// Ask calls ask for each of the leader's peer URLs in turn until ask reports a final result, and
+// pauses after each round. If this member leads, ask is called with an empty URL.
+//
+// When the leader changes, the context of ask is canceled and the new leader is asked at once,
+// because the old one may never respond.
+//
+// Failures end as etcd's do: ErrNoLeader when none was known in the end, ErrTimeout
+// after the request timeout, ErrCanceled.
+func (t *Tracker) Ask(ctx context.Context, pause time.Duration, ask func(ctx context.Context, url string) (final bool, err error)) error {
+	ctx, cancel := t.Life.WithTimeout(ctx, t.RequestTimeout)
+	defer cancel()
+	for {
+		leader, epoch, err := t.await(ctx)
+		if err != nil {
+			return err
+		}
+		urls := leader.PeerURLs
+		if leader.ID == t.ID {
+			urls = []string{""}
+		}
+		round, endRound := context.WithCancel(ctx)
+		stop := context.AfterFunc(epoch, endRound)
+		final := false
+		for i := 0; i < len(urls) && !final; i++ {
+			final, err = ask(round, urls[i])
+		}
+		if errors.Is(err, errs.ErrCanceled) && epoch.Err() != nil {
+			final = false
+		}
+		if !final {
+			t.Life.Sleep(round, max(pause, time.Millisecond))
+		}
+		stop()
+		endRound()
+		switch {
+		case final:
+			return err
+		case t.Life.Stopping():
+			return errs.ErrStopped
+		case ctx.Err() != nil:
+			return lifecycle.WaitError(ctx)
+		}
+	}
+}
+
+// unknownPause is how often a leader is looked for among the members known here. One that was
+// away may follow a leader before it has applied the entry that added it.
+const unknownPause = 100 * time.Millisecond
+
+// await waits until a leader is known that is among the members known here. The returned
+// context ends when the leader changes.
+func (t *Tracker) await(ctx context.Context) (membership.Member, context.Context, error) {
+	again := t.Life.Timer(unknownPause)
+	defer t.Life.Release(again)
+	for {
+		epoch := t.currentEpoch()
+		if m, ok := t.Members.Get(t.Replica.State().Leader); ok {
+			if ctx.Err() != nil {
+				return m, nil, lifecycle.WaitError(ctx)
+			}
+			return m, epoch, nil
+		}
+		select {
+		case <-epoch.Done():
+		case <-again.C():
+			again.Reset(unknownPause)
+		case <-ctx.Done():
+			if errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
+				return membership.Member{}, nil, errs.ErrNoLeader
+			}
+			return membership.Member{}, nil, lifecycle.WaitError(ctx)
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package leader
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/membership"
+)
+
+// TransferTo makes another voter the leader and returns when it leads. It has no
+// timeout but that of ctx: ErrTransferTooLong.
+func (t *Tracker) TransferTo(ctx context.Context, to base.MemberID) error {
+	m, ok := t.Members.Get(to)
+	if !ok || m.IsLearner {
+		return errs.ErrBadLeaderTransferee
+	}
+	start := t.Clock.Now()
+	who := []zap.Field{zap.Stringer("local-member-id", t.ID),
+		zap.Stringer("current-leader-member-id", t.Replica.State().Leader), zap.Stringer("transferee-member-id", to)}
+	t.Logger.Info("leadership transfer starting", who...)
+	t.Replica.TransferLeader(to)
+	for {
+		changed := t.Changed()
+		if t.Replica.State().Leader == to {
+			break
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return errs.ErrTransferTooLong
+		case <-t.Life.Done():
+			return errs.ErrStopped
+		}
+	}
+	t.Logger.Info("leadership transfer finished", append(who, zap.Duration("took", t.Clock.Now().Sub(start)))...)
+	return nil
+}
+
+// Resign transfers the leadership to the voter that was connected longest, if this
+// member leads: before a stop, so that no client has to wait for an election.
+func (t *Tracker) Resign() {
+	st := t.Replica.State()
+	local := []zap.Field{zap.Stringer("local-member-id", t.ID), zap.Stringer("current-leader-member-id", st.Leader)}
+	if !st.IsLeader {
+		t.Logger.Info("skipped leadership transfer; local server is not leader", local...)
+		return
+	}
+	vs := t.Members.Voters()
+	if len(vs) < 2 {
+		t.Logger.Info("skipped leadership transfer for single voting member cluster", local...)
+		return
+	}
+	to := t.longestConnected(t.withoutImpaired(vs))
+	if to == 0 {
+		to = t.longestConnected(vs)
+	}
+	if to == 0 {
+		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(errs.ErrUnhealthy))...)
+		return
+	}
+	// Raft gives a transfer up after an election timeout. When all members are
+	// stopped at once, no member takes over.
+	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), 2*t.ElectionTimeout)
+	defer cancel()
+	if err := t.TransferTo(ctx, to); err != nil {
+		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(err))...)
+	}
+}
+
+// withoutImpaired returns the voters that have not reported a full or stalled disk. The others may
+// decline the leadership.
+func (t *Tracker) withoutImpaired(vs []membership.Member) []membership.Member {
+	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), t.ElectionTimeout)
+	defer cancel()
+	progress, _ := t.Replica.Progress(ctx)
+	return slices.DeleteFunc(slices.Clone(vs), func(v membership.Member) bool { return progress.Members[v.ID].Impaired })
+}
+
+// longestConnected returns the voter that most likely has all of the log; 0 when none
+// is connected.
+func (t *Tracker) longestConnected(vs []membership.Member) (id base.MemberID) {
+	var oldest time.Time
+	for _, v := range vs {
+		if since, ok := t.Peers.ActiveSince(v.ID); ok && v.ID != t.ID && (id == 0 || since.Before(oldest)) {
+			id, oldest = v.ID, since
+		}
+	}
+	return id
+}

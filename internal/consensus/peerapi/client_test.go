@@ -1,0 +1,290 @@
+package peerapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"strings"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/membership"
+)
+
+// serve starts a server for the length of the test and returns a client for it.
+func serve(t *testing.T, h http.Handler) (*Client, string) {
+	t.Helper()
+	server := httptest.NewServer(h)
+	transport := &http.Transport{}
+	t.Cleanup(func() {
+		transport.CloseIdleConnections()
+		server.Close()
+	})
+	return &Client{HTTP: transport}, server.URL
+}
+
+// TestRoundTrip: what one member says, another hears.
+func TestRoundTrip(t *testing.T) {
+	h := http.NewServeMux()
+	h.Handle("/", NewHandler(recordedMember{}, nil, zap.NewNop()))
+	for path, serve := range map[string]MemberHandler{
+		RecordsPath: RecordsHandler(recordedMember{}, zap.NewNop()), DigestsPath: DigestsHandler(recordedMember{}),
+	} {
+		h.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) { serve(w, r, membership.Member{}) })
+	}
+	c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set(HeaderFirstRevision, "21")
+		h.ServeHTTP(w, r)
+	}))
+	ctx := t.Context()
+	want := recordedMember{}
+
+	if ms, cluster, err := c.Members(ctx, url); err != nil || cluster != recordedCluster || !reflect.DeepEqual(ms, want.Members()) {
+		t.Errorf("members: %v %v %v", ms, cluster, err)
+	}
+	if v, err := c.Version(ctx, url); err != nil || v != (Versions{Server: "3.7.1", Cluster: "3.7.0", Storage: "3.7.0", FirstRevision: 21}) {
+		t.Errorf("version: %v %v", v, err)
+	}
+	if d, err := c.DowngradeEnabled(ctx, url); err != nil || d {
+		t.Errorf("downgrade: %v %v", d, err)
+	}
+	if h, err := c.HashKV(ctx, url, recordedCluster, 3); err != nil || h != (HashKVReply{3, 218506979, 2, 3}) {
+		t.Errorf("hash: %v %v", h, err)
+	}
+	if ttl, err := c.RenewLease(ctx, url, 7); err != nil || ttl != 600 {
+		t.Errorf("renew: %v %v", ttl, err)
+	}
+	for _, keys := range []bool{false, true} {
+		reply, err := want.LeaseTimeToLiveHere(ctx, 7, keys)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := c.LeaseTimeToLive(ctx, url, 7, keys); err != nil || !reflect.DeepEqual(got, reply) {
+			t.Errorf("time to live: %v %v", got, err)
+		}
+	}
+	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 2, Sub: 1}); err != nil || r.Rev != (base.Revision{Main: 2, Sub: 1}) || string(r.KV) != "value" {
+		t.Errorf("record: %v %v", r, err)
+	}
+	if d, err := c.Digests(ctx, url, recordedCluster); err != nil || !d.Known || len(d.Points) != 1 || d.Points[0] != (Digest{Index: 7, Sum: 1<<64 - 1}) {
+		t.Errorf("digests: %v %v", d, err)
+	}
+	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 3}); err == nil || isAnswer(err) {
+		t.Errorf("record that the other member does not have: %v %v", r, err)
+	}
+	for _, row := range []struct {
+		what string
+		err  error
+		want error
+	}{
+		{"digests of another cluster", last(c.Digests(ctx, url, 1)), errs.ErrClusterIDMismatch},
+		{"record of another cluster", last(c.Record(ctx, url, 1, base.Revision{Main: 2})), errs.ErrClusterIDMismatch},
+		{"promote a voter", last(c.Promote(ctx, url, recordedID, "")), errs.ErrMemberNotLearner},
+		{"promote an unknown member", last(c.Promote(ctx, url, 5, "")), errs.ErrMemberNotFound},
+		{"hash compacted", last(c.HashKV(ctx, url, recordedCluster, 1)), errs.ErrCompacted},
+		{"hash future", last(c.HashKV(ctx, url, recordedCluster, 9)), errs.ErrFutureRev},
+		{"hash of another cluster", last(c.HashKV(ctx, url, 1, 0)), errs.ErrClusterIDMismatch},
+		{"renew unknown", last(c.RenewLease(ctx, url, 8)), errs.ErrLeaseNotFound},
+		{"time to live unknown", last(c.LeaseTimeToLive(ctx, url, -1, true)), errs.ErrLeaseNotFound},
+	} {
+		if !errors.Is(row.err, row.want) {
+			t.Errorf("%s: %v, want %v", row.what, row.err, row.want)
+		}
+	}
+}
+
+func last[T any](_ T, err error) error { return err }
+
+// TestNegativeHash: a store that was never compacted says -1, as etcd does.
+func TestNegativeHash(t *testing.T) {
+	h, err := decodeHash([]byte(`{"header":{"revision":9223372036854775807},"hash":4294967295,"compact_revision":-1,"hash_revision":1}`))
+	if err != nil || h != (HashKVReply{1<<63 - 1, 1<<32 - 1, -1, 1}) {
+		t.Error(h, err)
+	}
+}
+
+// TestPromoteToken: the token of the client travels in a header.
+func TestPromoteToken(t *testing.T) {
+	c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, `[{"id":18446744073709551615,"peerURLs":["%s %s"],"isLearner":true},{"id":1,"peerURLs":null}]`, r.URL.Path, r.Header.Get("Authorization"))
+	}))
+	got, err := c.Promote(t.Context(), url, 1<<64-1, "secret.7")
+	want := []membership.Member{{ID: 1}, {ID: 1<<64 - 1, PeerURLs: []string{"/members/promote/18446744073709551615 secret.7"}, IsLearner: true}}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("%v %v", got, err)
+	}
+}
+
+// asks are all questions a client can ask.
+func asks(c *Client) map[string]func(ctx context.Context, url string) error {
+	return map[string]func(ctx context.Context, url string) error{
+		"members":   func(ctx context.Context, u string) error { _, _, err := c.Members(ctx, u); return err },
+		"version":   func(ctx context.Context, u string) error { return last(c.Version(ctx, u)) },
+		"downgrade": func(ctx context.Context, u string) error { return last(c.DowngradeEnabled(ctx, u)) },
+		"promote":   func(ctx context.Context, u string) error { return last(c.Promote(ctx, u, 1, "")) },
+		"hash":      func(ctx context.Context, u string) error { return last(c.HashKV(ctx, u, 1, 0)) },
+		"digests":   func(ctx context.Context, u string) error { return last(c.Digests(ctx, u, 1)) },
+		"record":    func(ctx context.Context, u string) error { return last(c.Record(ctx, u, 1, base.Revision{Main: 2})) },
+		"renew":     func(ctx context.Context, u string) error { return last(c.RenewLease(ctx, u, 1)) },
+		"renewals":  func(ctx context.Context, u string) error { return last(c.RenewLeases(ctx, u, []base.LeaseID{1})) },
+		"ttl":       func(ctx context.Context, u string) error { return last(c.LeaseTimeToLive(ctx, u, 1, true)) },
+	}
+}
+
+// isAnswer reports whether an error is a refusal of the other member.
+func isAnswer(err error) bool {
+	var e *errs.Error
+	return errors.As(err, &e)
+}
+
+// TestNoAnswer: from whatever else may listen on a peer's port comes a plain
+// error, never an answer.
+func TestNoAnswer(t *testing.T) {
+	reply := func(status int, body string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(headerClusterID, "cdf818194e3a8c32")
+			w.WriteHeader(status)
+			_, _ = w.Write([]byte(body))
+		}
+	}
+	hosts := map[string]http.HandlerFunc{
+		"nothing":        reply(200, ""),
+		"words":          reply(200, "It works!"),
+		"half a list":    reply(200, `[{"id":1`),
+		"not found":      reply(404, "404 page not found\n"),
+		"forbidden":      reply(403, `{"message":"no"}`),
+		"server error":   reply(500, `{"message":"Internal Server Error"}`),
+		"not a lessor":   reply(400, "not a primary lessor\n"),
+		"other refusals": reply(412, "incompatible version\n"),
+		"redirect": func(w http.ResponseWriter, r *http.Request) {
+			http.Redirect(w, r, "/elsewhere", http.StatusTemporaryRedirect)
+		},
+		"short body": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", "1000")
+			_, _ = w.Write([]byte(`[{"id":1,`))
+		},
+		"aborted": func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
+		"oversized": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(headerClusterID, "1")
+			block := []byte(strings.Repeat(" ", 1<<20))
+			for {
+				if _, err := w.Write(block); err != nil {
+					return
+				}
+			}
+		},
+	}
+	for name, host := range hosts {
+		t.Run(name, func(t *testing.T) {
+			c, url := serve(t, host)
+			for what, ask := range asks(c) {
+				if name == "oversized" && (what == "ttl" || what == "record") {
+					continue // 100 MiB and more; the code that bounds it is the same
+				}
+				if err := ask(t.Context(), url); err == nil || isAnswer(err) {
+					t.Errorf("%s: %v", what, err)
+				}
+			}
+		})
+	}
+}
+
+// TestDeadPeers: refused connections, silent peers and URLs that are none end
+// with the context or at once.
+func TestDeadPeers(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	dead := "http://" + l.Addr().String()
+	l.Close()
+	asked, end := make(chan struct{}, 1), make(chan struct{})
+	c, silent := serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		asked <- struct{}{}
+		<-end
+	}))
+	defer close(end)
+	for what, ask := range asks(c) {
+		if err := ask(t.Context(), dead); err == nil || isAnswer(err) {
+			t.Errorf("%s of a dead peer: %v", what, err)
+		}
+		if err := ask(t.Context(), "http://[::1"); err == nil || isAnswer(err) {
+			t.Errorf("%s of no URL: %v", what, err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			<-asked
+			cancel()
+		}()
+		if err := ask(ctx, silent); !errors.Is(err, context.Canceled) {
+			t.Errorf("%s of a silent peer: %v", what, err)
+		}
+	}
+}
+
+// TestUnusableAnswers: well-formed answers that make no sense.
+func TestUnusableAnswers(t *testing.T) {
+	lease, err := wrapLease(9)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, row := range []struct{ what, clusterID, body string }{
+		{"members", "1", `[{"id":0}]`},
+		{"members", "1", `[{"id":1},{"id":1}]`},
+		{"members", "1", `[null]`},
+		{"members", "1", `[{"id":18446744073709551616}]`},
+		{"members", "1", `[{"id":1.5}]`},
+		{"members", "1", `[{"id":"1"}]`},
+		{"members", "1", `[{"id":1}] x`},
+		{"members", "1", `{"id":1}`},
+		{"members", "", `[{"id":1}]`},
+		{"members", "xyz", `[{"id":1}]`},
+		{"members", "18446744073709551616", `[{"id":1}]`},
+		{"version", "", `{"etcdcluster":"3.7.0"}`},
+		{"version", "", `{"etcdserver":7}`},
+		{"downgrade", "", "maybe"},
+		{"downgrade", "", "true\n"},
+		{"promote", "", `[{"id":0}]`},
+		{"hash", "", `{"hash":1}`},
+		{"hash", "", `{"header":{"revision":1},"hash":4294967296}`},
+		{"hash", "", `{"header":{"revision":1},"hash":-1}`},
+		{"renew", "", "\x10\x09\x18\x01"},
+		{"renew", "", "\x10"},
+		{"ttl", "", string(lease)},
+		{"ttl", "", "\x12\x01x"},
+		{"ttl", "", "\x0a\x05"},
+		{"ttl", "", "\x0a\x01\x08"},
+	} {
+		c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if row.clusterID != "" {
+				w.Header().Set(headerClusterID, row.clusterID)
+			}
+			_, _ = w.Write([]byte(row.body))
+		}))
+		if err := asks(c)[row.what](t.Context(), url); err == nil || !strings.Contains(err.Error(), "unusable answer") {
+			t.Errorf("%s %q: %v", row.what, row.body, err)
+		}
+	}
+}
+
+// TestEmptyMembers: a list without members is an answer; what it means is for
+// the caller to say.
+func TestEmptyMembers(t *testing.T) {
+	for _, body := range []string{"null\n", "[]"} {
+		c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set(headerClusterID, "CDF818194E3A8C32")
+			_, _ = w.Write([]byte(body))
+		}))
+		ms, cluster, err := c.Members(t.Context(), url)
+		if len(ms) != 0 || cluster != base.ClusterID(0xcdf818194e3a8c32) || err != nil {
+			t.Errorf("%q: %v %v %v", body, ms, cluster, err)
+		}
+	}
+}

@@ -1,0 +1,146 @@
+package peerapi
+
+import (
+	"context"
+
+	"keelson/internal/base"
+	"keelson/internal/state/membership"
+	"keelson/internal/storage/revlog"
+)
+
+// Local is this member. Methods are called from many goroutines and may block. They must limit
+// their time: ctx ends only when the client disconnects. Results are not changed.
+type Local interface {
+	ClusterID() base.ClusterID
+	// Members returns the known members by ascending ID.
+	Members() []membership.Member
+	// Versions returns the versions of the server, the cluster and the storage. The last two are
+	// empty until known.
+	Versions() (server, cluster, storage string)
+	// PromoteMember makes a learner a voter, on the leader or through it. token is the client's,
+	// empty for none. errs.ErrMemberNotFound, ErrMemberNotLearner and ErrLearnerNotReady are passed
+	// to the other member.
+	PromoteMember(ctx context.Context, id uint64, token string) ([]membership.Member, error)
+	// HashKV hashes the key space at rev, 0 for the present one. errs.ErrCompacted and ErrFutureRev
+	// are passed on.
+	HashKV(ctx context.Context, rev int64) (HashKVReply, error)
+	// RenewLeaseHere renews a lease if this member leads. It never asks another member.
+	// errs.ErrLeaseNotFound, ErrNotPrimaryLessor and ErrTimeoutWaitAppliedIndex (more than a second
+	// behind) are passed on.
+	RenewLeaseHere(ctx context.Context, id base.LeaseID) (ttl int64, err error)
+	// RenewLeasesHere renews up to MaxRenewals leases if this member leads. It returns a result for
+	// each: the TTL in seconds, RenewalNotFound or RenewalPending.
+	RenewLeasesHere(ctx context.Context, ids []base.LeaseID) (ttls []int64, err error)
+	// LeaseTimeToLiveHere returns the remaining time of a lease. Its errors are those of
+	// RenewLeaseHere.
+	LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (LeaseTTLReply, error)
+	// Record returns the record of a revision as revlog.AppendRecord encodes it. It does not ask
+	// another member.
+	Record(rev base.Revision) ([]byte, error)
+	// Digests returns the latest digests.
+	Digests(ctx context.Context) (DigestReply, error)
+	// DowngradeEnabled reports whether a downgrade is in progress, by a linearizable read.
+	DowngradeEnabled(ctx context.Context) (bool, error)
+}
+
+// HashKVReply is the hash of the key space of one member.
+type HashKVReply struct {
+	// Revision is the present revision.
+	Revision int64
+	// Hash can be compared with that of a member with the same CompactRevision and HashRevision.
+	Hash uint32
+	// CompactRevision is -1 without a compaction.
+	CompactRevision int64
+	// HashRevision is the hashed revision.
+	HashRevision int64
+}
+
+// DigestReply has digests of one member: checksums of all changes up to an entry of the raft log.
+type DigestReply struct {
+	// Known is false while the member has not agreed with the others on where digests begin.
+	Known  bool     `json:"known"`
+	Points []Digest `json:"points"` // in any order
+	// Outvoted is set while the member has withdrawn because a majority has another digest.
+	Outvoted bool `json:"outvoted,omitempty"`
+	// Copied is set if the member got its data or its digest from another one, and has not been equal to
+	// all members since. Its vote then counts only against those in Agreed, which it has been equal to.
+	Copied bool            `json:"copied,omitempty"`
+	Agreed []base.MemberID `json:"agreed,omitempty"`
+}
+
+// Digest is the digest after the entry at Index.
+type Digest struct {
+	Index base.Index `json:"index"`
+	Sum   uint64     `json:"sum"`
+	// Since is the entry after which Sum was 0. Only digests with the same one can be compared.
+	Since base.Index `json:"since,omitempty"`
+}
+
+// LeaseTTLReply is the state of a lease. Times are in seconds.
+type LeaseTTLReply struct {
+	ID         base.LeaseID
+	TTL        int64 // remaining
+	GrantedTTL int64
+	Keys       [][]byte // if requested
+}
+
+// Versions is the answer to /version.
+type Versions struct {
+	Server  string `json:"etcdserver"`
+	Cluster string `json:"etcdcluster"` // "not_decided" until it is
+	Storage string `json:"storage"`     // "unknown" until it is
+	// FirstRevision is from HeaderFirstRevision, 0 if not known.
+	FirstRevision int64 `json:"-"`
+}
+
+// Values for versions that are not known yet.
+const (
+	ClusterNotDecided = "not_decided"
+	storageUnknown    = "unknown"
+)
+
+// Paths on the peer port.
+const (
+	pathVersion       = "/version"
+	pathMembers       = "/members"
+	pathPromote       = "/members/promote/"
+	pathHashKV        = "/members/hashkv"
+	pathLeases        = "/leases"
+	pathLeaseInternal = "/leases/internal"
+	pathDowngrade     = "/downgrade/enabled"
+	pathRenewals      = "/keelson/v1/renewals" // etcd does not have it
+)
+
+// More paths that etcd does not have. Serve them only behind a Verifier.
+const (
+	RecordsPath = "/keelson/v1/records"
+	DigestsPath = "/keelson/v1/digests"
+)
+
+// HeaderFirstRevision is the revision of the keys before the sender's raft log. Members with
+// different ones cannot be in one cluster, even with the same cluster ID (from equal URLs and
+// tokens). etcd ignores it and does not send it.
+const HeaderFirstRevision = "X-Keelson-First-Revision"
+
+const headerClusterID = "X-Etcd-Cluster-ID"
+
+// Limits of bodies, in bytes.
+const (
+	maxRequestBytes = 64 << 10
+	maxSmallReply   = 64 << 10
+	maxMembersReply = 1 << 20 // thousands of members; decoded some 30 times as large
+	maxRecordReply  = revlog.MaxEncodedBytes
+	maxLeaseReply   = 100 << 20 // etcd's: a lease may have any number of keys
+)
+
+// Texts of refusals that etcd's members compare.
+const (
+	textMemberNotFound   = "membership: ID not found"
+	textNotInCluster     = "not found in cluster"
+	textMemberNotLearner = "membership: can only promote a learner member"
+	textCompacted        = "mvcc: required revision has been compacted"
+	textFutureRev        = "mvcc: required revision is a future revision"
+	textClusterMismatch  = "cluster ID mismatch"
+	textLeaseNotFound    = "lease not found"
+	textApplyLags        = "waiting for node to catch up its applied index has timed out"
+)

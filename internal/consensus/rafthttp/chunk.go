@@ -1,0 +1,88 @@
+package rafthttp
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+)
+
+// chunkConn is the response to a stream's GET, written directly to the connection. Each batch of
+// messages is one chunk and one write with its own deadline. Nothing is buffered.
+type chunkConn struct {
+	net.Conn
+	timeout time.Duration
+	done    atomic.Bool // closed, from either end
+}
+
+const (
+	// chunkHead is the space that a batch reserves for the length before it.
+	chunkHead = 8 + 2
+	// chunkFrame is the size of a chunk without its bytes.
+	chunkFrame = chunkHead + 2
+	// pieceBytes is how much one deadline covers.
+	pieceBytes = 256 << 10
+)
+
+// startResponse writes the head of a 200 with an endless body.
+func (c *chunkConn) startResponse(h http.Header, now time.Time) error {
+	var b strings.Builder
+	b.WriteString("HTTP/1.1 200 OK\r\n")
+	if err := h.Write(&b); err != nil {
+		return err
+	}
+	fmt.Fprintf(&b, "Date: %s\r\nTransfer-Encoding: chunked\r\n\r\n", now.UTC().Format(http.TimeFormat))
+	return c.writeAll([]byte(b.String()))
+}
+
+// newBatch prepares buf for frames. writeBatch sends what was appended.
+func newBatch(buf []byte) []byte { return append(buf[:0], "00000000\r\n"...) }
+
+// writeBatch sends the frames in buf as one chunk and returns buf.
+func (c *chunkConn) writeBatch(buf []byte) ([]byte, error) {
+	const digits = "0123456789abcdef"
+	n := len(buf) - chunkHead
+	for i := range 8 {
+		buf[i] = digits[n>>(28-4*i)&15]
+	}
+	buf = append(buf, "\r\n"...)
+	return buf, c.writeAll(buf)
+}
+
+// writeAll writes b in pieces with a deadline each. A large batch may take long if it progresses.
+func (c *chunkConn) writeAll(b []byte) error {
+	for len(b) > 0 {
+		n := min(len(b), pieceBytes)
+		if err := c.SetWriteDeadline(deadline(c.timeout)); err != nil {
+			return err
+		}
+		if _, err := c.Write(b[:n]); err != nil {
+			return err
+		}
+		b = b[n:]
+	}
+	return nil
+}
+
+// shortenDeadline ends a write in progress soon, because a new connection replaces this one.
+func (c *chunkConn) shortenDeadline() {
+	// An error means that the connection is closed.
+	_ = c.SetWriteDeadline(deadline(100 * time.Millisecond))
+}
+
+// finish sends the end of the response and closes the connection.
+func (c *chunkConn) finish() {
+	if !c.done.Load() {
+		c.shortenDeadline()
+		_, _ = c.Write([]byte("0\r\n\r\n"))
+	}
+	c.cut()
+}
+
+// cut closes the connection.
+func (c *chunkConn) cut() {
+	c.done.Store(true)
+	_ = c.Close()
+}

@@ -1,0 +1,143 @@
+package rafthttp
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+)
+
+// Config holds a Transport's dependencies and settings.
+type Config struct {
+	ID        base.MemberID
+	ClusterID base.ClusterID
+	// FirstRevision is the revision of the keys before the raft log: 1 in a new cluster, higher in
+	// a restored one, 0 if not known. Members with another one are refused, like members of another
+	// cluster.
+	FirstRevision int64
+	// Formerly is the lost cluster that this one was recovered from at the time Recovered; 0 if there
+	// was none. Members of that one are told, and call their Outlived, which must not block.
+	Formerly  base.ClusterID
+	Recovered string
+	Outlived  func(recovered string) // may be nil
+
+	URLs    []string // own advertised peer URLs
+	Version string   // of etcd, as major.minor.patch
+
+	Raft      Raft
+	Snapshots Snapshots
+	Clock     clock.Clock
+	Logger    *zap.Logger
+	Metrics   Metrics // may be nil
+	// Guard recovers panics in the goroutines that read what other members send. May be nil.
+	Guard *lifecycle.Guard
+	// Name returns the name of a member for the log. May be nil.
+	Name func(base.MemberID) string
+
+	DialTimeout  time.Duration // one second plus the election timeout; 0: 2 s
+	ReadTimeout  time.Duration // longest silence of a stream or a body; 0: 5 s
+	WriteTimeout time.Duration // longest a piece of up to 256 KiB may take; 0: 5 s
+
+	// TLS is for https peers, nil for http ones. It must not offer ALPN protocols: etcd's listener
+	// negotiates h2 and then does not support it.
+	TLS *tls.Config
+	// DialContext opens connections. nil is a net.Dialer with keepalives.
+	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
+}
+
+// Raft receives messages and reports. Methods are called from many goroutines, also during Send.
+// They must not block.
+type Raft interface {
+	// Step passes on a message, which then belongs to Raft. False means that it was dropped for
+	// lack of room.
+	Step(m *pb.Message) bool
+	// IsRemoved reports whether id is a removed member.
+	IsRemoved(id base.MemberID) bool
+	// Unreachable reports that messages to id were lost.
+	Unreachable(id base.MemberID)
+	// SnapshotSent reports the result of sending a snapshot.
+	SnapshotSent(id base.MemberID, ok bool)
+	// Removed reports that this member was removed from the cluster, according to a peer. Called at
+	// most once.
+	Removed()
+}
+
+// Snapshots stores snapshots from other members.
+type Snapshots interface {
+	// Receive reads body to its end and returns when the state is durable. The caller then steps m
+	// into raft. An incomplete body ends with an error other than io.EOF. ctx ends with the
+	// connection, with Stop, and when the leader of a later term sends a snapshot.
+	Receive(ctx context.Context, m *pb.Message, format string, body io.Reader) error
+}
+
+// Formats of a snapshot's body.
+const (
+	// FormatDB is etcd's format, a bbolt file.
+	FormatDB = ""
+	// FormatRecords is a stream of records, for our own members only.
+	FormatRecords = "keelson-records-1"
+)
+
+// Metrics counts for the etcd_network_* metrics. Methods are called from many goroutines and must
+// not block.
+type Metrics interface {
+	// PeerActive reports that the peer became active or inactive.
+	PeerActive(peer base.MemberID, active bool)
+	BytesSent(to base.MemberID, n int)
+	SendFailed(to base.MemberID)
+	BytesReceived(from base.MemberID, n int)
+	ReceiveFailed(from base.MemberID)
+	// RoundTrip reports the smoothed round-trip time.
+	RoundTrip(to base.MemberID, took time.Duration)
+	// SnapshotSending adds delta to the number of snapshots being sent.
+	SnapshotSending(to base.MemberID, delta int)
+	// SnapshotSent reports the end of one. took is valid if ok.
+	SnapshotSent(to base.MemberID, took time.Duration, ok bool)
+	SnapshotReceiving(from base.MemberID, delta int)
+	SnapshotReceived(from base.MemberID, took time.Duration, ok bool)
+}
+
+// withDefaults fills in what may be left out.
+func (c Config) withDefaults() Config {
+	if c.DialTimeout == 0 {
+		c.DialTimeout = 2 * time.Second
+	}
+	if c.ReadTimeout == 0 {
+		c.ReadTimeout = 5 * time.Second
+	}
+	if c.WriteTimeout == 0 {
+		c.WriteTimeout = 5 * time.Second
+	}
+	if c.Metrics == nil {
+		c.Metrics = noMetrics{}
+	}
+	if c.Name == nil {
+		c.Name = func(base.MemberID) string { return "" }
+	}
+	if c.DialContext == nil {
+		c.DialContext = (&net.Dialer{Timeout: c.DialTimeout, KeepAlive: 30 * time.Second}).DialContext
+	}
+	return c
+}
+
+// noMetrics counts nothing.
+type noMetrics struct{}
+
+func (noMetrics) PeerActive(base.MemberID, bool)                      {}
+func (noMetrics) BytesSent(base.MemberID, int)                        {}
+func (noMetrics) SendFailed(base.MemberID)                            {}
+func (noMetrics) BytesReceived(base.MemberID, int)                    {}
+func (noMetrics) ReceiveFailed(base.MemberID)                         {}
+func (noMetrics) RoundTrip(base.MemberID, time.Duration)              {}
+func (noMetrics) SnapshotSending(base.MemberID, int)                  {}
+func (noMetrics) SnapshotSent(base.MemberID, time.Duration, bool)     {}
+func (noMetrics) SnapshotReceiving(base.MemberID, int)                {}
+func (noMetrics) SnapshotReceived(base.MemberID, time.Duration, bool) {}

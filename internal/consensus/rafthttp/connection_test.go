@@ -1,0 +1,342 @@
+package rafthttp
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/testing/fakeclock"
+	"keelson/internal/testing/ports"
+)
+
+// shortTimeout replaces the five seconds where a test is about reaching them.
+const shortTimeout = 150 * time.Millisecond
+
+// dialRaw connects to a member without an HTTP client.
+func dialRaw(t testing.TB, n *node) net.Conn {
+	t.Helper()
+	conn, err := net.Dial("tcp", n.server.Listener.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// rawStream asks for a stream as member 1 and reads the head of the answer.
+func rawStream(t testing.TB, n *node, kind streamKind) (net.Conn, *http.Response) {
+	t.Helper()
+	conn := dialRaw(t, n)
+	fmt.Fprintf(conn, "GET %s/1 HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nX-Raft-To: %s\r\n\r\n",
+		kind.path(), testCluster, n.id)
+	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		t.Fatal(resp.Status)
+	}
+	return conn, resp
+}
+
+// next reads one message that is no heartbeat.
+func nextMessage(t testing.TB, d *decoder) *pb.Message {
+	t.Helper()
+	for {
+		m, _, err := d.next()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if m != nil {
+			return m
+		}
+	}
+}
+
+func streamDecoder(kind streamKind, resp *http.Response) *decoder {
+	return &decoder{kind: kind, r: bufio.NewReader(resp.Body), own: 1, remote: 2, memory: &allowance{}}
+}
+
+// deadURL is a URL without a listener.
+func deadURL(t testing.TB) string { return "http://" + ports.Address(t) }
+
+// TestReplacedConnection: a new GET takes over, the old response ends cleanly,
+// and what follows starts with a full message again.
+func TestReplacedConnection(t *testing.T) {
+	n := newNode(t, 2, nil)
+	n.AddPeer(1, []string{deadURL(t)})
+	_, first := rawStream(t, n, msgAppStream)
+	if first.Header.Get("X-Server-Version") != "3.7.1" || first.Header.Get("X-Etcd-Cluster-ID") != testCluster.String() ||
+		first.Header.Get(headerSnapshot) != FormatRecords {
+		t.Errorf("headers %v", first.Header)
+	}
+	eventually(t, "the writer", func() bool { return n.peer(1).streams[msgAppStream].writing.Load() != nil })
+	d := streamDecoder(msgAppStream, first)
+	for i := range uint64(3) {
+		n.Send([]*pb.Message{appendMessage(2, 1, i, 2, 2, i, "x")})
+		if m := nextMessage(t, d); m.GetIndex() != i {
+			t.Fatalf("got %v", m)
+		}
+	}
+	secondConn, second := rawStream(t, n, msgAppStream)
+	for {
+		if _, _, err := d.next(); err != nil {
+			if err.Error() != "EOF" {
+				t.Errorf("the old stream ended with %v", err)
+			}
+			break
+		}
+	}
+	n.Send([]*pb.Message{appendMessage(2, 1, 3, 2, 2, 3, "y")})
+	d = streamDecoder(msgAppStream, second)
+	if m := nextMessage(t, d); m.GetIndex() != 3 || len(m.Entries) != 1 {
+		t.Errorf("got %v", m)
+	}
+	n.raft.until(t, "raft to hear of it", func() bool { return len(n.raft.unreachable) > 0 })
+	// Without the MsgApp stream, MsgApp goes to the other one, and then to none.
+	conn, other := rawStream(t, n, messageStream)
+	eventually(t, "the writer", func() bool { return n.peer(1).streams[messageStream].writing.Load() != nil })
+	secondConn.Close()
+	eventually(t, "the loss", func() bool { return n.peer(1).streams[msgAppStream].writing.Load() == nil })
+	n.Send([]*pb.Message{appendMessage(2, 1, 4, 2, 2, 3, "z")})
+	if m := nextMessage(t, streamDecoder(messageStream, other)); m.GetType() != pb.MsgApp || m.GetIndex() != 4 {
+		t.Errorf("got %v", m)
+	}
+	conn.Close()
+	eventually(t, "the loss", func() bool { return n.peer(1).streams[messageStream].writing.Load() == nil })
+	for _, line := range []string{"established TCP streaming connection with remote peer", "lost TCP streaming connection with remote peer",
+		"closed TCP streaming connection with remote peer", "peer became active", "peer became inactive (message send to peer failed)"} {
+		eventually(t, line, func() bool { return n.logged(line) })
+	}
+}
+
+// TestPipelineWithoutStreams: what finds no stream is posted, also to members
+// known only by their own word, and over connections that the other side has
+// closed meanwhile.
+func TestPipelineWithoutStreams(t *testing.T) {
+	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
+	a.AddPeer(2, []string{deadURL(t), b.server.URL}) // b does not know a: no streams
+	eventually(t, "a message that arrives", func() bool {
+		a.Send([]*pb.Message{heartbeat(1, 2, 1)})
+		b.raft.mu.Lock()
+		defer b.raft.mu.Unlock()
+		return len(b.raft.got) > 0
+	})
+	// b has met a by now, and can answer.
+	b.Send([]*pb.Message{heartbeat(2, 1, 77)})
+	a.raft.until(t, "the answer", func() bool { return len(a.raft.got) == 1 })
+	a.UpdatePeer(2, []string{b.server.URL})
+	eventually(t, "an idle pipeline", func() bool {
+		q := a.peer(2).pipe.q
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		return q.mu.count == 0
+	})
+	b.server.CloseClientConnections()
+	b.raft.note(func() { b.raft.got = nil })
+	failed := a.stats.get("send failed")
+	a.Send([]*pb.Message{appendMessage(1, 2, 4, 2, 2, 1, "after the connection was closed")})
+	b.raft.until(t, "a message", func() bool {
+		for _, m := range b.raft.got {
+			if m.GetIndex() == 4 {
+				return true
+			}
+		}
+		return false
+	})
+	if got := a.stats.get("send failed"); got != failed {
+		t.Errorf("%d more sends failed", got-failed)
+	}
+	if since, ok := a.ActiveSince(2); ok && since.IsZero() {
+		t.Error("active since never")
+	}
+	// Unknown members, 0, and a snapshot without its state.
+	a.Send([]*pb.Message{heartbeat(1, 99, 1), heartbeat(1, 0, 1), snapshotMessage(1, 2, 9)})
+	if len(a.raft.snapshots) != 1 || a.raft.snapshots[0] != "2 false" {
+		t.Errorf("snapshots: %v", a.raft.snapshots)
+	}
+}
+
+// TestSlowReader: a peer that reads nothing costs the bytes of its queue, Send
+// goes on, and after the write timeout the connection is cut.
+func TestSlowReader(t *testing.T) {
+	n := newNode(t, 2, func(c *Config) { c.WriteTimeout = shortTimeout })
+	n.AddPeer(1, []string{deadURL(t)})
+	rawStream(t, n, msgAppStream) // and never read
+	w := n.peer(1).streams[msgAppStream]
+	eventually(t, "the writer", func() bool { return w.writing.Load() != nil })
+	n.logs.TakeAll()
+	big := strings.Repeat("x", 1<<20)
+	highest := 0
+	for i := uint64(0); !n.logged("lost TCP streaming connection with remote peer"); i++ {
+		n.Send([]*pb.Message{appendMessage(2, 1, i, 2, 2, i, big)})
+		w.q.mu.Lock()
+		highest = max(highest, w.q.mu.bytes)
+		w.q.mu.Unlock()
+	}
+	if highest > streamBytes+2<<20 {
+		t.Errorf("%d bytes were queued", highest)
+	}
+	n.raft.until(t, "raft to hear of it", func() bool { return len(n.raft.unreachable) > 0 })
+	eventually(t, "an empty queue", func() bool {
+		w.q.mu.Lock()
+		defer w.q.mu.Unlock()
+		return w.q.mu.bytes == 0 && w.q.mu.count == 0 && !w.q.mu.open
+	})
+}
+
+// TestFullQueue: what does not fit is dropped and reported.
+func TestFullQueue(t *testing.T) {
+	q := newQueue(3, 10_000, true)
+	m := heartbeat(1, 2, 3)
+	for range 3 {
+		if got := q.put(m); got != queued {
+			t.Fatal(got)
+		}
+	}
+	if got := q.put(m); got != full {
+		t.Fatal(got)
+	}
+	taken := q.take(nil, 2, 1<<20)
+	if got := q.put(m); got != full || len(taken) != 2 {
+		t.Fatal("what was taken does not count", got)
+	}
+	q.release(taken...)
+	if got := q.put(m); got != queued {
+		t.Fatal(got)
+	}
+	if n := q.setOpen(false); n != 2 || q.put(m) != closed {
+		t.Fatal(n, "dropped")
+	}
+	q.setOpen(true)
+	huge := appendMessage(1, 2, 0, 1, 1, 0, strings.Repeat("x", 20_000))
+	if q.put(huge) != queued || q.put(m) != full {
+		t.Fatal("a huge message must fit into an empty queue, and fill it")
+	}
+}
+
+// silentServer answers GETs of streams with a stream that never says anything.
+func silentServer(t testing.TB, version string) (url string, dials *atomic.Int64) {
+	t.Helper()
+	dials = new(atomic.Int64)
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, "/raft/stream/msgapp") {
+			dials.Add(1)
+		}
+		w.Header().Set("X-Server-Version", version)
+		w.Header().Set("X-Etcd-Cluster-ID", testCluster.String())
+		w.WriteHeader(http.StatusOK)
+		_ = http.NewResponseController(w).Flush()
+		<-r.Context().Done()
+	}))
+	t.Cleanup(s.Close)
+	return s.URL, dials
+}
+
+// TestSilentStream: a stream on which nothing arrives is given up and dialled
+// again.
+func TestSilentStream(t *testing.T) {
+	url, dials := silentServer(t, "3.7.1")
+	n := newNode(t, 2, func(c *Config) { c.ReadTimeout = shortTimeout })
+	n.AddPeer(1, []string{url})
+	eventually(t, "a third dial", func() bool { return dials.Load() >= 3 })
+	if !n.logged("lost TCP streaming connection with remote peer") {
+		t.Error("the loss was not logged")
+	}
+	n.RemovePeer(1) // or the server waits for its connections
+}
+
+// TestStrangeVersion: a server without a proper version has no streams, and
+// that says nothing about whether it is there.
+func TestStrangeVersion(t *testing.T) {
+	for _, version := range []string{"", "3.7", "2.0.5", "seven"} {
+		url, dials := silentServer(t, version)
+		n := newNode(t, 2, nil)
+		n.AddPeer(1, []string{url})
+		eventually(t, "a second dial", func() bool { return dials.Load() >= 2 })
+		if _, ok := n.ActiveSince(1); ok || n.logged("established TCP streaming connection with remote peer") {
+			t.Errorf("version %q: a stream was established", version)
+		}
+		n.RemovePeer(1)
+	}
+}
+
+// TestRemovedMember: a peer that says so is believed, once, and only if it is
+// of this cluster.
+func TestRemovedMember(t *testing.T) {
+	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
+	a.raft.removed[2] = true
+	b.AddPeer(1, []string{a.server.URL})
+	b.raft.until(t, "the news", func() bool { return b.raft.told == 1 })
+
+	proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Server-Version", "3.7.1")
+		if r.Method == http.MethodPost {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		w.WriteHeader(http.StatusGone)
+	}))
+	defer proxy.Close()
+	c := newNode(t, 3, nil)
+	c.AddPeer(1, []string{proxy.URL})
+	c.Send([]*pb.Message{heartbeat(3, 1, 1)})
+	c.raft.until(t, "the failure", func() bool { return len(c.raft.unreachable) > 0 })
+	eventually(t, "dials", func() bool { return c.logs.FilterMessage("peer deactivated again").Len() > 4 })
+	c.RemovePeer(1)
+	if c.raft.told != 0 {
+		t.Error("a 410 or 403 of an unknown server is accepted")
+	}
+}
+
+// TestMismatchedCluster: neither side gives up, both say why.
+func TestMismatchedCluster(t *testing.T) {
+	a := newNode(t, 1, nil)
+	b := newNode(t, 2, func(c *Config) { c.ClusterID = 0xbad })
+	b.AddPeer(1, []string{a.server.URL})
+	eventually(t, "the line here", func() bool { return a.logged("request cluster ID mismatch") })
+	eventually(t, "the line there", func() bool { return b.logged("request sent was ignored by remote peer due to cluster ID mismatch") })
+	if b.logs.FilterField(zap.String("error", "cluster ID mismatch")).Len() == 0 {
+		t.Errorf(`no log line has the field "error":"cluster ID mismatch", which startup scripts wait for`)
+	}
+	c := newNode(t, 3, func(c *Config) { c.Version = "2.9.0" })
+	c.AddPeer(1, []string{a.server.URL})
+	eventually(t, "the line there", func() bool {
+		return c.logged("request sent was ignored by remote peer due to server version incompatibility")
+	})
+}
+
+// TestRedialsAreLimited: ten dials a second, by the clock.
+func TestRedialsAreLimited(t *testing.T) {
+	clk := fakeclock.New(time.Unix(1_700_000_000, 0))
+	dialled := make(chan struct{}, 100)
+	n := newNode(t, 2, func(c *Config) {
+		c.Clock = clk
+		c.DialContext = func(context.Context, string, string) (net.Conn, error) {
+			dialled <- struct{}{}
+			return nil, errors.New("no network")
+		}
+	})
+	n.AddPeer(1, []string{"http://127.0.0.1:1"})
+	// Two writers' beats, two probers with two timers each, two readers.
+	for range 5 {
+		<-dialled
+		<-dialled
+		clk.BlockUntil(2 + 4 + 2)
+		if len(dialled) > 0 {
+			t.Fatal("dialled again at once")
+		}
+		clk.Advance(redialInterval)
+	}
+}

@@ -1,0 +1,259 @@
+package rafthttp
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"runtime"
+	"slices"
+	"sync/atomic"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/wire"
+)
+
+// Limits for reading.
+const (
+	// messageLimit is etcd's limit for a frame. Real messages are around 1 MiB.
+	messageLimit = 512 << 20
+	// envelopeLimit is etcd's limit for the message before a snapshot.
+	envelopeLimit = 64 << 20
+	// firstRead is the memory allocated for an announced length before its bytes arrive.
+	firstRead = 256 << 10
+	// keptBuffer is the largest buffer that a stream keeps.
+	keptBuffer = 1 << 20
+	// readingLimit limits the bytes of an allowance.
+	readingLimit = 1 << 30
+	// otherPosts is allowance.others for POST requests.
+	otherPosts = 64 << 20
+)
+
+var (
+	errTooLong = errors.New("message is longer than the protocol allows")
+	errCrowded = errors.New("too many large messages are being read at the same time")
+	errFrame   = errors.New("not a frame of the stream")
+	errMessage = errors.New("not a raft message")
+	errEntry   = errors.New("not a raft entry")
+	errStray   = errors.New("message of a type that this stream does not carry")
+)
+
+// allowance counts the bytes that readers hold before raft has them.
+type allowance struct {
+	used atomic.Int64
+	// others, if not 0: a reader gets no more than firstRead while the other readers hold so much.
+	// So only one very long message is read at a time.
+	others int64
+}
+
+// take adds n bytes to taken, which is what one reader holds.
+func (a *allowance) take(n int, taken *int) error {
+	all, mine := a.used.Add(int64(n)), int64(*taken+n)
+	if all > readingLimit || a.others > 0 && mine > firstRead && all-mine > a.others {
+		a.give(n)
+		return errCrowded
+	}
+	*taken += n
+	return nil
+}
+
+func (a *allowance) give(n int) { a.used.Add(int64(-n)) }
+
+// readExactly reads n bytes, into buf if that is large enough. Memory grows with the received
+// bytes, not with n. It is taken from the allowance and added to taken.
+func readExactly(r io.Reader, buf []byte, n uint64, a *allowance, taken *int) ([]byte, error) {
+	buf = buf[:0]
+	for {
+		size := min(n, uint64(max(2*len(buf), firstRead)))
+		if uint64(cap(buf)) < size {
+			if err := a.take(int(size), taken); err != nil {
+				return buf, err
+			}
+			buf = grown(buf, int(size))
+		}
+		got := len(buf)
+		buf = buf[:size]
+		if _, err := io.ReadFull(r, buf[got:]); err != nil {
+			return buf[:got], unexpected(err)
+		}
+		if size == n {
+			return buf, nil
+		}
+	}
+}
+
+// grown returns a copy of b with a capacity of size. It copies in pieces: the runtime cannot
+// interrupt a copy, and a garbage collection stops all other goroutines until it can.
+func grown(b []byte, size int) []byte {
+	out := make([]byte, 0, size)
+	for piece := range slices.Chunk(b, keptBuffer) {
+		if len(out) > 0 {
+			runtime.Gosched()
+		}
+		out = append(out, piece...)
+	}
+	return out
+}
+
+// unexpected turns io.EOF inside a frame into io.ErrUnexpectedEOF.
+func unexpected(err error) error {
+	if err == io.EOF {
+		return io.ErrUnexpectedEOF
+	}
+	return err
+}
+
+// decoder reads the frames of one connection.
+type decoder struct {
+	kind   streamKind
+	r      *bufio.Reader
+	own    base.MemberID
+	remote base.MemberID
+	at     position
+	memory *allowance
+	head   [8]byte // the number being read
+	buf    []byte  // for messages, which copy their bytes
+}
+
+// next returns the next message, nil for a link heartbeat, and the size of its frame. io.EOF is an
+// end between two frames.
+func (d *decoder) next() (m *pb.Message, n int, err error) {
+	if d.kind == messageStream {
+		m, n, err = d.message(true)
+		if err == nil && m.GetType() == pb.MsgHeartbeat && m.GetFrom() == 0 && m.GetTo() == 0 {
+			m = nil
+		}
+		return m, n, err
+	}
+	kind, err := d.r.ReadByte()
+	if err != nil {
+		return nil, 0, err
+	}
+	switch kind {
+	case frameHeartbeat:
+		return nil, 1, nil
+	case frameEntries:
+		m, n, err = d.entries()
+	case frameMessage:
+		if m, n, err = d.message(false); err == nil {
+			if m.GetType() != pb.MsgApp {
+				return nil, 0, fmt.Errorf("%w: %v", errStray, m.GetType())
+			}
+			d.at = after(m)
+		}
+	default:
+		return nil, 0, fmt.Errorf("%w: kind %d", errFrame, kind)
+	}
+	return m, n + 1, err
+}
+
+// number reads a BE64. With first, an end before it is io.EOF.
+func (d *decoder) number(first bool) (uint64, error) {
+	if _, err := io.ReadFull(d.r, d.head[:]); err != nil {
+		if first {
+			return 0, err
+		}
+		return 0, unexpected(err)
+	}
+	return binary.BigEndian.Uint64(d.head[:]), nil
+}
+
+// message reads a length and a message.
+func (d *decoder) message(first bool) (*pb.Message, int, error) {
+	n, err := d.number(first)
+	if err != nil {
+		return nil, 0, err
+	}
+	if n > messageLimit {
+		return nil, 0, fmt.Errorf("%w: %d bytes", errTooLong, n)
+	}
+	taken := 0
+	defer func() { d.memory.give(taken) }()
+	b, err := readExactly(d.r, d.buf, n, d.memory, &taken)
+	if cap(b) <= keptBuffer {
+		d.buf = b
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	m := new(pb.Message)
+	if err := proto.Unmarshal(b, m); err != nil {
+		return nil, 0, fmt.Errorf("%w: %w", errMessage, err)
+	}
+	return m, len(b) + 8, nil
+}
+
+// appMessage is a MsgApp and its fields in one allocation.
+type appMessage struct {
+	m                              pb.Message
+	kind                           pb.MessageType
+	to, from, term, logTerm, index uint64
+	commit                         uint64
+}
+
+// entries reads a frame that continues the last message of the connection.
+func (d *decoder) entries() (*pb.Message, int, error) {
+	count, err := d.number(false)
+	if err != nil {
+		return nil, 0, err
+	}
+	if d.at.term == 0 {
+		return nil, 0, fmt.Errorf("%w: entries before the first message", errFrame)
+	}
+	taken := 0
+	defer func() { d.memory.give(taken) }()
+	box := &appMessage{kind: pb.MsgApp, to: uint64(d.own), from: uint64(d.remote),
+		term: d.at.term, logTerm: d.at.term, index: d.at.index}
+	if count > 0 {
+		box.m.Entries = make([]*pb.Entry, 0, min(count, 64))
+	}
+	total := 16
+	for range count {
+		e, n, err := d.entry(messageLimit-taken, &taken)
+		if err != nil {
+			return nil, 0, err
+		}
+		if e.GetIndex() != d.at.index+1 || e.GetTerm() == 0 || e.GetTerm() > d.at.term {
+			return nil, 0, fmt.Errorf("%w: entry with index %d and term %d after index %d in term %d",
+				errFrame, e.GetIndex(), e.GetTerm(), d.at.index, d.at.term)
+		}
+		d.at.index++
+		total += n
+		box.m.Entries = append(box.m.Entries, e)
+	}
+	if box.commit, err = d.number(false); err != nil {
+		return nil, 0, err
+	}
+	m := &box.m
+	m.Type, m.To, m.From, m.Commit = &box.kind, &box.to, &box.from, &box.commit
+	m.Term, m.LogTerm, m.Index = &box.term, &box.logTerm, &box.index
+	return m, total, nil
+}
+
+// entry reads a length and an entry, which keeps the bytes. room is what the message may still
+// take.
+func (d *decoder) entry(room int, taken *int) (*pb.Entry, int, error) {
+	n, err := d.number(false)
+	if err != nil {
+		return nil, 0, err
+	}
+	if room < entryCost || n > uint64(room-entryCost) {
+		return nil, 0, fmt.Errorf("%w: another entry of %d bytes", errTooLong, n)
+	}
+	if err := d.memory.take(entryCost, taken); err != nil {
+		return nil, 0, err
+	}
+	b, err := readExactly(d.r, nil, n, d.memory, taken)
+	if err != nil {
+		return nil, 0, err
+	}
+	e, err := wire.ParseRaftEntry(b)
+	if err != nil {
+		return nil, 0, fmt.Errorf("%w: %w", errEntry, err)
+	}
+	return e.Message(), len(b) + 8, nil
+}

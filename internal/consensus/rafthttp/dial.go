@@ -1,0 +1,152 @@
+package rafthttp
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"time"
+
+	"keelson/internal/base/clock"
+)
+
+// idleLimit is how long a connection is kept for its next POST: less than the five seconds after
+// which etcd closes it, more than the four between probes.
+const idleLimit = 4500 * time.Millisecond
+
+// wireBuffer is the buffer of dialled connections.
+const wireBuffer = 64 << 10
+
+// guardedConn sets a deadline for each write, and for each read if read is not 0. Deadlines use the
+// real clock.
+type guardedConn struct {
+	net.Conn
+	read, write time.Duration // 0: none
+}
+
+func (c guardedConn) Read(b []byte) (int, error) {
+	if c.read > 0 {
+		if err := c.Conn.SetReadDeadline(deadline(c.read)); err != nil {
+			return 0, err
+		}
+	}
+	return c.Conn.Read(b)
+}
+
+func (c guardedConn) Write(b []byte) (int, error) {
+	if err := c.Conn.SetWriteDeadline(deadline(c.write)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(b)
+}
+
+// deadline returns the real time d from now.
+func deadline(d time.Duration) time.Time { return clock.Real{}.Now().Add(d) }
+
+// tripper is an HTTP client for members, over TCP or Unix sockets. For the latter the URL's host is
+// the name of the socket.
+type tripper struct{ tcp, unix *http.Transport }
+
+// RoundTrip implements http.RoundTripper.
+func (t tripper) RoundTrip(req *http.Request) (*http.Response, error) {
+	scheme := ""
+	switch req.URL.Scheme {
+	case "unix":
+		scheme = "http"
+	case "unixs":
+		scheme = "https"
+	default:
+		return t.tcp.RoundTrip(req)
+	}
+	req = req.Clone(req.Context())
+	req.URL.Scheme = scheme
+	return t.unix.RoundTrip(req)
+}
+
+func (t tripper) closeIdle() {
+	t.tcp.CloseIdleConnections()
+	t.unix.CloseIdleConnections()
+}
+
+type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
+
+// dialUntil makes dial give up when life ends. net/http goes on dialing after the request that asked
+// for the connection has been canceled, so a dial could otherwise outlive the Transport.
+func dialUntil(life context.Context, dial dialFunc) dialFunc {
+	return func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		stop := context.AfterFunc(life, cancel)
+		defer stop()
+		return dial(ctx, network, address)
+	}
+}
+
+// newStreamTripper returns the client for streams, and for probes with new connections. A silent
+// connection is closed after ReadTimeout.
+func newStreamTripper(cfg Config) tripper { return newTripper(cfg, cfg.ReadTimeout, 0) }
+
+// newPipelineTripper returns the client for single requests. These have deadlines instead of their
+// reads.
+func newPipelineTripper(cfg Config) tripper { return newTripper(cfg, 0, 16) }
+
+// maxRequestConns limits the connections to one member for the requests of package peerapi. Further
+// requests wait for a free connection.
+const maxRequestConns = 1024
+
+// newRequestTripper returns the client for the requests of package peerapi. An etcd leader needs a
+// connection for each lease renewal in flight, and a TLS handshake costs far more than a renewal, so
+// every connection is kept until it has been idle for idleLimit.
+func newRequestTripper(cfg Config) tripper {
+	t := newTripper(cfg, 0, maxRequestConns)
+	for _, tr := range []*http.Transport{t.tcp, t.unix} {
+		tr.MaxConnsPerHost = maxRequestConns
+		tr.ReadBufferSize, tr.WriteBufferSize = 0, 0 // the small defaults
+	}
+	return t
+}
+
+// newSnapshotTripper returns the client for snapshots. It keeps no connections, because a snapshot
+// cannot be repeated when a kept connection turns out to be closed.
+func newSnapshotTripper(cfg Config) tripper { return newTripper(cfg, 0, 0) }
+
+// newTripper returns a client with a deadline for each read, 0 for none, and up to kept idle
+// connections.
+func newTripper(cfg Config, read time.Duration, kept int) tripper {
+	t := tripper{newTransport(cfg, read, kept), newTransport(cfg, read, kept)}
+	t.unix.Proxy = nil
+	dial := t.unix.DialContext
+	t.unix.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return dial(ctx, "unix", address) }
+	return t
+}
+
+func newTransport(cfg Config, read time.Duration, kept int) *http.Transport {
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	if kept == 0 {
+		kept = -1 // 0 would mean two
+	}
+	tr := &http.Transport{
+		Proxy:               http.ProxyFromEnvironment,
+		TLSHandshakeTimeout: 10 * time.Second,
+		Protocols:           protocols,
+		DisableCompression:  true,
+		ReadBufferSize:      wireBuffer,
+		WriteBufferSize:     wireBuffer,
+		MaxIdleConnsPerHost: kept,
+		IdleConnTimeout:     idleLimit,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			ctx, cancel := context.WithTimeout(ctx, cfg.DialTimeout)
+			defer cancel()
+			conn, err := cfg.DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return guardedConn{Conn: conn, read: read, write: cfg.WriteTimeout}, nil
+		},
+	}
+	if cfg.TLS != nil {
+		tr.TLSClientConfig = cfg.TLS.Clone()
+		tr.TLSClientConfig.NextProtos = nil // etcd would choose h2 and not support it
+	}
+	return tr
+}

@@ -1,0 +1,120 @@
+package rafthttp
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"github.com/coreos/go-semver/semver"
+
+	"keelson/internal/base"
+)
+
+// Headers of the peer protocol.
+const (
+	headerFrom       = "X-Server-From"
+	headerVersion    = "X-Server-Version"
+	headerMinCluster = "X-Min-Cluster-Version"
+	headerCluster    = "X-Etcd-Cluster-ID"
+	headerTo         = "X-Raft-To"
+	headerURLs       = "X-PeerURLs"
+	// headerSnapshot is the snapshot format that the sender of a stream request understands, and
+	// the format of a snapshot's body. etcd ignores it.
+	headerSnapshot = "X-Keelson-Snapshot"
+	// headerFirstRevision carries Config.FirstRevision; package peerapi reads it too.
+	headerFirstRevision = "X-Keelson-First-Revision"
+	// headerRecovered has Config.Recovered, in answers to members of the lost cluster.
+	headerRecovered = "X-Keelson-Recovered"
+	// headerUnread, in the response to a probe, names a stream of the prober that the responding
+	// member cannot read. It is repeated for each such stream.
+	headerUnread = "X-Keelson-Unread-Stream"
+)
+
+// minClusterVersion is the oldest cluster version that this server can join.
+const minClusterVersion = "3.0.0"
+
+// Texts of refusals that the client side recognises.
+const (
+	textIncompatible    = "incompatible version"
+	textClusterMismatch = "cluster ID mismatch"
+)
+
+// hintRestored explains the usual cause of different clusters.
+const hintRestored = "the data directories are of different clusters: restore all members from the same snapshot file, or none"
+
+// release is major and minor of a version. They decide compatibility.
+type release struct{ major, minor int64 }
+
+// oldestStreams is the first release with both streams.
+var oldestStreams = release{2, 1}
+
+func (r release) less(o release) bool {
+	return r.major < o.major || r.major == o.major && r.minor < o.minor
+}
+
+// parseRelease parses major.minor.patch with an optional suffix. "" is 2.0.0, which sent no
+// version.
+func parseRelease(s string) (release, error) {
+	if s == "" {
+		return release{2, 0}, nil
+	}
+	v, err := semver.NewVersion(s)
+	if err != nil {
+		return release{}, err
+	}
+	return release{v.Major, v.Minor}, nil
+}
+
+// compatible checks the versions of a request: each side must have at least the minimum of the
+// other.
+func (t *Transport) compatible(h http.Header) error {
+	remote, err := parseRelease(h.Get(headerVersion))
+	if err != nil {
+		return err
+	}
+	remoteMin, err := parseRelease(h.Get(headerMinCluster))
+	if err != nil {
+		return err
+	}
+	switch {
+	case remote.less(t.minRelease):
+		return fmt.Errorf("remote server has version %q, at least %s is needed", h.Get(headerVersion), minClusterVersion)
+	case t.release.less(remoteMin):
+		return fmt.Errorf("remote server demands version %q, this one has %s", h.Get(headerMinCluster), t.cfg.Version)
+	}
+	return nil
+}
+
+// setHeaders sets the headers of all requests between members.
+func (t *Transport) setHeaders(h http.Header) {
+	h.Set(headerFrom, t.cfg.ID.String())
+	h.Set(headerVersion, t.cfg.Version)
+	h.Set(headerMinCluster, minClusterVersion)
+	h.Set(headerCluster, t.cfg.ClusterID.String())
+	h.Set(headerURLs, strings.Join(t.cfg.URLs, ","))
+	if t.cfg.FirstRevision != 0 {
+		h.Set(headerFirstRevision, strconv.FormatInt(t.cfg.FirstRevision, 10))
+	}
+}
+
+// sameBeginning reports whether the raft logs of both members can have started with the same keys.
+// The cluster ID does not show that: a cluster restored with the old URLs and token has the old ID.
+func (t *Transport) sameBeginning(h http.Header) bool {
+	told := h.Get(headerFirstRevision)
+	return told == "" || t.cfg.FirstRevision == 0 || told == strconv.FormatInt(t.cfg.FirstRevision, 10)
+}
+
+// parseID parses a member ID of a header or path.
+func parseID(s string) (base.MemberID, error) {
+	id, err := strconv.ParseUint(s, 16, 64)
+	return base.MemberID(id), err
+}
+
+// splitURLs splits the value of X-PeerURLs.
+func splitURLs(s string) []string {
+	if s == "" {
+		return nil
+	}
+	return strings.Split(s, ",")
+}

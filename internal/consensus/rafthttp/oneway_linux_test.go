@@ -1,0 +1,30 @@
+package rafthttp
+
+import (
+	"net"
+	"syscall"
+	"testing"
+)
+
+// TestStreamsLimitRetransmission checks the defense against one-way cuts that works with etcd
+// members. Dropping packets would need root, so it reads the socket option instead.
+func TestStreamsLimitRetransmission(t *testing.T) {
+	n := newNode(t, 2, nil)
+	n.AddPeer(1, []string{deadURL(t)})
+	rawStream(t, n, messageStream)
+	w := n.peer(1).streams[messageStream]
+	eventually(t, "the writer", func() bool { return w.writing.Load() != nil })
+	raw, err := w.writing.Load().Conn.(*net.TCPConn).SyscallConn()
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = raw.Control(func(fd uintptr) {
+		got, err := syscall.GetsockoptInt(int(fd), syscall.IPPROTO_TCP, tcpUserTimeout)
+		if want := int(n.cfg.WriteTimeout.Milliseconds()); err != nil || got != want {
+			t.Errorf("TCP_USER_TIMEOUT = %d, %v; want %d", got, err, want)
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

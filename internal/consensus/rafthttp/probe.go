@@ -1,0 +1,138 @@
+package rafthttp
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// Names of the two probers in the log, as in etcd. The first uses a new connection for each probe,
+// the second a kept one.
+const (
+	probeStream   = "ROUND_TRIPPER_RAFT_MESSAGE"
+	probePipeline = "ROUND_TRIPPER_SNAPSHOT"
+)
+
+// Intervals and limits of probing.
+const (
+	probeInterval  = 4 * time.Second
+	sampleInterval = 30 * time.Second // between reports for a healthy peer
+	alertInterval  = 5 * time.Second  // for an unhealthy one, and for the first
+	driftLimit     = time.Second
+)
+
+// prober measures the round-trip time to a peer and the difference of the clocks, and only reports
+// them. The pipeline's prober also learns which streams the peer cannot read.
+type prober struct {
+	p      *peer
+	name   string
+	client http.RoundTripper
+
+	// Owned by run.
+	rtt    time.Duration // smoothed
+	drift  time.Duration // of the last successful probe
+	health error         // of the last probe; nil is healthy
+	tried  int           // failures; chooses the URL
+}
+
+var errNotProbed = errors.New("not probed yet")
+
+func newProber(p *peer, name string) *prober {
+	b := &prober{p: p, name: name, client: p.t.pipelines, health: errNotProbed}
+	if name == probeStream {
+		b.client = p.t.streams
+	}
+	return b
+}
+
+// run probes and reports until the peer is stopped.
+func (b *prober) run() {
+	clk := b.p.t.cfg.Clock
+	ticker := clk.NewTicker(probeInterval)
+	defer ticker.Stop()
+	sample := clk.NewTimer(alertInterval)
+	defer sample.Stop()
+	for {
+		select {
+		case <-b.p.ctx.Done():
+			return
+		case <-ticker.C():
+			b.p.t.cfg.Guard.Run("peer probe", b.probe)
+		case <-sample.C():
+			sample.Reset(b.sample())
+		}
+	}
+}
+
+// probe makes one probe.
+func (b *prober) probe() {
+	t := b.p.t
+	ctx, cancel := context.WithTimeout(b.p.ctx, t.cfg.DialTimeout+t.cfg.ReadTimeout)
+	defer cancel()
+	start := t.cfg.Clock.Now()
+	remote, unread, err := b.ask(ctx)
+	if b.name == probePipeline {
+		b.p.setUnread(unread)
+	}
+	if b.health = err; err != nil {
+		b.tried++
+		return
+	}
+	now := t.cfg.Clock.Now()
+	took := now.Sub(start)
+	if b.rtt == 0 {
+		b.rtt = took
+	}
+	b.rtt = b.rtt*7/8 + took/8
+	b.drift = now.Sub(remote) - took/2
+}
+
+// ask returns the peer's time, and the names of this member's streams that the peer cannot read.
+func (b *prober) ask(ctx context.Context) (remote time.Time, unread []string, err error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at(b.p.urls.nth(b.tried), pathProbing), nil)
+	if err != nil {
+		return remote, nil, err
+	}
+	req.Header.Set(headerFrom, b.p.t.cfg.ID.String())
+	resp, err := b.client.RoundTrip(req)
+	if err != nil {
+		return remote, nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return remote, nil, fmt.Errorf("the peer answered a probe with %d", resp.StatusCode)
+	}
+	var reply probeReply
+	if err := json.NewDecoder(io.LimitReader(resp.Body, refusalBytes)).Decode(&reply); err != nil {
+		return remote, nil, fmt.Errorf("answer to a probe: %w", err)
+	}
+	if !reply.OK {
+		return remote, nil, errors.New("the peer says that it is not well")
+	}
+	// Read to the end, so that the connection can be used again.
+	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, refusalBytes))
+	return reply.Now, resp.Header.Values(headerUnread), err
+}
+
+// sample reports the present values and returns the time until the next report.
+func (b *prober) sample() (next time.Duration) {
+	t := b.p.t
+	fields := []zap.Field{zap.String("round-tripper-name", b.name), zap.Stringer("remote-peer-id", b.p.id), zap.String("remote-peer-name", t.cfg.Name(b.p.id)),
+		zap.Duration("rtt", b.rtt), zap.Error(b.health)}
+	next = sampleInterval
+	if b.health != nil {
+		t.logger.Warn("prober detected unhealthy status", fields...)
+		next = alertInterval
+	}
+	if b.drift.Abs() > driftLimit {
+		t.logger.Warn("prober found high clock drift", append(fields, zap.Duration("clock-drift", b.drift))...)
+	}
+	t.cfg.Metrics.RoundTrip(b.p.id, b.rtt)
+	return next
+}

@@ -1,0 +1,130 @@
+package rafthttp
+
+import (
+	"sync"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+)
+
+// Limits of queues. Messages share their entries with the log. The bytes are what the log cannot
+// free because of the queue.
+const (
+	streamMessages   = 4096
+	streamBytes      = 64 << 20
+	pipelineMessages = 64
+	pipelineBytes    = 16 << 20
+)
+
+// entryCost is the memory of an entry without its data.
+const entryCost = 160
+
+// messageCost returns the approximate memory of a message.
+func messageCost(m *pb.Message) int {
+	n := 256 + len(m.Context)
+	for _, e := range m.Entries {
+		n += entryCost + len(e.Data)
+	}
+	return n
+}
+
+// outcome is the result of queue.put.
+type outcome int
+
+const (
+	queued outcome = iota
+	closed         // there is no connection for this queue
+	full
+)
+
+// queue is a limited queue of messages. Those taken count until they are released, so the limit
+// covers what is being written.
+type queue struct {
+	maxMessages, maxBytes int
+	wake                  chan struct{} // holds a token while messages may wait
+	mu                    struct {
+		sync.Mutex
+		open  bool
+		msgs  []*pb.Message // waiting, oldest first
+		count int           // waiting and taken
+		bytes int           // of both
+	}
+}
+
+func newQueue(messages, bytes int, open bool) *queue {
+	q := &queue{maxMessages: messages, maxBytes: bytes, wake: make(chan struct{}, 1)}
+	q.mu.open = open
+	return q
+}
+
+// put appends a message. An empty queue accepts one larger than its limit.
+func (q *queue) put(m *pb.Message) outcome {
+	cost := messageCost(m)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch {
+	case !q.mu.open:
+		return closed
+	case q.mu.count >= q.maxMessages, q.mu.count > 0 && q.mu.bytes+cost > q.maxBytes:
+		return full
+	}
+	q.mu.msgs = append(q.mu.msgs, m)
+	q.mu.count++
+	q.mu.bytes += cost
+	q.signal()
+	return queued
+}
+
+// signal wakes the taker.
+func (q *queue) signal() {
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take appends messages to dst: at least one if there is any, up to limit messages or about
+// maxBytes. If some remain it wakes the taker again.
+func (q *queue) take(dst []*pb.Message, limit, maxBytes int) []*pb.Message {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n, bytes := 0, 0
+	for n < len(q.mu.msgs) && n < limit && bytes < maxBytes {
+		bytes += messageCost(q.mu.msgs[n])
+		n++
+	}
+	dst = append(dst, q.mu.msgs[:n]...)
+	rest := copy(q.mu.msgs, q.mu.msgs[n:])
+	clear(q.mu.msgs[rest:])
+	q.mu.msgs = q.mu.msgs[:rest]
+	if rest > 0 {
+		q.signal()
+	}
+	return dst
+}
+
+// release subtracts messages that were taken.
+func (q *queue) release(msgs ...*pb.Message) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, m := range msgs {
+		q.mu.count--
+		q.mu.bytes -= messageCost(m)
+	}
+}
+
+// setOpen opens the queue, or closes and empties it. It returns the number of dropped messages.
+func (q *queue) setOpen(open bool) (dropped int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.open = open
+	if open {
+		return 0
+	}
+	for _, m := range q.mu.msgs {
+		q.mu.count--
+		q.mu.bytes -= messageCost(m)
+	}
+	dropped = len(q.mu.msgs)
+	q.mu.msgs = nil
+	return dropped
+}

@@ -1,0 +1,171 @@
+package rafthttp
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+)
+
+// incoming allows one snapshot at a time, because each is a whole state on disk. One of a later
+// term cancels an earlier one.
+type incoming struct {
+	mu     sync.Mutex
+	term   uint64                  // of the one being received
+	cancel context.CancelCauseFunc // nil if there is none
+	ended  chan struct{}           // closed when it has ended
+}
+
+var (
+	errBusy      = errors.New("another snapshot is being received")
+	errOvertaken = errors.New("a snapshot of a later term took its place")
+)
+
+// begin starts receiving a snapshot. It cancels one of an earlier term and waits for its end. Call
+// the returned function at the end.
+func (in *incoming) begin(ctx context.Context, term uint64) (context.Context, func(), error) {
+	for {
+		in.mu.Lock()
+		if in.cancel == nil {
+			ctx, cancel := context.WithCancelCause(ctx)
+			ended := make(chan struct{})
+			in.term, in.cancel, in.ended = term, cancel, ended
+			in.mu.Unlock()
+			return ctx, func() {
+				in.mu.Lock()
+				in.cancel = nil
+				in.mu.Unlock()
+				cancel(nil)
+				close(ended)
+			}, nil
+		}
+		if term <= in.term {
+			in.mu.Unlock()
+			return nil, nil, errBusy
+		}
+		in.cancel(errOvertaken)
+		ended := in.ended
+		in.mu.Unlock()
+		select {
+		case <-ended:
+		case <-ctx.Done():
+			return nil, nil, context.Cause(ctx)
+		}
+	}
+}
+
+// readEnvelope reads the message before a snapshot's body.
+func readEnvelope(r io.Reader, a *allowance) (m *pb.Message, n int, err error) {
+	var head [8]byte
+	if _, err := io.ReadFull(r, head[:]); err != nil {
+		return nil, 0, err
+	}
+	size := binary.BigEndian.Uint64(head[:])
+	if size > envelopeLimit {
+		return nil, 0, fmt.Errorf("%w: %d bytes", errTooLong, size)
+	}
+	taken := 0
+	defer func() { a.give(taken) }()
+	b, err := readExactly(r, nil, size, a, &taken)
+	if err != nil {
+		return nil, 0, err
+	}
+	m = new(pb.Message)
+	if err := proto.Unmarshal(b, m); err != nil {
+		return nil, 0, fmt.Errorf("%w: %w", errMessage, err)
+	}
+	return m, len(b) + 8, nil
+}
+
+// serveSnapshot handles a POST of a snapshot: the message, then the state to the end of the body.
+// It answers when the state is durable and raft has the message.
+func (t *Transport) serveSnapshot(w http.ResponseWriter, r *http.Request) {
+	from, ok := t.posted(w, r)
+	if !ok {
+		return
+	}
+	body := &steadyBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout}
+	m, n, err := readEnvelope(body, &t.posts)
+	if err != nil {
+		t.logRefused("failed to decode Raft message", r, zap.Error(err))
+		refuse(w, http.StatusBadRequest, fmt.Sprintf("failed to decode raft message (%v)", err))
+		return
+	}
+	t.cfg.Metrics.BytesReceived(from, n)
+	body.n = 0
+	meta := m.GetSnapshot().GetMetadata()
+	if m.GetType() != pb.MsgSnap || meta.GetIndex() == 0 || meta.GetTerm() == 0 || m.GetTerm() == 0 {
+		t.logRefused("unexpected Raft message type", r, zap.Stringer("message-type", m.GetType()))
+		refuse(w, http.StatusBadRequest, "wrong raft message type")
+		return
+	}
+	if !t.enter() {
+		refuse(w, http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", errStopped))
+		return
+	}
+	defer t.mu.running.Done()
+	status, text := t.receiveSnapshot(r, from, m, body)
+	if status != http.StatusNoContent {
+		t.cfg.Metrics.ReceiveFailed(from)
+		refuse(w, status, text)
+		return
+	}
+	w.WriteHeader(status)
+}
+
+// receiveSnapshot stores the body, steps the message and returns the answer.
+func (t *Transport) receiveSnapshot(r *http.Request, from base.MemberID, m *pb.Message, body *steadyBody) (status int, text string) {
+	start := t.cfg.Clock.Now()
+	fields := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-snapshot-sender-id", from),
+		zap.Uint64("incoming-snapshot-index", m.GetSnapshot().GetMetadata().GetIndex())}
+	if err := t.addressed(m); err != nil { // before the state is stored
+		t.logRefused("failed to process Raft message", r, zap.Error(err))
+		return http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", err)
+	}
+	t.cfg.Metrics.SnapshotReceiving(from, 1)
+	defer t.cfg.Metrics.SnapshotReceiving(from, -1)
+	t.logger.Info("receiving database snapshot", fields...)
+	if err := t.storeSnapshot(r, m, body); err != nil {
+		t.cfg.Metrics.SnapshotReceived(from, 0, false)
+		t.logger.Warn("failed to save incoming database snapshot", append(fields, zap.Error(err))...)
+		return http.StatusInternalServerError, fmt.Sprintf("failed to save KV snapshot (%v)", err)
+	}
+	t.cfg.Metrics.BytesReceived(from, int(body.n))
+	t.logger.Info("received and saved database snapshot", append(fields, zap.Int64("incoming-snapshot-size-bytes", body.n))...)
+	err := t.addressed(m)
+	if err == nil {
+		err = t.step(m)
+	}
+	if err != nil {
+		t.cfg.Metrics.SnapshotReceived(from, 0, false)
+		t.logger.Warn("failed to process Raft message", append(fields, zap.Error(err))...)
+		return http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", err)
+	}
+	t.cfg.Metrics.SnapshotReceived(from, t.cfg.Clock.Now().Sub(start), true)
+	return http.StatusNoContent, ""
+}
+
+// storeSnapshot waits for an earlier snapshot to end and passes the body to Snapshots.
+func (t *Transport) storeSnapshot(r *http.Request, m *pb.Message, body *steadyBody) error {
+	ctx, end, err := t.incoming.begin(r.Context(), m.GetTerm())
+	if err != nil {
+		return err
+	}
+	defer end()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(t.ctx, func() { cancel(errStopped) })()
+	// ctx also ends a waiting read.
+	defer context.AfterFunc(ctx, body.interrupt)()
+	body.ctx = ctx
+	return t.cfg.Snapshots.Receive(ctx, m, r.Header.Get(headerSnapshot), body)
+}

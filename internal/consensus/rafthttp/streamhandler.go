@@ -1,0 +1,98 @@
+package rafthttp
+
+import (
+	"errors"
+	"net"
+	"net/http"
+	"path"
+
+	"go.uber.org/zap"
+)
+
+// serveStream handles a GET for a stream. The order of the checks, the statuses and the texts are
+// etcd's. A 410 makes the other member exit for good, so only removed members get it.
+func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
+	if !onlyMethod(w, r, http.MethodGet) {
+		return
+	}
+	h := w.Header()
+	h.Set(headerVersion, t.cfg.Version)
+	h.Set(headerCluster, t.cfg.ClusterID.String())
+	h.Set(headerSnapshot, FormatRecords)
+	if !t.sameCluster(w, r) {
+		return
+	}
+	kind := msgAppStream
+	switch path.Dir(r.URL.Path) {
+	case msgAppStream.path():
+	case messageStream.path():
+		kind = messageStream
+	default:
+		t.logRefused("ignored unexpected streaming request path", r)
+		refuse(w, http.StatusNotFound, "invalid path")
+		return
+	}
+	from, err := parseID(path.Base(r.URL.Path))
+	if err != nil {
+		t.logRefused("failed to parse path into ID", r, zap.Error(err))
+		refuse(w, http.StatusNotFound, "invalid from")
+		return
+	}
+	if t.cfg.Raft.IsRemoved(from) {
+		t.logRefused("rejected stream from remote peer because it was removed", r, zap.Stringer("remote-peer-id-from", from))
+		refuse(w, http.StatusGone, "removed member")
+		return
+	}
+	p := t.peer(from)
+	if p == nil {
+		// This member may lag behind and not know it yet.
+		t.AddRemote(from, splitURLs(r.Header.Get(headerURLs)))
+		t.logRefused("failed to find remote peer in cluster", r, zap.Stringer("remote-peer-id-from", from))
+		refuse(w, http.StatusNotFound, "error sender not found")
+		return
+	}
+	if to := r.Header.Get(headerTo); to != t.cfg.ID.String() {
+		t.logRefused("ignored streaming request; ID mismatch", r, zap.String("remote-peer-id-header", to))
+		refuse(w, http.StatusPreconditionFailed, "to field mismatch")
+		return
+	}
+	p.learnFormat(r.Header)
+	t.serveConn(w, p, kind)
+}
+
+// serveConn passes the connection to the peer's stream writer and waits for its end.
+func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind) {
+	if !t.enter() {
+		refuse(w, http.StatusServiceUnavailable, errStopped.Error())
+		return
+	}
+	defer t.mu.running.Done()
+	h := w.Header().Clone()
+	hijacked, _, err := http.NewResponseController(w).Hijack()
+	if err != nil {
+		t.logger.Error("the HTTP server does not let a stream have its connection", zap.Error(err))
+		refuse(w, http.StatusInternalServerError, "streams need a connection of their own")
+		return
+	}
+	if err := limitRetransmission(hijacked, t.cfg.WriteTimeout); err != nil {
+		t.logger.Debug("failed to limit retransmissions on a stream", zap.Error(err))
+	}
+	conn := &chunkConn{Conn: hijacked, timeout: t.cfg.WriteTimeout}
+	if err := conn.startResponse(h, t.cfg.Clock.Now()); err != nil {
+		conn.cut()
+		return
+	}
+	sw := p.streams[kind]
+	sw.attach(conn)
+	// The client sends nothing more, so a read returns at the end of the connection. Some listeners
+	// set read deadlines: ignore those.
+	var b [1]byte
+	for {
+		_, err := conn.Read(b[:])
+		var ne net.Error
+		if conn.done.Load() || !errors.As(err, &ne) || !ne.Timeout() {
+			break
+		}
+	}
+	sw.closed(conn)
+}

@@ -1,0 +1,182 @@
+package rafthttp
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+// streamReader requests one stream from the peer, again after each end, and steps its messages into
+// raft.
+type streamReader struct {
+	p    *peer
+	kind streamKind
+	last time.Time // of the newest dial
+}
+
+// redialInterval is the time between two dials of one stream. There is no backoff: a restarted
+// member should be connected at once, and a refused dial is cheap.
+const redialInterval = 100 * time.Millisecond
+
+// refusalBytes limits what is read of a refusal's body.
+const refusalBytes = 4 << 10
+
+// Errors of a dial that need special handling.
+var (
+	errUnsupported = errors.New("the peer's version does not know this stream")
+	errGone        = errors.New("the peer says that this member was removed")
+)
+
+// run returns when the peer is stopped or reports that this member was removed.
+func (r *streamReader) run() {
+	for r.awaitRedial() {
+		// A session only decodes messages and queues them, so it is safe to dial again after a panic.
+		err := r.p.t.cfg.Guard.Do("peer stream", r.session)
+		r.p.cannotRead[r.kind].Store(true)
+		if errors.Is(err, errGone) {
+			r.p.t.reportRemoved(r.p.id)
+			return
+		}
+	}
+}
+
+// awaitRedial waits until the next dial is due. It returns false if the peer was stopped.
+func (r *streamReader) awaitRedial() bool {
+	clk := r.p.t.cfg.Clock
+	if wait := r.last.Add(redialInterval).Sub(clk.Now()); !r.last.IsZero() && wait > 0 {
+		timer := clk.NewTimer(wait)
+		defer timer.Stop()
+		select {
+		case <-timer.C():
+		case <-r.p.ctx.Done():
+		}
+	}
+	r.last = clk.Now()
+	return r.p.ctx.Err() == nil
+}
+
+// session dials and reads one connection until its end.
+func (r *streamReader) session() error {
+	t := r.p.t
+	// End the request in any case.
+	ctx, cancel := context.WithCancel(r.p.ctx)
+	defer cancel()
+	resp, err := r.dial(ctx)
+	if err != nil {
+		if r.p.ctx.Err() == nil && !errors.Is(err, errUnsupported) {
+			r.p.activity.failed(fmt.Errorf("failed to dial %s on %s (%w)", r.p.id, r.kind, err))
+		}
+		return err
+	}
+	defer resp.Body.Close()
+	r.p.cannotRead[r.kind].Store(false)
+	r.p.activity.succeeded()
+	t.logger.Info("established TCP streaming connection with remote peer", r.fields()...)
+	err = r.read(resp.Body)
+	if r.p.ctx.Err() != nil {
+		return err
+	}
+	t.logger.Warn("lost TCP streaming connection with remote peer", append(r.fields(), zap.Error(err))...)
+	if err != io.EOF {
+		r.p.activity.failed(fmt.Errorf("failed to read %s on %s (%w)", r.p.id, r.kind, err))
+	}
+	return err
+}
+
+// read steps messages until the connection fails. It always returns an error.
+func (r *streamReader) read(body io.Reader) error {
+	t := r.p.t
+	d := &decoder{kind: r.kind, r: bufio.NewReaderSize(body, wireBuffer), own: t.cfg.ID, remote: r.p.id, memory: &t.reading}
+	for {
+		m, n, err := d.next()
+		if err != nil {
+			return err
+		}
+		t.cfg.Metrics.BytesReceived(r.p.id, n)
+		if m == nil {
+			continue
+		}
+		if err := t.deliver(m); err != nil {
+			t.cfg.Metrics.ReceiveFailed(r.p.id)
+			const text = "dropped a Raft message that was received"
+			if t.gate.open(text) {
+				t.logger.Warn(text, append(r.fields(),
+					zap.Stringer("message-type", m.GetType()), zap.Error(err))...)
+			}
+		}
+	}
+}
+
+// dial requests the stream and checks the answer.
+func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
+	t := r.p.t
+	u := r.p.urls.pick()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, at(u, r.kind.path()+"/"+t.cfg.ID.String()), nil)
+	if err != nil {
+		r.p.urls.failed(u)
+		return nil, err
+	}
+	t.setHeaders(req.Header)
+	req.Header.Set(headerTo, r.p.id.String())
+	req.Header.Set(headerSnapshot, FormatRecords)
+	resp, err := t.streams.RoundTrip(req)
+	if err != nil {
+		r.p.urls.failed(u)
+		return nil, err
+	}
+	// The server is too old for the stream, or no member.
+	remote, err := parseRelease(resp.Header.Get(headerVersion))
+	if err != nil || remote.less(oldestStreams) {
+		err = errUnsupported
+	} else {
+		// Refusals have the header too. A member that joins may know no peers yet and need a
+		// snapshot to learn them.
+		if resp.Header.Get(headerCluster) == t.cfg.ClusterID.String() {
+			r.p.learnFormat(resp.Header)
+		}
+		if resp.StatusCode != http.StatusOK {
+			err = r.refusal(resp)
+		}
+	}
+	if err != nil {
+		resp.Body.Close()
+		r.p.urls.failed(u)
+		return nil, err
+	}
+	return resp, nil
+}
+
+// refusal returns the error for a status other than 200.
+func (r *streamReader) refusal(resp *http.Response) error {
+	t := r.p.t
+	text, err := io.ReadAll(io.LimitReader(resp.Body, refusalBytes))
+	if err != nil {
+		return fmt.Errorf("read the refusal: %w", err)
+	}
+	reason := strings.TrimSuffix(string(text), "\n")
+	switch resp.StatusCode {
+	case http.StatusGone:
+		// This is final, so it must come from a member of this cluster.
+		if resp.Header.Get(headerCluster) == t.cfg.ClusterID.String() {
+			return errGone
+		}
+	case http.StatusPreconditionFailed:
+		t.logIgnored(r.p.id, reason, resp.Header)
+	}
+	return fmt.Errorf("the peer answered %d %q", resp.StatusCode, reason)
+}
+
+func (r *streamReader) fields() []zap.Field {
+	return []zap.Field{
+		zap.Stringer("stream-reader-type", r.kind),
+		zap.Stringer("local-member-id", r.p.t.cfg.ID),
+		zap.Stringer("remote-peer-id", r.p.id),
+	}
+}

@@ -1,0 +1,207 @@
+package rafthttp
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"runtime/pprof"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+)
+
+// Transport exchanges messages with the other members of a cluster. Methods may be called from any
+// goroutine.
+type Transport struct {
+	cfg                 Config
+	logger              *zap.Logger
+	release, minRelease release
+	streams             tripper   // for streams, and probes of new connections
+	pipelines           tripper   // for single raft messages and probes
+	requests            tripper   // for package peerapi
+	snapshots           tripper   // for snapshots
+	reading             allowance // bytes being read from streams, which this member has opened
+	posts               allowance // bytes being read from requests, which any host can send
+	incoming            incoming  // the snapshot being received
+	removed             sync.Once // for Raft.Removed
+
+	gate logGate // for log lines that peers can cause
+
+	ctx    context.Context // ends with Stop
+	cancel context.CancelFunc
+
+	mu struct {
+		sync.RWMutex
+		stopped bool
+		running sync.WaitGroup // goroutines and stream handlers
+		peers   map[base.MemberID]*peer
+		remotes map[base.MemberID]*remote
+	}
+}
+
+var (
+	errUnknown = errors.New("not a peer")
+	errStopped = errors.New("the transport is stopped")
+)
+
+// New returns a Transport without peers. It starts no goroutines. cfg.Version must be valid.
+func New(cfg Config) *Transport {
+	cfg = cfg.withDefaults()
+	t := &Transport{cfg: cfg, logger: cfg.Logger, posts: allowance{others: otherPosts}}
+	var err error
+	if t.release, err = parseRelease(cfg.Version); err != nil {
+		panic("peer: " + err.Error()) // a constant of the program
+	}
+	t.minRelease, _ = parseRelease(minClusterVersion)
+	t.ctx, t.cancel = context.WithCancel(context.Background())
+	cfg.DialContext = dialUntil(t.ctx, cfg.DialContext)
+	t.streams, t.pipelines, t.snapshots = newStreamTripper(cfg), newPipelineTripper(cfg), newSnapshotTripper(cfg)
+	t.requests = newRequestTripper(cfg)
+	t.gate.clock = cfg.Clock
+	t.mu.peers = map[base.MemberID]*peer{}
+	t.mu.remotes = map[base.MemberID]*remote{}
+	return t
+}
+
+// beatInterval is the interval of link heartbeats, a third of the reader's timeout.
+func (t *Transport) beatInterval() time.Duration { return t.cfg.ReadTimeout / 3 }
+
+// spawn starts a goroutine that Stop waits for. After Stop it returns false.
+func (t *Transport) spawn(name string, run func()) bool {
+	if !t.enter() {
+		return false
+	}
+	go pprof.Do(t.ctx, pprof.Labels("goroutine", name), func(context.Context) {
+		defer t.mu.running.Done()
+		run()
+	})
+	return true
+}
+
+// enter makes Stop wait until the caller calls running.Done. After Stop it returns false.
+func (t *Transport) enter() bool {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if t.mu.stopped {
+		return false
+	}
+	t.mu.running.Add(1)
+	return true
+}
+
+// Send queues messages for their receivers. It never blocks. Messages to 0 (raft's way to cancel
+// one) and to unknown members are dropped. Messages must not change afterwards.
+func (t *Transport) Send(ms []*pb.Message) {
+	for _, m := range ms {
+		id := base.MemberID(m.GetTo())
+		if id == 0 {
+			continue
+		}
+		if m.GetType() == pb.MsgSnap {
+			t.logger.Error("a snapshot message needs its state and cannot be sent alone",
+				zap.Stringer("remote-peer-id", id))
+			t.cfg.Raft.SnapshotSent(id, false)
+			continue
+		}
+		t.mu.RLock()
+		p, r := t.mu.peers[id], t.mu.remotes[id]
+		t.mu.RUnlock()
+		switch {
+		case p != nil:
+			p.send(m)
+		case r != nil:
+			r.send(m)
+		default:
+			t.logger.Debug("ignored message send request; unknown remote peer target",
+				zap.Stringer("type", m.GetType()), zap.Stringer("unknown-target-peer-id", id))
+		}
+	}
+}
+
+// peer returns the peer id, nil if there is none.
+func (t *Transport) peer(id base.MemberID) *peer {
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	return t.mu.peers[id]
+}
+
+// ActiveSince returns since when the peer is active. ok is false if it is not, or is no peer.
+func (t *Transport) ActiveSince(id base.MemberID) (since time.Time, ok bool) {
+	if p := t.peer(id); p != nil {
+		return p.activity.activeSince()
+	}
+	return time.Time{}, false
+}
+
+// SnapshotFormat returns the best snapshot format that the peer is known to understand. That is
+// known after the first stream in either direction.
+func (t *Transport) SnapshotFormat(id base.MemberID) string {
+	if p := t.peer(id); p != nil && p.records.Load() {
+		return FormatRecords
+	}
+	return FormatDB
+}
+
+// RoundTripper returns an HTTP client for other requests to members. Requests need their own
+// deadline.
+func (t *Transport) RoundTripper() http.RoundTripper { return t.requests }
+
+// reportRemoved reports once that this member was removed.
+func (t *Transport) reportRemoved(by base.MemberID) {
+	t.removed.Do(func() {
+		t.logger.Warn("a peer says that this member was removed from the cluster",
+			zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-peer-id", by))
+		t.cfg.Raft.Removed()
+	})
+}
+
+// logIgnored logs the reason of a 412.
+func (t *Transport) logIgnored(id base.MemberID, reason string, h http.Header) {
+	if reason != textIncompatible && reason != textClusterMismatch {
+		return
+	}
+	if at := h.Get(headerRecovered); at != "" && t.cfg.Outlived != nil {
+		t.cfg.Outlived(at)
+	}
+	if !t.gate.open("ignored: " + reason) {
+		return
+	}
+	switch reason {
+	case textIncompatible:
+		t.logger.Warn("request sent was ignored by remote peer due to server version incompatibility",
+			zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-peer-id", id),
+			zap.String("remote-peer-server-version", h.Get(headerVersion)),
+			zap.String("error", reason))
+	case textClusterMismatch:
+		t.logger.Warn("request sent was ignored by remote peer due to cluster ID mismatch",
+			zap.Stringer("remote-peer-id", id),
+			zap.String("remote-peer-cluster-id", h.Get(headerCluster)),
+			zap.Stringer("local-member-id", t.cfg.ID),
+			zap.Stringer("local-member-cluster-id", t.cfg.ClusterID),
+			zap.String("error", reason), // the startup script of Bitnami's image waits for this field
+			zap.String("hint", hintRestored))
+	}
+}
+
+// Stop closes all connections and waits for the package's goroutines and stream handlers.
+func (t *Transport) Stop() {
+	t.mu.Lock()
+	t.mu.stopped = true
+	peers := maps.Clone(t.mu.peers)
+	clear(t.mu.peers)
+	clear(t.mu.remotes)
+	t.mu.Unlock()
+	t.cancel()
+	for _, p := range peers {
+		p.stop()
+	}
+	t.mu.running.Wait()
+	for _, c := range []tripper{t.streams, t.pipelines, t.requests, t.snapshots} {
+		c.closeIdle()
+	}
+}

@@ -1,0 +1,268 @@
+package readindex
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+)
+
+// asker records ReadIndex requests and has the applied index.
+type asker struct {
+	asked   []uint64
+	applied base.Index
+	slow    int
+	term    base.Term // this member leads in it
+	now     time.Time
+}
+
+func newRounds(a *asker) *Rounds {
+	id := uint64(0)
+	return New(Config{
+		Ask:     func(id uint64) { a.asked = append(a.asked, id) },
+		NextID:  func() uint64 { id++; return id },
+		Leads:   func() base.Term { return a.term },
+		Now:     func() time.Time { return a.now },
+		Applied: func() base.Index { return a.applied },
+		Slow:    func(uint64) { a.slow++ },
+	})
+}
+
+func finished(r *Round) bool {
+	select {
+	case <-r.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// TestReadRounds: a read that comes during a round must not use its answer. Reads that come
+// together share one request.
+func TestReadRounds(t *testing.T) {
+	a := &asker{applied: 10}
+	q := newRounds(a)
+	first := q.Join()
+	if !slices.Equal(a.asked, []uint64{1}) {
+		t.Fatalf("asked %v", a.asked)
+	}
+	late, later := q.Join(), q.Join()
+	if late == first || late != later {
+		t.Fatal("late reads must share a round of their own")
+	}
+	if len(a.asked) != 1 {
+		t.Fatal("two rounds are active")
+	}
+	q.Answer(1, 10)
+	if !finished(first) || first.err != nil {
+		t.Fatal("the first round did not end")
+	}
+	if finished(late) {
+		t.Fatal("a late read was answered by an older index")
+	}
+	if !slices.Equal(a.asked, []uint64{1, 2}) {
+		t.Fatalf("asked %v", a.asked)
+	}
+	q.Answer(1, 10) // a duplicate of an old answer
+	if finished(late) {
+		t.Fatal("a duplicate of an earlier answer ended a later round")
+	}
+	q.Answer(2, 12)
+	if finished(late) {
+		t.Fatal("answered before the index is applied")
+	}
+	q.AppliedTo(11)
+	if finished(late) {
+		t.Fatal("one entry too early")
+	}
+	q.AppliedTo(12)
+	if !finished(late) || late.err != nil {
+		t.Fatal("not answered when applied")
+	}
+	if q.Join(); len(a.asked) != 3 {
+		t.Fatal("without an active round a read does not start one")
+	}
+}
+
+// TestAsyncReadsWaitForTheirRound: the same for asynchronous reads.
+func TestAsyncReadsWaitForTheirRound(t *testing.T) {
+	a := &asker{applied: 10}
+	q := newRounds(a)
+	q.Join()
+	q.JoinAsync(7)
+	q.JoinAsync(8)
+	if q.Answer(1, 10); q.TakeEnded() != nil {
+		t.Fatal("answered by an older index")
+	}
+	q.Answer(2, 10)
+	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7, 8}) {
+		t.Fatalf("%v", got)
+	}
+}
+
+func TestReadRoundsLag(t *testing.T) {
+	a := &asker{}
+	q := newRounds(a)
+	var rounds []*Round
+	for i := range 5 {
+		r := q.Join()
+		q.Answer(uint64(i+1), base.Index(10*(i+1)))
+		rounds = append(rounds, r)
+	}
+	q.AppliedTo(30)
+	for i, r := range rounds {
+		if finished(r) != (i < 3) {
+			t.Fatalf("round %d: finished %v", i, finished(r))
+		}
+	}
+	q.AppliedTo(1000)
+	if !finished(rounds[3]) || !finished(rounds[4]) || len(q.lagging) != 0 {
+		t.Fatal("the rest did not end")
+	}
+}
+
+// TestReadRepeat: an unanswered request is sent again. A late answer to the first one still ends
+// the round, because all its reads joined before.
+func TestReadRepeat(t *testing.T) {
+	a := &asker{applied: 10}
+	q := newRounds(a)
+	q.Repeat()
+	if a.asked != nil {
+		t.Fatal("asked although no read waits")
+	}
+	r := q.Join()
+	q.Repeat()
+	q.Repeat()
+	if !slices.Equal(a.asked, []uint64{1, 2, 3}) || a.slow != 1 {
+		t.Fatalf("asked %v, slow %d", a.asked, a.slow)
+	}
+	next := q.Join()
+	q.Answer(2, 5)
+	if !finished(r) {
+		t.Fatal("the answer to an earlier asking was thrown away: a slow network would answer no read at all")
+	}
+	q.Answer(3, 5) // belongs to the round that ended
+	if finished(next) {
+		t.Fatal("the answer to an earlier round's repeated question served a later round")
+	}
+	q.Answer(4, 5)
+	if !finished(next) {
+		t.Fatal("not answered")
+	}
+}
+
+func TestReadFail(t *testing.T) {
+	a := &asker{}
+	q := newRounds(a)
+	q.Fail(errs.ErrLeaderChanged) // no read waits
+	lagging := q.Join()
+	q.Answer(1, 7)
+	under, gathering := q.Join(), q.Join()
+	q.Fail(errs.ErrLeaderChanged)
+	if !finished(under) || !errors.Is(under.err, errs.ErrLeaderChanged) {
+		t.Fatal("the active round continues although its leader has changed")
+	}
+	if finished(gathering) || finished(lagging) {
+		t.Fatal("a round that can still be answered was ended")
+	}
+	if !slices.Equal(a.asked, []uint64{1, 2, 3}) {
+		t.Fatalf("the gathered round was not started: %v", a.asked)
+	}
+	q.Answer(2, 7) // of the failed round
+	if finished(gathering) {
+		t.Fatal("the old leader's answer was used")
+	}
+	q.AppliedTo(7)
+	if !finished(lagging) || lagging.err != nil {
+		t.Fatal("an index that is committed stays committed")
+	}
+}
+
+// TestProof: which rounds prove that this member led.
+func TestProof(t *testing.T) {
+	begin := time.Unix(1000, 0)
+	a := &asker{applied: 10, now: begin, term: 3}
+	q := newRounds(a)
+	if q.Confirmed(3, begin) {
+		t.Fatal("without a round")
+	}
+	r := q.Join()
+	a.now = begin.Add(time.Second)
+	q.Answer(1, 5)
+	if !q.Confirmed(3, begin) || q.Confirmed(3, begin.Add(1)) || q.Confirmed(4, begin) || r.term != 3 {
+		t.Fatal("a round proves the moment it began")
+	}
+	// It was elected while the old leader answered: this proves nothing.
+	a.term = 0
+	r = q.Join()
+	a.term = 5
+	q.Answer(2, 5)
+	if q.Confirmed(5, time.Time{}) || r.term != 0 {
+		t.Fatal("another leader's answer")
+	}
+	// It lost the leadership during the round.
+	r = q.Join()
+	a.term = 0
+	q.Answer(3, 5)
+	if q.Confirmed(5, time.Time{}) || r.term != 0 {
+		t.Fatal("deposed before the answer")
+	}
+}
+
+// TestUntil: rounds end in the order of their indexes, with those of Until.
+func TestUntil(t *testing.T) {
+	a := &asker{applied: 1}
+	q := newRounds(a)
+	if !finished(q.Until(1)) {
+		t.Fatal("applied already")
+	}
+	five, r := q.Until(5), q.Join()
+	q.Answer(1, 3)
+	four := q.Until(4)
+	q.AppliedTo(3)
+	if !finished(r) || finished(four) || finished(five) {
+		t.Fatal("wrong order")
+	}
+	q.AppliedTo(4)
+	if !finished(four) || finished(five) {
+		t.Fatal("wrong order")
+	}
+	q.AppliedTo(9)
+	if !finished(five) {
+		t.Fatal("left behind")
+	}
+}
+
+// TestAsyncReadsFail: an asynchronous read gets the error of its round, and Ended has a token.
+func TestAsyncReadsFail(t *testing.T) {
+	q := newRounds(&asker{})
+	q.JoinAsync(7)
+	q.Fail(errs.ErrLeaderChanged)
+	select {
+	case <-q.Ended():
+	default:
+		t.Error("Ended has no token")
+	}
+	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7}) || !errors.Is(got[0].Err, errs.ErrLeaderChanged) {
+		t.Errorf("%v", got)
+	}
+}
+
+// TestAskAgain: a new leader is asked at once if reads wait.
+func TestAskAgain(t *testing.T) {
+	a := &asker{applied: 10}
+	q := newRounds(a)
+	if q.AskAgain(); a.asked != nil {
+		t.Fatal("asked although no read waits")
+	}
+	r := q.Join()
+	if q.AskAgain(); !slices.Equal(a.asked, []uint64{1, 2}) {
+		t.Fatalf("asked %v", a.asked)
+	}
+	if q.Answer(2, 5); !finished(r) {
+		t.Fatal("the answer does not count")
+	}
+}

@@ -1,0 +1,204 @@
+package replica
+
+import (
+	"cmp"
+	"errors"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+)
+
+// Errors of refused proposals.
+var (
+	// ErrBusy means that MaxPendingBytes of proposals wait already.
+	ErrBusy = errors.New("too many proposals wait")
+	// ErrDropped means that raft refused the proposal; it is not in the log.
+	ErrDropped = errors.New("raft proposal dropped")
+	// ErrConfPending means that another configuration change may be in the log and is not applied
+	// yet. This one is not in the log: retry.
+	ErrConfPending = errors.New("another configuration change is under way")
+	// ErrLastVoter means that the change would remove the last voter.
+	ErrLastVoter = errors.New("the last voting member cannot be removed")
+	// ErrNoRoom means that the machine has no room for what the entry stores. It is not in the log.
+	ErrNoRoom = errors.New("the state machine has no room")
+	// ErrStopped means that the replica stopped first.
+	ErrStopped = errors.New("replica stopped")
+)
+
+// Log is the raft log on disk. Append, SaveSnapshot and AwaitRoom are called by the log goroutine,
+// the others by any.
+type Log interface {
+	// Append stores entries and, unless it is nil, the hard state. With mustSync they are durable
+	// when it returns. It must not change or keep the entries.
+	Append(hs *pb.HardState, ents []*pb.Entry, mustSync bool) error
+	// ReadEntries returns entries of [lo, hi): at least one, and up to about maxBytes.
+	ReadEntries(lo, hi base.Index, maxBytes uint64) ([]*pb.Entry, error)
+	// Term returns the term of an entry in [FirstIndex()-1, LastIndex()].
+	Term(i base.Index) (base.Term, error)
+	// SaveSnapshot durably records that the state at index is stored outside the log. If the log
+	// does not have that entry, the record voids all others, and the next entry is index+1.
+	SaveSnapshot(index base.Index, term base.Term, conf *pb.ConfState) error
+	// Room returns how many bytes of entries certainly fit. ahead means that the next segment
+	// exists too. It must not block.
+	Room() (bytes int64, ahead bool)
+	// AwaitRoom waits while the next segment is being created, and reports whether it exists.
+	AwaitRoom() bool
+}
+
+// Machine is the state machine that applies committed entries.
+type Machine interface {
+	// Apply applies committed entries in log order. It runs on one goroutine at a time: the apply
+	// goroutine or, for a QuickMachine, the log goroutine. So it must not wait for the log. It
+	// passes each configuration change to conf exactly once, in order, and nil for an invalid one.
+	// The entries' bytes are immutable and may be kept. An error stops the replica.
+	Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error
+	// Background does a small slice of work, well under a millisecond, on the apply goroutine. It
+	// reports whether there is more. An error stops the replica.
+	Background() (more bool, err error)
+	// ReadIndex answers Replica.ReadIndex(id): the reads may run when index is applied. Called with
+	// the raft lock held. It must not block.
+	ReadIndex(id uint64, index base.Index)
+	// StateChanged reports a new leader, term or role. Called with the raft lock held. It must not
+	// block.
+	StateChanged(State)
+	// LogFull reports that entries wait because the log or the machine has no room. The machine
+	// should free what it keeps the log for. Called repeatedly until there is room, on the log
+	// goroutine or with the raft lock held. It must not block.
+	LogFull()
+	// Failed reports the storage error that stopped the replica. Called once, on any of its
+	// goroutines. It must not block.
+	Failed(error)
+}
+
+// Snapshots transfers whole states between members, for followers that need entries which are no
+// longer in the log.
+//
+// For each MsgSnap that Receive accepted, Install or SnapshotIgnored is called once, unless the
+// replica stops first.
+type Snapshots interface {
+	// SendSnapshot sends this member's state to m.To. m.Snapshot describes the state when raft
+	// asked. A newer one may be sent, with its own description. Report the result with
+	// Replica.SnapshotSent, exactly once. Called with the raft lock held. It must not block.
+	SendSnapshot(m *pb.Message)
+	// Install replaces this member's state by the one received with s. That is durable when it
+	// returns. An error stops the replica. Called on the apply goroutine after everything before is
+	// applied. The log goroutine waits meanwhile: Install must not wait for Replica.OnLog.
+	Install(s *pb.Snapshot) error
+	// SnapshotIgnored reports that raft does not need s: what was received with it can be deleted.
+	// Called with the raft lock held. It must not block.
+	SnapshotIgnored(s *pb.Snapshot)
+}
+
+// Hooks report events for metrics. Each may be nil. None may block.
+type Hooks struct {
+	// HeartbeatLate reports a heartbeat sent more than one interval late. The raft lock is held.
+	HeartbeatLate func()
+	// DiskStalled reports that a write of the log takes longer than the election timeout, and later
+	// that it ended. The raft lock is held.
+	DiskStalled func(stalled bool)
+	// ConditionChanged reports that Replica.Condition has a new result. The raft lock is held.
+	ConditionChanged func()
+	// Dropped reports a peer's message without room. The raft lock may be held.
+	Dropped func(t pb.MessageType)
+}
+
+// Transport sends raft messages to other members, never a MsgSnap. Send must not block. It may drop
+// messages: raft retries.
+type Transport interface {
+	Send([]*pb.Message)
+}
+
+// State is the leader, term and role as this member knows them.
+type State struct {
+	Term     base.Term
+	Leader   base.MemberID // 0 if not known
+	IsLeader bool
+}
+
+// Config holds a replica's dependencies, the state of its log, and its limits. Limits of 0 get
+// defaults.
+type Config struct {
+	ID        base.MemberID
+	Log       Log
+	Machine   Machine
+	Snapshots Snapshots // nil if this member cannot send or install any
+	Transport Transport
+	Hooks     Hooks
+	// Connected reports whether there is a connection to another member. A follower that neither
+	// hears from its leader nor is connected to it campaigns right after the election timeout. May
+	// be nil. Called with the raft lock held. It must not block.
+	Connected func(id base.MemberID) bool
+	// ReachedBy reports whether another member can connect to this one, rather than only the other
+	// way around. It may be nil. It is called with the raft lock held, and must not block.
+	ReachedBy func(id base.MemberID) bool
+	// Advanced is called with each tick after which entries were applied. May be nil. Called with
+	// the raft lock held. It must not block.
+	Advanced func()
+	Clock    clock.Clock
+	Logger   *zap.Logger
+
+	Tick           time.Duration // one raft tick, the heartbeat interval
+	ElectionTicks  int
+	HeartbeatTicks int
+	PreVote        bool
+
+	// What was read from the log. A new member of a new cluster sets Bootstrap instead. A member
+	// that joins a cluster sets neither: the leader sends it everything.
+	HardState *pb.HardState
+	ConfState *pb.ConfState
+	First     base.Index // first index in the log; 0 is 1
+	FirstTerm base.Term  // term of entry First-1
+	Last      base.Index // last index in the log
+	Applied   base.Index // last applied index
+	Entries   []*pb.Entry
+	Bootstrap []Peer // the first members in the order of their IDs; nil for others
+
+	MaxPendingBytes int // of proposals that wait
+	CacheBytes      int // of entries in memory
+	MaxBatchBytes   int // of entries applied at once
+	CatchUpEntries  uint64
+
+	MaxInflightBytes    uint64 // sent to a follower and not acknowledged
+	MaxReceivedMessages int    // of peers, waiting for raft
+	MaxReceivedBytes    int
+	MaxUnstoredBytes    int64 // of entries that wait for the log
+}
+
+// Peer is one of the first members, with the context of its configuration change.
+type Peer struct {
+	ID      base.MemberID
+	Context []byte
+}
+
+// Default limits. A burst of 1000 clients with large values fits, and a stalled disk takes at most
+// some 200 MiB of memory. The bytes in flight to a follower fill a connection of 100 Mbit/s with
+// 2.5 s of delay, or one of 10 Gbit/s with 25 ms.
+const (
+	defaultPendingBytes     = 128 << 20
+	defaultCacheBytes       = 32 << 20
+	defaultBatchBytes       = 4 << 20
+	defaultInflightBytes    = 32 << 20
+	defaultReceivedMessages = 4096
+	defaultReceivedBytes    = 64 << 20
+	defaultUnstoredBytes    = 128 << 20
+
+	maxMessageBytes     = 1 << 20 // one MsgApp or MsgProp, as in etcd
+	maxInflightMessages = 512
+	maxUncommittedBytes = 256 << 20
+)
+
+func (c *Config) setDefaults() {
+	c.MaxPendingBytes = cmp.Or(c.MaxPendingBytes, defaultPendingBytes)
+	c.CacheBytes = cmp.Or(c.CacheBytes, defaultCacheBytes)
+	c.MaxBatchBytes = cmp.Or(c.MaxBatchBytes, defaultBatchBytes)
+	c.MaxInflightBytes = max(cmp.Or(c.MaxInflightBytes, defaultInflightBytes), maxMessageBytes)
+	c.MaxReceivedMessages = cmp.Or(c.MaxReceivedMessages, defaultReceivedMessages)
+	c.MaxReceivedBytes = cmp.Or(c.MaxReceivedBytes, defaultReceivedBytes)
+	c.MaxUnstoredBytes = cmp.Or(c.MaxUnstoredBytes, defaultUnstoredBytes)
+}
+
+func (c *Config) electionTimeout() time.Duration { return c.Tick * time.Duration(c.ElectionTicks) }

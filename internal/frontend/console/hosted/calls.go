@@ -1,0 +1,139 @@
+package hosted
+
+import (
+	"context"
+	"math"
+	"net"
+	"net/http"
+	"sync"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/status"
+
+	"keelson/internal/base"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/membership"
+)
+
+// maxConns is how many users have a connection. At the bound any one is closed, and its calls fail once.
+const maxConns = 512
+
+// Calls makes gRPC calls to the members for users. Set its fields before the first use.
+type Calls struct {
+	MemberID  base.MemberID
+	ClusterID base.ClusterID
+	Members   func() []membership.Member
+	Auth      *auth.Store
+	// Serve serves a Conn with the member's gRPC server, until it is closed.
+	Serve func(net.Conn)
+	// Peers sends requests to peer URLs.
+	Peers  http.RoundTripper
+	Logger *zap.Logger
+
+	mu     sync.Mutex
+	closed bool
+	conns  map[string]*grpc.ClientConn // by user
+}
+
+// Conn is the server's end of a connection in memory.
+type Conn struct {
+	net.Conn
+	Caller caller.InProcess
+}
+
+// RemoteAddr returns "console", which `etcdctl top` shows as the address of the client.
+func (c *Conn) RemoteAddr() net.Addr { return address{c} }
+
+// address differs for each connection.
+type address struct{ of *Conn }
+
+func (address) Network() string { return "pipe" }
+func (address) String() string  { return "console" }
+
+func (c *Calls) connOf(user string) (*grpc.ClientConn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case c.closed:
+		return nil, status.Error(codes.Unavailable, "the member stops")
+	case c.conns[user] != nil:
+		return c.conns[user], nil
+	case c.conns == nil:
+		c.conns = map[string]*grpc.ClientConn{}
+	}
+	c.keepLocked(maxConns - 1)
+	conn, err := grpc.NewClient("passthrough:///console",
+		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
+			near, far := net.Pipe()
+			go c.Serve(&Conn{far, caller.InProcess{User: user}})
+			return near, nil
+		}),
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // it never leaves the process
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+	)
+	if err == nil {
+		c.conns[user] = conn
+	}
+	return conn, err
+}
+
+// keepLocked closes all connections but n.
+func (c *Calls) keepLocked(n int) {
+	for user, conn := range c.conns {
+		if len(c.conns) > n {
+			_ = conn.Close() // it fails only if it is closed
+			delete(c.conns, user)
+		}
+	}
+}
+
+// Close ends all calls, and refuses new ones.
+func (c *Calls) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.closed = true
+	c.keepLocked(0)
+}
+
+// cluster is the console.Cluster of one user.
+type cluster struct {
+	calls *Calls
+	user  string
+}
+
+func (c cluster) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	conn, err := c.calls.connOf(c.user)
+	if err != nil {
+		return err
+	}
+	return conn.Invoke(ctx, method, request, response, options...)
+}
+
+func (c cluster) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+	conn, err := c.calls.connOf(c.user)
+	if err != nil {
+		return nil, err
+	}
+	return conn.NewStream(ctx, d, method, options...)
+}
+
+// Members does not call MemberList, which a learner refuses. Every user may list the members.
+func (c cluster) Members(context.Context) (*pb.MemberListResponse, error) {
+	list := &pb.MemberListResponse{Header: &pb.ResponseHeader{ClusterId: uint64(c.calls.ClusterID), MemberId: uint64(c.calls.MemberID)}}
+	for _, m := range c.calls.Members() {
+		list.Members = append(list.Members, &pb.Member{ID: uint64(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner})
+	}
+	return list, nil
+}
+
+func (c cluster) Member(m *pb.Member) grpc.ClientConnInterface {
+	if base.MemberID(m.ID) == c.calls.MemberID {
+		return c
+	}
+	return relay{c.calls, c.user, m.PeerURLs}
+}

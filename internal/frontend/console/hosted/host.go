@@ -1,0 +1,106 @@
+package hosted
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/config"
+	"keelson/internal/config/tlsconf"
+	"keelson/internal/frontend/console"
+	"keelson/internal/state/auth"
+)
+
+// Host is the console.Host of a member. A browser needs what a client needs:
+//
+//	clients need                  the browser needs
+//	a certificate, a unix socket  a code, which only a client can get
+//	a user                        the user's password, or a code
+//	nothing                       nothing on loopback, else a code
+type Host struct {
+	Config *config.Config
+	Calls  *Calls
+	TLS    *tlsconf.Side // of the client port; may be nil
+}
+
+// isOpen reports whether clients need nothing.
+func (h *Host) isOpen() bool {
+	return !h.Config.ClientsAreRestricted() && !h.Calls.Auth.View().Enabled()
+}
+
+// Check returns an error if the console would listen on a network without any way to know its users.
+func (h *Host) Check() error {
+	for _, u := range h.Config.Listen.Console {
+		if h.isOpen() && !config.IsLoopback(u) {
+			return fmt.Errorf("--listen-console-urls: %s can be reached from outside and nobody would have to log in; enable auth, or use http://127.0.0.1:%s", u.Hostname(), u.Port())
+		}
+	}
+	return nil
+}
+
+// Anonymous implements console.Host.
+func (h *Host) Anonymous(r *http.Request) *console.Login {
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); !ok || !local.IP.IsLoopback() || !h.isOpen() {
+		return nil
+	}
+	return h.login("")
+}
+
+// TakesPasswords implements console.Host.
+func (h *Host) TakesPasswords() bool {
+	return !h.Config.ClientsAreRestricted() && h.Calls.Auth.View().Enabled()
+}
+
+// SignIn implements console.Host. The token is not kept: it would expire long before the session.
+func (h *Host) SignIn(ctx context.Context, user, password string) (*console.Login, error) {
+	for range 2 { // this member may learn of a new password during the first attempt
+		l := h.login(user)
+		if _, err := pb.NewAuthClient(cluster{calls: h.Calls}).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: password}); err != nil {
+			return nil, err
+		}
+		if l.Valid() {
+			return l, nil
+		}
+	}
+	return nil, errs.ErrAuthFailed
+}
+
+// LoginOf returns the login for a client of the client port. It refuses an outdated token, and a
+// certificate that names no user.
+func (h *Host) LoginOf(who auth.Caller) (*console.Login, error) {
+	l := h.login(who.Name())
+	if err := who.CheckStill(h.Calls.Auth); err != nil {
+		return nil, err
+	}
+	if !l.Valid() {
+		return nil, errs.ErrPermissionDenied
+	}
+	return l, nil
+}
+
+// login returns a login that ends when authentication is switched on or off, the user is deleted, or
+// the password changes.
+func (h *Host) login(user string) *console.Login {
+	hash, existed := h.Calls.Auth.View().PasswordHash(user)
+	return &console.Login{User: user, Cluster: cluster{h.Calls, user}, Valid: func() bool {
+		v := h.Calls.Auth.View()
+		if !v.Enabled() {
+			return user == ""
+		}
+		now, exists := v.PasswordHash(user)
+		return existed && exists && now == hash
+	}}
+}
+
+// HasName implements console.Host.
+func (h *Host) HasName(name string) bool {
+	advertised := slices.ContainsFunc(h.Config.Advertise.Client, func(u url.URL) bool { return strings.EqualFold(u.Hostname(), name) })
+	return advertised || h.TLS != nil && h.TLS.IsFor(name)
+}

@@ -1,0 +1,148 @@
+package hosted
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/frontend/console"
+	"keelson/internal/state/membership"
+)
+
+// RelayPath is where Calls.ServeRelay must be served on the peer port.
+const RelayPath = "/keelson/v1/console"
+
+const (
+	headerClusterID  = "X-Etcd-Cluster-ID"
+	maxRequestBytes  = 64 << 10
+	maxResponseBytes = 64 << 20
+	relayTimeout     = 15 * time.Second
+)
+
+// relayRequest and relayResponse are the bodies, as JSON. Message is protobuf.
+type relayRequest struct {
+	Method, User string
+	Message      []byte
+}
+
+type relayResponse struct {
+	Code    codes.Code
+	Error   string
+	Trailer metadata.MD
+	Message []byte
+}
+
+// ServeRelay makes a call for the console of another member. It trusts the name of the user in the
+// request, so it must be served behind a peerapi.Verifier.
+func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from membership.Member) {
+	if r.Method != http.MethodPost || r.Header.Get(headerClusterID) != c.ClusterID.String() {
+		http.Error(w, "cluster ID mismatch", http.StatusPreconditionFailed)
+		return
+	}
+	var q relayRequest
+	var request, response emptypb.Empty // they keep all fields as unknown ones
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
+	if err != nil || json.Unmarshal(body, &q) != nil || !console.IsMemberMethod(q.Method) || proto.Unmarshal(q.Message, &request) != nil {
+		http.Error(w, "not a call of the console", http.StatusBadRequest)
+		return
+	}
+	if _, exists := c.Auth.View().PasswordHash(q.User); !exists {
+		q.User = "" // unknown names must not displace the connections of users
+	}
+	if !isPolled(q.Method) {
+		peerapi.Audit(c.Logger, "serving a call from the console of another member", r, from,
+			zap.String("method", q.Method), zap.String("user", q.User))
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), relayTimeout)
+	defer cancel()
+	var a relayResponse
+	s := status.Convert(cluster{c, q.User}.Invoke(ctx, q.Method, &request, &response, grpc.Trailer(&a.Trailer)))
+	a.Code, a.Error, a.Message = s.Code(), s.Message(), response.ProtoReflect().GetUnknown()
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(a) // the other member is gone
+}
+
+// isPolled reports whether a method only returns the figures that open pages keep requesting. Such
+// calls reveal no keys or leases and change nothing, so they are not logged.
+func isPolled(method string) bool {
+	return strings.HasSuffix(method, "Status") || strings.HasSuffix(method, "/Series")
+}
+
+// relay is a connection to another member, for one user.
+type relay struct {
+	calls *Calls
+	user  string
+	urls  []string
+}
+
+func (r relay) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+	message, err := proto.Marshal(request.(proto.Message))
+	if err != nil {
+		return err
+	}
+	var a relayResponse
+	for _, url := range r.urls {
+		if a, err = r.post(ctx, url, relayRequest{method, r.user, message}); err == nil {
+			break
+		}
+	}
+	if err != nil {
+		return status.Error(codes.Unavailable, err.Error())
+	}
+	for _, o := range options {
+		if t, ok := o.(grpc.TrailerCallOption); ok {
+			*t.TrailerAddr = a.Trailer
+		}
+	}
+	if a.Code != codes.OK {
+		return status.Error(a.Code, a.Error)
+	}
+	return proto.Unmarshal(a.Message, response.(proto.Message))
+}
+
+func (r relay) post(ctx context.Context, url string, q relayRequest) (a relayResponse, err error) {
+	body, err := json.Marshal(q)
+	if err != nil {
+		return a, err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url+RelayPath, bytes.NewReader(body))
+	if err != nil {
+		return a, err
+	}
+	request.Header.Set(headerClusterID, r.calls.ClusterID.String())
+	request.Header["Idempotency-Key"] = nil // net/http may send it again if an idle connection was closed
+	response, err := r.calls.Peers.RoundTrip(request)
+	if err != nil {
+		return a, err
+	}
+	defer response.Body.Close()
+	body, err = io.ReadAll(io.LimitReader(response.Body, maxResponseBytes))
+	switch {
+	case err != nil:
+		return a, err
+	case response.StatusCode == http.StatusNotFound:
+		return relayResponse{Code: codes.Unimplemented, Error: "the member runs etcd"}, nil
+	case response.StatusCode != http.StatusOK:
+		return a, fmt.Errorf("%s: %.200s", url, bytes.TrimSpace(body))
+	}
+	err = json.Unmarshal(body, &a)
+	return a, err
+}
+
+func (relay) NewStream(context.Context, *grpc.StreamDesc, string, ...grpc.CallOption) (grpc.ClientStream, error) {
+	return nil, status.Error(codes.Unimplemented, "streams are not relayed to other members")
+}

@@ -1,0 +1,228 @@
+package grpcserver
+
+import (
+	"context"
+	"net"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/bufpool"
+)
+
+// Call is one inline unary call. It gets exactly one response, directly or through Replies: Reply,
+// ReplyBuffer, Fail, or a ReplyFrom without error. The handler may give it, or any goroutine later.
+// After that the Call must not be used. The only exception is the handler: it may read the Call
+// until it returns. A call that the client has cancelled still needs its response, which is
+// dropped.
+//
+// Calls are pooled. A Call goes back to the pool when its handler has returned, its response was
+// given and its stream is closed.
+type Call struct {
+	stream
+
+	// Owned by the reader goroutine until the handler runs.
+	msg    []byte
+	hasMsg bool    // the message has arrived
+	pooled *[]byte // from bufpool.Pool, has msg; nil: msg is in the read buffer
+
+	// Guarded by conn.mu.
+	refs        int  // one each for the handler, the response, and pending notifications
+	contextUsed bool // the context of a registered handler refers to the Call, so it is not pooled
+	responded   bool
+	size        int // bytes of the request, and of Charge, while the call is in flight
+	onAbandon   func(err error)
+	next        *Call // in notifications.freeCalls
+
+	attached any
+}
+
+// Message is the decompressed request. It may be in the connection's read buffer, so it is valid
+// only until the handler returns.
+func (c *Call) Message() []byte { return c.msg }
+
+// Method is "/package.Service/Method".
+func (c *Call) Method() string { return c.headers.target.name }
+
+// Metadata returns the first value of a key, which is in lower case. It may be called only in the
+// handler. The result may be kept. Only decoding a binary value allocates.
+func (c *Call) Metadata(key string) (string, bool) { return c.headers.metadataValue(key) }
+
+// AllMetadata returns the metadata of the request. It may be called only in the handler.
+func (c *Call) AllMetadata() metadata.MD { return c.headers.metadata() }
+
+// Context carries metadata, peer and deadline. It ends when the client cancels, the deadline passes
+// or the response is given. The first use must be in the handler.
+func (c *Call) Context() context.Context { return c.stream.context() }
+
+// Peer describes the client's end of the connection.
+func (c *Call) Peer() *peer.Peer { return &c.conn.peer }
+
+// Account returns that of the connection, see Config.
+func (c *Call) Account() Account { return c.conn.account }
+
+// RemoteAddr is the address of the client.
+func (c *Call) RemoteAddr() net.Addr { return c.conn.peer.Addr }
+
+// Attached returns what Attach has set, possibly for an earlier call in the same pooled Call. It
+// may be called only in the handler.
+func (c *Call) Attached() any { return c.attached }
+
+// Attach keeps v with the pooled Call, so that later calls of any method reuse its memory. It may
+// be called only in the handler.
+func (c *Call) Attach(v any) { c.attached = v }
+
+// Charge counts bytes like those of the request, for as long as the call is in flight: what the call
+// costs although the request is short. It may be called only in the handler, before anything else
+// can respond.
+func (c *Call) Charge(bytes int) {
+	cn := c.conn
+	cn.mu.Lock()
+	c.size += bytes
+	cn.addInflightLocked(bytes)
+	cn.mu.Unlock()
+}
+
+// OnAbandon sets a function for the end of a call without response: the client resets it, its
+// deadline passes or its connection ends. f is called at most once, with context.Canceled or
+// context.DeadlineExceeded. It must not block. It may run on any goroutine, also while the response
+// is being given. The call still needs its response. OnAbandon may be called only in the handler.
+func (c *Call) OnAbandon(f func(err error)) {
+	cn := c.conn
+	cn.mu.Lock()
+	lost := c.err
+	if lost == nil {
+		c.onAbandon = f
+	}
+	cn.mu.Unlock()
+	if lost != nil {
+		f(lost)
+	}
+}
+
+// Go runs f on a goroutine of its own. f may block. The handler must copy the Message before, if f
+// needs it.
+func (c *Call) Go(f func(ctx context.Context)) {
+	ctx := c.Context()
+	c.conn.srv.spawn(func() { f(ctx) })
+}
+
+// SetHeader sets the leading metadata, and keeps md. Call it before the response.
+func (c *Call) SetHeader(md metadata.MD) {
+	c.conn.mu.Lock()
+	c.response.header = md
+	c.conn.mu.Unlock()
+}
+
+// SetTrailer sets the trailing metadata, and keeps md. Call it before the response.
+func (c *Call) SetTrailer(md metadata.MD) {
+	c.conn.mu.Lock()
+	c.response.trailer = md
+	c.conn.mu.Unlock()
+}
+
+// Reply responds with a copy of msg.
+func (c *Call) Reply(msg []byte) { c.respond(nil, msg, nil) }
+
+// ReplyBuffer responds with a message and takes over the reference of b.
+func (c *Call) ReplyBuffer(b mem.Buffer) { c.respond(nil, b.ReadOnlyData(), b) }
+
+// Fail responds with the status of err. A nil error is a bug of the caller and becomes the status
+// Internal.
+func (c *Call) Fail(err error) { c.fail(nil, err) }
+
+func (c *Call) fail(r *Replies, err error) {
+	st := statusOf(err)
+	if st == nil {
+		st = status.New(codes.Internal, "a call failed without an error")
+	}
+	cn := c.conn
+	cn.mu.Lock()
+	c.respondLocked(st)
+	cn.wakeOrGatherLocked(r)
+	cn.unlockAndNotify()
+}
+
+// respond gives a response with a message. r wakes the connection later; nil: it is woken now.
+func (c *Call) respond(r *Replies, msg []byte, buf mem.Buffer) {
+	cn := c.conn
+	cn.mu.Lock()
+	if !c.state.closed {
+		cn.sendLocked(&c.stream, msg, buf)
+	} else if buf != nil {
+		buf.Free()
+	}
+	c.respondLocked(nil)
+	cn.wakeOrGatherLocked(r)
+	cn.unlockAndNotify()
+}
+
+// respondLocked ends the response with a status; nil is OK. The Call may be back in the pool when
+// mu is released.
+func (c *Call) respondLocked(st *status.Status) {
+	if c.responded {
+		panic("transport: " + c.headers.path + " was answered twice")
+	}
+	cn := c.conn
+	c.responded = true
+	cn.mu.calls.inflight--
+	cn.addInflightLocked(-c.size)
+	if c.state.closed {
+		cn.releaseCallLocked(c)
+	} else {
+		cn.endResponseLocked(&c.stream, st)
+	}
+	cn.resumeCallsLocked()
+}
+
+// statusOf converts an error of a handler to a status, as grpc-go does.
+func statusOf(err error) *status.Status {
+	if err == nil {
+		return nil
+	}
+	st, ok := status.FromError(err)
+	if !ok {
+		st = status.FromContextError(err)
+	}
+	return st
+}
+
+// message implements messageReceiver.
+func (c *Call) message(b []byte) *status.Status {
+	if c.hasMsg {
+		return status.New(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
+	}
+	c.msg, c.hasMsg = b, true
+	return nil
+}
+
+// retain copies the message if it is in the read buffer.
+func (c *Call) retain() {
+	if !c.hasMsg || c.pooled != nil {
+		return
+	}
+	c.pooled = bufpool.Pool.Get(len(c.msg))
+	copy(*c.pooled, c.msg)
+	c.msg = (*c.pooled)[:len(c.msg)]
+}
+
+// closed implements messageReceiver.
+func (c *Call) closed(err error) {
+	cn := c.conn
+	cn.mu.Lock()
+	f := c.onAbandon
+	c.onAbandon = nil
+	if c.responded {
+		f = nil
+	}
+	cn.mu.Unlock()
+	if f != nil && err != nil {
+		f(err)
+	}
+	cn.mu.Lock()
+	cn.releaseCallLocked(c)
+	cn.unlockAndNotify()
+}

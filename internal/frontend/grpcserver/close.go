@@ -1,0 +1,121 @@
+package grpcserver
+
+import (
+	"context"
+	"errors"
+
+	"golang.org/x/net/http2"
+)
+
+// refuseStream resets a stream that was not opened.
+func (c *conn) refuseStream(id uint32, code http2.ErrCode) error {
+	c.mu.Lock()
+	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
+	c.wakeLocked()
+	c.unlockAndNotify()
+	return c.countReset()
+}
+
+// resetStream resets a stream, open or not, because of a stream error (RFC 9113, section 5.4.2).
+func (c *conn) resetStream(id uint32, code http2.ErrCode) error {
+	c.mu.Lock()
+	s, idle := c.mu.streams.open[id], id > c.mu.streams.last
+	if s != nil {
+		c.abortLocked(s, errCanceled)
+	}
+	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
+	c.wakeLocked()
+	c.unlockAndNotify()
+	if idle { // an idle stream cannot be reset
+		return connError{code, "a bad frame of an idle stream"}
+	}
+	return c.countReset()
+}
+
+// resetLocked resets an open stream. err is that of abortLocked.
+func (c *conn) resetLocked(s *stream, code http2.ErrCode, err error) {
+	if s.state.closed {
+		return
+	}
+	id := s.id
+	c.abortLocked(s, err)
+	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
+	c.wakeLocked()
+}
+
+// fail ends the connection because of a connection error (RFC 9113, section 5.4.1). GOAWAY has the
+// reason. Further input is discarded until the client closes the connection.
+func (c *conn) fail(err error) {
+	var ce connError
+	if !errors.As(err, &ce) {
+		ce = connError{http2.ErrCodeInternal, err.Error()}
+	}
+	c.mu.Lock()
+	last := c.mu.streams.last
+	c.mu.out.bytes = appendGoAway(c.mu.out.begin(c.srv), last, ce.code, ce.reason)
+	c.mu.drain.closing = true
+	c.unlockAndNotify()
+	c.abortStreams(context.Canceled)
+}
+
+// abortStreams closes all streams. No new ones are opened after it.
+func (c *conn) abortStreams(err error) {
+	c.mu.Lock()
+	c.mu.closed = true
+	for _, s := range c.mu.streams.open {
+		c.abortLocked(s, err)
+	}
+	c.mu.out.written.Broadcast()
+	c.unlockAndNotify()
+}
+
+// abortLocked closes a stream before its response is complete. err is the reason for its context
+// and its receiver.
+func (c *conn) abortLocked(s *stream, err error) {
+	if s.state.closed {
+		return
+	}
+	s.err = err
+	if !s.response.ended || s.ctx != nil {
+		c.notifyClosedLocked(s, err)
+	}
+	c.removeLocked(s)
+}
+
+// notifyClosedLocked adds a notification for the receiver of a closed stream.
+func (c *conn) notifyClosedLocked(s *stream, err error) {
+	if call, ok := s.receiver.(*Call); ok {
+		call.refs++
+	}
+	c.mu.notify.closed = append(c.mu.notify.closed, closedNotice{s, err})
+}
+
+// removeLocked closes a stream and releases what it holds.
+func (c *conn) removeLocked(s *stream) {
+	s.state.closed = true
+	delete(c.mu.streams.open, s.id)
+	if s.headers.openStreams--; s.headers.openStreams == 0 {
+		c.addHeaderBytesLocked(-s.headers.listBytes)
+	}
+	s.leaveList()
+	if s.send.blockedIndex > 0 {
+		c.mu.out.send.blocked.remove(s)
+	}
+	if s.timer.index > 0 {
+		c.mu.timers.remove(s)
+	}
+	c.dropChunkLocked(s)
+	c.mu.streams.remember(s.id, s.state.remoteClosed)
+	c.setHeldLocked(s, 0)
+	c.addQueuedLocked(s.send.shared - s.send.bytes)
+	s.send.free()
+	c.dropUncompressedLocked(s)
+	s.waiting.onDrain = nil
+	s.waiting.wakeSender()
+	if call, ok := s.receiver.(*Call); ok && call.responded {
+		c.releaseCallLocked(call)
+	}
+	c.releaseAdmittedLocked(s)
+	c.resumeMessagesLocked()
+	c.closeIfDrainedLocked()
+}

@@ -1,0 +1,295 @@
+package grpcserver
+
+import (
+	"io"
+
+	"go.uber.org/zap"
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/mem"
+)
+
+// Compressors are functions on the Server's workers. They compress messages in the background,
+// because one goroutine responds to the calls of many clients and must not wait:
+//
+//	message --> uncompressedQueue --> compressor --> output or send queue
+//
+// One compressor at a time works on a stream, so its messages stay in order. Waiting messages count
+// as queued. So new calls are deferred as if the client did not read.
+
+// maxCompressors is for one connection. Each needs about 1 MiB.
+const maxCompressors = 4
+
+// sendLocked sends a message, compressed if the client compresses. If buf is nil, it copies data.
+// Otherwise data is the content of buf, and sendLocked takes over its reference.
+func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
+	if s.compressor != nil && (len(data) > 0 || s.send.uncompressed != nil) {
+		if buf == nil {
+			data = append([]byte(nil), data...)
+		}
+		c.compressLocked(s, segment{data: data, buf: buf})
+		return
+	}
+	c.writeMessageLocked(s, 0, data, buf)
+}
+
+// sendSharedLocked queues a message of Replies.SendShared. The result of compression is not shared.
+// If the limits have no room for it, the message is sent uncompressed, which every client accepts.
+func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
+	if c.sendHeadersLocked(s); s.state.closed {
+		return
+	}
+	g := segment{shared: &io.LimitedReader{R: content, N: int64(size)}}
+	if s.compressor != nil && c.mayQueueLocked(size) && !c.srv.budget.full(&c.srv.cfg.Limits) {
+		c.compressLocked(s, g)
+		return
+	}
+	g.prefixLeft = prefixBytes
+	putPrefix(g.prefix[:], 0, size)
+	if u := s.send.uncompressed; u != nil {
+		u.messages = append(u.messages, g)
+		u.bypassBytes += g.len()
+		return
+	}
+	c.queueLocked(s, g)
+}
+
+// compressQueue has the streams that need a compressor. It is guarded by conn.mu.
+type compressQueue struct {
+	streams []*stream // have messages to compress
+	workers int       // running compressors
+}
+
+// compressLocked queues a message without prefix for a compressor.
+func (c *conn) compressLocked(s *stream, g segment) {
+	if s.send.uncompressed == nil {
+		s.send.uncompressed = new(uncompressedQueue)
+		if call, ok := s.receiver.(*Call); ok {
+			call.refs++ // for the compressor
+		}
+		c.mu.compress.streams = append(c.mu.compress.streams, s)
+		if c.mu.compress.workers < maxCompressors {
+			c.mu.compress.workers++
+			c.srv.workers.run(c.compressQueued)
+		}
+	}
+	s.send.uncompressed.messages = append(s.send.uncompressed.messages, g)
+	s.send.uncompressed.bytes += g.len()
+	c.addQueuedLocked(g.len())
+}
+
+// compressQueued is one compressor. It ends when the queue is empty.
+func (c *conn) compressQueued() {
+	q := &c.mu.compress
+	c.mu.Lock()
+	for len(q.streams) > 0 {
+		s := q.streams[0]
+		q.streams[0] = nil
+		q.streams = q.streams[1:]
+		if u := s.send.uncompressed; len(u.messages) > 0 {
+			g := u.messages[0]
+			u.messages[0] = segment{}
+			u.messages = u.messages[1:]
+			if g.prefixLeft > 0 {
+				u.bypassBytes -= g.len()
+				c.queueLocked(s, g)
+				c.wakeLocked()
+			} else {
+				c.compressUnlocking(s, g)
+			}
+		}
+		if len(s.send.uncompressed.messages) > 0 {
+			q.streams = append(q.streams, s)
+			continue
+		}
+		s.send.uncompressed = nil
+		if s.response.ended && !s.state.closed && s.send.bytes == 0 {
+			c.completeResponseLocked(s, false)
+		}
+		c.notifyDrainedLocked(s)
+		c.wakeLocked()
+		if call, ok := s.receiver.(*Call); ok {
+			c.releaseCallLocked(call)
+		}
+	}
+	q.streams = nil
+	q.workers--
+	c.unlockAndNotify()
+}
+
+// compressUnlocking compresses a message and sends it.
+func (c *conn) compressUnlocking(s *stream, g segment) {
+	c.unlockAndNotify()
+	var p *compressedMessage
+	var err error
+	size, rest := g.len(), g.data
+	if g.shared != nil {
+		p, err = s.compressFrom(size, g.shared)
+	} else {
+		p, err = s.compress(size, func(n int) (b []byte, _ error) {
+			b, rest = rest[:n], rest[n:]
+			return b, nil
+		})
+	}
+	g.free()
+	c.mu.Lock()
+	switch {
+	case s.state.closed:
+		return // dropUncompressedLocked has subtracted size
+	case err != nil:
+		c.srv.cfg.Logger.Error("an answer cannot be compressed", zap.String("encoding", s.compressor.Name()), zap.Error(err))
+		c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
+		return
+	}
+	s.send.uncompressed.bytes -= size
+	c.addQueuedLocked(-size)
+	c.queueCompressedLocked(s, p)
+	c.wakeLocked()
+}
+
+// queueCompressedLocked is writeMessageLocked for a compressed message.
+func (c *conn) queueCompressedLocked(s *stream, p *compressedMessage) {
+	if len(p.parts) == 1 {
+		c.writeMessageLocked(s, p.flag, p.parts[0], mem.SliceBuffer(p.parts[0]))
+		return
+	}
+	if c.sendHeadersLocked(s); s.state.closed {
+		return
+	}
+	for i, part := range p.parts {
+		g := segment{data: part}
+		if i == 0 {
+			g.prefixLeft = prefixBytes
+			putPrefix(g.prefix[:], p.flag, p.bytes)
+		}
+		c.queueLocked(s, g)
+	}
+}
+
+// compressedMessage is the content of a message as it is sent. It implements io.Writer for the
+// compressor.
+type compressedMessage struct {
+	flag  byte
+	parts [][]byte
+	bytes int
+}
+
+const (
+	// compressBytes is how much is compressed at a time. That takes some milliseconds.
+	compressBytes = 128 << 10
+	// The result is stored in parts. One growing buffer would be copied again and again. During a
+	// large copy the garbage collector may have to stop all goroutines for long.
+	firstPartBytes, maxPartBytes = 4 << 10, 256 << 10
+)
+
+// Write implements io.Writer.
+func (p *compressedMessage) Write(b []byte) (int, error) {
+	n := len(b)
+	for len(b) > 0 {
+		last := len(p.parts) - 1
+		if last < 0 || len(p.parts[last]) == cap(p.parts[last]) {
+			p.parts = append(p.parts, make([]byte, 0, min(max(p.bytes, firstPartBytes), maxPartBytes)))
+			last++
+		}
+		part := p.parts[last]
+		k := min(len(b), cap(part)-len(part))
+		p.parts[last] = append(part, b[:k]...)
+		p.bytes += k
+		b = b[k:]
+	}
+	return n, nil
+}
+
+// compress compresses a message of size bytes. next returns the following n bytes of it. Long
+// messages share a limited number of processors. An empty message is not compressed.
+func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compressedMessage, error) {
+	p := new(compressedMessage)
+	if size == 0 {
+		p.parts = [][]byte{nil}
+		return p, nil
+	}
+	p.flag = 1
+	w, err := s.compressor.Compress(p)
+	if err != nil {
+		return nil, err
+	}
+	long := size > compressBytes
+	for size > 0 {
+		b, err := next(min(size, compressBytes))
+		if err != nil {
+			return nil, err
+		}
+		size -= len(b)
+		if long {
+			s.conn.srv.longCompressions <- struct{}{}
+		}
+		_, err = w.Write(b)
+		if long {
+			<-s.conn.srv.longCompressions
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return p, w.Close()
+}
+
+// reserveCompression reserves memory to compress a message from a Source. The length precedes the
+// content, so the whole compressed message is held before the first byte is sent. It returns 0 if
+// the limits do not allow that. Then the message is sent uncompressed, which every client accepts.
+func (c *conn) reserveCompression(size int) (held int) {
+	const compressorBytes = 1 << 20
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	held = size + compressorBytes
+	if size == 0 || c.mu.out.send.queued+held > c.srv.cfg.Limits.MaxQueuedBytes || c.queuedFullLocked() {
+		return 0
+	}
+	c.addQueuedLocked(held)
+	return held
+}
+
+// sendCompressedFrom is sendFrom with compression. held was reserved for it.
+func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end func()) (sent bool, err error) {
+	c := s.conn
+	p, err := s.compressFrom(size, src)
+	src.Close()
+	if err == nil && onStart != nil {
+		onStart()
+	}
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	c.addQueuedLocked(-held)
+	if err != nil {
+		c.resumeCallsLocked()
+		return false, err
+	}
+	if !s.state.closed {
+		c.queueCompressedLocked(s, p)
+	}
+	if s.state.closed {
+		return true, errStreamClosed
+	}
+	if end != nil {
+		end()
+	}
+	c.wakeLocked()
+	return true, nil
+}
+
+// compressFrom compresses the message of src.
+func (s *stream) compressFrom(size int, src io.Reader) (*compressedMessage, error) {
+	c := s.conn
+	buf := c.srv.getChunk()
+	defer c.srv.putChunk(buf)
+	return s.compress(size, func(n int) ([]byte, error) {
+		c.mu.Lock()
+		closed := s.state.closed
+		c.mu.Unlock()
+		if closed {
+			return nil, errStreamClosed
+		}
+		b := (*buf)[:n]
+		_, err := io.ReadFull(src, b)
+		return b, err
+	})
+}

@@ -1,0 +1,110 @@
+package grpcserver
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/encoding/proto"
+
+	"keelson/internal/base/clock"
+)
+
+// Config is the configuration of a Server. Clock and Logger are required.
+type Config struct {
+	Clock  clock.Clock
+	Logger *zap.Logger
+
+	// MaxRecvBytes is the longest message of a client, also after decompression. 0 is grpc-go's
+	// default, 4 MiB.
+	MaxRecvBytes int
+	// MaxConcurrentStreams limits the open streams of a connection. 0 is no limit.
+	MaxConcurrentStreams uint32
+
+	// KeepAliveMinTime is the shortest interval of client pings. The connection of a client that
+	// pings more often is closed. 0 is 5 minutes.
+	KeepAliveMinTime time.Duration
+	// PermitWithoutStream allows this interval to clients without an open stream.
+	PermitWithoutStream bool
+	// KeepAliveInterval is how long a connection may be silent before the server pings. 0 is 2
+	// hours.
+	KeepAliveInterval time.Duration
+	// KeepAliveTimeout is how long the client may take to acknowledge a ping or, under pressure, to
+	// read what one write sends. 0 is 20 seconds.
+	KeepAliveTimeout time.Duration
+	// UnderPressure reports whether unread responses hold resources that are needed elsewhere. Clients
+	// that have stopped reading are cut off only while it returns true or Limits.TotalQueuedBytes is
+	// reached. It is called with a connection's lock held and must not block. It may be nil.
+	UnderPressure func() bool
+
+	// HTTP serves requests that are not gRPC. If it is nil, they get status 415, as with grpc-go.
+	HTTP http.Handler
+	// Codec encodes the messages of registered methods. nil is grpc's "proto".
+	Codec encoding.CodecV2
+	// Observer may be nil.
+	Observer Observer
+	// ConnInfo returns the authentication info of a connection, such as credentials.TLSInfo.
+	// Handlers find it in the peer of their context. nil: there is none.
+	ConnInfo func(net.Conn) credentials.AuthInfo
+
+	// Account returns what Call.Account and Stream.Account return for a new connection. Its Close is
+	// called when the connection has ended. May be nil.
+	Account func() Account
+
+	Limits Limits
+}
+
+// Account is what the calls of one connection are counted on.
+type Account interface{ Close() }
+
+type accountKey struct{}
+
+// AccountOf returns that of the connection of a call of a registered method, nil if there is none.
+func AccountOf(ctx context.Context) Account {
+	a, _ := ctx.Value(accountKey{}).(Account)
+	return a
+}
+
+// Observer gets counts for metrics. Its methods are called from many goroutines and must not block.
+type Observer interface {
+	ConnOpened()
+	ConnClosed()
+	// BytesRead and BytesWritten get the bytes of one read or write of a socket.
+	BytesRead(n int)
+	BytesWritten(n int)
+}
+
+// withDefaults replaces zero fields.
+func (c Config) withDefaults() Config {
+	const defaultMessageBytes = 4 << 20 // of grpc-go
+	c.Limits = c.Limits.withDefaults()
+	if n := c.MaxConcurrentStreams; n > 0 && int64(n) < int64(c.Limits.MaxStreams) {
+		c.Limits.MaxStreams = int(n)
+	}
+	c.MaxRecvBytes = cmp.Or(c.MaxRecvBytes, defaultMessageBytes)
+	c.KeepAliveMinTime = cmp.Or(c.KeepAliveMinTime, defaultMinPing)
+	c.KeepAliveInterval = cmp.Or(c.KeepAliveInterval, defaultPingInterval)
+	c.KeepAliveTimeout = cmp.Or(c.KeepAliveTimeout, defaultPingTimeout)
+	if c.Codec == nil {
+		c.Codec = encoding.GetCodecV2(proto.Name)
+	}
+	if c.Observer == nil {
+		c.Observer = discard{}
+	}
+	return c
+}
+
+type discard struct{}
+
+func (discard) ConnOpened() {}
+
+func (discard) ConnClosed() {}
+
+func (discard) BytesRead(int) {}
+
+func (discard) BytesWritten(int) {}

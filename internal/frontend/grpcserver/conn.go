@@ -1,0 +1,130 @@
+package grpcserver
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/peer"
+)
+
+// conn is one HTTP/2 connection. The field reader belongs to the reader goroutine. Everything that
+// several goroutines use is in mu.
+//
+// While mu is held, the socket is neither read nor written, and no handler is called. The name of a
+// method of conn, stream or Call says what it does with mu:
+//
+//	...Locked         the caller holds mu. It stays locked
+//	...Unlocking      the caller holds mu. It is released meanwhile and locked again at
+//	                  the return. What was read under mu before may have changed
+//	unlockAndNotify   releases mu, then runs the pending notifications (notify.go)
+//
+// A plain mu.Unlock ends a section that adds no notification. The parts of mu are types with
+// methods of their own. These are called with mu held, and their names have no suffix.
+type conn struct {
+	// Set once.
+	srv         *Server
+	nc          net.Conn
+	peer        peer.Peer
+	account     Account         // nil: none
+	ctx         context.Context // carries peer
+	tls         *tls.ConnectionState
+	nonblocking *nonblockingWriter // nil if nc is not a socket
+	wake        chan struct{}      // the writer goroutine has work
+	done        chan struct{}      // closed when the connection has ended
+
+	reader   reader
+	lastRead atomic.Int64 // instant
+
+	// The Server's list of connections. Guarded by Server.mu.
+	nextConn, previousConn *conn
+
+	timer connTimer
+
+	mu struct {
+		sync.Mutex
+		closed  bool // no stream is opened and nothing is sent any more
+		streams streamTable
+		// Receiving.
+		recv            connRecv
+		calls           callCounts
+		http            httpHandlers
+		readBufferGrown bool // the read buffer shrinks when the connection is silent
+		// Sending.
+		out      output
+		headers  headerEncoder
+		compress compressQueue
+		// gatheredBy is the Replies that has the connection on its list. nil: none.
+		gatheredBy *Replies
+		// Timers, and the end of the connection.
+		timers    streamHeap // streams with a timer, the earliest first
+		keepalive keepalive
+		drain     drainState
+		notify    notifications
+	}
+}
+
+func newConn(s *Server, nc net.Conn) *conn {
+	c := &conn{srv: s, nc: nc, wake: make(chan struct{}, 1), done: make(chan struct{})}
+	c.timer.index = -1
+	c.peer = peer.Peer{Addr: nc.RemoteAddr(), LocalAddr: nc.LocalAddr()}
+	if s.cfg.ConnInfo != nil {
+		c.peer.AuthInfo = s.cfg.ConnInfo(nc)
+	}
+	if info, ok := c.peer.AuthInfo.(credentials.TLSInfo); ok {
+		c.tls = &info.State
+	}
+	c.nonblocking = newNonblockingWriter(nc)
+	c.ctx = peer.NewContext(context.Background(), &c.peer)
+	c.reader.init(c)
+	c.mu.streams.open = map[uint32]*stream{}
+	c.mu.out.written.L = &c.mu
+	c.mu.out.send.blocked.before = func(a, b *stream) bool { return a.send.windowDelta > b.send.windowDelta }
+	c.mu.out.send.blocked.place = func(s *stream) *int32 { return &s.send.blockedIndex }
+	c.mu.timers.before = func(a, b *stream) bool { return a.timer.at < b.timer.at }
+	c.mu.timers.place = func(s *stream) *int32 { return &s.timer.index }
+	c.mu.out.send.window, c.mu.out.send.initialWindow = initialWindow, initialWindow
+	now := s.time.now()
+	c.lastRead.Store(int64(now))
+	c.mu.keepalive.handshakeUntil = now + instant(s.cfg.Limits.HandshakeTimeout)
+	c.appendPreface() // no other goroutine can send before
+	return c
+}
+
+// serve reads until the connection has ended. Its goroutine is the reader.
+func (c *conn) serve() {
+	var writer sync.WaitGroup
+	writer.Go(c.writeLoop)
+	c.mu.Lock()
+	c.armLocked(c.mu.keepalive.handshakeUntil)
+	c.unlockAndNotify()
+	c.flush()
+	c.readLoop()
+	c.abortStreams(context.Canceled)
+	_ = c.nc.Close() // the connection has ended, whatever this returns
+	close(c.done)
+	writer.Wait()
+	c.mu.Lock()
+	c.mu.out.release(c.srv)
+	c.mu.Unlock()
+}
+
+// appendPreface writes the server connection preface (RFC 9113, section 3.4).
+func (c *conn) appendPreface() {
+	limits := &c.srv.cfg.Limits
+	settings := []http2.Setting{
+		{ID: http2.SettingMaxFrameSize, Val: maxFrameBytes},
+		{ID: http2.SettingInitialWindowSize, Val: uint32(limits.StreamWindowBytes)},
+		{ID: http2.SettingMaxHeaderListSize, Val: uint32(limits.MaxHeaderBytes)},
+		{ID: http2.SettingMaxConcurrentStreams, Val: uint32(limits.MaxStreams)},
+	}
+	out := appendSettings(c.mu.out.begin(c.srv), settings...)
+	if more := limits.ConnWindowBytes - initialWindow; more > 0 {
+		out = appendWindowUpdate(out, 0, more)
+	}
+	c.mu.out.bytes = out
+}

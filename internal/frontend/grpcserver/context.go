@@ -1,0 +1,131 @@
+package grpcserver
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+)
+
+// callContext is the context of a call. The timers of the Server handle its deadline. Contexts
+// derived from it need no goroutine, because it has AfterFunc. Standard contexts would cost both
+// for each call.
+type callContext struct {
+	values   context.Context // the connection's context, with the peer
+	deadline time.Time       // zero: none
+	headers  *requestHeaders // has the metadata; nil: none
+
+	mu struct {
+		sync.Mutex
+		incoming metadata.MD   // made on first use
+		done     chan struct{} // made on first use
+		err      error         // set by end
+		after    map[*func()]struct{}
+	}
+}
+
+// closedChannel returns the Done channel of a context that has ended already.
+func closedChannel() chan struct{} {
+	c := make(chan struct{})
+	close(c)
+	return c
+}
+
+// Deadline implements context.Context.
+func (c *callContext) Deadline() (time.Time, bool) { return c.deadline, !c.deadline.IsZero() }
+
+// Done implements context.Context.
+func (c *callContext) Done() <-chan struct{} {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.done == nil {
+		if c.mu.err != nil {
+			c.mu.done = closedChannel()
+		} else {
+			c.mu.done = make(chan struct{})
+		}
+	}
+	return c.mu.done
+}
+
+// Err implements context.Context.
+func (c *callContext) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.err
+}
+
+// Value implements context.Context. It decodes the metadata of the request on first use, so that
+// long streams need not hold it.
+func (c *callContext) Value(key any) any {
+	if key != incomingKey || c.headers == nil {
+		return c.values.Value(key)
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.incoming == nil {
+		c.mu.incoming = c.headers.incoming()
+	}
+	return c.mu.incoming
+}
+
+// incomingKey is the context key of package metadata, which does not export it.
+var incomingKey = func() any {
+	var k keyTaker
+	metadata.FromIncomingContext(&k)
+	return k.key
+}()
+
+// keyTaker is a context that records the key it is asked for.
+type keyTaker struct {
+	context.Context
+	key any
+}
+
+func (k *keyTaker) Value(key any) any {
+	k.key = key
+	return nil
+}
+
+// AfterFunc lets package context derive contexts without a goroutine. f runs when this context
+// ends.
+func (c *callContext) AfterFunc(f func()) (stop func() bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.err != nil {
+		go f()
+		return func() bool { return false }
+	}
+	key := &f
+	if c.mu.after == nil {
+		c.mu.after = map[*func()]struct{}{}
+	}
+	c.mu.after[key] = struct{}{}
+	return func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		_, waiting := c.mu.after[key]
+		delete(c.mu.after, key)
+		return waiting
+	}
+}
+
+// end ends the context and those derived from it. The first error stays.
+func (c *callContext) end(err error) {
+	c.mu.Lock()
+	if c.mu.err != nil {
+		c.mu.Unlock()
+		return
+	}
+	c.mu.err = err
+	if c.mu.done != nil {
+		close(c.mu.done)
+	}
+	after := c.mu.after
+	c.mu.after = nil
+	c.mu.Unlock()
+	for f := range after {
+		(*f)()
+	}
+}

@@ -1,0 +1,105 @@
+package grpcserver
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+)
+
+// scriptConn is a client that sends given bytes in pieces and reads everything.
+type scriptConn struct {
+	script []byte
+	piece  int
+}
+
+func (c *scriptConn) Read(p []byte) (int, error) {
+	if len(c.script) == 0 {
+		return 0, io.EOF
+	}
+	n := copy(p[:min(len(p), c.piece)], c.script)
+	c.script = c.script[n:]
+	return n, nil
+}
+
+func (c *scriptConn) Write(p []byte) (int, error)      { return len(p), nil }
+func (c *scriptConn) Close() error                     { return nil }
+func (c *scriptConn) LocalAddr() net.Addr              { return &net.TCPAddr{} }
+func (c *scriptConn) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
+func (c *scriptConn) SetDeadline(time.Time) error      { return nil }
+func (c *scriptConn) SetReadDeadline(time.Time) error  { return nil }
+func (c *scriptConn) SetWriteDeadline(time.Time) error { return nil }
+
+// FuzzConnection checks that a connection ends with its client and releases everything, whatever
+// the client sends.
+func FuzzConnection(f *testing.F) {
+	var head bytes.Buffer
+	enc := hpack.NewEncoder(&head)
+	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/test.Inline/Unary"}, {":authority", "x"}, {"content-type", "application/grpc"}} {
+		if err := enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]}); err != nil {
+			f.Fatal(err)
+		}
+	}
+	call := appendHeaders(nil, 1, head.Bytes(), false)
+	call = append(appendFrameHeader(call, prefixBytes+3, http2.FrameData, http2.FlagDataEndStream, 1), framed("abc")...)
+	f.Add(call, 1000)
+	f.Add(call, 1)
+	f.Add(append(appendReset(call, 1, http2.ErrCodeCancel), appendWindowUpdate(nil, 1, 5)...), 9)
+	f.Add(appendPing(appendGoAway(nil, 1, 0, "x"), 0, [8]byte{}), 20)
+	f.Add(appendSettings(call, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1}), 30)
+	f.Add(bytes.ReplaceAll(call, []byte("Inline"), []byte("Strange")), 3)
+	f.Fuzz(func(t *testing.T, script []byte, piece int) {
+		s := serverOf(t, Config{HTTP: testPages(), MaxRecvBytes: 1 << 16})
+		defer s.GracefulStop()
+		hello := appendSettings([]byte(http2.ClientPreface))
+		c := s.open(&scriptConn{script: append(hello, script...), piece: max(1, piece)}, true)
+		s.serve(c)
+		s.handlers.Wait()
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		left := fmt.Sprint(len(c.mu.streams.open), c.mu.recv.buffered, c.mu.out.send.queued, c.mu.calls.inflight, c.mu.recv.admitted, c.mu.out.send.ready.first,
+			s.budget.buffered.Load(), s.budget.queued.Load())
+		if left != "0 0 0 0 0 <nil> 0 0" {
+			t.Fatal("left behind: ", left)
+		}
+		if len(c.reader.buffer.bytes) > largestRead {
+			t.Fatalf("a read buffer of %d bytes", len(c.reader.buffer.bytes))
+		}
+	})
+}
+
+// FuzzHeaderBlocks checks that a cached header block has the same meaning as a decoded one.
+func FuzzHeaderBlocks(f *testing.F) {
+	f.Add([]byte("\x82\x86\x84|\x40\x01a\x01b|\xbe|\xbe|\x40\x01c\x01d|\xbe|\xbe"))
+	f.Add([]byte("\x5f\x10application/grpc|\xbe|\xbe|\x20|\xbe"))
+	s := serverOf(f, Config{})
+	f.Fuzz(func(t *testing.T, script []byte) {
+		c := newConn(s, &scriptConn{})
+		var want []hpack.HeaderField
+		plain := hpack.NewDecoder(defaultTableBytes, func(h hpack.HeaderField) { want = append(want, h) })
+		plain.SetMaxStringLength(s.cfg.Limits.MaxHeaderBytes)
+		for block := range bytes.SplitSeq(script, []byte("|")) {
+			want = nil
+			_, err := plain.Write(block)
+			if err == nil {
+				err = plain.Close()
+			}
+			h, got := c.decode(block)
+			if (err == nil) != (got == nil) {
+				t.Fatalf("%x: %v, want %v", block, got, err)
+			}
+			if err != nil {
+				return
+			}
+			if h.malformed == "" && !h.tooLarge && !slices.Equal(h.fields, want) {
+				t.Fatalf("%x: %v, want %v", block, h.fields, want)
+			}
+		}
+	})
+}

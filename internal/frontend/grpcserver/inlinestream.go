@@ -1,0 +1,256 @@
+package grpcserver
+
+import (
+	"context"
+	"net"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+)
+
+// StreamHandler gets the events of a Stream. Its methods are called one at a time and must not
+// block. Message and HalfClosed run on the reader goroutine. Done runs on the goroutine that closes
+// the stream, which may be the caller of Finish. So Finish must not be called with a lock held that
+// Done takes.
+type StreamHandler interface {
+	// Message gets a message of the client. It is valid until Message returns.
+	Message(b []byte)
+	// HalfClosed means that the client sends no more messages.
+	HalfClosed()
+	// Done is the last call and comes once. err is nil after Finish, context.Canceled if the client
+	// or its connection ended the stream, and context.DeadlineExceeded at its deadline.
+	Done(err error)
+}
+
+// Stream is one inline stream. Its methods may be called from any goroutine and do not block. On a
+// closed stream they do nothing or return an error.
+type Stream struct {
+	stream
+	// handler is set by the reader goroutine when the stream opens.
+	handler StreamHandler
+
+	// Guarded by conn.mu.
+
+	// inHandler: the reader goroutine runs a method of the handler. If the stream ends meanwhile,
+	// that goroutine calls Done afterwards.
+	inHandler  bool
+	ended      bool
+	endErr     error
+	doneCalled bool // Done was called, or the stream never had a handler
+}
+
+// newInlineStream returns a stream with inHandler set, because it may end before it has a handler.
+func newInlineStream() *Stream { return &Stream{inHandler: true} }
+
+// start opens the stream and sets its handler.
+func (s *Stream) start() {
+	c := s.conn
+	h, err := s.headers.target.open(s)
+	if err != nil {
+		c.mu.Lock()
+		s.ended, s.doneCalled = true, true
+		s.inHandler = false
+		c.endResponseLocked(&s.stream, statusOf(err))
+		c.unlockAndNotify()
+		return
+	}
+	s.handler = h
+	s.leaveHandler()
+}
+
+// enterHandler must return true before a method of the handler is called. false: the stream has
+// ended.
+func (s *Stream) enterHandler() bool {
+	c := s.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s.inHandler = !s.ended
+	return s.inHandler
+}
+
+// leaveHandler follows the method of the handler.
+func (s *Stream) leaveHandler() {
+	c := s.conn
+	c.mu.Lock()
+	s.inHandler = false
+	callDone := s.ended && !s.doneCalled
+	s.doneCalled = s.doneCalled || callDone
+	err := s.endErr
+	c.unlockAndNotify()
+	if callDone {
+		s.handler.Done(err)
+	}
+}
+
+// message implements messageReceiver.
+func (s *Stream) message(b []byte) *status.Status {
+	if s.enterHandler() {
+		s.handler.Message(b)
+		s.leaveHandler()
+	}
+	return nil
+}
+
+func (s *Stream) retain() {}
+
+// halfClosed implements messageReceiver.
+func (s *Stream) halfClosed() *status.Status {
+	if s.enterHandler() {
+		s.handler.HalfClosed()
+		s.leaveHandler()
+	}
+	return nil
+}
+
+// closed implements messageReceiver.
+func (s *Stream) closed(err error) {
+	c := s.conn
+	c.mu.Lock()
+	if s.ended {
+		c.mu.Unlock()
+		return
+	}
+	s.ended, s.endErr = true, err
+	callDone := !s.inHandler
+	s.doneCalled = callDone
+	c.mu.Unlock()
+	if callDone {
+		s.handler.Done(err)
+	}
+}
+
+// Method is "/package.Service/Method".
+func (s *Stream) Method() string { return s.headers.target.name }
+
+// Metadata returns the first value of a key, which is in lower case.
+func (s *Stream) Metadata(key string) (string, bool) { return s.headers.metadataValue(key) }
+
+// AllMetadata returns the metadata of the request.
+func (s *Stream) AllMetadata() metadata.MD { return s.headers.metadata() }
+
+// Context carries metadata, peer and deadline. It ends with the stream.
+func (s *Stream) Context() context.Context { return s.stream.context() }
+
+// Peer describes the client's end of the connection.
+func (s *Stream) Peer() *peer.Peer { return &s.conn.peer }
+
+// Account returns that of the connection, see Config.
+func (s *Stream) Account() Account { return s.conn.account }
+
+// RemoteAddr is the address of the client.
+func (s *Stream) RemoteAddr() net.Addr { return s.conn.peer.Addr }
+
+// SendHeader sends the response headers now. Without it they go with the first message, but some
+// clients wait for them.
+func (s *Stream) SendHeader(md metadata.MD) error {
+	if err := validMetadata(md); err != nil {
+		return err
+	}
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if s.state.closed || s.response.ended || s.response.headersSent {
+		return errHeadersSent
+	}
+	s.response.header = metadata.Join(s.response.header, md)
+	c.sendHeadersLocked(&s.stream)
+	c.wakeLocked()
+	return nil
+}
+
+// Send queues a copy of a message and wakes the connection. The handler should limit the queue, see
+// Queued. The stream is reset if its client does not read and all its streams have queued too much.
+func (s *Stream) Send(b []byte) error { return s.sendMessage(nil, b) }
+
+func (s *Stream) sendMessage(r *Replies, b []byte) error {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if !s.maySendLocked() {
+		return errStreamClosed
+	}
+	c.sendLocked(&s.stream, b, nil)
+	c.wakeOrGatherLocked(r)
+	return nil
+}
+
+// maySendLocked reports that the stream takes another message. It resets one that exceeds the
+// limits.
+func (s *Stream) maySendLocked() bool {
+	if s.queuedBytes() > 0 && s.conn.queuedExcessiveLocked() {
+		s.conn.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+	}
+	return !s.state.closed && !s.response.ended
+}
+
+// Reset ends the stream at once and drops its queued messages. The code is INTERNAL_ERROR, after
+// which clientv3 opens another stream.
+func (s *Stream) Reset() {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+}
+
+// Throttle stops or resumes granting flow-control window to the client. A handler with a backlog uses
+// it to slow the client down. Messages that fit into the window already granted still arrive.
+func (s *Stream) Throttle(on bool) {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	s.recv.throttled = on
+	c.updateWindowLocked(&s.stream, s.recv.missing)
+}
+
+// Queued returns how many bytes wait for flow control or compression. A handler that sends without
+// end must stop at some limit, and continue when OnDrain calls it.
+func (s *Stream) Queued() int {
+	s.conn.mu.Lock()
+	defer s.conn.mu.Unlock()
+	return s.queuedBytes()
+}
+
+// IsBacklogged reports that much of the connection's output waits for the client. A handler should
+// then queue one message at a time.
+func (s *Stream) IsBacklogged() bool {
+	c := s.conn
+	much := c.srv.cfg.Limits.MaxQueuedBytes / 8
+	if c.srv.budget.queued.Load() <= int64(much) {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.out.send.queued > much
+}
+
+// OnDrain calls f once when Queued is at most limit. The call may come before OnDrain returns, on
+// any goroutine, and must not block. A second OnDrain replaces the first. The end of the stream
+// cancels it.
+func (s *Stream) OnDrain(limit int, f func()) {
+	c := s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if s.state.closed {
+		return
+	}
+	s.waiting.drainLimit, s.waiting.onDrain = limit, f
+	c.notifyDrainedLocked(&s.stream)
+}
+
+// Finish ends the stream with the status of err, after the queued messages. If much of a shared
+// message is queued, it resets the stream: after Done nothing would limit these bytes.
+func (s *Stream) Finish(err error) { s.finish(nil, err) }
+
+func (s *Stream) finish(r *Replies, err error) {
+	c := s.conn
+	c.mu.Lock()
+	if u := s.send.uncompressed; s.send.shared > sendAheadBytes || u != nil && u.bypassBytes > sendAheadBytes {
+		c.resetLocked(&s.stream, http2.ErrCodeInternal, errCanceled)
+	}
+	c.endResponseLocked(&s.stream, statusOf(err))
+	c.wakeOrGatherLocked(r)
+	c.unlockAndNotify()
+	s.closed(nil)
+}

@@ -1,0 +1,98 @@
+package grpcserver
+
+import (
+	"time"
+
+	"golang.org/x/net/http2"
+)
+
+// Defaults of grpc-go.
+const (
+	defaultMinPing      = 5 * time.Minute
+	defaultPingInterval = 2 * time.Hour
+	defaultPingTimeout  = 20 * time.Second
+	// idlePing is the shortest interval of pings from a client without calls.
+	idlePing = 2 * time.Hour
+	// maxPingStrikes is how many pings may come too early.
+	maxPingStrikes = 2
+)
+
+// lingerTime is how long a client has to close the connection after the last frame.
+const lingerTime = instant(time.Second)
+
+// keepalive has the pings of a connection, and its timers. It is guarded by conn.mu.
+type keepalive struct {
+	// disabled means that the server neither sends pings nor counts early ones as strikes.
+	disabled bool
+
+	armed          instant // the earliest tick that was requested; 0: none
+	handshakeUntil instant // when the first SETTINGS must have arrived; 0: they have
+
+	// Pings of the client.
+	lastPing instant
+	strikes  int
+	// dataSent: HEADERS or DATA were sent since the last ping. That clears the strikes, because
+	// clients measure their bandwidth with pings.
+	dataSent bool
+
+	// pingAt is when the server sent its ping. 0: none is unanswered.
+	pingAt instant
+}
+
+func (cfg *Config) pingAfter() instant { return instant(cfg.KeepAliveInterval) }
+
+// A ping of the server carries its purpose in one byte.
+const (
+	pingPlain   = 0 // checks that the client is alive
+	pingGoAway  = 1 // follows the first GOAWAY
+	pingPayload = 7 // index of that byte
+)
+
+// pingFrame answers a ping. It ends the connection of a client that pings too often.
+func (c *conn) pingFrame(h frameHeader, payload []byte) error {
+	if h.stream != 0 {
+		return protocolError("PING of a stream")
+	}
+	if len(payload) != 8 {
+		return frameSizeError("PING of odd length")
+	}
+	c.mu.Lock()
+	measures := c.mu.keepalive.dataSent && !h.has(http2.FlagPingAck)
+	c.mu.Unlock()
+	if !measures {
+		if err := c.countEmptyFrame(); err != nil {
+			return err
+		}
+	}
+	data := [8]byte(payload)
+	now := instant(c.lastRead.Load())
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if h.has(http2.FlagPingAck) {
+		c.mu.keepalive.pingAt = 0
+		c.armLocked(now + c.srv.cfg.pingAfter())
+		if data[pingPayload] == pingGoAway {
+			c.sendFinalGoAwayLocked()
+		}
+		return nil
+	}
+	c.mu.out.bytes = appendPing(c.mu.out.begin(c.srv), http2.FlagPingAck, data)
+	c.wakeLocked()
+	k := &c.mu.keepalive
+	last := k.lastPing
+	k.lastPing = now
+	if k.dataSent || k.disabled {
+		k.dataSent, k.strikes = false, 0
+		return nil
+	}
+	rarest := c.srv.cfg.KeepAliveMinTime
+	if len(c.mu.streams.open) == 0 && !c.srv.cfg.PermitWithoutStream {
+		rarest = idlePing
+	}
+	if last != 0 && last+instant(rarest) > now {
+		if k.strikes++; k.strikes > maxPingStrikes {
+			return floodError("too_many_pings")
+		}
+	}
+	return nil
+}

@@ -1,0 +1,96 @@
+package grpcserver
+
+import "time"
+
+// Limits bound the memory and the work for one connection. Limits named Total are for all
+// connections of a Server. Zero fields get defaults.
+type Limits struct {
+	// HandshakeTimeout is how long the client's preface and first SETTINGS may take.
+	HandshakeTimeout time.Duration
+	// MaxHeaderBytes limits the header list of a request. Its header block may have twice that.
+	MaxHeaderBytes int
+	// StreamWindowBytes and ConnWindowBytes are the flow-control windows for what clients send.
+	StreamWindowBytes int
+	ConnWindowBytes   int
+	// MaxPartialBytes limits the messages of a connection that are incomplete or wait for their
+	// handler. Long messages wait for each other from a part of it on (recvwindow.go). Calls end with
+	// RESOURCE_EXHAUSTED if the connection holds this much more than the windows of its streams.
+	MaxPartialBytes int
+	// MaxOpenHeaderBytes limits the header lists of a connection's open streams. The size of a list
+	// is that of RFC 9113, section 6.5.2. Lists from the same cached header block count once. Calls
+	// beyond the limit end with RESOURCE_EXHAUSTED.
+	MaxOpenHeaderBytes int
+	// TotalOpenHeaderBytes is the same for all connections. It does not affect connections with
+	// less than 64 KiB of header lists.
+	TotalOpenHeaderBytes int
+	// MaxQueuedBytes limits the responses that wait for the client to read. Calls beyond the limit
+	// are deferred. Beyond four times the limit, inline streams that are not read are reset.
+	MaxQueuedBytes int
+	// TotalPartialBytes limits the bytes of MaxPartialBytes for all connections. Calls beyond the
+	// limit end with RESOURCE_EXHAUSTED. Requests in a single frame are not counted. Connections
+	// that hold little may use a quarter more, so that a few others cannot lock them out.
+	TotalPartialBytes int
+	// TotalQueuedBytes limits the bytes of MaxQueuedBytes for all connections. Beyond the limit,
+	// calls are deferred on connections that have more than 64 KiB queued, and registered handlers
+	// send only if their stream has nothing queued. Clients that read are always served, so each
+	// connection may exceed the limit a little.
+	TotalQueuedBytes int
+	// MaxStreams limits the open streams of a connection if Config.MaxConcurrentStreams is 0 or
+	// higher. SETTINGS announces the limit, so that clients wait for a free stream.
+	MaxStreams int
+	// MaxHTTPHandlers limits the running requests of a connection that are not gRPC. Each takes far
+	// more memory than a stream. More requests wait. A handler that flushes its response is a stream
+	// that may never end, so it stops counting.
+	MaxHTTPHandlers int
+	// MaxInflight limits the inline unary calls of a connection that have no response yet.
+	// Cancelled calls count. More calls are deferred.
+	MaxInflight int
+	// MaxInflightBytes limits the bytes of their requests, and those of Call.Charge. More calls are
+	// deferred. So one client cannot fill the queues of the member.
+	MaxInflightBytes int
+	// TotalInflightBytes is the same for all connections. Beyond the limit, calls are deferred on
+	// connections that have more than 64 KiB in flight. It must be less than the size at which the
+	// member refuses requests.
+	TotalInflightBytes int
+	// ResetBurst and ResetsPerSecond limit the resets that the server sends because of a client's
+	// error. ControlBurst and ControlPerSecond limit frames without content. The connection is closed
+	// beyond these limits, with ENHANCE_YOUR_CALM. A client that cancels new calls beyond ResetBurst
+	// and ResetsPerSecond is only slowed down.
+	ResetBurst, ResetsPerSecond    int
+	ControlBurst, ControlPerSecond int
+}
+
+// withDefaults replaces zero fields.
+func (l Limits) withDefaults() Limits {
+	for _, d := range []struct {
+		field *int
+		value int
+	}{
+		{&l.MaxHeaderBytes, 64 << 10},    // a token may have some KiB
+		{&l.StreamWindowBytes, 64 << 10}, // nearly all puts fit
+		{&l.ConnWindowBytes, 1 << 20},
+		{&l.MaxPartialBytes, 256 << 20},
+		{&l.MaxOpenHeaderBytes, 64 << 20}, // 100,000 streams with a deadline each
+		{&l.TotalOpenHeaderBytes, 256 << 20},
+		{&l.MaxQueuedBytes, 64 << 20},
+		{&l.TotalPartialBytes, 1 << 30},
+		{&l.TotalQueuedBytes, 1 << 30},
+		{&l.MaxStreams, 1 << 17},
+		{&l.MaxHTTPHandlers, 1 << 13},
+		{&l.MaxInflight, 1 << 16},
+		{&l.MaxInflightBytes, 16 << 20},
+		{&l.TotalInflightBytes, 64 << 20}, // at most half of what package replica queues
+		{&l.ResetBurst, 20000},            // as many watches may end at once
+		{&l.ResetsPerSecond, 1000},
+		{&l.ControlBurst, 10000},
+		{&l.ControlPerSecond, 1000},
+	} {
+		if *d.field == 0 {
+			*d.field = d.value
+		}
+	}
+	if l.HandshakeTimeout == 0 {
+		l.HandshakeTimeout = 2 * time.Minute // of grpc-go
+	}
+	return l
+}

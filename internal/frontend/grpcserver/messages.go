@@ -1,0 +1,173 @@
+package grpcserver
+
+import (
+	"bytes"
+	"encoding/binary"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/bufpool"
+)
+
+// partialMessage is a Length-Prefixed-Message that has not arrived completely.
+type partialMessage struct {
+	buf  *[]byte // prefix and content so far, from the pool; nil: nothing
+	need int     // length with prefix; 0: the prefix is incomplete
+}
+
+func (p *partialMessage) len() int {
+	if p.buf == nil {
+		return 0
+	}
+	return len(*p.buf)
+}
+
+// add appends to the message. The buffer grows with what has arrived, not with the announced
+// length.
+func (p *partialMessage) add(b []byte) {
+	const first = 1 << 10
+	old := p.buf
+	switch {
+	case old == nil:
+		p.buf = bufpool.Pool.Get(max(first, len(b)))
+		*p.buf = (*p.buf)[:0]
+	case len(*old)+len(b) > cap(*old):
+		p.buf = bufpool.Pool.Get(max(2*len(*old), len(*old)+len(b)))
+		*p.buf = append((*p.buf)[:0], *old...)
+		bufpool.Pool.Put(old)
+	}
+	*p.buf = append(*p.buf, b...)
+}
+
+// free releases the buffer.
+func (p *partialMessage) free() {
+	if p.buf != nil {
+		bufpool.Pool.Put(p.buf)
+	}
+	*p = partialMessage{}
+}
+
+// parseMessages splits the content of DATA frames into messages and delivers them.
+func (s *stream) parseMessages(b []byte) *status.Status {
+	for len(b) > 0 {
+		if s.request.partial.buf == nil && len(b) >= prefixBytes {
+			n, st := s.messageLength(b)
+			if st != nil {
+				return st
+			}
+			if total := prefixBytes + n; len(b) >= total {
+				if st := s.deliverMessage(b[0], b[prefixBytes:total]); st != nil {
+					return st
+				}
+				b = b[total:]
+				continue
+			}
+		}
+		var st *status.Status
+		if b, st = s.collectMessage(b); st != nil {
+			return st
+		}
+	}
+	return nil
+}
+
+// messageLength returns the length from a message prefix.
+func (s *stream) messageLength(prefix []byte) (int, *status.Status) {
+	n, limit := binary.BigEndian.Uint32(prefix[1:]), s.conn.srv.cfg.MaxRecvBytes
+	if uint64(n) > uint64(limit) {
+		return 0, status.Newf(codes.ResourceExhausted, "grpc: received message larger than max (%d vs. %d)", n, limit)
+	}
+	return int(n), nil
+}
+
+// collectMessage adds to an incomplete message and returns the bytes that follow it.
+func (s *stream) collectMessage(b []byte) (rest []byte, st *status.Status) {
+	p := &s.request.partial
+	if p.need == 0 {
+		k := min(prefixBytes-p.len(), len(b))
+		p.add(b[:k])
+		b = b[k:]
+		if p.len() < prefixBytes {
+			return nil, nil
+		}
+		n, st := s.messageLength(*p.buf)
+		if st != nil {
+			return nil, st
+		}
+		p.need = prefixBytes + n
+	}
+	k := min(p.need-p.len(), len(b))
+	p.add(b[:k])
+	b = b[k:]
+	if p.len() < p.need {
+		return nil, nil
+	}
+	whole := *p
+	*p = partialMessage{}
+	m := *whole.buf
+	st = s.deliverMessage(m[0], m[prefixBytes:])
+	s.releaseBuffer(whole.buf)
+	return b, st
+}
+
+// deliverMessage passes one message to the receiver, decompressed. flag is the Compressed-Flag.
+func (s *stream) deliverMessage(flag byte, b []byte) *status.Status {
+	switch flag {
+	case 0:
+		return s.receiver.message(b)
+	case 1:
+		if s.compressor == nil {
+			return status.New(codes.Internal, "grpc: compressed flag set with identity or empty encoding")
+		}
+		whole, st := s.decompress(b)
+		if st == nil {
+			st = s.receiver.message(*whole)
+			s.releaseBuffer(whole)
+		}
+		return st
+	}
+	return status.Newf(codes.Internal, "grpc: received unexpected payload format %d", flag)
+}
+
+// decompress returns the message in a buffer from the pool. It stops at MaxRecvBytes, however
+// much b expands to.
+func (s *stream) decompress(b []byte) (*[]byte, *status.Status) {
+	r, err := s.compressor.Decompress(bytes.NewReader(b))
+	if err != nil {
+		return nil, status.Newf(codes.Internal, "grpc: failed to decompress the message: %v", err)
+	}
+	if closer, ok := r.(io.Closer); ok {
+		defer closer.Close()
+	}
+	limit := s.conn.srv.cfg.MaxRecvBytes
+	var out partialMessage
+	out.add(nil)
+	var chunk [4 << 10]byte
+	for {
+		n, err := r.Read(chunk[:])
+		out.add(chunk[:n])
+		if out.len() > limit {
+			out.free()
+			return nil, status.Newf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
+		}
+		if err == io.EOF {
+			return out.buf, nil
+		}
+		if err != nil {
+			out.free()
+			return nil, status.Newf(codes.Internal, "grpc: failed to read decompressed data: %v", err)
+		}
+	}
+}
+
+// releaseBuffer frees the buffer of a delivered message. A Call keeps the buffer until its handler
+// has run.
+func (s *stream) releaseBuffer(buf *[]byte) {
+	if call, ok := s.receiver.(*Call); ok && call.pooled == nil {
+		call.pooled = buf
+		return
+	}
+	bufpool.Pool.Put(buf)
+}

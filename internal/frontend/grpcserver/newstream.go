@@ -1,0 +1,78 @@
+package grpcserver
+
+import (
+	"context"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/status"
+)
+
+// newStream opens a stream for a request whose headers have arrived, or refuses it.
+func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
+	cfg := &c.srv.cfg
+	c.mu.Lock()
+	open, headersFull := len(c.mu.streams.open), h.openStreams == 0 && c.headerBytesFullLocked()
+	closing := c.mu.closed || c.mu.drain.closing || c.mu.drain.finalSent && id > c.mu.drain.last
+	c.mu.Unlock()
+	http := !h.grpc && cfg.HTTP != nil
+	switch {
+	case closing:
+		return nil
+	case h.malformed != "":
+		return c.refuseStream(id, http2.ErrCodeProtocol)
+	case h.tooLarge:
+		return c.refuseStream(id, http2.ErrCodeFrameSize)
+	case h.refusal != nil && !http:
+		return c.respondHeadersOnly(id, h.subtype, h.refusal, endStream)
+	case open >= cfg.Limits.MaxStreams:
+		return c.refuseStream(id, http2.ErrCodeRefusedStream)
+	case h.contentLength > 0 && endStream:
+		return c.refuseStream(id, http2.ErrCodeProtocol)
+	case headersFull && http:
+		return c.refuseStream(id, http2.ErrCodeEnhanceYourCalm)
+	case headersFull:
+		return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.New(codes.ResourceExhausted, "too many open streams with headers of their own")}, endStream)
+	case http:
+		return c.openHTTP(id, h, endStream)
+	case h.hasTimeout && h.timeout <= 0:
+		return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.New(codes.DeadlineExceeded, context.DeadlineExceeded.Error())}, endStream)
+	case h.target == nil:
+		return c.respondHeadersOnly(id, h.subtype, &refusal{200, c.srv.methods.unknown(h.path)}, endStream)
+	}
+	var compressor encoding.Compressor
+	if h.encoding != "" && h.encoding != encoding.Identity {
+		if compressor = encoding.GetCompressor(h.encoding); compressor == nil {
+			return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.Newf(codes.Unimplemented,
+				"grpc: Decompressor is not installed for grpc-encoding %q", h.encoding)}, endStream)
+		}
+	}
+	s := c.srv.streamFor(h.target)
+	s.compressor = compressor
+	c.addStream(s, id, h, endStream)
+	if starter, ok := s.receiver.(interface{ start() }); ok {
+		starter.start()
+	}
+	if endStream {
+		return c.endOfRequest(s)
+	}
+	return nil
+}
+
+// streamFor makes the stream type that handles a method.
+func (s *Server) streamFor(t *target) *stream {
+	switch {
+	case t.single:
+		call := s.newCall()
+		call.receiver = call
+		return &call.stream
+	case t.open != nil:
+		inline := newInlineStream()
+		inline.receiver = inline
+		return &inline.stream
+	}
+	r := new(registeredStream)
+	r.receiver = r
+	return &r.stream
+}

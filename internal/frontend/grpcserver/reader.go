@@ -1,0 +1,206 @@
+package grpcserver
+
+import (
+	"errors"
+	"log"
+	"net"
+	"os"
+	"runtime"
+	"strings"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+)
+
+const (
+	// The read buffer has smallestRead bytes on a quiet connection and up to largestRead on a busy
+	// one. largestRead holds several full frames, or a thousand small requests.
+	smallestRead = 4 << 10
+	largestRead  = 64 << 10
+	// quietReads is how many small reads in a row halve the read buffer. A read is small if half of
+	// the buffer would have been enough.
+	quietReads = 256
+	// shrinkAfter is how long a connection is silent before its read buffer shrinks to
+	// smallestRead. Output buffers go back to a pool after each write.
+	shrinkAfter = instant(5 * time.Second)
+	// wokenAtOnce is how many handlers a read may start or cancel without a pause.
+	wokenAtOnce = 16
+)
+
+// reader is the state of the reader goroutine. No other goroutine uses it.
+type reader struct {
+	buffer       readBuffer
+	prefaceBytes int  // bytes of the client's preface that have arrived
+	settingsSeen bool // the first SETTINGS frame has arrived
+	discarding   bool // the connection has failed: input is discarded
+	headers      headerDecoder
+	window       int // flow-control window of the connection: bytes that the client may still send
+	// These bound the rate of resets by the server, of cancellations, and of frames without content.
+	resets, cancels, controls bucket
+	pause                     time.Duration // owed for cancellations beyond the limit
+
+	requests bool    // this read brought requests
+	deferred []*Call // wait to be started
+	woken    int     // handlers of this read that were started or cancelled, see yieldToHandlers
+}
+
+// readBuffer has what was read from the socket. bytes[start:end] is not handled yet.
+type readBuffer struct {
+	bytes      []byte
+	start, end int
+	smallReads int // in a row
+}
+
+func (r *reader) init(c *conn) {
+	limits := &c.srv.cfg.Limits
+	r.headers.verbose = http2.VerboseLogs && strings.Contains(os.Getenv("GODEBUG"), "http2debug=2")
+	r.buffer.bytes = make([]byte, smallestRead)
+	r.headers.decoder = hpack.NewDecoder(defaultTableBytes, func(f hpack.HeaderField) {
+		if r.headers.verbose {
+			log.Printf("http2: decoded hpack field %+v", f)
+		}
+		r.headers.decoding.add(f, limits.MaxHeaderBytes)
+	})
+	r.headers.decoder.SetMaxStringLength(limits.MaxHeaderBytes)
+	r.window = max(initialWindow, limits.ConnWindowBytes)
+	r.resets = bucket{burst: limits.ResetBurst, perSecond: limits.ResetsPerSecond}
+	r.cancels = r.resets
+	r.controls = bucket{burst: limits.ControlBurst, perSecond: limits.ControlPerSecond}
+}
+
+// readLoop reads until the connection ends. interruptRead makes a read time out.
+func (c *conn) readLoop() {
+	r := &c.reader
+	for {
+		n, err := c.nc.Read(r.buffer.bytes[r.buffer.end:])
+		if n > 0 {
+			c.lastRead.Store(int64(c.srv.time.now()))
+			c.srv.cfg.Observer.BytesRead(n)
+			r.buffer.end += n
+			c.handleRead(n)
+			c.pauseAfterCancels()
+		}
+		switch {
+		case err == nil:
+		case timedOut(err):
+			// A deferred call may start now, or the buffers are to shrink.
+			if err := c.nc.SetReadDeadline(time.Time{}); err != nil {
+				return
+			}
+			c.handleRead(0)
+			c.shrink()
+		default:
+			return // io.EOF is the normal end
+		}
+	}
+}
+
+// timedOut reports that a read ended because of its deadline.
+func timedOut(err error) bool {
+	var e net.Error
+	return errors.As(err, &e) && e.Timeout()
+}
+
+// handleRead handles the frames of one read of n bytes, and then writes their responses together.
+func (c *conn) handleRead(n int) {
+	r := &c.reader
+	if r.discarding {
+		r.buffer.start, r.buffer.end = 0, 0
+		return
+	}
+	r.woken = 0
+	c.mu.Lock()
+	c.mu.out.batch = true
+	c.mu.Unlock()
+	if err := c.handleFrames(); err != nil {
+		r.discarding = true
+		r.buffer.start, r.buffer.end = 0, 0
+		r.deferred = nil
+		c.fail(err)
+	} else {
+		c.startDeferredCalls()
+	}
+	if r.requests {
+		r.requests = false
+		if c.srv.batchEnd != nil {
+			c.srv.batchEnd()
+		}
+	}
+	c.flush()
+	if r.buffer.compact(n) && len(r.buffer.bytes) > smallestRead {
+		c.mu.Lock()
+		c.scheduleShrinkLocked()
+		c.unlockAndNotify()
+	}
+	c.awaitWritten()
+}
+
+// yieldToHandlers lets other goroutines run after each handler beyond wokenAtOnce. One read may have a
+// thousand requests. With all their goroutines in the run queue, each step of another client's
+// request would wait for them.
+func (r *reader) yieldToHandlers() {
+	if r.woken > wokenAtOnce {
+		r.woken--
+		runtime.Gosched()
+	}
+}
+
+// scheduleShrinkLocked arms a timer for shrink.
+func (c *conn) scheduleShrinkLocked() {
+	c.mu.readBufferGrown = true
+	c.armLocked(instant(c.lastRead.Load()) + shrinkAfter)
+}
+
+// shrink releases large buffers if the connection has been silent for shrinkAfter.
+func (c *conn) shrink() {
+	silent := c.srv.time.now()-instant(c.lastRead.Load()) >= shrinkAfter
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	switch {
+	case silent:
+		c.mu.headers.scratch = nil
+		c.reader.buffer.resize(smallestRead)
+	case len(c.reader.buffer.bytes) > smallestRead:
+		c.scheduleShrinkLocked()
+	}
+}
+
+// compact makes room for the next read, after one of n bytes. It reports whether the buffer was
+// replaced.
+func (b *readBuffer) compact(n int) (resized bool) {
+	size, rest := len(b.bytes), b.end-b.start
+	switch {
+	case n == 0:
+	case b.end == size:
+		b.smallReads = 0
+		size = min(2*size, largestRead)
+	case n < size/2:
+		if b.smallReads++; b.smallReads > quietReads && size > smallestRead && rest <= size/4 {
+			b.smallReads = 0
+			size /= 2
+		}
+	default:
+		b.smallReads = 0
+	}
+	return b.resize(size)
+}
+
+// resize moves the unhandled bytes to the beginning of a buffer of the given size. The buffer is
+// larger where an incomplete frame needs more.
+func (b *readBuffer) resize(size int) (resized bool) {
+	rest := b.end - b.start
+	if rest >= frameHeaderBytes {
+		size = max(size, frameHeaderBytes+parseFrameHeader(b.bytes[b.start:]).length)
+	}
+	size = max(size, rest)
+	if resized = size != len(b.bytes); resized {
+		old := b.bytes
+		b.bytes = make([]byte, size)
+		copy(b.bytes, old[b.start:b.end])
+	} else if b.start > 0 {
+		copy(b.bytes, b.bytes[b.start:b.end])
+	}
+	b.start, b.end = 0, rest
+	return resized
+}

@@ -1,0 +1,125 @@
+package grpcserver
+
+import (
+	"errors"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/bufpool"
+)
+
+// registeredStream is a registered call whose client sends any number of messages. They wait for
+// the handler in a queue. The flow-control window of the stream bounds it.
+type registeredStream struct {
+	stream
+
+	// Guarded by conn.mu.
+	messages []mem.Buffer
+	endErr   error         // comes after the last message; nil: more may arrive
+	readable chan struct{} // closed when the handler is to look again; nil: it does not wait
+}
+
+// message implements messageReceiver.
+func (r *registeredStream) message(b []byte) *status.Status {
+	msg := mem.Copy(b, bufpool.Pool)
+	c := r.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.endErr != nil {
+		msg.Free()
+		return nil
+	}
+	r.messages = append(r.messages, msg)
+	r.recv.unread += prefixBytes + len(b)
+	r.wakeReaderLocked()
+	return nil
+}
+
+func (r *registeredStream) retain() {}
+
+// halfClosed implements messageReceiver.
+func (r *registeredStream) halfClosed() *status.Status {
+	c := r.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if r.endErr == nil {
+		r.endErr = io.EOF
+	}
+	r.wakeReaderLocked()
+	return nil
+}
+
+// closed implements messageReceiver.
+func (r *registeredStream) closed(err error) {
+	c := r.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if err == nil {
+		err = errCanceled
+	}
+	r.endLocked(err)
+}
+
+// endLocked drops the messages that the handler has not read.
+func (r *registeredStream) endLocked(err error) {
+	if r.endErr == nil || errors.Is(r.endErr, io.EOF) {
+		r.endErr = err
+	}
+	for _, msg := range r.messages {
+		msg.Free()
+	}
+	r.messages = nil
+	r.recv.unread = 0
+	r.wakeReaderLocked()
+}
+
+func (r *registeredStream) wakeReaderLocked() {
+	if r.readable != nil {
+		close(r.readable)
+		r.readable = nil
+	}
+}
+
+// receive waits for the next message. After the last one it returns io.EOF or a status.
+func (r *registeredStream) receive() (mem.Buffer, error) {
+	c := r.conn
+	for {
+		c.mu.Lock()
+		if len(r.messages) > 0 {
+			msg := r.messages[0]
+			r.messages[0] = nil
+			r.messages = r.messages[1:]
+			c.consumedLocked(&r.stream, prefixBytes+msg.Len())
+			c.unlockAndNotify()
+			return msg, nil
+		}
+		if err := r.endErr; err != nil {
+			c.mu.Unlock()
+			return nil, recvError(err)
+		}
+		if r.readable == nil {
+			r.readable = make(chan struct{})
+		}
+		wait := r.readable
+		c.mu.Unlock()
+		<-wait // closed at the latest when the stream is closed
+	}
+}
+
+// recvError converts the end of the messages to the error of RecvMsg.
+func recvError(err error) error {
+	if errors.Is(err, io.EOF) {
+		return io.EOF
+	}
+	if st, ok := status.FromError(err); ok {
+		return st.Err()
+	}
+	st := status.FromContextError(err)
+	if st.Code() == codes.Unknown {
+		return status.Error(codes.Internal, err.Error())
+	}
+	return st.Err()
+}

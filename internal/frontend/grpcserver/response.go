@@ -1,0 +1,195 @@
+package grpcserver
+
+import (
+	"encoding/binary"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+// response is the state of a response. It is guarded by conn.mu.
+type response struct {
+	header      metadata.MD
+	trailer     metadata.MD
+	status      *status.Status // nil: OK
+	headersSent bool
+	ended       bool // complete; queued data may still wait
+	http        bool // plain HTTP, without a gRPC status
+	headersOnly bool // the HEADERS frame had END_STREAM
+}
+
+// respondHeadersOnly sends a response of one HEADERS frame, which gRPC calls Trailers-Only. No
+// stream was opened for the request.
+func (c *conn) respondHeadersOnly(id uint32, subtype string, r *refusal, endStream bool) error {
+	c.mu.Lock()
+	b := appendHTTPStatus(c.mu.headers.begin(), r.httpStatus)
+	b = c.mu.headers.appendStatus(c.mu.headers.appendContentType(b, subtype), r.status)
+	c.mu.headers.scratch = b
+	c.mu.out.bytes = appendHeaders(c.mu.out.begin(c.srv), id, b, true)
+	if !endStream {
+		c.mu.out.bytes = appendReset(c.mu.out.bytes, id, http2.ErrCodeNo)
+	}
+	c.mu.streams.remember(id, endStream)
+	c.mu.keepalive.dataSent = true
+	c.wakeLocked()
+	c.unlockAndNotify()
+	return nil
+}
+
+// sendHeadersLocked sends the Response-Headers, once.
+func (c *conn) sendHeadersLocked(s *stream) {
+	if s.response.headersSent {
+		return
+	}
+	s.response.headersSent = true
+	b := c.mu.headers.appendResponseHeaders(c.mu.headers.begin(), s.headers.subtype)
+	if s.compressor != nil {
+		b = appendField(b, "grpc-encoding", s.compressor.Name())
+	}
+	b = appendMetadata(b, s.response.header, "")
+	c.writeHeadersLocked(s, b, false)
+}
+
+// writeMessageLocked puts a message into the output, or into the send queue if flow control
+// requires it. flag is the Compressed-Flag. The other arguments are those of sendLocked.
+func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buffer) {
+	o := &c.mu.out
+	if c.sendHeadersLocked(s); s.state.closed {
+		if buf != nil {
+			buf.Free()
+		}
+		return
+	}
+	total := prefixBytes + len(data)
+	if s.send.bytes == 0 && total <= o.send.available(s) && len(o.bytes)+total <= directBytes {
+		o.send.consume(s, total)
+		c.mu.keepalive.dataSent = true
+		o.bytes = appendWhole(o.begin(c.srv), s.id, flag, data)
+		if buf != nil {
+			buf.Free()
+		}
+		return
+	}
+	g := segment{prefixLeft: prefixBytes, data: data, buf: buf}
+	putPrefix(g.prefix[:], flag, len(data))
+	if buf == nil {
+		if last := s.send.lastWithRoom(total); last != nil {
+			last.data = append(append(last.data, g.prefix[:]...), data...)
+			s.send.bytes += total
+			c.addQueuedLocked(total)
+			return
+		}
+		g.data = append([]byte(nil), data...)
+	}
+	c.queueLocked(s, g)
+}
+
+// writeBodyLocked does the same for a part of an HTTP body. It copies data.
+func (c *conn) writeBodyLocked(s *stream, data []byte) {
+	o := &c.mu.out
+	n := len(data)
+	if s.send.bytes > 0 || n > o.send.available(s) || len(o.bytes)+n > directBytes {
+		c.queueLocked(s, segment{data: append([]byte(nil), data...)})
+		return
+	}
+	o.send.consume(s, n)
+	c.mu.keepalive.dataSent = true
+	for len(data) > 0 {
+		k := min(len(data), maxFrameBytes)
+		o.bytes = append(appendFrameHeader(o.begin(c.srv), k, http2.FrameData, 0, s.id), data[:k]...)
+		data = data[k:]
+	}
+}
+
+// appendWhole appends a message in DATA frames.
+func appendWhole(out []byte, id uint32, flag byte, data []byte) []byte {
+	first := min(len(data), maxFrameBytes-prefixBytes)
+	out = appendFrameHeader(out, prefixBytes+first, http2.FrameData, 0, id)
+	out = append(out, flag)
+	out = binary.BigEndian.AppendUint32(out, uint32(len(data)))
+	out = append(out, data[:first]...)
+	for data = data[first:]; len(data) > 0; {
+		n := min(len(data), maxFrameBytes)
+		out = appendFrameHeader(out, n, http2.FrameData, 0, id)
+		out = append(out, data[:n]...)
+		data = data[n:]
+	}
+	return out
+}
+
+// endResponseLocked ends the response with a status, after the queued data. nil is OK.
+func (c *conn) endResponseLocked(s *stream, st *status.Status) {
+	if s.response.ended || s.state.closed {
+		return
+	}
+	s.response.ended, s.response.status = true, st
+	if s.send.bytes == 0 && s.send.uncompressed == nil {
+		c.completeResponseLocked(s, s.response.headersOnly)
+	}
+}
+
+// completeResponseLocked closes a stream whose data is sent. It writes the trailers before, unless
+// the last frame had END_STREAM (written).
+func (c *conn) completeResponseLocked(s *stream, written bool) {
+	if !written {
+		c.writeTrailersLocked(s)
+	}
+	if s.state.closed {
+		return
+	}
+	if !s.state.remoteClosed {
+		c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), s.id, http2.ErrCodeNo)
+	}
+	if s.ctx != nil {
+		c.notifyClosedLocked(s, nil)
+	}
+	c.removeLocked(s)
+}
+
+func (c *conn) writeTrailersLocked(s *stream) {
+	if s.response.http {
+		if len(s.response.trailer) > 0 {
+			c.writeHeadersLocked(s, appendFields(c.mu.headers.begin(), s.response.trailer), true)
+			return
+		}
+		c.mu.out.bytes = appendFrameHeader(c.mu.out.begin(c.srv), 0, http2.FrameData, http2.FlagDataEndStream, s.id)
+		return
+	}
+	if len(s.response.header) > 0 {
+		if c.sendHeadersLocked(s); s.state.closed {
+			return
+		}
+	}
+	b := c.mu.headers.begin()
+	if !s.response.headersSent {
+		s.response.headersSent = true
+		b = c.mu.headers.appendResponseHeaders(b, s.headers.subtype)
+	}
+	b = c.mu.headers.appendStatus(b, s.response.status)
+	if len(s.response.trailer) > 0 {
+		without := ""
+		if s.response.status != nil && len(s.response.status.Proto().GetDetails()) > 0 {
+			without = detailsKey
+		}
+		b = appendMetadata(b, s.response.trailer, without)
+	}
+	c.writeHeadersLocked(s, b, true)
+}
+
+// writeHeadersLocked writes a header block. It resets the stream if the block is longer than the
+// client accepts.
+func (c *conn) writeHeadersLocked(s *stream, block []byte, end bool) {
+	c.mu.headers.scratch = block[:0]
+	if n := c.mu.headers.maxListBytes; n > 0 && len(block) > int(n) {
+		// The client counts 32 bytes more for each field. But the limit of grpc-go's client is 16
+		// MiB, so this check is enough. The block is not sent, so the client's dynamic table lacks
+		// its entries.
+		c.mu.headers.disable()
+		c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
+		return
+	}
+	c.mu.keepalive.dataSent = true
+	c.mu.out.bytes = appendHeaders(c.mu.out.begin(c.srv), s.id, block, end)
+}

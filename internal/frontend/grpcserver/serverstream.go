@@ -1,0 +1,177 @@
+package grpcserver
+
+import (
+	"context"
+	"io"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"keelson/internal/base/bufpool"
+)
+
+// serverStream is the grpc.ServerStream of a registered handler.
+type serverStream struct {
+	s   *stream
+	srv *Server
+	ctx context.Context
+	// msg is the only message of a method whose client sends one. read: RecvMsg has returned it.
+	msg  []byte
+	read bool
+	// in has the messages of all other methods. nil: msg is used.
+	in *registeredStream
+}
+
+// run calls the handler with its interceptor.
+func (ss *serverStream) run(r *registration) error {
+	if r.unary != nil {
+		decode := func(v any) error { return ss.unmarshal(ss.msg, v) }
+		reply, err := r.unary.Handler(r.impl, ss.ctx, decode, nil)
+		if err != nil {
+			return err
+		}
+		return ss.SendMsg(reply)
+	}
+	return r.stream.Handler(r.impl, ss)
+}
+
+// Context implements grpc.ServerStream.
+func (ss *serverStream) Context() context.Context { return ss.ctx }
+
+// SetHeader implements grpc.ServerStream.
+func (ss *serverStream) SetHeader(md metadata.MD) error {
+	if len(md) == 0 {
+		return nil
+	}
+	if err := validMetadata(md); err != nil {
+		return err
+	}
+	return transportStream{ss.s}.SetHeader(md)
+}
+
+// SendHeader implements grpc.ServerStream.
+func (ss *serverStream) SendHeader(md metadata.MD) error {
+	if err := validMetadata(md); err != nil {
+		return err
+	}
+	return transportStream{ss.s}.SendHeader(md)
+}
+
+// SetTrailer implements grpc.ServerStream.
+func (ss *serverStream) SetTrailer(md metadata.MD) {
+	_ = transportStream{ss.s}.SetTrailer(md) // grpc.ServerStream returns no error here
+}
+
+// SendMsg implements grpc.ServerStream. It blocks while too much waits for the client.
+func (ss *serverStream) SendMsg(m any) error {
+	var data mem.BufferSlice
+	if m != nil {
+		var err error
+		if data, err = ss.srv.cfg.Codec.Marshal(m); err != nil {
+			return status.Errorf(codes.Internal, "grpc: error while marshaling: %v", err)
+		}
+	}
+	var buf mem.Buffer
+	if len(data) == 1 {
+		buf = data[0]
+	} else {
+		buf = data.MaterializeToBuffer(bufpool.Pool)
+		data.Free()
+	}
+	return ss.send(buf)
+}
+
+// send queues a message and takes over the reference of buf.
+func (ss *serverStream) send(buf mem.Buffer) error {
+	if err := ss.s.awaitQueueSpace(); err != nil {
+		buf.Free()
+		return err
+	}
+	c := ss.s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if ss.s.state.closed || ss.s.response.ended {
+		buf.Free()
+		return status.FromContextError(ss.ctx.Err()).Err()
+	}
+	c.sendLocked(ss.s, buf.ReadOnlyData(), buf)
+	c.wakeLocked()
+	return nil
+}
+
+// RecvMsg implements grpc.ServerStream.
+func (ss *serverStream) RecvMsg(m any) error {
+	if ss.in != nil {
+		msg, err := ss.in.receive()
+		if err != nil {
+			return err
+		}
+		defer msg.Free()
+		return ss.unmarshal(msg.ReadOnlyData(), m)
+	}
+	if ss.read {
+		return io.EOF
+	}
+	ss.read = true
+	return ss.unmarshal(ss.msg, m)
+}
+
+func (ss *serverStream) unmarshal(msg []byte, v any) error {
+	if err := ss.srv.cfg.Codec.Unmarshal(mem.BufferSlice{mem.SliceBuffer(msg)}, v); err != nil {
+		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
+	}
+	return nil
+}
+
+// transportStream is the grpc.ServerTransportStream in the context of a handler. grpc.SetHeader and
+// similar functions use it.
+type transportStream struct{ s *stream }
+
+// Method implements grpc.ServerTransportStream.
+func (t transportStream) Method() string { return t.s.headers.path }
+
+// SetHeader implements grpc.ServerTransportStream.
+func (t transportStream) SetHeader(md metadata.MD) error {
+	c := t.s.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t.s.response.headersSent || t.s.response.ended || t.s.state.closed {
+		return errHeadersSent
+	}
+	t.s.response.header = metadata.Join(t.s.response.header, md)
+	return nil
+}
+
+// SendHeader implements grpc.ServerTransportStream.
+func (t transportStream) SendHeader(md metadata.MD) error {
+	c := t.s.conn
+	c.mu.Lock()
+	defer c.unlockAndNotify()
+	if t.s.response.headersSent || t.s.response.ended {
+		return errHeadersSent
+	}
+	if t.s.state.closed {
+		return status.FromContextError(errCanceled).Err()
+	}
+	t.s.response.header = metadata.Join(t.s.response.header, md)
+	c.sendHeadersLocked(t.s)
+	c.wakeLocked()
+	return nil
+}
+
+// SetTrailer implements grpc.ServerTransportStream.
+func (t transportStream) SetTrailer(md metadata.MD) error {
+	c := t.s.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if t.s.response.ended || t.s.state.closed {
+		return errHeadersSent
+	}
+	t.s.response.trailer = metadata.Join(t.s.response.trailer, md)
+	return nil
+}
+
+// errHeadersSent is grpc-go's error for a second SendHeader.
+var errHeadersSent = status.Error(codes.Internal, "transport: SendHeader called multiple times")

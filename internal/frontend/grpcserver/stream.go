@@ -1,0 +1,168 @@
+package grpcserver
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"google.golang.org/grpc/encoding"
+	"google.golang.org/grpc/status"
+)
+
+// stream is one HTTP/2 stream (RFC 9113, section 5). Call, Stream, registered calls and HTTP
+// requests embed it. It is in its connection's table from its request headers until the last
+// frame of the response is in the output, or until it is reset.
+type stream struct {
+	// Set once.
+	conn     *conn
+	id       uint32
+	state    streamState // guarded by conn.mu
+	headers  *requestHeaders
+	receiver messageReceiver
+	// compressor is for messages of both directions. nil: the client does not compress.
+	compressor encoding.Compressor
+
+	request requestData // owned by the reader goroutine
+
+	// All below are guarded by conn.mu.
+
+	ctx      *callContext // made on first use
+	err      error        // why the stream was aborted; nil: it was not
+	timer    streamTimer
+	recv     streamRecv
+	response response
+	send     sendQueue
+	waiting  sendWaiters
+	chunks   chunkWindow
+}
+
+// streamState is the state of RFC 9113, section 5.1. The zero value is "open".
+type streamState struct {
+	remoteClosed bool // half-closed (remote): the client sends no more
+	closed       bool // closed: not in the table, and nothing more is sent
+}
+
+// requestData is how much of a request has arrived.
+type requestData struct {
+	opened   instant // when its headers arrived
+	received int64   // bytes of DATA, without padding
+	partial  partialMessage
+}
+
+// messageReceiver handles the request of a stream. All methods but closed run on the reader
+// goroutine. None is called with mu held.
+type messageReceiver interface {
+	// message gets a message. The bytes are valid until message returns. If END_STREAM is in the
+	// same frame, they are valid until halfClosed returns.
+	message(b []byte) *status.Status
+	// retain is called before the memory of the last message is reused, if that happens before the
+	// request has ended.
+	retain()
+	// halfClosed means that the client has sent the whole request.
+	halfClosed() *status.Status
+	// closed means that the stream is closed. err is nil if the response was complete. Only the
+	// first call counts.
+	closed(err error)
+}
+
+// errCanceled is the error of calls that the client has cancelled.
+var errCanceled = context.Canceled
+
+// errStreamClosed is the error for sending on a closed stream.
+var errStreamClosed = errors.New("transport: the stream is over")
+
+// streamTable has the open streams of a connection. It is guarded by conn.mu.
+type streamTable struct {
+	open map[uint32]*stream
+	last uint32 // the highest stream identifier that the client used
+	// recent are streams that were closed lately. A frame for one of them is an error only if
+	// the client had ended the stream before.
+	recent     [16]closedStream
+	recentNext int
+	// headerBytes are those of the header lists of open streams. A cached list counts once.
+	headerBytes int
+}
+
+// closedStream is an entry of streamTable.recent. The zero value is empty.
+type closedStream struct {
+	id           uint32
+	remoteClosed bool
+}
+
+// remember notes a stream that was closed.
+func (t *streamTable) remember(id uint32, remoteClosed bool) {
+	t.recent[t.recentNext%len(t.recent)] = closedStream{id, remoteClosed}
+	t.recentNext++
+}
+
+// recentlyClosed returns the entry of a stream. The zero value means that there is none.
+func (t *streamTable) recentlyClosed(id uint32) closedStream {
+	for _, r := range t.recent {
+		if r.id == id {
+			return r
+		}
+	}
+	return closedStream{}
+}
+
+// addStream adds a new stream to the table.
+func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool) {
+	s.conn, s.id, s.headers = c, id, h
+	s.state.remoteClosed, s.request.opened = endStream, instant(c.lastRead.Load())
+	s.recv.window = c.srv.cfg.Limits.StreamWindowBytes
+	c.reader.requests = true
+	var deadline instant
+	if h.hasTimeout {
+		const farAway = instant(1000 * time.Hour)
+		deadline = instant(c.lastRead.Load()) + min(instant(h.timeout), farAway)
+	}
+	c.mu.Lock()
+	c.mu.streams.open[id] = s
+	if h.openStreams++; h.openStreams == 1 {
+		c.addHeaderBytesLocked(h.listBytes)
+	}
+	if s.timer.deadline = deadline; deadline != 0 {
+		c.setTimerLocked(s)
+	}
+	c.mu.Unlock()
+}
+
+// context returns the context of the stream, and makes it on first use.
+func (s *stream) context() context.Context {
+	c := s.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.ctx == nil {
+		s.contextLocked()
+		s.ctx.headers = s.headers
+		s.headers.contextUsed = !s.headers.cached
+	}
+	return s.ctx
+}
+
+// contextLocked makes a context without metadata.
+func (s *stream) contextLocked() context.Context {
+	c := s.conn
+	s.ctx = &callContext{values: c.ctx}
+	if s.timer.deadline != 0 {
+		s.ctx.deadline = c.srv.time.start.Add(time.Duration(s.timer.deadline))
+	}
+	switch {
+	case s.err != nil:
+		s.ctx.end(s.err)
+	case s.state.closed:
+		s.ctx.end(errCanceled)
+	}
+	return s.ctx
+}
+
+// closedError is the status for sending on a closed stream.
+func (s *stream) closedError() error {
+	c := s.conn
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s.err != nil {
+		return status.FromContextError(s.err).Err()
+	}
+	return status.FromContextError(errCanceled).Err()
+}

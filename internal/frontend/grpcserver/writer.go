@@ -1,0 +1,192 @@
+package grpcserver
+
+import (
+	"slices"
+	"time"
+)
+
+// writeLoop is the writer goroutine. It writes when it is woken, until the connection has ended.
+func (c *conn) writeLoop() {
+	for {
+		select {
+		case <-c.wake:
+		case <-c.done:
+			return
+		}
+		c.mu.Lock()
+		c.mu.out.woken = false
+		for c.mayWriteLocked() {
+			c.writeUnlocking()
+		}
+		c.unlockAndNotify()
+	}
+}
+
+// flush writes the output after the reader has handled a batch of frames. It leaves large outputs
+// to the writer goroutine, because the write may block.
+func (c *conn) flush() {
+	c.mu.Lock()
+	o := &c.mu.out
+	o.batch = false
+	if c.mayWriteLocked() {
+		switch n := len(o.bytes); {
+		case n > inlineWriteBytes || len(o.chunks.pending) > 0:
+		case c.nonblocking == nil || n == 0:
+			c.writeUnlocking()
+		default:
+			c.writeNonblockingUnlocking()
+		}
+		if c.mayWriteLocked() {
+			c.wakeLocked()
+		}
+	}
+	c.unlockAndNotify()
+}
+
+// tryWriteUnlocking writes up to limit bytes without blocking. It does nothing if another goroutine
+// writes or was woken for it. done reports that no output is left. Otherwise the caller wakes the
+// writer goroutine.
+func (c *conn) tryWriteUnlocking(limit int) (done bool) {
+	o := &c.mu.out
+	if c.nonblocking == nil || o.woken || o.batch {
+		return false
+	}
+	if !c.mayWriteLocked() {
+		return true
+	}
+	if len(o.bytes) == 0 || len(o.bytes) > limit {
+		return false
+	}
+	c.writeNonblockingUnlocking()
+	return !c.mayWriteLocked()
+}
+
+// awaitWritten blocks the reader while too much output waits for the client.
+func (c *conn) awaitWritten() {
+	c.mu.Lock()
+	for len(c.mu.out.bytes) >= pauseReadBytes && !c.mu.closed && !c.mu.out.failed {
+		c.mu.out.written.Wait()
+	}
+	c.unlockAndNotify()
+}
+
+// mayWriteLocked moves data that flow control allows to the output. It reports that there is
+// something to write and that no goroutine writes.
+func (c *conn) mayWriteLocked() bool {
+	o := &c.mu.out
+	if o.writing || o.failed {
+		return false
+	}
+	c.scheduleLocked()
+	if len(o.bytes) > 0 || len(o.chunks.pending) > 0 {
+		return true
+	}
+	return c.mu.drain.closing && !c.mu.drain.closed
+}
+
+// writeUnlocking writes the output. It may block.
+func (c *conn) writeUnlocking() {
+	o := &c.mu.out
+	if len(o.bytes) == 0 && len(o.chunks.pending) == 0 { // only closing the connection is left
+		c.mu.drain.writtenLocked(c)
+		c.unlockAndNotify()
+		c.closeWrite()
+		c.mu.Lock()
+		return
+	}
+	b, buf := o.take()
+	chunks := o.chunks.take()
+	o.writing = true
+	var err error
+	if len(b) > 0 {
+		err = c.writeBytesUnlocking(b)
+		c.srv.putBuffer(b, buf)
+	}
+	for _, p := range chunks {
+		if err == nil {
+			c.mu.keepalive.dataSent = true
+			err = c.writeBytesUnlocking(p.frames)
+		}
+		c.chunkWrittenLocked(p, err == nil)
+	}
+	o.writing, o.failed, o.writeAt = false, err != nil, 0
+	if len(o.bytes) < pauseReadBytes || o.failed {
+		o.written.Broadcast()
+	}
+}
+
+// Under pressure, a write of writeTimeoutBytes may take KeepAliveTimeout. Longer writes may take
+// proportionally longer.
+const writeTimeoutBytes = 128 << 10
+
+// writeBytesUnlocking makes one write call.
+func (c *conn) writeBytesUnlocking(b []byte) error {
+	o := &c.mu.out
+	const longest = instant(1000 * time.Hour) // avoids an overflow below
+	timeout := instant(c.srv.cfg.KeepAliveTimeout)
+	o.writeAt = c.srv.time.now() + min(timeout, longest)*instant(len(b)/writeTimeoutBytes)
+	c.armLocked(o.writeAt + timeout)
+	c.unlockAndNotify()
+	_, err := c.nc.Write(b)
+	c.srv.cfg.Observer.BytesWritten(len(b))
+	if err != nil {
+		c.closeSocket() // the reader sees the error
+	}
+	c.mu.Lock()
+	return err
+}
+
+// writeNonblockingUnlocking writes as much of the output as the socket takes without blocking.
+func (c *conn) writeNonblockingUnlocking() {
+	o := &c.mu.out
+	b, buf := o.take()
+	o.writing = true
+	c.unlockAndNotify()
+	n := c.nonblocking.now(b)
+	c.srv.cfg.Observer.BytesWritten(n)
+	c.mu.Lock()
+	o.writing = false
+	if rest := b[n:]; len(rest) > 0 {
+		o.bytes = slices.Insert(o.begin(c.srv), 0, rest...)
+	}
+	c.srv.putBuffer(b, buf)
+}
+
+// scheduleLocked moves queued data to the output, as far as flow control allows. Streams take
+// turns, with one frame each, until there is enough for one write. Streams with a Source get window
+// for a chunk.
+func (c *conn) scheduleLocked() {
+	o := &c.mu.out
+	for o.send.ready.first != nil && o.send.window > 0 && len(o.bytes) < fillBytes {
+		s := o.send.ready.first
+		s.leaveList()
+		if s.send.bytes == 0 {
+			o.chunks.ready.push(s)
+			continue
+		}
+		n := min(maxFrameBytes, s.send.bytes, o.send.available(s))
+		if n <= 0 { // SETTINGS has reduced the window
+			c.markReadyLocked(s)
+			continue
+		}
+		o.send.consume(s, n)
+		shared := s.send.shared
+		s.send.bytes -= n
+		c.mu.keepalive.dataSent = true
+		endStream := s.send.bytes == 0 && s.response.ended && s.response.http && len(s.response.trailer) == 0
+		o.bytes = s.send.appendData(o.begin(c.srv), s.id, n, endStream)
+		c.addQueuedLocked(shared - s.send.shared - n)
+		if s.send.bytes > 0 || s.chunks.wanted > 0 {
+			c.markReadyLocked(s)
+		} else if s.response.ended && s.send.uncompressed == nil {
+			c.completeResponseLocked(s, endStream)
+		}
+		c.notifyDrainedLocked(s)
+	}
+	for o.chunks.ready.first != nil && o.send.window > 0 && o.chunks.granted < maxGranted {
+		s := o.chunks.ready.first
+		s.leaveList()
+		c.grantLocked(s, s.chunks.wanted)
+	}
+	c.resumeCallsLocked()
+}

@@ -1,0 +1,48 @@
+package httpserver
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+)
+
+// unread is the answer to a client that does not read.
+type unread struct {
+	*httptest.ResponseRecorder
+	gone chan struct{}
+}
+
+func (u unread) Write(b []byte) (int, error) {
+	<-u.gone
+	return len(b), nil
+}
+
+// TestUnreadPages: a connection has few unread pages. Its other requests wait; other connections do not.
+func TestUnreadPages(t *testing.T) {
+	for _, path := range []string{"/metrics", "/debug/vars"} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _, _ := testConfig(&member{})
+			h, gone := NewClientHandler(c), make(chan struct{})
+			for range pagesOfConnection {
+				go h.ServeHTTP(unread{httptest.NewRecorder(), gone}, httptest.NewRequest("GET", path, nil))
+			}
+			synctest.Wait()
+			oneMore := make(chan int, 1)
+			go func() { oneMore <- get(h, "GET", path).Code }()
+			synctest.Wait()
+			if len(oneMore) > 0 {
+				t.Fatalf("%s beyond the limit: got status %d, want the request to wait", path, <-oneMore)
+			}
+			w, other := httptest.NewRecorder(), httptest.NewRequest("GET", path, nil)
+			other.RemoteAddr = "127.0.0.1:1"
+			if h.ServeHTTP(w, other); w.Code != http.StatusOK || w.Body.Len() == 0 {
+				t.Errorf("%s, another connection: %d", path, w.Code)
+			}
+			close(gone)
+			if code := <-oneMore; code != http.StatusOK {
+				t.Errorf("%s after waiting: got status %d, want 200", path, code)
+			}
+		})
+	}
+}

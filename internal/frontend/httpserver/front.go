@@ -1,0 +1,330 @@
+package httpserver
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log"
+	"math"
+	"net"
+	"net/http"
+	"slices"
+	"sync"
+	"syscall"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/peer"
+
+	"keelson/internal/base/clock"
+)
+
+// Default limits of a Front.
+const (
+	// DefaultHandshakeTimeout is the time for a TLS handshake. It is grpc-go's, the longest that any
+	// of etcd's listeners allows.
+	DefaultHandshakeTimeout = 2 * time.Minute
+	// DefaultHeaderTimeout is the time for the headers of an HTTP request.
+	DefaultHeaderTimeout = 5 * time.Minute
+)
+
+// FrontConfig is the configuration of a listener. If both HTTP and GRPC are set, the protocol of
+// each connection decides.
+type FrontConfig struct {
+	HTTP http.Handler
+	// GRPC serves gRPC connections until the listener is closed, like (*grpc.Server).Serve. Stop
+	// that server before Shutdown.
+	GRPC func(net.Listener) error
+	// AllHTTP2 passes all HTTP/2 connections to GRPC, also those of clients that support HTTP/1.1.
+	AllHTTP2 bool
+	// RejectGRPC reports whether new connections of gRPC clients are to be closed at once. Clients
+	// that offer HTTP/1.1, such as probes, are still served. It may be nil.
+	RejectGRPC func() bool
+	// Secure is nil for a listener without TLS.
+	Secure           *Secure
+	HandshakeTimeout time.Duration // 0 is DefaultHandshakeTimeout
+	HeaderTimeout    time.Duration // 0 is DefaultHeaderTimeout
+	// MaxConcurrentStreams limits the requests on one HTTP/2 connection of the HTTP server. 0 is
+	// net/http's default.
+	MaxConcurrentStreams int
+	// IdleTimeout closes connections without a request, including new ones. 0 keeps them.
+	IdleTimeout time.Duration
+	Clock       clock.Clock
+	Logger      *zap.Logger
+}
+
+// Front serves one listener:
+//
+//	             +-- sniff, --+-- queue "http" --> http.Server
+//	listener --> |  handshake |
+//	  accept     |  one per   +-- queue "grpc" --> grpc.Server
+//	             |  new conn  |
+//
+// A silent connection needs one goroutine and 24 bytes, or the buffers of a TLS handshake. Clients
+// may connect long before their first request, so without IdleTimeout such a connection is closed
+// only when its descriptor is needed (Conns.MakeWay).
+type Front struct {
+	cfg      FrontConfig
+	listener net.Listener
+	// handshake is the TLS configuration, nil without TLS.
+	handshake *tls.Config
+	http      *http.Server // nil without HTTP
+	httpConn  *queue
+	grpcConn  *queue
+	routines  sync.WaitGroup
+	ctx       context.Context // ends with Shutdown
+	stop      context.CancelFunc
+	done      chan struct{} // closed when nothing serves any more
+
+	mu struct {
+		sync.Mutex
+		err     error
+		closing bool                  // Shutdown began
+		unknown map[net.Conn]struct{} // connections whose protocol is not known
+	}
+}
+
+// Serve starts serving l, which the Front closes.
+func Serve(l net.Listener, cfg FrontConfig) *Front {
+	if cfg.HandshakeTimeout == 0 {
+		cfg.HandshakeTimeout = DefaultHandshakeTimeout
+	}
+	if cfg.HeaderTimeout == 0 {
+		cfg.HeaderTimeout = DefaultHeaderTimeout
+	}
+	f := &Front{
+		cfg:      cfg,
+		listener: l,
+		httpConn: newQueue(l.Addr()),
+		grpcConn: newQueue(l.Addr()),
+		done:     make(chan struct{}),
+
+		handshake: noteOffers(cfg.Secure),
+	}
+	f.ctx, f.stop = context.WithCancel(context.Background())
+	f.mu.unknown = map[net.Conn]struct{}{}
+	f.start()
+	go func() {
+		f.routines.Wait()
+		close(f.done)
+	}()
+	return f
+}
+
+func (f *Front) start() {
+	httpFrom := net.Listener(f.httpConn)
+	// net/http starts HeaderTimeout when it gets a connection, so one that may stay idle is held back
+	// until its first byte.
+	if f.cfg.Secure != nil || f.cfg.GRPC != nil || f.cfg.IdleTimeout == 0 {
+		f.run(f.acceptLoop)
+	} else {
+		httpFrom = f.listener
+	}
+	if f.cfg.HTTP != nil {
+		f.http = &http.Server{
+			Handler:           countRequests(f.cfg.HTTP),
+			ReadHeaderTimeout: f.cfg.HeaderTimeout,
+			IdleTimeout:       f.cfg.IdleTimeout,
+			ConnContext:       withPeer,
+			HTTP2:             f.http2Config(),
+			ErrorLog:          log.New(io.Discard, "", 0), // do not log errors of clients
+		}
+		f.run(func() error { return f.http.Serve(httpFrom) })
+	}
+	if f.cfg.GRPC != nil {
+		f.run(func() error { return f.cfg.GRPC(f.grpcConn) })
+	}
+}
+
+func (f *Front) http2Config() *http.HTTP2Config {
+	return &http.HTTP2Config{
+		// net/http would replace a larger value with its default of 250.
+		MaxConcurrentStreams: min(f.cfg.MaxConcurrentStreams, math.MaxInt32),
+		// Requests that wait for memory leave their bodies unread. They must not use up the window of
+		// the connection, which the requests that hold the memory need in order to finish.
+		MaxReceiveBufferPerStream:     64 << 10,
+		MaxReceiveBufferPerConnection: 1 << 30,
+	}
+}
+
+// withPeer adds the *peer.Peer of a connection to the context of its requests, as gRPC does.
+func withPeer(ctx context.Context, c net.Conn) context.Context {
+	return peer.NewContext(withLimited(ctx, c), &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr()})
+}
+
+// run starts a goroutine of the Front. Its error ends the Front.
+func (f *Front) run(serve func() error) {
+	f.routines.Go(func() {
+		err := serve()
+		if err == nil || errors.Is(err, net.ErrClosed) || errors.Is(err, http.ErrServerClosed) {
+			return
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.mu.err == nil && !f.mu.closing {
+			f.mu.err = err
+			_ = f.listener.Close() // the first error is reported
+		}
+	})
+}
+
+// Addr returns the listener's address.
+func (f *Front) Addr() net.Addr { return f.listener.Addr() }
+
+// Done is closed after Shutdown or a failure, when all goroutines have ended.
+func (f *Front) Done() <-chan struct{} { return f.done }
+
+// Err returns why serving failed, nil before that and after Shutdown.
+func (f *Front) Err() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.err
+}
+
+// Shutdown closes the listener and all connections without a known protocol. It waits for HTTP
+// requests until ctx ends, and for the goroutines of the Front.
+func (f *Front) Shutdown(ctx context.Context) error {
+	f.stop() // first: errors from now on are not reported
+	f.mu.Lock()
+	f.mu.closing = true
+	for c := range f.mu.unknown {
+		_ = c.Close() // its goroutine sees the error
+	}
+	f.mu.Unlock()
+	err := f.listener.Close()
+	if errors.Is(err, net.ErrClosed) {
+		err = nil
+	}
+	if f.http != nil {
+		if herr := f.http.Shutdown(ctx); herr != nil && !errors.Is(herr, net.ErrClosed) {
+			err = errors.Join(herr, f.http.Close())
+		}
+	}
+	_ = f.httpConn.Close()
+	_ = f.grpcConn.Close()
+	<-f.done
+	return err
+}
+
+// acceptLoop accepts connections until the listener is closed. Without free descriptors it waits a
+// little, as net/http does.
+func (f *Front) acceptLoop() error {
+	const firstPause, longestPause = 5 * time.Millisecond, time.Second
+	pause := firstPause
+	for {
+		c, err := f.listener.Accept()
+		switch {
+		case err == nil:
+			pause = firstPause
+			f.routines.Go(func() { f.route(c) })
+		case errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ECONNABORTED):
+			f.cfg.Logger.Warn("cannot accept a connection, trying again", zap.Error(err), zap.Duration("retry-in", pause))
+			timer := f.cfg.Clock.NewTimer(pause)
+			select {
+			case <-timer.C():
+			case <-f.ctx.Done():
+			}
+			timer.Stop()
+			pause = min(2*pause, longestPause)
+		default:
+			_ = f.httpConn.Close()
+			_ = f.grpcConn.Close()
+			return err
+		}
+	}
+}
+
+// route detects the protocol of a connection and passes it to its server.
+func (f *Front) route(c net.Conn) {
+	if !f.hold(c) {
+		_ = c.Close()
+		return
+	}
+	known, to := f.identify(c)
+	f.letGo(c)
+	if to == nil || to == f.grpcConn && f.rejectsGRPC(known) {
+		_ = c.Close()
+		return
+	}
+	if l := limitedBelow(known); l != nil && to == f.grpcConn {
+		l.request(1) // gRPC does not report its calls
+	}
+	to.put(known)
+}
+
+// rejectsGRPC reports whether an HTTP/2 connection is to be closed because of RejectGRPC.
+func (f *Front) rejectsGRPC(c net.Conn) bool {
+	if f.cfg.RejectGRPC == nil || !f.cfg.RejectGRPC() {
+		return false
+	}
+	secure, ok := c.(*tls.Conn)
+	if !ok {
+		return true
+	}
+	raw, ok := secure.NetConn().(*offering)
+	return !ok || !slices.Contains(raw.protocols, alpnHTTP1)
+}
+
+// identify returns the connection for its server and the queue of that server, nil if there is
+// none.
+func (f *Front) identify(c net.Conn) (net.Conn, *queue) {
+	if f.cfg.Secure != nil && f.cfg.Secure.Only {
+		return f.secure(c)
+	}
+	var head [len(preface)]byte
+	n, kind, err := f.sniff(c, head[:])
+	if err != nil {
+		return nil, nil
+	}
+	known := &sniffed{Conn: c, head: append([]byte(nil), head[:n]...)}
+	switch {
+	case kind == protocolTLS:
+		return f.secure(known)
+	case f.cfg.HTTP == nil || f.cfg.GRPC != nil && kind == protocolHTTP2:
+		return known, f.grpcConn
+	}
+	return known, f.httpConn
+}
+
+// hold registers a connection for Shutdown. After Shutdown it returns false.
+func (f *Front) hold(c net.Conn) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.closing {
+		return false
+	}
+	f.mu.unknown[c] = struct{}{}
+	return true
+}
+
+func (f *Front) letGo(c net.Conn) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.mu.unknown, c)
+}
+
+// sniff reads until the protocol is known and returns how many bytes of head are filled.
+func (f *Front) sniff(c net.Conn, head []byte) (n int, p protocol, err error) {
+	if f.cfg.IdleTimeout > 0 {
+		if err := c.SetReadDeadline(f.cfg.Clock.Now().Add(f.cfg.IdleTimeout)); err != nil {
+			return 0, protocolUnknown, err
+		}
+	}
+	for p = protocolUnknown; p == protocolUnknown; p = f.classify(head[:n]) {
+		k, err := c.Read(head[n:])
+		n += k
+		if err != nil && f.classify(head[:n]) == protocolUnknown {
+			return n, protocolUnknown, err
+		}
+	}
+	return n, p, c.SetReadDeadline(time.Time{})
+}
+
+// classify is the function classify, with TLS if both TLS and plain connections are allowed.
+func (f *Front) classify(head []byte) protocol {
+	if f.cfg.Secure != nil && beginsTLS(head) {
+		return protocolTLS
+	}
+	return classify(head)
+}

@@ -1,0 +1,159 @@
+package httpserver
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/http/pprof"
+	"runtime"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+	"golang.org/x/net/trace"
+
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/config"
+)
+
+// Config is the configuration of the handlers.
+type Config struct {
+	Health Health
+	// Troubles returns texts about problems of a working member.
+	Troubles func() []string
+	// Storage says whether the member can do its job. It may be nil.
+	Storage StorageHealth
+	Observe HealthObserver
+	// Versions returns the versions of the program, the cluster and the storage; ""
+	// is not decided yet.
+	Versions func() (server, cluster, storage string)
+	// Metrics serves /metrics.
+	Metrics http.Handler
+	// Vars returns the variables for /debug/vars in addition to the memory statistics: cmdline,
+	// file_descriptor_limit, raft.status. It is called for each request.
+	Vars func() map[string]any
+	// Pprof enables /debug/pprof/.
+	Pprof bool
+	// Traces enables /debug/requests and /debug/events, the pages of golang.org/x/net/trace.
+	Traces bool
+	// HostWhitelist and CORS: see access.go.
+	HostWhitelist []string
+	CORS          []string
+	// Gateway serves everything below /v3/ and /keelson/; nil without one.
+	Gateway http.Handler
+	// IgnoresNames reports whether the name in a client's certificate identifies a user, but not
+	// for the gateway. May be nil.
+	IgnoresNames func() bool
+	Logger       *zap.Logger
+	// Guard logs and counts panics of the handlers. It may be nil.
+	Guard *lifecycle.Guard
+}
+
+// NewClientHandler returns the handler for client URLs.
+func NewClientHandler(c Config) http.Handler {
+	mux := http.NewServeMux()
+	costly := newCostlyPages()
+	c.installHealth(mux, costly)
+	mux.HandleFunc("/version", c.version)
+	mux.Handle("/debug/vars", costly.limit(http.HandlerFunc(c.debugVars)))
+	if c.Gateway != nil {
+		mux.Handle("/v3/", c.Gateway)
+		mux.Handle("/keelson/", c.Gateway)
+	}
+	if c.Pprof {
+		installPprof(mux, c.Vars)
+	}
+	if c.Traces {
+		mux.HandleFunc("/debug/requests", func(w http.ResponseWriter, r *http.Request) { trace.Render(w, r, true) })
+		mux.HandleFunc("/debug/events", func(w http.ResponseWriter, r *http.Request) { trace.RenderEvents(w, r, true) })
+	}
+	h := &access{hosts: c.HostWhitelist, origins: c.CORS, ignoresNames: c.IgnoresNames, next: mux, lg: c.Logger}
+	return c.Guard.Handler("http", h)
+}
+
+// NewMetricsHandler returns the handler for metrics URLs. It does not check hosts and origins,
+// because monitoring systems and probes use it.
+func NewMetricsHandler(c Config) http.Handler {
+	mux := http.NewServeMux()
+	c.installHealth(mux, newCostlyPages())
+	return c.Guard.Handler("http", mux)
+}
+
+func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
+	mux.Handle("/metrics", costly.limit(c.Metrics))
+	mux.Handle("/health", &healthPage{c.Health, c.Storage, c.Observe, c.Logger})
+	installProbe(mux, probe{kind: "livez", checks: livezChecks(c.Health), observe: c.Observe, lg: c.Logger})
+	installProbe(mux, probe{
+		kind: "readyz", checks: readyzChecks(c.Health), storage: c.Storage, notes: c.Troubles,
+		observe: c.Observe, lg: c.Logger,
+	})
+}
+
+// versionAnswer is the body of /version, in this order.
+type versionAnswer struct {
+	Server  string `json:"etcdserver"`
+	Cluster string `json:"etcdcluster"`
+	Storage string `json:"storage"`
+}
+
+func (c *Config) version(w http.ResponseWriter, r *http.Request) {
+	if refuseMethod(w, r) {
+		return
+	}
+	var a versionAnswer
+	a.Server, a.Cluster, a.Storage = c.Versions()
+	if a.Cluster == "" {
+		a.Cluster = "not_decided"
+	}
+	if a.Storage == "" {
+		a.Storage = "unknown"
+	}
+	w.Header().Set(config.VersionHeader, config.KeelsonVersion)
+	body, err := json.Marshal(a)
+	if err != nil { // three strings always encode
+		panic(err)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	_, _ = w.Write(body) // an error means that the client is gone
+}
+
+// debugVars writes the variables, sorted by name.
+func (c *Config) debugVars(w http.ResponseWriter, r *http.Request) {
+	if refuseMethod(w, r) {
+		return
+	}
+	var mem runtime.MemStats
+	runtime.ReadMemStats(&mem)
+	vars := map[string]any{"memstats": mem}
+	maps.Copy(vars, c.Vars())
+	w.Header().Set("Content-Type", "application/json; charset=utf-8")
+	sep := "{\n"
+	for _, name := range slices.Sorted(maps.Keys(vars)) {
+		value, err := json.Marshal(vars[name])
+		if err != nil {
+			value = []byte("null")
+		}
+		fmt.Fprintf(w, "%s%q: %s", sep, name, value)
+		sep = ",\n"
+	}
+	fmt.Fprint(w, "\n}\n")
+}
+
+// mutexProfileFraction: one of so many contended locks is recorded.
+const mutexProfileFraction = 5
+
+func installPprof(mux *http.ServeMux, vars func() map[string]any) {
+	runtime.SetMutexProfileFraction(mutexProfileFraction)
+	mux.HandleFunc("/debug/pprof/", pprof.Index)
+	mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
+	mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
+	mux.HandleFunc("/debug/pprof/cmdline", func(w http.ResponseWriter, _ *http.Request) {
+		args, _ := vars()["cmdline"].([]string) // without passwords, unlike pprof.Cmdline
+		fmt.Fprint(w, strings.Join(args, "\x00"))
+	})
+	mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
+	for _, name := range []string{"heap", "goroutine", "threadcreate", "block", "mutex"} {
+		mux.Handle("/debug/pprof/"+name, pprof.Handler(name))
+	}
+}

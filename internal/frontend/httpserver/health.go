@@ -1,0 +1,140 @@
+package httpserver
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/state/alarm"
+)
+
+// Health is the state of the server for the health pages. Methods may be called from any goroutine.
+// Only Read blocks.
+type Health interface {
+	// Alarms returns the active alarms of all members.
+	Alarms() []alarm.Alarm
+	HasLeader() bool
+	IsLearner() bool
+	// Read makes a small read like a client. It ends with ctx or after the server's request
+	// timeout.
+	Read(ctx context.Context, linearizable bool) error
+}
+
+// StorageHealth says whether the member's storage lets it do its job. Its methods never block.
+type StorageHealth interface {
+	// Unfit returns why the member cannot do its job, or "" if it can.
+	Unfit() string
+	// Withdrawn reports whether the member has left its clients to healthier members.
+	Withdrawn() bool
+}
+
+// HealthObserver gets the results, for metrics.
+type HealthObserver interface {
+	// HealthAnswered reports an answer of /health.
+	HealthAnswered(healthy bool)
+	// HealthChecked reports one check of "livez" or "readyz".
+	HealthChecked(kind, name string, ok bool)
+}
+
+// healthAnswer is the body of /health, in this order.
+type healthAnswer struct {
+	Health string `json:"health"`
+	Reason string `json:"reason"`
+}
+
+// healthPage serves /health.
+type healthPage struct {
+	health  Health
+	storage StorageHealth // may be nil
+	observe HealthObserver
+	lg      *zap.Logger
+}
+
+func (p *healthPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if refuseMethod(w, r) {
+		p.lg.Warn("/health error", zap.Int("status-code", http.StatusMethodNotAllowed))
+		return
+	}
+	q := r.URL.Query()
+	reason := p.whyUnhealthy(r.Context(), q["exclude"], q.Get("serializable") == "true")
+	p.observe.HealthAnswered(reason == "")
+
+	answer := healthAnswer{Health: "true"}
+	if reason != "" {
+		answer = healthAnswer{Health: "false", Reason: reason}
+	}
+	body, err := json.Marshal(answer)
+	if err != nil { // two strings always encode
+		panic(err)
+	}
+	if reason != "" {
+		http.Error(w, string(body), http.StatusServiceUnavailable)
+		p.lg.Warn("/health error", zap.ByteString("output", body), zap.Int("status-code", http.StatusServiceUnavailable))
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	_, _ = w.Write(body) // an error means that the client is gone
+	p.lg.Debug("/health OK", zap.Int("status-code", http.StatusOK))
+}
+
+// whyUnhealthy checks alarms, the leader and a read. It returns the reason, or "" if healthy.
+func (p *healthPage) whyUnhealthy(ctx context.Context, excluded []string, serializable bool) string {
+	for _, a := range p.health.Alarms() {
+		if slices.Contains(excluded, a.Kind.String()) {
+			p.lg.Debug("/health excluded alarm", zap.Stringer("alarm", a.Kind))
+			continue
+		}
+		p.lg.Warn("serving /health false due to an alarm", zap.Stringer("member-id", a.Member), zap.Stringer("alarm", a.Kind))
+		switch a.Kind {
+		case alarm.NoSpace, alarm.Corrupt:
+			return "ALARM " + a.Kind.String()
+		}
+		return "ALARM UNKNOWN"
+	}
+	if reason := p.storageProblem(excluded, serializable); reason != "" {
+		return "STORAGE ERROR:" + reason
+	}
+	if !serializable && !p.health.HasLeader() {
+		p.lg.Warn("serving /health false; no leader")
+		return "RAFT NO LEADER"
+	}
+	if err := p.health.Read(ctx, !serializable); err != nil && !isAuthError(err) {
+		p.lg.Warn("serving /health false; Range fails", zap.Error(err))
+		return "RANGE ERROR:" + err.Error()
+	}
+	return ""
+}
+
+// storageProblem returns why the member cannot do its job, or "". Liveness probes exclude NOSPACE or
+// ask for a serializable check, and should not restart a member that is still its clients' best
+// choice. For them only a member that has withdrawn is unhealthy.
+func (p *healthPage) storageProblem(excluded []string, serializable bool) string {
+	if p.storage == nil {
+		return ""
+	}
+	lenient := serializable || slices.Contains(excluded, alarm.NoSpace.String())
+	if lenient && !p.storage.Withdrawn() {
+		return ""
+	}
+	return p.storage.Unfit()
+}
+
+// isAuthError reports whether a read failed only for lack of permissions, which is healthy.
+func isAuthError(err error) bool {
+	return errors.Is(err, errs.ErrUserEmpty) || errors.Is(err, errs.ErrPermissionDenied)
+}
+
+// refuseMethod refuses all methods except GET with 405.
+func refuseMethod(w http.ResponseWriter, r *http.Request) bool {
+	if r.Method == http.MethodGet {
+		return false
+	}
+	w.Header().Set("Allow", http.MethodGet)
+	http.Error(w, "Method Not Allowed", http.StatusMethodNotAllowed)
+	return true
+}

@@ -1,0 +1,285 @@
+package httpserver
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"sync"
+	"syscall"
+	"time"
+
+	"keelson/internal/base/clock"
+)
+
+// Conns limits the open connections of one or more listeners together. Beyond the limit, new ones
+// wait in the kernel's queue. With MakeWay, the connection that was idle longest is closed instead.
+type Conns struct {
+	most  func() int
+	clock clock.Clock // nil without MakeWay
+
+	mu struct {
+		sync.Mutex
+		open    int
+		changed chan struct{} // closed when a connection is closed, or is the first to be idle
+		idle    list.List     // of *limited without a request, with clock; longest first
+	}
+}
+
+// NewConns returns a limit. most is called for each connection.
+func NewConns(most func() int) *Conns {
+	c := &Conns{most: most}
+	c.mu.changed = make(chan struct{})
+	return c
+}
+
+// MakeWay closes idle connections for new ones. Call it before Limit. It needs a Front, which
+// reports HTTP requests. gRPC connections are never closed.
+func (c *Conns) MakeWay(clk clock.Clock) *Conns {
+	c.clock = clk
+	return c
+}
+
+// leastIdle is the time that each connection has for a request. So clients that reconnect at once
+// do not keep others out.
+const leastIdle = 250 * time.Millisecond
+
+// LimitConns limits the open connections of a listener to n.
+func LimitConns(l net.Listener, n int) net.Listener {
+	return NewConns(func() int { return n }).Limit(l)
+}
+
+// Limit returns l with the limit.
+func (c *Conns) Limit(l net.Listener) net.Listener {
+	return &limit{Listener: l, conns: c, closed: make(chan struct{})}
+}
+
+// acquire waits until another connection is allowed. It returns false if closed is closed first.
+func (c *Conns) acquire(closed <-chan struct{}) bool {
+	for {
+		c.mu.Lock()
+		if c.mu.open < c.most() {
+			c.mu.open++
+			c.mu.Unlock()
+			return true
+		}
+		changed, oldest := c.mu.changed, c.mu.idle.Front()
+		var due time.Duration
+		if oldest != nil {
+			due = leastIdle - c.clock.Now().Sub(oldest.Value.(*limited).since)
+		}
+		c.mu.Unlock()
+		if oldest != nil && due <= 0 {
+			_ = oldest.Value.(*limited).Close() // its server notices
+			continue
+		}
+		var timer clock.Timer
+		var elapsed <-chan time.Time
+		if oldest != nil {
+			timer = c.clock.NewTimer(due)
+			elapsed = timer.C()
+		}
+		select {
+		case <-changed:
+		case <-elapsed:
+		case <-closed:
+		}
+		if timer != nil {
+			timer.Stop()
+		}
+		select {
+		case <-closed:
+			return false
+		default:
+		}
+	}
+}
+
+// notifyLocked wakes the listeners that wait in acquire.
+func (c *Conns) notifyLocked() {
+	close(c.mu.changed)
+	c.mu.changed = make(chan struct{})
+}
+
+func (c *Conns) release(l *limited) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.open--
+	c.notifyLocked()
+	if l == nil {
+		return
+	}
+	l.closed = true
+	if l.idle != nil {
+		c.mu.idle.Remove(l.idle)
+		l.idle = nil
+	}
+}
+
+// limit is a listener with a limit.
+type limit struct {
+	net.Listener
+	conns  *Conns
+	once   sync.Once
+	closed chan struct{}
+}
+
+// Accept implements net.Listener.
+func (l *limit) Accept() (net.Conn, error) {
+	if l.conns.clock != nil {
+		return l.acceptNow()
+	}
+	if !l.conns.acquire(l.closed) {
+		return nil, net.ErrClosed
+	}
+	c, err := l.Listener.Accept()
+	if err != nil {
+		l.conns.release(nil)
+		return nil, err
+	}
+	return l.conns.hold(c), nil
+}
+
+// acceptNow accepts a connection and then closes an idle one if necessary.
+func (l *limit) acceptNow() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	if !l.conns.acquire(l.closed) {
+		_ = c.Close()
+		return nil, net.ErrClosed
+	}
+	return l.conns.hold(c), nil
+}
+
+// Close implements net.Listener.
+func (l *limit) Close() error {
+	l.once.Do(func() { close(l.closed) })
+	return l.Listener.Close()
+}
+
+// limited is a connection that counts until it is closed. Unlike the type of x/net/netutil it keeps
+// the connection's other methods.
+type limited struct {
+	net.Conn
+	conns *Conns
+	once  sync.Once
+
+	// Guarded by conns.mu.
+	closed   bool
+	requests int
+	since    time.Time     // the last request ended
+	idle     *list.Element // in conns.idle; nil during a request, after Close, and without MakeWay
+}
+
+// hold returns the connection after acquire.
+func (c *Conns) hold(nc net.Conn) *limited {
+	l := &limited{Conn: nc, conns: c}
+	if c.clock != nil {
+		c.mu.Lock()
+		l.idleLocked()
+		c.mu.Unlock()
+	}
+	return l
+}
+
+func (c *limited) idleLocked() {
+	c.since = c.conns.clock.Now()
+	c.idle = c.conns.mu.idle.PushBack(c)
+	if c.conns.mu.idle.Len() == 1 {
+		c.conns.notifyLocked()
+	}
+}
+
+func (c *limited) Close() error {
+	err := c.Conn.Close()
+	c.once.Do(func() { c.conns.release(c) })
+	return err
+}
+
+// request counts the start (1) or end (-1) of a request.
+func (c *limited) request(change int) {
+	m := &c.conns.mu
+	m.Lock()
+	defer m.Unlock()
+	c.requests += change
+	switch {
+	case c.requests > 0 && c.idle != nil:
+		m.idle.Remove(c.idle)
+		c.idle = nil
+	case c.requests == 0 && !c.closed:
+		c.idleLocked()
+	}
+}
+
+// limitedKey is the context key for the *limited of a request's connection.
+type limitedKey struct{}
+
+func withLimited(ctx context.Context, c net.Conn) context.Context {
+	if l := limitedBelow(c); l != nil {
+		return context.WithValue(ctx, limitedKey{}, l)
+	}
+	return ctx
+}
+
+// limitedBelow returns the *limited of a connection, nil without MakeWay.
+func limitedBelow(c net.Conn) *limited {
+	for {
+		if l, ok := c.(*limited); ok {
+			if l.conns.clock == nil {
+				return nil
+			}
+			return l
+		}
+		wrapper, ok := c.(interface{ NetConn() net.Conn })
+		if !ok {
+			return nil
+		}
+		c = wrapper.NetConn()
+	}
+}
+
+// countRequests reports requests to their connections.
+func countRequests(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if l, ok := r.Context().Value(limitedKey{}).(*limited); ok {
+			l.request(1)
+			defer l.request(-1)
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
+// NetConn is the connection below, as with tls.Conn.
+func (c *limited) NetConn() net.Conn { return c.Conn }
+
+// NetConn is the connection below, as with tls.Conn.
+func (s *sniffed) NetConn() net.Conn { return s.Conn }
+
+// NetConn is the connection below, as with tls.Conn.
+func (o *offering) NetConn() net.Conn { return o.Conn }
+
+// CloseWrite closes the sending direction.
+func (c *limited) CloseWrite() error { return closeWrite(c.Conn) }
+
+// SyscallConn implements syscall.Conn.
+func (c *limited) SyscallConn() (syscall.RawConn, error) { return syscallConn(c.Conn) }
+
+// SyscallConn implements syscall.Conn. Bytes read by sniff are not available there.
+func (s *sniffed) SyscallConn() (syscall.RawConn, error) { return syscallConn(s.Conn) }
+
+func closeWrite(c net.Conn) error {
+	if half, ok := c.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+func syscallConn(c net.Conn) (syscall.RawConn, error) {
+	if sc, ok := c.(syscall.Conn); ok {
+		return sc.SyscallConn()
+	}
+	return nil, errors.ErrUnsupported
+}

@@ -1,0 +1,149 @@
+package httpserver
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/testing/fakeclock"
+)
+
+// TestMakeWay: for a new connection the one is closed that has been without a request
+// for longest, but not before it had time to send one; never one with a request.
+func TestMakeWay(t *testing.T) {
+	clk := fakeclock.New(time.Unix(1, 0))
+	arrived, goOn := make(chan struct{}), make(chan struct{})
+	cfg := frontConfig(nil)
+	cfg.HTTP = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/long" {
+			arrived <- struct{}{}
+			<-goOn
+		}
+		_, _ = io.WriteString(w, "hello "+r.URL.Path)
+	})
+	l := &counted{Listener: listen(t)}
+	f := Serve(NewConns(func() int { return 3 }).MakeWay(clk).Limit(l), cfg)
+	defer shutdown(t, f)
+	long, answer := dial(t, f), make(chan string)
+	go func() { answer <- fetch(t, long, "/long") }()
+	<-arrived
+	silent, served := dial(t, f), dial(t, f)
+	fetch(t, served, "/1") // it was accepted last, so silent is older
+	clk.Advance(leastIdle / 2)
+	newest := dial(t, f)
+	clk.BlockUntil(1)
+	if n := l.count(); n != 4 {
+		t.Errorf("%d accepted, want the new one, too", n)
+	}
+	fetch(t, served, "/2") // silent stays the oldest
+	clk.Advance(leastIdle / 2)
+	if _, err := silent.Read(make([]byte, 1)); err == nil {
+		t.Error("the idle connection is still open")
+	}
+	if got := fetch(t, newest, "/3"); got != "hello /3" {
+		t.Errorf("%q", got)
+	}
+	if got := fetch(t, served, "/4"); got != "hello /4" {
+		t.Errorf("%q", got)
+	}
+	close(goOn)
+	if got := <-answer; got != "hello /long" {
+		t.Errorf("%q", got)
+	}
+}
+
+// TestSharedLimit: what one listener has open, another cannot have.
+func TestSharedLimit(t *testing.T) {
+	conns := NewConns(func() int { return 2 }) // each listener has a place for its next one
+	one, two := &counted{Listener: listen(t)}, &counted{Listener: listen(t)}
+	f := Serve(conns.Limit(one), frontConfig(nil))
+	first := dial(t, f)
+	fetch(t, first, "/")
+	second := dial(t, f)
+	fetch(t, second, "/")
+	g := Serve(conns.Limit(two), frontConfig(nil))
+	third := dial(t, g)
+	if n := two.count(); n != 0 {
+		t.Errorf("%d accepted", n)
+	}
+	_, _ = first.Close(), second.Close()
+	if got := fetch(t, third, "/3"); got != "hello /3" {
+		t.Errorf("%q", got)
+	}
+	shutdown(t, f)
+	shutdown(t, g)
+}
+
+// TestGRPCStays: a connection that speaks gRPC does not make way, one that says nothing does.
+func TestGRPCStays(t *testing.T) {
+	clk := fakeclock.New(time.Unix(1, 0))
+	srv := grpc.NewServer()
+	f := Serve(NewConns(func() int { return 2 }).MakeWay(clk).Limit(listen(t)), frontConfig(srv))
+	speaks, silent := dial(t, f), dial(t, f)
+	if _, err := io.WriteString(speaks, preface+"\x00\x00\x00\x04\x00\x00\x00\x00\x00"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.ReadFull(speaks, make([]byte, 9)); err != nil {
+		t.Fatal(err)
+	}
+	newest := dial(t, f)
+	clk.BlockUntil(1)
+	clk.Advance(leastIdle)
+	if got := fetch(t, newest, "/"); got != "hello /" {
+		t.Errorf("%q", got)
+	}
+	if _, err := silent.Read(make([]byte, 1)); err == nil {
+		t.Error("the idle connection is still open")
+	}
+	if _, err := speaks.Read(make([]byte, 1)); err != nil {
+		t.Errorf("the one that speaks gRPC: %v", err)
+	}
+	srv.Stop()
+	shutdown(t, f)
+}
+
+// TestClosedDuringRequest: a connection that is closed before its request has ended cannot
+// make way once more.
+func TestClosedDuringRequest(t *testing.T) {
+	c := NewConns(func() int { return 1 }).MakeWay(fakeclock.New(time.Unix(1, 0)))
+	conn, other := net.Pipe()
+	defer other.Close()
+	if !c.acquire(nil) {
+		t.Fatal("no place")
+	}
+	l := c.hold(conn)
+	l.request(1)
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	l.request(-1)
+	if n := c.mu.idle.Len(); n != 0 || c.mu.open != 0 {
+		t.Errorf("%d to make way, %d open", n, c.mu.open)
+	}
+}
+
+// A new connection that found all others busy gets the place of the first one to become idle.
+func TestMakeWayAfterRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := NewConns(func() int { return 1 }).MakeWay(clock.Real{})
+		conn, other := net.Pipe()
+		defer other.Close()
+		c.acquire(nil)
+		busy := c.hold(conn)
+		busy.request(1)
+		acquired := make(chan bool, 1)
+		go func() { acquired <- c.acquire(t.Context().Done()) }()
+		synctest.Wait()
+		busy.request(-1)
+		<-time.After(2 * leastIdle) // virtual time
+		if len(acquired) == 0 {
+			t.Error("the new connection still waits, want it to replace the idle one")
+		}
+	})
+}

@@ -1,0 +1,140 @@
+package httpserver
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/state/alarm"
+)
+
+// check is one line of /livez or /readyz.
+type check struct {
+	name string
+	run  func(ctx context.Context) error
+}
+
+func livezChecks(h Health) []check {
+	return []check{{"serializable_read", func(ctx context.Context) error { return h.Read(ctx, false) }}}
+}
+
+func readyzChecks(h Health) []check {
+	return []check{
+		{"data_corruption", func(context.Context) error { return corruption(h) }},
+		{"serializable_read", func(ctx context.Context) error { return h.Read(ctx, false) }},
+		{"linearizable_read", func(ctx context.Context) error { return h.Read(ctx, true) }},
+		{"non_learner", func(context.Context) error {
+			if h.IsLearner() {
+				return errors.New("not supported for learner")
+			}
+			return nil
+		}},
+	}
+}
+
+func corruption(h Health) error {
+	for _, a := range h.Alarms() {
+		if a.Kind == alarm.Corrupt {
+			return errors.New("alarm activated: CORRUPT")
+		}
+	}
+	return nil
+}
+
+// probe serves /livez or /readyz with all checks, or one of its sub-paths
+// with one.
+type probe struct {
+	kind    string // "livez"
+	path    string // "/livez/serializable_read"
+	checks  []check
+	storage StorageHealth   // checked before the others; may be nil
+	notes   func() []string // additional lines; may be nil
+	observe HealthObserver
+	lg      *zap.Logger
+}
+
+// storageCheck names the check of StorageHealth. etcd does not have it, so it has a line only when
+// it fails.
+const storageCheck = "storage"
+
+// installProbe registers the path of p's kind, and one path below it for each check.
+func installProbe(mux *http.ServeMux, p probe) {
+	p.path = "/" + p.kind
+	mux.Handle(p.path, &p)
+	for _, c := range p.checks {
+		one := &probe{kind: p.kind, path: p.path + "/" + c.name, checks: []check{c}, observe: p.observe, lg: p.lg}
+		mux.Handle(one.path, one)
+	}
+}
+
+func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if refuseMethod(w, r) {
+		p.lg.Warn("Health request error", zap.String("path", p.path), zap.Int("status-code", http.StatusMethodNotAllowed))
+		return
+	}
+	q := r.URL.Query()
+	lines, ok := p.run(r.Context(), q["exclude"])
+	if p.notes != nil {
+		for _, note := range p.notes() {
+			lines += "[!]" + note + "\n"
+		}
+	}
+	if !ok {
+		http.Error(w, lines, http.StatusServiceUnavailable)
+		p.lg.Error("Health check error", zap.String("path", p.path), zap.String("reason", lines), zap.Int("status-code", http.StatusServiceUnavailable))
+		return
+	}
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	if _, verbose := q["verbose"]; !verbose {
+		lines = ""
+	}
+	_, _ = fmt.Fprint(w, lines+"ok\n") // an error means that the client is gone
+	p.lg.Debug("Health check OK", zap.String("path", p.path), zap.String("reason", lines), zap.Int("status-code", http.StatusOK))
+}
+
+// run runs the checks that are not excluded, one after the other.
+func (p *probe) run(ctx context.Context, excluded []string) (lines string, ok bool) {
+	p.warnUnknown(excluded)
+	if p.storage != nil && !slices.Contains(excluded, storageCheck) {
+		if reason := p.storage.Unfit(); reason != "" {
+			// The other checks are skipped because their reads could wait for the request timeout.
+			return fmt.Sprintf("[-]%s failed: %s\n", storageCheck, reason), false
+		}
+	}
+	var b strings.Builder
+	ok = true
+	for _, c := range p.checks {
+		if slices.Contains(excluded, c.name) {
+			continue
+		}
+		err := c.run(ctx)
+		p.observe.HealthChecked(p.kind, c.name, err == nil)
+		if err != nil {
+			ok = false
+			fmt.Fprintf(&b, "[-]%s failed: %v\n", c.name, err)
+			continue
+		}
+		fmt.Fprintf(&b, "[+]%s ok\n", c.name)
+	}
+	return b.String(), ok
+}
+
+// warnUnknown logs unknown checks. They are no error, because another version may have them.
+func (p *probe) warnUnknown(excluded []string) {
+	var unknown []string
+	for _, name := range excluded {
+		known := name == storageCheck || slices.ContainsFunc(p.checks, func(c check) bool { return c.name == name })
+		if name != "" && !known {
+			unknown = append(unknown, name)
+		}
+	}
+	if len(unknown) > 0 {
+		p.lg.Warn("some health checks cannot be excluded", zap.Strings("missing-health-checks", unknown))
+	}
+}

@@ -1,0 +1,248 @@
+package httpserver
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/peer"
+)
+
+// rejection is what a Front says of a connection it refused.
+type rejection struct {
+	from string
+	err  error
+}
+
+// secureFront serves plain and TLS connections; adjust may change that.
+type secureFront struct {
+	*Front
+	client   *tls.Config
+	rejected chan rejection
+	// seen gets the certificate count and the way of every gRPC request.
+	seen chan string
+}
+
+func newSecureFront(t *testing.T, adjust func(*FrontConfig)) *secureFront {
+	t.Helper()
+	lent := httptest.NewTLSServer(nil) // its certificate is all we want
+	defer lent.Close()
+	f := &secureFront{client: lent.Client().Transport.(*http.Transport).TLSClientConfig.Clone(), rejected: make(chan rejection, 10), seen: make(chan string, 10)}
+	way := func(name string) grpc.ServerOption {
+		return grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+			p, _ := peer.FromContext(ctx)
+			info, secure := p.AuthInfo.(credentials.TLSInfo)
+			f.seen <- fmt.Sprintf("%s tls=%t h2=%t", name, secure, info.State.NegotiatedProtocol == "h2")
+			return next(ctx, req)
+		})
+	}
+	native := grpc.NewServer(grpc.Creds(GRPCCredentials()), way("native"))
+	through := grpc.NewServer(grpc.Creds(GRPCCredentials()), way("through HTTP"))
+	healthpb.RegisterHealthServer(through, health.NewServer())
+	cfg := frontConfig(native)
+	cfg.HTTP = &access{next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Content-Type") == "application/grpc" {
+			through.ServeHTTP(w, r)
+			return
+		}
+		hello().ServeHTTP(w, r)
+	})}
+	cfg.Secure = &Secure{
+		Config:   &tls.Config{Certificates: lent.TLS.Certificates, NextProtos: []string{"h2"}},
+		Rejected: func(c *tls.Conn, err error) { f.rejected <- rejection{c.RemoteAddr().String(), err} },
+	}
+	if adjust != nil {
+		adjust(&cfg)
+	}
+	f.Front = Serve(listen(t), cfg)
+	t.Cleanup(func() {
+		through.Stop()
+		native.Stop()
+		shutdown(t, f.Front)
+	})
+	return f
+}
+
+// tls is a client configuration that offers these protocols.
+func (f *secureFront) tls(offers ...string) *tls.Config {
+	c := f.client.Clone()
+	c.NextProtos = offers
+	return c
+}
+
+// check calls gRPC and returns how it arrived.
+func (f *secureFront) check(t *testing.T, creds credentials.TransportCredentials) string {
+	t.Helper()
+	c, err := grpc.NewClient(f.Addr().String(), grpc.WithTransportCredentials(creds))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := healthpb.NewHealthClient(c).Check(within(t), &healthpb.HealthCheckRequest{}); err != nil {
+		t.Fatal(err)
+	}
+	return <-f.seen
+}
+
+func TestOnePortForEverything(t *testing.T) {
+	f := newSecureFront(t, nil)
+	for _, row := range []struct {
+		creds credentials.TransportCredentials
+		want  string
+	}{
+		{insecure.NewCredentials(), "native tls=false h2=false"},
+		{credentials.NewTLS(f.tls()), "native tls=true h2=true"}, // offers h2 by itself
+		{credentials.NewTLS(f.tls("h2", "http/1.1")), "through HTTP tls=true h2=true"},
+	} {
+		if got := f.check(t, row.creds); got != row.want {
+			t.Errorf("%s, want %s", got, row.want)
+		}
+	}
+	if got := fetch(t, dial(t, f.Front), "/plain"); !strings.Contains(got, "hello /plain") {
+		t.Error(got)
+	}
+	for _, h2 := range []bool{false, true} {
+		tr := &http.Transport{TLSClientConfig: f.client.Clone(), ForceAttemptHTTP2: h2}
+		r, err := (&http.Client{Transport: tr}).Get("https://" + f.Addr().String() + "/x")
+		if err != nil {
+			t.Fatal(err)
+		}
+		body, _ := io.ReadAll(r.Body)
+		r.Body.Close()
+		tr.CloseIdleConnections()
+		if string(body) != "hello /x" || (r.ProtoMajor == 2) != h2 || r.Header.Get("Access-Control-Allow-Origin") != "*" {
+			t.Errorf("h2=%t: %s %s %v", h2, r.Proto, body, r.Header)
+		}
+	}
+}
+
+func TestOnlyTLS(t *testing.T) {
+	f := newSecureFront(t, func(c *FrontConfig) { c.Secure.Only = true })
+	if got := f.check(t, credentials.NewTLS(f.tls())); got != "native tls=true h2=true" {
+		t.Error(got)
+	}
+	c := dial(t, f.Front)
+	if _, err := io.WriteString(c, "GET / HTTP/1.1\r\n\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	r := <-f.rejected
+	if r.from != c.LocalAddr().String() || r.err.Error() != "tls: first record does not look like a TLS handshake" {
+		t.Errorf("%v, from %v", r, c.LocalAddr())
+	}
+}
+
+func TestGarbageBesidePlain(t *testing.T) {
+	f := newSecureFront(t, nil)
+	if _, err := dial(t, f.Front).Write([]byte{0, 1, 2, 3, 4, 5, 6, 7}); err != nil {
+		t.Fatal(err)
+	}
+	if r := <-f.rejected; !strings.HasPrefix(r.err.Error(), "tls: first record does not look like") {
+		t.Error(r.err)
+	}
+}
+
+func TestOnlyGRPCWithTLS(t *testing.T) {
+	f := newSecureFront(t, func(c *FrontConfig) { c.HTTP = nil })
+	if got := f.check(t, credentials.NewTLS(f.tls("h2", "http/1.1"))); got != "native tls=true h2=true" {
+		t.Error(got)
+	}
+	c, err := tls.Dial("tcp", f.Addr().String(), f.tls("http/1.1"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if r := <-f.rejected; !errors.Is(r.err, errNoH2) {
+		t.Error(r.err)
+	}
+}
+
+func TestOnlyHTTPWithTLS(t *testing.T) {
+	f := newSecureFront(t, func(c *FrontConfig) { c.GRPC, c.HTTP, c.Secure.Only = nil, hello(), true })
+	tr := &http.Transport{TLSClientConfig: f.tls("h2"), ForceAttemptHTTP2: true}
+	r, err := (&http.Client{Transport: tr}).Get("https://" + f.Addr().String() + "/x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tr.CloseIdleConnections()
+	defer r.Body.Close()
+	if r.ProtoMajor != 2 {
+		t.Error(r.Proto)
+	}
+}
+
+func TestCheckAfterHandshake(t *testing.T) {
+	no := errors.New("not from there")
+	f := newSecureFront(t, func(c *FrontConfig) {
+		c.Secure.Check = func(_ context.Context, c *tls.Conn) error {
+			if !c.ConnectionState().HandshakeComplete {
+				return errors.New("too early")
+			}
+			return no
+		}
+	})
+	c, err := tls.Dial("tcp", f.Addr().String(), f.tls())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	if _, err := c.Read(make([]byte, 1)); err == nil {
+		t.Error("the connection is open")
+	}
+	if r := <-f.rejected; !errors.Is(r.err, no) {
+		t.Error(r.err)
+	}
+}
+
+func TestHandshakeThatStalls(t *testing.T) {
+	f := newSecureFront(t, func(c *FrontConfig) { c.HandshakeTimeout, c.Secure.Only = time.Millisecond, true })
+	stalled := dial(t, f.Front)
+	if _, err := stalled.Write([]byte{0x16, 3, 1}); err != nil {
+		t.Fatal(err)
+	}
+	var late net.Error
+	if r := <-f.rejected; !errors.As(r.err, &late) || !late.Timeout() {
+		t.Error(r.err)
+	}
+}
+
+// TestShutdownDuringHandshake: neither a stalled handshake nor a check that asks
+// a silent name server holds a stop up, and neither is logged.
+func TestShutdownDuringHandshake(t *testing.T) {
+	asked := make(chan struct{})
+	f := newSecureFront(t, func(c *FrontConfig) {
+		c.HandshakeTimeout = time.Hour
+		c.Secure.Check = func(ctx context.Context, _ *tls.Conn) error {
+			close(asked)
+			<-ctx.Done()
+			return ctx.Err()
+		}
+	})
+	c, err := tls.Dial("tcp", f.Addr().String(), f.tls())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	<-asked
+	if _, err := dial(t, f.Front).Write([]byte{0x16, 3, 1}); err != nil {
+		t.Fatal(err)
+	}
+	shutdown(t, f.Front)
+	select {
+	case r := <-f.rejected:
+		t.Errorf("logged: %v", r)
+	default:
+	}
+}

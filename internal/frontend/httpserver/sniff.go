@@ -1,0 +1,106 @@
+package httpserver
+
+import (
+	"errors"
+	"net"
+	"strings"
+	"sync"
+)
+
+// preface is the start of each HTTP/2 connection. HTTP/1 cannot start like this.
+const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+
+// protocol is the protocol of a connection.
+type protocol int
+
+const (
+	protocolUnknown protocol = iota // more bytes are needed
+	protocolHTTP1                   // or invalid: the HTTP server answers 400
+	protocolHTTP2
+	protocolTLS // only if TLS and plain connections share a port
+)
+
+// beginsTLS reports whether a connection starts with TLS. HTTP starts with a letter, a TLS
+// handshake with 0x16. All else is taken for a broken handshake, because those are logged.
+func beginsTLS(head []byte) bool {
+	if len(head) == 0 {
+		return false
+	}
+	lower := head[0] | 0x20
+	return lower < 'a' || lower > 'z'
+}
+
+// classify returns the protocol by the first bytes: HTTP/2 after the whole preface, HTTP/1 after
+// the first byte that differs from it.
+func classify(head []byte) protocol {
+	switch {
+	case !strings.HasPrefix(preface, string(head[:min(len(head), len(preface))])):
+		return protocolHTTP1
+	case len(head) < len(preface):
+		return protocolUnknown
+	}
+	return protocolHTTP2
+}
+
+// sniffed is a connection that returns the bytes read by sniff first.
+type sniffed struct {
+	net.Conn
+	head []byte
+}
+
+func (s *sniffed) Read(p []byte) (int, error) {
+	if len(s.head) == 0 {
+		return s.Conn.Read(p)
+	}
+	n := copy(p, s.head)
+	s.head = s.head[n:]
+	return n, nil
+}
+
+// CloseWrite closes the sending direction if the connection supports that.
+func (s *sniffed) CloseWrite() error {
+	if half, ok := s.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+// queue is a net.Listener for connections of a known protocol. put waits for Accept.
+type queue struct {
+	addr   net.Addr
+	conns  chan net.Conn
+	once   sync.Once
+	closed chan struct{}
+}
+
+func newQueue(addr net.Addr) *queue {
+	return &queue{addr: addr, conns: make(chan net.Conn), closed: make(chan struct{})}
+}
+
+// put passes c to Accept, or closes it after Close.
+func (q *queue) put(c net.Conn) {
+	select {
+	case q.conns <- c:
+	case <-q.closed:
+		_ = c.Close()
+	}
+}
+
+// Accept implements net.Listener.
+func (q *queue) Accept() (net.Conn, error) {
+	select {
+	case c := <-q.conns:
+		return c, nil
+	case <-q.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (q *queue) Close() error {
+	q.once.Do(func() { close(q.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (q *queue) Addr() net.Addr { return q.addr }

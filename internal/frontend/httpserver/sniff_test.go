@@ -1,0 +1,32 @@
+package httpserver
+
+import (
+	"errors"
+	"net"
+	"testing"
+)
+
+// halfConn counts how often its sending side was closed.
+type halfConn struct {
+	net.Conn
+	closed int
+}
+
+func (h *halfConn) CloseWrite() error {
+	h.closed++
+	return nil
+}
+
+// TestSniffedCloseWrite: what the connection below can do, the sniffed one can.
+func TestSniffedCloseWrite(t *testing.T) {
+	half := &halfConn{}
+	if err := (&sniffed{Conn: half}).CloseWrite(); err != nil || half.closed != 1 {
+		t.Errorf("%v, closed %d times", err, half.closed)
+	}
+	here, there := net.Pipe()
+	defer here.Close()
+	defer there.Close()
+	if err := (&sniffed{Conn: here}).CloseWrite(); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("a pipe has no halves, but: %v", err)
+	}
+}

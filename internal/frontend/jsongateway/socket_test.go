@@ -1,0 +1,169 @@
+package jsongateway
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gorilla/websocket"
+
+	"keelson/internal/testing/fakeclock"
+)
+
+func TestSocketWatch(t *testing.T) {
+	f, _, url := newTestGateway(t)
+	c, answer := openSocket(t, url, "/v3/watch", http.Header{"Sec-Websocket-Protocol": {"Bearer, tok"}})
+	if got := answer.Header.Get("Sec-Websocket-Protocol"); got != "Bearer" {
+		t.Errorf("protocol %q", got)
+	}
+	var pong string
+	c.SetPongHandler(func(s string) error { pong = s; return nil })
+	// One request in two frames with a ping between them.
+	write(t, c, frame(websocket.TextMessage, `{"create_request":`))
+	if err := c.WriteControl(websocket.PingMessage, []byte("hello"), time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	write(t, c, frame(final|continued, `{"watch_id":7}}`))
+	kind, payload, err := c.ReadMessage()
+	if err != nil || kind != websocket.TextMessage || strings.ReplaceAll(string(payload), " ", "") != `{"result":{"watch_id":"7","created":true}}` {
+		t.Errorf("after a request: %x %q, %v", kind, payload, err)
+	}
+	if pong != "hello" {
+		t.Errorf("after a ping: %q", pong)
+	}
+	if err := c.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Time{}); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
+		t.Errorf("after goodbye: %v", err)
+	}
+	if err := <-f.ended; err == nil {
+		t.Error("the call continues without its client")
+	}
+}
+
+// TestSocketLongAnswer: an answer that is sent in pieces is one message, and the end is announced.
+func TestSocketLongAnswer(t *testing.T) {
+	_, _, url := newTestGateway(t)
+	c, _ := openSocket(t, url, "/v3/watch", nil)
+	const size = 3 * pieceBytes
+	write(t, c, frame(final|websocket.TextMessage, fmt.Sprintf(`{"create_request":{"start_revision":%d}}`, size)))
+	if _, payload, err := c.ReadMessage(); err != nil || strings.Count(string(payload), "r") < size {
+		t.Errorf("%d bytes, %v", len(payload), err)
+	}
+	write(t, c, frame(final|websocket.TextMessage, `{"cancel_request":{}}`))
+	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
+		t.Errorf("after the answer: %v", err)
+	}
+}
+
+func TestSocketRefused(t *testing.T) {
+	_, _, url := newTestGateway(t)
+	for _, row := range []struct {
+		header, value string
+		code          int
+	}{
+		{"Sec-Websocket-Version", "8", 400},
+		{"Sec-Websocket-Key", "short", 400},
+	} {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url+"/v3/watch", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for k, v := range map[string]string{"Connection": "Upgrade", "Upgrade": "websocket", "Sec-Websocket-Version": "13", "Sec-Websocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="} {
+			r.Header.Set(k, v)
+		}
+		r.Header.Set(row.header, row.value)
+		answer, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		answer.Body.Close()
+		if answer.StatusCode != row.code {
+			t.Errorf("%s: %s gives %s, want %d", row.header, row.value, answer.Status, row.code)
+		}
+	}
+}
+
+// TestSocketGone: the call ends when the connection does, without a goodbye or
+// with nonsense.
+func TestSocketGone(t *testing.T) {
+	f, _, url := newTestGateway(t)
+	for _, last := range [][]byte{nil, {0x81, 0x01, 'x'}, {0xff, 0xff}, frame(final|3, ""), frame(websocket.PingMessage, "x")} {
+		c, _ := openSocket(t, url, "/v3/watch", nil)
+		write(t, c, frame(final|websocket.BinaryMessage, `{"create_request":{}}`))
+		if _, _, err := c.ReadMessage(); err != nil {
+			t.Fatalf("no answer to the first request: %v", err)
+		}
+		write(t, c, last)
+		if last == nil {
+			c.Close()
+		}
+		<-f.ended
+	}
+}
+
+// TestSocketBounds: a message of many frames has one bound.
+func TestSocketBounds(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	half := strings.Repeat("a", g.messageLimit*2/3)
+	c, _ := openSocket(t, url, "/v3/kv/put", nil)
+	write(t, c, frame(websocket.TextMessage, `{"key":"`+half))
+	write(t, c, frame(final|continued, half)[:8]) // what was not read when the server closes would reset the connection
+	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
+		t.Errorf("two frames that are too long together: %v", err)
+	}
+}
+
+// A WebSocket that stops in the middle of a large message is closed when others need its memory.
+func TestUnfinishedSocketMakesWay(t *testing.T) {
+	_, g, url := newTestGateway(t)
+	clk := fakeclock.New(time.Unix(100, 0))
+	p := g.budget.requests
+	p.mu.Lock()
+	p.clock = clk
+	p.mu.Unlock()
+	c, _ := openSocket(t, url, "/v3/kv/put", nil)
+	write(t, c, frame(websocket.TextMessage, `{"key":"`+strings.Repeat("a", 1000)))
+	awaitPool(t, p, "the message holds memory", func() bool { return len(p.timed) == 1 })
+	clk.Advance(stallTime)
+	p.evictOverdue()
+	if err := c.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
+		t.Fatal(err)
+	}
+	var err error
+	for err == nil {
+		_, _, err = c.ReadMessage()
+	}
+	if errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatal("the WebSocket is still open, want it to be closed")
+	}
+	fill(t, p) // nothing has leaked
+}
+
+func TestInnerRequest(t *testing.T) {
+	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "/v3/watch?method=DELETE", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for offered, want := range map[string]string{"Bearer, a.b": "Bearer a.b", "Bearer,a.b": "Bearer a.b", "chat": ""} {
+		r.Header.Set("Sec-WebSocket-Protocol", offered)
+		r.Header.Set("Origin", "o")
+		r.Header.Set("X-Other", "x")
+		inner := innerRequest(t.Context(), r, http.NoBody)
+		if got := inner.Header.Get("Authorization"); got != want {
+			t.Errorf("%q gives Authorization %q, want %q", offered, got, want)
+		}
+		if inner.Method != http.MethodPost || inner.Header.Get("Origin") != "o" || inner.Header.Get("X-Other") != "" {
+			t.Errorf("inner request %s %v", inner.Method, inner.Header)
+		}
+	}
+	r.AddCookie(&http.Cookie{Name: "token", Value: "c"})
+	if got := innerRequest(t.Context(), r, http.NoBody).Header.Get("Authorization"); got != "Bearer c" {
+		t.Errorf("with a cookie Authorization is %q", got)
+	}
+}

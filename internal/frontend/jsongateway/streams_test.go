@@ -1,0 +1,57 @@
+package jsongateway
+
+import (
+	"bufio"
+	"net/http"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"keelson/internal/server/caller"
+)
+
+// announcing announces each message.
+type announcing struct {
+	grpc.ServerStream
+	size int
+}
+
+func (s announcing) SendMsg(m any) error {
+	announcement := new(pb.WatchResponse)
+	announcement.ProtoReflect().SetUnknown(caller.Announcement(s.size))
+	if err := s.ServerStream.SendMsg(announcement); err != nil {
+		return err
+	}
+	return s.ServerStream.SendMsg(m)
+}
+
+// TestStreamWaitsForMemory: an announced message waits for its budget, and frees it when it is sent.
+func TestStreamWaitsForMemory(t *testing.T) {
+	_, g, url := newTestGateway(t, grpc.StreamInterceptor(func(impl any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+		if _, ok := caller.FromContext(ss.Context()).Metadata(caller.MetaAnnounceSizes); ok {
+			ss = announcing{ss, 1 << 30}
+		}
+		return handle(impl, ss)
+	}))
+	huge := g.budget.hugeResponses
+	held := fill(t, huge)
+	line := make(chan string, 1)
+	go func() {
+		answer, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"watch_id":3}}`))
+		if err != nil {
+			line <- err.Error()
+			return
+		}
+		defer answer.Body.Close()
+		text, _ := bufio.NewReader(answer.Body).ReadString('\n')
+		line <- text
+	}()
+	awaitPool(t, huge, "the message waits", func() bool { return huge.waiting == 1 })
+	held.release()
+	if got := <-line; !strings.Contains(got, `"created":true`) {
+		t.Errorf("got %s", got)
+	}
+	fill(t, huge) // nothing has leaked
+}

@@ -1,0 +1,87 @@
+package rpc
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/wire"
+	"keelson/internal/state"
+)
+
+// registerAuth adds the methods of etcdserverpb.Auth. All but Authenticate only differ in their
+// kind and in the fields of the response.
+func registerAuth(s *service, a Auth, lists *lists) {
+	unary(s, "Authenticate", a.Authenticate)
+	authMethod[pb.AuthEnableRequest](s, a, "AuthEnable", wire.KindAuthEnable,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthEnableResponse{Header: h} })
+	authMethod[pb.AuthDisableRequest](s, a, "AuthDisable", wire.KindAuthDisable,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthDisableResponse{Header: h} })
+	authMethod[pb.AuthStatusRequest](s, a, "AuthStatus", wire.KindAuthStatus,
+		func(h *pb.ResponseHeader, r *state.AuthResult) any {
+			return &pb.AuthStatusResponse{Header: h, Enabled: r.Enabled, AuthRevision: r.Revision}
+		})
+
+	authMethod[pb.AuthUserAddRequest](s, a, "UserAdd", wire.KindAuthUserAdd,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserAddResponse{Header: h} })
+	unary(s, "UserGet", listing(lists, authCall[pb.AuthUserGetRequest](a, wire.KindAuthUserGet,
+		func(h *pb.ResponseHeader, r *state.AuthResult) any {
+			return &pb.AuthUserGetResponse{Header: h, Roles: r.Names}
+		})))
+	unary(s, "UserList", listing(lists, authCall[pb.AuthUserListRequest](a, wire.KindAuthUserList,
+		func(h *pb.ResponseHeader, r *state.AuthResult) any {
+			return &pb.AuthUserListResponse{Header: h, Users: r.Names}
+		})))
+	authMethod[pb.AuthUserDeleteRequest](s, a, "UserDelete", wire.KindAuthUserDelete,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserDeleteResponse{Header: h} })
+	authMethod[pb.AuthUserChangePasswordRequest](s, a, "UserChangePassword", wire.KindAuthUserChangePassword,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any {
+			return &pb.AuthUserChangePasswordResponse{Header: h}
+		})
+	authMethod[pb.AuthUserGrantRoleRequest](s, a, "UserGrantRole", wire.KindAuthUserGrantRole,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserGrantRoleResponse{Header: h} })
+	authMethod[pb.AuthUserRevokeRoleRequest](s, a, "UserRevokeRole", wire.KindAuthUserRevokeRole,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthUserRevokeRoleResponse{Header: h} })
+
+	authMethod[pb.AuthRoleAddRequest](s, a, "RoleAdd", wire.KindAuthRoleAdd,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthRoleAddResponse{Header: h} })
+	unary(s, "RoleGet", listing(lists, authCall[pb.AuthRoleGetRequest](a, wire.KindAuthRoleGet,
+		func(h *pb.ResponseHeader, r *state.AuthResult) any {
+			return &pb.AuthRoleGetResponse{Header: h, Perm: r.Permissions}
+		})))
+	unary(s, "RoleList", listing(lists, authCall[pb.AuthRoleListRequest](a, wire.KindAuthRoleList,
+		func(h *pb.ResponseHeader, r *state.AuthResult) any {
+			return &pb.AuthRoleListResponse{Header: h, Roles: r.Names}
+		})))
+	authMethod[pb.AuthRoleDeleteRequest](s, a, "RoleDelete", wire.KindAuthRoleDelete,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any { return &pb.AuthRoleDeleteResponse{Header: h} })
+	authMethod[pb.AuthRoleGrantPermissionRequest](s, a, "RoleGrantPermission", wire.KindAuthRoleGrantPermission,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any {
+			return &pb.AuthRoleGrantPermissionResponse{Header: h}
+		})
+	authMethod[pb.AuthRoleRevokePermissionRequest](s, a, "RoleRevokePermission", wire.KindAuthRoleRevokePermission,
+		func(h *pb.ResponseHeader, _ *state.AuthResult) any {
+			return &pb.AuthRoleRevokePermissionResponse{Header: h}
+		})
+}
+
+func authMethod[Req any, P interface {
+	*Req
+	proto.Message
+}](s *service, a Auth, name string, kind wire.Kind, answer func(*pb.ResponseHeader, *state.AuthResult) any) {
+	unary(s, name, authCall[Req, P](a, kind, answer))
+}
+
+func authCall[Req any, P interface {
+	*Req
+	proto.Message
+}](a Auth, kind wire.Kind, answer func(*pb.ResponseHeader, *state.AuthResult) any) func(context.Context, *Req) (any, error) {
+	return func(ctx context.Context, r *Req) (any, error) {
+		header, result, err := a.AuthRequest(ctx, kind, P(r))
+		if err != nil {
+			return nil, err
+		}
+		return answer(header, result), nil
+	}
+}

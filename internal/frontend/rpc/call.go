@@ -1,0 +1,351 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"strconv"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+
+	"keelson/internal/base/wire"
+	"keelson/internal/frontend/grpcserver"
+	"keelson/internal/server/admission"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/auth"
+	"keelson/internal/telemetry/traffic"
+)
+
+// Hot unary methods run on the reader goroutine of their connection and must not block there. A
+// call is served in one of three ways:
+//
+//	now       the answer is ready at once. It is written together with the other responses
+//	          to the requests of one read
+//	async     the server answers later, many calls together (lane)
+//	blocking  the call may block or take long: it gets a goroutine
+//
+// The checks, their order, the counters and the log lines are those of method.go.
+
+// hotMethods is shared by the hot methods of all services.
+type hotMethods struct {
+	gate    *gate
+	async   Async
+	slow    slowLog
+	lane    lane
+	scratch sync.Pool // of *scratch
+
+	maxTxnOps int
+}
+
+func newHotMethods(g *gate, d Deps) *hotMethods {
+	h := &hotMethods{gate: g, async: d.Async, slow: newSlowLog(d.Slow), maxTxnOps: d.MaxTxnOps}
+	h.scratch.New = func() any { return new(scratch) }
+	return h
+}
+
+// unmarshal decodes a request. Lists that checkTxn refuses are not decoded to their end.
+func (h *hotMethods) unmarshal(r wireRequest, raw []byte) error {
+	if txn, ok := r.(*wire.TxnRequest); ok {
+		return txn.UnmarshalLimited(raw, h.maxTxnOps)
+	}
+	return r.UnmarshalWire(raw)
+}
+
+// hotMethod is one hot method.
+type hotMethod struct {
+	name     string
+	kind     traffic.Kind
+	observer MethodObserver
+	serve    func(*call, *scratch)
+	decode   func(raw []byte) (any, error)
+	blocking func(ctx context.Context, raw []byte) (*wire.Frame, caller.RangeSource, error)
+}
+
+// handle adds a method. serve runs on the connection's reader. blocking does the same on a
+// goroutine and may block.
+func handle[R any, P interface {
+	*R
+	wireRequest
+}](h *hotMethods, t *grpcserver.Server, service, name string, serve func(*call, *scratch),
+	blocking func(context.Context, P) (*wire.Frame, caller.RangeSource, error)) {
+	m := &hotMethod{name: "/" + service + "/" + name, kind: kindOf(name), observer: h.gate.observer.Method(service, name, Unary), serve: serve}
+	m.decode = func(raw []byte) (any, error) {
+		r := P(new(R))
+		return r, h.unmarshal(r, raw)
+	}
+	m.blocking = func(ctx context.Context, raw []byte) (*wire.Frame, caller.RangeSource, error) {
+		r := P(new(R))
+		if err := h.unmarshal(r, raw); err != nil {
+			return nil, nil, err
+		}
+		return blocking(ctx, r)
+	}
+	t.HandleUnary(m.name, func(c *grpcserver.Call) { h.run(c, m) })
+}
+
+// scratch is the memory that a handler reuses: requests, which alias the message, and a buffer for
+// the response.
+type scratch struct {
+	rng wire.RangeRequest
+	put wire.PutRequest
+	del wire.DeleteRangeRequest
+	txn wire.TxnRequest
+	out []byte
+
+	grant  wire.LeaseGrantRequest
+	revoke wire.LeaseRevokeRequest
+}
+
+// keepScratchBytes is the size of the largest buffer that is kept for reuse.
+const keepScratchBytes = 64 << 10
+
+// lane collects responses until Flush. Several goroutines may add responses at the same time. One
+// of them may hold the raft lock: a goroutine that holds mu must not propose (docs/locks.md).
+type lane struct {
+	mu      sync.Mutex
+	replies grpcserver.Replies
+}
+
+func (l *lane) reply(c *grpcserver.Call, msg []byte, large *wire.Frame) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if large == nil {
+		l.replies.Reply(c, msg)
+	} else {
+		l.replies.ReplyBuffer(c, large.Buffer())
+	}
+}
+
+func (l *lane) fail(c *grpcserver.Call, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.replies.Fail(c, err)
+}
+
+// Flush implements caller.Lane.
+func (l *lane) Flush() {
+	l.mu.Lock()
+	l.replies.Flush()
+	l.mu.Unlock()
+}
+
+// call is a unary call, and the Completion of an asynchronous one. It is attached to a
+// grpcserver.Call and reused with it.
+type call struct {
+	*grpcserver.Call
+	hot     *hotMethods
+	abandon func(cause error) // Abandon of the asynchronous request; allocated once
+	method  *hotMethod
+	trace   Trace
+	started time.Time // by the clock of the observer
+	arrived time.Time
+	agreed  time.Time // see caller.Timed
+	kept    []byte    // the request; nil: Message has it
+	id      uint64    // of the asynchronous request
+	kind    traffic.Kind
+	account *traffic.Conn // nil: nothing is counted
+}
+
+// callOf returns the call that is attached to c.
+func (h *hotMethods) callOf(c *grpcserver.Call, m *hotMethod) *call {
+	x, ok := c.Attached().(*call)
+	if !ok || x.hot != h {
+		x = &call{hot: h}
+		x.abandon = func(cause error) { h.async.Abandon(x.id, cause) }
+		c.Attach(x)
+	}
+	*x = call{Call: c, hot: h, abandon: x.abandon, method: m, kind: m.kind}
+	return x
+}
+
+// run serves a call.
+func (h *hotMethods) run(c *grpcserver.Call, m *hotMethod) {
+	h.gate.observer.BytesReceived(len(c.Message()))
+	x := h.callOf(c, m)
+	x.trace = h.gate.trace(c.Context, m.name)
+	s := h.scratch.Get().(*scratch)
+	m.serve(x, s)
+	if cap(s.out) > keepScratchBytes {
+		s.out = nil
+	}
+	h.scratch.Put(s)
+}
+
+// admit decodes the request into r and checks it at the gate. It returns false if the call was
+// refused, and has answered it then.
+func (x *call) admit(r wireRequest) bool {
+	if err := x.hot.unmarshal(r, x.Message()); err != nil {
+		err = unaryDecodeError(err)
+		x.trace.End(err)
+		x.Fail(err)
+		return false
+	}
+	x.trace.Request(r)
+	x.arrived = x.hot.slow.Clock.Now()
+	if _, err := x.hot.gate.admit(x.Call, Unary, x.hot.gate.learnerServes(r)); err != nil {
+		x.log(func(req any) callStats { return measure(req, nil) })
+		err = toStatus(err).Err()
+		x.trace.End(err)
+		x.Fail(err)
+		return false
+	}
+	x.account = x.hot.gate.account(x.Account(), x)
+	x.started = x.method.observer.Started()
+	x.method.observer.Received()
+	return true
+}
+
+// Keep implements caller.Completion.
+func (x *call) Keep(raw []byte) { x.kept = raw }
+
+// accepted takes the results of an asynchronous request. After an error it answers the call, unless
+// the server has not applied the login of the client yet: then the call has to block.
+func (x *call) accepted(id uint64, err error) {
+	switch {
+	case err == nil:
+		x.id = id
+		x.OnAbandon(x.abandon)
+	case errors.Is(err, auth.ErrAhead):
+		x.block()
+	default:
+		x.refuse(err)
+	}
+}
+
+// block runs the call on a goroutine, with a copy of the request.
+func (x *call) block() {
+	raw := append([]byte(nil), x.Message()...)
+	x.kept = raw
+	x.Go(func(ctx context.Context) {
+		f, src, err := x.method.blocking(caller.WithTimed(ctx, x), raw)
+		if src == nil {
+			x.answer(nil, nil, f, err)
+			return
+		}
+		x.AnswerFrom(src)
+	})
+}
+
+func (x *call) refuse(err error) { x.answer(nil, nil, nil, err) }
+
+// Answer implements caller.Completion.
+func (x *call) Answer(msg []byte, large *wire.Frame, err error) {
+	x.answer(&x.hot.lane, msg, large, err)
+}
+
+// Lane implements caller.Completion.
+func (x *call) Lane() caller.Lane { return &x.hot.lane }
+
+// reasonTrailer says why package admission has refused a call.
+const reasonTrailer = "keelson-reason"
+
+// answer ends the call. With l the response is sent by the next Flush. Work that grows with the
+// response is done before l is locked, because all asynchronous calls share l.
+func (x *call) answer(l *lane, msg []byte, large *wire.Frame, err error) {
+	o := x.method.observer
+	if large != nil {
+		msg = large.Bytes()
+	}
+	if err != nil {
+		msg = nil
+	}
+	measured := func(req any) callStats { return measure(req, msg) }
+	took := x.log(measured)
+	x.count(l, len(msg), x.found(msg), took)
+	x.keepSlow(measured, took, 0)
+	x.kept = nil
+	if err != nil {
+		if why, ok := errors.AsType[*admission.Refusal](err); ok {
+			x.SetTrailer(metadata.Pairs(reasonTrailer, why.Text))
+		}
+		st := toStatus(err)
+		err = st.Err()
+		o.Handled(st.Code(), x.started)
+		x.trace.End(err)
+		if l == nil {
+			x.Fail(err)
+		} else {
+			l.fail(x.Call, err)
+		}
+		return
+	}
+	x.trace.Answer(msg)
+	x.sent(len(msg))
+	switch {
+	case l != nil:
+		l.reply(x.Call, msg, large)
+	case large == nil:
+		x.Reply(msg)
+	default:
+		x.ReplyBuffer(large.Buffer())
+	}
+}
+
+// sent counts a response of so many bytes.
+func (x *call) sent(bytes int) {
+	x.method.observer.Sent()
+	x.method.observer.Handled(codes.OK, x.started)
+	x.hot.gate.observer.BytesSent(bytes)
+	x.trace.End(nil)
+}
+
+// AnswerFrom implements caller.Completion. The duration ends when the response begins to be sent.
+func (x *call) AnswerFrom(src caller.RangeSource) {
+	size, count := src.Size(), src.Count()
+	if from := x.RemoteAddr(); from != nil && from.Network() == caller.PipeNetwork {
+		x.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))
+	}
+	after := *x // x is reused when the response was sent. This has only what belongs to the call
+	measured := func(req any) callStats {
+		st := measure(req, nil)
+		st.responseSize, st.responseCount = size, count
+		return st
+	}
+	var took time.Duration
+	err := x.ReplyFrom(size, src, func() {
+		took = x.log(measured)
+		x.count(nil, size, count, took)
+		x.sent(size)
+	})
+	if err != nil {
+		x.refuse(err)
+		return
+	}
+	total := after.hot.slow.Clock.Now().Sub(after.arrived)
+	after.keepSlow(measured, total, total-took)
+}
+
+// log logs a slow call, and returns its duration. It must run before the response is sent: the call
+// is reused after that.
+func (x *call) log(measured func(req any) callStats) time.Duration {
+	slow := &x.hot.slow
+	took := slow.Clock.Now().Sub(x.arrived)
+	if line := slow.check(took); line != nil {
+		x.hot.gate.guard.Run("request log", func() {
+			line.Write(slow.fields(x.RemoteAddr(), x.arrived, took, x.method.name, measured(x.request()))...)
+		})
+	}
+	return took
+}
+
+// raw returns the encoded request.
+func (x *call) raw() []byte {
+	if x.kept != nil {
+		return x.kept
+	}
+	return x.Message()
+}
+
+// request decodes the request again, for the log. It may run on the apply goroutine.
+func (x *call) request() any {
+	if x.kind == traffic.Txn && wire.IsLongTxn(x.raw()) {
+		return undecoded(x.raw())
+	}
+	r, err := x.method.decode(x.raw())
+	if err != nil {
+		return nil
+	}
+	return r
+}

@@ -1,0 +1,266 @@
+package rpc
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/state"
+	"keelson/internal/state/watch"
+)
+
+// The interfaces below are all that this package uses of the server. Their methods are called from
+// many goroutines at the same time and may block until ctx ends. Refusals are returned as
+// *errs.Error, possibly wrapped. Errors that are neither that, nor a gRPC status, nor an error of
+// the context are sent as Unknown with their text. Requests own their memory, which never changes,
+// so they may be kept. A returned frame belongs to the caller.
+
+// Deps are the dependencies of the services.
+type Deps struct {
+	KV          KV
+	Async       Async // hot requests
+	Lease       Lease
+	Watch       Watch
+	Cluster     Cluster
+	Maintenance Maintenance
+	Versions    Versions
+	Operations  Operations
+	Auth        Auth
+	Info        Info
+	Quota       Quota
+	Health      Health
+	Observer    Observer // nil: no metrics
+	Tracer      Tracer   // nil: no spans
+	Slow        SlowLog
+	// Guard recovers panics of methods that only report, and of the reports about slow calls. It may
+	// be nil.
+	Guard *lifecycle.Guard
+	// User returns the name of the user of a call, "" if it has none. It is asked once for each
+	// connection whose grpcserver.Account is a *traffic.Conn.
+	User      func(caller.Client) string
+	MaxTxnOps int // operations in one list of a transaction
+	// LimitWatch counts a new watcher for the limits, or returns the reason to refuse it. If release
+	// is not nil it is called when the watcher ends. Neither blocks. nil: there are no limits.
+	LimitWatch func(c caller.Client, keys base.KeyRange) (release func(), reason string)
+}
+
+// Async serves hot requests without a goroutine for each. Its methods do not block and do not keep
+// the request. Package server has the details in async.go.
+type Async interface {
+	ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg []byte, large *wire.Frame, ok bool, err error)
+	TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []byte, ok bool, err error)
+	RangeAsync(r *wire.RangeRequest, c caller.Completion) (id uint64, ok bool, err error)
+	PutAsync(r *wire.PutRequest, c caller.Completion) (id uint64, err error)
+	DeleteRangeAsync(r *wire.DeleteRangeRequest, c caller.Completion) (id uint64, err error)
+	TxnAsync(r *wire.TxnRequest, c caller.Completion) (id uint64, ok bool, err error)
+	LeaseGrantAsync(r *wire.LeaseGrantRequest, c caller.Completion) (id uint64, err error)
+	LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c caller.Completion) (id uint64, err error)
+	// PutReads and TxnReads return how many bytes of stored values a request reads while it is
+	// applied. So it may cost far more than its own bytes.
+	PutReads(r *wire.PutRequest) int
+	TxnReads(r *wire.TxnRequest) int
+	Submit()
+	Abandon(id uint64, cause error)
+}
+
+// KV serves etcdserverpb.KV. Its methods may block. Package rpc has checked the rules that need no
+// state. The server checks permissions and consistency.
+type KV interface {
+	// The response is a frame, or a source if it is large.
+	Range(context.Context, *wire.RangeRequest) (*wire.Frame, caller.RangeSource, error)
+	Put(context.Context, *wire.PutRequest) (*wire.Frame, caller.RangeSource, error)
+	DeleteRange(context.Context, *wire.DeleteRangeRequest) (*wire.Frame, caller.RangeSource, error)
+	Txn(context.Context, *wire.TxnRequest) (*wire.Frame, caller.RangeSource, error)
+	// RangeStream calls send for each message, from one goroutine. An error of send ends the stream
+	// with that error. send closes the message.
+	RangeStream(ctx context.Context, r *wire.RangeRequest, send func(caller.RangeSource) error) error
+	Compact(context.Context, *wire.CompactionRequest) (*wire.Frame, error)
+}
+
+// Lease serves etcdserverpb.Lease.
+type Lease interface {
+	LeaseGrant(context.Context, *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
+	LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
+	// LeaseRenewAll renews leases and calls respond for each in order, with the granted TTL in seconds
+	// or 0 if the lease does not exist. An error ends the client's stream.
+	LeaseRenewAll(ctx context.Context, ids []base.LeaseID, respond func(id base.LeaseID, ttl int64)) error
+	// RenewNow renews one lease without waiting. If ok is false, use LeaseRenewAll.
+	// errs.ErrLeaseNotFound is a response (TTL 0).
+	RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool, err error)
+	LeaseTimeToLive(context.Context, *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
+	LeaseLeases(context.Context) (*pb.LeaseLeasesResponse, error)
+}
+
+// Watch serves etcdserverpb.Watch. Locks and elections also use it, to wait for one key.
+type Watch interface {
+	// NewServedStream opens a Watch stream. l gets the stream when it has something to send.
+	NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream
+	// NewStream opens a stream whose responses are read with Next, for the client of ctx.
+	NewStream(ctx context.Context) WatchStream
+	// Refusal returns why the client may not watch the keys, or "" if it may.
+	Refusal(ctx context.Context, keys base.KeyRange) (reason string)
+	// RefusalNow is Refusal without waiting. If ok is false, use Refusal.
+	RefusalNow(c caller.Client, keys base.KeyRange) (reason string, ok bool)
+}
+
+// WatchStream is one Watch stream of package watch. Create, Refuse, Cancel and Progress are called
+// from one goroutine, Next from another one. Close is called once. It may run at the same time as
+// the others, and they may be called after it.
+type WatchStream interface {
+	Create(watch.CreateRequest)
+	Refuse(reason string)
+	Cancel(id int64)
+	Progress()
+	// Next waits for the next response. Its error is that of ctx, or the reason why the stream
+	// ends.
+	Next(ctx context.Context) (watch.Response, error)
+	Close()
+}
+
+// Cluster serves etcdserverpb.Cluster. It has to check the peer URLs.
+type Cluster interface {
+	MemberAdd(context.Context, *pb.MemberAddRequest) (*pb.MemberAddResponse, error)
+	MemberRemove(context.Context, *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error)
+	MemberUpdate(context.Context, *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error)
+	MemberList(context.Context, *pb.MemberListRequest) (*pb.MemberListResponse, error)
+	MemberPromote(context.Context, *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error)
+}
+
+// Maintenance serves etcdserverpb.Maintenance.
+type Maintenance interface {
+	Alarm(context.Context, *pb.AlarmRequest) (*pb.AlarmResponse, error)
+	Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error)
+	Defragment(context.Context, *pb.DefragmentRequest) (*pb.DefragmentResponse, error)
+	Hash(context.Context, *pb.HashRequest) (*pb.HashResponse, error)
+	HashKV(context.Context, *pb.HashKVRequest) (*pb.HashKVResponse, error)
+	// Snapshot calls send for each message, from one goroutine. The message may be reused when send
+	// has returned.
+	Snapshot(ctx context.Context, r *pb.SnapshotRequest, send func(*pb.SnapshotResponse) error) error
+	MoveLeader(context.Context, *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error)
+}
+
+// Versions serves Downgrade of etcdserverpb.Maintenance.
+type Versions interface {
+	Downgrade(context.Context, *pb.DowngradeRequest) (*pb.DowngradeResponse, error)
+}
+
+// Operations serves keelson.v1.Operations.
+type Operations interface {
+	EncryptionStatus(context.Context, *keelsonv1.EncryptionStatusRequest) (*keelsonv1.EncryptionStatusResponse, error)
+	RotateKeys(context.Context, *keelsonv1.RotateKeysRequest) (*keelsonv1.RotateKeysResponse, error)
+	RevisionAt(context.Context, *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error)
+	History(context.Context, *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error)
+	Series(context.Context, *keelsonv1.SeriesRequest) (*keelsonv1.SeriesResponse, error)
+	ConsoleCode(context.Context, *keelsonv1.ConsoleCodeRequest) (*keelsonv1.ConsoleCodeResponse, error)
+	BackupStatus(context.Context, *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error)
+	BackupNow(context.Context, *keelsonv1.BackupNowRequest) (*keelsonv1.BackupNowResponse, error)
+	BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error)
+	ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error)
+	ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error)
+	Admission(context.Context, *keelsonv1.AdmissionRequest) (*keelsonv1.AdmissionResponse, error)
+	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
+	Top(context.Context, *keelsonv1.TopRequest) (*keelsonv1.TopResponse, error)
+	Slow(context.Context, *keelsonv1.SlowRequest) (*keelsonv1.SlowResponse, error)
+}
+
+// Auth serves etcdserverpb.Auth.
+type Auth interface {
+	Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error)
+	// AuthRequest serves all other requests. It may change r.
+	AuthRequest(ctx context.Context, kind wire.Kind, r proto.Message) (*pb.ResponseHeader, *state.AuthResult, error)
+}
+
+// Info is the state of this member. The methods never block.
+type Info interface {
+	// Header returns all four fields, with the current revision of the store.
+	Header() wire.ResponseHeader
+	HasLeader() bool
+	IsLearner() bool
+	// IsCapable is false while this program does not support the version of the cluster.
+	IsCapable() bool
+}
+
+// Quota is the space quota. CheckQuota is called first, with the bytes that the request may cost
+// (more than 0). It raises the alarm when it refuses.
+type Quota interface {
+	CheckQuota(ctx context.Context, cost int64) error
+	// HasRoom reports whether CheckQuota would let a request through without waiting.
+	HasRoom(cost int64) bool
+}
+
+// Health reports problems of this member.
+type Health interface {
+	// Troubles returns one sentence for each current problem.
+	Troubles() []string
+	// Withdrawn reports whether clients should use other members. It never blocks.
+	Withdrawn() bool
+	// Diverged reports whether the member has withdrawn because its data is wrong. It never blocks.
+	Diverged() bool
+	// Register registers a function that is called once, when there was no known leader for three
+	// election timeouts. unregister may be called at any time.
+	Register(lost func()) (unregister func())
+}
+
+// Observer counts calls and messages. Method is called once for each method, when the services are
+// registered. The other methods are called from many goroutines.
+type Observer interface {
+	Method(service, method string, kind MethodKind) MethodObserver
+	// ClientRequest counts a request by the API version that the client sent, "unknown" if it sent
+	// none.
+	ClientRequest(kind MethodKind, clientAPIVersion string)
+	// BytesReceived and BytesSent count encoded messages, without framing.
+	BytesReceived(n int)
+	BytesSent(n int)
+	// StreamFailed counts a watch or lease-keepalive stream (api) that failed at "send" or
+	// "receive", unless the client canceled it.
+	StreamFailed(direction, api string)
+	// WatchSending is called before a watch response is sent. WatchSent gets its result afterwards.
+	// events is 0 for responses without events. Of these, control is true if they create or cancel
+	// a watcher, and false for progress.
+	WatchSending() time.Time
+	WatchSent(started time.Time, events int, control bool)
+}
+
+// Tracer makes a span of each call.
+type Tracer interface {
+	// Begin is called before the first message. ctx has the client's metadata and peer.
+	Begin(ctx context.Context, method string) Trace
+}
+
+// Trace is the span of one call. Request and Answer may be called at the same time.
+type Trace interface {
+	// Request is called for each decoded request. req is valid until it returns.
+	Request(req any)
+	// Answer is called with the encoded responses of hot methods before they are sent. It is not
+	// called for a response that is encoded while it is sent.
+	Answer(msg []byte)
+	// End is the last call. err is the status that the client gets, nil for OK.
+	End(err error)
+}
+
+// MethodObserver counts the calls of one method, without calls that are refused at the gate.
+type MethodObserver interface {
+	// Started returns the start time for Handled. It may be zero if durations are not measured.
+	Started() time.Time
+	Received() // one message
+	Sent()     // one message
+	Handled(code codes.Code, started time.Time)
+}
+
+// MethodKind is the kind of a method: a value of a metric label.
+type MethodKind string
+
+// The kinds of methods. No method of etcd streams only from the client.
+const (
+	Unary        MethodKind = "unary"
+	ServerStream MethodKind = "server_stream"
+	BidiStream   MethodKind = "bidi_stream"
+)

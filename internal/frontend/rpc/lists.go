@@ -1,0 +1,145 @@
+package rpc
+
+import (
+	"context"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/wire"
+)
+
+// lists limits the memory of responses that are built as a whole, and may be large although the
+// request is short: leases, users, roles, leaders of elections. Their size is not known before.
+//
+// A call needs one of the turns of its connection. It keeps the turn until a large response is
+// sent. So a client that does not read delays only its own calls.
+type lists struct {
+	building chan struct{} // a token for each response that is being built
+
+	memory *semaphore.Weighted // for huge responses that are not sent yet
+
+	mu    sync.Mutex
+	turns map[*peer.Peer]*listTurns // connections with calls
+}
+
+// listTurns are those of one connection.
+type listTurns struct {
+	taken chan struct{}
+	calls int // guarded by lists.mu
+}
+
+const (
+	listsOfConnection = 8
+	listsBuilding     = 64
+	// A response is large from largeListBytes on. One of more than hugeListBytes waits if it would
+	// exceed totalListBytes, unless it is the only one.
+	largeListBytes = 16 << 10
+	hugeListBytes  = 4 << 20
+	totalListBytes = 256 << 20
+)
+
+func newLists() *lists {
+	return &lists{
+		building: make(chan struct{}, listsBuilding),
+		memory:   semaphore.NewWeighted(totalListBytes),
+		turns:    map[*peer.Peer]*listTurns{},
+	}
+}
+
+// build runs f, which builds a response and returns its size, in a turn. If the response has to wait
+// for memory, build calls discard, which must drop it, and runs f again after the wait. Without an
+// error, the caller must call sent when the response is sent.
+func (l *lists) build(ctx context.Context, f func() (bytes int, err error), discard func()) (sent func(), err error) {
+	from, _ := peer.FromContext(ctx)
+	turns := l.enter(from)
+	if err := takeToken(ctx, turns.taken); err != nil {
+		l.leave(from)
+		return nil, err
+	}
+	var held int64
+	sent = func() {
+		l.memory.Release(held)
+		<-turns.taken
+		l.leave(from)
+	}
+	bytes, err := l.run(ctx, f)
+	if err == nil && bytes > hugeListBytes {
+		need := int64(min(bytes, totalListBytes))
+		if l.memory.TryAcquire(need) {
+			held = need
+			return sent, nil
+		}
+		discard()
+		err = l.memory.Acquire(ctx, need)
+		if err == nil {
+			held = need
+			bytes, err = l.run(ctx, f)
+		}
+	}
+	if err != nil || bytes < largeListBytes {
+		sent()
+		return func() {}, err
+	}
+	return sent, nil
+}
+
+// run calls f when few enough other responses are being built.
+func (l *lists) run(ctx context.Context, f func() (int, error)) (bytes int, err error) {
+	if err := takeToken(ctx, l.building); err != nil {
+		return 0, err
+	}
+	defer func() { <-l.building }()
+	return f()
+}
+
+func takeToken(ctx context.Context, tokens chan<- struct{}) error {
+	select {
+	case tokens <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (l *lists) enter(from *peer.Peer) *listTurns {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.turns[from]
+	if t == nil {
+		t = &listTurns{taken: make(chan struct{}, listsOfConnection)}
+		l.turns[from] = t
+	}
+	t.calls++
+	return t
+}
+
+func (l *lists) leave(from *peer.Peer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	t := l.turns[from]
+	if t.calls--; t.calls == 0 {
+		delete(l.turns, from)
+	}
+}
+
+// listing returns a unary method that builds its responses within the limits.
+func listing[Req, Resp any](l *lists, call func(context.Context, *Req) (Resp, error)) func(context.Context, *Req) (Resp, error) {
+	return func(ctx context.Context, req *Req) (resp Resp, err error) {
+		sent, err := l.build(ctx, func() (_ int, err error) {
+			if resp, err = call(ctx, req); err != nil {
+				return 0, err
+			}
+			if frame, ok := any(resp).(*wire.Frame); ok {
+				return len(frame.Bytes()), nil
+			}
+			return proto.Size(any(resp).(proto.Message)), nil
+		}, func() { resp = *new(Resp) })
+		if err == nil {
+			context.AfterFunc(ctx, sent) // it ends when the response is sent
+		}
+		return resp, err
+	}
+}

@@ -1,0 +1,227 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/state/watch"
+)
+
+// recipe serves Lock and Election like package concurrency of etcd's client: with transactions,
+// ranges and watches. They run as the user of the caller and pass the same checks as other
+// requests.
+//
+// Each contender creates a key: name + "/" + its lease. The contender with the oldest key has the
+// lock or is the leader. The others wait until all older keys are deleted.
+type recipe struct {
+	kv    *kvService
+	lease *leaseService
+	watch Watch
+	info  Info
+	lists *lists
+}
+
+// recipeLeaseTTL is the TTL, in seconds, of the lease for a caller without one. Only the caller can
+// renew it.
+const recipeLeaseTTL = 60
+
+// recipeError returns the error that the client gets. Refusals have the code Unknown, as in etcd,
+// where they were errors of a client. Errors of the caller's context keep their code.
+func recipeError(err error) error {
+	st := toStatus(err)
+	if st.Code() == codes.Canceled || st.Code() == codes.DeadlineExceeded {
+		return st.Err()
+	}
+	return status.Error(codes.Unknown, st.Message())
+}
+
+// leaseOf returns the caller's lease, or a new one if there is none.
+func (s *recipe) leaseOf(ctx context.Context, id base.LeaseID) (base.LeaseID, error) {
+	if id != 0 {
+		return id, nil
+	}
+	req := new(wire.LeaseGrantRequest)
+	if err := asWire(&pb.LeaseGrantRequest{TTL: recipeLeaseTTL}, req); err != nil {
+		return 0, err
+	}
+	resp, err := s.lease.grantTo(ctx, req)
+	if err != nil {
+		return 0, err
+	}
+	return base.LeaseID(resp.ID), nil
+}
+
+// contenderPrefix is the prefix of the keys of all contenders.
+func contenderPrefix(name []byte) []byte { return fmt.Appendf(nil, "%s/", name) }
+
+// contenderKey is the key of the contender that holds lease.
+func contenderKey(name []byte, lease base.LeaseID) []byte {
+	return fmt.Appendf(contenderPrefix(name), "%x", int64(lease))
+}
+
+// oldest requests the oldest key with a prefix.
+func oldest(prefix []byte) *pb.RangeRequest {
+	return &pb.RangeRequest{Key: prefix, RangeEnd: base.PrefixRange(prefix).End, Limit: 1,
+		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND}
+}
+
+// awaitTurn waits until no key under prefix was created at or before revision last. It watches the
+// newest of them and then looks again. Serializable reads are enough: this member has applied the
+// transaction that created the caller's key, and the others are older. free is the revision at which
+// there was none.
+func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (waited bool, free int64, err error) {
+	for ; ; waited = true {
+		resp, err := s.read(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: base.PrefixRange(prefix).End, Limit: 1,
+			SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_DESCEND, MaxCreateRevision: last, Serializable: true})
+		if err != nil || len(resp.Kvs) == 0 {
+			return waited, resp.GetHeader().GetRevision(), err
+		}
+		if err := s.awaitDelete(ctx, resp.Kvs[0].Key, resp.Header.Revision); err != nil {
+			return waited, 0, err
+		}
+	}
+}
+
+// awaitDelete waits for the deletion of key at or after revision from.
+func (s *recipe) awaitDelete(ctx context.Context, key []byte, from int64) error {
+	return s.follow(ctx, watch.CreateRequest{KeyRange: base.KeyRange{Key: key}, StartRev: from},
+		func(_ wire.ResponseHeader, isDelete bool, _ []byte) (bool, error) { return isDelete, nil })
+}
+
+// follow calls visit with the events of one watcher until that returns true or an error. kv is an
+// encoded KeyValue that other watchers share.
+func (s *recipe) follow(ctx context.Context, req watch.CreateRequest, visit func(h wire.ResponseHeader, isDelete bool, kv []byte) (enough bool, err error)) error {
+	stream := s.watch.NewStream(ctx)
+	defer stream.Close()
+	createWatcher(ctx, s.watch, stream, req)
+	for {
+		resp, err := stream.Next(ctx)
+		if err != nil {
+			return watchEnd(ctx, err)
+		}
+		if err := watcherGone(resp); err != nil {
+			return err
+		}
+		header := s.info.Header()
+		header.Revision = resp.HeaderRevision
+		for _, encoded := range resp.Events {
+			isDelete, kv, err := wire.EventOf(encoded)
+			if err != nil {
+				return fmt.Errorf("watch event: %w", err)
+			}
+			if enough, err := visit(header, isDelete, kv); err != nil || enough {
+				return err
+			}
+		}
+	}
+}
+
+// createWatcher creates a watcher if the client has the permission. A negative start revision is
+// refused before permissions are checked.
+func createWatcher(ctx context.Context, w Watch, stream WatchStream, r watch.CreateRequest) {
+	if r.StartRev >= 0 {
+		if reason := w.Refusal(ctx, r.KeyRange); reason != "" {
+			stream.Refuse(reason)
+			return
+		}
+	}
+	stream.Create(r)
+}
+
+// watcherGone returns the error if resp cancels the watcher, otherwise nil.
+func watcherGone(resp watch.Response) error {
+	switch {
+	case !resp.Canceled:
+		return nil
+	case resp.CompactRevision != 0:
+		return errs.ErrCompacted
+	case resp.CancelReason != "":
+		return errs.New(errs.Unknown, resp.CancelReason)
+	}
+	return errs.ErrFutureRev
+}
+
+// read runs a range request.
+func (s *recipe) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	req := new(wire.RangeRequest)
+	if err := asWire(r, req); err != nil {
+		return nil, err
+	}
+	frame, err := caller.Whole(s.kv.rangeBlocking(ctx, req))
+	return answer(frame, err, new(pb.RangeResponse))
+}
+
+// transact runs a transaction.
+func (s *recipe) transact(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
+	req := new(wire.TxnRequest)
+	if err := asWire(r, req); err != nil {
+		return nil, err
+	}
+	frame, err := caller.Whole(s.kv.txnBlocking(ctx, req))
+	return answer(frame, err, new(pb.TxnResponse))
+}
+
+// remove deletes one key.
+func (s *recipe) remove(ctx context.Context, key []byte) (*pb.DeleteRangeResponse, error) {
+	req := new(wire.DeleteRangeRequest)
+	if err := asWire(&pb.DeleteRangeRequest{Key: key}, req); err != nil {
+		return nil, err
+	}
+	frame, err := caller.Whole(s.kv.deleteBlocking(ctx, req))
+	return answer(frame, err, new(pb.DeleteRangeResponse))
+}
+
+// asWire converts a request that was made here to one that looks received, with its raw bytes.
+func asWire(m proto.Message, into wireRequest) error {
+	b, err := proto.Marshal(m)
+	if err != nil {
+		return err
+	}
+	return into.UnmarshalWire(b)
+}
+
+// answer decodes the response of the server and frees the frame.
+func answer[M proto.Message](frame *wire.Frame, err error, into M) (M, error) {
+	if err != nil {
+		return into, err
+	}
+	defer frame.Free()
+	return into, proto.Unmarshal(frame.Bytes(), into)
+}
+
+func headerOf(h *pb.ResponseHeader) wire.ResponseHeader {
+	return wire.ResponseHeader{ClusterID: h.GetClusterId(), MemberID: h.GetMemberId(), Revision: h.GetRevision(), RaftTerm: h.GetRaftTerm()}
+}
+
+// Operations and conditions of the transactions above.
+
+func createdAt(key []byte, revision int64) *pb.Compare {
+	return &pb.Compare{Key: key, Target: pb.Compare_CREATE, Result: pb.Compare_EQUAL,
+		TargetUnion: &pb.Compare_CreateRevision{CreateRevision: revision}}
+}
+
+func putOp(key, value []byte, lease base.LeaseID) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: int64(lease)}}}
+}
+
+func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
+}
+
+func deleteOp(key []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
+}
+
+// errShortAnswer: the response of a transaction has fewer parts than the transaction had
+// operations.
+var errShortAnswer = errors.New("transaction answered with too few responses")

@@ -1,0 +1,121 @@
+package rpc
+
+import (
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/frontend/grpcserver"
+)
+
+// recvOverheadBytes is how much larger than a raft request a message may be. The limit on raft
+// requests does not include the envelope.
+const recvOverheadBytes = 512 << 10
+
+// maxHealthRequestBytes limits a request of Health.Watch. It needs no login, and is kept while the
+// call runs.
+const maxHealthRequestBytes = 1 << 10
+
+// MaxMessageBytes returns the size of the largest message that a client may send, for a given limit
+// on raft requests.
+func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOverheadBytes }
+
+// Register adds all services to t, whose codec must be a Codec. hs reports whether the member
+// serves. Its owner updates it.
+func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
+	g := &gate{info: d.Info, health: d.Health, observer: orDiscard(d.Observer), tracer: d.Tracer, user: d.User, limitWatch: d.LimitWatch}
+	g.guard = d.Guard
+	hot := newHotMethods(g, d)
+	lists := newLists()
+	t.OnBatchEnd(d.Async.Submit)
+
+	kv := &kvService{kv: d.KV, async: d.Async, quota: d.Quota, maxTxnOps: d.MaxTxnOps}
+	handle(hot, t, "etcdserverpb.KV", "Range", kv.rangeKeys, kv.rangeBlocking)
+	handle(hot, t, "etcdserverpb.KV", "Put", kv.put, kv.putBlocking)
+	handle(hot, t, "etcdserverpb.KV", "DeleteRange", kv.deleteRange, kv.deleteBlocking)
+	handle(hot, t, "etcdserverpb.KV", "Txn", kv.txn, kv.txnBlocking)
+	s := newService(g, hot.slow, "etcdserverpb.KV")
+	serverStream(s, "RangeStream", false, kv.rangeStream)
+	unary(s, "Compact", d.KV.Compact)
+	t.RegisterService(&s.desc, nil)
+
+	leases := &leaseService{lease: d.Lease, async: d.Async, quota: d.Quota, lists: lists}
+	handle(hot, t, "etcdserverpb.Lease", "LeaseGrant", leases.grant, leases.grantBlocking)
+	handle(hot, t, "etcdserverpb.Lease", "LeaseRevoke", leases.revoke, leases.revokeBlocking)
+	t.HandleStream("/etcdserverpb.Lease/LeaseKeepAlive", newKeepAlives(g, d.Lease).open)
+	s = newService(g, hot.slow, "etcdserverpb.Lease")
+	unary(s, "LeaseTimeToLive", leases.timeToLive)
+	unary(s, "LeaseLeases", listing(lists, leases.list))
+	t.RegisterService(&s.desc, nil)
+
+	t.HandleStream("/etcdserverpb.Watch/Watch", newWatchService(g, d.Watch).open)
+
+	s = newService(g, hot.slow, "etcdserverpb.Cluster")
+	unary(s, "MemberAdd", d.Cluster.MemberAdd)
+	unary(s, "MemberRemove", d.Cluster.MemberRemove)
+	unary(s, "MemberUpdate", d.Cluster.MemberUpdate)
+	unary(s, "MemberList", d.Cluster.MemberList)
+	unary(s, "MemberPromote", d.Cluster.MemberPromote)
+	t.RegisterService(&s.desc, nil)
+
+	maintenance := &maintenanceService{d.Maintenance, d.Health}
+	s = newService(g, hot.slow, "etcdserverpb.Maintenance")
+	unary(s, "Alarm", d.Maintenance.Alarm)
+	guardedUnary(s, "Status", maintenance.status)
+	unary(s, "Defragment", d.Maintenance.Defragment)
+	unary(s, "Hash", d.Maintenance.Hash)
+	unary(s, "HashKV", d.Maintenance.HashKV)
+	serverStream(s, "Snapshot", true, maintenance.snapshot)
+	unary(s, "MoveLeader", d.Maintenance.MoveLeader)
+	unary(s, "Downgrade", d.Versions.Downgrade)
+	t.RegisterService(&s.desc, nil)
+
+	s = newService(g, hot.slow, "keelson.v1.Operations")
+	guardedUnary(s, "EncryptionStatus", d.Operations.EncryptionStatus)
+	unary(s, "RotateKeys", d.Operations.RotateKeys)
+	guardedUnary(s, "RevisionAt", d.Operations.RevisionAt)
+	guardedUnary(s, "History", d.Operations.History)
+	guardedUnary(s, "Series", d.Operations.Series)
+	guardedUnary(s, "ConsoleCode", d.Operations.ConsoleCode)
+	guardedUnary(s, "BackupStatus", d.Operations.BackupStatus)
+	unary(s, "BackupNow", d.Operations.BackupNow)
+	guardedUnary(s, "BackupCheck", d.Operations.BackupCheck)
+	guardedUnary(s, "ScrubStatus", d.Operations.ScrubStatus)
+	unary(s, "ScrubNow", d.Operations.ScrubNow)
+	guardedUnary(s, "Admission", d.Operations.Admission)
+	guardedUnary(s, "Usage", d.Operations.Usage)
+	guardedUnary(s, "Top", d.Operations.Top)
+	guardedUnary(s, "Slow", d.Operations.Slow)
+	t.RegisterService(&s.desc, nil)
+
+	s = newService(g, hot.slow, "etcdserverpb.Auth")
+	registerAuth(s, d.Auth, lists)
+	t.RegisterService(&s.desc, nil)
+
+	recipes := &recipe{kv: kv, lease: leases, watch: d.Watch, info: d.Info, lists: lists}
+	s = newService(g, hot.slow, "v3lockpb.Lock")
+	unary(s, "Lock", recipes.lock)
+	unary(s, "Unlock", recipes.unlock)
+	t.RegisterService(&s.desc, nil)
+
+	s = newService(g, hot.slow, "v3electionpb.Election")
+	unary(s, "Campaign", recipes.campaign)
+	unary(s, "Proclaim", recipes.proclaim)
+	unary(s, "Leader", listing(lists, recipes.leader))
+	serverStream(s, "Observe", false, recipes.observe)
+	unary(s, "Resign", recipes.resign)
+	t.RegisterService(&s.desc, nil)
+
+	s = newService(g, hot.slow, "grpc.health.v1.Health")
+	unary(s, "Check", hs.Check)
+	unary(s, "List", hs.List)
+	serverStream(s, "Watch", false, func(req *healthpb.HealthCheckRequest, ss grpc.ServerStream) error {
+		if proto.Size(req) > maxHealthRequestBytes {
+			return errs.ErrRequestTooLarge
+		}
+		return hs.Watch(req, &grpc.GenericServerStream[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{ServerStream: ss})
+	})
+	t.RegisterService(&s.desc, nil)
+}

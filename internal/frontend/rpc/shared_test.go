@@ -1,0 +1,111 @@
+package rpc
+
+import (
+	"bytes"
+	"runtime"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/server/caller"
+	"keelson/internal/state/watch"
+)
+
+func TestWatchAnnouncesSizes(t *testing.T) {
+	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{}))
+	stream := m.open(t, metadata.AppendToOutgoingContext(t.Context(), caller.MetaAnnounceSizes, "true"))
+	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("a")}))
+	recv(t, stream)
+	value := bytes.Repeat([]byte("v"), caller.AnnouncedFrom)
+	m.put(1, "a", value)
+	announced := caller.Announced(recv(t, stream).ProtoReflect().GetUnknown())
+	if got := recv(t, stream); announced != proto.Size(got) || !bytes.Equal(got.Events[0].Kv.Value, value) {
+		t.Errorf("%d bytes were announced, %d came", announced, proto.Size(got))
+	}
+}
+
+func TestObserveLargeLeader(t *testing.T) {
+	r, _ := serveRecipes(t)
+	ctx := metadata.AppendToOutgoingContext(t.Context(), caller.MetaAnnounceSizes, "true")
+	value := strings.Repeat("v", caller.AnnouncedFrom)
+	if _, err := r.invokeRaw(ctx, methodCampaign, message("e", 1, value)); err != nil {
+		t.Fatal(err)
+	}
+	stream, err := r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, methodObserve, grpc.ForceCodecV2(rawCodec{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var announcement, leader []byte
+	request := message("e")
+	for _, err := range []error{stream.SendMsg(&request), stream.RecvMsg(&announcement), stream.RecvMsg(&leader)} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if caller.Announced(announcement) != len(leader) || string(fieldOf(t, fieldOf(t, leader, 2), 5)) != value {
+		t.Errorf("announcement %x, then %d bytes", announcement, len(leader))
+	}
+}
+
+// owners is a Watch that passes the owner of a new stream to the test.
+type owners struct {
+	*hubStore
+	opened chan *watchCall
+}
+
+func (o owners) NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream {
+	o.opened <- owner.(*watchCall)
+	return o.hubStore.NewServedStream(l, owner, client)
+}
+
+// TestStalledWatch: a stream is reset only if its client has read little since the last time.
+func TestStalledWatch(t *testing.T) {
+	store := owners{newHubStore(t, watch.Config{}), make(chan *watchCall, 1)}
+	stream, err := pb.NewWatchClient(serve(t, &fakeMember{watch: store}).conn).Watch(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("a")}))
+	recv(t, stream)
+	f := <-store.opened
+	store.put(1, "a", make([]byte, readingBytes))
+	for recv(t, stream); f.sentAtCheck.Load() < readingBytes; {
+		runtime.Gosched()
+	}
+	f.Stalled()
+	store.put(1, "a", nil)
+	recv(t, stream)
+	f.Stalled()
+	if _, err := stream.Recv(); status.Code(err) != codes.Internal {
+		t.Errorf("got %v", err)
+	}
+}
+
+// TestEmptyRequestsCount: requests that wait take memory whatever their length is.
+func TestEmptyRequestsCount(t *testing.T) {
+	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{ClientsBytes: 4000}))
+	defer close(m.known)
+	stream := m.open(t, t.Context())
+	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("later")}))
+	for range 100 {
+		_ = stream.Send(&pb.WatchRequest{}) // it fails after the end
+	}
+	_, err := stream.Recv()
+	wantStatus(t, err, codes.ResourceExhausted, status.Convert(errUnreadAnswers).Message())
+}
+
+func TestLongHealthWatch(t *testing.T) {
+	request := &healthpb.HealthCheckRequest{Service: strings.Repeat("s", maxHealthRequestBytes)}
+	stream, err := healthpb.NewHealthClient(serve(t, &fakeMember{}).conn).Watch(t.Context(), request)
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	wantStatus(t, err, codes.InvalidArgument, "etcdserver: request is too large")
+}

@@ -1,0 +1,138 @@
+package adopt
+
+import (
+	"errors"
+	"fmt"
+	"path"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/config"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/storage/wal"
+)
+
+// original is the etcd member to adopt.
+type original struct {
+	datadir.Dirs
+	*history
+	db     *etcddb.File
+	dbName string
+	// applied is the position of the database in the raft log. Index 0: the member has not
+	// applied anything yet.
+	applied wal.Position
+	conf    *raftpb.ConfState // raft's configuration at applied; nil if the log does not have it
+}
+
+func (o *original) close() error { return o.db.Close() }
+
+// read reads the original. It changes nothing.
+//
+//	1  read the raft log to its end, or to a write torn by a crash
+//	2  if a database was received from the leader, but not yet moved to its final
+//	   name, use that one
+func (a *adoption) read() (*original, error) {
+	o := &original{Dirs: a.Source, dbName: a.Source.DB()}
+	var err error
+	if o.db, err = etcddb.Read(a.FS, o.dbName); err != nil {
+		return nil, err
+	}
+	if err := a.locate(o); err != nil {
+		return nil, errors.Join(err, o.close())
+	}
+	return o, nil
+}
+
+// locate reads the raft log and finds the database's position and members in it.
+func (a *adoption) locate(o *original) (err error) {
+	var logged wal.Position // of the last entry that the database has applied
+	o.history, err = readHistory(a.FS, o.Dirs, func(e *raftpb.Entry) {
+		if e.GetIndex() == uint64(o.db.Applied) {
+			logged = wal.Position{Index: o.db.Applied, Term: base.Term(e.GetTerm())}
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if err := o.checkVersion(); err != nil {
+		return err
+	}
+	if err := a.useReceived(o); err != nil {
+		return err
+	}
+	o.applied = wal.Position{Index: o.db.Applied, Term: o.db.AppliedTerm}
+	for _, s := range o.log.Snapshots {
+		if s.Index == o.applied.Index {
+			// A restore with etcd 3.4 leaves the term of the old cluster in the database.
+			o.applied.Term = s.Term
+		}
+	}
+	if o.applied.Term == 0 && logged.Index == o.applied.Index { // databases before 3.5.0 do not have it
+		o.applied.Term = logged.Term
+	}
+	if err := o.resolveMembers(); err != nil {
+		return err
+	}
+	if o.hasV2Keys {
+		a.Logger.Warn(transfer.V2KeysWarning)
+	}
+	return o.check()
+}
+
+// useReceived switches to the database received with the last snapshot of the log, if the
+// current one is older: etcd stopped before it had renamed it.
+func (a *adoption) useReceived(o *original) error {
+	if len(o.log.Snapshots) == 0 {
+		return nil
+	}
+	last := o.log.Snapshots[len(o.log.Snapshots)-1]
+	if last.Index <= o.db.Applied {
+		return nil
+	}
+	name := path.Join(o.Checkpoints, fmt.Sprintf("%016x.snap.db", uint64(last.Index)))
+	f, err := etcddb.Read(a.FS, name)
+	if err != nil {
+		return fmt.Errorf("the database stands at entry %d, the raft log goes on from a snapshot at %d, and that is not to be had: %w",
+			o.db.Applied, last.Index, err)
+	}
+	a.Logger.Warn("a snapshot from the leader was not put in its place; it is used now", zap.String("path", name))
+	old := o.db
+	o.db, o.dbName = f, name
+	if f.Applied < last.Index {
+		err = fmt.Errorf("%s stands at entry %d and not at %d", name, f.Applied, last.Index)
+	}
+	return errors.Join(err, old.Close())
+}
+
+func (o *original) check() error {
+	if err := o.db.CheckVersions(config.Version); err != nil {
+		return err
+	}
+	switch {
+	case o.applied.Index > 0 && o.applied.Term == 0:
+		return fmt.Errorf("nothing says in which term entry %d was made: start and stop it with etcd 3.5 once", o.applied.Index)
+	case o.applied.Index > 0 && len(o.db.Members) == 0:
+		return errors.New("the database holds no members: start and stop it with etcd 3.5 once")
+	}
+	return nil
+}
+
+// catchUpEntries is how many entries before the state are kept for members that are behind,
+// like in a running member.
+const catchUpEntries = 5000
+
+// segments returns the segments of the raft log to copy: those with the last catchUpEntries and
+// later ones. The last one ends with its last record.
+func (o *original) segments() []wal.SegmentInfo {
+	from := o.applied.Index - min(o.applied.Index, catchUpEntries)
+	all := append([]wal.SegmentInfo(nil), o.log.Segments...)
+	for len(all) > 1 && all[1].First <= from {
+		all = all[1:]
+	}
+	all[len(all)-1].Bytes = o.log.EndOffset
+	return all
+}

@@ -1,0 +1,153 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"net/url"
+	"path"
+	"slices"
+	"strings"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+)
+
+// dirStore keeps objects as files of a directory.
+type dirStore struct {
+	fs    vfs.FS
+	root  string
+	clock clock.Clock
+	turn  chan struct{} // has a token during a call to fs, see limited
+}
+
+func newDirStore(u *url.URL, o Outside) (Store, error) {
+	if u.Host != "" || !path.IsAbs(u.Path) || u.RawQuery != "" {
+		return nil, errors.New("backup URL: a directory is file:///PATH, without options")
+	}
+	return &dirStore{o.FS, path.Clean(u.Path), o.Clock, make(chan struct{}, 1)}, nil
+}
+
+func (s *dirStore) String() string { return "file://" + s.root }
+
+// failed adds the missing permission to an error.
+func (s *dirStore) failed(permission string, err error) error {
+	if errors.Is(err, fs.ErrPermission) {
+		return &PermissionError{s.String(), permission, err}
+	}
+	return err
+}
+
+// unfinished marks a file that is being written. It is listed like an object, so that the rest of
+// an interrupted upload is deleted with its base.
+const unfinished = ".part"
+
+// Put implements Store.
+func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, error) {
+	name = path.Join(s.root, name)
+	f, err := limited(ctx, s, func() (vfs.File, error) {
+		if err := s.fs.MkdirAll(path.Dir(name)); err != nil {
+			return nil, err
+		}
+		if err := vfs.SyncParents(s.fs, path.Dir(name)); err != nil {
+			return nil, err
+		}
+		return s.fs.Create(name + unfinished)
+	})
+	if err != nil {
+		return 0, s.failed("write", err)
+	}
+	out := &limitedFile{ctx: ctx, store: s, move: (&fileWriter{ctx: ctx, f: f}).Write}
+	n, err := io.Copy(out, r)
+	if out.hung != nil {
+		return n, err
+	}
+	return n, s.failed("write", s.do(ctx, func() error { return vfs.Replace(s.fs, f, name, err) }))
+}
+
+// fileWriter writes a file from its start on.
+type fileWriter struct {
+	ctx    context.Context
+	f      vfs.File
+	off    int64
+	failed error
+}
+
+func (w *fileWriter) Write(b []byte) (n int, err error) {
+	if err = context.Cause(w.ctx); err == nil {
+		n, err = w.f.WriteAt(b, w.off)
+	}
+	vfs.StartWriteback(w.f, w.off, int64(n))
+	w.off, w.failed = w.off+int64(n), err
+	return n, err
+}
+
+// Get implements Store.
+func (s *dirStore) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	f, err := limited(ctx, s, func() (vfs.File, error) { return s.fs.Open(path.Join(s.root, name)) })
+	if err != nil {
+		return nil, s.failed("read", err)
+	}
+	return &limitedFile{ctx: ctx, store: s, file: f, move: io.NewSectionReader(f, 0, 1<<62).Read}, nil
+}
+
+// List implements Store.
+func (s *dirStore) List(ctx context.Context, prefix string) ([]Object, error) {
+	return limited(ctx, s, func() ([]Object, error) { return s.list(prefix) })
+}
+
+func (s *dirStore) list(prefix string) ([]Object, error) {
+	var all []Object
+	var walk func(dir string) error
+	walk = func(dir string) error {
+		names, err := s.fs.List(path.Join(s.root, dir))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		for _, base := range names {
+			name := path.Join(dir, base)
+			if !strings.HasPrefix(name, prefix) && !strings.HasPrefix(prefix, name+"/") {
+				continue
+			}
+			info, err := s.fs.Stat(path.Join(s.root, name))
+			switch {
+			case errors.Is(err, fs.ErrNotExist): // deleted meanwhile
+			case err != nil:
+				return err
+			case info.IsDir:
+				if err := walk(name); err != nil {
+					return err
+				}
+			case strings.HasPrefix(name, prefix):
+				all = append(all, Object{name, info.Size})
+			}
+		}
+		return err
+	}
+	if err := walk(""); err != nil {
+		return nil, s.failed("list", err)
+	}
+	slices.SortFunc(all, func(a, b Object) int { return strings.Compare(a.Name, b.Name) })
+	return all, nil
+}
+
+// Delete implements Store. It deletes directories that become empty.
+func (s *dirStore) Delete(ctx context.Context, name string) error {
+	return s.do(ctx, func() error { return s.remove(name) })
+}
+
+func (s *dirStore) remove(name string) error {
+	// The file that replaces this one may be from a process that was killed before its sync.
+	err := s.fs.SyncDir(path.Join(s.root, path.Dir(name)))
+	if err == nil {
+		err = s.fs.Remove(path.Join(s.root, name))
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return s.failed("delete", err)
+	}
+	for dir := path.Dir(name); dir != "." && err == nil; dir = path.Dir(dir) {
+		err = s.fs.Remove(path.Join(s.root, dir)) // fails for a directory with files
+	}
+	return nil
+}

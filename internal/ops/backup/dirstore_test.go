@@ -1,0 +1,45 @@
+package backup
+
+import (
+	"net/url"
+	"strings"
+	"testing"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
+)
+
+// TestPutIsDurable: an object survives a power cut, with the directories that Put has created.
+func TestPutIsDurable(t *testing.T) {
+	disk := memfs.NewMem()
+	s, err := newDirStore(&url.URL{Path: "/mnt/backups"}, Outside{FS: disk, Clock: clock.Real{}})
+	if err == nil {
+		_, err = s.Put(t.Context(), "base/log/1", strings.NewReader("x"))
+	}
+	if err == nil {
+		_, err = disk.Crash(memfs.CrashLose, 0).Stat("/mnt/backups/base/log/1")
+	}
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// TestDeleteAfterKill: an object is deleted only when the one that replaces it is durable.
+func TestDeleteAfterKill(t *testing.T) {
+	for seed := range uint64(20) {
+		disk := memfs.NewMem()
+		s, err := newDirStore(&url.URL{Path: "/b"}, Outside{FS: disk, Clock: clock.Real{}})
+		if err == nil {
+			_, err = s.Put(t.Context(), "log/old", strings.NewReader("x"))
+		}
+		if err == nil {
+			_, err = disk.Create("/b/log/new") // by a process that was killed
+		}
+		if err == nil {
+			err = s.Delete(t.Context(), "log/old")
+		}
+		if names, _ := disk.Crash(memfs.CrashRandom, seed).List("/b/log"); err != nil || len(names) == 0 {
+			t.Fatalf("seed %d: objects %v, error %v", seed, names, err)
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+)
+
+// Store keeps objects. Their names have '/' between the parts. Any goroutine may use it.
+//
+// A missing object is an error that wraps fs.ErrNotExist. A refusal for a missing permission is a
+// *PermissionError.
+type Store interface {
+	// Put stores everything that r returns, and returns the length. It creates or replaces the
+	// object only if the error is nil.
+	Put(ctx context.Context, name string, r io.Reader) (bytes int64, err error)
+	// Get returns the content of an object.
+	Get(ctx context.Context, name string) (io.ReadCloser, error)
+	// List returns the objects whose names start with prefix, sorted by name.
+	List(ctx context.Context, prefix string) ([]Object, error)
+	// Delete deletes an object. A missing one is no error.
+	Delete(ctx context.Context, name string) error
+	// String returns the address without secrets.
+	String() string
+}
+
+// Object is an entry of a list.
+type Object struct {
+	Name  string
+	Bytes int64
+}
+
+// PermissionError means that the store has refused a request, because the credentials do not permit
+// it.
+type PermissionError struct {
+	Store      string // its address
+	Permission string // for S3 the name of the action, "s3:PutObject"; for files "write", "read", "list" or "delete"
+	Err        error
+}
+
+func (e *PermissionError) Error() string {
+	return fmt.Sprintf("%s: the permission %s is missing: %v", e.Store, e.Permission, e.Err)
+}
+
+func (e *PermissionError) Unwrap() error { return e.Err }
+
+// Outside has the parts of the system that stores use.
+type Outside struct {
+	FS    vfs.FS
+	Clock clock.Clock
+}
+
+// OpenStore returns the store of a URL. It does not connect yet. Its errors do not quote the URL,
+// which may have credentials by mistake.
+//
+//	file:///DIRECTORY
+//	s3://BUCKET/PREFIX?endpoint=...&region=...&path-style=true&ca-file=...&sse=...&sse-key-id=...&storage-class=...
+func OpenStore(address string, o Outside) (Store, error) {
+	u, err := url.Parse(address)
+	if err != nil {
+		return nil, errors.New("backup URL: it must be s3://BUCKET/PREFIX or file:///PATH, without credentials")
+	}
+	switch u.Scheme {
+	case "file":
+		return newDirStore(u, o)
+	case "s3":
+		return newBucketStore(u, o)
+	}
+	return nil, errors.New("backup URL: it must start with file:/// or s3://")
+}

@@ -1,0 +1,114 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"keelson/internal/base/clock"
+)
+
+const (
+	// stalledAfter ends a connection on which no byte has moved, and the wait for a file system.
+	stalledAfter = 5 * time.Minute
+	dialTimeout  = 10 * time.Second
+	// maxRefusalBytes limits the text of an error of S3.
+	maxRefusalBytes = 1 << 20
+)
+
+// transport is an http.Transport for a client that retries requests with the same body. If a busy
+// store answers before it has received the whole body, an http.Transport may read the body after
+// RoundTrip has returned. The retry would then miss the bytes that the first request still reads.
+type transport struct{ *http.Transport }
+
+// RoundTrip implements http.RoundTripper. The body of a failed request is not read afterwards.
+func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body == nil {
+		return t.Transport.RoundTrip(r)
+	}
+	body := &requestBody{ReadCloser: r.Body}
+	sent := *r
+	sent.Body = body
+	answer, err := t.Transport.RoundTrip(&sent)
+	if err == nil && answer.StatusCode < http.StatusBadRequest {
+		return answer, nil
+	}
+	if err == nil { // leave ends the connection, so the answer is read before
+		var text []byte
+		text, err = io.ReadAll(io.LimitReader(answer.Body, maxRefusalBytes))
+		err = errors.Join(err, answer.Body.Close())
+		answer.Body = io.NopCloser(bytes.NewReader(text))
+	}
+	body.leave()
+	if err != nil {
+		return nil, err
+	}
+	return answer, nil
+}
+
+// requestBody is a body that is not read any more after leave.
+type requestBody struct {
+	io.ReadCloser
+	mu   sync.Mutex
+	left bool
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.left {
+		return 0, errors.New("the request was answered")
+	}
+	return b.ReadCloser.Read(p)
+}
+
+func (b *requestBody) leave() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.left = true
+}
+
+// newTransport returns a transport that closes connections without progress.
+func newTransport(c clock.Clock) transport {
+	dialer := net.Dialer{Timeout: dialTimeout}
+	return transport{&http.Transport{
+		Proxy: http.ProxyFromEnvironment,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := dialer.DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return &progressConn{conn, c}, nil
+		},
+		TLSHandshakeTimeout: dialTimeout,
+		IdleConnTimeout:     time.Minute,
+		MaxConnsPerHost:     4,
+		DisableCompression:  true,
+	}}
+}
+
+// progressConn is a connection that fails if no byte has moved for stalledAfter, in any direction:
+// while a large part is sent, nothing is received.
+type progressConn struct {
+	net.Conn
+	clock clock.Clock
+}
+
+func (c *progressConn) Read(b []byte) (int, error) {
+	if err := c.SetDeadline(c.clock.Now().Add(stalledAfter)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Read(b)
+}
+
+func (c *progressConn) Write(b []byte) (int, error) {
+	if err := c.SetDeadline(c.clock.Now().Add(stalledAfter)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(b)
+}

@@ -1,0 +1,287 @@
+package lostquorum
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/state/membership"
+)
+
+// Options of Make.
+type Options struct {
+	Now time.Time
+	// Raise is added to the revision, so that clients never see it go back, even if writes were lost.
+	Raise int64
+	// Backup, if not nil, is the newest state of the cluster's backups.
+	Backup *Backup
+	// AcceptOldData permits the data of a member that was removed from the cluster earlier.
+	AcceptOldData bool
+}
+
+// Backup is a state in a repository of backups.
+type Backup struct {
+	URL      string `json:"url"`
+	Revision int64  `json:"revision"`
+}
+
+// Plan describes the recovery of a cluster. The same plan is applied on all survivors.
+type Plan struct {
+	Version int       `json:"version"`
+	Made    time.Time `json:"made"`
+	Cluster string    `json:"cluster"` // the lost one
+	// Survivor becomes the only member of a new cluster. Its ID there is NewMember.
+	Survivor   Survived   `json:"survivor"`
+	Others     []Survived `json:"others"` // the other survivors, newest first: they join the new cluster without data
+	NewMember  string     `json:"new_member"`
+	NewCluster string     `json:"new_cluster"`
+	// Join has the other members of the lost cluster, which have to be added again.
+	Join []membership.Member `json:"join"`
+
+	// NothingLost means that every acknowledged write is kept. Otherwise writes after KeptRevision may
+	// be lost.
+	NothingLost  bool  `json:"nothing_lost"`
+	KeptRevision int64 `json:"kept_revision"`
+	Voters       int   `json:"voters"`       // of the lost cluster
+	LostVoters   int   `json:"lost_voters"`  // without a report, or with a damaged raft log
+	Raise        int64 `json:"raise"`        // see Options
+	NewRevision  int64 `json:"new_revision"` // the first write gets a higher one
+	// Backup replaces the data of the survivor, because it is newer.
+	Backup *Backup `json:"backup,omitempty"`
+	// Differ has the members whose data differs from that of the survivor at the same revision.
+	Differ []string `json:"differ,omitempty"`
+}
+
+// FileName is the name of the file that keeps the applied plan in a data directory.
+const FileName = "RECOVERED"
+
+// maxPlanBytes bounds that file.
+const maxPlanBytes = 16 << 20
+
+// Former returns the lost cluster that a member's cluster was recovered from, and when. It is 0 if
+// there was none.
+func Former(fsys vfs.FS, dataDir string, own base.ClusterID) (lost base.ClusterID, at string) {
+	var p Plan
+	b, err := vfs.ReadFile(fsys, path.Join(dataDir, FileName), maxPlanBytes)
+	if err != nil || json.Unmarshal(b, &p) != nil || p.NewCluster != own.String() {
+		return 0, "" // without the file, old members only get a less helpful error
+	}
+	id, _ := strconv.ParseUint(p.Cluster, 16, 64)
+	return base.ClusterID(id), p.Made.Format("2006-01-02 15:04:05 UTC")
+}
+
+// Survived is a member with data.
+type Survived struct {
+	membership.Member
+	Term     base.Term  `json:"term"`
+	Index    base.Index `json:"index"`
+	Revision int64      `json:"revision"`
+	Data     string     `json:"data"`
+	Log      bool       `json:"raft_log_whole"`
+	Removed  bool       `json:"removed,omitempty"`
+}
+
+// CanStart reports whether the member can run as it is, and vote.
+func (s *Survived) CanStart() bool { return s.Data == Whole && s.Log && !s.Removed && !s.IsLearner }
+
+// NotNeededError means that the cluster has its majority.
+type NotNeededError struct{ Start []string }
+
+func (e *NotNeededError) Error() string {
+	names := strings.Join(e.Start, ", ")
+	if n := len(e.Start); n > 1 {
+		names = strings.Join(e.Start[:n-1], ", ") + " and " + e.Start[n-1]
+	}
+	return "You do not need this. Start " + names + "."
+}
+
+// ErrNoData means that no report has data that can be used.
+var ErrNoData = errors.New("no survivor has usable data: restore a backup with `etcdutl backup restore` or `etcdutl snapshot restore`")
+
+// Make makes a plan from the reports of all survivors.
+func Make(reports []Report, o Options) (*Plan, error) {
+	if err := check(reports); err != nil {
+		return nil, err
+	}
+	usable := slices.DeleteFunc(slices.Clone(reports), func(r Report) bool { return r.Data == Damaged })
+	slices.SortStableFunc(usable, newestFirst)
+	if len(usable) == 0 {
+		return nil, ErrNoData
+	}
+	if present := slices.DeleteFunc(slices.Clone(usable), func(r Report) bool { return r.Removed }); len(present) > 0 {
+		usable = present
+	} else if !o.AcceptOldData {
+		return nil, fmt.Errorf("%s was removed from the cluster, and its data ends there, at revision %d: "+
+			"look for data of the other members; to go on with the old data give --accept-old-data", usable[0].title(), usable[0].Revision)
+	}
+	agreeing, differ, err := largestGroup(usable)
+	if err != nil {
+		return nil, err
+	}
+	newest := agreeing[0]
+	if start := canRun(newest, agreeing); start != nil {
+		return nil, &NotNeededError{start}
+	}
+	p := &Plan{
+		Version: ReportVersion, Made: o.Now.UTC().Truncate(time.Second), Cluster: newest.Cluster, Survivor: newest.survived(),
+		KeptRevision: newest.CommittedRevision, Raise: o.Raise, Differ: differ, NothingLost: !newest.Removed,
+	}
+	committed := newest.Committed
+	for _, r := range agreeing {
+		if r.Committed > committed {
+			committed, p.KeptRevision = r.Committed, r.CommittedRevision
+		}
+	}
+	for i, v := range newest.Voters {
+		if i+2 < len(newest.Voters) && newest.Voters[i+2].Since <= newest.Committed {
+			continue // no quorum of it can be in use: raft applies a change of members before it accepts the next
+		}
+		n, left := len(v.IDs), len(holding(v, agreeing))
+		p.Voters, p.LostVoters = n, n-left
+		p.NothingLost = p.NothingLost && left >= n-membership.Quorum(n)+1
+	}
+	last := newest.Revision
+	if p.NothingLost {
+		p.KeptRevision = last
+	} else if o.Backup != nil && o.Backup.Revision > last {
+		p.Backup, p.KeptRevision, last = o.Backup, o.Backup.Revision, o.Backup.Revision
+	}
+	p.NewRevision = last + o.Raise
+	for _, r := range reports {
+		if r.Member != newest.Member {
+			p.Others = append(p.Others, r.survived())
+		}
+	}
+	slices.SortStableFunc(p.Others, func(a, b Survived) int { return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index)) })
+	for _, m := range newest.Members {
+		if m.ID.String() != newest.Member {
+			p.Join = append(p.Join, m)
+		}
+	}
+	own := p.FirstMember()
+	p.NewMember, p.NewCluster = own.ID.String(), membership.NewClusterID([]base.MemberID{own.ID}).String()
+	return p, nil
+}
+
+// FirstMember returns the survivor as a member of the new cluster. Its ID depends on the time of the
+// plan, so it is a new one.
+func (p *Plan) FirstMember() membership.Member {
+	urls := p.Survivor.PeerURLs
+	return membership.Member{ID: membership.NewID(urls, "recovered-"+p.Stamp(), nil), Name: p.Survivor.Name, PeerURLs: urls}
+}
+
+// Stamp returns the time of the plan, as a part of names.
+func (p *Plan) Stamp() string { return p.Made.Format("20060102T150405Z") }
+
+func (r *Report) title() string { return cmp.Or(r.Name, r.Member) }
+
+func (r *Report) survived() Survived {
+	s := Survived{Term: r.Term, Index: r.Index, Revision: r.Revision, Data: r.Data, Log: r.Log, Removed: r.Removed}
+	for _, m := range r.Members {
+		if m.ID.String() == r.Member {
+			s.Member = m
+		}
+	}
+	s.ID, s.Name = r.id(), r.title()
+	if len(s.PeerURLs) == 0 { // it was removed; `etcdctl member update` corrects it
+		s.PeerURLs = []string{"http://localhost:2380"}
+	}
+	return s
+}
+
+func check(reports []Report) error {
+	if len(reports) == 0 {
+		return ErrNoData
+	}
+	for i, r := range reports {
+		switch {
+		case r.id() == 0:
+			return errors.New("one of the files is no report")
+		case r.Version != ReportVersion:
+			return fmt.Errorf("the report of %s has version %d, this program knows %d: make all reports with the same release", r.title(), r.Version, ReportVersion)
+		case r.Cluster != reports[0].Cluster:
+			return fmt.Errorf("%s belongs to cluster %s, %s to cluster %s", reports[0].title(), reports[0].Cluster, r.title(), r.Cluster)
+		case slices.ContainsFunc(reports[:i], func(o Report) bool { return o.Member == r.Member }):
+			return fmt.Errorf("there are two reports of member %s: use the one of its newest data", r.title())
+		}
+	}
+	return nil
+}
+
+// newestFirst sorts reports as raft compares logs: by the term and index of the last entry.
+func newestFirst(a, b Report) int {
+	return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
+}
+
+// holding returns the voters of a configuration that still have all entries that they acknowledged.
+func holding(v Voters, reports []Report) (names []string) {
+	for _, r := range reports {
+		if r.Log && slices.Contains(v.IDs, r.Member) {
+			names = append(names, r.title())
+		}
+	}
+	return names
+}
+
+// canRun returns the members that can start if they are a majority, else nil. They need a majority in
+// the last committed configuration, and in those after it.
+func canRun(newest Report, reports []Report) (names []string) {
+	startable := slices.DeleteFunc(slices.Clone(reports), func(r Report) bool { return r.Data != Whole || r.Removed })
+	for i, v := range newest.Voters {
+		if i+1 < len(newest.Voters) && newest.Voters[i+1].Since <= newest.Committed {
+			continue
+		}
+		if names = holding(v, startable); len(names) < membership.Quorum(len(v.IDs)) {
+			return nil
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+// largestGroup returns the largest group of reports that agree on the data, newest first. Reports
+// without a common revision cannot be compared and count as agreeing.
+func largestGroup(reports []Report) (best []Report, differ []string, err error) {
+	tie := false
+	for _, r := range reports {
+		group := slices.DeleteFunc(slices.Clone(reports), func(o Report) bool { return differs(r, o) })
+		same := slices.EqualFunc(group, best, func(a, b Report) bool { return a.Member == b.Member })
+		switch {
+		case len(group) > len(best):
+			best, tie = group, false
+		case len(group) == len(best) && !same:
+			tie = true
+		}
+	}
+	for _, r := range reports {
+		if !slices.ContainsFunc(best, func(o Report) bool { return o.Member == r.Member }) {
+			differ = append(differ, r.title())
+		}
+	}
+	if tie {
+		return nil, nil, fmt.Errorf("the data of %s differs from that of %s at the same revision, and no majority says which one is right: "+
+			"compare them with a backup, and make the plan without the report of the wrong one", best[0].title(), strings.Join(differ, ", "))
+	}
+	return best, differ, nil
+}
+
+// differs reports whether the data of two members differs at the newest common revision that both
+// know to be committed.
+func differs(a, b Report) bool {
+	for _, x := range slices.Backward(a.Hashes) {
+		for _, y := range b.Hashes {
+			if x.Revision == y.Revision && x.CompactRevision == y.CompactRevision && x.Revision <= min(a.CommittedRevision, b.CommittedRevision) {
+				return x.Hash != y.Hash
+			}
+		}
+	}
+	return false
+}

@@ -1,0 +1,148 @@
+package lostquorum
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/state/membership"
+)
+
+// reportOf returns the report of a whole member of a cluster of n voters, with IDs from 1.
+func reportOf(id, n int, term base.Term, index base.Index) Report {
+	r := Report{
+		Version: ReportVersion, Member: fmt.Sprint(id), Name: fmt.Sprint("m", id), Cluster: "c", Term: term, Index: index, Revision: int64(index),
+		Committed: index - 1, CommittedRevision: int64(index) - 1, Data: Whole, Log: true, Voters: []Voters{{}},
+	}
+	for i := 1; i <= n; i++ {
+		r.Members = append(r.Members, membership.Member{ID: base.MemberID(i), Name: fmt.Sprint("m", i), PeerURLs: []string{fmt.Sprint("http://", i)}})
+		r.Voters[0].IDs = append(r.Voters[0].IDs, fmt.Sprint(i))
+	}
+	return r
+}
+
+func with(r Report, change func(*Report)) Report {
+	change(&r)
+	return r
+}
+
+func hashed(rev int64, hash uint32) func(*Report) {
+	return func(r *Report) { r.Hashes = []Hash{{Revision: rev, Hash: hash}} }
+}
+
+// TestMake: the survivor, the kept revision and the other contents of a plan. "-" is a plan in which
+// writes may be lost, "=" one in which none are.
+func TestMake(t *testing.T) {
+	logDamaged := func(r *Report) { r.Log = false }
+	rebuilt := func(r *Report) { r.Data = Rebuilt }
+	damaged := func(r *Report) { r.Data = Damaged }
+	removed := func(r *Report) { r.Removed = true }
+	for _, c := range []struct {
+		name    string
+		reports []Report
+		options Options
+		want    string
+	}{
+		{"no reports", nil, Options{}, "no survivor has usable data"},
+		{"one of three", []Report{reportOf(2, 3, 1, 9)}, Options{}, "- m2 8"},
+		{"two of three", []Report{reportOf(2, 3, 1, 9), reportOf(1, 3, 1, 9)}, Options{}, "You do not need this. Start m1 and m2."},
+		{"three of five", []Report{reportOf(2, 5, 1, 9), reportOf(1, 5, 1, 9), reportOf(4, 5, 1, 9)}, Options{}, "You do not need this. Start m1, m2 and m4."},
+		{"the only one", []Report{reportOf(1, 1, 1, 9)}, Options{}, "You do not need this. Start m1."},
+		{"the only one, rebuilt", []Report{with(reportOf(1, 1, 1, 9), rebuilt)}, Options{}, "= m1 9"},
+		{"the only one, its raft log damaged", []Report{with(reportOf(1, 1, 1, 9), logDamaged)}, Options{}, "- m1 8"},
+		{"two of four", []Report{reportOf(1, 4, 1, 9), reportOf(2, 4, 1, 12)}, Options{}, "= m2 12"},
+		{"one of four", []Report{reportOf(1, 4, 1, 9)}, Options{}, "- m1 8"},
+		{"the term comes before the index", []Report{reportOf(1, 5, 2, 9), reportOf(2, 5, 1, 12)}, Options{}, "- m1 11"},
+		{"two of four, one log damaged", []Report{reportOf(1, 4, 1, 9), with(reportOf(2, 4, 1, 12), logDamaged)}, Options{}, "- m2 11"},
+		{"two of three, one rebuilt", []Report{reportOf(1, 3, 1, 9), with(reportOf(2, 3, 1, 9), rebuilt)}, Options{}, "= m1 9"},
+		{"two of three, one damaged", []Report{reportOf(1, 3, 1, 9), with(reportOf(2, 3, 1, 12), damaged)}, Options{}, "- m1 8"},
+		{"all damaged", []Report{with(reportOf(1, 3, 1, 9), damaged)}, Options{}, "no survivor has usable data"},
+		{"removed", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{}, "m1 was removed from the cluster"},
+		{"removed, accepted", []Report{with(reportOf(1, 3, 1, 9), removed)}, Options{AcceptOldData: true}, "- m1 8"},
+		{"one removed", []Report{with(reportOf(1, 3, 2, 9), removed), reportOf(2, 3, 1, 9)}, Options{AcceptOldData: true}, "- m2 8"},
+		{"newer backup", []Report{reportOf(1, 3, 1, 9)}, Options{Backup: &Backup{Revision: 20}}, "- m1 20 backup"},
+		{"older backup", []Report{reportOf(1, 3, 1, 9)}, Options{Backup: &Backup{Revision: 9}}, "- m1 8"},
+		{"backup without need", []Report{reportOf(1, 4, 1, 9), reportOf(2, 4, 1, 9)}, Options{Backup: &Backup{Revision: 20}}, "= m1 9"},
+		{"other data, smaller group", []Report{
+			with(reportOf(1, 7, 2, 9), hashed(5, 1)), with(reportOf(2, 7, 1, 8), hashed(5, 2)), with(reportOf(3, 7, 1, 9), hashed(5, 2)),
+		}, Options{}, "- m3 8 differ m1"},
+		{"other data, no majority", []Report{with(reportOf(1, 5, 2, 9), hashed(5, 1)), with(reportOf(2, 5, 1, 9), hashed(5, 2))}, Options{}, "no majority says"},
+		{"other data after what is committed", []Report{with(reportOf(1, 5, 2, 9), hashed(9, 1)), with(reportOf(2, 5, 1, 9), hashed(9, 2))}, Options{}, "- m1 8"},
+		{"a member is added, not committed", []Report{with(reportOf(1, 4, 1, 9), func(r *Report) {
+			r.Voters = []Voters{{0, []string{"1", "2", "3"}}, {9, []string{"1", "2", "3", "4"}}}
+		}), reportOf(2, 4, 1, 8)}, Options{}, "= m1 9"},
+		{"members were removed long ago", []Report{with(reportOf(1, 3, 1, 9), func(r *Report) {
+			r.Voters = []Voters{{0, []string{"1", "2", "3", "4", "5"}}, {3, []string{"1", "2", "3"}}}
+		}), reportOf(2, 3, 1, 8)}, Options{}, "You do not need this"},
+		{"members changed twice, the first time long ago", []Report{with(reportOf(1, 4, 1, 9), func(r *Report) {
+			r.Voters = []Voters{{0, []string{"7"}}, {2, []string{"1", "2", "3"}}, {3, []string{"1", "2", "3", "4"}}}
+		}), reportOf(2, 4, 1, 8)}, Options{}, "= m1 9"},
+		{"a member was added just now", []Report{with(reportOf(1, 4, 1, 9), func(r *Report) {
+			r.Voters = []Voters{{0, []string{"1", "3", "4"}}, {8, []string{"1", "2", "3", "4"}}}
+		}), reportOf(2, 4, 1, 8)}, Options{}, "- m1 8"},
+		{"two clusters", []Report{reportOf(1, 3, 1, 9), with(reportOf(2, 3, 1, 9), func(r *Report) { r.Cluster = "d" })}, Options{}, "belongs to cluster"},
+		{"two reports of one member", []Report{reportOf(1, 5, 1, 9), reportOf(1, 5, 1, 9)}, Options{}, "two reports"},
+		{"a later format", []Report{with(reportOf(1, 5, 1, 9), func(r *Report) { r.Version++ })}, Options{}, "has version 2"},
+		{"another file", []Report{{}}, Options{}, "is no report"},
+	} {
+		c.options.Raise = 1000
+		p, err := Make(c.reports, c.options)
+		got := fmt.Sprint(err)
+		if err == nil {
+			got = fmt.Sprint(map[bool]string{true: "= ", false: "- "}[p.NothingLost], p.Survivor.Name, " ", p.KeptRevision)
+			last := p.Survivor.Revision
+			if p.Backup != nil {
+				got, last = got+" backup", p.Backup.Revision
+			}
+			if p.Differ != nil {
+				got += " differ " + strings.Join(p.Differ, " ")
+			}
+			if p.NewRevision != last+1000 || len(p.Others) != len(c.reports)-1 || len(p.Join) != len(p.Survivor.survivorsOf(c.reports))-1 {
+				t.Errorf("%s: %+v", c.name, p)
+			}
+		}
+		if err == nil && got != c.want || err != nil && !strings.Contains(got, c.want) {
+			t.Errorf("%s: %s, want %s", c.name, got, c.want)
+		}
+	}
+}
+
+// survivorsOf returns the members in the report of s.
+func (s Survived) survivorsOf(reports []Report) []membership.Member {
+	for _, r := range reports {
+		if r.id() == s.ID {
+			return r.Members
+		}
+	}
+	return nil
+}
+
+// TestNewIdentity: plans of different times have different cluster IDs. Equal plans have equal ones.
+func TestNewIdentity(t *testing.T) {
+	seen := map[string]bool{}
+	for second := range 3 {
+		at := time.Unix(int64(second), 5)
+		p, err := Make([]Report{reportOf(1, 3, 1, 9)}, Options{Now: at})
+		again, err2 := Make([]Report{reportOf(1, 3, 1, 9)}, Options{Now: at})
+		if errors.Join(err, err2) != nil || p.NewCluster != again.NewCluster || seen[p.NewCluster] || p.NewCluster == p.Cluster {
+			t.Errorf("%v, %+v", err, p)
+		}
+		seen[p.NewCluster] = true
+	}
+}
+
+func TestHashedRevisions(t *testing.T) {
+	for _, c := range []struct{ last, compacted int64 }{{48_127, -1}, {48_127, 48_100}, {1, -1}, {30_000, 30_000}} {
+		got := fmt.Sprint(hashedRevisions(c.last, c.compacted))
+		want := map[int64]string{48_127: "[40000 48000 48100 48120 48127]", 1: "[1]", 30_000: "[30000]"}[c.last]
+		if c.compacted == 48_100 {
+			want = "[48100 48120 48127]"
+		}
+		if got != want {
+			t.Errorf("%+v: %s", c, got)
+		}
+	}
+}

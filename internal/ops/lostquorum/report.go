@@ -1,0 +1,75 @@
+package lostquorum
+
+import (
+	"strconv"
+
+	"keelson/internal/base"
+	"keelson/internal/state/membership"
+)
+
+// ReportVersion is the version of the format of reports and plans.
+const ReportVersion = 1
+
+// Report describes what a member has on its disk. It has no keys and no values.
+type Report struct {
+	Version int                 `json:"version"`
+	Member  string              `json:"member"` // ID in hexadecimal, like Cluster and Voters
+	Name    string              `json:"name"`
+	Cluster string              `json:"cluster"`
+	Members []membership.Member `json:"members"` // at the end of the raft log
+	// Voters has the configuration of the last checkpoint, and all later ones in their order.
+	Voters []Voters `json:"voters"`
+
+	// Term and Index are those of the last entry that the member has. Revision is the revision after
+	// this entry is applied.
+	Term     base.Term  `json:"term"`
+	Index    base.Index `json:"index"`
+	Revision int64      `json:"revision"`
+	// Committed is the index of the last entry that this member knows to be committed.
+	Committed         base.Index `json:"committed"`
+	CommittedRevision int64      `json:"committed_revision"`
+	Hashes            []Hash     `json:"hashes"`
+
+	// Data is Whole, Rebuilt or Damaged. Log is true if the raft log is whole. Otherwise the member
+	// may have lost entries that it acknowledged.
+	Data    string `json:"data"`
+	Log     bool   `json:"raft_log_whole"`
+	Damage  string `json:"damage,omitempty"`
+	Removed bool   `json:"removed,omitempty"` // from the cluster, according to its own raft log
+}
+
+func (r *Report) id() base.MemberID {
+	id, _ := strconv.ParseUint(r.Member, 16, 64) // Make checks it
+	return base.MemberID(id)
+}
+
+// Voters is a configuration of the cluster. It is valid since an entry of the raft log.
+type Voters struct {
+	Since base.Index `json:"since"`
+	IDs   []string   `json:"ids"`
+}
+
+// Values of Report.Data.
+const (
+	Whole   = "whole"
+	Rebuilt = "rebuilt" // from an older checkpoint, or from the raft log alone: the member itself would not start
+	Damaged = "damaged" // it cannot be used
+)
+
+// Hash is the HashKV of a revision, with the compaction that it depends on.
+type Hash struct {
+	Revision        int64  `json:"revision"`
+	CompactRevision int64  `json:"compact_revision"`
+	Hash            uint32 `json:"hash"`
+}
+
+// hashedRevisions returns the revisions whose hashes are reported: the last one, and round numbers
+// before it. So members whose last revisions differ a little have some in common.
+func hashedRevisions(last, compacted int64) (all []int64) {
+	for step := int64(10_000); step >= 1; step /= 10 {
+		if rev := last - last%step; rev >= max(1, compacted) && (len(all) == 0 || all[len(all)-1] < rev) {
+			all = append(all, rev)
+		}
+	}
+	return all
+}

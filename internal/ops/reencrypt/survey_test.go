@@ -1,0 +1,51 @@
+package reencrypt
+
+import (
+	"io/fs"
+	"maps"
+	"testing"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/encryption"
+)
+
+// TestLook: files are counted by data key. Those that are damaged, of other programs or deleted
+// meanwhile are not.
+func TestLook(t *testing.T) {
+	disk, dirs := memfs.NewMem(), datadir.Of("data", "")
+	keys := new(encryption.Keys)
+	keys.Set([]encryption.DataKey{{Number: 7}}, 7, 0, []byte("keyring"))
+	files := encryption.FS{FS: disk, Keys: keys}
+	write := func(fsys vfs.FS, name, text string) {
+		t.Helper()
+		if err := vfs.WriteFile(fsys, name, []byte(text)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, dir := range []string{dirs.Checkpoints, dirs.Member + "/revlog", dirs.Member + "/revlog-00000000000000ff"} {
+		if err := disk.MkdirAll(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	write(disk, dirs.Checkpoints+"/0000000000000001.ckpt", "12345")
+	write(disk, dirs.Checkpoints+"/0000000000000002.ckpt.broken", "123")
+	write(files, dirs.Checkpoints+"/0000000000000003.ckpt", "x")
+	write(files, dirs.Checkpoints+"/keys.index", "x")
+	write(disk, dirs.Checkpoints+"/0000000000000004.ckpt", "KEELCRYP, and then damage")
+	write(disk, dirs.Checkpoints+"/raftlog.mark", "no keys")
+	write(files, dirs.Member+"/revlog/received.db", "x")
+	write(disk, dirs.Member+"/revlog/0000000000000001.idx", "counted with its segment")
+	write(disk, dirs.Member+"/revlog-00000000000000ff/received.db", "deleted meanwhile")
+	faulty := memfs.NewFaulty(disk)
+	faulty.Inject(memfs.Rule{Op: memfs.OpList, Name: "revlog-*", Err: fs.ErrNotExist})
+	info, err := disk.Stat(dirs.Checkpoints + "/keys.index")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := Survey{0: {Files: 2, Bytes: 8}, 7: {Files: 3, Bytes: 3 * info.Size}}
+	if got, err := Look(faulty, dirs); err != nil || !maps.Equal(got, want) {
+		t.Errorf("%v, error %v, want %v", got, err, want)
+	}
+}

@@ -1,0 +1,154 @@
+package repair
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"net/textproto"
+	"strconv"
+	"time"
+
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/state/membership"
+)
+
+// A request is a POST of its JSON to Path and a step. The status of the answer is
+//
+//	102  the leader still compares hashes; another status follows
+//	200  done; for stepCheck with the member as JSON, for stepState with headerSnapshot and the records
+//	421  not the leader; with all members as JSON
+//	409  refused; with the reason
+const (
+	// Path is the prefix of all requests on the peer port.
+	Path = "/keelson/v1/repair/"
+
+	stepCheck   = "check"
+	stepReplace = "replace"
+	stepState   = "state"
+	stepPromote = "promote"
+
+	headerCluster  = "X-Etcd-Cluster-ID"
+	headerBytes    = "X-Keelson-Bytes" // of the state, in the answer to stepCheck
+	headerSnapshot = "X-Keelson-State" // raft's message for the state, in base64
+)
+
+const (
+	// startPatience is how long a start repeats a step, runPatience how long a running member does.
+	startPatience = 30 * time.Second
+	runPatience   = 5 * time.Second
+	askPause      = 500 * time.Millisecond
+	// silence is how long the leader may send nothing.
+	silence = 30 * time.Second
+	// aliveInterval is the time between two calls of Config.Alive while the leader works.
+	aliveInterval = 10 * time.Second
+)
+
+var errNoLeader = errors.New("no leader answers that runs Keelson with --self-repair")
+
+// agree does steps 2 and 3.
+func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) error {
+	err := m.ask(ctx, j, stepCheck, patience, func(h http.Header, body io.Reader) error {
+		stateBytes, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // 0: the transfer shows it
+		if err := m.checkSpace(j.Kind, stateBytes); err != nil {
+			return err
+		}
+		return decode(body, &j.Member)
+	})
+	if err != nil {
+		return err
+	}
+	j.Promote = j.Kind == scrub.Identity && !j.Member.IsLearner
+	return m.save(j)
+}
+
+// ask sends a step to all known members in turn, until one has done it and use has accepted the
+// answer. use may be nil. After patience it returns the last error of a leader.
+func (m *Manager) ask(ctx context.Context, j *job, step string, patience time.Duration, use func(http.Header, io.Reader) error) error {
+	client, closeClient := m.Connect()
+	defer closeClient()
+	last := errNoLeader
+	for end := m.Clock.Now().Add(patience); ; {
+		for _, url := range j.Peers {
+			switch err := m.post(ctx, client, j, url+Path+step, use); {
+			case err == nil, errors.Is(err, vfs.ErrNoSpace):
+				return err
+			case !errors.Is(err, errNoLeader):
+				last = err
+			}
+		}
+		if !m.Clock.Now().Before(end) || !lifecycle.New(m.Clock).Sleep(ctx, askPause) {
+			return last
+		}
+	}
+}
+
+// post asks one member. It adds the members that a follower names to j.Peers.
+func (m *Manager) post(ctx context.Context, client http.RoundTripper, j *job, url string, use func(http.Header, io.Reader) error) error {
+	b, err := json.Marshal(j.request)
+	if err != nil {
+		return err
+	}
+	ctx, progress, cancel := lifecycle.WithStallLimit(ctx, m.Clock, silence)
+	defer cancel()
+	alive := m.Alive
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{Got1xxResponse: func(int, textproto.MIMEHeader) error {
+		progress()
+		alive()
+		return nil
+	}})
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(b))
+	if err != nil {
+		return err
+	}
+	req.Header.Set(headerCluster, j.Cluster.String())
+	m.Alive()
+	resp, err := client.RoundTrip(req)
+	if err != nil {
+		return errNoLeader
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case http.StatusOK:
+		if use == nil {
+			return nil
+		}
+		return use(resp.Header, &answer{body: resp.Body, m: m, progress: progress, alive: m.Clock.Now()})
+	case http.StatusConflict:
+		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a part of it will do
+		return fmt.Errorf("the cluster refuses: %s", bytes.TrimSpace(reason))
+	case http.StatusMisdirectedRequest:
+		var all []membership.Member
+		if decode(resp.Body, &all) == nil {
+			j.Peers = m.withPeers(j.Peers, all)
+		}
+	}
+	return errNoLeader
+}
+
+// answer reports each read of a body as progress.
+type answer struct {
+	body     io.Reader
+	m        *Manager
+	progress func()
+	alive    time.Time // of the last call of Alive
+}
+
+func (a *answer) Read(b []byte) (int, error) {
+	a.progress()
+	if now := a.m.Clock.Now(); now.Sub(a.alive) >= aliveInterval {
+		a.alive = now
+		a.m.Alive()
+	}
+	return a.body.Read(b)
+}
+
+func decode(body io.Reader, v any) error {
+	return json.NewDecoder(io.LimitReader(body, maxJSONBytes)).Decode(v)
+}

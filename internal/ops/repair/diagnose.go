@@ -1,0 +1,102 @@
+package repair
+
+import (
+	"cmp"
+	"errors"
+	"math"
+	"path"
+	"slices"
+
+	"keelson/internal/base"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/state"
+	"keelson/internal/state/membership"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
+)
+
+// isDamage reports whether an error of a start means that files are not as they were written.
+func isDamage(err error) bool {
+	var format *encryption.FormatError
+	return errors.As(err, new(*revlog.CorruptError)) || errors.As(err, new(*checkpoint.CorruptError)) ||
+		errors.As(err, new(*wal.CorruptError)) || errors.As(err, new(*wal.ForeignError)) ||
+		errors.As(err, &format) && format.Damaged
+}
+
+var (
+	errAlone  = errors.New("no other member is known")
+	errNoLog  = errors.New("the raft log is missing, or may not be the right one")
+	errNoMark = errors.New("the mark of the raft log is missing")
+)
+
+// diagnose returns the repair that the files need: m.job if that is to be continued. It changes
+// nothing on disk.
+func (m *Manager) diagnose(damage error) (*job, error) {
+	j := &job{Damage: scrub.Describe(m.Clock.Now(), m.Dirs.Member, damage), Peers: m.knownPeers()}
+	if len(j.Peers) == 0 {
+		return nil, errAlone
+	}
+	mark, _ := wal.ReadMark(m.FS, path.Join(m.Dirs.Checkpoints, wal.MarkName)) // a damaged one is none
+	log, damaged, err := wal.Inspect(m.WAL, mark)
+	if err != nil || len(log.Metadata) == 0 {
+		return nil, errNoLog
+	}
+	j.request = request{
+		Kind: scrub.State, Member: membership.Member{Name: m.Name},
+		Committed: max(mark.Index, base.Index(log.HardState.GetCommit())), Last: log.LastIndex, LastTerm: max(log.LastTerm, mark.Term),
+	}
+	var badIDs error
+	j.Member.ID, j.Cluster, badIDs = wal.ParseMetadata(log.Metadata)
+	if j.FirstRevision, err = wal.ParseFirstRevision(log.Metadata); err != nil || badIDs != nil {
+		return nil, cmp.Or(badIDs, err)
+	}
+	switch old := m.job; {
+	case old != nil && old.Received == "" && old.Member.ID != j.Member.ID:
+		return nil, errNoLog
+	case old != nil && old.Received == "" && (!damaged || old.Kind == scrub.Identity):
+		old.Committed, old.Last, old.LastTerm, old.Peers = j.Committed, j.Last, j.LastTerm, j.Peers
+		old.FirstRevision = j.FirstRevision
+		return old, nil
+	case old != nil && old.Received != "":
+		return nil, errors.New("replace the disk: files were damaged again before the last repair was over")
+	case damaged:
+		j.Kind = scrub.Identity
+	case mark.Index == 0:
+		return nil, errNoMark
+	}
+	return j, m.checkLimits(j.Kind)
+}
+
+// knownPeers returns the URLs of other members in the job, and in the newest checkpoint that can be
+// read. The flags count only without one: they may name the members from before --force-new-cluster.
+func (m *Manager) knownPeers() (urls []string) {
+	if m.job != nil {
+		urls = m.job.Peers
+	}
+	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // then the flags must do
+	for _, index := range indexes {
+		ck, err := checkpoint.Read(m.files(), path.Join(m.Dirs.Checkpoints, checkpoint.FileName(index)))
+		if err != nil {
+			continue
+		}
+		stores := state.NewMachine(1, math.MaxInt)
+		if _, err := stores.Restore(ck.Sections); err == nil {
+			return m.withPeers(urls, stores.Members.All())
+		}
+	}
+	return m.withPeers(slices.Concat(urls, m.Peers), nil)
+}
+
+// withPeers returns urls and those of the other members, each once.
+func (m *Manager) withPeers(urls []string, all []membership.Member) []string {
+	urls = slices.Clone(urls)
+	for _, o := range all {
+		if o.Name != m.Name {
+			urls = append(urls, o.PeerURLs...)
+		}
+	}
+	slices.Sort(urls)
+	return slices.Compact(urls)
+}

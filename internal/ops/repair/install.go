@@ -1,0 +1,113 @@
+package repair
+
+import (
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"path"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
+)
+
+// files returns the file system for checkpoints.
+func (m *Manager) files() vfs.FS { return encryption.FS{FS: m.FS, Keys: m.Transfer.Keys} }
+
+// receive does step 5, and sets j.Received.
+func (m *Manager) receive(ctx context.Context, j *job, h http.Header, body io.Reader) error {
+	var msg raftpb.Message
+	b, err := base64.StdEncoding.DecodeString(h.Get(headerSnapshot))
+	if err := errors.Join(err, proto.Unmarshal(b, &msg)); err != nil {
+		return err
+	}
+	// Those of attempts that were cut off.
+	if _, err := revlog.RemoveOthers(m.FS, m.Dirs.Member, j.Old...); err != nil {
+		return err
+	}
+	in, err := transfer.Receive(ctx, m.Transfer, &msg, transfer.FormatRecords, body)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(in.Close(), in.Commit(in.Dir)); err != nil {
+		return err
+	}
+	j.Received = path.Base(in.Dir)
+	return nil
+}
+
+// install does step 7 if it is due.
+func (m *Manager) install() error {
+	if m.job == nil || m.job.Received == "" {
+		return nil
+	}
+	dir := path.Join(m.Dirs.Member, m.job.Received)
+	ck, _, err := checkpoint.Load(m.files(), dir, m.Logger)
+	switch {
+	case errors.Is(err, checkpoint.ErrNone):
+		err = nil
+	case err == nil:
+		if err = m.switchTo(ck); err == nil {
+			err = m.FS.Remove(path.Join(dir, checkpoint.FileName(ck.Applied)))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("finish the repair of this member: %w; no data was deleted, so fix the cause and start it again, or %s",
+			err, byHand)
+	}
+	// Also after a process that was killed here. If the checkpoint came back after raft has run, step
+	// 7 would replace a raft log with votes.
+	if err := m.FS.SyncDir(dir); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// switchTo replaces the old files. It may be repeated until raft runs.
+func (m *Manager) switchTo(ck *checkpoint.Checkpoint) error {
+	j := m.job
+	if !j.SetAside {
+		if err := m.setAside(); err != nil {
+			return err
+		}
+	}
+	m.publishKept()
+	if j.Kind == scrub.Identity {
+		if err := m.createRaftLog(); err != nil {
+			return err
+		}
+	}
+	_, err := checkpoint.Write(m.files(), m.Dirs.Checkpoints, ck)
+	return err
+}
+
+// createRaftLog creates an empty raft log with the member's new ID. The old raft log has been set
+// aside, so any segment that is there now is the empty one of an interrupted attempt.
+func (m *Manager) createRaftLog() error {
+	leftovers, err := wal.Segments(m.FS, m.Dirs.WAL)
+	if err != nil {
+		return err
+	}
+	for _, segment := range leftovers {
+		if err := m.FS.Remove(path.Join(m.Dirs.WAL, segment.Name)); err != nil {
+			return err
+		}
+	}
+	j := m.job
+	w, err := wal.Create(m.WAL, wal.AppendFirstRevision(wal.AppendMetadata(nil, j.idAfter(), j.Cluster), j.FirstRevision))
+	if err != nil {
+		return err
+	}
+	return w.Close()
+}

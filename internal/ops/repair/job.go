@@ -1,0 +1,116 @@
+package repair
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/state/membership"
+)
+
+// request describes the damaged member to the leader.
+type request struct {
+	Kind          string         `json:"kind"` // scrub.State, Divergence or Identity
+	Cluster       base.ClusterID `json:"cluster"`
+	FirstRevision int64          `json:"firstRevision"` // 0: not known
+	// Member has the old ID and the name. The leader's first answer adds the rest.
+	Member membership.Member `json:"member"`
+	// Committed is the last entry that the member knows to be committed. Last and LastTerm are of
+	// the last one that can be read in its raft log.
+	Committed base.Index `json:"committed"`
+	Last      base.Index `json:"last"`
+	LastTerm  base.Term  `json:"lastTerm"`
+}
+
+// idAfter returns the ID that the member has after the repair.
+func (r *request) idAfter() base.MemberID {
+	if r.Kind != scrub.Identity {
+		return r.Member.ID
+	}
+	return membership.NewID(nil, "replaces "+r.Member.ID.String(), nil)
+}
+
+// job is a repair that the leader has agreed to: the content of member/repair. Package lostquorum
+// reads its kind and Received.
+type job struct {
+	request
+	Damage scrub.Damage `json:"damage"`
+	Peers  []string     `json:"peers"` // URLs of the other members
+	// Old are the directories of revision logs from before, nil until a start has listed them.
+	// Received is the new one, when it is complete.
+	Old      []string `json:"old"`
+	Received string   `json:"received,omitempty"`
+	// Kept is the name of the directories for the replaced files, and SetAside is set once all of
+	// these files are durably there.
+	Kept     string `json:"kept,omitempty"`
+	SetAside bool   `json:"setAside,omitempty"`
+	// Promote is set if the member was a voter, and is a learner because of a repair.
+	Promote bool `json:"promote,omitempty"`
+}
+
+const maxJSONBytes = 1 << 20
+
+func (m *Manager) jobFile() string { return path.Join(m.Dirs.Member, "repair") }
+
+// load sets m.job if there is one.
+func (m *Manager) load() error {
+	b, err := vfs.ReadFile(m.FS, m.jobFile(), maxJSONBytes)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(b, &m.job)
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w; %s", m.jobFile(), err, byHand)
+	}
+	return nil
+}
+
+// save makes j the job, durably.
+func (m *Manager) save(j *job) error {
+	b, err := json.Marshal(j)
+	if err != nil {
+		return err
+	}
+	if err := vfs.WriteFile(m.FS, m.jobFile()+".tmp", b); err != nil {
+		return err
+	}
+	m.job = j
+	return vfs.Move(m.FS, m.jobFile()+".tmp", m.jobFile())
+}
+
+// drop deletes the job, durably.
+func (m *Manager) drop() error {
+	m.job = nil
+	if err := m.FS.Remove(m.jobFile()); err != nil {
+		return err
+	}
+	return m.FS.SyncDir(m.Dirs.Member)
+}
+
+// At most mostReplacements members get a new ID within replacementTime.
+const (
+	mostReplacements = 2
+	replacementTime  = 24 * time.Hour
+)
+
+// checkReplacements returns an error if there were too many new IDs.
+func checkReplacements(past scrub.Repairs, now time.Time) error {
+	n := 0
+	for _, r := range past.After(now.Add(-replacementTime)) {
+		if r.Kind == scrub.Identity {
+			n++
+		}
+	}
+	if n >= mostReplacements {
+		return fmt.Errorf("%d damaged raft logs were replaced within a day", n)
+	}
+	return nil
+}

@@ -1,0 +1,135 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/ops/scrub"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
+)
+
+// Config is what a Manager is built from.
+type Config struct {
+	Enabled   bool // otherwise only a state that was received already is put in place
+	Name      string
+	Peers     []string // URLs of other members, if no checkpoint can be read
+	FS        vfs.FS
+	Dirs      datadir.Dirs // locked by the caller
+	ScrubFile string       // has the earlier repairs
+	WAL       wal.Options
+	Transfer  transfer.Options
+	// Connect returns a client for peer ports, and the function that closes it.
+	Connect func() (http.RoundTripper, func())
+	// Begin is called before Open asks other members, and Alive every few seconds from then on.
+	Begin, Alive func()
+	Clock        clock.Clock
+	Logger       *zap.Logger
+}
+
+// Manager repairs this member. Call Open, then Run.
+type Manager struct {
+	Config
+	job *job // nil: none
+}
+
+// byHand is the next step if a repair fails.
+const byHand = "remove this member from the cluster and add it again with an empty data directory"
+
+// Open calls open, which opens the member's files, and repairs them if that is needed. open may be
+// called again after an error, so it must leave nothing open then.
+func (m *Manager) Open(ctx context.Context, open func() error) error {
+	if err := m.load(); err != nil {
+		return err
+	}
+	if err := m.install(); err != nil {
+		return err
+	}
+	m.remindOfKept()
+	waiting := m.job != nil && m.job.Received == ""
+	var damage error
+	if waiting && m.Enabled && m.job.Kind != scrub.State {
+		damage = fmt.Errorf("%s needs a repair: %s; start it again when the other members run, or %s", m.job.Damage.File, m.job.Damage.Reason, byHand)
+	} else {
+		if damage = open(); m.Enabled && isDamage(damage) {
+			damage = open() // it may have been an error of the memory
+		}
+		if damage == nil && waiting {
+			m.Logger.Warn("starting without a repair that had begun", zap.String("reason", m.job.Damage.Reason))
+			return m.drop()
+		}
+		if !m.Enabled || !isDamage(damage) {
+			return damage
+		}
+	}
+	switch err := m.fetch(ctx, damage); {
+	case errors.Is(err, errAlone):
+		return damage
+	case err != nil:
+		m.Logger.Error("this member cannot repair itself", zap.Error(err))
+		return fmt.Errorf("%w (no self-repair: %w)", damage, err)
+	}
+	if err := m.install(); err != nil {
+		return err
+	}
+	m.remindOfKept()
+	return open()
+}
+
+// fetch does steps 1 to 6.
+func (m *Manager) fetch(ctx context.Context, damage error) error {
+	j, err := m.diagnose(damage)
+	if err != nil {
+		return err
+	}
+	m.Logger.Warn("this member needs the state of the leader", zap.String("kind", j.Kind), zap.Error(damage))
+	m.Begin()
+	if j != m.job {
+		if err := m.agree(ctx, j, startPatience); err != nil {
+			return err
+		}
+	}
+	if j.Old == nil {
+		if j.Old, err = m.revisionLogs(); err == nil {
+			err = m.save(j)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if j.Kind == scrub.Identity {
+		if err := m.ask(ctx, j, stepReplace, startPatience, nil); err != nil {
+			return err
+		}
+	}
+	err = m.ask(ctx, j, stepState, startPatience, func(h http.Header, body io.Reader) error { return m.receive(ctx, j, h, body) })
+	if err != nil {
+		return err
+	}
+	return m.save(j)
+}
+
+// checkLimits returns an error if this member was repaired too often.
+func (m *Manager) checkLimits(kind string) error {
+	past, now := scrub.ReadRepairs(m.FS, m.ScrubFile), m.Clock.Now()
+	if err := past.Check(now); err != nil || kind != scrub.Identity {
+		return err
+	}
+	return checkReplacements(past, now)
+}
+
+// revisionLogs returns the names of the directories with a revision log.
+func (m *Manager) revisionLogs() ([]string, error) {
+	names, err := m.FS.List(m.Dirs.Member)
+	return slices.DeleteFunc(names, func(n string) bool { return !revlog.IsDirName(n) }), err
+}

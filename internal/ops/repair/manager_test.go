@@ -1,0 +1,127 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/wal"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newManager(t *testing.T, disk vfs.FS) *Manager {
+	dirs := datadir.Of("/data", "")
+	must(t, disk.MkdirAll(dirs.Checkpoints))
+	must(t, disk.MkdirAll(dirs.WAL))
+	return &Manager{Config: Config{
+		Enabled: true, FS: disk, Dirs: dirs, WAL: wal.Options{FS: disk, Dir: dirs.WAL, Clock: clock.Real{}, SegmentBytes: 1 << 16},
+		Transfer: transfer.Options{SegmentBytes: 1 << 16},
+		Begin:    func() { t.Fatal("a repair begins") }, Alive: func() {}, Clock: clock.Real{}, Logger: zap.NewNop(),
+	}}
+}
+
+// pipes is a listener in memory.
+type pipes chan net.Conn
+
+func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
+func (p pipes) Close() error   { close(p); return nil }
+
+func (p pipes) Accept() (net.Conn, error) {
+	if c, ok := <-p; ok {
+		return c, nil
+	}
+	return nil, net.ErrClosed
+}
+
+// agreeWith does steps 2 and 3 with a leader that has 1 MB of data, and needs some time for its hashes.
+func agreeWith(t *testing.T, m *Manager, hashing time.Duration) error {
+	l := make(pipes)
+	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		_ = whileProcessing(w, m.Clock, func() error { <-time.After(hashing); return nil })
+		w.Header().Set(headerBytes, "1000000")
+		_, _ = w.Write([]byte("{}"))
+	})}
+	go func() { _ = s.Serve(l) }()
+	defer s.Close()
+	client := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+		near, far := net.Pipe()
+		l <- far
+		return near, nil
+	}}
+	m.Connect = func() (http.RoundTripper, func()) { return client, client.CloseIdleConnections }
+	return m.agree(t.Context(), &job{Peers: []string{"http://leader"}}, startPatience)
+}
+
+func TestSlowHashes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newManager(t, memfs.NewMem())
+		var alive atomic.Int32
+		m.Alive = func() { alive.Add(1) }
+		must(t, agreeWith(t, m, 30*aliveInterval+time.Second))
+		if alive.Load() < 30 {
+			t.Errorf("%d calls of Alive", alive.Load())
+		}
+	})
+}
+
+// TestNoRoom checks that a repair does not begin unless the old files and the new ones fit.
+func TestNoRoom(t *testing.T) {
+	for _, c := range []struct {
+		name           string
+		quota, raftLog int64
+		want           error
+	}{
+		{"enough", 2 << 20, 0, nil},
+		{"no space for the snapshot", 1 << 20, 0, vfs.ErrNoSpace},
+		{"no space for the next segments", 1_300_000, 0, vfs.ErrNoSpace},
+		{"no space for a copy of the raft log", 3 << 20, 1 << 20, vfs.ErrNoSpace},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := memfs.NewMem()
+			m := newManager(t, disk)
+			must(t, vfs.WriteFile(disk, m.Dirs.WAL+"/"+firstSegment, make([]byte, c.raftLog)))
+			disk.SetQuota(c.quota)
+			err := agreeWith(t, m, 0)
+			if !errors.Is(err, c.want) {
+				t.Errorf("%s: agree returned %v, want %v", c.name, err, c.want)
+			}
+			if _, err := disk.Stat(m.jobFile()); (err == nil) != (c.want == nil) {
+				t.Errorf("%s: Stat of the job returned %v; want a job only if the repair begins", c.name, err)
+			}
+		})
+	}
+}
+
+// TestNoSecondTry: the received state is damaged, too. The original files stay.
+func TestNoSecondTry(t *testing.T) {
+	m := newManager(t, memfs.NewMem())
+	w, err := wal.Create(m.WAL, wal.AppendMetadata(nil, 1, 2))
+	must(t, err)
+	must(t, w.Close())
+	must(t, m.FS.MkdirAll("/data/"+datadir.ReplacedPrefix+"1"))
+	must(t, m.FS.MkdirAll("/data/member/revlog-9"))
+	must(t, m.save(&job{Peers: []string{"http://leader"}, Received: "revlog-9"}))
+	err = m.Open(t.Context(), func() error { return &wal.CorruptError{} })
+	if err == nil || !strings.Contains(err.Error(), "before the last repair was over") || len(m.Dirs.Replaced(m.FS)) != 1 {
+		t.Errorf("%v; kept: %v", err, m.Dirs.Replaced(m.FS))
+	}
+}

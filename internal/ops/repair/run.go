@@ -1,0 +1,115 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/ops/scrub"
+	"keelson/internal/server"
+	"keelson/internal/state/membership"
+)
+
+// ErrRestart means that the member must be stopped and started again. That start repairs it.
+var ErrRestart = errors.New("the data of this member differs from that of the majority; its next start repairs it")
+
+// Report adds the repair of this start, if there was one, to the list of all.
+func (m *Manager) Report(list *scrub.Manager) {
+	if m.job == nil {
+		return
+	}
+	d := m.job.Damage
+	d.Repair = "replaced by the state of the leader"
+	if m.job.Kind == scrub.Identity {
+		d.Repair += fmt.Sprintf(", as member %s instead of %s", m.job.idAfter(), m.job.Member.ID)
+	}
+	list.Record(m.job.Kind, d)
+}
+
+// Run does steps 9 and 10. If the caller can restart the member, it then waits until its data
+// differs from that of the majority and the leader agrees to a repair, and returns ErrRestart.
+// Otherwise it returns nil, at the latest when ctx ends.
+func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager, restarts bool) error {
+	m.Alive = func() {} // the start is over
+	if m.job != nil && !m.finish(ctx, s) || !m.Enabled || !restarts {
+		return nil
+	}
+	for reported := false; ; {
+		select {
+		case <-s.HashCheck.Outvoted():
+		case <-ctx.Done():
+			return nil
+		}
+		d := scrub.Damage{Time: m.Clock.Now(), File: m.Dirs.Member, Reason: "its data differs from that of the majority"}
+		err := m.fence(ctx, s, d)
+		if err == nil {
+			m.Logger.Warn("the data of this member differs from that of the majority; it stops serving until it is repaired")
+			return ErrRestart
+		}
+		if ctx.Err() == nil && !reported {
+			reported = true
+			m.Logger.Error("this member cannot repair itself", zap.Error(err))
+			list.Record(scrub.Divergence, d)
+		}
+		pause := min(retryFactor*m.Clock.Now().Sub(d.Time), maxRetryPause)
+		if !s.Cluster.Life.Sleep(ctx, pause) {
+			return nil
+		}
+		select {
+		case <-s.HashCheck.Outvoted(): // drop a signal that may be out of date by now
+		default:
+		}
+	}
+}
+
+// An attempt to begin a repair may make all members hash their data. So the pause after a failed
+// attempt is retryFactor times as long as the attempt, up to maxRetryPause.
+const (
+	retryFactor   = 4
+	maxRetryPause = 5 * time.Minute
+)
+
+// finish returns false if ctx ends before the job is done.
+func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
+	for m.job.Promote {
+		select {
+		case <-s.Ready(): // it has applied an entry of its own, so it has caught up
+		case <-ctx.Done():
+			return false
+		}
+		m.job.Peers = m.withPeers(nil, s.Cluster.Members.All())
+		if !s.IsLearner() {
+			break
+		}
+		err := m.ask(ctx, m.job, stepPromote, runPatience, nil)
+		if err == nil {
+			break
+		}
+		if ctx.Err() != nil {
+			return false
+		}
+		m.Logger.Warn("this member is still a learner after its repair; trying again, or run etcdctl member promote", zap.Error(err))
+	}
+	if err := m.drop(); err != nil {
+		m.Logger.Warn("cannot remove the file of a finished repair; the next start tries again", zap.Error(err))
+	}
+	return true
+}
+
+// fence does steps 2 and 3 for a member that differs.
+func (m *Manager) fence(ctx context.Context, s *server.Server, d scrub.Damage) error {
+	if err := m.checkLimits(scrub.Divergence); err != nil {
+		return err
+	}
+	c := s.Cluster
+	if c.Leader.Term() != 0 {
+		c.Leader.Resign()
+	}
+	return m.agree(ctx, &job{
+		request: request{Kind: scrub.Divergence, Cluster: c.ClusterID, Member: membership.Member{ID: c.ID, Name: m.Name}},
+		Damage:  d, Peers: m.withPeers(nil, c.Members.All()),
+	}, runPatience)
+}

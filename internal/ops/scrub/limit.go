@@ -1,0 +1,43 @@
+package scrub
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"keelson/internal/base/vfs"
+)
+
+// A disk that needed mostRepairs within repairTime gets no more.
+const (
+	mostRepairs = 3
+	repairTime  = 7 * 24 * time.Hour
+)
+
+// Repair is a repair that has succeeded.
+type Repair struct {
+	Time time.Time `json:"time"`
+	Kind string    `json:"kind"`
+}
+
+// Repairs are the recent repairs of a member.
+type Repairs []Repair
+
+// ReadRepairs returns the repairs in Config.File, none if that cannot be read.
+func ReadRepairs(fsys vfs.FS, file string) Repairs {
+	p, _ := readPosition(fsys, file) // New logs the error
+	return p.Repairs
+}
+
+// After returns a copy with the repairs after a time.
+func (all Repairs) After(t time.Time) Repairs {
+	return slices.DeleteFunc(slices.Clone(all), func(r Repair) bool { return !r.Time.After(t) })
+}
+
+// Check returns an error if no more repairs are allowed now.
+func (all Repairs) Check(now time.Time) error {
+	if n := len(all.After(now.Add(-repairTime))); n >= mostRepairs {
+		return fmt.Errorf("replace the disk: this member was repaired %d times within a week", n)
+	}
+	return nil
+}

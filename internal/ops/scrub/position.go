@@ -1,0 +1,113 @@
+package scrub
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/vfs"
+)
+
+// position is what is kept across restarts, as JSON.
+type position struct {
+	// Next is when the next reading begins by itself.
+	Next time.Time `json:"next"`
+	// Complete is when all files had been read, the zero time if never.
+	Complete time.Time `json:"complete"`
+	// UnderWay is set while the files are read. After is the last one that was, "" if none.
+	UnderWay bool     `json:"underWay"`
+	After    string   `json:"after,omitempty"`
+	Damage   []Damage `json:"damage,omitempty"` // the newest last
+	Repairs  Repairs  `json:"repairs,omitempty"`
+}
+
+// Damage is a part of a file that is not as it was written.
+type Damage struct {
+	Time   time.Time `json:"time"`
+	File   string    `json:"file"`
+	Offset int64     `json:"offset"`
+	Reason string    `json:"reason"`
+	Repair string    `json:"repair,omitempty"` // how the file was repaired, "" if it was not
+}
+
+// add adds a finding. The same one of an earlier reading is replaced.
+func (p *position) add(d Damage) {
+	kept := make([]Damage, 0, mostDamage)
+	for _, old := range p.Damage {
+		if old.File != d.File || old.Offset != d.Offset {
+			kept = append(kept, old)
+		}
+	}
+	kept = append(kept, d)
+	p.Damage = kept[max(len(kept)-mostDamage, 0):]
+}
+
+// hasRepaired reports whether a repair is counted already. A start may report the one of the start
+// before, and a file that is not needed is found by each reading until it is deleted.
+func (p *position) hasRepaired(d Damage) bool {
+	return slices.ContainsFunc(p.Damage, func(old Damage) bool {
+		return old.File == d.File && old.Repair == d.Repair && (old.Time.Equal(d.Time) || d.Repair == notNeeded)
+	})
+}
+
+// unrepaired reports whether damage was found since a time that could not be repaired.
+func (p *position) unrepaired(since time.Time) bool {
+	return slices.ContainsFunc(p.Damage, func(d Damage) bool { return d.Repair == "" && d.Time.After(since) })
+}
+
+const maxPositionBytes = 1 << 20
+
+func readPosition(fsys vfs.FS, file string) (p position, err error) {
+	b, err := vfs.ReadFile(fsys, file, maxPositionBytes)
+	if err == nil {
+		err = json.Unmarshal(b, &p)
+	}
+	return p, err
+}
+
+// load reads the position. Without one, the files are read after an interval.
+func (m *Manager) load() {
+	p, err := readPosition(m.FS, m.File)
+	if err == nil {
+		m.at = p
+		return
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
+		m.Logger.Warn("it is not known when the files were last read; starting anew", zap.String("file", m.File), zap.Error(err))
+	}
+	m.at = position{Next: m.Clock.Now().Add(m.Interval)}
+	m.save()
+}
+
+// save writes the position. An error is only logged: a restart would read some files again.
+func (m *Manager) save() {
+	m.saving <- struct{}{}
+	defer func() { <-m.saving }()
+	b, err := json.Marshal(m.position())
+	if err == nil {
+		var f vfs.File
+		if f, err = m.FS.Create(m.File + ".tmp"); err == nil {
+			_, err = f.WriteAt(b, 0)
+			err = vfs.Replace(m.FS, f, m.File, err)
+		}
+	}
+	if err != nil {
+		m.Logger.Warn("cannot store which files were read", zap.String("file", m.File), zap.Error(err))
+	}
+}
+
+func (m *Manager) position() position {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.at
+}
+
+func (m *Manager) update(f func(*position)) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	f(&m.at)
+}

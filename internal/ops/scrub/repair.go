@@ -1,0 +1,119 @@
+package scrub
+
+import (
+	"context"
+	"errors"
+	"path"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/storage/wal"
+)
+
+// notNeeded is the repair of a file of the raft log.
+const notNeeded = "not needed any more"
+
+// repair makes a damaged file unnecessary, and returns how. "" means that it failed.
+//
+//	segment      written again, with the damaged records from other members
+//	checkpoint   a new one is taken: all that it has is in memory
+//	keyring      written again from memory
+//	raft log     the log continues in a new file. With a checkpoint of an entry in that, a start no
+//	             longer reads the damaged one
+func (m *Manager) repair(ctx context.Context, f file) (how string) {
+	at := m.position()
+	if at.hasRepaired(Damage{File: f.name, Repair: notNeeded}) {
+		return notNeeded
+	}
+	err := at.Repairs.Check(m.Clock.Now())
+	if err == nil {
+		err = m.replace(ctx, f)
+	}
+	applied := m.Applied()
+	if err == nil {
+		err = m.TakeCheckpoint(ctx)
+	}
+	if ctx.Err() != nil {
+		return ""
+	}
+	switch {
+	case err != nil:
+		m.Logger.Error("cannot repair a damaged file", zap.String("file", f.name), zap.Error(err))
+	case f.kind != RaftLog:
+		how = "written again"
+	case m.isOld(f.name, applied):
+		how = notNeeded
+	}
+	return how
+}
+
+func (m *Manager) replace(ctx context.Context, f file) error {
+	switch f.kind {
+	case Checkpoint:
+		return nil
+	case Keyring:
+		return m.Ring.Rewrite()
+	case RaftLog:
+		return m.leave(ctx, f.name)
+	}
+	err := m.Log().Rewrite(ctx, f.name, m.Limiter(rewriteBytesPerS))
+	if err == nil {
+		m.Records.forget(f.name)
+	}
+	return err
+}
+
+// rewriteBytesPerS is that of reclaiming.
+const rewriteBytesPerS = 64 << 20
+
+// leave makes the raft log continue in a new file, unless it has left this one, and waits until an entry of
+// a later file is applied, a minute at most.
+func (m *Manager) leave(ctx context.Context, name string) error {
+	if m.isOld(name, m.Applied()) {
+		return nil
+	}
+	m.WAL.Leave()
+	t := m.Clock.NewTicker(time.Second)
+	defer t.Stop()
+	for range 60 {
+		select {
+		case <-t.C():
+		case <-ctx.Done():
+			return nil
+		}
+		if m.isOld(name, m.Applied()) {
+			return nil
+		}
+	}
+	return errIdle
+}
+
+var errIdle = errors.New("a start needs the file until there is a write")
+
+// isOld reports whether a start with a checkpoint of that index does not read this file of the raft log.
+func (m *Manager) isOld(name string, applied base.Index) bool {
+	infos, err := wal.Segments(m.FS, m.RaftLog)
+	next := 1 + slices.IndexFunc(infos, func(i wal.SegmentInfo) bool { return path.Join(m.RaftLog, i.Name) == name })
+	return err == nil && next < len(infos) && infos[next].First <= applied
+}
+
+// repairRead repairs the segments in which reads have found damage.
+func (m *Manager) repairRead(ctx context.Context) {
+	if m.Records == nil {
+		return
+	}
+	for _, d := range m.Records.take() {
+		if !slices.Contains(m.Log().Sealed(), d.File) {
+			if err := m.Seal(ctx); err != nil {
+				m.Logger.Warn("cannot seal a damaged segment", zap.String("file", d.File), zap.Error(err))
+			}
+			if !slices.Contains(m.Log().Sealed(), d.File) {
+				continue // only an old view has it
+			}
+		}
+		m.damaged(ctx, file{kind: Values, name: d.File}, d)
+	}
+}

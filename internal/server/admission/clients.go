@@ -1,0 +1,166 @@
+package admission
+
+import (
+	"fmt"
+	"hash/crc32"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/peer"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/telemetry/traffic"
+)
+
+// Origin is where a request comes from. The zero value is the member itself.
+type Origin struct {
+	Peer *peer.Peer
+	User string // "": none
+}
+
+// Addr identifies the connection: its address is a pointer that no other one has. It is nil for the
+// member itself.
+func (o Origin) Addr() net.Addr {
+	if o.Peer == nil {
+		return nil
+	}
+	return o.Peer.Addr
+}
+
+const (
+	// Beyond maxClients, new clients share one of sharedClients, by a hash of their name.
+	maxClients    = 1024
+	sharedClients = 64
+	// idleAfter without a request a connection may be forgotten.
+	idleAfter = 10 * time.Second
+	// countPeriod is the time that one counts covers. Two are kept.
+	countPeriod = 30 * time.Second
+	// keptRefusals is how many refusals of a client are kept.
+	keptRefusals = 8
+)
+
+// conn is a connection. Its first request decides which client it belongs to.
+type conn struct {
+	client   *client
+	lines    [gates]line
+	applying time.Duration // moving mean of its writes
+	tickets  int           // that wait or run
+	used     bool          // since the last sweep
+}
+
+type client struct {
+	name                string
+	flows               [gates][lanes]flow
+	conns               int
+	queued, queuedBytes int
+	counts              [2]counts            // of this period and the last
+	refusals            []*keelsonv1.Refusal // the newest first; each is immutable
+	noticed             time.Time
+}
+
+type counts struct {
+	started, refused int64
+	cost             time.Duration
+	waits            Histogram
+}
+
+func (c *Controller) connLocked(from Origin) *conn {
+	cn := c.conns[from.Addr()]
+	if cn == nil {
+		name := traffic.ClientName(from.User, from.Peer)
+		if c.clients[name] == nil && len(c.clients) >= maxClients {
+			name = fmt.Sprintf("(others %d)", crc32.ChecksumIEEE([]byte(name))%sharedClients)
+		}
+		if c.clients[name] == nil {
+			c.clients[name] = &client{name: name}
+		}
+		cn = &conn{client: c.clients[name]}
+		cn.client.conns++
+		c.conns[from.Addr()] = cn
+	}
+	cn.used = true
+	return cn
+}
+
+// forgetLocked drops idle connections, old counts, and clients that have neither.
+func (c *Controller) forgetLocked(now time.Time) {
+	if now.Sub(c.swept) >= idleAfter {
+		c.swept = now
+		for addr, cn := range c.conns {
+			if !cn.used && cn.tickets == 0 {
+				cn.client.conns--
+				delete(c.conns, addr)
+			}
+			cn.used = false
+		}
+	}
+	if now.Sub(c.counted[0]) >= countPeriod {
+		c.counted = [2]time.Time{now, c.counted[0]}
+		for name, cl := range c.clients {
+			if cl.counts = [2]counts{1: cl.counts[0]}; cl.conns == 0 && cl.counts[1] == (counts{}) {
+				delete(c.clients, name)
+			}
+		}
+	}
+}
+
+func (c *Controller) waitedLocked(t *Ticket, now time.Time) {
+	d := max(now.Sub(t.since), 0)
+	t.conn.client.counts[0].waits.add(d)
+	c.totals[t.Lane].Waits.add(d)
+}
+
+// Reason is the kind of a Refusal.
+type Reason uint8
+
+// The reasons. docs/fairness.md explains them.
+const (
+	QueueFull Reason = iota
+	Timeout
+	Limit
+	Memory
+	reasons
+)
+
+func (r Reason) String() string {
+	return [reasons]string{"queue-full", "timeout", "limit", "memory"}[r]
+}
+
+// Refusal says why a request was not started.
+type Refusal struct {
+	Reason Reason
+	Text   string // printable ASCII
+}
+
+func (r *Refusal) Error() string { return r.Text }
+
+// refuseLocked counts a refusal and returns it.
+func (c *Controller) refuseLocked(cl *client, lane Lane, request string, cost time.Duration, why *Refusal, now time.Time) error {
+	c.totals[lane].Refused[why.Reason]++
+	cl.counts[0].refused++
+	if c.cfg.HideKeys {
+		request, _, _ = strings.Cut(request, " ") // see Describe
+	}
+	cl.refusals = slices.Insert(cl.refusals[:min(len(cl.refusals), keptRefusals-1)], 0, &keelsonv1.Refusal{
+		UnixMs: now.UnixMilli(), Request: request, Lane: lane.String(), CostUs: cost.Microseconds(), Reason: why.Reason.String(), Text: why.Text,
+	})
+	if now.Sub(cl.noticed) >= time.Minute && len(c.notices) < maxClients {
+		cl.noticed = now
+		c.notices = append(c.notices, Notice{cl.name, why.Text})
+	}
+	return why
+}
+
+// Notice is a refusal for the log. A client causes one in a minute.
+type Notice struct{ Client, Text string }
+
+// TakeNotices returns the notices since the last call.
+func (c *Controller) TakeNotices() []Notice {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := c.notices
+	c.notices = nil
+	return all
+}

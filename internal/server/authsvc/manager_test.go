@@ -1,0 +1,184 @@
+package authsvc
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state"
+	"keelson/internal/state/auth"
+)
+
+// fake is a member whose log is a function.
+type fake struct {
+	apply func(m proto.Message) *state.AuthResult
+}
+
+func (f *fake) Linearize(context.Context) error { return nil }
+func (f *fake) AuthRevision(uint64)             {}
+
+func (f *fake) Propose(_ context.Context, _ wire.Kind, m proto.Message) (*state.Result, error) {
+	return &state.Result{Auth: f.apply(m)}, nil
+}
+
+func newManager(t *testing.T, f *fake) *Manager {
+	t.Helper()
+	tokens, err := auth.NewTokens(auth.TokenConfig{Kind: "simple", Now: func() time.Time { return time.Time{} }, Secret: rand.Reader})
+	must(t, err)
+	return New(Config{
+		Store: auth.NewStore(), Tokens: tokens, BcryptCost: 4, Member: f, Metrics: f, Logger: zap.NewNop(),
+		Header: func(int64) *pb.ResponseHeader { return nil },
+	})
+}
+
+// storeOf returns a store with authentication enabled and the hash of root's password.
+func storeOf(t *testing.T, hash string) *auth.Store {
+	t.Helper()
+	s := auth.NewStore()
+	must(t, s.AddUser(auth.Root, hash, nil))
+	must(t, s.GrantRole(auth.Root, auth.Root))
+	must(t, s.Enable())
+	return s
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// TestPasswordsStayHere: the log gets the hash of a password and never the password.
+func TestPasswordsStayHere(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		kind   wire.Kind
+		m      proto.Message
+		hashed string // the password that the hash in the log is of
+		hash   string // in the log, when it is no new one
+	}{
+		{"new user", wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Password: "a", HashedPassword: "x"}, "a", ""},
+		{"new user without a password", wire.KindAuthUserAdd,
+			&pb.AuthUserAddRequest{Password: "a", HashedPassword: "x", Options: &authpb.UserAddOptions{NoPassword: true}}, "", ""},
+		{"change", wire.KindAuthUserChangePassword, &pb.AuthUserChangePasswordRequest{Password: "b", HashedPassword: "x"}, "b", ""},
+		{"change to a hash", wire.KindAuthUserChangePassword, &pb.AuthUserChangePasswordRequest{HashedPassword: "x"}, "", "x"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var password, hash string
+			m := newManager(t, &fake{func(m proto.Message) *state.AuthResult {
+				r := m.(interface {
+					GetPassword() string
+					GetHashedPassword() string
+				})
+				password, hash = r.GetPassword(), r.GetHashedPassword()
+				return &state.AuthResult{}
+			}})
+			_, _, err := m.AuthRequest(t.Context(), c.kind, c.m)
+			must(t, err)
+			if password != "" {
+				t.Errorf("the password %q is in the log", password)
+			}
+			if c.hashed == "" {
+				if hash != c.hash {
+					t.Errorf("the hash %q is in the log, want %q", hash, c.hash)
+				}
+			} else if err := storeOf(t, hash).View().CheckPassword(auth.Root, c.hashed); err != nil {
+				t.Errorf("the hash %q is in the log: %v", hash, err)
+			}
+		})
+	}
+}
+
+// TestStaleCheckIsRepeated: a user whose password changed while it was checked does not get
+// in with the old one.
+func TestStaleCheckIsRepeated(t *testing.T) {
+	old, err := auth.HashPassword("old", 4)
+	must(t, err)
+	f := &fake{}
+	m := newManager(t, f)
+	m.Store = storeOf(t, old)
+	f.apply = func(proto.Message) *state.AuthResult {
+		must(t, m.Store.ChangePassword(auth.Root, ""))
+		return &state.AuthResult{Login: auth.Login{User: auth.Root, Revision: m.Store.View().Revision()}}
+	}
+	_, err = m.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: auth.Root, Password: "old"})
+	if !errors.Is(err, errs.ErrAuthFailed) {
+		t.Fatal(err)
+	}
+}
+
+// TestTokensEnd: tokens of logins before the start are none, and those of later ones end when
+// passwords may have changed.
+func TestTokensEnd(t *testing.T) {
+	login := func(user string) *state.AuthResult {
+		return &state.AuthResult{Login: auth.Login{User: user, Word: user}}
+	}
+	for _, c := range []struct {
+		name string
+		end  func(m *Manager)
+		left bool
+	}{
+		{"not yet", func(*Manager) {}, true},
+		{"another state", (*Manager).Installed, false},
+		{"authentication is off", func(m *Manager) { m.Applied(9, 2, &state.AuthResult{Disabled: true}) }, false},
+		{"the user changed", func(m *Manager) { m.Applied(9, 2, &state.AuthResult{Outdated: "ann"}) }, false},
+		{"another user changed", func(m *Manager) { m.Applied(9, 2, &state.AuthResult{Outdated: "bob"}) }, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			m := newManager(t, &fake{})
+			m.Recovered, m.RecoveredTerm = 7, 2
+			m.Applied(6, 3, login("new"))
+			if _, ok := m.Tokens.Identify("new.0", 1); !ok {
+				t.Error("a login that replaced an uncommitted entry gave no token")
+			}
+			m.Applied(7, 2, login("old"))
+			m.Applied(8, 2, login("ann"))
+			c.end(m)
+			if _, ok := m.Tokens.Identify("old.0", 1); ok {
+				t.Error("a login that the member had in its log at the start gave a token")
+			}
+			if _, ok := m.Tokens.Identify("ann.0", 1); ok != c.left {
+				t.Errorf("the token is valid: %v", ok)
+			}
+		})
+	}
+}
+
+// TestHashingIsBounded: a client that leaves does not wait until a password can be hashed.
+func TestHashingIsBounded(t *testing.T) {
+	m := newManager(t, &fake{})
+	for range cap(m.hashing) {
+		m.hashing <- struct{}{}
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, _, err := m.AuthRequest(ctx, wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Password: "a"}); !errors.Is(err, context.Canceled) {
+		t.Fatal(err)
+	}
+}
+
+// TestFailedLoginLogsLittle: any client chooses the name.
+func TestFailedLoginLogsLittle(t *testing.T) {
+	hash, err := auth.HashPassword("r", 4)
+	must(t, err)
+	core, lines := observer.New(zap.WarnLevel)
+	m := newManager(t, &fake{})
+	m.Store, m.Logger = storeOf(t, hash), zap.New(core)
+	if _, err := m.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: strings.Repeat("x", 1<<20)}); !errors.Is(err, errs.ErrAuthFailed) {
+		t.Fatal(err)
+	}
+	if name := lines.All()[0].ContextMap()["user"].(string); len(name) != 256 {
+		t.Errorf("%d bytes of the name are logged", len(name))
+	}
+}

@@ -1,0 +1,164 @@
+package caller
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"testing"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/auth"
+)
+
+// log is what the member has applied. One token, "t", is of a login in the log.
+type log struct {
+	auth.Nobody
+	applied, login base.Index
+	lookup         func() // called when a token is looked up
+}
+
+func (l *log) KnownFrom(token string) uint64 {
+	if token != "t" {
+		return 0
+	}
+	return uint64(l.login)
+}
+
+func (l *log) Identify(token string, revision uint64) (*auth.Identity, bool) {
+	known := token == "t" && l.applied >= l.login
+	if l.lookup != nil {
+		l.lookup()
+	}
+	return &auth.Identity{Name: "ann", Revision: revision}, known
+}
+
+// newResolver returns the Resolver of a member with authentication on. Linearize applies
+// what is in the log up to committed.
+func newResolver(t *testing.T, l *log, committed base.Index) *Resolver {
+	t.Helper()
+	s := auth.NewStore()
+	for _, err := range []error{
+		s.AddUser(auth.Root, "", nil), s.GrantRole(auth.Root, auth.Root), s.AddUser("ann", "", nil), s.AddUser("bob", "", nil), s.Enable(),
+	} {
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return &Resolver{
+		Store: s, Tokens: l, Certificates: true, Logger: zap.NewNop(),
+		Applied:   func() base.Index { return l.applied },
+		Linearize: func(context.Context) error { l.applied = committed; return nil },
+	}
+}
+
+// call is the context of a call with some metadata, from a client with the certificate of a
+// user; "-" is none.
+func call(ctx context.Context, user string, md ...string) context.Context {
+	p := &peer.Peer{}
+	if user != "-" {
+		p.AuthInfo = credentials.TLSInfo{State: tls.ConnectionState{
+			VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: user}}, {Subject: pkix.Name{CommonName: "the authority"}}}},
+		}}
+	}
+	return metadata.NewIncomingContext(peer.NewContext(ctx, p), metadata.Pairs(md...))
+}
+
+// TestWho is the table of the package comment.
+func TestWho(t *testing.T) {
+	r := newResolver(t, &log{applied: 5, login: 5}, 5)
+	for _, c := range []struct {
+		name string
+		ctx  context.Context
+		want string
+		err  error
+	}{
+		{"token", call(t.Context(), "-", MetaToken, "t"), "ann", nil},
+		{"token of HTTP", call(t.Context(), "-", metaAuthorization, "t"), "ann", nil},
+		{"token with its scheme", call(t.Context(), "-", metaAuthorization, "Bearer t"), "ann", nil},
+		{"token and certificate", call(t.Context(), "bob", MetaToken, "t"), "ann", nil},
+		{"unknown token and certificate", call(t.Context(), "bob", MetaToken, "x"), "", errs.ErrInvalidAuthToken},
+		{"empty token and certificate", call(t.Context(), "bob", MetaToken, ""), "", errs.ErrInvalidAuthToken},
+		{"certificate", call(t.Context(), "bob"), "bob", nil},
+		{"certificate of the gateway", call(t.Context(), "bob", MetaGateway, "*/*"), "", nil},
+		{"token through the gateway", call(t.Context(), "bob", MetaGateway, "*/*", MetaToken, "t"), "ann", nil},
+		{"neither", call(t.Context(), "-"), "", nil},
+		{"no connection", t.Context(), "", nil},
+		{"the member", AsRoot(t.Context()), auth.Root, nil},
+		{"for another member", WithToken(t.Context(), TokenOf(call(t.Context(), "-", metaAuthorization, "t"))), "ann", nil},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			if who, err := r.Of(c.ctx); who.Name() != c.want || !errors.Is(err, c.err) {
+				t.Errorf("%q, %v; want %q, %v", who.Name(), err, c.want, c.err)
+			}
+		})
+	}
+	r.Certificates = false
+	if who, err := r.Of(call(t.Context(), auth.Root)); who.Name() != "" || err != nil {
+		t.Errorf("without --client-cert-auth: %q, %v", who.Name(), err)
+	}
+}
+
+// TestChecks: without a user almost everything is refused. Only root may do everything. While
+// authentication is off, every caller may.
+func TestChecks(t *testing.T) {
+	r := newResolver(t, &log{}, 0)
+	for _, c := range []struct {
+		user        string
+		known, root error
+	}{
+		{"-", errs.ErrUserEmpty, errs.ErrUserEmpty}, {"ann", nil, errs.ErrPermissionDenied}, {auth.Root, nil, nil},
+	} {
+		ctx := call(t.Context(), c.user)
+		if err := r.CheckKnown(ctx); !errors.Is(err, c.known) {
+			t.Errorf("%s as a user: %v", c.user, err)
+		}
+		if err := r.CheckRoot(ctx); !errors.Is(err, c.root) {
+			t.Errorf("%s as root: %v", c.user, err)
+		}
+	}
+	unknown := call(t.Context(), auth.Root, MetaToken, "x")
+	if err := r.CheckRoot(unknown); !errors.Is(err, errs.ErrInvalidAuthToken) {
+		t.Errorf("an unknown token: %v", err)
+	}
+	r.Store = auth.NewStore()
+	if err := r.CheckRoot(unknown); err != nil {
+		t.Errorf("without authentication: %v", err)
+	}
+}
+
+// TestLoginAhead: an unknown token is checked again after the entries that were committed are applied.
+// Only then it is invalid.
+func TestLoginAhead(t *testing.T) {
+	ctx := call(t.Context(), "-", MetaToken, "t")
+	l := &log{applied: 4, login: 5}
+	r := newResolver(t, l, 5)
+	if _, err := r.Now(FromContext(ctx)); !errors.Is(err, auth.ErrAhead) {
+		t.Errorf("at once: %v", err)
+	}
+	if who, err := r.Of(ctx); who.Name() != "ann" || err != nil {
+		t.Errorf("in the end: %q, %v", who.Name(), err)
+	}
+
+	// The login is applied behind the look at the tokens.
+	*l = log{applied: 4, login: 5, lookup: func() { l.applied = 5 }}
+	if _, err := r.Now(FromContext(ctx)); !errors.Is(err, auth.ErrAhead) {
+		t.Errorf("applied meanwhile: %v", err)
+	}
+
+	*l = log{applied: 4, login: 100} // made up
+	if _, err := r.Of(ctx); !errors.Is(err, errs.ErrInvalidAuthToken) {
+		t.Errorf("a login that never came: %v", err)
+	}
+	r.Linearize = func(context.Context) error { return errs.ErrTimeout }
+	if _, err := r.Of(ctx); !errors.Is(err, errs.ErrInvalidAuthToken) {
+		t.Errorf("without a quorum: %v", err)
+	}
+}

@@ -1,0 +1,33 @@
+package catchup
+
+import (
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/state/mvcc"
+)
+
+// textOtherHistory is how the sender of a snapshot recognizes the rejection in the response.
+const textOtherHistory = "the snapshot does not continue this member's data"
+
+// checkHistory rejects a snapshot that does not continue this member's data. Installing a snapshot
+// deletes the old files, which is harmless only if the snapshot contains all their writes. It does
+// not if, for example, the other members lost their disks and bootstrapped the cluster again.
+func (m *Manager) checkHistory(received *mvcc.Store) error {
+	own, theirs := m.Machine.KV.View(), received.View()
+	defer own.Release()
+	defer theirs.Release()
+	err := theirs.CheckContinues(own)
+	if !errors.As(err, new(*mvcc.HistoryError)) {
+		return err
+	}
+	m.Logger.Error("rejected a snapshot that would replace different data; this member may have the only copy of it", zap.Error(err),
+		zap.String("hint", "the leader's data may be the wrong one: compare the other members with "+
+			"etcdctl endpoint hashkv --cluster, and copy this member's data directory, before you replace any member"))
+	if m.Diverged != nil {
+		m.Diverged()
+	}
+	return fmt.Errorf("%s: %w", textOtherHistory, err)
+}

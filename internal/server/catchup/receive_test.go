@@ -1,0 +1,124 @@
+package catchup
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/transfer"
+)
+
+// logs returns the directories of revision logs, of which one is in use.
+func (f *fixture) logs() (names []string) {
+	f.t.Helper()
+	all, err := f.disk.List("m")
+	must(f.t, err)
+	for _, n := range all {
+		if strings.HasPrefix(n, "revlog") {
+			names = append(names, n)
+		}
+	}
+	return names
+}
+
+// TestSendAndReceive: what one member sends another can take, once. A state that is not taken
+// leaves nothing behind.
+func TestSendAndReceive(t *testing.T) {
+	from, to := newFixture(t), newFixture(t)
+	_, err := from.machine.Leases.Grant(7, 600)
+	must(t, err)
+	tx := from.machine.KV.Begin()
+	must(t, tx.Put([]byte("leased"), []byte("value"), 7))
+	tx.End()
+	from.machine.KV.Publish()
+	from.applied = 20
+	id := uint64(1)
+	send := func(ok bool) {
+		t.Helper()
+		id++ // the transfer before may not have ended yet
+		from.Send(&pb.Message{To: &id, Snapshot: snapshotAt(10, 1)})
+		from.awaitSent(outcome{base.MemberID(id), ok})
+	}
+
+	send(false) // there is no connection
+	from.to, to.tooOld = to, errors.New("too old")
+	send(false)
+	if got := to.logs(); len(got) != 1 {
+		t.Fatalf("a state was refused and left %q", got)
+	}
+	to.tooOld = nil
+	send(true)
+	if to.Take(snapshotAt(10, 1)) != nil {
+		t.Fatal("taken for what raft asked for, not for what was sent")
+	}
+	r := to.Take(snapshotAt(20, 1))
+	if r == nil || to.Take(snapshotAt(20, 1)) != nil {
+		t.Fatal("a state can be taken once")
+	}
+	if keys, _ := r.Leases.Keys(7); r.Store.Revision() != from.machine.KV.Revision() || fmt.Sprint(keys) != "[leased]" {
+		t.Errorf("revision %d, keys of the lease %q", r.Store.Revision(), keys)
+	}
+	to.Discard(r)
+
+	send(true)
+	to.Ignore(snapshotAt(20, 1))
+	to.Life.Stop() // and what it does in the background
+	if got := to.logs(); len(got) != 1 {
+		t.Errorf("a state was ignored and left %q", got)
+	}
+}
+
+// TestReceiveRefused: bodies that are no state leave nothing behind, and one that is not newer
+// is read and dropped.
+func TestReceiveRefused(t *testing.T) {
+	f := newFixture(t)
+	f.applied = 5
+	receive := func(index uint64, format, body string) error {
+		return f.Receive(t.Context(), &pb.Message{Snapshot: snapshotAt(index, 1)}, format, strings.NewReader(body))
+	}
+	must(t, receive(5, transfer.FormatRecords, "whatever"))
+	for _, format := range []string{transfer.FormatRecords, "keelson-records-9"} {
+		if err := receive(1000, format, "not a state"); err == nil {
+			t.Errorf("%s was taken", format)
+		}
+	}
+	if got := f.logs(); len(got) != 1 {
+		t.Errorf("left behind: %q", got)
+	}
+	f.Life.Stop()
+	f.receives <- struct{}{} // another one is being received
+	if err := receive(1000, transfer.FormatRecords, ""); !errors.Is(err, errs.ErrStopped) {
+		t.Errorf("received after the end: %v", err)
+	}
+}
+
+// TestPending: the states that wait for raft's decision are bounded, and none is kept after the
+// end.
+func TestPending(t *testing.T) {
+	var p pending
+	mk := func(i base.Index) *Received { return &Received{Position: Position{i, 1}} }
+	first := mk(1)
+	if p.add(mk(1)) != nil || p.add(first) != nil || p.take(first.Position) == nil {
+		t.Fatal("each message must have its state")
+	}
+	if p.add(mk(2)) != nil || p.add(mk(3)) != nil || p.add(mk(4)) != first {
+		t.Fatal("not bounded")
+	}
+	if p.take(Position{2, 2}) != nil || p.take(Position{2, 1}) == nil || p.take(Position{2, 1}) != nil {
+		t.Fatal("taken wrongly")
+	}
+	if old := p.takeUpTo(3); len(old) != 1 || old[0].Index != 3 {
+		t.Fatalf("up to 3: %v", old)
+	}
+	if left := p.close(); len(left) != 1 {
+		t.Fatalf("%d states are left", len(left))
+	}
+	if r := mk(9); p.add(r) != r {
+		t.Fatal("kept after the end")
+	}
+}

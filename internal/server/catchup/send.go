@@ -1,0 +1,178 @@
+package catchup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/transfer"
+	"keelson/internal/storage/revlog"
+)
+
+// sendsAtOnce is how many members are sent the state at the same time.
+const sendsAtOnce = 2
+
+// Send sends this member's state to msg.To, in the background, as
+// replica.Snapshots.SendSnapshot demands. It does not block. After a failed transfer the next one
+// to that member is delayed, and raft waits for it like for a slow one.
+func (m *Manager) Send(msg *pb.Message) {
+	to := base.MemberID(msg.GetTo())
+	delay, ok := m.retries.begin(to, m.Clock.Now())
+	if ok && m.Life.Go("send state", func() { m.sendAfter(delay, msg, to) }) {
+		return
+	}
+	m.Replica.SnapshotSent(to, false)
+}
+
+func (m *Manager) sendAfter(delay time.Duration, msg *pb.Message, to base.MemberID) {
+	if delay > 0 && !m.Life.Sleep(m.Life.Context(), delay) {
+		return
+	}
+	start := m.Clock.Now()
+	sent := false
+	if m.recipients.begin(to) {
+		sent = m.send(msg, to)
+		m.recipients.end(to, sent, m.Clock.Now())
+	} else {
+		m.Replica.SnapshotSent(to, false)
+	}
+	m.retries.end(to, sent, start, m.Clock.Now())
+}
+
+func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
+	select {
+	case m.sends <- struct{}{}:
+		defer func() { <-m.sends }()
+	case <-m.Life.Done():
+		return false
+	}
+	ctx, format := m.Life.Context(), m.Peers.SnapshotFormat(to)
+	st, release, err := m.captureForMember(ctx)
+	if err == nil {
+		defer release()
+		msg, err = describe(msg, st, format)
+	}
+	if err != nil {
+		if !m.Life.Stopping() {
+			m.Logger.Error("failed to send the state", zap.Stringer("to", to), zap.Error(err))
+		}
+		m.Replica.SnapshotSent(to, false)
+		return false
+	}
+	// Paced until the answer: the receiver's last syncs may be on a device we share.
+	defer m.startPacing()()
+	err = m.Peers.SendSnapshot(ctx, msg, format, func(w io.Writer) error { return m.write(ctx, w, format, st) })
+	if _, damaged := errors.AsType[*revlog.CorruptError](err); damaged {
+		m.Replica.CannotSendSnapshot(to)
+	}
+	if err != nil && strings.Contains(err.Error(), textOtherHistory) {
+		m.Replica.SnapshotRejected(to)
+	}
+	return err == nil
+}
+
+var errOutvoted = errors.New("this member sends no snapshots, because its data differs from the majority's")
+
+// captureForMember captures the state, unless it is known to be wrong.
+func (m *Manager) captureForMember(ctx context.Context) (st *transfer.State, release func(), err error) {
+	if m.IsOutvoted != nil && m.IsOutvoted() {
+		return nil, nil, errOutvoted
+	}
+	return m.Member.Capture(ctx)
+}
+
+// Write writes this member's state as records, for a member that has asked for it. Before that it
+// calls begin with the message for transfer.Receive. The pace and the log are kept as for Send.
+func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begin func(*pb.Message) error) (err error) {
+	if !m.recipients.begin(to) {
+		return fmt.Errorf("the state is being sent to %s already", to)
+	}
+	defer func() { m.recipients.end(to, err == nil, m.Clock.Now()) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(m.Life.Context(), cancel)()
+	done := make(chan error)
+	// A stop waits for this goroutine, which reads the revision log.
+	if !m.Life.Go("write state", func() { done <- m.writeCaptured(ctx, w, begin) }) {
+		return errs.ErrStopped
+	}
+	return <-done
+}
+
+func (m *Manager) writeCaptured(ctx context.Context, w io.Writer, begin func(*pb.Message) error) error {
+	st, release, err := m.captureForMember(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+	msg, err := describe(&pb.Message{}, st, transfer.FormatRecords)
+	if err == nil {
+		err = begin(msg)
+	}
+	if err != nil {
+		return err
+	}
+	end := m.startPacing()
+	defer end()
+	return m.write(ctx, w, transfer.FormatRecords, st)
+}
+
+// describe returns msg for the state that is really sent. It may be newer than the one that
+// raft asked for, never older: raft would believe that the member has more than it got.
+func describe(msg *pb.Message, st *transfer.State, format string) (*pb.Message, error) {
+	ck := &st.Checkpoint
+	if asked := msg.GetSnapshot().GetMetadata().GetIndex(); uint64(ck.Applied) < asked {
+		return nil, fmt.Errorf("the state is of index %d, raft asked for %d", ck.Applied, asked)
+	}
+	if term := msg.GetTerm(); term != 0 && uint64(ck.AppliedTerm) > term {
+		return nil, fmt.Errorf("the state is of term %d, and this member was the leader of term %d", ck.AppliedTerm, term)
+	}
+	conf := new(pb.ConfState)
+	if err := proto.Unmarshal(ck.ConfState, conf); err != nil {
+		return nil, err
+	}
+	out, _ := proto.Clone(msg).(*pb.Message)
+	out.Snapshot = &pb.Snapshot{Metadata: &pb.SnapshotMetadata{
+		Index: proto.Uint64(uint64(ck.Applied)), Term: proto.Uint64(uint64(ck.AppliedTerm)), ConfState: conf,
+	}}
+	if format == transfer.FormatDB {
+		data, err := transfer.MembershipData(st)
+		if err != nil {
+			return nil, err
+		}
+		out.Snapshot.Data = data
+	}
+	return out, nil
+}
+
+func (m *Manager) write(ctx context.Context, w io.Writer, format string, st *transfer.State) error {
+	if format == transfer.FormatRecords {
+		return transfer.WriteRecords(ctx, w, st, m.awaitPace)
+	}
+	return transfer.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: m.Member.StorageVersion()}, st, m.awaitPace)
+}
+
+// startPacing counts one more state that is being sent, until end is called.
+func (m *Manager) startPacing() (end func()) {
+	m.pace.begin(m.Clock.Now())
+	return func() { m.pace.end(m.Clock.Now()) }
+}
+
+// awaitPace waits until so many bytes may be sent.
+func (m *Manager) awaitPace(bytes int) {
+	if wait := m.pace.reserve(m.Clock.Now(), bytes); wait > 0 {
+		m.Life.Sleep(m.Life.Context(), wait)
+	}
+}
+
+// ObserveWrite takes the latency of a write, as its client saw it: the pace follows it.
+func (m *Manager) ObserveWrite(now time.Time, took time.Duration) { m.pace.observe(now, took) }

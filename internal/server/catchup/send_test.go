@@ -1,0 +1,65 @@
+package catchup
+
+import (
+	"errors"
+	"io"
+	"testing"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"keelson/internal/state/transfer"
+)
+
+// TestDescribe: the message says what is sent, which is never older than what raft asked for.
+func TestDescribe(t *testing.T) {
+	f := newFixture(t)
+	f.applied = 20
+	st, release, err := f.Capture(t.Context())
+	must(t, err)
+	defer release()
+	msg, err := describe(&pb.Message{Snapshot: snapshotAt(10, 1)}, st, transfer.FormatRecords)
+	must(t, err)
+	if meta := msg.GetSnapshot().GetMetadata(); meta.GetIndex() != 20 || len(meta.GetConfState().GetVoters()) != 1 {
+		t.Errorf("the message says %v", meta)
+	}
+	if _, err := describe(&pb.Message{Snapshot: snapshotAt(21, 1)}, st, transfer.FormatRecords); err == nil {
+		t.Error("the state is older than raft asked for")
+	}
+	term := uint64(5)
+	st.Checkpoint.AppliedTerm = 6
+	if _, err := describe(&pb.Message{Term: &term, Snapshot: snapshotAt(10, 1)}, st, transfer.FormatRecords); err == nil {
+		t.Error("a former leader sends entries of a later term")
+	}
+}
+
+// TestOldStateIsNotSent: raft hears that a state could not be sent which is older than it asked
+// for, and the files of that state do not stay.
+func TestOldStateIsNotSent(t *testing.T) {
+	f := newFixture(t)
+	f.applied = 5
+	to := uint64(2)
+	f.Send(&pb.Message{To: &to, Snapshot: snapshotAt(6, 1)})
+	f.awaitSent(outcome{2, false})
+}
+
+// TestSendOnce: a member is sent one state at a time, and raft hears of the refusal.
+func TestSendOnce(t *testing.T) {
+	f := newFixture(t)
+	f.recipients.begin(2)
+	to := uint64(2)
+	f.Send(&pb.Message{To: &to})
+	f.awaitSent(outcome{2, false})
+}
+
+func TestOutvotedMemberSendsNoSnapshot(t *testing.T) {
+	f := newFixture(t)
+	f.applied, f.to = 5, newFixture(t)
+	f.IsOutvoted = func() bool { return true }
+	to := uint64(2)
+	f.Send(&pb.Message{To: &to, Snapshot: snapshotAt(5, 1)})
+	f.awaitSent(outcome{2, false})
+	err := f.Write(t.Context(), io.Discard, 3, func(*pb.Message) error { return nil })
+	if !errors.Is(err, errOutvoted) {
+		t.Errorf("Write for a repair returned %v, want %v", err, errOutvoted)
+	}
+}

@@ -1,0 +1,268 @@
+package checkpointer
+
+import (
+	"errors"
+	"path"
+	"slices"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
+)
+
+// capture is a checkpoint that is not on disk yet.
+type capture struct {
+	log      *revlog.Log
+	ck       checkpoint.Checkpoint
+	conf     *pb.ConfState
+	manifest revlog.Manifest
+	bytes    int64 // of raft log since the one before
+	image    mvcc.Image
+	whole    bool // image is one
+	err      error
+}
+
+// errReplaced is a checkpoint of a state that another one has replaced.
+var errReplaced = errors.New("another state was installed meanwhile")
+
+// replaced reports whether a capture is of a state that is no longer in use. mu is held,
+// or the caller is on the log goroutine.
+func (m *Manager) replaced(c *capture) bool { return c.log != m.Member.Log() }
+
+// capture runs on the apply goroutine.
+func (m *Manager) capture() capture {
+	start := m.Clock.Now()
+	defer func() { m.Metrics.CheckpointEncodeTook(m.Clock.Now().Sub(start)) }()
+	kv := m.Machine.KV
+	// A new view releases files that were rewritten since the last one.
+	kv.Renew()
+	kv.Publish()
+	pos := kv.Capture()
+	c := capture{log: m.Member.Log(), conf: m.Machine.Members.ConfState(), bytes: m.since.bytes}
+	c.manifest = c.log.Capture()
+	if c.ck, c.err = m.Member.Describe(pos, c.conf); c.err != nil {
+		return c
+	}
+	c.ck.Log = c.manifest.AppendTo(nil)
+	c.image, c.whole = kv.Image()
+	m.since = since{}
+	m.pending.Store(true)
+	return c
+}
+
+// store makes a capture durable and releases what it replaces. A full disk is no fault:
+// the checkpoint is tried again later, the raft log is kept.
+func (m *Manager) store(c *capture, keep int) error {
+	start := m.Clock.Now()
+	if c.err == nil {
+		m.Logger.Info("triggering snapshot", zap.Uint64("local-member-applied-index", uint64(c.ck.Applied)))
+		c.err = m.makeDurable(c)
+	}
+	if errors.Is(c.err, errReplaced) {
+		return nil // there is a newer one
+	}
+	if c.err != nil {
+		if !errors.Is(c.err, vfs.ErrNoSpace) {
+			m.Member.Failed(c.err)
+		}
+		m.Logger.Error("failed to take a checkpoint", zap.Error(c.err))
+		return c.err
+	}
+	err := m.Replica.OnLog(func() error {
+		if m.replaced(c) {
+			return errReplaced // the log has the record of that one
+		}
+		return m.WAL.SaveSnapshot(c.ck.Applied, c.ck.AppliedTerm, c.conf)
+	})
+	if errors.Is(err, errReplaced) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	took := m.Clock.Now().Sub(start)
+	m.Metrics.CheckpointTaken(took)
+	m.Logger.Info("saved snapshot to disk", zap.Uint64("snapshot-index", uint64(c.ck.Applied)), zap.Duration("took", took))
+	err = m.release(c, keep)
+	m.Space.Measure()
+	return err
+}
+
+// makeDurable does steps 1 and 2 of the package comment.
+func (m *Manager) makeDurable(c *capture) error {
+	// The longest part needs no lock: the captured part of a log does not change.
+	if err := c.log.SyncTo(c.manifest); err != nil && !errors.Is(err, revlog.ErrRetired) {
+		return err
+	}
+	if err := m.markLog(true); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.replaced(c) {
+		return errReplaced
+	}
+	start := m.Clock.Now()
+	if _, err := checkpoint.Write(m.files, m.Dir, &c.ck); err != nil {
+		return err
+	}
+	c.log.Keep(c.manifest)
+	m.pending.Store(false)
+	m.Metrics.CheckpointSyncTook(m.Clock.Now().Sub(start))
+	m.size = sizeOf(&c.ck)
+	if n := len(m.kept); n > 0 && m.kept[n-1].Applied == c.ck.Applied {
+		m.kept = m.kept[:n-1] // same file, written anew
+	}
+	m.kept = append(m.kept, Kept{c.ck.Applied, c.manifest})
+	return nil
+}
+
+// sizeOf is about the length of a checkpoint file.
+func sizeOf(ck *checkpoint.Checkpoint) int64 {
+	size := len(ck.Log)
+	for _, sec := range ck.Sections {
+		size += len(sec.Data)
+	}
+	return int64(size)
+}
+
+// markLog notes how far the raft log is applied. After a state was received there is no
+// mark until the first entry is applied.
+func (m *Manager) markLog(sync bool) error {
+	mark, ok := m.WAL.Mark(m.Member.Applied())
+	if !ok {
+		return nil
+	}
+	err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), mark, sync)
+	if errors.Is(err, vfs.ErrNoSpace) {
+		return nil // the one before is good as well
+	}
+	return err
+}
+
+// Fence makes every later start fail whose raft log does not reach to had: the log has
+// lost entries that this member had acknowledged, and it would vote without them. It is
+// called when all goroutines have ended.
+func (m *Manager) Fence(had base.Index) {
+	if err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), wal.Mark{Index: had}, true); err != nil {
+		m.Logger.Warn("the next start may not notice at once that the raft log has lost entries", zap.Error(err))
+	}
+}
+
+// reserve holds room for the next checkpoint, so that a full disk can still be cleared:
+// the raft log, too, is released only after one.
+func (m *Manager) reserve() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.reserveLocked()
+}
+
+// reserveLocked: the next one may be larger than the last; on a disk that is nearly full
+// there is room for one like it.
+func (m *Manager) reserveLocked() error {
+	err := checkpoint.Reserve(m.files, m.Dir, 1<<20+2*m.size)
+	if errors.Is(err, vfs.ErrNoSpace) {
+		err = checkpoint.Reserve(m.files, m.Dir, 16<<10+m.size)
+	}
+	if errors.Is(err, vfs.ErrNoSpace) {
+		return nil // there may be some when it is written
+	}
+	return err
+}
+
+// leastLogRoom is the room below which the raft log counts as full, in bytes.
+const leastLogRoom = 4 << 10
+
+// release does step 4 of the package comment.
+func (m *Manager) release(c *capture, keep int) error {
+	oldest, newest, err := m.releaseFiles(c, keep)
+	if err != nil || newest == 0 {
+		return err
+	}
+	catchUp := base.Index(m.CatchUpEntries)
+	if m.Space.OK() == nil {
+		if newest > catchUp && m.HoldsLog(min(oldest, newest-catchUp)) {
+			return nil // the next checkpoint looks again
+		}
+		return m.releaseLog(oldest, newest, catchUp)
+	}
+	// On a full disk nothing is kept for members that lag.
+	if err := m.releaseLog(oldest, newest, 0); err != nil {
+		return err
+	}
+	if err := m.WAL.PurgeReleased(); err != nil {
+		return err
+	}
+	m.WAL.AwaitRoom()
+	// After a start the revision log may have taken the space of the raft log's next file. Without
+	// that file not even a delete can be written.
+	if room, ahead := m.WAL.Room(); !ahead && room < leastLogRoom {
+		if err := m.Member.Log().GiveUpSpare(m.WAL.RetrySpare); err != nil {
+			return err
+		}
+	}
+	m.Member.Log().MakeSpares()
+	if m.Space.OK() != nil {
+		m.Logger.Warn("the disk is full, and nothing is left that could be given back")
+	}
+	return nil
+}
+
+// releaseFiles deletes older checkpoints and the segments that only they needed. It
+// returns the oldest and the newest index left; zeroes when c was replaced.
+func (m *Manager) releaseFiles(c *capture, keep int) (oldest, newest base.Index, err error) {
+	left, err := m.purge(c, keep)
+	if err != nil || len(left) == 0 {
+		return 0, 0, err
+	}
+	manifests := make([]revlog.Manifest, len(left))
+	for i, k := range left {
+		manifests[i] = k.Manifest
+	}
+	// Without the lock, since deleting takes its time. If a state is installed meanwhile,
+	// this log is deleted as a whole.
+	c.log.Retain(manifests...)
+	return left[0].Applied, left[len(left)-1].Applied, nil
+}
+
+// purge deletes all checkpoints but the newest ones and returns those.
+func (m *Manager) purge(c *capture, keep int) ([]Kept, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.replaced(c) {
+		return nil, nil
+	}
+	if err := checkpoint.Purge(m.FS, m.Dir, keep); err != nil {
+		return nil, err
+	}
+	if n := len(m.kept); n > keep {
+		m.kept = m.kept[n-keep:]
+	}
+	return slices.Clone(m.kept), m.reserveLocked()
+}
+
+// releaseLog releases the raft log before the older checkpoint, but leaves catchUp entries
+// before the newest for members that lag. Files that must be written again because of their
+// encryption are not left.
+func (m *Manager) releaseLog(oldest, newest, catchUp base.Index) error {
+	var first base.Index
+	if newest > catchUp {
+		first = min(oldest, newest-catchUp)
+	}
+	if outdated := m.WAL.Outdated(); outdated <= oldest+1 {
+		first = max(first, outdated)
+	}
+	if first == 0 {
+		return nil
+	}
+	if err := m.Replica.Compact(first); err != nil {
+		return err
+	}
+	return m.WAL.ReleaseTo(first)
+}

@@ -1,0 +1,29 @@
+package checkpointer
+
+import "testing"
+
+// TestIndexOfShrunkenStore: a store that is too small for a first index file still replaces the one
+// that it has.
+func TestIndexOfShrunkenStore(t *testing.T) {
+	f := newFixture(t)
+	f.IndexRecords, f.IndexBytes = 1000, 1<<30
+	if f.indexDue(0, f.Clock.Now()) {
+		t.Error("a first file is due for a small store")
+	}
+	f.index.size, f.index.compacted = 1<<20, f.Finished() // a file from when it was large
+	if f.indexDue(0, f.Clock.Now()) {
+		t.Error("a file is due without a change")
+	}
+	f.Compactor = compacted{f}
+	if !f.indexDue(0, f.Clock.Now()) {
+		t.Error("no file is due after a compaction")
+	}
+	if f.index.settle(&writtenIndex{at: f.Clock.Now()}); !f.indexDue(0, f.Clock.Now()) {
+		t.Error("a failed file is not tried again")
+	}
+}
+
+// compacted is a Compactor that has finished a compaction.
+type compacted struct{ *fixture }
+
+func (compacted) Finished() int64 { return 5 }

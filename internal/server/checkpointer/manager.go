@@ -1,0 +1,331 @@
+package checkpointer
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/state"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/encryption"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
+)
+
+// Keep is how many checkpoints are kept.
+const Keep = 2
+
+// retryPause is how long a disk stays full before a checkpoint that released nothing is
+// tried again.
+const retryPause = 5 * time.Second
+
+// Config is what a Manager is built from.
+type Config struct {
+	Member    Member
+	Machine   *state.Machine
+	Replica   Replica
+	WAL       *wal.WAL
+	Space     Space
+	Compactor Compactor
+	// HoldsLog reports whether the raft log below an index must stay for members that
+	// catch up.
+	HoldsLog func(below base.Index) bool
+
+	FS   vfs.FS
+	Keys *encryption.Keys // for the files in Dir
+	Dir  string
+	Kept []Kept // on disk, oldest first, all of the revision log in use
+
+	// A checkpoint is due after so many entries, as in etcd, or so many bytes of them,
+	// which bounds the time of a restart.
+	Entries uint64
+	Bytes   int64
+	// CatchUpEntries of the raft log before a checkpoint stay for members that lag.
+	CatchUpEntries uint64
+	// IndexRecords is how many records of the revision log make an index file worth
+	// while, IndexBytes how many bytes of the raft log another one.
+	IndexRecords int64
+	IndexBytes   int64
+
+	Clock   clock.Clock
+	Life    *lifecycle.Group
+	Logger  *zap.Logger
+	Metrics Metrics
+}
+
+// Member is what a Manager needs of the member it belongs to.
+type Member interface {
+	// Applied returns the last applied index.
+	Applied() base.Index
+	// OnApply runs f on the apply goroutine, between batches, and returns when it has run.
+	OnApply(ctx context.Context, f func()) error
+	// Describe returns a checkpoint of what is applied, without its Log. It is called on
+	// the apply goroutine.
+	Describe(pos mvcc.Position, conf *pb.ConfState) (checkpoint.Checkpoint, error)
+	// Log returns the revision log in use.
+	Log() *revlog.Log
+	// Failed reports broken storage, which stops the member.
+	Failed(err error)
+}
+
+// Replica is the member's part in raft.
+type Replica interface {
+	// OnLog runs f on the goroutine that writes the raft log.
+	OnLog(f func() error) error
+	// Compact makes raft forget the entries below first.
+	Compact(first base.Index) error
+}
+
+// Space is what is known of the room on the disk.
+type Space interface {
+	// OK returns an error while the next files of a log have no room.
+	OK() error
+	// Measure is called after files were deleted.
+	Measure()
+}
+
+// Compactor carries out compactions.
+type Compactor interface {
+	UnderWay() bool
+	Finished() int64 // revision of the last one
+}
+
+// Metrics are the hooks of a Manager.
+type Metrics interface {
+	CheckpointTaken(took time.Duration)
+	CheckpointEncodeTook(d time.Duration) // writes wait for it
+	CheckpointSyncTook(d time.Duration)
+}
+
+// Kept is a checkpoint on disk and the files that it needs.
+type Kept struct {
+	Applied  base.Index
+	Manifest revlog.Manifest
+}
+
+// Manager takes the checkpoints of a member.
+type Manager struct {
+	Config
+	files vfs.FS // FS, encrypted with Keys
+
+	requests chan struct{} // for one soon
+	now      chan request  // for one at once
+	full     chan struct{} // something waits for room on the disk
+	advanced chan struct{} // entries were applied
+	cleared  lifecycle.Gate
+	logged   atomic.Int64 // bytes of raft log that were applied, as of the last batch
+
+	pending atomic.Bool // the last capture is not on the disk: a stop or a full disk may drop it
+
+	images  chan mvcc.Image // to RunIndex
+	written atomic.Pointer[writtenIndex]
+
+	pace  pace  // owned by Run
+	index index // owned by Run
+	since since // owned by the apply goroutine, as is total
+	total int64 // bytes of raft log that were applied
+
+	mu   sync.Mutex // held while a checkpoint is written, and while a state is installed
+	kept []Kept
+	size int64 // of the newest, about; 0 is unknown
+}
+
+// since counts what a restart would have to apply again.
+type since struct {
+	entries uint64
+	bytes   int64
+}
+
+// New returns a Manager of the recovered state.
+func New(cfg Config) *Manager {
+	m := &Manager{
+		Config: cfg, files: encryption.FS{FS: cfg.FS, Keys: cfg.Keys}, kept: cfg.Kept,
+		requests: make(chan struct{}, 1),
+		now:      make(chan request),
+		full:     make(chan struct{}, 1),
+		advanced: make(chan struct{}, 1),
+		images:   make(chan mvcc.Image, 1),
+	}
+	m.index = m.recoveredIndex()
+	return m
+}
+
+// Applied is called on the apply goroutine after each entry.
+func (m *Manager) Applied(e *pb.Entry) {
+	m.since.entries++
+	m.since.bytes += int64(len(e.Data))
+	m.total += int64(len(e.Data))
+}
+
+// BatchApplied is called on the apply goroutine after each batch.
+func (m *Manager) BatchApplied() {
+	m.logged.Store(m.total)
+	if m.since.entries >= m.Entries || m.since.bytes >= m.Bytes {
+		m.Request()
+	}
+}
+
+// Request asks for a checkpoint soon. It does not block.
+func (m *Manager) Request() { lifecycle.Signal(m.requests) }
+
+// Advanced asks for a new mark of how far the raft log is applied. It does not block.
+func (m *Manager) Advanced() { lifecycle.Signal(m.advanced) }
+
+// MakeRoom asks for a checkpoint that releases as much as it can, because the disk is
+// full. It does not block.
+func (m *Manager) MakeRoom() { lifecycle.Signal(m.full) }
+
+// AwaitRoom is MakeRoom, and waits until that checkpoint is taken, for d at most.
+func (m *Manager) AwaitRoom(ctx context.Context, d time.Duration) {
+	m.cleared.Shut()
+	m.MakeRoom()
+	m.Life.AwaitFor(ctx, &m.cleared, d)
+}
+
+// request is one for a checkpoint.
+type request struct {
+	keep int  // checkpoints to keep afterwards
+	full bool // because the disk is
+	done chan error
+}
+
+// Take takes a checkpoint now and returns when it is durable. With keep 1 the files that
+// only the one before needed are released at once.
+func (m *Manager) Take(ctx context.Context, keep int) error {
+	done := make(chan error, 1)
+	select {
+	case m.now <- request{keep: keep, done: done}:
+	case <-ctx.Done():
+		return lifecycle.ContextError(lifecycle.Cause(ctx))
+	case <-m.Life.Done():
+		return errs.ErrStopped
+	}
+	return <-done
+}
+
+// Run takes the checkpoints. It ends with Config.Life.
+func (m *Manager) Run() {
+	look := m.Clock.NewTicker(paceLook)
+	defer look.Stop()
+	m.pace.last = m.Clock.Now()
+	err := m.reserve()
+	if err == nil {
+		err = m.FS.RemoveAll(m.indexFile() + ".tmp") // left by a crash; it may be plaintext
+	}
+	if err != nil {
+		m.Member.Failed(err)
+		return
+	}
+	for {
+		r := request{keep: Keep}
+		select {
+		case <-m.requests:
+			if m.Space.OK() != nil {
+				r.keep = 1
+			}
+		case r = <-m.now:
+		case <-m.full:
+			if !m.mayMakeRoom() {
+				m.cleared.Open()
+				continue
+			}
+			r.keep, r.full = 1, true // one releases more of the log than two
+		case <-m.advanced:
+			if err := m.markLog(false); err != nil {
+				m.Member.Failed(err)
+				return
+			}
+			continue
+		case <-look.C():
+			m.index.settle(m.written.Load())
+			if err := m.storeCommit(); err != nil {
+				m.Member.Failed(err)
+				return
+			}
+			if !m.dueInPause() {
+				continue
+			}
+		case <-m.Life.Done():
+			return
+		}
+		start := m.Clock.Now()
+		err := m.take(r.keep)
+		m.pace.last = m.Clock.Now()
+		m.pace.took, m.pace.full = m.pace.last.Sub(start), r.full
+		if r.full { // others do not make all the room there could be
+			m.cleared.Open()
+		}
+		if r.done != nil {
+			r.done <- err
+		}
+	}
+}
+
+// mayMakeRoom reports whether a checkpoint can release some of the raft log: one of the
+// same index as the last can only if that was not taken for this, or if files were deleted
+// meanwhile.
+func (m *Manager) mayMakeRoom() bool {
+	return !m.pace.full || m.Member.Applied() != m.pace.applied || m.Clock.Now().Sub(m.pace.last) >= retryPause
+}
+
+func (m *Manager) take(keep int) error {
+	var c capture
+	if err := m.Member.OnApply(m.Life.Context(), func() {
+		c = m.capture()
+		m.pace.taken, m.pace.applied = m.logged.Load(), c.ck.Applied
+	}); err != nil {
+		return err
+	}
+	err := m.store(&c, keep)
+	if err == nil {
+		m.offerIndex(&c)
+	}
+	return err
+}
+
+// Last takes a checkpoint when all goroutines have ended, so that the next start has
+// nothing to apply again. It must not be called after a failure: the machine may have
+// stopped in the middle of an entry.
+func (m *Manager) Last() {
+	if m.since.entries == 0 && !m.pending.Load() {
+		return
+	}
+	c := m.capture()
+	if c.err == nil {
+		c.err = m.makeDurable(&c)
+	}
+	if c.err == nil {
+		c.err = checkpoint.Purge(m.FS, m.Dir, Keep)
+	}
+	if c.err != nil {
+		m.Logger.Warn("failed to take a last checkpoint; the next start replays the raft log instead", zap.Error(c.err))
+	}
+}
+
+// Replace is called on the apply goroutine. install makes a received state the one in use;
+// ck is its checkpoint, already on disk, and kept names it. No checkpoint is written
+// meanwhile, and older ones are deleted afterwards: they name another revision log.
+func (m *Manager) Replace(ck *checkpoint.Checkpoint, kept Kept, install func() error) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := install(); err != nil {
+		return err
+	}
+	m.Member.Log().Keep(kept.Manifest)
+	m.since = since{}
+	m.kept, m.size = []Kept{kept}, sizeOf(ck)
+	if err := checkpoint.Purge(m.FS, m.Dir, 1); err != nil { // the next start ignores what is left
+		m.Logger.Warn("failed to remove old checkpoints", zap.Error(err))
+	}
+	return nil
+}

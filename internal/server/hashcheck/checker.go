@@ -1,0 +1,334 @@
+package hashcheck
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/state"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+)
+
+// Config is what a Checker is built from.
+type Config struct {
+	ID        base.MemberID
+	ClusterID base.ClusterID
+	// Interval is the time between two calls of Compare by Run, CompactionInterval that
+	// between two calls of CompareCompactions by RunCompactions. Without one (0) the
+	// method returns at once.
+	Interval           time.Duration
+	CompactionInterval time.Duration
+	DigestInterval     time.Duration // between two calls of CompareDigests by RunDigests; 0: none
+	RequestTimeout     time.Duration // of each question to another member
+
+	KV      *mvcc.Store
+	Members *membership.Store
+	Leader  *leader.Tracker
+	Peers   Peers
+	Member  Member
+	Ready   <-chan struct{} // closed when the member has caught up after startup
+	// SetDiverged withdraws this member from its clients, or lets it return. It must not block.
+	SetDiverged func(bool)
+	// ReadError turns an error of KV into the one to return. It stops the member when
+	// the storage is broken.
+	ReadError func(error) error
+	Clock     clock.Clock
+	Life      *lifecycle.Group
+	Logger    *zap.Logger
+}
+
+// Peers are the connections to the other members.
+type Peers interface {
+	// HashKV asks the member at a URL for its hash at a revision. An *errs.Error is the
+	// member's answer, any other error means that there is none.
+	HashKV(ctx context.Context, url string, cluster base.ClusterID, rev int64) (peerapi.HashKVReply, error)
+	// Digests asks the member at a URL for its digests. peerapi.ErrNoDigests means that it never has
+	// any.
+	Digests(ctx context.Context, url string, cluster base.ClusterID) (peerapi.DigestReply, error)
+}
+
+// Member is what the checks need of the member they belong to.
+type Member interface {
+	// Linearize waits until everything that is committed now is applied here.
+	Linearize(ctx context.Context) error
+	// Digests returns the digests of this member.
+	Digests(ctx context.Context) (peerapi.DigestReply, error)
+	// AgreeDigest makes the digests known: the one after an entry is that of the other members.
+	AgreeDigest(ctx context.Context, at peerapi.Digest) error
+	// ConfirmDigests calls Digests.Confirm, and has the result stored.
+	ConfirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) error
+	// Propose puts a request into the log and waits until it is applied.
+	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
+}
+
+// Checker compares the data of this member with that of the others. All methods may be
+// called from any goroutine.
+type Checker struct {
+	Config
+
+	outvoted chan struct{}
+	equality atomic.Pointer[Equality]
+
+	mu      sync.Mutex // orders the conclusions of concurrent comparisons
+	verdict verdict
+}
+
+// New returns a Checker. Nothing runs yet.
+func New(cfg Config) *Checker {
+	c := &Checker{Config: cfg, outvoted: make(chan struct{}, 1)}
+	c.equality.Store(&Equality{})
+	return c
+}
+
+// AtStart compares the recovered state with that of the other members. It is called
+// before the member starts. An error means that another member has different data at the
+// same revision after the same compaction. Members that do not answer are left out.
+func (c *Checker) AtStart(ctx context.Context) error {
+	c.Logger.Info("starting initial corruption check",
+		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))
+	own, _, err := c.KV.HashKV(ctx, 0)
+	if err != nil {
+		return fmt.Errorf("%s failed to fetch hash (%w)", c.ID, err)
+	}
+	different := 0
+	for _, p := range c.ask(ctx, own.Revision) {
+		fields := c.fields(own, p)
+		switch {
+		case errors.Is(p.err, errs.ErrFutureRev):
+			c.Logger.Warn("cannot fetch hash from slow remote peer", fields...)
+		case errors.Is(p.err, errs.ErrCompacted):
+			c.Logger.Warn("cannot fetch hash from remote peer; local member is behind", fields...)
+		case errors.Is(p.err, errs.ErrClusterIDMismatch):
+			c.Logger.Warn("cluster ID mismatch", fields...)
+		case p.err != nil || p.reply.Hash == own.Hash:
+		case p.reply.CompactRevision != own.CompactRev:
+			c.Logger.Warn("found different compact revision values from remote peer", fields...)
+		default:
+			c.Logger.Warn("found different hash values from remote peer", fields...)
+			different++
+		}
+	}
+	if different > 0 {
+		return fmt.Errorf("%s found data inconsistency with peers", c.ID)
+	}
+	c.Logger.Info("initial corruption checking passed; no corruption", zap.Stringer("local-member-id", c.ID))
+	return nil
+}
+
+// fields are the log fields about this member and another one.
+func (c *Checker) fields(own mvcc.KVHash, p peerHash) []zap.Field {
+	fields := []zap.Field{
+		zap.Stringer("local-member-id", c.ID), zap.Int64("local-member-revision", own.Revision),
+		zap.Int64("local-member-compact-revision", own.CompactRev), zap.Uint32("local-member-hash", own.Hash),
+		zap.Stringer("remote-peer-id", p.id), zap.Strings("remote-peer-endpoints", p.urls),
+	}
+	if p.err != nil {
+		return append(fields, zap.Error(p.err))
+	}
+	return append(fields, zap.Int64("remote-peer-revision", p.reply.Revision),
+		zap.Int64("remote-peer-compact-revision", p.reply.CompactRevision), zap.Uint32("remote-peer-hash", p.reply.Hash))
+}
+
+// ask asks all other members for their hash at a revision, at the same time. The answers
+// are ordered by member ID.
+func (c *Checker) ask(ctx context.Context, rev int64) []peerHash {
+	others := c.others()
+	got := make(chan peerHash, len(others))
+	for _, m := range others {
+		go func() { got <- c.askMember(ctx, m, rev, c.RequestTimeout) }()
+	}
+	all := make([]peerHash, 0, len(others))
+	for range others {
+		all = append(all, <-got)
+	}
+	slices.SortFunc(all, func(a, b peerHash) int { return cmp.Compare(a.id, b.id) })
+	return all
+}
+
+func (c *Checker) others() []membership.Member {
+	return slices.DeleteFunc(slices.Clone(c.Members.All()), func(m membership.Member) bool { return m.ID == c.ID })
+}
+
+// askMember tries the URLs of a member one after the other.
+func (c *Checker) askMember(ctx context.Context, m membership.Member, rev int64, timeout time.Duration) peerHash {
+	p := peerHash{id: m.ID, urls: m.PeerURLs, err: errNoURL}
+	for _, url := range m.PeerURLs {
+		ctx, cancel := c.Life.WithTimeout(ctx, timeout)
+		p.reply, p.err = c.Peers.HashKV(ctx, url, c.ClusterID, rev)
+		cancel()
+		if p.err == nil {
+			return p
+		}
+		c.Logger.Warn("failed hash kv request", zap.Stringer("local-member-id", c.ID),
+			zap.Int64("requested-revision", rev), zap.String("remote-peer-endpoint", url), zap.Error(p.err))
+	}
+	return p
+}
+
+var errNoURL = errors.New("the member has no peer URL")
+
+// Run calls Compare at every Interval while this member leads. It returns when the
+// member stops.
+func (c *Checker) Run() {
+	if c.Interval <= 0 {
+		return
+	}
+	c.Logger.Info("enabled corruption checking", zap.Stringer("local-member-id", c.ID), zap.Duration("interval", c.Interval))
+	c.whileLeading(c.Interval, func() {
+		if err := c.Compare(c.Life.Context()); err != nil {
+			c.Logger.Warn("failed to check hash KV", zap.Error(err))
+		}
+	})
+}
+
+// whileLeading calls f at every interval at which this member leads.
+func (c *Checker) whileLeading(interval time.Duration, f func()) {
+	t := c.Clock.NewTicker(interval)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C():
+		case <-c.Life.Done():
+			return
+		}
+		if c.Leader.Term() != 0 {
+			f()
+		}
+	}
+}
+
+// Compare compares the present key spaces. Only the first member that differs gets the
+// alarm: the others were compared with data that may be wrong itself.
+func (c *Checker) Compare(ctx context.Context) error {
+	before, _, err := c.KV.HashKV(ctx, 0)
+	if err != nil {
+		return c.ReadError(err)
+	}
+	peers := c.ask(ctx, before.Revision)
+	if err := c.Member.Linearize(ctx); err != nil {
+		return err
+	}
+	after, now, err := c.KV.HashKV(ctx, 0)
+	if err != nil {
+		return c.ReadError(err)
+	}
+	found := compareWithLeader(c.ID, before, after, now, peers)
+	for _, f := range found {
+		if f.peer != nil {
+			c.Logger.Warn(f.text, append(c.fields(before, *f.peer), zap.Int64("leader-revision", now), zap.Int64("leader-compact-revision", after.CompactRev))...)
+			continue
+		}
+		c.Logger.Warn(f.text, zap.Int64("revision-1", before.Revision), zap.Int64("compact-revision-1", before.CompactRev), zap.Uint32("hash-1", before.Hash),
+			zap.Int64("revision-2", after.Revision), zap.Int64("compact-revision-2", after.CompactRev), zap.Uint32("hash-2", after.Hash))
+	}
+	if len(found) > 0 {
+		c.raiseAlarm(ctx, found[0].member)
+	}
+	answered := 0
+	for _, p := range peers {
+		if p.err == nil {
+			answered++
+		}
+	}
+	c.Logger.Info("finished peer corruption check", zap.Int("number-of-peers-checked", answered))
+	return nil
+}
+
+// RunCompactions calls CompareCompactions at every CompactionInterval while this member
+// leads. It returns when the member stops.
+func (c *Checker) RunCompactions() {
+	if c.CompactionInterval <= 0 {
+		return
+	}
+	var checked int64
+	c.whileLeading(c.CompactionInterval, func() { checked = c.CompareCompactions(c.Life.Context(), checked) })
+}
+
+// CompareCompactions compares the hashes of the compactions after the revision checked.
+// It begins with the newest and ends with the first one that leaves no question open. It
+// returns the revision of that one, else checked.
+func (c *Checker) CompareCompactions(ctx context.Context, checked int64) int64 {
+	c.Logger.Info("starting compact hash check",
+		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))
+	hashes, n := c.KV.CompactionHashes(), 0
+	for _, own := range slices.Backward(hashes) {
+		if own.Revision <= checked {
+			break
+		}
+		n++
+		peers := c.ask(ctx, own.Revision)
+		if len(peers) == 0 {
+			continue
+		}
+		if c.compareCompaction(ctx, own, peers) {
+			checked = own.Revision
+			break
+		}
+	}
+	c.Logger.Info("finished compaction hash check", zap.Int("number-of-hashes-checked", n))
+	return checked
+}
+
+// compareCompaction compares the hashes of one compaction and raises alarms. It reports
+// whether earlier compactions need no comparison.
+func (c *Checker) compareCompaction(ctx context.Context, own mvcc.KVHash, peers []peerHash) (conclusive bool) {
+	for _, p := range peers {
+		if sameCompaction(own, p) {
+			continue
+		}
+		reason := "no response"
+		if p.err == nil {
+			reason = fmt.Sprintf("the peer's CompactRevision %d doesn't match leader's CompactRevision %d", p.reply.CompactRevision, own.CompactRev)
+		}
+		c.Logger.Warn("Skipped peer's hash", zap.Int("number-of-peers", len(peers)), zap.Stringer("leader-id", c.ID),
+			zap.Stringer("peer-id", p.id), zap.String("reason", reason))
+	}
+	r := compareAll(c.ID, own, peers)
+	leader := []zap.Field{
+		zap.Stringer("leader-id", c.ID), zap.Int64("leader-revision", own.Revision),
+		zap.Int64("leader-compact-revision", own.CompactRev), zap.Uint32("leader-hash", own.Hash),
+	}
+	if len(r.different) > 0 && !r.majority {
+		c.Logger.Error("Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0", leader...)
+		c.raiseAlarm(ctx, 0)
+	}
+	for _, g := range r.different {
+		c.Logger.Error("Detected compaction hash mismatch",
+			append(slices.Clone(leader), zap.Stringers("peer-ids", g.members), zap.Uint64("peer-hash", g.hash), zap.Bool("quorum-exist", r.majority))...)
+		if !r.majority {
+			continue
+		}
+		for _, id := range g.members {
+			c.raiseAlarm(ctx, id)
+		}
+	}
+	return r.conclusive
+}
+
+// raiseAlarm raises the CORRUPT alarm of a member. The ID 0 means that the member with
+// the wrong data is unknown.
+func (c *Checker) raiseAlarm(ctx context.Context, id base.MemberID) {
+	_, err := c.Member.Propose(ctx, wire.KindAlarm, &pb.AlarmRequest{
+		Action: pb.AlarmRequest_ACTIVATE, MemberID: uint64(id), Alarm: pb.AlarmType_CORRUPT,
+	})
+	if err != nil {
+		c.Logger.Warn("failed to raise the CORRUPT alarm; the next check tries again", zap.Stringer("member-id", id), zap.Error(err))
+	}
+}

@@ -1,0 +1,250 @@
+package hashcheck
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/state/membership"
+	"keelson/internal/state/mvcc"
+)
+
+// Equality is the result of comparing digests.
+type Equality struct {
+	// Index and Time are of the last comparison in which this member was equal to all others that had
+	// digests. They are zero without one.
+	Index base.Index
+	Time  time.Time
+	// Different are the members that differed from this one in the last comparison.
+	Different []base.MemberID
+	// Outvoted means that a majority of the voters has another digest, so this member has withdrawn.
+	Outvoted bool
+
+	tied bool // members differ, and no majority was found for or against this member's data
+}
+
+// Equality returns the last result of CompareDigests.
+func (c *Checker) Equality() Equality { return *c.equality.Load() }
+
+// Outvoted has a value after each comparison that leaves this member outvoted.
+func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
+
+// SignalOutvoted makes Outvoted ready, for a difference from the leader that was found by other means
+// than digests. A repair compares the leader's data with the majority's before it begins.
+func (c *Checker) SignalOutvoted() { lifecycle.Signal(c.outvoted) }
+
+// RunDigests calls CompareDigests at every DigestInterval, and as soon as the member is ready, because
+// it may have been outvoted before it restarted. It returns when the member stops.
+func (c *Checker) RunDigests() {
+	if c.DigestInterval <= 0 {
+		return
+	}
+	t := c.Clock.NewTicker(c.DigestInterval)
+	defer t.Stop()
+	ready := c.Ready
+	for {
+		select {
+		case <-ready:
+			ready = nil
+		case <-t.C():
+		case <-c.Life.Done():
+			return
+		}
+		c.CompareDigests(c.Life.Context())
+	}
+}
+
+// peerDigests is the answer of another member.
+type peerDigests struct {
+	id    base.MemberID
+	reply peerapi.DigestReply
+	err   error
+}
+
+// CompareDigests compares this member's digests with the other members', and withdraws this member
+// while it is outvoted. It never raises an alarm, because that would stop the healthy members too.
+func (c *Checker) CompareDigests(ctx context.Context) {
+	peers := c.askDigests(ctx)
+	own, err := c.Member.Digests(ctx) // after the others, which may be behind
+	if err != nil {
+		return // it stops
+	}
+	if !own.Known {
+		c.beginDigests(ctx, own, peers)
+		return
+	}
+	for _, p := range peers {
+		theirs, ours, ok := common(p.reply, own)
+		if ok && theirs.Since > ours.Since { // it took over etcd's data, and this member has replayed the log
+			_ = c.Member.AgreeDigest(ctx, theirs) // or it stops
+			return
+		}
+	}
+	if own.Copied {
+		others := map[base.MemberID]peerapi.DigestReply{}
+		for _, p := range peers {
+			others[p.id] = p.reply
+		}
+		_ = c.Member.ConfirmDigests(ctx, others) // fails only if the member stops
+	}
+	c.conclude(own, peers)
+}
+
+// conclude publishes the result of a comparison and acts on it.
+func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.verdict = c.verdict.revise(c.ID, own, peers, c.Members.Voters())
+	last := c.Equality()
+	next := Equality{Index: last.Index, Time: last.Time, Outvoted: c.verdict.outvoted}
+	equal := []base.MemberID{c.ID}
+	var equalAt base.Index
+	disputed := false // a member that differs still serves
+	for _, p := range peers {
+		theirs, ours, ok := common(p.reply, own)
+		if !ok || theirs.Since != ours.Since {
+			continue
+		}
+		if theirs.Sum == ours.Sum {
+			equal = append(equal, p.id)
+			equalAt = ours.Index
+			continue
+		}
+		next.Different = append(next.Different, p.id)
+		disputed = disputed || !p.reply.Outvoted
+		if !slices.Contains(last.Different, p.id) {
+			c.Logger.Error("a member has other data than this one", zap.Stringer("local-member-id", c.ID),
+				zap.Stringer("remote-peer-id", p.id), zap.Uint64("index", uint64(ours.Index)))
+		}
+	}
+	if len(next.Different) == 0 && len(equal) > 1 && !next.Outvoted {
+		next.Index, next.Time = equalAt, c.Clock.Now()
+	}
+	next.tied = disputed && !next.Outvoted && !c.areQuorum(equal)
+	if next.tied && !last.tied {
+		c.Logger.Error("members have different data, and no majority shows which is right; this member keeps serving",
+			zap.String("hint", "compare the members' data before you replace any; "+
+				"a member that has received a snapshot only repeats its sender's data"),
+			zap.Stringers("different-member-ids", next.Different))
+	}
+	c.equality.Store(&next)
+	c.SetDiverged(next.Outvoted)
+	if next.Outvoted {
+		lifecycle.Signal(c.outvoted)
+	}
+}
+
+// ConfirmData returns an error unless a majority of the voters, not counting one member, has the HashKV
+// of this one. It reads every record of every member: digests cover only the changes since they began.
+// bytes is the size of the store. The time limit of the others grows with it.
+func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes int64) error {
+	own, _, err := c.KV.HashKV(ctx, 0)
+	if err != nil {
+		return c.ReadError(err)
+	}
+	const applyTime = 200 * time.Millisecond // for followers to reach the revision
+	c.Life.Sleep(ctx, applyTime)
+	return c.confirm(ctx, own, without, bytes)
+}
+
+// slowestHash is the lowest speed of HashKV that ConfirmData waits for, in bytes per second.
+const slowestHash = 4 << 20
+
+// confirm returns as soon as a majority has the hash, so a frozen member does not delay it.
+func (c *Checker) confirm(ctx context.Context, own mvcc.KVHash, without base.MemberID, bytes int64) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timeout := c.RequestTimeout + time.Duration(bytes/slowestHash)*time.Second
+	others := slices.DeleteFunc(c.others(), func(m membership.Member) bool { return m.ID == without || m.IsLearner })
+	got := make(chan peerHash, len(others))
+	for _, m := range others {
+		go func() { got <- c.askMember(ctx, m, own.Revision, timeout) }()
+	}
+	equal := []base.MemberID{c.ID}
+	for left := len(others); !c.areQuorum(equal); left-- {
+		if left == 0 {
+			return errors.New("no majority confirms the data of the leader")
+		}
+		if p := <-got; sameCompaction(own, p) && p.reply.Hash == own.Hash {
+			equal = append(equal, p.id)
+		}
+	}
+	return nil
+}
+
+// areQuorum reports whether a majority of the voters is among ids.
+func (c *Checker) areQuorum(ids []base.MemberID) bool {
+	voters, n := c.Members.Voters(), 0
+	for _, v := range voters {
+		if slices.Contains(ids, v.ID) {
+			n++
+		}
+	}
+	return n >= membership.Quorum(len(voters))
+}
+
+// beginDigests agrees with the others on where digests begin, after a start with a state without one. If no
+// member knows it, the one with the lowest ID decides, as soon as all others have answered.
+func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, peers []peerDigests) {
+	first := true
+	for _, p := range peers {
+		if theirs, _, ok := common(p.reply, own); ok {
+			_ = c.Member.AgreeDigest(ctx, theirs) // or it stops
+			return
+		}
+		first = first && (errors.Is(p.err, peerapi.ErrNoDigests) || p.err == nil && !p.reply.Known && c.ID < p.id)
+	}
+	if first {
+		at := own.Points[0].Index
+		_ = c.Member.AgreeDigest(ctx, peerapi.Digest{Index: at, Since: at})
+	}
+}
+
+// common returns the digests of two members after the last entry for which both have one. ok is false if there
+// is none, or those of a are not known.
+func common(a, b peerapi.DigestReply) (ofA, ofB peerapi.Digest, ok bool) {
+	if !a.Known {
+		return ofA, ofB, false
+	}
+	points := make(map[base.Index]peerapi.Digest, len(b.Points))
+	for _, p := range b.Points {
+		points[p.Index] = p
+	}
+	for _, p := range a.Points {
+		if q, both := points[p.Index]; both && p.Index >= ofA.Index {
+			ofA, ofB, ok = p, q, true
+		}
+	}
+	return ofA, ofB, ok
+}
+
+// askDigests asks all other members at the same time.
+func (c *Checker) askDigests(ctx context.Context) (all []peerDigests) {
+	ctx, cancel := c.Life.WithTimeout(ctx, c.RequestTimeout)
+	defer cancel()
+	got := make(chan peerDigests)
+	others := c.others()
+	for _, m := range others {
+		go func() { got <- c.askDigestsOf(ctx, m) }()
+	}
+	for range others {
+		all = append(all, <-got)
+	}
+	return all
+}
+
+func (c *Checker) askDigestsOf(ctx context.Context, m membership.Member) peerDigests {
+	p := peerDigests{id: m.ID, err: errNoURL}
+	for _, url := range m.PeerURLs {
+		if p.reply, p.err = c.Peers.Digests(ctx, url, c.ClusterID); p.err == nil {
+			break
+		}
+	}
+	return p
+}

@@ -1,0 +1,120 @@
+package health
+
+import (
+	"go.uber.org/zap"
+
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/consensus/replica"
+)
+
+// Replica decides whether the member can do its job.
+type Replica interface {
+	Condition() replica.Condition
+	SetDiskFull(full bool)
+}
+
+// Unfit returns why this member cannot do its job, or "" if it can. It never blocks.
+func (m *Monitor) Unfit() string {
+	c := m.Replica.Condition()
+	switch {
+	case c.Withdrawn:
+		return c.Cause.String() + "; clients are sent to the other members"
+	case c.Cause == replica.Healthy:
+		return m.Trouble(DiskFull) // the replica learns of it with its next tick
+	}
+	return c.Cause.String()
+}
+
+// Withdrawn reports whether this member turns clients away because other members can serve them.
+func (m *Monitor) Withdrawn() bool { return m.Replica.Condition().Withdrawn }
+
+// Diverged reports whether this member has withdrawn because its data differs from the majority's.
+func (m *Monitor) Diverged() bool { return m.Replica.Condition().Cause == replica.Diverged }
+
+// OnConditionChange sets a function that is called after the result of Unfit or Withdrawn has changed.
+func (m *Monitor) OnConditionChange(f func()) {
+	m.mu.Lock()
+	m.observer = f
+	m.mu.Unlock()
+	m.ConditionChanged()
+}
+
+// ConditionChanged implements the hook of the same name in package replica. It never blocks.
+func (m *Monitor) ConditionChanged() { lifecycle.Signal(m.changed) }
+
+// RunCondition reports changes of the member's condition until the member stops.
+func (m *Monitor) RunCondition() {
+	var last replica.Condition
+	for {
+		select {
+		case <-m.changed:
+		case <-m.Life.Done():
+			return
+		}
+		now := m.Replica.Condition()
+		m.reportCondition(last, now)
+		last = now
+		m.mu.Lock()
+		observer := m.observer
+		m.mu.Unlock()
+		if observer != nil {
+			observer()
+		}
+	}
+}
+
+func (m *Monitor) reportCondition(last, now replica.Condition) {
+	notFollowing, withdrawn := "", ""
+	if now.Cause != replica.DiskFull { // that one has a trouble of its own
+		notFollowing = now.Cause.String()
+	}
+	if now.Withdrawn {
+		withdrawn = "this member closes client connections so that clients use the other members"
+	}
+	m.SetTrouble(NotFollowing, notFollowing)
+	m.SetTrouble(Withdrawn, withdrawn)
+	switch {
+	case now == last:
+	case now.Cause == replica.Healthy:
+		m.Logger.Info("this member is healthy again")
+	case now.Withdrawn && !last.Withdrawn:
+		m.Logger.Warn(withdrawn, zap.Stringer("reason", now.Cause))
+	default:
+		m.Logger.Warn("this member is not ready", zap.Stringer("reason", now.Cause),
+			zap.Bool("accepts-clients", !now.Withdrawn))
+	}
+}
+
+// ReportDiskFull records that writes are rejected for lack of disk space. RunDisk notices when that
+// is over.
+func (m *Monitor) ReportDiskFull() {
+	m.SetTrouble(DiskFull, replica.DiskFull.String())
+	m.Replica.SetDiskFull(true)
+}
+
+// RunDisk checks the disk space every election timeout until the member stops, because a member
+// whose clients do not write would not notice a full disk otherwise. It is separate from Run because
+// it blocks while the disk is stalled.
+func (m *Monitor) RunDisk() {
+	t := m.Clock.NewTicker(m.ElectionTimeout)
+	defer t.Stop()
+	for {
+		select {
+		case <-t.C():
+			m.lookAtDisk()
+		case <-m.Life.Done():
+			return
+		}
+	}
+}
+
+func (m *Monitor) lookAtDisk() {
+	if m.Trouble(DiskFull) == "" {
+		_ = m.CheckDisk(m.Life.Context()) // it reports a full disk itself
+	} else if m.SpaceOK() == nil {
+		m.SetTrouble(DiskFull, "")
+		m.Logger.Info("the disk has room again")
+		m.ConditionChanged() // Unfit may have reported it without the replica ever noticing
+	}
+	m.Replica.SetDiskFull(m.Trouble(DiskFull) != "")
+}

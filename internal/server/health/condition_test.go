@@ -1,0 +1,42 @@
+package health
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/consensus/replica"
+)
+
+type fakeReplica struct{ full bool }
+
+func (r *fakeReplica) Condition() replica.Condition { return replica.Condition{} }
+func (r *fakeReplica) SetDiskFull(full bool)        { r.full = full }
+
+// The monitor notices a full disk, and its end, without any write.
+func TestDiskIsCheckedWithoutWrites(t *testing.T) {
+	var space error
+	r, metrics := &fakeReplica{}, &disk{troubles: map[string]bool{}}
+	m := New(Config{
+		SpaceOK: func() error { return space }, Replica: r, Metrics: metrics,
+		Life: lifecycle.New(clock.Real{}), Logger: zap.NewNop(),
+	})
+	m.CheckDisk = func(context.Context) error {
+		if space != nil {
+			m.ReportDiskFull()
+		}
+		return space
+	}
+	for _, space = range []error{nil, errors.New("full"), errors.New("still full"), nil} {
+		m.lookAtDisk()
+		want := space != nil
+		if r.full != want || metrics.troubles["disk_full"] != want || (m.Unfit() != "") != want {
+			t.Errorf("space error %v: replica told %v, metric %v, reason %q; want all to say full=%v",
+				space, r.full, metrics.troubles["disk_full"], m.Unfit(), want)
+		}
+	}
+}

@@ -1,0 +1,110 @@
+package health
+
+import (
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/state/membership"
+	"keelson/internal/testing/fakeclock"
+)
+
+// disk are metrics with syncs that a test makes up. It remembers the troubles.
+type disk struct {
+	syncs    uint64
+	took     time.Duration
+	troubles map[string]bool
+}
+
+func (d *disk) Syncs() (uint64, time.Duration)  { return d.syncs, d.took }
+func (d *disk) Trouble(kind string, there bool) { d.troubles[kind] = there }
+
+// TestTroubles: troubles are reported, and end.
+func TestTroubles(t *testing.T) {
+	d := &disk{troubles: map[string]bool{}}
+	c := fakeclock.New(time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC))
+	m := New(Config{
+		ElectionTimeout: time.Second, SpaceOK: func() error { return nil }, Metrics: d, Clock: c, Logger: zap.NewNop(),
+	})
+	var o observed
+	tick := func(after time.Duration, syncs uint64, each time.Duration) {
+		d.syncs += syncs
+		d.took += time.Duration(syncs) * each
+		c.Advance(after)
+		m.look(&o)
+	}
+	expect := func(kind Trouble, want string) {
+		t.Helper()
+		if got := m.Trouble(kind); got != want {
+			t.Errorf("%s: %q, want %q", kind, got, want)
+		}
+		if d.troubles[string(kind)] != (want != "") {
+			t.Errorf("the metric of %s is wrong", kind)
+		}
+	}
+	tick(time.Second, 1, time.Hour) // before the first period
+	for range 10 {
+		tick(time.Second, 8, 300*time.Millisecond)
+	}
+	expect(DiskSlow, "the disk of the raft log is slow: a sync takes 300ms on average, and writes wait for it")
+	expect(Paused, "")
+	for range 10 {
+		tick(time.Second, 100, time.Millisecond)
+	}
+	expect(DiskSlow, "")
+	tick(13*time.Second, 0, 0)
+	expect(Paused, "this process did not run for 12s: it was stopped, its machine was paused, or others took all processor time")
+	for range 60 {
+		tick(time.Second, 0, 0)
+	}
+	expect(Paused, "")
+
+	if all := m.Troubles(); len(all) != 0 {
+		t.Errorf("%q", all)
+	}
+}
+
+// TestStreamsEndOnce: a stream is ended once, and not at all when it ended by itself.
+func TestStreamsEndOnce(t *testing.T) {
+	m := New(Config{})
+	ended := map[string]int{}
+	register := func(name string) (unregister func()) {
+		return m.Register(func() { ended[name]++ })
+	}
+	register("first")
+	second := register("second")
+	register("third")
+	second()
+	m.endStreams()
+	register("later")
+	m.endStreams()
+	if len(ended) != 3 || ended["first"] != 1 || ended["third"] != 1 || ended["later"] != 1 {
+		t.Errorf("ended: %v", ended)
+	}
+}
+
+// alone are the connections of a member that reaches no other one.
+type alone struct{}
+
+func (alone) ActiveSince(base.MemberID) (time.Time, bool) { return time.Time{}, false }
+
+// TestMissingMajority: without a leader, the missing members are named.
+func TestMissingMajority(t *testing.T) {
+	members := membership.NewStore(1)
+	for id, name := range map[base.MemberID]string{0x2000: "a", 0x2001: "b", 0x2002: ""} { // one never started
+		members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: id, Name: name}})
+	}
+	m := New(Config{
+		Members: members, Leader: leader.New(leader.Config{ID: 0x2000, Peers: alone{}}),
+		Metrics: &disk{troubles: map[string]bool{}}, Clock: clock.Real{}, Logger: zap.NewNop(),
+	})
+	m.reportNoLeader()
+	if got, want := m.Troubles(), "waits for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"; len(got) != 1 || got[0] != want {
+		t.Errorf("%q, want %q", got, want)
+	}
+}

@@ -1,0 +1,69 @@
+package leasesvc
+
+import (
+	"errors"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+)
+
+// Pace of expiry, etcd's: every half second at most 500 leases, 16 at a time.
+const (
+	expiryInterval  = 500 * time.Millisecond
+	revokesPerRound = 500
+	revokesAtOnce   = 16
+)
+
+// Run revokes expired leases and maintains lease checkpoints while this member leads. It
+// returns when the member stops.
+func (m *Manager) Run() {
+	t := m.Clock.NewTicker(expiryInterval)
+	defer t.Stop()
+	slots := make(chan struct{}, revokesAtOnce)
+	for {
+		// A process may have been stopped for a while, and another leader elected. What
+		// follows is proposed for this term only, so it cannot end leases that were
+		// renewed there.
+		if term := m.lessorTerm(); term != 0 {
+			m.revokeExpired(term, slots)
+			m.maintainCheckpoints(term)
+		}
+		select {
+		case <-m.Life.Done():
+			return
+		case <-t.C():
+		case <-m.Leader.Changed():
+		}
+	}
+}
+
+// revokeExpired proposes to revoke the leases that have expired. Each revocation holds one
+// of the slots.
+func (m *Manager) revokeExpired(term base.Term, slots chan struct{}) {
+	for _, id := range m.lessor.Due(revokesPerRound) {
+		select {
+		case slots <- struct{}{}:
+		case <-m.Life.Done():
+			return
+		}
+		m.Life.Go("revoke lease", func() {
+			defer func() { <-slots }()
+			// While the revocation waited for its slot, a client may have revoked the lease and granted
+			// a new one with the same ID. If entries are applied slowly, expiry has to go on anyway.
+			_ = m.Leader.CatchUp(m.Life.Context())
+			if !m.lessor.Expired(id) {
+				return
+			}
+			m.Metrics.LeaseExpired()
+			_, err := m.Member.ProposeAsLeader(m.Life.Context(), term, wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)})
+			if err != nil && m.Leader.Term() == term && !errors.Is(err, errs.ErrLeaseNotFound) && !errors.Is(err, errs.ErrStopped) {
+				m.Logger.Warn("failed to revoke an expired lease; it is tried again", zap.Stringer("lease", id), zap.Error(err))
+			}
+		})
+	}
+}

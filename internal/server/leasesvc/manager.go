@@ -1,0 +1,164 @@
+package leasesvc
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/caller"
+	"keelson/internal/state"
+	"keelson/internal/state/lease"
+)
+
+// Config is what a Manager is built from.
+type Config struct {
+	Machine         *state.Machine // has the leases, and knows who may read and write them
+	ElectionTimeout time.Duration
+	RequestTimeout  time.Duration // of each call
+	// Checkpoints is the feature gate LeaseCheckpoint. IsKeelson reports whether a member is known
+	// to run Keelson; it is only called if Checkpoints is set, and must not block.
+	Checkpoints bool
+	IsKeelson   func(base.MemberID) bool
+
+	// Ready is closed when the member has caught up with the log after its startup.
+	Ready <-chan struct{}
+
+	Leader  Leader
+	Callers *caller.Resolver
+	Peers   Peers
+	Member  Member
+	// NextID returns a number that was not used before in the cluster.
+	NextID func() uint64
+	// Revision returns the revision of the key space now, Header the header of a response
+	// at a revision.
+	Revision func() int64
+	Header   func(revision int64) *pb.ResponseHeader
+
+	Clock   clock.Clock
+	Life    *lifecycle.Group
+	Logger  *zap.Logger
+	Metrics Metrics
+	// Guard recovers panics while a response of the leader is read. May be nil.
+	Guard *lifecycle.Guard
+}
+
+// Leader is what leases need of a leader.Tracker, which describes the methods.
+type Leader interface {
+	Term() base.Term
+	Changed() <-chan struct{}
+	Confirm(ctx context.Context) error
+	Confirmed(term base.Term) bool
+	CatchUp(ctx context.Context) error
+	Verify(ctx context.Context) error
+	Verified() bool
+	Ask(ctx context.Context, pause time.Duration, ask func(ctx context.Context, url string) (final bool, err error)) error
+}
+
+// Peers are the connections to the other members. An *errs.Error is the member's answer,
+// any other error means that there is none.
+type Peers interface {
+	RenewLease(ctx context.Context, url string, id base.LeaseID) (ttl int64, err error)
+	RenewLeases(ctx context.Context, url string, ids []base.LeaseID) (ttls []int64, err error)
+	LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error)
+}
+
+// Member is what leases need of the member they belong to.
+type Member interface {
+	// Propose puts a request into the log and waits until it is applied.
+	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
+	// ProposeAsLeader does so only while this member leads in the given term.
+	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
+}
+
+// Metrics count what happens to leases. They are called from many goroutines.
+type Metrics interface {
+	LeaseGranted(ttl int64) // seconds
+	LeaseRevoked()
+	LeaseRenewed()
+	LeaseExpired()
+}
+
+// Manager serves the leases of a member. All methods may be called from any goroutine,
+// except for those that say otherwise.
+type Manager struct {
+	Config
+	lessor *lease.Lessor
+	// checkpointing has one place. It is held while checkpoints are put into the log.
+	checkpointing chan struct{}
+	// started is the last term in which this member started the lessor. Only the goroutine that
+	// applies entries changes it.
+	started    atomic.Uint64
+	forwarding forwarding
+}
+
+// New returns a Manager. Nothing runs yet.
+func New(cfg Config) *Manager {
+	return &Manager{
+		Config:        cfg,
+		lessor:        lease.NewLessor(cfg.Clock, cfg.Checkpoints),
+		checkpointing: make(chan struct{}, 1),
+		forwarding:    forwarding{newest: make(map[string]*batch)},
+	}
+}
+
+// StateChanged follows elections. It is called with the raft lock held and does not block.
+func (m *Manager) StateChanged(st replica.State) {
+	if !st.IsLeader {
+		m.lessor.Demote()
+	}
+}
+
+// FirstOfTerm is called when the empty entry of a new leader is applied: everything from
+// before its term is applied too, so the lessor can start. It reports whether this member
+// is the leader of that term, and a new one. Raft replaces a refused configuration change
+// by an empty entry, which looks the same and must not start the lessor again.
+func (m *Manager) FirstOfTerm(term base.Term) bool {
+	if uint64(term) <= m.started.Load() || m.Leader.Term() != term {
+		return false
+	}
+	if m.usesCheckpoints() {
+		m.lessor.Resume(m.Machine.Leases.All(), m.ElectionTimeout)
+	} else {
+		m.lessor.Promote(m.Machine.Leases.All(), m.ElectionTimeout)
+	}
+	m.started.Store(uint64(term))
+	if m.Leader.Term() != term {
+		m.lessor.Demote() // StateChanged came before Promote
+	}
+	return true
+}
+
+// lessorTerm returns the term in which this member leads, or 0 if it does not lead or has not started
+// the lessor in that term yet.
+func (m *Manager) lessorTerm() base.Term {
+	term := m.Leader.Term()
+	if uint64(term) != m.started.Load() {
+		return 0
+	}
+	return term
+}
+
+// Applied is called when an entry that granted, revoked or checkpointed leases is applied.
+func (m *Manager) Applied(res *state.Result) {
+	switch {
+	case res.Granted.ID != 0:
+		m.lessor.Granted(res.Granted)
+		m.Metrics.LeaseGranted(res.Granted.TTL)
+	case res.Revoked != 0:
+		m.lessor.Revoked(res.Revoked)
+		m.Metrics.LeaseRevoked()
+	}
+	for _, c := range res.Checkpoints {
+		m.lessor.Checkpointed(c.ID, c.Remaining)
+	}
+}

@@ -1,0 +1,394 @@
+package leasesvc
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/caller"
+	"keelson/internal/state"
+	"keelson/internal/state/auth"
+	"keelson/internal/state/lease"
+	"keelson/internal/state/membership"
+	"keelson/internal/testing/fakeclock"
+)
+
+// fake is a Manager's member. It leads in term, with a proof unless unproven is set.
+type fake struct {
+	*Manager
+	clock      *fakeclock.Clock
+	term       base.Term
+	unproven   error
+	proposals  chan proposal
+	behind     func() // what is left to be applied; Verify and Verified find it applied
+	unverified error  // the result of Verify
+	url        string // of the leader; empty while this member leads
+	changed    chan struct{}
+	etcd       base.MemberID // the member that runs etcd, if any
+}
+
+// proposal waits until answer gets its outcome.
+type proposal struct {
+	term    base.Term // 0: not bound to one
+	request proto.Message
+	answer  chan error
+}
+
+func (f *fake) Term() base.Term               { return f.term }
+func (f *fake) Changed() <-chan struct{}      { return f.changed }
+func (f *fake) Confirm(context.Context) error { return f.unproven }
+func (f *fake) Confirmed(base.Term) bool      { return f.unproven == nil }
+func (f *fake) CatchUp(context.Context) error { return nil }
+func (f *fake) LeaseGranted(int64)            {}
+func (f *fake) LeaseRevoked()                 {}
+func (f *fake) LeaseRenewed()                 {}
+func (f *fake) LeaseExpired()                 {}
+
+func (f *fake) Verify(context.Context) error {
+	if f.behind != nil {
+		f.behind()
+	}
+	return f.unverified
+}
+
+func (f *fake) Verified() bool { return f.Verify(context.Background()) == nil }
+
+type askFunc = func(ctx context.Context, url string) (final bool, err error)
+
+func (f *fake) Ask(ctx context.Context, pause time.Duration, ask askFunc) error {
+	for {
+		if final, err := ask(ctx, f.url); final {
+			return err
+		}
+		if !f.Life.Sleep(ctx, pause) {
+			return errs.ErrCanceled
+		}
+	}
+}
+
+// advance moves the clock and lets all goroutines react.
+func (f *fake) advance(d time.Duration) {
+	synctest.Wait()
+	f.clock.Advance(d)
+	synctest.Wait()
+}
+
+// renewal is a call of LeaseRenewAll in the background.
+type renewal struct {
+	mu   sync.Mutex
+	ttls []int64
+	err  error
+}
+
+func (f *fake) renew(ctx context.Context, ids ...base.LeaseID) *renewal {
+	r := &renewal{}
+	go func() {
+		err := f.LeaseRenewAll(ctx, ids, func(_ base.LeaseID, ttl int64) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.ttls = append(r.ttls, ttl)
+		})
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.err = err
+	}()
+	synctest.Wait()
+	return r
+}
+
+// want checks the responses so far.
+func (r *renewal) want(t *testing.T, when string, ttls ...int64) {
+	t.Helper()
+	synctest.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.err != nil || !slices.Equal(r.ttls, ttls) {
+		t.Fatalf("responses %s = %v, %v; want %v", when, r.ttls, r.err, ttls)
+	}
+}
+
+// firstIDs returns the IDs 1 to n.
+func firstIDs(n int) []base.LeaseID {
+	ids := make([]base.LeaseID, n)
+	for i := range ids {
+		ids[i] = base.LeaseID(i + 1)
+	}
+	return ids
+}
+
+func (f *fake) grant(t *testing.T, id base.LeaseID, ttl int64) {
+	t.Helper()
+	in, err := f.Machine.Leases.Grant(id, ttl)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.Applied(&state.Result{Granted: in})
+}
+
+func (f *fake) revoke(t *testing.T, id base.LeaseID) {
+	t.Helper()
+	if err := f.Machine.Leases.Revoke(id); err != nil {
+		t.Fatal(err)
+	}
+	f.Applied(&state.Result{Revoked: id})
+}
+
+func (f *fake) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error) {
+	return f.ProposeAsLeader(ctx, 0, kind, m)
+}
+
+func (f *fake) ProposeAsLeader(ctx context.Context, term base.Term, _ wire.Kind, m proto.Message) (*state.Result, error) {
+	p := proposal{term, m, make(chan error, 1)}
+	f.proposals <- p
+	select {
+	case err := <-p.answer:
+		return &state.Result{}, err
+	case <-ctx.Done():
+		return nil, lifecycle.WaitError(ctx)
+	}
+}
+
+// newFake returns a member that leads in term 3 and has n leases of 100 seconds, with the
+// IDs 1 to n.
+func newFake(t *testing.T, n int, options ...func(*Config)) *fake {
+	f := &fake{clock: fakeclock.New(time.Unix(1e9, 0)), term: 3, proposals: make(chan proposal, 1000)}
+	f.changed = make(chan struct{})
+	m := &state.Machine{Leases: lease.NewStore(1), Members: membership.NewStore(1), Auth: auth.NewStore()}
+	for id := range n {
+		if _, err := m.Leases.Grant(base.LeaseID(id+1), 100); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cfg := Config{
+		Machine: m, ElectionTimeout: time.Second, RequestTimeout: 7 * time.Second,
+		Leader: f, Member: f, Callers: &caller.Resolver{Store: m.Auth, Tokens: auth.Nobody{}},
+		Clock: f.clock, Life: lifecycle.New(f.clock), Logger: zap.NewNop(), Metrics: f,
+		IsKeelson: func(id base.MemberID) bool { return id != f.etcd },
+	}
+	for _, option := range options {
+		option(&cfg)
+	}
+	f.Manager = New(cfg)
+	if !f.FirstOfTerm(f.term) {
+		t.Fatal("the lessor was not started")
+	}
+	return f
+}
+
+// TestRevocations: expired leases are revoked 16 at a time, as the leader of the term, and
+// again when that failed.
+func TestRevocations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 20
+		f := newFake(t, n)
+		f.Life.Go("leases", f.Run)
+		defer f.Life.Stop()
+		synctest.Wait()
+		f.clock.Advance(100 * time.Second) // and the election timeout is left
+		synctest.Wait()
+		if len(f.proposals) > 0 {
+			t.Fatalf("proposed %v before any lease expired, want nothing", (<-f.proposals).request)
+		}
+		failed := map[int64]bool{}
+		f.clock.Advance(time.Second)
+		for len(failed) < n {
+			synctest.Wait()
+			if got, want := len(f.proposals), min(revokesAtOnce, n-len(failed)); got != want {
+				t.Fatalf("%d revocations at once, want %d", got, want)
+			}
+			for range len(f.proposals) {
+				p := <-f.proposals
+				if p.term != 3 {
+					t.Fatalf("revoked in term %d", p.term)
+				}
+				failed[p.request.(*pb.LeaseRevokeRequest).ID] = true
+				p.answer <- errs.ErrTimeout
+			}
+		}
+		synctest.Wait()
+		f.clock.Advance(lease.RevokeRetry)
+		synctest.Wait()
+		if len(f.proposals) != revokesAtOnce {
+			t.Fatalf("%d revocations are tried again", len(f.proposals))
+		}
+	})
+}
+
+// TestRevocationSparesNewLease checks that a revocation that had to wait for its turn does not hit a
+// lease that was granted with the same ID meanwhile.
+func TestRevocationSparesNewLease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t, revokesAtOnce)
+		defer f.Life.Stop()
+		const last = 99
+		f.grant(t, last, 102)
+		f.Life.Go("leases", f.Run)
+		f.advance(time.Hour)
+		f.revoke(t, last)
+		f.grant(t, last, 100)
+		(<-f.proposals).answer <- nil
+		synctest.Wait()
+		for len(f.proposals) > 0 {
+			if (<-f.proposals).request.(*pb.LeaseRevokeRequest).ID == last {
+				t.Fatal("the new lease was revoked, want it to keep its TTL")
+			}
+		}
+	})
+}
+
+// TestGrantedMeanwhile: a lease is not taken for an unknown one whose grant is applied while it
+// is renewed. Another member may have answered the grant already.
+func TestGrantedMeanwhile(t *testing.T) {
+	f := newFake(t, 0)
+	defer f.Life.Stop()
+	if _, ok, err := f.RenewNow(nil, 1); !ok || !errors.Is(err, errs.ErrLeaseNotFound) {
+		t.Errorf("an unknown lease: %v, %v", ok, err)
+	}
+	f.behind = func() {
+		in, err := f.Machine.Leases.Grant(1, 100)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.Applied(&state.Result{Granted: in})
+	}
+	if ttl, ok, err := f.RenewNow(nil, 1); ok && (ttl != 100 || err != nil) {
+		t.Errorf("granted meanwhile: %d, %v", ttl, err)
+	}
+}
+
+// deposed is a leader whose term ends after the first look at it.
+type deposed struct {
+	*fake
+	looks int
+}
+
+func (d *deposed) Term() base.Term {
+	if d.looks++; d.looks > 1 {
+		return 0
+	}
+	return d.term
+}
+
+// TestFirstOfTerm: the lessor starts once in a term, or leases would live longer. It does not
+// stay started when the term ends meanwhile.
+func TestFirstOfTerm(t *testing.T) {
+	f := newFake(t, 1)
+	defer f.Life.Stop()
+	if f.FirstOfTerm(3) || f.FirstOfTerm(2) || f.FirstOfTerm(4) {
+		t.Error("started again, or in a term that this member does not lead")
+	}
+	f.term = 4
+	f.Leader = &deposed{fake: f}
+	f.FirstOfTerm(4)
+	if _, err := f.lessor.Renew(1); !errors.Is(err, errs.ErrNotPrimaryLessor) {
+		t.Errorf("a deposed leader renews: %v", err)
+	}
+}
+
+// TestLessorOfEarlierTerm checks that a member that was elected again does not renew leases before it
+// has applied the entries of the leaders in between.
+func TestLessorOfEarlierTerm(t *testing.T) {
+	f := newFake(t, 1)
+	defer f.Life.Stop()
+	f.term += 2
+	if _, ok, _ := f.RenewNow(nil, 1); ok {
+		t.Error("RenewNow responded, want it to wait")
+	}
+	if _, err := f.RenewLeaseHere(t.Context(), 1); !errors.Is(err, errs.ErrNotPrimaryLessor) {
+		t.Errorf("RenewLeaseHere = %v, want ErrNotPrimaryLessor", err)
+	}
+}
+
+// TestExpiredIsNotRenewed checks that the response for an expired lease waits for its revocation, and
+// that the leases behind it are kept alive meanwhile.
+func TestExpiredIsNotRenewed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFake(t, 1)
+		defer f.Life.Stop()
+		f.clock.Advance(time.Hour)
+		f.grant(t, 2, 50)
+		f.grant(t, 3, 2)
+		if _, ok, _ := f.RenewNow(nil, 1); ok {
+			t.Error("RenewNow responded for an expired lease, want it to wait")
+		}
+		ttls, err := f.RenewLeasesHere(t.Context(), []base.LeaseID{1, 2, 4})
+		want := []int64{peerapi.RenewalPending, 50, peerapi.RenewalNotFound}
+		if err != nil || !slices.Equal(ttls, want) {
+			t.Errorf("RenewLeasesHere = %v, %v; want %v", ttls, err, want)
+		}
+		single := make(chan error, 1)
+		go func() {
+			_, err := f.RenewLeaseHere(t.Context(), 1)
+			single <- err
+		}()
+		r := f.renew(t.Context(), 2, 1, 3)
+		for range 5 {
+			f.advance(time.Second)
+		}
+		r.want(t, "before the revocation", 50)
+		if len(single) > 0 {
+			t.Fatalf("RenewLeaseHere = %v before the revocation, want it to wait", <-single)
+		}
+		f.revoke(t, 1)
+		f.advance(forwardPause)
+		r.want(t, "after the revocation", 50, 0, 2)
+		if err := <-single; !errors.Is(err, errs.ErrLeaseNotFound) {
+			t.Errorf("RenewLeaseHere = %v, want ErrLeaseNotFound", err)
+		}
+	})
+}
+
+// TestMissingLeaseNeedsQuorum checks that a leader whose proof is recent, but which may have been
+// deposed since, does not report a lease as missing. Its successor may have granted the lease.
+func TestMissingLeaseNeedsQuorum(t *testing.T) {
+	f := newFake(t, 1)
+	defer f.Life.Stop()
+	f.unverified = errs.ErrNotPrimaryLessor
+	if _, ok, err := f.RenewNow(nil, 2); ok {
+		t.Errorf("RenewNow responded with %v, want it to wait", err)
+	}
+	ttls, err := f.RenewLeasesHere(t.Context(), []base.LeaseID{2, 1})
+	want := []int64{peerapi.RenewalPending, 100}
+	if err != nil || !slices.Equal(ttls, want) {
+		t.Errorf("RenewLeasesHere = %v, %v; want %v", ttls, err, want)
+	}
+	if _, err := f.LeaseTimeToLiveHere(t.Context(), 2, false); !errors.Is(err, errs.ErrNotPrimaryLessor) {
+		t.Errorf("LeaseTimeToLiveHere = %v, want ErrNotPrimaryLessor", err)
+	}
+}
+
+// TestAnswersToMembers: a member that cannot prove that it leads sends the others on.
+func TestAnswersToMembers(t *testing.T) {
+	f := newFake(t, 1)
+	defer f.Life.Stop()
+	for _, c := range []struct{ unproven, want error }{
+		{nil, nil}, {errs.ErrTimeout, errs.ErrNotPrimaryLessor}, {errs.ErrNotPrimaryLessor, errs.ErrNotPrimaryLessor}, {errs.ErrStopped, errs.ErrStopped},
+	} {
+		f.unproven = c.unproven
+		if ttl, err := f.RenewLeaseHere(t.Context(), 1); !errors.Is(err, c.want) || err == nil && ttl != 100 {
+			t.Errorf("renewal, %v: %d, %v", c.unproven, ttl, err)
+		}
+		if left, err := f.LeaseTimeToLiveHere(t.Context(), 1, false); !errors.Is(err, c.want) || err == nil && left.GrantedTTL != 100 {
+			t.Errorf("time to live, %v: %+v, %v", c.unproven, left, err)
+		}
+	}
+	f.unproven = nil
+	f.StateChanged(replica.State{})
+	if _, err := f.LeaseTimeToLiveHere(t.Context(), 1, false); !errors.Is(err, errs.ErrLeaderChanged) {
+		t.Errorf("deposed behind the proof: %v", err)
+	}
+}

@@ -1,0 +1,176 @@
+package leasesvc
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+	"unsafe"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/state/auth"
+)
+
+// forwardPause is the pause before the leader is asked again, after it failed to respond or left a
+// renewal pending.
+const forwardPause = 50 * time.Millisecond
+
+// LeaseGrant creates a lease.
+func (m *Manager) LeaseGrant(ctx context.Context, r *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	res, err := m.Member.Propose(ctx, wire.KindLeaseGrant, &pb.LeaseGrantRequest{TTL: r.TTL, ID: int64(m.GrantedID(r))})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.LeaseGrantResponse{Header: m.Header(res.Revision), ID: int64(res.Granted.ID), TTL: res.Granted.TTL}, nil
+}
+
+// GrantedID returns the ID that a new lease gets: that of the request, or a new positive
+// one when that is 0.
+func (m *Manager) GrantedID(r *wire.LeaseGrantRequest) base.LeaseID {
+	id := r.ID
+	for id == 0 {
+		id = base.LeaseID(m.NextID() & (1<<63 - 1))
+	}
+	return id
+}
+
+// LeaseRevoke ends a lease and deletes its keys.
+func (m *Manager) LeaseRevoke(ctx context.Context, r *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	res, err := m.Member.Propose(ctx, wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(r.ID)})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.LeaseRevokeResponse{Header: m.Header(res.Revision)}, nil
+}
+
+// LeaseTimeToLive returns the remaining TTL of a lease, -1 when there is no such lease.
+func (m *Manager) LeaseTimeToLive(ctx context.Context, r *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	who, err := m.caller(ctx)
+	if err == nil && r.Keys {
+		err = m.Machine.MayReadLease(who, r.ID)
+	}
+	if err != nil {
+		return nil, err
+	}
+	left, err := m.timeToLive(ctx, r.ID, r.Keys)
+	if err == nil && r.Keys {
+		err = who.CheckUnchanged(m.Machine.Auth)
+	}
+	res := &pb.LeaseTimeToLiveResponse{Header: m.Header(m.Revision()), ID: int64(r.ID), TTL: -1}
+	switch {
+	case errors.Is(err, errs.ErrLeaseNotFound):
+		return res, nil
+	case err != nil:
+		return nil, err
+	}
+	res.TTL, res.GrantedTTL, res.Keys = left.TTL, left.GrantedTTL, left.Keys
+	return res, nil
+}
+
+// caller returns who makes a request. It refuses callers without a user, while
+// authentication is on.
+func (m *Manager) caller(ctx context.Context) (auth.Caller, error) {
+	who, err := m.Callers.Of(ctx)
+	if err == nil {
+		err = who.CheckKnown()
+	}
+	return who, err
+}
+
+// timeToLive asks the leader for the remaining TTL of a lease. ErrLeaseNotFound when there
+// is no such lease.
+func (m *Manager) timeToLive(ctx context.Context, id base.LeaseID, keys bool) (left peerapi.LeaseTTLReply, err error) {
+	err = m.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
+		if url == "" {
+			left, err = m.timeToLiveHere(ctx, id, keys)
+			return !errors.Is(err, errs.ErrNotPrimaryLessor) && !errors.Is(err, errs.ErrLeaderChanged), err
+		}
+		left, err = m.Peers.LeaseTimeToLive(ctx, url, id, keys)
+		return err == nil || errors.Is(err, errs.ErrLeaseNotFound), err
+	})
+	return left, err
+}
+
+// timeToLiveHere answers as the leader. ErrNotPrimaryLessor when this member cannot prove
+// that it leads, ErrLeaderChanged when it is deposed meanwhile.
+func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
+	res := peerapi.LeaseTTLReply{ID: id}
+	if err := m.Leader.Confirm(ctx); err != nil {
+		return res, err
+	}
+	if err := m.Leader.CatchUp(ctx); err != nil {
+		return res, err
+	}
+	left, err := m.lessor.Remaining(id)
+	if errors.Is(err, errs.ErrLeaseNotFound) {
+		if err := m.Leader.Verify(ctx); err != nil {
+			return res, err
+		}
+		left, err = m.lessor.Remaining(id)
+	}
+	switch {
+	case errors.Is(err, errs.ErrNotPrimaryLessor):
+		return res, errs.ErrLeaderChanged
+	case err != nil:
+		return res, err
+	}
+	in, ok := m.Machine.Leases.Lookup(id)
+	if !ok {
+		return res, errs.ErrLeaseNotFound
+	}
+	res.TTL, res.GrantedTTL = int64(left/time.Second), in.TTL
+	if keys {
+		all, _ := m.Machine.Leases.Keys(id)
+		res.Keys = slices.Grow(res.Keys, len(all))
+		for _, k := range all {
+			res.Keys = append(res.Keys, unsafe.Slice(unsafe.StringData(k), len(k))) // responses only read it
+		}
+	}
+	return res, nil
+}
+
+// LeaseTimeToLiveHere answers another member that takes this one for the leader.
+// ErrNotPrimaryLessor when this member cannot prove that it leads.
+func (m *Manager) LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
+	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
+	defer cancel()
+	left, err := m.timeToLiveHere(ctx, id, keys)
+	return left, notProven(err)
+}
+
+// notProven returns ErrNotPrimaryLessor for ErrTimeout: a leader that the other members do
+// not answer was most likely deposed.
+func notProven(err error) error {
+	if errors.Is(err, errs.ErrTimeout) {
+		return errs.ErrNotPrimaryLessor
+	}
+	return err
+}
+
+// LeaseLeases returns the leases that this member knows. The caller must be allowed to read
+// the keys of all of them. The leader puts the one that expires first in front.
+func (m *Manager) LeaseLeases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
+	who, err := m.caller(ctx)
+	if err != nil {
+		return nil, err
+	}
+	res := &pb.LeaseLeasesResponse{Header: m.Header(m.Revision())}
+	ids := m.lessor.ByRemaining()
+	if ids == nil {
+		for _, in := range m.Machine.Leases.All() {
+			ids = append(ids, in.ID)
+		}
+	}
+	for _, id := range ids {
+		if err := m.Machine.MayReadLease(who, id); err != nil {
+			return nil, err
+		}
+		res.Leases = append(res.Leases, &pb.LeaseStatus{ID: int64(id)})
+	}
+	return res, nil
+}

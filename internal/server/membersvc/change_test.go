@@ -1,0 +1,108 @@
+package membersvc
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"testing"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/state/membership"
+	"keelson/internal/testing/fakeclock"
+)
+
+// busy is a Member where another change is under way.
+type busy struct {
+	Member
+	proposed chan struct{}
+}
+
+func (b busy) ProposeChange(context.Context, *raftpb.ConfChange) ([]membership.Member, error) {
+	b.proposed <- struct{}{}
+	return nil, replica.ErrConfPending
+}
+
+// TestChangeWaits: a change that met another one is checked again before it is proposed
+// again. The wait ends with the client and with the member.
+func TestChangeWaits(t *testing.T) {
+	clk := fakeclock.New(time.Unix(1e9, 0))
+	for _, c := range []struct {
+		name string
+		end  func(client context.CancelFunc, life *lifecycle.Group, refuse func())
+		want error
+	}{
+		{"refused", func(_ context.CancelFunc, _ *lifecycle.Group, refuse func()) { refuse() }, errs.ErrUnhealthy},
+		{"client", func(client context.CancelFunc, _ *lifecycle.Group, _ func()) { client() }, context.Canceled},
+		{"member", func(_ context.CancelFunc, life *lifecycle.Group, _ func()) { life.Stop() }, errs.ErrStopped},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			other, refused := busy{proposed: make(chan struct{})}, make(chan struct{})
+			m := New(Config{Member: other, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()})
+			check := func() error {
+				select {
+				case <-refused:
+					return errs.ErrUnhealthy
+				default:
+					return nil
+				}
+			}
+			got := make(chan error, 1)
+			go func() {
+				_, err := m.change(ctx, check, raftpb.ConfChangeRemoveNode, 2, nil)
+				got <- err
+			}()
+			<-other.proposed
+			c.end(cancel, m.Life, func() { close(refused) })
+			for {
+				select {
+				case err := <-got:
+					if !errors.Is(err, c.want) {
+						t.Errorf("%v, want %v", err, c.want)
+					}
+					return
+				default:
+					if c.name == "refused" {
+						clk.Advance(changePause)
+					}
+					runtime.Gosched()
+				}
+			}
+		})
+	}
+}
+
+// behind is a Member that applies something when it catches up. It cannot propose.
+type behind struct {
+	Member
+	apply func()
+}
+
+func (b behind) Linearize(context.Context) error { b.apply(); return nil }
+
+func (behind) ProposeChange(context.Context, *raftpb.ConfChange) ([]membership.Member, error) {
+	return nil, errs.ErrProposalDropped
+}
+
+// TestSurplusLearnerIsNotProposed, unless the other learner has gone meanwhile.
+func TestSurplusLearnerIsNotProposed(t *testing.T) {
+	members, first := membership.NewStore(1), membership.Change{Member: membership.Member{ID: 2, IsLearner: true}}
+	members.Apply(raftpb.ConfChangeAddLearnerNode, first)
+	add := func(want error, meanwhile func()) {
+		t.Helper()
+		m := New(Config{Member: behind{apply: meanwhile}, Members: members})
+		_, err := m.change(t.Context(), func() error { return nil }, raftpb.ConfChangeAddLearnerNode, 3, &membership.Change{Member: membership.Member{ID: 3, IsLearner: true}})
+		if !errors.Is(err, want) {
+			t.Errorf("%v, want %v", err, want)
+		}
+	}
+	add(errs.ErrTooManyLearners, func() {})
+	add(errs.ErrProposalDropped, func() { members.Apply(raftpb.ConfChangeRemoveNode, first) })
+}

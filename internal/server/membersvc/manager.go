@@ -1,0 +1,184 @@
+package membersvc
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/consensus/replica"
+	"keelson/internal/server/caller"
+	"keelson/internal/state"
+	"keelson/internal/state/membership"
+)
+
+// Config is what a Manager is built from.
+type Config struct {
+	ID         base.MemberID
+	ClusterID  base.ClusterID
+	Name       string
+	ClientURLs []string
+	// Strict refuses changes that could cost the cluster its quorum.
+	Strict bool
+	// Alone is a member without connections to others. It lets none join.
+	Alone bool
+	// RequestTimeout is the one that Member.Propose has.
+	RequestTimeout time.Duration
+
+	Members *membership.Store
+	Leader  *leader.Tracker
+	Callers *caller.Resolver
+	Peers   Peers
+	Member  Member
+	// Progress reports how much of the log each member has; false when this member does
+	// not lead or ctx has ended.
+	Progress func(ctx context.Context) (replica.Progress, bool)
+	Metrics  Metrics
+	Clock    clock.Clock
+	Life     *lifecycle.Group
+	Logger   *zap.Logger
+}
+
+// Peers are the connections to the other members. All methods but Promote are called while
+// an entry is applied and must not block.
+type Peers interface {
+	// AddPeer, UpdatePeer and RemovePeer follow the membership; each may be repeated.
+	// SetPeers replaces all of it. They never name this member.
+	AddPeer(id base.MemberID, urls []string)
+	UpdatePeer(id base.MemberID, urls []string)
+	RemovePeer(id base.MemberID)
+	SetPeers(all map[base.MemberID][]string)
+	// Promote asks the member at a URL to promote a learner. An *errs.Error is the
+	// member's answer, any other error means that there is none.
+	Promote(ctx context.Context, url string, id base.MemberID, token string) ([]membership.Member, error)
+}
+
+// Member is what the membership needs of the member it belongs to.
+type Member interface {
+	// Linearize waits until everything that is committed now is applied here.
+	Linearize(ctx context.Context) error
+	// Propose puts a request into the log and waits until it is applied.
+	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
+	// ProposeChange does the same with a change of the membership, however long that
+	// takes, and returns the members after it. It gives cc an ID. replica.ErrConfPending
+	// while another change is under way.
+	ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error)
+}
+
+// Metrics are called from many goroutines.
+type Metrics interface {
+	PromoteSucceeded()
+	PromoteFailed(reason string)
+}
+
+// Manager changes and follows the membership. All methods may be called from any goroutine.
+type Manager struct {
+	Config
+	installed chan struct{} // wakes Publish
+	leaving   chan bool     // to Run: at once?
+	removed   chan struct{}
+}
+
+// New returns a Manager. It does nothing yet.
+func New(cfg Config) *Manager {
+	return &Manager{
+		Config: cfg, installed: make(chan struct{}, 1), leaving: make(chan bool, 1), removed: make(chan struct{}),
+	}
+}
+
+// ConnectPeers connects this member with exactly those that are members now.
+func (m *Manager) ConnectPeers() {
+	others := map[base.MemberID][]string{}
+	for _, o := range m.Members.All() {
+		if o.ID != m.ID {
+			others[o.ID] = o.PeerURLs
+		}
+	}
+	m.Peers.SetPeers(others)
+}
+
+// Installed is called when a state was installed that came from another member.
+func (m *Manager) Installed() {
+	m.ConnectPeers()
+	lifecycle.Signal(m.installed)
+	if m.Members.IsRemoved(m.ID) {
+		m.leave(false)
+	}
+}
+
+// Changed is called when a change of the membership was applied. Raft knows of it already.
+func (m *Manager) Changed(res *state.Result) {
+	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
+	if res.Err != nil {
+		m.Logger.Warn("a configuration change was refused when it was applied", append(local, zap.Error(res.Err))...)
+		return
+	}
+	id, ch := base.MemberID(res.Conf.GetNodeId()), res.Change
+	self := id == m.ID
+	switch {
+	case res.Conf.GetType() == raftpb.ConfChangeRemoveNode:
+		m.Logger.Info("removed member", append(local, zap.Stringer("removed-remote-peer-id", id))...)
+		if self {
+			m.leave(false)
+		} else {
+			m.Peers.RemovePeer(id)
+		}
+	case res.Conf.GetType() == raftpb.ConfChangeUpdateNode:
+		m.Logger.Info("updated member", append(local, zap.Stringer("updated-remote-peer-id", id), zap.Strings("updated-remote-peer-urls", ch.PeerURLs))...)
+		if !self {
+			m.Peers.UpdatePeer(id, ch.PeerURLs)
+		}
+	case ch.IsPromote:
+		m.Logger.Info("promote member", append(local, zap.Stringer("promoted-member-id", id))...)
+	default:
+		m.Logger.Info("added member", append(local, zap.Stringer("added-peer-id", id),
+			zap.Strings("added-peer-peer-urls", ch.PeerURLs), zap.Bool("added-peer-is-learner", ch.IsLearner))...)
+		if !self {
+			m.Peers.AddPeer(id, ch.PeerURLs)
+		}
+	}
+}
+
+// Removed is closed when this member was removed from the cluster and has to end. Its data
+// must be deleted.
+func (m *Manager) Removed() <-chan struct{} { return m.removed }
+
+// Leave closes Removed soon: another member reported that this one was removed.
+func (m *Manager) Leave() { m.leave(true) }
+
+func (m *Manager) leave(atOnce bool) {
+	select {
+	case m.leaving <- atOnce:
+	default: // it is leaving already
+	}
+}
+
+// errRemoved is what the log says of a member that was removed.
+var errRemoved = errors.New("the member has been permanently removed from the cluster")
+
+// leaveDelay is how long a member continues after it has applied its own removal, so that the
+// client gets its response.
+const leaveDelay = time.Second
+
+// Run closes Removed when this member was removed.
+func (m *Manager) Run() {
+	select {
+	case atOnce := <-m.leaving:
+		if !atOnce && !m.Life.Sleep(m.Life.Context(), leaveDelay) {
+			return
+		}
+	case <-m.Life.Done():
+		return
+	}
+	m.Logger.Warn("server error", zap.Error(errRemoved))
+	m.Logger.Warn("data-dir used by this member must be removed")
+	close(m.removed)
+}

@@ -1,0 +1,149 @@
+package membersvc
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/state"
+	"keelson/internal/state/membership"
+	"keelson/internal/testing/fakeclock"
+)
+
+// peers records the calls that change connections.
+type peers struct {
+	Peers
+	told []string
+}
+
+func (p *peers) note(what string, id base.MemberID, urls []string) {
+	p.told = append(p.told, fmt.Sprint(what, " ", id, urls))
+}
+func (p *peers) AddPeer(id base.MemberID, urls []string)    { p.note("add", id, urls) }
+func (p *peers) UpdatePeer(id base.MemberID, urls []string) { p.note("update", id, urls) }
+func (p *peers) RemovePeer(id base.MemberID)                { p.note("remove", id, nil) }
+func (p *peers) SetPeers(all map[base.MemberID][]string) {
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		p.note("set", id, all[id])
+	}
+}
+
+func newFollower(members *membership.Store) (*Manager, *peers, *fakeclock.Clock) {
+	clk, p := fakeclock.New(time.Unix(1e9, 0)), &peers{}
+	return New(Config{ID: ownID, Members: members, Peers: p, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()}), p, clk
+}
+
+// TestPeersFollow: connections follow the applied changes. None is made to this member itself.
+func TestPeersFollow(t *testing.T) {
+	members := membership.NewStore(1)
+	m, p, _ := newFollower(members)
+	for _, id := range []base.MemberID{ownID, 2} {
+		for _, c := range []struct {
+			typ raftpb.ConfChangeType
+			ch  membership.Change
+		}{
+			{raftpb.ConfChangeAddLearnerNode, membership.Change{Member: membership.Member{PeerURLs: []string{"a"}, IsLearner: true}}},
+			{raftpb.ConfChangeAddNode, membership.Change{IsPromote: true}},
+			{raftpb.ConfChangeUpdateNode, membership.Change{Member: membership.Member{PeerURLs: []string{"b"}}}},
+		} {
+			node := uint64(id)
+			c.ch.ID = id
+			members.Apply(c.typ, c.ch)
+			m.Changed(&state.Result{Conf: &raftpb.ConfChange{Type: c.typ.Enum(), NodeId: &node}, Change: c.ch})
+		}
+	}
+	m.ConnectPeers()
+	two := uint64(2)
+	m.Changed(&state.Result{Conf: &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: &two}})
+	if want := []string{"add 2 [a]", "update 2 [b]", "set 2 [b]", "remove 2 []"}; !slices.Equal(p.told, want) {
+		t.Errorf("told %q, want %q", p.told, want)
+	}
+}
+
+// TestRemoved: a member ends that learns of its removal, from the log, from a received state,
+// or from another member. Only in the last case there is no client left to be answered.
+func TestRemoved(t *testing.T) {
+	own := uint64(ownID)
+	for _, c := range []struct {
+		name  string
+		learn func(m *Manager)
+		delay time.Duration
+	}{
+		{"log", func(m *Manager) {
+			m.Changed(&state.Result{Conf: &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: &own}})
+		}, leaveDelay},
+		{"state", (*Manager).Installed, leaveDelay},
+		{"member", (*Manager).Leave, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				members := membership.NewStore(1)
+				m, _, clk := newFollower(members)
+				defer m.Life.Stop()
+				m.Life.Go("leaver", m.Run)
+				m.Installed() // it is a member still
+				members.Apply(raftpb.ConfChangeRemoveNode, membership.Change{Member: membership.Member{ID: ownID}})
+				removed := func() bool {
+					synctest.Wait()
+					select {
+					case <-m.Removed():
+						return true
+					default:
+						return false
+					}
+				}
+				if removed() {
+					t.Fatal("it ended without a reason")
+				}
+				c.learn(m)
+				if c.delay > 0 {
+					synctest.Wait()
+					if clk.Advance(c.delay - 1); removed() {
+						t.Fatal("it ended at once")
+					}
+					clk.Advance(1)
+				}
+				if !removed() {
+					t.Fatal("it continues")
+				}
+			})
+		})
+	}
+}
+
+// silent is a Member whose proposals get no answer.
+type silent struct{ Member }
+
+func (silent) Propose(ctx context.Context, _ wire.Kind, _ proto.Message) (*state.Result, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+// TestPublishedInState: the entry that publishes a member may be part of a received state. Then
+// it is not applied here, and the members of that state are looked at.
+func TestPublishedInState(t *testing.T) {
+	for _, c := range []struct {
+		name, url string
+		published bool
+	}{{"m", "a", true}, {"", "", false}, {"m", "b", false}, {"n", "a", false}} {
+		members := membership.NewStore(1)
+		m, _, _ := newFollower(members)
+		m.Member, m.Name, m.ClientURLs = silent{}, "m", []string{"a"}
+		members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: ownID, Name: c.name, ClientURLs: []string{c.url}}})
+		m.Installed()
+		if err := m.publish(nil); (err == nil) != c.published {
+			t.Errorf("the state has %q at %q: %v", c.name, c.url, err)
+		}
+	}
+}

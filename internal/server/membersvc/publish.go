@@ -1,0 +1,73 @@
+package membersvc
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/membershippb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base/wire"
+	"keelson/internal/state/membership"
+)
+
+// publishPause is the pause before a publication that failed is tried again.
+const publishPause = 100 * time.Millisecond
+
+// Publish writes the name and the client URLs of this member into the log. It returns true
+// when they are applied, and false when Life ends before.
+func (m *Manager) Publish() bool {
+	req := &membershippb.ClusterMemberAttrSetRequest{
+		Member_ID:        uint64(m.ID),
+		MemberAttributes: &membershippb.Attributes{Name: membership.ValidName(m.Name), ClientUrls: m.ClientURLs},
+	}
+	fields := []zap.Field{
+		zap.Stringer("local-member-id", m.ID),
+		zap.String("local-member-attributes", fmt.Sprintf("{Name:%s ClientURLs:%v}", m.Name, m.ClientURLs)), // as etcd writes them
+	}
+	for {
+		for changed := m.Leader.Changed(); !m.Leader.Known(); changed = m.Leader.Changed() {
+			select {
+			case <-changed:
+			case <-m.Life.Done():
+				return false
+			}
+		}
+		err := m.publish(req)
+		if err == nil {
+			m.Logger.Info("published local member to cluster through raft",
+				append(fields, zap.Stringer("cluster-id", m.ClusterID), zap.Duration("publish-timeout", m.RequestTimeout))...)
+			return true
+		}
+		if m.Life.Stopping() {
+			return false
+		}
+		m.Logger.Warn("failed to publish local member to cluster through raft",
+			append(fields, zap.Duration("publish-timeout", m.RequestTimeout), zap.Error(err))...)
+		if !m.Life.Sleep(m.Life.Context(), publishPause) {
+			return false
+		}
+	}
+}
+
+// publish proposes the request. When this member installs a state meanwhile, the entry may
+// be part of it: it is not applied here then, and the members in that state are looked at.
+func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
+	ctx, cancel := context.WithCancel(m.Life.Context())
+	defer cancel()
+	go func() {
+		select {
+		case <-m.installed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	_, err := m.Member.Propose(ctx, wire.KindClusterMemberAttrSet, req)
+	if own, ok := m.Members.Get(m.ID); err != nil && ctx.Err() != nil && !m.Life.Stopping() && ok &&
+		own.Name == membership.ValidName(m.Name) && slices.Equal(own.ClientURLs, m.ClientURLs) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,104 @@
+package membersvc
+
+import (
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/state/membership"
+)
+
+// The checks of --strict-reconfig-check keep an operator from a change after which the
+// cluster could not have a quorum. They use what this member knows now, before anything is
+// proposed: they protect against mistakes and guarantee nothing.
+
+// healthInterval is how long members must have been connected to count.
+const healthInterval = 5 * time.Second
+
+// started counts the members that ever published a name.
+func started(ms []membership.Member) (n int) {
+	for _, m := range ms {
+		if m.Name != "" {
+			n++
+		}
+	}
+	return n
+}
+
+// connected counts those of ms that have been connected for healthInterval.
+func (m *Manager) connected(ms []membership.Member) int {
+	return m.Leader.Connected(ms, m.Clock.Now().Add(-healthInterval))
+}
+
+// checkAdd checks that there would be a quorum even before the new member has started.
+func (m *Manager) checkAdd(learner bool) error {
+	if !m.Strict {
+		return nil
+	}
+	vs := m.Members.Voters()
+	if !learner && !startedEnough(started(vs), len(vs)+1) {
+		return m.reject("member add", errs.ErrMemberNotEnoughStarted)
+	}
+	if len(vs) == 1 { // the way from one member to several
+		return nil
+	}
+	if m.connected(vs) < membership.Quorum(len(vs)+1) {
+		return m.reject("member add", errs.ErrUnhealthy)
+	}
+	return nil
+}
+
+// startedEnough reports whether a cluster of size voters may have only so many that have
+// started. One of two is allowed: that is how a cluster grows from one.
+func startedEnough(started, size int) bool {
+	return started == 1 && size == 2 || started >= membership.Quorum(size)
+}
+
+// checkPromote checks that with the vote of a learner there is a quorum of started members.
+// The learner itself counts as started.
+func (m *Manager) checkPromote() error {
+	if !m.Strict {
+		return nil
+	}
+	vs := m.Members.Voters()
+	if started(vs)+1 < membership.Quorum(len(vs)+1) {
+		return m.reject("member promote", errs.ErrMemberNotEnoughStarted)
+	}
+	return nil
+}
+
+// checkRemove checks that the remaining members have a quorum. The removal of a learner or
+// of a member that is down takes nothing from it.
+func (m *Manager) checkRemove(id base.MemberID) error {
+	if !m.Strict {
+		return nil
+	}
+	removed, known := m.Members.Get(id)
+	if known && removed.IsLearner {
+		return nil
+	}
+	vs := m.Members.Voters()
+	remaining := make([]membership.Member, 0, len(vs))
+	for _, v := range vs {
+		if v.ID != id {
+			remaining = append(remaining, v)
+		}
+	}
+	if started(remaining) < membership.Quorum(len(remaining)) {
+		return m.reject("member remove", errs.ErrMemberNotEnoughStarted)
+	}
+	if !m.Leader.ConnectedSince(id, m.Clock.Now()) {
+		return nil
+	}
+	if m.connected(vs)-1 < 1+(len(vs)-1)/2 {
+		return m.reject("member remove", errs.ErrUnhealthy)
+	}
+	return nil
+}
+
+func (m *Manager) reject(request string, why error) error {
+	m.Logger.Warn("rejecting "+request+" request", zap.Stringer("local-member-id", m.ID), zap.Error(why))
+	return why
+}

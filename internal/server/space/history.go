@@ -1,0 +1,85 @@
+package space
+
+import (
+	"context"
+	"math"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/storage/revlog"
+)
+
+// historyMost is how many bytes compacted history may take on disk until a backup has it.
+const historyMost = 1 << 30
+
+// history is what is kept of compacted history.
+type history struct {
+	mu   sync.Mutex
+	log  *revlog.Log // that holds it; nil: none
+	from int64       // the log has every change since this revision
+}
+
+// KeepHistory keeps the changes from a revision on, also compacted ones, until the next call. It
+// returns the revision since which they are complete: a later one, if something was removed before.
+//
+// The history is dropped when compacted changes take more than 1 GiB or a tenth of the free disk, or
+// when the segments come near the quota: writes are more important.
+func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, err error) {
+	err = m.Member.OnApply(ctx, func() { complete = m.keepHistory(from) })
+	return complete, err
+}
+
+// Installed keeps the history of a received state, if that of the state before was kept. It runs on the
+// apply goroutine.
+func (m *Manager) Installed() {
+	m.history.mu.Lock()
+	kept := m.history.log != nil
+	m.history.mu.Unlock()
+	if kept {
+		m.keepHistory(0)
+	}
+}
+
+func (m *Manager) keepHistory(from int64) int64 {
+	h := &m.history
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	complete := m.KV.CompactRevision() + 1 // only what is compacted can be missing
+	if log := m.Member.Log(); log != h.log {
+		h.log = log // the first one, or the state was replaced, or the history was dropped
+	} else {
+		complete = min(complete, h.from)
+	}
+	h.from = max(complete, from)
+	h.log.Hold(h.from)
+	return h.from
+}
+
+// dropHistory drops the history if it takes too much space.
+func (m *Manager) dropHistory() {
+	h := &m.history
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.log == nil {
+		return
+	}
+	bytes, most := h.log.HeldBytes(), min(historyMost, m.free.Load()/10)
+	if bytes == 0 || bytes <= most && crowding(m.used.Load(), m.Quota) == 0 {
+		return
+	}
+	m.Logger.Info("compacted history is not kept any longer for the next backup: it takes too much space",
+		zap.Int64("bytes", bytes), zap.Int64("most", most), zap.Int64("from-revision", h.from))
+	h.log.Hold(math.MaxInt64)
+	h.log = nil
+}
+
+// HistoryBytes returns how many bytes only KeepHistory keeps on disk.
+func (m *Manager) HistoryBytes() int64 {
+	m.history.mu.Lock()
+	defer m.history.mu.Unlock()
+	if m.history.log == nil {
+		return 0
+	}
+	return m.history.log.HeldBytes()
+}

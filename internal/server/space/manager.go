@@ -1,0 +1,266 @@
+package space
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/wire"
+	"keelson/internal/server/caller"
+	"keelson/internal/state"
+	"keelson/internal/state/alarm"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/revlog"
+	"keelson/internal/storage/wal"
+)
+
+// How long a write waits until there is room.
+const (
+	reclaimPatience = 500 * time.Millisecond
+	// compactPatience is less than the 5 s that etcdctl waits.
+	compactPatience    = 3 * time.Second
+	checkpointPatience = 3 * time.Second // on a full disk
+	// fullDiskPause is the time until a write on a full disk tries again to make room.
+	fullDiskPause = 5 * time.Second
+)
+
+// Config is what a Manager is built from.
+type Config struct {
+	ID          base.MemberID
+	Quota       int64 // bytes; 0 or less: no quota
+	Member      Member
+	KV          *mvcc.Store
+	Alarms      *alarm.Store
+	WAL         *wal.WAL
+	FS          vfs.FS
+	Dir         string // a directory on the disk of the revision log
+	Checkpoints Checkpoints
+	Compactor   Compactor
+	// Ready is closed when the entries that were in the log at the start are applied.
+	Ready <-chan struct{}
+	// DiskFull is called when writes are refused because the disk is full.
+	DiskFull func()
+
+	Clock   clock.Clock
+	Life    *lifecycle.Group
+	Logger  *zap.Logger
+	Metrics Metrics
+}
+
+// Member has the functions of the member that a Manager needs.
+type Member interface {
+	// Applied returns the last applied index.
+	Applied() base.Index
+	// OnApply runs f on the apply goroutine, between two batches, and returns after that.
+	OnApply(ctx context.Context, f func()) error
+	// Propose proposes a request and waits until it is applied.
+	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
+	// Log returns the current revision log.
+	Log() *revlog.Log
+	// Failed reports a storage error, which stops the member.
+	Failed(err error)
+}
+
+// Checkpoints takes checkpoints. Old files are deleted only after a checkpoint.
+type Checkpoints interface {
+	// Take takes one now and keeps the newest keep checkpoints.
+	Take(ctx context.Context, keep int) error
+	// Request asks for one soon.
+	Request()
+	// AwaitRoom takes a checkpoint that releases as much space as possible, and waits for it.
+	AwaitRoom(ctx context.Context, d time.Duration)
+}
+
+// Compactor runs compactions.
+type Compactor interface {
+	UnderWay() bool
+	Await(ctx context.Context) error
+	AwaitFor(ctx context.Context, d time.Duration) bool
+}
+
+// Metrics has callbacks for the metrics of a Manager.
+type Metrics interface {
+	// QuotaWarning is called when a warning begins or ends, with the share of the quota: 95 or 80
+	// percent, 0 for less.
+	QuotaWarning(percent int)
+	Defragmenting(underWay bool)
+	DefragDone(took time.Duration)
+}
+
+// Manager manages the space of a member.
+type Manager struct {
+	Config
+
+	reclaims  chan struct{} // wakes RunReclaim
+	overfull  chan struct{} // wakes RunAlarm
+	reclaimed lifecycle.Gate
+
+	rewriting chan struct{} // has a token during rewriteOne
+	oldFiles  bool          // a checkpoint may delete some; guarded by rewriting
+
+	used, live    atomic.Int64              // bytes of the segments, and of the needed records
+	free          atomic.Int64              // free bytes of the disk, see look
+	refusedWrites atomic.Pointer[time.Time] // when the last refused write was logged
+	refusedDelete atomic.Int64              // the same for deletes, in ns
+	lookedAt      time.Time                 // last call of look that read the disk; owned by the apply goroutine
+
+	mu     sync.Mutex
+	warned fullness
+
+	history history
+}
+
+// New returns a Manager for the recovered state.
+func New(cfg Config) *Manager {
+	m := &Manager{Config: cfg, reclaims: make(chan struct{}, 1), overfull: make(chan struct{}, 1), rewriting: make(chan struct{}, 1)}
+	m.BatchApplied(cfg.Clock.Now())
+	return m
+}
+
+// BatchApplied is called on the apply goroutine after each batch.
+func (m *Manager) BatchApplied(now time.Time) {
+	m.measureLog()
+	m.look(now)
+}
+
+// exceeds reports whether the needed data and cost more bytes exceed the quota.
+func (m *Manager) exceeds(cost int64) bool { return m.Quota > 0 && m.live.Load()+cost >= m.Quota }
+
+// crowded reports whether the segments and cost more bytes exceed the quota.
+func (m *Manager) crowded(cost int64) bool { return m.Quota > 0 && m.used.Load()+cost >= m.Quota }
+
+// OK returns an error while there is no room for the next file of a log.
+func (m *Manager) OK() error {
+	if err := m.Member.Log().SpaceOK(); err != nil {
+		return fmt.Errorf("revision log: %w", err)
+	}
+	if err := m.WAL.SpaceOK(); err != nil {
+		return fmt.Errorf("raft log: %w", err)
+	}
+	return nil
+}
+
+// CheckDisk returns errs.ErrNoSpace if the disk is too full for writes. It first releases the files
+// that are not strictly needed, and calls Config.DiskFull if that is not enough.
+func (m *Manager) CheckDisk(ctx context.Context) error {
+	if err := m.OK(); err != nil {
+		return m.makeRoom(ctx, err)
+	}
+	return nil
+}
+
+// CheckQuota refuses a request of cost bytes if the quota is used up or the disk is full. If the
+// quota is used up it raises the alarm. Before it refuses, it waits some seconds for space to be
+// released.
+func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
+	if cost <= 0 {
+		return nil
+	}
+	if err := m.CheckDisk(ctx); err != nil {
+		return err
+	}
+	if m.exceeds(cost) {
+		if !m.Compactor.AwaitFor(ctx, compactPatience) {
+			return errs.ErrNoSpace // no alarm: there may be room after the compaction
+		}
+		if m.measureLog(); m.exceeds(cost) {
+			m.raiseAlarm(ctx)
+			return errs.ErrNoSpace
+		}
+	}
+	if m.crowded(cost) && m.wasteful() {
+		m.reclaimed.Shut()
+		m.Reclaim()
+		m.Life.AwaitFor(ctx, &m.reclaimed, reclaimPatience)
+	}
+	return nil
+}
+
+// HasRoom reports whether CheckQuota would return nil without waiting.
+func (m *Manager) HasRoom(cost int64) bool { return m.OK() == nil && !m.crowded(cost) }
+
+// Outgrown reports whether an applied entry has exceeded the quota, and starts to raise the alarm.
+// Any member may have proposed the entry, because the sizes and quotas of members differ. During a
+// compaction it returns false, because the size is not known yet. Entries that are applied again at
+// the start raise no alarm.
+func (m *Manager) Outgrown(res *state.Result) bool {
+	if res.Err != nil || res.Cost <= 0 || !m.exceeds(res.Cost) || m.Compactor.UnderWay() {
+		return false
+	}
+	select {
+	case <-m.Ready:
+		lifecycle.Signal(m.overfull)
+	default:
+	}
+	return true
+}
+
+// RunAlarm raises the alarms for Outgrown, which cannot wait for a proposal. It ends with
+// Config.Life.
+func (m *Manager) RunAlarm() {
+	for {
+		select {
+		case <-m.overfull:
+			m.raiseAlarm(m.Life.Context())
+		case <-m.Life.Done():
+			return
+		}
+	}
+}
+
+// raiseAlarm proposes the NOSPACE alarm of this member. All members refuse writes until it is
+// disarmed.
+func (m *Manager) raiseAlarm(ctx context.Context) {
+	own := alarm.Alarm{Member: m.ID, Kind: alarm.NoSpace}
+	for _, a := range m.Alarms.List(alarm.NoSpace) {
+		if a == own {
+			return
+		}
+	}
+	m.Logger.Warn("space quota exceeded; raising the NOSPACE alarm: compact, then disarm it",
+		zap.Int64("bytes-in-use", m.live.Load()), zap.Int64("quota", m.Quota))
+	_, err := m.Member.Propose(caller.AsRoot(ctx), wire.KindAlarm, &pb.AlarmRequest{
+		Action: pb.AlarmRequest_ACTIVATE, MemberID: uint64(own.Member), Alarm: pb.AlarmType_NOSPACE,
+	})
+	if err != nil {
+		m.Logger.Warn("failed to raise the NOSPACE alarm", zap.Error(err))
+	}
+}
+
+// makeRoom takes a checkpoint, which releases files that are not strictly needed. If there is still
+// no room for the next files of the logs, it refuses the write, and the writes of the next seconds
+// without another try. Deletes, compactions and reads continue: there is reserved space for them.
+func (m *Manager) makeRoom(ctx context.Context, err error) error {
+	tried := func() bool {
+		last := m.refusedWrites.Load()
+		return last != nil && m.Clock.Now().Sub(*last) < fullDiskPause
+	}
+	if tried() {
+		return errs.ErrNoSpace
+	}
+	if errors.Is(err, vfs.ErrNoSpace) {
+		m.Checkpoints.AwaitRoom(ctx, checkpointPatience)
+		if err = m.OK(); err == nil {
+			return nil
+		}
+	}
+	if !tried() {
+		now := m.Clock.Now()
+		m.refusedWrites.Store(&now)
+		m.DiskFull()
+		m.Logger.Warn("refusing writes: the disk is full; free some space and writes go on by themselves", zap.Error(err))
+	}
+	return errs.ErrNoSpace
+}

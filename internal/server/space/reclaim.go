@@ -1,0 +1,259 @@
+package space
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/revlog"
+)
+
+const (
+	reclaimDeadShare = 0.5 // rewrite a segment when half of it is dead
+	// leastDeadShare is the required share when the quota is reached.
+	leastDeadShare = 1.0 / 32
+	// anyDeadShare makes Defragment rewrite a segment for a single dead record.
+	anyDeadShare = 1e-9
+
+	// Pace in bytes read and written. With rewrites at 64 or 128 MB/s, syncs of the raft log hardly
+	// took longer than without. With 256 MB/s they did. Background work gets a quarter of the pace
+	// of work that a client waits for.
+	reclaimBytesPerS = 64 << 20
+	defragBytesPerS  = 256 << 20
+	reclaimCheck     = time.Minute
+
+	// Pauses are short and frequent, because a write may have to wait for the work between two
+	// pauses.
+	limiterBytes = 256 << 10
+	// limiterLongest limits the pause after work that took very long.
+	limiterLongest = 100 * time.Millisecond
+	// After limiterIdle without an applied entry there are no pauses.
+	limiterIdle = time.Second
+)
+
+// Reclaim starts a run of RunReclaim. It does not block.
+func (m *Manager) Reclaim() { lifecycle.Signal(m.reclaims) }
+
+// crowding returns a number from 0, if the segments use three quarters of the quota or less, to 1,
+// if they use all of it.
+func crowding(used, quota int64) float64 {
+	from := quota / 4 * 3
+	if quota <= 0 || used <= from {
+		return 0
+	}
+	return min(float64(used-from)/float64(quota-from), 1)
+}
+
+// wasteful reports whether a rewrite is useful when the quota is reached: at least one segment has
+// leastDeadShare, because all segments together have it.
+func (m *Manager) wasteful() bool {
+	used := m.used.Load()
+	return float64(used-m.live.Load()) > leastDeadShare*float64(used)
+}
+
+// background returns the required dead share and the limiter for the next segment of RunReclaim.
+func (m *Manager) background() (share float64, limit func(int)) {
+	m.dropHistory()
+	free := 1 - crowding(m.used.Load(), m.Quota)
+	if free == 0 {
+		return leastDeadShare, nil // writes wait for it
+	}
+	return max(reclaimDeadShare*free, leastDeadShare), m.Limiter(int(reclaimBytesPerS / free))
+}
+
+// RunReclaim rewrites segments with many dead records, after each compaction and at intervals. It
+// ends with Config.Life.
+func (m *Manager) RunReclaim() {
+	t := m.Clock.NewTicker(reclaimCheck)
+	defer t.Stop()
+	for {
+		select {
+		case <-m.reclaims:
+		case <-t.C():
+		case <-m.Life.Done():
+			return
+		}
+		rewrote, err := m.rewrite(m.Life.Context(), m.background)
+		if err == nil && m.crowded(0) && m.wasteful() {
+			rewrote, err = m.rewriteActive(rewrote)
+		}
+		m.reclaimed.Open()
+		if err != nil && !errors.Is(err, context.Canceled) {
+			if !errors.Is(err, vfs.ErrNoSpace) {
+				m.Member.Failed(err)
+			}
+			m.Logger.Error("failed to reclaim space", zap.Error(err))
+		}
+		if rewrote {
+			m.Checkpoints.Request()
+		}
+	}
+}
+
+// rewriteActive seals the active segment first. A quota may be hardly larger than that segment,
+// which can be rewritten only when it is sealed.
+func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
+	var rotated error
+	if err := m.Member.OnApply(m.Life.Context(), func() { rotated = m.Member.Log().Rotate() }); err != nil || rotated != nil {
+		return before, nil // the next run tries again
+	}
+	rewrote, err = m.rewrite(m.Life.Context(), m.background)
+	return rewrote || before, err
+}
+
+// rewrite rewrites all segments with at least share dead bytes. It calls how before each segment.
+// The old files are deleted after the next checkpoint. On a full disk rewrite takes that checkpoint
+// itself.
+func (m *Manager) rewrite(ctx context.Context, how func() (share float64, limit func(int))) (rewrote bool, err error) {
+	for {
+		share, limit := how()
+		more, err := m.rewriteOne(ctx, share, limit)
+		switch {
+		case errors.Is(err, revlog.ErrRetired):
+			return false, nil // the whole log is deleted
+		case err != nil || !more:
+			return rewrote, err
+		}
+		rewrote = true
+		m.measureLog()
+		m.reclaimed.Open()
+	}
+}
+
+// rewriteOne is one step of rewrite. RunReclaim and Defragment take turns. Otherwise one could use the
+// space that the other has just freed, and that one would give up.
+func (m *Manager) rewriteOne(ctx context.Context, share float64, limit func(int)) (rewrote bool, err error) {
+	select {
+	case m.rewriting <- struct{}{}:
+		defer func() { <-m.rewriting }()
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+	rewrote, err = m.Member.Log().Reclaim(ctx, share, limit)
+	if errors.Is(err, vfs.ErrNoSpace) && m.oldFiles {
+		if err := m.deleteOldFiles(ctx); err != nil {
+			return false, err
+		}
+		m.oldFiles = false
+		rewrote, err = m.Member.Log().Reclaim(ctx, share, limit)
+	}
+	m.oldFiles = m.oldFiles || rewrote
+	return rewrote, err
+}
+
+// deleteOldFiles deletes the segments that were rewritten, unless a client still reads them.
+func (m *Manager) deleteOldFiles(ctx context.Context) error {
+	if err := m.KV.AwaitHashes(ctx); err != nil {
+		return err
+	}
+	return m.Checkpoints.Take(ctx, 1)
+}
+
+// Defragment rewrites all segments with dead records now. Reads and writes continue.
+func (m *Manager) Defragment(ctx context.Context) error {
+	start, before := m.Clock.Now(), m.Member.Log().Stats()
+	path := zap.String("path", filepath.Dir(m.Dir))
+	m.Logger.Info("starting defragment")
+	m.Logger.Info("defragmenting", append([]zap.Field{path}, Sizes(before)...)...)
+	m.Metrics.Defragmenting(true)
+	defer m.Metrics.Defragmenting(false)
+	if err := m.Compactor.Await(ctx); err != nil {
+		return err
+	}
+	err := m.defragment(ctx)
+	if errors.Is(err, vfs.ErrNoSpace) {
+		err = m.defragment(ctx) // the first run has made room
+	}
+	if err != nil {
+		return err
+	}
+	took, after := m.Clock.Now().Sub(start), m.Member.Log().Stats()
+	m.measureLog()
+	m.Metrics.DefragDone(took)
+	m.Logger.Info("finished defragmenting directory", append(Sizes(after), path,
+		zap.Int64("current-db-size-bytes-diff", after.Bytes-before.Bytes),
+		zap.Int64("current-db-size-in-use-bytes-diff", after.LiveBytes-before.LiveBytes), zap.Duration("took", took))...)
+	m.Logger.Info("finished defragment")
+	return nil
+}
+
+// defragment rewrites all segments with dead records and deletes the old files. On a full disk it
+// does what is possible before it returns vfs.ErrNoSpace.
+func (m *Manager) defragment(ctx context.Context) error {
+	var rotated error
+	if err := m.Member.OnApply(ctx, func() { rotated = m.Member.Log().Rotate() }); err != nil {
+		return err
+	}
+	if errors.Is(rotated, revlog.ErrRetired) {
+		rotated = nil
+	}
+	if rotated != nil && !errors.Is(rotated, vfs.ErrNoSpace) {
+		return rotated
+	}
+	limit := m.limiterWhileWritten(defragBytesPerS)
+	_, err := m.rewrite(ctx, func() (float64, func(int)) { return anyDeadShare, limit })
+	if err != nil && !errors.Is(err, vfs.ErrNoSpace) {
+		return err
+	}
+	if rotated != nil || err != nil {
+		return errors.Join(rotated, err, m.deleteOldFiles(ctx))
+	}
+	return m.Checkpoints.Take(ctx, 1) // a file is deleted when no checkpoint needs it
+}
+
+// Sizes returns the log fields for the size of the revision log, with the names that etcd has for
+// the size of its database.
+func Sizes(st revlog.Stats) []zap.Field {
+	return []zap.Field{
+		zap.Int64("current-db-size-bytes", st.Bytes), zap.String("current-db-size", humanize.Bytes(uint64(st.Bytes))),
+		zap.Int64("current-db-size-in-use-bytes", st.LiveBytes), zap.String("current-db-size-in-use", humanize.Bytes(uint64(st.LiveBytes))),
+	}
+}
+
+// Limiter returns a function that background work calls with the bytes it has processed. It pauses
+// the work, so that it stays below bytesPerS. On a slower disk the pauses are as long as the work
+// between them.
+func (m *Manager) Limiter(bytesPerS int) func(int) {
+	owed, resumed := 0, m.Clock.Now()
+	return func(n int) {
+		if owed += n; owed < limiterBytes {
+			return
+		}
+		worked := min(m.Clock.Now().Sub(resumed), limiterLongest)
+		m.Life.Sleep(m.Life.Context(), max(worked, time.Duration(owed)*time.Second/time.Duration(bytesPerS)-worked))
+		owed, resumed = 0, m.Clock.Now()
+	}
+}
+
+// limiterWhileWritten is Limiter for work that a client waits for. Without writes there are no
+// pauses.
+func (m *Manager) limiterWhileWritten(bytesPerS int) func(int) {
+	limit := m.Limiter(bytesPerS)
+	w := writes{seen: m.Member.Applied(), last: m.Clock.Now().Add(-limiterIdle)}
+	return func(n int) {
+		if w.goOn(m.Clock.Now(), m.Member.Applied()) {
+			limit(n)
+		}
+	}
+}
+
+// writes finds out by the applied index whether there are writes in the cluster. Requests to this
+// member are not enough, because clients may be connected to other members.
+type writes struct {
+	seen base.Index
+	last time.Time // when it last changed
+}
+
+func (w *writes) goOn(now time.Time, applied base.Index) bool {
+	if applied != w.seen {
+		w.seen, w.last = applied, now
+	}
+	return now.Sub(w.last) < limiterIdle
+}

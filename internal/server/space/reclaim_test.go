@@ -1,0 +1,74 @@
+package space
+
+import (
+	"runtime"
+	"testing"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/testing/fakeclock"
+)
+
+func TestWritesGoOn(t *testing.T) {
+	start := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
+	w := writes{seen: 7, last: start.Add(-limiterIdle)}
+	for i, c := range []struct {
+		after time.Duration
+		index base.Index
+		want  bool
+	}{
+		{0, 7, false}, {time.Minute, 7, false}, // no writes
+		{time.Minute, 8, true}, {time.Minute + limiterIdle - 1, 8, true}, // there were writes
+		{time.Minute + limiterIdle, 8, false},
+		{time.Hour, 9, true}, {time.Hour + 1, 9, true}, {2 * time.Hour, 9, false},
+	} {
+		if got := w.goOn(start.Add(c.after), c.index); got != c.want {
+			t.Errorf("%d: %+v: %v", i, c, got)
+		}
+	}
+}
+
+// newLimited returns a Manager whose limiters can be tested, and its clock.
+func newLimited() (*Manager, *fakeclock.Clock) {
+	clk := fakeclock.New(time.Unix(1000, 0))
+	return &Manager{Config: Config{Clock: clk, Life: lifecycle.New(clk)}}, clk
+}
+
+// rests runs f, moves the clock until it returns, and returns how long that took.
+func rests(clk *fakeclock.Clock, f func()) time.Duration {
+	start, done := clk.Now(), make(chan struct{})
+	go func() { f(); close(done) }()
+	for {
+		select {
+		case <-done:
+			return clk.Now().Sub(start)
+		default:
+			clk.Advance(time.Millisecond)
+			runtime.Gosched()
+		}
+	}
+}
+
+// TestLimiterLeavesHalf: on a disk that is slower than the pace, pauses are as long as the work.
+func TestLimiterLeavesHalf(t *testing.T) {
+	m, clk := newLimited()
+	limit := m.Limiter(defragBytesPerS)
+	const worked = 30 * time.Millisecond
+	clk.Advance(worked)
+	if rested := rests(clk, func() { limit(limiterBytes) }); rested < worked {
+		t.Fatalf("rested %v after %v of work", rested, worked)
+	}
+}
+
+// TestLimiter: pauses keep the work below the pace. They end with the member.
+func TestLimiter(t *testing.T) {
+	m, clk := newLimited()
+	limit := m.Limiter(reclaimBytesPerS)
+	limit(limiterBytes - 1) // no pause yet
+	if took := rests(clk, func() { limit(1 + reclaimBytesPerS - limiterBytes) }); took < time.Second {
+		t.Fatalf("a second's worth of bytes passed in %v", took)
+	}
+	m.Life.Stop()
+	limit(10 * reclaimBytesPerS) // returns at once
+}

@@ -1,0 +1,133 @@
+package space
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state"
+	"keelson/internal/state/mvcc"
+)
+
+// If the revision log has no room for a committed entry, the member must stop. So on an almost full
+// disk the size of each entry is estimated before it is in the raft log, see replica.RoomyMachine.
+// A delete of many keys needs the most room: the request is short, but each key needs a tombstone.
+// It is refused before it is proposed. Smaller deletes are not, because they help against a full
+// disk.
+
+const (
+	// plentyBytes of free space is enough for all entries that may be in progress, and for
+	// tombstones of 30 million keys.
+	plentyBytes = 4 << 30
+	// lookEvery is how often the free space is read when there is plenty. Otherwise it is read
+	// after each batch.
+	lookEvery = 100 * time.Millisecond
+	// tombstoneBytes is the size of the tombstone of an average key in the revision log.
+	tombstoneBytes = 128
+	// recordBytes is the size of a record without key and value.
+	recordBytes = 128
+)
+
+// look updates the free space of the disk.
+func (m *Manager) look(now time.Time) {
+	if m.free.Load() >= plentyBytes && now.Sub(m.lookedAt) < lookEvery {
+		return
+	}
+	m.lookedAt = now
+	m.measureDisk()
+}
+
+// Measure updates the sizes and the free space after a checkpoint or an installation. A member whose
+// next entry does not fit applies nothing, so only its checkpoints notice that space was freed.
+func (m *Manager) Measure() {
+	m.measureLog()
+	m.measureDisk()
+}
+
+func (m *Manager) measureDisk() {
+	before := m.free.Load()
+	free, err := m.FS.FreeBytes(m.Dir)
+	if err != nil {
+		free = math.MaxInt64 // unknown; the logs report a full disk
+	}
+	for !m.free.CompareAndSwap(before, free) { // of two readings at the same time, the lower one counts
+		before = m.free.Load()
+		free = min(free, before)
+	}
+}
+
+// Room returns how many bytes the entries in progress may need: half of what the
+// revision log surely has room for, because weights are estimates. plenty is true if there is more
+// than they can need.
+func (m *Manager) Room() (bytes int64, plenty bool) {
+	bytes, full := m.Member.Log().Room()
+	free := m.free.Load()
+	switch {
+	case full:
+		free = 0
+	case free >= plentyBytes:
+		return math.MaxInt64, true
+	}
+	return (bytes + free/2) / 2, false
+}
+
+// Weight estimates how many bytes the request in an entry needs in the revision log.
+func (m *Manager) Weight(data []byte) int64 {
+	req, err := wire.ParseRaftRequest(data)
+	if err != nil {
+		return 0 // Apply returns the error
+	}
+	rules, bytes := state.RulesOf(req.Kind), int64(0)
+	if rules.Stores {
+		bytes = int64(len(data)) + recordBytes
+	}
+	if rules.Deletes != nil {
+		bytes += m.tombstones(rules.Deletes(req.Body)...) * tombstoneBytes
+	}
+	return bytes
+}
+
+// tombstones returns how many keys the ranges have now.
+func (m *Manager) tombstones(ranges ...base.KeyRange) (keys int64) {
+	v := m.KV.View()
+	defer v.Release()
+	for _, r := range ranges {
+		n, err := v.Range(context.Background(), mvcc.RangeOptions{KeyRange: r, CountOnly: true})
+		if err == nil { // otherwise it is refused when it is applied
+			keys += n.Count
+		}
+	}
+	return keys
+}
+
+// DeletesFit refuses deletes for which there is no room.
+func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
+	room, plenty := m.Room()
+	if plenty || len(ranges) == 0 || len(ranges) == 1 && ranges[0].IsSingle() {
+		return nil
+	}
+	keys := m.tombstones(ranges...)
+	if keys <= 1 || keys*tombstoneBytes <= room {
+		return nil
+	}
+	now, last := m.Clock.Now().UnixNano(), m.refusedDelete.Load()
+	if now-last < int64(fullDiskPause) || !m.refusedDelete.CompareAndSwap(last, now) {
+		return errs.ErrNoSpace
+	}
+	m.Logger.Warn("refused to delete so many keys at once: the disk has no room for the marks they leave; delete fewer at a time, then compact",
+		zap.Int64("keys", keys), zap.Int64("at-most", room/tombstoneBytes))
+	return errs.ErrNoSpace
+}
+
+// TxnFits is DeletesFit for a transaction.
+func (m *Manager) TxnFits(r *wire.TxnRequest) error {
+	if _, plenty := m.Room(); plenty {
+		return nil
+	}
+	return m.DeletesFit(state.DeletedBy(r)...)
+}

@@ -1,0 +1,357 @@
+package versionsvc
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/coreos/go-semver/semver"
+	"go.etcd.io/etcd/api/v3/membershippb"
+	"go.etcd.io/etcd/api/v3/version"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/wire"
+	"keelson/internal/consensus/leader"
+	"keelson/internal/consensus/peerapi"
+	"keelson/internal/server/caller"
+	"keelson/internal/state"
+	"keelson/internal/state/membership"
+)
+
+// Config is what a Manager is built from.
+type Config struct {
+	ID        base.MemberID
+	ClusterID base.ClusterID
+	Server    string // the version of this program, "3.7.1"
+	Storage   string // the storage version while no cluster version is decided, "3.7.0"
+	// DowngradeCheck is how often the leader looks whether a downgrade is complete; 0 is
+	// never.
+	DowngradeCheck time.Duration
+	RequestTimeout time.Duration // of asking all members
+
+	Members *membership.Store
+	Leader  *leader.Tracker
+	Callers *caller.Resolver
+	Peers   Peers
+	Member  Member
+	// Checkpoint takes a checkpoint and returns when it is on disk. RequestCheckpoint has
+	// one taken in the background.
+	Checkpoint        func(context.Context) error
+	RequestCheckpoint func()
+	// CompactLog stops offering other members the raft entries below first.
+	CompactLog func(first base.Index) error
+	Metrics    Metrics
+	Clock      clock.Clock
+	Life       *lifecycle.Group
+	Logger     *zap.Logger
+}
+
+// Peers are the connections to the other members.
+type Peers interface {
+	// Version asks the member at a URL for its versions.
+	Version(ctx context.Context, url string) (peerapi.Versions, error)
+}
+
+// Member is what the versions need of the member they belong to.
+type Member interface {
+	// Linearize waits until everything that is committed now is applied here.
+	Linearize(ctx context.Context) error
+	// Propose puts a request into the log and waits until it is applied. With
+	// ProposeAsLeader it only gets there while this member leads in term.
+	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
+	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
+	// Header returns the header of a response at the present revision.
+	Header() wire.ResponseHeader
+}
+
+// Metrics are called from many goroutines.
+type Metrics interface {
+	// ClusterVersion reports "major.minor" before and now; before is empty at first.
+	ClusterVersion(before, now string)
+}
+
+// check is how often the versions are looked at.
+const check = 4 * time.Second
+
+// Manager knows the versions of the cluster and of this member. All methods may be called
+// from any goroutine.
+type Manager struct {
+	Config
+	own     *semver.Version // of this program
+	storage atomic.Pointer[string]
+	capable atomic.Pointer[capability]
+	elected chan struct{} // wakes Run
+	changed chan struct{} // wakes RunStorage
+}
+
+// New returns a Manager for a member whose Members are recovered.
+func New(cfg Config) *Manager {
+	own, err := parse(cfg.Server)
+	if err != nil {
+		panic(fmt.Sprintf("the version of this program: %v", err))
+	}
+	m := &Manager{Config: cfg, own: own, elected: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	storage := cfg.Storage
+	if v := m.cluster(); v != nil && *v != version.V3_0 {
+		storage = v.String()
+	}
+	m.storage.Store(&storage)
+	m.Restored()
+	return m
+}
+
+// All returns the versions of the program, the cluster and the storage. The latter two are
+// empty until the cluster version is decided.
+func (m *Manager) All() (server, cluster, storage string) {
+	if cluster = m.Members.Version(); cluster != "" {
+		storage = m.Storage()
+	}
+	return m.Server, cluster, storage
+}
+
+// Storage returns the storage version.
+func (m *Manager) Storage() string { return *m.storage.Load() }
+
+// cluster returns the cluster version, nil until it is decided.
+func (m *Manager) cluster() *semver.Version {
+	v, err := parse(m.Members.Version())
+	if err != nil {
+		return nil
+	}
+	return v
+}
+
+// Before37 reports whether the cluster may have members of etcd 3.6 or older.
+func (m *Manager) Before37() bool {
+	v := m.cluster()
+	return v == nil || v.LessThan(version.V3_7)
+}
+
+// IsCapable reports whether this program can serve requests at the present cluster
+// version. Every request asks, so the answer is kept until the version changes.
+func (m *Manager) IsCapable() bool {
+	now := m.Members.Version()
+	c := m.capable.Load()
+	if c == nil || c.cluster != now {
+		v := m.cluster()
+		c = &capability{now, v == nil || v.Major == m.own.Major && !m.own.LessThan(*v)}
+		m.capable.Store(c)
+	}
+	return c.capable
+}
+
+// capability is the answer of IsCapable for a cluster version.
+type capability struct {
+	cluster string
+	capable bool
+}
+
+// Understands reports whether this program can apply the log of a cluster version: one
+// that is not above its own, or not decided yet.
+func (m *Manager) Understands(cluster string) bool {
+	v, err := parse(cluster)
+	return err != nil || !m.own.LessThan(*v)
+}
+
+// Restored reports a cluster version that came with a state and not through the log.
+func (m *Manager) Restored() {
+	if v := m.cluster(); v != nil {
+		m.Logger.Info("set cluster version from store", zap.String("cluster-version", short(v)))
+		m.Metrics.ClusterVersion("", short(v))
+	}
+}
+
+// Elected is called when this member has become the leader: the cluster version may have
+// to be decided.
+func (m *Manager) Elected() { lifecycle.Signal(m.elected) }
+
+// Changed is called when a cluster version was applied; before is empty for the first one.
+// An error means that the version is above that of this program: the member must stop,
+// because it may not understand what follows in the log.
+func (m *Manager) Changed(before, now string) error {
+	v, err := parse(now)
+	if err != nil {
+		return fmt.Errorf("cluster version %w", err)
+	}
+	if m.own.LessThan(*v) {
+		return fmt.Errorf("invalid downgrade; server version %s is lower than determined cluster version %s", short(m.own), short(v))
+	}
+	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
+	if before == "" {
+		m.Logger.Info("set initial cluster version", append(local, zap.String("cluster-version", short(v)))...)
+	} else {
+		m.Logger.Info("updated cluster version", append(local, zap.String("from", version.Cluster(before)), zap.String("to", short(v)))...)
+	}
+	m.Logger.Info("enabled capabilities for version", zap.String("cluster-version", short(v)))
+	m.Metrics.ClusterVersion(version.Cluster(before), short(v))
+	if was, err := parse(before); err == nil && v.LessThan(*was) {
+		m.RequestCheckpoint() // as etcd does, so that a restart replays no entry of the higher version
+	}
+	lifecycle.Signal(m.changed)
+	return nil
+}
+
+// Run decides the cluster version while this member leads.
+func (m *Manager) Run() {
+	t := m.Clock.NewTicker(check)
+	defer t.Stop()
+	for {
+		select {
+		case <-m.elected:
+		case <-t.C():
+		case <-m.Life.Done():
+			return
+		}
+		if term := m.Leader.Term(); term != 0 {
+			m.update(term)
+		}
+	}
+}
+
+// update decides the cluster version as the leader of a term.
+func (m *Manager) update(term base.Term) {
+	lowest := m.lowest(m.servers(m.Life.Context()))
+	present := m.cluster()
+	next, err := decide(present, lowest, m.target())
+	switch {
+	case err != nil:
+		m.Logger.Error("failed to monitor cluster version", zap.Error(err))
+		return
+	case next == nil:
+		return
+	case present == nil:
+		m.Logger.Info("setting up initial cluster version using v3 API", zap.String("cluster-version", short(next)))
+	default:
+		m.Logger.Info("updating cluster version using v3 API", zap.String("from", short(present)), zap.String("to", short(next)))
+	}
+	_, err = m.Member.ProposeAsLeader(m.Life.Context(), term, wire.KindClusterVersionSet, &membershippb.ClusterVersionSetRequest{Ver: next.String()})
+	switch {
+	case errors.Is(err, errs.ErrStopped):
+		return
+	case err != nil:
+		m.Logger.Warn("failed to update cluster version", zap.Error(err))
+		return
+	}
+	m.Logger.Info("cluster version is updated", zap.String("cluster-version", short(next)))
+}
+
+// serverVersion is the version of a member's program, empty when it did not answer.
+type serverVersion struct {
+	id      base.MemberID
+	version string
+}
+
+// servers asks all members at the same time, learners too.
+func (m *Manager) servers(ctx context.Context) []serverVersion {
+	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
+	defer cancel()
+	all := m.Members.All()
+	got := make(chan serverVersion, len(all))
+	for _, other := range all {
+		if other.ID == m.ID {
+			got <- serverVersion{m.ID, m.Server}
+			continue
+		}
+		go func() { got <- serverVersion{other.ID, m.ask(ctx, other)} }()
+	}
+	out := make([]serverVersion, 0, len(all))
+	for range all {
+		out = append(out, <-got)
+	}
+	return out
+}
+
+func (m *Manager) ask(ctx context.Context, other membership.Member) string {
+	for _, url := range other.PeerURLs {
+		v, err := m.Peers.Version(ctx, url)
+		if err == nil {
+			return v.Server
+		}
+		m.Logger.Warn("failed to get version", zap.Stringer("remote-member-id", other.ID), zap.String("address", url), zap.Error(err))
+	}
+	return ""
+}
+
+// lowest returns the lowest version, nil when one is unknown.
+func (m *Manager) lowest(all []serverVersion) (lowest *semver.Version) {
+	for _, s := range all {
+		if s.version == "" {
+			return nil
+		}
+		v, err := parse(s.version)
+		if err != nil {
+			m.Logger.Warn("failed to parse server version of remote member",
+				zap.Stringer("remote-member-id", s.id), zap.String("remote-member-version", s.version), zap.Error(err))
+			return nil
+		}
+		if m.own.LessThan(*v) {
+			m.Logger.Warn("leader found higher-versioned member", zap.String("local-member-version", m.Server),
+				zap.Stringer("remote-member-id", s.id), zap.String("remote-member-version", s.version))
+		}
+		if lowest == nil || v.LessThan(*lowest) {
+			lowest = v
+		}
+	}
+	return lowest
+}
+
+// RunStorage makes the storage version follow the cluster version.
+func (m *Manager) RunStorage() {
+	t := m.Clock.NewTicker(check)
+	defer t.Stop()
+	for {
+		m.hideLogStart()
+		m.updateStorage()
+		select {
+		case <-m.changed:
+		case <-t.C():
+		case <-m.Life.Done():
+			return
+		}
+	}
+}
+
+// hideLogStart makes new members start from a snapshot while the cluster runs at the version that a
+// downgrade leads to. The raft log may then contain an entry that sets our own version, and an older
+// etcd panics when it replays that entry. A member cannot tell after a restart whether there was a
+// downgrade, so this depends on the cluster version alone.
+func (m *Manager) hideLogStart() {
+	v := m.cluster()
+	if v == nil || *v != below(m.own) {
+		return
+	}
+	err := m.CompactLog(2)
+	if err != nil && m.Life.Context().Err() == nil {
+		m.Logger.Warn("failed to compact the start of the raft log; will retry", zap.Error(err))
+	}
+}
+
+// updateStorage changes the storage version. The format of the data does not depend on it;
+// operators and older members read it. Before it is lowered a checkpoint is taken, so that
+// a start applies no entry of the higher version.
+func (m *Manager) updateStorage() {
+	v, was := m.cluster(), m.Storage()
+	if v == nil || *v == version.V3_0 || v.String() == was {
+		return
+	}
+	m.Logger.Info("cluster version differs from storage version.", zap.String("cluster-version", v.String()), zap.String("storage-version", was))
+	if old, err := parse(was); err == nil && v.LessThan(*old) {
+		if err := m.Checkpoint(m.Life.Context()); err != nil {
+			m.Logger.Warn("failed to update storage version; it is tried again", zap.String("cluster-version", v.String()), zap.Error(err))
+			return
+		}
+	}
+	now := v.String()
+	m.storage.Store(&now)
+	m.Logger.Info("updated storage version", zap.String("new-storage-version", now))
+	if job := m.Members.DowngradeJob(); job.Enabled {
+		m.Logger.Info("The server is ready to downgrade", zap.String("target-version", job.Target), zap.String("server-version", m.Server))
+	}
+}

@@ -1,0 +1,125 @@
+package auth
+
+import (
+	"go.etcd.io/etcd/api/v3/authpb"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+)
+
+// Identity is a user's name, and the revision of the store at which it was authenticated.
+type Identity struct {
+	Name     string
+	Revision uint64
+}
+
+// Caller is the user of a request, with the permissions of the View that For was called on. The
+// zero value may do everything, as when authentication is off.
+type Caller struct {
+	view     *View
+	identity *Identity // nil: not authenticated
+}
+
+// Name returns the user's name, "" if not authenticated. The log stores name and revision.
+func (c Caller) Name() string {
+	if c.identity == nil {
+		return ""
+	}
+	return c.identity.Name
+}
+
+// Revision returns the revision of the identity, 0 if not authenticated.
+func (c Caller) Revision() uint64 {
+	if c.identity == nil {
+		return 0
+	}
+	return c.identity.Revision
+}
+
+// Rights identify permissions: callers with equal Rights have the same.
+type Rights struct {
+	name            string
+	identity, store uint64
+}
+
+// Rights returns the caller's Rights.
+func (c Caller) Rights() Rights {
+	r := Rights{name: c.Name(), identity: c.Revision()}
+	if c.view != nil {
+		r.store = c.view.revision
+	}
+	return r
+}
+
+// MayAll reports whether everything is permitted because authentication is off.
+func (c Caller) MayAll() bool { return c.view == nil }
+
+// CheckKnown returns an error if the caller is not authenticated.
+func (c Caller) CheckKnown() error {
+	if c.view != nil && c.identity == nil {
+		return errs.ErrUserEmpty
+	}
+	return nil
+}
+
+// CheckRoot returns an error unless the caller has the role root. An old identity is enough.
+func (c Caller) CheckRoot() error {
+	if c.MayAll() {
+		return nil
+	}
+	if c.Name() == "" {
+		return errs.ErrUserEmpty
+	}
+	u, ok := c.view.users[c.identity.Name]
+	switch {
+	case !ok:
+		return errs.ErrUserNotFound
+	case !u.root:
+		return errs.ErrPermissionDenied
+	}
+	return nil
+}
+
+// CheckRead returns an error unless the caller may read all keys of a range.
+func (c Caller) CheckRead(kr base.KeyRange) error {
+	return c.check(kr, authpb.Permission_READ)
+}
+
+// CheckWrite returns an error unless the caller may put and delete all keys of a range.
+func (c Caller) CheckWrite(kr base.KeyRange) error {
+	return c.check(kr, authpb.Permission_WRITE)
+}
+
+func (c Caller) check(kr base.KeyRange, do authpb.Permission_Type) error {
+	if c.MayAll() {
+		return nil
+	}
+	switch rev := c.Revision(); {
+	case rev == 0:
+		return errs.ErrUserEmpty
+	case rev < c.view.revision:
+		return errs.ErrAuthOldRevision
+	}
+	u, ok := c.view.users[c.identity.Name]
+	if !ok || !u.root && !u.may(do, kr) {
+		return errs.ErrPermissionDenied
+	}
+	return nil
+}
+
+// CheckStill returns an error if the store has changed since the permissions were checked: the data
+// that was read may be newer.
+func (c Caller) CheckStill(s *Store) error {
+	if c.view != nil && c.Revision() != 0 && c.Revision() != s.View().revision {
+		return errs.ErrAuthOldRevision
+	}
+	return nil
+}
+
+// CheckUnchanged is CheckStill for requests that an old identity may make too.
+func (c Caller) CheckUnchanged(s *Store) error {
+	if c.view != nil && c.view.revision != s.View().revision {
+		return errs.ErrAuthOldRevision
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package auth
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/decode"
+	"keelson/internal/base/wire"
+)
+
+// The checkpoint section has the entries of etcd's auth buckets, so a state can be converted
+// without decoding them. For each entry, ascending by bucket and key:
+//
+//	+--------+---------+-----+-----------+-------+
+//	| bucket | key len | key | value len | value |    lengths are varints
+//	| 1 byte |         |     |           |       |    bucket: 0 auth, 1 users, 2 roles
+//	+--------+---------+-----+-----------+-------+
+
+// Entry is one entry of a bucket.
+type Entry struct {
+	Bucket     string
+	Key, Value []byte
+}
+
+// Keys in the bucket of the state. Its values are one byte, 1 for on, and a
+// big-endian number.
+const (
+	keyEnabled  = "authEnabled"
+	keyRevision = "authRevision"
+)
+
+// Buckets are the names of the buckets, in the order of their numbers.
+func Buckets() []string { return []string{bucketState, bucketUsers, bucketRoles} }
+
+const (
+	bucketState = "auth"
+	bucketUsers = "authUsers"
+	bucketRoles = "authRoles"
+)
+
+// AppendEntry appends an entry to a section.
+func AppendEntry(dst []byte, e Entry) ([]byte, error) {
+	i := slices.Index(Buckets(), e.Bucket)
+	if i < 0 {
+		return nil, fmt.Errorf("%q is no bucket of auth", e.Bucket)
+	}
+	dst = append(dst, byte(i))
+	for _, part := range [][]byte{e.Key, e.Value} {
+		dst = binary.AppendUvarint(dst, uint64(len(part)))
+		dst = append(dst, part...)
+	}
+	return dst, nil
+}
+
+var errSection = errors.New("auth section is malformed")
+
+// Entries decodes a section. The entries share its memory.
+func Entries(section []byte) (entries []Entry, err error) {
+	names := Buckets()
+	c := decode.Cursor{B: section}
+	for len(c.B) > 0 {
+		bucket := int(c.Byte())
+		e := Entry{Key: c.Bytes(c.Number()), Value: c.Bytes(c.Number())}
+		if c.Bad || bucket >= len(names) {
+			return nil, errSection
+		}
+		e.Bucket = names[bucket]
+		entries = append(entries, e)
+	}
+	return entries, nil
+}
+
+// AppendTo appends the checkpoint section of the store.
+func (s *Store) AppendTo(dst []byte) ([]byte, error) {
+	v := s.View()
+	var entries []Entry
+	if v.enabled { // etcd has no such entry before authentication was ever on
+		entries = append(entries, Entry{bucketState, []byte(keyEnabled), []byte{1}})
+	}
+	entries = append(entries, Entry{bucketState, []byte(keyRevision), binary.BigEndian.AppendUint64(nil, v.revision)})
+	for _, name := range v.Users() {
+		b, err := marshalUser(v.users[name].User)
+		if err != nil {
+			return nil, err
+		}
+		entries = append(entries, Entry{bucketUsers, []byte(name), b})
+	}
+	for _, name := range v.Roles() {
+		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(v.roles[name])
+		if err != nil {
+			return nil, err
+		}
+		entries = append(entries, Entry{bucketRoles, []byte(name), b})
+	}
+	for _, e := range entries {
+		var err error
+		if dst, err = AppendEntry(dst, e); err != nil {
+			return nil, err
+		}
+	}
+	return dst, nil
+}
+
+// marshalUser encodes a user. It writes the roles by hand because etcd 3.5 and 3.6 accept names
+// that are not valid UTF-8, which proto.Marshal rejects.
+func marshalUser(u *authpb.User) ([]byte, error) {
+	const rolesField = 3
+	b, err := proto.Marshal(&authpb.User{Name: u.Name, Password: u.Password})
+	if err != nil {
+		return nil, err
+	}
+	for _, role := range u.Roles {
+		b = protowire.AppendString(protowire.AppendTag(b, rolesField, protowire.BytesType), role)
+	}
+	return proto.MarshalOptions{}.MarshalAppend(b, &authpb.User{Options: u.Options})
+}
+
+// Restore replaces the content of the store by a section. An empty section is an unused store.
+func (s *Store) Restore(section []byte) error {
+	entries, err := Entries(section)
+	if err != nil {
+		return err
+	}
+	next := *NewStore().View()
+	var users []*authpb.User
+	for _, e := range entries {
+		switch {
+		case e.Bucket == bucketUsers:
+			u := &authpb.User{}
+			err = wire.UnmarshalLenient(e.Value, u)
+			users = append(users, u)
+		case e.Bucket == bucketRoles:
+			r := &authpb.Role{}
+			err = wire.UnmarshalLenient(e.Value, r)
+			next.roles[string(r.Name)] = r
+		case string(e.Key) == keyEnabled:
+			next.enabled = len(e.Value) == 1 && e.Value[0] == 1
+		case string(e.Key) == keyRevision && len(e.Value) == 8:
+			next.revision = max(binary.BigEndian.Uint64(e.Value), 1)
+		}
+		if err != nil {
+			return fmt.Errorf("auth section: %s %q: %w", e.Bucket, e.Key, err)
+		}
+	}
+	next.putUsers(users...)
+	s.view.Store(&next)
+	return nil
+}

@@ -1,0 +1,171 @@
+package auth
+
+import (
+	"errors"
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	"golang.org/x/crypto/bcrypt"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+)
+
+// The rules of each request are in the scenario package state/testdata/auth.txt.
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// sample returns a store with authentication on, with the users root and eve. Eve has two roles.
+func sample(t testing.TB) *Store {
+	t.Helper()
+	s := NewStore()
+	must(t, s.AddUser(Root, "aGFzaA==", nil))
+	must(t, s.GrantRole(Root, Root))
+	must(t, s.AddUser("eve", "aGFzaA==", nil))
+	must(t, s.AddRole("apps"))
+	must(t, s.AddRole("logs"))
+	must(t, s.GrantPermission("apps", &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app/"), RangeEnd: []byte("app0")}))
+	must(t, s.GrantPermission("logs", &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("log")}))
+	must(t, s.GrantRole("eve", "logs"))
+	must(t, s.GrantRole("eve", "apps"))
+	must(t, s.Enable())
+	return s
+}
+
+// TestViewsStay: a view does not change.
+func TestViewsStay(t *testing.T) {
+	s := sample(t)
+	old := s.View()
+	eve := old.For(&Identity{Name: "eve", Revision: old.Revision()})
+	app := base.KeyRange{Key: []byte("app/1")}
+	must(t, s.GrantPermission("logs", &authpb.Permission{Key: []byte("log")}))
+	must(t, s.RevokePermission("apps", []byte("app/"), []byte("app0")))
+	must(t, s.RevokeRole("eve", "logs"))
+	must(t, s.DeleteRole("logs"))
+	must(t, s.DeleteUser("eve"))
+	must(t, eve.CheckRead(app))
+	must(t, eve.CheckWrite(base.KeyRange{Key: []byte("log")}))
+	if err := eve.CheckRead(base.KeyRange{Key: []byte("log")}); !errors.Is(err, errs.ErrPermissionDenied) {
+		t.Errorf("a newer permission counts: %v", err)
+	}
+	if roles, err := old.RolesOf("eve"); err != nil || len(roles) != 2 {
+		t.Errorf("%v, %v", roles, err)
+	}
+	if err := eve.CheckStill(s); !errors.Is(err, errs.ErrAuthOldRevision) {
+		t.Errorf("an answer read by old rights: %v", err)
+	}
+	if err := s.View().For(&Identity{Name: "eve", Revision: s.View().Revision()}).CheckRead(app); !errors.Is(err, errs.ErrPermissionDenied) {
+		t.Errorf("a deleted user: %v", err)
+	}
+}
+
+// TestSection: a store is restored from its section with all permissions. Sections of the first
+// versions, without users, are accepted.
+func TestSection(t *testing.T) {
+	s := sample(t)
+	section, err := s.AppendTo(nil)
+	must(t, err)
+	got := NewStore()
+	must(t, got.Restore(section))
+	again, err := got.AppendTo(nil)
+	must(t, err)
+	if string(again) != string(section) {
+		t.Errorf("another section: %q, was %q", again, section)
+	}
+	v := got.View()
+	if !v.Enabled() || v.Revision() != s.View().Revision() {
+		t.Errorf("enabled %v, revision %d", v.Enabled(), v.Revision())
+	}
+	must(t, v.For(&Identity{Name: "eve", Revision: v.Revision()}).CheckRead(base.KeyRange{Key: []byte("app/1")}))
+
+	entries, err := Entries(section)
+	must(t, err)
+	var users []string
+	for _, e := range entries {
+		if e.Bucket == "authUsers" {
+			var u authpb.User
+			must(t, proto.Unmarshal(e.Value, &u))
+			if string(u.Name) != string(e.Key) || u.Options == nil {
+				t.Errorf("stored under %q: %v", e.Key, &u)
+			}
+			users = append(users, string(e.Key))
+		}
+	}
+	if len(users) != 2 || users[0] != "eve" {
+		t.Errorf("users %v", users)
+	}
+
+	must(t, got.Restore(nil))
+	if v := got.View(); v.Enabled() || v.Revision() != 1 || len(v.Users()) > 0 {
+		t.Errorf("restored from nothing: %+v", v)
+	}
+	for i := 1; i < len(section); i++ {
+		if err := NewStore().Restore(section[:i]); err == nil {
+			if cut, _ := Entries(section[:i]); len(cut) >= len(entries) {
+				t.Fatalf("cut at %d of %d: restored", i, len(section))
+			}
+		}
+	}
+	if _, err := AppendEntry(nil, Entry{Bucket: "key"}); err == nil {
+		t.Error("an entry of another bucket was taken")
+	}
+}
+
+// TestPasswords: CheckPassword accepts the hashes of HashPassword.
+func TestPasswords(t *testing.T) {
+	s := sample(t)
+	hash, err := HashPassword("secret", 4)
+	must(t, err)
+	must(t, s.ChangePassword("eve", hash))
+	must(t, s.AddUser("cert", "", &authpb.UserAddOptions{NoPassword: true}))
+	for _, row := range []struct {
+		user, password string
+		want           error
+	}{
+		{"eve", "secret", nil},
+		{"eve", "Secret", errs.ErrAuthFailed},
+		{"eve", "", errs.ErrAuthFailed},
+		{"none", "secret", errs.ErrAuthFailed},
+		{"cert", "", errs.ErrPasswordNotAllowed},
+	} {
+		if err := s.View().CheckPassword(row.user, row.password); !errors.Is(err, row.want) {
+			t.Errorf("%s with %q: %v, want %v", row.user, row.password, err, row.want)
+		}
+	}
+	// A refusal takes as long as a successful check, for any user.
+	for _, rootsCost := range []int{0, 5} {
+		want := bcrypt.DefaultCost
+		if rootsCost > 0 {
+			rootsHash, err := HashPassword("r", rootsCost)
+			must(t, err)
+			must(t, s.ChangePassword(Root, rootsHash))
+			want = rootsCost
+		} else {
+			must(t, s.ChangePassword(Root, ""))
+		}
+		for _, user := range []string{"none", "cert"} {
+			hash, refusal := s.View().hashOf(user)
+			if cost, err := bcrypt.Cost(hash); cost != want || refusal == nil {
+				t.Errorf("%s is refused (%v) at cost %d (%v), want %d", user, refusal, cost, err, want)
+			}
+		}
+	}
+	s.Disable()
+	if err := s.View().CheckPassword("eve", "secret"); !errors.Is(err, errs.ErrAuthNotEnabled) {
+		t.Errorf("while it is off: %v", err)
+	}
+	if _, err := HashPassword(string(make([]byte, 73)), 4); !errors.Is(err, errs.ErrPasswordTooLong) {
+		t.Errorf("73 bytes: %v", err)
+	}
+	for wish, want := range map[uint]int{4: 4, 31: 31, 3: 10, 32: 10} {
+		if cost, ok := Cost(wish); cost != want || ok != (int(wish) == want) {
+			t.Errorf("cost %d becomes %d, %v", wish, cost, ok)
+		}
+	}
+}

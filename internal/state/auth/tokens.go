@@ -1,0 +1,94 @@
+package auth
+
+import (
+	"cmp"
+	"errors"
+	"io"
+	"strings"
+	"time"
+
+	"keelson/internal/base/errs"
+)
+
+// Tokens issues and checks tokens. Methods may be called from any goroutine and never block.
+type Tokens interface {
+	// Word returns the random part of a simple token, which is in the log entry of the login. It is
+	// empty for other kinds.
+	Word() (string, error)
+	// Note stores the token of a login. It is called on each member when the login is applied.
+	Note(Login)
+	// Token returns the token for the client.
+	Token(Login) (string, error)
+	// Identify returns the user of a token. revision is that of the store, for tokens without one.
+	Identify(token string, revision uint64) (*Identity, bool)
+	// KnownFrom returns the index that must be applied before an unknown token is certainly
+	// invalid: the login may have been answered by a member that is ahead. 0 is none.
+	KnownFrom(token string) uint64
+	// Forget invalidates the stored tokens of a user, ForgetAll those of all users.
+	Forget(user string)
+	ForgetAll()
+}
+
+// Login is an applied login.
+type Login struct {
+	User     string
+	Word     string // see Tokens.Word
+	Index    uint64 // index of the entry before its own, as in etcd
+	Revision uint64 // of the store
+}
+
+// TokenConfig is the configuration for NewTokens.
+type TokenConfig struct {
+	Kind   string                            // the flag --auth-token
+	TTL    time.Duration                     // of simple tokens; 0: default
+	Read   func(name string) ([]byte, error) // reads a key file
+	Now    func() time.Time
+	Secret io.Reader // secure random bytes
+}
+
+// Errors of --auth-token, with etcd's texts.
+var (
+	errOptions     = errors.New("auth: invalid auth options")
+	errNoKey       = errors.New("auth: missing key data")
+	errKeyMismatch = errors.New("auth: public and private keys don't match")
+)
+
+// NewTokens returns the Tokens for the value of --auth-token.
+func NewTokens(c TokenConfig) (Tokens, error) {
+	words := strings.Split(c.Kind, ",")
+	options := map[string]string{}
+	for _, o := range words[1:] {
+		key, value, ok := strings.Cut(o, "=")
+		if _, twice := options[key]; !ok || twice || strings.Contains(value, "=") {
+			return nil, errOptions
+		}
+		options[key] = value
+	}
+	switch words[0] {
+	case "simple":
+		return &simple{secret: c.Secret, ttl: cmp.Or(c.TTL, defaultTTL), tickets: newTickets(c.Now, maxSimple)}, nil
+	case "jwt":
+		return newSigned(c, options)
+	case "":
+		return Nobody{}, nil
+	}
+	return nil, errOptions
+}
+
+// defaultTTL is for both kinds.
+const defaultTTL = 5 * time.Minute
+
+// Nobody is the Tokens for an empty --auth-token. There are no tokens, and logins fail.
+type Nobody struct{}
+
+func (Nobody) Word() (string, error)                     { return "", nil }
+func (Nobody) Note(Login)                                {}
+func (Nobody) Token(Login) (string, error)               { return "", errs.ErrAuthFailed }
+func (Nobody) Identify(string, uint64) (*Identity, bool) { return nil, false }
+func (Nobody) KnownFrom(string) uint64                   { return 0 }
+func (Nobody) Forget(string)                             {}
+func (Nobody) ForgetAll()                                {}
+
+// ErrAhead means that a token may be of a login that is not applied here yet, see Tokens.KnownFrom.
+// Clients do not see it.
+var ErrAhead = errors.New("the token is of a login that is still to be applied here")

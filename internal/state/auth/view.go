@@ -1,0 +1,141 @@
+package auth
+
+import (
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+
+	"keelson/internal/base/errs"
+)
+
+// Root is the name of the user and the role with all permissions.
+const Root = "root"
+
+// View is the store at one revision. It is immutable. Callers must not change what it returns.
+type View struct {
+	enabled  bool
+	revision uint64
+	users    map[string]*account
+	roles    map[string]*authpb.Role
+}
+
+// account is a user with the permissions of all roles.
+type account struct {
+	*authpb.User
+	root bool
+	*grants
+}
+
+// Enabled reports whether authentication is on.
+func (v *View) Enabled() bool { return v.enabled }
+
+// Revision counts the changes of users and roles.
+func (v *View) Revision() uint64 { return v.revision }
+
+// For returns the caller for an identity in this view. nil is not authenticated.
+func (v *View) For(i *Identity) Caller {
+	if !v.enabled {
+		return Caller{}
+	}
+	return Caller{v, i}
+}
+
+// HasRole reports whether a user has a role.
+func (v *View) HasRole(user, role string) bool {
+	u, ok := v.users[user]
+	return ok && slices.Contains(u.Roles, role)
+}
+
+// Users returns the names of all users, in byte order.
+func (v *View) Users() []string { return sortedNames(v.users) }
+
+// Roles returns the names of all roles, in byte order.
+func (v *View) Roles() []string { return sortedNames(v.roles) }
+
+func sortedNames[T any](m map[string]T) []string {
+	names := make([]string, 0, len(m))
+	for name := range m {
+		names = append(names, name)
+	}
+	slices.Sort(names)
+	return names
+}
+
+// RolesOf returns the roles of a user.
+func (v *View) RolesOf(user string) ([]string, error) {
+	u, ok := v.users[user]
+	if !ok {
+		return nil, errs.ErrUserNotFound
+	}
+	return u.Roles, nil
+}
+
+// PermissionsOf returns the permissions of a role, by key. Those of root are not stored.
+func (v *View) PermissionsOf(role string) ([]*authpb.Permission, error) {
+	r, ok := v.roles[role]
+	switch {
+	case !ok:
+		return nil, errs.ErrRoleNotFound
+	case role == Root:
+		return []*authpb.Permission{{PermType: authpb.Permission_READWRITE, RangeEnd: []byte{0}}}, nil
+	}
+	return r.KeyPermission, nil
+}
+
+// CheckPassword returns an error unless the password is right. It takes equally long for users that
+// do not exist or have no password, so its time does not reveal names.
+func (v *View) CheckPassword(user, password string) error {
+	if !v.enabled {
+		return errs.ErrAuthNotEnabled
+	}
+	hash, refusal := v.hashOf(user)
+	matches := passwordMatches(hash, password)
+	switch {
+	case refusal != nil:
+		return refusal
+	case !matches:
+		return errs.ErrAuthFailed
+	}
+	return nil
+}
+
+// PasswordHash returns the hash of a user's password, "" without a password. It differs after each change.
+func (v *View) PasswordHash(user string) (hash string, exists bool) {
+	u, exists := v.users[user]
+	if !exists {
+		return "", false
+	}
+	return string(u.Password), true
+}
+
+// hashOf returns the hash of a user's password. If there is none it returns the error, and the hash
+// of root for the same cost.
+func (v *View) hashOf(user string) (hash []byte, refusal error) {
+	u, ok := v.users[user]
+	switch {
+	case !ok:
+		refusal = errs.ErrAuthFailed
+	case u.GetOptions().GetNoPassword():
+		refusal = errs.ErrPasswordNotAllowed
+	default:
+		return u.Password, nil
+	}
+	if root, ok := v.users[Root]; ok && len(root.Password) > 0 {
+		return root.Password, refusal
+	}
+	return []byte(dummyHash), refusal
+}
+
+// dummyHash is the hash of a random password at the default cost.
+const dummyHash = "$2a$10$O1Ni/YH0LJRhgcB76mcFE.o/QPL3uzyFzwHiUsTxjhvGwHm8A9fr."
+
+// CheckLogin makes the checks of CheckPassword without a password, when a login is applied.
+func (v *View) CheckLogin(user string) error {
+	if !v.enabled {
+		return errs.ErrAuthNotEnabled
+	}
+	if u, ok := v.users[user]; !ok || u.GetOptions().GetNoPassword() {
+		return errs.ErrAuthFailed
+	}
+	return nil
+}

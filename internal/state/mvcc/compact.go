@@ -1,0 +1,175 @@
+package mvcc
+
+import (
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+	"keelson/internal/storage/revlog"
+)
+
+// compaction is the physical part of compactions. docs/flow-compaction.md draws the whole path.
+//
+// A compaction at C keeps everything above C. At or below C it keeps the newest version of each
+// key, if that is a put, or a tombstone made at exactly C.
+//
+// Let C0 be the previous compaction. A version that must be removed was superseded by a newer
+// one at or below C. If that one were at or below C0, C0 would have removed the version. So it
+// is enough to visit the records in [C0, C], in revision order and without their values
+// (revlog.MetaWalk). Each one removes its predecessors, and itself if it is a tombstone below
+// C. C0 is included because of the tombstones kept at exactly C0.
+//
+// Two simpler designs were rejected. A walk over the whole index, as in etcd, costs the same
+// for ten changed keys as for ten million. Compacting a key at C as soon as one of its records
+// is visited would block the applier for a key with a million versions; visited one by one, a
+// record removes hardly more than one other.
+//
+// # Dead records
+//
+// Every version that the index drops is marked dead in the log. The log's manifest has these
+// marks, so Open finds exactly the versions that the index had at the checkpoint, in whatever
+// order Reclaim removes the dead ones from disk. A rule instead of marks would be wrong: if the
+// last tombstone of a key were reclaimed before the puts below it, the key would come back.
+//
+// So an unfinished compaction can start again after a restart. The dead versions of a key are
+// older than all others: visiting a record twice, or missing one that was reclaimed, changes
+// nothing.
+type compaction struct {
+	queue   []scheduled // accepted and not finished, ascending; the first is in progress
+	started bool        // the first of the queue is in progress
+	walk    *revlog.MetaWalk
+	// seen and died count the records of the current compaction.
+	seen, died int64
+	removed    int64 // by all compactions
+}
+
+// scheduled is an accepted compaction whose physical part is not finished.
+type scheduled struct {
+	at   int64
+	prev int64 // the previous compaction, or NeverCompacted
+	hash bool  // compute its hash: all records it covers still exist
+}
+
+// Compact makes revisions below rev unreadable from the next Publish on. CompactStep removes
+// them later. The error is errs.ErrCompacted unless rev is above the last compaction (a first
+// one at 0 is accepted), and errs.ErrFutureRev if rev is above the current revision.
+func (s *Store) Compact(rev int64) error {
+	s.mustBeBetweenTxs("Compact")
+	if rev <= s.compactRev {
+		return errs.ErrCompacted
+	}
+	if rev > s.rev {
+		return errs.ErrFutureRev
+	}
+	s.schedule(scheduled{at: rev, prev: s.compactRev, hash: true})
+	return nil
+}
+
+func (s *Store) schedule(c scheduled) {
+	s.compaction.queue = append(s.compaction.queue, c)
+	s.compactRev = c.at
+	s.dirty = true
+}
+
+// CompactionPending reports whether CompactStep has work to do.
+func (s *Store) CompactionPending() bool { return len(s.compaction.queue) > 0 }
+
+// RemovedByCompaction returns the number of records that compactions have removed since Open.
+// Applier only.
+func (s *Store) RemovedByCompaction() int64 { return s.compaction.removed }
+
+// FinishedCompaction returns the last compaction whose physical part is finished, or
+// NeverCompacted. Applier only.
+func (s *Store) FinishedCompaction() int64 { return s.finished }
+
+// CompactStep does a part of the physical work: it visits at most maxRecords records, about a
+// microsecond each. more reports whether there is work left. The applier calls it between
+// batches, after Publish. An error is a storage fault (*revlog.CorruptError); the compaction
+// stays unfinished.
+func (s *Store) CompactStep(maxRecords int) (more bool, err error) {
+	s.mustBeBetweenBatches("CompactStep")
+	if s.dirty {
+		s.installView()
+	}
+	c := &s.compaction
+	if len(c.queue) == 0 {
+		return false, nil
+	}
+	if !c.started {
+		s.beginCompaction()
+	}
+	done, err := s.compactSlice(c.queue[0].at, max(maxRecords, 1))
+	if err != nil {
+		return true, err
+	}
+	if done {
+		s.finishCompaction()
+	}
+	return len(c.queue) > 0, nil
+}
+
+// beginCompaction starts the walk, and the hash of the state before the first removal.
+func (s *Store) beginCompaction() {
+	c := &s.compaction
+	job := c.queue[0]
+	c.started = true
+	c.walk = s.log.WalkMetas(base.Revision{Main: max(s.finished, 0)}, base.Revision{Main: job.at + 1})
+	c.seen, c.died = 0, 0
+	if job.hash && s.hashable() {
+		s.hashes.Load().submit(s.View(), job)
+	}
+}
+
+// firstsPerRecord: this many records that supersede nothing count as one, because they need no
+// index lookup.
+const firstsPerRecord = 16
+
+// compactSlice visits the next records and compacts their keys at revision at. The walk reads
+// the published view while the tree changes. Versions that are removed already are ignored, see
+// Tree.Compact.
+func (s *Store) compactSlice(at int64, maxRecords int) (done bool, err error) {
+	c := &s.compaction
+	visited, firsts := 0, 0
+	done, err = c.walk.Slice(s.view.Load().log, func(m *revlog.Meta) bool {
+		if m.Prev.IsZero() && !m.Tombstone {
+			firsts++
+		} else {
+			visited++
+			s.compactBelow(m, at)
+		}
+		return visited+firsts/firstsPerRecord < maxRecords
+	})
+	c.seen += int64(visited + firsts)
+	return done, err
+}
+
+// compactBelow removes the versions that the record superseded, and the record itself if it is
+// a tombstone below at. For the index both are a compaction of one key at a lower revision.
+func (s *Store) compactBelow(m *revlog.Meta, at int64) {
+	upTo := m.Rev.Main
+	if m.Tombstone && upTo < at {
+		upTo++
+	}
+	s.tree.Compact(m.Key, upTo, s.dead)
+}
+
+// died marks a version dead that the index has dropped.
+func (s *Store) died(rev base.Revision) {
+	s.compaction.died++
+	s.compaction.removed++
+	s.log.MarkDead(rev)
+}
+
+// finishCompaction publishes the pruned index.
+func (s *Store) finishCompaction() {
+	c := &s.compaction
+	c.walk = nil
+	s.finished = c.queue[0].at
+	c.queue = c.queue[1:]
+	c.started = false
+	s.installView()
+	s.cfg.Logger.Debug("the compaction has removed what it had to",
+		zap.Int64("compact-revision", s.finished),
+		zap.Int64("records-visited", c.seen),
+		zap.Int64("records-removed", c.died))
+}

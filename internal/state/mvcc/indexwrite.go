@@ -1,0 +1,186 @@
+package mvcc
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/state/mvcc/keyindex"
+)
+
+// Image is the index at one moment, for Write. It references no files. Index nodes that have
+// changed since then are kept in memory.
+type Image struct {
+	root keyindex.Root
+	info IndexInfo
+}
+
+// Image returns the index of the last Publish. ok is false while a compaction is unfinished,
+// because the file could not say which versions it has dropped so far. Applier only, between
+// batches.
+func (s *Store) Image() (im Image, ok bool) {
+	s.mustBeBetweenBatches("Image")
+	if s.finished != s.compactRev || s.dirty {
+		return Image{}, false
+	}
+	v := s.view.Load()
+	return Image{root: v.root, info: IndexInfo{Revision: s.rev, CompactRev: s.compactRev, Origin: s.log.Origin()}}, true
+}
+
+// Revision returns the store's revision at that moment.
+func (im Image) Revision() int64 { return im.info.Revision }
+
+// Origin returns that of the revision log at that moment.
+func (im Image) Origin() uint32 { return im.info.Origin }
+
+// indexPiece is the size of one write.
+const indexPiece = 256 << 10
+
+// Write writes the image to a temporary file, syncs and renames it, and returns its length.
+// After each write it calls pace, which may block, and whose error ends it. After an error the
+// previous file is unchanged. Any goroutine may call it. It needs memory for one write and the
+// table.
+func (im Image) Write(fsys vfs.FS, name string, pace func(bytes int) error) (size int64, err error) {
+	f, err := fsys.Create(name + ".tmp")
+	if err != nil {
+		return 0, fmt.Errorf("index file: %w", err)
+	}
+	w := indexWriter{file: f, enc: blockEncoder{info: im.info}, pace: pace}
+	if err := vfs.Replace(fsys, f, name, w.write(im.root)); err != nil {
+		return 0, fmt.Errorf("index file: %w", err)
+	}
+	return w.off, nil
+}
+
+// indexWriter writes one file from start to end.
+type indexWriter struct {
+	file   vfs.File
+	pace   func(int) error
+	enc    blockEncoder
+	off    int64  // of buf in the file
+	buf    []byte // not written yet
+	table  []byte
+	blocks int
+}
+
+func (w *indexWriter) write(root keyindex.Root) (err error) {
+	header := appendIndexHeader(nil, w.enc.info)
+	w.buf = append(make([]byte, 0, indexPiece+2*indexBlockBytes), header...)
+	root.ScanAll(nil, nil, func(key []byte, olds []keyindex.Old, latest Entry) bool {
+		if w.enc.add(key, olds, latest) {
+			w.endBlock()
+			if len(w.buf) >= indexPiece {
+				err = w.flush()
+			}
+		}
+		return err == nil
+	})
+	if err != nil {
+		return err
+	}
+	w.endBlock()
+	tableAt := w.off + int64(len(w.buf))
+	w.buf = append(w.buf, w.table...)
+	w.buf = appendIndexFooter(w.buf, w.enc.info, header, w.table, w.blocks, tableAt)
+	return w.flush()
+}
+
+// blockEncoder encodes entries in key order. It counts those of finished blocks in info.
+type blockEncoder struct {
+	info  IndexInfo
+	block indexBlock // the current one
+	last  []byte     // its last key
+}
+
+// add appends an entry, and reports whether the block is full.
+func (enc *blockEncoder) add(key []byte, olds []keyindex.Old, e Entry) bool {
+	b := &enc.block
+	if b.keys == 0 {
+		b.first = bytes.Clone(key)
+	}
+	b.keys++
+	b.versions += int64(len(olds)) + 1
+	b.data = appendIndexEntry(b.data, enc.info.Revision, common(enc.last, key), key, olds, e)
+	enc.last = append(enc.last[:0], key...)
+	return len(b.data) >= indexBlockBytes
+}
+
+// endBlock returns the current block and starts the next. Its data is valid until the next add.
+func (enc *blockEncoder) endBlock() indexBlock {
+	b := enc.block
+	b.bytes, b.sum = int64(len(b.data)), crc32.Checksum(b.data, castagnoli)
+	enc.info.Keys += b.keys
+	enc.info.Versions += b.versions
+	enc.block, enc.last = indexBlock{data: b.data[:0]}, enc.last[:0]
+	return b
+}
+
+// appendIndexEntry appends the entry of a key that has shared bytes in common with the previous
+// one. The latest main revision is stored as distance from that of the file, older ones as
+// distance from the latest.
+func appendIndexEntry(b []byte, rev int64, shared int, key []byte, olds []keyindex.Old, e Entry) []byte {
+	flagsAt := len(b)
+	b = append(b, 0)
+	b = binary.AppendUvarint(b, uint64(shared))
+	b = binary.AppendUvarint(b, uint64(len(key)-shared))
+	b = append(b, key[shared:]...)
+	b = binary.AppendUvarint(b, uint64(rev-e.Mod.Main))
+	var flags byte
+	if e.Mod.Sub != 0 {
+		flags |= indexSub
+		b = binary.AppendUvarint(b, uint64(e.Mod.Sub))
+	}
+	if e.Tombstone {
+		flags |= indexTombstone
+	} else {
+		if e.Create != e.Mod.Main {
+			flags |= indexCreate
+			b = binary.AppendUvarint(b, uint64(e.Mod.Main-e.Create))
+		}
+		if e.Version != 1 {
+			flags |= indexPuts
+			b = binary.AppendUvarint(b, uint64(e.Version))
+		}
+		if e.Lease != 0 {
+			flags |= indexLease
+			b = binary.AppendUvarint(b, uint64(e.Lease))
+		}
+	}
+	if len(olds) > 0 {
+		flags |= indexOlds
+		b = binary.AppendUvarint(b, uint64(len(olds)))
+		for i := range olds {
+			v := uint64(e.Mod.Main-olds[i].Rev.Main) << 1
+			if olds[i].Tombstone {
+				v |= 1
+			}
+			b = binary.AppendUvarint(b, v)
+			b = binary.AppendUvarint(b, uint64(olds[i].Rev.Sub))
+		}
+	}
+	b[flagsAt] = flags
+	return b
+}
+
+// endBlock adds the current block to the buffer and the table.
+func (w *indexWriter) endBlock() {
+	if b := w.enc.endBlock(); b.keys > 0 {
+		w.buf = append(w.buf, b.data...)
+		w.table = appendIndexRow(w.table, &b)
+		w.blocks++
+	}
+}
+
+// flush writes the buffer and starts its writeback, so that the sync at the end is short.
+func (w *indexWriter) flush() error {
+	n := len(w.buf)
+	if _, err := w.file.WriteAt(w.buf, w.off); err != nil {
+		return err
+	}
+	vfs.StartWriteback(w.file, w.off, int64(n))
+	w.off += int64(n)
+	w.buf = w.buf[:0]
+	return w.pace(n)
+}

@@ -1,0 +1,44 @@
+package mvcc
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"keelson/internal/base"
+	"keelson/internal/base/wire"
+	"keelson/internal/storage/revlog"
+)
+
+// keyOf returns the key of a payload. It is field 1 and comes first; an empty key is omitted.
+func keyOf(payload []byte) []byte {
+	if len(payload) == 0 || payload[0] != keyTag {
+		return nil
+	}
+	n, width := binary.Uvarint(payload[1:])
+	if width <= 0 || n > uint64(len(payload)-1-width) {
+		return nil
+	}
+	from := 1 + width
+	to := from + int(n)
+	return payload[from:to:to]
+}
+
+// keyTag is KeyValue.key: field 1, length-delimited.
+const keyTag = 1<<3 | 2
+
+// parse decodes a payload. Its checksum was valid, so an error is a bug of the writer.
+func parse(rev base.Revision, payload []byte) (kv wire.KeyValueView, err error) {
+	if err := kv.UnmarshalWire(payload); err != nil {
+		return kv, fmt.Errorf("mvcc: the record of revision %v is no KeyValue: %w", rev, err)
+	}
+	return kv, nil
+}
+
+// readError adds the revision to err. errors.As still finds a *revlog.CorruptError.
+func readError(rev base.Revision, err error) error {
+	if errors.Is(err, revlog.ErrNotFound) {
+		return fmt.Errorf("mvcc: the index names revision %v, the revision log does not hold it: %w", rev, err)
+	}
+	return fmt.Errorf("mvcc: read revision %v: %w", rev, err)
+}

@@ -1,0 +1,37 @@
+package mvcc
+
+import (
+	"fmt"
+
+	"keelson/internal/storage/revlog"
+)
+
+// Replace switches s to the state of from, a store opened on another log: the state received
+// from another member. Readers are not interrupted. Views taken before keep the old state, and
+// the old log is in use until the last one is released. from must not be used or closed
+// afterwards. Applier only, between batches.
+//
+// The Store object stays the same because View takes no lock: a reader that had fetched a
+// pointer to the old Store would otherwise find it closed.
+//
+// If from has a lower revision, Replace returns an error and changes nothing. There are no
+// events for the differences; the caller publishes an empty batch with the new revision to the
+// watch hub. A hash of the old state that is being computed is cancelled.
+func (s *Store) Replace(from *Store) (old *revlog.Log, err error) {
+	s.mustBeBetweenBatches("Replace")
+	from.mustBeBetweenBatches("Replace")
+	if from.rev < s.rev {
+		return nil, fmt.Errorf("mvcc: the state received ends at revision %d, this store is at %d already", from.rev, s.rev)
+	}
+	hashes := s.hashes.Swap(from.hashes.Load())
+	old = s.log
+	s.cfg.Log, s.log = from.log, from.log
+	s.tree, s.rev, s.lastLookup = from.tree, from.rev, lastLookup{}
+	s.compactRev, s.finished, s.compaction = from.compactRev, from.finished, from.compaction
+	s.installView()
+	if v := from.view.Swap(nil); v != nil {
+		v.Release()
+	}
+	hashes.close()
+	return old, nil
+}

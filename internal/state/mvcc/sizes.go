@@ -1,0 +1,52 @@
+package mvcc
+
+import (
+	"context"
+	"fmt"
+
+	"keelson/internal/base"
+	"keelson/internal/state/mvcc/keyindex"
+)
+
+// KeySizes are the sizes of the records of one key, in bytes of the revision log.
+type KeySizes struct {
+	Live    int64 // of the newest version; 0 if the key is deleted
+	History int64 // of all others that are still there, and of deletions
+	Records int64
+}
+
+// Sizes passes add all keys of a range in order, also deleted ones whose history is still there, with
+// the sizes of their records. It reads no record. key is valid only during the call. The error is
+// that of ctx, or says that index and log disagree.
+func (v *View) Sizes(ctx context.Context, kr base.KeyRange, add func(key []byte, s KeySizes)) error {
+	if kr.IsEmpty() {
+		return nil
+	}
+	var failed error
+	size := func(rev base.Revision) int64 {
+		n, ok := v.log.Size(rev)
+		if !ok && failed == nil {
+			failed = fmt.Errorf("mvcc: the revision log has no record of revision %v", rev)
+		}
+		return n
+	}
+	var read longRead
+	lo, hi := kr.Bounds()
+	v.root.ScanAll(lo, hi, func(key []byte, olds []keyindex.Old, latest Entry) bool {
+		s := KeySizes{Records: int64(len(olds)) + 1}
+		for i := range olds {
+			s.History += size(olds[i].Rev)
+		}
+		if n := size(latest.Mod); latest.Tombstone {
+			s.History += n
+		} else {
+			s.Live = n
+		}
+		add(key, s)
+		if failed == nil {
+			failed = read.step(ctx, len(key)+int(s.Records)*recordBytes)
+		}
+		return failed == nil
+	})
+	return failed
+}

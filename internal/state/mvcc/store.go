@@ -1,0 +1,195 @@
+package mvcc
+
+import (
+	"bytes"
+	"sync/atomic"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/state/mvcc/keyindex"
+	"keelson/internal/storage/revlog"
+)
+
+// NeverCompacted is the compact revision of a store that was never compacted. It differs from
+// 0, because a first compaction at revision 0 is accepted.
+const NeverCompacted int64 = -1
+
+// Entry is the latest version of a key in the index.
+type Entry = keyindex.Entry
+
+// Config of a Store.
+type Config struct {
+	// Log has the records. Only the store appends to it. The caller closes it after the store.
+	Log    *revlog.Log
+	Logger *zap.Logger
+	// HashMaxBytes: no hash of a compaction is computed if the log has more live bytes. 0 is no
+	// limit.
+	HashMaxBytes int64
+	// FS and IndexFile name an index file written by Image.Write, which may be missing. Empty:
+	// none.
+	FS        vfs.FS
+	IndexFile string
+}
+
+// Position is the part of a checkpoint that belongs to the store.
+type Position struct {
+	// Revision is the store's current revision, at least 1.
+	Revision int64
+	// CompactRev is the last compaction whose physical part is finished.
+	CompactRev int64
+	// Scheduled is the last accepted compaction. If it is above CompactRev, it is unfinished:
+	// reads are refused below it, and Open continues it.
+	Scheduled int64
+	// HashCache has the encoded hashes of compactions; nil if there are none.
+	HashCache []byte
+}
+
+// EmptyPosition is the position of a new store.
+func EmptyPosition() Position {
+	return Position{Revision: 1, CompactRev: NeverCompacted, Scheduled: NeverCompacted}
+}
+
+// Batch has the changes of one Publish.
+// Events are in revision order. They and their bytes are read-only and belong to the
+// caller.
+// Store is the key space of one member.
+type Store struct {
+	// Set once.
+	dead      func(base.Revision) // called for each version that the index drops; see compact.go
+	indexLag  int64               // see LoadedIndex
+	indexFile IndexInfo
+	walks     chan struct{} // see reader.walks
+
+	// Any goroutine. view has one reference for the store; nil after Close.
+	view   atomic.Pointer[View]
+	hashes atomic.Pointer[hashCache]
+
+	// Owned by the applier.
+	cfg        Config
+	log        *revlog.Log
+	tree       *keyindex.Tree
+	rev        int64        // of the last transaction that ended
+	compactRev int64        // last accepted compaction
+	finished   int64        // last compaction whose physical part is finished
+	pending    []base.Event // since the last Publish, in revision order; for reader.payload
+	dirty      bool         // the next Publish needs a new view
+	digest     uint64       // see Digest
+	tx         Tx           // the only one, reused
+	buf        []byte       // buffer for building a payload
+	lastLookup lastLookup
+	compaction compaction
+}
+
+// lastLookup is the position of the key that was looked up last. A request looks a key up
+// before it changes it; this saves the second search.
+type lastLookup struct {
+	keyindex.Cursor
+	key []byte // a copy, because callers reuse theirs
+}
+
+// locate finds the key in the index.
+func (s *Store) locate(key []byte) *keyindex.Cursor {
+	if !s.tree.Valid(&s.lastLookup.Cursor) || !bytes.Equal(s.lastLookup.key, key) {
+		s.lastLookup.key = append(s.lastLookup.key[:0], key...)
+		s.lastLookup.Cursor = s.tree.Locate(s.lastLookup.key)
+	}
+	return &s.lastLookup.Cursor
+}
+
+// View returns the published view. The caller must Release it. It takes no lock and never
+// blocks. The store must not be closed.
+func (s *Store) View() *View {
+	for {
+		v := s.view.Load()
+		if v == nil {
+			panic("mvcc: View after Close")
+		}
+		if v.tryRef() {
+			return v
+		}
+	}
+}
+
+// Publish makes all changes since the last Publish visible to View at once, and returns their
+// events. Applier only, between transactions.
+func (s *Store) Publish() base.Batch {
+	s.mustBeBetweenTxs("Publish")
+	if s.dirty {
+		s.installView()
+	}
+	b := base.Batch{Revision: s.rev, Events: s.pending}
+	// The caller owns the events now. The next batch will probably have the same size; growing
+	// a slice would copy the events several times.
+	s.pending = nil
+	if n := len(b.Events); n > 0 {
+		s.pending = make([]base.Event, 0, min(n, maxEventsAhead))
+	}
+	return b
+}
+
+// Renew makes the next Publish install a new view even if nothing has changed. On an idle
+// member this releases the files that revlog's Reclaim has replaced.
+func (s *Store) Renew() { s.dirty = true }
+
+// maxEventsAhead limits the memory allocated for the next batch (96 bytes per event) after one
+// huge transaction.
+const maxEventsAhead = 1024
+
+// installView publishes a view of the current state.
+func (s *Store) installView() {
+	v := &View{reader: reader{
+		log:        s.log.Publish(),
+		root:       s.tree.Freeze(),
+		rev:        s.rev,
+		compactRev: s.compactRev,
+		walks:      s.walks,
+	}}
+	v.refs.Store(1)
+	s.dirty = false
+	if old := s.view.Swap(v); old != nil {
+		old.Release()
+	}
+}
+
+// Capture returns the position for a checkpoint. The log's manifest must be captured between
+// the same two batches. Applier only, after Publish.
+func (s *Store) Capture() Position {
+	s.mustBeBetweenBatches("Capture")
+	return Position{
+		Revision:   s.rev,
+		CompactRev: s.finished,
+		Scheduled:  s.compactRev,
+		HashCache:  s.hashes.Load().encode(),
+	}
+}
+
+// Revision returns the current revision, including unpublished changes. Applier only.
+func (s *Store) Revision() int64 { return s.rev }
+
+// CompactRevision returns the last accepted compaction, published or not. Applier only; readers
+// use that of their View.
+func (s *Store) CompactRevision() int64 { return s.compactRev }
+
+// Close cancels the current hash and releases the published view. All readers and the applier
+// must have ended. The caller closes the log afterwards.
+func (s *Store) Close() {
+	s.hashes.Load().close()
+	if v := s.view.Swap(nil); v != nil {
+		v.Release()
+	}
+}
+
+func (s *Store) mustBeBetweenTxs(op string) {
+	if s.tx.open {
+		panic("mvcc: " + op + " inside a transaction")
+	}
+}
+
+func (s *Store) mustBeBetweenBatches(op string) {
+	s.mustBeBetweenTxs(op)
+	if len(s.pending) > 0 {
+		panic("mvcc: " + op + " before Publish of the changes made")
+	}
+}

@@ -1,0 +1,131 @@
+package timeline
+
+import (
+	"encoding/binary"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"keelson/internal/base/decode"
+)
+
+const (
+	// Step is the time between two calls of Note.
+	Step = 10 * time.Second
+	// kept is how long a point is kept.
+	kept = 24 * time.Hour
+)
+
+// Point says that the store had Revision at Time, and no higher one.
+type Point struct {
+	Time     time.Time // to the millisecond
+	Revision int64
+}
+
+// Timeline has the points of the last day. Any goroutine may use it.
+type Timeline struct {
+	mu     sync.Mutex
+	points []Point // both fields ascend
+}
+
+// Note adds a point. Points that the clock or the store contradict are dropped: the clock was set
+// back, or an older state was installed.
+func (t *Timeline) Note(now time.Time, revision int64) {
+	now = now.Truncate(time.Millisecond)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	end := len(t.points)
+	for end > 0 && (t.points[end-1].Revision > revision || !t.points[end-1].Time.Before(now)) {
+		end--
+	}
+	first := 0
+	for first < end-1 && now.Sub(t.points[first+1].Time) > kept {
+		first++
+	}
+	t.points = append(slices.Delete(t.points[:end], 0, first), Point{now, revision})
+	// Of a time without writes the first and the last point are enough.
+	if n := len(t.points); n > 2 && t.points[n-3].Revision == revision && t.points[n-2].Revision == revision {
+		t.points = slices.Delete(t.points, n-2, n-1)
+	}
+}
+
+// At returns the last point at or before a time. ok is false if the Timeline begins later; the point
+// is then the first one, or zero if there is none.
+func (t *Timeline) At(when time.Time) (p Point, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i, found := slices.BinarySearchFunc(t.points, when, func(p Point, when time.Time) int { return p.Time.Compare(when) })
+	switch {
+	case found:
+		return t.points[i], true
+	case i > 0:
+		return t.points[i-1], true
+	case len(t.points) > 0:
+		return t.points[0], false
+	}
+	return Point{}, false
+}
+
+// When returns the first point that has a revision: it was written before that time, and after the
+// point before. ok is false if the revision is older than the Timeline, or not written yet.
+func (t *Timeline) When(revision int64) (p Point, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	i, _ := slices.BinarySearchFunc(t.points, revision, func(p Point, revision int64) int {
+		if p.Revision < revision {
+			return -1
+		}
+		return 1 // the first of equal ones
+	})
+	if i == 0 || i == len(t.points) {
+		return Point{}, false
+	}
+	return t.points[i], true
+}
+
+// AppendTo encodes the points: for each the distances of time, in milliseconds, and revision from
+// the one before, as varints.
+func (t *Timeline) AppendTo(b []byte) []byte {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var last, revision int64
+	for _, p := range t.points {
+		ms := p.Time.UnixMilli()
+		b = binary.AppendUvarint(b, uint64(ms-last))
+		b = binary.AppendUvarint(b, uint64(p.Revision-revision))
+		last, revision = ms, p.Revision
+	}
+	return b
+}
+
+// Restore replaces the points by those that AppendTo has encoded. After an error nothing has changed.
+func (t *Timeline) Restore(b []byte) error {
+	var points []Point
+	var ms, revision int64
+	for c := (decode.Cursor{B: b}); len(c.B) > 0; {
+		step, writes := c.Uvarint(), c.Uvarint()
+		ms, revision = ms+int64(step), revision+int64(writes)
+		if c.Bad || int64(step) <= 0 || int64(writes) < 0 || ms < 0 || revision < 0 {
+			return errors.New("timeline: the points are malformed")
+		}
+		points = append(points, Point{time.UnixMilli(ms), revision})
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.points = points
+	return nil
+}
+
+// Between returns the points whose revisions are above after and not above upTo.
+func (t *Timeline) Between(after, upTo int64) []Point {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	var some []Point
+	for _, p := range t.points {
+		if p.Revision > after && p.Revision <= upTo {
+			some = append(some, p)
+		}
+	}
+	return some
+}

@@ -1,0 +1,84 @@
+package transfer
+
+import (
+	"errors"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/state"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/revlog"
+)
+
+// Incoming is a received state: durable, but not in use yet. Only one goroutine at a time may
+// use it. There are two ways to end it:
+//
+//	Open, Commit: the caller then owns log and store. Close if Commit fails.
+//	Discard
+type Incoming struct {
+	// Checkpoint is complete. Commit writes it, which makes this the member's state.
+	Checkpoint *checkpoint.Checkpoint
+	// Dir is the directory of the log. Manifest is the log's content. Log is open; the caller
+	// is its applier.
+	Dir      string
+	Manifest revlog.Manifest
+	Log      *revlog.Log
+
+	fs        vfs.FS
+	files     vfs.FS // fs, encrypted
+	store     *mvcc.Store
+	committed bool
+}
+
+// Open builds the index and returns the store. This takes one or two seconds per million
+// records, and about 200 bytes of memory per record. Call it in the background, before raft
+// receives the snapshot; installing the store is then only mvcc.Store.Replace. A second call
+// returns the same store.
+func (in *Incoming) Open(cfg mvcc.Config) (*mvcc.Store, error) {
+	if in.store != nil {
+		return in.store, nil
+	}
+	cfg.Log = in.Log
+	var err error
+	in.store, err = mvcc.Open(cfg, in.Position())
+	return in.store, err
+}
+
+// Position returns the position of the store.
+func (in *Incoming) Position() mvcc.Position {
+	hashes, _ := in.Checkpoint.Section(state.SectionHashes)
+	return mvcc.Position{
+		Revision: in.Checkpoint.Revision, CompactRev: in.Checkpoint.CompactRev,
+		Scheduled: in.Checkpoint.ScheduledCompact, HashCache: hashes,
+	}
+}
+
+// Commit writes the checkpoint. From its rename on a start finds the new state. After it
+// returns, the older checkpoints and their files can be deleted: they are useless, because the
+// raft log between them and the new state was never on this member.
+//
+// vfs.ErrNoSpace means that nothing has changed, and the caller may retry. After any other
+// error the checkpoint may be on disk or not.
+func (in *Incoming) Commit(snapDir string) error {
+	_, err := checkpoint.Write(in.files, snapDir, in.Checkpoint)
+	in.committed = !errors.Is(err, vfs.ErrNoSpace)
+	return err
+}
+
+// Discard deletes a state that was not committed. The next start deletes what is left after an
+// error.
+func (in *Incoming) Discard() error {
+	if in.committed {
+		return errors.New("transfer: a committed state was to be discarded")
+	}
+	return errors.Join(in.Close(), in.fs.RemoveAll(in.Dir))
+}
+
+// Close closes log and store. The files stay, as the next start may need them.
+func (in *Incoming) Close() error {
+	if in.store != nil {
+		in.store.Close()
+		in.store = nil
+	}
+	return in.Log.Close()
+}

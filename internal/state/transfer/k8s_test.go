@@ -1,0 +1,141 @@
+package transfer
+
+import (
+	"archive/tar"
+	"bytes"
+	"context"
+	"io"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/state/mvcc"
+	"keelson/internal/storage/etcddb"
+	"keelson/internal/testing/k8sdata"
+)
+
+// Properties of the data, as reported by etcd.
+const (
+	k8sRevision  = 31662
+	k8sCompacted = 31618
+	k8sHashKV    = 2442921583
+	k8sKeys      = 5907
+	k8sTerm      = 2
+	k8sMember    = 12328053997652247864
+)
+
+// k8sState returns the database as etcd left it.
+func k8sState(t *testing.T) []byte {
+	r := tar.NewReader(k8sdata.Open(t, "k8s-datadir.tar.gz"))
+	for {
+		h, err := r.Next()
+		must(t, err)
+		if filepath.ToSlash(h.Name) == "snap/db" || filepath.Base(h.Name) == "db" {
+			b, err := io.ReadAll(r)
+			must(t, err)
+			return b
+		}
+	}
+}
+
+// messageOf returns the message that etcd would send with a database.
+func messageOf(c *etcddb.Content) *pb.Message {
+	return &pb.Message{Snapshot: &pb.Snapshot{Metadata: &pb.SnapshotMetadata{
+		Index: proto.Uint64(uint64(c.Applied)), Term: proto.Uint64(uint64(c.AppliedTerm)),
+		ConfState: &pb.ConfState{Voters: []uint64{k8sMember}},
+	}}}
+}
+
+// TestKubernetes imports the database of a real etcd: revisions, hash, leases and members are
+// those that etcd reports. Exporting it gives the same content.
+func TestKubernetes(t *testing.T) {
+	snapshot, err := io.ReadAll(k8sdata.Open(t, "k8s.db.gz"))
+	must(t, err)
+	for what, b := range map[string][]byte{"snapshot": snapshot, "data directory": k8sState(t)} {
+		t.Run(what, func(t *testing.T) {
+			disk := vfs.OS{}
+			dir := filepath.ToSlash(t.TempDir())
+			must(t, vfs.WriteFile(disk, dir+"/source.db", b))
+			source, err := etcddb.Read(disk, dir+"/source.db")
+			must(t, err)
+			defer source.Close()
+			m := messageOf(&source.Content)
+			in, err := Receive(t.Context(), Options{FS: disk, StateDir: dir}, m, FormatDB, bytes.NewReader(b))
+			must(t, err)
+			store, err := in.Open(storeConfig())
+			must(t, err)
+			for store.CompactionPending() {
+				_, err := store.CompactStep(1000)
+				must(t, err)
+			}
+			if in.Checkpoint.AppliedTerm != k8sTerm || in.Checkpoint.Revision != k8sRevision || in.Checkpoint.CompactRev != k8sCompacted {
+				t.Errorf("term %d, revision %d, compacted %d", in.Checkpoint.AppliedTerm, in.Checkpoint.Revision, in.Checkpoint.CompactRev)
+			}
+			want := mvcc.KVHash{Hash: k8sHashKV, CompactRev: k8sCompacted, Revision: k8sRevision}
+			if h, _, err := store.HashKV(t.Context(), 0); err != nil || h != want {
+				t.Errorf("hash %+v %v, want %+v", h, err, want)
+			}
+			v := store.View()
+			if v.Keys() != k8sKeys {
+				t.Errorf("%d keys, want %d", v.Keys(), k8sKeys)
+			}
+			small, err := readSections(in.Checkpoint)
+			must(t, err)
+			if small.leases.Len() != len(source.Leases) {
+				t.Errorf("%d leases of %d", small.leases.Len(), len(source.Leases))
+			}
+			for _, l := range source.Leases {
+				if got, ok := small.leases.Lookup(l.ID); !ok || got.TTL != l.TTL || got.Remaining != l.Remaining {
+					t.Errorf("lease %+v is %+v", l, got)
+				}
+			}
+			if _, ok := small.members.Get(k8sMember); !ok || small.members.Version() != "3.7.0" {
+				t.Errorf("members %+v, version %s", small.members.All(), small.members.Version())
+			}
+
+			var out bytes.Buffer
+			s := &State{Checkpoint: *in.Checkpoint, Records: v.Records}
+			must(t, WriteDB(context.Background(), &out, DBOptions{StorageVersion: source.StorageVersion}, s, nil))
+			must(t, vfs.WriteFile(disk, dir+"/again.db", out.Bytes()))
+			again, err := etcddb.Read(disk, dir+"/again.db")
+			must(t, err)
+			defer again.Close()
+			sameDB(t, &again.Content, &source.Content)
+			v.Release()
+			must(t, in.Discard())
+		})
+	}
+}
+
+// sameDB compares two databases. If the compaction of the source is unfinished, only the
+// records that it retains are compared.
+func sameDB(t *testing.T, got, want *etcddb.Content) {
+	t.Helper()
+	list := func(c *etcddb.Content) map[base.Revision]string {
+		all := map[base.Revision]string{}
+		must(t, c.Records(func(rev base.Revision, tombstone bool, payload []byte) bool {
+			if tombstone {
+				payload = append([]byte("deleted "), payload...)
+			}
+			all[rev] = string(payload)
+			return true
+		}))
+		return all
+	}
+	if g, w := list(got), list(want); !reflect.DeepEqual(g, w) {
+		t.Errorf("%d records, the source has %d, or others", len(g), len(w))
+	}
+	g, w := *got, *want
+	g.Records, w.Records = nil, nil
+	w.ConfState, g.ConfState = nil, nil
+	w.ScheduledRev, g.ScheduledRev = 0, 0
+	if !reflect.DeepEqual(&g, &w) {
+		t.Errorf("got %+v\nwant %+v", g, w)
+	}
+}

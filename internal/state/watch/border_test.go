@@ -1,0 +1,149 @@
+package watch
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+)
+
+// revisionOf makes one revision of many events.
+func (h *harness) revisionOf(name string, events int) int64 {
+	changes := make([]change, events)
+	for i := range changes {
+		changes[i] = put(fmt.Sprintf("%s/%d", name, i), "")
+	}
+	return h.write(changes...)
+}
+
+// whole takes what is queued for a stream and counts the events of each revision.
+func (h *harness) whole(s *Stream) map[int64]int {
+	h.t.Helper()
+	got := map[int64]int{}
+	last := int64(0)
+	for _, r := range h.drainResponses(s) {
+		for _, raw := range r.Events {
+			rev := decodeEvent(h.t, raw).Kv.ModRevision
+			if rev < last {
+				h.t.Fatalf("revision %d after %d", rev, last)
+			}
+			last = rev
+			got[rev]++
+		}
+	}
+	return got
+}
+
+// TestLongRevisionsInHistory: wherever the limit of a reading of history falls, in a
+// revision, at its end or at its beginning, each watcher gets every event once.
+func TestLongRevisionsInHistory(t *testing.T) {
+	for _, sizes := range [][]int{
+		{25_000, 1},
+		{passEvents, 1, 1}, {passEvents - 1, 1, 1}, {passEvents - 1, 2, 1}, {1, passEvents, 1},
+		{1, 1, 3 * passEvents, 5, passEvents + 1, 2},
+	} {
+		t.Run(fmt.Sprint(sizes), func(t *testing.T) {
+			inBubble(t, Config{WatcherBytes: 1 << 30, StreamBytes: 1 << 30, TotalBytes: 1 << 40}, func(h *harness) {
+				for i, n := range sizes {
+					h.revisionOf(fmt.Sprint(i), n)
+				}
+				h.settle()
+				for first := range sizes { // one begins at each revision
+					s := h.hub.NewStream(nil)
+					s.Create(CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: int64(first) + 2})
+					got := h.whole(s)
+					for i, n := range sizes {
+						if i < first {
+							n = 0
+						}
+						if got[int64(i)+2] != n {
+							t.Errorf("from revision %d: %d events of revision %d, want %d", first+2, got[int64(i)+2], i+2, n)
+						}
+					}
+				}
+			})
+		})
+	}
+}
+
+// TestLongRevisionInGap: the same of what is published while history is read, up to which
+// the reading goes on at its end.
+func TestLongRevisionInGap(t *testing.T) {
+	for _, sizes := range [][]int{{3 * gapEvents, 1}, {gapEvents, 1}, {gapEvents - 1, 2, 1}, {1, 2 * gapEvents, 1}} {
+		t.Run(fmt.Sprint(sizes), func(t *testing.T) {
+			inBubble(t, Config{WatcherBytes: 1 << 30, StreamBytes: 1 << 30, TotalBytes: 1 << 40}, func(h *harness) {
+				h.revisionOf("before", 3)
+				h.settle()
+				h.store.onScan = func() func(int64) {
+					meanwhile := sync.OnceFunc(func() {
+						for i, n := range sizes {
+							h.revisionOf(fmt.Sprint(i), n)
+						}
+					})
+					return func(int64) { meanwhile() }
+				}()
+				s := h.hub.NewStream(nil)
+				s.Create(CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: 2})
+				got := h.whole(s)
+				for i, n := range append([]int{3}, sizes...) {
+					if got[int64(i)+2] != n {
+						t.Errorf("%d events of revision %d, want %d", got[int64(i)+2], i+2, n)
+					}
+				}
+			})
+		})
+	}
+}
+
+// turningClock calls turn when it is asked for the time.
+type turningClock struct {
+	clock.Clock
+	turn func()
+}
+
+func (c turningClock) Now() time.Time {
+	c.turn()
+	return c.Clock.Now()
+}
+
+// TestBatchDuringCreate: a change arrives while the first watcher is being created, at any step. It
+// is at or below the header revision of the answer, or it is delivered without waiting for the next
+// change.
+func TestBatchDuringCreate(t *testing.T) {
+	for _, start := range []int64{0, 2, 3, 4} {
+		for _, at := range []string{"the present is looked at", "progress is scheduled"} {
+			t.Run(fmt.Sprintf("from %d, when %s", start, at), func(t *testing.T) {
+				inBubble(t, Config{}, func(h *harness) {
+					h.write(put("k", "a")) // 2
+					h.settle()
+					s := h.hub.NewStream(nil)
+					turn := sync.OnceFunc(func() { h.write(put("k", "b")) }) // 3
+					if at == "progress is scheduled" {
+						h.hub.cfg.Clock = turningClock{h.clock, turn}
+					} else {
+						h.store.onAcquire = turn
+					}
+					s.Create(CreateRequest{KeyRange: single("k"), StartRev: start, ProgressNotify: true})
+					lines := h.drain(s)
+					told := strings.Contains(strings.Join(lines, " "), "k=b/3")
+					switch {
+					case start == 0 && lines[0] == "0@3: created":
+						if told {
+							t.Errorf("told what came before: %v", lines)
+						}
+					case told != (start < 4):
+						t.Errorf("told %v", lines)
+					}
+					h.write(put("k", "c")) // 4
+					if after := h.drain(s); len(after) != 1 || after[0] != "0@4: k=c/4" {
+						t.Errorf("the next change: %v", after)
+					}
+				})
+			})
+		}
+	}
+}

@@ -1,0 +1,394 @@
+package watch
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+)
+
+// Limits of one catch-up pass. They keep it to some ten milliseconds and a few MiB: a long history
+// does not delay a short one, and clients get events while the rest is read.
+const (
+	passWatchers  = 512      // watchers served together
+	passLookAhead = 4096     // unsynced watchers examined for a pass
+	passWindow    = 10_000   // revisions between the position of the first watcher and those of the others
+	passEvents    = 10_000   // events read
+	passMatches   = 64 << 10 // events found, counted per watcher
+	passBytes     = 16 << 20 // bytes encoded, shared ones once
+
+	// A revision is read as a whole. passWide collectors of a pass may get more than wideEvents of one.
+	// The others get it in a later pass.
+	passWide, wideEvents = 8, 4096
+
+	// maxResponseRevisions limits the distinct revisions in one catch-up response.
+	maxResponseRevisions = 1000
+
+	// gapRevisions and gapEvents limit what a pass reads with Hub.mu held, to reach the matcher:
+	// about a millisecond.
+	gapRevisions = 256
+	gapEvents    = 1024
+)
+
+// pass is one scan of history for several watchers, by one worker.
+type pass struct {
+	hub        *Hub
+	view       SourceView
+	local      bool // view is of Config.LocalSource
+	collectors []*collector
+	set        matchSet
+	open       int // collectors that are not full
+	byWanted   map[wanted]*collector
+	chunk      int // bytes that fill a collector
+
+	events  int // read by the current scan
+	limit   int // of events for the current scan
+	matches int
+	bytes   int
+	wide    int // collectors with more than wideEvents of a revision
+
+	// The revision being read; 0 between scans.
+	main    int64
+	touched []*collector
+	hits    []*group
+	stopped []*watcher // by the present event; they are still in set
+	last    *collector // the one queued last
+}
+
+// collector collects the next response of one watcher, from revision next on. When it is full, next
+// is where the following response starts.
+type collector struct {
+	w         *watcher
+	source    *collector // collects for it: itself, or an earlier one that wants the same
+	next      int64
+	found     []*body // single events
+	body      *body   // all of found, once queued
+	bytes     int
+	revisions int
+	whole     int // events of found whose revision is complete
+	full      bool
+	err       error // why the watcher's next event cannot be read; full is set then
+}
+
+// catchUp is the loop of a worker.
+func (h *Hub) catchUp() {
+	for {
+		p := h.nextPass()
+		if p == nil {
+			return
+		}
+		if len(p.collectors) == 0 {
+			continue
+		}
+		from := p.collectors[0].next
+		for _, l := range p.collectors {
+			from = min(from, l.next)
+		}
+		to := p.view.Revision()
+		end, err := p.scan(from, to, passEvents)
+		h.finishPass(p, end, err)
+	}
+}
+
+// nextPass waits for unsynced watchers and returns a pass for some of them, nil after close. Unless
+// the pass is empty it holds a view.
+func (h *Hub) nextPass() *pass {
+	h.mu.Lock()
+	defer h.unlock()
+	for h.unsynced.n == 0 && !h.closed {
+		h.unsyncedFilled.Wait()
+	}
+	if h.closed {
+		return nil
+	}
+	p := &pass{hub: h, view: h.cfg.Source(), chunk: h.cfg.WatcherBytes / 2, byWanted: map[wanted]*collector{}}
+	if h.isFull() {
+		p.chunk = h.cfg.WatcherBytes / 64 // the total limit is reached: small steps
+	}
+	compacted := max(h.compacted, p.view.CompactRevision())
+	h.fillLocked(p, compacted)
+	if h.unsynced.n > 0 {
+		h.unsyncedFilled.Signal()
+	}
+	if len(p.collectors) == 0 {
+		p.view.Release()
+		p.view = nil
+	}
+	return p
+}
+
+// fillLocked moves unsynced watchers into p: the one that waited longest, and others near its
+// position.
+func (h *Hub) fillLocked(p *pass, compacted int64) {
+	first := h.unsynced.first.next
+	looked := 0
+	for w := h.unsynced.first; w != nil && len(p.collectors) < passWatchers && looked < passLookAhead; looked++ {
+		following := w.newer
+		switch {
+		case w.next < compacted:
+			h.cancelCompactedLocked(w, compacted)
+		case w.next > first+passWindow || w.next < first-passWindow:
+		case h.parkIfFullLocked(w):
+			h.toPausedLocked(w, w.next)
+		case !h.admits(w, int64(w.needs)):
+			h.toStarvedLocked(w)
+		default:
+			h.leaveLocked(w)
+			h.setStateLocked(w, scanning)
+			p.add(w)
+		}
+		w = following
+	}
+}
+
+// parkIfFullLocked parks w if its queue is full, and reports whether it did.
+func (h *Hub) parkIfFullLocked(w *watcher) bool {
+	w.stream.mu.Lock()
+	defer w.stream.mu.Unlock()
+	if !w.stream.isFullLocked(w) {
+		return false
+	}
+	w.stream.parkLocked(w)
+	return true
+}
+
+func (p *pass) add(w *watcher) {
+	key := wanted{w.keys, w.interest, w.next}
+	l := &collector{w: w, next: w.next, source: p.byWanted[key]}
+	w.collector = l
+	p.collectors = append(p.collectors, l)
+	if l.source == nil {
+		l.source, p.byWanted[key] = l, l
+		p.set.add(w)
+		p.open++
+	}
+}
+
+// wanted is equal for watchers that get the same response.
+type wanted struct {
+	keys     keySet
+	interest interest
+	next     int64
+}
+
+// scan collects the events of whole revisions up to to, until a limit is reached. It returns the
+// first revision not read. After an error that is the revision that could not be read, and none of
+// its events are collected.
+func (p *pass) scan(from, to int64, limit int) (end int64, err error) {
+	p.events, p.limit, p.main = 0, limit, 0
+	end = to + 1
+	err = p.view.Scan(from, to, func(ev base.Event) bool {
+		if ev.Rev.Main != p.main {
+			p.endRevision()
+			if p.isDone() {
+				end = ev.Rev.Main
+				return false
+			}
+			p.main = ev.Rev.Main
+		}
+		p.match(&ev)
+		return true
+	})
+	if err != nil {
+		for _, l := range p.touched {
+			l.rollBack()
+		}
+		p.touched = p.touched[:0]
+		return max(from, p.main), err
+	}
+	p.endRevision()
+	return end, nil
+}
+
+func (p *pass) isDone() bool {
+	if p.open == 0 || p.events >= p.limit || p.matches >= passMatches || p.bytes >= passBytes {
+		return true
+	}
+	select {
+	case <-p.hub.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// match adds ev to the collectors that want it.
+func (p *pass) match(ev *base.Event) {
+	p.events++
+	var shared sharedEvent
+	prevs := prevReader{view: p.view}
+	p.hits = p.set.appendMatches(p.hits[:0], ev.Key)
+	for _, g := range p.hits {
+		if !g.interest.wants(ev) {
+			continue
+		}
+		for _, w := range g.watchers {
+			l := w.collector
+			if l.full || ev.Rev.Main < l.next {
+				continue
+			}
+			if len(l.found)-l.whole == wideEvents {
+				if p.wide++; p.wide > passWide {
+					p.stop(l)
+					continue
+				}
+			}
+			e, err := shared.forInterest(g.interest, ev, &prevs)
+			if err != nil { // the error concerns only watchers that want the previous value
+				if p.stop(l); !p.local {
+					l.err = err
+				}
+				continue
+			}
+			if l.whole == len(l.found) {
+				p.touched = append(p.touched, l)
+			}
+			l.found = append(l.found, e)
+			l.bytes += responseBytes + e.bytes
+			p.matches++
+		}
+	}
+	p.bytes += shared.bytes()
+	for _, w := range p.stopped {
+		p.set.remove(w)
+	}
+	p.stopped = p.stopped[:0]
+}
+
+// stop ends the response of a collector before the present revision.
+func (p *pass) stop(l *collector) {
+	l.rollBack()
+	l.full, l.next = true, p.main
+	p.open--
+	p.stopped = append(p.stopped, l.w)
+}
+
+// endRevision completes the present revision, and closes the collectors that are full.
+func (p *pass) endRevision() {
+	for _, l := range p.touched {
+		if l.full { // failed in this revision
+			continue
+		}
+		l.whole = len(l.found)
+		l.revisions++
+		if l.revisions >= maxResponseRevisions || l.bytes >= p.chunk {
+			l.full = true
+			l.next = p.main + 1
+			p.open--
+		}
+	}
+	p.touched = p.touched[:0]
+}
+
+// rollBack removes the events of the incomplete revision.
+func (l *collector) rollBack() {
+	for _, e := range l.found[l.whole:] {
+		l.bytes -= responseBytes + e.bytes
+	}
+	clear(l.found[l.whole:])
+	l.found = l.found[:l.whole]
+}
+
+// finishPass queues what was found and sets the new state of each watcher. end is the first
+// revision not read. docs/flow-watch.md explains why no event is lost or repeated.
+func (h *Hub) finishPass(p *pass, end int64, err error) {
+	h.mu.Lock()
+	defer h.unlock()
+	header := p.view.Revision()
+	if err == nil && end == header+1 && end <= h.matched && h.matched-end < gapRevisions && p.open > 0 {
+		p.view.Release()
+		p.view, p.local = h.cfg.LocalSource(), true
+		header = p.view.Revision()
+		end, _ = p.scan(end, h.matched, gapEvents) // the next pass repeats a read that failed
+	}
+	compacted := max(h.compacted, p.view.CompactRevision())
+	p.view.Release()
+
+	for _, l := range p.collectors {
+		l.next, l.full, l.err = l.source.next, l.source.full, l.source.err
+	}
+	for _, l := range p.collectors {
+		l.w.collector, l.w.group = nil, nil
+		if l.w.state != scanning {
+			l.w.keys = keySet{}
+			continue
+		}
+		if !p.queue(l.w, l.source, header) {
+			l.err = nil
+			h.toStarvedLocked(l.w)
+			continue
+		}
+		if !l.full && l.next <= end { // else the pass stopped before its part
+			l.next, l.err = end, err
+		}
+		h.placeLocked(l, compacted)
+	}
+	h.logUnreadable(p, end)
+}
+
+// placeLocked sets the state of a watcher after a pass.
+func (h *Hub) placeLocked(l *collector, compacted int64) {
+	w := l.w
+	w.next = l.next
+	switch {
+	case l.err != nil && w.next < compacted && errors.Is(l.err, errs.ErrCompacted):
+		h.cancelCompactedLocked(w, compacted)
+		l.err = nil
+	case l.err != nil:
+		h.failLocked(w, l.err)
+	case w.next > h.matched:
+		h.toSyncedLocked(w)
+	case h.parkIfFullLocked(w):
+		h.toPausedLocked(w, w.next)
+	default:
+		h.toUnsyncedLocked(w, w.next)
+	}
+}
+
+// logUnreadable logs one line for all watchers whose history cannot be read.
+func (h *Hub) logUnreadable(p *pass, end int64) {
+	var err error
+	failed := 0
+	for _, l := range p.collectors {
+		if l.err != nil {
+			err = l.err
+			failed++
+		}
+	}
+	if failed > 0 {
+		h.cfg.Logger.Error("history cannot be read, the watchers that need it are cancelled",
+			zap.Int64("up-to-revision", end), zap.Int("watchers", failed), zap.Error(err))
+	}
+}
+
+// queue queues the collected events as one response. Watchers with the same events share it, as
+// after a common loss of connection. It returns false if there is no memory for the response.
+func (p *pass) queue(w *watcher, l *collector, header int64) bool {
+	if len(l.found) == 0 {
+		return true
+	}
+	s := w.stream
+	switch {
+	case l.body != nil:
+	case p.last != nil && slices.Equal(p.last.found, l.found):
+		l.body = p.last.body
+	case !p.hub.admits(w, int64(l.bytes)):
+		w.needs = int32(min(l.bytes, math.MaxInt32))
+		return false
+	default:
+		if l.body = join(l.found); l.body.chargedTo == nil {
+			l.body.chargedTo = s.client
+		}
+	}
+	p.last, w.needs = l, 0
+	p.hub.hold(l.body, 1)
+	p.hub.queuedEvents.Add(uint64(len(l.found)))
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.pushEventsLocked(w, l.body, header)
+	return true
+}

@@ -1,0 +1,315 @@
+package watch
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/errs"
+)
+
+// Reasons of refused creates. Clients get them as cancel_reason.
+const (
+	reasonEmptyRange  = "mvcc: watcher range is empty"
+	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
+	reasonTooMany     = "etcdserver: too many watchers on this connection, or on this member"
+)
+
+// noWatchID is the id in responses that concern no watcher, and in progress messages for all of a
+// stream.
+const noWatchID = -1
+
+// CreateRequest is a WatchCreateRequest.
+type CreateRequest struct {
+	base.KeyRange        // an empty Key means the byte 0x00
+	StartRev       int64 // first revision wanted; 0: the next one
+	WatchID        int64 // 0: the stream chooses
+	ProgressNotify bool
+	NoPut          bool
+	NoDelete       bool
+	PrevKV         bool
+	Fragment       bool
+}
+
+// Stream is the server side of one gRPC Watch stream: its watchers and the queue of responses. One
+// goroutine at a time calls Create, Refuse, Cancel and Progress, in the order of the requests. One
+// goroutine at a time takes responses, with Next, or with Take if the stream has a ReadyList. Close
+// may be called from any.
+type Stream struct {
+	// Set once.
+	hub      *Hub
+	born     time.Time
+	interval time.Duration // between progress ticks, jitter included
+	served   *ReadyList    // nil: Next serves the stream
+	owner    Owner         // nil without a ReadyList
+	client   *client
+	notify   chan struct{} // wakes Next; holds one token
+
+	// Guarded by Hub.mu.
+	watchers  watcherTable // one cancelled by compaction stays until the client cancels it
+	nextID    int64
+	active    int        // watchers that are not cancelled
+	slow      int        // of these, not synced
+	ahead     []*watcher // watchers whose progressAt was above matched, see reachedStartsLocked
+	askedAt   int64      // a requested progress message is sent when matched is here; 0: none
+	notifiers []*watcher // watchers with periodic progress; cancelled ones are removed at a tick
+	tickAt    time.Time  // of the next progress tick
+	tickSlot  int        // index in Hub.ticks+1; 0: no ticks
+
+	room sync.Cond // signalled when answers falls below the limit, and by Close
+
+	mu     sync.Mutex
+	closed bool // written with both locks held: either is enough to read it
+
+	// Guarded by mu. What each response needs comes first.
+	notified      bool   // the taker was notified of the content, or of Close
+	pushed        uint16 // responses with events so far; wraps around
+	queue         fifo[queuedResponse]
+	fragmentAt    int     // events of the first response that were taken
+	pendingBytes  int     // of events in queue
+	pendingEvents int     // in queue
+	lastPushed    *body   // body of the last response; its bytes are counted already
+	sinceAnswer   int     // so many responses at the end of queue, at most all, are no answers
+	population    int     // number of watchers, for the size of the queue's buffer
+	taken, sent   int64   // responses that have left the queue; of these, those known to be sent
+	sending       []*body // of the Shared responses of the last take
+
+	answers       int              // in queue
+	parked        []*watcher       // paused watchers
+	charged       [memoryKinds]int // its part of client.bytes
+	queuedAtCheck int64            // see checkStalled
+}
+
+// NewStream opens a stream for Next. Streams with an equal client share the limits of a client. nil
+// shares them with no other.
+func (h *Hub) NewStream(client any) *Stream {
+	return h.open(&Stream{notify: make(chan struct{}, 1)}, client)
+}
+
+// Owner sends the responses of a stream with a ReadyList.
+type Owner interface {
+	// Stalled means that memory is short, and that the stream has not sent in a minute what it had
+	// queued. The owner ends it, unless its client still reads. It must not block. One goroutine calls
+	// it, with no lock held. A stream for Next is closed instead.
+	Stalled()
+}
+
+// NewServedStream is NewStream for Take. l returns the stream when there is something to take.
+func (h *Hub) NewServedStream(l *ReadyList, owner Owner, client any) *Stream {
+	return h.open(&Stream{served: l, owner: owner}, client)
+}
+
+// Owner returns the owner given to NewServedStream.
+func (s *Stream) Owner() Owner { return s.owner }
+
+func (h *Hub) open(s *Stream, client any) *Stream {
+	s.hub, s.born, s.interval = h, h.cfg.Clock.Now(), h.cfg.ProgressInterval
+	s.room.L = &s.mu
+	h.mu.Lock()
+	defer h.unlock()
+	if jitter := int64(s.interval / 10); h.cfg.Rand != nil && jitter > 0 {
+		s.interval += time.Duration(h.cfg.Rand.Int64N(jitter))
+	}
+	h.streams[s], s.client = struct{}{}, h.clientLocked(client)
+	if h.closed {
+		h.closeStreamLocked(s)
+	}
+	return s
+}
+
+// Create adds a watcher or refuses it, and queues one answer. Call it before checking permissions
+// if StartRev is negative. It waits while too many answers are queued, unless the stream has a
+// ReadyList: see HasRoom.
+func (s *Stream) Create(req CreateRequest) {
+	h := s.hub
+	s.waitForRoom()
+	h.mu.Lock()
+	defer h.unlock()
+	if s.closed {
+		return
+	}
+	h.watchers.Add(1) // before the present is read, see inbox.put
+	if !s.createLocked(req) {
+		h.watchers.Add(-1)
+	}
+}
+
+// createLocked reports whether a watcher was created, even if it is cancelled already.
+func (s *Stream) createLocked(req CreateRequest) bool {
+	h := s.hub
+	// Read with the lock held, the present is not older than matched. So a watcher that starts
+	// there misses nothing.
+	revision, compacted := h.present()
+	if len(req.Key) == 0 {
+		req.Key = []byte{0}
+	}
+	if reason := s.refusalLocked(req); reason != "" {
+		s.pushAnswer(refused(reason, revision))
+		return false
+	}
+	h.skipLocked()
+	w := s.newWatcherLocked(req, revision)
+	s.pushAnswer(Response{WatchID: w.id, Created: true, HeaderRevision: revision})
+	compacted = max(compacted, h.compacted)
+	switch {
+	case req.StartRev == 0:
+		w.next = revision + 1
+		h.toSyncedLocked(w)
+	case req.StartRev < compacted:
+		h.cancelCompactedLocked(w, compacted)
+	case req.StartRev > h.matched:
+		w.next = req.StartRev
+		h.toSyncedLocked(w)
+	default:
+		h.toUnsyncedLocked(w, req.StartRev)
+	}
+	return true
+}
+
+// refusalLocked returns why req cannot be served, "" if it can.
+func (s *Stream) refusalLocked(req CreateRequest) string {
+	if req.StartRev < 0 {
+		return errs.ErrCompacted.Text
+	}
+	if req.IsEmpty() {
+		return reasonEmptyRange
+	}
+	if w := s.watchers.get(req.WatchID); req.WatchID != 0 && w != nil && w.state != cancelled {
+		return reasonDuplicateID
+	}
+	if !s.fits(ofWatchers, req.bytes()) {
+		return reasonTooMany
+	}
+	return ""
+}
+
+func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
+	id := req.WatchID
+	if id == 0 {
+		for s.watchers.get(s.nextID) != nil {
+			s.nextID++
+		}
+		id = s.nextID
+		s.nextID++
+	}
+	w := &watcher{
+		stream:     s,
+		id:         id,
+		keys:       newKeySet(req.KeyRange),
+		interest:   req.interest(),
+		fragment:   req.Fragment,
+		notify:     req.ProgressNotify,
+		progressAt: max(req.StartRev, revision),
+		parkedSlot: -1,
+	}
+	if s.watchers.get(id) != nil { // cancelled by a compaction
+		s.removeLocked(id)
+	}
+	s.watchers.put(w)
+	s.active++
+	if w.progressAt > s.hub.matched {
+		s.ahead = s.appendLocked(s.ahead, w)
+	}
+	if w.notify {
+		s.notifiers = s.appendLocked(s.notifiers, w)
+		s.hub.startTicksLocked(s)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.population = s.watchers.len()
+	s.chargeLocked(ofWatchers, req.bytes())
+	return w
+}
+
+// appendLocked appends w to a list that keeps cancelled watchers for a while. It removes them when
+// they are more than half.
+func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
+	if len(list) > 2*s.active {
+		list = slices.DeleteFunc(list, func(w *watcher) bool { return w.state == cancelled })
+	}
+	return append(list, w)
+}
+
+// removeLocked forgets the id of a cancelled watcher.
+func (s *Stream) removeLocked(id int64) {
+	s.watchers.remove(id)
+	s.charge(ofWatchers, -watcherBytes)
+}
+
+func (r *CreateRequest) interest() (i interest) {
+	if r.NoPut {
+		i |= withoutPuts
+	}
+	if r.NoDelete {
+		i |= withoutDeletes
+	}
+	if r.PrevKV {
+		i |= withPrevious
+	}
+	return i
+}
+
+func refused(reason string, revision int64) Response {
+	return Response{WatchID: noWatchID, Created: true, Canceled: true, CancelReason: reason, HeaderRevision: revision}
+}
+
+// Refuse answers a create without permission.
+func (s *Stream) Refuse(reason string) {
+	s.waitForRoom()
+	s.hub.mu.Lock()
+	defer s.hub.unlock()
+	if s.closed {
+		return
+	}
+	revision, _ := s.hub.present()
+	s.pushAnswer(refused(reason, revision))
+}
+
+// Cancel cancels the watcher id. The answer is its last response. An unknown id gets no answer.
+func (s *Stream) Cancel(id int64) {
+	h := s.hub
+	s.waitForRoom()
+	h.mu.Lock()
+	defer h.unlock()
+	w := s.watchers.get(id)
+	if s.closed || w == nil {
+		return
+	}
+	h.toCancelledLocked(w)
+	s.removeLocked(id)
+	revision, _ := h.present()
+	s.pushAnswer(Response{WatchID: id, Canceled: true, HeaderRevision: revision})
+}
+
+// Close closes the stream and frees its queue. It may be called more than once.
+func (s *Stream) Close() {
+	s.hub.mu.Lock()
+	defer s.hub.unlock()
+	s.hub.closeStreamLocked(s)
+}
+
+func (h *Hub) closeStreamLocked(s *Stream) {
+	if s.closed {
+		return
+	}
+	delete(h.streams, s)
+	s.watchers.each(h.toCancelledLocked)
+	s.watchers, s.notifiers, s.ahead = watcherTable{}, nil, nil
+	h.stopTicksLocked(s)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.closed = true
+	for s.queue.len() > 0 {
+		b := s.queue.front().body
+		s.dropFrontLocked()
+		if b != nil {
+			h.drop(b, 1)
+		}
+	}
+	s.sentLocked()
+	h.releaseClientLocked(s)
+	s.notified = false
+	s.readyLocked()
+	s.room.Broadcast()
+}

@@ -1,0 +1,212 @@
+package watch
+
+import (
+	"math"
+	"sync"
+
+	"keelson/internal/base/wire"
+)
+
+const (
+	// fragmentOverheadBytes is more than an encoded WatchResponse takes without its events.
+	fragmentOverheadBytes = 64
+
+	maxInt = math.MaxInt
+)
+
+// Take fills dst with queued responses, without waiting, for streams with a ReadyList. It stops
+// after the response with which the events reach limitBytes. If more is true, call Take again or
+// return the stream with ReadyList.Return. Otherwise the list returns the stream when there is
+// more. The error is ErrClosed.
+//
+// A response is Shared if it is large, or reaches limitBytes alone. Make the next call when it is
+// sent.
+func (s *Stream) Take(dst []Response, limitBytes int) (n int, more bool, err error) {
+	return s.take(dst, limitBytes)
+}
+
+// take fills dst. When the queue is empty, the next response notifies the taker again.
+func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err error) {
+	var few [4]*watcher
+	resumed := few[:0]
+	taken := bodyRun{hub: s.hub}
+	bytes := 0
+	s.mu.Lock()
+	if s.sent != s.taken {
+		s.sentLocked()
+	}
+	for n < len(dst) && bytes < limitBytes && s.queue.len() > 0 {
+		r := &dst[n]
+		n++
+		front := s.queue.front()
+		if front.answer != nil {
+			*r = *front.answer
+			s.dropFrontLocked()
+			continue
+		}
+		w, before := front.w, s.pendingBytes
+		bytes += front.body.bytes
+		whole := s.fragmentAt == 0
+		complete := s.takeEventsLocked(r, front)
+		r.Shared = front.body.bytes >= min(largeBytes, limitBytes)
+		if complete {
+			if whole && !r.Shared && s.queue.len() > gatherAbove {
+				bytes += s.gatherLocked(r, &taken)
+			}
+			if r.Shared {
+				s.sending = append(s.sending, front.body)
+			} else {
+				taken.add(front.body)
+			}
+			s.dropFrontLocked()
+			resumed = s.drainedLocked(resumed, w, before)
+		}
+		w.sentSinceTick = true
+	}
+	if more = s.queue.len() > 0 || len(s.sending) > 0; !more {
+		s.notified, s.sent = false, s.taken
+	}
+	if n == 0 && s.closed {
+		err = ErrClosed
+	}
+	s.mu.Unlock()
+	taken.end()
+	if len(resumed) > 0 {
+		s.hub.resume(resumed)
+	}
+	return n, more, err
+}
+
+// takeEventsLocked takes the front response or a fragment of it. It reports whether that was
+// the last of it.
+func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse) bool {
+	*r = Response{WatchID: e.w.id, HeaderRevision: e.header, Events: e.body.events[s.fragmentAt:]}
+	if !e.w.fragment {
+		r.EventBytes = e.body.bytes + int(e.body.framing)
+	} else {
+		for i, ev := range r.Events {
+			size := wire.SizeFraming(len(ev)) + len(ev)
+			if i > 0 && fragmentOverheadBytes+r.EventBytes+size >= s.hub.cfg.MaxFragmentBytes {
+				r.Fragment, r.Events = true, r.Events[:i]
+				s.fragmentAt += i
+				return false
+			}
+			r.EventBytes += size
+		}
+	}
+	s.fragmentAt = 0
+	return true
+}
+
+// bodyRun releases equal bodies in a row together, so that goroutines contend less for their
+// counters.
+type bodyRun struct {
+	hub  *Hub
+	body *body
+	n    int32
+}
+
+func (r *bodyRun) add(b *body) {
+	if b != r.body {
+		r.end()
+		r.body = b
+	}
+	r.n++
+}
+
+func (r *bodyRun) end() {
+	if r.body != nil {
+		r.hub.drop(r.body, r.n)
+	}
+	r.body, r.n = nil, 0
+}
+
+// ReadyList returns streams with queued responses, so that one goroutine can serve many streams. It
+// returns a stream once, until Take has emptied its queue.
+type ReadyList struct {
+	mu      sync.Mutex
+	filled  sync.Cond // streams or closed changed
+	streams []*Stream // at most all open ones
+	closed  bool
+
+	staged []*Stream // guarded by Hub.mu; added to streams when it is released
+}
+
+// NewReadyList returns an empty list.
+func NewReadyList() *ReadyList {
+	l := &ReadyList{}
+	l.filled.L = &l.mu
+	return l
+}
+
+// Wait waits for streams and returns all of them, in the order in which they became ready. It uses
+// the memory of spare again. After Close it returns false.
+func (l *ReadyList) Wait(spare []*Stream) ([]*Stream, bool) {
+	clear(spare)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for len(l.streams) == 0 && !l.closed {
+		l.filled.Wait()
+	}
+	if l.closed {
+		return nil, false
+	}
+	out := l.streams
+	l.streams = spare[:0]
+	return out, true
+}
+
+// Return adds a stream whose queue was not emptied.
+func (l *ReadyList) Return(s *Stream) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.closed {
+		l.streams = append(l.streams, s)
+		l.filled.Signal()
+	}
+}
+
+// Close ends Wait. It does not close the streams.
+func (l *ReadyList) Close() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.closed, l.streams = true, nil
+	l.filled.Broadcast()
+}
+
+func (l *ReadyList) add(ss []*Stream) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return
+	}
+	l.streams = append(l.streams, ss...)
+	l.filled.Signal()
+}
+
+// stageLocked adds a stream to its list when Hub.mu is released, together with the others of the
+// round. So a connection with many streams is written once.
+func (h *Hub) stageLocked(s *Stream) {
+	l := s.served
+	if len(l.staged) == 0 {
+		h.staged = append(h.staged, l)
+	}
+	l.staged = append(l.staged, s)
+}
+
+// notifyReadyLocked adds the staged streams to their lists.
+func (h *Hub) notifyReadyLocked() {
+	for _, l := range h.staged {
+		l.add(l.staged)
+		clear(l.staged)
+		l.staged = l.staged[:0]
+	}
+	clear(h.staged)
+	h.staged = h.staged[:0]
+}
+
+// unlock releases Hub.mu and notifies the ready lists.
+func (h *Hub) unlock() {
+	h.notifyReadyLocked()
+	h.mu.Unlock()
+}

@@ -1,0 +1,138 @@
+package watch
+
+import (
+	"container/heap"
+	"time"
+
+	"keelson/internal/base/clock"
+)
+
+// Periodic progress. A stream with watchers that want it has a tick at each multiple of its
+// interval since it was opened. One goroutine, the timekeeper, serves all streams.
+
+// tickHeap is a heap of the streams with ticks, the next one first.
+type tickHeap []*Stream
+
+func (t tickHeap) Len() int           { return len(t) }
+func (t tickHeap) Less(i, j int) bool { return t[i].tickAt.Before(t[j].tickAt) }
+func (t tickHeap) Swap(i, j int) {
+	t[i], t[j] = t[j], t[i]
+	t[i].tickSlot, t[j].tickSlot = i+1, j+1
+}
+
+func (t *tickHeap) Push(s any) {
+	*t = append(*t, s.(*Stream))
+	s.(*Stream).tickSlot = len(*t)
+}
+
+func (t *tickHeap) Pop() any {
+	last := len(*t) - 1
+	s := (*t)[last]
+	(*t)[last] = nil
+	*t = (*t)[:last]
+	s.tickSlot = 0
+	return s
+}
+
+// startTicksLocked starts the ticks of s, if it has none. They are multiples of the interval since
+// the stream was opened.
+func (h *Hub) startTicksLocked(s *Stream) {
+	if s.tickSlot != 0 {
+		return
+	}
+	now := h.cfg.Clock.Now()
+	s.tickAt = now.Add(s.interval - now.Sub(s.born)%s.interval)
+	heap.Push(&h.ticks, s)
+	if h.ticks[0] == s {
+		h.wakeTimekeeper()
+	}
+}
+
+func (h *Hub) stopTicksLocked(s *Stream) {
+	if s.tickSlot != 0 {
+		heap.Remove(&h.ticks, s.tickSlot-1)
+	}
+}
+
+// wakeTimekeeper makes the timekeeper look at the heap.
+func (h *Hub) wakeTimekeeper() {
+	select {
+	case h.ticksChanged <- struct{}{}:
+	default:
+	}
+}
+
+// keepTime is the loop of the timekeeper.
+func (h *Hub) keepTime() {
+	var timer clock.Timer
+	var due <-chan time.Time
+	for {
+		wait := h.tickDue()
+		if retry := h.handlePressure(); retry > 0 && (wait == 0 || retry < wait) {
+			wait = retry
+		}
+		if wait > 0 {
+			if timer == nil {
+				timer = h.cfg.Clock.NewTimer(wait)
+				due = timer.C()
+				defer timer.Stop()
+			} else {
+				timer.Reset(wait)
+			}
+		}
+		select {
+		case <-due:
+		case <-h.ticksChanged:
+		case <-h.done:
+			return
+		}
+	}
+}
+
+// tickDue handles all due ticks. It returns the time until the next one, 0 if there is none.
+func (h *Hub) tickDue() (wait time.Duration) {
+	now := h.cfg.Clock.Now()
+	for {
+		h.mu.Lock()
+		if len(h.ticks) == 0 || h.closed {
+			h.mu.Unlock()
+			return 0
+		}
+		s := h.ticks[0]
+		if wait = s.tickAt.Sub(now); wait > 0 {
+			h.mu.Unlock()
+			return wait
+		}
+		h.progressTickLocked(s, now)
+		h.unlock()
+	}
+}
+
+// progressTickLocked queues a progress message for each watcher that wants it and got nothing since
+// the last tick.
+func (h *Hub) progressTickLocked(s *Stream, now time.Time) {
+	s.tickAt = now.Add(s.interval)
+	heap.Fix(&h.ticks, s.tickSlot-1)
+	h.skipLocked()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	kept := s.notifiers[:0]
+	for _, w := range s.notifiers {
+		if w.state == cancelled {
+			continue
+		}
+		kept = append(kept, w)
+		quiet := !w.sentSinceTick
+		w.sentSinceTick = false
+		if quiet && w.state == synced && w.progressAt <= h.matched && !w.progressQueued {
+			w.progressQueued = true
+			s.pushAnswerLocked(w, Response{WatchID: w.id, HeaderRevision: h.matched})
+		}
+	}
+	clear(s.notifiers[len(kept):])
+	s.notifiers = kept
+	if len(kept) == 0 {
+		s.notifiers = nil
+		h.stopTicksLocked(s)
+	}
+}

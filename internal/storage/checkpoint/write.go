@@ -1,0 +1,81 @@
+package checkpoint
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"keelson/internal/base/vfs"
+)
+
+// tmpName is the file that Write writes. Load ignores it. The fixed name prevents that several
+// are left after crashes.
+const tmpName = "next" + suffix + ".tmp"
+
+// Write writes a checkpoint, makes it durable and returns its base name. The order of the steps
+// matters: the content is durable before the rename, and the name is durable before the caller
+// deletes what the checkpoint replaces.
+//
+// Until the rename an error leaves the directory unchanged, so the caller may retry after
+// vfs.ErrNoSpace. It must not retry after a failed sync.
+func Write(fsys vfs.FS, dir string, c *Checkpoint) (name string, err error) {
+	data, err := c.Encode()
+	if err != nil {
+		return "", err
+	}
+	// Reserve may have created the file: its space may be the last on the disk.
+	f, err := openTmp(fsys, dir+"/"+tmpName)
+	if err != nil {
+		return "", fmt.Errorf("checkpoint: %w", err)
+	}
+	if _, err = f.WriteAt(data, 0); err == nil {
+		// Remove the reserved space, or the rest of a failed attempt.
+		err = f.Truncate(int64(len(data)))
+	}
+	name = FileName(c.Applied)
+	if err := vfs.Replace(fsys, f, dir+"/"+name, err); err != nil {
+		return "", fmt.Errorf("checkpoint: %w", err)
+	}
+	return name, nil
+}
+
+func openTmp(fsys vfs.FS, tmp string) (vfs.File, error) {
+	f, err := fsys.OpenReadWrite(tmp)
+	if errors.Is(err, fs.ErrNotExist) {
+		return fsys.Create(tmp)
+	}
+	return f, err
+}
+
+// Reserve preallocates space for the next checkpoint. On a full disk space is freed by a
+// compaction, a reclaim, and a checkpoint that no longer names the old segments. So writing
+// that checkpoint must not fail.
+func Reserve(fsys vfs.FS, dir string, bytes int64) error {
+	f, err := openTmp(fsys, dir+"/"+tmpName)
+	if err != nil {
+		return fmt.Errorf("room for a checkpoint: %w", err)
+	}
+	if err := errors.Join(f.Preallocate(bytes), f.Close()); err != nil {
+		return fmt.Errorf("room for a checkpoint: %w", err)
+	}
+	return nil
+}
+
+// Purge deletes all but the newest keep checkpoints, oldest first. keep is at least 1. After it
+// returns, the files that only the deleted ones needed may be deleted.
+func Purge(fsys vfs.FS, dir string, keep int) error {
+	indexes, err := List(fsys, dir)
+	if err != nil {
+		return err
+	}
+	keep = max(keep, 1)
+	if len(indexes) <= keep {
+		return nil
+	}
+	for i := len(indexes) - 1; i >= keep; i-- {
+		if err := fsys.Remove(dir + "/" + FileName(indexes[i])); err != nil {
+			return fmt.Errorf("old checkpoint: %w", err)
+		}
+	}
+	return fsys.SyncDir(dir)
+}

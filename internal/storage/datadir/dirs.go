@@ -1,0 +1,90 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"path"
+	"strings"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/checkpoint"
+)
+
+// Dirs are the directories of a member. The directory of the revision log is named by its
+// checkpoint.
+type Dirs struct{ Data, Member, WAL, Checkpoints string }
+
+// Of returns the directories for the flags --data-dir and --wal-dir. walDir may be empty.
+func Of(dataDir, walDir string) Dirs { return in(dataDir, "", walDir) }
+
+func in(dataDir, suffix, walDir string) Dirs {
+	member := path.Join(dataDir, "member"+suffix)
+	d := Dirs{Data: dataDir, Member: member, WAL: path.Join(member, "wal"), Checkpoints: path.Join(member, "snap")}
+	if walDir != "" {
+		d.WAL = path.Clean(walDir) + suffix
+	}
+	return d
+}
+
+// WALInside reports whether the raft log is at its place without --wal-dir.
+func (d Dirs) WALInside() bool { return d.WAL == path.Join(d.Member, "wal") }
+
+// WithSuffix returns the directories with a suffix in their names, next to those of d. A rename
+// within the same file system turns one member into the other.
+func (d Dirs) WithSuffix(suffix string) Dirs {
+	if d.WALInside() {
+		return in(d.Data, suffix, "")
+	}
+	return in(d.Data, suffix, d.WAL)
+}
+
+// Subdir returns the directories with this name in each directory of d. They are on the same
+// file systems as those of d, even if these are mount points or links.
+func (d Dirs) Subdir(name string) Dirs {
+	return Dirs{Data: d.Data, Member: path.Join(d.Member, name), WAL: path.Join(d.WAL, name), Checkpoints: path.Join(d.Checkpoints, name)}
+}
+
+// RecoveringSuffix marks a new member that `etcdutl recover apply` builds.
+const RecoveringSuffix = ".recovering"
+
+// CutOff reports whether `etcdutl recover apply` was interrupted after it had moved the old member
+// away: a start would make an empty one.
+func (d Dirs) CutOff(fsys vfs.FS) bool {
+	_, err := fsys.Stat(d.Member)
+	_, building := fsys.Stat(d.WithSuffix(RecoveringSuffix).Member)
+	return errors.Is(err, fs.ErrNotExist) && building == nil
+}
+
+// DB is the name of etcd's database.
+func (d Dirs) DB() string { return path.Join(d.Checkpoints, "db") }
+
+// HasDB reports whether etcd's database exists: etcd has used this data directory.
+func (d Dirs) HasDB(fsys vfs.FS) bool {
+	info, err := fsys.Stat(d.DB())
+	return err == nil && !info.IsDir
+}
+
+// HasCheckpoint reports whether there is a checkpoint: this software has used the data
+// directory. A new member has none yet. The checkpoint may be damaged.
+func (d Dirs) HasCheckpoint(fsys vfs.FS) bool {
+	indexes, err := checkpoint.List(fsys, d.Checkpoints)
+	return err == nil && len(indexes) > 0
+}
+
+// ReplacedPrefix begins the name of each directory with files that a repair has replaced.
+const ReplacedPrefix = "member.damaged-"
+
+// Replaced returns the directories with files that repairs have replaced. They are in the data
+// directory, unless the files were on another file system.
+func (d Dirs) Replaced(fsys vfs.FS) []string {
+	var all []string
+	for _, dir := range []string{d.Data, d.Member, d.Checkpoints, d.WAL} {
+		names, _ := fsys.List(dir) // it may be missing
+		for _, name := range names {
+			if strings.HasPrefix(name, ReplacedPrefix) {
+				all = append(all, path.Join(dir, name))
+			}
+		}
+	}
+	return all
+}

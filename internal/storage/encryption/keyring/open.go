@@ -1,0 +1,199 @@
+package keyring
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/encryption"
+)
+
+const (
+	startTimeout = 5 * time.Minute // how long a start waits for a KMS
+	startRetry   = 5 * time.Second
+)
+
+// Options are for Open and Unlock.
+type Options struct {
+	FS      vfs.FS
+	Member  string // directory of the member; it exists
+	Sources Sources
+	Clock   clock.Clock
+
+	// What the sources need.
+	Getenv     func(name string) string
+	RunProgram RunFunc
+	Dial       DialFunc // nil: a net.Dialer
+
+	// The rest is for Open only.
+
+	Refresh  time.Duration // time between two reads of the first source, above 0
+	Rotation time.Duration // age at which a new data key is made; 0: never
+	DataDirs []string      // a key file in one of them causes a warning
+	Logger   *zap.Logger
+	// AskForTime is called before each wait of a start. It extends the start timeout of the service
+	// manager.
+	AskForTime func()
+}
+
+// Open reads the keyring and unwraps the data keys. If there are none, it makes the first one. It does
+// not change an existing keyring, because the start may still fail: Run does that. It waits some
+// minutes for a KMS. It returns nil for a member without encryption.
+func Open(ctx context.Context, o Options) (*Ring, error) {
+	entries, copyIn, err := read(o.FS, o.Member)
+	if err != nil {
+		return nil, err
+	}
+	if len(entries) == 0 && (o.Sources.Plain || len(o.Sources.list) == 0) {
+		return nil, nil
+	}
+	if copyIn != "" {
+		o.Logger.Warn("the keyring is lost; using the copy in a checkpoint", zap.String("checkpoint", copyIn))
+	}
+	o.warnOfKeysInside()
+	o.warnOfExposedKeys()
+	r := &Ring{o: o}
+	for giveUp := o.Clock.Now().Add(startTimeout); ; {
+		err := r.start(ctx, entries, copyIn != "")
+		if err == nil {
+			return r, nil
+		}
+		left := giveUp.Sub(o.Clock.Now())
+		if !errors.As(err, new(unavailable)) || left <= 0 {
+			return nil, err
+		}
+		o.Logger.Warn("waiting for the KMS, which has the key of the data directory", zap.Error(err), zap.Duration("give-up-after", left))
+		if o.AskForTime != nil {
+			o.AskForTime()
+		}
+		if !sleep(ctx, o.Clock, startRetry) {
+			return nil, lifecycle.Cause(ctx)
+		}
+	}
+}
+
+// start unwraps the data keys, or makes the first one. It writes the keyring if its file is lost.
+func (r *Ring) start(ctx context.Context, entries []Entry, lost bool) error {
+	if len(entries) == 0 {
+		return r.update(ctx, false)
+	}
+	data, err := r.o.unwrap(ctx, entries)
+	if err != nil {
+		return err
+	}
+	if lost { // before a plaintext checkpoint can replace the one with the copy
+		if err := write(r.o.FS, r.o.Member, entries); err != nil {
+			return err
+		}
+	}
+	r.use(data)
+	return nil
+}
+
+// Unlock returns the data keys of a stopped member. It makes one attempt and writes nothing. It
+// returns nil for a member that is not encrypted.
+func Unlock(ctx context.Context, o Options) (*encryption.Keys, error) {
+	entries, _, err := read(o.FS, o.Member)
+	if err != nil || len(entries) == 0 {
+		return nil, err
+	}
+	data, err := o.unwrap(ctx, entries)
+	if err != nil {
+		return nil, err
+	}
+	r := &Ring{o: o}
+	r.use(data)
+	return r.Keys(), nil
+}
+
+// unwrap returns the data keys from the first source that has their outer key.
+func (o *Options) unwrap(ctx context.Context, entries []Entry) ([]dataKey, error) {
+	newest := entries[len(entries)-1]
+	locked := fmt.Sprintf("the data directory is encrypted under the key %q (%s)", newest.Key, newest.Source)
+	if len(o.Sources.list) == 0 {
+		return nil, errors.New(locked + "; start with --encryption-key and that key")
+	}
+	var all []error
+	for i, s := range o.Sources.list {
+		if (s.kind == fromKMS) != (newest.Source == fromKMS) {
+			continue
+		}
+		data, err := s.unwrap(ctx, o, entries)
+		if err == nil {
+			for j := range data {
+				data[j].stale = i > 0
+			}
+			return data, nil
+		}
+		all = append(all, s.explain(err))
+	}
+	if all == nil {
+		return nil, errors.New(locked + "; add that source to --encryption-key")
+	}
+	return nil, fmt.Errorf("%s: %w", locked, errors.Join(all...))
+}
+
+func (s source) unwrap(ctx context.Context, o *Options, entries []Entry) ([]dataKey, error) {
+	outer, err := s.look(ctx, o)
+	if err != nil {
+		return nil, err
+	}
+	data := make([]dataKey, len(entries))
+	for i, e := range entries {
+		data[i].Entry = e
+		secret, err := outer.unwrap(ctx, e)
+		if err != nil {
+			return nil, err
+		}
+		if copy(data[i].secret[:], secret) != len(secret) || len(secret) != len(data[i].secret) {
+			return nil, fmt.Errorf("data key %d has %d bytes", e.Number, len(secret))
+		}
+	}
+	return data, nil
+}
+
+// warnOfKeysInside warns of a key file in a data directory: a copy of the directory would have the key.
+func (o *Options) warnOfKeysInside() {
+	for _, s := range o.Sources.list {
+		for _, dir := range o.DataDirs {
+			if s.kind == fromFile && isInside(dir, s.place) {
+				o.Logger.Warn("the key file is inside the data that it protects: a copy of the directory has the key, too",
+					zap.String("key-file", s.place), zap.String("directory", dir))
+			}
+		}
+	}
+}
+
+// warnOfExposedKeys warns about key files that every user can read or write, or that the group can
+// write. The group may read them, because that is how Kubernetes shares a secret with a pod's user.
+func (o *Options) warnOfExposedKeys() {
+	const exposed = 0o026
+	if runtime.GOOS == "windows" { // the mode does not show which users have access
+		return
+	}
+	for _, s := range o.Sources.list {
+		if s.kind != fromFile {
+			continue
+		}
+		info, err := o.FS.Stat(s.place) // an error is reported when the file is read
+		if err == nil && info.Mode&exposed != 0 {
+			o.Logger.Warn("other users have access to the key file; restrict it with chmod 600",
+				zap.String("key-file", s.place), zap.Stringer("mode", info.Mode))
+		}
+	}
+}
+
+func isInside(dir, name string) bool {
+	dir, err := filepath.Abs(dir)
+	name, err2 := filepath.Abs(name)
+	rel, err3 := filepath.Rel(dir, name)
+	return errors.Join(err, err2, err3) == nil && filepath.IsLocal(rel)
+}

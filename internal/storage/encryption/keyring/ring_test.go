@@ -1,0 +1,356 @@
+package keyring_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/storage/encryption/keyring"
+)
+
+const fileSource = "file:" + keyFile
+
+// TestOffMeansAbsent: without encryption nothing is written.
+func TestOffMeansAbsent(t *testing.T) {
+	s := newHarness(t)
+	s.checkpoint("0000000000000001.ckpt", nil)
+	before := s.disk.Ops()
+	for _, spec := range []string{"", "plain", "plain," + fileSource} {
+		r := s.start(spec)
+		if r != nil || r.Keys() != nil || r.Status() != (keyring.Status{}) {
+			t.Errorf("%q: there is a keyring", spec)
+		}
+		r.Run(t.Context())
+		s.must(r.Forget(nil))
+		if r.Rotate(t.Context()) == nil {
+			t.Errorf("%q: a rotation works", spec)
+		}
+	}
+	if keys, err := keyring.Unlock(t.Context(), s.options("")); keys != nil || err != nil {
+		t.Errorf("keys %v, error %v", keys, err)
+	}
+	if now := s.disk.Ops(); now != before {
+		t.Errorf("%d operations on the disk", now-before)
+	}
+}
+
+// TestSources: a member moves from each kind of source to the next.
+func TestSources(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		s.setKeys("a")
+		s.env["KEYS"] = strings.ReplaceAll(keyText("b", "a"), "\n", " , ")
+		var files []sample
+		for _, c := range []struct{ spec, key, source string }{
+			{fileSource, "a", "file"},
+			{"env:KEYS," + fileSource, "b", "env"},
+			{"command:/bin/get-keys,env:KEYS", "printed", "command"},
+			{kmsSource + ",command:/bin/get-keys", keyID(1), "kms"},
+			{fileSource + "," + kmsSource, "a", "file"},
+		} {
+			r := s.start(c.spec)
+			if got := r.Status(); got.Key != c.key || got.Source != c.source || got.DataKeys != 1 || got.Err != nil {
+				t.Errorf("%s: %+v", c.spec, got)
+			}
+			files = append(files, s.encrypt(r.Keys()))
+			s.canRead(r.Keys(), files...)
+			first, _, _ := strings.Cut(c.spec, ",")
+			s.canRead(s.start(first).Keys(), files...) // the others are not needed any more
+			before := s.disk.Ops()
+			keys, err := keyring.Unlock(t.Context(), s.options(first))
+			s.must(err)
+			s.canRead(keys, files...)
+			if s.disk.Ops() != before {
+				t.Errorf("%s: Unlock changes the disk", c.spec)
+			}
+		}
+	})
+}
+
+// TestErrors: the messages of failed starts.
+func TestErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		fails := func(spec, want string) {
+			t.Helper()
+			if got := s.failure(spec); !strings.Contains(got, want) {
+				t.Errorf("%q: %s, want %s", spec, got, want)
+			}
+		}
+		fails(fileSource, "--encryption-key: file:etc/keys: open etc/keys: file does not exist")
+		fails("env:KEYS", "env:KEYS: there is no key; `etcdutl encryption keygen` prints one")
+		s.env["KEYS"] = "a:" + secret("a")[1:]
+		fails("env:KEYS", "key 1 is not ID:BASE64 with 32 bytes")
+		s.env["KEYS"] = keyText("a", "b", "a")
+		fails("env:KEYS", `two keys have the ID "a"`)
+
+		s.setKeys("a")
+		s.start(fileSource)
+		const locked = `the data directory is encrypted under the key "a" (file)`
+		fails("", locked+"; start with --encryption-key and that key")
+		fails("plain", locked+"; start with --encryption-key and that key")
+		fails(kmsSource, locked+"; add that source to --encryption-key")
+		s.setKeys("b")
+		fails(fileSource, locked+": --encryption-key: file:etc/keys: that key is not there")
+		s.env["KEYS"] = "a:" + secret("another")
+		fails("env:KEYS", "another key with this ID")
+		if _, err := keyring.Unlock(t.Context(), s.options("")); err == nil || !strings.Contains(err.Error(), locked) {
+			t.Error(err)
+		}
+
+		s.must(vfs.WriteFile(s.disk, memberDir+"/keyring", []byte("{}\n")))
+		fails(fileSource, "data/member/keyring is damaged: line 1: checksum does not match")
+	})
+}
+
+// TestNewOuterKey: a running member uses the new first line of its key file.
+func TestNewOuterKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		s.setKeys("old")
+		r := s.start(fileSource)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go r.Run(ctx)
+		f := s.encrypt(r.Keys())
+		s.setKeys("new", "old")
+		s.pass(time.Minute + time.Second)
+		if got := r.Status(); got.Key != "new" || s.logged(`is now "new"; "old" is no longer needed here`) != 1 {
+			t.Errorf("%+v", got)
+		}
+		s.setKeys("new")
+		s.canRead(s.start(fileSource).Keys(), f)
+
+		// Another key with the same ID replaces the old one. The data keys are still in memory.
+		s.must(vfs.WriteFile(s.disk, keyFile, []byte("new:"+secret("newer"))))
+		s.pass(time.Minute)
+		s.canRead(s.start(fileSource).Keys(), f)
+	})
+}
+
+// TestRotation: a data key is made when it is due, or at the next start if the member did not run.
+func TestRotation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		s.setKeys("a")
+		var files []sample
+		for i := range uint32(3) {
+			r := s.start(fileSource)
+			f := s.encrypt(r.Keys())
+			if got := s.number(f); got != 2*i+1 {
+				t.Errorf("start %d uses data key %d", i, got)
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			go r.Run(ctx)
+			s.pass(week + time.Minute)
+			files = append(files, f, s.encrypt(r.Keys()))
+			if got := s.number(files[len(files)-1]); got != 2*i+2 || r.Keys().Outdated(1) {
+				t.Errorf("data key %d after a week", got)
+			}
+			cancel()
+			s.pass(week)
+		}
+		r := s.start(fileSource)
+		s.canRead(r.Keys(), files...)
+		if got := r.Status(); got.DataKeys != 7 || got.Age != 0 {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
+// TestRotateAndForget: after `etcdctl encryption rotate` all files are outdated. When they were written
+// again, the older data keys are removed.
+func TestRotateAndForget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		s.setKeys("a")
+		r := s.start(fileSource)
+		one := s.encrypt(r.Keys())
+		s.must(r.Rotate(t.Context())) // data key 2
+		s.pass(week)
+		r = s.start(fileSource) // data key 3
+		use := func(used ...uint32) func(uint32) bool {
+			return func(n uint32) bool { return slices.Contains(used, n) }
+		}
+		s.must(r.Forget(use(1)))
+		if got := r.Status().DataKeys; got != 3 {
+			t.Errorf("%d data keys: one was removed while a file may still be written under it", got)
+		}
+		s.pass(time.Hour)
+		s.must(r.Forget(use(1)))
+		r = s.start(fileSource)
+		s.canRead(r.Keys(), one)
+		if got := r.Status().DataKeys; got != 2 || !r.Keys().Outdated(1) || r.Keys().Outdated(3) {
+			t.Errorf("%d data keys, or files are no longer outdated", got)
+		}
+		s.must(r.Forget(use()))
+		if got := r.Status().DataKeys; got != 1 {
+			t.Errorf("%d data keys", got)
+		}
+
+		r = s.start("plain," + fileSource)
+		if r.Keys().Enabled() || !r.Keys().Outdated(3) || r.Status().Encrypting {
+			t.Error("new files are encrypted")
+		}
+		s.must(r.Forget(use(3)))
+		s.failure("")
+		s.must(r.Forget(use()))
+		if r := s.start(""); r != nil {
+			t.Error("there is still a keyring")
+		}
+	})
+}
+
+func TestLostKeyring(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		s.setKeys("a")
+		r := s.start(fileSource)
+		s.checkpoint("0000000000000001.ckpt", r.Keys())
+		s.must(r.Rotate(t.Context()))
+		s.checkpoint("00000000000000ff.ckpt", r.Keys())
+		f := s.encrypt(r.Keys())
+		s.checkpoint("0000000000000fff.ckpt", nil)
+		s.must(vfs.WriteFile(s.disk, memberDir+"/snap/00000000000fffff.ckpt", []byte("KEELCRYP, and then damage")))
+		s.must(s.disk.Remove(memberDir + "/keyring"))
+		if got := s.failure(""); !strings.Contains(got, `under the key "a" (file)`) {
+			t.Error(got)
+		}
+		r = s.start(fileSource)
+		s.canRead(r.Keys(), f)
+		if entries, err := keyring.Describe(s.disk, memberDir); len(entries) != 2 || err != nil || s.logged("the keyring is lost") != 2 {
+			t.Errorf("%d data keys, error %v", len(entries), err)
+		}
+		if _, err := s.disk.Stat(memberDir + "/keyring"); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestWarnsOfKeysInside(t *testing.T) {
+	s := newHarness(t)
+	s.must(vfs.WriteFile(s.disk, "data/keys", []byte(keyText("a"))))
+	s.start("file:data/keys")
+	if s.logged("inside the data") != 1 {
+		t.Error("no warning")
+	}
+	s.must(vfs.WriteFile(s.disk, "data.keys", []byte(keyText("a"))))
+	s.start("file:data.keys")
+	if s.logged("inside the data") != 1 {
+		t.Error("a warning about another directory")
+	}
+}
+
+// FuzzKeyring: no content of the keyring causes a panic.
+func FuzzKeyring(f *testing.F) {
+	f.Add([]byte(`{"number":1,"created":"2026-12-18T10:00:00Z","source":"kms","key":"a","wrapped":"AAAA","annotations":{"a.b":"AA=="}}` + "\n"))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		disk := memfs.NewMem()
+		if err := vfs.WriteFile(disk, "keyring", text); err != nil {
+			t.Fatal(err)
+		}
+		if entries, err := keyring.Describe(disk, "."); (err == nil) != (len(entries) > 0) {
+			t.Errorf("%d data keys, error %v", len(entries), err)
+		}
+	})
+}
+
+// TestCrash: after a crash at any operation on the disk the member starts and reads its files.
+func TestCrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		s.setKeys("old")
+		var r *keyring.Ring
+		var files []sample
+		crashes := 0
+		s.disk.OnOp(func(n int, op memfs.Op, name string) {
+			if strings.HasPrefix(name, "etc") {
+				return // the key file is the operator's
+			}
+			for i, mode := range []memfs.CrashMode{memfs.CrashLose, memfs.CrashKeep, memfs.CrashRandom, memfs.CrashRandom} {
+				after := *s
+				after.disk = s.disk.CrashClone(mode, uint64(n*10+i))
+				keys := after.start(fileSource).Keys()
+				if after.canRead(keys, files...); r != nil {
+					after.canRead(keys, s.encrypt(r.Keys()))
+				}
+				crashes++
+			}
+			if t.Failed() {
+				t.Fatalf("crash before %s of %s", op, name)
+			}
+		})
+		r = s.start(fileSource)
+		files = append(files, s.encrypt(r.Keys()))
+		s.must(r.Rotate(t.Context()))
+		files = append(files, s.encrypt(r.Keys()))
+		s.setKeys("new", "old")
+		r = s.start(fileSource)
+		s.pass(time.Hour)
+		files = files[1:]
+		s.must(r.Forget(func(uint32) bool { return false }))
+		if got := r.Status(); got.Key != "new" || got.DataKeys != 1 || crashes < 4*4*5 {
+			t.Errorf("%+v after %d crashes", got, crashes)
+		}
+	})
+}
+
+// TestFailingDisk: a new data key is not used if the keyring cannot be written.
+func TestFailingDisk(t *testing.T) {
+	s := newHarness(t)
+	s.setKeys("a")
+	for _, op := range []memfs.Op{memfs.OpCreate, memfs.OpWrite, memfs.OpSync, memfs.OpRename, memfs.OpSyncDir} {
+		disk := memfs.NewFaulty(s.disk)
+		o := s.options(fileSource)
+		o.FS = disk
+		r, err := keyring.Open(t.Context(), o)
+		s.must(err)
+		disk.Inject(memfs.Rule{Op: op, Err: vfs.ErrNoSpace})
+		err = r.Rotate(t.Context())
+		if got := s.number(s.encrypt(r.Keys())); err == nil || got != 1 {
+			t.Errorf("%s fails: data key %d is used, error %v", op, got, err)
+		}
+		if r.Status().Err == nil {
+			t.Errorf("%s fails: the status does not say so", op)
+		}
+	}
+}
+
+func TestParseSources(t *testing.T) {
+	for spec, want := range map[string]string{
+		"file:/etc/keys": "", "env:KEYS": "", "command:/bin/keys": "", "kms:unix:///run/kms.sock": "", "plain": "",
+		"plain, kms:unix:///run/kms.sock, file:/etc/keys": "",
+
+		"file:":                     "needs a name",
+		"file:/etc/keys,plain":      "must come first",
+		"kms:unix://run/kms.sock":   "three slashes",
+		"kms:/run/kms.sock":         "three slashes",
+		"plain:no":                  "source 1 is unknown",
+		"file:/etc/keys,":           "source 2 is unknown",
+		"2026-12-18:" + secret("a"): "source 1 is unknown",
+	} {
+		_, err := keyring.ParseSources(spec)
+		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret("a"))) {
+			t.Errorf("%s: %v", spec, err)
+		}
+	}
+}
+
+func TestNewKeyLine(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHarness(t)
+		line, err := keyring.NewKeyLine(s.options("").Clock, strings.NewReader(strings.Repeat("secret ", 5)))
+		if err != nil || line != "2000-01-01-7365:Y3JldCBzZWNyZXQgc2VjcmV0IHNlY3JldCBzZWNyZXQ=" {
+			t.Errorf("%s, error %v", line, err)
+		}
+		s.env["KEYS"] = line
+		if got := s.start("env:KEYS").Status().Key; got != "2000-01-01-7365" {
+			t.Error(got)
+		}
+	})
+}

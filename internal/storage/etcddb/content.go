@@ -1,0 +1,69 @@
+package etcddb
+
+import (
+	"encoding/json"
+
+	"keelson/internal/base"
+)
+
+// Content is the state of a member at one applied index.
+type Content struct {
+	Applied     base.Index
+	AppliedTerm base.Term
+	// ConfState is raft's configuration as JSON, see the function ConfState.
+	ConfState []byte
+	// CompactRev is the last finished compaction, negative if there was none. ScheduledRev is
+	// the last accepted one. If it is above CompactRev, it is unfinished: some records below it
+	// are still there although it does not retain them. Otherwise it has no meaning.
+	CompactRev     int64
+	ScheduledRev   int64
+	StorageVersion string
+	ClusterVersion string // empty if not decided yet
+	Downgrade      []byte // JSON; nil if there never was one
+
+	Members []Member
+	Removed []base.MemberID
+	Leases  []Lease
+	Alarms  []Alarm
+	Auth    []AuthEntry
+	// Records calls yield for every record in revision order until yield returns false. The
+	// bytes are valid until then. Each call must yield the same records: one plans the file,
+	// and the next one writes it.
+	Records func(yield func(rev base.Revision, tombstone bool, payload []byte) bool) error
+}
+
+// Member is a member and its JSON form.
+type Member struct {
+	ID   base.MemberID
+	JSON []byte
+}
+
+// Lease is a lease; TTL and Remaining are seconds.
+type Lease struct {
+	ID             base.LeaseID
+	TTL, Remaining int64
+}
+
+// Alarm is an active alarm. Kind is etcdserverpb.AlarmType.
+type Alarm struct {
+	Member base.MemberID
+	Kind   int32
+}
+
+// AuthEntry is an entry of one of the buckets in AuthBuckets.
+type AuthEntry struct {
+	Bucket     string
+	Key, Value []byte
+}
+
+// AuthBuckets returns the names of the buckets of the auth store.
+func AuthBuckets() []string { return []string{"auth", "authUsers", "authRoles"} }
+
+// ConfState encodes raft's configuration like etcd.
+func ConfState(voters, learners []uint64) ([]byte, error) {
+	return json.Marshal(struct {
+		Voters    []uint64 `json:"voters,omitempty"`
+		Learners  []uint64 `json:"learners,omitempty"`
+		AutoLeave bool     `json:"auto_leave"`
+	}{voters, learners, false})
+}

@@ -1,0 +1,50 @@
+package etcddb
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	bolt "go.etcd.io/bbolt"
+	bolterrors "go.etcd.io/bbolt/errors"
+
+	"keelson/internal/base/vfs"
+)
+
+// ErrBusy means that another process has the database open for writing.
+var ErrBusy = errors.New("a running etcd has it open")
+
+// Lock prevents etcd from opening a database until it is closed. It takes a shared lock with
+// bbolt, and waits for it for at most timeout; 0 is no limit. It writes nothing. name is a path
+// of the operating system.
+func Lock(name string, timeout time.Duration) (io.Closer, error) {
+	db, err := bolt.Open(name, 0o600, &bolt.Options{ReadOnly: true, Timeout: timeout})
+	if errors.Is(err, bolterrors.ErrTimeout) {
+		return nil, fmt.Errorf("%s: %w", name, ErrBusy)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	probe, err := vfs.ProbeWriters(name)
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return lock{db, probe}, nil
+}
+
+// Watcher is implemented by the result of Lock.
+type Watcher interface {
+	// Awaited reports whether another process has the database open for writing, as an etcd does while
+	// it waits for the lock. It also works after a rename. It is false where the system cannot tell.
+	Awaited() bool
+}
+
+type lock struct {
+	db    *bolt.DB
+	probe vfs.WriterProbe
+}
+
+func (l lock) Awaited() bool { return l.probe.HasWriter() }
+
+func (l lock) Close() error { return errors.Join(l.probe.Close(), l.db.Close()) }

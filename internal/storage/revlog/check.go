@@ -1,0 +1,109 @@
+package revlog
+
+import (
+	"errors"
+	"io/fs"
+	"slices"
+
+	"keelson/internal/base/clock"
+)
+
+// recordReader reads the records of one sealed segment from its file, in order.
+type recordReader struct {
+	src    *source
+	chunk  chunkReader
+	memory []byte // the current record, decrypted
+	// limiter is called before each read of the file with its number of bytes.
+	limiter func(bytes int)
+	yielder clock.Yielder
+}
+
+// read returns record i in plaintext. raw and r are valid until the next call.
+func (c *recordReader) read(i int, r *Record) (raw []byte, err error) {
+	s := c.src
+	from, to := s.extent(i)
+	if !c.chunk.has(from, to) {
+		c.yielder.Yield()
+		c.limiter(int(max(to-from, min(chunkBytes, s.end-from))))
+	}
+	if raw, err = c.chunk.next(s, i, from, to); err != nil {
+		return nil, err
+	}
+	if s.file.key != nil {
+		if raw, err = decryptRecord(c.memory[:0], s.file.key, raw); err == nil {
+			c.memory = raw
+		}
+	}
+	if err == nil {
+		err = openRecord(raw, r)
+	}
+	return raw, s.checked(i, r, err)
+}
+
+// whole is read, but a damaged record comes from elsewhere.
+func (c *recordReader) whole(i int, r *Record) (raw []byte, err error) {
+	if raw, err = c.read(i, r); err == nil {
+		return raw, nil
+	}
+	if err := c.src.repaired(i, r, err); err != nil {
+		return nil, err
+	}
+	return AppendRecord(make([]byte, 0, recordBound(&r.Meta, r.KV)), r), nil
+}
+
+// Sealed returns the names of the sealed segments, oldest file first.
+func (l *Log) Sealed() []string {
+	if l.failed() != nil {
+		return nil
+	}
+	set := l.acquireSet()
+	defer l.releaseSet(set)
+	names := make([]string, len(set.sealed))
+	for i, g := range set.sealed {
+		names[i] = g.file.name
+	}
+	slices.Sort(names)
+	return names
+}
+
+// Check reads a sealed segment and its sidecar and checks every byte. The error is the first
+// damage, a *CorruptError, or that of reading. A segment that has left the log is not damaged.
+// limiter is called before each read with the number of bytes, and may block.
+func (l *Log) Check(name string, limiter func(bytes int)) error {
+	if l.failed() != nil {
+		return nil
+	}
+	set := l.acquireSet()
+	defer l.releaseSet(set)
+	at := slices.IndexFunc(set.sealed, func(g *segment) bool { return g.file.name == name })
+	if at < 0 {
+		return nil
+	}
+	g := set.sealed[at]
+	head := make([]byte, firstRecord(g.file.key))
+	if err := g.readAt(head, 0); err != nil {
+		return err
+	}
+	if why := checkHeader(head, g.info.ID); why != "" {
+		return &CorruptError{File: name, Reason: why}
+	}
+	c, r := recordReader{src: &g.source, limiter: limiter}, Record{}
+	for i := range g.tab.pos {
+		if _, err := c.read(i, &r); err != nil {
+			return err
+		}
+	}
+	side := sidecarName(l.opts.Dir, g.info.ID)
+	info, err := l.opts.FS.Stat(side)
+	if err == nil {
+		limiter(int(info.Size))
+		_, err = readSidecar(l.opts.FS, l.opts.Dir, g.info, g.file.key)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist): // not written yet
+		return nil
+	case err != nil:
+		return &CorruptError{File: side, Reason: err.Error()}
+	}
+	return nil
+}

@@ -1,0 +1,100 @@
+package revlog
+
+import (
+	"encoding/binary"
+	"hash/crc32"
+
+	"keelson/internal/storage/encryption"
+)
+
+// In an encrypted segment each record is encrypted by itself, see docs/format/encryption.md:
+//
+//	crc u32 | size u32 | payload length u32 | encrypted: nonce 12, record, tag 16
+//
+// crc is CRC-32C over everything after it, so damage is found without a key. size is the number
+// of bytes after size. The associated data is size and payload length.
+const (
+	encryptedHeadBytes = recordPrefixBytes + 4
+	// encryptedOverhead is how many bytes a record is longer in an encrypted segment.
+	encryptedOverhead = encryptedHeadBytes + encryption.Overhead
+)
+
+// firstRecord returns the offset of the first record in a segment with this key, nil for
+// plaintext.
+func firstRecord(key *encryption.FileKey) int64 {
+	if key == nil {
+		return headerBytes
+	}
+	return encryptedHeaderBytes
+}
+
+// overhead returns how many bytes a record is longer in a segment with this key.
+func overhead(key *encryption.FileKey) int64 {
+	if key == nil {
+		return 0
+	}
+	return encryptedOverhead
+}
+
+// encryptRecord appends a record to dst in encrypted form. payload is the length of its payload.
+func encryptRecord(dst []byte, key *encryption.FileKey, record []byte, payload int) []byte {
+	at := len(dst)
+	dst = binary.LittleEndian.AppendUint32(dst, 0)
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(record)+encryptedOverhead-recordPrefixBytes))
+	dst = binary.LittleEndian.AppendUint32(dst, uint32(payload))
+	dst = key.Encrypt(dst, record, dst[at+4:])
+	binary.LittleEndian.PutUint32(dst[at:], crc32.Checksum(dst[at+4:], crcTable))
+	return dst
+}
+
+// checkEncrypted checks the length and the checksum of the encrypted record b.
+func checkEncrypted(b []byte) error {
+	if len(b) < encryptedOverhead+leastRecordBytes || recordSize(b) != int64(len(b)) {
+		return errRecordShort
+	}
+	if crc32.Checksum(b[4:], crcTable) != binary.LittleEndian.Uint32(b) {
+		return errRecordCRC
+	}
+	return nil
+}
+
+// decryptRecord appends the record in b to memory. The cipher finds every changed byte after the
+// checksum, so the checksum is needed only to tell damage from exchanged bytes.
+func decryptRecord(memory []byte, key *encryption.FileKey, b []byte) ([]byte, error) {
+	if len(b) < encryptedOverhead+leastRecordBytes {
+		return nil, errRecordShort
+	}
+	record, err := key.Decrypt(memory, b[encryptedHeadBytes:], b[4:encryptedHeadBytes])
+	if err == nil {
+		return record, nil
+	}
+	if damage := checkEncrypted(b); damage != nil {
+		return nil, damage
+	}
+	return nil, err
+}
+
+// openStored is openRecord for the record b of a file with this key. If b is encrypted, r aliases
+// memory, or new memory if that has no room.
+func openStored(b []byte, key *encryption.FileKey, r *Record, memory []byte) error {
+	if key == nil {
+		return openRecord(b, r)
+	}
+	record, err := decryptRecord(memory, key, b)
+	if err != nil {
+		return err
+	}
+	return decodeRecord(record, r)
+}
+
+// peekEncrypted is peekRecord for an encrypted record.
+func peekEncrypted(b []byte) (payload int, err error) {
+	if len(b) < encryptedOverhead+leastRecordBytes || recordSize(b) != int64(len(b)) {
+		return 0, errRecordShort
+	}
+	n := binary.LittleEndian.Uint32(b[recordPrefixBytes:])
+	if int64(n) > int64(len(b)-encryptedOverhead-leastRecordBytes) {
+		return 0, errRecordMeta
+	}
+	return int(n), nil
+}

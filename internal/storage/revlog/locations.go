@@ -1,0 +1,233 @@
+package revlog
+
+import (
+	"math"
+	"slices"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+)
+
+// A range response that is sent in chunks first needs the location and length of its
+// records, and later reads each one when it is sent:
+//
+//	Locator        position tables, then the first cache line of each record: its length
+//	PayloadReader  touches a few dozen records ahead -> checksum -> the caller copies
+//
+// So each record is loaded from memory once, and copied from the cache right after its
+// checksum was verified. The length is read before that: damage to it is found when the
+// record is read.
+
+// Location is the position of a record in one View. It is not valid in another one.
+type Location struct {
+	segment uint32 // index in the sealed segments, or inActive
+	record  uint32
+}
+
+const inActive = math.MaxUint32
+
+// locate finds the record of rev.
+func (v *View) locate(rev base.Revision) (p Location, ok bool) {
+	src := &v.active
+	p.segment = inActive
+	if v.info.Records == 0 || rev.Less(v.info.First) {
+		g := v.set.lowerBound(rev)
+		if g == len(v.set.sealed) {
+			return Location{}, false
+		}
+		src = &v.set.sealed[g].source
+		p.segment = uint32(g)
+	}
+	i, ok := src.tab.find(rev)
+	p.record = uint32(i)
+	return p, ok
+}
+
+// resolve returns the record at a location.
+func (v *View) resolve(p Location) recordRef {
+	if p.segment == inActive {
+		return recordRef{&v.active, int(p.record)}
+	}
+	return recordRef{&v.set.sealed[p.segment].source, int(p.record)}
+}
+
+// Locator finds the locations of records. Only one goroutine may use it.
+type Locator struct {
+	Locations []Location // found so far
+	view      *View
+	ahead     prefetch
+}
+
+// Locator returns a Locator for the view.
+func (v *View) Locator() Locator { return Locator{view: v} }
+
+// Find appends the locations of revs to Locations, in that order, and stores the
+// lengths of their payloads in sizes, which is as long as revs. After an error
+// Locations has those before the record that failed.
+func (l *Locator) Find(revs []base.Revision, sizes []int) error {
+	var refs [aheadRecords]recordRef
+	for len(revs) > 0 {
+		some := revs[:min(len(revs), aheadRecords)]
+		from := len(l.Locations)
+		for _, rev := range some {
+			p, ok := l.view.locate(rev)
+			if !ok {
+				break
+			}
+			refs[len(l.Locations)-from] = l.view.resolve(p)
+			l.Locations = append(l.Locations, p)
+		}
+		found := refs[:len(l.Locations)-from]
+		l.ahead.fetch(found)
+		touch(found, lineBytes)
+		if n, err := payloadSizes(found, sizes); err != nil {
+			l.Locations = l.Locations[:from+n]
+			return err
+		}
+		if len(found) < len(some) {
+			return ErrNotFound
+		}
+		revs, sizes = revs[len(some):], sizes[len(some):]
+	}
+	return nil
+}
+
+// prefetch calls fetch for a part of the batches only, as long as they are in the page
+// cache. Each check is a system call, which costs as much as copying a dozen records.
+type prefetch struct{ skip, skipped int }
+
+// mostSkipped is how many batches are skipped at most after one that was cached. A batch counts once more
+// for each skippedBytes of its first record.
+const (
+	mostSkipped  = 15
+	skippedBytes = 2 << 10
+)
+
+func (f *prefetch) fetch(refs []recordRef) {
+	if len(refs) == 0 {
+		return
+	}
+	from, to := refs[0].src.extent(refs[0].i)
+	if f.skipped += 1 + int(to-from)/skippedBytes; f.skipped <= f.skip {
+		return
+	}
+	f.skipped = 0
+	if fetch(refs) {
+		f.skip = min(2*f.skip+1, mostSkipped)
+	} else {
+		f.skip = 0
+	}
+}
+
+// payloadSizes reads the payload lengths from the heads of records, and returns how many
+// it has read. guard costs as much as reading one head, so one call covers all records
+// that are mapped.
+func payloadSizes(refs []recordRef, sizes []int) (n int, err error) {
+	peek := func() error {
+		for ; n < len(refs); n++ {
+			b := refs[n].bytes()
+			if b == nil {
+				return nil
+			}
+			peek := peekRecord
+			if refs[n].src.file.key != nil {
+				peek = peekEncrypted
+			}
+			size, err := peek(b)
+			if err != nil {
+				return err
+			}
+			sizes[n] = size
+		}
+		return nil
+	}
+	for n < len(refs) {
+		_ = vfs.ReadMapped(peek)
+		if n < len(refs) { // this one is damaged, or not mapped
+			var r Record
+			if err := refs[n].src.record(refs[n].i, &r, nil); err != nil {
+				return n, err
+			}
+			sizes[n] = len(r.KV)
+			n++
+		}
+	}
+	return n, nil
+}
+
+// bytes returns a record that is mapped as a whole, otherwise nil.
+func (s recordRef) bytes() []byte {
+	from, to := s.src.extent(s.i)
+	if data := s.mapped(); to <= int64(len(data)) {
+		return data[from:to]
+	}
+	return nil
+}
+
+// repaired reads a record from elsewhere. It must be as long as Find has said.
+func (s recordRef) repaired(r *Record, cause error) error {
+	if err := s.src.repaired(s.i, r, cause); err != nil {
+		return err
+	}
+	var said [1]int
+	if _, err := payloadSizes([]recordRef{s}, said[:]); err != nil || said[0] != len(r.KV) {
+		return cause
+	}
+	return nil
+}
+
+// PayloadReader returns the payloads of located records, in order. Only one goroutine
+// may use it, and only while the View is referenced.
+type PayloadReader struct {
+	view      *View
+	locations []Location
+	next      int // index of the next one to read
+	touched   int // index of the first one that is not prefetched
+	prefetch  prefetch
+	memory    []byte // for decrypting a record, used again for the next one
+}
+
+// mostMemory is the largest memory that a PayloadReader keeps.
+const mostMemory = 64 << 10
+
+// Read returns a reader for locations found in this view. It keeps the slice.
+func (v *View) Read(locations []Location) PayloadReader {
+	return PayloadReader{view: v, locations: locations}
+}
+
+// Len returns how many payloads are left.
+func (r *PayloadReader) Len() int { return len(r.locations) - r.next }
+
+// Next returns the payload and revision of the next record. The payload is valid until the
+// next call. Next must not be called after the last record. After an error it returns the
+// same error again.
+func (r *PayloadReader) Next() (kv []byte, rev base.Revision, err error) {
+	if r.next == r.touched {
+		r.ahead()
+	}
+	s := r.view.resolve(r.locations[r.next])
+	memory := slices.Grow(r.memory[:0], s.src.decrypts(s.i))
+	if cap(memory) <= mostMemory {
+		r.memory = memory
+	}
+	var rec Record
+	if err := s.src.stored(s.i, &rec, memory); err != nil {
+		if err = s.repaired(&rec, err); err != nil {
+			return nil, s.src.tab.rev(s.i), err
+		}
+	}
+	r.next++
+	return rec.KV, rec.Rev, nil
+}
+
+// ahead prefetches the next records.
+func (r *PayloadReader) ahead() {
+	var refs [aheadRecords]recordRef
+	some := r.locations[r.next:min(len(r.locations), r.next+aheadRecords)]
+	for k, p := range some {
+		refs[k] = r.view.resolve(p)
+	}
+	r.prefetch.fetch(refs[:len(some)])
+	touch(refs[:len(some)], touchBytes)
+	r.touched += len(some)
+}

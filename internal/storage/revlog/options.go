@@ -1,0 +1,90 @@
+package revlog
+
+import (
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/storage/encryption"
+)
+
+// Defaults and limits of Options.
+const (
+	// DefaultSegmentBytes is the largest size of a segment. A store of 100 GB has
+	// fewer than 2000 files, and rewriting one takes less than a second.
+	DefaultSegmentBytes = 64 << 20
+	// DefaultFirstBytes is the size of the segments of a small log.
+	DefaultFirstBytes = DefaultSegmentBytes / 32
+	// DefaultTailBytes is large enough to make the cost of write calls small, and
+	// small enough that buffers referenced by old views take little memory.
+	DefaultTailBytes = 1 << 20
+	// MaxSegmentBytes keeps the offsets in a segment below 2^32, with room for one
+	// record of MaxRecordBytes, also when it is rewritten in encrypted form.
+	MaxSegmentBytes = 256 << 20
+	// MaxRecordBytes bounds key and payload of one record together.
+	MaxRecordBytes = 1 << 30
+)
+
+// Options of a Log. FS and Dir are required.
+type Options struct {
+	FS  vfs.FS
+	Dir string // holds nothing but the files of this log
+
+	SegmentBytes int64 // largest size of a segment, unless one record is larger; 0 is DefaultSegmentBytes
+	FirstBytes   int64 // smallest size of a segment; 0 is DefaultFirstBytes
+	TailBytes    int   // heap buffer of the newest records; 0 is DefaultTailBytes
+
+	// Older are the manifests of the other checkpoints on disk. Open deletes all
+	// segments that neither they nor its own manifest name: on a full disk the
+	// space of old spares is needed to replay the raft log. If Older is nil, Open
+	// leaves this to Retain.
+	Older []Manifest
+
+	// Keys encrypt new segments; nil writes plaintext. When Keys.Set makes the key of the active
+	// segment outdated, the next record goes to a new segment. Without new records Rotate does
+	// this. Reclaim rewrites outdated sealed segments.
+	Keys *encryption.Keys
+
+	// Repair returns a record from elsewhere when the one on disk is damaged. It may block. sum is
+	// the checksum on disk of that record without encryption, 0 if it is not known. It is damaged,
+	// too, if no other copy has it. nil: the damage is an error of the read.
+	Repair func(rev base.Revision, sum uint32, damage *CorruptError) (Record, error)
+
+	Logger *zap.Logger // nil logs nothing
+	Clock  clock.Clock // nil is clock.Real
+
+	// NoSync skips the syncs of segments (--unsafe-no-fsync).
+	NoSync bool
+	// Inline does the housekeeper's work inside the calls that cause it, so that
+	// simulations are deterministic.
+	Inline bool
+}
+
+func (o Options) withDefaults() (Options, error) {
+	if o.FS == nil || o.Dir == "" {
+		return o, fmt.Errorf("revlog: options need FS and Dir")
+	}
+	if o.SegmentBytes == 0 {
+		o.SegmentBytes = DefaultSegmentBytes
+	}
+	if o.FirstBytes == 0 {
+		o.FirstBytes = DefaultFirstBytes
+	}
+	o.FirstBytes = min(o.FirstBytes, o.SegmentBytes)
+	if o.TailBytes == 0 {
+		o.TailBytes = DefaultTailBytes
+	}
+	if o.FirstBytes < headerBytes || o.SegmentBytes > MaxSegmentBytes || o.TailBytes < 0 || o.TailBytes > MaxSegmentBytes {
+		return o, fmt.Errorf("revlog: segments of %d bytes and tails of %d bytes are out of bounds", o.SegmentBytes, o.TailBytes)
+	}
+	if o.Logger == nil {
+		o.Logger = zap.NewNop()
+	}
+	if o.Clock == nil {
+		o.Clock = clock.Real{}
+	}
+	return o, nil
+}

@@ -1,0 +1,88 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"keelson/internal/base/wire"
+	"keelson/internal/storage/encryption"
+)
+
+// An encrypted segment differs from a plaintext one in two kinds of records:
+//
+//	crc | metadata | key | state | encrypted entry | entry without data | ...
+//
+// The checksums cover what is on the disk. So damage, and the end of a torn write, are found
+// without a key.
+
+// renewLocked continues the log in a new segment if the current one is not under the current data
+// key, so that every new byte is. If there is no spare, an encrypted segment goes on meanwhile. A
+// plaintext one does not: the error is errNoSpare, and nothing changed.
+func (w *WAL) renewLocked() error {
+	old := w.tail.seg.key
+	if w.opts.Keys.Current() == old.Number() {
+		return nil
+	}
+	if _, ahead := w.spare.ready(); !ahead && old != nil {
+		return nil // the next batch looks again
+	}
+	err := w.cutLocked()
+	switch {
+	case !errors.Is(err, errNoSpare):
+		return err
+	case old != nil:
+		return nil
+	}
+	return fmt.Errorf("wal: the log cannot continue in an encrypted file: %w", err)
+}
+
+// encryptLocked adds an encrypted entry to the batch. head is what is before its data.
+func (w *WAL) encryptLocked(head, data []byte) {
+	t := &w.tail
+	length := len(head) - uvarintLen(uint64(len(data)))
+	fields := head[:length-1] // the tag of the data is one byte
+
+	// The record begins with its checksum, which is known only afterwards. So the text is encrypted
+	// a bit behind its place, in the free part of the same buffer.
+	at := len(t.buf) + recordOverhead + wire.RaftEntryHeadBytes
+	t.buf = slices.Grow(t.buf, at-len(t.buf)+len(data)+encryption.Overhead)
+	encrypted := t.seg.key.Encrypt(t.buf[:at], data, fields)[at:]
+	w.encodeLocked(KindEncryptedEntry, binary.AppendUvarint(head[:length], uint64(len(encrypted))), encrypted)
+}
+
+// parseEntryRecord decodes an entry record of a segment that is encrypted or not. The entry's data
+// aliases the record, and is encrypted if the record is.
+func parseEntryRecord(rec record, encrypted bool) (e wire.RaftEntry, err error) {
+	e, err = parseEntry(rec.data)
+	switch {
+	case err != nil:
+	case rec.kind == KindEntry && encrypted && len(e.Data) > 0:
+		err = fmt.Errorf("%w: its data is plaintext, and the segment is encrypted", errEntry)
+	case rec.kind == KindEncryptedEntry && !encrypted:
+		err = fmt.Errorf("%w: it is encrypted, and the segment has no key", errEntry)
+	case rec.kind == KindEncryptedEntry && len(e.Data) <= encryption.Overhead:
+		err = fmt.Errorf("%w: %d bytes of encrypted data", errEntry, len(e.Data))
+	}
+	return e, err
+}
+
+// message returns the entry that parseEntryRecord decoded, with bytes of its own. key is that of
+// the segment; only Verify has none, and gets an encrypted entry without Data. The error is
+// encryption.ErrChanged.
+func (rec record) message(e wire.RaftEntry, key *encryption.FileKey) (*raftpb.Entry, error) {
+	switch {
+	case rec.kind == KindEntry:
+		return entryMessage(e), nil
+	case key == nil:
+		e.Data = nil
+		return e.Message(), nil
+	}
+	fields := rec.data[:len(rec.data)-len(e.Data)-uvarintLen(uint64(len(e.Data)))-1]
+	text, err := key.Decrypt(make([]byte, 0, len(e.Data)-encryption.Overhead), e.Data, fields)
+	e.Data = text
+	return e.Message(), err
+}

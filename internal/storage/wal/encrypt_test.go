@@ -1,0 +1,437 @@
+package wal
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"path"
+	"strings"
+	"testing"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/storage/encryption"
+)
+
+// keysOf returns data keys 1 to n of a member; new files are under current. Files under older keys
+// are outdated.
+func keysOf(member byte, n, current uint32) *encryption.Keys {
+	k := new(encryption.Keys)
+	setKeys(k, member, n, current)
+	return k
+}
+
+func setKeys(k *encryption.Keys, member byte, n, current uint32) {
+	all := make([]encryption.DataKey, n)
+	for i := range all {
+		all[i].Number = uint32(i + 1)
+		copy(all[i].Secret[:], bytes.Repeat([]byte{member, byte(i)}, 16))
+	}
+	k.Set(all, current, current, nil)
+}
+
+// TestWithKeys repeats tests of other files with encryption.
+func TestWithKeys(t *testing.T) {
+	suiteKeys = keysOf(1, 1, 1)
+	defer func() { suiteKeys = nil }()
+	for name, test := range map[string]func(*testing.T){
+		"CrashAtEveryStep":                  TestCrashAtEveryStep,
+		"EveryCutOfTheTail":                 TestEveryCutOfTheTail,
+		"TornTailIsKeptAside":               TestTornTailIsKeptAside,
+		"RepairOnAFullDisk":                 TestRepairOnAFullDisk,
+		"EveryFlippedBitIsFound":            TestEveryFlippedBitIsFound,
+		"DamageLeavesFilesAlone":            TestDamageLeavesFilesAlone,
+		"DamagedLengthIsNotATornWrite":      TestDamagedLengthIsNotATornWrite,
+		"ReadEntriesAcrossSegments":         TestReadEntriesAcrossSegments,
+		"ReadingDamagedEntries":             TestReadingDamagedEntries,
+		"ReleaseGivesUpAndDeletes":          TestReleaseGivesUpAndDeletes,
+		"ReadingWhileAppendingAndReleasing": TestReadingWhileAppendingAndReleasing,
+		"RoundTripOverManySegments":         TestRoundTripOverManySegments,
+		"LaterEntryOverridesEarlierOnes":    TestLaterEntryOverridesEarlierOnes,
+		"SnapshotOfALeaderReplacesTheLog":   TestSnapshotOfALeaderReplacesTheLog,
+		"StateNewerThanTheLogReplacesIt":    TestStateNewerThanTheLogReplacesIt,
+		"Origin":                            TestOrigin,
+		"FullDiskIsSeenOneSegmentAhead":     TestFullDiskIsSeenOneSegmentAhead,
+		"Room":                              TestRoom,
+		"BatchLargerThanASegment":           TestBatchLargerThanASegment,
+		"StorageFaultIsFinal":               TestStorageFaultIsFinal,
+		"LogGrowsWithoutASpare":             TestLogGrowsWithoutASpare,
+		"AppendDoesNotAllocate":             TestAppendDoesNotAllocate,
+	} {
+		t.Run(name, test)
+	}
+}
+
+// marked returns entries whose data can be searched for.
+func marked(first, last base.Index) []*raftpb.Entry {
+	ents := entriesOf(first, last, 1, 0)
+	for _, e := range ents {
+		e.Data = bytes.Repeat([]byte("a secret "), 20)
+	}
+	return ents
+}
+
+// filesOf returns the content of all files of the log.
+func filesOf(t testing.TB, disk vfs.FS) map[string]string {
+	t.Helper()
+	names, err := disk.List(testDir)
+	must(t, err)
+	files := map[string]string{}
+	for _, name := range names {
+		files[name] = string(readFile(t, disk, path.Join(testDir, name)))
+	}
+	return files
+}
+
+// wantNoSecret looks for the data of entries in all files, and for a kind of file that must be there.
+func wantNoSecret(t testing.TB, disk vfs.FS, kind string) {
+	t.Helper()
+	found := false
+	for name, content := range filesOf(t, disk) {
+		found = found || strings.HasSuffix(name, kind)
+		if strings.Contains(content, "secret") {
+			t.Errorf("%s has plaintext", name)
+		}
+	}
+	if !found {
+		t.Errorf("there is no %s file", kind)
+	}
+}
+
+// tear removes a sector of the last record, as a crash does.
+func tear(t testing.TB, disk vfs.FS, w *WAL) {
+	t.Helper()
+	must(t, w.Append(nil, entriesOf(w.LastIndex()+1, w.LastIndex()+1, 1, 1500), true))
+	name, end := w.tail.seg.name, w.tail.off
+	must(t, w.Close())
+	f, err := disk.OpenReadWrite(name)
+	must(t, err)
+	_, err = f.WriteAt(make([]byte, sectorBytes), end/sectorBytes*sectorBytes-sectorBytes)
+	must(t, errors.Join(err, f.Close()))
+}
+
+// TestNoPlaintext: no file of an encrypted log has data of entries.
+func TestNoPlaintext(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.Keys = keysOf(1, 1, 1)
+	w := mustCreate(t, opts)
+	for i := base.Index(1); w.tail.seg.seq < 3; i += 2 {
+		must(t, w.Append(state(1, 1, uint64(i)), marked(i, i+1), true))
+	}
+	last := w.LastIndex()
+	tear(t, disk, w)
+	wantNoSecret(t, disk, segmentSuffix)
+	w, r := mustOpen(t, opts, Position{})
+	wantEntries(t, r.Entries, marked(1, last))
+	awaitSpare(w)
+	wantNoSecret(t, disk, brokenSuffix)
+	wantNoSecret(t, disk, spareSuffix)
+}
+
+// TestIdleMemberIsConverted: a plaintext log, also with a copy of a broken segment, is replaced
+// without a new entry, and without a bound for the number of files.
+func TestIdleMemberIsConverted(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	w := mustCreate(t, opts)
+	must(t, w.Append(state(1, 1, 9), marked(1, 30), true))
+	must(t, w.Append(state(1, 1, 9), marked(31, 40), true))
+	tear(t, disk, w)
+	w, _ = mustOpen(t, opts, Position{})
+	tear(t, disk, w)
+	before, err := KeyUses(disk, testDir)
+	must(t, err)
+	if before[0].Files != 3 || len(before) != 1 {
+		t.Fatalf("%+v", before)
+	}
+
+	opts.Keys = keysOf(1, 1, 1)
+	w, r := mustOpen(t, opts, Position{Index: 20, Term: 1, Followed: true})
+	wantEntries(t, r.Entries, marked(21, 40))
+	first := w.Outdated()
+	if first != 41 {
+		t.Fatalf("a checkpoint must have the entries before %d", first)
+	}
+	must(t, w.SaveSnapshot(40, 1, voters(1)))
+	must(t, w.ReleaseTo(first))
+	awaitSpare(w)
+	wantNoSecret(t, disk, segmentSuffix)
+	after, err := KeyUses(disk, testDir)
+	must(t, err)
+	if after[1].Files != 1 || after[1].Bytes < 4096 || len(after) != 1 || w.Outdated() != 0 {
+		t.Fatalf("%+v", after)
+	}
+	from := Position{Index: 40, Term: 1, Followed: true}
+	w, r = mustReopen(t, &w, opts, from)
+	wantEntries(t, r.Entries, nil)
+	if term, err := w.Term(40); w.FirstIndex() != 41 || w.LastIndex() != 40 || term != 1 || err != nil {
+		t.Fatalf("log holds %d to %d, term %d, %v", w.FirstIndex(), w.LastIndex(), term, err)
+	}
+	must(t, w.Append(nil, marked(41, 42), true))
+	_, r = mustReopen(t, &w, opts, from)
+	wantEntries(t, r.Entries, marked(41, 42))
+
+	// Another data key while nothing is written but the records of checkpoints.
+	must(t, w.SaveSnapshot(42, 1, voters(1)))
+	setKeys(opts.Keys, 1, 2, 2)
+	awaitSpare(w)
+	must(t, w.SaveSnapshot(42, 1, voters(1)))
+	must(t, w.ReleaseTo(w.Outdated()))
+	if uses, err := KeyUses(disk, testDir); err != nil || len(uses) != 1 || uses[2].Files != 1 {
+		t.Fatalf("after a rotation %+v, %v", uses, err)
+	}
+	infos, err := Segments(disk, testDir)
+	must(t, err)
+	must(t, disk.Corrupt(path.Join(testDir, infos[0].Name), 20, 1))
+	if uses, err := KeyUses(disk, testDir); err != nil || uses[0].Files != 1 {
+		t.Fatalf("with a damaged head %+v, %v", uses, err)
+	}
+}
+
+// TestCrashWhileConverting cuts the power at every step of the start that begins to encrypt, and of the
+// release of the plaintext.
+func TestCrashWhileConverting(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	w := mustCreate(t, opts)
+	must(t, w.Append(state(1, 1, 5), marked(1, 5), true))
+	must(t, w.Close())
+	opts.Keys = keysOf(1, 1, 1)
+	from := Position{Index: 5, Term: 1, Followed: true}
+	disk.OnOp(func(n int, op memfs.Op, name string) {
+		for seed := range uint64(8) {
+			opts := opts
+			opts.FS = disk.CrashClone(memfs.CrashRandom, seed+uint64(n)*8)
+			w, _, err := Open(opts, from)
+			if err != nil {
+				t.Errorf("power lost before step %d (%v %s), seed %d: %v", n, op, path.Base(name), seed, err)
+				continue
+			}
+			if term, err := w.Term(5); w.LastIndex() != 5 || term != 1 {
+				t.Errorf("power lost before step %d (%v %s), seed %d: last entry %d, term %d, %v", n, op, path.Base(name), seed, w.LastIndex(), term, err)
+			}
+			must(t, w.Close())
+		}
+	})
+	w, _ = mustOpen(t, opts, from)
+	must(t, w.SaveSnapshot(5, 1, voters(1)))
+	must(t, w.ReleaseTo(w.Outdated()))
+	must(t, w.Close())
+	disk.OnOp(nil)
+	wantNoSecret(t, disk, segmentSuffix)
+}
+
+// TestKeysChangeWhileWriting: encryption is switched on, rotated and switched off. Each time the next
+// batch is in a new segment, and everything can be read.
+func TestKeysChangeWhileWriting(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.Keys = new(encryption.Keys)
+	w := mustCreate(t, opts)
+	must(t, w.Append(state(1, 1, 0), marked(1, 3), true))
+	last := base.Index(3)
+	for i, current := range []uint32{1, 2, 0, 2} {
+		setKeys(opts.Keys, 1, 2, current)
+		awaitSpare(w)
+		must(t, w.Append(nil, marked(last+1, last+3), true))
+		last += 3
+		if got := w.tail.seg; got.key.Number() != current || got.seq != uint64(i+1) || got.first != last-2 {
+			t.Fatalf("data key %d: segment %d, data key %d", current, got.seq, got.key.Number())
+		}
+		must(t, w.Append(nil, marked(last+1, last+1), true))
+		last++
+		if w.tail.seg.seq != uint64(i+1) {
+			t.Fatal("another segment without need")
+		}
+	}
+	uses, err := KeyUses(disk, testDir)
+	must(t, err)
+	if uses[0].Files != 2 || uses[1].Files != 1 || uses[2].Files != 2 {
+		t.Errorf("%+v", uses)
+	}
+	got, err := w.ReadEntries(1, last+1, 1<<20)
+	must(t, err)
+	wantEntries(t, got, marked(1, last))
+	_, r := mustReopen(t, &w, opts, Position{})
+	wantEntries(t, r.Entries, marked(1, last))
+	if w.tail.seg.seq != 4 {
+		t.Error("a start made another segment without need")
+	}
+	must(t, w.ReleaseTo(w.Outdated()))
+	if uses, err = KeyUses(disk, testDir); err != nil || len(uses) != 1 || uses[2].Files != 1 {
+		t.Errorf("after the release %+v, %v", uses, err)
+	}
+}
+
+// TestNoRoomForTheNextKey: on a full disk an encrypted segment goes on under the old key, a plaintext
+// one does not.
+func TestNoRoomForTheNextKey(t *testing.T) {
+	for _, c := range []struct{ before, after uint32 }{{1, 2}, {1, 0}, {0, 1}} {
+		disk := newDisk(t)
+		opts := testOptions(disk)
+		opts.Keys = keysOf(1, 2, c.before)
+		w := mustCreate(t, opts)
+		must(t, w.Append(state(1, 1, 0), marked(1, 1), true))
+		must(t, w.Close())
+		disk.SetQuota(disk.UsedBytes())
+		setKeys(opts.Keys, 1, 2, c.after)
+		w, _, err := Open(opts, Position{})
+		if c.before == 0 {
+			if !errors.Is(err, vfs.ErrNoSpace) {
+				t.Errorf("plaintext: %v", err)
+			}
+			disk.SetQuota(0)
+			w, _ = mustOpen(t, opts, Position{})
+			must(t, w.Close())
+			continue
+		}
+		must(t, err)
+		must(t, w.Append(nil, marked(2, 2), true))
+		disk.SetQuota(0)
+		awaitSpare(w)
+		w.spare.retry()
+		awaitSpare(w)
+		must(t, w.Append(nil, marked(3, 3), true))
+		if w.tail.seg.seq != 1 || w.tail.seg.key.Number() != c.after {
+			t.Errorf("%+v: segment %d under data key %d", c, w.tail.seg.seq, w.tail.seg.key.Number())
+		}
+		_, r := mustReopen(t, &w, opts, Position{})
+		wantEntries(t, r.Entries, marked(1, 3))
+	}
+}
+
+// TestKeyErrors: each reason why a log cannot be decrypted has its own error, and no file
+// changes, although there is a torn write to truncate and a spare to delete.
+func TestKeyErrors(t *testing.T) {
+	own := keysOf(1, 2, 2)
+	logOf := func(member byte, from base.Index) *memfs.Mem {
+		disk := newDisk(t)
+		opts := testOptions(disk)
+		opts.Keys = keysOf(member, 2, 2)
+		w := mustCreate(t, opts)
+		for i := from; w.tail.seg.seq < 2; i++ {
+			must(t, w.Append(state(1, 1, 0), entriesOf(i, i, 1, 170), true))
+		}
+		tear(t, disk, w)
+		writeFile(t, disk, path.Join(testDir, "0.tmp"), []byte("spare"))
+		return disk
+	}
+	segment := func(disk vfs.FS, i int) string {
+		infos, err := Segments(disk, testDir)
+		must(t, err)
+		return path.Join(testDir, infos[i].Name)
+	}
+	var damage *CorruptError
+	var missing *encryption.MissingKeyError
+	isDamage := func(err error) bool { return errors.As(err, &damage) }
+	for _, c := range []struct {
+		name   string
+		keys   *encryption.Keys
+		change func(disk *memfs.Mem)
+		is     func(error) bool
+		says   string
+	}{
+		{"intact", own, func(*memfs.Mem) {}, func(err error) bool { return err == nil }, ""},
+		{"no keys", nil, func(*memfs.Mem) {}, func(err error) bool { return errors.As(err, &missing) }, "there is no keyring"},
+		{"older keyring", keysOf(1, 1, 1), func(*memfs.Mem) {}, func(err error) bool { return errors.As(err, &missing) }, "bring back the keyring"},
+		{"wrong key", keysOf(2, 2, 2), func(*memfs.Mem) {}, func(err error) bool { return errors.Is(err, encryption.ErrWrongKey) }, "bring back the keyring"},
+		{"flipped bit", own, func(disk *memfs.Mem) { must(t, disk.Corrupt(segment(disk, 1), 500, 1)) }, isDamage, "check the disk"},
+		{"flipped bit in the key record", own, func(disk *memfs.Mem) { must(t, disk.Corrupt(segment(disk, 0), 100, 1)) }, isDamage, "check the disk"},
+		{"segment of another member", own, func(disk *memfs.Mem) {
+			other := logOf(2, 1)
+			writeFile(t, disk, segment(disk, 1), readFile(t, other, segment(other, 1)))
+		}, isDamage, "does not continue"},
+		{"changed by somebody who knows the format", own, func(disk *memfs.Mem) { forge(t, disk, segment(disk, 2)) },
+			func(err error) bool { return errors.Is(err, encryption.ErrChanged) }, "changed or exchanged"},
+	} {
+		disk := logOf(1, 1)
+		c.change(disk)
+		before := filesOf(t, disk)
+		opts := testOptions(disk)
+		opts.Keys = c.keys
+		w, _, err := Open(opts, Position{})
+		if !c.is(err) || err != nil && !strings.Contains(err.Error(), c.says) || c.says != "check the disk" && c.says != "does not continue" && isDamage(err) {
+			t.Errorf("%s: %v", c.name, err)
+		}
+		if err == nil {
+			must(t, w.Close())
+		} else if !maps.Equal(filesOf(t, disk), before) {
+			t.Errorf("%s: files changed", c.name)
+		}
+		_, err = Decrypt(disk, testDir, c.keys, nil)
+		if c.keys != nil && !c.is(err) {
+			t.Errorf("%s: Decrypt: %v", c.name, err)
+		}
+		if _, err = Verify(disk, testDir, nil); (err == nil) == isDamage(err) || isDamage(err) != (c.says == "check the disk" || c.says == "does not continue") {
+			t.Errorf("%s: Verify: %v", c.name, err)
+		}
+	}
+}
+
+// forge changes one encrypted byte of the first entry and makes all checksums right.
+func forge(t testing.TB, disk vfs.FS, name string) {
+	t.Helper()
+	f, err := disk.Open(name)
+	must(t, err)
+	s := &scanner{}
+	must(t, s.open(f))
+	var out []byte
+	var sum chain
+	changed := false
+	for {
+		r, ok, err := s.next()
+		if !ok {
+			if !errors.As(err, new(*badFrame)) { // the torn write
+				must(t, err)
+			}
+			break
+		}
+		data := bytes.Clone(r.data)
+		if r.kind == KindEncryptedEntry && !changed {
+			data[len(data)-1] ^= 1
+			changed = true
+		}
+		if r.kind == KindCRC {
+			sum = chain(r.crc)
+		}
+		sum = sum.add(data)
+		out = appendRecord(out, r.kind, sum, data, nil)
+	}
+	must(t, f.Close())
+	writeFile(t, disk, name, out)
+}
+
+// TestDecrypt: with keys the content of entries is known, without them what raft needs.
+func TestDecrypt(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.Keys = keysOf(1, 1, 1)
+	w := mustCreate(t, opts)
+	ents := append(marked(1, 2), entry(3, 1, 0))
+	ents[0].Type = raftpb.EntryConfChange.Enum()
+	must(t, w.Append(nil, ents, true))
+	must(t, w.Close())
+	for _, keys := range []*encryption.Keys{nil, opts.Keys} {
+		var got []*raftpb.Entry
+		_, err := Decrypt(disk, testDir, keys, func(r Record) error {
+			if r.Entry != nil {
+				got = append(got, r.Entry)
+			}
+			return nil
+		})
+		must(t, err)
+		if keys == nil {
+			for i, e := range got {
+				if e.GetIndex() != uint64(i+1) || e.GetType() != ents[i].GetType() || e.Data != nil {
+					t.Errorf("without keys entry %d is %v", i+1, e)
+				}
+			}
+			continue
+		}
+		wantEntries(t, got, ents)
+	}
+}

@@ -1,0 +1,140 @@
+package wal
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+)
+
+// Mark identifies a log by one applied entry and the checksum of all records
+// before it. An applied entry never leaves its log. So a log with another entry
+// at Index, or none, is not the log that the mark was taken from: it is an older
+// copy, or the log of another member.
+type Mark struct {
+	Index base.Index // zero: no mark
+	Term  base.Term  // zero: only the index is known
+	Sum   uint32     // checksum of all records before the entry
+}
+
+// Mark returns the mark of entry i. ok is false if the log does not hold the
+// entry: it was released, or it came as part of a snapshot.
+func (w *WAL) Mark(i base.Index) (m Mark, ok bool) {
+	w.index.RLock()
+	defer w.index.RUnlock()
+	return w.index.table.mark(i)
+}
+
+func (t *table) mark(i base.Index) (m Mark, ok bool) {
+	if i < t.first() || i > t.last() {
+		return Mark{}, false
+	}
+	r := &t.runs[t.find(i)]
+	term, _ := t.term(i)
+	return Mark{i, term, uint32(r.locations[i-r.first].prev)}, true
+}
+
+// MarkName is the file in the checkpoint directory that stores how far the raft
+// log was applied. A start refuses a raft log that ends before it.
+const MarkName = "raftlog.mark"
+
+// The mark is kept outside of the log's directory, so that it stays when the log
+// is moved, restored or mounted over:
+//
+//	0           8        16       24    28    32
+//	| KEELMARK  | index  | term   | sum | CRC |      little endian, CRC-32C of the rest
+//
+// It is written in place: it lies in one sector, which a disk writes atomically.
+const (
+	markMagic = "KEELMARK"
+	markBytes = 32
+)
+
+// WriteMark replaces the mark in a file. With sync the content is durable on
+// return; the file's name is durable after a SyncDir.
+func WriteMark(fsys vfs.FS, name string, m Mark, sync bool) (err error) {
+	f, err := fsys.OpenReadWrite(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		f, err = fsys.Create(name)
+	}
+	if err != nil {
+		return fmt.Errorf("wal: write mark: %w", err)
+	}
+	b := append(make([]byte, 0, markBytes), markMagic...)
+	b = binary.LittleEndian.AppendUint64(b, uint64(m.Index))
+	b = binary.LittleEndian.AppendUint64(b, uint64(m.Term))
+	b = binary.LittleEndian.AppendUint32(b, m.Sum)
+	b = binary.LittleEndian.AppendUint32(b, crc32.Checksum(b, castagnoli()))
+	_, err = f.WriteAt(b, 0)
+	if err == nil && sync {
+		err = f.SyncData()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return fmt.Errorf("wal: write mark: %w", err)
+	}
+	return nil
+}
+
+// ReadMark reads what WriteMark wrote. A missing file is the zero Mark.
+func ReadMark(fsys vfs.FS, name string) (m Mark, err error) {
+	b, err := vfs.ReadFile(fsys, name, markBytes)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return Mark{}, nil
+	case err != nil:
+		return Mark{}, fmt.Errorf("wal: read mark: %w", err)
+	case len(b) != markBytes || string(b[:8]) != markMagic || crc32.Checksum(b[:28], castagnoli()) != binary.LittleEndian.Uint32(b[28:]):
+		return Mark{}, fmt.Errorf("wal: read mark: %s holds none", name)
+	}
+	return Mark{
+		Index: base.Index(binary.LittleEndian.Uint64(b[8:])), Term: base.Term(binary.LittleEndian.Uint64(b[16:])),
+		Sum: binary.LittleEndian.Uint32(b[24:]),
+	}, nil
+}
+
+// ForeignError means that the state was not made from this log. Nothing was
+// changed.
+type ForeignError struct {
+	Dir    string
+	Reason string
+}
+
+func (e *ForeignError) Error() string {
+	return fmt.Sprintf("the raft log in %s is not the one that this member's data was made from: %s; %s", e.Dir, e.Reason, hintForeign)
+}
+
+// hintForeign is for a log that was exchanged: acknowledged writes may be
+// missing in it.
+const hintForeign = "bring back the raft log that this member used last (is the right disk mounted there?); if it is gone, remove this member from the cluster " +
+	"and add it again with an empty data directory, or restore a snapshot if it is the only one"
+
+// checkOrigin returns an error unless the state at h.from was made from this log.
+func (h *history) checkOrigin() error {
+	t, from, m := &h.table, &h.from, h.from.Mark
+	end := t.last()
+	if !from.Followed { // the state may be newer than the log
+		end = max(end, from.Index)
+	}
+	if applied := max(from.Index, m.Index); applied > end {
+		return fmt.Errorf("it ends at entry %d, and this member had entries up to %d: it is an older copy, or another log", t.last(), applied)
+	}
+	if got, ok := t.mark(m.Index); ok && m.Term != 0 && got != m {
+		return fmt.Errorf("its entries up to %d are not those that were applied", m.Index)
+	}
+	if !from.Followed {
+		return nil
+	}
+	if term, ok := t.term(from.Index); ok && from.Index > 0 && term != from.Term {
+		return fmt.Errorf("its entry %d is of term %d, and one of term %d was applied", from.Index, term, from.Term)
+	}
+	for _, s := range h.snaps {
+		if from.Index == 0 && s.Index > 0 {
+			return fmt.Errorf("it goes with the checkpoint of entry %d, which is missing", s.Index)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,427 @@
+package wal
+
+import (
+	"errors"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"keelson/internal/base"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/testing/fakeclock"
+)
+
+// TestFullDiskIsSeenOneSegmentAhead fills the disk. First SpaceOK fails while there
+// is room, then Append refuses without harm, and all works again after space was
+// freed.
+func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.SegmentBytes = 32 << 10
+	clk := opts.Clock.(*fakeclock.Clock)
+	w := mustCreate(t, opts)
+	awaitSpare(w)
+	must(t, w.SpaceOK())
+	disk.SetQuota(disk.UsedBytes()) // room for the current segment and the spare
+
+	last := base.Index(0)
+	put := func(n int) error {
+		err := w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, n), true)
+		if err == nil {
+			last++
+		}
+		return err
+	}
+	for w.tail.seg.seq == 0 {
+		must(t, put(1000))
+	}
+	awaitSpare(w)
+	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) {
+		t.Fatalf("SpaceOK on a full disk: %v", err)
+	}
+	room := 0
+	var err error
+	for err = put(1000); err == nil; err = put(1000) {
+		room++
+	}
+	if !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) {
+		t.Fatalf("append on a full disk: %v", err)
+	}
+	if room < 25 {
+		t.Fatalf("only %d entries fitted after the warning", room)
+	}
+	must(t, put(1)) // a smaller one still fits
+	got, err := w.ReadEntries(1, last+1, 1<<30)
+	must(t, err)
+	if len(got) != int(last) {
+		t.Fatalf("%d entries, want %d", len(got), last)
+	}
+
+	disk.SetQuota(0)
+	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) {
+		t.Fatalf("looked again at once: %v", err)
+	}
+	awaitSpare(w)
+	clk.Advance(time.Second)
+	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) {
+		t.Fatalf("the first attempt has only started: %v", err)
+	}
+	awaitSpare(w)
+	must(t, w.SpaceOK())
+	for seq := w.tail.seg.seq; w.tail.seg.seq < seq+2; {
+		must(t, put(1000))
+	}
+	_, r := mustReopen(t, &w, opts, Position{})
+	if len(r.Entries) != int(last) {
+		t.Fatalf("%d entries after all, want %d", len(r.Entries), last)
+	}
+}
+
+// TestSpaceIsKnownOnlyWhenTheSpareIsMade: after a switch to the next segment SpaceOK
+// waits until the one after it exists, however long that takes.
+func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	held := &heldFS{FS: disk, started: make(chan struct{}, 1), goOn: make(chan struct{})}
+	opts.FS = held
+	w := mustCreate(t, opts)
+	awaitSpare(w)
+	must(t, w.SpaceOK())
+	held.hold.Store(true)
+	last := base.Index(0)
+	for w.tail.seg.seq == 0 {
+		must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
+		last++
+	}
+	<-held.started // the next spare is being created
+	answer := make(chan error, 1)
+	go func() { answer <- w.SpaceOK() }()
+	select {
+	case err := <-answer:
+		t.Fatalf("SpaceOK while nothing is known: %v", err)
+	default:
+	}
+	disk.SetQuota(disk.UsedBytes())
+	close(held.goOn)
+	if err := <-answer; !errors.Is(err, vfs.ErrNoSpace) {
+		t.Fatalf("SpaceOK on a disk that is full: %v", err)
+	}
+	disk.SetQuota(0)
+	must(t, w.Close())
+	if err := w.spare.check(); !errors.Is(err, ErrClosed) {
+		t.Fatalf("SpaceOK when closed: %v", err)
+	}
+}
+
+// TestRoom: what Room reports fits, even if the disk is full otherwise. Deleting
+// released segments gives room again.
+func TestRoom(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.SegmentBytes = 32 << 10
+	w := mustCreate(t, opts)
+	if !w.AwaitRoom() {
+		t.Fatal("no next segment on an empty disk")
+	}
+	if bytes, ahead := w.Room(); !ahead || bytes < opts.SegmentBytes || bytes > 2*opts.SegmentBytes {
+		t.Fatalf("%d bytes of room, %v", bytes, ahead)
+	}
+	disk.SetQuota(disk.UsedBytes())
+	last := base.Index(0)
+	for {
+		w.AwaitRoom()
+		if bytes, _ := w.Room(); bytes < 1100 {
+			break
+		}
+		must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
+		last++
+	}
+	if last < 50 || w.AwaitRoom() {
+		t.Fatalf("%d entries until there was no room, next segment: %v", last, w.AwaitRoom())
+	}
+	for range 20 { // the reserve
+		must(t, w.SaveSnapshot(last, 1, voters(1)))
+	}
+	must(t, w.ReleaseTo(last))
+	must(t, w.PurgeReleased())
+	if !w.AwaitRoom() {
+		t.Fatal("no next segment where one was deleted")
+	}
+}
+
+// TestSegmentsGrow: segments begin small and grow to their full size, also across a
+// restart; on a small disk they stay small.
+func TestSegmentsGrow(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.SegmentBytes, opts.FirstBytes = 128<<10, 8<<10
+	w := mustCreate(t, opts)
+	last := base.Index(0)
+	fill := func() int64 { // until the next segment begins; returns its size
+		for seq := w.tail.seg.seq; w.tail.seg.seq == seq; last++ {
+			must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
+		}
+		return w.tail.room
+	}
+	awaitSpare(w)
+	if used := disk.UsedBytes(); used > 3*opts.FirstBytes+8<<10 {
+		t.Fatalf("a new log takes %d bytes", used)
+	}
+	for _, want := range []int64{16 << 10, 32 << 10} {
+		if got := fill(); got != want {
+			t.Fatalf("a segment of %d bytes, want %d", got, want)
+		}
+	}
+	w, r := mustReopen(t, &w, opts, Position{})
+	wantEntries(t, r.Entries, entriesOf(1, last, 1, 1000))
+	for _, want := range []int64{64 << 10, 128 << 10, 128 << 10} {
+		if got := fill(); got != want {
+			t.Fatalf("after a restart a segment of %d bytes, want %d", got, want)
+		}
+	}
+	awaitSpare(w)
+	disk.SetQuota(disk.UsedBytes() + 300<<10)
+	fill() // the spare was created before
+	if got := fill(); got > 300<<10/freeShare || got < opts.FirstBytes {
+		t.Fatalf("a segment of %d bytes where %d are free", got, 300<<10)
+	}
+	for w.SpaceOK() == nil {
+		fill()
+	}
+	if free, err := disk.FreeBytes(testDir); err != nil || free >= opts.FirstBytes {
+		t.Fatalf("no room for a segment where %d bytes are free, %v", free, err)
+	}
+}
+
+// TestSameSnapshotAgain: a repeated checkpoint uses no space.
+func TestSameSnapshotAgain(t *testing.T) {
+	opts := testOptions(newDisk(t))
+	w := mustCreate(t, opts)
+	must(t, w.Append(nil, entriesOf(1, 3, 1, 10), true))
+	must(t, w.SaveSnapshot(2, 1, voters(1)))
+	w.AwaitRoom() // otherwise it grows meanwhile
+	before, _ := w.Room()
+	must(t, w.SaveSnapshot(2, 1, voters(1)))
+	if after, _ := w.Room(); after != before {
+		t.Fatalf("%d bytes of room, then %d", before, after)
+	}
+	must(t, w.SaveSnapshot(3, 1, voters(1)))
+	_, r := mustReopen(t, &w, opts, Position{Index: 3, Term: 1})
+	if n := len(r.Snapshots); n != 3 {
+		t.Fatalf("%d snapshot records", n)
+	}
+}
+
+// heldFS can delay the creation of spares.
+type heldFS struct {
+	vfs.FS
+	hold    atomic.Bool
+	started chan struct{}
+	goOn    chan struct{}
+}
+
+func (h *heldFS) Create(name string) (vfs.File, error) {
+	if strings.HasSuffix(name, spareSuffix) && h.hold.Load() {
+		h.started <- struct{}{}
+		<-h.goOn
+	}
+	return h.FS.Create(name)
+}
+
+func TestBatchLargerThanASegment(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	w := mustCreate(t, opts)
+	must(t, w.Append(state(1, 1, 0), entriesOf(1, 30, 1, 1000), true)) // into an empty segment
+	must(t, w.Append(state(1, 1, 9), entriesOf(31, 60, 1, 1000), true))
+	must(t, w.Append(state(1, 1, 50), entriesOf(61, 61, 1, 1), true))
+	_, r := mustReopen(t, &w, opts, Position{})
+	wantEntries(t, r.Entries, append(entriesOf(1, 60, 1, 1000), entry(61, 1, 1)))
+}
+
+func TestStorageFaultIsFinal(t *testing.T) {
+	cause := errors.New("the drive is gone")
+	for _, tc := range []struct {
+		name string
+		op   memfs.Op
+		file string
+		seq  uint64 // the current segment when it happens
+	}{
+		{"write", memfs.OpWrite, "*.wal", 0},
+		{"sync", memfs.OpSync, "*.wal", 0},
+		{"cut: truncate", memfs.OpTruncate, "*.wal", 0},
+		{"cut: head", memfs.OpWrite, "*.tmp", 0},
+		{"cut: sync of the head", memfs.OpSync, "*.tmp", 0},
+		{"cut: rename", memfs.OpRename, "*.wal", 0},
+		{"cut: directory", memfs.OpSyncDir, "wal", 0},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			disk := newDisk(t)
+			faulty := memfs.NewFaulty(disk)
+			opts := testOptions(faulty)
+			w := mustCreate(t, opts)
+			must(t, w.Append(state(1, 1, 0), entriesOf(1, 1, 1, 100), true))
+			awaitSpare(w)
+			times := 1
+			if strings.HasSuffix(tc.file, ".tmp") {
+				times = 1000 // the spare is filled in the background, which may fail some of them
+			}
+			rule := faulty.Inject(memfs.Rule{Op: tc.op, Name: tc.file, Times: times, Err: cause})
+			var err error
+			last := base.Index(1)
+			for err == nil && w.tail.seg.seq == 0 {
+				if err = w.Append(nil, entriesOf(last+1, last+1, 1, 600), true); err == nil {
+					last++
+				}
+			}
+			if !errors.Is(err, ErrFailed) || !errors.Is(err, cause) || rule.Hits() < 1 || rule.Hits() > times {
+				t.Fatalf("%v after %d faults", err, rule.Hits())
+			}
+			ops := disk.Ops()
+			if err := w.Append(nil, entriesOf(last+1, last+1, 1, 1), true); !errors.Is(err, ErrFailed) || !errors.Is(err, cause) {
+				t.Fatalf("append after a failure: %v", err)
+			}
+			if err := w.SaveSnapshot(1, 1, voters(1)); !errors.Is(err, ErrFailed) {
+				t.Fatalf("snapshot after a failure: %v", err)
+			}
+			if err := w.SpaceOK(); !errors.Is(err, ErrFailed) {
+				t.Fatalf("space after a failure: %v", err)
+			}
+			awaitSpare(w)
+			if tc.seq == 0 && tc.op != memfs.OpSyncDir && tc.op&(memfs.OpWrite|memfs.OpSync) != 0 && tc.file == "*.wal" && disk.Ops() != ops {
+				t.Fatal("the disk was touched after the failure")
+			}
+			got, err := w.ReadEntries(1, last+1, 1<<20)
+			must(t, err)
+			wantEntries(t, got[:1], entriesOf(1, 1, 1, 100))
+			_ = w.Close()
+
+			opts.FS = disk.Crash(memfs.CrashLose, 1)
+			_, r := mustOpen(t, opts, Position{})
+			if len(r.Entries) != int(last) {
+				t.Fatalf("%d entries, %d were acknowledged", len(r.Entries), last)
+			}
+		})
+	}
+}
+
+// TestLogGrowsWithoutASpare: without a next segment the current one grows, so a
+// member that is out of file descriptors for a moment continues.
+func TestLogGrowsWithoutASpare(t *testing.T) {
+	disk := newDisk(t)
+	faulty := memfs.NewFaulty(disk)
+	cause := errors.New("too many open files")
+	rule := faulty.Inject(memfs.Rule{Op: memfs.OpCreate, Name: "0.tmp", Err: cause})
+	opts := testOptions(faulty)
+	w := mustCreate(t, opts)
+	awaitSpare(w)
+	if err := w.SpaceOK(); !errors.Is(err, cause) {
+		t.Fatalf("SpaceOK: %v", err)
+	}
+	must(t, w.Append(state(1, 1, 0), entriesOf(1, 4, 1, 600), true))
+	must(t, w.Append(state(1, 1, 0), entriesOf(5, 9, 1, 600), true))
+	if w.tail.seg.seq != 0 {
+		t.Fatal("cut without a spare")
+	}
+	rule.Remove()
+	must(t, w.Append(state(1, 1, 0), entriesOf(10, 10, 1, 600), true))
+	if w.tail.seg.seq != 1 {
+		t.Fatal("no cut although a spare can be made")
+	}
+	_, r := mustReopen(t, &w, opts, Position{})
+	wantEntries(t, r.Entries, entriesOf(1, 10, 1, 600))
+}
+
+// TestSpareIsFilledAhead: zeros written ahead must never overwrite records. It
+// appends while spares are filled, in segments of several chunks.
+func TestSpareIsFilledAhead(t *testing.T) {
+	disk := newDisk(t)
+	opts := testOptions(disk)
+	opts.SegmentBytes = 5*fillChunkBytes + 100
+	w := mustCreate(t, opts)
+	var last base.Index
+	for w.tail.seg.seq < 4 {
+		must(t, w.Append(nil, entriesOf(last+1, last+1, 1, 6000), true))
+		last++
+	}
+	got, err := w.ReadEntries(1, last+1, 1<<40)
+	must(t, err)
+	wantEntries(t, got, entriesOf(1, last, 1, 6000))
+	_, r := mustReopen(t, &w, opts, Position{})
+	wantEntries(t, r.Entries, got)
+}
+
+// With small batches the zeros keep pace with the log: halfway through, half of the spare has them.
+func TestSpareIsFilledOnlyForSmallBatches(t *testing.T) {
+	for bytes, want := range map[int]int64{fillBelowBytes / 2: 4 * fillChunkBytes, 2 * fillBelowBytes: 0} {
+		opts := testOptions(newDisk(t))
+		opts.SegmentBytes = DefaultFirstBytes
+		opts.FirstBytes = DefaultFirstBytes
+		w := mustCreate(t, opts)
+		awaitSpare(w)
+		for i := base.Index(1); w.tail.off < w.tail.room*3/4; i++ {
+			must(t, w.Append(nil, entriesOf(i, i, 1, bytes), true))
+		}
+		w.spare.state.Lock()
+		for w.spare.state.filling {
+			w.spare.state.changed.Wait()
+		}
+		got := w.spare.state.filled
+		w.spare.state.Unlock()
+		if got != want {
+			t.Errorf("batches of %d bytes: %d bytes of zeros, want %d", bytes, got, want)
+		}
+	}
+}
+
+func TestFailedFillIsNotUsed(t *testing.T) {
+	disk := newDisk(t)
+	faulty := memfs.NewFaulty(disk)
+	opts := testOptions(faulty)
+	w := mustCreate(t, opts)
+	awaitSpare(w)
+	rule := faulty.Inject(memfs.Rule{Op: memfs.OpSync, Name: "0.tmp", Times: 1, Err: errors.New("bad block")})
+	must(t, w.Append(nil, entriesOf(1, 5, 1, 500), true)) // past the middle
+	last := base.Index(5)
+	w.spare.state.Lock()
+	for w.spare.state.phase != failed {
+		w.spare.state.changed.Wait()
+	}
+	w.spare.state.Unlock()
+	if err := w.SpaceOK(); err == nil || rule.Hits() != 1 {
+		t.Fatalf("SpaceOK says %v after %d faults", err, rule.Hits())
+	}
+	for w.tail.seg.seq < 2 {
+		must(t, w.Append(nil, entriesOf(last+1, last+1, 1, 500), true))
+		last++
+	}
+	awaitSpare(w)
+	must(t, w.SpaceOK())
+	_, r := mustReopen(t, &w, opts, Position{})
+	wantEntries(t, r.Entries, entriesOf(1, last, 1, 500))
+}
+
+// TestFailedSyncWritesAgain: the batch of a failed sync is dirty again for the next process.
+func TestFailedSyncWritesAgain(t *testing.T) {
+	disk := memfs.NewMem()
+	faulty := memfs.NewFaulty(disk)
+	w, err := Create(Options{FS: faulty, Dir: testDir}, nil)
+	must(t, err)
+	must(t, w.Append(nil, marked(1, 2), true))
+	var writes []string
+	disk.OnWrite(func(name string, b []byte) {
+		if strings.HasSuffix(name, ".wal") {
+			writes = append(writes, string(b))
+		}
+	})
+	faulty.Inject(memfs.Rule{Op: memfs.OpSync, Name: "*.wal", Err: errors.New("input/output error")})
+	if err := w.Append(nil, marked(3, 4), true); err == nil || len(writes) != 2 || writes[0] != writes[1] {
+		t.Fatalf("%v after the writes %q", err, writes)
+	}
+	_ = w.Close() // it has failed
+	if _, _, err := Open(Options{FS: faulty, Dir: testDir}, Position{}); err == nil || len(writes) != 3 || !strings.HasSuffix(writes[2], writes[0]) {
+		t.Errorf("the next start: %v after the writes %q", err, writes)
+	}
+}

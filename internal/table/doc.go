@@ -1,2 +1,0 @@
-// Package table draws the tables of the command line tools.
-package table

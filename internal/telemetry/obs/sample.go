@@ -1,0 +1,33 @@
+package obs
+
+import (
+	"time"
+
+	"keelson/internal/telemetry/series"
+)
+
+// latencies are finer histograms than those of /metrics, for Sample.
+type latencies struct{ reads, writes, syncs series.Latency }
+
+func (l *latencies) request(kind string, took time.Duration) {
+	switch kind {
+	case "Range", "ReadonlyTxn":
+		l.reads.Observe(took)
+	case "Put", "Txn", "DeleteRange":
+		l.writes.Observe(took)
+	}
+}
+
+// Sample returns a sample that has the totals since the start.
+func (m *Metrics) Sample() *series.Sample {
+	received := func(service, name string) float64 {
+		return valueOf(m.GRPC.core[method{"etcdserverpb." + service, name}].received)
+	}
+	return &series.Sample{
+		Gets: received("KV", "Range") + received("KV", "RangeStream"),
+		Puts: received("KV", "Put"), Txns: received("KV", "Txn"), Deletes: received("KV", "DeleteRange"),
+		Leases:    received("Lease", "LeaseGrant") + received("Lease", "LeaseRevoke") + received("Lease", "LeaseKeepAlive"),
+		SentBytes: valueOf(m.GRPC.sentBytes), ReceivedBytes: valueOf(m.GRPC.receivedBytes),
+		Reads: m.latencies.reads.Counts(), Writes: m.latencies.writes.Counts(), Syncs: m.latencies.syncs.Counts(),
+	}
+}

@@ -1,0 +1,180 @@
+package obs
+
+import (
+	"context"
+	"sync"
+	"unicode/utf8"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/stats"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protowire"
+
+	"keelson/internal/base/wire"
+)
+
+// TracedCall is the span of one call with those of its requests. The span of a request lasts
+// until it is answered, a watcher's until that is cancelled, and the others until the call
+// ends. Request and Answer may be called at the same time.
+type TracedCall struct {
+	t      *Tracing
+	ctx    context.Context // carries the span of the call
+	method string
+	// sampled: spans are made at all. The call's decision holds for all of it.
+	sampled bool
+
+	mu struct {
+		sync.Mutex
+		over bool // the call has ended; its receiver may still be about
+		// waiting are spans of requests without an answer, oldest first:
+		// answers come in the order of requests.
+		waiting []trace.Span
+		// watchers are the spans of watchers that live, by ID.
+		watchers map[int64]trace.Span
+	}
+}
+
+// Names of methods whose spans differ from those of others.
+const (
+	methodWatch       = "/etcdserverpb.Watch/Watch"
+	methodRangeStream = "/etcdserverpb.KV/RangeStream"
+	methodLeaseGrant  = "/etcdserverpb.Lease/LeaseGrant"
+)
+
+// Begin starts the span of a call. ctx has the client's metadata, which may name the
+// caller's span, and its peer.
+func (t *Tracing) Begin(ctx context.Context, method string) *TracedCall {
+	ctx = t.calls.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
+	if p, ok := peer.FromContext(ctx); ok && p.LocalAddr != nil {
+		t.calls.HandleRPC(ctx, &stats.InHeader{FullMethod: method, LocalAddr: p.LocalAddr})
+	}
+	return &TracedCall{t: t, ctx: ctx, method: method, sampled: trace.SpanFromContext(ctx).IsRecording()}
+}
+
+// Request starts the span of a request, if etcd makes one of its kind.
+func (c *TracedCall) Request(req any) {
+	if !c.sampled {
+		return // the whole trace: save the attributes
+	}
+	name, about := describe(req)
+	if r, ok := req.(*wire.RangeRequest); ok && c.method == methodRangeStream {
+		name, about = "range_streaming", describeRange(r)
+	}
+	if name == "" {
+		return
+	}
+	if c.t.hideKeys {
+		about = withoutKeys(about)
+	}
+	_, span := c.t.requests.Start(c.ctx, name, trace.WithAttributes(about...))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.mu.over { // otherwise it would never end
+		c.mu.waiting = append(c.mu.waiting, span)
+	}
+}
+
+// Answer looks at an encoded message that is about to be sent: the answer to the oldest
+// request that waits, or other news of a watcher.
+func (c *TracedCall) Answer(message []byte) {
+	if !c.sampled {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.method == methodWatch {
+		c.watchAnsweredLocked(message)
+		return
+	}
+	span := c.oldestLocked()
+	if span == nil {
+		return
+	}
+	if c.method == methodLeaseGrant { // the ID may be the server's choice
+		span.SetAttributes(attribute.Int64("id", int64(number(message, leaseID))))
+	}
+	span.End()
+}
+
+func (c *TracedCall) watchAnsweredLocked(message []byte) {
+	created, canceled := number(message, watchCreated) != 0, number(message, watchCanceled) != 0
+	id := int64(number(message, watchID))
+	switch {
+	case created:
+		// The span of a watcher that was refused is never ended and thereby
+		// never sent, as in etcd.
+		if span := c.oldestLocked(); span != nil && !canceled {
+			if c.mu.watchers == nil {
+				c.mu.watchers = map[int64]trace.Span{}
+			}
+			c.mu.watchers[id] = span
+		}
+	case canceled:
+		if span := c.mu.watchers[id]; span != nil {
+			span.End()
+			delete(c.mu.watchers, id)
+		}
+	}
+}
+
+// oldestLocked takes the oldest span that waits, or nil.
+func (c *TracedCall) oldestLocked() trace.Span {
+	if len(c.mu.waiting) == 0 {
+		return nil
+	}
+	span := c.mu.waiting[0]
+	c.mu.waiting = c.mu.waiting[1:]
+	return span
+}
+
+// End ends the span of the call and the open spans of its requests. err is the status for the
+// client.
+func (c *TracedCall) End(err error) {
+	c.mu.Lock()
+	c.mu.over = true
+	if c.method != methodWatch {
+		for _, span := range c.mu.waiting {
+			span.End()
+		}
+	}
+	for _, span := range c.mu.watchers {
+		span.End()
+	}
+	c.mu.waiting, c.mu.watchers = nil, nil
+	c.mu.Unlock()
+	if st := status.Convert(err); !utf8.ValidString(st.Message()) { // the span has the message
+		err = status.Error(st.Code(), printable([]byte(st.Message())))
+	}
+	c.t.calls.HandleRPC(c.ctx, &stats.End{Error: err})
+}
+
+// Fields of etcdserverpb.WatchResponse and LeaseGrantResponse.
+const (
+	watchID       protowire.Number = 2
+	watchCreated  protowire.Number = 3
+	watchCanceled protowire.Number = 4
+	leaseID       protowire.Number = 2
+)
+
+// number returns a numeric field of a message that this program encoded, 0 if
+// it is not there.
+func number(message []byte, field protowire.Number) uint64 {
+	for len(message) > 0 {
+		num, typ, n := protowire.ConsumeTag(message)
+		if n < 0 {
+			return 0
+		}
+		message = message[n:]
+		if num == field && typ == protowire.VarintType {
+			v, _ := protowire.ConsumeVarint(message)
+			return v
+		}
+		if n = protowire.ConsumeFieldValue(num, typ, message); n < 0 {
+			return 0
+		}
+		message = message[n:]
+	}
+	return 0
+}

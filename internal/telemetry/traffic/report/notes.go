@@ -1,0 +1,92 @@
+package report
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/telemetry/traffic"
+)
+
+// In this file a is a result of Sum, and w one of its rows. The note for a row continues its name:
+// "makes 55 % of the work". It is "" if nothing is unusual.
+
+const (
+	// Shares mean nothing in an idle cluster: one with fewer requests a second, and less than 1 % of a
+	// processor.
+	busyRequests = 10
+	busyCPUUs    = 10_000
+	// many watchers or leases for one key each are worth a note.
+	many = 1000
+)
+
+// ClientNote returns the note for a row of a.Clients.
+func ClientNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
+	var work, watchers string
+	busy := frequent(a, a.Total.Requests, busyRequests) || frequent(a, a.Total.CpuUs, busyCPUUs)
+	if n := Share(w.CpuUs, a.Total.CpuUs); n > 50 && busy && len(a.Clients) > 1 && w.Name != traffic.Others {
+		work = fmt.Sprintf("makes %d %% of the work", n)
+	}
+	if w.KeyWatchers > many {
+		watchers = fmt.Sprintf("watches %s single keys: one watch of their prefix may do", humanize.Comma(w.KeyWatchers))
+	}
+	return join(work, listNote(a, w, "lists %s keys %s, without a limit"), watchers)
+}
+
+// GroupNote returns the note for a row of a.Groups.
+func GroupNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
+	return listNote(a, w, "is listed without a limit: %s keys %s")
+}
+
+// KeyNote returns the note for a row of a.Keys.
+func KeyNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
+	return join(writeNote(a, w), GroupNote(a, w))
+}
+
+// Notes returns sentences about the cluster, which belong to no row.
+func Notes(a *keelsonv1.TopResponse) (all []string) {
+	if n := Share(a.Total.Leases, a.Total.Requests); n > 50 && frequent(a, a.Total.Requests, busyRequests) {
+		all = append(all, fmt.Sprintf("%d %% of the requests are for leases: use longer TTLs, or fewer leases", n))
+	}
+	if a.SingleKeyLeases > many {
+		all = append(all, humanize.Comma(a.SingleKeyLeases)+" leases have one key each: keys that end together can share a lease")
+	}
+	return all
+}
+
+func writeNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
+	writes := func(w *keelsonv1.Work) int64 { return w.Puts + w.Txns + w.Deletes }
+	if !frequent(a, writes(a.Total), busyRequests) {
+		return ""
+	}
+	if n := Share(writes(w), writes(a.Total)); n > 20 {
+		return fmt.Sprintf("gets %d %% of the writes", n)
+	}
+	if n := Share(w.WrittenBytes, a.Total.WrittenBytes); n > 20 {
+		return fmt.Sprintf("gets %d %% of the written bytes", n)
+	}
+	return ""
+}
+
+// listNote puts the size and the frequency of large lists into format.
+func listNote(a *keelsonv1.TopResponse, w *keelsonv1.Work, format string) string {
+	if w.LargeLists == 0 {
+		return ""
+	}
+	often := "once"
+	if w.LargeLists > 1 {
+		often = fmt.Sprintf("every %.2g s", a.Seconds/float64(w.LargeLists))
+	}
+	return fmt.Sprintf(format, humanize.Comma(w.LargeListKeys/w.LargeLists), often)
+}
+
+func frequent(a *keelsonv1.TopResponse, n int64, perSecond float64) bool {
+	return float64(n) >= perSecond*max(a.Seconds, 1)
+}
+
+func join(notes ...string) string {
+	return strings.Join(slices.DeleteFunc(notes, func(s string) bool { return s == "" }), "; ")
+}

@@ -1,0 +1,73 @@
+package traffic
+
+import (
+	"cmp"
+	"slices"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/safetext"
+)
+
+// Top sets what was done in the last 30 to 60 seconds, for up to limit clients, groups and keys.
+func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
+	clients, groups, keys := rows{}, rows{}, rows{}
+	to.Seconds = m.collect(clients, groups, keys)
+	var total row
+	for name, r := range clients {
+		total.add(&r.counts)
+		total.watchers += r.watchers
+		total.keyWatchers += r.keyWatchers
+		to.Clients = append(to.Clients, r.clientMessage(name))
+	}
+	to.Total = total.clientMessage("")
+	to.Clients, to.Groups, to.Keys = busiest(to.Clients, limit), busiest(estimates(groups), limit), busiest(estimates(keys), limit)
+}
+
+// collect adds up both windows, and returns the time that they cover.
+func (m *Meter) collect(clients, groups, keys rows) (seconds float64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for c := range m.conns {
+		m.current.take(c)
+		if n := c.watchers.Load(); n > 0 {
+			who := c.identity()
+			r := clients.get(who.name)
+			r.userAgent = who.userAgent
+			r.watchers += n
+			r.keyWatchers += n * c.keyWatches.Load() / max(c.watches.Load(), 1)
+		}
+	}
+	for _, w := range []*window{m.previous, m.current} {
+		for name, from := range w.clients {
+			r := clients.get(name)
+			r.add(&from.counts)
+			r.userAgent = from.userAgent
+		}
+		w.groups.collect(groups)
+		w.keys.collect(keys)
+	}
+	return m.clock.Now().Sub(m.previous.start).Seconds()
+}
+
+func (r *row) clientMessage(name string) *keelsonv1.Work {
+	w := r.message(name)
+	w.UserAgent, w.Watchers, w.KeyWatchers = r.userAgent, r.watchers, r.keyWatchers
+	return w
+}
+
+// estimates returns groups or keys. It leaves out those with one sample that stands for 16 requests.
+func estimates(from rows) (all []*keelsonv1.Work) {
+	for key, r := range from {
+		if w := r.message(safetext.Key([]byte(key))); r.counts[samples] > 1 || w.Requests == 1 {
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+func busiest(all []*keelsonv1.Work, limit int) []*keelsonv1.Work {
+	slices.SortFunc(all, func(a, b *keelsonv1.Work) int {
+		return cmp.Or(cmp.Compare(b.CpuUs, a.CpuUs), cmp.Compare(b.Watchers, a.Watchers), cmp.Compare(a.Name, b.Name))
+	})
+	return all[:min(len(all), limit)]
+}

@@ -1,0 +1,66 @@
+package report
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/pflag"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/safetext"
+)
+
+// Flags are those of du.
+type Flags struct {
+	by, sort, delimiter, kubernetes string
+	depth, rows                     int
+	keys                            bool
+	prefix                          string // of the request, as text; names are shown without it
+}
+
+// Register adds the flags to those of a command.
+func (f *Flags) Register(to *pflag.FlagSet) {
+	to.StringVar(&f.by, "by", "", "namespace groups keys of Kubernetes by namespace (default: by kind)")
+	to.IntVar(&f.depth, "depth", 0, "group by this many parts of the key behind the prefix")
+	to.StringVar(&f.delimiter, "delimiter", "/", "what ends a part of a key")
+	to.BoolVar(&f.keys, "keys", false, "show the largest keys, all versions together")
+	to.StringVar(&f.sort, "sort", "size", "size, live, history, keys, versions or name")
+	to.IntVarP(&f.rows, "rows", "n", 20, "number of rows, at most 1000")
+	to.StringVar(&f.kubernetes, "kubernetes-prefix", "/registry/", "what the keys of Kubernetes begin with")
+}
+
+// orders are the values of --sort.
+var orders = map[string]func(a, b *keelsonv1.UsageGroup) int{
+	"size":     func(a, b *keelsonv1.UsageGroup) int { return cmp.Compare(size(b), size(a)) },
+	"live":     func(a, b *keelsonv1.UsageGroup) int { return cmp.Compare(b.LiveBytes, a.LiveBytes) },
+	"history":  func(a, b *keelsonv1.UsageGroup) int { return cmp.Compare(b.HistoryBytes, a.HistoryBytes) },
+	"keys":     func(a, b *keelsonv1.UsageGroup) int { return cmp.Compare(b.Keys, a.Keys) },
+	"versions": func(a, b *keelsonv1.UsageGroup) int { return cmp.Compare(b.Versions, a.Versions) },
+	"name":     func(a, b *keelsonv1.UsageGroup) int { return cmp.Compare(a.Name, b.Name) },
+}
+
+func size(g *keelsonv1.UsageGroup) int64 { return g.LiveBytes + g.HistoryBytes }
+
+// Request returns the request for the keys with a prefix.
+func (f *Flags) Request(prefix string) (*keelsonv1.UsageRequest, error) {
+	switch {
+	case f.by != "" && f.by != "namespace":
+		return nil, fmt.Errorf("--by is namespace, not %q", f.by)
+	case orders[f.sort] == nil:
+		return nil, fmt.Errorf("--sort is size, live, history, keys, versions or name, not %q", f.sort)
+	case f.rows < 1 || f.depth < 0 || f.delimiter == "" || f.kubernetes == "":
+		return nil, fmt.Errorf("-n is at least 1, --depth is not negative, --delimiter and --kubernetes-prefix are not empty")
+	}
+	f.prefix = safetext.Key([]byte(prefix))
+	r := &keelsonv1.UsageRequest{
+		Prefix: []byte(prefix), Depth: int32(f.depth), Delimiter: f.delimiter, ByNamespace: f.by != "", KubernetesPrefix: f.kubernetes,
+	}
+	if f.keys {
+		r.LargestKeys = int32(f.rows)
+	}
+	return r, nil
+}
+
+// Sort sorts the groups of an answer.
+func (f *Flags) Sort(a *keelsonv1.UsageResponse) { slices.SortStableFunc(a.Groups, orders[f.sort]) }

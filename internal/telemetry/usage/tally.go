@@ -1,0 +1,145 @@
+package usage
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strings"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/safetext"
+)
+
+const (
+	// maxAnswered is the number of groups, or of keys, in an answer.
+	maxAnswered = 1000
+	// maxCounted is the number of groups while keys are counted, some 20 MB. It is that much higher
+	// because the keys of a namespace are not next to each other.
+	maxCounted = 1 << 16
+	// others is the name of the smallest groups together.
+	others = "(others)"
+)
+
+// Sizes are those of all versions of one key, in bytes of their records.
+type Sizes struct {
+	Live     int64 // of the newest version; 0 if the key is deleted
+	History  int64 // of all others, and of deletions
+	Versions int64
+}
+
+// Tally adds up the sizes of keys. One goroutine may use it.
+type Tally struct {
+	Grouping
+	largest int // keys to find, 0: groups
+
+	total   keelsonv1.UsageGroup
+	others  *keelsonv1.UsageGroup
+	groups  map[string]*keelsonv1.UsageGroup
+	start   []byte // what the keys of current begin with; empty: only one key does
+	current *keelsonv1.UsageGroup
+	keys    []*keelsonv1.UsageGroup // the largest, and up to as many others
+	least   int64                   // a key needs more bytes to be among them
+}
+
+// New returns a Tally for a request.
+func New(r *keelsonv1.UsageRequest) *Tally {
+	return &Tally{
+		Grouping: NewGrouping(r), largest: min(int(max(r.LargestKeys, 0)), maxAnswered),
+		groups: map[string]*keelsonv1.UsageGroup{},
+	}
+}
+
+// Add counts a key. It does not keep its bytes.
+func (t *Tally) Add(key []byte, s Sizes) {
+	add(&t.total, s)
+	if t.largest > 0 {
+		t.addKey(key, s)
+		return
+	}
+	if len(t.start) == 0 || len(key) < len(t.start) || string(key[:len(t.start)]) != string(t.start) {
+		t.enter(key)
+	}
+	add(t.current, s)
+}
+
+func add(g *keelsonv1.UsageGroup, s Sizes) {
+	if s.Live > 0 {
+		g.Keys++
+	}
+	g.LiveBytes += s.Live
+	g.HistoryBytes += s.History
+	g.Versions += s.Versions
+	g.LargestBytes = max(g.LargestBytes, s.Live)
+}
+
+// enter makes the group of key the current one.
+func (t *Tally) enter(key []byte) {
+	start, name, kind := t.group(key)
+	t.start = append(t.start[:0], start...)
+	if t.current = t.groups[string(name)]; t.current != nil {
+		return
+	}
+	if len(t.groups) >= maxCounted {
+		t.fold(slices.Collect(maps.Values(t.groups)), maxCounted/2)
+	}
+	t.current = &keelsonv1.UsageGroup{Name: string(name), Kind: kind}
+	t.groups[t.current.Name] = t.current
+}
+
+// fold keeps the n largest groups, sorts them, and adds the rest to the others.
+func (t *Tally) fold(all []*keelsonv1.UsageGroup, n int) []*keelsonv1.UsageGroup {
+	slices.SortFunc(all, mostBytes)
+	if len(all) <= n {
+		return all
+	}
+	if t.others == nil {
+		t.others = &keelsonv1.UsageGroup{Name: others}
+	}
+	for _, g := range all[n:] {
+		t.others.Keys += g.Keys
+		t.others.LiveBytes += g.LiveBytes
+		t.others.HistoryBytes += g.HistoryBytes
+		t.others.Versions += g.Versions
+		t.others.LargestBytes = max(t.others.LargestBytes, g.LargestBytes)
+		delete(t.groups, g.Name)
+	}
+	return all[:n]
+}
+
+func (t *Tally) addKey(key []byte, s Sizes) {
+	if s.Live+s.History <= t.least {
+		return
+	}
+	g := &keelsonv1.UsageGroup{Name: safetext.Key(key)}
+	add(g, s)
+	if t.keys = append(t.keys, g); len(t.keys) >= 2*t.largest {
+		slices.SortFunc(t.keys, mostBytes)
+		t.keys = t.keys[:t.largest]
+		last := t.keys[t.largest-1]
+		t.least = last.LiveBytes + last.HistoryBytes
+	}
+}
+
+func mostBytes(a, b *keelsonv1.UsageGroup) int {
+	if c := cmp.Compare(b.LiveBytes+b.HistoryBytes, a.LiveBytes+a.HistoryBytes); c != 0 {
+		return c
+	}
+	return strings.Compare(a.Name, b.Name)
+}
+
+// Answer sets the groups and the total of an answer. The Tally must not be used afterwards.
+func (t *Tally) Answer(to *keelsonv1.UsageResponse) {
+	to.Total = &t.total
+	if t.largest > 0 {
+		slices.SortFunc(t.keys, mostBytes)
+		to.Groups = t.keys[:min(len(t.keys), t.largest)]
+		return
+	}
+	to.Groups = t.fold(slices.Collect(maps.Values(t.groups)), maxAnswered)
+	for _, g := range to.Groups {
+		g.Name = safetext.Key([]byte(g.Name))
+	}
+	if t.others != nil {
+		to.Groups = append(to.Groups, t.others)
+	}
+}

@@ -1,0 +1,430 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/ops/backup"
+	"keelson/internal/testing/witness"
+)
+
+// bucket is the store of the backups, outside of all members.
+type bucket struct {
+	backup.Store
+	disk     *memfs.Mem
+	mu       sync.Mutex
+	away     bool
+	rng      *rand.Rand    // every fifth request fails; nil: none
+	puts     int           // so far
+	stopAt   int           // number of the Put that does not return; 0: none
+	finished bool          // it stores the object before
+	reached  chan struct{} // closed by it
+}
+
+var errAway = errors.New("the bucket is not reachable")
+
+func (b *bucket) set(away bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.away = away
+}
+
+func (b *bucket) err() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.away || b.rng != nil && b.rng.IntN(5) == 0 {
+		return errAway
+	}
+	return nil
+}
+
+func (b *bucket) Put(ctx context.Context, name string, r io.Reader) (n int64, err error) {
+	if err := b.err(); err != nil {
+		return 0, err
+	}
+	b.mu.Lock()
+	b.puts++
+	stop, finish := b.puts == b.stopAt, b.finished
+	b.mu.Unlock()
+	if !stop || finish {
+		n, err = b.Store.Put(ctx, name, r)
+	}
+	if stop {
+		close(b.reached)
+		<-ctx.Done()
+		return 0, ctx.Err()
+	}
+	return n, err
+}
+
+func (b *bucket) List(ctx context.Context, prefix string) ([]backup.Object, error) {
+	if err := b.err(); err != nil {
+		return nil, err
+	}
+	return b.Store.List(ctx, prefix)
+}
+
+func newBucket(t *testing.T) *bucket {
+	disk := memfs.NewMem()
+	store, err := backup.OpenStore("file:///backups", backup.Outside{FS: disk, Clock: clock.Real{}})
+	must(t, err)
+	return &bucket{Store: store, disk: disk, reached: make(chan struct{})}
+}
+
+// newBackedUp returns a cluster that is backed up, and its bucket.
+func newBackedUp(t *testing.T, members int) (*scene, *bucket) {
+	b := newBucket(t)
+	s := &scene{t: t, c: newCluster(1, members, nothing)}
+	s.c.backups = b
+	for _, b := range s.c.present() {
+		s.revive(b)
+	}
+	s.c.allServe()
+	return s, b
+}
+
+// canRestore restores a revision and compares it with acknowledged writes, which have all one key.
+func (s *scene) canRestore(b *bucket, revision int64, acked []int64) {
+	s.t.Helper()
+	r, err := backup.NewReader(context.Background(), b.Store, nil)
+	must(s.t, err)
+	m, err := r.AtRevision(context.Background(), revision)
+	must(s.t, err)
+	state, err := r.Open(context.Background(), m, memfs.NewMem(), "restored")
+	must(s.t, err)
+	has, last := map[int64]bool{}, int64(0)
+	must(s.t, state.Content.Records(func(rev base.Revision, _ bool, _ []byte) bool {
+		if rev.Main != last+1 && last > r.Bases[0].Revision {
+			s.t.Errorf("revision %d: %d follows %d", revision, rev.Main, last)
+		}
+		has[rev.Main], last = true, rev.Main
+		return true
+	}))
+	must(s.t, state.Close())
+	for _, rev := range acked {
+		if rev > r.Bases[0].Revision && rev <= revision && !has[rev] {
+			s.t.Errorf("revision %d is restored without %d", revision, rev)
+		}
+	}
+	if last != revision {
+		s.t.Errorf("revision %d is restored up to %d", revision, last)
+	}
+}
+
+// compact compacts everything.
+func (s *scene) compact(revision int64) {
+	s.t.Helper()
+	s.c.must("a compaction", func() bool {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		l := s.c.leader()
+		return l != nil && l.carry(ctx, identity{}, &pb.CompactionRequest{Revision: revision, Physical: true}, &pb.CompactionResponse{}) == nil
+	})
+}
+
+// saved waits until a revision can be restored.
+func (s *scene) saved(b *bucket, revision int64) *backup.Catalog {
+	s.t.Helper()
+	var c *backup.Catalog
+	if !s.c.must("the backup of all revisions", func() bool {
+		var err error
+		c, err = backup.ReadCatalog(context.Background(), b.Store)
+		must(s.t, err)
+		has, _, ok := c.Newest()
+		return ok && has >= revision
+	}) {
+		s.t.FailNow()
+	}
+	return c
+}
+
+func (s *scene) backupStatus() *keelsonv1.BackupStatusResponse {
+	s.t.Helper()
+	var status *keelsonv1.BackupStatusResponse
+	s.c.must("a member that makes the backups", func() (ok bool) {
+		for _, b := range s.c.present() {
+			if l := b.life.Load(); l != nil && l.serves() {
+				var err error
+				status, err = l.Backups.BackupStatus(operator.context(context.Background()), &keelsonv1.BackupStatusRequest{})
+				must(s.t, err)
+				if status.OnDuty {
+					return true
+				}
+			}
+		}
+		return false
+	})
+	return status
+}
+
+// TestBackupsGoOn: every revision can be restored, although history is compacted at once, leaders
+// lose their power, and the bucket is away for a while. The time of the last look advances without
+// writes.
+func TestBackupsGoOn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := newBackedUp(t, 3)
+		defer s.end()
+		var acked []int64
+		write := func(n int) (revision int64) {
+			for range n {
+				revision = s.put("k")
+				acked = append(acked, revision)
+			}
+			return revision
+		}
+		revision := write(1)
+		s.saved(b, revision)
+		for range 5 {
+			revision = write(40)
+			s.compact(revision)
+			last := s.c.leader().box
+			last.powerCut(memfs.CrashLose)
+			revision = write(40)
+			s.compact(revision)
+			s.revive(last)
+			s.c.allServe()
+			s.saved(b, revision)
+		}
+		b.set(true)
+		revision = write(100)
+		s.compact(revision)
+		passTime(context.Background(), 5*time.Minute)
+		if st := s.backupStatus(); st.Error == "" {
+			t.Error("the status does not say that the bucket is away")
+		}
+		b.set(false)
+		passTime(context.Background(), 7*time.Minute) // the longest pause after an error
+		if c := s.saved(b, revision); len(c.Gaps) > 0 || len(c.Bases) != 1 {
+			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
+		}
+		for i := 7; i < len(acked); i += 31 {
+			s.canRestore(b, acked[i], acked)
+		}
+		passTime(context.Background(), 5*time.Minute)
+		st, now := s.backupStatus(), clock.Real{}.Now()
+		if age := now.Sub(time.UnixMilli(st.LogUnixMs)); age > 12*time.Second || st.LogRevision != revision || st.Error != "" || st.EqualMembers+int32(len(st.Verified)) == 0 {
+			t.Errorf("five minutes without writes, the last look was %v ago: %v", age, st)
+		}
+	})
+}
+
+// TestPowerCutsDuringBackups: the leader loses its power while it stores an object, each in turn,
+// and directly after. The next leader goes on without a gap.
+func TestPowerCutsDuringBackups(t *testing.T) {
+	for step := 1; step <= 8; step++ {
+		synctest.Test(t, func(t *testing.T) {
+			store, finished := 1+(step-1)/2, step%2 == 0
+			s, b := newBackedUp(t, 3)
+			defer s.end()
+			b.mu.Lock()
+			b.stopAt, b.finished = b.puts+store, finished
+			b.mu.Unlock()
+			s.put("k")
+			for reached := false; !reached; s.put("k") {
+				passTime(context.Background(), time.Second)
+				select {
+				case <-b.reached:
+					reached = true
+				default:
+				}
+			}
+			last := s.c.leader().box
+			last.powerCut(memfs.CrashLose)
+			s.compact(s.put("k"))
+			s.revive(last)
+			if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
+				t.Errorf("object %d, stored %v: gaps %v", store, finished, c.Gaps)
+			}
+		})
+	}
+}
+
+// TestBackupGap: compacted history that is not saved takes no more than a tenth of the free disk.
+// Then it is missing in the backups, and a new base follows.
+func TestBackupGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := newBackedUp(t, 1)
+		defer s.end()
+		s.saved(b, s.put("k"))
+		s.saved(b, s.put("k")) // in a log file
+		b.set(true)
+		disk := s.c.present()[0].disk
+		disk.SetQuota(disk.UsedBytes() + 300_000)
+		var revision int64
+		for range 10 {
+			for range 100 {
+				revision = s.put("k")
+			}
+			s.compact(revision)
+			passTime(context.Background(), 10*time.Second)
+		}
+		if pinned := s.backupStatus().PinnedBytes; pinned > 30_000 {
+			t.Errorf("%d bytes are kept", pinned)
+		}
+		b.set(false)
+		passTime(context.Background(), 7*time.Minute)
+		if c := s.saved(b, revision); len(c.Gaps) != 1 || len(c.Bases) != 2 {
+			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
+		}
+		if st := s.backupStatus(); len(st.Gaps) != 1 || st.Error != "" {
+			t.Errorf("%v", st)
+		}
+	})
+}
+
+// TestFullBackupDisk: the disk of the backups is full for a while. Afterwards nothing is missing.
+func TestFullBackupDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := newBackedUp(t, 1)
+		defer s.end()
+		s.saved(b, s.put("k"))
+		b.disk.SetQuota(b.disk.UsedBytes())
+		s.compact(s.put("k"))
+		s.c.must("the error in the status", func() bool { return strings.Contains(s.backupStatus().Error, "no space left") })
+		b.disk.SetQuota(0)
+		revision := s.put("k")
+		if c := s.saved(b, revision); len(c.Gaps) > 0 || len(c.Bases) != 1 {
+			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
+		}
+	})
+}
+
+// TestOtherDisk: for a while an empty directory is in the place of the repository, as when its disk
+// is not mounted. Then log files disappear. In the end everything can be restored from each.
+func TestOtherDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := newBackedUp(t, 1)
+		defer s.end()
+		s.saved(b, s.put("k"))
+		s.saved(b, s.put("k")) // in a log file
+		for _, mount := range [][2]string{{"/backups", "/away"}, {"/away", "/backups"}} {
+			must(t, b.disk.RemoveAll(mount[1]))
+			must(t, b.disk.Rename(mount[0], mount[1]))
+			if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
+				t.Errorf("gaps %v", c.Gaps)
+			}
+		}
+		revision := s.put("k")
+		for _, l := range s.saved(b, revision).Logs {
+			must(t, b.Delete(context.Background(), l.Name))
+		}
+		passTime(context.Background(), 61*time.Minute) // it is noticed once an hour
+		s.saved(b, revision)
+	})
+}
+
+// TestBackupClock: a base that was made while the clock was a year ahead does not put off the next one.
+func TestBackupClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, b := newBackedUp(t, 1)
+		defer s.end()
+		s.saved(b, s.put("k"))
+		machine := s.c.present()[0]
+		for i, jump := range []time.Duration{365 * 24 * time.Hour, -365 * 24 * time.Hour} {
+			machine.powerCut(memfs.CrashKill)
+			machine.clock.jump(jump)
+			s.revive(machine)
+			s.c.must("another base", func() bool { return len(s.saved(b, s.put("k")).Bases) >= i+2 })
+		}
+		if c := s.saved(b, s.put("k")); len(c.Gaps) > 0 {
+			t.Errorf("gaps %v", c.Gaps)
+		}
+	})
+}
+
+// TestBackupsOfHistories: whatever happens to the members, revisions are restored as they were.
+func TestBackupsOfHistories(t *testing.T) {
+	for seed := uint64(1); seed <= 3; seed++ {
+		s := scriptOf(seed, 6)
+		s.damage = false // TestSim covers damage and outages
+		s.outages = nil
+		synctest.Test(t, func(t *testing.T) {
+			s.backups = newBucket(t)
+			s.backups.rng = rand.New(rand.NewPCG(seed, 5))
+			rec, j := s.play()
+			for _, problem := range rec.End.Problems {
+				t.Errorf("seed %d: %s", seed, problem)
+			}
+			if t.Failed() {
+				t.Log(j.newest(100))
+			}
+		})
+	}
+}
+
+// compare restores random revisions and compares them with the history.
+func (b *bucket) compare(c *cluster, rec *witness.Record) {
+	if b == nil {
+		return
+	}
+	ctx := context.Background()
+	var r *backup.Reader
+	b.mu.Lock()
+	b.rng = nil // the faults are over
+	b.mu.Unlock()
+	if !c.until(10*time.Minute, func() bool { // more than the longest pause after an error
+		var err error
+		r, err = backup.NewReader(ctx, b.Store, nil)
+		return err == nil && r.Latest().Revision == rec.FinalRev
+	}) {
+		c.problem("revision %d is not backed up", rec.FinalRev)
+		return
+	}
+	for i := range int64(40) {
+		revision := rec.FinalRev - i*(rec.FinalRev-r.Bases[0].Revision)/39 // back to the first base
+		m, err := r.AtRevision(ctx, revision)
+		if err != nil && len(r.Bases) > 1 {
+			continue // a gap, after which there is another base
+		}
+		var state *backup.State
+		if err == nil {
+			state, err = r.Open(ctx, m, memfs.NewMem(), "restored")
+		}
+		if err != nil {
+			c.problem("revision %d: %v", revision, err)
+			return
+		}
+		got, want := map[string]string{}, map[string]string{}
+		err = state.Content.Records(func(_ base.Revision, tombstone bool, payload []byte) bool {
+			var kv mvccpb.KeyValue
+			if err := proto.Unmarshal(payload, &kv); err != nil {
+				c.problem("revision %d: %v", revision, err)
+			}
+			delete(got, string(kv.Key))
+			if !tombstone {
+				got[string(kv.Key)] = fmt.Sprint(kv.ModRevision, string(kv.Value))
+			}
+			return true
+		})
+		for _, e := range rec.Final {
+			if e.Pair.Mod > revision {
+				break
+			}
+			delete(want, e.Key)
+			if !e.Delete {
+				want[e.Key] = fmt.Sprint(e.Pair.Mod, e.Pair.Value)
+			}
+		}
+		if err := errors.Join(err, state.Close()); err != nil || !maps.Equal(got, want) {
+			c.problem("revision %d is restored as %v, it was %v; %v", revision, got, want, err)
+			return
+		}
+	}
+}

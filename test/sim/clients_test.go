@@ -1,0 +1,331 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/testing/witness"
+)
+
+// load is the clients of a cluster.
+type load struct {
+	c       *cluster
+	hurried bool // clients do not pause
+	worked  atomic.Int64
+	wrote   atomic.Int64
+	ctx     context.Context
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	all     []*client
+}
+
+func newLoad(c *cluster, callers, holders int, hurried bool) *load {
+	l := &load{c: c, hurried: hurried}
+	l.ctx, l.stop = context.WithCancel(context.Background())
+	begin := func(run func(*client)) {
+		k := l.newClient()
+		l.running.Go(func() { run(k) })
+	}
+	for range callers {
+		begin((*client).call)
+	}
+	for range holders {
+		begin((*client).holdLeases)
+	}
+	return l
+}
+
+// newClient adds a client whose operations become part of the record. Only the main goroutine calls it.
+func (l *load) newClient() *client {
+	id := len(l.all)
+	k := &client{load: l, id: id, rng: rand.New(rand.NewPCG(l.c.seed, uint64(1000+id))), seen: map[string]int64{}}
+	k.as.peer = &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, byte(id/2)), Port: id}}
+	if l.c.planted == everybodyIsRoot {
+		k.as.peer.AuthInfo = operator.peer.AuthInfo
+	}
+	l.all = append(l.all, k)
+	return k
+}
+
+// end stops the clients and returns their operations.
+func (l *load) end() (all []witness.Operation) {
+	l.stop()
+	l.running.Wait()
+	for _, k := range l.all {
+		all = append(all, k.ops...)
+	}
+	return all
+}
+
+// client is one client. It sends each request to one member.
+type client struct {
+	load *load
+	id   int
+	as   identity
+	rng  *rand.Rand
+	n    int              // calls
+	seen map[string]int64 // modification revisions, for compares
+	ops  []witness.Operation
+}
+
+const (
+	callTimeout = 2 * time.Second
+	thinkTime   = 60 * time.Millisecond // on average
+	registers   = 5
+)
+
+// call sends requests until the load ends.
+func (k *client) call() {
+	for k.load.ctx.Err() == nil {
+		op := k.choose()
+		k.do(&op)
+		k.think(op.Outcome != witness.OK)
+	}
+}
+
+func (k *client) think(refused bool) {
+	if k.load.hurried && !refused {
+		return
+	}
+	d := time.Duration(k.rng.Int64N(int64(2 * thinkTime)))
+	if refused {
+		d += 20 * time.Millisecond
+	}
+	passTime(k.load.ctx, d)
+}
+
+// choose returns the next request. Each value is written only once in a history.
+func (k *client) choose() (op witness.Operation) {
+	k.n++
+	a := k.rng.IntN(registers)
+	key, other := fmt.Sprint(witness.KeyPrefix, a), fmt.Sprint(witness.KeyPrefix, (a+1+k.rng.IntN(registers-1))%registers)
+	put := witness.Step{Kind: witness.Put, Key: key, Value: fmt.Sprintf("c%d-%d", k.id, k.n)}
+	get := witness.Step{Kind: witness.Get, Key: key}
+	switch p := k.rng.IntN(20); {
+	case p < 6:
+		op.Kind, op.Then = witness.Get, []witness.Step{get}
+	case p < 8:
+		op.Kind, op.Then, op.Serializable = witness.Get, []witness.Step{get}, true
+	case p < 13:
+		op.Kind, op.Then = witness.Put, []witness.Step{put}
+	case p < 14:
+		op.Kind, op.Then = witness.Delete, []witness.Step{{Kind: witness.Delete, Key: key}}
+	case p < 15 && k.rng.IntN(2) == 0:
+		also := get
+		also.Key = other
+		op.Kind, op.Then = witness.Txn, []witness.Step{get, also}
+	case p < 18:
+		op.Kind, op.If = witness.Txn, []witness.Compare{{Key: key, Mod: k.seen[key]}}
+		op.Then, op.Else = []witness.Step{put}, []witness.Step{get}
+	default:
+		second := put
+		second.Key, second.Value = other, put.Value+"b"
+		op.Kind, op.Then = witness.Txn, []witness.Step{get, put, second}
+	}
+	return op
+}
+
+// do sends a request to a random member and records the result.
+func (k *client) do(op *witness.Operation) { k.doAt(k.load.c.some(k.rng, 1)[0], op) }
+
+// doAt sends a request to the given member and records the result.
+func (k *client) doAt(b *box, op *witness.Operation) {
+	op.Client = k.id
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	op.Member = b.place
+	op.Call = k.load.c.now()
+	number, err := b.ask(ctx, func(l *life) error {
+		err := k.send(ctx, l, op)
+		for wantsLogIn(err) && ctx.Err() == nil {
+			if err = k.logIn(ctx, l); err == nil {
+				err = k.send(ctx, l, op)
+			}
+		}
+		return err
+	})
+	op.Return = k.load.c.now()
+	op.Life, op.Outcome = number, witness.OK
+	if err != nil {
+		*op = witness.Operation{Client: op.Client, Member: op.Member, Life: number, Kind: op.Kind, Serializable: op.Serializable,
+			Call: op.Call, Return: op.Return, If: op.If, Then: op.Then, Else: op.Else, Lease: op.Lease, TTL: op.TTL,
+			Outcome: witness.Unknown, Code: codeOf(err).String(), Error: err.Error()}
+		// A lease that is refused because of permissions may exist.
+		if errors.Is(err, errs.ErrLeaseNotFound) || (errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
+			op.Outcome = witness.Refused
+		}
+	}
+	k.remember(op)
+}
+
+func (k *client) remember(op *witness.Operation) {
+	k.ops = append(k.ops, *op)
+	if op.Outcome != witness.OK {
+		return
+	}
+	k.load.worked.Add(1)
+	for i, s := range op.Taken() {
+		switch {
+		case s.Kind == witness.Put:
+			k.seen[s.Key] = op.Revision
+			k.load.wrote.Add(1)
+		case op.Results[i].KV == nil || s.Kind == witness.Delete:
+			k.seen[s.Key] = 0
+		default:
+			k.seen[s.Key] = op.Results[i].KV.Mod
+		}
+	}
+}
+
+// Errors of requests that reach no member.
+var (
+	errDown = errs.New(errs.Unavailable, "sim: connection refused")
+	errGone = errs.New(errs.Unavailable, "sim: connection lost")
+)
+
+// ask calls f with the running member of a box. It returns the number of that life.
+func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err error) {
+	passTime(ctx, time.Duration(b.place%3)*100*time.Microsecond) // latency of the request
+	if !b.pause.pass(ctx) {
+		return 0, ctx.Err()
+	}
+	l := b.life.Load()
+	if l == nil || !l.serves() {
+		return 0, errDown
+	}
+	err = f(l)
+	if !b.pause.pass(ctx) { // the member may have answered, but the client has not received it
+		return 0, ctx.Err()
+	}
+	if l.isGone() || b.isDark() {
+		return 0, errGone
+	}
+	return l.number, err
+}
+
+// isDark reports whether a machine has lost its power without noticing it yet.
+func (b *box) isDark() bool {
+	b.c.mu.Lock()
+	disk := b.disk
+	b.c.mu.Unlock()
+	_, err := disk.List("")
+	return errors.Is(err, memfs.ErrPowerLost)
+}
+
+func codeOf(err error) codes.Code {
+	var known *errs.Error
+	switch {
+	case errors.As(err, &known):
+		return codes.Code(known.Code)
+	case errors.Is(err, context.DeadlineExceeded):
+		return codes.DeadlineExceeded
+	}
+	return codes.Unknown
+}
+
+// send sends the request to the server, as package rpc would.
+func (k *client) send(ctx context.Context, l *life, op *witness.Operation) error {
+	switch op.Kind {
+	case witness.Grant, witness.KeepAlive, witness.Revoke:
+		return k.sendLease(ctx, l, op)
+	case witness.Txn:
+		return k.sendTxn(ctx, l, op)
+	case witness.Get:
+		var r pb.RangeResponse
+		serializable := op.Serializable || l.box.c.planted == readsWithoutRound
+		if err := l.carry(ctx, k.as, &pb.RangeRequest{Key: []byte(op.Then[0].Key), Serializable: serializable}, &r); err != nil {
+			return err
+		}
+		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: first(r.Kvs)}}
+	case witness.Put:
+		var r pb.PutResponse
+		if err := l.carry(ctx, k.as, putOf(op.Then[0]), &r); err != nil {
+			return err
+		}
+		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: pairOf(r.PrevKv)}}
+	case witness.Delete:
+		var r pb.DeleteRangeResponse
+		if err := l.carry(ctx, k.as, deleteOf(op.Then[0]), &r); err != nil {
+			return err
+		}
+		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: first(r.PrevKvs), Deleted: r.Deleted}}
+	}
+	return nil
+}
+
+func (k *client) sendTxn(ctx context.Context, l *life, op *witness.Operation) error {
+	txn := &pb.TxnRequest{Success: requests(op.Then), Failure: requests(op.Else)}
+	for _, c := range op.If {
+		txn.Compare = append(txn.Compare, &pb.Compare{Key: []byte(c.Key), Target: pb.Compare_MOD, Result: pb.Compare_EQUAL,
+			TargetUnion: &pb.Compare_ModRevision{ModRevision: c.Mod}})
+	}
+	var r pb.TxnResponse
+	if err := l.carry(ctx, k.as, txn, &r); err != nil {
+		return err
+	}
+	op.Revision, op.Succeeded = r.Header.Revision, r.Succeeded
+	for _, x := range r.Responses {
+		var res witness.Result
+		switch {
+		case x.GetResponseRange() != nil:
+			res.KV = first(x.GetResponseRange().Kvs)
+		case x.GetResponsePut() != nil:
+			res.KV = pairOf(x.GetResponsePut().PrevKv)
+		case x.GetResponseDeleteRange() != nil:
+			res.KV, res.Deleted = first(x.GetResponseDeleteRange().PrevKvs), x.GetResponseDeleteRange().Deleted
+		}
+		op.Results = append(op.Results, res)
+	}
+	return nil
+}
+
+func putOf(s witness.Step) *pb.PutRequest {
+	return &pb.PutRequest{Key: []byte(s.Key), Value: []byte(s.Value), Lease: s.Lease, PrevKv: true}
+}
+
+func deleteOf(s witness.Step) *pb.DeleteRangeRequest {
+	return &pb.DeleteRangeRequest{Key: []byte(s.Key), PrevKv: true}
+}
+
+func requests(steps []witness.Step) (all []*pb.RequestOp) {
+	for _, s := range steps {
+		op := &pb.RequestOp{}
+		switch s.Kind {
+		case witness.Put:
+			op.Request = &pb.RequestOp_RequestPut{RequestPut: putOf(s)}
+		case witness.Delete:
+			op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: deleteOf(s)}
+		default:
+			op.Request = &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte(s.Key)}}
+		}
+		all = append(all, op)
+	}
+	return all
+}
+
+func first(kvs []*mvccpb.KeyValue) *witness.Pair {
+	if len(kvs) == 0 {
+		return nil
+	}
+	return pairOf(kvs[0])
+}
+
+func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
+	if kv == nil {
+		return nil
+	}
+	return &witness.Pair{Value: witness.Digest(kv.Value), Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+}

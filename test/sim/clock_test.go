@@ -1,0 +1,204 @@
+package sim
+
+import (
+	"sync"
+	"time"
+	"unsafe"
+
+	"keelson/internal/base/clock"
+)
+
+// machineClock is the clock of one machine. It depends on the time of the bubble. Its wall clock
+// can jump. It can run slower. It can be frozen, like the process of a stopped virtual machine:
+// then no timer fires, and all that were due fire when it continues.
+type machineClock struct {
+	mu     sync.Mutex
+	origin time.Time     // of the bubble, when rate was set
+	base   time.Duration // time of the bubble when rate was set
+	rate   float64       // seconds of this clock in one of the bubble
+	jumped time.Duration // sum of all jumps of the wall clock
+	frozen bool
+	late   []func() // timers that were due while it was frozen
+	// wallOnly is a planted fault: times have no monotonic reading, so that differences of times
+	// depend on the wall clock.
+	wallOnly bool
+}
+
+var _ clock.Clock = (*machineClock)(nil)
+
+func newMachineClock() *machineClock {
+	return &machineClock{origin: clock.Real{}.Now(), rate: 1}
+}
+
+// monotonicLocked returns the time of the machine since the start of the bubble.
+func (c *machineClock) monotonicLocked() time.Duration {
+	return c.base + time.Duration(float64(clock.Real{}.Now().Sub(c.origin))*c.rate)
+}
+
+// Now implements clock.Clock.
+func (c *machineClock) Now() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	mono := c.monotonicLocked()
+	wall := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(mono + c.jumped)
+	if c.wallOnly {
+		return wall
+	}
+	return stamp(wall, mono)
+}
+
+// jump changes the wall clock.
+func (c *machineClock) jump(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.jumped += d
+}
+
+// run sets the rate. Running timers keep their due time.
+func (c *machineClock) run(rate float64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.base, c.origin, c.rate = c.monotonicLocked(), clock.Real{}.Now(), rate
+}
+
+func (c *machineClock) freeze() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.frozen = true
+}
+
+func (c *machineClock) thaw() {
+	c.mu.Lock()
+	c.frozen = false
+	late := c.late
+	c.late = nil
+	c.mu.Unlock()
+	for _, fire := range late {
+		fire()
+	}
+}
+
+// fire calls f now, or when the machine continues.
+func (c *machineClock) fire(f func()) {
+	c.mu.Lock()
+	if c.frozen {
+		c.late = append(c.late, f)
+		c.mu.Unlock()
+		return
+	}
+	c.mu.Unlock()
+	f()
+}
+
+// inBubble returns how long d of this clock takes in the bubble.
+func (c *machineClock) inBubble(d time.Duration) time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Duration(float64(d) / c.rate)
+}
+
+// NewTimer implements clock.Clock.
+func (c *machineClock) NewTimer(d time.Duration) clock.Timer {
+	t := &machineTimer{clock: c, c: make(chan time.Time, 1)}
+	t.Reset(d)
+	return t
+}
+
+// NewTicker implements clock.Clock.
+func (c *machineClock) NewTicker(d time.Duration) clock.Ticker {
+	if d <= 0 {
+		panic("sim: a ticker needs an interval")
+	}
+	t := &machineTimer{clock: c, c: make(chan time.Time, 1), period: d}
+	t.Reset(d)
+	return machineTicker{t}
+}
+
+// machineTimer is a timer, or with a period a ticker.
+type machineTimer struct {
+	clock  *machineClock
+	c      chan time.Time // holds one value
+	period time.Duration
+
+	mu    sync.Mutex
+	inner *time.Timer // a timer of the bubble; nil: not running
+	arm   int         // number of starts
+}
+
+func (t *machineTimer) C() <-chan time.Time { return t.c }
+
+func (t *machineTimer) Stop() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.disarmLocked()
+}
+
+func (t *machineTimer) Reset(d time.Duration) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	active := t.disarmLocked()
+	t.armLocked(d)
+	return active
+}
+
+func (t *machineTimer) armLocked(d time.Duration) {
+	t.arm++
+	arm := t.arm
+	t.inner = time.AfterFunc(t.clock.inBubble(d), func() { t.clock.fire(func() { t.deliver(arm) }) })
+}
+
+func (t *machineTimer) disarmLocked() (active bool) {
+	active = t.inner != nil
+	if active {
+		t.inner.Stop()
+	}
+	t.inner, t.arm = nil, t.arm+1
+	select {
+	case <-t.c:
+		active = true
+	default:
+	}
+	return active
+}
+
+func (t *machineTimer) deliver(arm int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.arm != arm {
+		return
+	}
+	select {
+	case t.c <- t.clock.Now():
+	default: // a slow receiver misses ticks
+	}
+	t.inner = nil
+	if t.period > 0 {
+		t.armLocked(t.period)
+	}
+}
+
+// machineTicker hides the results of Stop, as clock.Ticker asks.
+type machineTicker struct{ t *machineTimer }
+
+func (t machineTicker) C() <-chan time.Time { return t.t.c }
+func (t machineTicker) Stop()               { t.t.Stop() }
+
+// stamp returns a time as the system's clock would: a wall time with a monotonic reading. Package
+// time has no function for that, and times in a bubble have no monotonic reading. So the struct is
+// written directly. TestStampedTimes checks the result.
+func stamp(wall time.Time, monotonic time.Duration) time.Time {
+	const (
+		hasMonotonic = 1 << 63
+		secondShift  = 30
+	)
+	year1885 := time.Date(1885, 1, 1, 0, 0, 0, 0, time.UTC).Unix()
+	t := struct {
+		wall uint64
+		ext  int64
+		loc  *time.Location
+	}{
+		wall: hasMonotonic | uint64(wall.Unix()-year1885)<<secondShift | uint64(wall.Nanosecond()),
+		ext:  int64(monotonic) + 1,
+	}
+	return *(*time.Time)(unsafe.Pointer(&t))
+}

@@ -1,0 +1,239 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/config"
+	"keelson/internal/ops/backup"
+)
+
+// patience is the time limit for things that a cluster without faults does within seconds. It is
+// time of the bubble, so it does not depend on the speed of the machine.
+const patience = 90 * time.Second
+
+// cluster is a cluster in one bubble.
+type cluster struct {
+	seed    uint64
+	planted plant
+	rng     *rand.Rand // for the main goroutine
+	net     *network
+	chaos   *chaos
+	journal *journal
+	start   time.Time
+	lives   atomic.Int64
+	ending  sync.WaitGroup // stopped lives and their goroutines
+	locked  bool           // authentication is enabled
+	crowded bool           // see script
+	aim     aim
+	backups backup.Store // of all members; nil: no backups
+
+	scrubInterval time.Duration // --scrub-interval; 0 is the default
+
+	mu       sync.Mutex
+	boxes    []*box
+	cuts     uint64
+	problems []string
+}
+
+func newCluster(seed uint64, members int, planted plant) *cluster {
+	c := &cluster{
+		seed: seed, planted: planted, rng: rand.New(rand.NewPCG(seed, 3)), net: newNetwork(seed), chaos: newChaos(seed, planted),
+		journal: newJournal(), start: clock.Real{}.Now(),
+	}
+	c.chaos.problem, c.chaos.now = c.problem, func() time.Duration { return time.Duration(c.now()) }
+	var initial []string
+	for range members {
+		b := c.addBox(config.StateNew)
+		initial = append(initial, b.name+"="+b.url())
+	}
+	for _, b := range c.boxes {
+		b.initial = strings.Join(initial, ",")
+	}
+	return c
+}
+
+// now returns the nanoseconds since the start, for records.
+func (c *cluster) now() int64 { return int64(clock.Real{}.Now().Sub(c.start)) }
+
+func (c *cluster) problem(format string, args ...any) {
+	text := fmt.Sprintf(format, args...)
+	c.journal.note("PROBLEM: %s", text)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.problems = append(c.problems, text)
+}
+
+// addBox adds a box for another member.
+func (c *cluster) addBox(state string) *box {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	n := len(c.boxes)
+	b := &box{c: c, place: n, name: fmt.Sprint("m", n), state: state, clock: newMachineClock(), disk: memfs.NewMem(), keyAge: 20 * time.Second}
+	b.clock.wallOnly = c.planted == leasesByTheWall
+	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 { // one of four has none
+		b.addKey()
+	}
+	c.boxes = append(c.boxes, b)
+	return b
+}
+
+// present returns the boxes of all members, running or not.
+func (c *cluster) present() (all []*box) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, b := range c.boxes {
+		if !b.left {
+			all = append(all, b)
+		}
+	}
+	return all
+}
+
+// some returns n random members.
+func (c *cluster) some(rng *rand.Rand, n int) (picked []*box) {
+	all := c.present()
+	for _, i := range rng.Perm(len(all))[:min(n, len(all))] {
+		picked = append(picked, all[i])
+	}
+	return picked
+}
+
+// aim is which members get the faults of TestWritesGoOn.
+type aim int
+
+const (
+	anyone aim = iota // the leader in half of the cases
+	leaders
+	followers
+)
+
+// either returns a member for a fault.
+func (c *cluster) either(rng *rand.Rand) *box {
+	l := c.leader()
+	if l != nil && (c.aim == leaders || c.aim == anyone && rng.IntN(2) == 0) {
+		return l.box
+	}
+	b := c.some(rng, 1)[0]
+	for c.aim == followers && l != nil && b == l.box {
+		b = c.some(rng, 1)[0]
+	}
+	return b
+}
+
+// leader returns the leader with the highest term, or nil.
+func (c *cluster) leader() (best *life) {
+	term := uint64(0)
+	for _, b := range c.present() {
+		l := b.life.Load()
+		if l == nil {
+			continue
+		}
+		st, err := l.Server.Status(operator.context(context.Background()), &pb.StatusRequest{})
+		if err == nil && st.Leader == uint64(l.ID()) && st.RaftTerm > term {
+			best, term = l, st.RaftTerm
+		}
+	}
+	return best
+}
+
+// glance is the interval for polling.
+const glance = 20 * time.Millisecond
+
+// until waits until f returns true. It returns false if that takes too long.
+func (c *cluster) until(within time.Duration, f func() bool) bool {
+	end := c.now() + int64(within)
+	for !f() {
+		if c.now() >= end {
+			return false
+		}
+		passTime(context.Background(), glance)
+	}
+	return true
+}
+
+// must is until for something that a cluster without faults always reaches.
+func (c *cluster) must(what string, f func() bool) bool {
+	ok := c.until(patience, f)
+	if !ok {
+		c.problem("waited %v for %s", patience, what)
+	}
+	return ok
+}
+
+// calm ends all faults and starts the members that are down.
+func (c *cluster) calm() {
+	c.net.heal()
+	c.chaos.set(0, 0, 0, 0)
+	for _, b := range c.present() {
+		b.goOn()
+		c.mu.Lock()
+		b.drive.letGo()
+		b.disk.SetQuota(b.capacity)
+		b.disk.KeepFull(nil)
+		c.mu.Unlock()
+		b.clock.run(1)
+		if b.isDamaged() {
+			continue // its repair needs the other members, so it comes last
+		}
+		c.must("the startup or shutdown of "+b.name+" to end", b.hasEnded)
+		b.revive()
+	}
+	for _, b := range c.present() {
+		b.revive()
+	}
+}
+
+// revive starts a member that is down with its disk, unless the old life is still stopping.
+func (b *box) revive() {
+	if !b.hasEnded() {
+		return
+	}
+	b.c.mu.Lock()
+	down, left := b.life.Load() == nil, b.left
+	if down && !left && b.broken {
+		b.disk.PowerOff()
+		b.crashLocked(memfs.CrashRandom)
+	}
+	inBackground := b.damaged || b.starved
+	if down && !left && inBackground && b.abort == nil {
+		b.startInBackgroundLocked()
+	}
+	b.c.mu.Unlock()
+	if !down || left || inBackground {
+		return
+	}
+	if err := b.start(context.Background()); err != nil {
+		b.c.problem("%s does not start: %v", b.name, err)
+	}
+}
+
+// allServe waits until all members serve.
+func (c *cluster) allServe() bool {
+	return c.must("every member to serve", func() bool {
+		for _, b := range c.present() {
+			if l := b.life.Load(); l == nil || !l.serves() {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// end stops all members and waits for their goroutines.
+func (c *cluster) end() {
+	c.net.heal()
+	for _, b := range c.present() {
+		b.powerCut(memfs.CrashLose)
+	}
+	c.ending.Wait()
+}

@@ -1,0 +1,535 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/storage/wal"
+)
+
+// The files of a stopped or killed member are damaged. Then the member must have all writes that it
+// acknowledged, or refuse to start with an error that says what to do. In a cluster of three it may
+// also catch up from the others, or repair itself. It keeps its ID.
+// No write may be lost by that.
+
+// nextSteps are the possible instructions in the error of a refused start.
+var nextSteps = []string{"remove this member from the cluster", "restore a snapshot", "bring back", "bring the file back",
+	"put the missing file back", "start without --force-new-cluster", "move the keyring away"}
+
+// outcome is the expected result of a start with damaged files.
+type outcome int
+
+const (
+	whole   outcome = iota // it has every acknowledged write
+	refused                // an error says what to do next
+	either                 // either of both
+	// A single member cannot detect that all of its files are older.
+	earlier          // it has the writes that were acknowledged by then
+	earlierOrRefused // either of both
+)
+
+const (
+	dataDir   = "d.etcd"
+	memberDir = dataDir + "/member"
+	snapDir   = memberDir + "/snap"
+	revlogDir = memberDir + "/revlog"
+	wholeDir  = dataDir
+
+	keyringFile = memberDir + "/keyring"
+
+	mountedWAL = "fast"
+)
+
+// damage is a row of the table.
+type damage struct {
+	// checkpoints are taken before the end, so that so many have a copy of the newest data key.
+	checkpoints int
+
+	name           string
+	ownDisk        bool     // the raft log is at --wal-dir
+	keyring        bool     // it is one of the keyring, so the members encrypt
+	copied         []string // these directories are copied while the member runs
+	do             func(s *scene)
+	alone, ofThree outcome
+}
+
+// s.disk is the member's disk at the end. s.old is that disk after half of the writes. s.copied has
+// the directories that were copied while the member ran. s.other is the disk of another member.
+var damages = []damage{
+	{name: "nothing", do: func(*scene) {}},
+	{name: "raft log missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(s.walDir()) }},
+	{name: "raft log empty", alone: refused, ofThree: refused, do: func(s *scene) { s.empty(s.walDir()) }},
+	{name: "raft log older", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.old, s.walDir()) }},
+	{name: "raft log of another member", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.other, s.walDir()) }},
+	{name: "raft log without its last file", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(s.newest(s.walDir(), ".wal")) }},
+	{name: "raft log moved", do: func(s *scene) { s.b.walDir = "elsewhere"; must(s.t, s.disk.Rename(memberDir+"/wal", "elsewhere")) }},
+	{name: "raft log not mounted", ownDisk: true, alone: refused, ofThree: refused, do: func(s *scene) { s.empty(s.walDir()) }},
+	{name: "raft log mounted late", ownDisk: true, do: func(s *scene) {
+		mounted := s.disk.CrashClone(memfs.CrashKeep, 1)
+		s.empty(s.walDir())
+		s.isRefused(s.b.start(context.Background()))
+		s.take(mounted, s.walDir())
+	}},
+	{name: "revision log missing", alone: refused, ofThree: whole, do: func(s *scene) { s.remove(revlogDir) }},
+	{name: "revision log older", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.old, revlogDir) }},
+	{name: "revision log of another member", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.other, revlogDir) }},
+	{name: "newest checkpoint missing", do: func(s *scene) { s.remove(s.newest(snapDir, ".ckpt")) }},
+	{name: "checkpoints missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(snapDir) }},
+	{name: "checkpoints older", alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, snapDir) }},
+	{name: "checkpoints of another member", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.other, snapDir) }},
+	{name: "no mark of the raft log", do: func(s *scene) { s.remove(snapDir + "/" + wal.MarkName) }},
+	{name: "all but the raft log missing", ownDisk: true, alone: refused, ofThree: refused, do: func(s *scene) { s.remove(wholeDir) }},
+	{name: "all but the raft log older", ownDisk: true, alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
+	{name: "everything older", alone: earlier, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
+	{name: "keyring missing", keyring: true, do: func(s *scene) { s.remove(keyringFile) }},
+	{name: "keyring missing, newest checkpoint damaged", keyring: true, checkpoints: 2, do: func(s *scene) {
+		s.remove(keyringFile)
+		must(s.t, s.disk.Corrupt(s.newest(snapDir, ".ckpt"), 20, 1))
+	}},
+	{name: "keyring older", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) { s.takeFile(s.old, keyringFile) }},
+	{name: "keyring of another member", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) { s.takeFile(s.other, keyringFile) }},
+	{name: "keyring damaged", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) { must(s.t, s.disk.Corrupt(keyringFile, 100, 1)) }},
+	{name: "keyring missing with the checkpoints", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) {
+		s.remove(keyringFile)
+		s.remove(snapDir)
+	}},
+	copyOf("revlog", "snap", "wal"), copyOf("revlog", "wal", "snap"), copyOf("snap", "revlog", "wal"),
+	copyOf("snap", "wal", "revlog"), copyOf("wal", "revlog", "snap"), copyOf("wal", "snap", "revlog"),
+}
+
+// copyOf copies directories one after the other while the member runs.
+func copyOf(order ...string) damage {
+	return damage{name: fmt.Sprint("a copy of a running member, ", order), copied: order, alone: earlierOrRefused, ofThree: either,
+		do: func(s *scene) { s.take(s.copied, wholeDir) }}
+}
+
+// endings are the ways in which the member stops.
+var endings = []struct {
+	name string
+	end  func(*box)
+}{
+	{"orderly stop", (*box).stop},
+	{"kill", func(b *box) { b.powerCut(memfs.CrashKill) }},
+	{"power cut", func(b *box) { b.powerCut(memfs.CrashLose) }},
+}
+
+// TestDamage tests all damages with a single member and with one of three. The members encrypt in
+// half of the cases.
+func TestDamage(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		for _, d := range damages {
+			for i, e := range endings {
+				seed := plainSeed
+				if d.keyring || (i+members/2)%2 == 0 {
+					seed = encryptedSeed
+				}
+				t.Run(fmt.Sprintf("%d members, %s, %s", members, d.name, e.name), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) { d.play(t, seed, members, e.end) })
+				})
+			}
+		}
+	}
+}
+
+// play makes writes, half of them while another member is down. Then it damages the files of the
+// member and starts all.
+func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
+	s := newScene(t, seed, members, d.ownDisk)
+	defer s.end()
+	s.write(70)
+	s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
+	s.stop(s.b)
+	s.old, s.had = s.b.disk.CrashClone(memfs.CrashKeep, 1), s.acked
+	if d.keyring {
+		s.b.keyAge = time.Millisecond // the next start makes a new data key
+	}
+	s.revive(s.b)
+	var behind *box
+	for _, b := range s.c.present() {
+		if b != s.b && b != s.c.leader().box {
+			behind = b
+			s.stop(b)
+			s.other = b.disk.CrashClone(memfs.CrashKeep, 1)
+		}
+	}
+	s.write(35)
+	for range d.checkpoints {
+		s.write(1)
+		l := s.b.life.Load()
+		s.c.must("the write", func() bool { return l.writes() >= int64(s.acked) })
+		must(t, l.Server.TakeCheckpoint(context.Background(), 2))
+	}
+	if d.copied != nil {
+		s.copied, s.had = memfs.NewMem(), s.acked
+	}
+	for _, dir := range d.copied {
+		copyTree(t, s.b.disk, s.copied, memberDir+"/"+dir)
+		s.write(20)
+	}
+	// The member stores its progress with each tick. When it is idle, this is durable.
+	passTime(context.Background(), 2*time.Second)
+	end(s.b)
+	s.c.must("its end", s.b.hasEnded)
+	s.disk = s.b.disk
+	d.do(s)
+	s.b.damaged = true
+	if behind != nil {
+		s.revive(behind)
+	}
+	want := d.alone
+	if members > 1 {
+		want = d.ofThree
+	}
+	err := s.b.start(context.Background())
+	if err == nil {
+		err = s.settles(want)
+	}
+	if err != nil {
+		s.isRefused(err)
+		if want == whole || want == earlier {
+			t.Errorf("refused: %v", err)
+		}
+	} else if want == refused {
+		t.Error("it starts")
+	}
+	if members > 1 {
+		s.write(5) // the others continue
+	}
+	if s.c.journal.count("removed member") > 0 {
+		t.Error("it has lost its ID")
+	}
+}
+
+// TestForceNewCluster: any member of a lost cluster can start a new cluster with all acknowledged
+// writes, to which members can be added. Then the others cannot do the same. It is refused while a
+// majority is available. Later starts may have the flag, too.
+func TestForceNewCluster(t *testing.T) {
+	for _, e := range endings {
+		t.Run("alone, "+e.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { forceAll(t, 1, 0, e.end) })
+		})
+		for first := range 3 {
+			t.Run(fmt.Sprintf("member %d of 3, %s", first, e.name), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { forceAll(t, 3, first, e.end) })
+			})
+		}
+	}
+}
+
+func forceAll(t *testing.T, members, first int, end func(*box)) {
+	s := newScene(t, []uint64{plainSeed, encryptedSeed}[first%2], members, false)
+	defer s.end()
+	all := s.c.present()
+	b := all[first]
+	force := func(b *box, on bool) error {
+		b.force = on
+		return b.start(context.Background())
+	}
+	s.write(70)
+	if members > 1 {
+		s.stop(b)
+		s.isRefused(force(b, true))
+		must(t, force(b, false))
+	}
+	must(t, s.settles(whole))
+	for _, b := range all {
+		end(b)
+		s.c.must("its end", b.hasEnded)
+	}
+	s.c.journal.anotherCluster()
+	for _, flag := range []bool{true, true, false} {
+		must(t, force(b, flag))
+		s.only(b)
+		s.write(5)
+		if flag {
+			end(b)
+			s.c.must("its end", b.hasEnded)
+		}
+	}
+	for _, other := range all {
+		if other != b {
+			s.isRefused(force(other, true))
+		}
+	}
+	s.grow()
+}
+
+// grow adds a voter.
+func (s *scene) grow() {
+	s.t.Helper()
+	b := s.c.expect()
+	b.joined()
+	s.revive(b)
+	s.c.promote(b)
+	s.write(5)
+	s.c.must("the new member to have every write", func() bool { return b.life.Load().writes() >= int64(s.acked) })
+}
+
+// TestOldDiskElects: a member with an old copy of its disk and a member that was down elect a
+// leader, while the third, which has the last writes, is down. They cannot detect the loss. The
+// third member does not follow them, and its error says that its files should be kept.
+func TestOldDiskElects(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScene(t, encryptedSeed, 3, false)
+		defer s.end()
+		kill := func(b *box) { b.powerCut(memfs.CrashKill) } // no checkpoint: the others receive entries
+		s.write(5)
+		s.c.must("a leader", func() bool { s.b = s.follower(); return s.b != nil })
+		kill(s.b)
+		old := s.b.disk.CrashClone(memfs.CrashKeep, 1)
+		s.revive(s.b)
+		last := s.c.leader().box
+		all := s.c.present()
+		away := all[3-last.place-s.b.place]
+		kill(away)
+		s.write(5)
+		passTime(context.Background(), 2*time.Second)
+		kill(s.b)
+		kill(last)
+		s.b.disk = old
+		s.revive(s.b)
+		s.revive(away)
+		s.write(5)
+		last.damaged = true
+		s.revive(last)
+		s.c.must("the third to stop", func() bool {
+			s.c.mu.Lock()
+			defer s.c.mu.Unlock()
+			return last.failure != nil
+		})
+		if err := last.failure; err == nil || !strings.Contains(err.Error(), "keep a copy of this data directory") {
+			t.Error(err)
+		}
+	})
+}
+
+// only waits until a member serves as the only one of its cluster, with all acknowledged writes.
+func (s *scene) only(b *box) {
+	s.t.Helper()
+	s.c.must("a cluster of one", func() bool {
+		l := b.life.Load()
+		return l != nil && l.serves() && len(l.Server.Machine().Members.All()) == 1 && l.writes() >= int64(s.acked)
+	})
+}
+
+// writes returns how many of the scene's writes the member has.
+func (l *life) writes() int64 {
+	var r pb.RangeResponse
+	all := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true, Serializable: true}
+	if !l.serves() || l.carry(context.Background(), identity{}, all, &r) != nil {
+		return -1
+	}
+	return r.Count
+}
+
+// scene is a cluster with one member whose files are damaged.
+type scene struct {
+	t     *testing.T
+	c     *cluster
+	b     *box
+	acked int // writes; their keys are k0 and up
+	had   int // writes in old
+
+	disk, old, copied, other *memfs.Mem
+}
+
+// Seeds of clusters of up to three members. The next seed has the same encryption.
+const (
+	plainSeed     uint64 = 2
+	encryptedSeed uint64 = 4
+)
+
+func newScene(t *testing.T, seed uint64, members int, ownDisk bool) *scene {
+	s := &scene{t: t, c: newCluster(seed, members, nothing)}
+	for _, b := range s.c.present() {
+		if ownDisk {
+			b.walDir = mountedWAL
+		}
+		s.revive(b)
+	}
+	s.c.allServe()
+	if members == 1 {
+		// Another cluster with a longer log.
+		o := &scene{t: t, c: newCluster(seed+1, 1, nothing)}
+		o.c.boxes[0].walDir = s.c.boxes[0].walDir
+		o.revive(o.c.boxes[0])
+		o.write(250)
+		o.stop(o.c.boxes[0])
+		s.other = o.c.boxes[0].disk.CrashClone(memfs.CrashKeep, 1)
+		o.end()
+	}
+	return s
+}
+
+func (s *scene) end() {
+	s.c.end()
+	for _, p := range slices.Concat(s.c.problems, s.c.journal.wrong) {
+		s.t.Error(p)
+	}
+	if s.t.Failed() {
+		s.t.Log(s.c.journal.newest(60))
+	}
+}
+
+func (s *scene) revive(b *box) { must(s.t, b.start(context.Background())) }
+
+func (s *scene) stop(b *box) {
+	b.stop()
+	s.c.must("an orderly stop", b.hasEnded)
+}
+
+// follower returns a member that does not lead, or the only member.
+func (s *scene) follower() *box {
+	l := s.c.leader()
+	if l == nil {
+		return nil
+	}
+	all := s.c.present()
+	return all[(l.box.place+1)%len(all)]
+}
+
+// write puts n more keys. It retries each until it is acknowledged.
+func (s *scene) write(n int) {
+	s.t.Helper()
+	for range n {
+		s.put(fmt.Sprint("k", s.acked))
+		s.acked++
+	}
+}
+
+func (s *scene) put(key string) (revision int64) {
+	s.t.Helper()
+	put := &pb.PutRequest{Key: []byte(key), Value: make([]byte, 99+s.c.seed)}
+	var r pb.PutResponse
+	if !s.c.must("a write", func() bool {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		l := s.c.leader()
+		return l != nil && l.carry(ctx, identity{}, put, &r) == nil
+	}) {
+		s.t.FailNow()
+	}
+	return r.Header.Revision
+}
+
+// settles waits until all members have all acknowledged writes. It returns the error if the damaged
+// member stopped.
+func (s *scene) settles(want outcome) (stopped error) {
+	least := int64(s.acked)
+	if want == earlier || want == earlierOrRefused {
+		least = int64(s.had)
+	}
+	var seen []int64
+	if !s.c.until(patience, func() bool {
+		seen = seen[:0]
+		for _, b := range s.c.present() {
+			s.c.mu.Lock()
+			stopped = b.failure
+			s.c.mu.Unlock()
+			if stopped != nil {
+				return true
+			}
+			if l := b.life.Load(); l != nil {
+				seen = append(seen, l.writes())
+			}
+		}
+		return len(seen) == len(s.c.present()) && slices.Min(seen) >= least
+	}) {
+		s.t.Errorf("the members have %d writes, %d were acknowledged", seen, least)
+	}
+	return stopped
+}
+
+// isRefused checks that the error says what to do.
+func (s *scene) isRefused(err error) {
+	s.t.Helper()
+	if err == nil || !slices.ContainsFunc(nextSteps, func(step string) bool { return strings.Contains(err.Error(), step) }) {
+		s.t.Errorf("the error does not say what to do: %v", err)
+	}
+}
+
+func (s *scene) walDir() string {
+	if s.b.walDir != "" {
+		return s.b.walDir
+	}
+	return memberDir + "/wal"
+}
+
+func (s *scene) remove(name string) { must(s.t, s.disk.RemoveAll(name)) }
+
+func (s *scene) empty(dir string) {
+	s.remove(dir)
+	must(s.t, s.disk.MkdirAll(dir))
+}
+
+// take replaces a directory by that of another disk.
+func (s *scene) take(from *memfs.Mem, dir string) {
+	s.remove(dir)
+	copyTree(s.t, from, s.disk, dir)
+}
+
+// takeFile replaces a file by that of another disk.
+func (s *scene) takeFile(from *memfs.Mem, name string) {
+	b, err := vfs.ReadFile(from, name, 1<<20)
+	must(s.t, err)
+	must(s.t, vfs.WriteFile(s.disk, name, b))
+}
+
+func (s *scene) newest(dir, suffix string) string {
+	names, err := s.disk.List(dir)
+	must(s.t, err)
+	return path.Join(dir, slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })))
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// copyTree copies a directory. Files may be removed meanwhile.
+func copyTree(t *testing.T, from, to *memfs.Mem, dir string) {
+	t.Helper()
+	names, err := from.List(dir)
+	must(t, err)
+	must(t, to.MkdirAll(dir))
+	for _, n := range names {
+		name := path.Join(dir, n)
+		info, err := from.Stat(name)
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+			continue
+		case err == nil && info.IsDir:
+			copyTree(t, from, to, name)
+			continue
+		}
+		must(t, err)
+		f, err := from.Open(name)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		must(t, err)
+		b := make([]byte, info.Size)
+		n, err := f.ReadAt(b, 0) // it may have been truncated meanwhile
+		if !errors.Is(err, io.EOF) {
+			must(t, err)
+		}
+		must(t, f.Close())
+		must(t, vfs.WriteFile(to, name, b[:n]))
+	}
+	must(t, to.SyncDir(dir))
+}

@@ -1,0 +1,149 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+)
+
+// syncTime is the longest sync of the raft log without faults.
+const syncTime = 2 * time.Millisecond
+
+var errBroken = errors.New("sim: input/output error")
+
+// drive is the disk for one life of a member. Syncs of the raft log take time. With faults they
+// take long, or do not end. All other calls take no time. In a bubble time does not pass while a
+// goroutine waits for a mutex. So a call that takes time must not hold a lock that other goroutines
+// need.
+type drive struct {
+	vfs.FS
+	fault *memfs.Faulty // FS uses it
+	held  gate
+
+	mu   sync.Mutex
+	rng  *rand.Rand
+	slow time.Duration // added to each sync
+}
+
+func newDrive(disk *memfs.Mem, rng *rand.Rand, p plant) *drive {
+	d := &drive{rng: rng, fault: memfs.NewFaulty(disk)}
+	d.FS = p.disk(d.fault)
+	return d
+}
+
+// Create implements vfs.FS.
+func (d *drive) Create(name string) (vfs.File, error) {
+	f, err := d.FS.Create(name)
+	if err != nil || !inLog(name) {
+		return f, err
+	}
+	return &logFile{File: f, drive: d}, nil
+}
+
+// OpenReadWrite implements vfs.FS.
+func (d *drive) OpenReadWrite(name string) (vfs.File, error) {
+	f, err := d.FS.OpenReadWrite(name)
+	if err != nil || !inLog(name) {
+		return f, err
+	}
+	old := &logFile{File: f, drive: d}
+	old.inUse.Store(true)
+	return old, nil
+}
+
+func inLog(name string) bool { return strings.Contains(name, "/wal/") }
+
+// logFile is a file of the raft log. A spare is in use from the sync of its header on.
+type logFile struct {
+	vfs.File
+	drive *drive
+	inUse atomic.Bool
+}
+
+func (f *logFile) Sync() error {
+	f.inUse.Store(true)
+	return f.File.Sync()
+}
+
+func (f *logFile) SyncData() error {
+	if f.inUse.Load() {
+		f.drive.takeTime()
+	}
+	return f.File.SyncData()
+}
+
+func (d *drive) takeTime() {
+	d.mu.Lock()
+	took := d.slow + time.Duration(d.rng.Int64N(int64(syncTime)))
+	d.mu.Unlock()
+	passTime(context.Background(), took)
+	d.held.pass(context.Background())
+}
+
+func (d *drive) setSlow(by time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.slow = by
+}
+
+func (d *drive) hold() { d.held.shut() }
+func (d *drive) goOn() { d.held.open() }
+
+// letGo ends all waiting calls.
+func (d *drive) letGo() {
+	d.setSlow(0)
+	d.held.open()
+}
+
+// breakLog makes calls for the raft log fail.
+func (d *drive) breakLog(op memfs.Op) {
+	for _, name := range []string{"*.wal", "*.tmp"} { // open files keep their first name
+		d.fault.Inject(memfs.Rule{Op: op, Name: name, Err: errBroken})
+	}
+}
+
+// gate is open or shut.
+type gate struct {
+	mu   sync.Mutex
+	held chan struct{} // closed by open; nil while it is open
+}
+
+func (g *gate) shut() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.held == nil {
+		g.held = make(chan struct{})
+	}
+}
+
+func (g *gate) open() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.held != nil {
+		close(g.held)
+		g.held = nil
+	}
+}
+
+// pass waits until the gate is open. It returns false if ctx ends first.
+func (g *gate) pass(ctx context.Context) bool {
+	g.mu.Lock()
+	held := g.held
+	g.mu.Unlock()
+	if held == nil {
+		return ctx.Err() == nil
+	}
+	select {
+	case <-held:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,317 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/testing/witness"
+)
+
+// history is one run of a cluster: rounds of faults while clients send requests, then repairs and
+// the checks.
+type history struct {
+	c        *cluster
+	load     *load
+	watchers *watchers
+	jobs     sync.WaitGroup // started by the faults of a round
+	changing atomic.Bool    // a member is being added or removed
+	taking   atomic.Bool    // permissions of clients are revoked
+	without  []period       // when clients had no permissions; owned by the job that revokes them
+
+	compacted []witness.Compaction // owned by the main goroutine
+	mayDamage bool                 // see script.damage
+}
+
+// script has the parameters of a history.
+type script struct {
+	seed    uint64
+	members int
+	steps   int
+	planted plant
+	only    []string // names of faults; empty: all
+	// aim replaces the rounds. Each fault that leaves a majority runs once, with no other one.
+	// Writes must be acknowledged meanwhile.
+	aim aim
+	// hurried is for how long clients send requests without a pause.
+	hurried time.Duration
+	// crowded members propose one write at a time. The others wait, and some are refused.
+	crowded bool
+	// backups gets backups, which are compared with the history at the end. nil: there are none.
+	backups *bucket
+	// damage allows the faults that damage files. Histories without them keep the stricter checks
+	// that no member exits or finds damage.
+	damage bool
+	// outages are the permanent faults that follow the rounds, each on a different member. aim
+	// chooses the first member.
+	outages []outage
+	// twice makes a build that can replay play the history again and compare the two runs.
+	twice bool
+}
+
+// play runs the history, in a bubble, and returns what was recorded.
+func (s script) play() (*witness.Record, *journal) {
+	c := newCluster(s.seed, s.members, s.planted)
+	c.crowded = s.crowded
+	c.scrubInterval = 5 * time.Second
+	h := &history{c: c, mayDamage: s.damage}
+	if s.backups != nil {
+		c.backups = s.backups
+	}
+	for _, b := range c.present() {
+		if s.damage && c.rng.IntN(2) == 0 {
+			b.disk = memfs.NewMemWithoutMap() // a simulated mapping is a copy, which hides damage from reads
+		}
+		if err := b.start(context.Background()); err != nil {
+			c.problem("%s does not start: %v", b.name, err)
+		}
+	}
+	rec := &witness.Record{Name: "sim", Seed: s.seed, Network: "simulated"}
+	if c.allServe() {
+		if s.seed%3 == 0 {
+			c.lockUp()
+		}
+		h.watchers = newWatchers(c)
+		h.load = newLoad(c, 5, 2, s.hurried > 0)
+		passTime(context.Background(), s.hurried)
+		h.singly(s)
+		for range s.steps {
+			if h.round(s.choose); len(c.problems) > 0 {
+				break
+			}
+		}
+		if len(c.problems) == 0 && len(s.outages) > 0 {
+			h.endure(s)
+		}
+		if len(c.problems) == 0 {
+			h.finish(rec)
+			s.backups.compare(c, rec)
+		} else {
+			h.giveUp(rec)
+		}
+	}
+	c.end()
+	for _, b := range c.boxes {
+		rec.Members = append(rec.Members, b.name)
+	}
+	rec.Journal = c.journal.plan
+	rec.End.Problems = append(c.problems, c.journal.wrong...)
+	return rec, c.journal
+}
+
+// choose returns a random fault.
+func (s script) choose(rng *rand.Rand) fault {
+	var may []fault
+	for _, f := range faults {
+		if len(s.only) == 0 || slices.Contains(s.only, f.name) {
+			may = append(may, slices.Repeat([]fault{f}, f.weight)...)
+		}
+	}
+	return may[rng.IntN(len(may))]
+}
+
+// moment is the time of an event in a round.
+type moment struct {
+	at time.Duration
+	do func()
+}
+
+// round starts some faults, which overlap, and ends them. Afterwards the cluster must acknowledge
+// writes. Mostly it waits for all members before the next round.
+func (h *history) round(choose func(*rand.Rand) fault) {
+	rng := h.c.rng
+	var plan []moment
+	add := func(at time.Duration, do func()) { plan = append(plan, moment{at, do}) }
+	for range 1 + rng.IntN(3) {
+		f := choose(rng)
+		own := rand.New(rand.NewPCG(rng.Uint64(), 4)) // independent of the other faults
+		begin := time.Duration(rng.Int64N(int64(1500 * time.Millisecond)))
+		length := time.Duration(rng.ExpFloat64() * float64(1500*time.Millisecond))
+		var end func()
+		add(begin, func() {
+			h.c.journal.note("begins: %s, for %v", f.name, length.Round(time.Millisecond))
+			end = f.begin(h, own)
+		})
+		add(begin+min(length, 12*time.Second), func() {
+			if end != nil {
+				h.c.journal.note("ends: %s", f.name)
+				end()
+			}
+		})
+	}
+	slices.SortStableFunc(plan, func(a, b moment) int { return cmp.Compare(a.at, b.at) })
+	began := clock.Real{}.Now()
+	for _, m := range plan {
+		passTime(context.Background(), m.at-clock.Real{}.Now().Sub(began))
+		m.do()
+	}
+	if rng.IntN(4) == 0 {
+		return // the next round starts during the recovery
+	}
+	h.c.calm()
+	before := h.load.wrote.Load()
+	h.c.must("writes after a round", func() bool { return h.load.wrote.Load() >= before+5 })
+}
+
+// singly runs the faults of one member, one after the other. The other members must acknowledge
+// writes meanwhile.
+func (h *history) singly(s script) {
+	if s.aim == anyone || len(s.outages) > 0 {
+		return
+	}
+	for _, f := range faults {
+		if f.writes == mayStop {
+			continue
+		}
+		h.c.must("a leader", func() bool { return h.c.leader() != nil })
+		h.c.aim = s.aim
+		h.c.journal.note("begins: %s", f.name)
+		end := f.begin(h, h.c.rng)
+		h.c.aim = anyone
+		before := h.load.wrote.Load()
+		if !h.c.must("writes during "+f.name, func() bool { return h.load.wrote.Load() >= before+30 }) {
+			return
+		}
+		if end != nil {
+			end()
+		}
+		h.c.calm()
+		h.jobs.Wait()
+	}
+}
+
+// job runs f on a goroutine. The channel is closed at its end.
+func (h *history) job(f func()) <-chan struct{} {
+	done := make(chan struct{})
+	h.jobs.Go(func() {
+		defer close(done)
+		f()
+	})
+	return done
+}
+
+// every calls f at an interval until stop is called.
+func (h *history) every(interval time.Duration, f func()) (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	done := h.job(func() {
+		for passTime(ctx, interval) {
+			f()
+		}
+	})
+	return func() {
+		cancel()
+		<-done
+	}
+}
+
+// settle ends all faults and waits until every member serves with intact files.
+func (h *history) settle() bool {
+	h.c.calm()
+	h.jobs.Wait()
+	h.c.calm() // for members that were started by a job after the first call
+	h.resolveDamage()
+	return h.c.allServe()
+}
+
+// finish ends all faults, waits until the cluster is idle, and records the state of all members.
+func (h *history) finish(rec *witness.Record) {
+	c := h.c
+	h.settle()
+	c.checkNoFalseDamage()
+	passTime(context.Background(), time.Second)
+	rec.Operations = h.load.end()
+	h.denied(rec.Operations)
+	c.must("all leases to end", func() bool {
+		l := c.leader()
+		return l != nil && l.Server.Machine().Leases.Len() == 0
+	})
+	c.must("a last write", func() bool {
+		b := c.some(c.rng, 1)[0]
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		_, err := b.ask(ctx, func(l *life) error {
+			var r pb.PutResponse
+			if err := l.carry(ctx, operator, &pb.PutRequest{Key: []byte(witness.ServingKey), Value: []byte("x")}, &r); err != nil {
+				return err
+			}
+			rec.FinalRev = r.Header.Revision
+			return nil
+		})
+		return err == nil
+	})
+	c.converted()
+	rec.End.Members = c.equal(rec.FinalRev)
+	for _, m := range rec.End.Members {
+		if term := c.journal.newestTerm(); m.RaftTerm < term {
+			c.problem("%s is at term %d at the end, after a leader of term %d", m.Name, m.RaftTerm, term)
+		}
+	}
+	rec.Watches = h.watchers.end(rec.FinalRev)
+	rec.Compacted = h.compacted
+	rec.Final = final(rec.Watches, rec.FinalRev)
+}
+
+// giveUp ends a history that has failed already. Waiting for goroutines could take forever.
+func (h *history) giveUp(rec *witness.Record) {
+	h.c.calm()
+	h.jobs.Wait()
+	rec.Operations = h.load.end()
+	h.watchers.cancel()
+	h.watchers.running.Wait()
+}
+
+// equal waits until all members have the same state and returns it.
+func (c *cluster) equal(revision int64) (all []witness.MemberEnd) {
+	c.must("all members to be equal", func() bool {
+		all = c.states(revision)
+		return len(all) == len(c.present()) && allEqual(all)
+	})
+	return all
+}
+
+// states returns the state of each member.
+func (c *cluster) states(revision int64) (all []witness.MemberEnd) {
+	for _, b := range c.present() {
+		ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
+		_, err := b.ask(ctx, func(l *life) error {
+			hash, err := l.Server.HashKV(ctx, &pb.HashKVRequest{Revision: revision})
+			if err != nil {
+				return err
+			}
+			st, err := l.Server.Status(ctx, &pb.StatusRequest{})
+			if err != nil {
+				return err
+			}
+			stores, err := l.Server.Machine().Sections(nil)
+			if err != nil {
+				return err
+			}
+			all = append(all, witness.MemberEnd{Name: b.name, Hash: hash.Hash, HashRevision: hash.HashRevision, CompactRevision: hash.CompactRevision,
+				Stores: fmt.Sprintf("%q", stores), RaftIndex: st.RaftIndex, RaftAppliedTo: st.RaftAppliedIndex, RaftTerm: st.RaftTerm})
+			return nil
+		})
+		cancel()
+		if err != nil {
+			c.journal.note("state of %s: %v", b.name, err)
+		}
+	}
+	return all
+}
+
+func allEqual(ms []witness.MemberEnd) bool {
+	for _, m := range ms {
+		if m.Name = ms[0].Name; m != ms[0] {
+			return false
+		}
+	}
+	return true
+}

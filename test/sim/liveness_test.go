@@ -1,0 +1,407 @@
+package sim
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/frontend/httpserver"
+	"keelson/internal/testing/witness"
+)
+
+// The rounds of a history check safety, and that the cluster recovers once their faults end. That
+// cannot reveal a cluster that merely waits for a fault to end. So this file checks liveness: a fault
+// of a minority stays in place, and the other members must serve in spite of it.
+
+const (
+	// outageTime is how long the healthy members are observed. It is long enough to use up the space
+	// that a member has preallocated.
+	outageTime = 20 * time.Second
+	// maxDowntime is how long the requests at one healthy member may be held up in total. A limit on
+	// the total also catches a cluster that serves only now and then.
+	maxDowntime = 12 * time.Second
+	// promptTime is the longest that a request may take without counting as downtime.
+	promptTime = 500 * time.Millisecond
+	// probeTime is how long a member may claim to be ready without serving.
+	probeTime = 5 * time.Second
+	// restartDelay is how long the init system waits before it restarts a member that has exited.
+	restartDelay = 2 * time.Second
+)
+
+// An outage is a fault of one member that does not end until liveness has been checked.
+type outage struct {
+	name string
+	// begin starts the fault. Where the fault needs a second member, it uses other. end may be nil if
+	// cluster.calm is enough.
+	begin func(h *history, rng *rand.Rand, b, other *box) (end func())
+	// excused is the number of members, of b and other in that order, that need not serve.
+	excused int
+}
+
+var outages = []outage{
+	{"crashed forever", func(_ *history, rng *rand.Rand, b, _ *box) func() { return cut(rng, b) }, 1},
+	{"paused forever", func(_ *history, _ *rand.Rand, b, _ *box) func() {
+		b.halt()
+		return nil
+	}, 1},
+	{"disk stalled forever", func(h *history, _ *rand.Rand, b, _ *box) func() {
+		h.driveOf(b).hold()
+		return nil
+	}, 1},
+
+	partition("connections refused forever", weather{shut: true}, (*cluster).around),
+	partition("outgoing connections refused forever", weather{shut: true}, (*cluster).from),
+	partition("incoming connections refused forever", weather{shut: true}, (*cluster).to),
+	partition("outgoing connections filtered forever", weather{filtered: true}, (*cluster).from),
+	partition("incoming connections filtered forever", weather{filtered: true}, (*cluster).to),
+	partition("packets lost forever", weather{swallowed: true}, (*cluster).around),
+	partition("outgoing packets lost forever", weather{swallowed: true}, (*cluster).from),
+	partition("incoming packets lost forever", weather{swallowed: true}, (*cluster).to),
+	// Either end of a broken link may be the one that cannot reach the leader.
+	{"one link cut forever", func(h *history, _ *rand.Rand, b, other *box) func() {
+		return h.on(weather{swallowed: true}, road{b.place, other.place}, road{other.place, b.place})
+	}, 2},
+	{"one link cut one way forever", func(h *history, _ *rand.Rand, b, other *box) func() {
+		return h.on(weather{swallowed: true}, road{b.place, other.place})
+	}, 2},
+
+	fullForever("whole disk full forever", wholeDisk),
+	fullForever("raft log disk full forever", raftLogDisk),
+	fullForever("data disk full forever", dataDisk),
+	{"snapshot onto a small disk", snapshotOntoSmallDisk, 0},
+	{"files damaged forever", damageForever, 1},
+	{"damaged entry that a follower needs", damageNeededEntry, 1},
+}
+
+// diskOutages leave the member running and connected, but unable to write.
+var diskOutages = []string{
+	"disk stalled forever", "whole disk full forever", "raft log disk full forever", "data disk full forever",
+}
+
+func partition(name string, w weather, roads func(*cluster, *box) []road) outage {
+	return outage{name, func(h *history, _ *rand.Rand, b, _ *box) func() { return h.on(w, roads(h.c, b)...) }, 1}
+}
+
+func fullForever(name string, v volume) outage {
+	return outage{name, func(h *history, _ *rand.Rand, b, _ *box) func() {
+		b.keepFull(v)
+		return h.every(restartDelay, b.revive)
+	}, 1}
+}
+
+// snapshotOntoSmallDisk lets a member with a small disk fall so far behind that it needs a snapshot.
+// The disk is large enough for that, so the member must serve like any other.
+func snapshotOntoSmallDisk(h *history, rng *rand.Rand, b, _ *box) (end func()) {
+	b.shrinkDisk(rng)
+	reconnect := h.on(weather{shut: true}, h.c.around(b)...)
+	h.awaitWrites(200)
+	reconnect()
+	return nil
+}
+
+// damageForever simulates a dying disk, which soon exceeds the number of repairs that a member allows.
+func damageForever(h *history, rng *rand.Rand, b, _ *box) (end func()) {
+	if !b.allowDamage() {
+		return nil
+	}
+	return h.every(restartDelay, func() {
+		b.damageFile(rng, []corruption{flipBit, truncate}[rng.IntN(2)])
+		if rng.IntN(3) == 0 {
+			b.powerCut(crashMode(rng))
+		}
+		b.revive()
+	})
+}
+
+// damageNeededEntry damages an entry that b has only on disk and that the other member lacks. If b
+// was the leader, it leads again when the other member asks for the entry.
+func damageNeededEntry(h *history, _ *rand.Rand, b, other *box) (end func()) {
+	if !b.allowDamage() {
+		return nil
+	}
+	c := h.c
+	leader := c.leader()
+	reconnect := h.on(weather{shut: true}, c.around(other)...)
+	h.awaitWrites(3)
+	b.stop() // a restart empties the cache of entries
+	c.must("the shutdown of "+b.name, b.hasEnded)
+	b.revive()
+	c.must("the startup of "+b.name, b.hasEnded)
+
+	c.mu.Lock()
+	entries := lastMarkedEntries(b.disk)
+	if len(entries) > 0 {
+		name := slices.Max(slices.Collect(maps.Keys(entries)))
+		b.corruptLocked(flipBit, name, entries[name].Offset+entries[name].Bytes/2)
+	}
+	c.mu.Unlock()
+
+	if l := b.life.Load(); l != nil && leader != nil && leader.box == b {
+		c.until(probeTime, func() bool {
+			now := c.leader()
+			if now != nil && now != l {
+				ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
+				defer cancel()
+				_, _ = now.Server.MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: uint64(l.ID())}) // retried
+			}
+			return now == l
+		})
+	}
+	reconnect()
+	return h.every(restartDelay, b.revive)
+}
+
+func (h *history) awaitWrites(n int64) {
+	want := h.load.wrote.Load() + n
+	h.c.must(fmt.Sprint(n, " more writes"), func() bool { return h.load.wrote.Load() >= want })
+}
+
+// endure starts the outages of a script in a healthy cluster and checks liveness while they last.
+func (h *history) endure(s script) {
+	c := h.c
+	if !h.settle() || !c.must("a leader", func() bool { return c.leader() != nil }) {
+		return
+	}
+	// A member that has had damage may still exit because of it, so it belongs to the minority.
+	first := c.damagedBox()
+	var excused []*box
+	if first != nil {
+		excused = append(excused, first)
+	} else {
+		c.aim = s.aim
+		first = c.either(c.rng)
+		c.aim = anyone
+	}
+	order := slices.DeleteFunc(c.some(c.rng, len(c.present())), func(b *box) bool { return b == first })
+	order = slices.Insert(order, 0, first)
+
+	// The outages that take a while to set up need a healthy cluster for that. They are at the end of
+	// the table, so the later of two outages begins first.
+	planned := slices.Clone(s.outages)
+	slices.SortStableFunc(planned, func(a, b outage) int { return b.position() - a.position() })
+	var names []string
+	badDisk := map[*box]bool{}
+	for i, o := range planned {
+		pair := order[2*i : 2*i+2]
+		name := fmt.Sprintf("%q at %s", o.name, pair[0].name)
+		c.journal.note("begins: %s, with %s as the other member", name, pair[1].name)
+		if end := o.begin(h, rand.New(rand.NewPCG(c.rng.Uint64(), 4)), pair[0], pair[1]); end != nil {
+			defer end()
+		}
+		excused = append(excused, pair[:o.excused]...)
+		names = append(names, name)
+		badDisk[pair[0]] = slices.Contains(diskOutages, o.name)
+	}
+
+	var checks sync.WaitGroup
+	for _, b := range order {
+		v := &visitor{h: h, box: b, client: h.load.newClient(), during: strings.Join(names, " and ")}
+		v.badDisk = badDisk[b]
+		if slices.Contains(excused, b) {
+			checks.Go(v.checkProbes)
+		} else {
+			checks.Go(v.checkServes)
+		}
+	}
+	checks.Wait()
+	c.journal.note("ends: %s", strings.Join(names, " and "))
+}
+
+func (o outage) position() int {
+	return slices.IndexFunc(outages, func(other outage) bool { return other.name == o.name })
+}
+
+// A visitor is a client that uses only one member during an outage. Its operations are part of the
+// record, so they are checked for safety too.
+type visitor struct {
+	h      *history
+	box    *box
+	client *client
+	during string // the outages, for messages
+	// badDisk means that the member's disk is full or stalled, and that it has no other fault.
+	badDisk bool
+
+	lastError string
+	revision  int64 // of the last write
+	downtime  time.Duration
+}
+
+// checkServes checks that a healthy member keeps serving every kind of request.
+func (v *visitor) checkServes() {
+	c := v.h.c
+	end := c.now() + int64(outageTime)
+	var lease int64
+	grant := func() bool {
+		v.client.n++
+		lease = int64(v.client.id+1)<<32 | int64(v.client.n)
+		// The lease outlasts any permitted downtime, so losing it is a failure.
+		return v.send(witness.Operation{Kind: witness.Grant, Lease: lease, TTL: int64(2 * maxDowntime / time.Second)})
+	}
+	renew := func() bool { return v.send(witness.Operation{Kind: witness.KeepAlive, Lease: lease}) }
+	watch := func() bool {
+		v.lastError = fmt.Sprintf("no event for revision %d", v.revision)
+		return v.h.watchers.reachedAt(v.box) >= v.revision
+	}
+	if !v.await("a lease grant", grant) {
+		return
+	}
+	for c.now() < end {
+		served := v.await("a write", v.write) && v.await("a linearizable read", v.read) &&
+			v.await("a watch event", watch) && v.await("a lease renewal", renew)
+		if !served {
+			return
+		}
+		passTime(context.Background(), 250*time.Millisecond)
+	}
+	if v.await("/livez and /readyz", func() bool { return v.probe("/livez") && v.probe("/readyz") }) {
+		c.journal.note("%s served with %v of downtime", v.box.name, v.downtime.Round(time.Millisecond))
+	}
+	v.send(witness.Operation{Kind: witness.Revoke, Lease: lease}) // otherwise it expires
+}
+
+// await retries a request until it succeeds or the member has used up its downtime.
+func (v *visitor) await(what string, try func() bool) bool {
+	c := v.h.c
+	began := c.now()
+	ok := c.until(max(maxDowntime-v.downtime, promptTime), try)
+	if took := time.Duration(c.now() - began); took >= promptTime {
+		v.downtime += took
+	}
+	if !ok || v.downtime > maxDowntime {
+		c.problem("during %s, the healthy member %s was unavailable for %v, want at most %v; it held up %s: %s",
+			v.during, v.box.name, v.downtime.Round(time.Millisecond), maxDowntime, what, v.lastError)
+		return false
+	}
+	return true
+}
+
+// checkProbes checks, towards the end of the outage, that a member that need not serve does not claim
+// to be ready unless it does serve, and does not keep its clients waiting.
+func (v *visitor) checkProbes() {
+	passTime(context.Background(), outageTime-probeTime)
+	honest := v.h.c.until(probeTime, func() bool { return !v.probe("/readyz") || v.write() && v.read() })
+	if !honest {
+		v.h.c.problem("during %s, %s passed /readyz for %v while its requests failed: %s",
+			v.during, v.box.name, probeTime, v.lastError)
+	}
+
+	// etcd exits when it runs out of space, which makes its clients move. A member that keeps running
+	// must send them away itself, or their watches would wait forever.
+	leader := v.h.c.leader()
+	if !v.badDisk || leader == nil {
+		return
+	}
+	committed := leader.Server.Applied()
+	released := v.h.c.until(maxDowntime, func() bool {
+		l := v.box.life.Load()
+		return l == nil || !l.serves() || l.Server.Applied() >= committed || l.Server.Health.Withdrawn()
+	})
+	if !released {
+		v.h.c.problem("during %s, %s kept its clients although it did not apply entry %d within %v",
+			v.during, v.box.name, committed, maxDowntime)
+	}
+}
+
+func (v *visitor) write() bool {
+	v.client.n++
+	value := fmt.Sprintf("c%d-%d", v.client.id, v.client.n)
+	put := witness.Step{Kind: witness.Put, Key: v.key(), Value: value}
+	if !v.send(witness.Operation{Kind: witness.Put, Then: []witness.Step{put}}) {
+		return false
+	}
+	v.revision = v.client.seen[put.Key]
+	return true
+}
+
+func (v *visitor) read() bool {
+	return v.send(witness.Operation{Kind: witness.Get, Then: []witness.Step{{Kind: witness.Get, Key: v.key()}}})
+}
+
+// key returns a key that no other client uses, which keeps the search for a linearization short.
+func (v *visitor) key() string { return fmt.Sprint(witness.KeyPrefix, "visitor", v.client.id) }
+
+func (v *visitor) send(op witness.Operation) bool {
+	v.client.doAt(v.box, &op)
+	if op.Outcome != witness.OK {
+		v.lastError = op.Error
+	}
+	return op.Outcome == witness.OK
+}
+
+// probe reports whether a health page responds with status 200 in time.
+func (v *visitor) probe(path string) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	_, err := v.box.ask(ctx, func(l *life) error {
+		pages := httpserver.NewMetricsHandler(httpserver.Config{
+			Health: l.Server, Troubles: l.Server.Health.Troubles, Storage: l.Server.Health, Observe: l.metrics,
+			Metrics: http.NotFoundHandler(), Logger: zap.NewNop(),
+		})
+		response := httptest.NewRecorder()
+		pages.ServeHTTP(response, httptest.NewRequestWithContext(ctx, http.MethodGet, path, nil))
+		if response.Code != http.StatusOK {
+			return fmt.Errorf("%s: %s", path, response.Body)
+		}
+		return nil
+	})
+	if err != nil {
+		v.lastError = err.Error()
+	}
+	return err == nil
+}
+
+var allOutages = flag.Bool("sim.outages", false, "make TestLiveness play the expensive outages in both roles")
+
+// TestLiveness plays each outage on the leader and on a follower of three members. TestSim adds
+// clusters of five, with up to two outages at once.
+func TestLiveness(t *testing.T) {
+	for i, o := range outages {
+		for j, role := range []string{"leader", "follower"} {
+			// These are expensive, because each raft message becomes an HTTP request of its own.
+			if role == "follower" && strings.Contains(o.name, " connections ") && !*allOutages {
+				continue
+			}
+			t.Run(o.name+" at the "+role, func(t *testing.T) {
+				aim := []aim{leaders, followers}[j]
+				judge(t, script{seed: *simFirst + uint64(2*i+j), members: 3, aim: aim, outages: []outage{o}})
+			})
+		}
+	}
+}
+
+// TestLivenessCheckFails shows that the check notices a cluster that stops serving, even briefly but
+// again and again.
+func TestLivenessCheckFails(t *testing.T) {
+	for _, o := range []outage{
+		{"majority crashed", func(_ *history, rng *rand.Rand, b, other *box) func() { return cut(rng, b, other) }, 2},
+		{"majority keeps crashing", func(h *history, _ *rand.Rand, b, other *box) func() {
+			return h.every(time.Second, func() {
+				b.powerCut(memfs.CrashKill)
+				other.powerCut(memfs.CrashKill)
+				passTime(context.Background(), 4*time.Second)
+				b.revive()
+				other.revive()
+				h.awaitWrites(1)
+			})
+		}, 2},
+	} {
+		rec, _ := play(t, script{seed: 1, members: 3, outages: []outage{o}})
+		const want = "was unavailable for"
+		if got := strings.Join(rec.End.Problems, "\n"); !strings.Contains(got, want) {
+			t.Errorf("%s: got the problems %q, want one that contains %q", o.name, got, want)
+		}
+	}
+}

@@ -1,0 +1,384 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"keelson/internal/app"
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/config"
+	"keelson/internal/frontend/httpserver"
+	"keelson/internal/telemetry/obs"
+)
+
+// smallSizes are so small that a few hundred writes need new segments and checkpoints.
+var smallSizes = app.Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 12 << 10,
+	IndexRecords: 20, IndexBytes: 2 << 10}
+
+// peerPatience is how long a connection to the peer port may be idle.
+const peerPatience = 5 * time.Second
+
+// box is the machine of a member, with its address, disk and clock. It remains when the member
+// restarts.
+type box struct {
+	c       *cluster
+	place   int
+	name    string
+	initial string // cluster
+	state   string
+	walDir  string        // --wal-dir
+	force   bool          // --force-new-cluster
+	keys    string        // --encryption-key
+	keyAge  time.Duration // --encryption-rotation
+
+	noRepair bool // --self-repair=false
+	restarts bool // the test starts the member again after repair.ErrRestart
+
+	clock *machineClock
+	pause gate // shut while the machine is frozen
+
+	// Guarded by cluster.mu.
+	disk   *memfs.Mem
+	drive  *drive
+	broken bool // the disk has lost power or returned errors
+	left   bool // not a member, or removed
+	id     uint64
+	ended  chan struct{} // closed at the end of a graceful stop or a background start; nil: there was none
+	booted time.Time     // wall time of the last start
+	again  bool          // the next start has the same wall time
+
+	abort    context.CancelFunc // cancels the background start; nil if none is running
+	capacity int64              // size of the disk in bytes; 0 is unlimited
+	starved  bool               // another program has kept the disk full, so the member may exit for lack of space
+
+	damaged bool  // its files were damaged, so the member may exit
+	failure error // why it last exited or refused to start
+	exits   int   // how often it did
+
+	life atomic.Pointer[life] // nil while the member is down
+}
+
+// life is one run of a member's process.
+type life struct {
+	*app.Member
+	box    *box
+	disk   *memfs.Mem    // after a power cut the box has another one
+	number int64         // counted from 1, for all members together
+	gone   chan struct{} // closed when the member has left the network
+	host   *host
+	server *http.Server
+
+	metrics *obs.Metrics
+}
+
+func (l *life) isGone() bool {
+	select {
+	case <-l.gone:
+		return true
+	default:
+		return false
+	}
+}
+
+// serves reports whether the member answers clients.
+func (l *life) serves() bool {
+	select {
+	case <-l.Server.Ready():
+		return !l.isGone()
+	default:
+		return false
+	}
+}
+
+func (b *box) url() string { return "http://" + address(b.place) }
+
+func (b *box) config() (*config.Config, error) {
+	cfg := config.Default()
+	cfg.Name, cfg.DataDir, cfg.WALDir, cfg.ForceNewCluster = b.name, dataDir, b.walDir, b.force
+	cfg.Raft.SnapshotCount, cfg.Raft.SnapshotCatchUpEntries = 60, 15
+	cfg.Cluster.Initial, cfg.Cluster.State, cfg.Cluster.Token = b.initial, b.state, fmt.Sprint("seed-", b.c.seed)
+	cfg.Cluster.StrictReconfig = false
+	cfg.Encryption.Key, cfg.Encryption.Refresh, cfg.Encryption.Rotation = b.keys, 5*time.Second, b.keyAge
+	cfg.Scrub.SelfRepair = !b.noRepair
+	cfg.Scrub.Interval = cmp.Or(b.c.scrubInterval, cfg.Scrub.Interval)
+	cfg.Backup.LogInterval = time.Second
+	cfg.Auth.BcryptCost, cfg.ClientTLS.ClientCertAuth = 4, true
+	urls, err := config.ParseURLs([]string{b.url()})
+	cfg.Advertise.Peer = urls
+	return &cfg, err
+}
+
+// start starts the member with its disk. A new member asks the others first, until ctx ends.
+func (b *box) start(ctx context.Context) error {
+	b.c.mu.Lock()
+	cfg, err := b.config()
+	if err != nil || ctx.Err() != nil {
+		b.c.mu.Unlock()
+		return cmp.Or(err, ctx.Err())
+	}
+	l := &life{box: b, disk: b.disk, number: b.c.lives.Add(1), gone: make(chan struct{})}
+	d := newDrive(b.disk, rand.New(rand.NewPCG(b.c.seed, uint64(l.number))), b.c.planted)
+	b.drive, b.broken = d, false
+	if b.again {
+		b.clock.jump(b.booted.Sub(b.clock.Now().Round(0)))
+	}
+	b.booted, b.again = b.clock.Now().Round(0), false
+	b.searchLocked()
+	b.c.mu.Unlock()
+	b.c.journal.note("%s starts", b.name)
+	sizes := smallSizes
+	if b.c.crowded {
+		sizes.WindowWrites, cfg.Admission.MaxQueueTime = 1, time.Millisecond
+	}
+	stopRepairing := func() {}
+	l.metrics = obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{})
+	l.Member, err = app.StartMember(ctx, cfg, app.Outside{
+		FS: d, Clock: b.clock, Sizes: sizes,
+		DialPeer: func(ctx context.Context, _, to string) (net.Conn, error) {
+			return b.c.net.dial(ctx, b.place, to, l.isGone)
+		},
+		WrapTransport: b.c.chaos.wrap,
+		BackupStore:   b.c.backups,
+		Logger:        zap.New(journalCore{j: b.c.journal, name: b.name}),
+		Metrics:       l.metrics,
+		Rand:          rand.New(rand.NewPCG(b.c.seed, uint64(b.place))),
+		Getenv:        keyIn,
+		Restarts:      b.restarts,
+		Repairing: func(peers http.Handler) {
+			b.c.mu.Lock()
+			if b.disk != l.disk { // after a power cut, the address belongs to the next life
+				b.c.mu.Unlock()
+				return
+			}
+			host := b.c.net.listen(b.place)
+			b.c.mu.Unlock()
+			server := &http.Server{Handler: peers, ErrorLog: log.New(io.Discard, "", 0)}
+			b.c.ending.Go(func() { _ = server.Serve(host) })
+			stopRepairing = func() { _, _ = host.Close(), server.Close() }
+			if !b.isDamaged() { // the repair would hide a bug
+				b.c.problem("%s finds damage in its files", b.name)
+			}
+		},
+	})
+	stopRepairing()
+	if err != nil {
+		return err
+	}
+	b.c.mu.Lock()
+	defer b.c.mu.Unlock()
+	if b.disk != l.disk { // a power cut overtook a background start
+		close(l.gone)
+		l.abandon()
+		return memfs.ErrPowerLost
+	}
+	l.host = b.c.net.listen(b.place)
+	l.server = &http.Server{Handler: httpserver.LimitStalls(l.PeerHandler(), clock.Real{}, peerPatience), ErrorLog: log.New(io.Discard, "", 0)}
+	b.life.Store(l)
+	b.c.ending.Go(func() { _ = l.server.Serve(l.host) })
+	b.c.ending.Go(func() { b.watch(l) })
+	return nil
+}
+
+// startInBackgroundLocked starts a member whose start may fail, or may take long because it repairs
+// the member. Other faults, including power cuts, continue in the meantime.
+func (b *box) startInBackgroundLocked() {
+	ctx, cancel := context.WithCancel(context.Background())
+	ended := make(chan struct{})
+	b.ended = ended
+	b.abort = cancel
+	b.c.ending.Go(func() {
+		defer close(ended)
+		defer cancel()
+		err := b.start(ctx)
+		b.c.mu.Lock()
+		if ctx.Err() != nil {
+			b.c.mu.Unlock()
+			return
+		}
+		b.abort = nil
+		expected := b.mayFailLocked(err)
+		if err != nil {
+			b.failedLocked(err)
+		}
+		b.c.mu.Unlock()
+		if err != nil && expected {
+			b.c.journal.note("%s refuses to start: %v", b.name, err)
+		} else if err != nil {
+			b.c.problem("%s does not start: %v", b.name, err)
+		}
+	})
+}
+
+// mayFailLocked reports whether the faults of the member's disk excuse exiting with err.
+func (b *box) mayFailLocked(err error) bool {
+	return b.broken || b.damaged || b.starved && errors.Is(err, vfs.ErrNoSpace)
+}
+
+func (b *box) failedLocked(err error) {
+	b.failure = err
+	b.exits++
+}
+
+func (b *box) isDamaged() bool {
+	b.c.mu.Lock()
+	defer b.c.mu.Unlock()
+	return b.damaged
+}
+
+// watch stops a member that reports an error that it cannot recover from, as its process would.
+func (b *box) watch(l *life) {
+	select {
+	case <-l.gone:
+	case err := <-l.Server.Failure():
+		if l.isGone() {
+			return
+		}
+		b.c.mu.Lock()
+		expected := b.disk != l.disk || b.mayFailLocked(err)
+		if b.disk == l.disk { // otherwise the error is that of a power cut
+			b.failedLocked(err)
+		}
+		b.c.mu.Unlock()
+		if !expected {
+			b.c.problem("%s stopped by itself: %v", b.name, err)
+		}
+		if b.life.CompareAndSwap(l, nil) {
+			b.c.journal.note("%s fails: %v", b.name, err)
+			l.die()
+		}
+	case <-l.Server.Cluster.Removed():
+		if b.life.CompareAndSwap(l, nil) {
+			b.c.journal.note("%s ends: it was removed", b.name)
+			l.die()
+		}
+	}
+}
+
+// die removes the member from the network and stops it. Its last writes go to a disk that is no
+// longer used.
+func (l *life) die() {
+	close(l.gone)
+	_ = l.host.Close()
+	l.box.c.net.cutOff(l.box.place)
+	_ = l.server.Close()
+	l.abandon()
+}
+
+// abandon stops the member's goroutines without a graceful shutdown.
+func (l *life) abandon() {
+	l.Server.Failed(memfs.ErrPowerLost) // otherwise it would wait for the others when it stops
+	l.box.c.ending.Go(func() { _ = l.Stop() })
+}
+
+// powerCut stops the power now.
+func (b *box) powerCut(mode memfs.CrashMode) {
+	b.c.mu.Lock()
+	b.broken = true
+	b.disk.PowerOff()
+	b.c.journal.note("power cut at %s, %v", b.name, mode)
+	l := b.life.Swap(nil)
+	b.crashLocked(mode)
+	b.c.mu.Unlock()
+	if l != nil {
+		l.die()
+	}
+	b.goOn()
+}
+
+// crashLocked replaces the disk by the one after a power cut.
+func (b *box) crashLocked(mode memfs.CrashMode) {
+	b.drive.letGo()
+	b.c.cuts++
+	b.ended = nil // a life that is still stopping has the old disk
+	if b.abort != nil {
+		b.abort()
+		b.abort = nil
+	}
+	b.disk = b.disk.CrashClone(mode, b.c.seed*1_000_003+b.c.cuts)
+	b.disk.SetQuota(b.capacity)
+}
+
+// stop starts a graceful stop. A faulty disk may delay it.
+func (b *box) stop() {
+	b.c.mu.Lock()
+	starting := b.abort != nil
+	b.c.mu.Unlock()
+	if starting { // a signal ends a starting process at once
+		b.powerCut(memfs.CrashKill)
+		return
+	}
+	l := b.life.Swap(nil)
+	if l == nil {
+		return
+	}
+	b.c.journal.note("%s stops", b.name)
+	ended := make(chan struct{})
+	b.c.mu.Lock()
+	b.ended = ended
+	b.c.mu.Unlock()
+	b.c.ending.Go(func() {
+		defer close(ended)
+		err := l.Stop()
+		b.c.mu.Lock()
+		expected := b.disk != l.disk || b.broken || b.starved && errors.Is(err, vfs.ErrNoSpace)
+		b.c.mu.Unlock()
+		if err != nil && !expected {
+			b.c.problem("%s stops: %v", b.name, err)
+		}
+		close(l.gone)
+		_ = l.host.Close()
+		b.c.net.cutOff(b.place)
+		_ = l.server.Close()
+	})
+}
+
+// hasEnded reports whether no life uses the disk any more.
+func (b *box) hasEnded() bool {
+	b.c.mu.Lock()
+	ended := b.ended
+	b.c.mu.Unlock()
+	if ended == nil {
+		return true
+	}
+	select {
+	case <-ended:
+		return true
+	default:
+		return false
+	}
+}
+
+// halt freezes the machine: no timers, no network, no syncs.
+func (b *box) halt() {
+	b.c.journal.note("%s stands still", b.name)
+	b.pause.shut()
+	b.clock.freeze()
+	b.c.net.freeze(b.place, true)
+	b.c.mu.Lock()
+	b.drive.hold()
+	b.c.mu.Unlock()
+}
+
+// goOn ends halt.
+func (b *box) goOn() {
+	b.c.mu.Lock()
+	b.drive.goOn()
+	b.c.mu.Unlock()
+	b.c.net.freeze(b.place, false)
+	b.clock.thaw()
+	b.pause.open()
+}

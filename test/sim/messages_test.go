@@ -1,0 +1,128 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/consensus/replica"
+)
+
+// chaos drops, repeats and delays raft messages before they reach a connection. Connections do not
+// do that, but raft must tolerate it, and etcd's peers drop messages when a queue is full.
+type chaos struct {
+	mu   sync.Mutex
+	rng  *rand.Rand
+	drop float64 // share of all messages
+	twin float64
+	late float64
+	by   time.Duration // the longest delay
+
+	second   int64 // the second in which sent is counted
+	sent     int
+	storming bool // no messages are sent any more
+
+	tamper func(*raftpb.Message) // changes messages; nil: none
+
+	proposalsToo bool                          // a planted fault: proposals are repeated, too; set once
+	problem      func(format string, a ...any) // set once
+	now          func() time.Duration          // time since the start; set once
+}
+
+// stormy is the number of messages in a second at which something must be wrong. A history with
+// that many would take too long.
+const stormy = 100_000
+
+func newChaos(seed uint64, p plant) *chaos {
+	return &chaos{rng: rand.New(rand.NewPCG(seed, 2)), proposalsToo: p == proposalsTwice}
+}
+
+// count reports whether n messages may be sent.
+func (c *chaos) count(n int, at time.Duration) bool {
+	c.mu.Lock()
+	if second := int64(at / time.Second); second != c.second {
+		c.second, c.sent = second, 0
+	}
+	c.sent += n
+	begins := c.sent > stormy && !c.storming
+	c.storming = c.storming || begins
+	ok := !c.storming
+	c.mu.Unlock()
+	if begins {
+		c.problem("a storm: more than %d messages in one second", stormy)
+	}
+	return ok
+}
+
+func (c *chaos) set(drop, twin, late float64, by time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.drop, c.twin, c.late, c.by = drop, twin, late, by
+}
+
+// wrap is app.Outside's WrapTransport.
+func (c *chaos) wrap(next replica.Transport) replica.Transport { return chaotic{c, next} }
+
+type chaotic struct {
+	chaos *chaos
+	next  replica.Transport
+}
+
+// Send implements replica.Transport.
+func (t chaotic) Send(ms []*raftpb.Message) {
+	if !t.chaos.count(len(ms), t.chaos.now()) {
+		return
+	}
+	var now []*raftpb.Message
+	for _, m := range ms {
+		m = t.chaos.tampered(m)
+		copies, late := t.chaos.fate()
+		if m.GetType() == raftpb.MsgProp && !t.chaos.proposalsToo {
+			copies = min(copies, 1) // a repeated proposal would be a second entry
+		}
+		for i := range copies {
+			if i == 0 && late == 0 {
+				now = append(now, m)
+				continue
+			}
+			time.AfterFunc(max(late, time.Millisecond), func() { t.next.Send([]*raftpb.Message{m}) })
+		}
+	}
+	if len(now) > 0 {
+		t.next.Send(now)
+	}
+}
+
+// tampered returns a changed copy, because the entries of m are those of the sender's log.
+func (c *chaos) tampered(m *raftpb.Message) *raftpb.Message {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.tamper == nil {
+		return m
+	}
+	m = proto.CloneOf(m)
+	c.tamper(m)
+	return m
+}
+
+// fate returns how many copies of a message arrive, and how late.
+func (c *chaos) fate() (copies int, late time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.drop+c.twin+c.late == 0 {
+		return 1, 0
+	}
+	if c.rng.Float64() < c.late {
+		late = time.Duration(c.rng.Int64N(int64(c.by)))
+	}
+	switch p := c.rng.Float64(); {
+	case p < c.drop:
+		return 0, 0
+	case p < c.drop+c.twin:
+		return 2, late
+	}
+	return 1, late
+}

@@ -1,0 +1,459 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"time"
+
+	"keelson/internal/base/clock"
+)
+
+// road is the connections from one box to another one, in one direction.
+type road struct{ from, to int }
+
+// weather is the faults of a road.
+type weather struct {
+	shut      bool          // connections are closed and new ones are refused
+	swallowed bool          // all bytes are lost
+	filtered  bool          // connections dialed along the road lose all bytes, in both directions
+	delay     time.Duration // least delay of each piece
+	jitter    time.Duration // a random part of it is added to delay
+}
+
+// network connects the members in memory. Each direction of a connection keeps the order of its
+// bytes, like TCP. Several connections between two members do not wait for each other.
+type network struct {
+	mu     sync.Mutex
+	rng    *rand.Rand
+	usual  weather
+	roads  map[road]weather // roads with faults
+	hosts  map[string]*host // by address
+	places map[string]int
+	frozen map[int]bool // boxes that neither send nor receive
+	conns  []*conn      // not a map, whose order would depend on addresses and so break replay
+}
+
+var (
+	errRefused = errors.New("sim: connection refused")
+	errCut     = errors.New("sim: connection reset")
+)
+
+func newNetwork(seed uint64) *network {
+	return &network{
+		rng: rand.New(rand.NewPCG(seed, 1)), usual: weather{delay: 200 * time.Microsecond, jitter: 2 * time.Millisecond},
+		roads: map[road]weather{}, hosts: map[string]*host{}, places: map[string]int{}, frozen: map[int]bool{},
+	}
+}
+
+// host accepts connections for an address; it is a net.Listener.
+type host struct {
+	net     *network
+	address string
+	place   int
+	queue   chan net.Conn
+	closed  chan struct{}
+	once    sync.Once
+}
+
+func address(place int) string { return fmt.Sprintf("10.0.0.%d:2380", place+1) }
+
+// listen opens the address of a box.
+func (n *network) listen(place int) *host {
+	h := &host{net: n, address: address(place), place: place, queue: make(chan net.Conn, 256), closed: make(chan struct{})}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.hosts[h.address], n.places[h.address] = h, place
+	return h
+}
+
+func (h *host) Accept() (net.Conn, error) {
+	select {
+	case c := <-h.queue:
+		return c, nil
+	case <-h.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (h *host) Close() error {
+	h.once.Do(func() {
+		h.net.mu.Lock()
+		if h.net.hosts[h.address] == h {
+			delete(h.net.hosts, h.address)
+		}
+		h.net.mu.Unlock()
+		close(h.closed)
+	})
+	h.refuse()
+	return nil
+}
+
+// refuse closes the connections that were not accepted.
+func (h *host) refuse() {
+	for {
+		select {
+		case c := <-h.queue:
+			c.(*conn).cut()
+		default:
+			return
+		}
+	}
+}
+
+func (h *host) Addr() net.Addr { return addr(h.address) }
+
+type addr string
+
+func (addr) Network() string  { return "tcp" }
+func (a addr) String() string { return string(a) }
+
+// on returns the faults of a road.
+func (n *network) on(r road) weather {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.onLocked(r)
+}
+
+func (n *network) onLocked(r road) weather {
+	if w, ok := n.roads[r]; ok {
+		return w
+	}
+	return n.usual
+}
+
+func (n *network) isFrozen(place int) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.frozen[place]
+}
+
+// latency returns the delay of a piece.
+func (n *network) latency(r road) time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	w := n.onLocked(r)
+	return w.delay + time.Duration(n.rng.Int64N(int64(w.jitter)+1))
+}
+
+// dial opens a connection from a box to an address.
+func (n *network) dial(ctx context.Context, from int, to string, gone func() bool) (net.Conn, error) {
+	n.mu.Lock()
+	place, known := n.places[to]
+	n.mu.Unlock()
+	if !known {
+		return nil, errRefused
+	}
+	there, back := road{from, place}, road{place, from}
+	if !passTime(ctx, n.latency(there)+n.latency(back)) {
+		return nil, ctx.Err()
+	}
+	if n.on(there).swallowed || n.on(there).filtered || n.on(back).swallowed || n.isFrozen(place) || n.isFrozen(from) {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	n.mu.Lock()
+	h := n.hosts[to]
+	if h == nil || n.onLocked(there).shut || gone() {
+		n.mu.Unlock()
+		return nil, errRefused
+	}
+	out, in := newHalf(n, there, there), newHalf(n, back, there)
+	near := &conn{net: n, in: in, out: out, local: addr(address(from)), remote: addr(to)}
+	far := &conn{net: n, in: out, out: in, local: addr(to), remote: addr(fmt.Sprintf("10.0.0.%d:40000", from+1))}
+	n.conns = append(n.conns, near)
+	n.mu.Unlock()
+	select {
+	case h.queue <- far:
+	case <-h.closed:
+	}
+	select {
+	case <-h.closed:
+		h.refuse()
+		near.cut()
+		return nil, errRefused
+	default:
+		return near, nil
+	}
+}
+
+// change sets the faults of roads and closes the connections that are not possible any more.
+func (n *network) change(w weather, roads ...road) {
+	n.mu.Lock()
+	for _, r := range roads {
+		n.roads[r] = w
+	}
+	n.mu.Unlock()
+	if w.shut {
+		n.cutWhere(func(c *conn) bool { return n.on(c.out.road).shut })
+	}
+}
+
+// heal removes the faults of roads, of all roads without arguments. Connections that lost bytes are
+// closed, because TCP has no gaps.
+func (n *network) heal(roads ...road) {
+	n.mu.Lock()
+	if len(roads) == 0 {
+		clear(n.roads)
+	}
+	for _, r := range roads {
+		delete(n.roads, r)
+	}
+	n.mu.Unlock()
+	n.cutWhere(func(c *conn) bool { return c.in.hasLost() || c.out.hasLost() })
+}
+
+// cutOff closes all connections of a box.
+func (n *network) cutOff(place int) {
+	n.cutWhere(func(c *conn) bool { return c.out.road.from == place || c.out.road.to == place })
+}
+
+func (n *network) cutWhere(which func(*conn) bool) {
+	n.mu.Lock()
+	all := slices.Clone(n.conns)
+	n.mu.Unlock()
+	for _, c := range all {
+		if which(c) {
+			c.cut()
+		}
+	}
+}
+
+// freeze stops or continues all that a box sends and receives.
+func (n *network) freeze(place int, frozen bool) {
+	n.mu.Lock()
+	n.frozen[place] = frozen
+	all := slices.Clone(n.conns)
+	n.mu.Unlock()
+	for _, c := range all {
+		c.in.tell()
+		c.out.tell()
+	}
+}
+
+// conn is one end of a connection.
+type conn struct {
+	net           *network
+	in, out       *half
+	local, remote net.Addr
+}
+
+func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
+func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
+func (c *conn) LocalAddr() net.Addr         { return c.local }
+func (c *conn) RemoteAddr() net.Addr        { return c.remote }
+
+// Close closes both directions. Bytes that were sent still arrive.
+func (c *conn) Close() error {
+	c.out.end(io.EOF, false)
+	c.in.end(net.ErrClosed, true)
+	c.net.mu.Lock()
+	c.net.conns = slices.DeleteFunc(c.net.conns, func(o *conn) bool { return o == c })
+	c.net.mu.Unlock()
+	return nil
+}
+
+// cut closes both directions at once. Bytes that were sent are lost.
+func (c *conn) cut() {
+	c.out.end(errCut, true)
+	c.in.end(errCut, true)
+	c.net.mu.Lock()
+	c.net.conns = slices.DeleteFunc(c.net.conns, func(o *conn) bool { return o == c })
+	c.net.mu.Unlock()
+}
+
+func (c *conn) SetDeadline(t time.Time) error {
+	_ = c.SetReadDeadline(t)
+	return c.SetWriteDeadline(t)
+}
+
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.in.set(func(h *half) { h.readBy = t })
+	return nil
+}
+
+func (c *conn) SetWriteDeadline(t time.Time) error {
+	c.out.set(func(h *half) { h.writeBy = t })
+	return nil
+}
+
+// half is one direction of a connection.
+type half struct {
+	net    *network
+	road   road
+	dialed road // along which the connection was opened
+
+	mu      sync.Mutex
+	news    chan struct{} // closed and replaced when something changes
+	queue   []piece
+	bytes   int // in the queue, and lost
+	lost    bool
+	ended   error // the error for the reader after the queue, and for the writer at once
+	readBy  time.Time
+	writeBy time.Time
+}
+
+// piece is bytes that were sent together.
+type piece struct {
+	bytes []byte
+	at    time.Time // when they arrive
+}
+
+// halfRoom is the size of the socket buffers for one direction.
+const halfRoom = 256 << 10
+
+func newHalf(n *network, r, dialed road) *half {
+	return &half{net: n, road: r, dialed: dialed, news: make(chan struct{})}
+}
+
+func (h *half) tellLocked() {
+	close(h.news)
+	h.news = make(chan struct{})
+}
+
+func (h *half) tell() { h.set(func(*half) {}) }
+
+func (h *half) set(f func(*half)) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f(h)
+	h.tellLocked()
+}
+
+func (h *half) end(err error, now bool) {
+	h.set(func(h *half) {
+		if h.ended == nil || now && h.ended == io.EOF {
+			h.ended = err
+		}
+		if now {
+			h.queue = nil
+		}
+	})
+}
+
+func (h *half) hasLost() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.lost
+}
+
+func (h *half) read(b []byte) (int, error) {
+	for {
+		news := h.nextNews()
+		frozen := h.net.isFrozen(h.road.to)
+		h.mu.Lock()
+		now := clock.Real{}.Now()
+		var next time.Time
+		switch {
+		case expired(h.readBy, now):
+			h.mu.Unlock()
+			return 0, os.ErrDeadlineExceeded
+		case h.ended != nil && len(h.queue) == 0:
+			// Also for a frozen box, because nothing would wake the reader later.
+			err := h.ended
+			h.mu.Unlock()
+			return 0, err
+		case frozen:
+		case len(h.queue) > 0 && !h.queue[0].at.After(now):
+			n := copy(b, h.queue[0].bytes)
+			if h.queue[0].bytes = h.queue[0].bytes[n:]; len(h.queue[0].bytes) == 0 {
+				h.queue = h.queue[1:]
+			}
+			h.bytes -= n
+			h.tellLocked()
+			h.mu.Unlock()
+			return n, nil
+		case len(h.queue) > 0:
+			next = h.queue[0].at
+		}
+		h.waitUnlock(news, now, next, h.readBy)
+	}
+}
+
+func (h *half) write(b []byte) (n int, err error) {
+	for n < len(b) {
+		news := h.nextNews()
+		frozen := h.net.isFrozen(h.road.from)
+		swallowed := h.net.on(h.road).swallowed || h.net.on(h.dialed).filtered
+		late := h.net.latency(h.road)
+		h.mu.Lock()
+		now := clock.Real{}.Now()
+		switch {
+		case h.ended != nil:
+			err := h.ended
+			h.mu.Unlock()
+			if err == io.EOF {
+				err = net.ErrClosed
+			}
+			return n, err
+		case expired(h.writeBy, now):
+			h.mu.Unlock()
+			return n, os.ErrDeadlineExceeded
+		case !frozen && h.bytes < halfRoom:
+			some := b[n:min(len(b), n+halfRoom-h.bytes)]
+			h.lost = h.lost || swallowed
+			if !h.lost {
+				at := now.Add(late)
+				if last := len(h.queue) - 1; last >= 0 && h.queue[last].at.After(at) {
+					at = h.queue[last].at
+				}
+				h.queue = append(h.queue, piece{append([]byte(nil), some...), at})
+			}
+			h.bytes += len(some)
+			n += len(some)
+			h.tellLocked()
+			h.mu.Unlock()
+			continue
+		}
+		h.waitUnlock(news, now, time.Time{}, h.writeBy)
+	}
+	return n, nil
+}
+
+func expired(by, now time.Time) bool { return !by.IsZero() && !by.After(now) }
+
+// nextNews returns a channel that is closed at the next change.
+func (h *half) nextNews() <-chan struct{} {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.news
+}
+
+// waitUnlock waits for a change, or for the first of the given times that are not zero.
+func (h *half) waitUnlock(news <-chan struct{}, now time.Time, moments ...time.Time) {
+	h.mu.Unlock()
+	var first time.Time
+	for _, m := range moments {
+		if !m.IsZero() && (first.IsZero() || m.Before(first)) {
+			first = m
+		}
+	}
+	if first.IsZero() {
+		<-news
+		return
+	}
+	t := time.NewTimer(first.Sub(now))
+	defer t.Stop()
+	select {
+	case <-news:
+	case <-t.C:
+	}
+}
+
+// passTime sleeps in the time of the bubble. It returns false if ctx ends first.
+func passTime(ctx context.Context, d time.Duration) bool {
+	t := time.NewTimer(d)
+	defer t.Stop()
+	select {
+	case <-t.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,384 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+	"keelson/internal/cli/etcdutl"
+	"keelson/internal/ops/lostquorum"
+	"keelson/internal/state/membership"
+	"keelson/internal/storage/checkpoint"
+	"keelson/internal/storage/datadir"
+	"keelson/internal/storage/revlog"
+)
+
+// TestRecover loses members at random and recovers with `etcdutl recover` from every number of
+// survivors. What the plan says must be true for each acknowledged write, and no client may see a
+// lower revision than before.
+func TestRecover(t *testing.T) {
+	lost := 0
+	for _, members := range []int{3, 4, 5} {
+		for survivors := 1; survivors <= membership.Quorum(members); survivors++ {
+			for _, writes := range []int{5, 80} { // without and with a checkpoint
+				t.Run(fmt.Sprintf("%d of %d, %d writes", survivors, members, writes), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) { lost += recoverSome(t, members, survivors, writes) })
+				})
+			}
+		}
+	}
+	if lost == 0 && !t.Failed() {
+		t.Error("no acknowledged write was ever lost: the plans were not tested")
+	}
+}
+
+// recoverSome makes up to so many writes between two faults. It returns how many acknowledged ones were
+// lost.
+func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
+	seed := plainSeed
+	if survivors%2 == 0 {
+		seed = encryptedSeed
+	}
+	s := newScene(t, seed, members, members == 4)
+	defer s.end()
+	rng := rand.New(rand.NewPCG(uint64(members), uint64(survivors)))
+	acked := map[string]int64{} // revisions
+	write := func(n int) {
+		for range n {
+			key := fmt.Sprint("k", len(acked))
+			acked[key] = s.put(key)
+		}
+	}
+	mode := func() memfs.CrashMode {
+		return []memfs.CrashMode{memfs.CrashLose, memfs.CrashKill, memfs.CrashRandom}[rng.IntN(3)]
+	}
+	write(5)
+	for range 2 {
+		b := s.c.some(rng, 1)[0]
+		b.powerCut(mode())
+		write(rng.IntN(writes))
+		s.revive(b)
+	}
+	// Those that are away at the end lack the last writes. They survive, if there are so few.
+	order := s.c.some(rng, members)
+	away := members - membership.Quorum(members)
+	for _, b := range order[:away] {
+		b.powerCut(mode())
+	}
+	write(1 + rng.IntN(writes))
+	for _, b := range order[away:] {
+		b.powerCut(mode())
+	}
+	for _, b := range order {
+		s.c.must("its end", b.hasEnded)
+	}
+
+	disk := memfs.NewMem()
+	var names, reports []string
+	for _, b := range order[:survivors] {
+		rc, out, stderr := b.etcdutl(b.disk, "recover", "report", dataDir)
+		if rc != 0 {
+			t.Fatal(rc, stderr)
+		}
+		must(t, vfs.WriteFile(disk, b.name, []byte(out)))
+		names, reports = append(names, b.name), append(reports, out)
+	}
+	first := order[0]
+	rc, out, stderr := first.etcdutl(disk, append([]string{"recover", "plan", "-o", "plan", "-w", "json"}, names...)...)
+	if survivors >= membership.Quorum(members) {
+		if rc != 3 || !strings.Contains(stderr, "You do not need this. Start ") {
+			t.Errorf("a majority is there: %d %s%s", rc, out, stderr)
+		}
+		return 0
+	}
+	var p lostquorum.Plan
+	if err := json.Unmarshal([]byte(out), &p); rc != 0 || err != nil {
+		t.Fatal(rc, err, stderr)
+	}
+	if want := survivors >= members-membership.Quorum(members)+1; p.NothingLost != want {
+		t.Errorf("nothing lost: %v; the reports:\n%s", p.NothingLost, reports)
+	}
+	b := s.c.boxes[int(p.Survivor.Name[1]-'0')]
+	s.takePlan(disk, b)
+	if rc, out, stderr := b.etcdutl(b.disk, "recover", "apply", "plan", dataDir, "--yes"); rc != 0 {
+		t.Fatal(rc, out, stderr)
+	}
+	s.c.journal.anotherCluster()
+	s.revive(b)
+	s.c.must("a cluster of one", func() bool { l := b.life.Load(); return l != nil && l.serves() && s.c.leader() != nil })
+	have := b.life.Load().keys(t)
+	for key, revision := range acked {
+		if have[key] {
+			continue
+		}
+		lost++
+		if p.NothingLost || revision <= p.KeptRevision {
+			t.Errorf("%s of revision %d is lost; the plan: %s", key, revision, p.MayBeLost())
+		}
+	}
+	if revision := s.put("next"); revision <= int64(len(acked))+1 || revision != p.NewRevision+1 {
+		t.Errorf("the next revision is %d, the plan says %d", revision, p.NewRevision)
+	}
+	s.joinsRecovered(b)
+	s.endsOld(order[(slices.Index(order, b)+1)%members])
+	t.Logf("%d of %d acknowledged writes are lost; %s", lost, len(acked), p.MayBeLost())
+	return lost
+}
+
+// TestRecoverYoung: any two of four members have every acknowledged write, also before the first
+// checkpoint, when the raft log still has the founding of the cluster.
+func TestRecoverYoung(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScene(t, plainSeed, 4, false)
+		defer s.end()
+		s.put("k")
+		disk := memfs.NewMem()
+		all := s.c.present()
+		for _, b := range all {
+			b.powerCut(memfs.CrashKeep)
+			rc, out, stderr := b.etcdutl(b.disk, "recover", "report", dataDir)
+			if rc != 0 {
+				t.Fatal(rc, stderr)
+			}
+			must(t, vfs.WriteFile(disk, b.name, []byte(out)))
+		}
+		for i, a := range all {
+			for _, b := range all[:i] {
+				if _, out, stderr := a.etcdutl(disk, "recover", "plan", a.name, b.name); !strings.Contains(out, "Nothing that was acknowledged.") {
+					t.Errorf("%s and %s are left: %s%s", a.name, b.name, out, stderr)
+				}
+			}
+		}
+	})
+}
+
+// joinsRecovered adds a member to the new cluster of b. It must get the data from before the recovery,
+// which are not in the raft log.
+func (s *scene) joinsRecovered(b *box) {
+	joining := s.c.expect()
+	joining.joined()
+	s.revive(joining)
+	s.c.must("the new member to have the data", func() bool {
+		l := joining.life.Load()
+		return l.serves() && maps.Equal(l.keys(s.t), b.life.Load().keys(s.t))
+	})
+}
+
+// endsOld starts a member of the lost cluster by mistake.
+func (s *scene) endsOld(b *box) {
+	s.revive(b)
+	s.c.must("the old member to end", func() bool {
+		select {
+		case err := <-b.life.Load().Ended():
+			return strings.Contains(err.Error(), "this member belongs to the cluster before the recovery of")
+		default:
+			return false
+		}
+	})
+}
+
+func (s *scene) takePlan(from *memfs.Mem, b *box) {
+	s.disk = b.disk
+	s.takeFile(from, "plan")
+}
+
+// etcdutl runs the program on the machine.
+func (b *box) etcdutl(disk vfs.FS, args ...string) (rc int, stdout, stderr string) {
+	var out, errOut bytes.Buffer
+	if b.keys != "" {
+		args = append(args, "--encryption-key", b.keys)
+	}
+	if b.walDir != "" {
+		args = append(args, "--wal-dir", b.walDir)
+	}
+	rc = etcdutl.Run(etcdutl.Outside{
+		FS: disk, Clock: clock.Real{}, Stdout: &out, Stderr: &errOut,
+		Getenv: func(name string) string {
+			if strings.HasPrefix(name, "ETCD_") {
+				return ""
+			}
+			return keyIn(name)
+		},
+		Dial: func(ctx context.Context, _, to string) (net.Conn, error) {
+			return b.c.net.dial(ctx, b.place, to, func() bool { return false })
+		},
+	}, args)
+	return rc, out.String(), errOut.String()
+}
+
+// keys returns all keys of a member.
+func (l *life) keys(t *testing.T) map[string]bool {
+	t.Helper()
+	var r pb.RangeResponse
+	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, KeysOnly: true, Serializable: true}
+	must(t, l.carry(context.Background(), identity{}, all, &r))
+	keys := map[string]bool{}
+	for _, kv := range r.Kvs {
+		keys[string(kv.Key)] = true
+	}
+	return keys
+}
+
+// TestRecoverPowerCuts cuts the power at steps of `recover apply`. After each cut there is the old
+// member, the new one, or a mark that prevents the start of an empty one. A second run completes it.
+func TestRecoverPowerCuts(t *testing.T) {
+	for _, ownDisk := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newScene(t, plainSeed, 3, ownDisk)
+			defer s.end()
+			s.write(30)
+			for _, b := range s.c.present() {
+				s.stop(b)
+			}
+			b := s.c.boxes[0]
+			util := func(disk *memfs.Mem, args ...string) (stdout string, ok bool) {
+				rc, stdout, _ := b.etcdutl(disk, append([]string{"recover"}, args...)...)
+				return stdout, rc == 0
+			}
+			report, _ := util(b.disk, "report", dataDir)
+			must(t, vfs.WriteFile(b.disk, "report", []byte(report)))
+			if _, ok := util(b.disk, "plan", "report", "-o", "plan"); !ok {
+				t.Fatal(report)
+			}
+			var p lostquorum.Plan
+			text, err := vfs.ReadFile(b.disk, "plan", 1<<20)
+			must(t, errors.Join(err, json.Unmarshal(text, &p), b.disk.SyncDir("."), b.disk.SyncDir(dataDir)))
+			whose := func(disk *memfs.Mem) string {
+				var r lostquorum.Report
+				out, ok := util(disk, "report", dataDir)
+				if !ok || json.Unmarshal([]byte(out), &r) != nil || r.Data != lostquorum.Whole || !r.Log {
+					return ""
+				}
+				return r.Cluster
+			}
+			seen := map[string]int{}
+			done := false
+			trial := b.disk.CrashClone(memfs.CrashKeep, 1)
+			util(trial, "apply", "plan", dataDir, "--yes")
+			for step := 1; !done; step++ {
+				if step < trial.Ops()-25 { // the directories are exchanged at the end
+					step += s.c.rng.IntN(9)
+				}
+				disk := b.disk.CrashClone(memfs.CrashKeep, 1)
+				disk.StopAfter(step)
+				_, done = util(disk, "apply", "plan", dataDir, "--yes")
+				killed := disk.CrashClone(memfs.CrashKill, 0)
+				if out, ok := util(killed, "apply", "plan", dataDir, "--yes"); !ok || whose(killed.Crash(memfs.CrashLose, 0)) != p.NewCluster {
+					t.Errorf("killed at step %d, repeated, and then a power cut: the recovery is lost\n%s", step, out)
+				}
+				disk = disk.CrashClone([]memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom}[step%2], uint64(step))
+				state := whose(disk)
+				dirs := datadir.Of(dataDir, b.walDir)
+				if dirs.CutOff(disk) {
+					state = "cut off"
+					before := b.disk
+					b.disk = disk.CrashClone(memfs.CrashKeep, 1)
+					if err := b.start(context.Background()); err == nil || !strings.Contains(err.Error(), "repeat `etcdutl recover apply`") {
+						t.Fatalf("a start without a member: %v", err)
+					}
+					b.disk = before
+				} else if _, err := disk.Stat(dirs.WAL); ownDisk && dirs.HasCheckpoint(disk) && err != nil {
+					state = "no raft log" // a start refuses this
+				}
+				seen[state]++
+				if _, ok := util(disk, "apply", "plan", dataDir, "--yes"); !ok || state == "" || whose(disk) != p.NewCluster {
+					t.Fatalf("step %d: %q, then %v, %q", step, state, ok, whose(disk))
+				}
+			}
+			if seen[p.Cluster] == 0 || seen[p.NewCluster] == 0 {
+				t.Errorf("%v", seen)
+			}
+			t.Log(seen)
+		})
+	}
+}
+
+// TestRecoverDamage flips bits in each file of a survivor. Its report has the same data then, or says
+// what is damaged. In a third of the cases the newest checkpoint is missing, too.
+func TestRecoverDamage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScene(t, plainSeed, 3, false)
+		defer s.end()
+		s.write(900)
+		for _, b := range s.c.present() {
+			b.powerCut(memfs.CrashLose)
+		}
+		b := s.c.boxes[0]
+		s.c.must("its end", b.hasEnded)
+		read := func(disk *memfs.Mem) (r lostquorum.Report, stderr string) {
+			_, out, stderr := b.etcdutl(disk, "recover", "report", dataDir)
+			if out != "" {
+				must(t, json.Unmarshal([]byte(out), &r))
+			}
+			return r, stderr
+		}
+		want, _ := read(b.disk)
+		// Random bits seldom hit what only the newest checkpoint has. So one case of each segment is its last byte there.
+		s.disk = b.disk
+		ck, err := checkpoint.Read(b.disk, s.newest(snapDir, ".ckpt"))
+		must(t, err)
+		manifest, err := revlog.ParseManifest(ck.Log)
+		must(t, err)
+		ends := map[string]int64{}
+		for _, segment := range manifest.Segments {
+			ends[fmt.Sprintf("%016x.seg", segment.ID)] = segment.Bytes
+		}
+		seen := map[string]int{}
+		for _, dir := range []string{"snap", "revlog", "wal"} {
+			names, err := b.disk.List(memberDir + "/" + dir)
+			must(t, err)
+			for _, name := range names {
+				for i := range 12 {
+					s.disk = b.disk.CrashClone(memfs.CrashKeep, 1)
+					file := memberDir + "/" + dir + "/" + name
+					info, err := s.disk.Stat(file)
+					must(t, err)
+					if info.IsDir || info.Size == 0 {
+						continue
+					}
+					at := s.c.rng.Int64N(min(4000, info.Size))
+					if i == 1 && ends[name] > 0 {
+						at = ends[name] - 1
+					}
+					must(t, s.disk.Corrupt(file, at, 1<<s.c.rng.IntN(8)))
+					if newest := s.newest(snapDir, ".ckpt"); i%3 == 0 {
+						s.remove(newest)
+					}
+					got, stderr := read(s.disk)
+					switch {
+					case got.Version == 0 && strings.Contains(stderr, "whose data this is"):
+						seen["unknown"]++
+					case got.Data == lostquorum.Damaged && got.Damage != "":
+						seen[got.Data]++
+					case !got.Log && got.Damage != "" && got.Revision <= want.Revision:
+						seen["raft log"]++
+					case got.Log && got.Revision == want.Revision && got.Hashes[len(got.Hashes)-1] == want.Hashes[len(want.Hashes)-1]:
+						seen[got.Data]++
+					default:
+						t.Errorf("%s: %+v %s, want %+v", file, got, stderr, want)
+					}
+				}
+			}
+		}
+		t.Log(seen)
+		for _, kind := range []string{lostquorum.Whole, lostquorum.Rebuilt, lostquorum.Damaged, "raft log"} {
+			if seen[kind] == 0 {
+				t.Errorf("no damage had the result %q", kind)
+			}
+		}
+	})
+}

@@ -1,0 +1,210 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base/vfs"
+	"keelson/internal/base/vfs/memfs"
+)
+
+// harms change bytes of a file of a running member.
+var harms = []struct {
+	name string
+	do   func(f vfs.File, size int64) error
+}{
+	{"a bit", func(f vfs.File, size int64) error { return rewrite(f, size/2, 1, func(b []byte) { b[0] ^= 4 }) }},
+	{"zeros", func(f vfs.File, size int64) error {
+		return rewrite(f, size/2, size/4, func(b []byte) {
+			same := slices.Max(b) == 0 // inside a value
+			if clear(b); same {
+				b[0] = 1
+			}
+		})
+	}},
+	{"exchanged bytes", func(f vfs.File, size int64) error {
+		return rewrite(f, size/2, size/2, func(b []byte) {
+			slices.Reverse(b)
+			b[0] ^= 1 // they may have been equal
+		})
+	}},
+	// An odd length is inside a record of the raft log. The length of a file that the log has released is not known.
+	{"a cut", func(f vfs.File, size int64) error { return f.Truncate(size/2 | 1) }},
+}
+
+func rewrite(f vfs.File, off, n int64, change func([]byte)) error {
+	b := make([]byte, n)
+	if _, err := f.ReadAt(b, off); err != nil {
+		return err
+	}
+	change(b)
+	_, err := f.WriteAt(b, off)
+	return err
+}
+
+// victims are files of a running member.
+var victims = []struct {
+	name, dir, suffix string
+	newest            bool // the file that the member writes to
+}{
+	{"segment", revlogDir, ".seg", false}, {"active segment", revlogDir, ".seg", true}, {"sidecar", revlogDir, ".idx", false},
+	{"checkpoint", snapDir, ".ckpt", false}, {"raft log", memberDir + "/wal", ".wal", false}, {"active raft log", memberDir + "/wal", ".wal", true},
+}
+
+// TestRepair: files of a member are damaged while the cluster is used. The member always returns
+// right data, repairs all files without help, and does not need the others after that.
+func TestRepair(t *testing.T) {
+	for _, seed := range []uint64{plainSeed, encryptedSeed} {
+		for _, v := range victims {
+			for _, h := range harms {
+				t.Run(fmt.Sprintf("%s, %s, seed %d", v.name, h.name, seed), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						s := newScene(t, seed, 3, false)
+						defer s.end()
+						for _, b := range s.c.present() { // their mappings would not show the damage
+							s.stop(b)
+							b.disk = unmapped(t, b.disk)
+							s.revive(b)
+						}
+						s.write(200)
+						s.c.must("a follower", func() bool { s.b = s.follower(); return s.b != nil })
+						for _, b := range []*box{s.b, s.c.leader().box} {
+							name := s.harm(b, v.dir, v.suffix, v.newest, h.do)
+							s.readsAll(b)
+							if v.suffix == ".seg" && s.c.journal.count("a record is damaged; another member had it") == 0 {
+								t.Error("no read has met the damage")
+							}
+							s.write(20)
+							s.repairs(b, name)
+							s.readsAll(b)
+						}
+						s.equal()
+						for _, b := range s.c.present() {
+							s.stop(b)
+						}
+						for _, b := range s.c.present() { // the first one starts without the others
+							s.revive(b)
+						}
+						must(t, s.settles(whole))
+					})
+				})
+			}
+		}
+	}
+}
+
+// unmapped copies a disk to one without mappings.
+func unmapped(t *testing.T, disk *memfs.Mem) *memfs.Mem {
+	t.Helper()
+	to := memfs.NewMemWithoutMap()
+	copyTree(t, disk, to, dataDir)
+	return to
+}
+
+// harm changes the file before the newest, or the written part of the newest.
+func (s *scene) harm(b *box, dir, suffix string, newest bool, do func(vfs.File, int64) error) (name string) {
+	s.t.Helper()
+	names, err := b.disk.List(dir)
+	must(s.t, err)
+	names = slices.DeleteFunc(names, func(n string) bool {
+		return !strings.HasSuffix(n, suffix) || writtenBytes(s.t, b.disk, path.Join(dir, n)) < 100 // a spare
+	})
+	name = path.Join(dir, names[len(names)-1])
+	if !newest {
+		name = path.Join(dir, names[max(len(names)-2, 0)])
+	}
+	f, err := b.disk.OpenReadWrite(name)
+	must(s.t, err)
+	must(s.t, do(f, writtenBytes(s.t, b.disk, name)))
+	must(s.t, f.Close())
+	return name
+}
+
+// writtenBytes returns the length of a file without zeros at its end.
+func writtenBytes(t *testing.T, disk vfs.FS, name string) int64 {
+	t.Helper()
+	b, err := vfs.ReadFile(disk, name, 1<<20)
+	must(t, err)
+	return int64(len(bytes.TrimRight(b, "\x00")))
+}
+
+// readsAll reads all keys at one member.
+func (s *scene) readsAll(b *box) {
+	s.t.Helper()
+	l := b.life.Load()
+	s.c.must("every write at "+b.name, func() bool { return l.writes() >= int64(s.acked) })
+	var r pb.RangeResponse
+	must(s.t, l.carry(context.Background(), identity{}, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Serializable: true}, &r))
+	if len(r.Kvs) != s.acked {
+		s.t.Errorf("%s returns %d keys, want %d", b.name, len(r.Kvs), s.acked)
+	}
+	for _, kv := range r.Kvs {
+		if string(kv.Value) != string(make([]byte, 99+s.c.seed)) {
+			s.t.Errorf("%s returns %v", b.name, kv)
+		}
+	}
+}
+
+// repairs waits until the member has read all its files twice, with damage only in the first reading.
+// The damaged file may have been replaced before.
+func (s *scene) repairs(b *box, name string) {
+	s.t.Helper()
+	first := s.scrub(b)
+	if _, err := b.disk.Stat(name); len(first) == 0 && err == nil {
+		s.t.Errorf("%s finds nothing", b.name)
+	}
+	for _, d := range first {
+		if d.Repair == "" {
+			s.t.Errorf("%s does not repair %v", b.name, d)
+		}
+	}
+	for _, d := range s.scrub(b) {
+		if !slices.ContainsFunc(first, func(o *keelsonv1.Damage) bool { return o.File == d.File }) {
+			s.t.Errorf("%s finds more: %v", b.name, d)
+		}
+	}
+}
+
+func (s *scene) scrub(b *box) []*keelsonv1.Damage {
+	s.t.Helper()
+	ctx, scrub := operator.context(context.Background()), b.life.Load().Scrub
+	status := func() *keelsonv1.ScrubStatusResponse {
+		r, err := scrub.ScrubStatus(ctx, nil)
+		must(s.t, err)
+		return r
+	}
+	before := status().CompleteUnixMs
+	passTime(ctx, time.Millisecond)
+	_, err := scrub.ScrubNow(ctx, nil)
+	must(s.t, err)
+	s.c.must("reading all files", func() bool {
+		s.write(1)
+		return status().CompleteUnixMs > before
+	})
+	return status().Damage
+}
+
+// equal compares the hashes of all members, when they have every write.
+func (s *scene) equal() {
+	s.t.Helper()
+	must(s.t, s.settles(whole))
+	hashes := map[uint32]bool{}
+	for _, b := range s.c.present() {
+		r, err := b.life.Load().Server.HashKV(operator.context(context.Background()), &pb.HashKVRequest{})
+		must(s.t, err)
+		hashes[r.Hash] = true
+	}
+	if len(hashes) != 1 {
+		s.t.Errorf("the members differ: %v", hashes)
+	}
+}

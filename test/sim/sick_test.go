@@ -1,0 +1,123 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/vfs"
+)
+
+// playScene runs f in virtual time on a cluster of three that has some data.
+func playScene(t *testing.T, f func(s *scene)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScene(t, plainSeed, 3, false)
+		defer s.end()
+		s.write(10)
+		f(s)
+	})
+}
+
+func (b *box) isWithdrawn() bool { return b.life.Load().Server.Health.Withdrawn() }
+func (b *box) isFit() bool       { return b.life.Load().Server.Health.Unfit() == "" }
+
+// One disk stays full whatever the member deletes, as if another program took all freed space.
+func TestOneDiskStaysFull(t *testing.T) {
+	for _, role := range []string{"leader", "follower"} {
+		t.Run(role, func(t *testing.T) {
+			playScene(t, func(s *scene) {
+				sick := s.follower()
+				if role == "leader" {
+					sick = s.c.leader().box
+				}
+				sick.disk.SetQuota(1)
+				s.write(400)
+				s.c.must("the full member to withdraw", sick.isWithdrawn)
+				sick.disk.SetQuota(0)
+				s.equal()
+				s.c.must("the member to recover", sick.isFit)
+			})
+		})
+	}
+}
+
+// When all disks are full, the members keep their clients and the leader, and deletes work.
+func TestAllDisksFull(t *testing.T) {
+	playScene(t, func(s *scene) {
+		for _, b := range s.c.present() {
+			b.disk.SetQuota(1)
+		}
+		leader := s.c.leader()
+		for i := 0; leader.box.isFit(); i++ {
+			put := &pb.PutRequest{Key: fmt.Append(nil, "filler", i), Value: make([]byte, 100)}
+			_ = leader.carry(context.Background(), identity{}, put, &pb.PutResponse{}) // the last one is rejected
+		}
+		passTime(context.Background(), 10*time.Second)
+		leader = s.c.leader()
+		passTime(context.Background(), time.Minute)
+		if s.c.leader() != leader {
+			s.t.Error("the leadership moved between members that are all full")
+		}
+		for i, b := range s.c.present() {
+			del := &pb.DeleteRangeRequest{Key: fmt.Append(nil, "k", i)}
+			err := b.life.Load().carry(context.Background(), identity{}, del, &pb.DeleteRangeResponse{})
+			if err != nil || b.isWithdrawn() {
+				s.t.Errorf("%s: delete returned %v, withdrawn is %v; want nil and false", b.name, err, b.isWithdrawn())
+			}
+			b.disk.SetQuota(0)
+		}
+	})
+}
+
+func TestSmallVolumeCatchesUp(t *testing.T) {
+	playScene(t, func(s *scene) {
+		small := s.follower()
+		s.stop(small)
+		s.write(300)
+		small.disk.SetQuota(small.disk.UsedBytes() + 2<<20)
+		s.revive(small)
+		s.equal()
+	})
+}
+
+// A follower needs entries that the leader has on disk only, in a file that is damaged.
+func TestLeaderCannotReadOldEntries(t *testing.T) {
+	for name, damage := range map[string]func(vfs.File, int64) error{
+		"overwritten": func(f vfs.File, size int64) error {
+			_, err := f.WriteAt(make([]byte, 400), size-1000)
+			return err
+		},
+		"truncated": func(f vfs.File, size int64) error { return f.Truncate(size - 700) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			playScene(t, func(s *scene) {
+				lagging := s.follower()
+				s.stop(lagging)
+				s.write(10)
+				for _, b := range s.c.present() {
+					if b != lagging {
+						s.stop(b)
+						s.revive(b) // its cache of entries is empty now
+					}
+				}
+				s.write(1)
+				for _, b := range s.c.present() {
+					if b != lagging {
+						s.harm(b, memberDir+"/wal", ".wal", true, damage)
+					}
+				}
+				s.revive(lagging)
+				s.equal()
+				const line = "cannot read old entries of the raft log; " +
+					"the member that needs them gets a snapshot instead"
+				if s.c.journal.count(line) == 0 {
+					s.t.Error("the leader did not read the damaged entries, so this test checks nothing")
+				}
+			})
+		})
+	}
+}

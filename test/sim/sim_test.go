@@ -1,0 +1,173 @@
+package sim
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"keelson/internal/base/clock"
+	"keelson/internal/base/errs"
+	"keelson/internal/testing/witness"
+)
+
+// Flags for longer runs and for repeating a history.
+var (
+	simSeed    = flag.Uint64("sim.seed", 0, "play the history of this seed, and no other")
+	simSteps   = flag.Int("sim.steps", 0, "rounds of faults in a history; 0 is the test's own number")
+	simMembers = flag.Int("sim.members", 0, "members of a history; 0: odd seeds have three, even ones five")
+	simRuns    = flag.Int("sim.runs", 0, "play so many histories")
+	simTime    = flag.Duration("sim.time", 0, "play histories for so long")
+	simFirst   = flag.Uint64("sim.first", 1, "seed of the first of several histories")
+	simFaults  = flag.String("sim.faults", "", "names of faults, separated by commas: no others")
+	simPlant   = flag.String("sim.plant", "", "a fault of planted_test.go, to see how it shows")
+	simKeep    = flag.String("sim.keep", "", "directory for the journals of failed histories, and for all transcripts")
+)
+
+// defaultSteps is the number of rounds in a history of "make sim".
+const defaultSteps = 12
+
+// scriptOf returns the script for a seed.
+func scriptOf(seed uint64, steps int) script {
+	s := script{seed: seed, members: 3 + 2*int((seed+1)%2), steps: steps, planted: plant(*simPlant), crowded: seed%5 == 0}
+	if *simSteps > 0 {
+		s.steps = *simSteps
+	}
+	if *simMembers > 0 {
+		s.members = *simMembers
+	}
+	if *simFaults != "" {
+		s.only = strings.Split(*simFaults, ",")
+	}
+	// These are drawn rather than derived from the low bits of the seed, which already decide the
+	// size of the cluster and its encryption.
+	rng := rand.New(rand.NewPCG(seed, 5))
+	s.damage = rng.IntN(2) == 0
+	for range 1 + rng.IntN(max(1, (s.members-1)/2)) {
+		o := outages[rng.IntN(len(outages))]
+		if s.members >= 3 && (len(s.only) == 0 || slices.Contains(s.only, o.name)) {
+			s.outages = append(s.outages, o)
+		}
+	}
+	return s
+}
+
+// TestSim runs a few histories, or as many as the flags say.
+func TestSim(t *testing.T) {
+	start := clock.Real{}.Now()
+	elapsed := func() time.Duration { return clock.Real{}.Now().Sub(start) }
+	switch {
+	case *simSeed > 0:
+		judge(t, scriptOf(*simSeed, defaultSteps))
+	case *simTime > 0 || *simRuns > 0:
+		for seed := *simFirst; !t.Failed(); seed++ {
+			n := int(seed - *simFirst)
+			if *simRuns > 0 && n >= *simRuns || *simTime > 0 && elapsed() > *simTime {
+				t.Logf("%d histories in %v", n, elapsed().Round(time.Second))
+				return
+			}
+			s := scriptOf(seed, defaultSteps)
+			s.twice = seed%20 == 0
+			judge(t, s)
+		}
+	default:
+		for seed := uint64(1); seed <= 4; seed++ {
+			judge(t, scriptOf(seed, 6))
+		}
+	}
+}
+
+// TestWritesGoOn: writes are acknowledged during every fault that leaves a majority.
+func TestWritesGoOn(t *testing.T) {
+	for _, members := range []int{3, 5} {
+		judge(t, script{seed: uint64(members), members: members, aim: leaders})
+		judge(t, script{seed: uint64(members), members: members, aim: followers})
+	}
+}
+
+// TestHurriedClients: clients send requests without pauses while checkpoints are taken. So many
+// writes share a sync, and reads run during writes.
+func TestHurriedClients(t *testing.T) {
+	for _, members := range []int{1, 3} {
+		judge(t, script{seed: 1, members: members, hurried: time.Second})
+	}
+}
+
+// TestBacklog: writes wait at each of three members. None is both refused and applied.
+func TestBacklog(t *testing.T) {
+	for seed := uint64(1); seed <= 20; seed++ {
+		rec, _ := judge(t, script{seed: seed, members: 3, hurried: 2 * time.Second, crowded: true})
+		if slices.ContainsFunc(rec.Operations, func(op witness.Operation) bool { return strings.Contains(op.Error, errs.ErrOverLimit.Text) }) {
+			return
+		}
+	}
+	t.Error("no write was refused")
+}
+
+// TestMembersChange: members are added, promoted and replaced while others lose power.
+func TestMembersChange(t *testing.T) {
+	judge(t, script{seed: 1, members: 3, steps: 8, only: []string{"new member for old", "power cut of one"}})
+}
+
+// judge runs a history and reports its problems. In a build that can replay, it plays a failing
+// history a second time to confirm that the printed command reproduces it.
+func judge(t *testing.T, s script) (*witness.Record, *journal) {
+	t.Helper()
+	if canReplay() {
+		// A panic or a hang leaves no chance to print this afterwards.
+		t.Logf("playing %s", describeRun(t, s))
+	}
+	rec, j := play(t, s)
+	var first []string
+	if canReplay() {
+		first = transcript(t, rec, j) // before Check, which fills in the outcomes that it can deduce
+	}
+	v := witness.Check(rec, "")
+	t.Logf("%s; %d terms, %d snapshots installed, %d repairs", v.Summary(rec), len(j.leaders),
+		j.count("applied snapshot"), j.count(repairedMessage))
+	if canReplay() {
+		t.Log(digest(first))
+		if s.twice || len(v.Problems) > 0 {
+			checkReplay(t, s, first)
+		}
+	}
+	if len(v.Problems) == 0 {
+		return rec, j
+	}
+	t.Errorf("%v\nfailed %s", v, describeRun(t, s))
+	if *simKeep != "" {
+		keep(t, fmt.Sprintf("sim-%d.log", s.seed), []byte(v.String()+"\n"+j.newest(journalLines)))
+		b, err := json.MarshalIndent(rec, "", " ")
+		if err != nil {
+			t.Error(err)
+		}
+		keep(t, fmt.Sprintf("sim-%d.json", s.seed), b)
+		return rec, j
+	}
+	t.Log(j.newest(150))
+	return rec, j
+}
+
+func keep(t *testing.T, name string, b []byte) {
+	if err := os.WriteFile(filepath.Join(*simKeep, name), b, 0o600); err != nil {
+		t.Error(err)
+	}
+}
+
+// play runs a history in its own bubble.
+func play(t *testing.T, s script) (rec *witness.Record, j *journal) {
+	t.Helper()
+	if canReplay() {
+		stop := seedScheduler(t, s.seed)
+		defer stop()
+	}
+	synctest.Test(t, func(*testing.T) { rec, j = s.play() })
+	return rec, j
+}

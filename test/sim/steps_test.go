@@ -1,0 +1,108 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"keelson/internal/base/vfs/memfs"
+)
+
+// TestPowerCutsWhileJoining stops the power at each step of a new member, from its first file to
+// the state that it receives. The next start must continue as the same member and receive
+// everything.
+func TestPowerCutsWhileJoining(t *testing.T) {
+	everyStep(t, 1, func(s *scene, step int) (reached bool) {
+		b := s.c.expect()
+		b.joined()
+		reached = s.cutWhileStarting(b, step)
+		s.revive(b)
+		s.put("after")
+		s.c.equal(0)
+		if l := b.life.Load(); uint64(l.ID()) != b.id {
+			t.Errorf("power cut at step %d: member %s, the cluster waits for %x", step, l.ID(), b.id)
+		}
+		s.c.remove(b)
+		return reached
+	})
+}
+
+// TestPowerCutsWhileInstalling stops the power at each step of a member that needs the state of the
+// leader, because the logs do not have its next entries.
+func TestPowerCutsWhileInstalling(t *testing.T) {
+	everyStep(t, 3, func(s *scene, step int) (reached bool) {
+		b := s.c.some(s.c.rng, 1)[0]
+		b.powerCut(crashMode(s.c.rng))
+		s.put("before")
+		// A leader keeps its log for a while after it has sent a state. So another member must
+		// lead.
+		old := s.c.leader().box
+		old.powerCut(memfs.CrashRandom)
+		s.revive(old)
+		s.overwrite()
+		s.b = b
+		before := s.named(memberDir, "revlog") // each state has its own directory
+		reached = s.cutWhileStarting(b, step)
+		s.revive(b)
+		s.put("after")
+		s.c.equal(0)
+		if !slices.ContainsFunc(s.named(memberDir, "revlog"), func(dir string) bool { return !slices.Contains(before, dir) }) {
+			t.Errorf("power cut at step %d: the member got no state", step)
+		}
+		return reached
+	})
+}
+
+// everyStep runs cut in a new cluster for each step of a disk, until cut returns false.
+func everyStep(t *testing.T, members int, cut func(s *scene, step int) (reached bool)) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScene(t, encryptedSeed, members, false)
+		defer s.end()
+		s.overwrite()
+		step := 1
+		for cut(s, step) && !t.Failed() && len(s.c.problems) == 0 {
+			step++
+		}
+		t.Logf("%d power cuts", step-1)
+	})
+}
+
+// overwrite overwrites keys until the log has been cut, and compacts the history. So the state does
+// not grow.
+func (s *scene) overwrite() {
+	s.t.Helper()
+	var revision int64
+	for i := range 150 {
+		revision = s.put(fmt.Sprint("o", i%20))
+	}
+	s.c.must("a compaction", func() bool {
+		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
+		defer cancel()
+		l := s.c.leader()
+		return l != nil && l.carry(ctx, identity{}, &pb.CompactionRequest{Revision: revision, Physical: true}, &pb.CompactionResponse{}) == nil
+	})
+}
+
+// cutWhileStarting starts a member and stops its power before a step of its disk. It returns false
+// if the member caught up before that step.
+func (s *scene) cutWhileStarting(b *box, step int) (reached bool) {
+	s.t.Helper()
+	disk, end := b.disk, b.disk.Ops()+step
+	disk.StopAfter(end)
+	b.damaged = true // the member may stop by itself
+	if err := b.start(context.Background()); err == nil {
+		s.c.must("the step, or the end of them", func() bool {
+			l, leader := b.life.Load(), s.c.leader()
+			return disk.Ops() >= end || l != nil && l.serves() && leader != nil && l.Server.Applied() >= leader.Server.Applied()
+		})
+	}
+	reached = disk.Ops() >= end
+	b.powerCut(crashMode(s.c.rng))
+	passTime(context.Background(), glance) // until all polling of this life has ended
+	b.damaged, b.failure = false, nil
+	return reached
+}

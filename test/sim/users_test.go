@@ -1,0 +1,153 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base/errs"
+	"keelson/internal/base/wire"
+	"keelson/internal/state/auth"
+	"keelson/internal/testing/witness"
+)
+
+// In every third history authentication is enabled. Clients log in with a password. Operators have
+// a certificate.
+const (
+	clientName     = "client"
+	clientPassword = "secret"
+)
+
+// authRequest is one request to the auth store.
+type authRequest struct {
+	kind wire.Kind
+	m    proto.Message
+}
+
+// clientRole returns the name of the n-th role of the clients.
+func clientRole(n int) string { return fmt.Sprint("clients", n) }
+
+// rightsOf returns the requests for the n-th role of the clients, which has all permissions.
+func rightsOf(n int) []authRequest {
+	all := &authpb.Permission{PermType: authpb.READWRITE, Key: []byte{0}, RangeEnd: []byte{0}}
+	return []authRequest{
+		{wire.KindAuthRoleAdd, &pb.AuthRoleAddRequest{Name: clientRole(n)}},
+		{wire.KindAuthRoleGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: clientRole(n), Perm: all}},
+		{wire.KindAuthUserGrantRole, &pb.AuthUserGrantRoleRequest{User: clientName, Role: clientRole(n)}},
+	}
+}
+
+// lockUp creates the users and enables authentication.
+func (c *cluster) lockUp() {
+	requests := []authRequest{
+		{wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Name: auth.Root, Options: &authpb.UserAddOptions{NoPassword: true}}},
+		{wire.KindAuthUserGrantRole, &pb.AuthUserGrantRoleRequest{User: auth.Root, Role: auth.Root}},
+		{wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Name: clientName, Password: clientPassword}},
+	}
+	requests = append(requests, rightsOf(0)...)
+	for _, r := range append(requests, authRequest{wire.KindAuthEnable, &pb.AuthEnableRequest{}}) {
+		var last error
+		if !c.until(patience, func() bool { last = c.askForUsers(c.rng, r); return last == nil }) {
+			c.problem("authentication cannot be prepared: %v", last)
+			return
+		}
+	}
+	c.locked = true
+}
+
+func (c *cluster) askForUsers(rng *rand.Rand, r authRequest) error {
+	ctx, cancel := context.WithTimeout(operator.context(context.Background()), callTimeout)
+	defer cancel()
+	_, err := c.some(rng, 1)[0].ask(ctx, func(l *life) error {
+		_, _, err := l.Server.Users.AuthRequest(ctx, r.kind, proto.Clone(r.m))
+		return err
+	})
+	return err
+}
+
+// logIn gets a new token for a client.
+func (k *client) logIn(ctx context.Context, l *life) error {
+	res, err := l.Server.Users.Authenticate(ctx, &pb.AuthenticateRequest{Name: clientName, Password: clientPassword})
+	if err == nil {
+		k.as.token = res.Token
+	}
+	return err
+}
+
+// wantsLogIn reports whether etcd's client would log in again and retry after this error.
+func wantsLogIn(err error) bool {
+	return errors.Is(err, errs.ErrUserEmpty) || errors.Is(err, errs.ErrInvalidAuthToken) || errors.Is(err, errs.ErrAuthOldRevision)
+}
+
+// period is a time without permissions: certainly between from and to, possibly between begin and
+// end.
+type period struct{ begin, from, to, end int64 }
+
+// takeRights revokes the permissions of all clients for a while. If clients are served meanwhile,
+// denied reports it. The role is deleted, and the next role has another name, so a request that is
+// applied late changes nothing.
+func takeRights(h *history, rng *rand.Rand) (end func()) {
+	c := h.c
+	if !c.locked || !h.taking.CompareAndSwap(false, true) {
+		return nil
+	}
+	h.job(func() {
+		defer h.taking.Store(false)
+		n, p := len(h.without), period{begin: c.now()}
+		if !h.users(rng, authRequest{wire.KindAuthRoleDelete, &pb.AuthRoleDeleteRequest{Role: clientRole(n)}}, errs.ErrRoleNotFound) {
+			return
+		}
+		p.from = c.now()
+		passTime(context.Background(), time.Duration(rng.Int64N(int64(2*time.Second))))
+		p.to = c.now()
+		for _, r := range rightsOf(n + 1) {
+			if !h.users(rng, r, errs.ErrRoleAlreadyExist) {
+				return
+			}
+		}
+		p.end = c.now()
+		h.without = append(h.without, p)
+	})
+	return nil
+}
+
+// users sends a request to the auth store until it is applied. done is the error after a repeated
+// success.
+func (h *history) users(rng *rand.Rand, r authRequest, done error) bool {
+	ok := h.c.until(2*patience, func() bool {
+		err := h.c.askForUsers(rng, r)
+		return err == nil || errors.Is(err, done)
+	})
+	h.c.journal.note("%v: %v", r.m, ok)
+	if !ok {
+		h.c.problem("%v takes longer than %v", r.m, 2*patience)
+	}
+	return ok
+}
+
+// denied finds requests that were served without permissions and requests that were refused with
+// permissions. Serializable reads are not checked, because the member may lag.
+func (h *history) denied(ops []witness.Operation) {
+	for _, op := range ops {
+		if op.Serializable || len(op.Then) == 0 {
+			continue
+		}
+		refused, may := op.Code == codes.PermissionDenied.String(), true
+		for _, p := range h.without {
+			if op.Outcome == witness.OK && op.Call >= p.from && op.Return <= p.to {
+				h.c.problem("client %d, call at %d: %s: answered although it had no rights from %d to %d", op.Client, op.Call, op.Kind, p.from, p.to)
+			}
+			may = may && (op.Return < p.begin || op.Call > p.end)
+		}
+		if refused && may {
+			h.c.problem("client %d, call at %d: %s: refused although it had all rights", op.Client, op.Call, op.Kind)
+		}
+	}
+}

@@ -1,0 +1,198 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"keelson/internal/base"
+	"keelson/internal/state/watch"
+	"keelson/internal/testing/witness"
+)
+
+// watcher receives all changes from one box. After a restart or an error it opens a new watch at
+// its last revision.
+type watcher struct {
+	box     *box
+	rng     *rand.Rand
+	reached atomic.Int64 // all revisions up to this one were received or compacted
+
+	mu       sync.Mutex
+	sessions []witness.WatchSession
+}
+
+// watchers has one watcher for each box.
+type watchers struct {
+	c       *cluster
+	ctx     context.Context
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+
+	mu  sync.Mutex
+	all []*watcher
+}
+
+func newWatchers(c *cluster) *watchers {
+	ws := &watchers{c: c}
+	ws.ctx, ws.cancel = context.WithCancel(context.Background())
+	for _, b := range c.present() {
+		ws.follow(b)
+	}
+	return ws
+}
+
+// follow starts a watcher for a box.
+func (ws *watchers) follow(b *box) {
+	w := &watcher{box: b, rng: rand.New(rand.NewPCG(ws.c.seed, uint64(3000+b.place)))}
+	ws.mu.Lock()
+	ws.all = append(ws.all, w)
+	ws.mu.Unlock()
+	ws.running.Go(func() {
+		for ws.ctx.Err() == nil {
+			if l := b.life.Load(); l != nil && l.serves() {
+				w.follow(ws.ctx, l)
+			}
+			passTime(ws.ctx, glance)
+		}
+	})
+}
+
+// farthest returns the newest revision that some watcher has received. The history before it may be
+// compacted.
+func (ws *watchers) farthest() (revision int64) {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	for _, w := range ws.all {
+		revision = max(revision, w.reached.Load())
+	}
+	return revision
+}
+
+// reachedAt returns the newest revision that the watcher of a box has received.
+func (ws *watchers) reachedAt(b *box) int64 {
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	i := slices.IndexFunc(ws.all, func(w *watcher) bool { return w.box == b })
+	return ws.all[i].reached.Load()
+}
+
+// follow opens one watch and receives its events until the life or the watch ends.
+func (w *watcher) follow(ctx context.Context, l *life) {
+	all := base.KeyRange{Key: []byte{0}, End: []byte{0}}
+	if reason, ok := l.Server.WatchRefusalNow(operator, all); !ok || reason != "" {
+		w.box.c.problem("%s refuses a watch of root: %s", w.box.name, reason)
+	}
+	s := newPumped(l.Hub())
+	defer s.Close()
+	session := witness.WatchSession{Member: w.box.place, Start: w.reached.Load() + 1, Prev: true}
+	s.Create(watch.CreateRequest{KeyRange: all, StartRev: session.Start, PrevKV: true, ProgressNotify: true})
+	err := w.take(ctx, l, s, &session)
+	if err != nil {
+		session.Error = err.Error()
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.sessions = append(w.sessions, session)
+}
+
+func (w *watcher) take(ctx context.Context, l *life, s *pumped, session *witness.WatchSession) error {
+	for {
+		turn, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
+		r, err := s.Next(turn)
+		cancel()
+		if !w.box.pause.pass(ctx) || l.isGone() {
+			return errGone
+		}
+		switch {
+		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil:
+			s.Progress()
+			continue
+		case err != nil:
+			return err
+		case r.Canceled:
+			if r.CompactRevision > w.reached.Load()+1 {
+				w.reached.Store(r.CompactRevision - 1)
+			}
+			return fmt.Errorf("canceled: %s (compacted at %d)", r.CancelReason, r.CompactRevision)
+		case r.Created:
+			continue
+		}
+		a, err := w.answer(r)
+		if err != nil {
+			return err
+		}
+		session.Answers = append(session.Answers, a)
+		if w.rng.IntN(100) == 0 {
+			return errors.New("left")
+		}
+	}
+}
+
+func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
+	a = witness.WatchAnswer{At: w.box.c.now(), Revision: r.HeaderRevision, Progress: len(r.Events) == 0}
+	for _, b := range r.Events {
+		var e mvccpb.Event
+		if err := proto.Unmarshal(b, &e); err != nil {
+			w.box.c.problem("an event of %s cannot be read: %v", w.box.name, err)
+			return a, err
+		}
+		a.Events = append(a.Events, witness.Event{Key: string(e.Kv.Key), Delete: e.Type == mvccpb.Event_DELETE, Pair: *pairOf(e.Kv), Prev: pairOf(e.PrevKv)})
+	}
+	if w.box.c.planted == watchesWithGaps && len(a.Events) > 0 && w.rng.IntN(50) == 0 {
+		a.Events = a.Events[1:]
+		a.Progress = len(a.Events) == 0
+	}
+	if n := len(a.Events); n > 0 {
+		w.reached.Store(max(w.reached.Load(), a.Events[n-1].Pair.Mod))
+	}
+	if a.Progress {
+		w.reached.Store(max(w.reached.Load(), a.Revision))
+	}
+	return a, nil
+}
+
+// end waits until all watchers have received a revision. It returns all watches.
+func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
+	for _, w := range ws.all {
+		if w.box.life.Load() != nil {
+			ws.c.must(fmt.Sprintf("the watcher of %s to reach revision %d", w.box.name, revision), func() bool { return w.reached.Load() >= revision })
+		}
+	}
+	ws.cancel()
+	ws.running.Wait()
+	for _, w := range ws.all {
+		all = append(all, w.sessions...)
+	}
+	return all
+}
+
+// final returns the whole history, combined from all watches, because a single one may have missed
+// compacted revisions. If two differ, witness finds the wrong one.
+func final(sessions []witness.WatchSession, last int64) (all []witness.Event) {
+	told := map[int64][]witness.Event{}
+	for _, s := range sessions {
+		for _, a := range s.Answers {
+			whole := map[int64][]witness.Event{}
+			for _, e := range a.Events {
+				whole[e.Pair.Mod] = append(whole[e.Pair.Mod], e)
+			}
+			for rev, events := range whole {
+				if len(told[rev]) < len(events) {
+					told[rev] = events
+				}
+			}
+		}
+	}
+	for rev := int64(2); rev <= last; rev++ {
+		all = append(all, told[rev]...)
+	}
+	return all
+}

@@ -1,8 +1,0 @@
-package table
-
-import "syscall"
-
-// dieWithParent makes the kernel kill the member when the test process ends.
-func dieWithParent() *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-}
