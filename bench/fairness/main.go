@@ -204,7 +204,8 @@ func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got 
 	took := func(p *load.Paced) (all []time.Duration) {
 		for _, s := range p.Since(from) {
 			if s.Err != nil {
-				if got[errorsA]++; got[errorsA] == 1 {
+				got[errorsA]++
+				if got[errorsA] == 1 {
 					fmt.Fprintf(os.Stderr, "%s, %s: first error of A, after %v: %v\n", r.name, turn, s.Begin.Sub(from).Round(time.Millisecond), s.Err)
 				}
 			}
@@ -311,7 +312,8 @@ func (o *options) clientB(ctx context.Context, addr string) error {
 			res, err := l.Run(ctx)
 			mu.Lock()
 			defer mu.Unlock()
-			if failed = errors.Join(failed, err); err == nil {
+			failed = errors.Join(failed, err)
+			if err == nil {
 				got[column] = float64(res.Answered()) / res.Elapsed.Seconds()
 				if column == listRate { // one may take longer than the round
 					got[column] = float64(sent.Load()-int64(res.Errors)) / time.Since(start).Seconds()

@@ -16,11 +16,13 @@ func TestAddProcessors(t *testing.T) {
 	}{{"2", cpus, cpus}, {"", quota, quota}, {"", cpus, cpus + spareProcessors}} {
 		t.Setenv("GOMAXPROCS", c.variable)
 		runtime.GOMAXPROCS(c.before)
-		if addProcessors(true); runtime.GOMAXPROCS(0) != c.want {
+		addProcessors(true)
+		if runtime.GOMAXPROCS(0) != c.want {
 			t.Errorf("%+v: %d", c, runtime.GOMAXPROCS(0))
 		}
 	}
-	if addProcessors(false); runtime.GOMAXPROCS(0) > cpus {
+	addProcessors(false)
+	if runtime.GOMAXPROCS(0) > cpus {
 		t.Errorf("%d afterwards", runtime.GOMAXPROCS(0))
 	}
 }

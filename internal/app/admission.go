@@ -81,7 +81,8 @@ func (m *Member) eachSecond(ctx context.Context, f func()) {
 func (m *Member) readLimits(before string) (seen string) {
 	file := m.cfg.Admission.LimitsFile
 	data, err := vfs.ReadFile(m.out.FS, file, maxLimitsBytes)
-	if seen = "content " + string(data); err != nil {
+	seen = "content " + string(data)
+	if err != nil {
 		seen = "error " + err.Error()
 	}
 	if seen == before {

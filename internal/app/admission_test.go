@@ -64,7 +64,8 @@ func TestLimitsFile(t *testing.T) {
 		t.Helper()
 		for {
 			a, err := keelsonv1.NewOperationsClient(conn).Admission(ctx, &keelsonv1.AdmissionRequest{})
-			if must(t, err); done(a) {
+			must(t, err)
+			if done(a) {
 				return
 			}
 			<-m.out.Clock.NewTimer(patience / 1000).C()
@@ -97,7 +98,8 @@ func TestLimitsFile(t *testing.T) {
 	} {
 		must(t, stream.Send(step.send))
 		r, err := stream.Recv()
-		if must(t, err); !strings.Contains(r.CancelReason, step.reason) || step.reason == "" && r.CancelReason != "" {
+		must(t, err)
+		if !strings.Contains(r.CancelReason, step.reason) || step.reason == "" && r.CancelReason != "" {
 			t.Fatalf("watch request %d: %v", i, r)
 		}
 	}

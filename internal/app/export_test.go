@@ -172,7 +172,8 @@ func TestExportEndsEarly(t *testing.T) {
 	noScratch(t, dir)
 	n := 0
 	err = m.Server.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error {
-		if n++; n == 2 {
+		n++
+		if n == 2 {
 			return errBroken
 		}
 		return nil

@@ -237,7 +237,8 @@ func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reade
 // beginRead returns r with its lane. It refuses a bulk read if memory is short and other responses
 // will release some.
 func (s *Server) beginRead(r reader, keys int) (_ reader, err error) {
-	if r.bulk = keys > bulkKeys; r.bulk && !r.begun && s.unreadBytes.holdMuch() {
+	r.bulk = keys > bulkKeys
+	if r.bulk && !r.begun && s.unreadBytes.holdMuch() {
 		if why := s.Queues.CheckMemory(r.from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
 			err = because(errs.ErrOverloaded, why)
 		}

@@ -244,7 +244,8 @@ func TestEachBulkReadWaits(t *testing.T) {
 		must(t, err)
 		done := later(func() error { return f.send(peer.NewContext(t.Context(), peerAt(2)), request) })
 		for f.Queues.Report(late).Lanes[admission.Bulk].Queued == 0 {
-			if runtime.Gosched(); len(done) > 0 {
+			runtime.Gosched()
+			if len(done) > 0 {
 				t.Fatalf("%v did not wait", request)
 			}
 		}

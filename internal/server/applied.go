@@ -94,7 +94,8 @@ func (s *Server) answerAll() {
 	}
 	s.lanes.flush()
 	s.answered = s.answered[:0]
-	if s.encoded = s.encoded[:0]; cap(s.encoded) > keepEncoded {
+	s.encoded = s.encoded[:0]
+	if cap(s.encoded) > keepEncoded {
 		s.encoded = nil
 	}
 }

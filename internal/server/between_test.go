@@ -240,7 +240,8 @@ func (c *testCluster) replace(old *node) (l *node) {
 	c.cutOff(old.id, true)
 	c.leader() // there is another one
 	c.cutOff(old.id, false)
-	if l = c.leader(); l == old {
+	l = c.leader()
+	if l == old {
 		c.t.Fatal("the old leader leads again")
 	}
 	return l

@@ -132,7 +132,8 @@ func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
 		close(u.freed)
 		u.freed = nil
 	}
-	if p.users--; p.users == 0 {
+	p.users--
+	if p.users == 0 {
 		delete(u.by, from)
 	}
 }

@@ -70,7 +70,8 @@ func (s *Server) Capture(ctx context.Context) (ck checkpoint.Checkpoint, v *mvcc
 	err = s.OnApply(ctx, func() {
 		conf := s.cfg.Machine.Members.ConfState()
 		conf.AutoLeave = proto.Bool(false) // as etcd writes it
-		if ck, failed = s.Describe(s.kv.Capture(), conf); failed == nil {
+		ck, failed = s.Describe(s.kv.Capture(), conf)
+		if failed == nil {
 			v = s.kv.View()
 		}
 	})

@@ -222,7 +222,8 @@ func (d *damaged) Len() int   { return d.left }
 func (d *damaged) Bytes() int { return d.left * wire.SizeElement(d.bytes) }
 
 func (d *damaged) Next() ([]byte, error) {
-	if d.left--; d.left == 0 {
+	d.left--
+	if d.left == 0 {
 		return nil, &revlog.CorruptError{File: "0001.seg", Offset: 32, Reason: "checksum does not match"}
 	}
 	return make([]byte, d.bytes), nil
@@ -268,7 +269,8 @@ func TestLongKeysCount(t *testing.T) {
 		defer src.Close()
 		f.unreadBytes.mu.Lock()
 		defer f.unreadBytes.mu.Unlock()
-		if count++; f.unreadBytes.all < size {
+		count++
+		if f.unreadBytes.all < size {
 			t.Errorf("%d bytes are counted", f.unreadBytes.all)
 		}
 		return nil

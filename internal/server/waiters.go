@@ -178,7 +178,8 @@ func (w *waiters) made(id uint64, out outcome) (async *waiter) {
 		out.drop()
 		return nil
 	}
-	if wt.stopMaking(); wt.to == nil {
+	wt.stopMaking()
+	if wt.to == nil {
 		wt.done <- out // under the lock, so that giveUp finds it
 		return nil
 	}

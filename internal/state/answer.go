@@ -95,7 +95,8 @@ func (u *Unread) Extent() (key []byte, keys int) {
 	for i := range u.parts {
 		if l := u.parts[i].later; l != nil {
 			o, n := l.Extent()
-			if keys += n; n > most {
+			keys += n
+			if n > most {
 				key, most = o.Key, n
 			}
 		}
@@ -194,7 +195,8 @@ func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 		return kvs, nil, err
 	}
 	b.kept += l.Len()
-	if b.size += l.Bytes(); b.size > MaxAnswerBytes {
+	b.size += l.Bytes()
+	if b.size > MaxAnswerBytes {
 		return kvs, nil, TooLarge(b.size)
 	}
 	return wire.Pairs{Unread: l}, l, nil

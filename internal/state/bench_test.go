@@ -69,7 +69,8 @@ func BenchmarkApply(b *testing.B) {
 				e.Data = entries[n%len(entries)]
 				_, err := f.Apply(e, want)
 				must(b, err)
-				if n++; n%100 == 0 {
+				n++
+				if n%100 == 0 {
 					f.KV.Publish()
 				}
 			}

@@ -266,7 +266,8 @@ func (w *work) txn(r *wire.TxnRequest) error {
 
 func (w *work) visit(kr base.KeyRange) error {
 	res, err := w.view.Range(w.ctx, mvcc.RangeOptions{KeyRange: kr, CountOnly: true})
-	if w.visits -= max(res.Count, leastVisits); w.visits < 0 {
+	w.visits -= max(res.Count, leastVisits)
+	if w.visits < 0 {
 		return errs.ErrTooManyOps
 	}
 	return err
@@ -277,7 +278,8 @@ func (w *work) read(kr base.KeyRange, weight int64) error {
 	if err != nil {
 		return err
 	}
-	if w.bytes -= weight * int64(l.Bytes()); w.bytes < 0 {
+	w.bytes -= weight * int64(l.Bytes())
+	if w.bytes < 0 {
 		return errs.ErrRequestTooLarge
 	}
 	return nil

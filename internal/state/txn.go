@@ -332,7 +332,8 @@ func (t *txn) runRange(r *wire.RangeRequest) error {
 			return err
 		}
 		p.kvs, p.more, p.count = res.KVs, res.More, res.Count
-		if now = p.bytes() <= max(t.left, 0); !now {
+		now = p.bytes() <= max(t.left, 0)
+		if !now {
 			p, t.left = part{op: opRange}, 0
 		}
 	}
@@ -384,7 +385,8 @@ func (t *txn) answer() (responses []byte, later *Unread, err error) {
 	d := wire.Draft{Bytes: t.encoded[:0]}
 	err = new(builder).append(&d, t.parts)
 	clear(t.parts)
-	if t.encoded = d.Bytes; cap(t.encoded) > readAtOnce {
+	t.encoded = d.Bytes
+	if cap(t.encoded) > readAtOnce {
 		t.encoded = nil
 	}
 	if cap(t.parts) > mostParts {

@@ -135,7 +135,8 @@ func quotedPairs(text string) (headers [][2]string, body []byte, err error) {
 		if err != nil {
 			return nil, nil, fmt.Errorf("value of %s: %w", key, err)
 		}
-		if text = rest[len(quoted):]; key == "body" {
+		text = rest[len(quoted):]
+		if key == "body" {
 			body = []byte(value)
 		} else {
 			headers = append(headers, [2]string{key, value})

@@ -35,7 +35,8 @@ func TestNamedFilesExist(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if texts[rel] = string(b); pkg {
+			texts[rel] = string(b)
+			if pkg {
 				texts[rel] = strings.Join(comment.FindAllString(string(b), -1), "\n")
 			}
 		}

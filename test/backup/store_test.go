@@ -39,7 +39,8 @@ type bucket struct {
 
 func (b *bucket) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if f := b.fault.Load(); f != nil {
-		if w = (*f)(w, r); w == nil {
+		w = (*f)(w, r)
+		if w == nil {
 			return
 		}
 	}
@@ -89,7 +90,8 @@ type brokenBody struct {
 }
 
 func (b *brokenBody) Write(p []byte) (int, error) {
-	if b.left -= len(p); b.left < 0 {
+	b.left -= len(p)
+	if b.left < 0 {
 		panic(http.ErrAbortHandler)
 	}
 	return b.ResponseWriter.Write(p)

@@ -27,7 +27,8 @@ func (c *cluster) compareMembers(rec *witness.Record, problem func(string, ...an
 		}
 		rec.End.Members = ends
 		for _, e := range ends[1:] {
-			if e.Name = ends[0].Name; e != ends[0] {
+			e.Name = ends[0].Name
+			if e != ends[0] {
 				return errors.New("the members differ after the end of the load")
 			}
 		}

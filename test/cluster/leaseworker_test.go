@@ -24,7 +24,8 @@ func (w *worker) runLeases(ctx context.Context) {
 			w.move()
 		}
 		grant := witness.Operation{Kind: witness.Grant, TTL: leaseSeconds}
-		if w.do(&grant); grant.Outcome != witness.OK {
+		w.do(&grant)
+		if grant.Outcome != witness.OK {
 			wait(ctx, 100*time.Millisecond)
 			continue
 		}
@@ -35,7 +36,8 @@ func (w *worker) runLeases(ctx context.Context) {
 				return
 			}
 			alive := witness.Operation{Kind: witness.KeepAlive, Lease: grant.Lease}
-			if w.do(&alive); alive.Outcome == witness.Refused {
+			w.do(&alive)
+			if alive.Outcome == witness.Refused {
 				break
 			}
 		}

@@ -49,7 +49,8 @@ func runTests(m *testing.M) int {
 		return refuse(err)
 	}
 	seed = uint64(first)
-	if serverBinary = os.Getenv("KEELSON_CLUSTER_BIN"); serverBinary != "" {
+	serverBinary = os.Getenv("KEELSON_CLUSTER_BIN")
+	if serverBinary != "" {
 		if serverBinary, err = exec.LookPath(serverBinary); err != nil {
 			return refuse(err)
 		}

@@ -255,7 +255,8 @@ func (a *authRun) perform(g *gen) error {
 	}
 	n := g.IntN(total)
 	for _, kind := range kinds {
-		if n -= kind.weight; n < 0 {
+		n -= kind.weight
+		if n < 0 {
 			return kind.do(a.run, g)
 		}
 	}

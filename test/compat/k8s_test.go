@@ -192,7 +192,8 @@ func checkEvent(t *testing.T, s *k8sSource, event *clientv3.Event, want record) 
 	var before *mvccpb.KeyValue
 	for _, r := range s.records {
 		if r.main < want.main && string(r.kv.Key) == string(want.kv.Key) {
-			if before = r.kv; r.deleted {
+			before = r.kv
+			if r.deleted {
 				before = nil
 			}
 		}

@@ -69,7 +69,8 @@ func (r *run) perform(s step) error {
 	}
 	n := g.IntN(total)
 	for _, kind := range kinds {
-		if n -= kind.weight; n < 0 {
+		n -= kind.weight
+		if n < 0 {
 			return kind.do(r, g)
 		}
 	}

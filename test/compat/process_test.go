@@ -243,7 +243,8 @@ func launch(t testing.TB, kind string, opts serverOptions) (*server, error) {
 
 // start starts the child with its output in a file, and returns when a line contains ready.
 func (s *server) start(ready string) error {
-	if s.stdin, _ = s.cmd.StdinPipe(); s.stdin == nil {
+	s.stdin, _ = s.cmd.StdinPipe()
+	if s.stdin == nil {
 		return errors.New("no pipe to the child")
 	}
 	if err := os.MkdirAll(s.dir, 0o700); err != nil {

@@ -255,7 +255,8 @@ func TestRestoreRefusals(t *testing.T) {
 		cfg.PeerURLs = append([]string(nil), usual.PeerURLs...)
 		change(&cfg)
 		target := cfg.OutputDataDir
-		if cfg.OutputDataDir = target; target == "" {
+		cfg.OutputDataDir = target
+		if target == "" {
 			cfg.OutputDataDir = filepath.Join(t.TempDir(), "etcd")
 		}
 		want := snapshot.NewV3(zap.NewNop()).Restore(cfg)

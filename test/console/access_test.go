@@ -68,7 +68,8 @@ func (v *visitor) post(path, body string) answer {
 func (v *visitor) await(path, body, text string) (a answer) {
 	v.t.Helper()
 	eventually(v.t, func(context.Context) error {
-		if a = v.post(path, body); a.status == 503 || !strings.Contains(a.line, text) {
+		a = v.post(path, body)
+		if a.status == 503 || !strings.Contains(a.line, text) {
 			return fmt.Errorf("%s: %v lacks %q", path, a, text)
 		}
 		return nil
@@ -150,7 +151,8 @@ func TestRights(t *testing.T) {
 			seen += must(lines.ReadString('\n'))(t)
 		}
 		ann.expect("logout", `{}`, 200)
-		if seen += string(must(io.ReadAll(lines))(t)); strings.Contains(seen, "vault") || !strings.Contains(seen, "sign-in") {
+		seen += string(must(io.ReadAll(lines))(t))
+		if strings.Contains(seen, "vault") || !strings.Contains(seen, "sign-in") {
 			t.Errorf("events: %s", seen)
 		}
 	}

@@ -65,7 +65,8 @@ func openTab(t testing.TB, link string, expected ...string) *tab {
 			if err != nil {
 				break
 			}
-			if seen++; !strings.HasPrefix(r.Request.URL, origin+"/") {
+			seen++
+			if !strings.HasPrefix(r.Request.URL, origin+"/") {
 				t.Errorf("the page asked for %s", r.Request.URL)
 			}
 		}

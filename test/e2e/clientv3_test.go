@@ -289,7 +289,8 @@ func clientMirror(t *testing.T, m *member) {
 	for seen := int64(0); seen < last; {
 		r := <-updates
 		for _, e := range r.Events {
-			if seen = e.Kv.ModRevision; e.Type == mvccpb.DELETE {
+			seen = e.Kv.ModRevision
+			if e.Type == mvccpb.DELETE {
 				delete(got, string(e.Kv.Key))
 			} else {
 				got[string(e.Kv.Key)] = string(e.Kv.Value)

@@ -62,7 +62,8 @@ func TestEncryption(t *testing.T) {
 				}
 			}
 			m.args = common
-			if m.launch(); m.awaitReady() {
+			m.launch()
+			if m.awaitReady() {
 				t.Fatal("it starts without the key")
 			}
 			m.awaitExit()

@@ -81,7 +81,8 @@ func field(t *testing.T, message []byte, want protowire.Number) []byte {
 			b, _ := protowire.ConsumeBytes(rest)
 			return b
 		}
-		if size = protowire.ConsumeFieldValue(n, typ, rest); size < 0 {
+		size = protowire.ConsumeFieldValue(n, typ, rest)
+		if size < 0 {
 			t.Fatalf("bad message %x", message)
 		}
 		rest = rest[size:]

@@ -266,7 +266,8 @@ func (s *script) fetch(where, rest string) {
 	if _, err := io.Copy(&body, r.Body); err != nil {
 		s.t.Fatalf("%s: %v", where, err)
 	}
-	if s.out = body.String(); fmt.Sprint(r.StatusCode) != code {
+	s.out = body.String()
+	if fmt.Sprint(r.StatusCode) != code {
 		s.t.Fatalf("%s: %s\n%s", where, r.Status, s.out)
 	}
 }

@@ -51,7 +51,8 @@ func (m *member) inspect(command, want string) string {
 // succeeds returns a function that ends the test if a call has failed.
 func succeeds(t *testing.T) func(any, error) {
 	return func(_ any, err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -85,7 +85,8 @@ func (s script) play() (*witness.Record, *journal) {
 		passTime(context.Background(), s.hurried)
 		h.singly(s)
 		for range s.steps {
-			if h.round(s.choose); len(c.problems) > 0 {
+			h.round(s.choose)
+			if len(c.problems) > 0 {
 				break
 			}
 		}
@@ -309,7 +310,8 @@ func (c *cluster) states(revision int64) (all []witness.MemberEnd) {
 
 func allEqual(ms []witness.MemberEnd) bool {
 	for _, m := range ms {
-		if m.Name = ms[0].Name; m != ms[0] {
+		m.Name = ms[0].Name
+		if m != ms[0] {
 			return false
 		}
 	}

@@ -21,7 +21,8 @@ func (k *client) holdLeases() {
 		k.n++
 		lease := int64(k.id+1)<<32 | int64(k.n)
 		grant := witness.Operation{Kind: witness.Grant, Lease: lease, TTL: 2 + k.rng.Int64N(9)}
-		if k.do(&grant); grant.Outcome != witness.OK {
+		k.do(&grant)
+		if grant.Outcome != witness.OK {
 			k.think(true)
 			continue
 		}
@@ -31,7 +32,8 @@ func (k *client) holdLeases() {
 				return
 			}
 			alive := witness.Operation{Kind: witness.KeepAlive, Lease: lease}
-			if k.do(&alive); alive.Outcome == witness.Refused {
+			k.do(&alive)
+			if alive.Outcome == witness.Refused {
 				break
 			}
 		}

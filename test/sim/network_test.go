@@ -362,7 +362,8 @@ func (h *half) read(b []byte) (int, error) {
 		case frozen:
 		case len(h.queue) > 0 && !h.queue[0].at.After(now):
 			n := copy(b, h.queue[0].bytes)
-			if h.queue[0].bytes = h.queue[0].bytes[n:]; len(h.queue[0].bytes) == 0 {
+			h.queue[0].bytes = h.queue[0].bytes[n:]
+			if len(h.queue[0].bytes) == 0 {
 				h.queue = h.queue[1:]
 			}
 			h.bytes -= n

@@ -263,7 +263,8 @@ func (s *scene) staysDown(reason string) {
 	}
 	before := state()
 	err := s.b.start(context.Background())
-	if s.isRefused(err); err == nil || !strings.Contains(err.Error(), reason) {
+	s.isRefused(err)
+	if err == nil || !strings.Contains(err.Error(), reason) {
 		s.t.Fatalf("%v, want %q", err, reason)
 	}
 	if after := state(); after != before {

@@ -27,7 +27,8 @@ var harms = []struct {
 	{"zeros", func(f vfs.File, size int64) error {
 		return rewrite(f, size/2, size/4, func(b []byte) {
 			same := slices.Max(b) == 0 // inside a value
-			if clear(b); same {
+			clear(b)
+			if same {
 				b[0] = 1
 			}
 		})

@@ -78,7 +78,8 @@ func exchange(t *testing.T, s *server, c wireCase) string {
 			tell("HEADERS %s end=%v", fieldsText(f.Fields), end)
 		case *http2.DataFrame:
 			data = append(data, f.Data()...)
-			if end = f.StreamEnded(); end {
+			end = f.StreamEnded()
+			if end {
 				tell("end of DATA")
 			}
 		case *http2.RSTStreamFrame:

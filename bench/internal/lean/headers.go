@@ -97,7 +97,8 @@ func readInt(b []byte, bits uint) (n uint64, rest []byte, ok bool) {
 		return 0, nil, false
 	}
 	most := uint64(1)<<bits - 1
-	if n = uint64(b[0]) & most; n < most {
+	n = uint64(b[0]) & most
+	if n < most {
 		return n, b[1:], true
 	}
 	for i, c := range b[1:] {

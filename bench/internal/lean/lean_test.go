@@ -204,7 +204,8 @@ func TestClosedStreams(t *testing.T) {
 	l := Closed{
 		Addrs: []string{serve(t)}, Conns: 3, Clients: clients, Streams: true,
 		Next: func(n int, b []byte) (Method, int, []byte, bool) {
-			if asked[n]++; asked[n] > each {
+			asked[n]++
+			if asked[n] > each {
 				return "", 0, b, false
 			}
 			b, err := proto.MarshalOptions{}.MarshalAppend(b, &pb.LeaseKeepAliveRequest{ID: int64(n) + 1})

@@ -101,7 +101,8 @@ func (c *Conn) pump() {
 			sent += int(n)
 		}
 		s.pending = s.pending[:copy(s.pending, s.pending[sent:])]
-		if s.queued = len(s.pending) > 0; s.queued {
+		s.queued = len(s.pending) > 0
+		if s.queued {
 			kept = append(kept, s)
 		}
 	}
@@ -133,7 +134,8 @@ func (c *Conn) end(s *Stream, err error) {
 
 // data handles a DATA frame. size is its length with padding, which counts for flow control.
 func (c *Conn) data(id uint32, p []byte, size int, last bool) error {
-	if c.received += size; c.received >= connWindow/2 {
+	c.received += size
+	if c.received >= connWindow/2 {
 		c.out = appendWindowUpdate(c.out, 0, c.received)
 		c.received = 0
 	}
@@ -141,7 +143,8 @@ func (c *Conn) data(id uint32, p []byte, size int, last bool) error {
 	if s == nil {
 		return nil // it was canceled
 	}
-	if s.received += size; s.received >= streamWindow/2 && !last {
+	s.received += size
+	if s.received >= streamWindow/2 && !last {
 		c.out = appendWindowUpdate(c.out, id, s.received)
 		s.received = 0
 	}
@@ -164,7 +167,8 @@ func (s *Stream) take(p []byte) (rest []byte, err error) {
 	if s.headLen < len(s.head) {
 		n := copy(s.head[s.headLen:], p)
 		s.headLen += n
-		if p = p[n:]; s.headLen < len(s.head) {
+		p = p[n:]
+		if s.headLen < len(s.head) {
 			return nil, nil
 		}
 		if s.head[0] != 0 {

@@ -62,7 +62,8 @@ func (h *Histogram) N() int64 { return h.n }
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := min(int64(float64(h.n)*q), h.n-1)
 	for i, c := range h.counts {
-		if rank -= int64(c); rank < 0 && c > 0 {
+		rank -= int64(c)
+		if rank < 0 && c > 0 {
 			return valueOf(i)
 		}
 	}

@@ -22,7 +22,8 @@ func freePorts(n int) ([]int, error) {
 			continue
 		}
 		defer l.Close() // hold the port until all are found
-		if ports = append(ports, port); len(ports) == n {
+		ports = append(ports, port)
+		if len(ports) == n {
 			return ports, nil
 		}
 	}

@@ -83,10 +83,12 @@ func TestTimersAgain(t *testing.T) {
 		c.Advance(time.Second) // it fires, but the value is not received
 		g.Release(timer)
 		timer = g.Timer(time.Minute)
-		if c.Advance(time.Minute - 1); fired(timer) {
+		c.Advance(time.Minute - 1)
+		if fired(timer) {
 			t.Fatal("fired too early")
 		}
-		if c.Advance(1); !fired(timer) {
+		c.Advance(1)
+		if !fired(timer) {
 			t.Fatal("did not fire")
 		}
 		g.Release(timer)

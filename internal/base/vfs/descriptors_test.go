@@ -42,11 +42,13 @@ func TestRetrying(t *testing.T) {
 	faulty.Clear()
 	// The last attempt succeeds after Retry returned false.
 	faulty.Inject(memfs.Rule{Op: memfs.OpSyncDir, Err: syscall.EMFILE, Times: 1})
-	if waited = 99; p.SyncDir("d") != nil {
+	waited = 99
+	if p.SyncDir("d") != nil {
 		t.Error("there was no last attempt")
 	}
 	faulty.Inject(memfs.Rule{Op: memfs.OpSyncDir, Err: syscall.EIO})
-	if waited = 0; p.SyncDir("d") == nil || waited > 0 {
+	waited = 0
+	if p.SyncDir("d") == nil || waited > 0 {
 		t.Error("another error is waited for")
 	}
 }

@@ -65,7 +65,8 @@ func (m *TxnRequest) UnmarshalLimited(b []byte, maxOps int) error {
 // merge adds the fields of b to m. depth is how many more messages may be nested, including this
 // one.
 func (m *TxnRequest) merge(b []byte, depth, maxOps int) error {
-	if depth--; depth < 0 {
+	depth--
+	if depth < 0 {
 		return errTooDeep{}
 	}
 	m.grow(b, maxOps)
@@ -118,7 +119,8 @@ func withRoom[T any](list []T, more, maxOps int) []T {
 }
 
 func (m *Compare) merge(b []byte, depth int) error {
-	if depth--; depth < 0 {
+	depth--
+	if depth < 0 {
 		return errTooDeep{}
 	}
 	r := reader{b: b}
@@ -159,7 +161,8 @@ func (m *Compare) clearOperand() {
 // decode sets an empty operation. A message of the same oneof member is merged with the one before,
 // another member replaces it. Those that are replaced are only checked.
 func (m *RequestOp) decode(b []byte, depth, maxOps int) error {
-	if depth--; depth < 0 {
+	depth--
+	if depth < 0 {
 		return errTooDeep{}
 	}
 	r := reader{b: b}
@@ -245,7 +248,8 @@ func (s shape) skip(b []byte, depth int) error {
 	if s == noMessage {
 		return nil
 	}
-	if depth--; depth < 0 {
+	depth--
+	if depth < 0 {
 		return errTooDeep{}
 	}
 	r := reader{b: b}

@@ -140,7 +140,8 @@ func (p *putBack) compare() error {
 			p.deleted++
 			p.changes = append(p.changes, change{key: old.Key, was: old.ModRevision})
 		case order > 0:
-			if p.created++; p.flags.deleteNew {
+			p.created++
+			if p.flags.deleteNew {
 				p.changes = append(p.changes, change{key: current.Key, is: current.ModRevision})
 			}
 		case old.ModRevision != current.ModRevision:
@@ -178,7 +179,8 @@ func (p *putBack) leaveEqual() error {
 		for _, ch := range some {
 			if ch.word() == keyChanged {
 				was, is := then[0], now[0]
-				if then, now = then[1:], now[1:]; was != nil && is != nil && bytes.Equal(was.Value, is.Value) {
+				then, now = then[1:], now[1:]
+				if was != nil && is != nil && bytes.Equal(was.Value, is.Value) {
 					p.changed--
 					continue
 				}

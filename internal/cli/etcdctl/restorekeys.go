@@ -74,7 +74,8 @@ func (c *ctl) restoreKeys(cmd *cobra.Command, f *undoFlags, b *backupFlags, key 
 	if err != nil {
 		return err
 	}
-	if p.revision = m.Revision; b.revision == 0 {
+	p.revision = m.Revision
+	if b.revision == 0 {
 		p.when = m.Time
 	}
 	return p.run(keelsonv1.NewOperationsClient(client.ActiveConnection()))
@@ -143,7 +144,8 @@ func collect(s *backup.State, keys base.KeyRange) (savedKeys, error) {
 	var failed error
 	err := s.Content.Records(func(_ base.Revision, tombstone bool, payload []byte) bool {
 		kv := &mvccpb.KeyValue{}
-		if failed = proto.Unmarshal(payload, kv); failed != nil || !keys.Contains(kv.Key) {
+		failed = proto.Unmarshal(payload, kv)
+		if failed != nil || !keys.Contains(kv.Key) {
 			return failed == nil
 		}
 		size -= proto.Size(last[string(kv.Key)])
@@ -152,7 +154,8 @@ func collect(s *backup.State, keys base.KeyRange) (savedKeys, error) {
 			return true
 		}
 		last[string(kv.Key)] = kv
-		if size += len(payload); size > maxSavedBytes {
+		size += len(payload)
+		if size > maxSavedBytes {
 			failed = fmt.Errorf("the keys have more than %s; choose a longer prefix, or restore the whole state with etcdutl", humanize.IBytes(maxSavedBytes))
 		}
 		return failed == nil

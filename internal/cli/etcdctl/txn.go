@@ -81,7 +81,8 @@ func (c *ctl) readSection(use func(line string) error) error {
 		if err != nil {
 			return fail(exitInput, err)
 		}
-		if line = strings.TrimSpace(line); line == "" {
+		line = strings.TrimSpace(line)
+		if line == "" {
 			return nil
 		}
 		if err := use(line); err != nil {

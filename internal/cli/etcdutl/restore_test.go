@@ -192,7 +192,8 @@ func TestRestoreCutOff(t *testing.T) {
 		disk := memfs.NewFaulty(vfs.OS{})
 		disk.Inject(memfs.Rule{Op: memfs.OpChange, Nth: nth, Times: 1, Err: errors.New("cut off")})
 		rc, _, first := onDisk(disk, "snapshot", "restore", file, "--data-dir", dir)
-		if failed = rc != 0; !failed {
+		failed = rc != 0
+		if !failed {
 			if !strings.Contains(first, "cut off") {
 				break
 			}

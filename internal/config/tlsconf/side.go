@@ -193,7 +193,8 @@ func (s *Side) loadCAs(file string) (*x509.CertPool, error) {
 	}
 	pool, found := x509.NewCertPool(), false
 	for block := new(pem.Block); ; found = true {
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			break
 		}
 		cert, err := x509.ParseCertificate(block.Bytes)

@@ -131,7 +131,8 @@ func shake(t *testing.T, server, client *tls.Config) (srv, cli *tls.Conn, srvErr
 		t.Fatal(err)
 	}
 	cli = tls.Client(raw, client)
-	if cliErr = cli.Handshake(); cliErr == nil {
+	cliErr = cli.Handshake()
+	if cliErr == nil {
 		_, cliErr = io.ReadFull(cli, make([]byte, 1))
 	} else {
 		_ = cli.Close()

@@ -113,7 +113,8 @@ func (r *fakeRegistry) Watch(ctx context.Context, prefix string, after int64) <-
 	out := make(chan []Registration)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.watches++; r.watches <= r.cutWatch {
+	r.watches++
+	if r.watches <= r.cutWatch {
 		close(out)
 		return out
 	}

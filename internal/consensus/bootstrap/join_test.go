@@ -132,7 +132,8 @@ func TestResolveRetries(t *testing.T) {
 		d := deps()
 		d.Clock, d.Logger = clk, zap.NewNop()
 		d.Lookup = func(_ context.Context, host string) ([]string, error) {
-			if tries++; tries > row.failures {
+			tries++
+			if tries > row.failures {
 				return []string{"10.0.0.1"}, nil
 			}
 			return nil, fmt.Errorf("lookup %s: try again", host)

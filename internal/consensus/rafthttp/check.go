@@ -45,7 +45,8 @@ func (t *Transport) check(m *pb.Message) error {
 	case pb.MsgProp:
 		timeless, err = true, checkProposal(m)
 	case pb.MsgReadIndex:
-		if timeless = true; len(m.Entries) != 1 {
+		timeless = true
+		if len(m.Entries) != 1 {
 			err = fmt.Errorf("%w: a read without its ID", errForeign)
 		}
 	case pb.MsgApp:

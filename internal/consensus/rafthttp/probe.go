@@ -80,7 +80,8 @@ func (b *prober) probe() {
 	if b.name == probePipeline {
 		b.p.setUnread(unread)
 	}
-	if b.health = err; err != nil {
+	b.health = err
+	if err != nil {
 		b.tried++
 		return
 	}

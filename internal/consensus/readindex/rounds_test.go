@@ -82,7 +82,8 @@ func TestReadRounds(t *testing.T) {
 	if !finished(late) || late.err != nil {
 		t.Fatal("not answered when applied")
 	}
-	if q.Join(); len(a.asked) != 3 {
+	q.Join()
+	if len(a.asked) != 3 {
 		t.Fatal("without an active round a read does not start one")
 	}
 }
@@ -94,7 +95,8 @@ func TestAsyncReadsWaitForTheirRound(t *testing.T) {
 	q.Join()
 	q.JoinAsync(7)
 	q.JoinAsync(8)
-	if q.Answer(1, 10); q.TakeEnded() != nil {
+	q.Answer(1, 10)
+	if q.TakeEnded() != nil {
 		t.Fatal("answered by an older index")
 	}
 	q.Answer(2, 10)
@@ -255,14 +257,17 @@ func TestAsyncReadsFail(t *testing.T) {
 func TestAskAgain(t *testing.T) {
 	a := &asker{applied: 10}
 	q := newRounds(a)
-	if q.AskAgain(); a.asked != nil {
+	q.AskAgain()
+	if a.asked != nil {
 		t.Fatal("asked although no read waits")
 	}
 	r := q.Join()
-	if q.AskAgain(); !slices.Equal(a.asked, []uint64{1, 2}) {
+	q.AskAgain()
+	if !slices.Equal(a.asked, []uint64{1, 2}) {
 		t.Fatalf("asked %v", a.asked)
 	}
-	if q.Answer(2, 5); !finished(r) {
+	q.Answer(2, 5)
+	if !finished(r) {
 		t.Fatal("the answer does not count")
 	}
 }

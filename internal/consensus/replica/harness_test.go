@@ -125,7 +125,8 @@ func (m *memMachine) Install(s *pb.Snapshot) error {
 func (m *memMachine) dropLocked(index base.Index) memState {
 	all := m.incoming[index]
 	st := all[0]
-	if m.incoming[index] = all[1:]; len(all) == 1 {
+	m.incoming[index] = all[1:]
+	if len(all) == 1 {
 		delete(m.incoming, index)
 	}
 	return st

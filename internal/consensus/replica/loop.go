@@ -162,7 +162,8 @@ func (r *Replica) propose(fresh []*Proposal) {
 			}
 		}
 		clear(taken)
-		if taken, bytes = taken[:0], 0; r.state.IsLeader {
+		taken, bytes = taken[:0], 0
+		if r.state.IsLeader {
 			clear(ents)
 			ents = ents[:0]
 		} else {

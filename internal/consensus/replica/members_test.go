@@ -81,7 +81,8 @@ func TestLearner(t *testing.T) {
 	}
 	c.change(pb.ConfChangeAddNode, 4, c.nodes...)
 	c.proposeUntil(joiner, "from a voter", c.nodes...)
-	if p, _ = l.Progress(t.Context()); p.Members[4].Learner {
+	p, _ = l.Progress(t.Context())
+	if p.Members[4].Learner {
 		t.Error("it is still a learner")
 	}
 	if _, ok := joiner.Progress(t.Context()); ok {

@@ -45,13 +45,16 @@ func TestLargeEntry(t *testing.T) {
 	if !l.take(5000) || l.take(1) || !l.short {
 		t.Fatalf("%+v", l)
 	}
-	if l = (logRoom{bytes: 1000, spare: true}); !l.take(500) || !l.take(300) || l.take(300) {
+	l = (logRoom{bytes: 1000, spare: true})
+	if !l.take(500) || !l.take(300) || l.take(300) {
 		t.Fatalf("%+v", l)
 	}
-	if l = (logRoom{bytes: 1000}); l.take(5000) || !l.take(500) {
+	l = (logRoom{bytes: 1000})
+	if l.take(5000) || !l.take(500) {
 		t.Fatalf("%+v", l)
 	}
-	if l = (logRoom{}); !l.takeAll(nil) || l.short {
+	l = (logRoom{})
+	if !l.takeAll(nil) || l.short {
 		t.Fatal("a message without entries needs no room")
 	}
 }

@@ -104,7 +104,8 @@ func TestEveryPathRefusesStrangers(t *testing.T) {
 func TestSessionsEnd(t *testing.T) {
 	b := newBrowser()
 	b.signIn("ann", "right")
-	if b.clock.Advance(31 * time.Minute); b.isSignedIn() {
+	b.clock.Advance(31 * time.Minute)
+	if b.isSignedIn() {
 		t.Error("an idle session stays")
 	}
 	b.signIn("ann", "right")
@@ -115,7 +116,8 @@ func TestSessionsEnd(t *testing.T) {
 		b.clock.Advance(29 * time.Minute)
 	}
 	b.signIn("ann", "right")
-	if b.post("logout", "{}"); b.isSignedIn() {
+	b.post("logout", "{}")
+	if b.isSignedIn() {
 		t.Error("the cookie works after signing out")
 	}
 }
@@ -139,7 +141,8 @@ func TestCodesWorkOnce(t *testing.T) {
 	first, second := b.NewCode(&Login{}, time.Minute), b.NewCode(&Login{}, time.Minute)
 	got := []int{use("guess"), use(first), use(first)}
 	b.clock.Advance(61 * time.Second)
-	if got = append(got, use(second)); !slices.Equal(got, []int{401, 200, 401, 401}) {
+	got = append(got, use(second))
+	if !slices.Equal(got, []int{401, 200, 401, 401}) {
 		t.Error(got)
 	}
 }
@@ -152,7 +155,8 @@ func TestWrongPasswordsAreLimited(t *testing.T) {
 	}
 	got = append(got, b.post("login", `{"user":"ann","password":"right"}`, func(r *http.Request) { r.RemoteAddr = "192.0.2.2:1" }).Code)
 	b.clock.Advance(time.Minute)
-	if got = append(got, b.signIn("ann", "right")); !slices.Equal(got, []int{401, 401, 401, 200, 401, 401, 429, 200, 200}) {
+	got = append(got, b.signIn("ann", "right"))
+	if !slices.Equal(got, []int{401, 401, 401, 200, 401, 401, 429, 200, 200}) {
 		t.Error(got)
 	}
 }
@@ -182,7 +186,8 @@ func TestOneUserGetsHalfOfTheSlots(t *testing.T) {
 	for b.requests.take("ann") {
 	}
 	for user, want := range map[string]int{"ann": 503, "root": 200} {
-		if b.signIn(user, "right"); b.post("logout", "{}").Code != want || b.requests.all != maxRequests/2 {
+		b.signIn(user, "right")
+		if b.post("logout", "{}").Code != want || b.requests.all != maxRequests/2 {
 			t.Errorf("%s does not get %d, or keeps a slot", user, want)
 		}
 	}

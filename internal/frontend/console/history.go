@@ -74,7 +74,8 @@ func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, 
 		var kv *mvccpb.KeyValue
 		if len(res.Kvs) > 0 {
 			kv = res.Kvs[0]
-			if v.Deleted, v.Name = false, "Changed"; kv.Version == 1 {
+			v.Deleted, v.Name = false, "Changed"
+			if kv.Version == 1 {
 				v.Name = "Created"
 			}
 			if newer.GetVersion() > 1 && read <= historyBytes {
@@ -84,7 +85,8 @@ func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, 
 		a.Versions = append(a.Versions, v)
 		newer, at, read = kv, f.Revision-1, read+len(kv.GetValue())
 	}
-	if a.More = len(a.Versions) > limit; a.More {
+	a.More = len(a.Versions) > limit
+	if a.More {
 		a.Versions = a.Versions[:limit]
 	} else if a.Compacted = newer.GetVersion() > 1; a.Compacted {
 		a.Versions[len(a.Versions)-1].Name = "Oldest version kept"

@@ -40,7 +40,8 @@ func (c *sortedKeys) Invoke(_ context.Context, _ string, request, response any, 
 			return rpctypes.ErrGRPCPermissionDenied
 		}
 		a.Count++
-		if a.More = a.Count > q.Limit; !a.More {
+		a.More = a.Count > q.Limit
+		if !a.More {
 			a.Kvs = append(a.Kvs, &mvccpb.KeyValue{Key: []byte(key)})
 			c.sent++
 		}
@@ -63,7 +64,8 @@ func walk(t *testing.T, x *call, prefix Key) (keys []string) {
 		for _, row := range a.Rows {
 			below := []string{string(row.Path)}
 			if row.Group {
-				if below = walk(t, x, row.Path); len(below) != int(row.Keys) {
+				below = walk(t, x, row.Path)
+				if len(below) != int(row.Keys) {
 					t.Fatalf("%q counts %d of %d keys", row.Path, row.Keys, len(below))
 				}
 			}
@@ -72,7 +74,8 @@ func walk(t *testing.T, x *call, prefix Key) (keys []string) {
 		if len(a.Rows) > treeRows || len(keys)+int(a.More) != int(a.Keys) {
 			t.Fatalf("%q: %d keys so far, %+v", prefix, len(keys), a)
 		}
-		if q.From = a.Next; a.More == 0 {
+		q.From = a.Next
+		if a.More == 0 {
 			return keys
 		}
 	}

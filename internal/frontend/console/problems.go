@@ -79,7 +79,8 @@ func (o *overview) lasting(since int64) string {
 func (o *overview) voters() (n int, silent []string) {
 	for _, m := range o.Members {
 		if !m.Learner {
-			if n++; !m.Answers {
+			n++
+			if !m.Answers {
 				silent = append(silent, m.Name)
 			}
 		}

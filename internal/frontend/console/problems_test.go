@@ -53,7 +53,8 @@ func TestSentences(t *testing.T) {
 		o.conclude()
 		var got []string
 		for _, p := range o.Problems {
-			if got = append(got, p.Level, p.Sentence); p.Steps[0].Command == "" {
+			got = append(got, p.Level, p.Sentence)
+			if p.Steps[0].Command == "" {
 				t.Errorf("%s has no command", p.Sentence)
 			}
 		}

@@ -80,7 +80,8 @@ func (x *call) readableParts(ctx context.Context, whole span) ([]span, error) {
 	}
 	var parts []span
 	for _, s := range r.spans {
-		if s = s.intersect(whole); !s.isEmpty() {
+		s = s.intersect(whole)
+		if !s.isEmpty() {
 			parts = append(parts, s)
 		}
 	}
@@ -114,7 +115,8 @@ func (x *call) permittedSpans(ctx context.Context) ([]span, error) {
 // count returns the number of keys of a span that are in the given parts.
 func (x *call) count(ctx context.Context, parts []span, within span) (n int64, err error) {
 	for _, s := range parts {
-		if s = s.intersect(within); s.isEmpty() {
+		s = s.intersect(within)
+		if s.isEmpty() {
 			continue
 		}
 		a, err := x.kv().Range(ctx, &pb.RangeRequest{Key: []byte(s.from), RangeEnd: s.end(), CountOnly: true, Serializable: true})

@@ -105,7 +105,8 @@ func (ss *sessions) find(cookie, proof string) *session {
 		delete(ss.byCookie, cookie)
 		return nil
 	}
-	if s.ends = ss.clock.Now().Add(sessionIdle); s.ends.After(s.endsAtLatest) {
+	s.ends = ss.clock.Now().Add(sessionIdle)
+	if s.ends.After(s.endsAtLatest) {
 		s.ends = s.endsAtLatest
 	}
 	return s

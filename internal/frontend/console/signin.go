@@ -56,7 +56,8 @@ func (c *Console) login(ctx context.Context, x *call, q loginRequest) (_ any, er
 	var l *Login
 	switch {
 	case q.Code != "":
-		if l = c.sessions.useCode(q.Code); l == nil {
+		l = c.sessions.useCode(q.Code)
+		if l == nil {
 			return nil, signInError("This link was used already, or is too old.")
 		}
 		if c.cfg.CodeUsed != nil {

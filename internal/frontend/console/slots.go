@@ -29,7 +29,8 @@ func (s *slots) release(user string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.all--
-	if s.byUser[user]--; s.byUser[user] == 0 {
+	s.byUser[user]--
+	if s.byUser[user] == 0 {
 		delete(s.byUser, user)
 	}
 }

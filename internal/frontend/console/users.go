@@ -62,7 +62,8 @@ func users(ctx context.Context, x *call, _ none) (any, error) {
 	auth := pb.NewAuthClient(x.Cluster)
 	a := &usersAnswer{Enabled: true}
 	userNames, roleNames, err := a.list(ctx, auth)
-	if a.OnlyOwn = isDenied(err) && x.User != ""; a.OnlyOwn {
+	a.OnlyOwn = isDenied(err) && x.User != ""
+	if a.OnlyOwn {
 		var own *pb.AuthUserGetResponse
 		own, err = auth.UserGet(ctx, &pb.AuthUserGetRequest{Name: x.User})
 		userNames, roleNames = []string{x.User}, own.GetRoles()

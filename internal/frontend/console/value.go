@@ -116,7 +116,8 @@ func fitsIndented(document []byte) bool {
 // show returns a value in a format.
 func show(kv *mvccpb.KeyValue, o valueOptions) (shownValue, error) {
 	v := decode(kv, o)
-	if v.Format = o.Format; !slices.Contains(v.Formats, v.Format) {
+	v.Format = o.Format
+	if !slices.Contains(v.Formats, v.Format) {
 		v.Format = v.Formats[0]
 	}
 	v.Editable = !v.SecretHidden && utf8.Valid(kv.Value) && printable(string(kv.Value)) == string(kv.Value)
@@ -145,7 +146,8 @@ func show(kv *mvccpb.KeyValue, o valueOptions) (shownValue, error) {
 // shorten cuts text that is longer than n characters.
 func shorten(text string, n int) string {
 	for at := range text {
-		if n--; n < 0 {
+		n--
+		if n < 0 {
 			return text[:at] + "…"
 		}
 	}

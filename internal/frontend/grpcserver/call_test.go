@@ -51,7 +51,8 @@ func TestAttached(t *testing.T) {
 			t.Error("shared by two calls")
 		}
 		m.busy = true
-		if held = append(held, c); len(held) == 4 {
+		held = append(held, c)
+		if len(held) == 4 {
 			for _, c := range held {
 				c.Attached().(*mine).busy = false
 				c.Reply(nil)

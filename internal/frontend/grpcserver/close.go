@@ -94,7 +94,8 @@ func (c *conn) notifyClosedLocked(s *stream, err error) {
 func (c *conn) removeLocked(s *stream) {
 	s.state.closed = true
 	delete(c.mu.streams.open, s.id)
-	if s.headers.openStreams--; s.headers.openStreams == 0 {
+	s.headers.openStreams--
+	if s.headers.openStreams == 0 {
 		c.addHeaderBytesLocked(-s.headers.listBytes)
 	}
 	s.leaveList()

@@ -35,7 +35,8 @@ func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
 // sendSharedLocked queues a message of Replies.SendShared. The result of compression is not shared.
 // If the limits have no room for it, the message is sent uncompressed, which every client accepts.
 func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
-	if c.sendHeadersLocked(s); s.state.closed {
+	c.sendHeadersLocked(s)
+	if s.state.closed {
 		return
 	}
 	g := segment{shared: &io.LimitedReader{R: content, N: int64(size)}}
@@ -152,7 +153,8 @@ func (c *conn) queueCompressedLocked(s *stream, p *compressedMessage) {
 		c.writeMessageLocked(s, p.flag, p.parts[0], mem.SliceBuffer(p.parts[0]))
 		return
 	}
-	if c.sendHeadersLocked(s); s.state.closed {
+	c.sendHeadersLocked(s)
+	if s.state.closed {
 		return
 	}
 	for i, part := range p.parts {

@@ -16,7 +16,8 @@ func (c *conn) dataFrame(h frameHeader, payload []byte) error {
 		return err
 	}
 	r := &c.reader
-	if r.window -= h.length; r.window < 0 {
+	r.window -= h.length
+	if r.window < 0 {
 		return connError{http2.ErrCodeFlowControl, "more data than the connection's window"}
 	}
 	c.updateConnWindow()
@@ -41,7 +42,8 @@ func (c *conn) dataFrame(h frameHeader, payload []byte) error {
 		return c.resetStream(h.stream, code)
 	}
 	s.recv.window -= h.length
-	if s.state.remoteClosed = end; end && s.recv.held+s.recv.admitted > 0 {
+	s.state.remoteClosed = end
+	if end && s.recv.held+s.recv.admitted > 0 {
 		c.requestEndedLocked(s)
 	}
 	responseEnded := s.response.ended

@@ -120,7 +120,8 @@ func appendHeaders(out []byte, stream uint32, block []byte, endStream bool) []by
 	}
 	for {
 		part := block[:min(len(block), maxFrameBytes)]
-		if block = block[len(part):]; len(block) == 0 {
+		block = block[len(part):]
+		if len(block) == 0 {
 			flags |= http2.FlagHeadersEndHeaders // CONTINUATION has the same bit
 		}
 		out = appendFrameHeader(out, len(part), kind, flags, stream)

@@ -221,7 +221,8 @@ func (b *httpBody) Read(p []byte) (int, error) {
 			return 0, http.ErrBodyReadAfterClose
 		case len(b.body) > 0:
 			n := copy(p, b.body)
-			if b.body = b.body[n:]; len(b.body) == 0 {
+			b.body = b.body[n:]
+			if len(b.body) == 0 {
 				b.body = nil
 			}
 			c.consumedLocked(&b.stream, n)

@@ -95,7 +95,8 @@ func (h *httpCall) setDeadline(which *instant, at time.Time) {
 	c := h.conn
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if *which = 0; !at.IsZero() {
+	*which = 0
+	if !at.IsZero() {
 		*which = max(1, instant(at.Sub(c.srv.time.start)))
 	}
 	h.timer.deadline = max(h.readDeadline, h.writeDeadline)

@@ -90,7 +90,8 @@ func (c *conn) pingFrame(h frameHeader, payload []byte) error {
 		rarest = idlePing
 	}
 	if last != 0 && last+instant(rarest) > now {
-		if k.strikes++; k.strikes > maxPingStrikes {
+		k.strikes++
+		if k.strikes > maxPingStrikes {
 			return floodError("too_many_pings")
 		}
 	}

@@ -108,7 +108,8 @@ func TestNoGoroutineStays(t *testing.T) {
 	defer ticker.Stop()
 	limit := time.Now().Add(patience)
 	for runtime.NumGoroutine() > before {
-		if <-ticker.C; time.Now().After(limit) {
+		<-ticker.C
+		if time.Now().After(limit) {
 			buf := make([]byte, 1<<20)
 			t.Fatalf("%d goroutines instead of %d:\n%s", runtime.NumGoroutine(), before, buf[:runtime.Stack(buf, true)])
 		}

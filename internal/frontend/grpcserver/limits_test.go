@@ -158,7 +158,8 @@ func inflightBytes(t *testing.T, size, charge int) {
 	for i := range calls {
 		running[0].Reply(nil)
 		client.until(fmt.Sprintf("headers %d end=true", 2*i+1))
-		if running = running[1:]; i+3 < calls {
+		running = running[1:]
+		if i+3 < calls {
 			running = append(running, <-h.arrived)
 			h.none(t, client)
 		}
@@ -190,7 +191,8 @@ func TestInflightShare(t *testing.T) {
 	for i := range calls {
 		running[0].Reply(nil)
 		greedy.until(fmt.Sprintf("headers %d end=true", 2*i+1))
-		if running = running[1:]; i < waiting {
+		running = running[1:]
+		if i < waiting {
 			running = append(running, <-h.arrived)
 		}
 	}

@@ -66,7 +66,8 @@ func (s *stream) parseMessages(b []byte) *status.Status {
 			}
 		}
 		var st *status.Status
-		if b, st = s.collectMessage(b); st != nil {
+		b, st = s.collectMessage(b)
+		if st != nil {
 			return st
 		}
 	}

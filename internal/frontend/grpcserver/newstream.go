@@ -43,7 +43,8 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	}
 	var compressor encoding.Compressor
 	if h.encoding != "" && h.encoding != encoding.Identity {
-		if compressor = encoding.GetCompressor(h.encoding); compressor == nil {
+		compressor = encoding.GetCompressor(h.encoding)
+		if compressor == nil {
 			return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.Newf(codes.Unimplemented,
 				"grpc: Decompressor is not installed for grpc-encoding %q", h.encoding)}, endStream)
 		}

@@ -13,7 +13,8 @@ func (s *Server) newCall() *Call {
 // response. A Call that never reached its handler is left to the garbage collector, because the
 // reader may still use it.
 func (c *conn) releaseCallLocked(call *Call) {
-	if call.refs--; call.refs == 0 && call.responded && !call.contextUsed {
+	call.refs--
+	if call.refs == 0 && call.responded && !call.contextUsed {
 		call.next = c.mu.notify.freeCalls
 		c.mu.notify.freeCalls = call
 	}

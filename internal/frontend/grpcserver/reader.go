@@ -176,7 +176,8 @@ func (b *readBuffer) compact(n int) (resized bool) {
 		b.smallReads = 0
 		size = min(2*size, largestRead)
 	case n < size/2:
-		if b.smallReads++; b.smallReads > quietReads && size > smallestRead && rest <= size/4 {
+		b.smallReads++
+		if b.smallReads > quietReads && size > smallestRead && rest <= size/4 {
 			b.smallReads = 0
 			size /= 2
 		}
@@ -194,7 +195,8 @@ func (b *readBuffer) resize(size int) (resized bool) {
 		size = max(size, frameHeaderBytes+parseFrameHeader(b.bytes[b.start:]).length)
 	}
 	size = max(size, rest)
-	if resized = size != len(b.bytes); resized {
+	resized = size != len(b.bytes)
+	if resized {
 		old := b.bytes
 		b.bytes = make([]byte, size)
 		copy(b.bytes, old[b.start:b.end])

@@ -136,7 +136,8 @@ func (c *conn) resumeMessagesLocked() {
 			return
 		}
 		c.mu.recv.deferred[0] = nil
-		if c.mu.recv.deferred = c.mu.recv.deferred[1:]; len(c.mu.recv.deferred) == 0 {
+		c.mu.recv.deferred = c.mu.recv.deferred[1:]
+		if len(c.mu.recv.deferred) == 0 {
 			c.mu.recv.deferred = nil
 		}
 		s.recv.deferred = false

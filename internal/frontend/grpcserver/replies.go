@@ -137,7 +137,8 @@ func (q *batchWriters) next() *conn {
 	}
 	c := w.waiting[w.head]
 	w.waiting[w.head] = nil
-	if w.head++; w.head > batchWriterShare && 2*w.head > len(w.waiting) { // under load the list is never empty
+	w.head++
+	if w.head > batchWriterShare && 2*w.head > len(w.waiting) { // under load the list is never empty
 		rest := copy(w.waiting, w.waiting[w.head:])
 		clear(w.waiting[rest:])
 		w.waiting, w.head = w.waiting[:rest], 0

@@ -56,7 +56,8 @@ func (c *conn) sendHeadersLocked(s *stream) {
 // requires it. flag is the Compressed-Flag. The other arguments are those of sendLocked.
 func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buffer) {
 	o := &c.mu.out
-	if c.sendHeadersLocked(s); s.state.closed {
+	c.sendHeadersLocked(s)
+	if s.state.closed {
 		if buf != nil {
 			buf.Free()
 		}
@@ -158,7 +159,8 @@ func (c *conn) writeTrailersLocked(s *stream) {
 		return
 	}
 	if len(s.response.header) > 0 {
-		if c.sendHeadersLocked(s); s.state.closed {
+		c.sendHeadersLocked(s)
+		if s.state.closed {
 			return
 		}
 	}

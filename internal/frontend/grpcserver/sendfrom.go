@@ -241,7 +241,8 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 		c.addQueuedLocked(m.left)
 		return 0, grantStalled
 	}
-	if m.granted += n; m.granted >= chunkBytes {
+	m.granted += n
+	if m.granted >= chunkBytes {
 		m.granted, m.waited = 0, 0
 	}
 	return n, grantOK

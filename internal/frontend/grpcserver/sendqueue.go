@@ -97,7 +97,8 @@ func (q *sendQueue) appendData(out []byte, id uint32, n int, endStream bool) []b
 		out = append(out, g.data[:k]...)
 		g.data = g.data[k:]
 		n -= k
-		if k = min(n, g.sharedLen()); k > 0 {
+		k = min(n, g.sharedLen())
+		if k > 0 {
 			out = append(out, make([]byte, k)...)
 			_, _ = io.ReadFull(g.shared, out[len(out)-k:]) // it reads from memory
 			q.shared -= k

@@ -158,7 +158,8 @@ func (s *Server) open(nc net.Conn, keepAlive bool) *conn {
 		_ = nc.Close() // the client sees the end of the connection
 		return nil
 	}
-	if c.nextConn = s.mu.conns; c.nextConn != nil {
+	c.nextConn = s.mu.conns
+	if c.nextConn != nil {
 		c.nextConn.previousConn = c
 	}
 	s.mu.conns = c

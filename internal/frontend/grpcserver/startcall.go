@@ -75,7 +75,8 @@ func (c *conn) startDeferredCalls() {
 		}
 		call := r.deferred[0]
 		r.deferred[0] = nil
-		if r.deferred = r.deferred[1:]; len(r.deferred) == 0 {
+		r.deferred = r.deferred[1:]
+		if len(r.deferred) == 0 {
 			r.deferred = nil
 		}
 		r.requests = true

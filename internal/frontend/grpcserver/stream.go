@@ -118,10 +118,12 @@ func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool
 	}
 	c.mu.Lock()
 	c.mu.streams.open[id] = s
-	if h.openStreams++; h.openStreams == 1 {
+	h.openStreams++
+	if h.openStreams == 1 {
 		c.addHeaderBytesLocked(h.listBytes)
 	}
-	if s.timer.deadline = deadline; deadline != 0 {
+	s.timer.deadline = deadline
+	if deadline != 0 {
 		c.setTimerLocked(s)
 	}
 	c.mu.Unlock()

@@ -175,13 +175,15 @@ type streamTimer struct {
 // setTimerLocked updates the timer of a stream after a change of deadline or stallAt.
 func (c *conn) setTimerLocked(s *stream) {
 	c.mu.timers.remove(s)
-	if s.timer.at = s.timer.deadline; s.timer.stallAt != 0 && (s.timer.at == 0 || s.timer.stallAt < s.timer.at) {
+	s.timer.at = s.timer.deadline
+	if s.timer.stallAt != 0 && (s.timer.at == 0 || s.timer.stallAt < s.timer.at) {
 		s.timer.at = s.timer.stallAt
 	}
 	if s.timer.at == 0 || s.state.closed {
 		return
 	}
-	if c.mu.timers.add(s); c.mu.timers.top() == s {
+	c.mu.timers.add(s)
+	if c.mu.timers.top() == s {
 		c.armLocked(s.timer.at)
 	}
 }

@@ -36,7 +36,8 @@ func TestUnreadPages(t *testing.T) {
 			}
 			w, other := httptest.NewRecorder(), httptest.NewRequest("GET", path, nil)
 			other.RemoteAddr = "127.0.0.1:1"
-			if h.ServeHTTP(w, other); w.Code != http.StatusOK || w.Body.Len() == 0 {
+			h.ServeHTTP(w, other)
+			if w.Code != http.StatusOK || w.Body.Len() == 0 {
 				t.Errorf("%s, another connection: %d", path, w.Code)
 			}
 			close(gone)

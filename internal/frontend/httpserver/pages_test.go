@@ -283,7 +283,8 @@ func TestAccess(t *testing.T) {
 			r.Header.Set("Origin", origin)
 		}
 		w := httptest.NewRecorder()
-		if h.ServeHTTP(w, r); w.Code != code {
+		h.ServeHTTP(w, r)
+		if w.Code != code {
 			t.Errorf("a WebSocket of origin %q: %d, want %d", origin, w.Code, code)
 		}
 	}

@@ -83,9 +83,11 @@ func (c *clients) take(ctx context.Context) (*connection, error) {
 			receiving:  semaphore.NewWeighted(1),
 		}
 	}
-	if one.requests++; one.requests == 1 {
+	one.requests++
+	if one.requests == 1 {
 		c.mu.active[one] = struct{}{}
-		if one.peer = p; p != nil {
+		one.peer = p
+		if p != nil {
 			c.mu.byPeer[p] = one
 		}
 	}
@@ -96,12 +98,14 @@ func (c *clients) take(ctx context.Context) (*connection, error) {
 func (c *clients) give(one *connection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if one.requests--; one.requests > 0 || c.mu.closed {
+	one.requests--
+	if one.requests > 0 || c.mu.closed {
 		return
 	}
 	delete(c.mu.active, one)
 	delete(c.mu.byPeer, one.peer)
-	if one.peer = nil; !one.spoiled.Load() && len(c.mu.idle) < idleClients {
+	one.peer = nil
+	if !one.spoiled.Load() && len(c.mu.idle) < idleClients {
 		c.mu.idle = append(c.mu.idle, one)
 		return
 	}

@@ -41,13 +41,15 @@ func TestSlots(t *testing.T) {
 						done.Add(int64(n))
 					}()
 				}
-				if synctest.Wait(); done.Load() != int64(size/2) {
+				synctest.Wait()
+				if done.Load() != int64(size/2) {
 					t.Errorf("%s: %d bytes were converted without a slot for %d", name, done.Load(), size)
 				}
 				for i := range taken {
 					taken[i].release()
 				}
-				if synctest.Wait(); done.Load() != int64(size+size/2) || len(m.slots.large)+len(m.slots.huge) != 0 {
+				synctest.Wait()
+				if done.Load() != int64(size+size/2) || len(m.slots.large)+len(m.slots.huge) != 0 {
 					t.Errorf("%s of %d bytes: it still waits, or it has kept its slot", name, size)
 				}
 			})
@@ -64,7 +66,8 @@ func TestStalledRequestHoldsNoSlot(t *testing.T) {
 			begin := strings.NewReader(`{"name":"` + strings.Repeat("a", 2*largeBytes))
 			ended <- m.NewDecoder(io.MultiReader(begin, rest)).Decode(new(pb.AuthenticateRequest))
 		}()
-		if synctest.Wait(); len(m.slots.large) != 0 {
+		synctest.Wait()
+		if len(m.slots.large) != 0 {
 			t.Error("a request holds a slot while it waits for its client")
 		}
 		_ = client.Close()

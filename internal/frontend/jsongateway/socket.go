@@ -73,7 +73,8 @@ func innerRequest(ctx context.Context, r *http.Request, body io.ReadCloser) *htt
 	}
 	if offered := r.Header.Get("Sec-WebSocket-Protocol"); offered != "" {
 		token, found := "", false
-		if _, token, found = strings.Cut(offered, "Bearer,"); found {
+		_, token, found = strings.Cut(offered, "Bearer,")
+		if found {
 			token = "Bearer " + strings.Trim(token, " ")
 		}
 		request.Header.Set("Authorization", token)

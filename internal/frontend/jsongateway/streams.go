@@ -62,7 +62,8 @@ func (*sizeCodec) Name() string { return "" }
 
 // Unmarshal implements encoding.CodecV2.
 func (c *sizeCodec) Unmarshal(data mem.BufferSlice, v any) error {
-	if c.announced = 0; data.Len() == caller.AnnouncementBytes {
+	c.announced = 0
+	if data.Len() == caller.AnnouncementBytes {
 		c.announced = caller.Announced(data.Materialize())
 	}
 	if c.announced > 0 {

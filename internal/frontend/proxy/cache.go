@@ -191,7 +191,8 @@ func (c *cache) indexLocked(e *cachedAnswer) {
 func (c *cache) unindexLocked(e *cachedAnswer) {
 	delete(c.mu.ranges, e)
 	if all := c.mu.single[string(e.key)]; all != nil {
-		if delete(all, e); len(all) == 0 {
+		delete(all, e)
+		if len(all) == 0 {
 			delete(c.mu.single, string(e.key))
 		}
 	}

@@ -173,7 +173,8 @@ func (f *forwarder) pick() *backend {
 		return others[(f.mu.turn-1)%len(others)]
 	}
 	for n := rand.IntN(max(sum, 1)); len(weighted) > 0; weighted = weighted[1:] {
-		if n -= int(weighted[0].srv.Weight); n < 0 {
+		n -= int(weighted[0].srv.Weight)
+		if n < 0 {
 			return weighted[0]
 		}
 	}

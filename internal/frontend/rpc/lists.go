@@ -120,7 +120,8 @@ func (l *lists) leave(from *peer.Peer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.turns[from]
-	if t.calls--; t.calls == 0 {
+	t.calls--
+	if t.calls == 0 {
 		delete(l.turns, from)
 	}
 }

@@ -40,7 +40,8 @@ func TestListsLimits(t *testing.T) {
 			hugeBuilt = true
 		}()
 		cancel()
-		if synctest.Wait(); built {
+		synctest.Wait()
+		if built {
 			t.Error("built without a turn")
 		}
 		if hugeBuilt || discarded.Load() != 1 {

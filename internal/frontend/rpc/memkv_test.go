@@ -49,7 +49,8 @@ func (s *memKV) changeLocked(ev memEvent) {
 	if ev.isDelete {
 		delete(s.keys, string(ev.kv.Key))
 	} else {
-		if ev.kv.CreateRevision = s.keys[string(ev.kv.Key)].CreateRevision; ev.kv.CreateRevision == 0 {
+		ev.kv.CreateRevision = s.keys[string(ev.kv.Key)].CreateRevision
+		if ev.kv.CreateRevision == 0 {
 			ev.kv.CreateRevision = s.rev
 		}
 		s.keys[string(ev.kv.Key)] = ev.kv

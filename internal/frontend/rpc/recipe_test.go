@@ -389,7 +389,8 @@ func TestCancelWhileEntering(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		store.mu.Lock()
 		store.afterTxn = func(server context.Context) error {
-			if cancel(); server.Done() != nil {
+			cancel()
+			if server.Done() != nil {
 				<-server.Done()
 			}
 			return server.Err()

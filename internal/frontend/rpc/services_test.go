@@ -193,7 +193,8 @@ func TestOrderOfChecks(t *testing.T) {
 	wantError(t, put(md("hasleader", "true"), bad), errs.ErrNotSupportedForLearner)
 	m.incap = true
 	wantError(t, put(md("hasleader", "true"), bad), errs.ErrNotCapable)
-	if r.member.took(); r.counters.get("/etcdserverpb.KV/Put started") != 4 {
+	r.member.took()
+	if r.counters.get("/etcdserverpb.KV/Put started") != 4 {
 		t.Errorf("%d calls were counted, want the 4 that passed the gate", r.counters.get("/etcdserverpb.KV/Put started"))
 	}
 }

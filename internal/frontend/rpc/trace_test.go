@@ -60,7 +60,8 @@ func TestTracerSeesEveryCall(t *testing.T) {
 		"refused": {func(ctx context.Context) error {
 			m.quotaErr = errs.ErrNoSpace
 			_, err := kv.Put(ctx, &pb.PutRequest{Key: key})
-			if m.quotaErr = nil; err != nil {
+			m.quotaErr = nil
+			if err != nil {
 				return nil
 			}
 			return context.Canceled

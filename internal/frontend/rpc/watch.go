@@ -242,7 +242,8 @@ const readingBytes = 1 << 20
 // Stalled implements watch.Owner.
 func (f *watchCall) Stalled() {
 	before := f.readWhenStalled
-	if f.readWhenStalled = f.sentAtCheck.Load() - int64(f.call.Queued()); f.readWhenStalled-before < readingBytes {
+	f.readWhenStalled = f.sentAtCheck.Load() - int64(f.call.Queued())
+	if f.readWhenStalled-before < readingBytes {
 		f.call.Reset()
 	}
 }

@@ -49,7 +49,8 @@ const (
 func (p *watchPump) enter() *watch.ReadyList {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.streams++; p.list == nil {
+	p.streams++
+	if p.list == nil {
 		p.list = watch.NewReadyList()
 		run := &pumpRun{watchPump: p, list: p.list}
 		go pprof.Do(context.Background(), pprof.Labels("goroutine", "watch-pump"), func(context.Context) { run.loop() })
@@ -61,7 +62,8 @@ func (p *watchPump) enter() *watch.ReadyList {
 func (p *watchPump) leave() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.streams--; p.streams == 0 {
+	p.streams--
+	if p.streams == 0 {
 		p.list.Close()
 		p.list = nil
 	}
@@ -134,7 +136,8 @@ func (p *pumpRun) serve(s *watch.Stream) {
 			high, low = 0, 0
 		}
 		if f.sent-f.checked >= int64(low) {
-			if f.sentAtCheck.Store(f.sent); f.call.Queued() > high {
+			f.sentAtCheck.Store(f.sent)
+			if f.call.Queued() > high {
 				p.flush()
 				f.call.OnDrain(low, func() { p.list.Return(s) })
 				return

@@ -54,7 +54,8 @@ func newBucketStore(u *url.URL, o Outside) (Store, error) {
 		case "region":
 			region = value
 		case "path-style":
-			if lookup = minio.BucketLookupDNS; value == "true" {
+			lookup = minio.BucketLookupDNS
+			if value == "true" {
 				lookup = minio.BucketLookupPath
 			}
 		case "ca-file":

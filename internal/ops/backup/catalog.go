@@ -217,7 +217,8 @@ func (c *Catalog) Newest() (revision int64, at time.Time, ok bool) {
 // of the newest base if there are no log files.
 func (c *Catalog) Oldest() (at time.Time) {
 	for _, r := range c.ranges {
-		if at = r.start; r.logs > 0 {
+		at = r.start
+		if r.logs > 0 {
 			break
 		}
 	}

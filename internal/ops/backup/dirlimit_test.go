@@ -27,7 +27,8 @@ func TestDirectoryHangs(t *testing.T) {
 			s, _ := OpenStore("file:///b", Outside{FS: disk, Clock: clock.Real{}})
 			start := time.Now()
 			_, err := s.Put(ctx, "a", strings.NewReader("old"))
-			if hung = err != nil; !hung && n > 4 {
+			hung = err != nil
+			if !hung && n > 4 {
 				return
 			}
 			if !errors.Is(err, errHangs) || time.Since(start) != stalledAfter {

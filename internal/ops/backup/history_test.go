@@ -83,7 +83,8 @@ func (c *cluster) keys(revision int64) map[string]int64 {
 	keys := map[string]int64{}
 	for _, all := range c.records[:revision+1] {
 		for _, r := range all {
-			if delete(keys, string(r.Key)); !r.Tombstone {
+			delete(keys, string(r.Key))
+			if !r.Tombstone {
 				keys[string(r.Key)] = r.Rev.Main
 			}
 		}
@@ -96,7 +97,8 @@ func (c *cluster) content() *etcddb.Content {
 	kept := map[string]base.Revision{}
 	for _, all := range c.records[:max(c.compacted, 0)+1] {
 		for _, r := range all {
-			if delete(kept, string(r.Key)); !r.Tombstone {
+			delete(kept, string(r.Key))
+			if !r.Tombstone {
 				kept[string(r.Key)] = r.Rev
 			}
 		}
@@ -204,7 +206,8 @@ func (c *cluster) compare(r *Reader, m Moment) error {
 	must(c.t, s.Content.Records(func(rev base.Revision, tombstone bool, payload []byte) bool {
 		var kv wire.KeyValueView
 		must(c.t, kv.UnmarshalWire(payload))
-		if delete(keys, string(kv.Key)); !tombstone {
+		delete(keys, string(kv.Key))
+		if !tombstone {
 			keys[string(kv.Key)] = rev.Main
 			leases[kv.Lease] = true
 		}
@@ -222,7 +225,8 @@ func (c *cluster) compare(r *Reader, m Moment) error {
 	for _, l := range s.Content.Leases {
 		delete(leases, l.ID)
 	}
-	if delete(leases, 0); len(leases) > 0 {
+	delete(leases, 0)
+	if len(leases) > 0 {
 		return fmt.Errorf("revision %d: keys have the leases %v, which are missing", m.Revision, leases)
 	}
 	// The history up to that revision, with the same compaction, has the same hash.

@@ -91,7 +91,8 @@ func (w *LogWriter) Record(r *revlog.Record) error {
 
 func (w *LogWriter) flush() error {
 	err := w.part(partRecords, w.buf)
-	if w.buf = w.buf[:0]; cap(w.buf) > 4*recordsPartBytes {
+	w.buf = w.buf[:0]
+	if cap(w.buf) > 4*recordsPartBytes {
 		w.buf = nil
 	}
 	return err

@@ -186,7 +186,8 @@ func (r *Reader) plan(ctx context.Context, m Moment) (plan, error) {
 	}
 	text := ""
 	for _, of := range r.ranges {
-		if text += fmt.Sprintf(", %d", of.from); of.to > of.from {
+		text += fmt.Sprintf(", %d", of.from)
+		if of.to > of.from {
 			text += fmt.Sprintf(" to %d", of.to)
 		}
 	}

@@ -71,12 +71,14 @@ func testAnyRevision(t *testing.T, rng *rand.Rand) {
 			if err != nil && !covered[rev+1] {
 				continue
 			}
-			if must(t, err); byTime.Revision != rev || !byTime.Time.Equal(byRevision.Time) || byTime.Newer != c.revision()-rev {
+			must(t, err)
+			if byTime.Revision != rev || !byTime.Time.Equal(byRevision.Time) || byTime.Newer != c.revision()-rev {
 				t.Fatalf("revision %d: by time %+v, by revision %+v", rev, byTime, byRevision)
 			}
 		}
 		n, err := r.Merge(t.Context(), reader.Catalog, timeOf(c.revision()).Add(3*time.Hour))
-		if must(t, err); n > 0 == merged {
+		must(t, err)
+		if n > 0 == merged {
 			t.Fatalf("%d of %d log files were merged", n, len(reader.Logs))
 		}
 	}

@@ -49,7 +49,8 @@ func (r Retention) Apply(c *Catalog, now time.Time) (out Removal) {
 	}
 	complete := map[string]bool{}
 	for _, b := range c.Bases {
-		if complete[b.Name] = true; !keep[b.Name] {
+		complete[b.Name] = true
+		if !keep[b.Name] {
 			out.Bases++
 			out.Names = append(out.Names, path.Join(b.Name, manifestName)) // first: the rest is no backup without it
 		}

@@ -239,7 +239,8 @@ func canRun(newest Report, reports []Report) (names []string) {
 		if i+1 < len(newest.Voters) && newest.Voters[i+1].Since <= newest.Committed {
 			continue
 		}
-		if names = holding(v, startable); len(names) < membership.Quorum(len(v.IDs)) {
+		names = holding(v, startable)
+		if len(names) < membership.Quorum(len(v.IDs)) {
 			return nil
 		}
 	}

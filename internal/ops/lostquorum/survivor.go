@@ -104,7 +104,8 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 		}
 		r.note(err)
 	}
-	if r.note(damage); r.Damage == "" {
+	r.note(damage)
+	if r.Damage == "" {
 		r.Damage = "there is no checkpoint, and the raft log does not begin with the first key"
 	}
 	r.Data, r.Log, r.Term, r.Index = Damaged, damage == nil, log.LastTerm, log.LastIndex

@@ -133,7 +133,8 @@ func (m *Manager) convert(ctx context.Context) (left int64, err error) {
 			return outdated.Files, err
 		}
 	}
-	if left = s.Sum(keys.Outdated).Files; left > 0 {
+	left = s.Sum(keys.Outdated).Files
+	if left > 0 {
 		return left, nil
 	}
 	return 0, m.Ring.Forget(func(number uint32) bool { return s[number].Files > 0 })

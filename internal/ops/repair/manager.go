@@ -61,7 +61,8 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	if waiting && m.Enabled && m.job.Kind != scrub.State {
 		damage = fmt.Errorf("%s needs a repair: %s; start it again when the other members run, or %s", m.job.Damage.File, m.job.Damage.Reason, byHand)
 	} else {
-		if damage = open(); m.Enabled && isDamage(damage) {
+		damage = open()
+		if m.Enabled && isDamage(damage) {
 			damage = open() // it may have been an error of the memory
 		}
 		if damage == nil && waiting {

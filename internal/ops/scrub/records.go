@@ -87,7 +87,8 @@ func (r *Records) Get(rev base.Revision, sum uint32, damage *revlog.CorruptError
 		r.logger.Error("a record is damaged, and no other member has it", zap.Int64("revision", rev.Main), zap.Error(damage))
 		return revlog.Record{}, errNoCopy
 	}
-	if r.bytes += len(got.KV); r.bytes > keptBytes {
+	r.bytes += len(got.KV)
+	if r.bytes > keptBytes {
 		clear(r.kept)
 		r.bytes = len(got.KV)
 	}

@@ -99,7 +99,8 @@ func (c *Controller) forgetLocked(now time.Time) {
 	if now.Sub(c.counted[0]) >= countPeriod {
 		c.counted = [2]time.Time{now, c.counted[0]}
 		for name, cl := range c.clients {
-			if cl.counts = [2]counts{1: cl.counts[0]}; cl.conns == 0 && cl.counts[1] == (counts{}) {
+			cl.counts = [2]counts{1: cl.counts[0]}
+			if cl.conns == 0 && cl.counts[1] == (counts{}) {
 				delete(c.clients, name)
 			}
 		}

@@ -94,7 +94,8 @@ func TestLostWritesLeaveTheWindow(t *testing.T) {
 		if n+1 != maxRunning || gone.started || !errors.Is(failing.refusal, failing.fail) || !last.started {
 			t.Errorf("%s: %d started, then %v, %v, %v", name, n, gone.started, failing.refusal, last.started)
 		}
-		if c.Leave(&lost.Ticket, epoch); c.gates[writes].weight() != last.weight {
+		c.Leave(&lost.Ticket, epoch)
+		if c.gates[writes].weight() != last.weight {
 			t.Errorf("%s: the window holds %d", name, c.gates[writes].weight())
 		}
 	}
@@ -154,13 +155,16 @@ func TestReadSlots(t *testing.T) {
 	if !first.started || second.started || !c.list(a, Normal).started || !c.list(connect(2), Bulk).started {
 		t.Fatal("a bulk read must delay the next of its client, and no other")
 	}
-	if c.Leave(&first.Ticket, epoch); !second.started || third.started {
+	c.Leave(&first.Ticket, epoch)
+	if !second.started || third.started {
 		t.Fatal("a slot must pass to one read")
 	}
-	if c.Tick(epoch.Add(5 * time.Second)); third.refusal != nil || late.refusal != nil {
+	c.Tick(epoch.Add(5 * time.Second))
+	if third.refusal != nil || late.refusal != nil {
 		t.Errorf("reads that waited for 5s: got %v and %v, want them to keep waiting", third.refusal, late.refusal)
 	}
-	if c.Tick(epoch.Add(6 * time.Second)); !third.started {
+	c.Tick(epoch.Add(6 * time.Second))
+	if !third.started {
 		t.Error("a slot that is held for long still counts")
 	}
 }
@@ -171,7 +175,8 @@ func TestMemory(t *testing.T) {
 	if !c.list(connect(1), Bulk).started || c.list(connect(2), Bulk).started || c.CheckMemory(connect(1), &request{}, epoch) != nil {
 		t.Error("bulk reads must wait for each other")
 	}
-	if c.SetMemory(0.95); !isRefusal(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
+	c.SetMemory(0.95)
+	if !isRefusal(c.CheckMemory(connect(1), &request{}, epoch), Memory) || !c.put(connect(1), 1).started {
 		t.Error("only bulk reads must be refused")
 	}
 }
@@ -186,7 +191,8 @@ func TestClientsAreBoundedAndForgotten(t *testing.T) {
 	}
 	c.put(connect(1), 1) // stays in flight
 	c.Tick(epoch.Add(countPeriod))
-	if c.Tick(epoch.Add(2 * countPeriod)); len(c.clients) != 1 || len(c.conns) != 1 || c.writers.yes {
+	c.Tick(epoch.Add(2 * countPeriod))
+	if len(c.clients) != 1 || len(c.conns) != 1 || c.writers.yes {
 		t.Errorf("%d clients and %d connections are left", len(c.clients), len(c.conns))
 	}
 }
@@ -214,7 +220,8 @@ func TestContention(t *testing.T) {
 	c.cfg.OnContention = func(on bool) { calls = append(calls, on) }
 	tick := func(after time.Duration, want ...bool) {
 		t.Helper()
-		if c.Tick(epoch.Add(after)); !slices.Equal(calls, want) {
+		c.Tick(epoch.Add(after))
+		if !slices.Equal(calls, want) {
 			t.Fatalf("calls %v, want %v", calls, want)
 		}
 	}

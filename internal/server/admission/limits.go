@@ -108,7 +108,8 @@ func (c *Controller) SetRules(rules []*Rule, err error) {
 	c.limitsError = ""
 	for _, old := range c.Rules() {
 		if i := slices.IndexFunc(rules, func(r *Rule) bool { return r.name == old.name }); i >= 0 {
-			if rules[i].use = old.use; rules[i].size == 0 || rules[i].match.prefix != old.match.prefix {
+			rules[i].use = old.use
+			if rules[i].size == 0 || rules[i].match.prefix != old.match.prefix {
 				old.use.size = 0
 			}
 		}

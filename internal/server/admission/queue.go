@@ -85,7 +85,8 @@ func (q *queue) remove(t *Ticket) {
 	if !wasFirst {
 		return
 	}
-	if t.flow.lines.Remove(t.line.place); t.flow.lines.Len() == 0 {
+	t.flow.lines.Remove(t.line.place)
+	if t.flow.lines.Len() == 0 {
 		heap.Remove(&q.lanes[t.Lane].flows, t.flow.index)
 	}
 	if t.line.tickets.Len() > 0 {

@@ -30,7 +30,8 @@ func (cl *client) waited(percent int64) time.Duration {
 	a, b := &cl.counts[0], &cl.counts[1]
 	longer := (a.started + b.started) * percent / 100
 	for i := len(a.waits.Buckets) - 1; i >= 0; i-- {
-		if longer -= a.waits.Buckets[i] + b.waits.Buckets[i]; longer < 0 {
+		longer -= a.waits.Buckets[i] + b.waits.Buckets[i]
+		if longer < 0 {
 			return Bound(i)
 		}
 	}

@@ -144,7 +144,8 @@ func TestShares(t *testing.T) {
 			for host, s := range all {
 				fair := [lanes]float64{0.45 / 10, 0.45 / 30, 0.1 / 10}[s.lanes[0]]
 				got := s.served.Seconds() / fair
-				if least = min(least, got); got < 0.8 {
+				least = min(least, got)
+				if got < 0.8 {
 					t.Fatalf("seed %d, second %d: client %d in the %v lane has %.2f of its share", seed, second, host, s.lanes[0], got)
 				}
 				if s.refused > 0 && host != 4 {

@@ -159,7 +159,8 @@ func (m *Manager) writeIndex(im mvcc.Image) {
 	start := m.Clock.Now()
 	owed := 0
 	size, err := im.Write(m.files, m.indexFile(), func(n int) error {
-		if owed += n; owed < indexPause {
+		owed += n
+		if owed < indexPause {
 			return nil
 		}
 		pause := atPace(int64(owed), indexPace)

@@ -18,7 +18,8 @@ func TestIndexOfShrunkenStore(t *testing.T) {
 	if !f.indexDue(0, f.Clock.Now()) {
 		t.Error("no file is due after a compaction")
 	}
-	if f.index.settle(&writtenIndex{at: f.Clock.Now()}); !f.indexDue(0, f.Clock.Now()) {
+	f.index.settle(&writtenIndex{at: f.Clock.Now()})
+	if !f.indexDue(0, f.Clock.Now()) {
 		t.Error("a failed file is not tried again")
 	}
 }

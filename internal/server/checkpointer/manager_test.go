@@ -274,7 +274,8 @@ func TestMayMakeRoom(t *testing.T) {
 		{"applied since", pace{full: true, applied: 4, last: f.Clock.Now()}, true},
 		{"a while ago", pace{full: true, applied: 5, last: f.Clock.Now().Add(-retryPause)}, true},
 	} {
-		if f.pace = c.pace; f.mayMakeRoom() != c.want {
+		f.pace = c.pace
+		if f.mayMakeRoom() != c.want {
 			t.Errorf("%s: %v", c.name, !c.want)
 		}
 	}

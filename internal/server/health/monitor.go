@@ -116,7 +116,8 @@ func (m *Monitor) Run() {
 			m.SetTrouble(NoMajority, "")
 			continue
 		}
-		if missed++; missed >= leaderlessPolls {
+		missed++
+		if missed >= leaderlessPolls {
 			m.endStreams()
 			m.Guard.Run("health", m.reportNoLeader)
 		}

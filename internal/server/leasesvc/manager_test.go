@@ -277,7 +277,8 @@ type deposed struct {
 }
 
 func (d *deposed) Term() base.Term {
-	if d.looks++; d.looks > 1 {
+	d.looks++
+	if d.looks > 1 {
 		return 0
 	}
 	return d.term

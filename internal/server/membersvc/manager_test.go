@@ -109,7 +109,8 @@ func TestRemoved(t *testing.T) {
 				c.learn(m)
 				if c.delay > 0 {
 					synctest.Wait()
-					if clk.Advance(c.delay - 1); removed() {
+					clk.Advance(c.delay - 1)
+					if removed() {
 						t.Fatal("it ended at once")
 					}
 					clk.Advance(1)

@@ -73,7 +73,8 @@ func (p *periodSchedule) due(now time.Time, revision int64) (int64, bool) {
 	if len(p.samples) > 0 {
 		oldest = p.samples[0]
 	}
-	if p.samples = append(p.samples, revision); len(p.samples) > p.keep {
+	p.samples = append(p.samples, revision)
+	if len(p.samples) > p.keep {
 		p.samples = p.samples[1:]
 	}
 	return oldest, !now.Before(p.next) && oldest != p.last

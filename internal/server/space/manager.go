@@ -175,7 +175,8 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 		if !m.Compactor.AwaitFor(ctx, compactPatience) {
 			return errs.ErrNoSpace // no alarm: there may be room after the compaction
 		}
-		if m.measureLog(); m.exceeds(cost) {
+		m.measureLog()
+		if m.exceeds(cost) {
 			m.raiseAlarm(ctx)
 			return errs.ErrNoSpace
 		}

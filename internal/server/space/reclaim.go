@@ -223,7 +223,8 @@ func Sizes(st revlog.Stats) []zap.Field {
 func (m *Manager) Limiter(bytesPerS int) func(int) {
 	owed, resumed := 0, m.Clock.Now()
 	return func(n int) {
-		if owed += n; owed < limiterBytes {
+		owed += n
+		if owed < limiterBytes {
 			return
 		}
 		worked := min(m.Clock.Now().Sub(resumed), limiterLongest)

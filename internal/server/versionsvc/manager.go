@@ -110,7 +110,8 @@ func New(cfg Config) *Manager {
 // All returns the versions of the program, the cluster and the storage. The latter two are
 // empty until the cluster version is decided.
 func (m *Manager) All() (server, cluster, storage string) {
-	if cluster = m.Members.Version(); cluster != "" {
+	cluster = m.Members.Version()
+	if cluster != "" {
 		storage = m.Storage()
 	}
 	return m.Server, cluster, storage

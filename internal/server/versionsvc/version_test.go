@@ -92,7 +92,8 @@ func TestStorageFollows(t *testing.T) {
 	} {
 		members.SetVersion(step.cluster)
 		fails = step.fails
-		if m.updateStorage(); m.Storage() != step.want || taken != step.taken {
+		m.updateStorage()
+		if m.Storage() != step.want || taken != step.taken {
 			t.Errorf("%+v: %s after %d checkpoints", step, m.Storage(), taken)
 		}
 	}

@@ -35,7 +35,8 @@ func (s *keySet) add(key string) {
 	if found {
 		return
 	}
-	if s.len++; s.len == 1 {
+	s.len++
+	if s.len == 1 {
 		s.chunks = [][]string{{key}}
 		return
 	}
@@ -53,7 +54,8 @@ func (s *keySet) remove(key string) {
 		return
 	}
 	s.len--
-	if s.chunks[c] = without(s.chunks[c], i); len(s.chunks[c]) == 0 {
+	s.chunks[c] = without(s.chunks[c], i)
+	if len(s.chunks[c]) == 0 {
 		s.chunks = without(s.chunks, c)
 	}
 }

@@ -99,7 +99,8 @@ func (l *Lessor) spreadLocked(now time.Time) {
 		if !it.expires.Before(windowEnd) {
 			windowEnd, inWindow = it.expires.Add(time.Second), 0
 		}
-		if inWindow++; inWindow > spreadPerSecond {
+		inWindow++
+		if inWindow > spreadPerSecond {
 			windowEnd, inWindow = windowEnd.Add(time.Second), 1
 		}
 		if start := windowEnd.Add(-time.Second); it.expires.Before(start) {

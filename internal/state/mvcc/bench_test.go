@@ -60,7 +60,8 @@ func BenchmarkPut(b *testing.B) {
 			b.Fatal(err)
 		}
 		tx.End()
-		if n++; n%100 == 0 {
+		n++
+		if n%100 == 0 {
 			m.Publish()
 		}
 	}
@@ -77,7 +78,8 @@ func BenchmarkDeleteRange(b *testing.B) {
 		tx := m.Begin()
 		gone, err := tx.DeleteRange(pods("", "z"), func([]byte, Entry) {})
 		tx.End()
-		if m.Publish(); err != nil || gone != 300_000 {
+		m.Publish()
+		if err != nil || gone != 300_000 {
 			b.Fatal(gone, err)
 		}
 		b.StopTimer()

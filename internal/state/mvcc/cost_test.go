@@ -26,7 +26,8 @@ func TestMemoryForEachKey(t *testing.T) {
 		}
 		runtime.ReadMemStats(&after)
 		got := (after.TotalAlloc - before.TotalAlloc) / keys
-		if t.Logf("%s: %d bytes for each key", what, got); got > limit {
+		t.Logf("%s: %d bytes for each key", what, got)
+		if got > limit {
 			t.Errorf("%s: more than %d", what, limit)
 		}
 	}

@@ -65,7 +65,8 @@ type longRead struct {
 
 // step counts a record. Now and then it yields, and returns the cause if ctx has ended.
 func (l *longRead) step(ctx context.Context, bytes int) error {
-	if l.bytes += recordBytes + bytes; l.bytes < yieldBytes {
+	l.bytes += recordBytes + bytes
+	if l.bytes < yieldBytes {
 		return nil
 	}
 	l.bytes = 0
@@ -91,7 +92,8 @@ func (v *View) hashKV(ctx context.Context, p hashPlan) (KVHash, error) {
 	var stopped error
 	var read longRead
 	err := v.log.Scan(base.Revision{}, base.Revision{Main: max(p.rev, 0) + 1}, func(r revlog.Record) bool {
-		if stopped = read.step(ctx, len(r.KV)); stopped != nil {
+		stopped = read.step(ctx, len(r.KV))
+		if stopped != nil {
 			return false
 		}
 		if r.Rev.Main <= p.compactRev && !v.hashes(&r.Meta, p) {
@@ -150,7 +152,8 @@ func (s *Store) Hash(ctx context.Context) (hash uint32, revision int64, err erro
 	var stopped error
 	var read longRead
 	err = v.Records(func(r revlog.Record) bool {
-		if stopped = read.step(ctx, len(r.KV)); stopped != nil {
+		stopped = read.step(ctx, len(r.KV))
+		if stopped != nil {
 			return false
 		}
 		h.add(&r)

@@ -128,7 +128,8 @@ func readHistory(_ *testing.T, _ *member, v *View) error {
 			broken = fmt.Errorf("event %v, want %v", e.Rev, next)
 			return false
 		}
-		if next.Sub++; next.Sub == groupKeys {
+		next.Sub++
+		if next.Sub == groupKeys {
 			next = base.Revision{Main: next.Main + 1}
 		}
 		if !e.Prev.IsZero() {

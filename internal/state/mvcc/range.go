@@ -119,11 +119,13 @@ func (c *collector) run(rev int64) (err error) {
 	}
 	defer c.releaseSlot()
 	if c.plan.sort && c.plan.fetchLimit == 0 && c.r.walks != nil && root.Count(lo, hi) > shortWalk {
-		if c.takeSlot(); c.err != nil {
+		c.takeSlot()
+		if c.err != nil {
 			return c.err
 		}
 	}
-	if c.latest = rev == c.r.rev; c.latest {
+	c.latest = rev == c.r.rev
+	if c.latest {
 		c.count = root.Count(lo, hi)
 		c.reserve(c.count)
 		root.Scan(lo, hi, c.visit)
@@ -288,7 +290,8 @@ func (c *collector) visitOld(key []byte, mod base.Revision) bool {
 
 // visit processes one live key of the range. It returns false to end the walk.
 func (c *collector) visit(key []byte, e Entry) bool {
-	if c.visited++; c.visited%ctxEvery == 0 && c.ctx.Err() != nil {
+	c.visited++
+	if c.visited%ctxEvery == 0 && c.ctx.Err() != nil {
 		c.err = context.Cause(c.ctx)
 	}
 	if c.visited == shortWalk+1 && (c.o.filtersMod() || c.o.filtersCreate()) {
@@ -318,7 +321,8 @@ func (c *collector) visit(key []byte, e Entry) bool {
 		c.taken++
 		c.full = c.taken == c.plan.fetchLimit
 		c.cut = !c.full && c.parts && (c.taken >= listedAtOnce || c.made >= madeAtOnce)
-		if c.full = c.full || c.cut; c.full && c.list != nil {
+		c.full = c.full || c.cut
+		if c.full && c.list != nil {
 			c.list.last = bytes.Clone(key)
 		}
 	}
@@ -365,7 +369,8 @@ func (c *collector) output(key []byte, e Entry) []byte {
 // readLater queues a record for readUnread. Its element follows those before.
 func (c *collector) readLater(rev base.Revision) {
 	c.unread[c.unreadCount] = rev
-	if c.unreadCount++; c.unreadCount == len(c.unread) {
+	c.unreadCount++
+	if c.unreadCount == len(c.unread) {
 		c.readUnread()
 	}
 }
@@ -406,7 +411,8 @@ func (c *collector) parsed(rev base.Revision) wire.KeyValueView {
 // finish sorts the collected keys, applies the limit, and reads the records. Without a sort the
 // walk has done all this.
 func (c *collector) finish() {
-	if c.readUnread(); !c.plan.sort || c.err != nil {
+	c.readUnread()
+	if !c.plan.sort || c.err != nil {
 		return
 	}
 	if c.o.Limit != 1 || !onlyFirst(c.items, c.o.SortTarget, c.plan.descend) {

@@ -122,7 +122,8 @@ func (vs *versions) sortedRun() indexFile {
 			continue
 		}
 		full := enc.add(key, olds, Entry{Mod: rev, Create: v.create, Version: v.puts, Lease: v.lease, Tombstone: v.tombstone})
-		if olds = olds[:0]; full || !more {
+		olds = olds[:0]
+		if full || !more {
 			b := enc.endBlock()
 			b.data = bytes.Clone(b.data)
 			blocks = append(blocks, b)

@@ -93,7 +93,8 @@ func TestBuildIndex(t *testing.T) {
 		for i := range n {
 			rev := base.Revision{Main: int64(i/3 + 2), Sub: int64(i % 3)}
 			m := revlog.Meta{Rev: rev, Key: fmt.Appendf(nil, "k%06d", rnd.IntN(c.keys)), Lease: base.LeaseID(i / 100 % 2)}
-			if m.Tombstone = rnd.IntN(10) == 0; !m.Tombstone {
+			m.Tombstone = rnd.IntN(10) == 0
+			if !m.Tombstone {
 				m.Create, m.Version = rev.Main+1-rnd.Int64N(3), rnd.Int64N(4)-1
 			}
 			metas = append(metas, m)

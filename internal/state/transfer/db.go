@@ -268,7 +268,8 @@ func pacedRecords(records visitRecords, ready func(int) error) visitRecords {
 		var failed error
 		owed := 0
 		err := records(func(rev base.Revision, tombstone bool, payload []byte) bool {
-			if owed += len(payload); owed >= framePayload*readWeight {
+			owed += len(payload)
+			if owed >= framePayload*readWeight {
 				failed = ready(owed / readWeight)
 				owed = 0
 			}

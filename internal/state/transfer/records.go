@@ -130,7 +130,8 @@ func (r *recordReader) complete(b []byte, yield func(*revlog.Record) error) ([]b
 		return b[n:], nil
 	}
 	err := r.take(r.part, yield)
-	if r.part = r.part[:0]; cap(r.part) > maxPayload {
+	r.part = r.part[:0]
+	if cap(r.part) > maxPayload {
 		r.part = nil
 	}
 	return b[n:], err

@@ -29,7 +29,8 @@ func TestMembershipData(t *testing.T) {
 	value := func(path string) string {
 		at := &dump.Root
 		for part := range strings.SplitSeq(path, "/") {
-			if at = at.Children[part]; at == nil {
+			at = at.Children[part]
+			if at == nil {
 				t.Fatalf("%s is missing in %s", path, b)
 			}
 		}

@@ -232,14 +232,16 @@ func (p *pass) match(ev *base.Event) {
 				continue
 			}
 			if len(l.found)-l.whole == wideEvents {
-				if p.wide++; p.wide > passWide {
+				p.wide++
+				if p.wide > passWide {
 					p.stop(l)
 					continue
 				}
 			}
 			e, err := shared.forInterest(g.interest, ev, &prevs)
 			if err != nil { // the error concerns only watchers that want the previous value
-				if p.stop(l); !p.local {
+				p.stop(l)
+				if !p.local {
 					l.err = err
 				}
 				continue
@@ -380,7 +382,8 @@ func (p *pass) queue(w *watcher, l *collector, header int64) bool {
 		w.needs = int32(min(l.bytes, math.MaxInt32))
 		return false
 	default:
-		if l.body = join(l.found); l.body.chargedTo == nil {
+		l.body = join(l.found)
+		if l.body.chargedTo == nil {
 			l.body.chargedTo = s.client
 		}
 	}

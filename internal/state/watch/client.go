@@ -45,7 +45,8 @@ func (h *Hub) releaseClientLocked(s *Stream) {
 	for kind := range memoryKinds {
 		s.chargeLocked(kind, -s.charged[kind])
 	}
-	if s.client.streams--; s.client.streams == 0 {
+	s.client.streams--
+	if s.client.streams == 0 {
 		delete(h.clients, s.client.key)
 	}
 }

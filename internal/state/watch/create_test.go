@@ -44,7 +44,8 @@ func TestCreateAnswers(t *testing.T) {
 			{"everything", CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: 10}, []string{"9@10: created", "9@10: k=8/10"}},
 		} {
 			s.Create(c.req)
-			if h.t = t; !t.Run(c.name, func(t *testing.T) { h.t = t; h.expect(s, c.want...) }) {
+			h.t = t
+			if !t.Run(c.name, func(t *testing.T) { h.t = t; h.expect(s, c.want...) }) {
 				t.Fatalf("stopped after %q", c.name)
 			}
 		}

@@ -218,7 +218,8 @@ func TestCountsWhileOpen(t *testing.T) {
 			t.Errorf("%+v", st)
 		}
 		a.Close()
-		if st = h.hub.Stats(); st.Streams != 1 || st.Watchers != 1 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {
+		st = h.hub.Stats()
+		if st.Streams != 1 || st.Watchers != 1 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {
 			t.Errorf("%+v", st)
 		}
 	})

@@ -75,11 +75,13 @@ func TestStalledStreams(t *testing.T) {
 		}
 		write()
 		take(&taken)
-		if wait(); queued.stalled || taken.stalled {
+		wait()
+		if queued.stalled || taken.stalled {
 			t.Error("ended without pressure")
 		}
 		write()
-		if wait(); !queued.stalled || !taken.stalled || reading.stalled {
+		wait()
+		if !queued.stalled || !taken.stalled || reading.stalled {
 			t.Errorf("ended: %v, %v, %v", queued.stalled, taken.stalled, reading.stalled)
 		}
 		if _, err := nextNow(blocking); err != ErrClosed {
@@ -114,7 +116,8 @@ func TestOverlappingRanges(t *testing.T) {
 		h.hub.cfg.Source = func() SourceView { passes++; return source() }
 		h.hub.mu.Unlock()
 		h.hub.Publish(base.Batch{Revision: last.Revision, Events: append(append(first.Events, large.Events...), last.Events...)})
-		if h.settle(); passes < (ranges-wideGroups)/passWide {
+		h.settle()
+		if passes < (ranges-wideGroups)/passWide {
 			t.Errorf("only %d passes", passes)
 		}
 		for i, s := range streams {
@@ -165,7 +168,8 @@ func TestStateOfClients(t *testing.T) {
 			t.Error("two streams do not have one share")
 		}
 		for id := range int64(100) {
-			if first.Cancel(id); !create(first, large) {
+			first.Cancel(id)
+			if !create(first, large) {
 				t.Fatal("a cancelled watcher counts")
 			}
 		}
@@ -189,7 +193,8 @@ func TestStateOfClients(t *testing.T) {
 		if !second.IsOverLimit() {
 			t.Error("unread answers do not count")
 		}
-		if first.Close(); second.IsOverLimit() {
+		first.Close()
+		if second.IsOverLimit() {
 			t.Error("a closed stream counts")
 		}
 	})

@@ -95,7 +95,8 @@ func (s *Stream) dropFrontLocked() {
 		s.emptyLocked(e)
 	}
 	for s.queue.len() > 0 {
-		if e = s.queue.front(); e.body != nil || e.answer != nil {
+		e = s.queue.front()
+		if e.body != nil || e.answer != nil {
 			break
 		}
 		s.pendingBytes -= int(e.charge)

@@ -42,7 +42,8 @@ func (t *watcherTable) put(w *watcher) {
 
 func (t *watcherTable) remove(id int64) {
 	if t.many != nil {
-		if delete(t.many, id); len(t.many) == 0 {
+		delete(t.many, id)
+		if len(t.many) == 0 {
 			t.many = nil
 		}
 		return

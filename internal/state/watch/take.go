@@ -63,7 +63,8 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 		}
 		w.sentSinceTick = true
 	}
-	if more = s.queue.len() > 0 || len(s.sending) > 0; !more {
+	more = s.queue.len() > 0 || len(s.sending) > 0
+	if !more {
 		s.notified, s.sent = false, s.taken
 	}
 	if n == 0 && s.closed {

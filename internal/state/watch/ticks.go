@@ -99,7 +99,8 @@ func (h *Hub) tickDue() (wait time.Duration) {
 			return 0
 		}
 		s := h.ticks[0]
-		if wait = s.tickAt.Sub(now); wait > 0 {
+		wait = s.tickAt.Sub(now)
+		if wait > 0 {
 			h.mu.Unlock()
 			return wait
 		}

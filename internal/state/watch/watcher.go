@@ -121,7 +121,8 @@ func (h *Hub) toPausedLocked(w *watcher, next int64) {
 func (h *Hub) toStarvedLocked(w *watcher) {
 	h.leaveLocked(w)
 	h.setStateLocked(w, starved)
-	if h.starved.push(w); h.starved.n == 1 {
+	h.starved.push(w)
+	if h.starved.n == 1 {
 		h.wakeTimekeeper()
 	}
 }

@@ -35,7 +35,8 @@ func TestAhead(t *testing.T) {
 		if !bytes.Equal(b[:n], data[off:off+int64(n)]) {
 			t.Fatalf("read %d: %d bytes at %d are others", i, len(b), off)
 		}
-		if off += int64(n); off == int64(len(data)) {
+		off += int64(n)
+		if off == int64(len(data)) {
 			off = 0
 		}
 	}
@@ -65,7 +66,8 @@ type countedReader struct {
 }
 
 func (c *countedReader) ReadAt(b []byte, off int64) (int, error) {
-	if c.calls++; c.err != nil {
+	c.calls++
+	if c.err != nil {
 		return 0, c.err
 	}
 	return c.r.ReadAt(b, off)

@@ -57,7 +57,8 @@ func randomStore(t *testing.T, r *rand.Rand, n int) (all []change, compacted int
 func etcdHash(all []change, compacted int64) uint32 {
 	keep := map[string]int64{}
 	for _, c := range all {
-		if delete(keep, c.key); !c.tombstone {
+		delete(keep, c.key)
+		if !c.tombstone {
 			keep[c.key] = c.rev.Main
 		}
 	}

@@ -215,7 +215,8 @@ type branchLevel struct {
 func (l *branchLevel) fits() int {
 	size := int64(pageHeaderBytes)
 	for i := range l.children {
-		if size += l.children[i].bytes(); size > pageBytes && i >= 2 {
+		size += l.children[i].bytes()
+		if size > pageBytes && i >= 2 {
 			return i
 		}
 	}

@@ -74,7 +74,8 @@ func (r *File) load() error {
 			return true, nil // a bucket of an unknown version of etcd
 		}
 		return true, b.bucket(e.value, func(e entry) (bool, error) {
-			if small.bytes += len(e.key) + len(e.value); small.bytes > maxSmallBytes {
+			small.bytes += len(e.key) + len(e.value)
+			if small.bytes > maxSmallBytes {
 				return false, broken("more than %d bytes beside the records", maxSmallBytes)
 			}
 			if err := read(e.key, e.value); err != nil {
@@ -110,7 +111,8 @@ func readRecords(b *boltFile, bucket []byte, yield func(base.Revision, bool, []b
 // ParseRevision decodes the key of a record, the inverse of base.AppendRevision.
 func ParseRevision(b []byte) (rev base.Revision, tombstone bool, err error) {
 	bad := len(b) != base.RevisionBytes && len(b) != base.TombstoneBytes || b[8] != '_'
-	if tombstone = len(b) == base.TombstoneBytes; !bad && tombstone {
+	tombstone = len(b) == base.TombstoneBytes
+	if !bad && tombstone {
 		bad = b[base.RevisionBytes] != 't'
 	}
 	if !bad {

@@ -35,7 +35,8 @@ func (t *RecordTap) Write(b []byte) (int, error) {
 				return 0, err
 			}
 		}
-		if t.page = t.page[:0]; cap(t.page) > keptBytes {
+		t.page = t.page[:0]
+		if cap(t.page) > keptBytes {
 			t.page = nil
 		}
 	}

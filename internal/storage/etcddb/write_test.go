@@ -262,7 +262,8 @@ func TestWriteFails(t *testing.T) {
 type fullAfter struct{ left int }
 
 func (f *fullAfter) Write(b []byte) (int, error) {
-	if f.left--; f.left < 0 {
+	f.left--
+	if f.left < 0 {
 		return 0, io.ErrShortWrite
 	}
 	return len(b), nil

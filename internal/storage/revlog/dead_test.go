@@ -22,7 +22,8 @@ func TestLive(t *testing.T) {
 			rev := base.Revision{Main: main, Sub: sub}
 			_, err := l.Append(&Meta{Rev: rev, Key: []byte("k")}, []byte("v"))
 			must(t, err)
-			if want[rev] = rnd.IntN(300) > 0; !want[rev] {
+			want[rev] = rnd.IntN(300) > 0
+			if !want[rev] {
 				l.MarkDead(rev)
 			}
 		}

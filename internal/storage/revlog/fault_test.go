@@ -141,7 +141,8 @@ func TestStorageErrorsAreFinal(t *testing.T) {
 			in := disk.Inject(c.rule)
 			var first error
 			for range 100 {
-				if first = m.tx(200); first != nil {
+				first = m.tx(200)
+				if first != nil {
 					break
 				}
 			}

@@ -30,7 +30,8 @@ func TestHold(t *testing.T) {
 		v := m.log.Publish()
 		defer v.Release()
 		must(t, v.Scan(base.Revision{}, base.Revision{Main: 1 << 60}, func(r Record) bool {
-			if n++; r.Rev.Main < held {
+			n++
+			if r.Rev.Main < held {
 				before++
 			}
 			return true

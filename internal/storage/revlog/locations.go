@@ -108,7 +108,8 @@ func (f *prefetch) fetch(refs []recordRef) {
 		return
 	}
 	from, to := refs[0].src.extent(refs[0].i)
-	if f.skipped += 1 + int(to-from)/skippedBytes; f.skipped <= f.skip {
+	f.skipped += 1 + int(to-from)/skippedBytes
+	if f.skipped <= f.skip {
 		return
 	}
 	f.skipped = 0

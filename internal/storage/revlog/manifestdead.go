@@ -100,7 +100,8 @@ func readDead(c *decode.Cursor, records int64) (Dead, error) {
 		}
 		size = len(from) - len(c.B)
 	case formBits:
-		if size = 1 + int(records+7)/8; size > len(from) || !bitsOf(from[1:size], d.count, records) {
+		size = 1 + int(records+7)/8
+		if size > len(from) || !bitsOf(from[1:size], d.count, records) {
 			return Dead{}, fmt.Errorf("the bits of %d dead records in %d are malformed", d.count, records)
 		}
 		c.B = from[size:]
@@ -191,7 +192,8 @@ func (d Dead) wordRuns() iter.Seq2[int, int] {
 				rest := word >> at
 				if from >= 0 { // find its end
 					n := min(bits.TrailingZeros64(^rest), 64-at)
-					if at += n; at == 64 {
+					at += n
+					if at == 64 {
 						break
 					}
 					if !yield(from, w*64+at) {

@@ -159,7 +159,8 @@ func TestCaptureIsOfItsMoment(t *testing.T) {
 	}
 	calls := 0
 	_, err := m.log.Reclaim(context.Background(), 0.01, func(int) {
-		if calls++; calls == 1 {
+		calls++
+		if calls == 1 {
 			m.killOld(m.main) // these arrive during the rewrite
 		}
 	})

@@ -153,7 +153,8 @@ func (r *metaReader) fromSegment(src *source, dead *marks, feed chan<- metaItem)
 	)
 	all := base.Revision{Main: 1<<63 - 1, Sub: 1<<63 - 1}
 	_, err := src.scan(next, all, func(rec Record) bool {
-		if next++; dead.has(next - 1) {
+		next++
+		if dead.has(next - 1) {
 			return true
 		}
 		m := rec.Meta

@@ -129,7 +129,8 @@ func (w *MetaWalk) loaded(g *segment) bool {
 	if w.aheadOf != info.ID {
 		return true // the segment was replaced meanwhile; the caller retries with the new one
 	}
-	if w.side, w.sideLast = side, info.Last; side == nil {
+	w.side, w.sideLast = side, info.Last
+	if side == nil {
 		w.plain = info.ID
 	}
 	return true

@@ -130,7 +130,8 @@ func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 	case full: // merging frees almost nothing
 		return run{}, nil
 	default:
-		if from = c.outdated(l.opts.Keys); from >= 0 {
+		from = c.outdated(l.opts.Keys)
+		if from >= 0 {
 			from, n = c.widen(from)
 		} else {
 			from, n = c.smallRun()

@@ -138,7 +138,8 @@ func peekRecord(b []byte) (payload int, err error) {
 		if c >= 0x80 {
 			continue
 		}
-		if numbers--; numbers > 0 {
+		numbers--
+		if numbers > 0 {
 			last = i + 1
 			continue
 		}

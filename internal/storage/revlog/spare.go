@@ -218,7 +218,8 @@ func (l *Log) rewriteFile(size int64) (*segFile, error) {
 	if err := l.renewSpares(); err != nil {
 		return nil, err
 	}
-	if sf = l.popSpare(size); sf == nil {
+	sf = l.popSpare(size)
+	if sf == nil {
 		return nil, err
 	}
 	l.mu.Lock()

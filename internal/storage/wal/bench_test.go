@@ -104,7 +104,8 @@ func benchmarkReadEntries(b *testing.B, opts Options) {
 	for b.Loop() {
 		got, err := w.ReadEntries(lo, lo+1000, 1<<20)
 		must(b, err)
-		if lo += base.Index(len(got)); lo > 9000 {
+		lo += base.Index(len(got))
+		if lo > 9000 {
 			lo = 1
 		}
 	}

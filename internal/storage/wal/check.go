@@ -81,7 +81,8 @@ type typeCheck struct {
 }
 
 func (c *typeCheck) check(f frame) (err error) {
-	if c.records++; c.records == 2 {
+	c.records++
+	if c.records == 2 {
 		c.metadata = bytes.Clone(f.data)
 	}
 	if err := checkPlace(f.kind, c.records); err != nil {

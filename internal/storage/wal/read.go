@@ -115,7 +115,8 @@ func (r *entryReader) read(part segmentRead) error {
 		if err != nil {
 			return err
 		}
-		if r.bytes += uint64(len(rec.data)); r.bytes > r.maxBytes && len(r.entries) > 0 {
+		r.bytes += uint64(len(rec.data))
+		if r.bytes > r.maxBytes && len(r.entries) > 0 {
 			r.full = true
 			return nil
 		}

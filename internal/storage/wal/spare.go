@@ -168,7 +168,8 @@ func (s *spare) take() (file vfs.File, name string, size int64, err error) {
 			s.requestLocked()
 		case failed:
 			file, err = nil, s.state.err
-			if again = !retried; again {
+			again = !retried
+			if again {
 				s.requestLocked()
 			}
 		case closed:

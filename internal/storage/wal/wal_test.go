@@ -158,7 +158,8 @@ func TestOnlyNewsIsSynced(t *testing.T) {
 		}
 	}
 	syncs = 0
-	if must(t, w.SaveSnapshot(5, 1, voters(1))); syncs != 1 {
+	must(t, w.SaveSnapshot(5, 1, voters(1)))
+	if syncs != 1 {
 		t.Errorf("snapshot: %d syncs", syncs)
 	}
 	_, r := mustReopen(t, &w, opts, Position{})

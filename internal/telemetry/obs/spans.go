@@ -73,7 +73,8 @@ func describeRange(r *wire.RangeRequest) []attribute.KeyValue {
 func describeTxn(r *wire.TxnRequest) []attribute.KeyValue {
 	compared := ""
 	for i := range r.Compare {
-		if compared = printable(r.Compare[i].Key); compared != "" {
+		compared = printable(r.Compare[i].Key)
+		if compared != "" {
 			break
 		}
 	}

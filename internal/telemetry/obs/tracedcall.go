@@ -171,7 +171,8 @@ func number(message []byte, field protowire.Number) uint64 {
 			v, _ := protowire.ConsumeVarint(message)
 			return v
 		}
-		if n = protowire.ConsumeFieldValue(num, typ, message); n < 0 {
+		n = protowire.ConsumeFieldValue(num, typ, message)
+		if n < 0 {
 			return 0
 		}
 		message = message[n:]

@@ -105,7 +105,8 @@ func (r *Recorder) Add(s *Sample) {
 	defer r.mu.Unlock()
 	r.noteEventsLocked(r.hour.last, s)
 	r.hour.add(s)
-	if r.samples++; r.samples%int(r.day.step/Step) == 0 {
+	r.samples++
+	if r.samples%int(r.day.step/Step) == 0 {
 		r.day.add(s)
 	}
 }

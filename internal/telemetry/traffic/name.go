@@ -17,7 +17,8 @@ func ClientName(user string, p *peer.Peer) string {
 	if host, _, err := net.SplitHostPort(name); err == nil {
 		name = host
 	}
-	if user = cmp.Or(user, CommonName(p)); user != "" {
+	user = cmp.Or(user, CommonName(p))
+	if user != "" {
 		name = user + "@" + name
 	}
 	return safetext.Key([]byte(name))

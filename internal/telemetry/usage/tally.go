@@ -76,7 +76,8 @@ func add(g *keelsonv1.UsageGroup, s Sizes) {
 func (t *Tally) enter(key []byte) {
 	start, name, kind := t.group(key)
 	t.start = append(t.start[:0], start...)
-	if t.current = t.groups[string(name)]; t.current != nil {
+	t.current = t.groups[string(name)]
+	if t.current != nil {
 		return
 	}
 	if len(t.groups) >= maxCounted {
@@ -112,7 +113,8 @@ func (t *Tally) addKey(key []byte, s Sizes) {
 	}
 	g := &keelsonv1.UsageGroup{Name: safetext.Key(key)}
 	add(g, s)
-	if t.keys = append(t.keys, g); len(t.keys) >= 2*t.largest {
+	t.keys = append(t.keys, g)
+	if len(t.keys) >= 2*t.largest {
 		slices.SortFunc(t.keys, mostBytes)
 		t.keys = t.keys[:t.largest]
 		last := t.keys[t.largest-1]

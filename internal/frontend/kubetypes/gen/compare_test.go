@@ -60,7 +60,8 @@ func filler(seed int64, nilChance float64) *randfill.Filler {
 func twoLevels[T any]() func(*T, randfill.Continue) {
 	depth := 0
 	return func(v *T, c randfill.Continue) {
-		if depth++; depth <= 2 {
+		depth++
+		if depth <= 2 {
 			c.FillNoCustom(v)
 		}
 		depth--
@@ -126,7 +127,8 @@ func TestSnapshot(t *testing.T) {
 			counts[fmt.Sprint(err)]++
 		}
 	}
-	if t.Log(counts); counts["protobuf"] == 0 {
+	t.Log(counts)
+	if counts["protobuf"] == 0 {
 		t.Error("the snapshot has no objects")
 	}
 }

@@ -169,7 +169,8 @@ func (m *Manager) tryCleanUp(ctx context.Context) error {
 	}
 	repository := m.repository()
 	merged, failed := repository.Merge(ctx, c, m.Clock.Now())
-	if m.counted("merge", failed); merged > 0 {
+	m.counted("merge", failed)
+	if merged > 0 {
 		if c, err = backup.ReadCatalog(ctx, m.Store); err != nil {
 			return m.counted("list", err)
 		}

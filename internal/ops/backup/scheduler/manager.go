@@ -165,7 +165,8 @@ func (j *job) end(now time.Time, pause time.Duration, err error) time.Duration {
 		pause += time.Duration(now.UnixNano()) % (pause/4 + 1) // clusters that fail together try at different times
 		j.failures++
 	}
-	if j.next = now.Add(pause); j.again {
+	j.next = now.Add(pause)
+	if j.again {
 		j.next = now
 	}
 	return pause

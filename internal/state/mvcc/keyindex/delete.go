@@ -139,7 +139,8 @@ func (d *deleter) leaf(k *child, which []uint8) (err error) {
 		s := makeSlot(Entry{Mod: rev, Tombstone: true})
 		s.setNewest(h.push(was.newest(), was.main, was.sub, false))
 		n.setLease(i, 0, n.items())
-		if k.live--; many {
+		k.live--
+		if many {
 			d.slots[i] = s
 		} else {
 			n.setSlot(i, s)

@@ -108,19 +108,23 @@ func readSlot(b []byte, s *slot) int {
 		main, at = restOfUvarint(b, main, at)
 	}
 	age := uint64(b[at])
-	if at++; age >= 0x80 {
+	at++
+	if age >= 0x80 {
 		age, at = restOfUvarint(b, age, at)
 	}
 	version := uint64(b[at])
-	if at++; version >= 0x80 {
+	at++
+	if version >= 0x80 {
 		version, at = restOfUvarint(b, version, at)
 	}
 	sub := uint64(b[at])
-	if at++; sub >= 0x80 {
+	at++
+	if sub >= 0x80 {
 		sub, at = restOfUvarint(b, sub, at)
 	}
 	link := uint64(b[at])
-	if at++; link >= 0x80 {
+	at++
+	if link >= 0x80 {
 		link, at = restOfUvarint(b, link, at)
 	}
 	s.main, s.create, s.version = int64(main), int64(main-age), int64(version)

@@ -161,7 +161,8 @@ func TestSlotEncoding(t *testing.T) {
 			t.Fatalf("%+v is read as %+v, %d of %d bytes, expected %d", s, got, n, len(b), slotBytes(&s))
 		}
 		l := deltas(nil).with(7, &s)
-		if l.slot(l.of(7), &got); got != s || l.of(8) >= 0 {
+		l.slot(l.of(7), &got)
+		if got != s || l.of(8) >= 0 {
 			t.Fatalf("%+v is read as %+v from its delta", s, got)
 		}
 	}

@@ -53,7 +53,8 @@ func randomModel(r *rand.Rand, n int, makeKey func(*rand.Rand) string) model {
 	m := model{}
 	for i := range n {
 		e := Entry{Mod: base.Revision{Main: int64(i + 2), Sub: int64(r.IntN(3))}}
-		if e.Tombstone = r.IntN(5) == 0; !e.Tombstone {
+		e.Tombstone = r.IntN(5) == 0
+		if !e.Tombstone {
 			e.Create, e.Version, e.Lease = int64(1+r.IntN(i+1)), int64(1+r.IntN(5)), base.LeaseID(r.IntN(2)*r.IntN(99))
 		}
 		m.put(makeKey(r), e)

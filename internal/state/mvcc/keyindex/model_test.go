@@ -184,7 +184,8 @@ func compareFirst(r Root, lo, hi []byte, o Order, live []Entry) error {
 	selected, equal := 0, 0
 	for _, e := range live {
 		if v := e.Number(o.By); o.Min <= v && v <= o.Max {
-			if selected++; v == first {
+			selected++
+			if v == first {
 				equal++
 			} else if v > first == o.Descend {
 				return fmt.Errorf("First(%+v) is %+v, but there is %+v", o, got, e)
@@ -303,7 +304,8 @@ func runModel(seed uint64, steps int, makeKey func(*rand.Rand) string) error {
 	main, sub := int64(1), int64(0)
 	deletes := 10 + r.IntN(40) // per cent
 	for step := range steps {
-		if sub++; r.IntN(3) > 0 {
+		sub++
+		if r.IntN(3) > 0 {
 			main, sub = main+1, 0
 		}
 		if r.IntN(200) == 0 {
@@ -394,7 +396,8 @@ func deleteBoth(tree *Tree, m model, lo, hi []byte, main, sub int64, most, strid
 		if !inRange(key, lo, hi) || stride > 0 && i%stride != 0 {
 			continue
 		}
-		if listed = append(listed, key); m[key+"\x00"] == nil {
+		listed = append(listed, key)
+		if m[key+"\x00"] == nil {
 			listed = append(listed, key+"\x00")
 		}
 		if k := m[key]; !k.latest.Tombstone && len(want) < most {

@@ -63,7 +63,8 @@ func (t *Tree) Locate(key []byte) Cursor {
 		t.path = append(t.path, i)
 		n = n.children[i].n
 	}
-	if s.at, s.Found = n.dir().search(n.body, key); s.Found {
+	s.at, s.Found = n.dir().search(n.body, key)
+	if s.Found {
 		s.Entry = n.entry(s.at)
 	}
 	return s

@@ -276,7 +276,8 @@ func TestCrash(t *testing.T) {
 				after := *s
 				after.disk = s.disk.CrashClone(mode, uint64(n*10+i))
 				keys := after.start(fileSource).Keys()
-				if after.canRead(keys, files...); r != nil {
+				after.canRead(keys, files...)
+				if r != nil {
 					after.canRead(keys, s.encrypt(r.Keys()))
 				}
 				crashes++
