@@ -195,21 +195,50 @@ func configFrom(file []byte) (*Config, error) {
 func defaults() Config {
 	d := config.Default()
 	return Config{
-		Name: d.Name, SnapshotCount: d.Raft.SnapshotCount, SnapshotCatchUpEntries: d.Raft.SnapshotCatchUpEntries,
-		MaxSnapFiles: d.Storage.MaxSnapshots, MaxWalFiles: d.Storage.MaxWALs,
-		TickMs: d.Raft.HeartbeatMs, ElectionMs: d.Raft.ElectionMs, InitialElectionTickAdvance: d.Raft.InitialTickAdvance, PreVote: d.Raft.PreVote,
-		AutoCompactionMode: d.Compaction.Mode, AutoCompactionRetention: d.Compaction.Retention,
-		MaxTxnOps: d.Limits.MaxTxnOps, MaxRequestBytes: d.Limits.MaxRequestBytes, MaxConcurrentStreams: d.Limits.MaxConcurrentStreams,
-		ListenPeerUrls: d.Listen.Peer, ListenClientUrls: d.Listen.Client, AdvertisePeerUrls: d.Advertise.Peer, AdvertiseClientUrls: d.Advertise.Client,
-		SelfSignedCertValidity: d.TLS.SelfSignedYears, TlsMinVersion: d.TLS.MinVersion,
-		ClusterState: d.Cluster.State, InitialCluster: d.Cluster.Initial, InitialClusterToken: d.Cluster.Token,
-		StrictReconfigCheck: d.Cluster.StrictReconfig, MaxLearners: d.Cluster.MaxLearners, DowngradeCheckTime: d.Cluster.DowngradeCheck,
-		GRPCKeepAliveMinTime: d.GRPC.KeepAliveMinTime, GRPCKeepAliveInterval: d.GRPC.KeepAliveInterval, GRPCKeepAliveTimeout: d.GRPC.KeepAliveTimeout,
-		EnableGRPCGateway: d.GRPC.Gateway,
-		AuthToken:         d.Auth.Token, AuthTokenTTL: d.Auth.TokenTTLSecs, BcryptCost: d.Auth.BcryptCost,
-		CompactHashCheckTime: d.Checks.CompactHash, WarningApplyDuration: d.Warn.Apply, WarningUnaryRequestDuration: d.Warn.UnaryRequest,
-		Metrics: d.HTTP.Metrics, DistributedTracingAddress: d.Tracing.Address, DistributedTracingServiceName: d.Tracing.ServiceName,
-		Logger: "zap", LogLevel: d.Log.Level, LogFormat: d.Log.Format, LogOutputs: d.Log.Outputs, LogRotationConfigJSON: d.Log.RotationJSON,
+		Name:                          d.Name,
+		SnapshotCount:                 d.Raft.SnapshotCount,
+		SnapshotCatchUpEntries:        d.Raft.SnapshotCatchUpEntries,
+		MaxSnapFiles:                  d.Storage.MaxSnapshots,
+		MaxWalFiles:                   d.Storage.MaxWALs,
+		TickMs:                        d.Raft.HeartbeatMs,
+		ElectionMs:                    d.Raft.ElectionMs,
+		InitialElectionTickAdvance:    d.Raft.InitialTickAdvance,
+		PreVote:                       d.Raft.PreVote,
+		AutoCompactionMode:            d.Compaction.Mode,
+		AutoCompactionRetention:       d.Compaction.Retention,
+		MaxTxnOps:                     d.Limits.MaxTxnOps,
+		MaxRequestBytes:               d.Limits.MaxRequestBytes,
+		MaxConcurrentStreams:          d.Limits.MaxConcurrentStreams,
+		ListenPeerUrls:                d.Listen.Peer,
+		ListenClientUrls:              d.Listen.Client,
+		AdvertisePeerUrls:             d.Advertise.Peer,
+		AdvertiseClientUrls:           d.Advertise.Client,
+		SelfSignedCertValidity:        d.TLS.SelfSignedYears,
+		TlsMinVersion:                 d.TLS.MinVersion,
+		ClusterState:                  d.Cluster.State,
+		InitialCluster:                d.Cluster.Initial,
+		InitialClusterToken:           d.Cluster.Token,
+		StrictReconfigCheck:           d.Cluster.StrictReconfig,
+		MaxLearners:                   d.Cluster.MaxLearners,
+		DowngradeCheckTime:            d.Cluster.DowngradeCheck,
+		GRPCKeepAliveMinTime:          d.GRPC.KeepAliveMinTime,
+		GRPCKeepAliveInterval:         d.GRPC.KeepAliveInterval,
+		GRPCKeepAliveTimeout:          d.GRPC.KeepAliveTimeout,
+		EnableGRPCGateway:             d.GRPC.Gateway,
+		AuthToken:                     d.Auth.Token,
+		AuthTokenTTL:                  d.Auth.TokenTTLSecs,
+		BcryptCost:                    d.Auth.BcryptCost,
+		CompactHashCheckTime:          d.Checks.CompactHash,
+		WarningApplyDuration:          d.Warn.Apply,
+		WarningUnaryRequestDuration:   d.Warn.UnaryRequest,
+		Metrics:                       d.HTTP.Metrics,
+		DistributedTracingAddress:     d.Tracing.Address,
+		DistributedTracingServiceName: d.Tracing.ServiceName,
+		Logger:                        "zap",
+		LogLevel:                      d.Log.Level,
+		LogFormat:                     d.Log.Format,
+		LogOutputs:                    d.Log.Outputs,
+		LogRotationConfigJSON:         d.Log.RotationJSON,
 	}
 }
 
@@ -235,8 +264,15 @@ type urlField struct {
 
 func (f *fileForm) urls() []urlField {
 	return []urlField{
-		{&f.ListenPeer, &f.ListenPeerUrls}, {&f.ListenClient, &f.ListenClientUrls}, {&f.ListenHTTP, &f.ListenClientHttpUrls},
-		{&f.ListenMetrics, &f.ListenMetricsUrls}, {&f.AdvertisePeer, &f.AdvertisePeerUrls}, {&f.AdvertiseClient, &f.AdvertiseClientUrls},
+		{&f.ListenPeer, &f.ListenPeerUrls},
+		{&f.ListenClient, &f.ListenClientUrls},
+		{&f.ListenHTTP, &f.ListenClientHttpUrls},
+		{
+			&f.ListenMetrics,
+			&f.ListenMetricsUrls,
+		},
+		{&f.AdvertisePeer, &f.AdvertisePeerUrls},
+		{&f.AdvertiseClient, &f.AdvertiseClientUrls},
 	}
 }
 
@@ -257,8 +293,15 @@ type tlsFiles struct {
 func (t tlsFiles) into(info *transport.TLSInfo, auto *bool) {
 	*auto = t.AutoTLS
 	*info = transport.TLSInfo{
-		CertFile: t.CertFile, KeyFile: t.KeyFile, ClientCertFile: t.ClientCertFile, ClientKeyFile: t.ClientKeyFile, ClientCertAuth: t.ClientCertAuth,
-		TrustedCAFile: t.TrustedCAFile, AllowedCNs: t.AllowedCNs, AllowedHostnames: t.AllowedHostnames, SkipClientSANVerify: t.SkipSANVerify,
+		CertFile:            t.CertFile,
+		KeyFile:             t.KeyFile,
+		ClientCertFile:      t.ClientCertFile,
+		ClientKeyFile:       t.ClientKeyFile,
+		ClientCertAuth:      t.ClientCertAuth,
+		TrustedCAFile:       t.TrustedCAFile,
+		AllowedCNs:          t.AllowedCNs,
+		AllowedHostnames:    t.AllowedHostnames,
+		SkipClientSANVerify: t.SkipSANVerify,
 	}
 }
 

@@ -38,7 +38,10 @@ func TestEncryptionKey(t *testing.T) {
 		}
 		<-e.Server.ReadyNotify()
 		e.Close()
-		if b, err := os.ReadFile(filepath.Join(dir, "member", "keyring")); err != nil || !strings.Contains(string(b), `"key":"id"`) {
+		if b, err := os.ReadFile(
+			filepath.Join(dir, "member", "keyring"),
+		); err != nil ||
+			!strings.Contains(string(b), `"key":"id"`) {
 			t.Errorf("%s: keyring %q, error %v", source, b, err)
 		}
 	}

@@ -61,7 +61,13 @@ func StartEtcd(in *Config) (*Etcd, error) {
 	if err != nil {
 		return nil, err
 	}
-	sys := app.System{Stderr: os.Stderr, FS: vfs.OS{}, Clock: clock.Real{}, Environ: os.Environ(), RunProgram: keyring.RunProgram}
+	sys := app.System{
+		Stderr:     os.Stderr,
+		FS:         vfs.OS{},
+		Clock:      clock.Real{},
+		Environ:    os.Environ(),
+		RunProgram: keyring.RunProgram,
+	}
 	if e.cfg.InMemory {
 		sys.FS = memfs.NewMem()
 	}

@@ -102,7 +102,8 @@ func checkContainer(t *testing.T, c container, vars map[string]string) []string 
 	}
 	for what, p := range map[string]probe{"startup": c.StartupProbe, "liveness": c.LivenessProbe, "readiness": c.ReadinessProbe} {
 		want := map[string][]string{"startup": {"/livez", "/readyz"}, "liveness": {"/livez"}, "readiness": {"/readyz"}}[what]
-		if !slices.Contains(want, p.HTTPGet.Path) || names[p.HTTPGet.Port] != 2381 || p.PeriodSeconds == 0 || p.TimeoutSeconds == 0 {
+		if !slices.Contains(want, p.HTTPGet.Path) || names[p.HTTPGet.Port] != 2381 || p.PeriodSeconds == 0 ||
+			p.TimeoutSeconds == 0 {
 			t.Errorf("the %s probe is %+v", what, p)
 		}
 	}
@@ -130,7 +131,8 @@ func TestStaticPod(t *testing.T) {
 		}
 	}
 	into(t, pod.Spec, &spec)
-	if !spec.HostNetwork || len(spec.Containers) != 1 || pod.Metadata.Labels["component"] != "etcd" || pod.Metadata.Labels["tier"] != "control-plane" {
+	if !spec.HostNetwork || len(spec.Containers) != 1 || pod.Metadata.Labels["component"] != "etcd" ||
+		pod.Metadata.Labels["tier"] != "control-plane" {
 		t.Errorf("kubeadm would not find this pod: %+v", pod)
 	}
 	args := checkContainer(t, spec.Containers[0], nil)
@@ -197,7 +199,8 @@ func TestStatefulSet(t *testing.T) {
 		args := checkContainer(t, spec.Template.Spec.Containers[0], map[string]string{"POD_NAME": pod})
 		url := "http://" + pod + "." + spec.ServiceName + ":2380"
 		if !slices.ContainsFunc(args, func(a string) bool {
-			return strings.HasPrefix(a, "--initial-cluster=") && slices.Contains(strings.Split(a[len("--initial-cluster="):], ","), pod+"="+url)
+			return strings.HasPrefix(a, "--initial-cluster=") &&
+				slices.Contains(strings.Split(a[len("--initial-cluster="):], ","), pod+"="+url)
 		}) || !slices.Contains(args, "--initial-advertise-peer-urls="+url) {
 			t.Errorf("%s is not a member with its own URL: %q", pod, args)
 		}

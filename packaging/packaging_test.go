@@ -92,7 +92,11 @@ func TestUnit(t *testing.T) {
 	}
 	// The file overrides Environment=.
 	env := variables(t, "systemd/etcd.env", false)
-	c := parse(t, strings.Fields(u["Service/ExecStart"][0])[1:], append(slices.Clone(env), "NOTIFY_SOCKET=/run/systemd/notify"))
+	c := parse(
+		t,
+		strings.Fields(u["Service/ExecStart"][0])[1:],
+		append(slices.Clone(env), "NOTIFY_SOCKET=/run/systemd/notify"),
+	)
 	if c.Name != "m1" || c.DataDir != "/var/lib/"+u["Service/StateDirectory"][0] {
 		t.Errorf("the file configures member %q in %q", c.Name, c.DataDir)
 	}
@@ -109,7 +113,12 @@ func TestUnit(t *testing.T) {
 	// counts, for the parser the first one.
 	env = variables(t, "systemd/etcd.env", true)
 	slices.Reverse(env)
-	if c := parse(t, nil, env); strings.Count(c.Cluster.Initial, ",") != 2 || !strings.Contains(c.Cluster.Initial, c.Advertise.Peer.String()) {
+	if c := parse(
+		t,
+		nil,
+		env,
+	); strings.Count(c.Cluster.Initial, ",") != 2 ||
+		!strings.Contains(c.Cluster.Initial, c.Advertise.Peer.String()) {
 		t.Errorf("the lines for three members make the cluster %s", c.Cluster.Initial)
 	}
 }

@@ -86,7 +86,13 @@ func run(ctx context.Context, dir, bin string, keys, size int, join bool) error 
 // du counts all keys with the etcdctl beside the server binary.
 func (b *bench) du(ctx context.Context) error {
 	begin := time.Now()
-	out, err := exec.CommandContext(ctx, filepath.Join(filepath.Dir(b.bin), "etcdctl"), "--endpoints", b.m.ClientURL, "du").CombinedOutput()
+	out, err := exec.CommandContext(
+		ctx,
+		filepath.Join(filepath.Dir(b.bin), "etcdctl"),
+		"--endpoints",
+		b.m.ClientURL,
+		"du",
+	).CombinedOutput()
 	if err != nil {
 		fmt.Printf("du failed: %v: %s\n", err, out) // etcd has none
 		return nil
@@ -152,8 +158,13 @@ func (b *bench) memory(context.Context) error {
 		}
 		return nil
 	})
-	fmt.Printf("memory                  %8.1f MB anonymous (%.0f bytes a key), %.1f MB with mapped files; %.2f GB of files\n",
-		load.MB(s.Anonymous), float64(s.Anonymous)/float64(b.keys), load.MB(s.Resident), float64(disk)/1e9)
+	fmt.Printf(
+		"memory                  %8.1f MB anonymous (%.0f bytes a key), %.1f MB with mapped files; %.2f GB of files\n",
+		load.MB(s.Anonymous),
+		float64(s.Anonymous)/float64(b.keys),
+		load.MB(s.Resident),
+		float64(disk)/1e9,
+	)
 	return err
 }
 
@@ -185,12 +196,25 @@ func (b *bench) lists(ctx context.Context) error {
 
 // measure runs a request from some clients and prints its latency and the
 // server's processor time.
-func (b *bench) measure(ctx context.Context, name string, clients int, length time.Duration, request func(context.Context) error) error {
+func (b *bench) measure(
+	ctx context.Context,
+	name string,
+	clients int,
+	length time.Duration,
+	request func(context.Context) error,
+) error {
 	before, err := b.m.CPU()
 	if err != nil {
 		return err
 	}
-	res, err := load.Closed(ctx, clients, 0, length, func(ctx context.Context, _ int) (int, error) { return 0, request(ctx) }, func() error { return nil })
+	res, err := load.Closed(
+		ctx,
+		clients,
+		0,
+		length,
+		func(ctx context.Context, _ int) (int, error) { return 0, request(ctx) },
+		func() error { return nil },
+	)
 	if err != nil {
 		return err
 	}
@@ -226,7 +250,12 @@ func (b *bench) restart(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("healthy after a kill    %8.2f s, %.2f s CPU, peak %.0f MB with mapped files\n", took.Seconds(), cpu.Seconds(), load.MB(peak))
+	fmt.Printf(
+		"healthy after a kill    %8.2f s, %.2f s CPU, peak %.0f MB with mapped files\n",
+		took.Seconds(),
+		cpu.Seconds(),
+		load.MB(peak),
+	)
 	if res.Count != int64(b.keys) {
 		return fmt.Errorf("%d keys after the restart, want %d", res.Count, b.keys)
 	}

@@ -53,8 +53,13 @@ func (b *bench) fill(ctx context.Context) error {
 			to, last, last*float64(b.size)/1e6, load.Us(after-cpu)/float64(to-from), load.MB(s.Anonymous), proc.LoadAverage())
 	}
 	took := time.Since(begin)
-	fmt.Printf("fill                    %8.1f s   %.0f keys/s  server CPU %.1f us/key   last tenth at %.0f %% of the first\n",
-		took.Seconds(), float64(b.keys)/took.Seconds(), load.Us(all)/float64(b.keys), 100*last/first)
+	fmt.Printf(
+		"fill                    %8.1f s   %.0f keys/s  server CPU %.1f us/key   last tenth at %.0f %% of the first\n",
+		took.Seconds(),
+		float64(b.keys)/took.Seconds(),
+		load.Us(all)/float64(b.keys),
+		100*last/first,
+	)
 	return nil
 }
 
@@ -105,10 +110,18 @@ func (b *bench) compaction(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("compaction              %8.2f s for %d dead records; put p50 / p99 %.2f / %.2f ms quiet, %.2f / %.2f ms meanwhile (p99 x%.2f)\n",
-		took.Seconds(), b.keys/20,
-		load.Ms(load.Quantile(quiet, 0.5)), load.Ms(load.Quantile(quiet, 0.99)), load.Ms(load.Quantile(busy, 0.5)), load.Ms(load.Quantile(busy, 0.99)),
-		float64(load.Quantile(busy, 0.99))/float64(load.Quantile(quiet, 0.99)))
+	fmt.Printf(
+		"compaction              %8.2f s for %d dead records; put p50 / p99 %.2f / %.2f ms quiet, %.2f / %.2f ms meanwhile (p99 x%.2f)\n",
+		took.Seconds(),
+		b.keys/20,
+		load.Ms(
+			load.Quantile(quiet, 0.5),
+		),
+		load.Ms(load.Quantile(quiet, 0.99)),
+		load.Ms(load.Quantile(busy, 0.5)),
+		load.Ms(load.Quantile(busy, 0.99)),
+		float64(load.Quantile(busy, 0.99))/float64(load.Quantile(quiet, 0.99)),
+	)
 	return nil
 }
 

@@ -57,7 +57,11 @@ func (t *trial) awaitMiddle(ctx context.Context) error {
 
 // awaitBeginning waits until the files of the interrupted transfer are deleted.
 func (t *trial) awaitBeginning(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, time.Minute, errors.New("the files of an interrupted transfer are still there after a minute"))
+	ctx, cancel := context.WithTimeoutCause(
+		ctx,
+		time.Minute,
+		errors.New("the files of an interrupted transfer are still there after a minute"),
+	)
 	defer cancel()
 	for len(t.received()) >= 3 {
 		if err := sleep(ctx, 5*time.Millisecond); err != nil {

@@ -50,10 +50,20 @@ func main() {
 	flag.IntVar(&o.rate, "rate", 200, "puts per second while the member catches up")
 	flag.IntVar(&o.putSize, "put-size", 512, "bytes of a value of those")
 	flag.DurationVar(&o.window, "window", 10*time.Second, "time for which puts are measured before and after")
-	flag.StringVar(&o.apart, "apart", "", "as if the member were on a machine of its own: its data under this directory (another disk, /dev/shm), its priority the lowest")
+	flag.StringVar(
+		&o.apart,
+		"apart",
+		"",
+		"as if the member were on a machine of its own: its data under this directory (another disk, /dev/shm), its priority the lowest",
+	)
 	flag.IntVar(&o.kills, "kills", 0, "how often a transfer is interrupted by killing the member that receives it")
 	flag.BoolVar(&o.killSender, "kill-sender", false, "kill the sender every second time")
-	flag.IntVar(&o.catchUpEntries, "entries", 500, "entries of the log that are kept for members that lag; many of them: it catches up from the log")
+	flag.IntVar(
+		&o.catchUpEntries,
+		"entries",
+		500,
+		"entries of the log that are kept for members that lag; many of them: it catches up from the log",
+	)
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs")
 	flag.Parse()
 	os.Exit(proc.Main("catchup", o.keep, o.run))
@@ -63,9 +73,18 @@ func (o *options) run(ctx context.Context, dir string) error {
 	if err := o.checkRoom(dir); err != nil {
 		return err
 	}
-	fmt.Printf("3 members; one is away while %.1f GB are written in values of %d B (snapshot-count %d, snapshot-catchup-entries %d),\n",
-		o.gb, o.size, snapshotCount, o.catchUpEntries)
-	fmt.Printf("then catches up while the leader is given %d puts of %d B per second. Latency counts from when a put was due.\n", o.rate, o.putSize)
+	fmt.Printf(
+		"3 members; one is away while %.1f GB are written in values of %d B (snapshot-count %d, snapshot-catchup-entries %d),\n",
+		o.gb,
+		o.size,
+		snapshotCount,
+		o.catchUpEntries,
+	)
+	fmt.Printf(
+		"then catches up while the leader is given %d puts of %d B per second. Latency counts from when a put was due.\n",
+		o.rate,
+		o.putSize,
+	)
 	if o.apart != "" {
 		fmt.Println("The member's data are on a file system of their own, and it runs at the lowest priority.")
 	}

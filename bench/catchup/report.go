@@ -46,7 +46,13 @@ func (r *report) print(o *options) {
 	if r.snapshots == 0 {
 		how = "! WITHOUT a snapshot, from the log"
 	}
-	fmt.Printf("  %-26s %.1f s from the start of its process, %.0f MB/s, %s\n", "caught up after", took.Seconds(), o.gb*1e3/took.Seconds(), how)
+	fmt.Printf(
+		"  %-26s %.1f s from the start of its process, %.0f MB/s, %s\n",
+		"caught up after",
+		took.Seconds(),
+		o.gb*1e3/took.Seconds(),
+		how,
+	)
 
 	fmt.Printf("  %-26s %8s %8s %8s %8s %8s %8s\n", "puts at the leader, ms", "p50", "p90", "p99", "max", "puts", "failed")
 	var before, during time.Duration
@@ -59,7 +65,16 @@ func (r *report) print(o *options) {
 	} {
 		d, failed := r.between(w.from, w.to)
 		*w.p99 = load.Quantile(d, 0.99)
-		fmt.Printf("    %-24s %8.2f %8.2f %8.2f %8.2f %8d %8d\n", w.name, load.Ms(load.Median(d)), load.Ms(load.Quantile(d, 0.9)), load.Ms(*w.p99), load.Ms(load.Quantile(d, 1)), len(d), failed)
+		fmt.Printf(
+			"    %-24s %8.2f %8.2f %8.2f %8.2f %8d %8d\n",
+			w.name,
+			load.Ms(load.Median(d)),
+			load.Ms(load.Quantile(d, 0.9)),
+			load.Ms(*w.p99),
+			load.Ms(load.Quantile(d, 1)),
+			len(d),
+			failed,
+		)
 	}
 	ratio := float64(during) / float64(before)
 	verdict := "met"

@@ -76,8 +76,17 @@ func (o *options) run(ctx context.Context, dir string) error {
 			return fmt.Errorf("fill %s: %w", s.name, err)
 		}
 	}
-	fmt.Printf("Two clusters of 3 members and their clients on one machine of %d CPUs; values of %d B over %d keys;\n", runtime.NumCPU(), o.size, o.keys)
-	fmt.Printf("%d turns of %s per system and load, taken alternately. CPU: all members together, and the part of\n", o.rounds, o.turn)
+	fmt.Printf(
+		"Two clusters of 3 members and their clients on one machine of %d CPUs; values of %d B over %d keys;\n",
+		runtime.NumCPU(),
+		o.size,
+		o.keys,
+	)
+	fmt.Printf(
+		"%d turns of %s per system and load, taken alternately. CPU: all members together, and the part of\n",
+		o.rounds,
+		o.turn,
+	)
 	fmt.Printf("it that the leader used. Memory: the largest member.\n\n")
 	printHead()
 	for _, w := range workloads {
@@ -91,6 +100,9 @@ func (o *options) run(ctx context.Context, dir string) error {
 		}
 		printRows(w, systems, rows)
 	}
-	fmt.Printf("\n%.0f s in all. Fractions compare Keelson with etcd; a system's worst and best turn stand behind its throughput.\n", time.Since(begin).Seconds())
+	fmt.Printf(
+		"\n%.0f s in all. Fractions compare Keelson with etcd; a system's worst and best turn stand behind its throughput.\n",
+		time.Since(begin).Seconds(),
+	)
 	return nil
 }

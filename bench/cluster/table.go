@@ -90,14 +90,30 @@ func printRow(name string, r *row, kinds []int) {
 	rate := r.rate() // sorts
 	for n, k := range kinds {
 		t := r.took[k]
-		latency := fmt.Sprintf("%8.2f %8.2f %8.2f", load.Ms(load.Quantile(t, 0.5)), load.Ms(load.Quantile(t, 0.99)), load.Ms(load.Quantile(t, 0.999)))
+		latency := fmt.Sprintf(
+			"%8.2f %8.2f %8.2f",
+			load.Ms(load.Quantile(t, 0.5)),
+			load.Ms(load.Quantile(t, 0.99)),
+			load.Ms(load.Quantile(t, 0.999)),
+		)
 		if n > 0 {
 			fmt.Printf("  %-8s %8s %15s %s\n", "", "", "its puts", latency)
 			continue
 		}
-		fmt.Printf("  %-8s %8.0f %15s %s  %9.1f %9.1f %9.1f  %9.0f %9.0f\n", name, rate,
-			fmt.Sprintf("(%.0f-%.0f)", r.rates[0], r.rates[len(r.rates)-1]), latency,
-			r.perRequest(r.servers), r.perRequest(r.leader), r.perRequest(r.clients), load.MB(r.peakResident), load.MB(r.anonymous))
+		fmt.Printf(
+			"  %-8s %8.0f %15s %s  %9.1f %9.1f %9.1f  %9.0f %9.0f\n",
+			name,
+			rate,
+			fmt.Sprintf("(%.0f-%.0f)", r.rates[0], r.rates[len(r.rates)-1]),
+			latency,
+			r.perRequest(
+				r.servers,
+			),
+			r.perRequest(r.leader),
+			r.perRequest(r.clients),
+			load.MB(r.peakResident),
+			load.MB(r.anonymous),
+		)
 	}
 }
 

@@ -23,9 +23,13 @@ var events = map[string]event{
 	"kill": {"leader killed (kill -9)", true, func(_ context.Context, c *proc.Cluster, leader int, _ chan<- error) error {
 		return c.Members[leader].Signal(syscall.SIGKILL)
 	}},
-	"stop": {"leader stopped in order (SIGTERM)", true, func(_ context.Context, c *proc.Cluster, leader int, _ chan<- error) error {
-		return c.Members[leader].Signal(syscall.SIGTERM)
-	}},
+	"stop": {
+		"leader stopped in order (SIGTERM)",
+		true,
+		func(_ context.Context, c *proc.Cluster, leader int, _ chan<- error) error {
+			return c.Members[leader].Signal(syscall.SIGTERM)
+		},
+	},
 	"move": {"leadership moved (MoveLeader)", false, moveLeader},
 }
 
@@ -101,7 +105,13 @@ func (s *system) measure(ctx context.Context, e event, interval time.Duration) (
 }
 
 // awaitLeader waits until one of the given members knows a new leader.
-func awaitLeader(ctx context.Context, c *proc.Cluster, members []int, old uint64, failed <-chan error) (time.Time, error) {
+func awaitLeader(
+	ctx context.Context,
+	c *proc.Cluster,
+	members []int,
+	old uint64,
+	failed <-chan error,
+) (time.Time, error) {
 	for {
 		for _, i := range members {
 			if s, err := c.Status(ctx, i); err == nil && s.Leader != 0 && s.Leader != old {

@@ -52,7 +52,17 @@ func next(samples []load.Sample, begin time.Time) (time.Duration, bool) {
 func printEvent(e event, name string, systems []*system) {
 	fmt.Printf("\n%s, %d times\n", e.title, len(systems[0].seen[name]))
 	fmt.Printf("%-30s %31s   %15s   %s\n", "", "until the next write", "longest gap", "failed")
-	fmt.Printf("%-30s %7s %7s %7s %7s   %7s %7s   %s\n", "", "min", "median", "p90", "max", "median", "max", "writes/event")
+	fmt.Printf(
+		"%-30s %7s %7s %7s %7s   %7s %7s   %s\n",
+		"",
+		"min",
+		"median",
+		"p90",
+		"max",
+		"median",
+		"max",
+		"writes/event",
+	)
 	for _, s := range systems {
 		seen := s.seen[name]
 		printViews(s.name+": probes", seen, func(o outage) view { return o.probes })
@@ -72,7 +82,12 @@ func printViews(title string, seen []outage, of func(outage) view) {
 	for _, o := range seen {
 		failed += of(o).failed
 	}
-	fmt.Printf("   %7.0f %7.0f   %.1f\n", load.Ms(load.Median(gaps)), load.Ms(load.Quantile(gaps, 1)), float64(failed)/float64(len(seen)))
+	fmt.Printf(
+		"   %7.0f %7.0f   %.1f\n",
+		load.Ms(load.Median(gaps)),
+		load.Ms(load.Quantile(gaps, 1)),
+		float64(failed)/float64(len(seen)),
+	)
 }
 
 func printTimes(title string, d []time.Duration) {
@@ -97,8 +112,16 @@ func printKills(systems []*system) {
 		if low <= target && target < high {
 			verdict += ", though chance may have decided: more times (-n) tell"
 		}
-		fmt.Printf("%s: %s\n  median %.0f ms (with 95 %% certainty %.0f to %.0f), target at most election timeout + 2 heartbeats = %.0f ms: %s\n",
-			s.name, strings.Join(all, " "), load.Ms(median), load.Ms(low), load.Ms(high), load.Ms(target), verdict)
+		fmt.Printf(
+			"%s: %s\n  median %.0f ms (with 95 %% certainty %.0f to %.0f), target at most election timeout + 2 heartbeats = %.0f ms: %s\n",
+			s.name,
+			strings.Join(all, " "),
+			load.Ms(median),
+			load.Ms(low),
+			load.Ms(high),
+			load.Ms(target),
+			verdict,
+		)
 	}
 }
 

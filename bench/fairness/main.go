@@ -99,7 +99,9 @@ func (o *options) run(ctx context.Context, dir string) error {
 		}
 		names, bins = append(names, "etcd"), append(bins, peer)
 	}
-	fmt.Println("| B | server | A put p50, ms | p99 | renewal p99 | errors | B puts/s | lists/s | errors | CPU us/put | peak MB |\n|---|---|---|---|---|---|---|---|---|---|---|")
+	fmt.Println(
+		"| B | server | A put p50, ms | p99 | renewal p99 | errors | B puts/s | lists/s | errors | CPU us/put | peak MB |\n|---|---|---|---|---|---|---|---|---|---|---|",
+	)
 	for _, r := range rows {
 		seen := make([][columns][]float64, len(names))
 		for range o.rounds {
@@ -151,7 +153,12 @@ func cell(column int, values []float64) string {
 
 // start starts a member that has the keys for a row.
 func (o *options) start(ctx context.Context, bin, dir string, fair bool, r row) (*proc.Cluster, error) {
-	c, err := proc.NewCluster(bin, dir, 1, proc.Settings{"fair-queueing": fair, "enable-pprof": true, "quota-backend-bytes": int64(8 << 30)})
+	c, err := proc.NewCluster(
+		bin,
+		dir,
+		1,
+		proc.Settings{"fair-queueing": fair, "enable-pprof": true, "quota-backend-bytes": int64(8 << 30)},
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -180,8 +187,13 @@ func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got 
 		defer ofB.Close()
 	}
 	m, dialer := c.Members[0], net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
-	conn, err := grpc.NewClient(m.Addr(), grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", addr) }))
+	conn, err := grpc.NewClient(
+		m.Addr(),
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(
+			func(ctx context.Context, addr string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", addr) },
+		),
+	)
 	if err != nil {
 		return got, err
 	}
@@ -195,7 +207,12 @@ func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got 
 		_, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("a"), Value: make([]byte, 256)})
 		return err
 	})
-	renewals := load.StartPaced(ctx, time.Millisecond, 10*time.Second, func(ctx context.Context) error { return renew(ctx, leases, lease.ID) })
+	renewals := load.StartPaced(
+		ctx,
+		time.Millisecond,
+		10*time.Second,
+		func(ctx context.Context) error { return renew(ctx, leases, lease.ID) },
+	)
 	peak, from := ofB.Members[0].Watch(), time.Now().Add(warmUp)
 	err = o.greedy(ctx, ofB.Members[0], r, &got)
 	puts.Stop()
@@ -206,7 +223,14 @@ func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got 
 			if s.Err != nil {
 				got[errorsA]++
 				if got[errorsA] == 1 {
-					fmt.Fprintf(os.Stderr, "%s, %s: first error of A, after %v: %v\n", r.name, turn, s.Begin.Sub(from).Round(time.Millisecond), s.Err)
+					fmt.Fprintf(
+						os.Stderr,
+						"%s, %s: first error of A, after %v: %v\n",
+						r.name,
+						turn,
+						s.Begin.Sub(from).Round(time.Millisecond),
+						s.Err,
+					)
 				}
 			}
 			if s.Begin.Before(from.Add(o.length)) {
@@ -216,7 +240,13 @@ func (o *options) round(ctx context.Context, bin, dir, turn string, r row) (got 
 		return all
 	}
 	all := took(puts)
-	got[putP50], got[putP99], got[renewalP99] = load.Ms(load.Median(all)), load.Ms(load.Quantile(all, 0.99)), load.Ms(load.Quantile(took(renewals), 0.99))
+	got[putP50], got[putP99], got[renewalP99] = load.Ms(
+		load.Median(all),
+	), load.Ms(
+		load.Quantile(all, 0.99),
+	), load.Ms(
+		load.Quantile(took(renewals), 0.99),
+	)
 	return got, errors.Join(err, c.Err())
 }
 
@@ -245,7 +275,12 @@ func (o *options) fill(ctx context.Context, m *proc.Member) error {
 	for i := 0; i < o.keys; {
 		txn := &pb.TxnRequest{}
 		for ; i < o.keys && len(txn.Success) < 100; i++ {
-			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "list/%08d", i), Value: value}}})
+			txn.Success = append(
+				txn.Success,
+				&pb.RequestOp{
+					Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Appendf(nil, "list/%08d", i), Value: value}},
+				},
+			)
 		}
 		if _, err := kv.Txn(ctx, txn); err != nil {
 			return err
@@ -325,7 +360,12 @@ func (o *options) clientB(ctx context.Context, addr string) error {
 	run(putRate, r.puts, "/etcdserverpb.KV/Put", func(i int) proto.Message {
 		return &pb.PutRequest{Key: fmt.Append(nil, "b/", i), Value: []byte(load.NewValues(r.bytes).Next())}
 	})
-	run(listRate, r.lists, "/etcdserverpb.KV/Range", func(int) proto.Message { return &pb.RangeRequest{Key: []byte("list/"), RangeEnd: []byte("list0")} })
+	run(
+		listRate,
+		r.lists,
+		"/etcdserverpb.KV/Range",
+		func(int) proto.Message { return &pb.RangeRequest{Key: []byte("list/"), RangeEnd: []byte("list0")} },
+	)
 	all.Wait()
 	return errors.Join(failed, json.NewEncoder(os.Stdout).Encode(got))
 }

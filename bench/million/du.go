@@ -34,9 +34,23 @@ func (b *bench) du(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("du                      %8.2f s, %.2f s server CPU with the puts (medians of %d)\n", load.Median(walls).Seconds(), load.Median(cpus).Seconds(), len(walls))
-	fmt.Printf("put p50 / p99           %8.2f / %.2f ms quiet, %.2f / %.2f ms beside du (%d and %d puts)\n",
-		load.Ms(load.Quantile(quiet, 0.5)), load.Ms(load.Quantile(quiet, 0.99)), load.Ms(load.Quantile(busy, 0.5)), load.Ms(load.Quantile(busy, 0.99)), len(quiet), len(busy))
+	fmt.Printf(
+		"du                      %8.2f s, %.2f s server CPU with the puts (medians of %d)\n",
+		load.Median(walls).Seconds(),
+		load.Median(cpus).Seconds(),
+		len(walls),
+	)
+	fmt.Printf(
+		"put p50 / p99           %8.2f / %.2f ms quiet, %.2f / %.2f ms beside du (%d and %d puts)\n",
+		load.Ms(
+			load.Quantile(quiet, 0.5),
+		),
+		load.Ms(load.Quantile(quiet, 0.99)),
+		load.Ms(load.Quantile(busy, 0.5)),
+		load.Ms(load.Quantile(busy, 0.99)),
+		len(quiet),
+		len(busy),
+	)
 	return nil
 }
 
@@ -61,7 +75,12 @@ func (b *bench) pacedPuts(ctx context.Context, latencies *[]time.Duration, durin
 }
 
 func (b *bench) countKeys(ctx context.Context) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodPost, b.m.ClientURL+"/keelson/v1/Usage", strings.NewReader(`{"fresh":true}`))
+	req, err := http.NewRequestWithContext(
+		ctx,
+		http.MethodPost,
+		b.m.ClientURL+"/keelson/v1/Usage",
+		strings.NewReader(`{"fresh":true}`),
+	)
 	if err != nil {
 		return err
 	}

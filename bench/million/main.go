@@ -25,7 +25,9 @@ func main() {
 	size := flag.Int("size", 64, "bytes of a value")
 	keep := flag.Bool("keep", false, "keep data and log")
 	flag.Parse()
-	os.Exit(proc.Main("million", *keep, func(ctx context.Context, dir string) error { return run(ctx, dir, *bin, *keys, *size) }))
+	os.Exit(
+		proc.Main("million", *keep, func(ctx context.Context, dir string) error { return run(ctx, dir, *bin, *keys, *size) }),
+	)
 }
 
 type bench struct {
@@ -111,7 +113,11 @@ func (b *bench) fill(ctx context.Context) error {
 
 func (b *bench) memory(context.Context) error {
 	anon, rss, err := b.m.Memory()
-	fmt.Printf("memory                  %8.1f MB anonymous, %.1f MB resident with mapped files\n", load.MB(anon), load.MB(rss))
+	fmt.Printf(
+		"memory                  %8.1f MB anonymous, %.1f MB resident with mapped files\n",
+		load.MB(anon),
+		load.MB(rss),
+	)
 	return err
 }
 
@@ -175,7 +181,12 @@ func (b *bench) restart(ctx context.Context) error {
 			return fmt.Errorf("%d keys after the restart, want %d", res.Count, b.keys)
 		}
 	}
-	fmt.Printf("healthy after a kill    %8.2f s, %.2f s server CPU (medians of %d)\n", load.Median(times).Seconds(), load.Median(cpus).Seconds(), len(times))
+	fmt.Printf(
+		"healthy after a kill    %8.2f s, %.2f s server CPU (medians of %d)\n",
+		load.Median(times).Seconds(),
+		load.Median(cpus).Seconds(),
+		len(times),
+	)
 	return nil
 }
 
@@ -199,9 +210,16 @@ func (b *bench) compaction(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("put p50 / p99           %8.2f / %.2f ms quiet, %.2f / %.2f ms under compaction and reclaim (p99 x%.2f)\n",
-		load.Ms(load.Quantile(quiet, 0.5)), load.Ms(load.Quantile(quiet, 0.99)), load.Ms(load.Quantile(busy, 0.5)), load.Ms(load.Quantile(busy, 0.99)),
-		float64(load.Quantile(busy, 0.99))/float64(load.Quantile(quiet, 0.99)))
+	fmt.Printf(
+		"put p50 / p99           %8.2f / %.2f ms quiet, %.2f / %.2f ms under compaction and reclaim (p99 x%.2f)\n",
+		load.Ms(
+			load.Quantile(quiet, 0.5),
+		),
+		load.Ms(load.Quantile(quiet, 0.99)),
+		load.Ms(load.Quantile(busy, 0.5)),
+		load.Ms(load.Quantile(busy, 0.99)),
+		float64(load.Quantile(busy, 0.99))/float64(load.Quantile(quiet, 0.99)),
+	)
 	return nil
 }
 

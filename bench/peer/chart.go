@@ -29,9 +29,26 @@ func (r *report) chart() []byte {
 	var b bytes.Buffer
 	width := nameWidth + len(panels)*(panelWidth+panelGap)
 	height := headHeight + rowHeight*len(r.Works) + 20
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+"\n", width, height)
+	fmt.Fprintf(
+		&b,
+		`<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="11">`+"\n",
+		width,
+		height,
+	)
 	fmt.Fprintf(&b, `<rect width="%d" height="%d" fill="white"/>`+"\n", width, height)
-	text(&b, 8, 18, "start", fmt.Sprintf("Keelson as a fraction of etcd, %s, %d rounds of %s, %d CPUs", r.Begin.Format("2006-01-02 15:04 MST"), r.Rounds, r.Duration, r.CPUs))
+	text(
+		&b,
+		8,
+		18,
+		"start",
+		fmt.Sprintf(
+			"Keelson as a fraction of etcd, %s, %d rounds of %s, %d CPUs",
+			r.Begin.Format("2006-01-02 15:04 MST"),
+			r.Rounds,
+			r.Duration,
+			r.CPUs,
+		),
+	)
 	for p, m := range panels {
 		r.panel(&b, nameWidth+p*(panelWidth+panelGap), m)
 	}
@@ -47,7 +64,15 @@ func (r *report) panel(b *bytes.Buffer, left int, m metric) {
 	text(b, left+panelWidth/2, 36, "middle", string(m))
 	for tick := scaleLowest; tick <= scaleMost*1.001; tick *= 10 {
 		x := float64(left) + place(tick)
-		fmt.Fprintf(b, `<line x1="%.1f" x2="%.1f" y1="%d" y2="%d" stroke="%s"/>`+"\n", x, x, headHeight-6, bottom, pick(tick > 0.9 && tick < 1.1, "#333", "#ddd"))
+		fmt.Fprintf(
+			b,
+			`<line x1="%.1f" x2="%.1f" y1="%d" y2="%d" stroke="%s"/>`+"\n",
+			x,
+			x,
+			headHeight-6,
+			bottom,
+			pick(tick > 0.9 && tick < 1.1, "#333", "#ddd"),
+		)
 		text(b, int(x), headHeight-10, "middle", "x"+short(tick))
 	}
 	for i := range r.Works {
@@ -59,9 +84,24 @@ func (r *report) panel(b *bytes.Buffer, left int, m metric) {
 
 func bar(b *bytes.Buffer, left, top int, s load.Spread, good bool) {
 	one, end := float64(left)+place(1), float64(left)+place(s.Median)
-	fmt.Fprintf(b, `<rect x="%.1f" y="%d" width="%.1f" height="%d" fill="%s"/>`+"\n", min(one, end), top+4, math.Abs(end-one), rowHeight-8, pick(good, "#4a90a4", "#c4704f"))
+	fmt.Fprintf(
+		b,
+		`<rect x="%.1f" y="%d" width="%.1f" height="%d" fill="%s"/>`+"\n",
+		min(one, end),
+		top+4,
+		math.Abs(end-one),
+		rowHeight-8,
+		pick(good, "#4a90a4", "#c4704f"),
+	)
 	y := top + rowHeight/2
-	fmt.Fprintf(b, `<line x1="%.1f" x2="%.1f" y1="%d" y2="%d" stroke="#222"/>`+"\n", float64(left)+place(s.Min), float64(left)+place(s.Max), y, y)
+	fmt.Fprintf(
+		b,
+		`<line x1="%.1f" x2="%.1f" y1="%d" y2="%d" stroke="#222"/>`+"\n",
+		float64(left)+place(s.Min),
+		float64(left)+place(s.Max),
+		y,
+		y,
+	)
 	text(b, left+panelWidth+8, top+13, "start", short(s.Median))
 }
 

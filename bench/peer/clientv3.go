@@ -105,7 +105,12 @@ func (c *caller) call(ctx context.Context, m lean.Method, msg []byte) (answer pr
 		return answer, c.conn.Invoke(ctx, string(m), request, answer, anySize)
 	}
 	if c.stream == nil {
-		if c.stream, err = c.conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, string(m), anySize); err != nil {
+		if c.stream, err = c.conn.NewStream(
+			ctx,
+			&grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+			string(m),
+			anySize,
+		); err != nil {
 			return nil, err
 		}
 	}

@@ -12,7 +12,12 @@ import (
 )
 
 // openClientv3 creates the watchers through clientv3, with a goroutine for each.
-func (w *watchers) openClientv3(ctx context.Context, addrs []string, conns, streams, each int, under string) (err error) {
+func (w *watchers) openClientv3(
+	ctx context.Context,
+	addrs []string,
+	conns, streams, each int,
+	under string,
+) (err error) {
 	if w.clients, err = dialClients(ctx, addrs, conns); err != nil {
 		return err
 	}

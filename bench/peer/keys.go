@@ -50,7 +50,12 @@ func singleKeys(o *options, keys, size int) stage {
 	}}
 	for _, n := range o.counts() {
 		for _, serializable := range []bool{false, true} {
-			w := getWork(fmt.Sprintf("get-%s-%d-clients", pick(serializable, "serializable", "linearizable"), n), n, keys, serializable)
+			w := getWork(
+				fmt.Sprintf("get-%s-%d-clients", pick(serializable, "serializable", "linearizable"), n),
+				n,
+				keys,
+				serializable,
+			)
 			if n > 1 {
 				w.goals = []goal{{of: cpu, bound: 1. / 5}, {of: rate, bound: 2}}
 			}

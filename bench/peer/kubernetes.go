@@ -55,9 +55,15 @@ func kubernetesStage(o *options) stage {
 	return stage{name: "kubernetes", works: []work{
 		{name: "load", per: "object", rounds: 1, oneClient: true, goals: goals, run: k.load},
 		{name: "running", rounds: 3, oneClient: true, goals: goals, run: loaded(k.running)},
-		{name: "restart", per: "restart", rounds: 3, oneClient: true, run: loaded(func(ctx context.Context, s *system) (turn, error) {
-			return s.killed(ctx, podPrefix, k.pods)
-		})},
+		{
+			name:      "restart",
+			per:       "restart",
+			rounds:    3,
+			oneClient: true,
+			run: loaded(func(ctx context.Context, s *system) (turn, error) {
+				return s.killed(ctx, podPrefix, k.pods)
+			}),
+		},
 	}}
 }
 
@@ -73,8 +79,20 @@ type resource struct {
 }
 
 func (k kubernetes) resources(all clients, s *system) (pods, nodes *resource) {
-	return &resource{client: all[0], values: s.values, prefix: podPrefix, bytes: podBytes, revisions: make([]atomic.Int64, k.pods)},
-		&resource{client: all[1], values: s.values, prefix: nodePrefix, bytes: leaseBytes, revisions: make([]atomic.Int64, k.nodes)}
+	return &resource{
+			client:    all[0],
+			values:    s.values,
+			prefix:    podPrefix,
+			bytes:     podBytes,
+			revisions: make([]atomic.Int64, k.pods),
+		},
+		&resource{
+			client:    all[1],
+			values:    s.values,
+			prefix:    nodePrefix,
+			bytes:     leaseBytes,
+			revisions: make([]atomic.Int64, k.nodes),
+		}
 }
 
 func (r *resource) key(i int) string { return string(appendKey(nil, r.prefix, i)) }
@@ -116,7 +134,13 @@ func (r *resource) get(ctx context.Context) error {
 // list reads all objects in pages, at one revision, which it returns. It learns unknown revisions.
 func (r *resource) list(ctx context.Context) (rev int64, err error) {
 	for i := 0; i < len(r.revisions); {
-		res, err := r.client.Get(ctx, r.key(i), clientv3.WithRange(clientv3.GetPrefixRangeEnd(r.prefix)), clientv3.WithLimit(pageKeys), clientv3.WithRev(rev))
+		res, err := r.client.Get(
+			ctx,
+			r.key(i),
+			clientv3.WithRange(clientv3.GetPrefixRangeEnd(r.prefix)),
+			clientv3.WithLimit(pageKeys),
+			clientv3.WithRev(rev),
+		)
 		if err != nil {
 			return 0, err
 		}

@@ -24,7 +24,10 @@ func leaseStage(o *options) stage {
 		if n == 1 {
 			continue
 		}
-		st.works = append(st.works, work{name: fmt.Sprintf("keepalive-%d-streams", n), run: keepAlives(n), goals: []goal{{of: cpu, bound: 1. / 4}}})
+		st.works = append(
+			st.works,
+			work{name: fmt.Sprintf("keepalive-%d-streams", n), run: keepAlives(n), goals: []goal{{of: cpu, bound: 1. / 4}}},
+		)
 	}
 	// Both revoke at most 1000 leases a second: 100,000 take them 100 s each.
 	n, ttlSeconds := 30_000, int64(15)
@@ -34,7 +37,10 @@ func leaseStage(o *options) stage {
 	case o.huge:
 		n, ttlSeconds = 100_000, 40
 	}
-	st.works = append(st.works, work{name: fmt.Sprintf("expire-%d", n), per: "lease", rounds: 1, oneClient: true, run: expiring(n, ttlSeconds)})
+	st.works = append(
+		st.works,
+		work{name: fmt.Sprintf("expire-%d", n), per: "lease", rounds: 1, oneClient: true, run: expiring(n, ttlSeconds)},
+	)
 	return st
 }
 

@@ -37,15 +37,27 @@ func listStage(o *options) stage {
 			return err
 		},
 		works: []work{
-			{name: "limit-500", run: listed(func(*system) rangeOf { return limited }, 500), goals: []goal{{of: cpu, bound: 1. / 20}, {of: p50, bound: 1. / 20}}},
+			{
+				name:  "limit-500",
+				run:   listed(func(*system) rangeOf { return limited }, 500),
+				goals: []goal{{of: cpu, bound: 1. / 20}, {of: p50, bound: 1. / 20}},
+			},
 			{name: "count", run: listed(func(*system) rangeOf { return counted }, 0), goals: []goal{{of: cpu, bound: 1. / 500}}},
 			{name: "old-revision-limit-500", run: listed(func(s *system) rangeOf {
 				r := limited
 				r.rev = s.oldRev
 				return r
 			}, 500)},
-			{name: "all-unary", run: listedAll(rangeMethod, keys), goals: []goal{{of: cpu, bound: 1. / 4}, {of: growth, bound: 1. / 5}}},
-			{name: "all-stream", run: listedAll(rangeStreamMethod, keys), goals: []goal{{of: cpu, bound: 1. / 4}, {of: growth, bound: 1. / 5}}},
+			{
+				name:  "all-unary",
+				run:   listedAll(rangeMethod, keys),
+				goals: []goal{{of: cpu, bound: 1. / 4}, {of: growth, bound: 1. / 5}},
+			},
+			{
+				name:  "all-stream",
+				run:   listedAll(rangeStreamMethod, keys),
+				goals: []goal{{of: cpu, bound: 1. / 4}, {of: growth, bound: 1. / 5}},
+			},
 		},
 	}
 }
@@ -113,7 +125,11 @@ func listedAll(m lean.Method, keys int) func(ctx context.Context, s *system) (tu
 	}
 }
 
-func repeatList(drain func(lean.Method, []byte) (int, error), m lean.Method, s *system) (lists int64, h *load.Histogram, mt *meter, err error) {
+func repeatList(
+	drain func(lean.Method, []byte) (int, error),
+	m lean.Method,
+	s *system,
+) (lists int64, h *load.Histogram, mt *meter, err error) {
 	const fewest = 3
 	msg := appendRange(nil, prefix(keyPrefix))
 	h, mt = &load.Histogram{}, &meter{s: s}

@@ -40,14 +40,24 @@ func main() {
 	flag.DurationVar(&o.duration, "duration", 0, "measured time of a round (default 1.5s, quick 600ms)")
 	flag.IntVar(&o.rounds, "rounds", 0, "rounds of each system and work (default 5, quick 2)")
 	flag.StringVar(&only, "only", "", "regular expression: only works whose stage/name it matches")
-	flag.StringVar(&o.profiles, "pprof", "", "directory for a CPU profile of each server and work, taken in one more round")
+	flag.StringVar(
+		&o.profiles,
+		"pprof",
+		"",
+		"directory for a CPU profile of each server and work, taken in one more round",
+	)
 	flag.StringVar(&o.results, "results", "results", "directory for JSON and chart")
 	flag.StringVar(&o.label, "label", "peer", "name of the result files")
 	flag.BoolVar(&o.quick, "quick", false, "short rounds, small data")
 	flag.BoolVar(&o.huge, "huge", false, "also ten million keys and 100,000 leases: some 20 minutes more, 10 GB of disk")
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs")
 	flag.BoolVar(&o.lean, "lean", false, "do not repeat the works through clientv3")
-	flag.Float64Var(&o.scale, "scale", 0, "size of the stage 'kubernetes': 1 is 100,000 pods, 5000 nodes and turns of 100s (default 1, quick 0.05)")
+	flag.Float64Var(
+		&o.scale,
+		"scale",
+		0,
+		"size of the stage 'kubernetes': 1 is 100,000 pods, 5000 nodes and turns of 100s (default 1, quick 0.05)",
+	)
 	flag.Parse()
 	var err error
 	if o.only, err = regexp.Compile(only); err != nil {
@@ -96,10 +106,28 @@ func (o *options) run(ctx context.Context, dir string) error {
 			s.close()
 		}
 	}()
-	r := &report{LoadBefore: proc.LoadAverage(), Label: o.label, Begin: time.Now().UTC(), CPUs: runtime.NumCPU(), Rounds: o.rounds, Duration: o.duration.String(), Members: o.members, Conns: o.conns, Scale: o.scale}
-	fmt.Printf("Keelson and etcd on one machine of %d CPUs, in turns: %d rounds of %s each, clients on up to %d connections.\n", r.CPUs, o.rounds, o.duration, o.conns)
+	r := &report{
+		LoadBefore: proc.LoadAverage(),
+		Label:      o.label,
+		Begin:      time.Now().UTC(),
+		CPUs:       runtime.NumCPU(),
+		Rounds:     o.rounds,
+		Duration:   o.duration.String(),
+		Members:    o.members,
+		Conns:      o.conns,
+		Scale:      o.scale,
+	}
+	fmt.Printf(
+		"Keelson and etcd on one machine of %d CPUs, in turns: %d rounds of %s each, clients on up to %d connections.\n",
+		r.CPUs,
+		o.rounds,
+		o.duration,
+		o.conns,
+	)
 	fmt.Printf("Load average of the machine before: %s.\n", r.LoadBefore)
-	fmt.Printf("CPU is that of all members per operation; the client is the load generator, which runs on the same CPUs.\n")
+	fmt.Printf(
+		"CPU is that of all members per operation; the client is the load generator, which runs on the same CPUs.\n",
+	)
 	for _, st := range stages(o) {
 		if err := o.stage(ctx, st, systems, r); err != nil {
 			return fmt.Errorf("%s: %w", st.name, err)

@@ -14,7 +14,12 @@ func TestRequests(t *testing.T) {
 	key, long := []byte("k"), bytes.Repeat([]byte("v"), 300)
 	putOp := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: long}}}
 	getOp := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}
-	compare := &pb.Compare{Result: pb.Compare_EQUAL, Target: pb.Compare_VERSION, Key: key, TargetUnion: &pb.Compare_Version{Version: 300}}
+	compare := &pb.Compare{
+		Result:      pb.Compare_EQUAL,
+		Target:      pb.Compare_VERSION,
+		Key:         key,
+		TargetUnion: &pb.Compare_Version{Version: 300},
+	}
 	r := prefix("/a/")
 	r.limit, r.rev, r.serializable, r.countOnly = 500, 1<<40, true, true
 	for name, c := range map[string]struct {
@@ -38,7 +43,11 @@ func TestRequests(t *testing.T) {
 	}
 	// A version of 0 is not encoded. The server then compares with 0.
 	var txn pb.TxnRequest
-	if err := proto.Unmarshal(appendSwap(nil, key, long, 0), &txn); err != nil || txn.Compare[0].GetVersion() != 0 || !bytes.Equal(txn.Compare[0].Key, key) {
+	if err := proto.Unmarshal(
+		appendSwap(nil, key, long, 0),
+		&txn,
+	); err != nil || txn.Compare[0].GetVersion() != 0 ||
+		!bytes.Equal(txn.Compare[0].Key, key) {
 		t.Errorf("swap of a key that is not there: %v %v", &txn, err)
 	}
 }
@@ -58,7 +67,9 @@ func TestChecks(t *testing.T) {
 	if checkHeader(0, 0, encode(&pb.PutResponse{})) == nil || checkHeader(0, 0, []byte{0xff}) == nil {
 		t.Error("an answer without a header passed")
 	}
-	two := encode(&pb.RangeResponse{Header: header, Count: 9, Kvs: []*mvccpb.KeyValue{{Key: []byte("a")}, {Key: []byte("b")}}})
+	two := encode(
+		&pb.RangeResponse{Header: header, Count: 9, Kvs: []*mvccpb.KeyValue{{Key: []byte("a")}, {Key: []byte("b")}}},
+	)
 	if err := checkCount(2)(0, 0, two); err != nil {
 		t.Error(err)
 	}

@@ -53,10 +53,21 @@ func bigStage(n int, name string) stage {
 	}
 	return stage{name: "keys-" + name, works: []work{
 		{name: "fill", per: "key", rounds: 1, oneClient: true, run: fill, goals: []goal{{of: anonymous, bound: 1. / 3}}},
-		{name: "list-limit-500", run: filled(listed(func(*system) rangeOf { return limited }, 500)), goals: []goal{{of: cpu, bound: 1. / 20}}},
-		{name: "restart", per: "restart", rounds: 3, oneClient: true, run: filled(func(ctx context.Context, s *system) (turn, error) {
-			return s.killed(ctx, keyPrefix, n)
-		}), goals: []goal{{of: restarted, bound: 1. / 8}, {of: anonymous, bound: 1. / 3}}},
+		{
+			name:  "list-limit-500",
+			run:   filled(listed(func(*system) rangeOf { return limited }, 500)),
+			goals: []goal{{of: cpu, bound: 1. / 20}},
+		},
+		{
+			name:      "restart",
+			per:       "restart",
+			rounds:    3,
+			oneClient: true,
+			run: filled(func(ctx context.Context, s *system) (turn, error) {
+				return s.killed(ctx, keyPrefix, n)
+			}),
+			goals: []goal{{of: restarted, bound: 1. / 8}, {of: anonymous, bound: 1. / 3}},
+		},
 	}}
 }
 

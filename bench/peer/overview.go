@@ -51,13 +51,26 @@ func (r *report) overview() []byte {
 			}
 			text(&rows, overviewLeft-12, y+15, "end", row.name)
 			fmt.Fprintf(&rows, `<rect class="etcd" x="%d" y="%d" width="%.0f" height="20" rx="3"/>`+"\n", overviewLeft, y, full)
-			fmt.Fprintf(&rows, `<rect class="keelson" x="%d" y="%d" width="%.1f" height="20" rx="3"/>`+"\n", overviewLeft, y, max(full*min(s.Median, 1), 2))
+			fmt.Fprintf(
+				&rows,
+				`<rect class="keelson" x="%d" y="%d" width="%.1f" height="20" rx="3"/>`+"\n",
+				overviewLeft,
+				y,
+				max(full*min(s.Median, 1), 2),
+			)
 			text(&rows, overviewWidth-overviewRight+12, y+15, "start", share)
 			y += overviewRow
 		}
 	}
 	var b bytes.Buffer
-	fmt.Fprintf(&b, `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%d" height="%d">`+"\n", overviewWidth, y+4, overviewWidth, y+4)
+	fmt.Fprintf(
+		&b,
+		`<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %d %d" width="%d" height="%d">`+"\n",
+		overviewWidth,
+		y+4,
+		overviewWidth,
+		y+4,
+	)
 	b.WriteString(overviewStyles)
 	fmt.Fprintf(&b, `<text class="title" x="%d" y="22">Processor time of the server</text>`+"\n", overviewLeft)
 	fmt.Fprintf(&b, `<text class="note" x="%d" y="44">Keelson as a share of etcd</text>`+"\n", overviewLeft)

@@ -163,7 +163,10 @@ func short(x float64) string {
 
 // printSummary prints one row per work, as Markdown.
 func (r *report) printSummary(out io.Writer) {
-	fmt.Fprintf(out, "\n| work | throughput | p50 | p99 | CPU per operation: ratio (spread), us | client CPU: ratio, us | device: ratio, bytes | anonymous MB | other |\n|---|---|---|---|---|---|---|---|---|\n")
+	fmt.Fprintf(
+		out,
+		"\n| work | throughput | p50 | p99 | CPU per operation: ratio (spread), us | client CPU: ratio, us | device: ratio, bytes | anonymous MB | other |\n|---|---|---|---|---|---|---|---|---|\n",
+	)
 	pair := func(w *workResult, m metric) string {
 		if len(w.Systems[0].values(m)) == 0 {
 			return ""
@@ -181,8 +184,25 @@ func (r *report) printSummary(out io.Writer) {
 				other += fmt.Sprintf("%s %s", m, pair(w, m))
 			}
 		}
-		fmt.Fprintf(out, "| %s | %s | %s | %s | %s (%s), %s | %s %s | %s %s | %s | %s |\n", w.Name, w.ratioText(rate), w.ratioText(p50), w.ratioText(p99),
-			w.ratioText(cpu), w.spreadText(cpu), pair(w, cpu), w.ratioText(client), pair(w, client), w.ratioText(written), pair(w, written), pair(w, anonymous), other)
+		fmt.Fprintf(
+			out,
+			"| %s | %s | %s | %s | %s (%s), %s | %s %s | %s %s | %s | %s |\n",
+			w.Name,
+			w.ratioText(rate),
+			w.ratioText(p50),
+			w.ratioText(p99),
+			w.ratioText(
+				cpu,
+			),
+			w.spreadText(cpu),
+			pair(w, cpu),
+			w.ratioText(client),
+			pair(w, client),
+			w.ratioText(written),
+			pair(w, written),
+			pair(w, anonymous),
+			other,
+		)
 	}
 }
 

@@ -21,10 +21,17 @@ func sample() *report {
 		}
 		return r
 	}
-	return &report{Label: "test", Begin: time.Unix(0, 0).UTC(), CPUs: 2, Rounds: 2, Duration: "1s", Works: []workResult{{
-		Name: "put <&> more", Per: "request", goals: []goal{{of: cpu, bound: 0.25}, {of: rate, bound: 2}, {of: seconds, bound: 3, absolute: true}},
-		Systems: []systemResult{of("keelson", []float64{200, 600}, []float64{10, 12}), of("etcd", []float64{100, 200}, []float64{40, 30})},
-	}}}
+	return &report{Label: "test", Begin: time.Unix(0, 0).UTC(), CPUs: 2, Rounds: 2, Duration: "1s", Works: []workResult{
+		{
+			Name:  "put <&> more",
+			Per:   "request",
+			goals: []goal{{of: cpu, bound: 0.25}, {of: rate, bound: 2}, {of: seconds, bound: 3, absolute: true}},
+			Systems: []systemResult{
+				of("keelson", []float64{200, 600}, []float64{10, 12}),
+				of("etcd", []float64{100, 200}, []float64{40, 30}),
+			},
+		},
+	}}
 }
 
 func TestReport(t *testing.T) {
@@ -120,7 +127,8 @@ func TestOverview(t *testing.T) {
 	if err := xml.Unmarshal([]byte(chart), new(struct{})); err != nil {
 		t.Error(err)
 	}
-	if strings.Count(chart, `class="keelson"`) != 1 || !strings.Contains(chart, "write, 1000 clients</text>") || !strings.Contains(chart, ">31 %</text>") {
+	if strings.Count(chart, `class="keelson"`) != 1 || !strings.Contains(chart, "write, 1000 clients</text>") ||
+		!strings.Contains(chart, ">31 %</text>") {
 		t.Error(chart)
 	}
 }

@@ -22,7 +22,10 @@ func threeStage(o *options) stage {
 			return s.loaded(ctx, l)
 		}}
 	}
-	all := put("put-all-members", func(s *system) func(int, []byte) (lean.Method, int, []byte, bool) { return s.nextPut(keys, size) })
+	all := put(
+		"put-all-members",
+		func(s *system) func(int, []byte) (lean.Method, int, []byte, bool) { return s.nextPut(keys, size) },
+	)
 	all.goals = goals
 	return stage{
 		name: "three", members: 3,
@@ -31,15 +34,19 @@ func threeStage(o *options) stage {
 			return err
 		},
 		works: []work{
-			{name: fmt.Sprintf("put-leader-%d-clients", n), goals: goals, run: func(ctx context.Context, s *system) (turn, error) {
-				leader, err := s.leader(ctx)
-				if err != nil {
-					return nil, err
-				}
-				l := s.closed(n)
-				l.Addrs, l.Next, l.Check = []string{leader}, s.nextPut(keys, size), checkHeader
-				return s.loaded(ctx, l)
-			}},
+			{
+				name:  fmt.Sprintf("put-leader-%d-clients", n),
+				goals: goals,
+				run: func(ctx context.Context, s *system) (turn, error) {
+					leader, err := s.leader(ctx)
+					if err != nil {
+						return nil, err
+					}
+					l := s.closed(n)
+					l.Addrs, l.Next, l.Check = []string{leader}, s.nextPut(keys, size), checkHeader
+					return s.loaded(ctx, l)
+				},
+			},
 			all,
 			getWork(fmt.Sprintf("get-linearizable-all-members-%d-clients", n), n, keys, false),
 			{name: "fail-over", per: "kill of the leader", oneClient: true, run: failOver},

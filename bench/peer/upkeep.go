@@ -17,9 +17,14 @@ const upkeepClients = 4
 func deleteStage(o *options) stage {
 	n := pick(o.quick, 10_000, 100_000)
 	return stage{name: "delete", works: []work{
-		{name: fmt.Sprintf("range-of-%d", n), per: "key", oneClient: true, run: func(ctx context.Context, s *system) (turn, error) {
-			return s.deleteRange(ctx, n)
-		}},
+		{
+			name:      fmt.Sprintf("range-of-%d", n),
+			per:       "key",
+			oneClient: true,
+			run: func(ctx context.Context, s *system) (turn, error) {
+				return s.deleteRange(ctx, n)
+			},
+		},
 	}}
 }
 
@@ -122,7 +127,11 @@ func (s *system) download(ctx context.Context, t turn) error {
 
 // disturbed measures puts alone for a turn. Then it measures puts while do runs, for at least half
 // a turn. The result has the second measurement, and the quantiles of the first.
-func (s *system) disturbed(ctx context.Context, keys, size int, do func(ctx context.Context, t turn) error) (turn, error) {
+func (s *system) disturbed(
+	ctx context.Context,
+	keys, size int,
+	do func(ctx context.Context, t turn) error,
+) (turn, error) {
 	quiet := s.closed(upkeepClients)
 	quiet.Next = s.nextPut(keys, size)
 	before, err := s.loaded(ctx, quiet)

@@ -70,7 +70,13 @@ type watchConn struct {
 // watch opens streams with several watchers of the prefix each. It waits until the server has
 // created all of them.
 func (s *system) watch(ctx context.Context, conns, streams, each int, under string, byValue bool) (*watchers, error) {
-	w := &watchers{byValue: byValue, errs: make(chan error, conns), all: make(chan struct{}), complete: make(chan struct{}, 1), base: time.Now()}
+	w := &watchers{
+		byValue:  byValue,
+		errs:     make(chan error, conns),
+		all:      make(chan struct{}),
+		complete: make(chan struct{}, 1),
+		base:     time.Now(),
+	}
 	if s.clientv3 {
 		return w, w.openClientv3(ctx, s.addrs(), conns, streams, each, under)
 	}
@@ -248,7 +254,10 @@ func (w *watchers) putInTurn(ctx context.Context, s *system, m *meter, events in
 		}
 		w.missing.Store(events)
 		w.began.Store(int64(time.Since(w.base)))
-		if _, err := c.Call(putMethod, appendPut(nil, appendKey(nil, watchPrefix, n%1000), s.values.random(256), 0)); err != nil {
+		if _, err := c.Call(
+			putMethod,
+			appendPut(nil, appendKey(nil, watchPrefix, n%1000), s.values.random(256), 0),
+		); err != nil {
 			return 0, err
 		}
 		if err := w.wait(ctx, w.complete); err != nil {

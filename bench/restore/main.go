@@ -65,9 +65,21 @@ func (o *options) run(ctx context.Context, dir string) error {
 	}
 	target := filepath.Join(dir, "made")
 	steps := []*step{
-		{name: "etcd restore", args: []string{theirs, snapshot, target}, check: []string{o.bin, "hashkv", filepath.Join(target, "member", "snap", "db")}},
-		{name: "keelson restore", args: []string{o.bin, "snapshot", "restore", snapshot, "--data-dir", target}, check: []string{o.bin, "hashkv", target}},
-		{name: "keelson adopt", args: []string{o.bin, "adopt", data, "--to", target}, check: []string{o.bin, "hashkv", target}},
+		{
+			name:  "etcd restore",
+			args:  []string{theirs, snapshot, target},
+			check: []string{o.bin, "hashkv", filepath.Join(target, "member", "snap", "db")},
+		},
+		{
+			name:  "keelson restore",
+			args:  []string{o.bin, "snapshot", "restore", snapshot, "--data-dir", target},
+			check: []string{o.bin, "hashkv", target},
+		},
+		{
+			name:  "keelson adopt",
+			args:  []string{o.bin, "adopt", data, "--to", target},
+			check: []string{o.bin, "hashkv", target},
+		},
 	}
 	for round := range o.rounds {
 		for _, s := range steps {
@@ -98,7 +110,12 @@ func (o *options) makeData(ctx context.Context, dir string) (snapshot, data stri
 	if err != nil {
 		return "", "", err
 	}
-	c, err := proc.NewCluster(bin, filepath.Join(dir, "source"), 1, proc.Settings{"unsafe-no-fsync": true, "quota-backend-bytes": 64 << 30})
+	c, err := proc.NewCluster(
+		bin,
+		filepath.Join(dir, "source"),
+		1,
+		proc.Settings{"unsafe-no-fsync": true, "quota-backend-bytes": 64 << 30},
+	)
 	if err != nil {
 		return "", "", err
 	}
@@ -121,7 +138,13 @@ func (o *options) makeData(ctx context.Context, dir string) (snapshot, data stri
 	if err := c.Members[0].Stop(); err != nil {
 		return "", "", err
 	}
-	fmt.Printf("%.1f GB in values of %d B; the snapshot has %.2f GB. Medians of %d rounds, the page cache warm.\n", o.gb, o.size, float64(size)/1e9, o.rounds)
+	fmt.Printf(
+		"%.1f GB in values of %d B; the snapshot has %.2f GB. Medians of %d rounds, the page cache warm.\n",
+		o.gb,
+		o.size,
+		float64(size)/1e9,
+		o.rounds,
+	)
 	return snapshot, filepath.Join(c.Members[0].Dir, "data"), nil
 }
 
@@ -217,7 +240,9 @@ func report(steps []*step) error {
 			return fmt.Errorf("%s has the hash %s, %s has %s", s.name, s.hash, steps[0].name, steps[0].hash)
 		}
 	}
-	fmt.Println("own memory: anonymous, looked at every 10 ms; resident: mapped files too, as the kernel counts. All hashes are equal.")
+	fmt.Println(
+		"own memory: anonymous, looked at every 10 ms; resident: mapped files too, as the kernel counts. All hashes are equal.",
+	)
 	return nil
 }
 

@@ -66,11 +66,22 @@ func (o *options) run(ctx context.Context, dir string) error {
 		}
 		bins["etcd"], names = bin, append(names, "etcd")
 	}
-	fmt.Printf("One member with %.1f GB in values of %d B; %d puts of %d B per second, latency from when a put was due.\n", o.gb, o.size, o.rate, o.putSize)
+	fmt.Printf(
+		"One member with %.1f GB in values of %d B; %d puts of %d B per second, latency from when a put was due.\n",
+		o.gb,
+		o.size,
+		o.rate,
+		o.putSize,
+	)
 	var systems []*system
 	for _, name := range names {
 		s := &system{o: o, name: name}
-		c, err := proc.NewCluster(bins[name], filepath.Join(dir, name+"-data"), 1, proc.Settings{"quota-backend-bytes": 64 << 30})
+		c, err := proc.NewCluster(
+			bins[name],
+			filepath.Join(dir, name+"-data"),
+			1,
+			proc.Settings{"quota-backend-bytes": 64 << 30},
+		)
 		if err != nil {
 			return err
 		}

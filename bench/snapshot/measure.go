@@ -54,7 +54,13 @@ func (s *system) fill(ctx context.Context) error {
 	return all
 }
 
-func (s *system) filler(ctx context.Context, client *clientv3.Client, next *atomic.Int64, total int64, batch int) error {
+func (s *system) filler(
+	ctx context.Context,
+	client *clientv3.Client,
+	next *atomic.Int64,
+	total int64,
+	batch int,
+) error {
 	values := load.NewValues(s.o.size)
 	for i := next.Add(1); i <= total; i = next.Add(1) {
 		if i%50 == 0 {
@@ -151,21 +157,62 @@ func pause(ctx context.Context, d time.Duration) error {
 func (s *system) print() {
 	var took, alone50, alone99, beside50, beside99 []time.Duration
 	fmt.Printf("\n%s: a snapshot of %.0f MB\n", s.name, load.MB(s.bytes))
-	fmt.Printf("%6s %21s %21s %9s %9s %13s %16s\n", "round", "alone p50, p99 ms", "backup p50, p99 ms", "p99", "took", "CPU a GB", "own memory")
+	fmt.Printf(
+		"%6s %21s %21s %9s %9s %13s %16s\n",
+		"round",
+		"alone p50, p99 ms",
+		"backup p50, p99 ms",
+		"p99",
+		"took",
+		"CPU a GB",
+		"own memory",
+	)
 	for i, r := range s.rounds {
 		a50, a99 := load.Quantile(r.before, 0.5), load.Quantile(r.before, 0.99)
 		b50, b99 := load.Quantile(r.during, 0.5), load.Quantile(r.during, 0.99)
 		took = append(took, r.took)
-		alone50, alone99, beside50, beside99 = append(alone50, a50), append(alone99, a99), append(beside50, b50), append(beside99, b99)
+		alone50, alone99, beside50, beside99 = append(
+			alone50,
+			a50,
+		), append(
+			alone99,
+			a99,
+		), append(
+			beside50,
+			b50,
+		), append(
+			beside99,
+			b99,
+		)
 		failed := ""
 		if r.failed > 0 {
 			failed = fmt.Sprintf("  %d puts failed", r.failed)
 		}
-		fmt.Printf("%6d %10.2f %10.2f %10.2f %10.2f %7.1f x %7.2f s %11.2f s %7.0f - %3.0f MB%s\n", i+1, load.Ms(a50), load.Ms(a99), load.Ms(b50), load.Ms(b99),
-			float64(b99)/float64(a99), r.took.Seconds(), (r.cpu-r.quietCPU)*r.took.Seconds()/(float64(s.bytes)/1e9),
-			load.MB(r.ownBefore), load.MB(r.own), failed)
+		fmt.Printf(
+			"%6d %10.2f %10.2f %10.2f %10.2f %7.1f x %7.2f s %11.2f s %7.0f - %3.0f MB%s\n",
+			i+1,
+			load.Ms(a50),
+			load.Ms(a99),
+			load.Ms(b50),
+			load.Ms(b99),
+			float64(b99)/float64(a99),
+			r.took.Seconds(),
+			(r.cpu-r.quietCPU)*r.took.Seconds()/(float64(s.bytes)/1e9),
+			load.MB(r.ownBefore),
+			load.MB(r.own),
+			failed,
+		)
 	}
 	a, b := load.Median(alone99), load.Median(beside99)
-	fmt.Printf("%6s %10.2f %10.2f %10.2f %10.2f %7.1f x %7.2f s, %.0f MB/s\n", "median", load.Ms(load.Median(alone50)), load.Ms(a), load.Ms(load.Median(beside50)), load.Ms(b),
-		float64(b)/float64(a), load.Median(took).Seconds(), load.MB(s.bytes)/load.Median(took).Seconds())
+	fmt.Printf(
+		"%6s %10.2f %10.2f %10.2f %10.2f %7.1f x %7.2f s, %.0f MB/s\n",
+		"median",
+		load.Ms(load.Median(alone50)),
+		load.Ms(a),
+		load.Ms(load.Median(beside50)),
+		load.Ms(b),
+		float64(b)/float64(a),
+		load.Median(took).Seconds(),
+		load.MB(s.bytes)/load.Median(took).Seconds(),
+	)
 }

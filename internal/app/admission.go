@@ -93,7 +93,11 @@ func (m *Member) readLimits(before string) (seen string) {
 		rules, err = admission.ParseLimits(data)
 	}
 	if err != nil {
-		m.out.Logger.Error("the limits file is not used, and the limits stay as they are; correct it, no restart is needed", zap.String("path", file), zap.Error(err))
+		m.out.Logger.Error(
+			"the limits file is not used, and the limits stay as they are; correct it, no restart is needed",
+			zap.String("path", file),
+			zap.Error(err),
+		)
 	} else {
 		m.out.Logger.Info("read the limits file", zap.String("path", file), zap.Int("rules", len(rules)))
 	}

@@ -55,8 +55,18 @@ func TestLimitsFile(t *testing.T) {
 	tryPut := func(key, want string) {
 		t.Helper()
 		var trailer metadata.MD
-		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: make([]byte, 600)}, grpc.Trailer(&trailer))
-		if got := strings.Join(trailer["keelson-reason"], ""); got != want || err != nil && !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
+		_, err := pb.NewKVClient(
+			conn,
+		).Put(
+			ctx,
+			&pb.PutRequest{Key: []byte(key), Value: make([]byte, 600)},
+			grpc.Trailer(&trailer),
+		)
+		if got := strings.Join(
+			trailer["keelson-reason"],
+			"",
+		); got != want ||
+			err != nil && !errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests) {
 			t.Fatalf("put %s: %v, reason %q, want %q", key, err, got, want)
 		}
 	}
@@ -83,7 +93,9 @@ func TestLimitsFile(t *testing.T) {
 	stream, err := pb.NewWatchClient(conn).Watch(watching)
 	must(t, err)
 	create := func(key string, id int64) *pb.WatchRequest {
-		return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), WatchId: id}}}
+		return &pb.WatchRequest{
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(key), WatchId: id}},
+		}
 	}
 	for i, step := range []struct {
 		send   *pb.WatchRequest
@@ -145,17 +157,29 @@ func TestAdmissionIsReported(t *testing.T) {
 		cfg.DataDir = dataDir
 		core, logs := observer.New(zap.WarnLevel)
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS: memfs.NewMem(), Clock: clock.Real{}, Logger: zap.New(core), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
-			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
-			MemoryLimit: 64 << 20, LiveHeap: func() uint64 { return 48 << 20 },
+			FS:          memfs.NewMem(),
+			Clock:       clock.Real{},
+			Logger:      zap.New(core),
+			Metrics:     obs.NewMetrics(registry, obs.MetricsOptions{}),
+			Rand:        rand.New(rand.NewPCG(1, 2)),
+			LockDB:      noEtcd,
+			Getenv:      keyIn,
+			MemoryLimit: 64 << 20,
+			LiveHeap:    func() uint64 { return 48 << 20 },
 		})
 		must(t, err)
 		defer stopMember(t, m)
 		must(t, awaitReady(m))
-		m.Server.Queues.SetRules(admission.ParseLimits([]byte("limits: [{name: a, match: {address: 10.0.0.1}, requests: 1/s}]")))
+		m.Server.Queues.SetRules(
+			admission.ParseLimits([]byte("limits: [{name: a, match: {address: 10.0.0.1}, requests: 1/s}]")),
+		)
 		ctx := peer.NewContext(t.Context(), &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, 1)}})
 		for i := range 3 {
-			if _, err := (request{wire.KindLeaseGrant, &pb.LeaseGrantRequest{TTL: 60}}).send(ctx, t, m); (err == nil) != (i == 0) {
+			if _, err := (request{wire.KindLeaseGrant, &pb.LeaseGrantRequest{TTL: 60}}).send(
+				ctx,
+				t,
+				m,
+			); (err == nil) != (i == 0) {
 				t.Errorf("grant %d: %v", i, err)
 			}
 		}

@@ -13,7 +13,12 @@ func admissionCollector(c *admission.Controller) prometheus.Collector {
 	}
 	waits := desc("keelson_admission_wait_seconds", "Time in the queue, of requests that had to wait.", "lane")
 	queued := desc("keelson_admission_queued", "Requests that wait in the queue.", "lane")
-	refused := desc("keelson_admission_refused_total", "Requests that were refused because of a backlog or a limit.", "lane", "reason")
+	refused := desc(
+		"keelson_admission_refused_total",
+		"Requests that were refused because of a backlog or a limit.",
+		"lane",
+		"reason",
+	)
 	invalid := desc("keelson_admission_limits_invalid", "1 if the limits file cannot be read or has a mistake.")
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
 		totals, isInvalid := c.Totals()

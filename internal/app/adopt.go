@@ -45,7 +45,11 @@ func (rc *recoverer) adoptEtcd(ctx context.Context, r *recovered) error {
 	})
 	switch {
 	case err != nil && dirs.HasDB(rc.fs) && !adopt.Interrupted(rc.fs, dirs):
-		return fmt.Errorf("data directory %s was written by etcd and is as it was, since it cannot be adopted: %w", dirs.Data, err)
+		return fmt.Errorf(
+			"data directory %s was written by etcd and is as it was, since it cannot be adopted: %w",
+			dirs.Data,
+			err,
+		)
 	case err != nil:
 		return fmt.Errorf("the adoption of data directory %s was cut off and cannot be finished "+
 			"(`etcdutl adopt --undo` goes back to etcd): %w", dirs.Data, err)
@@ -69,8 +73,11 @@ func (rc *recoverer) checkLostDB(r *recovered, dirs datadir.Dirs) (err error) {
 
 func (rc *recoverer) warnOfOriginal(dirs datadir.Dirs) {
 	if kept, ok := adopt.Original(rc.fs, dirs); ok {
-		rc.logger.Warn("etcd's own files are kept: never start etcd on them again, it would vote a second time; remove them when you do not want to go back",
-			zap.String("snap-dir", kept.Checkpoints), zap.String("wal-dir", kept.WAL))
+		rc.logger.Warn(
+			"etcd's own files are kept: never start etcd on them again, it would vote a second time; remove them when you do not want to go back",
+			zap.String("snap-dir", kept.Checkpoints),
+			zap.String("wal-dir", kept.WAL),
+		)
 	}
 }
 

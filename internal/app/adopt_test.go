@@ -43,7 +43,14 @@ func TestStartOnEtcd(t *testing.T) {
 		t.Errorf("member %s: %s", m.ID(), everything(t, m.Server.Machine()))
 	}
 	// The quota of the etcd member was exceeded. The operator must disarm the alarm.
-	_, err := request{wire.KindAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: adopttest.OwnID, Alarm: pb.AlarmType_NOSPACE}}.send(t.Context(), t, m)
+	_, err := request{
+		wire.KindAlarm,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: adopttest.OwnID, Alarm: pb.AlarmType_NOSPACE},
+	}.send(
+		t.Context(),
+		t,
+		m,
+	)
 	must(t, err)
 	if rev := put(t, m, "k", "v"); rev != 22 {
 		t.Errorf("the first write got revision %d", rev)

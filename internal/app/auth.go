@@ -41,7 +41,11 @@ func (m *Member) bcryptCost() int {
 	wish := m.cfg.Auth.BcryptCost
 	cost, ok := auth.Cost(wish)
 	if !ok {
-		m.out.Logger.Warn("use default bcrypt cost instead of the invalid given cost", zap.Int("default-cost", cost), zap.Uint("given-cost", wish))
+		m.out.Logger.Warn(
+			"use default bcrypt cost instead of the invalid given cost",
+			zap.Int("default-cost", cost),
+			zap.Uint("given-cost", wish),
+		)
 	}
 	return cost
 }

@@ -57,7 +57,9 @@ func (rc *recoverer) createLog(r *recovered) error {
 		return err
 	}
 	r.memberID, r.clusterID = r.plan.MemberID, r.plan.ClusterID
-	meta, err := proto.Marshal(&pb.Metadata{NodeID: proto.Uint64(uint64(r.memberID)), ClusterID: proto.Uint64(uint64(r.clusterID))})
+	meta, err := proto.Marshal(
+		&pb.Metadata{NodeID: proto.Uint64(uint64(r.memberID)), ClusterID: proto.Uint64(uint64(r.clusterID))},
+	)
 	if err != nil {
 		return err
 	}
@@ -77,9 +79,15 @@ func (rc *recoverer) repeatBootstrap(ctx context.Context, r *recovered) (err err
 		return err
 	}
 	if r.plan.MemberID != r.memberID || r.plan.ClusterID != r.clusterID {
-		return fmt.Errorf("the raft log in %s is empty and belongs to member %s of cluster %s, the configuration founds member %s of cluster %s: "+
-			"start with the configuration of the first time, or empty the data directory",
-			r.walDir, r.memberID, r.clusterID, r.plan.MemberID, r.plan.ClusterID)
+		return fmt.Errorf(
+			"the raft log in %s is empty and belongs to member %s of cluster %s, the configuration founds member %s of cluster %s: "+
+				"start with the configuration of the first time, or empty the data directory",
+			r.walDir,
+			r.memberID,
+			r.clusterID,
+			r.plan.MemberID,
+			r.plan.ClusterID,
+		)
 	}
 	rc.logger.Warn("the first start of this member was cut off; founding it again")
 	r.isNew = true
@@ -93,7 +101,10 @@ func (rc *recoverer) repeatJoin(ctx context.Context, r *recovered) {
 	plan, err := rc.plan(ctx)
 	switch {
 	case err != nil:
-		rc.logger.Warn("the first start of this member was cut off, and the others do not say who they are; waiting for them", zap.Error(err))
+		rc.logger.Warn(
+			"the first start of this member was cut off, and the others do not say who they are; waiting for them",
+			zap.Error(err),
+		)
 	case plan.MemberID == r.memberID && plan.ClusterID == r.clusterID:
 		rc.logger.Info("the first start of this member was cut off; joining again")
 		r.plan = plan
@@ -120,8 +131,12 @@ func (rc *recoverer) forceNewCluster(ctx context.Context, r *recovered) error {
 		return err
 	}
 	r.replay.HardState, r.replay.Entries = forced.HardState, slices.Concat(forced.Kept, forced.Appended)
-	rc.logger.Info("forcing restart member", zap.Stringer("local-member-id", r.memberID), zap.Stringer("cluster-id", r.clusterID),
-		zap.Uint64("commit-index", forced.HardState.GetCommit()))
+	rc.logger.Info(
+		"forcing restart member",
+		zap.Stringer("local-member-id", r.memberID),
+		zap.Stringer("cluster-id", r.clusterID),
+		zap.Uint64("commit-index", forced.HardState.GetCommit()),
+	)
 	return nil
 }
 

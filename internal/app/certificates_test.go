@@ -40,7 +40,8 @@ func TestCertificatesThatEnd(t *testing.T) {
 	families, err := registry.Gather()
 	must(t, err)
 	for _, f := range families {
-		if f.GetName() == "keelson_certificate_expiry_timestamp_seconds" && f.GetMetric()[0].GetGauge().GetValue() == float64(end.Unix()) {
+		if f.GetName() == "keelson_certificate_expiry_timestamp_seconds" &&
+			f.GetMetric()[0].GetGauge().GetValue() == float64(end.Unix()) {
 			return
 		}
 	}

@@ -69,12 +69,25 @@ func (n *Node) serveConsole() error {
 	}
 	conns := httpserver.NewConns(n.consoleConns).MakeWay(n.out.Clock)
 	for _, b := range n.consoles {
-		front := httpserver.FrontConfig{HTTP: n.console.handler, IdleTimeout: consoleIdle, Clock: n.out.Clock, Logger: n.out.Logger}
+		front := httpserver.FrontConfig{
+			HTTP:        n.console.handler,
+			IdleTimeout: consoleIdle,
+			Clock:       n.out.Clock,
+			Logger:      n.out.Logger,
+		}
 		if b.secure {
-			front.Secure = &httpserver.Secure{Config: n.tls.client.ServerForBrowsers(), Rejected: n.tls.client.Rejected, Only: !b.plain}
+			front.Secure = &httpserver.Secure{
+				Config:   n.tls.client.ServerForBrowsers(),
+				Rejected: n.tls.client.Rejected,
+				Only:     !b.plain,
+			}
 		}
 		n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), front))
-		n.out.Logger.Info("serving the console", zap.String("url", b.url.Scheme+"://"+b.Addr().String()), zap.Bool("console-write", n.cfg.ConsoleWrite))
+		n.out.Logger.Info(
+			"serving the console",
+			zap.String("url", b.url.Scheme+"://"+b.Addr().String()),
+			zap.Bool("console-write", n.cfg.ConsoleWrite),
+		)
 	}
 	return nil
 }
@@ -91,17 +104,26 @@ func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from mem
 }
 
 // ConsoleCode implements rpc.Operations.
-func (c *webConsole) ConsoleCode(ctx context.Context, _ *keelsonv1.ConsoleCodeRequest) (*keelsonv1.ConsoleCodeResponse, error) {
+func (c *webConsole) ConsoleCode(
+	ctx context.Context,
+	_ *keelsonv1.ConsoleCodeRequest,
+) (*keelsonv1.ConsoleCodeResponse, error) {
 	who, err := c.server.KnownCaller(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if c.handler == nil {
-		return nil, errs.New(errs.FailedPrecondition, "this member has no console: start it with --listen-console-urls, or run `etcdctl console` without --at")
+		return nil, errs.New(
+			errs.FailedPrecondition,
+			"this member has no console: start it with --listen-console-urls, or run `etcdctl console` without --at",
+		)
 	}
 	login, err := c.host.LoginOf(who)
 	if err != nil {
 		return nil, err
 	}
-	return &keelsonv1.ConsoleCodeResponse{Code: c.handler.NewCode(login, consoleCodeLife), Urls: c.host.Config.Listen.Console.Strings()}, nil
+	return &keelsonv1.ConsoleCodeResponse{
+		Code: c.handler.NewCode(login, consoleCodeLife),
+		Urls: c.host.Config.Listen.Console.Strings(),
+	}, nil
 }

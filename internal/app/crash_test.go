@@ -115,7 +115,14 @@ func cutPower(t *testing.T, seed uint64) {
 // checkFound starts a member on a disk after a power cut.
 func checkFound(t *testing.T, seed uint64, f found, states []string) {
 	t.Helper()
-	at := fmt.Sprintf("seed %d, power cut at step %d (%s) after %d answers of %d requests", seed, f.step, f.call, f.acked, f.issued)
+	at := fmt.Sprintf(
+		"seed %d, power cut at step %d (%s) after %d answers of %d requests",
+		seed,
+		f.step,
+		f.call,
+		f.acked,
+		f.issued,
+	)
 	m, err := openMember(f.disk, smallSizes, f.adjust)
 	if err != nil {
 		t.Fatalf("%s: %v", at, err)
@@ -248,7 +255,10 @@ func TestKillThenPowerCut(t *testing.T) {
 			t.Run(fmt.Sprint(c.name, ", step ", f.step, ", ", f.call), func(t *testing.T) {
 				m := startSized(t, f.disk, smallSizes, c.adjust)
 				for _, a := range m.Server.Alarms() { // etcd's files have one
-					_, err := m.Server.Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(a.Member), Alarm: pb.AlarmType_NOSPACE})
+					_, err := m.Server.Alarm(
+						t.Context(),
+						&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(a.Member), Alarm: pb.AlarmType_NOSPACE},
+					)
 					must(t, err)
 				}
 				rev := put(t, m, "after the kill", "x")

@@ -17,8 +17,11 @@ func (m *Member) defragAtStart() {
 		return
 	}
 	st := m.Server.Log().Stats()
-	fields := []zap.Field{zap.Int64("current-db-size-bytes", st.Bytes), zap.Int64("current-db-size-in-use-bytes", st.LiveBytes),
-		zap.Int64("bootstrap-defrag-threshold-bytes", threshold)}
+	fields := []zap.Field{
+		zap.Int64("current-db-size-bytes", st.Bytes),
+		zap.Int64("current-db-size-in-use-bytes", st.LiveBytes),
+		zap.Int64("bootstrap-defrag-threshold-bytes", threshold),
+	}
 	if st.Bytes-st.LiveBytes < threshold {
 		m.out.Logger.Info("Skipping defragmentation", fields...)
 		return
@@ -42,7 +45,10 @@ type notServingWhileDefragmenting struct {
 	health *grpcHealth
 }
 
-func (a notServingWhileDefragmenting) Defragment(ctx context.Context, r *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
+func (a notServingWhileDefragmenting) Defragment(
+	ctx context.Context,
+	r *pb.DefragmentRequest,
+) (*pb.DefragmentResponse, error) {
 	a.health.addDefragmentations(1)
 	defer a.health.addDefragmentations(-1)
 	return a.Server.Defragment(ctx, r)

@@ -63,7 +63,10 @@ func (s *scarcity) again(err error) bool {
 	const pause = int64(5 * time.Second)
 	now := s.clock.Now().UnixNano()
 	if last := s.logged.Load(); now-last >= pause && s.logged.CompareAndSwap(last, now) {
-		s.logger.Warn("storage waits for a file descriptor; raise the limit of open files (ulimit -n), or close connections", zap.Error(err))
+		s.logger.Warn(
+			"storage waits for a file descriptor; raise the limit of open files (ulimit -n), or close connections",
+			zap.Error(err),
+		)
 	}
 	t := s.clock.NewTimer(descriptorRetry)
 	defer t.Stop()

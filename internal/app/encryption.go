@@ -43,7 +43,14 @@ func (m *Member) runEncryption(ctx context.Context) {
 	}
 	m.out.Metrics.CollectEncryption(m.r.ring.Status().Source, func() obs.Encryption {
 		s := m.r.ring.Status()
-		return obs.Encryption{Enabled: s.Encrypting, PlaintextBytes: m.Conversion.PlaintextBytes(), DataKeyAge: s.Age, Rotation: m.cfg.Encryption.Rotation, SourceUp: s.Err == nil, SourceErrors: s.Failures}
+		return obs.Encryption{
+			Enabled:        s.Encrypting,
+			PlaintextBytes: m.Conversion.PlaintextBytes(),
+			DataKeyAge:     s.Age,
+			Rotation:       m.cfg.Encryption.Rotation,
+			SourceUp:       s.Err == nil,
+			SourceErrors:   s.Failures,
+		}
 	})
 	m.background.Go(func() { m.r.ring.Run(ctx) })
 	m.background.Go(func() { m.Conversion.Run(ctx) })

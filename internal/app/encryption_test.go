@@ -83,7 +83,10 @@ func useEverything(t *testing.T, m *Member, life int) {
 	lease := int64(100 + life)
 	do(wire.KindLeaseGrant, &pb.LeaseGrantRequest{ID: lease, TTL: 1000})
 	for i := range 120 {
-		put := &pb.PutRequest{Key: fmt.Appendf(nil, "%s/%03d", marker, i%70), Value: fmt.Appendf(nil, "%s %d %d", marker, life, i)}
+		put := &pb.PutRequest{
+			Key:   fmt.Appendf(nil, "%s/%03d", marker, i%70),
+			Value: fmt.Appendf(nil, "%s %d %d", marker, life, i),
+		}
 		if i%9 == 0 {
 			put.Lease = lease
 		}
@@ -275,7 +278,10 @@ func TestStartErrors(t *testing.T) {
 	newest := func(disk *memfs.Mem, dir, suffix string) string {
 		names, err := disk.List(dir)
 		must(t, err)
-		return path.Join(dir, slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })))
+		return path.Join(
+			dir,
+			slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })),
+		)
 	}
 	// exchange replaces a file by one of the other member.
 	exchange := func(disk *memfs.Mem, dir, suffix string) {
@@ -310,8 +316,19 @@ func TestStartErrors(t *testing.T) {
 			stopMember(t, m)
 			continue
 		}
-		says := []string{"start with", "add it after", "bring back", "bring the file back", "move the keyring away", "remove this member"}
-		if line := failureLine(err, dataDir); !strings.Contains(line, c.want) || !slices.ContainsFunc(says, func(next string) bool { return strings.Contains(line, next) }) {
+		says := []string{
+			"start with",
+			"add it after",
+			"bring back",
+			"bring the file back",
+			"move the keyring away",
+			"remove this member",
+		}
+		if line := failureLine(
+			err,
+			dataDir,
+		); !strings.Contains(line, c.want) ||
+			!slices.ContainsFunc(says, func(next string) bool { return strings.Contains(line, next) }) {
 			t.Errorf("%s: %s", c.name, line)
 		}
 		if !maps.Equal(before, adopttest.Files(t, disk, "")) {
@@ -416,7 +433,12 @@ func TestAdoptionWithKey(t *testing.T) {
 			t.Errorf("beside a running etcd: %v\n%s", err, listing(t, disk, "."))
 		}
 		disk.SetQuota(disk.UsedBytes() + 64<<10)
-		if _, err := openMember(disk, smallSizes, withKey("env:B")); err == nil || !maps.Equal(before, adopttest.Files(t, disk, "")) {
+		if _, err := openMember(
+			disk,
+			smallSizes,
+			withKey("env:B"),
+		); err == nil ||
+			!maps.Equal(before, adopttest.Files(t, disk, "")) {
 			t.Errorf("on a full disk: %v\n%s", err, listing(t, disk, "."))
 		}
 		disk.SetQuota(0)
@@ -444,14 +466,26 @@ func TestAdoptionWithKey(t *testing.T) {
 // completes the conversion when there is room.
 func TestConversionOfAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sizes := Sizes{WALSegmentBytes: 32 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
+		sizes := Sizes{
+			WALSegmentBytes:    32 << 10,
+			RevlogSegmentBytes: 32 << 10,
+			RevlogTailBytes:    1 << 10,
+			CheckpointBytes:    8 << 10,
+		}
 		disk := memfs.NewMem()
 		m := startSized(t, disk, sizes, withKey(""))
 		for _, source := range []string{"env:A", "plain,env:A"} {
 			disk.SetQuota(disk.UsedBytes() + 200<<10)
 			var err error
 			for i := 0; err == nil; i++ {
-				_, err = request{wire.KindPut, &pb.PutRequest{Key: fmt.Appendf(nil, "%s%04d", source, i), Value: bytes.Repeat([]byte(marker), 60)}}.send(t.Context(), t, m)
+				_, err = request{
+					wire.KindPut,
+					&pb.PutRequest{Key: fmt.Appendf(nil, "%s%04d", source, i), Value: bytes.Repeat([]byte(marker), 60)},
+				}.send(
+					t.Context(),
+					t,
+					m,
+				)
 				synctest.Wait() // with segments this small, the puts would outrun the creation of spares
 			}
 			if !errors.Is(err, errs.ErrNoSpace) {

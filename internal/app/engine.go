@@ -31,15 +31,38 @@ func (n *Node) buildGRPC() {
 		maintenance = notServingWhileDefragmenting{s, n.health}
 	}
 	deps := rpc.Deps{
-		KV: s, Async: s, Lease: s.Leases, Watch: watches{n.member.hub, s}, Cluster: s.Cluster, Maintenance: maintenance, Versions: s.Versions, Operations: operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s, who}, Auth: s.Users,
-		Info: s, Quota: s.Space, Health: s.Health, Observer: observer, MaxTxnOps: int(n.cfg.Limits.MaxTxnOps),
-		Slow: rpc.SlowLog{Logger: n.out.Logger, Clock: n.out.Clock, Limit: n.cfg.Warn.UnaryRequest, HideKeys: !n.cfg.LogKeys},
-		User: s.User, LimitWatch: s.LimitWatch, Guard: n.out.Metrics.Guard,
+		KV:          s,
+		Async:       s,
+		Lease:       s.Leases,
+		Watch:       watches{n.member.hub, s},
+		Cluster:     s.Cluster,
+		Maintenance: maintenance,
+		Versions:    s.Versions,
+		Operations:  operations{n.console, n.member.Conversion, n.member.Backups, n.member.Scrub, s, who},
+		Auth:        s.Users,
+		Info:        s,
+		Quota:       s.Space,
+		Health:      s.Health,
+		Observer:    observer,
+		MaxTxnOps:   int(n.cfg.Limits.MaxTxnOps),
+		Slow: rpc.SlowLog{
+			Logger:   n.out.Logger,
+			Clock:    n.out.Clock,
+			Limit:    n.cfg.Warn.UnaryRequest,
+			HideKeys: !n.cfg.LogKeys,
+		},
+		User:       s.User,
+		LimitWatch: s.LimitWatch,
+		Guard:      n.out.Metrics.Guard,
 	}
 	c := grpcserver.Config{
-		Clock: n.out.Clock, Logger: n.out.Logger,
-		MaxRecvBytes: rpc.MaxMessageBytes(int(n.cfg.Limits.MaxRequestBytes)), MaxConcurrentStreams: n.cfg.Limits.MaxConcurrentStreams,
-		KeepAliveMinTime: max(n.cfg.GRPC.KeepAliveMinTime, 0),
+		Clock:  n.out.Clock,
+		Logger: n.out.Logger,
+		MaxRecvBytes: rpc.MaxMessageBytes(
+			int(n.cfg.Limits.MaxRequestBytes),
+		),
+		MaxConcurrentStreams: n.cfg.Limits.MaxConcurrentStreams,
+		KeepAliveMinTime:     max(n.cfg.GRPC.KeepAliveMinTime, 0),
 		HTTP: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if h := n.otherHTTP2.Load(); h != nil {
 				(*h).ServeHTTP(w, r)
@@ -47,7 +70,9 @@ func (n *Node) buildGRPC() {
 			}
 			http.Error(w, "gRPC only", http.StatusUnsupportedMediaType)
 		}),
-		Codec: rpc.NewCodec(observer), ConnInfo: connInfo, Account: who.accounts(),
+		Codec:         rpc.NewCodec(observer),
+		ConnInfo:      connInfo,
+		Account:       who.accounts(),
 		UnderPressure: s.UnderPressure,
 	}
 	if interval, timeout := n.cfg.GRPC.KeepAliveInterval, n.cfg.GRPC.KeepAliveTimeout; interval > 0 && timeout > 0 {

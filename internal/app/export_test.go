@@ -182,7 +182,14 @@ func TestExportEndsEarly(t *testing.T) {
 		t.Errorf("the client's end is reported as %v", err)
 	}
 	noScratch(t, dir)
-	if _, err := (request{wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 5}}).send(t.Context(), t, m); !errors.Is(err, errs.ErrLeaseNotFound) {
+	if _, err := (request{wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: 5}}).send(
+		t.Context(),
+		t,
+		m,
+	); !errors.Is(
+		err,
+		errs.ErrLeaseNotFound,
+	) {
 		t.Errorf("the member does not go on: %v", err)
 	}
 	stopMember(t, m)

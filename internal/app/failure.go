@@ -32,7 +32,11 @@ func failureLine(err error, dataDir string) string {
 	case errors.Is(err, syscall.EROFS):
 		next = "mount that disk for writing"
 	case errors.Is(err, fs.ErrPermission) && errors.As(err, &file):
-		next = fmt.Sprintf("run etcd as the user who owns the files, or give them to this user: chown -R %d %s", os.Geteuid(), dataDir)
+		next = fmt.Sprintf(
+			"run etcd as the user who owns the files, or give them to this user: chown -R %d %s",
+			os.Geteuid(),
+			dataDir,
+		)
 	}
 	line := "etcd: " + strings.ReplaceAll(strings.TrimSpace(cause), "\n", "; ") // joined errors have a line each
 	if next != "" {

@@ -60,7 +60,15 @@ func TestFailedStart(t *testing.T) {
 		"log":          {[]string{"--log-outputs=/no/such/dir/x.log"}, ".*open /no/such/dir/x.log: .*"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newProc(append([]string{"--data-dir=" + filepath.Join(t.TempDir(), "d"), "--listen-peer-urls=" + free, "--listen-client-urls=" + free, "--advertise-client-urls=" + free}, row.args...)...)
+			p := newProc(
+				append(
+					[]string{
+						"--data-dir=" + filepath.Join(t.TempDir(), "d"),
+						"--listen-peer-urls=" + free,
+						"--listen-client-urls=" + free,
+						"--advertise-client-urls=" + free,
+					},
+					row.args...)...)
 			p.sys.FS = vfs.OS{}
 			expectLastLine(t, p, Main(t.Context(), p.sys, Start), row.want)
 		})
@@ -113,7 +121,8 @@ func expectLastLine(t *testing.T, p *proc, exit Exit, want string) {
 	t.Helper()
 	all := p.stderr.String()
 	lines := strings.Split(strings.TrimSuffix(all, "\n"), "\n")
-	if exit.Code == 0 || !regexp.MustCompile("^etcd: "+want+"$").MatchString(lines[len(lines)-1]) || strings.Count(all, "\netcd: ") > 1 {
+	if exit.Code == 0 || !regexp.MustCompile("^etcd: "+want+"$").MatchString(lines[len(lines)-1]) ||
+		strings.Count(all, "\netcd: ") > 1 {
 		t.Errorf("%+v, want %q:\n%s", exit, want, all)
 	}
 }

@@ -180,7 +180,14 @@ func breakAfterRewrite(t *testing.T, source string) {
 	}
 	before := checkpoints(t, disk)
 	m := startSized(t, disk, sizes, adjust)
-	_, err := request{wire.KindCompaction, &pb.CompactionRequest{Revision: write(m, 2), Physical: true}}.send(t.Context(), t, m)
+	_, err := request{
+		wire.KindCompaction,
+		&pb.CompactionRequest{Revision: write(m, 2), Physical: true},
+	}.send(
+		t.Context(),
+		t,
+		m,
+	)
 	must(t, err)
 	// A rewrite ends with a checkpoint. The old files are deleted when the oldest checkpoint is.
 	late := time.After(patience)
@@ -255,7 +262,12 @@ func TestFullDisk(t *testing.T) {
 }
 
 func fillDisk(t *testing.T, source string) {
-	sizes := Sizes{WALSegmentBytes: 32 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
+	sizes := Sizes{
+		WALSegmentBytes:    32 << 10,
+		RevlogSegmentBytes: 32 << 10,
+		RevlogTailBytes:    1 << 10,
+		CheckpointBytes:    8 << 10,
+	}
 	disk := memfs.NewMem()
 	m := startSized(t, disk, sizes, withKey(source))
 	disk.SetQuota(disk.UsedBytes() + 400<<10)
@@ -288,7 +300,11 @@ func fillDisk(t *testing.T, source string) {
 			t.Fatalf("%v on a full disk: %v", ok, err)
 		}
 	}
-	if _, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{}); err != nil && !errors.Is(err, errs.ErrNoSpace) {
+	if _, err := m.Server.Defragment(
+		t.Context(),
+		&pb.DefragmentRequest{},
+	); err != nil &&
+		!errors.Is(err, errs.ErrNoSpace) {
 		t.Fatalf("defragmenting a full disk: %v", err)
 	}
 	select {
@@ -331,7 +347,12 @@ func fillDisk(t *testing.T, source string) {
 func TestLongFullDisk(t *testing.T) {
 	// As with real sizes, there are many checkpoints for each file of the raft log. So a late one
 	// on a busy machine does not matter.
-	sizes := Sizes{WALSegmentBytes: 256 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
+	sizes := Sizes{
+		WALSegmentBytes:    256 << 10,
+		RevlogSegmentBytes: 32 << 10,
+		RevlogTailBytes:    1 << 10,
+		CheckpointBytes:    8 << 10,
+	}
 	disk := memfs.NewMem()
 	m := startSized(t, disk, sizes, nil)
 	disk.SetQuota(disk.UsedBytes() + 600<<10)
@@ -355,7 +376,12 @@ func TestLongFullDisk(t *testing.T) {
 // TestWayOutOfAFullDisk: on a full disk, deleting everything at once is refused before it could
 // stop the member. Smaller deletes and compactions free space.
 func TestWayOutOfAFullDisk(t *testing.T) {
-	sizes := Sizes{WALSegmentBytes: 256 << 10, RevlogSegmentBytes: 32 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 8 << 10}
+	sizes := Sizes{
+		WALSegmentBytes:    256 << 10,
+		RevlogSegmentBytes: 32 << 10,
+		RevlogTailBytes:    1 << 10,
+		CheckpointBytes:    8 << 10,
+	}
 	disk := memfs.NewMem()
 	faulty := memfs.NewFaulty(disk)
 	m := startSized(t, faulty, sizes, nil)
@@ -403,8 +429,15 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	for from := 0; from < stored; from += 50 {
 		insist("delete 50 keys", request{wire.KindDeleteRange,
 			&pb.DeleteRangeRequest{Key: fmt.Appendf(nil, "k%05d", from), RangeEnd: fmt.Appendf(nil, "k%05d", from+50)}})
-		insist("compact", request{wire.KindCompaction, &pb.CompactionRequest{Revision: m.Server.Header().Revision, Physical: true}})
-		if _, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{}); err != nil && !errors.Is(err, errs.ErrNoSpace) {
+		insist(
+			"compact",
+			request{wire.KindCompaction, &pb.CompactionRequest{Revision: m.Server.Header().Revision, Physical: true}},
+		)
+		if _, err := m.Server.Defragment(
+			t.Context(),
+			&pb.DefragmentRequest{},
+		); err != nil &&
+			!errors.Is(err, errs.ErrNoSpace) {
 			t.Fatal(err)
 		}
 	}
@@ -525,7 +558,10 @@ func TestQuota(t *testing.T) {
 	if _, err = q.send(t.Context(), t, m); !errors.Is(err, errs.ErrNoSpace) {
 		t.Fatalf("before disarming: %v", err)
 	}
-	off := request{wire.KindAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(m.ID()), Alarm: pb.AlarmType_NOSPACE}}
+	off := request{
+		wire.KindAlarm,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(m.ID()), Alarm: pb.AlarmType_NOSPACE},
+	}
 	if _, err := off.send(t.Context(), t, m); err != nil {
 		t.Fatal(err)
 	}
@@ -544,7 +580,12 @@ func TestTooManyOpenFiles(t *testing.T) {
 	const times = 5
 	var rules []*memfs.Injection
 	for _, name := range []string{"*.ckpt.tmp", "*.seg", "*.tmp", "snap", "wal", "revlog"} {
-		rules = append(rules, faulty.Inject(memfs.Rule{Op: memfs.OpCreate | memfs.OpOpen | memfs.OpSyncDir, Name: name, Err: syscall.EMFILE, Times: times}))
+		rules = append(
+			rules,
+			faulty.Inject(
+				memfs.Rule{Op: memfs.OpCreate | memfs.OpOpen | memfs.OpSyncDir, Name: name, Err: syscall.EMFILE, Times: times},
+			),
+		)
 	}
 	for i := range 400 {
 		put(t, m, fmt.Sprintf("k%02d", i%50), strings.Repeat("v", 100))

@@ -31,8 +31,14 @@ import (
 const dataDir = "d.etcd"
 
 // smallSizes are so small that a few hundred writes need new segments and checkpoints.
-var smallSizes = Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 12 << 10,
-	IndexRecords: 1, IndexBytes: 1}
+var smallSizes = Sizes{
+	WALSegmentBytes:    16 << 10,
+	RevlogSegmentBytes: 8 << 10,
+	RevlogTailBytes:    1 << 10,
+	CheckpointBytes:    12 << 10,
+	IndexRecords:       1,
+	IndexBytes:         1,
+}
 
 // patience limits waits for things that normally take no time.
 const patience = time.Minute

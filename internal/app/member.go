@@ -145,10 +145,27 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if cfg.Scrub.SelfRepair {
 		records = scrub.NewRecords(out.Clock, out.Logger)
 	}
-	rc := recoverer{records: records, cfg: cfg, fs: out.FS, clock: out.Clock, logger: out.Logger, sizes: out.Sizes,
-		lookup: out.Lookup, lookupSRV: out.LookupSRV, dialPeer: out.DialPeer, peerTLS: out.toPeers(), lockDB: out.LockDB, notify: out.Notify, getenv: out.Getenv, runProgram: out.RunProgram,
+	rc := recoverer{
+		records:     records,
+		cfg:         cfg,
+		fs:          out.FS,
+		clock:       out.Clock,
+		logger:      out.Logger,
+		sizes:       out.Sizes,
+		lookup:      out.Lookup,
+		lookupSRV:   out.LookupSRV,
+		dialPeer:    out.DialPeer,
+		peerTLS:     out.toPeers(),
+		lockDB:      out.LockDB,
+		notify:      out.Notify,
+		getenv:      out.Getenv,
+		runProgram:  out.RunProgram,
 		holdSignals: out.HoldSignals,
-		repairing:   repairing, calls: calls, onWrite: out.Metrics.WALWritten, onSync: out.Metrics.WALSynced}
+		repairing:   repairing,
+		calls:       calls,
+		onWrite:     out.Metrics.WALWritten,
+		onSync:      out.Metrics.WALSynced,
+	}
 	r, err := rc.run(ctx)
 	if err != nil {
 		return nil, err
@@ -156,7 +173,16 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 	if err := checkLearners(r, cfg.Cluster.MaxLearners); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
-	m := &Member{cfg: cfg, out: out, r: r, tokens: tokens, ended: make(chan error, 1), stopping: files.stopped, records: records, calls: calls}
+	m := &Member{
+		cfg:      cfg,
+		out:      out,
+		r:        r,
+		tokens:   tokens,
+		ended:    make(chan error, 1),
+		stopping: files.stopped,
+		records:  records,
+		calls:    calls,
+	}
 	if err := m.build(); err != nil {
 		return nil, errors.Join(err, r.close())
 	}
@@ -215,7 +241,10 @@ func (m *Member) build() (err error) {
 		quota = -1
 	}
 	m.hub = watch.NewHub(watch.Config{
-		Source: func() watch.SourceView { return m.r.machine.KV.View() }, Clock: m.out.Clock, Logger: m.out.Logger, Rand: m.out.Rand,
+		Source:           func() watch.SourceView { return m.r.machine.KV.View() },
+		Clock:            m.out.Clock,
+		Logger:           m.out.Logger,
+		Rand:             m.out.Rand,
 		LocalSource:      func() watch.SourceView { return mvcc.LocalView{View: m.r.machine.KV.View()} },
 		MaxFragmentBytes: int(m.cfg.Limits.MaxRequestBytes) + maxRequestSlack,
 		ProgressInterval: m.cfg.Watch.ProgressNotifyInterval,
@@ -230,25 +259,56 @@ func (m *Member) build() (err error) {
 	}
 	m.fetchRecordsFrom(m.peers)
 	m.Server = server.New(server.Config{
-		Peers: m.peers, LaxReconfig: !m.cfg.Cluster.StrictReconfig, DowngradeCheck: m.cfg.Cluster.DowngradeCheck,
-		CorruptCheck: m.cfg.Checks.Corrupt, CompactHashCheck: compactHashCheck(m.cfg), DigestInterval: m.cfg.Scrub.Digests, Retention: retention.Policy{Period: m.cfg.Compaction.Period, Revisions: m.cfg.Compaction.Revisions},
-		MemberID: m.r.memberID, ClusterID: m.r.clusterID, Name: m.cfg.Name, ClientURLs: m.cfg.Advertise.Client.Strings(),
-		Machine: m.r.machine, Log: m.r.log, WAL: m.r.wal, Hub: m.hub,
-		FS: m.out.FS, Keys: m.r.ring.Keys(), SnapDir: m.r.snapDir,
-		Applied: m.r.applied, AppliedTerm: m.r.appliedTerm, Checkpoints: m.r.checkpoints, Sections: m.r.sections,
-		Clock: m.out.Clock, Logger: m.out.Logger, Metrics: m.out.Metrics.ServerHooks(), ClusterMetrics: m.out.Metrics.ServerHooks(), Start: m.out.Clock.Now(),
-		Version: config.Version, StorageVersion: storageVersion(),
-		ElectionTimeout: m.cfg.Raft.ElectionTimeout(), QuotaBytes: quota,
+		Peers:            m.peers,
+		LaxReconfig:      !m.cfg.Cluster.StrictReconfig,
+		DowngradeCheck:   m.cfg.Cluster.DowngradeCheck,
+		CorruptCheck:     m.cfg.Checks.Corrupt,
+		CompactHashCheck: compactHashCheck(m.cfg),
+		DigestInterval:   m.cfg.Scrub.Digests,
+		Retention:        retention.Policy{Period: m.cfg.Compaction.Period, Revisions: m.cfg.Compaction.Revisions},
+		MemberID:         m.r.memberID,
+		ClusterID:        m.r.clusterID,
+		Name:             m.cfg.Name,
+		ClientURLs:       m.cfg.Advertise.Client.Strings(),
+		Machine:          m.r.machine,
+		Log:              m.r.log,
+		WAL:              m.r.wal,
+		Hub:              m.hub,
+		FS:               m.out.FS,
+		Keys:             m.r.ring.Keys(),
+		SnapDir:          m.r.snapDir,
+		Applied:          m.r.applied,
+		AppliedTerm:      m.r.appliedTerm,
+		Checkpoints:      m.r.checkpoints,
+		Sections:         m.r.sections,
+		Clock:            m.out.Clock,
+		Logger:           m.out.Logger,
+		Metrics:          m.out.Metrics.ServerHooks(),
+		ClusterMetrics:   m.out.Metrics.ServerHooks(),
+		Start:            m.out.Clock.Now(),
+		Version:          config.Version,
+		StorageVersion:   storageVersion(),
+		ElectionTimeout:  m.cfg.Raft.ElectionTimeout(),
+		QuotaBytes:       quota,
 		MaxRequestBytes:  int(m.cfg.Limits.MaxRequestBytes),
 		PriorityRequests: m.cfg.Gates.Enabled(config.GatePriorityRequest),
 		LeaseCheckpoints: m.cfg.Gates.Enabled(config.GateLeaseCheckpoint),
-		CompactionBatch:  m.cfg.Storage.CompactionBatchLimit, CompactionPause: m.cfg.Storage.CompactionSleep,
-		SnapshotCount: m.cfg.Raft.SnapshotCount, SnapshotBytes: cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
-		IndexRecords: cmp.Or(m.out.Sizes.IndexRecords, indexRecords), IndexBytes: cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
-		CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries, SlowApply: m.cfg.Warn.Apply, HideKeys: !m.cfg.LogKeys,
-		Guard:  m.out.Metrics.Guard,
-		Tokens: m.tokens, Logged: m.r.logged(), LoggedTerm: m.r.loggedTerm(), BcryptCost: m.bcryptCost(), ClientCertAuth: m.cfg.ClientTLS.ClientCertAuth,
-		OpenPeerURLs: m.cfg.OpenPeerURLs(),
+		CompactionBatch:  m.cfg.Storage.CompactionBatchLimit,
+		CompactionPause:  m.cfg.Storage.CompactionSleep,
+		SnapshotCount:    m.cfg.Raft.SnapshotCount,
+		SnapshotBytes:    cmp.Or(m.out.Sizes.CheckpointBytes, checkpointBytes),
+		IndexRecords:     cmp.Or(m.out.Sizes.IndexRecords, indexRecords),
+		IndexBytes:       cmp.Or(m.out.Sizes.IndexBytes, indexBytes),
+		CatchUpEntries:   m.cfg.Raft.SnapshotCatchUpEntries,
+		SlowApply:        m.cfg.Warn.Apply,
+		HideKeys:         !m.cfg.LogKeys,
+		Guard:            m.out.Metrics.Guard,
+		Tokens:           m.tokens,
+		Logged:           m.r.logged(),
+		LoggedTerm:       m.r.loggedTerm(),
+		BcryptCost:       m.bcryptCost(),
+		ClientCertAuth:   m.cfg.ClientTLS.ClientCertAuth,
+		OpenPeerURLs:     m.cfg.OpenPeerURLs(),
 		Receive: transfer.Options{
 			Keys: m.r.ring.Keys(), Repair: recordSource(m.records),
 			NoSync:       m.cfg.Storage.UnsafeNoFsync,
@@ -307,14 +367,26 @@ func storageVersion() string {
 
 func (m *Member) newReplica() (*replica.Replica, error) {
 	c := replica.Config{
-		ID: m.r.memberID, Log: timedLog{m.r.wal, m.traffic}, Machine: m.Server, Snapshots: m.Server, Transport: m.peers, Connected: m.peers.connected, Advanced: m.Server.Advanced,
-		Clock: m.out.Clock, Logger: m.out.Logger,
+		ID:        m.r.memberID,
+		Log:       timedLog{m.r.wal, m.traffic},
+		Machine:   m.Server,
+		Snapshots: m.Server,
+		Transport: m.peers,
+		Connected: m.peers.connected,
+		Advanced:  m.Server.Advanced,
+		Clock:     m.out.Clock,
+		Logger:    m.out.Logger,
 		Hooks: replica.Hooks{
 			HeartbeatLate: m.out.Metrics.ServerHooks().HeartbeatLate, ConditionChanged: m.Server.ConditionChanged,
 		},
-		Tick: m.cfg.Raft.Heartbeat(), ElectionTicks: m.cfg.Raft.ElectionTicks(), HeartbeatTicks: 1,
-		PreVote: m.cfg.Raft.PreVote, Applied: m.r.applied, CatchUpEntries: m.cfg.Raft.SnapshotCatchUpEntries,
-		MaxPendingBytes: m.pendingBytes(), ReachedBy: m.peers.ReachedBy,
+		Tick:            m.cfg.Raft.Heartbeat(),
+		ElectionTicks:   m.cfg.Raft.ElectionTicks(),
+		HeartbeatTicks:  1,
+		PreVote:         m.cfg.Raft.PreVote,
+		Applied:         m.r.applied,
+		CatchUpEntries:  m.cfg.Raft.SnapshotCatchUpEntries,
+		MaxPendingBytes: m.pendingBytes(),
+		ReachedBy:       m.peers.ReachedBy,
 	}
 	if wrap := m.out.WrapTransport; wrap != nil {
 		c.Transport = wrap(c.Transport)
@@ -359,7 +431,11 @@ func withCommit(c replica.Config) replica.Config {
 		hs = &raftpb.HardState{}
 	}
 	if base.Index(hs.GetCommit()) < c.Applied {
-		hs = &raftpb.HardState{Term: proto.Uint64(hs.GetTerm()), Vote: proto.Uint64(hs.GetVote()), Commit: proto.Uint64(uint64(c.Applied))}
+		hs = &raftpb.HardState{
+			Term:   proto.Uint64(hs.GetTerm()),
+			Vote:   proto.Uint64(hs.GetVote()),
+			Commit: proto.Uint64(uint64(c.Applied)),
+		}
 	}
 	c.HardState = hs
 	return c

@@ -15,7 +15,9 @@ func lockMemory() error {
 		return fmt.Errorf("memory-mlock: %w", err)
 	}
 	if r.Cur != unix.RLIM_INFINITY && !mayLockAll() {
-		return errors.New("memory-mlock: this process may not lock all of its memory; raise its limit (ulimit -l unlimited, LimitMEMLOCK=infinity)")
+		return errors.New(
+			"memory-mlock: this process may not lock all of its memory; raise its limit (ulimit -l unlimited, LimitMEMLOCK=infinity)",
+		)
 	}
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
 		return fmt.Errorf("memory-mlock: %w", err)

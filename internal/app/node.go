@@ -243,7 +243,11 @@ func (n *Node) serveClients() error {
 		return err
 	}
 	if limit <= reservedDescriptors {
-		return fmt.Errorf("file descriptor limit of etcd process is too low; please set higher than %d, it is %d", reservedDescriptors, limit)
+		return fmt.Errorf(
+			"file descriptor limit of etcd process is too low; please set higher than %d, it is %d",
+			reservedDescriptors,
+			limit,
+		)
 	}
 	if err := n.serveConsole(); err != nil {
 		return err
@@ -288,7 +292,13 @@ func (n *Node) serveClients() error {
 	return nil
 }
 
-func (n *Node) front(b bound, conns *httpserver.Conns, pages http.Handler, serve func(net.Listener) error, secure *httpserver.Secure) {
+func (n *Node) front(
+	b bound,
+	conns *httpserver.Conns,
+	pages http.Handler,
+	serve func(net.Listener) error,
+	secure *httpserver.Secure,
+) {
 	n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 		HTTP: pages, GRPC: serve, AllHTTP2: true, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,
 		MaxConcurrentStreams: int(n.cfg.Limits.MaxConcurrentStreams), RejectGRPC: n.member.Server.Health.Withdrawn,
@@ -298,12 +308,19 @@ func (n *Node) front(b bound, conns *httpserver.Conns, pages http.Handler, serve
 func (n *Node) pages() httpserver.Config {
 	s := n.member.Server
 	return httpserver.Config{
-		Health: s, Troubles: s.Health.Troubles, Observe: n.out.Metrics, Versions: s.Versions.All, Metrics: n.out.Metrics.Handler(n.refreshGauges), Vars: n.vars,
+		Health:        s,
+		Troubles:      s.Health.Troubles,
+		Observe:       n.out.Metrics,
+		Versions:      s.Versions.All,
+		Metrics:       n.out.Metrics.Handler(n.refreshGauges),
+		Vars:          n.vars,
 		Storage:       s.Health,
 		Pprof:         n.cfg.HTTP.Pprof || n.cfg.Log.Debug(),
 		Traces:        n.cfg.Log.Debug(),
 		Guard:         n.out.Metrics.Guard,
-		HostWhitelist: n.cfg.HTTP.HostWhitelist, CORS: n.cfg.HTTP.CORS, Logger: n.out.Logger,
+		HostWhitelist: n.cfg.HTTP.HostWhitelist,
+		CORS:          n.cfg.HTTP.CORS,
+		Logger:        n.out.Logger,
 	}
 }
 

@@ -57,16 +57,29 @@ func (m *Member) newPeers() peers {
 	}
 	formerly, recovered := lostquorum.Former(m.out.FS, m.cfg.DataDir, m.r.clusterID)
 	t := rafthttp.New(rafthttp.Config{
-		Formerly: formerly, Recovered: recovered, Outlived: m.outlivedBy,
-		ID: m.r.memberID, ClusterID: m.r.clusterID, FirstRevision: m.r.firstRevision, URLs: m.cfg.Advertise.Peer.Strings(), Version: config.Version,
-		Raft: raftReceiver{m}, Snapshots: raftReceiver{m}, Clock: m.out.Clock, Logger: m.out.Logger,
-		Metrics: m.out.Metrics.PeerHooks(m.r.memberID), Guard: m.out.Metrics.Guard,
+		Formerly:      formerly,
+		Recovered:     recovered,
+		Outlived:      m.outlivedBy,
+		ID:            m.r.memberID,
+		ClusterID:     m.r.clusterID,
+		FirstRevision: m.r.firstRevision,
+		URLs:          m.cfg.Advertise.Peer.Strings(),
+		Version:       config.Version,
+		Raft:          raftReceiver{m},
+		Snapshots:     raftReceiver{m},
+		Clock:         m.out.Clock,
+		Logger:        m.out.Logger,
+		Metrics:       m.out.Metrics.PeerHooks(m.r.memberID),
+		Guard:         m.out.Metrics.Guard,
 		Name: func(id base.MemberID) string {
 			mb, _ := m.r.machine.Members.Get(id)
 			return mb.Name
 		},
-		ReadTimeout: m.cfg.Cluster.PeerReadTimeout, WriteTimeout: m.cfg.Cluster.PeerWriteTimeout,
-		DialTimeout: dialTimeout(m.cfg), DialContext: dial, TLS: m.out.toPeers(),
+		ReadTimeout:  m.cfg.Cluster.PeerReadTimeout,
+		WriteTimeout: m.cfg.Cluster.PeerWriteTimeout,
+		DialTimeout:  dialTimeout(m.cfg),
+		DialContext:  dial,
+		TLS:          m.out.toPeers(),
 	})
 	return peers{t, &peerapi.Client{HTTP: m.calls.Transport(t.RoundTripper(), m.r.memberID)}}
 }

@@ -114,7 +114,9 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 	logs, err := obs.NewLog(logOptions(cfg.Log, sys))
 	if err != nil {
 		out.Err = err
-		if logs, err = obs.NewLog(obs.LogOptions{Level: "info", Outputs: []string{"stderr"}, Clock: sys.Clock, Stderr: sys.Stderr}); err != nil {
+		if logs, err = obs.NewLog(
+			obs.LogOptions{Level: "info", Outputs: []string{"stderr"}, Clock: sys.Clock, Stderr: sys.Stderr},
+		); err != nil {
 			return Exit{Code: 1} // these options are always accepted
 		}
 	}
@@ -128,7 +130,14 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 }
 
 // run runs the process after its log was opened. It has logged the returned error.
-func run(ctx context.Context, sys System, cfg config.Config, out config.Outcome, logs *obs.Log, start StartFunc) (Exit, error) {
+func run(
+	ctx context.Context,
+	sys System,
+	cfg config.Config,
+	out config.Outcome,
+	logs *obs.Log,
+	start StartFunc,
+) (Exit, error) {
 	lg := logs.WithOptions(zap.WithFatalHook(noExit{}))
 	sys.Stderr = logs.Text
 	lg.Info("Running: ", zap.Strings("args", sys.Args))
@@ -277,12 +286,23 @@ var errRemoved = &errs.Advice{
 // outside returns the environment of a real process.
 func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 	return Outside{
-		FS: sys.FS, Clock: sys.Clock, Logger: lg, Metrics: metrics,
-		Rand:   rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
-		Lookup: net.DefaultResolver.LookupHost, LookupSRV: net.DefaultResolver.LookupSRV, Args: sys.Args, GitSHA: sys.Build.GitSHA,
-		LockDB: etcddb.Lock, Notify: sys.Notify, Getenv: getenv(sys.Environ), RunProgram: sys.RunProgram,
-		HoldSignals: sys.HoldSignals,
-		MemoryLimit: memoryLimit(sys.ReadFile), LiveHeap: liveHeap, OnContention: sys.OnContention,
+		FS:           sys.FS,
+		Clock:        sys.Clock,
+		Logger:       lg,
+		Metrics:      metrics,
+		Rand:         rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())),
+		Lookup:       net.DefaultResolver.LookupHost,
+		LookupSRV:    net.DefaultResolver.LookupSRV,
+		Args:         sys.Args,
+		GitSHA:       sys.Build.GitSHA,
+		LockDB:       etcddb.Lock,
+		Notify:       sys.Notify,
+		Getenv:       getenv(sys.Environ),
+		RunProgram:   sys.RunProgram,
+		HoldSignals:  sys.HoldSignals,
+		MemoryLimit:  memoryLimit(sys.ReadFile),
+		LiveHeap:     liveHeap,
+		OnContention: sys.OnContention,
 	}
 }
 
@@ -425,7 +445,10 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 		return Exit{Code: 1}, fmt.Errorf("cannot read the data directory: %w", err)
 	}
 	// On Windows the mode does not show which users have access.
-	if st, statErr := files.Stat(dir); err == nil && statErr == nil && st.Mode.Perm() != privateDir && runtime.GOOS != "windows" {
+	if st, statErr := files.Stat(
+		dir,
+	); err == nil && statErr == nil && st.Mode.Perm() != privateDir &&
+		runtime.GOOS != "windows" {
 		lg.Warn("check file permission", zap.Error(fmt.Errorf("directory %q exist, but the permission is %q. "+
 			"The recommended permission is %q to prevent possible unprivileged access to the data", dir, st.Mode, privateDir)))
 	}
@@ -433,16 +456,31 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 	hasProxy := slices.Contains(names, "proxy") && !datadir.Of(dir, "").Fenced(files)
 	for _, name := range names {
 		if name != "member" && name != "proxy" && !strings.HasPrefix(name, datadir.ReplacedPrefix) {
-			lg.Warn("found invalid file under data directory", zap.String("filename", path.Join(dir, name)), zap.String("data-dir", dir))
+			lg.Warn(
+				"found invalid file under data directory",
+				zap.String("filename", path.Join(dir, name)),
+				zap.String("data-dir", dir),
+			)
 		}
 	}
 	switch {
 	case hasMember && hasProxy:
 		lg.Fatal("invalid datadir; both member and proxy directories exist")
-		return Exit{Code: 1}, fmt.Errorf("there are both %s and %s: move the one away that is not to be used", path.Join(dir, "member"), path.Join(dir, "proxy"))
+		return Exit{
+				Code: 1,
+			}, fmt.Errorf(
+				"there are both %s and %s: move the one away that is not to be used",
+				path.Join(dir, "member"),
+				path.Join(dir, "proxy"),
+			)
 	case hasProxy:
 		lg.Error("v2 http proxy has already been deprecated in 3.6", zap.String("dir-type", "proxy"))
-		return Exit{Code: 2}, fmt.Errorf("%s is the data directory of a v2 proxy, which etcd does not have since 3.6: choose another --data-dir", dir) // etcd panics
+		return Exit{
+				Code: 2,
+			}, fmt.Errorf(
+				"%s is the data directory of a v2 proxy, which etcd does not have since 3.6: choose another --data-dir",
+				dir,
+			) // etcd panics
 	case hasMember:
 		lg.Info("server has already been initialized", zap.String("data-dir", dir), zap.String("dir-type", "member"))
 	default:

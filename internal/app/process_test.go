@@ -114,7 +114,11 @@ func (p *proc) messages(t *testing.T) []string {
 			continue // see TestFailedStart
 		}
 		var l struct{ Level, Ts, Caller, Msg string }
-		if err := json.Unmarshal([]byte(line), &l); err != nil || l.Level == "" || l.Ts == "" || l.Caller == "" || l.Msg == "" {
+		if err := json.Unmarshal(
+			[]byte(line),
+			&l,
+		); err != nil || l.Level == "" || l.Ts == "" || l.Caller == "" ||
+			l.Msg == "" {
 			t.Fatalf("not a line of the log: %q", line)
 		}
 		out = append(out, l.Level+" "+l.Msg)
@@ -168,10 +172,14 @@ func TestRefusedConfiguration(t *testing.T) {
 		t.Errorf("%+v", exit)
 	}
 	got := p.messages(t)
-	if got[0] != "info Running: " || !has(got, "warn failed to verify flags") || !has(got, "warn advertise client URLs are not set") {
+	if got[0] != "info Running: " || !has(got, "warn failed to verify flags") ||
+		!has(got, "warn advertise client URLs are not set") {
 		t.Errorf("%q", got)
 	}
-	if !strings.Contains(p.stderr.String(), `"msg":"Running: ","args":["etcd","--listen-client-urls=http://127.0.0.1:1"]}`) {
+	if !strings.Contains(
+		p.stderr.String(),
+		`"msg":"Running: ","args":["etcd","--listen-client-urls=http://127.0.0.1:1"]}`,
+	) {
 		t.Errorf("%s", p.stderr.String())
 	}
 
@@ -275,7 +283,11 @@ func TestOpenDataDir(t *testing.T) {
 		p.sys.FS = vfs.OS{}
 		p.signals <- syscall.SIGTERM
 		p.run()
-		if got := strings.Contains(p.stderr.String(), `recommended permission is \"-rwx------\"`); got != warns && runtime.GOOS != "windows" {
+		if got := strings.Contains(
+			p.stderr.String(),
+			`recommended permission is \"-rwx------\"`,
+		); got != warns &&
+			runtime.GOOS != "windows" {
 			t.Errorf("mode %v: %v\n%s", mode, got, p.stderr.String())
 		}
 	}
@@ -296,7 +308,9 @@ func TestSignal(t *testing.T) {
 			t.Errorf("pid %d: %+v", row.pid, exit)
 		}
 		got := p.messages(t)
-		if !p.member.closed || !has(got, "info received signal; shutting down") || !has(got, "info successfully notified init daemon") || !has(got, "info Initialize and start etcd server") {
+		if !p.member.closed || !has(got, "info received signal; shutting down") ||
+			!has(got, "info successfully notified init daemon") ||
+			!has(got, "info Initialize and start etcd server") {
 			t.Errorf("%v %q", p.member.closed, got)
 		}
 		if !strings.Contains(p.stderr.String(), `"signal":"terminated"`) {
@@ -313,8 +327,16 @@ func TestSignal(t *testing.T) {
 
 // TestWelcome: a first start prints a short help and no warnings.
 func TestWelcome(t *testing.T) {
-	p := newProc("--welcome", "--log-format=console", "--log-level=warn", "--name=first", "--data-dir="+filepath.Join(t.TempDir(), "d"),
-		"--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:2379", "--listen-peer-urls=http://127.0.0.1:0")
+	p := newProc(
+		"--welcome",
+		"--log-format=console",
+		"--log-level=warn",
+		"--name=first",
+		"--data-dir="+filepath.Join(t.TempDir(), "d"),
+		"--listen-client-urls=http://127.0.0.1:0",
+		"--advertise-client-urls=http://127.0.0.1:2379",
+		"--listen-peer-urls=http://127.0.0.1:0",
+	)
 	p.sys.Args[0] = filepath.Join("bin", "etcd")
 	p.sys.FS, p.sys.Clock = vfs.OS{}, clock.Real{}
 	p.signals <- syscall.SIGTERM
@@ -406,7 +428,8 @@ func TestDefaultHost(t *testing.T) {
 	p.run()
 	got := p.messages(t)
 	followed := !strings.Contains(p.started.Cluster.Initial, "localhost")
-	if has(got, "info detected default host for advertise") != followed || has(got, "info failed to detect default host") == followed {
+	if has(got, "info detected default host for advertise") != followed ||
+		has(got, "info failed to detect default host") == followed {
 		t.Errorf("%s %q", p.started.Cluster.Initial, got)
 	}
 }

@@ -53,7 +53,12 @@ type paths struct{ memberDir, walDir, snapDir, revlogDir string }
 
 func newPaths(cfg *config.Config) paths {
 	d := datadir.Of(cfg.DataDir, cfg.WALDir)
-	return paths{memberDir: d.Member, walDir: d.WAL, snapDir: d.Checkpoints, revlogDir: path.Join(d.Member, revlog.DefaultDirName)}
+	return paths{
+		memberDir: d.Member,
+		walDir:    d.WAL,
+		snapDir:   d.Checkpoints,
+		revlogDir: path.Join(d.Member, revlog.DefaultDirName),
+	}
 }
 
 // recovered is the state read from disk, or that of a new member.
@@ -239,8 +244,12 @@ func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 	if ck == nil && !slices.ContainsFunc(names, revlog.IsDirName) {
 		return nil
 	}
-	return fmt.Errorf("there is data of a member in %s, but no raft log in %s: bring the raft log back (is its disk mounted?); "+
-		"if it is gone, remove this member from the cluster and add it again with an empty data directory, or restore a snapshot if it is the only one", r.memberDir, r.walDir)
+	return fmt.Errorf(
+		"there is data of a member in %s, but no raft log in %s: bring the raft log back (is its disk mounted?); "+
+			"if it is gone, remove this member from the cluster and add it again with an empty data directory, or restore a snapshot if it is the only one",
+		r.memberDir,
+		r.walDir,
+	)
 }
 
 // claim locks the directory for this process.
@@ -258,7 +267,11 @@ func (rc *recoverer) claim(r *recovered) (err error) {
 	switch {
 	case errors.Is(err, vfs.ErrLocked):
 		cause := fmt.Sprintf("data directory %s is in use by another process%s", rc.cfg.DataDir, fileHolder(lock))
-		return &errs.Advice{Err: fmt.Errorf("%s: %w", cause, err), Cause: cause, Next: "stop it, or choose another --data-dir"}
+		return &errs.Advice{
+			Err:   fmt.Errorf("%s: %w", cause, err),
+			Cause: cause,
+			Next:  "stop it, or choose another --data-dir",
+		}
 	case err != nil:
 		return fmt.Errorf("cannot lock data directory: %w", err)
 	}
@@ -363,8 +376,15 @@ func (rc *recoverer) openStores(r *recovered, ck *checkpoint.Checkpoint) (err er
 	start := rc.clock.Now()
 	r.machine = state.NewMachine(minLeaseTTL(rc.cfg), rc.cfg.Cluster.MaxLearners)
 	opts := revlog.Options{
-		FS: rc.fs, Keys: r.ring.Keys(), Dir: r.revlogDir, Logger: rc.logger, Clock: rc.clock, NoSync: rc.cfg.Storage.UnsafeNoFsync,
-		SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes, Repair: recordSource(rc.records),
+		FS:           rc.fs,
+		Keys:         r.ring.Keys(),
+		Dir:          r.revlogDir,
+		Logger:       rc.logger,
+		Clock:        rc.clock,
+		NoSync:       rc.cfg.Storage.UnsafeNoFsync,
+		SegmentBytes: rc.sizes.RevlogSegmentBytes,
+		TailBytes:    rc.sizes.RevlogTailBytes,
+		Repair:       recordSource(rc.records),
 	}
 	if ck != nil {
 		opts.Older = make([]revlog.Manifest, len(r.checkpoints)-1)
@@ -372,11 +392,20 @@ func (rc *recoverer) openStores(r *recovered, ck *checkpoint.Checkpoint) (err er
 			opts.Older[i] = r.checkpoints[i].Manifest
 		}
 	}
-	kv := mvcc.Config{Logger: rc.logger, HashMaxBytes: hashedBytes(rc.cfg), FS: r.files(rc.fs), IndexFile: path.Join(r.snapDir, mvcc.IndexFileName)}
+	kv := mvcc.Config{
+		Logger:       rc.logger,
+		HashMaxBytes: hashedBytes(rc.cfg),
+		FS:           r.files(rc.fs),
+		IndexFile:    path.Join(r.snapDir, mvcc.IndexFileName),
+	}
 	if r.log, err = r.machine.Open(ck, opts, kv); err != nil {
 		return err
 	}
-	rc.logger.Info("opened backend db", zap.String("path", r.revlogDir), zap.Duration("took", rc.clock.Now().Sub(start))) // etcd's text
+	rc.logger.Info(
+		"opened backend db",
+		zap.String("path", r.revlogDir),
+		zap.Duration("took", rc.clock.Now().Sub(start)),
+	) // etcd's text
 	return nil
 }
 
@@ -391,7 +420,10 @@ func minLeaseTTL(cfg *config.Config) int64 {
 	return int64((d + time.Second - 1) / time.Second)
 }
 
-func keptCheckpoints(newest *checkpoint.Checkpoint, older []*checkpoint.Checkpoint) (kept []checkpointer.Kept, err error) {
+func keptCheckpoints(
+	newest *checkpoint.Checkpoint,
+	older []*checkpoint.Checkpoint,
+) (kept []checkpointer.Kept, err error) {
 	if newest == nil {
 		return nil, nil
 	}
@@ -408,8 +440,16 @@ func keptCheckpoints(newest *checkpoint.Checkpoint, older []*checkpoint.Checkpoi
 
 func (rc *recoverer) walOptions(r *recovered) wal.Options {
 	return wal.Options{
-		FS: rc.fs, Keys: r.ring.Keys(), Dir: r.walDir, SegmentBytes: rc.sizes.WALSegmentBytes, MaxFiles: int(rc.cfg.Storage.MaxWALs), NoSync: rc.cfg.Storage.UnsafeNoFsync,
-		Logger: rc.logger, Clock: rc.clock, OnWrite: rc.onWrite, OnSync: rc.onSync,
+		FS:           rc.fs,
+		Keys:         r.ring.Keys(),
+		Dir:          r.walDir,
+		SegmentBytes: rc.sizes.WALSegmentBytes,
+		MaxFiles:     int(rc.cfg.Storage.MaxWALs),
+		NoSync:       rc.cfg.Storage.UnsafeNoFsync,
+		Logger:       rc.logger,
+		Clock:        rc.clock,
+		OnWrite:      rc.onWrite,
+		OnSync:       rc.onSync,
 	}
 }
 
@@ -426,7 +466,10 @@ func (rc *recoverer) openLog(r *recovered, ck *checkpoint.Checkpoint) (err error
 	if !rc.cfg.Storage.UnsafeNoFsync {
 		from.Followed = !r.justReceived() && !r.lostDB
 		if from.Mark, err = wal.ReadMark(rc.fs, path.Join(r.snapDir, wal.MarkName)); err != nil {
-			rc.logger.Warn("it is not known how far the raft log was applied; whether it is the right one is checked less strictly", zap.Error(err))
+			rc.logger.Warn(
+				"it is not known how far the raft log was applied; whether it is the right one is checked less strictly",
+				zap.Error(err),
+			)
 		}
 	}
 	if r.wal, r.replay, err = wal.Open(rc.walOptions(r), from); err != nil {

@@ -54,7 +54,10 @@ func (r *reference) apply(q request) error {
 	r.t.Helper()
 	r.index++
 	data := wire.AppendRaftRequest(nil, wire.RequestHeader{ID: r.index}, q.kind, q.body(r.t))
-	res, err := r.machine.Apply(&raftpb.Entry{Index: &r.index, Term: proto.Uint64(1), Data: data}, func(uint64) bool { return false })
+	res, err := r.machine.Apply(
+		&raftpb.Entry{Index: &r.index, Term: proto.Uint64(1), Data: data},
+		func(uint64) bool { return false },
+	)
 	if err != nil {
 		r.t.Fatalf("%v: %v", q, err)
 	}
@@ -119,7 +122,10 @@ func (p play) next() request {
 	case n < 70:
 		// A read-only transaction is not in the raft log.
 		r := p.txn()
-		r.Success = append(r.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("t")}}})
+		r.Success = append(
+			r.Success,
+			&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("t")}}},
+		)
 		return request{wire.KindTxn, r}
 	case n < 80:
 		return request{wire.KindDeleteRange, p.deleteRange()}
@@ -131,8 +137,14 @@ func (p play) next() request {
 		return request{wire.KindAlarm, &pb.AlarmRequest{
 			Action: pb.AlarmRequest_AlarmAction(1 + p.rng.IntN(2)), MemberID: 7 + p.rng.Uint64N(2), Alarm: pb.AlarmType_NOSPACE}}
 	case n < 94:
-		return request{wire.KindAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE}}
+		return request{
+			wire.KindAlarm,
+			&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 7, Alarm: pb.AlarmType_NOSPACE},
+		}
 	default:
-		return request{wire.KindCompaction, &pb.CompactionRequest{Revision: max(1, p.rev()-p.rng.Int64N(30)), Physical: p.rng.IntN(2) == 0}}
+		return request{
+			wire.KindCompaction,
+			&pb.CompactionRequest{Revision: max(1, p.rev()-p.rng.Int64N(30)), Physical: p.rng.IntN(2) == 0},
+		}
 	}
 }

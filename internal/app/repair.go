@@ -26,9 +26,13 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 		}
 	}
 	return &repair.Manager{Config: repair.Config{
-		Enabled: rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster,
-		Name:    membership.ValidName(rc.cfg.Name), Peers: urls,
-		FS: rc.fs, Dirs: datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir), ScrubFile: path.Join(r.memberDir, scrubFile), WAL: rc.walOptions(r),
+		Enabled:   rc.cfg.Scrub.SelfRepair && !rc.cfg.ForceNewCluster,
+		Name:      membership.ValidName(rc.cfg.Name),
+		Peers:     urls,
+		FS:        rc.fs,
+		Dirs:      datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir),
+		ScrubFile: path.Join(r.memberDir, scrubFile),
+		WAL:       rc.walOptions(r),
 		Transfer: transfer.Options{
 			FS: rc.fs, Keys: r.ring.Keys(), StateDir: r.memberDir, Clock: rc.clock, Logger: rc.logger,
 			SegmentBytes: rc.sizes.RevlogSegmentBytes, TailBytes: rc.sizes.RevlogTailBytes,
@@ -37,7 +41,10 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 			client, stop := rc.connect()
 			return rc.calls.Transport(client, 0), stop // the body of each request names the member
 		},
-		Begin: rc.repairing, Alive: rc.askForTime, Clock: rc.clock, Logger: rc.logger,
+		Begin:  rc.repairing,
+		Alive:  rc.askForTime,
+		Clock:  rc.clock,
+		Logger: rc.logger,
 	}}
 }
 

@@ -43,7 +43,12 @@ type announcedPeers struct {
 	announce func()
 }
 
-func (p announcedPeers) Record(ctx context.Context, url string, cluster base.ClusterID, rev base.Revision) (revlog.Record, error) {
+func (p announcedPeers) Record(
+	ctx context.Context,
+	url string,
+	cluster base.ClusterID,
+	rev base.Revision,
+) (revlog.Record, error) {
 	p.announce()
 	return p.Peers.Record(ctx, url, cluster, rev)
 }
@@ -51,12 +56,26 @@ func (p announcedPeers) Record(ctx context.Context, url string, cluster base.Clu
 // runScrub looks for damage on disk until ctx ends.
 func (m *Member) runScrub(ctx context.Context) {
 	m.Scrub = scrub.New(scrub.Config{
-		MemberID: m.r.memberID, Interval: m.cfg.Scrub.Interval, FS: m.out.FS, Files: m.r.files(m.out.FS),
-		File: path.Join(m.r.memberDir, scrubFile), Checkpoints: m.r.snapDir, RaftLog: m.r.walDir,
-		Ring: m.r.ring, KeyringFile: path.Join(m.r.memberDir, keyring.FileName),
-		Log: m.Server.Log, WAL: m.r.wal, Seal: m.seal, Limiter: m.Server.Space.Limiter,
-		Records: m.records, TakeCheckpoint: func(ctx context.Context) error { return m.Server.TakeCheckpoint(ctx, 1) }, Applied: m.Server.Applied, Equality: m.Server.HashCheck.Equality, CheckRoot: m.Server.CheckRoot,
-		Clock: m.out.Clock, Logger: m.out.Logger,
+		MemberID:       m.r.memberID,
+		Interval:       m.cfg.Scrub.Interval,
+		FS:             m.out.FS,
+		Files:          m.r.files(m.out.FS),
+		File:           path.Join(m.r.memberDir, scrubFile),
+		Checkpoints:    m.r.snapDir,
+		RaftLog:        m.r.walDir,
+		Ring:           m.r.ring,
+		KeyringFile:    path.Join(m.r.memberDir, keyring.FileName),
+		Log:            m.Server.Log,
+		WAL:            m.r.wal,
+		Seal:           m.seal,
+		Limiter:        m.Server.Space.Limiter,
+		Records:        m.records,
+		TakeCheckpoint: func(ctx context.Context) error { return m.Server.TakeCheckpoint(ctx, 1) },
+		Applied:        m.Server.Applied,
+		Equality:       m.Server.HashCheck.Equality,
+		CheckRoot:      m.Server.CheckRoot,
+		Clock:          m.out.Clock,
+		Logger:         m.out.Logger,
 	})
 	m.out.Metrics.CollectScrub(scrub.Kinds, func() obs.Scrub { return obs.Scrub(m.Scrub.Counts()) })
 	m.background.Go(func() { m.Scrub.Run(ctx) })

@@ -17,7 +17,10 @@ import (
 func TestTooManyLearners(t *testing.T) {
 	fs := memfs.NewMem()
 	m := startMember(t, fs)
-	_, err := m.Server.Cluster.MemberAdd(t.Context(), &pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}, IsLearner: true})
+	_, err := m.Server.Cluster.MemberAdd(
+		t.Context(),
+		&pb.MemberAddRequest{PeerURLs: []string{"http://127.0.0.1:1"}, IsLearner: true},
+	)
 	must(t, err)
 	stopMember(t, m)
 	_, err = openMember(fs, Sizes{}, func(c *config.Config) { c.Cluster.MaxLearners = 0 })

@@ -17,15 +17,28 @@ import (
 func logStart(cfg *config.Config, out Outside) {
 	names, _ := out.FS.List(cfg.DataDir) // errors are reported later
 	out.Logger.Info("starting an etcd server", slices.Concat([]zap.Field{
-		zap.String("etcd-version", config.Version), zap.String("keelson-version", config.KeelsonVersion), zap.String("git-sha", out.GitSHA), zap.String("go-version", runtime.Version()),
-		zap.String("go-os", runtime.GOOS), zap.String("go-arch", runtime.GOARCH),
-		zap.Int("max-cpu-set", runtime.GOMAXPROCS(0)), zap.Int("max-cpu-available", runtime.NumCPU()),
+		zap.String(
+			"etcd-version",
+			config.Version,
+		),
+		zap.String("keelson-version", config.KeelsonVersion),
+		zap.String("git-sha", out.GitSHA),
+		zap.String("go-version", runtime.Version()),
+		zap.String("go-os", runtime.GOOS),
+		zap.String("go-arch", runtime.GOARCH),
+		zap.Int("max-cpu-set", runtime.GOMAXPROCS(0)),
+		zap.Int("max-cpu-available", runtime.NumCPU()),
 		zap.Bool("member-initialized", slices.Contains(names, "member")),
 		zap.String("member-dir", path.Join(cfg.DataDir, "member")),
 	}, cfg.StartFields())...)
 	quota, limited := cfg.Storage.Quota()
 	fields := []zap.Field{
-		zap.String("quota-name", "v3-applier"), zap.Int64("quota-size-bytes", quota), zap.String("quota-size", humanize.Bytes(uint64(max(quota, 0)))),
+		zap.String(
+			"quota-name",
+			"v3-applier",
+		),
+		zap.Int64("quota-size-bytes", quota),
+		zap.String("quota-size", humanize.Bytes(uint64(max(quota, 0)))),
 	}
 	switch {
 	case !limited: // the configuration has logged it
@@ -52,10 +65,21 @@ func (n *Node) logRecovered() {
 // logServing is called when peers and metrics are served.
 func (n *Node) logServing() {
 	c := n.cfg
-	n.out.Logger.Info("now serving peer/client/metrics", zap.Stringer("local-member-id", n.member.ID()),
-		zap.Strings("initial-advertise-peer-urls", c.Advertise.Peer.Strings()), zap.Strings("listen-peer-urls", c.Listen.Peer.Strings()),
-		zap.Strings("advertise-client-urls", c.Advertise.Client.Strings()), zap.Strings("listen-client-urls", c.Listen.Client.Strings()),
-		zap.Strings("listen-metrics-urls", c.Listen.Metrics.Strings()))
+	n.out.Logger.Info(
+		"now serving peer/client/metrics",
+		zap.Stringer("local-member-id", n.member.ID()),
+		zap.Strings(
+			"initial-advertise-peer-urls",
+			c.Advertise.Peer.Strings(),
+		),
+		zap.Strings("listen-peer-urls", c.Listen.Peer.Strings()),
+		zap.Strings(
+			"advertise-client-urls",
+			c.Advertise.Client.Strings(),
+		),
+		zap.Strings("listen-client-urls", c.Listen.Client.Strings()),
+		zap.Strings("listen-metrics-urls", c.Listen.Metrics.Strings()),
+	)
 	n.logPeers("serving peer traffic")
 }
 

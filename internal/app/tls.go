@@ -37,7 +37,13 @@ func openSides(cfg *config.Config, out Outside) (s sides, err error) {
 }
 
 // openSide reads or creates one certificate. urls are for a self-signed one.
-func openSide(cfg *config.Config, out Outside, endpoint string, files config.TLSFiles, urls config.URLs) (*tlsconf.Side, error) {
+func openSide(
+	cfg *config.Config,
+	out Outside,
+	endpoint string,
+	files config.TLSFiles,
+	urls config.URLs,
+) (*tlsconf.Side, error) {
 	o := tlsconf.Options{Endpoint: endpoint, Files: files, Policy: cfg.TLS, FS: out.FS, Logger: out.Logger}
 	switch {
 	case files.Auto && files.Given():
@@ -49,13 +55,25 @@ func openSide(cfg *config.Config, out Outside, endpoint string, files config.TLS
 			return nil, fmt.Errorf("failed to get %s self-signed certs: %w", endpoint, err)
 		}
 		if files.ClientCertAuth || files.TrustedCAFile != "" || files.CRLFile != "" {
-			out.Logger.Warn("certificates of the other end are not checked with self-signed certificates", zap.String("endpoint", endpoint),
-				zap.Bool("client-cert-auth", files.ClientCertAuth), zap.String("trusted-ca-file", files.TrustedCAFile), zap.String("crl-file", files.CRLFile))
+			out.Logger.Warn(
+				"certificates of the other end are not checked with self-signed certificates",
+				zap.String("endpoint", endpoint),
+				zap.Bool(
+					"client-cert-auth",
+					files.ClientCertAuth,
+				),
+				zap.String("trusted-ca-file", files.TrustedCAFile),
+				zap.String("crl-file", files.CRLFile),
+			)
 		}
 		o.Files, o.SelfSigned = signed, true
 	}
 	if o.Files.Given() {
-		out.Logger.Info("starting with "+endpoint+" TLS", zap.Stringer("tls-info", o.Files), zap.Strings("cipher-suites", cfg.TLS.CipherSuites))
+		out.Logger.Info(
+			"starting with "+endpoint+" TLS",
+			zap.Stringer("tls-info", o.Files),
+			zap.Strings("cipher-suites", cfg.TLS.CipherSuites),
+		)
 	}
 	warnIgnored(out.Logger, endpoint, o.Files, urls)
 	if endpoint == "peer" && cfg.Discovery.SRVDomain != "" && o.Files.TrustedCAFile == "" {
@@ -86,10 +104,16 @@ func warnIgnored(lg *zap.Logger, endpoint string, files config.TLSFiles, urls co
 			continue
 		}
 		if files.Given() {
-			lg.Warn("scheme is "+scheme+" while key and cert files are present; ignoring key and cert files", zap.String(endpoint+"-url", u.String()))
+			lg.Warn(
+				"scheme is "+scheme+" while key and cert files are present; ignoring key and cert files",
+				zap.String(endpoint+"-url", u.String()),
+			)
 		}
 		if files.ClientCertAuth {
-			lg.Warn("scheme is "+scheme+" while "+flag+" is enabled; ignoring client cert auth for this URL", zap.String(endpoint+"-url", u.String()))
+			lg.Warn(
+				"scheme is "+scheme+" while "+flag+" is enabled; ignoring client cert auth for this URL",
+				zap.String(endpoint+"-url", u.String()),
+			)
 		}
 	}
 }
@@ -140,7 +164,10 @@ func (n *Node) listen(ctx context.Context, to []bound, b bound, o httpserver.Lis
 			continue
 		}
 		if to[i].httpOnly != b.httpOnly {
-			return to, fmt.Errorf("cannot bind both --listen-client-urls and --listen-client-http-urls on the same url %s", b.url.String())
+			return to, fmt.Errorf(
+				"cannot bind both --listen-client-urls and --listen-client-http-urls on the same url %s",
+				b.url.String(),
+			)
 		}
 		to[i].secure, to[i].plain = to[i].secure || b.secure, to[i].plain || b.plain
 		return to, nil

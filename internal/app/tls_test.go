@@ -86,7 +86,8 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 	if lines != want {
 		t.Errorf("got\n%swant\n%s", lines, want)
 	}
-	if b := (bound{secure: true, plain: true}); s.forClients(b).Only || s.forClients(b).Check != nil || s.forMetrics(b, cfg.ClientTLS).Check == nil {
+	if b := (bound{secure: true, plain: true}); s.forClients(b).Only || s.forClients(b).Check != nil ||
+		s.forMetrics(b, cfg.ClientTLS).Check == nil {
 		t.Error("clients need no address, readers of metrics do")
 	}
 	if s.forPeers(bound{plain: true}, cfg.PeerTLS) != nil || s.forPeers(bound{secure: true}, cfg.PeerTLS).Check == nil {
@@ -104,7 +105,11 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 	}
 
 	cfg.TLS.SelfSignedYears = 0
-	if _, lines, err = opened(memfs.NewMem(), cfg); err == nil || !strings.HasPrefix(lines, "failed to get peer self-signed certs\n") {
+	if _, lines, err = opened(
+		memfs.NewMem(),
+		cfg,
+	); err == nil ||
+		!strings.HasPrefix(lines, "failed to get peer self-signed certs\n") {
 		t.Errorf("%s%v", lines, err)
 	}
 }

@@ -25,7 +25,11 @@ func (a activity) Top(ctx context.Context, r *keelsonv1.TopRequest) (*keelsonv1.
 	if limit <= 0 {
 		limit = defaultTop
 	}
-	out := &keelsonv1.TopResponse{MemberId: uint64(a.m.ID()), MemberName: a.m.cfg.Name, Leader: a.m.replica.State().Leader == a.m.ID()}
+	out := &keelsonv1.TopResponse{
+		MemberId:   uint64(a.m.ID()),
+		MemberName: a.m.cfg.Name,
+		Leader:     a.m.replica.State().Leader == a.m.ID(),
+	}
 	out.SingleKeyLeases = int64(a.m.r.machine.Leases.WithOneKey())
 	a.m.traffic.Top(limit, out)
 	return out, nil
@@ -39,7 +43,11 @@ func (a activity) Slow(ctx context.Context, r *keelsonv1.SlowRequest) (*keelsonv
 	if limit <= 0 {
 		limit = defaultSlow
 	}
-	return &keelsonv1.SlowResponse{MemberId: uint64(a.m.ID()), MemberName: a.m.cfg.Name, Requests: a.m.traffic.Slow(limit)}, nil
+	return &keelsonv1.SlowResponse{
+		MemberId:   uint64(a.m.ID()),
+		MemberName: a.m.cfg.Name,
+		Requests:   a.m.traffic.Slow(limit),
+	}, nil
 }
 
 const defaultSlow = 256

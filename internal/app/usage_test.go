@@ -29,8 +29,13 @@ func usageMetrics(t *testing.T) {
 		cfg.DataDir, cfg.UsageMetrics = dataDir, on
 		registry := prometheus.NewRegistry()
 		m, err := StartMember(t.Context(), &cfg, Outside{
-			FS: memfs.NewMem(), Clock: clock.Real{}, Logger: zap.NewNop(), Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
-			Rand: rand.New(rand.NewPCG(1, 2)), LockDB: noEtcd, Getenv: keyIn,
+			FS:      memfs.NewMem(),
+			Clock:   clock.Real{},
+			Logger:  zap.NewNop(),
+			Metrics: obs.NewMetrics(registry, obs.MetricsOptions{}),
+			Rand:    rand.New(rand.NewPCG(1, 2)),
+			LockDB:  noEtcd,
+			Getenv:  keyIn,
 		})
 		must(t, err)
 		pass(2 * usageInterval)

@@ -19,7 +19,8 @@ func TestUseDefaultHost(t *testing.T) {
 			t.Errorf("%s: wants %v", row.args, c.WantsDefaultHost())
 		}
 		d := c.UseDefaultHost("10.0.0.7")
-		if d.Advertise.Peer.String() != row.peer || d.Advertise.Client.String() != row.client || d.Cluster.Initial != row.initial {
+		if d.Advertise.Peer.String() != row.peer || d.Advertise.Client.String() != row.client ||
+			d.Cluster.Initial != row.initial {
 			t.Errorf("%s: %s %s %s", row.args, d.Advertise.Peer, d.Advertise.Client, d.Cluster.Initial)
 		}
 	}
@@ -29,7 +30,11 @@ func TestArchAndSubCommands(t *testing.T) {
 	if _, ok := CheckArch("amd64", nil); !ok {
 		t.Error("amd64")
 	}
-	if line, ok := CheckArch("riscv64", nil); ok || line != "etcd on unsupported platform without ETCD_UNSUPPORTED_ARCH=riscv64 set\n" {
+	if line, ok := CheckArch(
+		"riscv64",
+		nil,
+	); ok ||
+		line != "etcd on unsupported platform without ETCD_UNSUPPORTED_ARCH=riscv64 set\n" {
 		t.Error(line, ok)
 	}
 	if line, ok := CheckArch("riscv64", []string{"ETCD_UNSUPPORTED_ARCH=riscv64"}); !ok || line == "" {

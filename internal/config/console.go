@@ -30,7 +30,11 @@ func (c *Config) checkConsole() error {
 		case IsSecure(u) && !c.ClientTLS.Given() && !c.ClientTLS.Auto:
 			return fmt.Errorf("--listen-console-urls: %s needs --cert-file and --key-file", u.String())
 		case !IsSecure(u) && !IsLoopback(u) && AnySecure(c.Listen.Client):
-			return fmt.Errorf("--listen-console-urls: %s would send in plaintext what clients get over TLS; use https://%s", u.String(), u.Host)
+			return fmt.Errorf(
+				"--listen-console-urls: %s would send in plaintext what clients get over TLS; use https://%s",
+				u.String(),
+				u.Host,
+			)
 		}
 	}
 	return checkBind(c.Listen.Console)

@@ -117,10 +117,12 @@ func TestFlagsThatAreGone(t *testing.T) {
 		_, env := parse("", []string{variableName(etcdPrefix, name) + "=" + value}, "")
 		_, file := parse("--config-file=f", nil, name+": "+strings.Replace(value, "1s", "1000000000", 1)+"\n")
 		if !accepted {
-			if want := "flag provided but not defined: -" + name + "\n"; flag.Code != 2 || !strings.HasPrefix(flag.Stderr, want) {
+			if want := "flag provided but not defined: -" + name + "\n"; flag.Code != 2 ||
+				!strings.HasPrefix(flag.Stderr, want) {
 				t.Errorf("--%s: %d %q", name, flag.Code, flag.Stderr)
 			}
-			if !strings.Contains(notes(env), "unrecognized environment variable") || !strings.Contains(notes(file), "unrecognized key") {
+			if !strings.Contains(notes(env), "unrecognized environment variable") ||
+				!strings.Contains(notes(file), "unrecognized key") {
 				t.Errorf("%s: %+v %+v", name, env, file)
 			}
 			continue
@@ -129,7 +131,10 @@ func TestFlagsThatAreGone(t *testing.T) {
 			if out.Err != nil || out.Fatal != nil || out.Done {
 				t.Errorf("%s: %+v", name, out)
 			}
-			if said := notes(out); value != "" && !strings.Contains(said, "was renamed") && !strings.Contains(said, "has no effect") {
+			if said := notes(
+				out,
+			); value != "" && !strings.Contains(said, "was renamed") &&
+				!strings.Contains(said, "has no effect") {
 				t.Errorf("%s: no warning in %q", name, said)
 			}
 		}
@@ -181,7 +186,11 @@ func TestFormerNames(t *testing.T) {
 
 // TestUnknownKeys: a misspelt key is warned about, wherever it stands.
 func TestUnknownKeys(t *testing.T) {
-	_, out := parse("--config-file=f", nil, "nmae: a\nName: b\nclient-transport-security: {cert-fiel: x, cert-file: ''}\nsocket-options: {reuse-port: true}")
+	_, out := parse(
+		"--config-file=f",
+		nil,
+		"nmae: a\nName: b\nclient-transport-security: {cert-fiel: x, cert-file: ''}\nsocket-options: {reuse-port: true}",
+	)
 	var keys []string
 	for _, n := range out.Notes {
 		if n.Msg == "unrecognized key in the configuration file" {

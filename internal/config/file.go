@@ -46,9 +46,11 @@ func (p *parser) readFile(path string) Outcome {
 	if err := json.Unmarshal(b, &top); err != nil {
 		return Outcome{Err: fileError("", err)}
 	}
-	p.note(zap.InfoLevel,
+	p.note(
+		zap.InfoLevel,
 		"loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
-		zap.String("path", path))
+		zap.String("path", path),
+	)
 	p.noteOverriddenByFile()
 	clear(p.former) // flags do not count
 	if out := p.takeFile(top); out.Done || out.Err != nil {

@@ -46,7 +46,10 @@ func (p *parser) deprecations() {
 		p.note(zap.WarnLevel, "--discovery-fallback=proxy has no effect: there is no v2 proxy")
 	}
 	if p.given["v2-deprecation"] {
-		p.note(zap.WarnLevel, "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.")
+		p.note(
+			zap.WarnLevel,
+			"--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
+		)
 	}
 }
 
@@ -117,8 +120,15 @@ func (p *parser) fillDefaults() {
 	}
 	if c.Raft.SnapshotCatchUpEntries == 0 {
 		c.Raft.SnapshotCatchUpEntries = defaultCatchUpEntries
-		p.note(zap.InfoLevel, "updating snapshot catch-up entries to default",
-			zap.Uint64("given-snapshot-catchup-entries", 0), zap.Uint64("updated-snapshot-catchup-entries", defaultCatchUpEntries))
+		p.note(
+			zap.InfoLevel,
+			"updating snapshot catch-up entries to default",
+			zap.Uint64(
+				"given-snapshot-catchup-entries",
+				0,
+			),
+			zap.Uint64("updated-snapshot-catchup-entries", defaultCatchUpEntries),
+		)
 	}
 	if c.Limits.MaxRequestBytes == 0 { // the member could not even publish its own name
 		c.Limits.MaxRequestBytes = Default().Limits.MaxRequestBytes

@@ -69,7 +69,11 @@ func TestEmptyCompactionModeDoesNotCompact(t *testing.T) {
 }
 
 func TestProxyFallbackNeedsNoAdvertisedURL(t *testing.T) {
-	_, out := parse("--discovery=https://d.example --discovery-fallback=proxy --listen-client-urls=http://127.0.0.1:1", nil, "")
+	_, out := parse(
+		"--discovery=https://d.example --discovery-fallback=proxy --listen-client-urls=http://127.0.0.1:1",
+		nil,
+		"",
+	)
 	if out.Done || out.Err != nil {
 		t.Errorf("got %v %q, want the flags accepted as in etcd 3.5", out.Err, out.Stderr)
 	}

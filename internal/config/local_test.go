@@ -44,7 +44,9 @@ func TestOpenPeerURLs(t *testing.T) {
 }
 
 func TestHideSecrets(t *testing.T) {
-	args := strings.Fields("etcd --discovery-password=a=b -discovery-password=x --name=n --discovery-password y discovery-password z --discovery-password")
+	args := strings.Fields(
+		"etcd --discovery-password=a=b -discovery-password=x --name=n --discovery-password y discovery-password z --discovery-password",
+	)
 	want := "etcd --discovery-password=*** -discovery-password=*** --name=n --discovery-password *** discovery-password z --discovery-password"
 	if got := strings.Join(HideSecrets(args), " "); got != want || args[1] != "--discovery-password=a=b" {
 		t.Errorf("%s", got)

@@ -249,9 +249,11 @@ func (p *parser) checkUnusedEnv(used, onCommandLine map[string]bool) *Note {
 			p.note(zap.WarnLevel, "found invalid environment variable", zap.String("environment-variable", kv))
 		case used[key]:
 		case onCommandLine[key]:
-			return &Note{zap.FatalLevel,
+			return &Note{
+				zap.FatalLevel,
 				"conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
-				[]zap.Field{zap.String("environment-variable", key)}}
+				[]zap.Field{zap.String("environment-variable", key)},
+			}
 		case strings.HasPrefix(key, keelsonPrefix):
 			// Only the name is logged, because such a variable may hold encryption keys.
 			if !strings.Contains(p.c.Encryption.Key, "env:"+key) {

@@ -275,7 +275,11 @@ func TestAccepted(t *testing.T) {
 func TestConflictIsFatal(t *testing.T) {
 	for _, env := range []string{"ETCD_NAME=x", "ETCD_NAME="} {
 		_, out := parse("--name=y", []string{env}, "")
-		if out.Fatal == nil || !strings.HasPrefix(out.Fatal.Msg, "conflicting environment variable is shadowed by corresponding command-line flag (either unset") {
+		if out.Fatal == nil ||
+			!strings.HasPrefix(
+				out.Fatal.Msg,
+				"conflicting environment variable is shadowed by corresponding command-line flag (either unset",
+			) {
 			t.Errorf("%s: %+v", env, out)
 		}
 	}
@@ -284,8 +288,11 @@ func TestConflictIsFatal(t *testing.T) {
 }
 
 func TestNotes(t *testing.T) {
-	_, out := parse("--max-snapshots=1 --v2-deprecation=gone --max-request-bytes=10485761 --quota-backend-bytes=8589934593 --backend-batch-limit=5",
-		[]string{"ETCD_DATA_DIR=d", "ETCD_VERSION=3", "ETCD_ON_K8S=yes", "ETCD_SNAPSHOT_COUNT=0"}, "")
+	_, out := parse(
+		"--max-snapshots=1 --v2-deprecation=gone --max-request-bytes=10485761 --quota-backend-bytes=8589934593 --backend-batch-limit=5",
+		[]string{"ETCD_DATA_DIR=d", "ETCD_VERSION=3", "ETCD_ON_K8S=yes", "ETCD_SNAPSHOT_COUNT=0"},
+		"",
+	)
 	got := notes(out)
 	for _, want := range []string{
 		"warn cannot set special environment variable map[key:ETCD_VERSION value:3]\n",
@@ -304,12 +311,19 @@ func TestNotes(t *testing.T) {
 			t.Errorf("missing %q in\n%s", want, got)
 		}
 	}
-	_, out = parse("", []string{"ETCD_DISCOVERY_PASSWORD=s3cret", "ETCD_DISCOVERY_USER=u", "ETCD_ROOT_PASSWORD=s3cret"}, "")
+	_, out = parse(
+		"",
+		[]string{"ETCD_DISCOVERY_PASSWORD=s3cret", "ETCD_DISCOVERY_USER=u", "ETCD_ROOT_PASSWORD=s3cret"},
+		"",
+	)
 	if out.Err != nil || strings.Contains(notes(out), "s3cret") {
 		t.Errorf("a password in the log: %s %v", notes(out), out.Err)
 	}
 	_, out = parse("--config-file=f", nil, "name: x")
-	if !strings.HasPrefix(notes(out), "info loaded server configuration, other configuration command line flags and environment variables will be ignored if provided map[path:f]\n") {
+	if !strings.HasPrefix(
+		notes(out),
+		"info loaded server configuration, other configuration command line flags and environment variables will be ignored if provided map[path:f]\n",
+	) {
 		t.Errorf("file: %s", notes(out))
 	}
 }

@@ -25,14 +25,26 @@ func (t TLSFiles) Given() bool { return t.CertFile != "" || t.KeyFile != "" }
 
 // String returns the files in the format of etcd's log lines.
 func (t TLSFiles) String() string {
-	return fmt.Sprintf("cert = %s, key = %s, client-cert=%s, client-key=%s, trusted-ca = %s, client-cert-auth = %v, crl-file = %s",
-		t.CertFile, t.KeyFile, t.ClientCertFile, t.ClientKeyFile, t.TrustedCAFile, t.ClientCertAuth, t.CRLFile)
+	return fmt.Sprintf(
+		"cert = %s, key = %s, client-cert=%s, client-key=%s, trusted-ca = %s, client-cert-auth = %v, crl-file = %s",
+		t.CertFile,
+		t.KeyFile,
+		t.ClientCertFile,
+		t.ClientKeyFile,
+		t.TrustedCAFile,
+		t.ClientCertAuth,
+		t.CRLFile,
+	)
 }
 
 // check returns an error for invalid combinations.
 func (t TLSFiles) check() error {
 	if len(t.AllowedCNs) > 0 && len(t.AllowedHostnames) > 0 {
-		return fmt.Errorf("AllowedCNs and AllowedHostnames are mutually exclusive (cns=%q, hostnames=%q)", t.AllowedCNs, t.AllowedHostnames)
+		return fmt.Errorf(
+			"AllowedCNs and AllowedHostnames are mutually exclusive (cns=%q, hostnames=%q)",
+			t.AllowedCNs,
+			t.AllowedHostnames,
+		)
 	}
 	if t.Given() && (t.CertFile == "" || t.KeyFile == "") {
 		return fmt.Errorf("KeyFile and CertFile must both be present[key: %v, cert: %v]", t.KeyFile, t.CertFile)
@@ -146,7 +158,10 @@ func (c *Config) checkTLSFiles() error {
 	noClient := !c.ClientTLS.Given() && !c.ClientTLS.Auto
 	for _, u := range slices.Concat(c.Listen.Client, c.Listen.ClientHTTP) {
 		if IsSecure(u) && noClient {
-			return fmt.Errorf("TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme", u.String())
+			return fmt.Errorf(
+				"TLS key/cert (--cert-file, --key-file) must be provided for client url %s with HTTPS scheme",
+				u.String(),
+			)
 		}
 	}
 	for _, u := range c.Listen.Metrics {

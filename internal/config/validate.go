@@ -47,7 +47,11 @@ func (c *Config) checkKeyNames() error {
 
 func (e Encryption) check() error {
 	if e.Refresh <= 0 || e.Rotation < 0 {
-		return fmt.Errorf("--encryption-key-refresh must be above 0 and --encryption-rotation not below, they are %v and %v", e.Refresh, e.Rotation)
+		return fmt.Errorf(
+			"--encryption-key-refresh must be above 0 and --encryption-rotation not below, they are %v and %v",
+			e.Refresh,
+			e.Rotation,
+		)
 	}
 	return nil
 }
@@ -60,7 +64,9 @@ func (b Backup) check() error {
 	case scheme != "s3" && scheme != "file":
 		return errors.New("--backup-url must begin with s3:// or file://") // the value may have a password
 	case scheme == "s3" && b.Recipients == "" && !b.Plaintext:
-		return errors.New("backups hold every secret of the cluster: give --backup-recipients to encrypt them, or --backup-plaintext if the bucket may have them as they are")
+		return errors.New(
+			"backups hold every secret of the cluster: give --backup-recipients to encrypt them, or --backup-plaintext if the bucket may have them as they are",
+		)
 	case b.Interval < time.Minute && b.Schedule == "":
 		return fmt.Errorf("--backup-interval must be a minute or more, it is %v", b.Interval)
 	case b.LogInterval != 0 && b.LogInterval < time.Second:
@@ -85,7 +91,11 @@ func (a Admission) check() error {
 
 func (s Scrub) check() error {
 	if s.Interval < 0 || s.Digests < 0 {
-		return fmt.Errorf("--scrub-interval and --digest-interval must not be below 0, they are %v and %v", s.Interval, s.Digests)
+		return fmt.Errorf(
+			"--scrub-interval and --digest-interval must not be below 0, they are %v and %v",
+			s.Interval,
+			s.Digests,
+		)
 	}
 	return nil
 }
@@ -114,12 +124,18 @@ func (p *parser) checkURLs() error {
 		return fmt.Errorf(`--initial-advertise-peer-urls %q must be "host:port" (%w)`, c.Advertise.Peer.String(), err)
 	}
 	if err := checkHost(c.Advertise.Client); err != nil {
-		return fmt.Errorf(`--advertise-client-urls %q must be in the format "host:port", "unix:/path/to/socket" or "unixs:/path/to/socket" (%w)`,
-			c.Advertise.Client.String(), err)
+		return fmt.Errorf(
+			`--advertise-client-urls %q must be in the format "host:port", "unix:/path/to/socket" or "unixs:/path/to/socket" (%w)`,
+			c.Advertise.Client.String(),
+			err,
+		)
 	}
 	for _, u := range c.Listen.ClientHTTP {
 		if slices.Contains(c.Listen.Client.Strings(), u.String()) {
-			return fmt.Errorf("cannot bind both --listen-client-urls and --listen-client-http-urls on the same url %s", u.String())
+			return fmt.Errorf(
+				"cannot bind both --listen-client-urls and --listen-client-http-urls on the same url %s",
+				u.String(),
+			)
 		}
 	}
 	return nil
@@ -136,7 +152,9 @@ func (c *Config) checkBootstrapFlags() error {
 		}
 	}
 	if ways > 1 {
-		return errors.New(`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`)
+		return errors.New(
+			`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`,
+		)
 	}
 	return nil
 }
@@ -159,9 +177,17 @@ func (r Raft) check() error {
 	case r.ElectionMs == 0:
 		return fmt.Errorf("--election-timeout must be >0 (set to %dms)", r.ElectionMs)
 	case 5*r.HeartbeatMs > r.ElectionMs || r.HeartbeatMs > maxElectionMs: // the second condition prevents an overflow of 5*x
-		return fmt.Errorf("--election-timeout[%dms] should be at least as 5 times as --heartbeat-interval[%dms]", r.ElectionMs, r.HeartbeatMs)
+		return fmt.Errorf(
+			"--election-timeout[%dms] should be at least as 5 times as --heartbeat-interval[%dms]",
+			r.ElectionMs,
+			r.HeartbeatMs,
+		)
 	case r.ElectionMs > maxElectionMs:
-		return fmt.Errorf("--election-timeout[%dms] is too long, and should be set less than %dms", r.ElectionMs, maxElectionMs)
+		return fmt.Errorf(
+			"--election-timeout[%dms] is too long, and should be set less than %dms",
+			r.ElectionMs,
+			maxElectionMs,
+		)
 	}
 	return nil
 }
@@ -235,7 +261,10 @@ func (p *parser) checkGates() error {
 		return errors.New("enabling feature gate LeaseCheckpointPersist requires enabling feature gate LeaseCheckpoint")
 	}
 	if checkpoint && !persist {
-		p.note(zap.WarnLevel, "Detected that checkpointing is enabled without persistence. Consider enabling feature gate LeaseCheckpointPersist")
+		p.note(
+			zap.WarnLevel,
+			"Detected that checkpointing is enabled without persistence. Consider enabling feature gate LeaseCheckpointPersist",
+		)
 	}
 	return nil
 }
@@ -249,9 +278,11 @@ func (c *Config) checkHashTime() error {
 
 func (p *parser) checkName() error {
 	if p.c.Name == DefaultName {
-		p.note(zap.WarnLevel,
+		p.note(
+			zap.WarnLevel,
 			"it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name",
-			zap.String("name", p.c.Name))
+			zap.String("name", p.c.Name),
+		)
 	}
 	return nil
 }
@@ -269,8 +300,11 @@ func checkLog(l *Log) error {
 		return fmt.Errorf("multi logoutput for %q is not supported yet", "default")
 	}
 	if len(l.Outputs) > 1 && slices.Contains(l.Outputs, "systemd/journal") {
-		return fmt.Errorf("running with systemd/journal but other '--log-outputs' values (%q) are configured with 'default'; "+
-			"override 'default' value with something else", l.Outputs)
+		return fmt.Errorf(
+			"running with systemd/journal but other '--log-outputs' values (%q) are configured with 'default'; "+
+				"override 'default' value with something else",
+			l.Outputs,
+		)
 	}
 	if l.Rotate {
 		if err := checkRotation(l); err != nil {

@@ -40,7 +40,11 @@ func (s *Server) Admission(ctx context.Context, _ *keelsonv1.AdmissionRequest) (
 func (s *Server) tickQueues(now time.Time) {
 	s.wakeIf(s.Queues.Tick(now))
 	for _, n := range s.Queues.TakeNotices() {
-		s.log.Warn("refused a request; 'etcdctl top --waiting' shows more", zap.String("client", n.Client), zap.String("reason", n.Text))
+		s.log.Warn(
+			"refused a request; 'etcdctl top --waiting' shows more",
+			zap.String("client", n.Client),
+			zap.String("reason", n.Text),
+		)
 	}
 }
 
@@ -196,7 +200,12 @@ func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
 
 // takeWalkSlot is takeSlot for locating about so many keys of a range. A few need no slot, unless
 // they are part of a bulk read. Nor do sorting and filtering, which may take seconds.
-func (s *Server) takeWalkSlot(ctx context.Context, r reader, o mvcc.RangeOptions, keys int) (release func(), err error) {
+func (s *Server) takeWalkSlot(
+	ctx context.Context,
+	r reader,
+	o mvcc.RangeOptions,
+	keys int,
+) (release func(), err error) {
 	if keys <= 1 || keys <= smallRange && !r.bulk || o.Filtered() || o.Sorted() {
 		return func() {}, nil
 	}

@@ -120,7 +120,11 @@ func TestLimitsCountOnlyWithPermission(t *testing.T) {
 		want error
 	}{{"ann", errs.ErrPermissionDenied}, {"root", nil}, {"root", errs.ErrOverLimit}} {
 		ctx := peer.NewContext(withMeta("token", login(t, f.Server, k.user, k.user[:1])), peerAt(1))
-		_, _, _, err := f.ReadNow(rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), Serializable: true}), caller.FromContext(ctx), nil)
+		_, _, _, err := f.ReadNow(
+			rangeRequest(t, &pb.RangeRequest{Key: []byte("k"), Serializable: true}),
+			caller.FromContext(ctx),
+			nil,
+		)
 		wantErr(t, "get of "+k.user, err, k.want)
 		_, _, err = f.Put(ctx, putRequest(t, &pb.PutRequest{Key: []byte("k")}))
 		wantErr(t, "put of "+k.user, err, k.want)
@@ -161,7 +165,9 @@ func (f *fixture) send(ctx context.Context, m proto.Message) (err error) {
 func TestLimitsOfEachRequest(t *testing.T) {
 	k := []byte("k")
 	before, after := []byte("a"), []byte("z")
-	nested := &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{putOp("k")}}}}
+	nested := &pb.RequestOp{
+		Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Failure: []*pb.RequestOp{putOp("k")}}},
+	}
 	for _, c := range []struct {
 		limit   string
 		request proto.Message
@@ -219,7 +225,10 @@ func withBulkKeys(t *testing.T) *fixture {
 	for i := range bulkKeys/100 + 1 {
 		txn := &pb.TxnRequest{}
 		for j := range 100 {
-			txn.Success = append(txn.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Append(nil, "k", i, j)}}})
+			txn.Success = append(
+				txn.Success,
+				&pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: fmt.Append(nil, "k", i, j)}}},
+			)
 		}
 		_, err := caller.Whole(f.Txn(t.Context(), txnRequest(t, txn)))
 		must(t, err)
@@ -240,7 +249,11 @@ func TestEachBulkReadWaits(t *testing.T) {
 		f.Queues.SetMemory(0.85) // one slot
 		late := f.clock.Now().Add(5 * time.Second)
 		f.tickQueues(late) // no period ends after this
-		release, err := f.takeSlot(t.Context(), reader{from: admission.Origin{Peer: peerAt(1)}, bulk: true}, admission.Ticket{})
+		release, err := f.takeSlot(
+			t.Context(),
+			reader{from: admission.Origin{Peer: peerAt(1)}, bulk: true},
+			admission.Ticket{},
+		)
 		must(t, err)
 		done := later(func() error { return f.send(peer.NewContext(t.Context(), peerAt(2)), request) })
 		for f.Queues.Report(late).Lanes[admission.Bulk].Queued == 0 {

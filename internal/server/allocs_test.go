@@ -42,7 +42,10 @@ func TestPutAllocations(t *testing.T) {
 	const keys = 1024
 	var reqs []*wire.PutRequest
 	for i := range keys {
-		reqs = append(reqs, putRequest(t, &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/pods/%08d", i), Value: make([]byte, 256)}))
+		reqs = append(
+			reqs,
+			putRequest(t, &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/pods/%08d", i), Value: make([]byte, 256)}),
+		)
 	}
 	next := 0
 	c := answered{from: peerAt(1)}

@@ -174,7 +174,11 @@ func (l *lanes) flush() {
 // ReadNow reads a range without waiting, if it is small and no round of read index is needed.
 // So a connection's reader can call it. The answer is appended to dst, or is a frame if it is
 // larger than that. Otherwise ok is false, and the range has only been counted for the limits.
-func (s *Server) ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg []byte, large *wire.Frame, ok bool, err error) {
+func (s *Server) ReadNow(
+	r *wire.RangeRequest,
+	c caller.Client,
+	dst []byte,
+) (msg []byte, large *wire.Frame, ok bool, err error) {
 	if err := s.limitRange(c, r); err != nil {
 		return dst, nil, true, err
 	}
@@ -211,7 +215,8 @@ func (s *Server) TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []
 	if err := s.limitReadTxn(c, r); err != nil {
 		return dst, true, err
 	}
-	if !state.IsSerializable(r) && !s.linearNow() || len(r.Compare) > smallTxn || len(r.Success) > smallTxn || len(r.Failure) > smallTxn {
+	if !state.IsSerializable(r) && !s.linearNow() || len(r.Compare) > smallTxn || len(r.Success) > smallTxn ||
+		len(r.Failure) > smallTxn {
 		return dst, false, nil
 	}
 	for i := range r.Compare {
@@ -268,7 +273,14 @@ func (s *Server) RangeAsync(r *wire.RangeRequest, c Completion) (id uint64, ok b
 		return 0, true, err
 	}
 	c.Keep(kept)
-	w := &waiter{id: s.ids.next(), to: c, from: admission.Origin{Peer: c.Peer(), User: who.Name()}, kind: wire.KindRange, start: s.cfg.Clock.Now(), read: rd}
+	w := &waiter{
+		id:    s.ids.next(),
+		to:    c,
+		from:  admission.Origin{Peer: c.Peer(), User: who.Name()},
+		kind:  wire.KindRange,
+		start: s.cfg.Clock.Now(),
+		read:  rd,
+	}
 	id = w.id
 	s.waiters.put(w)
 	s.reads.JoinAsync(id)

@@ -139,10 +139,17 @@ func TestAsyncBatch(t *testing.T) {
 		f.Abandon(0, context.Canceled) // an unknown ID
 	}
 	del, txn := newTold(), newTold()
-	_, err := f.DeleteRangeAsync(&wire.DeleteRangeRequest{Raw: mustMarshal(t, &pb.DeleteRangeRequest{Key: []byte("1"), PrevKv: true})}, del)
+	_, err := f.DeleteRangeAsync(
+		&wire.DeleteRangeRequest{Raw: mustMarshal(t, &pb.DeleteRangeRequest{Key: []byte("1"), PrevKv: true})},
+		del,
+	)
 	must(t, err)
 	_, ok, err := f.TxnAsync(txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{
-		RequestPut: &pb.PutRequest{Key: []byte("x"), Value: make([]byte, 3*smallMessage)}}}, {Request: &pb.RequestOp_RequestRange{
+		RequestPut: &pb.PutRequest{
+			Key:   []byte("x"),
+			Value: make([]byte, 3*smallMessage),
+		},
+	}}, {Request: &pb.RequestOp_RequestRange{
 		RequestRange: &pb.RangeRequest{Key: []byte("x")}}}}}), txn)
 	must(t, err)
 	if !ok {
@@ -235,7 +242,13 @@ func TestAsyncEnds(t *testing.T) {
 	})
 	t.Run("too large", func(t *testing.T) {
 		f := newFixture(t, true, func(c *Config) { c.MaxRequestBytes = 100 })
-		if _, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 200)}), newTold()); !errors.Is(err, errs.ErrRequestTooLarge) {
+		if _, err := f.PutAsync(
+			putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 200)}),
+			newTold(),
+		); !errors.Is(
+			err,
+			errs.ErrRequestTooLarge,
+		) {
 			t.Fatal(err)
 		}
 	})
@@ -272,10 +285,16 @@ func TestReadsNow(t *testing.T) {
 	if r, ok := read(&pb.RangeRequest{Key: []byte("k001")}); !ok || len(r.Kvs) != 1 {
 		t.Fatalf("one key: %v %v", ok, r)
 	}
-	if r, ok := read(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 5}); !ok || len(r.Kvs) != 5 || r.Count != 2*smallRange {
+	if r, ok := read(
+		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Limit: 5},
+	); !ok || len(r.Kvs) != 5 ||
+		r.Count != 2*smallRange {
 		t.Fatalf("limited: %v %v", ok, r)
 	}
-	if r, ok := read(&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true}); !ok || r.Count != 2*smallRange {
+	if r, ok := read(
+		&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), CountOnly: true},
+	); !ok ||
+		r.Count != 2*smallRange {
 		t.Fatalf("count: %v %v", ok, r)
 	}
 	for name, p := range map[string]*pb.RangeRequest{
@@ -291,7 +310,10 @@ func TestReadsNow(t *testing.T) {
 	get := func(n int) *pb.TxnRequest {
 		r := &pb.TxnRequest{}
 		for range n {
-			r.Success = append(r.Success, &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k001")}}})
+			r.Success = append(
+				r.Success,
+				&pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k001")}}},
+			)
 		}
 		return r
 	}
@@ -321,7 +343,9 @@ func TestAsyncReadsShareARound(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
 	result(c, "a put", later(func() error {
-		_, err := caller.Whole(l.Put(context.Background(), putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: []byte("v")})))
+		_, err := caller.Whole(
+			l.Put(context.Background(), putRequest(t, &pb.PutRequest{Key: []byte("k"), Value: []byte("v")})),
+		)
 		return err
 	}))
 	for _, nd := range c.all() {
@@ -394,13 +418,24 @@ func TestFailedBatchIsAnswered(t *testing.T) {
 	w := f.waiters.new()
 	w.id, w.to, w.kind, w.start = 77, c, wire.KindPut, f.clock.Now()
 	f.waiters.put(w)
-	good := wire.AppendRaftRequest(nil, wire.RequestHeader{ID: w.id}, wire.KindPut, putRequest(t, &pb.PutRequest{Key: []byte("a")}).Raw)
+	good := wire.AppendRaftRequest(
+		nil,
+		wire.RequestHeader{ID: w.id},
+		wire.KindPut,
+		putRequest(t, &pb.PutRequest{Key: []byte("a")}).Raw,
+	)
 	next := f.applied.Load() + 1
 	entry := func(index uint64, data []byte) *raftpb.Entry {
 		return &raftpb.Entry{Index: &index, Term: proto.Uint64(1), Data: data}
 	}
 	var err error
-	must(t, f.OnApply(t.Context(), func() { err = f.Apply([]*raftpb.Entry{entry(next, good), entry(next+1, []byte{0xff})}, nil) }))
+	must(
+		t,
+		f.OnApply(
+			t.Context(),
+			func() { err = f.Apply([]*raftpb.Entry{entry(next, good), entry(next+1, []byte{0xff})}, nil) },
+		),
+	)
 	if err == nil {
 		t.Fatal("the second entry was applied")
 	}

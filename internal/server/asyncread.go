@@ -118,7 +118,10 @@ func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
 	if r.Range().IsSingle() {
 		return true
 	}
-	if o := state.RangeOptions(r); r.SortOrder == 0 && !o.Filtered() && r.Revision == 0 && (r.CountOnly || r.Limit > 0 && r.Limit <= smallRange) {
+	if o := state.RangeOptions(
+		r,
+	); r.SortOrder == 0 && !o.Filtered() && r.Revision == 0 &&
+		(r.CountOnly || r.Limit > 0 && r.Limit <= smallRange) {
 		return true // the other keys are only counted, in the index
 	}
 	if r.Revision != 0 {
@@ -130,7 +133,13 @@ func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
 
 // readSmall reads a small range of less than most bytes into dst, or into a frame. After errNotInline no
 // answer was made.
-func (s *Server) readSmall(r *wire.RangeRequest, v *mvcc.View, dst []byte, most int, now time.Time) (msg []byte, large *wire.Frame, how readSteps, err error) {
+func (s *Server) readSmall(
+	r *wire.RangeRequest,
+	v *mvcc.View,
+	dst []byte,
+	most int,
+	now time.Time,
+) (msg []byte, large *wire.Frame, how readSteps, err error) {
 	how.asked, how.agreed = true, now
 	if !r.Range().IsSingle() {
 		return s.readList(r, v, dst, most, how)
@@ -155,7 +164,13 @@ func (s *Server) readSmall(r *wire.RangeRequest, v *mvcc.View, dst []byte, most 
 }
 
 // readList is readSmall for several keys. Their size is known before they are read.
-func (s *Server) readList(r *wire.RangeRequest, v *mvcc.View, dst []byte, most int, how readSteps) (msg []byte, large *wire.Frame, _ readSteps, err error) {
+func (s *Server) readList(
+	r *wire.RangeRequest,
+	v *mvcc.View,
+	dst []byte,
+	most int,
+	how readSteps,
+) (msg []byte, large *wire.Frame, _ readSteps, err error) {
 	l, err := v.List(context.Background(), state.RangeOptions(r))
 	if err != nil {
 		return dst, nil, how, s.readError(err)

@@ -33,7 +33,9 @@ func withUsers(t *testing.T, c *Config) {
 	t.Helper()
 	var err error
 	c.BcryptCost = 4
-	c.Tokens, err = auth.NewTokens(auth.TokenConfig{Kind: "simple", Now: c.Clock.(*fakeclock.Clock).Now, Secret: rand.Reader})
+	c.Tokens, err = auth.NewTokens(
+		auth.TokenConfig{Kind: "simple", Now: c.Clock.(*fakeclock.Clock).Now, Secret: rand.Reader},
+	)
 	must(t, err)
 }
 
@@ -122,7 +124,12 @@ func TestPermissionsOnEveryWay(t *testing.T) {
 		_, _, err = f.TxnNow(x, toldAs(row.token), nil)
 		wantErr(t, "txn at once "+what, err, row.want)
 	}
-	if _, err := caller.Whole(f.Put(context.Background(), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")}))); !errors.Is(err, errs.ErrUserEmpty) {
+	if _, err := caller.Whole(
+		f.Put(context.Background(), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
+	); !errors.Is(
+		err,
+		errs.ErrUserEmpty,
+	) {
 		t.Errorf("put without a user: %v", err)
 	}
 	must(t, f.Read(context.Background(), true)) // as the health page does
@@ -191,13 +198,23 @@ func TestWhoMayWhat(t *testing.T) {
 			t.Errorf("%s by root: %v", row.what, err)
 		}
 	}
-	if got := f.WatchRefusal(ann, base.KeyRange{Key: []byte("bob/")}); got != "rpc error: code = PermissionDenied desc = etcdserver: permission denied" {
+	if got := f.WatchRefusal(
+		ann,
+		base.KeyRange{Key: []byte("bob/")},
+	); got != "rpc error: code = PermissionDenied desc = etcdserver: permission denied" {
 		t.Errorf("ann watches bob: %q", got)
 	}
-	if got := f.WatchRefusal(context.Background(), base.KeyRange{}); got != "rpc error: code = InvalidArgument desc = etcdserver: user name is empty" {
+	if got := f.WatchRefusal(
+		context.Background(),
+		base.KeyRange{},
+	); got != "rpc error: code = InvalidArgument desc = etcdserver: user name is empty" {
 		t.Errorf("watch without a user: %q", got)
 	}
-	if got, ok := f.WatchRefusalNow(caller.FromContext(ann), base.KeyRange{Key: []byte("ann/"), End: []byte("ann0")}); got != "" || !ok {
+	if got, ok := f.WatchRefusalNow(
+		caller.FromContext(ann),
+		base.KeyRange{Key: []byte("ann/"), End: []byte("ann0")},
+	); got != "" ||
+		!ok {
 		t.Errorf("ann watches herself: %q, %v", got, ok)
 	}
 }
@@ -208,8 +225,12 @@ func TestWhoReadsALease(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
 	root := withMeta("token", login(t, f.Server, "root", "r"))
-	_, _, err := f.Users.AuthRequest(root, wire.KindAuthRoleGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: "own",
-		Perm: &authpb.Permission{PermType: authpb.READ, Key: []byte("bob/1")}})
+	_, _, err := f.Users.AuthRequest(
+		root,
+		wire.KindAuthRoleGrantPermission,
+		&pb.AuthRoleGrantPermissionRequest{Name: "own",
+			Perm: &authpb.Permission{PermType: authpb.READ, Key: []byte("bob/1")}},
+	)
 	must(t, err)
 	_, err = f.Leases.LeaseGrant(root, &wire.LeaseGrantRequest{ID: 7, TTL: 60})
 	must(t, err)
@@ -381,7 +402,11 @@ func TestRefusedCallersCostNothing(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
 	ann := login(t, f.Server, "ann", "a")
-	f.until(0, "the cluster's version, which is written on its own", func() bool { return f.cfg.Machine.Members.Version() != "" })
+	f.until(
+		0,
+		"the cluster's version, which is written on its own",
+		func() bool { return f.cfg.Machine.Members.Version() != "" },
+	)
 	before := f.rep.Committed()
 	put := putRequest(t, &pb.PutRequest{Key: []byte("bob/1"), Value: make([]byte, 100<<10)})
 	txn := txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{putOp("bob/1")}})
@@ -410,7 +435,9 @@ func TestRefusedCallersCostNothing(t *testing.T) {
 	if n := f.rep.Committed() - before; n != 0 {
 		t.Errorf("%d entries were written", n)
 	}
-	if _, err := caller.Whole(f.Put(withMeta("token", ann), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")}))); err != nil {
+	if _, err := caller.Whole(
+		f.Put(withMeta("token", ann), putRequest(t, &pb.PutRequest{Key: []byte("ann/1")})),
+	); err != nil {
 		t.Errorf("ann may do this: %v", err)
 	}
 }

@@ -45,16 +45,44 @@ func benchServer(b *testing.B) *Server {
 	w, err := wal.Create(wal.Options{FS: disk, Dir: dir + "/wal", Clock: clk}, []byte("meta"))
 	must(b, err)
 	hub := watch.NewHub(watch.Config{
-		Source: func() watch.SourceView { return kv.View() }, Clock: clk, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, 1)),
-		MaxFragmentBytes: 1 << 20, ProgressInterval: time.Minute,
+		Source:           func() watch.SourceView { return kv.View() },
+		Clock:            clk,
+		Logger:           zap.NewNop(),
+		Rand:             rand.New(rand.NewPCG(1, 1)),
+		MaxFragmentBytes: 1 << 20,
+		ProgressInterval: time.Minute,
 	})
 	s := New(Config{
-		MemberID: ownID, ClusterID: 5, Name: "m", ClientURLs: []string{"http://localhost:2379"},
-		Machine: &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()},
-		Log:     log, WAL: w, Hub: hub, FS: disk, SnapDir: dir + "/snap",
-		Clock: clk, Logger: zap.NewNop(), Metrics: quiet{}, Start: clk.Now(), Version: "3.7.1", StorageVersion: "3.7.0",
-		ElectionTimeout: time.Second, QuotaBytes: -1, MaxRequestBytes: 1 << 20, AnswerBytes: 1 << 20,
-		SnapshotCount: 100000, SnapshotBytes: 1 << 30, CatchUpEntries: 5000, SlowApply: time.Second,
+		MemberID:   ownID,
+		ClusterID:  5,
+		Name:       "m",
+		ClientURLs: []string{"http://localhost:2379"},
+		Machine: &state.Machine{
+			KV:      kv,
+			Leases:  lease.NewStore(2),
+			Members: membership.NewStore(1),
+			Alarms:  alarm.NewStore(),
+			Auth:    auth.NewStore(),
+		},
+		Log:             log,
+		WAL:             w,
+		Hub:             hub,
+		FS:              disk,
+		SnapDir:         dir + "/snap",
+		Clock:           clk,
+		Logger:          zap.NewNop(),
+		Metrics:         quiet{},
+		Start:           clk.Now(),
+		Version:         "3.7.1",
+		StorageVersion:  "3.7.0",
+		ElectionTimeout: time.Second,
+		QuotaBytes:      -1,
+		MaxRequestBytes: 1 << 20,
+		AnswerBytes:     1 << 20,
+		SnapshotCount:   100000,
+		SnapshotBytes:   1 << 30,
+		CatchUpEntries:  5000,
+		SlowApply:       time.Second,
 	})
 	rep, err := replica.New(replica.Config{
 		ID: ownID, Log: w, Machine: s, Snapshots: s, Transport: noTransport{}, Clock: clk, Logger: zap.NewNop(),
@@ -93,7 +121,10 @@ func BenchmarkPutBlocking(b *testing.B) {
 			s := benchServer(b)
 			var reqs []*wire.PutRequest
 			for i := range 4096 {
-				reqs = append(reqs, putRequest(b, &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/bench/%08d", i), Value: make([]byte, 256)}))
+				reqs = append(
+					reqs,
+					putRequest(b, &pb.PutRequest{Key: fmt.Appendf(nil, "/registry/bench/%08d", i), Value: make([]byte, 256)}),
+				)
 			}
 			var left atomic.Int64
 			left.Store(int64(b.N))

@@ -72,9 +72,17 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 	key := []byte("ann/1")
 	get := rangeRequest(t, &pb.RangeRequest{Key: key})
 	serializable := rangeRequest(t, &pb.RangeRequest{Key: key, Serializable: true})
-	getTxn := txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}}})
+	getTxn := txnRequest(
+		t,
+		&pb.TxnRequest{
+			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}},
+		},
+	)
 	put := putRequest(t, &pb.PutRequest{Key: key, Value: []byte("ann's")})
-	putTxn := txnRequest(t, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key}}}}})
+	putTxn := txnRequest(
+		t,
+		&pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key}}}}},
+	)
 	del := &wire.DeleteRangeRequest{}
 	must(t, del.UnmarshalWire(mustMarshal(t, &pb.DeleteRangeRequest{Key: key})))
 	submit := func(c turningClient, err error) error {
@@ -124,7 +132,10 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 			must(t, err)
 			token := login(t, f.Server, "ann", "a")
 			turn := sync.OnceFunc(func() {
-				ask(wire.KindAuthRoleRevokePermission, &pb.AuthRoleRevokePermissionRequest{Role: "own", Key: []byte("ann/"), RangeEnd: []byte("ann0")})
+				ask(
+					wire.KindAuthRoleRevokePermission,
+					&pb.AuthRoleRevokePermissionRequest{Role: "own", Key: []byte("ann/"), RangeEnd: []byte("ann0")},
+				)
 				write("secret")
 			})
 			c := turningClient{told: toldAs(token), early: func() {}, late: func() {}}

@@ -24,7 +24,11 @@ func (s *Server) SendSnapshot(m *pb.Message) { s.CatchUp.Send(m) }
 func (s *Server) SnapshotIgnored(snapshot *pb.Snapshot) { s.CatchUp.Ignore(snapshot) }
 
 // Snapshot sends the state to a client, see catchup.Manager.Export.
-func (s *Server) Snapshot(ctx context.Context, _ *etcdserverpb.SnapshotRequest, send func(*etcdserverpb.SnapshotResponse) error) error {
+func (s *Server) Snapshot(
+	ctx context.Context,
+	_ *etcdserverpb.SnapshotRequest,
+	send func(*etcdserverpb.SnapshotResponse) error,
+) error {
 	if err := s.callers.CheckRoot(ctx); err != nil {
 		return err
 	}

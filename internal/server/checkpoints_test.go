@@ -28,7 +28,11 @@ func (f *fixture) newest() (applied uint64) {
 
 // index reads the head of the index file; zero is none.
 func (f *fixture) index() mvcc.IndexInfo {
-	info, err := mvcc.WalkIndexFile(f.disk, "m/snap/"+mvcc.IndexFileName, func([]byte, []keyindex.Old, mvcc.Entry) error { return nil })
+	info, err := mvcc.WalkIndexFile(
+		f.disk,
+		"m/snap/"+mvcc.IndexFileName,
+		func([]byte, []keyindex.Old, mvcc.Entry) error { return nil },
+	)
 	if err != nil {
 		return mvcc.IndexInfo{}
 	}
@@ -58,7 +62,11 @@ func TestPauseIsUsed(t *testing.T) {
 	for _, key := range []string{"a", "b", "a"} {
 		must(t, f.put(&pb.PutRequest{Key: []byte(key), Value: value}))
 	}
-	f.until(time.Second, "a checkpoint and an index file", func() bool { return f.newest() > 0 && f.index().Versions == 3 })
+	f.until(
+		time.Second,
+		"a checkpoint and an index file",
+		func() bool { return f.newest() > 0 && f.index().Versions == 3 },
+	)
 	if info := f.index(); info.Keys != 2 || info.Revision != 4 || info.CompactRev != mvcc.NeverCompacted {
 		t.Fatalf("%+v", info)
 	}

@@ -401,7 +401,12 @@ func (nd lines) RenewLeases(ctx context.Context, url string, ids []base.LeaseID)
 	return ttls, overHTTP(err)
 }
 
-func (nd lines) LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
+func (nd lines) LeaseTimeToLive(
+	ctx context.Context,
+	url string,
+	id base.LeaseID,
+	keys bool,
+) (peerapi.LeaseTTLReply, error) {
 	l, err := nd.ask("ttl", url)
 	if err != nil {
 		return peerapi.LeaseTTLReply{}, err

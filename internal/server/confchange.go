@@ -50,7 +50,10 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 		select {
 		case <-removed:
 			s.waiters.giveUp(w)
-			return slices.DeleteFunc(s.cfg.Machine.Members.All(), func(m membership.Member) bool { return m.ID == s.cfg.MemberID }), nil
+			return slices.DeleteFunc(
+				s.cfg.Machine.Members.All(),
+				func(m membership.Member) bool { return m.ID == s.cfg.MemberID },
+			), nil
 		case out := <-w.done:
 			if out.err != nil && repeated && s.revlog.Load() != log { // a received state may contain the first proposal
 				return nil, errs.ErrTimeout

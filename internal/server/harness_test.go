@@ -133,16 +133,28 @@ func buildFixture(t *testing.T, p plan) *fixture {
 		must(t, disk.MkdirAll(d))
 		must(t, disk.SyncDir(path.Dir(d)))
 	}
-	log, err := revlog.Create(revlog.Options{FS: disk, Dir: "m/revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10})
+	log, err := revlog.Create(
+		revlog.Options{FS: disk, Dir: "m/revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10},
+	)
 	must(t, err)
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(t, err)
 	w, err := wal.Create(wal.Options{FS: disk, Dir: "m/wal", Clock: clk, SegmentBytes: 64 << 10}, []byte("meta"))
 	must(t, err)
-	m := &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+	m := &state.Machine{
+		KV:      kv,
+		Leases:  lease.NewStore(2),
+		Members: membership.NewStore(1),
+		Alarms:  alarm.NewStore(),
+		Auth:    auth.NewStore(),
+	}
 	hub := watch.NewHub(watch.Config{
-		Source: func() watch.SourceView { return kv.View() }, Clock: clk, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, 1)),
-		MaxFragmentBytes: 1 << 20, ProgressInterval: time.Minute,
+		Source:           func() watch.SourceView { return kv.View() },
+		Clock:            clk,
+		Logger:           zap.NewNop(),
+		Rand:             rand.New(rand.NewPCG(1, 1)),
+		MaxFragmentBytes: 1 << 20,
+		ProgressInterval: time.Minute,
 	})
 	cfg := Config{
 		MemberID: p.id, ClusterID: 5, Name: "m", ClientURLs: []string{"http://localhost:2379"},

@@ -62,7 +62,10 @@ func (nd *node) alarms() string {
 
 func (c *testCluster) put(nd *node, key, value string) {
 	c.t.Helper()
-	must(c.t, result(c, "a put", later(func() error { return nd.put(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}) })))
+	must(
+		c.t,
+		result(c, "a put", later(func() error { return nd.put(&pb.PutRequest{Key: []byte(key), Value: []byte(value)}) })),
+	)
 }
 
 func (c *testCluster) compact(nd *node, rev int64) {
@@ -211,7 +214,14 @@ func TestCompactHashCheckGoesBack(t *testing.T) {
 	c.put(l, "a", "1")
 	c.compact(l, 2)
 	check := func(since int64) (checked int64) {
-		must(t, result(c, "a check", later(func() error { checked = l.HashCheck.CompareCompactions(t.Context(), since); return nil })))
+		must(
+			t,
+			result(
+				c,
+				"a check",
+				later(func() error { checked = l.HashCheck.CompareCompactions(t.Context(), since); return nil }),
+			),
+		)
 		return checked
 	}
 	away := c.others(l)[0]

@@ -32,16 +32,30 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 	s.counts.SnapshotApplying(true)
 	defer s.counts.SnapshotApplying(false)
 	start, at := s.cfg.Clock.Now(), snapshot.GetMetadata()
-	fields := []zap.Field{zap.Uint64("current-applied-index", uint64(s.Applied())),
-		zap.Uint64("incoming-leader-snapshot-index", at.GetIndex()), zap.Uint64("incoming-leader-snapshot-term", at.GetTerm())}
+	fields := []zap.Field{
+		zap.Uint64("current-applied-index", uint64(s.Applied())),
+		zap.Uint64(
+			"incoming-leader-snapshot-index",
+			at.GetIndex(),
+		),
+		zap.Uint64("incoming-leader-snapshot-term", at.GetTerm()),
+	}
 	s.log.Info("applying snapshot", fields...)
 	r := s.CatchUp.Take(snapshot)
 	if r == nil {
-		return fmt.Errorf("failed to find the state of index %d, term %d: it was never received here", at.GetIndex(), at.GetTerm())
+		return fmt.Errorf(
+			"failed to find the state of index %d, term %d: it was never received here",
+			at.GetIndex(),
+			at.GetTerm(),
+		)
 	}
 	if have, gets := s.kv.Revision(), r.Store.Revision(); gets < have {
 		s.CatchUp.Discard(r)
-		return fmt.Errorf("the state received ends at revision %d, this member is at %d already: they are not of one history", gets, have)
+		return fmt.Errorf(
+			"the state received ends at revision %d, this member is at %d already: they are not of one history",
+			gets,
+			have,
+		)
 	}
 	if err := s.switchState(r); err != nil {
 		return err
@@ -56,30 +70,34 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 func (s *Server) switchState(r *catchup.Received) error {
 	var old *revlog.Log
 	m, ck, before := s.cfg.Machine, r.Incoming.Checkpoint, s.cfg.Machine.Members.Version()
-	err := s.checkpoints.Replace(ck, checkpointer.Kept{Applied: ck.Applied, Manifest: r.Incoming.Manifest}, func() (err error) {
-		start := s.cfg.Clock.Now()
-		if err := r.Incoming.Commit(s.cfg.SnapDir); err != nil {
-			return errors.Join(err, r.Incoming.Close())
-		}
-		s.cfg.Metrics.InstallSyncTook(s.cfg.Clock.Now().Sub(start))
-		// Restore permissions first, so that the old ones never apply to the new keys. Leases come with
-		// their keys.
-		isLeases := func(s checkpoint.Section) bool { return s.Name == state.SectionLeases }
-		if _, err := m.Restore(slices.DeleteFunc(slices.Clone(ck.Sections), isLeases)); err != nil {
-			return err
-		}
-		s.Users.Installed()
-		if old, err = s.kv.Replace(r.Store); err != nil {
-			return err
-		}
-		m.Leases.Replace(r.Leases)
-		s.restoreTimes(ck.Sections)
-		s.restoreDigests(ck.Sections, ck.Applied)
-		s.appliedTerm = ck.AppliedTerm
-		s.revlog.Store(r.Incoming.Log)
-		s.Space.Measure()
-		return nil
-	})
+	err := s.checkpoints.Replace(
+		ck,
+		checkpointer.Kept{Applied: ck.Applied, Manifest: r.Incoming.Manifest},
+		func() (err error) {
+			start := s.cfg.Clock.Now()
+			if err := r.Incoming.Commit(s.cfg.SnapDir); err != nil {
+				return errors.Join(err, r.Incoming.Close())
+			}
+			s.cfg.Metrics.InstallSyncTook(s.cfg.Clock.Now().Sub(start))
+			// Restore permissions first, so that the old ones never apply to the new keys. Leases come with
+			// their keys.
+			isLeases := func(s checkpoint.Section) bool { return s.Name == state.SectionLeases }
+			if _, err := m.Restore(slices.DeleteFunc(slices.Clone(ck.Sections), isLeases)); err != nil {
+				return err
+			}
+			s.Users.Installed()
+			if old, err = s.kv.Replace(r.Store); err != nil {
+				return err
+			}
+			m.Leases.Replace(r.Leases)
+			s.restoreTimes(ck.Sections)
+			s.restoreDigests(ck.Sections, ck.Applied)
+			s.appliedTerm = ck.AppliedTerm
+			s.revlog.Store(r.Incoming.Log)
+			s.Space.Measure()
+			return nil
+		},
+	)
 	if err != nil {
 		return err
 	}

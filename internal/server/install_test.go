@@ -84,7 +84,13 @@ func (g *lagging) sameAsLeader() {
 			keys, _ := nd.cfg.Machine.Leases.Keys(in.ID)
 			fmt.Fprintf(&b, "%+v %q\n", in, keys)
 		}
-		fmt.Fprintln(&b, describe(nd.Local().Members()), nd.cfg.Machine.Members.Version(), nd.cfg.Machine.Members.Removed(), nd.Alarms())
+		fmt.Fprintln(
+			&b,
+			describe(nd.Local().Members()),
+			nd.cfg.Machine.Members.Version(),
+			nd.cfg.Machine.Members.Removed(),
+			nd.Alarms(),
+		)
 		return b.String()
 	}
 	if a, b := hash(g.l), hash(g.behind); a != b {
@@ -178,7 +184,9 @@ func TestInstall(t *testing.T) {
 	for range 4 {
 		wg.Go(func() {
 			for last := int64(0); !stop.Load(); {
-				f, err := caller.Whole(g.behind.Range(context.Background(), &wire.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}))
+				f, err := caller.Whole(
+					g.behind.Range(context.Background(), &wire.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}),
+				)
 				if err != nil {
 					t.Errorf("a read failed: %v", err)
 					return
@@ -215,7 +223,10 @@ func TestInstall(t *testing.T) {
 	history.check(t, 2, end)
 
 	// The old view has not changed.
-	res, err := held.Range(t.Context(), mvcc.RangeOptions{KeyRange: base.KeyRange{Key: []byte("before"), End: []byte("c")}})
+	res, err := held.Range(
+		t.Context(),
+		mvcc.RangeOptions{KeyRange: base.KeyRange{Key: []byte("before"), End: []byte("c")}},
+	)
 	if err != nil || len(res.KVs) != 3 || held.Revision() != g.cutAt {
 		t.Errorf("%d keys at %d, %v", len(res.KVs), held.Revision(), err)
 	}
@@ -325,7 +336,13 @@ func TestInstallPermissionsFirst(t *testing.T) {
 	g.put("secret", 1)
 	g.forget()
 	visible := make(chan int64, 10)
-	must(t, g.behind.OnApply(t.Context(), func() { g.behind.Users.Metrics = authHook(func() { visible <- g.behind.revision() }) }))
+	must(
+		t,
+		g.behind.OnApply(
+			t.Context(),
+			func() { g.behind.Users.Metrics = authHook(func() { visible <- g.behind.revision() }) },
+		),
+	)
 	g.cutOff(g.behind.id, false)
 	if rev := result(g.testCluster, "the permissions", visible); rev == g.l.revision() {
 		t.Errorf("revision %d was visible before", rev)
@@ -376,7 +393,9 @@ func TestSendFails(t *testing.T) {
 }
 
 func snapshotAt(index, term uint64) *raftpb.Snapshot {
-	return &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: &raftpb.ConfState{Voters: []uint64{1}}}}
+	return &raftpb.Snapshot{
+		Metadata: &raftpb.SnapshotMetadata{Index: &index, Term: &term, ConfState: &raftpb.ConfState{Voters: []uint64{1}}},
+	}
 }
 
 // TestInstallRefused: a snapshot that was not received cannot be installed. The member stops before

@@ -82,7 +82,12 @@ func (s *Server) RangeStream(ctx context.Context, r *wire.RangeRequest, send fun
 	return err
 }
 
-func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.RangeRequest, send func(RangeSource) error) error {
+func (s *Server) stream(
+	ctx context.Context,
+	from admission.Origin,
+	r *wire.RangeRequest,
+	send func(RangeSource) error,
+) error {
 	if asksForOrder(r) {
 		return s.streamSorted(ctx, from, r, send)
 	}
@@ -90,7 +95,11 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 	if err != nil {
 		return err
 	}
-	giveBack, err := s.unreadBytes.acquire(ctx, from.Addr(), max(8*int64(min(all, maxChunkKeys)), mvcc.KeysHold(state.RangeOptions(r), math.MaxInt)))
+	giveBack, err := s.unreadBytes.acquire(
+		ctx,
+		from.Addr(),
+		max(8*int64(min(all, maxChunkKeys)), mvcc.KeysHold(state.RangeOptions(r), math.MaxInt)),
+	)
 	if err != nil {
 		return err
 	}
@@ -121,7 +130,15 @@ func (s *Server) stream(ctx context.Context, from admission.Origin, r *wire.Rang
 			if c.More {
 				s.pieceServed(start, nil) // etcd counts another range for the keys after the limit
 			}
-			return send(&rangeSource{s: s, count: c.Count, r: wire.NewRangeStreamReader(head, c.Listing, c.More, c.Count), release: st.Close, reader: rd})
+			return send(
+				&rangeSource{
+					s:       s,
+					count:   c.Count,
+					r:       wire.NewRangeStreamReader(head, c.Listing, c.More, c.Count),
+					release: st.Close,
+					reader:  rd,
+				},
+			)
 		}
 		m := wire.NewRangeStreamReader(nil, c.Listing, false, 0)
 		keys = nextChunk(keys, m.Size(), target)

@@ -61,7 +61,8 @@ func TestMembershipOfThree(t *testing.T) {
 	}
 	r, err := c.addMember(f, []string{"http://new:2", "http://new:1"}, true)
 	must(t, err)
-	if got := r.Member; got.ID == 0 || !got.IsLearner || got.Name != "" || fmt.Sprint(got.PeerURLs) != "[http://new:1 http://new:2]" {
+	if got := r.Member; got.ID == 0 || !got.IsLearner || got.Name != "" ||
+		fmt.Sprint(got.PeerURLs) != "[http://new:1 http://new:2]" {
 		t.Fatalf("%v", got)
 	}
 	if r.Header.Revision != 0 || r.Header.MemberId != uint64(f.id) || r.Header.RaftTerm == 0 || len(r.Members) != 4 {
@@ -139,7 +140,10 @@ func (c *testCluster) join(learner bool) *node {
 	data, err := json.Marshal(ch)
 	must(c.t, err)
 	must(c.t, c.run("the addition", func() error {
-		_, err := l.ProposeChange(context.Background(), &raftpb.ConfChange{Type: typ.Enum(), NodeId: proto.Uint64(uint64(id)), Context: data})
+		_, err := l.ProposeChange(
+			context.Background(),
+			&raftpb.ConfChange{Type: typ.Enum(), NodeId: proto.Uint64(uint64(id)), Context: data},
+		)
 		return err
 	}))
 	nd := c.add(id, nil, nil)
@@ -180,7 +184,10 @@ func TestPromote(t *testing.T) {
 		}
 	}
 	c.cutOff(4, false)
-	c.until("the learner to catch up", func() bool { return learner.Applied() == c.leader().Applied() && learner.IsLearner() })
+	c.until(
+		"the learner to catch up",
+		func() bool { return learner.Applied() == c.leader().Applied() && learner.IsLearner() },
+	)
 	c.until("its announcement", func() bool { return closed(learner.Ready()) })
 	isImpaired := func() bool {
 		progress, _ := c.leader().rep.Progress(t.Context())
@@ -220,7 +227,10 @@ func TestConcurrentChanges(t *testing.T) {
 	for i := range 6 {
 		nd := c.nodes[i%3]
 		all = append(all, later(func() error {
-			_, err := nd.Cluster.MemberUpdate(context.Background(), &pb.MemberUpdateRequest{ID: uint64(nd.id), PeerURLs: []string{fmt.Sprint("http://u:", i)}})
+			_, err := nd.Cluster.MemberUpdate(
+				context.Background(),
+				&pb.MemberUpdateRequest{ID: uint64(nd.id), PeerURLs: []string{fmt.Sprint("http://u:", i)}},
+			)
 			return err
 		}))
 	}
@@ -292,11 +302,25 @@ func (p *proposals) of(id uint64) int {
 // not, because it could undo a later one.
 func TestProposedAgain(t *testing.T) {
 	sent := &proposals{n: map[uint64]int{}}
-	first := []replica.Peer{{ID: ownID, Context: []byte(`{"id":4660}`)}, {ID: 2, Context: []byte(`{"id":2}`)}, {ID: 3, Context: []byte(`{"id":3}`)}}
-	f := buildFixture(t, plan{id: ownID, bootstrap: first, transport: sent, adjust: func(c *Config) { c.LaxReconfig = true }})
+	first := []replica.Peer{
+		{ID: ownID, Context: []byte(`{"id":4660}`)},
+		{ID: 2, Context: []byte(`{"id":2}`)},
+		{ID: 3, Context: []byte(`{"id":3}`)},
+	}
+	f := buildFixture(
+		t,
+		plan{id: ownID, bootstrap: first, transport: sent, adjust: func(c *Config) { c.LaxReconfig = true }},
+	)
 	f.start()
 	lead := func() {
-		f.rep.Receive(&raftpb.Message{Type: raftpb.MsgHeartbeat.Enum(), From: proto.Uint64(2), To: proto.Uint64(ownID), Term: proto.Uint64(5)})
+		f.rep.Receive(
+			&raftpb.Message{
+				Type: raftpb.MsgHeartbeat.Enum(),
+				From: proto.Uint64(2),
+				To:   proto.Uint64(ownID),
+				Term: proto.Uint64(5),
+			},
+		)
 	}
 	for lead(); !f.HasLeader(); {
 		runtime.Gosched()
@@ -368,7 +392,10 @@ func TestToldOfRemoval(t *testing.T) {
 	f := newFixture(t, false, nil)
 	answer := make(chan error, 1)
 	go func() {
-		all, err := f.ProposeChange(t.Context(), &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(ownID)})
+		all, err := f.ProposeChange(
+			t.Context(),
+			&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(ownID)},
+		)
 		if err == nil && slices.ContainsFunc(all, func(m membership.Member) bool { return m.ID == ownID }) {
 			err = errors.New("it is still listed")
 		}

@@ -66,9 +66,13 @@ func TestOperationsAreCounted(t *testing.T) {
 	y := &tally{applied: map[string]int{}}
 	f := newFixture(t, true, func(c *Config) { c.Metrics = y })
 	put := func(key string) *pb.RequestOp {
-		return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("12345")}}}
+		return &pb.RequestOp{
+			Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("12345")}},
+		}
 	}
-	del := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("a")}}}
+	del := &pb.RequestOp{
+		Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("a")}},
+	}
 	read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a")}}}
 	compare := &pb.Compare{Target: pb.Compare_VERSION, Key: []byte("a"), TargetUnion: &pb.Compare_Version{Version: 1}}
 	for _, step := range []struct {
@@ -161,7 +165,12 @@ func TestReadsOfProbesAreCounted(t *testing.T) {
 	if y.requests.Load() != 2 || y.served.Load() != 2 || y.ranges.Load() != before+2 {
 		t.Errorf("%d requests, %d served, %d ranges", y.requests.Load(), y.served.Load(), y.ranges.Load()-before)
 	}
-	if _, err := caller.Whole(f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Revision: 99})); !errors.Is(err, errs.ErrFutureRev) {
+	if _, err := caller.Whole(
+		f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Revision: 99}),
+	); !errors.Is(
+		err,
+		errs.ErrFutureRev,
+	) {
 		t.Error(err)
 	}
 	if y.requests.Load() != 3 || y.served.Load() != 3 || y.ranges.Load() != before+3 {

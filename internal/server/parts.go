@@ -59,9 +59,16 @@ func (s *Server) Bind(r *replica.Replica) {
 		Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.compactor = compactor.New(compactor.Config{
-		KV: s.kv, Batch: c.CompactionBatch, Pause: c.CompactionPause,
-		Clock: c.Clock, Life: s.life, Logger: s.log, Metrics: c.Metrics,
-		Nudge: r.Nudge, Finished: func() { s.Space.Reclaim() }, Sizes: func() []zap.Field { return space.Sizes(s.Log().Stats()) },
+		KV:       s.kv,
+		Batch:    c.CompactionBatch,
+		Pause:    c.CompactionPause,
+		Clock:    c.Clock,
+		Life:     s.life,
+		Logger:   s.log,
+		Metrics:  c.Metrics,
+		Nudge:    r.Nudge,
+		Finished: func() { s.Space.Reclaim() },
+		Sizes:    func() []zap.Field { return space.Sizes(s.Log().Stats()) },
 	})
 	s.Space = space.New(space.Config{
 		ID: c.MemberID, Quota: c.QuotaBytes, Member: s, KV: s.kv, Alarms: c.Machine.Alarms, WAL: c.WAL,
@@ -86,10 +93,23 @@ func (s *Server) Bind(r *replica.Replica) {
 		Policy: c.Retention, KV: s.kv, Leader: s.leader, Member: s, Clock: c.Clock, Life: s.life, Logger: s.log,
 	})
 	s.HashCheck = hashcheck.New(hashcheck.Config{
-		ID: c.MemberID, ClusterID: c.ClusterID, Interval: c.CorruptCheck, CompactionInterval: c.CompactHashCheck, DigestInterval: c.DigestInterval,
-		RequestTimeout: c.requestTimeout(), KV: s.kv, Members: c.Machine.Members, Leader: s.leader, Peers: s.peers,
-		Ready: s.ready, SetDiverged: r.SetDiverged,
-		Member: s, ReadError: s.readError, Clock: c.Clock, Life: s.life, Logger: s.log,
+		ID:                 c.MemberID,
+		ClusterID:          c.ClusterID,
+		Interval:           c.CorruptCheck,
+		CompactionInterval: c.CompactHashCheck,
+		DigestInterval:     c.DigestInterval,
+		RequestTimeout:     c.requestTimeout(),
+		KV:                 s.kv,
+		Members:            c.Machine.Members,
+		Leader:             s.leader,
+		Peers:              s.peers,
+		Ready:              s.ready,
+		SetDiverged:        r.SetDiverged,
+		Member:             s,
+		ReadError:          s.readError,
+		Clock:              c.Clock,
+		Life:               s.life,
+		Logger:             s.log,
 	})
 	s.Cluster = membersvc.New(membersvc.Config{
 		ID: c.MemberID, ClusterID: c.ClusterID, Name: c.Name, ClientURLs: c.ClientURLs,

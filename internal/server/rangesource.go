@@ -47,7 +47,11 @@ func (o *outcome) size() int {
 }
 
 // rangeAgreed returns the source of a range at a view that is new enough.
-func (s *Server) rangeAgreed(ctx context.Context, r *wire.RangeRequest, start time.Time) (*rangeSource, readSteps, error) {
+func (s *Server) rangeAgreed(
+	ctx context.Context,
+	r *wire.RangeRequest,
+	start time.Time,
+) (*rangeSource, readSteps, error) {
 	how := readSteps{agreed: start}
 	if !r.Serializable {
 		if err := s.Linearize(ctx); err != nil {
@@ -64,7 +68,13 @@ func (s *Server) rangeAgreed(ctx context.Context, r *wire.RangeRequest, start ti
 
 // rangeFor returns the source of a range for a user. Its rights are checked before the view is
 // taken and again after that.
-func (s *Server) rangeFor(ctx context.Context, from admission.Origin, who auth.Caller, r *wire.RangeRequest, how readSteps) (*rangeSource, readSteps, error) {
+func (s *Server) rangeFor(
+	ctx context.Context,
+	from admission.Origin,
+	who auth.Caller,
+	r *wire.RangeRequest,
+	how readSteps,
+) (*rangeSource, readSteps, error) {
 	if err := who.CheckRead(r.Range()); err != nil {
 		return nil, how, err
 	}
@@ -80,7 +90,12 @@ func (s *Server) rangeFor(ctx context.Context, from admission.Origin, who auth.C
 }
 
 // rangeOnView returns the source of a range at the published view.
-func (s *Server) rangeOnView(ctx context.Context, from admission.Origin, r *wire.RangeRequest, how readSteps) (*rangeSource, readSteps, error) {
+func (s *Server) rangeOnView(
+	ctx context.Context,
+	from admission.Origin,
+	r *wire.RangeRequest,
+	how readSteps,
+) (*rangeSource, readSteps, error) {
 	l, v, err := s.list(ctx, from, r)
 	how.asked = true
 	if err != nil {
@@ -105,7 +120,11 @@ func (v heldView) Release() {
 
 // list locates the records of a range in the published view, when the client may hold that
 // much.
-func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeRequest) (l *mvcc.Listing, v heldView, err error) {
+func (s *Server) list(
+	ctx context.Context,
+	from admission.Origin,
+	r *wire.RangeRequest,
+) (l *mvcc.Listing, v heldView, err error) {
 	o := state.RangeOptions(r)
 	view := s.kv.View()
 	holds := view.Holds(o)
@@ -121,7 +140,12 @@ func (s *Server) list(ctx context.Context, from admission.Origin, r *wire.RangeR
 }
 
 // listHolding is list for a result that holds so many bytes.
-func (s *Server) listHolding(ctx context.Context, from admission.Origin, r *wire.RangeRequest, holds int64) (l *mvcc.Listing, v heldView, err error) {
+func (s *Server) listHolding(
+	ctx context.Context,
+	from admission.Origin,
+	r *wire.RangeRequest,
+	holds int64,
+) (l *mvcc.Listing, v heldView, err error) {
 	o := state.RangeOptions(r)
 	var keys int
 	if v.reader, keys, err = s.beginRange(from, o); err != nil {

@@ -52,7 +52,10 @@ func (s *Server) readTimedOut() {
 	s.cfg.Metrics.ReadIndexFailed()
 	now, last, timeout := s.cfg.Clock.Now().UnixNano(), s.readWarned.Load(), s.cfg.requestTimeout()
 	if now-last >= int64(timeout) && s.readWarned.CompareAndSwap(last, now) {
-		s.log.Warn("timed out waiting for read index response (local node might have slow network)", zap.Duration("timeout", timeout))
+		s.log.Warn(
+			"timed out waiting for read index response (local node might have slow network)",
+			zap.Duration("timeout", timeout),
+		)
 	}
 }
 

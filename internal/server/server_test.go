@@ -53,7 +53,9 @@ func TestWaitEnds(t *testing.T) {
 		if err := advanceUntil(f, time.Second, got, "the timeout"); !errors.Is(err, errs.ErrTimeout) {
 			t.Fatal(err)
 		}
-		if _, err := caller.Whole(f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Serializable: true})); err != nil {
+		if _, err := caller.Whole(
+			f.Range(t.Context(), &wire.RangeRequest{Key: []byte("k"), Serializable: true}),
+		); err != nil {
 			t.Fatalf("a serializable read needs no leader: %v", err)
 		}
 	})
@@ -107,7 +109,12 @@ func TestAbandoned(t *testing.T) {
 
 func TestRequestTooLarge(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.MaxRequestBytes = 1000 })
-	if err := f.put(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 2000)}); !errors.Is(err, errs.ErrRequestTooLarge) {
+	if err := f.put(
+		&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 2000)},
+	); !errors.Is(
+		err,
+		errs.ErrRequestTooLarge,
+	) {
 		t.Fatal(err)
 	}
 	must(t, f.put(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 900)}))
@@ -312,7 +319,10 @@ func TestFaults(t *testing.T) {
 		t.Fatalf("reported %v", reported)
 	}
 	var e *errs.Error
-	if err := fa.check(errors.New("bad sector")); !errors.As(err, &e) || e.Code != errs.DataLoss || !strings.Contains(e.Text, "bad sector") || len(reported) != 1 {
+	if err := fa.check(
+		errors.New("bad sector"),
+	); !errors.As(err, &e) || e.Code != errs.DataLoss || !strings.Contains(e.Text, "bad sector") ||
+		len(reported) != 1 {
 		t.Fatalf("%v, reported %v", err, reported)
 	}
 }
@@ -333,7 +343,13 @@ func TestStatus(t *testing.T) {
 	if !f.HasLeader() || f.IsLearner() {
 		t.Fatal("leader unknown, or a learner")
 	}
-	if _, err := f.MoveLeader(t.Context(), &pb.MoveLeaderRequest{TargetID: 1}); !errors.Is(err, errs.ErrBadLeaderTransferee) {
+	if _, err := f.MoveLeader(
+		t.Context(),
+		&pb.MoveLeaderRequest{TargetID: 1},
+	); !errors.Is(
+		err,
+		errs.ErrBadLeaderTransferee,
+	) {
 		t.Fatal(err)
 	}
 	if _, err := f.Server.Alarm(t.Context(), &pb.AlarmRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
@@ -341,7 +357,10 @@ func TestStatus(t *testing.T) {
 	}
 	for _, id := range []uint64{1, ownID} {
 		_, err := f.Cluster.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: id})
-		if want := map[bool]error{true: errs.ErrMemberNotEnoughStarted, false: errs.ErrMemberNotFound}[id == ownID]; !errors.Is(err, want) {
+		if want := map[bool]error{true: errs.ErrMemberNotEnoughStarted, false: errs.ErrMemberNotFound}[id == ownID]; !errors.Is(
+			err,
+			want,
+		) {
 			t.Fatalf("remove %x: %v", id, err)
 		}
 	}

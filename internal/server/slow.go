@@ -55,7 +55,14 @@ func answerSize(res *state.Result, size int) string {
 }
 
 // tookTooLong counts and logs a request that was slow to apply or to read.
-func (s *Server) tookTooLong(took time.Duration, prefix string, kind wire.Kind, request func() string, response string, err error) {
+func (s *Server) tookTooLong(
+	took time.Duration,
+	prefix string,
+	kind wire.Kind,
+	request func() string,
+	response string,
+	err error,
+) {
 	s.cfg.Metrics.SlowApply()
 	line := s.log.Check(zap.WarnLevel, "apply request took too long")
 	if line == nil {
@@ -143,7 +150,11 @@ func (s *Server) traceWrite(kind wire.Kind, body []byte, start, end time.Time, a
 		if r.UnmarshalWire(body) != nil {
 			return
 		}
-		t.operation, t.detail = "delete_range", fmt.Sprintf("{range_begin:%s; range_end:%s; }", s.shortKey(r.Key), s.shortKey(r.RangeEnd))
+		t.operation, t.detail = "delete_range", fmt.Sprintf(
+			"{range_begin:%s; range_end:%s; }",
+			s.shortKey(r.Key),
+			s.shortKey(r.RangeEnd),
+		)
 	case wire.KindTxn:
 		t.operation, t.detail = "transaction", fmt.Sprintf("{read_only:false; req_size:%d; }", len(body))
 	case wire.KindCompaction:
@@ -161,7 +172,14 @@ func (s *Server) traceWrite(kind wire.Kind, body []byte, start, end time.Time, a
 // slowRange logs and traces a slow range.
 func (s *Server) slowRange(r *wire.RangeRequest, at span, how readSteps, size int, err error) {
 	if at.took() > s.cfg.SlowApply {
-		s.tookTooLong(at.took(), "read-only range ", wire.KindRange, r.Describe, fmt.Sprintf("range_response_count:%d size:%d", how.keys, size), err)
+		s.tookTooLong(
+			at.took(),
+			"read-only range ",
+			wire.KindRange,
+			r.Describe,
+			fmt.Sprintf("range_response_count:%d size:%d", how.keys, size),
+			err,
+		)
 	}
 	s.logTrace(trace{operation: "range", start: at.from,
 		detail: fmt.Sprintf("{range_begin:%s; range_end:%s; response_count:%d; response_revision:%d; }",
@@ -173,10 +191,27 @@ func (s *Server) slowRange(r *wire.RangeRequest, at span, how readSteps, size in
 // slowReadTxn logs and traces a slow transaction that only reads.
 func (s *Server) slowReadTxn(r *wire.TxnRequest, at span, agreed time.Time, responses int, err error) {
 	if at.took() > s.cfg.SlowApply {
-		s.tookTooLong(at.took(), "read-only txn ", wire.KindTxn, r.Describe, fmt.Sprintf("responses:<size:%d >", responses), err)
+		s.tookTooLong(
+			at.took(),
+			"read-only txn ",
+			wire.KindTxn,
+			r.Describe,
+			fmt.Sprintf("responses:<size:%d >", responses),
+			err,
+		)
 	}
-	s.logTrace(trace{operation: "transaction", start: at.from, detail: fmt.Sprintf("{read_only:true; number_of_response:%d; }", len(r.Success)),
-		steps: []step{{"agreement among raft nodes before linearized reading", agreed}, {"range keys from the store", at.to}}}, at.to)
+	s.logTrace(
+		trace{
+			operation: "transaction",
+			start:     at.from,
+			detail:    fmt.Sprintf("{read_only:true; number_of_response:%d; }", len(r.Success)),
+			steps: []step{
+				{"agreement among raft nodes before linearized reading", agreed},
+				{"range keys from the store", at.to},
+			},
+		},
+		at.to,
+	)
 }
 
 // describe returns the text of a request, or only its kind if keys are hidden.

@@ -56,7 +56,8 @@ func TestSlowEntryIsLogged(t *testing.T) {
 			}
 		case request == `key:"foo" `:
 			ranges++
-			if r, _ := fields["response"].(string); !strings.HasPrefix(r, "range_response_count:1 size:") || fields["prefix"] != "read-only range " {
+			if r, _ := fields["response"].(string); !strings.HasPrefix(r, "range_response_count:1 size:") ||
+				fields["prefix"] != "read-only range " {
 				t.Errorf("range: %v", fields)
 			}
 		}
@@ -72,7 +73,13 @@ func TestSlowEntryIsLogged(t *testing.T) {
 // TestRefusedEntryIsLogged: refused requests are logged, but not a compaction that was made before.
 func TestRefusedEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, nil)
-	if _, err := f.Leases.LeaseRevoke(t.Context(), &wire.LeaseRevokeRequest{ID: 77}); !errors.Is(err, errs.ErrLeaseNotFound) {
+	if _, err := f.Leases.LeaseRevoke(
+		t.Context(),
+		&wire.LeaseRevokeRequest{ID: 77},
+	); !errors.Is(
+		err,
+		errs.ErrLeaseNotFound,
+	) {
 		t.Fatal(err)
 	}
 	fields := one(t, lines, "failed to apply request")
@@ -115,7 +122,13 @@ func TestTrace(t *testing.T) {
 func TestTraceHidesKeys(t *testing.T) {
 	f, lines := observed(t, func(c *Config) { c.HideKeys = true })
 	start := f.clock.Now()
-	f.traceWrite(wire.KindPut, putRequest(t, &pb.PutRequest{Key: []byte("foo")}).Raw, start, start.Add(time.Second), span{})
+	f.traceWrite(
+		wire.KindPut,
+		putRequest(t, &pb.PutRequest{Key: []byte("foo")}).Raw,
+		start,
+		start.Add(time.Second),
+		span{},
+	)
 	if fields := one(t, lines, "trace"); fields["detail"] != "{key:; req_size:5; }" {
 		t.Fatalf("%v", fields)
 	}

@@ -17,7 +17,12 @@ func asksForOrder(r *wire.RangeRequest) bool {
 // streamSorted answers such a range in one message, like Range: the first key in order may be
 // the last one that is read. etcd sorts each piece of ten keys for itself, which is wrong for
 // longer ranges.
-func (s *Server) streamSorted(ctx context.Context, from admission.Origin, r *wire.RangeRequest, send func(RangeSource) error) error {
+func (s *Server) streamSorted(
+	ctx context.Context,
+	from admission.Origin,
+	r *wire.RangeRequest,
+	send func(RangeSource) error,
+) error {
 	start := s.cfg.Clock.Now()
 	l, v, err := s.list(ctx, from, r)
 	s.pieceServed(start, err)

@@ -39,7 +39,10 @@ func TestStreamsSortAsRangesDo(t *testing.T) {
 	const keys = 3 * firstChunkKeys
 	for i := range keys {
 		for range 1 + i*7%4 { // several versions, and revisions in another order than the keys
-			must(t, f.put(&pb.PutRequest{Key: fmt.Appendf(nil, "k%02d", i*11%keys), Value: fmt.Appendf(nil, "%03d", 999-i*13%keys)}))
+			must(
+				t,
+				f.put(&pb.PutRequest{Key: fmt.Appendf(nil, "k%02d", i*11%keys), Value: fmt.Appendf(nil, "%03d", 999-i*13%keys)}),
+			)
 		}
 	}
 	for target := range pb.RangeRequest_SortTarget(len(pb.RangeRequest_SortTarget_name)) {

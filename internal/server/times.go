@@ -44,7 +44,10 @@ func (s *Server) restoreTimes(sections []checkpoint.Section) {
 }
 
 // RevisionAt implements rpc.Operations.
-func (s *Server) RevisionAt(ctx context.Context, r *keelsonv1.RevisionAtRequest) (*keelsonv1.RevisionAtResponse, error) {
+func (s *Server) RevisionAt(
+	ctx context.Context,
+	r *keelsonv1.RevisionAtRequest,
+) (*keelsonv1.RevisionAtResponse, error) {
 	if err := s.callers.CheckKnown(ctx); err != nil {
 		return nil, err
 	}

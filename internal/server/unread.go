@@ -61,7 +61,13 @@ func (s *Server) readUnread(u unread, v *mvcc.View) {
 
 // source returns the source of an unread answer. Closing it releases v; after an error v is
 // released already.
-func (s *Server) source(ctx context.Context, rd reader, v *mvcc.View, u *state.Unread, h wire.ResponseHeader) (_ *rangeSource, err error) {
+func (s *Server) source(
+	ctx context.Context,
+	rd reader,
+	v *mvcc.View,
+	u *state.Unread,
+	h wire.ResponseHeader,
+) (_ *rangeSource, err error) {
 	var keys int
 	rd.key, keys = u.Extent()
 	held := heldView{View: v}

@@ -16,11 +16,15 @@ import (
 )
 
 func getAll() *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}},
+	}
 }
 
 func putOp(key string) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("v")}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("v")}},
+	}
 }
 
 // fill puts the keys k000, k001 ... with values of some size.
@@ -124,7 +128,9 @@ func TestStoredBytes(t *testing.T) {
 	f.fill(2, size)
 	again := putRequest(t, &pb.PutRequest{Key: []byte("k000"), IgnoreValue: true})
 	txn := func(p *pb.TxnRequest) int { return f.TxnReads(txnRequest(t, p)) }
-	rewrite := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k000"), IgnoreValue: true}}}
+	rewrite := &pb.RequestOp{
+		Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k000"), IgnoreValue: true}},
+	}
 	value := &pb.Compare{Key: []byte("k001"), Target: pb.Compare_VALUE, TargetUnion: &pb.Compare_Value{}}
 	for name, row := range map[string]struct{ got, times int }{
 		"put":              {f.PutReads(again), 1},

@@ -28,13 +28,21 @@ func TestUsage(t *testing.T) {
 	for i := range 10 {
 		must(t, f.put(&pb.PutRequest{Key: fmt.Appendf(nil, "a/%d", i%5), Value: make([]byte, 100)}))
 	}
-	_, err := f.Propose(t.Context(), wire.KindAlarm, &pb.AlarmRequest{MemberID: ownID, Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType(alarm.NoSpace)})
+	_, err := f.Propose(
+		t.Context(),
+		wire.KindAlarm,
+		&pb.AlarmRequest{MemberID: ownID, Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType(alarm.NoSpace)},
+	)
 	must(t, err)
 	a := f.usageOf(&keelsonv1.UsageRequest{})
-	if g := a.Groups[0]; len(a.Groups) != 1 || g.Name != "a/" || g.Keys != 5 || g.Versions != 10 || g.LiveBytes < 500 || g.HistoryBytes < 500 {
+	if g := a.Groups[0]; len(a.Groups) != 1 || g.Name != "a/" || g.Keys != 5 || g.Versions != 10 || g.LiveBytes < 500 ||
+		g.HistoryBytes < 500 {
 		t.Errorf("%v", a.Groups)
 	}
-	if sum := a.Total.LiveBytes + a.Total.HistoryBytes; sum > a.DbSizeInUse || sum < a.DbSizeInUse-100 || a.Revision != 11 || a.MemberId != ownID || a.DbSizeQuota != 1<<30 {
+	if sum := a.Total.LiveBytes + a.Total.HistoryBytes; sum > a.DbSizeInUse || sum < a.DbSizeInUse-100 ||
+		a.Revision != 11 ||
+		a.MemberId != ownID ||
+		a.DbSizeQuota != 1<<30 {
 		t.Errorf("%v", a)
 	}
 	if f.usageOf(&keelsonv1.UsageRequest{}) != a {

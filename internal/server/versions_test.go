@@ -60,7 +60,11 @@ func TestMixedVersions(t *testing.T) {
 	c.until("the storage to follow", func() bool {
 		return c.nodes[0].Versions.Storage() == "3.6.0" && c.nodes[1].Versions.Storage() == "3.6.0"
 	})
-	if st, err := c.nodes[0].Status(t.Context(), &pb.StatusRequest{}); err != nil || st.StorageVersion != "3.6.0" || st.Version != "3.7.1" {
+	if st, err := c.nodes[0].Status(
+		t.Context(),
+		&pb.StatusRequest{},
+	); err != nil || st.StorageVersion != "3.6.0" ||
+		st.Version != "3.7.1" {
 		t.Fatalf("%v, %v", st, err)
 	}
 	c.set(func() { c.versions[3] = "3.7.0" })
@@ -76,7 +80,11 @@ func TestMixedVersions(t *testing.T) {
 func TestTooNewVersionStops(t *testing.T) {
 	f := newFixture(t, true, nil)
 	got := later(func() error {
-		_, err := f.Propose(context.Background(), wire.KindClusterVersionSet, &membershippb.ClusterVersionSetRequest{Ver: "3.8.0"})
+		_, err := f.Propose(
+			context.Background(),
+			wire.KindClusterVersionSet,
+			&membershippb.ClusterVersionSetRequest{Ver: "3.8.0"},
+		)
 		return err
 	})
 	if err := await(t, f.Failure(), "the failure"); err == nil {
@@ -88,7 +96,11 @@ func TestTooNewVersionStops(t *testing.T) {
 	}
 }
 
-func (c *testCluster) downgrade(nd *node, action pb.DowngradeRequest_DowngradeAction, v string) (r *pb.DowngradeResponse, err error) {
+func (c *testCluster) downgrade(
+	nd *node,
+	action pb.DowngradeRequest_DowngradeAction,
+	v string,
+) (r *pb.DowngradeResponse, err error) {
 	err = c.run("Downgrade", func() (err error) {
 		r, err = nd.Versions.Downgrade(context.Background(), &pb.DowngradeRequest{Action: action, Version: v})
 		return err
@@ -120,7 +132,13 @@ func TestDowngrade(t *testing.T) {
 			}
 		}
 	}
-	if _, err := f.Versions.Downgrade(t.Context(), &pb.DowngradeRequest{Action: 9}); !errors.Is(err, errs.ErrUnknownMethod) {
+	if _, err := f.Versions.Downgrade(
+		t.Context(),
+		&pb.DowngradeRequest{Action: 9},
+	); !errors.Is(
+		err,
+		errs.ErrUnknownMethod,
+	) {
 		t.Error(err)
 	}
 	if r, err := c.downgrade(f, cancel, ""); err != nil || r.Version != "3.7" {
@@ -132,11 +150,22 @@ func TestDowngrade(t *testing.T) {
 	if _, err := c.downgrade(f, enable, "3.6"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.downgrade(f, enable, "3.6"); !errors.Is(err, errs.ErrDowngradeInProcess) && !errors.Is(err, errs.ErrInvalidDowngradeTargetVersion) {
+	if _, err := c.downgrade(
+		f,
+		enable,
+		"3.6",
+	); !errors.Is(err, errs.ErrDowngradeInProcess) &&
+		!errors.Is(err, errs.ErrInvalidDowngradeTargetVersion) {
 		t.Error(err)
 	}
 	var enabled bool
-	must(t, c.run("the question", func() (err error) { enabled, err = f.Local().DowngradeEnabled(context.Background()); return err }))
+	must(
+		t,
+		c.run(
+			"the question",
+			func() (err error) { enabled, err = f.Local().DowngradeEnabled(context.Background()); return err },
+		),
+	)
 	if !enabled {
 		t.Error("a joining member would be told that no downgrade is under way")
 	}
@@ -145,7 +174,11 @@ func TestDowngrade(t *testing.T) {
 			_, cluster, storage := nd.Versions.All()
 			return cluster == "3.6.0" && storage == "3.6.0"
 		})
-		if st, err := nd.Status(t.Context(), &pb.StatusRequest{}); err != nil || !st.DowngradeInfo.Enabled || st.DowngradeInfo.TargetVersion != "3.6.0" {
+		if st, err := nd.Status(
+			t.Context(),
+			&pb.StatusRequest{},
+		); err != nil || !st.DowngradeInfo.Enabled ||
+			st.DowngradeInfo.TargetVersion != "3.6.0" {
 			t.Errorf("%v, %v", st, err)
 		}
 	}

@@ -117,7 +117,16 @@ func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, bo
 // enqueue wraps a request into an entry and queues its proposal for the next Submit of the
 // replica. The waiter of the ID is in the table; with a Completion it may be answered, and
 // used again for another request, when enqueue returns.
-func (s *Server) enqueue(id uint64, who auth.Caller, from admission.Origin, term base.Term, kind wire.Kind, body []byte, to Completion, start time.Time) (*waiter, error) {
+func (s *Server) enqueue(
+	id uint64,
+	who auth.Caller,
+	from admission.Origin,
+	term base.Term,
+	kind wire.Kind,
+	body []byte,
+	to Completion,
+	start time.Time,
+) (*waiter, error) {
 	h := wire.RequestHeader{ID: id, Username: who.Name(), AuthRevision: who.Revision()}
 	size := wire.SizeRaftRequest(h, kind, len(body))
 	if size > s.cfg.MaxRequestBytes {
@@ -151,7 +160,12 @@ func (s *Server) enqueue(id uint64, who auth.Caller, from admission.Origin, term
 // proposer returns the user of a request: that of ctx, or root for decisions of the member as the
 // leader of a term. A login has no user yet. A request that would be refused because of its user is
 // refused here, before it is in the raft log.
-func (s *Server) proposer(ctx context.Context, kind wire.Kind, body []byte, term base.Term) (who auth.Caller, err error) {
+func (s *Server) proposer(
+	ctx context.Context,
+	kind wire.Kind,
+	body []byte,
+	term base.Term,
+) (who auth.Caller, err error) {
 	switch {
 	case kind == wire.KindAuthenticate:
 		return who, nil
@@ -281,7 +295,12 @@ func (s *Server) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (
 // ProposeAsLeader is Propose for a decision as the leader of a term. The request is refused if
 // this member does not lead in that term any more. The result is nil for requests whose answer
 // is encoded when they are applied: put, delete, txn and compaction.
-func (s *Server) ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error) {
+func (s *Server) ProposeAsLeader(
+	ctx context.Context,
+	term base.Term,
+	kind wire.Kind,
+	m proto.Message,
+) (*state.Result, error) {
 	// Unknown fields stay out of the raft log. A request that is too large with them is refused.
 	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 && proto.Size(m) <= s.cfg.MaxRequestBytes {
 		r.SetUnknown(nil)

@@ -17,8 +17,10 @@ func TestApplyAllocations(t *testing.T) {
 	put := &etcdserverpb.PutRequest{Key: []byte("/registry/leases/kube-system/kube-scheduler"), Value: make([]byte, 200)}
 	op := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: put}}
 	swap := &etcdserverpb.TxnRequest{
-		Compare: []*etcdserverpb.Compare{{Key: put.Key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_GREATER,
-			TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: 0}}},
+		Compare: []*etcdserverpb.Compare{
+			{Key: put.Key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_GREATER,
+				TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: 0}},
+		},
 		Success: []*etcdserverpb.RequestOp{op},
 	}
 	many := &etcdserverpb.TxnRequest{}

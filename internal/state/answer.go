@@ -204,5 +204,8 @@ func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 
 // TooLarge returns the error for a response of that size, with the text of etcd's gRPC server.
 func TooLarge(size int) error {
-	return errs.New(errs.ResourceExhausted, fmt.Sprintf("grpc: trying to send message larger than max (%d vs. %d)", size, MaxAnswerBytes))
+	return errs.New(
+		errs.ResourceExhausted,
+		fmt.Sprintf("grpc: trying to send message larger than max (%d vs. %d)", size, MaxAnswerBytes),
+	)
 }

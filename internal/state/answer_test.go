@@ -98,7 +98,10 @@ func TestApplyReadsNoAnswers(t *testing.T) {
 	f := newFeed(t)
 	const keys, size = 200, 20 << 10
 	for i := range keys {
-		_, err := f.request(wire.KindPut, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "k%03d", i), Value: make([]byte, size)})
+		_, err := f.request(
+			wire.KindPut,
+			&etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "k%03d", i), Value: make([]byte, size)},
+		)
 		must(t, err)
 	}
 	f.KV.Publish()

@@ -30,7 +30,9 @@ func TestQuotaCosts(t *testing.T) {
 	if got, want := TxnCost(r), int64(3*(256+1)); got != want {
 		t.Errorf("the dearer branch costs %d, want %d", got, want)
 	}
-	if got := TxnCost(decodedTxn(t, `success:{request_range:{key:"k"}} success:{request_delete_range:{key:"k"}}`)); got != 0 {
+	if got := TxnCost(
+		decodedTxn(t, `success:{request_range:{key:"k"}} success:{request_delete_range:{key:"k"}}`),
+	); got != 0 {
 		t.Errorf("a transaction without puts costs %d", got)
 	}
 	if got := PutCost(&wire.PutRequest{Key: make([]byte, 10), Value: make([]byte, 20)}); got != 286 {
@@ -44,7 +46,10 @@ func TestCheckWork(t *testing.T) {
 	f := newFeed(t)
 	const keys, size, most = 100, 10 << 10, 4 << 20
 	for i := range keys {
-		_, err := f.request(wire.KindPut, &etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "k%03d", i), Value: make([]byte, size)})
+		_, err := f.request(
+			wire.KindPut,
+			&etcdserverpb.PutRequest{Key: fmt.Appendf(nil, "k%03d", i), Value: make([]byte, size)},
+		)
 		must(t, err)
 	}
 	f.KV.Publish()

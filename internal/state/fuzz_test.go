@@ -32,15 +32,37 @@ func entryBytes(rng *rand.Rand) []byte {
 	var kind wire.Kind
 	switch rng.IntN(8) {
 	case 0, 1, 2:
-		kind, m = wire.KindPut, &etcdserverpb.PutRequest{Key: key(), Value: key(), Lease: rng.Int64N(3), PrevKv: rng.IntN(2) == 0}
+		kind, m = wire.KindPut, &etcdserverpb.PutRequest{
+			Key:    key(),
+			Value:  key(),
+			Lease:  rng.Int64N(3),
+			PrevKv: rng.IntN(2) == 0,
+		}
 	case 3:
-		kind, m = wire.KindDeleteRange, &etcdserverpb.DeleteRangeRequest{Key: key(), RangeEnd: key(), PrevKv: rng.IntN(2) == 0}
+		kind, m = wire.KindDeleteRange, &etcdserverpb.DeleteRangeRequest{
+			Key:      key(),
+			RangeEnd: key(),
+			PrevKv:   rng.IntN(2) == 0,
+		}
 	case 4:
-		put := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: key(), Lease: rng.Int64N(3)}}}
-		del := &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestDeleteRange{RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key(), RangeEnd: []byte{0}}}}
+		put := &etcdserverpb.RequestOp{
+			Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: key(), Lease: rng.Int64N(3)}},
+		}
+		del := &etcdserverpb.RequestOp{
+			Request: &etcdserverpb.RequestOp_RequestDeleteRange{
+				RequestDeleteRange: &etcdserverpb.DeleteRangeRequest{Key: key(), RangeEnd: []byte{0}},
+			},
+		}
 		kind, m = wire.KindTxn, &etcdserverpb.TxnRequest{
-			Compare: []*etcdserverpb.Compare{{Key: key(), Target: etcdserverpb.Compare_CompareTarget(rng.IntN(5)), Result: etcdserverpb.Compare_CompareResult(rng.IntN(4))}},
-			Success: []*etcdserverpb.RequestOp{put}, Failure: []*etcdserverpb.RequestOp{del, put},
+			Compare: []*etcdserverpb.Compare{
+				{
+					Key:    key(),
+					Target: etcdserverpb.Compare_CompareTarget(rng.IntN(5)),
+					Result: etcdserverpb.Compare_CompareResult(rng.IntN(4)),
+				},
+			},
+			Success: []*etcdserverpb.RequestOp{put},
+			Failure: []*etcdserverpb.RequestOp{del, put},
 		}
 	case 5:
 		kind, m = wire.KindLeaseGrant, &etcdserverpb.LeaseGrantRequest{ID: rng.Int64N(3), TTL: rng.Int64N(100)}

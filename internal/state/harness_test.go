@@ -29,7 +29,10 @@ func newFeed(t testing.TB) *feed {
 	t.Helper()
 	fs := memfs.NewMem()
 	must(t, fs.MkdirAll("r"))
-	return newFeedOn(t, revlog.Options{FS: fs, Dir: "r", NoSync: true, Inline: true, SegmentBytes: 64 << 10, TailBytes: 4 << 10})
+	return newFeedOn(
+		t,
+		revlog.Options{FS: fs, Dir: "r", NoSync: true, Inline: true, SegmentBytes: 64 << 10, TailBytes: 4 << 10},
+	)
 }
 
 // newFeedOn is newFeed with options for the log.
@@ -69,5 +72,13 @@ func (f *feed) entry(typ raftpb.EntryType, data []byte) (Result, error) {
 func (f *feed) request(kind wire.Kind, m proto.Message) (Result, error) {
 	body, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
 	must(f.t, err)
-	return f.entry(raftpb.EntryNormal, wire.AppendRaftRequest(nil, wire.RequestHeader{ID: f.index + 1, Username: f.who.Name, AuthRevision: f.who.Revision}, kind, body))
+	return f.entry(
+		raftpb.EntryNormal,
+		wire.AppendRaftRequest(
+			nil,
+			wire.RequestHeader{ID: f.index + 1, Username: f.who.Name, AuthRevision: f.who.Revision},
+			kind,
+			body,
+		),
+	)
 }

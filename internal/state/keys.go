@@ -111,7 +111,12 @@ func (a *apply) deleteRange() error {
 
 // deleteTx deletes a range. The response has the previous pairs if the request asks for them and
 // the response is wanted. With mayRead the pair of a single key is read at once.
-func (m *Machine) deleteTx(tx *mvcc.Tx, r *wire.DeleteRangeRequest, want, mayRead bool, done *Operations) (p part, err error) {
+func (m *Machine) deleteTx(
+	tx *mvcc.Tx,
+	r *wire.DeleteRangeRequest,
+	want, mayRead bool,
+	done *Operations,
+) (p part, err error) {
 	p.op = opDelete
 	done.Deletes++
 	if r.PrevKV {

@@ -18,7 +18,12 @@ import (
 
 // NewMachine returns a Machine with empty stores and no KV. minLeaseTTL is in seconds.
 func NewMachine(minLeaseTTL int64, maxLearners int) *Machine {
-	return &Machine{Leases: lease.NewStore(minLeaseTTL), Members: membership.NewStore(maxLearners), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+	return &Machine{
+		Leases:  lease.NewStore(minLeaseTTL),
+		Members: membership.NewStore(maxLearners),
+		Alarms:  alarm.NewStore(),
+		Auth:    auth.NewStore(),
+	}
 }
 
 // Open gives a new Machine the state of a checkpoint, or the empty state if ck is nil. It sets

@@ -27,7 +27,12 @@ func TestOpenFollowsConfState(t *testing.T) {
 	m.Members.Apply(raftpb.ConfChangeAddLearnerNode, membership.Change{Member: membership.Member{ID: 2, IsLearner: true}})
 	manifest, pos := log.Capture(), mvcc.EmptyPosition()
 	must(t, log.SyncTo(manifest))
-	ck := &checkpoint.Checkpoint{Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled, Log: manifest.AppendTo(nil)}
+	ck := &checkpoint.Checkpoint{
+		Revision:         pos.Revision,
+		CompactRev:       pos.CompactRev,
+		ScheduledCompact: pos.Scheduled,
+		Log:              manifest.AppendTo(nil),
+	}
 	ck.Sections, err = m.Sections(nil)
 	must(t, err)
 	ck.ConfState, err = proto.Marshal(&raftpb.ConfState{Voters: []uint64{1, 2}})

@@ -53,10 +53,16 @@ var requests = map[string]struct {
 	"checkpoint": {wire.KindLeaseCheckpoint, func() proto.Message { return &etcdserverpb.LeaseCheckpointRequest{} }},
 	"alarm":      {wire.KindAlarm, func() proto.Message { return &etcdserverpb.AlarmRequest{} }},
 	"version":    {wire.KindClusterVersionSet, func() proto.Message { return &membershippb.ClusterVersionSetRequest{} }},
-	"attributes": {wire.KindClusterMemberAttrSet, func() proto.Message { return &membershippb.ClusterMemberAttrSetRequest{} }},
-	"downgrade":  {wire.KindDowngradeInfoSet, func() proto.Message { return &membershippb.DowngradeInfoSetRequest{} }},
-	"test":       {wire.KindDowngradeVersionTest, func() proto.Message { return &etcdserverpb.DowngradeVersionTestRequest{} }},
-	"unknown":    {2000, func() proto.Message { return &etcdserverpb.AuthEnableRequest{} }},
+	"attributes": {
+		wire.KindClusterMemberAttrSet,
+		func() proto.Message { return &membershippb.ClusterMemberAttrSetRequest{} },
+	},
+	"downgrade": {wire.KindDowngradeInfoSet, func() proto.Message { return &membershippb.DowngradeInfoSetRequest{} }},
+	"test": {
+		wire.KindDowngradeVersionTest,
+		func() proto.Message { return &etcdserverpb.DowngradeVersionTestRequest{} },
+	},
+	"unknown": {2000, func() proto.Message { return &etcdserverpb.AuthEnableRequest{} }},
 
 	"enable":      {wire.KindAuthEnable, func() proto.Message { return &etcdserverpb.AuthEnableRequest{} }},
 	"disable":     {wire.KindAuthDisable, func() proto.Message { return &etcdserverpb.AuthDisableRequest{} }},
@@ -66,15 +72,27 @@ var requests = map[string]struct {
 	"user-delete": {wire.KindAuthUserDelete, func() proto.Message { return &etcdserverpb.AuthUserDeleteRequest{} }},
 	"user-get":    {wire.KindAuthUserGet, func() proto.Message { return &etcdserverpb.AuthUserGetRequest{} }},
 	"user-list":   {wire.KindAuthUserList, func() proto.Message { return &etcdserverpb.AuthUserListRequest{} }},
-	"user-passwd": {wire.KindAuthUserChangePassword, func() proto.Message { return &etcdserverpb.AuthUserChangePasswordRequest{} }},
-	"user-grant":  {wire.KindAuthUserGrantRole, func() proto.Message { return &etcdserverpb.AuthUserGrantRoleRequest{} }},
-	"user-revoke": {wire.KindAuthUserRevokeRole, func() proto.Message { return &etcdserverpb.AuthUserRevokeRoleRequest{} }},
+	"user-passwd": {
+		wire.KindAuthUserChangePassword,
+		func() proto.Message { return &etcdserverpb.AuthUserChangePasswordRequest{} },
+	},
+	"user-grant": {wire.KindAuthUserGrantRole, func() proto.Message { return &etcdserverpb.AuthUserGrantRoleRequest{} }},
+	"user-revoke": {
+		wire.KindAuthUserRevokeRole,
+		func() proto.Message { return &etcdserverpb.AuthUserRevokeRoleRequest{} },
+	},
 	"role-add":    {wire.KindAuthRoleAdd, func() proto.Message { return &etcdserverpb.AuthRoleAddRequest{} }},
 	"role-delete": {wire.KindAuthRoleDelete, func() proto.Message { return &etcdserverpb.AuthRoleDeleteRequest{} }},
 	"role-get":    {wire.KindAuthRoleGet, func() proto.Message { return &etcdserverpb.AuthRoleGetRequest{} }},
 	"role-list":   {wire.KindAuthRoleList, func() proto.Message { return &etcdserverpb.AuthRoleListRequest{} }},
-	"role-permit": {wire.KindAuthRoleGrantPermission, func() proto.Message { return &etcdserverpb.AuthRoleGrantPermissionRequest{} }},
-	"role-forbid": {wire.KindAuthRoleRevokePermission, func() proto.Message { return &etcdserverpb.AuthRoleRevokePermissionRequest{} }},
+	"role-permit": {
+		wire.KindAuthRoleGrantPermission,
+		func() proto.Message { return &etcdserverpb.AuthRoleGrantPermissionRequest{} },
+	},
+	"role-forbid": {
+		wire.KindAuthRoleRevokePermission,
+		func() proto.Message { return &etcdserverpb.AuthRoleRevokePermissionRequest{} },
+	},
 }
 
 func (f *feed) play(code string) string {
@@ -271,7 +289,10 @@ func showResponses(b *strings.Builder, indent string, all []*etcdserverpb.Respon
 				kvs = append(kvs, r.ResponsePut.PrevKv)
 			}
 		case *etcdserverpb.ResponseOp_ResponseDeleteRange:
-			h, line, kvs = r.ResponseDeleteRange.Header, fmt.Sprint("delete ", r.ResponseDeleteRange.Deleted), r.ResponseDeleteRange.PrevKvs
+			h, line, kvs = r.ResponseDeleteRange.Header, fmt.Sprint(
+				"delete ",
+				r.ResponseDeleteRange.Deleted,
+			), r.ResponseDeleteRange.PrevKvs
 		case *etcdserverpb.ResponseOp_ResponseRange:
 			rr := r.ResponseRange
 			h, line, kvs = rr.Header, fmt.Sprintf("range count=%d more=%v", rr.Count, rr.More), rr.Kvs

@@ -21,7 +21,15 @@ func (a *apply) txn() error {
 	tx := a.KV.Begin()
 	defer tx.End()
 	t := &a.Machine.eval
-	*t = txn{Machine: a.Machine, want: a.want, left: a.mayReadNow(), read: tx, path: t.path[:0], parts: t.parts[:0], encoded: t.encoded}
+	*t = txn{
+		Machine: a.Machine,
+		want:    a.want,
+		left:    a.mayReadNow(),
+		read:    tx,
+		path:    t.path[:0],
+		parts:   t.parts[:0],
+		encoded: t.encoded,
+	}
 	if err := t.decide(&a.txnReq); err != nil {
 		return err
 	}
@@ -56,7 +64,12 @@ type TxnAnswer struct {
 
 // ReadTxn evaluates a transaction that only reads, on a view. At most so many bytes of pairs are
 // read at once. What was done is counted when it fails too.
-func (m *Machine) ReadTxn(ctx context.Context, v *mvcc.View, r *wire.TxnRequest, atOnce int) (a TxnAnswer, done Operations, err error) {
+func (m *Machine) ReadTxn(
+	ctx context.Context,
+	v *mvcc.View,
+	r *wire.TxnRequest,
+	atOnce int,
+) (a TxnAnswer, done Operations, err error) {
 	t := txn{Machine: m, want: true, left: atOnce, read: v, ranges: viewReader{v, ctx}, rev: viewReader{v, ctx}}
 	if err = t.decide(r); err == nil {
 		err = t.check(r, v.Revision())

@@ -50,15 +50,31 @@ type program struct {
 
 func programs() []program {
 	return []program{
-		{"etcd", "distributed, consistent key-value store", "etcd is the server of Keelson, a drop-in replacement for etcd 3.7. Every flag " +
-			"can also be given as a variable: ETCD_ and its name in capitals, with _ for -. " +
-			"Flags that etcd does not have use KEELSON_ instead. With --config-file, flags and variables are ignored.",
-			[]string{"gateway start --help", "grpc-proxy start --help"}, "etcdctl(1), etcdutl(1)"},
-		{"etcdctl", "talks to a running member of a cluster", "etcdctl reads and writes keys and looks after members, leases, alarms, users and roles. " +
-			"Every flag of \"etcdctl options\" can also be given as a variable: ETCDCTL_ and its name in capitals, with _ for -.",
-			[]string{"options"}, "etcd(1), etcdutl(1)"},
-		{"etcdutl", "works on the files of a stopped member", "etcdutl restores snapshots, checks and prints data directories and takes over those of etcd. " +
-			"It needs no server.", nil, "etcd(1), etcdctl(1)"},
+		{
+			"etcd",
+			"distributed, consistent key-value store",
+			"etcd is the server of Keelson, a drop-in replacement for etcd 3.7. Every flag " +
+				"can also be given as a variable: ETCD_ and its name in capitals, with _ for -. " +
+				"Flags that etcd does not have use KEELSON_ instead. With --config-file, flags and variables are ignored.",
+			[]string{"gateway start --help", "grpc-proxy start --help"},
+			"etcdctl(1), etcdutl(1)",
+		},
+		{
+			"etcdctl",
+			"talks to a running member of a cluster",
+			"etcdctl reads and writes keys and looks after members, leases, alarms, users and roles. " +
+				"Every flag of \"etcdctl options\" can also be given as a variable: ETCDCTL_ and its name in capitals, with _ for -.",
+			[]string{"options"},
+			"etcd(1), etcdutl(1)",
+		},
+		{
+			"etcdutl",
+			"works on the files of a stopped member",
+			"etcdutl restores snapshots, checks and prints data directories and takes over those of etcd. " +
+				"It needs no server.",
+			nil,
+			"etcd(1), etcdctl(1)",
+		},
 	}
 }
 

@@ -58,7 +58,15 @@ func formats(t *testing.T, page string) {
 		t.Log("groff is not installed here")
 		return
 	}
-	if text, err := exec.Command(tool, "-man", "-Tascii", "-ww", "-z", page).CombinedOutput(); err != nil || len(text) > 0 {
+	if text, err := exec.Command(
+		tool,
+		"-man",
+		"-Tascii",
+		"-ww",
+		"-z",
+		page,
+	).CombinedOutput(); err != nil ||
+		len(text) > 0 {
 		t.Errorf("groff: %v\n%s", err, text)
 	}
 }
@@ -79,7 +87,8 @@ func checkHelp(t *testing.T, bin, name string, words []string) {
 		line = strings.TrimRight(line, "\n")
 		// A default value cannot be broken. etcdutl prints its flags like etcd's etcdutl:
 		// one line each.
-		if utf8.RuneCountInString(line) > columns && name != "etcdutl" && !strings.HasPrefix(line, "  --log-rotation-config-json '") {
+		if utf8.RuneCountInString(line) > columns && name != "etcdutl" &&
+			!strings.HasPrefix(line, "  --log-rotation-config-json '") {
 			t.Errorf("%s --help is too wide: %s", command, line)
 		}
 		if strings.TrimRight(line, " \t") != line {

@@ -80,7 +80,13 @@ func (r release) images(platforms []platform) ([]string, error) {
 		return nil, err
 	}
 	file := base + ".tar"
-	return append(made, file), create(filepath.Join(r.dist, file), func(w io.Writer) error { return writeTar(w, files, r.time) })
+	return append(
+			made,
+			file,
+		), create(
+			filepath.Join(r.dist, file),
+			func(w io.Writer) error { return writeTar(w, files, r.time) },
+		)
 }
 
 // image returns an image with the programs at the same paths as in etcd's image, and no
@@ -97,7 +103,10 @@ func (r release) image(p platform, certificates string) (v1.Image, error) {
 		{"var/lib/etcd", "", anyone},
 	}
 	for _, program := range programs(p) {
-		files = append(files, file{"usr/local/bin/" + program, filepath.Join(r.dist, "programs", p.os+"-"+p.arch, program), 0o755})
+		files = append(
+			files,
+			file{"usr/local/bin/" + program, filepath.Join(r.dist, "programs", p.os+"-"+p.arch, program), 0o755},
+		)
 	}
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		in, out := io.Pipe()
@@ -107,22 +116,25 @@ func (r release) image(p platform, certificates string) (v1.Image, error) {
 	if err != nil {
 		return nil, err
 	}
-	image, err := mutate.ConfigFile(mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON), &v1.ConfigFile{
-		OS: p.os, Architecture: p.arch, Created: v1.Time{Time: r.time}, RootFS: v1.RootFS{Type: "layers"},
-		Config: v1.Config{
-			Cmd: []string{"/usr/local/bin/etcd"},
-			// An ETCD_ variable here would be an error together with the flag of the
-			// same name.
-			Env:          []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
-			WorkingDir:   "/var/lib/etcd",
-			ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}},
-			Labels: map[string]string{
-				"org.opencontainers.image.title":    "Keelson",
-				"org.opencontainers.image.version":  r.version,
-				"org.opencontainers.image.licenses": "Apache-2.0",
+	image, err := mutate.ConfigFile(
+		mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON),
+		&v1.ConfigFile{
+			OS: p.os, Architecture: p.arch, Created: v1.Time{Time: r.time}, RootFS: v1.RootFS{Type: "layers"},
+			Config: v1.Config{
+				Cmd: []string{"/usr/local/bin/etcd"},
+				// An ETCD_ variable here would be an error together with the flag of the
+				// same name.
+				Env:          []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
+				WorkingDir:   "/var/lib/etcd",
+				ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}},
+				Labels: map[string]string{
+					"org.opencontainers.image.title":    "Keelson",
+					"org.opencontainers.image.version":  r.version,
+					"org.opencontainers.image.licenses": "Apache-2.0",
+				},
 			},
 		},
-	})
+	)
 	if err != nil {
 		return nil, err
 	}

@@ -30,7 +30,13 @@ const inside = "KEELSON_TEST_PACKAGES"
 // namespaces of its own for mounts, network and processes. So nothing on the machine
 // changes, the ports are free, and all processes end with the test.
 func TestInstalled(t *testing.T) {
-	r := release{root: "../..", dist: os.Getenv(inside), version: "0.0.1", etcd: "3.7.1", time: time.Unix(1700000000, 0).UTC()}
+	r := release{
+		root:    "../..",
+		dist:    os.Getenv(inside),
+		version: "0.0.1",
+		etcd:    "3.7.1",
+		time:    time.Unix(1700000000, 0).UTC(),
+	}
 	if r.dist != "" {
 		ownNetwork(t)
 		t.Run("debian", func(t *testing.T) { installDebian(t, r) })
@@ -48,7 +54,10 @@ func TestInstalled(t *testing.T) {
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^TestInstalled$", "-test.v", "-test.timeout=5m")
 	cmd.Env = append(os.Environ(), inside+"="+r.dist)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWPID | syscall.CLONE_NEWNET,
+		Pdeathsig:  syscall.SIGKILL,
+	}
 	runtime.LockOSThread() // Pdeathsig is sent when the thread that started the process ends
 	defer runtime.UnlockOSThread()
 	out, err := cmd.CombinedOutput()
@@ -225,7 +234,10 @@ func installDebian(t *testing.T, r release) {
 	if err != nil || len(packed) != 1 {
 		t.Fatalf("packages %q, %v", packed, err)
 	}
-	if err := create(s.root+"/keelson.deb", func(w io.Writer) error { return file{from: packed[0]}.copyTo(w) }); err != nil {
+	if err := create(
+		s.root+"/keelson.deb",
+		func(w io.Writer) error { return file{from: packed[0]}.copyTo(w) },
+	); err != nil {
 		t.Fatal(err)
 	}
 
@@ -234,7 +246,10 @@ func installDebian(t *testing.T, r release) {
 	install := []string{"--no-triggers", "--force-unsafe-io", "--install", "/keelson.deb"}
 	s.run(t, dpkg, install...)
 	for line := range strings.Lines(s.run(t, "/usr/bin/dpkg-query", "-W", "-f", "${db:Status-Abbrev} ${Package}\n")) {
-		if fields := strings.Fields(line); fields[0] == "ii" && slices.Contains([]string{"etcd-client", "etcd-server"}, fields[1]) {
+		if fields := strings.Fields(
+			line,
+		); fields[0] == "ii" &&
+			slices.Contains([]string{"etcd-client", "etcd-server"}, fields[1]) {
 			t.Errorf("Debian's %s is still installed", fields[1])
 		}
 	}

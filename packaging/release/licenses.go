@@ -68,7 +68,9 @@ func (r release) writeLicenses(platforms []platform) error {
 			return fmt.Errorf("%s has no licence in %s", name, modules[name])
 		}
 	}
-	text.WriteString("==== The schema of Kubernetes' objects\n\nDerived from k8s.io/api, apimachinery, apiextensions-apiserver and kube-aggregator.\n" +
-		"Copyright The Kubernetes Authors. Apache License 2.0, as above for k8s.io/kms.\n")
+	text.WriteString(
+		"==== The schema of Kubernetes' objects\n\nDerived from k8s.io/api, apimachinery, apiextensions-apiserver and kube-aggregator.\n" +
+			"Copyright The Kubernetes Authors. Apache License 2.0, as above for k8s.io/kms.\n",
+	)
 	return os.WriteFile(filepath.Join(r.dist, licenses), text.Bytes(), 0o644)
 }

@@ -68,7 +68,9 @@ func writeRequest(conn net.Conn, framer *http2.Framer, host, path string, header
 			return err
 		}
 	}
-	if err := framer.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Bytes(), EndHeaders: true}); err != nil {
+	if err := framer.WriteHeaders(
+		http2.HeadersFrameParam{StreamID: 1, BlockFragment: block.Bytes(), EndHeaders: true},
+	); err != nil {
 		return err
 	}
 	message := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(body)))

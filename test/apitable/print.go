@@ -93,7 +93,9 @@ func (s *scene) field(in protoreflect.Message, f protoreflect.FieldDescriptor, v
 // mask replaces values that depend on the member.
 func (s *scene) mask(in protoreflect.Name, name string, value protoreflect.Value) (text string, masked bool) {
 	switch {
-	case in == "Member" && name == "ID", in == "AlarmMember" && name == "memberID", in == "StatusResponse" && name == "leader":
+	case in == "Member" && name == "ID",
+		in == "AlarmMember" && name == "memberID",
+		in == "StatusResponse" && name == "leader":
 		if value.Uint() == s.memberID {
 			return "<self>", true
 		}

@@ -40,7 +40,10 @@ func unpack(t *testing.T, in io.Reader, out io.Writer) {
 // the HashKV of the manifest.
 func TestWithoutKeelson(t *testing.T) {
 	dir := t.TempDir()
-	s, err := backup.OpenStore("file://"+filepath.ToSlash(dir)+"/repository", backup.Outside{FS: vfs.OS{}, Clock: clock.Real{}})
+	s, err := backup.OpenStore(
+		"file://"+filepath.ToSlash(dir)+"/repository",
+		backup.Outside{FS: vfs.OS{}, Clock: clock.Real{}},
+	)
 	must(t, err)
 	r, ids := newRepository(t, s)
 	m := back(t, r, content(t, 200, 1000), 201, 201)

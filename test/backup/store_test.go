@@ -70,8 +70,10 @@ func newBucket(t *testing.T) (*bucket, backup.Store) {
 	t.Cleanup(server.Close)
 	ca := filepath.ToSlash(t.TempDir()) + "/ca.pem"
 	must(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), 0o600))
-	store, err := backup.OpenStore("s3://backups/prod/etcd?region=eu-west-1&path-style=true&ca-file="+ca+"&endpoint="+server.URL,
-		backup.Outside{FS: vfs.OS{}, Clock: clock.Real{}})
+	store, err := backup.OpenStore(
+		"s3://backups/prod/etcd?region=eu-west-1&path-style=true&ca-file="+ca+"&endpoint="+server.URL,
+		backup.Outside{FS: vfs.OS{}, Clock: clock.Real{}},
+	)
 	must(t, err)
 	return b, store
 }
@@ -112,8 +114,13 @@ func content(t *testing.T, records, valueBytes int) *etcddb.Content {
 		all = append(all, b)
 	}
 	return &etcddb.Content{
-		Applied: 9, AppliedTerm: 2, ConfState: []byte(`{"voters":[1]}`), CompactRev: -1, StorageVersion: "3.7.0", ClusterVersion: "3.7.0",
-		Members: []etcddb.Member{{ID: 1, JSON: []byte(`{"id":1,"peerURLs":["http://localhost:2380"],"name":"m1"}`)}},
+		Applied:        9,
+		AppliedTerm:    2,
+		ConfState:      []byte(`{"voters":[1]}`),
+		CompactRev:     -1,
+		StorageVersion: "3.7.0",
+		ClusterVersion: "3.7.0",
+		Members:        []etcddb.Member{{ID: 1, JSON: []byte(`{"id":1,"peerURLs":["http://localhost:2380"],"name":"m1"}`)}},
 		Records: func(yield func(base.Revision, bool, []byte) bool) error {
 			for i, b := range all {
 				if !yield(base.Revision{Main: int64(i + 2)}, false, b) {
@@ -138,14 +145,17 @@ func back(t *testing.T, r *backup.Repository, c *etcddb.Content, upTo, last int6
 			return rev.Main <= upTo && yield(rev, tombstone, payload)
 		})
 	}
-	m, err := r.WriteBase(t.Context(), backup.BaseInfo{Member: 1, Revision: upTo, CompactRevision: -1, Time: begin.Add(time.Duration(upTo) * time.Second)},
+	m, err := r.WriteBase(
+		t.Context(),
+		backup.BaseInfo{Member: 1, Revision: upTo, CompactRevision: -1, Time: begin.Add(time.Duration(upTo) * time.Second)},
 		func(w io.Writer) error {
 			p, err := etcddb.NewPlan(t.Context(), &first)
 			if err != nil {
 				return err
 			}
 			return p.Write(t.Context(), w)
-		})
+		},
+	)
 	must(t, err)
 	must(t, r.WriteManifest(t.Context(), m))
 	for from := upTo + 1; from <= last; from += 10 {

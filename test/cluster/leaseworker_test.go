@@ -96,7 +96,15 @@ func (w *worker) holdLeases(ctx context.Context) {
 func (w *worker) hang(n int, lease int64) {
 	var steps []witness.Step
 	for _, x := range []string{"a", "b"} {
-		steps = append(steps, witness.Step{Kind: witness.Put, Key: fmt.Sprintf("%s%d/%s", leasePrefix, w.id, x), Value: fmt.Sprintf("c%d-%d%s", w.id, n, x), Lease: lease})
+		steps = append(
+			steps,
+			witness.Step{
+				Kind:  witness.Put,
+				Key:   fmt.Sprintf("%s%d/%s", leasePrefix, w.id, x),
+				Value: fmt.Sprintf("c%d-%d%s", w.id, n, x),
+				Lease: lease,
+			},
+		)
 	}
 	if w.rng.IntN(2) == 0 {
 		w.do(&witness.Operation{Kind: witness.Txn, Then: steps})

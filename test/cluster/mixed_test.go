@@ -78,7 +78,12 @@ func (c *cluster) compareHashes() error {
 			if _, err := one.Get(ctx, witness.ServingKey); err != nil { // after this read the member has applied the revision
 				return err
 			}
-			h, err := pb.NewMaintenanceClient(one.ActiveConnection()).HashKV(ctx, &pb.HashKVRequest{Revision: now.Header.Revision})
+			h, err := pb.NewMaintenanceClient(
+				one.ActiveConnection(),
+			).HashKV(
+				ctx,
+				&pb.HashKVRequest{Revision: now.Header.Revision},
+			)
 			if err != nil {
 				return err
 			}
@@ -86,7 +91,14 @@ func (c *cluster) compareHashes() error {
 				first = h
 			}
 			if h.Hash != first.Hash || h.CompactRevision != first.CompactRevision {
-				c.t.Errorf("HashKV at revision %d: %s has %d, %s has %d", now.Header.Revision, ms[0].name, first.Hash, m.name, h.Hash)
+				c.t.Errorf(
+					"HashKV at revision %d: %s has %d, %s has %d",
+					now.Header.Revision,
+					ms[0].name,
+					first.Hash,
+					m.name,
+					h.Hash,
+				)
 			}
 		}
 		c.note("equal hashes at revision %d", now.Header.Revision)

@@ -37,7 +37,13 @@ const (
 )
 
 func newRelays(l *links) network {
-	return &relays{links: l, places: map[int]place{}, procs: map[int]int{}, conns: map[net.Conn]bool{}, starts: newThread()}
+	return &relays{
+		links:  l,
+		places: map[int]place{},
+		procs:  map[int]int{},
+		conns:  map[net.Conn]bool{},
+		starts: newThread(),
+	}
 }
 
 func (r *relays) kind() string { return "relays" }

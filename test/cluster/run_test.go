@@ -309,8 +309,14 @@ func (r *run) judge(t *testing.T, rec *witness.Record) {
 			_ = os.WriteFile(filepath.Join(dir, m.name+".log"), b, 0o644) // the failure below is what counts
 		}
 	}
-	t.Errorf("%s, seed %d: kept in %s; check it again with KEELSON_CLUSTER_CHECK=%s go test ./test/cluster -run '^TestSaved$'\n%s",
-		rec.Name, rec.Seed, dir, dir, v)
+	t.Errorf(
+		"%s, seed %d: kept in %s; check it again with KEELSON_CLUSTER_CHECK=%s go test ./test/cluster -run '^TestSaved$'\n%s",
+		rec.Name,
+		rec.Seed,
+		dir,
+		dir,
+		v,
+	)
 }
 
 // keepDir returns the directory for histories with errors.

@@ -77,15 +77,29 @@ const progressEvery = 300 * time.Millisecond
 
 // watch watches all keys from s.Start on and records the answers in s. It ends when more returns
 // false or the stream ends.
-func watch(ctx context.Context, conn *grpc.ClientConn, s *witness.WatchSession, more func(witness.WatchAnswer) bool, now func() int64) error {
+func watch(
+	ctx context.Context,
+	conn *grpc.ClientConn,
+	s *witness.WatchSession,
+	more func(witness.WatchAnswer) bool,
+	now func() int64,
+) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := pb.NewWatchClient(conn).Watch(ctx)
 	if err != nil {
 		return err
 	}
-	create := &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: s.Start, PrevKv: s.Prev, ProgressNotify: true}
-	if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}); err != nil {
+	create := &pb.WatchCreateRequest{
+		Key:            []byte{0},
+		RangeEnd:       []byte{0},
+		StartRevision:  s.Start,
+		PrevKv:         s.Prev,
+		ProgressNotify: true,
+	}
+	if err := stream.Send(
+		&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}},
+	); err != nil {
 		return err
 	}
 	var asking sync.WaitGroup

@@ -96,7 +96,12 @@ func (w *worker) choose(n int) witness.Operation {
 	case p < 66:
 		return one(witness.Delete, witness.Step{Kind: witness.Delete, Key: a})
 	case p < 82: // compare and swap
-		return witness.Operation{Kind: witness.Txn, If: []witness.Compare{{Key: a, Mod: w.seen[a]}}, Then: []witness.Step{put(a)}, Else: []witness.Step{get(a)}}
+		return witness.Operation{
+			Kind: witness.Txn,
+			If:   []witness.Compare{{Key: a, Mod: w.seen[a]}},
+			Then: []witness.Step{put(a)},
+			Else: []witness.Step{get(a)},
+		}
 	case p < 90: // several keys at once
 		return witness.Operation{Kind: witness.Txn, Then: []witness.Step{get(a), put(a), put(b)}}
 	case p < 95: // delete one key and put another
@@ -278,7 +283,13 @@ func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
 	if kv == nil {
 		return nil
 	}
-	return &witness.Pair{Value: witness.Digest(kv.Value), Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+	return &witness.Pair{
+		Value:   witness.Digest(kv.Value),
+		Create:  kv.CreateRevision,
+		Mod:     kv.ModRevision,
+		Version: kv.Version,
+		Lease:   kv.Lease,
+	}
 }
 
 // bulkKeys is the number of keys with bulk data. It is small, and so are the members' memory and

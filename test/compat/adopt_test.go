@@ -103,7 +103,15 @@ func TestStartOnClosedStore(t *testing.T) {
 	if _, err := newClient(t, keelson.clientURL).Get(ctx, "key1"); !errors.Is(err, rpctypes.ErrUserEmpty) {
 		t.Errorf("a read without a user: %v", err)
 	}
-	joe, err := clientv3.New(clientv3.Config{Endpoints: []string{keelson.clientURL}, Username: "joe", Password: "other", DialTimeout: startLimit, Logger: zap.NewNop()})
+	joe, err := clientv3.New(
+		clientv3.Config{
+			Endpoints:   []string{keelson.clientURL},
+			Username:    "joe",
+			Password:    "other",
+			DialTimeout: startLimit,
+			Logger:      zap.NewNop(),
+		},
+	)
 	must(t, err)
 	defer joe.Close()
 	if r, err := joe.Get(ctx, "key1"); err != nil || len(r.Kvs) != 1 {
@@ -169,8 +177,14 @@ func TestMixedCluster(t *testing.T) {
 		return serverOptions{dir: filepath.Join(dir, names[i]), name: names[i], peerURL: peers[i]}
 	}
 	for i, name := range names {
-		cfg := snapshot.RestoreConfig{SnapshotPath: path, Name: name, OutputDataDir: opts(i).dir, PeerURLs: []string{peers[i]},
-			InitialCluster: strings.Join(cluster, ","), InitialClusterToken: "mixed"}
+		cfg := snapshot.RestoreConfig{
+			SnapshotPath:        path,
+			Name:                name,
+			OutputDataDir:       opts(i).dir,
+			PeerURLs:            []string{peers[i]},
+			InitialCluster:      strings.Join(cluster, ","),
+			InitialClusterToken: "mixed",
+		}
 		if i == 0 {
 			mustUtl(t, append([]string{"snapshot", "restore", path, "--data-dir", cfg.OutputDataDir}, restoreFlags(cfg)...)...)
 			continue
@@ -250,12 +264,18 @@ func sameHashes(t *testing.T, members []*server) {
 			}
 			return err
 		})
-		sum, err := pb.NewMaintenanceClient(client.ActiveConnection()).HashKV(ctx, &pb.HashKVRequest{Revision: first.Header.Revision})
+		sum, err := pb.NewMaintenanceClient(
+			client.ActiveConnection(),
+		).HashKV(
+			ctx,
+			&pb.HashKVRequest{Revision: first.Header.Revision},
+		)
 		must(t, err)
 		if want == nil {
 			want = sum
 		}
-		if sum.Hash != want.Hash || sum.CompactRevision != want.CompactRevision || sum.Header.ClusterId != want.Header.ClusterId {
+		if sum.Hash != want.Hash || sum.CompactRevision != want.CompactRevision ||
+			sum.Header.ClusterId != want.Header.ClusterId {
 			t.Errorf("%s: %v, the first member has %v", m.kind, sum, want)
 		}
 	}

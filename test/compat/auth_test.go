@@ -20,23 +20,33 @@ import (
 )
 
 var (
-	rpcAuthEnable       = rpc[pb.AuthEnableRequest, pb.AuthEnableResponse]("/etcdserverpb.Auth/AuthEnable")
-	rpcAuthDisable      = rpc[pb.AuthDisableRequest, pb.AuthDisableResponse]("/etcdserverpb.Auth/AuthDisable")
-	rpcAuthStatus       = rpc[pb.AuthStatusRequest, pb.AuthStatusResponse]("/etcdserverpb.Auth/AuthStatus")
-	rpcAuthenticate     = rpc[pb.AuthenticateRequest, pb.AuthenticateResponse]("/etcdserverpb.Auth/Authenticate")
-	rpcUserAdd          = rpc[pb.AuthUserAddRequest, pb.AuthUserAddResponse]("/etcdserverpb.Auth/UserAdd")
-	rpcUserGet          = rpc[pb.AuthUserGetRequest, pb.AuthUserGetResponse]("/etcdserverpb.Auth/UserGet")
-	rpcUserList         = rpc[pb.AuthUserListRequest, pb.AuthUserListResponse]("/etcdserverpb.Auth/UserList")
-	rpcUserDelete       = rpc[pb.AuthUserDeleteRequest, pb.AuthUserDeleteResponse]("/etcdserverpb.Auth/UserDelete")
-	rpcChangePassword   = rpc[pb.AuthUserChangePasswordRequest, pb.AuthUserChangePasswordResponse]("/etcdserverpb.Auth/UserChangePassword")
-	rpcGrantRole        = rpc[pb.AuthUserGrantRoleRequest, pb.AuthUserGrantRoleResponse]("/etcdserverpb.Auth/UserGrantRole")
-	rpcRevokeRole       = rpc[pb.AuthUserRevokeRoleRequest, pb.AuthUserRevokeRoleResponse]("/etcdserverpb.Auth/UserRevokeRole")
-	rpcRoleAdd          = rpc[pb.AuthRoleAddRequest, pb.AuthRoleAddResponse]("/etcdserverpb.Auth/RoleAdd")
-	rpcRoleGet          = rpc[pb.AuthRoleGetRequest, pb.AuthRoleGetResponse]("/etcdserverpb.Auth/RoleGet")
-	rpcRoleList         = rpc[pb.AuthRoleListRequest, pb.AuthRoleListResponse]("/etcdserverpb.Auth/RoleList")
-	rpcRoleDelete       = rpc[pb.AuthRoleDeleteRequest, pb.AuthRoleDeleteResponse]("/etcdserverpb.Auth/RoleDelete")
-	rpcGrantPermission  = rpc[pb.AuthRoleGrantPermissionRequest, pb.AuthRoleGrantPermissionResponse]("/etcdserverpb.Auth/RoleGrantPermission")
-	rpcRevokePermission = rpc[pb.AuthRoleRevokePermissionRequest, pb.AuthRoleRevokePermissionResponse]("/etcdserverpb.Auth/RoleRevokePermission")
+	rpcAuthEnable     = rpc[pb.AuthEnableRequest, pb.AuthEnableResponse]("/etcdserverpb.Auth/AuthEnable")
+	rpcAuthDisable    = rpc[pb.AuthDisableRequest, pb.AuthDisableResponse]("/etcdserverpb.Auth/AuthDisable")
+	rpcAuthStatus     = rpc[pb.AuthStatusRequest, pb.AuthStatusResponse]("/etcdserverpb.Auth/AuthStatus")
+	rpcAuthenticate   = rpc[pb.AuthenticateRequest, pb.AuthenticateResponse]("/etcdserverpb.Auth/Authenticate")
+	rpcUserAdd        = rpc[pb.AuthUserAddRequest, pb.AuthUserAddResponse]("/etcdserverpb.Auth/UserAdd")
+	rpcUserGet        = rpc[pb.AuthUserGetRequest, pb.AuthUserGetResponse]("/etcdserverpb.Auth/UserGet")
+	rpcUserList       = rpc[pb.AuthUserListRequest, pb.AuthUserListResponse]("/etcdserverpb.Auth/UserList")
+	rpcUserDelete     = rpc[pb.AuthUserDeleteRequest, pb.AuthUserDeleteResponse]("/etcdserverpb.Auth/UserDelete")
+	rpcChangePassword = rpc[pb.AuthUserChangePasswordRequest, pb.AuthUserChangePasswordResponse](
+		"/etcdserverpb.Auth/UserChangePassword",
+	)
+	rpcGrantRole = rpc[pb.AuthUserGrantRoleRequest, pb.AuthUserGrantRoleResponse](
+		"/etcdserverpb.Auth/UserGrantRole",
+	)
+	rpcRevokeRole = rpc[pb.AuthUserRevokeRoleRequest, pb.AuthUserRevokeRoleResponse](
+		"/etcdserverpb.Auth/UserRevokeRole",
+	)
+	rpcRoleAdd         = rpc[pb.AuthRoleAddRequest, pb.AuthRoleAddResponse]("/etcdserverpb.Auth/RoleAdd")
+	rpcRoleGet         = rpc[pb.AuthRoleGetRequest, pb.AuthRoleGetResponse]("/etcdserverpb.Auth/RoleGet")
+	rpcRoleList        = rpc[pb.AuthRoleListRequest, pb.AuthRoleListResponse]("/etcdserverpb.Auth/RoleList")
+	rpcRoleDelete      = rpc[pb.AuthRoleDeleteRequest, pb.AuthRoleDeleteResponse]("/etcdserverpb.Auth/RoleDelete")
+	rpcGrantPermission = rpc[pb.AuthRoleGrantPermissionRequest, pb.AuthRoleGrantPermissionResponse](
+		"/etcdserverpb.Auth/RoleGrantPermission",
+	)
+	rpcRevokePermission = rpc[pb.AuthRoleRevokePermissionRequest, pb.AuthRoleRevokePermissionResponse](
+		"/etcdserverpb.Auth/RoleRevokePermission",
+	)
 )
 
 // opAuth changes and reads users and roles. No user gets the role root, so authentication stays off
@@ -75,7 +85,11 @@ func (g *gen) permission() *authpb.Permission {
 	if g.chance(30) {
 		return nil
 	}
-	p := &authpb.Permission{PermType: pick(g, authpb.Permission_READ, authpb.Permission_WRITE, authpb.Permission_READWRITE), Key: g.key(), RangeEnd: g.rangeEnd()}
+	p := &authpb.Permission{
+		PermType: pick(g, authpb.Permission_READ, authpb.Permission_WRITE, authpb.Permission_READWRITE),
+		Key:      g.key(),
+		RangeEnd: g.rangeEnd(),
+	}
 	if g.chance(40) {
 		p.PermType = 7
 	}
@@ -89,7 +103,10 @@ func TestAuth(t *testing.T) {
 	for kind, token := range map[string]string{"simple": "simple", "jwt": jwtOption(t)} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
-			a := &authRun{run: newRunWith(t, func(o *serverOptions) { o.authToken, o.bcryptCost = token, 4 }), tokens: map[string][2]string{}}
+			a := &authRun{
+				run:    newRunWith(t, func(o *serverOptions) { o.authToken, o.bcryptCost = token, 4 }),
+				tokens: map[string][2]string{},
+			}
 			defer a.close()
 			a.kinds = newTally()
 			seed := firstSeed(t)
@@ -180,7 +197,13 @@ func (a *authRun) begin() error {
 // prepare creates users and permissions for the next requests, if they are missing.
 func (a *authRun) prepare() error {
 	grant := func(role, key, end string, typ authpb.Permission_Type) one {
-		return one{rpcGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: role, Perm: &authpb.Permission{PermType: typ, Key: []byte(key), RangeEnd: []byte(end)}}}
+		return one{
+			rpcGrantPermission,
+			&pb.AuthRoleGrantPermissionRequest{
+				Name: role,
+				Perm: &authpb.Permission{PermType: typ, Key: []byte(key), RangeEnd: []byte(end)},
+			},
+		}
 	}
 	all := []one{
 		{rpcRoleAdd, &pb.AuthRoleAddRequest{Name: "reader"}}, {rpcRoleAdd, &pb.AuthRoleAddRequest{Name: "writer"}},

@@ -33,8 +33,18 @@ func TestMixedAuth(t *testing.T) {
 		return err
 	}
 	_, err := admin.UserGrantRole(ctx, "root", "root")
-	err = errors.Join(err, permit("a", "c", authpb.Permission_READWRITE), permit("d", "", authpb.Permission_READWRITE),
-		permit("e", "h", authpb.Permission_READWRITE), permit("i", "\x00", authpb.Permission_READ), permit("j", "l", authpb.Permission_WRITE))
+	err = errors.Join(
+		err,
+		permit("a", "c", authpb.Permission_READWRITE),
+		permit("d", "", authpb.Permission_READWRITE),
+		permit(
+			"e",
+			"h",
+			authpb.Permission_READWRITE,
+		),
+		permit("i", "\x00", authpb.Permission_READ),
+		permit("j", "l", authpb.Permission_WRITE),
+	)
 	must(t, err)
 	path := filepath.Join(dir, "snapshot.db")
 	save(t, source, path)
@@ -47,8 +57,14 @@ func TestMixedAuth(t *testing.T) {
 		cluster = append(cluster, name+"="+peers[len(peers)-1])
 	}
 	for i, name := range names {
-		cfg := snapshot.RestoreConfig{SnapshotPath: path, Name: name, OutputDataDir: filepath.Join(dir, name), PeerURLs: []string{peers[i]},
-			InitialCluster: strings.Join(cluster, ","), InitialClusterToken: "mixed"}
+		cfg := snapshot.RestoreConfig{
+			SnapshotPath:        path,
+			Name:                name,
+			OutputDataDir:       filepath.Join(dir, name),
+			PeerURLs:            []string{peers[i]},
+			InitialCluster:      strings.Join(cluster, ","),
+			InitialClusterToken: "mixed",
+		}
 		if i == 0 {
 			mustUtl(t, append([]string{"snapshot", "restore", path, "--data-dir", cfg.OutputDataDir}, restoreFlags(cfg)...)...)
 		} else if err := snapshot.NewV3(zap.NewNop()).Restore(cfg); err != nil {
@@ -87,7 +103,11 @@ func TestMixedAuth(t *testing.T) {
 	for range 1500 {
 		// Some ranges end before they begin.
 		q := &pb.TxnRequest{Success: []*pb.RequestOp{
-			{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(pick(g, "a", "d", "e", "f", "j")), Value: g.value()}}},
+			{
+				Request: &pb.RequestOp_RequestPut{
+					RequestPut: &pb.PutRequest{Key: []byte(pick(g, "a", "d", "e", "f", "j")), Value: g.value()},
+				},
+			},
 			{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: g.realKey(), RangeEnd: g.rangeEnd()}}},
 		}}
 		body, err := proto.Marshal(q)

@@ -108,7 +108,13 @@ func (c *cluster) say(answer proto.Message, err error) string {
 		header = m.GetRangeResponse()
 	}
 	if header != nil && header.GetHeader() != nil {
-		header.GetHeader().ClusterId, header.GetHeader().RaftTerm = min(header.GetHeader().ClusterId, 1), min(header.GetHeader().RaftTerm, 1)
+		header.GetHeader().ClusterId, header.GetHeader().RaftTerm = min(
+			header.GetHeader().ClusterId,
+			1,
+		), min(
+			header.GetHeader().RaftTerm,
+			1,
+		)
 	}
 	switch m := answer.(type) {
 	case interface{ GetMembers() []*pb.Member }:
@@ -117,7 +123,10 @@ func (c *cluster) say(answer proto.Message, err error) string {
 			return "members out of order: " + messageText(answer)
 		}
 		slices.SortFunc(m.GetMembers(), func(a, b *pb.Member) int {
-			return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(c.plain(strings.Join(a.PeerURLs, ",")), c.plain(strings.Join(b.PeerURLs, ","))))
+			return cmp.Or(
+				cmp.Compare(a.Name, b.Name),
+				cmp.Compare(c.plain(strings.Join(a.PeerURLs, ",")), c.plain(strings.Join(b.PeerURLs, ","))),
+			)
 		})
 	case *pb.StatusResponse:
 		m.RaftTerm, m.RaftIndex, m.RaftAppliedIndex = min(m.RaftTerm, 1), min(m.RaftIndex, 1), min(m.RaftAppliedIndex, 1)
@@ -187,7 +196,12 @@ func (c *cluster) settle(q question) {
 	case rpcMemberAdd.path, rpcMemberRemove.path, rpcMemberUpdate.path, rpcMemberPromote.path:
 		if leader := c.leader(q.at); leader != "" && leader != "?" {
 			for _, at := range []string{leader, q.at} { // both check the change
-				ask[pb.MemberListResponse](c, at, rpcMemberList, &pb.MemberListRequest{Linearizable: true}) // the next question shows an error
+				ask[pb.MemberListResponse](
+					c,
+					at,
+					rpcMemberList,
+					&pb.MemberListRequest{Linearizable: true},
+				) // the next question shows an error
 			}
 		}
 	}

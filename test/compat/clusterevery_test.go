@@ -11,8 +11,12 @@ var (
 	rpcHash        = rpc[pb.HashRequest, pb.HashResponse]("/etcdserverpb.Maintenance/Hash")
 	rpcSnapshot    = rpc[pb.SnapshotRequest, pb.SnapshotResponse]("/etcdserverpb.Maintenance/Snapshot")
 	rpcObserve     = rpc[v3electionpb.LeaderRequest, v3electionpb.LeaderResponse]("/v3electionpb.Election/Observe")
-	rpcHealthWatch = rpc[grpc_health_v1.HealthCheckRequest, grpc_health_v1.HealthCheckResponse]("/grpc.health.v1.Health/Watch")
-	rpcHealthList  = rpc[grpc_health_v1.HealthListRequest, grpc_health_v1.HealthListResponse]("/grpc.health.v1.Health/List")
+	rpcHealthWatch = rpc[grpc_health_v1.HealthCheckRequest, grpc_health_v1.HealthCheckResponse](
+		"/grpc.health.v1.Health/Watch",
+	)
+	rpcHealthList = rpc[grpc_health_v1.HealthListRequest, grpc_health_v1.HealthListResponse](
+		"/grpc.health.v1.Health/List",
+	)
 )
 
 func putOf(key string) *pb.RequestOp {
@@ -112,7 +116,16 @@ func everyCall(at string) []question {
 	}
 	var out []question
 	for i, c := range append(calls, streams...) {
-		out = append(out, question{at: at, m: c.m, request: equally(c.request), note: "{" + messageText(c.request) + "}", stream: i >= len(calls)})
+		out = append(
+			out,
+			question{
+				at:      at,
+				m:       c.m,
+				request: equally(c.request),
+				note:    "{" + messageText(c.request) + "}",
+				stream:  i >= len(calls),
+			},
+		)
 	}
 	return out
 }

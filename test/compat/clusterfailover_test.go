@@ -19,7 +19,10 @@ func TestClusterFailover(t *testing.T) {
 	p.lead(t, "m3", "m1", "m2", "m3")
 	p.same(t, question{at: "m1", m: rpcGrant, request: equally(&pb.LeaseGrantRequest{ID: 70, TTL: 1000})})
 	watch := p.open(t, question{at: "m1", m: rpcWatch, request: equally(watchOf("other")), leader: true, stream: true})
-	keep := p.open(t, question{at: "m1", m: rpcKeepAlive, request: equally(&pb.LeaseKeepAliveRequest{ID: 70}), leader: true, stream: true})
+	keep := p.open(
+		t,
+		question{at: "m1", m: rpcKeepAlive, request: equally(&pb.LeaseKeepAliveRequest{ID: 70}), leader: true, stream: true},
+	)
 	watch.next(t, p, "first")
 	keep.next(t, p, "first")
 

@@ -54,10 +54,23 @@ func peerPort(n *node) string   { return n.peerURL }
 
 // healthPages are the pages for probes.
 var healthPages = []string{
-	"/health", "/health?serializable=true", "/health?serializable=false", "/health?exclude=NOSPACE",
-	"/livez", "/livez?verbose", "/livez/serializable_read", "/livez?exclude=serializable_read",
-	"/readyz?exclude=nothing", "/readyz/data_corruption", "/readyz/serializable_read", "/readyz/linearizable_read", "/readyz/non_learner",
-	"/readyz?verbose", "/readyz?exclude=linearizable_read&exclude=non_learner", "/livez/unknown", "/readyz/unknown",
+	"/health",
+	"/health?serializable=true",
+	"/health?serializable=false",
+	"/health?exclude=NOSPACE",
+	"/livez",
+	"/livez?verbose",
+	"/livez/serializable_read",
+	"/livez?exclude=serializable_read",
+	"/readyz?exclude=nothing",
+	"/readyz/data_corruption",
+	"/readyz/serializable_read",
+	"/readyz/linearizable_read",
+	"/readyz/non_learner",
+	"/readyz?verbose",
+	"/readyz?exclude=linearizable_read&exclude=non_learner",
+	"/livez/unknown",
+	"/readyz/unknown",
 }
 
 // samePages compares all pages with short texts, at the same time.
@@ -74,7 +87,9 @@ func (p *pair) samePages(t *testing.T, at string) {
 }
 
 // networkSeries matches the metrics of the connections between members, with their labels.
-var networkSeries = regexp.MustCompile(`(?m)^(etcd_network_[a-z_]+(?:_total|_sum|_success|_failures|_peers)|etcd_server_(?:has_leader|is_leader|is_learner|id|version|leader_changes_seen_total)|etcd_cluster_version)(\{[^}]*\})? `)
+var networkSeries = regexp.MustCompile(
+	`(?m)^(etcd_network_[a-z_]+(?:_total|_sum|_success|_failures|_peers)|etcd_server_(?:has_leader|is_leader|is_learner|id|version|leader_changes_seen_total)|etcd_cluster_version)(\{[^}]*\})? `,
+)
 
 var goneID = regexp.MustCompile(`\b[0-9a-f]{14,16}\b`)
 
@@ -85,7 +100,9 @@ func (c *cluster) series(at string) []string {
 	for _, found := range networkSeries.FindAllStringSubmatch(page, -1) {
 		switch found[1] {
 		case "etcd_network_peer_received_bytes_total": // row N1 of docs/compat.md
-		case "etcd_network_peer_sent_failures_total", "etcd_network_peer_sent_bytes_total", "etcd_network_disconnected_peers_total": // a matter of timing
+		case "etcd_network_peer_sent_failures_total",
+			"etcd_network_peer_sent_bytes_total",
+			"etcd_network_disconnected_peers_total": // a matter of timing
 		case "etcd_network_peer_round_trip_time_seconds_sum":
 			// A member that was never started may have been removed before its first probe.
 			name := strings.TrimSuffix(strings.TrimPrefix(found[2], `{To="<`), `>"}`)

@@ -57,7 +57,14 @@ func (p *pair) exits(t *testing.T, name, why string) {
 	})
 	t.Logf("%s, %s: exit code %d", name, why, codes[0])
 	if codes[0] != codes[1] {
-		t.Errorf("%s, %s: exit code %d of etcd, %d of keelson\n%s", name, why, codes[0], codes[1], p.sides[1].node(name).life().said())
+		t.Errorf(
+			"%s, %s: exit code %d of etcd, %d of keelson\n%s",
+			name,
+			why,
+			codes[0],
+			codes[1],
+			p.sides[1].node(name).life().said(),
+		)
 	}
 }
 
@@ -87,11 +94,23 @@ func removals(t *testing.T, p *pair) {
 	p.sameLines(t, "new", `"server error"`, "the member has been permanently removed from the cluster",
 		"data-dir used by this member must be removed", `"added member"`, `"promote member"`)
 	p.sameLines(t, "m3", `"set cluster version from store"`, `"restarting local member"`)
-	p.sameLines(t, "m1", `"removed member"`, `"added member"`, `"promote member"`, `"updated member"`, `"applied a configuration change through raft"`,
-		`"set initial cluster version"`, `"updated cluster version"`, `"enabled capabilities for version"`, `"peer became active"`,
-		`"established TCP streaming connection with remote peer"`, `"lost TCP streaming connection with remote peer"`,
+	p.sameLines(
+		t,
+		"m1",
+		`"removed member"`,
+		`"added member"`,
+		`"promote member"`,
+		`"updated member"`,
+		`"applied a configuration change through raft"`,
+		`"set initial cluster version"`,
+		`"updated cluster version"`,
+		`"enabled capabilities for version"`,
+		`"peer became active"`,
+		`"established TCP streaming connection with remote peer"`,
+		`"lost TCP streaming connection with remote peer"`,
 		`"published local member to cluster through raft"`,
-		`"serving client traffic insecurely; this is strongly discouraged!"`)
+		`"serving client traffic insecurely; this is strongly discouraged!"`,
+	)
 	p.must(t, func(c *cluster) error {
 		// It may end before it serves.
 		c.again(t, "new", "no line is like this")
@@ -99,16 +118,26 @@ func removals(t *testing.T, p *pair) {
 	})
 	p.exits(t, "new", "removed, started with its data")
 	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("new"), note: "again"})
-	p.learnAdded(t, "late", p.same(t, question{at: "m1", m: rpcMemberAdd, request: addAt(true, "new"), note: "the address of a removed member"}))
+	p.learnAdded(
+		t,
+		"late",
+		p.same(t, question{at: "m1", m: rpcMemberAdd, request: addAt(true, "new"), note: "the address of a removed member"}),
+	)
 
-	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("m1"), note: "the leader, asked itself", removesItself: true})
+	p.same(
+		t,
+		question{at: "m1", m: rpcMemberRemove, request: remove("m1"), note: "the leader, asked itself", removesItself: true},
+	)
 	p.exits(t, "m1", "removed")
 	p.must(t, func(c *cluster) error {
 		return waitFor("another one leads", func() bool { return c.leader("m2") == "m2" || c.leader("m2") == "m3" })
 	})
 	p.lead(t, "m2", "m2", "m3")
 	p.same(t, question{at: "m2", m: rpcMemberList, request: listLinear, note: "after the removal of the leader"})
-	p.same(t, question{at: "m3", m: rpcMemberRemove, request: remove("m3"), note: "asked itself, one of two", removesItself: true})
+	p.same(
+		t,
+		question{at: "m3", m: rpcMemberRemove, request: remove("m3"), note: "asked itself, one of two", removesItself: true},
+	)
 	p.exits(t, "m3", "removed")
 	p.same(t, question{at: "m2", m: rpcMemberRemove, request: remove("m2"), note: "the last one"})
 	p.same(t, question{at: "m2", m: rpcMemberList, request: listLinear, note: "of one"})

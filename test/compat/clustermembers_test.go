@@ -137,7 +137,10 @@ func goodURLs(t *testing.T, p *pair) {
 		})
 		p.same(t, question{at: "m1", m: rpcMemberList, request: listLinear})
 		// An invalid URL would end all members of etcd: row C7 of docs/compat.md.
-		p.same(t, question{at: "m1", m: rpcMemberUpdate, request: updateTo("strange", "http://y:1", "http://x:1", "http://y:1")})
+		p.same(
+			t,
+			question{at: "m1", m: rpcMemberUpdate, request: updateTo("strange", "http://y:1", "http://x:1", "http://y:1")},
+		)
 		p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("strange")})
 	}
 }
@@ -210,14 +213,20 @@ func learner(t *testing.T, p *pair) {
 // notEnoughStarted adds members that do not run until no more may be added.
 func notEnoughStarted(t *testing.T, p *pair) {
 	for _, name := range []string{"a", "b", "c", "d"} {
-		answers := p.same(t, question{at: "m1", m: rpcMemberAdd, request: add(false, "http://"+name+":1"), note: "not started"})
+		answers := p.same(
+			t,
+			question{at: "m1", m: rpcMemberAdd, request: add(false, "http://"+name+":1"), note: "not started"},
+		)
 		for i, answer := range answers {
 			if m, ok := answer.(*pb.MemberAddResponse); ok {
 				p.sides[i].setID(name, m.Member.ID)
 			}
 		}
 	}
-	p.same(t, question{at: "m2", m: rpcMemberAdd, request: addAt(false, "m1"), note: "a duplicate, but too few are started"})
+	p.same(
+		t,
+		question{at: "m2", m: rpcMemberAdd, request: addAt(false, "m1"), note: "a duplicate, but too few are started"},
+	)
 	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("m2"), note: "too few are started"})
 	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("nobody"), note: "too few are started"})
 	p.same(t, question{at: "m1", m: rpcMemberList, request: listLinear})

@@ -50,14 +50,48 @@ func storageIs(c *cluster, at, version string) error {
 // downgrades enables a downgrade and cancels it, with all other calls in between.
 func downgrades(t *testing.T, p *pair) {
 	const validate, enable, cancel = pb.DowngradeRequest_VALIDATE, pb.DowngradeRequest_ENABLE, pb.DowngradeRequest_CANCEL
-	versions := []string{"", "x", "3", "3.", "3.6.", "3.6.0.1", "3.6.x", "v3.6", " 3.6", "3.6 ", "-3.6", "+3.6", "03.6", "3.06", "3.6-rc.1", "3.6.1-rc.1",
-		"3.6.1+build", "3.5", "3.5.9", "3.7", "3.7.0", "3.7.1", "3.8", "4.0", "2.6", "0.0", "3.99999999999999999999", "3.6"}
+	versions := []string{
+		"",
+		"x",
+		"3",
+		"3.",
+		"3.6.",
+		"3.6.0.1",
+		"3.6.x",
+		"v3.6",
+		" 3.6",
+		"3.6 ",
+		"-3.6",
+		"+3.6",
+		"03.6",
+		"3.06",
+		"3.6-rc.1",
+		"3.6.1-rc.1",
+		"3.6.1+build",
+		"3.5",
+		"3.5.9",
+		"3.7",
+		"3.7.0",
+		"3.7.1",
+		"3.8",
+		"4.0",
+		"2.6",
+		"0.0",
+		"3.99999999999999999999",
+		"3.6",
+	}
 	everything := func(state string) {
 		t.Helper()
 		for _, version := range versions {
-			valid := p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(validate, version), note: state + " validate " + version})
+			valid := p.same(
+				t,
+				question{at: "m1", m: rpcDowngrade, request: downgrade(validate, version), note: state + " validate " + version},
+			)
 			if valid[0] == nil { // a valid target would start a downgrade; 3.6 has several spellings
-				p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(enable, version), note: state + " enable " + version})
+				p.same(
+					t,
+					question{at: "m1", m: rpcDowngrade, request: downgrade(enable, version), note: state + " enable " + version},
+				)
 			}
 		}
 		p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(9, "3.6"), note: state + " unknown action"})
@@ -65,7 +99,10 @@ func downgrades(t *testing.T, p *pair) {
 	}
 	everything("none")
 	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, "x"), note: "cancel none"})
-	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(enable, "3.6.4"), note: "enable", changesVersion: true})
+	p.same(
+		t,
+		question{at: "m1", m: rpcDowngrade, request: downgrade(enable, "3.6.4"), note: "enable", changesVersion: true},
+	)
 	p.must(t, func(c *cluster) error {
 		return waitFor("the cluster version goes down", func() bool {
 			out, err := ask[pb.StatusResponse](c, "m1", rpcStatus, &pb.StatusRequest{})
@@ -80,7 +117,16 @@ func downgrades(t *testing.T, p *pair) {
 	p.must(t, func(c *cluster) error { return storageIs(c, "m1", "3.7.0") })
 	p.same(t, question{at: "m1", m: rpcDowngrade, request: downgrade(cancel, ""), note: "cancel again"})
 	p.same(t, question{at: "m1", m: rpcStatus, request: statusOf, note: "after the downgrade"})
-	p.sameLines(t, "m1", "The server is ready to downgrade", "the cluster has been downgraded", "updated storage version", `"updated cluster version"`,
-		`"cluster version is updated"`, `"set initial cluster version"`, "updating cluster version using v3 API",
-		"skipped leadership transfer for single voting member cluster")
+	p.sameLines(
+		t,
+		"m1",
+		"The server is ready to downgrade",
+		"the cluster has been downgraded",
+		"updated storage version",
+		`"updated cluster version"`,
+		`"cluster version is updated"`,
+		`"set initial cluster version"`,
+		"updating cluster version using v3 API",
+		"skipped leadership transfer for single voting member cluster",
+	)
 }

@@ -42,10 +42,19 @@ func TestClusterQuorum(t *testing.T) {
 	p.same(t, question{at: "m1", m: rpcMemberList, request: listLinear, note: "with a quorum again"})
 	streams.found(t, p, "m1")
 	leases(t, p, 200, "m1", "m2")
-	p.sameLines(t, "m1", "waiting for ReadIndex response took too long, retrying",
-		"timed out waiting for read index response (local node might have slow network)", "/health error",
-		"serving /health false; no leader", "Health check error", "lost leader", "peer became inactive (message send to peer failed)",
-		"lost TCP streaming connection with remote peer", "prober detected unhealthy status")
+	p.sameLines(
+		t,
+		"m1",
+		"waiting for ReadIndex response took too long, retrying",
+		"timed out waiting for read index response (local node might have slow network)",
+		"/health error",
+		"serving /health false; no leader",
+		"Health check error",
+		"lost leader",
+		"peer became inactive (message send to peer failed)",
+		"lost TCP streaming connection with remote peer",
+		"prober detected unhealthy status",
+	)
 }
 
 // harmless returns questions that do not change the cluster and do not wait.

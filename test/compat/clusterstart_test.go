@@ -30,7 +30,15 @@ func TestClusterStart(t *testing.T) {
 	const client = "listen-client-urls: <m4 client>"
 	const advertise = "initial-advertise-peer-urls: <m4 peer>"
 	const adClient = "advertise-client-urls: <m4 client>"
-	base := []string{"name: m4", listen, client, advertise, adClient, "initial-cluster-token: compat", "unsafe-no-fsync: true"}
+	base := []string{
+		"name: m4",
+		listen,
+		client,
+		advertise,
+		adClient,
+		"initial-cluster-token: compat",
+		"unsafe-no-fsync: true",
+	}
 	with := func(lines ...string) []string {
 		out := slices.Clone(lines)
 		for _, line := range base {
@@ -46,31 +54,59 @@ func TestClusterStart(t *testing.T) {
 		{name: "not in the cluster", lines: with("initial-cluster: m1=<m4 peer>")},
 		{name: "another address", lines: with("initial-cluster: m4=<m5 peer>")},
 		{name: "one address less", lines: with("initial-cluster: m4=<m4 peer>,m4=<m5 peer>")},
-		{name: "one address more", lines: with("initial-cluster: m4=<m4 peer>", "initial-advertise-peer-urls: <m4 peer>,<m5 peer>")},
+		{
+			name:  "one address more",
+			lines: with("initial-cluster: m4=<m4 peer>", "initial-advertise-peer-urls: <m4 peer>,<m5 peer>"),
+		},
 		{name: "an address twice", lines: with("initial-cluster: m4=<m4 peer>,m5=<m4 peer>")},
 		{name: "an address twice, other first", lines: with("initial-cluster: m4=<m4 peer>,m5=<m5 peer>,m6=<m5 peer>")},
 		{name: "no cluster", lines: with("initial-cluster: m4")},
 		{name: "cluster with a bad address", lines: with("initial-cluster: m4=127.0.0.1:1")},
 		{name: "cluster with a path", lines: with("initial-cluster: m4=http://127.0.0.1:1/x")},
 		{name: "bad state", lines: with("initial-cluster: m4=<m4 peer>", "initial-cluster-state: old")},
-		{name: "no member is running", lines: with("initial-cluster: m4=<m4 peer>,m5=<m5 peer>", "initial-cluster-state: existing")},
+		{
+			name:  "no member is running",
+			lines: with("initial-cluster: m4=<m4 peer>,m5=<m5 peer>", "initial-cluster-state: existing"),
+		},
 		{name: "alone but existing", lines: with("initial-cluster: m4=<m4 peer>", "initial-cluster-state: existing")},
 		{name: "not added", lines: with(everyone+",m4=<m4 peer>", "initial-cluster-state: existing")},
-		{name: "a member less", lines: with("initial-cluster: m1=<m1 peer>,m2=<m2 peer>,m4=<m4 peer>", "initial-cluster-state: existing")},
-		{name: "another member", lines: with("initial-cluster: m1=<m1 peer>,m4=<m4 peer>", "initial-cluster-state: existing")},
-		{name: "bootstrapped before", lines: with(everyone, "name: m1", "listen-peer-urls: <m4 peer>", "initial-advertise-peer-urls: <m1 peer>")},
-		{name: "peer address in use", lines: with("initial-cluster: m4=<m1 peer>", "listen-peer-urls: <m1 peer>", "initial-advertise-peer-urls: <m1 peer>")},
+		{
+			name:  "a member less",
+			lines: with("initial-cluster: m1=<m1 peer>,m2=<m2 peer>,m4=<m4 peer>", "initial-cluster-state: existing"),
+		},
+		{
+			name:  "another member",
+			lines: with("initial-cluster: m1=<m1 peer>,m4=<m4 peer>", "initial-cluster-state: existing"),
+		},
+		{
+			name:  "bootstrapped before",
+			lines: with(everyone, "name: m1", "listen-peer-urls: <m4 peer>", "initial-advertise-peer-urls: <m1 peer>"),
+		},
+		{
+			name: "peer address in use",
+			lines: with(
+				"initial-cluster: m4=<m1 peer>",
+				"listen-peer-urls: <m1 peer>",
+				"initial-advertise-peer-urls: <m1 peer>",
+			),
+		},
 		{name: "client address in use", lines: with("initial-cluster: m4=<m4 peer>", "listen-client-urls: <m1 client>")},
 		{name: "name to listen on", lines: with("initial-cluster: m4=<m4 peer>", "listen-peer-urls: http://name:1")},
 		{name: "path to listen on", lines: with("initial-cluster: m4=<m4 peer>", "listen-client-urls: http://127.0.0.1:1/x")},
 		{name: "no port to listen on", lines: with("initial-cluster: m4=<m4 peer>", "listen-client-urls: http://127.0.0.1")},
 		{name: "nothing to advertise", lines: with("initial-cluster: m4=<m4 peer>", "advertise-client-urls: http://:1")},
-		{name: "short election", lines: with("initial-cluster: m4=<m4 peer>", "heartbeat-interval: 100", "election-timeout: 200")},
+		{
+			name:  "short election",
+			lines: with("initial-cluster: m4=<m4 peer>", "heartbeat-interval: 100", "election-timeout: 200"),
+		},
 		{name: "long election", lines: with("initial-cluster: m4=<m4 peer>", "election-timeout: 60000")},
 		{name: "no heartbeat", lines: with("initial-cluster: m4=<m4 peer>", "heartbeat-interval: 0")},
 		{name: "discovery and cluster", lines: with("initial-cluster: m4=<m4 peer>", "discovery-srv: example.invalid")},
 		{name: "bad log level", lines: with("initial-cluster: m4=<m4 peer>", "log-level: loud")},
-		{name: "bad compaction", lines: with("initial-cluster: m4=<m4 peer>", "auto-compaction-mode: never", "auto-compaction-retention: '1'")},
+		{
+			name:  "bad compaction",
+			lines: with("initial-cluster: m4=<m4 peer>", "auto-compaction-mode: never", "auto-compaction-retention: '1'"),
+		},
 		{name: "bad gate", lines: with("initial-cluster: m4=<m4 peer>", "feature-gates: NoSuchGate=true")},
 		{name: "bad file", lines: []string{"name: [", "x"}},
 	}
@@ -147,7 +183,8 @@ func reasonOf(s *server) string {
 			return reason
 		}
 		var fields map[string]any
-		if json.Unmarshal([]byte(line), &fields) == nil && (fields["level"] == "fatal" || fields["msg"] == "failed to verify flags") {
+		if json.Unmarshal([]byte(line), &fields) == nil &&
+			(fields["level"] == "fatal" || fields["msg"] == "failed to verify flags") {
 			return fmt.Sprint(fields["error"])
 		}
 	}
@@ -179,6 +216,14 @@ func reusedData(t *testing.T, p *pair) {
 			return c.node("m1").life().logged("request cluster ID mismatch") || c.node("m1").life().logged("cluster ID mismatch")
 		})
 	})
-	p.sameLines(t, "m1", `"request cluster ID mismatch"`, "request sent was ignored by remote peer due to cluster ID mismatch")
-	p.same(t, question{at: "m1", m: rpcPut, request: func(*cluster) proto.Message { return &pb.PutRequest{Key: []byte("a")} }})
+	p.sameLines(
+		t,
+		"m1",
+		`"request cluster ID mismatch"`,
+		"request sent was ignored by remote peer due to cluster ID mismatch",
+	)
+	p.same(
+		t,
+		question{at: "m1", m: rpcPut, request: func(*cluster) proto.Message { return &pb.PutRequest{Key: []byte("a")} }},
+	)
 }

@@ -117,7 +117,9 @@ func (l *longStreams) lost(t *testing.T, p *pair) {
 	}
 	l.watch.send(t, p, equally(watchOf("other")))
 	l.watch.next(t, p, "without a leader")
-	progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
+	progress := &pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}},
+	}
 	l.watch.send(t, p, equally(progress))
 	l.watch.next(t, p, "progress, without a leader")
 	l.keep.send(t, p, equally(&pb.LeaseKeepAliveRequest{ID: 70}))

@@ -182,15 +182,27 @@ func report(t *testing.T, steps, history []step, err error) {
 	t.Helper()
 	shortest, trace, found := shrink(t, steps, history)
 	if found == nil {
-		t.Errorf("%v\nThe same steps on new servers did not show this difference again. It was found with:\n%s", err, replayCommand(history))
+		t.Errorf(
+			"%v\nThe same steps on new servers did not show this difference again. It was found with:\n%s",
+			err,
+			replayCommand(history),
+		)
 		return
 	}
-	t.Errorf("%v\n\nShortest sequence found:\n    %s\n\nTo see it again:\n%s", found, strings.Join(trace, "\n    "), replayCommand(shortest))
+	t.Errorf(
+		"%v\n\nShortest sequence found:\n    %s\n\nTo see it again:\n%s",
+		found,
+		strings.Join(trace, "\n    "),
+		replayCommand(shortest),
+	)
 }
 
 // replayCommand returns the shell command that runs the steps again.
 func replayCommand(steps []step) string {
-	return fmt.Sprintf("    (cd test/compat && KEELSON_COMPAT_REPLAY='%s' go test -count=1 -run 'TestDifferential$' -v .)", formatSteps(steps))
+	return fmt.Sprintf(
+		"    (cd test/compat && KEELSON_COMPAT_REPLAY='%s' go test -count=1 -run 'TestDifferential$' -v .)",
+		formatSteps(steps),
+	)
 }
 
 // formatSteps returns the steps as text, such as 7:1,2,5;8:0.

@@ -190,8 +190,15 @@ func TestSnapshotServedByEtcd(t *testing.T) {
 	if err != nil {
 		t.Fatalf("status: %v", err)
 	}
-	if status.Revision != all.Header.Revision || status.TotalKey != int(all.Count) || status.Version != "3.7.0" || version != "3.7.0" {
-		t.Errorf("status %+v, version %q; the member has revision %d and %d keys", status, version, all.Header.Revision, all.Count)
+	if status.Revision != all.Header.Revision || status.TotalKey != int(all.Count) || status.Version != "3.7.0" ||
+		version != "3.7.0" {
+		t.Errorf(
+			"status %+v, version %q; the member has revision %d and %d keys",
+			status,
+			version,
+			all.Header.Revision,
+			all.Count,
+		)
 	}
 
 	peer := freeURL(t)

@@ -25,7 +25,16 @@ func (g *gen) key() []byte {
 		return nil
 	}
 	if g.chance(12) {
-		return pick(g, []byte{0}, []byte{0xff}, []byte{0xff, 0xff}, []byte{0, 0}, []byte("a\x00"), []byte("é"), bytes.Repeat([]byte("k"), 300))
+		return pick(
+			g,
+			[]byte{0},
+			[]byte{0xff},
+			[]byte{0xff, 0xff},
+			[]byte{0, 0},
+			[]byte("a\x00"),
+			[]byte("é"),
+			bytes.Repeat([]byte("k"), 300),
+		)
 	}
 	return []byte(pick(g, "a", "aa", "ab", "b", "ba", "c", "ca", "cb", "d", "da", "e", "f", "g", "h", "i", "j", "k", "l"))
 }
@@ -145,7 +154,11 @@ func (g *gen) deleteRequest() *pb.DeleteRangeRequest {
 }
 
 func (g *gen) compare() *pb.Compare {
-	c := &pb.Compare{Key: g.key(), Result: pb.Compare_CompareResult(g.IntN(4)), Target: pb.Compare_CompareTarget(g.IntN(5))}
+	c := &pb.Compare{
+		Key:    g.key(),
+		Result: pb.Compare_CompareResult(g.IntN(4)),
+		Target: pb.Compare_CompareTarget(g.IntN(5)),
+	}
 	number := func() int64 {
 		return pick(g, 0, 1, 2, 3, g.r.current, g.r.current-1, g.r.current-5, g.lease(), -1)
 	}

@@ -36,7 +36,13 @@ func (r *run) bytes(m method, body []byte) error {
 	if proto.Unmarshal(body, request) == nil {
 		r.note(m, messageText(request), out)
 	} else {
-		r.notef("%s raw %x\n      etcd:    %s\n      keelson: %s", m.path, body[:min(len(body), 300)], short(out[0].text()), short(out[1].text()))
+		r.notef(
+			"%s raw %x\n      etcd:    %s\n      keelson: %s",
+			m.path,
+			body[:min(len(body), 300)],
+			short(out[0].text()),
+			short(out[1].text()),
+		)
 	}
 	return r.equal(m.path+" with raw bytes", out)
 }
@@ -56,7 +62,15 @@ func (g *gen) mutate(body []byte) []byte {
 		case 2:
 			body = append(bytes.Clone(body), body[at:]...)
 		case 3: // an unknown field
-			body = append(bytes.Clone(body), pick(g, []byte{0xf8, 0x3f, 1}, []byte{0xfa, 0x3f, 2, 'x', 'y'}, []byte{0xfb, 0x3f, 0xfc, 0x3f}, []byte{0xfb, 0x3f})...)
+			body = append(
+				bytes.Clone(body),
+				pick(
+					g,
+					[]byte{0xf8, 0x3f, 1},
+					[]byte{0xfa, 0x3f, 2, 'x', 'y'},
+					[]byte{0xfb, 0x3f, 0xfc, 0x3f},
+					[]byte{0xfb, 0x3f},
+				)...)
 		default:
 			body = bytes.Clone(body)
 			body[at] ^= 1 << g.IntN(8)
@@ -67,7 +81,21 @@ func (g *gen) mutate(body []byte) []byte {
 
 // opGarbage sends random bytes to all kinds of methods.
 func opGarbage(r *run, g *gen) error {
-	m := pick(g, rpcRange, rpcPut, rpcDelete, rpcTxn, rpcCompact, rpcGrant, rpcRevoke, rpcTimeToLive, rpcLeases, rpcMemberList, rpcStatus, rpcHashKV)
+	m := pick(
+		g,
+		rpcRange,
+		rpcPut,
+		rpcDelete,
+		rpcTxn,
+		rpcCompact,
+		rpcGrant,
+		rpcRevoke,
+		rpcTimeToLive,
+		rpcLeases,
+		rpcMemberList,
+		rpcStatus,
+		rpcHashKV,
+	)
 	body := make([]byte, g.IntN(12))
 	for i := range body {
 		body[i] = pick(g, byte(g.IntN(256)), 0x08, 0x0a, 0x12, 0x01, 0x00, 0x7f, 0x80, 0xff)
@@ -90,8 +118,15 @@ func opGarbage(r *run, g *gen) error {
 
 // opMetadata sends metadata that the server reads, with valid and invalid values.
 func opMetadata(r *run, g *gen) error {
-	pairs := pick(g, []string{"hasleader", "true"}, []string{"client-api-version", "3.7"}, []string{"client-api-version-bin", "\xff"},
-		[]string{"token", "nonsense"}, []string{"authorization", "Bearer x"}, []string{"hasleader", "\x7f"})
+	pairs := pick(
+		g,
+		[]string{"hasleader", "true"},
+		[]string{"client-api-version", "3.7"},
+		[]string{"client-api-version-bin", "\xff"},
+		[]string{"token", "nonsense"},
+		[]string{"authorization", "Bearer x"},
+		[]string{"hasleader", "\x7f"},
+	)
 	body, _ := proto.Marshal(g.rangeRequest())
 	var out [2]answer
 	r.each(func(i int, s *side) {
@@ -106,7 +141,14 @@ func opMetadata(r *run, g *gen) error {
 
 func opUnknownMethod(r *run, g *gen) error {
 	m := rpcRange
-	m.path = pick(g, "/etcdserverpb.KV/Nope", "/etcdserverpb.Nope/Range", "/v3lockpb.Lock/", "/x/y/z", "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo")
+	m.path = pick(
+		g,
+		"/etcdserverpb.KV/Nope",
+		"/etcdserverpb.Nope/Range",
+		"/v3lockpb.Lock/",
+		"/x/y/z",
+		"/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+	)
 	return r.bytes(m, nil)
 }
 
@@ -129,7 +171,10 @@ func opOversize(r *run, g *gen) error {
 // opBigEvents makes watch responses that are large enough for fragments.
 func opBigEvents(r *run, g *gen) error {
 	for _, key := range []string{"f1", "f2", "f3", "f4"} {
-		if _, err := r.must(rpcPut, &pb.PutRequest{Key: []byte(key), Value: bytes.Repeat([]byte(key), 500_000/2)}); err != nil {
+		if _, err := r.must(
+			rpcPut,
+			&pb.PutRequest{Key: []byte(key), Value: bytes.Repeat([]byte(key), 500_000/2)},
+		); err != nil {
 			return err
 		}
 	}

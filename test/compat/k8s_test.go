@@ -86,7 +86,13 @@ func sameKVs(t *testing.T, what string, got, want []*mvccpb.KeyValue) {
 	}
 	for i := range got {
 		if !proto.Equal(got[i], want[i]) {
-			t.Fatalf("%s: key %d is\n  %s\nin the source\n  %s", what, i, short(messageText(got[i])), short(messageText(want[i])))
+			t.Fatalf(
+				"%s: key %d is\n  %s\nin the source\n  %s",
+				what,
+				i,
+				short(messageText(got[i])),
+				short(messageText(want[i])),
+			)
 		}
 	}
 }
@@ -199,15 +205,32 @@ func checkEvent(t *testing.T, s *k8sSource, event *clientv3.Event, want record) 
 		}
 	}
 	if (before == nil) != (event.PrevKv == nil) || before != nil && !proto.Equal(before, event.PrevKv) {
-		t.Fatalf("previous value of %s at %d is %v, want %v", want.kv.Key, want.main, short(messageText(event.PrevKv)), short(messageText(before)))
+		t.Fatalf(
+			"previous value of %s at %d is %v, want %v",
+			want.kv.Key,
+			want.main,
+			short(messageText(event.PrevKv)),
+			short(messageText(before)),
+		)
 	}
 }
 
 func checkHash(t *testing.T, client *clientv3.Client) {
-	answer, err := pb.NewMaintenanceClient(client.ActiveConnection()).HashKV(testContext(t), &pb.HashKVRequest{Revision: k8sRevision})
+	answer, err := pb.NewMaintenanceClient(
+		client.ActiveConnection(),
+	).HashKV(
+		testContext(t),
+		&pb.HashKVRequest{Revision: k8sRevision},
+	)
 	must(t, err)
 	if answer.Hash != k8sHashKV || answer.CompactRevision != k8sCompacted {
-		t.Errorf("hash %d under compaction %d, etcd says %d and %d", answer.Hash, answer.CompactRevision, k8sHashKV, k8sCompacted)
+		t.Errorf(
+			"hash %d under compaction %d, etcd says %d and %d",
+			answer.Hash,
+			answer.CompactRevision,
+			k8sHashKV,
+			k8sCompacted,
+		)
 	}
 }
 

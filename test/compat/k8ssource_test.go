@@ -108,7 +108,10 @@ func (s *k8sSource) plan(t *testing.T) [][]clientv3.Op {
 			}
 		}
 		alive[key] = true
-		plan[r.main] = append(plan[r.main], clientv3.OpPut(key, string(r.kv.Value), clientv3.WithLease(clientv3.LeaseID(r.kv.Lease))))
+		plan[r.main] = append(
+			plan[r.main],
+			clientv3.OpPut(key, string(r.kv.Value), clientv3.WithLease(clientv3.LeaseID(r.kv.Lease))),
+		)
 	}
 	for revision := int64(2); revision <= k8sRevision; revision++ {
 		if len(extra[revision]) > 0 && revision > k8sCompacted {

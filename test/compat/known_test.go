@@ -67,7 +67,11 @@ func TestPoison(t *testing.T) {
 		t.Fatal(err)
 	}
 	poison := &pb.TxnRequest{Success: []*pb.RequestOp{
-		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte{0}}}},
+		{
+			Request: &pb.RequestOp_RequestDeleteRange{
+				RequestDeleteRange: &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte{0}},
+			},
+		},
 		{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), IgnoreValue: true}}},
 	}}
 	if _, err := pb.NewKVClient(client.ActiveConnection()).Txn(ctx, poison); err == nil {

@@ -97,7 +97,14 @@ func (r *run) exchange(m method, requests [][]byte) error {
 		said[i] = text.String() + errorText(err)
 	})
 	r.requests++
-	r.notef("%s %d messages %x\n      etcd:    %s\n      keelson: %s", m.path, len(requests), requests, short(said[0]), short(said[1]))
+	r.notef(
+		"%s %d messages %x\n      etcd:    %s\n      keelson: %s",
+		m.path,
+		len(requests),
+		requests,
+		short(said[0]),
+		short(said[1]),
+	)
 	if said[0] != said[1] {
 		return &difference{m.path, said[0], said[1]}
 	}
@@ -144,7 +151,8 @@ func opExpiry(r *run, g *gen) error {
 		defer poll.Stop()
 		for until := time.Now().Add(callLimit); time.Now().Before(until); <-poll.C {
 			out, err := call(context.Background(), s.conn, rpcTimeToLive.path, body)
-			if a, ok := interpret(rpcTimeToLive, out, err).message.(*pb.LeaseTimeToLiveResponse); ok && a.GrantedTTL == 0 { // an overdue lease may have the TTL -1, too
+			if a, ok := interpret(rpcTimeToLive, out, err).message.(*pb.LeaseTimeToLiveResponse); ok &&
+				a.GrantedTTL == 0 { // an overdue lease may have the TTL -1, too
 				return
 			}
 		}

@@ -107,7 +107,10 @@ func opExpensiveTxn(r *run, g *gen) error {
 	}
 	txns := []*pb.TxnRequest{{}, {}, {}}
 	for i := range keys {
-		txns[i%3].Success = append(txns[i%3].Success, put(&pb.PutRequest{Key: key(i), Value: bytes.Repeat(key(g.IntN(9)), 60)}))
+		txns[i%3].Success = append(
+			txns[i%3].Success,
+			put(&pb.PutRequest{Key: key(i), Value: bytes.Repeat(key(g.IntN(9)), 60)}),
+		)
 	}
 	c := g.compare()
 	c.Key, c.RangeEnd = key(g.IntN(keys)), key(keys)

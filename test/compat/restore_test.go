@@ -140,7 +140,16 @@ func TestRestoreOfEtcdsSnapshot(t *testing.T) {
 
 			etcd := startEtcd(t, serverOptions{dir: theirs, peerURL: peer})
 			sum := hashOf(t, etcd)
-			if got, want := mustUtl(t, "hashkv", ours), fmt.Sprintf("%d, %d, %d\n", sum.Hash, sum.HashRevision, sum.CompactRevision); got != want {
+			if got, want := mustUtl(
+				t,
+				"hashkv",
+				ours,
+			), fmt.Sprintf(
+				"%d, %d, %d\n",
+				sum.Hash,
+				sum.HashRevision,
+				sum.CompactRevision,
+			); got != want {
 				t.Errorf("hashkv of the restored directory: %s, etcd serves %s", got, want)
 			}
 			keelson := startKeelson(t, serverOptions{dir: ours})
@@ -154,7 +163,24 @@ func TestRestoreOfEtcdsSnapshot(t *testing.T) {
 			again := filepath.Join(dir, "again.db")
 			save(t, keelson, again)
 			checkTools(t, again)
-			if got, want := buckets(t, again, "auth", "authUsers", "authRoles", "lease"), buckets(t, path, "auth", "authUsers", "authRoles", "lease"); !reflect.DeepEqual(got, want) {
+			if got, want := buckets(
+				t,
+				again,
+				"auth",
+				"authUsers",
+				"authRoles",
+				"lease",
+			), buckets(
+				t,
+				path,
+				"auth",
+				"authUsers",
+				"authRoles",
+				"lease",
+			); !reflect.DeepEqual(
+				got,
+				want,
+			) {
 				t.Errorf("users, roles and leases saved again: %q\nwere %q", got, want)
 			}
 		})
@@ -162,15 +188,29 @@ func TestRestoreOfEtcdsSnapshot(t *testing.T) {
 }
 
 func restoreFlags(c snapshot.RestoreConfig) []string {
-	return []string{"--name", c.Name, "--initial-cluster", c.InitialCluster, "--initial-cluster-token", c.InitialClusterToken,
-		"--initial-advertise-peer-urls", strings.Join(c.PeerURLs, ","),
-		fmt.Sprintf("--bump-revision=%d", c.RevisionBump), fmt.Sprintf("--mark-compacted=%t", c.MarkCompacted),
-		fmt.Sprintf("--skip-hash-check=%t", c.SkipHashCheck)}
+	return []string{
+		"--name",
+		c.Name,
+		"--initial-cluster",
+		c.InitialCluster,
+		"--initial-cluster-token",
+		c.InitialClusterToken,
+		"--initial-advertise-peer-urls",
+		strings.Join(c.PeerURLs, ","),
+		fmt.Sprintf("--bump-revision=%d", c.RevisionBump),
+		fmt.Sprintf("--mark-compacted=%t", c.MarkCompacted),
+		fmt.Sprintf("--skip-hash-check=%t", c.SkipHashCheck),
+	}
 }
 
 func hashOf(t testing.TB, s *server) *pb.HashKVResponse {
 	t.Helper()
-	answer, err := pb.NewMaintenanceClient(newClient(t, s.clientURL).ActiveConnection()).HashKV(testContext(t), &pb.HashKVRequest{})
+	answer, err := pb.NewMaintenanceClient(
+		newClient(t, s.clientURL).ActiveConnection(),
+	).HashKV(
+		testContext(t),
+		&pb.HashKVRequest{},
+	)
 	must(t, err)
 	return answer
 }
@@ -199,7 +239,9 @@ func sameIDs(t *testing.T, a, b *server) {
 		seen[i] = status
 	}
 	x, y := seen[0], seen[1]
-	if x.Header.ClusterId != y.Header.ClusterId || x.Header.MemberId != y.Header.MemberId || x.Header.Revision != y.Header.Revision || x.StorageVersion != y.StorageVersion {
+	if x.Header.ClusterId != y.Header.ClusterId || x.Header.MemberId != y.Header.MemberId ||
+		x.Header.Revision != y.Header.Revision ||
+		x.StorageVersion != y.StorageVersion {
 		t.Errorf("%s: %v %s\n%s: %v %s", a.kind, x.Header, x.StorageVersion, b.kind, y.Header, y.StorageVersion)
 	}
 }
@@ -267,7 +309,9 @@ func TestRestoreRefusals(t *testing.T) {
 		if target == "" {
 			target = filepath.Join(t.TempDir(), "keelson")
 		}
-		_, stderr, err := utl(t, append([]string{"snapshot", "restore", cfg.SnapshotPath, "--data-dir", target}, restoreFlags(cfg)...)...)
+		_, stderr, err := utl(
+			t,
+			append([]string{"snapshot", "restore", cfg.SnapshotPath, "--data-dir", target}, restoreFlags(cfg)...)...)
 		switch {
 		case (err == nil) != (want == nil):
 			t.Errorf("%s: %v, etcd says %v", name, err, want)
@@ -294,7 +338,16 @@ func TestKubernetesRestored(t *testing.T) {
 	}
 	restored := filepath.Join(dir, "restored")
 	mustUtl(t, "snapshot", "restore", path, "--data-dir", restored, "--wal-dir", filepath.Join(dir, "wal"))
-	if got := mustUtl(t, "verify", restored, "--wal-dir", filepath.Join(dir, "wal")); !strings.Contains(got, "all files are intact") {
+	if got := mustUtl(
+		t,
+		"verify",
+		restored,
+		"--wal-dir",
+		filepath.Join(dir, "wal"),
+	); !strings.Contains(
+		got,
+		"all files are intact",
+	) {
 		t.Errorf("verify: %s", got)
 	}
 	// keepsKubernetes starts the member without --wal-dir.
@@ -305,7 +358,16 @@ func TestKubernetesRestored(t *testing.T) {
 // keepsKubernetes starts a member, compares its data with the source, and returns the running member.
 func keepsKubernetes(t *testing.T, source *k8sSource, dir string) *server {
 	t.Helper()
-	if got, want := mustUtl(t, "hashkv", dir), fmt.Sprintf("%d, %d, %d\n", uint32(k8sHashKV), k8sRevision, k8sCompacted); got != want {
+	if got, want := mustUtl(
+		t,
+		"hashkv",
+		dir,
+	), fmt.Sprintf(
+		"%d, %d, %d\n",
+		uint32(k8sHashKV),
+		k8sRevision,
+		k8sCompacted,
+	); got != want {
 		t.Errorf("hashkv %s, want %s", got, want)
 	}
 	member := startKeelson(t, serverOptions{dir: dir})
@@ -389,8 +451,12 @@ func TestEtcdGoesOn(t *testing.T) {
 
 	peer := freeURL(t)
 	restored := filepath.Join(dir, "etcd")
-	if err := snapshot.NewV3(zap.NewNop()).Restore(snapshot.RestoreConfig{SnapshotPath: path, Name: "m", OutputDataDir: restored,
-		PeerURLs: []string{peer}, InitialCluster: "m=" + peer, InitialClusterToken: "t"}); err != nil {
+	if err := snapshot.NewV3(
+		zap.NewNop(),
+	).Restore(
+		snapshot.RestoreConfig{SnapshotPath: path, Name: "m", OutputDataDir: restored,
+			PeerURLs: []string{peer}, InitialCluster: "m=" + peer, InitialClusterToken: "t"},
+	); err != nil {
 		t.Fatal(err)
 	}
 	etcd := startEtcd(t, serverOptions{dir: restored, peerURL: peer, noSync: true})

@@ -22,7 +22,9 @@ var (
 	rpcMoveLeader = rpc[pb.MoveLeaderRequest, pb.MoveLeaderResponse]("/etcdserverpb.Maintenance/MoveLeader")
 	rpcDowngrade  = rpc[pb.DowngradeRequest, pb.DowngradeResponse]("/etcdserverpb.Maintenance/Downgrade")
 	rpcDefragment = rpc[pb.DefragmentRequest, pb.DefragmentResponse]("/etcdserverpb.Maintenance/Defragment")
-	rpcHealth     = rpc[grpc_health_v1.HealthCheckRequest, grpc_health_v1.HealthCheckResponse]("/grpc.health.v1.Health/Check")
+	rpcHealth     = rpc[grpc_health_v1.HealthCheckRequest, grpc_health_v1.HealthCheckResponse](
+		"/grpc.health.v1.Health/Check",
+	)
 )
 
 // one is a request with its method.

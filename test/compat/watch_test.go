@@ -74,7 +74,13 @@ func (r *run) send(p *watchPair, request *pb.WatchRequest) {
 // watchRequest returns any request for the first streams. For the last one, it returns requests
 // that need no history.
 func (g *gen) watchRequest(stream int) *pb.WatchCreateRequest {
-	q := &pb.WatchCreateRequest{Key: g.key(), RangeEnd: g.rangeEnd(), PrevKv: g.chance(3), Fragment: g.chance(4), ProgressNotify: g.chance(6)}
+	q := &pb.WatchCreateRequest{
+		Key:            g.key(),
+		RangeEnd:       g.rangeEnd(),
+		PrevKv:         g.chance(3),
+		Fragment:       g.chance(4),
+		ProgressNotify: g.chance(6),
+	}
 	if g.chance(3) {
 		q.Key, q.RangeEnd = []byte{0}, []byte{0}
 	}
@@ -189,7 +195,10 @@ func (r *run) cancelWatcher(p *watchPair, id int64) error {
 		w.mu.Unlock()
 	}
 	r.notef("Watch cancel %d", id)
-	r.send(p, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}})
+	r.send(
+		p,
+		&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}},
+	)
 	return r.waitCanceled(p, id, before)
 }
 
@@ -203,7 +212,10 @@ func opWatchCancel(r *run, g *gen) error {
 	ids := slices.Sorted(maps.Keys(p.live))
 	if len(ids) == 0 || g.chance(6) {
 		r.notef("Watch cancel 55 (unknown)")
-		r.send(p, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 55}}})
+		r.send(
+			p,
+			&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 55}}},
+		)
 		if g.chance(3) {
 			r.send(p, &pb.WatchRequest{})
 		}
@@ -223,7 +235,10 @@ func opWatchProgress(r *run, g *gen) error {
 	if p.closed {
 		return nil
 	}
-	r.send(p, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+	r.send(
+		p,
+		&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}},
+	)
 	return nil
 }
 
@@ -324,8 +339,14 @@ func (p *watchPair) compare(n int) error {
 			for same < len(x) && same < len(y) && x[same] == y[same] {
 				same++
 			}
-			return &difference{fmt.Sprintf("watcher %d of stream %d: %d and %d items, first difference at %d", id, n, len(x), len(y), same),
-				strings.Join(x[same:min(same+5, len(x))], "\n             "), strings.Join(y[same:min(same+5, len(y))], "\n             ")}
+			return &difference{
+				fmt.Sprintf("watcher %d of stream %d: %d and %d items, first difference at %d", id, n, len(x), len(y), same),
+				strings.Join(
+					x[same:min(same+5, len(x))],
+					"\n             ",
+				),
+				strings.Join(y[same:min(same+5, len(y))], "\n             "),
+			}
 		}
 	}
 	return nil

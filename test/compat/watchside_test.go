@@ -98,7 +98,13 @@ func (w *watchSide) takeEvents(id int64, m *pb.WatchResponse) {
 func eventText(e *mvccpb.Event) string {
 	text := messageText(e)
 	if len(text) > 400 {
-		return fmt.Sprintf("%s key %q rev %d sha256 %x", e.Type, e.GetKv().GetKey(), e.GetKv().GetModRevision(), sha256.Sum256([]byte(text)))
+		return fmt.Sprintf(
+			"%s key %q rev %d sha256 %x",
+			e.Type,
+			e.GetKv().GetKey(),
+			e.GetKv().GetModRevision(),
+			sha256.Sum256([]byte(text)),
+		)
 	}
 	return text
 }

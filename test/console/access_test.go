@@ -31,7 +31,13 @@ type visitor struct {
 func newVisitor(t testing.TB, link string) *visitor {
 	origin, code, _ := strings.Cut(link, "/#c=")
 	v := &visitor{t: t, origin: origin, client: &http.Client{
-		Jar: must(cookiejar.New(nil))(t), Timeout: patience, Transport: must(transport.NewTransport(transport.TLSInfo{InsecureSkipVerify: true}, patience))(t),
+		Jar: must(
+			cookiejar.New(nil),
+		)(
+			t,
+		),
+		Timeout:   patience,
+		Transport: must(transport.NewTransport(transport.TLSInfo{InsecureSkipVerify: true}, patience))(t),
 	}}
 	if code != "" {
 		v.signIn(`{"code":"` + code + `"}`)
@@ -102,15 +108,25 @@ func TestRights(t *testing.T) {
 	}
 	denied := func(body string) request { return request{body, 403, "permission denied"} }
 	requests := map[string][]request{
-		"login":       {{`{}`, 200, `"user":"ann"`}},
-		"logout":      nil, // last
-		"overview":    {{`{}`, 200, "m1"}},
-		"checks":      {{`{}`, 200, `"passed":[]`}},
-		"series":      {{`{}`, 200, "step"}},
-		"status":      {denied(`{"method":"ScrubStatus"}`), denied(`{"method":"Top"}`), {`{"method":"RotateKeys"}`, 400, ""}, {`{"method":"ConsoleCode"}`, 400, ""}},
-		"backups":     {denied(`{}`)},
-		"count":       {{`{}`, 200, `"keys":2`}},
-		"tree":        {{`{}`, 200, `"keys":2`}, {`{"prefix":"s"}`, 200, "shop/"}, {`{"from":"t"}`, 200, `"rows":[]`}, denied(`{"prefix":"v"}`)},
+		"login":    {{`{}`, 200, `"user":"ann"`}},
+		"logout":   nil, // last
+		"overview": {{`{}`, 200, "m1"}},
+		"checks":   {{`{}`, 200, `"passed":[]`}},
+		"series":   {{`{}`, 200, "step"}},
+		"status": {
+			denied(`{"method":"ScrubStatus"}`),
+			denied(`{"method":"Top"}`),
+			{`{"method":"RotateKeys"}`, 400, ""},
+			{`{"method":"ConsoleCode"}`, 400, ""},
+		},
+		"backups": {denied(`{}`)},
+		"count":   {{`{}`, 200, `"keys":2`}},
+		"tree": {
+			{`{}`, 200, `"keys":2`},
+			{`{"prefix":"s"}`, 200, "shop/"},
+			{`{"from":"t"}`, 200, `"rows":[]`},
+			denied(`{"prefix":"v"}`),
+		},
 		"key":         {{`{"key":"motd"}`, 200, "motd"}, denied(`{"key":"vault/key"}`)},
 		"history":     {{`{"key":"motd"}`, 200, "Created"}, denied(`{"key":"vault/key"}`), denied(`{"key":"vault/none"}`)},
 		"watch":       {denied(`{"prefix":"v"}`)},
@@ -160,7 +176,11 @@ func TestRights(t *testing.T) {
 
 // TestCertificates: if clients need a certificate, neither loopback nor a password opens the console.
 func TestCertificates(t *testing.T) {
-	files := must(transport.SelfCert(zap.NewNop(), t.TempDir()+"/tls", []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth))(t)
+	files := must(
+		transport.SelfCert(zap.NewNop(), t.TempDir()+"/tls", []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth),
+	)(
+		t,
+	)
 	m := startCluster(t, plan{
 		scheme: "https", ctl: []string{"--cacert", files.CertFile, "--cert", files.CertFile, "--key", files.KeyFile},
 		settings: settings{"client-transport-security": settings{"cert-file": files.CertFile, "key-file": files.KeyFile, "trusted-ca-file": files.CertFile}},
@@ -176,7 +196,10 @@ func TestCertificates(t *testing.T) {
 	m.enableAuth()
 	v.expect("overview", `{}`, 401)
 	stranger.expect("login", `{"user":"root","password":"pw"}`, 401)
-	if out, err := command(t, "etcdctl", append([]string{"console", "--at", m.console}, m.ctlFlags...)...).CombinedOutput(); err == nil {
+	if out, err := command(
+		t,
+		"etcdctl",
+		append([]string{"console", "--at", m.console}, m.ctlFlags...)...).CombinedOutput(); err == nil {
 		t.Errorf("a client without a user got a link: %s", out)
 	}
 	v = newVisitor(t, linkPattern.FindString(m.ctl("--user ann:pw console --at "+m.console)))
@@ -194,8 +217,20 @@ func TestUnprotectedConsoleIsRefused(t *testing.T) {
 		{"http", "https://" + address, "needs --cert-file"},
 	} {
 		client := c.scheme + "://" + address
-		out, err := command(t, "etcd", "--data-dir", t.TempDir(), "--listen-peer-urls=http://127.0.0.1:0", "--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-console-urls", c.console, fmt.Sprint("--auto-tls=", c.scheme == "https")).CombinedOutput()
+		out, err := command(
+			t,
+			"etcd",
+			"--data-dir",
+			t.TempDir(),
+			"--listen-peer-urls=http://127.0.0.1:0",
+			"--listen-client-urls",
+			client,
+			"--advertise-client-urls",
+			client,
+			"--listen-console-urls",
+			c.console,
+			fmt.Sprint("--auto-tls=", c.scheme == "https"),
+		).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), c.want) {
 			t.Errorf("%v: %v\n%s", c, err, out)
 		}

@@ -58,7 +58,12 @@ func BenchmarkLargeStore(b *testing.B) {
 		return time.Since(start).Seconds() * 1000
 	}
 	du := func(int) { // a million keys
-		if _, err := keelsonv1.NewOperationsClient(m.ActiveConnection()).Usage(b.Context(), &keelsonv1.UsageRequest{Prefix: []byte("tenant-00"), Fresh: true}); err != nil {
+		if _, err := keelsonv1.NewOperationsClient(
+			m.ActiveConnection(),
+		).Usage(
+			b.Context(),
+			&keelsonv1.UsageRequest{Prefix: []byte("tenant-00"), Fresh: true},
+		); err != nil {
 			b.Error(err)
 		}
 	}
@@ -90,7 +95,10 @@ func BenchmarkLargeStore(b *testing.B) {
 // BenchmarkReadmePictures is `make screenshots`. Three members with the data of a real control plane
 // serve requests for three minutes, so that the plots have something to show.
 func BenchmarkReadmePictures(b *testing.B) {
-	ms, ctx := startCluster(b, plan{members: 3, kubernetes: true, settings: settings{"unsafe-no-fsync": false}}), b.Context()
+	ms, ctx := startCluster(
+		b,
+		plan{members: 3, kubernetes: true, settings: settings{"unsafe-no-fsync": false}},
+	), b.Context()
 	leases := must(ms[0].Get(ctx, "/registry/leases/", clientv3.WithPrefix()))(b).Kvs
 	session := must(ms[0].Grant(ctx, 600))(b).ID
 	for i, kv := range leases {

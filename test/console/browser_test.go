@@ -40,9 +40,24 @@ func findChromium(t testing.TB) string {
 // openTab opens a link. The browser logs each failed request. Those that match expected are no error,
 // nor is status 503: on a busy machine a member can miss its second, and the page asks again.
 func openTab(t testing.TB, link string, expected ...string) *tab {
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(findChromium(t)), chromedp.DisableGPU, chromedp.WSURLReadTimeout(patience),
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true), chromedp.Flag("no-proxy-server", true),
-		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"), chromedp.Flag("font-render-hinting", "none"), chromedp.Flag("no-sandbox", os.Geteuid() == 0))
+	options := append(
+		chromedp.DefaultExecAllocatorOptions[:],
+		chromedp.ExecPath(findChromium(t)),
+		chromedp.DisableGPU,
+		chromedp.WSURLReadTimeout(patience),
+		chromedp.Flag(
+			"disable-quic",
+			true,
+		),
+		chromedp.Flag("disable-component-update", true),
+		chromedp.Flag("no-proxy-server", true),
+		chromedp.Flag(
+			"host-resolver-rules",
+			"MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+		),
+		chromedp.Flag("font-render-hinting", "none"),
+		chromedp.Flag("no-sandbox", os.Geteuid() == 0),
+	)
 	ctx, endBrowser := chromedp.NewExecAllocator(context.Background(), options...)
 	ctx, endTab := chromedp.NewContext(ctx)
 	var listening sync.WaitGroup
@@ -54,7 +69,8 @@ func openTab(t testing.TB, link string, expected ...string) *tab {
 	listening.Go(func() {
 		for m := range messages {
 			// The servers end with the context of the test.
-			if (m.Type == chromedp.ConsoleError || m.IsException()) && t.Context().Err() == nil && (m.Source != "network" || !allowed.MatchString(m.Text)) {
+			if (m.Type == chromedp.ConsoleError || m.IsException()) && t.Context().Err() == nil &&
+				(m.Source != "network" || !allowed.MatchString(m.Text)) {
 				t.Errorf("the page logged %.500s (%.200s:%d)", m, m.URL, m.Line+1)
 			}
 		}
@@ -97,7 +113,13 @@ func (b *tab) until(expression string, args ...any) {
 	eventually(b.t, func(context.Context) error {
 		ctx, cancel := context.WithTimeout(b.ctx, patience)
 		defer cancel()
-		text, err := chromedp.Run(ctx, chromedp.Evaluate[string](`(async () => (`+expression+`) ? '' : '\n' + document.body.innerText)()`, chromedp.EvalAwaitPromise))
+		text, err := chromedp.Run(
+			ctx,
+			chromedp.Evaluate[string](
+				`(async () => (`+expression+`) ? '' : '\n' + document.body.innerText)()`,
+				chromedp.EvalAwaitPromise,
+			),
+		)
 		if err != nil || text != "" {
 			return fmt.Errorf("not true: %.300s: %v%.2500s", expression, err, text)
 		}
@@ -130,14 +152,21 @@ func (b *tab) visit(address string, texts ...string) {
 // click clicks the first link or button of the dialog or page whose text begins so.
 func (b *tab) click(text string) {
 	b.t.Helper()
-	b.until(`[...(document.querySelector('dialog') ?? document.querySelector('main') ?? document).querySelectorAll('a, button:enabled')]
-		.some(e => e.innerText.startsWith(%s) && !e.click())`, text)
+	b.until(
+		`[...(document.querySelector('dialog') ?? document.querySelector('main') ?? document).querySelectorAll('a, button:enabled')]
+		.some(e => e.innerText.startsWith(%s) && !e.click())`,
+		text,
+	)
 }
 
 // fill replaces the text of a field.
 func (b *tab) fill(selector, text string) {
 	b.t.Helper()
-	b.until(`[document.querySelector(%s)].some(e => e?.checkVisibility() && (e.focus(), e.select(), document.execCommand('insertText', false, %s)))`, selector, text)
+	b.until(
+		`[document.querySelector(%s)].some(e => e?.checkVisibility() && (e.focus(), e.select(), document.execCommand('insertText', false, %s)))`,
+		selector,
+		text,
+	)
 }
 
 func (b *tab) press(keys string) { b.do(chromedp.KeyEvent(keys)) }
@@ -145,7 +174,9 @@ func (b *tab) press(keys string) { b.do(chromedp.KeyEvent(keys)) }
 // look checks the page at three widths, and keeps pictures if that is asked for.
 func (b *tab) look(name string) {
 	b.t.Helper()
-	b.until(`!/undefined|NaN|\[object|\bfalse\b/.test([...document.querySelectorAll('header, nav, td, dd, .notice, .heading, .tiles')].map(e => e.innerText))`)
+	b.until(
+		`!/undefined|NaN|\[object|\bfalse\b/.test([...document.querySelectorAll('header, nav, td, dd, .notice, .heading, .tiles')].map(e => e.innerText))`,
+	)
 	for _, width := range []int64{390, 900, 1440} {
 		b.do(chromedp.EmulateViewport(width, 900))
 		b.until(`innerWidth === %s && document.documentElement.scrollWidth <= innerWidth`, width)
@@ -158,7 +189,10 @@ func (b *tab) look(name string) {
 }
 
 func (b *tab) screenshot(file, theme string) {
-	b.until(`document.documentElement.dataset.theme = %s, dispatchEvent(new Event('theme')), await new Promise(requestAnimationFrame)`, theme)
+	b.until(
+		`document.documentElement.dataset.theme = %s, dispatchEvent(new Event('theme')), await new Promise(requestAnimationFrame)`,
+		theme,
+	)
 	check(b.t, os.MkdirAll(filepath.Dir(file), 0o755))
 	check(b.t, os.WriteFile(file, must(chromedp.Run(b.ctx, chromedp.CaptureScreenshot()))(b.t), 0o644))
 }

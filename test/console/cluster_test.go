@@ -38,7 +38,15 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer os.RemoveAll(binDir)
-	build := exec.Command("go", "build", "-trimpath", "-ldflags=-s -w", "-o", binDir+string(filepath.Separator), "./cmd/...")
+	build := exec.Command(
+		"go",
+		"build",
+		"-trimpath",
+		"-ldflags=-s -w",
+		"-o",
+		binDir+string(filepath.Separator),
+		"./cmd/...",
+	)
 	build.Dir, build.Env = "../..", append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := build.CombinedOutput(); err != nil {
 		panic(fmt.Sprintf("%v\n%s", err, out))
@@ -133,11 +141,35 @@ func startCluster(t testing.TB, p plan) []*member {
 		m, data := &member{t: t, url: scheme + ports.Address(t), console: scheme + ports.Address(t)}, filepath.Join(dir, name)
 		m.ctlFlags = append([]string{"--endpoints", m.url, "--command-timeout=1m", "--dial-timeout=1m"}, p.ctl...)
 		if p.kubernetes {
-			run(t, "etcdutl", "snapshot", "restore", snapshot, "--name", name, "--data-dir", data, "--initial-cluster", all, "--initial-advertise-peer-urls", peer)
+			run(
+				t,
+				"etcdutl",
+				"snapshot",
+				"restore",
+				snapshot,
+				"--name",
+				name,
+				"--data-dir",
+				data,
+				"--initial-cluster",
+				all,
+				"--initial-advertise-peer-urls",
+				peer,
+			)
 		}
 		s := settings{
-			"name": name, "data-dir": data, "initial-cluster": all, "initial-cluster-token": "north-1", "listen-peer-urls": peer, "initial-advertise-peer-urls": peer,
-			"listen-client-urls": m.url, "advertise-client-urls": m.url, "listen-console-urls": m.console, "unsafe-no-fsync": true, "bcrypt-cost": 4, "log-level": "warn",
+			"name":                        name,
+			"data-dir":                    data,
+			"initial-cluster":             all,
+			"initial-cluster-token":       "north-1",
+			"listen-peer-urls":            peer,
+			"initial-advertise-peer-urls": peer,
+			"listen-client-urls":          m.url,
+			"advertise-client-urls":       m.url,
+			"listen-console-urls":         m.console,
+			"unsafe-no-fsync":             true,
+			"bcrypt-cost":                 4,
+			"log-level":                   "warn",
 		}
 		maps.Copy(s, p.settings)
 		check(t, os.WriteFile(data+".json", must(json.Marshal(s))(t), 0o600))
@@ -186,8 +218,15 @@ func (m *member) put(key, value string, options ...clientv3.OpOption) (revision 
 
 // enableAuth adds root, and ann who may read shop/ and the key motd. Both have the password pw.
 func (m *member) enableAuth() {
-	m.ctl("user add root:pw", "user add ann:pw", "role add shop", "role grant-permission shop read shop/ --prefix", "role grant-permission shop read motd",
-		"user grant-role ann shop", "auth enable")
+	m.ctl(
+		"user add root:pw",
+		"user add ann:pw",
+		"role add shop",
+		"role grant-permission shop read shop/ --prefix",
+		"role grant-permission shop read motd",
+		"user grant-role ann shop",
+		"auth enable",
+	)
 }
 
 var linkPattern = regexp.MustCompile(`https?://\S+#c=\S+`)

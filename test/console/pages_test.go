@@ -24,7 +24,9 @@ func TestKubernetes(t *testing.T) {
 	b := openTab(t, m.console)
 	b.shows("north-1", "Leader", "Requests per second", "Read-only")
 
-	b.until(`[...'gk'].map(key => document.body.dispatchEvent(new KeyboardEvent('keydown', { key, bubbles: true })))`) // without a pause
+	b.until(
+		`[...'gk'].map(key => document.body.dispatchEvent(new KeyboardEvent('keydown', { key, bubbles: true })))`,
+	) // without a pause
 	b.shows("configmaps 5,447", "secrets 199", "apiservices")
 	b.click("services")
 	b.shows("default 1") // the only group opens by itself
@@ -39,7 +41,10 @@ func TestKubernetes(t *testing.T) {
 
 	secret := must(m.Get(t.Context(), "/registry/secrets/", clientv3.WithPrefix(), clientv3.WithLimit(1)))(t).Kvs[0]
 	b.visit("keys?key="+string(secret.Key), "encrypted by Kubernetes with aescbc")
-	m.put("/registry/secrets/web/login", `{"apiVersion":"v1","kind":"Secret","metadata":{"name":"login"},"data":{"password":"c2VjcmV0"}}`)
+	m.put(
+		"/registry/secrets/web/login",
+		`{"apiVersion":"v1","kind":"Secret","metadata":{"name":"login"},"data":{"password":"c2VjcmV0"}}`,
+	)
 	b.visit("keys?key=/registry/secrets/web/login", "kind: Secret", "(hidden, ")
 	b.click("show")
 	b.shows("password: c2VjcmV0")
@@ -87,8 +92,16 @@ const shop = "/registry/example.com/shops/web/checkout"
 // rollOut writes five versions of a custom resource.
 func rollOut(m *member) {
 	for _, v := range [][3]int{{0, 3, 3}, {1, 3, 3}, {1, 5, 3}, {1, 5, 4}, {1, 5, 5}} {
-		m.put(shop, fmt.Sprintf(`{"apiVersion":"example.com/v1","kind":"Shop","metadata":{"name":"checkout","namespace":"web","labels":{"tier":"backend"}},
-			"spec":{"image":"images.example.com/shop/checkout:2.14.%d","ports":[{"name":"http","port":8080}],"replicas":%d},"status":{"readyReplicas":%d}}`, v[0], v[1], v[2]))
+		m.put(
+			shop,
+			fmt.Sprintf(
+				`{"apiVersion":"example.com/v1","kind":"Shop","metadata":{"name":"checkout","namespace":"web","labels":{"tier":"backend"}},
+			"spec":{"image":"images.example.com/shop/checkout:2.14.%d","ports":[{"name":"http","port":8080}],"replicas":%d},"status":{"readyReplicas":%d}}`,
+				v[0],
+				v[1],
+				v[2],
+			),
+		)
 	}
 }
 
@@ -183,7 +196,9 @@ func TestChanges(t *testing.T) {
 	b.shows("The old versions are removed")
 	b.click("Close")
 	m.ctl("defrag")
-	b.until(`!document.querySelector('dialog') && [...document.querySelectorAll('.command')].some(c => c.innerText.includes('disarm') && !c.querySelector('button').click())`)
+	b.until(
+		`!document.querySelector('dialog') && [...document.querySelectorAll('.command')].some(c => c.innerText.includes('disarm') && !c.querySelector('button').click())`,
+	)
 	b.click("Disarm")
 	b.shows("The alarms are disarmed")
 	b.lacks("No writes")
@@ -199,7 +214,10 @@ func TestMembersFail(t *testing.T) {
 			if err != nil || s.Leader == s.Header.MemberId {
 				return err
 			}
-			return fmt.Errorf("not the leader: %v", newVisitor(t, ms[0].console).post("move-leader", fmt.Sprintf(`{"to":"%x"}`, s.Header.MemberId)))
+			return fmt.Errorf(
+				"not the leader: %v",
+				newVisitor(t, ms[0].console).post("move-leader", fmt.Sprintf(`{"to":"%x"}`, s.Header.MemberId)),
+			)
 		})
 	}
 	remote := newVisitor(t, ms[2].ctlConsole())

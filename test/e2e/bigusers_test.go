@@ -173,9 +173,12 @@ func TestBitnami(t *testing.T) {
 		ETCD_ON_K8S=yes ETCD_START_FROM_SNAPSHOT=no ETCD_DISASTER_RECOVERY=no ETCD_CLUSTER_DOMAIN=etcd-headless.default.svc
 		ETCD_INIT_SNAPSHOT_FILENAME= ETCD_ROOT_PASSWORD=secret ALLOW_NONE_AUTHENTICATION=yes MY_POD_NAME=etcd-0
 		ETCD_PORT=tcp://10.96.0.7:2379 ETCD_PORT_2379_TCP=tcp://10.96.0.7:2379 ETCD_SERVICE_HOST=10.96.0.7 ETCD_SERVICE_PORT=2379 `
-	p := s.start("", base+fmt.Sprintf(`ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:%[1]s ETCD_ADVERTISE_CLIENT_URLS=http://localhost:%[1]s
+	p := s.start(
+		"",
+		base+fmt.Sprintf(`ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:%[1]s ETCD_ADVERTISE_CLIENT_URLS=http://localhost:%[1]s
 		ETCD_LISTEN_PEER_URLS=http://0.0.0.0:%[2]s ETCD_INITIAL_ADVERTISE_PEER_URLS=http://localhost:%[2]s
-		ETCD_INITIAL_CLUSTER=etcd-0=http://localhost:%[2]s`, clientPort, peerPort))
+		ETCD_INITIAL_CLUSTER=etcd-0=http://localhost:%[2]s`, clientPort, peerPort),
+	)
 	for _, name := range []string{"ETCD_ON_K8S=yes", "ETCD_PORT_2379_TCP=tcp://10.96.0.7:2379", "ETCD_DISASTER_RECOVERY=no"} {
 		if !strings.Contains(p.log.all(), `"msg":"unrecognized environment variable","environment-variable":"`+name+`"`) {
 			t.Errorf("the log has no warning that %s has no effect", name)
@@ -208,7 +211,9 @@ func TestKubespray(t *testing.T) {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	socket := must(net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "n"), Net: "unixgram"}))(t)
 	t.Cleanup(func() { socket.Close() })
-	p := s.start("", `ETCD_DATA_DIR=$DIR/data ETCD_ADVERTISE_CLIENT_URLS=https://$CLIENT ETCD_INITIAL_ADVERTISE_PEER_URLS=https://$PEER
+	p := s.start(
+		"",
+		`ETCD_DATA_DIR=$DIR/data ETCD_ADVERTISE_CLIENT_URLS=https://$CLIENT ETCD_INITIAL_ADVERTISE_PEER_URLS=https://$PEER
 		ETCD_INITIAL_CLUSTER_STATE=new ETCD_METRICS=basic ETCD_LISTEN_CLIENT_URLS=https://$CLIENT,https://$LOCAL
 		ETCD_LISTEN_METRICS_URLS=http://$METRICS ETCD_ELECTION_TIMEOUT=5000 ETCD_HEARTBEAT_INTERVAL=250
 		ETCD_INITIAL_CLUSTER_TOKEN=k8s_etcd ETCD_LISTEN_PEER_URLS=https://$PEER ETCD_NAME=etcd1 ETCD_PROXY=off
@@ -217,7 +222,8 @@ func TestKubespray(t *testing.T) {
 		ETCD_MAX_SNAPSHOTS=5 ETCD_MAX_WALS=5 ETCD_ENABLE_V2=true
 		ETCD_TRUSTED_CA_FILE=$CA ETCD_CERT_FILE=$SERVERCERT ETCD_KEY_FILE=$SERVERKEY ETCD_CLIENT_CERT_AUTH=True
 		ETCD_PEER_TRUSTED_CA_FILE=$CA ETCD_PEER_CERT_FILE=$MEMBERCERT ETCD_PEER_KEY_FILE=$MEMBERKEY ETCD_PEER_CLIENT_CERT_AUTH=True
-		ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 NOTIFY_SOCKET=`+socket.LocalAddr().String())
+		ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 NOTIFY_SOCKET=`+socket.LocalAddr().String(),
+	)
 	for _, text := range []string{`--proxy has no effect`, `--enable-v2 has no effect`,
 		`"unrecognized environment variable","environment-variable":"ETCD_LOG_PACKAGE_LEVELS=raft=DEBUG"`} {
 		if !strings.Contains(p.log.all(), text) {
@@ -312,7 +318,14 @@ func TestK3s(t *testing.T) {
 	if got := s.etcdctl("https://"+s.local, "get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("after the reset: %q", got)
 	}
-	if got := s.etcdctl("https://"+s.local, "member", "list"); !strings.Contains(got, "started, server-1a2b3c4d, https://"+s.peer) {
+	if got := s.etcdctl(
+		"https://"+s.local,
+		"member",
+		"list",
+	); !strings.Contains(
+		got,
+		"started, server-1a2b3c4d, https://"+s.peer,
+	) {
 		t.Errorf("members after the reset: %s", got)
 	}
 }

@@ -53,7 +53,17 @@ func clientKV(t *testing.T, m *member) {
 	for i := range 30 {
 		must(cli.Put(ctx, fmt.Sprintf("kv/%02d", i), strconv.Itoa(i)))(t)
 	}
-	r := must(cli.Get(ctx, "kv/", clientv3.WithPrefix(), clientv3.WithLimit(7), clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend)))(t)
+	r := must(
+		cli.Get(
+			ctx,
+			"kv/",
+			clientv3.WithPrefix(),
+			clientv3.WithLimit(7),
+			clientv3.WithSort(clientv3.SortByKey, clientv3.SortDescend),
+		),
+	)(
+		t,
+	)
 	if len(r.Kvs) != 7 || !r.More || r.Count != 30 || string(r.Kvs[0].Key) != "kv/29" {
 		t.Errorf("got %d of %d, more %v, first %s", len(r.Kvs), r.Count, r.More, r.Kvs[0].Key)
 	}
@@ -104,10 +114,19 @@ func clientWatch(t *testing.T, m *member) {
 			t.Fatal(r.Err())
 		}
 		for _, e := range r.Events {
-			got = append(got, fmt.Sprintf("%d %s %s=%s was %s", e.Kv.ModRevision-first, e.Type, e.Kv.Key, e.Kv.Value, e.PrevKv.GetValue()))
+			got = append(
+				got,
+				fmt.Sprintf("%d %s %s=%s was %s", e.Kv.ModRevision-first, e.Type, e.Kv.Key, e.Kv.Value, e.PrevKv.GetValue()),
+			)
 		}
 	}
-	want := []string{"0 PUT watch/a=0 was ", "1 PUT watch/a=1 was 0", "1 PUT watch/b=1 was ", "2 DELETE watch/a= was 1", "2 DELETE watch/b= was 1"}
+	want := []string{
+		"0 PUT watch/a=0 was ",
+		"1 PUT watch/a=1 was 0",
+		"1 PUT watch/b=1 was ",
+		"2 DELETE watch/a= was 1",
+		"2 DELETE watch/b= was 1",
+	}
 	if strings.Join(got, "\n") != strings.Join(want, "\n") {
 		t.Errorf("events:\n%s\nwant:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
@@ -245,7 +264,17 @@ func clientNamespace(t *testing.T, m *member) {
 	if r := must(plain.Get(ctx, "ns/a"))(t); r.Count != 1 {
 		t.Errorf("the key is not under its prefix: %v", r)
 	}
-	x := must(cli.Txn(ctx).If(clientv3.Compare(clientv3.Version("a"), "=", 1)).Then(clientv3.OpGet("", clientv3.WithFromKey())).Commit())(t)
+	x := must(
+		cli.Txn(
+			ctx,
+		).If(
+			clientv3.Compare(clientv3.Version("a"), "=", 1),
+		).Then(
+			clientv3.OpGet("", clientv3.WithFromKey()),
+		).Commit(),
+	)(
+		t,
+	)
 	if kvs := x.Responses[0].GetResponseRange().Kvs; len(kvs) != 1 || string(kvs[0].Key) != "a" {
 		t.Errorf("range inside the namespace: %v", kvs)
 	}
@@ -332,7 +361,17 @@ func clientLeasing(t *testing.T, m *member) {
 	if r := must(kv.Get(ctx, "leased-key"))(t); string(r.Kvs[0].Value) != "3" {
 		t.Errorf("read after another client's write: %v", r.Kvs)
 	}
-	x := must(second.Txn(ctx).If(clientv3.Compare(clientv3.Value("leased-key"), "=", "3")).Then(clientv3.OpDelete("leased-key")).Commit())(t)
+	x := must(
+		second.Txn(
+			ctx,
+		).If(
+			clientv3.Compare(clientv3.Value("leased-key"), "=", "3"),
+		).Then(
+			clientv3.OpDelete("leased-key"),
+		).Commit(),
+	)(
+		t,
+	)
 	if r := must(kv.Get(ctx, "leased-key"))(t); !x.Succeeded || r.Count != 0 {
 		t.Errorf("after a transaction of another client: %v", r.Kvs)
 	}
@@ -388,11 +427,14 @@ func clientMaintenance(t *testing.T, m *member) {
 	ctx, cli := testContext(t), m.client()
 	must(cli.Put(ctx, "maintenance", "1"))(t)
 	s := must(cli.Status(ctx, m.clientURL()))(t)
-	if s.Version != "3.7.5" || s.Leader != s.Header.MemberId || s.DbSize < s.DbSizeInUse || s.RaftAppliedIndex == 0 || s.IsLearner || len(s.Errors) != 0 {
+	if s.Version != "3.7.5" || s.Leader != s.Header.MemberId || s.DbSize < s.DbSizeInUse || s.RaftAppliedIndex == 0 ||
+		s.IsLearner ||
+		len(s.Errors) != 0 {
 		t.Errorf("status: %v", s)
 	}
 	list := must(cli.MemberList(ctx))(t)
-	if len(list.Members) != 1 || list.Members[0].ID != s.Header.MemberId || list.Members[0].ClientURLs[0] != m.clientURL() {
+	if len(list.Members) != 1 || list.Members[0].ID != s.Header.MemberId ||
+		list.Members[0].ClientURLs[0] != m.clientURL() {
 		t.Errorf("members: %v", list.Members)
 	}
 	h1 := must(cli.HashKV(ctx, m.clientURL(), s.Header.Revision))(t)

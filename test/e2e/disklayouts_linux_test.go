@@ -28,18 +28,62 @@ type diskLayout struct {
 }
 
 var diskLayouts = []diskLayout{
-	{name: "data directory mounted", prepare: "mv data/member disk/", mount: "mount --bind disk data", raftLog: "disk/member/wal"},
-	{name: "member mounted", prepare: "mv data/member/* disk/", mount: "mount --bind disk data/member", raftLog: "disk/wal"},
-	{name: "raft log mounted", prepare: "mv data/member/wal/* disk/", mount: "mount --bind disk data/member/wal", raftLog: "disk"},
-	{name: "snap mounted", prepare: "mv data/member/snap/* disk/", mount: "mount --bind disk data/member/snap", raftLog: "data/member/wal"},
-	{name: "--wal-dir mounted", prepare: "mkdir fast; mv data/member/wal/* disk/; rmdir data/member/wal", mount: "mount --bind disk fast",
-		args: []string{"--wal-dir=$T/fast"}, raftLog: "disk"},
+	{
+		name:    "data directory mounted",
+		prepare: "mv data/member disk/",
+		mount:   "mount --bind disk data",
+		raftLog: "disk/member/wal",
+	},
+	{
+		name:    "member mounted",
+		prepare: "mv data/member/* disk/",
+		mount:   "mount --bind disk data/member",
+		raftLog: "disk/wal",
+	},
+	{
+		name:    "raft log mounted",
+		prepare: "mv data/member/wal/* disk/",
+		mount:   "mount --bind disk data/member/wal",
+		raftLog: "disk",
+	},
+	{
+		name:    "snap mounted",
+		prepare: "mv data/member/snap/* disk/",
+		mount:   "mount --bind disk data/member/snap",
+		raftLog: "data/member/wal",
+	},
+	{
+		name:    "--wal-dir mounted",
+		prepare: "mkdir fast; mv data/member/wal/* disk/; rmdir data/member/wal",
+		mount:   "mount --bind disk fast",
+		args:    []string{"--wal-dir=$T/fast"},
+		raftLog: "disk",
+	},
 	{name: "member a link", prepare: "mv data/member disk/; ln -s ../disk/member data/member", raftLog: "disk/member/wal"},
-	{name: "raft log a link", prepare: "mv data/member/wal disk/; ln -s ../../disk/wal data/member/wal", raftLog: "disk/wal"},
-	{name: "--wal-dir a link", prepare: "mv data/member/wal disk/; ln -s disk/wal fast", args: []string{"--wal-dir=$T/fast"}, raftLog: "disk/wal"},
-	{name: "lower layer of overlayfs", prepare: "mv data lower; mkdir data upper", once: true,
-		mount: "mount -t tmpfs none upper; mkdir upper/u upper/w; mount -t overlay -o lowerdir=lower,upperdir=upper/u,workdir=upper/w none data"},
-	{name: "new member, raft log mounted", fresh: true, prepare: "mkdir -p data/member/wal", mount: "mount --bind disk data/member/wal", raftLog: "disk"},
+	{
+		name:    "raft log a link",
+		prepare: "mv data/member/wal disk/; ln -s ../../disk/wal data/member/wal",
+		raftLog: "disk/wal",
+	},
+	{
+		name:    "--wal-dir a link",
+		prepare: "mv data/member/wal disk/; ln -s disk/wal fast",
+		args:    []string{"--wal-dir=$T/fast"},
+		raftLog: "disk/wal",
+	},
+	{
+		name:    "lower layer of overlayfs",
+		prepare: "mv data lower; mkdir data upper",
+		once:    true,
+		mount:   "mount -t tmpfs none upper; mkdir upper/u upper/w; mount -t overlay -o lowerdir=lower,upperdir=upper/u,workdir=upper/w none data",
+	},
+	{
+		name:    "new member, raft log mounted",
+		fresh:   true,
+		prepare: "mkdir -p data/member/wal",
+		mount:   "mount --bind disk data/member/wal",
+		raftLog: "disk",
+	},
 	{name: "new member, --wal-dir mounted", fresh: true, prepare: "mkdir fast", mount: "mount --bind disk fast",
 		args: []string{"--wal-dir=$T/fast"}, raftLog: "disk"},
 }
@@ -52,7 +96,10 @@ func TestDiskLayouts(t *testing.T) {
 	namespace := []string{"unshare", "--user", "--map-root-user", "--mount"}
 	err := exec.Command(namespace[0], append(namespace[1:], "true")...).Run()
 	if err != nil {
-		t.Logf("this machine cannot make mount namespaces, so only links are tested: %v; internal/ops/adopt tests the rest on a simulated disk", err)
+		t.Logf(
+			"this machine cannot make mount namespaces, so only links are tested: %v; internal/ops/adopt tests the rest on a simulated disk",
+			err,
+		)
 	}
 	for _, l := range diskLayouts {
 		if l.mount != "" && err != nil {

@@ -100,8 +100,12 @@ func typePage(t *testing.T, text string) {
 	s := &script{docSession: newDocSession(t), commands: map[string]string{}}
 	s.exports = append(s.exports, "PATH="+binDir+":"+os.Getenv("PATH"))
 	if !strings.Contains(text, "etcd --name") {
-		s.serve(s.translate("bin/etcd --name default --bcrypt-cost 4 --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 " +
-			"--listen-peer-urls http://127.0.0.1:2380 --initial-advertise-peer-urls http://127.0.0.1:2380 --initial-cluster default=http://127.0.0.1:2380"))
+		s.serve(
+			s.translate(
+				"bin/etcd --name default --bcrypt-cost 4 --listen-client-urls http://127.0.0.1:2379 --advertise-client-urls http://127.0.0.1:2379 " +
+					"--listen-peer-urls http://127.0.0.1:2380 --initial-advertise-peer-urls http://127.0.0.1:2380 --initial-cluster default=http://127.0.0.1:2380",
+			),
+		)
 	}
 	sh := s.openShell()
 	sh.run("export ETCDCTL_ENDPOINTS=" + s.translate("127.0.0.1:2379"))
@@ -138,7 +142,8 @@ func typePage(t *testing.T, text string) {
 func commandsOf(block string) (commands []string) {
 	command, end := "", ""
 	for line := range strings.Lines(block) {
-		if command == "" && (strings.TrimSpace(line) == "" || strings.HasPrefix(line, "#") || strings.HasPrefix(line, "make ")) {
+		if command == "" &&
+			(strings.TrimSpace(line) == "" || strings.HasPrefix(line, "#") || strings.HasPrefix(line, "make ")) {
 			continue
 		}
 		command += line
@@ -166,7 +171,11 @@ func wantLines(t *testing.T, printed string, lines []string) {
 func hasLines(printed string, lines []string) bool {
 	pattern := "(?s)"
 	for _, line := range lines {
-		pattern += `(?:^|\n)[ \t]*` + strings.ReplaceAll(regexp.QuoteMeta(strings.TrimSpace(line)), `\.\.\.`, "[^\n]*") + `[ \t]*(?:$|\n).*?`
+		pattern += `(?:^|\n)[ \t]*` + strings.ReplaceAll(
+			regexp.QuoteMeta(strings.TrimSpace(line)),
+			`\.\.\.`,
+			"[^\n]*",
+		) + `[ \t]*(?:$|\n).*?`
 	}
 	return regexp.MustCompile(pattern).MatchString(strings.ReplaceAll(printed, "\n", "\n\n"))
 }

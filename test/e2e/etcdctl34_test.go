@@ -197,7 +197,16 @@ func debianKeys(t *testing.T, c debianCtl) {
 		c.expect("OK\n", "put", "list/"+k, k)
 	}
 	c.expect("list/a\na\nlist/b\nb\nlist/c\nc\n", "get", "--prefix", "list/")
-	c.expect("list/c\n\nlist/b\n\n", "get", "--prefix", "list/", "--order=DESCEND", "--sort-by=KEY", "--limit=2", "--keys-only")
+	c.expect(
+		"list/c\n\nlist/b\n\n",
+		"get",
+		"--prefix",
+		"list/",
+		"--order=DESCEND",
+		"--sort-by=KEY",
+		"--limit=2",
+		"--keys-only",
+	)
 	c.expect("list/b\nb\n", "get", "list/b", "list/c")
 	c.expect("list/b\nb\nlist/c\nc\nstdin\nfrom standard input\n", "get", "--from-key", "list/b")
 	c.expect("OK\nfoo\nbar\n", "put", "foo", "baz", "--prev-kv")
@@ -216,7 +225,9 @@ func debianKeys(t *testing.T, c debianCtl) {
 	if err := json.Unmarshal([]byte(c.run("get", "foo", "-w", "json")), &r); err != nil {
 		t.Fatal(err)
 	}
-	if kv := r.Kvs[0]; string(kv.Key) != "foo" || string(kv.Value) != "last" || kv.Version != 3 || kv.ModRevision != r.Header.Revision || r.Count != 1 {
+	if kv := r.Kvs[0]; string(kv.Key) != "foo" || string(kv.Value) != "last" || kv.Version != 3 ||
+		kv.ModRevision != r.Header.Revision ||
+		r.Count != 1 {
 		t.Errorf("get as JSON: %+v", r)
 	}
 	c.expect("foo\nbar\n", "get", "foo", "--rev", fmt.Sprint(r.Kvs[0].CreateRevision))
@@ -271,7 +282,16 @@ func debianWatch(t *testing.T, c debianCtl) {
 	}
 	w.interrupt()
 	// A command that runs for each event, with the event in its environment.
-	w = c.background("watch", "watched/old", "--rev", rev, "--", "sh", "-c", "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE")
+	w = c.background(
+		"watch",
+		"watched/old",
+		"--rev",
+		rev,
+		"--",
+		"sh",
+		"-c",
+		"echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE",
+	)
 	for _, wanted := range []string{"PUT", "watched/old", "before", `"PUT" "watched/old" "before"`} {
 		if got := w.line(ctx); got != wanted {
 			t.Fatalf("watch with a command printed %q, want %q", got, wanted)

@@ -151,9 +151,18 @@ func floodMalformed(t *testing.T, m *member) {
 		{0xff}, {0x0a, 0x05, 'a'}, {0x0a, 0xff, 0xff, 0xff, 0xff, 0x0f}, {0x0b}, []byte(strings.Repeat("\x13", 1000)),
 	}
 	methods := []string{
-		"/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put", "/etcdserverpb.KV/DeleteRange", "/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Compact",
-		"/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease/LeaseRevoke", "/etcdserverpb.Lease/LeaseTimeToLive",
-		"/etcdserverpb.Cluster/MemberAdd", "/etcdserverpb.Maintenance/Alarm", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign",
+		"/etcdserverpb.KV/Range",
+		"/etcdserverpb.KV/Put",
+		"/etcdserverpb.KV/DeleteRange",
+		"/etcdserverpb.KV/Txn",
+		"/etcdserverpb.KV/Compact",
+		"/etcdserverpb.Lease/LeaseGrant",
+		"/etcdserverpb.Lease/LeaseRevoke",
+		"/etcdserverpb.Lease/LeaseTimeToLive",
+		"/etcdserverpb.Cluster/MemberAdd",
+		"/etcdserverpb.Maintenance/Alarm",
+		"/v3lockpb.Lock/Lock",
+		"/v3electionpb.Election/Campaign",
 	}
 	parallel(len(bad)*len(methods), func(i int) {
 		method := methods[i%len(methods)]
@@ -169,7 +178,13 @@ func floodMalformed(t *testing.T, m *member) {
 	// Keys may have any bytes.
 	key := fields{}.text(1, "flood/\xff\xfe\x00")
 	must(rawCall(ctx, conn, "/etcdserverpb.KV/Put", key.text(2, "\xc3\x28")))(t)
-	if kv := field(t, must(rawCall(ctx, conn, "/etcdserverpb.KV/Range", key))(t), 2); string(field(t, kv, 5)) != "\xc3\x28" {
+	if kv := field(
+		t,
+		must(rawCall(ctx, conn, "/etcdserverpb.KV/Range", key))(t),
+		2,
+	); string(
+		field(t, kv, 5),
+	) != "\xc3\x28" {
 		t.Errorf("a key that is not UTF-8: %x", kv)
 	}
 	_, err = rawCall(ctx, conn, "/etcdserverpb.KV/Nothing", nil)
@@ -181,7 +196,16 @@ func floodMalformed(t *testing.T, m *member) {
 		// If a method has only one request, the client must half-close the stream: the server may
 		// wait for that.
 		single := method == "/etcdserverpb.KV/RangeStream"
-		s := must(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: !single}, method, grpc.ForceCodec(rawCodec{})))(t)
+		s := must(
+			conn.NewStream(
+				ctx,
+				&grpc.StreamDesc{ServerStreams: true, ClientStreams: !single},
+				method,
+				grpc.ForceCodec(rawCodec{}),
+			),
+		)(
+			t,
+		)
 		garbage := []byte{0xff, 0xff}
 		if err := s.SendMsg(&garbage); err != nil {
 			t.Fatal(err)
@@ -192,7 +216,15 @@ func floodMalformed(t *testing.T, m *member) {
 		}
 	}
 	// Invalid metadata.
-	odd := metadata.AppendToOutgoingContext(ctx, "token", strings.Repeat("x", 4000), "hasleader", "maybe", "client-api-version", "none")
+	odd := metadata.AppendToOutgoingContext(
+		ctx,
+		"token",
+		strings.Repeat("x", 4000),
+		"hasleader",
+		"maybe",
+		"client-api-version",
+		"none",
+	)
 	if _, err := rawCall(odd, conn, "/etcdserverpb.KV/Range", fields{}.text(1, "alive")); err != nil {
 		t.Errorf("odd metadata: %v", err)
 	}
@@ -208,7 +240,13 @@ func grpcCode(err error) codes.Code {
 
 // floodIdle opens connections that send nothing, or only the beginning of a request.
 func floodIdle(t *testing.T, m *member) {
-	starts := []string{"", "P", "PRI * HTTP/2.0\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "GET /health HTTP/1.1\r\nHost: x\r\n"}
+	starts := []string{
+		"",
+		"P",
+		"PRI * HTTP/2.0\r\n\r\n",
+		"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+		"GET /health HTTP/1.1\r\nHost: x\r\n",
+	}
 	var conns []net.Conn
 	for i := range 500 {
 		c := must(net.Dial("tcp", m.clientAddr))(t)
@@ -302,7 +340,11 @@ func floodSlowReader(t *testing.T, m *member) {
 	defer conn.Close()
 	request := []byte(fields{}.text(1, "flood/list/").text(2, "flood/list0"))
 	for range 10 {
-		s := must(conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/etcdserverpb.KV/Range", grpc.ForceCodec(rawCodec{})))(t)
+		s := must(
+			conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, "/etcdserverpb.KV/Range", grpc.ForceCodec(rawCodec{})),
+		)(
+			t,
+		)
 		if err := s.SendMsg(&request); err != nil {
 			t.Fatal(err)
 		}

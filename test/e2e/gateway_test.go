@@ -21,7 +21,11 @@ import (
 
 // recordGateway is an etcd with new data and the flags of identity(), whose answers are recorded as
 // the expected ones.
-var recordGateway = flag.String("record-gateway", "", "host:port of the client URL of an etcd to take the expected answers of the gateway from")
+var recordGateway = flag.String(
+	"record-gateway",
+	"",
+	"host:port of the client URL of an etcd to take the expected answers of the gateway from",
+)
 
 // identity returns flags that give every member the same IDs, which do not depend on its ports.
 func identity() []string {
@@ -182,7 +186,9 @@ var commonHeaders = map[string]string{
 var remaining = regexp.MustCompile(`"TTL":"5[4-9][0-9]"`)
 
 // measured matches numbers that depend on the storage of a member.
-var measured = regexp.MustCompile(`"(dbSize|dbSizeInUse|hash|raftIndex|raftAppliedIndex|remaining_bytes|blob)":("[^"]*"|[0-9]+)`)
+var measured = regexp.MustCompile(
+	`"(dbSize|dbSizeInUse|hash|raftIndex|raftAppliedIndex|remaining_bytes|blob)":("[^"]*"|[0-9]+)`,
+)
 
 // canonical removes differences between builds of the protobuf library, which are the number and
 // kind of spaces. It also removes differences between runs: either side may notice a timeout first.

@@ -55,7 +55,12 @@ func TestGatewaySwitchedOff(t *testing.T) {
 func TestGatewayAccess(t *testing.T) {
 	t.Parallel()
 	addr := freeAddr(t)
-	m := startMember(t, "--listen-client-http-urls=http://"+addr, "--host-whitelist=127.0.0.1,good.example", "--cors=http://app.example:80")
+	m := startMember(
+		t,
+		"--listen-client-http-urls=http://"+addr,
+		"--host-whitelist=127.0.0.1,good.example",
+		"--cors=http://app.example:80",
+	)
 	url := "http://" + addr + "/v3/kv/put"
 	put := `{"key":"YQ==","value":"Yg=="}`
 	for host, code := range map[string]int{"good.example": 200, "good.example:99": 200, "bad.example": 421} {
@@ -74,7 +79,10 @@ func TestGatewayAccess(t *testing.T) {
 		t.Errorf("the key that was written through the gateway: %v, %v", r, err)
 	}
 	_, metrics := gatewayGet(t, "http://"+addr+"/metrics")
-	if want := `grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 4`; !strings.Contains(metrics, want) {
+	if want := `grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 4`; !strings.Contains(
+		metrics,
+		want,
+	) {
 		t.Errorf("metrics lack %s", want)
 	}
 }
@@ -97,7 +105,11 @@ func gatewayGet(t *testing.T, url string) (int, string) {
 func TestGatewayStop(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	answer, err := http.Post(m.clientURL()+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"key":"YQ=="}}`))
+	answer, err := http.Post(
+		m.clientURL()+"/v3/watch",
+		"application/json",
+		strings.NewReader(`{"create_request":{"key":"YQ=="}}`),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -113,7 +125,11 @@ func TestGatewayStop(t *testing.T) {
 func TestGatewaySocket(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	c, _, err := websocket.DefaultDialer.DialContext(testContext(t), "ws"+strings.TrimPrefix(m.clientURL(), "http")+"/v3/watch", nil)
+	c, _, err := websocket.DefaultDialer.DialContext(
+		testContext(t),
+		"ws"+strings.TrimPrefix(m.clientURL(), "http")+"/v3/watch",
+		nil,
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +149,11 @@ func TestGatewaySocket(t *testing.T) {
 		t.Fatalf("created: %s", got)
 	}
 	for _, value := range []string{"Yg==", "Yw=="} {
-		if answer, body := gatewayPost(t, m.clientURL()+"/v3/kv/put", `{"key":"YQ==","value":"`+value+`"}`); answer.StatusCode != 200 {
+		if answer, body := gatewayPost(
+			t,
+			m.clientURL()+"/v3/kv/put",
+			`{"key":"YQ==","value":"`+value+`"}`,
+		); answer.StatusCode != 200 {
 			t.Fatalf("%s %s", answer.Status, body)
 		}
 		if got := next(); !strings.Contains(got, `"value":"`+value+`"`) {

@@ -404,7 +404,13 @@ func stateAt(ctx context.Context, t *testing.T, cli *clientv3.Client, rev int64)
 	}
 	state := map[string]event{}
 	for _, kv := range r.Kvs {
-		state[string(kv.Key)] = event{key: string(kv.Key), value: string(kv.Value), create: kv.CreateRevision, version: kv.Version, lease: kv.Lease}
+		state[string(kv.Key)] = event{
+			key:     string(kv.Key),
+			value:   string(kv.Value),
+			create:  kv.CreateRevision,
+			version: kv.Version,
+			lease:   kv.Lease,
+		}
 	}
 	return state
 }

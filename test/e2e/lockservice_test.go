@@ -70,7 +70,11 @@ func TestElectionService(t *testing.T) {
 
 	// The observer gets each leader.
 	observed := make(chan string, 10)
-	stream := must(m.conn().NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, service+"Observe", grpc.ForceCodec(rawCodec{})))(t)
+	stream := must(
+		m.conn().NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, service+"Observe", grpc.ForceCodec(rawCodec{})),
+	)(
+		t,
+	)
 	request := []byte(ask)
 	if err := stream.SendMsg(&request); err != nil {
 		t.Fatal(err)

@@ -72,12 +72,29 @@ func TestMembersWithOtherData(t *testing.T) {
 		if i == 2 {
 			file = wrong
 		}
-		cmd := exec.Command(filepath.Join(binDir, "etcdutl"), "snapshot", "restore", file, "--name", fmt.Sprintf("m%d", i), "--data-dir", m.dir,
-			"--initial-cluster", strings.Join(initial, ","), "--initial-advertise-peer-urls", "http://"+m.peerAddr)
+		cmd := exec.Command(
+			filepath.Join(binDir, "etcdutl"),
+			"snapshot",
+			"restore",
+			file,
+			"--name",
+			fmt.Sprintf("m%d", i),
+			"--data-dir",
+			m.dir,
+			"--initial-cluster",
+			strings.Join(initial, ","),
+			"--initial-advertise-peer-urls",
+			"http://"+m.peerAddr,
+		)
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
-		m.args = []string{fmt.Sprintf("--name=m%d", i), "--initial-cluster=" + strings.Join(initial, ","), "--corrupt-check-time=1s", "--feature-gates=InitialCorruptCheck=true"}
+		m.args = []string{
+			fmt.Sprintf("--name=m%d", i),
+			"--initial-cluster=" + strings.Join(initial, ","),
+			"--corrupt-check-time=1s",
+			"--feature-gates=InitialCorruptCheck=true",
+		}
 	}
 	members[0].launch()
 	members[1].launch()
@@ -133,8 +150,14 @@ func TestMembersWithOtherData(t *testing.T) {
 // the log of slow requests.
 func TestMaintenanceByItself(t *testing.T) {
 	t.Parallel()
-	members := startThree(t, "--auto-compaction-retention=1s", "--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=1s",
-		"--warning-unary-request-duration=1ns", "--warning-apply-duration=1ns")
+	members := startThree(
+		t,
+		"--auto-compaction-retention=1s",
+		"--feature-gates=CompactHashCheck=true",
+		"--compact-hash-check-time=1s",
+		"--warning-unary-request-duration=1ns",
+		"--warning-apply-duration=1ns",
+	)
 	ctx, c := testContext(t), members[0].client()
 	compacted := func() bool {
 		if _, err := c.Put(ctx, "key", "a-secret-value"); err != nil {

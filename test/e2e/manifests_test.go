@@ -56,7 +56,10 @@ func startCommand(t *testing.T, command []string, replace ...string) *process {
 		args[i] = replacer.Replace(a)
 	}
 	cmd := exec.Command(etcdBinary(), args...)
-	cmd.Env = append(cleanEnviron(), "ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379") // Kubernetes sets such variables for services
+	cmd.Env = append(
+		cleanEnviron(),
+		"ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379",
+	) // Kubernetes sets such variables for services
 	p := startProcess(t, cmd)
 	t.Cleanup(func() {
 		p.cmd.Process.Kill()

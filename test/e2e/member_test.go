@@ -190,7 +190,11 @@ func (m *member) dial() *clientv3.Client {
 		Endpoints: []string{m.clientURL()}, Logger: zap.NewNop(), DialTimeout: patience,
 		// The usual pauses between two connection attempts grow beyond the TTL of a short lease.
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1, MaxDelay: 100 * time.Millisecond},
+			Backoff: backoff.Config{
+				BaseDelay:  100 * time.Millisecond,
+				Multiplier: 1,
+				MaxDelay:   100 * time.Millisecond,
+			},
 			MinConnectTimeout: patience,
 		})},
 	})

@@ -190,7 +190,14 @@ func traffic(t *testing.T, members []*member) (lost samples) {
 	ok(err)
 	_, err = first.Delete(ctx, "k0")
 	ok(err)
-	_, err = first.Txn(ctx).If(clientv3.Compare(clientv3.Version("k1"), ">", 0)).Then(clientv3.OpPut("k1", "w"), clientv3.OpGet("k2")).Commit()
+	_, err = first.Txn(
+		ctx,
+	).If(
+		clientv3.Compare(clientv3.Version("k1"), ">", 0),
+	).Then(
+		clientv3.OpPut("k1", "w"),
+		clientv3.OpGet("k2"),
+	).Commit()
 	ok(err)
 	leases(ctx, t, first)
 	maintenance(ctx, t, members)
@@ -257,7 +264,10 @@ func maintenance(ctx context.Context, t *testing.T, members []*member) {
 		t.Fatal(err)
 	}
 	alarms := pb.NewMaintenanceClient(members[0].conn())
-	if _, err := alarms.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}); err != nil {
+	if _, err := alarms.Alarm(
+		ctx,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE},
+	); err != nil {
 		t.Fatal(err)
 	}
 	if s := members[0].metrics()["etcd_debugging_server_alarms"]; s.sum != 1 {
@@ -282,8 +292,16 @@ func changes(ctx context.Context, t *testing.T, members []*member) {
 		return members[0].metrics()["etcd_network_peer_sent_failures_total"].sum+members[1].metrics()["etcd_network_peer_sent_failures_total"].sum > 0
 	})
 	members[2].start()
-	eventually(t, "a snapshot arrives", func() bool { return members[2].metrics()["etcd_network_snapshot_receive_success"].sum > 0 })
-	eventually(t, "the alarm is shown", func() bool { return members[2].metrics()["etcd_debugging_server_alarms"].sum == 1 })
+	eventually(
+		t,
+		"a snapshot arrives",
+		func() bool { return members[2].metrics()["etcd_network_snapshot_receive_success"].sum > 0 },
+	)
+	eventually(
+		t,
+		"the alarm is shown",
+		func() bool { return members[2].metrics()["etcd_debugging_server_alarms"].sum == 1 },
+	)
 	status := func(m *member) *clientv3.StatusResponse {
 		st, err := c.Status(ctx, m.clientURL())
 		if err != nil {
@@ -307,7 +325,10 @@ func changes(ctx context.Context, t *testing.T, members []*member) {
 		t.Error("a voter was promoted")
 	}
 	alarms := pb.NewMaintenanceClient(members[0].conn())
-	if _, err := alarms.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE}); err != nil {
+	if _, err := alarms.Alarm(
+		ctx,
+		&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: 1, Alarm: pb.AlarmType_NOSPACE},
+	); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Put(ctx, "k", "still here"); err != nil {

@@ -83,7 +83,9 @@ func TestExitCodes(t *testing.T) {
 func TestVersion(t *testing.T) {
 	t.Parallel()
 	got := runEtcd(t, nil, "--version")
-	want := regexp.MustCompile(`^etcd Version: 3\.7\.5\nGit SHA: .+\nGo Version: go1\.\S+\nGo OS/Arch: ` + runtime.GOOS + "/" + runtime.GOARCH + `\nKeelson Version: 0\.\d+\.\d+\n$`)
+	want := regexp.MustCompile(
+		`^etcd Version: 3\.7\.5\nGit SHA: .+\nGo Version: go1\.\S+\nGo OS/Arch: ` + runtime.GOOS + "/" + runtime.GOARCH + `\nKeelson Version: 0\.\d+\.\d+\n$`,
+	)
 	if got.code != 0 || !want.MatchString(got.stdout) || got.stderr != "" {
 		t.Errorf("--version: %+v", got)
 	}
@@ -136,7 +138,10 @@ func TestPages(t *testing.T) {
 		}
 	}
 	var vars map[string]json.RawMessage
-	if _, body := m.get("/debug/vars"); json.Unmarshal([]byte(body), &vars) != nil || vars["memstats"] == nil || vars["cmdline"] == nil {
+	if _, body := m.get(
+		"/debug/vars",
+	); json.Unmarshal([]byte(body), &vars) != nil || vars["memstats"] == nil ||
+		vars["cmdline"] == nil {
 		t.Errorf("/debug/vars: %.300s", body)
 	}
 }
@@ -148,7 +153,8 @@ func TestSecondProcess(t *testing.T) {
 	second := newMember(t, m.dir)
 	second.launch()
 	second.awaitExit()
-	if code := second.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(second.log.all(), "in use by another process") {
+	if code := second.cmd.ProcessState.ExitCode(); code != 1 ||
+		!strings.Contains(second.log.all(), "in use by another process") {
 		t.Errorf("a second process on the same data ended with %v:\n%s", second.cmd.ProcessState, second.log.tail(10))
 	}
 	must(m.client().Put(testContext(t), "first", "lives"))(t)
@@ -165,7 +171,8 @@ func TestTakenPort(t *testing.T) {
 	second.clientAddr = m.clientAddr
 	second.launch()
 	second.awaitExit()
-	if code := second.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(second.log.all(), m.clientAddr+": bind: address already in use") {
+	if code := second.cmd.ProcessState.ExitCode(); code != 1 ||
+		!strings.Contains(second.log.all(), m.clientAddr+": bind: address already in use") {
 		t.Errorf("a second process on the same port ended with %v:\n%s", second.cmd.ProcessState, second.log.tail(10))
 	}
 }
@@ -207,7 +214,8 @@ func TestUnusableDataDir(t *testing.T) {
 		m.launch()
 		m.awaitExit()
 		said := m.log.all()
-		if code := m.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(said, reason) || !strings.Contains(said, dir) {
+		if code := m.cmd.ProcessState.ExitCode(); code != 1 || !strings.Contains(said, reason) ||
+			!strings.Contains(said, dir) {
 			t.Errorf("data directory %s: %v, want exit code 1 and %q:\n%s", dir, m.cmd.ProcessState, reason, m.log.tail(10))
 		}
 	}
@@ -231,7 +239,8 @@ func TestSignals(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.awaitExit()
-	if status, ok := m.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() || status.Signal() != syscall.SIGINT {
+	if status, ok := m.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
+		status.Signal() != syscall.SIGINT {
 		t.Errorf("after SIGINT the process ended with %v", m.cmd.ProcessState)
 	}
 }
@@ -314,7 +323,12 @@ func TestConfigurationFile(t *testing.T) {
 func TestEnvironment(t *testing.T) {
 	t.Parallel()
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
-	m.env = []string{"ETCD_NAME=default", "ETCD_SNAPSHOT_COUNT=78", "ETCD_ON_K8S=yes", "ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379"}
+	m.env = []string{
+		"ETCD_NAME=default",
+		"ETCD_SNAPSHOT_COUNT=78",
+		"ETCD_ON_K8S=yes",
+		"ETCD_PORT_2379_TCP=tcp://10.0.0.1:2379",
+	}
 	m.start()
 	log := m.log.all()
 	for _, want := range []string{`"snapshot-count":78,`, `recognized and used environment variable`, `"unrecognized environment variable","environment-variable":"ETCD_ON_K8S=yes"`} {

@@ -36,9 +36,19 @@ func TestDisasterDay(t *testing.T) {
 		return name
 	}
 	own, other := must(age.GenerateX25519Identity())(t), must(age.GenerateX25519Identity())(t)
-	playScript(t, "disaster-day.txt",
-		"ETCDCTL_CACERT="+ca.caFile, "ETCDCTL_CERT="+certs.certFile, "ETCDCTL_KEY="+certs.keyFile,
-		"RECIPIENTS="+file("recipients", own.Recipient().String()), "IDENTITY="+file("identity", own.String()), "OTHER="+file("other", other.String()))
+	playScript(
+		t,
+		"disaster-day.txt",
+		"ETCDCTL_CACERT="+ca.caFile,
+		"ETCDCTL_CERT="+certs.certFile,
+		"ETCDCTL_KEY="+certs.keyFile,
+		"RECIPIENTS="+file(
+			"recipients",
+			own.Recipient().String(),
+		),
+		"IDENTITY="+file("identity", own.String()),
+		"OTHER="+file("other", other.String()),
+	)
 }
 
 // TestDivergence: the process of a member that differs stops serving, repairs it and serves again.

@@ -25,7 +25,14 @@ func TestPrometheus(t *testing.T) {
 		return
 	}
 	files := must(filepath.Abs(filepath.Join(repoRoot, "packaging", "monitoring")))(t)
-	check := exec.CommandContext(testContext(t), "promtool", "test", "rules", "alerts_test.yaml", "backup-alerts_test.yaml")
+	check := exec.CommandContext(
+		testContext(t),
+		"promtool",
+		"test",
+		"rules",
+		"alerts_test.yaml",
+		"backup-alerts_test.yaml",
+	)
 	check.Dir = files
 	if out, err := check.CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
@@ -43,7 +50,12 @@ func TestPrometheus(t *testing.T) {
 	if err := os.WriteFile(dir+"/prometheus.yaml", []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	server := exec.Command("prometheus", "--config.file="+dir+"/prometheus.yaml", "--storage.tsdb.path="+dir+"/data", "--web.listen-address="+addr)
+	server := exec.Command(
+		"prometheus",
+		"--config.file="+dir+"/prometheus.yaml",
+		"--storage.tsdb.path="+dir+"/data",
+		"--web.listen-address="+addr,
+	)
 	log := newLogTail()
 	server.Stdout, server.Stderr, server.SysProcAttr = log, log, dieWithParent()
 	if err := server.Start(); err != nil {
@@ -65,7 +77,11 @@ func TestPrometheus(t *testing.T) {
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	if err := json.Unmarshal(must(os.ReadFile(files+"/dashboard.json"))(t), &dashboard); err != nil || len(dashboard.Panels) == 0 {
+	if err := json.Unmarshal(
+		must(os.ReadFile(files+"/dashboard.json"))(t),
+		&dashboard,
+	); err != nil ||
+		len(dashboard.Panels) == 0 {
 		t.Fatalf("%d panels, %v", len(dashboard.Panels), err)
 	}
 	for _, panel := range dashboard.Panels {

@@ -33,7 +33,8 @@ func startLoggedProxy(t *testing.T, args ...string) (addr string, log *logTail) 
 	t.Helper()
 	addr = freeAddr(t)
 	args = append(args, "--listen-addr="+addr)
-	if args[0] == "grpc-proxy" && !slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "--advertise-client-url") }) {
+	if args[0] == "grpc-proxy" &&
+		!slices.ContainsFunc(args, func(a string) bool { return strings.HasPrefix(a, "--advertise-client-url") }) {
 		args = append(args, "--advertise-client-url="+addr)
 	}
 	cmd := exec.Command(etcdBinary(), args...)
@@ -88,7 +89,10 @@ func TestGRPCProxyKeys(t *testing.T) {
 	c, direct, ctx := clientOf(t, addr), m.client(), testContext(t)
 
 	txn, err := c.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision("a"), "=", 0)).
-		Then(clientv3.OpPut("a", "1"), clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("b", "2"), clientv3.OpGet("a")}, nil)).Commit()
+		Then(
+			clientv3.OpPut("a", "1"),
+			clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("b", "2"), clientv3.OpGet("a")}, nil),
+		).Commit()
 	if err != nil || !txn.Succeeded {
 		t.Fatal(txn, err)
 	}
@@ -108,7 +112,12 @@ func TestGRPCProxyKeys(t *testing.T) {
 			}
 		}
 	}
-	if d, err := c.Delete(ctx, "b", clientv3.WithPrevKV()); err != nil || d.Deleted != 1 || string(d.PrevKvs[0].Key) != "b" {
+	if d, err := c.Delete(
+		ctx,
+		"b",
+		clientv3.WithPrevKV(),
+	); err != nil || d.Deleted != 1 ||
+		string(d.PrevKvs[0].Key) != "b" {
 		t.Errorf("delete: %v, %v", d, err)
 	}
 	_, metrics := gatewayGet(t, "http://"+addr+"/proxy/metrics")
@@ -234,7 +243,13 @@ func TestGRPCProxyWatches(t *testing.T) {
 			m.restart()
 		}
 		eventually(t, "a put succeeds", func() bool {
-			_, err := c.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(fmt.Sprint("w/", i)), "=", 0)).Then(clientv3.OpPut(fmt.Sprint("w/", i), "x")).Commit()
+			_, err := c.Txn(
+				ctx,
+			).If(
+				clientv3.Compare(clientv3.CreateRevision(fmt.Sprint("w/", i)), "=", 0),
+			).Then(
+				clientv3.OpPut(fmt.Sprint("w/", i), "x"),
+			).Commit()
 			return err == nil
 		})
 	}
@@ -262,7 +277,14 @@ func TestGRPCProxyWatches(t *testing.T) {
 func TestGRPCProxyLeases(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
-	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--resolver-prefix=proxies", "--resolver-ttl=5")
+	addr := startProxy(
+		t,
+		"grpc-proxy",
+		"start",
+		"--endpoints="+m.clientAddr,
+		"--resolver-prefix=proxies",
+		"--resolver-ttl=5",
+	)
 	c, ctx := clientOf(t, addr), testContext(t)
 
 	session, err := concurrency.NewSession(c, concurrency.WithTTL(3))

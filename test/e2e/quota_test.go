@@ -50,7 +50,10 @@ func TestQuota(t *testing.T) {
 	if len(list) != 1 || list[0].Alarm != pb.AlarmType_NOSPACE {
 		t.Errorf("alarms: %v", list)
 	}
-	if code, body := m.get("/health"); code != http.StatusServiceUnavailable || body != `{"health":"false","reason":"ALARM NOSPACE"}`+"\n" {
+	if code, body := m.get(
+		"/health",
+	); code != http.StatusServiceUnavailable ||
+		body != `{"health":"false","reason":"ALARM NOSPACE"}`+"\n" {
 		t.Errorf("/health: %d %q", code, body)
 	}
 	if code, _ := m.get("/readyz"); code != http.StatusOK {
@@ -66,14 +69,25 @@ func TestQuota(t *testing.T) {
 	if d := must(cli.Delete(ctx, "victim"))(t); d.Deleted != 1 {
 		t.Errorf("delete: %v", d)
 	}
-	if x := must(cli.Txn(ctx).Then(clientv3.OpDelete("victim"), clientv3.OpGet("big")).Commit())(t); len(x.Responses[1].GetResponseRange().Kvs) != 1 {
+	if x := must(
+		cli.Txn(ctx).Then(clientv3.OpDelete("victim"), clientv3.OpGet("big")).Commit(),
+	)(
+		t,
+	); len(
+		x.Responses[1].GetResponseRange().Kvs,
+	) != 1 {
 		t.Errorf("txn without puts: %v", x)
 	}
 	must(cli.KeepAliveOnce(ctx, lease))(t)
 	r := must(cli.Revoke(ctx, lease))(t)
 	must(cli.Compact(ctx, r.Header.Revision, clientv3.WithCompactPhysical()))(t)
 	must(cli.Defragment(ctx, m.clientURL()))(t)
-	if s := must(cli.Status(ctx, m.clientURL()))(t); s.DbSize > 2_000_000 || len(s.Errors) != 1 || !strings.Contains(s.Errors[0], "NOSPACE") {
+	if s := must(
+		cli.Status(ctx, m.clientURL()),
+	)(
+		t,
+	); s.DbSize > 2_000_000 || len(s.Errors) != 1 ||
+		!strings.Contains(s.Errors[0], "NOSPACE") {
 		t.Errorf("after compaction and defragmentation: %d bytes, errors %q", s.DbSize, s.Errors)
 	}
 	refused("not disarmed")

@@ -98,7 +98,12 @@ func discover(ctx context.Context, t *testing.T, m *member) *discovery {
 	for _, kv := range r.Kvs {
 		d.addrs[string(kv.Key)] = string(kv.Value)
 	}
-	d.watch = cli.Watch(clientv3.WithRequireLeader(ctx), "services/web/", clientv3.WithPrefix(), clientv3.WithRev(r.Header.Revision+1))
+	d.watch = cli.Watch(
+		clientv3.WithRequireLeader(ctx),
+		"services/web/",
+		clientv3.WithPrefix(),
+		clientv3.WithRev(r.Header.Revision+1),
+	)
 	return d
 }
 

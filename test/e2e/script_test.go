@@ -165,7 +165,8 @@ func (s *script) server(where, verb, rest string) {
 			s.t.Fatalf("%s: %v", where, err)
 		}
 		s.awaitEnd(where, p)
-		if status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() || status.Signal() != syscall.SIGTERM {
+		if status, ok := p.cmd.ProcessState.Sys().(syscall.WaitStatus); !ok || !status.Signaled() ||
+			status.Signal() != syscall.SIGTERM {
 			s.t.Fatalf("%s: it ended with %v\n%s", where, p.cmd.ProcessState, p.log.tail(20))
 		}
 	case "start":
@@ -298,7 +299,11 @@ func (s *script) client(urls string) *clientv3.Client {
 	s.t.Helper()
 	cfg := clientv3.Config{Endpoints: strings.Split(urls, ","), Logger: zap.NewNop(), DialTimeout: patience}
 	if strings.HasPrefix(urls, "https:") {
-		files := transport.TLSInfo{TrustedCAFile: s.expand("$ETCDCTL_CACERT"), CertFile: s.expand("$ETCDCTL_CERT"), KeyFile: s.expand("$ETCDCTL_KEY")}
+		files := transport.TLSInfo{
+			TrustedCAFile: s.expand("$ETCDCTL_CACERT"),
+			CertFile:      s.expand("$ETCDCTL_CERT"),
+			KeyFile:       s.expand("$ETCDCTL_KEY"),
+		}
 		cfg.TLS = must(files.ClientConfig())(s.t)
 	}
 	return must(clientv3.New(cfg))(s.t)

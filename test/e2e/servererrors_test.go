@@ -36,7 +36,14 @@ func TestServerErrors(t *testing.T) {
 			line, command := line, command
 			s.ports = map[string]string{"127.0.0.1:9": "127.0.0.1:9"}
 			run := s.translate(strings.ReplaceAll(command, "$PORTS", ports))
-			want := strings.NewReplacer("127.0.0.1:1 ", s.ports["127.0.0.1:1"]+" ", "$TAKEN", taken.Addr().String()).Replace(line + " ")
+			want := strings.NewReplacer(
+				"127.0.0.1:1 ",
+				s.ports["127.0.0.1:1"]+" ",
+				"$TAKEN",
+				taken.Addr().String(),
+			).Replace(
+				line + " ",
+			)
 			s.home = t.TempDir()
 			t.Run(fmt.Sprintf("line %d", i+1), func(t *testing.T) {
 				if got := s.refusal(t, run); !matches(strings.TrimSpace(want), got) {

@@ -82,9 +82,16 @@ func TestTLSCluster(t *testing.T) {
 	members := startSecure(t, 3, func(name string) []string {
 		server, peer, dialer := ca.issue(name), peerCA.issue(name), peerCA.issue(name+"-dials")
 		return []string{
-			"--cert-file=" + server.certFile, "--key-file=" + server.keyFile, "--client-cert-auth", "--trusted-ca-file=" + ca.caFile,
-			"--peer-cert-file=" + peer.certFile, "--peer-key-file=" + peer.keyFile, "--peer-client-cert-auth", "--peer-trusted-ca-file=" + peerCA.caFile,
-			"--peer-client-cert-file=" + dialer.certFile, "--peer-client-key-file=" + dialer.keyFile,
+			"--cert-file=" + server.certFile,
+			"--key-file=" + server.keyFile,
+			"--client-cert-auth",
+			"--trusted-ca-file=" + ca.caFile,
+			"--peer-cert-file=" + peer.certFile,
+			"--peer-key-file=" + peer.keyFile,
+			"--peer-client-cert-auth",
+			"--peer-trusted-ca-file=" + peerCA.caFile,
+			"--peer-client-cert-file=" + dialer.certFile,
+			"--peer-client-key-file=" + dialer.keyFile,
 		}
 	})
 	alice := ca.issue("alice")
@@ -187,7 +194,12 @@ func TestTLSCluster(t *testing.T) {
 		_ = m.cmd.Process.Kill()
 		<-m.exited
 		args := m.cmd.Args
-		launchSecure(t, m, strings.TrimPrefix(args[2], "--data-dir="), strings.TrimPrefix(args[3], "--initial-cluster="), args[8:]...)
+		launchSecure(
+			t,
+			m,
+			strings.TrimPrefix(args[2], "--data-dir="),
+			strings.TrimPrefix(args[3], "--initial-cluster="),
+			args[8:]...)
 		want(secureClient(t, m, ca.client(alice)), "4")
 	})
 }
@@ -247,7 +259,9 @@ func TestAutoTLS(t *testing.T) {
 	if strings.Contains(m.log.all(), "automatically generate certificates") {
 		t.Error("the certificates were made again")
 	}
-	plain, err := clientv3.New(clientv3.Config{Endpoints: []string{"http://" + m.clientAddr}, Logger: zap.NewNop(), DialTimeout: patience})
+	plain, err := clientv3.New(
+		clientv3.Config{Endpoints: []string{"http://" + m.clientAddr}, Logger: zap.NewNop(), DialTimeout: patience},
+	)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,12 @@ func startCollector(t *testing.T) (c *collector, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c = &collector{names: map[string]string{}, parents: map[string]string{}, traces: map[string]string{}, services: map[string]bool{}}
+	c = &collector{
+		names:    map[string]string{},
+		parents:  map[string]string{},
+		traces:   map[string]string{},
+		services: map[string]bool{},
+	}
 	s := grpc.NewServer()
 	collectorpb.RegisterTraceServiceServer(s, c)
 	go s.Serve(l)
@@ -38,7 +43,10 @@ func startCollector(t *testing.T) (c *collector, address string) {
 	return c, l.Addr().String()
 }
 
-func (c *collector) Export(_ context.Context, r *collectorpb.ExportTraceServiceRequest) (*collectorpb.ExportTraceServiceResponse, error) {
+func (c *collector) Export(
+	_ context.Context,
+	r *collectorpb.ExportTraceServiceRequest,
+) (*collectorpb.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, from := range r.ResourceSpans {
@@ -137,7 +145,12 @@ func TestTracing(t *testing.T) {
 // TestTracingWithoutCollector: a member serves and stops also if the collector cannot be reached.
 func TestTracingWithoutCollector(t *testing.T) {
 	t.Parallel()
-	m := startMember(t, "--enable-distributed-tracing", "--distributed-tracing-address="+freeAddr(t), "--distributed-tracing-sampling-rate=1000000")
+	m := startMember(
+		t,
+		"--enable-distributed-tracing",
+		"--distributed-tracing-address="+freeAddr(t),
+		"--distributed-tracing-sampling-rate=1000000",
+	)
 	cli := m.client()
 	for range 100 {
 		if _, err := cli.Put(context.Background(), "k", "v"); err != nil {

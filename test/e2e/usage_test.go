@@ -71,8 +71,17 @@ func TestUsageInTrouble(t *testing.T) {
 		m.inspect("slow", "app/a")
 	}
 
-	learner := newMember(t, filepath.Join(t.TempDir(), "data"), allSlow, "--name=learner", "--initial-cluster-state=existing")
-	learner.args = append(learner.args, fmt.Sprintf("--initial-cluster=default=http://%s,learner=http://%s", m.peerAddr, learner.peerAddr))
+	learner := newMember(
+		t,
+		filepath.Join(t.TempDir(), "data"),
+		allSlow,
+		"--name=learner",
+		"--initial-cluster-state=existing",
+	)
+	learner.args = append(
+		learner.args,
+		fmt.Sprintf("--initial-cluster=default=http://%s,learner=http://%s", m.peerAddr, learner.peerAddr),
+	)
 	added, err := c.MemberAddAsLearner(ctx, []string{"http://" + learner.peerAddr})
 	ok(added, err)
 	learner.start()
@@ -81,7 +90,14 @@ func TestUsageInTrouble(t *testing.T) {
 
 	ctx = testContext(t)
 	for _, alarm := range []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT} {
-		ok(pb.NewMaintenanceClient(m.conn()).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: added.Header.MemberId, Alarm: alarm}))
+		ok(
+			pb.NewMaintenanceClient(
+				m.conn(),
+			).Alarm(
+				ctx,
+				&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: added.Header.MemberId, Alarm: alarm},
+			),
+		)
 	}
 	answers(m)
 
@@ -138,7 +154,12 @@ func TestTopOfLists(t *testing.T) {
 	for _, option := range []clientv3.OpOption{clientv3.WithLimit(500), clientv3.WithCountOnly(), clientv3.WithLimit(0)} {
 		ok(c.Get(ctx, "app/", clientv3.WithPrefix(), option))
 	}
-	stream, err := pb.NewKVClient(m.conn()).RangeStream(ctx, &pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app0")})
+	stream, err := pb.NewKVClient(
+		m.conn(),
+	).RangeStream(
+		ctx,
+		&pb.RangeRequest{Key: []byte("app/"), RangeEnd: []byte("app0")},
+	)
 	for err == nil {
 		_, err = stream.Recv()
 	}
@@ -177,7 +198,8 @@ func TestLogKeys(t *testing.T) {
 		}
 		m.terminate()
 		log := m.log.all()
-		if strings.Contains(slow, key) != shown || strings.Contains(log, key) != shown || !strings.Contains(log, "failed to apply request") {
+		if strings.Contains(slow, key) != shown || strings.Contains(log, key) != shown ||
+			!strings.Contains(log, "failed to apply request") {
 			t.Errorf("--log-keys=%v:\n%s\n%s", shown, slow, log)
 		}
 	}

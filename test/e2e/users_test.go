@@ -128,7 +128,19 @@ func TestUsersOfProxy(t *testing.T) {
 	enableAuth(t, m.client())
 	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)
 	ctx := testContext(t)
-	ann := must(clientv3.New(clientv3.Config{Endpoints: []string{addr}, Logger: zap.NewNop(), DialTimeout: patience, Username: "ann", Password: "a"}))(t)
+	ann := must(
+		clientv3.New(
+			clientv3.Config{
+				Endpoints:   []string{addr},
+				Logger:      zap.NewNop(),
+				DialTimeout: patience,
+				Username:    "ann",
+				Password:    "a",
+			},
+		),
+	)(
+		t,
+	)
 	t.Cleanup(func() { ann.Close() })
 	must(ann.Put(ctx, "ann/1", "v"))(t)
 	for range 2 {
@@ -158,7 +170,16 @@ func TestUsersOfGateway(t *testing.T) {
 		{"", "YW5uLzE=", http.StatusBadRequest, `{"code":3,"message":"etcdserver: user name is empty"}`},
 		{"nonsense", "YW5uLzE=", http.StatusUnauthorized, `{"code":16,"message":"etcdserver: invalid auth token"}`},
 	} {
-		req := must(http.NewRequestWithContext(testContext(t), http.MethodPost, m.clientURL()+"/v3/kv/range", bytes.NewBufferString(`{"key":"`+row.key+`"}`)))(t)
+		req := must(
+			http.NewRequestWithContext(
+				testContext(t),
+				http.MethodPost,
+				m.clientURL()+"/v3/kv/range",
+				bytes.NewBufferString(`{"key":"`+row.key+`"}`),
+			),
+		)(
+			t,
+		)
 		if row.token != "" {
 			req.Header.Set("Authorization", row.token)
 		}
@@ -216,8 +237,14 @@ func TestUsersByCertificate(t *testing.T) {
 	ca := newAuthority(t, "clients")
 	server := ca.issue("server")
 	members := startSecure(t, 1, func(string) []string {
-		return []string{"--cert-file=" + server.certFile, "--key-file=" + server.keyFile, "--client-cert-auth", "--trusted-ca-file=" + ca.caFile,
-			"--peer-auto-tls", "--bcrypt-cost=4"}
+		return []string{
+			"--cert-file=" + server.certFile,
+			"--key-file=" + server.keyFile,
+			"--client-cert-auth",
+			"--trusted-ca-file=" + ca.caFile,
+			"--peer-auto-tls",
+			"--bcrypt-cost=4",
+		}
 	})
 	ctx := testContext(t)
 	client := func(name string) *clientv3.Client { return secureClient(t, members[0], ca.client(ca.issue(name))) }
@@ -234,11 +261,20 @@ func TestUsersByCertificate(t *testing.T) {
 	}
 	for _, h2 := range []bool{false, true} {
 		web := http.Client{Transport: &http.Transport{TLSClientConfig: ca.client(ca.issue("ann")), ForceAttemptHTTP2: h2}}
-		r := must(web.Post("https://"+members[0].clientAddr+"/v3/kv/range", "application/json", strings.NewReader(`{"key":"YW5uLzE="}`)))(t)
+		r := must(
+			web.Post(
+				"https://"+members[0].clientAddr+"/v3/kv/range",
+				"application/json",
+				strings.NewReader(`{"key":"YW5uLzE="}`),
+			),
+		)(
+			t,
+		)
 		body := string(must(io.ReadAll(r.Body))(t))
 		r.Body.Close()
 		web.CloseIdleConnections()
-		if r.StatusCode != http.StatusBadRequest || !strings.HasPrefix(body, "CommonName of client sending a request against gateway will be ignored") {
+		if r.StatusCode != http.StatusBadRequest ||
+			!strings.HasPrefix(body, "CommonName of client sending a request against gateway will be ignored") {
 			t.Errorf("HTTP/%d to the gateway: %d %s", r.ProtoMajor, r.StatusCode, body)
 		}
 	}

@@ -101,5 +101,10 @@ func (w *writer) stop(t *testing.T) {
 			t.Fatalf("%s was acknowledged and is not there", want)
 		}
 	}
-	t.Logf("%d writes, %d tried again, longest time without one %v", w.written, w.retried, w.longest.Round(time.Millisecond))
+	t.Logf(
+		"%d writes, %d tried again, longest time without one %v",
+		w.written,
+		w.retried,
+		w.longest.Round(time.Millisecond),
+	)
 }

@@ -88,7 +88,14 @@ func run(ctx context.Context) error {
 		fmt.Fprintf(w, "%s\t%s\t%v\t%s\n", result, b.name, took, strings.SplitN(by, "\n", 2)[0])
 	}
 	w.Flush()
-	fmt.Printf("\n%s\n%d bugs: %d caught, %d missed, %d stale\n", table, len(bugs), count[caught], count[missed], count[stale])
+	fmt.Printf(
+		"\n%s\n%d bugs: %d caught, %d missed, %d stale\n",
+		table,
+		len(bugs),
+		count[caught],
+		count[missed],
+		count[stale],
+	)
 	switch {
 	case count[stale] > 0:
 		return errors.New("stale bugs no longer fit the code: correct their lines, see docs/mutants.md")
@@ -202,7 +209,11 @@ func (t *tree) command(ctx context.Context, args ...string) (string, error) {
 // isSlow reports whether go test reached its timeout only because the machine is busy: then the
 // running test had just started.
 func isSlow(out string, limit time.Duration) bool {
-	running := regexp.MustCompile(`panic: test timed out after .*\n\s*running tests:\n\s*\S+ \((\S+)\)`).FindStringSubmatch(out)
+	running := regexp.MustCompile(
+		`panic: test timed out after .*\n\s*running tests:\n\s*\S+ \((\S+)\)`,
+	).FindStringSubmatch(
+		out,
+	)
 	if running == nil {
 		return false
 	}

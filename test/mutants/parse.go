@@ -81,7 +81,11 @@ func parse(name, text string) (all []*bug, err error) {
 		case strings.HasPrefix(line, "+++ "):
 			end()
 			file = strings.TrimPrefix(strings.TrimPrefix(line, "+++ "), "b/")
-		case strings.HasPrefix(line, "--- "), strings.HasPrefix(line, "diff "), strings.HasPrefix(line, "index "), strings.HasPrefix(line, "@@"), line == "":
+		case strings.HasPrefix(line, "--- "),
+			strings.HasPrefix(line, "diff "),
+			strings.HasPrefix(line, "index "),
+			strings.HasPrefix(line, "@@"),
+			line == "":
 			end()
 		case file != "" && strings.ContainsAny(line[:1], " -+"):
 			if open == nil {

@@ -36,7 +36,8 @@ func TestParseAndApply(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(bugs) != 2 || len(bugs[0].tests) != 2 || bugs[0].tests[0][2] != "TestA" || bugs[0].breaks != "two places in one file" {
+	if len(bugs) != 2 || len(bugs[0].tests) != 2 || bugs[0].tests[0][2] != "TestA" ||
+		bugs[0].breaks != "two places in one file" {
 		t.Fatalf("%+v", bugs)
 	}
 	dir := t.TempDir()

@@ -135,7 +135,8 @@ func (s *scene) compact(revision int64) {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		l := s.c.leader()
-		return l != nil && l.carry(ctx, identity{}, &pb.CompactionRequest{Revision: revision, Physical: true}, &pb.CompactionResponse{}) == nil
+		return l != nil &&
+			l.carry(ctx, identity{}, &pb.CompactionRequest{Revision: revision, Physical: true}, &pb.CompactionResponse{}) == nil
 	})
 }
 
@@ -219,7 +220,10 @@ func TestBackupsGoOn(t *testing.T) {
 		}
 		passTime(context.Background(), 5*time.Minute)
 		st, now := s.backupStatus(), clock.Real{}.Now()
-		if age := now.Sub(time.UnixMilli(st.LogUnixMs)); age > 12*time.Second || st.LogRevision != revision || st.Error != "" || st.EqualMembers+int32(len(st.Verified)) == 0 {
+		if age := now.Sub(
+			time.UnixMilli(st.LogUnixMs),
+		); age > 12*time.Second || st.LogRevision != revision || st.Error != "" ||
+			st.EqualMembers+int32(len(st.Verified)) == 0 {
 			t.Errorf("five minutes without writes, the last look was %v ago: %v", age, st)
 		}
 	})

@@ -263,7 +263,9 @@ func (c *clientCall) await(id uint64) ([]byte, error) {
 }
 
 // inFrame returns the method with the response as bytes instead of a frame.
-func inFrame[Q any](method func(context.Context, Q) (*wire.Frame, caller.RangeSource, error)) func(context.Context, Q) ([]byte, error) {
+func inFrame[Q any](
+	method func(context.Context, Q) (*wire.Frame, caller.RangeSource, error),
+) func(context.Context, Q) ([]byte, error) {
 	return func(ctx context.Context, q Q) ([]byte, error) {
 		f, err := caller.Whole(method(ctx, q))
 		if err != nil {
@@ -275,7 +277,9 @@ func inFrame[Q any](method func(context.Context, Q) (*wire.Frame, caller.RangeSo
 }
 
 // encoded returns the method with an encoded response.
-func encoded[Q any, A proto.Message](method func(context.Context, Q) (A, error)) func(context.Context, Q) ([]byte, error) {
+func encoded[Q any, A proto.Message](
+	method func(context.Context, Q) (A, error),
+) func(context.Context, Q) ([]byte, error) {
 	return func(ctx context.Context, q Q) ([]byte, error) {
 		a, err := method(ctx, q)
 		if err != nil {

@@ -160,11 +160,26 @@ func (k *client) doAt(b *box, op *witness.Operation) {
 	op.Return = k.load.c.now()
 	op.Life, op.Outcome = number, witness.OK
 	if err != nil {
-		*op = witness.Operation{Client: op.Client, Member: op.Member, Life: number, Kind: op.Kind, Serializable: op.Serializable,
-			Call: op.Call, Return: op.Return, If: op.If, Then: op.Then, Else: op.Else, Lease: op.Lease, TTL: op.TTL,
-			Outcome: witness.Unknown, Code: codeOf(err).String(), Error: err.Error()}
+		*op = witness.Operation{
+			Client:       op.Client,
+			Member:       op.Member,
+			Life:         number,
+			Kind:         op.Kind,
+			Serializable: op.Serializable,
+			Call:         op.Call,
+			Return:       op.Return,
+			If:           op.If,
+			Then:         op.Then,
+			Else:         op.Else,
+			Lease:        op.Lease,
+			TTL:          op.TTL,
+			Outcome:      witness.Unknown,
+			Code:         codeOf(err).String(),
+			Error:        err.Error(),
+		}
 		// A lease that is refused because of permissions may exist.
-		if errors.Is(err, errs.ErrLeaseNotFound) || (errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
+		if errors.Is(err, errs.ErrLeaseNotFound) ||
+			(errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
 			op.Outcome = witness.Refused
 		}
 	}
@@ -246,7 +261,12 @@ func (k *client) send(ctx context.Context, l *life, op *witness.Operation) error
 	case witness.Get:
 		var r pb.RangeResponse
 		serializable := op.Serializable || l.box.c.planted == readsWithoutRound
-		if err := l.carry(ctx, k.as, &pb.RangeRequest{Key: []byte(op.Then[0].Key), Serializable: serializable}, &r); err != nil {
+		if err := l.carry(
+			ctx,
+			k.as,
+			&pb.RangeRequest{Key: []byte(op.Then[0].Key), Serializable: serializable},
+			&r,
+		); err != nil {
 			return err
 		}
 		op.Revision, op.Results = r.Header.Revision, []witness.Result{{KV: first(r.Kvs)}}
@@ -327,5 +347,11 @@ func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
 	if kv == nil {
 		return nil
 	}
-	return &witness.Pair{Value: witness.Digest(kv.Value), Create: kv.CreateRevision, Mod: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+	return &witness.Pair{
+		Value:   witness.Digest(kv.Value),
+		Create:  kv.CreateRevision,
+		Mod:     kv.ModRevision,
+		Version: kv.Version,
+		Lease:   kv.Lease,
+	}
 }

@@ -47,8 +47,13 @@ type cluster struct {
 
 func newCluster(seed uint64, members int, planted plant) *cluster {
 	c := &cluster{
-		seed: seed, planted: planted, rng: rand.New(rand.NewPCG(seed, 3)), net: newNetwork(seed), chaos: newChaos(seed, planted),
-		journal: newJournal(), start: clock.Real{}.Now(),
+		seed:    seed,
+		planted: planted,
+		rng:     rand.New(rand.NewPCG(seed, 3)),
+		net:     newNetwork(seed),
+		chaos:   newChaos(seed, planted),
+		journal: newJournal(),
+		start:   clock.Real{}.Now(),
 	}
 	c.chaos.problem, c.chaos.now = c.problem, func() time.Duration { return time.Duration(c.now()) }
 	var initial []string
@@ -78,7 +83,15 @@ func (c *cluster) addBox(state string) *box {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	n := len(c.boxes)
-	b := &box{c: c, place: n, name: fmt.Sprint("m", n), state: state, clock: newMachineClock(), disk: memfs.NewMem(), keyAge: 20 * time.Second}
+	b := &box{
+		c:      c,
+		place:  n,
+		name:   fmt.Sprint("m", n),
+		state:  state,
+		clock:  newMachineClock(),
+		disk:   memfs.NewMem(),
+		keyAge: 20 * time.Second,
+	}
 	b.clock.wallOnly = c.planted == leasesByTheWall
 	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 { // one of four has none
 		b.addKey()

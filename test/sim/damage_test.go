@@ -26,8 +26,15 @@ import (
 // No write may be lost by that.
 
 // nextSteps are the possible instructions in the error of a refused start.
-var nextSteps = []string{"remove this member from the cluster", "restore a snapshot", "bring back", "bring the file back",
-	"put the missing file back", "start without --force-new-cluster", "move the keyring away"}
+var nextSteps = []string{
+	"remove this member from the cluster",
+	"restore a snapshot",
+	"bring back",
+	"bring the file back",
+	"put the missing file back",
+	"start without --force-new-cluster",
+	"move the keyring away",
+}
 
 // outcome is the expected result of a start with damaged files.
 type outcome int
@@ -73,10 +80,29 @@ var damages = []damage{
 	{name: "raft log missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(s.walDir()) }},
 	{name: "raft log empty", alone: refused, ofThree: refused, do: func(s *scene) { s.empty(s.walDir()) }},
 	{name: "raft log older", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.old, s.walDir()) }},
-	{name: "raft log of another member", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.other, s.walDir()) }},
-	{name: "raft log without its last file", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(s.newest(s.walDir(), ".wal")) }},
-	{name: "raft log moved", do: func(s *scene) { s.b.walDir = "elsewhere"; must(s.t, s.disk.Rename(memberDir+"/wal", "elsewhere")) }},
-	{name: "raft log not mounted", ownDisk: true, alone: refused, ofThree: refused, do: func(s *scene) { s.empty(s.walDir()) }},
+	{
+		name:    "raft log of another member",
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.take(s.other, s.walDir()) },
+	},
+	{
+		name:    "raft log without its last file",
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.remove(s.newest(s.walDir(), ".wal")) },
+	},
+	{
+		name: "raft log moved",
+		do:   func(s *scene) { s.b.walDir = "elsewhere"; must(s.t, s.disk.Rename(memberDir+"/wal", "elsewhere")) },
+	},
+	{
+		name:    "raft log not mounted",
+		ownDisk: true,
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.empty(s.walDir()) },
+	},
 	{name: "raft log mounted late", ownDisk: true, do: func(s *scene) {
 		mounted := s.disk.CrashClone(memfs.CrashKeep, 1)
 		s.empty(s.walDir())
@@ -85,35 +111,84 @@ var damages = []damage{
 	}},
 	{name: "revision log missing", alone: refused, ofThree: whole, do: func(s *scene) { s.remove(revlogDir) }},
 	{name: "revision log older", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.old, revlogDir) }},
-	{name: "revision log of another member", alone: refused, ofThree: whole, do: func(s *scene) { s.take(s.other, revlogDir) }},
+	{
+		name:    "revision log of another member",
+		alone:   refused,
+		ofThree: whole,
+		do:      func(s *scene) { s.take(s.other, revlogDir) },
+	},
 	{name: "newest checkpoint missing", do: func(s *scene) { s.remove(s.newest(snapDir, ".ckpt")) }},
 	{name: "checkpoints missing", alone: refused, ofThree: refused, do: func(s *scene) { s.remove(snapDir) }},
 	{name: "checkpoints older", alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, snapDir) }},
-	{name: "checkpoints of another member", alone: refused, ofThree: refused, do: func(s *scene) { s.take(s.other, snapDir) }},
+	{
+		name:    "checkpoints of another member",
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.take(s.other, snapDir) },
+	},
 	{name: "no mark of the raft log", do: func(s *scene) { s.remove(snapDir + "/" + wal.MarkName) }},
-	{name: "all but the raft log missing", ownDisk: true, alone: refused, ofThree: refused, do: func(s *scene) { s.remove(wholeDir) }},
-	{name: "all but the raft log older", ownDisk: true, alone: either, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
+	{
+		name:    "all but the raft log missing",
+		ownDisk: true,
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.remove(wholeDir) },
+	},
+	{
+		name:    "all but the raft log older",
+		ownDisk: true,
+		alone:   either,
+		ofThree: either,
+		do:      func(s *scene) { s.take(s.old, wholeDir) },
+	},
 	{name: "everything older", alone: earlier, ofThree: either, do: func(s *scene) { s.take(s.old, wholeDir) }},
 	{name: "keyring missing", keyring: true, do: func(s *scene) { s.remove(keyringFile) }},
 	{name: "keyring missing, newest checkpoint damaged", keyring: true, checkpoints: 2, do: func(s *scene) {
 		s.remove(keyringFile)
 		must(s.t, s.disk.Corrupt(s.newest(snapDir, ".ckpt"), 20, 1))
 	}},
-	{name: "keyring older", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) { s.takeFile(s.old, keyringFile) }},
-	{name: "keyring of another member", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) { s.takeFile(s.other, keyringFile) }},
-	{name: "keyring damaged", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) { must(s.t, s.disk.Corrupt(keyringFile, 100, 1)) }},
+	{
+		name:    "keyring older",
+		keyring: true,
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.takeFile(s.old, keyringFile) },
+	},
+	{
+		name:    "keyring of another member",
+		keyring: true,
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { s.takeFile(s.other, keyringFile) },
+	},
+	{
+		name:    "keyring damaged",
+		keyring: true,
+		alone:   refused,
+		ofThree: refused,
+		do:      func(s *scene) { must(s.t, s.disk.Corrupt(keyringFile, 100, 1)) },
+	},
 	{name: "keyring missing with the checkpoints", keyring: true, alone: refused, ofThree: refused, do: func(s *scene) {
 		s.remove(keyringFile)
 		s.remove(snapDir)
 	}},
-	copyOf("revlog", "snap", "wal"), copyOf("revlog", "wal", "snap"), copyOf("snap", "revlog", "wal"),
-	copyOf("snap", "wal", "revlog"), copyOf("wal", "revlog", "snap"), copyOf("wal", "snap", "revlog"),
+	copyOf("revlog", "snap", "wal"),
+	copyOf("revlog", "wal", "snap"),
+	copyOf("snap", "revlog", "wal"),
+	copyOf("snap", "wal", "revlog"),
+	copyOf("wal", "revlog", "snap"),
+	copyOf("wal", "snap", "revlog"),
 }
 
 // copyOf copies directories one after the other while the member runs.
 func copyOf(order ...string) damage {
-	return damage{name: fmt.Sprint("a copy of a running member, ", order), copied: order, alone: earlierOrRefused, ofThree: either,
-		do: func(s *scene) { s.take(s.copied, wholeDir) }}
+	return damage{
+		name:    fmt.Sprint("a copy of a running member, ", order),
+		copied:  order,
+		alone:   earlierOrRefused,
+		ofThree: either,
+		do:      func(s *scene) { s.take(s.copied, wholeDir) },
+	}
 }
 
 // endings are the ways in which the member stops.
@@ -456,7 +531,8 @@ func (s *scene) settles(want outcome) (stopped error) {
 // isRefused checks that the error says what to do.
 func (s *scene) isRefused(err error) {
 	s.t.Helper()
-	if err == nil || !slices.ContainsFunc(nextSteps, func(step string) bool { return strings.Contains(err.Error(), step) }) {
+	if err == nil ||
+		!slices.ContainsFunc(nextSteps, func(step string) bool { return strings.Contains(err.Error(), step) }) {
 		s.t.Errorf("the error does not say what to do: %v", err)
 	}
 }
@@ -491,7 +567,10 @@ func (s *scene) takeFile(from *memfs.Mem, name string) {
 func (s *scene) newest(dir, suffix string) string {
 	names, err := s.disk.List(dir)
 	must(s.t, err)
-	return path.Join(dir, slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })))
+	return path.Join(
+		dir,
+		slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })),
+	)
 }
 
 func must(t testing.TB, err error) {

@@ -138,7 +138,10 @@ func TestDivergenceRepaired(t *testing.T) {
 					}
 					e.end(s.b)
 					s.c.must("its end", s.b.hasEnded)
-					left, err := lostquorum.Read(t.Context(), lostquorum.Source{FS: s.b.disk, Dirs: datadir.Of(dataDir, ""), Clock: clock.Real{}})
+					left, err := lostquorum.Read(
+						t.Context(),
+						lostquorum.Source{FS: s.b.disk, Dirs: datadir.Of(dataDir, ""), Clock: clock.Real{}},
+					)
 					must(t, err)
 					if r := left.Report; r.Data != lostquorum.Damaged || !strings.Contains(r.Damage, "differs") {
 						t.Errorf("etcdutl recover reports %s: %s", r.Data, r.Damage)

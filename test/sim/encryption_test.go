@@ -109,7 +109,10 @@ func (c *cluster) converted() {
 			want = keelsonv1.EncryptionStatusResponse_ENCRYPTED
 		}
 		if l == nil || !c.until(patience, func() bool {
-			status, err := l.Conversion.EncryptionStatus(operator.context(context.Background()), &keelsonv1.EncryptionStatusRequest{})
+			status, err := l.Conversion.EncryptionStatus(
+				operator.context(context.Background()),
+				&keelsonv1.EncryptionStatusRequest{},
+			)
 			last = fmt.Sprint(status, err)
 			return err == nil && status.State == want
 		}) {

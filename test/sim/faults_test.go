@@ -135,7 +135,10 @@ var faults = []fault{
 	}},
 	{"flapping", 2, goOn, flapping},
 	{"slow roads", 3, goOn, func(h *history, rng *rand.Rand) func() {
-		w := weather{delay: time.Duration(rng.IntN(150)) * time.Millisecond, jitter: time.Duration(rng.IntN(400)) * time.Millisecond}
+		w := weather{
+			delay:  time.Duration(rng.IntN(150)) * time.Millisecond,
+			jitter: time.Duration(rng.IntN(400)) * time.Millisecond,
+		}
 		return h.on(w, h.c.around(h.c.either(rng))...)
 	}},
 	{"raft's messages lost, repeated, late", 4, mayStop, func(h *history, rng *rand.Rand) func() {

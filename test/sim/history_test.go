@@ -241,7 +241,12 @@ func (h *history) finish(rec *witness.Record) {
 		defer cancel()
 		_, err := b.ask(ctx, func(l *life) error {
 			var r pb.PutResponse
-			if err := l.carry(ctx, operator, &pb.PutRequest{Key: []byte(witness.ServingKey), Value: []byte("x")}, &r); err != nil {
+			if err := l.carry(
+				ctx,
+				operator,
+				&pb.PutRequest{Key: []byte(witness.ServingKey), Value: []byte("x")},
+				&r,
+			); err != nil {
 				return err
 			}
 			rec.FinalRev = r.Header.Revision
@@ -296,8 +301,22 @@ func (c *cluster) states(revision int64) (all []witness.MemberEnd) {
 			if err != nil {
 				return err
 			}
-			all = append(all, witness.MemberEnd{Name: b.name, Hash: hash.Hash, HashRevision: hash.HashRevision, CompactRevision: hash.CompactRevision,
-				Stores: fmt.Sprintf("%q", stores), RaftIndex: st.RaftIndex, RaftAppliedTo: st.RaftAppliedIndex, RaftTerm: st.RaftTerm})
+			all = append(
+				all,
+				witness.MemberEnd{
+					Name:            b.name,
+					Hash:            hash.Hash,
+					HashRevision:    hash.HashRevision,
+					CompactRevision: hash.CompactRevision,
+					Stores: fmt.Sprintf(
+						"%q",
+						stores,
+					),
+					RaftIndex:     st.RaftIndex,
+					RaftAppliedTo: st.RaftAppliedIndex,
+					RaftTerm:      st.RaftTerm,
+				},
+			)
 			return nil
 		})
 		cancel()

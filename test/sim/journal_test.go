@@ -32,9 +32,13 @@ var ledTerm = regexp.MustCompile(`^([0-9a-f]+) became leader at term ([0-9]+)$`)
 
 func newJournal() *journal {
 	return &journal{
-		start: clock.Real{}.Now(), said: map[string]int{}, leaders: map[uint64]string{},
-		enc: zapcore.NewConsoleEncoder(zapcore.EncoderConfig{MessageKey: "m", LevelKey: "l", EncodeLevel: zapcore.CapitalLevelEncoder,
-			EncodeDuration: zapcore.StringDurationEncoder, EncodeTime: zapcore.RFC3339NanoTimeEncoder}),
+		start:   clock.Real{}.Now(),
+		said:    map[string]int{},
+		leaders: map[uint64]string{},
+		enc: zapcore.NewConsoleEncoder(
+			zapcore.EncoderConfig{MessageKey: "m", LevelKey: "l", EncodeLevel: zapcore.CapitalLevelEncoder,
+				EncodeDuration: zapcore.StringDurationEncoder, EncodeTime: zapcore.RFC3339NanoTimeEncoder},
+		),
 	}
 }
 

@@ -26,8 +26,14 @@ import (
 )
 
 // smallSizes are so small that a few hundred writes need new segments and checkpoints.
-var smallSizes = app.Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 12 << 10,
-	IndexRecords: 20, IndexBytes: 2 << 10}
+var smallSizes = app.Sizes{
+	WALSegmentBytes:    16 << 10,
+	RevlogSegmentBytes: 8 << 10,
+	RevlogTailBytes:    1 << 10,
+	CheckpointBytes:    12 << 10,
+	IndexRecords:       20,
+	IndexBytes:         2 << 10,
+}
 
 // peerPatience is how long a connection to the peer port may be idle.
 const peerPatience = 5 * time.Second
@@ -186,7 +192,10 @@ func (b *box) start(ctx context.Context) error {
 		return memfs.ErrPowerLost
 	}
 	l.host = b.c.net.listen(b.place)
-	l.server = &http.Server{Handler: httpserver.LimitStalls(l.PeerHandler(), clock.Real{}, peerPatience), ErrorLog: log.New(io.Discard, "", 0)}
+	l.server = &http.Server{
+		Handler:  httpserver.LimitStalls(l.PeerHandler(), clock.Real{}, peerPatience),
+		ErrorLog: log.New(io.Discard, "", 0),
+	}
 	b.life.Store(l)
 	b.c.ending.Go(func() { _ = l.server.Serve(l.host) })
 	b.c.ending.Go(func() { b.watch(l) })

@@ -44,7 +44,12 @@ func TestMachineClock(t *testing.T) {
 		}
 		c.run(0.5)
 		<-c.NewTimer(time.Second).C()
-		if mine, bubble := c.Now().Sub(start), (clock.Real{}).Now().Sub(real); mine != time.Second || bubble != 2*time.Second {
+		if mine, bubble := c.Now().Sub(
+			start,
+		), (clock.Real{}).Now().Sub(
+			real,
+		); mine != time.Second ||
+			bubble != 2*time.Second {
 			t.Errorf("a slow clock counts %v in %v", mine, bubble)
 		}
 		c.run(1)

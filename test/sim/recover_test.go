@@ -158,7 +158,16 @@ func TestRecoverYoung(t *testing.T) {
 		}
 		for i, a := range all {
 			for _, b := range all[:i] {
-				if _, out, stderr := a.etcdutl(disk, "recover", "plan", a.name, b.name); !strings.Contains(out, "Nothing that was acknowledged.") {
+				if _, out, stderr := a.etcdutl(
+					disk,
+					"recover",
+					"plan",
+					a.name,
+					b.name,
+				); !strings.Contains(
+					out,
+					"Nothing that was acknowledged.",
+				) {
 					t.Errorf("%s and %s are left: %s%s", a.name, b.name, out, stderr)
 				}
 			}
@@ -277,7 +286,14 @@ func TestRecoverPowerCuts(t *testing.T) {
 				disk.StopAfter(step)
 				_, done = util(disk, "apply", "plan", dataDir, "--yes")
 				killed := disk.CrashClone(memfs.CrashKill, 0)
-				if out, ok := util(killed, "apply", "plan", dataDir, "--yes"); !ok || whose(killed.Crash(memfs.CrashLose, 0)) != p.NewCluster {
+				if out, ok := util(
+					killed,
+					"apply",
+					"plan",
+					dataDir,
+					"--yes",
+				); !ok ||
+					whose(killed.Crash(memfs.CrashLose, 0)) != p.NewCluster {
 					t.Errorf("killed at step %d, repeated, and then a power cut: the recovery is lost\n%s", step, out)
 				}
 				disk = disk.CrashClone([]memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom}[step%2], uint64(step))
@@ -287,7 +303,10 @@ func TestRecoverPowerCuts(t *testing.T) {
 					state = "cut off"
 					before := b.disk
 					b.disk = disk.CrashClone(memfs.CrashKeep, 1)
-					if err := b.start(context.Background()); err == nil || !strings.Contains(err.Error(), "repeat `etcdutl recover apply`") {
+					if err := b.start(
+						context.Background(),
+					); err == nil ||
+						!strings.Contains(err.Error(), "repeat `etcdutl recover apply`") {
 						t.Fatalf("a start without a member: %v", err)
 					}
 					b.disk = before

@@ -81,7 +81,8 @@ func (s *scene) allVote() {
 	s.t.Helper()
 	s.c.must("every member to vote", func() bool {
 		members, n := s.b.life.Load().Server.Machine().Members, len(s.c.present())
-		return len(members.Voters()) == n && len(members.All()) == n && !slices.Contains(s.named(memberDir, "repair"), memberDir+"/repair")
+		return len(members.Voters()) == n && len(members.All()) == n &&
+			!slices.Contains(s.named(memberDir, "repair"), memberDir+"/repair")
 	})
 }
 

@@ -58,8 +58,22 @@ var victims = []struct {
 	name, dir, suffix string
 	newest            bool // the file that the member writes to
 }{
-	{"segment", revlogDir, ".seg", false}, {"active segment", revlogDir, ".seg", true}, {"sidecar", revlogDir, ".idx", false},
-	{"checkpoint", snapDir, ".ckpt", false}, {"raft log", memberDir + "/wal", ".wal", false}, {"active raft log", memberDir + "/wal", ".wal", true},
+	{
+		"segment",
+		revlogDir,
+		".seg",
+		false,
+	},
+	{"active segment", revlogDir, ".seg", true},
+	{"sidecar", revlogDir, ".idx", false},
+	{
+		"checkpoint",
+		snapDir,
+		".ckpt",
+		false,
+	},
+	{"raft log", memberDir + "/wal", ".wal", false},
+	{"active raft log", memberDir + "/wal", ".wal", true},
 }
 
 // TestRepair: files of a member are damaged while the cluster is used. The member always returns
@@ -145,7 +159,15 @@ func (s *scene) readsAll(b *box) {
 	l := b.life.Load()
 	s.c.must("every write at "+b.name, func() bool { return l.writes() >= int64(s.acked) })
 	var r pb.RangeResponse
-	must(s.t, l.carry(context.Background(), identity{}, &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Serializable: true}, &r))
+	must(
+		s.t,
+		l.carry(
+			context.Background(),
+			identity{},
+			&pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l"), Serializable: true},
+			&r,
+		),
+	)
 	if len(r.Kvs) != s.acked {
 		s.t.Errorf("%s returns %d keys, want %d", b.name, len(r.Kvs), s.acked)
 	}

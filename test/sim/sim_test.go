@@ -104,7 +104,10 @@ func TestHurriedClients(t *testing.T) {
 func TestBacklog(t *testing.T) {
 	for seed := uint64(1); seed <= 20; seed++ {
 		rec, _ := judge(t, script{seed: seed, members: 3, hurried: 2 * time.Second, crowded: true})
-		if slices.ContainsFunc(rec.Operations, func(op witness.Operation) bool { return strings.Contains(op.Error, errs.ErrOverLimit.Text) }) {
+		if slices.ContainsFunc(
+			rec.Operations,
+			func(op witness.Operation) bool { return strings.Contains(op.Error, errs.ErrOverLimit.Text) },
+		) {
 			return
 		}
 	}

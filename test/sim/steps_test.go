@@ -50,7 +50,10 @@ func TestPowerCutsWhileInstalling(t *testing.T) {
 		s.revive(b)
 		s.put("after")
 		s.c.equal(0)
-		if !slices.ContainsFunc(s.named(memberDir, "revlog"), func(dir string) bool { return !slices.Contains(before, dir) }) {
+		if !slices.ContainsFunc(
+			s.named(memberDir, "revlog"),
+			func(dir string) bool { return !slices.Contains(before, dir) },
+		) {
 			t.Errorf("power cut at step %d: the member got no state", step)
 		}
 		return reached
@@ -83,7 +86,8 @@ func (s *scene) overwrite() {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
 		l := s.c.leader()
-		return l != nil && l.carry(ctx, identity{}, &pb.CompactionRequest{Revision: revision, Physical: true}, &pb.CompactionResponse{}) == nil
+		return l != nil &&
+			l.carry(ctx, identity{}, &pb.CompactionRequest{Revision: revision, Physical: true}, &pb.CompactionResponse{}) == nil
 	})
 }
 

@@ -83,7 +83,8 @@ func (k *client) logIn(ctx context.Context, l *life) error {
 
 // wantsLogIn reports whether etcd's client would log in again and retry after this error.
 func wantsLogIn(err error) bool {
-	return errors.Is(err, errs.ErrUserEmpty) || errors.Is(err, errs.ErrInvalidAuthToken) || errors.Is(err, errs.ErrAuthOldRevision)
+	return errors.Is(err, errs.ErrUserEmpty) || errors.Is(err, errs.ErrInvalidAuthToken) ||
+		errors.Is(err, errs.ErrAuthOldRevision)
 }
 
 // period is a time without permissions: certainly between from and to, possibly between begin and
@@ -101,7 +102,11 @@ func takeRights(h *history, rng *rand.Rand) (end func()) {
 	h.job(func() {
 		defer h.taking.Store(false)
 		n, p := len(h.without), period{begin: c.now()}
-		if !h.users(rng, authRequest{wire.KindAuthRoleDelete, &pb.AuthRoleDeleteRequest{Role: clientRole(n)}}, errs.ErrRoleNotFound) {
+		if !h.users(
+			rng,
+			authRequest{wire.KindAuthRoleDelete, &pb.AuthRoleDeleteRequest{Role: clientRole(n)}},
+			errs.ErrRoleNotFound,
+		) {
 			return
 		}
 		p.from = c.now()
@@ -142,7 +147,14 @@ func (h *history) denied(ops []witness.Operation) {
 		refused, may := op.Code == codes.PermissionDenied.String(), true
 		for _, p := range h.without {
 			if op.Outcome == witness.OK && op.Call >= p.from && op.Return <= p.to {
-				h.c.problem("client %d, call at %d: %s: answered although it had no rights from %d to %d", op.Client, op.Call, op.Kind, p.from, p.to)
+				h.c.problem(
+					"client %d, call at %d: %s: answered although it had no rights from %d to %d",
+					op.Client,
+					op.Call,
+					op.Kind,
+					p.from,
+					p.to,
+				)
 			}
 			may = may && (op.Return < p.begin || op.Call > p.end)
 		}

@@ -144,7 +144,15 @@ func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
 			w.box.c.problem("an event of %s cannot be read: %v", w.box.name, err)
 			return a, err
 		}
-		a.Events = append(a.Events, witness.Event{Key: string(e.Kv.Key), Delete: e.Type == mvccpb.Event_DELETE, Pair: *pairOf(e.Kv), Prev: pairOf(e.PrevKv)})
+		a.Events = append(
+			a.Events,
+			witness.Event{
+				Key:    string(e.Kv.Key),
+				Delete: e.Type == mvccpb.Event_DELETE,
+				Pair:   *pairOf(e.Kv),
+				Prev:   pairOf(e.PrevKv),
+			},
+		)
 	}
 	if w.box.c.planted == watchesWithGaps && len(a.Events) > 0 && w.rng.IntN(50) == 0 {
 		a.Events = a.Events[1:]
@@ -163,7 +171,10 @@ func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
 func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
 	for _, w := range ws.all {
 		if w.box.life.Load() != nil {
-			ws.c.must(fmt.Sprintf("the watcher of %s to reach revision %d", w.box.name, revision), func() bool { return w.reached.Load() >= revision })
+			ws.c.must(
+				fmt.Sprintf("the watcher of %s to reach revision %d", w.box.name, revision),
+				func() bool { return w.reached.Load() >= revision },
+			)
 		}
 	}
 	ws.cancel()

@@ -29,7 +29,17 @@ type attack struct {
 // left.
 func TestAttacks(t *testing.T) {
 	var table strings.Builder
-	fmt.Fprintf(&table, "%-32s | %-8s | %8s | %15s | %8s | %13s | %s", "attack", "engine", "CPU", "memory (bound)", "took", "calls, slowest", "connections")
+	fmt.Fprintf(
+		&table,
+		"%-32s | %-8s | %8s | %15s | %8s | %13s | %s",
+		"attack",
+		"engine",
+		"CPU",
+		"memory (bound)",
+		"took",
+		"calls, slowest",
+		"connections",
+	)
 	for _, c := range attacks() {
 		if !strings.Contains(c.name, os.Getenv("KEELSON_TRANSPORT_ATTACK")) {
 			continue
@@ -79,8 +89,16 @@ func (c attack) against(t *testing.T, engine string) string {
 	if a.failure.Load() != nil {
 		t.Errorf("%s: the attack failed: %v", engine, *a.failure.Load())
 	}
-	return fmt.Sprintf("%5d ms | %4d MiB (%4d) | %5d ms | %4d, %4d ms | %s", (during.CPUMicros-before.CPUMicros)/1000, growth>>20, c.growth,
-		took.Milliseconds(), v.count, v.slowest().Milliseconds(), a.cuts())
+	return fmt.Sprintf(
+		"%5d ms | %4d MiB (%4d) | %5d ms | %4d, %4d ms | %s",
+		(during.CPUMicros-before.CPUMicros)/1000,
+		growth>>20,
+		c.growth,
+		took.Milliseconds(),
+		v.count,
+		v.slowest().Milliseconds(),
+		a.cuts(),
+	)
 }
 
 // gone waits until the calls and goroutines of the attackers have ended. Some goroutines may stay:

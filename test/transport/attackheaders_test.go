@@ -17,15 +17,27 @@ func headerAttacks() []attack {
 		piece[i] = 0x88 // ":status: 200", indexed
 	}
 	return []attack{
-		{"CONTINUATION without end", 32, flood{connections: 4, rounds: 2000, reads: true, unfinished: true, begin: unfinished, round: func(w *wire) {
-			w.to.WriteContinuation(1, false, piece)
-		}}.run},
-		{"CONTINUATION, valid fields", 32, flood{connections: 4, rounds: 2000, reads: true, unfinished: true, begin: unfinished, round: func(w *wire) {
-			w.to.WriteContinuation(1, false, literals(100))
-		}}.run},
-		{"CONTINUATION, empty", 32, flood{connections: 2, rounds: 200_000, reads: true, unfinished: true, begin: unfinished, round: func(w *wire) {
-			w.to.WriteContinuation(1, false, nil)
-		}}.run},
+		{
+			"CONTINUATION without end",
+			32,
+			flood{connections: 4, rounds: 2000, reads: true, unfinished: true, begin: unfinished, round: func(w *wire) {
+				w.to.WriteContinuation(1, false, piece)
+			}}.run,
+		},
+		{
+			"CONTINUATION, valid fields",
+			32,
+			flood{connections: 4, rounds: 2000, reads: true, unfinished: true, begin: unfinished, round: func(w *wire) {
+				w.to.WriteContinuation(1, false, literals(100))
+			}}.run,
+		},
+		{
+			"CONTINUATION, empty",
+			32,
+			flood{connections: 2, rounds: 200_000, reads: true, unfinished: true, begin: unfinished, round: func(w *wire) {
+				w.to.WriteContinuation(1, false, nil)
+			}}.run,
+		},
 		{"header bomb", 32, flood{connections: 4, rounds: 100, reads: true, round: bomb}.run},
 		{"headers of 1 MiB", 32, flood{connections: 4, rounds: 20, reads: true, round: func(w *wire) {
 			block := bytes.Clone(w.headers(grpcFields(inlineUnary, "x-large", strings.Repeat("a", 1<<20))...))
@@ -51,7 +63,9 @@ func headerAttacks() []attack {
 
 // unfinished begins a header block.
 func unfinished(w *wire) {
-	w.to.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: bytes.Clone(w.headers(grpcFields(inlineUnary)...))})
+	w.to.WriteHeaders(
+		http2.HeadersFrameParam{StreamID: 1, BlockFragment: bytes.Clone(w.headers(grpcFields(inlineUnary)...))},
+	)
 }
 
 // literals returns a header block whose fields are not added to the dynamic table.

@@ -70,18 +70,36 @@ func readerAttacks() []attack {
 // windowAttacks returns attacks on flow control.
 func windowAttacks() []attack {
 	large := body(&testpb.SimpleRequest{ResponseSize: 1 << 20})
-	wantMuch := body(&testpb.StreamingOutputCallRequest{ResponseParameters: []*testpb.ResponseParameters{{Size: 1 << 20}, {Size: 1 << 20}}})
+	wantMuch := body(
+		&testpb.StreamingOutputCallRequest{
+			ResponseParameters: []*testpb.ResponseParameters{{Size: 1 << 20}, {Size: 1 << 20}},
+		},
+	)
 	return []attack{
-		{"window increments of one", 64, flood{connections: 2, rounds: 30_000, settings: shut, reads: true, begin: func(w *wire) {
-			w.call(ordinaryUnary, large)
-			w.call(inlineUnary, large)
-		}, round: func(w *wire) {
-			w.to.WriteWindowUpdate(1, 1)
-			w.to.WriteWindowUpdate(3, 1)
-		}}.run},
-		{"initial windows of one", 64, flood{connections: 2, rounds: 2000, settings: settings{{ID: http2.SettingInitialWindowSize, Val: 1}}, reads: true, round: func(w *wire) {
-			w.call([]string{ordinaryUnary, inlineUnary}[int(w.next/2)%2], body(&testpb.SimpleRequest{ResponseSize: 5000}))
-		}}.run},
+		{
+			"window increments of one",
+			64,
+			flood{connections: 2, rounds: 30_000, settings: shut, reads: true, begin: func(w *wire) {
+				w.call(ordinaryUnary, large)
+				w.call(inlineUnary, large)
+			}, round: func(w *wire) {
+				w.to.WriteWindowUpdate(1, 1)
+				w.to.WriteWindowUpdate(3, 1)
+			}}.run,
+		},
+		{
+			"initial windows of one",
+			64,
+			flood{
+				connections: 2,
+				rounds:      2000,
+				settings:    settings{{ID: http2.SettingInitialWindowSize, Val: 1}},
+				reads:       true,
+				round: func(w *wire) {
+					w.call([]string{ordinaryUnary, inlineUnary}[int(w.next/2)%2], body(&testpb.SimpleRequest{ResponseSize: 5000}))
+				},
+			}.run,
+		},
 		{"window overflow", 64, func(a *attacker) {
 			parallel(4, func(int) {
 				for i := range 100 {
@@ -107,7 +125,11 @@ func windowAttacks() []attack {
 			id := w.open(false, grpcFields([]string{ordinaryDuplex, inlineDuplex}[int(w.next/2)%2])...)
 			w.to.WriteData(id, false, framed(wantMuch))
 			for range 100 {
-				w.to.WriteData(id, false, framed(body(&testpb.StreamingOutputCallRequest{Payload: &testpb.Payload{Body: make([]byte, 16000)}})))
+				w.to.WriteData(
+					id,
+					false,
+					framed(body(&testpb.StreamingOutputCallRequest{Payload: &testpb.Payload{Body: make([]byte, 16000)}})),
+				)
 			}
 		}}.run},
 	}

@@ -47,26 +47,73 @@ func resetAttacks() []attack {
 // (CVE-2019-9512, -9515, -9518). If the attacker does not read the answers, they accumulate.
 func frameFloods() []attack {
 	return []attack{
-		{"pings, not read", 32, flood{connections: 2, rounds: 200_000, readsLate: true, round: func(w *wire) { w.to.WritePing(false, [8]byte{1}) }}.run},
-		{"pings", 32, flood{connections: 2, rounds: 200_000, reads: true, round: func(w *wire) { w.to.WritePing(false, [8]byte{1}) }}.run},
+		{
+			"pings, not read",
+			32,
+			flood{
+				connections: 2,
+				rounds:      200_000,
+				readsLate:   true,
+				round:       func(w *wire) { w.to.WritePing(false, [8]byte{1}) },
+			}.run,
+		},
+		{
+			"pings",
+			32,
+			flood{connections: 2, rounds: 200_000, reads: true, round: func(w *wire) { w.to.WritePing(false, [8]byte{1}) }}.run,
+		},
 		{"settings, not read", 32, flood{connections: 2, rounds: 200_000, readsLate: true, round: func(w *wire) {
 			w.to.WriteSettings(http2.Setting{ID: http2.SettingHeaderTableSize, Val: 4096})
 		}}.run},
-		{"settings that move 1000 windows", 32, flood{connections: 2, rounds: 10_000, reads: true, begin: waiting(1000), round: func(w *wire) {
-			w.to.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
-			w.to.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
-		}}.run},
-		{"empty DATA", 32, flood{connections: 2, rounds: 200_000, reads: true, begin: opened(ordinaryDuplex, inlineDuplex), round: func(w *wire) {
-			w.to.WriteData(1, false, nil)
-			w.to.WriteData(3, false, nil)
-		}}.run},
-		{"DATA of padding", 32, flood{connections: 2, rounds: 20_000, reads: true, begin: opened(ordinaryDuplex, inlineDuplex), round: func(w *wire) {
-			w.to.WriteDataPadded(1, false, nil, make([]byte, 255))
-		}}.run},
-		{"messages byte by byte", 32, flood{connections: 2, rounds: 100_000, reads: true, begin: opened(ordinaryDuplex, inlineDuplex), round: func(w *wire) {
-			w.to.WriteData(1, false, []byte{0})
-			w.to.WriteData(3, false, []byte{0})
-		}}.run},
+		{
+			"settings that move 1000 windows",
+			32,
+			flood{connections: 2, rounds: 10_000, reads: true, begin: waiting(1000), round: func(w *wire) {
+				w.to.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
+				w.to.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
+			}}.run,
+		},
+		{
+			"empty DATA",
+			32,
+			flood{
+				connections: 2,
+				rounds:      200_000,
+				reads:       true,
+				begin:       opened(ordinaryDuplex, inlineDuplex),
+				round: func(w *wire) {
+					w.to.WriteData(1, false, nil)
+					w.to.WriteData(3, false, nil)
+				},
+			}.run,
+		},
+		{
+			"DATA of padding",
+			32,
+			flood{
+				connections: 2,
+				rounds:      20_000,
+				reads:       true,
+				begin:       opened(ordinaryDuplex, inlineDuplex),
+				round: func(w *wire) {
+					w.to.WriteDataPadded(1, false, nil, make([]byte, 255))
+				},
+			}.run,
+		},
+		{
+			"messages byte by byte",
+			32,
+			flood{
+				connections: 2,
+				rounds:      100_000,
+				reads:       true,
+				begin:       opened(ordinaryDuplex, inlineDuplex),
+				round: func(w *wire) {
+					w.to.WriteData(1, false, []byte{0})
+					w.to.WriteData(3, false, []byte{0})
+				},
+			}.run,
+		},
 		{"priorities", 32, flood{connections: 2, rounds: 200_000, reads: true, round: func(w *wire) {
 			w.next += 2
 			w.to.WritePriority(w.next, http2.PriorityParam{StreamDep: w.next - 2, Weight: 7})

@@ -33,7 +33,11 @@ func standstills() []attack {
 		{"half a preface", 32, half(500, false, []byte(http2.ClientPreface[:10]))},
 		{"nothing at all", 32, half(500, false, nil)},
 		{"half a frame header", 32, half(500, true, []byte{0, 0, 1})},
-		{"half a frame", 32, half(500, true, append(head(16384, http2.FrameHeaders, http2.FlagHeadersEndHeaders, 1), make([]byte, 8000)...))},
+		{
+			"half a frame",
+			32,
+			half(500, true, append(head(16384, http2.FrameHeaders, http2.FlagHeadersEndHeaders, 1), make([]byte, 8000)...)),
+		},
 		{"half a header block", 32, half(500, true, block(false))},
 		{"half of DATA", 32, func(a *attacker) {
 			stand(a, 500, func(w *wire) {
@@ -59,7 +63,14 @@ func standstills() []attack {
 			})
 		}},
 		{"oversized frames", 32, func(a *attacker) {
-			kinds := []http2.FrameType{http2.FrameData, http2.FrameHeaders, http2.FrameSettings, http2.FrameContinuation, http2.FrameGoAway, 0xaa}
+			kinds := []http2.FrameType{
+				http2.FrameData,
+				http2.FrameHeaders,
+				http2.FrameSettings,
+				http2.FrameContinuation,
+				http2.FrameGoAway,
+				0xaa,
+			}
 			n := 0
 			stand(a, 200, func(w *wire) {
 				w.hello()

@@ -35,8 +35,24 @@ const (
 const etcd = "etcd"
 
 func loads() []load {
-	nothing := []load{{name: "nothing", memory: 256, run: (*crowd).linger}} // the latency of the other client without a load
-	return slices.Concat(nothing, txnLoads(), gzipLoads(), rangeLoads(), watchLoads(), fanOutLoads(), upkeepLoads(), leaseLoads(), authLoads(), lockLoads(), jsonLoads(), frameLoads(), connectionLoads())
+	nothing := []load{
+		{name: "nothing", memory: 256, run: (*crowd).linger},
+	} // the latency of the other client without a load
+	return slices.Concat(
+		nothing,
+		txnLoads(),
+		gzipLoads(),
+		rangeLoads(),
+		watchLoads(),
+		fanOutLoads(),
+		upkeepLoads(),
+		leaseLoads(),
+		authLoads(),
+		lockLoads(),
+		jsonLoads(),
+		frameLoads(),
+		connectionLoads(),
+	)
 }
 
 // TestCrowd runs some of the loads. It checks results that do not depend on time: the member still
@@ -65,7 +81,9 @@ func BenchmarkCrowd(b *testing.B) {
 	if os.Getenv(etcdVariable) != "" {
 		engines = []string{etcd, keelson}
 	}
-	fmt.Println("\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | bound | our answers | promise |\n|---|---|---|---|---|---|---|---|---|---|")
+	fmt.Println(
+		"\n| load | worst call, ms | machine, ms | p99, ms | CPU, s | memory, MiB | without files | bound | our answers | promise |\n|---|---|---|---|---|---|---|---|---|---|",
+	)
 	for _, l := range loads() {
 		seen := map[string]outcome{}
 		for _, engine := range engines {
@@ -170,4 +188,9 @@ func (l load) against(t testing.TB, engine string) outcome {
 }
 
 // quickly makes a client reconnect without the usual pause of a second.
-var quickly = grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1, MaxDelay: 10 * time.Millisecond}, MinConnectTimeout: answerLimit})
+var quickly = grpc.WithConnectParams(
+	grpc.ConnectParams{
+		Backoff:           backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1, MaxDelay: 10 * time.Millisecond},
+		MinConnectTimeout: answerLimit,
+	},
+)

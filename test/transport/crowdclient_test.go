@@ -79,8 +79,12 @@ const mostAnswer = 256 << 20
 
 // dial opens another connection.
 func (c *crowd) dial() *grpc.ClientConn {
-	conn, err := grpc.NewClient("passthrough:///"+c.member.Plain, grpc.WithTransportCredentials(insecure.NewCredentials()), quickly,
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(mostAnswer)))
+	conn, err := grpc.NewClient(
+		"passthrough:///"+c.member.Plain,
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		quickly,
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(mostAnswer)),
+	)
 	if err != nil {
 		panic(err) // an option is invalid
 	}
@@ -98,7 +102,12 @@ func (c *crowd) call(conn *grpc.ClientConn, method string, request proto.Message
 }
 
 func (c *crowd) send(conn *grpc.ClientConn, method string, body []byte, options ...grpc.CallOption) error {
-	return conn.Invoke(metadata.AppendToOutgoingContext(c.ctx, "token", c.token), method, body, nil, append(options, grpc.ForceCodec(discard{}))...)
+	return conn.Invoke(
+		metadata.AppendToOutgoingContext(c.ctx, "token", c.token),
+		method,
+		body,
+		nil,
+		append(options, grpc.ForceCodec(discard{}))...)
 }
 
 // discard sends messages as bytes and discards the answers.
@@ -192,7 +201,9 @@ func (c *crowd) putMany(prefix string, n, size int, lease int64) error {
 }
 
 func put(key string, value []byte, lease int64) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: lease}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: lease}},
+	}
 }
 
 func ranged(r *pb.RangeRequest) *pb.RequestOp {

@@ -30,7 +30,11 @@ func fanOutLoads() []load {
 	election := protowire.AppendString(protowire.AppendTag(nil, 1, protowire.BytesType), "f")
 	return []load{
 		{name: "5,000 unread watch streams, 3 puts of 1 MB", memory: 512, short: true, run: unreadStreams(5000)},
-		{name: "gzip: 5,000 unread watch streams, 3 puts of 1 MB", memory: 512, run: unreadStreams(5000, grpc.UseCompressor(gzip.Name))},
+		{
+			name:   "gzip: 5,000 unread watch streams, 3 puts of 1 MB",
+			memory: 512,
+			run:    unreadStreams(5000, grpc.UseCompressor(gzip.Name)),
+		},
 		{name: "a delete of 30 MB from history, 200 times unread", memory: 1536, short: true, fill: func(c *crowd) error {
 			defer c.deleteBelow("f/")
 			return filled("f/", 30, 1<<20)(c)
@@ -40,13 +44,18 @@ func fanOutLoads() []load {
 				c.victim.wait(1) // so that they do not read together
 			}
 		}},
-		{name: "10,000 overlapping watchers, delete of 40,000 keys", memory: 1024, fill: filled("f/", 40_000, 10), run: func(c *crowd) {
-			c.createWatchers(10_000, func(i int) *pb.WatchCreateRequest {
-				return &pb.WatchCreateRequest{Key: from, RangeEnd: fmt.Append(to[:2:2], i)}
-			})
-			c.deleteBelow("f/")
-			c.linger()
-		}},
+		{
+			name:   "10,000 overlapping watchers, delete of 40,000 keys",
+			memory: 1024,
+			fill:   filled("f/", 40_000, 10),
+			run: func(c *crowd) {
+				c.createWatchers(10_000, func(i int) *pb.WatchCreateRequest {
+					return &pb.WatchCreateRequest{Key: from, RangeEnd: fmt.Append(to[:2:2], i)}
+				})
+				c.deleteBelow("f/")
+				c.linger()
+			},
+		},
 		{name: "3,000 watchers with keys of 1 MB", memory: 1024, run: func(c *crowd) {
 			key := text(1 << 20)
 			c.createWatchers(3000, func(int) *pb.WatchCreateRequest { return &pb.WatchCreateRequest{Key: key} })
@@ -64,19 +73,25 @@ func fanOutLoads() []load {
 			}
 			c.linger()
 		}},
-		{name: "lease with 30 MB of keys: asked for 500 times, unread", memory: 1024, short: true, fill: func(c *crowd) error {
-			_, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: 9, TTL: 9000})
-			for i := 0; i < 30 && err == nil; i++ {
-				_, err = c.kv.Put(c.ctx, &pb.PutRequest{Key: text(1 << 20), Lease: 9})
-			}
-			return err
-		}, run: func(c *crowd) {
-			conn := c.dial()
-			for range 500 {
-				c.unread(conn, leaseAsk, marshal(&pb.LeaseTimeToLiveRequest{ID: 9, Keys: true}))
-			}
-			c.linger()
-		}},
+		{
+			name:   "lease with 30 MB of keys: asked for 500 times, unread",
+			memory: 1024,
+			short:  true,
+			fill: func(c *crowd) error {
+				_, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{ID: 9, TTL: 9000})
+				for i := 0; i < 30 && err == nil; i++ {
+					_, err = c.kv.Put(c.ctx, &pb.PutRequest{Key: text(1 << 20), Lease: 9})
+				}
+				return err
+			},
+			run: func(c *crowd) {
+				conn := c.dial()
+				for range 500 {
+					c.unread(conn, leaseAsk, marshal(&pb.LeaseTimeToLiveRequest{ID: 9, Keys: true}))
+				}
+				c.linger()
+			},
+		},
 		{name: "renewals on 1,000 streams, unread", memory: 1024, run: func(c *crowd) {
 			renewals := bytes.Repeat(framed(marshal(&pb.LeaseKeepAliveRequest{ID: 9})), 2000)
 			until := time.Now().Add(2 * loadTime)
@@ -98,7 +113,11 @@ func fanOutLoads() []load {
 		}, run: func(c *crowd) {
 			conn := c.dial()
 			for i := range 1000 {
-				c.unread(conn, kvRange+[]string{"", "Stream"}[i%2], marshal(&pb.RangeRequest{Key: from, RangeEnd: to, KeysOnly: true}))
+				c.unread(
+					conn,
+					kvRange+[]string{"", "Stream"}[i%2],
+					marshal(&pb.RangeRequest{Key: from, RangeEnd: to, KeysOnly: true}),
+				)
 			}
 			c.linger()
 		}},

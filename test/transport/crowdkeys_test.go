@@ -25,7 +25,15 @@ func txnLoads() []load {
 	large, many := filled("t/", 20, 1<<20), filled("t/", 100_000, 100)
 	all := ranged(everything())
 	keys := ranged(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, KeysOnly: true})
-	first := ranged(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, SortTarget: pb.RangeRequest_VALUE, SortOrder: pb.RangeRequest_DESCEND, Limit: 1})
+	first := ranged(
+		&pb.RangeRequest{
+			Key:        []byte{0},
+			RangeEnd:   []byte{0},
+			SortTarget: pb.RangeRequest_VALUE,
+			SortOrder:  pb.RangeRequest_DESCEND,
+			Limit:      1,
+		},
+	)
 	none := ranged(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: 1 << 60})
 
 	// compares returns a transaction with n compares over all keys. Each nested transaction has 60,
@@ -49,30 +57,73 @@ func txnLoads() []load {
 	values := &pb.Compare{Target: pb.Compare_VALUE, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Value{}}
 
 	return []load{
-		{name: "txn: a put, 127 ranges over 20 MB", memory: 1024, short: true, fill: large, run: one(append(repeated(127, all), write)...)},
+		{
+			name:   "txn: a put, 127 ranges over 20 MB",
+			memory: 1024,
+			short:  true,
+			fill:   large,
+			run:    one(append(repeated(127, all), write)...),
+		},
 		{name: "txn: 128 ranges over 20 MB", memory: 1024, short: true, fill: large, run: one(repeated(128, all)...)},
 		{name: "txn: 128 ranges over 20 MB, 8 clients", memory: 1536, fill: large, run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) { c.call(conn, kvTxn, &pb.TxnRequest{Success: repeated(128, all)}) })
 		}},
-		{name: "txn: a put, 127 lists of 100,000 keys", memory: 1024, fill: many, run: one(append(repeated(127, keys), write)...)},
-		{name: "txn: a put, 127 times the largest of 20 MB", memory: 512, fill: large, run: one(append(repeated(127, first), write)...)},
-		{name: "txn: a put, 127 times the largest of 100,000", memory: 512, fill: many, run: one(append(repeated(127, first), write)...)},
-		{name: "txn: a put, 127 ranges that find none of 100,000", memory: 512, fill: many, run: one(append(repeated(127, none), write)...)},
+		{
+			name:   "txn: a put, 127 lists of 100,000 keys",
+			memory: 1024,
+			fill:   many,
+			run:    one(append(repeated(127, keys), write)...),
+		},
+		{
+			name:   "txn: a put, 127 times the largest of 20 MB",
+			memory: 512,
+			fill:   large,
+			run:    one(append(repeated(127, first), write)...),
+		},
+		{
+			name:   "txn: a put, 127 times the largest of 100,000",
+			memory: 512,
+			fill:   many,
+			run:    one(append(repeated(127, first), write)...),
+		},
+		{
+			name:   "txn: a put, 127 ranges that find none of 100,000",
+			memory: 512,
+			fill:   many,
+			run:    one(append(repeated(127, none), write)...),
+		},
 		{name: "txn: 1,260 compares over 20,000 keys", memory: 512, fill: filled("t/", 20_000, 10), run: func(c *crowd) {
 			c.call(c.conn, kvTxn, compares(1260, versions()))
 		}},
-		{name: "txn: 120 compares of values over 20 MB", memory: 512, fill: large, run: func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) }},
-		{name: "txn: 120 compares of values, 100,000 keys", memory: 512, fill: many, run: func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) }},
-		{name: "start after 1,260 compares, 20,000 keys", memory: 512, short: true, restarts: true, fill: func(c *crowd) error {
-			err := c.putMany("t/", 20_000, 10, 0)
-			c.call(c.conn, kvTxn, compares(1260, versions()))
-			return err
-		}, run: func(c *crowd) {
-			if err := c.member.restart(); err != nil {
-				c.failure.Store(&err)
-			}
-			c.hold()
-		}},
+		{
+			name:   "txn: 120 compares of values over 20 MB",
+			memory: 512,
+			fill:   large,
+			run:    func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) },
+		},
+		{
+			name:   "txn: 120 compares of values, 100,000 keys",
+			memory: 512,
+			fill:   many,
+			run:    func(c *crowd) { c.call(c.conn, kvTxn, compares(120, values)) },
+		},
+		{
+			name:     "start after 1,260 compares, 20,000 keys",
+			memory:   512,
+			short:    true,
+			restarts: true,
+			fill: func(c *crowd) error {
+				err := c.putMany("t/", 20_000, 10, 0)
+				c.call(c.conn, kvTxn, compares(1260, versions()))
+				return err
+			},
+			run: func(c *crowd) {
+				if err := c.member.restart(); err != nil {
+					c.failure.Store(&err)
+				}
+				c.hold()
+			},
+		},
 		{name: "txn: 5 times 40,000 puts, nested", memory: 512, run: func(c *crowd) {
 			for range 5 {
 				n := 0
@@ -112,19 +163,29 @@ func gzipLoads() []load {
 		{name: "delete of 100 MB with prev_kv", memory: 1024, fill: hundred, run: func(c *crowd) {
 			c.call(c.conn, kvDelete, &pb.DeleteRangeRequest{Key: from, RangeEnd: to, PrevKv: true})
 		}},
-		{name: "gzip: puts with a prev_kv of 1 MB, 4 clients", memory: 512, fill: filled("g/", 1, 1<<20), run: func(c *crowd) {
-			c.repeat(4, func(conn *grpc.ClientConn) {
-				c.call(conn, kvPut, &pb.PutRequest{Key: []byte("g/00000000"), IgnoreValue: true, PrevKv: true}, packed)
-			})
-		}},
+		{
+			name:   "gzip: puts with a prev_kv of 1 MB, 4 clients",
+			memory: 512,
+			fill:   filled("g/", 1, 1<<20),
+			run: func(c *crowd) {
+				c.repeat(4, func(conn *grpc.ClientConn) {
+					c.call(conn, kvPut, &pb.PutRequest{Key: []byte("g/00000000"), IgnoreValue: true, PrevKv: true}, packed)
+				})
+			},
+		},
 		{name: "gzip: ranges over 100 MB, 4 clients", memory: 1536, fill: hundred, run: func(c *crowd) {
 			c.repeat(4, func(conn *grpc.ClientConn) { c.call(conn, kvRange, everything(), packed) })
 		}},
-		{name: "gzip: txns that put and read 20 MB, 4 clients", memory: 1024, fill: filled("g/", 20, 1<<20), run: func(c *crowd) {
-			c.repeat(4, func(conn *grpc.ClientConn) {
-				c.call(conn, kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{put("written", nil, 0), ranged(everything())}}, packed)
-			})
-		}},
+		{
+			name:   "gzip: txns that put and read 20 MB, 4 clients",
+			memory: 1024,
+			fill:   filled("g/", 20, 1<<20),
+			run: func(c *crowd) {
+				c.repeat(4, func(conn *grpc.ClientConn) {
+					c.call(conn, kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{put("written", nil, 0), ranged(everything())}}, packed)
+				})
+			},
+		},
 		{name: "gzip: 50 watchers of puts of 1 MB", memory: 1024, run: func(c *crowd) { c.watchPuts(50, 5, true, packed) }},
 	}
 }
@@ -135,7 +196,17 @@ func rangeLoads() []load {
 	sorted := func(by pb.RangeRequest_SortTarget, limit int64) func(*crowd) {
 		return func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) {
-				c.call(conn, kvRange, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, SortTarget: by, SortOrder: pb.RangeRequest_DESCEND, Limit: limit})
+				c.call(
+					conn,
+					kvRange,
+					&pb.RangeRequest{
+						Key:        []byte{0},
+						RangeEnd:   []byte{0},
+						SortTarget: by,
+						SortOrder:  pb.RangeRequest_DESCEND,
+						Limit:      limit,
+					},
+				)
 			})
 		}
 	}
@@ -169,8 +240,18 @@ func rangeLoads() []load {
 			flood{connections: 60, rounds: 10, settings: shut, round: func(w *wire) { w.call(kvRange, body) }}.run(c.attacker)
 			c.linger()
 		}},
-		{name: "ranges over 100,000 keys by value, 8 clients", memory: 1024, fill: hundredThousand, run: sorted(pb.RangeRequest_VALUE, 0)},
-		{name: "the largest of 100,000 values, 8 clients", memory: 1024, fill: hundredThousand, run: sorted(pb.RangeRequest_VALUE, 1)},
+		{
+			name:   "ranges over 100,000 keys by value, 8 clients",
+			memory: 1024,
+			fill:   hundredThousand,
+			run:    sorted(pb.RangeRequest_VALUE, 0),
+		},
+		{
+			name:   "the largest of 100,000 values, 8 clients",
+			memory: 1024,
+			fill:   hundredThousand,
+			run:    sorted(pb.RangeRequest_VALUE, 1),
+		},
 		{name: "ranges that find none of 100,000, 64 clients", memory: 512, fill: hundredThousand, run: func(c *crowd) {
 			c.repeat(64, func(conn *grpc.ClientConn) {
 				c.call(conn, kvRange, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, MaxModRevision: 1})
@@ -179,17 +260,42 @@ func rangeLoads() []load {
 		{name: "ranges over 100,000 keys, 32 clients", memory: 1536, fill: hundredThousand, run: func(c *crowd) {
 			c.repeat(32, func(conn *grpc.ClientConn) { c.call(conn, kvRange, everything()) })
 		}},
-		{name: "5,000 puts at once, prev_kv of 100 KB unread", memory: 512, fill: hundredKB, run: atOnce(kvPut, rewrite(true))},
-		{name: "5,000 txns at once, prev_kv of 100 KB unread", memory: 512, fill: hundredKB, run: atOnce(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{
-			{Request: &pb.RequestOp_RequestPut{RequestPut: rewrite(true)}}}})},
-		{name: "5,000 txns at once, a put and 100 KB unread", memory: 512, fill: hundredKB, run: atOnce(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{
-			put("written", nil, 0), ranged(&pb.RangeRequest{Key: []byte("r/00000000")})}})},
-		{name: "5,000 ranges at once, 100 KB unread", memory: 512, fill: hundredKB, run: atOnce(kvRange, &pb.RangeRequest{Key: []byte("r/00000000")})},
+		{
+			name:   "5,000 puts at once, prev_kv of 100 KB unread",
+			memory: 512,
+			fill:   hundredKB,
+			run:    atOnce(kvPut, rewrite(true)),
+		},
+		{
+			name:   "5,000 txns at once, prev_kv of 100 KB unread",
+			memory: 512,
+			fill:   hundredKB,
+			run: atOnce(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{
+				{Request: &pb.RequestOp_RequestPut{RequestPut: rewrite(true)}}}}),
+		},
+		{
+			name:   "5,000 txns at once, a put and 100 KB unread",
+			memory: 512,
+			fill:   hundredKB,
+			run: atOnce(kvTxn, &pb.TxnRequest{Success: []*pb.RequestOp{
+				put("written", nil, 0), ranged(&pb.RangeRequest{Key: []byte("r/00000000")})}}),
+		},
+		{
+			name:   "5,000 ranges at once, 100 KB unread",
+			memory: 512,
+			fill:   hundredKB,
+			run:    atOnce(kvRange, &pb.RangeRequest{Key: []byte("r/00000000")}),
+		},
 		{name: "5,000 puts at once store 100 KB again", memory: 512, fill: hundredKB, run: func(c *crowd) {
 			parallel(5000, func(int) { c.call(c.conn, kvPut, rewrite(false)) })
 		}},
 		{name: "txn: 120 values of 1 MB stored again", memory: 1024, fill: filled("r/", 120, 1<<20), run: storeAgain(120)},
-		{name: "txn: 23 values of 1 MB stored again", memory: 1024, fill: filled("r/", 23, 1<<20), run: storeAgain(23)}, // the most that is accepted
+		{
+			name:   "txn: 23 values of 1 MB stored again",
+			memory: 1024,
+			fill:   filled("r/", 23, 1<<20),
+			run:    storeAgain(23),
+		}, // the most that is accepted
 		{name: "a value grows to 1 MB, 1,000 clients store it again", memory: 512, fill: hundredKB, run: func(c *crowd) {
 			until, grown, other := time.Now().Add(loadTime), text(1<<20), c.dial()
 			parallel(1000, func(client int) {
@@ -261,8 +367,18 @@ func upkeepLoads() []load {
 				}
 			})
 		}},
-		{name: "HashKV of 300,000 keys, 8 clients", memory: 512, fill: many, run: again(8, upkeep+"HashKV", func() message { return &pb.HashKVRequest{} })},
-		{name: "Hash of 300,000 keys, 8 clients", memory: 512, fill: many, run: again(8, upkeep+"Hash", func() message { return &pb.HashRequest{} })},
+		{
+			name:   "HashKV of 300,000 keys, 8 clients",
+			memory: 512,
+			fill:   many,
+			run:    again(8, upkeep+"HashKV", func() message { return &pb.HashKVRequest{} }),
+		},
+		{
+			name:   "Hash of 300,000 keys, 8 clients",
+			memory: 512,
+			fill:   many,
+			run:    again(8, upkeep+"Hash", func() message { return &pb.HashRequest{} }),
+		},
 		{name: "snapshots of 100 MB, 8 clients", memory: 1024, fill: hundred, run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				s, err := pb.NewMaintenanceClient(conn).Snapshot(c.ctx, &pb.SnapshotRequest{})
@@ -273,12 +389,32 @@ func upkeepLoads() []load {
 			})
 		}},
 		{name: "snapshots of 100 MB, 100 unread", memory: 1024, fill: hundred, run: func(c *crowd) {
-			flood{connections: 10, rounds: 10, settings: shut, round: func(w *wire) { w.call(upkeep+"Snapshot", nil) }}.run(c.attacker)
+			flood{
+				connections: 10,
+				rounds:      10,
+				settings:    shut,
+				round:       func(w *wire) { w.call(upkeep+"Snapshot", nil) },
+			}.run(
+				c.attacker,
+			)
 			c.linger()
 		}},
-		{name: "Defragment, 4 clients", memory: 1024, fill: many, run: again(4, upkeep+"Defragment", func() message { return &pb.DefragmentRequest{} })},
-		{name: "Status, 64 clients", memory: 512, run: again(64, upkeep+"Status", func() message { return &pb.StatusRequest{} })},
-		{name: "MemberList, 64 clients", memory: 512, run: again(64, members, func() message { return &pb.MemberListRequest{Linearizable: true} })},
+		{
+			name:   "Defragment, 4 clients",
+			memory: 1024,
+			fill:   many,
+			run:    again(4, upkeep+"Defragment", func() message { return &pb.DefragmentRequest{} }),
+		},
+		{
+			name:   "Status, 64 clients",
+			memory: 512,
+			run:    again(64, upkeep+"Status", func() message { return &pb.StatusRequest{} }),
+		},
+		{
+			name:   "MemberList, 64 clients",
+			memory: 512,
+			run:    again(64, members, func() message { return &pb.MemberListRequest{Linearizable: true} }),
+		},
 		{name: "alarms on and off, 8 clients", memory: 512, run: func(c *crowd) {
 			// CORRUPT would stop the member, and NOSPACE all writes: these alarms are only listed.
 			c.repeat(8, func(conn *grpc.ClientConn) {
@@ -288,7 +424,10 @@ func upkeepLoads() []load {
 		{name: "200 learners added and removed", memory: 512, run: func(c *crowd) {
 			cluster := pb.NewClusterClient(c.conn)
 			for port := 1; port <= 200 && c.member.died() == nil; port++ {
-				r, err := cluster.MemberAdd(c.ctx, &pb.MemberAddRequest{PeerURLs: []string{fmt.Sprint("http://127.0.0.1:", port)}, IsLearner: true})
+				r, err := cluster.MemberAdd(
+					c.ctx,
+					&pb.MemberAddRequest{PeerURLs: []string{fmt.Sprint("http://127.0.0.1:", port)}, IsLearner: true},
+				)
 				if err == nil {
 					_, err = cluster.MemberRemove(c.ctx, &pb.MemberRemoveRequest{ID: r.Member.ID})
 				}

@@ -34,7 +34,11 @@ func (c *crowd) ended(err error) {
 // watch creates a watcher. With reads it reads the events, otherwise nothing after the creation. It
 // does not decode the events, because that would use CPU time.
 func (c *crowd) watch(conn *grpc.ClientConn, r *pb.WatchCreateRequest, reads bool, options ...grpc.CallOption) {
-	s, err := conn.NewStream(c.ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, watchWatch, append(options, grpc.ForceCodec(discard{}))...)
+	s, err := conn.NewStream(
+		c.ctx,
+		&grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+		watchWatch,
+		append(options, grpc.ForceCodec(discard{}))...)
 	if err == nil {
 		err = s.SendMsg(marshal(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
 	}
@@ -74,30 +78,60 @@ func watchLoads() []load {
 	return []load{
 		{name: "500 unread watchers, 100 puts of 1 MB", memory: 2048, run: func(c *crowd) { c.watchPuts(500, 100, false) }},
 		{name: "200 watchers, 20 puts of 1 MB", memory: 1024, run: func(c *crowd) { c.watchPuts(200, 20, true) }},
-		{name: "3,000 watchers from revision 1, 300,000 keys", memory: 1024, fill: filled("w/", 300_000, 100), run: func(c *crowd) {
-			s, err := pb.NewWatchClient(c.conn).Watch(c.ctx)
-			for i := 0; i < 3000 && err == nil; i++ {
-				err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: fmt.Append(nil, "missing", i), StartRevision: 1}}})
-			}
-			for i := 0; i < 3000 && err == nil; i++ {
-				_, err = s.Recv()
-			}
-			c.answered(err)
-			c.linger()
-		}},
-		{name: "100 watchers read 300,000 keys from revision 1", memory: 2048, fill: filled("w/", 300_000, 100), run: func(c *crowd) {
-			for range 100 {
-				c.watch(c.dial(), &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: 1, PrevKv: true}, true)
-			}
-			c.linger()
-		}},
+		{
+			name:   "3,000 watchers from revision 1, 300,000 keys",
+			memory: 1024,
+			fill:   filled("w/", 300_000, 100),
+			run: func(c *crowd) {
+				s, err := pb.NewWatchClient(c.conn).Watch(c.ctx)
+				for i := 0; i < 3000 && err == nil; i++ {
+					err = s.Send(
+						&pb.WatchRequest{
+							RequestUnion: &pb.WatchRequest_CreateRequest{
+								CreateRequest: &pb.WatchCreateRequest{Key: fmt.Append(nil, "missing", i), StartRevision: 1},
+							},
+						},
+					)
+				}
+				for i := 0; i < 3000 && err == nil; i++ {
+					_, err = s.Recv()
+				}
+				c.answered(err)
+				c.linger()
+			},
+		},
+		{
+			name:   "100 watchers read 300,000 keys from revision 1",
+			memory: 2048,
+			fill:   filled("w/", 300_000, 100),
+			run: func(c *crowd) {
+				for range 100 {
+					c.watch(
+						c.dial(),
+						&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: 1, PrevKv: true},
+						true,
+					)
+				}
+				c.linger()
+			},
+		},
 		{name: "watchers created and cancelled, 8 clients", memory: 512, run: func(c *crowd) {
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				s, err := pb.NewWatchClient(conn).Watch(c.ctx)
 				for i := int64(1); i <= 2000 && err == nil; i++ {
-					err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, WatchId: i}}})
+					err = s.Send(
+						&pb.WatchRequest{
+							RequestUnion: &pb.WatchRequest_CreateRequest{
+								CreateRequest: &pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, WatchId: i},
+							},
+						},
+					)
 					if err == nil {
-						err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: i}}})
+						err = s.Send(
+							&pb.WatchRequest{
+								RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: i}},
+							},
+						)
 					}
 				}
 				for i := 0; i < 2*2000 && err == nil; i++ { // the member does not end the stream
@@ -110,7 +144,11 @@ func watchLoads() []load {
 			parallel(20, func(int) {
 				s, err := pb.NewWatchClient(c.dial()).Watch(c.ctx)
 				for i := 0; i < 1000 && err == nil; i++ {
-					err = s.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}}})
+					err = s.Send(
+						&pb.WatchRequest{
+							RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}},
+						},
+					)
 				}
 				for i := 0; i < 1000 && err == nil; i++ {
 					_, err = s.Recv()
@@ -164,7 +202,10 @@ func leaseLoads() []load {
 			})
 		}},
 		{name: "lease with 300,000 keys: asked for, 8 clients", memory: 1024, fill: attached, run: func(c *crowd) {
-			c.repeat(8, func(conn *grpc.ClientConn) { c.call(conn, leaseAsk, &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true}) })
+			c.repeat(
+				8,
+				func(conn *grpc.ClientConn) { c.call(conn, leaseAsk, &pb.LeaseTimeToLiveRequest{ID: lease, Keys: true}) },
+			)
 		}},
 		{name: "lease with 300,000 keys: revoked", memory: 1024, fill: attached, run: func(c *crowd) {
 			c.call(c.conn, leaseRevoke, &pb.LeaseRevokeRequest{ID: lease})
@@ -207,7 +248,10 @@ func (c *crowd) enableAuth(user string, from, to []byte) error {
 		}
 	}
 	allowed := &authpb.Permission{PermType: authpb.READWRITE, Key: from, RangeEnd: to}
-	if _, err := auth.RoleGrantPermission(c.ctx, &pb.AuthRoleGrantPermissionRequest{Name: user, Perm: allowed}); err != nil {
+	if _, err := auth.RoleGrantPermission(
+		c.ctx,
+		&pb.AuthRoleGrantPermissionRequest{Name: user, Perm: allowed},
+	); err != nil {
 		return err
 	}
 	if _, err := auth.AuthEnable(c.ctx, &pb.AuthEnableRequest{}); err != nil {
@@ -231,11 +275,36 @@ func authLoads() []load {
 		}
 	}
 	return []load{
-		{name: "refused puts of 1.4 MB, 16 clients", memory: 512, fill: enabled, run: anonymous(kvPut, &pb.PutRequest{Key: []byte("k"), Value: text(1_400_000)}, 16)},
-		{name: "refused small puts, 64 clients", memory: 512, fill: enabled, run: anonymous(kvPut, &pb.PutRequest{Key: []byte("k")}, 64)},
-		{name: "logins, 64 clients", memory: 512, fill: enabled, run: anonymous(authLogin, &pb.AuthenticateRequest{Name: "user", Password: "user"}, 64)},
-		{name: "logins with a wrong password, 64 clients", memory: 512, fill: enabled, run: anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: "guess"}, 64)},
-		{name: "logins with passwords of 1.9 MB, 60 clients", memory: 1024, fill: enabled, run: anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: string(text(1_900_000))}, 60)},
+		{
+			name:   "refused puts of 1.4 MB, 16 clients",
+			memory: 512,
+			fill:   enabled,
+			run:    anonymous(kvPut, &pb.PutRequest{Key: []byte("k"), Value: text(1_400_000)}, 16),
+		},
+		{
+			name:   "refused small puts, 64 clients",
+			memory: 512,
+			fill:   enabled,
+			run:    anonymous(kvPut, &pb.PutRequest{Key: []byte("k")}, 64),
+		},
+		{
+			name:   "logins, 64 clients",
+			memory: 512,
+			fill:   enabled,
+			run:    anonymous(authLogin, &pb.AuthenticateRequest{Name: "user", Password: "user"}, 64),
+		},
+		{
+			name:   "logins with a wrong password, 64 clients",
+			memory: 512,
+			fill:   enabled,
+			run:    anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: "guess"}, 64),
+		},
+		{
+			name:   "logins with passwords of 1.9 MB, 60 clients",
+			memory: 1024,
+			fill:   enabled,
+			run:    anonymous(authLogin, &pb.AuthenticateRequest{Name: "root", Password: string(text(1_900_000))}, 60),
+		},
 		{name: "lists of 3,000 users and roles, 8 clients", memory: 512, fill: func(c *crowd) error {
 			auth := pb.NewAuthClient(c.conn)
 			parallel(32, func(client int) {
@@ -260,7 +329,10 @@ func authLoads() []load {
 			parallel(32, func(client int) {
 				for i := range 3000 / 32 {
 					key := fmt.Appendf(nil, "key-%d-%d", client, i)
-					auth.RoleGrantPermission(metadata.AppendToOutgoingContext(c.ctx, "token", c.token), &pb.AuthRoleGrantPermissionRequest{Name: "user", Perm: &authpb.Permission{PermType: authpb.READ, Key: key}})
+					auth.RoleGrantPermission(
+						metadata.AppendToOutgoingContext(c.ctx, "token", c.token),
+						&pb.AuthRoleGrantPermissionRequest{Name: "user", Perm: &authpb.Permission{PermType: authpb.READ, Key: key}},
+					)
 				}
 			})
 			return c.ctx.Err()
@@ -306,12 +378,19 @@ func lockLoads() []load {
 		}
 	}
 	return []load{
-		{name: "3,000 clients wait for a lock", memory: 512, run: waiting(3000, "/v3lockpb.Lock/Lock", field(nil, 1, []byte("lock")))},
+		{
+			name:   "3,000 clients wait for a lock",
+			memory: 512,
+			run:    waiting(3000, "/v3lockpb.Lock/Lock", field(nil, 1, []byte("lock"))),
+		},
 		{name: "2,000 clients take a lock in turns", memory: 512, run: func(c *crowd) {
 			parallel(2000, func(int) {
 				lease, err := pb.NewLeaseClient(c.conn).LeaseGrant(c.ctx, &pb.LeaseGrantRequest{TTL: 600})
 				if err == nil {
-					body := protowire.AppendVarint(protowire.AppendTag(field(nil, 1, []byte("lock")), 2, protowire.VarintType), uint64(lease.ID))
+					body := protowire.AppendVarint(
+						protowire.AppendTag(field(nil, 1, []byte("lock")), 2, protowire.VarintType),
+						uint64(lease.ID),
+					)
 					err = c.send(c.conn, "/v3lockpb.Lock/Lock", body)
 				}
 				if err == nil {
@@ -320,6 +399,10 @@ func lockLoads() []load {
 				c.answered(err)
 			})
 		}},
-		{name: "78 candidates with values of 1.4 MB", memory: 1024, run: waiting(78, "/v3electionpb.Election/Campaign", field(field(nil, 1, []byte("election")), 3, text(1_400_000)))},
+		{
+			name:   "78 candidates with values of 1.4 MB",
+			memory: 1024,
+			run:    waiting(78, "/v3electionpb.Election/Campaign", field(field(nil, 1, []byte("election")), 3, text(1_400_000))),
+		},
 	}
 }

@@ -48,7 +48,19 @@ func jsonLoads() []load {
 					flood{connections: 1, rounds: 60, reads: true, round: func(w *wire) {
 						var ids []uint32
 						for range 250 {
-							id := w.open(false, ":method", "POST", ":scheme", "http", ":authority", "a", ":path", "/v3/watch", "content-type", "application/json")
+							id := w.open(
+								false,
+								":method",
+								"POST",
+								":scheme",
+								"http",
+								":authority",
+								"a",
+								":path",
+								"/v3/watch",
+								"content-type",
+								"application/json",
+							)
 							w.to.WriteData(id, true, []byte(`{"create_request":{"key":"eA=="}}`))
 							ids = append(ids, id)
 						}
@@ -65,17 +77,45 @@ func jsonLoads() []load {
 			}
 		}},
 		{name: "JSON: 100 unfinished bodies of 15 MB", memory: 2048, json: true, run: func(c *crowd) {
-			c.push(100, c.member.Plain, "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 100000000\r\n\r\n"+`{"key":"`, 15<<20)
+			c.push(
+				100,
+				c.member.Plain,
+				"POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 100000000\r\n\r\n"+`{"key":"`,
+				15<<20,
+			)
 		}},
 		{name: "JSON: 100 WebSockets, messages of 15 MB", memory: 2048, json: true, run: func(c *crowd) {
-			c.push(100, c.member.Plain, "GET /v3/watch HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"+
-				"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n", 15<<20, []byte("\x81\xff\x00\x00\x00\x00\x00\xf0\x00\x00\x00\x00\x00\x00"+`{"key":"`)...)
+			c.push(
+				100,
+				c.member.Plain,
+				"GET /v3/watch HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n"+
+					"Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n",
+				15<<20,
+				[]byte("\x81\xff\x00\x00\x00\x00\x00\xf0\x00\x00\x00\x00\x00\x00"+`{"key":"`)...)
 		}},
-		{name: "JSON: ranges over 60 MB, 8 clients", memory: 2048, json: true, fill: filled("j/", 60, 1<<20), run: posts(8, "/v3/kv/range", `{"key":"AA==","range_end":"AA=="}`)},
-		{name: "JSON: ranges over 60 MB, 100 unread", memory: 1536, short: true, json: true, fill: filled("j/", 60, 1<<20), run: func(c *crowd) {
-			body := `{"key":"AA==","range_end":"AA=="}`
-			c.push(100, c.member.Plain, fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body), 0)
-		}},
+		{
+			name:   "JSON: ranges over 60 MB, 8 clients",
+			memory: 2048,
+			json:   true,
+			fill:   filled("j/", 60, 1<<20),
+			run:    posts(8, "/v3/kv/range", `{"key":"AA==","range_end":"AA=="}`),
+		},
+		{
+			name:   "JSON: ranges over 60 MB, 100 unread",
+			memory: 1536,
+			short:  true,
+			json:   true,
+			fill:   filled("j/", 60, 1<<20),
+			run: func(c *crowd) {
+				body := `{"key":"AA==","range_end":"AA=="}`
+				c.push(
+					100,
+					c.member.Plain,
+					fmt.Sprintf("POST /v3/kv/range HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", len(body), body),
+					0,
+				)
+			},
+		},
 		{name: "JSON: 500 watchers, 10 puts of 1 MB unread", memory: 1536, json: true, run: func(c *crowd) {
 			c.jsonWatchers(500, `{"key":"dw=="}`)
 			for range 10 {
@@ -83,15 +123,43 @@ func jsonLoads() []load {
 			}
 			c.linger()
 		}},
-		{name: "JSON: 100 watchers, delete of 30 MB unread", memory: 1536, short: true, json: true, fill: filled("j/", 30, 1<<20), run: func(c *crowd) {
-			c.jsonWatchers(100, `{"key":"ai8=","range_end":"ajA=","prev_kv":true}`)
-			c.deleteBelow("j/")
-			c.linger()
-		}},
-		{name: "JSON: logins with passwords of 1.9 MB, 60 clients", memory: 1024, fill: func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) },
-			run: posts(60, "/v3/auth/authenticate", `{"name":"root","password":"`+strings.Repeat("x", 1_900_000)+`"}`)},
-		{name: "JSON: 1,000 nested objects and a million numbers", memory: 1024, json: true,
-			run: posts(8, "/v3/kv/txn", strings.Repeat(`{"success":[{"request_txn":`, 1000)+`{"x":[`+strings.Repeat("1,", 700_000)+"1]}"+strings.Repeat("}]}", 1000))},
+		{
+			name:   "JSON: 100 watchers, delete of 30 MB unread",
+			memory: 1536,
+			short:  true,
+			json:   true,
+			fill:   filled("j/", 30, 1<<20),
+			run: func(c *crowd) {
+				c.jsonWatchers(100, `{"key":"ai8=","range_end":"ajA=","prev_kv":true}`)
+				c.deleteBelow("j/")
+				c.linger()
+			},
+		},
+		{
+			name:   "JSON: logins with passwords of 1.9 MB, 60 clients",
+			memory: 1024,
+			fill:   func(c *crowd) error { return c.enableAuth("user", []byte("u/"), []byte("u0")) },
+			run:    posts(60, "/v3/auth/authenticate", `{"name":"root","password":"`+strings.Repeat("x", 1_900_000)+`"}`),
+		},
+		{
+			name:   "JSON: 1,000 nested objects and a million numbers",
+			memory: 1024,
+			json:   true,
+			run: posts(
+				8,
+				"/v3/kv/txn",
+				strings.Repeat(
+					`{"success":[{"request_txn":`,
+					1000,
+				)+`{"x":[`+strings.Repeat(
+					"1,",
+					700_000,
+				)+"1]}"+strings.Repeat(
+					"}]}",
+					1000,
+				),
+			),
+		},
 	}
 }
 
@@ -99,7 +167,12 @@ func jsonLoads() []load {
 // ended.
 func (c *crowd) jsonWatch() (still func() error) {
 	ctx, cancel := context.WithCancel(c.ctx)
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.member.Plain+"/v3/watch", strings.NewReader(`{"create_request":{"key":"eA=="}}`))
+	r, err := http.NewRequestWithContext(
+		ctx,
+		http.MethodPost,
+		"http://"+c.member.Plain+"/v3/watch",
+		strings.NewReader(`{"create_request":{"key":"eA=="}}`),
+	)
 	if err != nil {
 		panic(err)
 	}
@@ -131,7 +204,12 @@ func (c *crowd) jsonWatch() (still func() error) {
 // jsonWatchers creates n watchers through the gateway, and reads nothing after their creation.
 func (c *crowd) jsonWatchers(n int, create string) {
 	for range n {
-		r, err := http.NewRequestWithContext(c.ctx, http.MethodPost, "http://"+c.member.Plain+"/v3/watch", strings.NewReader(`{"create_request":`+create+`}`))
+		r, err := http.NewRequestWithContext(
+			c.ctx,
+			http.MethodPost,
+			"http://"+c.member.Plain+"/v3/watch",
+			strings.NewReader(`{"create_request":`+create+`}`),
+		)
 		if err == nil {
 			_, err = http.DefaultClient.Do(r) // the end of the context closes the body
 		}
@@ -187,8 +265,12 @@ func (c *crowd) fromPeer(size int) string {
 	if err != nil {
 		c.failure.Store(&err)
 	}
-	return fmt.Sprintf("POST /raft HTTP/1.1\r\nHost: a\r\nX-Etcd-Cluster-ID: %x\r\nX-Server-From: 1\r\nX-Server-Version: 3.7.1\r\n"+
-		"X-Min-Cluster-Version: 3.0.0\r\nContent-Type: application/protobuf\r\nContent-Length: %d\r\n\r\n", r.GetHeader().GetClusterId(), size)
+	return fmt.Sprintf(
+		"POST /raft HTTP/1.1\r\nHost: a\r\nX-Etcd-Cluster-ID: %x\r\nX-Server-From: 1\r\nX-Server-Version: 3.7.1\r\n"+
+			"X-Min-Cluster-Version: 3.0.0\r\nContent-Type: application/protobuf\r\nContent-Length: %d\r\n\r\n",
+		r.GetHeader().GetClusterId(),
+		size,
+	)
 }
 
 // frameLoads returns loads with small frames and headers that are expensive.
@@ -217,15 +299,34 @@ func frameLoads() []load {
 			more = append(more, name, value)
 		}
 		return func(c *crowd) {
-			flood{connections: 1, rounds: streams, reads: true, round: func(w *wire) { w.open(false, grpcFields(leaseRenew, more...)...) }}.run(c.attacker)
+			flood{
+				connections: 1,
+				rounds:      streams,
+				reads:       true,
+				round:       func(w *wire) { w.open(false, grpcFields(leaseRenew, more...)...) },
+			}.run(
+				c.attacker,
+			)
 			c.linger()
 		}
 	}
 	return []load{
 		{name: "100,000 idle streams", memory: 512, run: onStreams(1, 0, nil)},
-		{name: "100,000 streams, 5 SETTINGS with 2,700 windows", memory: 512, run: onStreams(1, 5, func(w *wire) { w.to.WriteSettings(windows...) })},
-		{name: "100,000 streams, 5,000 SETTINGS with a window", memory: 512, run: onStreams(1, 5000, func(w *wire) { w.to.WriteSettings(windows[len(w.out.Bytes())%2]) })},
-		{name: "100,000 streams, binary metadata of the table", memory: 1024, run: headers("x-bin", 15, base64.RawStdEncoding.EncodeToString(text(2700)))},
+		{
+			name:   "100,000 streams, 5 SETTINGS with 2,700 windows",
+			memory: 512,
+			run:    onStreams(1, 5, func(w *wire) { w.to.WriteSettings(windows...) }),
+		},
+		{
+			name:   "100,000 streams, 5,000 SETTINGS with a window",
+			memory: 512,
+			run:    onStreams(1, 5000, func(w *wire) { w.to.WriteSettings(windows[len(w.out.Bytes())%2]) }),
+		},
+		{
+			name:   "100,000 streams, binary metadata of the table",
+			memory: 1024,
+			run:    headers("x-bin", 15, base64.RawStdEncoding.EncodeToString(text(2700))),
+		},
 		{name: "100,000 streams, metadata of the table", memory: 1024, run: headers("x", 15, string(text(3600)))},
 		{name: "100,000 streams with deadlines", memory: 1024, run: func(c *crowd) {
 			flood{connections: 1, rounds: streams, reads: true, round: func(w *wire) {
@@ -262,10 +363,32 @@ func connectionLoads() []load {
 	metrics := func(m *member) string { return m.metrics }
 	return []load{
 		{name: "1,000 connections for 500 files: clients' port", memory: 512, files: descriptors, run: idle(client, "")},
-		{name: "1,000 connections for 500 files: peers' port", memory: 512, short: true, files: descriptors, run: idle(peer, "")},
-		{name: "1,000 connections for 500 files: metrics' port", memory: 512, short: true, files: descriptors, run: idle(metrics, "")},
-		{name: "1,000 half requests for 500 files: peers' port", memory: 512, files: descriptors, run: idle(peer, "POST /raft HTTP/1.1\r\nHost: a\r\n")},
-		{name: "1,000 half requests for 500 files: clients' port", memory: 512, files: descriptors, run: idle(client, "GET /health HTTP/1.1\r\nHost: a\r\nX: ")},
+		{
+			name:   "1,000 connections for 500 files: peers' port",
+			memory: 512,
+			short:  true,
+			files:  descriptors,
+			run:    idle(peer, ""),
+		},
+		{
+			name:   "1,000 connections for 500 files: metrics' port",
+			memory: 512,
+			short:  true,
+			files:  descriptors,
+			run:    idle(metrics, ""),
+		},
+		{
+			name:   "1,000 half requests for 500 files: peers' port",
+			memory: 512,
+			files:  descriptors,
+			run:    idle(peer, "POST /raft HTTP/1.1\r\nHost: a\r\n"),
+		},
+		{
+			name:   "1,000 half requests for 500 files: clients' port",
+			memory: 512,
+			files:  descriptors,
+			run:    idle(client, "GET /health HTTP/1.1\r\nHost: a\r\nX: "),
+		},
 		{name: "peers' port: 50 unfinished messages of 60 MB", memory: 1024, run: func(c *crowd) {
 			c.push(50, c.member.peer, c.fromPeer(64_000_000), 60<<20)
 		}},

@@ -31,13 +31,16 @@ const (
 
 func echoDesc(name string) *grpc.ServiceDesc {
 	unary := func(method string, f func(context.Context, *testpb.Payload) (*testpb.Payload, error)) grpc.MethodDesc {
-		return grpc.MethodDesc{MethodName: method, Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-			in := new(testpb.Payload)
-			if err := decode(in); err != nil {
-				return nil, err
-			}
-			return f(ctx, in)
-		}}
+		return grpc.MethodDesc{
+			MethodName: method,
+			Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+				in := new(testpb.Payload)
+				if err := decode(in); err != nil {
+					return nil, err
+				}
+				return f(ctx, in)
+			},
+		}
 	}
 	back := func(_ context.Context, in *testpb.Payload) (*testpb.Payload, error) { return in, nil }
 	return &grpc.ServiceDesc{
@@ -82,7 +85,12 @@ func tell(ctx context.Context, in *testpb.Payload) (*testpb.Payload, error) {
 		grpc.SendHeader(ctx, metadata.Pairs("x-one", "1"))
 		err := grpc.SendHeader(ctx, metadata.Pairs("x-two", "2"))
 		grpc.SetTrailer(ctx, metadata.Pairs("x-late", "t"))
-		return nil, status.Errorf(codes.FailedPrecondition, "twice: %v; set: %v", err, grpc.SetHeader(ctx, metadata.Pairs("x-three", "3")))
+		return nil, status.Errorf(
+			codes.FailedPrecondition,
+			"twice: %v; set: %v",
+			err,
+			grpc.SetHeader(ctx, metadata.Pairs("x-three", "3")),
+		)
 	case "details":
 		s, _ := status.New(codes.NotFound, "see details").WithDetails(&testpb.EchoStatus{Code: 5, Message: "detail"})
 		return nil, s.Err()
@@ -111,7 +119,14 @@ func knows(ctx context.Context, method string, p *peer.Peer, md metadata.MD) str
 	if d, ok := ctx.Deadline(); ok {
 		limit = time.Until(d).Round(time.Hour).String()
 	}
-	text := fmt.Sprintf("method=%s network=%s security=%s deadline=%s err=%v", method, p.Addr.Network(), security, limit, ctx.Err())
+	text := fmt.Sprintf(
+		"method=%s network=%s security=%s deadline=%s err=%v",
+		method,
+		p.Addr.Network(),
+		security,
+		limit,
+		ctx.Err(),
+	)
 	for _, key := range slices.Sorted(maps.Keys(md)) {
 		text += fmt.Sprintf(" %s=%q", key, md[key])
 	}

@@ -106,7 +106,11 @@ func serveNetHTTP(c serverConfig, plain, secure net.Listener) running {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP2(true)
 	protocols.SetUnencryptedHTTP2(true)
-	s := &http.Server{Handler: pages(), Protocols: protocols, HTTP2: &http.HTTP2Config{MaxConcurrentStreams: int(min(c.Streams, math.MaxInt32))}}
+	s := &http.Server{
+		Handler:   pages(),
+		Protocols: protocols,
+		HTTP2:     &http.HTTP2Config{MaxConcurrentStreams: int(min(c.Streams, math.MaxInt32))},
+	}
 	for _, l := range []net.Listener{plain, secure} {
 		go s.Serve(l)
 	}
@@ -136,13 +140,16 @@ func inlineDesc(counts *counters) *grpc.ServiceDesc {
 }
 
 func waitDesc(counts *counters) grpc.MethodDesc {
-	return grpc.MethodDesc{MethodName: "Wait", Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
-		if err := decode(new(testpb.Empty)); err != nil {
-			return nil, err
-		}
-		counts.waiting.Add(1)
-		defer counts.waiting.Add(-1)
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}}
+	return grpc.MethodDesc{
+		MethodName: "Wait",
+		Handler: func(_ any, ctx context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
+			if err := decode(new(testpb.Empty)); err != nil {
+				return nil, err
+			}
+			counts.waiting.Add(1)
+			defer counts.waiting.Add(-1)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		},
+	}
 }

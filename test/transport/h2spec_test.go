@@ -28,7 +28,14 @@ const (
 )
 
 // specParts are the parts of h2spec that run at the same time. Most of the time they wait.
-var specParts = [][]string{{"generic"}, {"http2/3", "http2/4"}, {"http2/5"}, {"http2/6"}, {"http2/7", "http2/8"}, {"hpack"}}
+var specParts = [][]string{
+	{"generic"},
+	{"http2/3", "http2/4"},
+	{"http2/5"},
+	{"http2/6"},
+	{"http2/7", "http2/8"},
+	{"hpack"},
+}
 
 // specStreams is the server's limit of streams. Without a limit h2spec skips its cases for it.
 const specStreams = 100
@@ -74,7 +81,8 @@ func collect(to []verdict, group *spec.TestGroup) []verdict {
 			v.Why = fmt.Sprintf("expected %s, was %s", strings.Join(e.Expected, " or "), e.Actual)
 			// A connection that is closed with unread bytes is reset. That is correct, but this
 			// version of h2spec does not accept it.
-			if slices.Contains(e.Expected, spec.ExpectedConnectionClosed) && strings.Contains(e.Actual, "connection reset by peer") {
+			if slices.Contains(e.Expected, spec.ExpectedConnectionClosed) &&
+				strings.Contains(e.Actual, "connection reset by peer") {
 				v.Result, v.Why = "passed", ""
 			}
 		}
@@ -96,7 +104,15 @@ func visit(t *testing.T, s *server, secure bool, patience time.Duration, section
 	host, port, _ := net.SplitHostPort(addr)
 	number, _ := strconv.Atoi(port)
 	settings, err := json.Marshal(config.Config{
-		Host: host, Port: number, Path: "/read", Timeout: patience, Sections: sections, MaxHeaderLen: 4000, Strict: true, TLS: secure, Insecure: true,
+		Host:         host,
+		Port:         number,
+		Path:         "/read",
+		Timeout:      patience,
+		Sections:     sections,
+		MaxHeaderLen: 4000,
+		Strict:       true,
+		TLS:          secure,
+		Insecure:     true,
 	})
 	if err != nil {
 		t.Error(err)

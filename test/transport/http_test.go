@@ -91,7 +91,15 @@ func (b browser) tell(answer *http.Response, err error) string {
 	if errors.As(err, &stream) {
 		err = fmt.Errorf("stream reset with %v", stream.Code)
 	}
-	return fmt.Sprintf("%s %s %v length=%d body=%q err=%v", answer.Proto, answer.Status, header, answer.ContentLength, text, err)
+	return fmt.Sprintf(
+		"%s %s %v length=%d body=%q err=%v",
+		answer.Proto,
+		answer.Status,
+		header,
+		answer.ContentLength,
+		text,
+		err,
+	)
 }
 
 func (b browser) request(t *testing.T, method, path string, content io.Reader, header ...string) string {
@@ -243,7 +251,8 @@ func (w *wire) statuses(t *testing.T, n int) map[uint32]string {
 				}
 			}
 		}
-		if f.Header().StreamID != 0 && f.Header().Flags.Has(http2.FlagDataEndStream) && f.Header().Type <= http2.FrameHeaders {
+		if f.Header().StreamID != 0 && f.Header().Flags.Has(http2.FlagDataEndStream) &&
+			f.Header().Type <= http2.FrameHeaders {
 			open--
 		}
 	}

@@ -25,10 +25,18 @@ func TestIntegrity(t *testing.T) {
 			s := start(t, serverConfig{Engine: engine, Streams: 1000})
 			var conns []*grpc.ClientConn
 			for _, security := range []bool{false, true} {
-				conns = append(conns, s.dial(t, security), s.dial(t, security, grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))))
+				conns = append(
+					conns,
+					s.dial(t, security),
+					s.dial(t, security, grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))),
+				)
 			}
 			parallel(clients*len(conns), func(i int) {
-				g := &echoer{Rand: rand.New(rand.NewPCG(1, uint64(i))), bytes: rand.NewChaCha8([32]byte{byte(i)}), conn: conns[i%len(conns)]}
+				g := &echoer{
+					Rand:  rand.New(rand.NewPCG(1, uint64(i))),
+					bytes: rand.NewChaCha8([32]byte{byte(i)}),
+					conn:  conns[i%len(conns)],
+				}
 				for range rounds {
 					if err := g.ask(t.Context()); err != nil {
 						t.Errorf("client %d: %v", i, err)

@@ -77,7 +77,9 @@ func interopOver(t *testing.T, conn *grpc.ClientConn) {
 	if err := caught(func() { interop.DoUnimplementedMethod(ctx, conn) }); err != nil {
 		t.Errorf("unimplemented_method: %v", err)
 	}
-	if err := caught(func() { interop.DoUnimplementedService(ctx, testgrpc.NewUnimplementedServiceClient(conn)) }); err != nil {
+	if err := caught(
+		func() { interop.DoUnimplementedService(ctx, testgrpc.NewUnimplementedServiceClient(conn)) },
+	); err != nil {
 		t.Errorf("unimplemented_service: %v", err)
 	}
 }
@@ -91,7 +93,10 @@ func TestTell(t *testing.T) {
 				for i, engine := range engines(t) {
 					s := start(t, serverConfig{Engine: engine, Streams: 100})
 					conn := s.dial(t, security == "tls")
-					ctx, cancel := context.WithTimeout(metadata.AppendToOutgoingContext(t.Context(), "x-mine", "1", "x-mine-bin", "\x00\xff"), 5*time.Hour)
+					ctx, cancel := context.WithTimeout(
+						metadata.AppendToOutgoingContext(t.Context(), "x-mine", "1", "x-mine-bin", "\x00\xff"),
+						5*time.Hour,
+					)
 					defer cancel()
 					answer := new(testgrpc.Payload)
 					if err := conn.Invoke(ctx, "/"+service+"/Tell", answer, answer); err != nil {
@@ -146,7 +151,12 @@ func (c renamed) Invoke(ctx context.Context, method string, args, reply any, opt
 	return c.ClientConn.Invoke(ctx, c.method(method), args, reply, opts...)
 }
 
-func (c renamed) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c renamed) NewStream(
+	ctx context.Context,
+	d *grpc.StreamDesc,
+	method string,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	return c.ClientConn.NewStream(ctx, d, c.method(method), opts...)
 }
 

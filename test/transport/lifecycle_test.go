@@ -22,7 +22,10 @@ func TestShutdown(t *testing.T) {
 		t.Run("gracefully/"+method, func(t *testing.T) {
 			var transcripts []string
 			for _, engine := range engines(t) {
-				transcripts = append(transcripts, stopGracefully(t, start(t, serverConfig{Engine: engine, Streams: 100}), "/"+method+"/Stream"))
+				transcripts = append(
+					transcripts,
+					stopGracefully(t, start(t, serverConfig{Engine: engine, Streams: 100}), "/"+method+"/Stream"),
+				)
 			}
 			t.Log(transcripts[0])
 			for i, text := range transcripts[1:] {
@@ -197,7 +200,11 @@ func TestClientGoesAway(t *testing.T) {
 			defer w.Close()
 			w.hello()
 			for i := range 20 {
-				w.to.WriteData(w.open(false, grpcFields([]string{slowWait, inlineWait}[i%2], "grpc-timeout", "3S")...), true, framed(nil))
+				w.to.WriteData(
+					w.open(false, grpcFields([]string{slowWait, inlineWait}[i%2], "grpc-timeout", "3S")...),
+					true,
+					framed(nil),
+				)
 			}
 			w.flush()
 			until(t, s, "20 calls wait", waiting(20))

@@ -64,10 +64,17 @@ func startMember(t testing.TB, engine string, files int) *member {
 	dir := t.TempDir()
 	m.config = filepath.Join(dir, "config.json")
 	config, err := json.Marshal(map[string]any{
-		"name": "m", "data-dir": filepath.Join(dir, "data"), "log-level": "warn", "enable-pprof": true, "quota-backend-bytes": 8_000_000_000,
-		"listen-client-urls": "http://" + m.Plain, "advertise-client-urls": "http://" + m.Plain,
-		"listen-peer-urls": "http://" + m.peer, "initial-advertise-peer-urls": "http://" + m.peer, "initial-cluster": "m=http://" + m.peer,
-		"listen-metrics-urls": "http://" + m.metrics,
+		"name":                        "m",
+		"data-dir":                    filepath.Join(dir, "data"),
+		"log-level":                   "warn",
+		"enable-pprof":                true,
+		"quota-backend-bytes":         8_000_000_000,
+		"listen-client-urls":          "http://" + m.Plain,
+		"advertise-client-urls":       "http://" + m.Plain,
+		"listen-peer-urls":            "http://" + m.peer,
+		"initial-advertise-peer-urls": "http://" + m.peer,
+		"initial-cluster":             "m=http://" + m.peer,
+		"listen-metrics-urls":         "http://" + m.metrics,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -21,8 +21,20 @@ func pages() http.Handler {
 		io.WriteString(w, "all of it was read")
 	})
 	m.HandleFunc("GET /request", func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, "%s %s %s host=%s query=%s tls=%v cookie=%s x=%q length=%d remote=%v", r.Method, r.Proto, r.URL.Path, r.Host, r.URL.RawQuery,
-			r.TLS != nil, r.Header.Get("Cookie"), r.Header.Values("X-Several"), r.ContentLength, r.RemoteAddr != "")
+		fmt.Fprintf(
+			w,
+			"%s %s %s host=%s query=%s tls=%v cookie=%s x=%q length=%d remote=%v",
+			r.Method,
+			r.Proto,
+			r.URL.Path,
+			r.Host,
+			r.URL.RawQuery,
+			r.TLS != nil,
+			r.Header.Get("Cookie"),
+			r.Header.Values("X-Several"),
+			r.ContentLength,
+			r.RemoteAddr != "",
+		)
 	})
 	m.HandleFunc("POST /echo", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Length", strconv.FormatInt(r.ContentLength, 10))

@@ -40,7 +40,10 @@ func newCaller(t *testing.T, s *server) *victim {
 	for _, inline := range []bool{false, true} {
 		client := testpb.NewTestServiceClient(renamed{conn, inline})
 		calls = append(calls, func(ctx context.Context) error {
-			_, err := client.UnaryCall(ctx, &testpb.SimpleRequest{ResponseSize: 1000, Payload: &testpb.Payload{Body: make([]byte, 1000)}})
+			_, err := client.UnaryCall(
+				ctx,
+				&testpb.SimpleRequest{ResponseSize: 1000, Payload: &testpb.Payload{Body: make([]byte, 1000)}},
+			)
 			return err
 		})
 	}

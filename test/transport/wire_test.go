@@ -83,7 +83,9 @@ func grpcFields(method string, more ...string) []string {
 func (w *wire) open(end bool, fields ...string) uint32 {
 	id := w.next
 	w.next += 2
-	w.to.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndStream: end, EndHeaders: true, BlockFragment: w.headers(fields...)})
+	w.to.WriteHeaders(
+		http2.HeadersFrameParam{StreamID: id, EndStream: end, EndHeaders: true, BlockFragment: w.headers(fields...)},
+	)
 	return id
 }
 

@@ -46,7 +46,19 @@ func wireCases() []wireCase {
 		{name: "path without method", send: unary("/grpc.testing.TestService")},
 		{name: "path with a slash too many", send: unary("/grpc.testing/TestService/EmptyCall")},
 		{name: "no authority", send: func(w *wire) {
-			w.open(true, ":method", "POST", ":scheme", "http", ":path", ordinaryUnary, "content-type", "application/grpc", "te", "trailers")
+			w.open(
+				true,
+				":method",
+				"POST",
+				":scheme",
+				"http",
+				":path",
+				ordinaryUnary,
+				"content-type",
+				"application/grpc",
+				"te",
+				"trailers",
+			)
 		}},
 		{name: "too many pings", send: func(w *wire) {
 			for i := range 6 {
@@ -54,7 +66,21 @@ func wireCases() []wireCase {
 			}
 		}},
 		{name: "method GET", send: func(w *wire) {
-			w.open(true, ":method", "GET", ":scheme", "http", ":path", ordinaryUnary, ":authority", "a", "content-type", "application/grpc", "te", "trailers")
+			w.open(
+				true,
+				":method",
+				"GET",
+				":scheme",
+				"http",
+				":path",
+				ordinaryUnary,
+				":authority",
+				"a",
+				"content-type",
+				"application/grpc",
+				"te",
+				"trailers",
+			)
 		}},
 	}
 	for _, contentType := range []string{"application/grpc+proto", "application/grpc;charset=utf-8", "application/grpcx", "application/json", "text/plain", "", "application/grpc+thing"} {
@@ -71,15 +97,37 @@ func wireCases() []wireCase {
 	}
 	for _, what := range []string{"", "headers", "headers, then error", "headers sent, then error", "details", "plain error", "too large"} {
 		cases = append(cases, wireCase{name: "tell: " + what, send: func(w *wire) {
-			w.to.WriteData(w.open(false, grpcFields("/"+echoService+"/Tell", "x-several", "1", "x-several", "2", "x-bin", "AAE", "user-agent", "wire")...), true,
-				framed(body(&testpb.Payload{Body: []byte(what)})))
+			w.to.WriteData(
+				w.open(
+					false,
+					grpcFields("/"+echoService+"/Tell", "x-several", "1", "x-several", "2", "x-bin", "AAE", "user-agent", "wire")...),
+				true,
+				framed(body(&testpb.Payload{Body: []byte(what)})),
+			)
 			w.to.WriteWindowUpdate(0, 1<<30)
 			w.to.WriteWindowUpdate(1, 1<<30)
 		}})
 	}
 	cases = append(cases, wireCase{name: "tell, inline", send: func(w *wire) {
-		w.to.WriteData(w.open(false, grpcFields("/"+inlineEchoService+"/Tell", "x-several", "1", "x-several", "2", "x-bin", "AAE", "user-agent", "wire", "grpc-timeout", "2H")...),
-			true, framed(nil))
+		w.to.WriteData(
+			w.open(
+				false,
+				grpcFields(
+					"/"+inlineEchoService+"/Tell",
+					"x-several",
+					"1",
+					"x-several",
+					"2",
+					"x-bin",
+					"AAE",
+					"user-agent",
+					"wire",
+					"grpc-timeout",
+					"2H",
+				)...),
+			true,
+			framed(nil),
+		)
 	}})
 	cases = append(cases, wireCase{name: "tell of a deadline", send: func(w *wire) {
 		w.to.WriteData(w.open(false, grpcFields("/"+echoService+"/Tell", "grpc-timeout", "30m")...), true,
@@ -97,7 +145,10 @@ func unaryCases(method string) []wireCase {
 	}
 	in := func(name string) string { return strings.Split(method, "/")[1] + ": " + name }
 	with := func(name string, message []byte, fields ...string) wireCase {
-		return wireCase{name: in(name), send: func(w *wire) { w.to.WriteData(w.open(false, grpcFields(method, fields...)...), true, message) }}
+		return wireCase{
+			name: in(name),
+			send: func(w *wire) { w.to.WriteData(w.open(false, grpcFields(method, fields...)...), true, message) },
+		}
 	}
 	return []wireCase{
 		with("answer", framed(body(&testpb.SimpleRequest{ResponseSize: 1000}))),
@@ -115,7 +166,14 @@ func unaryCases(method string) []wireCase {
 		with("compressed flag of 2", prefix(2, 0)),
 		with("larger than the limit", prefix(0, maxRecvBytes+1)),
 		with("largest length there is", prefix(0, 1<<32-1)),
-		with("gzip", zipped(body(&testpb.SimpleRequest{ResponseSize: 1000})), "grpc-encoding", "gzip", "grpc-accept-encoding", "gzip"),
+		with(
+			"gzip",
+			zipped(body(&testpb.SimpleRequest{ResponseSize: 1000})),
+			"grpc-encoding",
+			"gzip",
+			"grpc-accept-encoding",
+			"gzip",
+		),
 		with("gzip, plain answer wanted", zipped(body(&testpb.SimpleRequest{ResponseSize: 1000})), "grpc-encoding", "gzip"),
 		with("gzip that is none", append(prefix(1, 4), 1, 2, 3, 4), "grpc-encoding", "gzip"),
 		with("gzip larger than the limit", zipped(make([]byte, maxRecvBytes+1000)), "grpc-encoding", "gzip"),
@@ -132,7 +190,9 @@ func unaryCases(method string) []wireCase {
 		{name: in("trailers of the client"), send: func(w *wire) {
 			id := w.open(false, grpcFields(method)...)
 			w.to.WriteData(id, false, framed(nil))
-			w.to.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: w.headers("x-late", "1")})
+			w.to.WriteHeaders(
+				http2.HeadersFrameParam{StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: w.headers("x-late", "1")},
+			)
 		}, ours: emptyAnswer}, // HTTP/2 allows trailers in a request; grpc-go ends the connection
 		{name: in("message in pieces and padded"), send: func(w *wire) {
 			message := framed(body(&testpb.SimpleRequest{ResponseSize: 7, Payload: &testpb.Payload{Body: make([]byte, 300)}}))
@@ -156,14 +216,20 @@ func unaryCases(method string) []wireCase {
 func streamCases(method string) []wireCase {
 	in := func(name string) string { return strings.Split(method, "/")[1] + " stream: " + name }
 	with := func(name string, message []byte, fields ...string) wireCase {
-		return wireCase{name: in(name), send: func(w *wire) { w.to.WriteData(w.open(false, grpcFields(method, fields...)...), true, message) }}
+		return wireCase{
+			name: in(name),
+			send: func(w *wire) { w.to.WriteData(w.open(false, grpcFields(method, fields...)...), true, message) },
+		}
 	}
 	sizes := &testpb.StreamingOutputCallRequest{ResponseParameters: []*testpb.ResponseParameters{{Size: 10}, {Size: 20}}}
 	return []wireCase{
 		{name: in("nothing"), send: func(w *wire) { w.open(true, grpcFields(method)...) }},
 		with("two answers", framed(body(sizes))),
 		with("two requests", append(framed(body(sizes)), framed(body(sizes))...)),
-		with("status", framed(body(&testpb.StreamingOutputCallRequest{ResponseStatus: &testpb.EchoStatus{Code: 7, Message: "no"}}))),
+		with(
+			"status",
+			framed(body(&testpb.StreamingOutputCallRequest{ResponseStatus: &testpb.EchoStatus{Code: 7, Message: "no"}})),
+		),
 		with("answer, then status", append(framed(body(sizes)),
 			framed(body(&testpb.StreamingOutputCallRequest{ResponseStatus: &testpb.EchoStatus{Code: 7, Message: "no"}}))...)),
 		with("half a message", append(prefix(0, 10), 1, 2, 3)),
@@ -173,9 +239,17 @@ func streamCases(method string) []wireCase {
 		with("timeout", nil, "grpc-timeout", "soon"),
 		{name: in("status before the client has ended"), send: func(w *wire) {
 			id := w.open(false, grpcFields(method)...)
-			w.to.WriteData(id, false, framed(body(&testpb.StreamingOutputCallRequest{ResponseStatus: &testpb.EchoStatus{Code: 7, Message: "no"}})))
+			w.to.WriteData(
+				id,
+				false,
+				framed(body(&testpb.StreamingOutputCallRequest{ResponseStatus: &testpb.EchoStatus{Code: 7, Message: "no"}})),
+			)
 		}},
-		{name: in("deadline"), send: func(w *wire) { w.open(false, grpcFields(method, "grpc-timeout", "20m")...) }, also: byDeadline},
+		{
+			name: in("deadline"),
+			send: func(w *wire) { w.open(false, grpcFields(method, "grpc-timeout", "20m")...) },
+			also: byDeadline,
+		},
 	}
 }
 

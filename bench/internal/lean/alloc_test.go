@@ -26,7 +26,10 @@ func newCanned() *canned {
 		}
 		return b
 	}
-	return &canned{headers: block(":status", "200", "content-type", "application/grpc"), trailers: block("grpc-status", "0")}
+	return &canned{
+		headers:  block(":status", "200", "content-type", "application/grpc"),
+		trailers: block("grpc-status", "0"),
+	}
 }
 
 func (c *canned) Write(p []byte) (int, error) {
@@ -36,7 +39,9 @@ func (c *canned) Write(p []byte) (int, error) {
 			id := binary.BigEndian.Uint32(b[5:])
 			c.out = append(appendFrameHead(c.out, len(c.headers), frameHeaders, flagEndHeaders, id), c.headers...)
 			c.out = append(appendFrameHead(c.out, 7, frameData, 0, id), 0, 0, 0, 0, 2, 'o', 'k')
-			c.out = append(appendFrameHead(c.out, len(c.trailers), frameHeaders, flagEndHeaders|flagEndStream, id), c.trailers...)
+			c.out = append(
+				appendFrameHead(c.out, len(c.trailers), frameHeaders, flagEndHeaders|flagEndStream, id),
+				c.trailers...)
 		}
 		b = b[frameHeadLen+size:]
 	}
@@ -71,8 +76,17 @@ func (a *again) ask() { a.c.Open(put, a, true).Send([]byte("0123456789"), true) 
 
 // TestNoAllocations: requests on a used connection allocate nothing.
 func TestNoAllocations(t *testing.T) {
-	c := &Conn{nc: newCanned(), in: make([]byte, readBytes), answers: newReceiver(), streams: map[uint32]*Stream{}, nextID: 1,
-		headers: newSender("a:1", 4096), window: 1 << 40, streamWindow: 1 << 30, Now: time.Now()}
+	c := &Conn{
+		nc:           newCanned(),
+		in:           make([]byte, readBytes),
+		answers:      newReceiver(),
+		streams:      map[uint32]*Stream{},
+		nextID:       1,
+		headers:      newSender("a:1", 4096),
+		window:       1 << 40,
+		streamWindow: 1 << 30,
+		Now:          time.Now(),
+	}
 	a := &again{c: c}
 	for range 10 {
 		a.ask()
@@ -92,8 +106,17 @@ func TestNoAllocations(t *testing.T) {
 }
 
 func BenchmarkRequest(b *testing.B) {
-	c := &Conn{nc: newCanned(), in: make([]byte, readBytes), answers: newReceiver(), streams: map[uint32]*Stream{}, nextID: 1,
-		headers: newSender("a:1", 4096), window: 1 << 60, streamWindow: 1 << 30, Now: time.Now()}
+	c := &Conn{
+		nc:           newCanned(),
+		in:           make([]byte, readBytes),
+		answers:      newReceiver(),
+		streams:      map[uint32]*Stream{},
+		nextID:       1,
+		headers:      newSender("a:1", 4096),
+		window:       1 << 60,
+		streamWindow: 1 << 30,
+		Now:          time.Now(),
+	}
 	a := &again{c: c}
 	for range 10 {
 		a.ask()

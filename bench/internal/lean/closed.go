@@ -128,7 +128,14 @@ func (l *Closed) edge() error {
 }
 
 // time runs the phases of the load and waits for its lanes.
-func (l *Closed) time(ctx context.Context, phase *atomic.Int32, total *Result, wg *sync.WaitGroup, errs chan error, lanes []*lane) error {
+func (l *Closed) time(
+	ctx context.Context,
+	phase *atomic.Int32,
+	total *Result,
+	wg *sync.WaitGroup,
+	errs chan error,
+	lanes []*lane,
+) error {
 	over := make(chan struct{})
 	go func() { wg.Wait(); close(over) }()
 	var err error

@@ -157,7 +157,10 @@ func (c *Conn) frame(kind, flags byte, id uint32, payload []byte) error {
 			return errors.New("a short RST_STREAM")
 		}
 		if s := c.streams[id]; s != nil {
-			c.end(s, &Error{Code: 13, Message: fmt.Sprintf("the server reset the stream with code %d", binary.BigEndian.Uint32(p))})
+			c.end(
+				s,
+				&Error{Code: 13, Message: fmt.Sprintf("the server reset the stream with code %d", binary.BigEndian.Uint32(p))},
+			)
 		}
 	case frameSettings:
 		return c.settings(flags, p)

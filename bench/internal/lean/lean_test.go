@@ -106,7 +106,11 @@ func TestCalls(t *testing.T) {
 			t.Fatal(err)
 		}
 		var res pb.PutResponse
-		if err := proto.Unmarshal(b, &res); err != nil || !bytes.Equal(res.PrevKv.Key, key) || res.PrevKv.Version != int64(i+1) {
+		if err := proto.Unmarshal(
+			b,
+			&res,
+		); err != nil || !bytes.Equal(res.PrevKv.Key, key) ||
+			res.PrevKv.Version != int64(i+1) {
 			t.Fatalf("answer %v %v", &res, err)
 		}
 		if i%7 == 0 {
@@ -192,8 +196,16 @@ func TestClosed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if res.Answered() != (clients-1)*each || res.Took[0].N() != clients/2*each || res.Errors != each || res.Checked < 6 || edges != 2 {
-		t.Errorf("%d answers, %d of kind 0, %d errors, %d checked, %d edges", res.Answered(), res.Took[0].N(), res.Errors, res.Checked, edges)
+	if res.Answered() != (clients-1)*each || res.Took[0].N() != clients/2*each || res.Errors != each || res.Checked < 6 ||
+		edges != 2 {
+		t.Errorf(
+			"%d answers, %d of kind 0, %d errors, %d checked, %d edges",
+			res.Answered(),
+			res.Took[0].N(),
+			res.Errors,
+			res.Checked,
+			edges,
+		)
 	}
 }
 
@@ -268,7 +280,14 @@ func FuzzFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		ours, theirs := net.Pipe()
 		defer ours.Close()
-		c := &Conn{nc: ours, in: make([]byte, readBytes), answers: newReceiver(), streams: map[uint32]*Stream{}, nextID: 1, headers: newSender("a", 4096)}
+		c := &Conn{
+			nc:      ours,
+			in:      make([]byte, readBytes),
+			answers: newReceiver(),
+			streams: map[uint32]*Stream{},
+			nextID:  1,
+			headers: newSender("a", 4096),
+		}
 		go io.Copy(io.Discard, theirs)
 		c.Open(put, &tally{}, false).Send([]byte("x"), true)
 		if err := c.Flush(); err != nil {

@@ -45,7 +45,15 @@ func (c *Conn) Open(m Method, h Handler, skip bool) *Stream {
 	} else {
 		s = &Stream{c: c}
 	}
-	*s = Stream{c: c, id: c.nextID, handler: h, skip: skip, window: c.streamWindow, pending: s.pending[:0], part: s.part[:0]}
+	*s = Stream{
+		c:       c,
+		id:      c.nextID,
+		handler: h,
+		skip:    skip,
+		window:  c.streamWindow,
+		pending: s.pending[:0],
+		part:    s.part[:0],
+	}
 	c.nextID += 2
 	c.streams[s.id] = s
 	block := c.headers.block(m)

@@ -34,7 +34,13 @@ func (r *Result) Answered() int {
 // Closed runs a closed-loop load with a number of clients. After the warm-up it calls edge,
 // measures for the given length, and calls edge again while all clients still run. All clients
 // have ended when it returns.
-func Closed(ctx context.Context, clients int, warmUp, length time.Duration, request Request, edge func() error) (*Result, error) {
+func Closed(
+	ctx context.Context,
+	clients int,
+	warmUp, length time.Duration,
+	request Request,
+	edge func() error,
+) (*Result, error) {
 	const before, measured, after = 0, 1, 2
 	var phase atomic.Int32
 	total := &Result{}

@@ -28,13 +28,20 @@ func TestQuantiles(t *testing.T) {
 func TestClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		edges := 0
-		res, err := Closed(t.Context(), 4, 5*time.Millisecond, 20*time.Millisecond, func(_ context.Context, n int) (int, error) {
-			time.Sleep(3 * time.Millisecond)
-			if n == 3 {
-				return 0, errors.New("refused")
-			}
-			return n % Kinds, nil
-		}, func() error { edges++; return nil })
+		res, err := Closed(
+			t.Context(),
+			4,
+			5*time.Millisecond,
+			20*time.Millisecond,
+			func(_ context.Context, n int) (int, error) {
+				time.Sleep(3 * time.Millisecond)
+				if n == 3 {
+					return 0, errors.New("refused")
+				}
+				return n % Kinds, nil
+			},
+			func() error { edges++; return nil },
+		)
 		if err != nil || edges != 2 {
 			t.Fatalf("%d edges, %v", edges, err)
 		}
@@ -52,7 +59,14 @@ func TestClosed(t *testing.T) {
 func TestClosedInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
-	_, err := Closed(ctx, 2, time.Hour, time.Hour, func(ctx context.Context, _ int) (int, error) { return 0, ctx.Err() }, func() error { return nil })
+	_, err := Closed(
+		ctx,
+		2,
+		time.Hour,
+		time.Hour,
+		func(ctx context.Context, _ int) (int, error) { return 0, ctx.Err() },
+		func() error { return nil },
+	)
 	if !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}

@@ -166,7 +166,11 @@ func (c *Cluster) Status(ctx context.Context, i int) (*clientv3.StatusResponse, 
 // Leader waits until all running members agree on a running leader. It returns the leader's index in
 // Members and its ID.
 func (c *Cluster) Leader(ctx context.Context) (place int, id uint64, err error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, 30*time.Second, errors.New("no leader that all members agree on within 30 seconds"))
+	ctx, cancel := context.WithTimeoutCause(
+		ctx,
+		30*time.Second,
+		errors.New("no leader that all members agree on within 30 seconds"),
+	)
 	defer cancel()
 	for {
 		if place, id, ok := c.agreed(ctx); ok {

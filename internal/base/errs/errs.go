@@ -38,58 +38,76 @@ func New(code Code, text string) *Error { return &Error{Code: code, Text: text} 
 // The errors of the v3 API (api/v3rpc/rpctypes in etcd). Two of them are sent as Unknown,
 // although clients map their text to another code.
 var (
-	ErrEmptyKey                      = &Error{InvalidArgument, "etcdserver: key is not provided"}
-	ErrKeyNotFound                   = &Error{InvalidArgument, "etcdserver: key not found"}
-	ErrValueProvided                 = &Error{InvalidArgument, "etcdserver: value is provided"}
-	ErrLeaseProvided                 = &Error{InvalidArgument, "etcdserver: lease is provided"}
-	ErrTooManyOps                    = &Error{InvalidArgument, "etcdserver: too many operations in txn request"}
-	ErrDuplicateKey                  = &Error{InvalidArgument, "etcdserver: duplicate key given in txn request"}
-	ErrInvalidClientAPIVersion       = &Error{InvalidArgument, "etcdserver: invalid client api version"}
-	ErrInvalidSortOption             = &Error{InvalidArgument, "etcdserver: invalid sort option"}
-	ErrCompacted                     = &Error{OutOfRange, "etcdserver: mvcc: required revision has been compacted"}
-	ErrFutureRev                     = &Error{OutOfRange, "etcdserver: mvcc: required revision is a future revision"}
-	ErrNoSpace                       = &Error{ResourceExhausted, "etcdserver: mvcc: database space exceeded"}
-	ErrLeaseNotFound                 = &Error{NotFound, "etcdserver: requested lease not found"}
-	ErrLeaseExist                    = &Error{FailedPrecondition, "etcdserver: lease already exists"}
-	ErrLeaseTTLTooLarge              = &Error{OutOfRange, "etcdserver: too large lease TTL"}
-	ErrWatchCanceled                 = &Error{Canceled, "etcdserver: watch canceled"}
-	ErrMemberExist                   = &Error{FailedPrecondition, "etcdserver: member ID already exist"}
-	ErrPeerURLExist                  = &Error{FailedPrecondition, "etcdserver: Peer URLs already exists"}
-	ErrMemberNotEnoughStarted        = &Error{Unknown, "etcdserver: re-configuration failed due to not enough started members"}
-	ErrMemberBadURLs                 = &Error{InvalidArgument, "etcdserver: given member URLs are invalid"}
-	ErrMemberNotFound                = &Error{NotFound, "etcdserver: member not found"}
-	ErrMemberNotLearner              = &Error{FailedPrecondition, "etcdserver: can only promote a learner member"}
-	ErrLearnerNotReady               = &Error{FailedPrecondition, "etcdserver: can only promote a learner member which is in sync with leader"}
-	ErrTooManyLearners               = &Error{FailedPrecondition, "etcdserver: too many learner members in cluster"}
-	ErrClusterIDMismatch             = &Error{FailedPrecondition, "etcdserver: cluster ID mismatch"}
-	ErrRequestTooLarge               = &Error{InvalidArgument, "etcdserver: request is too large"}
-	ErrRequestTooManyRequests        = &Error{Unknown, "etcdserver: too many requests"}
-	ErrRootUserNotExist              = &Error{FailedPrecondition, "etcdserver: root user does not exist"}
-	ErrRootRoleNotExist              = &Error{FailedPrecondition, "etcdserver: root user does not have root role"}
-	ErrUserAlreadyExist              = &Error{FailedPrecondition, "etcdserver: user name already exists"}
-	ErrUserEmpty                     = &Error{InvalidArgument, "etcdserver: user name is empty"}
-	ErrUserNotFound                  = &Error{FailedPrecondition, "etcdserver: user name not found"}
-	ErrRoleAlreadyExist              = &Error{FailedPrecondition, "etcdserver: role name already exists"}
-	ErrRoleNotFound                  = &Error{FailedPrecondition, "etcdserver: role name not found"}
-	ErrRoleEmpty                     = &Error{InvalidArgument, "etcdserver: role name is empty"}
-	ErrAuthFailed                    = &Error{InvalidArgument, "etcdserver: authentication failed, invalid user ID or password"}
-	ErrPermissionNotGiven            = &Error{InvalidArgument, "etcdserver: permission not given"}
-	ErrPermissionDenied              = &Error{PermissionDenied, "etcdserver: permission denied"}
-	ErrRoleNotGranted                = &Error{FailedPrecondition, "etcdserver: role is not granted to the user"}
-	ErrPermissionNotGranted          = &Error{FailedPrecondition, "etcdserver: permission is not granted to the role"}
-	ErrAuthNotEnabled                = &Error{FailedPrecondition, "etcdserver: authentication is not enabled"}
-	ErrInvalidAuthToken              = &Error{Unauthenticated, "etcdserver: invalid auth token"}
-	ErrInvalidAuthMgmt               = &Error{InvalidArgument, "etcdserver: invalid auth management"}
-	ErrAuthOldRevision               = &Error{InvalidArgument, "etcdserver: revision of auth store is old"}
-	ErrNoLeader                      = &Error{Unavailable, "etcdserver: no leader"}
-	ErrNotLeader                     = &Error{FailedPrecondition, "etcdserver: not leader"}
-	ErrLeaderChanged                 = &Error{Unavailable, "etcdserver: leader changed"}
-	ErrNotCapable                    = &Error{FailedPrecondition, "etcdserver: not capable"}
-	ErrStopped                       = &Error{Unavailable, "etcdserver: server stopped"}
-	ErrTimeout                       = &Error{Unavailable, "etcdserver: request timed out"}
-	ErrTimeoutDueToLeaderFail        = &Error{Unavailable, "etcdserver: request timed out, possibly due to previous leader failure"}
-	ErrTimeoutDueToConnectionLost    = &Error{Unavailable, "etcdserver: request timed out, possibly due to connection lost"}
-	ErrTimeoutWaitAppliedIndex       = &Error{Unavailable, "etcdserver: request timed out, waiting for the applied index took too long"}
+	ErrEmptyKey                = &Error{InvalidArgument, "etcdserver: key is not provided"}
+	ErrKeyNotFound             = &Error{InvalidArgument, "etcdserver: key not found"}
+	ErrValueProvided           = &Error{InvalidArgument, "etcdserver: value is provided"}
+	ErrLeaseProvided           = &Error{InvalidArgument, "etcdserver: lease is provided"}
+	ErrTooManyOps              = &Error{InvalidArgument, "etcdserver: too many operations in txn request"}
+	ErrDuplicateKey            = &Error{InvalidArgument, "etcdserver: duplicate key given in txn request"}
+	ErrInvalidClientAPIVersion = &Error{InvalidArgument, "etcdserver: invalid client api version"}
+	ErrInvalidSortOption       = &Error{InvalidArgument, "etcdserver: invalid sort option"}
+	ErrCompacted               = &Error{OutOfRange, "etcdserver: mvcc: required revision has been compacted"}
+	ErrFutureRev               = &Error{OutOfRange, "etcdserver: mvcc: required revision is a future revision"}
+	ErrNoSpace                 = &Error{ResourceExhausted, "etcdserver: mvcc: database space exceeded"}
+	ErrLeaseNotFound           = &Error{NotFound, "etcdserver: requested lease not found"}
+	ErrLeaseExist              = &Error{FailedPrecondition, "etcdserver: lease already exists"}
+	ErrLeaseTTLTooLarge        = &Error{OutOfRange, "etcdserver: too large lease TTL"}
+	ErrWatchCanceled           = &Error{Canceled, "etcdserver: watch canceled"}
+	ErrMemberExist             = &Error{FailedPrecondition, "etcdserver: member ID already exist"}
+	ErrPeerURLExist            = &Error{FailedPrecondition, "etcdserver: Peer URLs already exists"}
+	ErrMemberNotEnoughStarted  = &Error{
+		Unknown,
+		"etcdserver: re-configuration failed due to not enough started members",
+	}
+	ErrMemberBadURLs    = &Error{InvalidArgument, "etcdserver: given member URLs are invalid"}
+	ErrMemberNotFound   = &Error{NotFound, "etcdserver: member not found"}
+	ErrMemberNotLearner = &Error{FailedPrecondition, "etcdserver: can only promote a learner member"}
+	ErrLearnerNotReady  = &Error{
+		FailedPrecondition,
+		"etcdserver: can only promote a learner member which is in sync with leader",
+	}
+	ErrTooManyLearners        = &Error{FailedPrecondition, "etcdserver: too many learner members in cluster"}
+	ErrClusterIDMismatch      = &Error{FailedPrecondition, "etcdserver: cluster ID mismatch"}
+	ErrRequestTooLarge        = &Error{InvalidArgument, "etcdserver: request is too large"}
+	ErrRequestTooManyRequests = &Error{Unknown, "etcdserver: too many requests"}
+	ErrRootUserNotExist       = &Error{FailedPrecondition, "etcdserver: root user does not exist"}
+	ErrRootRoleNotExist       = &Error{FailedPrecondition, "etcdserver: root user does not have root role"}
+	ErrUserAlreadyExist       = &Error{FailedPrecondition, "etcdserver: user name already exists"}
+	ErrUserEmpty              = &Error{InvalidArgument, "etcdserver: user name is empty"}
+	ErrUserNotFound           = &Error{FailedPrecondition, "etcdserver: user name not found"}
+	ErrRoleAlreadyExist       = &Error{FailedPrecondition, "etcdserver: role name already exists"}
+	ErrRoleNotFound           = &Error{FailedPrecondition, "etcdserver: role name not found"}
+	ErrRoleEmpty              = &Error{InvalidArgument, "etcdserver: role name is empty"}
+	ErrAuthFailed             = &Error{
+		InvalidArgument,
+		"etcdserver: authentication failed, invalid user ID or password",
+	}
+	ErrPermissionNotGiven     = &Error{InvalidArgument, "etcdserver: permission not given"}
+	ErrPermissionDenied       = &Error{PermissionDenied, "etcdserver: permission denied"}
+	ErrRoleNotGranted         = &Error{FailedPrecondition, "etcdserver: role is not granted to the user"}
+	ErrPermissionNotGranted   = &Error{FailedPrecondition, "etcdserver: permission is not granted to the role"}
+	ErrAuthNotEnabled         = &Error{FailedPrecondition, "etcdserver: authentication is not enabled"}
+	ErrInvalidAuthToken       = &Error{Unauthenticated, "etcdserver: invalid auth token"}
+	ErrInvalidAuthMgmt        = &Error{InvalidArgument, "etcdserver: invalid auth management"}
+	ErrAuthOldRevision        = &Error{InvalidArgument, "etcdserver: revision of auth store is old"}
+	ErrNoLeader               = &Error{Unavailable, "etcdserver: no leader"}
+	ErrNotLeader              = &Error{FailedPrecondition, "etcdserver: not leader"}
+	ErrLeaderChanged          = &Error{Unavailable, "etcdserver: leader changed"}
+	ErrNotCapable             = &Error{FailedPrecondition, "etcdserver: not capable"}
+	ErrStopped                = &Error{Unavailable, "etcdserver: server stopped"}
+	ErrTimeout                = &Error{Unavailable, "etcdserver: request timed out"}
+	ErrTimeoutDueToLeaderFail = &Error{
+		Unavailable,
+		"etcdserver: request timed out, possibly due to previous leader failure",
+	}
+	ErrTimeoutDueToConnectionLost = &Error{
+		Unavailable,
+		"etcdserver: request timed out, possibly due to connection lost",
+	}
+	ErrTimeoutWaitAppliedIndex = &Error{
+		Unavailable,
+		"etcdserver: request timed out, waiting for the applied index took too long",
+	}
 	ErrUnhealthy                     = &Error{Unavailable, "etcdserver: unhealthy cluster"}
 	ErrCorrupt                       = &Error{DataLoss, "etcdserver: corrupt cluster"}
 	ErrNotSupportedForLearner        = &Error{FailedPrecondition, "etcdserver: rpc not supported for learner"}

@@ -10,7 +10,11 @@ import (
 
 // WithStallLimit returns a context that ends when progress was not called for limit. progress does
 // not block, and any goroutine may call it. The caller must call cancel.
-func WithStallLimit(parent context.Context, c clock.Clock, limit time.Duration) (ctx context.Context, progress, cancel func()) {
+func WithStallLimit(
+	parent context.Context,
+	c clock.Clock,
+	limit time.Duration,
+) (ctx context.Context, progress, cancel func()) {
 	ctx, end := context.WithCancelCause(parent)
 	moved, t := make(chan struct{}, 1), c.NewTimer(limit)
 	go func() {

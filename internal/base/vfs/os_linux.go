@@ -77,7 +77,12 @@ func (f *osFile) StartWriteback(off, n int64) error {
 func (f *osFile) AwaitWriteback(off, n int64) error {
 	return f.control("sync_file_range", func(fd uintptr) error {
 		for {
-			err := unix.SyncFileRange(int(fd), off, n, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER)
+			err := unix.SyncFileRange(
+				int(fd),
+				off,
+				n,
+				unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER,
+			)
 			switch {
 			case err == unix.EINTR:
 				continue

@@ -20,15 +20,28 @@ func updateTxn(tb testing.TB) []byte {
 	tb.Helper()
 	key := make([]byte, 40)
 	return marshal(tb, &etcdserverpb.TxnRequest{
-		Compare: []*etcdserverpb.Compare{{Target: etcdserverpb.Compare_MOD, Key: key, TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: 1234}}},
-		Success: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: &etcdserverpb.PutRequest{Key: key, Value: make([]byte, 512)}}}},
-		Failure: []*etcdserverpb.RequestOp{{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: key}}}},
+		Compare: []*etcdserverpb.Compare{
+			{Target: etcdserverpb.Compare_MOD, Key: key, TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: 1234}},
+		},
+		Success: []*etcdserverpb.RequestOp{
+			{
+				Request: &etcdserverpb.RequestOp_RequestPut{
+					RequestPut: &etcdserverpb.PutRequest{Key: key, Value: make([]byte, 512)},
+				},
+			},
+		},
+		Failure: []*etcdserverpb.RequestOp{
+			{Request: &etcdserverpb.RequestOp_RequestRange{RequestRange: &etcdserverpb.RangeRequest{Key: key}}},
+		},
 	})
 }
 
 func TestDecodeAllocations(t *testing.T) {
 	put := putInput(t)
-	rng := marshal(t, &etcdserverpb.RangeRequest{Key: make([]byte, 40), RangeEnd: make([]byte, 40), Limit: 500, Revision: 99})
+	rng := marshal(
+		t,
+		&etcdserverpb.RangeRequest{Key: make([]byte, 40), RangeEnd: make([]byte, 40), Limit: 500, Revision: 99},
+	)
 	txn := updateTxn(t)
 	kv := AppendKeyValue(nil, make([]byte, 40), 1, 2, 3, make([]byte, 512), 4)
 	cases := []struct {

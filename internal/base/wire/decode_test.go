@@ -28,41 +28,77 @@ type unmarshaler interface{ UnmarshalWire([]byte) error }
 
 func decoders() []decoder {
 	return []decoder{
-		{"range", func() proto.Message { return new(etcdserverpb.RangeRequest) }, func() unmarshaler { return new(RangeRequest) },
-			func(m proto.Message) unmarshaler { return wantRange(m.(*etcdserverpb.RangeRequest)) }},
+		{
+			"range",
+			func() proto.Message { return new(etcdserverpb.RangeRequest) },
+			func() unmarshaler { return new(RangeRequest) },
+			func(m proto.Message) unmarshaler { return wantRange(m.(*etcdserverpb.RangeRequest)) },
+		},
 		{"put", func() proto.Message { return new(etcdserverpb.PutRequest) }, func() unmarshaler { return new(PutRequest) },
 			func(m proto.Message) unmarshaler { return wantPut(m.(*etcdserverpb.PutRequest)) }},
-		{"deleterange", func() proto.Message { return new(etcdserverpb.DeleteRangeRequest) }, func() unmarshaler { return new(DeleteRangeRequest) },
-			func(m proto.Message) unmarshaler { return wantDelete(m.(*etcdserverpb.DeleteRangeRequest)) }},
+		{
+			"deleterange",
+			func() proto.Message { return new(etcdserverpb.DeleteRangeRequest) },
+			func() unmarshaler { return new(DeleteRangeRequest) },
+			func(m proto.Message) unmarshaler { return wantDelete(m.(*etcdserverpb.DeleteRangeRequest)) },
+		},
 		{"txn", func() proto.Message { return new(etcdserverpb.TxnRequest) }, func() unmarshaler { return new(TxnRequest) },
 			func(m proto.Message) unmarshaler { return wantTxn(m.(*etcdserverpb.TxnRequest)) }},
-		{"compaction", func() proto.Message { return new(etcdserverpb.CompactionRequest) }, func() unmarshaler { return new(CompactionRequest) },
+		{
+			"compaction",
+			func() proto.Message { return new(etcdserverpb.CompactionRequest) },
+			func() unmarshaler { return new(CompactionRequest) },
 			func(m proto.Message) unmarshaler {
 				p := m.(*etcdserverpb.CompactionRequest)
 				return &CompactionRequest{Revision: p.Revision, Physical: p.Physical}
-			}},
-		{"watch", func() proto.Message { return new(etcdserverpb.WatchRequest) }, func() unmarshaler { return new(WatchRequest) },
-			func(m proto.Message) unmarshaler { return wantWatch(m.(*etcdserverpb.WatchRequest)) }},
-		{"leasegrant", func() proto.Message { return new(etcdserverpb.LeaseGrantRequest) }, func() unmarshaler { return new(LeaseGrantRequest) },
+			},
+		},
+		{
+			"watch",
+			func() proto.Message { return new(etcdserverpb.WatchRequest) },
+			func() unmarshaler { return new(WatchRequest) },
+			func(m proto.Message) unmarshaler { return wantWatch(m.(*etcdserverpb.WatchRequest)) },
+		},
+		{
+			"leasegrant",
+			func() proto.Message { return new(etcdserverpb.LeaseGrantRequest) },
+			func() unmarshaler { return new(LeaseGrantRequest) },
 			func(m proto.Message) unmarshaler {
 				p := m.(*etcdserverpb.LeaseGrantRequest)
 				return &LeaseGrantRequest{TTL: p.TTL, ID: base.LeaseID(p.ID)}
-			}},
-		{"leaserevoke", func() proto.Message { return new(etcdserverpb.LeaseRevokeRequest) }, func() unmarshaler { return new(LeaseRevokeRequest) },
+			},
+		},
+		{
+			"leaserevoke",
+			func() proto.Message { return new(etcdserverpb.LeaseRevokeRequest) },
+			func() unmarshaler { return new(LeaseRevokeRequest) },
 			func(m proto.Message) unmarshaler {
 				return &LeaseRevokeRequest{ID: base.LeaseID(m.(*etcdserverpb.LeaseRevokeRequest).ID)}
-			}},
-		{"leasekeepalive", func() proto.Message { return new(etcdserverpb.LeaseKeepAliveRequest) }, func() unmarshaler { return new(LeaseKeepAliveRequest) },
+			},
+		},
+		{
+			"leasekeepalive",
+			func() proto.Message { return new(etcdserverpb.LeaseKeepAliveRequest) },
+			func() unmarshaler { return new(LeaseKeepAliveRequest) },
 			func(m proto.Message) unmarshaler {
 				return &LeaseKeepAliveRequest{ID: base.LeaseID(m.(*etcdserverpb.LeaseKeepAliveRequest).ID)}
-			}},
-		{"leasetimetolive", func() proto.Message { return new(etcdserverpb.LeaseTimeToLiveRequest) }, func() unmarshaler { return new(LeaseTimeToLiveRequest) },
+			},
+		},
+		{
+			"leasetimetolive",
+			func() proto.Message { return new(etcdserverpb.LeaseTimeToLiveRequest) },
+			func() unmarshaler { return new(LeaseTimeToLiveRequest) },
 			func(m proto.Message) unmarshaler {
 				p := m.(*etcdserverpb.LeaseTimeToLiveRequest)
 				return &LeaseTimeToLiveRequest{ID: base.LeaseID(p.ID), Keys: p.Keys}
-			}},
-		{"leaseleases", func() proto.Message { return new(etcdserverpb.LeaseLeasesRequest) }, func() unmarshaler { return new(LeaseLeasesRequest) },
-			func(proto.Message) unmarshaler { return new(LeaseLeasesRequest) }},
+			},
+		},
+		{
+			"leaseleases",
+			func() proto.Message { return new(etcdserverpb.LeaseLeasesRequest) },
+			func() unmarshaler { return new(LeaseLeasesRequest) },
+			func(proto.Message) unmarshaler { return new(LeaseLeasesRequest) },
+		},
 		{"keyvalue", func() proto.Message { return new(mvccpb.KeyValue) }, func() unmarshaler { return new(KeyValueView) },
 			func(m proto.Message) unmarshaler {
 				p := m.(*mvccpb.KeyValue)
@@ -104,9 +140,12 @@ func wantTxn(p *etcdserverpb.TxnRequest) *TxnRequest {
 	}
 	m := new(TxnRequest)
 	for _, c := range p.Compare {
-		m.Compare = append(m.Compare, Compare{Result: int32(c.Result), Target: int32(c.Target), Key: c.Key, RangeEnd: c.RangeEnd,
-			Version: c.GetVersion(), CreateRevision: c.GetCreateRevision(), ModRevision: c.GetModRevision(),
-			Value: c.GetValue(), Lease: base.LeaseID(c.GetLease())})
+		m.Compare = append(
+			m.Compare,
+			Compare{Result: int32(c.Result), Target: int32(c.Target), Key: c.Key, RangeEnd: c.RangeEnd,
+				Version: c.GetVersion(), CreateRevision: c.GetCreateRevision(), ModRevision: c.GetModRevision(),
+				Value: c.GetValue(), Lease: base.LeaseID(c.GetLease())},
+		)
 	}
 	ops := func(list []*etcdserverpb.RequestOp) (out []RequestOp) {
 		for _, op := range list {

@@ -12,8 +12,13 @@ func TestDescribe(t *testing.T) {
 	put := &PutRequest{Key: []byte("foo\n"), Value: []byte("secret"), Lease: 7, PrevKV: true}
 	txn := &TxnRequest{
 		Compare: []Compare{{Target: CompareValue, Result: CompareNotEqual, Key: []byte("k"), Value: []byte("secret")}},
-		Success: []RequestOp{{Put: put}, {Txn: &TxnRequest{Failure: []RequestOp{{DeleteRange: &DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte{0}}}}}}},
-		Failure: []RequestOp{{Range: &RangeRequest{Key: []byte("b"), Limit: 3, SortOrder: 2, SortTarget: 4, Serializable: true}}},
+		Success: []RequestOp{
+			{Put: put},
+			{Txn: &TxnRequest{Failure: []RequestOp{{DeleteRange: &DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte{0}}}}}},
+		},
+		Failure: []RequestOp{
+			{Range: &RangeRequest{Key: []byte("b"), Limit: 3, SortOrder: 2, SortTarget: 4, Serializable: true}},
+		},
 	}
 	for want, got := range map[string]string{
 		`key:"foo\n" value_size:6 lease:7 prev_kv:true `: put.Describe(),

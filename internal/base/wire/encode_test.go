@@ -39,7 +39,12 @@ func marshalKVs(t *testing.T, list []*mvccpb.KeyValue) (out [][]byte) {
 }
 
 func headerOf(h *etcdserverpb.ResponseHeader) ResponseHeader {
-	return ResponseHeader{ClusterID: h.GetClusterId(), MemberID: h.GetMemberId(), Revision: h.GetRevision(), RaftTerm: h.GetRaftTerm()}
+	return ResponseHeader{
+		ClusterID: h.GetClusterId(),
+		MemberID:  h.GetMemberId(),
+		Revision:  h.GetRevision(),
+		RaftTerm:  h.GetRaftTerm(),
+	}
 }
 
 // opsOf encodes the responses of a transaction. It first removes fields of the inner headers that
@@ -102,10 +107,14 @@ type encoder struct {
 func encoders() []encoder {
 	header := func() *etcdserverpb.ResponseHeader { return new(etcdserverpb.ResponseHeader) }
 	return []encoder{
-		{"range", func() proto.Message { return &etcdserverpb.RangeResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.RangeResponse)
-			return NewRangeResponse(headerOf(p.Header), marshalKVs(t, p.Kvs), p.More, p.Count)
-		}},
+		{
+			"range",
+			func() proto.Message { return &etcdserverpb.RangeResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.RangeResponse)
+				return NewRangeResponse(headerOf(p.Header), marshalKVs(t, p.Kvs), p.More, p.Count)
+			},
+		},
 		{"rangestream", func() proto.Message {
 			return &etcdserverpb.RangeStreamResponse{RangeResponse: new(etcdserverpb.RangeResponse)}
 		}, func(t *testing.T, m proto.Message) *Frame {
@@ -117,55 +126,91 @@ func encoders() []encoder {
 			}
 			return NewRangeStreamResponse(h, marshalKVs(t, p.Kvs), p.More, p.Count)
 		}},
-		{"put", func() proto.Message { return &etcdserverpb.PutResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.PutResponse)
-			return NewPutResponse(headerOf(p.Header), marshalKV(t, p.PrevKv))
-		}},
-		{"deleterange", func() proto.Message { return &etcdserverpb.DeleteRangeResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.DeleteRangeResponse)
-			return NewDeleteRangeResponse(headerOf(p.Header), p.Deleted, marshalKVs(t, p.PrevKvs))
-		}},
-		{"compaction", func() proto.Message { return &etcdserverpb.CompactionResponse{Header: header()} }, func(_ *testing.T, m proto.Message) *Frame {
-			return NewCompactionResponse(headerOf(m.(*etcdserverpb.CompactionResponse).Header))
-		}},
-		{"txn", func() proto.Message { return &etcdserverpb.TxnResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.TxnResponse)
-			return NewTxnResponse(headerOf(p.Header), p.Succeeded, opsOf(t, p.Responses, false).Bytes)
-		}},
-		{"txn read later", func() proto.Message { return &etcdserverpb.TxnResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.TxnResponse)
-			return framed(t, NewTxnReader(headerOf(p.Header), p.Succeeded, opsOf(t, p.Responses, true)))
-		}},
-		{"deleterange read later", func() proto.Message { return &etcdserverpb.DeleteRangeResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.DeleteRangeResponse)
-			return framed(t, NewDeleteRangeReader(headerOf(p.Header), p.Deleted, &elements{kvs: marshalKVs(t, p.PrevKvs)}))
-		}},
-		{"watch", func() proto.Message { return &etcdserverpb.WatchResponse{Header: header()} }, func(t *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.WatchResponse)
-			w := WatchResponse{Header: headerOf(p.Header), WatchID: p.WatchId, Created: p.Created, Canceled: p.Canceled,
-				Fragment: p.Fragment, CompactRevision: p.CompactRevision, CancelReason: p.CancelReason}
-			for _, e := range p.Events {
-				w.Events = append(w.Events, marshal(t, e))
-			}
-			r, size := w.Shared(w.AppendHeader(nil))
-			size += sizeMessages(w.Events)
-			frame, err := ReadFrame(size, iotest.OneByteReader(r))
-			if err != nil || !bytes.Equal(frame.Bytes(), w.AppendBody(w.AppendHeader(nil))) {
-				t.Fatalf("the shared message differs from the appended one: %v", err)
-			}
-			return frame
-		}},
-		{"leasegrant", func() proto.Message { return &etcdserverpb.LeaseGrantResponse{Header: header()} }, func(_ *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.LeaseGrantResponse)
-			p.Error = ""
-			return NewLeaseGrantResponse(headerOf(p.Header), base.LeaseID(p.ID), p.TTL)
-		}},
-		{"leasekeepalive", func() proto.Message { return &etcdserverpb.LeaseKeepAliveResponse{Header: header()} }, func(_ *testing.T, m proto.Message) *Frame {
-			p := m.(*etcdserverpb.LeaseKeepAliveResponse)
-			f := newFrame(0)
-			*f.data = AppendLeaseKeepAliveResponse(nil, headerOf(p.Header), base.LeaseID(p.ID), p.TTL)
-			return f
-		}},
+		{
+			"put",
+			func() proto.Message { return &etcdserverpb.PutResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.PutResponse)
+				return NewPutResponse(headerOf(p.Header), marshalKV(t, p.PrevKv))
+			},
+		},
+		{
+			"deleterange",
+			func() proto.Message { return &etcdserverpb.DeleteRangeResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.DeleteRangeResponse)
+				return NewDeleteRangeResponse(headerOf(p.Header), p.Deleted, marshalKVs(t, p.PrevKvs))
+			},
+		},
+		{
+			"compaction",
+			func() proto.Message { return &etcdserverpb.CompactionResponse{Header: header()} },
+			func(_ *testing.T, m proto.Message) *Frame {
+				return NewCompactionResponse(headerOf(m.(*etcdserverpb.CompactionResponse).Header))
+			},
+		},
+		{
+			"txn",
+			func() proto.Message { return &etcdserverpb.TxnResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.TxnResponse)
+				return NewTxnResponse(headerOf(p.Header), p.Succeeded, opsOf(t, p.Responses, false).Bytes)
+			},
+		},
+		{
+			"txn read later",
+			func() proto.Message { return &etcdserverpb.TxnResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.TxnResponse)
+				return framed(t, NewTxnReader(headerOf(p.Header), p.Succeeded, opsOf(t, p.Responses, true)))
+			},
+		},
+		{
+			"deleterange read later",
+			func() proto.Message { return &etcdserverpb.DeleteRangeResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.DeleteRangeResponse)
+				return framed(t, NewDeleteRangeReader(headerOf(p.Header), p.Deleted, &elements{kvs: marshalKVs(t, p.PrevKvs)}))
+			},
+		},
+		{
+			"watch",
+			func() proto.Message { return &etcdserverpb.WatchResponse{Header: header()} },
+			func(t *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.WatchResponse)
+				w := WatchResponse{Header: headerOf(p.Header), WatchID: p.WatchId, Created: p.Created, Canceled: p.Canceled,
+					Fragment: p.Fragment, CompactRevision: p.CompactRevision, CancelReason: p.CancelReason}
+				for _, e := range p.Events {
+					w.Events = append(w.Events, marshal(t, e))
+				}
+				r, size := w.Shared(w.AppendHeader(nil))
+				size += sizeMessages(w.Events)
+				frame, err := ReadFrame(size, iotest.OneByteReader(r))
+				if err != nil || !bytes.Equal(frame.Bytes(), w.AppendBody(w.AppendHeader(nil))) {
+					t.Fatalf("the shared message differs from the appended one: %v", err)
+				}
+				return frame
+			},
+		},
+		{
+			"leasegrant",
+			func() proto.Message { return &etcdserverpb.LeaseGrantResponse{Header: header()} },
+			func(_ *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.LeaseGrantResponse)
+				p.Error = ""
+				return NewLeaseGrantResponse(headerOf(p.Header), base.LeaseID(p.ID), p.TTL)
+			},
+		},
+		{
+			"leasekeepalive",
+			func() proto.Message { return &etcdserverpb.LeaseKeepAliveResponse{Header: header()} },
+			func(_ *testing.T, m proto.Message) *Frame {
+				p := m.(*etcdserverpb.LeaseKeepAliveResponse)
+				f := newFrame(0)
+				*f.data = AppendLeaseKeepAliveResponse(nil, headerOf(p.Header), base.LeaseID(p.ID), p.TTL)
+				return f
+			},
+		},
 	}
 }
 
@@ -192,10 +237,27 @@ func TestEncodeEqualsProto(t *testing.T) {
 // TestLeaseRequestsEqualProto: zero fields are left out, negative ones take ten bytes.
 func TestLeaseRequestsEqualProto(t *testing.T) {
 	for _, n := range []int64{0, 1, 127, 128, 1 << 62, -1} {
-		if got, want := EncodeLeaseGrantRequest(base.LeaseID(n), n), marshal(t, &etcdserverpb.LeaseGrantRequest{ID: n, TTL: n}); !bytes.Equal(got, want) {
+		if got, want := EncodeLeaseGrantRequest(
+			base.LeaseID(n),
+			n,
+		), marshal(
+			t,
+			&etcdserverpb.LeaseGrantRequest{ID: n, TTL: n},
+		); !bytes.Equal(
+			got,
+			want,
+		) {
 			t.Errorf("grant %d: %x, want %x", n, got, want)
 		}
-		if got, want := EncodeLeaseRevokeRequest(base.LeaseID(n)), marshal(t, &etcdserverpb.LeaseRevokeRequest{ID: n}); !bytes.Equal(got, want) {
+		if got, want := EncodeLeaseRevokeRequest(
+			base.LeaseID(n),
+		), marshal(
+			t,
+			&etcdserverpb.LeaseRevokeRequest{ID: n},
+		); !bytes.Equal(
+			got,
+			want,
+		) {
 			t.Errorf("revoke %d: %x, want %x", n, got, want)
 		}
 	}

@@ -35,7 +35,8 @@ func TestRaftEntry(t *testing.T) {
 	}
 	// etcd 3.6 writes the type of normal entries. Unknown fields are skipped.
 	old, err := ParseRaftEntry([]byte{0x08, 0, 0x10, 2, 0x18, 3, 0x22, 1, 'a', 0x28, 9})
-	if e := old.Message(); err != nil || e.Type != nil || e.GetTerm() != 2 || e.GetIndex() != 3 || string(e.GetData()) != "a" {
+	if e := old.Message(); err != nil || e.Type != nil || e.GetTerm() != 2 || e.GetIndex() != 3 ||
+		string(e.GetData()) != "a" {
 		t.Errorf("decoded %v, %v", e, err)
 	}
 	for _, bad := range [][]byte{{0x08, 3, 0x10, 1}, {0x10, 1, 0x22, 9, 1}, {0x10}} {

@@ -84,7 +84,13 @@ func TestParseRaftRequest(t *testing.T) {
 		err      bool
 	}{
 		{name: "empty", in: ""},
-		{name: "seen in an etcd log", in: "a206020805a251070a05332e372e30", kind: KindClusterVersionSet, id: 5, body: "0a05332e372e30"},
+		{
+			name: "seen in an etcd log",
+			in:   "a206020805a251070a05332e372e30",
+			kind: KindClusterVersionSet,
+			id:   5,
+			body: "0a05332e372e30",
+		},
 		{name: "empty request", in: "a206020805c23e00", kind: KindAuthEnable, id: 5},
 		{name: "the old id wins", in: "0807a206020805" + "2200", kind: KindPut, id: 7},
 		{name: "unknown fields are skipped", in: "8a7d00" + "2200" + "1803", kind: KindPut},

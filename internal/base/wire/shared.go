@@ -19,7 +19,11 @@ func SizeFraming(n int) int { return sizeMessage(n) - n }
 func (m *WatchResponse) Shared(header []byte) (r *SharedMessage, headBytes int) {
 	head := *m
 	head.Events = nil
-	r = &SharedMessage{pending: head.AppendBody(append(make([]byte, 0, 64), header...)), elements: m.Events, field: watchEventsField}
+	r = &SharedMessage{
+		pending:  head.AppendBody(append(make([]byte, 0, 64), header...)),
+		elements: m.Events,
+		field:    watchEventsField,
+	}
 	return r, len(r.pending)
 }
 

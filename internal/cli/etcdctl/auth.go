@@ -61,11 +61,15 @@ func (c *ctl) authDisableCommand() *cobra.Command {
 }
 
 func (c *ctl) authStatusCommand() *cobra.Command {
-	return c.bareCommand("status", "Shows whether authentication is enabled", "auth status command does not accept any arguments",
+	return c.bareCommand(
+		"status",
+		"Shows whether authentication is enabled",
+		"auth status command does not accept any arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.AuthStatus(ctx)
 			return c.show(authStatusAnswer{(*pb.AuthStatusResponse)(resp)}, err)
-		})
+		},
+	)
 }
 
 type authStatusAnswer struct{ resp *pb.AuthStatusResponse }

@@ -17,13 +17,17 @@ import (
 )
 
 func (c *ctl) backupCommand() *cobra.Command {
-	status := c.command("status", "Prints what can be restored from the automatic backups", func(cmd *cobra.Command, _ []string) error {
-		found, err := c.findBackups(cmd)
-		if err != nil {
-			return err
-		}
-		return c.out.print(found)
-	})
+	status := c.command(
+		"status",
+		"Prints what can be restored from the automatic backups",
+		func(cmd *cobra.Command, _ []string) error {
+			found, err := c.findBackups(cmd)
+			if err != nil {
+				return err
+			}
+			return c.out.print(found)
+		},
+	)
 	var wait bool
 	now := c.command("now", "Backs up the whole state now", func(cmd *cobra.Command, _ []string) error {
 		return c.backupNow(cmd, wait)
@@ -57,28 +61,38 @@ func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 	endpoints = slices.Clone(endpoints)
 	var failed error
 	for i := 0; i < len(endpoints) && (found == nil || !found.status.OnDuty); i++ {
-		last, err := c.askEach(cfg, endpoints[i:i+1], func(ctx context.Context, client *clientv3.Client, endpoint string) error {
-			s, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).BackupStatus(ctx, &keelsonv1.BackupStatusRequest{})
-			if err != nil {
-				return foreign(ctx, client, endpoint, "backup", err)
-			}
-			found = &backups{endpoint: endpoint, status: s, now: c.Clock.Now()}
-			members, err := client.MemberList(ctx)
-			if err != nil {
-				return nil // the names and the other URLs are not essential
-			}
-			for _, m := range members.Members {
-				if m.ID == s.MemberId {
-					found.name = m.Name
+		last, err := c.askEach(
+			cfg,
+			endpoints[i:i+1],
+			func(ctx context.Context, client *clientv3.Client, endpoint string) error {
+				s, err := keelsonv1.NewOperationsClient(
+					client.ActiveConnection(),
+				).BackupStatus(
+					ctx,
+					&keelsonv1.BackupStatusRequest{},
+				)
+				if err != nil {
+					return foreign(ctx, client, endpoint, "backup", err)
 				}
-				for _, url := range m.ClientURLs {
-					if !slices.Contains(endpoints, url) {
-						endpoints = append(endpoints, url)
+				found = &backups{endpoint: endpoint, status: s, now: c.Clock.Now()}
+				members, err := client.MemberList(ctx)
+				if err != nil {
+					return nil // the names and the other URLs are not essential
+				}
+				for _, m := range members.Members {
+					if m.ID == s.MemberId {
+						found.name = m.Name
+					}
+					for _, url := range m.ClientURLs {
+						if !slices.Contains(endpoints, url) {
+							endpoints = append(endpoints, url)
+						}
 					}
 				}
-			}
-			return nil
-		}, func(string, error) {})
+				return nil
+			},
+			func(string, error) {},
+		)
 		if err != nil {
 			return nil, err
 		}
@@ -108,7 +122,12 @@ func (c *ctl) backupNow(cmd *cobra.Command, wait bool) error {
 		defer cancel()
 		ctx = limited
 	}
-	r, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).BackupNow(ctx, &keelsonv1.BackupNowRequest{Wait: wait})
+	r, err := keelsonv1.NewOperationsClient(
+		client.ActiveConnection(),
+	).BackupNow(
+		ctx,
+		&keelsonv1.BackupNowRequest{Wait: wait},
+	)
 	if err != nil {
 		return refusal{status.Convert(err)}
 	}
@@ -175,8 +194,21 @@ func (a *backups) lines() (rows [][]string) {
 	if s.BaseRevision == 0 {
 		add("NEWEST BASE", "none yet")
 	} else {
-		add("NEWEST BASE", "%s, revision %d, %s%s", clockTime(s.BaseUnixMs), s.BaseRevision, humanize.Bytes(uint64(s.BaseBytes)), verifiedText(s))
-		add("LOG UP TO", "%s, revision %d, %s ago", clockTime(s.LogUnixMs), s.LogRevision, shortAge(int64(a.now.Sub(time.UnixMilli(s.LogUnixMs))/time.Second)))
+		add(
+			"NEWEST BASE",
+			"%s, revision %d, %s%s",
+			clockTime(s.BaseUnixMs),
+			s.BaseRevision,
+			humanize.Bytes(uint64(s.BaseBytes)),
+			verifiedText(s),
+		)
+		add(
+			"LOG UP TO",
+			"%s, revision %d, %s ago",
+			clockTime(s.LogUnixMs),
+			s.LogRevision,
+			shortAge(int64(a.now.Sub(time.UnixMilli(s.LogUnixMs))/time.Second)),
+		)
 	}
 	if s.OldestUnixMs != 0 {
 		add("CAN RESTORE", "any moment since %s", clockTime(s.OldestUnixMs))

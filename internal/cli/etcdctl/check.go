@@ -31,7 +31,10 @@ func (f *checkFlags) register(cmd *cobra.Command, fs *pflag.FlagSet, prefix stri
 }
 
 // loadCommand returns a check that writes keys, by default with the given prefix.
-func (c *ctl) loadCommand(use, short, prefix string, check func(cmd *cobra.Command, f *checkFlags, loadName string) error) *cobra.Command {
+func (c *ctl) loadCommand(
+	use, short, prefix string,
+	check func(cmd *cobra.Command, f *checkFlags, loadName string) error,
+) *cobra.Command {
 	var f checkFlags
 	cmd := c.command(use, short, func(cmd *cobra.Command, _ []string) error {
 		name, err := f.loadName()

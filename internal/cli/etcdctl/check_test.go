@@ -75,7 +75,14 @@ func runCheck(t *testing.T, p Process, args ...string) (rc int, stdout, stderr s
 }
 
 func TestCheckPerf(t *testing.T) {
-	rc, stdout, stderr, calls, puts := runCheck(t, Process{}, "perf", "--prefix=missing", "--auto-compact", "--auto-defrag")
+	rc, stdout, stderr, calls, puts := runCheck(
+		t,
+		Process{},
+		"perf",
+		"--prefix=missing",
+		"--auto-compact",
+		"--auto-defrag",
+	)
 	// The duration of a request depends on the jumps of the clock.
 	report := regexp.MustCompile(`(?m)^.*(request|Stddev).*\n`).ReplaceAllString(stdout, "")
 	report = strings.Replace(report, "FAIL\n", "PASS\n", 1)
@@ -165,7 +172,8 @@ func TestLoadStats(t *testing.T) {
 	all.merge(&a)
 	all.merge(&b)
 	all.seconds = 2
-	if all.perSecond() != 1.5 || all.slowest != 8 || math.Abs(all.stddev()-math.Sqrt(26.0/3)) > 1e-9 || all.errors["e"] != 1 {
+	if all.perSecond() != 1.5 || all.slowest != 8 || math.Abs(all.stddev()-math.Sqrt(26.0/3)) > 1e-9 ||
+		all.errors["e"] != 1 {
 		t.Errorf("%+v: %v/s, stddev %v", all, all.perSecond(), all.stddev())
 	}
 }
@@ -191,14 +199,22 @@ func TestSteadyPaceAfterAStall(t *testing.T) {
 	}
 	cancelled, cancel := context.WithCancel(context.Background())
 	cancel()
-	if (&steadyPace{clock: clk, interval: 1, total: time.Second}).wait(cancelled) || (&countedPace{left: 1}).wait(cancelled) {
+	if (&steadyPace{clock: clk, interval: 1, total: time.Second}).wait(cancelled) ||
+		(&countedPace{left: 1}).wait(cancelled) {
 		t.Error("a request after the context has ended")
 	}
 }
 
 func TestCheckDatascale(t *testing.T) {
 	m := &metrics{bodies: []string{memoryText + "1e+07\n", memoryText + "2.2939443e+07\nprocess_start_time_seconds 1\n"}}
-	rc, stdout, stderr, calls, puts := runCheck(t, Process{HTTP: m}, "datascale", "--prefix=missing", "--auto-compact", "--auto-defrag")
+	rc, stdout, stderr, calls, puts := runCheck(
+		t,
+		Process{HTTP: m},
+		"datascale",
+		"--prefix=missing",
+		"--auto-compact",
+		"--auto-defrag",
+	)
 	want := "Start data scale check for work load [10000 key-value pairs, 1024 bytes per key-value, 50 concurrent clients].\n" +
 		"Compacting with revision 14\nCompacted with revision 14\n" +
 		"Defragmenting \"demo:2379\"\nDefragmented \"demo:2379\"\n" +
@@ -237,7 +253,11 @@ func TestCheckDatascaleWithoutMetrics(t *testing.T) {
 func TestCheckDatascaleErrors(t *testing.T) {
 	m := &metrics{bodies: []string{memoryText + "1\n", memoryText + "2\n"}}
 	rc, stdout, _, _, _ := runCheck(t, Process{HTTP: m}, "datascale", "--prefix=missing/full/")
-	if rc != exitError || !strings.HasSuffix(stdout, "FAIL: too many errors\nFAIL: ERROR(etcdserver: mvcc: database space exceeded) -> 10000\n") {
+	if rc != exitError ||
+		!strings.HasSuffix(
+			stdout,
+			"FAIL: too many errors\nFAIL: ERROR(etcdserver: mvcc: database space exceeded) -> 10000\n",
+		) {
 		t.Errorf("rc %d, %q", rc, stdout)
 	}
 }

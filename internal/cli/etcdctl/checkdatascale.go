@@ -32,7 +32,12 @@ const (
 )
 
 func (c *ctl) checkDatascaleCommand() *cobra.Command {
-	cmd := c.loadCommand("datascale [options]", "Checks how much memory a server takes for many keys", "/etcdctl-check-datascale/", c.checkDatascale)
+	cmd := c.loadCommand(
+		"datascale [options]",
+		"Checks how much memory a server takes for many keys",
+		"/etcdctl-check-datascale/",
+		c.checkDatascale,
+	)
 	cmd.Long = `Writes many keys and compares the memory of the first endpoint's server, as its
 metrics tell it, before and after.`
 	return cmd
@@ -57,9 +62,20 @@ func (c *ctl) checkDatascale(cmd *cobra.Command, f *checkFlags, loadName string)
 		return c.memoryUnread(err, "before")
 	}
 
-	fmt.Fprintf(c.Stdout, "Start data scale check for work load [%d key-value pairs, %d bytes per key-value, %d concurrent clients].\n",
-		pairs, datascaleKeyBytes+datascaleValueBytes, count)
-	l := load{clients: clients, clock: c.Clock, prefix: f.prefix, keyBytes: datascaleKeyBytes, valueBytes: datascaleValueBytes}
+	fmt.Fprintf(
+		c.Stdout,
+		"Start data scale check for work load [%d key-value pairs, %d bytes per key-value, %d concurrent clients].\n",
+		pairs,
+		datascaleKeyBytes+datascaleValueBytes,
+		count,
+	)
+	l := load{
+		clients:    clients,
+		clock:      c.Clock,
+		prefix:     f.prefix,
+		keyBytes:   datascaleKeyBytes,
+		valueBytes: datascaleValueBytes,
+	}
 	bar := c.startBar(pairs, func() int { return int(l.done.Load()) })
 	stats := l.run(ctx, &countedPace{left: pairs})
 	bar.finish()

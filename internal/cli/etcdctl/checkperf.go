@@ -30,7 +30,12 @@ const (
 )
 
 func (c *ctl) checkPerfCommand() *cobra.Command {
-	return c.loadCommand("perf [options]", "Checks whether the cluster bears a load for a minute", "/etcdctl-check-perf/", c.checkPerf)
+	return c.loadCommand(
+		"perf [options]",
+		"Checks whether the cluster bears a load for a minute",
+		"/etcdctl-check-perf/",
+		c.checkPerf,
+	)
 }
 
 // checkPerf writes at a constant rate for a minute, or until an interrupt, deletes the keys, and

@@ -127,7 +127,10 @@ func (c *ctl) limitedByFlag(cmd *cobra.Command) (context.Context, context.Cancel
 
 // bareCommand returns a command for one request without arguments. extra is the error text for
 // arguments.
-func (c *ctl) bareCommand(use, short, extra string, calls func(context.Context, *clientv3.Client) error) *cobra.Command {
+func (c *ctl) bareCommand(
+	use, short, extra string,
+	calls func(context.Context, *clientv3.Client) error,
+) *cobra.Command {
 	return c.command(use, short, func(cmd *cobra.Command, args []string) error {
 		if len(args) != 0 {
 			return badArguments("%s", extra)

@@ -28,22 +28,29 @@ func (c *ctl) consoleCommand() *cobra.Command {
 	var at string
 	var port uint16
 	var write bool
-	cmd := c.command("console [options]", "Shows the cluster in a web browser", func(cmd *cobra.Command, args []string) error {
-		if len(args) > 0 {
-			return badArguments("console takes no arguments")
-		}
-		if at == "" {
-			return c.serveConsole(cmd, port, write)
-		}
-		u, err := url.Parse(at)
-		switch {
-		case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
-			return badArguments("--at needs the URL of a member's console, such as https://m1:2381")
-		case write || port != 0:
-			return badArguments("--write and --port do not go with --at: the member's flags decide")
-		}
-		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error { return c.printConsoleLink(ctx, client, u) })
-	})
+	cmd := c.command(
+		"console [options]",
+		"Shows the cluster in a web browser",
+		func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return badArguments("console takes no arguments")
+			}
+			if at == "" {
+				return c.serveConsole(cmd, port, write)
+			}
+			u, err := url.Parse(at)
+			switch {
+			case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
+				return badArguments("--at needs the URL of a member's console, such as https://m1:2381")
+			case write || port != 0:
+				return badArguments("--write and --port do not go with --at: the member's flags decide")
+			}
+			return c.request(
+				cmd,
+				func(ctx context.Context, client *clientv3.Client) error { return c.printConsoleLink(ctx, client, u) },
+			)
+		},
+	)
 	cmd.Long = `Shows the cluster in a web browser: members, plots, keys and their history,
 leases, users, alarms. It prints a link and runs until Ctrl-C.
 
@@ -89,7 +96,12 @@ func (c *ctl) serveConsole(cmd *cobra.Command, port uint16, write bool) error {
 	defer server.Close()
 	interrupts, failed := c.Interrupts(), make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
-	fmt.Fprintf(c.Stdout, "Console for %s at %s\n(this machine only; Ctrl-C ends it)\n", english.Plural(cluster.Size(), "member", ""), link())
+	fmt.Fprintf(
+		c.Stdout,
+		"Console for %s at %s\n(this machine only; Ctrl-C ends it)\n",
+		english.Plural(cluster.Size(), "member", ""),
+		link(),
+	)
 	select {
 	case <-interrupts:
 		return nil

@@ -61,7 +61,12 @@ func (c *ctl) delOperation(f *delFlags, args []string) (key string, opts []clien
 	case len(args) > 1:
 		opts = append(opts, clientv3.WithRange(args[1]))
 		if !f.rangeMeant {
-			fmt.Fprintf(c.Stderr, "Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.\n", args[0], args[1])
+			fmt.Fprintf(
+				c.Stderr,
+				"Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.\n",
+				args[0],
+				args[1],
+			)
 			c.sleep(regretDelay)
 		}
 	}

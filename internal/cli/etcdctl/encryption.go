@@ -14,11 +14,18 @@ import (
 
 func (c *ctl) encryptionCommand() *cobra.Command {
 	var cluster bool
-	status := operationsCommand(c, "status", "Prints how much of each member is encrypted, and under which key", "encryption", &cluster,
+	status := operationsCommand(
+		c,
+		"status",
+		"Prints how much of each member is encrypted, and under which key",
+		"encryption",
+		&cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (encryptionStatus, error) {
 			s, err := o.EncryptionStatus(ctx, &keelsonv1.EncryptionStatusRequest{})
 			return encryptionStatus{endpoint, s}, err
-		}, func(all []encryptionStatus) error { return c.out.print(encryptionAnswer(all)) })
+		},
+		func(all []encryptionStatus) error { return c.out.print(encryptionAnswer(all)) },
+	)
 	rotate := operationsCommand(c, "rotate", "Writes all files again under a new data key", "encryption", &cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (rotation, error) {
 			r, err := o.RotateKeys(ctx, &keelsonv1.RotateKeysRequest{})

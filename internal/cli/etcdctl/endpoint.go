@@ -67,8 +67,12 @@ func atEndpoint(cfg clientv3.Config, endpoint string) (*clientv3.Client, error) 
 
 // askEach contacts one endpoint after the other. It reports an error to failed and continues. last
 // is the last error.
-func (c *ctl) askEach(cfg clientv3.Config, endpoints []string,
-	ask func(ctx context.Context, client *clientv3.Client, endpoint string) error, failed func(endpoint string, err error)) (last, err error) {
+func (c *ctl) askEach(
+	cfg clientv3.Config,
+	endpoints []string,
+	ask func(ctx context.Context, client *clientv3.Client, endpoint string) error,
+	failed func(endpoint string, err error),
+) (last, err error) {
 	for _, endpoint := range endpoints {
 		client, err := atEndpoint(cfg, endpoint)
 		if err != nil {
@@ -159,7 +163,8 @@ func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
 		cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(
 			func(ctx context.Context, method string, req, res any, cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 				return call(ctx, method, req, res, cc, append(opts, grpc.Trailer(&trailer))...)
-			}))
+			},
+		))
 		var all endpointStatusAnswer
 		last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
 			status, err := client.Status(ctx, endpoint)
@@ -171,7 +176,10 @@ func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
 					status.Errors = append(status.Errors, trouble)
 				}
 			}
-			all = append(all, endpointStatus{Endpoint: endpoint, Status: status, Keelson: strings.Join(trailer.Get(config.VersionHeader), "")})
+			all = append(
+				all,
+				endpointStatus{Endpoint: endpoint, Status: status, Keelson: strings.Join(trailer.Get(config.VersionHeader), "")},
+			)
 			return nil
 		}, func(endpoint string, err error) {
 			fmt.Fprintf(c.Stderr, "Failed to get the status of endpoint %s (%v)\n", endpoint, err)
@@ -191,29 +199,33 @@ func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
 
 func (c *ctl) endpointHashKVCommand(cluster *bool) *cobra.Command {
 	var revision int64
-	cmd := c.command("hashkv", "Prints the hash of the key history of the endpoints", func(cmd *cobra.Command, _ []string) error {
-		cfg, endpoints, err := c.oneByOne(cmd, cluster)
-		if err != nil {
-			return err
-		}
-		var all endpointHashAnswer
-		last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
-			hash, err := client.HashKV(ctx, endpoint, revision)
-			if err == nil {
-				all = append(all, endpointHash{Endpoint: endpoint, HashKV: hash})
+	cmd := c.command(
+		"hashkv",
+		"Prints the hash of the key history of the endpoints",
+		func(cmd *cobra.Command, _ []string) error {
+			cfg, endpoints, err := c.oneByOne(cmd, cluster)
+			if err != nil {
+				return err
 			}
-			return err
-		}, func(endpoint string, err error) {
-			fmt.Fprintf(c.Stderr, "Failed to get the hash of endpoint %s (%v)\n", endpoint, err)
-		})
-		if err != nil {
-			return err
-		}
-		if err := c.out.print(all); err != nil {
-			return err
-		}
-		return last
-	})
+			var all endpointHashAnswer
+			last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
+				hash, err := client.HashKV(ctx, endpoint, revision)
+				if err == nil {
+					all = append(all, endpointHash{Endpoint: endpoint, HashKV: hash})
+				}
+				return err
+			}, func(endpoint string, err error) {
+				fmt.Fprintf(c.Stderr, "Failed to get the hash of endpoint %s (%v)\n", endpoint, err)
+			})
+			if err != nil {
+				return err
+			}
+			if err := c.out.print(all); err != nil {
+				return err
+			}
+			return last
+		},
+	)
 	cmd.Flags().Int64Var(&revision, "rev", 0, "highest revision to hash (0 means the latest)")
 	return cmd
 }

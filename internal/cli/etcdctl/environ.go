@@ -53,8 +53,10 @@ func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 		}
 	})
 	if conflict != "" {
-		c.logFatal("conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
-			zap.String("environment-variable", conflict))
+		c.logFatal(
+			"conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
+			zap.String("environment-variable", conflict),
+		)
 		return silent(exitError)
 	}
 

@@ -161,14 +161,19 @@ func fakeMany(r *pb.RangeRequest, header *pb.ResponseHeader) *pb.RangeResponse {
 			resp.More = true
 			break
 		}
-		resp.Kvs = append(resp.Kvs, &mvccpb.KeyValue{Key: key, Value: []byte("v"), CreateRevision: 2, ModRevision: 2, Version: 1})
+		resp.Kvs = append(
+			resp.Kvs,
+			&mvccpb.KeyValue{Key: key, Value: []byte("v"), CreateRevision: 2, ModRevision: 2, Version: 1},
+		)
 	}
 	return resp
 }
 
 func (f *fakeServer) RangeStream(r *pb.RangeRequest, s pb.KV_RangeStreamServer) error {
 	f.note("RangeStream", r)
-	if err := s.Send(&pb.RangeStreamResponse{RangeResponse: &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{alphaKV()}}}); err != nil {
+	if err := s.Send(
+		&pb.RangeStreamResponse{RangeResponse: &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{alphaKV()}}},
+	); err != nil {
 		return err
 	}
 	return s.Send(&pb.RangeStreamResponse{RangeResponse: &pb.RangeResponse{
@@ -298,7 +303,14 @@ func fakeWatch(create *pb.WatchCreateRequest) []*pb.WatchResponse {
 			out = append(out, &pb.WatchResponse{Header: fakeHeader(13)})
 		}
 	}
-	return append(out, &pb.WatchResponse{Header: &pb.ResponseHeader{ClusterId: fakeCluster, MemberId: fakeMember, RaftTerm: 2}, Canceled: true, CompactRevision: 13})
+	return append(
+		out,
+		&pb.WatchResponse{
+			Header:          &pb.ResponseHeader{ClusterId: fakeCluster, MemberId: fakeMember, RaftTerm: 2},
+			Canceled:        true,
+			CompactRevision: 13,
+		},
+	)
 }
 
 func (f *fakeServer) LeaseGrant(_ context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
@@ -316,7 +328,10 @@ func (f *fakeServer) LeaseRevoke(_ context.Context, r *pb.LeaseRevokeRequest) (*
 	return &pb.LeaseRevokeResponse{Header: fakeHeader(83)}, nil
 }
 
-func (f *fakeServer) LeaseTimeToLive(_ context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (f *fakeServer) LeaseTimeToLive(
+	_ context.Context,
+	r *pb.LeaseTimeToLiveRequest,
+) (*pb.LeaseTimeToLiveResponse, error) {
 	f.note("LeaseTimeToLive", r)
 	if r.ID == 1 {
 		return &pb.LeaseTimeToLiveResponse{Header: fakeHeader(84), ID: 1, TTL: -1}, nil

@@ -90,7 +90,10 @@ func (a *fakeAuth) UserList(context.Context, *pb.AuthUserListRequest) (*pb.AuthU
 	return &pb.AuthUserListResponse{Header: fakeHeader(91), Users: []string{"joe", "root"}}, nil
 }
 
-func (a *fakeAuth) UserChangePassword(_ context.Context, r *pb.AuthUserChangePasswordRequest) (*pb.AuthUserChangePasswordResponse, error) {
+func (a *fakeAuth) UserChangePassword(
+	_ context.Context,
+	r *pb.AuthUserChangePasswordRequest,
+) (*pb.AuthUserChangePasswordResponse, error) {
 	a.fake.note("UserChangePassword", r)
 	if r.Name == "nobody" {
 		return nil, rpctypes.ErrGRPCUserNotFound
@@ -98,7 +101,10 @@ func (a *fakeAuth) UserChangePassword(_ context.Context, r *pb.AuthUserChangePas
 	return &pb.AuthUserChangePasswordResponse{Header: fakeHeader(91)}, nil
 }
 
-func (a *fakeAuth) UserGrantRole(_ context.Context, r *pb.AuthUserGrantRoleRequest) (*pb.AuthUserGrantRoleResponse, error) {
+func (a *fakeAuth) UserGrantRole(
+	_ context.Context,
+	r *pb.AuthUserGrantRoleRequest,
+) (*pb.AuthUserGrantRoleResponse, error) {
 	a.fake.note("UserGrantRole", r)
 	if r.Role == "none" {
 		return nil, rpctypes.ErrGRPCRoleNotFound
@@ -107,7 +113,10 @@ func (a *fakeAuth) UserGrantRole(_ context.Context, r *pb.AuthUserGrantRoleReque
 	return &pb.AuthUserGrantRoleResponse{Header: fakeHeader(91)}, nil
 }
 
-func (a *fakeAuth) UserRevokeRole(_ context.Context, r *pb.AuthUserRevokeRoleRequest) (*pb.AuthUserRevokeRoleResponse, error) {
+func (a *fakeAuth) UserRevokeRole(
+	_ context.Context,
+	r *pb.AuthUserRevokeRoleRequest,
+) (*pb.AuthUserRevokeRoleResponse, error) {
 	a.fake.note("UserRevokeRole", r)
 	if r.Role == "none" {
 		return nil, rpctypes.ErrGRPCRoleNotGranted
@@ -158,7 +167,10 @@ func (a *fakeAuth) RoleList(context.Context, *pb.AuthRoleListRequest) (*pb.AuthR
 	return &pb.AuthRoleListResponse{Header: fakeHeader(92), Roles: []string{"r1", "ro\"le"}}, nil
 }
 
-func (a *fakeAuth) RoleGrantPermission(_ context.Context, r *pb.AuthRoleGrantPermissionRequest) (*pb.AuthRoleGrantPermissionResponse, error) {
+func (a *fakeAuth) RoleGrantPermission(
+	_ context.Context,
+	r *pb.AuthRoleGrantPermissionRequest,
+) (*pb.AuthRoleGrantPermissionResponse, error) {
 	a.fake.note("RoleGrantPermission", r)
 	if r.Name == "none" {
 		return nil, rpctypes.ErrGRPCRoleNotFound
@@ -166,7 +178,10 @@ func (a *fakeAuth) RoleGrantPermission(_ context.Context, r *pb.AuthRoleGrantPer
 	return &pb.AuthRoleGrantPermissionResponse{Header: fakeHeader(92)}, nil
 }
 
-func (a *fakeAuth) RoleRevokePermission(_ context.Context, r *pb.AuthRoleRevokePermissionRequest) (*pb.AuthRoleRevokePermissionResponse, error) {
+func (a *fakeAuth) RoleRevokePermission(
+	_ context.Context,
+	r *pb.AuthRoleRevokePermissionRequest,
+) (*pb.AuthRoleRevokePermissionResponse, error) {
 	a.fake.note("RoleRevokePermission", r)
 	if string(r.Key) == "gone" {
 		return nil, rpctypes.ErrGRPCPermissionNotGranted

@@ -7,25 +7,49 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-func (*fakeOperations) BackupStatus(context.Context, *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error) {
+func (*fakeOperations) BackupStatus(
+	context.Context,
+	*keelsonv1.BackupStatusRequest,
+) (*keelsonv1.BackupStatusResponse, error) {
 	now := frozenClock{}.Now()
 	at := func(d time.Duration) int64 { return now.Add(d).UnixMilli() }
 	return &keelsonv1.BackupStatusResponse{
-		MemberId: fakeMember, OnDuty: true, Url: "s3://backups/prod-etcd", Recipients: 2,
-		BaseRevision: 31662, BaseUnixMs: at(-time.Hour), BaseBytes: 4_100_000, Verified: []string{"upload", "content", "members"},
-		EqualMembers: 3, Members: 3, LogRevision: 48120, LogUnixMs: at(-9 * time.Second), OldestUnixMs: at(-7 * 24 * time.Hour),
-		Gaps: []*keelsonv1.BackupGap{{FromUnixMs: at(-50 * time.Hour), ToUnixMs: at(-49 * time.Hour)}}, NextBaseUnixMs: at(23 * time.Hour), NextRemovalUnixMs: at(24 * time.Hour),
-		Error: "the bucket is not reachable", PinnedBytes: 5_000_000,
+		MemberId:     fakeMember,
+		OnDuty:       true,
+		Url:          "s3://backups/prod-etcd",
+		Recipients:   2,
+		BaseRevision: 31662,
+		BaseUnixMs:   at(-time.Hour),
+		BaseBytes:    4_100_000,
+		Verified:     []string{"upload", "content", "members"},
+		EqualMembers: 3,
+		Members:      3,
+		LogRevision:  48120,
+		LogUnixMs:    at(-9 * time.Second),
+		OldestUnixMs: at(-7 * 24 * time.Hour),
+		Gaps: []*keelsonv1.BackupGap{
+			{FromUnixMs: at(-50 * time.Hour), ToUnixMs: at(-49 * time.Hour)},
+		},
+		NextBaseUnixMs:    at(23 * time.Hour),
+		NextRemovalUnixMs: at(24 * time.Hour),
+		Error:             "the bucket is not reachable",
+		PinnedBytes:       5_000_000,
 	}, nil
 }
 
-func (*fakeOperations) BackupNow(_ context.Context, r *keelsonv1.BackupNowRequest) (*keelsonv1.BackupNowResponse, error) {
+func (*fakeOperations) BackupNow(
+	_ context.Context,
+	r *keelsonv1.BackupNowRequest,
+) (*keelsonv1.BackupNowResponse, error) {
 	if !r.Wait {
 		return &keelsonv1.BackupNowResponse{MemberId: fakeMember}, nil
 	}
 	return &keelsonv1.BackupNowResponse{MemberId: fakeMember, Revision: 48121, Bytes: 4_200_000}, nil
 }
 
-func (*fakeOperations) BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error) {
+func (*fakeOperations) BackupCheck(
+	context.Context,
+	*keelsonv1.BackupCheckRequest,
+) (*keelsonv1.BackupCheckResponse, error) {
 	return &keelsonv1.BackupCheckResponse{MemberId: fakeMember, Url: "s3://backups/prod-etcd"}, nil
 }

@@ -13,7 +13,17 @@ import (
 
 func (f *fakeServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if f.keelson != "" {
-		if err := grpc.SetTrailer(ctx, metadata.Pairs("x-keelson-version", f.keelson, "x-keelson-trouble-bin", "more", "x-keelson-trouble-bin", "m\u00fcde")); err != nil {
+		if err := grpc.SetTrailer(
+			ctx,
+			metadata.Pairs(
+				"x-keelson-version",
+				f.keelson,
+				"x-keelson-trouble-bin",
+				"more",
+				"x-keelson-trouble-bin",
+				"m\u00fcde",
+			),
+		); err != nil {
 			return nil, err
 		}
 	}
@@ -36,7 +46,10 @@ func (f *fakeServer) HashKV(_ context.Context, r *pb.HashKVRequest) (*pb.HashKVR
 
 func (f *fakeServer) Alarm(_ context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	f.note("Alarm", r)
-	alarms := []*pb.AlarmMember{{MemberID: fakeMember, Alarm: pb.AlarmType_NOSPACE}, {MemberID: 5, Alarm: pb.AlarmType_CORRUPT}}
+	alarms := []*pb.AlarmMember{
+		{MemberID: fakeMember, Alarm: pb.AlarmType_NOSPACE},
+		{MemberID: 5, Alarm: pb.AlarmType_CORRUPT},
+	}
 	if r.Action == pb.AlarmRequest_DEACTIVATE {
 		alarms = []*pb.AlarmMember{{MemberID: r.MemberID, Alarm: r.Alarm}}
 	}
@@ -67,7 +80,9 @@ func (f *fakeServer) Downgrade(_ context.Context, r *pb.DowngradeRequest) (*pb.D
 func (f *fakeServer) Snapshot(_ *pb.SnapshotRequest, s pb.Maintenance_SnapshotServer) error {
 	blob := []byte(strings.Repeat("database", 64)) // one sector
 	sum := sha256.Sum256(blob)
-	if err := s.Send(&pb.SnapshotResponse{Header: fakeHeader(86), RemainingBytes: 32, Blob: blob, Version: "3.7.0"}); err != nil {
+	if err := s.Send(
+		&pb.SnapshotResponse{Header: fakeHeader(86), RemainingBytes: 32, Blob: blob, Version: "3.7.0"},
+	); err != nil {
 		return err
 	}
 	return s.Send(&pb.SnapshotResponse{Header: fakeHeader(86), Blob: sum[:], Version: "3.7.0"})

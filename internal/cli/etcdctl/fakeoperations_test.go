@@ -22,28 +22,66 @@ type fakeOperations struct {
 var fakeStatuses = []*keelsonv1.EncryptionStatusResponse{
 	{MemberId: fakeMember, PlaintextBytes: 1_800_000_000, PlaintextFiles: 57},
 	{
-		MemberId: fakeMember, State: keelsonv1.EncryptionStatusResponse_ENCRYPTING, Source: "file", KeyId: "2026-12-18-a3f1", DataKeys: 1, NewestDataKeySeconds: 59,
-		EncryptedBytes: 300_000_000, PlaintextBytes: 15_000_000_000, PlaintextFiles: 241, OutdatedBytes: 15_000_000_000,
+		MemberId:             fakeMember,
+		State:                keelsonv1.EncryptionStatusResponse_ENCRYPTING,
+		Source:               "file",
+		KeyId:                "2026-12-18-a3f1",
+		DataKeys:             1,
+		NewestDataKeySeconds: 59,
+		EncryptedBytes:       300_000_000,
+		PlaintextBytes:       15_000_000_000,
+		PlaintextFiles:       241,
+		OutdatedBytes:        15_000_000_000,
 	},
 	{
-		MemberId: fakeMember, State: keelsonv1.EncryptionStatusResponse_ENCRYPTED, Source: "file", KeyId: "2026-12-18-a3f1", DataKeys: 1, NewestDataKeySeconds: 3 * 3600,
-		EncryptedBytes: 1_800_000_000, PlaintextBytes: 1_700_000_000, PlaintextFiles: 6,
+		MemberId:             fakeMember,
+		State:                keelsonv1.EncryptionStatusResponse_ENCRYPTED,
+		Source:               "file",
+		KeyId:                "2026-12-18-a3f1",
+		DataKeys:             1,
+		NewestDataKeySeconds: 3 * 3600,
+		EncryptedBytes:       1_800_000_000,
+		PlaintextBytes:       1_700_000_000,
+		PlaintextFiles:       6,
 	},
 	{
-		MemberId: fakeMember, State: keelsonv1.EncryptionStatusResponse_ENCRYPTED, Source: "kms", KeyId: "2026-12-18-a3f1", DataKeys: 3, NewestDataKeySeconds: 6 * 86400,
-		EncryptedBytes: 1_800_000_000, SourceError: "--encryption-key: kms:unix:///run/kms/vault.sock: no answer within 3s",
+		MemberId:             fakeMember,
+		State:                keelsonv1.EncryptionStatusResponse_ENCRYPTED,
+		Source:               "kms",
+		KeyId:                "2026-12-18-a3f1",
+		DataKeys:             3,
+		NewestDataKeySeconds: 6 * 86400,
+		EncryptedBytes:       1_800_000_000,
+		SourceError:          "--encryption-key: kms:unix:///run/kms/vault.sock: no answer within 3s",
 	},
 	{
-		MemberId: fakeMember, State: keelsonv1.EncryptionStatusResponse_ROTATING, Source: "file", KeyId: "2026-12-18-a3f1", DataKeys: 4, NewestDataKeySeconds: 600,
-		EncryptedBytes: 1_800_000_000, OutdatedBytes: 900_000_000,
+		MemberId:             fakeMember,
+		State:                keelsonv1.EncryptionStatusResponse_ROTATING,
+		Source:               "file",
+		KeyId:                "2026-12-18-a3f1",
+		DataKeys:             4,
+		NewestDataKeySeconds: 600,
+		EncryptedBytes:       1_800_000_000,
+		OutdatedBytes:        900_000_000,
 	},
 	{
-		MemberId: fakeMember, State: keelsonv1.EncryptionStatusResponse_DECRYPTING, Source: "file", KeyId: "2026-12-18-a3f1", DataKeys: 4, NewestDataKeySeconds: 7200,
-		EncryptedBytes: 900_000_000, PlaintextBytes: 900_000_000, PlaintextFiles: 30, OutdatedBytes: 900_000_000,
+		MemberId:             fakeMember,
+		State:                keelsonv1.EncryptionStatusResponse_DECRYPTING,
+		Source:               "file",
+		KeyId:                "2026-12-18-a3f1",
+		DataKeys:             4,
+		NewestDataKeySeconds: 7200,
+		EncryptedBytes:       900_000_000,
+		PlaintextBytes:       900_000_000,
+		PlaintextFiles:       30,
+		OutdatedBytes:        900_000_000,
 	},
 }
 
-func (o *fakeOperations) EncryptionStatus(_ context.Context, r *keelsonv1.EncryptionStatusRequest) (*keelsonv1.EncryptionStatusResponse, error) {
+func (o *fakeOperations) EncryptionStatus(
+	_ context.Context,
+	r *keelsonv1.EncryptionStatusRequest,
+) (*keelsonv1.EncryptionStatusResponse, error) {
 	if o.etcd {
 		return nil, status.Error(codes.Unimplemented, "unknown service keelson.v1.Operations")
 	}
@@ -53,7 +91,10 @@ func (o *fakeOperations) EncryptionStatus(_ context.Context, r *keelsonv1.Encryp
 	return fakeStatuses[(len(o.fake.mu.calls)-1)%len(fakeStatuses)], nil
 }
 
-func (o *fakeOperations) RotateKeys(_ context.Context, r *keelsonv1.RotateKeysRequest) (*keelsonv1.RotateKeysResponse, error) {
+func (o *fakeOperations) RotateKeys(
+	_ context.Context,
+	r *keelsonv1.RotateKeysRequest,
+) (*keelsonv1.RotateKeysResponse, error) {
 	switch {
 	case o.etcd:
 		return nil, status.Error(codes.Unimplemented, "unknown service keelson.v1.Operations")
@@ -67,19 +108,39 @@ func (o *fakeOperations) RotateKeys(_ context.Context, r *keelsonv1.RotateKeysRe
 // fakeScrubs are of one member at different times.
 var fakeScrubs = []*keelsonv1.ScrubStatusResponse{
 	{MemberId: fakeMember, NextUnixMs: 1_798_000_000_000, EqualIndex: 91136, EqualUnixMs: 1_797_900_000_000},
-	{MemberId: fakeMember, CompleteUnixMs: 1_797_900_000_000, NextUnixMs: 1_798_500_000_000, Reading: true, Percent: 41, Different: []uint64{fakeMember + 1}, Damage: []*keelsonv1.Damage{
-		{UnixMs: 1_797_890_000_000, File: "m1.etcd/member/revlog/0000000000000012.seg", Offset: 4711002, Reason: "checksum does not match", Repair: "written again"},
-	}},
+	{
+		MemberId:       fakeMember,
+		CompleteUnixMs: 1_797_900_000_000,
+		NextUnixMs:     1_798_500_000_000,
+		Reading:        true,
+		Percent:        41,
+		Different:      []uint64{fakeMember + 1},
+		Damage: []*keelsonv1.Damage{
+			{
+				UnixMs: 1_797_890_000_000,
+				File:   "m1.etcd/member/revlog/0000000000000012.seg",
+				Offset: 4711002,
+				Reason: "checksum does not match",
+				Repair: "written again",
+			},
+		},
+	},
 }
 
-func (o *fakeOperations) ScrubStatus(_ context.Context, r *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error) {
+func (o *fakeOperations) ScrubStatus(
+	_ context.Context,
+	r *keelsonv1.ScrubStatusRequest,
+) (*keelsonv1.ScrubStatusResponse, error) {
 	o.fake.note("ScrubStatus", r)
 	o.fake.mu.Lock()
 	defer o.fake.mu.Unlock()
 	return fakeScrubs[(len(o.fake.mu.calls)-1)%len(fakeScrubs)], nil
 }
 
-func (o *fakeOperations) ScrubNow(_ context.Context, r *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error) {
+func (o *fakeOperations) ScrubNow(
+	_ context.Context,
+	r *keelsonv1.ScrubNowRequest,
+) (*keelsonv1.ScrubNowResponse, error) {
 	o.fake.note("ScrubNow", r)
 	return &keelsonv1.ScrubNowResponse{MemberId: fakeMember}, nil
 }

@@ -85,10 +85,18 @@ func TestFormatMatrix(t *testing.T) {
 		fake.auth.rootGranted = true
 		interrupts := make(chan struct{}, 1)
 		var errOut bytes.Buffer
-		args := append([]string{"--endpoints=demo:2379", "--command-timeout=1m", "-w", format}, strings.Fields(strings.ReplaceAll(line, "$DIR", dir))...)
+		args := append(
+			[]string{"--endpoints=demo:2379", "--command-timeout=1m", "-w", format},
+			strings.Fields(strings.ReplaceAll(line, "$DIR", dir))...)
 		rc = Main(args, Process{
-			Stdin: strings.NewReader("\n\n\n"), Stdout: &triggerBuffer{trigger: func() { interrupts <- struct{}{} }}, Stderr: &errOut,
-			Clock: frozenClock{}, DialOptions: fake.dialOptions(), Interrupts: func() <-chan struct{} { return interrupts },
+			Stdin: strings.NewReader(
+				"\n\n\n",
+			),
+			Stdout:      &triggerBuffer{trigger: func() { interrupts <- struct{}{} }},
+			Stderr:      &errOut,
+			Clock:       frozenClock{},
+			DialOptions: fake.dialOptions(),
+			Interrupts:  func() <-chan struct{} { return interrupts },
 		})
 		return rc, errOut.String()
 	}
@@ -103,7 +111,8 @@ func TestFormatMatrix(t *testing.T) {
 			}
 		}
 		rc, stderr := run(row.line, "xml")
-		if refused := rc == exitUnsupported && stderr == "Error: unsupported output format\n"; refused == (row.formats == "any") {
+		if refused := rc == exitUnsupported &&
+			stderr == "Error: unsupported output format\n"; refused == (row.formats == "any") {
 			t.Errorf("%s -w xml: rc %d, %s", row.line, rc, stderr)
 		}
 	}

@@ -47,7 +47,12 @@ func (c *ctl) getCommand() *cobra.Command {
 	cmd := c.command("get [options] <key> [range_end]", "Gets the key or a range of keys",
 		func(cmd *cobra.Command, args []string) error { return c.get(cmd, &f, args) })
 	f.register(cmd.Flags())
-	cmd.Flags().BoolVar(&f.managedFields, "show-managed-fields", false, "keep managedFields of Kubernetes objects (with -w yaml)")
+	cmd.Flags().BoolVar(
+		&f.managedFields,
+		"show-managed-fields",
+		false,
+		"keep managedFields of Kubernetes objects (with -w yaml)",
+	)
 	must(cmd.RegisterFlagCompletionFunc("consistency", fixedValues("l", "s")))
 	must(cmd.RegisterFlagCompletionFunc("order", fixedValues("ASCEND", "DESCEND")))
 	must(cmd.RegisterFlagCompletionFunc("sort-by", fixedValues("CREATE", "KEY", "MODIFY", "VALUE", "VERSION")))
@@ -74,7 +79,12 @@ func (c *ctl) get(cmd *cobra.Command, f *getFlags, args []string) error {
 	})
 }
 
-func (f *getFlags) call(ctx context.Context, client *clientv3.Client, key string, opts []clientv3.OpOption) (*clientv3.GetResponse, error) {
+func (f *getFlags) call(
+	ctx context.Context,
+	client *clientv3.Client,
+	key string,
+	opts []clientv3.OpOption,
+) (*clientv3.GetResponse, error) {
 	if !f.stream {
 		return client.Get(ctx, key, opts...)
 	}
@@ -103,13 +113,23 @@ func (f *getFlags) operation(args []string) (key string, opts []clientv3.OpOptio
 	if len(args) > 1 {
 		opts = append(opts, clientv3.WithRange(args[1]))
 	}
-	return args[0], append(opts,
-		clientv3.WithLimit(f.limit), clientv3.WithSort(target, order), when(f.rev > 0, clientv3.WithRev(f.rev)),
+	return args[0], append(
+		opts,
+		clientv3.WithLimit(f.limit),
+		clientv3.WithSort(target, order),
+		when(f.rev > 0, clientv3.WithRev(f.rev)),
 		when(f.consistency == "s", clientv3.WithSerializable()),
-		when(f.prefix, clientv3.WithPrefix()), when(f.fromKey, clientv3.WithFromKey()),
-		when(f.keysOnly, clientv3.WithKeysOnly()), when(f.countOnly, clientv3.WithCountOnly()),
-		when(f.minCreate > 0, clientv3.WithMinCreateRev(f.minCreate)), when(f.maxCreate > 0, clientv3.WithMaxCreateRev(f.maxCreate)),
-		when(f.minMod > 0, clientv3.WithMinModRev(f.minMod)), when(f.maxMod > 0, clientv3.WithMaxModRev(f.maxMod)),
+		when(f.prefix, clientv3.WithPrefix()),
+		when(f.fromKey, clientv3.WithFromKey()),
+		when(f.keysOnly, clientv3.WithKeysOnly()),
+		when(f.countOnly, clientv3.WithCountOnly()),
+		when(
+			f.minCreate > 0,
+			clientv3.WithMinCreateRev(f.minCreate),
+		),
+		when(f.maxCreate > 0, clientv3.WithMaxCreateRev(f.maxCreate)),
+		when(f.minMod > 0, clientv3.WithMinModRev(f.minMod)),
+		when(f.maxMod > 0, clientv3.WithMaxModRev(f.maxMod)),
 	), nil
 }
 

@@ -31,7 +31,13 @@ type globals struct {
 
 func (g *globals) register(fs *pflag.FlagSet) {
 	fs.StringSliceVar(&g.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "servers to talk to")
-	fs.StringVarP(&g.writeOut, "write-out", "w", "simple", "output format (fields, json, protobuf, simple, table; get: yaml)")
+	fs.StringVarP(
+		&g.writeOut,
+		"write-out",
+		"w",
+		"simple",
+		"output format (fields, json, protobuf, simple, table; get: yaml)",
+	)
 	fs.BoolVar(&g.hex, "hex", false, "print byte strings and ids in hexadecimal")
 	fs.BoolVar(&g.debug, "debug", false, "show the settings and the RPC log on stderr")
 	fs.DurationVar(&g.dialTimeout, "dial-timeout", 2*time.Second, "limit for the login when a client is made")
@@ -55,7 +61,9 @@ func (g *globals) register(fs *pflag.FlagSet) {
 
 // registerCompletions registers values for shell completion.
 func registerCompletions(root *cobra.Command) {
-	must(root.RegisterFlagCompletionFunc("write-out", fixedValues("fields", "json", "protobuf", "simple", "table", "yaml")))
+	must(
+		root.RegisterFlagCompletionFunc("write-out", fixedValues("fields", "json", "protobuf", "simple", "table", "yaml")),
+	)
 }
 
 func fixedValues(values ...string) cobra.CompletionFunc {

@@ -52,25 +52,29 @@ func (c *ctl) leaseRevokeCommand() *cobra.Command {
 
 func (c *ctl) leaseTimeToLiveCommand() *cobra.Command {
 	var keys bool
-	cmd := c.command("timetolive <leaseID> [options]", "Gets lease information", func(cmd *cobra.Command, args []string) error {
-		id, err := leaseID(args, "lease timetolive command needs lease ID as argument")
-		if err != nil {
-			return err
-		}
-		client, err := c.connect(cmd)
-		if err != nil {
-			return err
-		}
-		var opts []clientv3.LeaseOption
-		if keys {
-			opts = append(opts, clientv3.WithAttachedKeys())
-		}
-		resp, err := client.TimeToLive(context.Background(), id, opts...)
-		if err != nil {
-			return fail(exitConnection, err)
-		}
-		return c.out.print(leaseTimeToLiveAnswer{resp: resp, keys: keys})
-	})
+	cmd := c.command(
+		"timetolive <leaseID> [options]",
+		"Gets lease information",
+		func(cmd *cobra.Command, args []string) error {
+			id, err := leaseID(args, "lease timetolive command needs lease ID as argument")
+			if err != nil {
+				return err
+			}
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			var opts []clientv3.LeaseOption
+			if keys {
+				opts = append(opts, clientv3.WithAttachedKeys())
+			}
+			resp, err := client.TimeToLive(context.Background(), id, opts...)
+			if err != nil {
+				return fail(exitConnection, err)
+			}
+			return c.out.print(leaseTimeToLiveAnswer{resp: resp, keys: keys})
+		},
+	)
 	cmd.Flags().BoolVar(&keys, "keys", false, "show the keys attached to the lease")
 	return cmd
 }
@@ -91,24 +95,28 @@ func (c *ctl) leaseListCommand() *cobra.Command {
 
 func (c *ctl) leaseKeepAliveCommand() *cobra.Command {
 	var once bool
-	cmd := c.command("keep-alive [options] <leaseID>", "Keeps leases alive (renew)", func(cmd *cobra.Command, args []string) error {
-		id, err := leaseID(args, "lease keep-alive command needs lease ID as argument")
-		if err != nil {
-			return err
-		}
-		client, err := c.connect(cmd)
-		if err != nil {
-			return err
-		}
-		if once {
-			resp, err := client.KeepAliveOnce(context.Background(), id)
+	cmd := c.command(
+		"keep-alive [options] <leaseID>",
+		"Keeps leases alive (renew)",
+		func(cmd *cobra.Command, args []string) error {
+			id, err := leaseID(args, "lease keep-alive command needs lease ID as argument")
 			if err != nil {
-				return fail(exitConnection, err)
+				return err
 			}
-			return c.out.print(leaseKeepAliveAnswer{resp})
-		}
-		return c.keepAlive(client, id)
-	})
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			if once {
+				resp, err := client.KeepAliveOnce(context.Background(), id)
+				if err != nil {
+					return fail(exitConnection, err)
+				}
+				return c.out.print(leaseKeepAliveAnswer{resp})
+			}
+			return c.keepAlive(client, id)
+		},
+	)
 	cmd.Flags().BoolVar(&once, "once", false, "renew once and exit")
 	return cmd
 }

@@ -34,8 +34,14 @@ func (a leaseRevokeAnswer) value() any { return a.resp }
 
 func (a leaseRevokeAnswer) message() (proto.Message, error) {
 	h := a.resp.Header
-	return nil, fmt.Errorf("marshal unsupported for type %T (header:{cluster_id:%d member_id:%d revision:%d raft_term:%d})",
-		a.resp, h.GetClusterId(), h.GetMemberId(), h.GetRevision(), h.GetRaftTerm())
+	return nil, fmt.Errorf(
+		"marshal unsupported for type %T (header:{cluster_id:%d member_id:%d revision:%d raft_term:%d})",
+		a.resp,
+		h.GetClusterId(),
+		h.GetMemberId(),
+		h.GetRevision(),
+		h.GetRaftTerm(),
+	)
 }
 
 func (a leaseRevokeAnswer) simple(w *simpleWriter) {

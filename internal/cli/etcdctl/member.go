@@ -21,19 +21,23 @@ func (c *ctl) memberCommand() *cobra.Command {
 func (c *ctl) memberAddCommand() *cobra.Command {
 	var peerURLs string
 	var learner bool
-	cmd := c.command("add <memberName> [options]", "Adds a member into the cluster", func(cmd *cobra.Command, args []string) error {
-		if err := checkMemberAdd(args, peerURLs); err != nil {
-			return err
-		}
-		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
-			add := client.MemberAdd
-			if learner {
-				add = client.MemberAddAsLearner
+	cmd := c.command(
+		"add <memberName> [options]",
+		"Adds a member into the cluster",
+		func(cmd *cobra.Command, args []string) error {
+			if err := checkMemberAdd(args, peerURLs); err != nil {
+				return err
 			}
-			resp, err := add(ctx, strings.Split(peerURLs, ","))
-			return c.show(memberAddAnswer{resp: resp, name: args[0], peerURLs: peerURLs}, err)
-		})
-	})
+			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+				add := client.MemberAdd
+				if learner {
+					add = client.MemberAddAsLearner
+				}
+				resp, err := add(ctx, strings.Split(peerURLs, ","))
+				return c.show(memberAddAnswer{resp: resp, name: args[0], peerURLs: peerURLs}, err)
+			})
+		},
+	)
 	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma separated peer URLs of the new member")
 	cmd.Flags().BoolVar(&learner, "learner", false, "add it as a member without a vote")
 	return cmd
@@ -59,16 +63,20 @@ func checkMemberAdd(args []string, peerURLs string) error {
 }
 
 func (c *ctl) memberRemoveCommand() *cobra.Command {
-	return c.command("remove <memberID>", "Removes a member from the cluster", func(cmd *cobra.Command, args []string) error {
-		id, err := memberID(args)
-		if err != nil {
-			return err
-		}
-		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
-			resp, err := client.MemberRemove(ctx, id)
-			return c.show(memberChangeAnswer{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
-		})
-	})
+	return c.command(
+		"remove <memberID>",
+		"Removes a member from the cluster",
+		func(cmd *cobra.Command, args []string) error {
+			id, err := memberID(args)
+			if err != nil {
+				return err
+			}
+			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+				resp, err := client.MemberRemove(ctx, id)
+				return c.show(memberChangeAnswer{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
+			})
+		},
+	)
 }
 
 func (c *ctl) memberUpdateCommand() *cobra.Command {

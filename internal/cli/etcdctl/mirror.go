@@ -27,15 +27,30 @@ type mirrorFlags struct {
 
 func (f *mirrorFlags) register(fs *pflag.FlagSet) {
 	fs.StringVar(&f.prefix, "prefix", "", "mirror the keys with this prefix")
-	fs.Int64Var(&f.rev, "rev", 0, "first revision to mirror, without the keys that stood before it (0 or 1: copy everything first)")
+	fs.Int64Var(
+		&f.rev,
+		"rev",
+		0,
+		"first revision to mirror, without the keys that stood before it (0 or 1: copy everything first)",
+	)
 	fs.UintVar(&f.maxTxnOps, "max-txn-ops", 128, "largest number of operations in a transaction of the destination")
 	fs.StringVar(&f.destPrefix, "dest-prefix", "", "takes the place of the prefix in the destination")
 	fs.BoolVar(&f.noDestPrefix, "no-dest-prefix", false, "leave the prefix out in the destination")
 	fs.StringVar(&f.tls.cert, "dest-cert", "", "client certificate file for the destination")
 	fs.StringVar(&f.tls.key, "dest-key", "", "client key file for the destination")
 	fs.StringVar(&f.tls.caCert, "dest-cacert", "", "CA bundle that the destination's certificates are checked with")
-	fs.BoolVar(&f.tls.insecureTransport, "dest-insecure-transport", true, "do without TLS to the destination where nothing else asks for it")
-	fs.StringVar(&f.user, "dest-user", "", "name[:password] to log in with at the destination (asks for a missing password)")
+	fs.BoolVar(
+		&f.tls.insecureTransport,
+		"dest-insecure-transport",
+		true,
+		"do without TLS to the destination where nothing else asks for it",
+	)
+	fs.StringVar(
+		&f.user,
+		"dest-user",
+		"",
+		"name[:password] to log in with at the destination (asks for a missing password)",
+	)
 	fs.StringVar(&f.password, "dest-password", "", "password for the destination; --dest-user is then the bare name")
 }
 
@@ -141,8 +156,14 @@ func (m *mirror) copy(ctx context.Context) (revision int64, err error) {
 		key = "\x00" // the range of the empty prefix ends at the end of the key space
 	}
 	for {
-		page, err := m.from.Get(ctx, key, clientv3.WithRange(end), clientv3.WithRev(revision), clientv3.WithLimit(mirrorPageKeys),
-			clientv3.WithSort(clientv3.SortByKey, clientv3.SortAscend))
+		page, err := m.from.Get(
+			ctx,
+			key,
+			clientv3.WithRange(end),
+			clientv3.WithRev(revision),
+			clientv3.WithLimit(mirrorPageKeys),
+			clientv3.WithSort(clientv3.SortByKey, clientv3.SortAscend),
+		)
 		if err != nil {
 			return 0, err
 		}

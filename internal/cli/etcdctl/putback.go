@@ -155,7 +155,10 @@ func (p *putBack) compare() error {
 			now.next()
 		}
 		if len(p.changes) > maxChanges {
-			return fmt.Errorf("more than %s keys were changed since; choose a longer prefix, or restore a snapshot", humanize.Comma(maxChanges))
+			return fmt.Errorf(
+				"more than %s keys were changed since; choose a longer prefix, or restore a snapshot",
+				humanize.Comma(maxChanges),
+			)
 		}
 	}
 }
@@ -228,7 +231,13 @@ func (p *putBack) values(some []change, revision func(change) int64) ([]*mvccpb.
 // pages reads the keys at a revision; 0 is the current one.
 func (p *putBack) pages(revision int64) *keyPages {
 	from, end := p.keyRange().Bounds()
-	return &keyPages{c: p.c, client: p.client, from: cmp.Or(string(from), "\x00"), end: cmp.Or(string(end), "\x00"), revision: revision}
+	return &keyPages{
+		c:        p.c,
+		client:   p.client,
+		from:     cmp.Or(string(from), "\x00"),
+		end:      cmp.Or(string(end), "\x00"),
+		revision: revision,
+	}
 }
 
 func (p *putBack) keyRange() base.KeyRange {
@@ -258,7 +267,14 @@ func (k *keyPages) first() (*mvccpb.KeyValue, error) {
 		return nil, nil
 	}
 	r, err := withinTimeout(k.c, func(ctx context.Context) (*clientv3.GetResponse, error) {
-		return k.client.Get(ctx, k.from, clientv3.WithRange(k.end), clientv3.WithRev(k.revision), clientv3.WithKeysOnly(), clientv3.WithLimit(pageKeys))
+		return k.client.Get(
+			ctx,
+			k.from,
+			clientv3.WithRange(k.end),
+			clientv3.WithRev(k.revision),
+			clientv3.WithKeysOnly(),
+			clientv3.WithLimit(pageKeys),
+		)
 	})
 	if err != nil {
 		return nil, err
@@ -345,7 +361,11 @@ func (p *putBack) read(some []change) ([]write, error) {
 		if p.flags.toPrefix != "" {
 			target = p.flags.toPrefix + target[len(p.key):]
 		}
-		w := write{key: []byte(target), when: clientv3.Compare(clientv3.ModRevision(target), "=", ch.is), then: clientv3.OpDelete(target)}
+		w := write{
+			key:  []byte(target),
+			when: clientv3.Compare(clientv3.ModRevision(target), "=", ch.is),
+			then: clientv3.OpDelete(target),
+		}
 		if old := values[i]; old != nil {
 			w.size = len(old.Value)
 			w.then = clientv3.OpPut(target, string(old.Value), clientv3.WithLease(p.lease(old.Lease)))

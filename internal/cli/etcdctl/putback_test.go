@@ -35,7 +35,11 @@ func TestPutBackProgress(t *testing.T) {
 	for keys, want := range map[int]string{4000: "", 12000: "compared 5,000 keys\ncompared 10,000 keys\n"} {
 		var stderr strings.Builder
 		now := fakeclock.New(time.Unix(1, 0))
-		p := putBack{c: &ctl{Process: Process{Stderr: &stderr, Clock: now}}, flags: &undoFlags{toPrefix: "p"}, past: &slowPast{now, keys}}
+		p := putBack{
+			c:     &ctl{Process: Process{Stderr: &stderr, Clock: now}},
+			flags: &undoFlags{toPrefix: "p"},
+			past:  &slowPast{now, keys},
+		}
 		if err := p.compare(); err != nil || stderr.String() != want {
 			t.Errorf("%d keys: %q, %v", keys, &stderr, err)
 		}

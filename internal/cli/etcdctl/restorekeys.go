@@ -156,7 +156,10 @@ func collect(s *backup.State, keys base.KeyRange) (savedKeys, error) {
 		last[string(kv.Key)] = kv
 		size += len(payload)
 		if size > maxSavedBytes {
-			failed = fmt.Errorf("the keys have more than %s; choose a longer prefix, or restore the whole state with etcdutl", humanize.IBytes(maxSavedBytes))
+			failed = fmt.Errorf(
+				"the keys have more than %s; choose a longer prefix, or restore the whole state with etcdutl",
+				humanize.IBytes(maxSavedBytes),
+			)
 		}
 		return failed == nil
 	})
@@ -182,7 +185,11 @@ func (s *savedKeys) next() { *s = (*s)[1:] }
 func (s savedKeys) values(some []change) ([]*mvccpb.KeyValue, error) {
 	values := make([]*mvccpb.KeyValue, len(some))
 	for i, ch := range some {
-		if at, ok := slices.BinarySearchFunc(s, ch.key, func(kv *mvccpb.KeyValue, key []byte) int { return bytes.Compare(kv.Key, key) }); ok {
+		if at, ok := slices.BinarySearchFunc(
+			s,
+			ch.key,
+			func(kv *mvccpb.KeyValue, key []byte) int { return bytes.Compare(kv.Key, key) },
+		); ok {
 			values[i] = s[at]
 		}
 	}

@@ -35,7 +35,9 @@ func (c *ctl) rootCommand() *cobra.Command {
 		SilenceUsage:  true,
 	}
 	root.CompletionOptions.DisableDefaultCmd = true // ours takes the shell as an argument
-	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", fmt.Sprintf(".FlagUsagesWrapped %d ", helpColumns)))
+	root.SetUsageTemplate(
+		strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", fmt.Sprintf(".FlagUsagesWrapped %d ", helpColumns)),
+	)
 	c.globals.register(root.PersistentFlags())
 	root.PersistentFlags().VisitAll(func(f *pflag.Flag) { f.Hidden = true })
 	registerCompletions(root)
@@ -55,9 +57,23 @@ func (c *ctl) rootCommand() *cobra.Command {
 	}
 	add(groupKV, c.getCommand(), c.putCommand(), c.delCommand(), c.txnCommand(),
 		c.watchCommand(), c.compactionCommand(), c.leaseCommand(), c.undoCommand())
-	add(groupCluster, c.memberCommand(), c.endpointCommand(), c.alarmCommand(),
-		c.defragCommand(), c.snapshotCommand(), c.moveLeaderCommand(), c.downgradeCommand(), c.encryptionCommand(), c.backupCommand(),
-		c.scrubCommand(), c.duCommand(), c.topCommand(), c.slowCommand(), c.consoleCommand())
+	add(
+		groupCluster,
+		c.memberCommand(),
+		c.endpointCommand(),
+		c.alarmCommand(),
+		c.defragCommand(),
+		c.snapshotCommand(),
+		c.moveLeaderCommand(),
+		c.downgradeCommand(),
+		c.encryptionCommand(),
+		c.backupCommand(),
+		c.scrubCommand(),
+		c.duCommand(),
+		c.topCommand(),
+		c.slowCommand(),
+		c.consoleCommand(),
+	)
 	add(groupSync, c.lockCommand(), c.electCommand())
 	add(groupAuth, c.authCommand(), c.userCommand(), c.roleCommand())
 	add(groupTools, c.versionCommand(), c.optionsCommand(), c.completionCommand(),
@@ -141,7 +157,11 @@ func (c *ctl) optionsCommand() *cobra.Command {
 			visible.Hidden = false
 			shown.AddFlag(&visible)
 		})
-		_, err := fmt.Fprintf(c.Stdout, "The following options can be passed to any command:\n\n%s", shown.FlagUsagesWrapped(helpColumns))
+		_, err := fmt.Fprintf(
+			c.Stdout,
+			"The following options can be passed to any command:\n\n%s",
+			shown.FlagUsagesWrapped(helpColumns),
+		)
 		return err
 	})
 }

@@ -14,11 +14,18 @@ import (
 
 func (c *ctl) scrubCommand() *cobra.Command {
 	var cluster bool
-	status := operationsCommand(c, "status", "Prints when all files were read last, and what damage there was", "scrub", &cluster,
+	status := operationsCommand(
+		c,
+		"status",
+		"Prints when all files were read last, and what damage there was",
+		"scrub",
+		&cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (scrubStatus, error) {
 			s, err := o.ScrubStatus(ctx, &keelsonv1.ScrubStatusRequest{})
 			return scrubStatus{endpoint, s}, err
-		}, func(all []scrubStatus) error { return c.out.print(scrubAnswer(all)) })
+		},
+		func(all []scrubStatus) error { return c.out.print(scrubAnswer(all)) },
+	)
 	now := operationsCommand(c, "now", "Reads all files to find damage, in the background", "scrub", &cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (scrubStart, error) {
 			r, err := o.ScrubNow(ctx, &keelsonv1.ScrubNowRequest{})
@@ -43,7 +50,15 @@ func (a scrubAnswer) simple(w *simpleWriter) {
 	w.columns(append([][]string{header}, rows...))
 	for _, one := range a {
 		for _, d := range one.Status.Damage {
-			w.printf("\n%s %s: %s is damaged at byte %d: %s; %s\n", one.Endpoint, minute(d.UnixMs), d.File, d.Offset, d.Reason, cmp.Or(d.Repair, "not repaired"))
+			w.printf(
+				"\n%s %s: %s is damaged at byte %d: %s; %s\n",
+				one.Endpoint,
+				minute(d.UnixMs),
+				d.File,
+				d.Offset,
+				d.Reason,
+				cmp.Or(d.Repair, "not repaired"),
+			)
 		}
 	}
 }

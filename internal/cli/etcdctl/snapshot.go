@@ -48,7 +48,13 @@ func (c *ctl) snapshotCommand() *cobra.Command {
 			return nil
 		}),
 	}
-	return group("snapshot <subcommand>", "Manages member snapshots", save, c.movedCommand("restore"), c.movedCommand("status"))
+	return group(
+		"snapshot <subcommand>",
+		"Manages member snapshots",
+		save,
+		c.movedCommand("restore"),
+		c.movedCommand("status"),
+	)
 }
 
 // movedCommand returns an error for a command that etcdctl had before 3.6. etcdctl prints help and

@@ -34,7 +34,14 @@ func (c *ctl) topCommand() *cobra.Command {
 		}
 		out, isFile := childStream(c.Stdout).(*os.File)
 		if once || c.globals.writeOut != "simple" || !isFile || !term.IsTerminal(int(out.Fd())) {
-			return operate(c, cfg, endpoints, "top", askTop, func(all []*keelsonv1.TopResponse) error { return c.showTop(&f, all) })
+			return operate(
+				c,
+				cfg,
+				endpoints,
+				"top",
+				askTop,
+				func(all []*keelsonv1.TopResponse) error { return c.showTop(&f, all) },
+			)
 		}
 		return c.refreshTop(cfg, endpoints, &f)
 	})

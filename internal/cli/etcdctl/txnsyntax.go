@@ -24,7 +24,15 @@ func parseCompare(line string) (clientv3.Cmp, error) {
 	}
 	var key, operator, operand string
 	if n, err := fmt.Sscanf(rest, "%q) %s %q", &key, &operator, &operand); n != 3 || err != nil {
-		return clientv3.Cmp{}, failf(exitInput, "malformed comparison: %s; got %s(%q) %s %q", line, target, key, operator, operand)
+		return clientv3.Cmp{}, failf(
+			exitInput,
+			"malformed comparison: %s; got %s(%q) %s %q",
+			line,
+			target,
+			key,
+			operator,
+			operand,
+		)
 	}
 	switch operator {
 	case "=", "!=", "<", ">":

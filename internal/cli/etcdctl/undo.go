@@ -136,13 +136,18 @@ func (c *ctl) rightRevision(times keelsonv1.OperationsClient, f *undoFlags) (rev
 	r, err := times.RevisionAt(ctx, &keelsonv1.RevisionAtRequest{UnixMs: when.UnixMilli()})
 	switch {
 	case isUnimplemented(err):
-		return 0, at, errors.New("this server is etcd, which does not know the times of revisions; name a revision with --rev")
+		return 0, at, errors.New(
+			"this server is etcd, which does not know the times of revisions; name a revision with --rev",
+		)
 	case err != nil:
 		return 0, at, err
 	case r.Revision == 0 && r.OldestUnixMs == 0:
 		return 0, at, errors.New("the member does not know the times of revisions yet; name a revision with --rev")
 	case r.Revision == 0:
-		return 0, at, fmt.Errorf("the member knows revisions since %s only; name a revision with --rev", clockTime(r.OldestUnixMs))
+		return 0, at, fmt.Errorf(
+			"the member knows revisions since %s only; name a revision with --rev",
+			clockTime(r.OldestUnixMs),
+		)
 	}
 	return r.Revision, time.UnixMilli(r.UnixMs), nil
 }
@@ -216,7 +221,12 @@ func (a *undoAnswer) simple(w *simpleWriter) {
 		return
 	}
 	if a.flags.toPrefix != "" {
-		w.printf("would put the %s of %s under %s\n", countKeys(len(a.changes)), a.moment(), shownKey([]byte(a.flags.toPrefix)))
+		w.printf(
+			"would put the %s of %s under %s\n",
+			countKeys(len(a.changes)),
+			a.moment(),
+			shownKey([]byte(a.flags.toPrefix)),
+		)
 		return
 	}
 	w.printf("would put back %s as of %s: %d deleted since, %d changed since",
@@ -241,7 +251,9 @@ func (a *undoAnswer) simple(w *simpleWriter) {
 		w.printf("  and %s more (use --all)\n", humanize.Comma(int64(more)))
 	}
 	if strings.HasPrefix(a.key, "/registry/") {
-		w.printf("These are objects of Kubernetes: no admission checks them, their owners may be gone, and encrypted ones need the API server's key of then.\n")
+		w.printf(
+			"These are objects of Kubernetes: no admission checks them, their owners may be gone, and encrypted ones need the API server's key of then.\n",
+		)
 	}
 }
 

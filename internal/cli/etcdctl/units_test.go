@@ -68,7 +68,11 @@ func snapshotBlob(body string) []byte {
 func TestCopyCheckedRefusesDamage(t *testing.T) {
 	good := snapshotBlob(strings.Repeat("x", 1024))
 	var out bytes.Buffer
-	if n, err := copyChecked(&out, iotest.OneByteReader(bytes.NewReader(good))); err != nil || n != int64(len(good)) || !bytes.Equal(out.Bytes(), good) {
+	if n, err := copyChecked(
+		&out,
+		iotest.OneByteReader(bytes.NewReader(good)),
+	); err != nil || n != int64(len(good)) ||
+		!bytes.Equal(out.Bytes(), good) {
 		t.Fatalf("good snapshot: %d bytes, %v", n, err)
 	}
 	flipped := bytes.Clone(good)
@@ -101,7 +105,15 @@ func TestSnapshotSaveFailureLeavesNothing(t *testing.T) {
 	if err := os.WriteFile(path, []byte("old"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	rc, _, stderr := runMain(t, newFakeServer(t), "--endpoints=nobody:1", "--command-timeout=20ms", "snapshot", "save", path)
+	rc, _, stderr := runMain(
+		t,
+		newFakeServer(t),
+		"--endpoints=nobody:1",
+		"--command-timeout=20ms",
+		"snapshot",
+		"save",
+		path,
+	)
 	if rc != exitInterrupted || !strings.HasSuffix(stderr, "context deadline exceeded\n") {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}

@@ -43,22 +43,26 @@ type userAddFlags struct {
 
 func (c *ctl) userAddCommand() *cobra.Command {
 	var f userAddFlags
-	cmd := c.command("add <user name or user:password> [options]", "Adds a new user", func(cmd *cobra.Command, args []string) error {
-		if len(args) != 1 {
-			return badArguments("user add command requires user name as its argument")
-		}
-		name, password, err := c.newUser(args[0], &f)
-		if err != nil {
-			return err
-		}
-		client, err := c.connect(cmd)
-		if err != nil {
-			return err
-		}
-		resp, err := client.UserAddWithOptions(context.Background(), name, password,
-			&clientv3.UserAddOptions{NoPassword: f.noPassword})
-		return c.show(changed((*pb.AuthUserAddResponse)(resp), "User %s created", name), err)
-	})
+	cmd := c.command(
+		"add <user name or user:password> [options]",
+		"Adds a new user",
+		func(cmd *cobra.Command, args []string) error {
+			if len(args) != 1 {
+				return badArguments("user add command requires user name as its argument")
+			}
+			name, password, err := c.newUser(args[0], &f)
+			if err != nil {
+				return err
+			}
+			client, err := c.connect(cmd)
+			if err != nil {
+				return err
+			}
+			resp, err := client.UserAddWithOptions(context.Background(), name, password,
+				&clientv3.UserAddOptions{NoPassword: f.noPassword})
+			return c.show(changed((*pb.AuthUserAddResponse)(resp), "User %s created", name), err)
+		},
+	)
 	cmd.Flags().BoolVar(&f.interactive, "interactive", true, "ask for the password twice; false reads it once from stdin")
 	cmd.Flags().StringVar(&f.password, "new-user-password", "", "password of the new user")
 	cmd.Flags().BoolVar(&f.noPassword, "no-password", false, "a user without password, who logs in by certificate only")

@@ -61,7 +61,12 @@ func (a waitingAnswer) simple(w *simpleWriter) {
 			queued = append(queued, humanize.Comma(l.Queued)+" "+l.Name)
 		}
 		if m.FairQueueing {
-			w.printf("%s: queued now: %s; clients of the last %.0f s\n", admissionMember(m), strings.Join(queued, ", "), m.Seconds)
+			w.printf(
+				"%s: queued now: %s; clients of the last %.0f s\n",
+				admissionMember(m),
+				strings.Join(queued, ", "),
+				m.Seconds,
+			)
 		} else {
 			w.printf("%s: nothing is queued with --fair-queueing=false\n", admissionMember(m))
 		}
@@ -97,7 +102,16 @@ func (a waitingAnswer) tableOf(m *keelsonv1.AdmissionResponse) (rows [][]string,
 		for _, cl := range m.Clients {
 			for _, r := range cl.Refusals {
 				if strings.Contains(cl.Name, a.explain) {
-					rows = append(rows, []string{time.UnixMilli(r.UnixMs).UTC().Format("15:04:05.000"), cl.Name, r.Request, microseconds(r.CostUs), r.Text})
+					rows = append(
+						rows,
+						[]string{
+							time.UnixMilli(r.UnixMs).UTC().Format("15:04:05.000"),
+							cl.Name,
+							r.Request,
+							microseconds(r.CostUs),
+							r.Text,
+						},
+					)
 				}
 			}
 		}

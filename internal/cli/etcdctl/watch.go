@@ -31,7 +31,9 @@ func (f *watchFlags) register(fs *pflag.FlagSet) {
 func (c *ctl) watchCommand() *cobra.Command {
 	var f watchFlags
 	var interactive bool
-	cmd := c.command("watch [flags] [key or prefix] [range_end] [-- command args...]", "Watches events stream on keys or prefixes",
+	cmd := c.command(
+		"watch [flags] [key or prefix] [range_end] [-- command args...]",
+		"Watches events stream on keys or prefixes",
 		func(cmd *cobra.Command, args []string) error {
 			if interactive {
 				return c.watchInteractive(cmd)
@@ -45,7 +47,8 @@ func (c *ctl) watchCommand() *cobra.Command {
 				return err
 			}
 			return c.watch(client, request)
-		})
+		},
+	)
 	f.register(cmd.Flags())
 	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watches from stdin")
 	return cmd

@@ -20,7 +20,17 @@ func TestYAML(t *testing.T) {
 		{"text", "two\nlines\n"},
 		{"\x1b[2J", ""},
 	} {
-		resp.Kvs = append(resp.Kvs, &mvccpb.KeyValue{Key: []byte(pair[0]), Value: []byte(pair[1]), CreateRevision: 2, ModRevision: 7, Version: 3, Lease: int64(i / 5 * 255)})
+		resp.Kvs = append(
+			resp.Kvs,
+			&mvccpb.KeyValue{
+				Key:            []byte(pair[0]),
+				Value:          []byte(pair[1]),
+				CreateRevision: 2,
+				ModRevision:    7,
+				Version:        3,
+				Lease:          int64(i / 5 * 255),
+			},
+		)
 	}
 	for _, managedFields := range []bool{false, true} {
 		var out strings.Builder

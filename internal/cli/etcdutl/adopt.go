@@ -25,7 +25,15 @@ func (u *utl) adoptCommand() *cobra.Command {
 		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			source := datadir.Of(args[0], walDir)
-			o := adopt.Options{FS: vfs.WithOwnerOf(u.FS, source.DB()), Clock: u.Clock, Logger: u.logger(), Source: source, To: to, LockDB: u.LockDB, Patience: u.timeout}
+			o := adopt.Options{
+				FS:       vfs.WithOwnerOf(u.FS, source.DB()),
+				Clock:    u.Clock,
+				Logger:   u.logger(),
+				Source:   source,
+				To:       to,
+				LockDB:   u.LockDB,
+				Patience: u.timeout,
+			}
 			o.HoldSignals = u.HoldSignals
 			if undo {
 				return adopt.Undo(o)
@@ -64,8 +72,18 @@ func (u *utl) adopt(ctx context.Context, o adopt.Options) error {
 	if got.Compacted >= 0 {
 		compacted = fmt.Sprintf(", compacted %d", got.Compacted)
 	}
-	_, err = fmt.Fprintf(u.Stdout, "adopted %s: member %s of cluster %s, term %d, revision %d%s\nthe original is in %s and %s\n",
-		target.Data, got.Member, got.Cluster, got.Term, got.Revision, compacted, got.Original.Checkpoints, got.Original.WAL)
+	_, err = fmt.Fprintf(
+		u.Stdout,
+		"adopted %s: member %s of cluster %s, term %d, revision %d%s\nthe original is in %s and %s\n",
+		target.Data,
+		got.Member,
+		got.Cluster,
+		got.Term,
+		got.Revision,
+		compacted,
+		got.Original.Checkpoints,
+		got.Original.WAL,
+	)
 	if err == nil && o.To != "" && !o.Source.WALInside() {
 		_, err = fmt.Fprintf(u.Stdout, "the new raft log is in %s: start Keelson without --wal-dir\n", target.WAL)
 	}

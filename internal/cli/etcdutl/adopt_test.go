@@ -54,7 +54,10 @@ func TestAdopt(t *testing.T) {
 			to = trial
 		}
 		want := "adopted " + to + ": member abc of cluster def, term 2, revision 4\nthe original is in " + c.original + "\n"
-		if rc, stdout, stderr := onDisk(vfs.OS{}, append([]string{"adopt", dir}, c.args...)...); rc != 0 || stdout != want || stderr != "" {
+		if rc, stdout, stderr := onDisk(
+			vfs.OS{},
+			append([]string{"adopt", dir}, c.args...)...); rc != 0 || stdout != want ||
+			stderr != "" {
 			t.Fatalf("rc %d, %s%s, want %s", rc, stdout, stderr, want)
 		}
 		if rc, _, stderr := onDisk(vfs.OS{}, "verify", to); rc != 0 {
@@ -69,7 +72,12 @@ func TestAdopt(t *testing.T) {
 			t.Errorf("%q: rc %d, %s", args, rc, stderr)
 		}
 	}
-	if rc, stdout, stderr := onDisk(vfs.OS{}, "adopt", dir); rc != 1 || stdout != "" || !strings.Contains(stderr, "is a data directory of Keelson already") {
+	if rc, stdout, stderr := onDisk(
+		vfs.OS{},
+		"adopt",
+		dir,
+	); rc != 1 || stdout != "" ||
+		!strings.Contains(stderr, "is a data directory of Keelson already") {
 		t.Errorf("twice: rc %d, %s%s", rc, stdout, stderr)
 	}
 }

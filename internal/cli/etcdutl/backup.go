@@ -92,7 +92,12 @@ func (u *utl) timeOf(at string) (time.Time, error) {
 }
 
 // fetchBackup opens a moment. Damaged objects are reported, and others used instead if there are any.
-func (u *utl) fetchBackup(ctx context.Context, r *backup.Reader, m backup.Moment, dir string) (s *backup.State, damaged []error, err error) {
+func (u *utl) fetchBackup(
+	ctx context.Context,
+	r *backup.Reader,
+	m backup.Moment,
+	dir string,
+) (s *backup.State, damaged []error, err error) {
 	for {
 		s, err := r.Open(ctx, m, u.FS, dir)
 		var damage *backup.DamagedError
@@ -259,7 +264,13 @@ func (u *utl) listBackups(ctx context.Context, address string) (l backupList, er
 		return l, err
 	}
 	latest := r.Latest()
-	l = backupList{Repository: store.String(), Since: r.Oldest(), Until: latest.Time, Revision: latest.Revision, LogFiles: len(r.Logs)}
+	l = backupList{
+		Repository: store.String(),
+		Since:      r.Oldest(),
+		Until:      latest.Time,
+		Revision:   latest.Revision,
+		LogFiles:   len(r.Logs),
+	}
 	for _, g := range r.Gaps {
 		l.Gaps = append(l.Gaps, backupGap{g.Start, g.End, g.From, g.To})
 	}
@@ -278,7 +289,13 @@ func (u *utl) listBackups(ctx context.Context, address string) (l backupList, er
 
 func (l backupList) table() (header, row []string) {
 	return []string{"REPOSITORY", "BASES", "LOG FILES", "SINCE", "UNTIL", "REVISION", "GAPS"}, []string{
-		l.Repository, fmt.Sprint(len(l.Bases)), fmt.Sprint(l.LogFiles), momentText(l.Since), momentText(l.Until), fmt.Sprint(l.Revision), fmt.Sprint(len(l.Gaps)),
+		l.Repository,
+		fmt.Sprint(len(l.Bases)),
+		fmt.Sprint(l.LogFiles),
+		momentText(l.Since),
+		momentText(l.Until),
+		fmt.Sprint(l.Revision),
+		fmt.Sprint(len(l.Gaps)),
 	}
 }
 
@@ -286,13 +303,26 @@ func (l backupList) table() (header, row []string) {
 func (l backupList) lines() string {
 	var b strings.Builder
 	for _, m := range l.Bases {
-		fmt.Fprintf(&b, "base  %s  revision %d  %s  verified: %s\n", momentText(m.Time), m.Revision, humanize.Bytes(uint64(m.StoredBytes)), strings.Join(m.Verified, ", "))
+		fmt.Fprintf(
+			&b,
+			"base  %s  revision %d  %s  verified: %s\n",
+			momentText(m.Time),
+			m.Revision,
+			humanize.Bytes(uint64(m.StoredBytes)),
+			strings.Join(m.Verified, ", "),
+		)
 	}
 	fmt.Fprintf(&b, "%d log files, %s\n", l.LogFiles, humanize.Bytes(uint64(l.LogBytes)))
 	if l.LogFiles == 0 {
 		b.WriteString("only the states of the bases can be restored\n")
 	} else {
-		fmt.Fprintf(&b, "any moment since %s can be restored, up to %s, revision %d\n", momentText(l.Since), momentText(l.Until), l.Revision)
+		fmt.Fprintf(
+			&b,
+			"any moment since %s can be restored, up to %s, revision %d\n",
+			momentText(l.Since),
+			momentText(l.Until),
+			l.Revision,
+		)
 	}
 	for _, g := range l.Gaps {
 		fmt.Fprintf(&b, "gap   %s to %s, revisions %d to %d\n", momentText(g.Start), momentText(g.End), g.From, g.To)
@@ -302,11 +332,24 @@ func (l backupList) lines() string {
 
 func (l backupList) fields() []field {
 	all := []field{
-		{"Repository", l.Repository}, {"Since", momentText(l.Since)}, {"Until", momentText(l.Until)}, {"Revision", l.Revision},
-		{"LogFiles", l.LogFiles}, {"LogBytes", l.LogBytes},
+		{
+			"Repository",
+			l.Repository,
+		},
+		{"Since", momentText(l.Since)},
+		{"Until", momentText(l.Until)},
+		{"Revision", l.Revision},
+		{"LogFiles", l.LogFiles},
+		{"LogBytes", l.LogBytes},
 	}
 	for _, m := range l.Bases {
-		all = append(all, field{"Base", m.Name}, field{"BaseRevision", m.Revision}, field{"StoredBytes", m.StoredBytes}, field{"HashKV", m.HashKV})
+		all = append(
+			all,
+			field{"Base", m.Name},
+			field{"BaseRevision", m.Revision},
+			field{"StoredBytes", m.StoredBytes},
+			field{"HashKV", m.HashKV},
+		)
 	}
 	for _, g := range l.Gaps {
 		all = append(all, field{"GapStart", momentText(g.Start)}, field{"GapEnd", momentText(g.End)})

@@ -62,7 +62,15 @@ func backupOf(t *testing.T) (url, identity, whole string) {
 				}
 				var kv wire.KeyValueView
 				must(t, kv.UnmarshalWire(payload))
-				must(t, w.Record(&revlog.Record{Meta: revlog.Meta{Rev: rev, Tombstone: tombstone, Key: kv.Key, Create: kv.CreateRevision, Version: kv.Version}, KV: payload}))
+				must(
+					t,
+					w.Record(
+						&revlog.Record{
+							Meta: revlog.Meta{Rev: rev, Tombstone: tombstone, Key: kv.Key, Create: kv.CreateRevision, Version: kv.Version},
+							KV:   payload,
+						},
+					),
+				)
 				w.Time(timeline.Point{Time: begin.Add(time.Duration(rev.Main-21) * time.Second), Revision: rev.Main})
 				return true
 			})
@@ -85,25 +93,47 @@ func TestBackupCommands(t *testing.T) {
 		}
 		return stdout
 	}
-	ok("any moment since 2026-12-18 02:00:00.000 UTC can be restored, up to 2026-12-18 02:00:30.000 UTC, revision 51", "backup", "list", url)
+	ok(
+		"any moment since 2026-12-18 02:00:00.000 UTC can be restored, up to 2026-12-18 02:00:30.000 UTC, revision 51",
+		"backup",
+		"list",
+		url,
+	)
 	ok(`"log_files":3`, "backup", "list", url, "-w", "json")
 	ok("50 keys, HashKV 1899157447 of revision 21 as recorded", "backup", "verify", url, "--identity", identity)
 
 	atTime := []string{url, "--identity", identity, "--at", "2026-12-18T03:00:15+01:00"}
-	ok("will restore revision 36, written 2026-12-18 02:00:15.000 UTC; 15 later revisions are left out", append([]string{"backup", "restore", "--dry-run"}, atTime...)...)
+	ok(
+		"will restore revision 36, written 2026-12-18 02:00:15.000 UTC; 15 later revisions are left out",
+		append([]string{"backup", "restore", "--dry-run"}, atTime...)...)
 	hash := ok("", "hashkv", whole, "--rev", "36")
 
 	ok("has revision 36", append([]string{"backup", "export", "-o", dir + "/s.db"}, atTime...)...)
 	ok("36, 35, ", "snapshot", "status", dir+"/s.db")
 	ok(hash, "hashkv", dir+"/s.db")
 
-	ok("on the other members use --revision 36", append([]string{"backup", "restore", "--keep-revisions", "--data-dir", dir + "/kept"}, atTime...)...)
+	ok(
+		"on the other members use --revision 36",
+		append([]string{"backup", "restore", "--keep-revisions", "--data-dir", dir + "/kept"}, atTime...)...)
 	ok(hash, "hashkv", dir+"/kept")
 	ok("", "verify", dir+"/kept")
 
 	key := dir + "/keys"
 	must(t, vfs.WriteFile(vfs.OS{}, key, []byte(strings.TrimSpace(ok("", "encryption", "keygen")))))
-	ok("revisions are raised by 1,000,000,000", "backup", "restore", url, "--identity", identity, "--revision", "36", "--data-dir", dir+"/raised", "--encryption-key", "file:"+key)
+	ok(
+		"revisions are raised by 1,000,000,000",
+		"backup",
+		"restore",
+		url,
+		"--identity",
+		identity,
+		"--revision",
+		"36",
+		"--data-dir",
+		dir+"/raised",
+		"--encryption-key",
+		"file:"+key,
+	)
 	ok(fmt.Sprint(", ", raisedBy+36, ", ", raisedBy+36), "hashkv", dir+"/raised", "--encryption-key", "file:"+key)
 	ok("", "verify", dir+"/raised", "--encryption-key", "file:"+key)
 	if names, err := (vfs.OS{}).List(dir + "/raised/member"); err != nil || strings.Contains(fmt.Sprint(names), "backup") {

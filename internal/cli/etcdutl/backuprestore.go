@@ -48,22 +48,39 @@ func (u *utl) backupRestoreCommand() *cobra.Command {
 			if dryRun {
 				return nil
 			}
-			return u.restore(ctx, args[0], r, func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
-				return u.importBackup(ctx, from, m, p, r, plan)
-			})
+			return u.restore(
+				ctx,
+				args[0],
+				r,
+				func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
+					return u.importBackup(ctx, from, m, p, r, plan)
+				},
+			)
 		}),
 	}
 	w.flags(cmd)
 	r.memberFlags(cmd, "")
 	f := cmd.Flags()
 	f.BoolVar(&dryRun, "dry-run", false, "Only print what would be restored")
-	f.BoolVar(&keepRevisions, "keep-revisions", false, "Do not raise the revisions. Clients that watch or cache can then miss changes")
+	f.BoolVar(
+		&keepRevisions,
+		"keep-revisions",
+		false,
+		"Do not raise the revisions. Clients that watch or cache can then miss changes",
+	)
 	f.Lookup("initial-cluster-token").Usage = "Initial cluster token. By default it has the revision: members with different ones refuse each other"
 	return cmd
 }
 
 // importBackup builds the state of a new member from a moment of a repository.
-func (u *utl) importBackup(ctx context.Context, from *backup.Reader, m backup.Moment, p datadir.Dirs, r restoration, plan bootstrap.Plan) (*transfer.Incoming, error) {
+func (u *utl) importBackup(
+	ctx context.Context,
+	from *backup.Reader,
+	m backup.Moment,
+	p datadir.Dirs,
+	r restoration,
+	plan bootstrap.Plan,
+) (*transfer.Incoming, error) {
 	s, _, err := u.fetchBackup(ctx, from, m, path.Join(p.Member, "backup"))
 	if err != nil {
 		return nil, err

@@ -50,7 +50,9 @@ func (u *utl) defrag(ctx context.Context, dataDir string) (err error) {
 	u.FS = vfs.WithOwnerOf(u.FS, dataDir)
 	p := datadir.Of(dataDir, "")
 	if p.HasDB(u.FS) {
-		return errors.New("it was written by etcd: defragment it with the etcdutl of that release, or start Keelson on it, which leaves free space behind")
+		return errors.New(
+			"it was written by etcd: defragment it with the etcdutl of that release, or start Keelson on it, which leaves free space behind",
+		)
 	}
 	if !p.HasCheckpoint(u.FS) {
 		return u.missing(p)
@@ -73,7 +75,10 @@ func (u *utl) defrag(ctx context.Context, dataDir string) (err error) {
 		return err
 	}
 	dir := path.Join(p.Member, manifest.DirName())
-	log, err := revlog.Open(revlog.Options{FS: u.FS, Keys: u.keys, Dir: dir, Logger: zap.NewNop(), Clock: u.Clock}, manifest)
+	log, err := revlog.Open(
+		revlog.Options{FS: u.FS, Keys: u.keys, Dir: dir, Logger: zap.NewNop(), Clock: u.Clock},
+		manifest,
+	)
 	if err != nil {
 		return err
 	}
@@ -83,7 +88,14 @@ func (u *utl) defrag(ctx context.Context, dataDir string) (err error) {
 // reclaim rewrites all segments with dead records. The new checkpoint atomically replaces the one
 // with the same index, so after a crash there is the old state or the new one. Older checkpoints
 // are removed, because they refer to the old segments.
-func (u *utl) reclaim(ctx context.Context, p datadir.Dirs, ck *checkpoint.Checkpoint, log *revlog.Log, dir string, lg *zap.Logger) error {
+func (u *utl) reclaim(
+	ctx context.Context,
+	p datadir.Dirs,
+	ck *checkpoint.Checkpoint,
+	log *revlog.Log,
+	dir string,
+	lg *zap.Logger,
+) error {
 	begin, before := u.Clock.Now(), log.Stats()
 	lg.Info("defragmenting", append([]zap.Field{zap.String("path", dir)}, sizes(before.Bytes, before.LiveBytes)...)...)
 	if err := finishCompaction(ck, log); err != nil {

@@ -21,7 +21,11 @@ func (u *utl) checkWhole(ctx context.Context, file string) error {
 	case etcddb.HasDigest(info.Size):
 		return u.checkDigest(ctx, file)
 	case !etcddb.HasWholePages(info.Size):
-		return fmt.Errorf("%w: %d bytes are the length of no snapshot: a part is missing or was added", etcddb.ErrFormat, info.Size)
+		return fmt.Errorf(
+			"%w: %d bytes are the length of no snapshot: a part is missing or was added",
+			etcddb.ErrFormat,
+			info.Size,
+		)
 	}
 	u.logger().Warn("the file has no digest, as a copy of a member's database has none: "+
 		"a change of its content cannot be seen, and a restore needs --skip-hash-check", zap.String("path", file))
@@ -71,7 +75,11 @@ const readBytes = 1 << 20
 type digestError struct{ want, got []byte }
 
 func (e *digestError) Error() string {
-	return fmt.Sprintf("expected sha256 %x, got %x: the snapshot was changed after it was saved; use another one", e.want, e.got)
+	return fmt.Sprintf(
+		"expected sha256 %x, got %x: the snapshot was changed after it was saved; use another one",
+		e.want,
+		e.got,
+	)
 }
 
 func (e *digestError) Unwrap() error { return etcddb.ErrFormat }

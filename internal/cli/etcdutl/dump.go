@@ -144,15 +144,21 @@ func (u *utl) dumpRevlog(p datadir.Dirs) error {
 	if err != nil {
 		return err
 	}
-	return revlog.Walk(u.FS, u.keys, path.Join(p.Member, manifest.DirName()), manifest, func(file string, offset int64, r revlog.Record) error {
-		what := "put"
-		if r.Tombstone {
-			what = "delete"
-		}
-		_, err := fmt.Fprintf(u.Stdout, "%s %d rev=%s prev=%s %s key=%q create=%d version=%d lease=%s %d bytes\n",
-			path.Base(file), offset, r.Rev, r.Prev, what, r.Key, r.Create, r.Version, r.Lease, len(r.KV))
-		return err
-	})
+	return revlog.Walk(
+		u.FS,
+		u.keys,
+		path.Join(p.Member, manifest.DirName()),
+		manifest,
+		func(file string, offset int64, r revlog.Record) error {
+			what := "put"
+			if r.Tombstone {
+				what = "delete"
+			}
+			_, err := fmt.Fprintf(u.Stdout, "%s %d rev=%s prev=%s %s key=%q create=%d version=%d lease=%s %d bytes\n",
+				path.Base(file), offset, r.Rev, r.Prev, what, r.Key, r.Create, r.Version, r.Lease, len(r.KV))
+			return err
+		},
+	)
 }
 
 // dumpIndex prints the keys up to the first damage, which is the error.

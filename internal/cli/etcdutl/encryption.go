@@ -92,7 +92,12 @@ func (u *utl) encryptionStatus(p datadir.Dirs) (s encryptionStatus, err error) {
 		use := uses[e.Number]
 		s.Source, s.KeyID = e.Source, e.Key
 		s.Keys = append(s.Keys, dataKey{
-			e.Number, int64(now.Sub(e.Created).Seconds()), humanize.RelTime(e.Created, now, "old", "in the future"), use.Files, use.Bytes, e.Annotations,
+			e.Number,
+			int64(now.Sub(e.Created).Seconds()),
+			humanize.RelTime(e.Created, now, "old", "in the future"),
+			use.Files,
+			use.Bytes,
+			e.Annotations,
 		})
 	}
 	switch {
@@ -114,8 +119,25 @@ func (s encryptionStatus) table() (header, row []string) {
 	if s.PlaintextFiles > 0 {
 		left = fmt.Sprintf("%d files, %s", s.PlaintextFiles, humanize.Bytes(uint64(s.PlaintextBytes)))
 	}
-	return []string{"STATE", "KEY", "DATA KEYS", "NEWEST", "ENCRYPTED", "PLAINTEXT LEFT"}, []string{s.State, key, fmt.Sprint(len(s.Keys)), newest,
-		fmt.Sprintf("%s of %s", humanize.Bytes(uint64(s.EncryptedBytes)), humanize.Bytes(uint64(s.EncryptedBytes+s.PlaintextBytes))), left}
+	return []string{
+			"STATE",
+			"KEY",
+			"DATA KEYS",
+			"NEWEST",
+			"ENCRYPTED",
+			"PLAINTEXT LEFT",
+		}, []string{
+			s.State,
+			key,
+			fmt.Sprint(len(s.Keys)),
+			newest,
+			fmt.Sprintf(
+				"%s of %s",
+				humanize.Bytes(uint64(s.EncryptedBytes)),
+				humanize.Bytes(uint64(s.EncryptedBytes+s.PlaintextBytes)),
+			),
+			left,
+		}
 }
 
 // lines is the simple format: the table's row, and the data keys.
@@ -126,7 +148,15 @@ func (s encryptionStatus) lines() string {
 		fmt.Fprintf(&b, "%-15s %s\n", strings.ToLower(name)+":", row[i])
 	}
 	for _, k := range s.Keys {
-		fmt.Fprintf(&b, "%-15s %s, %d files, %s, protected by %s\n", fmt.Sprintf("data key %d:", k.Number), k.Age, k.Files, humanize.Bytes(uint64(k.Bytes)), s.Source)
+		fmt.Fprintf(
+			&b,
+			"%-15s %s, %d files, %s, protected by %s\n",
+			fmt.Sprintf("data key %d:", k.Number),
+			k.Age,
+			k.Files,
+			humanize.Bytes(uint64(k.Bytes)),
+			s.Source,
+		)
 		for _, name := range slices.Sorted(maps.Keys(k.Annotations)) {
 			fmt.Fprintf(&b, "%-15s %s=%q\n", "", name, k.Annotations[name])
 		}
@@ -140,7 +170,13 @@ func (s encryptionStatus) fields() []field {
 		{"EncryptedBytes", s.EncryptedBytes}, {"PlaintextBytes", s.PlaintextBytes}, {"PlaintextFiles", s.PlaintextFiles},
 	}
 	for _, k := range s.Keys {
-		all = append(all, field{"DataKey", k.Number}, field{"AgeSeconds", k.AgeSeconds}, field{"Files", k.Files}, field{"Bytes", k.Bytes})
+		all = append(
+			all,
+			field{"DataKey", k.Number},
+			field{"AgeSeconds", k.AgeSeconds},
+			field{"Files", k.Files},
+			field{"Bytes", k.Bytes},
+		)
 		for _, name := range slices.Sorted(maps.Keys(k.Annotations)) {
 			all = append(all, field{"Annotation " + name, fmt.Sprintf("%q", k.Annotations[name])})
 		}

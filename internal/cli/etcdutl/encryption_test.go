@@ -75,18 +75,27 @@ func TestEncryptedMembers(t *testing.T) {
 			"defrag --data-dir " + dir: "",
 			"verify " + dir:            "all files are intact\n",
 		} {
-			if rc, stdout, stderr := command(disk, line+" --encryption-key file:other,file:keys"); rc != 0 || !strings.Contains(stdout, want) {
+			if rc, stdout, stderr := command(
+				disk,
+				line+" --encryption-key file:other,file:keys",
+			); rc != 0 ||
+				!strings.Contains(stdout, want) {
 				t.Errorf("%s: rc %d, no %q in %s%s", line, rc, want, stdout, stderr)
 			}
 			locked := `the data directory is encrypted under the key "` + id + `" (file)`
 			rc, stdout, stderr := command(disk, line+" --encryption-key file:other")
-			if rc != 1 || stdout != "" || !strings.Contains(stderr, locked+": --encryption-key: file:other: that key is not there") {
+			if rc != 1 || stdout != "" ||
+				!strings.Contains(stderr, locked+": --encryption-key: file:other: that key is not there") {
 				t.Errorf("%s with another key: rc %d, %s%s", line, rc, stdout, stderr)
 			}
 			if strings.HasPrefix(line, "verify") {
 				continue
 			}
-			if rc, stdout, stderr := command(disk, line); rc != 1 || stdout != "" || !strings.Contains(stderr, locked+"; start with --encryption-key") {
+			if rc, stdout, stderr := command(
+				disk,
+				line,
+			); rc != 1 || stdout != "" ||
+				!strings.Contains(stderr, locked+"; start with --encryption-key") {
 				t.Errorf("%s without a key: rc %d, %s%s", line, rc, stdout, stderr)
 			}
 		}
@@ -126,7 +135,8 @@ func TestVerifyWithoutKey(t *testing.T) {
 	}
 	noPlaintext(t, disk, "r")
 	rc, stdout, stderr := command(disk, "verify r")
-	if rc != 0 || !strings.Contains(stdout, `not checked without the key "`+id+`" (file)`) || !strings.Contains(stdout, "revlog: segments 1, records 150\n") {
+	if rc != 0 || !strings.Contains(stdout, `not checked without the key "`+id+`" (file)`) ||
+		!strings.Contains(stdout, "revlog: segments 1, records 150\n") {
 		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
 	}
 	damaged := 0
@@ -162,7 +172,11 @@ func TestEncryptionStatus(t *testing.T) {
 			t.Errorf("%s: rc %d, no %q in\n%s%s", line, rc, want, stdout, stderr)
 		}
 	}
-	if rc, stdout, stderr := command(newMember(t, true), "encryption status d"); rc != 0 || !strings.HasPrefix(stdout, "state:          off\nkey:            -\n") {
+	if rc, stdout, stderr := command(
+		newMember(t, true),
+		"encryption status d",
+	); rc != 0 ||
+		!strings.HasPrefix(stdout, "state:          off\nkey:            -\n") {
 		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
 	}
 }
@@ -173,7 +187,11 @@ func TestUndoEncryptedAdoption(t *testing.T) {
 	disk, _ := encryptedMembers(t)
 	full := memfs.NewFaulty(disk)
 	full.Inject(memfs.Rule{Op: memfs.OpCreate, Name: "adopting.plan*", Err: vfs.ErrNoSpace})
-	if rc, _, stderr := command(full, "adopt e --encryption-key file:keys"); rc != 1 || !strings.Contains(stderr, "made a new data key") || !strings.Contains(stderr, "make room") {
+	if rc, _, stderr := command(
+		full,
+		"adopt e --encryption-key file:keys",
+	); rc != 1 || !strings.Contains(stderr, "made a new data key") ||
+		!strings.Contains(stderr, "make room") {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}
 	if _, err := disk.Stat("e/member/keyring"); err == nil {

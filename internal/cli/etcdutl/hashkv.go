@@ -140,9 +140,15 @@ func (u *utl) historyOfDir(p datadir.Dirs) (history, error) {
 	u.warnBehind(p, ck.Applied)
 	h := history{revision: ck.Revision, compacted: max(ck.CompactRev, ck.ScheduledCompact)}
 	h.walk = func(yield func(r revlog.Record) error) error {
-		return revlog.WalkLive(u.FS, u.keys, path.Join(p.Member, manifest.DirName()), manifest, func(_ string, _ int64, r revlog.Record) error {
-			return yield(r)
-		})
+		return revlog.WalkLive(
+			u.FS,
+			u.keys,
+			path.Join(p.Member, manifest.DirName()),
+			manifest,
+			func(_ string, _ int64, r revlog.Record) error {
+				return yield(r)
+			},
+		)
 	}
 	h.records = func(yield func(base.Revision, bool, []byte) error) error {
 		return h.walk(func(r revlog.Record) error { return yield(r.Rev, r.Tombstone, r.KV) })
@@ -158,8 +164,11 @@ func (u *utl) warnBehind(p datadir.Dirs, applied base.Index) {
 		return
 	}
 	if commit := base.Index(sum.HardState.GetCommit()); commit > applied {
-		u.logger().Warn("the newest checkpoint does not hold all that was committed; a start and stop of the member brings it up to date",
-			zap.Uint64("checkpoint-index", uint64(applied)), zap.Uint64("commit-index", uint64(commit)))
+		u.logger().Warn(
+			"the newest checkpoint does not hold all that was committed; a start and stop of the member brings it up to date",
+			zap.Uint64("checkpoint-index", uint64(applied)),
+			zap.Uint64("commit-index", uint64(commit)),
+		)
 	}
 }
 

@@ -44,7 +44,11 @@ func withIndex(t *testing.T) vfs.FS {
 // of the member.
 func TestIndexFile(t *testing.T) {
 	disk := withIndex(t)
-	if rc, stdout, stderr := command(disk, "verify d"); rc != 0 || !strings.Contains(stdout, "\nindex: keys 2, records 3, up to revision 4\nall files are intact\n") {
+	if rc, stdout, stderr := command(
+		disk,
+		"verify d",
+	); rc != 0 ||
+		!strings.Contains(stdout, "\nindex: keys 2, records 3, up to revision 4\nall files are intact\n") {
 		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
 	}
 	want := "put rev=2/0 key=\"k\" create=2 version=1 lease=5 older=0\nput rev=4/0 key=\"l\" create=3 version=2 lease=5 older=1\n"
@@ -52,10 +56,18 @@ func TestIndexFile(t *testing.T) {
 		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
 	}
 	flipBit(t, disk, "d/member/snap/"+mvcc.IndexFileName, 45)
-	if rc, stdout, stderr := command(disk, "verify d"); rc != 0 || !strings.Contains(stdout, "\nindex: damaged, the next start makes another one: ") {
+	if rc, stdout, stderr := command(
+		disk,
+		"verify d",
+	); rc != 0 ||
+		!strings.Contains(stdout, "\nindex: damaged, the next start makes another one: ") {
 		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
 	}
-	if rc, _, stderr := command(disk, "dump index d"); rc != 1 || !strings.Contains(stderr, "keys.index: block 0 at 40: checksum does not match") {
+	if rc, _, stderr := command(
+		disk,
+		"dump index d",
+	); rc != 1 ||
+		!strings.Contains(stderr, "keys.index: block 0 at 40: checksum does not match") {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}
 	if rc, _, stderr := command(newMember(t, true), "dump index d"); rc != 1 || !strings.Contains(stderr, "keys.index") {

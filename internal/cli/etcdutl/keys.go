@@ -32,7 +32,13 @@ func (u *utl) keyringOptions(memberDir string) (keyring.Options, error) {
 		return keyring.Options{}, fmt.Errorf("%s: %w", origin, err)
 	}
 	return keyring.Options{
-		FS: u.FS, Member: memberDir, Sources: sources, Clock: u.Clock, Getenv: u.Getenv, RunProgram: u.RunProgram, Logger: u.logger(),
+		FS:         u.FS,
+		Member:     memberDir,
+		Sources:    sources,
+		Clock:      u.Clock,
+		Getenv:     u.Getenv,
+		RunProgram: u.RunProgram,
+		Logger:     u.logger(),
 	}, nil
 }
 

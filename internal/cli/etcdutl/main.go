@@ -129,18 +129,45 @@ func (u *utl) rootCommand() *cobra.Command {
 	}
 	root.SetHelpTemplate("{{.UsageString}}")
 	flags := root.PersistentFlags()
-	flags.StringVarP(&u.format, "write-out", "w", "simple", "set the output format (fields, json, protobuf, simple, table)")
-	flags.DurationVar(&u.timeout, "timeout", 10*time.Second, "time to wait to obtain a file lock on db file, 0 to block indefinitely")
-	flags.StringVar(&u.encryptionKey, "encryption-key", "",
-		"where the key of the data directory comes from, as for etcd: file:PATH, env:NAME, command:PATH or kms:unix:///SOCKET (default $"+keyVariable+")")
+	flags.StringVarP(
+		&u.format,
+		"write-out",
+		"w",
+		"simple",
+		"set the output format (fields, json, protobuf, simple, table)",
+	)
+	flags.DurationVar(
+		&u.timeout,
+		"timeout",
+		10*time.Second,
+		"time to wait to obtain a file lock on db file, 0 to block indefinitely",
+	)
+	flags.StringVar(
+		&u.encryptionKey,
+		"encryption-key",
+		"",
+		"where the key of the data directory comes from, as for etcd: file:PATH, env:NAME, command:PATH or kms:unix:///SOCKET (default $"+keyVariable+")",
+	)
 	if err := root.RegisterFlagCompletionFunc("write-out", cobra.FixedCompletions(
 		[]string{"fields", "json", "protobuf", "simple", "table"}, cobra.ShellCompDirectiveDefault)); err != nil {
 		panic(err) // the flag is defined above
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.AddCommand(
-		u.adoptCommand(), u.backupCommand(), u.certsCommand(), u.completionCommand(), u.defragCommand(), u.dumpCommand(), u.duCommand(), u.encryptionCommand(),
-		u.hashKVCommand(), u.migrateCommand(), u.recoverCommand(), u.snapshotCommand(), u.verifyCommand(), u.versionCommand(),
+		u.adoptCommand(),
+		u.backupCommand(),
+		u.certsCommand(),
+		u.completionCommand(),
+		u.defragCommand(),
+		u.dumpCommand(),
+		u.duCommand(),
+		u.encryptionCommand(),
+		u.hashKVCommand(),
+		u.migrateCommand(),
+		u.recoverCommand(),
+		u.snapshotCommand(),
+		u.verifyCommand(),
+		u.versionCommand(),
 	)
 	return root
 }

@@ -28,12 +28,21 @@ func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
 	entries := make([]*raftpb.Entry, n)
 	conf := &raftpb.ConfState{}
 	for i, m := range plan.Members {
-		change := &raftpb.ConfChange{Type: raftpb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(uint64(m.ID)), Context: contexts[i]}
+		change := &raftpb.ConfChange{
+			Type:    raftpb.ConfChangeAddNode.Enum(),
+			NodeId:  proto.Uint64(uint64(m.ID)),
+			Context: contexts[i],
+		}
 		data, err := proto.Marshal(change)
 		if err != nil {
 			return err
 		}
-		entries[i] = &raftpb.Entry{Type: raftpb.EntryConfChange.Enum(), Term: proto.Uint64(restoredTerm), Index: proto.Uint64(uint64(i + 1)), Data: data}
+		entries[i] = &raftpb.Entry{
+			Type:  raftpb.EntryConfChange.Enum(),
+			Term:  proto.Uint64(restoredTerm),
+			Index: proto.Uint64(uint64(i + 1)),
+			Data:  data,
+		}
 		conf.Voters = append(conf.Voters, uint64(m.ID))
 	}
 	metadata := wal.AppendFirstRevision(wal.AppendMetadata(nil, plan.MemberID, plan.ClusterID), plan.FirstRevision)

@@ -88,7 +88,16 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 			return s, err
 		}
 		_, err := adopt.Run(ctx, adopt.Options{
-			FS: vfs.WithOwnerOf(r.FS, p.Data), Clock: r.Clock, Logger: zap.NewNop(), Source: p, To: to, LockDB: r.LockDB, Patience: r.timeout,
+			FS: vfs.WithOwnerOf(
+				r.FS,
+				p.Data,
+			),
+			Clock:    r.Clock,
+			Logger:   zap.NewNop(),
+			Source:   p,
+			To:       to,
+			LockDB:   r.LockDB,
+			Patience: r.timeout,
 			Step: func(what string, bytes int64) (func(int), func()) {
 				bar := r.progress(what, bytes)
 				return bar.add, bar.end
@@ -102,7 +111,10 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 		return s, err
 	}
 	bar := r.progress("reading", r.sizeOfLog(p))
-	s.Survivor, err = lostquorum.Read(ctx, lostquorum.Source{FS: r.FS, Dirs: p, Keys: r.keys, Clock: r.Clock, Progress: bar.add})
+	s.Survivor, err = lostquorum.Read(
+		ctx,
+		lostquorum.Source{FS: r.FS, Dirs: p, Keys: r.keys, Clock: r.Clock, Progress: bar.add},
+	)
 	bar.end()
 	if err != nil {
 		return s, errors.Join(err, remove())
@@ -218,12 +230,26 @@ func (o outlook) lines() string {
 			voters = append(voters, nameOf(m))
 		}
 	}
-	fmt.Fprintf(&b, "Member %s (%s) of a cluster of %d voters: %s.\n", r.Name, r.Member, len(voters), strings.Join(voters, " "))
+	fmt.Fprintf(
+		&b,
+		"Member %s (%s) of a cluster of %d voters: %s.\n",
+		r.Name,
+		r.Member,
+		len(voters),
+		strings.Join(voters, " "),
+	)
 	data := "whole: every byte read and right"
 	if r.Damage != "" {
 		data = r.Data + ": " + r.Damage
 	}
-	fmt.Fprintf(&b, "  data     %s\n  newest   revision %s; raft term %d, index %s\n", data, humanize.Comma(r.Revision), r.Term, humanize.Comma(int64(r.Index)))
+	fmt.Fprintf(
+		&b,
+		"  data     %s\n  newest   revision %s; raft term %d, index %s\n",
+		data,
+		humanize.Comma(r.Revision),
+		r.Term,
+		humanize.Comma(int64(r.Index)),
+	)
 	for i, m := range o.Others {
 		title, answer := "others", "answers"
 		if i > 0 {
@@ -303,9 +329,19 @@ func (r *recovering) planCommand() *cobra.Command {
 	}
 	f := cmd.Flags()
 	f.StringVarP(&out, "output", "o", "", "File for the plan")
-	f.StringVar(&backupURL, "with-backup", "", "Repository of the cluster's automatic backups. If it is newer than all survivors, its data is used")
+	f.StringVar(
+		&backupURL,
+		"with-backup",
+		"",
+		"Repository of the cluster's automatic backups. If it is newer than all survivors, its data is used",
+	)
 	f.StringVar(&identity, "identity", "", "File with the private keys of age that decrypt the backups")
-	f.BoolVar(&oldData, "accept-old-data", false, "Go on with the data of a member that was removed from the cluster earlier")
+	f.BoolVar(
+		&oldData,
+		"accept-old-data",
+		false,
+		"Go on with the data of a member that was removed from the cluster earlier",
+	)
 	return cmd
 }
 
@@ -356,8 +392,20 @@ func (a planAnswer) table() (header, row []string) {
 
 func (a planAnswer) fields() []field {
 	return []field{
-		{"Survivor", a.Survivor.Name}, {"Term", a.Survivor.Term}, {"Index", a.Survivor.Index}, {"Revision", a.Survivor.Revision},
-		{"NothingLost", a.NothingLost}, {"KeptRevision", a.KeptRevision}, {"NewRevision", a.NewRevision}, {"NewCluster", a.NewCluster},
+		{
+			"Survivor",
+			a.Survivor.Name,
+		},
+		{"Term", a.Survivor.Term},
+		{"Index", a.Survivor.Index},
+		{"Revision", a.Survivor.Revision},
+		{
+			"NothingLost",
+			a.NothingLost,
+		},
+		{"KeptRevision", a.KeptRevision},
+		{"NewRevision", a.NewRevision},
+		{"NewCluster", a.NewCluster},
 	}
 }
 
@@ -373,7 +421,10 @@ func (a planAnswer) lines() string {
 		case slices.Contains(a.Differ, s.Name):
 			data += ", differs at the same revision"
 		}
-		rows = append(rows, []string{s.Name, fmt.Sprint(s.Term), humanize.Comma(int64(s.Index)), humanize.Comma(s.Revision), data})
+		rows = append(
+			rows,
+			[]string{s.Name, fmt.Sprint(s.Term), humanize.Comma(int64(s.Index)), humanize.Comma(s.Revision), data},
+		)
 	}
 	backups := ""
 	switch {
@@ -386,7 +437,11 @@ func (a planAnswer) lines() string {
 	text := texttable.Draw([]string{"SURVIVOR", "TERM", "INDEX", "REVISION", "DATA"}, rows) +
 		"WHAT MAY BE LOST\n  " + a.MayBeLost() + backups + "\nWHAT WILL HAPPEN\n  " + a.WillHappen() + "\n"
 	if a.file != "" {
-		text += fmt.Sprintf("Then, on the machine of each survivor, %s first:\n  etcdutl recover apply %s DATA-DIR\n", a.Survivor.Name, a.file)
+		text += fmt.Sprintf(
+			"Then, on the machine of each survivor, %s first:\n  etcdutl recover apply %s DATA-DIR\n",
+			a.Survivor.Name,
+			a.file,
+		)
 	}
 	return text
 }

@@ -27,14 +27,27 @@ import (
 
 // recoverWith runs `etcdutl recover`. No other member answers.
 func recoverWith(stdin string, args ...string) (rc int, stdout, stderr string) {
-	return recoverAmong(func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no route") }, stdin, args...)
+	return recoverAmong(
+		func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no route") },
+		stdin,
+		args...)
 }
 
-func recoverAmong(dial func(ctx context.Context, network, address string) (net.Conn, error), stdin string, args ...string) (rc int, stdout, stderr string) {
+func recoverAmong(
+	dial func(ctx context.Context, network, address string) (net.Conn, error),
+	stdin string,
+	args ...string,
+) (rc int, stdout, stderr string) {
 	var out, errOut bytes.Buffer
 	rc = Run(Outside{
-		FS: vfs.OS{}, Clock: clock.Real{}, Stdin: strings.NewReader(stdin), Stdout: &out, Stderr: &errOut, LockDB: etcddb.Lock, Getenv: noEnv,
-		Dial: dial,
+		FS:     vfs.OS{},
+		Clock:  clock.Real{},
+		Stdin:  strings.NewReader(stdin),
+		Stdout: &out,
+		Stderr: &errOut,
+		LockDB: etcddb.Lock,
+		Getenv: noEnv,
+		Dial:   dial,
 	}, append([]string{"recover"}, args...))
 	return rc, out.String(), errOut.String()
 }
@@ -49,7 +62,10 @@ func lostMember(t *testing.T) (dir string) {
 	} {
 		members = append(members, etcddb.Member{ID: id, JSON: []byte(text)})
 	}
-	return etcdDir(t, adopttest.Etcd{Terms: []uint64{1, 2, 2}, Commit: 3, Applied: 3, Term: 2, Records: 10, Members: members})
+	return etcdDir(
+		t,
+		adopttest.Etcd{Terms: []uint64{1, 2, 2}, Commit: 3, Applied: 3, Term: 2, Records: 10, Members: members},
+	)
 }
 
 // TestRecoverEtcd goes through all steps with a data directory of etcd, as the page does.
@@ -64,8 +80,11 @@ func TestRecoverEtcd(t *testing.T) {
 		}
 		return stdout
 	}
-	text := ok("Member a (abc) of a cluster of 3 voters: b c a.\n  data     whole: every byte read and right\n  newest   revision 11; raft term 2, index 3\n"+
-		"  others   b http://b:1 no answer\n           c http://c:1 no answer\nA majority is missing. If 1 of b, c can come back, bring it back", dir)
+	text := ok(
+		"Member a (abc) of a cluster of 3 voters: b c a.\n  data     whole: every byte read and right\n  newest   revision 11; raft term 2, index 3\n"+
+			"  others   b http://b:1 no answer\n           c http://c:1 no answer\nA majority is missing. If 1 of b, c can come back, bring it back",
+		dir,
+	)
 	if !strings.Contains(text, "etcdutl recover report "+dir+" > a.json") {
 		t.Error(text)
 	}
@@ -81,13 +100,22 @@ func TestRecoverEtcd(t *testing.T) {
 	if _, again, _ := onDisk(vfs.OS{}, "hashkv", dir); again != hash {
 		t.Errorf("hashkv %s, before it was %s", again, hash)
 	}
-	if rc, _, stderr := recoverWith("no\n", "apply", plan, dir); rc != 1 || !strings.Contains(stderr, "nothing was changed") {
+	if rc, _, stderr := recoverWith(
+		"no\n",
+		"apply",
+		plan,
+		dir,
+	); rc != 1 ||
+		!strings.Contains(stderr, "nothing was changed") {
 		t.Error(rc, stderr)
 	}
 	for range 2 { // the second time nothing is left to do
 		out := ok("a is the only member of the new cluster", "apply", plan, dir)
 		if !strings.Contains(out, "etcdctl --endpoints http://a:2 member add b --peer-urls=http://b:1\n") ||
-			!strings.Contains(out, "etcd --name c --initial-cluster-state existing --initial-cluster a=http://a:1,b=http://b:1,c=http://c:1 ...\n") {
+			!strings.Contains(
+				out,
+				"etcd --name c --initial-cluster-state existing --initial-cluster a=http://a:1,b=http://b:1,c=http://c:1 ...\n",
+			) {
 			t.Error(out)
 		}
 	}
@@ -96,7 +124,8 @@ func TestRecoverEtcd(t *testing.T) {
 	}
 	names, err := vfs.OS{}.List(dir)
 	must(t, err)
-	if len(names) != 3 || names[0] != "RECOVERED" || names[1] != "member" || !strings.HasPrefix(names[2], "member.before-") {
+	if len(names) != 3 || names[0] != "RECOVERED" || names[1] != "member" ||
+		!strings.HasPrefix(names[2], "member.before-") {
 		t.Errorf("%q", names)
 	}
 	// The new cluster has its majority, and the plan is about the old one.
@@ -111,9 +140,25 @@ func TestRecoverFromBackup(t *testing.T) {
 	url, identity, _ := backupOf(t)
 	_, report, _ := recoverWith("", "report", dir)
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/a.json", []byte(report)))
-	rc, out, stderr := recoverWith("", "plan", work+"/a.json", "-o", work+"/plan", "-w", "json", "--with-backup", url, "--identity", identity)
+	rc, out, stderr := recoverWith(
+		"",
+		"plan",
+		work+"/a.json",
+		"-o",
+		work+"/plan",
+		"-w",
+		"json",
+		"--with-backup",
+		url,
+		"--identity",
+		identity,
+	)
 	var p lostquorum.Plan
-	if err := json.Unmarshal([]byte(out), &p); rc != 0 || err != nil || p.KeptRevision != 51 || p.NewRevision != 51+raisedBy {
+	if err := json.Unmarshal(
+		[]byte(out),
+		&p,
+	); rc != 0 || err != nil || p.KeptRevision != 51 ||
+		p.NewRevision != 51+raisedBy {
 		t.Fatal(rc, out, stderr)
 	}
 	if rc, out, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes", "--identity", identity); rc != 0 {
@@ -124,12 +169,32 @@ func TestRecoverFromBackup(t *testing.T) {
 	}
 	newer := strings.Replace(report, fmt.Sprintf(`"revision": %d`, p.Survivor.Revision), `"revision": 60`, 1)
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/c.json", []byte(newer)))
-	if _, out, _ := recoverWith("", "plan", work+"/c.json", "--with-backup", url, "--identity", identity); !strings.Contains(out, "The backup does not have them: it ends at revision 51.") {
+	if _, out, _ := recoverWith(
+		"",
+		"plan",
+		work+"/c.json",
+		"--with-backup",
+		url,
+		"--identity",
+		identity,
+	); !strings.Contains(
+		out,
+		"The backup does not have them: it ends at revision 51.",
+	) {
 		t.Error(out)
 	}
 	foreign := strings.Replace(report, `"cluster": "def"`, `"cluster": "fed"`, 1)
 	must(t, vfs.WriteFile(vfs.OS{}, work+"/b.json", []byte(foreign)))
-	if rc, _, stderr := recoverWith("", "plan", work+"/b.json", "--with-backup", url, "--identity", identity); rc != 1 || !strings.Contains(stderr, `backups of cluster "def"`) {
+	if rc, _, stderr := recoverWith(
+		"",
+		"plan",
+		work+"/b.json",
+		"--with-backup",
+		url,
+		"--identity",
+		identity,
+	); rc != 1 ||
+		!strings.Contains(stderr, `backups of cluster "def"`) {
 		t.Error(rc, stderr)
 	}
 }
@@ -146,7 +211,14 @@ func TestRecoverRefuses(t *testing.T) {
 		if rc, out, stderr := recoverWith("", "plan", work+"/r", "-o", work+"/plan"); rc != 0 {
 			t.Fatal(name, out, stderr)
 		}
-		if rc, _, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes"); rc != 1 || !strings.Contains(stderr, c.want) {
+		if rc, _, stderr := recoverWith(
+			"",
+			"apply",
+			work+"/plan",
+			dir,
+			"--yes",
+		); rc != 1 ||
+			!strings.Contains(stderr, c.want) {
 			t.Errorf("%s: %d, %s", name, rc, stderr)
 		}
 	}
@@ -186,11 +258,21 @@ func TestRecoverOthersRun(t *testing.T) {
 			return new(net.Dialer).DialContext(ctx, "tcp", to.String())
 		}
 	}
-	if rc, out, stderr := recoverAmong(dial(plain.Listener.Addr()), "", dir); rc != 0 || !strings.Contains(out, "b http://b:1 no answer") {
+	if rc, out, stderr := recoverAmong(
+		dial(plain.Listener.Addr()),
+		"",
+		dir,
+	); rc != 0 ||
+		!strings.Contains(out, "b http://b:1 no answer") {
 		t.Error(rc, out, stderr)
 	}
 	cluster = "def"
-	if rc, out, stderr := recoverAmong(dial(plain.Listener.Addr()), "", dir); rc != 3 || !strings.Contains(stderr, "You do not need this. Start b and a.") {
+	if rc, out, stderr := recoverAmong(
+		dial(plain.Listener.Addr()),
+		"",
+		dir,
+	); rc != 3 ||
+		!strings.Contains(stderr, "You do not need this. Start b and a.") {
 		t.Error(rc, out, stderr)
 	}
 	for name, to := range map[string]net.Addr{"r": plain.Listener.Addr(), "s": secure.Listener.Addr()} {

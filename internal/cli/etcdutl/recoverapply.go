@@ -148,7 +148,10 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := errors.Join(a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL)); err != nil { // of a run that was killed
+	if err := errors.Join(
+		a.FS.RemoveAll(building.Member),
+		a.FS.RemoveAll(building.WAL),
+	); err != nil { // of a run that was killed
 		return err
 	}
 	log, err := wal.Verify(a.FS, a.final.WAL, nil)
@@ -158,8 +161,14 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	}
 	a.own = id.String()
 	survivors := planAnswer{Plan: &a.plan}.survivors()
-	if cluster.String() != a.plan.Cluster || !slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID == id }) {
-		return fmt.Errorf("the plan is not about member %s of cluster %s: make a report of %s, and the plan anew", id, cluster, a.final.Data)
+	if cluster.String() != a.plan.Cluster ||
+		!slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID == id }) {
+		return fmt.Errorf(
+			"the plan is not about member %s of cluster %s: make a report of %s, and the plan anew",
+			id,
+			cluster,
+			a.final.Data,
+		)
 	}
 	if err := a.checkOthers(ctx); err != nil {
 		return err
@@ -172,11 +181,16 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, s.close()) }()
-	if s.Report.Term != a.plan.Survivor.Term || s.Report.Index != a.plan.Survivor.Index || s.Report.Data == lostquorum.Damaged {
+	if s.Report.Term != a.plan.Survivor.Term || s.Report.Index != a.plan.Survivor.Index ||
+		s.Report.Data == lostquorum.Damaged {
 		return fmt.Errorf("%s has changed since its report: make the report and the plan anew", a.final.Data)
 	}
 	first := a.plan.FirstMember()
-	plan := bootstrap.Plan{MemberID: first.ID, ClusterID: membership.NewClusterID([]base.MemberID{first.ID}), Members: []membership.Member{first}}
+	plan := bootstrap.Plan{
+		MemberID:  first.ID,
+		ClusterID: membership.NewClusterID([]base.MemberID{first.ID}),
+		Members:   []membership.Member{first},
+	}
 	if err := a.restoreInto(ctx, building, restoration{bump: uint64(a.plan.Raise)}, plan, a.source(s)); err != nil {
 		return errors.Join(err, a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL))
 	}
@@ -233,7 +247,10 @@ func (a *application) checkOthers(ctx context.Context) error {
 	case up >= membership.Quorum(a.plan.Voters):
 		return failf(exitNotNeeded, "a majority of the members can run: start this one without a recovery")
 	case len(unknown) > 0:
-		return fmt.Errorf("%s answers, and the plan does not know its data: make a report there, and the plan anew", strings.Join(unknown, ", "))
+		return fmt.Errorf(
+			"%s answers, and the plan does not know its data: make a report there, and the plan anew",
+			strings.Join(unknown, ", "),
+		)
 	}
 	return nil
 }
@@ -287,6 +304,10 @@ func (r applied) lines() string {
 	if r.Member != "" {
 		text = fmt.Sprintf("%s is the only member of the new cluster %s.", r.Member, r.NewCluster)
 	}
-	return fmt.Sprintf("%s The former data is in %s.\nNext, one member after the other, each with an empty data directory and its other flags:\n  %s\n",
-		text, r.Former, strings.Join(r.Next, "\n  "))
+	return fmt.Sprintf(
+		"%s The former data is in %s.\nNext, one member after the other, each with an empty data directory and its other flags:\n  %s\n",
+		text,
+		r.Former,
+		strings.Join(r.Next, "\n  "),
+	)
 }

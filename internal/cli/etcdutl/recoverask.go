@@ -18,7 +18,12 @@ import (
 const answerTimeout = 3 * time.Second
 
 // ask asks the other members whether they run.
-func (r *recovering) ask(ctx context.Context, cluster string, members []membership.Member, own string) ([]otherMember, error) {
+func (r *recovering) ask(
+	ctx context.Context,
+	cluster string,
+	members []membership.Member,
+	own string,
+) ([]otherMember, error) {
 	expected, err := r.clusterID(cluster)
 	if err != nil {
 		return nil, err

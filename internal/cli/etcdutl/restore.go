@@ -45,18 +45,37 @@ func (u *utl) restoreCommand() *cobra.Command {
 			if r.markCompacted != (r.bump > 0) {
 				return failf(exitArguments, "--mark-compacted required if --revision-bump > 0") // etcd's name for the flag
 			}
-			return u.restore(ctx, args[0], r, func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
-				return u.checkAndImport(ctx, p, args[0], r, plan)
-			})
+			return u.restore(
+				ctx,
+				args[0],
+				r,
+				func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
+					return u.checkAndImport(ctx, p, args[0], r, plan)
+				},
+			)
 		}),
 	}
 	r.memberFlags(cmd, "etcd-cluster")
 	f := cmd.Flags()
-	f.BoolVar(&r.skipHash, "skip-hash-check", false, "Ignore snapshot integrity hash value (required if copied from data directory)")
-	f.Uint64Var(&r.mapSize, "initial-memory-map-size", 10<<30, "Accepted and without effect: nothing is mapped into memory")
+	f.BoolVar(
+		&r.skipHash,
+		"skip-hash-check",
+		false,
+		"Ignore snapshot integrity hash value (required if copied from data directory)",
+	)
+	f.Uint64Var(
+		&r.mapSize,
+		"initial-memory-map-size",
+		10<<30,
+		"Accepted and without effect: nothing is mapped into memory",
+	)
 	f.Uint64Var(&r.bump, "bump-revision", 0, "How much to increase the latest revision after restore")
-	f.BoolVar(&r.markCompacted, "mark-compacted", false,
-		"Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)")
+	f.BoolVar(
+		&r.markCompacted,
+		"mark-compacted",
+		false,
+		"Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
+	)
 	return cmd
 }
 
@@ -65,9 +84,24 @@ func (r *restoration) memberFlags(cmd *cobra.Command, token string) {
 	f := cmd.Flags()
 	f.StringVar(&r.dataDir, "data-dir", "", "Path to the output data directory")
 	f.StringVar(&r.walDir, "wal-dir", "", "Path to the WAL directory (use --data-dir if none given)")
-	f.StringVar(&r.cluster, "initial-cluster", "default=http://localhost:2380", "Initial cluster configuration for restore bootstrap")
-	f.StringVar(&r.token, "initial-cluster-token", token, "Initial cluster token for the etcd cluster during restore bootstrap")
-	f.StringVar(&r.advertised, "initial-advertise-peer-urls", "http://localhost:2380", "List of this member's peer URLs to advertise to the rest of the cluster")
+	f.StringVar(
+		&r.cluster,
+		"initial-cluster",
+		"default=http://localhost:2380",
+		"Initial cluster configuration for restore bootstrap",
+	)
+	f.StringVar(
+		&r.token,
+		"initial-cluster-token",
+		token,
+		"Initial cluster token for the etcd cluster during restore bootstrap",
+	)
+	f.StringVar(
+		&r.advertised,
+		"initial-advertise-peer-urls",
+		"http://localhost:2380",
+		"List of this member's peer URLs to advertise to the rest of the cluster",
+	)
 	f.StringVar(&r.name, "name", "default", "Human-readable name for this member")
 	for _, name := range []string{"data-dir", "wal-dir"} {
 		if err := cmd.MarkFlagDirname(name); err != nil {
@@ -101,7 +135,13 @@ func (u *utl) restore(ctx context.Context, source string, r restoration, load im
 	}
 	lg := u.logger()
 	where := []zap.Field{
-		zap.String("path", source), zap.String("wal-dir", final.WAL), zap.String("data-dir", r.dataDir), zap.String("snap-dir", final.Checkpoints),
+		zap.String(
+			"path",
+			source,
+		),
+		zap.String("wal-dir", final.WAL),
+		zap.String("data-dir", r.dataDir),
+		zap.String("snap-dir", final.Checkpoints),
 		zap.Uint64("initial-memory-map-size", r.mapSize),
 	}
 	lg.Info("restoring snapshot", where...)
@@ -135,7 +175,11 @@ func (u *utl) restorePlan(ctx context.Context, r restoration) (bootstrap.Plan, e
 		return bootstrap.Plan{}, err
 	}
 	cfg.Cluster = config.Cluster{Initial: r.cluster, Token: r.token, State: config.StateNew}
-	return bootstrap.Decide(ctx, &cfg, bootstrap.Deps{Peers: noPeers{}, Lookup: u.Lookup, Clock: u.Clock, Logger: zap.NewNop()})
+	return bootstrap.Decide(
+		ctx,
+		&cfg,
+		bootstrap.Deps{Peers: noPeers{}, Lookup: u.Lookup, Clock: u.Clock, Logger: zap.NewNop()},
+	)
 }
 
 // noPeers are the other members, which do not run yet.
@@ -170,7 +214,13 @@ func (u *utl) restoreTarget(p datadir.Dirs) error {
 	return u.FS.RemoveAll(p.WithSuffix(restoringSuffix).WAL)
 }
 
-func (u *utl) restoreInto(ctx context.Context, p datadir.Dirs, r restoration, plan bootstrap.Plan, load importer) error {
+func (u *utl) restoreInto(
+	ctx context.Context,
+	p datadir.Dirs,
+	r restoration,
+	plan bootstrap.Plan,
+	load importer,
+) error {
 	if r.bump > math.MaxInt64 {
 		return fmt.Errorf("a revision cannot be raised by %d", r.bump)
 	}
@@ -179,7 +229,10 @@ func (u *utl) restoreInto(ctx context.Context, p datadir.Dirs, r restoration, pl
 		return err
 	}
 	lg := u.logger()
-	plan.FirstRevision = max(in.Checkpoint.Revision, 2) // 1 would say that there is nothing before the log: no users either
+	plan.FirstRevision = max(
+		in.Checkpoint.Revision,
+		2,
+	) // 1 would say that there is nothing before the log: no users either
 	if r.bump > 0 {
 		latest := in.Checkpoint.ScheduledCompact
 		lg.Info("bumping latest revision", zap.Int64("latest-revision", latest-int64(r.bump)),
@@ -187,8 +240,17 @@ func (u *utl) restoreInto(ctx context.Context, p datadir.Dirs, r restoration, pl
 		lg.Info("marking revision compacted", zap.Int64("revision", latest))
 	}
 	for _, m := range plan.Members {
-		lg.Info("added member", zap.Stringer("cluster-id", plan.ClusterID), zap.String("local-member-id", "0"),
-			zap.Stringer("added-peer-id", m.ID), zap.Strings("added-peer-peer-urls", m.PeerURLs), zap.Bool("added-peer-is-learner", false))
+		lg.Info(
+			"added member",
+			zap.Stringer("cluster-id", plan.ClusterID),
+			zap.String("local-member-id", "0"),
+			zap.Stringer(
+				"added-peer-id",
+				m.ID,
+			),
+			zap.Strings("added-peer-peer-urls", m.PeerURLs),
+			zap.Bool("added-peer-is-learner", false),
+		)
 	}
 	if err := errors.Join(in.Log.Close(), in.Commit(p.Checkpoints)); err != nil {
 		return err
@@ -201,7 +263,13 @@ func (u *utl) restoreInto(ctx context.Context, p datadir.Dirs, r restoration, pl
 
 // checkAndImport imports the state while the digest is computed, which takes as long. A wrong
 // digest discards the state.
-func (u *utl) checkAndImport(ctx context.Context, p datadir.Dirs, file string, r restoration, plan bootstrap.Plan) (in *transfer.Incoming, err error) {
+func (u *utl) checkAndImport(
+	ctx context.Context,
+	p datadir.Dirs,
+	file string,
+	r restoration,
+	plan bootstrap.Plan,
+) (in *transfer.Incoming, err error) {
 	if err := u.hasDigest(file, r.skipHash); err != nil {
 		return nil, err
 	}
@@ -228,7 +296,13 @@ func (u *utl) checkAndImport(ctx context.Context, p datadir.Dirs, file string, r
 	return in, err
 }
 
-func (u *utl) importSnapshot(ctx context.Context, p datadir.Dirs, file string, r restoration, plan bootstrap.Plan) (*transfer.Incoming, error) {
+func (u *utl) importSnapshot(
+	ctx context.Context,
+	p datadir.Dirs,
+	file string,
+	r restoration,
+	plan bootstrap.Plan,
+) (*transfer.Incoming, error) {
 	f, err := etcddb.Read(u.FS, file)
 	if errors.Is(err, etcddb.ErrNoDatabase) {
 		return nil, errors.New("invalid database")
@@ -241,7 +315,14 @@ func (u *utl) importSnapshot(ctx context.Context, p datadir.Dirs, file string, r
 }
 
 // importContent builds the state of a new member from that of an old one, of about this many bytes.
-func (u *utl) importContent(ctx context.Context, p datadir.Dirs, c *etcddb.Content, bytes int64, r restoration, plan bootstrap.Plan) (*transfer.Incoming, error) {
+func (u *utl) importContent(
+	ctx context.Context,
+	p datadir.Dirs,
+	c *etcddb.Content,
+	bytes int64,
+	r restoration,
+	plan bootstrap.Plan,
+) (*transfer.Incoming, error) {
 	if err := c.CheckVersions(config.Version); err != nil {
 		return nil, err
 	}

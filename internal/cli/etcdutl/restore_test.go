@@ -97,7 +97,10 @@ func TestArguments(t *testing.T) {
 		{1, "migrate --data-dir /nodir --target-version 3.6", "stat /nodir/member/snap/db: no such file or directory"},
 		{1, "defrag --data-dir /nodir", "Failed to defragment etcd data[/nodir] (stat /nodir/member/snap/db: no such file or directory)"},
 	} {
-		if rc, stdout, stderr := onDisk(vfs.OS{}, strings.Fields(c.line)...); rc != c.rc || stdout != "" || stderr != "Error: "+c.want+"\n" {
+		if rc, stdout, stderr := onDisk(
+			vfs.OS{},
+			strings.Fields(c.line)...); rc != c.rc || stdout != "" ||
+			stderr != "Error: "+c.want+"\n" {
 			t.Errorf("%s: rc %d, %q, %q", c.line, rc, stdout, stderr)
 		}
 	}
@@ -117,8 +120,18 @@ func restored(t testing.TB, file string, args ...string) (dir, stderr string) {
 // TestRestore: members, raft log and index are those of a new cluster. All other data is kept.
 func TestRestore(t *testing.T) {
 	const cluster = "b=http://b:1,a=http://a:1,a=http://a:2,c=http://c:1"
-	dir, stderr := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 900, Term: 20, Records: 20}),
-		"--name", "a", "--initial-cluster", cluster, "--initial-advertise-peer-urls", "http://a:2,http://a:1", "--initial-cluster-token", "tok")
+	dir, stderr := restored(
+		t,
+		snapshotFile(t, adopttest.Etcd{Applied: 900, Term: 20, Records: 20}),
+		"--name",
+		"a",
+		"--initial-cluster",
+		cluster,
+		"--initial-advertise-peer-urls",
+		"http://a:2,http://a:1",
+		"--initial-cluster-token",
+		"tok",
+	)
 	last := 0
 	for _, line := range []string{"restoring snapshot", "Trimming membership information from the backend...", "added member", "restored snapshot"} {
 		at := strings.Index(stderr, "\t"+line)
@@ -138,7 +151,8 @@ func TestRestore(t *testing.T) {
 	must(t, err)
 	own, cid, err := wal.ParseMetadata(sum.Metadata)
 	must(t, err)
-	if own != ids[0] || sum.LastIndex != 3 || sum.HardState.GetCommit() != 3 || sum.HardState.GetTerm() != 1 || len(sum.Valid()) != 2 {
+	if own != ids[0] || sum.LastIndex != 3 || sum.HardState.GetCommit() != 3 || sum.HardState.GetTerm() != 1 ||
+		len(sum.Valid()) != 2 {
 		t.Errorf("member %s of %s, %+v", own, cid, sum)
 	}
 	ck, err := checkpoint.Read(vfs.OS{}, dir+"/member/snap/"+checkpoint.FileName(3))
@@ -146,7 +160,8 @@ func TestRestore(t *testing.T) {
 	members := membership.NewStore(0)
 	data, _ := ck.Section("members")
 	must(t, members.Restore(data))
-	if ck.AppliedTerm != 1 || ck.Revision != 21 || len(members.All()) != 3 || len(members.Removed()) != 0 || members.Version() != "3.7.0" {
+	if ck.AppliedTerm != 1 || ck.Revision != 21 || len(members.All()) != 3 || len(members.Removed()) != 0 ||
+		members.Version() != "3.7.0" {
 		t.Errorf("%+v, members %v, removed %v", ck, members.All(), members.Removed())
 	}
 	for _, id := range ids {
@@ -173,7 +188,10 @@ func TestRestoredLogsDiffer(t *testing.T) {
 		if first, err := wal.ParseFirstRevision(sum.Metadata); first != want || err != nil {
 			t.Errorf("the log begins with revision %d (%v), want %d", first, err, want)
 		}
-		w, _, err := wal.Open(wal.Options{FS: vfs.OS{}, Dir: log + "/member/wal", Clock: clock.Real{}}, wal.Position{Index: 1, Term: 1, Mark: m})
+		w, _, err := wal.Open(
+			wal.Options{FS: vfs.OS{}, Dir: log + "/member/wal", Clock: clock.Real{}},
+			wal.Position{Index: 1, Term: 1, Mark: m},
+		)
 		if err == nil {
 			must(t, w.Close())
 		}
@@ -250,7 +268,10 @@ func TestRestoreAfterKill(t *testing.T) {
 func TestBump(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	dir, stderr := restored(t, file, "--bump-revision", "1000", "--mark-compacted")
-	if !strings.Contains(stderr, `bumping latest revision	{"latest-revision": 21, "bump-amount": 1000, "new-latest-revision": 1021}`) ||
+	if !strings.Contains(
+		stderr,
+		`bumping latest revision	{"latest-revision": 21, "bump-amount": 1000, "new-latest-revision": 1021}`,
+	) ||
 		!strings.Contains(stderr, `marking revision compacted	{"revision": 1021}`) {
 		t.Error(stderr)
 	}
@@ -259,7 +280,13 @@ func TestBump(t *testing.T) {
 		t.Errorf("hash %s, want %s", got, want)
 	}
 	// The first offline command also completes the compaction.
-	if rc, _, stderr := onDisk(vfs.OS{}, "defrag", "--data-dir", dir); rc != 0 || !strings.Contains(stderr, "finished defragmenting directory") {
+	if rc, _, stderr := onDisk(
+		vfs.OS{},
+		"defrag",
+		"--data-dir",
+		dir,
+	); rc != 0 ||
+		!strings.Contains(stderr, "finished defragmenting directory") {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}
 	if _, got, _ := onDisk(vfs.OS{}, "hashkv", dir); got != want {
@@ -273,7 +300,8 @@ func TestDefrag(t *testing.T) {
 	kill(t, &utl{Outside: Outside{FS: vfs.OS{}}}, dir, 2001)
 	_, before, _ := onDisk(vfs.OS{}, "hashkv", dir)
 	rc, stdout, stderr := onDisk(vfs.OS{}, "defrag", "--data-dir", dir)
-	if rc != 0 || stdout != "" || !strings.Contains(stderr, "defragmenting\t{") || !strings.Contains(stderr, "\"current-db-size-bytes-diff\": -") {
+	if rc != 0 || stdout != "" || !strings.Contains(stderr, "defragmenting\t{") ||
+		!strings.Contains(stderr, "\"current-db-size-bytes-diff\": -") {
 		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
 	}
 	if _, after, _ := onDisk(vfs.OS{}, "hashkv", dir); after != before {
@@ -286,7 +314,15 @@ func TestDefrag(t *testing.T) {
 	lock, err := vfs.OS{}.Lock(dir + "/member/LOCK")
 	must(t, err)
 	defer lock.Close()
-	if rc, _, stderr := onDisk(vfs.OS{}, "defrag", "--data-dir", dir, "--timeout", "1ms"); rc != 1 || !strings.Contains(stderr, "is in use by a running member: stop it first") {
+	if rc, _, stderr := onDisk(
+		vfs.OS{},
+		"defrag",
+		"--data-dir",
+		dir,
+		"--timeout",
+		"1ms",
+	); rc != 1 ||
+		!strings.Contains(stderr, "is in use by a running member: stop it first") {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}
 }
@@ -348,7 +384,8 @@ func TestProgress(t *testing.T) {
 	bar.add(2 << 20)
 	bar.add(1)
 	bar.end()
-	if got := out.String(); !strings.HasPrefix(got, "\rchecking  [###############---------------]  50% of 10 MB\r    ") || !strings.HasSuffix(got, " \r") {
+	if got := out.String(); !strings.HasPrefix(got, "\rchecking  [###############---------------]  50% of 10 MB\r    ") ||
+		!strings.HasSuffix(got, " \r") {
 		t.Errorf("%q", got)
 	}
 	if os.Getenv("TERM") != "" && terminalWidth(&out) != nil {
@@ -405,7 +442,9 @@ func TestChangedSnapshot(t *testing.T) {
 		must(t, vfs.WriteFile(vfs.OS{}, file, c.content))
 		for _, command := range [][]string{{"snapshot", "status"}, {"verify"}} {
 			rc, stdout, stderr := onDisk(vfs.OS{}, append(command, file)...)
-			if ok := rc == 0 && stdout != ""; ok != (c.want == "") || c.want != "" && (rc != 1 || stdout != "") || !strings.Contains(stderr, c.want) {
+			if ok := rc == 0 &&
+				stdout != ""; ok != (c.want == "") || c.want != "" && (rc != 1 || stdout != "") ||
+				!strings.Contains(stderr, c.want) {
 				t.Errorf("%s, %q: rc %d, %s%s", what, command, rc, stdout, stderr)
 			}
 			if plain := strings.Contains(stderr, "the file has no digest"); plain != (what == "a copy of the db file") {

@@ -25,12 +25,25 @@ type status struct {
 
 func (s status) table() (header, row []string) {
 	return []string{"HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"}, []string{
-		fmt.Sprintf("%x", s.Hash), fmt.Sprint(s.Revision), fmt.Sprint(s.TotalKey), humanize.Bytes(uint64(s.TotalSize)), s.Version,
+		fmt.Sprintf(
+			"%x",
+			s.Hash,
+		),
+		fmt.Sprint(s.Revision),
+		fmt.Sprint(s.TotalKey),
+		humanize.Bytes(uint64(s.TotalSize)),
+		s.Version,
 	}
 }
 
 func (s status) fields() []field {
-	return []field{{"Hash", s.Hash}, {"Revision", s.Revision}, {"Keys", s.TotalKey}, {"Size", s.TotalSize}, {"Version", s.Version}}
+	return []field{
+		{"Hash", s.Hash},
+		{"Revision", s.Revision},
+		{"Keys", s.TotalKey},
+		{"Size", s.TotalSize},
+		{"Version", s.Version},
+	}
 }
 
 func (u *utl) statusCommand() *cobra.Command {

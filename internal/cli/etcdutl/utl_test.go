@@ -28,7 +28,10 @@ func noEnv(string) string { return "" }
 
 func command(fs vfs.FS, line string) (rc int, stdout, stderr string) {
 	var out, errOut bytes.Buffer
-	rc = Run(Outside{FS: fs, Clock: clock.Real{}, Stdout: &out, Stderr: &errOut, LockDB: noLock, Getenv: noEnv}, strings.Fields(line))
+	rc = Run(
+		Outside{FS: fs, Clock: clock.Real{}, Stdout: &out, Stderr: &errOut, LockDB: noLock, Getenv: noEnv},
+		strings.Fields(line),
+	)
 	return rc, out.String(), errOut.String()
 }
 
@@ -48,7 +51,10 @@ func memberIn(t *testing.T, withCheckpoint bool, logDir string) *memfs.Mem {
 		check(fs.MkdirAll(dir))
 	}
 
-	w, err := wal.Create(wal.Options{FS: fs, Dir: "d/member/wal", SegmentBytes: 4096}, wal.AppendMetadata(nil, 0xabc, 0xdef))
+	w, err := wal.Create(
+		wal.Options{FS: fs, Dir: "d/member/wal", SegmentBytes: 4096},
+		wal.AppendMetadata(nil, 0xabc, 0xdef),
+	)
 	check(err)
 	data := wire.AppendRaftRequest(nil, wire.RequestHeader{ID: 7}, wire.KindPut, []byte("\n\x01k"))
 	index, term, commit := uint64(1), uint64(1), uint64(1)
@@ -58,17 +64,28 @@ func memberIn(t *testing.T, withCheckpoint bool, logDir string) *memfs.Mem {
 
 	log, err := revlog.Create(revlog.Options{FS: fs, Dir: "d/member/" + logDir, SegmentBytes: 4096, Inline: true})
 	check(err)
-	_, err = log.Append(&revlog.Meta{Rev: base.Revision{Main: 2}, Create: 2, Version: 1, Key: []byte("k")}, []byte("\n\x01k"))
+	_, err = log.Append(
+		&revlog.Meta{Rev: base.Revision{Main: 2}, Create: 2, Version: 1, Key: []byte("k")},
+		[]byte("\n\x01k"),
+	)
 	check(err)
-	_, err = log.Append(&revlog.Meta{Rev: base.Revision{Main: 3}, Prev: base.Revision{Main: 2}, Tombstone: true, Key: []byte("k")}, []byte("\n\x01k"))
+	_, err = log.Append(
+		&revlog.Meta{Rev: base.Revision{Main: 3}, Prev: base.Revision{Main: 2}, Tombstone: true, Key: []byte("k")},
+		[]byte("\n\x01k"),
+	)
 	check(err)
 	m := log.Capture()
 	check(log.SyncTo(m))
 	check(log.Close())
 	if withCheckpoint {
 		_, err = checkpoint.Write(fs, "d/member/snap", &checkpoint.Checkpoint{
-			Applied: 1, AppliedTerm: 1, Revision: 3, CompactRev: checkpoint.NeverCompacted, ScheduledCompact: checkpoint.NeverCompacted,
-			Log: m.AppendTo(nil), Sections: []checkpoint.Section{{Name: "leases", Data: []byte("xyz")}},
+			Applied:          1,
+			AppliedTerm:      1,
+			Revision:         3,
+			CompactRev:       checkpoint.NeverCompacted,
+			ScheduledCompact: checkpoint.NeverCompacted,
+			Log:              m.AppendTo(nil),
+			Sections:         []checkpoint.Section{{Name: "leases", Data: []byte("xyz")}},
 		})
 		check(err)
 	}
@@ -115,7 +132,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 		}
 		flipBit(t, fs, damaged, c.offset)
 		rc, _, stderr := command(fs, "verify d")
-		if rc != 1 || !strings.Contains(stderr, "Error: the member's files are damaged:") || !strings.Contains(stderr, damaged) {
+		if rc != 1 || !strings.Contains(stderr, "Error: the member's files are damaged:") ||
+			!strings.Contains(stderr, damaged) {
 			t.Errorf("%s: rc %d, stderr %s does not name %s", c.what, rc, stderr, damaged)
 		}
 	}
@@ -175,7 +193,11 @@ func TestDump(t *testing.T) {
 			}
 		}
 	}
-	if rc, _, stderr := command(newMember(t, false), "dump revlog d"); rc != 1 || stderr != "Error: d/member/snap holds no checkpoint\n" {
+	if rc, _, stderr := command(
+		newMember(t, false),
+		"dump revlog d",
+	); rc != 1 ||
+		stderr != "Error: d/member/snap holds no checkpoint\n" {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}
 }
@@ -214,11 +236,16 @@ func TestMistakes(t *testing.T) {
 		"hashkv missing": {1, false}, "snapshot restore": {128, false}, "nonsense": {1, false},
 	} {
 		rc, stdout, stderr := command(memfs.NewMem(), line)
-		if rc != want.rc || stdout != "" || strings.Contains(stderr, "Usage:\n") != want.usage || !strings.Contains(stderr, "Error: ") {
+		if rc != want.rc || stdout != "" || strings.Contains(stderr, "Usage:\n") != want.usage ||
+			!strings.Contains(stderr, "Error: ") {
 			t.Errorf("%s: %d, stdout %q, stderr %s", line, rc, stdout, stderr)
 		}
 	}
-	if rc, stdout, stderr := command(memfs.NewMem(), "hashkv --help"); rc != 0 || !strings.HasPrefix(stdout, "Usage:\n") || stderr != "" {
+	if rc, stdout, stderr := command(
+		memfs.NewMem(),
+		"hashkv --help",
+	); rc != 0 || !strings.HasPrefix(stdout, "Usage:\n") ||
+		stderr != "" {
 		t.Errorf("help: %d, %q, %q", rc, stdout, stderr)
 	}
 }

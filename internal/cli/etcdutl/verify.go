@@ -60,7 +60,13 @@ func (u *utl) verifySnapshot(ctx context.Context, name string) error {
 	if err := errors.Join(f.CheckVersions(config.Version), f.Close()); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(u.Stdout, "snapshot: revision %d, keys %d, database %d bytes\nthe snapshot is intact\n", s.Revision, s.TotalKey, s.TotalSize)
+	_, err = fmt.Fprintf(
+		u.Stdout,
+		"snapshot: revision %d, keys %d, database %d bytes\nthe snapshot is intact\n",
+		s.Revision,
+		s.TotalKey,
+		s.TotalSize,
+	)
 	return err
 }
 
@@ -73,7 +79,12 @@ func (u *utl) verify(ctx context.Context, p datadir.Dirs) error {
 	}
 	if !wal.Exist(u.FS, p.WAL) {
 		if !p.HasCheckpoint(u.FS) {
-			return fmt.Errorf("%s is no data directory of a member: there is no raft log in %s and no checkpoint in %s", p.Data, p.WAL, p.Checkpoints)
+			return fmt.Errorf(
+				"%s is no data directory of a member: there is no raft log in %s and no checkpoint in %s",
+				p.Data,
+				p.WAL,
+				p.Checkpoints,
+			)
 		}
 		fmt.Fprintf(u.Stdout, "wal: none in %s; if it is elsewhere, say where with --wal-dir\n", p.WAL)
 	}
@@ -185,12 +196,18 @@ func (u *utl) verifyRevlog(memberDir string, c *checkpoint.Checkpoint) error {
 	}
 	var records, bytes int64
 	var last base.Revision
-	err = revlog.Walk(u.FS, u.keys, path.Join(memberDir, manifest.DirName()), manifest, func(_ string, _ int64, r revlog.Record) error {
-		records++
-		bytes += int64(len(r.KV))
-		last = r.Rev
-		return nil
-	})
+	err = revlog.Walk(
+		u.FS,
+		u.keys,
+		path.Join(memberDir, manifest.DirName()),
+		manifest,
+		func(_ string, _ int64, r revlog.Record) error {
+			records++
+			bytes += int64(len(r.KV))
+			last = r.Rev
+			return nil
+		},
+	)
 	if err != nil {
 		return err
 	}

@@ -28,7 +28,11 @@ type Authority struct {
 // is the user. The first call creates the authority.
 func (a Authority) Issue(name string, hosts ...string) error {
 	if _, err := a.FS.Stat(path.Join(a.Dir, "ca.crt")); errors.Is(err, fs.ErrNotExist) {
-		authority := &x509.Certificate{KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, IsCA: true, BasicConstraintsValid: true}
+		authority := &x509.Certificate{
+			KeyUsage:              x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+			IsCA:                  true,
+			BasicConstraintsValid: true,
+		}
 		if err := errors.Join(a.FS.MkdirAll(a.Dir), a.make("ca", authority, nil)); err != nil {
 			return err
 		}
@@ -37,7 +41,10 @@ func (a Authority) Issue(name string, hosts ...string) error {
 	if err != nil {
 		return err
 	}
-	template := &x509.Certificate{KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}
+	template := &x509.Certificate{
+		KeyUsage:    x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	}
 	if len(hosts) > 0 {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	}

@@ -95,7 +95,10 @@ func (o *SelfSignedOptions) make() (certPEM, keyPEM []byte, err error) {
 			addHost(template, host)
 		}
 	}
-	o.Logger.Warn("automatically generate certificates", zap.Time("certificate-validity-bound-not-after", template.NotAfter))
+	o.Logger.Warn(
+		"automatically generate certificates",
+		zap.Time("certificate-validity-bound-not-after", template.NotAfter),
+	)
 	return sign(template, nil, elliptic.P521())
 }
 

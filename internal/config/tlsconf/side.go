@@ -78,7 +78,11 @@ func Open(o Options) (*Side, error) {
 	if o.Files.TrustedCAFile == "" {
 		return s, nil
 	}
-	o.Logger.Info("Loading cert pool", zap.Strings("cs", []string{o.Files.TrustedCAFile}), zap.Stringer("tlsinfo", o.Files))
+	o.Logger.Info(
+		"Loading cert pool",
+		zap.Strings("cs", []string{o.Files.TrustedCAFile}),
+		zap.Stringer("tlsinfo", o.Files),
+	)
 	if s.caPool, err = s.loadCAs(o.Files.TrustedCAFile); err != nil {
 		return nil, s.unusable(err, "trusted-ca-file")
 	}

@@ -43,8 +43,15 @@ func newBench(t *testing.T) *bench {
 	b := &bench{t: t, fs: memfs.NewMem(), log: log, lg: zap.New(core)}
 	b.caKey = b.key()
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "ca"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: b.now().Add(-time.Hour), NotAfter: b.now().Add(time.Hour), KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+		SerialNumber:          big.NewInt(1),
+		Subject:               pkix.Name{CommonName: "ca"},
+		IsCA:                  true,
+		BasicConstraintsValid: true,
+		NotBefore: b.now().Add(
+			-time.Hour,
+		),
+		NotAfter: b.now().Add(time.Hour),
+		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, b.caKey.Public(), b.caKey)
 	b.must(err)
@@ -78,8 +85,14 @@ func (b *bench) issue(name string) config.TLSFiles {
 	b.serial++
 	key := b.key()
 	der, err := x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: big.NewInt(b.serial), Subject: pkix.Name{CommonName: name}, DNSNames: []string{"srv", name + ".example"},
-		NotBefore: b.now().Add(-time.Hour), NotAfter: b.now().Add(time.Hour), KeyUsage: x509.KeyUsageDigitalSignature,
+		SerialNumber: big.NewInt(
+			b.serial,
+		),
+		Subject:     pkix.Name{CommonName: name},
+		DNSNames:    []string{"srv", name + ".example"},
+		NotBefore:   b.now().Add(-time.Hour),
+		NotAfter:    b.now().Add(time.Hour),
+		KeyUsage:    x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, b.ca, key.Public(), b.caKey)
 	b.must(err)
@@ -185,7 +198,8 @@ func TestWhoIsLetIn(t *testing.T) {
 			}
 			srv, _, srvErr, cliErr := shake(t, b.open(f).Server("h2"), row.client)
 			wantErr(t, row.want, srvErr, cliErr)
-			if certs := srv.ConnectionState().PeerCertificates; row.want == "" && len(certs) > 0 && certs[0].Subject.CommonName != "alice" {
+			if certs := srv.ConnectionState().PeerCertificates; row.want == "" && len(certs) > 0 &&
+				certs[0].Subject.CommonName != "alice" {
 				t.Errorf("the server sees %s", certs[0].Subject.CommonName)
 			}
 		})
@@ -203,7 +217,12 @@ func TestDiallerChecks(t *testing.T) {
 	b := newBench(t)
 	server, alice := b.open(b.issue("server")).Server(), b.issue("alice")
 	alice.AllowedCNs = []string{"other"}
-	if _, _, _, err := shake(t, server, b.open(alice).Client()); err == nil || err.Error() != "client certificate authentication failed" {
+	if _, _, _, err := shake(
+		t,
+		server,
+		b.open(alice).Client(),
+	); err == nil ||
+		err.Error() != "client certificate authentication failed" {
 		t.Errorf("allowed names: %v", err)
 	}
 	alice.AllowedCNs = nil
@@ -288,7 +307,8 @@ func TestPolicy(t *testing.T) {
 	}
 	_, cli, srvErr, cliErr := shake(t, b.open(files).Server("h2"), b.open(files, old).Client())
 	wantErr(t, "", srvErr, cliErr)
-	if cs := cli.ConnectionState(); cs.Version != tls.VersionTLS12 || cs.CipherSuite != tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 {
+	if cs := cli.ConnectionState(); cs.Version != tls.VersionTLS12 ||
+		cs.CipherSuite != tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256 {
 		t.Errorf("%x %x", cs.Version, cs.CipherSuite)
 	}
 	young := b.open(files, func(o *Options) { o.Policy.MinVersion = "TLS1.3" }).Server()
@@ -342,7 +362,11 @@ func TestCheckAddress(t *testing.T) {
 	b := newBench(t)
 	s := b.open(b.issue("server"), func(o *Options) {
 		o.Resolver = names{
-			ptr:  map[string][]string{"10.0.0.1": {"a.example.", "z.example."}, "10.0.0.2": {"deep.sub.example."}, "10.0.0.9": {"unrelated."}},
+			ptr: map[string][]string{
+				"10.0.0.1": {"a.example.", "z.example."},
+				"10.0.0.2": {"deep.sub.example."},
+				"10.0.0.9": {"unrelated."},
+			},
 			host: map[string][]string{"fwd": {"10.0.0.8", "10.0.0.3"}},
 		}
 	})
@@ -372,7 +396,11 @@ func TestCheckAddress(t *testing.T) {
 		{nil, []string{"fwd"}, "pipe", "address pipe: missing port in address"},
 	} {
 		got := ""
-		if err := s.checkAddress(t.Context(), &x509.Certificate{IPAddresses: row.ips, DNSNames: row.dns}, row.remote); err != nil {
+		if err := s.checkAddress(
+			t.Context(),
+			&x509.Certificate{IPAddresses: row.ips, DNSNames: row.dns},
+			row.remote,
+		); err != nil {
 			got = err.Error()
 		}
 		if got != row.want {
@@ -406,7 +434,14 @@ func TestRejected(t *testing.T) {
 
 func TestSelfSigned(t *testing.T) {
 	b := newBench(t)
-	o := SelfSignedOptions{Dir: "d/fixtures/peer", Hosts: []string{"127.0.0.1:1", "[::1]:2", "h:3", ""}, Years: 300, FS: b.fs, Clock: clock.Real{}, Logger: b.lg}
+	o := SelfSignedOptions{
+		Dir:    "d/fixtures/peer",
+		Hosts:  []string{"127.0.0.1:1", "[::1]:2", "h:3", ""},
+		Years:  300,
+		FS:     b.fs,
+		Clock:  clock.Real{},
+		Logger: b.lg,
+	}
 	files, err := SelfSigned(o)
 	b.must(err)
 	s := b.open(files, func(o *Options) { o.SelfSigned = true })

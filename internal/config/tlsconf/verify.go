@@ -29,7 +29,10 @@ func (s *Side) allowed(leaf *x509.Certificate) bool {
 	if len(s.o.Files.AllowedCNs) > 0 {
 		return slices.Contains(s.o.Files.AllowedCNs, leaf.Subject.CommonName)
 	}
-	return slices.ContainsFunc(s.o.Files.AllowedHostnames, func(name string) bool { return leaf.VerifyHostname(name) == nil })
+	return slices.ContainsFunc(
+		s.o.Files.AllowedHostnames,
+		func(name string) bool { return leaf.VerifyHostname(name) == nil },
+	)
 }
 
 // checkRevoked checks the client's certificates against the list of revoked ones. If the list

@@ -52,10 +52,16 @@ func (s *starter) compatible(ctx context.Context, ms []membership.Member, own ba
 			lg.Warn("cluster version of remote member is not compatible; upgrade every member to etcd 3.5 first")
 			return false
 		case v.LessThan(low):
-			lg.Warn("cluster version of remote member is not compatible; too low", zap.Stringer("minimum-cluster-version-supported", low))
+			lg.Warn(
+				"cluster version of remote member is not compatible; too low",
+				zap.Stringer("minimum-cluster-version-supported", low),
+			)
 			return false
 		case high.LessThan(*v):
-			lg.Warn("cluster version of remote member is not compatible; too high", zap.Stringer("maximum-cluster-version-supported", high))
+			lg.Warn(
+				"cluster version of remote member is not compatible; too high",
+				zap.Stringer("maximum-cluster-version-supported", high),
+			)
 			return false
 		default:
 			good = true
@@ -87,7 +93,12 @@ func (s *starter) askVersion(ctx context.Context, m membership.Member) (v peerap
 		if err == nil {
 			return v, nil
 		}
-		s.Logger.Warn("failed to reach the peer URL", zap.String("address", u+"/version"), zap.Stringer("remote-member-id", m.ID), zap.Error(err))
+		s.Logger.Warn(
+			"failed to reach the peer URL",
+			zap.String("address", u+"/version"),
+			zap.Stringer("remote-member-id", m.ID),
+			zap.Error(err),
+		)
 	}
 	return peerapi.Versions{}, err
 }

@@ -142,14 +142,23 @@ func (s *starter) bootstrap(ctx context.Context, initial config.InitialCluster) 
 			return Plan{}, err
 		}
 	}
-	return Plan{MemberID: own, ClusterID: clusterID(members), Members: members, FirstRevision: 1, Discovered: s.discovers()}, nil
+	return Plan{
+		MemberID:      own,
+		ClusterID:     clusterID(members),
+		Members:       members,
+		FirstRevision: 1,
+		Discovered:    s.discovers(),
+	}, nil
 }
 
 func (s *starter) hasLocal(initial config.InitialCluster) error {
 	if _, ok := initial[s.cfg.Name]; !ok {
 		return &errs.Advice{
-			Err:  fmt.Errorf("couldn't find local name %q in the initial cluster configuration", s.cfg.Name),
-			Next: fmt.Sprintf("--name must be one of the names in --initial-cluster: %s", strings.Join(slices.Sorted(maps.Keys(initial)), ", ")),
+			Err: fmt.Errorf("couldn't find local name %q in the initial cluster configuration", s.cfg.Name),
+			Next: fmt.Sprintf(
+				"--name must be one of the names in --initial-cluster: %s",
+				strings.Join(slices.Sorted(maps.Keys(initial)), ", "),
+			),
 		}
 	}
 	return nil
@@ -161,7 +170,12 @@ func (s *starter) ownID(initial config.InitialCluster) base.MemberID {
 
 // notExpected asks the other members for a running cluster that this member belongs to, and
 // returns an error then. In a new cluster there is normally no answer.
-func (s *starter) notExpected(ctx context.Context, initial config.InitialCluster, own base.MemberID, founded base.ClusterID) error {
+func (s *starter) notExpected(
+	ctx context.Context,
+	initial config.InitialCluster,
+	own base.MemberID,
+	founded base.ClusterID,
+) error {
 	ms, running, err := s.askMembers(ctx, s.otherURLs(initial), askNewTimeout, zap.NewNop())
 	if err != nil {
 		return nil
@@ -172,9 +186,12 @@ func (s *starter) notExpected(ctx context.Context, initial config.InitialCluster
 		switch {
 		case m.ID == own && started: // it has lost its data and may have voted: the ID must not be used again
 			return &errs.Advice{
-				Err:   fmt.Errorf("member %s has already been bootstrapped", own),
-				Cause: fmt.Sprintf("member %s of this running cluster has lost its data directory, or --data-dir is another one than before", s.cfg.Name),
-				Next:  "correct --data-dir; or remove the member, add it again (etcdctl member remove, member add) and start it with --initial-cluster-state=existing",
+				Err: fmt.Errorf("member %s has already been bootstrapped", own),
+				Cause: fmt.Sprintf(
+					"member %s of this running cluster has lost its data directory, or --data-dir is another one than before",
+					s.cfg.Name,
+				),
+				Next: "correct --data-dir; or remove the member, add it again (etcdctl member remove, member add) and start it with --initial-cluster-state=existing",
 			}
 		case running != founded && !started && slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(urls, u) }):
 			// This member could never join, or would start an empty cluster together with

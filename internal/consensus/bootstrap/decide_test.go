@@ -14,11 +14,14 @@ import (
 // TestKnownPlan: a member without flags has the same IDs as in etcd.
 func TestKnownPlan(t *testing.T) {
 	p, err := Decide(t.Context(), parsed(t, ""), deps())
-	if err != nil || p.MemberID.String() != "8e9e05c52164694d" || p.ClusterID.String() != "cdf818194e3a8c32" || p.Joining || p.Discovered {
+	if err != nil || p.MemberID.String() != "8e9e05c52164694d" || p.ClusterID.String() != "cdf818194e3a8c32" ||
+		p.Joining ||
+		p.Discovered {
 		t.Fatalf("%+v %v", p, err)
 	}
 	contexts, err := p.FirstContexts()
-	if err != nil || len(contexts) != 1 || string(contexts[0]) != `{"id":10276657743932975437,"peerURLs":["http://localhost:2380"],"name":"default"}` {
+	if err != nil || len(contexts) != 1 ||
+		string(contexts[0]) != `{"id":10276657743932975437,"peerURLs":["http://localhost:2380"],"name":"default"}` {
 		t.Errorf("%s %v", contexts, err)
 	}
 }
@@ -91,7 +94,10 @@ func TestRefused(t *testing.T) {
 // other members. One that another cluster waits for is detected by its peer URL. Members that
 // do not answer, or know it from the configuration only, do not prevent the start.
 func TestAlreadyBootstrapped(t *testing.T) {
-	cfg := parsed(t, "--name=n --initial-cluster=n=http://localhost:2380,m=http://10.0.0.2:1,m=http://10.0.0.2:2,o=http://10.0.0.1:1")
+	cfg := parsed(
+		t,
+		"--name=n --initial-cluster=n=http://localhost:2380,m=http://10.0.0.2:1,m=http://10.0.0.2:2,o=http://10.0.0.1:1",
+	)
 	initial, err := config.ParseInitialCluster(cfg.Cluster.Initial)
 	if err != nil {
 		t.Fatal(err)

@@ -49,7 +49,11 @@ const maxBackoff = 256 * time.Second
 // The cluster consists of the members whose keys were created first; later ones are rejected.
 // Writing the own key again does not change its create revision, so an interrupted member can
 // start again.
-func (s *starter) discover(ctx context.Context, own base.MemberID, self config.InitialCluster) ([]membership.Member, error) {
+func (s *starter) discover(
+	ctx context.Context,
+	own base.MemberID,
+	self config.InitialCluster,
+) ([]membership.Member, error) {
 	s.Logger.Info("Bootstrapping cluster using v3 discovery.")
 	initial, err := s.joinRegistry(ctx, own, self)
 	if err != nil {
@@ -68,7 +72,11 @@ func (s *starter) discover(ctx context.Context, own base.MemberID, self config.I
 	return members, nil
 }
 
-func (s *starter) joinRegistry(ctx context.Context, own base.MemberID, self config.InitialCluster) (ic config.InitialCluster, err error) {
+func (s *starter) joinRegistry(
+	ctx context.Context,
+	own base.MemberID,
+	self config.InitialCluster,
+) (ic config.InitialCluster, err error) {
 	d := s.cfg.Discovery
 	endpoints := strings.Join(d.Addresses(), ",")
 	lg := s.Logger.With(zap.String("discovery-token", d.Token), zap.String("discovery-endpoints", endpoints))
@@ -121,7 +129,11 @@ func (m *registrar) run(ctx context.Context, self string) (config.InitialCluster
 			return nil, err
 		}
 	}
-	m.lg.Info("found all needed peers from discovery service", zap.Int("clusterSize", m.size), zap.Int("found-peers", len(m.found)))
+	m.lg.Info(
+		"found all needed peers from discovery service",
+		zap.Int("clusterSize", m.size),
+		zap.Int("found-peers", len(m.found)),
+	)
 	parts := make([]string, m.size)
 	for i := range parts {
 		parts[i] = m.found[i].Value
@@ -189,7 +201,11 @@ func (m *registrar) add(entries []Registration) {
 // wait watches for members until there are enough or the watch ends. Then it reads all members
 // again, so none is missed.
 func (m *registrar) wait(ctx context.Context) error {
-	m.lg.Info("waiting for peers from discovery service", zap.Int("clusterSize", m.size), zap.Int("found-peers", len(m.found)))
+	m.lg.Info(
+		"waiting for peers from discovery service",
+		zap.Int("clusterSize", m.size),
+		zap.Int("found-peers", len(m.found)),
+	)
 	watching, cancel := context.WithCancel(ctx)
 	defer cancel()
 	for batch := range m.registry.Watch(watching, path.Join(m.root, "members"), m.revision) {
@@ -227,6 +243,11 @@ func (m *registrar) untilAnswered(ctx context.Context, what string, step func(co
 func (m *registrar) backOff(ctx context.Context, what string, failure error) error {
 	m.failures++
 	pause := min(time.Second<<min(m.failures, 8), maxBackoff)
-	m.lg.Warn("retry connecting to discovery service", zap.String("reason", what), zap.Duration("backoff", pause), zap.Error(failure))
+	m.lg.Warn(
+		"retry connecting to discovery service",
+		zap.String("reason", what),
+		zap.Duration("backoff", pause),
+		zap.Error(failure),
+	)
 	return m.pause(ctx, pause)
 }

@@ -152,13 +152,24 @@ func decideAt(t *testing.T, r *fakeRegistry, name, url string, c clock.Clock) (P
 		d.Clock = c
 	}
 	d.OpenRegistry = func(config.Discovery, *zap.Logger) (Registry, error) { return r, nil }
-	return Decide(t.Context(), parsed(t, "--name="+name+" --discovery-endpoints=http://h:1 --discovery-token=tok --initial-advertise-peer-urls="+url), d)
+	return Decide(
+		t.Context(),
+		parsed(
+			t,
+			"--name="+name+" --discovery-endpoints=http://h:1 --discovery-token=tok --initial-advertise-peer-urls="+url,
+		),
+		d,
+	)
 }
 
 // ownKey returns the key of the member with this URL.
 func ownKey(t *testing.T, url string) string {
 	t.Helper()
-	p, err := Decide(t.Context(), parsed(t, "--name=x --initial-cluster=x="+url+" --initial-cluster-token=tok --initial-advertise-peer-urls="+url), deps())
+	p, err := Decide(
+		t.Context(),
+		parsed(t, "--name=x --initial-cluster=x="+url+" --initial-cluster-token=tok --initial-advertise-peer-urls="+url),
+		deps(),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}

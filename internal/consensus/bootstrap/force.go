@@ -108,7 +108,11 @@ func ForceNewCluster(l LoneLog) (ForcedLog, error) {
 			Type: raftpb.EntryConfChange.Enum(), Data: data, Term: proto.Uint64(term), Index: proto.Uint64(last),
 		})
 	}
-	f.HardState = &raftpb.HardState{Term: proto.Uint64(term), Vote: proto.Uint64(l.HardState.GetVote()), Commit: proto.Uint64(last)}
+	f.HardState = &raftpb.HardState{
+		Term:   proto.Uint64(term),
+		Vote:   proto.Uint64(l.HardState.GetVote()),
+		Commit: proto.Uint64(last),
+	}
 	return f, nil
 }
 
@@ -207,7 +211,10 @@ func removeOthers(id base.MemberID, own standing, others []membership.Member) ([
 		})
 	}
 	for _, o := range others {
-		changes = append(changes, &raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(o.ID))})
+		changes = append(
+			changes,
+			&raftpb.ConfChange{Type: raftpb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(o.ID))},
+		)
 	}
 	return changes, nil
 }
@@ -216,8 +223,11 @@ func removeOthers(id base.MemberID, own standing, others []membership.Member) ([
 type QuorumError struct{ Answered []base.MemberID }
 
 func (e *QuorumError) Error() string {
-	return fmt.Sprintf("members %v of this member's cluster answer, and together they are a majority: start without --force-new-cluster; "+
-		"if the cluster is to be given up nevertheless, stop them first", e.Answered)
+	return fmt.Sprintf(
+		"members %v of this member's cluster answer, and together they are a majority: start without --force-new-cluster; "+
+			"if the cluster is to be given up nevertheless, stop them first",
+		e.Answered,
+	)
 }
 
 // CheckLost asks the other members whether they run. The error is a *QuorumError if there is a

@@ -157,7 +157,12 @@ func TestCheckLost(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			peers := syncedPeers{&sync.Mutex{}, &fakePeers{members: c.up, cluster: c.cluster}}
-			err := CheckLost(t.Context(), ForcedLog{Others: c.others, Votes: c.votes}, 7, Deps{Peers: peers, Clock: clock.Real{}})
+			err := CheckLost(
+				t.Context(),
+				ForcedLog{Others: c.others, Votes: c.votes},
+				7,
+				Deps{Peers: peers, Clock: clock.Real{}},
+			)
 			var quorum *QuorumError
 			if errors.As(err, &quorum) != c.refused || err != nil && !c.refused {
 				t.Errorf("%v", err)
@@ -199,8 +204,10 @@ func printForced(t *testing.T, f ForcedLog) string {
 		}
 		changes = append(changes, fmt.Sprintf("%d/%d %s", e.GetIndex(), e.GetTerm(), what))
 	}
-	return strings.TrimSpace(fmt.Sprintf("%d,%d,%d kept %d: %s", f.HardState.GetTerm(), f.HardState.GetVote(), f.HardState.GetCommit(),
-		len(f.Kept), strings.Join(changes, ", ")))
+	return strings.TrimSpace(
+		fmt.Sprintf("%d,%d,%d kept %d: %s", f.HardState.GetTerm(), f.HardState.GetVote(), f.HardState.GetCommit(),
+			len(f.Kept), strings.Join(changes, ", ")),
+	)
 }
 
 // checkAlone applies the log like a member: after the first voter there is always one, and at
@@ -235,7 +242,9 @@ func TestForceDamagedChange(t *testing.T) {
 	e := logEntry(t, 1, 1, &raftpb.ConfChange{})
 	for _, data := range [][]byte{{0xff}, []byte("\x22\x01{")} {
 		e.Data = data
-		if _, err := ForceNewCluster(LoneLog{MemberID: 1, HardState: hardState(1, 1, 1), Entries: []*raftpb.Entry{e}}); err == nil {
+		if _, err := ForceNewCluster(
+			LoneLog{MemberID: 1, HardState: hardState(1, 1, 1), Entries: []*raftpb.Entry{e}},
+		); err == nil {
 			t.Errorf("%x accepted", data)
 		}
 	}

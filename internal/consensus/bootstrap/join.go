@@ -80,7 +80,12 @@ func (s *starter) otherURLs(initial config.InitialCluster) []string {
 
 // askMembers requests the members from the URLs in order and returns the first answer. An
 // answer without members is an error.
-func (s *starter) askMembers(ctx context.Context, urls []string, timeout time.Duration, lg *zap.Logger) ([]membership.Member, base.ClusterID, error) {
+func (s *starter) askMembers(
+	ctx context.Context,
+	urls []string,
+	timeout time.Duration,
+	lg *zap.Logger,
+) ([]membership.Member, base.ClusterID, error) {
 	for _, u := range urls {
 		asking, cancel := withTimeout(ctx, s.Clock, timeout)
 		ms, cluster, err := s.Peers.Members(asking, u)
@@ -122,7 +127,12 @@ func (s *starter) matchMembers(ctx context.Context, local, existing []membership
 			}
 		}
 		if names[i] == "" {
-			return nil, fmt.Errorf("PeerURLs: no match found for existing member (%s, %v), last resolver error (%w)", e.ID, e.PeerURLs, err)
+			return nil, fmt.Errorf(
+				"PeerURLs: no match found for existing member (%s, %v), last resolver error (%w)",
+				e.ID,
+				e.PeerURLs,
+				err,
+			)
 		}
 	}
 	return names, nil

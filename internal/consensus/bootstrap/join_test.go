@@ -37,11 +37,18 @@ func TestJoin(t *testing.T) {
 	got, err := Decide(t.Context(), parsed(t, joining), d)
 	want := p.members["http://10.0.0.2:1"]
 	want[2].Name = "c"
-	if err != nil || got.MemberID != 1<<64-3 || got.ClusterID != p.cluster || !got.Joining || !reflect.DeepEqual(got.Members, want) {
+	if err != nil || got.MemberID != 1<<64-3 || got.ClusterID != p.cluster || !got.Joining ||
+		!reflect.DeepEqual(got.Members, want) {
 		t.Fatalf("%+v %v", got, err)
 	}
 	// The others are asked in the order of their URLs; 10.0.0.1 does not know the members.
-	if calls := strings.Join(p.calls, ", "); !strings.HasPrefix(calls, "members http://10.0.0.2:1, version http://10.0.0.1:1, version http://10.0.0.2:1") {
+	if calls := strings.Join(
+		p.calls,
+		", ",
+	); !strings.HasPrefix(
+		calls,
+		"members http://10.0.0.2:1, version http://10.0.0.1:1, version http://10.0.0.2:1",
+	) {
 		t.Error(calls)
 	}
 }
@@ -104,7 +111,11 @@ func TestCompatible(t *testing.T) {
 		}
 		s := starter{cfg: parsed(t, ""), Deps: deps()}
 		s.Peers = p
-		ms := []membership.Member{{ID: 1, PeerURLs: []string{"http://a1:1", "http://a2:1"}}, {ID: 2, PeerURLs: []string{"http://b:1"}}, {ID: 3, PeerURLs: []string{"http://own:1"}}}
+		ms := []membership.Member{
+			{ID: 1, PeerURLs: []string{"http://a1:1", "http://a2:1"}},
+			{ID: 2, PeerURLs: []string{"http://b:1"}},
+			{ID: 3, PeerURLs: []string{"http://own:1"}},
+		}
 		if got := s.compatible(t.Context(), ms, 3); got != row.want {
 			t.Errorf("%+v: %t", row, got)
 		}
@@ -165,7 +176,10 @@ func TestResolveRetries(t *testing.T) {
 		if err != nil {
 			got = err.Error()
 		}
-		if passed := clk.Now().Sub(start); got != row.want || passed > resolveTimeout || tries != min(row.failures, 30)+1 && row.want == "" {
+		if passed := clk.Now().Sub(
+			start,
+		); got != row.want || passed > resolveTimeout ||
+			tries != min(row.failures, 30)+1 && row.want == "" {
 			t.Errorf("%d failures: %q after %v and %d attempts", row.failures, got, passed, tries)
 		}
 	}

@@ -94,7 +94,10 @@ func (r clientRegistry) Watch(ctx context.Context, prefix string, after int64) <
 			}
 			var batch []Registration
 			for _, ev := range resp.Events {
-				batch = append(batch, Registration{Key: string(ev.Kv.Key), Value: string(ev.Kv.Value), CreateRevision: ev.Kv.CreateRevision})
+				batch = append(
+					batch,
+					Registration{Key: string(ev.Kv.Key), Value: string(ev.Kv.Value), CreateRevision: ev.Kv.CreateRevision},
+				)
 			}
 			select {
 			case out <- batch:

@@ -75,7 +75,10 @@ func (s *tinyStore) Watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.Wa
 	}
 }
 
-func (s *tinyStore) watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse], create *pb.WatchCreateRequest) error {
+func (s *tinyStore) watch(
+	stream grpc.BidiStreamingServer[pb.WatchRequest, pb.WatchResponse],
+	create *pb.WatchCreateRequest,
+) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	header := &pb.ResponseHeader{Revision: s.revision}
@@ -87,7 +90,9 @@ func (s *tinyStore) watch(stream grpc.BidiStreamingServer[pb.WatchRequest, pb.Wa
 	}
 	send := func(kv *mvccpb.KeyValue) {
 		if kv.ModRevision >= create.StartRevision && strings.HasPrefix(string(kv.Key), string(create.Key)) {
-			_ = stream.Send(&pb.WatchResponse{Header: &pb.ResponseHeader{Revision: kv.ModRevision}, Events: []*mvccpb.Event{{Kv: kv}}})
+			_ = stream.Send(
+				&pb.WatchResponse{Header: &pb.ResponseHeader{Revision: kv.ModRevision}, Events: []*mvccpb.Event{{Kv: kv}}},
+			)
 		}
 	}
 	for _, kv := range s.kvs {

@@ -98,7 +98,12 @@ func (s *starter) askSRV(ctx context.Context, scheme, service string, next *int)
 			name = s.cfg.Name
 		default:
 			expected := own[all[i]]
-			err = fmt.Errorf("bootstrap at %s from DNS for %s has scheme mismatch with expected peer %s", address, service, expected.String())
+			err = fmt.Errorf(
+				"bootstrap at %s from DNS for %s has scheme mismatch with expected peer %s",
+				address,
+				service,
+				expected.String(),
+			)
 			continue
 		}
 		parts = append(parts, name+"="+address)

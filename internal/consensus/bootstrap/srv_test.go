@@ -6,7 +6,14 @@ import (
 )
 
 func TestSRV(t *testing.T) {
-	lookup := hosts(map[string]string{"a.x.org": "10.0.0.1", "b.x.org": "10.0.0.2 10.1.0.2", "c.x.org": "10.0.0.3", "localhost": "127.0.0.1"})
+	lookup := hosts(
+		map[string]string{
+			"a.x.org":   "10.0.0.1",
+			"b.x.org":   "10.0.0.2 10.1.0.2",
+			"c.x.org":   "10.0.0.3",
+			"localhost": "127.0.0.1",
+		},
+	)
 	srv := func(target string, port uint16) *net.SRV { return &net.SRV{Target: target, Port: port} }
 	const me = "--name=b --discovery-srv=x.org --initial-advertise-peer-urls="
 	for _, row := range []struct {
@@ -58,7 +65,11 @@ func TestSRVPlan(t *testing.T) {
 	d := deps()
 	d.Lookup = hosts(map[string]string{"a": "10.0.0.1", "b": "10.0.0.2"})
 	d.LookupSRV = records(map[string][]*net.SRV{"etcd-server": {{Target: "a.", Port: 1}, {Target: "b.", Port: 1}}})
-	p, err := Decide(t.Context(), parsed(t, "--name=bee --discovery-srv=x.org --initial-advertise-peer-urls=http://10.0.0.2:1"), d)
+	p, err := Decide(
+		t.Context(),
+		parsed(t, "--name=bee --discovery-srv=x.org --initial-advertise-peer-urls=http://10.0.0.2:1"),
+		d,
+	)
 	if err != nil || len(p.Members) != 2 || p.Discovered || p.Joining {
 		t.Fatalf("%+v %v", p, err)
 	}

@@ -18,7 +18,11 @@ import (
 //
 // Failures end as etcd's do: ErrNoLeader when none was known in the end, ErrTimeout
 // after the request timeout, ErrCanceled.
-func (t *Tracker) Ask(ctx context.Context, pause time.Duration, ask func(ctx context.Context, url string) (final bool, err error)) error {
+func (t *Tracker) Ask(
+	ctx context.Context,
+	pause time.Duration,
+	ask func(ctx context.Context, url string) (final bool, err error),
+) error {
 	ctx, cancel := t.Life.WithTimeout(ctx, t.RequestTimeout)
 	defer cancel()
 	for {

@@ -193,8 +193,11 @@ func (v *Verifier) callBack(r *http.Request, caller membership.Member) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("member %q did not confirm the request at its peer URLs %v; check that the other members can connect to them",
-		caller.Name, caller.PeerURLs)
+	return fmt.Errorf(
+		"member %q did not confirm the request at its peer URLs %v; check that the other members can connect to them",
+		caller.Name,
+		caller.PeerURLs,
+	)
 }
 
 func (c *Client) confirm(ctx context.Context, url, call string) bool {

@@ -86,7 +86,10 @@ func TestVerifier(t *testing.T) {
 
 func TestPanicWhileCallingBackRejectsTheRequest(t *testing.T) {
 	members := membership.NewStore(1)
-	members.Apply(pb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: 1, PeerURLs: []string{"http://one"}}})
+	members.Apply(
+		pb.ConfChangeAddNode,
+		membership.Change{Member: membership.Member{ID: 1, PeerURLs: []string{"http://one"}}},
+	)
 	v := &Verifier{
 		Members: members, Clock: clock.Real{}, Logger: zap.NewNop(),
 		HTTP:   hosts{"one": http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic("a bug") })},

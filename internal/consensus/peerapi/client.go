@@ -102,7 +102,14 @@ func (c *Client) Promote(ctx context.Context, url string, id base.MemberID, toke
 	if token != "" {
 		header.Set("Authorization", token)
 	}
-	r, err := c.send(ctx, http.MethodPost, url+pathPromote+strconv.FormatUint(uint64(id), 10), header, nil, maxMembersReply)
+	r, err := c.send(
+		ctx,
+		http.MethodPost,
+		url+pathPromote+strconv.FormatUint(uint64(id), 10),
+		header,
+		nil,
+		maxMembersReply,
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +167,12 @@ func decodeHash(b []byte) (HashKVReply, error) {
 	if a.Header == nil {
 		return HashKVReply{}, errors.New("no header in it")
 	}
-	return HashKVReply{Revision: a.Header.Revision, Hash: a.Hash, CompactRevision: a.CompactRevision, HashRevision: a.HashRevision}, nil
+	return HashKVReply{
+		Revision:        a.Header.Revision,
+		Hash:            a.Hash,
+		CompactRevision: a.CompactRevision,
+		HashRevision:    a.HashRevision,
+	}, nil
 }
 
 type reply struct {
@@ -196,7 +208,13 @@ func (c *Client) get(ctx context.Context, url string, limit int64) (*reply, erro
 
 // send makes one request and reads the answer, up to limit bytes. It calls the RoundTripper
 // directly, so that redirects are not followed.
-func (c *Client) send(ctx context.Context, method, url string, header http.Header, body []byte, limit int64) (*reply, error) {
+func (c *Client) send(
+	ctx context.Context,
+	method, url string,
+	header http.Header,
+	body []byte,
+	limit int64,
+) (*reply, error) {
 	what := method + " " + url
 	req, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
 	if err != nil {

@@ -63,7 +63,12 @@ func decodeTimeToLive(b []byte) (LeaseTTLReply, error) {
 	if err := proto.Unmarshal(inner, &answer); err != nil {
 		return LeaseTTLReply{}, err
 	}
-	return LeaseTTLReply{ID: base.LeaseID(answer.ID), TTL: answer.TTL, GrantedTTL: answer.GrantedTTL, Keys: answer.Keys}, nil
+	return LeaseTTLReply{
+		ID:         base.LeaseID(answer.ID),
+		TTL:        answer.TTL,
+		GrantedTTL: answer.GrantedTTL,
+		Keys:       answer.Keys,
+	}, nil
 }
 
 // postIdempotent posts a request. The empty idempotency key lets net/http repeat it when an idle

@@ -46,10 +46,18 @@ func TestRoundTrip(t *testing.T) {
 	ctx := t.Context()
 	want := recordedMember{}
 
-	if ms, cluster, err := c.Members(ctx, url); err != nil || cluster != recordedCluster || !reflect.DeepEqual(ms, want.Members()) {
+	if ms, cluster, err := c.Members(
+		ctx,
+		url,
+	); err != nil || cluster != recordedCluster ||
+		!reflect.DeepEqual(ms, want.Members()) {
 		t.Errorf("members: %v %v %v", ms, cluster, err)
 	}
-	if v, err := c.Version(ctx, url); err != nil || v != (Versions{Server: "3.7.1", Cluster: "3.7.0", Storage: "3.7.0", FirstRevision: 21}) {
+	if v, err := c.Version(
+		ctx,
+		url,
+	); err != nil ||
+		v != (Versions{Server: "3.7.1", Cluster: "3.7.0", Storage: "3.7.0", FirstRevision: 21}) {
 		t.Errorf("version: %v %v", v, err)
 	}
 	if d, err := c.DowngradeEnabled(ctx, url); err != nil || d {
@@ -70,10 +78,21 @@ func TestRoundTrip(t *testing.T) {
 			t.Errorf("time to live: %v %v", got, err)
 		}
 	}
-	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 2, Sub: 1}); err != nil || r.Rev != (base.Revision{Main: 2, Sub: 1}) || string(r.KV) != "value" {
+	if r, err := c.Record(
+		ctx,
+		url,
+		recordedCluster,
+		base.Revision{Main: 2, Sub: 1},
+	); err != nil || r.Rev != (base.Revision{Main: 2, Sub: 1}) ||
+		string(r.KV) != "value" {
 		t.Errorf("record: %v %v", r, err)
 	}
-	if d, err := c.Digests(ctx, url, recordedCluster); err != nil || !d.Known || len(d.Points) != 1 || d.Points[0] != (Digest{Index: 7, Sum: 1<<64 - 1}) {
+	if d, err := c.Digests(
+		ctx,
+		url,
+		recordedCluster,
+	); err != nil || !d.Known || len(d.Points) != 1 ||
+		d.Points[0] != (Digest{Index: 7, Sum: 1<<64 - 1}) {
 		t.Errorf("digests: %v %v", d, err)
 	}
 	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 3}); err == nil || isAnswer(err) {
@@ -104,7 +123,9 @@ func last[T any](_ T, err error) error { return err }
 
 // TestNegativeHash: a store that was never compacted says -1, as etcd does.
 func TestNegativeHash(t *testing.T) {
-	h, err := decodeHash([]byte(`{"header":{"revision":9223372036854775807},"hash":4294967295,"compact_revision":-1,"hash_revision":1}`))
+	h, err := decodeHash(
+		[]byte(`{"header":{"revision":9223372036854775807},"hash":4294967295,"compact_revision":-1,"hash_revision":1}`),
+	)
 	if err != nil || h != (HashKVReply{1<<63 - 1, 1<<32 - 1, -1, 1}) {
 		t.Error(h, err)
 	}
@@ -113,10 +134,18 @@ func TestNegativeHash(t *testing.T) {
 // TestPromoteToken: the token of the client travels in a header.
 func TestPromoteToken(t *testing.T) {
 	c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		fmt.Fprintf(w, `[{"id":18446744073709551615,"peerURLs":["%s %s"],"isLearner":true},{"id":1,"peerURLs":null}]`, r.URL.Path, r.Header.Get("Authorization"))
+		fmt.Fprintf(
+			w,
+			`[{"id":18446744073709551615,"peerURLs":["%s %s"],"isLearner":true},{"id":1,"peerURLs":null}]`,
+			r.URL.Path,
+			r.Header.Get("Authorization"),
+		)
 	}))
 	got, err := c.Promote(t.Context(), url, 1<<64-1, "secret.7")
-	want := []membership.Member{{ID: 1}, {ID: 1<<64 - 1, PeerURLs: []string{"/members/promote/18446744073709551615 secret.7"}, IsLearner: true}}
+	want := []membership.Member{
+		{ID: 1},
+		{ID: 1<<64 - 1, PeerURLs: []string{"/members/promote/18446744073709551615 secret.7"}, IsLearner: true},
+	}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%v %v", got, err)
 	}

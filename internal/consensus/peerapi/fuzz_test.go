@@ -14,7 +14,15 @@ import (
 )
 
 func wrapLease(id int64) ([]byte, error) {
-	return wrap(&pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{}, ID: id, TTL: 5, GrantedTTL: 10, Keys: [][]byte{[]byte("k")}})
+	return wrap(
+		&pb.LeaseTimeToLiveResponse{
+			Header:     &pb.ResponseHeader{},
+			ID:         id,
+			TTL:        5,
+			GrantedTTL: 10,
+			Keys:       [][]byte{[]byte("k")},
+		},
+	)
 }
 
 // FuzzMembers: a list that is accepted is sorted, has no doubles, and says the
@@ -93,7 +101,8 @@ func FuzzLeases(f *testing.F) {
 			t.Fatal(err)
 		}
 		again, err := decodeTimeToLive(out)
-		if err != nil || again.ID != r.ID || again.TTL != r.TTL || again.GrantedTTL != r.GrantedTTL || !slices.EqualFunc(again.Keys, r.Keys, bytes.Equal) {
+		if err != nil || again.ID != r.ID || again.TTL != r.TTL || again.GrantedTTL != r.GrantedTTL ||
+			!slices.EqualFunc(again.Keys, r.Keys, bytes.Equal) {
 			t.Fatalf("%v became %v (%v)", r, again, err)
 		}
 	})

@@ -43,10 +43,22 @@ func (h *handler) record(w http.ResponseWriter, r *http.Request, caller membersh
 
 // Record returns the record of a revision that another member of the cluster has. Its checksum is
 // right.
-func (c *Client) Record(ctx context.Context, url string, cluster base.ClusterID, rev base.Revision) (revlog.Record, error) {
+func (c *Client) Record(
+	ctx context.Context,
+	url string,
+	cluster base.ClusterID,
+	rev base.Revision,
+) (revlog.Record, error) {
 	header := http.Header{}
 	header.Set(headerClusterID, cluster.String())
-	r, err := c.send(ctx, http.MethodGet, fmt.Sprintf("%s%s?revision=%d&sub=%d", url, RecordsPath, rev.Main, rev.Sub), header, nil, maxRecordReply)
+	r, err := c.send(
+		ctx,
+		http.MethodGet,
+		fmt.Sprintf("%s%s?revision=%d&sub=%d", url, RecordsPath, rev.Main, rev.Sub),
+		header,
+		nil,
+		maxRecordReply,
+	)
 	switch {
 	case err != nil:
 		return revlog.Record{}, err

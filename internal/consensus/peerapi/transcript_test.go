@@ -62,7 +62,11 @@ func requests() []string {
 	} {
 		all = append(all, "GET "+pathHashKV+" "+body)
 	}
-	all = append(all, "GET "+pathHashKV+" X-Etcd-Cluster-ID:1 {}", "GET "+pathHashKV+" x-etcd-cluster-id:31c6e9f19e0fb0d9 {}")
+	all = append(
+		all,
+		"GET "+pathHashKV+" X-Etcd-Cluster-ID:1 {}",
+		"GET "+pathHashKV+" x-etcd-cluster-id:31c6e9f19e0fb0d9 {}",
+	)
 	for _, body := range []string{"`\\b\\a`", "`\\b\\b`", "`\\b`", "`\\x12\\x01x`", zeros + "65536", zeros + "65537"} {
 		all = append(all, "POST "+pathLeases+" "+body)
 	}
@@ -181,7 +185,10 @@ func (recordedMember) Record(rev base.Revision) ([]byte, error) {
 	if rev.Main != 2 {
 		return nil, revlog.ErrNotFound
 	}
-	return revlog.AppendRecord(nil, &revlog.Record{Meta: revlog.Meta{Rev: rev, Key: []byte("a")}, KV: []byte("value")}), nil
+	return revlog.AppendRecord(
+		nil,
+		&revlog.Record{Meta: revlog.Meta{Rev: rev, Key: []byte("a")}, KV: []byte("value")},
+	), nil
 }
 
 func (recordedMember) Digests(context.Context) (DigestReply, error) {
@@ -191,7 +198,14 @@ func (recordedMember) Digests(context.Context) (DigestReply, error) {
 func (recordedMember) ClusterID() base.ClusterID { return recordedCluster }
 
 func (recordedMember) Members() []membership.Member {
-	return []membership.Member{{ID: recordedID, PeerURLs: []string{"http://127.0.0.1:21380"}, Name: "default", ClientURLs: []string{"http://127.0.0.1:21379"}}}
+	return []membership.Member{
+		{
+			ID:         recordedID,
+			PeerURLs:   []string{"http://127.0.0.1:21380"},
+			Name:       "default",
+			ClientURLs: []string{"http://127.0.0.1:21379"},
+		},
+	}
 }
 
 func (recordedMember) Versions() (server, cluster, storage string) { return "3.7.1", "3.7.0", "3.7.0" }

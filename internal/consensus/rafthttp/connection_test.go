@@ -38,8 +38,13 @@ func dialRaw(t testing.TB, n *node) net.Conn {
 func rawStream(t testing.TB, n *node, kind streamKind) (net.Conn, *http.Response) {
 	t.Helper()
 	conn := dialRaw(t, n)
-	fmt.Fprintf(conn, "GET %s/1 HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nX-Raft-To: %s\r\n\r\n",
-		kind.path(), testCluster, n.id)
+	fmt.Fprintf(
+		conn,
+		"GET %s/1 HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nX-Raft-To: %s\r\n\r\n",
+		kind.path(),
+		testCluster,
+		n.id,
+	)
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -306,7 +311,11 @@ func TestMismatchedCluster(t *testing.T) {
 	b := newNode(t, 2, func(c *Config) { c.ClusterID = 0xbad })
 	b.AddPeer(1, []string{a.server.URL})
 	eventually(t, "the line here", func() bool { return a.logged("request cluster ID mismatch") })
-	eventually(t, "the line there", func() bool { return b.logged("request sent was ignored by remote peer due to cluster ID mismatch") })
+	eventually(
+		t,
+		"the line there",
+		func() bool { return b.logged("request sent was ignored by remote peer due to cluster ID mismatch") },
+	)
 	if b.logs.FilterField(zap.String("error", "cluster ID mismatch")).Len() == 0 {
 		t.Errorf(`no log line has the field "error":"cluster ID mismatch", which startup scripts wait for`)
 	}

@@ -62,8 +62,16 @@ func (t *Transport) sameCluster(w http.ResponseWriter, r *http.Request) bool {
 		return false
 	}
 	if !t.sameBeginning(r.Header) {
-		t.logRefused("request of a member that was restored from another snapshot, or from none", r,
-			zap.String("remote-first-revision", r.Header.Get(headerFirstRevision)), zap.Int64("local-first-revision", t.cfg.FirstRevision), zap.String("hint", hintRestored))
+		t.logRefused(
+			"request of a member that was restored from another snapshot, or from none",
+			r,
+			zap.String(
+				"remote-first-revision",
+				r.Header.Get(headerFirstRevision),
+			),
+			zap.Int64("local-first-revision", t.cfg.FirstRevision),
+			zap.String("hint", hintRestored),
+		)
 		refuse(w, http.StatusPreconditionFailed, textClusterMismatch)
 		return false
 	}

@@ -184,7 +184,11 @@ func TestPostMessage(t *testing.T) {
 func TestPostCutOff(t *testing.T) {
 	n := newNode(t, 2, nil)
 	conn := dialRaw(t, n)
-	fmt.Fprintf(conn, "POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 100\r\n\r\nshort", testCluster)
+	fmt.Fprintf(
+		conn,
+		"POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 100\r\n\r\nshort",
+		testCluster,
+	)
 	if err := conn.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
@@ -192,12 +196,17 @@ func TestPostCutOff(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(string(answer), "HTTP/1.1 400 ") || !strings.Contains(string(answer), "error reading raft message") {
+	if !strings.HasPrefix(string(answer), "HTTP/1.1 400 ") ||
+		!strings.Contains(string(answer), "error reading raft message") {
 		t.Errorf("answered %q", answer)
 	}
 	// Too long by its own word.
 	conn = dialRaw(t, n)
-	fmt.Fprintf(conn, "POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 99999999999\r\n\r\n", testCluster)
+	fmt.Fprintf(
+		conn,
+		"POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 99999999999\r\n\r\n",
+		testCluster,
+	)
 	head := make([]byte, len("HTTP/1.1 400"))
 	if _, err := io.ReadFull(conn, head); err != nil || string(head) != "HTTP/1.1 400" {
 		t.Errorf("answered %q, %v", head, err)
@@ -211,7 +220,11 @@ func TestPostCutOff(t *testing.T) {
 func TestStalledBody(t *testing.T) {
 	n := newNode(t, 2, func(c *Config) { c.ReadTimeout = shortTimeout })
 	conn := dialRaw(t, n)
-	fmt.Fprintf(conn, "POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 100\r\n\r\nshort", testCluster)
+	fmt.Fprintf(
+		conn,
+		"POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 100\r\n\r\nshort",
+		testCluster,
+	)
 	answer, err := io.ReadAll(conn)
 	if err != nil {
 		t.Fatal(err)

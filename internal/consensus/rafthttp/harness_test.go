@@ -303,7 +303,15 @@ func bodyText(t testing.TB, resp *http.Response) string {
 
 // snapshotMessage is a MsgSnap up to an index.
 func snapshotMessage(from, to base.MemberID, index uint64) *pb.Message {
-	return &pb.Message{Type: pb.MsgSnap.Enum(), From: proto.Uint64(uint64(from)), To: proto.Uint64(uint64(to)), Term: proto.Uint64(3),
-		Snapshot: &pb.Snapshot{Data: []byte("data"), Metadata: &pb.SnapshotMetadata{Index: proto.Uint64(index), Term: proto.Uint64(2),
-			ConfState: &pb.ConfState{Voters: []uint64{uint64(from), uint64(to)}}}}}
+	return &pb.Message{
+		Type: pb.MsgSnap.Enum(),
+		From: proto.Uint64(uint64(from)),
+		To:   proto.Uint64(uint64(to)),
+		Term: proto.Uint64(3),
+		Snapshot: &pb.Snapshot{
+			Data: []byte("data"),
+			Metadata: &pb.SnapshotMetadata{Index: proto.Uint64(index), Term: proto.Uint64(2),
+				ConfState: &pb.ConfState{Voters: []uint64{uint64(from), uint64(to)}}},
+		},
+	}
 }

@@ -99,7 +99,11 @@ func (t *Transport) set(id base.MemberID, raw []string, update bool) {
 		delete(t.mu.remotes, id)
 	}
 	t.mu.Unlock()
-	fields := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-peer-id", id), zap.Strings("remote-peer-urls", raw)}
+	fields := []zap.Field{
+		zap.Stringer("local-member-id", t.cfg.ID),
+		zap.Stringer("remote-peer-id", id),
+		zap.Strings("remote-peer-urls", raw),
+	}
 	switch {
 	case !known:
 		if r != nil {

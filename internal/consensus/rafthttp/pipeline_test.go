@@ -41,7 +41,12 @@ func TestProposalsArriveOnce(t *testing.T) {
 		pipe.send(m)
 		return posted.Load()
 	}
-	proposal := &pb.Message{Type: pb.MsgProp.Enum(), From: proto.Uint64(1), To: proto.Uint64(2), Entries: []*pb.Entry{{Data: []byte("x")}}}
+	proposal := &pb.Message{
+		Type:    pb.MsgProp.Enum(),
+		From:    proto.Uint64(1),
+		To:      proto.Uint64(2),
+		Entries: []*pb.Entry{{Data: []byte("x")}},
+	}
 	if times := post(proposal); times != 1 {
 		t.Errorf("a proposal was posted %d times", times)
 	}

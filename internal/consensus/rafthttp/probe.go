@@ -124,8 +124,13 @@ func (b *prober) ask(ctx context.Context) (remote time.Time, unread []string, er
 // sample reports the present values and returns the time until the next report.
 func (b *prober) sample() (next time.Duration) {
 	t := b.p.t
-	fields := []zap.Field{zap.String("round-tripper-name", b.name), zap.Stringer("remote-peer-id", b.p.id), zap.String("remote-peer-name", t.cfg.Name(b.p.id)),
-		zap.Duration("rtt", b.rtt), zap.Error(b.health)}
+	fields := []zap.Field{
+		zap.String("round-tripper-name", b.name),
+		zap.Stringer("remote-peer-id", b.p.id),
+		zap.String("remote-peer-name", t.cfg.Name(b.p.id)),
+		zap.Duration("rtt", b.rtt),
+		zap.Error(b.health),
+	}
 	next = sampleInterval
 	if b.health != nil {
 		t.logger.Warn("prober detected unhealthy status", fields...)

@@ -40,7 +40,9 @@ func TestSnapshotArrives(t *testing.T) {
 	if got := fmt.Sprint(a.raft.snapshots); got != "[2 true 2 true]" {
 		t.Error(got)
 	}
-	if a.stats.get("snapshot sent true") != 2 || a.stats.get("sending") != 0 || b.stats.get("snapshot received true") != 2 || b.stats.get("receiving") != 0 {
+	if a.stats.get("snapshot sent true") != 2 || a.stats.get("sending") != 0 ||
+		b.stats.get("snapshot received true") != 2 ||
+		b.stats.get("receiving") != 0 {
 		t.Error(a.stats.n, b.stats.n)
 	}
 	for _, line := range []string{"sending database snapshot", "sent database snapshot"} {
@@ -162,7 +164,11 @@ func TestSnapshotAnswers(t *testing.T) {
 	}
 	n.state.fail, n.raft.refuse = nil, true
 	resp = ask(t, n, "POST", "/raft/snapshot", strings.NewReader(envelope(t, snapshotMessage(1, 2, 9))), nil)
-	if text := bodyText(t, resp); resp.StatusCode != 500 || text != "failed to process raft message (raft has no room for the message)" {
+	if text := bodyText(
+		t,
+		resp,
+	); resp.StatusCode != 500 ||
+		text != "failed to process raft message (raft has no room for the message)" {
 		t.Errorf("%d %q", resp.StatusCode, text)
 	}
 }
@@ -171,8 +177,12 @@ func TestSnapshotAnswers(t *testing.T) {
 func TestShortSnapshot(t *testing.T) {
 	n := newNode(t, 2, nil)
 	conn := dialRaw(t, n)
-	fmt.Fprintf(conn, "POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 1000\r\n\r\n%sbody",
-		testCluster, envelope(t, snapshotMessage(1, 2, 9)))
+	fmt.Fprintf(
+		conn,
+		"POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 1000\r\n\r\n%sbody",
+		testCluster,
+		envelope(t, snapshotMessage(1, 2, 9)),
+	)
 	conn.Close()
 	eventually(t, "the end", func() bool { return n.stats.get("snapshot received false") == 1 })
 	if len(n.state.errs) != 1 || n.state.errs[0] == nil || len(n.raft.got) > 0 {

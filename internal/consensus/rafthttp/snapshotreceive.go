@@ -123,7 +123,12 @@ func (t *Transport) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 }
 
 // receiveSnapshot stores the body, steps the message and returns the answer.
-func (t *Transport) receiveSnapshot(r *http.Request, from base.MemberID, m *pb.Message, body *steadyBody) (status int, text string) {
+func (t *Transport) receiveSnapshot(
+	r *http.Request,
+	from base.MemberID,
+	m *pb.Message,
+	body *steadyBody,
+) (status int, text string) {
 	start := t.cfg.Clock.Now()
 	fields := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-snapshot-sender-id", from),
 		zap.Uint64("incoming-snapshot-index", m.GetSnapshot().GetMetadata().GetIndex())}
@@ -140,7 +145,9 @@ func (t *Transport) receiveSnapshot(r *http.Request, from base.MemberID, m *pb.M
 		return http.StatusInternalServerError, fmt.Sprintf("failed to save KV snapshot (%v)", err)
 	}
 	t.cfg.Metrics.BytesReceived(from, int(body.n))
-	t.logger.Info("received and saved database snapshot", append(fields, zap.Int64("incoming-snapshot-size-bytes", body.n))...)
+	t.logger.Info(
+		"received and saved database snapshot",
+		append(fields, zap.Int64("incoming-snapshot-size-bytes", body.n))...)
 	err := t.addressed(m)
 	if err == nil {
 		err = t.step(m)

@@ -62,7 +62,12 @@ func (t *Transport) SendSnapshot(ctx context.Context, m *pb.Message, format stri
 }
 
 // sendSnapshot makes the request and returns the bytes sent of the body.
-func (p *peer) sendSnapshot(ctx context.Context, m *pb.Message, format string, body func(io.Writer) error) (int64, error) {
+func (p *peer) sendSnapshot(
+	ctx context.Context,
+	m *pb.Message,
+	format string,
+	body func(io.Writer) error,
+) (int64, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(p.ctx, func() { cancel(errStopped) })()
@@ -84,7 +89,13 @@ func (p *peer) sendSnapshot(ctx context.Context, m *pb.Message, format string, b
 	if format != FormatDB {
 		req.Header.Set(headerSnapshot, format)
 	}
-	src := &snapshotSource{pipe: pw, envelope: envelope, body: body, answered: make(chan struct{}), ended: make(chan struct{})}
+	src := &snapshotSource{
+		pipe:     pw,
+		envelope: envelope,
+		body:     body,
+		answered: make(chan struct{}),
+		ended:    make(chan struct{}),
+	}
 	if !p.t.spawn("peer-snapshot", func() { src.run(p.t.cfg.Clock, cancel) }) {
 		return 0, errStopped
 	}

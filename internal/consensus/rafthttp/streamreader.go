@@ -93,7 +93,13 @@ func (r *streamReader) session() error {
 // read steps messages until the connection fails. It always returns an error.
 func (r *streamReader) read(body io.Reader) error {
 	t := r.p.t
-	d := &decoder{kind: r.kind, r: bufio.NewReaderSize(body, wireBuffer), own: t.cfg.ID, remote: r.p.id, memory: &t.reading}
+	d := &decoder{
+		kind:   r.kind,
+		r:      bufio.NewReaderSize(body, wireBuffer),
+		own:    t.cfg.ID,
+		remote: r.p.id,
+		memory: &t.reading,
+	}
 	for {
 		m, n, err := d.next()
 		if err != nil {

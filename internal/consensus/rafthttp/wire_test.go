@@ -119,7 +119,9 @@ func TestMessageStreamBytes(t *testing.T) {
 		}
 	}
 	// 3.6 writes all numbers, also zero ones.
-	old, err := hex.DecodeString("0000000000000014" + "0808" + "1000" + "1800" + "2000" + "2800" + "3000" + "4000" + "5000" + "5800" + "6800")
+	old, err := hex.DecodeString(
+		"0000000000000014" + "0808" + "1000" + "1800" + "2000" + "2800" + "3000" + "4000" + "5000" + "5800" + "6800",
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -200,7 +202,10 @@ func TestMemoryFollowsTheBytes(t *testing.T) {
 func TestCrowd(t *testing.T) {
 	a := &allowance{}
 	a.used.Store(readingLimit - firstRead)
-	d := newDecoder(messageStream, bytes.NewReader(append(binary.BigEndian.AppendUint64(nil, 4*firstRead), make([]byte, 4*firstRead)...)))
+	d := newDecoder(
+		messageStream,
+		bytes.NewReader(append(binary.BigEndian.AppendUint64(nil, 4*firstRead), make([]byte, 4*firstRead)...)),
+	)
 	d.memory = a
 	if _, _, err := d.next(); !errors.Is(err, errCrowded) {
 		t.Errorf("%v, want %v", err, errCrowded)
@@ -213,7 +218,16 @@ func TestCrowd(t *testing.T) {
 // TestCrowdOfPosts: beside unfinished requests a long one is refused and a short one is not. They
 // take nothing from the streams. Alone, a request may be longer than the limit for the others.
 func TestCrowdOfPosts(t *testing.T) {
-	tr := New(Config{ID: 2, ClusterID: testCluster, Version: "3.7.1", Raft: newRecorder(), Clock: clock.Real{}, Logger: zap.NewNop()})
+	tr := New(
+		Config{
+			ID:        2,
+			ClusterID: testCluster,
+			Version:   "3.7.1",
+			Raft:      newRecorder(),
+			Clock:     clock.Real{},
+			Logger:    zap.NewNop(),
+		},
+	)
 	post := func(size int) int {
 		b, err := proto.Marshal(appendMessage(1, 2, 2, 1, 2, 2, string(make([]byte, size))))
 		if err != nil {
@@ -259,7 +273,8 @@ func fuzzStream(f *testing.F, kind streamKind, seeds ...*pb.Message) {
 				continue
 			}
 			// Raft's own messages never have these, and kind 1 has no room.
-			if kind == msgAppStream && (m.GetFrom() != 1 || m.GetTo() != 2 || checkOrder(m) != nil || len(m.ProtoReflect().GetUnknown()) > 0) {
+			if kind == msgAppStream &&
+				(m.GetFrom() != 1 || m.GetTo() != 2 || checkOrder(m) != nil || len(m.ProtoReflect().GetUnknown()) > 0) {
 				return
 			}
 			frame, err := enc.append(nil, m)
@@ -271,7 +286,8 @@ func fuzzStream(f *testing.F, kind streamKind, seeds ...*pb.Message) {
 			if err != nil {
 				t.Fatalf("%v cannot be read back: %v", m, err)
 			}
-			if got.GetType() != m.GetType() || got.GetIndex() != m.GetIndex() || got.GetTerm() != m.GetTerm() || len(got.Entries) != len(m.Entries) {
+			if got.GetType() != m.GetType() || got.GetIndex() != m.GetIndex() || got.GetTerm() != m.GetTerm() ||
+				len(got.Entries) != len(m.Entries) {
 				t.Fatalf("%v came back as %v", m, got)
 			}
 		}

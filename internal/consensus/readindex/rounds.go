@@ -181,7 +181,11 @@ func (q *Rounds) awaitLocked(r *Round, index base.Index) {
 		q.finishLocked(r, nil)
 		return
 	}
-	at, _ := slices.BinarySearchFunc(q.lagging, index+1, func(r *Round, i base.Index) int { return cmp.Compare(r.index, i) })
+	at, _ := slices.BinarySearchFunc(
+		q.lagging,
+		index+1,
+		func(r *Round, i base.Index) int { return cmp.Compare(r.index, i) },
+	)
 	q.lagging = slices.Insert(q.lagging, at, r)
 }
 

@@ -248,7 +248,8 @@ func TestAsyncReadsFail(t *testing.T) {
 	default:
 		t.Error("Ended has no token")
 	}
-	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7}) || !errors.Is(got[0].Err, errs.ErrLeaderChanged) {
+	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7}) ||
+		!errors.Is(got[0].Err, errs.ErrLeaderChanged) {
 		t.Errorf("%v", got)
 	}
 }

@@ -28,7 +28,10 @@ func TestAloneAfterPowerCut(t *testing.T) {
 			n := newNode(t, 1, nil, func(c *Config) {
 				log := c.Log.(*memLog)
 				for i := range 8 {
-					log.ents = append(log.ents, &pb.Entry{Index: proto.Uint64(uint64(i) + 1), Term: proto.Uint64(2), Data: fmt.Append(nil, i+1)})
+					log.ents = append(
+						log.ents,
+						&pb.Entry{Index: proto.Uint64(uint64(i) + 1), Term: proto.Uint64(2), Data: fmt.Append(nil, i+1)},
+					)
 				}
 				log.hard = &pb.HardState{Term: proto.Uint64(2), Vote: proto.Uint64(1), Commit: proto.Uint64(5)}
 				log.synced, log.holds = log.hard, hold

@@ -54,7 +54,11 @@ func (r *Replica) campaignIfLeaderLost() {
 		return
 	}
 	r.absence.campaigned = true
-	r.log.Info("the leader is gone; campaigning", zap.Stringer("leader", lead), zap.Int("ticks-without-it", r.absence.ticks))
+	r.log.Info(
+		"the leader is gone; campaigning",
+		zap.Stringer("leader", lead),
+		zap.Int("ticks-without-it", r.absence.ticks),
+	)
 	if err := r.rn.Campaign(); err != nil {
 		r.log.Warn("failed to campaign", zap.Error(err))
 	}

@@ -55,7 +55,11 @@ func (r *Replica) installSnapshot(w *logWriter, m *pb.Message) error {
 
 // install is step 3, on the apply goroutine.
 func (r *Replica) install(s *pb.Snapshot, to applied) error {
-	r.log.Info("installing a snapshot", zap.Uint64("snapshot-index", uint64(to.index)), zap.Uint64("applied-index", uint64(r.Applied())))
+	r.log.Info(
+		"installing a snapshot",
+		zap.Uint64("snapshot-index", uint64(to.index)),
+		zap.Uint64("applied-index", uint64(r.Applied())),
+	)
 	if to.index <= r.Applied() { // raft ignores what is not newer than its commit index
 		return fmt.Errorf("index %d is applied already", r.Applied())
 	}

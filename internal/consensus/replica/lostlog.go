@@ -34,9 +34,16 @@ func lostLog(format string, v []any) *LostLogError {
 	switch {
 	case strings.HasPrefix(format, "tocommit(%d) is out of range [lastIndex(%d)]") && len(v) == 2:
 		had, _ := v[0].(uint64)
-		return &LostLogError{Had: base.Index(had), Reason: fmt.Sprintf("the raft log ends at entry %d, and this member had acknowledged entries up to %d", v[1], had)}
-	case strings.HasPrefix(format, "entry %d conflict with committed entry"), strings.HasPrefix(format, "after(%d) is out of range [committed(%d)]"):
-		return &LostLogError{Differs: true, Reason: fmt.Sprintf("committed entries of this member and of its leader differ (raft: "+format+")", v...)}
+		return &LostLogError{
+			Had:    base.Index(had),
+			Reason: fmt.Sprintf("the raft log ends at entry %d, and this member had acknowledged entries up to %d", v[1], had),
+		}
+	case strings.HasPrefix(format, "entry %d conflict with committed entry"),
+		strings.HasPrefix(format, "after(%d) is out of range [committed(%d)]"):
+		return &LostLogError{
+			Differs: true,
+			Reason:  fmt.Sprintf("committed entries of this member and of its leader differ (raft: "+format+")", v...),
+		}
 	case strings.HasPrefix(format, "%x state.commit %d is out of range"):
 		return &LostLogError{Reason: fmt.Sprintf("the raft log does not hold what was committed (raft: "+format+")", v...)}
 	}
@@ -57,7 +64,11 @@ func (r *Replica) compareApplied(m *pb.Message) {
 	compare := func(index, term uint64) {
 		if own, err := r.storage.Term(index); err == nil && index <= uint64(applied) && own != term {
 			panic(&LostLogError{Differs: true, Reason: fmt.Sprintf(
-				"committed entries of this member and of its leader differ (entry %d is of term %d here, and of term %d there)", index, own, term)})
+				"committed entries of this member and of its leader differ (entry %d is of term %d here, and of term %d there)",
+				index,
+				own,
+				term,
+			)})
 		}
 	}
 	compare(m.GetIndex(), m.GetLogTerm())

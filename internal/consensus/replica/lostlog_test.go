@@ -36,7 +36,8 @@ func TestDiskPutBack(t *testing.T) {
 		return f.machine.failure != nil
 	})
 	var lost *LostLogError
-	if err := f.machine.failure; !errors.As(err, &lost) || lost.Had <= f.log.last() || !strings.Contains(err.Error(), "member remove") {
+	if err := f.machine.failure; !errors.As(err, &lost) || lost.Had <= f.log.last() ||
+		!strings.Contains(err.Error(), "member remove") {
 		t.Errorf("%v", err)
 	}
 	c.proposeUntil(l, "without it", c.others(f)...)
@@ -126,7 +127,15 @@ func TestLostLogRefuses(t *testing.T) {
 	n.Do(func(*raft.RawNode) { close(started); <-goOn })
 	await(t, started, "the raft lock")
 	_, refused := propose(t, n.Replica, "mine") // for the next pass, like the message
-	n.Receive(&pb.Message{Type: pb.MsgHeartbeat.Enum(), From: proto.Uint64(2), To: proto.Uint64(1), Term: proto.Uint64(5), Commit: proto.Uint64(100)})
+	n.Receive(
+		&pb.Message{
+			Type:   pb.MsgHeartbeat.Enum(),
+			From:   proto.Uint64(2),
+			To:     proto.Uint64(1),
+			Term:   proto.Uint64(5),
+			Commit: proto.Uint64(100),
+		},
+	)
 	close(goOn)
 	if err := await(t, refused, "the refusal"); !errors.Is(err, ErrStopped) {
 		t.Error(err)

@@ -191,7 +191,10 @@ func (r *Replica) sendTransferAfterRemoval() {
 	f.ticks--
 	about := func(t pb.MessageType) *pb.Message {
 		return &pb.Message{
-			Type: t.Enum(), From: proto.Uint64(uint64(r.cfg.ID)), To: proto.Uint64(uint64(f.to)), Term: proto.Uint64(uint64(f.term)),
+			Type: t.Enum(),
+			From: proto.Uint64(uint64(r.cfg.ID)),
+			To:   proto.Uint64(uint64(f.to)),
+			Term: proto.Uint64(uint64(f.term)),
 		}
 	}
 	beat := about(pb.MsgHeartbeat)

@@ -76,7 +76,8 @@ func TestLearner(t *testing.T) {
 	c.change(pb.ConfChangeAddLearnerNode, 4, c.nodes...)
 	c.proposeUntil(l, "to a learner", c.nodes...)
 	p, ok := l.Progress(t.Context())
-	if m := p.Members[4]; !ok || !m.Learner || !m.RecentActive || m.Match == 0 || p.Term != l.State().Term || len(p.Members) != 4 {
+	if m := p.Members[4]; !ok || !m.Learner || !m.RecentActive || m.Match == 0 || p.Term != l.State().Term ||
+		len(p.Members) != 4 {
 		t.Errorf("progress %+v", p)
 	}
 	c.change(pb.ConfChangeAddNode, 4, c.nodes...)
@@ -199,7 +200,12 @@ func TestRemovedLeaderHandsOver(t *testing.T) {
 			if forwarded {
 				asked = c.others(l)[0]
 			}
-			must(t, asked.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}))
+			must(
+				t,
+				asked.Propose(
+					&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}},
+				),
+			)
 			propose(t, asked.Replica, "meanwhile")
 			for _, n := range c.others(l) {
 				n.machine.until("the removal", func() bool {
@@ -231,7 +237,10 @@ func TestRemoveLeader(t *testing.T) {
 			}
 			return true
 		})
-		must(t, l.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}))
+		must(
+			t,
+			l.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}),
+		)
 		// After a transfer the next leader removes it, and it may never learn of the commit.
 		c.tickUntil("the removal", func() bool { return (!lost || !c.isMember(l)) && !l.State().IsLeader })
 		c.tickUntil("a new leader", func() bool { return rest[0].State().IsLeader || rest[1].State().IsLeader })
@@ -241,7 +250,10 @@ func TestRemoveLeader(t *testing.T) {
 		}
 		c.mu.Unlock()
 		for _, n := range rest { // a leader sends entries to the member until it has applied the removal itself
-			c.tickUntil("the removal everywhere", func() bool { return !slices.Contains(n.confState(t).GetVoters(), uint64(l.id)) })
+			c.tickUntil(
+				"the removal everywhere",
+				func() bool { return !slices.Contains(n.confState(t).GetVoters(), uint64(l.id)) },
+			)
 		}
 		c.proposeUntil(c.leaderAmong(rest), "after", rest...)
 		if l.hasApplied("after") {
@@ -260,9 +272,13 @@ func TestRemoveLeaderOfTwo(t *testing.T) {
 	stays := c.others(l)[0]
 	removal := uint64(l.Applied()) + 1
 	c.setFilter(func(m *pb.Message) bool { // the commit of the removal and the leadership transfer before it are lost
-		return (m.GetType() != pb.MsgApp || m.GetCommit() < removal) && (m.GetType() != pb.MsgTimeoutNow || !l.State().IsLeader)
+		return (m.GetType() != pb.MsgApp || m.GetCommit() < removal) &&
+			(m.GetType() != pb.MsgTimeoutNow || !l.State().IsLeader)
 	})
-	must(t, l.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}))
+	must(
+		t,
+		l.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}),
+	)
 	c.tickUntil("its leadership", func() bool { return stays.State().IsLeader && !c.isMember(l) })
 	c.setCut(l.id, true)
 	propose(t, stays.Replica, "alone")
@@ -311,7 +327,14 @@ func TestChangeIsNotOvertaken(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap = []Peer{{ID: 1}, {ID: 2}} })
 	n.Start()
 	fromLeader := func(typ pb.MessageType, commit uint64, ents ...*pb.Entry) {
-		m := &pb.Message{Type: typ.Enum(), From: proto.Uint64(2), To: proto.Uint64(1), Term: proto.Uint64(5), Commit: proto.Uint64(commit), Entries: ents}
+		m := &pb.Message{
+			Type:    typ.Enum(),
+			From:    proto.Uint64(2),
+			To:      proto.Uint64(1),
+			Term:    proto.Uint64(5),
+			Commit:  proto.Uint64(commit),
+			Entries: ents,
+		}
 		if typ == pb.MsgApp {
 			m.Index, m.LogTerm = proto.Uint64(2), proto.Uint64(1)
 		}

@@ -92,7 +92,8 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 func (r *Replica) queueCommitted(onLog bool) (own *pb.Message) {
 	ready := r.committed
 	r.committed = r.committed[:0]
-	if onLog && len(ready) == 1 && r.storing.Load() == 0 && r.quick != nil && r.quick.Quick(ready[0].Entries) && r.applyq.claim() {
+	if onLog && len(ready) == 1 && r.storing.Load() == 0 && r.quick != nil && r.quick.Quick(ready[0].Entries) &&
+		r.applyq.claim() {
 		own = ready[0]
 		ready[0] = nil
 		return own
@@ -135,7 +136,8 @@ func (r *Replica) updateAlone() {
 	now := NotAlone
 	c := r.conf
 	if r.state.IsLeader && r.installing == 0 && r.applied.Load() >= r.aloneFrom && r.appliedTerm.Load() == uint64(r.state.Term) &&
-		len(c.GetVoters()) == 1 && c.GetVoters()[0] == uint64(r.cfg.ID) && len(c.GetVotersOutgoing()) == 0 {
+		len(c.GetVoters()) == 1 && c.GetVoters()[0] == uint64(r.cfg.ID) &&
+		len(c.GetVotersOutgoing()) == 0 {
 		now = OnlyVoter
 		if len(c.GetLearners()) == 0 && len(c.GetLearnersNext()) == 0 {
 			now = Alone

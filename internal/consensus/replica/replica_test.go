@@ -210,7 +210,10 @@ func TestConfChanges(t *testing.T) {
 	n := alone(t)
 	add := &pb.ConfChange{Type: pb.ConfChangeAddLearnerNode.Enum(), NodeId: proto.Uint64(2), Id: proto.Uint64(5)}
 	must(t, n.Propose(&Proposal{Conf: add}))
-	n.machine.until("the learner", func() bool { return n.machine.conf != nil && slices.Equal(n.machine.conf.Learners, []uint64{2}) })
+	n.machine.until(
+		"the learner",
+		func() bool { return n.machine.conf != nil && slices.Equal(n.machine.conf.Learners, []uint64{2}) },
+	)
 	// After an invalid change raft's configuration is the same, and the next change is accepted.
 	n.machine.mu.Lock()
 	n.machine.refuse = true

@@ -175,7 +175,8 @@ func TestInstallFails(t *testing.T) {
 	lagging.machine.installErr = errDisk
 	lagging.machine.mu.Unlock()
 	c.setFilter(func(m *pb.Message) bool {
-		if base.MemberID(m.GetFrom()) == lagging.id && m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() >= uint64(l.log.before) {
+		if base.MemberID(m.GetFrom()) == lagging.id && m.GetType() == pb.MsgAppResp && !m.GetReject() &&
+			m.GetIndex() >= uint64(l.log.before) {
 			t.Errorf("acknowledged %d", m.GetIndex())
 		}
 		return true
@@ -186,7 +187,8 @@ func TestInstallFails(t *testing.T) {
 		defer lagging.machine.mu.Unlock()
 		return lagging.machine.failure != nil
 	})
-	if err := lagging.machine.failure; !errors.Is(err, errDisk) || !strings.Contains(err.Error(), "install the snapshot at index") {
+	if err := lagging.machine.failure; !errors.Is(err, errDisk) ||
+		!strings.Contains(err.Error(), "install the snapshot at index") {
 		t.Fatal(err)
 	}
 	lagging.log.set(func(g *memLog) {
@@ -225,7 +227,12 @@ func TestSnapshotLost(t *testing.T) {
 // need.
 func TestStaleSnapshots(t *testing.T) {
 	var answers []*pb.Message
-	n := newNode(t, 3, func(ms []*pb.Message) { answers = append(answers, ms...) }, func(c *Config) { c.Snapshots = c.Machine.(*memMachine) })
+	n := newNode(
+		t,
+		3,
+		func(ms []*pb.Message) { answers = append(answers, ms...) },
+		func(c *Config) { c.Snapshots = c.Machine.(*memMachine) },
+	)
 	n.Start()
 	receive := func(index, term, from uint64, voters ...uint64) {
 		st := memState{conf: &pb.ConfState{Voters: voters}}
@@ -233,7 +240,15 @@ func TestStaleSnapshots(t *testing.T) {
 			st.ents = append(st.ents, &pb.Entry{Index: proto.Uint64(i + 1), Term: proto.Uint64(term), Data: []byte("x")})
 		}
 		n.machine.receive(st)
-		n.Receive(&pb.Message{Type: pb.MsgSnap.Enum(), From: &from, To: proto.Uint64(3), Term: proto.Uint64(7), Snapshot: st.message()})
+		n.Receive(
+			&pb.Message{
+				Type:     pb.MsgSnap.Enum(),
+				From:     &from,
+				To:       proto.Uint64(3),
+				Term:     proto.Uint64(7),
+				Snapshot: st.message(),
+			},
+		)
 	}
 	receive(8, 4, 1, 1, 2) // without this member
 	n.machine.until("the first", func() bool { return slices.Equal(n.machine.ignored, []base.Index{8}) })
@@ -260,7 +275,8 @@ func TestStaleSnapshots(t *testing.T) {
 		t.Errorf("acknowledged %v", acked)
 	}
 	n.log.set(func(g *memLog) {
-		if g.hard.GetTerm() != 7 || g.synced.GetCommit() != 12 || g.before != 12 || !slices.Equal(g.snaps, []base.Index{10, 12}) {
+		if g.hard.GetTerm() != 7 || g.synced.GetCommit() != 12 || g.before != 12 ||
+			!slices.Equal(g.snaps, []base.Index{10, 12}) {
 			t.Errorf("hard state %v, log from %d, snapshots %v", g.hard, g.before, g.snaps)
 		}
 	})
@@ -270,8 +286,19 @@ func TestStaleSnapshots(t *testing.T) {
 func TestNoSnapshots(t *testing.T) {
 	n := newNode(t, 3, nil, nil)
 	n.Start()
-	st := memState{ents: []*pb.Entry{{Index: proto.Uint64(1), Term: proto.Uint64(1)}}, conf: &pb.ConfState{Voters: []uint64{1, 3}}}
-	n.Receive(&pb.Message{Type: pb.MsgSnap.Enum(), From: proto.Uint64(1), To: proto.Uint64(3), Term: proto.Uint64(2), Snapshot: st.message()})
+	st := memState{
+		ents: []*pb.Entry{{Index: proto.Uint64(1), Term: proto.Uint64(1)}},
+		conf: &pb.ConfState{Voters: []uint64{1, 3}},
+	}
+	n.Receive(
+		&pb.Message{
+			Type:     pb.MsgSnap.Enum(),
+			From:     proto.Uint64(1),
+			To:       proto.Uint64(3),
+			Term:     proto.Uint64(2),
+			Snapshot: st.message(),
+		},
+	)
 	n.machine.until("the failure", func() bool { return n.machine.failure != nil })
 	if !strings.Contains(n.machine.failure.Error(), "add it again") {
 		t.Fatal(n.machine.failure)
@@ -294,8 +321,16 @@ func TestConfChangeBeforeSnapshot(t *testing.T) {
 	data, err := proto.Marshal(&pb.ConfChange{Type: pb.ConfChangeAddNode.Enum(), NodeId: proto.Uint64(9)})
 	must(t, err)
 	n.Receive(&pb.Message{
-		Type: pb.MsgApp.Enum(), From: proto.Uint64(1), To: proto.Uint64(3), Term: proto.Uint64(2), Index: proto.Uint64(2), LogTerm: proto.Uint64(1),
-		Entries: []*pb.Entry{{Type: pb.EntryConfChange.Enum(), Index: proto.Uint64(3), Term: proto.Uint64(2), Data: data}}, Commit: proto.Uint64(3),
+		Type:    pb.MsgApp.Enum(),
+		From:    proto.Uint64(1),
+		To:      proto.Uint64(3),
+		Term:    proto.Uint64(2),
+		Index:   proto.Uint64(2),
+		LogTerm: proto.Uint64(1),
+		Entries: []*pb.Entry{
+			{Type: pb.EntryConfChange.Enum(), Index: proto.Uint64(3), Term: proto.Uint64(2), Data: data},
+		},
+		Commit: proto.Uint64(3),
 	})
 	for n.viaLog.Load() > 0 || n.Committed() < 3 {
 		n.settle(t)
@@ -305,7 +340,15 @@ func TestConfChangeBeforeSnapshot(t *testing.T) {
 		st.ents = append(st.ents, &pb.Entry{Index: proto.Uint64(i + 1), Term: proto.Uint64(2)})
 	}
 	n.machine.receive(st)
-	n.Receive(&pb.Message{Type: pb.MsgSnap.Enum(), From: proto.Uint64(1), To: proto.Uint64(3), Term: proto.Uint64(2), Snapshot: st.message()})
+	n.Receive(
+		&pb.Message{
+			Type:     pb.MsgSnap.Enum(),
+			From:     proto.Uint64(1),
+			To:       proto.Uint64(3),
+			Term:     proto.Uint64(2),
+			Snapshot: st.message(),
+		},
+	)
 	n.settle(t)
 	n.settle(t)
 	n.machine.mu.Lock()

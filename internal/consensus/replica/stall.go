@@ -48,8 +48,15 @@ func (r *Replica) watchDisk(now time.Time) {
 	}
 	r.logStalled = stalled
 	if stalled {
-		r.log.Error("a write to the raft log takes longer than the election timeout; the disk is stalled",
-			zap.Duration("took", now.Sub(*start)), zap.Duration("expected-duration", limit), zap.Bool("leader", r.state.IsLeader))
+		r.log.Error(
+			"a write to the raft log takes longer than the election timeout; the disk is stalled",
+			zap.Duration(
+				"took",
+				now.Sub(*start),
+			),
+			zap.Duration("expected-duration", limit),
+			zap.Bool("leader", r.state.IsLeader),
+		)
 	} else {
 		r.log.Info("the disk of the raft log answers again")
 	}

@@ -153,7 +153,10 @@ func TestStalledFollower(t *testing.T) {
 	})
 	now := pb.MsgTimeoutNow
 	stalled.Receive(&pb.Message{
-		Type: &now, From: proto.Uint64(uint64(l.id)), To: proto.Uint64(uint64(stalled.id)), Term: proto.Uint64(uint64(l.State().Term)),
+		Type: &now,
+		From: proto.Uint64(uint64(l.id)),
+		To:   proto.Uint64(uint64(stalled.id)),
+		Term: proto.Uint64(uint64(l.State().Term)),
 	})
 	stalled.settle(t)
 	c.setCut(l.id, true)

@@ -145,7 +145,11 @@ func (w *logWriter) store(msgs []*pb.Message, flush bool) error {
 		w.add(m.Entries)
 		if m.Term != nil || m.Vote != nil || m.Commit != nil {
 			mustSync = mustSync || m.GetTerm() != w.stored.GetTerm() || m.GetVote() != w.stored.GetVote()
-			w.stored = &pb.HardState{Term: proto.Uint64(m.GetTerm()), Vote: proto.Uint64(m.GetVote()), Commit: proto.Uint64(m.GetCommit())}
+			w.stored = &pb.HardState{
+				Term:   proto.Uint64(m.GetTerm()),
+				Vote:   proto.Uint64(m.GetVote()),
+				Commit: proto.Uint64(m.GetCommit()),
+			}
 			w.behind = true
 		}
 	}
@@ -215,7 +219,8 @@ func (r *Replica) reply(msgs []*pb.Message) bool {
 func appendResponse(out []*pb.Message, m *pb.Message) []*pb.Message {
 	if n := len(out); n > 0 && m.GetType() == pb.MsgAppResp && !m.GetReject() {
 		last := out[n-1]
-		if last.GetType() == pb.MsgAppResp && !last.GetReject() && last.GetTo() == m.GetTo() && last.GetTerm() == m.GetTerm() {
+		if last.GetType() == pb.MsgAppResp && !last.GetReject() && last.GetTo() == m.GetTo() &&
+			last.GetTerm() == m.GetTerm() {
 			if last.GetIndex() <= m.GetIndex() {
 				out[n-1] = m
 			}

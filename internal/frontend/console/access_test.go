@@ -44,8 +44,17 @@ func newBrowser() *browser {
 }
 
 func (b *browser) post(path, body string, changes ...func(*http.Request)) *httptest.ResponseRecorder {
-	r, w := httptest.NewRequest(http.MethodPost, "https://m1:2381/api/"+path, strings.NewReader(body)), httptest.NewRecorder()
-	r.Header = http.Header{"Origin": {"https://m1:2381"}, "X-Keelson-Console": {"1"}, "X-Keelson-Proof": {b.proof}, "Cookie": {b.cookie}}
+	r, w := httptest.NewRequest(
+		http.MethodPost,
+		"https://m1:2381/api/"+path,
+		strings.NewReader(body),
+	), httptest.NewRecorder()
+	r.Header = http.Header{
+		"Origin":            {"https://m1:2381"},
+		"X-Keelson-Console": {"1"},
+		"X-Keelson-Proof":   {b.proof},
+		"Cookie":            {b.cookie},
+	}
 	for _, change := range changes {
 		change(r)
 	}
@@ -68,7 +77,8 @@ func (b *browser) isSignedIn() bool {
 func TestEveryPathRefusesStrangers(t *testing.T) {
 	b := newBrowser()
 	b.signIn("ann", "right")
-	if !strings.HasPrefix(b.cookie, "__Host-keelson=") || !strings.HasSuffix(b.cookie, "; Path=/; HttpOnly; Secure; SameSite=Strict") {
+	if !strings.HasPrefix(b.cookie, "__Host-keelson=") ||
+		!strings.HasSuffix(b.cookie, "; Path=/; HttpOnly; Secure; SameSite=Strict") {
 		t.Errorf("cookie %s", b.cookie)
 	}
 	header := func(name, value string) func(*http.Request) {
@@ -91,11 +101,13 @@ func TestEveryPathRefusesStrangers(t *testing.T) {
 				c.status = 200
 			}
 			w := b.post(path, "{}", c.change)
-			if w.Code != c.status || w.Header().Get("Content-Security-Policy") == "" || strings.Contains(w.Body.String(), b.proof) {
+			if w.Code != c.status || w.Header().Get("Content-Security-Policy") == "" ||
+				strings.Contains(w.Body.String(), b.proof) {
 				t.Errorf("%s, %s: %d %s", path, name, w.Code, w.Body)
 			}
 		}
-		if slices.Contains([]string{"put", "delete", "compact", "disarm", "move-leader"}, path) && b.post(path, "{}").Code != 403 {
+		if slices.Contains([]string{"put", "delete", "compact", "disarm", "move-leader"}, path) &&
+			b.post(path, "{}").Code != 403 {
 			t.Errorf("%s works in a read-only console", path)
 		}
 	}
@@ -153,7 +165,10 @@ func TestWrongPasswordsAreLimited(t *testing.T) {
 	for _, password := range strings.Fields("a b c right d e right") {
 		got = append(got, b.signIn("ann", password))
 	}
-	got = append(got, b.post("login", `{"user":"ann","password":"right"}`, func(r *http.Request) { r.RemoteAddr = "192.0.2.2:1" }).Code)
+	got = append(
+		got,
+		b.post("login", `{"user":"ann","password":"right"}`, func(r *http.Request) { r.RemoteAddr = "192.0.2.2:1" }).Code,
+	)
 	b.clock.Advance(time.Minute)
 	got = append(got, b.signIn("ann", "right"))
 	if !slices.Equal(got, []int{401, 401, 401, 200, 401, 401, 429, 200, 200}) {
@@ -169,7 +184,8 @@ func TestFilesAreSmallAndLibrariesUnchanged(t *testing.T) {
 		}
 		size += len(content)
 		library, ok := strings.CutPrefix(name, "lib/")
-		if ok && !strings.Contains(string(files["lib/SHA256SUMS"]), fmt.Sprintf("%x  %s\n", sha256.Sum256(content), library)) {
+		if ok &&
+			!strings.Contains(string(files["lib/SHA256SUMS"]), fmt.Sprintf("%x  %s\n", sha256.Sum256(content), library)) {
 			t.Errorf("%s differs from its release: make vendor-console", name)
 		}
 		if !ok && strings.Contains(strings.ToLower(string(content)), "innerhtml") {

@@ -118,7 +118,14 @@ func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) 
 			slots = c.streams
 		}
 		if !slots.take(x.User) {
-			x.finish(nil, &apiError{http.StatusServiceUnavailable, "unavailable", "The console has too many requests. Close some of its pages."})
+			x.finish(
+				nil,
+				&apiError{
+					http.StatusServiceUnavailable,
+					"unavailable",
+					"The console has too many requests. Close some of its pages.",
+				},
+			)
 			return
 		}
 		defer slots.release(x.User)

@@ -20,12 +20,24 @@ type checksAnswer struct {
 func checks(ctx context.Context, x *call, _ none) (any, error) {
 	a := &checksAnswer{Problems: []problem{}, Passed: []string{}}
 	x.memberTimeout *= 4 // no page waits for this, and a member with a bad disk is slow
-	if all, err := askOperations[*keelsonv1.ScrubStatusResponse](ctx, x, "ScrubStatus", &keelsonv1.ScrubStatusRequest{}); err == nil {
+	if all, err := askOperations[*keelsonv1.ScrubStatusResponse](
+		ctx,
+		x,
+		"ScrubStatus",
+		&keelsonv1.ScrubStatusRequest{},
+	); err == nil {
 		a.scrub(all)
-	} else if asAPIError(err).Kind == "unavailable" {
+	} else if asAPIError(
+		err,
+	).Kind == "unavailable" {
 		return nil, err // the page keeps what it has
 	}
-	if all, err := askOperations[*keelsonv1.EncryptionStatusResponse](ctx, x, "EncryptionStatus", &keelsonv1.EncryptionStatusRequest{}); err == nil {
+	if all, err := askOperations[*keelsonv1.EncryptionStatusResponse](
+		ctx,
+		x,
+		"EncryptionStatus",
+		&keelsonv1.EncryptionStatusRequest{},
+	); err == nil {
 		a.encryption(all)
 	}
 	if b, err := x.backupStatus(ctx); err == nil {
@@ -35,7 +47,10 @@ func checks(ctx context.Context, x *call, _ none) (any, error) {
 }
 
 func (a *checksAnswer) warn(short, sentence, context string, next step) {
-	a.Problems = append(a.Problems, problem{Level: lookAtIt, Short: short, Sentence: sentence, Context: printable(context), Steps: []step{next}})
+	a.Problems = append(
+		a.Problems,
+		problem{Level: lookAtIt, Short: short, Sentence: sentence, Context: printable(context), Steps: []step{next}},
+	)
 }
 
 func (a *checksAnswer) scrub(all []answerOf[*keelsonv1.ScrubStatusResponse]) {
@@ -50,14 +65,28 @@ func (a *checksAnswer) scrub(all []answerOf[*keelsonv1.ScrubStatusResponse]) {
 		}
 		compared = compared && m.Answer.GetEqualIndex() > 0
 	}
-	next := step{Title: "See what was found.", Text: "Replace a member that cannot repair itself.", Command: "etcdctl scrub status --cluster"}
+	next := step{
+		Title:   "See what was found.",
+		Text:    "Replace a member that cannot repair itself.",
+		Command: "etcdctl scrub status --cluster",
+	}
 	if len(damaged) > 0 {
-		a.warn("Damaged files", "Files of "+english.WordSeries(damaged, "and")+" are damaged.", "The damage has not been repaired.", next)
+		a.warn(
+			"Damaged files",
+			"Files of "+english.WordSeries(damaged, "and")+" are damaged.",
+			"The damage has not been repaired.",
+			next,
+		)
 	} else {
 		a.Passed = append(a.Passed, "No file is known to be damaged.")
 	}
 	if len(different) > 0 {
-		a.warn("Data differs", "The members do not have the same data.", "Found by "+english.WordSeries(different, "and")+".", next)
+		a.warn(
+			"Data differs",
+			"The members do not have the same data.",
+			"Found by "+english.WordSeries(different, "and")+".",
+			next,
+		)
 	} else if compared {
 		a.Passed = append(a.Passed, "All members had the same data when they last compared it.")
 	}
@@ -67,8 +96,16 @@ func (a *checksAnswer) encryption(all []answerOf[*keelsonv1.EncryptionStatusResp
 	reached := 0
 	for _, m := range all {
 		if why := m.Answer.GetSourceError(); why != "" {
-			a.warn("No encryption key", m.Name+" cannot get its encryption key, and could not start again.", why,
-				step{Title: "Bring the source of the key back.", Text: "Do not restart the member before.", Command: "etcdctl encryption status --cluster"})
+			a.warn(
+				"No encryption key",
+				m.Name+" cannot get its encryption key, and could not start again.",
+				why,
+				step{
+					Title:   "Bring the source of the key back.",
+					Text:    "Do not restart the member before.",
+					Command: "etcdctl encryption status --cluster",
+				},
+			)
 		} else if m.Answer.GetState() != keelsonv1.EncryptionStatusResponse_OFF {
 			reached++
 		}

@@ -119,12 +119,19 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request) {
 	name, isAPI := strings.CutPrefix(r.URL.Path, "/api/")
 	switch {
 	case !c.isOwnHost(r.Host):
-		http.Error(w, "The console does not know this host name. Use an IP address, localhost, or a name of the member's certificate or of --advertise-client-urls.",
-			http.StatusMisdirectedRequest)
+		http.Error(
+			w,
+			"The console does not know this host name. Use an IP address, localhost, or a name of the member's certificate or of --advertise-client-urls.",
+			http.StatusMisdirectedRequest,
+		)
 	case !isAPI:
 		c.files.serve(w, r)
 	case !isFromOwnPage(r):
-		http.Error(w, "Only the console's pages may use this path. Scripts use /v3/ and /keelson/v1/ on the client port.", http.StatusForbidden)
+		http.Error(
+			w,
+			"Only the console's pages may use this path. Scripts use /v3/ and /keelson/v1/ on the client port.",
+			http.StatusForbidden,
+		)
 	default:
 		c.serveAPI(w, r, name)
 	}

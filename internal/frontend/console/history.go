@@ -64,7 +64,10 @@ func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, 
 	var newer *mvccpb.KeyValue
 	at, read := found.Revision, 0
 	for i, f := range found.Versions {
-		res, err := x.kv().Range(ctx, &pb.RangeRequest{Key: ask.Key, Revision: at, KeysOnly: read > historyBytes, Serializable: true})
+		res, err := x.kv().Range(
+			ctx,
+			&pb.RangeRequest{Key: ask.Key, Revision: at, KeysOnly: read > historyBytes, Serializable: true},
+		)
 		if is(err, rpctypes.ErrGRPCCompacted) {
 			break
 		} else if err != nil {
@@ -135,7 +138,11 @@ func (c *Console) nameChange(older, newer *mvccpb.KeyValue) (name string, settin
 	case len(older.Value) == len(newer.Value):
 		return "Changed, the same size", false
 	}
-	return fmt.Sprintf("%s → %s bytes", humanize.Comma(int64(len(older.Value))), humanize.Comma(int64(len(newer.Value)))), false
+	return fmt.Sprintf(
+		"%s → %s bytes",
+		humanize.Comma(int64(len(older.Value))),
+		humanize.Comma(int64(len(newer.Value))),
+	), false
 }
 
 // parse decodes valid JSON.

@@ -106,7 +106,17 @@ func TestTreeHasEachReadableKeyOnce(t *testing.T) {
 		c.keys = slices.Compact(c.keys)
 		x := callOn(c)
 		x.readable.Store(&readable{spans: merge(spans)})
-		if got, want := walk(t, x, ""), slices.DeleteFunc(c.keys, func(key string) bool { return !c.may(key) }); !slices.Equal(got, want) {
+		if got, want := walk(
+			t,
+			x,
+			"",
+		), slices.DeleteFunc(
+			c.keys,
+			func(key string) bool { return !c.may(key) },
+		); !slices.Equal(
+			got,
+			want,
+		) {
 			t.Fatalf("seed %d: %d keys, want %d", seed, len(got), len(want))
 		}
 	}
@@ -148,7 +158,8 @@ func FuzzKeyText(f *testing.F) {
 	f.Fuzz(func(t *testing.T, key string) {
 		var back Key
 		text, _ := Key(key).MarshalText()
-		if back.UnmarshalText(text) != nil || string(back) != key || strings.ContainsFunc(string(text), func(r rune) bool { return !strconv.IsPrint(r) }) {
+		if back.UnmarshalText(text) != nil || string(back) != key ||
+			strings.ContainsFunc(string(text), func(r rune) bool { return !strconv.IsPrint(r) }) {
 			t.Errorf("%q is %q, and then %q", key, text, back)
 		}
 	})
@@ -159,7 +170,11 @@ func TestSecretsAreHiddenInEveryFormat(t *testing.T) {
 		kv := &mvccpb.KeyValue{Key: []byte("/registry/secrets/a/b"), Value: []byte(value)}
 		for _, format := range []string{"yaml", "json", "text", "hex"} {
 			for _, asked := range []bool{false, true} {
-				if v, err := show(kv, valueOptions{Format: format, Secret: asked}); err != nil || strings.Contains(v.Text+v.Note, "ZZZZ") != asked {
+				if v, err := show(
+					kv,
+					valueOptions{Format: format, Secret: asked},
+				); err != nil ||
+					strings.Contains(v.Text+v.Note, "ZZZZ") != asked {
 					t.Errorf("%q as %s, asked %v: %q, %v", value, format, asked, v.Text, err)
 				}
 			}
@@ -179,7 +194,12 @@ func TestNamesOfChanges(t *testing.T) {
 		{`{"b":[],"c":{}}`, `{"a":1,"b":[1],"c":[]}`, "a added, 2 more"},
 		{`{"n":9007199254740992}`, `{"n":9007199254740993}`, "n 9007199254740992 → 9007199254740993"},
 	} {
-		if got, _ := new(Console).nameChange(&mvccpb.KeyValue{Value: []byte(c[0])}, &mvccpb.KeyValue{Value: []byte(c[1])}); got != c[2] {
+		if got, _ := new(
+			Console,
+		).nameChange(
+			&mvccpb.KeyValue{Value: []byte(c[0])},
+			&mvccpb.KeyValue{Value: []byte(c[1])},
+		); got != c[2] {
 			t.Errorf("got %s, want %s", got, c[2])
 		}
 	}
@@ -188,10 +208,14 @@ func TestNamesOfChanges(t *testing.T) {
 func TestBatchesAreBounded(t *testing.T) {
 	var b batcher
 	for i := range 1000 {
-		b.add(&pb.WatchResponse{Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: make([]byte, 5000), ModRevision: int64(i)}}}})
+		b.add(
+			&pb.WatchResponse{Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: make([]byte, 5000), ModRevision: int64(i)}}}},
+		)
 	}
 	next, _ := b.take()
-	if last := next.Events[len(next.Events)-1]; next.Count != 1000 || len(next.Events) != batchEvents || last.Revision != 999 || len(last.Key) != maxListedKey {
+	if last := next.Events[len(next.Events)-1]; next.Count != 1000 || len(next.Events) != batchEvents ||
+		last.Revision != 999 ||
+		len(last.Key) != maxListedKey {
 		t.Errorf("%d of %d events, up to %d", len(next.Events), next.Count, last.Revision)
 	}
 }
@@ -199,7 +223,11 @@ func TestBatchesAreBounded(t *testing.T) {
 func TestIndentationIsBounded(t *testing.T) {
 	for _, depth := range []int{1, 60, 9000} {
 		value := strings.Repeat("[", depth) + strings.Repeat("0,", 200_000) + "0" + strings.Repeat("]", depth)
-		if v, err := show(&mvccpb.KeyValue{Value: []byte(value)}, valueOptions{Format: "json"}); err != nil || v.Text != value {
+		if v, err := show(
+			&mvccpb.KeyValue{Value: []byte(value)},
+			valueOptions{Format: "json"},
+		); err != nil ||
+			v.Text != value {
 			t.Errorf("depth %d: %d bytes as %s, %v", depth, len(v.Text), v.Format, err)
 		}
 	}

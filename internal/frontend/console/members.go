@@ -46,7 +46,12 @@ type answerOf[T any] struct {
 }
 
 // askEach asks members at the same time. The answers are sorted by name.
-func askEach[T any](ctx context.Context, x *call, members []*pb.Member, ask func(context.Context, *pb.Member, grpc.ClientConnInterface) (T, error)) []answerOf[T] {
+func askEach[T any](
+	ctx context.Context,
+	x *call,
+	members []*pb.Member,
+	ask func(context.Context, *pb.Member, grpc.ClientConnInterface) (T, error),
+) []answerOf[T] {
 	ctx, cancel := context.WithTimeout(ctx, x.memberTimeout)
 	defer cancel()
 	all := make([]answerOf[T], len(members))
@@ -62,13 +67,25 @@ func askEach[T any](ctx context.Context, x *call, members []*pb.Member, ask func
 		})
 	}
 	calls.Wait()
-	slices.SortFunc(all, func(a, b answerOf[T]) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(
+		all,
+		func(a, b answerOf[T]) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) },
+	)
 	return all
 }
 
 // askOperations calls a method of Operations on all members. It fails if none of them answers.
-func askOperations[T proto.Message](ctx context.Context, x *call, method string, request proto.Message) ([]answerOf[T], error) {
-	m := keelsonv1.File_api_keelson_v1_operations_proto.Services().ByName("Operations").Methods().ByName(protoreflect.Name(method))
+func askOperations[T proto.Message](
+	ctx context.Context,
+	x *call,
+	method string,
+	request proto.Message,
+) ([]answerOf[T], error) {
+	m := keelsonv1.File_api_keelson_v1_operations_proto.Services().ByName(
+		"Operations",
+	).Methods().ByName(
+		protoreflect.Name(method),
+	)
 	if m == nil || !isStatusMethod(method) {
 		return nil, badRequest("Members have no such status.")
 	}
@@ -80,13 +97,18 @@ func askOperations[T proto.Message](ctx context.Context, x *call, method string,
 	if err != nil {
 		return nil, err
 	}
-	all := askEach(ctx, x, list.Members, func(ctx context.Context, _ *pb.Member, conn grpc.ClientConnInterface) (zero T, _ error) {
-		a := response.New().Interface()
-		if err := conn.Invoke(ctx, operationsPath+method, request, a); err != nil {
-			return zero, err
-		}
-		return a.(T), nil
-	})
+	all := askEach(
+		ctx,
+		x,
+		list.Members,
+		func(ctx context.Context, _ *pb.Member, conn grpc.ClientConnInterface) (zero T, _ error) {
+			a := response.New().Interface()
+			if err := conn.Invoke(ctx, operationsPath+method, request, a); err != nil {
+				return zero, err
+			}
+			return a.(T), nil
+		},
+	)
 	for _, a := range all {
 		if a.Error == nil {
 			return all, nil

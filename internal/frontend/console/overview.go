@@ -108,7 +108,10 @@ func (c *Console) overview(ctx context.Context, x *call, _ none) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &overview{Name: cmp.Or(c.cfg.Name, fmt.Sprintf("Cluster %.6s", hexID(list.Header.GetClusterId()))), Now: x.now().UnixMilli()}
+	o := &overview{
+		Name: cmp.Or(c.cfg.Name, fmt.Sprintf("Cluster %.6s", hexID(list.Header.GetClusterId()))),
+		Now:  x.now().UnixMilli(),
+	}
 	for _, a := range askEach(ctx, x, list.Members, x.askMember) {
 		m := a.Answer
 		m.Asked = m.ID == hexID(list.Header.GetMemberId())
@@ -145,12 +148,24 @@ func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientCon
 	}
 	m.Answers, m.errors, m.troubles = true, s.Errors, trailer.Get(config.TroubleTrailer)
 	m.figures = figures{
-		Seen: x.now().UnixMilli(), Version: s.Version, Term: s.RaftTerm, Disk: s.DbSize, InUse: s.DbSizeInUse, Quota: max(s.DbSizeQuota, 0),
-		leader: s.Leader, applied: s.RaftAppliedIndex, revision: s.Header.GetRevision(),
+		Seen:     x.now().UnixMilli(),
+		Version:  s.Version,
+		Term:     s.RaftTerm,
+		Disk:     s.DbSize,
+		InUse:    s.DbSizeInUse,
+		Quota:    max(s.DbSizeQuota, 0),
+		leader:   s.Leader,
+		applied:  s.RaftAppliedIndex,
+		revision: s.Header.GetRevision(),
 	}
 	if version := trailer.Get(config.VersionHeader); len(version) > 0 {
 		// A member without series has no events and no start time.
-		recent, _ := keelsonv1.NewOperationsClient(conn).Series(ctx, &keelsonv1.SeriesRequest{Names: []string{"sync_p99"}, FromUnixMs: x.now().Add(-time.Minute).UnixMilli()})
+		recent, _ := keelsonv1.NewOperationsClient(
+			conn,
+		).Series(
+			ctx,
+			&keelsonv1.SeriesRequest{Names: []string{"sync_p99"}, FromUnixMs: x.now().Add(-time.Minute).UnixMilli()},
+		)
 		m.Keelson, m.Version, m.Started, m.events = true, version[0], recent.GetStartedUnixMs(), recent.GetEvents()
 		for _, s := range recent.GetSeries() {
 			if values := slices.DeleteFunc(s.Values, isNaN); len(values) > 0 {
@@ -187,7 +202,9 @@ func (o *overview) conclude() {
 		}
 		if !m.Answers {
 			m.Since = m.Seen
-			if e := o.lastEvent(func(e *keelsonv1.Event) bool { return e.Kind != keelsonv1.Event_LEADER && hexID(e.MemberId) == m.ID }); e.GetKind() == keelsonv1.Event_DISCONNECTED {
+			if e := o.lastEvent(
+				func(e *keelsonv1.Event) bool { return e.Kind != keelsonv1.Event_LEADER && hexID(e.MemberId) == m.ID },
+			); e.GetKind() == keelsonv1.Event_DISCONNECTED {
 				m.Since = e.UnixMs
 			}
 		}

@@ -93,10 +93,15 @@ func (o *overview) noLeader() []problem {
 		return nil
 	}
 	if !slices.ContainsFunc(o.Members, func(m *member) bool { return m.Answers && m.Seen > 0 }) {
-		return []problem{{
-			Level: lookAtIt, Short: "State not known", Sentence: "No member has told its state.", Context: "etcd may show it only to users with the role root.",
-			Steps: []step{{Title: "Ask the members directly.", Command: o.statusCommand()}},
-		}}
+		return []problem{
+			{
+				Level:    lookAtIt,
+				Short:    "State not known",
+				Sentence: "No member has told its state.",
+				Context:  "etcd may show it only to users with the role root.",
+				Steps:    []step{{Title: "Ask the members directly.", Command: o.statusCommand()}},
+			},
+		}
 	}
 	since := int64(0)
 	if e := o.lastEvent(func(e *keelsonv1.Event) bool { return e.Kind == keelsonv1.Event_LEADER }); e.GetMemberId() == 0 {
@@ -104,9 +109,17 @@ func (o *overview) noLeader() []problem {
 	}
 	voters, silent := o.voters()
 	p := problem{
-		Level: actNow, Short: "No leader", Sentence: "No leader" + o.lasting(since) + ": nothing can be written.",
-		Context: fmt.Sprintf("At least %d of %d members must run and reach each other.", voters/2+1, voters),
-		Steps:   []step{{Title: "Start the missing members.", Text: "Nothing is lost if they come back. This shows which ones answer.", Command: o.statusCommand()}},
+		Level:    actNow,
+		Short:    "No leader",
+		Sentence: "No leader" + o.lasting(since) + ": nothing can be written.",
+		Context:  fmt.Sprintf("At least %d of %d members must run and reach each other.", voters/2+1, voters),
+		Steps: []step{
+			{
+				Title:   "Start the missing members.",
+				Text:    "Nothing is lost if they come back. This shows which ones answer.",
+				Command: o.statusCommand(),
+			},
+		},
 	}
 	if len(silent) > 0 {
 		p.Context = "No answer from " + english.WordSeries(silent, "and") + ". " + p.Context
@@ -131,7 +144,9 @@ func (o *overview) alarm(kind string) (members []uint64, since int64) {
 			}
 		}
 	}
-	if e := o.lastEvent(func(e *keelsonv1.Event) bool { return e.Alarm == kind }); e.GetKind() == keelsonv1.Event_ALARM_RAISED {
+	if e := o.lastEvent(
+		func(e *keelsonv1.Event) bool { return e.Alarm == kind },
+	); e.GetKind() == keelsonv1.Event_ALARM_RAISED {
 		since = e.UnixMs
 	}
 	slices.Sort(members)
@@ -142,13 +157,28 @@ func (o *overview) corrupt() (all []problem) {
 	members, _ := o.alarm("CORRUPT")
 	for _, id := range members {
 		p := problem{
-			Level: actNow, Short: "Data differs", Sentence: "The members hold different data.",
-			Context: "Reads and writes are refused until the alarm is disarmed.",
-			Steps:   []step{{Title: "Compare the members.", Text: "Equal hashes at one revision mean equal data.", Command: "etcdctl endpoint hashkv --cluster -w table"}},
+			Level:    actNow,
+			Short:    "Data differs",
+			Sentence: "The members hold different data.",
+			Context:  "Reads and writes are refused until the alarm is disarmed.",
+			Steps: []step{
+				{
+					Title:   "Compare the members.",
+					Text:    "Equal hashes at one revision mean equal data.",
+					Command: "etcdctl endpoint hashkv --cluster -w table",
+				},
+			},
 		}
 		if m := o.member(id); m != nil && len(o.Members) > 1 {
 			p.Sentence = m.Name + " holds other data than the rest of the cluster."
-			p.Steps = append(p.Steps, step{Title: "Remove " + m.Name + " if it is the one that differs.", Text: "Add it again later, with an empty data directory.", Command: "etcdctl member remove " + m.ID})
+			p.Steps = append(
+				p.Steps,
+				step{
+					Title:   "Remove " + m.Name + " if it is the one that differs.",
+					Text:    "Add it again later, with an empty data directory.",
+					Command: "etcdctl member remove " + m.ID,
+				},
+			)
 		}
 		p.Steps = append(p.Steps, step{"Allow requests again.", "Do this last.", "etcdctl alarm disarm", "disarm"})
 		all = append(all, p)
@@ -157,7 +187,11 @@ func (o *overview) corrupt() (all []problem) {
 }
 
 func (o *overview) full() []problem {
-	defrag := step{Title: "Give the room back to the disk.", Text: "Requests go on meanwhile; no member pauses.", Command: "etcdctl defrag --cluster"}
+	defrag := step{
+		Title:   "Give the room back to the disk.",
+		Text:    "Requests go on meanwhile; no member pauses.",
+		Command: "etcdctl defrag --cluster",
+	}
 	var percent, quota int64
 	for _, m := range o.Members {
 		counted := m.InUse // etcd counts its whole file
@@ -168,12 +202,29 @@ func (o *overview) full() []problem {
 			percent, quota = counted*100/m.Quota, m.Quota
 		}
 	}
-	compact := step{"Remove all old versions, for good.", "Every key stays as it is now. Earlier changes can no longer be undone.", fmt.Sprintf("etcdctl compact %d", o.Revision), "compact"}
-	lasting := step{Title: "Keep it from coming back.", Text: "If history filled it, set --auto-compaction-retention. If live keys did, delete some, or raise --quota-backend-bytes."}
+	compact := step{
+		"Remove all old versions, for good.",
+		"Every key stays as it is now. Earlier changes can no longer be undone.",
+		fmt.Sprintf("etcdctl compact %d", o.Revision),
+		"compact",
+	}
+	lasting := step{
+		Title: "Keep it from coming back.",
+		Text:  "If history filled it, set --auto-compaction-retention. If live keys did, delete some, or raise --quota-backend-bytes.",
+	}
 	if members, since := o.alarm("NOSPACE"); len(members) > 0 {
 		p := problem{
-			Level: actNow, Short: "No writes", Sentence: "Writes are refused: the database is full.", Context: "Reads and deletes still work.", Space: true,
-			Steps: []step{compact, defrag, {"Allow writes again.", "If the database is still full, the alarm comes back.", "etcdctl alarm disarm", "disarm"}, lasting},
+			Level:    actNow,
+			Short:    "No writes",
+			Sentence: "Writes are refused: the database is full.",
+			Context:  "Reads and deletes still work.",
+			Space:    true,
+			Steps: []step{
+				compact,
+				defrag,
+				{"Allow writes again.", "If the database is still full, the alarm comes back.", "etcdctl alarm disarm", "disarm"},
+				lasting,
+			},
 		}
 		if corrupt, _ := o.alarm("CORRUPT"); len(corrupt) > 0 { // the command would disarm that one, too
 			p.Steps = []step{compact, defrag, lasting}
@@ -202,15 +253,29 @@ func (o *overview) missing() (all []problem) {
 			continue
 		}
 		p := problem{Level: lookAtIt, Short: m.Name + " is missing", Sentence: m.Name + " does not answer.", Steps: []step{
-			{Title: "Ask it directly.", Text: "Then read its log on " + m.Address + ". The console got: " + printable(shorten(m.failure, 200)),
-				Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL)},
+			{
+				Title:   "Ask it directly.",
+				Text:    "Then read its log on " + m.Address + ". The console got: " + printable(shorten(m.failure, 200)),
+				Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
+			},
 		}}
 		if o.leader != nil && o.Now-m.Since > time.Minute.Milliseconds() {
-			p.Steps = append(p.Steps, step{Title: "If it is lost for good, remove it.", Text: "Then add a new member.", Command: "etcdctl member remove " + m.ID})
+			p.Steps = append(
+				p.Steps,
+				step{
+					Title:   "If it is lost for good, remove it.",
+					Text:    "Then add a new member.",
+					Command: "etcdctl member remove " + m.ID,
+				},
+			)
 		}
 		if !m.started {
 			p.Sentence = "The member " + m.Name + " was added, but has not started."
-			p.Steps[0] = step{Title: "Start it on " + m.Address + ".", Text: "It needs --initial-cluster-state=existing, and all members in --initial-cluster.", Command: "etcdctl member list"}
+			p.Steps[0] = step{
+				Title:   "Start it on " + m.Address + ".",
+				Text:    "It needs --initial-cluster-state=existing, and all members in --initial-cluster.",
+				Command: "etcdctl member list",
+			}
 		} else if d := o.lasting(m.Since); d != "" {
 			p.Sentence = m.Name + " has not answered" + d + "."
 		}
@@ -243,9 +308,17 @@ func shellWord(text string) string {
 func (o *overview) behind() (all []problem) {
 	for _, m := range o.Members {
 		p := problem{
-			Level: lookAtIt, Short: m.Name + " is behind", Sentence: fmt.Sprintf("%s is %s entries behind the leader.", m.Name, humanize.Comma(int64(m.Behind))),
-			Context: "Its clients wait longer, or read old data.",
-			Steps:   []step{{Title: "See whether it catches up.", Text: "If not, look at the disk and the network of " + m.Address + ".", Command: o.statusCommand()}},
+			Level:    lookAtIt,
+			Short:    m.Name + " is behind",
+			Sentence: fmt.Sprintf("%s is %s entries behind the leader.", m.Name, humanize.Comma(int64(m.Behind))),
+			Context:  "Its clients wait longer, or read old data.",
+			Steps: []step{
+				{
+					Title:   "See whether it catches up.",
+					Text:    "If not, look at the disk and the network of " + m.Address + ".",
+					Command: o.statusCommand(),
+				},
+			},
 		}
 		cutOff := o.leader != nil && m.Seen > 0 && m.leader == 0
 		if cutOff {
@@ -267,16 +340,27 @@ func (o *overview) troubles() (all []problem) {
 			if why != "" {
 				p.Context = strings.ToUpper(why[:1]) + why[1:] + "."
 			}
-			next := step{Title: "Look at the machine " + m.Address + ".", Text: "This shows the requests that had to wait.", Command: "etcdctl slow --endpoints " + shellWord(m.URL)}
+			next := step{
+				Title:   "Look at the machine " + m.Address + ".",
+				Text:    "This shows the requests that had to wait.",
+				Command: "etcdctl slow --endpoints " + shellWord(m.URL),
+			}
 			switch {
 			case strings.Contains(text, "voting members"): // noLeader and behind say it
 				continue
 			case slices.Contains(m.errors, text):
 				p.Level, p.Short, p.Space = actNow, "Disk full", true
-				next = step{Title: "Make room on " + m.Address + ".", Text: "Writes work again as soon as there is some. This shows what the keys take.", Command: "etcdctl du"}
+				next = step{
+					Title:   "Make room on " + m.Address + ".",
+					Text:    "Writes work again as soon as there is some. This shows what the keys take.",
+					Command: "etcdctl du",
+				}
 			case strings.Contains(text, "certificate"):
-				next = step{Title: "Replace the certificate and its key on " + m.Address + ".", Text: "New connections use the new files, without a restart. Then check it.",
-					Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL)}
+				next = step{
+					Title:   "Replace the certificate and its key on " + m.Address + ".",
+					Text:    "New connections use the new files, without a restart. Then check it.",
+					Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
+				}
 			}
 			p.Steps = []step{next}
 			all = append(all, p)
@@ -295,9 +379,19 @@ func (o *overview) elections() []problem {
 	if n <= manyElections {
 		return nil
 	}
-	return []problem{{
-		Level: lookAtIt, Short: "Leader changes", Sentence: fmt.Sprintf("The leader changed %d times in %.0f minutes.", n, manyElectionsFor.Minutes()),
-		Context: "Writes wait during each election.",
-		Steps:   []step{{Title: "Look for a slow disk or network.", Text: "If the members are far apart, raise --election-timeout.", Command: "etcdctl slow"}},
-	}}
+	return []problem{
+		{
+			Level:    lookAtIt,
+			Short:    "Leader changes",
+			Sentence: fmt.Sprintf("The leader changed %d times in %.0f minutes.", n, manyElectionsFor.Minutes()),
+			Context:  "Writes wait during each election.",
+			Steps: []step{
+				{
+					Title:   "Look for a slow disk or network.",
+					Text:    "If the members are far apart, raise --election-timeout.",
+					Command: "etcdctl slow",
+				},
+			},
+		},
+	}
 }

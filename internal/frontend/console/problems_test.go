@@ -71,20 +71,38 @@ func TestChecks(t *testing.T) {
 		{Name: "m2", Answer: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{}}}},
 		{Name: "m3"},
 	})
-	a.encryption([]answerOf[*keelsonv1.EncryptionStatusResponse]{{Name: "m1", Answer: &keelsonv1.EncryptionStatusResponse{SourceError: "no socket"}}})
+	a.encryption(
+		[]answerOf[*keelsonv1.EncryptionStatusResponse]{
+			{Name: "m1", Answer: &keelsonv1.EncryptionStatusResponse{SourceError: "no socket"}},
+		},
+	)
 	a.backups(&keelsonv1.BackupStatusResponse{BaseUnixMs: 1, Error: "denied"})
-	want := []string{"Files of m2 are damaged.", "m1 cannot get its encryption key, and could not start again.", "Backups cannot be written."}
-	if len(a.Passed) > 0 || !slices.EqualFunc(a.Problems, want, func(p problem, sentence string) bool { return p.Sentence == sentence }) {
+	want := []string{
+		"Files of m2 are damaged.",
+		"m1 cannot get its encryption key, and could not start again.",
+		"Backups cannot be written.",
+	}
+	if len(a.Passed) > 0 ||
+		!slices.EqualFunc(a.Problems, want, func(p problem, sentence string) bool { return p.Sentence == sentence }) {
 		t.Errorf("%+v", a)
 	}
 }
 
 func TestSeriesOfMembersAreCombined(t *testing.T) {
 	of := func(from int64, values ...float32) *keelsonv1.SeriesResponse {
-		return &keelsonv1.SeriesResponse{FromUnixMs: from, Series: []*keelsonv1.TimeSeries{{Name: "puts", Values: values}, {Name: "sync_p99", Values: values}}}
+		return &keelsonv1.SeriesResponse{
+			FromUnixMs: from,
+			Series:     []*keelsonv1.TimeSeries{{Name: "puts", Values: values}, {Name: "sync_p99", Values: values}},
+		}
 	}
 	got, err := json.Marshal(combine([]answerOf[*keelsonv1.SeriesResponse]{
-		{ID: "ahead", Answer: of(0, 1, 1, 1, 1, 1)}, {ID: "new", Answer: of(15, 2)}, {ID: "down", Answer: of(0, 4, 4), Error: errChanged}, {ID: "etcd", Error: errChanged},
+		{
+			ID:     "ahead",
+			Answer: of(0, 1, 1, 1, 1, 1),
+		},
+		{ID: "new", Answer: of(15, 2)},
+		{ID: "down", Answer: of(0, 4, 4), Error: errChanged},
+		{ID: "etcd", Error: errChanged},
 	}, 5, 15))
 	want := `{"from":5,"step":5,"length":3,"series":{"puts":[5,1,3],"sync_p99":[4,1,2]},"sync":{"ahead":[1,1,1],"down":[4,null,null],"new":[null,null,2]}}`
 	if string(got) != want {

@@ -37,7 +37,13 @@ func NewRemote(ctx context.Context, client *clientv3.Client) (*Remote, error) {
 		return nil, err
 	}
 	endpoints := client.Endpoints()
-	r := &Remote{client: client, cluster: list.Header.ClusterId, current: endpoints[0], given: map[uint64]string{}, conns: map[string]*grpc.ClientConn{}}
+	r := &Remote{
+		client:  client,
+		cluster: list.Header.ClusterId,
+		current: endpoints[0],
+		given:   map[uint64]string{},
+		conns:   map[string]*grpc.ClientConn{},
+	}
 	for _, endpoint := range slices.Backward(endpoints) {
 		if a, err := r.list(ctx, endpoint); err == nil {
 			r.given[a.Header.MemberId], r.current = endpoint, endpoint
@@ -130,7 +136,12 @@ func (r *Remote) Invoke(ctx context.Context, method string, request, response an
 }
 
 // NewStream implements grpc.ClientConnInterface.
-func (r *Remote) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+func (r *Remote) NewStream(
+	ctx context.Context,
+	d *grpc.StreamDesc,
+	method string,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	return r.currentConn().NewStream(ctx, d, method, options...)
 }
 
@@ -156,18 +167,35 @@ func (c endpointConn) open() (*grpc.ClientConn, error) {
 	return conn, err
 }
 
-func (c endpointConn) Invoke(ctx context.Context, method string, request, response any, options ...grpc.CallOption) error {
+func (c endpointConn) Invoke(
+	ctx context.Context,
+	method string,
+	request, response any,
+	options ...grpc.CallOption,
+) error {
 	conn, err := c.open()
 	if err != nil {
 		return err
 	}
-	if err = conn.Invoke(ctx, method, request, response, append(options, grpc.MaxCallRecvMsgSize(math.MaxInt32))...); status.Code(err) == codes.Unavailable {
+	if err = conn.Invoke(
+		ctx,
+		method,
+		request,
+		response,
+		append(options, grpc.MaxCallRecvMsgSize(math.MaxInt32))...); status.Code(
+		err,
+	) == codes.Unavailable {
 		conn.ResetConnectBackoff() // else a member that is back is missing for up to two more minutes
 	}
 	return err
 }
 
-func (c endpointConn) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c endpointConn) NewStream(
+	ctx context.Context,
+	d *grpc.StreamDesc,
+	method string,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	conn, err := c.open()
 	if err != nil {
 		return nil, err

@@ -58,7 +58,10 @@ const readableKept = 30 * time.Second
 
 // readableParts returns the parts of a span that the user may read, in order.
 func (x *call) readableParts(ctx context.Context, whole span) ([]span, error) {
-	_, err := x.kv().Range(ctx, &pb.RangeRequest{Key: []byte(whole.from), RangeEnd: whole.end(), CountOnly: true, Serializable: true})
+	_, err := x.kv().Range(
+		ctx,
+		&pb.RangeRequest{Key: []byte(whole.from), RangeEnd: whole.end(), CountOnly: true, Serializable: true},
+	)
 	if !isDenied(err) || x.User == "" {
 		return []span{whole}, nil
 	}
@@ -119,7 +122,10 @@ func (x *call) count(ctx context.Context, parts []span, within span) (n int64, e
 		if s.isEmpty() {
 			continue
 		}
-		a, err := x.kv().Range(ctx, &pb.RangeRequest{Key: []byte(s.from), RangeEnd: s.end(), CountOnly: true, Serializable: true})
+		a, err := x.kv().Range(
+			ctx,
+			&pb.RangeRequest{Key: []byte(s.from), RangeEnd: s.end(), CountOnly: true, Serializable: true},
+		)
 		if err != nil {
 			return 0, err
 		}

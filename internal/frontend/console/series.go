@@ -45,7 +45,12 @@ func (c *Console) series(ctx context.Context, x *call, q struct{ Day bool }) (an
 	if q.Day {
 		step, length = time.Minute, 24*time.Hour
 	}
-	all, err := askOperations[*keelsonv1.SeriesResponse](ctx, x, "Series", &keelsonv1.SeriesRequest{StepMs: step.Milliseconds()})
+	all, err := askOperations[*keelsonv1.SeriesResponse](
+		ctx,
+		x,
+		"Series",
+		&keelsonv1.SeriesRequest{StepMs: step.Milliseconds()},
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -95,7 +100,8 @@ func (p *plots) add(to values, s *keelsonv1.TimeSeries, from int64) values {
 	if to == nil {
 		to = slices.Repeat(values{float32(math.NaN())}, int(p.Length))
 	}
-	highest := strings.HasSuffix(s.Name, "_p50") || strings.HasSuffix(s.Name, "_p99") || slices.Contains([]string{"disk_bytes", "in_use_bytes", "keys"}, s.Name)
+	highest := strings.HasSuffix(s.Name, "_p50") || strings.HasSuffix(s.Name, "_p99") ||
+		slices.Contains([]string{"disk_bytes", "in_use_bytes", "keys"}, s.Name)
 	for i, v := range s.Values {
 		switch at := (from-p.From)/p.Step + int64(i); {
 		case at < 0 || at >= p.Length || isNaN(v):

@@ -17,7 +17,12 @@ import (
 // cookieFor returns the session's cookie without a value. Without TLS the name has the port, so that
 // two consoles on one machine do not replace each other's cookie.
 func cookieFor(r *http.Request) *http.Cookie {
-	c := &http.Cookie{Name: "keelson-" + (&url.URL{Host: r.Host}).Port(), Path: "/", HttpOnly: true, SameSite: http.SameSiteStrictMode}
+	c := &http.Cookie{
+		Name:     "keelson-" + (&url.URL{Host: r.Host}).Port(),
+		Path:     "/",
+		HttpOnly: true,
+		SameSite: http.SameSiteStrictMode,
+	}
 	if r.TLS != nil {
 		c.Name, c.Secure = "__Host-keelson", true
 	}
@@ -95,7 +100,11 @@ func (c *Console) checkPassword(ctx context.Context, r *http.Request, q loginReq
 		c.failures.remove(address)
 		return l, nil
 	case codes.DeadlineExceeded, codes.Unavailable:
-		return nil, &apiError{http.StatusServiceUnavailable, "unavailable", "The password could not be checked: signing in needs a cluster with a leader."}
+		return nil, &apiError{
+			http.StatusServiceUnavailable,
+			"unavailable",
+			"The password could not be checked: signing in needs a cluster with a leader.",
+		}
 	}
 	return nil, signInError("The name or the password is wrong.")
 }

@@ -85,7 +85,19 @@ func load(ctx context.Context, x *call, _ none) (any, error) {
 	}
 	sum := report.Sum(answers)
 	a.Seconds, a.Total, a.Notes = sum.Seconds, sum.Total, report.Notes(sum)
-	a.Clients, a.Groups, a.Keys = workRows(sum, sum.Clients, report.ClientNote), workRows(sum, sum.Groups, report.GroupNote), workRows(sum, sum.Keys, report.KeyNote)
+	a.Clients, a.Groups, a.Keys = workRows(
+		sum,
+		sum.Clients,
+		report.ClientNote,
+	), workRows(
+		sum,
+		sum.Groups,
+		report.GroupNote,
+	), workRows(
+		sum,
+		sum.Keys,
+		report.KeyNote,
+	)
 	for _, m := range slows {
 		for _, s := range m.Answer.GetRequests() {
 			a.Slow = append(a.Slow, slowRow{s, report.Call{SlowCall: s}.SpentOn()})
@@ -95,7 +107,11 @@ func load(ctx context.Context, x *call, _ none) (any, error) {
 	return a, nil
 }
 
-func workRows(sum *keelsonv1.TopResponse, all []*keelsonv1.Work, hint func(*keelsonv1.TopResponse, *keelsonv1.Work) string) []workRow {
+func workRows(
+	sum *keelsonv1.TopResponse,
+	all []*keelsonv1.Work,
+	hint func(*keelsonv1.TopResponse, *keelsonv1.Work) string,
+) []workRow {
 	rows := make([]workRow, min(len(all), listedRows))
 	for i := range rows {
 		rows[i] = workRow{all[i], hint(sum, all[i])}

@@ -134,7 +134,10 @@ func (s *seeker) seek(ctx context.Context, from string) ([]byte, error) {
 			return nil, nil
 		}
 		if rest := s.parts[0].intersect(span{from: from}); !rest.isEmpty() {
-			a, err := s.x.kv().Range(ctx, &pb.RangeRequest{Key: []byte(rest.from), RangeEnd: rest.end(), Limit: seekKeys, KeysOnly: true, Serializable: true})
+			a, err := s.x.kv().Range(
+				ctx,
+				&pb.RangeRequest{Key: []byte(rest.from), RangeEnd: rest.end(), Limit: seekKeys, KeysOnly: true, Serializable: true},
+			)
 			if err != nil {
 				return nil, err
 			}

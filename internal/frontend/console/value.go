@@ -174,7 +174,10 @@ type keyAnswer struct {
 }
 
 func (c *Console) readKey(ctx context.Context, x *call, q keyRequest) (any, error) {
-	res, err := x.kv().Range(ctx, &pb.RangeRequest{Key: []byte(q.Key), Revision: q.At, KeysOnly: q.NoValue, Serializable: true})
+	res, err := x.kv().Range(
+		ctx,
+		&pb.RangeRequest{Key: []byte(q.Key), Revision: q.At, KeysOnly: q.NoValue, Serializable: true},
+	)
 	if err != nil || len(res.Kvs) == 0 {
 		return keyAnswer{}, err
 	}

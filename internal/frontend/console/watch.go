@@ -62,7 +62,9 @@ func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, erro
 	receiving.Go(func() { cancel(receive()) })
 	for _, s := range parts {
 		create := &pb.WatchCreateRequest{Key: []byte(s.from), RangeEnd: s.end(), Fragment: true}
-		_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // receive gets the error
+		_ = stream.Send(
+			&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}},
+		) // receive gets the error
 	}
 	t := c.cfg.Clock.NewTicker(batchInterval)
 	defer t.Stop()

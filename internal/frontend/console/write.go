@@ -76,8 +76,14 @@ func previewDelete(ctx context.Context, x *call, q deleteRequest) (any, error) {
 // deleteKeys deletes the keys of a preview, unless one was added or changed since.
 func deleteKeys(ctx context.Context, x *call, q deleteRequest) (any, error) {
 	key, end := q.keys()
-	return x.change(ctx, &pb.Compare{Key: key, RangeEnd: end, Result: pb.Compare_LESS}, q.Revision+1,
-		&pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end}}})
+	return x.change(
+		ctx,
+		&pb.Compare{Key: key, RangeEnd: end, Result: pb.Compare_LESS},
+		q.Revision+1,
+		&pb.RequestOp{
+			Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key, RangeEnd: end}},
+		},
+	)
 }
 
 func compact(ctx context.Context, x *call, q struct{ Revision int64 }) (any, error) {
@@ -93,7 +99,10 @@ func disarm(ctx context.Context, x *call, _ none) (any, error) {
 		return nil, err
 	}
 	for _, a := range raised.Alarms {
-		if _, err := maintenance.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}); err != nil {
+		if _, err := maintenance.Alarm(
+			ctx,
+			&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm},
+		); err != nil {
 			return nil, err
 		}
 	}

@@ -73,7 +73,8 @@ func (c *conn) addHeaderBytesLocked(more int) {
 // headerBytesFullLocked reports that no further header list may be held.
 func (c *conn) headerBytesFullLocked() bool {
 	l, n := &c.srv.cfg.Limits, c.mu.streams.headerBytes
-	return n >= l.MaxOpenHeaderBytes || n >= littleHeaderBytes && c.srv.budget.headerBytes.Load() >= int64(l.TotalOpenHeaderBytes)
+	return n >= l.MaxOpenHeaderBytes ||
+		n >= littleHeaderBytes && c.srv.budget.headerBytes.Load() >= int64(l.TotalOpenHeaderBytes)
 }
 
 // addInflightLocked counts bytes of requests that have no response yet.

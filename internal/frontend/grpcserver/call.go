@@ -193,7 +193,10 @@ func statusOf(err error) *status.Status {
 // message implements messageReceiver.
 func (c *Call) message(b []byte) *status.Status {
 	if c.hasMsg {
-		return status.New(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
+		return status.New(
+			codes.Internal,
+			"cardinality violation: received multiple request messages for non-client-streaming RPC",
+		)
 	}
 	c.msg, c.hasMsg = b, true
 	return nil

@@ -119,7 +119,12 @@ func TestMetadata(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := fmt.Sprintf("%q %q %q", head["head"], head["head-bin"], tail["tail-bin"]); got != `["a,b"] ["\x00\xff"] ["\x00\x01\xfe"]` {
+	if got := fmt.Sprintf(
+		"%q %q %q",
+		head["head"],
+		head["head-bin"],
+		tail["tail-bin"],
+	); got != `["a,b"] ["\x00\xff"] ["\x00\x01\xfe"]` {
 		t.Fatal(got)
 	}
 }

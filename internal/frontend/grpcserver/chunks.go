@@ -49,7 +49,8 @@ func (q *chunkQueue) take() []*chunk {
 // tryGrantLocked grants window if no other stream is before this one.
 func (c *conn) tryGrantLocked(s *stream, want int) bool {
 	o := &c.mu.out
-	if s.state.closed || s.send.bytes > 0 || o.send.available(s) <= 0 || o.chunks.ready.first != nil || o.chunks.granted >= maxGranted {
+	if s.state.closed || s.send.bytes > 0 || o.send.available(s) <= 0 || o.chunks.ready.first != nil ||
+		o.chunks.granted >= maxGranted {
 		return false
 	}
 	c.grantLocked(s, want)

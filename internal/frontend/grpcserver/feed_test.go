@@ -32,7 +32,14 @@ type feedConn struct {
 // newFeed prepares the frames. From the second call on, all header fields are indexed, as with
 // grpc-go's client.
 func newFeed(path string, request []byte, calls, perRead int) *feedConn {
-	f := &feedConn{perRead: perRead, calls: calls, ahead: 4 * perRead, id: 1, written: make(chan int, 1024), closed: make(chan struct{})}
+	f := &feedConn{
+		perRead: perRead,
+		calls:   calls,
+		ahead:   4 * perRead,
+		id:      1,
+		written: make(chan int, 1024),
+		closed:  make(chan struct{}),
+	}
 	var block bytes.Buffer
 	enc := hpack.NewEncoder(&block)
 	frames := func() []byte {
@@ -48,7 +55,9 @@ func newFeed(path string, request []byte, calls, perRead int) *feedConn {
 		putPrefix(prefix[:], 0, len(request))
 		return append(append(out, prefix[:]...), request...)
 	}
-	f.pending = append(appendSettings([]byte(http2.ClientPreface), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 30}), appendWindowUpdate(nil, 0, 1<<30)...)
+	f.pending = append(
+		appendSettings([]byte(http2.ClientPreface), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 30}),
+		appendWindowUpdate(nil, 0, 1<<30)...)
 	f.first = frames()
 	f.call = frames()
 	return f

@@ -63,8 +63,16 @@ func FuzzConnection(f *testing.F) {
 		s.handlers.Wait()
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		left := fmt.Sprint(len(c.mu.streams.open), c.mu.recv.buffered, c.mu.out.send.queued, c.mu.calls.inflight, c.mu.recv.admitted, c.mu.out.send.ready.first,
-			s.budget.buffered.Load(), s.budget.queued.Load())
+		left := fmt.Sprint(
+			len(c.mu.streams.open),
+			c.mu.recv.buffered,
+			c.mu.out.send.queued,
+			c.mu.calls.inflight,
+			c.mu.recv.admitted,
+			c.mu.out.send.ready.first,
+			s.budget.buffered.Load(),
+			s.budget.queued.Load(),
+		)
 		if left != "0 0 0 0 0 <nil> 0 0" {
 			t.Fatal("left behind: ", left)
 		}

@@ -54,7 +54,12 @@ func (c *conn) headersFrame(h frameHeader, payload []byte) error {
 		return c.headerBlockComplete(h.stream, endStream, selfDependent, payload)
 	}
 	b := &c.reader.headers.block
-	*b = headerBlock{stream: h.stream, endStream: endStream, selfDependent: selfDependent, bytes: append(b.bytes[:0], payload...)}
+	*b = headerBlock{
+		stream:        h.stream,
+		endStream:     endStream,
+		selfDependent: selfDependent,
+		bytes:         append(b.bytes[:0], payload...),
+	}
 	return c.checkBlockSize()
 }
 

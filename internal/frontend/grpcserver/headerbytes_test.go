@@ -32,7 +32,12 @@ func TestHeaderBytesOfOpenStreams(t *testing.T) {
 	refused := client.until("headers")
 	wantIn(t, refused, "grpc-status=8 grpc-message=too many open streams with headers of their own")
 	var id uint32
-	if _, err := fmt.Sscanf(refused[strings.LastIndexByte(refused, '\n')+1:], "headers %d", &id); err != nil || int(id-first)/2 < 15 {
+	if _, err := fmt.Sscanf(
+		refused[strings.LastIndexByte(refused, '\n')+1:],
+		"headers %d",
+		&id,
+	); err != nil ||
+		int(id-first)/2 < 15 {
 		t.Fatalf("stream %d is refused, the first was %d", id, first)
 	}
 	for id := first; id < first+10; id += 2 {

@@ -79,7 +79,8 @@ func TestHTTP(t *testing.T) {
 	l := listen(t, serverOf(t, Config{HTTP: testPages()}))
 	c := httpClient(l)
 	resp, body := ask(t, c, "GET", "http://there/health?q=x", nil)
-	if body != "GET HTTP/2.0 there tls=false q=x" || resp.ContentLength != int64(len(body)) || resp.Header.Get("Content-Type") != "text/plain; charset=utf-8" {
+	if body != "GET HTTP/2.0 there tls=false q=x" || resp.ContentLength != int64(len(body)) ||
+		resp.Header.Get("Content-Type") != "text/plain; charset=utf-8" {
 		t.Fatal(resp, body)
 	}
 	large := strings.Repeat("0123456789", 300000)
@@ -90,7 +91,14 @@ func TestHTTP(t *testing.T) {
 	if resp, _ := ask(t, c, "GET", "http://there/nothing", nil); resp.StatusCode != http.StatusNotFound {
 		t.Fatal(resp)
 	}
-	if resp, body := ask(t, c, "HEAD", "http://there/health", nil); resp.StatusCode != 200 || body != "" || resp.ContentLength <= 0 {
+	if resp, body := ask(
+		t,
+		c,
+		"HEAD",
+		"http://there/health",
+		nil,
+	); resp.StatusCode != 200 || body != "" ||
+		resp.ContentLength <= 0 {
 		t.Fatal(resp, body)
 	}
 	if _, err := c.Get("http://there/panic"); err == nil {

@@ -69,7 +69,12 @@ func (h *httpCall) stopCounting() {
 func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 	req, err := c.request(h, endStream)
 	if err != nil {
-		return c.respondHeadersOnly(id, "", &refusal{http.StatusBadRequest, status.New(codes.Internal, err.Error())}, endStream)
+		return c.respondHeadersOnly(
+			id,
+			"",
+			&refusal{http.StatusBadRequest, status.New(codes.Internal, err.Error())},
+			endStream,
+		)
 	}
 	call := &httpCall{expectsContinue: strings.EqualFold(req.Header.Get("Expect"), "100-continue")}
 	call.response.http = true

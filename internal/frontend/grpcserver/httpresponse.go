@@ -172,7 +172,8 @@ func (w *responseWriter) finish() {
 // block encodes the response headers. It adds Content-Length and Date, as net/http does.
 func (w *responseWriter) block(last bool) []byte {
 	h := w.header
-	if last && h.Get("Content-Length") == "" && len(w.trailerNames()) == 0 && (w.length > 0 || !w.headRequest) && bodyAllowed(w.status) {
+	if last && h.Get("Content-Length") == "" && len(w.trailerNames()) == 0 && (w.length > 0 || !w.headRequest) &&
+		bodyAllowed(w.status) {
 		h.Set("Content-Length", strconv.Itoa(w.length))
 	}
 	if _, set := h["Date"]; !set {

@@ -151,7 +151,11 @@ func (s *stream) decompress(b []byte) (*[]byte, *status.Status) {
 		out.add(chunk[:n])
 		if out.len() > limit {
 			out.free()
-			return nil, status.Newf(codes.ResourceExhausted, "grpc: received message after decompression larger than max %d", limit)
+			return nil, status.Newf(
+				codes.ResourceExhausted,
+				"grpc: received message after decompression larger than max %d",
+				limit,
+			)
 		}
 		if err == io.EOF {
 			return out.buf, nil

@@ -33,11 +33,21 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	case headersFull && http:
 		return c.refuseStream(id, http2.ErrCodeEnhanceYourCalm)
 	case headersFull:
-		return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.New(codes.ResourceExhausted, "too many open streams with headers of their own")}, endStream)
+		return c.respondHeadersOnly(
+			id,
+			h.subtype,
+			&refusal{200, status.New(codes.ResourceExhausted, "too many open streams with headers of their own")},
+			endStream,
+		)
 	case http:
 		return c.openHTTP(id, h, endStream)
 	case h.hasTimeout && h.timeout <= 0:
-		return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.New(codes.DeadlineExceeded, context.DeadlineExceeded.Error())}, endStream)
+		return c.respondHeadersOnly(
+			id,
+			h.subtype,
+			&refusal{200, status.New(codes.DeadlineExceeded, context.DeadlineExceeded.Error())},
+			endStream,
+		)
 	case h.target == nil:
 		return c.respondHeadersOnly(id, h.subtype, &refusal{200, c.srv.methods.unknown(h.path)}, endStream)
 	}

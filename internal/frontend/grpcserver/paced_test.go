@@ -62,7 +62,11 @@ func TestWaitForTurnIsNoStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		want := pattern(2 * restBytes)
 		clk := fakeclock.New(epoch())
-		src := pacedSource{newTestSource(bytes.NewReader(want)), sync.OnceFunc(func() { clk.Advance(time.Duration(2 * stalledAfter)) }), func() {}}
+		src := pacedSource{
+			newTestSource(bytes.NewReader(want)),
+			sync.OnceFunc(func() { clk.Advance(time.Duration(2 * stalledAfter)) }),
+			func() {},
+		}
 		c := raw(t, listen(t, fromOn(t, still(clk), len(want), src)))
 		id := c.call("/test.Inline/From", "")
 		wantIn(t, c.until("data"), "data")

@@ -97,7 +97,11 @@ func (c *rawClient) open(end bool, path string, changes ...string) uint32 {
 	c.t.Helper()
 	id := c.next
 	c.next += 2
-	c.must(c.fr.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: c.block(path, changes...), EndStream: end, EndHeaders: true}))
+	c.must(
+		c.fr.WriteHeaders(
+			http2.HeadersFrameParam{StreamID: id, BlockFragment: c.block(path, changes...), EndStream: end, EndHeaders: true},
+		),
+	)
 	return id
 }
 

@@ -25,7 +25,12 @@ import (
 // still returns a Config with clk and without keepalive pings.
 func still(clk *fakeclock.Clock) Config {
 	const never = 100_000 * time.Hour
-	return Config{Clock: clk, KeepAliveInterval: never, KeepAliveTimeout: never, UnderPressure: func() bool { return true }}
+	return Config{
+		Clock:             clk,
+		KeepAliveInterval: never,
+		KeepAliveTimeout:  never,
+		UnderPressure:     func() bool { return true },
+	}
 }
 
 // fromOn is fromServer with a Config and one source.
@@ -188,7 +193,11 @@ func (g *gated) Read(b []byte) (int, error) {
 // window again.
 func TestReplyFromWindowTakenAway(t *testing.T) {
 	want := pattern(3 * chunkBytes)
-	src := &gated{testSource: newTestSource(bytes.NewReader(want)), started: make(chan struct{}), gate: make(chan struct{})}
+	src := &gated{
+		testSource: newTestSource(bytes.NewReader(want)),
+		started:    make(chan struct{}),
+		gate:       make(chan struct{}),
+	}
 	l := listen(t, fromOn(t, still(fakeclock.New(epoch())), len(want), src))
 	c := raw(t, l, http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20})
 	c.must(c.fr.WriteWindowUpdate(0, 4<<20))
@@ -277,7 +286,13 @@ func TestReplyFromManyAtOnce(t *testing.T) {
 			for n := range 20 {
 				text := fmt.Sprint(i, n)
 				out := new(bytesValue)
-				if err := cc.Invoke(testContext(t), "/test.Inline/Unary", value(text), out); err != nil || string(out.Value) != text {
+				if err := cc.Invoke(
+					testContext(t),
+					"/test.Inline/Unary",
+					value(text),
+					out,
+				); err != nil ||
+					string(out.Value) != text {
 					t.Errorf("%q: %q, %v", text, out.Value, err)
 				}
 			}
@@ -318,7 +333,10 @@ func madeStream(_ any, ss grpc.ServerStream) error {
 func TestSendFrom(t *testing.T) {
 	s := serverOf(t, Config{})
 	desc := grpc.StreamDesc{StreamName: "Stream", Handler: madeStream, ServerStreams: true}
-	s.RegisterService(&grpc.ServiceDesc{ServiceName: "test.Made", HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}}, nil)
+	s.RegisterService(
+		&grpc.ServiceDesc{ServiceName: "test.Made", HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{desc}},
+		nil,
+	)
 	cc := dial(t, listen(t, s), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(64<<20)))
 	for _, options := range [][]grpc.CallOption{nil, {grpc.UseCompressor(gzip.Name)}} {
 		for name, c := range map[string]struct {

@@ -69,7 +69,14 @@ func TestInitialWindowChanges(t *testing.T) {
 				var from uint32
 				var end bool
 				var more int
-				if k, _ := fmt.Sscanf(line[strings.LastIndexByte(line, '\n')+1:], "data %d end=%t %d bytes", &from, &end, &more); k < 3 || got[id] > n {
+				if k, _ := fmt.Sscanf(
+					line[strings.LastIndexByte(line, '\n')+1:],
+					"data %d end=%t %d bytes",
+					&from,
+					&end,
+					&more,
+				); k < 3 ||
+					got[id] > n {
 					t.Fatalf("stream %d has sent %d bytes, want %d; last:\n%s", id, got[id], n, line)
 				}
 				got[from] += more

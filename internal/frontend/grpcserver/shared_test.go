@@ -40,7 +40,14 @@ var noWindow = http2.Setting{ID: http2.SettingInitialWindowSize}
 func TestSharedKeepsOrder(t *testing.T) {
 	for _, options := range [][]grpc.CallOption{nil, {grpc.UseCompressor(grpcgzip.Name)}} {
 		s, opened := heldStreams(t, Limits{MaxQueuedBytes: 1 << 20})
-		client, err := dial(t, listen(t, s)).NewStream(testContext(t), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/test.Inline/Held", options...)
+		client, err := dial(
+			t,
+			listen(t, s),
+		).NewStream(
+			testContext(t),
+			&grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
+			"/test.Inline/Held",
+			options...)
 		if err != nil {
 			t.Fatal(err)
 		}

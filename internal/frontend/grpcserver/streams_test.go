@@ -19,7 +19,13 @@ import (
 
 var bidi = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 
-func open(t *testing.T, cc *grpc.ClientConn, ctx context.Context, method string, opts ...grpc.CallOption) grpc.ClientStream {
+func open(
+	t *testing.T,
+	cc *grpc.ClientConn,
+	ctx context.Context,
+	method string,
+	opts ...grpc.CallOption,
+) grpc.ClientStream {
 	t.Helper()
 	cs, err := cc.NewStream(ctx, bidi, method, opts...)
 	if err != nil {

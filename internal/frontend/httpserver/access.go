@@ -35,7 +35,11 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if a.ignoresNames != nil && forGateway(r.URL.Path) && hasName(r) && a.ignoresNames() {
-		http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
+		http.Error(
+			w,
+			"CommonName of client sending a request against gateway will be ignored and not used as expected",
+			http.StatusBadRequest,
+		)
 		return
 	}
 	if allowed(a.origins, "*") {

@@ -126,7 +126,10 @@ func TestBothProtocolsOnOnePort(t *testing.T) {
 	}
 	// h2c by upgrade is not offered: the answer is HTTP/1.1.
 	up := dial(t, f)
-	fmt.Fprint(up, "GET /u HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n")
+	fmt.Fprint(
+		up,
+		"GET /u HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n",
+	)
 	if line, err := bufio.NewReader(up).ReadString('\n'); err != nil || line != "HTTP/1.1 200 OK\r\n" {
 		t.Errorf("%q %v", line, err)
 	}
@@ -353,7 +356,13 @@ func TestUnixSocket(t *testing.T) {
 	if err := os.WriteFile(file, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Listen(t.Context(), "unix", file, ListenOptions{FS: vfs.OS{}}); err == nil || !strings.Contains(err.Error(), "is no socket") {
+	if _, err := Listen(
+		t.Context(),
+		"unix",
+		file,
+		ListenOptions{FS: vfs.OS{}},
+	); err == nil ||
+		!strings.Contains(err.Error(), "is no socket") {
 		t.Errorf("where a file is: %v", err)
 	}
 	if _, err := os.Stat(file); err != nil {
@@ -367,7 +376,13 @@ func TestAddressInUse(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	if _, err := Listen(t.Context(), "tcp", l.Addr().String(), ListenOptions{}); err == nil || !strings.Contains(err.Error(), "bind: address already in use") {
+	if _, err := Listen(
+		t.Context(),
+		"tcp",
+		l.Addr().String(),
+		ListenOptions{},
+	); err == nil ||
+		!strings.Contains(err.Error(), "bind: address already in use") {
 		t.Errorf("%v", err)
 	}
 }

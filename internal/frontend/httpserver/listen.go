@@ -43,7 +43,11 @@ func removeSocket(files vfs.FS, address string) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err == nil && st.Mode.Type() != fs.ModeSocket:
-		return fmt.Errorf("cannot listen on unix socket %s: the file there is no socket (mode %s); remove it or choose another path", address, st.Mode)
+		return fmt.Errorf(
+			"cannot listen on unix socket %s: the file there is no socket (mode %s); remove it or choose another path",
+			address,
+			st.Mode,
+		)
 	case err == nil:
 		err = files.Remove(address)
 	}

@@ -108,7 +108,8 @@ func TestHealth(t *testing.T) {
 		if ct := w.Header().Get("Content-Type"); ct != "text/plain; charset=utf-8" {
 			t.Errorf("%s: %s", row.name, ct)
 		}
-		if want := map[bool]string{true: "+health", false: "-health"}[row.code == 200]; len(results.lines) != 1 || results.lines[0] != want {
+		if want := map[bool]string{true: "+health", false: "-health"}[row.code == 200]; len(results.lines) != 1 ||
+			results.lines[0] != want {
 			t.Errorf("%s: counted %v", row.name, results.lines)
 		}
 	}
@@ -119,7 +120,8 @@ func TestHealthLogs(t *testing.T) {
 	c, _, logs := testConfig(m)
 	h := NewClientHandler(c)
 	get(h, "GET", "/health")
-	if logs.FilterMessage("serving /health false; no leader").Len() != 1 || logs.FilterMessage("/health error").Len() != 1 {
+	if logs.FilterMessage("serving /health false; no leader").Len() != 1 ||
+		logs.FilterMessage("/health error").Len() != 1 {
 		t.Errorf("%v", logs.All())
 	}
 	m.noLeader = false
@@ -163,7 +165,12 @@ func TestProbes(t *testing.T) {
 			if w.Code != row.code || w.Body.String() != row.body {
 				t.Errorf("%s: %d %q, want %d %q", row.target, w.Code, w.Body, row.code, row.body)
 			}
-			if ct, ns := w.Header().Get("Content-Type"), w.Header().Get("X-Content-Type-Options"); ct != "text/plain; charset=utf-8" || ns != "nosniff" {
+			if ct, ns := w.Header().Get(
+				"Content-Type",
+			), w.Header().Get(
+				"X-Content-Type-Options",
+			); ct != "text/plain; charset=utf-8" ||
+				ns != "nosniff" {
 				t.Errorf("%s: %s %s", row.target, ct, ns)
 			}
 		}
@@ -201,16 +208,26 @@ func TestOtherPages(t *testing.T) {
 	c, _, _ := testConfig(m)
 	h := NewClientHandler(c)
 	w := get(h, "GET", "/version")
-	if w.Body.String() != `{"etcdserver":"3.7.1","etcdcluster":"not_decided","storage":"unknown"}` || w.Header().Get("Content-Type") != "application/json" {
+	if w.Body.String() != `{"etcdserver":"3.7.1","etcdcluster":"not_decided","storage":"unknown"}` ||
+		w.Header().Get("Content-Type") != "application/json" {
 		t.Errorf("%q %v", w.Body, w.Header())
 	}
 	m.cluster, m.storage = "3.7.0", "3.7.0"
-	if w := get(h, "GET", "/version"); w.Body.String() != `{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}` || w.Header().Get("X-Keelson-Version") == "" {
+	if w := get(
+		h,
+		"GET",
+		"/version",
+	); w.Body.String() != `{"etcdserver":"3.7.1","etcdcluster":"3.7.0","storage":"3.7.0"}` ||
+		w.Header().Get("X-Keelson-Version") == "" {
 		t.Errorf("%q %v", w.Body, w.Header())
 	}
 	w = get(h, "GET", "/debug/vars")
 	var vars map[string]json.RawMessage
-	if err := json.Unmarshal(w.Body.Bytes(), &vars); err != nil || len(vars["memstats"]) < 100 || string(vars["cmdline"]) != `["etcd"]` {
+	if err := json.Unmarshal(
+		w.Body.Bytes(),
+		&vars,
+	); err != nil || len(vars["memstats"]) < 100 ||
+		string(vars["cmdline"]) != `["etcd"]` {
 		t.Errorf("%v %q", err, w.Body)
 	}
 	if get(h, "GET", "/metrics").Body.String() != "metrics" {
@@ -222,7 +239,12 @@ func TestOtherPages(t *testing.T) {
 		}
 	}
 	c.Pprof = true
-	if w := get(NewClientHandler(c), "GET", "/debug/pprof/goroutine?debug=1"); w.Code != 200 || !strings.Contains(w.Body.String(), "goroutine profile") {
+	if w := get(
+		NewClientHandler(c),
+		"GET",
+		"/debug/pprof/goroutine?debug=1",
+	); w.Code != 200 ||
+		!strings.Contains(w.Body.String(), "goroutine profile") {
 		t.Errorf("pprof: %d", w.Code)
 	}
 	if w := get(NewClientHandler(c), "GET", "/debug/pprof/cmdline"); w.Body.String() != "etcd" {
@@ -247,7 +269,8 @@ func TestAccess(t *testing.T) {
 	c.HostWhitelist, c.CORS = []string{"good"}, []string{"https://a.example:443"}
 	h := NewClientHandler(c)
 	w := get(h, "GET", "http://evil:2379/health")
-	if w.Code != 421 || !strings.Contains(w.Body.String(), "--host-whitelist") || !strings.Contains(w.Body.String(), "CVE-2018-5702") {
+	if w.Code != 421 || !strings.Contains(w.Body.String(), "--host-whitelist") ||
+		!strings.Contains(w.Body.String(), "CVE-2018-5702") {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}
 	if logs.FilterMessage("rejecting HTTP request to prevent DNS rebinding attacks").Len() != 1 {

@@ -86,7 +86,12 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	if !ok {
 		http.Error(w, lines, http.StatusServiceUnavailable)
-		p.lg.Error("Health check error", zap.String("path", p.path), zap.String("reason", lines), zap.Int("status-code", http.StatusServiceUnavailable))
+		p.lg.Error(
+			"Health check error",
+			zap.String("path", p.path),
+			zap.String("reason", lines),
+			zap.Int("status-code", http.StatusServiceUnavailable),
+		)
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
@@ -95,7 +100,12 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		lines = ""
 	}
 	_, _ = fmt.Fprint(w, lines+"ok\n") // an error means that the client is gone
-	p.lg.Debug("Health check OK", zap.String("path", p.path), zap.String("reason", lines), zap.Int("status-code", http.StatusOK))
+	p.lg.Debug(
+		"Health check OK",
+		zap.String("path", p.path),
+		zap.String("reason", lines),
+		zap.Int("status-code", http.StatusOK),
+	)
 }
 
 // run runs the checks that are not excluded, one after the other.

@@ -40,14 +40,20 @@ func newSecureFront(t *testing.T, adjust func(*FrontConfig)) *secureFront {
 	t.Helper()
 	lent := httptest.NewTLSServer(nil) // its certificate is all we want
 	defer lent.Close()
-	f := &secureFront{client: lent.Client().Transport.(*http.Transport).TLSClientConfig.Clone(), rejected: make(chan rejection, 10), seen: make(chan string, 10)}
+	f := &secureFront{
+		client:   lent.Client().Transport.(*http.Transport).TLSClientConfig.Clone(),
+		rejected: make(chan rejection, 10),
+		seen:     make(chan string, 10),
+	}
 	way := func(name string) grpc.ServerOption {
-		return grpc.UnaryInterceptor(func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
-			p, _ := peer.FromContext(ctx)
-			info, secure := p.AuthInfo.(credentials.TLSInfo)
-			f.seen <- fmt.Sprintf("%s tls=%t h2=%t", name, secure, info.State.NegotiatedProtocol == "h2")
-			return next(ctx, req)
-		})
+		return grpc.UnaryInterceptor(
+			func(ctx context.Context, req any, _ *grpc.UnaryServerInfo, next grpc.UnaryHandler) (any, error) {
+				p, _ := peer.FromContext(ctx)
+				info, secure := p.AuthInfo.(credentials.TLSInfo)
+				f.seen <- fmt.Sprintf("%s tls=%t h2=%t", name, secure, info.State.NegotiatedProtocol == "h2")
+				return next(ctx, req)
+			},
+		)
 	}
 	native := grpc.NewServer(grpc.Creds(GRPCCredentials()), way("native"))
 	through := grpc.NewServer(grpc.Creds(GRPCCredentials()), way("through HTTP"))

@@ -92,14 +92,19 @@ func New(c Config) (*Gateway, error) {
 // dial opens a connection for one client.
 func (g *Gateway) dial() (*grpc.ClientConn, error) {
 	const bufferBytes = 4 << 10 // large messages are not copied there
-	return grpc.NewClient("passthrough:///gateway",
+	return grpc.NewClient(
+		"passthrough:///gateway",
 		grpc.WithContextDialer(g.link.dial),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // it never leaves the process
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithDisableServiceConfig(),
-		grpc.WithStaticStreamWindowSize(caller.AnnouncedFrom), grpc.WithStaticConnWindowSize(1<<20), // a stream receives little ahead
+		grpc.WithStaticStreamWindowSize(
+			caller.AnnouncedFrom,
+		),
+		grpc.WithStaticConnWindowSize(1<<20), // a stream receives little ahead
 		experimental.WithBufferPool(bufpool.Pool),
-		grpc.WithReadBufferSize(bufferBytes), grpc.WithWriteBufferSize(bufferBytes),
+		grpc.WithReadBufferSize(bufferBytes),
+		grpc.WithWriteBufferSize(bufferBytes),
 	)
 }
 

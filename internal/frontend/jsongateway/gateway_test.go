@@ -83,7 +83,15 @@ func TestOperations(t *testing.T) {
 
 func TestMetadata(t *testing.T) {
 	f, _, url := newTestGateway(t)
-	post(t, url+"/v3/kv/range", "{}", "Authorization: Bearer t", "Grpc-Metadata-hasleader: true", "Accept: a/b", "X-Other: o")
+	post(
+		t,
+		url+"/v3/kv/range",
+		"{}",
+		"Authorization: Bearer t",
+		"Grpc-Metadata-hasleader: true",
+		"Accept: a/b",
+		"X-Other: o",
+	)
 	md := <-f.metadata
 	for name, want := range map[string]string{
 		"authorization": "Bearer t", "hasleader": "true", "grpcgateway-accept": "a/b", "grpcgateway-authorization": "Bearer t", "x-other": "",
@@ -134,7 +142,11 @@ func TestCloseEndsStreams(t *testing.T) {
 	if answer, _ := post(t, url+"/v3/kv/range", "{}"); answer.StatusCode == 200 {
 		t.Error("a closed gateway answers")
 	}
-	if _, answer, err := websocket.DefaultDialer.Dial("ws"+strings.TrimPrefix(url, "http")+"/v3/watch", nil); answer == nil || answer.StatusCode != 503 {
+	if _, answer, err := websocket.DefaultDialer.Dial(
+		"ws"+strings.TrimPrefix(url, "http")+"/v3/watch",
+		nil,
+	); answer == nil ||
+		answer.StatusCode != 503 {
 		t.Errorf("a closed gateway upgrades: %v, %v", answer, err)
 	}
 }

@@ -42,11 +42,18 @@ func (f *fakeMember) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRe
 }
 
 // EncryptionStatus serves callers with a token.
-func (f *fakeMember) EncryptionStatus(ctx context.Context, _ *keelsonv1.EncryptionStatusRequest) (*keelsonv1.EncryptionStatusResponse, error) {
+func (f *fakeMember) EncryptionStatus(
+	ctx context.Context,
+	_ *keelsonv1.EncryptionStatusRequest,
+) (*keelsonv1.EncryptionStatusResponse, error) {
 	if len(metadata.ValueFromIncomingContext(ctx, "authorization")) == 0 {
 		return nil, status.Error(codes.InvalidArgument, "etcdserver: user name is empty")
 	}
-	return &keelsonv1.EncryptionStatusResponse{MemberId: 1 << 63, State: keelsonv1.EncryptionStatusResponse_ROTATING, KeyId: "k"}, nil
+	return &keelsonv1.EncryptionStatusResponse{
+		MemberId: 1 << 63,
+		State:    keelsonv1.EncryptionStatusResponse_ROTATING,
+		KeyId:    "k",
+	}, nil
 }
 
 // Watch answers each creation, with as many bytes as its start revision says, until a
@@ -63,7 +70,13 @@ func (f *fakeMember) Watch(s pb.Watch_WatchServer) error {
 				return nil
 			}
 			create := r.GetCreateRequest()
-			err = s.Send(&pb.WatchResponse{Created: true, WatchId: create.GetWatchId(), CancelReason: strings.Repeat("r", int(create.GetStartRevision()))})
+			err = s.Send(
+				&pb.WatchResponse{
+					Created:      true,
+					WatchId:      create.GetWatchId(),
+					CancelReason: strings.Repeat("r", int(create.GetStartRevision())),
+				},
+			)
 		}
 		if err != nil {
 			f.ended <- err

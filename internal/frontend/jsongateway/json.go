@@ -23,10 +23,14 @@ type marshaler struct {
 var jsonOptions = protojson.MarshalOptions{UseProtoNames: true}
 
 func newMarshaler(limit int) *marshaler {
-	return &marshaler{limit: limit, slots: newSlots(), HTTPBodyMarshaler: runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
-		MarshalOptions:   jsonOptions,
-		UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-	}}}
+	return &marshaler{
+		limit: limit,
+		slots: newSlots(),
+		HTTPBodyMarshaler: runtime.HTTPBodyMarshaler{Marshaler: &runtime.JSONPb{
+			MarshalOptions:   jsonOptions,
+			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
+		}},
+	}
 }
 
 // Marshal implements runtime.Marshaler.

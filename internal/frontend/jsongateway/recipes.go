@@ -102,7 +102,13 @@ func (t *route) read(in runtime.Marshaler, r *http.Request) (proto.Message, erro
 }
 
 // forwardStream sends the answers of a streaming method.
-func (t *route) forwardStream(call context.Context, out runtime.Marshaler, w http.ResponseWriter, r *http.Request, request proto.Message) {
+func (t *route) forwardStream(
+	call context.Context,
+	out runtime.Marshaler,
+	w http.ResponseWriter,
+	r *http.Request,
+	request proto.Message,
+) {
 	stream, md, err := t.open(call, request)
 	call = runtime.NewServerMetadataContext(call, md)
 	if err != nil {
@@ -117,7 +123,10 @@ func (t *route) forwardStream(call context.Context, out runtime.Marshaler, w htt
 
 // open sends the request of a streaming method and waits for the headers of
 // its answer.
-func (t *route) open(call context.Context, request proto.Message) (stream grpc.ClientStream, md runtime.ServerMetadata, err error) {
+func (t *route) open(
+	call context.Context,
+	request proto.Message,
+) (stream grpc.ClientStream, md runtime.ServerMetadata, err error) {
 	if stream, err = t.conn.NewStream(call, &grpc.StreamDesc{ServerStreams: true}, t.method); err != nil {
 		return nil, md, err
 	}

@@ -29,13 +29,18 @@ func TestSocketWatch(t *testing.T) {
 	}
 	write(t, c, frame(final|continued, `{"watch_id":7}}`))
 	kind, payload, err := c.ReadMessage()
-	if err != nil || kind != websocket.TextMessage || strings.ReplaceAll(string(payload), " ", "") != `{"result":{"watch_id":"7","created":true}}` {
+	if err != nil || kind != websocket.TextMessage ||
+		strings.ReplaceAll(string(payload), " ", "") != `{"result":{"watch_id":"7","created":true}}` {
 		t.Errorf("after a request: %x %q, %v", kind, payload, err)
 	}
 	if pong != "hello" {
 		t.Errorf("after a ping: %q", pong)
 	}
-	if err := c.WriteControl(websocket.CloseMessage, websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""), time.Time{}); err != nil {
+	if err := c.WriteControl(
+		websocket.CloseMessage,
+		websocket.FormatCloseMessage(websocket.CloseNormalClosure, ""),
+		time.Time{},
+	); err != nil {
 		t.Fatal(err)
 	}
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {

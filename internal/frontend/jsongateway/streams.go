@@ -17,7 +17,12 @@ import (
 // the message. Until then flow control keeps it at the server.
 
 // NewStream implements grpc.ClientConnInterface.
-func (calls) NewStream(ctx context.Context, desc *grpc.StreamDesc, method string, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (calls) NewStream(
+	ctx context.Context,
+	desc *grpc.StreamDesc,
+	method string,
+	opts ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	b := ctx.Value(bodyKey{}).(*body)
 	b.from.spoiled.Store(true) // most streams end by cancellation
 	s := &stream{ctx: ctx, body: b, codec: sizeCodec{CodecV2: encoding.GetCodecV2("proto")}}

@@ -29,12 +29,17 @@ func (s announcing) SendMsg(m any) error {
 
 // TestStreamWaitsForMemory: an announced message waits for its budget, and frees it when it is sent.
 func TestStreamWaitsForMemory(t *testing.T) {
-	_, g, url := newTestGateway(t, grpc.StreamInterceptor(func(impl any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-		if _, ok := caller.FromContext(ss.Context()).Metadata(caller.MetaAnnounceSizes); ok {
-			ss = announcing{ss, 1 << 30}
-		}
-		return handle(impl, ss)
-	}))
+	_, g, url := newTestGateway(
+		t,
+		grpc.StreamInterceptor(
+			func(impl any, ss grpc.ServerStream, _ *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+				if _, ok := caller.FromContext(ss.Context()).Metadata(caller.MetaAnnounceSizes); ok {
+					ss = announcing{ss, 1 << 30}
+				}
+				return handle(impl, ss)
+			},
+		),
+	)
 	huge := g.budget.hugeResponses
 	held := fill(t, huge)
 	line := make(chan string, 1)

@@ -38,7 +38,10 @@ func TestLikeKubectl(t *testing.T) {
 		for encoding, value := range stored(name) {
 			o := must(Decode(value, Options{ManagedFields: true, SecretData: true}))
 			clear(value)
-			if got := must(o.YAML()); !bytes.Equal(got, want) || o.Encoding != encoding || o.SecretHidden || o.ManagedFields+o.UnknownFields > 0 {
+			if got := must(
+				o.YAML(),
+			); !bytes.Equal(got, want) || o.Encoding != encoding || o.SecretHidden ||
+				o.ManagedFields+o.UnknownFields > 0 {
 				t.Errorf("%s as %s: %+v\n%s", name, encoding, o, got)
 			}
 		}
@@ -65,7 +68,10 @@ stringData:
 		}
 	}
 	for encoding, value := range stored("deployment") {
-		if o := must(Decode(value, Options{})); o.ManagedFields != 1 || o.metadata()["managedFields"] != nil || o.SecretHidden {
+		if o := must(
+			Decode(value, Options{}),
+		); o.ManagedFields != 1 || o.metadata()["managedFields"] != nil ||
+			o.SecretHidden {
 			t.Errorf("%s: %+v", encoding, o)
 		}
 	}
@@ -80,7 +86,12 @@ func envelope(version, kind, object string) string {
 }
 
 func TestUnknownFields(t *testing.T) {
-	o := must(Decode([]byte(envelope("v1", "Pod", bytesField(1, bytesField(1, "web")+bytesField(900, "new")+bytesField(901, "")))), Options{}))
+	o := must(
+		Decode(
+			[]byte(envelope("v1", "Pod", bytesField(1, bytesField(1, "web")+bytesField(900, "new")+bytesField(901, "")))),
+			Options{},
+		),
+	)
 	if o.UnknownFields != 1 || o.metadata()["name"] != "web" {
 		t.Errorf("%+v", o)
 	}

@@ -106,7 +106,11 @@ func (o *Object) metadata() map[string]any {
 }
 
 // secretAnnotations are those in which kubectl, kapp and OpenShift repeat the data of a Secret.
-var secretAnnotations = []string{"kubectl.kubernetes.io/last-applied-configuration", "kapp.k14s.io/original", "openshift.io/token-secret.value"}
+var secretAnnotations = []string{
+	"kubectl.kubernetes.io/last-applied-configuration",
+	"kapp.k14s.io/original",
+	"openshift.io/token-secret.value",
+}
 
 func (o *Object) hideSecret() {
 	hide := func(in map[string]any, name string, isBase64 bool) {

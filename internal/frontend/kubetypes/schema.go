@@ -62,7 +62,13 @@ var loadSchema = sync.OnceValue(func() schema {
 func parseField(words []string) field {
 	number, _ := strconv.Atoi(words[0]) // the file is generated
 	option := words[len(words)-1]
-	f := field{number: protowire.Number(number), name: words[1], typ: words[2], omitEmpty: option == "omitempty", inline: option == "inline"}
+	f := field{
+		number:    protowire.Number(number),
+		name:      words[1],
+		typ:       words[2],
+		omitEmpty: option == "omitempty",
+		inline:    option == "inline",
+	}
 	for _, shape := range []string{pointer, list, dictionary} {
 		if typ, ok := strings.CutPrefix(words[2], shape); ok {
 			f.shape, f.typ = shape, typ

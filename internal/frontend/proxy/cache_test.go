@@ -29,7 +29,12 @@ func cached(c *cache, r *pb.RangeRequest) int64 {
 }
 
 func TestCacheInvalidation(t *testing.T) {
-	requests := []*pb.RangeRequest{single("b"), span("a", "c"), span("c", "\x00"), {Key: []byte("b"), Revision: 5, Serializable: true}}
+	requests := []*pb.RangeRequest{
+		single("b"),
+		span("a", "c"),
+		span("c", "\x00"),
+		{Key: []byte("b"), Revision: 5, Serializable: true},
+	}
 	for _, row := range []struct {
 		key, end string
 		kept     [4]bool

@@ -18,7 +18,12 @@ import (
 // and of those whose types are unknown (locks and elections).
 type callLogger struct{ lg *zap.Logger }
 
-func (l callLogger) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, call grpc.UnaryHandler) (any, error) {
+func (l callLogger) unary(
+	ctx context.Context,
+	req any,
+	info *grpc.UnaryServerInfo,
+	call grpc.UnaryHandler,
+) (any, error) {
 	c := l.of(ctx, info.FullMethod)
 	c.request(req, nil)
 	answer, err := call(ctx, req)

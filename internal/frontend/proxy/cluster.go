@@ -34,12 +34,18 @@ func (s *clusterService) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) 
 }
 
 // MemberRemove forwards the request.
-func (s *clusterService) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+func (s *clusterService) MemberRemove(
+	ctx context.Context,
+	r *pb.MemberRemoveRequest,
+) (*pb.MemberRemoveResponse, error) {
 	return s.direct.MemberRemove(forCluster(ctx), r)
 }
 
 // MemberUpdate forwards the request.
-func (s *clusterService) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
+func (s *clusterService) MemberUpdate(
+	ctx context.Context,
+	r *pb.MemberUpdateRequest,
+) (*pb.MemberUpdateResponse, error) {
 	return s.direct.MemberUpdate(forCluster(ctx), r)
 }
 
@@ -87,7 +93,16 @@ func newRegistry(c *clientv3.Client, o proxyOptions, hostname string, sys System
 	if err != nil {
 		return nil, err
 	}
-	r := &registry{client: c, manager: m, prefix: o.resolverPrefix, address: o.advertise, hostname: hostname, ttl: o.resolverTTL, sys: sys, lg: lg}
+	r := &registry{
+		client:   c,
+		manager:  m,
+		prefix:   o.resolverPrefix,
+		address:  o.advertise,
+		hostname: hostname,
+		ttl:      o.resolverTTL,
+		sys:      sys,
+		lg:       lg,
+	}
 	r.mu.known = map[string]endpoints.Endpoint{}
 	return r, nil
 }
@@ -176,7 +191,12 @@ func (r *registry) register(ctx context.Context) (*concurrency.Session, error) {
 	}
 	about, err := json.Marshal(described{r.hostname})
 	if err == nil {
-		err = r.manager.AddEndpoint(ctx, r.prefix+"/"+r.address, endpoints.Endpoint{Addr: r.address, Metadata: string(about)}, clientv3.WithLease(session.Lease()))
+		err = r.manager.AddEndpoint(
+			ctx,
+			r.prefix+"/"+r.address,
+			endpoints.Endpoint{Addr: r.address, Metadata: string(about)},
+			clientv3.WithLease(session.Lease()),
+		)
 	}
 	if err != nil {
 		return nil, errors.Join(err, session.Close())

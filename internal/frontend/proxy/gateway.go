@@ -28,9 +28,19 @@ func (o *gatewayOptions) register(f *pflag.FlagSet) {
 	f.StringVar(&o.listen, "listen-addr", "127.0.0.1:23790", "where clients connect")
 	f.StringVar(&o.discovery.domain, "discovery-srv", "", "domain whose SRV records name the members")
 	f.StringVar(&o.discovery.name, "discovery-srv-name", "", "suffix of the service in those records")
-	f.BoolVar(&o.discovery.insecure, "insecure-discovery", false, "take discovered members as they are, without a TLS check")
+	f.BoolVar(
+		&o.discovery.insecure,
+		"insecure-discovery",
+		false,
+		"take discovered members as they are, without a TLS check",
+	)
 	f.StringVar(&o.discovery.caFile, "trusted-ca-file", "", "CA certificates that discovered members are checked with")
-	f.StringSliceVar(&o.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "members to pass connections to, separated by commas")
+	f.StringSliceVar(
+		&o.endpoints,
+		"endpoints",
+		[]string{"127.0.0.1:2379"},
+		"members to pass connections to, separated by commas",
+	)
 	f.DurationVar(&o.retryDelay, "retry-delay", time.Minute, "pause before a member that failed is tried again")
 }
 
@@ -136,7 +146,14 @@ func (o *gatewayOptions) check(ctx context.Context, sys System, backends []net.S
 		}
 		for _, ip := range ips {
 			if slices.Contains(own, ip) {
-				return fmt.Sprintf("SRV or endpoint (%s:%d->%s:%d) should not resolve to the gateway listen addr (%s)", b.Target, b.Port, ip, b.Port, o.listen)
+				return fmt.Sprintf(
+					"SRV or endpoint (%s:%d->%s:%d) should not resolve to the gateway listen addr (%s)",
+					b.Target,
+					b.Port,
+					ip,
+					b.Port,
+					o.listen,
+				)
 			}
 		}
 	}

@@ -195,7 +195,11 @@ func (p *grpcProxy) awaitOrder() error {
 
 func (p *grpcProxy) connectSelf() (err error) {
 	p.self, err = clientv3.New(clientv3.Config{
-		Context: p.ctx, Endpoints: []string{p.o.advertise}, DialTimeout: connectTimeout, TLS: p.tls.self, Logger: p.lg.Named("client"),
+		Context:     p.ctx,
+		Endpoints:   []string{p.o.advertise},
+		DialTimeout: connectTimeout,
+		TLS:         p.tls.self,
+		Logger:      p.lg.Named("client"),
 	})
 	if err == nil {
 		p.lg.Info("create proxy client", zap.String("grpcProxyAdvertiseClientURL", p.o.advertise))
@@ -251,7 +255,10 @@ func (p *grpcProxy) serverOptions() []grpc.ServerOption {
 		o = append(o, grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: p.o.keepAliveMin}))
 	}
 	if p.o.keepAliveInterval > 0 || p.o.keepAliveTimeout > 0 {
-		o = append(o, grpc.KeepaliveParams(keepalive.ServerParameters{Time: p.o.keepAliveInterval, Timeout: p.o.keepAliveTimeout}))
+		o = append(
+			o,
+			grpc.KeepaliveParams(keepalive.ServerParameters{Time: p.o.keepAliveInterval, Timeout: p.o.keepAliveTimeout}),
+		)
 	}
 	return o
 }
@@ -299,7 +306,10 @@ func (p *grpcProxy) serveMetrics() error {
 		return err
 	}
 	p.lg.Info("gRPC proxy listening for metrics", zap.String("address", u.String()))
-	p.fronts = append(p.fronts, httpserver.Serve(l, httpserver.FrontConfig{HTTP: p.pages(false), Secure: secure, Clock: p.sys.Clock, Logger: p.lg}))
+	p.fronts = append(
+		p.fronts,
+		httpserver.Serve(l, httpserver.FrontConfig{HTTP: p.pages(false), Secure: secure, Clock: p.sys.Clock, Logger: p.lg}),
+	)
 	p.lg.Info("gRPC proxy server metrics URL serving")
 	return nil
 }

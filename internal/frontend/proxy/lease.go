@@ -30,7 +30,10 @@ func (s *leaseService) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest
 }
 
 // LeaseTimeToLive returns attached keys in the namespace.
-func (s *leaseService) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (s *leaseService) LeaseTimeToLive(
+	ctx context.Context,
+	r *pb.LeaseTimeToLiveRequest,
+) (*pb.LeaseTimeToLiveResponse, error) {
 	var opts []clientv3.LeaseOption
 	if r.Keys {
 		opts = append(opts, clientv3.WithAttachedKeys())

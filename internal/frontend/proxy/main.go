@@ -40,13 +40,21 @@ func Main(ctx context.Context, sys System) int {
 	root.SetUsageTemplate(strings.ReplaceAll(root.UsageTemplate(), ".FlagUsages ", ".FlagUsagesWrapped 80 "))
 
 	var g gatewayOptions
-	gatewayStart := &cobra.Command{Use: "start", Short: "start the gateway", Run: run(func() int { return startGateway(ctx, sys, g) })}
+	gatewayStart := &cobra.Command{
+		Use:   "start",
+		Short: "start the gateway",
+		Run:   run(func() int { return startGateway(ctx, sys, g) }),
+	}
 	g.register(gatewayStart.Flags())
 	gateway := &cobra.Command{Use: "gateway <subcommand>", Short: "gateway related command"}
 	gateway.AddCommand(gatewayStart)
 
 	var p proxyOptions
-	proxyStart := &cobra.Command{Use: "start", Short: "start the grpc proxy", Run: run(func() int { return startProxy(ctx, sys, p) })}
+	proxyStart := &cobra.Command{
+		Use:   "start",
+		Short: "start the grpc proxy",
+		Run:   run(func() int { return startProxy(ctx, sys, p) }),
+	}
 	p.register(proxyStart.Flags())
 	grpcProxy := &cobra.Command{Use: "grpc-proxy <subcommand>", Short: "grpc-proxy related command"}
 	grpcProxy.AddCommand(proxyStart)

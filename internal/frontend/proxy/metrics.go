@@ -21,7 +21,10 @@ type metrics struct {
 }
 
 func newMetrics(c clock.Clock) *metrics {
-	server := obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, Clock: c})
+	server := obs.NewMetrics(
+		prometheus.NewRegistry(),
+		obs.MetricsOptions{ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, Clock: c},
+	)
 	return &metrics{server.Proxy, server}
 }
 

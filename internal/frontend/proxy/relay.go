@@ -117,7 +117,10 @@ func (r relay) describe(service string, unary, streams []string) *grpc.ServiceDe
 		d.Methods = append(d.Methods, grpc.MethodDesc{MethodName: name, Handler: r.unary("/" + service + "/" + name)})
 	}
 	for _, name := range streams {
-		d.Streams = append(d.Streams, grpc.StreamDesc{StreamName: name, ServerStreams: true, Handler: r.stream("/" + service + "/" + name)})
+		d.Streams = append(
+			d.Streams,
+			grpc.StreamDesc{StreamName: name, ServerStreams: true, Handler: r.stream("/" + service + "/" + name)},
+		)
 	}
 	return d
 }

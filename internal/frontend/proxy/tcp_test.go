@@ -29,7 +29,12 @@ func newTestForwarder(t *testing.T, srvs ...net.SRV) (*forwarder, net.Listener) 
 }
 
 func TestPick(t *testing.T) {
-	f, l := newTestForwarder(t, net.SRV{Target: "a", Priority: 2}, net.SRV{Target: "b", Priority: 1}, net.SRV{Target: "c", Priority: 1})
+	f, l := newTestForwarder(
+		t,
+		net.SRV{Target: "a", Priority: 2},
+		net.SRV{Target: "b", Priority: 1},
+		net.SRV{Target: "c", Priority: 1},
+	)
 	defer l.Close()
 	turns := ""
 	for range 4 {
@@ -47,7 +52,12 @@ func TestPick(t *testing.T) {
 	if got := f.pick(); got != nil || len(f.deadOnes()) != 3 {
 		t.Errorf("none is left: %v", got)
 	}
-	weighted, l := newTestForwarder(t, net.SRV{Target: "x", Weight: 1}, net.SRV{Target: "y", Weight: 3}, net.SRV{Target: "z"})
+	weighted, l := newTestForwarder(
+		t,
+		net.SRV{Target: "x", Weight: 1},
+		net.SRV{Target: "y", Weight: 3},
+		net.SRV{Target: "z"},
+	)
 	defer l.Close()
 	count := map[string]int{}
 	for range 10000 {

@@ -45,7 +45,9 @@ func openTLS(o proxyOptions, sys System, lg *zap.Logger) (t proxyTLS, err error)
 	if files.CertFile == "" || files.KeyFile == "" {
 		return t, missingHalf(files)
 	}
-	side, err := tlsconf.Open(tlsconf.Options{Endpoint: "client", Files: files, Policy: o.policy, SelfSigned: selfSigned, FS: sys.FS, Logger: lg})
+	side, err := tlsconf.Open(
+		tlsconf.Options{Endpoint: "client", Files: files, Policy: o.policy, SelfSigned: selfSigned, FS: sys.FS, Logger: lg},
+	)
 	if err != nil {
 		return t, err
 	}
@@ -63,7 +65,15 @@ func clusterTLS(o proxyOptions, sys System, lg *zap.Logger) (*tls.Config, error)
 	if (o.cert == "") != (o.key == "") {
 		return nil, missingHalf(files)
 	}
-	side, err := tlsconf.Open(tlsconf.Options{Endpoint: "client", Files: files, Policy: config.TLSPolicy{MinVersion: "TLS1.2"}, FS: sys.FS, Logger: lg})
+	side, err := tlsconf.Open(
+		tlsconf.Options{
+			Endpoint: "client",
+			Files:    files,
+			Policy:   config.TLSPolicy{MinVersion: "TLS1.2"},
+			FS:       sys.FS,
+			Logger:   lg,
+		},
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +85,9 @@ func clusterTLS(o proxyOptions, sys System, lg *zap.Logger) (*tls.Config, error)
 	c := side.Client()
 	c.InsecureSkipVerify = o.insecure
 	if o.insecure {
-		lg.Warn("--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server TLS certificates. This option should be enabled only for testing purposes.")
+		lg.Warn(
+			"--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server TLS certificates. This option should be enabled only for testing purposes.",
+		)
 	}
 	lg.Info("gRPC proxy client TLS", zap.String("tls-info", files.String()))
 	return c, nil

@@ -430,7 +430,9 @@ func TestStreamError(t *testing.T) {
 }
 
 func TestToStatus(t *testing.T) {
-	if got := toStatus(rpctypes.ErrCompacted).Error(); got != "rpc error: code = OutOfRange desc = etcdserver: mvcc: required revision has been compacted" {
+	if got := toStatus(
+		rpctypes.ErrCompacted,
+	).Error(); got != "rpc error: code = OutOfRange desc = etcdserver: mvcc: required revision has been compacted" {
 		t.Error(got)
 	}
 	if got := toStatus(context.Canceled).Error(); got != "rpc error: code = Canceled desc = context canceled" {

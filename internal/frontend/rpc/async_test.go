@@ -26,7 +26,11 @@ type fakeAsync struct {
 func (a *fakeAsync) PutReads(*wire.PutRequest) int { return 0 }
 func (a *fakeAsync) TxnReads(*wire.TxnRequest) int { return 0 }
 
-func (a *fakeAsync) begin(c caller.Completion, raw []byte, run func(ctx context.Context, raw []byte) (*wire.Frame, error)) uint64 {
+func (a *fakeAsync) begin(
+	c caller.Completion,
+	raw []byte,
+	run func(ctx context.Context, raw []byte) (*wire.Frame, error),
+) uint64 {
 	own := append([]byte(nil), raw...)
 	c.Keep(own)
 	a.mu.Lock()
@@ -121,7 +125,11 @@ func (a *fakeAsync) LeaseGrantAsync(r *wire.LeaseGrantRequest, c caller.Completi
 		var r wire.LeaseGrantRequest
 		_ = r.UnmarshalWire(raw)
 		resp, err := a.LeaseGrant(ctx, &r)
-		return wire.NewLeaseGrantResponse(wire.ResponseHeader{MemberID: resp.Header.MemberId}, base.LeaseID(resp.ID), resp.TTL), err
+		return wire.NewLeaseGrantResponse(
+			wire.ResponseHeader{MemberID: resp.Header.MemberId},
+			base.LeaseID(resp.ID),
+			resp.TTL,
+		), err
 	}), nil
 }
 
@@ -169,7 +177,10 @@ func TestCostlyWritesWait(t *testing.T) {
 			if i%2 == 0 {
 				_, err = kv.Put(t.Context(), put)
 			} else {
-				_, err = kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}})
+				_, err = kv.Txn(
+					t.Context(),
+					&pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}},
+				)
 			}
 			errs <- err
 		}()

@@ -97,7 +97,8 @@ func (c *calls) Read(p []byte) (int, error) {
 func (c *calls) Write(p []byte) (int, error) {
 	const headerBytes = 9
 	for b := p; len(b) >= headerBytes; {
-		if http2.FrameType(b[3]) == http2.FrameHeaders && http2.Flags(b[4]).Has(http2.FlagHeadersEndStream) && c.left.Add(-1) == 0 {
+		if http2.FrameType(b[3]) == http2.FrameHeaders && http2.Flags(b[4]).Has(http2.FlagHeadersEndStream) &&
+			c.left.Add(-1) == 0 {
 			close(c.answered)
 		}
 		b = b[min(len(b), headerBytes+int(b[0])<<16+int(b[1])<<8+int(b[2])):]
@@ -117,8 +118,13 @@ func promptServer(account func() grpcserver.Account) *grpcserver.Server {
 	d := m.deps(nil)
 	d.User = func(caller.Client) string { return "" }
 	d.Slow.Limit = time.Second
-	d.Async = &promptMember{fakeAsync: &fakeAsync{fakeMember: m}, kvs: [][]byte{wire.AppendKeyValue(nil, []byte("k"), 1, 1, 1, make([]byte, 16), 0)}}
-	srv := grpcserver.New(grpcserver.Config{Clock: clock.Real{}, Logger: zap.NewNop(), Codec: NewCodec(nil), Account: account})
+	d.Async = &promptMember{
+		fakeAsync: &fakeAsync{fakeMember: m},
+		kvs:       [][]byte{wire.AppendKeyValue(nil, []byte("k"), 1, 1, 1, make([]byte, 16), 0)},
+	}
+	srv := grpcserver.New(
+		grpcserver.Config{Clock: clock.Real{}, Logger: zap.NewNop(), Codec: NewCodec(nil), Account: account},
+	)
 	Register(srv, d, health.NewServer())
 	return srv
 }

@@ -70,7 +70,12 @@ func handle[R any, P interface {
 	wireRequest
 }](h *hotMethods, t *grpcserver.Server, service, name string, serve func(*call, *scratch),
 	blocking func(context.Context, P) (*wire.Frame, caller.RangeSource, error)) {
-	m := &hotMethod{name: "/" + service + "/" + name, kind: kindOf(name), observer: h.gate.observer.Method(service, name, Unary), serve: serve}
+	m := &hotMethod{
+		name:     "/" + service + "/" + name,
+		kind:     kindOf(name),
+		observer: h.gate.observer.Method(service, name, Unary),
+		serve:    serve,
+	}
 	m.decode = func(raw []byte) (any, error) {
 		r := P(new(R))
 		return r, h.unmarshal(r, raw)

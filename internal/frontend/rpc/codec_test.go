@@ -21,7 +21,12 @@ import (
 func TestCodecCopies(t *testing.T) {
 	in := []byte{0x0a, 1, 'k', 0x12, 1, 'v'}
 	var put wire.PutRequest
-	if err := NewCodec(nil).Unmarshal(mem.BufferSlice{mem.SliceBuffer(in[:4]), mem.SliceBuffer(in[4:])}, &put); err != nil {
+	if err := NewCodec(
+		nil,
+	).Unmarshal(
+		mem.BufferSlice{mem.SliceBuffer(in[:4]), mem.SliceBuffer(in[4:])},
+		&put,
+	); err != nil {
 		t.Fatal(err)
 	}
 	clear(in)

@@ -215,7 +215,10 @@ func sendLeader(ss grpc.ServerStream, h wire.ResponseHeader, kv []byte) error {
 	}
 	content, size := wire.SharedLeaderResponse(h, kv)
 	if _, ok := caller.FromContext(ss.Context()).Metadata(caller.MetaAnnounceSizes); ok && size >= caller.AnnouncedFrom {
-		announcement, _ := wire.ReadFrame(caller.AnnouncementBytes, bytes.NewReader(caller.Announcement(size))) // the reader has exactly these bytes
+		announcement, _ := wire.ReadFrame(
+			caller.AnnouncementBytes,
+			bytes.NewReader(caller.Announcement(size)),
+		) // the reader has exactly these bytes
 		if err := ss.SendMsg(announcement); err != nil {
 			return err
 		}

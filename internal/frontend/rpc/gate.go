@@ -89,7 +89,12 @@ func (g *gate) learnerServes(req any) bool {
 // admitStream is admit for a stream. The returned context is canceled with the cause
 // errs.ErrNoLeader if the client requires a leader and there is none for three election timeouts.
 // end must be called when the stream has ended.
-func (g *gate) admitStream(ctx context.Context, c caller.Client, kind MethodKind, serves bool) (_ context.Context, end func(), err error) {
+func (g *gate) admitStream(
+	ctx context.Context,
+	c caller.Client,
+	kind MethodKind,
+	serves bool,
+) (_ context.Context, end func(), err error) {
 	wantsLeader, err := g.admit(c, kind, serves)
 	if err != nil {
 		return nil, nil, err

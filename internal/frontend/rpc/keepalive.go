@@ -67,7 +67,14 @@ func (s *keepAlives) open(stream *grpcserver.Stream) (grpcserver.StreamHandler, 
 		return nil, err
 	}
 	started := s.observer.Started()
-	k := &keepAliveStream{keepAlives: s, stream: stream, ctx: ctx, end: end, trace: trace, account: s.gate.account(stream.Account(), stream)}
+	k := &keepAliveStream{
+		keepAlives: s,
+		stream:     stream,
+		ctx:        ctx,
+		end:        end,
+		trace:      trace,
+		account:    s.gate.account(stream.Account(), stream),
+	}
 	k.handle = func(c codes.Code) { s.observer.Handled(c, started) }
 	k.stop = context.AfterFunc(ctx, func() {
 		if cause := context.Cause(ctx); errors.Is(cause, errs.ErrNoLeader) {

@@ -97,7 +97,11 @@ func TestKeepAlive(t *testing.T) {
 func TestKeepAliveLeaderLost(t *testing.T) {
 	m := &fakeMember{ttl: func(base.LeaseID) (int64, error) { return 1, nil }}
 	r := serve(t, m)
-	stream, err := pb.NewLeaseClient(r.conn).LeaseKeepAlive(metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true"))
+	stream, err := pb.NewLeaseClient(
+		r.conn,
+	).LeaseKeepAlive(
+		metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true"),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}

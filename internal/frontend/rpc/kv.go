@@ -107,7 +107,10 @@ func (s *kvService) deleteRange(x *call, m *scratch) {
 	x.accepted(s.async.DeleteRangeAsync(r, x))
 }
 
-func (s *kvService) deleteBlocking(ctx context.Context, r *wire.DeleteRangeRequest) (*wire.Frame, caller.RangeSource, error) {
+func (s *kvService) deleteBlocking(
+	ctx context.Context,
+	r *wire.DeleteRangeRequest,
+) (*wire.Frame, caller.RangeSource, error) {
 	if err := checkDeleteRange(r); err != nil {
 		return nil, nil, err
 	}

@@ -31,7 +31,10 @@ func (s *leaseService) grant(x *call, m *scratch) {
 	x.accepted(s.async.LeaseGrantAsync(r, x))
 }
 
-func (s *leaseService) grantBlocking(ctx context.Context, r *wire.LeaseGrantRequest) (*wire.Frame, caller.RangeSource, error) {
+func (s *leaseService) grantBlocking(
+	ctx context.Context,
+	r *wire.LeaseGrantRequest,
+) (*wire.Frame, caller.RangeSource, error) {
 	resp, err := s.grantTo(ctx, r)
 	if err != nil {
 		return nil, nil, err
@@ -55,7 +58,10 @@ func (s *leaseService) revoke(x *call, m *scratch) {
 	x.accepted(s.async.LeaseRevokeAsync(r, x))
 }
 
-func (s *leaseService) revokeBlocking(ctx context.Context, r *wire.LeaseRevokeRequest) (*wire.Frame, caller.RangeSource, error) {
+func (s *leaseService) revokeBlocking(
+	ctx context.Context,
+	r *wire.LeaseRevokeRequest,
+) (*wire.Frame, caller.RangeSource, error) {
 	resp, err := s.lease.LeaseRevoke(ctx, r)
 	if err != nil {
 		return nil, nil, err
@@ -67,7 +73,10 @@ func (s *leaseService) list(ctx context.Context, _ *wire.LeaseLeasesRequest) (*p
 	return s.lease.LeaseLeases(ctx)
 }
 
-func (s *leaseService) timeToLive(ctx context.Context, r *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (s *leaseService) timeToLive(
+	ctx context.Context,
+	r *wire.LeaseTimeToLiveRequest,
+) (*pb.LeaseTimeToLiveResponse, error) {
 	if r.Keys {
 		return listing(s.lists, s.lease.LeaseTimeToLive)(ctx, r)
 	}

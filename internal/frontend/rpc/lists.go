@@ -127,7 +127,10 @@ func (l *lists) leave(from *peer.Peer) {
 }
 
 // listing returns a unary method that builds its responses within the limits.
-func listing[Req, Resp any](l *lists, call func(context.Context, *Req) (Resp, error)) func(context.Context, *Req) (Resp, error) {
+func listing[Req, Resp any](
+	l *lists,
+	call func(context.Context, *Req) (Resp, error),
+) func(context.Context, *Req) (Resp, error) {
 	return func(ctx context.Context, req *Req) (resp Resp, err error) {
 		sent, err := l.build(ctx, func() (_ int, err error) {
 			if resp, err = call(ctx, req); err != nil {

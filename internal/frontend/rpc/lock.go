@@ -66,7 +66,16 @@ func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.Requ
 // wasAlone reports whether prefix is known to have had one key at a revision. If not, an owner may have
 // left since then, and the header of the response must not be older than that.
 func (s *recipe) wasAlone(ctx context.Context, prefix []byte, revision int64) bool {
-	resp, err := s.read(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: base.PrefixRange(prefix).End, Revision: revision, CountOnly: true, Serializable: true})
+	resp, err := s.read(
+		ctx,
+		&pb.RangeRequest{
+			Key:          prefix,
+			RangeEnd:     base.PrefixRange(prefix).End,
+			Revision:     revision,
+			CountOnly:    true,
+			Serializable: true,
+		},
+	)
 	return err == nil && resp.Count == 1
 }
 

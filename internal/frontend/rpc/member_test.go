@@ -96,12 +96,27 @@ func (m *fakeMember) Register(lost func()) func() {
 }
 
 func (m *fakeMember) Authenticate(_ context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	return &pb.AuthenticateResponse{Header: &pb.ResponseHeader{MemberId: 2}, Token: r.Name + "'s token"}, m.called("Authenticate")
+	return &pb.AuthenticateResponse{
+			Header: &pb.ResponseHeader{MemberId: 2},
+			Token:  r.Name + "'s token",
+		}, m.called(
+			"Authenticate",
+		)
 }
 
-func (m *fakeMember) AuthRequest(_ context.Context, kind wire.Kind, r proto.Message) (*pb.ResponseHeader, *state.AuthResult, error) {
-	return &pb.ResponseHeader{MemberId: 2}, &state.AuthResult{Enabled: true, Revision: 7, Names: []string{"a", "b"},
-		Permissions: []*authpb.Permission{{Key: []byte("k")}}}, m.called(fmt.Sprintf("%d %s", kind, r.ProtoReflect().Descriptor().Name()))
+func (m *fakeMember) AuthRequest(
+	_ context.Context,
+	kind wire.Kind,
+	r proto.Message,
+) (*pb.ResponseHeader, *state.AuthResult, error) {
+	return &pb.ResponseHeader{MemberId: 2}, &state.AuthResult{
+		Enabled:  true,
+		Revision: 7,
+		Names:    []string{"a", "b"},
+		Permissions: []*authpb.Permission{
+			{Key: []byte("k")},
+		},
+	}, m.called(fmt.Sprintf("%d %s", kind, r.ProtoReflect().Descriptor().Name()))
 }
 
 func (m *fakeMember) HasRoom(cost int64) bool { return m.CheckQuota(context.Background(), cost) == nil }
@@ -142,7 +157,10 @@ func (m *fakeMember) Put(context.Context, *wire.PutRequest) (*wire.Frame, caller
 	return wire.NewPutResponse(m.Header(), nil), nil, m.called("Put")
 }
 
-func (m *fakeMember) DeleteRange(ctx context.Context, r *wire.DeleteRangeRequest) (*wire.Frame, caller.RangeSource, error) {
+func (m *fakeMember) DeleteRange(
+	ctx context.Context,
+	r *wire.DeleteRangeRequest,
+) (*wire.Frame, caller.RangeSource, error) {
 	if m.kv != nil {
 		return asSource(m.kv.DeleteRange(ctx, r))
 	}
@@ -182,7 +200,10 @@ func (m *fakeMember) LeaseRenewAll(_ context.Context, ids []base.LeaseID, respon
 
 func (m *fakeMember) RenewNow(caller.Client, base.LeaseID) (int64, bool, error) { return 0, false, nil }
 
-func (m *fakeMember) LeaseTimeToLive(_ context.Context, r *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (m *fakeMember) LeaseTimeToLive(
+	_ context.Context,
+	r *wire.LeaseTimeToLiveRequest,
+) (*pb.LeaseTimeToLiveResponse, error) {
 	return &pb.LeaseTimeToLiveResponse{ID: int64(r.ID), TTL: 59, GrantedTTL: 60}, m.called("LeaseTimeToLive")
 }
 
@@ -253,7 +274,10 @@ func (m *fakeMember) Downgrade(context.Context, *pb.DowngradeRequest) (*pb.Downg
 	return &pb.DowngradeResponse{}, m.called("Downgrade")
 }
 
-func (m *fakeMember) EncryptionStatus(context.Context, *keelsonv1.EncryptionStatusRequest) (*keelsonv1.EncryptionStatusResponse, error) {
+func (m *fakeMember) EncryptionStatus(
+	context.Context,
+	*keelsonv1.EncryptionStatusRequest,
+) (*keelsonv1.EncryptionStatusResponse, error) {
 	return &keelsonv1.EncryptionStatusResponse{}, m.called("EncryptionStatus")
 }
 
@@ -261,7 +285,10 @@ func (m *fakeMember) RotateKeys(context.Context, *keelsonv1.RotateKeysRequest) (
 	return &keelsonv1.RotateKeysResponse{}, m.called("RotateKeys")
 }
 
-func (m *fakeMember) BackupStatus(context.Context, *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error) {
+func (m *fakeMember) BackupStatus(
+	context.Context,
+	*keelsonv1.BackupStatusRequest,
+) (*keelsonv1.BackupStatusResponse, error) {
 	return &keelsonv1.BackupStatusResponse{}, m.called("BackupStatus")
 }
 
@@ -269,11 +296,17 @@ func (m *fakeMember) BackupNow(context.Context, *keelsonv1.BackupNowRequest) (*k
 	return &keelsonv1.BackupNowResponse{}, m.called("BackupNow")
 }
 
-func (m *fakeMember) BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error) {
+func (m *fakeMember) BackupCheck(
+	context.Context,
+	*keelsonv1.BackupCheckRequest,
+) (*keelsonv1.BackupCheckResponse, error) {
 	return &keelsonv1.BackupCheckResponse{}, m.called("BackupCheck")
 }
 
-func (m *fakeMember) ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error) {
+func (m *fakeMember) ScrubStatus(
+	context.Context,
+	*keelsonv1.ScrubStatusRequest,
+) (*keelsonv1.ScrubStatusResponse, error) {
 	return &keelsonv1.ScrubStatusResponse{}, m.called("ScrubStatus")
 }
 
@@ -293,7 +326,10 @@ func (m *fakeMember) Series(context.Context, *keelsonv1.SeriesRequest) (*keelson
 	return &keelsonv1.SeriesResponse{}, m.called("Series")
 }
 
-func (m *fakeMember) ConsoleCode(context.Context, *keelsonv1.ConsoleCodeRequest) (*keelsonv1.ConsoleCodeResponse, error) {
+func (m *fakeMember) ConsoleCode(
+	context.Context,
+	*keelsonv1.ConsoleCodeRequest,
+) (*keelsonv1.ConsoleCodeResponse, error) {
 	return &keelsonv1.ConsoleCodeResponse{}, m.called("ConsoleCode")
 }
 
@@ -386,8 +422,25 @@ func (m *fakeMember) deps(o Observer) Deps {
 	if m.async == nil {
 		m.async = &fakeAsync{fakeMember: m}
 	}
-	return Deps{KV: m, Async: m.async, Lease: m, Watch: m.watch, Cluster: m, Maintenance: m, Versions: m, Operations: m, Auth: m, Info: m,
-		Quota: m, Health: m, Observer: o, MaxTxnOps: 128, Slow: m.slow, Tracer: m.tracer, Guard: m.guard}
+	return Deps{
+		KV:          m,
+		Async:       m.async,
+		Lease:       m,
+		Watch:       m.watch,
+		Cluster:     m,
+		Maintenance: m,
+		Versions:    m,
+		Operations:  m,
+		Auth:        m,
+		Info:        m,
+		Quota:       m,
+		Health:      m,
+		Observer:    o,
+		MaxTxnOps:   128,
+		Slow:        m.slow,
+		Tracer:      m.tracer,
+		Guard:       m.guard,
+	}
 }
 
 // serve starts the services of a member. They stop when the test ends.
@@ -395,7 +448,10 @@ func serve(t *testing.T, m *fakeMember) *running {
 	t.Helper()
 	r := &running{member: m, counters: newCounters(), health: health.NewServer()}
 	srv := grpcserver.New(grpcserver.Config{
-		Clock: clock.Real{}, Logger: zap.NewNop(), MaxRecvBytes: MaxMessageBytes(maxRequestBytes), Codec: NewCodec(r.counters),
+		Clock:        clock.Real{},
+		Logger:       zap.NewNop(),
+		MaxRecvBytes: MaxMessageBytes(maxRequestBytes),
+		Codec:        NewCodec(r.counters),
 	})
 	Register(srv, m.deps(r.counters), r.health)
 	listener := bufconn.Listen(1 << 20)

@@ -36,7 +36,12 @@ type memEvent struct {
 }
 
 func newMemKV() *memKV {
-	return &memKV{rev: 1, keys: map[string]wire.KeyValueView{}, changed: make(chan struct{}), waiting: make(chan string, 100)}
+	return &memKV{
+		rev:     1,
+		keys:    map[string]wire.KeyValueView{},
+		changed: make(chan struct{}),
+		waiting: make(chan string, 100),
+	}
 }
 
 func (s *memKV) header() wire.ResponseHeader {

@@ -108,7 +108,10 @@ func serverStream[Req any](s *service, name string, learnerServes bool, call fun
 		if err = ss.RecvMsg(req); err == nil {
 			observer.Received()
 			trace.Request(req)
-			err = call(req, &observedStream{ServerStream: ss, ctx: ctx, observer: observer, account: s.gate.accountOf(ctx, name)})
+			err = call(
+				req,
+				&observedStream{ServerStream: ss, ctx: ctx, observer: observer, account: s.gate.accountOf(ctx, name)},
+			)
 		}
 		if err == nil {
 			observer.Handled(codes.OK, started)

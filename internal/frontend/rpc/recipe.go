@@ -100,7 +100,11 @@ func (s *recipe) awaitDelete(ctx context.Context, key []byte, from int64) error 
 
 // follow calls visit with the events of one watcher until that returns true or an error. kv is an
 // encoded KeyValue that other watchers share.
-func (s *recipe) follow(ctx context.Context, req watch.CreateRequest, visit func(h wire.ResponseHeader, isDelete bool, kv []byte) (enough bool, err error)) error {
+func (s *recipe) follow(
+	ctx context.Context,
+	req watch.CreateRequest,
+	visit func(h wire.ResponseHeader, isDelete bool, kv []byte) (enough bool, err error),
+) error {
 	stream := s.watch.NewStream(ctx)
 	defer stream.Close()
 	createWatcher(ctx, s.watch, stream, req)
@@ -200,7 +204,12 @@ func answer[M proto.Message](frame *wire.Frame, err error, into M) (M, error) {
 }
 
 func headerOf(h *pb.ResponseHeader) wire.ResponseHeader {
-	return wire.ResponseHeader{ClusterID: h.GetClusterId(), MemberID: h.GetMemberId(), Revision: h.GetRevision(), RaftTerm: h.GetRaftTerm()}
+	return wire.ResponseHeader{
+		ClusterID: h.GetClusterId(),
+		MemberID:  h.GetMemberId(),
+		Revision:  h.GetRevision(),
+		RaftTerm:  h.GetRaftTerm(),
+	}
 }
 
 // Operations and conditions of the transactions above.
@@ -211,7 +220,9 @@ func createdAt(key []byte, revision int64) *pb.Compare {
 }
 
 func putOp(key, value []byte, lease base.LeaseID) *pb.RequestOp {
-	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: int64(lease)}}}
+	return &pb.RequestOp{
+		Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value, Lease: int64(lease)}},
+	}
 }
 
 func rangeOp(r *pb.RangeRequest) *pb.RequestOp {

@@ -172,7 +172,12 @@ func TestLockHeader(t *testing.T) {
 			t.Fatal(err)
 		}
 		release <- c.released + "/1"
-		if resp, err := r.invokeRaw(t.Context(), methodLock, message("name", 2)); err != nil || revisionOf(t, resp) != c.want {
+		if resp, err := r.invokeRaw(
+			t.Context(),
+			methodLock,
+			message("name", 2),
+		); err != nil ||
+			revisionOf(t, resp) != c.want {
 			t.Errorf("%s is released: %x, %v; want revision %d", c.released, resp, err, c.want)
 		}
 	}
@@ -245,7 +250,12 @@ func TestElection(t *testing.T) {
 		t.Fatalf("%x, %v", resp, err)
 	}
 
-	stream, err := r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, methodObserve, grpc.ForceCodecV2(rawCodec{}))
+	stream, err := r.conn.NewStream(
+		ctx,
+		&grpc.StreamDesc{ServerStreams: true},
+		methodObserve,
+		grpc.ForceCodecV2(rawCodec{}),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -309,7 +319,12 @@ func TestObserveBeforeFirstLeader(t *testing.T) {
 	r, store := serveRecipes(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	stream, err := r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, methodObserve, grpc.ForceCodecV2(rawCodec{}))
+	stream, err := r.conn.NewStream(
+		ctx,
+		&grpc.StreamDesc{ServerStreams: true},
+		methodObserve,
+		grpc.ForceCodecV2(rawCodec{}),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -25,7 +25,14 @@ func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOve
 // Register adds all services to t, whose codec must be a Codec. hs reports whether the member
 // serves. Its owner updates it.
 func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
-	g := &gate{info: d.Info, health: d.Health, observer: orDiscard(d.Observer), tracer: d.Tracer, user: d.User, limitWatch: d.LimitWatch}
+	g := &gate{
+		info:       d.Info,
+		health:     d.Health,
+		observer:   orDiscard(d.Observer),
+		tracer:     d.Tracer,
+		user:       d.User,
+		limitWatch: d.LimitWatch,
+	}
 	g.guard = d.Guard
 	hot := newHotMethods(g, d)
 	lists := newLists()
@@ -115,7 +122,10 @@ func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 		if proto.Size(req) > maxHealthRequestBytes {
 			return errs.ErrRequestTooLarge
 		}
-		return hs.Watch(req, &grpc.GenericServerStream[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{ServerStream: ss})
+		return hs.Watch(
+			req,
+			&grpc.GenericServerStream[healthpb.HealthCheckRequest, healthpb.HealthCheckResponse]{ServerStream: ss},
+		)
 	})
 	t.RegisterService(&s.desc, nil)
 }

@@ -62,7 +62,15 @@ func wantError(t *testing.T, err error, want *errs.Error) {
 func TestEveryMethodArrives(t *testing.T) {
 	r := serve(t, &fakeMember{})
 	ctx := t.Context()
-	kv, lease, cluster, mt := pb.NewKVClient(r.conn), pb.NewLeaseClient(r.conn), pb.NewClusterClient(r.conn), pb.NewMaintenanceClient(r.conn)
+	kv, lease, cluster, mt := pb.NewKVClient(
+		r.conn,
+	), pb.NewLeaseClient(
+		r.conn,
+	), pb.NewClusterClient(
+		r.conn,
+	), pb.NewMaintenanceClient(
+		r.conn,
+	)
 	key := []byte("k")
 	calls := []struct {
 		want string
@@ -102,9 +110,16 @@ func TestEveryMethodArrives(t *testing.T) {
 
 func TestKeelsonVersion(t *testing.T) {
 	var trailer metadata.MD
-	_, err := pb.NewMaintenanceClient(serve(t, &fakeMember{}).conn).Status(t.Context(), &pb.StatusRequest{}, grpc.Trailer(&trailer))
+	_, err := pb.NewMaintenanceClient(
+		serve(t, &fakeMember{}).conn,
+	).Status(
+		t.Context(),
+		&pb.StatusRequest{},
+		grpc.Trailer(&trailer),
+	)
 	version, trouble := trailer.Get(config.VersionHeader), trailer.Get(config.TroubleTrailer)
-	if err != nil || !slices.Equal(version, []string{config.KeelsonVersion}) || !slices.Equal(trouble, []string{"m\u00fcde"}) {
+	if err != nil || !slices.Equal(version, []string{config.KeelsonVersion}) ||
+		!slices.Equal(trouble, []string{"m\u00fcde"}) {
 		t.Errorf("%v %v", trailer, err)
 	}
 }
@@ -119,7 +134,14 @@ func TestOfficialClient(t *testing.T) {
 	if put, err := c.Put(ctx, "k", "v"); err != nil || put.Header.MemberId != 2 || put.Header.RaftTerm != 4 {
 		t.Fatalf("put: %v, %v", put, err)
 	}
-	if _, err := c.Txn(ctx).If(clientv3.Compare(clientv3.Version("k"), "=", 0)).Then(clientv3.OpPut("k", "v"), clientv3.OpPut("k", "w")).Commit(); err != rpctypes.ErrDuplicateKey { //nolint:errorlint // the client promises this value
+	if _, err := c.Txn(
+		ctx,
+	).If(
+		clientv3.Compare(clientv3.Version("k"), "=", 0),
+	).Then(
+		clientv3.OpPut("k", "v"),
+		clientv3.OpPut("k", "w"),
+	).Commit(); err != rpctypes.ErrDuplicateKey { //nolint:errorlint // the client promises this value
 		t.Fatalf("txn: %v", err)
 	}
 	if _, err := c.Get(ctx, ""); err != rpctypes.ErrEmptyKey { //nolint:errorlint // the client promises this value
@@ -167,7 +189,12 @@ func TestMessageSizeLimit(t *testing.T) {
 	}
 	fits.Value = append(fits.Value, 'x')
 	_, err := kv.Put(t.Context(), fits)
-	wantStatus(t, err, codes.ResourceExhausted, fmt.Sprintf("grpc: received message larger than max (%d vs. %d)", limit+1, limit))
+	wantStatus(
+		t,
+		err,
+		codes.ResourceExhausted,
+		fmt.Sprintf("grpc: received message larger than max (%d vs. %d)", limit+1, limit),
+	)
 }
 
 // TestOrderOfChecks: of two errors in a request, the client gets the one that is checked first.
@@ -211,7 +238,10 @@ func TestGateClientVersion(t *testing.T) {
 	_, _, err := g.admitStream(ctx, caller.FromContext(ctx), BidiStream, false)
 	wantError(t, toStatus(err).Err(), errs.ErrInvalidClientAPIVersion)
 
-	ctx = metadata.NewIncomingContext(t.Context(), metadata.MD{"client-api-version": {"3.7", "\xff"}, "hasleader": {"false", "true"}})
+	ctx = metadata.NewIncomingContext(
+		t.Context(),
+		metadata.MD{"client-api-version": {"3.7", "\xff"}, "hasleader": {"false", "true"}},
+	)
 	if err := admit(ctx); err != nil || c.get("client unary 3.7") != 1 {
 		t.Errorf("only first values count, got %v", err)
 	}
@@ -329,7 +359,8 @@ func TestRangeStream(t *testing.T) {
 		t.Fatalf("%v, %v", first, err)
 	}
 	last, err := stream.Recv()
-	if err != nil || last.RangeResponse.Header.GetRevision() != 3 || !last.RangeResponse.More || last.RangeResponse.Count != 9 {
+	if err != nil || last.RangeResponse.Header.GetRevision() != 3 || !last.RangeResponse.More ||
+		last.RangeResponse.Count != 9 {
 		t.Fatalf("%v, %v", last, err)
 	}
 	if _, err := stream.Recv(); err != io.EOF { //nolint:errorlint // as the stream interface documents
@@ -405,7 +436,11 @@ func TestHealth(t *testing.T) {
 	r := serve(t, &fakeMember{})
 	ctx := t.Context()
 	c := healthpb.NewHealthClient(r.conn)
-	if resp, err := c.Check(ctx, &healthpb.HealthCheckRequest{}); err != nil || resp.Status != healthpb.HealthCheckResponse_SERVING {
+	if resp, err := c.Check(
+		ctx,
+		&healthpb.HealthCheckRequest{},
+	); err != nil ||
+		resp.Status != healthpb.HealthCheckResponse_SERVING {
 		t.Errorf("check: %v, %v", resp, err)
 	}
 	_, err := c.Check(ctx, &healthpb.HealthCheckRequest{Service: "etcdserverpb.KV"})

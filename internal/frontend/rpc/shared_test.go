@@ -38,7 +38,12 @@ func TestObserveLargeLeader(t *testing.T) {
 	if _, err := r.invokeRaw(ctx, methodCampaign, message("e", 1, value)); err != nil {
 		t.Fatal(err)
 	}
-	stream, err := r.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, methodObserve, grpc.ForceCodecV2(rawCodec{}))
+	stream, err := r.conn.NewStream(
+		ctx,
+		&grpc.StreamDesc{ServerStreams: true},
+		methodObserve,
+		grpc.ForceCodecV2(rawCodec{}),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -44,7 +44,13 @@ func (l *slowLog) check(took time.Duration) *zapcore.CheckedEntry {
 
 // fields returns the fields that etcd's line has. Counts and sizes are -1 for methods that are
 // not hot.
-func (l *slowLog) fields(remote net.Addr, start time.Time, took time.Duration, method string, st callStats) []zap.Field {
+func (l *slowLog) fields(
+	remote net.Addr,
+	start time.Time,
+	took time.Duration,
+	method string,
+	st callStats,
+) []zap.Field {
 	content := ""
 	if st.content != nil && !l.HideKeys {
 		content = st.content.Describe()

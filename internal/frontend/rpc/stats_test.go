@@ -17,7 +17,13 @@ import (
 )
 
 // logged makes a call that takes a while and returns the log lines.
-func logged(t *testing.T, level zapcore.Level, takes time.Duration, m *fakeMember, call func(grpc.ClientConnInterface) error) []observer.LoggedEntry {
+func logged(
+	t *testing.T,
+	level zapcore.Level,
+	takes time.Duration,
+	m *fakeMember,
+	call func(grpc.ClientConnInterface) error,
+) []observer.LoggedEntry {
 	t.Helper()
 	core, lines := observer.New(level)
 	clock := fakeclock.New(time.Unix(1000, 0))
@@ -67,7 +73,14 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 			t.Errorf("%s at debug level: %v", name, lines)
 		}
 		// A refused call is logged, too.
-		if lines := logged(t, zap.InfoLevel, time.Second, &fakeMember{err: errs.ErrNoSpace}, call); len(lines) != 1 || lines[0].Level != zap.WarnLevel {
+		if lines := logged(
+			t,
+			zap.InfoLevel,
+			time.Second,
+			&fakeMember{err: errs.ErrNoSpace},
+			call,
+		); len(lines) != 1 ||
+			lines[0].Level != zap.WarnLevel {
 			t.Errorf("%s refused: %v", name, lines)
 		}
 	}

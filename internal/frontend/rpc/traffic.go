@@ -113,9 +113,15 @@ func (x *call) recordSlow(measured func(req any) callStats, took, sending time.D
 	req := x.request()
 	st := measured(req)
 	s := traffic.SlowCall{
-		Request: x.outline(), RequestBytes: len(x.raw()), ResponseBytes: max(st.responseSize, 0),
-		Keys: max(st.requestCount, st.responseCount, 0), Writes: true,
-		Arrived: x.arrived, Agreed: cmp.Or(x.agreed, x.arrived), Answered: x.arrived.Add(took - sending), Sent: x.arrived.Add(took),
+		Request:       x.outline(),
+		RequestBytes:  len(x.raw()),
+		ResponseBytes: max(st.responseSize, 0),
+		Keys:          max(st.requestCount, st.responseCount, 0),
+		Writes:        true,
+		Arrived:       x.arrived,
+		Agreed:        cmp.Or(x.agreed, x.arrived),
+		Answered:      x.arrived.Add(took - sending),
+		Sent:          x.arrived.Add(took),
 	}
 	switch r := req.(type) {
 	case *wire.TxnRequest:

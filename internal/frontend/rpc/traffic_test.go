@@ -36,7 +36,10 @@ func TestCounted(t *testing.T) {
 		srv.Stop()
 		var a keelsonv1.TopResponse
 		meter.Top(10, &a)
-		if c.want(a.Total) != 1000 || a.Total.Requests != 1000 || len(a.Clients) != 1 || len(a.Keys) != 1 || a.Keys[0].Name != string(key) || len(a.Groups) != 1 || a.Groups[0].Name != "pods" {
+		if c.want(a.Total) != 1000 || a.Total.Requests != 1000 || len(a.Clients) != 1 || len(a.Keys) != 1 ||
+			a.Keys[0].Name != string(key) ||
+			len(a.Groups) != 1 ||
+			a.Groups[0].Name != "pods" {
 			t.Errorf("%s: %v", c.method, &a)
 		}
 		if n := a.Keys[0].Requests; n < 900 || n > 1100 {
@@ -89,7 +92,10 @@ func TestSlowKept(t *testing.T) {
 	x.keepSlow(measured, time.Second, 0)
 	x.keepSlow(measured, 3*time.Second, 2*time.Second)
 	all := meter.Slow(10)
-	if len(all) != 1 || all[0].Request != "get k" || all[0].Client != "joe@10.0.0.1" || all[0].TookUs != 3_000_000 || all[0].SendingUs != 2_000_000 || all[0].UnixMs != 5000 || all[0].ResponseBytes != 7 {
+	if len(all) != 1 || all[0].Request != "get k" || all[0].Client != "joe@10.0.0.1" || all[0].TookUs != 3_000_000 ||
+		all[0].SendingUs != 2_000_000 ||
+		all[0].UnixMs != 5000 ||
+		all[0].ResponseBytes != 7 {
 		t.Fatalf("%v", all)
 	}
 	if s := all[0]; s.RaftUs != 300_000 || s.ReadingUs != 700_000 || s.Keys != 5 {

@@ -94,7 +94,10 @@ const backlogBytes = 64 << 20
 // requestBytes is the memory of a request in the backlog.
 func requestBytes(b []byte) int { return len(b) + 32 }
 
-var errUnreadAnswers = status.Error(codes.ResourceExhausted, "etcdserver: too many watch requests whose answers were not read")
+var errUnreadAnswers = status.Error(
+	codes.ResourceExhausted,
+	"etcdserver: too many watch requests whose answers were not read",
+)
 
 // open starts a stream.
 func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, error) {
@@ -105,7 +108,13 @@ func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, 
 		trace.End(err)
 		return nil, err
 	}
-	f := &watchCall{service: s, call: call, trace: trace, started: s.observer.Started(), account: s.gate.account(call.Account(), call)}
+	f := &watchCall{
+		service: s,
+		call:    call,
+		trace:   trace,
+		started: s.observer.Started(),
+		account: s.gate.account(call.Account(), call),
+	}
 	_, f.announces = call.Metadata(caller.MetaAnnounceSizes)
 	f.pump = s.pumps[maphash.Comparable(s.seed, call.Peer())%uint64(len(s.pumps))]
 	f.stream = s.watch.NewServedStream(f.pump.enter(), f, call.Peer())

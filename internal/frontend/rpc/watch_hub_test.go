@@ -124,7 +124,10 @@ func serveWatch(t *testing.T, fake *fakeMember, store *hubStore) *watchMember {
 	t.Helper()
 	m := &watchMember{hubStore: store, fake: fake, counters: newCounters(), meter: traffic.New(clock.Real{})}
 	srv := grpcserver.New(grpcserver.Config{
-		Clock: clock.Real{}, Logger: zap.NewNop(), Codec: NewCodec(m.counters), Account: func() grpcserver.Account { return m.meter.Open() },
+		Clock:   clock.Real{},
+		Logger:  zap.NewNop(),
+		Codec:   NewCodec(m.counters),
+		Account: func() grpcserver.Account { return m.meter.Open() },
 	})
 	g := &gate{info: fake, health: fake, observer: m.counters, user: func(caller.Client) string { return "joe" }}
 	watches := newWatchService(g, store)
@@ -137,8 +140,14 @@ func serveWatch(t *testing.T, fake *fakeMember, store *hubStore) *watchMember {
 		_ = srv.Serve(listener) // ends by Stop
 	}()
 	t.Cleanup(func() { srv.Stop(); <-served })
-	conn, err := grpc.NewClient("passthrough:///member", grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
+	conn, err := grpc.NewClient(
+		"passthrough:///member",
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(
+			func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) },
+		),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)),
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +170,9 @@ func createWatch(req *pb.WatchCreateRequest) *pb.WatchRequest {
 }
 
 func cancelWatch(id int64) *pb.WatchRequest {
-	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}}
+	return &pb.WatchRequest{
+		RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}},
+	}
 }
 
 func ask(t *testing.T, stream pb.Watch_WatchClient, requests ...*pb.WatchRequest) {

@@ -218,7 +218,9 @@ func TestWatchBacklog(t *testing.T) {
 	}
 
 	flood := m.open(t, t.Context())
-	big := createWatch(&pb.WatchCreateRequest{Key: bytes.Repeat([]byte("k"), 10_000), WatchId: 1}) // all but the first are refused
+	big := createWatch(
+		&pb.WatchCreateRequest{Key: bytes.Repeat([]byte("k"), 10_000), WatchId: 1},
+	) // all but the first are refused
 	go func() {
 		var err error
 		for err == nil {
@@ -335,7 +337,12 @@ func TestWatchIsTheHubs(t *testing.T) {
 
 // collectEvents records the events of each watcher until there were n responses of a kind. It
 // returns how many of these were not refusals.
-func collectEvents(next func() *pb.WatchResponse, into map[int64]string, kind func(*pb.WatchResponse) bool, n int) (well int) {
+func collectEvents(
+	next func() *pb.WatchResponse,
+	into map[int64]string,
+	kind func(*pb.WatchResponse) bool,
+	n int,
+) (well int) {
 	for n > 0 {
 		resp := next()
 		for _, ev := range resp.Events {
@@ -353,10 +360,27 @@ func collectEvents(next func() *pb.WatchResponse, into map[int64]string, kind fu
 
 // TestCreateRequest: all fields of the request are passed to the hub.
 func TestCreateRequest(t *testing.T) {
-	got := createRequest(&wire.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("b"), StartRevision: 5, ProgressNotify: true, PrevKV: true,
-		WatchID: 9, Fragment: true, Filters: []int32{wire.FilterNoDelete, 7, wire.FilterNoDelete}})
-	want := watch.CreateRequest{KeyRange: base.KeyRange{Key: []byte("a"), End: []byte("b")}, StartRev: 5, ProgressNotify: true,
-		PrevKV: true, WatchID: 9, Fragment: true, NoDelete: true}
+	got := createRequest(
+		&wire.WatchCreateRequest{
+			Key:            []byte("a"),
+			RangeEnd:       []byte("b"),
+			StartRevision:  5,
+			ProgressNotify: true,
+			PrevKV:         true,
+			WatchID:        9,
+			Fragment:       true,
+			Filters:        []int32{wire.FilterNoDelete, 7, wire.FilterNoDelete},
+		},
+	)
+	want := watch.CreateRequest{
+		KeyRange:       base.KeyRange{Key: []byte("a"), End: []byte("b")},
+		StartRev:       5,
+		ProgressNotify: true,
+		PrevKV:         true,
+		WatchID:        9,
+		Fragment:       true,
+		NoDelete:       true,
+	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\nwant %+v", got, want)
 	}

@@ -132,10 +132,17 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 	case err == nil:
 		return a.describe()
 	case errors.Is(err, vfs.ErrNoSpace):
-		err = fmt.Errorf("%w: make room, or have the adopted member on another disk with `etcdutl adopt %s --to DIR`", err, o.Source.Data)
+		err = fmt.Errorf(
+			"%w: make room, or have the adopted member on another disk with `etcdutl adopt %s --to DIR`",
+			err,
+			o.Source.Data,
+		)
 	case errors.Is(err, etcddb.ErrFormat):
-		err = fmt.Errorf("%w; check the disk; then remove this member from the cluster and add it again with an empty data directory, "+
-			"or restore all members from a snapshot if it is the only one", err)
+		err = fmt.Errorf(
+			"%w; check the disk; then remove this member from the cluster and add it again with an empty data directory, "+
+				"or restore all members from a snapshot if it is the only one",
+			err,
+		)
 	}
 	return Adopted{}, err
 }

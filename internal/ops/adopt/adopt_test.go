@@ -99,10 +99,13 @@ func look(t testing.TB, disk vfs.FS, d datadir.Dirs) (a adopted) {
 		at = wal.Position{Index: a.checkpoint.Applied, Term: a.checkpoint.AppliedTerm}
 		manifest, err := revlog.ParseManifest(a.checkpoint.Log)
 		must(t, err)
-		must(t, revlog.Walk(disk, nil, path.Join(d.Member, manifest.DirName()), manifest, func(string, int64, revlog.Record) error {
-			a.records++
-			return nil
-		}))
+		must(
+			t,
+			revlog.Walk(disk, nil, path.Join(d.Member, manifest.DirName()), manifest, func(string, int64, revlog.Record) error {
+				a.records++
+				return nil
+			}),
+		)
 	}
 	w, replay, err := wal.Open(wal.Options{FS: disk, Dir: d.WAL, SegmentBytes: 64 << 10}, at)
 	must(t, err)
@@ -136,7 +139,8 @@ func adoptOn(t testing.TB, disk *memfs.Mem) adopted {
 // TestKeepsPromises: term, vote, commit and uncommitted entries are kept.
 func TestKeepsPromises(t *testing.T) {
 	a := adopt(t, adopttest.Etcd{Terms: []uint64{1, 1, 1, 2, 2}, Commit: 3, Applied: 3, Term: 1, Records: 9})
-	if hs := a.log.HardState; a.log.LastIndex != 5 || hs.GetTerm() != 2 || hs.GetVote() != adopttest.OwnID || hs.GetCommit() != 3 {
+	if hs := a.log.HardState; a.log.LastIndex != 5 || hs.GetTerm() != 2 || hs.GetVote() != adopttest.OwnID ||
+		hs.GetCommit() != 3 {
 		t.Errorf("log to %d, %v", a.log.LastIndex, hs)
 	}
 	if len(a.replay.Entries) != 2 || a.checkpoint.Applied != 3 || a.checkpoint.AppliedTerm != 1 || a.records != 9 {
@@ -190,7 +194,8 @@ func TestReceivedDatabase(t *testing.T) {
 		disk := etcd(t, adopttest.Etcd{Terms: []uint64{1, 1, 1}, Commit: commit, Applied: 3, Term: 1, Records: 1,
 			Snapshot: wal.Snapshot{Index: 10, Term: 2}}, inside)
 		_, err := Run(t.Context(), options(disk, inside))
-		if err == nil || !strings.Contains(err.Error(), "goes on from a snapshot at 10") || !strings.Contains(err.Error(), "000000000000000a.snap.db") {
+		if err == nil || !strings.Contains(err.Error(), "goes on from a snapshot at 10") ||
+			!strings.Contains(err.Error(), "000000000000000a.snap.db") {
 			t.Fatalf("without the database: %v", err)
 		}
 		adopttest.Etcd{Applied: 10, Term: 2, Records: 30}.WriteDB(t, disk, "d/member/snap/000000000000000a.snap.db")
@@ -209,7 +214,8 @@ func TestStateBeyondLog(t *testing.T) {
 		"overwritten": {Terms: []uint64{1, 1, 1, 1, 1, 1}, Commit: 4, Applied: 5, Term: 2, Records: 4},
 	} {
 		a := adopt(t, e)
-		if hs := a.replay.HardState; len(a.replay.Entries) != 0 || a.checkpoint.Applied != 5 || hs.GetTerm() != 1 || hs.GetVote() != adopttest.OwnID {
+		if hs := a.replay.HardState; len(a.replay.Entries) != 0 || a.checkpoint.Applied != 5 || hs.GetTerm() != 1 ||
+			hs.GetVote() != adopttest.OwnID {
 			t.Errorf("%s: %d entries behind %d, %v", name, len(a.replay.Entries), a.checkpoint.Applied, hs)
 		}
 	}
@@ -242,7 +248,8 @@ func TestMembersFollowRaft(t *testing.T) {
 	members, conf := membership.NewStore(0), new(raftpb.ConfState)
 	must(t, errors.Join(members.Restore(data), proto.Unmarshal(a.checkpoint.ConfState, conf)))
 	all := members.All()
-	if len(all) != 1 || all[0].ID != adopttest.OwnID || all[0].IsLearner || !members.IsRemoved(7) || !members.IsRemoved(8) {
+	if len(all) != 1 || all[0].ID != adopttest.OwnID || all[0].IsLearner || !members.IsRemoved(7) ||
+		!members.IsRemoved(8) {
 		t.Errorf("%+v, removed %v", all, members.Removed())
 	}
 	if !slices.Equal(conf.Voters, []uint64{adopttest.OwnID}) || len(conf.Learners) > 0 {
@@ -365,7 +372,11 @@ func TestOursAlready(t *testing.T) {
 	if Due(disk, inside) {
 		t.Error("an adopted member is to be adopted again")
 	}
-	if _, err := Run(t.Context(), options(disk, inside)); err == nil || !strings.Contains(err.Error(), "is a data directory of Keelson already") {
+	if _, err := Run(
+		t.Context(),
+		options(disk, inside),
+	); err == nil ||
+		!strings.Contains(err.Error(), "is a data directory of Keelson already") {
 		t.Error(err)
 	}
 }
@@ -471,7 +482,13 @@ func TestPowerCuts(t *testing.T) {
 				modes = modes[n%3:][:1]
 			}
 			for _, mode := range modes {
-				cuts = append(cuts, cut{disk.CrashClone(mode, uint64(n)), fmt.Sprintf("%s: power cut at step %d, %v %s, %v", layout, n, op, name, mode)})
+				cuts = append(
+					cuts,
+					cut{
+						disk.CrashClone(mode, uint64(n)),
+						fmt.Sprintf("%s: power cut at step %d, %v %s, %v", layout, n, op, name, mode),
+					},
+				)
 			}
 		})
 		_, err := Run(t.Context(), options(disk, d))
@@ -511,7 +528,10 @@ func TestPowerCuts(t *testing.T) {
 				t.Fatalf("%s: %+v", c.at, a)
 			}
 			for _, p := range places {
-				if names, err := c.disk.List(p.of(d)); err != nil || slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(n, "adopting") }) {
+				if names, err := c.disk.List(
+					p.of(d),
+				); err != nil ||
+					slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(n, "adopting") }) {
 					t.Fatalf("%s: left in %s are %v %v", c.at, p, names, err)
 				}
 			}
@@ -534,7 +554,11 @@ func TestCutOffWithAnotherLogDir(t *testing.T) {
 	})
 	_, err := Run(t.Context(), options(disk, outside))
 	must(t, err)
-	if _, err := Run(t.Context(), options(cut, inside)); err == nil || !strings.Contains(err.Error(), "use the --wal-dir of that time") {
+	if _, err := Run(
+		t.Context(),
+		options(cut, inside),
+	); err == nil ||
+		!strings.Contains(err.Error(), "use the --wal-dir of that time") {
 		t.Fatal(err)
 	}
 	_, err = Run(t.Context(), options(cut, outside))
@@ -558,7 +582,10 @@ func TestUndo(t *testing.T) {
 		must(t, err)
 		w, _, err := wal.Open(wal.Options{FS: disk, Dir: d.WAL, SegmentBytes: 64 << 10}, wal.Position{Index: 2, Term: 1})
 		must(t, err)
-		must(t, errors.Join(w.Append(&raftpb.HardState{Term: proto.Uint64(9), Commit: proto.Uint64(2)}, nil, true), w.Close()))
+		must(
+			t,
+			errors.Join(w.Append(&raftpb.HardState{Term: proto.Uint64(9), Commit: proto.Uint64(2)}, nil, true), w.Close()),
+		)
 		if err := Undo(options(disk, d)); err == nil || !strings.Contains(err.Error(), "has run since it was adopted") {
 			t.Error(err)
 		}

@@ -118,8 +118,13 @@ func (a *adoption) buildState(ctx context.Context, o *original) error {
 	}
 	add, end := a.Step("database", info.Size)
 	defer end()
-	in, err := transfer.Import(ctx, transfer.Options{FS: a.FS, Keys: a.keys, StateDir: a.building.Member, Clock: a.Clock, Logger: a.Logger}, &o.db.Content,
-		transfer.Edit{Term: o.applied.Term, Conf: o.conf}, add)
+	in, err := transfer.Import(
+		ctx,
+		transfer.Options{FS: a.FS, Keys: a.keys, StateDir: a.building.Member, Clock: a.Clock, Logger: a.Logger},
+		&o.db.Content,
+		transfer.Edit{Term: o.applied.Term, Conf: o.conf},
+		add,
+	)
 	if err != nil {
 		return err
 	}

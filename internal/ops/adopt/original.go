@@ -96,8 +96,12 @@ func (a *adoption) useReceived(o *original) error {
 	name := path.Join(o.Checkpoints, fmt.Sprintf("%016x.snap.db", uint64(last.Index)))
 	f, err := etcddb.Read(a.FS, name)
 	if err != nil {
-		return fmt.Errorf("the database stands at entry %d, the raft log goes on from a snapshot at %d, and that is not to be had: %w",
-			o.db.Applied, last.Index, err)
+		return fmt.Errorf(
+			"the database stands at entry %d, the raft log goes on from a snapshot at %d, and that is not to be had: %w",
+			o.db.Applied,
+			last.Index,
+			err,
+		)
 	}
 	a.Logger.Warn("a snapshot from the leader was not put in its place; it is used now", zap.String("path", name))
 	old := o.db
@@ -114,7 +118,10 @@ func (o *original) check() error {
 	}
 	switch {
 	case o.applied.Index > 0 && o.applied.Term == 0:
-		return fmt.Errorf("nothing says in which term entry %d was made: start and stop it with etcd 3.5 once", o.applied.Index)
+		return fmt.Errorf(
+			"nothing says in which term entry %d was made: start and stop it with etcd 3.5 once",
+			o.applied.Index,
+		)
 	case o.applied.Index > 0 && len(o.db.Members) == 0:
 		return errors.New("the database holds no members: start and stop it with etcd 3.5 once")
 	}

@@ -74,7 +74,10 @@ func newBucketStore(u *url.URL, o Outside) (Store, error) {
 		case "storage-class":
 			s.storageClass = value
 		default:
-			return nil, fmt.Errorf("backup URL: unknown option %q, there are endpoint, region, path-style, ca-file, sse, sse-key-id and storage-class", name)
+			return nil, fmt.Errorf(
+				"backup URL: unknown option %q, there are endpoint, region, path-style, ca-file, sse, sse-key-id and storage-class",
+				name,
+			)
 		}
 	}
 	var err error
@@ -96,7 +99,9 @@ func newBucketStore(u *url.URL, o Outside) (Store, error) {
 		return nil, errors.New("backup URL: endpoint must be https://HOST:PORT")
 	}
 	s.credentials = credentials.NewChainCredentials([]credentials.Provider{
-		&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Transport: connections}},
+		&credentials.EnvAWS{},
+		&credentials.FileAWSCredentials{},
+		&credentials.IAM{Client: &http.Client{Transport: connections}},
 	})
 	client, err := minio.New(at.Host, &minio.Options{
 		Creds: s.credentials, Secure: at.Scheme == "https", Transport: connections, Region: region, BucketLookup: lookup,
@@ -123,7 +128,9 @@ func (s *bucketStore) failed(permission, name string, err error) error {
 		return &fs.PathError{Op: "get", Path: s.String() + "/" + name, Err: fs.ErrNotExist}
 	case e.StatusCode == http.StatusForbidden && e.Code == minio.AccessDenied:
 		if c, cerr := s.credentials.GetWithContext(nil); cerr == nil && c.SignerType.IsAnonymous() {
-			err = errors.New("no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write the shared credentials file, or give this machine a role")
+			err = errors.New(
+				"no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write the shared credentials file, or give this machine a role",
+			)
 		}
 		return &PermissionError{s.String(), permission, err}
 	}
@@ -137,11 +144,18 @@ func (s *bucketStore) Put(ctx context.Context, name string, r io.Reader) (int64,
 	if _, err := io.CopyN(&first, counted, partBytes+1); err != nil && !errors.Is(err, io.EOF) {
 		return 0, err
 	}
-	o := minio.PutObjectOptions{PartSize: partBytes, SendContentMd5: true, ServerSideEncryption: s.sse, StorageClass: s.storageClass}
+	o := minio.PutObjectOptions{
+		PartSize:             partBytes,
+		SendContentMd5:       true,
+		ServerSideEncryption: s.sse,
+		StorageClass:         s.storageClass,
+	}
 	size, body := int64(first.Len()), io.Reader(bytes.NewReader(first.Bytes())) // can be read again for a retry
 	if size > partBytes {
 		size, body = -1, io.MultiReader(body, counted)
-		o.SendContentMd5 = !s3utils.IsGoogleEndpoint(*s.client.EndpointURL()) // the client sends Google the whole object in one request
+		o.SendContentMd5 = !s3utils.IsGoogleEndpoint(
+			*s.client.EndpointURL(),
+		) // the client sends Google the whole object in one request
 	}
 	if _, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, body, size, o); err != nil {
 		return 0, s.failed("s3:PutObject", name, err)

@@ -173,7 +173,11 @@ const maxRevision = 1<<63 - 1
 // to the first gap. Of equal log files it takes the last.
 func (c *Catalog) cover(history int, from, to int64) []Log {
 	find := func(history int) int {
-		i, _ := slices.BinarySearchFunc(c.Logs, history, func(l Log, history int) int { return cmp.Compare(l.history, history) })
+		i, _ := slices.BinarySearchFunc(
+			c.Logs,
+			history,
+			func(l Log, history int) int { return cmp.Compare(l.history, history) },
+		)
 		return i
 	}
 	return cover(c.Logs[find(history):find(history+1)], from, to)

@@ -100,7 +100,11 @@ func TestGaps(t *testing.T) {
 	if rev, _, _ := c.Newest(); rev != 140 {
 		t.Errorf("newest: %d", rev)
 	}
-	if _, err := (&Reader{Catalog: c}).AtTime(t.Context(), at(14)); err == nil || !strings.Contains(err.Error(), "was not saved; --revision 140 restores") {
+	if _, err := (&Reader{Catalog: c}).AtTime(
+		t.Context(),
+		at(14),
+	); err == nil ||
+		!strings.Contains(err.Error(), "was not saved; --revision 140 restores") {
 		t.Errorf("a time in the gap: %v", err)
 	}
 }

@@ -43,7 +43,14 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T, rng *rand.Rand) *cluster {
-	return &cluster{t: t, rng: rng, records: make([][]revlog.Record, 2), compacted: -1, leases: lease.NewStore(0), exists: map[string]bool{}}
+	return &cluster{
+		t:         t,
+		rng:       rng,
+		records:   make([][]revlog.Record, 2),
+		compacted: -1,
+		leases:    lease.NewStore(0),
+		exists:    map[string]bool{},
+	}
 }
 
 func (c *cluster) revision() int64 { return int64(len(c.records)) - 1 }
@@ -127,13 +134,21 @@ func (c *cluster) content() *etcddb.Content {
 // checkpoint returns the current state without the records.
 func (c *cluster) checkpoint() *checkpoint.Checkpoint {
 	members := membership.NewStore(0)
-	members.Apply(pb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: 1, PeerURLs: []string{"http://localhost:2380"}, Name: "m1"}})
+	members.Apply(
+		pb.ConfChangeAddNode,
+		membership.Change{Member: membership.Member{ID: 1, PeerURLs: []string{"http://localhost:2380"}, Name: "m1"}},
+	)
 	m, err := members.AppendTo(nil)
 	must(c.t, err)
 	conf, err := proto.Marshal(members.ConfState())
 	must(c.t, err)
 	return &checkpoint.Checkpoint{
-		Applied: 9, AppliedTerm: 2, Revision: c.revision(), CompactRev: c.compacted, ScheduledCompact: c.compacted, ConfState: conf,
+		Applied:          9,
+		AppliedTerm:      2,
+		Revision:         c.revision(),
+		CompactRev:       c.compacted,
+		ScheduledCompact: c.compacted,
+		ConfState:        conf,
 		Sections: []checkpoint.Section{
 			{Name: state.SectionLeases, Data: c.leases.AppendTo(nil)}, {Name: state.SectionMembers, Data: m},
 			{Name: state.SectionAlarms, Data: alarm.NewStore().AppendTo(nil)},
@@ -144,14 +159,17 @@ func (c *cluster) checkpoint() *checkpoint.Checkpoint {
 // base backs up the state now.
 func (c *cluster) base(r *Repository) (Manifest, error) {
 	ctx := c.t.Context()
-	m, err := r.WriteBase(ctx, BaseInfo{Member: 1, Revision: c.revision(), CompactRevision: c.compacted, Time: timeOf(c.revision())},
+	m, err := r.WriteBase(
+		ctx,
+		BaseInfo{Member: 1, Revision: c.revision(), CompactRevision: c.compacted, Time: timeOf(c.revision())},
 		func(w io.Writer) error {
 			p, err := etcddb.NewPlan(ctx, c.content())
 			if err != nil {
 				return err
 			}
 			return p.Write(ctx, w)
-		})
+		},
+	)
 	if err == nil {
 		err = r.WriteManifest(ctx, m)
 	}

@@ -75,7 +75,8 @@ type LogWriter struct {
 // Record adds the next record, in revision order. It does not keep r.
 func (w *LogWriter) Record(r *revlog.Record) error {
 	next := base.Revision{Main: w.last.Main, Sub: w.last.Sub + 1}
-	if r.Rev != next && r.Rev != (base.Revision{Main: w.last.Main + 1}) || r.Rev.Main < w.file.From || r.Rev.Main > w.file.To {
+	if r.Rev != next && r.Rev != (base.Revision{Main: w.last.Main + 1}) || r.Rev.Main < w.file.From ||
+		r.Rev.Main > w.file.To {
 		return fmt.Errorf("%w: revision %v follows %v", ErrIncomplete, r.Rev, w.last)
 	}
 	w.last = r.Rev

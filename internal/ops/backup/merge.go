@@ -92,7 +92,9 @@ func copyTo(ctx context.Context, t *tar.Writer, s Store, l Log) error {
 	if err != nil {
 		return err
 	}
-	err = t.WriteHeader(&tar.Header{Name: path.Base(l.Name), Size: l.Bytes, Mode: 0o600, ModTime: l.Time.Truncate(time.Second)})
+	err = t.WriteHeader(
+		&tar.Header{Name: path.Base(l.Name), Size: l.Bytes, Mode: 0o600, ModTime: l.Time.Truncate(time.Second)},
+	)
 	if err == nil {
 		_, err = io.Copy(t, in)
 	}

@@ -68,17 +68,22 @@ func (r *Reader) AtRevision(ctx context.Context, revision int64) (Moment, error)
 	m := r.moment(p.base.history, revision, p.base.Time)
 	if n := len(p.logs); n > 0 {
 		m.Time = p.logs[n-1].Time
-		err = r.times(ctx, p.logs[n-1], func(f LogFile) bool { return f.From <= revision }, func(f LogFile, t *timeline.Timeline) {
-			if f.To < revision { // one of the merged files
-				return
-			}
-			m.Time = f.Time
-			if first, _ := t.At(time.Time{}); first.Revision >= revision {
-				m.Time = first.Time
-			} else if p, ok := t.When(revision); ok {
-				m.Time = p.Time
-			}
-		})
+		err = r.times(
+			ctx,
+			p.logs[n-1],
+			func(f LogFile) bool { return f.From <= revision },
+			func(f LogFile, t *timeline.Timeline) {
+				if f.To < revision { // one of the merged files
+					return
+				}
+				m.Time = f.Time
+				if first, _ := t.At(time.Time{}); first.Revision >= revision {
+					m.Time = first.Time
+				} else if p, ok := t.When(revision); ok {
+					m.Time = p.Time
+				}
+			},
+		)
 	}
 	return m, err
 }
@@ -121,7 +126,11 @@ func (r *Reader) AtTime(ctx context.Context, when time.Time) (Moment, error) {
 		}
 	}
 	if m.Revision > reached.to {
-		return m, fmt.Errorf("what was written after %s was not saved; --revision %d restores the state before", clockText(reached.end), reached.to)
+		return m, fmt.Errorf(
+			"what was written after %s was not saved; --revision %d restores the state before",
+			clockText(reached.end),
+			reached.to,
+		)
 	}
 	if next == nil {
 		for _, of := range r.ranges {
@@ -147,7 +156,12 @@ func (r *Reader) AtTime(ctx context.Context, when time.Time) (Moment, error) {
 }
 
 // times reads the timelines of the wanted log files.
-func (r *Reader) times(ctx context.Context, l Log, want func(LogFile) bool, to func(LogFile, *timeline.Timeline)) error {
+func (r *Reader) times(
+	ctx context.Context,
+	l Log,
+	want func(LogFile) bool,
+	to func(LogFile, *timeline.Timeline),
+) error {
 	return readLog(ctx, r.store, r.ids, l, logReader{want: want, times: to})
 }
 

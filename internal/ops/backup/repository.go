@@ -44,7 +44,12 @@ func (r *Repository) Claim(ctx context.Context) error {
 	case m.Version != formatVersion:
 		return fmt.Errorf("%s has format version %d, this release knows %d", r.Store, m.Version, formatVersion)
 	case m.Cluster != r.Cluster.String():
-		return fmt.Errorf("%s belongs to cluster %s, this is cluster %s; choose another prefix", r.Store, m.Cluster, r.Cluster)
+		return fmt.Errorf(
+			"%s belongs to cluster %s, this is cluster %s; choose another prefix",
+			r.Store,
+			m.Cluster,
+			r.Cluster,
+		)
 	}
 	return nil
 }
@@ -71,7 +76,13 @@ func (r *Repository) Check(ctx context.Context) error {
 		return err
 	}
 	if !bytes.Equal(got, text) || len(all) != 1 {
-		return fmt.Errorf("%s has returned %d bytes of %d, and listed %d objects instead of one", r.Store, len(got), len(text), len(all))
+		return fmt.Errorf(
+			"%s has returned %d bytes of %d, and listed %d objects instead of one",
+			r.Store,
+			len(got),
+			len(text),
+			len(all),
+		)
 	}
 	return r.Store.Delete(ctx, checkName)
 }

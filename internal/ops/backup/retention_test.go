@@ -48,7 +48,9 @@ func TestRetention(t *testing.T) {
 		if out.Bases != c.bases || out.Logs != c.logs {
 			t.Errorf("day %d: %d bases and %d log files go, want %d and %d", c.days, out.Bases, out.Logs, c.bases, c.logs)
 		}
-		left := newCatalog(slices.DeleteFunc(slices.Clone(cat.objects), func(o Object) bool { return slices.Contains(out.Names, o.Name) }))
+		left := newCatalog(
+			slices.DeleteFunc(slices.Clone(cat.objects), func(o Object) bool { return slices.Contains(out.Names, o.Name) }),
+		)
 		var days []int
 		for _, b := range slices.Backward(left.Bases) {
 			days = append(days, int(b.Time.Sub(day0).Hours())/24)
@@ -156,7 +158,8 @@ func TestURLs(t *testing.T) {
 		"s3://bucket/prefix?ca-file=/missing/file": "ca-file: ",
 	} {
 		_, err := OpenStore(url, Outside{FS: memfs.NewMem()})
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), ":secret")) {
+		if want == "" && err != nil ||
+			want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), ":secret")) {
 			t.Errorf("%s: %v", url, err)
 		}
 	}

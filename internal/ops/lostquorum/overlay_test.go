@@ -39,7 +39,12 @@ func TestOverlay(t *testing.T) {
 	}
 	must(t, over.close())
 	names, err := below.List("d")
-	if content, _ := vfs.ReadFile(below, "d/1", 99); err != nil || string(content) != "short" || !slices.Equal(names, []string{"0", "1"}) {
+	if content, _ := vfs.ReadFile(
+		below,
+		"d/1",
+		99,
+	); err != nil || string(content) != "short" ||
+		!slices.Equal(names, []string{"0", "1"}) {
 		t.Errorf("after %d operations: %v, %q", below.Ops()-before, names, content)
 	}
 }

@@ -104,7 +104,9 @@ func (e *NotNeededError) Error() string {
 }
 
 // ErrNoData means that no report has data that can be used.
-var ErrNoData = errors.New("no survivor has usable data: restore a backup with `etcdutl backup restore` or `etcdutl snapshot restore`")
+var ErrNoData = errors.New(
+	"no survivor has usable data: restore a backup with `etcdutl backup restore` or `etcdutl snapshot restore`",
+)
 
 // Make makes a plan from the reports of all survivors.
 func Make(reports []Report, o Options) (*Plan, error) {
@@ -160,7 +162,10 @@ func Make(reports []Report, o Options) (*Plan, error) {
 			p.Others = append(p.Others, r.survived())
 		}
 	}
-	slices.SortStableFunc(p.Others, func(a, b Survived) int { return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index)) })
+	slices.SortStableFunc(
+		p.Others,
+		func(a, b Survived) int { return -cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index)) },
+	)
 	for _, m := range newest.Members {
 		if m.ID.String() != newest.Member {
 			p.Join = append(p.Join, m)
@@ -175,7 +180,11 @@ func Make(reports []Report, o Options) (*Plan, error) {
 // plan, so it is a new one.
 func (p *Plan) FirstMember() membership.Member {
 	urls := p.Survivor.PeerURLs
-	return membership.Member{ID: membership.NewID(urls, "recovered-"+p.Stamp(), nil), Name: p.Survivor.Name, PeerURLs: urls}
+	return membership.Member{
+		ID:       membership.NewID(urls, "recovered-"+p.Stamp(), nil),
+		Name:     p.Survivor.Name,
+		PeerURLs: urls,
+	}
 }
 
 // Stamp returns the time of the plan, as a part of names.
@@ -206,9 +215,20 @@ func check(reports []Report) error {
 		case r.id() == 0:
 			return errors.New("one of the files is no report")
 		case r.Version != ReportVersion:
-			return fmt.Errorf("the report of %s has version %d, this program knows %d: make all reports with the same release", r.title(), r.Version, ReportVersion)
+			return fmt.Errorf(
+				"the report of %s has version %d, this program knows %d: make all reports with the same release",
+				r.title(),
+				r.Version,
+				ReportVersion,
+			)
 		case r.Cluster != reports[0].Cluster:
-			return fmt.Errorf("%s belongs to cluster %s, %s to cluster %s", reports[0].title(), reports[0].Cluster, r.title(), r.Cluster)
+			return fmt.Errorf(
+				"%s belongs to cluster %s, %s to cluster %s",
+				reports[0].title(),
+				reports[0].Cluster,
+				r.title(),
+				r.Cluster,
+			)
 		case slices.ContainsFunc(reports[:i], func(o Report) bool { return o.Member == r.Member }):
 			return fmt.Errorf("there are two reports of member %s: use the one of its newest data", r.title())
 		}
@@ -268,8 +288,12 @@ func largestGroup(reports []Report) (best []Report, differ []string, err error) 
 		}
 	}
 	if tie {
-		return nil, nil, fmt.Errorf("the data of %s differs from that of %s at the same revision, and no majority says which one is right: "+
-			"compare them with a backup, and make the plan without the report of the wrong one", best[0].title(), strings.Join(differ, ", "))
+		return nil, nil, fmt.Errorf(
+			"the data of %s differs from that of %s at the same revision, and no majority says which one is right: "+
+				"compare them with a backup, and make the plan without the report of the wrong one",
+			best[0].title(),
+			strings.Join(differ, ", "),
+		)
 	}
 	return best, differ, nil
 }
@@ -279,7 +303,8 @@ func largestGroup(reports []Report) (best []Report, differ []string, err error) 
 func differs(a, b Report) bool {
 	for _, x := range slices.Backward(a.Hashes) {
 		for _, y := range b.Hashes {
-			if x.Revision == y.Revision && x.CompactRevision == y.CompactRevision && x.Revision <= min(a.CommittedRevision, b.CommittedRevision) {
+			if x.Revision == y.Revision && x.CompactRevision == y.CompactRevision &&
+				x.Revision <= min(a.CommittedRevision, b.CommittedRevision) {
 				return x.Hash != y.Hash
 			}
 		}

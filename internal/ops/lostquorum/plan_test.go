@@ -14,11 +14,24 @@ import (
 // reportOf returns the report of a whole member of a cluster of n voters, with IDs from 1.
 func reportOf(id, n int, term base.Term, index base.Index) Report {
 	r := Report{
-		Version: ReportVersion, Member: fmt.Sprint(id), Name: fmt.Sprint("m", id), Cluster: "c", Term: term, Index: index, Revision: int64(index),
-		Committed: index - 1, CommittedRevision: int64(index) - 1, Data: Whole, Log: true, Voters: []Voters{{}},
+		Version:           ReportVersion,
+		Member:            fmt.Sprint(id),
+		Name:              fmt.Sprint("m", id),
+		Cluster:           "c",
+		Term:              term,
+		Index:             index,
+		Revision:          int64(index),
+		Committed:         index - 1,
+		CommittedRevision: int64(index) - 1,
+		Data:              Whole,
+		Log:               true,
+		Voters:            []Voters{{}},
 	}
 	for i := 1; i <= n; i++ {
-		r.Members = append(r.Members, membership.Member{ID: base.MemberID(i), Name: fmt.Sprint("m", i), PeerURLs: []string{fmt.Sprint("http://", i)}})
+		r.Members = append(
+			r.Members,
+			membership.Member{ID: base.MemberID(i), Name: fmt.Sprint("m", i), PeerURLs: []string{fmt.Sprint("http://", i)}},
+		)
 		r.Voters[0].IDs = append(r.Voters[0].IDs, fmt.Sprint(i))
 	}
 	return r
@@ -100,7 +113,8 @@ func TestMake(t *testing.T) {
 			if p.Differ != nil {
 				got += " differ " + strings.Join(p.Differ, " ")
 			}
-			if p.NewRevision != last+1000 || len(p.Others) != len(c.reports)-1 || len(p.Join) != len(p.Survivor.survivorsOf(c.reports))-1 {
+			if p.NewRevision != last+1000 || len(p.Others) != len(c.reports)-1 ||
+				len(p.Join) != len(p.Survivor.survivorsOf(c.reports))-1 {
 				t.Errorf("%s: %+v", c.name, p)
 			}
 		}
@@ -127,7 +141,8 @@ func TestNewIdentity(t *testing.T) {
 		at := time.Unix(int64(second), 5)
 		p, err := Make([]Report{reportOf(1, 3, 1, 9)}, Options{Now: at})
 		again, err2 := Make([]Report{reportOf(1, 3, 1, 9)}, Options{Now: at})
-		if errors.Join(err, err2) != nil || p.NewCluster != again.NewCluster || seen[p.NewCluster] || p.NewCluster == p.Cluster {
+		if errors.Join(err, err2) != nil || p.NewCluster != again.NewCluster || seen[p.NewCluster] ||
+			p.NewCluster == p.Cluster {
 			t.Errorf("%v, %+v", err, p)
 		}
 		seen[p.NewCluster] = true

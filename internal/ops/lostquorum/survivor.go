@@ -65,7 +65,11 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	if id, cluster, err := wal.ParseMetadata(log.Metadata); err == nil && len(log.Metadata) > 0 {
 		r.Member, r.Cluster = id.String(), cluster.String()
 	} else {
-		return nil, fmt.Errorf("%s has no raft log that says whose data this is: %w", src.Dirs.WAL, cmp.Or(damage, err, errors.New("its first record is missing")))
+		return nil, fmt.Errorf(
+			"%s has no raft log that says whose data this is: %w",
+			src.Dirs.WAL,
+			cmp.Or(damage, err, errors.New("its first record is missing")),
+		)
 	}
 	if err := checkDivergence(src); err != nil {
 		r.note(err)
@@ -122,17 +126,26 @@ func checkDivergence(src Source) error {
 		return nil
 	}
 	if err := cmp.Or(err, json.Unmarshal(b, &job)); err != nil {
-		return fmt.Errorf("a repair had begun, and its reason cannot be read: %w; to use the data anyway, delete %s", err, name)
+		return fmt.Errorf(
+			"a repair had begun, and its reason cannot be read: %w; to use the data anyway, delete %s",
+			err,
+			name,
+		)
 	}
 	if job.Kind != "divergence" {
 		return nil
 	}
 	if job.Received == "" {
-		return fmt.Errorf("the member stopped because its data differs from that of the majority; to use it anyway, delete %s", name)
+		return fmt.Errorf(
+			"the member stopped because its data differs from that of the majority; to use it anyway, delete %s",
+			name,
+		)
 	}
 	waiting, err := checkpoint.List(src.FS, path.Join(src.Dirs.Member, job.Received))
 	if len(waiting) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return errors.New("its data differs from that of the majority; start the member once, to put the state in place that it has received")
+		return errors.New(
+			"its data differs from that of the majority; start the member once, to put the state in place that it has received",
+		)
 	}
 	return nil
 }
@@ -166,7 +179,14 @@ func (r *Report) try(ctx context.Context, src Source, ck *checkpoint.Checkpoint)
 // openStores opens the stores as a start does.
 func (s *Survivor) openStores(src Source, ck *checkpoint.Checkpoint) (err error) {
 	s.machine = state.NewMachine(minLeaseTTL, math.MaxInt)
-	opts := revlog.Options{FS: s.files, Keys: src.Keys, Dir: path.Join(src.Dirs.Member, "revlog-recovered"), Clock: src.Clock, NoSync: true, Inline: true}
+	opts := revlog.Options{
+		FS:     s.files,
+		Keys:   src.Keys,
+		Dir:    path.Join(src.Dirs.Member, "revlog-recovered"),
+		Clock:  src.Clock,
+		NoSync: true,
+		Inline: true,
+	}
 	if ck != nil {
 		m, failed := revlog.ParseManifest(ck.Log)
 		if failed != nil {
@@ -244,7 +264,11 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *checkpoint.Checkp
 
 // entries returns the raft log after a position, and its commit index. If the log is damaged, it
 // returns the entries before the damage. If it does not belong to the checkpoint, it returns none.
-func (s *Survivor) entries(src Source, ck *checkpoint.Checkpoint, from wal.Position) ([]*raftpb.Entry, base.Index, error) {
+func (s *Survivor) entries(
+	src Source,
+	ck *checkpoint.Checkpoint,
+	from wal.Position,
+) ([]*raftpb.Entry, base.Index, error) {
 	if ck != nil {
 		m, err := revlog.ParseManifest(ck.Log)
 		from.ConfState = new(raftpb.ConfState)
@@ -255,7 +279,10 @@ func (s *Survivor) entries(src Source, ck *checkpoint.Checkpoint, from wal.Posit
 	}
 	// Without a mark the check that this is the right log is less strict, as at a start.
 	from.Mark, _ = wal.ReadMark(src.FS, path.Join(src.Dirs.Checkpoints, wal.MarkName))
-	w, replay, err := wal.Open(wal.Options{FS: s.files, Keys: src.Keys, Dir: src.Dirs.WAL, Clock: src.Clock, NoSync: true}, from)
+	w, replay, err := wal.Open(
+		wal.Options{FS: s.files, Keys: src.Keys, Dir: src.Dirs.WAL, Clock: src.Clock, NoSync: true},
+		from,
+	)
 	if err == nil {
 		return replay.Entries, base.Index(replay.HardState.GetCommit()), w.Close()
 	}

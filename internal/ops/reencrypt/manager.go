@@ -78,7 +78,11 @@ func (m *Manager) Run(ctx context.Context) {
 		keyring := m.Ring.Keys().Keyring()
 		left, err := m.convert(ctx)
 		if err != nil && ctx.Err() == nil {
-			m.Logger.Warn("cannot write the files again whose encryption is outdated; trying again", zap.Error(err), zap.Duration("after", busyPause))
+			m.Logger.Warn(
+				"cannot write the files again whose encryption is outdated; trying again",
+				zap.Error(err),
+				zap.Duration("after", busyPause),
+			)
 		}
 		pause := idlePause
 		switch {
@@ -86,7 +90,13 @@ func (m *Manager) Run(ctx context.Context) {
 			pause = busyPause
 		case m.converting:
 			m.converting = false
-			m.Logger.Info(fmt.Sprintf("everything in %s is %s now", m.Dirs.Data, map[bool]string{true: "encrypted", false: "plaintext"}[m.Ring.Keys().Enabled()]))
+			m.Logger.Info(
+				fmt.Sprintf(
+					"everything in %s is %s now",
+					m.Dirs.Data,
+					map[bool]string{true: "encrypted", false: "plaintext"}[m.Ring.Keys().Enabled()],
+				),
+			)
 		}
 		m.wait(ctx, pause, keyring)
 	}
@@ -118,7 +128,11 @@ func (m *Manager) convert(ctx context.Context) (left int64, err error) {
 	if outdated.Files > 0 {
 		if !m.converting {
 			m.converting = true
-			m.Logger.Info("writing files again whose encryption is outdated", zap.Int64("files", outdated.Files), zap.String("size", humanize.Bytes(uint64(outdated.Bytes))))
+			m.Logger.Info(
+				"writing files again whose encryption is outdated",
+				zap.Int64("files", outdated.Files),
+				zap.String("size", humanize.Bytes(uint64(outdated.Bytes))),
+			)
 		}
 		if err := m.Reclaim(ctx); err != nil {
 			return outdated.Files, err
@@ -159,7 +173,10 @@ func (m *Manager) look() (Survey, error) {
 }
 
 // EncryptionStatus implements rpc.Operations.
-func (m *Manager) EncryptionStatus(ctx context.Context, _ *keelsonv1.EncryptionStatusRequest) (*keelsonv1.EncryptionStatusResponse, error) {
+func (m *Manager) EncryptionStatus(
+	ctx context.Context,
+	_ *keelsonv1.EncryptionStatusRequest,
+) (*keelsonv1.EncryptionStatusResponse, error) {
 	if err := m.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
@@ -170,10 +187,15 @@ func (m *Manager) EncryptionStatus(ctx context.Context, _ *keelsonv1.EncryptionS
 	keys, status := m.Ring.Keys(), m.Ring.Status()
 	encrypted, outdated, originals := s.Sum(isEncrypted), s.Sum(keys.Outdated), Originals(m.FS, m.Dirs)
 	out := &keelsonv1.EncryptionStatusResponse{
-		MemberId: uint64(m.MemberID), Source: status.Source, KeyId: status.Key,
-		DataKeys: int32(status.DataKeys), NewestDataKeySeconds: int64(status.Age / time.Second),
-		EncryptedBytes: encrypted.Bytes, PlaintextBytes: s[0].Bytes + originals.Bytes, PlaintextFiles: s[0].Files + originals.Files,
-		OutdatedBytes: outdated.Bytes,
+		MemberId:             uint64(m.MemberID),
+		Source:               status.Source,
+		KeyId:                status.Key,
+		DataKeys:             int32(status.DataKeys),
+		NewestDataKeySeconds: int64(status.Age / time.Second),
+		EncryptedBytes:       encrypted.Bytes,
+		PlaintextBytes:       s[0].Bytes + originals.Bytes,
+		PlaintextFiles:       s[0].Files + originals.Files,
+		OutdatedBytes:        outdated.Bytes,
 	}
 	if status.Err != nil {
 		out.SourceError = status.Err.Error()
@@ -194,7 +216,10 @@ func (m *Manager) EncryptionStatus(ctx context.Context, _ *keelsonv1.EncryptionS
 func isEncrypted(number uint32) bool { return number != 0 }
 
 // RotateKeys implements rpc.Operations.
-func (m *Manager) RotateKeys(ctx context.Context, _ *keelsonv1.RotateKeysRequest) (*keelsonv1.RotateKeysResponse, error) {
+func (m *Manager) RotateKeys(
+	ctx context.Context,
+	_ *keelsonv1.RotateKeysRequest,
+) (*keelsonv1.RotateKeysResponse, error) {
 	if err := m.CheckRoot(ctx); err != nil {
 		return nil, err
 	}

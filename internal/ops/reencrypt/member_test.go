@@ -66,10 +66,18 @@ func (s *harness) start(key string) {
 	cfg.DataDir, cfg.Encryption.Key = "data", key
 	s.metrics = prometheus.NewRegistry()
 	m, err := app.StartMember(s.t.Context(), &cfg, app.Outside{
-		FS: s.disk, Clock: clock.Real{}, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, 2)),
+		FS:      s.disk,
+		Clock:   clock.Real{},
+		Logger:  zap.NewNop(),
+		Rand:    rand.New(rand.NewPCG(1, 2)),
 		Metrics: obs.NewMetrics(s.metrics, obs.MetricsOptions{}),
 		LockDB:  func(string, time.Duration) (io.Closer, error) { return io.NopCloser(nil), nil },
-		Sizes:   app.Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 12 << 10},
+		Sizes: app.Sizes{
+			WALSegmentBytes:    16 << 10,
+			RevlogSegmentBytes: 8 << 10,
+			RevlogTailBytes:    1 << 10,
+			CheckpointBytes:    12 << 10,
+		},
 	})
 	must(s.t, err)
 	s.Member = m
@@ -143,11 +151,16 @@ func TestRun(t *testing.T) {
 		s := newHarness(t)
 		s.start("")
 		s.put()
-		if r := s.status(); r.State != off || r.PlaintextFiles == 0 || r.PlaintextBytes == 0 || r.EncryptedBytes != 0 || r.KeyId != "" {
+		if r := s.status(); r.State != off || r.PlaintextFiles == 0 || r.PlaintextBytes == 0 || r.EncryptedBytes != 0 ||
+			r.KeyId != "" {
 			t.Errorf("without a key: %v", r)
 		}
 		var refused *errs.Error
-		if _, err := s.Conversion.RotateKeys(t.Context(), nil); !errors.As(err, &refused) || refused.Code != errs.FailedPrecondition {
+		if _, err := s.Conversion.RotateKeys(
+			t.Context(),
+			nil,
+		); !errors.As(err, &refused) ||
+			refused.Code != errs.FailedPrecondition {
 			t.Errorf("a new data key without an outer one: %v", err)
 		}
 		s.wantMetrics()
@@ -156,7 +169,10 @@ func TestRun(t *testing.T) {
 		s.start("file:keys")
 		s.await(encrypted)
 		r := s.status()
-		if r.PlaintextBytes != 0 || r.PlaintextFiles != 0 || r.OutdatedBytes != 0 || r.EncryptedBytes == 0 || r.KeyId != "a" || r.Source != "file" || r.DataKeys != 1 {
+		if r.PlaintextBytes != 0 || r.PlaintextFiles != 0 || r.OutdatedBytes != 0 || r.EncryptedBytes == 0 ||
+			r.KeyId != "a" ||
+			r.Source != "file" ||
+			r.DataKeys != 1 {
 			t.Errorf("encrypted: %v", r)
 		}
 
@@ -193,13 +209,18 @@ func TestStates(t *testing.T) {
 	ring := func(spec string) *keyring.Ring {
 		sources, err := keyring.ParseSources(spec)
 		must(t, err)
-		r, err := keyring.Open(t.Context(), keyring.Options{FS: s.disk, Member: dirs.Member, Sources: sources, Clock: clock.Real{}, Logger: zap.NewNop()})
+		r, err := keyring.Open(
+			t.Context(),
+			keyring.Options{FS: s.disk, Member: dirs.Member, Sources: sources, Clock: clock.Real{}, Logger: zap.NewNop()},
+		)
 		must(t, err)
 		return r
 	}
 	check := func(r *keyring.Ring, want keelsonv1.EncryptionStatusResponse_State) {
 		t.Helper()
-		m := reencrypt.New(reencrypt.Config{Ring: r, FS: s.disk, Dirs: dirs, CheckRoot: func(context.Context) error { return nil }})
+		m := reencrypt.New(
+			reencrypt.Config{Ring: r, FS: s.disk, Dirs: dirs, CheckRoot: func(context.Context) error { return nil }},
+		)
 		if got, err := m.EncryptionStatus(t.Context(), nil); err != nil || got.State != want {
 			t.Errorf("%v, %v; want %v", got, err, want)
 		}

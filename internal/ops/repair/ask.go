@@ -70,7 +70,13 @@ func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) err
 
 // ask sends a step to all known members in turn, until one has done it and use has accepted the
 // answer. use may be nil. After patience it returns the last error of a leader.
-func (m *Manager) ask(ctx context.Context, j *job, step string, patience time.Duration, use func(http.Header, io.Reader) error) error {
+func (m *Manager) ask(
+	ctx context.Context,
+	j *job,
+	step string,
+	patience time.Duration,
+	use func(http.Header, io.Reader) error,
+) error {
 	client, closeClient := m.Connect()
 	defer closeClient()
 	last := errNoLeader
@@ -90,7 +96,13 @@ func (m *Manager) ask(ctx context.Context, j *job, step string, patience time.Du
 }
 
 // post asks one member. It adds the members that a follower names to j.Peers.
-func (m *Manager) post(ctx context.Context, client http.RoundTripper, j *job, url string, use func(http.Header, io.Reader) error) error {
+func (m *Manager) post(
+	ctx context.Context,
+	client http.RoundTripper,
+	j *job,
+	url string,
+	use func(http.Header, io.Reader) error,
+) error {
 	b, err := json.Marshal(j.request)
 	if err != nil {
 		return err

@@ -205,7 +205,10 @@ func TestPeerPortServesOnlyMembers(t *testing.T) {
 		c.call(client, repair.Path+"replace", requestFor("replace", stopped))
 		c.wantLogged("replacing a member whose raft log is damaged", 1)
 		all := c.members[0].Server.Cluster.Members.All()
-		if !slices.ContainsFunc(all, func(m membership.Member) bool { return m.IsLearner && slices.Equal(m.PeerURLs, registered) }) {
+		if !slices.ContainsFunc(
+			all,
+			func(m membership.Member) bool { return m.IsLearner && slices.Equal(m.PeerURLs, registered) },
+		) {
 			t.Errorf("members after the replacement: %v, want a learner at %v", all, registered)
 		}
 	})
@@ -218,7 +221,11 @@ func TestEndpointsAreAbsentWhenOff(t *testing.T) {
 		calls := peerapi.NewCalls([32]byte{})
 		c.serve(2, calls)
 		for _, uri := range extensions {
-			if status, body := c.call(calls.Transport(plain, stopped.ID), uri, requestFor(uri, stopped)); status != http.StatusNotFound {
+			if status, body := c.call(
+				calls.Transport(plain, stopped.ID),
+				uri,
+				requestFor(uri, stopped),
+			); status != http.StatusNotFound {
 				t.Errorf("%s from a member: %d %q, want 404", uri, status, body)
 			}
 		}

@@ -79,7 +79,11 @@ func (v *view) check(req *request, id base.MemberID, running bool) error {
 	case id != req.Member.ID && (!own.IsLearner || own.match > 0):
 		return fmt.Errorf("member %s has run before, with other files", id)
 	case req.Kind != scrub.Identity && !running && own.match > req.Last:
-		return fmt.Errorf("the raft log ends at entry %d, and the member had acknowledged entries up to %d", req.Last, own.match)
+		return fmt.Errorf(
+			"the raft log ends at entry %d, and the member had acknowledged entries up to %d",
+			req.Last,
+			own.match,
+		)
 	}
 	for _, s := range v.suspects {
 		if s != req.Member.ID {

@@ -44,8 +44,14 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 		return nil, errNoLog
 	}
 	j.request = request{
-		Kind: scrub.State, Member: membership.Member{Name: m.Name},
-		Committed: max(mark.Index, base.Index(log.HardState.GetCommit())), Last: log.LastIndex, LastTerm: max(log.LastTerm, mark.Term),
+		Kind:   scrub.State,
+		Member: membership.Member{Name: m.Name},
+		Committed: max(
+			mark.Index,
+			base.Index(log.HardState.GetCommit()),
+		),
+		Last:     log.LastIndex,
+		LastTerm: max(log.LastTerm, mark.Term),
 	}
 	var badIDs error
 	j.Member.ID, j.Cluster, badIDs = wal.ParseMetadata(log.Metadata)

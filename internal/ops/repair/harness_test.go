@@ -152,14 +152,17 @@ func (c *cluster) serve(i int, handler http.Handler) {
 		return
 	}
 	p := &port{conns: make(chan net.Conn), closed: make(chan struct{})}
-	p.server = &http.Server{ErrorLog: log.New(io.Discard, "", 0), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c.mu.Lock()
-		intercept := c.intercept
-		c.mu.Unlock()
-		if intercept == nil || !intercept(w, r) {
-			handler.ServeHTTP(w, r)
-		}
-	})}
+	p.server = &http.Server{
+		ErrorLog: log.New(io.Discard, "", 0),
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			c.mu.Lock()
+			intercept := c.intercept
+			c.mu.Unlock()
+			if intercept == nil || !intercept(w, r) {
+				handler.ServeHTTP(w, r)
+			}
+		}),
+	}
 	c.ports[address(i)] = p
 	go func() { _ = p.server.Serve(p) }()
 }

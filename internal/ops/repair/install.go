@@ -63,8 +63,11 @@ func (m *Manager) install() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("finish the repair of this member: %w; no data was deleted, so fix the cause and start it again, or %s",
-			err, byHand)
+		return fmt.Errorf(
+			"finish the repair of this member: %w; no data was deleted, so fix the cause and start it again, or %s",
+			err,
+			byHand,
+		)
 	}
 	// Also after a process that was killed here. If the checkpoint came back after raft has run, step
 	// 7 would replace a raft log with votes.

@@ -171,7 +171,13 @@ func (l *Leader) look(ctx context.Context) (*view, error) {
 	if !leads {
 		return nil, errs.ErrNotLeader
 	}
-	v := &view{now: c.Clock.Now(), term: progress.Term, applied: s.Applied(), replaced: l.replaced, noLearners: l.MaxLearners < 1}
+	v := &view{
+		now:        c.Clock.Now(),
+		term:       progress.Term,
+		applied:    s.Applied(),
+		replaced:   l.replaced,
+		noLearners: l.MaxLearners < 1,
+	}
 	v.suspects = append(v.suspects, s.HashCheck.Equality().Different...)
 	for _, a := range s.Machine().Alarms.List(alarm.Corrupt) {
 		v.suspects = append(v.suspects, a.Member)
@@ -205,7 +211,11 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 	// The second change must follow the first also if the member is gone: no later request makes it.
 	ctx, cancel := c.Life.WithTimeout(context.WithoutCancel(ctx), silence)
 	defer cancel()
-	return c.Replace(ctx, req.Member.ID, membership.Member{ID: req.idAfter(), Name: req.Member.Name, PeerURLs: req.Member.PeerURLs})
+	return c.Replace(
+		ctx,
+		req.Member.ID,
+		membership.Member{ID: req.idAfter(), Name: req.Member.Name, PeerURLs: req.Member.PeerURLs},
+	)
 }
 
 // send writes the state. It returns an error only if it has written nothing.

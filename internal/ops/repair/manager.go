@@ -59,7 +59,12 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	waiting := m.job != nil && m.job.Received == ""
 	var damage error
 	if waiting && m.Enabled && m.job.Kind != scrub.State {
-		damage = fmt.Errorf("%s needs a repair: %s; start it again when the other members run, or %s", m.job.Damage.File, m.job.Damage.Reason, byHand)
+		damage = fmt.Errorf(
+			"%s needs a repair: %s; start it again when the other members run, or %s",
+			m.job.Damage.File,
+			m.job.Damage.Reason,
+			byHand,
+		)
 	} else {
 		damage = open()
 		if m.Enabled && isDamage(damage) {
@@ -113,7 +118,13 @@ func (m *Manager) fetch(ctx context.Context, damage error) error {
 			return err
 		}
 	}
-	err = m.ask(ctx, j, stepState, startPatience, func(h http.Header, body io.Reader) error { return m.receive(ctx, j, h, body) })
+	err = m.ask(
+		ctx,
+		j,
+		stepState,
+		startPatience,
+		func(h http.Header, body io.Reader) error { return m.receive(ctx, j, h, body) },
+	)
 	if err != nil {
 		return err
 	}

@@ -33,9 +33,15 @@ func newManager(t *testing.T, disk vfs.FS) *Manager {
 	must(t, disk.MkdirAll(dirs.Checkpoints))
 	must(t, disk.MkdirAll(dirs.WAL))
 	return &Manager{Config: Config{
-		Enabled: true, FS: disk, Dirs: dirs, WAL: wal.Options{FS: disk, Dir: dirs.WAL, Clock: clock.Real{}, SegmentBytes: 1 << 16},
+		Enabled:  true,
+		FS:       disk,
+		Dirs:     dirs,
+		WAL:      wal.Options{FS: disk, Dir: dirs.WAL, Clock: clock.Real{}, SegmentBytes: 1 << 16},
 		Transfer: transfer.Options{SegmentBytes: 1 << 16},
-		Begin:    func() { t.Fatal("a repair begins") }, Alive: func() {}, Clock: clock.Real{}, Logger: zap.NewNop(),
+		Begin:    func() { t.Fatal("a repair begins") },
+		Alive:    func() {},
+		Clock:    clock.Real{},
+		Logger:   zap.NewNop(),
 	}}
 }
 

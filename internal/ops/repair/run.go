@@ -91,7 +91,10 @@ func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
 		if ctx.Err() != nil {
 			return false
 		}
-		m.Logger.Warn("this member is still a learner after its repair; trying again, or run etcdctl member promote", zap.Error(err))
+		m.Logger.Warn(
+			"this member is still a learner after its repair; trying again, or run etcdctl member promote",
+			zap.Error(err),
+		)
 	}
 	if err := m.drop(); err != nil {
 		m.Logger.Warn("cannot remove the file of a finished repair; the next start tries again", zap.Error(err))

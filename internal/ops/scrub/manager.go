@@ -125,7 +125,13 @@ func newCounts() Counts {
 func (m *Manager) Counts() Counts {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return Counts{m.counts.Bytes, maps.Clone(m.counts.Damage), maps.Clone(m.counts.Repaired), maps.Clone(m.counts.Failed), len(m.Equality().Different)}
+	return Counts{
+		m.counts.Bytes,
+		maps.Clone(m.counts.Damage),
+		maps.Clone(m.counts.Repaired),
+		maps.Clone(m.counts.Failed),
+		len(m.Equality().Different),
+	}
 }
 
 // Run reads the files when it is time, until ctx ends.
@@ -199,7 +205,10 @@ func (m *Manager) files() []file {
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		if strings.HasSuffix(name, ".wal") {
-			all = append(all, file{RaftLog, path.Join(m.RaftLog, name), func(limiter func(int)) error { return m.raftLog(name, limiter) }})
+			all = append(
+				all,
+				file{RaftLog, path.Join(m.RaftLog, name), func(limiter func(int)) error { return m.raftLog(name, limiter) }},
+			)
 		}
 	}
 	for _, name := range m.Log().Sealed() {
@@ -349,13 +358,20 @@ func (m *Manager) Record(kind string, d Damage) {
 }
 
 // ScrubStatus implements rpc.Operations.
-func (m *Manager) ScrubStatus(ctx context.Context, _ *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error) {
+func (m *Manager) ScrubStatus(
+	ctx context.Context,
+	_ *keelsonv1.ScrubStatusRequest,
+) (*keelsonv1.ScrubStatusResponse, error) {
 	if err := m.CheckRoot(ctx); err != nil {
 		return nil, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out := &keelsonv1.ScrubStatusResponse{MemberId: uint64(m.MemberID), CompleteUnixMs: unixMs(m.at.Complete), Reading: m.at.UnderWay}
+	out := &keelsonv1.ScrubStatusResponse{
+		MemberId:       uint64(m.MemberID),
+		CompleteUnixMs: unixMs(m.at.Complete),
+		Reading:        m.at.UnderWay,
+	}
 	if m.at.UnderWay {
 		out.Percent = int32(100 * m.share)
 	}
@@ -363,7 +379,10 @@ func (m *Manager) ScrubStatus(ctx context.Context, _ *keelsonv1.ScrubStatusReque
 		out.NextUnixMs = unixMs(m.at.Next)
 	}
 	for _, d := range m.at.Damage {
-		out.Damage = append(out.Damage, &keelsonv1.Damage{UnixMs: unixMs(d.Time), File: d.File, Offset: d.Offset, Reason: d.Reason, Repair: d.Repair})
+		out.Damage = append(
+			out.Damage,
+			&keelsonv1.Damage{UnixMs: unixMs(d.Time), File: d.File, Offset: d.Offset, Reason: d.Reason, Repair: d.Repair},
+		)
 	}
 	equal := m.Equality()
 	out.EqualIndex, out.EqualUnixMs = uint64(equal.Index), unixMs(equal.Time)

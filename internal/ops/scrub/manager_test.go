@@ -40,11 +40,19 @@ func start(t *testing.T, disk *memfs.Mem, key string) *app.Member {
 	cfg := config.Default()
 	cfg.DataDir, cfg.Encryption.Key, cfg.Scrub.Interval = "data", key, interval
 	m, err := app.StartMember(t.Context(), &cfg, app.Outside{
-		FS: disk, Clock: clock.Real{}, Logger: zap.NewNop(), Rand: rand.New(rand.NewPCG(1, 2)),
+		FS:      disk,
+		Clock:   clock.Real{},
+		Logger:  zap.NewNop(),
+		Rand:    rand.New(rand.NewPCG(1, 2)),
 		Metrics: obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{}),
 		LockDB:  func(string, time.Duration) (io.Closer, error) { return io.NopCloser(nil), nil },
 		Getenv:  func(string) string { return "a:AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=" },
-		Sizes:   app.Sizes{WALSegmentBytes: 16 << 10, RevlogSegmentBytes: 8 << 10, RevlogTailBytes: 1 << 10, CheckpointBytes: 12 << 10},
+		Sizes: app.Sizes{
+			WALSegmentBytes:    16 << 10,
+			RevlogSegmentBytes: 8 << 10,
+			RevlogTailBytes:    1 << 10,
+			CheckpointBytes:    12 << 10,
+		},
 	})
 	must(t, err)
 	<-m.Server.Ready()

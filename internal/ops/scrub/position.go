@@ -77,7 +77,11 @@ func (m *Manager) load() {
 		return
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
-		m.Logger.Warn("it is not known when the files were last read; starting anew", zap.String("file", m.File), zap.Error(err))
+		m.Logger.Warn(
+			"it is not known when the files were last read; starting anew",
+			zap.String("file", m.File),
+			zap.Error(err),
+		)
 	}
 	m.at = position{Next: m.Clock.Now().Add(m.Interval)}
 	m.save()

@@ -57,7 +57,13 @@ type Records struct {
 
 // NewRecords returns Records without others.
 func NewRecords(c clock.Clock, logger *zap.Logger) *Records {
-	return &Records{clock: c, logger: logger, found: make(chan struct{}, 1), turn: make(chan struct{}, 1), kept: map[base.Revision]revlog.Record{}}
+	return &Records{
+		clock:  c,
+		logger: logger,
+		found:  make(chan struct{}, 1),
+		turn:   make(chan struct{}, 1),
+		kept:   map[base.Revision]revlog.Record{},
+	}
 }
 
 func (r *Records) letGo() { <-r.turn }

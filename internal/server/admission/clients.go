@@ -138,14 +138,26 @@ type Refusal struct {
 func (r *Refusal) Error() string { return r.Text }
 
 // refuseLocked counts a refusal and returns it.
-func (c *Controller) refuseLocked(cl *client, lane Lane, request string, cost time.Duration, why *Refusal, now time.Time) error {
+func (c *Controller) refuseLocked(
+	cl *client,
+	lane Lane,
+	request string,
+	cost time.Duration,
+	why *Refusal,
+	now time.Time,
+) error {
 	c.totals[lane].Refused[why.Reason]++
 	cl.counts[0].refused++
 	if c.cfg.HideKeys {
 		request, _, _ = strings.Cut(request, " ") // see Describe
 	}
 	cl.refusals = slices.Insert(cl.refusals[:min(len(cl.refusals), keptRefusals-1)], 0, &keelsonv1.Refusal{
-		UnixMs: now.UnixMilli(), Request: request, Lane: lane.String(), CostUs: cost.Microseconds(), Reason: why.Reason.String(), Text: why.Text,
+		UnixMs:  now.UnixMilli(),
+		Request: request,
+		Lane:    lane.String(),
+		CostUs:  cost.Microseconds(),
+		Reason:  why.Reason.String(),
+		Text:    why.Text,
 	})
 	if now.Sub(cl.noticed) >= time.Minute && len(c.notices) < maxClients {
 		cl.noticed = now

@@ -172,7 +172,8 @@ func TestReadSlots(t *testing.T) {
 func TestMemory(t *testing.T) {
 	c := newController()
 	c.SetMemory(0.85)
-	if !c.list(connect(1), Bulk).started || c.list(connect(2), Bulk).started || c.CheckMemory(connect(1), &request{}, epoch) != nil {
+	if !c.list(connect(1), Bulk).started || c.list(connect(2), Bulk).started ||
+		c.CheckMemory(connect(1), &request{}, epoch) != nil {
 		t.Error("bulk reads must wait for each other")
 	}
 	c.SetMemory(0.95)

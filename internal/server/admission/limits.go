@@ -315,5 +315,12 @@ func (c *Controller) Watch(from Origin, keys base.KeyRange, now time.Time) (rele
 
 func (c *Controller) limitedLocked(from Origin, r *Rule, request, limit string, now time.Time) error {
 	r.use.refused++
-	return c.refuseLocked(c.connLocked(from).client, r.lane, request, 0, &Refusal{Limit, fmt.Sprintf("limit %+q: %s", r.name, limit)}, now)
+	return c.refuseLocked(
+		c.connLocked(from).client,
+		r.lane,
+		request,
+		0,
+		&Refusal{Limit, fmt.Sprintf("limit %+q: %s", r.name, limit)},
+		now,
+	)
 }

@@ -46,7 +46,9 @@ func TestFirstMatchCounts(t *testing.T) {
 - {name: net, match: {address: 10.0.1.0/24}}
 - {name: rest, match: {}, priority: bulk}`)))
 	certified := connect(1)
-	certified.Peer.AuthInfo = credentials.TLSInfo{State: tls.ConnectionState{PeerCertificates: []*x509.Certificate{{Subject: pkix.Name{CommonName: "x"}}}}}
+	certified.Peer.AuthInfo = credentials.TLSInfo{
+		State: tls.ConnectionState{PeerCertificates: []*x509.Certificate{{Subject: pkix.Name{CommonName: "x"}}}},
+	}
 	for i, k := range []struct {
 		from      Origin
 		key, want string
@@ -164,7 +166,13 @@ func TestCharge(t *testing.T) {
 		for key := range strings.FieldsSeq(step.keys) {
 			ops = append(ops, Op{Key: []byte(key), Written: step.bytes})
 		}
-		err := c.Charge(connect(1), "Txn", ops, func([]byte) int { return 10 }, epoch.Add(time.Duration(step.ms)*time.Millisecond))
+		err := c.Charge(
+			connect(1),
+			"Txn",
+			ops,
+			func([]byte) int { return 10 },
+			epoch.Add(time.Duration(step.ms)*time.Millisecond),
+		)
 		if !strings.Contains(fmt.Sprint(err), step.want) {
 			t.Errorf("step %d: %v, want %s", i, err, step.want)
 		}

@@ -71,7 +71,12 @@ func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 	}
 	c.reportClients(out, now)
 	slices.SortFunc(out.Clients, func(a, b *keelsonv1.AdmissionClient) int {
-		return cmp.Or(cmp.Compare(b.Refused, a.Refused), cmp.Compare(b.Queued, a.Queued), cmp.Compare(b.CostUs, a.CostUs), cmp.Compare(a.Name, b.Name))
+		return cmp.Or(
+			cmp.Compare(b.Refused, a.Refused),
+			cmp.Compare(b.Queued, a.Queued),
+			cmp.Compare(b.CostUs, a.CostUs),
+			cmp.Compare(a.Name, b.Name),
+		)
 	})
 	return out
 }
@@ -96,8 +101,15 @@ func (c *Controller) reportClients(out *keelsonv1.AdmissionResponse, now time.Ti
 
 func (r *Rule) report() *keelsonv1.Limit {
 	l := &keelsonv1.Limit{
-		Name: r.name, Match: r.match.text, RequestsPerSecond: r.requests, WrittenBytesPerSecond: r.written,
-		MaxWatchers: r.watchers, Watchers: r.use.watchers, MaxSizeBytes: r.size, SizeBytes: r.use.size, Refused: r.use.refused,
+		Name:                  r.name,
+		Match:                 r.match.text,
+		RequestsPerSecond:     r.requests,
+		WrittenBytesPerSecond: r.written,
+		MaxWatchers:           r.watchers,
+		Watchers:              r.use.watchers,
+		MaxSizeBytes:          r.size,
+		SizeBytes:             r.use.size,
+		Refused:               r.use.refused,
 	}
 	if r.hasLane {
 		l.Priority = r.lane.String()

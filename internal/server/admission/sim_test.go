@@ -47,7 +47,12 @@ type write struct {
 }
 
 func newWorld(t *testing.T, delay time.Duration) *world {
-	return &world{Controller: New(Config{Fair: true, MaxQueueTime: 5 * time.Second}, epoch), t: t, now: epoch, delay: delay}
+	return &world{
+		Controller: New(Config{Fair: true, MaxQueueTime: 5 * time.Second}, epoch),
+		t:          t,
+		now:        epoch,
+		delay:      delay,
+	}
 }
 
 func (w *world) join(host, conns, writes, bytes int, lanes ...Lane) *sender {

@@ -65,7 +65,11 @@ func New(cfg Config) *Manager {
 }
 
 // AuthRequest carries out any request but Authenticate. It changes r.
-func (m *Manager) AuthRequest(ctx context.Context, kind wire.Kind, r proto.Message) (*pb.ResponseHeader, *state.AuthResult, error) {
+func (m *Manager) AuthRequest(
+	ctx context.Context,
+	kind wire.Kind,
+	r proto.Message,
+) (*pb.ResponseHeader, *state.AuthResult, error) {
 	if err := m.hashPassword(ctx, r); err != nil {
 		return nil, nil, err
 	}
@@ -130,7 +134,11 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 		if err != nil {
 			return nil, err
 		}
-		res, err := m.Member.Propose(ctx, wire.KindAuthenticate, &pb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: word})
+		res, err := m.Member.Propose(
+			ctx,
+			wire.KindAuthenticate,
+			&pb.InternalAuthenticateRequest{Name: r.Name, SimpleToken: word},
+		)
 		if err != nil {
 			return nil, err
 		}
@@ -153,7 +161,11 @@ func (m *Manager) checkPassword(ctx context.Context, v *auth.View, r *pb.Authent
 	return m.limited(ctx, func() error {
 		err := v.CheckPassword(r.Name, r.Password)
 		if err != nil && !errors.Is(err, errs.ErrAuthNotEnabled) {
-			m.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name[:min(len(r.Name), loggedName)]), zap.Error(err))
+			m.Logger.Warn(
+				"invalid authentication was requested",
+				zap.String("user", r.Name[:min(len(r.Name), loggedName)]),
+				zap.Error(err),
+			)
 		}
 		return err
 	})
@@ -191,7 +203,9 @@ func (m *Manager) report() {
 	m.enabled = v.Enabled()
 	m.Logger.Info(map[bool]string{true: "enabled authentication", false: "disabled authentication"}[v.Enabled()])
 	if v.Enabled() && len(m.OpenPeerURLs) > 0 {
-		m.Logger.Warn("authentication does not protect the peer port: whoever reaches it has full control; use TLS with --peer-client-cert-auth",
-			zap.Strings("listen-peer-urls", m.OpenPeerURLs))
+		m.Logger.Warn(
+			"authentication does not protect the peer port: whoever reaches it has full control; use TLS with --peer-client-cert-auth",
+			zap.Strings("listen-peer-urls", m.OpenPeerURLs),
+		)
 	}
 }

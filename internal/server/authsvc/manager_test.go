@@ -34,7 +34,9 @@ func (f *fake) Propose(_ context.Context, _ wire.Kind, m proto.Message) (*state.
 
 func newManager(t *testing.T, f *fake) *Manager {
 	t.Helper()
-	tokens, err := auth.NewTokens(auth.TokenConfig{Kind: "simple", Now: func() time.Time { return time.Time{} }, Secret: rand.Reader})
+	tokens, err := auth.NewTokens(
+		auth.TokenConfig{Kind: "simple", Now: func() time.Time { return time.Time{} }, Secret: rand.Reader},
+	)
 	must(t, err)
 	return New(Config{
 		Store: auth.NewStore(), Tokens: tokens, BcryptCost: 4, Member: f, Metrics: f, Logger: zap.NewNop(),
@@ -163,7 +165,14 @@ func TestHashingIsBounded(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, _, err := m.AuthRequest(ctx, wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Password: "a"}); !errors.Is(err, context.Canceled) {
+	if _, _, err := m.AuthRequest(
+		ctx,
+		wire.KindAuthUserAdd,
+		&pb.AuthUserAddRequest{Password: "a"},
+	); !errors.Is(
+		err,
+		context.Canceled,
+	) {
 		t.Fatal(err)
 	}
 }
@@ -175,7 +184,13 @@ func TestFailedLoginLogsLittle(t *testing.T) {
 	core, lines := observer.New(zap.WarnLevel)
 	m := newManager(t, &fake{})
 	m.Store, m.Logger = storeOf(t, hash), zap.New(core)
-	if _, err := m.Authenticate(t.Context(), &pb.AuthenticateRequest{Name: strings.Repeat("x", 1<<20)}); !errors.Is(err, errs.ErrAuthFailed) {
+	if _, err := m.Authenticate(
+		t.Context(),
+		&pb.AuthenticateRequest{Name: strings.Repeat("x", 1<<20)},
+	); !errors.Is(
+		err,
+		errs.ErrAuthFailed,
+	) {
 		t.Fatal(err)
 	}
 	if name := lines.All()[0].ContextMap()["user"].(string); len(name) != 256 {

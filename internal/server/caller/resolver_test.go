@@ -65,7 +65,9 @@ func call(ctx context.Context, user string, md ...string) context.Context {
 	p := &peer.Peer{}
 	if user != "-" {
 		p.AuthInfo = credentials.TLSInfo{State: tls.ConnectionState{
-			VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: user}}, {Subject: pkix.Name{CommonName: "the authority"}}}},
+			VerifiedChains: [][]*x509.Certificate{
+				{{Subject: pkix.Name{CommonName: user}}, {Subject: pkix.Name{CommonName: "the authority"}}},
+			},
 		}}
 	}
 	return metadata.NewIncomingContext(peer.NewContext(ctx, p), metadata.Pairs(md...))

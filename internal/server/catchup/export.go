@@ -76,7 +76,13 @@ func (m *Manager) WriteDB(ctx context.Context, w io.Writer, o transfer.DBOptions
 	return m.writePaced(ctx, w, o, st, backupWeight)
 }
 
-func (m *Manager) writePaced(ctx context.Context, w io.Writer, o transfer.DBOptions, st *transfer.State, weight int) error {
+func (m *Manager) writePaced(
+	ctx context.Context,
+	w io.Writer,
+	o transfer.DBOptions,
+	st *transfer.State,
+	weight int,
+) error {
 	defer m.startPacing()()
 	return transfer.WriteDB(ctx, w, o, st, func(bytes int) { m.awaitPace(bytes / weight) })
 }

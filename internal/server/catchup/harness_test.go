@@ -63,7 +63,9 @@ func newFixture(t *testing.T) *fixture {
 	t.Helper()
 	disk := memfs.NewMem()
 	must(t, disk.MkdirAll("m/snap"))
-	log, err := revlog.Create(revlog.Options{FS: disk, Dir: "m/revlog", Clock: clock.Real{}, SegmentBytes: 32 << 10, TailBytes: 4 << 10})
+	log, err := revlog.Create(
+		revlog.Options{FS: disk, Dir: "m/revlog", Clock: clock.Real{}, SegmentBytes: 32 << 10, TailBytes: 4 << 10},
+	)
 	must(t, err)
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(t, err)
@@ -71,7 +73,10 @@ func newFixture(t *testing.T) *fixture {
 		KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore(),
 	}}
 	f.unsendable = make(chan base.MemberID, 10)
-	f.machine.Members.Apply(pb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: 1, PeerURLs: []string{"http://a"}}})
+	f.machine.Members.Apply(
+		pb.ConfChangeAddNode,
+		membership.Change{Member: membership.Member{ID: 1, PeerURLs: []string{"http://a"}}},
+	)
 	life := lifecycle.New(clock.Real{})
 	f.Manager = New(Config{
 		Member: f, Machine: f.machine, Replica: f, Peers: f, Metrics: f, Life: life,
@@ -145,5 +150,7 @@ func (f *fixture) awaitSent(want outcome) {
 }
 
 func snapshotAt(index, term uint64) *pb.Snapshot {
-	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &index, Term: &term, ConfState: &pb.ConfState{Voters: []uint64{1}}}}
+	return &pb.Snapshot{
+		Metadata: &pb.SnapshotMetadata{Index: &index, Term: &term, ConfState: &pb.ConfState{Voters: []uint64{1}}},
+	}
 }

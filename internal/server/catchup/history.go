@@ -23,9 +23,12 @@ func (m *Manager) checkHistory(received *mvcc.Store) error {
 	if !errors.As(err, new(*mvcc.HistoryError)) {
 		return err
 	}
-	m.Logger.Error("rejected a snapshot that would replace different data; this member may have the only copy of it", zap.Error(err),
+	m.Logger.Error(
+		"rejected a snapshot that would replace different data; this member may have the only copy of it",
+		zap.Error(err),
 		zap.String("hint", "the leader's data may be the wrong one: compare the other members with "+
-			"etcdctl endpoint hashkv --cluster, and copy this member's data directory, before you replace any member"))
+			"etcdctl endpoint hashkv --cluster, and copy this member's data directory, before you replace any member"),
+	)
 	if m.Diverged != nil {
 		m.Diverged()
 	}

@@ -43,8 +43,10 @@ func (m *Manager) HoldsLog(below base.Index) bool {
 	}
 	free, err := m.FS.FreeBytes(m.SnapDir)
 	if err == nil && free < holdFree {
-		m.Logger.Warn("the disk runs short: the log is not kept for members that are being sent a snapshot, they may need another one",
-			zap.Int64("free-bytes", free))
+		m.Logger.Warn(
+			"the disk runs short: the log is not kept for members that are being sent a snapshot, they may need another one",
+			zap.Int64("free-bytes", free),
+		)
 		return false
 	}
 	return true

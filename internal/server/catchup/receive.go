@@ -88,7 +88,12 @@ func (m *Manager) store(ctx context.Context, msg *pb.Message, format string, bod
 // a moment only.
 func (m *Manager) prepare(r *Received) (err error) {
 	// Stores of its own show now what could not be restored later.
-	s := state.Machine{Leases: m.Machine.Leases.Like(), Members: m.Machine.Members.Like(), Alarms: alarm.NewStore(), Auth: auth.NewStore()}
+	s := state.Machine{
+		Leases:  m.Machine.Leases.Like(),
+		Members: m.Machine.Members.Like(),
+		Alarms:  alarm.NewStore(),
+		Auth:    auth.NewStore(),
+	}
 	if _, err := s.Restore(r.Incoming.Checkpoint.Sections); err != nil {
 		return err
 	}

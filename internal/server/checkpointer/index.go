@@ -177,7 +177,12 @@ func (m *Manager) writeIndex(im mvcc.Image) {
 		m.Logger.Warn("failed to write the index file; the next start makes the index from the revision log", zap.Error(err))
 		m.written.Store(&writtenIndex{at: now.Add(indexRetry)})
 	default:
-		m.Logger.Info("wrote the index file", zap.Int64("revision", im.Revision()), zap.Int64("bytes", size), zap.Duration("took", now.Sub(start)))
+		m.Logger.Info(
+			"wrote the index file",
+			zap.Int64("revision", im.Revision()),
+			zap.Int64("bytes", size),
+			zap.Duration("took", now.Sub(start)),
+		)
 		m.written.Store(&writtenIndex{size, now})
 	}
 }

@@ -60,16 +60,41 @@ func newFixture(t *testing.T) *fixture {
 	life := lifecycle.New(clk)
 	t.Cleanup(life.Stop)
 	f.Manager = New(Config{
-		Member: f, Replica: f, Space: f, Compactor: f, WAL: w, FS: disk, Dir: "m/snap",
-		Machine:  &state.Machine{KV: kv, Leases: lease.NewStore(2), Members: membership.NewStore(1), Alarms: alarm.NewStore(), Auth: auth.NewStore()},
-		HoldsLog: func(base.Index) bool { return f.held }, Entries: 1000, Bytes: 1 << 30,
-		Clock: clk, Life: life, Logger: zap.NewNop(), Metrics: f,
+		Member:    f,
+		Replica:   f,
+		Space:     f,
+		Compactor: f,
+		WAL:       w,
+		FS:        disk,
+		Dir:       "m/snap",
+		Machine: &state.Machine{
+			KV:      kv,
+			Leases:  lease.NewStore(2),
+			Members: membership.NewStore(1),
+			Alarms:  alarm.NewStore(),
+			Auth:    auth.NewStore(),
+		},
+		HoldsLog: func(base.Index) bool { return f.held },
+		Entries:  1000,
+		Bytes:    1 << 30,
+		Clock:    clk,
+		Life:     life,
+		Logger:   zap.NewNop(),
+		Metrics:  f,
 	})
 	return f
 }
 
 func (f *fixture) newLog(dir string) *revlog.Log {
-	log, err := revlog.Create(revlog.Options{FS: f.disk, Dir: "m/" + dir, Clock: fakeclock.New(time.Time{}), SegmentBytes: 32 << 10, TailBytes: 4 << 10})
+	log, err := revlog.Create(
+		revlog.Options{
+			FS:           f.disk,
+			Dir:          "m/" + dir,
+			Clock:        fakeclock.New(time.Time{}),
+			SegmentBytes: 32 << 10,
+			TailBytes:    4 << 10,
+		},
+	)
 	must(f.t, err)
 	f.t.Cleanup(func() { must(f.t, log.Close()) })
 	return log
@@ -97,7 +122,13 @@ func (f *fixture) CheckpointEncodeTook(time.Duration)        {}
 func (f *fixture) CheckpointSyncTook(time.Duration)          {}
 
 func (f *fixture) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.Checkpoint, err error) {
-	ck = checkpoint.Checkpoint{Applied: f.applied, AppliedTerm: 1, Revision: pos.Revision, CompactRev: pos.CompactRev, ScheduledCompact: pos.Scheduled}
+	ck = checkpoint.Checkpoint{
+		Applied:          f.applied,
+		AppliedTerm:      1,
+		Revision:         pos.Revision,
+		CompactRev:       pos.CompactRev,
+		ScheduledCompact: pos.Scheduled,
+	}
 	if ck.ConfState, err = proto.Marshal(conf); err == nil {
 		ck.Sections, err = f.Machine.Sections(pos.HashCache)
 	}
@@ -195,7 +226,10 @@ func TestAllKeptAreWhole(t *testing.T) {
 	for _, k := range f.kept {
 		for _, mode := range []memfs.CrashMode{memfs.CrashLose, memfs.CrashKeep} {
 			disk := f.disk.CrashClone(mode, 0)
-			log, err := revlog.Open(revlog.Options{FS: disk, Dir: "m/revlog", SegmentBytes: 32 << 10, TailBytes: 4 << 10}, k.Manifest)
+			log, err := revlog.Open(
+				revlog.Options{FS: disk, Dir: "m/revlog", SegmentBytes: 32 << 10, TailBytes: 4 << 10},
+				k.Manifest,
+			)
 			if err != nil {
 				t.Errorf("checkpoint %d, the disk may %v what was not synced: %v", k.Applied, mode, err)
 				continue
@@ -229,7 +263,10 @@ func TestNewestStaysWhole(t *testing.T) {
 				f.Machine.KV.Publish()
 				f.capture()
 				synctest.Wait() // for deletions
-				log, err := revlog.Open(revlog.Options{FS: f.disk.CrashClone(memfs.CrashKill, 0), Dir: "m/revlog", SegmentBytes: 32 << 10}, c.manifest)
+				log, err := revlog.Open(
+					revlog.Options{FS: f.disk.CrashClone(memfs.CrashKill, 0), Dir: "m/revlog", SegmentBytes: 32 << 10},
+					c.manifest,
+				)
 				must(t, err)
 				must(t, log.Close())
 			})

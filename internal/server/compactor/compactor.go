@@ -142,8 +142,10 @@ func (c *Compactor) finish(now time.Time) {
 	c.cfg.Metrics.CompactionDone(keys, took, now)
 	c.cfg.Metrics.CompactionIndexTook(c.longest)
 	c.began, c.longest, c.removedBefore = time.Time{}, 0, removed
-	c.cfg.Logger.Info("finished scheduled compaction", append(c.cfg.Sizes(), zap.Int64("compact-revision", c.cfg.KV.CompactRevision()),
-		zap.Duration("took", took), zap.Int64("number-of-keys-compacted", keys))...)
+	c.cfg.Logger.Info(
+		"finished scheduled compaction",
+		append(c.cfg.Sizes(), zap.Int64("compact-revision", c.cfg.KV.CompactRevision()),
+			zap.Duration("took", took), zap.Int64("number-of-keys-compacted", keys))...)
 	c.finished.Store(c.cfg.KV.FinishedCompaction())
 	c.underWay.Open()
 	c.cfg.Finished()

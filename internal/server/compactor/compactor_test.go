@@ -30,7 +30,9 @@ func (f *fixture) CompactionIndexTook(time.Duration)                       {}
 
 func newFixture(t *testing.T) *fixture {
 	disk, clk := memfs.NewMem(), fakeclock.New(time.Unix(1e9, 0))
-	log, err := revlog.Create(revlog.Options{FS: disk, Dir: "revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10})
+	log, err := revlog.Create(
+		revlog.Options{FS: disk, Dir: "revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10},
+	)
 	must(t, err)
 	t.Cleanup(func() { must(t, log.Close()) })
 	f := &fixture{t: t, clock: clk}
@@ -85,7 +87,8 @@ func TestSlices(t *testing.T) {
 			}
 			f.clock.Advance(defaultPause)
 		}
-		if f.UnderWay() || f.Finished() != f.kv.CompactRevision() || f.slices < 5 || f.keys < 5*defaultSlice-1 || f.keys > 5*defaultSlice {
+		if f.UnderWay() || f.Finished() != f.kv.CompactRevision() || f.slices < 5 || f.keys < 5*defaultSlice-1 ||
+			f.keys > 5*defaultSlice {
 			t.Fatalf("under way %v, finished %d, %d slices, %d keys", f.UnderWay(), f.Finished(), f.slices, f.keys)
 		}
 	}

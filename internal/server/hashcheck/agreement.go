@@ -48,6 +48,7 @@ func agreementOf(id base.MemberID, own mvcc.KVHash, peers []peerHash) Agreement 
 		}
 	}
 	r := compareAll(id, own, peers)
-	a.Minority = r.majority && slices.ContainsFunc(r.different, func(g hashGroup) bool { return g.hash == uint64(own.Hash) })
+	a.Minority = r.majority &&
+		slices.ContainsFunc(r.different, func(g hashGroup) bool { return g.hash == uint64(own.Hash) })
 	return a
 }

@@ -190,7 +190,11 @@ func (c *Checker) Run() {
 	if c.Interval <= 0 {
 		return
 	}
-	c.Logger.Info("enabled corruption checking", zap.Stringer("local-member-id", c.ID), zap.Duration("interval", c.Interval))
+	c.Logger.Info(
+		"enabled corruption checking",
+		zap.Stringer("local-member-id", c.ID),
+		zap.Duration("interval", c.Interval),
+	)
 	c.whileLeading(c.Interval, func() {
 		if err := c.Compare(c.Life.Context()); err != nil {
 			c.Logger.Warn("failed to check hash KV", zap.Error(err))
@@ -232,11 +236,27 @@ func (c *Checker) Compare(ctx context.Context) error {
 	found := compareWithLeader(c.ID, before, after, now, peers)
 	for _, f := range found {
 		if f.peer != nil {
-			c.Logger.Warn(f.text, append(c.fields(before, *f.peer), zap.Int64("leader-revision", now), zap.Int64("leader-compact-revision", after.CompactRev))...)
+			c.Logger.Warn(
+				f.text,
+				append(
+					c.fields(before, *f.peer),
+					zap.Int64("leader-revision", now),
+					zap.Int64("leader-compact-revision", after.CompactRev),
+				)...)
 			continue
 		}
-		c.Logger.Warn(f.text, zap.Int64("revision-1", before.Revision), zap.Int64("compact-revision-1", before.CompactRev), zap.Uint32("hash-1", before.Hash),
-			zap.Int64("revision-2", after.Revision), zap.Int64("compact-revision-2", after.CompactRev), zap.Uint32("hash-2", after.Hash))
+		c.Logger.Warn(
+			f.text,
+			zap.Int64("revision-1", before.Revision),
+			zap.Int64("compact-revision-1", before.CompactRev),
+			zap.Uint32("hash-1", before.Hash),
+			zap.Int64(
+				"revision-2",
+				after.Revision,
+			),
+			zap.Int64("compact-revision-2", after.CompactRev),
+			zap.Uint32("hash-2", after.Hash),
+		)
 	}
 	if len(found) > 0 {
 		c.raiseAlarm(ctx, found[0].member)
@@ -295,7 +315,11 @@ func (c *Checker) compareCompaction(ctx context.Context, own mvcc.KVHash, peers 
 		}
 		reason := "no response"
 		if p.err == nil {
-			reason = fmt.Sprintf("the peer's CompactRevision %d doesn't match leader's CompactRevision %d", p.reply.CompactRevision, own.CompactRev)
+			reason = fmt.Sprintf(
+				"the peer's CompactRevision %d doesn't match leader's CompactRevision %d",
+				p.reply.CompactRevision,
+				own.CompactRev,
+			)
 		}
 		c.Logger.Warn("Skipped peer's hash", zap.Int("number-of-peers", len(peers)), zap.Stringer("leader-id", c.ID),
 			zap.Stringer("peer-id", p.id), zap.String("reason", reason))
@@ -306,12 +330,20 @@ func (c *Checker) compareCompaction(ctx context.Context, own mvcc.KVHash, peers 
 		zap.Int64("leader-compact-revision", own.CompactRev), zap.Uint32("leader-hash", own.Hash),
 	}
 	if len(r.different) > 0 && !r.majority {
-		c.Logger.Error("Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0", leader...)
+		c.Logger.Error(
+			"Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0",
+			leader...)
 		c.raiseAlarm(ctx, 0)
 	}
 	for _, g := range r.different {
-		c.Logger.Error("Detected compaction hash mismatch",
-			append(slices.Clone(leader), zap.Stringers("peer-ids", g.members), zap.Uint64("peer-hash", g.hash), zap.Bool("quorum-exist", r.majority))...)
+		c.Logger.Error(
+			"Detected compaction hash mismatch",
+			append(
+				slices.Clone(leader),
+				zap.Stringers("peer-ids", g.members),
+				zap.Uint64("peer-hash", g.hash),
+				zap.Bool("quorum-exist", r.majority),
+			)...)
 		if !r.majority {
 			continue
 		}
@@ -329,6 +361,10 @@ func (c *Checker) raiseAlarm(ctx context.Context, id base.MemberID) {
 		Action: pb.AlarmRequest_ACTIVATE, MemberID: uint64(id), Alarm: pb.AlarmType_CORRUPT,
 	})
 	if err != nil {
-		c.Logger.Warn("failed to raise the CORRUPT alarm; the next check tries again", zap.Stringer("member-id", id), zap.Error(err))
+		c.Logger.Warn(
+			"failed to raise the CORRUPT alarm; the next check tries again",
+			zap.Stringer("member-id", id),
+			zap.Error(err),
+		)
 	}
 }

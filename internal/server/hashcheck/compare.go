@@ -30,7 +30,12 @@ type mismatch struct {
 // hashed itself before it asked them, and again, at revision now, after it had applied
 // everything that was committed when they had answered. So no member may be ahead of now,
 // and hashes of the same revision after the same compaction must be equal.
-func compareWithLeader(leader base.MemberID, before, after mvcc.KVHash, now int64, peers []peerHash) (found []mismatch) {
+func compareWithLeader(
+	leader base.MemberID,
+	before, after mvcc.KVHash,
+	now int64,
+	peers []peerHash,
+) (found []mismatch) {
 	if after.Revision == before.Revision && after.CompactRev == before.CompactRev && after.Hash != before.Hash {
 		found = append(found, mismatch{leader, "found hash mismatch", nil})
 	}

@@ -71,7 +71,15 @@ func TestCompareAll(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			r := compareAll(1, own, c.peers)
 			if g := fmt.Sprint(r.different); r.conclusive != c.conclusive || r.majority != c.majority || g != c.groups {
-				t.Fatalf("conclusive %v, majority %v, %s; want %v, %v, %s", r.conclusive, r.majority, g, c.conclusive, c.majority, c.groups)
+				t.Fatalf(
+					"conclusive %v, majority %v, %s; want %v, %v, %s",
+					r.conclusive,
+					r.majority,
+					g,
+					c.conclusive,
+					c.majority,
+					c.groups,
+				)
 			}
 		})
 	}

@@ -93,7 +93,10 @@ func TestAgree(t *testing.T) {
 				if id == 4 && !c.etcd {
 					break
 				}
-				members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: base.MemberID(id), PeerURLs: []string{url}}})
+				members.Apply(
+					raftpb.ConfChangeAddNode,
+					membership.Change{Member: membership.Member{ID: base.MemberID(id), PeerURLs: []string{url}}},
+				)
 				if id == 4 {
 					peers[url] = nil
 					break
@@ -110,8 +113,13 @@ func TestAgree(t *testing.T) {
 				if id != c.away {
 					peers[url] = m
 				}
-				all = append(all, New(Config{ID: base.MemberID(id), Members: members, Peers: peers, Member: digestReader{m}, RequestTimeout: time.Hour,
-					SetDiverged: func(bool) {}, Clock: clock.Real{}, Life: life, Logger: zap.NewNop()}))
+				all = append(
+					all,
+					New(
+						Config{ID: base.MemberID(id), Members: members, Peers: peers, Member: digestReader{m}, RequestTimeout: time.Hour,
+							SetDiverged: func(bool) {}, Clock: clock.Real{}, Life: life, Logger: zap.NewNop()},
+					),
+				)
 			}
 			for range 3 {
 				for i, k := range all {

@@ -20,7 +20,12 @@ type verdict struct {
 // entry is conclusive, the verdict stands, so an outvoted member does not return just because the others
 // are unreachable. Entries before the one that decided last are ignored, because they may predate the
 // divergence.
-func (v verdict) revise(id base.MemberID, own peerapi.DigestReply, peers []peerDigests, voters []membership.Member) verdict {
+func (v verdict) revise(
+	id base.MemberID,
+	own peerapi.DigestReply,
+	peers []peerDigests,
+	voters []membership.Member,
+) verdict {
 	points := slices.Clone(own.Points)
 	slices.SortFunc(points, func(a, b peerapi.Digest) int { return cmp.Compare(b.Index, a.Index) })
 	quorum := membership.Quorum(len(voters))
@@ -42,7 +47,12 @@ func (v verdict) revise(id base.MemberID, own peerapi.DigestReply, peers []peerD
 // tally returns the size of the largest group of voters that share a digest other than own, and the
 // number of voters that have no digest for that entry. Outvoted members outvote nobody, so a member
 // withdraws only if a majority has not. A copy that disagrees counts as missing; see witness.go.
-func tally(id base.MemberID, own peerapi.Digest, peers []peerDigests, voters []membership.Member) (against, missing int) {
+func tally(
+	id base.MemberID,
+	own peerapi.Digest,
+	peers []peerDigests,
+	voters []membership.Member,
+) (against, missing int) {
 	votes := map[uint64]int{}
 	for _, p := range peers {
 		if !slices.ContainsFunc(voters, func(m membership.Member) bool { return m.ID == p.id }) {

@@ -138,7 +138,10 @@ func (m *Monitor) look(o *observed) {
 	now := m.Clock.Now()
 	if away := now.Sub(o.at) - m.ElectionTimeout; !o.at.IsZero() && away >= pauseLimit {
 		o.pausedAt = now
-		sentence := fmt.Sprintf("this process did not run for %s: it was stopped, its machine was paused, or others took all processor time", away.Round(100*time.Millisecond))
+		sentence := fmt.Sprintf(
+			"this process did not run for %s: it was stopped, its machine was paused, or others took all processor time",
+			away.Round(100*time.Millisecond),
+		)
 		m.SetTrouble(Paused, sentence)
 		m.Logger.Warn(sentence)
 	} else if now.Sub(o.pausedAt) >= pauseShown {
@@ -164,7 +167,10 @@ func (m *Monitor) lookAtSyncs(o *observed, now time.Time) {
 	switch {
 	case first:
 	case mean >= slowSync:
-		sentence := fmt.Sprintf("the disk of the raft log is slow: a sync takes %s on average, and writes wait for it", mean.Round(time.Millisecond))
+		sentence := fmt.Sprintf(
+			"the disk of the raft log is slow: a sync takes %s on average, and writes wait for it",
+			mean.Round(time.Millisecond),
+		)
 		m.SetTrouble(DiskSlow, sentence)
 		if !was {
 			m.Logger.Warn(sentence, zap.Uint64("syncs", n))
@@ -187,7 +193,12 @@ func (m *Monitor) reportNoLeader() {
 	here := len(voters) - len(missing)
 	sentence := fmt.Sprintf("no leader, though %d of %d voting members are connected", here, len(voters))
 	if here < membership.Quorum(len(voters)) {
-		sentence = fmt.Sprintf("waits for a majority: %d of %d voting members are connected, missing: %s", here, len(voters), strings.Join(missing, ", "))
+		sentence = fmt.Sprintf(
+			"waits for a majority: %d of %d voting members are connected, missing: %s",
+			here,
+			len(voters),
+			strings.Join(missing, ", "),
+		)
 	}
 	if m.SetTrouble(NoMajority, sentence) {
 		m.Logger.Warn(sentence)

@@ -58,7 +58,10 @@ func TestTroubles(t *testing.T) {
 	}
 	expect(DiskSlow, "")
 	tick(13*time.Second, 0, 0)
-	expect(Paused, "this process did not run for 12s: it was stopped, its machine was paused, or others took all processor time")
+	expect(
+		Paused,
+		"this process did not run for 12s: it was stopped, its machine was paused, or others took all processor time",
+	)
 	for range 60 {
 		tick(time.Second, 0, 0)
 	}
@@ -104,7 +107,10 @@ func TestMissingMajority(t *testing.T) {
 		Metrics: &disk{troubles: map[string]bool{}}, Clock: clock.Real{}, Logger: zap.NewNop(),
 	})
 	m.reportNoLeader()
-	if got, want := m.Troubles(), "waits for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"; len(got) != 1 || got[0] != want {
+	if got, want := m.Troubles(), "waits for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"; len(
+		got,
+	) != 1 ||
+		got[0] != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -60,8 +60,14 @@ func (m *Manager) revokeExpired(term base.Term, slots chan struct{}) {
 				return
 			}
 			m.Metrics.LeaseExpired()
-			_, err := m.Member.ProposeAsLeader(m.Life.Context(), term, wire.KindLeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)})
-			if err != nil && m.Leader.Term() == term && !errors.Is(err, errs.ErrLeaseNotFound) && !errors.Is(err, errs.ErrStopped) {
+			_, err := m.Member.ProposeAsLeader(
+				m.Life.Context(),
+				term,
+				wire.KindLeaseRevoke,
+				&pb.LeaseRevokeRequest{ID: int64(id)},
+			)
+			if err != nil && m.Leader.Term() == term && !errors.Is(err, errs.ErrLeaseNotFound) &&
+				!errors.Is(err, errs.ErrStopped) {
 				m.Logger.Warn("failed to revoke an expired lease; it is tried again", zap.Stringer("lease", id), zap.Error(err))
 			}
 		})

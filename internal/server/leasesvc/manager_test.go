@@ -151,7 +151,12 @@ func (f *fake) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*s
 	return f.ProposeAsLeader(ctx, 0, kind, m)
 }
 
-func (f *fake) ProposeAsLeader(ctx context.Context, term base.Term, _ wire.Kind, m proto.Message) (*state.Result, error) {
+func (f *fake) ProposeAsLeader(
+	ctx context.Context,
+	term base.Term,
+	_ wire.Kind,
+	m proto.Message,
+) (*state.Result, error) {
 	p := proposal{term, m, make(chan error, 1)}
 	f.proposals <- p
 	select {
@@ -383,7 +388,12 @@ func TestAnswersToMembers(t *testing.T) {
 		if ttl, err := f.RenewLeaseHere(t.Context(), 1); !errors.Is(err, c.want) || err == nil && ttl != 100 {
 			t.Errorf("renewal, %v: %d, %v", c.unproven, ttl, err)
 		}
-		if left, err := f.LeaseTimeToLiveHere(t.Context(), 1, false); !errors.Is(err, c.want) || err == nil && left.GrantedTTL != 100 {
+		if left, err := f.LeaseTimeToLiveHere(
+			t.Context(),
+			1,
+			false,
+		); !errors.Is(err, c.want) ||
+			err == nil && left.GrantedTTL != 100 {
 			t.Errorf("time to live, %v: %+v, %v", c.unproven, left, err)
 		}
 	}

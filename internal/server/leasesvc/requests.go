@@ -49,7 +49,10 @@ func (m *Manager) LeaseRevoke(ctx context.Context, r *wire.LeaseRevokeRequest) (
 }
 
 // LeaseTimeToLive returns the remaining TTL of a lease, -1 when there is no such lease.
-func (m *Manager) LeaseTimeToLive(ctx context.Context, r *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (m *Manager) LeaseTimeToLive(
+	ctx context.Context,
+	r *wire.LeaseTimeToLiveRequest,
+) (*pb.LeaseTimeToLiveResponse, error) {
 	who, err := m.caller(ctx)
 	if err == nil && r.Keys {
 		err = m.Machine.MayReadLease(who, r.ID)

@@ -98,7 +98,13 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 			return nil, errs.ErrMemberBadURLs
 		}
 	}
-	all, err := m.change(ctx, func() error { return nil }, raftpb.ConfChangeUpdateNode, updated.ID, &membership.Change{Member: updated})
+	all, err := m.change(
+		ctx,
+		func() error { return nil },
+		raftpb.ConfChangeUpdateNode,
+		updated.ID,
+		&membership.Change{Member: updated},
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +133,13 @@ func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member
 	}
 	if _, err = m.change(ctx, unchanged, raftpb.ConfChangeRemoveNode, old, nil); err == nil {
 		learner.IsLearner = true
-		_, err = m.change(ctx, func() error { return nil }, raftpb.ConfChangeAddLearnerNode, learner.ID, &membership.Change{Member: learner})
+		_, err = m.change(
+			ctx,
+			func() error { return nil },
+			raftpb.ConfChangeAddLearnerNode,
+			learner.ID,
+			&membership.Change{Member: learner},
+		)
 	}
 	return err
 }
@@ -138,7 +150,13 @@ const changePause = 50 * time.Millisecond
 // change proposes a change of the membership when check allows it, and returns the members
 // after it. There can be one change at a time: while another one is under way this one
 // waits, and then it is checked again.
-func (m *Manager) change(ctx context.Context, check func() error, typ raftpb.ConfChangeType, id base.MemberID, ch *membership.Change) ([]membership.Member, error) {
+func (m *Manager) change(
+	ctx context.Context,
+	check func() error,
+	typ raftpb.ConfChangeType,
+	id base.MemberID,
+	ch *membership.Change,
+) ([]membership.Member, error) {
 	cc := &raftpb.ConfChange{Type: typ.Enum(), NodeId: proto.Uint64(uint64(id))}
 	if ch != nil {
 		var err error
@@ -184,7 +202,11 @@ func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) erro
 
 // header returns the header of a response; those about members have no revision.
 func (m *Manager) header() *pb.ResponseHeader {
-	return &pb.ResponseHeader{ClusterId: uint64(m.ClusterID), MemberId: uint64(m.ID), RaftTerm: uint64(m.Leader.Replica.State().Term)}
+	return &pb.ResponseHeader{
+		ClusterId: uint64(m.ClusterID),
+		MemberId:  uint64(m.ID),
+		RaftTerm:  uint64(m.Leader.Replica.State().Term),
+	}
 }
 
 func pbMembers(all []membership.Member) []*pb.Member {
@@ -196,5 +218,11 @@ func pbMembers(all []membership.Member) []*pb.Member {
 }
 
 func pbMember(m membership.Member) *pb.Member {
-	return &pb.Member{ID: uint64(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner}
+	return &pb.Member{
+		ID:         uint64(m.ID),
+		Name:       m.Name,
+		PeerURLs:   m.PeerURLs,
+		ClientURLs: m.ClientURLs,
+		IsLearner:  m.IsLearner,
+	}
 }

@@ -98,7 +98,13 @@ func TestSurplusLearnerIsNotProposed(t *testing.T) {
 	add := func(want error, meanwhile func()) {
 		t.Helper()
 		m := New(Config{Member: behind{apply: meanwhile}, Members: members})
-		_, err := m.change(t.Context(), func() error { return nil }, raftpb.ConfChangeAddLearnerNode, 3, &membership.Change{Member: membership.Member{ID: 3, IsLearner: true}})
+		_, err := m.change(
+			t.Context(),
+			func() error { return nil },
+			raftpb.ConfChangeAddLearnerNode,
+			3,
+			&membership.Change{Member: membership.Member{ID: 3, IsLearner: true}},
+		)
 		if !errors.Is(err, want) {
 			t.Errorf("%v, want %v", err, want)
 		}

@@ -132,7 +132,9 @@ func (m *Manager) Changed(res *state.Result) {
 			m.Peers.RemovePeer(id)
 		}
 	case res.Conf.GetType() == raftpb.ConfChangeUpdateNode:
-		m.Logger.Info("updated member", append(local, zap.Stringer("updated-remote-peer-id", id), zap.Strings("updated-remote-peer-urls", ch.PeerURLs))...)
+		m.Logger.Info(
+			"updated member",
+			append(local, zap.Stringer("updated-remote-peer-id", id), zap.Strings("updated-remote-peer-urls", ch.PeerURLs))...)
 		if !self {
 			m.Peers.UpdatePeer(id, ch.PeerURLs)
 		}

@@ -41,7 +41,9 @@ func (p *peers) SetPeers(all map[base.MemberID][]string) {
 
 func newFollower(members *membership.Store) (*Manager, *peers, *fakeclock.Clock) {
 	clk, p := fakeclock.New(time.Unix(1e9, 0)), &peers{}
-	return New(Config{ID: ownID, Members: members, Peers: p, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()}), p, clk
+	return New(
+		Config{ID: ownID, Members: members, Peers: p, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()},
+	), p, clk
 }
 
 // TestPeersFollow: connections follow the applied changes. None is made to this member itself.
@@ -141,7 +143,10 @@ func TestPublishedInState(t *testing.T) {
 		members := membership.NewStore(1)
 		m, _, _ := newFollower(members)
 		m.Member, m.Name, m.ClientURLs = silent{}, "m", []string{"a"}
-		members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: ownID, Name: c.name, ClientURLs: []string{c.url}}})
+		members.Apply(
+			raftpb.ConfChangeAddNode,
+			membership.Change{Member: membership.Member{ID: ownID, Name: c.name, ClientURLs: []string{c.url}}},
+		)
 		m.Installed()
 		if err := m.publish(nil); (err == nil) != c.published {
 			t.Errorf("the state has %q at %q: %v", c.name, c.url, err)

@@ -62,7 +62,13 @@ func (m *Manager) promoteAsLeader(ctx context.Context, id base.MemberID) ([]memb
 	if err := m.checkLearner(ctx, id); err != nil {
 		return nil, err
 	}
-	return m.change(ctx, m.checkPromote, raftpb.ConfChangeAddNode, id, &membership.Change{Member: membership.Member{ID: id}, IsPromote: true})
+	return m.change(
+		ctx,
+		m.checkPromote,
+		raftpb.ConfChangeAddNode,
+		id,
+		&membership.Change{Member: membership.Member{ID: id}, IsPromote: true},
+	)
 }
 
 // checkLearner checks that a member is healthy and has nearly all of the leader's log.

@@ -25,7 +25,10 @@ func (m *Manager) Publish() bool {
 	}
 	fields := []zap.Field{
 		zap.Stringer("local-member-id", m.ID),
-		zap.String("local-member-attributes", fmt.Sprintf("{Name:%s ClientURLs:%v}", m.Name, m.ClientURLs)), // as etcd writes them
+		zap.String(
+			"local-member-attributes",
+			fmt.Sprintf("{Name:%s ClientURLs:%v}", m.Name, m.ClientURLs),
+		), // as etcd writes them
 	}
 	for {
 		for changed := m.Leader.Changed(); !m.Leader.Known(); changed = m.Leader.Changed() {

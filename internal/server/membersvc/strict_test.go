@@ -38,7 +38,10 @@ func newStrict(others []link) *Manager {
 	now := time.Unix(1e9, 0)
 	clk, members, peers := fakeclock.New(now), membership.NewStore(9), connections{}
 	add := func(id base.MemberID, name string, learner bool) {
-		members.Apply(raftpb.ConfChangeAddNode, membership.Change{Member: membership.Member{ID: id, Name: name, IsLearner: learner}})
+		members.Apply(
+			raftpb.ConfChangeAddNode,
+			membership.Change{Member: membership.Member{ID: id, Name: name, IsLearner: learner}},
+		)
 	}
 	add(ownID, "m", false)
 	for i, o := range others {

@@ -79,7 +79,9 @@ func (c *Compactor) compact(s schedule) {
 	c.Logger.Info("starting auto "+s.name()+" compaction", fields...)
 	_, err := c.Member.ProposeAsLeader(c.Life.Context(), term, wire.KindCompaction, &pb.CompactionRequest{Revision: to})
 	if err != nil && !errors.Is(err, errs.ErrCompacted) {
-		c.Logger.Warn("failed auto "+s.name()+" compaction", append(fields, zap.Duration("retry-interval", s.tick()), zap.Error(err))...)
+		c.Logger.Warn(
+			"failed auto "+s.name()+" compaction",
+			append(fields, zap.Duration("retry-interval", s.tick()), zap.Error(err))...)
 		return
 	}
 	now := c.Clock.Now()

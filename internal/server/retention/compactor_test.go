@@ -36,13 +36,17 @@ func TestFollowerFollows(t *testing.T) {
 		}
 	}
 	clk := fakeclock.New(time.Unix(1e9, 0))
-	log, err := revlog.Create(revlog.Options{FS: memfs.NewMem(), Dir: "revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10})
+	log, err := revlog.Create(
+		revlog.Options{FS: memfs.NewMem(), Dir: "revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10},
+	)
 	must(err)
 	defer func() { must(log.Close()) }()
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(err)
 	defer kv.Close()
-	c := New(Config{KV: kv, Clock: clk, Logger: zap.NewNop(), Leader: leader.New(leader.Config{Replica: new(replica.Replica)})})
+	c := New(
+		Config{KV: kv, Clock: clk, Logger: zap.NewNop(), Leader: leader.New(leader.Config{Replica: new(replica.Replica)})},
+	)
 	s := &always{}
 	for range 3 {
 		c.compact(s)

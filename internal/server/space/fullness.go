@@ -66,8 +66,15 @@ func (m *Manager) measureLog() {
 		return
 	}
 	m.Metrics.QuotaWarning(m.warned.percent())
-	fields := []zap.Field{zap.Int64("bytes-in-use", sizes.LiveBytes), zap.Int64("quota-bytes", m.Quota),
-		zap.Int("percent-used", int(100*float64(sizes.LiveBytes)/float64(m.Quota))), zap.Int("warning-percent", m.warned.percent())}
+	fields := []zap.Field{
+		zap.Int64("bytes-in-use", sizes.LiveBytes),
+		zap.Int64("quota-bytes", m.Quota),
+		zap.Int(
+			"percent-used",
+			int(100*float64(sizes.LiveBytes)/float64(m.Quota)),
+		),
+		zap.Int("warning-percent", m.warned.percent()),
+	}
 	if m.warned > was {
 		m.Logger.Warn("the space quota is nearly used up; compact old revisions, or writes will be refused", fields...)
 		return

@@ -29,13 +29,17 @@ func TestKeepHistory(t *testing.T) {
 		}
 	}
 	disk, clk := memfs.NewMem(), fakeclock.New(time.Unix(1e9, 0))
-	log, err := revlog.Create(revlog.Options{FS: disk, Dir: "revlog", Clock: clk, SegmentBytes: 8 << 10, TailBytes: 1 << 10, Inline: true})
+	log, err := revlog.Create(
+		revlog.Options{FS: disk, Dir: "revlog", Clock: clk, SegmentBytes: 8 << 10, TailBytes: 1 << 10, Inline: true},
+	)
 	must(err)
 	defer func() { must(log.Close()) }()
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(err)
 	defer kv.Close()
-	m := &Manager{Config: Config{Member: &member{log: log}, KV: kv, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()}}
+	m := &Manager{
+		Config: Config{Member: &member{log: log}, KV: kv, Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop()},
+	}
 	m.free.Store(1 << 40)
 	// churn overwrites a key, compacts everything and reclaims space.
 	churn := func() {

@@ -124,7 +124,12 @@ type Manager struct {
 
 // New returns a Manager for the recovered state.
 func New(cfg Config) *Manager {
-	m := &Manager{Config: cfg, reclaims: make(chan struct{}, 1), overfull: make(chan struct{}, 1), rewriting: make(chan struct{}, 1)}
+	m := &Manager{
+		Config:    cfg,
+		reclaims:  make(chan struct{}, 1),
+		overfull:  make(chan struct{}, 1),
+		rewriting: make(chan struct{}, 1),
+	}
 	m.BatchApplied(cfg.Clock.Now())
 	return m
 }

@@ -46,7 +46,10 @@ func TestOutgrown(t *testing.T) {
 		{"amid a compaction", 10, nil, true, ready, false, false},
 		{"applied again", 10, nil, false, make(chan struct{}), true, false},
 	} {
-		m := &Manager{Config: Config{Quota: 100, Compactor: compaction{underWay: c.underWay}, Ready: c.ready}, overfull: make(chan struct{}, 1)}
+		m := &Manager{
+			Config:   Config{Quota: 100, Compactor: compaction{underWay: c.underWay}, Ready: c.ready},
+			overfull: make(chan struct{}, 1),
+		}
 		m.live.Store(90)
 		if got := m.Outgrown(&state.Result{Cost: c.cost, Err: c.err}); got != c.outgrown || len(m.overfull) == 1 != c.alarm {
 			t.Errorf("%s: %v, alarm %v", c.name, got, len(m.overfull) == 1)
@@ -80,7 +83,9 @@ func TestFullDisk(t *testing.T) {
 		}
 	}
 	disk, clk := memfs.NewMem(), fakeclock.New(time.Unix(1e9, 0))
-	log, err := revlog.Create(revlog.Options{FS: disk, Dir: "revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10, Inline: true})
+	log, err := revlog.Create(
+		revlog.Options{FS: disk, Dir: "revlog", Clock: clk, SegmentBytes: 32 << 10, TailBytes: 4 << 10, Inline: true},
+	)
 	must(err)
 	defer func() { must(log.Close()) }()
 	w, err := wal.Create(wal.Options{FS: disk, Dir: "wal", Clock: clk, SegmentBytes: 64 << 10}, nil)

@@ -101,7 +101,11 @@ func (m *Manager) RunReclaim() {
 // which can be rewritten only when it is sealed.
 func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
 	var rotated error
-	if err := m.Member.OnApply(m.Life.Context(), func() { rotated = m.Member.Log().Rotate() }); err != nil || rotated != nil {
+	if err := m.Member.OnApply(
+		m.Life.Context(),
+		func() { rotated = m.Member.Log().Rotate() },
+	); err != nil ||
+		rotated != nil {
 		return before, nil // the next run tries again
 	}
 	rewrote, err = m.rewrite(m.Life.Context(), m.background)
@@ -212,8 +216,13 @@ func (m *Manager) defragment(ctx context.Context) error {
 // the size of its database.
 func Sizes(st revlog.Stats) []zap.Field {
 	return []zap.Field{
-		zap.Int64("current-db-size-bytes", st.Bytes), zap.String("current-db-size", humanize.Bytes(uint64(st.Bytes))),
-		zap.Int64("current-db-size-in-use-bytes", st.LiveBytes), zap.String("current-db-size-in-use", humanize.Bytes(uint64(st.LiveBytes))),
+		zap.Int64("current-db-size-bytes", st.Bytes),
+		zap.String("current-db-size", humanize.Bytes(uint64(st.Bytes))),
+		zap.Int64(
+			"current-db-size-in-use-bytes",
+			st.LiveBytes,
+		),
+		zap.String("current-db-size-in-use", humanize.Bytes(uint64(st.LiveBytes))),
 	}
 }
 

@@ -43,7 +43,16 @@ func TestRewriteOnAFullDisk(t *testing.T) {
 			}
 		}
 		disk := memfs.NewMem()
-		log, err := revlog.Create(revlog.Options{FS: disk, Dir: "revlog", Clock: clock.Real{}, SegmentBytes: 32 << 10, TailBytes: 4 << 10, Inline: true})
+		log, err := revlog.Create(
+			revlog.Options{
+				FS:           disk,
+				Dir:          "revlog",
+				Clock:        clock.Real{},
+				SegmentBytes: 32 << 10,
+				TailBytes:    4 << 10,
+				Inline:       true,
+			},
+		)
 		must(err)
 		defer func() { must(log.Close()) }()
 		core, _ := observer.New(zap.InfoLevel)
@@ -67,7 +76,10 @@ func TestRewriteOnAFullDisk(t *testing.T) {
 			must(err)
 		}
 		disk.SetQuota(disk.UsedBytes())
-		m := &Manager{Config: Config{Member: &member{log: log}, KV: kv, Checkpoints: releasing{kv: kv, log: log}, Logger: zap.NewNop()}, rewriting: make(chan struct{}, 1)}
+		m := &Manager{
+			Config:    Config{Member: &member{log: log}, KV: kv, Checkpoints: releasing{kv: kv, log: log}, Logger: zap.NewNop()},
+			rewriting: make(chan struct{}, 1),
+		}
 		var both sync.WaitGroup
 		for range 2 {
 			both.Go(func() {

@@ -119,8 +119,11 @@ func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
 	if now-last < int64(fullDiskPause) || !m.refusedDelete.CompareAndSwap(last, now) {
 		return errs.ErrNoSpace
 	}
-	m.Logger.Warn("refused to delete so many keys at once: the disk has no room for the marks they leave; delete fewer at a time, then compact",
-		zap.Int64("keys", keys), zap.Int64("at-most", room/tombstoneBytes))
+	m.Logger.Warn(
+		"refused to delete so many keys at once: the disk has no room for the marks they leave; delete fewer at a time, then compact",
+		zap.Int64("keys", keys),
+		zap.Int64("at-most", room/tombstoneBytes),
+	)
 	return errs.ErrNoSpace
 }
 

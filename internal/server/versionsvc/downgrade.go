@@ -77,7 +77,11 @@ func (m *Manager) enable(ctx context.Context, to string) error {
 		m.Logger.Warn("reject downgrade request", zap.Error(err))
 		return err
 	}
-	_, err = m.Member.Propose(ctx, wire.KindDowngradeInfoSet, &membershippb.DowngradeInfoSetRequest{Enabled: true, Ver: target.String()})
+	_, err = m.Member.Propose(
+		ctx,
+		wire.KindDowngradeInfoSet,
+		&membershippb.DowngradeInfoSetRequest{Enabled: true, Ver: target.String()},
+	)
 	return err
 }
 
@@ -124,7 +128,12 @@ func (m *Manager) RunDowngrade() {
 			continue
 		}
 		m.Logger.Info("the cluster has been downgraded", zap.String("cluster-version", target.String()))
-		_, err := m.Member.ProposeAsLeader(m.Life.Context(), term, wire.KindDowngradeInfoSet, &membershippb.DowngradeInfoSetRequest{})
+		_, err := m.Member.ProposeAsLeader(
+			m.Life.Context(),
+			term,
+			wire.KindDowngradeInfoSet,
+			&membershippb.DowngradeInfoSetRequest{},
+		)
 		if err != nil {
 			m.Logger.Warn("failed to cancel downgrade", zap.Error(err))
 		}

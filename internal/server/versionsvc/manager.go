@@ -182,13 +182,19 @@ func (m *Manager) Changed(before, now string) error {
 		return fmt.Errorf("cluster version %w", err)
 	}
 	if m.own.LessThan(*v) {
-		return fmt.Errorf("invalid downgrade; server version %s is lower than determined cluster version %s", short(m.own), short(v))
+		return fmt.Errorf(
+			"invalid downgrade; server version %s is lower than determined cluster version %s",
+			short(m.own),
+			short(v),
+		)
 	}
 	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
 	if before == "" {
 		m.Logger.Info("set initial cluster version", append(local, zap.String("cluster-version", short(v)))...)
 	} else {
-		m.Logger.Info("updated cluster version", append(local, zap.String("from", version.Cluster(before)), zap.String("to", short(v)))...)
+		m.Logger.Info(
+			"updated cluster version",
+			append(local, zap.String("from", version.Cluster(before)), zap.String("to", short(v)))...)
 	}
 	m.Logger.Info("enabled capabilities for version", zap.String("cluster-version", short(v)))
 	m.Metrics.ClusterVersion(version.Cluster(before), short(v))
@@ -230,9 +236,18 @@ func (m *Manager) update(term base.Term) {
 	case present == nil:
 		m.Logger.Info("setting up initial cluster version using v3 API", zap.String("cluster-version", short(next)))
 	default:
-		m.Logger.Info("updating cluster version using v3 API", zap.String("from", short(present)), zap.String("to", short(next)))
+		m.Logger.Info(
+			"updating cluster version using v3 API",
+			zap.String("from", short(present)),
+			zap.String("to", short(next)),
+		)
 	}
-	_, err = m.Member.ProposeAsLeader(m.Life.Context(), term, wire.KindClusterVersionSet, &membershippb.ClusterVersionSetRequest{Ver: next.String()})
+	_, err = m.Member.ProposeAsLeader(
+		m.Life.Context(),
+		term,
+		wire.KindClusterVersionSet,
+		&membershippb.ClusterVersionSetRequest{Ver: next.String()},
+	)
 	switch {
 	case errors.Is(err, errs.ErrStopped):
 		return
@@ -275,7 +290,12 @@ func (m *Manager) ask(ctx context.Context, other membership.Member) string {
 		if err == nil {
 			return v.Server
 		}
-		m.Logger.Warn("failed to get version", zap.Stringer("remote-member-id", other.ID), zap.String("address", url), zap.Error(err))
+		m.Logger.Warn(
+			"failed to get version",
+			zap.Stringer("remote-member-id", other.ID),
+			zap.String("address", url),
+			zap.Error(err),
+		)
 	}
 	return ""
 }
@@ -342,10 +362,18 @@ func (m *Manager) updateStorage() {
 	if v == nil || *v == version.V3_0 || v.String() == was {
 		return
 	}
-	m.Logger.Info("cluster version differs from storage version.", zap.String("cluster-version", v.String()), zap.String("storage-version", was))
+	m.Logger.Info(
+		"cluster version differs from storage version.",
+		zap.String("cluster-version", v.String()),
+		zap.String("storage-version", was),
+	)
 	if old, err := parse(was); err == nil && v.LessThan(*old) {
 		if err := m.Checkpoint(m.Life.Context()); err != nil {
-			m.Logger.Warn("failed to update storage version; it is tried again", zap.String("cluster-version", v.String()), zap.Error(err))
+			m.Logger.Warn(
+				"failed to update storage version; it is tried again",
+				zap.String("cluster-version", v.String()),
+				zap.Error(err),
+			)
 			return
 		}
 	}
@@ -353,6 +381,10 @@ func (m *Manager) updateStorage() {
 	m.storage.Store(&now)
 	m.Logger.Info("updated storage version", zap.String("new-storage-version", now))
 	if job := m.Members.DowngradeJob(); job.Enabled {
-		m.Logger.Info("The server is ready to downgrade", zap.String("target-version", job.Target), zap.String("server-version", m.Server))
+		m.Logger.Info(
+			"The server is ready to downgrade",
+			zap.String("target-version", job.Target),
+			zap.String("server-version", m.Server),
+		)
 	}
 }

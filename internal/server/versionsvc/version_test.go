@@ -75,7 +75,12 @@ func TestStorageFollows(t *testing.T) {
 	members.SetVersion("3.7.0")
 	taken, fails := 0, errors.New("the disk is full")
 	m := New(Config{
-		Server: "3.7.1", Storage: "3.7.0", Members: members, Metrics: noMetrics{}, Logger: zap.NewNop(), Life: lifecycle.New(clock.Real{}),
+		Server:     "3.7.1",
+		Storage:    "3.7.0",
+		Members:    members,
+		Metrics:    noMetrics{},
+		Logger:     zap.NewNop(),
+		Life:       lifecycle.New(clock.Real{}),
 		Checkpoint: func(context.Context) error { taken++; return fails },
 	})
 	for _, step := range []struct {

@@ -125,7 +125,13 @@ func BenchmarkCheckRead(b *testing.B) {
 func withPermissions(t *testing.T, n int) *Store {
 	s := sample(t)
 	for i := range n {
-		must(t, s.GrantPermission("apps", &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: fmt.Appendf(nil, "k%04d", i)}))
+		must(
+			t,
+			s.GrantPermission(
+				"apps",
+				&authpb.Permission{PermType: authpb.Permission_READWRITE, Key: fmt.Appendf(nil, "k%04d", i)},
+			),
+		)
 	}
 	return s
 }
@@ -160,7 +166,10 @@ func TestUsersShareRights(t *testing.T) {
 	}
 	mayRead := func(key string) func(string) {
 		return func(name string) {
-			must(t, s.View().For(&Identity{Name: name, Revision: s.View().Revision()}).CheckRead(base.KeyRange{Key: []byte(key)}))
+			must(
+				t,
+				s.View().For(&Identity{Name: name, Revision: s.View().Revision()}).CheckRead(base.KeyRange{Key: []byte(key)}),
+			)
 		}
 	}
 	each(func(name string) {

@@ -33,7 +33,11 @@ const maxChecked = 1 << 12
 
 // newSigned parses the options of --auth-token=jwt.
 func newSigned(c TokenConfig, options map[string]string) (*signed, error) {
-	s := &signed{method: jwt.GetSigningMethod(options["sign-method"]), ttl: defaultTTL, checked: newTickets(c.Now, maxChecked)}
+	s := &signed{
+		method:  jwt.GetSigningMethod(options["sign-method"]),
+		ttl:     defaultTTL,
+		checked: newTickets(c.Now, maxChecked),
+	}
 	if s.method == nil {
 		return nil, errOptions
 	}

@@ -259,7 +259,11 @@ func (s *Store) GrantPermission(role string, p *authpb.Permission) error {
 		return errs.ErrRoleNotFound
 	}
 	all := slices.Clone(old.KeyPermission)
-	if at := sort.Search(len(all), func(i int) bool { return bytes.Compare(all[i].Key, p.Key) >= 0 }); at < len(all) && isRange(p.Key, p.RangeEnd)(all[at]) {
+	if at := sort.Search(
+		len(all),
+		func(i int) bool { return bytes.Compare(all[i].Key, p.Key) >= 0 },
+	); at < len(all) &&
+		isRange(p.Key, p.RangeEnd)(all[at]) {
 		all[at] = p
 	} else {
 		all = append(all, p)

@@ -30,7 +30,13 @@ func sample(t testing.TB) *Store {
 	must(t, s.AddUser("eve", "aGFzaA==", nil))
 	must(t, s.AddRole("apps"))
 	must(t, s.AddRole("logs"))
-	must(t, s.GrantPermission("apps", &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app/"), RangeEnd: []byte("app0")}))
+	must(
+		t,
+		s.GrantPermission(
+			"apps",
+			&authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte("app/"), RangeEnd: []byte("app0")},
+		),
+	)
 	must(t, s.GrantPermission("logs", &authpb.Permission{PermType: authpb.Permission_WRITE, Key: []byte("log")}))
 	must(t, s.GrantRole("eve", "logs"))
 	must(t, s.GrantRole("eve", "apps"))
@@ -60,7 +66,14 @@ func TestViewsStay(t *testing.T) {
 	if err := eve.CheckStill(s); !errors.Is(err, errs.ErrAuthOldRevision) {
 		t.Errorf("an answer read by old rights: %v", err)
 	}
-	if err := s.View().For(&Identity{Name: "eve", Revision: s.View().Revision()}).CheckRead(app); !errors.Is(err, errs.ErrPermissionDenied) {
+	if err := s.View().For(
+		&Identity{Name: "eve", Revision: s.View().Revision()},
+	).CheckRead(
+		app,
+	); !errors.Is(
+		err,
+		errs.ErrPermissionDenied,
+	) {
 		t.Errorf("a deleted user: %v", err)
 	}
 }

@@ -67,14 +67,20 @@ func TestTokenOptions(t *testing.T) {
 		{"jwt,sign-method=RS256,priv-key=rsa,pub-key=rsa.pub,ttl=1m,unknown=1", nil},
 	} {
 		_, err := NewTokens(TokenConfig{Kind: row.kind, Read: f.read, Now: time.Now})
-		if (err == nil) != (row.want == nil) || errors.Is(row.want, errOptions) && !errors.Is(err, errOptions) || errors.Is(row.want, errNoKey) && !errors.Is(err, errNoKey) {
+		if (err == nil) != (row.want == nil) || errors.Is(row.want, errOptions) && !errors.Is(err, errOptions) ||
+			errors.Is(row.want, errNoKey) && !errors.Is(err, errNoKey) {
 			t.Errorf("%q: %v, want %v", row.kind, err, row.want)
 		}
 	}
 	other := keys(t)
 	f["rsa.pub"], f["ec.pub"], f["ed.pub"] = other["rsa.pub"], other["ec.pub"], other["ed.pub"]
 	for _, kind := range []string{"RS256,priv-key=rsa,pub-key=rsa.pub", "ES256,priv-key=ec,pub-key=ec.pub", "EdDSA,priv-key=ed,pub-key=ed.pub"} {
-		if _, err := NewTokens(TokenConfig{Kind: "jwt,sign-method=" + kind, Read: f.read, Now: time.Now}); !errors.Is(err, errKeyMismatch) {
+		if _, err := NewTokens(
+			TokenConfig{Kind: "jwt,sign-method=" + kind, Read: f.read, Now: time.Now},
+		); !errors.Is(
+			err,
+			errKeyMismatch,
+		) {
 			t.Errorf("%s of different pairs: %v", kind, err)
 		}
 	}

@@ -62,8 +62,14 @@ func NewLessor(c clock.Clock, checkpoints bool) *Lessor {
 func (l *Lessor) clearLocked() {
 	l.items = make(map[base.LeaseID]*item)
 	l.checkpointed = make(map[base.LeaseID]struct{})
-	l.expiry = itemHeap{less: func(a, b *item) bool { return a.due.Before(b.due) }, pos: func(it *item) *int { return &it.expiryPos }}
-	l.check = itemHeap{less: func(a, b *item) bool { return a.checkAt.Before(b.checkAt) }, pos: func(it *item) *int { return &it.checkPos }}
+	l.expiry = itemHeap{
+		less: func(a, b *item) bool { return a.due.Before(b.due) },
+		pos:  func(it *item) *int { return &it.expiryPos },
+	}
+	l.check = itemHeap{
+		less: func(a, b *item) bool { return a.checkAt.Before(b.checkAt) },
+		pos:  func(it *item) *int { return &it.checkPos },
+	}
 }
 
 // Promote starts expiry because this member has become the leader. Each lease gets its full TTL

@@ -64,11 +64,21 @@ func TestConfChangeRules(t *testing.T) {
 		{"learner", pb.ConfChangeAddLearnerNode, learner(2, "http://b:1"), nil},
 		{"second learner", pb.ConfChangeAddLearnerNode, learner(3, "http://c:1"), errs.ErrTooManyLearners},
 		{"promote a voter", pb.ConfChangeAddNode, Change{Member: Member{ID: 1}, IsPromote: true}, errs.ErrMemberNotLearner},
-		{"promote an unknown member", pb.ConfChangeAddNode, Change{Member: Member{ID: 9}, IsPromote: true}, errs.ErrMemberNotFound},
+		{
+			"promote an unknown member",
+			pb.ConfChangeAddNode,
+			Change{Member: Member{ID: 9}, IsPromote: true},
+			errs.ErrMemberNotFound,
+		},
 		{"promote", pb.ConfChangeAddNode, Change{Member: Member{ID: 2}, IsPromote: true}, nil},
 		{"update to a taken URL", pb.ConfChangeUpdateNode, voter(2, "http://a:1"), errs.ErrPeerURLExist},
 		{"update", pb.ConfChangeUpdateNode, voter(2, "http://d:1"), nil},
-		{"another URL in addition to its own", pb.ConfChangeUpdateNode, Change{Member: Member{ID: 2, PeerURLs: []string{"http://d:1", "http://e:1"}}}, nil},
+		{
+			"another URL in addition to its own",
+			pb.ConfChangeUpdateNode,
+			Change{Member: Member{ID: 2, PeerURLs: []string{"http://d:1", "http://e:1"}}},
+			nil,
+		},
 		{"update an unknown member", pb.ConfChangeUpdateNode, voter(9, "http://e:1"), errs.ErrMemberNotFound},
 		{"remove an unknown member", pb.ConfChangeRemoveNode, voter(9, ""), errs.ErrMemberNotFound},
 		{"remove", pb.ConfChangeRemoveNode, voter(2, ""), nil},
@@ -121,7 +131,9 @@ func TestMalformedContextIsAnError(t *testing.T) {
 	s := NewStore(1)
 	id := uint64(7)
 	for _, ctx := range []string{"", "{", `{"id":8,"peerURLs":["u"]}`} {
-		if _, err := s.Validate(&pb.ConfChange{Type: pb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(ctx)}); err == nil {
+		if _, err := s.Validate(
+			&pb.ConfChange{Type: pb.ConfChangeAddNode.Enum(), NodeId: &id, Context: []byte(ctx)},
+		); err == nil {
 			t.Errorf("context %q was accepted", ctx)
 		}
 	}
@@ -138,7 +150,8 @@ func TestFollow(t *testing.T) {
 		if err := s.Follow(conf, zap.NewNop()); err != nil {
 			t.Fatal(err)
 		}
-		if got := s.ConfState(); !slices.Equal(got.Voters, conf.Voters) || !slices.Equal(got.Learners, conf.Learners) || !s.IsRemoved(4) {
+		if got := s.ConfState(); !slices.Equal(got.Voters, conf.Voters) || !slices.Equal(got.Learners, conf.Learners) ||
+			!s.IsRemoved(4) {
 			t.Errorf("%v, removed %v", got, s.Removed())
 		}
 	}

@@ -275,14 +275,21 @@ func (s *Store) Follow(conf *pb.ConfState, lg *zap.Logger) error {
 	}
 	for id := range learner {
 		if _, ok := s.members[id]; !ok {
-			return fmt.Errorf("member %s is in raft's configuration and not in the list of members: remove it from the cluster first", id)
+			return fmt.Errorf(
+				"member %s is in raft's configuration and not in the list of members: remove it from the cluster first",
+				id,
+			)
 		}
 	}
 	for id, m := range s.members {
 		is, ok := learner[id]
 		switch {
 		case !ok:
-			lg.Warn("the list of members has one that raft's configuration does not have; removing it", zap.Stringer("member-id", id), zap.String("name", m.Name))
+			lg.Warn(
+				"the list of members has one that raft's configuration does not have; removing it",
+				zap.Stringer("member-id", id),
+				zap.String("name", m.Name),
+			)
 			delete(s.members, id)
 			s.removed[id] = true
 		case is != m.IsLearner:

@@ -56,7 +56,13 @@ func TestViewSurvivesCompaction(t *testing.T) {
 	for i := range 100 {
 		o := RangeOptions{KeyRange: base.KeyRange{Key: []byte("a")}, Revision: int64(i + 2)}
 		res, err := v.Range(context.Background(), o)
-		if want := fmt.Sprintf("a=%q create=2 mod=%d version=%d", fmt.Sprint(i), i+2, i+1); err != nil || len(res.KVs) != 1 || show(res.KVs[0]) != want {
+		if want := fmt.Sprintf(
+			"a=%q create=2 mod=%d version=%d",
+			fmt.Sprint(i),
+			i+2,
+			i+1,
+		); err != nil || len(res.KVs) != 1 ||
+			show(res.KVs[0]) != want {
 			t.Fatalf("revision %d of the old view: %q %v", i+2, res.KVs, err)
 		}
 	}

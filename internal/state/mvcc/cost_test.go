@@ -43,7 +43,10 @@ func TestMemoryForEachKey(t *testing.T) {
 	atMost(8, "the youngest key", func() error {
 		v := m.View()
 		defer v.Release()
-		res, err := v.Range(t.Context(), RangeOptions{KeyRange: pods("", "z"), Limit: 1, SortTarget: TargetCreate, SortOrder: SortDescend})
+		res, err := v.Range(
+			t.Context(),
+			RangeOptions{KeyRange: pods("", "z"), Limit: 1, SortTarget: TargetCreate, SortOrder: SortDescend},
+		)
 		if len(res.KVs) != 1 || !bytes.Equal(keyOf(res.KVs[0]), benchKey(keys)) || !res.More || res.Count != keys+1 {
 			t.Errorf("the youngest key: %+v", res)
 		}

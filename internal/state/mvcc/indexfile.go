@@ -139,7 +139,12 @@ func (x *indexFile) load() error {
 	if string(header[:8]) != indexMagic {
 		return errors.New("this is not an index file")
 	}
-	if version, flags := binary.LittleEndian.Uint32(header[8:]), binary.LittleEndian.Uint32(header[12:]); version != indexVersion || flags != 0 {
+	if version, flags := binary.LittleEndian.Uint32(
+		header[8:],
+	), binary.LittleEndian.Uint32(
+		header[12:],
+	); version != indexVersion ||
+		flags != 0 {
 		return fmt.Errorf("version %d with flags %#x is not known to this release", version, flags)
 	}
 	end := size - indexFooterBytes
@@ -190,7 +195,12 @@ func (x *indexFile) parseTable(table []byte, blocks int, tableAt int64) error {
 		k := indexBlock{offset: at, bytes: c.Number(), keys: c.Number(), versions: c.Number(), sum: c.Fixed32()}
 		k.first = c.Bytes(c.Number())
 		switch n := len(x.blocks); {
-		case c.Bad, k.bytes > tableAt-at, k.keys < 1, k.keys > k.bytes/leastIndexEntry, k.versions < k.keys, k.versions > k.bytes:
+		case c.Bad,
+			k.bytes > tableAt-at,
+			k.keys < 1,
+			k.keys > k.bytes/leastIndexEntry,
+			k.versions < k.keys,
+			k.versions > k.bytes:
 			return errIndexFile
 		case n > 0 && string(x.blocks[n-1].first) >= string(k.first):
 			return errIndexFile
@@ -200,7 +210,8 @@ func (x *indexFile) parseTable(table []byte, blocks int, tableAt int64) error {
 		versions += k.versions
 		x.blocks = append(x.blocks, k)
 	}
-	if len(c.B) != 0 || at != tableAt || keys != x.Keys || versions != x.Versions || x.Revision < 1 || x.CompactRev < NeverCompacted {
+	if len(c.B) != 0 || at != tableAt || keys != x.Keys || versions != x.Versions || x.Revision < 1 ||
+		x.CompactRev < NeverCompacted {
 		return errIndexFile
 	}
 	return nil

@@ -25,7 +25,12 @@ type logs struct{ loaded, refused int }
 
 func (l *logs) logger() *zap.Logger {
 	return zap.New(zapcore.NewNopCore()).WithOptions(zap.WrapCore(func(zapcore.Core) zapcore.Core {
-		return zapcore.RegisterHooks(zapcore.NewCore(zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()), zapcore.AddSync(discard{}), zapcore.DebugLevel),
+		return zapcore.RegisterHooks(
+			zapcore.NewCore(
+				zapcore.NewJSONEncoder(zap.NewProductionEncoderConfig()),
+				zapcore.AddSync(discard{}),
+				zapcore.DebugLevel,
+			),
 			func(e zapcore.Entry) error {
 				switch {
 				case strings.HasPrefix(e.Message, "loaded the index file"):
@@ -34,7 +39,8 @@ func (l *logs) logger() *zap.Logger {
 					l.refused++
 				}
 				return nil
-			})
+			},
+		)
 	}))
 }
 
@@ -146,7 +152,10 @@ func TestIndexFileInBlocks(t *testing.T) {
 		tree.Put(key, Entry{Mod: base.Revision{Main: i + 2, Sub: i % 3}, Create: i + 1, Version: 1 + i%2})
 	}
 	tree.Put(nil, Entry{Mod: base.Revision{Main: n + 2}, Create: n + 2, Version: 1})
-	tree.Put(bytes.Repeat([]byte("y"), 3*indexBlockBytes), Entry{Mod: base.Revision{Main: n + 3}, Create: n + 3, Version: 1})
+	tree.Put(
+		bytes.Repeat([]byte("y"), 3*indexBlockBytes),
+		Entry{Mod: base.Revision{Main: n + 3}, Create: n + 3, Version: 1},
+	)
 	disk := memfs.NewMem()
 	im := Image{root: tree.Freeze(), info: IndexInfo{Revision: n + 3, CompactRev: NeverCompacted}}
 	pieces := 0
@@ -225,7 +234,10 @@ func TestIndexFileRefused(t *testing.T) {
 				t.Fatalf("loaded %d times, refused %d times", l.loaded, l.refused)
 			}
 			m.reopen()
-			if again := dumpIndex(m.tree); l.loaded != 0 || l.refused != 1 || m.CompactionPending() == (again == got) && again != got {
+			if again := dumpIndex(
+				m.tree,
+			); l.loaded != 0 || l.refused != 1 ||
+				m.CompactionPending() == (again == got) && again != got {
 				t.Fatalf("afterwards loaded %d times, refused %d times", l.loaded, l.refused)
 			}
 		})
@@ -282,7 +294,12 @@ func TestDamagedIndexBlocks(t *testing.T) {
 	m := newMember(t)
 	for i := range 400 {
 		tx := m.Begin()
-		key := fmt.Appendf(nil, "/%016x/%s", rnd.Uint64(), strings.Repeat("x", 500)) // has little in common with the previous one
+		key := fmt.Appendf(
+			nil,
+			"/%016x/%s",
+			rnd.Uint64(),
+			strings.Repeat("x", 500),
+		) // has little in common with the previous one
 		must(t, tx.Put(key, []byte("v"), base.LeaseID(i%3)))
 		tx.End()
 	}
@@ -342,10 +359,17 @@ func TestIndexFileNotWritten(t *testing.T) {
 func FuzzIndexBlock(f *testing.F) {
 	tree := keyindex.New()
 	for i := range int64(20) {
-		tree.Put(fmt.Appendf(nil, "key%d", i/2), Entry{Mod: base.Revision{Main: i + 2, Sub: i}, Create: 2, Version: i + 1, Lease: 7, Tombstone: i%5 == 0})
+		tree.Put(
+			fmt.Appendf(nil, "key%d", i/2),
+			Entry{Mod: base.Revision{Main: i + 2, Sub: i}, Create: 2, Version: i + 1, Lease: 7, Tombstone: i%5 == 0},
+		)
 	}
 	disk := memfs.NewMem()
-	if _, err := (Image{root: tree.Freeze(), info: IndexInfo{Revision: 30, CompactRev: 4}}).Write(disk, "x", func(int) error { return nil }); err != nil {
+	if _, err := (Image{root: tree.Freeze(), info: IndexInfo{Revision: 30, CompactRev: 4}}).Write(
+		disk,
+		"x",
+		func(int) error { return nil },
+	); err != nil {
 		f.Fatal(err)
 	}
 	x, err := openIndexFile(disk, "x")
@@ -363,7 +387,13 @@ func FuzzIndexBlock(f *testing.F) {
 		file := appendIndexHeader(nil, info)
 		header := slices.Clone(file)
 		file = append(file, b...)
-		row := indexBlock{bytes: int64(len(b)), keys: info.Keys, versions: info.Versions, sum: crc32.Checksum(b, castagnoli), first: first}
+		row := indexBlock{
+			bytes:    int64(len(b)),
+			keys:     info.Keys,
+			versions: info.Versions,
+			sum:      crc32.Checksum(b, castagnoli),
+			first:    first,
+		}
 		table := appendIndexRow(nil, &row)
 		if int(cut) < len(table) && cut > 0 {
 			table = table[:len(table)-int(cut)]
@@ -381,7 +411,11 @@ func FuzzIndexBlock(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if _, err := (Image{root: tree.Freeze(), info: IndexInfo{Revision: 30, CompactRev: 4}}).Write(disk, "y", func(int) error { return nil }); err != nil {
+		if _, err := (Image{root: tree.Freeze(), info: IndexInfo{Revision: 30, CompactRev: 4}}).Write(
+			disk,
+			"y",
+			func(int) error { return nil },
+		); err != nil {
 			t.Fatal(err)
 		}
 		again, err := WalkIndexFile(disk, "y", func([]byte, []keyindex.Old, Entry) error { return nil })
@@ -407,7 +441,12 @@ func FuzzIndexTable(f *testing.F) {
 		file = binary.LittleEndian.AppendUint32(file, indexSum(header, table, file[from:]))
 		disk := memfs.NewMem()
 		must(t, vfs.WriteFile(disk, "x", file))
-		if _, err := WalkIndexFile(disk, "x", func([]byte, []keyindex.Old, Entry) error { return nil }); err == nil && keys > 0 {
+		if _, err := WalkIndexFile(
+			disk,
+			"x",
+			func([]byte, []keyindex.Old, Entry) error { return nil },
+		); err == nil &&
+			keys > 0 {
 			t.Fatal("a block of zeros was accepted")
 		}
 	})

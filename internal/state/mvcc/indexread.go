@@ -195,7 +195,11 @@ func (r *indexReader) readOlds() bool {
 
 // WalkIndexFile yields every entry of an index file in order, and returns the file's header and
 // footer. key and olds are valid until yield returns. An error from yield ends it.
-func WalkIndexFile(fsys vfs.FS, name string, yield func(key []byte, olds []keyindex.Old, latest Entry) error) (IndexInfo, error) {
+func WalkIndexFile(
+	fsys vfs.FS,
+	name string,
+	yield func(key []byte, olds []keyindex.Old, latest Entry) error,
+) (IndexInfo, error) {
 	x, err := openIndexFile(fsys, name)
 	if err != nil {
 		return IndexInfo{}, fmt.Errorf("index file %s: %w", name, err)

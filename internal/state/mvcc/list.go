@@ -125,7 +125,12 @@ func (t *rest) list(ctx context.Context) (*Listing, error) {
 }
 
 // listed runs a collector and returns its result. With parts it may return only the first part.
-func (r *reader) listed(ctx context.Context, o *RangeOptions, exact, parts bool, run func(*collector) error) (*Listing, error) {
+func (r *reader) listed(
+	ctx context.Context,
+	o *RangeOptions,
+	exact, parts bool,
+	run func(*collector) error,
+) (*Listing, error) {
 	c := collector{r: r, o: o, ctx: ctx, exact: exact, parts: parts, list: &locations{Locator: r.log.Locator()}}
 	if err := run(&c); err != nil {
 		return nil, err

@@ -158,7 +158,13 @@ func TestSortsAtOnce(t *testing.T) {
 		}{{2, nil}, {0, context.DeadlineExceeded}} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			if _, err := r.List(ctx, RangeOptions{KeyRange: everything, MinMod: 1, Limit: row.limit}); !errors.Is(err, row.want) {
+			if _, err := r.List(
+				ctx,
+				RangeOptions{KeyRange: everything, MinMod: 1, Limit: row.limit},
+			); !errors.Is(
+				err,
+				row.want,
+			) {
 				t.Errorf("a filtered list with limit %d: %v", row.limit, err)
 			}
 		}
@@ -217,7 +223,16 @@ func TestLongList(t *testing.T) {
 			}
 		}
 		if l.Count != want.Count || l.More != want.More || l.Len() != len(want.KVs) {
-			t.Fatalf("%+v: count %d, more %v, %d elements, want %d, %v, %d", o, l.Count, l.More, l.Len(), want.Count, want.More, len(want.KVs))
+			t.Fatalf(
+				"%+v: count %d, more %v, %d elements, want %d, %v, %d",
+				o,
+				l.Count,
+				l.More,
+				l.Len(),
+				want.Count,
+				want.More,
+				len(want.KVs),
+			)
 		}
 		got, err := elements(l)
 		must(t, err)

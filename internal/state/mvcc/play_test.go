@@ -288,7 +288,16 @@ func (p *player) hashKV() {
 		got, current, err := p.HashKV(context.Background(), rev)
 		want, wantErr := p.model.hashKV(rev)
 		if !errors.Is(err, wantErr) || got != want || current != p.model.rev {
-			p.t.Fatalf("hash %d: %+v current %d, %v; want %+v current %d, %v", rev, got, current, err, want, p.model.rev, wantErr)
+			p.t.Fatalf(
+				"hash %d: %+v current %d, %v; want %+v current %d, %v",
+				rev,
+				got,
+				current,
+				err,
+				want,
+				p.model.rev,
+				wantErr,
+			)
 		}
 	}
 }

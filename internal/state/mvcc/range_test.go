@@ -44,13 +44,29 @@ func TestSortTies(t *testing.T) {
 			for _, limit := range []int64{0, 50} {
 				for _, rev := range []int64{0, model.rev - 200} {
 					for _, keysOnly := range []bool{false, true} {
-						o := RangeOptions{KeyRange: everything, SortTarget: target, SortOrder: order, Limit: limit, Revision: rev, KeysOnly: keysOnly}
+						o := RangeOptions{
+							KeyRange:   everything,
+							SortTarget: target,
+							SortOrder:  order,
+							Limit:      limit,
+							Revision:   rev,
+							KeysOnly:   keysOnly,
+						}
 						want, wantErr := model.rangeOver(o, model.rev)
 						for name, read := range map[string]func(*View, RangeOptions) (RangeResult, error){"Range": ranged, "List": listed} {
 							got, err := read(v, o)
 							if err != nil || wantErr != nil || got.Count != want.Count || got.More != want.More ||
 								!slices.EqualFunc(got.KVs, want.KVs, bytes.Equal) {
-								t.Errorf("%s target %d order %d limit %d revision %d keys only %v differ (%v)", name, target, order, limit, rev, keysOnly, err)
+								t.Errorf(
+									"%s target %d order %d limit %d revision %d keys only %v differ (%v)",
+									name,
+									target,
+									order,
+									limit,
+									rev,
+									keysOnly,
+									err,
+								)
 							}
 						}
 					}
@@ -86,7 +102,11 @@ func TestLimitStopsTheWalk(t *testing.T) {
 		if c.visited > 11 {
 			t.Errorf("%s: %d keys visited for a limit of 10", name, c.visited)
 		}
-		if res, err := v.Range(context.Background(), o); err != nil || len(res.KVs) != 10 || res.Count != 20_000 || !res.More {
+		if res, err := v.Range(
+			context.Background(),
+			o,
+		); err != nil || len(res.KVs) != 10 || res.Count != 20_000 ||
+			!res.More {
 			t.Errorf("%s: %d keys, count %d, more %v, %v", name, len(res.KVs), res.Count, res.More, err)
 		}
 	}

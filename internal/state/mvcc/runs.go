@@ -22,7 +22,11 @@ const (
 
 // readRuns sorts the metadata of all live records above a main revision into runs, each in about
 // size bytes of memory. metas is revlog.Log.Metas.
-func readRuns(metas func(base.Revision, func([]revlog.Meta) error) error, above int64, size int) (runs []*indexFile, err error) {
+func readRuns(
+	metas func(base.Revision, func([]revlog.Meta) error) error,
+	above int64,
+	size int,
+) (runs []*indexFile, err error) {
 	var sorters sync.WaitGroup
 	defer sorters.Wait()
 	free := make(chan *versions, min(runtime.GOMAXPROCS(0), maxSorters))

@@ -78,7 +78,12 @@ func TestSizesCanceled(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	n := 0
-	if err := v.Sizes(ctx, base.PrefixRange(nil), func([]byte, KeySizes) { n++ }); !errors.Is(err, context.Canceled) || n > yieldBytes/recordBytes {
+	if err := v.Sizes(
+		ctx,
+		base.PrefixRange(nil),
+		func([]byte, KeySizes) { n++ },
+	); !errors.Is(err, context.Canceled) ||
+		n > yieldBytes/recordBytes {
 		t.Errorf("%v after %d keys", err, n)
 	}
 }

@@ -62,7 +62,11 @@ func sortEqualDigit(vs *versions, ds []keyDigit, depth int) {
 		slices.SortFunc(ds, func(a, b keyDigit) int {
 			return cmp.Or(cmp.Compare(ended(a), ended(b)), cmp.Compare(a.pos, b.pos))
 		})
-		longer, _ := slices.BinarySearchFunc(ds, digitBytes+1, func(d keyDigit, n int) int { return cmp.Compare(ended(d), n) })
+		longer, _ := slices.BinarySearchFunc(
+			ds,
+			digitBytes+1,
+			func(d keyDigit, n int) int { return cmp.Compare(ended(d), n) },
+		)
 		rest = ds[longer:]
 	}
 	if len(rest) > 1 {

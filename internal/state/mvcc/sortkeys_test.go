@@ -109,7 +109,10 @@ func TestBuildIndex(t *testing.T) {
 		if a, b := dumpIndex(got), dumpIndex(want); a != b || got.Len() != want.Len() {
 			t.Fatalf("%d versions, %d keys:\n%s\nwant %d keys:\n%s", n, got.Len(), a, want.Len(), b)
 		}
-		got.Put([]byte("k000000"), Entry{Mod: base.Revision{Main: 1 << 40}, Create: 1 << 40, Version: 1}) // the loaded index can be changed
+		got.Put(
+			[]byte("k000000"),
+			Entry{Mod: base.Revision{Main: 1 << 40}, Create: 1 << 40, Version: 1},
+		) // the loaded index can be changed
 	}
 }
 
@@ -130,7 +133,10 @@ func BenchmarkBuildIndex(b *testing.B) {
 	metas := make([]revlog.Meta, 1_000_000)
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for i := range metas {
-		metas[i] = revlog.Meta{Rev: base.Revision{Main: int64(i + 2)}, Key: fmt.Appendf(nil, "/registry/pods/namespace-%d/pod-%08x", rnd.IntN(50), rnd.Uint32())}
+		metas[i] = revlog.Meta{
+			Rev: base.Revision{Main: int64(i + 2)},
+			Key: fmt.Appendf(nil, "/registry/pods/namespace-%d/pod-%08x", rnd.IntN(50), rnd.Uint32()),
+		}
 	}
 	for b.Loop() {
 		if _, err := buildIndex(runsOf(b, metas, runBytes), int64(len(metas))); err != nil {

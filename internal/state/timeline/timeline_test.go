@@ -41,7 +41,11 @@ func TestAgainstList(t *testing.T) {
 			}
 		}
 	}
-	if last := line.points[len(line.points)-1]; len(line.Between(revision, revision+9)) != 0 || !slices.Equal(line.Between(last.Revision-1, last.Revision), line.points[slices.IndexFunc(line.points, func(p Point) bool { return p.Revision == last.Revision }):]) {
+	if last := line.points[len(line.points)-1]; len(line.Between(revision, revision+9)) != 0 ||
+		!slices.Equal(
+			line.Between(last.Revision-1, last.Revision),
+			line.points[slices.IndexFunc(line.points, func(p Point) bool { return p.Revision == last.Revision }):],
+		) {
 		t.Errorf("between: %v", line.Between(last.Revision-1, last.Revision))
 	}
 	if p, ok := line.At(now.Add(-48 * time.Hour)); ok || p != line.points[0] {

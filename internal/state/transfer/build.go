@@ -126,7 +126,12 @@ func (b *builder) check(r *revlog.Record) error {
 	}
 	if kv.ModRevision != r.Rev.Main || kv.CreateRevision != r.Create || kv.Version != r.Version || kv.Lease != r.Lease ||
 		r.Create < 1 || r.Create > r.Rev.Main || r.Version < 1 {
-		return fmt.Errorf("the payload says revision %d, created %d, version %d", kv.ModRevision, kv.CreateRevision, kv.Version)
+		return fmt.Errorf(
+			"the payload says revision %d, created %d, version %d",
+			kv.ModRevision,
+			kv.CreateRevision,
+			kv.Version,
+		)
 	}
 	return nil
 }

@@ -34,7 +34,13 @@ func TestCrashAtEveryStep(t *testing.T) {
 			old := before.summary()
 			before.close()
 
-			in, err := Receive(context.Background(), options(disk.CrashClone(memfs.CrashKeep, 0)), m, body.format, bytes.NewReader(b))
+			in, err := Receive(
+				context.Background(),
+				options(disk.CrashClone(memfs.CrashKeep, 0)),
+				m,
+				body.format,
+				bytes.NewReader(b),
+			)
 			must(t, err)
 			fresh := behind(t)
 			fresh.fs = in.fs
@@ -53,7 +59,14 @@ func TestCrashAtEveryStep(t *testing.T) {
 					news++
 				case got == old && !committed:
 				default:
-					t.Fatalf("before call %d, %v %d, committed %v: neither the old nor the new state:\n%s", cuts, mode, seed, committed, got)
+					t.Fatalf(
+						"before call %d, %v %d, committed %v: neither the old nor the new state:\n%s",
+						cuts,
+						mode,
+						seed,
+						committed,
+						got,
+					)
 				}
 				if names, err := after.List(memberDir); err != nil || len(names) != 2 {
 					t.Fatalf("before call %d, %v %d: in the directory: %v %v", cuts, mode, seed, names, err)

@@ -60,7 +60,11 @@ func parseTotals(b []byte) (t totals, ok bool) {
 	if len(b) != totalsBytes {
 		return t, false
 	}
-	return totals{binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:]), binary.LittleEndian.Uint64(b[16:])}, true
+	return totals{
+		binary.LittleEndian.Uint64(b),
+		binary.LittleEndian.Uint64(b[8:]),
+		binary.LittleEndian.Uint64(b[16:]),
+	}, true
 }
 
 // sum returns the CRC of frame seq. b is its head and payload.
@@ -151,7 +155,12 @@ func (f *frameReader) header() error {
 	}
 	version, flags := binary.LittleEndian.Uint32(h[8:]), binary.LittleEndian.Uint32(h[12:])
 	if version != streamVersion || flags != 0 {
-		return fmt.Errorf("the stream has version %d and flags %#x, this release knows version %d without flags", version, flags, streamVersion)
+		return fmt.Errorf(
+			"the stream has version %d and flags %#x, this release knows version %d without flags",
+			version,
+			flags,
+			streamVersion,
+		)
 	}
 	return nil
 }

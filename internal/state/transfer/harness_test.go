@@ -70,7 +70,13 @@ func newNode(t testing.TB) *node {
 	n.kv, err = mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(t, err)
 	for id := range uint64(3) {
-		ch := membership.Change{Member: membership.Member{ID: base.MemberID(id + 1), PeerURLs: []string{fmt.Sprintf("http://m%d:2380", id+1)}, IsLearner: id == 2}}
+		ch := membership.Change{
+			Member: membership.Member{
+				ID:        base.MemberID(id + 1),
+				PeerURLs:  []string{fmt.Sprintf("http://m%d:2380", id+1)},
+				IsLearner: id == 2,
+			},
+		}
 		n.small.members.Apply(pb.ConfChangeAddNode, ch)
 	}
 	n.small.members.Apply(pb.ConfChangeRemoveNode, membership.Change{Member: membership.Member{ID: 99}})
@@ -168,7 +174,9 @@ func message(s *State) *pb.Message {
 	}
 	typ := pb.MsgSnap
 	return &pb.Message{Type: &typ, Snapshot: &pb.Snapshot{Metadata: &pb.SnapshotMetadata{
-		ConfState: &conf, Index: proto.Uint64(uint64(s.Checkpoint.Applied)), Term: proto.Uint64(uint64(s.Checkpoint.AppliedTerm)),
+		ConfState: &conf,
+		Index:     proto.Uint64(uint64(s.Checkpoint.Applied)),
+		Term:      proto.Uint64(uint64(s.Checkpoint.AppliedTerm)),
 	}}}
 }
 
@@ -266,7 +274,15 @@ func (n *node) summary() string {
 	v := n.kv.View()
 	defer v.Release()
 	var b bytes.Buffer
-	fmt.Fprintf(&b, "applied %d/%d revision %d compacted %d keys %d\n", n.applied, n.term, v.Revision(), v.CompactRevision(), v.Keys())
+	fmt.Fprintf(
+		&b,
+		"applied %d/%d revision %d compacted %d keys %d\n",
+		n.applied,
+		n.term,
+		v.Revision(),
+		v.CompactRevision(),
+		v.Keys(),
+	)
 	from := max(v.CompactRevision(), 1)
 	for rev := from; rev <= v.Revision(); rev += 1 + (v.Revision()-from)/40 {
 		h, _, err := n.kv.HashKV(context.Background(), rev)
@@ -282,8 +298,17 @@ func (n *node) summary() string {
 	}))
 	members, err := json.Marshal(n.small.members.All())
 	must(n.t, err)
-	fmt.Fprintf(&b, "members %s removed %v version %s downgrade %+v\nleases %+v\nalarms %+v\nauth %x\n", members, n.small.members.Removed(),
-		n.small.members.Version(), n.small.members.DowngradeJob(), n.small.leases.All(), n.small.alarms.List(alarm.None), n.small.auth)
+	fmt.Fprintf(
+		&b,
+		"members %s removed %v version %s downgrade %+v\nleases %+v\nalarms %+v\nauth %x\n",
+		members,
+		n.small.members.Removed(),
+		n.small.members.Version(),
+		n.small.members.DowngradeJob(),
+		n.small.leases.All(),
+		n.small.alarms.List(alarm.None),
+		n.small.auth,
+	)
 	return b.String()
 }
 

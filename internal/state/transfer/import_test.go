@@ -59,7 +59,10 @@ func TestImport(t *testing.T) {
 		if auth, err := decodeAuth(small.auth); err != nil || len(auth) != 1 || told == 0 {
 			t.Errorf("auth %v %v, told of %d bytes", auth, err, told)
 		}
-		if _, ok := small.members.Get(5); ok != (e.Members != nil) || (len(small.members.Removed()) == 0) != (e.Members != nil) {
+		if _, ok := small.members.Get(
+			5,
+		); ok != (e.Members != nil) ||
+			(len(small.members.Removed()) == 0) != (e.Members != nil) {
 			t.Errorf("members %v, removed %v", small.members.All(), small.members.Removed())
 		}
 		if e.Applied != 0 && (ck.Applied != 1 || ck.AppliedTerm != 1) || e.Applied == 0 && ck.Applied != n.applied {

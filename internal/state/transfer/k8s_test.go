@@ -74,8 +74,14 @@ func TestKubernetes(t *testing.T) {
 				_, err := store.CompactStep(1000)
 				must(t, err)
 			}
-			if in.Checkpoint.AppliedTerm != k8sTerm || in.Checkpoint.Revision != k8sRevision || in.Checkpoint.CompactRev != k8sCompacted {
-				t.Errorf("term %d, revision %d, compacted %d", in.Checkpoint.AppliedTerm, in.Checkpoint.Revision, in.Checkpoint.CompactRev)
+			if in.Checkpoint.AppliedTerm != k8sTerm || in.Checkpoint.Revision != k8sRevision ||
+				in.Checkpoint.CompactRev != k8sCompacted {
+				t.Errorf(
+					"term %d, revision %d, compacted %d",
+					in.Checkpoint.AppliedTerm,
+					in.Checkpoint.Revision,
+					in.Checkpoint.CompactRev,
+				)
 			}
 			want := mvcc.KVHash{Hash: k8sHashKV, CompactRev: k8sCompacted, Revision: k8sRevision}
 			if h, _, err := store.HashKV(t.Context(), 0); err != nil || h != want {

@@ -57,7 +57,11 @@ func checkMessage(ck *checkpoint.Checkpoint, m *pb.Message) error {
 		return fmt.Errorf("configuration: %w", err)
 	}
 	if !sameConf(&conf, meta.GetConfState()) {
-		return fmt.Errorf("the state has the configuration {%s}, the message {%s}", confText(&conf), confText(meta.GetConfState()))
+		return fmt.Errorf(
+			"the state has the configuration {%s}, the message {%s}",
+			confText(&conf),
+			confText(meta.GetConfState()),
+		)
 	}
 	return nil
 }

@@ -269,7 +269,16 @@ func TestCancel(t *testing.T) {
 		t.Fatal(err)
 	}
 	whole, m := from.records()
-	if _, err := Receive(gone, options(to.fs), m, FormatRecords, bytes.NewReader(whole)); !errors.Is(err, context.Canceled) {
+	if _, err := Receive(
+		gone,
+		options(to.fs),
+		m,
+		FormatRecords,
+		bytes.NewReader(whole),
+	); !errors.Is(
+		err,
+		context.Canceled,
+	) {
 		t.Fatal(err)
 	}
 	broken := errors.New("broken pipe")

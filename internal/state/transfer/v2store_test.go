@@ -51,7 +51,8 @@ func TestMembershipData(t *testing.T) {
 			t.Errorf("%s is %s, want %s", path, got, want)
 		}
 	}
-	if len(dump.Root.Children["0"].Children["members"].Children) != 3 || dump.Root.Children["0"].Children["members"].Children["2"].Children["attributes"] != nil {
+	if len(dump.Root.Children["0"].Children["members"].Children) != 3 ||
+		dump.Root.Children["0"].Children["members"].Children["2"].Children["attributes"] != nil {
 		t.Error("members without client URLs have no attributes")
 	}
 	if q := dump.WatcherHub.EventHistory.Queue; len(q.Events) != q.Capacity || dump.CurrentVersion != 2 {

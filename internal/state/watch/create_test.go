@@ -51,7 +51,10 @@ func TestCreateAnswers(t *testing.T) {
 		}
 		h.t = t
 		s.Refuse("rpc error: code = PermissionDenied desc = etcdserver: permission denied")
-		h.expect(s, `-1@10: created canceled reason="rpc error: code = PermissionDenied desc = etcdserver: permission denied"`)
+		h.expect(
+			s,
+			`-1@10: created canceled reason="rpc error: code = PermissionDenied desc = etcdserver: permission denied"`,
+		)
 
 		h.write(put("k", "e"))
 		h.write(put("k", "f"), put("\x00", "zero"))

@@ -35,7 +35,12 @@ func TestLiveDelivery(t *testing.T) {
 
 // What a delete carries, to the byte: the key and the revision, nothing else.
 func TestDeleteEvent(t *testing.T) {
-	ev := base.Event{Delete: true, Rev: base.Revision{Main: 300, Sub: 2}, Key: []byte("key"), KV: mustMarshal(&mvccpb.KeyValue{Key: []byte("key")})}
+	ev := base.Event{
+		Delete: true,
+		Rev:    base.Revision{Main: 300, Sub: 2},
+		Key:    []byte("key"),
+		KV:     mustMarshal(&mvccpb.KeyValue{Key: []byte("key")}),
+	}
 	want := &mvccpb.Event{
 		Type:   mvccpb.Event_DELETE,
 		Kv:     &mvccpb.KeyValue{Key: []byte("key"), ModRevision: 300},
@@ -123,8 +128,14 @@ func TestFragments(t *testing.T) {
 				continue
 			}
 			msg := &etcdserverpb.WatchResponse{
-				Header:  &etcdserverpb.ResponseHeader{ClusterId: 1<<64 - 1, MemberId: 1<<64 - 1, Revision: r.HeaderRevision, RaftTerm: 1<<64 - 1},
-				WatchId: r.WatchID, Fragment: r.Fragment,
+				Header: &etcdserverpb.ResponseHeader{
+					ClusterId: 1<<64 - 1,
+					MemberId:  1<<64 - 1,
+					Revision:  r.HeaderRevision,
+					RaftTerm:  1<<64 - 1,
+				},
+				WatchId:  r.WatchID,
+				Fragment: r.Fragment,
 			}
 			for _, raw := range r.Events {
 				ev := decodeEvent(t, raw)
@@ -214,7 +225,8 @@ func TestCountsWhileOpen(t *testing.T) {
 		}
 		h.settle()
 		st := h.hub.Stats()
-		if st.Streams != 2 || st.Watchers != 3 || st.SlowWatchers != 1 || st.PendingEvents != 2 || st.QueuedEvents != 2 || st.InboxBytes != 0 {
+		if st.Streams != 2 || st.Watchers != 3 || st.SlowWatchers != 1 || st.PendingEvents != 2 || st.QueuedEvents != 2 ||
+			st.InboxBytes != 0 {
 			t.Errorf("%+v", st)
 		}
 		a.Close()

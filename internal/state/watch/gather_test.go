@@ -49,7 +49,9 @@ func TestGatheredEventsDoNotPassProgress(t *testing.T) {
 		h.writeEach("a", "b", "c")
 		s.Progress()
 		h.writeEach("d", "e")
-		h.expect(s, slices.Concat(forEach(n, "4: k=a/2 k=b/3 k=c/4"), []string{"-1@4: progress"}, forEach(n, "6: k=d/5 k=e/6"))...)
+		h.expect(
+			s,
+			slices.Concat(forEach(n, "4: k=a/2 k=b/3 k=c/4"), []string{"-1@4: progress"}, forEach(n, "6: k=d/5 k=e/6"))...)
 		if st := h.hub.Stats(); st.PendingEvents != 0 || st.PendingBytes != 0 || s.pendingBytes != 0 {
 			t.Errorf("%+v, %d bytes on the stream", st, s.pendingBytes)
 		}

@@ -42,7 +42,8 @@ func inBubble(t *testing.T, cfg Config, f func(h *harness)) {
 			t.Errorf("%d views were not released", n)
 		}
 		st := h.hub.Stats()
-		if n := h.hub.clientsBytes[ofWatchers].Load() + h.hub.clientsBytes[ofRequests].Load(); n != 0 || len(h.hub.clients) > 0 {
+		if n := h.hub.clientsBytes[ofWatchers].Load() + h.hub.clientsBytes[ofRequests].Load(); n != 0 ||
+			len(h.hub.clients) > 0 {
 			t.Errorf("after Close: %d clients hold %d bytes", len(h.hub.clients), n)
 		}
 		if st.Streams != 0 || st.Watchers != 0 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {

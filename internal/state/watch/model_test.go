@@ -104,7 +104,8 @@ func runModel(t *testing.T, seed uint64) {
 		s.check(final)
 	}
 	m.hub.Close()
-	if st := m.hub.Stats(); st.Watchers != 0 || st.Streams != 0 || st.SlowWatchers != 0 || st.PendingBytes != 0 || st.PendingEvents != 0 {
+	if st := m.hub.Stats(); st.Watchers != 0 || st.Streams != 0 || st.SlowWatchers != 0 || st.PendingBytes != 0 ||
+		st.PendingEvents != 0 {
 		t.Errorf("seed %d: after Close %+v", seed, st)
 	}
 	if n := store.openViews(); n != 0 {
@@ -526,8 +527,15 @@ func (s *modelStream) check(final int64) {
 		if w.compacted == 0 && len(w.got) != len(want) {
 			s.fail("watcher %+v: %d events, history has %d", w.req, len(w.got), len(want))
 		}
-		if w.compacted != 0 && len(w.got) < len(want) && want[len(w.got)].Rev.Main >= w.compacted && s.needsNothingBelow(w, want) {
-			s.fail("watcher %+v: cancelled by compaction %d with %d of %d events and nothing missing below", w.req, w.compacted, len(w.got), len(want))
+		if w.compacted != 0 && len(w.got) < len(want) && want[len(w.got)].Rev.Main >= w.compacted &&
+			s.needsNothingBelow(w, want) {
+			s.fail(
+				"watcher %+v: cancelled by compaction %d with %d of %d events and nothing missing below",
+				w.req,
+				w.compacted,
+				len(w.got),
+				len(want),
+			)
 		}
 		s.compare(w, want)
 	}

@@ -115,7 +115,9 @@ func TestOverlappingRanges(t *testing.T) {
 		source := h.hub.cfg.Source
 		h.hub.cfg.Source = func() SourceView { passes++; return source() }
 		h.hub.mu.Unlock()
-		h.hub.Publish(base.Batch{Revision: last.Revision, Events: append(append(first.Events, large.Events...), last.Events...)})
+		h.hub.Publish(
+			base.Batch{Revision: last.Revision, Events: append(append(first.Events, large.Events...), last.Events...)},
+		)
 		h.settle()
 		if passes < (ranges-wideGroups)/passWide {
 			t.Errorf("only %d passes", passes)

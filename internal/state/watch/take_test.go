@@ -74,7 +74,12 @@ func TestTakeIsNext(t *testing.T) {
 				}
 				for i, line := range byWatcher(taken[:n]) {
 					if i >= len(want) || line != want[i] {
-						t.Fatalf("response %d: Take gave\n%s\nNext gave\n%s", i, strings.Join(taken[max(0, i-2):i+1], "\n"), strings.Join(want[max(0, i-2):], "\n"))
+						t.Fatalf(
+							"response %d: Take gave\n%s\nNext gave\n%s",
+							i,
+							strings.Join(taken[max(0, i-2):i+1], "\n"),
+							strings.Join(want[max(0, i-2):], "\n"),
+						)
 					}
 				}
 				if n < len(want) {
@@ -134,7 +139,10 @@ func randomStep(h *harness, rng *rand.Rand, streams ...*Stream) {
 		}
 	default:
 		h.writeTogether(1+rng.IntN(4), func(i int) []change {
-			return []change{put(fmt.Sprintf("k%d", rng.IntN(3)), strings.Repeat("v", rng.IntN(150))), put(fmt.Sprintf("k/%d", i), "w")}
+			return []change{
+				put(fmt.Sprintf("k%d", rng.IntN(3)), strings.Repeat("v", rng.IntN(150))),
+				put(fmt.Sprintf("k/%d", i), "w"),
+			}
 		})
 	}
 	h.settle()
@@ -206,7 +214,10 @@ func TestBrokenInBatch(t *testing.T) {
 		h.drain(s)
 		h.store.breakAt(3, 1, errBroken)
 		keys := []string{"k", "k", "k"}
-		h.writeTogether(3, func(i int) []change { return []change{put("kk", fmt.Sprint(i)), put(keys[i], fmt.Sprint(i))} }) // 3 to 5
+		h.writeTogether(
+			3,
+			func(i int) []change { return []change{put("kk", fmt.Sprint(i)), put(keys[i], fmt.Sprint(i))} },
+		) // 3 to 5
 		h.expectByWatcher(s, "0@3: kk=0/3 k=0/3(was a/2)", `0@3: canceled reason="`+errBroken.Error()+`"`,
 			"1@4: kk=0/3 k=0/3 kk=1/4 k=1/4", "1@5: kk=2/5 k=2/5", "2@5: kk=2/5(was 1/4) k=2/5(was 1/4)")
 	})

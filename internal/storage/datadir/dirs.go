@@ -41,7 +41,12 @@ func (d Dirs) WithSuffix(suffix string) Dirs {
 // Subdir returns the directories with this name in each directory of d. They are on the same
 // file systems as those of d, even if these are mount points or links.
 func (d Dirs) Subdir(name string) Dirs {
-	return Dirs{Data: d.Data, Member: path.Join(d.Member, name), WAL: path.Join(d.WAL, name), Checkpoints: path.Join(d.Checkpoints, name)}
+	return Dirs{
+		Data:        d.Data,
+		Member:      path.Join(d.Member, name),
+		WAL:         path.Join(d.WAL, name),
+		Checkpoints: path.Join(d.Checkpoints, name),
+	}
 }
 
 // RecoveringSuffix marks a new member that `etcdutl recover apply` builds.

@@ -7,7 +7,9 @@ import (
 
 // ErrWrongKey means that the file is not damaged, but was encrypted under another data key with
 // the same number: it belongs to another member, or to an earlier data directory of this one.
-var ErrWrongKey = errors.New("the file was encrypted under another key: it belongs to another member, or to an older copy of this directory; " + hint)
+var ErrWrongKey = errors.New(
+	"the file was encrypted under another key: it belongs to another member, or to an older copy of this directory; " + hint,
+)
 
 // hint describes what an operator can do if the keyring and a file do not belong together.
 const hint = "bring back the keyring and the files that this member used last; if they are gone, remove this member from the cluster " +
@@ -25,7 +27,10 @@ type MissingKeyError struct {
 
 func (e *MissingKeyError) Error() string {
 	if e.Known {
-		return fmt.Sprintf("the file is encrypted under data key %d, which is not in the keyring: the keyring is of another member, or older than the file; "+hint, e.Number)
+		return fmt.Sprintf(
+			"the file is encrypted under data key %d, which is not in the keyring: the keyring is of another member, or older than the file; "+hint,
+			e.Number,
+		)
 	}
 	return fmt.Sprintf("the file is encrypted under data key %d, and there is no keyring; "+hint, e.Number)
 }

@@ -84,7 +84,11 @@ func (k *Keys) OpenFile(header, info []byte) (*FileKey, error) {
 	if err != nil {
 		return nil, err
 	}
-	if _, err := f.Decrypt(nil, info[checkAt:infoSumAt], append(header[:len(header):len(header)], info[:checkAt]...)); err != nil {
+	if _, err := f.Decrypt(
+		nil,
+		info[checkAt:infoSumAt],
+		append(header[:len(header):len(header)], info[:checkAt]...),
+	); err != nil {
 		return nil, ErrWrongKey
 	}
 	return f, nil
@@ -99,7 +103,9 @@ func DataKeyNumber(header, info []byte) (uint32, error) {
 	case checksum(header, info[:infoSumAt]) != binary.LittleEndian.Uint32(info[infoSumAt:]):
 		return 0, &FormatError{Reason: "the checksum of the description of the encryption does not match", Damaged: true}
 	case binary.LittleEndian.Uint32(info[4:]) != aes256GCM:
-		return 0, &FormatError{Reason: fmt.Sprintf("encryption algorithm %d is not known to this release", binary.LittleEndian.Uint32(info[4:]))}
+		return 0, &FormatError{
+			Reason: fmt.Sprintf("encryption algorithm %d is not known to this release", binary.LittleEndian.Uint32(info[4:])),
+		}
 	case binary.LittleEndian.Uint32(info) == 0:
 		return 0, &FormatError{Reason: "data key 0 does not exist"}
 	}

@@ -42,7 +42,10 @@ func newKeyReader(f vfs.File, i fileInfo, key *FileKey) (*reader, error) {
 	const whole = pieceBytes + pieceOverhead
 	rest := (size - i.begin) % whole
 	if size-i.begin < pieceOverhead || rest > 0 && rest < pieceOverhead {
-		return nil, &FormatError{Reason: fmt.Sprintf("an encrypted file does not have %d bytes: it was cut off", size), Damaged: true}
+		return nil, &FormatError{
+			Reason:  fmt.Sprintf("an encrypted file does not have %d bytes: it was cut off", size),
+			Damaged: true,
+		}
 	}
 	r := &reader{File: f, key: key, begin: i.begin, size: size - i.begin - (size-i.begin+whole-1)/whole*pieceOverhead}
 	r.last.piece = -1

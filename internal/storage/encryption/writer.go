@@ -41,7 +41,11 @@ func (w *writer) length() int64 { return w.piece*pieceBytes + int64(len(w.text))
 // WriteAt implements vfs.File. off must be the end.
 func (w *writer) WriteAt(b []byte, off int64) (int, error) {
 	if off != w.length() || w.done {
-		return 0, vfs.PathError("write", w.Name(), fmt.Errorf("an encrypted file of %d bytes cannot be written at %d", w.length(), off))
+		return 0, vfs.PathError(
+			"write",
+			w.Name(),
+			fmt.Errorf("an encrypted file of %d bytes cannot be written at %d", w.length(), off),
+		)
 	}
 	for rest := b; len(rest) > 0; {
 		if len(w.text) == pieceBytes {
@@ -119,7 +123,11 @@ func (w *writer) Preallocate(size int64) error {
 // Truncate implements vfs.File. size must be the end.
 func (w *writer) Truncate(size int64) error {
 	if size != w.length() {
-		return vfs.PathError("truncate", w.Name(), fmt.Errorf("an encrypted file of %d bytes cannot have %d", w.length(), size))
+		return vfs.PathError(
+			"truncate",
+			w.Name(),
+			fmt.Errorf("an encrypted file of %d bytes cannot have %d", w.length(), size),
+		)
 	}
 	return nil // finish truncates the file
 }

@@ -34,7 +34,10 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // NewKVHasher returns a hasher for a store that was compacted at a revision, negative for never.
 func NewKVHasher(compacted int64) *KVHasher {
 	return &KVHasher{
-		compacted: compacted, seed: maphash.MakeSeed(), changed: map[uint64]bool{}, all: crc32.Checksum([]byte(KeyBucket), castagnoli),
+		compacted: compacted,
+		seed:      maphash.MakeSeed(),
+		changed:   map[uint64]bool{},
+		all:       crc32.Checksum([]byte(KeyBucket), castagnoli),
 	}
 }
 

@@ -45,7 +45,11 @@ func collect(t testing.TB, c *Content) (all []rec) {
 func full() *Content {
 	c := sample()
 	c.ScheduledRev = 11
-	c.Auth = []AuthEntry{{"auth", []byte("authEnabled"), []byte{1}}, {"authUsers", []byte("root"), []byte("pw")}, {"authRoles", []byte("root"), []byte("role")}}
+	c.Auth = []AuthEntry{
+		{"auth", []byte("authEnabled"), []byte{1}},
+		{"authUsers", []byte("root"), []byte("pw")},
+		{"authRoles", []byte("root"), []byte("role")},
+	}
 	return c
 }
 
@@ -140,7 +144,10 @@ func TestReadAged(t *testing.T) {
 			if i > 20 {
 				_ = b.Delete(base.AppendRevision(nil, base.Revision{Main: int64(980 + i)}, false))
 			}
-			return b.Put(base.AppendRevision(nil, base.Revision{Main: int64(1000 + i)}, false), fmt.Appendf(nil, "%0*d", i*37, i))
+			return b.Put(
+				base.AppendRevision(nil, base.Revision{Main: int64(1000 + i)}, false),
+				fmt.Appendf(nil, "%0*d", i*37, i),
+			)
 		}); err != nil {
 			t.Fatal(err)
 		}

@@ -14,7 +14,12 @@ import (
 // It returns the size of the database: all used and free pages, without the digest of a
 // snapshot file and without space that etcd has preallocated. Like Read it checks everything:
 // errors in the tree wrap ErrFormat.
-func Scan(fsys vfs.FS, name string, start func(bucket string) error, entry func(key, value []byte) error) (size int64, err error) {
+func Scan(
+	fsys vfs.FS,
+	name string,
+	start func(bucket string) error,
+	entry func(key, value []byte) error,
+) (size int64, err error) {
 	f, err := fsys.Open(name)
 	if err != nil {
 		return 0, err

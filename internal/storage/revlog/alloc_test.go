@@ -19,7 +19,10 @@ func TestAllocations(t *testing.T) {
 }
 
 func testAllocations(t *testing.T, keys *encryption.Keys, one, batches float64) {
-	l := mustCreate(t, Options{FS: vfs.OS{}, Dir: t.TempDir(), NoSync: true, SegmentBytes: 1 << 20, TailBytes: 64 << 10, Keys: keys})
+	l := mustCreate(
+		t,
+		Options{FS: vfs.OS{}, Dir: t.TempDir(), NoSync: true, SegmentBytes: 1 << 20, TailBytes: 64 << 10, Keys: keys},
+	)
 	a := newBenchAppender(l, 200)
 	next := func() {
 		must(t, a.next())

@@ -37,7 +37,15 @@ type appender struct {
 
 // start makes the empty segment f the active one.
 func (a *appender) start(f *segFile) {
-	*a = appender{file: f, tailOff: firstRecord(f.key), limit: f.room, last: a.last, gap: int(overhead(f.key)), encrypted: a.encrypted, expected: a.expected}
+	*a = appender{
+		file:      f,
+		tailOff:   firstRecord(f.key),
+		limit:     f.room,
+		last:      a.last,
+		gap:       int(overhead(f.key)),
+		encrypted: a.encrypted,
+		expected:  a.expected,
+	}
 }
 
 // end returns the length of the segment.
@@ -188,8 +196,12 @@ func (l *Log) leaveOutdated() error {
 		return err
 	case !l.app.warned:
 		l.app.warned = true
-		l.opts.Logger.Warn("no room for a segment under the current data key: new records go to the old segment until there is",
-			zapFile(l.app.file.name), zap.Uint32("data-key", l.app.file.key.Number()), zapError(err))
+		l.opts.Logger.Warn(
+			"no room for a segment under the current data key: new records go to the old segment until there is",
+			zapFile(l.app.file.name),
+			zap.Uint32("data-key", l.app.file.key.Number()),
+			zapError(err),
+		)
 	}
 	return nil
 }

@@ -257,7 +257,11 @@ func BenchmarkOpenAndMetasMillion(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
 			n := 0
-			if err := l.Metas(base.Revision{}, func(batch []Meta) error { n += len(batch); return nil }); err != nil || n != 1_000_000 {
+			if err := l.Metas(
+				base.Revision{},
+				func(batch []Meta) error { n += len(batch); return nil },
+			); err != nil ||
+				n != 1_000_000 {
 				b.Fatal(n, err)
 			}
 		}

@@ -13,7 +13,14 @@ import (
 func TestManifestEncoding(t *testing.T) {
 	m := Manifest{NextID: 9, Segments: []SegmentInfo{
 		{ID: 7, Bytes: 4000, Records: 3, Sealed: true, First: base.Revision{Main: 2}, Last: base.Revision{Main: 2, Sub: 5}},
-		{ID: 3, Bytes: 100, Records: 1, Sealed: true, First: base.Revision{Main: 2, Sub: 7}, Last: base.Revision{Main: 2, Sub: 7}},
+		{
+			ID:      3,
+			Bytes:   100,
+			Records: 1,
+			Sealed:  true,
+			First:   base.Revision{Main: 2, Sub: 7},
+			Last:    base.Revision{Main: 2, Sub: 7},
+		},
 		{ID: 8, Bytes: headerBytes},
 	}}
 	b := m.AppendTo([]byte("before"))[len("before"):]
@@ -55,8 +62,24 @@ func TestManifestEncoding(t *testing.T) {
 func FuzzParseManifest(f *testing.F) {
 	f.Add(Manifest{NextID: 2, Segments: []SegmentInfo{{ID: 1, Bytes: headerBytes}}}.AppendTo(nil))
 	f.Add(Manifest{NextID: 9, Segments: []SegmentInfo{
-		{ID: 7, Bytes: 4000, Records: 40, Sealed: true, First: base.Revision{Main: 2}, Last: base.Revision{Main: 2, Sub: 40}, Dead: deadOf(upTo(3, 30, 1)...)},
-		{ID: 3, Bytes: 1000, Records: 20, Sealed: true, First: base.Revision{Main: 3}, Last: base.Revision{Main: 30}, Dead: deadOf(upTo(1, 20, 2)...)},
+		{
+			ID:      7,
+			Bytes:   4000,
+			Records: 40,
+			Sealed:  true,
+			First:   base.Revision{Main: 2},
+			Last:    base.Revision{Main: 2, Sub: 40},
+			Dead:    deadOf(upTo(3, 30, 1)...),
+		},
+		{
+			ID:      3,
+			Bytes:   1000,
+			Records: 20,
+			Sealed:  true,
+			First:   base.Revision{Main: 3},
+			Last:    base.Revision{Main: 30},
+			Dead:    deadOf(upTo(1, 20, 2)...),
+		},
 		{ID: 8, Bytes: 100, Records: 1, First: base.Revision{Main: 40}, Last: base.Revision{Main: 40}, Dead: deadOf(0)},
 	}}.AppendTo(nil))
 	f.Add([]byte{2, 2, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1})
@@ -79,7 +102,20 @@ func FuzzRecord(f *testing.F) {
 		b, _ := sealRecord(make([]byte, 0, recordBound(&m, kv)), &m, kv)
 		return b
 	}
-	f.Add(seal(Meta{Rev: base.Revision{Main: 7, Sub: 1}, Prev: base.Revision{Main: 3}, Create: 2, Version: 3, Lease: -4, Key: []byte("abc")}, []byte("\x0a\x03abcd")), true)
+	f.Add(
+		seal(
+			Meta{
+				Rev:     base.Revision{Main: 7, Sub: 1},
+				Prev:    base.Revision{Main: 3},
+				Create:  2,
+				Version: 3,
+				Lease:   -4,
+				Key:     []byte("abc"),
+			},
+			[]byte("\x0a\x03abcd"),
+		),
+		true,
+	)
 	f.Add(seal(Meta{Rev: base.Revision{Main: 7}, Tombstone: true, Key: []byte("abc")}, nil), false)
 	f.Add([]byte{}, false)
 	f.Add([]byte{1, 2, 3, 4, 5, 0, 0, 0, 0x40, 1, 9, 9, 9}, true)
@@ -108,7 +144,14 @@ func FuzzRecord(f *testing.F) {
 func FuzzSidecar(f *testing.F) {
 	side := newSidecarBuilder(3, nil)
 	for i := range int64(5) {
-		side.add(&Meta{Rev: base.Revision{Main: 7 + i/2, Sub: i}, Prev: base.Revision{Main: i}, Key: bytes.Repeat([]byte("k"), int(i))}, 30+i)
+		side.add(
+			&Meta{
+				Rev:  base.Revision{Main: 7 + i/2, Sub: i},
+				Prev: base.Revision{Main: i},
+				Key:  bytes.Repeat([]byte("k"), int(i)),
+			},
+			30+i,
+		)
 	}
 	info := SegmentInfo{ID: 3, Bytes: side.end, Records: 5}
 	good := side.finish()
@@ -116,7 +159,8 @@ func FuzzSidecar(f *testing.F) {
 	f.Add(good[:20], info.Bytes, info.Records)
 	f.Add([]byte{}, int64(0), int64(0))
 	f.Fuzz(func(t *testing.T, b []byte, size, records int64) {
-		if records < 0 || records > size || size > maxFileBytes || len(b) > int(min(1<<20, maxSidecarBytes(SegmentInfo{Bytes: size, Records: records}))) {
+		if records < 0 || records > size || size > maxFileBytes ||
+			len(b) > int(min(1<<20, maxSidecarBytes(SegmentInfo{Bytes: size, Records: records}))) {
 			return
 		}
 		fixSidecar(b)

@@ -188,7 +188,11 @@ func (s *crashStory) crash(n int, op memfs.Op, name string) {
 			mode = memfs.CrashLose
 		}
 		s.opens++
-		s.verify(c, s.disk.CrashClone(mode, s.seed*1e6+uint64(n)), fmt.Sprintf("crash (%v) before %v of %s, call %d", mode, op, name, n))
+		s.verify(
+			c,
+			s.disk.CrashClone(mode, s.seed*1e6+uint64(n)),
+			fmt.Sprintf("crash (%v) before %v of %s, call %d", mode, op, name, n),
+		)
 	}
 }
 
@@ -350,7 +354,14 @@ func TestCreateForgetsAnUnfinishedLife(t *testing.T) {
 	m.checkMetas(nil)
 	names, err := disk.List("log")
 	must(t, err)
-	if want := []string{"0000000000000001.seg", "0000000000000002.seg", "0000000000000003.seg"}; !slices.Equal(names, want) {
+	if want := []string{
+		"0000000000000001.seg",
+		"0000000000000002.seg",
+		"0000000000000003.seg",
+	}; !slices.Equal(
+		names,
+		want,
+	) {
 		t.Fatalf("files %v, want %v", names, want)
 	}
 	must(t, l.Close())
@@ -415,7 +426,13 @@ func TestWrittenDuringSync(t *testing.T) {
 		t.Fatal("nothing was synced")
 	}
 	n := 0
-	err := Walk(disk.CrashClone(memfs.CrashLose, 0), opts.Keys, opts.Dir, man, func(string, int64, Record) error { n++; return nil })
+	err := Walk(
+		disk.CrashClone(memfs.CrashLose, 0),
+		opts.Keys,
+		opts.Dir,
+		man,
+		func(string, int64, Record) error { n++; return nil },
+	)
 	if err != nil || n != len(m.revs) {
 		t.Errorf("%d of %d records are left, %v", n, len(m.revs), err)
 	}

@@ -267,12 +267,30 @@ func TestWalkSeesWhatTheLogHolds(t *testing.T) {
 			t.Fatalf("Walk: %d of %d records, %v", i, len(m.revs), err)
 		}
 		enough := errors.New("enough")
-		if err := Walk(opts.FS, opts.Keys, opts.Dir, man, func(string, int64, Record) error { return enough }); !errors.Is(err, enough) {
+		if err := Walk(
+			opts.FS,
+			opts.Keys,
+			opts.Dir,
+			man,
+			func(string, int64, Record) error { return enough },
+		); !errors.Is(
+			err,
+			enough,
+		) {
 			t.Fatalf("Walk whose consumer gives up: %v", err)
 		}
 		man.Segments[0].Records++
 		var damage *CorruptError
-		if err := Walk(opts.FS, opts.Keys, opts.Dir, man, func(string, int64, Record) error { return nil }); !errors.As(err, &damage) {
+		if err := Walk(
+			opts.FS,
+			opts.Keys,
+			opts.Dir,
+			man,
+			func(string, int64, Record) error { return nil },
+		); !errors.As(
+			err,
+			&damage,
+		) {
 			t.Fatalf("Walk with another manifest: %v", err)
 		}
 	})

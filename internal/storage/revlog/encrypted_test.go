@@ -70,11 +70,18 @@ func TestConversion(t *testing.T) {
 		segments := m.log.Stats().Segments
 		m.write(1, 300) // goes to a new segment
 		if n := m.log.app.file.key.Number(); opts.Keys.Outdated(n) || m.log.Stats().Segments > segments+1 {
-			t.Fatalf("%v: new records go to a segment under key %d, there are %d instead of %d", c, n, m.log.Stats().Segments, segments)
+			t.Fatalf(
+				"%v: new records go to a segment under key %d, there are %d instead of %d",
+				c,
+				n,
+				m.log.Stats().Segments,
+				segments,
+			)
 		}
 		man := rewriteAll(t, m.log)
 		all := keyUses(t, m.log)
-		if st := m.log.Stats(); c.oldest == c.current && (len(all) != 1 || all[c.current].Files != st.Segments+spares || all[c.current].Bytes < st.Bytes) {
+		if st := m.log.Stats(); c.oldest == c.current &&
+			(len(all) != 1 || all[c.current].Files != st.Segments+spares || all[c.current].Bytes < st.Bytes) {
 			t.Errorf("%v: %v, the log has %+v", c, all, st)
 		}
 		for name, text := range contents(t, disk, opts.Dir) {
@@ -175,7 +182,11 @@ func TestKeyErrors(t *testing.T) {
 	)
 	before := contents(t, disk, opts.Dir)
 	for what, read := range map[string]func(*memfs.Mem, *encryption.Keys) error{"Open": open, "Walk": walk} {
-		if err := read(disk, nil); !errors.As(err, &missing) || missing.Number != 2 || missing.Known || errors.As(err, &damage) {
+		if err := read(
+			disk,
+			nil,
+		); !errors.As(err, &missing) || missing.Number != 2 || missing.Known ||
+			errors.As(err, &damage) {
 			t.Errorf("%s without keys: %v", what, err)
 		}
 		if err := read(disk, keysOf(1, 1)); !errors.As(err, &missing) || !missing.Known || errors.As(err, &damage) {
@@ -198,7 +209,10 @@ func TestKeyErrors(t *testing.T) {
 			must(t, errors.Join(vfs.WriteFile(disk, one, a), vfs.WriteFile(disk, two, b)))
 			return read(disk, own)
 		}
-		if err := changed(func(one, _ []byte) { one[200] ^= 1 }); !errors.As(err, &damage) || damage.Reason != errRecordCRC.Error() {
+		if err := changed(
+			func(one, _ []byte) { one[200] ^= 1 },
+		); !errors.As(err, &damage) ||
+			damage.Reason != errRecordCRC.Error() {
 			t.Errorf("%s of a flipped bit: %v", what, err)
 		}
 		if err := changed(func(one, two []byte) { copy(two, one[:headerBytes]) }); !errors.As(err, &damage) {
@@ -251,7 +265,11 @@ func TestVerify(t *testing.T) {
 			t.Fatal("an empty segment")
 		}
 		must(t, disk.Corrupt(segmentName(opts.Dir, active.ID), active.Bytes-1, 1))
-		if got, err := Verify(disk, opts.Dir); got.Records != want.Records-1 || !strings.Contains(got.Open, segmentName(opts.Dir, active.ID)) || err != nil {
+		if got, err := Verify(
+			disk,
+			opts.Dir,
+		); got.Records != want.Records-1 || !strings.Contains(got.Open, segmentName(opts.Dir, active.ID)) ||
+			err != nil {
 			t.Errorf("with a bad end: %+v, error %v", got, err)
 		}
 		var damage *CorruptError

@@ -46,7 +46,13 @@ func TestHold(t *testing.T) {
 		}
 	}
 	if n, before := count(); n-before != since || before >= len(all)-since {
-		t.Errorf("%d records from the held revision on, and %d before; there were %d and %d", n-before, before, since, len(all)-since)
+		t.Errorf(
+			"%d records from the held revision on, and %d before; there were %d and %d",
+			n-before,
+			before,
+			since,
+			len(all)-since,
+		)
 	}
 	if m.log.HeldBytes() == 0 {
 		t.Error("nothing is held")

@@ -15,7 +15,10 @@ func TestPeekRecord(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	number := func() int64 { return rng.Int64N(1 << (1 + rng.IntN(40))) }
 	for range 3000 {
-		m := Meta{Rev: base.Revision{Main: 1 + number(), Sub: rng.Int64N(3) * rng.Int64N(1<<20)}, Key: make([]byte, rng.IntN(300))}
+		m := Meta{
+			Rev: base.Revision{Main: 1 + number(), Sub: rng.Int64N(3) * rng.Int64N(1<<20)},
+			Key: make([]byte, rng.IntN(300)),
+		}
 		for _, field := range []*int64{&m.Prev.Main, &m.Create, &m.Version, (*int64)(&m.Lease)} {
 			if rng.IntN(2) == 0 {
 				*field = number()

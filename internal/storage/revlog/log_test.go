@@ -166,7 +166,12 @@ func (m *model) check(v *View, revs []base.Revision) {
 func (m *model) checkGetAll(v *View, revs []base.Revision) {
 	m.t.Helper()
 	mixed := slices.Clone(revs)
-	rand.New(rand.NewPCG(7, uint64(len(mixed)))).Shuffle(len(mixed), func(i, j int) { mixed[i], mixed[j] = mixed[j], mixed[i] })
+	rand.New(
+		rand.NewPCG(7, uint64(len(mixed))),
+	).Shuffle(
+		len(mixed),
+		func(i, j int) { mixed[i], mixed[j] = mixed[j], mixed[i] },
+	)
 	all, err := v.GetAll([][]byte{{1}}, append(mixed, base.Revision{Main: m.main + 1}))
 	if !errors.Is(err, ErrNotFound) || len(all) != 1+len(revs) {
 		m.t.Fatalf("GetAll: %d of %d records before one that is not there, %v", len(all)-1, len(revs), err)

@@ -74,7 +74,11 @@ func ParseManifest(b []byte) (Manifest, error) {
 		return m, fmt.Errorf("%w: it is empty", errManifest)
 	}
 	if b[0] != manifestVersion && b[0] != manifestVersionDir {
-		return m, fmt.Errorf("revlog: manifest of version %d, this release knows only up to version %d", b[0], manifestVersionDir)
+		return m, fmt.Errorf(
+			"revlog: manifest of version %d, this release knows only up to version %d",
+			b[0],
+			manifestVersionDir,
+		)
 	}
 	c := decode.Cursor{B: b[1:]}
 	if b[0] == manifestVersionDir {

@@ -69,7 +69,8 @@ func TestDeadForms(t *testing.T) {
 		if err != nil || len(parser.B) != 1 {
 			t.Fatalf("%s: %v, %d bytes left", c.what, err, len(parser.B))
 		}
-		if !slices.Equal(indexes(got, c.records), c.dead) || !slices.Equal(indexes(d, c.records), c.dead) || got.Count() != int64(len(c.dead)) {
+		if !slices.Equal(indexes(got, c.records), c.dead) || !slices.Equal(indexes(d, c.records), c.dead) ||
+			got.Count() != int64(len(c.dead)) {
 			t.Errorf("%s: reads as %v", c.what, indexes(got, c.records))
 		}
 		if again := appendDead(nil, got, int64(c.records)); !bytes.Equal(again, b) {

@@ -184,7 +184,11 @@ func (l *Log) openFile(info SegmentInfo) error {
 	switch {
 	case err != nil:
 	case size < info.Bytes:
-		err = &CorruptError{File: name, Offset: size, Reason: fmt.Sprintf("the file ends here, the checkpoint says %d bytes", info.Bytes)}
+		err = &CorruptError{
+			File:   name,
+			Offset: size,
+			Reason: fmt.Sprintf("the file ends here, the checkpoint says %d bytes", info.Bytes),
+		}
 	default:
 		sf.key, err = readHeader(f, info.ID, l.opts.Keys)
 	}
@@ -244,7 +248,11 @@ func (s *source) checkEnd() error {
 		return err
 	}
 	if prefix == [recordPrefixBytes]byte{} {
-		return &CorruptError{File: s.file.name, Offset: from, Reason: "the last record was never written: it is an older copy of the file"}
+		return &CorruptError{
+			File:   s.file.name,
+			Offset: from,
+			Reason: "the last record was never written: it is an older copy of the file",
+		}
 	}
 	return nil
 }

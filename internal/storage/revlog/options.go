@@ -78,7 +78,11 @@ func (o Options) withDefaults() (Options, error) {
 		o.TailBytes = DefaultTailBytes
 	}
 	if o.FirstBytes < headerBytes || o.SegmentBytes > MaxSegmentBytes || o.TailBytes < 0 || o.TailBytes > MaxSegmentBytes {
-		return o, fmt.Errorf("revlog: segments of %d bytes and tails of %d bytes are out of bounds", o.SegmentBytes, o.TailBytes)
+		return o, fmt.Errorf(
+			"revlog: segments of %d bytes and tails of %d bytes are out of bounds",
+			o.SegmentBytes,
+			o.TailBytes,
+		)
 	}
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()

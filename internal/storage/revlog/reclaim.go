@@ -110,7 +110,13 @@ func (t layout) liveBytes(g *segment, d *marks) int64 {
 // an error, no room.
 func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 	target := l.layout()
-	c := choice{sealed: set.sealed, live: make([]int64, len(set.sealed)), first: target.first, most: l.segmentBytes(), room: l.rewriteRoom()}
+	c := choice{
+		sealed: set.sealed,
+		live:   make([]int64, len(set.sealed)),
+		first:  target.first,
+		most:   l.segmentBytes(),
+		room:   l.rewriteRoom(),
+	}
 	l.mu.Lock()
 	for i, g := range set.sealed {
 		dead := l.removableLocked(g)
@@ -252,7 +258,14 @@ func (l *Log) rewrite(ctx context.Context, run []*segment, dead []marks, limiter
 	if err != nil {
 		return nil, err
 	}
-	c := copier{log: l, ctx: ctx, file: sf, limiter: limiter, off: firstRecord(sf.key), side: newSidecarBuilder(sf.id, sf.key)}
+	c := copier{
+		log:     l,
+		ctx:     ctx,
+		file:    sf,
+		limiter: limiter,
+		off:     firstRecord(sf.key),
+		side:    newSidecarBuilder(sf.id, sf.key),
+	}
 	if err := l.fill(&c, run, dead); err != nil {
 		return nil, errors.Join(err, sf.close(), l.removeSegment(sf.id))
 	}

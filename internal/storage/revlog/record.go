@@ -132,7 +132,11 @@ func peekRecord(b []byte) (payload int, err error) {
 	flags, rest := b[recordPrefixBytes], b[recordPrefixBytes+1:]
 	// Main, the optional fields and the length of the key are varints, which end with
 	// the first byte below 0x80.
-	numbers := 2 + bits.OnesCount8(flags&(flagSub|flagPrev|flagCreate|flagVersion|flagLease)) + bits.OnesCount8(flags&flagPrev)
+	numbers := 2 + bits.OnesCount8(
+		flags&(flagSub|flagPrev|flagCreate|flagVersion|flagLease),
+	) + bits.OnesCount8(
+		flags&flagPrev,
+	)
 	last := 0 // start of the last number
 	for i, c := range rest {
 		if c >= 0x80 {

@@ -18,10 +18,12 @@ func TestRepairedReads(t *testing.T) {
 	disk := memfs.NewFaulty(mem)
 	payload := func(rev base.Revision) []byte { return fmt.Appendf(nil, "value %d of some length", rev.Main) }
 	repaired := 0
-	l, err := Create(Options{FS: disk, Dir: "d", Inline: true, Repair: func(rev base.Revision, _ uint32, _ *CorruptError) (Record, error) {
-		repaired++
-		return Record{Meta: Meta{Rev: rev, Key: []byte("key")}, KV: payload(rev)}, nil
-	}})
+	l, err := Create(
+		Options{FS: disk, Dir: "d", Inline: true, Repair: func(rev base.Revision, _ uint32, _ *CorruptError) (Record, error) {
+			repaired++
+			return Record{Meta: Meta{Rev: rev, Key: []byte("key")}, KV: payload(rev)}, nil
+		}},
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,7 +90,8 @@ func TestRepairedReads(t *testing.T) {
 				before, what := repaired, fmt.Sprintf("%s: byte %d, bits %#x", how, off, mask)
 				flip(off, mask)
 				failed := v.Local().Scan(base.Revision{}, base.Revision{Main: 100}, func(Record) bool { return true }) != nil
-				if !failed || !slices.ContainsFunc(revs, func(rev base.Revision) bool { _, err := v.Local().Get(rev); return err != nil }) {
+				if !failed ||
+					!slices.ContainsFunc(revs, func(rev base.Revision) bool { _, err := v.Local().Get(rev); return err != nil }) {
 					t.Errorf("%s: a local read finds no damage", what)
 				}
 				readAll(what)

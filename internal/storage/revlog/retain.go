@@ -81,7 +81,11 @@ func (l *Log) removeUnused() {
 	}
 	for _, id := range l.unneeded(idle) {
 		if err := l.removeSegment(id); err != nil {
-			l.opts.Logger.Warn("deleting a segment failed, it is tried again later", zapFile(segmentName(l.opts.Dir, id)), zapError(err))
+			l.opts.Logger.Warn(
+				"deleting a segment failed, it is tried again later",
+				zapFile(segmentName(l.opts.Dir, id)),
+				zapError(err),
+			)
 			continue
 		}
 		l.mu.Lock()

@@ -69,7 +69,11 @@ func (l *Log) removeDir() bool {
 		err = l.opts.FS.SyncDir(path.Dir(l.opts.Dir))
 	}
 	if err != nil {
-		l.opts.Logger.Warn("deleting a log that was replaced failed, the next start tries it again", zapFile(l.opts.Dir), zapError(err))
+		l.opts.Logger.Warn(
+			"deleting a log that was replaced failed, the next start tries it again",
+			zapFile(l.opts.Dir),
+			zapError(err),
+		)
 	}
 	close(l.gone)
 	return true

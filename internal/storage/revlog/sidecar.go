@@ -113,7 +113,13 @@ func parseSidecar(b []byte, info SegmentInfo, key *encryption.FileKey) (*sidecar
 	if flags != sidecarFlags(key) {
 		return nil, errors.New("only one of segment and sidecar is encrypted")
 	}
-	id, bytes, records := binary.LittleEndian.Uint64(b[16:]), binary.LittleEndian.Uint64(b[24:]), binary.LittleEndian.Uint64(b[32:])
+	id, bytes, records := binary.LittleEndian.Uint64(
+		b[16:],
+	), binary.LittleEndian.Uint64(
+		b[24:],
+	), binary.LittleEndian.Uint64(
+		b[32:],
+	)
 	if id != info.ID || bytes != uint64(info.Bytes) || records != uint64(info.Records) {
 		return nil, fmt.Errorf("it describes segment %016x with %d records in %d bytes", id, records, bytes)
 	}

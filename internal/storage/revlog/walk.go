@@ -36,7 +36,13 @@ type walker struct {
 }
 
 // walkSegment walks over the first n bytes of the file of segment id, whose key is key.
-func walkSegment(f vfs.File, key *encryption.FileKey, id uint64, n int64, yield func(offset int64, raw []byte, r *Record) error) error {
+func walkSegment(
+	f vfs.File,
+	key *encryption.FileKey,
+	id uint64,
+	n int64,
+	yield func(offset int64, raw []byte, r *Record) error,
+) error {
 	w := walker{f: f, encrypted: key != nil, key: key, id: id, bytes: n, yield: yield}
 	return w.run()
 }
@@ -143,7 +149,13 @@ func (w *walker) corrupt(off int64, why string) error {
 // Of a segment whose key is missing or wrong only the checksums are checked. The error is a
 // *encryption.MissingKeyError or encryption.ErrWrongKey then, after all segments were read, unless
 // one is damaged.
-func Walk(fs vfs.FS, keys *encryption.Keys, dir string, m Manifest, yield func(file string, offset int64, r Record) error) error {
+func Walk(
+	fs vfs.FS,
+	keys *encryption.Keys,
+	dir string,
+	m Manifest,
+	yield func(file string, offset int64, r Record) error,
+) error {
 	return walkAll(m, func(info SegmentInfo) error { return walkOne(fs, keys, dir, info, yield) })
 }
 
@@ -163,7 +175,13 @@ func walkAll(m Manifest, walk func(SegmentInfo) error) error {
 	return unread
 }
 
-func walkOne(fs vfs.FS, keys *encryption.Keys, dir string, info SegmentInfo, yield func(file string, offset int64, r Record) error) error {
+func walkOne(
+	fs vfs.FS,
+	keys *encryption.Keys,
+	dir string,
+	info SegmentInfo,
+	yield func(file string, offset int64, r Record) error,
+) error {
 	f, err := fs.Open(segmentName(dir, info.ID))
 	if err != nil {
 		return err
@@ -202,7 +220,13 @@ func matches(name string, tab *table, info SegmentInfo) error {
 
 // WalkLive is Walk without the records that were dead when m was captured. Dead ones may be
 // missing in any order: a newer one may have been reclaimed before an older one of its key.
-func WalkLive(fs vfs.FS, keys *encryption.Keys, dir string, m Manifest, yield func(file string, offset int64, r Record) error) error {
+func WalkLive(
+	fs vfs.FS,
+	keys *encryption.Keys,
+	dir string,
+	m Manifest,
+	yield func(file string, offset int64, r Record) error,
+) error {
 	return walkAll(m, func(info SegmentInfo) error {
 		dead := make([]uint64, (info.Records+63)/64)
 		for from, to := range info.Dead.runs(int(info.Records)) {

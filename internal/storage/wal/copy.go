@@ -28,7 +28,13 @@ func Copy(ctx context.Context, opts Options, from string, segments []SegmentInfo
 	return w.opts.FS.SyncDir(w.opts.Dir)
 }
 
-func (w *WAL) copySegment(ctx context.Context, s *scanner, from string, info SegmentInfo, progress func(int)) (err error) {
+func (w *WAL) copySegment(
+	ctx context.Context,
+	s *scanner,
+	from string,
+	info SegmentInfo,
+	progress func(int),
+) (err error) {
 	in, err := w.opts.FS.Open(from)
 	if err != nil {
 		return err

@@ -41,7 +41,15 @@ func TestCopy(t *testing.T) {
 		var bytes int64
 		for _, info := range segments {
 			bytes += info.Bytes
-			copied, original := readFile(t, disk, path.Join(opts.Dir, info.Name)), readFile(t, disk, path.Join(testDir, info.Name))
+			copied, original := readFile(
+				t,
+				disk,
+				path.Join(opts.Dir, info.Name),
+			), readFile(
+				t,
+				disk,
+				path.Join(testDir, info.Name),
+			)
 			if same := string(copied) == string(original[:info.Bytes]); same != (keys == nil) {
 				t.Errorf("%s: %s is equal: %v", what, info.Name, same)
 			}

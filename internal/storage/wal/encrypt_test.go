@@ -212,7 +212,16 @@ func TestCrashWhileConverting(t *testing.T) {
 				continue
 			}
 			if term, err := w.Term(5); w.LastIndex() != 5 || term != 1 {
-				t.Errorf("power lost before step %d (%v %s), seed %d: last entry %d, term %d, %v", n, op, path.Base(name), seed, w.LastIndex(), term, err)
+				t.Errorf(
+					"power lost before step %d (%v %s), seed %d: last entry %d, term %d, %v",
+					n,
+					op,
+					path.Base(name),
+					seed,
+					w.LastIndex(),
+					term,
+					err,
+				)
 			}
 			must(t, w.Close())
 		}
@@ -354,7 +363,8 @@ func TestKeyErrors(t *testing.T) {
 		opts := testOptions(disk)
 		opts.Keys = c.keys
 		w, _, err := Open(opts, Position{})
-		if !c.is(err) || err != nil && !strings.Contains(err.Error(), c.says) || c.says != "check the disk" && c.says != "does not continue" && isDamage(err) {
+		if !c.is(err) || err != nil && !strings.Contains(err.Error(), c.says) ||
+			c.says != "check the disk" && c.says != "does not continue" && isDamage(err) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 		if err == nil {
@@ -366,7 +376,12 @@ func TestKeyErrors(t *testing.T) {
 		if c.keys != nil && !c.is(err) {
 			t.Errorf("%s: Decrypt: %v", c.name, err)
 		}
-		if _, err = Verify(disk, testDir, nil); (err == nil) == isDamage(err) || isDamage(err) != (c.says == "check the disk" || c.says == "does not continue") {
+		if _, err = Verify(
+			disk,
+			testDir,
+			nil,
+		); (err == nil) == isDamage(err) ||
+			isDamage(err) != (c.says == "check the disk" || c.says == "does not continue") {
 			t.Errorf("%s: Verify: %v", c.name, err)
 		}
 	}

@@ -145,7 +145,8 @@ func reencode(t *testing.T, sum chain, r Record) chain {
 		must(t, err)
 	}
 	sum = sum.add(data)
-	if !bytes.Equal(data, r.Data) || uint32(sum) != r.CRC || int64(len(appendRecord(nil, r.Kind, sum, data, nil))) != r.Bytes {
+	if !bytes.Equal(data, r.Data) || uint32(sum) != r.CRC ||
+		int64(len(appendRecord(nil, r.Kind, sum, data, nil))) != r.Bytes {
 		t.Fatalf("%v record at %d: we encode %x, etcd %x", r.Kind, r.Offset, data, r.Data)
 	}
 	return sum

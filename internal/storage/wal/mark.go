@@ -104,7 +104,12 @@ type ForeignError struct {
 }
 
 func (e *ForeignError) Error() string {
-	return fmt.Sprintf("the raft log in %s is not the one that this member's data was made from: %s; %s", e.Dir, e.Reason, hintForeign)
+	return fmt.Sprintf(
+		"the raft log in %s is not the one that this member's data was made from: %s; %s",
+		e.Dir,
+		e.Reason,
+		hintForeign,
+	)
 }
 
 // hintForeign is for a log that was exchanged: acknowledged writes may be
@@ -120,7 +125,11 @@ func (h *history) checkOrigin() error {
 		end = max(end, from.Index)
 	}
 	if applied := max(from.Index, m.Index); applied > end {
-		return fmt.Errorf("it ends at entry %d, and this member had entries up to %d: it is an older copy, or another log", t.last(), applied)
+		return fmt.Errorf(
+			"it ends at entry %d, and this member had entries up to %d: it is an older copy, or another log",
+			t.last(),
+			applied,
+		)
 	}
 	if got, ok := t.mark(m.Index); ok && m.Term != 0 && got != m {
 		return fmt.Errorf("its entries up to %d are not those that were applied", m.Index)

@@ -42,7 +42,11 @@ func TestPayloadsAreProtobuf(t *testing.T) {
 	if got := hs.append(nil); !bytes.Equal(got, want) {
 		t.Errorf("hard state %x, the library says %x", got, want)
 	}
-	snap := Snapshot{Index: 5, Term: 2, ConfState: &raftpb.ConfState{Voters: []uint64{1, 2}, Learners: []uint64{9}, AutoLeave: ptr(false)}}
+	snap := Snapshot{
+		Index:     5,
+		Term:      2,
+		ConfState: &raftpb.ConfState{Voters: []uint64{1, 2}, Learners: []uint64{9}, AutoLeave: ptr(false)},
+	}
 	b, err := snap.append(nil)
 	must(t, err)
 	back, err := parseSnapshot(b)
@@ -105,7 +109,9 @@ func FuzzRecord(f *testing.F) {
 	key, info, err := keys.NewFile(testMetadata())
 	must(f, err)
 	f.Add(appendRecord(nil, KindKey, 1, info, nil)[8:])
-	f.Add(appendRecord(nil, KindEncryptedEntry, 1, []byte{16, 1, 24, 1, 34, 31}, key.Encrypt(nil, []byte("abc"), []byte{16, 1, 24, 1}))[8:])
+	f.Add(
+		appendRecord(nil, KindEncryptedEntry, 1, []byte{16, 1, 24, 1, 34, 31}, key.Encrypt(nil, []byte("abc"), []byte{16, 1, 24, 1}))[8:],
+	)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		rec, n, reason := parseRecordPrefix(b)
 		if reason != "" {
@@ -195,7 +201,8 @@ func TestVerifyYieldsEveryRecord(t *testing.T) {
 	if kinds[KindCRC] != 3 || kinds[KindMetadata] != 3 || kinds[KindSnapshot] != 2 || kinds[KindState] == 0 {
 		t.Fatalf("%v", kinds)
 	}
-	if sum.EndOffset != end || sum.FirstIndex != 1 || sum.LastIndex != base.Index(len(all)) || sum.LastTerm != 2 || len(sum.Valid()) != 2 {
+	if sum.EndOffset != end || sum.FirstIndex != 1 || sum.LastIndex != base.Index(len(all)) || sum.LastTerm != 2 ||
+		len(sum.Valid()) != 2 {
 		t.Fatalf("%+v", sum)
 	}
 	if _, err := Verify(memfs.NewMem(), testDir, nil); err == nil {

@@ -280,7 +280,12 @@ func TestStorageFaultIsFinal(t *testing.T) {
 				t.Fatalf("%v after %d faults", err, rule.Hits())
 			}
 			ops := disk.Ops()
-			if err := w.Append(nil, entriesOf(last+1, last+1, 1, 1), true); !errors.Is(err, ErrFailed) || !errors.Is(err, cause) {
+			if err := w.Append(
+				nil,
+				entriesOf(last+1, last+1, 1, 1),
+				true,
+			); !errors.Is(err, ErrFailed) ||
+				!errors.Is(err, cause) {
 				t.Fatalf("append after a failure: %v", err)
 			}
 			if err := w.SaveSnapshot(1, 1, voters(1)); !errors.Is(err, ErrFailed) {
@@ -290,7 +295,8 @@ func TestStorageFaultIsFinal(t *testing.T) {
 				t.Fatalf("space after a failure: %v", err)
 			}
 			awaitSpare(w)
-			if tc.seq == 0 && tc.op != memfs.OpSyncDir && tc.op&(memfs.OpWrite|memfs.OpSync) != 0 && tc.file == "*.wal" && disk.Ops() != ops {
+			if tc.seq == 0 && tc.op != memfs.OpSyncDir && tc.op&(memfs.OpWrite|memfs.OpSync) != 0 && tc.file == "*.wal" &&
+				disk.Ops() != ops {
 				t.Fatal("the disk was touched after the failure")
 			}
 			got, err := w.ReadEntries(1, last+1, 1<<20)
@@ -421,7 +427,11 @@ func TestFailedSyncWritesAgain(t *testing.T) {
 		t.Fatalf("%v after the writes %q", err, writes)
 	}
 	_ = w.Close() // it has failed
-	if _, _, err := Open(Options{FS: faulty, Dir: testDir}, Position{}); err == nil || len(writes) != 3 || !strings.HasSuffix(writes[2], writes[0]) {
+	if _, _, err := Open(
+		Options{FS: faulty, Dir: testDir},
+		Position{},
+	); err == nil || len(writes) != 3 ||
+		!strings.HasSuffix(writes[2], writes[0]) {
 		t.Errorf("the next start: %v after the writes %q", err, writes)
 	}
 }

@@ -28,8 +28,16 @@ func (w *WAL) repairTail(s *scanner, seg *segment, torn *badFrame) error {
 		if torn != nil {
 			reason = torn.reason
 		}
-		w.opts.Logger.Warn("cutting an unfinished write off the end of the log",
-			zap.String("path", seg.name), zap.Int64("offset", s.off), zap.Int64("bytes", end-s.off), zap.String("reason", reason))
+		w.opts.Logger.Warn(
+			"cutting an unfinished write off the end of the log",
+			zap.String(
+				"path",
+				seg.name,
+			),
+			zap.Int64("offset", s.off),
+			zap.Int64("bytes", end-s.off),
+			zap.String("reason", reason),
+		)
 		if err := w.keepBroken(s, seg, end); err != nil {
 			return err
 		}

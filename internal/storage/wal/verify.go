@@ -122,7 +122,15 @@ func verify(fs vfs.FS, dir string, h *history, yield func(Record) error) (Summar
 	return sum, err
 }
 
-func verifySegment(fs vfs.FS, name string, h *history, s *scanner, sum *Summary, last bool, yield func(Record) error) (err error) {
+func verifySegment(
+	fs vfs.FS,
+	name string,
+	h *history,
+	s *scanner,
+	sum *Summary,
+	last bool,
+	yield func(Record) error,
+) (err error) {
 	file, err := fs.Open(name)
 	if err != nil {
 		return err

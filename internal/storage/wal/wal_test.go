@@ -23,7 +23,12 @@ func TestRoundTripOverManySegments(t *testing.T) {
 		must(t, w.Append(state(uint64(1+i/50), 7, uint64(i)), batch, true))
 		want = append(want, batch...)
 	}
-	conf := &raftpb.Entry{Index: ptr(uint64(201)), Term: ptr(uint64(9)), Type: raftpb.EntryConfChange.Enum(), Data: []byte("conf")}
+	conf := &raftpb.Entry{
+		Index: ptr(uint64(201)),
+		Term:  ptr(uint64(9)),
+		Type:  raftpb.EntryConfChange.Enum(),
+		Data:  []byte("conf"),
+	}
 	must(t, w.Append(state(9, 7, 200), []*raftpb.Entry{conf, entry(202, 9, 0)}, true))
 	want = append(want, conf, entry(202, 9, 0))
 	must(t, w.Close())
@@ -181,7 +186,13 @@ func TestVoteOutlivesItsSegment(t *testing.T) {
 		if w.FirstIndex() == 1 {
 			t.Fatal("nothing was released")
 		}
-		if _, r := mustReopen(t, &w, opts, Position{Index: w.LastIndex(), Term: 3}); r.HardState.GetTerm() != 3 || r.HardState.GetVote() != 2 {
+		if _, r := mustReopen(
+			t,
+			&w,
+			opts,
+			Position{Index: w.LastIndex(), Term: 3},
+		); r.HardState.GetTerm() != 3 ||
+			r.HardState.GetVote() != 2 {
 			t.Errorf("batches with state %s: %v is left", what, r.HardState)
 		}
 	}

@@ -21,8 +21,12 @@ type Backups struct {
 // values: read returns false for the others. Call it once.
 func (m *Metrics) CollectBackups(read func() (Backups, bool)) {
 	m.registry.MustRegister(&backupCollector{
-		read:     read,
-		success:  backupDesc("last_success_timestamp_seconds", "When everything until then was saved: the whole state (base) or the changes (log).", "kind"),
+		read: read,
+		success: backupDesc(
+			"last_success_timestamp_seconds",
+			"When everything until then was saved: the whole state (base) or the changes (log).",
+			"kind",
+		),
 		verified: backupDesc("verified_timestamp_seconds", "Time of the newest base if all members had the same data."),
 		revision: backupDesc("revision", "The last revision that can be restored."),
 		failures: backupDesc("failures_total", "Failed requests to the repository, by step.", "step"),

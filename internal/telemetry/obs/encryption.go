@@ -29,10 +29,14 @@ func (m *Metrics) CollectEncryption(source string, state func() Encryption) {
 		{"data_key_rotation_seconds", "Age at which a new data key is made; 0: never.", func(e Encryption) float64 { return e.Rotation.Seconds() }},
 		{"key_source_up", "1 if the source of the outer key worked when it was last needed, else 0.", func(e Encryption) float64 { return flag(e.SourceUp) }},
 	} {
-		m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "keelson_encryption_" + g.name, Help: g.help},
-			func() float64 { return g.value(state()) }))
+		m.registry.MustRegister(
+			prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "keelson_encryption_" + g.name, Help: g.help},
+				func() float64 { return g.value(state()) }),
+		)
 	}
 	m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "keelson_encryption_key_source_errors_total", Help: "Failures of the source of the outer key.", ConstLabels: prometheus.Labels{"source": source},
+		Name:        "keelson_encryption_key_source_errors_total",
+		Help:        "Failures of the source of the outer key.",
+		ConstLabels: prometheus.Labels{"source": source},
 	}, func() float64 { return float64(state().SourceErrors) }))
 }

@@ -35,47 +35,102 @@ type ServerMetrics struct {
 }
 
 func newServerMetrics(f families) ServerMetrics {
-	apply := f.histograms("etcd_server_apply_duration_seconds", "Time of applying a request, by kind.", exp(.0001, 2, 20), "version", "op", "success")
-	request := f.histograms("etcd_server_request_duration_seconds", "Time of answering a request, by kind.", exp(.001, 2, 14), "type", "success")
-	ranges := f.histograms("etcd_server_range_duration_seconds", "Time of reading a range of keys.", exp(.0001, 2, 20), "success")
+	apply := f.histograms(
+		"etcd_server_apply_duration_seconds",
+		"Time of applying a request, by kind.",
+		exp(.0001, 2, 20),
+		"version",
+		"op",
+		"success",
+	)
+	request := f.histograms(
+		"etcd_server_request_duration_seconds",
+		"Time of answering a request, by kind.",
+		exp(.001, 2, 14),
+		"type",
+		"success",
+	)
+	ranges := f.histograms(
+		"etcd_server_range_duration_seconds",
+		"Time of reading a range of keys.",
+		exp(.0001, 2, 20),
+		"success",
+	)
 	// This is the revision without users.
 	authRevision := f.gauge("etcd_debugging_auth_revision", "Revision of the auth store.")
 	authRevision.Set(1)
 	return ServerMetrics{
-		HasLeader:               f.gauge("etcd_server_has_leader", "1 while a leader is known, else 0."),
-		IsLeader:                f.gauge("etcd_server_is_leader", "1 while this member leads, else 0."),
-		IsLearner:               f.gauge("etcd_server_is_learner", "1 while this member is a learner, else 0."),
-		LeaderChanges:           f.counter("etcd_server_leader_changes_seen_total", "Changes of leader seen."),
-		LearnerPromoteFailures:  f.counters("etcd_server_learner_promote_failures", "Refused promotions of learners, on the leader.", "Reason"),
+		HasLeader:     f.gauge("etcd_server_has_leader", "1 while a leader is known, else 0."),
+		IsLeader:      f.gauge("etcd_server_is_leader", "1 while this member leads, else 0."),
+		IsLearner:     f.gauge("etcd_server_is_learner", "1 while this member is a learner, else 0."),
+		LeaderChanges: f.counter("etcd_server_leader_changes_seen_total", "Changes of leader seen."),
+		LearnerPromoteFailures: f.counters(
+			"etcd_server_learner_promote_failures",
+			"Refused promotions of learners, on the leader.",
+			"Reason",
+		),
 		LearnerPromoteSuccesses: f.counter("etcd_server_learner_promote_successes", "Promotions of learners, on the leader."),
 		HeartbeatSendFailures:   f.counter("etcd_server_heartbeat_send_failures_total", "Heartbeats the leader sent late."),
-		SnapshotApplyInProgress: f.gauge("etcd_server_snapshot_apply_in_progress_total", "1 while a snapshot of the leader is being applied."),
-		ProposalsCommitted:      f.gauge("etcd_server_proposals_committed_total", "Index of the last committed entry."),
-		ProposalsApplied:        f.gauge("etcd_server_proposals_applied_total", "Index of the last applied entry."),
-		ProposalsPending:        f.gauge("etcd_server_proposals_pending", "Proposals that wait for their result."),
-		ProposalsFailed:         f.counter("etcd_server_proposals_failed_total", "Proposals that failed."),
-		SlowApply:               f.counter("etcd_server_slow_apply_total", "Requests that took longer to apply than the warning limit."),
-		SlowReadIndexes:         f.counter("etcd_server_slow_read_indexes_total", "Read-index rounds that were not answered in time."),
-		ReadIndexesFailed:       f.counter("etcd_server_read_indexes_failed_total", "Read-index rounds that failed."),
-		ClientRequests:          f.counters("etcd_server_client_requests_total", "Requests by client version.", "type", "client_api_version"),
-		QuotaBytes:              f.gauge("etcd_server_quota_backend_bytes", "Space quota in bytes; negative if there is none."),
-		QuotaWarning:            f.gauge("keelson_server_quota_warning_percent", "Share of the space quota that the last warning was about, 80 or 95; 0 while less is used."),
-		HealthSuccess:           f.counter("etcd_server_health_success", "Times /health said true."),
-		HealthFailures:          f.counter("etcd_server_health_failures", "Times /health said false."),
-		Alarms:                  f.gauges("etcd_debugging_server_alarms", "1 while the alarm is raised, by member.", "server_id", "alarm_type"),
-		AuthRevision:            authRevision,
+		SnapshotApplyInProgress: f.gauge(
+			"etcd_server_snapshot_apply_in_progress_total",
+			"1 while a snapshot of the leader is being applied.",
+		),
+		ProposalsCommitted: f.gauge("etcd_server_proposals_committed_total", "Index of the last committed entry."),
+		ProposalsApplied:   f.gauge("etcd_server_proposals_applied_total", "Index of the last applied entry."),
+		ProposalsPending:   f.gauge("etcd_server_proposals_pending", "Proposals that wait for their result."),
+		ProposalsFailed:    f.counter("etcd_server_proposals_failed_total", "Proposals that failed."),
+		SlowApply: f.counter(
+			"etcd_server_slow_apply_total",
+			"Requests that took longer to apply than the warning limit.",
+		),
+		SlowReadIndexes: f.counter(
+			"etcd_server_slow_read_indexes_total",
+			"Read-index rounds that were not answered in time.",
+		),
+		ReadIndexesFailed: f.counter("etcd_server_read_indexes_failed_total", "Read-index rounds that failed."),
+		ClientRequests: f.counters(
+			"etcd_server_client_requests_total",
+			"Requests by client version.",
+			"type",
+			"client_api_version",
+		),
+		QuotaBytes: f.gauge(
+			"etcd_server_quota_backend_bytes",
+			"Space quota in bytes; negative if there is none.",
+		),
+		QuotaWarning: f.gauge(
+			"keelson_server_quota_warning_percent",
+			"Share of the space quota that the last warning was about, 80 or 95; 0 while less is used.",
+		),
+		HealthSuccess:  f.counter("etcd_server_health_success", "Times /health said true."),
+		HealthFailures: f.counter("etcd_server_health_failures", "Times /health said false."),
+		Alarms: f.gauges(
+			"etcd_debugging_server_alarms",
+			"1 while the alarm is raised, by member.",
+			"server_id",
+			"alarm_type",
+		),
+		AuthRevision: authRevision,
 
-		requestDuration: outcomes{child: func(kind, ok string) prometheus.Observer { return request.WithLabelValues(kind, ok) }},
-		applyDuration:   outcomes{child: func(kind, ok string) prometheus.Observer { return apply.WithLabelValues("v3", kind, ok) }},
-		rangeDuration:   outcomes{child: func(_, ok string) prometheus.Observer { return ranges.WithLabelValues(ok) }},
+		requestDuration: outcomes{
+			child: func(kind, ok string) prometheus.Observer { return request.WithLabelValues(kind, ok) },
+		},
+		applyDuration: outcomes{
+			child: func(kind, ok string) prometheus.Observer { return apply.WithLabelValues("v3", kind, ok) },
+		},
+		rangeDuration: outcomes{child: func(_, ok string) prometheus.Observer { return ranges.WithLabelValues(ok) }},
 
-		version:        f.gauges("etcd_server_version", "1 for the version that runs.", "server_version"),
-		goVersion:      f.gauges("etcd_server_go_version", "1 for the Go version it was built with.", "server_go_version"),
-		id:             f.gauges("etcd_server_id", "1 for this member's ID, in hex.", "server_id"),
-		feature:        f.gauges("etcd_server_feature_enabled", "1 if the feature gate is on, else 0.", "name", "stage"),
-		clusterVersion: f.gauges("etcd_cluster_version", "1 for the version the cluster works at, 0 for earlier ones.", "cluster_version"),
-		healthcheck:    f.gauges("etcd_server_healthcheck", "1 if the last health check succeeded, else 0.", "type", "name"),
-		healthchecks:   f.counters("etcd_server_healthchecks_total", "Health checks by result.", "type", "name", "status"),
+		version:   f.gauges("etcd_server_version", "1 for the version that runs.", "server_version"),
+		goVersion: f.gauges("etcd_server_go_version", "1 for the Go version it was built with.", "server_go_version"),
+		id:        f.gauges("etcd_server_id", "1 for this member's ID, in hex.", "server_id"),
+		feature:   f.gauges("etcd_server_feature_enabled", "1 if the feature gate is on, else 0.", "name", "stage"),
+		clusterVersion: f.gauges(
+			"etcd_cluster_version",
+			"1 for the version the cluster works at, 0 for earlier ones.",
+			"cluster_version",
+		),
+		healthcheck:  f.gauges("etcd_server_healthcheck", "1 if the last health check succeeded, else 0.", "type", "name"),
+		healthchecks: f.counters("etcd_server_healthchecks_total", "Health checks by result.", "type", "name", "status"),
 
 		troubles: map[string]prometheus.Gauge{
 			"disk_full": f.gauge("keelson_server_disk_full", "1 while writes are refused because the disk is full, else 0."),
@@ -83,12 +138,28 @@ func newServerMetrics(f families) ServerMetrics {
 				"1 while this member cannot store or apply the cluster's writes, else 0."),
 			"withdrawn": f.gauge("keelson_server_withdrawn",
 				"1 while this member turns clients away because healthier members can serve them, else 0."),
-			"waits_for_majority": f.gauge("keelson_server_waits_for_majority", "1 while there is no leader for more than three election timeouts, else 0."),
-			"disk_slow":          f.gauge("keelson_server_disk_slow", "1 while a sync of the raft log takes 100 ms or more on average, else 0."),
-			"paused":             f.gauge("keelson_server_paused", "1 for a minute after the process did not run for seconds, else 0."),
-			"certificate_ends":   f.gauge("keelson_server_certificate_ends", "1 while an own certificate ends within 30 days, or has ended, else 0."),
+			"waits_for_majority": f.gauge(
+				"keelson_server_waits_for_majority",
+				"1 while there is no leader for more than three election timeouts, else 0.",
+			),
+			"disk_slow": f.gauge(
+				"keelson_server_disk_slow",
+				"1 while a sync of the raft log takes 100 ms or more on average, else 0.",
+			),
+			"paused": f.gauge(
+				"keelson_server_paused",
+				"1 for a minute after the process did not run for seconds, else 0.",
+			),
+			"certificate_ends": f.gauge(
+				"keelson_server_certificate_ends",
+				"1 while an own certificate ends within 30 days, or has ended, else 0.",
+			),
 		},
-		certificateEnds: f.gauges("keelson_certificate_expiry_timestamp_seconds", "Unix time at which the own certificate ends.", "endpoint"),
+		certificateEnds: f.gauges(
+			"keelson_certificate_expiry_timestamp_seconds",
+			"Unix time at which the own certificate ends.",
+			"endpoint",
+		),
 	}
 }
 
@@ -108,24 +179,53 @@ type MVCCMetrics struct {
 
 func newMVCCMetrics(f families) MVCCMetrics {
 	return MVCCMetrics{
-		Ranges:               f.counter("etcd_mvcc_range_total", "Ranges read."),
-		Puts:                 f.counter("etcd_mvcc_put_total", "Puts applied."),
-		Deletes:              f.counter("etcd_mvcc_delete_total", "Deletes applied."),
-		Txns:                 f.counter("etcd_mvcc_txn_total", "Transactions applied."),
-		TotalBytes:           f.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes the store takes on disk."),
-		InUseBytes:           f.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the store that are in use."),
-		OpenReads:            f.gauge("etcd_mvcc_db_open_read_transactions", "Reads under way, and the view that the store itself keeps open."),
-		HashDuration:         f.histogram("etcd_mvcc_hash_duration_seconds", "Time of hashing the whole store.", exp(.01, 2, 15)),
-		HashRevDuration:      f.histogram("etcd_mvcc_hash_rev_duration_seconds", "Time of hashing the store at a revision.", exp(.01, 2, 15)),
-		Keys:                 f.gauge("etcd_debugging_mvcc_keys_total", "Keys in the store."),
-		PutBytes:             f.gauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Bytes of keys and values put since the start."),
-		CurrentRevision:      f.gauge("etcd_debugging_mvcc_current_revision", "Revision of the store."),
-		CompactRevision:      f.gauge("etcd_debugging_mvcc_compact_revision", "Revision compacted last."),
-		CompactedKeys:        f.counter("etcd_debugging_mvcc_db_compaction_keys_total", "Revisions of keys dropped by compaction."),
-		LastCompaction:       f.gauge("etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction."),
-		IndexCompactionPause: f.histogram("etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds", "Time the index was held up by compaction.", exp(.5, 2, 14)),
-		CompactionPause:      f.histogram("etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds", "Time the store was held up by compaction.", exp(1, 2, 13)),
-		CompactionTotal:      f.histogram("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds", "Time from start to end of a compaction.", exp(100, 2, 14)),
+		Ranges:     f.counter("etcd_mvcc_range_total", "Ranges read."),
+		Puts:       f.counter("etcd_mvcc_put_total", "Puts applied."),
+		Deletes:    f.counter("etcd_mvcc_delete_total", "Deletes applied."),
+		Txns:       f.counter("etcd_mvcc_txn_total", "Transactions applied."),
+		TotalBytes: f.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes the store takes on disk."),
+		InUseBytes: f.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the store that are in use."),
+		OpenReads: f.gauge(
+			"etcd_mvcc_db_open_read_transactions",
+			"Reads under way, and the view that the store itself keeps open.",
+		),
+		HashDuration: f.histogram(
+			"etcd_mvcc_hash_duration_seconds",
+			"Time of hashing the whole store.",
+			exp(.01, 2, 15),
+		),
+		HashRevDuration: f.histogram(
+			"etcd_mvcc_hash_rev_duration_seconds",
+			"Time of hashing the store at a revision.",
+			exp(.01, 2, 15),
+		),
+		Keys: f.gauge("etcd_debugging_mvcc_keys_total", "Keys in the store."),
+		PutBytes: f.gauge(
+			"etcd_debugging_mvcc_total_put_size_in_bytes",
+			"Bytes of keys and values put since the start.",
+		),
+		CurrentRevision: f.gauge("etcd_debugging_mvcc_current_revision", "Revision of the store."),
+		CompactRevision: f.gauge("etcd_debugging_mvcc_compact_revision", "Revision compacted last."),
+		CompactedKeys: f.counter(
+			"etcd_debugging_mvcc_db_compaction_keys_total",
+			"Revisions of keys dropped by compaction.",
+		),
+		LastCompaction: f.gauge("etcd_debugging_mvcc_db_compaction_last", "Unix time of the last compaction."),
+		IndexCompactionPause: f.histogram(
+			"etcd_debugging_mvcc_index_compaction_pause_duration_milliseconds",
+			"Time the index was held up by compaction.",
+			exp(.5, 2, 14),
+		),
+		CompactionPause: f.histogram(
+			"etcd_debugging_mvcc_db_compaction_pause_duration_milliseconds",
+			"Time the store was held up by compaction.",
+			exp(1, 2, 13),
+		),
+		CompactionTotal: f.histogram(
+			"etcd_debugging_mvcc_db_compaction_total_duration_milliseconds",
+			"Time from start to end of a compaction.",
+			exp(100, 2, 14),
+		),
 	}
 }
 
@@ -140,16 +240,48 @@ type DiskMetrics struct {
 
 func newDiskMetrics(f families) DiskMetrics {
 	return DiskMetrics{
-		WALFsync:        f.histogram("etcd_disk_wal_fsync_duration_seconds", "Time of syncing the raft log.", exp(.001, 2, 14)),
-		WALWrite:        f.histogram("etcd_disk_wal_write_duration_seconds", "Time of writing to the raft log.", exp(.001, 2, 14)),
-		WALWriteBytes:   f.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the raft log."),
-		BackendCommit:   f.histogram("etcd_disk_backend_commit_duration_seconds", "Time of making the store durable.", exp(.001, 2, 14)),
-		BackendDefrag:   f.histogram("etcd_disk_backend_defrag_duration_seconds", "Time of a defragmentation.", exp(.1, 2, 13)),
-		BackendSnapshot: f.histogram("etcd_disk_backend_snapshot_duration_seconds", "Time of streaming a snapshot.", exp(.01, 2, 17)),
-		DefragInflight:  f.gauge("etcd_disk_defrag_inflight", "1 while a defragmentation runs."),
-		CommitRebalance: f.histogram("etcd_debugging_disk_backend_commit_rebalance_duration_seconds", "Of making the store durable: nothing, there is no tree to rebalance.", exp(.001, 2, 14)),
-		CommitSpill:     f.histogram("etcd_debugging_disk_backend_commit_spill_duration_seconds", "Of making the store durable: encoding the checkpoint.", exp(.001, 2, 14)),
-		CommitWrite:     f.histogram("etcd_debugging_disk_backend_commit_write_duration_seconds", "Of making the store durable: writing and syncing the checkpoint.", exp(.001, 2, 14)),
+		WALFsync: f.histogram(
+			"etcd_disk_wal_fsync_duration_seconds",
+			"Time of syncing the raft log.",
+			exp(.001, 2, 14),
+		),
+		WALWrite: f.histogram(
+			"etcd_disk_wal_write_duration_seconds",
+			"Time of writing to the raft log.",
+			exp(.001, 2, 14),
+		),
+		WALWriteBytes: f.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the raft log."),
+		BackendCommit: f.histogram(
+			"etcd_disk_backend_commit_duration_seconds",
+			"Time of making the store durable.",
+			exp(.001, 2, 14),
+		),
+		BackendDefrag: f.histogram(
+			"etcd_disk_backend_defrag_duration_seconds",
+			"Time of a defragmentation.",
+			exp(.1, 2, 13),
+		),
+		BackendSnapshot: f.histogram(
+			"etcd_disk_backend_snapshot_duration_seconds",
+			"Time of streaming a snapshot.",
+			exp(.01, 2, 17),
+		),
+		DefragInflight: f.gauge("etcd_disk_defrag_inflight", "1 while a defragmentation runs."),
+		CommitRebalance: f.histogram(
+			"etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
+			"Of making the store durable: nothing, there is no tree to rebalance.",
+			exp(.001, 2, 14),
+		),
+		CommitSpill: f.histogram(
+			"etcd_debugging_disk_backend_commit_spill_duration_seconds",
+			"Of making the store durable: encoding the checkpoint.",
+			exp(.001, 2, 14),
+		),
+		CommitWrite: f.histogram(
+			"etcd_debugging_disk_backend_commit_write_duration_seconds",
+			"Of making the store durable: writing and syncing the checkpoint.",
+			exp(.001, 2, 14),
+		),
 	}
 }
 
@@ -161,11 +293,27 @@ type SnapMetrics struct {
 
 func newSnapMetrics(f families) SnapMetrics {
 	return SnapMetrics{
-		Fsync:       f.histogram("etcd_snap_fsync_duration_seconds", "Time of syncing a checkpoint.", exp(.001, 2, 14)),
-		DBSaveTotal: f.histogram("etcd_snap_db_save_total_duration_seconds", "Time of saving a received snapshot.", exp(.1, 2, 10)),
-		DBFsync:     f.histogram("etcd_snap_db_fsync_duration_seconds", "Time of syncing a received snapshot.", exp(.001, 2, 14)),
-		Marshalling: f.histogram("etcd_debugging_snap_save_marshalling_duration_seconds", "Time of encoding a checkpoint.", exp(.001, 2, 14)),
-		SaveTotal:   f.histogram("etcd_debugging_snap_save_total_duration_seconds", "Time of taking a checkpoint.", exp(.001, 2, 14)),
+		Fsync: f.histogram("etcd_snap_fsync_duration_seconds", "Time of syncing a checkpoint.", exp(.001, 2, 14)),
+		DBSaveTotal: f.histogram(
+			"etcd_snap_db_save_total_duration_seconds",
+			"Time of saving a received snapshot.",
+			exp(.1, 2, 10),
+		),
+		DBFsync: f.histogram(
+			"etcd_snap_db_fsync_duration_seconds",
+			"Time of syncing a received snapshot.",
+			exp(.001, 2, 14),
+		),
+		Marshalling: f.histogram(
+			"etcd_debugging_snap_save_marshalling_duration_seconds",
+			"Time of encoding a checkpoint.",
+			exp(.001, 2, 14),
+		),
+		SaveTotal: f.histogram(
+			"etcd_debugging_snap_save_total_duration_seconds",
+			"Time of taking a checkpoint.",
+			exp(.001, 2, 14),
+		),
 	}
 }
 
@@ -185,25 +333,69 @@ type NetworkMetrics struct {
 
 func newNetworkMetrics(f families) NetworkMetrics {
 	return NetworkMetrics{
-		ClientSentBytes:         f.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages sent to clients."),
-		ClientReceivedBytes:     f.counter("etcd_network_client_grpc_received_bytes_total", "Bytes of messages received from clients."),
-		StreamFailures:          f.counters("etcd_network_server_stream_failures_total", "Streams that failed.", "Type", "API"),
-		ActivePeers:             f.gauges("etcd_network_active_peers", "1 while the member is connected.", "Local", "Remote"),
-		KnownPeers:              f.gauges("etcd_network_known_peers", "1 for every member known.", "Local", "Remote"),
-		DisconnectedPeers:       f.counters("etcd_network_disconnected_peers_total", "Lost connections to members.", "Local", "Remote"),
-		PeerSentBytes:           f.counters("etcd_network_peer_sent_bytes_total", "Bytes sent to members.", "To"),
-		PeerSentFailures:        f.counters("etcd_network_peer_sent_failures_total", "Messages that could not be sent to members.", "To"),
-		PeerReceivedBytes:       f.counters("etcd_network_peer_received_bytes_total", "Bytes received from members.", "From"),
-		PeerReceivedFailures:    f.counters("etcd_network_peer_received_failures_total", "Messages of members that could not be received.", "From"),
-		PeerRoundTrip:           f.histograms("etcd_network_peer_round_trip_time_seconds", "Round trips to members.", exp(.0001, 2, 16), "To"),
-		SnapshotSent:            f.counters("etcd_network_snapshot_send_success", "Snapshots sent.", "To"),
-		SnapshotSendFailures:    f.counters("etcd_network_snapshot_send_failures", "Snapshots that could not be sent.", "To"),
-		SnapshotSending:         f.gauges("etcd_network_snapshot_send_inflights_total", "Snapshots being sent.", "To"),
-		SnapshotSendDuration:    f.histograms("etcd_network_snapshot_send_total_duration_seconds", "Time of sending a snapshot.", exp(.1, 2, 10), "To"),
-		SnapshotReceived:        f.counters("etcd_network_snapshot_receive_success", "Snapshots received.", "From"),
-		SnapshotReceiveFailed:   f.counters("etcd_network_snapshot_receive_failures", "Snapshots that could not be received.", "From"),
-		SnapshotReceiving:       f.gauges("etcd_network_snapshot_receive_inflights_total", "Snapshots being received.", "From"),
-		SnapshotReceiveDuration: f.histograms("etcd_network_snapshot_receive_total_duration_seconds", "Time of receiving a snapshot.", exp(.1, 2, 10), "From"),
+		ClientSentBytes: f.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes of messages sent to clients."),
+		ClientReceivedBytes: f.counter(
+			"etcd_network_client_grpc_received_bytes_total",
+			"Bytes of messages received from clients.",
+		),
+		StreamFailures: f.counters(
+			"etcd_network_server_stream_failures_total",
+			"Streams that failed.",
+			"Type",
+			"API",
+		),
+		ActivePeers: f.gauges("etcd_network_active_peers", "1 while the member is connected.", "Local", "Remote"),
+		KnownPeers:  f.gauges("etcd_network_known_peers", "1 for every member known.", "Local", "Remote"),
+		DisconnectedPeers: f.counters(
+			"etcd_network_disconnected_peers_total",
+			"Lost connections to members.",
+			"Local",
+			"Remote",
+		),
+		PeerSentBytes: f.counters("etcd_network_peer_sent_bytes_total", "Bytes sent to members.", "To"),
+		PeerSentFailures: f.counters(
+			"etcd_network_peer_sent_failures_total",
+			"Messages that could not be sent to members.",
+			"To",
+		),
+		PeerReceivedBytes: f.counters("etcd_network_peer_received_bytes_total", "Bytes received from members.", "From"),
+		PeerReceivedFailures: f.counters(
+			"etcd_network_peer_received_failures_total",
+			"Messages of members that could not be received.",
+			"From",
+		),
+		PeerRoundTrip: f.histograms(
+			"etcd_network_peer_round_trip_time_seconds",
+			"Round trips to members.",
+			exp(.0001, 2, 16),
+			"To",
+		),
+		SnapshotSent:         f.counters("etcd_network_snapshot_send_success", "Snapshots sent.", "To"),
+		SnapshotSendFailures: f.counters("etcd_network_snapshot_send_failures", "Snapshots that could not be sent.", "To"),
+		SnapshotSending:      f.gauges("etcd_network_snapshot_send_inflights_total", "Snapshots being sent.", "To"),
+		SnapshotSendDuration: f.histograms(
+			"etcd_network_snapshot_send_total_duration_seconds",
+			"Time of sending a snapshot.",
+			exp(.1, 2, 10),
+			"To",
+		),
+		SnapshotReceived: f.counters("etcd_network_snapshot_receive_success", "Snapshots received.", "From"),
+		SnapshotReceiveFailed: f.counters(
+			"etcd_network_snapshot_receive_failures",
+			"Snapshots that could not be received.",
+			"From",
+		),
+		SnapshotReceiving: f.gauges(
+			"etcd_network_snapshot_receive_inflights_total",
+			"Snapshots being received.",
+			"From",
+		),
+		SnapshotReceiveDuration: f.histograms(
+			"etcd_network_snapshot_receive_total_duration_seconds",
+			"Time of receiving a snapshot.",
+			exp(.1, 2, 10),
+			"From",
+		),
 	}
 }
 
@@ -233,15 +425,27 @@ type WatchMetrics struct {
 func newWatchMetrics(f families) WatchMetrics {
 	const send = "etcd_debugging_server_watch_send_loop_"
 	return WatchMetrics{
-		Streams:            f.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
-		Watchers:           f.gauge("etcd_debugging_mvcc_watcher_total", "Watchers."),
-		SlowWatchers:       f.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are catching up."),
-		PendingEvents:      f.gauge("etcd_debugging_mvcc_pending_events_total", "Events waiting to be sent."),
-		Events:             f.counter("etcd_debugging_mvcc_events_total", "Events sent."),
-		SendStream:         f.histogram(send+"watch_stream_duration_seconds", "Time of sending an answer with events.", exp(.001, 2, 14)),
-		SendStreamPerEvent: f.histogram(send+"watch_stream_duration_per_event_seconds", "The same, by event.", exp(.001, 2, 14)),
-		SendControl:        f.histogram(send+"control_stream_duration_seconds", "Time of sending an answer without events.", exp(.001, 2, 14)),
-		SendProgress:       f.histogram(send+"progress_duration_seconds", "Time of sending progress.", exp(.001, 2, 14)),
+		Streams:       f.gauge("etcd_debugging_mvcc_watch_stream_total", "Open watch streams."),
+		Watchers:      f.gauge("etcd_debugging_mvcc_watcher_total", "Watchers."),
+		SlowWatchers:  f.gauge("etcd_debugging_mvcc_slow_watcher_total", "Watchers that are catching up."),
+		PendingEvents: f.gauge("etcd_debugging_mvcc_pending_events_total", "Events waiting to be sent."),
+		Events:        f.counter("etcd_debugging_mvcc_events_total", "Events sent."),
+		SendStream: f.histogram(
+			send+"watch_stream_duration_seconds",
+			"Time of sending an answer with events.",
+			exp(.001, 2, 14),
+		),
+		SendStreamPerEvent: f.histogram(
+			send+"watch_stream_duration_per_event_seconds",
+			"The same, by event.",
+			exp(.001, 2, 14),
+		),
+		SendControl: f.histogram(
+			send+"control_stream_duration_seconds",
+			"Time of sending an answer without events.",
+			exp(.001, 2, 14),
+		),
+		SendProgress: f.histogram(send+"progress_duration_seconds", "Time of sending progress.", exp(.001, 2, 14)),
 	}
 }
 

@@ -65,7 +65,11 @@ func newGRPC(f families, n *NetworkMetrics, srv *ServerMetrics, w *WatchMetrics,
 		watch:    w,
 	}
 	if extensive {
-		g.seconds = f.histograms("grpc_server_handling_seconds", "Time from start to end of RPCs.", prometheus.DefBuckets, labels...)
+		g.seconds = f.histograms(
+			"grpc_server_handling_seconds",
+			"Time from start to end of RPCs.",
+			prometheus.DefBuckets,
+			labels...)
 	}
 	for _, d := range []grpc.ServiceDesc{
 		pb.KV_ServiceDesc, pb.Watch_ServiceDesc, pb.Lease_ServiceDesc, pb.Cluster_ServiceDesc,

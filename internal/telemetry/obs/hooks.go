@@ -36,7 +36,11 @@ type lazyObserver struct {
 	o    prometheus.Observer
 }
 
-func (l *lazyObserver) get(child func(kind, success string) prometheus.Observer, kind string, ok bool) prometheus.Observer {
+func (l *lazyObserver) get(
+	child func(kind, success string) prometheus.Observer,
+	kind string,
+	ok bool,
+) prometheus.Observer {
 	l.once.Do(func() { l.o = child(kind, strconv.FormatBool(ok)) })
 	return l.o
 }

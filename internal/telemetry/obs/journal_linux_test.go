@@ -53,7 +53,8 @@ func TestJournal(t *testing.T) {
 				t.Errorf("no %s in %q", want, fields)
 			}
 		}
-		if !strings.HasPrefix(fields[1], `MESSAGE={"level":"`+level.String()+`"`) || !strings.Contains(fields[1], `"msg":"yes"`) {
+		if !strings.HasPrefix(fields[1], `MESSAGE={"level":"`+level.String()+`"`) ||
+			!strings.Contains(fields[1], `"msg":"yes"`) {
 			t.Errorf("%q", fields[1])
 		}
 		conn.Close()

@@ -46,7 +46,12 @@ func TestJSONLine(t *testing.T) {
 	lg, err := NewLog(o)
 	must(t, err)
 	lg.Debug("not logged")
-	lg.Info("hello", zap.Duration("took", 1500*time.Microsecond), zap.Error(errors.New("x")), zap.Strings("args", []string{"a", "b"}))
+	lg.Info(
+		"hello",
+		zap.Duration("took", 1500*time.Microsecond),
+		zap.Error(errors.New("x")),
+		zap.Strings("args", []string{"a", "b"}),
+	)
 	lg.Named("raft").Warn("named")
 	lg.Error("bad")
 	lg.Close()
@@ -76,7 +81,11 @@ func TestZoneAndConsole(t *testing.T) {
 	lg.Info("hello", zap.Int("n", 1))
 	lg.Close()
 	got := readLines(t, path)[0]
-	if !regexp.MustCompile(`^2026-03-04T05:06:07.000008\+0800\tinfo\tobs/logger_test.go:\d+\thello\t\{"n": 1\}$`).MatchString(got) {
+	if !regexp.MustCompile(
+		`^2026-03-04T05:06:07.000008\+0800\tinfo\tobs/logger_test.go:\d+\thello\t\{"n": 1\}$`,
+	).MatchString(
+		got,
+	) {
 		t.Errorf("%q", got)
 	}
 }
@@ -148,7 +157,8 @@ func TestLongLinesAreCut(t *testing.T) {
 		zap.Strings("list", []string{long}), zap.Error(errors.New(long)), zap.Int("short", 7))
 	lg.Close()
 	line := readLines(t, path)[0]
-	if len(line) > 256<<10 || !json.Valid([]byte(line)) || !strings.Contains(line, `"n":1,`) || !strings.HasSuffix(line, `"short":7}`) {
+	if len(line) > 256<<10 || !json.Valid([]byte(line)) || !strings.Contains(line, `"n":1,`) ||
+		!strings.HasSuffix(line, `"short":7}`) {
 		t.Errorf("a line of %d bytes: %.200s", len(line), line)
 	}
 }

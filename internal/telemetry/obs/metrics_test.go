@@ -41,7 +41,12 @@ func readFacts(t *testing.T) []fact {
 	t.Helper()
 	b, err := os.ReadFile("testdata/metrics.txt")
 	must(t, err)
-	kinds := map[string]dto.MetricType{"C": dto.MetricType_COUNTER, "G": dto.MetricType_GAUGE, "H": dto.MetricType_HISTOGRAM, "S": dto.MetricType_SUMMARY}
+	kinds := map[string]dto.MetricType{
+		"C": dto.MetricType_COUNTER,
+		"G": dto.MetricType_GAUGE,
+		"H": dto.MetricType_HISTOGRAM,
+		"S": dto.MetricType_SUMMARY,
+	}
 	var facts []fact
 	for line := range strings.Lines(string(b)) {
 		words := strings.Fields(line)

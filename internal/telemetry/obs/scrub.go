@@ -22,14 +22,18 @@ func (m *Metrics) CollectScrub(kinds []string, state func() Scrub) {
 	}, func() float64 { return float64(state().Different) }))
 	for _, kind := range kinds {
 		m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "keelson_scrub_damage_total", Help: "Damaged files found on disk, by kind.", ConstLabels: prometheus.Labels{"kind": kind},
+			Name:        "keelson_scrub_damage_total",
+			Help:        "Damaged files found on disk, by kind.",
+			ConstLabels: prometheus.Labels{"kind": kind},
 		}, func() float64 { return float64(state().Damage[kind]) }))
 		for result, count := range map[string]func(Scrub) map[string]int64{
 			"success": func(s Scrub) map[string]int64 { return s.Repaired },
 			"failure": func(s Scrub) map[string]int64 { return s.Failed },
 		} {
 			m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-				Name: "keelson_repairs_total", Help: "Repairs of damaged files, by kind and result.", ConstLabels: prometheus.Labels{"kind": kind, "result": result},
+				Name:        "keelson_repairs_total",
+				Help:        "Repairs of damaged files, by kind and result.",
+				ConstLabels: prometheus.Labels{"kind": kind, "result": result},
 			}, func() float64 { return float64(count(state())[kind]) }))
 		}
 	}

@@ -76,7 +76,9 @@ func NewTracing(ctx context.Context, c TracingConfig) (*Tracing, error) {
 		calls: otelgrpc.NewServerHandler(
 			otelgrpc.WithTracerProvider(provider),
 			otelgrpc.WithMeterProvider(noop.NewMeterProvider()),
-			otelgrpc.WithPropagators(propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})),
+			otelgrpc.WithPropagators(
+				propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{}),
+			),
 		),
 	}, nil
 }

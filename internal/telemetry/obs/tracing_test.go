@@ -32,7 +32,10 @@ type collector struct {
 	got      []*tracepb.ResourceSpans
 }
 
-func (c *collector) Export(_ context.Context, r *collectorpb.ExportTraceServiceRequest) (*collectorpb.ExportTraceServiceResponse, error) {
+func (c *collector) Export(
+	_ context.Context,
+	r *collectorpb.ExportTraceServiceRequest,
+) (*collectorpb.ExportTraceServiceResponse, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.got = append(c.got, r.ResourceSpans...)
@@ -183,7 +186,8 @@ func TestCallerDecides(t *testing.T) {
 	}
 	must(t, tr.Close())
 	got := c.lines()
-	if len(got) != 2 || !strings.HasPrefix(got[0], "etcd etcdserverpb.KV/Do>lease_revoke") || !strings.HasPrefix(got[1], "otelgrpc caller>etcdserverpb.KV/Do") {
+	if len(got) != 2 || !strings.HasPrefix(got[0], "etcd etcdserverpb.KV/Do>lease_revoke") ||
+		!strings.HasPrefix(got[1], "otelgrpc caller>etcdserverpb.KV/Do") {
 		t.Errorf("%q", got)
 	}
 }

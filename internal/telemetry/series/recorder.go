@@ -113,7 +113,10 @@ func (r *Recorder) Add(s *Sample) {
 
 func (r *Recorder) noteEventsLocked(a, b *Sample) {
 	note := func(kind keelsonv1.Event_Kind, id base.MemberID, alarm string) {
-		r.events = append(r.events, &keelsonv1.Event{UnixMs: b.Time.UnixMilli(), Kind: kind, MemberId: uint64(id), Alarm: alarm})
+		r.events = append(
+			r.events,
+			&keelsonv1.Event{UnixMs: b.Time.UnixMilli(), Kind: kind, MemberId: uint64(id), Alarm: alarm},
+		)
 	}
 	for _, id := range b.Members {
 		switch was, is := slices.Contains(a.Disconnected, id), slices.Contains(b.Disconnected, id); {
@@ -153,7 +156,11 @@ func (r *Recorder) Answer(q *keelsonv1.SeriesRequest) *keelsonv1.SeriesResponse 
 	if q.StepMs > Step.Milliseconds() {
 		w = &r.day
 	}
-	out := &keelsonv1.SeriesResponse{StartedUnixMs: r.started.UnixMilli(), StepMs: w.step.Milliseconds(), Events: slices.Clone(r.events)}
+	out := &keelsonv1.SeriesResponse{
+		StartedUnixMs: r.started.UnixMilli(),
+		StepMs:        w.step.Milliseconds(),
+		Events:        slices.Clone(r.events),
+	}
 	from := slices.IndexFunc(w.rows, func(r row) bool { return r.number*out.StepMs >= q.FromUnixMs })
 	if from < 0 {
 		return out

@@ -42,7 +42,8 @@ func TestWindowsAreBounded(t *testing.T) {
 	}
 	for step, length := range map[int64]int{0: 720, 60_000: 1440} {
 		a := r.Answer(&keelsonv1.SeriesRequest{Names: []string{"puts", "unknown"}, StepMs: step})
-		if len(a.Series) != 1 || len(a.Series[0].Values) != length || a.Series[0].Values[7] != 10 || len(a.Events) != maxEvents {
+		if len(a.Series) != 1 || len(a.Series[0].Values) != length || a.Series[0].Values[7] != 10 ||
+			len(a.Events) != maxEvents {
 			t.Errorf("step %d: %.300v", step, a)
 		}
 	}

@@ -74,7 +74,12 @@ func (c *Conn) Count(r Request) (weight int64) {
 
 // Sample counts a request for its key and the key's group. It does not keep key.
 func (c *Conn) Sample(r Request, key []byte, weight int64) {
-	n := counts{samples: 1, writtenBytes: weight * int64(r.Written), readBytes: weight * int64(r.Read), cpuNanos: weight * int64(r.CPU)}
+	n := counts{
+		samples:      1,
+		writtenBytes: weight * int64(r.Written),
+		readBytes:    weight * int64(r.Read),
+		cpuNanos:     weight * int64(r.CPU),
+	}
 	n[r.Kind] = weight
 	if r.Unpaged > largeList {
 		n[largeLists], n[largeListKeys] = 1, r.Unpaged

@@ -20,7 +20,16 @@ func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
 		to.Clients = append(to.Clients, r.clientMessage(name))
 	}
 	to.Total = total.clientMessage("")
-	to.Clients, to.Groups, to.Keys = busiest(to.Clients, limit), busiest(estimates(groups), limit), busiest(estimates(keys), limit)
+	to.Clients, to.Groups, to.Keys = busiest(
+		to.Clients,
+		limit,
+	), busiest(
+		estimates(groups),
+		limit,
+	), busiest(
+		estimates(keys),
+		limit,
+	)
 }
 
 // collect adds up both windows, and returns the time that they cover.

@@ -51,7 +51,8 @@ func TestHotKeys(t *testing.T) {
 	}
 	a := m.top(10)
 	for i, k := range a.Keys {
-		if k.Name != fmt.Sprintf("/registry/pods/shop/%08d", i) || math.Abs(float64(k.Requests-want[uint64(i)])) > 0.1*float64(want[uint64(i)]) {
+		if k.Name != fmt.Sprintf("/registry/pods/shop/%08d", i) ||
+			math.Abs(float64(k.Requests-want[uint64(i)])) > 0.1*float64(want[uint64(i)]) {
 			t.Errorf("%d: %v, want %d", i, k, want[uint64(i)])
 		}
 	}
@@ -143,7 +144,9 @@ func TestSpentOn(t *testing.T) {
 		if c.stalled {
 			m.SyncBegins()
 		}
-		m.Open().Slow(SlowCall{Writes: true, Arrived: at, Agreed: at.Add(1000 * ms), Answered: at.Add(1007 * ms), Sent: at.Add(1007 * ms)})
+		m.Open().Slow(
+			SlowCall{Writes: true, Arrived: at, Agreed: at.Add(1000 * ms), Answered: at.Add(1007 * ms), Sent: at.Add(1007 * ms)},
+		)
 		if s := m.Slow(1)[0]; s.SyncingUs != c.want.Microseconds() || s.SyncingUs+s.RaftUs != 1e6 || s.ApplyingUs != 7000 {
 			t.Errorf("%s: %v", name, s)
 		}
@@ -171,7 +174,9 @@ func TestClients(t *testing.T) {
 	}
 	clk.Advance(20 * time.Second)
 	a := m.top(10)
-	if len(a.Clients) != 2 || a.Clients[0].Name != "busy" || a.Clients[0].Puts != 30_000 || a.Clients[1].Puts != 3000 || a.Clients[1].WrittenBytes != 300_000 || a.Seconds != 20 {
+	if len(a.Clients) != 2 || a.Clients[0].Name != "busy" || a.Clients[0].Puts != 30_000 || a.Clients[1].Puts != 3000 ||
+		a.Clients[1].WrittenBytes != 300_000 ||
+		a.Seconds != 20 {
 		t.Errorf("%v", a)
 	}
 	m.rotate()
@@ -202,7 +207,10 @@ func TestBounds(t *testing.T) {
 	if n := len(m.current.clients); n > maxClients || len(m.conns) != 0 {
 		t.Errorf("%d clients, %d connections", n, len(m.conns))
 	}
-	if a := m.top(2); a.Clients[0].Name != Others || a.Clients[1].Name != "3000" || a.Total.Puts != 5000 || a.Total.Slow != 5000 {
+	if a := m.top(
+		2,
+	); a.Clients[0].Name != Others || a.Clients[1].Name != "3000" || a.Total.Puts != 5000 ||
+		a.Total.Slow != 5000 {
 		t.Errorf("%v", a)
 	}
 	if all := m.Slow(1 << 30); len(all) != ringSize || all[0].Request != "put 4999" || all[255].Request != "put 4744" {

@@ -23,8 +23,11 @@ type Grouping struct {
 // NewGrouping returns the Grouping that a request asks for.
 func NewGrouping(r *keelsonv1.UsageRequest) Grouping {
 	g := Grouping{
-		prefix: r.Prefix, kubernetes: []byte(cmp.Or(r.KubernetesPrefix, "/registry/")), delimiter: []byte(cmp.Or(r.Delimiter, "/")),
-		depth: max(int(r.Depth), 1), byNamespace: r.ByNamespace,
+		prefix:      r.Prefix,
+		kubernetes:  []byte(cmp.Or(r.KubernetesPrefix, "/registry/")),
+		delimiter:   []byte(cmp.Or(r.Delimiter, "/")),
+		depth:       max(int(r.Depth), 1),
+		byNamespace: r.ByNamespace,
 	}
 	g.byKind = r.Depth <= 0 && bytes.HasPrefix(g.kubernetes, g.prefix)
 	return g

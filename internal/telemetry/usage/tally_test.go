@@ -31,9 +31,19 @@ func groupsOf(r *keelsonv1.UsageRequest, keys ...string) string {
 
 func TestGroups(t *testing.T) {
 	kubernetes := []string{
-		"/registry/apiregistration.k8s.io/apiservices/v1.apps", "/registry/clusterroles/admin", "/registry/configmaps/a/x", "/registry/configmaps/a/y",
-		"/registry/configmaps/b/x", "/registry/example.com/widgets/a/w", "/registry/masterleases/10.0.0.1", "/registry/minions/n1", "/registry/ranges/serviceips",
-		"/registry/services/endpoints/a/s", "/registry/services/specs/a/s", "/registry/strange", "compact_rev_key",
+		"/registry/apiregistration.k8s.io/apiservices/v1.apps",
+		"/registry/clusterroles/admin",
+		"/registry/configmaps/a/x",
+		"/registry/configmaps/a/y",
+		"/registry/configmaps/b/x",
+		"/registry/example.com/widgets/a/w",
+		"/registry/masterleases/10.0.0.1",
+		"/registry/minions/n1",
+		"/registry/ranges/serviceips",
+		"/registry/services/endpoints/a/s",
+		"/registry/services/specs/a/s",
+		"/registry/strange",
+		"compact_rev_key",
 	}
 	plain := []string{"/x/y", "/x/z", "app/a/b/c", "app/a/b/d", "app/a/e", "app/f", "app:g", "greeting"}
 	for _, c := range []struct {
@@ -83,7 +93,8 @@ func TestBounds(t *testing.T) {
 	if sum != want || a.Total.LiveBytes != want || keys != n || a.Total.Keys != n || a.Total.Versions != 2*n {
 		t.Errorf("%d bytes of %d, %d keys, total %v", sum, want, keys, a.Total)
 	}
-	if len(a.Groups) != maxAnswered+1 || a.Groups[maxAnswered].Name != others || a.Groups[10].LiveBytes != 1005 || a.Groups[11].LiveBytes != 10 {
+	if len(a.Groups) != maxAnswered+1 || a.Groups[maxAnswered].Name != others || a.Groups[10].LiveBytes != 1005 ||
+		a.Groups[11].LiveBytes != 10 {
 		t.Errorf("%d groups, %v, %v", len(a.Groups), a.Groups[10], a.Groups[11])
 	}
 }
@@ -98,7 +109,10 @@ func TestLargestKeys(t *testing.T) {
 	}
 	var a keelsonv1.UsageResponse
 	tally.Answer(&a)
-	if len(a.Groups) != 3 || a.Groups[0].LiveBytes != 999 || a.Groups[1].LiveBytes != 998 || a.Groups[2].LiveBytes != 997 || a.Groups[0].Name != "0857" || a.Total.Keys != 999 {
+	if len(a.Groups) != 3 || a.Groups[0].LiveBytes != 999 || a.Groups[1].LiveBytes != 998 ||
+		a.Groups[2].LiveBytes != 997 ||
+		a.Groups[0].Name != "0857" ||
+		a.Total.Keys != 999 {
 		t.Errorf("%v", &a)
 	}
 }

@@ -96,11 +96,25 @@ func (e Etcd) Write(t testing.TB, disk vfs.FS, d datadir.Dirs) {
 	must(t, disk.MkdirAll(d.Checkpoints))
 	e.WriteDB(t, disk, d.DB())
 	must(t, disk.MkdirAll(path.Dir(d.WAL)))
-	w, err := wal.Create(wal.Options{FS: disk, Dir: d.WAL, SegmentBytes: 64 << 10}, wal.AppendMetadata(nil, OwnID, ClusterID))
+	w, err := wal.Create(
+		wal.Options{FS: disk, Dir: d.WAL, SegmentBytes: 64 << 10},
+		wal.AppendMetadata(nil, OwnID, ClusterID),
+	)
 	must(t, err)
 	for i, term := range e.Terms {
 		entry := &raftpb.Entry{Term: proto.Uint64(term), Index: proto.Uint64(uint64(i + 1)), Data: []byte("data")}
-		must(t, w.Append(&raftpb.HardState{Term: proto.Uint64(term), Vote: proto.Uint64(OwnID), Commit: proto.Uint64(min(e.Commit, uint64(i+1)))}, []*raftpb.Entry{entry}, true))
+		must(
+			t,
+			w.Append(
+				&raftpb.HardState{
+					Term:   proto.Uint64(term),
+					Vote:   proto.Uint64(OwnID),
+					Commit: proto.Uint64(min(e.Commit, uint64(i+1))),
+				},
+				[]*raftpb.Entry{entry},
+				true,
+			),
+		)
 	}
 	if e.Snapshot.Index > 0 {
 		must(t, w.SaveSnapshot(e.Snapshot.Index, e.Snapshot.Term, &raftpb.ConfState{Voters: []uint64{OwnID}}))

@@ -75,8 +75,12 @@ func CheckEnd(r *Record) (problems []string) {
 // retry.
 func checkRetriable(r *Record) (problems []string) {
 	for _, op := range r.Operations {
-		if op.Kind == Get && op.Outcome == Unknown && op.Code != codes.Unavailable.String() && op.Code != codes.DeadlineExceeded.String() {
-			problems = append(problems, fmt.Sprintf("client %d, call at %d: get: %s: %s: no client tries again", op.Client, op.Call, op.Code, op.Error))
+		if op.Kind == Get && op.Outcome == Unknown && op.Code != codes.Unavailable.String() &&
+			op.Code != codes.DeadlineExceeded.String() {
+			problems = append(
+				problems,
+				fmt.Sprintf("client %d, call at %d: get: %s: %s: no client tries again", op.Client, op.Call, op.Code, op.Error),
+			)
 		}
 	}
 	return problems
@@ -115,9 +119,22 @@ func (v Verdict) Summary(r *Record) string {
 	} else if len(v.Problems) > 0 {
 		porcupine = "see the problems"
 	}
-	line := fmt.Sprintf("%s, seed %d, %d members on %s: %d operations worked, %d unknown, %d refused; %d revisions; %d watches with %d answers; %d lines of journal; porcupine: %s; %d problems",
-		r.Name, r.Seed, len(r.Members), r.Network, outcome(OK), outcome(Unknown), outcome(Refused),
-		r.FinalRev, len(r.Watches), answers, len(r.Journal), porcupine, len(v.Problems))
+	line := fmt.Sprintf(
+		"%s, seed %d, %d members on %s: %d operations worked, %d unknown, %d refused; %d revisions; %d watches with %d answers; %d lines of journal; porcupine: %s; %d problems",
+		r.Name,
+		r.Seed,
+		len(r.Members),
+		r.Network,
+		outcome(OK),
+		outcome(Unknown),
+		outcome(Refused),
+		r.FinalRev,
+		len(r.Watches),
+		answers,
+		len(r.Journal),
+		porcupine,
+		len(v.Problems),
+	)
 	if len(v.Known) > 0 {
 		line += fmt.Sprintf("; %d known of etcd:\n%s", len(v.Known), strings.Join(v.Known, "\n"))
 	}

@@ -119,7 +119,11 @@ func newSightings(r *Record) sightings {
 
 // of returns the time at which the first client knew this revision or a newer one.
 func (k sightings) of(revision int64) (int64, bool) {
-	i, _ := slices.BinarySearchFunc(k.seen, revision, func(s sighting, rev int64) int { return cmp.Compare(s.revision, rev) })
+	i, _ := slices.BinarySearchFunc(
+		k.seen,
+		revision,
+		func(s sighting, rev int64) int { return cmp.Compare(s.revision, rev) },
+	)
 	if i == len(k.seen) {
 		return 0, false
 	}

@@ -31,7 +31,10 @@ type ledger struct {
 }
 
 func (l *ledger) problem(op *Operation, format string, args ...any) {
-	l.problems = append(l.problems, fmt.Sprintf("client %d, call at %d: %s: ", op.Client, op.Call, op.Kind)+fmt.Sprintf(format, args...))
+	l.problems = append(
+		l.problems,
+		fmt.Sprintf("client %d, call at %d: %s: ", op.Client, op.Call, op.Kind)+fmt.Sprintf(format, args...),
+	)
 }
 
 func (l *ledger) Operation(op *Operation) {
@@ -86,7 +89,15 @@ func (l *ledger) effects(op *Operation, rev, before int64, steps []Step, results
 	for i, s := range steps {
 		old := l.at(s.Key, before)
 		if results != nil && !equalPair(results[i].KV, old) {
-			l.problem(op, "step %d on %s answered %s, at revision %d it was %s", i, s.Key, show(results[i].KV), before, show(old))
+			l.problem(
+				op,
+				"step %d on %s answered %s, at revision %d it was %s",
+				i,
+				s.Key,
+				show(results[i].KV),
+				before,
+				show(old),
+			)
 		}
 		switch s.Kind {
 		case Put:

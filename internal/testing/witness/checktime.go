@@ -40,7 +40,13 @@ func (l *ledger) realTime(ops []Operation) {
 		switch at := (life{op.Member, op.Life}); {
 		case op.Serializable:
 			if op.Life != 0 && op.Revision < newestOf[at] {
-				l.problem(op, "serializable read at revision %d, but member %d had answered with %d before", op.Revision, op.Member, newestOf[at])
+				l.problem(
+					op,
+					"serializable read at revision %d, but member %d had answered with %d before",
+					op.Revision,
+					op.Member,
+					newestOf[at],
+				)
 			}
 		case op.Revision < newest:
 			l.problem(op, "stale: revision %d, but %d had been answered before the call", op.Revision, newest)

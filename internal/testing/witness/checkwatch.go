@@ -31,7 +31,10 @@ func (r *Record) compactedBy(at int64) (revision int64) {
 func checkSession(re *replay, r *Record, s *WatchSession) (problems []string) {
 	final := r.Final
 	bad := func(format string, args ...any) {
-		problems = append(problems, fmt.Sprintf("watch of member %d from revision %d: ", s.Member, s.Start)+fmt.Sprintf(format, args...))
+		problems = append(
+			problems,
+			fmt.Sprintf("watch of member %d from revision %d: ", s.Member, s.Start)+fmt.Sprintf(format, args...),
+		)
 	}
 	next := sort.Search(len(final), func(i int) bool { return final[i].Pair.Mod >= s.Start })
 	progress := int64(0) // newest progress notification

@@ -51,7 +51,17 @@ func goodRecord() *Record {
 			at(1, Operation{Kind: Put, Then: []Step{put("register/1", "a", 0)}, Revision: 2, Results: []Result{{}}}),
 			at(2, Operation{Kind: Put, Then: []Step{put("register/1", "b", 0)}, Revision: 3, Results: []Result{{KV: &a}}}),
 			at(2.5, Operation{Kind: Get, Client: 1, Then: get, Revision: 3, Results: []Result{{KV: &b}}}),
-			at(3, Operation{Kind: Txn, Client: 1, Then: []Step{put("register/2", "c", 0), put("register/3", "d", 0)}, Succeeded: true, Revision: 4, Results: []Result{{}, {}}}),
+			at(
+				3,
+				Operation{
+					Kind:      Txn,
+					Client:    1,
+					Then:      []Step{put("register/2", "c", 0), put("register/3", "d", 0)},
+					Succeeded: true,
+					Revision:  4,
+					Results:   []Result{{}, {}},
+				},
+			),
 			at(3.5, Operation{Kind: Grant, Client: 1, Lease: 7, TTL: 2}),
 			at(4, Operation{Kind: Put, Client: 1, Then: []Step{put("l/1", "e", 7)}, Revision: 5, Results: []Result{{}}}),
 			at(5, Operation{Kind: Get, Serializable: true, Then: get, Revision: 5, Results: []Result{{KV: &b}}}),
@@ -93,8 +103,11 @@ var violations = []struct {
 		[]string{"stale: revision 2, but 3 had been answered", "not linearizable"}},
 	{"stale read with a fresh header", func(r *Record) { r.Operations[2].Results[0].KV = &r.Final[0].Pair },
 		[]string{"at revision 3 it was", "not linearizable"}},
-	{"stale serializable read without a restart", func(r *Record) { r.Operations[6].Revision, r.Operations[6].Results[0].KV = 2, &r.Final[0].Pair },
-		[]string{"member 0 had answered with 5 before"}},
+	{
+		"stale serializable read without a restart",
+		func(r *Record) { r.Operations[6].Revision, r.Operations[6].Results[0].KV = 2, &r.Final[0].Pair },
+		[]string{"member 0 had answered with 5 before"},
+	},
 	{"serializable read of a value that was never written", func(r *Record) {
 		r.Operations[6].Results[0].KV = &Pair{Value: "x", Create: 2, Mod: 4, Version: 3}
 	}, []string{"answered {Value:x"}},
@@ -211,7 +224,11 @@ func TestUnknownOutcomes(t *testing.T) {
 	r := goodRecord()
 	late := &r.Operations[1] // the request was sent after its revision had been read
 	late.Outcome, late.Results, late.Call, late.Return = Unknown, nil, sec(2.7), sec(2.8)
-	if p := strings.Join(verdictOn(r), "\n"); !strings.Contains(p, "before the call") || !strings.Contains(p, "not linearizable") {
+	if p := strings.Join(
+		verdictOn(r),
+		"\n",
+	); !strings.Contains(p, "before the call") ||
+		!strings.Contains(p, "not linearizable") {
 		t.Errorf("a write known before its call: %s", p)
 	}
 }

@@ -158,7 +158,15 @@ func TestMemRenameBetweenDirectories(t *testing.T) {
 // after a crash.
 func TestMemMount(t *testing.T) {
 	m := NewMem()
-	must(t, errors.Join(m.MkdirAll("d/disk/old"), m.MkdirAll("d/other"), vfs.WriteFile(m, "d/disk/x", nil), vfs.WriteFile(m, "d/y", nil)))
+	must(
+		t,
+		errors.Join(
+			m.MkdirAll("d/disk/old"),
+			m.MkdirAll("d/other"),
+			vfs.WriteFile(m, "d/disk/x", nil),
+			vfs.WriteFile(m, "d/y", nil),
+		),
+	)
 	must(t, m.Mount("d/disk"))
 	must(t, m.MkdirAll("d/disk/new"))
 	for _, m := range []*Mem{m, m.CrashClone(CrashKeep, 0)} {
@@ -175,7 +183,10 @@ func TestMemMount(t *testing.T) {
 			}
 		}
 	}
-	must(t, errors.Join(m.MkdirAll("d/disk/a"), m.MkdirAll("d/disk/b"), m.Rename("d/disk/a", "d/disk/b/a"), m.Rename("d", "e")))
+	must(
+		t,
+		errors.Join(m.MkdirAll("d/disk/a"), m.MkdirAll("d/disk/b"), m.Rename("d/disk/a", "d/disk/b/a"), m.Rename("d", "e")),
+	)
 }
 
 // TestMemRandomCrashTearsBySector: an unsynced overwrite leaves any combination of old and new
@@ -213,7 +224,13 @@ func TestMemRandomCrashOfAGrowingFile(t *testing.T) {
 		if len(got) < 4 || len(got) > 3004 || string(got[:4]) != "head" {
 			t.Fatalf("seed %d: %d bytes, beginning %q", seed, len(got), got[:min(4, len(got))])
 		}
-		if tail := bytes.Trim(bytes.Trim(got[4:], "n"), "\x00"); bytes.ContainsFunc(tail, func(r rune) bool { return r != 'n' && r != 0 }) {
+		if tail := bytes.Trim(
+			bytes.Trim(got[4:], "n"),
+			"\x00",
+		); bytes.ContainsFunc(
+			tail,
+			func(r rune) bool { return r != 'n' && r != 0 },
+		) {
 			t.Fatalf("seed %d: bytes that were never written: %q", seed, tail)
 		}
 		sizes[len(got)] = true

@@ -114,7 +114,12 @@ func (c cluster) Invoke(ctx context.Context, method string, request, response an
 	return conn.Invoke(ctx, method, request, response, options...)
 }
 
-func (c cluster) NewStream(ctx context.Context, d *grpc.StreamDesc, method string, options ...grpc.CallOption) (grpc.ClientStream, error) {
+func (c cluster) NewStream(
+	ctx context.Context,
+	d *grpc.StreamDesc,
+	method string,
+	options ...grpc.CallOption,
+) (grpc.ClientStream, error) {
 	conn, err := c.calls.connOf(c.user)
 	if err != nil {
 		return nil, err
@@ -124,9 +129,14 @@ func (c cluster) NewStream(ctx context.Context, d *grpc.StreamDesc, method strin
 
 // Members does not call MemberList, which a learner refuses. Every user may list the members.
 func (c cluster) Members(context.Context) (*pb.MemberListResponse, error) {
-	list := &pb.MemberListResponse{Header: &pb.ResponseHeader{ClusterId: uint64(c.calls.ClusterID), MemberId: uint64(c.calls.MemberID)}}
+	list := &pb.MemberListResponse{
+		Header: &pb.ResponseHeader{ClusterId: uint64(c.calls.ClusterID), MemberId: uint64(c.calls.MemberID)},
+	}
 	for _, m := range c.calls.Members() {
-		list.Members = append(list.Members, &pb.Member{ID: uint64(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner})
+		list.Members = append(
+			list.Members,
+			&pb.Member{ID: uint64(m.ID), Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, IsLearner: m.IsLearner},
+		)
 	}
 	return list, nil
 }

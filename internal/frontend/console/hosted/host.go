@@ -39,7 +39,11 @@ func (h *Host) isOpen() bool {
 func (h *Host) Check() error {
 	for _, u := range h.Config.Listen.Console {
 		if h.isOpen() && !config.IsLoopback(u) {
-			return fmt.Errorf("--listen-console-urls: %s can be reached from outside and nobody would have to log in; enable auth, or use http://127.0.0.1:%s", u.Hostname(), u.Port())
+			return fmt.Errorf(
+				"--listen-console-urls: %s can be reached from outside and nobody would have to log in; enable auth, or use http://127.0.0.1:%s",
+				u.Hostname(),
+				u.Port(),
+			)
 		}
 	}
 	return nil
@@ -47,7 +51,8 @@ func (h *Host) Check() error {
 
 // Anonymous implements console.Host.
 func (h *Host) Anonymous(r *http.Request) *console.Login {
-	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); !ok || !local.IP.IsLoopback() || !h.isOpen() {
+	if local, ok := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr); !ok || !local.IP.IsLoopback() ||
+		!h.isOpen() {
 		return nil
 	}
 	return h.login("")
@@ -62,7 +67,12 @@ func (h *Host) TakesPasswords() bool {
 func (h *Host) SignIn(ctx context.Context, user, password string) (*console.Login, error) {
 	for range 2 { // this member may learn of a new password during the first attempt
 		l := h.login(user)
-		if _, err := pb.NewAuthClient(cluster{calls: h.Calls}).Authenticate(ctx, &pb.AuthenticateRequest{Name: user, Password: password}); err != nil {
+		if _, err := pb.NewAuthClient(
+			cluster{calls: h.Calls},
+		).Authenticate(
+			ctx,
+			&pb.AuthenticateRequest{Name: user, Password: password},
+		); err != nil {
 			return nil, err
 		}
 		if l.Valid() {
@@ -101,6 +111,9 @@ func (h *Host) login(user string) *console.Login {
 
 // HasName implements console.Host.
 func (h *Host) HasName(name string) bool {
-	advertised := slices.ContainsFunc(h.Config.Advertise.Client, func(u url.URL) bool { return strings.EqualFold(u.Hostname(), name) })
+	advertised := slices.ContainsFunc(
+		h.Config.Advertise.Client,
+		func(u url.URL) bool { return strings.EqualFold(u.Hostname(), name) },
+	)
 	return advertised || h.TLS != nil && h.TLS.IsFor(name)
 }

@@ -56,7 +56,8 @@ func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from membersh
 	var q relayRequest
 	var request, response emptypb.Empty // they keep all fields as unknown ones
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
-	if err != nil || json.Unmarshal(body, &q) != nil || !console.IsMemberMethod(q.Method) || proto.Unmarshal(q.Message, &request) != nil {
+	if err != nil || json.Unmarshal(body, &q) != nil || !console.IsMemberMethod(q.Method) ||
+		proto.Unmarshal(q.Message, &request) != nil {
 		http.Error(w, "not a call of the console", http.StatusBadRequest)
 		return
 	}

@@ -127,8 +127,18 @@ func (m *Manager) makeBase(ctx context.Context) (man backup.Manifest, err error)
 		return man, err
 	}
 	took := m.Clock.Now().Sub(start)
-	m.Logger.Info("backed up the whole state", zap.String("base", man.Base), zap.Int64("revision", man.Revision),
-		zap.Int64("bytes", man.StoredBytes), zap.Int("equal-members", members.Equal), zap.Int("members", members.Members), zap.Duration("took", took))
+	m.Logger.Info(
+		"backed up the whole state",
+		zap.String("base", man.Base),
+		zap.Int64("revision", man.Revision),
+		zap.Int64(
+			"bytes",
+			man.StoredBytes,
+		),
+		zap.Int("equal-members", members.Equal),
+		zap.Int("members", members.Members),
+		zap.Duration("took", took),
+	)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.mu.base.Name == "" || m.mu.broken || m.LogInterval == 0 {
@@ -152,7 +162,11 @@ func (m *Manager) cleanUp(ctx context.Context) {
 	m.mu.removal = err
 	m.mu.Unlock()
 	if err != nil && before == nil && ctx.Err() == nil {
-		m.Logger.Warn("cannot remove old backups; trying again each hour", zap.String("repository", m.Store.String()), zap.Error(err))
+		m.Logger.Warn(
+			"cannot remove old backups; trying again each hour",
+			zap.String("repository", m.Store.String()),
+			zap.Error(err),
+		)
 	}
 }
 
@@ -184,7 +198,12 @@ func (m *Manager) tryCleanUp(ctx context.Context) error {
 	}
 	n, err := repository.Delete(ctx, old.Names)
 	if n > 0 {
-		m.Logger.Info("removed old backups", zap.Int("objects", n), zap.Int("bases", old.Bases), zap.Int("log-files", old.Logs))
+		m.Logger.Info(
+			"removed old backups",
+			zap.Int("objects", n),
+			zap.Int("bases", old.Bases),
+			zap.Int("log-files", old.Logs),
+		)
 	}
 	return cmp.Or(m.counted("delete", err), failed)
 }

@@ -124,8 +124,12 @@ func (m *Manager) saveSince(ctx context.Context, p progress) error {
 		m.savedUpTo(p.saved, start)
 		return nil
 	case complete > p.saved+1:
-		m.Logger.Warn("changes were compacted before they could be saved: they are missing in the backups, and a new base follows",
-			zap.Int64("from-revision", p.saved+1), zap.Int64("to-revision", complete-1), zap.Time("since", p.savedAt))
+		m.Logger.Warn(
+			"changes were compacted before they could be saved: they are missing in the backups, and a new base follows",
+			zap.Int64("from-revision", p.saved+1),
+			zap.Int64("to-revision", complete-1),
+			zap.Time("since", p.savedAt),
+		)
 		m.breakLog()
 		return nil
 	}

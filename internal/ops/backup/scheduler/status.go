@@ -35,7 +35,10 @@ func (m *Manager) check(ctx context.Context) error {
 }
 
 // BackupStatus implements rpc.Operations. If the repository does not answer, it returns what is known.
-func (m *Manager) BackupStatus(ctx context.Context, _ *keelsonv1.BackupStatusRequest) (*keelsonv1.BackupStatusResponse, error) {
+func (m *Manager) BackupStatus(
+	ctx context.Context,
+	_ *keelsonv1.BackupStatusRequest,
+) (*keelsonv1.BackupStatusResponse, error) {
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}
@@ -118,7 +121,10 @@ func (m *Manager) BackupNow(ctx context.Context, r *keelsonv1.BackupNowRequest) 
 }
 
 // BackupCheck implements rpc.Operations.
-func (m *Manager) BackupCheck(ctx context.Context, _ *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error) {
+func (m *Manager) BackupCheck(
+	ctx context.Context,
+	_ *keelsonv1.BackupCheckRequest,
+) (*keelsonv1.BackupCheckResponse, error) {
 	if err := m.check(ctx); err != nil {
 		return nil, err
 	}

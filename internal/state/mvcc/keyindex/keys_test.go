@@ -47,7 +47,14 @@ func TestKeysSearch(t *testing.T) {
 				in = append(in, prefix+k)
 			}
 		}
-		all = append(all, "", "\x00", prefix[:len(prefix)/2], prefix+"\xff\xff\xff\xff\xff\xff", "\xff\xff\xff\xff\xff\xff\xff")
+		all = append(
+			all,
+			"",
+			"\x00",
+			prefix[:len(prefix)/2],
+			prefix+"\xff\xff\xff\xff\xff\xff",
+			"\xff\xff\xff\xff\xff\xff\xff",
+		)
 		set := keys{pack(split(in))}
 		if err := checkKeys(set, nil, nil); err != nil {
 			t.Fatalf("prefix of %d bytes: %v", len(prefix), err)

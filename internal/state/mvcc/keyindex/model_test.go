@@ -169,7 +169,16 @@ func compareNumbers(r Root, lo, hi []byte) error {
 				holds := func(order int) bool { return set>>(order+1)&1 == 1 }
 				want := !slices.ContainsFunc(live, func(e Entry) bool { return !holds(cmp.Compare(e.Number(n), v)) })
 				if all, found := r.AllCompare(lo, hi, n, v, holds); all != want || found != (len(live) > 0) && all {
-					return fmt.Errorf("AllCompare of number %d with %d, orders %03b: %v, %v, want %v of %d keys", n, v, set, all, found, want, len(live))
+					return fmt.Errorf(
+						"AllCompare of number %d with %d, orders %03b: %v, %v, want %v of %d keys",
+						n,
+						v,
+						set,
+						all,
+						found,
+						want,
+						len(live),
+					)
 				}
 			}
 		}
@@ -193,7 +202,8 @@ func compareFirst(r Root, lo, hi []byte, o Order, live []Entry) error {
 		}
 	}
 	e, _ := r.Get(got.Key)
-	if got.Found != (selected > 0) || got.More != (selected > 1) || got.Tied != (equal > 1) || got.Found && (equal == 0 || e != got.Entry) {
+	if got.Found != (selected > 0) || got.More != (selected > 1) || got.Tied != (equal > 1) ||
+		got.Found && (equal == 0 || e != got.Entry) {
 		return fmt.Errorf("First(%+v) is %+v: %d keys, %d with its number", o, got, selected, equal)
 	}
 	return nil

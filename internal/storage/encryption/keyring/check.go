@@ -43,7 +43,10 @@ func (r *Ring) Rewrite() error {
 	inUse := entriesOf(r.data())
 	stored, _ := r.readFile() // a damaged file has no entries
 	if e, ok := firstAbsent(stored, inUse); ok {
-		return fmt.Errorf("the keyring was replaced by one with another data key %d; move it away and run etcdctl scrub now", e.Number)
+		return fmt.Errorf(
+			"the keyring was replaced by one with another data key %d; move it away and run etcdctl scrub now",
+			e.Number,
+		)
 	}
 	return write(r.o.FS, r.o.Member, inUse)
 }

@@ -72,7 +72,11 @@ func read(fsys vfs.FS, memberDir string) (entries []Entry, copyIn string, err er
 		return nil, "", err
 	}
 	if entries, err = decode(text); err != nil {
-		return nil, "", fmt.Errorf("%s is damaged: %w; move the keyring away, then the copy in the newest checkpoint is used", name, err)
+		return nil, "", fmt.Errorf(
+			"%s is damaged: %w; move the keyring away, then the copy in the newest checkpoint is used",
+			name,
+			err,
+		)
 	}
 	return entries, "", nil
 }

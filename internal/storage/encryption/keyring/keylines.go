@@ -35,7 +35,12 @@ func NewKeyLine(c clock.Clock, random io.Reader) (string, error) {
 	if _, err := io.ReadFull(random, b[:]); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("%s-%x:%s", c.Now().UTC().Format("2006-01-02"), b[:2], base64.StdEncoding.EncodeToString(b[2:])), nil
+	return fmt.Sprintf(
+		"%s-%x:%s",
+		c.Now().UTC().Format("2006-01-02"),
+		b[:2],
+		base64.StdEncoding.EncodeToString(b[2:]),
+	), nil
 }
 
 // parseKeyLines parses key lines. Errors do not quote the text, because it has keys.
@@ -48,7 +53,11 @@ func parseKeyLines(text string) (keyLines, error) {
 		}
 		secret, err := base64.StdEncoding.DecodeString(encoded)
 		if err != nil || id == "" || len(id) >= maxIDBytes || len(secret) != encryption.DataKeyBytes {
-			return nil, fmt.Errorf("key %d is not ID:BASE64 with %d bytes; `etcdutl encryption keygen` prints a new one", i+1, encryption.DataKeyBytes)
+			return nil, fmt.Errorf(
+				"key %d is not ID:BASE64 with %d bytes; `etcdutl encryption keygen` prints a new one",
+				i+1,
+				encryption.DataKeyBytes,
+			)
 		}
 		if slices.ContainsFunc(keys, func(k outerKey) bool { return k.id == id }) {
 			return nil, fmt.Errorf("two keys have the ID %q", id)
@@ -93,7 +102,10 @@ func (k keyLines) unwrap(_ context.Context, e Entry) ([]byte, error) {
 	}
 	secret, err := k[i].aead.Open(nil, nil, e.Wrapped, associated(e))
 	if err != nil {
-		return nil, fmt.Errorf("it has another key with this ID, or data key %d in the keyring is damaged; in that case move the keyring away, then the copy in the newest checkpoint is used", e.Number)
+		return nil, fmt.Errorf(
+			"it has another key with this ID, or data key %d in the keyring is damaged; in that case move the keyring away, then the copy in the newest checkpoint is used",
+			e.Number,
+		)
 	}
 	return secret, nil
 }

@@ -45,12 +45,21 @@ func (p *plugin) call(ctx context.Context, f func(context.Context, kms.KeyManage
 	if dial == nil {
 		dial = new(net.Dialer).DialContext
 	}
-	conn, err := grpc.NewClient("passthrough:///kms", grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithAuthority("localhost"),
-		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx, "unix", p.socket) }))
+	conn, err := grpc.NewClient(
+		"passthrough:///kms",
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithAuthority("localhost"),
+		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx, "unix", p.socket) }),
+	)
 	if err != nil {
 		return err
 	}
-	err = within(ctx, p.clock, kmsTimeout, func(ctx context.Context) error { return f(ctx, kms.NewKeyManagementServiceClient(conn)) })
+	err = within(
+		ctx,
+		p.clock,
+		kmsTimeout,
+		func(ctx context.Context) error { return f(ctx, kms.NewKeyManagementServiceClient(conn)) },
+	)
 	if s, ok := status.FromError(err); ok && err != nil {
 		err = errors.New(s.Message())
 	}
@@ -98,11 +107,23 @@ func (p *plugin) wrap(ctx context.Context, e *Entry, secret []byte) error {
 	}
 	switch {
 	case got.KeyId != p.keyID:
-		return fmt.Errorf("the plugin encrypted under the key %.100q, but its status has %.100q: if the key was rotated just now, this ends by itself", got.KeyId, p.keyID)
+		return fmt.Errorf(
+			"the plugin encrypted under the key %.100q, but its status has %.100q: if the key was rotated just now, this ends by itself",
+			got.KeyId,
+			p.keyID,
+		)
 	case len(got.Ciphertext) == 0 || len(got.Ciphertext) >= maxWrappedBytes:
-		return fmt.Errorf("the plugin returned a ciphertext of %d bytes, 1 to %d are allowed", len(got.Ciphertext), maxWrappedBytes-1)
+		return fmt.Errorf(
+			"the plugin returned a ciphertext of %d bytes, 1 to %d are allowed",
+			len(got.Ciphertext),
+			maxWrappedBytes-1,
+		)
 	case annotations >= maxAnnotationBytes:
-		return fmt.Errorf("the plugin returned annotations of %d bytes, at most %d are allowed", annotations, maxAnnotationBytes-1)
+		return fmt.Errorf(
+			"the plugin returned annotations of %d bytes, at most %d are allowed",
+			annotations,
+			maxAnnotationBytes-1,
+		)
 	}
 	e.Key, e.Wrapped, e.Annotations = got.KeyId, got.Ciphertext, got.Annotations
 	return nil
@@ -111,7 +132,10 @@ func (p *plugin) wrap(ctx context.Context, e *Entry, secret []byte) error {
 func (p *plugin) unwrap(ctx context.Context, e Entry) ([]byte, error) {
 	var got *kms.DecryptResponse
 	err := p.call(ctx, func(ctx context.Context, c kms.KeyManagementServiceClient) (err error) {
-		got, err = c.Decrypt(ctx, &kms.DecryptRequest{Ciphertext: e.Wrapped, KeyId: e.Key, Annotations: e.Annotations, Uid: newUID()})
+		got, err = c.Decrypt(
+			ctx,
+			&kms.DecryptRequest{Ciphertext: e.Wrapped, KeyId: e.Key, Annotations: e.Annotations, Uid: newUID()},
+		)
 		return err
 	})
 	if err != nil {

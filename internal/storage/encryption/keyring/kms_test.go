@@ -107,7 +107,11 @@ func (f *fakeKMS) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encr
 	}
 	f.Lock()
 	defer f.Unlock()
-	a := &kms.EncryptResponse{Ciphertext: add(r.Plaintext, f.key), KeyId: keyID(f.key), Annotations: map[string][]byte{annotation: {f.key, 0xff}}}
+	a := &kms.EncryptResponse{
+		Ciphertext:  add(r.Plaintext, f.key),
+		KeyId:       keyID(f.key),
+		Annotations: map[string][]byte{annotation: {f.key, 0xff}},
+	}
 	if f.encrypt != nil {
 		f.encrypt(a)
 	}
@@ -150,7 +154,8 @@ func TestKMS(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		go r.Run(ctx)
 		one := s.encrypt(r.Keys())
-		if got := r.Status(); got.Key != keyID(1) || got.DataKeys != 1 || got.Err != nil || got.Source != "kms" || !got.Encrypting {
+		if got := r.Status(); got.Key != keyID(1) || got.DataKeys != 1 || got.Err != nil || got.Source != "kms" ||
+			!got.Encrypting {
 			t.Errorf("%+v", got)
 		}
 
@@ -228,7 +233,10 @@ func TestKMSLater(t *testing.T) {
 		}
 		s.kms.down = errors.New("no such file or directory")
 		begin := time.Now()
-		if got := s.failure(kmsSource); !strings.Contains(got, `encrypted under the key "kms-key-1" (kms)`) || !strings.Contains(got, "no such file") {
+		if got := s.failure(
+			kmsSource,
+		); !strings.Contains(got, `encrypted under the key "kms-key-1" (kms)`) ||
+			!strings.Contains(got, "no such file") {
 			t.Error(got)
 		}
 		if took := time.Since(begin); took < 5*time.Minute || took > 6*time.Minute {

@@ -70,7 +70,11 @@ func Open(ctx context.Context, o Options) (*Ring, error) {
 		if !errors.As(err, new(unavailable)) || left <= 0 {
 			return nil, err
 		}
-		o.Logger.Warn("waiting for the KMS, which has the key of the data directory", zap.Error(err), zap.Duration("give-up-after", left))
+		o.Logger.Warn(
+			"waiting for the KMS, which has the key of the data directory",
+			zap.Error(err),
+			zap.Duration("give-up-after", left),
+		)
 		if o.AskForTime != nil {
 			o.AskForTime()
 		}

@@ -82,7 +82,10 @@ func (r *Ring) refresh(ctx context.Context) {
 	case err == nil && before != nil:
 		r.o.Logger.Info("the keyring is up to date again")
 	case err != nil && ctx.Err() == nil && (before == nil || before.Error() != err.Error()):
-		r.o.Logger.Warn("cannot update the keyring; the member goes on with its data keys, but may not start again", zap.Error(err))
+		r.o.Logger.Warn(
+			"cannot update the keyring; the member goes on with its data keys, but may not start again",
+			zap.Error(err),
+		)
 	}
 }
 
@@ -116,7 +119,13 @@ func (r *Ring) update(ctx context.Context, rotate bool) error {
 		r.o.Logger.Info("made a new data key", zap.Uint32("number", now.Number), zap.String("encryption-key", now.Key))
 	}
 	if len(before) > 0 && before[len(before)-1].Key != now.Key {
-		r.o.Logger.Info(fmt.Sprintf("the key that protects this member is now %q; %q is no longer needed here", now.Key, before[len(before)-1].Key))
+		r.o.Logger.Info(
+			fmt.Sprintf(
+				"the key that protects this member is now %q; %q is no longer needed here",
+				now.Key,
+				before[len(before)-1].Key,
+			),
+		)
 	}
 	return nil
 }
@@ -131,7 +140,10 @@ func (r *Ring) next(ctx context.Context, data []dataKey, rotate bool) ([]dataKey
 	}
 	data = slices.Clone(data)
 	if rotate || r.rotationDue(data) {
-		k := dataKey{Entry: Entry{Number: 1, Created: r.o.Clock.Now().UTC().Truncate(time.Second), Rewrite: rotate}, stale: true}
+		k := dataKey{
+			Entry: Entry{Number: 1, Created: r.o.Clock.Now().UTC().Truncate(time.Second), Rewrite: rotate},
+			stale: true,
+		}
 		if n := len(data); n > 0 {
 			k.Number = data[n-1].Number + 1
 		}
@@ -283,7 +295,13 @@ func (r *Ring) Status() Status {
 	}
 	r.state.Lock()
 	defer r.state.Unlock()
-	s := Status{Encrypting: !r.o.Sources.Plain, DataKeys: len(r.state.data), Source: r.o.Sources.list[0].kind, Err: r.state.err, Failures: r.state.failures}
+	s := Status{
+		Encrypting: !r.o.Sources.Plain,
+		DataKeys:   len(r.state.data),
+		Source:     r.o.Sources.list[0].kind,
+		Err:        r.state.err,
+		Failures:   r.state.failures,
+	}
 	if s.DataKeys > 0 {
 		newest := r.state.data[s.DataKeys-1]
 		s.Key, s.Age = newest.Key, r.o.Clock.Now().Sub(newest.Created)

@@ -223,7 +223,11 @@ func TestLostKeyring(t *testing.T) {
 		}
 		r = s.start(fileSource)
 		s.canRead(r.Keys(), f)
-		if entries, err := keyring.Describe(s.disk, memberDir); len(entries) != 2 || err != nil || s.logged("the keyring is lost") != 2 {
+		if entries, err := keyring.Describe(
+			s.disk,
+			memberDir,
+		); len(entries) != 2 || err != nil ||
+			s.logged("the keyring is lost") != 2 {
 			t.Errorf("%d data keys, error %v", len(entries), err)
 		}
 		if _, err := s.disk.Stat(memberDir + "/keyring"); err != nil {
@@ -248,7 +252,11 @@ func TestWarnsOfKeysInside(t *testing.T) {
 
 // FuzzKeyring: no content of the keyring causes a panic.
 func FuzzKeyring(f *testing.F) {
-	f.Add([]byte(`{"number":1,"created":"2026-12-18T10:00:00Z","source":"kms","key":"a","wrapped":"AAAA","annotations":{"a.b":"AA=="}}` + "\n"))
+	f.Add(
+		[]byte(
+			`{"number":1,"created":"2026-12-18T10:00:00Z","source":"kms","key":"a","wrapped":"AAAA","annotations":{"a.b":"AA=="}}` + "\n",
+		),
+	)
 	f.Fuzz(func(t *testing.T, text []byte) {
 		disk := memfs.NewMem()
 		if err := vfs.WriteFile(disk, "keyring", text); err != nil {
@@ -336,7 +344,8 @@ func TestParseSources(t *testing.T) {
 		"2026-12-18:" + secret("a"): "source 1 is unknown",
 	} {
 		_, err := keyring.ParseSources(spec)
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret("a"))) {
+		if want == "" && err != nil ||
+			want != "" && (err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret("a"))) {
 			t.Errorf("%s: %v", spec, err)
 		}
 	}

@@ -51,21 +51,31 @@ func ParseSources(spec string) (s Sources, err error) {
 		switch {
 		case kind == plain && place == "":
 			if i > 0 {
-				return Sources{}, errors.New(`"plain" means that new files are plaintext, so it must come first; plaintext files can always be read`)
+				return Sources{}, errors.New(
+					`"plain" means that new files are plaintext, so it must come first; plaintext files can always be read`,
+				)
 			}
 			s.Plain = true
 			continue
 		case kind == fromKMS:
 			path, ok := strings.CutPrefix(place, "unix://")
 			if !ok || !strings.HasPrefix(path, "/") {
-				return Sources{}, errors.New(`"kms:" needs the URL of a unix socket with three slashes, such as kms:unix:///run/kms/vault.sock`)
+				return Sources{}, errors.New(
+					`"kms:" needs the URL of a unix socket with three slashes, such as kms:unix:///run/kms/vault.sock`,
+				)
 			}
 			place = path
 		case kind != fromFile && kind != fromEnv && kind != fromCommand:
-			return Sources{}, fmt.Errorf("source %d is unknown: each must begin with file:, env:, command: or kms:unix://, or be plain; "+
-				"a key itself does not belong here, because other users can see it", i+1)
+			return Sources{}, fmt.Errorf(
+				"source %d is unknown: each must begin with file:, env:, command: or kms:unix://, or be plain; "+
+					"a key itself does not belong here, because other users can see it",
+				i+1,
+			)
 		case place == "":
-			return Sources{}, fmt.Errorf("%q needs a name, such as file:/etc/keelson/keys, env:KEELSON_KEYS or command:/usr/local/bin/get-keys", kind+":")
+			return Sources{}, fmt.Errorf(
+				"%q needs a name, such as file:/etc/keelson/keys, env:KEELSON_KEYS or command:/usr/local/bin/get-keys",
+				kind+":",
+			)
 		}
 		s.list = append(s.list, source{kind, place})
 	}

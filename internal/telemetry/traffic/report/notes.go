@@ -52,7 +52,10 @@ func Notes(a *keelsonv1.TopResponse) (all []string) {
 		all = append(all, fmt.Sprintf("%d %% of the requests are for leases: use longer TTLs, or fewer leases", n))
 	}
 	if a.SingleKeyLeases > many {
-		all = append(all, humanize.Comma(a.SingleKeyLeases)+" leases have one key each: keys that end together can share a lease")
+		all = append(
+			all,
+			humanize.Comma(a.SingleKeyLeases)+" leases have one key each: keys that end together can share a lease",
+		)
 	}
 	return all
 }

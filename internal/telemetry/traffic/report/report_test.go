@@ -22,10 +22,16 @@ type (
 func TestSum(t *testing.T) {
 	member := func(seconds int64) *answer {
 		w := &work{Name: "a", Puts: 100 * seconds, Watchers: 7}
-		return &answer{Seconds: float64(seconds), SingleKeyLeases: 5, Total: w, Clients: []*work{w, {Name: fmt.Sprint(seconds)}}}
+		return &answer{
+			Seconds:         float64(seconds),
+			SingleKeyLeases: 5,
+			Total:           w,
+			Clients:         []*work{w, {Name: fmt.Sprint(seconds)}},
+		}
 	}
 	a := Sum([]*answer{member(30), member(60), {}})
-	if w := a.Clients[2]; a.Seconds != 60 || a.Total.Puts != 200*60 || w.Puts != 200*60 || w.Watchers != 14 || a.SingleKeyLeases != 5 {
+	if w := a.Clients[2]; a.Seconds != 60 || a.Total.Puts != 200*60 || w.Puts != 200*60 || w.Watchers != 14 ||
+		a.SingleKeyLeases != 5 {
 		t.Error(a)
 	}
 }
@@ -45,8 +51,16 @@ func TestSumHasAllFields(t *testing.T) {
 
 // TestNotes has each rule on both sides of its limit.
 func TestNotes(t *testing.T) {
-	busy := &answer{Seconds: 60, Total: &work{Requests: 1000, Puts: 1000, CpuUs: 100, WrittenBytes: 100}, Clients: make([]*work, 2)}
-	idle := &answer{Seconds: 60, Total: &work{Requests: 100, Puts: 100, Leases: 100, CpuUs: 100}, Clients: make([]*work, 2)}
+	busy := &answer{
+		Seconds: 60,
+		Total:   &work{Requests: 1000, Puts: 1000, CpuUs: 100, WrittenBytes: 100},
+		Clients: make([]*work, 2),
+	}
+	idle := &answer{
+		Seconds: 60,
+		Total:   &work{Requests: 100, Puts: 100, Leases: 100, CpuUs: 100},
+		Clients: make([]*work, 2),
+	}
 	leases := func(requests, single int64) string {
 		return join(Notes(&answer{Seconds: 60, Total: &work{Requests: 1000, Leases: requests}, SingleKeyLeases: single})...)
 	}
@@ -76,25 +90,80 @@ func TestNotes(t *testing.T) {
 func TestText(t *testing.T) {
 	const apiserver = "kube-apiserver-etcd-client@10.0.0.1"
 	long := "/registry/leases/" + strings.Repeat("long/", 50) + "n17"
-	members := []*answer{{
-		MemberName: "m1", Leader: true, Seconds: 60, SingleKeyLeases: 4000,
-		Total: &work{Requests: 110_000, Puts: 18_000, Txns: 24_000, Lists: 2, Leases: 67_998, CpuUs: 2e6, WrittenBytes: 72e6, Watchers: 4112},
-		Clients: []*work{
-			{Name: apiserver, Requests: 109_998, WrittenBytes: 72e6, ReadBytes: 126e6, CpuUs: 9e5, Slow: 3, Watchers: 112},
-			{Name: "backup@10.0.7.12", Requests: 2, ReadBytes: 177e6, CpuUs: 11e5, LargeLists: 2, LargeListKeys: 105_200},
-			{Name: "dns@10.0.7.13", Watchers: 4000, KeyWatchers: 4000},
+	members := []*answer{
+		{
+			MemberName:      "m1",
+			Leader:          true,
+			Seconds:         60,
+			SingleKeyLeases: 4000,
+			Total: &work{
+				Requests:     110_000,
+				Puts:         18_000,
+				Txns:         24_000,
+				Lists:        2,
+				Leases:       67_998,
+				CpuUs:        2e6,
+				WrittenBytes: 72e6,
+				Watchers:     4112,
+			},
+			Clients: []*work{
+				{Name: apiserver, Requests: 109_998, WrittenBytes: 72e6, ReadBytes: 126e6, CpuUs: 9e5, Slow: 3, Watchers: 112},
+				{Name: "backup@10.0.7.12", Requests: 2, ReadBytes: 177e6, CpuUs: 11e5, LargeLists: 2, LargeListKeys: 105_200},
+				{Name: "dns@10.0.7.13", Watchers: 4000, KeyWatchers: 4000},
+			},
+			Groups: []*work{
+				{Name: "configmaps", Requests: 2, ReadBytes: 177e6, CpuUs: 11e5, LargeLists: 2, LargeListKeys: 105_200},
+			},
+			Keys: []*work{{Name: long, Requests: 9600, Txns: 9600, WrittenBytes: 4e6, CpuUs: 16e4}},
 		},
-		Groups: []*work{{Name: "configmaps", Requests: 2, ReadBytes: 177e6, CpuUs: 11e5, LargeLists: 2, LargeListKeys: 105_200}},
-		Keys:   []*work{{Name: long, Requests: 9600, Txns: 9600, WrittenBytes: 4e6, CpuUs: 16e4}},
-	}}
+	}
 	calls := Calls([]*keelsonv1.SlowResponse{
-		{MemberName: "m1", Requests: []*keelsonv1.SlowCall{{TookUs: 640e3, SyncingUs: 610e3, RaftUs: 30e3, Client: apiserver, Request: "txn " + long, Keys: 1, RequestBytes: 374}}},
-		{MemberName: "m2", Requests: []*keelsonv1.SlowCall{{
-			UnixMs: 5116, TookUs: 1410e3, ReadingUs: 210e3, SendingUs: 1200e3, Client: "backup@10.0.7.12", Request: "list /registry/configmaps/ (no limit)", Keys: 52_600, ResponseBytes: 88e6,
-		}}},
+		{
+			MemberName: "m1",
+			Requests: []*keelsonv1.SlowCall{
+				{
+					TookUs:       640e3,
+					SyncingUs:    610e3,
+					RaftUs:       30e3,
+					Client:       apiserver,
+					Request:      "txn " + long,
+					Keys:         1,
+					RequestBytes: 374,
+				},
+			},
+		},
+		{MemberName: "m2", Requests: []*keelsonv1.SlowCall{
+			{
+				UnixMs:        5116,
+				TookUs:        1410e3,
+				ReadingUs:     210e3,
+				SendingUs:     1200e3,
+				Client:        "backup@10.0.7.12",
+				Request:       "list /registry/configmaps/ (no limit)",
+				Keys:          52_600,
+				ResponseBytes: 88e6,
+			},
+		}},
 	})
 	for _, width := range []int{80, 160} {
-		text := Top{members, Sum(members), false, 2}.Text(width) + "\n" + Top{members, Sum(members), true, 2}.Text(width) + "\n" + SlowText(calls, width)
+		text := Top{
+			members,
+			Sum(members),
+			false,
+			2,
+		}.Text(
+			width,
+		) + "\n" + Top{
+			members,
+			Sum(members),
+			true,
+			2,
+		}.Text(
+			width,
+		) + "\n" + SlowText(
+			calls,
+			width,
+		)
 		golden.File(t, fmt.Sprintf("testdata/%d.txt", width), text)
 		for line := range strings.SplitSeq(text, "\n") {
 			if utf8.RuneCountInString(line) > width {

@@ -22,7 +22,19 @@ func Sum(members []*keelsonv1.TopResponse) *keelsonv1.TopResponse {
 	for _, m := range members {
 		scale := max(sum.Seconds, 1) / max(m.Seconds, 1)
 		add(sum.Total, cmp.Or(m.Total, &keelsonv1.Work{}), scale)
-		sum.Clients, sum.Groups, sum.Keys = merge(sum.Clients, m.Clients, scale), merge(sum.Groups, m.Groups, scale), merge(sum.Keys, m.Keys, scale)
+		sum.Clients, sum.Groups, sum.Keys = merge(
+			sum.Clients,
+			m.Clients,
+			scale,
+		), merge(
+			sum.Groups,
+			m.Groups,
+			scale,
+		), merge(
+			sum.Keys,
+			m.Keys,
+			scale,
+		)
 	}
 	Sort(sum, (*keelsonv1.Work).GetCpuUs)
 	return sum

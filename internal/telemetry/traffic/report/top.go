@@ -73,7 +73,12 @@ func (t Top) headline(width int) string {
 		members = append(members, name)
 	}
 	all := t.Sum.Total
-	text := fmt.Sprintf("%s: %s requests/s in the last %.0f s", strings.Join(members, ", "), t.rate(all.Requests), t.Sum.Seconds)
+	text := fmt.Sprintf(
+		"%s: %s requests/s in the last %.0f s",
+		strings.Join(members, ", "),
+		t.rate(all.Requests),
+		t.Sum.Seconds,
+	)
 	if all.Watchers > 0 {
 		text += ", watchers " + count(all.Watchers)
 	}
@@ -106,8 +111,15 @@ func (t Top) table(name string, all []*keelsonv1.Work) (header []string, rows []
 	}
 	for _, w := range all[:min(len(all), t.Rows)] {
 		row := []string{
-			fmt.Sprintf("%d %%", Share(w.CpuUs, t.Sum.Total.CpuUs)), t.rate(w.Requests), t.byteRate(w.WrittenBytes), t.byteRate(w.ReadBytes),
-			count(w.Slow), count(w.Watchers),
+			fmt.Sprintf(
+				"%d %%",
+				Share(w.CpuUs, t.Sum.Total.CpuUs),
+			),
+			t.rate(w.Requests),
+			t.byteRate(w.WrittenBytes),
+			t.byteRate(w.ReadBytes),
+			count(w.Slow),
+			count(w.Watchers),
 		}
 		rows = append(rows, append(row[:len(header)], w.Name))
 	}

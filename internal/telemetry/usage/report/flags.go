@@ -54,7 +54,13 @@ func (f *Flags) Request(prefix string) (*keelsonv1.UsageRequest, error) {
 	}
 	f.prefix = safetext.Key([]byte(prefix))
 	r := &keelsonv1.UsageRequest{
-		Prefix: []byte(prefix), Depth: int32(f.depth), Delimiter: f.delimiter, ByNamespace: f.by != "", KubernetesPrefix: f.kubernetes,
+		Prefix: []byte(
+			prefix,
+		),
+		Depth:            int32(f.depth),
+		Delimiter:        f.delimiter,
+		ByNamespace:      f.by != "",
+		KubernetesPrefix: f.kubernetes,
 	}
 	if f.keys {
 		r.LargestKeys = int32(f.rows)

@@ -26,7 +26,17 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 		if g.LargestBytes > 0 {
 			largest = bytes(g.LargestBytes)
 		}
-		rows = append(rows, []string{name, humanize.Comma(g.Keys), bytes(g.LiveBytes), bytes(g.HistoryBytes), humanize.Comma(g.Versions), largest})
+		rows = append(
+			rows,
+			[]string{
+				name,
+				humanize.Comma(g.Keys),
+				bytes(g.LiveBytes),
+				bytes(g.HistoryBytes),
+				humanize.Comma(g.Versions),
+				largest,
+			},
+		)
 	}
 	more, rest := 0, &keelsonv1.UsageGroup{}
 	for i, g := range a.Groups {
