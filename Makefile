@@ -101,13 +101,13 @@ SIM := $(GO) test -tags replay -overlay bin/replay/overlay.json -count=1 -v ./te
 sim-overlay:
 	$(GO) run ./test/replay "$$($(GO) env GOROOT)" bin/replay
 
-sim: sim-overlay ## clusters with simulated disks, networks and clocks: new seeds for TIME, or an exact replay of SEED=n (docs/simulation.md)
+sim: sim-overlay ## clusters with simulated disks, networks and clocks: new seeds for TIME, or an exact replay of SEED=n (docs/develop/simulation.md)
 	$(SIM) -timeout 0 -run '^TestSim$$' $(if $(SEED),-sim.seed $(SEED),-sim.time $(TIME) -sim.first $$(date +%s)) $(ARGS)
 
 sim-replay: sim-overlay ## checks that a few fixed seeds replay exactly, also in another process
 	$(SIM) -timeout 20m -run '^TestReplay'
 
-mutants: ## plants bugs and sees whether the tests notice: ONLY=name, ALLOW=n missed ones (docs/mutants.md)
+mutants: ## plants bugs and sees whether the tests notice: ONLY=name, ALLOW=n missed ones (docs/develop/mutants.md)
 	$(GO) run ./test/mutants -only '$(ONLY)' -allow $(ALLOW) $(ARGS)
 
 cluster-test: etcdref ## clusters under every kind of trouble, of Keelson alone and together with etcd 3.7: some 3 minutes
@@ -117,10 +117,10 @@ migration-test: etcdref old-etcds ## random migrations from etcd 3.5, 3.6 and 3.
 	KEELSON_ETCD_BIN=$(CURDIR)/bin/etcdref KEELSON_ETCD35_BIN=$(CURDIR)/bin/etcd35 KEELSON_ETCD36_BIN=$(CURDIR)/bin/etcd36 \
 	  KEELSON_CLUSTER_MINUTES=$(SOAK) $(GO) test -count=1 -timeout 0 -run TestMigration ./test/cluster/
 
-transport-test: ## the gRPC engine beside grpc-go: h2spec, gRPC's interop client, attacks; prints the tables of docs/transport-conformance.md
+transport-test: ## the gRPC engine beside grpc-go: h2spec, gRPC's interop client, attacks; prints the tables of docs/develop/transport-conformance.md
 	cd test/transport && $(GO) test -count=1 -timeout 10m -v ./...
 
-crowd: etcdref ## what expensive requests do to an ordinary client, of Keelson and of etcd: some 20 minutes; ROW='gzip' for some (docs/transport-conformance.md)
+crowd: etcdref ## what expensive requests do to an ordinary client, of Keelson and of etcd: some 20 minutes; ROW='gzip' for some (docs/develop/transport-conformance.md)
 	cd test/transport && KEELSON_ETCD_BIN=$(CURDIR)/bin/etcdref $(GO) test -run '^$$' -bench 'Crowd/($(ROW))' -benchtime 1x -timeout 0 .
 
 cluster-long: build ## the same of Keelson alone, longer histories, for MINUTES minutes
@@ -158,7 +158,7 @@ bench: build ## one million keys: start-up time, memory, list and count cost, pu
 bench-big: build ## ten million keys and 20 GB of values: fill rate, memory, gets, lists, compaction, restart; needs 30 GB of disk
 	cd bench && $(GO) run ./big -bin ../bin/etcd $(ARGS)
 
-bench-peer: build ## Keelson and etcd side by side, every kind of load, with two clients; QUICK=1: the short form; ARGS='-only ^put -pprof DIR', docs/bench.md
+bench-peer: build ## Keelson and etcd side by side, every kind of load, with two clients; QUICK=1: the short form; ARGS='-only ^put -pprof DIR', docs/develop/bench.md
 	@mkdir -p bin
 	cd bench && $(GO) build -o ../bin/bench-peer ./peer && ../bin/bench-peer -keelson ../bin/etcd $(if $(QUICK),-quick) $(ARGS)
 
@@ -199,7 +199,7 @@ dist: build ## manual pages and shell completions into dist/
 
 # Same commit, same bytes: the time is the commit's, and no -buildvcs, whose words depend on the clone.
 release: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct)
-release: dist ## archives, Debian packages, container images and SHA256SUMS into dist/ (docs/install.md)
+release: dist ## archives, Debian packages, container images and SHA256SUMS into dist/ (docs/start/install.md)
 	rm -rf dist/programs dist/keelson* dist/SHA256SUMS
 	@for p in $(PLATFORMS); do echo "$$p"; \
 	  GOOS=$${p%/*} GOARCH=$${p#*/} $(BUILD) -buildvcs=false -o dist/programs/$${p%/*}-$${p#*/}/ ./cmd/... || exit 1; done

@@ -35,7 +35,7 @@ const (
 const DefaultName = config.DefaultName
 
 // Config has the settings of a member. The fields have the names of etcd's
-// embed.Config. docs/configuration.md explains them under the names in their tags.
+// embed.Config. docs/reference/configuration.md explains them under the names in their tags.
 // Use NewConfig or ConfigFromFile: a zero Config does not have the defaults.
 type Config struct {
 	Name   string `json:"name"`

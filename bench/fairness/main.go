@@ -1,4 +1,4 @@
-// Command fairness measures what a greedy client does to a modest one (docs/fairness.md). Client A
+// Command fairness measures what a greedy client does to a modest one (docs/operate/fairness.md). Client A
 // sends 500 puts and 1000 lease renewals a second from 127.0.0.2. Client B keeps many requests in
 // flight from 127.0.0.1, in a process of its own. Keelson with and without --fair-queueing, and etcd,
 // take turns. In the turn "apart" B has another member, so only the machine is shared. Figures are

@@ -273,7 +273,7 @@ func welcome(cfg config.Config, program string) string {
 	}
 	return fmt.Sprintf("Keelson serves clients on %s until you press Ctrl-C.\n"+
 		"Try in another terminal: %s put greeting hello\n"+
-		"Read on: docs/etcdctl.md\n", url.String(), ctl)
+		"Read on: docs/reference/etcdctl.md\n", url.String(), ctl)
 }
 
 // errRemoved is the error of a start. A member that was removed while it served stops without an

@@ -343,7 +343,7 @@ func TestWelcome(t *testing.T) {
 	exit := Main(t.Context(), p.sys, Start)
 	want := "Keelson serves clients on http://127.0.0.1:2379 until you press Ctrl-C.\n" +
 		"Try in another terminal: " + filepath.Join("bin", "etcdctl") + " put greeting hello\n" +
-		"Read on: docs/etcdctl.md\n"
+		"Read on: docs/reference/etcdctl.md\n"
 	if got := p.stderr.String(); exit.Signal != syscall.SIGTERM || got != want {
 		t.Errorf("%+v\n%s", exit, got)
 	}

@@ -4,7 +4,7 @@
 // checks, texts and exit codes are those of etcd. Parse is a function of its Input: it does not
 // read variables, print or exit. The caller prints, logs and exits according to the Outcome. One
 // table of settings (settings.go) is the source for parsing, the help text and
-// docs/configuration.md.
+// docs/reference/configuration.md.
 //
 // Not here: log files (obs), listeners (web), the first members (bootstrap), and the comparison
 // with the data directory (app). The package has no goroutines.

@@ -87,7 +87,7 @@ func TestFlagsAreEtcds(t *testing.T) {
 	}
 	for name := range ours {
 		if !theirs[name] {
-			t.Errorf("--%s is no flag of etcd: say so in docs/configuration.md and here", name)
+			t.Errorf("--%s is no flag of etcd: say so in docs/reference/configuration.md and here", name)
 		}
 	}
 }

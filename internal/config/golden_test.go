@@ -24,7 +24,7 @@ func TestHelpAndVersion(t *testing.T) {
 
 // TestConfigurationDoc: the page lists exactly the table.
 func TestConfigurationDoc(t *testing.T) {
-	golden.File(t, filepath.Join("..", "..", "docs", "configuration.md"), configurationDoc())
+	golden.File(t, filepath.Join("..", "..", "docs", "reference", "configuration.md"), configurationDoc())
 }
 
 func configurationDoc() string {

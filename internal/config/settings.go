@@ -13,7 +13,7 @@ const (
 	unused
 )
 
-// setting is one row of the table for parsing, the help text and docs/configuration.md.
+// setting is one row of the table for parsing, the help text and docs/reference/configuration.md.
 type setting struct {
 	// name is the flag, and with it the variable; "" for a file-only key.
 	name string

@@ -9,7 +9,7 @@
 // the watch hub gets the events, and the waiters get their encoded responses.
 //
 // Only one goroutine at a time calls Apply: the apply goroutine, or the log goroutine if the batch
-// is quick (replica.go). So Apply must not wait for the raft log. docs/locks.md has the order of
+// is quick (replica.go). So Apply must not wait for the raft log. docs/internals/locks.md has the order of
 // the locks, and what else must not be waited for.
 //
 // # A read

@@ -7,7 +7,7 @@
 # --*-file flags as in static-pod.yaml.
 #
 # More replicas alone do not make the cluster larger. For another member run
-# "etcdctl member add" first, see docs/cluster.md. The new pod needs the new
+# "etcdctl member add" first, see docs/operate/cluster.md. The new pod needs the new
 # --initial-cluster and --initial-cluster-state=existing.
 apiVersion: v1
 kind: Service

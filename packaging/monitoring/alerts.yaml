@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/monitoring.md describes how to use them. The job that
+# Alert rules for Prometheus. docs/operate/monitoring.md describes how to use them. The job that
 # scrapes the members must have the name "etcd".
 groups:
   - name: etcd
@@ -62,7 +62,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the alarm {{ $labels.alarm_type }} is raised"
-          action: docs/maintenance.md describes what to do.
+          action: docs/operate/maintenance.md describes what to do.
       - alert: EtcdDiskFull
         expr: keelson_server_disk_full{job="etcd"} > 0
         labels: {severity: critical}
@@ -97,14 +97,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize1024 }}B are still plaintext, as many as an hour ago"
-          action: Delete etcd's files if the member was adopted (docs/encryption.md). Otherwise the log has the reason.
+          action: Delete etcd's files if the member was adopted (docs/operate/encryption.md). Otherwise the log has the reason.
       - alert: EtcdVitalRequestsWait
         expr: histogram_quantile(0.99, rate(keelson_admission_wait_seconds_bucket{job="etcd", lane="vital"}[2m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: leader elections or lease revocations wait for more than 100 ms"
-          action: "`etcdctl top --waiting` names the clients. See docs/fairness.md."
+          action: "`etcdctl top --waiting` names the clients. See docs/operate/fairness.md."
       - alert: EtcdRequestsRefused
         expr: rate(keelson_admission_refused_total{job="etcd"}[2m]) > 0
         for: 5m
@@ -124,13 +124,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: damage in files of the kind {{ $labels.kind }}"
-          action: See `etcdctl scrub status`, and docs/maintenance.md. A disk that damages files once does it again.
+          action: See `etcdctl scrub status`, and docs/operate/maintenance.md. A disk that damages files once does it again.
       - alert: EtcdMembersDiffer
         expr: keelson_digest_mismatch{job="etcd"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has other data than {{ $value }} other members"
-          action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/maintenance.md.
+          action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/operate/maintenance.md.
       - alert: EtcdRepairFailed
         expr: increase(keelson_repairs_total{job="etcd", result="failure"}[1d]) > 0
         labels: {severity: critical}

@@ -18,7 +18,7 @@ tests:
           - exp_labels: {severity: warning, job: etcd, instance: m1, lane: vital}
             exp_annotations:
               summary: "m1: leader elections or lease revocations wait for more than 100 ms"
-              action: "`etcdctl top --waiting` names the clients. See docs/fairness.md."
+              action: "`etcdctl top --waiting` names the clients. See docs/operate/fairness.md."
       - {eval_time: 33m, alertname: EtcdRequestsRefused}
       - eval_time: 40m
         alertname: EtcdRequestsRefused
@@ -149,7 +149,7 @@ tests:
           - exp_labels: {severity: warning, job: etcd, instance: m1}
             exp_annotations:
               summary: "m1: 3MiB are still plaintext, as many as an hour ago"
-              action: Delete etcd's files if the member was adopted (docs/encryption.md). Otherwise the log has the reason.
+              action: Delete etcd's files if the member was adopted (docs/operate/encryption.md). Otherwise the log has the reason.
   - interval: 1m
     input_series: # m1 has a bad disk
       - {series: 'keelson_scrub_damage_total{job="etcd", instance="m1", kind="values"}', values: '0x30 1x30'}
@@ -166,7 +166,7 @@ tests:
           - exp_labels: {severity: warning, job: etcd, instance: m1, kind: values}
             exp_annotations:
               summary: "m1: damage in files of the kind values"
-              action: See `etcdctl scrub status`, and docs/maintenance.md. A disk that damages files once does it again.
+              action: See `etcdctl scrub status`, and docs/operate/maintenance.md. A disk that damages files once does it again.
       - eval_time: 40m
         alertname: EtcdRepairFailed
         exp_alerts:
@@ -180,4 +180,4 @@ tests:
           - exp_labels: {severity: critical, job: etcd, instance: m1}
             exp_annotations:
               summary: "m1 has other data than 2 other members"
-              action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/maintenance.md.
+              action: Unless a member has withdrawn, clients may read wrong data. See "Members that differ" in docs/operate/maintenance.md.

@@ -1,4 +1,4 @@
-# Alert rules for clusters with --backup-url. docs/monitoring.md describes how to use them. Only the
+# Alert rules for clusters with --backup-url. docs/operate/monitoring.md describes how to use them. Only the
 # member that makes the backups has these metrics.
 groups:
   - name: etcd backups

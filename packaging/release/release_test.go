@@ -110,7 +110,7 @@ func inArchive(t *testing.T, name string) {
 		names = append(names, f.Name)
 	}
 	for _, want := range []string{"bin/etcd.exe", "bin/etcdctl.exe", "bin/etcdutl.exe", "man/etcd.1", "completions/etcdctl.bash",
-		"LICENSE", licenses, "README.md", "docs/install.md", "packaging/systemd/etcd.env"} {
+		"LICENSE", licenses, "README.md", "docs/start/install.md", "packaging/systemd/etcd.env"} {
 		if !slices.Contains(names, "keelson-0.0.1-windows-amd64/"+want) {
 			t.Errorf("%s lacks %s: %q", filepath.Base(name), want, names)
 		}

@@ -133,7 +133,7 @@ func (c *cluster) say(answer proto.Message, err error) string {
 		m.DbSize, m.DbSizeInUse = min(m.DbSize, 1), min(m.DbSizeInUse, 1)
 		slices.Sort(m.Errors)
 	case *pb.SnapshotResponse:
-		m.RemainingBytes, m.Blob = 0, nil // row S4 of docs/compat.md
+		m.RemainingBytes, m.Blob = 0, nil // row S4 of docs/reference/compat.md
 	case *pb.LeaseTimeToLiveResponse:
 		m.TTL = min(m.TTL, 1) // same compares it
 		sortBytes(m.Keys)
@@ -190,7 +190,7 @@ func (p *pair) same(t *testing.T, q question) (answers [2]proto.Message) {
 }
 
 // settle waits before a change of the membership until the leader has applied the last one.
-// Otherwise etcd ignores the change without an error (row C6 of docs/compat.md).
+// Otherwise etcd ignores the change without an error (row C6 of docs/reference/compat.md).
 func (c *cluster) settle(q question) {
 	switch q.m.path {
 	case rpcMemberAdd.path, rpcMemberRemove.path, rpcMemberUpdate.path, rpcMemberPromote.path:

@@ -29,7 +29,7 @@ func (c *cluster) get(url string) string {
 }
 
 // samePage compares a page of both clusters. The lines of a failed check have no order, and Keelson
-// may have more of them (row O7 of docs/compat.md).
+// may have more of them (row O7 of docs/reference/compat.md).
 func (p *pair) samePage(t *testing.T, at, path string, url func(n *node) string) {
 	t.Helper()
 	var said [2]string
@@ -99,7 +99,7 @@ func (c *cluster) series(at string) []string {
 	var out []string
 	for _, found := range networkSeries.FindAllStringSubmatch(page, -1) {
 		switch found[1] {
-		case "etcd_network_peer_received_bytes_total": // row N1 of docs/compat.md
+		case "etcd_network_peer_received_bytes_total": // row N1 of docs/reference/compat.md
 		case "etcd_network_peer_sent_failures_total",
 			"etcd_network_peer_sent_bytes_total",
 			"etcd_network_disconnected_peers_total": // a matter of timing

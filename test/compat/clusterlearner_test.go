@@ -9,7 +9,7 @@ import (
 // askLearner sends every RPC of every service to a learner.
 func askLearner(t *testing.T, p *pair, at string) {
 	// A new etcd member reports storage version 3.5 until its leader updates it, at most 4 s later:
-	// row V1 of docs/compat.md.
+	// row V1 of docs/reference/compat.md.
 	p.must(t, func(c *cluster) error { return storageIs(c, at, "3.7.0") })
 	calls := everyCall(at)
 	p.allSame(t, calls)

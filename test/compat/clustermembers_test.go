@@ -136,7 +136,7 @@ func goodURLs(t *testing.T, p *pair) {
 			return nil
 		})
 		p.same(t, question{at: "m1", m: rpcMemberList, request: listLinear})
-		// An invalid URL would end all members of etcd: row C7 of docs/compat.md.
+		// An invalid URL would end all members of etcd: row C7 of docs/reference/compat.md.
 		p.same(
 			t,
 			question{at: "m1", m: rpcMemberUpdate, request: updateTo("strange", "http://y:1", "http://x:1", "http://y:1")},

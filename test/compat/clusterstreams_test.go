@@ -103,7 +103,7 @@ func openStreams(t *testing.T, p *pair, at string) *longStreams {
 		leaderObserve: p.open(t, question{at: at, m: rpcObserve, leader: true,
 			request: equally(&v3electionpb.LeaderRequest{Name: []byte("nobody")})}),
 	}
-	// grpc.health.v1.Health/Watch is row N2 of docs/compat.md.
+	// grpc.health.v1.Health/Watch is row N2 of docs/reference/compat.md.
 	for _, o := range []*openedStream{l.watch, l.leaderWatch, l.keep, l.leaderKeep} {
 		o.next(t, p, "first")
 	}

@@ -13,7 +13,7 @@
 // Other tests exchange files (raft log, .db snapshot) between the two, and replay the data of a
 // real Kubernetes control plane.
 //
-// docs/compat.md lists the intended differences.
+// docs/reference/compat.md lists the intended differences.
 //
 // # Why a module of its own
 //

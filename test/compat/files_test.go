@@ -272,7 +272,7 @@ func sameStores(t *testing.T, keelson, etcd *server, compacted int64) {
 		at.Revision = revision
 		check(rpcRange, at)
 		if revision > compacted {
-			// Skip the revision of the compaction: etcd does not have its hash (docs/compat.md, row
+			// Skip the revision of the compaction: etcd does not have its hash (docs/reference/compat.md, row
 			// H3).
 			check(rpcHashKV, &pb.HashKVRequest{Revision: revision})
 		}

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestKnownDifferences checks Keelson's behaviour in rows of docs/compat.md that TestDifferential
+// TestKnownDifferences checks Keelson's behaviour in rows of docs/reference/compat.md that TestDifferential
 // avoids.
 func TestKnownDifferences(t *testing.T) {
 	if keelsonKind() != "keelson" {
@@ -75,11 +75,11 @@ func TestPoison(t *testing.T) {
 		{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), IgnoreValue: true}}},
 	}}
 	if _, err := pb.NewKVClient(client.ActiveConnection()).Txn(ctx, poison); err == nil {
-		t.Fatal("etcd answers; row T1 of docs/compat.md is out of date")
+		t.Fatal("etcd answers; row T1 of docs/reference/compat.md is out of date")
 	}
 	<-member.done
 	opts.clientURL, opts.peerURL = member.clientURL, member.peerURL
 	if again, err := launch(t, "etcd", opts); err == nil && again.lastWords() == "" {
-		t.Error("etcd starts again; row T1 of docs/compat.md is out of date")
+		t.Error("etcd starts again; row T1 of docs/reference/compat.md is out of date")
 	}
 }

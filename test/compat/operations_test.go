@@ -145,7 +145,7 @@ func opRangeStream(r *run, g *gen) error {
 		request.MinModRevision, request.MaxModRevision, request.MinCreateRevision, request.MaxCreateRevision = 0, 0, 0, 0
 	}
 	if request.SortOrder == 0 && request.SortTarget != 0 {
-		request.SortTarget = 0 // docs/compat.md: stream with another target
+		request.SortTarget = 0 // docs/reference/compat.md: stream with another target
 	}
 	body, _ := proto.Marshal(request)
 	var out [2]answer
@@ -244,13 +244,13 @@ func opHashKV(r *run, g *gen) error {
 }
 
 // hash compares HashKV. After a compaction at 0, etcd answers revision 0 with the hash of an empty
-// key space (docs/compat.md, row H2), so hash requests the current revision instead.
+// key space (docs/reference/compat.md, row H2), so hash requests the current revision instead.
 func (r *run) hash(revision int64) error {
 	if revision == 0 && r.compactedZero {
 		revision = r.current
 	}
 	if 0 < revision && revision <= r.forgotten {
-		return nil // docs/compat.md, row H3: only Keelson keeps hashes of compactions after a restart
+		return nil // docs/reference/compat.md, row H3: only Keelson keeps hashes of compactions after a restart
 	}
 	_, err := r.must(rpcHashKV, &pb.HashKVRequest{Revision: revision})
 	return err

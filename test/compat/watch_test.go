@@ -142,7 +142,7 @@ func opWatchCreate(r *run, g *gen) error {
 }
 
 // expectCompacted waits for the answer that the history is compacted, and cancels the watcher.
-// Otherwise etcd would keep the watcher and answer no progress request (docs/compat.md).
+// Otherwise etcd would keep the watcher and answer no progress request (docs/reference/compat.md).
 func (r *run) expectCompacted(p *watchPair, id int64) error {
 	if err := r.waitCanceled(p, id, p.canceledBefore(id)); err != nil {
 		return err

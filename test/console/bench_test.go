@@ -130,12 +130,12 @@ func BenchmarkReadmePictures(b *testing.B) {
 	}
 	page := openTab(b, ms[0].console)
 	page.shows("All well", "Database in use")
-	page.screenshot("../../docs/console-cluster.png", "light")
+	page.screenshot("../../docs/images/console-cluster.png", "light")
 	page.look("load")
 	pod := must(ms[0].Get(ctx, "/registry/pods/", clientv3.WithPrefix(), clientv3.WithLimit(1)))(b).Kvs[0]
 	page.visit("keys?key="+string(pod.Key), "kind: Pod")
 	page.until(`document.querySelector('.tree [aria-current]') && !document.querySelector('.loading')`)
-	page.screenshot("../../docs/console-keys.png", "dark")
+	page.screenshot("../../docs/images/console-keys.png", "dark")
 	page.visit("space", "configmaps", "127.0.0.1")
 	page.look("load-space")
 }

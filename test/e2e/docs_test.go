@@ -36,7 +36,7 @@ import (
 func TestDocs(t *testing.T) {
 	t.Parallel()
 	buildTools(t)
-	pages := append(must(filepath.Glob(repoRoot+"/docs/*.md"))(t), repoRoot+"/README.md")
+	pages := append(must(filepath.Glob(repoRoot+"/docs/*/*.md"))(t), repoRoot+"/README.md")
 	for _, name := range pages {
 		text := string(must(os.ReadFile(name))(t))
 		if strings.Contains(text, "\n```sh\n") {
@@ -51,7 +51,7 @@ func TestDocs(t *testing.T) {
 // TestLinks: every file that a page links to exists.
 func TestLinks(t *testing.T) {
 	t.Parallel()
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md", "bench/*.md"} {
 		for _, name := range must(filepath.Glob(filepath.Join(repoRoot, pattern)))(t) {
 			for _, link := range markdownLink.FindAllStringSubmatch(string(must(os.ReadFile(name))(t)), -1) {
 				if _, err := os.Stat(filepath.Join(filepath.Dir(name), link[1])); err != nil {
@@ -62,7 +62,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestErrorTexts: the errors in docs/troubleshooting.md are in the source of the programs, except
+// TestErrorTexts: the errors in docs/operate/troubleshooting.md are in the source of the programs, except
 // for errors of the system.
 func TestErrorTexts(t *testing.T) {
 	t.Parallel()
@@ -73,7 +73,7 @@ func TestErrorTexts(t *testing.T) {
 		}
 	}
 	fmt.Fprintln(&source, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL, syscall.EACCES)
-	page := string(must(os.ReadFile(filepath.Join(repoRoot, "docs", "troubleshooting.md")))(t))
+	page := string(must(os.ReadFile(filepath.Join(repoRoot, "docs", "operate", "troubleshooting.md")))(t))
 	rows := regexp.MustCompile("(?m)^\\| (`.*?`) \\|").FindAllStringSubmatch(page, -1)
 	if len(rows) < 20 {
 		t.Errorf("%d errors", len(rows))

@@ -17,7 +17,7 @@ const (
 	readsWithoutRound plant = "reads without a read-index round"
 	leasesByTheWall   plant = "leases that count by the wall clock"
 	watchesWithGaps   plant = "watches with gaps"
-	proposalsTwice    plant = "proposals that arrive twice" // docs/bugs.md, row 9
+	proposalsTwice    plant = "proposals that arrive twice" // docs/develop/bugs.md, row 9
 	everybodyIsRoot   plant = "clients that are taken for root"
 )
 

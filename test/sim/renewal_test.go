@@ -21,7 +21,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// A start repairs the member with the state of the leader: docs/flow-repair.md.
+// A start repairs the member with the state of the leader: docs/internals/flow-repair.md.
 
 var allRepairs = flag.Bool("sim.repairs", false, "play all cases of repairs, not a sample")
 

@@ -75,7 +75,7 @@ func TestCrowd(t *testing.T) {
 }
 
 // BenchmarkCrowd runs all loads, with etcd too if etcdVariable is set, and prints the table of
-// docs/transport-conformance.md.
+// docs/develop/transport-conformance.md.
 func BenchmarkCrowd(b *testing.B) {
 	engines := []string{keelson}
 	if os.Getenv(etcdVariable) != "" {

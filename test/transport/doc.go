@@ -16,7 +16,7 @@
 //   - TestCrowd and BenchmarkCrowd send expensive requests to a member, and measure an ordinary client meanwhile. The benchmark has many more kinds of requests, and
 //     can compare with etcd.
 //
-// docs/transport-conformance.md has the results.
+// docs/develop/transport-conformance.md has the results.
 //
 // # Why a module of its own
 //

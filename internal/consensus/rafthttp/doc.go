@@ -1,5 +1,5 @@
 // Package rafthttp exchanges raft messages and snapshots with other members. It uses etcd 3.7's peer
-// protocol, so members of Keelson and etcd can form one cluster. docs/flow-peer.md shows the
+// protocol, so members of Keelson and etcd can form one cluster. docs/internals/flow-peer.md shows the
 // connections, queues and frames.
 //
 // # Guarantees

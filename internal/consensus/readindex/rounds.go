@@ -32,7 +32,7 @@ type Rounds struct {
 	// The last round that confirmed the leadership of this member.
 	proof atomic.Pointer[proof]
 
-	mu      sync.Mutex // taken with the raft lock held: docs/locks.md
+	mu      sync.Mutex // taken with the raft lock held: docs/internals/locks.md
 	round   *Round     // active
 	waiting *Round     // the next one; reads join it
 	// lagging rounds have their index and wait until it is applied. They are sorted by index.

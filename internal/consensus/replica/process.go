@@ -23,7 +23,7 @@ import (
 //
 // Only the loop waits for the lock. The others use TryLock, and wake the loop if that fails. Calls
 // to Machine and Transport under the lock must not block, nor wait for a lock that is held during a
-// proposal: docs/locks.md has the order.
+// proposal: docs/internals/locks.md has the order.
 
 // processOrWake processes the inbox if the raft lock is free, else wakes the loop.
 func (r *Replica) processOrWake() {

@@ -8,7 +8,7 @@
 //
 // console.go checks where a request comes from, sessions.go who sent it. api.go has the table of all
 // paths. The pages are ES modules below web/, without a build step; each file of web/pages/ is one
-// page. docs/console.md describes the use and the rules of access.
+// page. docs/operate/console.md describes the use and the rules of access.
 //
 // Bounds: 256 sessions, 200 rows of a tree in one answer, 32 requests at work and 64 event streams.
 // Beyond that, or beyond half of it for one user, a request is refused and the page repeats it.

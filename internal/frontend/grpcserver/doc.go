@@ -80,5 +80,5 @@
 //	frames, context                    encodings of HTTP/2 and gRPC
 //	methods, pools, workers            shared by all connections
 //
-// The lock rule is in the comment of the type conn. docs/locks.md has the order of the locks.
+// The lock rule is in the comment of the type conn. docs/internals/locks.md has the order of the locks.
 package grpcserver

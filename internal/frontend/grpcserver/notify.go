@@ -20,7 +20,7 @@ type closedNotice struct {
 }
 
 // unlockAndNotify releases mu and then runs the notifications: ends of streams, and OnDrain. The
-// caller may hold locks of package rpc meanwhile, see docs/locks.md.
+// caller may hold locks of package rpc meanwhile, see docs/internals/locks.md.
 func (c *conn) unlockAndNotify() {
 	d := &c.mu.notify
 	free := d.freeCalls

@@ -107,7 +107,7 @@ type scratch struct {
 const keepScratchBytes = 64 << 10
 
 // lane collects responses until Flush. Several goroutines may add responses at the same time. One
-// of them may hold the raft lock: a goroutine that holds mu must not propose (docs/locks.md).
+// of them may hold the raft lock: a goroutine that holds mu must not propose (docs/internals/locks.md).
 type lane struct {
 	mu      sync.Mutex
 	replies grpcserver.Replies

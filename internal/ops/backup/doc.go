@@ -1,4 +1,4 @@
-// Package backup reads and writes backup repositories: docs/format/backup.md. Nothing here needs a
+// Package backup reads and writes backup repositories: docs/reference/format/backup.md. Nothing here needs a
 // running member.
 //
 // # Job

@@ -22,7 +22,7 @@ type LogFile struct {
 	Time time.Time
 }
 
-// Parts of a log file, see docs/format/backup.md.
+// Parts of a log file, see docs/reference/format/backup.md.
 const (
 	logMagic   = "KEELBKUP"
 	logVersion = 1

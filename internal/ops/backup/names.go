@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Names of objects. They are the index of the repository: see docs/format/backup.md.
+// Names of objects. They are the index of the repository: see docs/reference/format/backup.md.
 const (
 	markName     = "keelson-backup.json"
 	checkName    = "keelson-check"

@@ -117,7 +117,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 }
 
 // checkDivergence returns an error if the member stopped because its data differed, and still has that
-// data. Package repair writes the file: docs/flow-repair.md.
+// data. Package repair writes the file: docs/internals/flow-repair.md.
 func checkDivergence(src Source) error {
 	name := path.Join(src.Dirs.Member, "repair")
 	var job struct{ Kind, Received string }

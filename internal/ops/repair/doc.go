@@ -1,5 +1,5 @@
 // Package repair gives a member the state of its leader if its own is damaged or differs. A member
-// with a damaged raft log gets a new ID, too. docs/flow-repair.md has the steps, the conditions and
+// with a damaged raft log gets a new ID, too. docs/internals/flow-repair.md has the steps, the conditions and
 // the reasons why no acknowledged write is lost.
 //
 // A Manager is the side of the damaged member. Open is part of a start, before raft runs. Run

@@ -116,7 +116,7 @@ func (c *Controller) waitedLocked(t *Ticket, now time.Time) {
 // Reason is the kind of a Refusal.
 type Reason uint8
 
-// The reasons. docs/fairness.md explains them.
+// The reasons. docs/operate/fairness.md explains them.
 const (
 	QueueFull Reason = iota
 	Timeout

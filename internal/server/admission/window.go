@@ -2,7 +2,7 @@ package admission
 
 import "time"
 
-// Costs are estimates of the time on a processor, from docs/performance.md. Mostly their ratios
+// Costs are estimates of the time on a processor, from bench/NOTES.md. Mostly their ratios
 // matter, because the window follows the measured latency.
 const (
 	writeCost     = 12 * time.Microsecond // without applying

@@ -10,7 +10,7 @@
 //	          Ignore    raft did not: delete it
 //
 // Export streams the same state to a client that makes a backup, at the same pace.
-// docs/flow-catchup.md has the whole way, package transfer the formats.
+// docs/internals/flow-catchup.md has the whole way, package transfer the formats.
 //
 // # Bounds
 //

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// compaction is the physical part of compactions. docs/flow-compaction.md draws the whole path.
+// compaction is the physical part of compactions. docs/internals/flow-compaction.md draws the whole path.
 //
 // A compaction at C keeps everything above C. At or below C it keeps the newest version of each
 // key, if that is a put, or a tombstone made at exactly C.

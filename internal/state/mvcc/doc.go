@@ -41,5 +41,5 @@
 //
 // A record's payload in revlog is a marshalled mvccpb.KeyValue, the same bytes as in etcd; for
 // a delete it has only the key. The cached compaction hashes are a checkpoint section, see
-// hashcache.go. The index file is docs/format/index.md.
+// hashcache.go. The index file is docs/reference/format/index.md.
 package mvcc

@@ -12,7 +12,7 @@ import (
 )
 
 // An index file is the key index at one revision, in key order. With it a start loads leaves
-// instead of sorting the keys of all sidecars. See docs/format/index.md:
+// instead of sorting the keys of all sidecars. See docs/reference/format/index.md:
 //
 //	header | blocks, each with entries | table of the blocks | footer
 //

@@ -17,7 +17,7 @@ import (
 var benchMB = flag.Int(
 	"transfer.mb",
 	16,
-	"size of the state that the benchmarks move; docs/adr/0004 was measured with 1024",
+	"size of the state that the benchmarks move; docs/internals/adr/0004 was measured with 1024",
 )
 
 // benchNode returns a member on the real disk with this many megabytes of records of 1.3 KB,

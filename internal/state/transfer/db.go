@@ -221,7 +221,7 @@ type DBOptions struct {
 }
 
 // readWeight is how many bytes read for the layout cost as much processor time as one byte sent
-// (docs/adr/0004).
+// (docs/internals/adr/0004).
 const readWeight = 8
 
 // WriteDB sends a state as etcd's database file without a digest, like etcd's raft snapshots.

@@ -1,9 +1,9 @@
 // Package transfer sends the whole state of a member to another one. A member needs this if the
-// others have dropped the raft log entries that it is missing (docs/flow-catchup.md).
+// others have dropped the raft log entries that it is missing (docs/internals/flow-catchup.md).
 //
 // # Job
 //
-//	sender    State --> WriteRecords, to a member of this software (docs/format/transfer.md)
+//	sender    State --> WriteRecords, to a member of this software (docs/reference/format/transfer.md)
 //	                --> WriteDB, to etcd: its database file
 //	receiver  stream --> Receive --> Incoming: a durable revision log in its own
 //	          directory, and the checkpoint that names it, not written yet

@@ -9,7 +9,7 @@ import (
 	"io"
 )
 
-// The stream, in little-endian numbers (docs/format/transfer.md draws it):
+// The stream, in little-endian numbers (docs/reference/format/transfer.md draws it):
 //
 //	header  magic, version, flags, CRC of these
 //	frame   size u32, kind u8, payload, CRC

@@ -296,7 +296,7 @@ func (l *collector) rollBack() {
 }
 
 // finishPass queues what was found and sets the new state of each watcher. end is the first
-// revision not read. docs/flow-watch.md explains why no event is lost or repeated.
+// revision not read. docs/internals/flow-watch.md explains why no event is lost or repeated.
 func (h *Hub) finishPass(p *pass, end int64, err error) {
 	h.mu.Lock()
 	defer h.unlock()

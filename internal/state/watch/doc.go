@@ -1,5 +1,5 @@
 // Package watch delivers applied changes to watchers: in the order of revisions, without gaps or
-// duplicates, all changes of a revision together. docs/flow-watch.md explains how.
+// duplicates, all changes of a revision together. docs/internals/flow-watch.md explains how.
 //
 // # Use
 //

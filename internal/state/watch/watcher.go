@@ -1,6 +1,6 @@
 package watch
 
-// watcherState is explained in docs/flow-watch.md.
+// watcherState is explained in docs/internals/flow-watch.md.
 type watcherState uint8
 
 const (

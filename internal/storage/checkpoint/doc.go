@@ -9,6 +9,6 @@
 // keeping the segments and raft entries that the checkpoints need. Only one goroutine at a time
 // may write, reserve or purge in a directory. The package has no goroutine.
 //
-// On disk: "%016x.ckpt" (docs/format/checkpoint.md), one "next.ckpt.tmp" that is being written
+// On disk: "%016x.ckpt" (docs/reference/format/checkpoint.md), one "next.ckpt.tmp" that is being written
 // or reserves space, and "*.ckpt.broken", damaged files that Load has renamed.
 package checkpoint

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// The file, in little-endian numbers (docs/format/checkpoint.md draws it):
+// The file, in little-endian numbers (docs/reference/format/checkpoint.md draws it):
 //
 //	header   magic, version, flags, length, section count, CRC of these
 //	section  name length, data length, name, data, CRC of these

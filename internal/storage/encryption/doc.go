@@ -1,4 +1,4 @@
-// Package encryption encrypts the files of a data directory. docs/format/encryption.md has the
+// Package encryption encrypts the files of a data directory. docs/reference/format/encryption.md has the
 // bytes.
 //
 //	outer key              --wraps-->        data key             --HKDF, salt of the file-->  key of a file

@@ -21,7 +21,7 @@ type FS struct {
 	Keys *Keys
 }
 
-// An encrypted file, see docs/format/encryption.md:
+// An encrypted file, see docs/reference/format/encryption.md:
 //
 //	magic 8 | version u32 | keyring length u32 | Info 64 | keyring | pieces
 //

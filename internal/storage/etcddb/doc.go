@@ -1,6 +1,6 @@
 // Package etcddb writes and reads etcd's bbolt database: the file of `etcdctl snapshot save`,
 // which every etcd tool reads, and the body of etcd's raft snapshots. See
-// docs/format/database.md.
+// docs/reference/format/database.md.
 //
 // A file is written in two passes over the content. The first one plans the pages and computes
 // the length, the second one writes the file from start to end to a stream. So there is no

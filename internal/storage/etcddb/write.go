@@ -21,7 +21,7 @@ import (
 // branch page per level is in memory. But the meta pages come first and need the root and the
 // number of pages. So a first pass computes the same layout without writing. Using bbolt with a
 // temporary file instead took 7 seconds of processor time per gigabyte and as much disk space
-// as the file (docs/adr/0004).
+// as the file (docs/internals/adr/0004).
 //
 // pageBytes is bbolt's usual page size; it can read any. An entry that does not fit starts a
 // new leaf if the current one is nine tenths full. Otherwise the leaf gets overflow pages, up

@@ -172,7 +172,7 @@ func BenchmarkGetAll(b *testing.B) {
 }
 
 // BenchmarkReadWithoutMap measures Get and Scan with system calls, see
-// docs/adr/0001.
+// docs/internals/adr/0001.
 func BenchmarkReadWithoutMap(b *testing.B) {
 	l, _ := benchLog(b, nil, 200_000, 512)
 	l.housekeep()

@@ -46,7 +46,7 @@
 //
 // # Bytes on disk
 //
-//	<id, 16 hex digits>.seg       a segment   docs/format/segment.md
-//	<id, 16 hex digits>.idx       its sidecar docs/format/sidecar.md
+//	<id, 16 hex digits>.seg       a segment   docs/reference/format/segment.md
+//	<id, 16 hex digits>.idx       its sidecar docs/reference/format/sidecar.md
 //	<id, 16 hex digits>.idx.tmp   a sidecar being written
 package revlog

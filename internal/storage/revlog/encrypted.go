@@ -7,7 +7,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// In an encrypted segment each record is encrypted by itself, see docs/format/encryption.md:
+// In an encrypted segment each record is encrypted by itself, see docs/reference/format/encryption.md:
 //
 //	crc u32 | size u32 | payload length u32 | encrypted: nonce 12, record, tag 16
 //

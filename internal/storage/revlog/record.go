@@ -32,7 +32,7 @@ type Record struct {
 	KV []byte
 }
 
-// A record on disk, see docs/format/segment.md:
+// A record on disk, see docs/reference/format/segment.md:
 //
 //	crc u32 | size u32 | meta | key, unless inside the payload | payload
 //

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// A segment file begins with a header, see docs/format/segment.md:
+// A segment file begins with a header, see docs/reference/format/segment.md:
 //
 //	magic 8 | version u32 | flags u32 | id u64 | zero u32 | crc u32
 //

@@ -12,7 +12,7 @@ import (
 )
 
 // A sidecar has the size and Meta of every record of one sealed segment, so that Open and
-// the rebuild of the index read no values. See docs/format/sidecar.md:
+// the rebuild of the index read no values. See docs/reference/format/sidecar.md:
 //
 //	header | entries: size of the record, meta | keys | crc u32
 //

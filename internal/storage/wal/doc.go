@@ -1,6 +1,6 @@
 // Package wal is the raft log on disk, in etcd's WAL format: a member can
 // continue in a directory that etcd wrote, and the other way round.
-// docs/format/wal.md draws the bytes.
+// docs/reference/format/wal.md draws the bytes.
 //
 // # Job
 //

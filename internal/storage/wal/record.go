@@ -24,7 +24,7 @@ const (
 	KindCRC      Kind = 4 // first record of each segment: the checksum so far
 	KindSnapshot Kind = 5 // state up to an index is durable outside the log
 
-	// Not of etcd, see docs/format/encryption.md.
+	// Not of etcd, see docs/reference/format/encryption.md.
 	KindEncryptedEntry Kind = 75 // one raft entry whose Data is encrypted
 	KindKey            Kind = 76 // third record of an encrypted segment: which key it needs
 )

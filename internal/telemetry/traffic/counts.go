@@ -30,7 +30,7 @@ func (k Kind) String() string {
 const Overhead = 5 * time.Microsecond
 
 // Cost estimates the time on a processor for a request of a kind with so many bytes in both
-// directions: 16 us for a put with 1000 clients (docs/performance.md), and 1 GB/s for lists.
+// directions: 16 us for a put with 1000 clients (bench/NOTES.md), and 1 GB/s for lists.
 func Cost(k Kind, bytes int) time.Duration {
 	if k == Put || k == Txn || k == Delete {
 		return Overhead + 11*time.Microsecond + time.Duration(bytes)

@@ -1,5 +1,5 @@
 // Package keyring keeps the data keys of a member. They are wrapped with an outer key, which is not in
-// the data directory. Package encryption uses the data keys. docs/format/encryption.md has the bytes.
+// the data directory. Package encryption uses the data keys. docs/reference/format/encryption.md has the bytes.
 //
 //	--encryption-key             member/keyring            encryption.Keys
 //	outer keys  (Sources)  --->  wrapped data keys  --->   data keys in memory
