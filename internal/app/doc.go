@@ -4,4 +4,8 @@
 //	member.go    stores -> replica, server, services; Start and Stop
 //	listen.go    services -> listeners
 //	process.go   command line -> member -> exit code
+//
+// # Subsystem
+//
+// Package app is the top of the server, and may import every subsystem except cli.
 package app

@@ -8,4 +8,8 @@
 //
 // Not here: log files (obs), listeners (web), the first members (bootstrap), and the comparison
 // with the data directory (app). The package has no goroutines.
+//
+// # Subsystem
+//
+// This directory is the subsystem for settings, including TLS (tlsconf). It may import base.
 package config

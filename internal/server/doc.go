@@ -34,4 +34,9 @@
 // the reads that end together. Responses that are read while they are sent: Config.AnswerBytes, and
 // a part of it for one client (budget.go). Each wait ends with the context of the client, the
 // request timeout or Stop.
+//
+// # Subsystem
+//
+// This directory is the subsystem that serves requests and runs a member's background work. Its
+// subpackages are the parts that Server connects. It may import consensus and everything below it.
 package server

@@ -9,4 +9,10 @@
 // Changes of two stores that belong together (a lease and its keys) are made in one entry. A
 // refused request changes nothing, and Apply returns no error for it. An error of Apply is a
 // storage error, or an *InvalidEntryError: the member must stop.
+//
+// # Subsystem
+//
+// This directory is the subsystem for replicated data: the key space (mvcc), watches, leases, users,
+// members and alarms. The service for state/X is usually server/Xsvc. It may import base, config,
+// telemetry and storage.
 package state

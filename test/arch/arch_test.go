@@ -12,107 +12,111 @@ import (
 	"testing"
 )
 
-// layers lists the packages, lowest first. A package may import packages of
-// lower lines only; those of one line are siblings and never import each other.
-const layers = `
-base buffers decode errs table kubetypes safetext
-clock vfs
-testing/fakeclock testing/vfstest testing/golden testing/ports
-testing/fakedisk testing/k8sdata
-wire config transport lifecycle encryption usage series
-usage/report traffic
-admission
-wal revlog snap mvcc/keyindex dbfile obs tlsconf keyring traffic/report
-mvcc watch lease auth member alarm peer datadir timeline
-state replica peerapi
-transfer readindex caller
-leader backup
-catchup checkpoint cluster compactor hashcheck health leases retention space users versions
-server bootstrap adopt recovery testing/adopttest
-rpc web gateway conversion autobackup scrub
-console
-console/onmember
-repair
-app ctl utl proxy
-testing/witness
-sim
-`
+// floors lists the subsystems, lowest first. A subsystem may import only those on lower floors, so two on
+// one floor never import each other. The doc.go of each subsystem says the same in words.
+var floors = [][]string{
+	{"base"},
+	{"config", "telemetry", "storage"},
+	{"state"},
+	{"consensus"},
+	{"server"},
+	{"ops", "frontend"},
+	{"app", "cli"},
+	{"testing"},
+}
 
-const module = "keelson/"
+const (
+	module      = "keelson/"
+	internalDir = "../../internal"
+)
+
+// floorOf returns the subsystem of a package below internal and its floor, or -1 if it is not listed.
+func floorOf(pkg string) (subsystem string, floor int) {
+	subsystem, _, _ = strings.Cut(pkg, "/")
+	floor = slices.IndexFunc(floors, func(names []string) bool { return slices.Contains(names, subsystem) })
+	return subsystem, floor
+}
 
 func TestImportsPointDown(t *testing.T) {
-	level := map[string]int{}
-	for i, line := range strings.Split(strings.TrimSpace(layers), "\n") {
-		for _, p := range strings.Fields(line) {
-			level[p] = i
-		}
-	}
 	walk(t, false, func(pkg, file string, f *ast.File) {
-		from, known := level[pkg]
-		if !known && pkg != "arch" {
-			t.Errorf("%s: package %s is in no layer: add it to the list in test/arch", file, pkg)
+		from, fromFloor := floorOf(pkg)
+		if fromFloor < 0 {
+			t.Errorf("%s belongs to no subsystem: move it into one, or add %s to floors", file, from)
 			return
 		}
 		for _, im := range f.Imports {
 			path, _ := strconv.Unquote(im.Path.Value)
-			if path == "go.etcd.io/etcd/server/v3" || strings.HasPrefix(path, "go.etcd.io/etcd/server/v3/") {
-				t.Errorf("%s imports %s: the product never does", file, path)
-			}
-			to, ours := strings.CutPrefix(path, module+"internal/")
-			if l, ok := level[to]; ours && (!ok || l >= from) {
-				t.Errorf("%s: %s imports %s, which is not in a lower layer: move what both need down, "+
-					"or let the upper one declare an interface", file, pkg, to)
+			imported, isOurs := strings.CutPrefix(path, module+"internal/")
+			to, toFloor := floorOf(imported)
+			if isOurs && to != from && toFloor >= fromFloor {
+				t.Errorf("%s imports %s, but %s is not below %s: move what both need down, "+
+					"or declare an interface in the importing package", file, path, to, from)
 			}
 		}
 	})
 }
 
-// TestProductionWithoutTestDoubles: what internal/testing holds is not part of the
-// product.
-func TestProductionWithoutTestDoubles(t *testing.T) {
-	for _, root := range []string{"..", "../../cmd", "../../embed"} {
+// TestSubsystemsStateTheirImports checks that each subsystem has a doc.go that says what it may import.
+func TestSubsystemsStateTheirImports(t *testing.T) {
+	for _, name := range slices.Concat(floors...) {
+		file := filepath.Join(internalDir, name, "doc.go")
+		f, err := parser.ParseFile(token.NewFileSet(), file, nil, parser.ParseComments)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text := strings.Join(strings.Fields(f.Doc.Text()), " ")
+		if !strings.Contains(text, "may import") {
+			t.Errorf("%s does not say what the subsystem may import", file)
+		}
+	}
+}
+
+// TestProductImports checks that the product contains neither etcd's server nor test helpers.
+func TestProductImports(t *testing.T) {
+	for _, root := range []string{internalDir, "../../cmd", "../../embed"} {
 		walkBelow(t, root, false, func(pkg, file string, f *ast.File) {
 			for _, im := range f.Imports {
 				path, _ := strconv.Unquote(im.Path.Value)
-				if root == "../../embed" && path == module+"internal/base/vfs/memfs" {
-					continue // Config.InMemory is for the tests of other programs
+				if strings.HasPrefix(path+"/", "go.etcd.io/etcd/server/v3/") {
+					t.Errorf("%s imports %s, which only test modules may do", file, path)
 				}
 				if strings.HasPrefix(path, module+"internal/testing/") && !strings.HasPrefix(pkg, "testing/") {
-					t.Errorf("%s imports %s: only tests do", file, path)
+					t.Errorf("%s imports %s, which only tests may do", file, path)
 				}
 			}
 		})
 	}
 }
 
-// banned are calls that only one package may make.
+// banned lists the calls that only certain packages may make.
 var banned = []struct {
 	pkg, name string   // what is called
 	in        []string // packages that may
 	why       string
 }{
-	{"time", "Now", []string{"clock", "ctl"}, "take a clock.Clock"},
-	{"time", "Since", []string{"clock", "ctl"}, "take a clock.Clock"},
-	{"time", "Sleep", []string{"clock", "ctl"}, "wait for an event, or use a clock.Clock"},
-	{"time", "After", []string{"clock", "ctl"}, "take a clock.Clock"},
-	{"time", "NewTimer", []string{"clock", "ctl"}, "take a clock.Clock"},
-	{"time", "NewTicker", []string{"clock", "ctl"}, "take a clock.Clock"},
-	{"time", "AfterFunc", []string{"clock", "ctl"}, "take a clock.Clock"},
-	{"os", "Open", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"os", "OpenFile", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"os", "Create", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"os", "ReadFile", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"os", "WriteFile", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"os", "Remove", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"os", "Rename", []string{"vfs", "ctl"}, "take a vfs.FS"},
-	{"exec", "Command", []string{"ctl"}, noChildren},
-	{"exec", "CommandContext", []string{"ctl", "keyring"}, noChildren},
+	{"time", "Now", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},
+	{"time", "Since", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},
+	{"time", "Sleep", []string{"base/clock", "cli/etcdctl"}, "wait for an event, or use a clock.Clock"},
+	{"time", "After", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},
+	{"time", "NewTimer", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},
+	{"time", "NewTicker", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},
+	{"time", "AfterFunc", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},
+	{"os", "Open", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"os", "OpenFile", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"os", "Create", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"os", "ReadFile", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"os", "WriteFile", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"os", "Remove", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"os", "Rename", []string{"base/vfs", "cli/etcdctl"}, "take a vfs.FS"},
+	{"exec", "Command", []string{"cli/etcdctl"}, noChildren},
+	{"exec", "CommandContext", []string{"cli/etcdctl", "storage/encryption/keyring"}, noChildren},
 	{"keyring", "RunProgram", nil, noChildren},
-	{"os", "StartProcess", []string{"ctl"}, noChildren},
+	{"os", "StartProcess", []string{"cli/etcdctl"}, noChildren},
 	{"os", "Exit", nil, "return an error: only cmd ends the process"},
 }
 
-const noChildren = "as process 1 the server collects every child that ends: programs that it needs are started by cmd/etcd, which sees to that (app.System.RunProgram)"
+const noChildren = "as process 1 the server reaps every child that exits, so cmd/etcd has to start " +
+	"the programs that it needs (app.System.RunProgram)"
 
 func TestBannedCalls(t *testing.T) {
 	walk(t, false, func(pkg, file string, f *ast.File) {
@@ -139,8 +143,7 @@ func TestBannedCalls(t *testing.T) {
 	})
 }
 
-// TestPackageContracts: every package opens with its contract, in doc.go and
-// nowhere else.
+// TestPackageContracts checks that every package has its package comment in doc.go and nowhere else.
 func TestPackageContracts(t *testing.T) {
 	docs := map[string][]string{}
 	walk(t, false, func(pkg, file string, f *ast.File) {
@@ -151,23 +154,23 @@ func TestPackageContracts(t *testing.T) {
 	})
 	for pkg, files := range docs {
 		if len(files) != 1 || files[0] != "doc.go" {
-			t.Errorf("package %s has its comment in %v: it belongs into doc.go, once", pkg, files)
+			t.Errorf("package %s has its comment in %v: it belongs in doc.go only", pkg, files)
 		}
 	}
 }
 
-// TestNoInit: everything arrives by constructor.
+// TestNoInit checks that dependencies are passed to constructors rather than set up globally.
 func TestNoInit(t *testing.T) {
 	walk(t, false, func(_, file string, f *ast.File) {
 		for _, d := range f.Decls {
 			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil && fn.Name.Name == "init" {
-				t.Errorf("%s has an init function: hand things in through constructors", file)
+				t.Errorf("%s has an init function: pass dependencies to constructors", file)
 			}
 		}
 	})
 }
 
-// TestNoSleepInTests: tests wait for events.
+// TestNoSleepInTests checks that tests wait for events rather than for time.
 func TestNoSleepInTests(t *testing.T) {
 	walk(t, true, func(_, file string, f *ast.File) {
 		ast.Inspect(f, func(n ast.Node) bool {
@@ -181,13 +184,13 @@ func TestNoSleepInTests(t *testing.T) {
 	})
 }
 
-// walk parses every Go file below internal, test files or the others.
+// walk parses the Go files below internal: either the tests or the other files.
 func walk(t *testing.T, tests bool, visit func(pkg, file string, f *ast.File)) {
 	t.Helper()
-	walkBelow(t, "..", tests, visit)
+	walkBelow(t, internalDir, tests, visit)
 }
 
-// walkBelow is walk in another folder; packages are named from there.
+// walkBelow is like walk for any directory. Package names are relative to root.
 func walkBelow(t *testing.T, root string, tests bool, visit func(pkg, file string, f *ast.File)) {
 	t.Helper()
 	fset := token.NewFileSet()

@@ -1,4 +1,3 @@
-// Package arch holds rules about the tree that run as tests: which package may
-// import which, who may touch the disk and the clock, and that every package
-// states its contract. It has no code of its own.
+// Package arch has tests that enforce the architecture: which subsystem may import which, which
+// packages may use the disk and the clock, and that every package is documented.
 package arch

@@ -14,11 +14,11 @@ var (
 	comment    = regexp.MustCompile(`(?m)^//.*$`)
 )
 
-// TestNamedFilesExist: each source file that a page or a package comment names is
-// there. A name may begin at any directory.
+// TestNamedFilesExist checks that each source file named in a page or a package comment exists. A name
+// may be any suffix of the file's path.
 func TestNamedFilesExist(t *testing.T) {
 	root := filepath.Join("..", "..")
-	known := map[string]bool{} // by each of its endings
+	known := map[string]bool{} // every suffix of every path
 	texts := map[string]string{}
 	err := filepath.WalkDir(root, func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
