@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"keelson/internal/base"
 	"keelson/internal/config/tlsconf"
-	"keelson/internal/server/health"
 	"keelson/internal/telemetry/obs"
 )
 
@@ -33,7 +33,7 @@ func (n *Node) watchCertificates(ctx context.Context) {
 func (n *Node) checkCertificates() {
 	// The text changes each day.
 	sentence := n.tls.ending(n.out.Clock.Now(), n.out.Metrics)
-	if n.member.Server.Health.SetTrouble(health.Certificate, sentence) && sentence != "" {
+	if n.member.Server.Health.SetProblem(base.ProblemCertificate, sentence) && sentence != "" {
 		n.out.Logger.Warn(sentence + ": replace it")
 	}
 }

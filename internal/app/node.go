@@ -309,7 +309,7 @@ func (n *Node) pages() httpserver.Config {
 	s := n.member.Server
 	return httpserver.Config{
 		Health:        s,
-		Troubles:      s.Health.Troubles,
+		Problems:      s.Health.ProblemTexts,
 		Observe:       n.out.Metrics,
 		Versions:      s.Versions.All,
 		Metrics:       n.out.Metrics.Handler(n.refreshGauges),

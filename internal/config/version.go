@@ -13,9 +13,14 @@ const KeelsonVersion = "0.1.0"
 // VersionHeader is in the answers of /version, and among the trailers of Status.
 const VersionHeader = "X-Keelson-Version"
 
-// TroubleTrailer has texts about problems of a member, in the trailers of Status. The suffix -Bin
-// allows any characters.
-const TroubleTrailer = "X-Keelson-Trouble-Bin"
+// These trailers of a Status response list the member's problems. Each has one value per problem, in
+// the same order.
+const (
+	// ProblemTrailer holds the texts. The -Bin suffix makes gRPC accept any characters.
+	ProblemTrailer = "X-Keelson-Trouble-Bin"
+	// ProblemKindTrailer holds the kinds, which are values of base.ProblemKind.
+	ProblemKindTrailer = "X-Keelson-Problem-Kind"
+)
 
 // Build describes the binary. The linker and the runtime determine it.
 type Build struct {

@@ -66,7 +66,7 @@ func (quiet) DefragDone(time.Duration)           {}
 func (quiet) Alarm(base.MemberID, string, bool)  {}
 func (quiet) QuotaWarning(int)                   {}
 func (quiet) AuthRevision(uint64)                {}
-func (quiet) Trouble(string, bool)               {}
+func (quiet) Problem(string, bool)               {}
 func (quiet) Syncs() (uint64, time.Duration)     { return 0, 0 }
 
 // noTransport drops messages to other members.

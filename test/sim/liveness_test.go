@@ -347,7 +347,7 @@ func (v *visitor) probe(path string) bool {
 	defer cancel()
 	_, err := v.box.ask(ctx, func(l *life) error {
 		pages := httpserver.NewMetricsHandler(httpserver.Config{
-			Health: l.Server, Troubles: l.Server.Health.Troubles, Storage: l.Server.Health, Observe: l.metrics,
+			Health: l.Server, Problems: l.Server.Health.ProblemTexts, Storage: l.Server.Health, Observe: l.metrics,
 			Metrics: http.NotFoundHandler(), Logger: zap.NewNop(),
 		})
 		response := httptest.NewRecorder()

@@ -171,7 +171,7 @@ func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			for _, trouble := range trailer.Get(config.TroubleTrailer) {
+			for _, trouble := range trailer.Get(config.ProblemTrailer) {
 				if !slices.Contains(status.Errors, trouble) {
 					status.Errors = append(status.Errors, trouble)
 				}

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 	"keelson/internal/config"
 )
 
@@ -51,9 +52,9 @@ type member struct {
 	figures
 
 	started  bool
-	failure  string   // why it does not answer
-	troubles []string // its own sentences
-	errors   []string // of its status
+	failure  string         // why the member is not responding
+	reported []base.Problem // the problems that the member reports about itself
+	errors   []string       // the Errors field of its Status response
 	events   []*keelsonv1.Event
 }
 
@@ -146,7 +147,7 @@ func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientCon
 		m.failure = "another member answers at " + m.URL
 		return m, nil
 	}
-	m.Answers, m.errors, m.troubles = true, s.Errors, trailer.Get(config.TroubleTrailer)
+	m.Answers, m.errors, m.reported = true, s.Errors, problemsIn(trailer)
 	m.figures = figures{
 		Seen:     x.now().UnixMilli(),
 		Version:  s.Version,
@@ -177,6 +178,18 @@ func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientCon
 	return m, nil
 }
 
+// problemsIn returns the problems that a member listed in the trailers of its Status response.
+func problemsIn(trailer metadata.MD) (all []base.Problem) {
+	kinds := trailer.Get(config.ProblemKindTrailer)
+	for i, text := range trailer.Get(config.ProblemTrailer) {
+		p := base.Problem{Text: text}
+		if i < len(kinds) {
+			p.Kind = base.ProblemKind(kinds[i])
+		}
+		all = append(all, p)
+	}
+	return all
+}
 func isNaN(v float32) bool { return math.IsNaN(float64(v)) }
 
 // conclude fills in what follows from the states of all members.

@@ -13,6 +13,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 )
 
 // Levels of a problem. "bad" sorts first.
@@ -60,7 +61,8 @@ func (o *overview) statusCommand() string {
 // problems applies all rules, the most urgent first.
 func (o *overview) problems() []problem {
 	all := []problem{}
-	for _, rule := range []func() []problem{o.noLeader, o.corrupt, o.full, o.missing, o.behind, o.troubles, o.elections} {
+	rules := []func() []problem{o.noLeader, o.corrupt, o.full, o.missing, o.behind, o.reported, o.elections}
+	for _, rule := range rules {
 		all = append(all, rule()...)
 	}
 	slices.SortStableFunc(all, func(a, b problem) int { return cmp.Compare(a.Level, b.Level) })
@@ -331,42 +333,57 @@ func (o *overview) behind() (all []problem) {
 	return all
 }
 
-// troubles has what members say about themselves, in the sentences of package health.
-func (o *overview) troubles() (all []problem) {
+// reported returns the problems that members report about themselves.
+func (o *overview) reported() (all []problem) {
 	for _, m := range o.Members {
-		for _, text := range m.troubles {
-			what, why, _ := strings.Cut(printable(text), ": ")
-			p := problem{Level: lookAtIt, Short: "Look at " + m.Name, Sentence: "On " + m.Name + ", " + what + "."}
-			if why != "" {
-				p.Context = strings.ToUpper(why[:1]) + why[1:] + "."
+		for _, r := range m.reported {
+			if r.Kind != base.ProblemNoMajority { // noLeader and behind already cover this kind
+				all = append(all, m.explain(r))
 			}
-			next := step{
-				Title:   "Look at the machine " + m.Address + ".",
-				Text:    "This shows the requests that had to wait.",
-				Command: "etcdctl slow --endpoints " + shellWord(m.URL),
-			}
-			switch {
-			case strings.Contains(text, "voting members"): // noLeader and behind say it
-				continue
-			case slices.Contains(m.errors, text):
-				p.Level, p.Short, p.Space = actNow, "Disk full", true
-				next = step{
-					Title:   "Make room on " + m.Address + ".",
-					Text:    "Writes work again as soon as there is some. This shows what the keys take.",
-					Command: "etcdctl du",
-				}
-			case strings.Contains(text, "certificate"):
-				next = step{
-					Title:   "Replace the certificate and its key on " + m.Address + ".",
-					Text:    "New connections use the new files, without a restart. Then check it.",
-					Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
-				}
-			}
-			p.Steps = []step{next}
-			all = append(all, p)
 		}
 	}
 	return all
+}
+
+// explain chooses a headline and a remedy by the kind of a problem. The member's own text is shown
+// below the headline, and is never interpreted.
+func (m *member) explain(r base.Problem) problem {
+	p := problem{Level: lookAtIt, Short: "Check " + m.Name, Sentence: m.Name + " reports a problem."}
+	if text := []rune(printable(r.Text)); len(text) > 0 {
+		p.Context = strings.ToUpper(string(text[0])) + string(text[1:]) + "."
+	}
+	next := step{
+		Title:   "Check the host " + m.Address + ".",
+		Text:    "This command lists the requests that were delayed.",
+		Command: "etcdctl slow --endpoints " + shellWord(m.URL),
+	}
+	switch r.Kind {
+	case base.ProblemDiskFull:
+		p.Level, p.Short, p.Space = actNow, "Disk full", true
+		p.Sentence = m.Name + " is out of disk space."
+		next = step{
+			Title:   "Free up disk space on " + m.Address + ".",
+			Text:    "Writes resume as soon as space is available. This command shows which keys use the most.",
+			Command: "etcdctl du",
+		}
+	case base.ProblemNotFollowing:
+		p.Level, p.Sentence = actNow, m.Name+" cannot process writes."
+	case base.ProblemWithdrawn:
+		p.Sentence = m.Name + " has stopped serving clients."
+	case base.ProblemDiskSlow:
+		p.Sentence = m.Name + " has a slow disk."
+	case base.ProblemPaused:
+		p.Sentence = m.Name + " was recently paused."
+	case base.ProblemCertificate:
+		p.Sentence = m.Name + " needs a new certificate."
+		next = step{
+			Title:   "Replace the certificate and its key on " + m.Address + ".",
+			Text:    "New connections use the new files without a restart. Then verify that the member is healthy.",
+			Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
+		}
+	}
+	p.Steps = []step{next}
+	return p
 }
 
 func (o *overview) elections() []problem {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	keelsonv1 "keelson/api/keelson/v1"
+	"keelson/internal/base"
 )
 
 func TestSentences(t *testing.T) {
@@ -22,7 +23,8 @@ func TestSentences(t *testing.T) {
 		},
 		"bad No leader for 12 seconds: nothing can be written. warn m2 does not answer. warn m3 does not answer.": func(m1, m2, m3 *member) {
 			m1.leader, m2.Answers, m3.Answers = 0, false, false
-			m1.events, m1.troubles = []*keelsonv1.Event{event(12, keelsonv1.Event_LEADER, 0)}, []string{"waits for a majority: 1 of 3 voting members are connected"}
+			m1.events = []*keelsonv1.Event{event(12, keelsonv1.Event_LEADER, 0)}
+			m1.reported = []base.Problem{{Kind: base.ProblemNoMajority, Text: "any text"}}
 		},
 		"bad m2 holds other data than the rest of the cluster.": func(m1, _, m3 *member) {
 			m1.errors, m3.errors = []string{"memberID:2 alarm:CORRUPT "}, []string{"memberID:2  alarm:CORRUPT"}
@@ -34,9 +36,9 @@ func TestSentences(t *testing.T) {
 		"warn The database is 99 % full.":              func(_, m2, _ *member) { m2.InUse, m2.Disk, m2.Keelson = 850, 990, false },
 		"warn m3 is 39,280 entries behind the leader.": func(_, _, m3 *member) { m3.applied -= 39_280 },
 		"warn m3 runs, but does not reach the leader.": func(_, _, m3 *member) { m3.leader = 0 },
-		"bad On m2, the disk is full. warn On m1, the disk of the raft log is slow.": func(m1, m2, _ *member) {
-			m1.troubles, m2.troubles = []string{"the disk of the raft log is slow: a sync takes 590ms"}, []string{"the disk is full: writes are refused"}
-			m2.errors = m2.troubles
+		"bad m2 is out of disk space. warn m1 has a slow disk.": func(m1, m2, _ *member) {
+			m1.reported = []base.Problem{{Kind: base.ProblemDiskSlow, Text: "voting members: certificate"}}
+			m2.reported = []base.Problem{{Kind: base.ProblemDiskFull, Text: "any text"}}
 		},
 		"warn The leader changed 4 times in 10 minutes.": func(m1, _, _ *member) {
 			for i, ago := range []int64{900, 700, 500, 300, 200, 100} {

@@ -20,8 +20,8 @@ import (
 // Config is the configuration of the handlers.
 type Config struct {
 	Health Health
-	// Troubles returns texts about problems of a working member.
-	Troubles func() []string
+	// Problems returns texts about problems of a working member.
+	Problems func() []string
 	// Storage says whether the member can do its job. It may be nil.
 	Storage StorageHealth
 	Observe HealthObserver
@@ -85,7 +85,7 @@ func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
 	mux.Handle("/health", &healthPage{c.Health, c.Storage, c.Observe, c.Logger})
 	installProbe(mux, probe{kind: "livez", checks: livezChecks(c.Health), observe: c.Observe, lg: c.Logger})
 	installProbe(mux, probe{
-		kind: "readyz", checks: readyzChecks(c.Health), storage: c.Storage, notes: c.Troubles,
+		kind: "readyz", checks: readyzChecks(c.Health), storage: c.Storage, notes: c.Problems,
 		observe: c.Observe, lg: c.Logger,
 	})
 }

@@ -23,7 +23,7 @@ type member struct {
 	learner          bool
 	local, linear    error
 	cluster, storage string
-	troubles         []string
+	problems         []string
 }
 
 func (m *member) Alarms() []alarm.Alarm { return m.alarms }
@@ -56,7 +56,7 @@ func testConfig(m *member) (Config, *tally, *observer.ObservedLogs) {
 	results := &tally{}
 	return Config{
 		Health:   m,
-		Troubles: func() []string { return m.troubles },
+		Problems: func() []string { return m.problems },
 		Observe:  results,
 		Versions: func() (server, cluster, storage string) { return "3.7.1", m.cluster, m.storage },
 		Metrics:  http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("metrics")) }),
@@ -149,7 +149,7 @@ func TestProbes(t *testing.T) {
 		{"/livez?exclude=serializable_read", member{local: errs.ErrStopped}, 200, "ok\n"},
 		{"/readyz", member{}, 200, "ok\n"},
 		{"/readyz?verbose", member{}, 200, allLines + "ok\n"},
-		{"/readyz?verbose", member{troubles: []string{"it is slow"}}, 200, allLines + "[!]it is slow\nok\n"},
+		{"/readyz?verbose", member{problems: []string{"it is slow"}}, 200, allLines + "[!]it is slow\nok\n"},
 		{"/readyz", member{alarms: []alarm.Alarm{noSpace}}, 200, "ok\n"},
 		{"/readyz", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 503, "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\n\n"},
 		{"/readyz", member{linear: changed}, 503, "[+]data_corruption ok\n[+]serializable_read ok\n[-]linearizable_read failed: etcdserver: leader changed\n[+]non_learner ok\n\n"},

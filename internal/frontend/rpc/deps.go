@@ -198,8 +198,8 @@ type Quota interface {
 
 // Health reports problems of this member.
 type Health interface {
-	// Troubles returns one sentence for each current problem.
-	Troubles() []string
+	// Problems returns the current problems.
+	Problems() []base.Problem
 	// Withdrawn reports whether clients should use other members. It never blocks.
 	Withdrawn() bool
 	// Diverged reports whether the member has withdrawn because its data is wrong. It never blocks.

@@ -22,7 +22,10 @@ func (s *maintenanceService) status(ctx context.Context, r *pb.StatusRequest) (*
 	res, err := s.maintenance.Status(ctx, r)
 	if err == nil {
 		more := metadata.Pairs(config.VersionHeader, config.KeelsonVersion)
-		more.Set(config.TroubleTrailer, s.health.Troubles()...)
+		for _, p := range s.health.Problems() {
+			more.Append(config.ProblemTrailer, p.Text)
+			more.Append(config.ProblemKindTrailer, string(p.Kind))
+		}
 		_ = grpc.SetTrailer(ctx, more) // calls inside the process have no trailers
 	}
 	return res, err

@@ -239,7 +239,9 @@ func (m *fakeMember) Withdrawn() bool { return m.diverged }
 
 func (m *fakeMember) Diverged() bool { return m.diverged }
 
-func (m *fakeMember) Troubles() []string { return []string{"m\u00fcde"} }
+func (m *fakeMember) Problems() []base.Problem {
+	return []base.Problem{{Kind: base.ProblemPaused, Text: "m\u00fcde"}}
+}
 
 func (m *fakeMember) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	return &pb.StatusResponse{Version: "3.7.1"}, m.called("Status")

@@ -117,10 +117,13 @@ func TestKeelsonVersion(t *testing.T) {
 		&pb.StatusRequest{},
 		grpc.Trailer(&trailer),
 	)
-	version, trouble := trailer.Get(config.VersionHeader), trailer.Get(config.TroubleTrailer)
+	version, trouble := trailer.Get(config.VersionHeader), trailer.Get(config.ProblemTrailer)
 	if err != nil || !slices.Equal(version, []string{config.KeelsonVersion}) ||
 		!slices.Equal(trouble, []string{"m\u00fcde"}) {
 		t.Errorf("%v %v", trailer, err)
+	}
+	if kinds := trailer.Get(config.ProblemKindTrailer); !slices.Equal(kinds, []string{"paused"}) {
+		t.Errorf("problem kinds = %q, want [paused]", kinds)
 	}
 }
 

@@ -3,6 +3,7 @@ package health
 import (
 	"go.uber.org/zap"
 
+	"keelson/internal/base"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/consensus/replica"
 )
@@ -20,7 +21,7 @@ func (m *Monitor) Unfit() string {
 	case c.Withdrawn:
 		return c.Cause.String() + "; clients are sent to the other members"
 	case c.Cause == replica.Healthy:
-		return m.Trouble(DiskFull) // the replica learns of it with its next tick
+		return m.Problem(base.ProblemDiskFull) // the replica learns of it with its next tick
 	}
 	return c.Cause.String()
 }
@@ -65,14 +66,14 @@ func (m *Monitor) RunCondition() {
 
 func (m *Monitor) reportCondition(last, now replica.Condition) {
 	notFollowing, withdrawn := "", ""
-	if now.Cause != replica.DiskFull { // that one has a trouble of its own
+	if now.Cause != replica.DiskFull { // that one has a problem of its own
 		notFollowing = now.Cause.String()
 	}
 	if now.Withdrawn {
 		withdrawn = "this member closes client connections so that clients use the other members"
 	}
-	m.SetTrouble(NotFollowing, notFollowing)
-	m.SetTrouble(Withdrawn, withdrawn)
+	m.SetProblem(base.ProblemNotFollowing, notFollowing)
+	m.SetProblem(base.ProblemWithdrawn, withdrawn)
 	switch {
 	case now == last:
 	case now.Cause == replica.Healthy:
@@ -88,7 +89,7 @@ func (m *Monitor) reportCondition(last, now replica.Condition) {
 // ReportDiskFull records that writes are rejected for lack of disk space. RunDisk notices when that
 // is over.
 func (m *Monitor) ReportDiskFull() {
-	m.SetTrouble(DiskFull, replica.DiskFull.String())
+	m.SetProblem(base.ProblemDiskFull, replica.DiskFull.String())
 	m.Replica.SetDiskFull(true)
 }
 
@@ -109,12 +110,12 @@ func (m *Monitor) RunDisk() {
 }
 
 func (m *Monitor) lookAtDisk() {
-	if m.Trouble(DiskFull) == "" {
+	if m.Problem(base.ProblemDiskFull) == "" {
 		_ = m.CheckDisk(m.Life.Context()) // it reports a full disk itself
 	} else if m.SpaceOK() == nil {
-		m.SetTrouble(DiskFull, "")
+		m.SetProblem(base.ProblemDiskFull, "")
 		m.Logger.Info("the disk has room again")
 		m.ConditionChanged() // Unfit may have reported it without the replica ever noticing
 	}
-	m.Replica.SetDiskFull(m.Trouble(DiskFull) != "")
+	m.Replica.SetDiskFull(m.Problem(base.ProblemDiskFull) != "")
 }

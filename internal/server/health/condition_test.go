@@ -20,7 +20,7 @@ func (r *fakeReplica) SetDiskFull(full bool)        { r.full = full }
 // The monitor notices a full disk, and its end, without any write.
 func TestDiskIsCheckedWithoutWrites(t *testing.T) {
 	var space error
-	r, metrics := &fakeReplica{}, &disk{troubles: map[string]bool{}}
+	r, metrics := &fakeReplica{}, &disk{problems: map[string]bool{}}
 	m := New(Config{
 		SpaceOK: func() error { return space }, Replica: r, Metrics: metrics,
 		Life: lifecycle.New(clock.Real{}), Logger: zap.NewNop(),
@@ -34,9 +34,9 @@ func TestDiskIsCheckedWithoutWrites(t *testing.T) {
 	for _, space = range []error{nil, errors.New("full"), errors.New("still full"), nil} {
 		m.lookAtDisk()
 		want := space != nil
-		if r.full != want || metrics.troubles["disk_full"] != want || (m.Unfit() != "") != want {
+		if r.full != want || metrics.problems["disk_full"] != want || (m.Unfit() != "") != want {
 			t.Errorf("space error %v: replica told %v, metric %v, reason %q; want all to say full=%v",
-				space, r.full, metrics.troubles["disk_full"], m.Unfit(), want)
+				space, r.full, metrics.problems["disk_full"], m.Unfit(), want)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"keelson/internal/base"
 	"keelson/internal/base/clock"
 	"keelson/internal/base/lifecycle"
 	"keelson/internal/consensus/leader"
@@ -48,8 +49,8 @@ type Config struct {
 
 // Metrics are the metrics that a Monitor sets and reads.
 type Metrics interface {
-	// Trouble is called when a kind of trouble begins, changes or ends.
-	Trouble(kind string, there bool)
+	// Problem is called when a kind of problem begins, changes or ends.
+	Problem(kind string, there bool)
 	// Syncs returns how many syncs of the raft log there were, and the time of all.
 	Syncs() (n uint64, took time.Duration)
 }
@@ -62,7 +63,7 @@ type Monitor struct {
 
 	mu       sync.Mutex
 	observer func()
-	troubles map[Trouble]string
+	problems map[base.ProblemKind]string
 	streams  map[*func()]struct{}
 }
 
@@ -70,7 +71,7 @@ type Monitor struct {
 func New(cfg Config) *Monitor {
 	return &Monitor{
 		Config: cfg, changed: make(chan struct{}, 1),
-		troubles: map[Trouble]string{}, streams: map[*func()]struct{}{},
+		problems: map[base.ProblemKind]string{}, streams: map[*func()]struct{}{},
 	}
 }
 
@@ -113,7 +114,7 @@ func (m *Monitor) Run() {
 		m.Guard.Run("health", func() { m.look(&last) })
 		if m.Leader.Known() {
 			missed = 0
-			m.SetTrouble(NoMajority, "")
+			m.SetProblem(base.ProblemNoMajority, "")
 			continue
 		}
 		missed++
@@ -133,7 +134,7 @@ type observed struct {
 	syncTime time.Duration
 }
 
-// look is called every election timeout, for troubles that no other code detects.
+// look is called every election timeout, for problems that no other code detects.
 func (m *Monitor) look(o *observed) {
 	now := m.Clock.Now()
 	if away := now.Sub(o.at) - m.ElectionTimeout; !o.at.IsZero() && away >= pauseLimit {
@@ -142,10 +143,10 @@ func (m *Monitor) look(o *observed) {
 			"this process did not run for %s: it was stopped, its machine was paused, or others took all processor time",
 			away.Round(100*time.Millisecond),
 		)
-		m.SetTrouble(Paused, sentence)
+		m.SetProblem(base.ProblemPaused, sentence)
 		m.Logger.Warn(sentence)
 	} else if now.Sub(o.pausedAt) >= pauseShown {
-		m.SetTrouble(Paused, "")
+		m.SetProblem(base.ProblemPaused, "")
 	}
 	o.at = now
 
@@ -163,7 +164,7 @@ func (m *Monitor) lookAtSyncs(o *observed, now time.Time) {
 	}
 	first := o.syncsAt.IsZero() // syncs of the recovery say little
 	o.syncsAt, o.syncs, o.syncTime = now, syncs, took
-	was := m.Trouble(DiskSlow) != ""
+	was := m.Problem(base.ProblemDiskSlow) != ""
 	switch {
 	case first:
 	case mean >= slowSync:
@@ -171,12 +172,12 @@ func (m *Monitor) lookAtSyncs(o *observed, now time.Time) {
 			"the disk of the raft log is slow: a sync takes %s on average, and writes wait for it",
 			mean.Round(time.Millisecond),
 		)
-		m.SetTrouble(DiskSlow, sentence)
+		m.SetProblem(base.ProblemDiskSlow, sentence)
 		if !was {
 			m.Logger.Warn(sentence, zap.Uint64("syncs", n))
 		}
 	case was:
-		m.SetTrouble(DiskSlow, "")
+		m.SetProblem(base.ProblemDiskSlow, "")
 		m.Logger.Info("the disk of the raft log is no longer slow", zap.Duration("sync", mean))
 	}
 }
@@ -200,7 +201,7 @@ func (m *Monitor) reportNoLeader() {
 			strings.Join(missing, ", "),
 		)
 	}
-	if m.SetTrouble(NoMajority, sentence) {
+	if m.SetProblem(base.ProblemNoMajority, sentence) {
 		m.Logger.Warn(sentence)
 	}
 }

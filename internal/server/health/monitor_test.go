@@ -14,19 +14,19 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// disk are metrics with syncs that a test makes up. It remembers the troubles.
+// disk are metrics with syncs that a test makes up. It remembers the problems.
 type disk struct {
 	syncs    uint64
 	took     time.Duration
-	troubles map[string]bool
+	problems map[string]bool
 }
 
 func (d *disk) Syncs() (uint64, time.Duration)  { return d.syncs, d.took }
-func (d *disk) Trouble(kind string, there bool) { d.troubles[kind] = there }
+func (d *disk) Problem(kind string, there bool) { d.problems[kind] = there }
 
-// TestTroubles: troubles are reported, and end.
-func TestTroubles(t *testing.T) {
-	d := &disk{troubles: map[string]bool{}}
+// TestProblems: problems are reported, and end.
+func TestProblems(t *testing.T) {
+	d := &disk{problems: map[string]bool{}}
 	c := fakeclock.New(time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC))
 	m := New(Config{
 		ElectionTimeout: time.Second, SpaceOK: func() error { return nil }, Metrics: d, Clock: c, Logger: zap.NewNop(),
@@ -38,12 +38,12 @@ func TestTroubles(t *testing.T) {
 		c.Advance(after)
 		m.look(&o)
 	}
-	expect := func(kind Trouble, want string) {
+	expect := func(kind base.ProblemKind, want string) {
 		t.Helper()
-		if got := m.Trouble(kind); got != want {
+		if got := m.Problem(kind); got != want {
 			t.Errorf("%s: %q, want %q", kind, got, want)
 		}
-		if d.troubles[string(kind)] != (want != "") {
+		if d.problems[string(kind)] != (want != "") {
 			t.Errorf("the metric of %s is wrong", kind)
 		}
 	}
@@ -51,23 +51,23 @@ func TestTroubles(t *testing.T) {
 	for range 10 {
 		tick(time.Second, 8, 300*time.Millisecond)
 	}
-	expect(DiskSlow, "the disk of the raft log is slow: a sync takes 300ms on average, and writes wait for it")
-	expect(Paused, "")
+	expect(base.ProblemDiskSlow, "the disk of the raft log is slow: a sync takes 300ms on average, and writes wait for it")
+	expect(base.ProblemPaused, "")
 	for range 10 {
 		tick(time.Second, 100, time.Millisecond)
 	}
-	expect(DiskSlow, "")
+	expect(base.ProblemDiskSlow, "")
 	tick(13*time.Second, 0, 0)
 	expect(
-		Paused,
+		base.ProblemPaused,
 		"this process did not run for 12s: it was stopped, its machine was paused, or others took all processor time",
 	)
 	for range 60 {
 		tick(time.Second, 0, 0)
 	}
-	expect(Paused, "")
+	expect(base.ProblemPaused, "")
 
-	if all := m.Troubles(); len(all) != 0 {
+	if all := m.ProblemTexts(); len(all) != 0 {
 		t.Errorf("%q", all)
 	}
 }
@@ -104,10 +104,10 @@ func TestMissingMajority(t *testing.T) {
 	}
 	m := New(Config{
 		Members: members, Leader: leader.New(leader.Config{ID: 0x2000, Peers: alone{}}),
-		Metrics: &disk{troubles: map[string]bool{}}, Clock: clock.Real{}, Logger: zap.NewNop(),
+		Metrics: &disk{problems: map[string]bool{}}, Clock: clock.Real{}, Logger: zap.NewNop(),
 	})
 	m.reportNoLeader()
-	if got, want := m.Troubles(), "waits for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"; len(
+	if got, want := m.ProblemTexts(), "waits for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"; len(
 		got,
 	) != 1 ||
 		got[0] != want {

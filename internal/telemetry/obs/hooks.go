@@ -205,8 +205,8 @@ func (m *Metrics) HealthChecked(kind, name string, ok bool) {
 	m.Server.healthchecks.WithLabelValues(kind, name, status).Inc()
 }
 
-// Trouble reports whether there is a problem of a kind. An unknown kind has no metric.
-func (h ServerHooks) Trouble(kind string, there bool) {
+// Problem reports whether there is a problem of a kind. An unknown kind has no metric.
+func (h ServerHooks) Problem(kind string, there bool) {
 	if g, ok := h.m.Server.troubles[kind]; ok {
 		SetFlag(g, there)
 	}

@@ -1,4 +1,4 @@
-// Who fills the cluster, and who hits it? The tables of etcdctl du, top and slow.
+// The Space & load page shows what uses the space and which clients cause the load, like etcdctl du, top and slow.
 import { Bar, CopyCommand, Failure, Header, Key, Section, Status, Switch, Table, Time, html } from '../ui.js'
 import { here, link, useApp, useData } from '../data.js'
 import { bytes, clock, etcdctl, latency, number, orNone, percent, rate } from '../format.js'
@@ -51,9 +51,9 @@ function View({ params: { prefix = '', by } }) {
   const [largest] = u?.groups ?? [], busy = load?.clients.find(w => w.hint)
   const space = u && (largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'take' : 'takes'} ${percent(size(largest), size(u.total))} of the space${prefix && ' of this prefix'}.` : 'No key takes any space.')
   return html`
-    <${Header} name="Space & load" level=${busy && 'warn'} sentence=${busy ? html`<${Key} text=${busy.name} max="60" /> ${busy.hint.split(/[:;]/)[0]}.` : space}
+    <${Header} name="Space & load" level=${busy && 'warn'} sentence=${busy ? html`The load from <${Key} text=${busy.name} max="60" /> stands out.` : space}
       tools=${html`<${CopyCommand} text=${etcdctl('du', prefix ? [prefix] : [], { key: '--keys', namespace: '--by namespace' }[by])} />`}>
-      ${busy && space} ${u && `${bytes(u.db_size_in_use)}${u.db_size_quota ? ' of ' + bytes(u.db_size_quota) : ''} are in use, ${bytes(u.db_size)} on disk.`}<//>
+      ${busy && `This client ${busy.hint}. `}${busy && space} ${u && `${bytes(u.db_size_in_use)}${u.db_size_quota ? ' of ' + bytes(u.db_size_quota) : ''} in use, ${bytes(u.db_size)} on disk.`}<//>
     <${Section} title="Who fills it" note=${u && html`${prefix && html`<${Key} text=${prefix} /> (<a href=${here({ prefix: '' })}>all keys</a>), `}counted on ${u.member_name} at ${clock(u.unix_ms)}`}
       tools=${html`<span class="legend bars wide"><span><i />live</span><span><i />history</span></span>
         <${Switch} name="by" value=${by} options=${[['', 'Groups'], ...count.data?.kubernetes ? [['namespace', 'Namespaces']] : [], ['key', 'Largest keys']]} />`}>
