@@ -98,7 +98,7 @@ func run(ctx context.Context) error {
 	)
 	switch {
 	case count[stale] > 0:
-		return errors.New("stale bugs no longer fit the code: correct their lines, see docs/develop/mutants.md")
+		return errors.New("stale bugs no longer fit the code: correct their lines, see docs/develop/testing.md")
 	case count[missed] > *allowed:
 		return fmt.Errorf("%d bugs are missed, %d are allowed", count[missed], *allowed)
 	}

@@ -46,7 +46,7 @@ func readBugs(pattern string) ([]*bug, error) {
 	return all, nil
 }
 
-// parse reads bugs in the format of docs/develop/mutants.md. It ignores the line numbers and old names that
+// parse reads bugs in the format of docs/develop/testing.md. It ignores the line numbers and old names that
 // git writes.
 func parse(name, text string) (all []*bug, err error) {
 	var b *bug

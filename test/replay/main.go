@@ -1,6 +1,6 @@
 // Command replay writes an overlay for "go test -overlay" that lets a seed decide the order of the
 // goroutines in a synctest bubble. The overlay affects only the test binary that is built with it;
-// the installed toolchain is not modified. "make sim" uses it, as docs/develop/simulation.md explains.
+// the installed toolchain is not modified. "make sim" uses it, as docs/develop/testing.md explains.
 //
 // Usage:
 //
