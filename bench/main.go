@@ -1,0 +1,49 @@
+// Command bench runs Keelson's benchmarks, most of them side by side with etcd. Run it without
+// arguments for the list. docs/develop/bench.md describes the method, and NOTES.md has past results.
+package main
+
+import (
+	"fmt"
+	"os"
+
+	"keelson/bench/internal/big"
+	"keelson/bench/internal/catchup"
+	"keelson/bench/internal/cluster"
+	"keelson/bench/internal/compare"
+	"keelson/bench/internal/failover"
+	"keelson/bench/internal/fairness"
+	"keelson/bench/internal/million"
+	"keelson/bench/internal/restore"
+	"keelson/bench/internal/snapshot"
+)
+
+var benchmarks = []struct {
+	name, summary string
+	main          func()
+}{
+	{"compare", "every kind of load, on Keelson and on etcd", compare.Main},
+	{"cluster", "throughput, latency, CPU and memory of three members", cluster.Main},
+	{"million", "startup time, memory and list cost with a million keys", million.Main},
+	{"big", "ten million keys and 20 GB of values; needs 30 GB of disk space", big.Main},
+	{"fairness", "the latency of a modest client next to a greedy one", fairness.Main},
+	{"failover", "how long writes wait when the leader is lost", failover.Main},
+	{"catchup", "a member that is gigabytes behind catches up under load", catchup.Main},
+	{"snapshot", "the effect of a snapshot download on writes", snapshot.Main},
+	{"restore", "restoring a snapshot and converting an etcd data directory", restore.Main},
+}
+
+func main() {
+	for _, b := range benchmarks {
+		if len(os.Args) > 1 && os.Args[1] == b.name {
+			os.Args = append([]string{"bench " + b.name}, os.Args[2:]...)
+			b.main()
+			return
+		}
+	}
+	fmt.Fprint(os.Stderr, "Usage: bench NAME [flags]\n\n")
+	for _, b := range benchmarks {
+		fmt.Fprintf(os.Stderr, "  %-9s %s\n", b.name, b.summary)
+	}
+	fmt.Fprint(os.Stderr, "\nRun bench NAME -help for the flags of a benchmark.\n")
+	os.Exit(2)
+}
