@@ -3,12 +3,12 @@ package readindex
 import (
 	"cmp"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
 	"keelson/internal/base"
 	"keelson/internal/base/lifecycle"
+	"keelson/internal/base/lockorder"
 )
 
 // Config has the functions that Rounds call. Ask, Applied and Leads are called with the raft lock
@@ -32,9 +32,9 @@ type Rounds struct {
 	// The last round that confirmed the leadership of this member.
 	proof atomic.Pointer[proof]
 
-	mu      sync.Mutex // taken with the raft lock held: docs/internals/locks.md
-	round   *Round     // active
-	waiting *Round     // the next one; reads join it
+	mu      lockorder.Mutex[lockorder.ReadRounds] // taken with the raft lock held: docs/internals/locks.md
+	round   *Round                                // active
+	waiting *Round                                // the next one; reads join it
 	// lagging rounds have their index and wait until it is applied. They are sorted by index.
 	lagging []*Round
 	ended   []Ended

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"keelson/internal/base"
+	"keelson/internal/base/lockorder"
 )
 
 // Replica runs raft for this member. All methods may be called from any goroutine.
@@ -29,7 +30,7 @@ type Replica struct {
 	wg      sync.WaitGroup
 
 	// Guarded by raftMu, the raft lock.
-	raftMu        sync.Mutex
+	raftMu        lockorder.Mutex[lockorder.Raft]
 	rn            *raft.RawNode
 	in            batch         // content of the inbox, taken by this pass
 	committed     []*pb.Message // committed in this pass

@@ -10,6 +10,8 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
+
+	"keelson/internal/base/lockorder"
 )
 
 // conn is one HTTP/2 connection. The field reader belongs to the reader goroutine. Everything that
@@ -46,7 +48,7 @@ type conn struct {
 	timer connTimer
 
 	mu struct {
-		sync.Mutex
+		lockorder.Mutex[lockorder.Conn]
 		closed  bool // no stream is opened and nothing is sent any more
 		streams streamTable
 		// Receiving.

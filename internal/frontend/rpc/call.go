@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 
+	"keelson/internal/base/lockorder"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/admission"
@@ -109,7 +110,7 @@ const keepScratchBytes = 64 << 10
 // lane collects responses until Flush. Several goroutines may add responses at the same time. One
 // of them may hold the raft lock: a goroutine that holds mu must not propose (docs/internals/locks.md).
 type lane struct {
-	mu      sync.Mutex
+	mu      lockorder.Mutex[lockorder.Responses]
 	replies grpcserver.Replies
 }
 

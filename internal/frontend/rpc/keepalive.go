@@ -3,13 +3,13 @@ package rpc
 import (
 	"context"
 	"errors"
-	"sync"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"keelson/internal/base"
 	"keelson/internal/base/errs"
+	"keelson/internal/base/lockorder"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/telemetry/traffic"
@@ -49,7 +49,7 @@ type keepAliveStream struct {
 	account *traffic.Conn
 	req     wire.LeaseKeepAliveRequest // used by the reader
 
-	mu         sync.Mutex
+	mu         lockorder.Mutex[lockorder.KeepAlive]
 	waiting    []base.LeaseID
 	running    bool // catchUp runs
 	halfClosed bool

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"hash/maphash"
 	"runtime"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"keelson/internal/base/errs"
+	"keelson/internal/base/lockorder"
 	"keelson/internal/base/wire"
 	"keelson/internal/frontend/grpcserver"
 	"keelson/internal/server/caller"
@@ -75,7 +75,7 @@ type watchCall struct {
 	sentAtCheck     atomic.Int64 // sent, when the pump last looked at the send queue
 	readWhenStalled int64        // what the client had read at the last call of Stalled
 
-	mu sync.Mutex
+	mu lockorder.Mutex[lockorder.WatchStream]
 	// Guarded by mu.
 	asking       bool     // createAsync runs; requests have to wait for it
 	backlog      [][]byte // requests that wait until the stream has room for the responses

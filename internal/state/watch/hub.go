@@ -14,6 +14,7 @@ import (
 
 	"keelson/internal/base"
 	"keelson/internal/base/clock"
+	"keelson/internal/base/lockorder"
 )
 
 // ErrClosed is returned by Next and Take when the stream or the hub is closed.
@@ -114,7 +115,7 @@ type Hub struct {
 	queuedBytes  atomic.Int64              // of the response bodies that are queued or being sent, each counted once
 	clientsBytes [memoryKinds]atomic.Int64 // sums of client.bytes
 
-	mu             sync.Mutex
+	mu             lockorder.Mutex[lockorder.WatchHub]
 	unsyncedFilled sync.Cond // signalled when a watcher becomes unsynced and when the hub closes
 
 	// Guarded by mu.
