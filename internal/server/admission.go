@@ -20,7 +20,7 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Writes and large reads of clients pass package admission, see docs/operate/fairness.md.
+// Writes and large reads of clients pass package admission, see docs/internals/fairness.md.
 
 func originOf(ctx context.Context, who auth.Caller) admission.Origin {
 	p, _ := peer.FromContext(ctx)

@@ -62,15 +62,19 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestErrorTexts: the errors in docs/operate/troubleshooting.md are in the source of the programs, except
-// for errors of the system.
+// TestErrorTexts checks that every error quoted in docs/operate/troubleshooting.md appears in the source of
+// the programs, unless it comes from the operating system.
 func TestErrorTexts(t *testing.T) {
 	t.Parallel()
 	var source strings.Builder
-	for _, pkg := range []string{"adopt", "app", "bootstrap", "config", "ctl", "errs", "health", "keyring", "server", "watch"} {
-		for _, name := range must(filepath.Glob(filepath.Join(repoRoot, "internal", pkg, "*.go")))(t) {
+	err := filepath.WalkDir(filepath.Join(repoRoot, "internal"), func(name string, _ os.DirEntry, err error) error {
+		if err == nil && strings.HasSuffix(name, ".go") && !strings.HasSuffix(name, "_test.go") {
 			source.Write(must(os.ReadFile(name))(t))
 		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 	fmt.Fprintln(&source, syscall.EADDRINUSE, syscall.EADDRNOTAVAIL, syscall.EACCES)
 	page := string(must(os.ReadFile(filepath.Join(repoRoot, "docs", "operate", "troubleshooting.md")))(t))

@@ -1,5 +1,5 @@
 // Package admission decides which request runs next when there is a backlog, and which requests
-// exceed a limit of the operator. docs/operate/fairness.md has the design.
+// exceed a limit of the operator. docs/internals/fairness.md has the design.
 //
 //	queue.go       the order of waiting requests
 //	gate.go        what runs at once, and what waits
