@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -126,9 +127,15 @@ func TestStartOnClosedStore(t *testing.T) {
 func TestKubernetesAdopted(t *testing.T) {
 	t.Parallel()
 	const memberID, clusterID = uint64(12328053997652247864), uint64(2415596799041264236)
-	source := readSource(t, k8sPath(t))
+	source := readSource(t, k8sSnapshot)
 	etcds := filepath.Join(t.TempDir(), "etcds")
-	untar(t, filepath.Join(filepath.Dir(k8sPath(t)), "k8s-datadir.tar.gz"), etcds)
+	untar(t, k8sRaftFiles, etcds)
+	// A snapshot is the database file followed by its hash.
+	database := filepath.Join(etcds, "member", "snap", "db")
+	unpack(t, k8sSnapshot, database)
+	info, err := os.Stat(database)
+	must(t, err)
+	must(t, os.Truncate(database, info.Size()-sha256.Size))
 	for name, adopt := range map[string]func(t *testing.T, dir string){
 		"by the start": func(*testing.T, string) {},
 		"by the tool": func(t *testing.T, dir string) {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,7 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Properties of the data, as reported by etcd (shared/data/README.md).
+// Properties of the data, as reported by etcd.
 const (
 	k8sRevision   = 31662
 	k8sCompacted  = 31618
@@ -38,8 +37,7 @@ const (
 // the hash of all data must be that of etcd.
 func TestKubernetesData(t *testing.T) {
 	t.Parallel()
-	path := k8sPath(t)
-	source := readSource(t, path)
+	source := readSource(t, k8sSnapshot)
 	member := startKeelson(t, serverOptions{dir: filepath.Join(t.TempDir(), "k8s"), noSync: true})
 	client := newClient(t, member.clientURL)
 	source.replay(t, client)
@@ -51,33 +49,11 @@ func TestKubernetesData(t *testing.T) {
 	t.Run("hash", func(t *testing.T) { checkHash(t, client) })
 }
 
-// k8sPath returns the path of the data: in KEELSON_TESTDATA, or in a directory shared/data next to
-// one of the directories above.
-func k8sPath(t *testing.T) string {
-	const name = "k8s.db.gz"
-	dir := os.Getenv("KEELSON_TESTDATA")
-	if dir != "" {
-		return filepath.Join(dir, name)
-	}
-	at, err := os.Getwd()
-	must(t, err)
-	for {
-		path := filepath.Join(at, "shared", "data", name)
-		if _, err := os.Stat(path); err == nil {
-			return path
-		}
-		up := filepath.Dir(at)
-		if up == at {
-			why := "the Kubernetes data is not part of the repository: put " + name +
-				" into a directory shared/data next to it, or set KEELSON_TESTDATA to its directory"
-			if os.Getenv("KEELSON_REQUIRE_TESTDATA") != "" { // .ci/run
-				t.Fatal(why)
-			}
-			t.Skip(why)
-		}
-		at = up
-	}
-}
+// The fixtures of a real Kubernetes control plane. Package k8sdata describes them.
+const (
+	k8sSnapshot  = "../../internal/testing/k8sdata/testdata/snapshot.db.gz"
+	k8sRaftFiles = "../../internal/testing/k8sdata/testdata/raft.tar.gz"
+)
 
 func sameKVs(t *testing.T, what string, got, want []*mvccpb.KeyValue) {
 	t.Helper()

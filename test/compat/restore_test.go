@@ -325,14 +325,14 @@ func TestRestoreRefusals(t *testing.T) {
 	}
 }
 
-// TestKubernetesRestored: etcdutl restores a snapshot of a real control plane. The data is as its
-// README describes, and a member continues with it.
+// TestKubernetesRestored: etcdutl restores a snapshot of a real control plane. The data is as etcd
+// reported it, and a member continues with it.
 func TestKubernetesRestored(t *testing.T) {
 	t.Parallel()
-	source := readSource(t, k8sPath(t))
+	source := readSource(t, k8sSnapshot)
 	dir := t.TempDir()
 	path := filepath.Join(dir, "k8s.db")
-	unpack(t, k8sPath(t), path)
+	unpack(t, k8sSnapshot, path)
 	if got := mustUtl(t, "snapshot", "status", path); got != "15875a75, 31662, 5907, 53 MB, 3.7.0\n" {
 		t.Errorf("status %s", got)
 	}

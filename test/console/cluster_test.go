@@ -134,7 +134,7 @@ func startCluster(t testing.TB, p plan) []*member {
 	}
 	snapshot, all, scheme := filepath.Join(dir, "k8s.db"), strings.Join(peers, ","), cmp.Or(p.scheme, "http")+"://"
 	if p.kubernetes {
-		check(t, os.WriteFile(snapshot, must(io.ReadAll(k8sdata.Open(t, "k8s.db.gz")))(t), 0o600))
+		check(t, os.WriteFile(snapshot, must(io.ReadAll(k8sdata.Snapshot(t)))(t), 0o600))
 	}
 	for i := range members {
 		name, peer, _ := strings.Cut(peers[i], "=")

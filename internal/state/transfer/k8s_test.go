@@ -1,9 +1,9 @@
 package transfer
 
 import (
-	"archive/tar"
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"io"
 	"path/filepath"
 	"reflect"
@@ -30,20 +30,6 @@ const (
 	k8sMember    = 12328053997652247864
 )
 
-// k8sState returns the database as etcd left it.
-func k8sState(t *testing.T) []byte {
-	r := tar.NewReader(k8sdata.Open(t, "k8s-datadir.tar.gz"))
-	for {
-		h, err := r.Next()
-		must(t, err)
-		if filepath.ToSlash(h.Name) == "snap/db" || filepath.Base(h.Name) == "db" {
-			b, err := io.ReadAll(r)
-			must(t, err)
-			return b
-		}
-	}
-}
-
 // messageOf returns the message that etcd would send with a database.
 func messageOf(c *etcddb.Content) *pb.Message {
 	return &pb.Message{Snapshot: &pb.Snapshot{Metadata: &pb.SnapshotMetadata{
@@ -55,9 +41,13 @@ func messageOf(c *etcddb.Content) *pb.Message {
 // TestKubernetes imports the database of a real etcd: revisions, hash, leases and members are
 // those that etcd reports. Exporting it gives the same content.
 func TestKubernetes(t *testing.T) {
-	snapshot, err := io.ReadAll(k8sdata.Open(t, "k8s.db.gz"))
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
+	snapshot, err := io.ReadAll(k8sdata.Snapshot(t))
 	must(t, err)
-	for what, b := range map[string][]byte{"snapshot": snapshot, "data directory": k8sState(t)} {
+	database := snapshot[:len(snapshot)-sha256.Size] // a data directory has the file without the trailing hash
+	for what, b := range map[string][]byte{"snapshot": snapshot, "data directory": database} {
 		t.Run(what, func(t *testing.T) {
 			disk := vfs.OS{}
 			dir := filepath.ToSlash(t.TempDir())

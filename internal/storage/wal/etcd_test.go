@@ -3,7 +3,6 @@ package wal
 import (
 	"archive/tar"
 	"bytes"
-	"compress/gzip"
 	"errors"
 	"io"
 	"os"
@@ -18,6 +17,7 @@ import (
 	"keelson/internal/base"
 	"keelson/internal/base/vfs"
 	"keelson/internal/base/wire"
+	"keelson/internal/testing/k8sdata"
 )
 
 // Member and cluster of a directory that a real kube-apiserver used.
@@ -84,14 +84,11 @@ func TestHeadWrittenByEtcd(t *testing.T) {
 // TestLogOfKubernetes replays the log that etcd 3.7.1 wrote for a real
 // kube-apiserver, and encodes every record again.
 func TestLogOfKubernetes(t *testing.T) {
-	archive, ok := findTestData("k8s-datadir.tar.gz")
-	if !ok {
-		t.Log("shared/data is not here and KEELSON_TESTDATA not set: " +
-			"the log of kube-apiserver is not replayed, TestHeadWrittenByEtcd stands in for it")
-		return
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
 	}
 	dir := filepath.ToSlash(t.TempDir())
-	extractWAL(t, archive, dir)
+	extractWAL(t, dir)
 	var encoded chain
 	sum, err := Verify(vfs.OS{}, dir, func(r Record) error {
 		encoded = reencode(t, encoded, r)
@@ -152,32 +149,10 @@ func reencode(t *testing.T, sum chain, r Record) chain {
 	return sum
 }
 
-// findTestData looks in $KEELSON_TESTDATA, then in shared/data next to any parent
-// directory.
-func findTestData(name string) (string, bool) {
-	if dir := os.Getenv("KEELSON_TESTDATA"); dir != "" {
-		return filepath.Join(dir, name), true
-	}
-	dir, err := filepath.Abs(".")
-	for err == nil && dir != filepath.Dir(dir) {
-		file := filepath.Join(dir, "shared", "data", name)
-		if _, err := os.Stat(file); err == nil {
-			return file, true
-		}
-		dir = filepath.Dir(dir)
-	}
-	return "", false
-}
-
-func extractWAL(t *testing.T, archive, dir string) {
+func extractWAL(t *testing.T, dir string) {
 	t.Helper()
-	f, err := os.Open(archive)
-	must(t, err)
-	defer func() { must(t, f.Close()) }()
-	zr, err := gzip.NewReader(f)
-	must(t, err)
 	found := false
-	for tr := tar.NewReader(zr); ; {
+	for tr := tar.NewReader(k8sdata.RaftFiles(t)); ; {
 		h, err := tr.Next()
 		if errors.Is(err, io.EOF) {
 			break
@@ -193,6 +168,6 @@ func extractWAL(t *testing.T, archive, dir string) {
 		found = true
 	}
 	if !found {
-		t.Fatal("no segment in " + archive)
+		t.Fatal("the archive has no WAL segment")
 	}
 }
