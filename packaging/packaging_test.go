@@ -128,8 +128,7 @@ func TestUnit(t *testing.T) {
 func TestUnitVerified(t *testing.T) {
 	tool, err := exec.LookPath("systemd-analyze")
 	if err != nil {
-		t.Log("systemd-analyze is not installed here")
-		return
+		t.Skip("systemd-analyze is not installed here")
 	}
 	// ExecStart must exist: take this program.
 	self, err := os.Executable()

@@ -69,6 +69,9 @@ func TestStartOnEtcd(t *testing.T) {
 // TestPowerCutsWhileAdopting stops the power at each step of the first start on etcd's files. The
 // next start has the same member with the same state.
 func TestPowerCutsWhileAdopting(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, walDir := range []string{"", "fast/wal"} {
 		withLog := func(c *config.Config) { c.WALDir = walDir }
 		disk := stoppedEtcd(t, walDir)
@@ -163,6 +166,9 @@ func TestLongAdoption(t *testing.T) {
 // TestKillWhileAdopting kills the first start before each sync of the member's directory. The power is
 // cut during the second one.
 func TestKillWhileAdopting(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	// start returns the state, and the disks of crashes before these syncs.
 	start := func(disk *memfs.Mem, mode memfs.CrashMode) (state string, crashed []*memfs.Mem) {
 		disk.OnOp(func(_ int, op memfs.Op, name string) {

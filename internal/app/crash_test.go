@@ -218,6 +218,9 @@ func TestPowerCutsWhileFounding(t *testing.T) {
 // TestKillThenPowerCut kills the member before each sync of a directory. The next process sees names that
 // are not durable, and acknowledges a write. Then the power is cut.
 func TestKillThenPowerCut(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	ownDisk := func(c *config.Config) { c.WALDir = "fast/wal" }
 	for _, c := range []struct {
 		name   string

@@ -207,6 +207,9 @@ func noPlaintext(t *testing.T, disk *memfs.Mem, text string) {
 // serves or while it is idle. It has the same data all the time. A power cut at any step loses
 // nothing, and the next start completes the conversion.
 func TestConversion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, idle := range []bool{true, false} {
 		t.Run(fmt.Sprint("idle ", idle), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { convertBoth(t, idle) })

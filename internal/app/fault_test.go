@@ -157,6 +157,9 @@ func startsWithoutNewest(t *testing.T, disk *memfs.Mem, adjust func(*config.Conf
 // TestBrokenCheckpointAfterRewrite: while the older of two checkpoints is kept, the segments that
 // were rewritten since then are kept, too, and the raft log from there on.
 func TestBrokenCheckpointAfterRewrite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, source := range []string{"", "env:A"} {
 		t.Run("key "+source, func(t *testing.T) { breakAfterRewrite(t, source) })
 	}
@@ -345,6 +348,9 @@ func fillDisk(t *testing.T, source string) {
 // TestLongFullDisk: many deletes on a disk that stays full do not stop the member. The raft log
 // drops entries that are not strictly needed.
 func TestLongFullDisk(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	// As with real sizes, there are many checkpoints for each file of the raft log. So a late one
 	// on a busy machine does not matter.
 	sizes := Sizes{
@@ -478,6 +484,9 @@ func failureOf(m *Member) error {
 // TestQuotaOfCompactedHistory: the quota counts only needed data, however much is written. The size
 // of the segments stays near the quota.
 func TestQuotaOfCompactedHistory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	const quota, value = 400 << 10, 1000
 	for _, c := range []struct {
 		name              string

@@ -290,6 +290,9 @@ func (v versionMetrics) ClusterVersion(_, now string) { v.told <- now }
 
 // TestAppliedIsVisible: the view has all entries up to the applied index.
 func TestAppliedIsVisible(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	decided := make(chan string, 8)
 	f := newFixture(t, true, func(c *Config) { c.ClusterMetrics = versionMetrics{told: decided} })
 	revision := func() int64 {

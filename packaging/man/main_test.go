@@ -15,6 +15,9 @@ const columns = 80
 
 // TestPages makes the pages from freshly built programs, and checks their help.
 func TestPages(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	bin, out := t.TempDir(), t.TempDir()
 	cmd := exec.Command("go", "build", "-trimpath", "-o", bin+string(filepath.Separator), "../../cmd/...")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
@@ -38,7 +41,7 @@ func TestPages(t *testing.T) {
 				t.Errorf("%s.1 lacks %q", name, want)
 			}
 		}
-		formats(t, filepath.Join(out, name+".1"))
+		t.Run("groff "+name, func(t *testing.T) { formats(t, filepath.Join(out, name+".1")) })
 	}
 	for _, p := range programs() {
 		checkHelp(t, bin, p.name, nil)
@@ -55,8 +58,7 @@ func formats(t *testing.T, page string) {
 	t.Helper()
 	tool, err := exec.LookPath("groff")
 	if err != nil {
-		t.Log("groff is not installed here")
-		return
+		t.Skip("groff is not installed here")
 	}
 	if text, err := exec.Command(
 		tool,

@@ -49,8 +49,7 @@ func TestInstalled(t *testing.T) {
 		t.Fatal(err)
 	}
 	if os.Getuid() != 0 {
-		t.Log("only root can install packages: they were made, but not installed")
-		return
+		t.Skip("the packages were built, but installing them needs root")
 	}
 	cmd := exec.Command(os.Args[0], "-test.run=^TestInstalled$", "-test.v", "-test.timeout=5m")
 	cmd.Env = append(os.Environ(), inside+"="+r.dist)
@@ -217,8 +216,7 @@ func receive(conn *net.UnixConn) string {
 func installDebian(t *testing.T, r release) {
 	dpkg, err := exec.LookPath("dpkg")
 	if err != nil {
-		t.Log("this machine has no dpkg")
-		return
+		t.Skip("this machine has no dpkg")
 	}
 	s := system{root: "/mnt/debian", env: []string{"PATH=/usr/sbin:/usr/bin:/sbin:/bin", "DEBIAN_FRONTEND=noninteractive"}}
 	for _, dir := range []string{"/mnt/upper", "/mnt/work"} {

@@ -1,4 +1,4 @@
-// Package membersvc tests the guarantees of a cluster from outside. Members are real processes, with
+// Package cluster tests the guarantees of a cluster from outside. Members are real processes, with
 // a network that can be cut and disks that can be frozen. Clients record all their operations, and
 // checkers verify the records.
 //
@@ -51,7 +51,7 @@
 //
 // TestMigration moves clusters of etcd 3.5, 3.6 and 3.7 to Keelson and back, in place or by replacing
 // members, while it restarts and kills members of both kinds and transfers the leadership.
-// `make migration-test` builds the three etcd releases and runs it.
+// `make test-all SUITE=migration` builds the three etcd releases and runs it.
 //
 // # Variables
 //

@@ -37,12 +37,14 @@ func shortLog(s *settings) { s.snapshotCount, s.catchUpEntries = 40, 10 }
 
 // TestHistories runs every history.
 func TestHistories(t *testing.T) {
+	skipIfShort(t)
 	playAll(t, histories)
 }
 
 // TestMixed runs histories in clusters of Keelson and etcd members. The log is short, so the leader
 // sends a snapshot to each member that joins or was down.
 func TestMixed(t *testing.T) {
+	skipIfShort(t)
 	etcd := etcdBinary(t, "3.7")
 	// Member i is etcd if its letter is e. After the last letter the first one follows.
 	kinds := func(letters string) func(*settings) {

@@ -54,7 +54,7 @@ func runTests(m *testing.M) int {
 		if serverBinary, err = exec.LookPath(serverBinary); err != nil {
 			return refuse(err)
 		}
-	} else {
+	} else if !testing.Short() { // the short tests start no members
 		dir, err := os.MkdirTemp("", "keelson-cluster-bin-")
 		if err != nil {
 			return refuse(err)

@@ -26,7 +26,7 @@ func etcdBinary(t *testing.T, version string) string {
 	variable := etcdVariables[version]
 	name := os.Getenv(variable)
 	if name == "" {
-		t.Skipf("this test needs etcd %s: set %s, or run `make migration-test`", version, variable)
+		t.Skipf("this test needs etcd %s: set %s, or run `make test-all`", version, variable)
 	}
 	path, err := exec.LookPath(name)
 	if err != nil {
@@ -39,6 +39,7 @@ func etcdBinary(t *testing.T, version string) string {
 // order and with random faults between the steps. Besides the checks of every history, it requires
 // that no member exits unless it was told to, and that no lease ends before its last granted TTL.
 func TestMigration(t *testing.T) {
+	skipIfShort(t)
 	for _, test := range []struct {
 		name, version string
 		// With a short log, members catch up from snapshots. With a long one, a new member replays

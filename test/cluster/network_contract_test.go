@@ -17,8 +17,7 @@ func TestNetworks(t *testing.T) {
 			l := newLinks(1)
 			n, err := make(l)
 			if err != nil {
-				t.Logf("NOT RUN: %v", err)
-				return
+				t.Skipf("this kind of network is not available: %v", err)
 			}
 			t.Cleanup(n.close)
 			if _, err := socketOwner("127.0.0.1:1", "127.0.0.1:1", nil); name == "relays" && err != errNoOwner {

@@ -34,7 +34,7 @@ func loadRecord(dir string) (*witness.Record, error) {
 func TestSaved(t *testing.T) {
 	dir := os.Getenv("KEELSON_CLUSTER_CHECK")
 	if dir == "" {
-		return
+		t.Skip("checks a saved history again, only if KEELSON_CLUSTER_CHECK names one")
 	}
 	r, err := loadRecord(dir)
 	if err != nil {

@@ -20,6 +20,7 @@ import (
 // TestMigrationRollback puts each etcd release back on a Keelson data directory, as rolling back a
 // package does. etcd must exit without changing a file, and Keelson must then start with its keys.
 func TestMigrationRollback(t *testing.T) {
+	skipIfShort(t)
 	releases := []string{etcdBinary(t, "3.5"), etcdBinary(t, "3.6"), etcdBinary(t, "3.7")}
 	for _, test := range []struct {
 		name  string
@@ -81,6 +82,7 @@ func TestMigrationRollback(t *testing.T) {
 
 // TestMigrationDowngrade follows the documented way from a cluster at version 3.7 back to etcd 3.6.
 func TestMigrationDowngrade(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	etcd36 := etcdBinary(t, "3.6")
 	s := defaults()

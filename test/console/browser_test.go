@@ -28,12 +28,11 @@ func findChromium(t testing.TB) string {
 			return path
 		}
 	}
-	const why = "THE PAGES ARE NOT TESTED: install chromium, or name it in KEELSON_CHROMIUM"
+	const why = "needs a browser: install chromium, or set KEELSON_CHROMIUM to its path"
 	if os.Getenv("KEELSON_REQUIRE_CHROMIUM") != "" {
 		t.Fatal(why)
 	}
-	fmt.Println(t.Name()+":", why)
-	t.SkipNow()
+	t.Skip(why)
 	return ""
 }
 

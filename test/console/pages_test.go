@@ -270,7 +270,7 @@ func TestSignIn(t *testing.T) {
 func TestEtcd(t *testing.T) {
 	program := os.Getenv("KEELSON_ETCD_BIN")
 	if program == "" {
-		t.Skip("needs etcd: make etcdref, and name bin/etcdref in KEELSON_ETCD_BIN, as .ci/run does")
+		t.Skip("needs etcd: set KEELSON_ETCD_BIN, or run `make test-all SUITE=console`")
 	}
 	m := startCluster(t, plan{program: program})[0]
 	m.put("locks/scheduler", "m1", clientv3.WithLease(must(m.Grant(t.Context(), 3600))(t).ID))

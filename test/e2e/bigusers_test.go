@@ -108,6 +108,7 @@ const kubeadmFlags = `--name=node-1 --feature-gates=InitialCorruptCheck=true
 
 // TestKubeadm: the first node, a restart, and a second node that joins.
 func TestKubeadm(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	needTool(t, "./cmd/etcdctl")
 	first := newSite(t)
@@ -162,6 +163,7 @@ func needTool(t *testing.T, pkg string) {
 // TestBitnami: all settings are environment variables. There are also variables of the chart, and
 // those that Kubernetes sets for services.
 func TestBitnami(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	needTool(t, "./cmd/etcdctl")
 	s := newSite(t)
@@ -201,6 +203,7 @@ func TestBitnami(t *testing.T) {
 // TestKubespray: the variables of its environment file. The member reports once to systemd's socket
 // that it is ready.
 func TestKubespray(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	needTool(t, "./cmd/etcdctl")
 	s := newSite(t)
@@ -280,6 +283,7 @@ watch-progress-notify-interval: 5000000000
 // TestK3s: its configuration file, and then the same with force-new-cluster, as k3s writes it for
 // --cluster-reset.
 func TestK3s(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	needTool(t, "./cmd/etcdctl")
 	s := newSite(t)

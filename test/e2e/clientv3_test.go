@@ -26,6 +26,7 @@ import (
 
 // TestClientv3 uses the Go client and each of its packages against one member.
 func TestClientv3(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	for name, f := range map[string]func(t *testing.T, m *member){

@@ -27,6 +27,7 @@ import (
 //
 // Every third time the member is stopped with SIGTERM.
 func TestCrash(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	rng := seeded(t)
 	rounds := 5

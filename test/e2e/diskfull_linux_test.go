@@ -24,15 +24,14 @@ const (
 // TestDiskFull fills a real file system. The packages that write test the same on a simulated disk,
 // at every write.
 func TestDiskFull(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	disk := t.TempDir()
 	if os.Geteuid() != 0 {
-		t.Log("NOT RUN: only root can mount a small tmpfs; the tests of wal, revlog, snap and app fill simulated disks")
-		return
+		t.Skip("mounting a small tmpfs needs root")
 	}
 	if err := syscall.Mount("keelson-test", disk, "tmpfs", 0, fmt.Sprintf("size=%d", diskBytes)); err != nil {
-		t.Logf("NOT RUN: mount of a tmpfs: %v", err)
-		return
+		t.Skipf("cannot mount a tmpfs: %v", err)
 	}
 	t.Cleanup(func() {
 		if err := syscall.Unmount(disk, syscall.MNT_DETACH); err != nil {

@@ -92,20 +92,15 @@ var diskLayouts = []diskLayout{
 // stays on its disk, and after another boot all acknowledged keys are there. New members can start
 // with the same layouts.
 func TestDiskLayouts(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	namespace := []string{"unshare", "--user", "--map-root-user", "--mount"}
 	err := exec.Command(namespace[0], append(namespace[1:], "true")...).Run()
-	if err != nil {
-		t.Logf(
-			"this machine cannot make mount namespaces, so only links are tested: %v; internal/ops/adopt tests the rest on a simulated disk",
-			err,
-		)
-	}
 	for _, l := range diskLayouts {
-		if l.mount != "" && err != nil {
-			continue
-		}
 		t.Run(l.name, func(t *testing.T) {
+			if l.mount != "" && err != nil {
+				t.Skipf("this machine cannot create mount namespaces: %v", err)
+			}
 			dir := t.TempDir()
 			e := adopttest.Etcd{Terms: []uint64{1, 1}, Commit: 2, Applied: 2, Term: 1, Records: 3}
 			keys := []string{"after"}

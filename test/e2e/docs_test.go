@@ -34,6 +34,7 @@ import (
 // If a page starts no server, there is one on 127.0.0.1:2379. Addresses of 127.0.0.1 are replaced
 // by free ports. Directories that belong to root are replaced by ones in the directory of the test.
 func TestDocs(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	buildTools(t)
 	pages := append(must(filepath.Glob(repoRoot+"/docs/*/*.md"))(t), repoRoot+"/README.md")

@@ -21,6 +21,7 @@ const encryptionKey = "first:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"
 // TestEncryption kills a member again and again under load, while encryption is on, off, and being
 // switched. Nothing is lost, and no file of an encrypted member contains a key in plaintext.
 func TestEncryption(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	rng := seeded(t)
 	keys := filepath.Join(t.TempDir(), "keys")
@@ -99,6 +100,7 @@ func (kmsPlugin) Decrypt(_ context.Context, r *kms.DecryptRequest) (*kms.Decrypt
 // TestLatePlugin: a member waits at its start for the KMS plugin, and does not need it later. In
 // Kubernetes the plugin may be a static pod that starts after the member.
 func TestLatePlugin(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	dir := must(os.MkdirTemp("", "kms"))(t) // the path of a socket must be short
 	t.Cleanup(func() { os.RemoveAll(dir) })

@@ -26,20 +26,20 @@ type debianCtl struct {
 	m    *member
 }
 
-// newDebianCtl returns false if etcdctl is not installed, because `make test` needs only Go and
-// make. CI requires it.
-func newDebianCtl(t *testing.T, m *member) (debianCtl, bool) {
+// newDebianCtl skips the test if etcdctl is not installed, unless KEELSON_REQUIRE_ETCDCTL is set, as
+// it is in CI.
+func newDebianCtl(t *testing.T, m *member) debianCtl {
 	t.Helper()
 	path, err := exec.LookPath("etcdctl")
 	if err == nil {
-		return debianCtl{t, path, m}, true
+		return debianCtl{t, path, m}
 	}
 	const how = "etcdctl is not in PATH: apt-get install etcd-client"
 	if os.Getenv("KEELSON_REQUIRE_ETCDCTL") == "1" {
 		t.Fatal(how)
 	}
-	t.Logf("NOT RUN: %s", how)
-	return debianCtl{}, false
+	t.Skip(how)
+	return debianCtl{}
 }
 
 func (c debianCtl) command(args ...string) *exec.Cmd {
@@ -159,12 +159,10 @@ func (r *running) line(ctx context.Context) string {
 }
 
 func TestDebianEtcdctl(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
-	c, ok := newDebianCtl(t, m)
-	if !ok {
-		return
-	}
+	c := newDebianCtl(t, m)
 	// The order matters: each part uses keys of the parts before.
 	t.Run("keys", c.in(debianKeys))
 	t.Run("txn", c.in(debianTxn))

@@ -22,6 +22,7 @@ import (
 // repaired, or the byte is not used, the member starts with all its data. Otherwise the start or a
 // read fails, and the error names the file. The member never returns wrong data.
 func TestFlippedBits(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	rng := seeded(t)
 	st := newStopped(t, 80, 1_000_000)
@@ -69,6 +70,7 @@ func TestFlippedBits(t *testing.T) {
 // TestFlippedBitsAnywhere damages random bytes of random files, and the last bytes of the raft log:
 // there, damage looks like a write that a crash has interrupted.
 func TestFlippedBitsAnywhere(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	rng := seeded(t)
 	key := filepath.Join(t.TempDir(), "key")

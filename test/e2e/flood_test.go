@@ -22,6 +22,7 @@ import (
 // TestFloods sends requests of faulty and hostile clients. Each request must get the right error.
 // Afterwards the member still answers, and has no more goroutines and memory than before.
 func TestFloods(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--enable-pprof")
 	cli := m.client()

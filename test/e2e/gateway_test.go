@@ -44,6 +44,7 @@ func identity() []string {
 // bytes in base64 and `\n` for a new line. The answer follows the request. All requests go to one
 // member with new data, in their order.
 func TestGatewayTranscript(t *testing.T) {
+	skipIfShort(t)
 	path := filepath.Join("testdata", "gateway-etcd-3.7.txt")
 	file, err := os.ReadFile(path)
 	if err != nil {

@@ -37,6 +37,7 @@ func gatewayPost(t *testing.T, url, body string, headers ...string) (*http.Respo
 }
 
 func TestGatewaySwitchedOff(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--enable-grpc-gateway=false")
 	for _, path := range []string{"/v3/kv/range", "/v3beta/kv/range", "/v3/"} {
@@ -53,6 +54,7 @@ func TestGatewaySwitchedOff(t *testing.T) {
 // TestGatewayAccess: the gateway has the checks of the HTTP server, also on a separate HTTP
 // listener. The metrics count its calls like those of other clients.
 func TestGatewayAccess(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	addr := freeAddr(t)
 	m := startMember(
@@ -103,6 +105,7 @@ func gatewayGet(t *testing.T, url string) (int, string) {
 
 // TestGatewayStop: streams of the gateway do not delay the stop of a member.
 func TestGatewayStop(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	answer, err := http.Post(
@@ -123,6 +126,7 @@ func TestGatewayStop(t *testing.T) {
 // TestGatewaySocket: a watch over a WebSocket returns one event per message, and ends with the
 // member.
 func TestGatewaySocket(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	c, _, err := websocket.DefaultDialer.DialContext(

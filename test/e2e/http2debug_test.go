@@ -10,6 +10,7 @@ import (
 // TestHeaderFieldsLogged: GODEBUG=http2debug=2 logs the headers that a client or a load balancer
 // sends, also those of repeated requests.
 func TestHeaderFieldsLogged(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
 	m.env = []string{"GODEBUG=http2debug=2"}

@@ -11,6 +11,7 @@ import (
 
 // TestLockService calls v3lockpb.Lock without clientv3. The server waits until the lock is free.
 func TestLockService(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	ctx, cli := testContext(t), m.client()
@@ -56,6 +57,7 @@ func TestLockService(t *testing.T) {
 }
 
 func TestElectionService(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	ctx, cli := testContext(t), m.client()

@@ -28,6 +28,7 @@ func stderrTo(t *testing.T, flag int) (m *member, pipe *os.File) {
 // TestStuckLogPipe: nothing reads stderr, so the pipe is full. The member still starts, serves and
 // stops, and counts the dropped lines.
 func TestStuckLogPipe(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m, pipe := stderrTo(t, os.O_RDWR)
 	raw := must(pipe.SyscallConn())(t)
@@ -51,6 +52,7 @@ func TestStuckLogPipe(t *testing.T) {
 
 // TestLogReaderEnds: the member still serves after the reader of stderr has ended.
 func TestLogReaderEnds(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m, pipe := stderrTo(t, os.O_RDONLY)
 	m.start()

@@ -56,6 +56,7 @@ func backup(t *testing.T, value string) (file string) {
 // revision. With the initial corruption check, a member does not start. Without it, the leader
 // finds the difference and raises an alarm, which stops writes.
 func TestMembersWithOtherData(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	if err := build("./cmd/etcdutl"); err != nil {
 		t.Fatal(err)
@@ -149,6 +150,7 @@ func TestMembersWithOtherData(t *testing.T) {
 // TestMaintenanceByItself: automatic compaction, the comparison of hashes after compactions, and
 // the log of slow requests.
 func TestMaintenanceByItself(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	members := startThree(
 		t,

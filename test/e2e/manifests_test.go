@@ -97,6 +97,7 @@ func putThrough(t *testing.T, endpoint string, security *tls.Config) {
 
 // TestStaticPodStarts runs the command of the static pod.
 func TestStaticPodStarts(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	a := newAuthority(t, "etcd-ca")
 	server, peer := a.issue("server"), a.issue("peer")
@@ -115,6 +116,7 @@ func TestStaticPodStarts(t *testing.T) {
 
 // TestStatefulSetStarts runs the commands of three pods, with addresses in place of their names.
 func TestStatefulSetStarts(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	command := commandIn(t, "statefulset.yaml", "StatefulSet")
 	client, peers, probes, pods := [3]string{}, [3]string{}, [3]string{}, [3]*process{}

@@ -116,6 +116,7 @@ func unmoved() map[string]string {
 // TestMetricsOfCluster: after traffic on three members, every metric of etcd exists, and changes on
 // at least one member if it should.
 func TestMetricsOfCluster(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	members := startThree(t, "--metrics=extensive", "--snapshot-count=20", "--snapshot-catchup-entries=5")
 	for _, m := range members {

@@ -43,6 +43,7 @@ func runEtcd(t *testing.T, env []string, args ...string) ended {
 
 // TestExitCodes: the exit codes and errors of starts with invalid settings.
 func TestExitCodes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, c := range []struct {
 		name string
@@ -81,6 +82,7 @@ func TestExitCodes(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	got := runEtcd(t, nil, "--version")
 	want := regexp.MustCompile(
@@ -93,6 +95,7 @@ func TestVersion(t *testing.T) {
 
 // TestPages fetches the pages for probes and dashboards.
 func TestPages(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	m.log.await(t, "set initial cluster version")
@@ -148,6 +151,7 @@ func TestPages(t *testing.T) {
 
 // TestSecondProcess: a second process with the same data directory does not start.
 func TestSecondProcess(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	second := newMember(t, m.dir)
@@ -165,6 +169,7 @@ func TestSecondProcess(t *testing.T) {
 
 // TestTakenPort: the process ends with an error that names the address.
 func TestTakenPort(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	second := newMember(t, filepath.Join(t.TempDir(), "other"))
@@ -179,6 +184,7 @@ func TestTakenPort(t *testing.T) {
 
 // TestUnusableDataDir: the error names the directory and the reason.
 func TestUnusableDataDir(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, []byte("in the way"), 0o600); err != nil {
@@ -223,6 +229,7 @@ func TestUnusableDataDir(t *testing.T) {
 
 // TestSignals: SIGTERM and SIGINT stop the process gracefully, and its exit status shows the signal.
 func TestSignals(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	must(m.client().Put(testContext(t), "k", "v"))(t)
@@ -248,6 +255,7 @@ func TestSignals(t *testing.T) {
 // TestIgnoredInterrupt: a background job of a script ignores SIGINT, so the signal cannot end it.
 // The member still stops, with the exit code that a shell has for the signal.
 func TestIgnoredInterrupt(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
 	m.wrap = []string{"sh", "-c", `trap "" INT; exec "$@"`, "sh"}
@@ -263,6 +271,7 @@ func TestIgnoredInterrupt(t *testing.T) {
 
 // TestLeaseAcrossRestart: as in etcd, a restart gives a lease its full TTL again.
 func TestLeaseAcrossRestart(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	ctx, cli := testContext(t), m.client()
@@ -295,6 +304,7 @@ func TestLeaseAcrossRestart(t *testing.T) {
 
 // TestConfigurationFile starts a member with a configuration file.
 func TestConfigurationFile(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	dir := t.TempDir()
 	m := newMember(t, filepath.Join(dir, "data"))
@@ -321,6 +331,7 @@ func TestConfigurationFile(t *testing.T) {
 
 // TestEnvironment starts a member with environment variables. Unknown ones are only logged.
 func TestEnvironment(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
 	m.env = []string{

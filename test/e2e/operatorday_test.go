@@ -14,6 +14,7 @@ import (
 // TestOperatorsDay does the usual work of an operator on a cluster, from the first start to the
 // recovery from failures. It uses only the three binaries.
 func TestOperatorsDay(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	buildTools(t)
 	playScript(t, "operators-day.txt")
@@ -23,6 +24,7 @@ func TestOperatorsDay(t *testing.T) {
 // and backups under load. Of the acknowledged writes none are missing afterwards, or exactly those
 // that the tools have named.
 func TestDisasterDay(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	buildTools(t)
 	ca := newAuthority(t, "disaster")
@@ -53,6 +55,7 @@ func TestDisasterDay(t *testing.T) {
 
 // TestDivergence: the process of a member that differs stops serving, repairs it and serves again.
 func TestDivergence(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	buildTools(t)
 	playScript(t, "divergence.txt")

@@ -9,6 +9,7 @@ import (
 // TestConsoleRelayRejectsStrangers checks the one endpoint of the peer port that only a complete
 // process has. Package repair tests the others.
 func TestConsoleRelayRejectsStrangers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newSite(t)
 	s.start("", `ETCD_DATA_DIR=$DIR/data ETCD_LISTEN_CLIENT_URLS=http://$CLIENT ETCD_ADVERTISE_CLIENT_URLS=http://$CLIENT

@@ -12,6 +12,7 @@ import (
 
 // etcd enforces --grpc-keepalive-min-time everywhere except on a TLS port that also serves HTTP.
 func TestPingsByListener(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, row := range []struct {
 		name                      string

@@ -13,12 +13,12 @@ import (
 // TestFirstProcess: in a container the server is process 1. The kernel does not end process 1 by a
 // signal, so the server exits with 0 after SIGTERM. It also waits for orphaned processes.
 func TestFirstProcess(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	// Run in new user and process namespaces, if that is allowed.
 	inside := []string{"unshare", "--user", "--map-root-user", "--pid", "--fork", "--kill-child"}
 	if err := exec.Command(inside[0], append(inside[1:], "true")...).Run(); err != nil {
-		t.Logf("this machine cannot make process namespaces: %v; internal/app tests the same without one", err)
-		return
+		t.Skipf("this machine cannot create PID namespaces: %v", err)
 	}
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
 	// The shell starts a child and then becomes the server, which so has an orphaned process.

@@ -16,13 +16,13 @@ import (
 // Every query of the dashboard must have a result, and every alert rule must be valid. It needs
 // Debian's package, which CI installs.
 func TestPrometheus(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	if _, err := exec.LookPath("prometheus"); err != nil {
 		if os.Getenv("KEELSON_REQUIRE_PROMETHEUS") != "" {
 			t.Fatal(err)
 		}
-		t.Log("prometheus is not installed here")
-		return
+		t.Skip("prometheus is not installed here")
 	}
 	files := must(filepath.Abs(filepath.Join(repoRoot, "packaging", "monitoring")))(t)
 	check := exec.CommandContext(

@@ -55,6 +55,7 @@ func eventsThrough(t *testing.T, s pb.Watch_WatchClient, revision int64) (events
 // TestGRPCProxyRandomWatchers creates watchers with random options between random writes, among
 // clients that leave or ask for compacted revisions. Each must see what a direct watcher sees.
 func TestGRPCProxyRandomWatchers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--unsafe-no-fsync")
 	proxy := clientOf(t, startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)).ActiveConnection()
@@ -136,6 +137,7 @@ func TestGRPCProxyRandomWatchers(t *testing.T) {
 // A response above --max-recv-bytes breaks a gRPC stream to the member. Only the client that asked
 // for it may notice. Responses are split for clients that ask for fragments.
 func TestGRPCProxyLargeWatchResponses(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--max-recv-bytes=4000000")
@@ -166,6 +168,7 @@ func TestGRPCProxyLargeWatchResponses(t *testing.T) {
 
 // A client that does not read leaves its history in the cluster, and gets all of it later.
 func TestGRPCProxyUnreadHistory(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--unsafe-no-fsync")
 	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--namespace=ns/")
@@ -219,6 +222,7 @@ func expectRevisions(t *testing.T, s pb.Watch_WatchClient, first, last, events i
 // Watchers neither miss nor repeat events when the member is killed, whether they are on a feed or
 // replaying history, and whether or not they have had an event before.
 func TestGRPCProxyWatchesSurviveKill(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	proxy := clientOf(t, startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)).ActiveConnection()
@@ -255,6 +259,7 @@ func TestGRPCProxyWatchesSurviveKill(t *testing.T) {
 }
 
 func TestGRPCProxyWatchPermissions(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--bcrypt-cost=4")
 	enableAuth(t, m.client())

@@ -64,6 +64,7 @@ func clientOf(t *testing.T, addr string) *clientv3.Client {
 }
 
 func TestTCPGateway(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr := startProxy(t, "gateway", "start", "--endpoints="+freeAddr(t)+","+m.clientURL())
@@ -83,6 +84,7 @@ func TestTCPGateway(t *testing.T) {
 }
 
 func TestGRPCProxyKeys(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--namespace=ns/")
@@ -184,6 +186,7 @@ func streamError(s grpc.ServerStreamingClient[pb.RangeStreamResponse], err error
 // TestGRPCProxyCacheAndAuth: after authentication was switched on, the cache does not answer reads
 // without a user.
 func TestGRPCProxyCacheAndAuth(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr, log := startLoggedProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)
@@ -218,6 +221,7 @@ func TestGRPCProxyCacheAndAuth(t *testing.T) {
 // TestGRPCProxyWatches: the proxy has one watcher in the cluster for many clients. Each client gets
 // every event, also after a restart of the member.
 func TestGRPCProxyWatches(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr)
@@ -275,6 +279,7 @@ func TestGRPCProxyWatches(t *testing.T) {
 }
 
 func TestGRPCProxyLeases(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr := startProxy(
@@ -337,6 +342,7 @@ func TestGRPCProxyLeases(t *testing.T) {
 // TestGRPCProxyTLS: a proxy with a self-signed certificate serves gRPC and HTTP over TLS. It can
 // also connect to itself.
 func TestGRPCProxyTLS(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	addr := startProxy(t, "grpc-proxy", "start", "--endpoints="+m.clientAddr, "--auto-tls", "--data-dir="+t.TempDir())
@@ -365,6 +371,7 @@ func TestGRPCProxyTLS(t *testing.T) {
 }
 
 func TestProxyRefusesToStart(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for args, want := range map[string]string{
 		"gateway start --endpoints=127.0.0.1:23790": "should not resolve to the gateway listen addr",

@@ -14,6 +14,7 @@ import (
 // TestQuota fills a member up to its quota, and recovers as documented: compact, defragment, disarm
 // the alarm.
 func TestQuota(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--quota-backend-bytes=8388608")
 	ctx, cli := testContext(t), m.client()

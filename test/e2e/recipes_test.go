@@ -17,6 +17,7 @@ import (
 // renew it. Clients list the instances, and watch from the revision of the list on. Some instances
 // revoke their lease, others stop without that.
 func TestServiceRegistry(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	ctx := testContext(t)
@@ -143,6 +144,7 @@ func (d *discovery) expect(want string) {
 // proclaims a value, and then resigns or stops, and the next candidate leads. Observers get each
 // leader once, in order.
 func TestLeaderElection(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
 	ctx := testContext(t)

@@ -19,6 +19,7 @@ import (
 // TestServerErrors runs the server with invalid settings. It compares the exit code and the error
 // with testdata/server-errors.txt, which has the errors of etcd.
 func TestServerErrors(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	s := newDocSession(t)
 	taken := must(net.Listen("tcp", "127.0.0.1:0"))(t)

@@ -11,6 +11,7 @@ import (
 // TestSignalBeforeReady: a member that waits for a majority does not handle signals yet. Each
 // signal ends it at once.
 func TestSignalBeforeReady(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(sig) {

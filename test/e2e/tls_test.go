@@ -76,6 +76,7 @@ func secureClient(t *testing.T, m *secureMember, c *tls.Config) *clientv3.Client
 
 // TestTLSCluster: a cluster of three that requires certificates from clients and peers.
 func TestTLSCluster(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	ctx := testContext(t)
 	ca, peerCA, stranger := newAuthority(t, "clients"), newAuthority(t, "peers"), newAuthority(t, "strangers")
@@ -142,10 +143,7 @@ func TestTLSCluster(t *testing.T) {
 		}
 	})
 	t.Run("etcdctl 3.4", func(t *testing.T) {
-		c, ok := newDebianCtl(t, &member{clientAddr: members[1].clientAddr})
-		if !ok {
-			return
-		}
+		c := newDebianCtl(t, &member{clientAddr: members[1].clientAddr})
 		flags := []string{"--endpoints=https://" + members[1].clientAddr + ",https://" + members[2].clientAddr,
 			"--cacert=" + ca.caFile, "--cert=" + alice.certFile, "--key=" + alice.keyFile}
 		// Give all flags, because the helper sets a variable for the certificates.
@@ -234,6 +232,7 @@ func refuseStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *author
 
 // TestAutoTLS: members make their own certificates. One also serves plain HTTP on the same port.
 func TestAutoTLS(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	ctx := testContext(t)
 	members := startSecure(t, 3, func(string) []string { return []string{"--auto-tls", "--peer-auto-tls"} })

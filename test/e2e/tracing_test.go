@@ -90,6 +90,7 @@ func (c *collector) paths(traceID string) (out []string) {
 // TestTracing: the spans of a call are children of the client's span. All have arrived when the
 // member has stopped.
 func TestTracing(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c, address := startCollector(t)
 	m := startMember(t, "--enable-distributed-tracing", "--distributed-tracing-address="+address,
@@ -144,6 +145,7 @@ func TestTracing(t *testing.T) {
 
 // TestTracingWithoutCollector: a member serves and stops also if the collector cannot be reached.
 func TestTracingWithoutCollector(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(
 		t,

@@ -60,6 +60,7 @@ func succeeds(t *testing.T) func(any, error) {
 
 // TestUsageInTrouble: du, top and slow answer during alarms, on a learner, and without a leader.
 func TestUsageInTrouble(t *testing.T) {
+	skipIfShort(t)
 	withEtcdctl(t)
 	m := startMember(t, allSlow, "--strict-reconfig-check=false")
 	ctx, c, ok := testContext(t), m.client(), succeeds(t)
@@ -122,6 +123,7 @@ func TestUsageInTrouble(t *testing.T) {
 }
 
 func TestUsageOfHostileKeys(t *testing.T) {
+	skipIfShort(t)
 	withEtcdctl(t)
 	m := startMember(t, allSlow)
 	c, ok := m.client(), succeeds(t)
@@ -141,6 +143,7 @@ func TestUsageOfHostileKeys(t *testing.T) {
 
 // TestTopOfLists: of all ways to list many keys, only that in one response gets a note.
 func TestTopOfLists(t *testing.T) {
+	skipIfShort(t)
 	withEtcdctl(t)
 	m := startMember(t, allSlow, "--max-txn-ops=20000")
 	ctx, c, ok := testContext(t), m.client(), succeeds(t)
@@ -176,6 +179,7 @@ func TestTopOfLists(t *testing.T) {
 }
 
 func TestLogKeys(t *testing.T) {
+	skipIfShort(t)
 	withEtcdctl(t)
 	const key = "confidential"
 	for _, shown := range []bool{true, false} {

@@ -21,6 +21,7 @@ import (
 // TestUsers: users and their permissions in a cluster, also after restarts, a snapshot to another
 // member, and a restore.
 func TestUsers(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	buildTools(t)
 	playScript(t, "users.txt")
@@ -54,6 +55,7 @@ func enableAuth(t *testing.T, c *clientv3.Client) {
 
 // TestUsersOfClientv3: the Go client with simple tokens, while permissions change.
 func TestUsersOfClientv3(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--bcrypt-cost=4")
 	enableAuth(t, m.client())
@@ -123,6 +125,7 @@ func TestUsersOfClientv3(t *testing.T) {
 
 // TestUsersOfProxy: the cache does not return keys to other users than the one that read them.
 func TestUsersOfProxy(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--bcrypt-cost=4")
 	enableAuth(t, m.client())
@@ -155,6 +158,7 @@ func TestUsersOfProxy(t *testing.T) {
 
 // TestUsersOfGateway: in the JSON gateway the token is an HTTP header.
 func TestUsersOfGateway(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t, "--bcrypt-cost=4")
 	enableAuth(t, m.client())
@@ -197,6 +201,7 @@ func TestUsersOfGateway(t *testing.T) {
 // password get new ones by themselves. They are valid after a restart, and other programs with the
 // key can sign them.
 func TestSignedTokens(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	file := newAuthority(t, "tokens").issue("key").keyFile
 	m := startMember(t, "--bcrypt-cost=4", "--auth-token=jwt,sign-method=ES256,ttl=1h,priv-key="+file)
@@ -233,6 +238,7 @@ func TestSignedTokens(t *testing.T) {
 // TestUsersByCertificate: the common name of a client certificate is the user, except for requests
 // to the JSON gateway.
 func TestUsersByCertificate(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	ca := newAuthority(t, "clients")
 	server := ca.issue("server")

@@ -179,6 +179,7 @@ func (s *scene) backupStatus() *keelsonv1.BackupStatusResponse {
 // lose their power, and the bucket is away for a while. The time of the last look advances without
 // writes.
 func TestBackupsGoOn(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 3)
 		defer s.end()
@@ -232,6 +233,7 @@ func TestBackupsGoOn(t *testing.T) {
 // TestPowerCutsDuringBackups: the leader loses its power while it stores an object, each in turn,
 // and directly after. The next leader goes on without a gap.
 func TestPowerCutsDuringBackups(t *testing.T) {
+	skipIfShort(t)
 	for step := 1; step <= 8; step++ {
 		synctest.Test(t, func(t *testing.T) {
 			store, finished := 1+(step-1)/2, step%2 == 0
@@ -263,6 +265,7 @@ func TestPowerCutsDuringBackups(t *testing.T) {
 // TestBackupGap: compacted history that is not saved takes no more than a tenth of the free disk.
 // Then it is missing in the backups, and a new base follows.
 func TestBackupGap(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 1)
 		defer s.end()
@@ -295,6 +298,7 @@ func TestBackupGap(t *testing.T) {
 
 // TestFullBackupDisk: the disk of the backups is full for a while. Afterwards nothing is missing.
 func TestFullBackupDisk(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 1)
 		defer s.end()
@@ -313,6 +317,7 @@ func TestFullBackupDisk(t *testing.T) {
 // TestOtherDisk: for a while an empty directory is in the place of the repository, as when its disk
 // is not mounted. Then log files disappear. In the end everything can be restored from each.
 func TestOtherDisk(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 1)
 		defer s.end()
@@ -336,6 +341,7 @@ func TestOtherDisk(t *testing.T) {
 
 // TestBackupClock: a base that was made while the clock was a year ahead does not put off the next one.
 func TestBackupClock(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s, b := newBackedUp(t, 1)
 		defer s.end()
@@ -355,6 +361,7 @@ func TestBackupClock(t *testing.T) {
 
 // TestBackupsOfHistories: whatever happens to the members, revisions are restored as they were.
 func TestBackupsOfHistories(t *testing.T) {
+	skipIfShort(t)
 	for seed := uint64(1); seed <= 3; seed++ {
 		s := scriptOf(seed, 6)
 		s.damage = false // TestSim covers damage and outages

@@ -204,6 +204,7 @@ var endings = []struct {
 // TestDamage tests all damages with a single member and with one of three. The members encrypt in
 // half of the cases.
 func TestDamage(t *testing.T) {
+	skipIfShort(t)
 	for _, members := range []int{1, 3} {
 		for _, d := range damages {
 			for i, e := range endings {
@@ -292,6 +293,7 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 // writes, to which members can be added. Then the others cannot do the same. It is refused while a
 // majority is available. Later starts may have the flag, too.
 func TestForceNewCluster(t *testing.T) {
+	skipIfShort(t)
 	for _, e := range endings {
 		t.Run("alone, "+e.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { forceAll(t, 1, 0, e.end) })
@@ -357,6 +359,7 @@ func (s *scene) grow() {
 // leader, while the third, which has the last writes, is down. They cannot detect the loss. The
 // third member does not follow them, and its error says that its files should be kept.
 func TestOldDiskElects(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, encryptedSeed, 3, false)
 		defer s.end()

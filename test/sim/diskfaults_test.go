@@ -291,6 +291,7 @@ func (c *cluster) checkNoFalseDamage() {
 // TestRandomDamage plays histories in which damage is frequent, until both the scrub and the repair
 // of a whole member have had work to do.
 func TestRandomDamage(t *testing.T) {
+	skipIfShort(t)
 	only := []string{"bit flip in a running member", "truncation in a running member", "bit flip in a stopped member",
 		"truncation in a stopped member", "power cut of one", "compaction"}
 	var byScrub, byLeader bool

@@ -25,6 +25,7 @@ import (
 // TestDivergence: a member that applies one key differently and cannot repair itself withdraws within
 // ten seconds, and at once after a restart. It gives up the leadership, and the others keep accepting writes.
 func TestDivergence(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, plainSeed, 3, false)
 		defer s.end()
@@ -110,6 +111,7 @@ func restartingScene(t *testing.T, members int) *scene {
 // TestDivergenceRepaired: a follower or leader that differs stops by itself, and its next start repairs
 // it. There is no alarm, so writes go on.
 func TestDivergenceRepaired(t *testing.T) {
+	skipIfShort(t)
 	for _, leads := range []bool{false, true} {
 		for i, e := range endings {
 			if !*allRepairs && i != map[bool]int{true: 0, false: 2}[leads] {
@@ -160,6 +162,7 @@ func TestDivergenceRepaired(t *testing.T) {
 // TestDivergenceStays: if no repair is possible, no member stops and writes go on. Members withdraw
 // only if a majority outvotes them.
 func TestDivergenceStays(t *testing.T) {
+	skipIfShort(t)
 	for _, c := range []struct{ members, differ, down int }{{2, 1, 0}, {3, 2, 0}, {3, 1, 1}, {5, 2, 0}} {
 		t.Run(fmt.Sprintf("%+v", c), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -215,6 +218,7 @@ func (s *scene) allEqual(within time.Duration) {
 // TestCopyIsNoWitness: a member that got a snapshot from a diverged leader does not outvote the correct
 // member, even after restarts. If it got the snapshot before the divergence, it does outvote the leader.
 func TestCopyIsNoWitness(t *testing.T) {
+	skipIfShort(t)
 	for _, copiedBefore := range []bool{false, true} {
 		t.Run(fmt.Sprint("copied before ", copiedBefore), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -368,6 +368,7 @@ var allOutages = flag.Bool("sim.outages", false, "make TestLiveness play the exp
 // TestLiveness plays each outage on the leader and on a follower of three members. TestSim adds
 // clusters of five, with up to two outages at once.
 func TestLiveness(t *testing.T) {
+	skipIfShort(t)
 	for i, o := range outages {
 		for j, role := range []string{"leader", "follower"} {
 			// These are expensive, because each raft message becomes an HTTP request of its own.
@@ -385,6 +386,7 @@ func TestLiveness(t *testing.T) {
 // TestLivenessCheckFails shows that the check notices a cluster that stops serving, even briefly but
 // again and again.
 func TestLivenessCheckFails(t *testing.T) {
+	skipIfShort(t)
 	for _, o := range []outage{
 		{"majority crashed", func(_ *history, rng *rand.Rand, b, other *box) func() { return cut(rng, b, other) }, 2},
 		{"majority keeps crashing", func(h *history, _ *rand.Rand, b, other *box) func() {

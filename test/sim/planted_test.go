@@ -57,6 +57,7 @@ func (lyingFile) SyncData() error { return nil }
 // TestPlantedFaultsAreFound: for each planted fault the checks report an expected problem in some
 // history.
 func TestPlantedFaultsAreFound(t *testing.T) {
+	skipIfShort(t)
 	for _, p := range []struct {
 		plant plant
 		only  []string

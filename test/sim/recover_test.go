@@ -31,6 +31,7 @@ import (
 // survivors. What the plan says must be true for each acknowledged write, and no client may see a
 // lower revision than before.
 func TestRecover(t *testing.T) {
+	skipIfShort(t)
 	lost := 0
 	for _, members := range []int{3, 4, 5} {
 		for survivors := 1; survivors <= membership.Quorum(members); survivors++ {
@@ -142,6 +143,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 // TestRecoverYoung: any two of four members have every acknowledged write, also before the first
 // checkpoint, when the raft log still has the founding of the cluster.
 func TestRecoverYoung(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, plainSeed, 4, false)
 		defer s.end()
@@ -245,6 +247,7 @@ func (l *life) keys(t *testing.T) map[string]bool {
 // TestRecoverPowerCuts cuts the power at steps of `recover apply`. After each cut there is the old
 // member, the new one, or a mark that prevents the start of an empty one. A second run completes it.
 func TestRecoverPowerCuts(t *testing.T) {
+	skipIfShort(t)
 	for _, ownDisk := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newScene(t, plainSeed, 3, ownDisk)
@@ -329,6 +332,7 @@ func TestRecoverPowerCuts(t *testing.T) {
 // TestRecoverDamage flips bits in each file of a survivor. Its report has the same data then, or says
 // what is damaged. In a third of the cases the newest checkpoint is missing, too.
 func TestRecoverDamage(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, plainSeed, 3, false)
 		defer s.end()

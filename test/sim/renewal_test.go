@@ -127,6 +127,7 @@ func (s *scene) whileWriting(f func() error) error {
 // TestRenewal: all files of one kind are damaged in a member that is down. It starts while the
 // cluster is used, and has the data of the others in the end.
 func TestRenewal(t *testing.T) {
+	skipIfShort(t)
 	for i, v := range []struct{ dir, suffix string }{
 		{revlogDir, ".seg"}, {revlogDir, ".idx"}, {snapDir, ".ckpt"}, {snapDir, ".index"}, {snapDir, ".mark"}, {memberDir, "scrub"}, {memberDir + "/wal", ".wal"},
 	} {
@@ -173,6 +174,7 @@ var renewals = []string{scrub.State, scrub.Identity}
 // TestRenewalPowerCuts cuts the power before calls that change the disk, from the start to the end
 // of a repair. Every other time the leader is lost, too.
 func TestRenewalPowerCuts(t *testing.T) {
+	skipIfShort(t)
 	modes := []memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom, memfs.CrashKill}
 	stride := 13
 	if *allRepairs {
@@ -232,6 +234,7 @@ func (s *scene) startUntil(n int) bool {
 
 // TestRenewalLayouts: directories are mount points, and authentication is on.
 func TestRenewalLayouts(t *testing.T) {
+	skipIfShort(t)
 	for _, kind := range renewals {
 		synctest.Test(t, func(t *testing.T) {
 			s := newScene(t, encryptedSeed, 3, true)
@@ -275,6 +278,7 @@ func (s *scene) staysDown(reason string) {
 
 // TestRenewalRefused has the conditions that need a cluster. Package repair tests all of the leader.
 func TestRenewalRefused(t *testing.T) {
+	skipIfShort(t)
 	for name, play := range map[string]func(s *scene, kind string, old base.MemberID){
 		"switched off": func(s *scene, _ string, _ base.MemberID) {
 			s.b.noRepair = true
@@ -339,6 +343,7 @@ func TestRenewalRefused(t *testing.T) {
 
 // TestRepairLimit: the fourth damaged file in a week stays as it is. Reads are still right.
 func TestRepairLimit(t *testing.T) {
+	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, plainSeed, 3, false)
 		defer s.end()

@@ -79,6 +79,7 @@ var victims = []struct {
 // TestRepair: files of a member are damaged while the cluster is used. The member always returns
 // right data, repairs all files without help, and does not need the others after that.
 func TestRepair(t *testing.T) {
+	skipIfShort(t)
 	for _, seed := range []uint64{plainSeed, encryptedSeed} {
 		for _, v := range victims {
 			for _, h := range harms {

@@ -22,6 +22,7 @@ import (
 // TestRepairStepsRefused: an operator removes a member before or after step 4, and it stays removed.
 // Only the learner that replaces a member is promoted.
 func TestRepairStepsRefused(t *testing.T) {
+	skipIfShort(t)
 	for _, replaced := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newScene(t, plainSeed, 3, false)

@@ -27,6 +27,7 @@ func (b *box) isFit() bool       { return b.life.Load().Server.Health.Unfit() ==
 
 // One disk stays full whatever the member deletes, as if another program took all freed space.
 func TestOneDiskStaysFull(t *testing.T) {
+	skipIfShort(t)
 	for _, role := range []string{"leader", "follower"} {
 		t.Run(role, func(t *testing.T) {
 			playScene(t, func(s *scene) {
@@ -47,6 +48,7 @@ func TestOneDiskStaysFull(t *testing.T) {
 
 // When all disks are full, the members keep their clients and the leader, and deletes work.
 func TestAllDisksFull(t *testing.T) {
+	skipIfShort(t)
 	playScene(t, func(s *scene) {
 		for _, b := range s.c.present() {
 			b.disk.SetQuota(1)
@@ -74,6 +76,7 @@ func TestAllDisksFull(t *testing.T) {
 }
 
 func TestSmallVolumeCatchesUp(t *testing.T) {
+	skipIfShort(t)
 	playScene(t, func(s *scene) {
 		small := s.follower()
 		s.stop(small)
@@ -86,6 +89,7 @@ func TestSmallVolumeCatchesUp(t *testing.T) {
 
 // A follower needs entries that the leader has on disk only, in a file that is damaged.
 func TestLeaderCannotReadOldEntries(t *testing.T) {
+	skipIfShort(t)
 	for name, damage := range map[string]func(vfs.File, int64) error{
 		"overwritten": func(f vfs.File, size int64) error {
 			_, err := f.WriteAt(make([]byte, 400), size-1000)

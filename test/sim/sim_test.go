@@ -77,6 +77,8 @@ func TestSim(t *testing.T) {
 			s.twice = seed%20 == 0
 			judge(t, s)
 		}
+	case testing.Short():
+		judge(t, scriptOf(1, 2))
 	default:
 		for seed := uint64(1); seed <= 4; seed++ {
 			judge(t, scriptOf(seed, 6))
@@ -86,6 +88,7 @@ func TestSim(t *testing.T) {
 
 // TestWritesGoOn: writes are acknowledged during every fault that leaves a majority.
 func TestWritesGoOn(t *testing.T) {
+	skipIfShort(t)
 	for _, members := range []int{3, 5} {
 		judge(t, script{seed: uint64(members), members: members, aim: leaders})
 		judge(t, script{seed: uint64(members), members: members, aim: followers})
@@ -95,6 +98,7 @@ func TestWritesGoOn(t *testing.T) {
 // TestHurriedClients: clients send requests without pauses while checkpoints are taken. So many
 // writes share a sync, and reads run during writes.
 func TestHurriedClients(t *testing.T) {
+	skipIfShort(t)
 	for _, members := range []int{1, 3} {
 		judge(t, script{seed: 1, members: members, hurried: time.Second})
 	}
@@ -102,6 +106,7 @@ func TestHurriedClients(t *testing.T) {
 
 // TestBacklog: writes wait at each of three members. None is both refused and applied.
 func TestBacklog(t *testing.T) {
+	skipIfShort(t)
 	for seed := uint64(1); seed <= 20; seed++ {
 		rec, _ := judge(t, script{seed: seed, members: 3, hurried: 2 * time.Second, crowded: true})
 		if slices.ContainsFunc(
@@ -116,6 +121,7 @@ func TestBacklog(t *testing.T) {
 
 // TestMembersChange: members are added, promoted and replaced while others lose power.
 func TestMembersChange(t *testing.T) {
+	skipIfShort(t)
 	judge(t, script{seed: 1, members: 3, steps: 8, only: []string{"new member for old", "power cut of one"}})
 }
 

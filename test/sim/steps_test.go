@@ -16,6 +16,7 @@ import (
 // the state that it receives. The next start must continue as the same member and receive
 // everything.
 func TestPowerCutsWhileJoining(t *testing.T) {
+	skipIfShort(t)
 	everyStep(t, 1, func(s *scene, step int) (reached bool) {
 		b := s.c.expect()
 		b.joined()
@@ -34,6 +35,7 @@ func TestPowerCutsWhileJoining(t *testing.T) {
 // TestPowerCutsWhileInstalling stops the power at each step of a member that needs the state of the
 // leader, because the logs do not have its next entries.
 func TestPowerCutsWhileInstalling(t *testing.T) {
+	skipIfShort(t)
 	everyStep(t, 3, func(s *scene, step int) (reached bool) {
 		b := s.c.some(s.c.rng, 1)[0]
 		b.powerCut(crashMode(s.c.rng))

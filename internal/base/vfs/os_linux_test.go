@@ -36,7 +36,7 @@ func TestOSPreallocateRefusedKeepsTheLength(t *testing.T) {
 	mustWrite(t, f, []byte("abc"), 0)
 	const tooLarge = 1 << 62
 	if err := f.allocate(tooLarge); errors.Is(err, errors.ErrUnsupported) {
-		t.Logf("no fallocate here: %v", err) // writing zeros would fill the disk
+		t.Skipf("the file system does not support fallocate: %v", err) // writing zeros would fill the disk
 	} else if err := f.Preallocate(tooLarge); err == nil {
 		t.Fatal("reserved")
 	}

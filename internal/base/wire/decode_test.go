@@ -293,6 +293,9 @@ func nested(n int, leaf []byte) []byte {
 // TestNestingLimit tests depths around the limit of the library. A nested transaction is two
 // messages: the operation and the transaction.
 func TestNestingLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	txn := decoders()[3]
 	leaves := map[string][]byte{
 		"none":      nil,

@@ -75,6 +75,9 @@ func runCheck(t *testing.T, p Process, args ...string) (rc int, stdout, stderr s
 }
 
 func TestCheckPerf(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	rc, stdout, stderr, calls, puts := runCheck(
 		t,
 		Process{},
@@ -206,6 +209,9 @@ func TestSteadyPaceAfterAStall(t *testing.T) {
 }
 
 func TestCheckDatascale(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	m := &metrics{bodies: []string{memoryText + "1e+07\n", memoryText + "2.2939443e+07\nprocess_start_time_seconds 1\n"}}
 	rc, stdout, stderr, calls, puts := runCheck(
 		t,
@@ -231,6 +237,9 @@ func TestCheckDatascale(t *testing.T) {
 }
 
 func TestCheckDatascaleWithoutMetrics(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	const failed = "\nFAIL: Could not read process_resident_memory_bytes "
 	for name, c := range map[string]struct {
 		bodies []string
@@ -251,6 +260,9 @@ func TestCheckDatascaleWithoutMetrics(t *testing.T) {
 
 // If writes fail, the check still ends and reports the errors.
 func TestCheckDatascaleErrors(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	m := &metrics{bodies: []string{memoryText + "1\n", memoryText + "2\n"}}
 	rc, stdout, _, _, _ := runCheck(t, Process{HTTP: m}, "datascale", "--prefix=missing/full/")
 	if rc != exitError ||

@@ -79,6 +79,9 @@ var formatMatrix = []struct{ formats, line string }{
 }
 
 func TestFormatMatrix(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	dir := t.TempDir()
 	run := func(line, format string) (rc int, stderr string) {
 		fake := newFakeServer(t)

@@ -274,7 +274,11 @@ func (s *sim) describe() (out string) {
 }
 
 func TestRandom(t *testing.T) {
-	for i := range *simRuns {
+	runs := *simRuns
+	if testing.Short() {
+		runs = 1
+	}
+	for i := range runs {
 		seed := *simSeed + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := newSim(t, seed)

@@ -168,8 +168,7 @@ func TestNonblockingWriteIsNoStall(t *testing.T) {
 // TestNonblockingWriter checks that a socket takes a part, and then nothing.
 func TestNonblockingWriter(t *testing.T) {
 	if runtime.GOOS == "windows" {
-		t.Log("nothing is written at once here")
-		return
+		t.Skip("Windows has no nonblocking writer")
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

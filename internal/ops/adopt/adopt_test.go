@@ -418,6 +418,9 @@ func dirsOf(layout string) datadir.Dirs {
 
 // TestStuck: any failed step but the last leaves the original in its place, and the next run succeeds.
 func TestStuck(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	stuck := errors.New("stuck")
 	for layout, original := range layouts(t) {
 		d, before := dirsOf(layout), adopttest.Files(t, original, "")
@@ -465,6 +468,9 @@ func TestStuck(t *testing.T) {
 // TestPowerCuts: after a power failure at any step the disk has every byte of the original, and
 // the next run starts again or completes the adoption.
 func TestPowerCuts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for layout, disk := range layouts(t) {
 		d := dirsOf(layout)
 		before := originalFiles(t, disk, d)

@@ -74,6 +74,9 @@ func TestUndoKeepsUsedLog(t *testing.T) {
 
 // TestInterruptedElsewhere checks that a target is empty, complete or marked, and that Run can be repeated.
 func TestInterruptedElsewhere(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	target := datadir.Of("new", "")
 	run := func(disk vfs.FS) {
 		o := options(disk, outside)

@@ -78,6 +78,9 @@ func checkSafe(t *testing.T, c interruption, d datadir.Dirs, original map[string
 // TestCommandsAfterInterruption interrupts Run and Undo at every step. Whichever of them comes next must
 // reach its own goal, also if it is interrupted once more.
 func TestCommandsAfterInterruption(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for layout, disk := range layouts(t) {
 		d := dirsOf(layout)
 		everything, original := adopttest.Files(t, disk, ""), filesInPlace(t, disk, d)

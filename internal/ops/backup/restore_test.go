@@ -12,6 +12,9 @@ import (
 // TestAnyRevision: in random histories with compactions, missing log files, several bases and merged
 // hours, every revision is restored exactly. Only a revision in a gap may be an error.
 func TestAnyRevision(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { testAnyRevision(t, rand.New(rand.NewPCG(seed, 1))) })
 	}

@@ -52,6 +52,9 @@ func contains(disk vfs.FS, name string) bool {
 // TestQuorumConfirmsEachStep lets the leader's data differ from the other healthy member's, from
 // the beginning or only after the leader has agreed to the repair.
 func TestQuorumConfirmsEachStep(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, step := range []string{"check", "state"} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, nil)
@@ -84,6 +87,9 @@ func TestQuorumConfirmsEachStep(t *testing.T) {
 // TestOnlyCopySurvives wipes two members, which bootstrap the cluster again. The third returns with
 // the only copy of the data, and catches up from the raft log or from a snapshot.
 func TestOnlyCopySurvives(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, c := range []struct {
 		name              string
 		snapshot, compact bool

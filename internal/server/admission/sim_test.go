@@ -133,6 +133,9 @@ func (w *world) run(d time.Duration, senders ...*sender) {
 // TestShares: 50 clients differ in connections, writes in flight and sizes. In each second each one
 // gets an equal part of its lane, and each lane its part of the whole.
 func TestShares(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for seed := range uint64(2) {
 		random, w := rand.New(rand.NewPCG(seed, 1)), newWorld(t, time.Millisecond)
 		var all []*sender

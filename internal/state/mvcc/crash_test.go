@@ -290,6 +290,9 @@ var orderLength = flag.Int("mvcc.order", 4, "length of the orders TestEveryInter
 // TestEveryInterleaving deletes a key, compacts, and tries every order of the following steps.
 // From whichever checkpoint the member restarts, the key stays deleted and the others exist.
 func TestEveryInterleaving(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	steps := []struct {
 		name string
 		do   func(m *member, disk *[]checkpoint)

@@ -53,6 +53,9 @@ func importBytes(t *testing.T, b []byte) bool {
 // TestMutatedDatabases: a damaged database is rejected, or imported if the damage cannot be
 // detected. It never causes a panic or uses too much memory.
 func TestMutatedDatabases(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	n := newNode(t)
 	n.write(1, 60, 40)
 	n.compact(20)

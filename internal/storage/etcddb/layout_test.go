@@ -139,6 +139,9 @@ func holds(t *testing.T, c *Content, want []string) {
 // TestLayouts: from an empty content to three levels of branch pages, and a branch page whose
 // keys do not fit into one page.
 func TestLayouts(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, s := range []struct{ records, entries, maxValue int }{
 		{0, 0, 0}, {1, 1, 0}, {5, 10, 100}, {300, 200, 3000}, {40, 3, 300_000}, {40_000, 1000, 1500}, {2, 3000, 10},
 	} {

@@ -215,6 +215,9 @@ func TestReadMeta(t *testing.T) {
 // TestReadDamaged inverts a bit in every byte of the pages. The result is an error or some
 // content, in bounded time, and never a panic.
 func TestReadDamaged(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	c := full()
 	c.Records = records(30, 20)
 	for _, b := range [][]byte{image(t, c), encoded(t, c)} {

@@ -1,0 +1,11 @@
+package cluster
+
+import "testing"
+
+// skipIfShort leaves a test to "make test-all".
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("fault injection in real clusters; run make test-all SUITE=cluster")
+	}
+}

@@ -1,0 +1,11 @@
+package e2e
+
+import "testing"
+
+// skipIfShort leaves a test to "make test-all".
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("end-to-end test; run make test-all SUITE=e2e")
+	}
+}
