@@ -7,6 +7,17 @@ import (
 	"go.uber.org/zap"
 )
 
+// Raft reports some conditions only through its logger, so they can be recognized only by the beginning of
+// the format string. TestRaftFormats checks these prefixes against the version of raft in go.mod.
+const (
+	raftCommitBeyondLog = "tocommit(%d) is out of range [lastIndex(%d)]"
+	raftConflict        = "entry %d conflict with committed entry"
+	raftAppendCommitted = "after(%d) is out of range [committed(%d)]"
+	raftStateBeyondLog  = "%x state.commit %d is out of range"
+	raftScanFailed      = "error scanning unapplied entries"
+	raftMissingUnstable = "entry at index %d missing from unstable log"
+)
+
 // raftLogger is the logger of the raft library.
 type raftLogger struct{ s *zap.SugaredLogger }
 
@@ -17,10 +28,10 @@ func (l raftLogger) Errorf(f string, v ...any) { l.s.Errorf(f, v...) }
 func (l raftLogger) Info(v ...any)             { l.s.Info(v...) }
 func (l raftLogger) Warning(v ...any)          { l.s.Warn(v...) }
 
-// Infof logs one message only at debug level: several acknowledgements came at once, and the last
-// one did the work of the others. That is normal when storage is written asynchronously.
+// Infof demotes one of raft's messages to debug level. It means that several acknowledgments arrived at once
+// and the last one did the work of the others, which is normal with asynchronous storage writes.
 func (l raftLogger) Infof(f string, v ...any) {
-	if strings.HasPrefix(f, "entry at index %d missing from unstable log") {
+	if strings.HasPrefix(f, raftMissingUnstable) {
 		l.s.Debugf(f, v...)
 		return
 	}
@@ -40,7 +51,7 @@ func (l raftLogger) Panicf(f string, v ...any) {
 	if lost := lostLog(f, v); lost != nil {
 		panic(lost)
 	}
-	if strings.HasPrefix(f, "error scanning unapplied entries") {
+	if strings.HasPrefix(f, raftScanFailed) {
 		// The entries were applied a moment ago, so storage has reported them as compacted.
 		panic(&unreadableError{fmt.Errorf(f, v...)})
 	}

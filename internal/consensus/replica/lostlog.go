@@ -15,36 +15,38 @@ type LostLogError struct {
 	// Had is the last acknowledged entry, 0 if that is not known.
 	Had    base.Index
 	Reason string
-	// Differs means that the leader has other committed entries than this member. Either of them
+	// Differs means that the leader's committed entries differ from this member's. Either of the two
 	// may have lost acknowledged entries.
 	Differs bool
 }
 
 func (e *LostLogError) Error() string {
-	const replace = "remove this member from the cluster (etcdctl member remove), empty its data directory and add it again (etcdctl member add)"
+	const replace = "remove this member from the cluster (etcdctl member remove), " +
+		"empty its data directory and add it again (etcdctl member add)"
 	if e.Differs {
-		return e.Reason + ": the disk of this member, or of one that elected the leader, was put back to an earlier state, or has lost writes; " +
-			"first keep a copy of this data directory, for acknowledged writes may be nowhere else; then " + replace
+		return e.Reason + ": the disk of this member, or of one that elected the leader, " +
+			"was put back to an earlier state, or has lost writes; " +
+			"first keep a copy of this data directory, because it may have the only copy of acknowledged writes; then " +
+			replace
 	}
 	return e.Reason + ": the disk of this member was put back to an earlier state, or has lost writes; " + replace
 }
 
-// lostLog returns the error for a panic of raft that means lost entries, nil for all others.
+// lostLog returns an error if the format of a raft panic indicates lost entries, and nil otherwise.
 func lostLog(format string, v []any) *LostLogError {
 	switch {
-	case strings.HasPrefix(format, "tocommit(%d) is out of range [lastIndex(%d)]") && len(v) == 2:
+	case strings.HasPrefix(format, raftCommitBeyondLog) && len(v) == 2:
 		had, _ := v[0].(uint64)
 		return &LostLogError{
 			Had:    base.Index(had),
 			Reason: fmt.Sprintf("the raft log ends at entry %d, and this member had acknowledged entries up to %d", v[1], had),
 		}
-	case strings.HasPrefix(format, "entry %d conflict with committed entry"),
-		strings.HasPrefix(format, "after(%d) is out of range [committed(%d)]"):
+	case strings.HasPrefix(format, raftConflict), strings.HasPrefix(format, raftAppendCommitted):
 		return &LostLogError{
 			Differs: true,
 			Reason:  fmt.Sprintf("committed entries of this member and of its leader differ (raft: "+format+")", v...),
 		}
-	case strings.HasPrefix(format, "%x state.commit %d is out of range"):
+	case strings.HasPrefix(format, raftStateBeyondLog):
 		return &LostLogError{Reason: fmt.Sprintf("the raft log does not hold what was committed (raft: "+format+")", v...)}
 	}
 	return nil
@@ -58,7 +60,7 @@ func (r *Replica) compareApplied(m *pb.Message) {
 	if m.GetType() != pb.MsgApp || m.GetIndex() >= uint64(applied) || m.GetTerm() < uint64(r.state.Term) {
 		return
 	}
-	if r.installing > 0 { // applied may be that of the snapshot, while the log still has uncommitted entries
+	if r.installing > 0 { // applied may be the snapshot's index, while the log still has uncommitted entries
 		return
 	}
 	compare := func(index, term uint64) {
@@ -77,7 +79,7 @@ func (r *Replica) compareApplied(m *pb.Message) {
 	}
 }
 
-// stopIfLost recovers from such a panic in a pass, or from an *unreadableError, and stops the
+// stopIfLost recovers from a *LostLogError or *unreadableError panic during a pass, and stops the
 // replica. Raft is not used afterwards.
 func (r *Replica) stopIfLost() {
 	p := recover()
@@ -85,6 +87,6 @@ func (r *Replica) stopIfLost() {
 		return
 	}
 	err := storageFailure(p)
-	r.held = append(r.held, r.in.proposals...) // the loop refuses them when it ends
+	r.held = append(r.held, r.in.proposals...) // the loop rejects them when it exits
 	r.fail(err)
 }
