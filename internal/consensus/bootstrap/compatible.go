@@ -17,7 +17,7 @@ import (
 const minClusterVersion = "3.0.0"
 
 // compatible reports whether this release can join the cluster: at least one other member has a
-// compatible cluster version, and none has an incompatible one. Members that do not answer, or
+// compatible cluster version, and none has an incompatible one. Members that do not respond, or
 // have no cluster version yet, are ignored.
 func (s *starter) compatible(ctx context.Context, ms []membership.Member, own base.MemberID) bool {
 	versions := map[base.MemberID]string{}
@@ -70,8 +70,8 @@ func (s *starter) compatible(ctx context.Context, ms []membership.Member, own ba
 	return good
 }
 
-// allowedVersions returns the lowest and highest cluster version to join: up to our own. During
-// a downgrade it is exactly the next minor version, which the cluster still has.
+// allowedVersions returns the range of cluster versions that this release may join, normally up to its own
+// version. During a downgrade the range is exactly the next minor version, which the cluster still has.
 func allowedVersions(downgrading bool) (low, high semver.Version) {
 	own := semver.New(config.Version)
 	low = *semver.New(minClusterVersion)
@@ -103,8 +103,8 @@ func (s *starter) askVersion(ctx context.Context, m membership.Member) (v peerap
 	return peerapi.Versions{}, err
 }
 
-// askDowngrade requests whether a downgrade is enabled. The read is linearizable, so the first
-// answer is enough. Without an answer the result is false.
+// askDowngrade asks the other members whether a downgrade is enabled. The read is linearizable, so the
+// first response is enough. If no member responds, the result is false.
 func (s *starter) askDowngrade(ctx context.Context, ms []membership.Member, own base.MemberID) bool {
 	for _, m := range ms {
 		if m.ID == own {

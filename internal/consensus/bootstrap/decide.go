@@ -24,12 +24,12 @@ import (
 type Plan struct {
 	MemberID  base.MemberID
 	ClusterID base.ClusterID
-	// Members are the first members, ascending by ID, including this one. In a new cluster they
-	// become the first log entries, which must be equal on all members. For a member that joins
-	// they are the existing members.
+	// Members are the initial members, including this one, sorted by ID. In a new cluster they
+	// become the first log entries, which must be identical on all members. For a joining member
+	// they are the cluster's existing members.
 	Members []membership.Member
-	// FirstRevision is the first revision in the cluster's log: 1 in a new cluster, higher in a
-	// restored one, also if it has no keys, 0 if unknown.
+	// FirstRevision is the revision at which the cluster's log begins: 1 in a new cluster, higher in a
+	// restored one (even if it has no keys), and 0 if unknown.
 	FirstRevision int64
 	// Joining means that the log starts empty and comes from the other members.
 	Joining bool
@@ -49,9 +49,9 @@ type Peers interface {
 type Deps struct {
 	Peers  Peers
 	Lookup config.Lookup // host name to addresses
-	// LookupSRV is like that of net.Resolver.
+	// LookupSRV behaves like net.Resolver.LookupSRV.
 	LookupSRV func(ctx context.Context, service, proto, name string) (cname string, records []*net.SRV, err error)
-	// OpenRegistry connects to the discovery service, like OpenRegistry of this package.
+	// OpenRegistry connects to the discovery service. In production it is this package's OpenRegistry.
 	OpenRegistry func(config.Discovery, *zap.Logger) (Registry, error)
 	Clock        clock.Clock
 	Logger       *zap.Logger
@@ -59,19 +59,19 @@ type Deps struct {
 
 // Timeouts, the same as in etcd.
 const (
-	// askNewTimeout is for a request to a member that may not run yet.
+	// askNewTimeout limits a request to a member that may not be running yet.
 	askNewTimeout = time.Second
-	// askExistingTimeout is for a request to a member of a running cluster.
+	// askExistingTimeout limits a request to a member of a running cluster.
 	askExistingTimeout = 10 * time.Second
-	// resolveTimeout is for resolving all names of one check. Name servers may start at the
-	// same time as the members.
+	// resolveTimeout limits the name resolution for one check. It is generous because name servers
+	// may be starting at the same time as the members.
 	resolveTimeout = 30 * time.Second
 	// resolvePause is the time between two attempts to resolve a name.
 	resolvePause = time.Second
 )
 
-// Decide determines the first members. An error is final for this start and says what to
-// change. After a *DiscoveryError the token of the discovery service cannot be used again.
+// Decide determines the initial members. Errors are not worth retrying; they say what to change in
+// the configuration. After a *DiscoveryError the discovery token cannot be used again.
 func Decide(ctx context.Context, cfg *config.Config, d Deps) (Plan, error) {
 	if cfg.Cluster.Unsupported != "" {
 		return Plan{}, errors.New(cfg.Cluster.Unsupported)
@@ -87,7 +87,7 @@ func Decide(ctx context.Context, cfg *config.Config, d Deps) (Plan, error) {
 	return s.bootstrap(ctx, initial)
 }
 
-// starter is one call of Decide.
+// starter holds the state of one call to Decide.
 type starter struct {
 	cfg *config.Config
 	// firstRevision is Plan.FirstRevision as reported by other members.
@@ -134,7 +134,7 @@ func (s *starter) bootstrap(ctx context.Context, initial config.InitialCluster) 
 		return Plan{}, err
 	}
 	own := s.ownID(initial)
-	if err := s.notExpected(ctx, initial, own, clusterID(members)); err != nil {
+	if err := s.checkNotRunning(ctx, initial, own, clusterID(members)); err != nil {
 		return Plan{}, err
 	}
 	if s.discovers() {
@@ -168,13 +168,13 @@ func (s *starter) ownID(initial config.InitialCluster) base.MemberID {
 	return membership.NewID(initial[s.cfg.Name].Strings(), s.token(), nil)
 }
 
-// notExpected asks the other members for a running cluster that this member belongs to, and
-// returns an error then. In a new cluster there is normally no answer.
-func (s *starter) notExpected(
+// checkNotRunning asks the other members whether this member already belongs to a running cluster, and
+// returns an error if it does. In a new cluster, normally no member responds.
+func (s *starter) checkNotRunning(
 	ctx context.Context,
 	initial config.InitialCluster,
 	own base.MemberID,
-	founded base.ClusterID,
+	planned base.ClusterID,
 ) error {
 	ms, running, err := s.askMembers(ctx, s.otherURLs(initial), askNewTimeout, zap.NewNop())
 	if err != nil {
@@ -183,23 +183,27 @@ func (s *starter) notExpected(
 	urls := initial[s.cfg.Name].Strings()
 	for _, m := range ms {
 		started := len(m.ClientURLs) > 0
+		sameURL := slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(urls, u) })
 		switch {
 		case m.ID == own && started: // it has lost its data and may have voted: the ID must not be used again
 			return &errs.Advice{
 				Err: fmt.Errorf("member %s has already been bootstrapped", own),
 				Cause: fmt.Sprintf(
-					"member %s of this running cluster has lost its data directory, or --data-dir is another one than before",
+					"member %s of this running cluster has lost its data directory, or --data-dir has changed",
 					s.cfg.Name,
 				),
-				Next: "correct --data-dir; or remove the member, add it again (etcdctl member remove, member add) and start it with --initial-cluster-state=existing",
+				Next: "correct --data-dir; or remove the member, add it again (etcdctl member remove, member add) " +
+					"and start it with --initial-cluster-state=existing",
 			}
-		case running != founded && !started && slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(urls, u) }):
+		case running != planned && !started && sameURL:
 			// This member could never join, or would start an empty cluster together with
 			// others that have the same wrong configuration.
 			return &errs.Advice{
-				Err: fmt.Errorf("cluster %s is running and waits for this member, which would found cluster %s", running, founded),
-				Next: "if the member was added to it, start it with --initial-cluster-state=existing; if its members were restored from a snapshot, " +
-					"restore this one from the same file; otherwise give all members the same --initial-cluster and --initial-cluster-token",
+				Err: fmt.Errorf("cluster %s is running and waits for this member, which would bootstrap cluster %s",
+					running, planned),
+				Next: "if the member was added to it, start it with --initial-cluster-state=existing; " +
+					"if its members were restored from a snapshot, restore this one from the same file; " +
+					"otherwise give all members the same --initial-cluster and --initial-cluster-token",
 			}
 		}
 	}

@@ -11,22 +11,22 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestKnownPlan: a member without flags has the same IDs as in etcd.
+// TestKnownPlan checks that a member without flags has the same IDs as in etcd.
 func TestKnownPlan(t *testing.T) {
 	p, err := Decide(t.Context(), parsed(t, ""), deps())
 	if err != nil || p.MemberID.String() != "8e9e05c52164694d" || p.ClusterID.String() != "cdf818194e3a8c32" ||
 		p.Joining ||
 		p.Discovered {
-		t.Fatalf("%+v %v", p, err)
+		t.Fatalf("Decide = %+v, %v; want etcd's default plan", p, err)
 	}
 	contexts, err := p.FirstContexts()
 	if err != nil || len(contexts) != 1 ||
 		string(contexts[0]) != `{"id":10276657743932975437,"peerURLs":["http://localhost:2380"],"name":"default"}` {
-		t.Errorf("%s %v", contexts, err)
+		t.Errorf("FirstContexts = %s, %v; want etcd's encoding of the default member", contexts, err)
 	}
 }
 
-// TestAllDecideAlike: all first members compute the same plan, sorted by ID.
+// TestAllDecideAlike checks that all first members compute the same plan, sorted by ID.
 func TestAllDecideAlike(t *testing.T) {
 	const initial = " --initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,b=http://10.0.1.2:2380,c=http://10.0.0.3:2380"
 	var plans []string
@@ -53,7 +53,7 @@ func TestAllDecideAlike(t *testing.T) {
 	}
 }
 
-// TestRefused compares the error texts with those of etcd 3.7.1.
+// TestRefused compares the error texts with etcd 3.7.1's.
 func TestRefused(t *testing.T) {
 	lookup := hosts(map[string]string{"one": "10.0.0.1", "uno": "10.0.0.9 10.0.0.1", "two": "10.0.0.2", "none": ""})
 	for _, row := range []struct{ args, want string }{
@@ -90,9 +90,9 @@ func TestRefused(t *testing.T) {
 	}
 }
 
-// TestAlreadyBootstrapped: a member that lost its data is detected by its client URLs at the
-// other members. One that another cluster waits for is detected by its peer URL. Members that
-// do not answer, or know it from the configuration only, do not prevent the start.
+// TestAlreadyBootstrapped checks that a member that lost its data is recognized by the client URLs that
+// the other members have for it, and that a member expected by another cluster is recognized by its peer
+// URL. Members that do not respond, or know it only from their configuration, do not prevent startup.
 func TestAlreadyBootstrapped(t *testing.T) {
 	cfg := parsed(
 		t,
@@ -116,7 +116,7 @@ func TestAlreadyBootstrapped(t *testing.T) {
 		{[]membership.Member{{ID: own + 1, ClientURLs: []string{"http://c"}}}, ""},
 		{[]membership.Member{{ID: own + 1, PeerURLs: []string{"http://localhost:2380"}, ClientURLs: []string{"http://c"}}}, ""}, // an older member, with another token
 		{[]membership.Member{{ID: own + 1, PeerURLs: []string{"http://localhost:2380"}}},
-			fmt.Sprintf("cluster 7 is running and waits for this member, which would found cluster %s", founded.ClusterID)},
+			fmt.Sprintf("cluster 7 is running and waits for this member, which would bootstrap cluster %s", founded.ClusterID)},
 		{nil, ""},
 	} {
 		p := &fakePeers{members: map[string][]membership.Member{"http://10.0.0.2:1": row.members}, cluster: 7}

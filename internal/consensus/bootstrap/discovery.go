@@ -36,8 +36,8 @@ func (e *DiscoveryError) Error() string {
 
 func (e *DiscoveryError) Unwrap() error { return e.Err }
 
-// maxBackoff is the longest time between two attempts to reach the service, after 2, 4, 8
-// seconds and so on.
+// maxBackoff caps the pause between attempts to reach the service, which starts at 2 seconds and
+// doubles after each failure.
 const maxBackoff = 256 * time.Second
 
 // discover registers this member at the discovery service and returns all members. The keys
@@ -47,8 +47,8 @@ const maxBackoff = 256 * time.Second
 //	/_etcd/registry/<token>/members/<ID in hex>  name=url,name=url, set by each member
 //
 // The cluster consists of the members whose keys were created first; later ones are rejected.
-// Writing the own key again does not change its create revision, so an interrupted member can
-// start again.
+// Rewriting a key does not change its create revision, so a member that was interrupted keeps its
+// place when it restarts.
 func (s *starter) discover(
 	ctx context.Context,
 	own base.MemberID,
@@ -117,7 +117,7 @@ func (m *registrar) run(ctx context.Context, self string) (config.InitialCluster
 		return nil, err
 	}
 	put := func(ctx context.Context) error { return m.registry.Put(ctx, m.own, self) }
-	if err := m.untilAnswered(ctx, "register member itself", put); err != nil {
+	if err := m.retry(ctx, "register member itself", put); err != nil {
 		return nil, err
 	}
 	m.lg.Info("register member itself successfully", zap.String("memberKey", m.own), zap.String("memberInfo", self))
@@ -148,7 +148,7 @@ func (m *registrar) run(ctx context.Context, self string) (config.InitialCluster
 // checkStatus reads size and members. It returns ErrFullCluster if the cluster is complete without
 // this member.
 func (m *registrar) checkStatus(ctx context.Context) error {
-	if err := m.untilAnswered(ctx, "cluster status check", m.read); err != nil {
+	if err := m.retry(ctx, "cluster status check", m.read); err != nil {
 		return err
 	}
 	at := slices.IndexFunc(m.found, func(r Registration) bool { return r.Key == m.own })
@@ -178,7 +178,7 @@ func (m *registrar) read(ctx context.Context) error {
 	return nil
 }
 
-// add adds members. The first value of a key is used.
+// add records newly registered members. If a key appears twice, its first value is used.
 func (m *registrar) add(entries []Registration) {
 	for _, e := range entries {
 		e.Key, e.Value = strings.TrimSpace(e.Key), strings.TrimSpace(e.Value)
@@ -223,8 +223,8 @@ func (m *registrar) wait(ctx context.Context) error {
 	return m.checkStatus(ctx)
 }
 
-// untilAnswered repeats step until the service has answered.
-func (m *registrar) untilAnswered(ctx context.Context, what string, step func(context.Context) error) error {
+// retry repeats step until the service responds.
+func (m *registrar) retry(ctx context.Context, what string, step func(context.Context) error) error {
 	for {
 		asking, cancel := withTimeout(ctx, m.Clock, m.cfg.Discovery.RequestTimeout)
 		err := step(asking)

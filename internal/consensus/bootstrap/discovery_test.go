@@ -206,7 +206,7 @@ func TestDiscoveryRefused(t *testing.T) {
 	}
 }
 
-// TestDiscoveryLate: this member has registered, but others were faster.
+// TestDiscoveryLate checks the case in which this member has registered, but others were faster.
 func TestDiscoveryLate(t *testing.T) {
 	const me = "http://10.0.0.9:1"
 	r := newRegistry("2", "a=http://10.0.0.1:1", "b=http://10.0.0.2:1")
@@ -216,7 +216,7 @@ func TestDiscoveryLate(t *testing.T) {
 	}
 }
 
-// TestDiscoveryAgain: a member that was interrupted after its registration starts again and is
+// TestDiscoveryAgain checks that a member that was interrupted after its registration starts again and is
 // still part of the cluster, even if that is complete.
 func TestDiscoveryAgain(t *testing.T) {
 	const me = "http://10.0.0.9:1"
@@ -227,17 +227,17 @@ func TestDiscoveryAgain(t *testing.T) {
 	r.put(root+"/members/0", "no member")
 	p, err := decideAt(t, r, "n", me, nil)
 	if err != nil || len(p.Members) != 2 || !p.Discovered {
-		t.Fatalf("%+v %v", p, err)
+		t.Fatalf("Decide = %+v, %v; want two discovered members", p, err)
 	}
 	for _, m := range p.Members {
 		if m.Name != "n" && m.Name != "a" {
-			t.Errorf("%+v", m)
+			t.Errorf("unexpected member %+v; want only n and a", m)
 		}
 	}
 }
 
-// TestDiscoveryRace: five members register for a cluster of three. Three compute the same plan,
-// the others are rejected.
+// TestDiscoveryRace registers five members for a cluster of three. Three must compute the same plan,
+// and the others must be rejected.
 func TestDiscoveryRace(t *testing.T) {
 	r := newRegistry("3")
 	type outcome struct {
@@ -269,8 +269,8 @@ func TestDiscoveryRace(t *testing.T) {
 	}
 }
 
-// TestDiscoveryOutage: a service that is not reachable is retried after 2, 4, 8 seconds and so
-// on up to 256. After a failed watch no member is missed.
+// TestDiscoveryOutage checks that a service that is not reachable is retried after 2, 4, 8 seconds and so on
+// up to 256. After a failed watch no member is missed.
 func TestDiscoveryOutage(t *testing.T) {
 	const me = "http://10.0.0.9:1"
 	clk := &countingClock{Clock: fakeclock.New(time.Unix(1700000000, 0))}
@@ -298,7 +298,7 @@ func TestDiscoveryOutage(t *testing.T) {
 	}
 }
 
-// TestDiscoveryGivesUpWithContext: waiting for members ends only with the context.
+// TestDiscoveryGivesUpWithContext checks that waiting for members ends only with the context.
 func TestDiscoveryGivesUpWithContext(t *testing.T) {
 	r := newRegistry("2")
 	ctx, cancel := context.WithCancel(t.Context())
@@ -322,7 +322,7 @@ func TestDiscoveryGivesUpWithContext(t *testing.T) {
 	}
 }
 
-// countingClock ends every pause at once and counts those of the back-off. The timeouts of
+// countingClock ends every pause at once and counts the backoff pauses. The timeouts of
 // requests, 5 s here, never end.
 type countingClock struct {
 	*fakeclock.Clock

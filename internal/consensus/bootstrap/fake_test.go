@@ -30,7 +30,7 @@ func parsed(t *testing.T, args string) *config.Config {
 	return &cfg
 }
 
-// fakePeers answers from maps by URL; other URLs refuse the connection. It records the calls.
+// fakePeers responds from maps keyed by URL, and refuses connections to other URLs. It records the calls.
 type fakePeers struct {
 	members   map[string][]membership.Member
 	cluster   base.ClusterID
@@ -79,7 +79,7 @@ func hosts(table map[string]string) config.Lookup {
 	}
 }
 
-// records answers SRV queries from a map by service.
+// records resolves SRV queries from a map keyed by service.
 func records(table map[string][]*net.SRV) func(context.Context, string, string, string) (string, []*net.SRV, error) {
 	return func(_ context.Context, service, proto, name string) (string, []*net.SRV, error) {
 		rs, ok := table[service]

@@ -15,11 +15,11 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// LoneLog is the state of a member that is to become a cluster of one. It is not changed.
+// LoneLog is the state of a member that is to become a single-member cluster. ForceNewCluster does not modify it.
 type LoneLog struct {
 	MemberID  base.MemberID
 	HardState *raftpb.HardState // nil: none was written yet
-	// Entries are those after Applied, or also earlier ones, without a gap.
+	// Entries are the contiguous entries after Applied. Earlier entries may be included.
 	Entries []*raftpb.Entry
 	// Applied is the last applied index. It is committed, even if HardState has a lower commit
 	// index.
@@ -50,16 +50,16 @@ type ForcedLog struct {
 // defaultPeerURL is the peer URL that etcd uses for a member that is not in its own member list.
 const defaultPeerURL = "http://localhost:2380"
 
-// ForceNewCluster converts the log of one member of a lost cluster to that of a cluster of one.
-// Member ID and cluster ID stay the same.
+// ForceNewCluster rewrites the log of a lost cluster's surviving member so that the member forms a
+// cluster by itself. The member ID and the cluster ID stay the same.
 //
-//	before   | applied ...| committed ...| not known to be committed ...|
-//	after    | applied ...| committed ............................... ...| add or promote self? | remove others ... |
-//	                                                                                                                ^ new commit
+//	before   | applied | committed | not known to be committed |
+//	after    | applied | committed ............................| add or promote self? | remove others |
+//	                                                                                       new commit ^
 //
 // All entries of the log are committed. The commit index on disk may be old, and any entry may
 // have been acknowledged to a client; a new leader would keep them all, too. An entry without a
-// quorum does no harm: its client got no answer. There is one exception: a removal of this
+// quorum does no harm, because its client got no response. There is one exception: a removal of this
 // member that is not known to be committed becomes an empty entry.
 //
 // The member becomes a voter before the others are removed, because raft needs at least one
@@ -88,7 +88,7 @@ func ForceNewCluster(l LoneLog) (ForcedLog, error) {
 		return ForcedLog{}, err
 	}
 	if own == removed {
-		return ForcedLog{}, fmt.Errorf("member %s was removed from its cluster and cannot found a new one: "+
+		return ForcedLog{}, fmt.Errorf("member %s was removed from its cluster and cannot bootstrap a new one: "+
 			"use the data directory of another member, or restore a snapshot", l.MemberID)
 	}
 	f.Others, f.Votes = others, own == voter
@@ -135,20 +135,20 @@ func withoutRemoval(entries []*raftpb.Entry, id base.MemberID) []*raftpb.Entry {
 	return out
 }
 
-// standing is the role of a member.
-type standing int
+// memberRole is the role of a member.
+type memberRole int
 
 const (
-	unknown standing = iota // not added yet
+	unknown memberRole = iota // not added yet
 	voter
 	learner
-	removed // removed
+	removed
 )
 
 // membersAfter applies the configuration changes after Applied. It cannot know whether one will
 // be rejected when it is applied; removing a member again does no harm.
-func membersAfter(l LoneLog, entries []*raftpb.Entry) (others []membership.Member, own standing, err error) {
-	ids, urls := map[base.MemberID]standing{}, map[base.MemberID][]string{}
+func membersAfter(l LoneLog, entries []*raftpb.Entry) (others []membership.Member, own memberRole, err error) {
+	ids, urls := map[base.MemberID]memberRole{}, map[base.MemberID][]string{}
 	if l.Removed {
 		ids[l.MemberID] = removed
 	}
@@ -195,7 +195,7 @@ func membersAfter(l LoneLog, entries []*raftpb.Entry) (others []membership.Membe
 }
 
 // removeOthers returns the changes that make this member the only one.
-func removeOthers(id base.MemberID, own standing, others []membership.Member) ([]*raftpb.ConfChange, error) {
+func removeOthers(id base.MemberID, own memberRole, others []membership.Member) ([]*raftpb.ConfChange, error) {
 	var changes []*raftpb.ConfChange
 	if own != voter {
 		add := membership.Change{Member: membership.Member{ID: id, PeerURLs: []string{defaultPeerURL}}}
@@ -224,21 +224,21 @@ type QuorumError struct{ Answered []base.MemberID }
 
 func (e *QuorumError) Error() string {
 	return fmt.Sprintf(
-		"members %v of this member's cluster answer, and together they are a majority: start without --force-new-cluster; "+
-			"if the cluster is to be given up nevertheless, stop them first",
+		"members %v of this member's cluster are running and form a majority: start without --force-new-cluster; "+
+			"to abandon the cluster anyway, stop those members first",
 		e.Answered,
 	)
 }
 
-// CheckLost asks the other members whether they run. The error is a *QuorumError if there is a
-// majority, counting this member if it votes. Forcing a new cluster then would lose later
-// writes of the others, and stop them.
+// CheckLost asks the other members whether they are running. It returns a *QuorumError if they form a
+// majority, counting this member if it is a voter. Forcing a new cluster in that case would lose the
+// other members' later writes and make those members stop.
 func CheckLost(ctx context.Context, f ForcedLog, cluster base.ClusterID, d Deps) error {
 	voters, up := 0, 0
 	if f.Votes {
 		voters, up = 1, 1
 	}
-	answers := make([]bool, len(f.Others))
+	responded := make([]bool, len(f.Others))
 	var asking sync.WaitGroup
 	for i, m := range f.Others {
 		if m.IsLearner {
@@ -250,14 +250,14 @@ func CheckLost(ctx context.Context, f ForcedLog, cluster base.ClusterID, d Deps)
 				ctx, cancel := withTimeout(ctx, d.Clock, askNewTimeout)
 				_, its, err := d.Peers.Members(ctx, u)
 				cancel()
-				answers[i] = answers[i] || err == nil && its == cluster
+				responded[i] = responded[i] || err == nil && its == cluster
 			}
 		})
 	}
 	asking.Wait()
 	var e QuorumError
 	for i, m := range f.Others {
-		if answers[i] {
+		if responded[i] {
 			e.Answered = append(e.Answered, m.ID)
 			up++
 		}

@@ -101,9 +101,11 @@ func TestForceNewCluster(t *testing.T) {
 			Entries: []*raftpb.Entry{entry(5, 3, add(3))}, Members: []membership.Member{named(1), learning(3)}},
 			"3,1,7 kept 1: 6/3 promote 3, 7/3 remove 1"},
 		{"removed", LoneLog{MemberID: 1, HardState: hardState(3, 1, 5), Applied: 5, Removed: true, Members: []membership.Member{named(2)}},
-			"member 1 was removed from its cluster and cannot found a new one: use the data directory of another member, or restore a snapshot"},
+			"member 1 was removed from its cluster and cannot bootstrap a new one: " +
+				"use the data directory of another member, or restore a snapshot"},
 		{"removed behind applied", LoneLog{MemberID: 1, HardState: hardState(3, 1, 5), Applied: 4, Entries: []*raftpb.Entry{entry(5, 3, remove(1))}, Members: []membership.Member{named(1), named(2)}},
-			"member 1 was removed from its cluster and cannot found a new one: use the data directory of another member, or restore a snapshot"},
+			"member 1 was removed from its cluster and cannot bootstrap a new one: " +
+				"use the data directory of another member, or restore a snapshot"},
 		{"removal not known to be committed", LoneLog{MemberID: 1, HardState: hardState(3, 1, 4), Applied: 4,
 			Entries: []*raftpb.Entry{entry(5, 3, nil), entry(6, 3, remove(1)), entry(7, 3, nil)}, Members: []membership.Member{named(1), named(2)}},
 			"3,1,8 kept 1: 6/3 empty, 7/3 empty, 8/3 remove 2"},
@@ -128,7 +130,7 @@ func TestForceNewCluster(t *testing.T) {
 	}
 }
 
-// TestCheckLost: a new cluster is forced only if the old one has no majority.
+// TestCheckLost checks that a new cluster is forced only if the old one has no majority.
 func TestCheckLost(t *testing.T) {
 	up := func(ids ...base.MemberID) map[string][]membership.Member {
 		m := map[string][]membership.Member{}
@@ -165,7 +167,7 @@ func TestCheckLost(t *testing.T) {
 			)
 			var quorum *QuorumError
 			if errors.As(err, &quorum) != c.refused || err != nil && !c.refused {
-				t.Errorf("%v", err)
+				t.Errorf("CheckLost = %v; want a QuorumError: %t", err, c.refused)
 			}
 		})
 	}

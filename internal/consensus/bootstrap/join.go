@@ -78,8 +78,8 @@ func (s *starter) otherURLs(initial config.InitialCluster) []string {
 	return urls
 }
 
-// askMembers requests the members from the URLs in order and returns the first answer. An
-// answer without members is an error.
+// askMembers requests the member list from the URLs in order and returns the first response. An
+// empty list is an error.
 func (s *starter) askMembers(
 	ctx context.Context,
 	urls []string,

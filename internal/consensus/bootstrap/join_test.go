@@ -39,7 +39,7 @@ func TestJoin(t *testing.T) {
 	want[2].Name = "c"
 	if err != nil || got.MemberID != 1<<64-3 || got.ClusterID != p.cluster || !got.Joining ||
 		!reflect.DeepEqual(got.Members, want) {
-		t.Fatalf("%+v %v", got, err)
+		t.Fatalf("Decide = %+v, %v; want a plan to join the members %+v", got, err, want)
 	}
 	// The others are asked in the order of their URLs; 10.0.0.1 does not know the members.
 	if calls := strings.Join(
@@ -49,7 +49,7 @@ func TestJoin(t *testing.T) {
 		calls,
 		"members http://10.0.0.2:1, version http://10.0.0.1:1, version http://10.0.0.2:1",
 	) {
-		t.Error(calls)
+		t.Errorf("unexpected order of requests to peers: %v", calls)
 	}
 }
 
@@ -88,7 +88,7 @@ func TestJoinRefused(t *testing.T) {
 	}
 }
 
-// TestCompatible: combinations of the versions of two other members and of a running downgrade.
+// TestCompatible covers combinations of two other members' versions, with and without a downgrade.
 func TestCompatible(t *testing.T) {
 	for _, row := range []struct {
 		a, b, downgrade string
@@ -117,7 +117,7 @@ func TestCompatible(t *testing.T) {
 			{ID: 3, PeerURLs: []string{"http://own:1"}},
 		}
 		if got := s.compatible(t.Context(), ms, 3); got != row.want {
-			t.Errorf("%+v: %t", row, got)
+			t.Errorf("compatible(%+v) = %t, want %t", row, got, row.want)
 		}
 		for _, c := range p.calls {
 			if strings.Contains(c, "://own") {
@@ -127,8 +127,7 @@ func TestCompatible(t *testing.T) {
 	}
 }
 
-// TestResolveRetries: a name server that starts late is retried once a second for thirty
-// seconds.
+// TestResolveRetries checks that a name server that starts late is retried once a second for thirty seconds.
 func TestResolveRetries(t *testing.T) {
 	for _, row := range []struct {
 		failures int

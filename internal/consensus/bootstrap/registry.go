@@ -9,8 +9,8 @@ import (
 	"keelson/internal/config"
 )
 
-// Registry is the discovery service, another cluster. Calls end with ctx. An error means that
-// the service did not answer; the call may be repeated.
+// Registry is the discovery service, which is another etcd cluster. Calls return when ctx ends. An
+// error means that the service did not respond, and the call may be retried.
 type Registry interface {
 	// Get reads one key. ok is false if it does not exist.
 	Get(ctx context.Context, key string) (value string, ok bool, err error)
@@ -27,12 +27,12 @@ type Registry interface {
 // Registration is one key of the registry.
 type Registration struct {
 	Key, Value string
-	// CreateRevision is the order of the registrations.
+	// CreateRevision orders the registrations.
 	CreateRevision int64
 }
 
-// OpenRegistry returns a client of the discovery service. It connects when needed, so it is no
-// error if the service is not reachable.
+// OpenRegistry returns a client for the discovery service. The client connects lazily, so an
+// unreachable service is not an error.
 func OpenRegistry(d config.Discovery, lg *zap.Logger) (Registry, error) {
 	cfg, err := clientv3.NewClientConfig(&clientv3.ConfigSpec{
 		Endpoints: d.Addresses(), RequestTimeout: d.RequestTimeout, DialTimeout: d.DialTimeout,

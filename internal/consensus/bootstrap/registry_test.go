@@ -30,7 +30,7 @@ type tinyStore struct {
 	revision int64
 	kvs      []*mvccpb.KeyValue // by revision
 	watches  []func(*mvccpb.KeyValue)
-	compact  int64 // watches from lower revisions are refused
+	compact  int64 // watches from lower revisions are rejected
 }
 
 func (s *tinyStore) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
@@ -135,7 +135,7 @@ func TestRegistry(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	if v, ok, err := r.Get(ctx, "/r/size"); v != "" || ok || err != nil {
-		t.Fatal(v, ok, err)
+		t.Fatalf("Get of a missing key = %q, %t, %v; want not found", v, ok, err)
 	}
 	for _, kv := range [][2]string{{"/r/size", "3"}, {"/r/members/b", "x"}, {"/r/members/a", "y"}, {"/r/other", "z"}} {
 		if err := r.Put(ctx, kv[0], kv[1]); err != nil {
@@ -143,11 +143,11 @@ func TestRegistry(t *testing.T) {
 		}
 	}
 	if v, ok, err := r.Get(ctx, "/r/size"); v != "3" || !ok || err != nil {
-		t.Fatal(v, ok, err)
+		t.Fatalf("Get = %q, %t, %v; want \"3\"", v, ok, err)
 	}
 	all, rev, err := r.List(ctx, "/r/members")
 	if err != nil || len(all) != 2 || rev != 5 {
-		t.Fatal(all, rev, err)
+		t.Fatalf("List = %v at revision %d, %v; want two entries at revision 5", all, rev, err)
 	}
 	events := r.Watch(ctx, "/r/members", rev)
 	if err := r.Put(ctx, "/r/members/c", "w"); err != nil {
@@ -167,8 +167,7 @@ func TestRegistry(t *testing.T) {
 	}
 }
 
-// TestRegistryCompacted: a watch from a compacted revision ends, and the members are read
-// again.
+// TestRegistryCompacted checks that a watch from a compacted revision ends, and the members are read again.
 func TestRegistryCompacted(t *testing.T) {
 	r, store := open(t)
 	store.mu.Lock()
@@ -177,7 +176,7 @@ func TestRegistryCompacted(t *testing.T) {
 	if *service == "" {
 		for batch := range r.Watch(t.Context(), "/r", 3) {
 			if len(batch) > 0 {
-				t.Error(batch)
+				t.Errorf("a watch from a compacted revision delivered %v", batch)
 			}
 		}
 	}

@@ -61,8 +61,8 @@ func except(a, b []string) []string {
 	return slices.DeleteFunc(slices.Clone(a), func(s string) bool { return slices.Contains(b, s) })
 }
 
-// sameAddresses returns nil if two sets of URLs have the same addresses, otherwise an error
-// with the difference. It resolves names only if the texts differ, until ctx ends.
+// sameAddresses returns nil if two sets of URLs have the same addresses, and otherwise an error that
+// describes the difference. It resolves names only if the URLs differ as text, and retries until ctx ends.
 func (s *starter) sameAddresses(ctx context.Context, a, b []string) error {
 	if len(a) != len(b) {
 		return fmt.Errorf("len(%q) != len(%q)", a, b)
@@ -93,7 +93,7 @@ func (s *starter) sameAddresses(ctx context.Context, a, b []string) error {
 	return nil
 }
 
-// parseAll parses, normalises and sorts URLs.
+// parseAll parses, normalizes and sorts URLs.
 func parseAll(texts []string) ([]url.URL, error) {
 	us := make([]url.URL, len(texts))
 	for i, text := range texts {
@@ -102,7 +102,7 @@ func parseAll(texts []string) ([]url.URL, error) {
 			return nil, fmt.Errorf("failed to parse string to URL: %q", text)
 		}
 		us[i] = *u
-		us[i].Host = plainHost(u.Host)
+		us[i].Host = normalizeHost(u.Host)
 	}
 	sortURLs(us)
 	return us, nil
@@ -112,8 +112,8 @@ func sortURLs(us []url.URL) {
 	slices.SortFunc(us, func(a, b url.URL) int { return strings.Compare(a.String(), b.String()) })
 }
 
-// plainHost normalises an IP address, so that different spellings are equal.
-func plainHost(hostport string) string {
+// normalizeHost normalizes an IP address, so that different spellings are equal.
+func normalizeHost(hostport string) string {
 	host, port, err := net.SplitHostPort(hostport)
 	if err != nil {
 		return hostport
@@ -135,8 +135,8 @@ func unequal(a, b []url.URL) int {
 }
 
 // resolve replaces the host name in u by its address. It retries once a second until ctx ends.
-// localhost stays, because it is different on every machine. Of several addresses it uses the
-// lowest, because name servers change their order.
+// "localhost" is left alone, because it means a different host on every machine. If there are several
+// addresses, resolve uses the lowest, because name servers vary their order.
 func (s *starter) resolve(ctx context.Context, u *url.URL) error {
 	if config.IsUnix(*u) {
 		return nil
@@ -154,7 +154,7 @@ func (s *starter) resolve(ctx context.Context, u *url.URL) error {
 	for {
 		addresses, err := s.lookup(ctx, host)
 		if err == nil {
-			u.Host = plainHost(net.JoinHostPort(slices.Min(addresses), port))
+			u.Host = normalizeHost(net.JoinHostPort(slices.Min(addresses), port))
 			s.Logger.Info("resolved URL Host", append(fields, zap.String("resolved-addr", u.Host))...)
 			return nil
 		}
@@ -178,7 +178,7 @@ func (s *starter) lookup(ctx context.Context, host string) ([]string, error) {
 	return addresses, err
 }
 
-// pause waits for d, or until ctx ends, and returns its cause then.
+// pause waits for d. If ctx ends first, pause returns the context's cause.
 func (s *starter) pause(ctx context.Context, d time.Duration) error {
 	timer := s.Clock.NewTimer(d)
 	defer timer.Stop()

@@ -20,9 +20,9 @@ import (
 //	_etcd-server-ssl[-name]._tcp.<domain>   members with https
 //	_etcd-server[-name]._tcp.<domain>       members with http
 //
-// A record does not name its member. That of this member has the address and port of an
-// advertised URL. The others are named 0, 1 and so on until they publish their names. Names are
-// not part of the IDs.
+// Records carry no member names. This member's record is recognized by the address and port of an
+// advertised URL. The other members are named 0, 1 and so on until they publish their names, which
+// is harmless because IDs do not depend on names.
 func (s *starter) initialFromSRV(ctx context.Context) (config.InitialCluster, error) {
 	var parts []string
 	var failures []error
@@ -125,7 +125,7 @@ func (s *starter) addresses(ctx context.Context, host, port string) ([]string, e
 	}
 	out := make([]string, len(ips))
 	for i, ip := range ips {
-		out[i] = plainHost(net.JoinHostPort(ip, port))
+		out[i] = normalizeHost(net.JoinHostPort(ip, port))
 	}
 	return out, nil
 }

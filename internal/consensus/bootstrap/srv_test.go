@@ -60,7 +60,7 @@ func TestSRV(t *testing.T) {
 	}
 }
 
-// TestSRVPlan: the cluster from DNS passes the same checks as a listed one.
+// TestSRVPlan checks that the cluster from DNS passes the same checks as a listed one.
 func TestSRVPlan(t *testing.T) {
 	d := deps()
 	d.Lookup = hosts(map[string]string{"a": "10.0.0.1", "b": "10.0.0.2"})
@@ -71,11 +71,11 @@ func TestSRVPlan(t *testing.T) {
 		d,
 	)
 	if err != nil || len(p.Members) != 2 || p.Discovered || p.Joining {
-		t.Fatalf("%+v %v", p, err)
+		t.Fatalf("Decide = %+v, %v; want a new cluster of two members", p, err)
 	}
 	for _, m := range p.Members {
 		if (m.ID == p.MemberID) != (m.Name == "bee") || (m.Name == "bee") != (m.PeerURLs[0] == "http://b:1") {
-			t.Errorf("%+v", m)
+			t.Errorf("member %+v: only the local member should be named bee and have the URL http://b:1", m)
 		}
 	}
 }

@@ -16,8 +16,8 @@ import (
 // When the leader changes, the context of ask is canceled and the new leader is asked at once,
 // because the old one may never respond.
 //
-// Failures end as etcd's do: ErrNoLeader when none was known in the end, ErrTimeout
-// after the request timeout, ErrCanceled.
+// The errors match etcd's: ErrNoLeader if the request timeout expires while no leader is known,
+// ErrTimeout if it expires otherwise, and ErrCanceled if ctx is canceled.
 func (t *Tracker) Ask(
 	ctx context.Context,
 	pause time.Duration,
@@ -59,11 +59,11 @@ func (t *Tracker) Ask(
 	}
 }
 
-// unknownPause is how often a leader is looked for among the members known here. One that was
-// away may follow a leader before it has applied the entry that added it.
+// unknownPause is how often await looks for the leader in the local member list. A member that was
+// offline may follow a leader before it has applied the entry that added that leader.
 const unknownPause = 100 * time.Millisecond
 
-// await waits until a leader is known that is among the members known here. The returned
+// await waits until there is a leader that appears in the local member list. The returned
 // context ends when the leader changes.
 func (t *Tracker) await(ctx context.Context) (membership.Member, context.Context, error) {
 	again := t.Life.Timer(unknownPause)

@@ -1,7 +1,7 @@
-// Package leader knows which member is the leader, confirms that this one is, and sends requests to
-// the leader that only it can answer.
+// Package leader tracks which member is the leader, confirms this member's own leadership, and forwards
+// requests that only the leader can serve.
 //
-// A Tracker gets the results of elections from package replica. An action of the leader belongs to
-// one term: Term returns it, and Confirm confirms that a quorum followed this member in that term
+// A Tracker learns the results of elections from package replica. Every action of a leader belongs to
+// one term: Term returns that term, and Confirm checks that a quorum followed this member in it
 // within the last election timeout.
 package leader

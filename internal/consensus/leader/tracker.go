@@ -16,11 +16,11 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Config is what a Tracker is built from.
+// Config holds a Tracker's settings and dependencies.
 type Config struct {
 	ID              base.MemberID
 	ElectionTimeout time.Duration
-	RequestTimeout  time.Duration // of each question to the leader
+	RequestTimeout  time.Duration // limits each request to the leader
 	Members         *membership.Store
 	Replica         *replica.Replica
 	Reads           *readindex.Rounds
@@ -33,13 +33,12 @@ type Config struct {
 
 // Peers are the connections to the other members.
 type Peers interface {
-	// ActiveSince returns since when messages pass to and from a member without
-	// interruption; ok is false while they do not.
+	// ActiveSince returns the time since which messages have flowed to and from a member without
+	// interruption. ok is false if they are not flowing now.
 	ActiveSince(id base.MemberID) (since time.Time, ok bool)
 }
 
-// Tracker is what a member knows of the leader. All methods may be called from any
-// goroutine.
+// Tracker holds a member's view of the leadership. It is safe for concurrent use.
 type Tracker struct {
 	Config
 
@@ -47,7 +46,7 @@ type Tracker struct {
 	epoch context.Context // ends when the leader changes
 	end   context.CancelFunc
 	now   base.MemberID // 0 while no leader is known
-	last  base.MemberID // the last that was known
+	last  base.MemberID // the most recent known leader
 	since time.Time     // when this member began to lead; zero while it does not
 }
 
@@ -61,8 +60,8 @@ func New(cfg Config) *Tracker {
 // Known reports whether a leader is known.
 func (t *Tracker) Known() bool { return t.Replica.State().Leader != 0 }
 
-// Term returns the term that this member leads, 0 when it does not. It may have been
-// deposed without knowing.
+// Term returns the term in which this member is the leader, or 0 if it is not the leader. The member
+// may have been deposed without knowing it; see Confirm.
 func (t *Tracker) Term() base.Term {
 	if st := t.Replica.State(); st.IsLeader {
 		return st.Term
@@ -70,7 +69,7 @@ func (t *Tracker) Term() base.Term {
 	return 0
 }
 
-// Since returns when this member began to lead, the zero time while it does not.
+// Since returns when this member became the leader, or the zero time if it is not the leader.
 func (t *Tracker) Since() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,9 +85,9 @@ func (t *Tracker) currentEpoch() context.Context {
 	return t.epoch
 }
 
-// StateChanged follows elections. It reports whether a leader appeared: the first one
-// too, and one that comes back, as etcd counts them. It is called with the raft lock
-// held and does not block.
+// StateChanged records the result of an election and reports whether a leader appeared. As in etcd's
+// metric, the first leader counts, and so does a leader that returns. StateChanged is called with the
+// raft lock held and does not block.
 func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 	appeared, before := t.note(st)
 	if before != 0 {
@@ -97,7 +96,7 @@ func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 		t.Reads.Fail(errs.ErrLeaderChanged)
 	}
 	if st.Leader != 0 {
-		t.Reads.AskAgain() // the one that was asked before may not have been there
+		t.Reads.AskAgain() // the earlier request may have gone to a leader that was unreachable
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -106,7 +105,7 @@ func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 	return appeared
 }
 
-// note records who leads. before is the last leader when that was another member.
+// note records the current leader. If the leadership moved to a different member, before is the previous leader.
 func (t *Tracker) note(st replica.State) (appeared bool, before base.MemberID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -136,7 +135,7 @@ const maxProofAge = time.Second
 // old and asks again. Confirm does not wait for entries to be applied. It returns
 // ErrNotPrimaryLessor if this member does not lead.
 //
-// That is enough to renew leases, however the next leader comes about. A renewal that was requested
+// That is enough to renew leases, no matter how the next leader is chosen. A renewal that was requested
 // before the call promises no more than
 //
 //	t0 + election timeout + TTL
@@ -170,7 +169,7 @@ func (t *Tracker) Confirm(ctx context.Context) error {
 	}
 }
 
-// Confirmed is Confirm without waiting, for the leader of a term.
+// Confirmed reports whether Confirm would succeed without waiting, given that this member leads in term.
 func (t *Tracker) Confirmed(term base.Term) bool { return t.confirmedSince(term, t.oldestProof()) }
 
 func (t *Tracker) oldestProof() time.Time {
@@ -219,8 +218,8 @@ func (t *Tracker) Verified() bool { return t.onlyVoter() && t.Applied() >= t.Rep
 // applyWait is how long CatchUp waits.
 const applyWait = time.Second
 
-// CatchUp waits until what is committed now is applied here. ErrTimeoutWaitAppliedIndex
-// when that takes longer than a second.
+// CatchUp waits until this member has applied everything that it currently knows to be committed. It
+// returns ErrTimeoutWaitAppliedIndex if that takes longer than a second.
 func (t *Tracker) CatchUp(ctx context.Context) error {
 	committed := t.Replica.Committed()
 	if t.Applied() >= committed {
@@ -241,9 +240,9 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 	}
 }
 
-// TimeoutError says why a wait for consensus that began at start may have taken too
-// long: a member that became leader soon after it may have lost the proposal, or the
-// others were not connected.
+// TimeoutError returns the error for a proposal that was made at start and has timed out. The error
+// names the likely cause, if there is one: an election shortly after start may have lost the proposal,
+// or the other members were not connected.
 func (t *Tracker) TimeoutError(start time.Time) error {
 	since := t.Since()
 	if !since.IsZero() && start.After(since.Add(-2*t.ElectionTimeout)) && start.Before(since) {
@@ -261,8 +260,8 @@ func (t *Tracker) TimeoutError(start time.Time) error {
 	return errs.ErrTimeout
 }
 
-// ConnectedSince reports whether messages passed to and from a member all the time
-// since then; to this one they always do.
+// ConnectedSince reports whether a member has been connected without interruption since the given time.
+// The local member always counts as connected.
 func (t *Tracker) ConnectedSince(id base.MemberID, then time.Time) bool {
 	if id == t.ID {
 		return true
@@ -271,7 +270,7 @@ func (t *Tracker) ConnectedSince(id base.MemberID, then time.Time) bool {
 	return ok && !since.After(then)
 }
 
-// Connected counts those of ms that were connected since then.
+// Connected counts the members in ms that have been connected since the given time.
 func (t *Tracker) Connected(ms []membership.Member, then time.Time) (n int) {
 	for _, m := range ms {
 		if t.ConnectedSince(m.ID, then) {

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// TestLeadersSeen: etcd counts every leader that appears, the first one and one
-// that comes back too; only those of another member end the rounds under way.
+// TestLeadersSeen checks that every leader that appears is counted, as in etcd, including the first one
+// and one that returns. Only a change to a different member fails the read rounds in progress.
 func TestLeadersSeen(t *testing.T) {
 	l := New(Config{ID: 9, Clock: clock.Real{}})
 	for i, step := range []struct {
@@ -29,7 +29,7 @@ func TestLeadersSeen(t *testing.T) {
 	}
 }
 
-// TestSince: this member leads since its last election, however often the state is reported.
+// TestSince checks that Since returns the time of the last election, however often the state is reported.
 func TestSince(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1000, 0))
 	l := New(Config{ID: 9, Clock: clk})
@@ -57,7 +57,7 @@ func (c connections) ActiveSince(id base.MemberID) (time.Time, bool) {
 	return since, ok
 }
 
-// TestHeir: the voter that was connected longest has most of the log. It is never this member.
+// TestHeir checks that the leadership goes to the longest-connected voter, and never to this member.
 func TestHeir(t *testing.T) {
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
 	vs := []membership.Member{{ID: 9}, {ID: 1}, {ID: 2}, {ID: 3}}

@@ -12,8 +12,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TransferTo makes another voter the leader and returns when it leads. It has no
-// timeout but that of ctx: ErrTransferTooLong.
+// TransferTo transfers the leadership to another voter and waits until that voter leads. It has no
+// timeout of its own, and returns ErrTransferTooLong when ctx ends.
 func (t *Tracker) TransferTo(ctx context.Context, to base.MemberID) error {
 	m, ok := t.Members.Get(to)
 	if !ok || m.IsLearner {
@@ -41,8 +41,8 @@ func (t *Tracker) TransferTo(ctx context.Context, to base.MemberID) error {
 	return nil
 }
 
-// Resign transfers the leadership to the voter that was connected longest, if this
-// member leads: before a stop, so that no client has to wait for an election.
+// Resign transfers the leadership, if this member has it, to the longest-connected voter. Calling it
+// before shutdown saves clients from waiting for an election.
 func (t *Tracker) Resign() {
 	st := t.Replica.State()
 	local := []zap.Field{zap.Stringer("local-member-id", t.ID), zap.Stringer("current-leader-member-id", st.Leader)}
@@ -63,8 +63,8 @@ func (t *Tracker) Resign() {
 		t.Logger.Warn("leadership transfer failed", append(local, zap.Error(errs.ErrUnhealthy))...)
 		return
 	}
-	// Raft gives a transfer up after an election timeout. When all members are
-	// stopped at once, no member takes over.
+	// Raft abandons a transfer after an election timeout. The wait needs a limit because no member
+	// takes over when all of them are stopped at once.
 	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), 2*t.ElectionTimeout)
 	defer cancel()
 	if err := t.TransferTo(ctx, to); err != nil {
@@ -72,7 +72,7 @@ func (t *Tracker) Resign() {
 	}
 }
 
-// withoutImpaired returns the voters that have not reported a full or stalled disk. The others may
+// withoutImpaired returns the voters that have not reported a full or stalled disk. Impaired voters may
 // decline the leadership.
 func (t *Tracker) withoutImpaired(vs []membership.Member) []membership.Member {
 	ctx, cancel := t.Life.WithTimeout(t.Life.Context(), t.ElectionTimeout)
@@ -81,7 +81,7 @@ func (t *Tracker) withoutImpaired(vs []membership.Member) []membership.Member {
 	return slices.DeleteFunc(slices.Clone(vs), func(v membership.Member) bool { return progress.Members[v.ID].Impaired })
 }
 
-// longestConnected returns the voter that most likely has all of the log; 0 when none
+// longestConnected returns the voter that is most likely to have the whole log, or 0 if no voter
 // is connected.
 func (t *Tracker) longestConnected(vs []membership.Member) (id base.MemberID) {
 	var oldest time.Time

@@ -106,7 +106,7 @@ func (c *Calls) end(id string) {
 	delete(c.pending, id)
 }
 
-// ServeHTTP confirms a request that is in progress. Anything else is not found, as in etcd.
+// ServeHTTP confirms a request that is in progress. It responds to anything else with 404, as etcd would.
 func (c *Calls) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	pending := c.pending[r.Header.Get(headerCall)]

@@ -20,7 +20,7 @@ import (
 
 // Client sends requests to other members. Methods take one peer URL without a path.
 type Client struct {
-	// HTTP sends the requests. It limits the time for dialling, ctx limits the rest.
+	// HTTP sends the requests. It limits the time for dialing; each call's context limits the rest.
 	HTTP http.RoundTripper
 }
 
@@ -33,11 +33,11 @@ func (c *Client) Members(ctx context.Context, url string) ([]membership.Member, 
 	}
 	cluster, err := strconv.ParseUint(r.header.Get(headerClusterID), 16, 64)
 	if err != nil {
-		return nil, 0, r.wrong("header %s: %w", headerClusterID, err)
+		return nil, 0, r.invalid("header %s: %w", headerClusterID, err)
 	}
 	ms, err := decodeMembers(r.body)
 	if err != nil {
-		return nil, 0, r.wrong("%w", err)
+		return nil, 0, r.invalid("%w", err)
 	}
 	return ms, base.ClusterID(cluster), nil
 }
@@ -68,14 +68,14 @@ func (c *Client) Version(ctx context.Context, url string) (Versions, error) {
 		return v, err
 	}
 	if err := json.Unmarshal(r.body, &v); err != nil {
-		return Versions{}, r.wrong("%w", err)
+		return Versions{}, r.invalid("%w", err)
 	}
 	if v.Server == "" {
-		return Versions{}, r.wrong("no version in it")
+		return Versions{}, r.invalid("the server version is missing")
 	}
 	if s := r.header.Get(HeaderFirstRevision); s != "" {
 		if v.FirstRevision, err = strconv.ParseInt(s, 10, 64); err != nil {
-			return Versions{}, r.wrong("header %s: %w", HeaderFirstRevision, err)
+			return Versions{}, r.invalid("header %s: %w", HeaderFirstRevision, err)
 		}
 	}
 	return v, nil
@@ -89,14 +89,14 @@ func (c *Client) DowngradeEnabled(ctx context.Context, url string) (bool, error)
 	}
 	enabled, err := strconv.ParseBool(string(r.body))
 	if err != nil {
-		return false, r.wrong("%w", err)
+		return false, r.invalid("%w", err)
 	}
 	return enabled, nil
 }
 
-// Promote asks the leader to make a learner a voter. token is that of the client, empty for none.
-// The other member may answer errs.ErrMemberNotFound, ErrMemberNotLearner, ErrLearnerNotReady or
-// ErrTimeout.
+// Promote asks the leader to make a learner a voter. token is the client's auth token, or empty.
+// The errors that the other member can return are errs.ErrMemberNotFound, ErrMemberNotLearner,
+// ErrLearnerNotReady and ErrTimeout.
 func (c *Client) Promote(ctx context.Context, url string, id base.MemberID, token string) ([]membership.Member, error) {
 	header := http.Header{}
 	if token != "" {
@@ -114,26 +114,26 @@ func (c *Client) Promote(ctx context.Context, url string, id base.MemberID, toke
 		return nil, err
 	}
 	switch {
-	case r.refusedWith(http.StatusNotFound, textMemberNotFound), r.refusedWith(http.StatusNotFound, textNotInCluster):
+	case r.rejectedWith(http.StatusNotFound, textMemberNotFound), r.rejectedWith(http.StatusNotFound, textNotInCluster):
 		return nil, errs.ErrMemberNotFound
 	case r.status == http.StatusRequestTimeout:
 		return nil, errs.ErrTimeout
-	case r.refusedWith(http.StatusPreconditionFailed, errs.ErrLearnerNotReady.Error()):
+	case r.rejectedWith(http.StatusPreconditionFailed, errs.ErrLearnerNotReady.Error()):
 		return nil, errs.ErrLearnerNotReady
-	case r.refusedWith(http.StatusPreconditionFailed, textMemberNotLearner):
+	case r.rejectedWith(http.StatusPreconditionFailed, textMemberNotLearner):
 		return nil, errs.ErrMemberNotLearner
 	case r.status != http.StatusOK:
 		return nil, r.unexpected()
 	}
 	ms, err := decodeMembers(r.body)
 	if err != nil {
-		return nil, r.wrong("%w", err)
+		return nil, r.invalid("%w", err)
 	}
 	return ms, nil
 }
 
-// HashKV returns the hash of a member's key space at rev. The other member may answer
-// errs.ErrCompacted, ErrFutureRev or ErrClusterIDMismatch.
+// HashKV returns the hash of a member's key space at rev. The errors that the other member can return
+// are errs.ErrCompacted, ErrFutureRev and ErrClusterIDMismatch.
 func (c *Client) HashKV(ctx context.Context, url string, cluster base.ClusterID, rev int64) (HashKVReply, error) {
 	header := http.Header{}
 	header.Set("Content-Type", "application/json")
@@ -143,29 +143,29 @@ func (c *Client) HashKV(ctx context.Context, url string, cluster base.ClusterID,
 		return HashKVReply{}, err
 	}
 	switch {
-	case r.refusedWith(http.StatusBadRequest, textCompacted):
+	case r.rejectedWith(http.StatusBadRequest, textCompacted):
 		return HashKVReply{}, errs.ErrCompacted
-	case r.refusedWith(http.StatusBadRequest, textFutureRev):
+	case r.rejectedWith(http.StatusBadRequest, textFutureRev):
 		return HashKVReply{}, errs.ErrFutureRev
-	case r.refusedWith(http.StatusPreconditionFailed, textClusterMismatch):
+	case r.rejectedWith(http.StatusPreconditionFailed, textClusterMismatch):
 		return HashKVReply{}, errs.ErrClusterIDMismatch
 	case r.status != http.StatusOK:
 		return HashKVReply{}, r.unexpected()
 	}
 	reply, err := decodeHash(r.body)
 	if err != nil {
-		return HashKVReply{}, r.wrong("%w", err)
+		return HashKVReply{}, r.invalid("%w", err)
 	}
 	return reply, nil
 }
 
 func decodeHash(b []byte) (HashKVReply, error) {
-	var a hashAnswer
+	var a hashResponse
 	if err := json.Unmarshal(b, &a); err != nil {
 		return HashKVReply{}, err
 	}
 	if a.Header == nil {
-		return HashKVReply{}, errors.New("no header in it")
+		return HashKVReply{}, errors.New("the header is missing")
 	}
 	return HashKVReply{
 		Revision:        a.Header.Revision,
@@ -182,18 +182,18 @@ type reply struct {
 	body   []byte
 }
 
-// wrong returns the error for an answer that cannot be decoded.
-func (r *reply) wrong(format string, args ...any) error {
-	return fmt.Errorf("%s: unusable answer: "+format, append([]any{r.what}, args...)...)
+// invalid returns the error for a response that cannot be decoded.
+func (r *reply) invalid(format string, args ...any) error {
+	return fmt.Errorf("%s: invalid response: "+format, append([]any{r.what}, args...)...)
 }
 
-// unexpected returns the error for a wrong status, with the start of the text.
+// unexpected returns the error for an unexpected status, quoting the beginning of the body.
 func (r *reply) unexpected() error {
 	const shown = 200 // bytes: enough for a sentence
 	return fmt.Errorf("%s: status %d: %q", r.what, r.status, r.body[:min(shown, len(r.body))])
 }
 
-func (r *reply) refusedWith(status int, text string) bool {
+func (r *reply) rejectedWith(status int, text string) bool {
 	return r.status == status && strings.Contains(string(r.body), text)
 }
 
@@ -206,7 +206,7 @@ func (c *Client) get(ctx context.Context, url string, limit int64) (*reply, erro
 	return r, err
 }
 
-// send makes one request and reads the answer, up to limit bytes. It calls the RoundTripper
+// send makes one request and reads up to limit bytes of the response. It calls the RoundTripper
 // directly, so that redirects are not followed.
 func (c *Client) send(
 	ctx context.Context,
@@ -228,10 +228,10 @@ func (c *Client) send(
 	defer resp.Body.Close()
 	b, err := io.ReadAll(io.LimitReader(resp.Body, limit+1))
 	if err != nil {
-		return nil, fmt.Errorf("%s: reading the answer: %w", what, err)
+		return nil, fmt.Errorf("%s: reading the response: %w", what, err)
 	}
 	if int64(len(b)) > limit {
-		return nil, fmt.Errorf("%s: the answer is longer than %d bytes", what, limit)
+		return nil, fmt.Errorf("%s: the response is longer than %d bytes", what, limit)
 	}
 	return &reply{what: what, status: resp.StatusCode, header: resp.Header, body: b}, nil
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // RenewLease asks the leader to renew a lease and returns its TTL in seconds. errs.ErrLeaseNotFound
-// is final. If the other member does not lead or lags, the error is not of package errs.
+// is final. If the other member is not the leader or is lagging, the error is not from package errs.
 func (c *Client) RenewLease(ctx context.Context, url string, id base.LeaseID) (ttl int64, err error) {
 	body, err := proto.Marshal(&pb.LeaseKeepAliveRequest{ID: int64(id)})
 	if err != nil {
@@ -23,18 +23,18 @@ func (c *Client) RenewLease(ctx context.Context, url string, id base.LeaseID) (t
 	if err != nil {
 		return 0, err
 	}
-	var answer pb.LeaseKeepAliveResponse
-	if err := proto.Unmarshal(r.body, &answer); err != nil {
-		return 0, r.wrong("%w", err)
+	var resp pb.LeaseKeepAliveResponse
+	if err := proto.Unmarshal(r.body, &resp); err != nil {
+		return 0, r.invalid("%w", err)
 	}
-	if answer.ID != int64(id) {
-		return 0, r.wrong("it is about lease %s, not %s", base.LeaseID(answer.ID), id)
+	if resp.ID != int64(id) {
+		return 0, r.invalid("it is about lease %s, not %s", base.LeaseID(resp.ID), id)
 	}
-	return answer.TTL, nil
+	return resp.TTL, nil
 }
 
 // LeaseTimeToLive asks the leader for the remaining time of a lease, with the
-// keys attached to it if keys is set. Errors are those of RenewLease.
+// keys attached to it if keys is set. It returns the same errors as RenewLease.
 func (c *Client) LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (LeaseTTLReply, error) {
 	body, err := wrap(&pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: keys})
 	if err != nil {
@@ -44,14 +44,14 @@ func (c *Client) LeaseTimeToLive(ctx context.Context, url string, id base.LeaseI
 	if err != nil {
 		return LeaseTTLReply{}, err
 	}
-	answer, err := decodeTimeToLive(r.body)
+	resp, err := decodeTimeToLive(r.body)
 	if err != nil {
-		return LeaseTTLReply{}, r.wrong("%w", err)
+		return LeaseTTLReply{}, r.invalid("%w", err)
 	}
-	if answer.ID != id {
-		return LeaseTTLReply{}, r.wrong("it is about lease %s, not %s", answer.ID, id)
+	if resp.ID != id {
+		return LeaseTTLReply{}, r.invalid("it is about lease %s, not %s", resp.ID, id)
 	}
-	return answer, nil
+	return resp, nil
 }
 
 func decodeTimeToLive(b []byte) (LeaseTTLReply, error) {
@@ -59,20 +59,20 @@ func decodeTimeToLive(b []byte) (LeaseTTLReply, error) {
 	if !ok {
 		return LeaseTTLReply{}, fmt.Errorf("%d bytes without a lease in them", len(b))
 	}
-	var answer pb.LeaseTimeToLiveResponse
-	if err := proto.Unmarshal(inner, &answer); err != nil {
+	var resp pb.LeaseTimeToLiveResponse
+	if err := proto.Unmarshal(inner, &resp); err != nil {
 		return LeaseTTLReply{}, err
 	}
 	return LeaseTTLReply{
-		ID:         base.LeaseID(answer.ID),
-		TTL:        answer.TTL,
-		GrantedTTL: answer.GrantedTTL,
-		Keys:       answer.Keys,
+		ID:         base.LeaseID(resp.ID),
+		TTL:        resp.TTL,
+		GrantedTTL: resp.GrantedTTL,
+		Keys:       resp.Keys,
 	}, nil
 }
 
-// postIdempotent posts a request. The empty idempotency key lets net/http repeat it when an idle
-// connection was just closed. etcd closes those after five seconds. The key is not sent.
+// postIdempotent posts a request that is safe to repeat. The nil idempotency key, which is not sent, lets
+// net/http retry when the peer has just closed an idle connection, as etcd does after five seconds.
 func (c *Client) postIdempotent(ctx context.Context, url, kind string, body []byte, limit int64) (*reply, error) {
 	header := http.Header{"X-Idempotency-Key": nil}
 	header.Set("Content-Type", kind)
@@ -85,7 +85,7 @@ func (c *Client) askLease(ctx context.Context, url string, body []byte, limit in
 	switch {
 	case err != nil:
 		return nil, err
-	case r.refusedWith(http.StatusNotFound, textLeaseNotFound):
+	case r.rejectedWith(http.StatusNotFound, textLeaseNotFound):
 		return nil, errs.ErrLeaseNotFound
 	case r.status != http.StatusOK:
 		return nil, r.unexpected()

@@ -30,7 +30,7 @@ func serve(t *testing.T, h http.Handler) (*Client, string) {
 	return &Client{HTTP: transport}, server.URL
 }
 
-// TestRoundTrip: what one member says, another hears.
+// TestRoundTrip checks that the client decodes what the handler encodes.
 func TestRoundTrip(t *testing.T) {
 	h := http.NewServeMux()
 	h.Handle("/", NewHandler(recordedMember{}, nil, zap.NewNop()))
@@ -95,7 +95,7 @@ func TestRoundTrip(t *testing.T) {
 		d.Points[0] != (Digest{Index: 7, Sum: 1<<64 - 1}) {
 		t.Errorf("digests: %v %v", d, err)
 	}
-	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 3}); err == nil || isAnswer(err) {
+	if r, err := c.Record(ctx, url, recordedCluster, base.Revision{Main: 3}); err == nil || isPeerError(err) {
 		t.Errorf("record that the other member does not have: %v %v", r, err)
 	}
 	for _, row := range []struct {
@@ -121,17 +121,17 @@ func TestRoundTrip(t *testing.T) {
 
 func last[T any](_ T, err error) error { return err }
 
-// TestNegativeHash: a store that was never compacted says -1, as etcd does.
+// TestNegativeHash checks that a store that was never compacted reports -1, as etcd does.
 func TestNegativeHash(t *testing.T) {
 	h, err := decodeHash(
 		[]byte(`{"header":{"revision":9223372036854775807},"hash":4294967295,"compact_revision":-1,"hash_revision":1}`),
 	)
 	if err != nil || h != (HashKVReply{1<<63 - 1, 1<<32 - 1, -1, 1}) {
-		t.Error(h, err)
+		t.Errorf("HashKV = %+v, %v; want the extreme values unchanged", h, err)
 	}
 }
 
-// TestPromoteToken: the token of the client travels in a header.
+// TestPromoteToken checks that the token of the client travels in a header.
 func TestPromoteToken(t *testing.T) {
 	c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(
@@ -147,11 +147,11 @@ func TestPromoteToken(t *testing.T) {
 		{ID: 1<<64 - 1, PeerURLs: []string{"/members/promote/18446744073709551615 secret.7"}, IsLearner: true},
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%v %v", got, err)
+		t.Errorf("got %v, %v; want %v", got, err, want)
 	}
 }
 
-// asks are all questions a client can ask.
+// asks returns one function for each request that a client can make.
 func asks(c *Client) map[string]func(ctx context.Context, url string) error {
 	return map[string]func(ctx context.Context, url string) error{
 		"members":   func(ctx context.Context, u string) error { _, _, err := c.Members(ctx, u); return err },
@@ -167,14 +167,14 @@ func asks(c *Client) map[string]func(ctx context.Context, url string) error {
 	}
 }
 
-// isAnswer reports whether an error is a refusal of the other member.
-func isAnswer(err error) bool {
+// isPeerError reports whether err is a rejection by the other member, as opposed to a transport error.
+func isPeerError(err error) bool {
 	var e *errs.Error
 	return errors.As(err, &e)
 }
 
-// TestNoAnswer: from whatever else may listen on a peer's port comes a plain
-// error, never an answer.
+// TestNoAnswer checks that whatever else may listen on a peer's port causes a plain error, and is never
+// mistaken for a member's rejection.
 func TestNoAnswer(t *testing.T) {
 	reply := func(status int, body string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) {
@@ -217,7 +217,7 @@ func TestNoAnswer(t *testing.T) {
 				if name == "oversized" && (what == "ttl" || what == "record") {
 					continue // 100 MiB and more; the code that bounds it is the same
 				}
-				if err := ask(t.Context(), url); err == nil || isAnswer(err) {
+				if err := ask(t.Context(), url); err == nil || isPeerError(err) {
 					t.Errorf("%s: %v", what, err)
 				}
 			}
@@ -225,8 +225,8 @@ func TestNoAnswer(t *testing.T) {
 	}
 }
 
-// TestDeadPeers: refused connections, silent peers and URLs that are none end
-// with the context or at once.
+// TestDeadPeers checks that requests to closed ports, silent peers and invalid URLs fail at once or
+// when the context ends.
 func TestDeadPeers(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -241,10 +241,10 @@ func TestDeadPeers(t *testing.T) {
 	}))
 	defer close(end)
 	for what, ask := range asks(c) {
-		if err := ask(t.Context(), dead); err == nil || isAnswer(err) {
+		if err := ask(t.Context(), dead); err == nil || isPeerError(err) {
 			t.Errorf("%s of a dead peer: %v", what, err)
 		}
-		if err := ask(t.Context(), "http://[::1"); err == nil || isAnswer(err) {
+		if err := ask(t.Context(), "http://[::1"); err == nil || isPeerError(err) {
 			t.Errorf("%s of no URL: %v", what, err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -258,7 +258,7 @@ func TestDeadPeers(t *testing.T) {
 	}
 }
 
-// TestUnusableAnswers: well-formed answers that make no sense.
+// TestUnusableAnswers covers responses that are well-formed but make no sense.
 func TestUnusableAnswers(t *testing.T) {
 	lease, err := wrapLease(9)
 	if err != nil {
@@ -297,14 +297,13 @@ func TestUnusableAnswers(t *testing.T) {
 			}
 			_, _ = w.Write([]byte(row.body))
 		}))
-		if err := asks(c)[row.what](t.Context(), url); err == nil || !strings.Contains(err.Error(), "unusable answer") {
+		if err := asks(c)[row.what](t.Context(), url); err == nil || !strings.Contains(err.Error(), "invalid response") {
 			t.Errorf("%s %q: %v", row.what, row.body, err)
 		}
 	}
 }
 
-// TestEmptyMembers: a list without members is an answer; what it means is for
-// the caller to say.
+// TestEmptyMembers checks that an empty member list is a valid response, which the caller must interpret.
 func TestEmptyMembers(t *testing.T) {
 	for _, body := range []string{"null\n", "[]"} {
 		c, url := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -313,7 +312,7 @@ func TestEmptyMembers(t *testing.T) {
 		}))
 		ms, cluster, err := c.Members(t.Context(), url)
 		if len(ms) != 0 || cluster != base.ClusterID(0xcdf818194e3a8c32) || err != nil {
-			t.Errorf("%q: %v %v %v", body, ms, cluster, err)
+			t.Errorf("body %q: got members %v, cluster %v, error %v; want an empty list", body, ms, cluster, err)
 		}
 	}
 }

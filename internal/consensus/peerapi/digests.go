@@ -18,7 +18,7 @@ var ErrNoDigests = errors.New("the member has no digests")
 
 // errOtherRelease means that digests must not be compared: a release may correct how entries are
 // applied.
-var errOtherRelease = errors.New("the member has another release")
+var errOtherRelease = errors.New("the member runs a different release")
 
 // DigestsHandler sends the latest digests. They are checksums, so requests are not logged.
 func DigestsHandler(local Local) MemberHandler { return (&handler{local: local}).digests }
@@ -47,7 +47,7 @@ func (c *Client) Digests(ctx context.Context, url string, cluster base.ClusterID
 		return DigestReply{}, err
 	case r.status == http.StatusNotFound:
 		return DigestReply{}, ErrNoDigests
-	case r.refusedWith(http.StatusPreconditionFailed, textClusterMismatch):
+	case r.rejectedWith(http.StatusPreconditionFailed, textClusterMismatch):
 		return DigestReply{}, errs.ErrClusterIDMismatch
 	case r.status != http.StatusOK:
 		return DigestReply{}, r.unexpected()
@@ -56,7 +56,7 @@ func (c *Client) Digests(ctx context.Context, url string, cluster base.ClusterID
 	}
 	var reply DigestReply
 	if err := json.Unmarshal(r.body, &reply); err != nil {
-		return DigestReply{}, r.wrong("%w", err)
+		return DigestReply{}, r.invalid("%w", err)
 	}
 	return reply, nil
 }

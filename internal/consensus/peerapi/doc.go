@@ -1,8 +1,7 @@
-// Package peerapi has the requests between members other than raft messages: the list of members,
-// their versions, the hash of their data, and requests that only the leader can answer (lease
-// renewals, remaining times, promotions). NewHandler serves them on the peer port, Client sends
-// them. Paths, statuses, headers, texts and encodings are those of etcd 3.7, because the other
-// member may be etcd.
+// Package peerapi implements the requests between members other than raft messages: the member list,
+// versions, data hashes, and the requests that only the leader can serve (lease renewals, lease
+// TTLs and promotions). NewHandler serves them on the peer port, and Client sends them. Paths,
+// statuses, headers, texts and encodings match etcd 3.7, because the other member may be etcd.
 //
 //	GET  /version                  versions of this member
 //	GET  /members                  the members as this one knows them
@@ -16,13 +15,14 @@
 // Keelson's own endpoints for records and digests are served separately, behind a Verifier, which
 // checks that the caller is a current member.
 //
-// Errors of package errs are answers of the other member, and final. After any other error the next
-// URL may be tried. Redirects are errors, because members send none.
+// Errors from package errs were returned by the other member and are final. After any other error the
+// next URL may be tried. Redirects are errors, because members never send them.
 //
-// Request bodies are limited to 64 KiB, answers to the limit stated at each call (100 MiB for the
-// keys of a lease, 1 MiB for members, 64 KiB for the others). Memory grows with the received bytes.
-// The context limits the time of a call; Local has to limit that of a request.
+// Request bodies are limited to 64 KiB. Responses are limited to 100 MiB for the keys of a lease, 1 MiB
+// for the member list and 64 KiB otherwise. Memory is allocated only as bytes arrive. The context limits
+// the duration of a client's call; on the serving side, Local must enforce its own time limits.
 //
-// Not here: /raft (package rafthttp), the meaning of answers (Local), connections and TLS, the choice
-// of URLs, and retries. Only Verifier starts goroutines, one for each URL that it calls back.
+// The package does not handle /raft (see package rafthttp), connections, TLS, the choice of URLs or
+// retries, and it leaves the content of responses to Local. Only Verifier starts goroutines, one for
+// each URL that it calls back.
 package peerapi

@@ -25,8 +25,7 @@ func wrapLease(id int64) ([]byte, error) {
 	)
 }
 
-// FuzzMembers: a list that is accepted is sorted, has no doubles, and says the
-// same when it is sent on.
+// FuzzMembers checks that an accepted list is sorted, has no duplicates, and survives a round trip.
 func FuzzMembers(f *testing.F) {
 	for _, s := range []string{
 		`[{"id":18446744073709551615,"peerURLs":["http://h:1"],"isLearner":true,"name":"n","clientURLs":["http://c:1"]},{"id":2}]`,
@@ -53,8 +52,7 @@ func FuzzMembers(f *testing.F) {
 
 func equalOnTheWire(a, b membership.Member) bool { return bytes.Equal(encode(a), encode(b)) }
 
-// FuzzHashKV: any accepted hash survives being sent on, and the handler answers
-// any request.
+// FuzzHashKV checks that an accepted hash survives a round trip, and that the handler responds to any request.
 func FuzzHashKV(f *testing.F) {
 	for _, s := range []string{
 		`{"header":{"revision":3},"hash":218506979,"compact_revision":-1,"hash_revision":3}`, `{}`, `{"header":null}`, `{"header":{}}`, "[]", `{"hash":1e400}`,
@@ -68,15 +66,15 @@ func FuzzHashKV(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := decodeHash(encode(hashAnswer{&hashHeader{h.Revision}, h.Hash, h.CompactRevision, h.HashRevision}))
+		again, err := decodeHash(encode(hashResponse{&hashHeader{h.Revision}, h.Hash, h.CompactRevision, h.HashRevision}))
 		if err != nil || again != h {
 			t.Fatalf("%v became %v (%v)", h, again, err)
 		}
 	})
 }
 
-// FuzzLeases: unwrap agrees with the protobuf library on what a message is, and
-// a decoded answer survives being sent on.
+// FuzzLeases checks that unwrap accepts the same messages as the protobuf library, and that
+// a decoded response survives a round trip.
 func FuzzLeases(f *testing.F) {
 	seed, err := wrapLease(7)
 	if err != nil {

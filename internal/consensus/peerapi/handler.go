@@ -17,8 +17,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// NewHandler serves a peer port: everything in this package for local, and
-// /raft and below through raft (nil: not found). Other paths are not found.
+// NewHandler returns the handler for the peer port. It serves this package's endpoints from local, and
+// passes /raft and the paths below it to raft, which may be nil. Other paths get a 404.
 func NewHandler(local Local, raft http.Handler, lg *zap.Logger) http.Handler {
 	h := &handler{local: local, lg: lg}
 	mux := http.NewServeMux()
@@ -58,7 +58,7 @@ func (h *handler) setClusterID(w http.ResponseWriter) {
 	w.Header().Set(headerClusterID, h.local.ClusterID().String())
 }
 
-// send writes an answer. An error means that the client is gone.
+// send writes a response. A write error only means that the client is gone, so it is ignored.
 func send(w http.ResponseWriter, contentType string, body []byte) {
 	w.Header().Set("Content-Type", contentType)
 	_, _ = w.Write(body)
@@ -136,7 +136,7 @@ func (h *handler) downgrade(w http.ResponseWriter, r *http.Request) {
 	send(w, "text/plain", strconv.AppendBool(nil, enabled))
 }
 
-// readBody reads a limited body. If it returns false it has refused the request.
+// readBody reads a request body of limited size. If it returns false, it has already rejected the request.
 func readBody(w http.ResponseWriter, r *http.Request) ([]byte, bool) {
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	var large *http.MaxBytesError

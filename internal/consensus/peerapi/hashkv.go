@@ -10,13 +10,13 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// hashRequest and hashAnswer are the JSON of etcd's protobuf structs: plain numbers, without
-// zeroes.
+// hashRequest and hashResponse mirror the JSON encoding of etcd's protobuf structs, in which numbers are
+// unquoted and zeros are omitted.
 type hashRequest struct {
 	Revision int64 `json:"revision,omitempty"`
 }
 
-type hashAnswer struct {
+type hashResponse struct {
 	Header          *hashHeader `json:"header,omitempty"`
 	Hash            uint32      `json:"hash,omitempty"`
 	CompactRevision int64       `json:"compact_revision,omitempty"`
@@ -46,18 +46,18 @@ func (h *handler) hashKV(w http.ResponseWriter, r *http.Request) {
 	reply, err := h.local.HashKV(r.Context(), req.Revision)
 	if err != nil {
 		h.lg.Warn("failed to get hashKV", zap.Int64("requested-revision", req.Revision), zap.Error(err))
-		http.Error(w, hashRefusal(err), http.StatusBadRequest)
+		http.Error(w, hashErrorText(err), http.StatusBadRequest)
 		return
 	}
 	w.Header().Set(headerClusterID, cluster)
-	send(w, "application/json", encode(hashAnswer{
+	send(w, "application/json", encode(hashResponse{
 		Header: &hashHeader{Revision: reply.Revision}, Hash: reply.Hash,
 		CompactRevision: reply.CompactRevision, HashRevision: reply.HashRevision,
 	}))
 }
 
-// hashRefusal returns the text of an error without the API's prefix, as etcd sends it.
-func hashRefusal(err error) string {
+// hashErrorText returns the text of an error without the API's prefix, as etcd sends it.
+func hashErrorText(err error) string {
 	switch {
 	case errors.Is(err, errs.ErrCompacted):
 		return textCompacted

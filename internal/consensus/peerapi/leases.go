@@ -15,7 +15,7 @@ import (
 )
 
 // leaseCall handles an encoded request. errBadRequest means that it cannot be decoded.
-type leaseCall func(ctx context.Context, body []byte) (answer []byte, err error)
+type leaseCall func(ctx context.Context, body []byte) (resp []byte, err error)
 
 var errBadRequest = errors.New("error unmarshalling request")
 
@@ -30,16 +30,16 @@ func (h *handler) lease(call leaseCall) http.HandlerFunc {
 		if !ok {
 			return
 		}
-		answer, err := call(r.Context(), body)
+		resp, err := call(r.Context(), body)
 		if err != nil {
-			refuseLease(w, r.URL.Path, err)
+			rejectLease(w, r.URL.Path, err)
 			return
 		}
-		send(w, "application/protobuf", answer)
+		send(w, "application/protobuf", resp)
 	}
 }
 
-func refuseLease(w http.ResponseWriter, path string, err error) {
+func rejectLease(w http.ResponseWriter, path string, err error) {
 	switch {
 	case errors.Is(err, errBadRequest):
 		http.Error(w, errBadRequest.Error(), http.StatusBadRequest)

@@ -8,8 +8,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Local is this member. Methods are called from many goroutines and may block. They must limit
-// their time: ctx ends only when the client disconnects. Results are not changed.
+// Local is this member, as the handler sees it. Its methods are called concurrently and may block. They must
+// enforce their own time limits, because ctx ends only when the client disconnects. Results are not modified.
 type Local interface {
 	ClusterID() base.ClusterID
 	// Members returns the known members by ascending ID.
@@ -21,8 +21,8 @@ type Local interface {
 	// empty for none. errs.ErrMemberNotFound, ErrMemberNotLearner and ErrLearnerNotReady are passed
 	// to the other member.
 	PromoteMember(ctx context.Context, id uint64, token string) ([]membership.Member, error)
-	// HashKV hashes the key space at rev, 0 for the present one. errs.ErrCompacted and ErrFutureRev
-	// are passed on.
+	// HashKV hashes the key space at rev, or at the current revision if rev is 0. errs.ErrCompacted and
+	// ErrFutureRev are passed to the other member.
 	HashKV(ctx context.Context, rev int64) (HashKVReply, error)
 	// RenewLeaseHere renews a lease if this member leads. It never asks another member.
 	// errs.ErrLeaseNotFound, ErrNotPrimaryLessor and ErrTimeoutWaitAppliedIndex (more than a second
@@ -31,8 +31,7 @@ type Local interface {
 	// RenewLeasesHere renews up to MaxRenewals leases if this member leads. It returns a result for
 	// each: the TTL in seconds, RenewalNotFound or RenewalPending.
 	RenewLeasesHere(ctx context.Context, ids []base.LeaseID) (ttls []int64, err error)
-	// LeaseTimeToLiveHere returns the remaining time of a lease. Its errors are those of
-	// RenewLeaseHere.
+	// LeaseTimeToLiveHere returns the remaining time of a lease, with the same errors as RenewLeaseHere.
 	LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (LeaseTTLReply, error)
 	// Record returns the record of a revision as revlog.AppendRecord encodes it. It does not ask
 	// another member.
@@ -45,25 +44,25 @@ type Local interface {
 
 // HashKVReply is the hash of the key space of one member.
 type HashKVReply struct {
-	// Revision is the present revision.
+	// Revision is the member's current revision.
 	Revision int64
-	// Hash can be compared with that of a member with the same CompactRevision and HashRevision.
+	// Hash is comparable between members that have the same CompactRevision and HashRevision.
 	Hash uint32
-	// CompactRevision is -1 without a compaction.
+	// CompactRevision is -1 if the store was never compacted.
 	CompactRevision int64
 	// HashRevision is the hashed revision.
 	HashRevision int64
 }
 
-// DigestReply has digests of one member: checksums of all changes up to an entry of the raft log.
+// DigestReply holds one member's digests. A digest is a checksum of all changes up to a raft log entry.
 type DigestReply struct {
 	// Known is false while the member has not agreed with the others on where digests begin.
 	Known  bool     `json:"known"`
 	Points []Digest `json:"points"` // in any order
 	// Outvoted is set while the member has withdrawn because a majority has another digest.
 	Outvoted bool `json:"outvoted,omitempty"`
-	// Copied is set if the member got its data or its digest from another one, and has not been equal to
-	// all members since. Its vote then counts only against those in Agreed, which it has been equal to.
+	// Copied is set if the member got its data or its digest from another member and has not matched
+	// all members since. Its vote then counts only against the members in Agreed, which it has matched.
 	Copied bool            `json:"copied,omitempty"`
 	Agreed []base.MemberID `json:"agreed,omitempty"`
 }
@@ -72,7 +71,7 @@ type DigestReply struct {
 type Digest struct {
 	Index base.Index `json:"index"`
 	Sum   uint64     `json:"sum"`
-	// Since is the entry after which Sum was 0. Only digests with the same one can be compared.
+	// Since is the entry after which Sum was 0. Digests are comparable only if their Since is equal.
 	Since base.Index `json:"since,omitempty"`
 }
 
@@ -84,11 +83,11 @@ type LeaseTTLReply struct {
 	Keys       [][]byte // if requested
 }
 
-// Versions is the answer to /version.
+// Versions is the response to GET /version.
 type Versions struct {
 	Server  string `json:"etcdserver"`
-	Cluster string `json:"etcdcluster"` // "not_decided" until it is
-	Storage string `json:"storage"`     // "unknown" until it is
+	Cluster string `json:"etcdcluster"` // "not_decided" until known
+	Storage string `json:"storage"`     // "unknown" until known
 	// FirstRevision is from HeaderFirstRevision, 0 if not known.
 	FirstRevision int64 `json:"-"`
 }
@@ -117,9 +116,9 @@ const (
 	DigestsPath = "/keelson/v1/digests"
 )
 
-// HeaderFirstRevision is the revision of the keys before the sender's raft log. Members with
-// different ones cannot be in one cluster, even with the same cluster ID (from equal URLs and
-// tokens). etcd ignores it and does not send it.
+// HeaderFirstRevision carries the revision at which the sender's raft log begins. Members with different
+// first revisions cannot be in one cluster, even if equal URLs and tokens gave them the same cluster ID.
+// etcd ignores the header and does not send it.
 const HeaderFirstRevision = "X-Keelson-First-Revision"
 
 const headerClusterID = "X-Etcd-Cluster-ID"
@@ -133,7 +132,7 @@ const (
 	maxLeaseReply   = 100 << 20 // etcd's: a lease may have any number of keys
 )
 
-// Texts of refusals that etcd's members compare.
+// Error texts that etcd members match. They must not change.
 const (
 	textMemberNotFound   = "membership: ID not found"
 	textNotInCluster     = "not found in cluster"

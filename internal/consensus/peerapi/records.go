@@ -41,8 +41,7 @@ func (h *handler) record(w http.ResponseWriter, r *http.Request, caller membersh
 	send(w, "application/octet-stream", b)
 }
 
-// Record returns the record of a revision that another member of the cluster has. Its checksum is
-// right.
+// Record fetches the record of a revision from another member and verifies its checksum.
 func (c *Client) Record(
 	ctx context.Context,
 	url string,
@@ -62,17 +61,17 @@ func (c *Client) Record(
 	switch {
 	case err != nil:
 		return revlog.Record{}, err
-	case r.refusedWith(http.StatusPreconditionFailed, textClusterMismatch):
+	case r.rejectedWith(http.StatusPreconditionFailed, textClusterMismatch):
 		return revlog.Record{}, errs.ErrClusterIDMismatch
 	case r.status != http.StatusOK:
 		return revlog.Record{}, r.unexpected()
 	}
 	var record revlog.Record
 	if err := revlog.DecodeRecord(r.body, &record); err != nil {
-		return revlog.Record{}, r.wrong("%w", err)
+		return revlog.Record{}, r.invalid("%w", err)
 	}
 	if record.Rev != rev {
-		return revlog.Record{}, r.wrong("it is of revision %v", record.Rev)
+		return revlog.Record{}, r.invalid("the record has revision %v", record.Rev)
 	}
 	return record, nil
 }

@@ -66,7 +66,7 @@ func (c *Client) RenewLeases(ctx context.Context, url string, ids []base.LeaseID
 	}
 	ttls, err := decodeRenewals(r.body, len(ids))
 	if err != nil {
-		return nil, r.wrong("%w", err)
+		return nil, r.invalid("%w", err)
 	}
 	return ttls, nil
 }

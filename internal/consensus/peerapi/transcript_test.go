@@ -24,17 +24,17 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// record takes the expected answers from an etcd: a member of a cluster of one
+// record makes the test record the expected responses from etcd. It needs a single-member cluster
 // whose peer URL is http://127.0.0.1:21380, client URL http://127.0.0.1:21379,
 // name default, with a lease 7 of 600 s just granted, keys a and b (value 1) on
 // it, compacted at 2.
-var record = flag.String("record", "", "host:port of the peer URL of an etcd to take the expected answers from")
+var record = flag.String("record", "", "host:port of the peer URL of an etcd to record the expected responses from")
 
 // The member that the transcript was recorded from.
 const (
 	recordedID      = base.MemberID(7616583982444832909)
 	recordedCluster = base.ClusterID(0x31c6e9f19e0fb0d9)
-	zeros           = "zeros:" // a body of so many zero bytes
+	zeros           = "zeros:" // prefix of a body that consists of the given number of zero bytes
 )
 
 // requests are lines "METHOD path [Header: value] [body]"; a body in backquotes
@@ -76,7 +76,7 @@ func requests() []string {
 	return all
 }
 
-// exchange sends one line over its own connection and returns the raw answer
+// exchange sends one request line over its own connection and returns the raw response
 // without its date.
 func exchange(t *testing.T, addr, line string) string {
 	t.Helper()
@@ -104,12 +104,12 @@ func exchange(t *testing.T, addr, line string) string {
 	}
 	defer conn.Close()
 	fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: h\r\nContent-Length: %d\r\n%s\r\n%s", method, path, len(body), head, body)
-	return readAnswer(t, line, bufio.NewReader(conn))
+	return readResponse(t, line, bufio.NewReader(conn))
 }
 
-// readAnswer reads one answer up to the length it states, not up to the end of
+// readResponse reads one response up to its stated length, not up to the end of
 // the connection, which etcd keeps open for seconds.
-func readAnswer(t *testing.T, line string, r *bufio.Reader) string {
+func readResponse(t *testing.T, line string, r *bufio.Reader) string {
 	t.Helper()
 	var out strings.Builder
 	length := 0
@@ -144,8 +144,7 @@ func unquote(t *testing.T, s string) string {
 	return out
 }
 
-// TestTranscript holds every answer, headers and all, against those of etcd
-// 3.7.1.
+// TestTranscript compares every response, including its headers, with etcd 3.7.1's.
 func TestTranscript(t *testing.T) {
 	path := filepath.Join("testdata", "etcd-3.7.1.txt")
 	if *record != "" {
@@ -178,7 +177,7 @@ func TestTranscript(t *testing.T) {
 	}
 }
 
-// recordedMember answers like the etcd of the transcript.
+// recordedMember responds like the etcd member in the transcript.
 type recordedMember struct{}
 
 func (recordedMember) Record(rev base.Revision) ([]byte, error) {
@@ -255,7 +254,7 @@ func (recordedMember) LeaseTimeToLiveHere(_ context.Context, id base.LeaseID, ke
 
 func (recordedMember) DowngradeEnabled(context.Context) (bool, error) { return false, nil }
 
-// failingMember refuses everything with err.
+// failingMember fails every request with err.
 type failingMember struct {
 	recordedMember
 	err error
@@ -277,7 +276,7 @@ func (m failingMember) LeaseTimeToLiveHere(context.Context, base.LeaseID, bool) 
 }
 func (m failingMember) DowngradeEnabled(context.Context) (bool, error) { return false, m.err }
 
-// TestRefusals: how the errors of a member travel.
+// TestRefusals checks the status and text with which each of a member's errors is sent.
 func TestRefusals(t *testing.T) {
 	plain := errors.New("disk on fire")
 	for _, row := range []struct {

@@ -10,8 +10,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// activity says since when a peer answers on its connections. One failure makes it inactive, as in
-// etcd.
+// activity tracks since when a peer has been reachable. As in etcd, a single failure makes it inactive.
 type activity struct {
 	id      base.MemberID
 	clock   clock.Clock
@@ -72,8 +71,8 @@ func (a *activity) activeSince() (time.Time, bool) {
 	return a.mu.since, a.mu.active
 }
 
-// logGate allows one line of each text per interval. Peers may repeat the same mistake ten times a
-// second.
+// logGate rate-limits log lines to one per text and interval, because a misconfigured peer may repeat
+// the same request ten times a second.
 type logGate struct {
 	clock clock.Clock
 	mu    struct {

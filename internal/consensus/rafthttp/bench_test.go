@@ -34,8 +34,8 @@ func BenchmarkStream(b *testing.B) {
 	}
 }
 
-// TestAllocations bounds what a message costs on its way: nothing to encode
-// it, the message and two pieces per entry to decode it.
+// TestAllocations limits the allocations per message: none to encode it, and one for the message plus
+// two per entry to decode it.
 func TestAllocations(t *testing.T) {
 	const entries = 16
 	data := make([]string, entries)

@@ -10,12 +10,12 @@ import (
 	"keelson/internal/base"
 )
 
-// Reasons to refuse a message.
+// Reasons to reject a message.
 var (
-	errRemovedSender = errors.New("cannot process message from removed member")
-	errWrongTarget   = errors.New("cannot process message to mismatch member")
-	errNoRoom        = errors.New("raft has no room for the message")
-	errForeign       = errors.New("members do not send such messages")
+	errRemovedSender  = errors.New("cannot process message from removed member")
+	errWrongTarget    = errors.New("cannot process message to mismatch member")
+	errRaftQueueFull  = errors.New("raft's message queue is full")
+	errInvalidMessage = errors.New("invalid raft message")
 )
 
 // deliver checks a received message and passes it to raft.
@@ -28,41 +28,41 @@ func (t *Transport) deliver(m *pb.Message) error {
 
 func (t *Transport) step(m *pb.Message) error {
 	if !t.cfg.Raft.Step(m) {
-		return errNoRoom
+		return errRaftQueueFull
 	}
 	return nil
 }
 
-// check refuses messages that members do not send here, or over which raft would panic. MsgSnap
-// arrives with its state, see serveSnapshot.
+// check rejects messages that no member would send on this path, or that would make raft panic. MsgSnap
+// is among them because it must arrive together with its data; see serveSnapshot.
 func (t *Transport) check(m *pb.Message) error {
 	err := t.addressed(m)
 	if err != nil {
 		return err
 	}
-	timeless := false // raft takes a message without a term for a local one
+	termOptional := false // whether the type may lack a term; raft treats such messages as local
 	switch m.GetType() {
 	case pb.MsgProp:
-		timeless, err = true, checkProposal(m)
+		termOptional, err = true, checkProposal(m)
 	case pb.MsgReadIndex:
-		timeless = true
+		termOptional = true
 		if len(m.Entries) != 1 {
-			err = fmt.Errorf("%w: a read without its ID", errForeign)
+			err = fmt.Errorf("%w: a read without its ID", errInvalidMessage)
 		}
 	case pb.MsgApp:
 		err = checkOrder(m)
 	case pb.MsgHeartbeatResp:
-		// The leader reads a number from this context, which it has sent itself.
+		// The leader decodes a number from this context, which echoes the one that it sent.
 		if n := len(m.Context); n > 0 && n < 8 {
-			err = fmt.Errorf("%w: a heartbeat's answer with %d bytes of context", errForeign, n)
+			err = fmt.Errorf("%w: a heartbeat response with %d bytes of context", errInvalidMessage, n)
 		}
 	case pb.MsgAppResp, pb.MsgVote, pb.MsgVoteResp, pb.MsgHeartbeat, pb.MsgTransferLeader, pb.MsgTimeoutNow,
 		pb.MsgReadIndexResp, pb.MsgPreVote, pb.MsgPreVoteResp:
 	default:
-		err = fmt.Errorf("%w: %v", errForeign, m.GetType())
+		err = fmt.Errorf("%w: %v", errInvalidMessage, m.GetType())
 	}
-	if err == nil && !timeless && m.GetTerm() == 0 {
-		err = fmt.Errorf("%w: %v without a term", errForeign, m.GetType())
+	if err == nil && !termOptional && m.GetTerm() == 0 {
+		err = fmt.Errorf("%w: %v without a term", errInvalidMessage, m.GetType())
 	}
 	return err
 }
@@ -77,40 +77,40 @@ func (t *Transport) addressed(m *pb.Message) error {
 	case base.MemberID(m.GetTo()) != t.cfg.ID:
 		return errWrongTarget
 	case len(m.Responses) > 0:
-		return fmt.Errorf("%w: with responses inside", errForeign)
+		return fmt.Errorf("%w: with responses inside", errInvalidMessage)
 	}
 	return nil
 }
 
-// checkOrder checks that the entries of a MsgApp are contiguous. Raft does not.
+// checkOrder checks that the entries of a MsgApp are contiguous, which raft does not verify.
 func checkOrder(m *pb.Message) error {
 	index, term := m.GetIndex(), max(m.GetLogTerm(), 1)
 	for _, e := range m.Entries {
 		index++
 		if e.GetIndex() != index || e.GetTerm() < term || e.GetTerm() > m.GetTerm() {
 			return fmt.Errorf("%w: entry with index %d and term %d where index %d is due in term %d",
-				errForeign, e.GetIndex(), e.GetTerm(), index, m.GetTerm())
+				errInvalidMessage, e.GetIndex(), e.GetTerm(), index, m.GetTerm())
 		}
 		term = e.GetTerm()
 	}
 	return nil
 }
 
-// checkProposal refuses proposals that a leader cannot accept. etcd exits when it applies a
-// ConfChangeV2.
+// checkProposal rejects proposals that a leader must not accept. That includes ConfChangeV2, because
+// etcd exits when it applies one.
 func checkProposal(m *pb.Message) error {
 	if len(m.Entries) == 0 {
-		return fmt.Errorf("%w: a proposal of nothing", errForeign)
+		return fmt.Errorf("%w: a proposal without entries", errInvalidMessage)
 	}
 	for _, e := range m.Entries {
 		switch e.GetType() {
 		case pb.EntryNormal:
 		case pb.EntryConfChange:
 			if err := proto.Unmarshal(e.Data, new(pb.ConfChange)); err != nil {
-				return fmt.Errorf("%w: a configuration change: %w", errForeign, err)
+				return fmt.Errorf("%w: a configuration change: %w", errInvalidMessage, err)
 			}
 		default:
-			return fmt.Errorf("%w: an entry of type %v", errForeign, e.GetType())
+			return fmt.Errorf("%w: an entry of type %v", errInvalidMessage, e.GetType())
 		}
 	}
 	return nil

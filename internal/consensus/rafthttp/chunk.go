@@ -18,15 +18,15 @@ type chunkConn struct {
 }
 
 const (
-	// chunkHead is the space that a batch reserves for the length before it.
+	// chunkHead is the space reserved at the beginning of a batch for the chunk's length line.
 	chunkHead = 8 + 2
-	// chunkFrame is the size of a chunk without its bytes.
+	// chunkFrame is the framing overhead of a chunk.
 	chunkFrame = chunkHead + 2
-	// pieceBytes is how much one deadline covers.
+	// pieceBytes is the number of bytes that one write deadline covers.
 	pieceBytes = 256 << 10
 )
 
-// startResponse writes the head of a 200 with an endless body.
+// startResponse writes the header of a 200 response with a chunked body.
 func (c *chunkConn) startResponse(h http.Header, now time.Time) error {
 	var b strings.Builder
 	b.WriteString("HTTP/1.1 200 OK\r\n")
@@ -51,7 +51,7 @@ func (c *chunkConn) writeBatch(buf []byte) ([]byte, error) {
 	return buf, c.writeAll(buf)
 }
 
-// writeAll writes b in pieces with a deadline each. A large batch may take long if it progresses.
+// writeAll writes b in pieces, each with its own deadline, so a large batch may take long as long as it progresses.
 func (c *chunkConn) writeAll(b []byte) error {
 	for len(b) > 0 {
 		n := min(len(b), pieceBytes)

@@ -19,12 +19,12 @@ import (
 type Config struct {
 	ID        base.MemberID
 	ClusterID base.ClusterID
-	// FirstRevision is the revision of the keys before the raft log: 1 in a new cluster, higher in
-	// a restored one, 0 if not known. Members with another one are refused, like members of another
-	// cluster.
+	// FirstRevision is the revision at which the raft log begins: 1 in a new cluster, higher in a
+	// restored one, and 0 if unknown. Members with a different value are rejected as if they belonged
+	// to another cluster.
 	FirstRevision int64
-	// Formerly is the lost cluster that this one was recovered from at the time Recovered; 0 if there
-	// was none. Members of that one are told, and call their Outlived, which must not block.
+	// Formerly is the lost cluster from which this one was recovered, or 0, and Recovered is the time of the
+	// recovery. Members of the lost cluster are notified and call their own Outlived, which must not block.
 	Formerly  base.ClusterID
 	Recovered string
 	Outlived  func(recovered string) // may be nil
@@ -42,22 +42,22 @@ type Config struct {
 	// Name returns the name of a member for the log. May be nil.
 	Name func(base.MemberID) string
 
-	DialTimeout  time.Duration // one second plus the election timeout; 0: 2 s
-	ReadTimeout  time.Duration // longest silence of a stream or a body; 0: 5 s
-	WriteTimeout time.Duration // longest a piece of up to 256 KiB may take; 0: 5 s
+	DialTimeout  time.Duration // normally one second plus the election timeout; default 2s
+	ReadTimeout  time.Duration // how long a stream or a body may be silent; default 5s
+	WriteTimeout time.Duration // how long writing up to 256 KiB may take; default 5s
 
 	// TLS is for https peers, nil for http ones. It must not offer ALPN protocols: etcd's listener
 	// negotiates h2 and then does not support it.
 	TLS *tls.Config
-	// DialContext opens connections. nil is a net.Dialer with keepalives.
+	// DialContext opens connections. If it is nil, a net.Dialer with keepalives is used.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
 }
 
-// Raft receives messages and reports. Methods are called from many goroutines, also during Send.
-// They must not block.
+// Raft receives messages and delivery reports. Its methods are called concurrently, including from
+// within Send, and must not block.
 type Raft interface {
-	// Step passes on a message, which then belongs to Raft. False means that it was dropped for
-	// lack of room.
+	// Step hands over a message, which then belongs to Raft. It returns false if the message was
+	// dropped because the queue is full.
 	Step(m *pb.Message) bool
 	// IsRemoved reports whether id is a removed member.
 	IsRemoved(id base.MemberID) bool
@@ -72,7 +72,7 @@ type Raft interface {
 
 // Snapshots stores snapshots from other members.
 type Snapshots interface {
-	// Receive reads body to its end and returns when the state is durable. The caller then steps m
+	// Receive reads body to its end and returns when the snapshot is durable. The caller then steps m
 	// into raft. An incomplete body ends with an error other than io.EOF. ctx ends with the
 	// connection, with Stop, and when the leader of a later term sends a snapshot.
 	Receive(ctx context.Context, m *pb.Message, format string, body io.Reader) error
@@ -105,7 +105,7 @@ type Metrics interface {
 	SnapshotReceived(from base.MemberID, took time.Duration, ok bool)
 }
 
-// withDefaults fills in what may be left out.
+// withDefaults returns c with defaults for the optional fields.
 func (c Config) withDefaults() Config {
 	if c.DialTimeout == 0 {
 		c.DialTimeout = 2 * time.Second

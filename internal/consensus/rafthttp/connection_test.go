@@ -34,7 +34,7 @@ func dialRaw(t testing.TB, n *node) net.Conn {
 	return conn
 }
 
-// rawStream asks for a stream as member 1 and reads the head of the answer.
+// rawStream requests a stream as member 1 and reads the response header.
 func rawStream(t testing.TB, n *node, kind streamKind) (net.Conn, *http.Response) {
 	t.Helper()
 	conn := dialRaw(t, n)
@@ -50,12 +50,12 @@ func rawStream(t testing.TB, n *node, kind streamKind) (net.Conn, *http.Response
 		t.Fatal(err)
 	}
 	if resp.StatusCode != http.StatusOK {
-		t.Fatal(resp.Status)
+		t.Fatalf("stream request returned %s, want 200", resp.Status)
 	}
 	return conn, resp
 }
 
-// next reads one message that is no heartbeat.
+// next reads the next message that is not a link heartbeat.
 func nextMessage(t testing.TB, d *decoder) *pb.Message {
 	t.Helper()
 	for {
@@ -76,8 +76,8 @@ func streamDecoder(kind streamKind, resp *http.Response) *decoder {
 // deadURL is a URL without a listener.
 func deadURL(t testing.TB) string { return "http://" + ports.Address(t) }
 
-// TestReplacedConnection: a new GET takes over, the old response ends cleanly,
-// and what follows starts with a full message again.
+// TestReplacedConnection checks that a new GET takes over, the old response ends cleanly, and what follows
+// starts with a full message again.
 func TestReplacedConnection(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.AddPeer(1, []string{deadURL(t)})
@@ -126,9 +126,8 @@ func TestReplacedConnection(t *testing.T) {
 	}
 }
 
-// TestPipelineWithoutStreams: what finds no stream is posted, also to members
-// known only by their own word, and over connections that the other side has
-// closed meanwhile.
+// TestPipelineWithoutStreams checks that messages are posted when there is no stream, including to members
+// known only from their own requests, and over connections that the other side has closed in the meantime.
 func TestPipelineWithoutStreams(t *testing.T) {
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
 	a.AddPeer(2, []string{deadURL(t), b.server.URL}) // b does not know a: no streams
@@ -138,9 +137,9 @@ func TestPipelineWithoutStreams(t *testing.T) {
 		defer b.raft.mu.Unlock()
 		return len(b.raft.got) > 0
 	})
-	// b has met a by now, and can answer.
+	// b has learned a's URL by now, and can respond.
 	b.Send([]*pb.Message{heartbeat(2, 1, 77)})
-	a.raft.until(t, "the answer", func() bool { return len(a.raft.got) == 1 })
+	a.raft.until(t, "the response", func() bool { return len(a.raft.got) == 1 })
 	a.UpdatePeer(2, []string{b.server.URL})
 	eventually(t, "an idle pipeline", func() bool {
 		q := a.peer(2).pipe.q
@@ -173,8 +172,8 @@ func TestPipelineWithoutStreams(t *testing.T) {
 	}
 }
 
-// TestSlowReader: a peer that reads nothing costs the bytes of its queue, Send
-// goes on, and after the write timeout the connection is cut.
+// TestSlowReader checks that a peer that reads nothing costs only the memory of its queue, that Send
+// does not block, and that the connection is closed after the write timeout.
 func TestSlowReader(t *testing.T) {
 	n := newNode(t, 2, func(c *Config) { c.WriteTimeout = shortTimeout })
 	n.AddPeer(1, []string{deadURL(t)})
@@ -201,17 +200,17 @@ func TestSlowReader(t *testing.T) {
 	})
 }
 
-// TestFullQueue: what does not fit is dropped and reported.
+// TestFullQueue checks that messages that do not fit are dropped and reported.
 func TestFullQueue(t *testing.T) {
 	q := newQueue(3, 10_000, true)
 	m := heartbeat(1, 2, 3)
 	for range 3 {
 		if got := q.put(m); got != queued {
-			t.Fatal(got)
+			t.Fatalf("put = %v, want queued", got)
 		}
 	}
 	if got := q.put(m); got != full {
-		t.Fatal(got)
+		t.Fatalf("put into a full queue = %v, want full", got)
 	}
 	taken := q.take(nil, 2, 1<<20)
 	if got := q.put(m); got != full || len(taken) != 2 {
@@ -219,10 +218,10 @@ func TestFullQueue(t *testing.T) {
 	}
 	q.release(taken...)
 	if got := q.put(m); got != queued {
-		t.Fatal(got)
+		t.Fatalf("put = %v, want queued", got)
 	}
 	if n := q.setOpen(false); n != 2 || q.put(m) != closed {
-		t.Fatal(n, "dropped")
+		t.Fatalf("closing the queue dropped %d messages; want 2, and later puts to fail", n)
 	}
 	q.setOpen(true)
 	huge := appendMessage(1, 2, 0, 1, 1, 0, strings.Repeat("x", 20_000))
@@ -231,7 +230,7 @@ func TestFullQueue(t *testing.T) {
 	}
 }
 
-// silentServer answers GETs of streams with a stream that never says anything.
+// silentServer accepts stream requests and then never sends anything.
 func silentServer(t testing.TB, version string) (url string, dials *atomic.Int64) {
 	t.Helper()
 	dials = new(atomic.Int64)
@@ -249,8 +248,7 @@ func silentServer(t testing.TB, version string) (url string, dials *atomic.Int64
 	return s.URL, dials
 }
 
-// TestSilentStream: a stream on which nothing arrives is given up and dialled
-// again.
+// TestSilentStream checks that a stream on which nothing arrives is given up and dialed again.
 func TestSilentStream(t *testing.T) {
 	url, dials := silentServer(t, "3.7.1")
 	n := newNode(t, 2, func(c *Config) { c.ReadTimeout = shortTimeout })
@@ -262,8 +260,8 @@ func TestSilentStream(t *testing.T) {
 	n.RemovePeer(1) // or the server waits for its connections
 }
 
-// TestStrangeVersion: a server without a proper version has no streams, and
-// that says nothing about whether it is there.
+// TestStrangeVersion checks that a server without a valid version gets no streams, and that this does
+// not affect whether it counts as active.
 func TestStrangeVersion(t *testing.T) {
 	for _, version := range []string{"", "3.7", "2.0.5", "seven"} {
 		url, dials := silentServer(t, version)
@@ -277,8 +275,8 @@ func TestStrangeVersion(t *testing.T) {
 	}
 }
 
-// TestRemovedMember: a peer that says so is believed, once, and only if it is
-// of this cluster.
+// TestRemovedMember checks that a peer's report of this member's removal is passed on once, and only if
+// the peer belongs to this cluster.
 func TestRemovedMember(t *testing.T) {
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
 	a.raft.removed[2] = true
@@ -305,7 +303,7 @@ func TestRemovedMember(t *testing.T) {
 	}
 }
 
-// TestMismatchedCluster: neither side gives up, both say why.
+// TestMismatchedCluster checks that both sides keep retrying and log the reason.
 func TestMismatchedCluster(t *testing.T) {
 	a := newNode(t, 1, nil)
 	b := newNode(t, 2, func(c *Config) { c.ClusterID = 0xbad })
@@ -326,7 +324,7 @@ func TestMismatchedCluster(t *testing.T) {
 	})
 }
 
-// TestRedialsAreLimited: ten dials a second, by the clock.
+// TestRedialsAreLimited checks that a stream is dialed at most ten times a second.
 func TestRedialsAreLimited(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1_700_000_000, 0))
 	dialled := make(chan struct{}, 100)

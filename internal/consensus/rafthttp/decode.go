@@ -27,26 +27,26 @@ const (
 	firstRead = 256 << 10
 	// keptBuffer is the largest buffer that a stream keeps.
 	keptBuffer = 1 << 20
-	// readingLimit limits the bytes of an allowance.
+	// readingLimit limits the total bytes in an allowance.
 	readingLimit = 1 << 30
-	// otherPosts is allowance.others for POST requests.
-	otherPosts = 64 << 20
+	// maxOtherPostBytes is the value of allowance.others for POST requests.
+	maxOtherPostBytes = 64 << 20
 )
 
 var (
-	errTooLong = errors.New("message is longer than the protocol allows")
-	errCrowded = errors.New("too many large messages are being read at the same time")
-	errFrame   = errors.New("not a frame of the stream")
-	errMessage = errors.New("not a raft message")
-	errEntry   = errors.New("not a raft entry")
-	errStray   = errors.New("message of a type that this stream does not carry")
+	errTooLong    = errors.New("message is longer than the protocol allows")
+	errReadBudget = errors.New("too many large messages are being read at the same time")
+	errFrame      = errors.New("not a frame of the stream")
+	errMessage    = errors.New("not a raft message")
+	errEntry      = errors.New("not a raft entry")
+	errStray      = errors.New("message of a type that this stream does not carry")
 )
 
 // allowance counts the bytes that readers hold before raft has them.
 type allowance struct {
 	used atomic.Int64
-	// others, if not 0: a reader gets no more than firstRead while the other readers hold so much.
-	// So only one very long message is read at a time.
+	// If others is not 0, a reader gets no more than firstRead while the other readers together hold more
+	// than this many bytes. As a result, only one very large message is read at a time.
 	others int64
 }
 
@@ -55,7 +55,7 @@ func (a *allowance) take(n int, taken *int) error {
 	all, mine := a.used.Add(int64(n)), int64(*taken+n)
 	if all > readingLimit || a.others > 0 && mine > firstRead && all-mine > a.others {
 		a.give(n)
-		return errCrowded
+		return errReadBudget
 	}
 	*taken += n
 	return nil
@@ -63,8 +63,8 @@ func (a *allowance) take(n int, taken *int) error {
 
 func (a *allowance) give(n int) { a.used.Add(int64(-n)) }
 
-// readExactly reads n bytes, into buf if that is large enough. Memory grows with the received
-// bytes, not with n. It is taken from the allowance and added to taken.
+// readExactly reads n bytes, into buf if that is large enough. It allocates as bytes arrive rather than
+// trusting n. The memory is charged to the allowance and added to taken.
 func readExactly(r io.Reader, buf []byte, n uint64, a *allowance, taken *int) ([]byte, error) {
 	buf = buf[:0]
 	for {
@@ -119,8 +119,8 @@ type decoder struct {
 	buf    []byte  // for messages, which copy their bytes
 }
 
-// next returns the next message, nil for a link heartbeat, and the size of its frame. io.EOF is an
-// end between two frames.
+// next returns the next message (nil for a link heartbeat) and the size of its frame. It returns io.EOF
+// only if the stream ends between two frames.
 func (d *decoder) next() (m *pb.Message, n int, err error) {
 	if d.kind == messageStream {
 		m, n, err = d.message(true)
@@ -151,7 +151,7 @@ func (d *decoder) next() (m *pb.Message, n int, err error) {
 	return m, n + 1, err
 }
 
-// number reads a BE64. With first, an end before it is io.EOF.
+// number reads a big-endian uint64. If it is the first field of a frame, the end of the stream is io.EOF.
 func (d *decoder) number(first bool) (uint64, error) {
 	if _, err := io.ReadFull(d.r, d.head[:]); err != nil {
 		if first {
@@ -234,14 +234,14 @@ func (d *decoder) entries() (*pb.Message, int, error) {
 	return m, total, nil
 }
 
-// entry reads a length and an entry, which keeps the bytes. room is what the message may still
-// take.
-func (d *decoder) entry(room int, taken *int) (*pb.Entry, int, error) {
+// entry reads a length-prefixed entry, which keeps the bytes that were read. remaining is how many more
+// bytes the message may use.
+func (d *decoder) entry(remaining int, taken *int) (*pb.Entry, int, error) {
 	n, err := d.number(false)
 	if err != nil {
 		return nil, 0, err
 	}
-	if room < entryCost || n > uint64(room-entryCost) {
+	if remaining < entryCost || n > uint64(remaining-entryCost) {
 		return nil, 0, fmt.Errorf("%w: another entry of %d bytes", errTooLong, n)
 	}
 	if err := d.memory.take(entryCost, taken); err != nil {

@@ -13,7 +13,7 @@ import (
 // which etcd closes it, more than the four between probes.
 const idleLimit = 4500 * time.Millisecond
 
-// wireBuffer is the buffer of dialled connections.
+// wireBuffer is the buffer size of outgoing connections.
 const wireBuffer = 64 << 10
 
 // guardedConn sets a deadline for each write, and for each read if read is not 0. Deadlines use the
@@ -85,8 +85,8 @@ func dialUntil(life context.Context, dial dialFunc) dialFunc {
 // connection is closed after ReadTimeout.
 func newStreamTripper(cfg Config) tripper { return newTripper(cfg, cfg.ReadTimeout, 0) }
 
-// newPipelineTripper returns the client for single requests. These have deadlines instead of their
-// reads.
+// newPipelineTripper returns the client for single requests. Each request has an overall deadline, so
+// reads need none.
 func newPipelineTripper(cfg Config) tripper { return newTripper(cfg, 0, 16) }
 
 // maxRequestConns limits the connections to one member for the requests of package peerapi. Further
@@ -115,7 +115,9 @@ func newTripper(cfg Config, read time.Duration, kept int) tripper {
 	t := tripper{newTransport(cfg, read, kept), newTransport(cfg, read, kept)}
 	t.unix.Proxy = nil
 	dial := t.unix.DialContext
-	t.unix.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) { return dial(ctx, "unix", address) }
+	t.unix.DialContext = func(ctx context.Context, _, address string) (net.Conn, error) {
+		return dial(ctx, "unix", address)
+	}
 	return t
 }
 

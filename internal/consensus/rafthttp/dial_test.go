@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// TestUnixSocket: peers may listen in the file system.
+// TestUnixSocket checks that peers can listen on Unix sockets.
 func TestUnixSocket(t *testing.T) {
 	t.Chdir(t.TempDir())
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
@@ -33,7 +33,7 @@ func TestUnixSocket(t *testing.T) {
 	}
 }
 
-// TestTLS: a server that would speak h2 is spoken to in HTTP/1.1.
+// TestTLS checks that the client uses HTTP/1.1 even if the server offers h2.
 func TestTLS(t *testing.T) {
 	a := newNode(t, 1, nil)
 	s := httptest.NewUnstartedServer(a.Handler())

@@ -10,19 +10,19 @@
 //     seconds.
 //   - If only one of two members can connect to the other, messages still flow both ways.
 //   - A received message is checked before raft gets it: receiver, sender, type, and order of
-//     entries. Memory grows with the received bytes, and is limited for all connections together.
-//   - No answer makes an etcd member exit wrongly: there is no 403, a 410 only for removed members,
-//     and always a valid version header.
+//     entries. Memory is allocated only as bytes arrive, and is limited across all connections.
+//   - No response makes an etcd member exit by mistake: 403 is never sent, 410 goes only to removed
+//     members, and the version header is always valid.
 //   - Stop waits for all goroutines of the package.
 //
-// # Not here
+// # Out of scope
 //
-// The list of members, the meaning of messages, the content of snapshots, certificates, the HTTP
-// server, and the other paths of the peer port (package peerapi).
+// Other packages own the member list, the meaning of messages, the content of snapshots, certificates,
+// the HTTP server, and the other paths of the peer port (see package peerapi).
 //
 // # Goroutines
 //
-// For each peer two stream readers, two stream writers and two probers, and up to four posters
+// Each peer has two stream readers, two stream writers and two probers, plus up to four posters
 // while there are messages for the pipeline. Handlers run on goroutines of the HTTP server. A
 // snapshot is written on its own goroutine and sent on the caller's.
 //

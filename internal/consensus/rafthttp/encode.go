@@ -89,9 +89,9 @@ func (e *encoder) append(dst []byte, m *pb.Message) ([]byte, error) {
 	}
 	dst = append(dst, frameEntries)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(len(m.Entries)))
-	var room [wire.RaftEntryHeadBytes]byte
+	var scratch [wire.RaftEntryHeadBytes]byte
 	for _, ent := range m.Entries {
-		head := wire.AppendRaftEntryHead(room[:0], ent)
+		head := wire.AppendRaftEntryHead(scratch[:0], ent)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(len(head)+len(ent.Data)))
 		dst = append(append(dst, head...), ent.Data...)
 	}

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base"
 )
 
-// TestStreamsKeepOrder: three members send each other both kinds of message;
-// all arrive, those of one stream in order.
+// TestStreamsKeepOrder has three members send each other both kinds of message. All messages must
+// arrive, in order within each stream.
 func TestStreamsKeepOrder(t *testing.T) {
 	nodes := []*node{newNode(t, 1, nil), newNode(t, 2, nil), newNode(t, 3, nil)}
 	meet(t, nodes...)

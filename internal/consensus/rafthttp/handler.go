@@ -33,36 +33,36 @@ func (t *Transport) Handler() http.Handler {
 	return mux
 }
 
-// refuse answers with etcd's text.
-func refuse(w http.ResponseWriter, status int, text string) { http.Error(w, text, status) }
+// reject sends an error response. Callers pass the same status and text as etcd.
+func reject(w http.ResponseWriter, status int, text string) { http.Error(w, text, status) }
 
-// onlyMethod refuses requests with another method.
+// onlyMethod rejects a request with any other method, and reports whether the request may proceed.
 func onlyMethod(w http.ResponseWriter, r *http.Request, method string) bool {
 	if r.Method == method {
 		return true
 	}
 	w.Header().Set("Allow", method)
-	refuse(w, http.StatusMethodNotAllowed, "Method Not Allowed")
+	reject(w, http.StatusMethodNotAllowed, "Method Not Allowed")
 	return false
 }
 
-// sameCluster checks the headers of all requests between members, and refuses other clusters.
+// sameCluster checks the headers that all peer requests carry, and rejects requests from other clusters.
 func (t *Transport) sameCluster(w http.ResponseWriter, r *http.Request) bool {
 	if err := t.compatible(r.Header); err != nil {
-		t.logRefused("failed version compatibility check", r, zap.Error(err))
-		refuse(w, http.StatusPreconditionFailed, textIncompatible)
+		t.logRejected("failed version compatibility check", r, zap.Error(err))
+		reject(w, http.StatusPreconditionFailed, textIncompatible)
 		return false
 	}
 	if got := r.Header.Get(headerCluster); got != t.cfg.ClusterID.String() {
-		t.logRefused("request cluster ID mismatch", r, zap.String("remote-peer-cluster-id", got))
+		t.logRejected("request cluster ID mismatch", r, zap.String("remote-peer-cluster-id", got))
 		if t.cfg.Formerly != 0 && got == t.cfg.Formerly.String() {
 			w.Header().Set(headerRecovered, t.cfg.Recovered)
 		}
-		refuse(w, http.StatusPreconditionFailed, textClusterMismatch)
+		reject(w, http.StatusPreconditionFailed, textClusterMismatch)
 		return false
 	}
-	if !t.sameBeginning(r.Header) {
-		t.logRefused(
+	if !t.sameFirstRevision(r.Header) {
+		t.logRejected(
 			"request of a member that was restored from another snapshot, or from none",
 			r,
 			zap.String(
@@ -72,14 +72,14 @@ func (t *Transport) sameCluster(w http.ResponseWriter, r *http.Request) bool {
 			zap.Int64("local-first-revision", t.cfg.FirstRevision),
 			zap.String("hint", hintRestored),
 		)
-		refuse(w, http.StatusPreconditionFailed, textClusterMismatch)
+		reject(w, http.StatusPreconditionFailed, textClusterMismatch)
 		return false
 	}
 	return true
 }
 
-// logRefused logs a refusal, at most once per logInterval.
-func (t *Transport) logRefused(text string, r *http.Request, fields ...zap.Field) {
+// logRejected logs a rejected request, at most once per logInterval.
+func (t *Transport) logRejected(text string, r *http.Request, fields ...zap.Field) {
 	if !t.gate.open(text) {
 		return
 	}
@@ -93,7 +93,7 @@ func (t *Transport) logRefused(text string, r *http.Request, fields ...zap.Field
 		zap.String("remote-addr", r.RemoteAddr), zap.String("path", r.URL.Path))...)
 }
 
-// posted checks a POST of another member, refuses it if necessary, and stores the sender's URLs.
+// posted validates a POST from another member, rejects it if necessary, and remembers the sender's URLs.
 // from is 0 if the sender gives no ID.
 func (t *Transport) posted(w http.ResponseWriter, r *http.Request) (from base.MemberID, ok bool) {
 	if !onlyMethod(w, r, http.MethodPost) {
@@ -118,28 +118,28 @@ func (t *Transport) serveMessage(w http.ResponseWriter, r *http.Request) {
 	}
 	taken := 0
 	defer func() { t.posts.give(taken) }()
-	b, err := readAll(&steadyBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout},
+	b, err := readAll(&deadlineBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout},
 		r.ContentLength, &t.posts, &taken)
 	if err != nil {
-		t.logRefused("failed to read Raft message", r, zap.Error(err))
-		refuse(w, http.StatusBadRequest, "error reading raft message")
+		t.logRejected("failed to read Raft message", r, zap.Error(err))
+		reject(w, http.StatusBadRequest, "error reading raft message")
 		return
 	}
 	m := new(pb.Message)
 	if err := proto.Unmarshal(b, m); err != nil {
-		t.logRefused("failed to unmarshal Raft message", r, zap.Error(err))
-		refuse(w, http.StatusBadRequest, "error unmarshalling raft message")
+		t.logRejected("failed to unmarshal Raft message", r, zap.Error(err))
+		reject(w, http.StatusBadRequest, "error unmarshalling raft message")
 		return
 	}
 	from := base.MemberID(m.GetFrom())
 	t.cfg.Metrics.BytesReceived(from, len(b))
 	if err := t.deliver(m); err != nil {
 		t.cfg.Metrics.ReceiveFailed(from)
-		t.logRefused("failed to process Raft message", r, zap.Error(err))
-		if !errors.Is(err, errNoRoom) {
+		t.logRejected("failed to process Raft message", r, zap.Error(err))
+		if !errors.Is(err, errRaftQueueFull) {
 			w.Header().Set("Connection", "close") // as etcd does
 		}
-		refuse(w, http.StatusInternalServerError, "error processing raft message")
+		reject(w, http.StatusInternalServerError, "error processing raft message")
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)
@@ -177,9 +177,9 @@ func readAll(r io.Reader, claimed int64, a *allowance, taken *int) ([]byte, erro
 	}
 }
 
-// steadyBody is a request's body with a deadline for each read. The body may be long but must not
-// stall. After its end there is no deadline for the answer.
-type steadyBody struct {
+// deadlineBody is a request's body with a deadline for each read. The body may be long but must not
+// stall. The deadline is cleared at the end of the body, because the response may take a while.
+type deadlineBody struct {
 	rc      *http.ResponseController
 	body    io.Reader
 	timeout time.Duration
@@ -187,7 +187,7 @@ type steadyBody struct {
 	ctx     context.Context // may be nil; ends the reading
 }
 
-func (s *steadyBody) Read(b []byte) (int, error) {
+func (s *deadlineBody) Read(b []byte) (int, error) {
 	// Servers in tests may not support deadlines.
 	if err := s.rc.SetReadDeadline(deadline(s.timeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return 0, err
@@ -205,15 +205,15 @@ func (s *steadyBody) Read(b []byte) (int, error) {
 }
 
 // interrupt ends a waiting read.
-func (s *steadyBody) interrupt() { _ = s.rc.SetReadDeadline(deadline(0)) }
+func (s *deadlineBody) interrupt() { _ = s.rc.SetReadDeadline(deadline(0)) }
 
-// probeReply is the answer to a probe.
+// probeReply is the response to a probe.
 type probeReply struct {
 	OK  bool
 	Now time.Time
 }
 
-// serveProbing answers a probe with this member's time.
+// serveProbing responds to a probe with this member's time.
 func (t *Transport) serveProbing(w http.ResponseWriter, r *http.Request) {
 	t.reportUnread(w.Header(), r)
 	// An error means that the client is gone.

@@ -42,7 +42,7 @@ func ask(t testing.TB, n *node, method, path string, body io.Reader, change func
 func set(key, value string) func(http.Header) { return func(h http.Header) { h.Set(key, value) } }
 func without(key string) func(http.Header)    { return func(h http.Header) { h.Del(key) } }
 
-// TestStreamRefusals: etcd's checks, in its order, with its texts.
+// TestStreamRefusals checks that stream requests are validated in etcd's order and with etcd's texts.
 func TestStreamRefusals(t *testing.T) {
 	n := newNode(t, 2, func(c *Config) { c.FirstRevision = 21 })
 	n.AddPeer(1, []string{"http://127.0.0.1:1"})
@@ -83,10 +83,10 @@ func TestStreamRefusals(t *testing.T) {
 		}
 		checked := c.status != 405 && c.text != "404 page not found"
 		if got := resp.Header.Get("X-Server-Version"); (got == "3.7.1") != checked {
-			t.Errorf("%s: the answer has version %q", c.name, got)
+			t.Errorf("%s: the response has version %q", c.name, got)
 		}
 		if got := resp.Header.Get("X-Etcd-Cluster-ID"); (got == testCluster.String()) != checked {
-			t.Errorf("%s: the answer has cluster %q", c.name, got)
+			t.Errorf("%s: the response has cluster %q", c.name, got)
 		}
 	}
 	if n.mu.remotes[0x77] == nil || n.mu.remotes[0xdead] != nil || len(n.mu.remotes) != 1 {
@@ -97,13 +97,13 @@ func TestStreamRefusals(t *testing.T) {
 	}
 }
 
-// TestNewerMembersAreWelcome: 3.6 and a later minor pass the gate.
+// TestNewerMembersAreWelcome checks that 3.6 and a later minor pass the gate.
 func TestNewerMembersAreWelcome(t *testing.T) {
 	n := newNode(t, 2, nil)
 	for _, version := range []string{"3.6.8", "3.7.0", "3.8.0-rc.1", "3.0.0+git"} {
 		resp := ask(t, n, "GET", "/raft/stream/msgapp/1", nil, set("X-Server-Version", version))
 		if text := bodyText(t, resp); text != "error sender not found" {
-			t.Errorf("%s: %q", version, text)
+			t.Errorf("version %s: got %q, want the version check to pass", version, text)
 		}
 	}
 }
@@ -117,7 +117,7 @@ func encodeMessage(t testing.TB, m *pb.Message) *bytes.Reader {
 	return bytes.NewReader(b)
 }
 
-// TestPostMessage covers the answers to POST /raft.
+// TestPostMessage covers the responses to POST /raft.
 func TestPostMessage(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.raft.removed[0xdead] = true
@@ -173,14 +173,14 @@ func TestPostMessage(t *testing.T) {
 	if n.mu.remotes[1] == nil {
 		t.Error("the sender is not remembered")
 	}
-	n.raft.refuse = true
+	n.raft.reject = true
 	resp := ask(t, n, "POST", "/raft", changed(same), nil)
 	if text := bodyText(t, resp); resp.StatusCode != 500 || resp.Close {
-		t.Errorf("no room: %d %q, close %v", resp.StatusCode, text, resp.Close)
+		t.Errorf("full queue: got %d %q, close %v; want 500 on an open connection", resp.StatusCode, text, resp.Close)
 	}
 }
 
-// TestPostCutOff: an incomplete body is a bad request and does not reach raft.
+// TestPostCutOff checks that an incomplete body is a bad request and does not reach raft.
 func TestPostCutOff(t *testing.T) {
 	n := newNode(t, 2, nil)
 	conn := dialRaw(t, n)
@@ -192,15 +192,15 @@ func TestPostCutOff(t *testing.T) {
 	if err := conn.(interface{ CloseWrite() error }).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	answer, err := io.ReadAll(conn)
+	response, err := io.ReadAll(conn)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(string(answer), "HTTP/1.1 400 ") ||
-		!strings.Contains(string(answer), "error reading raft message") {
-		t.Errorf("answered %q", answer)
+	if !strings.HasPrefix(string(response), "HTTP/1.1 400 ") ||
+		!strings.Contains(string(response), "error reading raft message") {
+		t.Errorf("got response %q, want a 400 for the incomplete message", response)
 	}
-	// Too long by its own word.
+	// The announced length alone exceeds the limit.
 	conn = dialRaw(t, n)
 	fmt.Fprintf(
 		conn,
@@ -209,14 +209,14 @@ func TestPostCutOff(t *testing.T) {
 	)
 	head := make([]byte, len("HTTP/1.1 400"))
 	if _, err := io.ReadFull(conn, head); err != nil || string(head) != "HTTP/1.1 400" {
-		t.Errorf("answered %q, %v", head, err)
+		t.Errorf("got response %q, %v; want a 400", head, err)
 	}
 	if len(n.raft.got) > 0 {
 		t.Error("raft got something")
 	}
 }
 
-// TestStalledBody: a sender that stops in the middle is cut off.
+// TestStalledBody checks that a sender that stops in the middle is cut off.
 func TestStalledBody(t *testing.T) {
 	n := newNode(t, 2, func(c *Config) { c.ReadTimeout = shortTimeout })
 	conn := dialRaw(t, n)
@@ -225,12 +225,12 @@ func TestStalledBody(t *testing.T) {
 		"POST /raft HTTP/1.1\r\nHost: x\r\nX-Server-Version: 3.7.1\r\nX-Etcd-Cluster-ID: %s\r\nContent-Length: 100\r\n\r\nshort",
 		testCluster,
 	)
-	answer, err := io.ReadAll(conn)
+	response, err := io.ReadAll(conn)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !strings.HasPrefix(string(answer), "HTTP/1.1 400 ") {
-		t.Errorf("answered %q", answer)
+	if !strings.HasPrefix(string(response), "HTTP/1.1 400 ") {
+		t.Errorf("got response %q, want a 400", response)
 	}
 }
 
@@ -246,11 +246,11 @@ func TestProbing(t *testing.T) {
 		Now *string
 	}
 	if err := json.Unmarshal([]byte(text), &reply); err != nil || reply.OK == nil || !*reply.OK || reply.Now == nil {
-		t.Errorf("answered %q", text)
+		t.Errorf("got probe response %q, want OK and a time", text)
 	}
 }
 
-// TestRemotesAreBounded: strangers cannot make a member remember without end.
+// TestRemotesAreBounded checks that unknown senders cannot make a member use unlimited memory.
 func TestRemotesAreBounded(t *testing.T) {
 	n := newNode(t, 2, nil)
 	for id := base.MemberID(100); id < 100+2*maxRemotes; id++ {

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// patience bounds waits for what must happen; nothing is measured with it.
+// patience limits waits for events that must happen. No test measures anything with it.
 const patience = time.Minute
 
 const testCluster = base.ClusterID(0xc1a57e2)
@@ -28,8 +28,8 @@ const testCluster = base.ClusterID(0xc1a57e2)
 // recorder is a Raft that records its calls.
 type recorder struct {
 	mu          sync.Mutex
-	changed     chan struct{} // closed and replaced when something was told
-	refuse      bool          // Step finds no room
+	changed     chan struct{} // closed and replaced after each call
+	reject      bool          // Step reports a full queue
 	got         []*pb.Message
 	unreachable []base.MemberID
 	snapshots   []string
@@ -51,7 +51,7 @@ func (r *recorder) note(f func()) {
 
 func (r *recorder) Step(m *pb.Message) (ok bool) {
 	r.note(func() {
-		if ok = !r.refuse; ok {
+		if ok = !r.reject; ok {
 			r.got = append(r.got, m)
 		}
 	})
@@ -290,7 +290,7 @@ func (c *counts) SnapshotReceived(_ base.MemberID, _ time.Duration, ok bool) {
 	c.add(fmt.Sprint("snapshot received ", ok), 1)
 }
 
-// bodyText reads an answer.
+// bodyText reads the body of a response.
 func bodyText(t testing.TB, resp *http.Response) string {
 	t.Helper()
 	defer resp.Body.Close()

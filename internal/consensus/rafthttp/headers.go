@@ -24,7 +24,7 @@ const (
 	headerSnapshot = "X-Keelson-Snapshot"
 	// headerFirstRevision carries Config.FirstRevision; package peerapi reads it too.
 	headerFirstRevision = "X-Keelson-First-Revision"
-	// headerRecovered has Config.Recovered, in answers to members of the lost cluster.
+	// headerRecovered carries Config.Recovered in responses to members of the lost cluster.
 	headerRecovered = "X-Keelson-Recovered"
 	// headerUnread, in the response to a probe, names a stream of the prober that the responding
 	// member cannot read. It is repeated for each such stream.
@@ -34,16 +34,17 @@ const (
 // minClusterVersion is the oldest cluster version that this server can join.
 const minClusterVersion = "3.0.0"
 
-// Texts of refusals that the client side recognises.
+// Error texts that the requesting side matches. They must not change.
 const (
 	textIncompatible    = "incompatible version"
 	textClusterMismatch = "cluster ID mismatch"
 )
 
 // hintRestored explains the usual cause of different clusters.
-const hintRestored = "the data directories are of different clusters: restore all members from the same snapshot file, or none"
+const hintRestored = "the data directories belong to different clusters: " +
+	"restore all members from the same snapshot file, or none"
 
-// release is major and minor of a version. They decide compatibility.
+// release is the major and minor part of a version, which is all that matters for compatibility.
 type release struct{ major, minor int64 }
 
 // oldestStreams is the first release with both streams.
@@ -98,9 +99,9 @@ func (t *Transport) setHeaders(h http.Header) {
 	}
 }
 
-// sameBeginning reports whether the raft logs of both members can have started with the same keys.
+// sameFirstRevision reports whether the raft logs of both members can have started with the same keys.
 // The cluster ID does not show that: a cluster restored with the old URLs and token has the old ID.
-func (t *Transport) sameBeginning(h http.Header) bool {
+func (t *Transport) sameFirstRevision(h http.Header) bool {
 	told := h.Get(headerFirstRevision)
 	return told == "" || t.cfg.FirstRevision == 0 || told == strconv.FormatInt(t.cfg.FirstRevision, 10)
 }

@@ -10,10 +10,9 @@ import (
 	"keelson/internal/base"
 )
 
-// The set of peers. Changes do not block, so they may be made while entries are applied.
+// This file manages the set of peers. Changes do not block, so they may be made while entries are applied.
 
-// remote is a sender that this member does not know from the log yet. It gets answers by its
-// pipeline only.
+// remote is a sender that this member has not seen in the log yet. Messages to it use only a pipeline.
 type remote struct {
 	urls *urlPicker
 	pipe *pipeline
@@ -124,7 +123,7 @@ func (t *Transport) AddRemote(id base.MemberID, urls []string) {
 	}
 	parsed, err := parseURLs(urls)
 	if err != nil {
-		t.logger.Debug("a stranger has no usable peer URL", zap.Stringer("remote-peer-id", id), zap.Error(err))
+		t.logger.Debug("an unknown sender has no usable peer URL", zap.Stringer("remote-peer-id", id), zap.Error(err))
 		return
 	}
 	t.mu.Lock()

@@ -14,8 +14,8 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// TestMembersChange: a removed peer's streams end, one with another URL is
-// found there, and SetPeers makes exactly the given set.
+// TestMembersChange checks that a removed peer's streams end, that a peer is reached at its updated URL,
+// and that SetPeers leaves exactly the given set.
 func TestMembersChange(t *testing.T) {
 	a, b, c := newNode(t, 1, nil), newNode(t, 2, nil), newNode(t, 3, nil)
 	meet(t, a, b)
@@ -46,7 +46,7 @@ func TestMembersChange(t *testing.T) {
 	}
 }
 
-// TestProber: health, round trip and the difference of the clocks.
+// TestProber checks the reported health, round-trip time and clock drift.
 func TestProber(t *testing.T) {
 	start := time.Unix(1_700_000_000, 0)
 	ours, theirs := fakeclock.New(start), fakeclock.New(start.Add(-3*time.Second))
@@ -68,7 +68,7 @@ func TestProber(t *testing.T) {
 		}
 		pr.probe()
 		if pr.health != nil || pr.drift != 3*time.Second {
-			t.Error(pr.health, pr.drift)
+			t.Errorf("got health %v and drift %v, want nil and 3s", pr.health, pr.drift)
 		}
 		if pr.sample() != sampleInterval || !a.logged("prober found high clock drift") {
 			t.Error("the drift was not reported")
@@ -88,7 +88,7 @@ func mustURLs(t testing.TB, raw ...string) (urls []*url.URL) {
 	return urls
 }
 
-// TestStopEndsEverything: no goroutine survives, whatever was going on.
+// TestStopEndsEverything checks that no goroutine survives, whatever was going on.
 func TestStopEndsEverything(t *testing.T) {
 	before := runtime.NumGoroutine()
 	url, _ := silentServer(t, "3.7.1")

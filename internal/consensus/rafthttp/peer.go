@@ -80,7 +80,7 @@ func (p *peer) learnFormat(h http.Header) {
 	p.records.Store(h.Get(headerSnapshot) == FormatRecords)
 }
 
-// dropped reports a message without room in a queue.
+// dropped reports a message that did not fit into its queue.
 func (t *Transport) dropped(id base.MemberID, m *pb.Message) {
 	t.cfg.Metrics.SendFailed(id)
 	const text = "dropped internal Raft message since sending buffer is full"

@@ -31,7 +31,7 @@ type pipeline struct {
 	}
 }
 
-// maxPosters limits the POSTs at one time.
+// maxPosters limits the concurrent POST requests to one peer.
 const maxPosters = 4
 
 // postAllowance is the time for each mebibyte of a POST, in addition to a dial, a write and a read.
@@ -102,9 +102,9 @@ func (l *pipeline) send(m *pb.Message) {
 	}
 }
 
-// post sends one message. If a kept connection ends without an answer, the HTTP client repeats a
-// repeatable request, which the peer may have received already. Raft tolerates that, except for
-// proposals: one that arrives twice is two entries, and the second undoes writes in between.
+// post sends one message. If a reused connection closes without a response, the HTTP client retries a
+// repeatable request, even though the peer may have received it. Raft tolerates duplicates, except for
+// proposals: a duplicate proposal becomes a second entry, which would undo any writes in between.
 func (l *pipeline) post(body []byte, repeatable bool) error {
 	t := l.t
 	limit := t.cfg.DialTimeout + t.cfg.WriteTimeout + t.cfg.ReadTimeout + time.Duration(len(body)>>20)*postAllowance
@@ -127,26 +127,26 @@ func (l *pipeline) post(body []byte, repeatable bool) error {
 		return err
 	}
 	defer resp.Body.Close()
-	if err := t.checkAnswer(l.id, resp); err != nil {
+	if err := t.checkResponse(l.id, resp); err != nil {
 		l.urls.failed(u)
 		return err
 	}
 	return nil
 }
 
-// checkAnswer returns the error in the answer to a POST. A 403 is an ordinary failure: it does not
+// checkResponse returns the error, if any, in the response to a POST. A 403 is an ordinary failure: it does not
 // mean that this member was removed.
-func (t *Transport) checkAnswer(id base.MemberID, resp *http.Response) error {
-	text, err := io.ReadAll(io.LimitReader(resp.Body, refusalBytes))
+func (t *Transport) checkResponse(id base.MemberID, resp *http.Response) error {
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 	if resp.StatusCode == http.StatusNoContent {
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("the peer answered %d, then: %w", resp.StatusCode, err)
+		return fmt.Errorf("read the body of the peer's %d response: %w", resp.StatusCode, err)
 	}
 	reason := strings.TrimSuffix(string(text), "\n")
 	if resp.StatusCode == http.StatusPreconditionFailed {
 		t.logIgnored(id, reason, resp.Header)
 	}
-	return fmt.Errorf("the peer answered %d %q", resp.StatusCode, reason)
+	return fmt.Errorf("the peer responded with %d %q", resp.StatusCode, reason)
 }

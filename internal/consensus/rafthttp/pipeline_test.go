@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestProposalsArriveOnce: when a connection ends before an answer, the peer may
-// have had what was posted. A proposal is not posted again, other messages are.
+// TestProposalsArriveOnce checks that a proposal is not posted again when the connection closes before
+// the response, because the peer may have received it. Other messages are retried.
 func TestProposalsArriveOnce(t *testing.T) {
 	var silent atomic.Bool // read the request, then hang up
 	var posted atomic.Int32
@@ -33,7 +33,7 @@ func TestProposalsArriveOnce(t *testing.T) {
 	n.AddPeer(2, []string{server.URL})
 	pipe := n.peer(2).pipe
 	post := func(m *pb.Message) int32 {
-		// The first is answered, so that the second finds a used connection.
+		// The first request succeeds, so that the second one reuses its connection.
 		silent.Store(false)
 		pipe.send(heartbeat(1, 2, 0))
 		silent.Store(true)

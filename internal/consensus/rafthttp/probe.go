@@ -107,21 +107,21 @@ func (b *prober) ask(ctx context.Context) (remote time.Time, unread []string, er
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return remote, nil, fmt.Errorf("the peer answered a probe with %d", resp.StatusCode)
+		return remote, nil, fmt.Errorf("the peer responded to a probe with status %d", resp.StatusCode)
 	}
 	var reply probeReply
-	if err := json.NewDecoder(io.LimitReader(resp.Body, refusalBytes)).Decode(&reply); err != nil {
-		return remote, nil, fmt.Errorf("answer to a probe: %w", err)
+	if err := json.NewDecoder(io.LimitReader(resp.Body, maxErrorBody)).Decode(&reply); err != nil {
+		return remote, nil, fmt.Errorf("decode the probe response: %w", err)
 	}
 	if !reply.OK {
-		return remote, nil, errors.New("the peer says that it is not well")
+		return remote, nil, errors.New("the peer reports that it is unhealthy")
 	}
 	// Read to the end, so that the connection can be used again.
-	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, refusalBytes))
+	_, err = io.Copy(io.Discard, io.LimitReader(resp.Body, maxErrorBody))
 	return reply.Now, resp.Header.Values(headerUnread), err
 }
 
-// sample reports the present values and returns the time until the next report.
+// sample reports the current values and returns the time until the next report.
 func (b *prober) sample() (next time.Duration) {
 	t := b.p.t
 	fields := []zap.Field{

@@ -6,8 +6,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Limits of queues. Messages share their entries with the log. The bytes are what the log cannot
-// free because of the queue.
+// Queue limits. Messages share their entries with the raft log, so the byte limits bound the memory that
+// a queue keeps the log from freeing.
 const (
 	streamMessages   = 4096
 	streamBytes      = 64 << 20
@@ -36,8 +36,8 @@ const (
 	full
 )
 
-// queue is a limited queue of messages. Those taken count until they are released, so the limit
-// covers what is being written.
+// queue is a bounded queue of messages. Messages that were taken still count until they are released, so
+// the limit also covers what is being written.
 type queue struct {
 	maxMessages, maxBytes int
 	wake                  chan struct{} // holds a token while messages may wait

@@ -22,7 +22,7 @@ func writeText(s string) func(io.Writer) error {
 	}
 }
 
-// TestSnapshotArrives in both formats, then raft hears of it on both sides.
+// TestSnapshotArrives checks that snapshots arrive in both formats, and that raft is notified on both sides.
 func TestSnapshotArrives(t *testing.T) {
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
 	meet(t, a, b)
@@ -38,12 +38,12 @@ func TestSnapshotArrives(t *testing.T) {
 	}
 	wantMessages(t, b.raft.got, []*pb.Message{m, m})
 	if got := fmt.Sprint(a.raft.snapshots); got != "[2 true 2 true]" {
-		t.Error(got)
+		t.Errorf("reported snapshots = %s, want [2 true 2 true]", got)
 	}
 	if a.stats.get("snapshot sent true") != 2 || a.stats.get("sending") != 0 ||
 		b.stats.get("snapshot received true") != 2 ||
 		b.stats.get("receiving") != 0 {
-		t.Error(a.stats.n, b.stats.n)
+		t.Errorf("unexpected metrics: sender %v, receiver %v", a.stats.n, b.stats.n)
 	}
 	for _, line := range []string{"sending database snapshot", "sent database snapshot"} {
 		if !a.logged(line) {
@@ -52,7 +52,7 @@ func TestSnapshotArrives(t *testing.T) {
 	}
 }
 
-// TestSnapshotAborted: a body that fails is never taken for a complete one.
+// TestSnapshotAborted checks that a body that fails is never taken for a complete one.
 func TestSnapshotAborted(t *testing.T) {
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
 	meet(t, a, b)
@@ -76,7 +76,7 @@ func TestSnapshotAborted(t *testing.T) {
 		t.Error("raft got a message")
 	}
 	if got := fmt.Sprint(a.raft.snapshots, a.raft.unreachable); got != "[2 false] [2]" {
-		t.Error(got)
+		t.Errorf("reported snapshots and unreachable peers = %s, want [2 false] [2]", got)
 	}
 	// The caller gives up.
 	ctx, cancel := context.WithCancel(t.Context())
@@ -93,8 +93,7 @@ func TestSnapshotAborted(t *testing.T) {
 	}
 }
 
-// TestSnapshotRefused: the answer comes while the body is still being written,
-// and the sender gets to know it.
+// TestSnapshotRefused checks that the sender sees a rejection that arrives while it is still writing the body.
 func TestSnapshotRefused(t *testing.T) {
 	refuser := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		http.Error(w, "failed to save KV snapshot (full)", http.StatusInternalServerError)
@@ -125,7 +124,7 @@ func envelope(t testing.TB, m *pb.Message) string {
 	return string(b)
 }
 
-// TestSnapshotAnswers covers the refusals of POST /raft/snapshot.
+// TestSnapshotAnswers covers the error responses to POST /raft/snapshot.
 func TestSnapshotAnswers(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.raft.removed[0xdead] = true
@@ -160,20 +159,20 @@ func TestSnapshotAnswers(t *testing.T) {
 	n.state.fail = errors.New("disk full")
 	resp := ask(t, n, "POST", "/raft/snapshot", strings.NewReader(envelope(t, snapshotMessage(1, 2, 9))), nil)
 	if text := bodyText(t, resp); resp.StatusCode != 500 || text != "failed to save KV snapshot (disk full)" {
-		t.Errorf("%d %q", resp.StatusCode, text)
+		t.Errorf("got %d %q, want a 500 for the full disk", resp.StatusCode, text)
 	}
-	n.state.fail, n.raft.refuse = nil, true
+	n.state.fail, n.raft.reject = nil, true
 	resp = ask(t, n, "POST", "/raft/snapshot", strings.NewReader(envelope(t, snapshotMessage(1, 2, 9))), nil)
 	if text := bodyText(
 		t,
 		resp,
 	); resp.StatusCode != 500 ||
-		text != "failed to process raft message (raft has no room for the message)" {
-		t.Errorf("%d %q", resp.StatusCode, text)
+		text != "failed to process raft message (raft's message queue is full)" {
+		t.Errorf("got %d %q, want a 500 for the full queue", resp.StatusCode, text)
 	}
 }
 
-// TestShortSnapshot: a body with a claimed length that is cut off.
+// TestShortSnapshot sends a body that is shorter than its announced length.
 func TestShortSnapshot(t *testing.T) {
 	n := newNode(t, 2, nil)
 	conn := dialRaw(t, n)
@@ -190,8 +189,8 @@ func TestShortSnapshot(t *testing.T) {
 	}
 }
 
-// TestOneSnapshotAtATime: a second one of the same term is refused, one of a
-// later term takes the place of the first.
+// TestOneSnapshotAtATime checks that a second snapshot of the same term is rejected, and that a snapshot
+// of a later term replaces the first.
 func TestOneSnapshotAtATime(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.state.hold = make(chan struct{})
@@ -213,7 +212,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	select {
 	case got := <-again:
 		if got != "500 failed to save KV snapshot (another snapshot is being received)" {
-			t.Error(got)
+			t.Errorf("snapshot of the same term: got %q, want a rejection", got)
 		}
 	case got := <-first:
 		t.Fatal("the first has ended: ", got)
@@ -223,11 +222,11 @@ func TestOneSnapshotAtATime(t *testing.T) {
 	second := make(chan string)
 	go func() { second <- post(later) }()
 	if got := <-first; got != "500 failed to save KV snapshot (a snapshot of a later term took its place)" {
-		t.Error(got)
+		t.Errorf("first snapshot: got %q, want it to be replaced", got)
 	}
 	goOn()
 	if got := <-second; got != "204 " {
-		t.Error(got)
+		t.Errorf("snapshot of the later term: got %q, want 204", got)
 	}
 	wantMessages(t, n.raft.got, []*pb.Message{later})
 }

@@ -16,8 +16,8 @@ import (
 	"keelson/internal/base"
 )
 
-// incoming allows one snapshot at a time, because each is a whole state on disk. One of a later
-// term cancels an earlier one.
+// incoming admits one snapshot at a time, because each one takes as much disk space as the whole store.
+// A snapshot of a later term cancels the one in progress.
 type incoming struct {
 	mu     sync.Mutex
 	term   uint64                  // of the one being received
@@ -30,8 +30,8 @@ var (
 	errOvertaken = errors.New("a snapshot of a later term took its place")
 )
 
-// begin starts receiving a snapshot. It cancels one of an earlier term and waits for its end. Call
-// the returned function at the end.
+// begin starts receiving a snapshot. If one of an earlier term is in progress, begin cancels it and waits
+// for it to end. The caller must call the returned function when it is done.
 func (in *incoming) begin(ctx context.Context, term uint64) (context.Context, func(), error) {
 	for {
 		in.mu.Lock()
@@ -86,54 +86,54 @@ func readEnvelope(r io.Reader, a *allowance) (m *pb.Message, n int, err error) {
 	return m, len(b) + 8, nil
 }
 
-// serveSnapshot handles a POST of a snapshot: the message, then the state to the end of the body.
-// It answers when the state is durable and raft has the message.
+// serveSnapshot handles the POST of a snapshot. The body is the raft message followed by the data.
+// The response is sent once the data is durable and raft has the message.
 func (t *Transport) serveSnapshot(w http.ResponseWriter, r *http.Request) {
 	from, ok := t.posted(w, r)
 	if !ok {
 		return
 	}
-	body := &steadyBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout}
+	body := &deadlineBody{rc: http.NewResponseController(w), body: r.Body, timeout: t.cfg.ReadTimeout}
 	m, n, err := readEnvelope(body, &t.posts)
 	if err != nil {
-		t.logRefused("failed to decode Raft message", r, zap.Error(err))
-		refuse(w, http.StatusBadRequest, fmt.Sprintf("failed to decode raft message (%v)", err))
+		t.logRejected("failed to decode Raft message", r, zap.Error(err))
+		reject(w, http.StatusBadRequest, fmt.Sprintf("failed to decode raft message (%v)", err))
 		return
 	}
 	t.cfg.Metrics.BytesReceived(from, n)
 	body.n = 0
 	meta := m.GetSnapshot().GetMetadata()
 	if m.GetType() != pb.MsgSnap || meta.GetIndex() == 0 || meta.GetTerm() == 0 || m.GetTerm() == 0 {
-		t.logRefused("unexpected Raft message type", r, zap.Stringer("message-type", m.GetType()))
-		refuse(w, http.StatusBadRequest, "wrong raft message type")
+		t.logRejected("unexpected Raft message type", r, zap.Stringer("message-type", m.GetType()))
+		reject(w, http.StatusBadRequest, "wrong raft message type")
 		return
 	}
 	if !t.enter() {
-		refuse(w, http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", errStopped))
+		reject(w, http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", errStopped))
 		return
 	}
 	defer t.mu.running.Done()
 	status, text := t.receiveSnapshot(r, from, m, body)
 	if status != http.StatusNoContent {
 		t.cfg.Metrics.ReceiveFailed(from)
-		refuse(w, status, text)
+		reject(w, status, text)
 		return
 	}
 	w.WriteHeader(status)
 }
 
-// receiveSnapshot stores the body, steps the message and returns the answer.
+// receiveSnapshot stores the body, steps the message, and returns the status and text of the response.
 func (t *Transport) receiveSnapshot(
 	r *http.Request,
 	from base.MemberID,
 	m *pb.Message,
-	body *steadyBody,
+	body *deadlineBody,
 ) (status int, text string) {
 	start := t.cfg.Clock.Now()
 	fields := []zap.Field{zap.Stringer("local-member-id", t.cfg.ID), zap.Stringer("remote-snapshot-sender-id", from),
 		zap.Uint64("incoming-snapshot-index", m.GetSnapshot().GetMetadata().GetIndex())}
-	if err := t.addressed(m); err != nil { // before the state is stored
-		t.logRefused("failed to process Raft message", r, zap.Error(err))
+	if err := t.addressed(m); err != nil { // check before storing the data
+		t.logRejected("failed to process Raft message", r, zap.Error(err))
 		return http.StatusInternalServerError, fmt.Sprintf("failed to process raft message (%v)", err)
 	}
 	t.cfg.Metrics.SnapshotReceiving(from, 1)
@@ -162,7 +162,7 @@ func (t *Transport) receiveSnapshot(
 }
 
 // storeSnapshot waits for an earlier snapshot to end and passes the body to Snapshots.
-func (t *Transport) storeSnapshot(r *http.Request, m *pb.Message, body *steadyBody) error {
+func (t *Transport) storeSnapshot(r *http.Request, m *pb.Message, body *deadlineBody) error {
 	ctx, end, err := t.incoming.begin(r.Context(), m.GetTerm())
 	if err != nil {
 		return err

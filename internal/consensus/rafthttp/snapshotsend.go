@@ -16,18 +16,18 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// snapshotReplyLimit is the time from the last byte of a snapshot to the answer. The member makes
-// all of it durable meanwhile.
+// snapshotReplyLimit limits the time between the last byte of a snapshot and the response. It is long
+// because the receiver makes the whole snapshot durable in that time.
 const snapshotReplyLimit = 10 * time.Minute
 
 var (
-	errReplyLate = errors.New("the peer does not answer after the end of the snapshot")
-	errAnswered  = errors.New("the peer ended the snapshot")
+	errReplyLate   = errors.New("the peer did not respond after the end of the snapshot")
+	errEndedByPeer = errors.New("the peer ended the snapshot")
 )
 
 // SendSnapshot sends a snapshot and waits until the peer has stored it. body runs on its own
 // goroutine and may pause for less than five seconds at a time. If it returns an error the request
-// is aborted, so the peer never stores an incomplete state. Raft.SnapshotSent gets the result too.
+// is aborted, so the peer never stores an incomplete snapshot. Raft.SnapshotSent gets the result too.
 func (t *Transport) SendSnapshot(ctx context.Context, m *pb.Message, format string, body func(io.Writer) error) error {
 	id := base.MemberID(m.GetTo())
 	p := t.peer(id)
@@ -90,23 +90,23 @@ func (p *peer) sendSnapshot(
 		req.Header.Set(headerSnapshot, format)
 	}
 	src := &snapshotSource{
-		pipe:     pw,
-		envelope: envelope,
-		body:     body,
-		answered: make(chan struct{}),
-		ended:    make(chan struct{}),
+		pipe:      pw,
+		envelope:  envelope,
+		body:      body,
+		responded: make(chan struct{}),
+		ended:     make(chan struct{}),
 	}
 	if !p.t.spawn("peer-snapshot", func() { src.run(p.t.cfg.Clock, cancel) }) {
 		return 0, errStopped
 	}
 	resp, err := p.t.snapshots.RoundTrip(req)
 	if err == nil {
-		err = p.t.checkAnswerSoon(ctx, p.id, resp)
+		err = p.t.checkResponseWithTimeout(ctx, p.id, resp)
 	} else if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}
-	close(src.answered)
-	_ = pr.CloseWithError(errAnswered)
+	close(src.responded)
+	_ = pr.CloseWithError(errEndedByPeer)
 	<-src.ended
 	if src.err != nil && (err == nil || !src.cut) {
 		err = src.err // the body failed first or is incomplete
@@ -117,21 +117,21 @@ func (p *peer) sendSnapshot(
 	return src.sent, err
 }
 
-// checkAnswerSoon is checkAnswer with a time limit of one read.
-func (t *Transport) checkAnswerSoon(ctx context.Context, id base.MemberID, resp *http.Response) error {
+// checkResponseWithTimeout calls checkResponse with ReadTimeout as the time limit.
+func (t *Transport) checkResponseWithTimeout(ctx context.Context, id base.MemberID, resp *http.Response) error {
 	ctx, cancel := context.WithTimeout(ctx, t.cfg.ReadTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { resp.Body.Close() })()
 	defer resp.Body.Close()
-	return t.checkAnswer(id, resp)
+	return t.checkResponse(id, resp)
 }
 
 // snapshotSource writes a snapshot into the pipe that is the request's body.
 type snapshotSource struct {
-	pipe     *io.PipeWriter
-	envelope []byte
-	body     func(io.Writer) error
-	answered chan struct{} // closed when the request has ended
+	pipe      *io.PipeWriter
+	envelope  []byte
+	body      func(io.Writer) error
+	responded chan struct{} // closed when the request has ended
 
 	ended chan struct{} // closed when run has ended; the fields below are final then
 	sent  int64
@@ -147,7 +147,7 @@ func (s *snapshotSource) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// run writes the body, then waits for the answer up to snapshotReplyLimit.
+// run writes the body, then waits up to snapshotReplyLimit for the response.
 func (s *snapshotSource) run(clk clock.Clock, cancel context.CancelCauseFunc) {
 	defer close(s.ended)
 	w := bufio.NewWriterSize(s, wireBuffer)
@@ -167,6 +167,6 @@ func (s *snapshotSource) run(clk clock.Clock, cancel context.CancelCauseFunc) {
 	select {
 	case <-late.C():
 		cancel(errReplyLate)
-	case <-s.answered:
+	case <-s.responded:
 	}
 }

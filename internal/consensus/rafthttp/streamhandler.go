@@ -28,32 +28,32 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 	case messageStream.path():
 		kind = messageStream
 	default:
-		t.logRefused("ignored unexpected streaming request path", r)
-		refuse(w, http.StatusNotFound, "invalid path")
+		t.logRejected("ignored unexpected streaming request path", r)
+		reject(w, http.StatusNotFound, "invalid path")
 		return
 	}
 	from, err := parseID(path.Base(r.URL.Path))
 	if err != nil {
-		t.logRefused("failed to parse path into ID", r, zap.Error(err))
-		refuse(w, http.StatusNotFound, "invalid from")
+		t.logRejected("failed to parse path into ID", r, zap.Error(err))
+		reject(w, http.StatusNotFound, "invalid from")
 		return
 	}
 	if t.cfg.Raft.IsRemoved(from) {
-		t.logRefused("rejected stream from remote peer because it was removed", r, zap.Stringer("remote-peer-id-from", from))
-		refuse(w, http.StatusGone, "removed member")
+		t.logRejected("rejected stream from remote peer because it was removed", r, zap.Stringer("remote-peer-id-from", from))
+		reject(w, http.StatusGone, "removed member")
 		return
 	}
 	p := t.peer(from)
 	if p == nil {
 		// This member may lag behind and not know it yet.
 		t.AddRemote(from, splitURLs(r.Header.Get(headerURLs)))
-		t.logRefused("failed to find remote peer in cluster", r, zap.Stringer("remote-peer-id-from", from))
-		refuse(w, http.StatusNotFound, "error sender not found")
+		t.logRejected("failed to find remote peer in cluster", r, zap.Stringer("remote-peer-id-from", from))
+		reject(w, http.StatusNotFound, "error sender not found")
 		return
 	}
 	if to := r.Header.Get(headerTo); to != t.cfg.ID.String() {
-		t.logRefused("ignored streaming request; ID mismatch", r, zap.String("remote-peer-id-header", to))
-		refuse(w, http.StatusPreconditionFailed, "to field mismatch")
+		t.logRejected("ignored streaming request; ID mismatch", r, zap.String("remote-peer-id-header", to))
+		reject(w, http.StatusPreconditionFailed, "to field mismatch")
 		return
 	}
 	p.learnFormat(r.Header)
@@ -63,15 +63,15 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 // serveConn passes the connection to the peer's stream writer and waits for its end.
 func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind) {
 	if !t.enter() {
-		refuse(w, http.StatusServiceUnavailable, errStopped.Error())
+		reject(w, http.StatusServiceUnavailable, errStopped.Error())
 		return
 	}
 	defer t.mu.running.Done()
 	h := w.Header().Clone()
 	hijacked, _, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		t.logger.Error("the HTTP server does not let a stream have its connection", zap.Error(err))
-		refuse(w, http.StatusInternalServerError, "streams need a connection of their own")
+		t.logger.Error("failed to take over the HTTP connection for a stream", zap.Error(err))
+		reject(w, http.StatusInternalServerError, "streams need a connection of their own")
 		return
 	}
 	if err := limitRetransmission(hijacked, t.cfg.WriteTimeout); err != nil {

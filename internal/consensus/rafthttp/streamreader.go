@@ -13,8 +13,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// streamReader requests one stream from the peer, again after each end, and steps its messages into
-// raft.
+// streamReader requests one stream from the peer and steps its messages into raft. It reconnects whenever
+// the stream ends.
 type streamReader struct {
 	p    *peer
 	kind streamKind
@@ -25,12 +25,12 @@ type streamReader struct {
 // member should be connected at once, and a refused dial is cheap.
 const redialInterval = 100 * time.Millisecond
 
-// refusalBytes limits what is read of a refusal's body.
-const refusalBytes = 4 << 10
+// maxErrorBody limits how much of an error response's body is read.
+const maxErrorBody = 4 << 10
 
 // Errors of a dial that need special handling.
 var (
-	errUnsupported = errors.New("the peer's version does not know this stream")
+	errUnsupported = errors.New("the peer's version does not support this stream")
 	errGone        = errors.New("the peer says that this member was removed")
 )
 
@@ -120,7 +120,7 @@ func (r *streamReader) read(body io.Reader) error {
 	}
 }
 
-// dial requests the stream and checks the answer.
+// dial requests the stream and checks the response.
 func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
 	t := r.p.t
 	u := r.p.urls.pick()
@@ -137,18 +137,18 @@ func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
 		r.p.urls.failed(u)
 		return nil, err
 	}
-	// The server is too old for the stream, or no member.
+	// Without a recent version, the server is either too old for streams or not a member at all.
 	remote, err := parseRelease(resp.Header.Get(headerVersion))
 	if err != nil || remote.less(oldestStreams) {
 		err = errUnsupported
 	} else {
-		// Refusals have the header too. A member that joins may know no peers yet and need a
+		// Error responses carry the header too. A joining member may know no peers yet and need a
 		// snapshot to learn them.
 		if resp.Header.Get(headerCluster) == t.cfg.ClusterID.String() {
 			r.p.learnFormat(resp.Header)
 		}
 		if resp.StatusCode != http.StatusOK {
-			err = r.refusal(resp)
+			err = r.statusError(resp)
 		}
 	}
 	if err != nil {
@@ -159,12 +159,12 @@ func (r *streamReader) dial(ctx context.Context) (*http.Response, error) {
 	return resp, nil
 }
 
-// refusal returns the error for a status other than 200.
-func (r *streamReader) refusal(resp *http.Response) error {
+// statusError returns the error for a status other than 200.
+func (r *streamReader) statusError(resp *http.Response) error {
 	t := r.p.t
-	text, err := io.ReadAll(io.LimitReader(resp.Body, refusalBytes))
+	text, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBody))
 	if err != nil {
-		return fmt.Errorf("read the refusal: %w", err)
+		return fmt.Errorf("read the error response: %w", err)
 	}
 	reason := strings.TrimSuffix(string(text), "\n")
 	switch resp.StatusCode {
@@ -176,7 +176,7 @@ func (r *streamReader) refusal(resp *http.Response) error {
 	case http.StatusPreconditionFailed:
 		t.logIgnored(r.p.id, reason, resp.Header)
 	}
-	return fmt.Errorf("the peer answered %d %q", resp.StatusCode, reason)
+	return fmt.Errorf("the peer responded with %d %q", resp.StatusCode, reason)
 }
 
 func (r *streamReader) fields() []zap.Field {

@@ -9,8 +9,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// streamWriter writes messages of one kind into the response to the peer's last GET. Without one
-// its queue is closed, and messages take another connection.
+// streamWriter writes messages of one kind into the response to the peer's latest GET. While there is no
+// such response, its queue is closed and messages use another connection.
 type streamWriter struct {
 	p    *peer
 	kind streamKind
@@ -120,7 +120,7 @@ func (w *streamWriter) takeAttached() {
 	t.logger.Info("established TCP streaming connection with remote peer", w.fields()...)
 }
 
-// write sends messages, or a link heartbeat without any.
+// write sends msgs, or a link heartbeat if msgs is empty.
 func (w *streamWriter) write(msgs []*pb.Message) {
 	t := w.p.t
 	if w.conn == nil { // lost after the messages were queued

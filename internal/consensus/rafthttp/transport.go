@@ -52,10 +52,10 @@ var (
 // New returns a Transport without peers. It starts no goroutines. cfg.Version must be valid.
 func New(cfg Config) *Transport {
 	cfg = cfg.withDefaults()
-	t := &Transport{cfg: cfg, logger: cfg.Logger, posts: allowance{others: otherPosts}}
+	t := &Transport{cfg: cfg, logger: cfg.Logger, posts: allowance{others: maxOtherPostBytes}}
 	var err error
 	if t.release, err = parseRelease(cfg.Version); err != nil {
-		panic("peer: " + err.Error()) // a constant of the program
+		panic("rafthttp: " + err.Error()) // the version is a compile-time constant
 	}
 	t.minRelease, _ = parseRelease(minClusterVersion)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
@@ -103,7 +103,7 @@ func (t *Transport) Send(ms []*pb.Message) {
 			continue
 		}
 		if m.GetType() == pb.MsgSnap {
-			t.logger.Error("a snapshot message needs its state and cannot be sent alone",
+			t.logger.Error("a snapshot message cannot be sent without its data",
 				zap.Stringer("remote-peer-id", id))
 			t.cfg.Raft.SnapshotSent(id, false)
 			continue
@@ -130,7 +130,7 @@ func (t *Transport) peer(id base.MemberID) *peer {
 	return t.mu.peers[id]
 }
 
-// ActiveSince returns since when the peer is active. ok is false if it is not, or is no peer.
+// ActiveSince returns the time since which the peer has been active. ok is false if it is inactive or unknown.
 func (t *Transport) ActiveSince(id base.MemberID) (since time.Time, ok bool) {
 	if p := t.peer(id); p != nil {
 		return p.activity.activeSince()

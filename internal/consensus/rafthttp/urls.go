@@ -61,14 +61,14 @@ func (p *urlPicker) update(urls []*url.URL) bool {
 	return !same
 }
 
-// pick returns the present URL, which must not be changed.
+// pick returns the current URL, which must not be changed.
 func (p *urlPicker) pick() *url.URL {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.mu.urls[p.mu.picked]
 }
 
-// failed switches to the next URL if u is the present one.
+// failed switches to the next URL if u is the current one.
 func (p *urlPicker) failed(u *url.URL) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -141,8 +141,8 @@ func hexFrame(t testing.TB, s string) []byte {
 	return b
 }
 
-// TestHostileFrames: nonsense ends the connection, and what is merely claimed
-// takes no memory.
+// TestHostileFrames checks that malformed frames end the connection, and that an announced length alone
+// allocates no memory.
 func TestHostileFrames(t *testing.T) {
 	first := hex.EncodeToString(encodeAll(t, msgAppStream, appendMessage(1, 2, 2, 2, 2, 2, "x"))[0])
 	for _, c := range []struct {
@@ -182,8 +182,8 @@ func TestHostileFrames(t *testing.T) {
 	}
 }
 
-// TestMemoryFollowsTheBytes: a claimed length of 512 MiB with two bytes behind
-// it takes no more than the first piece.
+// TestMemoryFollowsTheBytes checks that a claimed length of 512 MiB with two bytes behind it takes no more
+// than the first piece.
 func TestMemoryFollowsTheBytes(t *testing.T) {
 	b := hexFrame(t, "0000000020000000 0808")
 	var before, after runtime.MemStats
@@ -198,7 +198,7 @@ func TestMemoryFollowsTheBytes(t *testing.T) {
 	}
 }
 
-// TestCrowd: large messages read at the same time stay under one bound.
+// TestCrowd checks that large messages that are read concurrently share one memory limit.
 func TestCrowd(t *testing.T) {
 	a := &allowance{}
 	a.used.Store(readingLimit - firstRead)
@@ -207,16 +207,16 @@ func TestCrowd(t *testing.T) {
 		bytes.NewReader(append(binary.BigEndian.AppendUint64(nil, 4*firstRead), make([]byte, 4*firstRead)...)),
 	)
 	d.memory = a
-	if _, _, err := d.next(); !errors.Is(err, errCrowded) {
-		t.Errorf("%v, want %v", err, errCrowded)
+	if _, _, err := d.next(); !errors.Is(err, errReadBudget) {
+		t.Errorf("%v, want %v", err, errReadBudget)
 	}
 	if got := a.used.Load(); got != readingLimit-firstRead {
 		t.Errorf("%d bytes are in use after it", got)
 	}
 }
 
-// TestCrowdOfPosts: beside unfinished requests a long one is refused and a short one is not. They
-// take nothing from the streams. Alone, a request may be longer than the limit for the others.
+// TestCrowdOfPosts checks that unfinished requests cause a large request to be rejected, but not a small
+// one, and do not affect the streams. A request that is alone may exceed the limit for the others.
 func TestCrowdOfPosts(t *testing.T) {
 	tr := New(
 		Config{
@@ -240,7 +240,7 @@ func TestCrowdOfPosts(t *testing.T) {
 		return w.Code
 	}
 	unfinished := 0
-	if err := tr.posts.take(2*otherPosts, &unfinished); err != nil {
+	if err := tr.posts.take(2*maxOtherPostBytes, &unfinished); err != nil {
 		t.Fatalf("the only request: %v", err)
 	}
 	if long, short := post(3<<20), post(100); long != http.StatusBadRequest || short != http.StatusNoContent {
@@ -253,8 +253,8 @@ func TestCrowdOfPosts(t *testing.T) {
 	}
 }
 
-// fuzzStream: whatever arrives, the decoder ends, holds no memory, and what it
-// gives out survives being sent again.
+// fuzzStream checks that, for any input, the decoder terminates and releases its memory, and that the
+// messages it returns survive a round trip.
 func fuzzStream(f *testing.F, kind streamKind, seeds ...*pb.Message) {
 	f.Add(bytes.Join(encodeAll(f, kind, seeds...), nil))
 	for _, b := range encodeAll(f, kind, seeds...) {
@@ -272,7 +272,7 @@ func fuzzStream(f *testing.F, kind streamKind, seeds ...*pb.Message) {
 			if m == nil {
 				continue
 			}
-			// Raft's own messages never have these, and kind 1 has no room.
+			// Raft's own messages never have these fields, and frames of kind 1 cannot carry them.
 			if kind == msgAppStream &&
 				(m.GetFrom() != 1 || m.GetTo() != 2 || checkOrder(m) != nil || len(m.ProtoReflect().GetUnknown()) > 0) {
 				return

@@ -11,16 +11,16 @@ import (
 	"keelson/internal/base/lockorder"
 )
 
-// Config has the functions that Rounds call. Ask, Applied and Leads are called with the raft lock
+// Config holds the callbacks that Rounds uses. Ask, Applied and Leads are called with the raft lock
 // held and must not block.
 type Config struct {
-	Ask     func(id uint64) // starts ReadIndex of raft; the result is passed to Answer
+	Ask     func(id uint64) // starts raft's ReadIndex; the result must be passed to Answer
 	NextID  func() uint64   // ascending, and unique in the cluster
 	Applied func() base.Index
 	Leads   func() base.Term // the term in which this member leads, or 0
 	Now     func() time.Time
-	// Slow is called when the active round gets no answer for long, with the ID of its first
-	// ReadIndex request.
+	// Slow is called when the active round has waited a long time for its index. first is the ID of the
+	// round's first ReadIndex request.
 	Slow func(first uint64)
 }
 
@@ -65,8 +65,8 @@ type Round struct {
 
 func newRound() *Round { return &Round{done: make(chan struct{})} }
 
-// Done is closed when the round has ended: all that was committed when the read joined is applied,
-// or Err returns an error.
+// Done returns a channel that is closed when the round has ended. At that point, either everything that
+// was committed when the read joined has been applied, or Err returns an error.
 func (r *Round) Done() <-chan struct{} { return r.done }
 
 // Err is valid after Done.
@@ -76,7 +76,7 @@ func (r *Round) Err() error { return r.err }
 // is valid after Done.
 func (r *Round) Term() base.Term { return r.term }
 
-// Ended has the asynchronous reads of a round that has ended.
+// Ended holds the asynchronous reads of a round that has ended.
 type Ended struct {
 	IDs []uint64
 	Err error
@@ -146,8 +146,8 @@ func (q *Rounds) askLocked() uint64 {
 	return id
 }
 
-// Answer receives the index for a ReadIndex request. It may be the answer to any request of the
-// active round, because all its reads joined before the first one. Answers for earlier rounds are
+// Answer receives the index for a ReadIndex request. The response to any of the active round's requests
+// will do, because all of its reads joined before the first request. Responses for earlier rounds are
 // ignored.
 func (q *Rounds) Answer(id uint64, index base.Index) {
 	q.mu.Lock()
@@ -157,7 +157,7 @@ func (q *Rounds) Answer(id uint64, index base.Index) {
 		return
 	}
 	q.round = nil
-	// A quorum has answered after the round started. If this member was the leader all the time, no
+	// A quorum responded after the round started. If this member was the leader throughout, no
 	// other member led at the start.
 	if r.term != 0 && q.cfg.Leads() == r.term {
 		q.proof.Store(&proof{r.term, r.began})

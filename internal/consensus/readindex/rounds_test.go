@@ -40,8 +40,8 @@ func finished(r *Round) bool {
 	}
 }
 
-// TestReadRounds: a read that comes during a round must not use its answer. Reads that come
-// together share one request.
+// TestReadRounds checks that a read that arrives during a round does not use that round's index, and that
+// reads that arrive together share one request.
 func TestReadRounds(t *testing.T) {
 	a := &asker{applied: 10}
 	q := newRounds(a)
@@ -61,18 +61,18 @@ func TestReadRounds(t *testing.T) {
 		t.Fatal("the first round did not end")
 	}
 	if finished(late) {
-		t.Fatal("a late read was answered by an older index")
+		t.Fatal("a late read was served with an older index")
 	}
 	if !slices.Equal(a.asked, []uint64{1, 2}) {
 		t.Fatalf("asked %v", a.asked)
 	}
-	q.Answer(1, 10) // a duplicate of an old answer
+	q.Answer(1, 10) // a duplicate of an old response
 	if finished(late) {
-		t.Fatal("a duplicate of an earlier answer ended a later round")
+		t.Fatal("a duplicate of an earlier response ended a later round")
 	}
 	q.Answer(2, 12)
 	if finished(late) {
-		t.Fatal("answered before the index is applied")
+		t.Fatal("the round ended before its index was applied")
 	}
 	q.AppliedTo(11)
 	if finished(late) {
@@ -80,7 +80,7 @@ func TestReadRounds(t *testing.T) {
 	}
 	q.AppliedTo(12)
 	if !finished(late) || late.err != nil {
-		t.Fatal("not answered when applied")
+		t.Fatal("the round did not succeed when its index was applied")
 	}
 	q.Join()
 	if len(a.asked) != 3 {
@@ -88,7 +88,7 @@ func TestReadRounds(t *testing.T) {
 	}
 }
 
-// TestAsyncReadsWaitForTheirRound: the same for asynchronous reads.
+// TestAsyncReadsWaitForTheirRound is TestReadRounds for asynchronous reads.
 func TestAsyncReadsWaitForTheirRound(t *testing.T) {
 	a := &asker{applied: 10}
 	q := newRounds(a)
@@ -97,11 +97,11 @@ func TestAsyncReadsWaitForTheirRound(t *testing.T) {
 	q.JoinAsync(8)
 	q.Answer(1, 10)
 	if q.TakeEnded() != nil {
-		t.Fatal("answered by an older index")
+		t.Fatal("a late read was served with an older index")
 	}
 	q.Answer(2, 10)
 	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7, 8}) {
-		t.Fatalf("%v", got)
+		t.Fatalf("TakeEnded = %v, want one round with reads 7 and 8", got)
 	}
 }
 
@@ -126,8 +126,8 @@ func TestReadRoundsLag(t *testing.T) {
 	}
 }
 
-// TestReadRepeat: an unanswered request is sent again. A late answer to the first one still ends
-// the round, because all its reads joined before.
+// TestReadRepeat checks that a request without a response is sent again. A late response to the first
+// request still ends the round, because all of its reads joined before that request.
 func TestReadRepeat(t *testing.T) {
 	a := &asker{applied: 10}
 	q := newRounds(a)
@@ -144,15 +144,15 @@ func TestReadRepeat(t *testing.T) {
 	next := q.Join()
 	q.Answer(2, 5)
 	if !finished(r) {
-		t.Fatal("the answer to an earlier asking was thrown away: a slow network would answer no read at all")
+		t.Fatal("the response to an earlier request was discarded, so no read would finish on a slow network")
 	}
 	q.Answer(3, 5) // belongs to the round that ended
 	if finished(next) {
-		t.Fatal("the answer to an earlier round's repeated question served a later round")
+		t.Fatal("the response to an earlier round's repeated request ended a later round")
 	}
 	q.Answer(4, 5)
 	if !finished(next) {
-		t.Fatal("not answered")
+		t.Fatal("the next round did not end after its response")
 	}
 }
 
@@ -168,14 +168,14 @@ func TestReadFail(t *testing.T) {
 		t.Fatal("the active round continues although its leader has changed")
 	}
 	if finished(gathering) || finished(lagging) {
-		t.Fatal("a round that can still be answered was ended")
+		t.Fatal("Fail ended a round that can still succeed")
 	}
 	if !slices.Equal(a.asked, []uint64{1, 2, 3}) {
 		t.Fatalf("the gathered round was not started: %v", a.asked)
 	}
 	q.Answer(2, 7) // of the failed round
 	if finished(gathering) {
-		t.Fatal("the old leader's answer was used")
+		t.Fatal("the old leader's response was used")
 	}
 	q.AppliedTo(7)
 	if !finished(lagging) || lagging.err != nil {
@@ -183,7 +183,7 @@ func TestReadFail(t *testing.T) {
 	}
 }
 
-// TestProof: which rounds prove that this member led.
+// TestProof checks which rounds prove that this member was the leader.
 func TestProof(t *testing.T) {
 	begin := time.Unix(1000, 0)
 	a := &asker{applied: 10, now: begin, term: 3}
@@ -197,24 +197,24 @@ func TestProof(t *testing.T) {
 	if !q.Confirmed(3, begin) || q.Confirmed(3, begin.Add(1)) || q.Confirmed(4, begin) || r.term != 3 {
 		t.Fatal("a round proves the moment it began")
 	}
-	// It was elected while the old leader answered: this proves nothing.
+	// The member was elected while the old leader was responding, which proves nothing.
 	a.term = 0
 	r = q.Join()
 	a.term = 5
 	q.Answer(2, 5)
 	if q.Confirmed(5, time.Time{}) || r.term != 0 {
-		t.Fatal("another leader's answer")
+		t.Fatal("another leader's response counted as proof")
 	}
 	// It lost the leadership during the round.
 	r = q.Join()
 	a.term = 0
 	q.Answer(3, 5)
 	if q.Confirmed(5, time.Time{}) || r.term != 0 {
-		t.Fatal("deposed before the answer")
+		t.Fatal("a round counted as proof although the member was deposed before the response")
 	}
 }
 
-// TestUntil: rounds end in the order of their indexes, with those of Until.
+// TestUntil checks that rounds, including those from Until, end in the order of their indexes.
 func TestUntil(t *testing.T) {
 	a := &asker{applied: 1}
 	q := newRounds(a)
@@ -238,7 +238,7 @@ func TestUntil(t *testing.T) {
 	}
 }
 
-// TestAsyncReadsFail: an asynchronous read gets the error of its round, and Ended has a token.
+// TestAsyncReadsFail checks that an asynchronous read gets the error of its round, and Ended has a token.
 func TestAsyncReadsFail(t *testing.T) {
 	q := newRounds(&asker{})
 	q.JoinAsync(7)
@@ -250,11 +250,11 @@ func TestAsyncReadsFail(t *testing.T) {
 	}
 	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7}) ||
 		!errors.Is(got[0].Err, errs.ErrLeaderChanged) {
-		t.Errorf("%v", got)
+		t.Errorf("TakeEnded = %v, want one round with ErrLeaderChanged", got)
 	}
 }
 
-// TestAskAgain: a new leader is asked at once if reads wait.
+// TestAskAgain checks that a new leader is asked at once if reads wait.
 func TestAskAgain(t *testing.T) {
 	a := &asker{applied: 10}
 	q := newRounds(a)
@@ -269,6 +269,6 @@ func TestAskAgain(t *testing.T) {
 	}
 	q.Answer(2, 5)
 	if !finished(r) {
-		t.Fatal("the answer does not count")
+		t.Fatal("the new leader's response did not end the round")
 	}
 }

@@ -10,9 +10,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestAloneAfterPowerCut: the commit index on disk may be old. A single voter knows what is
-// committed only after it has applied an entry of its own term. Before that, it may not have
-// applied entries that it had acknowledged before the power cut.
+// TestAloneAfterPowerCut covers a restart where the commit index on disk may be old. A single voter knows what is
+// committed only after it has applied an entry of its own term. Before that, it may not have applied entries
+// that it had acknowledged before the power cut.
 func TestAloneAfterPowerCut(t *testing.T) {
 	for name, conf := range map[string]*pb.ConfState{
 		"without learners": {Voters: []uint64{1}},

@@ -15,9 +15,9 @@ import (
 //	ticks since the last message of the leader    election timeout + 1   + 2   + 3 ...
 //	campaigns                                     first voter            second  third
 //
-// The additional tick is for the clocks of the others, which may be one tick behind. Before their
-// election timeout they would refuse to vote. A member that cannot win causes a round of pre-votes,
-// no more.
+// The additional tick allows for the other members' clocks, which may be one tick behind: they would
+// reject the vote before their own election timeout. A member that cannot win causes only a round of
+// pre-votes.
 
 // absence says how long a follower has not heard from its leader.
 type absence struct {

@@ -27,8 +27,8 @@ func absent(t *testing.T, f *node, ticks int) (campaigned int) {
 	return campaigned
 }
 
-// TestVotersCampaignInOrder: without leader and connection the voters campaign one tick after the
-// other. The first one campaigns as soon as all others will certainly vote for it.
+// TestVotersCampaignInOrder checks that voters that have lost both the leader and the connection campaign
+// one tick apart, and that the first campaigns as soon as all others are certain to vote for it.
 func TestVotersCampaignInOrder(t *testing.T) {
 	var lost base.MemberID
 	c := newClusterOf(t, 5, 5, func(cfg *Config) {
@@ -47,7 +47,7 @@ func TestVotersCampaignInOrder(t *testing.T) {
 	}
 }
 
-// TestNoEarlyCampaign: a follower does not campaign early if only the heartbeats or only the
+// TestNoEarlyCampaign checks that a follower does not campaign early if only the heartbeats or only the
 // connection are missing.
 func TestNoEarlyCampaign(t *testing.T) {
 	connected := true
@@ -72,7 +72,7 @@ func TestNoEarlyCampaign(t *testing.T) {
 	f.settle(t)
 }
 
-// TestClusterWithoutLeader: the cluster continues after the loss of its leader.
+// TestClusterWithoutLeader checks that the cluster continues after the loss of its leader.
 func TestClusterWithoutLeader(t *testing.T) {
 	var c *cluster
 	c = newClusterOf(t, 5, 5, func(cfg *Config) {

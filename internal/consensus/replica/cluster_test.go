@@ -14,8 +14,8 @@ import (
 	"keelson/internal/base"
 )
 
-// cluster is some replicas and the lines between them. Messages are delivered at once and in order,
-// unless the line is cut.
+// cluster is a set of replicas and the links between them. Messages are delivered at once and in order,
+// unless the link is cut.
 type cluster struct {
 	t     *testing.T
 	nodes []*node
@@ -31,7 +31,7 @@ func newCluster(t *testing.T, adjust func(*Config)) *cluster { return newCluster
 // newClusterOf creates n replicas. The given number of them are the first members. The others can
 // be added later.
 func newClusterOf(t *testing.T, n, first int, adjust func(*Config)) *cluster {
-	// The test moves the clocks as fast as it can. With several processors, it would go on while the
+	// The test moves the clocks as fast as it can. With several CPUs, it would keep going while the
 	// kernel holds up the thread of a member, which would miss its timeouts.
 	procs := runtime.GOMAXPROCS(1)
 	t.Cleanup(func() { runtime.GOMAXPROCS(procs) })
@@ -227,7 +227,7 @@ func TestClusterCommits(t *testing.T) {
 	c.agree()
 }
 
-// TestLaggingFollower: a follower that lags gets entries that are no longer in memory from the log
+// TestLaggingFollower checks that a follower that lags gets entries that are no longer in memory from the log
 // on disk.
 func TestLaggingFollower(t *testing.T) {
 	c := newCluster(t, func(cfg *Config) { cfg.CacheBytes = 1000 })
@@ -254,7 +254,7 @@ func TestLaggingFollower(t *testing.T) {
 	c.agree()
 }
 
-// TestPartition: a leader that is cut off commits nothing. The others elect another one. After the
+// TestPartition checks that a leader that is cut off commits nothing. The others elect another one. After the
 // partition the uncommitted entries of the old leader are replaced.
 func TestPartition(t *testing.T) {
 	for range 3 {
@@ -284,7 +284,7 @@ func TestPartition(t *testing.T) {
 	}
 }
 
-// TestFollowerWithBrokenLog: the follower stops, the others continue.
+// TestFollowerWithBrokenLog checks that a follower with a broken log stops while the others continue.
 func TestFollowerWithBrokenLog(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()

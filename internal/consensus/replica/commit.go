@@ -74,9 +74,9 @@ func (r *Replica) applyOnLog(m *pb.Message) bool {
 	return ok
 }
 
-// applyConfChange changes raft's configuration and waits for it: raft must have the change before
-// the next entries are acknowledged. nil is a change that the machine refused. Raft then gets one
-// that changes nothing.
+// applyConfChange changes raft's configuration and waits for it, because raft must have the change before
+// the next entries are acknowledged. A nil cc is a change that the machine rejected; raft then gets a
+// no-op change.
 func (r *Replica) applyConfChange(cc *pb.ConfChange) *pb.ConfState {
 	if cc == nil {
 		cc = &pb.ConfChange{NodeId: proto.Uint64(raft.None)}

@@ -46,7 +46,7 @@ const (
 func (c Cause) String() string {
 	return [...]string{
 		CommitStalled:  "the cluster does not commit writes: a majority of its members does not store new raft entries",
-		DiskFull:       "the disk is full: writes are refused until there is room",
+		DiskFull:       "the disk is full: writes are rejected until space is freed",
 		SnapshotFailed: "this member is behind the cluster and failed to receive a snapshot",
 		OutOfSpace:     "the disk is full: this member cannot store new raft entries",
 		ApplyStalled:   "this member has stopped applying committed entries; its data disk may be stalled",
@@ -84,9 +84,9 @@ type Condition struct {
 
 // These periods are in election timeouts.
 const (
-	// applyPatience is how long committed entries may wait without any being applied. It is generous
+	// applyStallTimeouts is how long committed entries may wait without any being applied. It is generous
 	// because a single entry, such as a delete of millions of keys, can take seconds.
-	applyPatience = 10
+	applyStallTimeouts = 10
 	// shortageMemory is how long a lack of space counts after an entry last failed to fit. A leader
 	// resends entries with each heartbeat, so a lasting shortage is seen again much sooner.
 	shortageMemory = 2
@@ -99,9 +99,9 @@ const (
 	stallMemory = 3
 )
 
-// stallPatience returns the request timeout in ticks. It is how long a stall may last before the member
+// stallTimeoutTicks returns the request timeout in ticks. It is how long a stall may last before the member
 // gives up on it. Stalls often end by themselves, and until then the waiting requests can still succeed.
-func (r *Replica) stallPatience() int {
+func (r *Replica) stallTimeoutTicks() int {
 	return 2*r.cfg.ElectionTicks + int(5*time.Second/r.cfg.Tick)
 }
 
@@ -125,8 +125,8 @@ type conditionWatch struct {
 	commitStalled          bool   // also if Cause is a more serious one
 	followers              map[base.MemberID]report
 	cluster                report // from the leader's last heartbeat
-	outdoneFor             int    // consecutive ticks in which the cluster was better off
-	outdoneAt              int    // the last of these ticks
+	clusterHealthierFor    int    // consecutive ticks in which the cluster was better off
+	clusterHealthierAt     int    // the last of these ticks
 	logMovedAt             int    // when the raft log was last not stalled
 
 	rejectedAt map[base.MemberID]int // when each member last rejected a snapshot; see SnapshotRejected
@@ -189,7 +189,7 @@ func (r *Replica) isCommitStalled() bool {
 	if r.isRecent(c.cluster) && c.cluster.severity == stuck {
 		return true
 	}
-	return r.ticks-c.committedAt > r.stallPatience()
+	return r.ticks-c.committedAt > r.stallTimeoutTicks()
 }
 
 // diagnose returns the most serious cause that applies now, apart from LogStalled.
@@ -204,7 +204,7 @@ func (r *Replica) diagnose() Cause {
 	}
 	c.commitStalled = r.isCommitStalled()
 	switch {
-	case r.ticks-c.appliedAt > applyPatience*r.cfg.ElectionTicks:
+	case r.ticks-c.appliedAt > applyStallTimeouts*r.cfg.ElectionTicks:
 		return ApplyStalled
 	case r.isOutOfSpace():
 		return OutOfSpace
@@ -232,18 +232,18 @@ func (r *Replica) updateCondition() {
 	if c.diverged.Load() {
 		c.Cause = Diverged
 	}
-	if r.isOutdone() {
-		c.outdoneFor++
-		c.outdoneAt = r.ticks
+	if r.isClusterHealthier() {
+		c.clusterHealthierFor++
+		c.clusterHealthierAt = r.ticks
 	} else {
-		c.outdoneFor = 0
+		c.clusterHealthierFor = 0
 	}
 	switch {
 	case c.Cause == Diverged:
 		c.Withdrawn = true
-	case c.Cause.severity() == working || r.ticks-c.outdoneAt > electionGrace*r.cfg.ElectionTicks:
+	case c.Cause.severity() == working || r.ticks-c.clusterHealthierAt > electionGrace*r.cfg.ElectionTicks:
 		c.Withdrawn = false
-	case c.outdoneFor > r.withdrawalTicks():
+	case c.clusterHealthierFor > r.withdrawalTicks():
 		c.Withdrawn = true
 	}
 	now := c.Condition
@@ -263,24 +263,24 @@ func (r *Replica) updateCondition() {
 // is wrong, the cluster still commits, and it has not been better off than this member for long.
 func (r *Replica) isMerelySlow(other Cause) bool {
 	c := &r.condition
-	return r.logStalled && other == Healthy && !c.Withdrawn && c.outdoneFor <= r.cfg.ElectionTicks
+	return r.logStalled && other == Healthy && !c.Withdrawn && c.clusterHealthierFor <= r.cfg.ElectionTicks
 }
 
 // withdrawalTicks returns how long the cluster must be better off before this member withdraws.
 func (r *Replica) withdrawalTicks() int {
 	if cause := r.condition.Cause; cause == LogStalled || cause == ApplyStalled {
-		return r.stallPatience()
+		return r.stallTimeoutTicks()
 	}
 	return 2 * r.cfg.ElectionTicks
 }
 
-// isOutdone reports whether this member follows a leader that, together with a quorum, is better
+// isClusterHealthier reports whether this member follows a leader that, together with a quorum, is better
 // off than this member. A cluster that commits, however slowly, is better off than a member whose raft
 // log has not moved for a request timeout.
-func (r *Replica) isOutdone() bool {
+func (r *Replica) isClusterHealthier() bool {
 	c := &r.condition
 	own := c.Cause.severity()
-	if r.ticks-c.logMovedAt > r.stallPatience() {
+	if r.ticks-c.logMovedAt > r.stallTimeoutTicks() {
 		own = stuck
 	}
 	return !r.state.IsLeader && r.state.Leader != 0 && r.isRecent(c.cluster) && c.cluster.severity < own

@@ -24,7 +24,7 @@ func (c *cluster) run(timeouts int) {
 	}
 }
 
-// within fails the test unless f becomes true within so many election timeouts.
+// within fails the test unless f becomes true within the given number of election timeouts.
 func (c *cluster) within(timeouts int, what string, f func() bool) {
 	c.t.Helper()
 	for range timeouts {

@@ -12,25 +12,25 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// Errors of refused proposals.
+// Reasons for which a proposal is rejected.
 var (
-	// ErrBusy means that MaxPendingBytes of proposals wait already.
-	ErrBusy = errors.New("too many proposals wait")
-	// ErrDropped means that raft refused the proposal; it is not in the log.
+	// ErrBusy means that MaxPendingBytes of proposals are already waiting.
+	ErrBusy = errors.New("too many pending proposals")
+	// ErrDropped means that raft rejected the proposal; it is not in the log.
 	ErrDropped = errors.New("raft proposal dropped")
-	// ErrConfPending means that another configuration change may be in the log and is not applied
-	// yet. This one is not in the log: retry.
+	// ErrConfPending means that an earlier configuration change may be in the log but has not been
+	// applied yet. The new change is not in the log and may be retried.
 	ErrConfPending = errors.New("another configuration change is under way")
 	// ErrLastVoter means that the change would remove the last voter.
 	ErrLastVoter = errors.New("the last voting member cannot be removed")
-	// ErrNoRoom means that the machine has no room for what the entry stores. It is not in the log.
-	ErrNoRoom = errors.New("the state machine has no room")
+	// ErrNoRoom means that the state machine lacks the space to apply the entry. The entry is not in the log.
+	ErrNoRoom = errors.New("the state machine is out of space")
 	// ErrStopped means that the replica stopped first.
 	ErrStopped = errors.New("replica stopped")
 )
 
-// Log is the raft log on disk. Append, SaveSnapshot and AwaitRoom are called by the log goroutine,
-// the others by any.
+// Log is the raft log on disk. Only the log goroutine calls Append, SaveSnapshot and AwaitRoom. The other
+// methods may be called from any goroutine.
 type Log interface {
 	// Append stores entries and, unless it is nil, the hard state. With mustSync they are durable
 	// when it returns. It must not change or keep the entries.
@@ -40,10 +40,10 @@ type Log interface {
 	// Term returns the term of an entry in [FirstIndex()-1, LastIndex()].
 	Term(i base.Index) (base.Term, error)
 	// SaveSnapshot durably records that the state at index is stored outside the log. If the log
-	// does not have that entry, the record voids all others, and the next entry is index+1.
+	// does not contain that entry, the record invalidates all existing entries, and the next entry is index+1.
 	SaveSnapshot(index base.Index, term base.Term, conf *pb.ConfState) error
-	// Room returns how many bytes of entries certainly fit. ahead means that the next segment
-	// exists too. It must not block.
+	// Room returns how many bytes of entries are certain to fit. ahead reports whether the next segment
+	// has been preallocated too. It must not block.
 	Room() (bytes int64, ahead bool)
 	// AwaitRoom waits while the next segment is being created, and reports whether it exists.
 	AwaitRoom() bool
@@ -59,34 +59,34 @@ type Machine interface {
 	// Background does a small slice of work, well under a millisecond, on the apply goroutine. It
 	// reports whether there is more. An error stops the replica.
 	Background() (more bool, err error)
-	// ReadIndex answers Replica.ReadIndex(id): the reads may run when index is applied. Called with
+	// ReadIndex delivers the result of Replica.ReadIndex(id): the reads may run once index is applied. Called with
 	// the raft lock held. It must not block.
 	ReadIndex(id uint64, index base.Index)
 	// StateChanged reports a new leader, term or role. Called with the raft lock held. It must not
 	// block.
 	StateChanged(State)
-	// LogFull reports that entries wait because the log or the machine has no room. The machine
-	// should free what it keeps the log for. Called repeatedly until there is room, on the log
-	// goroutine or with the raft lock held. It must not block.
+	// LogFull reports that entries are waiting because the log or the machine is out of space. The machine
+	// should release whatever keeps old log segments alive. LogFull is called repeatedly until there is space,
+	// on the log goroutine or with the raft lock held. It must not block.
 	LogFull()
 	// Failed reports the storage error that stopped the replica. Called once, on any of its
 	// goroutines. It must not block.
 	Failed(error)
 }
 
-// Snapshots transfers whole states between members, for followers that need entries which are no
-// longer in the log.
+// Snapshots transfers the state machine's entire state between members, for followers that need entries
+// that are no longer in the log.
 //
 // For each MsgSnap that Receive accepted, Install or SnapshotIgnored is called once, unless the
 // replica stops first.
 type Snapshots interface {
-	// SendSnapshot sends this member's state to m.To. m.Snapshot describes the state when raft
-	// asked. A newer one may be sent, with its own description. Report the result with
-	// Replica.SnapshotSent, exactly once. Called with the raft lock held. It must not block.
+	// SendSnapshot sends a snapshot to m.To. m.Snapshot describes the state at the time of raft's request,
+	// but a newer snapshot may be sent with its own metadata. The result must be reported exactly once with
+	// Replica.SnapshotSent. Called with the raft lock held. It must not block.
 	SendSnapshot(m *pb.Message)
-	// Install replaces this member's state by the one received with s. That is durable when it
-	// returns. An error stops the replica. Called on the apply goroutine after everything before is
-	// applied. The log goroutine waits meanwhile: Install must not wait for Replica.OnLog.
+	// Install durably replaces this member's state with the snapshot received with s. An error stops the
+	// replica. Install is called on the apply goroutine after all earlier entries are applied. The log
+	// goroutine waits for it, so Install must not wait for Replica.OnLog.
 	Install(s *pb.Snapshot) error
 	// SnapshotIgnored reports that raft does not need s: what was received with it can be deleted.
 	// Called with the raft lock held. It must not block.
@@ -102,7 +102,7 @@ type Hooks struct {
 	DiskStalled func(stalled bool)
 	// ConditionChanged reports that Replica.Condition has a new result. The raft lock is held.
 	ConditionChanged func()
-	// Dropped reports a peer's message without room. The raft lock may be held.
+	// Dropped reports that a peer's message was dropped because of a limit. The raft lock may be held.
 	Dropped func(t pb.MessageType)
 }
 
@@ -135,7 +135,7 @@ type Config struct {
 	// ReachedBy reports whether another member can connect to this one, rather than only the other
 	// way around. It may be nil. It is called with the raft lock held, and must not block.
 	ReachedBy func(id base.MemberID) bool
-	// Advanced is called with each tick after which entries were applied. May be nil. Called with
+	// Advanced is called on each tick if entries were applied since the previous one. May be nil. Called with
 	// the raft lock held. It must not block.
 	Advanced func()
 	Clock    clock.Clock
@@ -146,11 +146,11 @@ type Config struct {
 	HeartbeatTicks int
 	PreVote        bool
 
-	// What was read from the log. A new member of a new cluster sets Bootstrap instead. A member
-	// that joins a cluster sets neither: the leader sends it everything.
+	// The state that was read from the log. A member of a new cluster sets Bootstrap instead. A member
+	// that joins a cluster sets neither, because the leader sends it everything.
 	HardState *pb.HardState
 	ConfState *pb.ConfState
-	First     base.Index // first index in the log; 0 is 1
+	First     base.Index // first index in the log; 0 means 1
 	FirstTerm base.Term  // term of entry First-1
 	Last      base.Index // last index in the log
 	Applied   base.Index // last applied index
@@ -174,9 +174,9 @@ type Peer struct {
 	Context []byte
 }
 
-// Default limits. A burst of 1000 clients with large values fits, and a stalled disk takes at most
-// some 200 MiB of memory. The bytes in flight to a follower fill a connection of 100 Mbit/s with
-// 2.5 s of delay, or one of 10 Gbit/s with 25 ms.
+// Default limits. They admit a burst of 1000 clients with large values, while a stalled disk costs at most
+// about 200 MiB of memory. The bytes in flight to a follower can fill a 100 Mbit/s link with
+// 2.5 s of delay, or a 10 Gbit/s link with 25 ms.
 const (
 	defaultPendingBytes     = 128 << 20
 	defaultCacheBytes       = 32 << 20

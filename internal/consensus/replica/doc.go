@@ -1,10 +1,10 @@
 // Package replica runs raft (go.etcd.io/raft/v3) for one member. It batches proposals and messages,
 // stores raft's log, sends raft's messages, and applies committed entries and snapshots to the
-// Machine in log order. It knows no keys, clients or requests.
+// Machine in log order. It knows nothing about keys, clients or requests.
 //
 // # Goroutines
 //
-// Start starts three, and Stop ends them. Profiles show their names:
+// Start starts three goroutines, and Stop ends them. They are labeled in profiles:
 //
 //	loop    steps raft for ticks and for messages of peers. It never waits for the other two.
 //	log     writes everything queued for the log with one write and at most one sync, then steps raft
@@ -13,10 +13,10 @@
 //	        idle it does the machine's background work in small slices. It waits for the raft lock only
 //	        to change raft's configuration.
 //
-// Everything for raft goes through the inbox. A goroutine that holds the raft lock takes the
-// inbox's content, steps raft with it and carries out the result: one pass. The three goroutines
-// and the ones that propose all do that (process.go). The log goroutine also applies entries that
-// are quick to apply.
+// All input for raft goes through the inbox. A goroutine that holds the raft lock drains the
+// inbox, steps raft with its content and carries out the result; this is called a pass. The three
+// goroutines and the proposing goroutines all run passes (process.go). The log goroutine also
+// applies entries that are quick to apply.
 //
 // This is raft's AsyncStorageWrites: peers get a batch while it is being synced here. An entry
 // counts as stored here when its sync is done.
@@ -24,7 +24,7 @@
 // # Guarantees
 //
 // An entry is applied only when a quorum has synced it. A proposal given to raft may be lost or
-// committed later. One that was withdrawn in time, or is bound to a past term, never is. A storage
+// committed later. A proposal that was withdrawn in time, or is bound to a past term, is never committed. A storage
 // error is final: the replica stops, calls Machine.Failed and acknowledges nothing more. It never
 // repeats a failed sync.
 //
@@ -35,25 +35,25 @@
 // A member whose disk is full or stalled leaves the leadership and its clients to healthier members
 // (condition.go). A leader that is to be removed transfers the leadership first (members.go). A
 // follower gets a snapshot in place of entries that the leader cannot read (unreadable.go). A member
-// whose log has lost acknowledged entries stops (lostlog.go). Messages over which raft would panic
-// are refused (receive.go).
+// whose log has lost acknowledged entries stops (lostlog.go). Messages that would make raft panic
+// are rejected (receive.go).
 //
 // # Limits
 //
 //	own proposals        MaxPendingBytes, then ErrBusy
 //	messages of peers    MaxReceivedMessages and MaxReceivedBytes, then they are dropped
-//	forwarded proposals  as many again until there is a leader, then they are dropped
+//	forwarded proposals  the same limits again while there is no leader, then they are dropped
 //	entries to store     MaxUnstoredBytes, then entries of a leader are dropped
 //	sent to a follower   MaxInflightBytes ahead of its acknowledgements
 //	committed entries    MaxBatchBytes in one step of raft
 //	entries in memory    CacheBytes
 //
-// Older entries are read from disk for followers that lag: 1 MiB for each acknowledgement and at
+// Older entries are read from disk for followers that lag: 1 MiB for each acknowledgment and at
 // most 4 MiB in one pass. That delays heartbeats by a few milliseconds, or by some tens if the disk
 // has to seek.
 //
-// # Not here
+// # Out of scope
 //
-// Transfer of states (Snapshots), connections (Transport), the meaning of requests (Machine), when
-// entries may be deleted, and whether a member may be added or removed.
+// The caller transfers snapshots (Snapshots), maintains connections (Transport), interprets requests
+// (Machine), and decides when entries may be deleted and whether a member may be added or removed.
 package replica

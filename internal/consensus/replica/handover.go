@@ -29,7 +29,7 @@ type handover struct {
 	waited int // ticks spent waiting for the followers' reports; see stallReportDelay
 }
 
-// handOverIfWorseOff runs with each tick.
+// handOverIfWorseOff gives up the leadership if other voters are healthier. It runs on each tick.
 func (r *Replica) handOverIfWorseOff() {
 	h, cause := &r.handover, r.condition.Cause
 	switch {
@@ -57,8 +57,8 @@ func (r *Replica) handOverIfWorseOff() {
 		zap.Stringer("reason", cause))
 }
 
-// unreachablePatience is how many election timeouts a leader waits for some voter to connect to it.
-const unreachablePatience = 3
+// unreachableTimeouts is how many election timeouts a leader waits for some voter to connect to it.
+const unreachableTimeouts = 3
 
 // handOverIfUnreachable runs with each tick. If a firewall blocks only the leader's peer port, raft
 // keeps working over the connections that the leader opens. But followers must connect to the leader
@@ -72,7 +72,7 @@ func (r *Replica) handOverIfUnreachable() {
 		return
 	}
 	r.unreachedFor++
-	if r.unreachedFor < unreachablePatience*r.cfg.ElectionTicks || r.isHandingOver() {
+	if r.unreachedFor < unreachableTimeouts*r.cfg.ElectionTicks || r.isHandingOver() {
 		return
 	}
 	r.unreachedFor = 0

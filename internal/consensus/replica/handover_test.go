@@ -17,10 +17,10 @@ func TestUnreachableLeaderHandsOver(t *testing.T) {
 	before := l.State()
 	allowed.Store(uint64(c.others(l)[0].id))
 	blocked.Store(uint64(l.id))
-	c.run(2 * unreachablePatience)
+	c.run(2 * unreachableTimeouts)
 	if got := l.State(); got != before {
 		t.Fatalf("state of a leader that one voter can reach: got %+v, want %+v", got, before)
 	}
 	allowed.Store(0)
-	c.within(3*unreachablePatience, "the unreachable leader to hand over", func() bool { return !l.State().IsLeader })
+	c.within(3*unreachableTimeouts, "the unreachable leader to hand over", func() bool { return !l.State().IsLeader })
 }

@@ -41,7 +41,7 @@ type memMachine struct {
 	failure error
 	batches int
 	block   chan struct{} // if not nil, Apply waits until it is closed
-	refuse  bool          // configuration changes are invalid
+	reject  bool          // configuration changes are invalid
 	err     error         // of Apply
 	space   int64         // Room returns one less; 0: plenty
 
@@ -147,14 +147,14 @@ func newMachine(t *testing.T) *memMachine {
 	return m
 }
 
-// Room implements RoomyMachine. Without a limit there is plenty.
+// Room implements RoomyMachine. Without a limit it reports plenty of space.
 func (m *memMachine) Room() (bytes int64, plenty bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.space - 1, m.space == 0
 }
 
-// Weight implements RoomyMachine. Entries that start with "free" need no room.
+// Weight implements RoomyMachine. Entries that start with "free" need no space.
 func (m *memMachine) Weight(data []byte) int64 {
 	if strings.HasPrefix(string(data), "free") {
 		return 0
@@ -181,7 +181,7 @@ func (m *memMachine) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfS
 	}
 	defer m.applying.Store(false)
 	m.mu.Lock()
-	block, refuse, err := m.block, m.refuse, m.err
+	block, reject, err := m.block, m.reject, m.err
 	m.mu.Unlock()
 	if block != nil {
 		<-block
@@ -196,7 +196,7 @@ func (m *memMachine) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfS
 			if err := proto.Unmarshal(e.Data, &cc); err != nil {
 				return err
 			}
-			if refuse {
+			if reject {
 				cs = conf(nil)
 			} else {
 				cs = conf(&cc)
@@ -356,7 +356,7 @@ func alone(t *testing.T) *node {
 	return n
 }
 
-// propose queues data. It returns a channel for the error of a refusal.
+// propose queues data. It returns a channel that receives the error if the proposal is rejected.
 func propose(t *testing.T, r *Replica, data string) (*Proposal, chan error) {
 	t.Helper()
 	refused := make(chan error, 1)

@@ -10,8 +10,7 @@ import (
 	"keelson/internal/base"
 )
 
-// inbox collects everything for raft until the next pass. One pass takes the whole content as a
-// batch.
+// inbox collects all input for raft until the next pass, which takes the whole content as one batch.
 type inbox struct {
 	wake chan struct{} // wakes the loop; holds one token
 
@@ -66,9 +65,9 @@ func (m *inbox) putProposal(p *Proposal, limit int) error {
 	return nil
 }
 
-// putMessage adds a peer's message, within the bounds of c. Messages without entries (votes,
-// heartbeats, acknowledgements) are counted apart: many entries cannot displace a leader's
-// heartbeat.
+// putMessage adds a peer's message, within the limits of c. Messages without entries (votes,
+// heartbeats, acknowledgments) are counted separately, so that a flood of entries cannot displace
+// a leader's heartbeat.
 func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 	control := len(msg.Entries) == 0 && msg.Snapshot == nil && len(msg.Context) <= maxControlContext
 	bytes := 0
@@ -127,7 +126,7 @@ func (m *inbox) signal() {
 	}
 }
 
-// drain returns the content. The slices of last, the batch before, are used again.
+// drain removes and returns the content. It reuses the slices of last, the previous batch.
 func (m *inbox) drain(last batch) batch {
 	clear(last.proposals)
 	clear(last.messages)

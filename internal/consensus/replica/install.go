@@ -21,18 +21,19 @@ import (
 //	6. the commit index, entries and what else is queued are stored
 //	7. raft and the leader get the acknowledgement
 //
-// After a crash before 3 is complete the leader sends the snapshot again. After a later crash the
-// state is newer than the log, and opening the log does step 4. Step 2 comes first because the term
-// of a member must not be lower than that of its last entry.
+// If the member crashes before step 3 is complete, the leader sends the snapshot again. After a later crash
+// the state is newer than the log, and opening the log performs step 4. Step 2 comes first because a
+// member's term must never be lower than its last entry's term.
 
-// sendSnapshot starts sending the state: a follower needs entries that are no longer in the log.
+// sendSnapshot starts sending a snapshot to a follower that needs entries that are no longer in the log.
 func (r *Replica) sendSnapshot(m *pb.Message) {
 	r.log.Info("a member needs a snapshot", zap.Stringer("to", base.MemberID(m.GetTo())),
 		zap.Uint64("snapshot-index", m.GetSnapshot().GetMetadata().GetIndex()))
 	r.cfg.Snapshots.SendSnapshot(m)
 }
 
-// installSnapshot does steps 2 to 5, on the log goroutine.
+// installSnapshot persists the vote, installs the snapshot and resets the log (steps 2 to 5 above). It runs
+// on the log goroutine.
 func (r *Replica) installSnapshot(w *logWriter, m *pb.Message) error {
 	meta := m.Snapshot.GetMetadata()
 	if r.cfg.Snapshots == nil {
@@ -53,7 +54,7 @@ func (r *Replica) installSnapshot(w *logWriter, m *pb.Message) error {
 	return nil
 }
 
-// install is step 3, on the apply goroutine.
+// install replaces the machine's state (step 3 above). It runs on the apply goroutine.
 func (r *Replica) install(s *pb.Snapshot, to applied) error {
 	r.log.Info(
 		"installing a snapshot",
@@ -91,7 +92,7 @@ func (r *Replica) onApply(f func() error) error {
 	case err := <-done:
 		return err
 	case <-r.stop:
-		// f may have ended at the same moment, and its error says more.
+		// f may have ended at the same moment, and its error is more informative.
 		select {
 		case err := <-done:
 			return err

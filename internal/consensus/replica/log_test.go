@@ -24,8 +24,8 @@ type memLog struct {
 	snaps   []base.Index  // recorded by SaveSnapshot
 	err     error
 	snapErr error // of SaveSnapshot
-	full    bool  // room is the limit
-	room    int64 // decreases with each append
+	full    bool  // whether appends are limited to the free bytes below
+	free    int64 // decreases with each append
 	appends int
 	reads   int
 	damaged base.Index    // ReadEntries fails for ranges with this entry
@@ -52,10 +52,10 @@ func (l *memLog) Append(hs *pb.HardState, ents []*pb.Entry, mustSync bool) error
 	}
 	l.appends++
 	if need := entriesBytes(ents); l.full {
-		if need > l.room {
-			return fmt.Errorf("no room for %d bytes where %d are left", need, l.room)
+		if need > l.free {
+			return fmt.Errorf("out of space: need %d bytes, have %d", need, l.free)
 		}
-		l.room -= need
+		l.free -= need
 	}
 	if hs != nil {
 		l.hard = proto.Clone(hs).(*pb.HardState)
@@ -135,7 +135,7 @@ func (l *memLog) Room() (bytes int64, ahead bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.full {
-		return l.room, false
+		return l.free, false
 	}
 	return 1 << 40, true
 }

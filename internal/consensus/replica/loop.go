@@ -23,7 +23,7 @@ func (r *Replica) loop() {
 		tick := false
 		select {
 		case <-r.stop:
-			r.refuseAll()
+			r.rejectAll()
 			return
 		case <-ticker.C():
 			tick = true
@@ -38,7 +38,7 @@ func (r *Replica) loop() {
 	}
 }
 
-// firstPass hands out the committed entries that were not applied before the start.
+// firstPass queues the committed entries that were not applied before the restart.
 func (r *Replica) firstPass() {
 	defer r.stopIfUnreadable()
 	r.campaignIfAlone()
@@ -108,7 +108,7 @@ func (r *Replica) campaignIfAlone() {
 	}
 }
 
-// step gives raft a response of the storage or a message of a peer.
+// step passes a storage response or a peer's message to raft.
 func (r *Replica) step(m *pb.Message) {
 	var err error
 	switch m.GetType() {
@@ -138,7 +138,7 @@ func (r *Replica) propose(fresh []*Proposal) {
 	if len(fresh) == 0 {
 		return
 	}
-	removal := slices.ContainsFunc(fresh, func(p *Proposal) bool { return p.Conf != nil && r.removesOwn(p.Conf) })
+	removal := slices.ContainsFunc(fresh, func(p *Proposal) bool { return p.Conf != nil && r.removesSelf(p.Conf) })
 	if r.state.Leader == 0 || r.transfersFirst(removal) {
 		r.hold(fresh)
 		return
@@ -154,9 +154,9 @@ func (r *Replica) propose(fresh []*Proposal) {
 		for i, p := range taken {
 			switch {
 			case err != nil:
-				p.refuse(ErrDropped)
+				p.reject(ErrDropped)
 			case p.Conf != nil && ents[i].GetType() == pb.EntryNormal:
-				p.refuse(ErrConfPending) // raft replaced it by an empty entry
+				p.reject(ErrConfPending) // raft replaced it by an empty entry
 			case p.Conf == nil && r.state.IsLeader:
 				p.state.Store(proposalCopied)
 			}
@@ -171,11 +171,11 @@ func (r *Replica) propose(fresh []*Proposal) {
 		}
 	}
 	for i, p := range fresh {
-		room := fits
+		verdict := fits
 		if r.state.IsLeader && !r.space.plenty {
-			room = r.fitsMachine(&pb.Entry{Data: p.Data})
+			verdict = r.fitsMachine(&pb.Entry{Data: p.Data})
 		}
-		if room == fitsLater || r.state.IsLeader && room == fits && !r.room.take(len(p.Data)) {
+		if verdict == fitsLater || r.state.IsLeader && verdict == fits && !r.logSpace.take(len(p.Data)) {
 			r.hold(fresh[i:])
 			break
 		}
@@ -183,13 +183,13 @@ func (r *Replica) propose(fresh []*Proposal) {
 		if !p.take() {
 			continue
 		}
-		if room == fitsNot {
-			p.refuse(ErrNoRoom)
+		if verdict == tooLarge {
+			p.reject(ErrNoRoom)
 			continue
 		}
 		e, err := r.entry(p)
 		if err != nil {
-			p.refuse(err)
+			p.reject(err)
 			continue
 		}
 		taken, ents, bytes = append(taken, p), append(ents, e), bytes+len(e.Data)
@@ -202,7 +202,7 @@ func (r *Replica) propose(fresh []*Proposal) {
 	r.inbox.release(released)
 }
 
-// entry returns the entry of a proposal, or why it is refused.
+// entry returns the log entry for a proposal, or the reason to reject the proposal.
 func (r *Replica) entry(p *Proposal) (*pb.Entry, error) {
 	if p.Term != 0 && (!r.state.IsLeader || p.Term != r.state.Term) {
 		return nil, ErrDropped
@@ -216,20 +216,20 @@ func (r *Replica) entry(p *Proposal) (*pb.Entry, error) {
 		return nil, err
 	}
 	e := &pb.Entry{Type: pb.EntryConfChange.Enum(), Data: data}
-	if r.endsCluster([]*pb.Entry{e}) {
+	if r.removesLastVoter([]*pb.Entry{e}) {
 		return nil, ErrLastVoter
 	}
 	return e, nil
 }
 
 // hold keeps proposals for a later pass, behind those it already keeps. It drops withdrawn ones,
-// and those of a term in which this member no longer leads.
+// and proposals bound to a term in which this member no longer leads.
 func (r *Replica) hold(ps []*Proposal) {
 	released := 0
 	for _, p := range ps {
 		if p.Term != 0 && (!r.state.IsLeader || p.Term != r.state.Term) && p.take() {
 			released += len(p.Data)
-			p.refuse(ErrDropped)
+			p.reject(ErrDropped)
 			continue
 		}
 		if p.state.Load() == proposalWithdrawn {
@@ -241,8 +241,8 @@ func (r *Replica) hold(ps []*Proposal) {
 	r.inbox.release(released)
 }
 
-// readIndex requests read indexes from raft. Without a leader raft drops a request silently. The
-// caller requests again.
+// readIndex requests read indexes from raft. Without a leader, raft drops such requests silently, so
+// callers must retry.
 func (r *Replica) readIndex(ids []uint64) {
 	for _, id := range ids {
 		r.rn.ReadIndex(encodeReadID(id))
@@ -278,7 +278,7 @@ func (r *Replica) route(msgs []*pb.Message) (out []*pb.Message) {
 		case m.GetType() == pb.MsgSnap:
 			r.sendSnapshot(m)
 		case r.handover.silent && (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgHeartbeat):
-			// The others are to elect a leader that can store.
+			// Dropped, so that the others elect a leader whose storage works.
 		default:
 			if m.GetType() == pb.MsgHeartbeat {
 				r.observeHeartbeat(base.MemberID(m.GetTo()))
@@ -370,8 +370,8 @@ func (r *Replica) publishState(rd *raft.Ready) {
 	r.cfg.Machine.StateChanged(now)
 }
 
-// logLeader logs a new leader in etcd's words. In etcd they come from a part of the raft library
-// that is not used here.
+// logLeader logs a change of leader with the same lines as etcd. In etcd they come from raft.Node,
+// which this package does not use.
 func (r *Replica) logLeader(before base.MemberID, now State) {
 	switch log := r.log.Named("raft").Sugar(); {
 	case now.Leader == 0:
@@ -383,14 +383,14 @@ func (r *Replica) logLeader(before base.MemberID, now State) {
 	}
 }
 
-// refuseAll refuses all proposals that still wait.
-func (r *Replica) refuseAll() {
+// rejectAll rejects all proposals that are still waiting.
+func (r *Replica) rejectAll() {
 	r.raftMu.Lock()
 	defer r.raftMu.Unlock()
 	in := r.inbox.close()
 	for _, p := range append(r.held, in.proposals...) {
 		if p.take() {
-			p.refuse(ErrStopped)
+			p.reject(ErrStopped)
 		}
 	}
 	r.held = nil

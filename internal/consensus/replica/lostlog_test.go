@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base"
 )
 
-// TestDiskPutBack: a member whose log has lost acknowledged entries stops at the first message of
+// TestDiskPutBack checks that a member whose log has lost acknowledged entries stops at the first message of
 // its leader. The others continue.
 func TestDiskPutBack(t *testing.T) {
 	c := newCluster(t, nil)
@@ -38,7 +38,7 @@ func TestDiskPutBack(t *testing.T) {
 	var lost *LostLogError
 	if err := f.machine.failure; !errors.As(err, &lost) || lost.Had <= f.log.last() ||
 		!strings.Contains(err.Error(), "member remove") {
-		t.Errorf("%v", err)
+		t.Errorf("failure = %v, want a LostLogError beyond the end of the log that says what to do", err)
 	}
 	c.proposeUntil(l, "without it", c.others(f)...)
 	if f.hasApplied("without it") {
@@ -46,8 +46,8 @@ func TestDiskPutBack(t *testing.T) {
 	}
 }
 
-// TestFormerLeaderAfterRestart: the first message after a restart is from a former leader, with an
-// entry that was never committed. That is no sign of a lost log.
+// TestFormerLeaderAfterRestart checks that a former leader's uncommitted entry, arriving as the first
+// message after a restart, is not taken for a sign of a lost log.
 func TestFormerLeaderAfterRestart(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
@@ -83,7 +83,7 @@ func (l slowSnapshotLog) SaveSnapshot(index base.Index, term base.Term, conf *pb
 	return l.Log.SaveSnapshot(index, term, conf)
 }
 
-// TestLateProbeDuringInstall: uncommitted entries below a snapshot do not count as applied.
+// TestLateProbeDuringInstall checks that uncommitted entries below a snapshot do not count as applied.
 func TestLateProbeDuringInstall(t *testing.T) {
 	step := make(chan struct{})
 	n := newNode(t, 1, nil, func(c *Config) { c.Snapshots, c.Log = c.Machine.(*memMachine), slowSnapshotLog{c.Log, step} })
@@ -107,7 +107,7 @@ func TestLateProbeDuringInstall(t *testing.T) {
 	must(t, n.machine.failure)
 }
 
-// TestLogWithoutItsEnd: a start with such a log returns an error instead of a panic.
+// TestLogWithoutItsEnd checks that New returns an error instead of panicking if committed entries are missing.
 func TestLogWithoutItsEnd(t *testing.T) {
 	_, err := New(Config{
 		ID: 1, Log: &memLog{}, Machine: newMachine(t), Logger: zap.NewNop(),
@@ -119,7 +119,7 @@ func TestLogWithoutItsEnd(t *testing.T) {
 	}
 }
 
-// TestLostLogRefuses: the proposals of the pass that detects the loss are refused.
+// TestLostLogRefuses checks that the proposals of the pass that detects the loss are rejected.
 func TestLostLogRefuses(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap = []Peer{{ID: 1}, {ID: 2}} })
 	n.Start()

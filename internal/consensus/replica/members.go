@@ -11,29 +11,29 @@ import (
 	"keelson/internal/base"
 )
 
-// TransferLeader requests that the leader, which may be this member, transfers the leadership to
-// the voter to. State shows the result. Raft gives up after an election timeout. Meanwhile the
-// leader holds proposals.
+// TransferLeader asks the leader, which may be this member, to transfer the leadership to the given
+// voter. State shows the result. The leader holds proposals during the transfer, and raft abandons
+// the transfer after an election timeout.
 func (r *Replica) TransferLeader(to base.MemberID) {
 	r.Do(func(rn *raft.RawNode) { rn.TransferLeader(uint64(to)) })
 }
 
-// Progress is raft's progress of all members, the leader included.
+// Progress is the leader's view of how far each member, including itself, has replicated the log.
 type Progress struct {
 	Term    base.Term
 	Members map[base.MemberID]MemberProgress
 }
 
-// MemberProgress is how far one member is.
+// MemberProgress is the replication state of one member.
 type MemberProgress struct {
 	Match        base.Index // last entry known to be equal to the leader's
 	Learner      bool
-	RecentActive bool // the leader had an answer within the last one or two election timeouts
-	Snapshot     bool // it waits for a snapshot
-	Impaired     bool // it has reported a Cause
+	RecentActive bool // the member responded within the last one or two election timeouts
+	Snapshot     bool // the member is waiting for a snapshot
+	Impaired     bool // the member has reported a Cause
 }
 
-// Progress returns how far the members are. It returns false if this member does not lead, or if
+// Progress returns the members' replication progress. It returns false if this member does not lead, or if
 // ctx ends first.
 func (r *Replica) Progress(ctx context.Context) (Progress, bool) {
 	got := make(chan *Progress, 1)
@@ -92,7 +92,7 @@ func (r *Replica) changeConf(cc *pb.ConfChange) *pb.ConfState {
 	r.alone.Store(int32(NotAlone)) // updateAlone sets it again
 	r.aloneFrom = r.commit.Load()
 	var before raft.Status
-	if r.removesOwn(cc) && r.state.IsLeader {
+	if r.removesSelf(cc) && r.state.IsLeader {
 		before = r.rn.Status()
 	}
 	r.conf = r.rn.ApplyConfChange(cc)
@@ -111,7 +111,7 @@ type transferBeforeRemoval struct {
 	ticks int       // until it is given up
 }
 
-// transfersFirst reports whether proposals have to wait for the next leader. removal says that one
+// transfersFirst reports whether proposals have to wait for the next leader. removal is true if one
 // of them removes this member.
 func (r *Replica) transfersFirst(removal bool) bool {
 	h := &r.beforeRemoval
@@ -135,7 +135,7 @@ func (r *Replica) transfersFirst(removal bool) bool {
 	return true
 }
 
-func (r *Replica) removesOwn(cc *pb.ConfChange) bool {
+func (r *Replica) removesSelf(cc *pb.ConfChange) bool {
 	return cc.GetType() == pb.ConfChangeRemoveNode && cc.GetNodeId() == uint64(r.cfg.ID)
 }
 
@@ -144,7 +144,7 @@ func (r *Replica) forwardedRemoval() bool {
 	for _, m := range r.forwarded.msgs {
 		for _, e := range m.Entries {
 			var cc pb.ConfChange
-			if e.GetType() == pb.EntryConfChange && proto.Unmarshal(e.Data, &cc) == nil && r.removesOwn(&cc) {
+			if e.GetType() == pb.EntryConfChange && proto.Unmarshal(e.Data, &cc) == nil && r.removesSelf(&cc) {
 				return true
 			}
 		}
@@ -152,12 +152,12 @@ func (r *Replica) forwardedRemoval() bool {
 	return false
 }
 
-// transferAfterRemoval is the leadership transfer of a leader that has applied its own removal. It
-// leads no more, so its followers would not learn that the removal is committed. One voter left of
-// two could wait for this member's vote forever, and larger clusters would wait for an election
-// timeout. So the next leader gets a heartbeat with the commit index and a MsgTimeoutNow. It
-// ignores the latter until it has applied the removal, and messages get lost. So both are sent with
-// each tick, for an election timeout at most, until there is a higher term.
+// transferAfterRemoval is the leadership transfer of a leader that has applied its own removal. Having
+// stepped down, it would never tell its followers that the removal is committed. The remaining voter of
+// a two-member cluster could then wait forever for this member's vote, and larger clusters would wait for
+// an election timeout. So this member sends its successor a heartbeat with the commit index, followed by
+// a MsgTimeoutNow. Messages can be lost, and the successor ignores MsgTimeoutNow until it has applied the
+// removal, so both are repeated on each tick until there is a higher term or an election timeout has passed.
 type transferAfterRemoval struct {
 	term   base.Term
 	to     base.MemberID

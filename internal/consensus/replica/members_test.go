@@ -65,7 +65,7 @@ func (c *cluster) change(typ pb.ConfChangeType, id base.MemberID, nodes ...*node
 	})
 }
 
-// TestLearner: a learner is added, catches up, is promoted and removed.
+// TestLearner checks that a learner is added, catches up, is promoted and removed.
 func TestLearner(t *testing.T) {
 	c := newClusterOf(t, 4, 3, nil)
 	l, joiner := c.leader(), c.nodes[3]
@@ -94,7 +94,7 @@ func TestLearner(t *testing.T) {
 	c.agree()
 }
 
-// TestJoinerWithSnapshot: the logs of the others do not have the first entries any more.
+// TestJoinerWithSnapshot adds a member after the others have discarded the beginning of their logs.
 func TestJoinerWithSnapshot(t *testing.T) {
 	c := newClusterOf(t, 4, 3, nil)
 	l := c.leader()
@@ -112,7 +112,7 @@ func TestJoinerWithSnapshot(t *testing.T) {
 	c.agree()
 }
 
-// TestJoinerIsQuiet: a member with an empty configuration does not campaign.
+// TestJoinerIsQuiet checks that a member with an empty configuration does not campaign.
 func TestJoinerIsQuiet(t *testing.T) {
 	n := newNode(t, 4, func(ms []*pb.Message) { t.Errorf("sent %v", ms) }, nil)
 	n.Start()
@@ -123,7 +123,7 @@ func TestJoinerIsQuiet(t *testing.T) {
 	n.AdvanceTicks(100)
 	n.settle(t)
 	if st := n.State(); st != (State{}) {
-		t.Errorf("%+v", st)
+		t.Errorf("State = %+v, want the zero state", st)
 	}
 }
 
@@ -145,7 +145,7 @@ func TestTransferLeader(t *testing.T) {
 	c.agree()
 }
 
-// TestOneChangeAtATime: the second of two changes is refused, not lost.
+// TestOneChangeAtATime checks that the second of two changes is rejected, not lost.
 func TestOneChangeAtATime(t *testing.T) {
 	c := newClusterOf(t, 5, 3, nil)
 	l := c.leader()
@@ -188,7 +188,7 @@ func TestLastVoterStays(t *testing.T) {
 	}
 }
 
-// TestRemovedLeaderHandsOver: another member leads without a tick. The removal is applied and
+// TestRemovedLeaderHandsOver checks that another member leads without a tick. The removal is applied and
 // writes continue, whichever member got the request.
 func TestRemovedLeaderHandsOver(t *testing.T) {
 	for _, members := range []int{2, 3, 5} {
@@ -221,7 +221,7 @@ func TestRemovedLeaderHandsOver(t *testing.T) {
 	}
 }
 
-// TestRemoveLeader: a leader that applies its removal stops leading and transfers the leadership.
+// TestRemoveLeader checks that a leader that applies its removal stops leading and transfers the leadership.
 // If that message is lost, the others elect a leader.
 func TestRemoveLeader(t *testing.T) {
 	for _, lost := range []bool{false, true} {
@@ -263,7 +263,7 @@ func TestRemoveLeader(t *testing.T) {
 	}
 }
 
-// TestRemoveLeaderOfTwo: the remaining member must learn that the removal is committed. Otherwise
+// TestRemoveLeaderOfTwo checks that the remaining member learns that the removal is committed. Otherwise
 // it would need the vote of the removed one.
 func TestRemoveLeaderOfTwo(t *testing.T) {
 	c := newClusterOf(t, 2, 2, nil)
@@ -285,8 +285,8 @@ func TestRemoveLeaderOfTwo(t *testing.T) {
 	stays.machine.untilApplied("alone")
 }
 
-// TestDownToOne: the last member of two leads alone after a power cut, although the commit index of
-// its last entries was only written with other records.
+// TestDownToOne checks that the last member of two leads alone after a power cut, although the commit index
+// of its last entries was only written with other records.
 func TestDownToOne(t *testing.T) {
 	c := newClusterOf(t, 2, 2, nil)
 	l := c.leader()
@@ -301,7 +301,7 @@ func TestDownToOne(t *testing.T) {
 	l.machine.untilApplied("alone")
 }
 
-// TestReplayDoesNotCampaign: while the first entries of a cluster are applied again, the
+// TestReplayDoesNotCampaign checks that while the first entries of a cluster are applied again, the
 // configuration has only this member for a moment.
 func TestReplayDoesNotCampaign(t *testing.T) {
 	c := newCluster(t, nil)
@@ -321,7 +321,7 @@ func TestReplayDoesNotCampaign(t *testing.T) {
 	}
 }
 
-// TestChangeIsNotOvertaken: while the commit index of a configuration change is written, later
+// TestChangeIsNotOvertaken checks that while the commit index of a configuration change is written, later
 // committed entries wait.
 func TestChangeIsNotOvertaken(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap = []Peer{{ID: 1}, {ID: 2}} })
@@ -361,7 +361,7 @@ func TestChangeIsNotOvertaken(t *testing.T) {
 	n.machine.until("the change", func() bool { return slices.Contains(n.machine.conf.GetLearners(), 3) })
 }
 
-// TestProposalOfATerm: a proposal for a term is never forwarded and never waits.
+// TestProposalOfATerm checks that a proposal for a term is never forwarded and never waits.
 func TestProposalOfATerm(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
@@ -388,7 +388,7 @@ func TestProposalOfATerm(t *testing.T) {
 	}
 }
 
-// TestAdvanceTicks: at least one tick of the shortest election timeout remains.
+// TestAdvanceTicks checks that at least one tick of the shortest election timeout remains.
 func TestAdvanceTicks(t *testing.T) {
 	sent := make(chan *pb.Message, 100)
 	n := newNode(t, 1, func(ms []*pb.Message) {

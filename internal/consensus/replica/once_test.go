@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestWaitingProposalsOnce: proposals of several members reach a leader in one pass, and there is
-// room for only some at a time. Each must be in the log once, in the order of its sender.
+// TestWaitingProposalsOnce has proposals from several members reach a leader in one pass, with log space
+// for only a few at a time. Each must be appended exactly once, in its sender's order.
 func TestWaitingProposalsOnce(t *testing.T) {
 	for _, first := range []int{0, 1, 2, 5} { // number of proposals that fit at first
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
@@ -33,7 +33,7 @@ func TestWaitingProposalsOnce(t *testing.T) {
 			l.raftMu.Unlock()
 			for n := first; n < len(c.nodes)*each; n++ { // the clocks do not move, so the leader stays
 				l.machine.until(fmt.Sprint(n, " proposals"), func() bool { return len(l.machine.applied) >= before+n })
-				l.log.set(func(log *memLog) { log.room += recordBytes + size })
+				l.log.set(func(log *memLog) { log.free += recordBytes + size })
 				l.settle(t)
 			}
 			l.machine.until("all proposals", func() bool { return len(l.machine.applied) >= before+len(c.nodes)*each })

@@ -45,7 +45,8 @@ func (r *Replica) proposeForwarded(m *pb.Message) {
 	}
 }
 
-// retryPostponed proposes them again when until is applied, or forwards them if this member no
+// retryPostponed proposes the postponed changes again once postponed.until is applied, or forwards them if
+// this member no
 // longer leads.
 func (r *Replica) retryPostponed() {
 	p := &r.postponed

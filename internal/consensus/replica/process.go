@@ -19,7 +19,7 @@ import (
 //
 // So a write without concurrent ones wakes one goroutine:
 //
-//	proposer  propose, step --wake--> log  write, sync, step, apply, answer
+//	proposer  propose, step --wake--> log  write, sync, step, apply, respond
 //
 // Only the loop waits for the lock. The others use TryLock, and wake the loop if that fails. Calls
 // to Machine and Transport under the lock must not block, nor wait for a lock that is held during a
@@ -35,9 +35,9 @@ func (r *Replica) processOrWake() {
 	r.raftMu.Unlock()
 }
 
-// Submit has raft process the proposals that were queued with Queue. It never blocks.
+// Submit makes raft process the proposals that were queued with Queue. It never blocks.
 func (r *Replica) Submit() {
-	if !r.unsubmitted.Load() { // as after reads
+	if !r.unsubmitted.Load() { // nothing was queued, for example after a batch of reads
 		return
 	}
 	r.unsubmitted.Store(false)
@@ -47,12 +47,12 @@ func (r *Replica) Submit() {
 	case r.Alone() == NotAlone:
 		r.inbox.signal()
 	default:
-		// The log goroutine processes the inbox after the present write. It lowers storing before
-		// that, and storing was above zero after the proposals were queued.
+		// The log goroutine will process the inbox after the current write. It cannot miss the proposals,
+		// because it decrements storing first, and storing was still above zero after they were queued.
 	}
 }
 
-// Wake is Submit for a goroutine that may hold any lock, or applies entries.
+// Wake is like Submit, but is safe to call while holding any lock or while applying entries.
 func (r *Replica) Wake() { r.inbox.signal() }
 
 // processInbox is one pass. The raft lock is held. On the log goroutine onLog is true, and the
@@ -65,7 +65,7 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 	r.storage.reads.reset()
 	r.in = r.inbox.drain(r.in)
 	in := &r.in
-	r.measureRoom()
+	r.measureSpace()
 	r.takeAcks(in.acks) // first: calls rely on what was applied before them
 	for _, call := range in.calls {
 		call(r.rn)
@@ -81,8 +81,8 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 	r.processReady()
 	own = r.queueCommitted(onLog)
 	r.updateAlone()
-	if r.room.short {
-		r.awaitRoom()
+	if r.logSpace.short {
+		r.awaitLogSpace()
 	}
 	return own
 }
@@ -105,39 +105,39 @@ func (r *Replica) queueCommitted(onLog bool) (own *pb.Message) {
 	return nil
 }
 
-// Aloneness says whether this member is the whole cluster.
+// Aloneness says whether this member is the cluster's only voter, and whether there are learners.
 type Aloneness int32
 
 const (
-	// NotAlone: there are other voters, or this is not known yet.
+	// NotAlone means that there are other voters, or that this is not known yet.
 	NotAlone Aloneness = iota
-	// OnlyVoter: this member leads, is the only voter, and has applied an entry of its term. There
-	// are learners. They may learn that an entry is committed before it is applied here.
+	// OnlyVoter means that this member leads, is the only voter, and has applied an entry of its term.
+	// There are learners, which may learn that an entry is committed before it is applied here.
 	OnlyVoter
-	// Alone: as OnlyVoter, without learners.
+	// Alone is like OnlyVoter, but without learners.
 	Alone
 )
 
-// Alone reports whether this member can answer linearizable reads without a quorum: it leads, and
-// it is the only voter of the applied configuration. Raft answers a read index by the same rule.
+// Alone reports whether this member can serve linearizable reads without a quorum because it leads and
+// is the only voter in the applied configuration. Raft uses the same rule for read indexes.
 //
-// While that holds no other member can acknowledge a write. Another leader needs a vote of this
-// member, or a configuration with other voters. This member applies such a configuration first, and
-// steps down before its vote for another member is sent. Both happen under the raft lock and reset
-// the answer before messages leave (changeConf, publishState). So does a stop.
+// While that holds, no other member can acknowledge a write. Another leader would need either this
+// member's vote or a configuration with other voters. This member applies such a configuration first, and
+// steps down before it sends a vote for another member. Both happen under the raft lock and reset the
+// result before any message leaves (see changeConf and publishState). Stopping resets it too.
 //
-// A removed member may have acknowledged entries that are committed but not yet applied here. So
-// the answer is NotAlone until everything is applied that was committed when the configuration
-// changed (aloneFrom).
+// A removed member may have acknowledged entries that are committed but not yet applied here. The result
+// therefore stays NotAlone until this member has applied everything that was committed when the
+// configuration changed (aloneFrom).
 func (r *Replica) Alone() Aloneness { return Aloneness(r.alone.Load()) }
 
 // updateAlone runs at the end of each pass.
 func (r *Replica) updateAlone() {
 	now := NotAlone
 	c := r.conf
-	if r.state.IsLeader && r.installing == 0 && r.applied.Load() >= r.aloneFrom && r.appliedTerm.Load() == uint64(r.state.Term) &&
-		len(c.GetVoters()) == 1 && c.GetVoters()[0] == uint64(r.cfg.ID) &&
-		len(c.GetVotersOutgoing()) == 0 {
+	caughtUp := r.installing == 0 && r.applied.Load() >= r.aloneFrom && r.appliedTerm.Load() == uint64(r.state.Term)
+	onlyVoter := len(c.GetVoters()) == 1 && c.GetVoters()[0] == uint64(r.cfg.ID) && len(c.GetVotersOutgoing()) == 0
+	if r.state.IsLeader && caughtUp && onlyVoter {
 		now = OnlyVoter
 		if len(c.GetLearners()) == 0 && len(c.GetLearnersNext()) == 0 {
 			now = Alone

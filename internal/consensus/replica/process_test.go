@@ -16,7 +16,7 @@ func addMember(typ pb.ConfChangeType, id base.MemberID) *pb.ConfChange {
 	return &pb.ConfChange{Type: typ.Enum(), NodeId: proto.Uint64(uint64(id))}
 }
 
-// TestAloneAcrossMembership: a member is Alone only after an entry of its own term, and not while
+// TestAloneAcrossMembership checks that a member is Alone only after an entry of its own term, and not while
 // the entry that adds a member is applied.
 func TestAloneAcrossMembership(t *testing.T) {
 	c := newClusterOf(t, 2, 1, nil)
@@ -53,7 +53,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	}
 }
 
-// TestAloneWithBrokenDisk: a member that cannot store is not Alone.
+// TestAloneWithBrokenDisk checks that a member that cannot store is not Alone.
 func TestAloneWithBrokenDisk(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "x")
@@ -62,11 +62,11 @@ func TestAloneWithBrokenDisk(t *testing.T) {
 	propose(t, n.Replica, "y")
 	n.machine.until("the failure", func() bool { return n.machine.failure != nil })
 	if got := n.Alone(); got != NotAlone {
-		t.Fatal(got)
+		t.Fatalf("Alone = %v, want NotAlone", got)
 	}
 }
 
-// TestForwardedChangesOneByOne: if two changes reach the leader together, raft refuses the second
+// TestForwardedChangesOneByOne checks that if two changes reach the leader together, raft rejects the second
 // one. It is proposed again later, without a tick.
 func TestForwardedChangesOneByOne(t *testing.T) {
 	c := newClusterOf(t, 5, 3, nil)
@@ -93,7 +93,7 @@ func TestForwardedChangesOneByOne(t *testing.T) {
 	})
 }
 
-// TestPostponedIsBounded: changes above the limit are dropped and counted.
+// TestPostponedIsBounded checks that changes above the limit are dropped and counted.
 func TestPostponedIsBounded(t *testing.T) {
 	var mu sync.Mutex
 	dropped := 0
@@ -128,7 +128,8 @@ func TestPostponedIsBounded(t *testing.T) {
 	close(block)
 }
 
-// TestManyProposers: proposals of many goroutines are applied once, in the order of each goroutine.
+// TestManyProposers checks that proposals of many goroutines are applied once, in the order of each
+// goroutine.
 func TestManyProposers(t *testing.T) {
 	n := alone(t)
 	const proposers, each = 8, 200

@@ -12,9 +12,9 @@ import (
 type Proposal struct {
 	Data []byte
 	Conf *pb.ConfChange
-	// Term, if not zero, is the only term in which the proposal is valid: unless this member leads
-	// it, the proposal is refused with ErrDropped. It is never forwarded and never waits for a
-	// leader.
+	// Term, if not zero, is the only term in which the proposal is valid. Unless this member is the leader
+	// of that term, the proposal is rejected with ErrDropped. Such a proposal is never forwarded and never
+	// waits for a leader.
 	Term base.Term
 	// Refused is called at most once, when it is certain that the proposal will not be in the log.
 	// The raft lock is held. It must not block.
@@ -31,8 +31,8 @@ const (
 	proposalWithdrawn
 )
 
-// Copied reports whether raft has copied the proposal, so the caller may use Data again. That
-// happens if this member leads, and before the entry is applied. A follower sends Data itself.
+// Copied reports whether raft has copied the proposal, so that the caller may reuse Data. Only a leader
+// makes the copy, and it does so before the entry is applied. A follower sends Data without copying it.
 func (p *Proposal) Copied() bool { return p.state.Load() == proposalCopied }
 
 // Reset prepares a copied proposal for new Data.
@@ -51,7 +51,7 @@ func (p *Proposal) take() bool {
 	return p.state.CompareAndSwap(proposalWaiting, proposalTaken)
 }
 
-func (p *Proposal) refuse(err error) {
+func (p *Proposal) reject(err error) {
 	if p.Refused != nil {
 		p.Refused(err)
 	}

@@ -36,8 +36,7 @@ func (q *queue) put(m *pb.Message) {
 	}
 }
 
-// claim makes the caller the consumer until release, if the consumer is idle. Else it returns
-// false.
+// claim makes the caller the consumer until it calls release. It returns false if the consumer is not idle.
 func (q *queue) claim() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -79,9 +78,9 @@ func (q *queue) nudge() {
 	q.cond.Signal()
 }
 
-// take returns everything queued. The memory of spent, the result before, is used again. With wait
-// it blocks until there is something, a nudge or close. Run the tasks after the items. ok is false
-// after close.
+// take returns everything that is queued, reusing the memory of spent, its previous result. If wait is
+// set, take blocks until there is work, a nudge or a close. The caller must run the tasks after handling
+// the items. ok is false after close.
 func (q *queue) take(spent []*pb.Message, wait bool) (items []*pb.Message, tasks []func(), ok bool) {
 	clear(spent)
 	q.mu.Lock()

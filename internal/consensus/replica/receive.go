@@ -11,12 +11,12 @@ import (
 	"keelson/internal/base"
 )
 
-// Receive queues a message of another member for raft. It never blocks. The message belongs to the
-// replica afterwards. False means that it was dropped: there is no room for it, or members do not
-// send such messages. Raft repairs the loss.
+// Receive queues another member's message for raft and takes ownership of it. It never blocks. It returns
+// false if the message was dropped, either because a limit is reached or because the message is invalid.
+// Raft recovers from lost messages.
 func (r *Replica) Receive(m *pb.Message) bool {
-	if err := r.acceptable(m); err != nil {
-		r.log.Warn("refused a raft message", zap.Stringer("type", m.GetType()),
+	if err := r.checkMessage(m); err != nil {
+		r.log.Warn("rejected a raft message", zap.Stringer("type", m.GetType()),
 			zap.Stringer("from", base.MemberID(m.GetFrom())), zap.Error(err))
 		return false
 	}
@@ -28,24 +28,24 @@ func (r *Replica) Receive(m *pb.Message) bool {
 	return false
 }
 
-// dropped counts a message without room.
+// dropped counts a message that was dropped because of a limit.
 func (r *Replica) dropped(t pb.MessageType) {
 	if r.cfg.Hooks.Dropped != nil {
 		r.cfg.Hooks.Dropped(t)
 	}
 }
 
-var errMalformed = errors.New("it is not well formed")
+var errMalformed = errors.New("the message is malformed")
 
-// acceptable refuses messages over which raft would panic, or that only this member may create. It
-// cannot verify terms and indexes: members trust each other.
-func (r *Replica) acceptable(m *pb.Message) error {
+// checkMessage rejects messages that would make raft panic, or that only this member may create. It
+// cannot verify terms and indexes, for which members have to trust each other.
+func (r *Replica) checkMessage(m *pb.Message) error {
 	from := m.GetFrom()
 	switch {
 	case base.MemberID(m.GetTo()) != r.cfg.ID:
-		return errors.New("it is for another member")
+		return errors.New("the message is addressed to another member")
 	case from == raft.None || raft.IsLocalMsgTarget(from):
-		return errors.New("its sender is no member")
+		return errors.New("the sender is not a member")
 	}
 	ownAllowed, wellFormed := false, true
 	switch m.GetType() {
@@ -64,19 +64,19 @@ func (r *Replica) acceptable(m *pb.Message) error {
 	case pb.MsgAppResp, pb.MsgVote, pb.MsgVoteResp, pb.MsgHeartbeat, pb.MsgTimeoutNow,
 		pb.MsgReadIndexResp, pb.MsgPreVote, pb.MsgPreVoteResp:
 	default:
-		return errors.New("its type is not for the wire")
+		return errors.New("the message type is for local use only")
 	}
 	switch {
 	case !wellFormed:
 		return errMalformed
 	case base.MemberID(from) == r.cfg.ID && !ownAllowed:
-		return errors.New("it claims to be from this member")
+		return errors.New("the message claims to be from this member")
 	}
 	return nil
 }
 
-// proposable reports whether raft and all members can read the entries. One that they cannot read
-// would stop all members, after each restart again.
+// proposable reports whether raft and all members can decode the entries. An entry that they cannot decode
+// would stop every member, and would do so again after each restart.
 func proposable(ents []*pb.Entry) bool {
 	for _, e := range ents {
 		switch e.GetType() {
@@ -130,16 +130,16 @@ func (r *Replica) receive(msgs []*pb.Message) {
 		r.readSeverity(m)
 		r.compareApplied(m)
 		switch {
-		case m.GetType() == pb.MsgApp && (r.fitsMachine(m.Entries...) != fits || !r.room.takeAll(m.Entries)):
+		case m.GetType() == pb.MsgApp && (r.fitsMachine(m.Entries...) != fits || !r.logSpace.takeAll(m.Entries)):
 			r.dropped(m.GetType())
 		case m.GetType() == pb.MsgProp:
 			r.forwarded.add(m, &r.cfg)
 		case m.GetType() == pb.MsgSnap:
 			r.receiveSnapshot(m)
-		case m.GetType() == pb.MsgTimeoutNow && (r.logStalled || r.isOutdone()):
+		case m.GetType() == pb.MsgTimeoutNow && (r.logStalled || r.isClusterHealthier()):
 			r.log.Warn("declined to take over the leadership", zap.Stringer("reason", r.condition.Cause))
 		case m.GetType() == pb.MsgTransferLeader:
-			// Without the term: raft panics over it when it forwards the request.
+			// Strip the term, because raft panics when it forwards a request that has one.
 			r.step(&pb.Message{Type: m.Type, From: m.From, To: m.To})
 		default:
 			r.step(m)
@@ -147,7 +147,7 @@ func (r *Replica) receive(msgs []*pb.Message) {
 	}
 }
 
-// receiveSnapshot steps raft with a snapshot. Raft accepted it if it wants it stored.
+// receiveSnapshot steps raft with a snapshot. Raft has accepted the snapshot if it asks for it to be stored.
 func (r *Replica) receiveSnapshot(m *pb.Message) {
 	r.processReady()
 	before := r.restored
@@ -158,7 +158,7 @@ func (r *Replica) receiveSnapshot(m *pb.Message) {
 	}
 }
 
-// forwarded holds proposals of other members until there is a leader and room in the log. Those
+// forwarded holds other members' proposals until there is a leader and space in the log. Those
 // beyond the bounds of the inbox are dropped, like a lost message.
 type forwarded struct {
 	msgs  []*pb.Message
@@ -185,11 +185,11 @@ func (r *Replica) takeForwarded() {
 	waiting := r.forwarded.msgs
 	r.forwarded = forwarded{}
 	for i, m := range waiting {
-		room := fits
+		verdict := fits
 		if r.state.IsLeader {
-			room = r.fitsMachine(m.Entries...)
+			verdict = r.fitsMachine(m.Entries...)
 		}
-		if room == fitsNot {
+		if verdict == tooLarge {
 			// The sender would learn nothing until its timeout, so the shortage counts at once, and
 			// the proposal is kept for the next leader if a healthy one can take over.
 			r.condition.shortSince = r.ticks - r.cfg.ElectionTicks
@@ -198,13 +198,13 @@ func (r *Replica) takeForwarded() {
 				continue
 			}
 		}
-		if room != fits || r.state.IsLeader && !r.room.takeAll(m.Entries) {
+		if verdict != fits || r.state.IsLeader && !r.logSpace.takeAll(m.Entries) {
 			for _, later := range waiting[i:] {
 				r.forwarded.add(later, &r.cfg)
 			}
 			return
 		}
-		if !r.endsCluster(m.Entries) {
+		if !r.removesLastVoter(m.Entries) {
 			r.proposeForwarded(m)
 		}
 	}
@@ -214,10 +214,10 @@ func (r *Replica) takeForwarded() {
 	}
 }
 
-// endsCluster reports whether entries proposed to this leader would remove the last voter: raft
-// panics when a member applies that. Raft accepts one change at a time, so the present
+// removesLastVoter reports whether entries proposed to this leader would remove the last voter: raft
+// panics when a member applies that. Raft accepts one change at a time, so the current
 // configuration decides.
-func (r *Replica) endsCluster(ents []*pb.Entry) bool {
+func (r *Replica) removesLastVoter(ents []*pb.Entry) bool {
 	if !r.state.IsLeader {
 		return false
 	}

@@ -14,7 +14,7 @@ func message(typ pb.MessageType, from, term uint64) *pb.Message {
 	return &pb.Message{Type: typ.Enum(), From: proto.Uint64(from), To: proto.Uint64(1), Term: proto.Uint64(term)}
 }
 
-// TestReceiveRefuses: messages that no member sends, or that would make raft panic, are refused.
+// TestReceiveRefuses checks that messages that no member sends, or that would make raft panic, are rejected.
 func TestReceiveRefuses(t *testing.T) {
 	n := newCluster(t, nil).nodes[0]
 	entry := func(index, term uint64) *pb.Entry {
@@ -69,7 +69,7 @@ func TestReceiveRefuses(t *testing.T) {
 	n.settle(t)
 }
 
-// TestReceiveIsBounded: while the loop is blocked, messages are queued up to the limits. Messages
+// TestReceiveIsBounded checks that while the loop is blocked, messages are queued up to the limits. Messages
 // without entries are still accepted.
 func TestReceiveIsBounded(t *testing.T) {
 	var dropped atomic.Int32
@@ -129,14 +129,14 @@ func TestReceiveIsBounded(t *testing.T) {
 	}
 }
 
-// TestUnstoredIsBounded: entries are dropped while too many wait for the disk.
+// TestUnstoredIsBounded checks that entries are dropped while too many wait for the disk.
 func TestUnstoredIsBounded(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) {
 		c.Bootstrap, c.MaxUnstoredBytes = []Peer{{ID: 1}, {ID: 2}}, 1000
 	})
 	n.Start()
 	n.machine.until("the first members", func() bool { return len(n.machine.applied) == 2 })
-	answer := n.stallDisk()
+	resume := n.stallDisk()
 	send := func(index uint64) bool {
 		m := message(pb.MsgApp, 2, 1)
 		m.Index, m.LogTerm = proto.Uint64(index-1), proto.Uint64(1)
@@ -159,13 +159,13 @@ func TestUnstoredIsBounded(t *testing.T) {
 	if !n.Receive(message(pb.MsgHeartbeat, 2, 1)) {
 		t.Error("the heartbeat is refused")
 	}
-	answer()
+	resume()
 	for !send(3 + accepted) {
 		n.settle(t)
 	}
 }
 
-// TestForwardedProposalsAreHeld: forwarded proposals wait until there is a leader.
+// TestForwardedProposalsAreHeld checks that forwarded proposals wait until there is a leader.
 func TestForwardedProposalsAreHeld(t *testing.T) {
 	sent := make(chan *pb.Message, 100)
 	n := newNode(t, 1, func(ms []*pb.Message) {
@@ -197,7 +197,7 @@ func TestForwardedProposalsAreHeld(t *testing.T) {
 	}
 }
 
-// TestUnreachable: a report is stored once, however often it is repeated. It may come at any time.
+// TestUnreachable checks that a report is stored once, however often it is repeated. It may come at any time.
 func TestUnreachable(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
@@ -210,7 +210,7 @@ func TestUnreachable(t *testing.T) {
 	c.proposeUntil(l, "continues", c.nodes...)
 }
 
-// TestReadsFromDiskAreFew: raft may request many entries at once. Each follower gets one part per
+// TestReadsFromDiskAreFew has raft request many entries at once. Each follower gets one part per
 // step.
 func TestReadsFromDiskAreFew(t *testing.T) {
 	log := &memLog{}

@@ -34,11 +34,11 @@ type Replica struct {
 	rn            *raft.RawNode
 	in            batch         // content of the inbox, taken by this pass
 	committed     []*pb.Message // committed in this pass
-	held          []*Proposal   // proposals that wait for a leader or for room
-	room          logRoom       // what this pass may still add to the log
-	space         machineRoom   // what this pass may still add to the machine
-	proposing     proposing     // buffers of propose, used again
-	forwarded     forwarded     // proposals of other members that wait for the same
+	held          []*Proposal   // proposals that wait for a leader or for space
+	logSpace      logSpace      // what this pass may still add to the log
+	space         machineSpace  // what this pass may still add to the machine
+	proposing     proposing     // reusable buffers for propose
+	forwarded     forwarded     // other members' proposals that wait for a leader or for space
 	state         State
 	conf          *pb.ConfState // raft's configuration
 	restored      int           // snapshots that raft accepted
@@ -61,20 +61,20 @@ type Replica struct {
 
 	// Used only by the goroutine that applies: the apply goroutine, or the log goroutine while it
 	// has claimed applyq.
-	lastApplied applied
-	quick       QuickMachine // cfg.Machine if it implements this, else nil
-	roomy       RoomyMachine // like quick
+	lastApplied   applied
+	quick         QuickMachine // cfg.Machine if it implements this, else nil
+	spaceReporter RoomyMachine // cfg.Machine if it implements this, else nil
 
 	// Written by one goroutine, read by all.
 	term, leader, commit, applied atomic.Uint64
 	appliedTerm                   atomic.Uint64
 	alone                         atomic.Int32 // Aloneness
 	isLeader                      atomic.Bool
-	// writing is when the present write of the log began, nil if there is none.
+	// writing is when the current write of the log began, nil if there is none.
 	writing atomic.Pointer[time.Time]
 
-	// awaitingRoom is set while the log goroutine runs Log.AwaitRoom.
-	awaitingRoom atomic.Bool
+	// awaitingLogSpace is set while the log goroutine runs Log.AwaitRoom.
+	awaitingLogSpace atomic.Bool
 
 	// Counted up under the raft lock, down by the log goroutine.
 	unstored atomic.Int64 // of entries queued for the log, see entriesBytes
@@ -122,7 +122,7 @@ func New(cfg Config) (_ *Replica, err error) {
 		CheckQuorum:               true,
 		PreVote:                   cfg.PreVote,
 		// etcd has this off: a removed leader leads until it exits. If one voter were left, raft
-		// would then answer reads on the removed leader without a quorum, while the voter may
+		// would then serve reads on the removed leader without a quorum, while the voter may
 		// already accept writes. transferAfterRemoval replaces what a removed leader does in etcd.
 		StepDownOnRemoval: true,
 		Logger:            raftLogger{cfg.Logger.Named("raft").WithOptions(zap.AddCallerSkip(1)).Sugar()},
@@ -141,12 +141,12 @@ func New(cfg Config) (_ *Replica, err error) {
 	}
 	r.conf, r.lastApplied = st.confState, st.applied
 	r.quick, _ = cfg.Machine.(QuickMachine)
-	r.roomy, _ = cfg.Machine.(RoomyMachine)
+	r.spaceReporter, _ = cfg.Machine.(RoomyMachine)
 	r.applied.Store(uint64(cfg.Applied))
 	r.appliedTerm.Store(uint64(st.applied.term))
 	r.lastQueued = uint64(st.last)
 	for i, e := range cfg.Entries {
-		if e.GetIndex() > uint64(cfg.Applied) { // these still need room in the machine
+		if e.GetIndex() > uint64(cfg.Applied) { // these still need space in the machine
 			r.queuedBytes = entriesBytes(cfg.Entries[i:])
 			break
 		}
@@ -174,7 +174,7 @@ func (r *Replica) spawn(name string, f func()) {
 }
 
 // Stop ends the goroutines and waits for them. Proposals that still wait are
-// refused with ErrStopped. It may be called more than once.
+// rejected with ErrStopped. It may be called more than once.
 func (r *Replica) Stop() {
 	r.halt()
 	r.wg.Wait()
@@ -198,7 +198,7 @@ func (r *Replica) fail(err error) {
 }
 
 // Propose queues a proposal. It never blocks. After an error the proposal is not queued. Without a
-// leader it stays queued until Withdraw. Data belongs to the replica until the proposal is refused,
+// leader it stays queued until Withdraw. Data belongs to the replica until the proposal is rejected,
 // withdrawn, or Copied.
 func (r *Replica) Propose(p *Proposal) error {
 	if err := r.Queue(p); err != nil {
@@ -216,9 +216,9 @@ func (r *Replica) Queue(p *Proposal) error {
 	return err
 }
 
-// ReadIndex requests a read index: a commit index not older than this call. Machine.ReadIndex gets
-// the answer. It may never come, without a leader or after a lost message: then request again with
-// another id.
+// ReadIndex requests a read index, which is a commit index no older than this call. The result is passed
+// to Machine.ReadIndex. It may never arrive if there is no leader or a message is lost, so the caller
+// should retry with a new id.
 func (r *Replica) ReadIndex(id uint64) {
 	r.inbox.put(func(m *batch) { m.reads = append(m.reads, id) })
 }
@@ -232,14 +232,14 @@ func (r *Replica) Do(f func(rn *raft.RawNode)) bool {
 // Nudge wakes the apply goroutine, which calls Machine.Background.
 func (r *Replica) Nudge() { r.applyq.nudge() }
 
-// Compact gives up the entries below first, all of which must be applied. After it returned nil the
-// log may delete them. It waits for the raft lock: before raft campaigns it reads the entries that
+// Compact discards the entries below first, all of which must be applied. Once it has returned nil, the
+// log may delete them. It needs the raft lock because raft, before it campaigns, reads any entries that
 // it does not know to be applied.
 func (r *Replica) Compact(first base.Index) error {
 	done := make(chan error, 1)
 	ok := r.Do(func(rn *raft.RawNode) {
 		if applied := rn.BasicStatus().Applied; uint64(first) > applied+1 {
-			done <- fmt.Errorf("entries up to %d cannot be given up, %d are applied", first-1, applied)
+			done <- fmt.Errorf("cannot discard entries up to %d: only %d are applied", first-1, applied)
 			return
 		}
 		done <- r.storage.Compact(first)

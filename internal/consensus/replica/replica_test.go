@@ -15,7 +15,7 @@ import (
 	"keelson/internal/base"
 )
 
-// TestAlone: a single voter elects itself without waiting for the clock. Its proposals are stored
+// TestAlone checks that a single voter elects itself without waiting for the clock. Its proposals are stored
 // and then applied in order.
 func TestAlone(t *testing.T) {
 	n := alone(t)
@@ -34,11 +34,11 @@ func TestAlone(t *testing.T) {
 		}
 	})
 	if st := n.State(); !st.IsLeader || st.Leader != 1 || st.Term < 2 {
-		t.Fatalf("%+v", st)
+		t.Fatalf("State = %+v, want member 1 to lead in term 2 or later", st)
 	}
 }
 
-// TestCopiedProposal: after raft has copied a leader's proposal, its memory can be reused.
+// TestCopiedProposal checks that after raft has copied a leader's proposal, its memory can be reused.
 func TestCopiedProposal(t *testing.T) {
 	n := alone(t)
 	p := &Proposal{}
@@ -67,7 +67,8 @@ func TestCopiedProposal(t *testing.T) {
 	})
 }
 
-// TestFollowerKeepsProposal: a follower sends the memory of the proposal, so it must not be reused.
+// TestFollowerKeepsProposal checks that a follower sends the memory of the proposal, so it must not be
+// reused.
 func TestFollowerKeepsProposal(t *testing.T) {
 	sent := make(chan *pb.Message, 16)
 	n := newNode(t, 1, func(ms []*pb.Message) {
@@ -86,7 +87,7 @@ func TestFollowerKeepsProposal(t *testing.T) {
 	}
 }
 
-// TestGroupCommit: proposals that come during a sync are written together.
+// TestGroupCommit checks that proposals that come during a sync are written together.
 func TestGroupCommit(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "warm")
@@ -130,7 +131,7 @@ func TestStopRefuses(t *testing.T) {
 	n.Stop() // a second call has no effect
 }
 
-// TestHeldAndWithdrawn: without a leader proposals wait. One that is withdrawn in time is never in
+// TestHeldAndWithdrawn checks that without a leader proposals wait. One that is withdrawn in time is never in
 // the log, and its bytes are no longer counted.
 func TestHeldAndWithdrawn(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) {
@@ -152,7 +153,7 @@ func TestHeldAndWithdrawn(t *testing.T) {
 	n.settle(t) // a pass drops it
 	n.settle(t)
 	if err := n.Propose(&Proposal{Data: make([]byte, 20)}); err != nil {
-		t.Fatalf("a withdrawn proposal still takes room: %v", err)
+		t.Fatalf("a withdrawn proposal still counts toward the limit: %v", err)
 	}
 	n.Stop()
 	select {
@@ -188,7 +189,7 @@ func (n *node) settle(t *testing.T) {
 	}
 }
 
-// TestOneLargeProposal: a proposal above the limit is accepted if no other one waits.
+// TestOneLargeProposal checks that a proposal above the limit is accepted if no other one waits.
 func TestOneLargeProposal(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap, c.MaxPendingBytes = []Peer{{ID: 1}}, 10 })
 	n.Start()
@@ -216,7 +217,7 @@ func TestConfChanges(t *testing.T) {
 	)
 	// After an invalid change raft's configuration is the same, and the next change is accepted.
 	n.machine.mu.Lock()
-	n.machine.refuse = true
+	n.machine.reject = true
 	n.machine.mu.Unlock()
 	for id := uint64(3); id < 5; id++ {
 		before := n.Applied()
@@ -238,7 +239,7 @@ func TestConfChanges(t *testing.T) {
 	n.machine.untilApplied("continues")
 }
 
-// TestLogFails: a failed write stops the replica. Nothing is applied, sent or accepted after that.
+// TestLogFails checks that a failed write stops the replica. Nothing is applied, sent or accepted after that.
 func TestLogFails(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "before")
@@ -247,7 +248,7 @@ func TestLogFails(t *testing.T) {
 	propose(t, n.Replica, "lost")
 	n.machine.until("the failure", func() bool { return n.machine.failure != nil })
 	if !errors.Is(n.machine.failure, errDisk) {
-		t.Fatal(n.machine.failure)
+		t.Fatalf("failure = %v, want %v", n.machine.failure, errDisk)
 	}
 	n.log.set(func(l *memLog) { l.err = nil }) // it must not retry
 	n.Stop()
@@ -276,7 +277,7 @@ func TestMachineFails(t *testing.T) {
 	n.Stop()
 }
 
-// TestOnLog: f runs on the log goroutine, and OnLog returns its error.
+// TestOnLog checks that f runs on the log goroutine, and OnLog returns its error.
 func TestOnLog(t *testing.T) {
 	n := alone(t)
 	if err := n.OnLog(func() error { return errDisk }); !errors.Is(err, errDisk) {
@@ -292,8 +293,8 @@ func TestOnLog(t *testing.T) {
 	})
 }
 
-// TestRestart: a start with stored entries and hard state. Some entries are applied, some are in
-// memory, and some must be read.
+// TestRestart starts a replica with stored entries and a hard state. Some entries are applied, some are in
+// memory, and some must be read from disk.
 func TestRestart(t *testing.T) {
 	n := alone(t)
 	for i := range 300 {
@@ -333,7 +334,7 @@ func TestRestart(t *testing.T) {
 	}
 }
 
-// TestBatchOfTwoLeaders: queued entries that a new leader replaces are not written.
+// TestBatchOfTwoLeaders checks that queued entries that a new leader replaces are not written.
 func TestBatchOfTwoLeaders(t *testing.T) {
 	entry := func(index, term uint64) *pb.Entry {
 		return &pb.Entry{Index: proto.Uint64(index), Term: proto.Uint64(term)}
@@ -366,7 +367,7 @@ func TestBatchOfTwoLeaders(t *testing.T) {
 	}
 }
 
-// TestStorage: raft gets the same entries, whichever of them are in memory or on disk.
+// TestStorage checks that raft gets the same entries, whichever of them are in memory or on disk.
 func TestStorage(t *testing.T) {
 	log := &memLog{}
 	var ents []*pb.Entry

@@ -6,11 +6,11 @@ import (
 	"testing"
 )
 
-// fill limits the room of the log. Without it there is plenty.
-func (l *memLog) fill(bytes int64) { l.set(func(l *memLog) { l.full, l.room = true, bytes }) }
+// fill limits the log's free space, which is otherwise unlimited.
+func (l *memLog) fill(bytes int64) { l.set(func(l *memLog) { l.full, l.free = true, bytes }) }
 func (l *memLog) empty()           { l.set(func(l *memLog) { l.full = false }) }
 
-// TestFullLogAlone: proposals wait for room in their order. The member does not stop.
+// TestFullLogAlone checks that proposals wait for space in order, and that the member keeps running.
 func TestFullLogAlone(t *testing.T) {
 	n := alone(t)
 	c := &cluster{t: t, nodes: []*node{n}}
@@ -21,13 +21,13 @@ func TestFullLogAlone(t *testing.T) {
 		propose(t, n.Replica, fmt.Sprintf("%03d", i))
 	}
 	n.machine.untilApplied("009")
-	c.tickUntil("the machine to be asked for room", func() bool { return n.machine.full.Load() > 1 })
+	c.tickUntil("the machine to be asked for space", func() bool { return n.machine.full.Load() > 1 })
 	if got := n.machine.data(); len(got) != 11 {
-		t.Fatalf("%d entries were applied, there was room for 11", len(got))
+		t.Fatalf("%d entries were applied, want the 11 that fit", len(got))
 	}
 	p, _ := propose(t, n.Replica, "given up")
 	if !p.Withdraw() {
-		t.Fatal("a proposal that waits for room counts as proposed")
+		t.Fatal("a proposal that waits for space could not be withdrawn")
 	}
 	n.log.empty()
 	c.tickUntil("the rest", func() bool { return n.hasApplied("049") })
@@ -38,29 +38,30 @@ func TestFullLogAlone(t *testing.T) {
 	}
 }
 
-// TestLargeEntry: an entry larger than the known room is accepted if the next segment exists and no
+// TestLargeEntry checks that an entry larger than the known free space is accepted if the next segment exists
+// and no
 // other entry is queued.
 func TestLargeEntry(t *testing.T) {
-	l := logRoom{bytes: 1000, spare: true}
+	l := logSpace{bytes: 1000, spare: true}
 	if !l.take(5000) || l.take(1) || !l.short {
-		t.Fatalf("%+v", l)
+		t.Fatalf("space = %+v, want the spare segment to admit exactly one entry", l)
 	}
-	l = (logRoom{bytes: 1000, spare: true})
+	l = (logSpace{bytes: 1000, spare: true})
 	if !l.take(500) || !l.take(300) || l.take(300) {
-		t.Fatalf("%+v", l)
+		t.Fatalf("space = %+v, want the first two entries to fit, but not the third", l)
 	}
-	l = (logRoom{bytes: 1000})
+	l = (logSpace{bytes: 1000})
 	if l.take(5000) || !l.take(500) {
-		t.Fatalf("%+v", l)
+		t.Fatalf("space = %+v, want only the small entry to fit", l)
 	}
-	l = (logRoom{})
+	l = (logSpace{})
 	if !l.takeAll(nil) || l.short {
-		t.Fatal("a message without entries needs no room")
+		t.Fatal("a message without entries should need no space")
 	}
 }
 
-// TestFullLogInCluster: a follower or leader with a full log does not stop and does not block the
-// others. It catches up when there is room.
+// TestFullLogInCluster checks that a follower or leader with a full log does not stop and does not block the
+// others. It catches up when there is space again.
 func TestFullLogInCluster(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
@@ -71,7 +72,7 @@ func TestFullLogInCluster(t *testing.T) {
 		c.proposeUntil(l, fmt.Sprint("without one follower ", i), l, c.others(l)[1])
 	}
 	if follower.hasApplied("without one follower 19") {
-		t.Fatal("applied what there was no room for")
+		t.Fatal("applied an entry that did not fit")
 	}
 	follower.log.empty()
 	c.tickUntil("the follower to catch up", func() bool { return follower.hasApplied("without one follower 19") })
@@ -80,7 +81,7 @@ func TestFullLogInCluster(t *testing.T) {
 	l.log.fill(0)
 	propose(t, c.others(l)[0].Replica, "through a follower")
 	propose(t, l.Replica, "at the leader")
-	c.tickUntil("the leader to ask for room", func() bool { return l.machine.full.Load() > 3 })
+	c.tickUntil("the leader to ask for space", func() bool { return l.machine.full.Load() > 3 })
 	l.log.empty()
 	c.tickUntil("both", func() bool {
 		for _, n := range c.nodes {
@@ -100,8 +101,8 @@ func TestFullLogInCluster(t *testing.T) {
 	c.agree()
 }
 
-// TestFullMachine: an entry for which the machine has no room is not in the log. Entries that need
-// no room are accepted.
+// TestFullMachine checks that an entry that does not fit into the machine stays out of the log, and that
+// entries that need no space are accepted.
 func TestFullMachine(t *testing.T) {
 	n := alone(t)
 	c := &cluster{t: t, nodes: []*node{n}}
@@ -116,12 +117,12 @@ func TestFullMachine(t *testing.T) {
 	propose(t, n.Replica, "free of charge")
 	c.tickUntil("what fits", func() bool { return n.hasApplied("small") && n.hasApplied("free of charge") })
 	if n.hasApplied("more than ten bytes") {
-		t.Fatal("applied what there was no room for")
+		t.Fatal("applied an entry that did not fit")
 	}
 }
 
-// TestFullMachineInCluster: a follower without room drops entries and catches up later. A leader
-// without room transfers the leadership.
+// TestFullMachineInCluster checks that a full follower drops entries and catches up later, and that a full
+// leader transfers the leadership.
 func TestFullMachineInCluster(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
@@ -132,7 +133,7 @@ func TestFullMachineInCluster(t *testing.T) {
 		c.proposeUntil(l, fmt.Sprint("without one follower ", i), l, c.others(l)[1])
 	}
 	if follower.hasApplied("without one follower 19") {
-		t.Fatal("applied what there was no room for")
+		t.Fatal("applied an entry that did not fit")
 	}
 	follower.machine.leave(1 << 40)
 	c.tickUntil("the follower to catch up", func() bool { return follower.hasApplied("without one follower 19") })
@@ -156,8 +157,7 @@ func TestFullMachineInCluster(t *testing.T) {
 	c.agree()
 }
 
-// TestReplayTakesRoom: after a start, the entries that are not applied yet have their room in the
-// machine.
+// TestReplayTakesRoom checks that space is reserved in the machine for entries that are unapplied at startup.
 func TestReplayTakesRoom(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "stored")
@@ -168,8 +168,8 @@ func TestReplayTakesRoom(t *testing.T) {
 	n.build(t, nil, func(c *Config) {
 		c.HardState, c.Last, c.Entries, c.Applied = n.log.hard, n.log.last(), n.log.ents, 1
 	})
-	n.measureRoom()
+	n.measureSpace()
 	if want := 1000 - entriesBytes(n.log.ents[1:]); n.space.bytes != want {
-		t.Errorf("room for %d bytes, want %d", n.space.bytes, want)
+		t.Errorf("free space = %d bytes, want %d", n.space.bytes, want)
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// The randomized test has five replicas, of which two join later. The lines lose, repeat, delay and
+// The randomized test has five replicas, of which two join later. The links lose, repeat, delay and
 // reorder messages. There are crashes with and without power cuts, stalled disks, checkpoints that
 // cut the log, and membership changes. The seed decides these events. The scheduler and raft's
 // random numbers are not under its control.
@@ -45,7 +45,7 @@ type sim struct {
 	history map[base.Index]*pb.Entry // entries applied by any replica
 	top     base.Index
 	leaders map[base.Term]base.MemberID
-	asked   map[uint64]base.Index // the least index for the answer of each read
+	asked   map[uint64]base.Index // the lowest valid index for each read
 	reads   int
 }
 
@@ -170,7 +170,7 @@ func (s *sim) readAnswered(id uint64, index base.Index) {
 	defer s.mu.Unlock()
 	s.reads++
 	if index < s.asked[id] {
-		s.t.Errorf("a read was answered with index %d when %d was applied before it", index, s.asked[id])
+		s.t.Errorf("a read got index %d, but %d was applied before it began", index, s.asked[id])
 	}
 }
 

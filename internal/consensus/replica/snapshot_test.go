@@ -75,8 +75,8 @@ func (c *cluster) restart(n *node) {
 	n.Start()
 }
 
-// TestSnapshotToLaggingFollower: a follower gets the state if its next entries are no longer in the
-// log. Later entries follow.
+// TestSnapshotToLaggingFollower checks that a follower gets the state if its next entries are no longer in
+// the log. Later entries follow.
 func TestSnapshotToLaggingFollower(t *testing.T) {
 	c := newCluster(t, nil)
 	l, lagging := c.lag()
@@ -95,7 +95,7 @@ func TestSnapshotToLaggingFollower(t *testing.T) {
 	c.agree()
 }
 
-// TestEntriesBehindSnapshot: entries that come during the installation of a snapshot wait for it.
+// TestEntriesBehindSnapshot checks that entries that come during the installation of a snapshot wait for it.
 // They are not acknowledged before.
 func TestEntriesBehindSnapshot(t *testing.T) {
 	c := newCluster(t, nil)
@@ -137,7 +137,7 @@ func TestEntriesBehindSnapshot(t *testing.T) {
 	c.agree()
 }
 
-// TestCrashAfterInstall: the state is that of the snapshot, but the log has no record of it yet.
+// TestCrashAfterInstall crashes a member after it installed a snapshot, but before its log records that.
 func TestCrashAfterInstall(t *testing.T) {
 	c := newCluster(t, nil)
 	l, lagging := c.lag()
@@ -149,7 +149,7 @@ func TestCrashAfterInstall(t *testing.T) {
 		return lagging.machine.failure != nil
 	})
 	if !errors.Is(lagging.machine.failure, errDisk) || lagging.installs() != 1 {
-		t.Fatal(lagging.machine.failure, lagging.installs())
+		t.Fatalf("got failure %v after %d installs, want a disk error after one", lagging.machine.failure, lagging.installs())
 	}
 	lagging.log.set(func(g *memLog) {
 		if g.last() >= lagging.machine.checkpoint.index() {
@@ -203,7 +203,7 @@ func TestInstallFails(t *testing.T) {
 	c.agree()
 }
 
-// TestSnapshotLost: raft retries after SnapshotSent reported a failure.
+// TestSnapshotLost checks that raft retries after SnapshotSent reported a failure.
 func TestSnapshotLost(t *testing.T) {
 	c := newCluster(t, nil)
 	l, lagging := c.lag()
@@ -223,14 +223,14 @@ func TestSnapshotLost(t *testing.T) {
 	c.agree()
 }
 
-// TestStaleSnapshots: SnapshotIgnored is called once for each received snapshot that raft does not
+// TestStaleSnapshots checks that SnapshotIgnored is called once for each received snapshot that raft does not
 // need.
 func TestStaleSnapshots(t *testing.T) {
-	var answers []*pb.Message
+	var responses []*pb.Message
 	n := newNode(
 		t,
 		3,
-		func(ms []*pb.Message) { answers = append(answers, ms...) },
+		func(ms []*pb.Message) { responses = append(responses, ms...) },
 		func(c *Config) { c.Snapshots = c.Machine.(*memMachine) },
 	)
 	n.Start()
@@ -265,7 +265,7 @@ func TestStaleSnapshots(t *testing.T) {
 		t.Errorf("%d are neither installed nor ignored", len(n.machine.incoming))
 	}
 	var acked []uint64
-	for _, m := range answers {
+	for _, m := range responses {
 		if m.GetType() != pb.MsgAppResp || m.GetTerm() != 7 {
 			t.Errorf("sent %v", m)
 		}
@@ -282,7 +282,7 @@ func TestStaleSnapshots(t *testing.T) {
 	})
 }
 
-// TestNoSnapshots: a member that cannot install snapshots returns an error that says what to do.
+// TestNoSnapshots checks that a member that cannot install snapshots returns an error that says what to do.
 func TestNoSnapshots(t *testing.T) {
 	n := newNode(t, 3, nil, nil)
 	n.Start()
@@ -301,13 +301,12 @@ func TestNoSnapshots(t *testing.T) {
 	)
 	n.machine.until("the failure", func() bool { return n.machine.failure != nil })
 	if !strings.Contains(n.machine.failure.Error(), "add it again") {
-		t.Fatal(n.machine.failure)
+		t.Fatalf("failure = %v, want advice to add the member again", n.machine.failure)
 	}
 }
 
-// TestConfChangeBeforeSnapshot: if a configuration change is not applied yet when raft accepts a
-// snapshot, the snapshot includes it. Applying it again could add a member that was removed since
-// then.
+// TestConfChangeBeforeSnapshot checks that if a configuration change is not applied yet when raft accepts a
+// snapshot, the snapshot includes it. Applying it again could add a member that was removed since then.
 func TestConfChangeBeforeSnapshot(t *testing.T) {
 	n := newNode(t, 3, nil, func(c *Config) {
 		c.Snapshots, c.Bootstrap = c.Machine.(*memMachine), []Peer{{ID: 1}, {ID: 3}}

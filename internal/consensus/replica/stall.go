@@ -17,7 +17,7 @@ import (
 // Unlike with the other causes, such a follower never campaigns or takes over, because it could not
 // store its own vote.
 
-// watchedLog publishes when the present write of the log began.
+// watchedLog publishes when the current write of the log began.
 type watchedLog struct {
 	Log
 	r *Replica
@@ -38,7 +38,7 @@ func (l watchedLog) SaveSnapshot(index base.Index, term base.Term, conf *pb.Conf
 	return l.timed(func() error { return l.Log.SaveSnapshot(index, term, conf) })
 }
 
-// watchDisk runs with each tick.
+// watchDisk detects when a write to the raft log stalls or recovers. It runs on each tick.
 func (r *Replica) watchDisk(now time.Time) {
 	limit := r.cfg.electionTimeout()
 	start := r.writing.Load()
@@ -50,15 +50,12 @@ func (r *Replica) watchDisk(now time.Time) {
 	if stalled {
 		r.log.Error(
 			"a write to the raft log takes longer than the election timeout; the disk is stalled",
-			zap.Duration(
-				"took",
-				now.Sub(*start),
-			),
+			zap.Duration("took", now.Sub(*start)),
 			zap.Duration("expected-duration", limit),
 			zap.Bool("leader", r.state.IsLeader),
 		)
 	} else {
-		r.log.Info("the disk of the raft log answers again")
+		r.log.Info("the disk of the raft log is responding again")
 	}
 	r.reportStall(stalled)
 }
@@ -69,8 +66,8 @@ func (r *Replica) reportStall(stalled bool) {
 	}
 }
 
-// successor returns the voter with the longest log, except not. Recently active ones come first, or
-// with activeOnly alone. 0 means that there is none.
+// successor returns the voter with the longest log other than the member not, or 0 if there is none.
+// Recently active voters are preferred; with activeOnly, only they qualify.
 func successor(st *raft.Status, not base.MemberID, activeOnly bool) (best base.MemberID) {
 	voters := st.Config.Voters.IDs()
 	var b tracker.Progress

@@ -15,15 +15,15 @@ import (
 )
 
 // stallDisk makes the next writes of n wait until the returned function is called.
-func (n *node) stallDisk() (answer func()) {
+func (n *node) stallDisk() (resume func()) {
 	stall := make(chan struct{})
 	n.log.set(func(l *memLog) { l.stall = stall })
-	answer = sync.OnceFunc(func() {
+	resume = sync.OnceFunc(func() {
 		n.log.set(func(l *memLog) { l.stall = nil })
 		close(stall)
 	})
-	n.machine.t.Cleanup(answer) // otherwise it could not stop
-	return answer
+	n.machine.t.Cleanup(resume) // otherwise it could not stop
+	return resume
 }
 
 // stallHooks count what the members report, by ID.
@@ -42,13 +42,13 @@ func (h *stallHooks) adjust(c *Config) {
 	}
 }
 
-// TestLeaderWithStalledDisk: the leader transfers the leadership, and its proposals are not lost.
+// TestLeaderWithStalledDisk checks that the leader transfers the leadership, and its proposals are not lost.
 func TestLeaderWithStalledDisk(t *testing.T) {
 	var h stallHooks
 	c := newCluster(t, h.adjust)
 	old := c.leader()
 	c.proposeUntil(old, "before", c.nodes...)
-	answer := old.stallDisk()
+	resume := old.stallDisk()
 	var asked atomic.Bool
 	c.setFilter(func(m *pb.Message) bool {
 		if m.GetType() == pb.MsgTimeoutNow && base.MemberID(m.GetFrom()) == old.id {
@@ -73,7 +73,7 @@ func TestLeaderWithStalledDisk(t *testing.T) {
 	if old.State().IsLeader || stalled.Load() != over.Load()+1 {
 		t.Errorf("%+v, reported %d, over %d", old.State(), stalled.Load(), over.Load())
 	}
-	answer()
+	resume()
 	c.proposeUntil(c.leader(), "with it", c.nodes...)
 	c.tickUntil("the end of the stall", func() bool { return over.Load() == stalled.Load() })
 	c.agree()
@@ -91,48 +91,48 @@ func (c *cluster) leaderAmong(nodes []*node) (l *node) {
 	return l
 }
 
-// TestStalledLeaderFallsSilent: the message of the leadership transfer is lost. Then the leader
+// TestStalledLeaderFallsSilent drops the message that transfers the leadership. Then the leader
 // stops its heartbeats.
 func TestStalledLeaderFallsSilent(t *testing.T) {
 	c := newCluster(t, nil)
 	old := c.leader()
 	c.proposeUntil(old, "before", c.nodes...)
 	c.setFilter(func(m *pb.Message) bool { return m.GetType() != pb.MsgTimeoutNow })
-	answer := old.stallDisk()
+	resume := old.stallDisk()
 	propose(t, old.Replica, "stalls")
 	c.proposeUntil(c.leaderAmong(c.others(old)), "elected", c.others(old)...)
-	answer()
+	resume()
 	c.proposeUntil(c.leader(), "with it", c.nodes...)
 	c.agree()
 }
 
-// TestStalledAlone: a single voter cannot transfer the leadership. It continues when the disk
-// answers.
+// TestStalledAlone checks that a single voter, which cannot transfer the leadership, continues when its
+// disk recovers.
 func TestStalledAlone(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "before")
 	n.machine.untilApplied("before")
-	answer := n.stallDisk()
+	resume := n.stallDisk()
 	propose(t, n.Replica, "stalls")
 	for range 50 {
 		n.clock.Advance(100 * time.Millisecond)
 		n.settle(t)
 	}
 	if !n.State().IsLeader || n.hasApplied("stalls") {
-		t.Errorf("%+v", n.State())
+		t.Errorf("State = %+v, want the member to keep leading without applying the stalled entry", n.State())
 	}
-	answer()
+	resume()
 	n.machine.untilApplied("stalls")
 }
 
-// TestStalledFollower: a follower with a stalled disk does not campaign without a leader, and
+// TestStalledFollower checks that a follower with a stalled disk does not campaign without a leader, and
 // ignores a leadership transfer to it.
 func TestStalledFollower(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
 	c.proposeUntil(l, "before", c.nodes...)
 	stalled := c.others(l)[0]
-	answer := stalled.stallDisk()
+	resume := stalled.stallDisk()
 	propose(t, l.Replica, "stalls it")
 	c.tickUntil("its write to begin", func() (begun bool) {
 		stalled.log.set(func(l *memLog) { begun = l.stalled })
@@ -169,14 +169,14 @@ func TestStalledFollower(t *testing.T) {
 	if campaigns.Load() > 0 {
 		t.Errorf("it campaigned, %d messages", campaigns.Load())
 	}
-	answer()
+	resume()
 	c.proposeUntil(c.leaderAmong(c.others(l)), "after", c.others(l)...)
 	c.setCut(l.id, false)
 	c.proposeUntil(c.leader(), "all", c.nodes...)
 	c.agree()
 }
 
-// TestLateHeartbeat: a heartbeat long after the last one is reported.
+// TestLateHeartbeat checks that a heartbeat long after the last one is reported.
 func TestLateHeartbeat(t *testing.T) {
 	var h stallHooks
 	c := newCluster(t, h.adjust)

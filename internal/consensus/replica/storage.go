@@ -106,8 +106,8 @@ const (
 	maxAppliedEntries = 10_000
 )
 
-// trimLocked removes the older half of a cache that is too large. So the copy costs little per
-// entry.
+// trimLocked drops the older half of the cache when it is too large. Dropping half at once keeps the
+// amortized cost of the copy low.
 func (s *storage) trimLocked() {
 	// The entries that are not applied yet do not count for maxAppliedEntries.
 	waiting := int(min(s.last-min(s.applied.index, s.last), maxCachedEntries))
@@ -176,13 +176,13 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 // delays heartbeats. So while raft reads to send, each read is small, there is one per follower and
 // message from it, and there are a few per pass. A pass then takes some milliseconds longer, or
 // some tens of them if the disk has to seek. A follower gets 1 MiB with each of its
-// acknowledgements. One that got nothing is served after its next message.
+// acknowledgments. One that got nothing is served after its next message.
 const (
 	maxReadBytes    = 1 << 20
 	maxReadsPerPass = 4
 )
 
-// readBudget is that limit. A read that begins where another of the same step ended is for the same
+// readBudget enforces these limits. A read that begins where another of the same step ended is for the same
 // follower.
 type readBudget struct {
 	limited bool
@@ -211,8 +211,8 @@ func (b *readBudget) done(lo uint64, n int) {
 	}
 }
 
-// raftError translates an error of Log.Term. Raft panics over all but these two, and handles both by
-// sending a snapshot.
+// raftError translates an error from Log.Term into ErrUnavailable or ErrCompacted. Raft handles both by
+// sending a snapshot, and would panic on any other error.
 func raftError(err error) error {
 	switch {
 	case err == nil:

@@ -89,8 +89,8 @@ func (r *Replica) storeRun(w *logWriter, msgs []*pb.Message, flush bool) error {
 	return r.processOnLog()
 }
 
-// processOnLog has raft process what was stored. It applies what became committed if that falls to
-// the log goroutine, and repeats.
+// processOnLog runs a pass on the log goroutine after a write. If the pass hands it committed entries,
+// it applies them and runs another pass.
 func (r *Replica) processOnLog() error {
 	for {
 		if !r.raftMu.TryLock() {

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestHardStateIsSynced: a change of the term or the vote is durable when the log writer returns,
+// TestHardStateIsSynced checks that a change of the term or the vote is durable when the log writer returns,
 // with or without entries. A new commit index alone may wait.
 func TestHardStateIsSynced(t *testing.T) {
 	type state struct{ term, vote, commit uint64 }
@@ -47,7 +47,7 @@ func TestHardStateIsSynced(t *testing.T) {
 	}
 }
 
-// TestVoteInKnownTerm: a member refuses a candidate and then votes for another one in the same
+// TestVoteInKnownTerm has a member reject a candidate and then vote for another one in the same
 // term. The vote must be on disk before the response is sent.
 func TestVoteInKnownTerm(t *testing.T) {
 	granted := make(chan *pb.Message, 16)
@@ -65,9 +65,9 @@ func TestVoteInKnownTerm(t *testing.T) {
 	}{{3, 0, true}, {2, 100, false}, {3, 100, true}} {
 		n.Receive(&pb.Message{Type: pb.MsgVote.Enum(), From: proto.Uint64(c.from), To: proto.Uint64(1), Term: proto.Uint64(5),
 			Index: proto.Uint64(c.index), LogTerm: proto.Uint64(min(c.index, 4))})
-		m := await(t, granted, fmt.Sprint("the answer to ", c.from))
+		m := await(t, granted, fmt.Sprint("the response to ", c.from))
 		if m.GetTo() != c.from || m.GetReject() != c.refused {
-			t.Fatalf("%+v: %v", c, m)
+			t.Fatalf("case %+v: got response %v", c, m)
 		}
 	}
 }

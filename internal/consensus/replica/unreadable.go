@@ -40,8 +40,8 @@ func (s *storage) readFailed(lo base.Index, err error) error {
 	return raft.ErrCompacted
 }
 
-// storageFailure returns the error behind a recovered panic of raft's storage. Any other panic is a
-// bug, and continues.
+// storageFailure returns the error behind a recovered storage panic. Any other panic is a bug and is
+// raised again.
 func storageFailure(p any) error {
 	switch err := p.(type) {
 	case *LostLogError:
