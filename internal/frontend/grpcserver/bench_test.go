@@ -34,10 +34,10 @@ func BenchmarkServer(b *testing.B) {
 func BenchmarkLargeAnswers(b *testing.B) {
 	for _, size := range []int{16 << 10, 256 << 10, 4 << 20} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
-			answer := make([]byte, size)
+			resp := make([]byte, size)
 			s := serverOf(b, Config{})
 			defer s.Stop()
-			s.HandleUnary("/test.Inline/Large", func(c *Call) { c.ReplyBuffer(mem.SliceBuffer(answer)) })
+			s.HandleUnary("/test.Inline/Large", func(c *Call) { c.ReplyBuffer(mem.SliceBuffer(resp)) })
 			b.SetBytes(int64(size))
 			b.ReportAllocs()
 			b.ResetTimer()

@@ -7,32 +7,32 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// budget counts what all connections of a Server hold together. Requests in one frame, and
-// responses that go straight to the output, are not counted.
+// budget counts the memory that all connections of a Server hold together. Requests that fit into one
+// frame, and responses that go straight to the output, are not counted.
 type budget struct {
 	buffered    atomic.Int64 // sum of connRecv.buffered
 	admitted    atomic.Int64 // sum of connRecv.admitted
 	queued      atomic.Int64 // sum of connSend.queued
-	inflight    atomic.Int64 // sum of callCounts.bytes beyond littleInflight
-	headerBytes atomic.Int64 // sum of streamTable.headerBytes beyond littleHeaderBytes
+	inflight    atomic.Int64 // sum of callCounts.bytes beyond guaranteedInflight
+	headerBytes atomic.Int64 // sum of streamTable.headerBytes beyond guaranteedHeaderBytes
 }
 
 const (
-	// A connection that holds at most 1/littleShare of TotalPartialBytes may exceed that most,
-	// by up to 1/reserveShare.
-	littleShare  = 256
-	reserveShare = 4
-	// littleQueued is what a connection may have queued when TotalQueuedBytes is reached. Calls are
-	// started below it, because the client reads.
-	littleQueued = 64 << 10
-	// littleInflight is what a connection may have in flight when TotalInflightBytes is reached. It
-	// is not counted, so ordinary calls change no shared counter.
-	littleInflight = 64 << 10
-	// littleHeaderBytes is the same for header lists and TotalOpenHeaderBytes.
-	littleHeaderBytes = 64 << 10
+	// A connection that holds at most 1/guaranteedShare of TotalPartialBytes may push the total over that
+	// limit, by up to 1/reserveShare of it.
+	guaranteedShare = 256
+	reserveShare    = 4
+	// guaranteedQueued is how much a connection may still have queued once TotalQueuedBytes is reached. Below
+	// it, calls are started because the client is evidently reading.
+	guaranteedQueued = 64 << 10
+	// guaranteedInflight is how much a connection may still have in flight once TotalInflightBytes is reached.
+	// These bytes are left out of the total, so ordinary calls do not touch a shared counter.
+	guaranteedInflight = 64 << 10
+	// guaranteedHeaderBytes is the corresponding allowance for header lists and TotalOpenHeaderBytes.
+	guaranteedHeaderBytes = 64 << 10
 )
 
-// callCounts are the inline unary calls of a connection. They are guarded by conn.mu.
+// callCounts counts a connection's inline unary calls. It is guarded by conn.mu.
 type callCounts struct {
 	inflight int  // calls that a handler has and that have no response yet
 	bytes    int  // sum of their requests
@@ -47,7 +47,7 @@ func (c *conn) addBufferedLocked(more int) {
 	}
 }
 
-// setHeldLocked sets how many of these bytes belong to a stream.
+// setHeldLocked sets how many of the connection's buffered bytes belong to a stream.
 func (c *conn) setHeldLocked(s *stream, bytes int) {
 	c.addBufferedLocked(bytes - s.recv.held)
 	s.recv.held = bytes
@@ -65,35 +65,35 @@ func (c *conn) addQueuedLocked(more int) {
 func (c *conn) addHeaderBytesLocked(more int) {
 	before := c.mu.streams.headerBytes
 	c.mu.streams.headerBytes += more
-	if before > littleHeaderBytes || c.mu.streams.headerBytes > littleHeaderBytes {
-		c.srv.budget.headerBytes.Add(int64(max(littleHeaderBytes, c.mu.streams.headerBytes) - max(littleHeaderBytes, before)))
+	if before > guaranteedHeaderBytes || c.mu.streams.headerBytes > guaranteedHeaderBytes {
+		c.srv.budget.headerBytes.Add(int64(max(guaranteedHeaderBytes, c.mu.streams.headerBytes) - max(guaranteedHeaderBytes, before)))
 	}
 }
 
-// headerBytesFullLocked reports that no further header list may be held.
+// headerBytesFullLocked reports whether the limits forbid holding another header list.
 func (c *conn) headerBytesFullLocked() bool {
 	l, n := &c.srv.cfg.Limits, c.mu.streams.headerBytes
 	return n >= l.MaxOpenHeaderBytes ||
-		n >= littleHeaderBytes && c.srv.budget.headerBytes.Load() >= int64(l.TotalOpenHeaderBytes)
+		n >= guaranteedHeaderBytes && c.srv.budget.headerBytes.Load() >= int64(l.TotalOpenHeaderBytes)
 }
 
 // addInflightLocked counts bytes of requests that have no response yet.
 func (c *conn) addInflightLocked(more int) {
-	before := max(0, c.mu.calls.bytes-littleInflight)
+	before := max(0, c.mu.calls.bytes-guaranteedInflight)
 	c.mu.calls.bytes += more
-	if after := max(0, c.mu.calls.bytes-littleInflight); after != before {
+	if after := max(0, c.mu.calls.bytes-guaranteedInflight); after != before {
 		c.srv.budget.inflight.Add(int64(after - before))
 	}
 }
 
-// inflightFullLocked reports that new calls wait until others of this connection have a response.
+// inflightFullLocked reports whether new calls must wait until others on this connection have a response.
 func (c *conn) inflightFullLocked() bool {
 	l, n := &c.srv.cfg.Limits, c.mu.calls.bytes
 	return c.mu.calls.inflight >= l.MaxInflight || n >= l.MaxInflightBytes ||
-		n >= littleInflight && c.srv.budget.inflight.Load() >= int64(l.TotalInflightBytes)
+		n >= guaranteedInflight && c.srv.budget.inflight.Load() >= int64(l.TotalInflightBytes)
 }
 
-// mayStartCallLocked reports that the limits allow another call.
+// mayStartCallLocked reports whether the limits allow another call.
 func (c *conn) mayStartCallLocked() bool {
 	l := &c.srv.cfg.Limits
 	return !c.inflightFullLocked() && c.mu.out.send.queued < l.MaxQueuedBytes && !c.queuedFullLocked()
@@ -108,8 +108,8 @@ func (c *conn) resumeCallsLocked() {
 	}
 }
 
-// bufferedFullLocked returns a status if an incomplete request exceeds the limits. nil: it may
-// continue.
+// bufferedFullLocked returns an error status if an incomplete request exceeds the limits, or nil if the
+// request may continue.
 func (c *conn) bufferedFullLocked() *status.Status {
 	l := &c.srv.cfg.Limits
 	// A client may fill the initial window of each stream without asking, so a burst of long requests
@@ -118,25 +118,25 @@ func (c *conn) bufferedFullLocked() *status.Status {
 		return status.New(codes.ResourceExhausted, "too many unfinished requests on this connection")
 	}
 	total, limit := int(c.srv.budget.buffered.Load()), l.TotalPartialBytes
-	if total <= limit || total <= limit+limit/reserveShare && c.mu.recv.buffered <= limit/littleShare {
+	if total <= limit || total <= limit+limit/reserveShare && c.mu.recv.buffered <= limit/guaranteedShare {
 		return nil
 	}
 	return status.New(codes.ResourceExhausted, "too many unfinished requests")
 }
 
-// queuedFullLocked reports that TotalQueuedBytes is reached and that this connection has a share in
-// it. The client ends that by reading, whatever other clients do.
+// queuedFullLocked reports whether TotalQueuedBytes is reached and this connection contributes to it.
+// The client can always end that state by reading, whatever other clients do.
 func (c *conn) queuedFullLocked() bool {
-	return c.mu.out.send.queued >= littleQueued && c.srv.budget.full(&c.srv.cfg.Limits)
+	return c.mu.out.send.queued >= guaranteedQueued && c.srv.budget.full(&c.srv.cfg.Limits)
 }
 
-// mayQueueLocked reports that n bytes more of a response may wait for the client.
+// mayQueueLocked reports whether n more bytes of a response may be queued for the client.
 func (c *conn) mayQueueLocked(n int) bool {
 	return c.mu.out.send.queued+n <= c.srv.cfg.Limits.MaxQueuedBytes && !c.queuedFullLocked()
 }
 
-// queuedExcessiveLocked reports that the connection has queued far more than deferring its calls can
-// prevent: its open streams go on sending.
+// queuedExcessiveLocked reports whether the connection has queued far more than its limit. Deferring new
+// calls cannot prevent that, because streams that are already open keep sending.
 func (c *conn) queuedExcessiveLocked() bool {
 	l, n := &c.srv.cfg.Limits, c.mu.out.send.queued
 	return n > 4*l.MaxQueuedBytes || n > l.MaxQueuedBytes/4 && c.srv.budget.full(l)

@@ -47,7 +47,7 @@ func TestTotalPartialBytes(t *testing.T) {
 	other.must(other.fr.WriteData(id, false, message[10_000:15_000]))
 	other.must(other.fr.WritePing(false, [8]byte{3}))
 	if got := other.until("ping ack=true 03"); strings.Contains(got, "headers") {
-		t.Fatalf("there is room again, but: %s", got)
+		t.Fatalf("the request was rejected although the budget is free again: %s", got)
 	}
 }
 
@@ -64,12 +64,12 @@ func TestMessageWithoutEnd(t *testing.T) {
 // TestTotalQueuedBytes checks the limit for responses to clients that do not read. The calls of
 // these clients wait, other calls do not. All get their response in the end.
 func TestTotalQueuedBytes(t *testing.T) {
-	const answer, calls = 100_000, 30
-	s := serverOf(t, Config{Limits: Limits{TotalQueuedBytes: 5 * answer}})
+	const respBytes, calls = 100_000, 30
+	s := serverOf(t, Config{Limits: Limits{TotalQueuedBytes: 5 * respBytes}})
 	var started atomic.Int64
 	s.HandleUnary("/test.Inline/Large", func(c *Call) {
 		started.Add(1)
-		c.ReplyBuffer(mem.SliceBuffer(make([]byte, answer)))
+		c.ReplyBuffer(mem.SliceBuffer(make([]byte, respBytes)))
 	})
 	l := listen(t, s)
 	var hoarders []*rawClient

@@ -13,21 +13,20 @@ import (
 	"keelson/internal/base/bufpool"
 )
 
-// Call is one inline unary call. It gets exactly one response, directly or through Replies: Reply,
-// ReplyBuffer, Fail, or a ReplyFrom without error. The handler may give it, or any goroutine later.
-// After that the Call must not be used. The only exception is the handler: it may read the Call
-// until it returns. A call that the client has cancelled still needs its response, which is
-// dropped.
+// Call is one inline unary call. It must get exactly one response, directly or through Replies: Reply,
+// ReplyBuffer, Fail, or a successful ReplyFrom. The handler may respond itself, or any goroutine may
+// respond later. After that the Call must not be used, except that the handler may still read it until
+// the handler returns. A call that the client has canceled still needs a response, which is dropped.
 //
-// Calls are pooled. A Call goes back to the pool when its handler has returned, its response was
-// given and its stream is closed.
+// Calls are pooled. A Call goes back to the pool once its handler has returned, it has a response, and
+// its stream is closed.
 type Call struct {
 	stream
 
 	// Owned by the reader goroutine until the handler runs.
 	msg    []byte
 	hasMsg bool    // the message has arrived
-	pooled *[]byte // from bufpool.Pool, has msg; nil: msg is in the read buffer
+	pooled *[]byte // the bufpool.Pool buffer that holds msg; nil if msg is in the read buffer
 
 	// Guarded by conn.mu.
 	refs        int  // one each for the handler, the response, and pending notifications
@@ -40,14 +39,14 @@ type Call struct {
 	attached any
 }
 
-// Message is the decompressed request. It may be in the connection's read buffer, so it is valid
+// Message returns the decompressed request. It may be in the connection's read buffer, so it is valid
 // only until the handler returns.
 func (c *Call) Message() []byte { return c.msg }
 
-// Method is "/package.Service/Method".
+// Method returns the full method name, "/package.Service/Method".
 func (c *Call) Method() string { return c.headers.target.name }
 
-// Metadata returns the first value of a key, which is in lower case. It may be called only in the
+// Metadata returns the first value for a key, which must be lowercase. It may be called only in the
 // handler. The result may be kept. Only decoding a binary value allocates.
 func (c *Call) Metadata(key string) (string, bool) { return c.headers.metadataValue(key) }
 
@@ -61,10 +60,10 @@ func (c *Call) Context() context.Context { return c.stream.context() }
 // Peer describes the client's end of the connection.
 func (c *Call) Peer() *peer.Peer { return &c.conn.peer }
 
-// Account returns that of the connection, see Config.
+// Account returns the connection's traffic account; see Config.Account.
 func (c *Call) Account() Account { return c.conn.account }
 
-// RemoteAddr is the address of the client.
+// RemoteAddr returns the client's address.
 func (c *Call) RemoteAddr() net.Addr { return c.conn.peer.Addr }
 
 // Attached returns what Attach has set, possibly for an earlier call in the same pooled Call. It
@@ -75,8 +74,8 @@ func (c *Call) Attached() any { return c.attached }
 // be called only in the handler.
 func (c *Call) Attach(v any) { c.attached = v }
 
-// Charge counts bytes like those of the request, for as long as the call is in flight: what the call
-// costs although the request is short. It may be called only in the handler, before anything else
+// Charge adds bytes to the call's size for as long as the call is in flight. It is for calls that cost
+// much more than the length of their request. It may be called only in the handler, before anything else
 // can respond.
 func (c *Call) Charge(bytes int) {
 	cn := c.conn
@@ -86,10 +85,10 @@ func (c *Call) Charge(bytes int) {
 	cn.mu.Unlock()
 }
 
-// OnAbandon sets a function for the end of a call without response: the client resets it, its
-// deadline passes or its connection ends. f is called at most once, with context.Canceled or
-// context.DeadlineExceeded. It must not block. It may run on any goroutine, also while the response
-// is being given. The call still needs its response. OnAbandon may be called only in the handler.
+// OnAbandon registers f to be called if the call ends without a response because the client resets it, its
+// deadline passes or its connection closes. f is called at most once, with context.Canceled or
+// context.DeadlineExceeded, and must not block. It may run on any goroutine, even concurrently with the
+// response. The call still needs a response. OnAbandon may be called only in the handler.
 func (c *Call) OnAbandon(f func(err error)) {
 	cn := c.conn
 	cn.mu.Lock()
@@ -103,8 +102,7 @@ func (c *Call) OnAbandon(f func(err error)) {
 	}
 }
 
-// Go runs f on a goroutine of its own. f may block. The handler must copy the Message before, if f
-// needs it.
+// Go runs f on its own goroutine, where it may block. If f needs the Message, the handler must copy it first.
 func (c *Call) Go(f func(ctx context.Context)) {
 	ctx := c.Context()
 	c.conn.srv.spawn(func() { f(ctx) })
@@ -146,7 +144,7 @@ func (c *Call) fail(r *Replies, err error) {
 	cn.unlockAndNotify()
 }
 
-// respond gives a response with a message. r wakes the connection later; nil: it is woken now.
+// respond responds with a message. If r is nil, the connection is woken now; otherwise r.Flush wakes it.
 func (c *Call) respond(r *Replies, msg []byte, buf mem.Buffer) {
 	cn := c.conn
 	cn.mu.Lock()
@@ -164,7 +162,7 @@ func (c *Call) respond(r *Replies, msg []byte, buf mem.Buffer) {
 // mu is released.
 func (c *Call) respondLocked(st *status.Status) {
 	if c.responded {
-		panic("transport: " + c.headers.path + " was answered twice")
+		panic("grpcserver: " + c.headers.path + " got two responses")
 	}
 	cn := c.conn
 	c.responded = true

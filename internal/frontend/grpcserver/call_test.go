@@ -125,7 +125,7 @@ func TestMetadata(t *testing.T) {
 		head["head-bin"],
 		tail["tail-bin"],
 	); got != `["a,b"] ["\x00\xff"] ["\x00\x01\xfe"]` {
-		t.Fatal(got)
+		t.Fatalf("got metadata %s, want the text and binary values that were sent", got)
 	}
 }
 
@@ -136,12 +136,12 @@ func TestDeadlineAndCancellation(t *testing.T) {
 		defer cancel()
 		err := cc.Invoke(ctx, method, value("wait"), new(bytesValue))
 		if status.Code(err) != codes.DeadlineExceeded {
-			t.Fatalf("%s: %v", method, err)
+			t.Fatalf("%s: got %v, want DeadlineExceeded", method, err)
 		}
 		ctx, cancel = context.WithCancel(testContext(t))
 		time.AfterFunc(20*time.Millisecond, cancel)
 		if err := cc.Invoke(ctx, method, value("wait"), new(bytesValue)); status.Code(err) != codes.Canceled {
-			t.Fatalf("%s: %v", method, err)
+			t.Fatalf("%s: got %v, want Canceled", method, err)
 		}
 	}
 }

@@ -1,12 +1,12 @@
 package grpcserver
 
-// This file has flow control and bookkeeping for chunks. sendfrom.go makes and writes them.
+// This file implements flow control and bookkeeping for chunks. sendfrom.go builds and writes them.
 
 const (
 	// chunkBytes is the largest window of a chunk. It is a multiple of the frame size and fits into
 	// the cache of one core.
 	chunkBytes = 32 * maxFrameBytes
-	// maxGranted bounds the window of the unwritten chunks of a connection.
+	// maxGranted limits the total window granted to a connection's unwritten chunks.
 	maxGranted = 2 * chunkBytes
 )
 
@@ -46,7 +46,7 @@ func (q *chunkQueue) take() []*chunk {
 	return pending
 }
 
-// tryGrantLocked grants window if no other stream is before this one.
+// tryGrantLocked grants window to s unless other streams are ahead of it or none is available.
 func (c *conn) tryGrantLocked(s *stream, want int) bool {
 	o := &c.mu.out
 	if s.state.closed || s.send.bytes > 0 || o.send.available(s) <= 0 || o.chunks.ready.first != nil ||
@@ -94,7 +94,7 @@ func (c *conn) releaseGrantLocked(n int) {
 	c.addQueuedLocked(-n)
 }
 
-// chunkWrittenLocked follows the write of a chunk. ok: it has succeeded.
+// chunkWrittenLocked records the end of a chunk's write. ok reports whether the write succeeded.
 func (c *conn) chunkWrittenLocked(p *chunk, ok bool) {
 	c.releaseGrantLocked(p.window)
 	p.written = ok

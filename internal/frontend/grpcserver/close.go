@@ -7,8 +7,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// refuseStream resets a stream that was not opened.
-func (c *conn) refuseStream(id uint32, code http2.ErrCode) error {
+// rejectStream resets a stream that was not opened.
+func (c *conn) rejectStream(id uint32, code http2.ErrCode) error {
 	c.mu.Lock()
 	c.mu.out.bytes = appendReset(c.mu.out.begin(c.srv), id, code)
 	c.wakeLocked()
@@ -32,7 +32,7 @@ func (c *conn) resetStream(id uint32, code http2.ErrCode) error {
 	return c.countReset()
 }
 
-// resetLocked resets an open stream. err is that of abortLocked.
+// resetLocked resets an open stream. err is passed to abortLocked.
 func (c *conn) resetLocked(s *stream, code http2.ErrCode, err error) {
 	if s.state.closed {
 		return

@@ -8,15 +8,15 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Compressors are functions on the Server's workers. They compress messages in the background,
-// because one goroutine responds to the calls of many clients and must not wait:
+// Messages are compressed in the background, on the Server's workers, because a single goroutine
+// responds to the calls of many clients and must not wait:
 //
 //	message --> uncompressedQueue --> compressor --> output or send queue
 //
-// One compressor at a time works on a stream, so its messages stay in order. Waiting messages count
-// as queued. So new calls are deferred as if the client did not read.
+// Only one compressor works on a stream at a time, so its messages stay in order. Waiting messages count
+// as queued, so a backlog defers new calls just as a client that does not read would.
 
-// maxCompressors is for one connection. Each needs about 1 MiB.
+// maxCompressors limits the concurrent compressors per connection. Each needs about 1 MiB.
 const maxCompressors = 4
 
 // sendLocked sends a message, compressed if the client compresses. If buf is nil, it copies data.
@@ -33,7 +33,7 @@ func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
 }
 
 // sendSharedLocked queues a message of Replies.SendShared. The result of compression is not shared.
-// If the limits have no room for it, the message is sent uncompressed, which every client accepts.
+// If it would exceed the limits, the message is sent uncompressed, which every client accepts.
 func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
 	c.sendHeadersLocked(s)
 	if s.state.closed {
@@ -137,7 +137,7 @@ func (c *conn) compressUnlocking(s *stream, g segment) {
 	case s.state.closed:
 		return // dropUncompressedLocked has subtracted size
 	case err != nil:
-		c.srv.cfg.Logger.Error("an answer cannot be compressed", zap.String("encoding", s.compressor.Name()), zap.Error(err))
+		c.srv.cfg.Logger.Error("failed to compress a response", zap.String("encoding", s.compressor.Name()), zap.Error(err))
 		c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
 		return
 	}
@@ -176,10 +176,10 @@ type compressedMessage struct {
 }
 
 const (
-	// compressBytes is how much is compressed at a time. That takes some milliseconds.
+	// compressBytes is how much is compressed at a time, which takes a few milliseconds.
 	compressBytes = 128 << 10
-	// The result is stored in parts. One growing buffer would be copied again and again. During a
-	// large copy the garbage collector may have to stop all goroutines for long.
+	// The result is stored in parts, because a single growing buffer would be copied repeatedly, and a
+	// large copy can prolong the garbage collector's stop-the-world pause.
 	firstPartBytes, maxPartBytes = 4 << 10, 256 << 10
 )
 
@@ -202,7 +202,7 @@ func (p *compressedMessage) Write(b []byte) (int, error) {
 }
 
 // compress compresses a message of size bytes. next returns the following n bytes of it. Long
-// messages share a limited number of processors. An empty message is not compressed.
+// messages share a limited number of CPUs. An empty message is not compressed.
 func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compressedMessage, error) {
 	p := new(compressedMessage)
 	if size == 0 {

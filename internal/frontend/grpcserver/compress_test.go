@@ -103,11 +103,11 @@ func TestCompressedStream(t *testing.T) {
 // TestCompressedFrom checks that a message from a Source is compressed if the limits allow it, and
 // otherwise sent uncompressed. Reserved memory must be released.
 func TestCompressedFrom(t *testing.T) {
-	const room = 4 << 20
-	for size, flag := range map[int]byte{1 << 20: 1, room: 0} {
+	const limit = 4 << 20
+	for size, flag := range map[int]byte{1 << 20: 1, limit: 0} {
 		want := pattern(size)
 		src := newTestSource(bytes.NewReader(want))
-		s := fromOn(t, Config{Limits: Limits{MaxQueuedBytes: room}}, size, src)
+		s := fromOn(t, Config{Limits: Limits{MaxQueuedBytes: limit}}, size, src)
 		c := raw(t, listen(t, s))
 		c.must(c.fr.WriteWindowUpdate(0, 1<<30))
 		data, end := c.body(c.call("/test.Inline/From", "", "grpc-encoding", "gzip"), 1<<20)
@@ -144,7 +144,7 @@ func TestCompressedMessageGrowsInParts(t *testing.T) {
 			first = &p.parts[0][0]
 		}
 		if wrote, err := p.Write(want[at : at+n]); wrote != n || err != nil {
-			t.Fatal(wrote, err)
+			t.Fatalf("Write = %d, %v; want %d, nil", wrote, err, n)
 		}
 		if first != nil && first != &p.parts[0][0] {
 			t.Fatal("what was written was moved")

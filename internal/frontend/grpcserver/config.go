@@ -20,22 +20,22 @@ type Config struct {
 	Clock  clock.Clock
 	Logger *zap.Logger
 
-	// MaxRecvBytes is the longest message of a client, also after decompression. 0 is grpc-go's
-	// default, 4 MiB.
+	// MaxRecvBytes limits the size of a client's message, both before and after decompression. The
+	// default is 4 MiB, as in grpc-go.
 	MaxRecvBytes int
-	// MaxConcurrentStreams limits the open streams of a connection. 0 is no limit.
+	// MaxConcurrentStreams limits the open streams per connection. If it is 0, only Limits.MaxStreams applies.
 	MaxConcurrentStreams uint32
 
-	// KeepAliveMinTime is the shortest interval of client pings. The connection of a client that
-	// pings more often is closed. 0 is 5 minutes.
+	// KeepAliveMinTime is the minimum interval between a client's pings. A client that pings more often
+	// is disconnected. The default is 5 minutes.
 	KeepAliveMinTime time.Duration
-	// PermitWithoutStream allows this interval to clients without an open stream.
+	// PermitWithoutStream lets clients ping at that interval even if they have no open stream.
 	PermitWithoutStream bool
-	// KeepAliveInterval is how long a connection may be silent before the server pings. 0 is 2
-	// hours.
+	// KeepAliveInterval is how long a connection may be silent before the server pings. The default is
+	// 2 hours.
 	KeepAliveInterval time.Duration
 	// KeepAliveTimeout is how long the client may take to acknowledge a ping or, under pressure, to
-	// read what one write sends. 0 is 20 seconds.
+	// read what one write sends. The default is 20 seconds.
 	KeepAliveTimeout time.Duration
 	// UnderPressure reports whether unread responses hold resources that are needed elsewhere. Clients
 	// that have stopped reading are cut off only while it returns true or Limits.TotalQueuedBytes is
@@ -44,27 +44,27 @@ type Config struct {
 
 	// HTTP serves requests that are not gRPC. If it is nil, they get status 415, as with grpc-go.
 	HTTP http.Handler
-	// Codec encodes the messages of registered methods. nil is grpc's "proto".
+	// Codec encodes the messages of registered methods. The default is gRPC's "proto" codec.
 	Codec encoding.CodecV2
 	// Observer may be nil.
 	Observer Observer
 	// ConnInfo returns the authentication info of a connection, such as credentials.TLSInfo.
-	// Handlers find it in the peer of their context. nil: there is none.
+	// Handlers find it in their context's peer. ConnInfo may be nil.
 	ConnInfo func(net.Conn) credentials.AuthInfo
 
-	// Account returns what Call.Account and Stream.Account return for a new connection. Its Close is
-	// called when the connection has ended. May be nil.
+	// Account creates the account for a new connection, which Call.Account and Stream.Account return. The
+	// account is closed when the connection ends. Account may be nil.
 	Account func() Account
 
 	Limits Limits
 }
 
-// Account is what the calls of one connection are counted on.
+// Account is the caller's per-connection record of traffic. This package only stores and closes it.
 type Account interface{ Close() }
 
 type accountKey struct{}
 
-// AccountOf returns that of the connection of a call of a registered method, nil if there is none.
+// AccountOf returns the connection's account, given the context of a registered method, or nil if it has none.
 func AccountOf(ctx context.Context) Account {
 	a, _ := ctx.Value(accountKey{}).(Account)
 	return a

@@ -21,12 +21,12 @@ import (
 // method of conn, stream or Call says what it does with mu:
 //
 //	...Locked         the caller holds mu. It stays locked
-//	...Unlocking      the caller holds mu. It is released meanwhile and locked again at
-//	                  the return. What was read under mu before may have changed
+//	...Unlocking      the caller holds mu. The method releases it and locks it again before
+//	                  returning, so anything that was read under mu may have changed
 //	unlockAndNotify   releases mu, then runs the pending notifications (notify.go)
 //
-// A plain mu.Unlock ends a section that adds no notification. The parts of mu are types with
-// methods of their own. These are called with mu held, and their names have no suffix.
+// A plain mu.Unlock is enough for a critical section that adds no notification. The fields of mu are
+// types with their own methods, which are called with mu held and have no suffix.
 type conn struct {
 	// Set once.
 	srv         *Server

@@ -8,9 +8,9 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// callContext is the context of a call. The timers of the Server handle its deadline. Contexts
-// derived from it need no goroutine, because it has AfterFunc. Standard contexts would cost both
-// for each call.
+// callContext is the context of a call. A standard context would cost a runtime timer for each call.
+// Here the Server's timers handle the deadline instead, and AfterFunc lets derived contexts do without
+// a goroutine.
 type callContext struct {
 	values   context.Context // the connection's context, with the peer
 	deadline time.Time       // zero: none
@@ -72,18 +72,18 @@ func (c *callContext) Value(key any) any {
 
 // incomingKey is the context key of package metadata, which does not export it.
 var incomingKey = func() any {
-	var k keyTaker
+	var k keyRecorder
 	metadata.FromIncomingContext(&k)
 	return k.key
 }()
 
-// keyTaker is a context that records the key it is asked for.
-type keyTaker struct {
+// keyRecorder is a context that records the key it is asked for.
+type keyRecorder struct {
 	context.Context
 	key any
 }
 
-func (k *keyTaker) Value(key any) any {
+func (k *keyRecorder) Value(key any) any {
 	k.key = key
 	return nil
 }

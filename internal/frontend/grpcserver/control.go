@@ -11,11 +11,11 @@ func (c *conn) settingsFrame(h frameHeader, payload []byte) error {
 	const settingBytes = 6
 	switch {
 	case h.stream != 0:
-		return protocolError("SETTINGS of a stream")
+		return protocolError("SETTINGS with a stream ID")
 	case h.has(http2.FlagSettingsAck) && len(payload) > 0:
 		return frameSizeError("SETTINGS ack with content")
 	case len(payload)%settingBytes != 0:
-		return frameSizeError("SETTINGS of odd length")
+		return frameSizeError("SETTINGS with an invalid length")
 	}
 	if err := c.countEmptyFrame(); err != nil || h.has(http2.FlagSettingsAck) {
 		return err
@@ -74,7 +74,7 @@ func (c *conn) settingLocked(id http2.SettingID, value uint32) error {
 // goAwayFrame ignores GOAWAY. The client opens no more streams, and the open ones go on.
 func (c *conn) goAwayFrame(h frameHeader, payload []byte) error {
 	if h.stream != 0 {
-		return protocolError("GOAWAY of a stream")
+		return protocolError("GOAWAY with a stream ID")
 	}
 	if len(payload) < 8 {
 		return frameSizeError("GOAWAY too short")
@@ -102,7 +102,7 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 		return protocolError("RST_STREAM without a stream")
 	}
 	if len(payload) != 4 {
-		return frameSizeError("RST_STREAM of odd length")
+		return frameSizeError("RST_STREAM with an invalid length")
 	}
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[h.stream], h.stream > c.mu.streams.last
@@ -124,7 +124,7 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 // windowUpdateFrame enlarges a flow-control window for what the server sends.
 func (c *conn) windowUpdateFrame(h frameHeader, payload []byte) error {
 	if len(payload) != 4 {
-		return frameSizeError("WINDOW_UPDATE of odd length")
+		return frameSizeError("WINDOW_UPDATE with an invalid length")
 	}
 	increment := int(binary.BigEndian.Uint32(payload) & maxWindow)
 	if h.stream == 0 {
@@ -159,7 +159,7 @@ func (c *conn) windowUpdateFrame(h frameHeader, payload []byte) error {
 // connWindowUpdate is windowUpdateFrame for the connection.
 func (c *conn) connWindowUpdate(increment int) error {
 	if increment == 0 {
-		return protocolError("WINDOW_UPDATE by nothing")
+		return protocolError("WINDOW_UPDATE with a zero increment")
 	}
 	c.mu.Lock()
 	defer c.unlockAndNotify()

@@ -64,7 +64,7 @@ func (c *conn) handleData(s *stream, data []byte, end, responseEnded bool) error
 	if body, ok := s.receiver.(*httpCall); ok {
 		body.receiveBody(data)
 	} else if st := s.parseMessages(data); st != nil {
-		c.refuseRequest(s, st)
+		c.rejectRequest(s, st)
 		return nil
 	}
 	if end {
@@ -91,7 +91,7 @@ func (c *conn) endOfRequest(s *stream) error {
 		st = s.receiver.halfClosed()
 	}
 	if st != nil {
-		c.refuseRequest(s, st)
+		c.rejectRequest(s, st)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (c *conn) updateWindow(s *stream) {
 // rejectUnfinished ends a request that would exceed the limits for incomplete requests.
 func (c *conn) rejectUnfinished(s *stream, st *status.Status) {
 	if !s.response.http {
-		c.refuseRequest(s, st)
+		c.rejectRequest(s, st)
 		return
 	}
 	c.mu.Lock()
@@ -132,8 +132,8 @@ func (c *conn) rejectUnfinished(s *stream, st *status.Status) {
 	c.unlockAndNotify()
 }
 
-// refuseRequest ends a request with an error status.
-func (c *conn) refuseRequest(s *stream, st *status.Status) {
+// rejectRequest ends a request with an error status.
+func (c *conn) rejectRequest(s *stream, st *status.Status) {
 	s.request.partial.free()
 	c.mu.Lock()
 	if !s.response.ended && !s.state.closed {

@@ -1,5 +1,5 @@
 // Package grpcserver is a gRPC server over HTTP/2. It accepts connections and passes calls to
-// handlers. It does not know the messages of etcd.
+// handlers. It knows nothing about etcd's messages.
 //
 // There are three kinds of handlers:
 //
@@ -24,21 +24,21 @@
 //
 // # Contract
 //
-// A grpc-go client sees the behaviour of grpc-go's server: the same statuses, error texts,
+// A grpc-go client sees the behavior of grpc-go's server: the same statuses, error texts,
 // metadata, deadlines, keepalive, GOAWAY and compression.
 //
-// Every queue has a limit (limits.go). A client that does not read, or that sends too much, costs
-// a limited amount of memory. Then its calls wait or its connection is closed. Other connections
+// Every queue has a limit (limits.go). A client that does not read, or that sends too much, can use
+// only a limited amount of memory before its calls wait or its connection is closed. Other connections
 // are not delayed. These are the default limits for all connections together:
 //
-//	incomplete requests   1 GiB     more end with RESOURCE_EXHAUSTED
-//	header lists          256 MiB   more end with RESOURCE_EXHAUSTED
-//	queued responses      1 GiB     more calls wait on connections that have queued responses
-//	requests in flight    64 MiB    more wait; 16 MiB for one connection
+//	incomplete requests   1 GiB     further calls fail with RESOURCE_EXHAUSTED
+//	header lists          256 MiB   further calls fail with RESOURCE_EXHAUSTED
+//	queued responses      1 GiB     further calls wait on connections that have queued responses
+//	requests in flight    64 MiB    further calls wait; the limit per connection is 16 MiB
 //
 // An inline unary call allocates no memory on a connection that has served some calls before.
 //
-// Other packages are responsible for TLS and the choice of protocol (web) and for messages (rpc).
+// Package httpserver handles TLS and protocol selection, and package rpc interprets the messages.
 // Handlers that block must watch their context. The package writes nothing to disk.
 //
 // # Goroutines
@@ -50,8 +50,8 @@
 //
 // # Files
 //
-// A file calls only files below it. Calls upwards are callbacks: messageReceiver, notifications
-// and timers.
+// Each file calls only the files listed below it. Calls in the other direction go through callbacks:
+// messageReceiver, notifications and timers.
 //
 //	server, conn                       listeners, connections
 //	reader, dispatch                   the read loop, frames by type

@@ -45,7 +45,7 @@ func TestBusyIsNoFlood(t *testing.T) {
 	wantIn(t, client.until("ping ack=true 09"), "ping ack=true 09")
 }
 
-// TestCancelAfterResponse: a client may cancel any number of streams that it got a response from.
+// TestCancelAfterResponse checks that a client may cancel any number of streams that it got a response from.
 // clientv3 does that in KeepAliveOnce, and with each watch for a lock.
 func TestCancelAfterResponse(t *testing.T) {
 	clk := fakeclock.New(epoch())
@@ -64,8 +64,8 @@ func TestCancelAfterResponse(t *testing.T) {
 	}
 }
 
-// TestPingsBetweenChunks: chunks that got their window together may be sent one by one. grpc-go sends
-// a ping after each.
+// TestPingsBetweenChunks checks that chunks that got their window together may be sent one by one. grpc-go
+// sends a ping after each.
 func TestPingsBetweenChunks(t *testing.T) {
 	const calls, size = 6, 100
 	s, sources := serverOf(t, still(fakeclock.New(epoch()))), make(chan *io.PipeWriter)
@@ -95,7 +95,7 @@ func TestPingsBetweenChunks(t *testing.T) {
 	}
 }
 
-// TestBucketKeepsItsRate: fractions of a second count.
+// TestBucketKeepsItsRate checks that fractions of a second are not lost when the bucket refills.
 func TestBucketKeepsItsRate(t *testing.T) {
 	b := bucket{burst: 30, perSecond: 10}
 	for round := range 100 {

@@ -8,8 +8,8 @@ import (
 )
 
 // The Framer of golang.org/x/net/http2 allocates for every HEADERS frame and copies every payload.
-// So this package parses frames in the read buffer and encodes them in the output. Names and
-// numbers are those of x/net.
+// This package therefore parses frames in place in the read buffer, and encodes them directly into the
+// output. It uses only the constants from x/net.
 const (
 	frameHeaderBytes = 9
 	// maxFrameBytes is the largest payload in both directions. Every HTTP/2 peer must accept it.
@@ -53,7 +53,7 @@ func protocolError(reason string) error { return connError{http2.ErrCodeProtocol
 
 func frameSizeError(reason string) error { return connError{http2.ErrCodeFrameSize, reason} }
 
-// floodError ends the connection of a client that sends too much without need.
+// floodError ends the connection of a client that sends an excessive number of useless frames.
 func floodError(reason string) error { return connError{http2.ErrCodeEnhanceYourCalm, reason} }
 
 // unpad removes the padding of a DATA or HEADERS payload.
@@ -62,7 +62,7 @@ func (h frameHeader) unpad(payload []byte) ([]byte, error) {
 		return payload, nil
 	}
 	if len(payload) == 0 {
-		return nil, frameSizeError("no room for the length of the padding")
+		return nil, frameSizeError("padded frame without a pad length")
 	}
 	pad := int(payload[0])
 	payload = payload[1:]

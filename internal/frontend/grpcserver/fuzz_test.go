@@ -76,7 +76,7 @@ func FuzzConnection(f *testing.F) {
 		if left != "0 0 0 0 0 <nil> 0 0" {
 			t.Fatal("left behind: ", left)
 		}
-		if len(c.reader.buffer.bytes) > largestRead {
+		if len(c.reader.buffer.bytes) > maxReadBuffer {
 			t.Fatalf("a read buffer of %d bytes", len(c.reader.buffer.bytes))
 		}
 	})

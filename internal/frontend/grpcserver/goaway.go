@@ -6,7 +6,7 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// finalGoAwayAfter is how long the second GOAWAY waits for the acknowledgement of the ping.
+// finalGoAwayAfter is how long the second GOAWAY waits for the acknowledgment of the ping.
 const finalGoAwayAfter = instant(5 * time.Second)
 
 // drainState is the progress of a graceful drain (RFC 9113, section 6.8). It takes two GOAWAY
@@ -19,8 +19,8 @@ type drainState struct {
 	finalAt   instant // the latest time for the second GOAWAY; 0: sent or not due
 	finalSent bool    // the second GOAWAY was sent; last is in it
 	last      uint32
-	// closing: the connection is closed after the pending output. closed: that output is written.
-	// The client has until closeAt to close its side.
+	// If closing is set, the connection closes after the pending output. closed is set once that output
+	// is written, and the client then has until closeAt to close its side.
 	closing, closed bool
 	closeAt         instant
 }
@@ -58,7 +58,7 @@ func (c *conn) drain() {
 	c.wakeLocked()
 }
 
-// sendFinalGoAwayLocked follows the acknowledgement of the ping, or finalGoAwayAfter.
+// sendFinalGoAwayLocked runs when the ping is acknowledged, or after finalGoAwayAfter.
 func (c *conn) sendFinalGoAwayLocked() {
 	d := &c.mu.drain
 	if !d.firstSent || d.finalSent {
@@ -77,7 +77,7 @@ func (c *conn) closeIfDrainedLocked() {
 	}
 }
 
-// writtenLocked follows the last write of the connection.
+// writtenLocked is called after the connection's last write.
 func (d *drainState) writtenLocked(c *conn) {
 	d.closed = true
 	d.closeAt = c.srv.time.now() + lingerTime
@@ -85,8 +85,8 @@ func (d *drainState) writtenLocked(c *conn) {
 }
 
 // closeWrite closes the sending side of the connection, so that the client closes the other one.
-// Closing the socket at once would reset the connection if there is unread input. The client could
-// lose the last frames then. The socket is closed after lingerTime.
+// Closing the socket at once would reset the connection if there is unread input, and the client could
+// lose the last frames. The socket is closed after lingerTime.
 func (c *conn) closeWrite() {
 	if half, ok := c.nc.(interface{ CloseWrite() error }); ok {
 		_ = half.CloseWrite() // it fails only if the connection is gone

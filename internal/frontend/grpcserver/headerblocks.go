@@ -27,8 +27,8 @@ type headerBlock struct {
 	frames        int
 }
 
-// maxContinuations bounds the frames of a header block. The longest header list fits with 1 KiB in
-// each.
+// maxContinuations limits the frames in a header block. It is enough for the largest header list in
+// frames of 1 KiB.
 const maxContinuations = 64
 
 // headersFrame starts a header block. Most blocks end in the same frame.
@@ -44,7 +44,7 @@ func (c *conn) headersFrame(h frameHeader, payload []byte) error {
 	if h.has(http2.FlagHeadersPriority) {
 		const priorityBytes = 5
 		if len(payload) < priorityBytes {
-			return frameSizeError("HEADERS without room for its priority")
+			return frameSizeError("HEADERS too short for its priority field")
 		}
 		selfDependent = binary.BigEndian.Uint32(payload)&maxStreamID == h.stream
 		payload = payload[priorityBytes:]
@@ -67,7 +67,7 @@ func (c *conn) headersFrame(h frameHeader, payload []byte) error {
 func (c *conn) continuationFrame(h frameHeader, payload []byte) error {
 	b := &c.reader.headers.block
 	if b.stream == 0 {
-		return protocolError("CONTINUATION of nothing")
+		return protocolError("CONTINUATION without HEADERS")
 	}
 	b.bytes = append(b.bytes, payload...)
 	b.frames++
@@ -86,8 +86,8 @@ func (c *conn) checkBlockSize() error {
 	return nil
 }
 
-// headerBlockComplete handles a complete header block. It opens a stream or has the trailers of
-// one.
+// headerBlockComplete handles a complete header block, which either opens a stream or carries a
+// stream's trailers.
 func (c *conn) headerBlockComplete(id uint32, endStream, selfDependent bool, block []byte) error {
 	h, err := c.decode(block)
 	if err != nil {
@@ -105,7 +105,7 @@ func (c *conn) headerBlockComplete(id uint32, endStream, selfDependent bool, blo
 	c.mu.Unlock()
 	switch {
 	case isNew && selfDependent:
-		return c.refuseStream(id, http2.ErrCodeProtocol)
+		return c.rejectStream(id, http2.ErrCodeProtocol)
 	case isNew:
 		return c.newStream(id, h, endStream)
 	case s != nil:
@@ -113,7 +113,7 @@ func (c *conn) headerBlockComplete(id uint32, endStream, selfDependent bool, blo
 	case ended:
 		return connError{http2.ErrCodeStreamClosed, "HEADERS on a stream that has ended"}
 	}
-	return protocolError("stream numbers do not grow")
+	return protocolError("stream IDs must increase")
 }
 
 // requestTrailers ends a request. gRPC defines no request trailers, so their fields are ignored.
@@ -169,10 +169,10 @@ func (c *conn) decode(block []byte) (*requestHeaders, error) {
 	return h, nil
 }
 
-// headerCache maps header blocks to decoded headers. Only blocks are cached whose bytes are all
-// indices of table entries. Changing the client's dynamic table clears the cache, so a cached block
-// always has the same meaning. Clients send such blocks from the second call of a method on. A
-// deadline prevents it, because grpc-timeout has a new value in nearly every call.
+// headerCache maps header blocks to decoded headers. It caches only blocks that consist entirely of
+// table indexes. Any change to the client's dynamic table clears the cache, so a cached block always
+// has the same meaning. Clients send such blocks from the second call of a method onward, unless the
+// call has a deadline, because grpc-timeout has a new value nearly every time.
 type headerCache struct {
 	headers map[string]*requestHeaders
 	bytes   int // sum of listBytes
@@ -190,7 +190,7 @@ func (h *headerCache) clear() {
 	h.bytes = 0
 }
 
-// repeatable reports that a block has only one-byte indices.
+// repeatable reports whether a block has only one-byte indices.
 func repeatable(block []byte) bool {
 	if len(block) > cachedBlockBytes {
 		return false

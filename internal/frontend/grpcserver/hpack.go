@@ -30,15 +30,15 @@ const (
 	detailsKey      = "grpc-status-details-bin"
 )
 
-// headerEncoder writes the header blocks of a connection with HPACK. Three fields that are in
-// nearly every response enter the client's dynamic table with the first response, and take one
-// byte each from then on. No other field enters the table, so they stay. It is guarded by
-// conn.mu, because blocks must be sent in the order of their encoding.
+// headerEncoder writes a connection's header blocks with HPACK. Three fields that appear in nearly
+// every response enter the client's dynamic table with the first response, and take one byte each
+// from then on. No other field enters the table, so these are never evicted. The encoder is guarded by
+// conn.mu, because blocks must be sent in the order in which they were encoded.
 type headerEncoder struct {
 	inserted int // entries in the client's dynamic table
 	// Number of the entry of each field, counted from 1; 0: not in the table.
 	contentType, okStatus, okMessage int
-	// off: the client's table is smaller than the default, and is not used.
+	// off is set if the client's table is smaller than the default, in which case it is not used.
 	off, announceOff bool
 
 	scratch      []byte // the last header block
@@ -122,7 +122,7 @@ func (e *headerEncoder) appendStatus(b []byte, st *status.Status) []byte {
 	return b
 }
 
-// appendMetadata appends metadata of the application, except reserved names and the key without.
+// appendMetadata appends the application's metadata, skipping reserved names and the key named by without.
 func appendMetadata(b []byte, md metadata.MD, without string) []byte {
 	for name, values := range md {
 		if name == without || reserved(name) {

@@ -81,15 +81,15 @@ func TestHTTP(t *testing.T) {
 	resp, body := ask(t, c, "GET", "http://there/health?q=x", nil)
 	if body != "GET HTTP/2.0 there tls=false q=x" || resp.ContentLength != int64(len(body)) ||
 		resp.Header.Get("Content-Type") != "text/plain; charset=utf-8" {
-		t.Fatal(resp, body)
+		t.Fatalf("GET /health: unexpected response %v with body %q", resp, body)
 	}
 	large := strings.Repeat("0123456789", 300000)
 	resp, body = ask(t, c, "POST", "http://there/echo", strings.NewReader(large))
 	if body != large || resp.Trailer.Get("Sum") != fmt.Sprint(len(large), " <nil>") {
-		t.Fatal(len(body), resp.Trailer)
+		t.Fatalf("POST /echo: got %d bytes and trailer %v, want %d bytes and their count", len(body), resp.Trailer, len(large))
 	}
 	if resp, _ := ask(t, c, "GET", "http://there/nothing", nil); resp.StatusCode != http.StatusNotFound {
-		t.Fatal(resp)
+		t.Fatalf("GET /nothing: got %s, want 404", resp.Status)
 	}
 	if resp, body := ask(
 		t,
@@ -99,10 +99,10 @@ func TestHTTP(t *testing.T) {
 		nil,
 	); resp.StatusCode != 200 || body != "" ||
 		resp.ContentLength <= 0 {
-		t.Fatal(resp, body)
+		t.Fatalf("unexpected response %v with body %q", resp, body)
 	}
 	if _, err := c.Get("http://there/panic"); err == nil {
-		t.Fatal("an aborted handler answered")
+		t.Fatal("an aborted handler sent a response")
 	}
 	// gRPC works on the same connection.
 	if err := dial(t, l).Invoke(testContext(t), "/test.Inline/Unary", value("x"), new(bytesValue)); err != nil {
@@ -126,7 +126,7 @@ func TestHTTPConversation(t *testing.T) {
 	one := make([]byte, 1)
 	for _, want := range "abc" {
 		if _, err := io.ReadFull(resp.Body, one); err != nil || one[0] != byte(want) {
-			t.Fatal(one, err)
+			t.Fatalf("read %v, %v; want the byte %v", one, err, want)
 		}
 		if want < 'c' {
 			if _, err := to.Write([]byte{byte(want) + 1}); err != nil {
@@ -136,7 +136,7 @@ func TestHTTPConversation(t *testing.T) {
 	}
 	_ = to.Close()
 	if rest, err := io.ReadAll(resp.Body); err != nil || len(rest) > 0 {
-		t.Fatal(rest, err)
+		t.Fatalf("read %q, %v; want the end of the body", rest, err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestHTTPOverTLS(t *testing.T) {
 	}
 	c := &http.Client{Transport: tr}
 	if _, body := ask(t, c, "GET", "https://example.com/health", nil); body != "GET HTTP/2.0 example.com tls=true q=" {
-		t.Fatal(body)
+		t.Fatalf("got body %q, want an HTTP/2 request with TLS state", body)
 	}
 	s.Stop()
 	if err := <-done; err != nil {

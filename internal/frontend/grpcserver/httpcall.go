@@ -72,7 +72,7 @@ func (c *conn) openHTTP(id uint32, h *requestHeaders, endStream bool) error {
 		return c.respondHeadersOnly(
 			id,
 			"",
-			&refusal{http.StatusBadRequest, status.New(codes.Internal, err.Error())},
+			&rejection{http.StatusBadRequest, status.New(codes.Internal, err.Error())},
 			endStream,
 		)
 	}
@@ -144,7 +144,7 @@ func (w *responseWriter) serve(h http.Handler, req *http.Request) {
 		}
 		c := w.call.conn
 		if reason != http.ErrAbortHandler {
-			c.srv.cfg.Logger.Error("a handler of HTTP requests panicked", zap.String("path", req.URL.Path),
+			c.srv.cfg.Logger.Error("an HTTP handler panicked", zap.String("path", req.URL.Path),
 				zap.Any("panic", reason), zap.ByteString("stack", debug.Stack()))
 		}
 		c.mu.Lock()

@@ -38,7 +38,7 @@ func (w *responseWriter) WriteHeader(status int) {
 	}
 }
 
-// Write implements http.ResponseWriter. It blocks while too much waits for the client.
+// Write implements http.ResponseWriter. It blocks while too much data is queued for the client.
 func (w *responseWriter) Write(p []byte) (int, error) {
 	if w.status == 0 {
 		w.status = http.StatusOK
@@ -69,7 +69,7 @@ func (w *responseWriter) WriteString(s string) (int, error) { return w.Write([]b
 // Flush implements http.Flusher.
 func (w *responseWriter) Flush() { _ = w.FlushError() }
 
-// FlushError is for http.ResponseController.
+// FlushError implements http.ResponseController's Flush.
 func (w *responseWriter) FlushError() error {
 	if w.status == 0 {
 		w.status = http.StatusOK
@@ -79,7 +79,7 @@ func (w *responseWriter) FlushError() error {
 	return w.flush(nil, false)
 }
 
-// SetReadDeadline is for http.ResponseController. The stream is reset when the deadline passes.
+// SetReadDeadline supports http.ResponseController. The stream is reset when the deadline passes.
 func (w *responseWriter) SetReadDeadline(at time.Time) error {
 	w.call.setDeadline(&w.call.readDeadline, at)
 	return nil
@@ -113,7 +113,7 @@ func (w *responseWriter) detect(p []byte) {
 	}
 }
 
-// bodyAllowed reports that a response with this status may have a body.
+// bodyAllowed reports whether a response with this status may have a body.
 func bodyAllowed(status int) bool {
 	return status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
 }

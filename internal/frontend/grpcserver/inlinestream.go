@@ -33,8 +33,8 @@ type Stream struct {
 
 	// Guarded by conn.mu.
 
-	// inHandler: the reader goroutine runs a method of the handler. If the stream ends meanwhile,
-	// that goroutine calls Done afterwards.
+	// inHandler is set while the reader goroutine runs a method of the handler. If the stream ends
+	// during that time, the reader goroutine calls Done afterwards.
 	inHandler  bool
 	ended      bool
 	endErr     error
@@ -60,8 +60,8 @@ func (s *Stream) start() {
 	s.leaveHandler()
 }
 
-// enterHandler must return true before a method of the handler is called. false: the stream has
-// ended.
+// enterHandler is called before each method of the handler. It returns false if the stream has ended,
+// in which case the method must not be called.
 func (s *Stream) enterHandler() bool {
 	c := s.conn
 	c.mu.Lock()
@@ -70,7 +70,7 @@ func (s *Stream) enterHandler() bool {
 	return s.inHandler
 }
 
-// leaveHandler follows the method of the handler.
+// leaveHandler is called after each method of the handler. It calls Done if the stream ended meanwhile.
 func (s *Stream) leaveHandler() {
 	c := s.conn
 	c.mu.Lock()
@@ -121,10 +121,10 @@ func (s *Stream) closed(err error) {
 	}
 }
 
-// Method is "/package.Service/Method".
+// Method returns the full method name, "/package.Service/Method".
 func (s *Stream) Method() string { return s.headers.target.name }
 
-// Metadata returns the first value of a key, which is in lower case.
+// Metadata returns the first value for a key, which must be lowercase.
 func (s *Stream) Metadata(key string) (string, bool) { return s.headers.metadataValue(key) }
 
 // AllMetadata returns the metadata of the request.
@@ -136,10 +136,10 @@ func (s *Stream) Context() context.Context { return s.stream.context() }
 // Peer describes the client's end of the connection.
 func (s *Stream) Peer() *peer.Peer { return &s.conn.peer }
 
-// Account returns that of the connection, see Config.
+// Account returns the connection's traffic account; see Config.Account.
 func (s *Stream) Account() Account { return s.conn.account }
 
-// RemoteAddr is the address of the client.
+// RemoteAddr returns the client's address.
 func (s *Stream) RemoteAddr() net.Addr { return s.conn.peer.Addr }
 
 // SendHeader sends the response headers now. Without it they go with the first message, but some
@@ -160,8 +160,8 @@ func (s *Stream) SendHeader(md metadata.MD) error {
 	return nil
 }
 
-// Send queues a copy of a message and wakes the connection. The handler should limit the queue, see
-// Queued. The stream is reset if its client does not read and all its streams have queued too much.
+// Send queues a copy of a message and wakes the connection. The handler should limit the queue; see
+// Queued. The stream is reset if its client is not reading and the connection has far too much queued.
 func (s *Stream) Send(b []byte) error { return s.sendMessage(nil, b) }
 
 func (s *Stream) sendMessage(r *Replies, b []byte) error {
@@ -176,7 +176,7 @@ func (s *Stream) sendMessage(r *Replies, b []byte) error {
 	return nil
 }
 
-// maySendLocked reports that the stream takes another message. It resets one that exceeds the
+// maySendLocked reports whether the stream accepts another message. It resets a stream that exceeds the
 // limits.
 func (s *Stream) maySendLocked() bool {
 	if s.queuedBytes() > 0 && s.conn.queuedExcessiveLocked() {
@@ -204,25 +204,25 @@ func (s *Stream) Throttle(on bool) {
 	c.updateWindowLocked(&s.stream, s.recv.missing)
 }
 
-// Queued returns how many bytes wait for flow control or compression. A handler that sends without
-// end must stop at some limit, and continue when OnDrain calls it.
+// Queued returns how many bytes are waiting for flow control or compression. A handler that sends an
+// unbounded amount must pause at some limit, and use OnDrain to continue.
 func (s *Stream) Queued() int {
 	s.conn.mu.Lock()
 	defer s.conn.mu.Unlock()
 	return s.queuedBytes()
 }
 
-// IsBacklogged reports that much of the connection's output waits for the client. A handler should
-// then queue one message at a time.
+// IsBacklogged reports whether a large amount of the connection's output is waiting for the client. If so,
+// a handler should queue one message at a time.
 func (s *Stream) IsBacklogged() bool {
 	c := s.conn
-	much := c.srv.cfg.Limits.MaxQueuedBytes / 8
-	if c.srv.budget.queued.Load() <= int64(much) {
+	threshold := c.srv.cfg.Limits.MaxQueuedBytes / 8
+	if c.srv.budget.queued.Load() <= int64(threshold) {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.mu.out.send.queued > much
+	return c.mu.out.send.queued > threshold
 }
 
 // OnDrain calls f once when Queued is at most limit. The call may come before OnDrain returns, on
@@ -239,8 +239,8 @@ func (s *Stream) OnDrain(limit int, f func()) {
 	c.notifyDrainedLocked(&s.stream)
 }
 
-// Finish ends the stream with the status of err, after the queued messages. If much of a shared
-// message is queued, it resets the stream: after Done nothing would limit these bytes.
+// Finish ends the stream with the status of err, after the queued messages. If a large part of a shared
+// message is still queued, Finish resets the stream instead, because nothing would limit those bytes after Done.
 func (s *Stream) Finish(err error) { s.finish(nil, err) }
 
 func (s *Stream) finish(r *Replies, err error) {

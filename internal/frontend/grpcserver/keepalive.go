@@ -20,7 +20,7 @@ const (
 // lingerTime is how long a client has to close the connection after the last frame.
 const lingerTime = instant(time.Second)
 
-// keepalive has the pings of a connection, and its timers. It is guarded by conn.mu.
+// keepalive tracks a connection's pings and timers. It is guarded by conn.mu.
 type keepalive struct {
 	// disabled means that the server neither sends pings nor counts early ones as strikes.
 	disabled bool
@@ -31,11 +31,11 @@ type keepalive struct {
 	// Pings of the client.
 	lastPing instant
 	strikes  int
-	// dataSent: HEADERS or DATA were sent since the last ping. That clears the strikes, because
+	// dataSent is set if HEADERS or DATA were sent since the last ping. That clears the strikes, because
 	// clients measure their bandwidth with pings.
 	dataSent bool
 
-	// pingAt is when the server sent its ping. 0: none is unanswered.
+	// pingAt is when the server sent its outstanding ping, or 0 if there is none.
 	pingAt instant
 }
 
@@ -48,13 +48,13 @@ const (
 	pingPayload = 7 // index of that byte
 )
 
-// pingFrame answers a ping. It ends the connection of a client that pings too often.
+// pingFrame acknowledges a ping. It ends the connection of a client that pings too often.
 func (c *conn) pingFrame(h frameHeader, payload []byte) error {
 	if h.stream != 0 {
-		return protocolError("PING of a stream")
+		return protocolError("PING with a stream ID")
 	}
 	if len(payload) != 8 {
-		return frameSizeError("PING of odd length")
+		return frameSizeError("PING with an invalid length")
 	}
 	c.mu.Lock()
 	measures := c.mu.keepalive.dataSent && !h.has(http2.FlagPingAck)
@@ -85,11 +85,11 @@ func (c *conn) pingFrame(h frameHeader, payload []byte) error {
 		k.dataSent, k.strikes = false, 0
 		return nil
 	}
-	rarest := c.srv.cfg.KeepAliveMinTime
+	minInterval := c.srv.cfg.KeepAliveMinTime
 	if len(c.mu.streams.open) == 0 && !c.srv.cfg.PermitWithoutStream {
-		rarest = idlePing
+		minInterval = idlePing
 	}
-	if last != 0 && last+instant(rarest) > now {
+	if last != 0 && last+instant(minInterval) > now {
 		k.strikes++
 		if k.strikes > maxPingStrikes {
 			return floodError("too_many_pings")

@@ -32,9 +32,9 @@ func TestGracefulStop(t *testing.T) {
 	})
 	l := listen(t, s)
 	cc := dial(t, l)
-	answered := make(chan error, 1)
+	responded := make(chan error, 1)
 	go func() {
-		answered <- cc.Invoke(testContext(t), "/test.Inline/Hold", value(""), new(bytesValue))
+		responded <- cc.Invoke(testContext(t), "/test.Inline/Hold", value(""), new(bytesValue))
 	}()
 	<-entered
 	client := raw(t, l)
@@ -54,7 +54,7 @@ func TestGracefulStop(t *testing.T) {
 	wantIn(t, all, "goaway 1 NO_ERROR graceful_stop")
 	_ = client.nc.Close()
 	close(release)
-	if err := <-answered; err != nil {
+	if err := <-responded; err != nil {
 		t.Fatal(err)
 	}
 	<-stopped
@@ -75,16 +75,16 @@ func TestStop(t *testing.T) {
 		close(entered)
 	})
 	cc := dial(t, listen(t, s))
-	answered := make(chan error, 1)
+	responded := make(chan error, 1)
 	go func() {
-		answered <- cc.Invoke(testContext(t), "/test.Inline/Hold", value(""), new(bytesValue))
+		responded <- cc.Invoke(testContext(t), "/test.Inline/Hold", value(""), new(bytesValue))
 	}()
 	<-entered
 	s.Stop()
 	if err := <-ended; !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	if err := <-answered; status.Code(err) != codes.Unavailable {
+	if err := <-responded; status.Code(err) != codes.Unavailable {
 		t.Fatal(err)
 	}
 	s.Stop()
@@ -117,7 +117,7 @@ func TestNoGoroutineStays(t *testing.T) {
 }
 
 // TestServerPings checks that a silent client gets a ping, and that its connection is closed if it
-// does not answer.
+// does not respond.
 func TestServerPings(t *testing.T) {
 	clk := fakeclock.New(epoch())
 	l := listen(t, serverOf(t, Config{Clock: clk, KeepAliveInterval: time.Minute, KeepAliveTimeout: 1000 * time.Hour}))
@@ -167,7 +167,7 @@ func TestTooManyPings(t *testing.T) {
 	wantIn(t, client.until("goaway"), "goaway 0 ENHANCE_YOUR_CALM too_many_pings")
 }
 
-// TestPingsAmidAnswers checks that pings between responses are no strikes. Clients measure their
+// TestPingsAmidAnswers checks that pings between responses do not count as strikes. Clients measure their
 // bandwidth with them.
 func TestPingsAmidAnswers(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{})))
@@ -176,7 +176,7 @@ func TestPingsAmidAnswers(t *testing.T) {
 		client.until(fmt.Sprintf("headers %d end=true", id))
 		client.must(client.fr.WritePing(false, [8]byte{}))
 		if got := client.until("ping ack=true"); strings.Contains(got, "goaway") {
-			t.Fatal(got)
+			t.Fatalf("got GOAWAY for pings between responses: %s", got)
 		}
 	}
 }
@@ -194,7 +194,7 @@ func TestHandshakeTimeout(t *testing.T) {
 	}
 }
 
-// pingData returns the data that the acknowledgement of a ping must repeat.
+// pingData returns the data that the acknowledgment of a ping must repeat.
 func pingData(f http2.Frame) string {
 	data := f.(*http2.PingFrame).Data
 	return string(data[:])
@@ -215,7 +215,7 @@ func TestConnectionThatComesLate(t *testing.T) {
 	go s.ServeConn(there)
 	late := rawOn(t, here)
 	if got := late.until("goaway"); !strings.HasPrefix(got, "settings ack=false") {
-		t.Fatal(got)
+		t.Fatalf("got frames %s, want SETTINGS first", got)
 	}
 	s.Stop()
 	<-stopped

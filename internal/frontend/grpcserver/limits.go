@@ -7,17 +7,17 @@ import "time"
 type Limits struct {
 	// HandshakeTimeout is how long the client's preface and first SETTINGS may take.
 	HandshakeTimeout time.Duration
-	// MaxHeaderBytes limits the header list of a request. Its header block may have twice that.
+	// MaxHeaderBytes limits the header list of a request. The encoded header block may be twice as large.
 	MaxHeaderBytes int
 	// StreamWindowBytes and ConnWindowBytes are the flow-control windows for what clients send.
 	StreamWindowBytes int
 	ConnWindowBytes   int
-	// MaxPartialBytes limits the messages of a connection that are incomplete or wait for their
-	// handler. Long messages wait for each other from a part of it on (recvwindow.go). Calls end with
-	// RESOURCE_EXHAUSTED if the connection holds this much more than the windows of its streams.
+	// MaxPartialBytes limits a connection's messages that are incomplete or waiting for their handler.
+	// Once long messages use a quarter of it, they take turns (recvwindow.go). Calls fail with
+	// RESOURCE_EXHAUSTED if the connection holds this much in addition to the windows of its streams.
 	MaxPartialBytes int
 	// MaxOpenHeaderBytes limits the header lists of a connection's open streams. The size of a list
-	// is that of RFC 9113, section 6.5.2. Lists from the same cached header block count once. Calls
+	// is defined in RFC 9113, section 6.5.2. Lists from the same cached header block count once. Calls
 	// beyond the limit end with RESOURCE_EXHAUSTED.
 	MaxOpenHeaderBytes int
 	// TotalOpenHeaderBytes is the same for all connections. It does not affect connections with
@@ -26,11 +26,11 @@ type Limits struct {
 	// MaxQueuedBytes limits the responses that wait for the client to read. Calls beyond the limit
 	// are deferred. Beyond four times the limit, inline streams that are not read are reset.
 	MaxQueuedBytes int
-	// TotalPartialBytes limits the bytes of MaxPartialBytes for all connections. Calls beyond the
+	// TotalPartialBytes is like MaxPartialBytes, for all connections together. Calls beyond the
 	// limit end with RESOURCE_EXHAUSTED. Requests in a single frame are not counted. Connections
 	// that hold little may use a quarter more, so that a few others cannot lock them out.
 	TotalPartialBytes int
-	// TotalQueuedBytes limits the bytes of MaxQueuedBytes for all connections. Beyond the limit,
+	// TotalQueuedBytes is like MaxQueuedBytes, for all connections together. Beyond the limit,
 	// calls are deferred on connections that have more than 64 KiB queued, and registered handlers
 	// send only if their stream has nothing queued. Clients that read are always served, so each
 	// connection may exceed the limit a little.
@@ -42,15 +42,15 @@ type Limits struct {
 	// more memory than a stream. More requests wait. A handler that flushes its response is a stream
 	// that may never end, so it stops counting.
 	MaxHTTPHandlers int
-	// MaxInflight limits the inline unary calls of a connection that have no response yet.
-	// Cancelled calls count. More calls are deferred.
+	// MaxInflight limits a connection's inline unary calls that have no response yet, including
+	// canceled ones. Further calls are deferred.
 	MaxInflight int
-	// MaxInflightBytes limits the bytes of their requests, and those of Call.Charge. More calls are
-	// deferred. So one client cannot fill the queues of the member.
+	// MaxInflightBytes limits the request bytes of those calls, plus any added with Call.Charge. Further
+	// calls are deferred, so that one client cannot fill the member's queues.
 	MaxInflightBytes int
 	// TotalInflightBytes is the same for all connections. Beyond the limit, calls are deferred on
 	// connections that have more than 64 KiB in flight. It must be less than the size at which the
-	// member refuses requests.
+	// member rejects requests.
 	TotalInflightBytes int
 	// ResetBurst and ResetsPerSecond limit the resets that the server sends because of a client's
 	// error. ControlBurst and ControlPerSecond limit frames without content. The connection is closed

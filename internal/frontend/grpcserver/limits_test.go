@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestTooManyStreams checks that a stream beyond the limit is refused and can be tried again.
+// TestTooManyStreams checks that a stream beyond the limit is rejected and can be tried again.
 func TestTooManyStreams(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{MaxConcurrentStreams: 2})))
 	for range 3 {
@@ -69,7 +69,7 @@ func TestFloods(t *testing.T) {
 	}
 }
 
-// TestLongHeaders checks that a header list beyond the limit is refused and not stored.
+// TestLongHeaders checks that a header list beyond the limit is rejected and not stored.
 func TestLongHeaders(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxHeaderBytes: 1000}})))
 	client.call("/test.Inline/Unary", "", "long", strings.Repeat("x", 800))
@@ -180,7 +180,7 @@ func TestInflightShare(t *testing.T) {
 		greedy.call("/test.Inline/Hold", strings.Repeat("x", size))
 	}
 	var running []*Call
-	for len(running)*size-littleInflight < total {
+	for len(running)*size-guaranteedInflight < total {
 		running = append(running, <-h.arrived)
 	}
 	h.none(t, greedy)
@@ -204,12 +204,12 @@ func TestInflightShare(t *testing.T) {
 // TestClientThatDoesNotRead checks that calls are deferred while too many response bytes are
 // queued, and continue when the client reads.
 func TestClientThatDoesNotRead(t *testing.T) {
-	const answer, calls = 100000, 50
-	s := serverOf(t, Config{Limits: Limits{MaxQueuedBytes: 5 * answer}})
+	const respBytes, calls = 100000, 50
+	s := serverOf(t, Config{Limits: Limits{MaxQueuedBytes: 5 * respBytes}})
 	var started atomic.Int64
 	s.HandleUnary("/test.Inline/Large", func(c *Call) {
 		started.Add(1)
-		c.ReplyBuffer(mem.SliceBuffer(make([]byte, answer)))
+		c.ReplyBuffer(mem.SliceBuffer(make([]byte, respBytes)))
 	})
 	client := raw(t, listen(t, s), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0})
 	for range calls {
@@ -321,7 +321,7 @@ func TestManyLongMessages(t *testing.T) {
 		calls.Go(func() {
 			out := new(bytesValue)
 			if err := cc.Invoke(ctx, unaryMethods[i%len(unaryMethods)], in, out); err != nil || len(out.Value) != len(in.Value) {
-				t.Error(len(out.Value), err)
+				t.Errorf("got %d bytes, %v; want %d bytes", len(out.Value), err, len(in.Value))
 			}
 		})
 	}

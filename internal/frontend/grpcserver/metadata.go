@@ -30,7 +30,7 @@ func decodeValue(name, value string) (string, error) {
 	return string(b), err
 }
 
-// validBinary reports that decodeValue accepts a binary value. It does not store the decoded value:
+// validBinary reports whether decodeValue accepts a binary value. It does not store the decoded value:
 // a few bytes of a header block can refer to many long values in the dynamic table.
 func validBinary(value string) bool {
 	const step = 1 << 10

@@ -21,7 +21,7 @@ func newMethods() methods {
 // target is a method and its handler.
 type target struct {
 	name string
-	// single: the client sends one message, and unary is the handler. Otherwise open is.
+	// If single is set, the client sends one message and unary is the handler. Otherwise open is the handler.
 	single     bool
 	unary      func(*Call)
 	open       func(*Stream) (StreamHandler, error)

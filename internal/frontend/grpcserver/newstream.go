@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// newStream opens a stream for a request whose headers have arrived, or refuses it.
+// newStream opens a stream for a request whose headers have arrived, or rejects it.
 func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	cfg := &c.srv.cfg
 	c.mu.Lock()
@@ -21,22 +21,22 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	case closing:
 		return nil
 	case h.malformed != "":
-		return c.refuseStream(id, http2.ErrCodeProtocol)
+		return c.rejectStream(id, http2.ErrCodeProtocol)
 	case h.tooLarge:
-		return c.refuseStream(id, http2.ErrCodeFrameSize)
-	case h.refusal != nil && !http:
-		return c.respondHeadersOnly(id, h.subtype, h.refusal, endStream)
+		return c.rejectStream(id, http2.ErrCodeFrameSize)
+	case h.rejection != nil && !http:
+		return c.respondHeadersOnly(id, h.subtype, h.rejection, endStream)
 	case open >= cfg.Limits.MaxStreams:
-		return c.refuseStream(id, http2.ErrCodeRefusedStream)
+		return c.rejectStream(id, http2.ErrCodeRefusedStream)
 	case h.contentLength > 0 && endStream:
-		return c.refuseStream(id, http2.ErrCodeProtocol)
+		return c.rejectStream(id, http2.ErrCodeProtocol)
 	case headersFull && http:
-		return c.refuseStream(id, http2.ErrCodeEnhanceYourCalm)
+		return c.rejectStream(id, http2.ErrCodeEnhanceYourCalm)
 	case headersFull:
 		return c.respondHeadersOnly(
 			id,
 			h.subtype,
-			&refusal{200, status.New(codes.ResourceExhausted, "too many open streams with headers of their own")},
+			&rejection{200, status.New(codes.ResourceExhausted, "too many open streams with headers of their own")},
 			endStream,
 		)
 	case http:
@@ -45,17 +45,17 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 		return c.respondHeadersOnly(
 			id,
 			h.subtype,
-			&refusal{200, status.New(codes.DeadlineExceeded, context.DeadlineExceeded.Error())},
+			&rejection{200, status.New(codes.DeadlineExceeded, context.DeadlineExceeded.Error())},
 			endStream,
 		)
 	case h.target == nil:
-		return c.respondHeadersOnly(id, h.subtype, &refusal{200, c.srv.methods.unknown(h.path)}, endStream)
+		return c.respondHeadersOnly(id, h.subtype, &rejection{200, c.srv.methods.unknown(h.path)}, endStream)
 	}
 	var compressor encoding.Compressor
 	if h.encoding != "" && h.encoding != encoding.Identity {
 		compressor = encoding.GetCompressor(h.encoding)
 		if compressor == nil {
-			return c.respondHeadersOnly(id, h.subtype, &refusal{200, status.Newf(codes.Unimplemented,
+			return c.respondHeadersOnly(id, h.subtype, &rejection{200, status.Newf(codes.Unimplemented,
 				"grpc: Decompressor is not installed for grpc-encoding %q", h.encoding)}, endStream)
 		}
 	}

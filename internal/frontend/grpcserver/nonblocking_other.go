@@ -4,7 +4,7 @@ package grpcserver
 
 import "net"
 
-// nonblockingWriter is not available here. Go offers no write without blocking on this system.
+// nonblockingWriter is a stub, because Go has no nonblocking write on this system.
 type nonblockingWriter struct{}
 
 func newNonblockingWriter(net.Conn) *nonblockingWriter { return nil }

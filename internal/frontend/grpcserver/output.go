@@ -2,7 +2,7 @@ package grpcserver
 
 import "sync"
 
-// output has what is sent next. It is guarded by conn.mu.
+// output holds what a connection sends next. It is guarded by conn.mu.
 //
 //	headers, small messages, control frames ---+
 //	                                           v
@@ -13,7 +13,7 @@ import "sync"
 type output struct {
 	bytes []byte  // complete frames
 	buf   *[]byte // the pool's handle of bytes; nil: bytes is nil
-	// writing: a goroutine writes. Other goroutines leave their output to it.
+	// writing is set while a goroutine writes. Other goroutines leave their output to that goroutine.
 	writing bool
 	writeAt instant   // when a blocking write has started; 0: none runs
 	woken   bool      // the writer goroutine or a batch writer was woken and has not started
@@ -38,7 +38,7 @@ const (
 	// same for a batch writer.
 	tryWriteBytes   = 4 << 10
 	batchWriteBytes = 16 << 10
-	// pauseReadBytes of output block the reader until the client has read some.
+	// pauseReadBytes is the amount of pending output at which the reader blocks until the client reads.
 	pauseReadBytes = 512 << 10
 	// pooledBytes is the largest output buffer that goes back to the pool.
 	pooledBytes = 512 << 10

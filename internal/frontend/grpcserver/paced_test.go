@@ -57,7 +57,7 @@ func TestWindowAndTurnAreNotHeldWhileWaiting(t *testing.T) {
 	src.onlyOnce(t)
 }
 
-// TestWaitForTurnIsNoStall: only the wait for window counts against the client.
+// TestWaitForTurnIsNoStall checks that only waiting for window counts against the client.
 func TestWaitForTurnIsNoStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		want := pattern(2 * restBytes)

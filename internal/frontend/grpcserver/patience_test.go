@@ -166,7 +166,7 @@ func TestHTTPRequestsBeyondTheLimitWait(t *testing.T) {
 		client.must(client.fr.WriteRSTStream(ids[5], http2.ErrCodeCancel))
 		synctest.Wait()
 		if n := started.Load(); n != 2 {
-			t.Errorf("got %d running handlers besides the watches, want 2", n)
+			t.Errorf("got %d running handlers other than the watches, want 2", n)
 		}
 		close(finish)
 		last := fmt.Sprintf("headers %d end=true", ids[6])

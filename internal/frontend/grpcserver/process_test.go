@@ -35,7 +35,7 @@ func TestMain(m *testing.M) {
 }
 
 // serveProcess serves until standard input ends. It prints its address first. For each line of
-// input it prints the processor time it has used, in microseconds.
+// input it prints the CPU time it has used, in microseconds.
 func serveProcess(engine string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -60,8 +60,8 @@ func serveProcess(engine string) {
 	}
 }
 
-// BenchmarkProcess measures the processor time of a server process for an empty call, with system
-// calls: server-us/op. The rest of the time is that of grpc-go's client.
+// BenchmarkProcess measures a server process's CPU time per empty call, including system calls, as
+// server-us/op. The rest of the time is spent in grpc-go's client.
 func BenchmarkProcess(b *testing.B) {
 	for _, shape := range []struct {
 		conns, callers int

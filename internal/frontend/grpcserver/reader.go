@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	// The read buffer has smallestRead bytes on a quiet connection and up to largestRead on a busy
-	// one. largestRead holds several full frames, or a thousand small requests.
-	smallestRead = 4 << 10
-	largestRead  = 64 << 10
+	// The read buffer has minReadBuffer bytes on a quiet connection and up to maxReadBuffer on a busy
+	// one. maxReadBuffer holds several full frames, or a thousand small requests.
+	minReadBuffer = 4 << 10
+	maxReadBuffer = 64 << 10
 	// quietReads is how many small reads in a row halve the read buffer. A read is small if half of
 	// the buffer would have been enough.
 	quietReads = 256
 	// shrinkAfter is how long a connection is silent before its read buffer shrinks to
-	// smallestRead. Output buffers go back to a pool after each write.
+	// minReadBuffer. Output buffers go back to a pool after each write.
 	shrinkAfter = instant(5 * time.Second)
-	// wokenAtOnce is how many handlers a read may start or cancel without a pause.
-	wokenAtOnce = 16
+	// maxWokenPerRead is how many handlers a read may start or cancel without a pause.
+	maxWokenPerRead = 16
 )
 
 // reader is the state of the reader goroutine. No other goroutine uses it.
@@ -42,7 +42,7 @@ type reader struct {
 
 	requests bool    // this read brought requests
 	deferred []*Call // wait to be started
-	woken    int     // handlers of this read that were started or cancelled, see yieldToHandlers
+	woken    int     // handlers of this read that were started or canceled, see yieldToHandlers
 }
 
 // readBuffer has what was read from the socket. bytes[start:end] is not handled yet.
@@ -55,7 +55,7 @@ type readBuffer struct {
 func (r *reader) init(c *conn) {
 	limits := &c.srv.cfg.Limits
 	r.headers.verbose = http2.VerboseLogs && strings.Contains(os.Getenv("GODEBUG"), "http2debug=2")
-	r.buffer.bytes = make([]byte, smallestRead)
+	r.buffer.bytes = make([]byte, minReadBuffer)
 	r.headers.decoder = hpack.NewDecoder(defaultTableBytes, func(f hpack.HeaderField) {
 		if r.headers.verbose {
 			log.Printf("http2: decoded hpack field %+v", f)
@@ -96,7 +96,7 @@ func (c *conn) readLoop() {
 	}
 }
 
-// timedOut reports that a read ended because of its deadline.
+// timedOut reports whether a read ended because of its deadline.
 func timedOut(err error) bool {
 	var e net.Error
 	return errors.As(err, &e) && e.Timeout()
@@ -128,7 +128,7 @@ func (c *conn) handleRead(n int) {
 		}
 	}
 	c.flush()
-	if r.buffer.compact(n) && len(r.buffer.bytes) > smallestRead {
+	if r.buffer.compact(n) && len(r.buffer.bytes) > minReadBuffer {
 		c.mu.Lock()
 		c.scheduleShrinkLocked()
 		c.unlockAndNotify()
@@ -136,11 +136,11 @@ func (c *conn) handleRead(n int) {
 	c.awaitWritten()
 }
 
-// yieldToHandlers lets other goroutines run after each handler beyond wokenAtOnce. One read may have a
+// yieldToHandlers lets other goroutines run after each handler beyond maxWokenPerRead. One read may have a
 // thousand requests. With all their goroutines in the run queue, each step of another client's
 // request would wait for them.
 func (r *reader) yieldToHandlers() {
-	if r.woken > wokenAtOnce {
+	if r.woken > maxWokenPerRead {
 		r.woken--
 		runtime.Gosched()
 	}
@@ -160,13 +160,13 @@ func (c *conn) shrink() {
 	switch {
 	case silent:
 		c.mu.headers.scratch = nil
-		c.reader.buffer.resize(smallestRead)
-	case len(c.reader.buffer.bytes) > smallestRead:
+		c.reader.buffer.resize(minReadBuffer)
+	case len(c.reader.buffer.bytes) > minReadBuffer:
 		c.scheduleShrinkLocked()
 	}
 }
 
-// compact makes room for the next read, after one of n bytes. It reports whether the buffer was
+// compact frees space for the next read, after a read of n bytes. It reports whether the buffer was
 // replaced.
 func (b *readBuffer) compact(n int) (resized bool) {
 	size, rest := len(b.bytes), b.end-b.start
@@ -174,10 +174,10 @@ func (b *readBuffer) compact(n int) (resized bool) {
 	case n == 0:
 	case b.end == size:
 		b.smallReads = 0
-		size = min(2*size, largestRead)
+		size = min(2*size, maxReadBuffer)
 	case n < size/2:
 		b.smallReads++
-		if b.smallReads > quietReads && size > smallestRead && rest <= size/4 {
+		if b.smallReads > quietReads && size > minReadBuffer && rest <= size/4 {
 			b.smallReads = 0
 			size /= 2
 		}

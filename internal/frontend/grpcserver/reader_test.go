@@ -50,10 +50,10 @@ func TestSilentConnectionIsSmall(t *testing.T) {
 		client.call("/test.Inline/Unary", strings.Repeat("x", 15_000))
 		client.until("headers")
 		client.until("headers")
-		for next(t, sizes) <= smallestRead {
+		for next(t, sizes) <= minReadBuffer {
 		}
 		stop := keepMoving(clk, time.Second)
-		for next(t, sizes) != smallestRead {
+		for next(t, sizes) != minReadBuffer {
 		}
 		stop()
 	}

@@ -11,7 +11,7 @@ package grpcserver
 //	              One is always admitted on each connection
 //
 // So incomplete requests of a connection are bounded by the windows of its streams plus that part.
-// TotalPartialBytes bounds those of all connections (budget.go).
+// TotalPartialBytes bounds them across all connections (budget.go).
 
 // 1/longShare of MaxPartialBytes and of TotalPartialBytes is for long messages.
 const longShare = 4
@@ -34,8 +34,8 @@ type streamRecv struct {
 	throttled bool // the handler has a backlog, see Stream.Throttle
 }
 
-// updateConnWindow sends WINDOW_UPDATE for the connection. It does not while calls are deferred, so
-// that few more can arrive.
+// updateConnWindow sends WINDOW_UPDATE for the connection. It holds the update back while calls are
+// deferred, so that few additional calls can arrive.
 func (c *conn) updateConnWindow() {
 	r, whole := &c.reader, max(initialWindow, c.srv.cfg.Limits.ConnWindowBytes)
 	if r.window > whole/2 || len(r.deferred) > 0 {
@@ -76,8 +76,8 @@ func (c *conn) updateWindowLocked(s *stream, missing int) {
 	}
 }
 
-// admitMessageLocked reports that a stream may get window. A long message needs room among those
-// admitted. Without room it is deferred until resumeMessagesLocked.
+// admitMessageLocked reports whether a stream may get window. A long message must fit into the budget for
+// admitted messages; otherwise it is deferred until resumeMessagesLocked.
 func (c *conn) admitMessageLocked(s *stream) bool {
 	switch {
 	case s.recv.missing == 0:
@@ -110,7 +110,7 @@ func (c *conn) mayAdmitLocked(n int) bool {
 	return own+n <= l.MaxPartialBytes/longShare && total+n <= l.TotalPartialBytes/longShare
 }
 
-// releaseAdmittedLocked follows a long message that is complete or was cancelled.
+// releaseAdmittedLocked returns the budget of a long message that is complete or was canceled.
 func (c *conn) releaseAdmittedLocked(s *stream) {
 	if s.recv.admitted == 0 {
 		return
@@ -120,7 +120,7 @@ func (c *conn) releaseAdmittedLocked(s *stream) {
 	s.recv.admitted = 0
 }
 
-// requestEndedLocked follows the END_STREAM of a request. Only messages that wait for the handler
+// requestEndedLocked is called at the END_STREAM of a request. Only messages that wait for the handler
 // still count.
 func (c *conn) requestEndedLocked(s *stream) {
 	c.setHeldLocked(s, min(s.recv.held, s.recv.unread))
@@ -128,7 +128,7 @@ func (c *conn) requestEndedLocked(s *stream) {
 	c.resumeMessagesLocked()
 }
 
-// resumeMessagesLocked admits deferred messages as far as there is room.
+// resumeMessagesLocked admits as many deferred messages as the budget allows.
 func (c *conn) resumeMessagesLocked() {
 	for len(c.mu.recv.deferred) > 0 {
 		s := c.mu.recv.deferred[0]

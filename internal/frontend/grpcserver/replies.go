@@ -8,28 +8,27 @@ import (
 )
 
 // Replies collects responses and messages of many calls and streams. Flush then wakes each
-// connection once. The zero value is ready, and it can be reused after Flush. It is for one
-// goroutine.
+// connection once. The zero value is ready to use, and a Replies can be reused after Flush. It is not
+// safe for concurrent use.
 type Replies struct {
 	conns []*conn // have new output; a connection may be in it twice
 }
 
-// Reply is Call.Reply.
+// Reply is like Call.Reply, but leaves waking the connection to Flush.
 func (r *Replies) Reply(c *Call, msg []byte) { c.respond(r, msg, nil) }
 
-// ReplyBuffer is Call.ReplyBuffer.
+// ReplyBuffer is like Call.ReplyBuffer, but leaves waking the connection to Flush.
 func (r *Replies) ReplyBuffer(c *Call, b mem.Buffer) { c.respond(r, b.ReadOnlyData(), b) }
 
-// Fail is Call.Fail.
+// Fail is like Call.Fail, but leaves waking the connection to Flush.
 func (r *Replies) Fail(c *Call, err error) { c.fail(r, err) }
 
-// Send is Stream.Send.
+// Send is like Stream.Send, but leaves waking the connection to Flush.
 func (r *Replies) Send(s *Stream, b []byte) error { return s.sendMessage(r, b) }
 
-// SendShared queues a message whose bytes other streams send too, without a copy. content is read
-// as flow control allows, with the connection's lock held. It must have size bytes, and neither block
-// nor fail. These bytes count for Stream.Queued. They do not count for Limits: their owner has to
-// limit them.
+// SendShared queues a message that other streams send too, without copying it. content is read as flow
+// control allows, with the connection's lock held. It must yield exactly size bytes, and must neither block
+// nor fail. These bytes count toward Stream.Queued but not toward Limits, so their owner has to limit them.
 func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
 	c := s.conn
 	c.mu.Lock()
@@ -42,10 +41,10 @@ func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
 	return nil
 }
 
-// Finish is Stream.Finish.
+// Finish is like Stream.Finish, but leaves waking the connection to Flush.
 func (r *Replies) Finish(s *Stream, err error) { s.finish(r, err) }
 
-// Flush has the output written. If there is one connection, Flush writes a small output itself as
+// Flush starts writing the collected output. If there is one connection, Flush writes a small output itself as
 // far as the socket takes it without blocking. That is faster than waking the writer goroutine. The
 // output of several connections goes to the batch writers.
 func (r *Replies) Flush() {
@@ -75,11 +74,11 @@ func (r *Replies) Flush() {
 //
 // So a client that does not read delays no other connection.
 
-// batchWriterShare is how many connections wait before another batch writer starts. That many
-// writes take some tenths of a millisecond.
+// batchWriterShare is how many connections must be waiting before another batch writer starts. That many
+// writes take a few tenths of a millisecond.
 const batchWriterShare = 32
 
-// batchWriters run on the Server's workers. There is at most one for each processor.
+// batchWriters run on the Server's workers. There is at most one per CPU.
 type batchWriters struct {
 	workers *workers
 	limit   int
@@ -125,7 +124,8 @@ func (q *batchWriters) add(c *conn) {
 	}
 }
 
-// next returns the connection that has waited longest. nil: none waits, and the batch writer ends.
+// next returns the connection that has waited longest. If none is waiting, it returns nil and the batch writer
+// exits.
 func (q *batchWriters) next() *conn {
 	q.mu.Lock()
 	defer q.mu.Unlock()

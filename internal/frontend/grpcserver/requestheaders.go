@@ -21,16 +21,16 @@ type requestHeaders struct {
 	fields []hpack.HeaderField
 	// openStreams is how many open streams have these headers. It is guarded by conn.mu.
 	openStreams int32
-	// contextUsed: a context refers to the headers, so they are not pooled.
+	// contextUsed is set if a context refers to the headers, so that they must not be pooled.
 	contextUsed bool
-	// cached: the headers are in the headerCache. cachedMetadata is shared by the contexts of their
-	// calls. Package metadata hands out only copies.
+	// cached is set if the headers are in the headerCache. The contexts of their calls share
+	// cachedMetadata, which is safe because package metadata hands out only copies.
 	cached         bool
 	cachedMetadata func() metadata.MD
 
 	method, scheme, path, authority string
 	contentLength                   int64 // -1: none
-	// grpc: the content type is that of gRPC. subtype follows it.
+	// grpc is set if the content type is gRPC's. subtype is the part that follows "application/grpc".
 	grpc             bool
 	subtype          string
 	encoding         string // grpc-encoding
@@ -39,18 +39,18 @@ type requestHeaders struct {
 	hasTimeout       bool
 	target           *target // nil: no such method
 
-	// malformed is the reason for a reset with PROTOCOL_ERROR; "": none.
+	// malformed is the reason to reset the stream with PROTOCOL_ERROR, or empty.
 	malformed string
-	// tooLarge: the header list exceeds the limit. The fields are incomplete.
+	// tooLarge is set if the header list exceeds the limit. The fields are then incomplete.
 	tooLarge bool
-	// refusal is the response if the headers are enough to refuse the request; nil: they are not.
-	refusal *refusal
+	// rejection is the response if the headers alone are grounds to reject the request, and nil otherwise.
+	rejection *rejection
 
 	listBytes int // size of the header list (RFC 9113, section 6.5.2)
 }
 
-// refusal is the response to a request with invalid headers.
-type refusal struct {
+// rejection is the response to a request with invalid headers.
+type rejection struct {
 	httpStatus int
 	status     *status.Status
 }
@@ -105,7 +105,7 @@ func (h *requestHeaders) addPseudo(f hpack.HeaderField) {
 	*to = f.Value
 }
 
-// validFieldName reports a valid field name. Names are in lower case in HTTP/2.
+// validFieldName reports whether name is a valid field name, which must be lowercase in HTTP/2.
 func validFieldName(name string) bool {
 	if name == "" {
 		return false
@@ -175,7 +175,7 @@ func (h *requestHeaders) validate(hosts int, contentType string) {
 		if h.authority != "" {
 			authorities = 1
 		}
-		h.refuse(http.StatusBadRequest, codes.Internal, fmt.Sprintf("num values of :authority: %d, num values of host: %d, "+
+		h.reject(http.StatusBadRequest, codes.Internal, fmt.Sprintf("num values of :authority: %d, num values of host: %d, "+
 			"both must only have 1 value as per HTTP/2 spec", authorities, hosts), true)
 		return
 	}
@@ -184,28 +184,28 @@ func (h *requestHeaders) validate(hosts int, contentType string) {
 	}
 	switch {
 	case !h.grpc:
-		h.refusal = &refusal{http.StatusUnsupportedMediaType,
+		h.rejection = &rejection{http.StatusUnsupportedMediaType,
 			status.Newf(codes.InvalidArgument, "invalid gRPC request content-type %q", contentType)}
-	case h.refusal != nil:
+	case h.rejection != nil:
 	case h.authority == "":
-		h.refuse(http.StatusBadRequest, codes.Internal, "no host or :authority header present", true)
+		h.reject(http.StatusBadRequest, codes.Internal, "no host or :authority header present", true)
 	case h.method != http.MethodPost:
-		h.refuse(http.StatusMethodNotAllowed, codes.Internal,
+		h.reject(http.StatusMethodNotAllowed, codes.Internal,
 			fmt.Sprintf("Received a HEADERS frame with :method %q which should be POST", h.method), true)
 	}
 }
 
-// refuse sets the refusal. If there is one, override decides.
-func (h *requestHeaders) refuse(httpStatus int, code codes.Code, text string, override bool) {
-	if h.refusal == nil || override {
-		h.refusal = &refusal{httpStatus, status.New(code, text)}
+// reject sets the rejection. An existing one is replaced only if override is set.
+func (h *requestHeaders) reject(httpStatus int, code codes.Code, text string, override bool) {
+	if h.rejection == nil || override {
+		h.rejection = &rejection{httpStatus, status.New(code, text)}
 	}
 }
 
 func (h *requestHeaders) setTimeout(value string) {
 	d, err := parseTimeout(value)
 	if err != nil {
-		h.refuse(http.StatusBadRequest, codes.Internal, fmt.Sprintf("malformed grpc-timeout: %v", err), true)
+		h.reject(http.StatusBadRequest, codes.Internal, fmt.Sprintf("malformed grpc-timeout: %v", err), true)
 		return
 	}
 	h.timeout, h.hasTimeout = d, true
@@ -225,7 +225,7 @@ func (h *requestHeaders) checkValue(f *hpack.HeaderField) {
 		return
 	}
 	if _, err := decodeValue(f.Name, f.Value); err != nil {
-		h.refuse(http.StatusBadRequest, codes.Internal,
+		h.reject(http.StatusBadRequest, codes.Internal,
 			fmt.Sprintf("malformed binary metadata %q in header %q: %v", f.Value, f.Name, err), true)
 	}
 }
@@ -279,7 +279,7 @@ func (h *requestHeaders) metadataValue(key string) (string, bool) {
 	return v, err == nil
 }
 
-// hidden reports fields that are not metadata.
+// hidden reports whether a field is left out of the metadata.
 func hidden(name string) bool {
 	return name == "host" || name != "user-agent" && name != "content-type" && reserved(name)
 }

@@ -22,7 +22,7 @@ type response struct {
 
 // respondHeadersOnly sends a response of one HEADERS frame, which gRPC calls Trailers-Only. No
 // stream was opened for the request.
-func (c *conn) respondHeadersOnly(id uint32, subtype string, r *refusal, endStream bool) error {
+func (c *conn) respondHeadersOnly(id uint32, subtype string, r *rejection, endStream bool) error {
 	c.mu.Lock()
 	b := appendHTTPStatus(c.mu.headers.begin(), r.httpStatus)
 	b = c.mu.headers.appendStatus(c.mu.headers.appendContentType(b, subtype), r.status)
@@ -53,7 +53,7 @@ func (c *conn) sendHeadersLocked(s *stream) {
 }
 
 // writeMessageLocked puts a message into the output, or into the send queue if flow control
-// requires it. flag is the Compressed-Flag. The other arguments are those of sendLocked.
+// requires it. flag is the Compressed-Flag. The other arguments are as for sendLocked.
 func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buffer) {
 	o := &c.mu.out
 	c.sendHeadersLocked(s)
@@ -76,7 +76,7 @@ func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buf
 	g := segment{prefixLeft: prefixBytes, data: data, buf: buf}
 	putPrefix(g.prefix[:], flag, len(data))
 	if buf == nil {
-		if last := s.send.lastWithRoom(total); last != nil {
+		if last := s.send.lastWithCapacity(total); last != nil {
 			last.data = append(append(last.data, g.prefix[:]...), data...)
 			s.send.bytes += total
 			c.addQueuedLocked(total)
@@ -131,8 +131,8 @@ func (c *conn) endResponseLocked(s *stream, st *status.Status) {
 	}
 }
 
-// completeResponseLocked closes a stream whose data is sent. It writes the trailers before, unless
-// the last frame had END_STREAM (written).
+// completeResponseLocked closes a stream whose data has been sent. It first writes the trailers, unless
+// written is set, which means that the last frame already had END_STREAM.
 func (c *conn) completeResponseLocked(s *stream, written bool) {
 	if !written {
 		c.writeTrailersLocked(s)
@@ -185,9 +185,9 @@ func (c *conn) writeTrailersLocked(s *stream) {
 func (c *conn) writeHeadersLocked(s *stream, block []byte, end bool) {
 	c.mu.headers.scratch = block[:0]
 	if n := c.mu.headers.maxListBytes; n > 0 && len(block) > int(n) {
-		// The client counts 32 bytes more for each field. But the limit of grpc-go's client is 16
-		// MiB, so this check is enough. The block is not sent, so the client's dynamic table lacks
-		// its entries.
+		// The client counts 32 additional bytes per field, but this rough check is enough because grpc-go's
+		// client has a limit of 16 MiB. The block is not sent, so the client's dynamic table will lack its
+		// entries and can no longer be used.
 		c.mu.headers.disable()
 		c.resetLocked(s, http2.ErrCodeInternal, errCanceled)
 		return

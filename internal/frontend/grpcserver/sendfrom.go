@@ -15,48 +15,49 @@ import (
 //
 //	window granted -> chunk read from the Source into DATA frames -> written to the socket -> ...
 //
-// Each byte is copied once, is written while it is in the processor's cache, and no other goroutine
-// has to be woken. If another goroutine writes at that moment, it writes the chunk as well. A
-// message has one chunk at a time, and a connection has few. So the memory for large responses does
-// not depend on their number or length.
+// Each byte is copied once and written while it is still in the CPU cache, and no other goroutine
+// has to be woken. If another goroutine is writing at that moment, it writes the chunk as well. A
+// message has one chunk at a time and a connection has only a few, so the memory for large responses
+// does not depend on their number or length.
 //
 // A short response is read as a whole and queued like any message. Its bytes are counted before
 // that. If the limits do not allow it, it is sent in chunks too.
 //
 // The Source may hold resources, so a client that grants no window must not hold it up for long.
-// After slowAfter without window, a short rest of the message is read as a whole and queued like
-// any message, if the limits allow it. The Source is closed then. A stream with a longer rest is
+// After slowAfter without window, a short remainder of the message is read as a whole and queued like
+// any message if the limits allow it, and the Source is closed. A stream with a longer remainder is
 // reset after stalledAfter, but only under pressure (Config.UnderPressure).
 const (
 	// shortBytes is the longest response that is read as a whole at once.
 	shortBytes = 128 << 10
-	// restBytes is the longest rest that is read as a whole after slowAfter.
+	// restBytes is the longest remainder that is read as a whole after slowAfter.
 	restBytes = 1 << 20
 	slowAfter = instant(100 * time.Millisecond)
 	// stalledAfter is how long a client may take to grant window for a chunk.
 	stalledAfter = instant(time.Minute)
 )
 
-// Source produces a message. One goroutine calls its methods. Read is that of io.Reader.
+// Source produces a message. Its methods are called from one goroutine. Read behaves as in io.Reader.
 type Source interface {
 	Read(dst []byte) (int, error)
 	// Close is called once, after the last Read.
 	Close()
 }
 
-// PacedSource is a Source that shares the processors with others.
+// PacedSource is a Source that takes turns on the CPUs with other sources.
 type PacedSource interface {
-	// AwaitTurn is called before a chunk is read, done after that. Nothing waits for the client in
-	// between. If it has to wait, it first calls beforeWait, once.
+	// AwaitTurn is called before a chunk is read, and done afterwards. Nothing waits for the client in
+	// between. If AwaitTurn has to wait, it first calls beforeWait once.
 	AwaitTurn(bytes int, beforeWait func()) (done func())
 }
 
 // ReplyFrom responds with a message of size bytes that src produces while it is sent. The whole
 // message is never in memory, unless it is short or compressed. ReplyFrom blocks until the last
-// bytes are written or queued, or the call has ended, so it belongs into Call.Go. It closes src
+// bytes are written or queued, or the call has ended, so it should be called from Call.Go. It closes src
 // before it returns. It calls onStart before it sends the first bytes.
 //
-// An error comes from src, and nothing was sent: the call still needs a response. If src fails
+// If it returns an error, the error came from src and nothing was sent, so the call still needs a response. If
+// src fails
 // later, or ends early, ReplyFrom resets the stream with INTERNAL_ERROR, because the client already
 // knows the length of the message. Under pressure, a client that grants less than a chunk of window
 // in a minute is reset with ENHANCE_YOUR_CALM, which it sees as RESOURCE_EXHAUSTED.

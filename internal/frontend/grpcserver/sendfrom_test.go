@@ -73,9 +73,9 @@ func pattern(n int) []byte { return bytes.Repeat([]byte("0123456789abcdefghi"), 
 // A client may grant one byte at a time. Then even the message prefix is split.
 func TestReplyFromOneByteAtATime(t *testing.T) {
 	want := pattern(40)
-	for _, room := range []int{0, 1} { // the response is queued as a whole, or sent in chunks
+	for _, limit := range []int{0, 1} { // the response is queued as a whole, or sent in chunks
 		cfg := still(fakeclock.New(epoch()))
-		cfg.Limits.MaxQueuedBytes = room
+		cfg.Limits.MaxQueuedBytes = limit
 		src := newTestSource(bytes.NewReader(want))
 		c := raw(t, listen(t, fromOn(t, cfg, len(want), src)), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1})
 		data, end := c.body(c.call("/test.Inline/From", ""), 1)
@@ -154,7 +154,7 @@ func replyFromManySlow(t *testing.T, size int) {
 	clk.Advance(time.Duration(slowAfter + granularity))
 	until(func(c *Call) bool { return c.timer.stallResets || c.response.ended })
 	if n := len(closed); n != 2 {
-		t.Errorf("%d rests were made, there is room for 2", n)
+		t.Errorf("%d remainders were read, want the 2 that fit", n)
 	}
 	c.must(c.fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1 << 20}))
 	c.must(c.fr.WriteWindowUpdate(0, 1<<30))
@@ -279,7 +279,7 @@ func TestReplyFromManyAtOnce(t *testing.T) {
 			if err := cc.Invoke(testContext(t), "/test.Inline/From", value(string([]byte{i})), out); err != nil {
 				t.Error(err)
 			} else if got, _ := proto.Marshal(out); !bytes.Equal(got, message(i)) {
-				t.Errorf("answer %d is another", i)
+				t.Errorf("response %d has the wrong content", i)
 			}
 		})
 		all.Go(func() {

@@ -10,11 +10,11 @@ import (
 
 // sendQueue has the data that waits for flow control. It is guarded by conn.mu.
 type sendQueue struct {
-	// windowDelta is the difference between the window of this stream and that of a new one.
+	// windowDelta is the difference between this stream's window and a new stream's.
 	windowDelta  int
 	segments     []segment
 	bytes        int
-	shared       int                // of bytes, those of shared messages
+	shared       int                // the part of bytes that belongs to shared messages
 	first        int32              // the first segment that is not sent
 	blockedIndex int32              // place in connSend.blocked, counted from 1; 0: not there
 	uncompressed *uncompressedQueue // nil: none
@@ -65,9 +65,9 @@ func (c *conn) queueLocked(s *stream, g segment) {
 	c.markReadyLocked(s)
 }
 
-// lastWithRoom returns the last segment if n bytes may be appended to it, else nil. A segment of its
+// lastWithCapacity returns the last segment if n bytes may be appended to it, else nil. A segment of its
 // own would take several times the memory of a short message.
-func (q *sendQueue) lastWithRoom(n int) *segment {
+func (q *sendQueue) lastWithCapacity(n int) *segment {
 	if q.bytes == 0 {
 		return nil
 	}
@@ -134,7 +134,7 @@ func (q *sendQueue) free() {
 type uncompressedQueue struct {
 	messages []segment
 	bytes    int // also counts the message that is being compressed
-	// bypassBytes are those of messages that have their prefix. They wait for their turn, and are sent
+	// bypassBytes counts messages that already have their prefix. They wait for their turn, and are sent
 	// as they are.
 	bypassBytes int
 }

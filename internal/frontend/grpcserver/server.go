@@ -59,8 +59,8 @@ func New(cfg Config) *Server {
 	return s
 }
 
-// OnBatchEnd sets a function for the end of a batch: the handlers of all requests from one read
-// have run. f runs on the reader goroutine and must not block.
+// OnBatchEnd registers f to be called after the handlers for all requests from one socket read have
+// run. f runs on the reader goroutine and must not block.
 func (s *Server) OnBatchEnd(f func()) { s.batchEnd = f }
 
 // Serve accepts connections until l fails or the Server is stopped. It returns nil in the second
@@ -101,7 +101,7 @@ func (s *Server) serveListener(l net.Listener, keepAlive bool) error {
 
 // accept accepts connections. After a temporary error it waits and tries again.
 func (s *Server) accept(l net.Listener, keepAlive bool) error {
-	const firstPause, longestPause = 5 * time.Millisecond, time.Second
+	const firstPause, maxPause = 5 * time.Millisecond, time.Second
 	pause := firstPause
 	for {
 		nc, err := l.Accept()
@@ -129,12 +129,12 @@ func (s *Server) accept(l net.Listener, keepAlive bool) error {
 			timer.Stop()
 			return nil
 		}
-		pause = min(2*pause, longestPause)
+		pause = min(2*pause, maxPause)
 	}
 }
 
-// ServeConn serves one HTTP/2 connection until it has ended. The TLS handshake must be complete, or
-// Config.ConnInfo does it.
+// ServeConn serves one HTTP/2 connection until it ends. Any TLS handshake must already be complete, unless
+// Config.ConnInfo performs it.
 func (s *Server) ServeConn(nc net.Conn) {
 	if c := s.open(nc, true); c != nil {
 		s.serve(c)

@@ -17,10 +17,10 @@ type serverStream struct {
 	s   *stream
 	srv *Server
 	ctx context.Context
-	// msg is the only message of a method whose client sends one. read: RecvMsg has returned it.
+	// msg is the request of a method whose client sends one message. read is set once RecvMsg has returned it.
 	msg  []byte
 	read bool
-	// in has the messages of all other methods. nil: msg is used.
+	// in holds the messages of client-streaming methods. If it is nil, msg is used.
 	in *registeredStream
 }
 
@@ -64,7 +64,7 @@ func (ss *serverStream) SetTrailer(md metadata.MD) {
 	_ = transportStream{ss.s}.SetTrailer(md) // grpc.ServerStream returns no error here
 }
 
-// SendMsg implements grpc.ServerStream. It blocks while too much waits for the client.
+// SendMsg implements grpc.ServerStream. It blocks while too much data is queued for the client.
 func (ss *serverStream) SendMsg(m any) error {
 	var data mem.BufferSlice
 	if m != nil {

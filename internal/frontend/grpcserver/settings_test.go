@@ -43,7 +43,7 @@ func TestSettingsVisitNoStream(t *testing.T) {
 	client.until("headers 1 end=true")
 }
 
-// TestTooManySettings checks that a frame with too many settings is refused.
+// TestTooManySettings checks that a frame with too many settings is rejected.
 func TestTooManySettings(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{})))
 	client.must(client.fr.WriteSettings(make([]http2.Setting, maxSettings)...))

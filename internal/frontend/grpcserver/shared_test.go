@@ -72,7 +72,7 @@ func TestSharedKeepsOrder(t *testing.T) {
 	}
 }
 
-// TestSharedIsNotCounted: shared bytes defer no calls. So they must not stay after the handler.
+// TestSharedIsNotCounted checks that shared bytes defer no calls, and therefore do not outlive the handler.
 func TestSharedIsNotCounted(t *testing.T) {
 	s, opened := heldStreams(t, Limits{})
 	client := raw(t, listen(t, s), noWindow)
@@ -89,7 +89,7 @@ func TestSharedIsNotCounted(t *testing.T) {
 	}
 }
 
-// TestUnreadStreamsAreReset: many streams with a short queue each cannot fill the memory.
+// TestUnreadStreamsAreReset checks that many streams with a short queue each cannot fill the memory.
 func TestUnreadStreamsAreReset(t *testing.T) {
 	const limit = 10_000
 	s, opened := heldStreams(t, Limits{MaxQueuedBytes: limit})
@@ -108,7 +108,7 @@ func TestUnreadStreamsAreReset(t *testing.T) {
 	}
 }
 
-// TestDeferredCompressedCalls: they count with their size after decompression.
+// TestDeferredCompressedCalls checks that deferred calls count with their decompressed size.
 func TestDeferredCompressedCalls(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxInflight: 1, MaxPartialBytes: 10_000}})))
 	client.call("/test.Inline/Wait", "")

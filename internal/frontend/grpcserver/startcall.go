@@ -67,10 +67,10 @@ func (c *conn) startDeferredCalls() {
 	}
 	for len(r.deferred) > 0 {
 		c.mu.Lock()
-		room := c.mayStartCallLocked()
-		c.mu.calls.deferred = !room
+		mayStart := c.mayStartCallLocked()
+		c.mu.calls.deferred = !mayStart
 		c.mu.Unlock()
-		if !room {
+		if !mayStart {
 			return
 		}
 		call := r.deferred[0]

@@ -65,11 +65,11 @@ type messageReceiver interface {
 	closed(err error)
 }
 
-// errCanceled is the error of calls that the client has cancelled.
+// errCanceled is the error of calls that the client has canceled.
 var errCanceled = context.Canceled
 
 // errStreamClosed is the error for sending on a closed stream.
-var errStreamClosed = errors.New("transport: the stream is over")
+var errStreamClosed = errors.New("grpcserver: the stream is closed")
 
 // streamTable has the open streams of a connection. It is guarded by conn.mu.
 type streamTable struct {
@@ -79,7 +79,7 @@ type streamTable struct {
 	// the client had ended the stream before.
 	recent     [16]closedStream
 	recentNext int
-	// headerBytes are those of the header lists of open streams. A cached list counts once.
+	// headerBytes is the size of the open streams' header lists. A cached list counts once.
 	headerBytes int
 }
 

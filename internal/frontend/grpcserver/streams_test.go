@@ -58,7 +58,7 @@ func TestServerStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := collect(cs); err != nil || fmt.Sprint(got) != "[x x x]" {
-		t.Fatal(got, err)
+		t.Fatalf("got %v, %v; want [x x x]", got, err)
 	}
 }
 
@@ -77,7 +77,7 @@ func TestClientStream(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := collect(cs); err != nil || len(got) != 1 || got[0] != want {
-		t.Fatal(len(got), err)
+		t.Fatalf("got %d messages, %v; want one message with the expected content", len(got), err)
 	}
 }
 
@@ -101,7 +101,7 @@ func TestBidi(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := collect(cs); err != nil || len(got) > 0 {
-			t.Fatal(got, err)
+			t.Fatalf("got %v, %v; want a clean end of the stream", got, err)
 		}
 	}
 }
@@ -125,7 +125,7 @@ func TestBidiMuchInFlight(t *testing.T) {
 		}()
 		got, err := collect(cs)
 		if err != nil || len(got) != messages || got[messages-1] != part {
-			t.Fatal(method, len(got), err)
+			t.Fatalf("%s: got %d messages, %v; want %d", method, len(got), err, messages)
 		}
 		if err := <-sent; err != nil {
 			t.Fatal(err)
@@ -202,10 +202,10 @@ func TestGzip(t *testing.T) {
 	for _, method := range unaryMethods {
 		out := new(bytesValue)
 		if err := cc.Invoke(testContext(t), method, in, out, grpc.UseCompressor(gzip.Name)); err != nil {
-			t.Fatal(method, err)
+			t.Fatalf("%s: %v", method, err)
 		}
 		if string(out.Value) != string(in.Value) {
-			t.Fatal(method, len(out.Value))
+			t.Fatalf("%s: the %d echoed bytes differ from the request", method, len(out.Value))
 		}
 	}
 	for _, method := range []string{"/test.Echo/Bidi", "/test.Inline/Bidi"} {
@@ -217,7 +217,7 @@ func TestGzip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got, err := collect(cs); err != nil || len(got) != 1 || got[0] != string(in.Value) {
-			t.Fatal(method, len(got), err)
+			t.Fatalf("%s: got %d messages, %v; want the request echoed once", method, len(got), err)
 		}
 	}
 }
@@ -232,7 +232,7 @@ func TestStreamMetadata(t *testing.T) {
 	cs := open(t, cc, metadata.AppendToOutgoingContext(testContext(t), "in", "x"), "/test.Inline/Meta")
 	head, err := cs.Header()
 	if err != nil || fmt.Sprint(head["head"]) != "[x]" {
-		t.Fatal(head, err)
+		t.Fatalf("got header %v, %v; want head=x", head, err)
 	}
 }
 

@@ -48,7 +48,7 @@ func (c *conn) tick(now instant) {
 }
 
 // armNextLocked requests the next tick. It skips instants that have passed, because they would
-// cause ticks without end.
+// cause an endless series of ticks.
 func (c *conn) armNextLocked(lastRead instant) {
 	timeout := instant(c.srv.cfg.KeepAliveTimeout)
 	k, o := &c.mu.keepalive, &c.mu.out
@@ -93,7 +93,7 @@ func (c *conn) expireTimersLocked(now instant) {
 			continue
 		case s.chunks.wanted > 0:
 			c.stalledLocked(s, now)
-		default: // it has got window since
+		default: // the stream has received window in the meantime
 			s.timer.stallAt = 0
 		}
 		c.setTimerLocked(s)

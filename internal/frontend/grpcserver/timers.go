@@ -39,7 +39,7 @@ func (k *timers) now() instant { return instant(k.clock.Now().Sub(k.start)) + 1 
 // granularity is the resolution of timers. One tick may serve several.
 const granularity = instant(5 * time.Millisecond)
 
-// arm requests a tick for c. An earlier request stays.
+// arm requests a tick for c. If an earlier tick is already requested, that one is kept.
 func (k *timers) arm(c *conn, at instant) {
 	at = (at + granularity - 1) / granularity * granularity
 	k.mu.Lock()

@@ -115,8 +115,8 @@ func (c *conn) writeUnlocking() {
 	}
 }
 
-// Under pressure, a write of writeTimeoutBytes may take KeepAliveTimeout. Longer writes may take
-// proportionally longer.
+// writeTimeoutBytes is how many bytes a client must read per KeepAliveTimeout while the server is under
+// pressure. Larger writes may take proportionally longer.
 const writeTimeoutBytes = 128 << 10
 
 // writeBytesUnlocking makes one write call.

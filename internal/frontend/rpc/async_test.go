@@ -78,11 +78,11 @@ func (a *fakeAsync) TxnNow(*wire.TxnRequest, caller.Client, []byte) ([]byte, boo
 
 type frameSource struct {
 	*bytes.Reader
-	answer []byte
+	resp []byte
 }
 
-func (s *frameSource) Size() int    { return len(s.answer) }
-func (s *frameSource) Count() int64 { return int64(wire.Number(s.answer, 4)) }
+func (s *frameSource) Size() int    { return len(s.resp) }
+func (s *frameSource) Count() int64 { return int64(wire.Number(s.resp, 4)) }
 func (s *frameSource) Close()       {}
 
 func (a *fakeAsync) RangeAsync(r *wire.RangeRequest, c caller.Completion) (uint64, bool, error) {
@@ -142,7 +142,7 @@ func (a *fakeAsync) LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c caller.Comple
 	}), nil
 }
 
-// costlyMember keeps writes until the test answers them. Each reads 8 MiB.
+// costlyMember holds writes until the test responds to them. Each reads 8 MiB.
 type costlyMember struct {
 	*fakeAsync
 	running atomic.Int64
@@ -163,8 +163,8 @@ func (m *costlyMember) TxnAsync(_ *wire.TxnRequest, c caller.Completion) (uint64
 	return id, true, err
 }
 
-// TestCostlyWritesWait: a client has few writes under way that make the member read and write much,
-// however short they are.
+// TestCostlyWritesWait checks that a client can have only a few writes in flight if they make the member
+// read and write a lot, however short the requests are.
 func TestCostlyWritesWait(t *testing.T) {
 	const calls, atOnce = 40, 2 // 16 MiB, see grpcserver.Limits
 	m := &costlyMember{fakeAsync: &fakeAsync{}, begun: make(chan caller.Completion, calls)}

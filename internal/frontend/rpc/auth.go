@@ -69,19 +69,23 @@ func registerAuth(s *service, a Auth, lists *lists) {
 func authMethod[Req any, P interface {
 	*Req
 	proto.Message
-}](s *service, a Auth, name string, kind wire.Kind, answer func(*pb.ResponseHeader, *state.AuthResult) any) {
-	unary(s, name, authCall[Req, P](a, kind, answer))
+}](s *service, a Auth, name string, kind wire.Kind, newResponse func(*pb.ResponseHeader, *state.AuthResult) any) {
+	unary(s, name, authCall[Req, P](a, kind, newResponse))
 }
 
 func authCall[Req any, P interface {
 	*Req
 	proto.Message
-}](a Auth, kind wire.Kind, answer func(*pb.ResponseHeader, *state.AuthResult) any) func(context.Context, *Req) (any, error) {
+}](
+	a Auth,
+	kind wire.Kind,
+	newResponse func(*pb.ResponseHeader, *state.AuthResult) any,
+) func(context.Context, *Req) (any, error) {
 	return func(ctx context.Context, r *Req) (any, error) {
 		header, result, err := a.AuthRequest(ctx, kind, P(r))
 		if err != nil {
 			return nil, err
 		}
-		return answer(header, result), nil
+		return newResponse(header, result), nil
 	}
 }

@@ -23,7 +23,7 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// promptMember answers reads at once and puts with the next Submit. It does not allocate.
+// promptMember responds to reads at once and to puts at the next Submit. It does not allocate.
 type promptMember struct {
 	*fakeAsync
 	puts []caller.Completion
@@ -36,10 +36,10 @@ func (m *promptMember) PutAsync(_ *wire.PutRequest, c caller.Completion) (uint64
 }
 
 func (m *promptMember) Submit() {
-	answer := wire.AppendPutResponse(nil, m.Header(), nil)
+	resp := wire.AppendPutResponse(nil, m.Header(), nil)
 	for _, c := range m.puts {
 		lane := c.Lane()
-		c.Answer(answer, nil, nil)
+		c.Answer(resp, nil, nil)
 		lane.Flush()
 	}
 	m.puts = m.puts[:0]
@@ -52,9 +52,9 @@ func (m *promptMember) ReadNow(_ *wire.RangeRequest, _ caller.Client, dst []byte
 // calls is a connection on which the client has already sent all calls.
 type calls struct {
 	net.Conn
-	frames   *bytes.Reader
-	left     atomic.Int64
-	answered chan struct{}
+	frames    *bytes.Reader
+	left      atomic.Int64
+	responded chan struct{}
 }
 
 func newCalls(tb testing.TB, path string, request proto.Message, n int) *calls {
@@ -79,14 +79,14 @@ func newCalls(tb testing.TB, path string, request proto.Message, n int) *calls {
 		_ = f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, BlockFragment: block.Bytes(), EndHeaders: true})
 		_ = f.WriteData(id, true, message)
 	}
-	c := &calls{frames: bytes.NewReader(out.Bytes()), answered: make(chan struct{})}
+	c := &calls{frames: bytes.NewReader(out.Bytes()), responded: make(chan struct{})}
 	c.left.Store(int64(n))
 	return c
 }
 
 func (c *calls) Read(p []byte) (int, error) {
 	if c.frames.Len() == 0 {
-		<-c.answered
+		<-c.responded
 		return 0, io.EOF
 	}
 	const some = 4 << 10 // about what a few busy clients send at once
@@ -99,7 +99,7 @@ func (c *calls) Write(p []byte) (int, error) {
 	for b := p; len(b) >= headerBytes; {
 		if http2.FrameType(b[3]) == http2.FrameHeaders && http2.Flags(b[4]).Has(http2.FlagHeadersEndStream) &&
 			c.left.Add(-1) == 0 {
-			close(c.answered)
+			close(c.responded)
 		}
 		b = b[min(len(b), headerBytes+int(b[0])<<16+int(b[1])<<8+int(b[2])):]
 	}
@@ -134,7 +134,7 @@ var hotCalls = map[string]proto.Message{
 	"Range": &pb.RangeRequest{Key: make([]byte, 40)},
 }
 
-// TestHotCallsAllocateNothing: a hot call does not allocate between the socket and the member.
+// TestHotCallsAllocateNothing checks that a hot call does not allocate between the socket and the member.
 func TestHotCallsAllocateNothing(t *testing.T) {
 	const n = 4000
 	for method, request := range hotCalls {

@@ -22,12 +22,12 @@ import (
 // Hot unary methods run on the reader goroutine of their connection and must not block there. A
 // call is served in one of three ways:
 //
-//	now       the answer is ready at once. It is written together with the other responses
-//	          to the requests of one read
-//	async     the server answers later, many calls together (lane)
+//	now       the response is ready at once. It is written together with the responses to the
+//	          other requests from the same socket read
+//	async     the server responds later, to many calls together (see lane)
 //	blocking  the call may block or take long: it gets a goroutine
 //
-// The checks, their order, the counters and the log lines are those of method.go.
+// The checks, their order, the counters and the log lines are the same as in method.go.
 
 // hotMethods is shared by the hot methods of all services.
 type hotMethods struct {
@@ -46,7 +46,7 @@ func newHotMethods(g *gate, d Deps) *hotMethods {
 	return h
 }
 
-// unmarshal decodes a request. Lists that checkTxn refuses are not decoded to their end.
+// unmarshal decodes a request. It stops early at lists so long that checkTxn will reject them.
 func (h *hotMethods) unmarshal(r wireRequest, raw []byte) error {
 	if txn, ok := r.(*wire.TxnRequest); ok {
 		return txn.UnmarshalLimited(raw, h.maxTxnOps)
@@ -179,8 +179,8 @@ func (h *hotMethods) run(c *grpcserver.Call, m *hotMethod) {
 	h.scratch.Put(s)
 }
 
-// admit decodes the request into r and checks it at the gate. It returns false if the call was
-// refused, and has answered it then.
+// admit decodes the request into r and checks it at the gate. If it returns false, it has already
+// responded with an error.
 func (x *call) admit(r wireRequest) bool {
 	if err := x.hot.unmarshal(r, x.Message()); err != nil {
 		err = unaryDecodeError(err)
@@ -206,8 +206,8 @@ func (x *call) admit(r wireRequest) bool {
 // Keep implements caller.Completion.
 func (x *call) Keep(raw []byte) { x.kept = raw }
 
-// accepted takes the results of an asynchronous request. After an error it answers the call, unless
-// the server has not applied the login of the client yet: then the call has to block.
+// accepted handles the result of submitting an asynchronous request. An error fails the call, unless
+// it means that the server has not applied the client's login yet, in which case the call has to block.
 func (x *call) accepted(id uint64, err error) {
 	switch {
 	case err == nil:
@@ -216,7 +216,7 @@ func (x *call) accepted(id uint64, err error) {
 	case errors.Is(err, auth.ErrAhead):
 		x.block()
 	default:
-		x.refuse(err)
+		x.reject(err)
 	}
 }
 
@@ -227,29 +227,29 @@ func (x *call) block() {
 	x.Go(func(ctx context.Context) {
 		f, src, err := x.method.blocking(caller.WithTimed(ctx, x), raw)
 		if src == nil {
-			x.answer(nil, nil, f, err)
+			x.respond(nil, nil, f, err)
 			return
 		}
 		x.AnswerFrom(src)
 	})
 }
 
-func (x *call) refuse(err error) { x.answer(nil, nil, nil, err) }
+func (x *call) reject(err error) { x.respond(nil, nil, nil, err) }
 
 // Answer implements caller.Completion.
 func (x *call) Answer(msg []byte, large *wire.Frame, err error) {
-	x.answer(&x.hot.lane, msg, large, err)
+	x.respond(&x.hot.lane, msg, large, err)
 }
 
 // Lane implements caller.Completion.
 func (x *call) Lane() caller.Lane { return &x.hot.lane }
 
-// reasonTrailer says why package admission has refused a call.
+// reasonTrailer is the trailer that says why package admission rejected a call.
 const reasonTrailer = "keelson-reason"
 
-// answer ends the call. With l the response is sent by the next Flush. Work that grows with the
+// respond ends the call. If l is not nil, the response is sent by l's next Flush. Work that grows with the
 // response is done before l is locked, because all asynchronous calls share l.
-func (x *call) answer(l *lane, msg []byte, large *wire.Frame, err error) {
+func (x *call) respond(l *lane, msg []byte, large *wire.Frame, err error) {
 	o := x.method.observer
 	if large != nil {
 		msg = large.Bytes()
@@ -289,7 +289,7 @@ func (x *call) answer(l *lane, msg []byte, large *wire.Frame, err error) {
 	}
 }
 
-// sent counts a response of so many bytes.
+// sent counts a successful response of the given size.
 func (x *call) sent(bytes int) {
 	x.method.observer.Sent()
 	x.method.observer.Handled(codes.OK, x.started)
@@ -303,7 +303,7 @@ func (x *call) AnswerFrom(src caller.RangeSource) {
 	if from := x.RemoteAddr(); from != nil && from.Network() == caller.PipeNetwork {
 		x.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))
 	}
-	after := *x // x is reused when the response was sent. This has only what belongs to the call
+	after := *x // x is reused once the response is sent, so keep a copy of this call's fields
 	measured := func(req any) callStats {
 		st := measure(req, nil)
 		st.responseSize, st.responseCount = size, count
@@ -316,7 +316,7 @@ func (x *call) AnswerFrom(src caller.RangeSource) {
 		x.sent(size)
 	})
 	if err != nil {
-		x.refuse(err)
+		x.reject(err)
 		return
 	}
 	total := after.hot.slow.Clock.Now().Sub(after.arrived)

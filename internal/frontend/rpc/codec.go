@@ -30,8 +30,8 @@ type wireRequest interface {
 	UnmarshalWire(b []byte) error
 }
 
-// unaryRequest is what a unary method decodes into. It keeps the error of decoding, because grpc-go
-// would send another text for it than clients of etcd know.
+// unaryRequest is what a unary method decodes into. It captures the decoding error, because grpc-go
+// would report it with a different text from the one that etcd's clients know.
 type unaryRequest struct {
 	into any
 	err  error
@@ -64,7 +64,7 @@ func decode(data mem.BufferSlice, v any) error {
 // to the pool when the bytes are written. The frame must not be used again.
 //
 // The strings in responses of keelson.v1.Operations end up on terminals, so they are always escaped.
-// Those of etcd's API are escaped only if the response could not be encoded otherwise.
+// Strings in etcd's API are escaped only if the response could not be encoded otherwise.
 func (c Codec) Marshal(v any) (mem.BufferSlice, error) {
 	switch m := v.(type) {
 	case *wire.Frame:

@@ -17,7 +17,7 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestCodecCopies: the transport reuses its read buffer, so the request must have a copy.
+// TestCodecCopies checks that a request gets a copy of its bytes, because the transport reuses its read buffer.
 func TestCodecCopies(t *testing.T) {
 	in := []byte{0x0a, 1, 'k', 0x12, 1, 'v'}
 	var put wire.PutRequest

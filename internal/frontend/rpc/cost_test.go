@@ -25,7 +25,8 @@ func inField(num protowire.Number, b []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, num, protowire.BytesType), b)
 }
 
-// TestLongListsAreNotDecoded: a list above --max-txn-ops is refused without memory for its elements.
+// TestLongListsAreNotDecoded checks that a list above --max-txn-ops is rejected without memory for its
+// elements.
 func TestLongListsAreNotDecoded(t *testing.T) {
 	kv := pb.NewKVClient(serve(t, &fakeMember{}).conn)
 	compares := bytes.Repeat(inField(1, nil), 500_000)
@@ -46,7 +47,8 @@ func TestLongListsAreNotDecoded(t *testing.T) {
 	}
 }
 
-// TestLongTxnIsNotDecodedForTheLog: the line is written on the apply goroutine.
+// TestLongTxnIsNotDecodedForTheLog checks that logging does not decode a long transaction, because the
+// log line is written on the apply goroutine.
 func TestLongTxnIsNotDecodedForTheLog(t *testing.T) {
 	key := inField(1, []byte("k"))
 	for want, put := range map[string][]byte{

@@ -17,11 +17,11 @@ import (
 	"keelson/internal/state/watch"
 )
 
-// The interfaces below are all that this package uses of the server. Their methods are called from
-// many goroutines at the same time and may block until ctx ends. Refusals are returned as
-// *errs.Error, possibly wrapped. Errors that are neither that, nor a gRPC status, nor an error of
-// the context are sent as Unknown with their text. Requests own their memory, which never changes,
-// so they may be kept. A returned frame belongs to the caller.
+// The interfaces below are everything that this package needs from the server. Their methods are called
+// concurrently and may block until ctx ends. They reject a request by returning an *errs.Error, possibly
+// wrapped. Any other error that is neither a gRPC status nor a context error is sent as Unknown with its
+// text. Requests own their memory, which never changes, so they may be kept. A returned frame belongs to
+// the caller.
 
 // Deps are the dependencies of the services.
 type Deps struct {
@@ -40,15 +40,14 @@ type Deps struct {
 	Observer    Observer // nil: no metrics
 	Tracer      Tracer   // nil: no spans
 	Slow        SlowLog
-	// Guard recovers panics of methods that only report, and of the reports about slow calls. It may
-	// be nil.
+	// Guard recovers panics in read-only reporting methods and in the logging of slow calls. It may be nil.
 	Guard *lifecycle.Guard
 	// User returns the name of the user of a call, "" if it has none. It is asked once for each
 	// connection whose grpcserver.Account is a *traffic.Conn.
 	User      func(caller.Client) string
 	MaxTxnOps int // operations in one list of a transaction
-	// LimitWatch counts a new watcher for the limits, or returns the reason to refuse it. If release
-	// is not nil it is called when the watcher ends. Neither blocks. nil: there are no limits.
+	// LimitWatch counts a new watcher against the limits, or returns the reason to reject it. If release is
+	// not nil, it is called when the watcher ends. Neither may block. If LimitWatch is nil, there are no limits.
 	LimitWatch func(c caller.Client, keys base.KeyRange) (release func(), reason string)
 }
 
@@ -64,7 +63,7 @@ type Async interface {
 	LeaseGrantAsync(r *wire.LeaseGrantRequest, c caller.Completion) (id uint64, err error)
 	LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c caller.Completion) (id uint64, err error)
 	// PutReads and TxnReads return how many bytes of stored values a request reads while it is
-	// applied. So it may cost far more than its own bytes.
+	// applied, which may be far more than the size of the request itself.
 	PutReads(r *wire.PutRequest) int
 	TxnReads(r *wire.TxnRequest) int
 	Submit()
@@ -119,8 +118,7 @@ type WatchStream interface {
 	Refuse(reason string)
 	Cancel(id int64)
 	Progress()
-	// Next waits for the next response. Its error is that of ctx, or the reason why the stream
-	// ends.
+	// Next waits for the next response. It returns ctx's error, or the reason why the stream ended.
 	Next(ctx context.Context) (watch.Response, error)
 	Close()
 }
@@ -189,7 +187,7 @@ type Info interface {
 }
 
 // Quota is the space quota. CheckQuota is called first, with the bytes that the request may cost
-// (more than 0). It raises the alarm when it refuses.
+// (more than 0). It raises the alarm when it rejects a request.
 type Quota interface {
 	CheckQuota(ctx context.Context, cost int64) error
 	// HasRoom reports whether CheckQuota would let a request through without waiting.
@@ -204,7 +202,7 @@ type Health interface {
 	Withdrawn() bool
 	// Diverged reports whether the member has withdrawn because its data is wrong. It never blocks.
 	Diverged() bool
-	// Register registers a function that is called once, when there was no known leader for three
+	// Register arranges for lost to be called once, after no leader has been known for three
 	// election timeouts. unregister may be called at any time.
 	Register(lost func()) (unregister func())
 }
@@ -223,13 +221,13 @@ type Observer interface {
 	// "receive", unless the client canceled it.
 	StreamFailed(direction, api string)
 	// WatchSending is called before a watch response is sent. WatchSent gets its result afterwards.
-	// events is 0 for responses without events. Of these, control is true if they create or cancel
-	// a watcher, and false for progress.
+	// events is 0 for responses without events. For those, control is true if the response creates or
+	// cancels a watcher, and false if it reports progress.
 	WatchSending() time.Time
 	WatchSent(started time.Time, events int, control bool)
 }
 
-// Tracer makes a span of each call.
+// Tracer creates a span for each call.
 type Tracer interface {
 	// Begin is called before the first message. ctx has the client's metadata and peer.
 	Begin(ctx context.Context, method string) Trace
@@ -246,7 +244,7 @@ type Trace interface {
 	End(err error)
 }
 
-// MethodObserver counts the calls of one method, without calls that are refused at the gate.
+// MethodObserver counts the calls of one method, without calls that are rejected at the gate.
 type MethodObserver interface {
 	// Started returns the start time for Handled. It may be zero if durations are not measured.
 	Started() time.Time

@@ -1,26 +1,26 @@
-// Package rpc serves the gRPC services of etcd. It decodes requests, refuses invalid ones, calls
-// the server by the interfaces of deps.go, and encodes responses and statuses. It knows the error
-// texts and codes that clients depend on. It has no state of the store.
+// Package rpc serves etcd's gRPC services. It decodes requests, rejects invalid ones, calls the server
+// through the interfaces in deps.go, and encodes responses and statuses. It knows the error texts and
+// codes that clients depend on, but holds none of the store's state.
 //
 // Register adds the services to a server of package grpcserver: KV, Watch, Lease, Cluster,
-// Maintenance, Auth, Lock, Election and Health. Each method is served in one way:
+// Maintenance, Auth, Lock, Election and Health. Methods fall into four groups:
 //
 //	hot unary methods    call.go, kv.go, lease.go        on the connection's reader,
-//	                                                     often answered later
+//	                                                     often with a later response
 //	LeaseKeepAlive       keepalive.go                    on the connection's reader
 //	Watch                watch.go, watch_pump.go         requests on the connection's reader,
 //	                                                     responses by pumps
 //	all others           method.go                       a goroutine for each call
 //
-// lists.go limits the memory of large responses of the last kind.
+// lists.go limits the memory used by large responses in the last group.
 //
 // Order of checks for a unary call (gate.go): decode; capability; learner; client API version;
 // leader, if the client requires one; space quota; rules for the request itself; the server. A
 // stream passes the gate before its first message is read. All methods are counted, traced, and
 // logged if slow.
 //
-// Other packages are responsible for authentication, permissions, consistency and proposals
-// (server), for events (watch) and for JSON (gateway).
+// Package server handles authentication, permissions, consistency and proposals. Package watch
+// produces events, and package jsongateway translates JSON.
 //
 // Goroutines: the pumps for Watch streams; one for a LeaseKeepAlive stream while a renewal has to
 // wait; one for each call that may block. The package writes nothing to disk.

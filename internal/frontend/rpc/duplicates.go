@@ -17,7 +17,7 @@ import (
 //   - A delete whose range end is the byte 0x00 ("from key on") conflicts with nothing: as an
 //     interval it is empty.
 //   - Nested transactions are checked in order. A put in one conflicts with the deletes of earlier
-//     ones, not with those of later ones.
+//     ones, but not with the deletes of later ones.
 
 // checkDuplicates checks one branch of a transaction.
 func checkDuplicates(ops []wire.RequestOp) error {

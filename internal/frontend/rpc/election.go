@@ -22,8 +22,8 @@ var (
 	errNoLeaderField = errors.New(`"leader" field must be provided`)
 )
 
-// campaign is Election.Campaign. It returns when the caller is the leader. The header is that of
-// the transaction that created the key, even if the wait was long.
+// campaign implements Election.Campaign. It returns when the caller is the leader. The response has the
+// header of the transaction that created the key, even if the wait was long.
 func (s *recipe) campaign(ctx context.Context, r *wire.CampaignRequest) (*wire.Frame, error) {
 	lease, err := s.leaseOf(ctx, r.Lease)
 	if err != nil {
@@ -44,7 +44,7 @@ func (s *recipe) campaign(ctx context.Context, r *wire.CampaignRequest) (*wire.F
 }
 
 // enter creates the contender's key and returns its create revision in me. If the key exists, it
-// gets the new value. As in acquire, the transaction is not cancelled.
+// gets the new value. As in acquire, the transaction is not canceled.
 func (s *recipe) enter(ctx context.Context, me *wire.LeaderKey, value []byte) (*pb.ResponseHeader, error) {
 	txn, err := s.transact(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(me.Key, 0)},
@@ -67,7 +67,7 @@ func (s *recipe) enter(ctx context.Context, me *wire.LeaderKey, value []byte) (*
 	return txn.Header, nil
 }
 
-// announce puts a new value to the leader's key if that was not created anew.
+// announce writes a new value to the leader's key, unless the key has since been deleted or recreated.
 func (s *recipe) announce(ctx context.Context, me *wire.LeaderKey, value []byte) (*pb.ResponseHeader, error) {
 	txn, err := s.transact(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(me.Key, me.Rev)},
@@ -82,7 +82,7 @@ func (s *recipe) announce(ctx context.Context, me *wire.LeaderKey, value []byte)
 	return txn.Header, nil
 }
 
-// withdraw deletes the leader's key if that was not created anew. Otherwise it does nothing.
+// withdraw deletes the leader's key, unless the key has since been recreated.
 func (s *recipe) withdraw(ctx context.Context, me *wire.LeaderKey) (*pb.ResponseHeader, error) {
 	txn, err := s.transact(ctx, &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(me.Key, me.Rev)},
@@ -176,7 +176,7 @@ func (s *recipe) observeOne(ss grpc.ServerStream, prefix []byte) error {
 		})
 }
 
-// sendFirst sends the present leader, or waits for the first contender. It returns its key and the
+// sendFirst sends the current leader, or waits for the first contender. It returns its key and the
 // revision of the response.
 func (s *recipe) sendFirst(ss grpc.ServerStream, prefix []byte) (key []byte, revision int64, err error) {
 	var header wire.ResponseHeader

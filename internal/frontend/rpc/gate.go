@@ -80,7 +80,7 @@ func (g *gate) learnerServes(req any) bool {
 		return true
 	case *wire.RangeRequest:
 		return r.Serializable && !g.health.Diverged()
-	case proto.Message: // each member answers for itself
+	case proto.Message: // each member reports on itself
 		return isOperations(r)
 	}
 	return false

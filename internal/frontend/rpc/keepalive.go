@@ -184,7 +184,7 @@ func (k *keepAliveStream) awaitReader() {
 	}
 }
 
-// sendLocked answers one renewal, or ends the stream with its error.
+// sendLocked responds to one renewal, or ends the stream with its error.
 func (k *keepAliveStream) sendLocked(h wire.ResponseHeader, id base.LeaseID, ttl int64, err error) {
 	if errors.Is(err, errs.ErrLeaseNotFound) {
 		ttl, err = 0, nil

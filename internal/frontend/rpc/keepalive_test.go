@@ -45,12 +45,12 @@ func TestKeepAlive(t *testing.T) {
 
 	stream := open()
 	if resp, err := renew(stream, 1); err != nil || resp.ID != 1 || resp.TTL != 60 || resp.Header.Revision != 3 {
-		t.Fatalf("%v, %v", resp, err)
+		t.Fatalf("renew = %v, %v; want lease 1 with TTL 60 at revision 3", resp, err)
 	}
 	if resp, err := renew(stream, 2); err != nil || resp.ID != 2 || resp.TTL != 0 {
 		t.Fatalf("unknown lease: %v, %v", resp, err)
 	}
-	// Requests that were sent before the client half-closes are answered.
+	// Requests that were sent before the client half-closes still get responses.
 	for range 3 {
 		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}); err != nil {
 			t.Fatal(err)
@@ -61,7 +61,7 @@ func TestKeepAlive(t *testing.T) {
 	}
 	for range 3 {
 		if resp, err := stream.Recv(); err != nil || resp.TTL != 60 {
-			t.Fatalf("%v, %v", resp, err)
+			t.Fatalf("Recv = %v, %v; want TTL 60", resp, err)
 		}
 	}
 	if _, err := stream.Recv(); err != io.EOF { //nolint:errorlint // as the stream interface documents
@@ -93,7 +93,7 @@ func TestKeepAlive(t *testing.T) {
 	}
 }
 
-// TestKeepAliveLeaderLost: the stream also ends while it waits for the client.
+// TestKeepAliveLeaderLost checks that the stream also ends while it waits for the client.
 func TestKeepAliveLeaderLost(t *testing.T) {
 	m := &fakeMember{ttl: func(base.LeaseID) (int64, error) { return 1, nil }}
 	r := serve(t, m)

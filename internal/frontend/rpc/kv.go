@@ -29,13 +29,13 @@ func (s *kvService) rangeKeys(x *call, m *scratch) {
 		x.kind = traffic.List
 	}
 	if err := checkRange(r); err != nil {
-		x.refuse(err)
+		x.reject(err)
 		return
 	}
 	msg, large, ok, err := s.async.ReadNow(r, x, m.out[:0])
 	if ok {
 		m.out = msg
-		x.answer(nil, msg, large, err)
+		x.respond(nil, msg, large, err)
 		return
 	}
 	id, ok, err := s.async.RangeAsync(r, x)
@@ -57,7 +57,7 @@ func (s *kvService) rangeStream(r *wire.RangeRequest, ss grpc.ServerStream) erro
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	to, bytes := ss.(*observedStream), 0 // all streams of this package are
+	to, bytes := ss.(*observedStream), 0 // every stream in this package has this type
 	err := s.kv.RangeStream(ss.Context(), r, func(m caller.RangeSource) error {
 		bytes += m.Size()
 		return to.SendFrom(m.Size(), m)
@@ -74,12 +74,12 @@ func (s *kvService) put(x *call, m *scratch) {
 	if r.IgnoreValue {
 		x.Charge(s.async.PutReads(r))
 	}
-	if !s.quota.HasRoom(state.PutCost(r)) { // the alarm is raised where that may wait
+	if !s.quota.HasRoom(state.PutCost(r)) { // raising the alarm may block, so use the blocking path
 		x.block()
 		return
 	}
 	if err := checkPut(r); err != nil {
-		x.refuse(err)
+		x.reject(err)
 		return
 	}
 	x.accepted(s.async.PutAsync(r, x))
@@ -101,7 +101,7 @@ func (s *kvService) deleteRange(x *call, m *scratch) {
 		return
 	}
 	if err := checkDeleteRange(r); err != nil {
-		x.refuse(err)
+		x.reject(err)
 		return
 	}
 	x.accepted(s.async.DeleteRangeAsync(r, x))
@@ -130,7 +130,7 @@ func (s *kvService) txn(x *call, m *scratch) {
 		return
 	}
 	if err := checkTxn(r, s.maxTxnOps); err != nil {
-		x.refuse(err)
+		x.reject(err)
 		return
 	}
 	if id, ok, err := s.async.TxnAsync(r, x); ok || err != nil {
@@ -143,7 +143,7 @@ func (s *kvService) txn(x *call, m *scratch) {
 		return
 	}
 	m.out = msg
-	x.answer(nil, msg, nil, err)
+	x.respond(nil, msg, nil, err)
 }
 
 func (s *kvService) txnBlocking(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, caller.RangeSource, error) {

@@ -11,11 +11,11 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// lists limits the memory of responses that are built as a whole, and may be large although the
-// request is short: leases, users, roles, leaders of elections. Their size is not known before.
+// lists limits the memory of responses that are built as a whole and may be large even though the
+// request is small: leases, users, roles and election leaders. Their size is not known in advance.
 //
-// A call needs one of the turns of its connection. It keeps the turn until a large response is
-// sent. So a client that does not read delays only its own calls.
+// Each connection has a fixed number of turns, and a call needs one. It keeps the turn until a large
+// response has been sent, so a client that does not read delays only its own calls.
 type lists struct {
 	building chan struct{} // a token for each response that is being built
 
@@ -25,16 +25,16 @@ type lists struct {
 	turns map[*peer.Peer]*listTurns // connections with calls
 }
 
-// listTurns are those of one connection.
+// listTurns holds the turns of one connection.
 type listTurns struct {
 	taken chan struct{}
 	calls int // guarded by lists.mu
 }
 
 const (
-	listsOfConnection = 8
-	listsBuilding     = 64
-	// A response is large from largeListBytes on. One of more than hugeListBytes waits if it would
+	maxListsPerConn  = 8
+	maxListsBuilding = 64
+	// A response of at least largeListBytes is large. A response of more than hugeListBytes waits if it would
 	// exceed totalListBytes, unless it is the only one.
 	largeListBytes = 16 << 10
 	hugeListBytes  = 4 << 20
@@ -43,7 +43,7 @@ const (
 
 func newLists() *lists {
 	return &lists{
-		building: make(chan struct{}, listsBuilding),
+		building: make(chan struct{}, maxListsBuilding),
 		memory:   semaphore.NewWeighted(totalListBytes),
 		turns:    map[*peer.Peer]*listTurns{},
 	}
@@ -109,7 +109,7 @@ func (l *lists) enter(from *peer.Peer) *listTurns {
 	defer l.mu.Unlock()
 	t := l.turns[from]
 	if t == nil {
-		t = &listTurns{taken: make(chan struct{}, listsOfConnection)}
+		t = &listTurns{taken: make(chan struct{}, maxListsPerConn)}
 		l.turns[from] = t
 	}
 	t.calls++

@@ -25,7 +25,7 @@ func TestListsLimits(t *testing.T) {
 		}
 		greedy, other := client(), client()
 		unread := []func(){build(greedy, 2*totalListBytes, nil)} // the only one
-		for len(unread) < listsOfConnection {
+		for len(unread) < maxListsPerConn {
 			build(greedy, 10, nil) // it keeps no turn
 			unread = append(unread, build(greedy, largeListBytes, nil))
 		}

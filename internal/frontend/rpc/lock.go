@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// errSessionExpired: the lease expired while the client waited for the lock.
+// errSessionExpired means that the lease expired while the client waited for the lock.
 var errSessionExpired = errors.New("mutex: session is expired")
 
 // lock is v3lockpb.Lock.Lock. It returns when the caller has the lock.
@@ -27,10 +27,10 @@ func (s *recipe) lock(ctx context.Context, r *wire.LockRequest) (*wire.Frame, er
 	return wire.NewLockResponse(headerOf(header), key), nil
 }
 
-// acquire creates key and waits until it is the oldest one. If key exists, the same lease created
-// it and keeps its place. The transaction has only the key, because names may be long and all of it
-// is written to the raft log. It is not cancelled with the call: a key that it has created must be
-// deleted again, or it would get the lock without a client.
+// acquire creates key and waits until it is the oldest one. If key exists, the same lease created it,
+// and it keeps its place. The transaction mentions nothing but the key, because names may be long and the
+// whole transaction is written to the raft log. The transaction is not canceled with the call: a key that
+// it created must be deleted again, or that key would get the lock without a client.
 func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.RequestOp) (*pb.ResponseHeader, error) {
 	txn, err := s.transact(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(key, 0)},
@@ -86,7 +86,7 @@ func createRevision(txn *pb.TxnResponse) (int64, error) {
 		return txn.Header.GetRevision(), nil
 	}
 	if len(txn.Responses) == 0 || len(txn.Responses[0].GetResponseRange().GetKvs()) == 0 {
-		return 0, errShortAnswer
+		return 0, errShortResponse
 	}
 	return txn.Responses[0].GetResponseRange().Kvs[0].CreateRevision, nil
 }

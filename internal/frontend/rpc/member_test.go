@@ -141,12 +141,12 @@ func asSource(f *wire.Frame, err error) (*wire.Frame, caller.RangeSource, error)
 	if err != nil {
 		return nil, nil, err
 	}
-	return nil, &frameSource{Reader: bytes.NewReader(f.Bytes()), answer: f.Bytes()}, nil
+	return nil, &frameSource{Reader: bytes.NewReader(f.Bytes()), resp: f.Bytes()}, nil
 }
 
 func (m *fakeMember) RangeStream(_ context.Context, _ *wire.RangeRequest, send func(caller.RangeSource) error) error {
 	for _, f := range m.frames {
-		if err := send(&frameSource{Reader: bytes.NewReader(f.Bytes()), answer: f.Bytes()}); err != nil {
+		if err := send(&frameSource{Reader: bytes.NewReader(f.Bytes()), resp: f.Bytes()}); err != nil {
 			return err
 		}
 	}

@@ -16,7 +16,7 @@ import (
 // memKV is a key space with only the ranges, transactions and watches that locks and elections
 // need.
 type memKV struct {
-	onRange  func(*wire.RangeRequest) *wire.Frame // called before each range, which it may answer
+	onRange  func(*wire.RangeRequest) *wire.Frame // called before each range; may supply the response
 	afterTxn func(context.Context) error          // called when a transaction is applied, which it may fail
 
 	mu      sync.Mutex

@@ -93,8 +93,8 @@ func guardedUnary[Req, Resp any](s *service, name string, call func(context.Cont
 	})
 }
 
-// serverStream adds a method with one request and a stream of responses. The context of the stream
-// is that of admitStream.
+// serverStream adds a method with one request and a stream of responses. The stream's context comes
+// from admitStream.
 func serverStream[Req any](s *service, name string, learnerServes bool, call func(*Req, grpc.ServerStream) error) {
 	observer := s.gate.observer.Method(s.desc.ServiceName, name, ServerStream)
 	run := func(ss grpc.ServerStream, trace Trace) error {
@@ -156,7 +156,7 @@ func (s *observedStream) SendMsg(m any) error {
 }
 
 // sourceSender is a stream that can send a message while it is encoded. All streams of package
-// transport can. SendFrom closes the source.
+// grpcserver can. SendFrom closes the source.
 type sourceSender interface {
 	SendFrom(size int, src grpcserver.Source) error
 }

@@ -35,8 +35,8 @@ type recipe struct {
 // renew it.
 const recipeLeaseTTL = 60
 
-// recipeError returns the error that the client gets. Refusals have the code Unknown, as in etcd,
-// where they were errors of a client. Errors of the caller's context keep their code.
+// recipeError returns the error that the client gets. Rejections have the code Unknown, as in etcd, where
+// they pass through an internal client. Errors from the caller's context keep their code.
 func recipeError(err error) error {
 	st := toStatus(err)
 	if st.Code() == codes.Canceled || st.Code() == codes.DeadlineExceeded {
@@ -111,7 +111,7 @@ func (s *recipe) follow(
 	for {
 		resp, err := stream.Next(ctx)
 		if err != nil {
-			return watchEnd(ctx, err)
+			return watchEndError(ctx, err)
 		}
 		if err := watcherGone(resp); err != nil {
 			return err
@@ -131,7 +131,7 @@ func (s *recipe) follow(
 }
 
 // createWatcher creates a watcher if the client has the permission. A negative start revision is
-// refused before permissions are checked.
+// rejected before permissions are checked.
 func createWatcher(ctx context.Context, w Watch, stream WatchStream, r watch.CreateRequest) {
 	if r.StartRev >= 0 {
 		if reason := w.Refusal(ctx, r.KeyRange); reason != "" {
@@ -162,7 +162,7 @@ func (s *recipe) read(ctx context.Context, r *pb.RangeRequest) (*pb.RangeRespons
 		return nil, err
 	}
 	frame, err := caller.Whole(s.kv.rangeBlocking(ctx, req))
-	return answer(frame, err, new(pb.RangeResponse))
+	return decodeResponse(frame, err, new(pb.RangeResponse))
 }
 
 // transact runs a transaction.
@@ -172,7 +172,7 @@ func (s *recipe) transact(ctx context.Context, r *pb.TxnRequest) (*pb.TxnRespons
 		return nil, err
 	}
 	frame, err := caller.Whole(s.kv.txnBlocking(ctx, req))
-	return answer(frame, err, new(pb.TxnResponse))
+	return decodeResponse(frame, err, new(pb.TxnResponse))
 }
 
 // remove deletes one key.
@@ -182,7 +182,7 @@ func (s *recipe) remove(ctx context.Context, key []byte) (*pb.DeleteRangeRespons
 		return nil, err
 	}
 	frame, err := caller.Whole(s.kv.deleteBlocking(ctx, req))
-	return answer(frame, err, new(pb.DeleteRangeResponse))
+	return decodeResponse(frame, err, new(pb.DeleteRangeResponse))
 }
 
 // asWire converts a request that was made here to one that looks received, with its raw bytes.
@@ -194,8 +194,8 @@ func asWire(m proto.Message, into wireRequest) error {
 	return into.UnmarshalWire(b)
 }
 
-// answer decodes the response of the server and frees the frame.
-func answer[M proto.Message](frame *wire.Frame, err error, into M) (M, error) {
+// decodeResponse decodes the server's response and frees the frame.
+func decodeResponse[M proto.Message](frame *wire.Frame, err error, into M) (M, error) {
 	if err != nil {
 		return into, err
 	}
@@ -233,6 +233,5 @@ func deleteOp(key []byte) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}
 }
 
-// errShortAnswer: the response of a transaction has fewer parts than the transaction had
-// operations.
-var errShortAnswer = errors.New("transaction answered with too few responses")
+// errShortResponse means that a transaction's response has fewer parts than the transaction had operations.
+var errShortResponse = errors.New("transaction returned too few responses")

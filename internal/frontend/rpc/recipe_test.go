@@ -103,7 +103,7 @@ func TestLock(t *testing.T) {
 	ctx := t.Context()
 	first, err := r.invokeRaw(ctx, methodLock, message("name", 0x1f))
 	if err != nil || string(fieldOf(t, first, 2)) != "name/1f" || revisionOf(t, first) != 2 {
-		t.Fatalf("%x, %v", first, err)
+		t.Fatalf("Lock = %x, %v; want key name/1f at revision 2", first, err)
 	}
 	again, err := r.invokeRaw(ctx, methodLock, message("name", 0x1f))
 	if err != nil || string(fieldOf(t, again, 2)) != "name/1f" {
@@ -124,13 +124,13 @@ func TestLock(t *testing.T) {
 		t.Fatalf("cancelled: %v", got.err)
 	}
 	if got := <-r.counters.finished; got != methodLock+" OK" {
-		t.Fatal(got)
+		t.Fatalf("finished call = %q, want Lock OK", got)
 	}
 	if got := <-r.counters.finished; got != methodLock+" OK" {
-		t.Fatal(got)
+		t.Fatalf("finished call = %q, want Lock OK", got)
 	}
 	if got := <-r.counters.finished; got != methodLock+" Canceled" {
-		t.Fatal(got)
+		t.Fatalf("finished call = %q, want Lock Canceled", got)
 	}
 	store.mu.Lock()
 	if _, there := store.keys["name/3"]; there {
@@ -146,8 +146,8 @@ func TestLock(t *testing.T) {
 	}
 }
 
-// TestLockHeader: the revision of a lock is never before the release by its last owner. Without one it
-// is that of the transaction.
+// TestLockHeader checks that a lock's revision is never before the previous owner's release. Without a
+// previous owner, it is the transaction's revision.
 func TestLockHeader(t *testing.T) {
 	for _, c := range []struct {
 		released         string
@@ -183,7 +183,7 @@ func TestLockHeader(t *testing.T) {
 	}
 }
 
-// TestLockWithLongName: a lock writes the key only a few times to the raft log, because names may
+// TestLockWithLongName checks that a lock writes the key only a few times to the raft log, because names may
 // be long.
 func TestLockWithLongName(t *testing.T) {
 	r, store := serveRecipes(t)
@@ -213,7 +213,7 @@ func TestLockRefusals(t *testing.T) {
 	// Without a lease the server takes one (the fake's is 77).
 	resp, err := r.invokeRaw(ctx, methodLock, message("other"))
 	if err != nil || string(fieldOf(t, resp, 2)) != "other/4d" {
-		t.Fatalf("%x, %v", resp, err)
+		t.Fatalf("Lock = %x, %v; want key other/4d", resp, err)
 	}
 
 	// The lease of a waiting caller expires: its key is deleted before it has the lock.
@@ -247,7 +247,7 @@ func TestElection(t *testing.T) {
 	}
 	resp, err := r.invokeRaw(ctx, methodLeader, message("e"))
 	if kv := fieldOf(t, resp, 2); err != nil || string(fieldOf(t, kv, 5)) != "one" {
-		t.Fatalf("%x, %v", resp, err)
+		t.Fatalf("Leader = %x, %v; want the value \"one\"", resp, err)
 	}
 
 	stream, err := r.conn.NewStream(
@@ -314,7 +314,7 @@ func TestElection(t *testing.T) {
 	}
 }
 
-// TestObserveBeforeFirstLeader: Observe starts before there is a leader.
+// TestObserveBeforeFirstLeader starts Observe before there is a leader.
 func TestObserveBeforeFirstLeader(t *testing.T) {
 	r, store := serveRecipes(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -339,14 +339,14 @@ func TestObserveBeforeFirstLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := stream.RecvMsg(&m); err != nil || string(fieldOf(t, fieldOf(t, m, 2), 5)) != "v" || revisionOf(t, m) != 2 {
-		t.Fatalf("%x, %v", m, err)
+		t.Fatalf("observed %x, %v; want the value \"v\" at revision 2", m, err)
 	}
 	if got := <-r.counters.finished; got != methodCampaign+" OK" {
-		t.Fatal(got)
+		t.Fatalf("finished call = %q, want Campaign OK", got)
 	}
 	cancel()
 	if got := <-r.counters.finished; got != methodObserve+" Canceled" {
-		t.Fatal(got)
+		t.Fatalf("finished call = %q, want Observe Canceled", got)
 	}
 }
 
@@ -383,7 +383,7 @@ func TestWatcherGone(t *testing.T) {
 	}
 }
 
-// TestContenderKeys: the lease in a key is written in hex as Go prints a signed number, because
+// TestContenderKeys checks that the lease in a key is written in hex as Go prints a signed number, because
 // clients compute the same key.
 func TestContenderKeys(t *testing.T) {
 	for lease, want := range map[int64]string{1: "n/1", 0x7f00: "n/7f00", -255: "n/-ff"} {
@@ -393,7 +393,7 @@ func TestContenderKeys(t *testing.T) {
 	}
 }
 
-// TestCancelWhileEntering: a contender that leaves before its transaction is answered has no key.
+// TestCancelWhileEntering checks that a contender that leaves before its transaction returns leaves no key.
 func TestCancelWhileEntering(t *testing.T) {
 	for _, method := range []string{methodLock, methodCampaign} {
 		r, store := serveRecipes(t)
@@ -411,7 +411,7 @@ func TestCancelWhileEntering(t *testing.T) {
 			return server.Err()
 		}
 		store.mu.Unlock()
-		_, _ = r.invokeRaw(ctx, method, message("name", 2)) // it is cancelled
+		_, _ = r.invokeRaw(ctx, method, message("name", 2)) // it is canceled
 		<-r.counters.finished
 		store.mu.Lock()
 		if _, left := store.keys["name/2"]; left {

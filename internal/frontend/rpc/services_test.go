@@ -117,10 +117,10 @@ func TestKeelsonVersion(t *testing.T) {
 		&pb.StatusRequest{},
 		grpc.Trailer(&trailer),
 	)
-	version, trouble := trailer.Get(config.VersionHeader), trailer.Get(config.ProblemTrailer)
+	version, problems := trailer.Get(config.VersionHeader), trailer.Get(config.ProblemTrailer)
 	if err != nil || !slices.Equal(version, []string{config.KeelsonVersion}) ||
-		!slices.Equal(trouble, []string{"m\u00fcde"}) {
-		t.Errorf("%v %v", trailer, err)
+		!slices.Equal(problems, []string{"m\u00fcde"}) {
+		t.Errorf("got trailer %v, %v; want Keelson's version and the member's problem", trailer, err)
 	}
 	if kinds := trailer.Get(config.ProblemKindTrailer); !slices.Equal(kinds, []string{"paused"}) {
 		t.Errorf("problem kinds = %q, want [paused]", kinds)
@@ -152,7 +152,7 @@ func TestOfficialClient(t *testing.T) {
 	}
 }
 
-// TestMalformed: invalid protobuf is refused with etcd's texts. The text of the protobuf library
+// TestMalformed checks that invalid protobuf is rejected with etcd's texts. The text of the protobuf library
 // follows, so only the beginning is compared here. Package wire tests the rest.
 func TestMalformed(t *testing.T) {
 	r := serve(t, &fakeMember{})
@@ -200,8 +200,8 @@ func TestMessageSizeLimit(t *testing.T) {
 	)
 }
 
-// TestOrderOfChecks: of two errors in a request, the client gets the one that is checked first.
-// Each row adds the next check to those before.
+// TestOrderOfChecks checks that a request with two errors gets the one that is checked first. Each row
+// adds one more error to the previous rows.
 func TestOrderOfChecks(t *testing.T) {
 	m := &fakeMember{err: errs.ErrLeaseNotFound}
 	r := serve(t, m)
@@ -359,19 +359,20 @@ func TestRangeStream(t *testing.T) {
 	}
 	first, err := stream.Recv()
 	if err != nil || first.RangeResponse.Header != nil || len(first.RangeResponse.Kvs) != 1 {
-		t.Fatalf("%v, %v", first, err)
+		t.Fatalf("first message = %v, %v; want one key and no header", first, err)
 	}
 	last, err := stream.Recv()
 	if err != nil || last.RangeResponse.Header.GetRevision() != 3 || !last.RangeResponse.More ||
 		last.RangeResponse.Count != 9 {
-		t.Fatalf("%v, %v", last, err)
+		t.Fatalf("last message = %v, %v; want the summary with count 9", last, err)
 	}
 	if _, err := stream.Recv(); err != io.EOF { //nolint:errorlint // as the stream interface documents
 		t.Fatalf("got %v, want the end", err)
 	}
 }
 
-// TestAuthService: each method proposes its kind of entry, and the response has the requested data.
+// TestAuthService checks that each method proposes its kind of entry, and the response has the requested
+// data.
 func TestAuthService(t *testing.T) {
 	m := &fakeMember{}
 	r := serve(t, m)
@@ -426,7 +427,7 @@ func TestAuthService(t *testing.T) {
 	wantError(t, err, errs.ErrInvalidAuthMgmt)
 }
 
-// TestUnregistered: an unknown method is refused with Unimplemented.
+// TestUnregistered checks that an unknown method is rejected with Unimplemented.
 func TestUnregistered(t *testing.T) {
 	r := serve(t, &fakeMember{})
 	_, err := r.invokeRaw(t.Context(), "/etcdserverpb.KV/Nonsense", nil)

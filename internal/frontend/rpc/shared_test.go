@@ -70,7 +70,7 @@ func (o owners) NewServedStream(l *watch.ReadyList, owner watch.Owner, client an
 	return o.hubStore.NewServedStream(l, owner, client)
 }
 
-// TestStalledWatch: a stream is reset only if its client has read little since the last time.
+// TestStalledWatch checks that a stream is reset only if its client has read little since the last time.
 func TestStalledWatch(t *testing.T) {
 	store := owners{newHubStore(t, watch.Config{}), make(chan *watchCall, 1)}
 	stream, err := pb.NewWatchClient(serve(t, &fakeMember{watch: store}).conn).Watch(t.Context())
@@ -80,8 +80,8 @@ func TestStalledWatch(t *testing.T) {
 	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("a")}))
 	recv(t, stream)
 	f := <-store.opened
-	store.put(1, "a", make([]byte, readingBytes))
-	for recv(t, stream); f.sentAtCheck.Load() < readingBytes; {
+	store.put(1, "a", make([]byte, minReadProgress))
+	for recv(t, stream); f.sentAtCheck.Load() < minReadProgress; {
 		runtime.Gosched()
 	}
 	f.Stalled()
@@ -93,7 +93,7 @@ func TestStalledWatch(t *testing.T) {
 	}
 }
 
-// TestEmptyRequestsCount: requests that wait take memory whatever their length is.
+// TestEmptyRequestsCount checks that requests that wait take memory whatever their length is.
 func TestEmptyRequestsCount(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{ClientsBytes: 4000}))
 	defer close(m.known)
@@ -103,7 +103,7 @@ func TestEmptyRequestsCount(t *testing.T) {
 		_ = stream.Send(&pb.WatchRequest{}) // it fails after the end
 	}
 	_, err := stream.Recv()
-	wantStatus(t, err, codes.ResourceExhausted, status.Convert(errUnreadAnswers).Message())
+	wantStatus(t, err, codes.ResourceExhausted, status.Convert(errUnreadResponses).Message())
 }
 
 func TestLongHealthWatch(t *testing.T) {

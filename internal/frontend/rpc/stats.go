@@ -74,18 +74,18 @@ type callStats struct {
 // undecoded is a request of which only the size is logged.
 type undecoded []byte
 
-func measure(req any, answer []byte) callStats {
-	st := callStats{responseSize: len(answer)}
+func measure(req any, resp []byte) callStats {
+	st := callStats{responseSize: len(resp)}
 	switch r := req.(type) {
 	case *wire.RangeRequest:
-		st.requestSize, st.content, st.responseCount = len(r.Raw), r, int64(wire.Number(answer, 4))
+		st.requestSize, st.content, st.responseCount = len(r.Raw), r, int64(wire.Number(resp, 4))
 	case *wire.PutRequest:
 		st.requestCount, st.requestSize, st.content = 1, len(r.Raw), r
 	case *wire.DeleteRangeRequest:
-		st.requestSize, st.content, st.responseCount = len(r.Raw), r, int64(wire.Number(answer, 2))
+		st.requestSize, st.content, st.responseCount = len(r.Raw), r, int64(wire.Number(resp, 2))
 	case *wire.TxnRequest:
 		st.requestCount, st.requestSize, st.content = int64(len(r.Failure)), len(r.Raw), r
-		if wire.Number(answer, 2) != 0 { // succeeded
+		if wire.Number(resp, 2) != 0 { // succeeded
 			st.requestCount = int64(len(r.Success))
 		}
 	case undecoded:

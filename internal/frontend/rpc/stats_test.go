@@ -51,7 +51,7 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 	}
 	lines := logged(t, zap.InfoLevel, 301*time.Millisecond, &fakeMember{}, putSecret)
 	if len(lines) != 1 || lines[0].Level != zap.WarnLevel {
-		t.Fatalf("%v", lines)
+		t.Fatalf("got log lines %v, want one warning", lines)
 	}
 	fields := lines[0].ContextMap()
 	for name, want := range map[string]any{
@@ -72,7 +72,7 @@ func TestSlowRequestsAreLogged(t *testing.T) {
 		if lines := logged(t, zap.DebugLevel, 0, &fakeMember{}, call); len(lines) != 1 || lines[0].Level != zap.DebugLevel {
 			t.Errorf("%s at debug level: %v", name, lines)
 		}
-		// A refused call is logged, too.
+		// A rejected call is logged, too.
 		if lines := logged(
 			t,
 			zap.InfoLevel,
@@ -100,11 +100,11 @@ func TestRequestMeasures(t *testing.T) {
 		"refused":       {put, nil, callStats{requestCount: 1, content: put}},
 		"other":         {&pb.StatusRequest{}, &pb.StatusResponse{}, callStats{-1, -1, -1, -1, nil}},
 	} {
-		var answer []byte
+		var resp []byte
 		if f, ok := c.resp.(*wire.Frame); ok {
-			answer = f.Bytes()
+			resp = f.Bytes()
 		}
-		if got := measure(c.req, answer); got != c.want {
+		if got := measure(c.req, resp); got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}

@@ -10,14 +10,14 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// toStatus returns the status that the client gets for an error. Clients recognise errors by their
-// text. So only the text of the refusal is sent, without what it was wrapped in for the log.
+// toStatus returns the status that the client gets for an error. Clients recognize errors by their
+// text, so only the text of the *errs.Error is sent, without any context that was added for the log.
 func toStatus(err error) *status.Status {
-	var refusal *errs.Error
+	var apiErr *errs.Error
 	var hasStatus interface{ GRPCStatus() *status.Status }
 	switch {
-	case errors.As(err, &refusal):
-		return status.New(codes.Code(refusal.Code), refusal.Text)
+	case errors.As(err, &apiErr):
+		return status.New(codes.Code(apiErr.Code), apiErr.Text)
 	case errors.As(err, &hasStatus):
 		return hasStatus.GRPCStatus()
 	case errors.Is(err, context.Canceled):
@@ -28,8 +28,8 @@ func toStatus(err error) *status.Status {
 	return status.New(codes.Unknown, err.Error())
 }
 
-// unaryDecodeError is the status for a request that cannot be decoded. The text is that of grpc-go
-// when etcd 3.7 was released.
+// unaryDecodeError returns the status for a request that cannot be decoded. The text matches the version
+// of grpc-go that etcd 3.7 was released with.
 func unaryDecodeError(err error) error {
 	return status.Error(codes.Internal, "grpc: error unmarshalling request: "+err.Error())
 }

@@ -34,13 +34,13 @@ func (f *fakeTracer) Begin(ctx context.Context, method string) Trace {
 	return f
 }
 func (f *fakeTracer) Request(req any) { f.note("%T", req) }
-func (f *fakeTracer) Answer([]byte)   { f.note("answer") }
+func (f *fakeTracer) Answer([]byte)   { f.note("response") }
 func (f *fakeTracer) End(err error) {
 	f.note("%v", status.Code(err))
 	f.ended <- struct{}{}
 }
 
-// TestTracerSeesEveryCall: hot, streaming and other methods have spans.
+// TestTracerSeesEveryCall checks that hot, streaming and other methods have spans.
 func TestTracerSeesEveryCall(t *testing.T) {
 	m := &fakeMember{watch: newHubStore(t, watch.Config{}), ttl: func(base.LeaseID) (int64, error) { return 1, nil }}
 	tracer := &fakeTracer{ended: make(chan struct{}, 1)}
@@ -51,8 +51,8 @@ func TestTracerSeesEveryCall(t *testing.T) {
 		call func(context.Context) error
 		want []string
 	}{
-		"answered later": {func(ctx context.Context) error { _, err := kv.Put(ctx, &pb.PutRequest{Key: key}); return err },
-			[]string{"/etcdserverpb.KV/Put of [p]", "*wire.PutRequest", "answer", "OK"}},
+		"responded later": {func(ctx context.Context) error { _, err := kv.Put(ctx, &pb.PutRequest{Key: key}); return err },
+			[]string{"/etcdserverpb.KV/Put of [p]", "*wire.PutRequest", "response", "OK"}},
 		"made while it is sent": {func(ctx context.Context) error {
 			_, err := kv.Range(ctx, &pb.RangeRequest{Key: key, Serializable: true})
 			return err
@@ -76,7 +76,7 @@ func TestTracerSeesEveryCall(t *testing.T) {
 			_, err := pb.NewClusterClient(r.conn).MemberList(ctx, &pb.MemberListRequest{})
 			return err
 		}, []string{"/etcdserverpb.Cluster/MemberList of [p]", "*etcdserverpb.MemberListRequest", "OK"}},
-		"stream of answers": {func(ctx context.Context) error {
+		"stream of responses": {func(ctx context.Context) error {
 			s, err := kv.RangeStream(ctx, &pb.RangeRequest{Key: key})
 			if err == nil {
 				_, _ = s.Recv() // the end
@@ -93,7 +93,7 @@ func TestTracerSeesEveryCall(t *testing.T) {
 			}
 			_ = s.CloseSend() // the stream has no other way to end
 			return err
-		}, []string{"/etcdserverpb.Lease/LeaseKeepAlive of [p]", "*wire.LeaseKeepAliveRequest", "answer", "OK"}},
+		}, []string{"/etcdserverpb.Lease/LeaseKeepAlive of [p]", "*wire.LeaseKeepAliveRequest", "response", "OK"}},
 		"watchers": {func(ctx context.Context) error {
 			ctx, cancel := context.WithCancel(ctx)
 			defer cancel()
@@ -105,7 +105,7 @@ func TestTracerSeesEveryCall(t *testing.T) {
 				_, err = s.Recv()
 			}
 			return err
-		}, []string{"/etcdserverpb.Watch/Watch of [p]", "*wire.WatchCreateRequest", "answer", "Canceled"}},
+		}, []string{"/etcdserverpb.Watch/Watch of [p]", "*wire.WatchCreateRequest", "response", "Canceled"}},
 	} {
 		tracer.notes = nil
 		if err := c.call(metadata.AppendToOutgoingContext(t.Context(), "traceparent", "p")); err != nil {

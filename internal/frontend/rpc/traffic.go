@@ -52,22 +52,22 @@ func kindOf(name string) traffic.Kind {
 	return traffic.Lease
 }
 
-// Numbers of fields of RangeRequest and RangeResponse.
+// Protobuf field numbers in RangeRequest and RangeResponse.
 const (
 	limitField     = 3
 	countOnlyField = 9
 	countField     = 4
 )
 
-// count counts a call that is answered now, with a response of so many bytes. found is the count in the
-// response to a list. took is the time since the call came. l is as in answer.
+// count records a finished call whose response has the given number of bytes. found is the count field of
+// a list response, and took is the time since the call arrived. l is the same as in respond.
 func (x *call) count(l *lane, bytes int, found int64, took time.Duration) {
 	if x.account == nil {
 		return
 	}
 	raw := x.raw()
 	r := traffic.Request{Kind: x.kind, Read: bytes, CPU: took + traffic.Overhead}
-	if l != nil || x.kept != nil { // it has waited, too
+	if l != nil || x.kept != nil { // took includes waiting, so estimate the CPU time instead
 		r.CPU = traffic.Cost(x.kind, len(raw)+bytes)
 	}
 	if x.kind != traffic.Get && x.kind != traffic.List {
@@ -89,7 +89,7 @@ func (x *call) found(msg []byte) int64 {
 	return int64(wire.Number(msg, countField))
 }
 
-// countStream counts a RangeStream that has sent so many bytes.
+// countStream records a RangeStream that has sent the given number of bytes.
 func countStream(account *traffic.Conn, key []byte, bytes int) {
 	r := traffic.Request{Kind: traffic.List, Read: bytes, CPU: traffic.Cost(traffic.List, bytes)}
 	if weight := account.Count(r); weight > 0 {

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// TestCounted: every request is counted for its client, and the key is found.
+// TestCounted checks that every request is counted for its client, and the key is found.
 func TestCounted(t *testing.T) {
 	key := []byte("/registry/pods/a")
 	for _, c := range []struct {
@@ -51,7 +51,7 @@ func TestCounted(t *testing.T) {
 	}
 }
 
-// TestOutline: the descriptions of slow requests have no values.
+// TestOutline checks that the descriptions of slow requests have no values.
 func TestOutline(t *testing.T) {
 	put := &pb.PutRequest{Key: []byte("k\n"), Value: []byte("secret")}
 	for want, c := range map[string]struct {
@@ -77,7 +77,7 @@ func TestOutline(t *testing.T) {
 	}
 }
 
-// TestSlowKept: a call above the limit is kept with its client.
+// TestSlowKept checks that a call above the limit is kept with its client.
 func TestSlowKept(t *testing.T) {
 	meter := traffic.New(clock.Real{})
 	conn := meter.Open()
@@ -96,21 +96,21 @@ func TestSlowKept(t *testing.T) {
 		all[0].SendingUs != 2_000_000 ||
 		all[0].UnixMs != 5000 ||
 		all[0].ResponseBytes != 7 {
-		t.Fatalf("%v", all)
+		t.Fatalf("unexpected slow calls %v", all)
 	}
 	if s := all[0]; s.RaftUs != 300_000 || s.ReadingUs != 700_000 || s.Keys != 5 {
-		t.Error(s)
+		t.Errorf("slow call = %v, want 300 ms in raft, 700 ms reading and 5 keys", s)
 	}
 }
 
-// TestWatchersCounted: refused, canceled and closed watchers do not count.
+// TestWatchersCounted checks that rejected, canceled and closed watchers do not count.
 func TestWatchersCounted(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{}))
 	client := func() *keelsonv1.Work {
 		var a keelsonv1.TopResponse
 		m.meter.Top(10, &a)
 		if len(a.Clients) != 1 || !strings.HasPrefix(a.Clients[0].Name, "joe@") {
-			t.Fatalf("%v", a.Clients)
+			t.Fatalf("clients = %v, want only joe", a.Clients)
 		}
 		return a.Clients[0]
 	}
@@ -122,7 +122,7 @@ func TestWatchersCounted(t *testing.T) {
 		recv(t, stream)
 	}
 	if w := client(); w.Watchers != 3 || w.KeyWatchers != 3 || w.Watches != 4 {
-		t.Errorf("%v", w)
+		t.Errorf("client = %v, want 3 watchers, 3 key watchers and 4 watches", w)
 	}
 	ask(t, stream, cancelWatch(0))
 	recv(t, stream)
@@ -132,12 +132,12 @@ func TestWatchersCounted(t *testing.T) {
 	m.put(1, "b", nil)
 	recv(t, stream)
 	if w := client(); w.Watchers != 2 || w.ReadBytes < 1000 {
-		t.Errorf("%v", w)
+		t.Errorf("client = %v, want 2 watchers and at least 1000 bytes read", w)
 	}
 	cancel()
 	for limit := time.Now().Add(10 * time.Second); client().Watchers != 0; runtime.Gosched() {
 		if time.Now().After(limit) {
-			t.Fatalf("%v", client())
+			t.Fatalf("the client's watchers are still counted: %v", client())
 		}
 	}
 }

@@ -236,8 +236,8 @@ func TestDuplicatesAgainstLists(t *testing.T) {
 	}
 }
 
-// TestHostileDuplicates: the check of a request full of nested deletes and puts must not take long.
-// Quadratic work would exceed the time limit of the test.
+// TestHostileDuplicates checks that the check of a request full of nested deletes and puts must not take
+// long. Quadratic work would exceed the time limit of the test.
 func TestHostileDuplicates(t *testing.T) {
 	var ops []wire.RequestOp
 	for i := range 100 {

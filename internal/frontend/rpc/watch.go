@@ -21,7 +21,7 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// etcdserverpb.Watch. No stream has its own goroutine:
+// This file implements etcdserverpb.Watch. No stream has its own goroutine:
 //
 //	requests   the connection's reader decodes them and passes them to the watch hub, which
 //	           queues the responses of the stream
@@ -31,7 +31,7 @@ import (
 // When the client half-closes the stream, its watchers stay. An error of one watcher is sent as a
 // response and does not end the stream.
 
-// maxPumps is the largest number of pumps. One pump can send some million events per second.
+// maxPumps limits the number of pumps. One pump can send a few million events per second.
 const maxPumps = 8
 
 type watchService struct {
@@ -78,7 +78,7 @@ type watchCall struct {
 	mu lockorder.Mutex[lockorder.WatchStream]
 	// Guarded by mu.
 	asking       bool     // createAsync runs; requests have to wait for it
-	backlog      [][]byte // requests that wait until the stream has room for the responses
+	backlog      [][]byte // requests that wait until the stream can queue their responses
 	backlogBytes int
 	unregister   func() // from Health.Register; nil: the client does not require a leader
 	over         bool
@@ -94,9 +94,9 @@ const backlogBytes = 64 << 20
 // requestBytes is the memory of a request in the backlog.
 func requestBytes(b []byte) int { return len(b) + 32 }
 
-var errUnreadAnswers = status.Error(
+var errUnreadResponses = status.Error(
 	codes.ResourceExhausted,
-	"etcdserver: too many watch requests whose answers were not read",
+	"etcdserver: too many watch requests whose responses were not read",
 )
 
 // open starts a stream.
@@ -138,11 +138,11 @@ func (f *watchCall) Message(b []byte) {
 	var err error
 	switch {
 	case f.stream.IsOverLimit():
-		err = errUnreadAnswers
+		err = errUnreadResponses
 	case len(f.backlog) == 0 && !f.asking && f.stream.HasRoom():
 		err = f.request(b)
 	case f.backlogBytes+len(b) > backlogBytes:
-		err = errUnreadAnswers
+		err = errUnreadResponses
 	default:
 		f.waiting.Store(true)
 		f.backlog = append(f.backlog, append([]byte(nil), b...))
@@ -183,7 +183,7 @@ func (f *watchCall) create(r watch.CreateRequest) {
 		reason, ok = f.service.watch.RefusalNow(f.call, r.KeyRange)
 	}
 	if ok {
-		f.createOrRefuse(f.call, r, reason)
+		f.createOrReject(f.call, r, reason)
 		return
 	}
 	r.Key, r.End = bytes.Clone(r.Key), bytes.Clone(r.End)
@@ -196,7 +196,7 @@ func (f *watchCall) create(r watch.CreateRequest) {
 func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
 	reason := f.service.watch.Refusal(ctx, r.KeyRange)
 	f.mu.Lock()
-	f.createOrRefuse(caller.FromContext(ctx), r, reason)
+	f.createOrReject(caller.FromContext(ctx), r, reason)
 	f.asking = false
 	f.mu.Unlock()
 	if err := f.catchUpRequests(); err != nil {
@@ -204,7 +204,7 @@ func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
 	}
 }
 
-// catchUpRequests processes requests that waited, while the stream has room for the responses. The
+// catchUpRequests processes waiting requests for as long as the stream can queue their responses. The
 // pump calls it after it took responses.
 func (f *watchCall) catchUpRequests() error {
 	if !f.waiting.Load() {
@@ -229,11 +229,11 @@ func (f *watchCall) catchUpRequests() error {
 	return nil
 }
 
-// watches counts a watcher that was created or canceled. With both it was refused.
+// watches counts a watcher that was created or canceled. If both are set, the request was rejected.
 func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.limited.answer(id, created, canceled)
+	f.limited.respond(id, created, canceled)
 	if f.over || created == canceled {
 		return
 	}
@@ -245,14 +245,14 @@ func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.account.Watchers(delta)
 }
 
-// readingBytes is how much a client has to read from one call of Stalled to the next.
-const readingBytes = 1 << 20
+// minReadProgress is how much a client must read between two calls of Stalled to keep its stream.
+const minReadProgress = 1 << 20
 
 // Stalled implements watch.Owner.
 func (f *watchCall) Stalled() {
 	before := f.readWhenStalled
 	f.readWhenStalled = f.sentAtCheck.Load() - int64(f.call.Queued())
-	if f.readWhenStalled-before < readingBytes {
+	if f.readWhenStalled-before < minReadProgress {
 		f.call.Reset()
 	}
 }
@@ -262,7 +262,7 @@ func (f *watchCall) HalfClosed() {}
 
 // end ends the stream with err. mu must not be held.
 func (f *watchCall) end(err error) {
-	st := toStatus(watchEnd(context.Background(), err))
+	st := toStatus(watchEndError(context.Background(), err))
 	if f.ended.CompareAndSwap(nil, st) {
 		f.call.Finish(st.Err())
 	}
@@ -286,7 +286,7 @@ func (f *watchCall) Done(err error) {
 		if err == nil {
 			err = context.Canceled
 		}
-		st = toStatus(watchEnd(context.Background(), err))
+		st = toStatus(watchEndError(context.Background(), err))
 	}
 	f.trace.End(st.Err())
 	f.service.observer.Handled(st.Code(), f.started)
@@ -312,9 +312,9 @@ func createRequest(r *wire.WatchCreateRequest) watch.CreateRequest {
 	return out
 }
 
-// watchEnd returns the error that ends the stream. The cause of the context counts more than err.
-// If the client has canceled, the error is that of a canceled watch.
-func watchEnd(ctx context.Context, err error) error {
+// watchEndError returns the error that ends the stream. The context's cause takes precedence over err.
+// If the client has canceled, the error is errs.ErrWatchCanceled.
+func watchEndError(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		err = cause
 	}

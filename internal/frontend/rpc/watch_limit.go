@@ -5,17 +5,16 @@ import (
 	"keelson/internal/state/watch"
 )
 
-// limitedWatchers are the watchers of a stream that count for a limit. The hub chooses the ID of a
-// watcher. It answers create requests in their order, so the n-th answer has the ID for the n-th
-// request.
+// limitedWatchers tracks the watchers of a stream that count toward a limit. The hub chooses each watcher's
+// ID. It responds to create requests in order, so the nth response carries the ID for the nth request.
 type limitedWatchers struct {
-	asked, answered int64
-	byRequest, byID map[int64]func() // release
+	asked, responded int64
+	byRequest, byID  map[int64]func() // release
 }
 
-// createOrRefuse passes a create request to the hub. reason is why the client has no permission, or
+// createOrReject passes a create request to the hub. reason is why the client has no permission, or
 // "". mu is held.
-func (f *watchCall) createOrRefuse(c caller.Client, r watch.CreateRequest, reason string) {
+func (f *watchCall) createOrReject(c caller.Client, r watch.CreateRequest, reason string) {
 	var release func()
 	if limit := f.service.gate.limitWatch; reason == "" && limit != nil && !f.over {
 		release, reason = limit(c, r.KeyRange)
@@ -39,12 +38,12 @@ func (l *limitedWatchers) ask(release func()) {
 	l.byRequest[l.asked] = release
 }
 
-// answer follows a response. With both created and canceled the request was refused.
-func (l *limitedWatchers) answer(id int64, created, canceled bool) {
+// respond records a response from the hub. If both created and canceled are set, the request was rejected.
+func (l *limitedWatchers) respond(id int64, created, canceled bool) {
 	from, key := l.byID, id
 	if created {
-		l.answered++
-		from, key = l.byRequest, l.answered
+		l.responded++
+		from, key = l.byRequest, l.responded
 	}
 	release := from[key]
 	delete(from, key)

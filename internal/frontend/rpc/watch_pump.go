@@ -17,8 +17,8 @@ import (
 //
 // A client that does not read does not delay others. Its stream is skipped while the send queue of
 // the stream is long. Its events stay in the watch hub, which limits their memory. The stream is
-// ready again when the queue has drained. Large responses are not copied, nor any for a connection
-// with a backlog: they count for the hub's limits until they are sent.
+// ready again when the queue has drained. Large responses, and all responses for a backlogged
+// connection, are not copied; they count toward the hub's limits until they are sent.
 type watchPump struct {
 	// Set once.
 	info     Info
@@ -183,7 +183,7 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 	p.message = append(p.message[:0], p.head...)
 	switch {
 	case len(r.Events) == 0:
-		p.appendAnswer(f, r)
+		p.appendControl(f, r)
 	case r.Shared:
 		p.sendShared(f, r)
 		return
@@ -194,8 +194,8 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 	_ = p.out.Send(f.call, p.message)
 }
 
-// appendAnswer completes the message of a response without events.
-func (p *pumpRun) appendAnswer(f *watchCall, r *watch.Response) {
+// appendControl completes the message of a response without events.
+func (p *pumpRun) appendControl(f *watchCall, r *watch.Response) {
 	if r.Created || r.Canceled { // before the client knows of it
 		f.watches(r.WatchID, r.Created, r.Canceled)
 	}

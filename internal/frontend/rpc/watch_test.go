@@ -75,7 +75,7 @@ func TestWatch(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 	if got := recv(t, stream); !got.Canceled || got.WatchId != 3 || got.CompactRevision != 4 {
-		t.Errorf("a start that is compacted: %v", got)
+		t.Errorf("watch from a compacted revision: got %v, want it canceled at revision 4", got)
 	}
 	if err := stream.CloseSend(); err != nil { // the watchers stay
 		t.Fatal(err)
@@ -92,7 +92,7 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestWatchRefused: a refusal is a response in the stream. Requests stay in order while the server
+// TestWatchRefused checks that a rejection is a response in the stream. Requests stay in order while the server
 // waits for a login to be applied.
 func TestWatchRefused(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{}))
@@ -120,8 +120,8 @@ func TestWatchRefused(t *testing.T) {
 	want("5 created=false canceled=true ")
 }
 
-// TestWatchEnds: the status of the client and that of the metrics, for each way a stream ends. The
-// hub has nothing of the stream afterwards.
+// TestWatchEnds checks the status that the client and the metrics see for each way in which a stream can
+// end, and that the hub keeps nothing of the stream afterwards.
 func TestWatchEnds(t *testing.T) {
 	const method = "/etcdserverpb.Watch/Watch "
 	wantsLeader := func(ctx context.Context) context.Context {
@@ -138,7 +138,7 @@ func TestWatchEnds(t *testing.T) {
 		end  func(t *testing.T, m *watchMember, stream pb.Watch_WatchClient, cancel func())
 		code codes.Code
 		text string
-		free bool // the stream is refused before it is counted
+		free bool // the stream is rejected before it is counted
 	}{
 		{name: "client cancels", code: codes.Canceled, text: "context canceled",
 			end: func(t *testing.T, _ *watchMember, s pb.Watch_WatchClient, cancel func()) { created(t, s); cancel() }},
@@ -193,7 +193,7 @@ func TestWatchEnds(t *testing.T) {
 	}
 }
 
-// TestWatchBacklog: requests of a client that does not read are kept, up to a limit.
+// TestWatchBacklog checks that requests of a client that does not read are kept, up to a limit.
 func TestWatchBacklog(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{MaxAnswers: 3}))
 	stream := m.open(t, t.Context())
@@ -210,7 +210,7 @@ func TestWatchBacklog(t *testing.T) {
 	}()
 	for id := range int64(many) {
 		if got := recv(t, stream); !got.Created || got.WatchId != id {
-			t.Fatalf("answer %d: %v", id, got)
+			t.Fatalf("response %d: got %v, want a created watcher with that ID", id, got)
 		}
 	}
 	if err := <-sent; err != nil {
@@ -220,7 +220,7 @@ func TestWatchBacklog(t *testing.T) {
 	flood := m.open(t, t.Context())
 	big := createWatch(
 		&pb.WatchCreateRequest{Key: bytes.Repeat([]byte("k"), 10_000), WatchId: 1},
-	) // all but the first are refused
+	) // all but the first are rejected
 	go func() {
 		var err error
 		for err == nil {
@@ -243,7 +243,7 @@ func TestWatchBacklog(t *testing.T) {
 	}
 }
 
-// TestWatchSlowReader: one stream is not read. Another stream on the same connection gets all
+// TestWatchSlowReader leaves one stream unread. Another stream on the same connection gets all
 // events at once, and the first gets them when it is read again.
 func TestWatchSlowReader(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{WatcherBytes: 64 << 10}))
@@ -271,7 +271,7 @@ func TestWatchSlowReader(t *testing.T) {
 	receive(slow, 2, writes+1)
 }
 
-// TestWatchIsTheHubs: random requests get the same events over the connection as from the hub
+// TestWatchIsTheHubs checks that random requests get the same events over the connection as from the hub
 // itself.
 func TestWatchIsTheHubs(t *testing.T) {
 	store := newHubStore(t, watch.Config{MaxFragmentBytes: 3000})
@@ -336,7 +336,7 @@ func TestWatchIsTheHubs(t *testing.T) {
 }
 
 // collectEvents records the events of each watcher until there were n responses of a kind. It
-// returns how many of these were not refusals.
+// returns how many of these were not rejections.
 func collectEvents(
 	next func() *pb.WatchResponse,
 	into map[int64]string,
@@ -358,7 +358,7 @@ func collectEvents(
 	return well
 }
 
-// TestCreateRequest: all fields of the request are passed to the hub.
+// TestCreateRequest checks that all fields of the request are passed to the hub.
 func TestCreateRequest(t *testing.T) {
 	got := createRequest(
 		&wire.WatchCreateRequest{
@@ -408,13 +408,13 @@ func TestWatchEndMapping(t *testing.T) {
 		{"refused", t.Context(), errs.ErrCorrupt, errs.ErrCorrupt},
 	}
 	for _, c := range cases {
-		if got := watchEnd(c.ctx, c.err); got.Error() != c.want.Error() {
+		if got := watchEndError(c.ctx, c.err); got.Error() != c.want.Error() {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)
 		}
 	}
 }
 
-// TestPumpEnds: the pump runs only while there are streams.
+// TestPumpEnds checks that the pump runs only while there are streams.
 func TestPumpEnds(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{}))
 	for range 3 {
