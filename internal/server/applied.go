@@ -251,4 +251,4 @@ func (s *Server) Background() (more bool, err error) {
 }
 
 // ReadIndex is called by the replica with the answer to a read-index request.
-func (s *Server) ReadIndex(id uint64, index base.Index) { s.reads.Answer(id, index) }
+func (s *Server) ReadIndex(id uint64, index base.Index) { s.reads.Deliver(id, index) }

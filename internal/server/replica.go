@@ -48,4 +48,4 @@ func (s *Server) ConditionChanged() { s.Health.ConditionChanged() }
 // Advanced is called with a raft tick when entries were applied since the last one.
 func (s *Server) Advanced() { s.checkpoints.Advanced() }
 
-var _ replica.RoomyMachine = (*Server)(nil)
+var _ replica.SpaceReporter = (*Server)(nil)

@@ -14,7 +14,7 @@ import (
 // Config holds the callbacks that Rounds uses. Ask, Applied and Leads are called with the raft lock
 // held and must not block.
 type Config struct {
-	Ask     func(id uint64) // starts raft's ReadIndex; the result must be passed to Answer
+	Ask     func(id uint64) // starts raft's ReadIndex; the result must be passed to Deliver
 	NextID  func() uint64   // ascending, and unique in the cluster
 	Applied func() base.Index
 	Leads   func() base.Term // the term in which this member leads, or 0
@@ -146,10 +146,10 @@ func (q *Rounds) askLocked() uint64 {
 	return id
 }
 
-// Answer receives the index for a ReadIndex request. The response to any of the active round's requests
+// Deliver receives the index for a ReadIndex request. The response to any of the active round's requests
 // will do, because all of its reads joined before the first request. Responses for earlier rounds are
 // ignored.
-func (q *Rounds) Answer(id uint64, index base.Index) {
+func (q *Rounds) Deliver(id uint64, index base.Index) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	r := q.round

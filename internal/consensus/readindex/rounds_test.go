@@ -56,7 +56,7 @@ func TestReadRounds(t *testing.T) {
 	if len(a.asked) != 1 {
 		t.Fatal("two rounds are active")
 	}
-	q.Answer(1, 10)
+	q.Deliver(1, 10)
 	if !finished(first) || first.err != nil {
 		t.Fatal("the first round did not end")
 	}
@@ -66,11 +66,11 @@ func TestReadRounds(t *testing.T) {
 	if !slices.Equal(a.asked, []uint64{1, 2}) {
 		t.Fatalf("asked %v", a.asked)
 	}
-	q.Answer(1, 10) // a duplicate of an old response
+	q.Deliver(1, 10) // a duplicate of an old response
 	if finished(late) {
 		t.Fatal("a duplicate of an earlier response ended a later round")
 	}
-	q.Answer(2, 12)
+	q.Deliver(2, 12)
 	if finished(late) {
 		t.Fatal("the round ended before its index was applied")
 	}
@@ -95,11 +95,11 @@ func TestAsyncReadsWaitForTheirRound(t *testing.T) {
 	q.Join()
 	q.JoinAsync(7)
 	q.JoinAsync(8)
-	q.Answer(1, 10)
+	q.Deliver(1, 10)
 	if q.TakeEnded() != nil {
 		t.Fatal("a late read was served with an older index")
 	}
-	q.Answer(2, 10)
+	q.Deliver(2, 10)
 	if got := q.TakeEnded(); len(got) != 1 || !slices.Equal(got[0].IDs, []uint64{7, 8}) {
 		t.Fatalf("TakeEnded = %v, want one round with reads 7 and 8", got)
 	}
@@ -111,7 +111,7 @@ func TestReadRoundsLag(t *testing.T) {
 	var rounds []*Round
 	for i := range 5 {
 		r := q.Join()
-		q.Answer(uint64(i+1), base.Index(10*(i+1)))
+		q.Deliver(uint64(i+1), base.Index(10*(i+1)))
 		rounds = append(rounds, r)
 	}
 	q.AppliedTo(30)
@@ -142,15 +142,15 @@ func TestReadRepeat(t *testing.T) {
 		t.Fatalf("asked %v, slow %d", a.asked, a.slow)
 	}
 	next := q.Join()
-	q.Answer(2, 5)
+	q.Deliver(2, 5)
 	if !finished(r) {
 		t.Fatal("the response to an earlier request was discarded, so no read would finish on a slow network")
 	}
-	q.Answer(3, 5) // belongs to the round that ended
+	q.Deliver(3, 5) // belongs to the round that ended
 	if finished(next) {
 		t.Fatal("the response to an earlier round's repeated request ended a later round")
 	}
-	q.Answer(4, 5)
+	q.Deliver(4, 5)
 	if !finished(next) {
 		t.Fatal("the next round did not end after its response")
 	}
@@ -161,7 +161,7 @@ func TestReadFail(t *testing.T) {
 	q := newRounds(a)
 	q.Fail(errs.ErrLeaderChanged) // no read waits
 	lagging := q.Join()
-	q.Answer(1, 7)
+	q.Deliver(1, 7)
 	under, gathering := q.Join(), q.Join()
 	q.Fail(errs.ErrLeaderChanged)
 	if !finished(under) || !errors.Is(under.err, errs.ErrLeaderChanged) {
@@ -173,7 +173,7 @@ func TestReadFail(t *testing.T) {
 	if !slices.Equal(a.asked, []uint64{1, 2, 3}) {
 		t.Fatalf("the gathered round was not started: %v", a.asked)
 	}
-	q.Answer(2, 7) // of the failed round
+	q.Deliver(2, 7) // of the failed round
 	if finished(gathering) {
 		t.Fatal("the old leader's response was used")
 	}
@@ -193,7 +193,7 @@ func TestProof(t *testing.T) {
 	}
 	r := q.Join()
 	a.now = begin.Add(time.Second)
-	q.Answer(1, 5)
+	q.Deliver(1, 5)
 	if !q.Confirmed(3, begin) || q.Confirmed(3, begin.Add(1)) || q.Confirmed(4, begin) || r.term != 3 {
 		t.Fatal("a round proves the moment it began")
 	}
@@ -201,14 +201,14 @@ func TestProof(t *testing.T) {
 	a.term = 0
 	r = q.Join()
 	a.term = 5
-	q.Answer(2, 5)
+	q.Deliver(2, 5)
 	if q.Confirmed(5, time.Time{}) || r.term != 0 {
 		t.Fatal("another leader's response counted as proof")
 	}
 	// It lost the leadership during the round.
 	r = q.Join()
 	a.term = 0
-	q.Answer(3, 5)
+	q.Deliver(3, 5)
 	if q.Confirmed(5, time.Time{}) || r.term != 0 {
 		t.Fatal("a round counted as proof although the member was deposed before the response")
 	}
@@ -222,7 +222,7 @@ func TestUntil(t *testing.T) {
 		t.Fatal("applied already")
 	}
 	five, r := q.Until(5), q.Join()
-	q.Answer(1, 3)
+	q.Deliver(1, 3)
 	four := q.Until(4)
 	q.AppliedTo(3)
 	if !finished(r) || finished(four) || finished(five) {
@@ -267,7 +267,7 @@ func TestAskAgain(t *testing.T) {
 	if !slices.Equal(a.asked, []uint64{1, 2}) {
 		t.Fatalf("asked %v", a.asked)
 	}
-	q.Answer(2, 5)
+	q.Deliver(2, 5)
 	if !finished(r) {
 		t.Fatal("the new leader's response did not end the round")
 	}

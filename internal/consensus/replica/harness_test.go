@@ -147,14 +147,14 @@ func newMachine(t *testing.T) *memMachine {
 	return m
 }
 
-// Room implements RoomyMachine. Without a limit it reports plenty of space.
+// Room implements SpaceReporter. Without a limit it reports plenty of space.
 func (m *memMachine) Room() (bytes int64, plenty bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.space - 1, m.space == 0
 }
 
-// Weight implements RoomyMachine. Entries that start with "free" need no space.
+// Weight implements SpaceReporter. Entries that start with "free" need no space.
 func (m *memMachine) Weight(data []byte) int64 {
 	if strings.HasPrefix(string(data), "free") {
 		return 0

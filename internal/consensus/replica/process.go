@@ -105,12 +105,12 @@ func (r *Replica) queueCommitted(onLog bool) (own *pb.Message) {
 	return nil
 }
 
-// Aloneness says whether this member is the cluster's only voter, and whether there are learners.
-type Aloneness int32
+// VoterMode says whether this member is the cluster's only voter, and whether there are learners.
+type VoterMode int32
 
 const (
 	// NotAlone means that there are other voters, or that this is not known yet.
-	NotAlone Aloneness = iota
+	NotAlone VoterMode = iota
 	// OnlyVoter means that this member leads, is the only voter, and has applied an entry of its term.
 	// There are learners, which may learn that an entry is committed before it is applied here.
 	OnlyVoter
@@ -129,7 +129,7 @@ const (
 // A removed member may have acknowledged entries that are committed but not yet applied here. The result
 // therefore stays NotAlone until this member has applied everything that was committed when the
 // configuration changed (aloneFrom).
-func (r *Replica) Alone() Aloneness { return Aloneness(r.alone.Load()) }
+func (r *Replica) Alone() VoterMode { return VoterMode(r.alone.Load()) }
 
 // updateAlone runs at the end of each pass.
 func (r *Replica) updateAlone() {
@@ -143,7 +143,7 @@ func (r *Replica) updateAlone() {
 			now = Alone
 		}
 	}
-	if now != Aloneness(r.alone.Load()) {
+	if now != VoterMode(r.alone.Load()) {
 		r.alone.Store(int32(now))
 	}
 	if r.stopped() { // halt does not take the raft lock

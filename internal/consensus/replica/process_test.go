@@ -24,7 +24,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	if got := c.nodes[1].Alone(); got != NotAlone {
 		t.Fatalf("one that waits to be added: %d", got)
 	}
-	untilAlone := func(want Aloneness) {
+	untilAlone := func(want VoterMode) {
 		t.Helper()
 		c.tickUntil(fmt.Sprint("aloneness ", want), func() bool { return n.Alone() == want })
 	}

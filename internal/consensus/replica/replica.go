@@ -62,13 +62,13 @@ type Replica struct {
 	// Used only by the goroutine that applies: the apply goroutine, or the log goroutine while it
 	// has claimed applyq.
 	lastApplied   applied
-	quick         QuickMachine // cfg.Machine if it implements this, else nil
-	spaceReporter RoomyMachine // cfg.Machine if it implements this, else nil
+	quick         QuickMachine  // cfg.Machine if it implements this, else nil
+	spaceReporter SpaceReporter // cfg.Machine if it implements this, else nil
 
 	// Written by one goroutine, read by all.
 	term, leader, commit, applied atomic.Uint64
 	appliedTerm                   atomic.Uint64
-	alone                         atomic.Int32 // Aloneness
+	alone                         atomic.Int32 // VoterMode
 	isLeader                      atomic.Bool
 	// writing is when the current write of the log began, nil if there is none.
 	writing atomic.Pointer[time.Time]
@@ -141,7 +141,7 @@ func New(cfg Config) (_ *Replica, err error) {
 	}
 	r.conf, r.lastApplied = st.confState, st.applied
 	r.quick, _ = cfg.Machine.(QuickMachine)
-	r.spaceReporter, _ = cfg.Machine.(RoomyMachine)
+	r.spaceReporter, _ = cfg.Machine.(SpaceReporter)
 	r.applied.Store(uint64(cfg.Applied))
 	r.appliedTerm.Store(uint64(st.applied.term))
 	r.lastQueued = uint64(st.last)

@@ -31,8 +31,8 @@ type logSpace struct {
 	short bool // something had to wait for space
 }
 
-// RoomyMachine is an optional interface for a Machine that knows how much more it can store.
-type RoomyMachine interface {
+// SpaceReporter is an optional interface for a Machine that knows how much more it can store.
+type SpaceReporter interface {
 	// Room returns how many bytes can certainly be stored. plenty means that weighing entries is
 	// not necessary. Called with the raft lock held. It must not block.
 	Room() (bytes int64, plenty bool)

@@ -15,7 +15,7 @@ import (
 )
 
 // If the revision log has no room for a committed entry, the member must stop. So on an almost full
-// disk the size of each entry is estimated before it is in the raft log, see replica.RoomyMachine.
+// disk the size of each entry is estimated before it is in the raft log, see replica.SpaceReporter.
 // A delete of many keys needs the most room: the request is short, but each key needs a tombstone.
 // It is refused before it is proposed. Smaller deletes are not, because they help against a full
 // disk.
