@@ -43,6 +43,9 @@ func TestQuotaCosts(t *testing.T) {
 // TestCheckWork: transactions that could delay others are refused before they are proposed. Those
 // that clients usually send are not.
 func TestCheckWork(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	f := newFeed(t)
 	const keys, size, most = 100, 10 << 10, 4 << 20
 	for i := range keys {

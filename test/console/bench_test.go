@@ -92,7 +92,7 @@ func BenchmarkLargeStore(b *testing.B) {
 	}
 }
 
-// BenchmarkReadmePictures is `make screenshots`. Three members with the data of a real control plane
+// BenchmarkReadmePictures is `make -C test screenshots`. Three members with the data of a real control plane
 // serve requests for three minutes, so that the plots have something to show.
 func BenchmarkReadmePictures(b *testing.B) {
 	ms, ctx := startCluster(

@@ -80,7 +80,7 @@ func TestBadLists(t *testing.T) {
 	}
 }
 
-// TestBugsAreWellFormed checks the format. `make mutants` checks whether the bugs still apply.
+// TestBugsAreWellFormed checks the format. `make -C test mutants` checks whether the bugs still apply.
 func TestBugsAreWellFormed(t *testing.T) {
 	if bugs, err := readBugs("bugs/*.diff"); err != nil || len(bugs) == 0 {
 		t.Errorf("%d bugs, %v", len(bugs), err)

@@ -186,7 +186,7 @@ func TestFilesAreSmallAndLibrariesUnchanged(t *testing.T) {
 		library, ok := strings.CutPrefix(name, "lib/")
 		if ok &&
 			!strings.Contains(string(files["lib/SHA256SUMS"]), fmt.Sprintf("%x  %s\n", sha256.Sum256(content), library)) {
-			t.Errorf("%s differs from its release: make vendor-console", name)
+			t.Errorf("%s differs from its release: make generate NAME=console", name)
 		}
 		if !ok && strings.Contains(strings.ToLower(string(content)), "innerhtml") {
 			t.Errorf("%s makes markup from text", name)

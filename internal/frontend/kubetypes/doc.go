@@ -6,7 +6,7 @@
 //	d9 d9 f7 ...   CBOR: custom resources, if that is switched on
 //	k8s:enc: ...   encrypted by the API server
 //
-// Protobuf has no names of fields. They are in kubernetes.schema, which `make kubetypes` writes from
+// Protobuf has no names of fields. They are in kubernetes.schema, which `make generate NAME=kubetypes` writes from
 // the Go types of Kubernetes, and which is parsed on first use. Protobuf descriptors would not do:
 // they do not say which zero is shown (replicas: 0) and which is left out.
 //

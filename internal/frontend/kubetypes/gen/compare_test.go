@@ -102,7 +102,7 @@ func TestAllKinds(t *testing.T) {
 // TestSnapshot compares every version of every object in a snapshot.
 func TestSnapshot(t *testing.T) {
 	if *snapshot == "" {
-		t.Skip("needs real data: make kubetypes SNAPSHOT=file.db")
+		t.Skip("needs real data: make generate NAME=kubetypes SNAPSHOT=file.db")
 	}
 	s := newScheme()
 	asProtobuf := protobuf.NewSerializer(s, s)

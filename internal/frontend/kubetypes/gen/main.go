@@ -1,5 +1,5 @@
 // Gen writes kubernetes.schema of package kubetypes, from the Go types of Kubernetes. Its tests compare
-// that package with the libraries of Kubernetes. `make kubetypes` runs both.
+// that package with the libraries of Kubernetes. `make generate NAME=kubetypes` runs both.
 //
 // For a new release of Kubernetes, raise the versions in go.mod first.
 package main
@@ -25,7 +25,7 @@ import (
 	registrationv1beta1 "k8s.io/kube-aggregator/pkg/apis/apiregistration/v1beta1"
 )
 
-const header = `# Written by "make kubetypes". Do not edit. The format is described in schema.go.
+const header = `# Written by "make generate NAME=kubetypes". Do not edit. The format is described in schema.go.
 # Names, numbers and types of fields, derived from k8s.io/api, apimachinery, apiextensions-apiserver
 # and kube-aggregator %s. Copyright The Kubernetes Authors, Apache License 2.0.
 `
