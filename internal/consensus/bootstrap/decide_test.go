@@ -31,7 +31,8 @@ func TestAllDecideAlike(t *testing.T) {
 	const initial = " --initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,b=http://10.0.1.2:2380,c=http://10.0.0.3:2380"
 	var plans []string
 	own := map[string]bool{}
-	for name, urls := range map[string]string{"a": "http://10.0.0.1:2380", "b": "http://10.0.1.2:2380,http://10.0.0.2:2380", "c": "http://10.0.0.3:2380"} {
+	for name, urls := range map[string]string{"a": "http://10.0.0.1:2380",
+		"b": "http://10.0.1.2:2380,http://10.0.0.2:2380", "c": "http://10.0.0.3:2380"} {
 		p, err := Decide(t.Context(), parsed(t, "--name="+name+" --initial-advertise-peer-urls="+urls+initial), deps())
 		if err != nil {
 			t.Fatal(err)
@@ -63,20 +64,30 @@ func TestRefused(t *testing.T) {
 		{"--name=n --initial-cluster=n=http://one:1 --initial-advertise-peer-urls=http://one:1", ""},
 		{"--name=n --initial-cluster=n=http://one:1 --initial-advertise-peer-urls=http://uno:1", ""},
 		{"--name=n --initial-cluster=n=http://[::1]:1 --initial-advertise-peer-urls=http://[0:0::1]:1", ""},
-		{"--name=n --initial-cluster=n=http://x:1", "--initial-cluster has n=http://x:1 but missing from --initial-advertise-peer-urls=http://localhost:2380 (failed to resolve \"http://x:1\" (lookup x: no such host))"},
-		{"--name=n --initial-cluster=n=http://none:1", "--initial-cluster has n=http://none:1 but missing from --initial-advertise-peer-urls=http://localhost:2380 (failed to resolve \"http://none:1\" (lookup none: no address))"},
-		{"--name=jj --initial-cluster=jj=http://127.0.0.1:21481 --initial-advertise-peer-urls=http://127.0.0.1:21480", `--initial-cluster has jj=http://127.0.0.1:21481 but missing from --initial-advertise-peer-urls=http://127.0.0.1:21480 (resolved urls: "http://127.0.0.1:21480" != "http://127.0.0.1:21481")`},
+		{"--name=n --initial-cluster=n=http://x:1",
+			"--initial-cluster has n=http://x:1 but missing from --initial-advertise-peer-urls=http://localhost:2380 (failed to resolve \"http://x:1\" (lookup x: no such host))"},
+		{"--name=n --initial-cluster=n=http://none:1",
+			"--initial-cluster has n=http://none:1 but missing from --initial-advertise-peer-urls=http://localhost:2380 (failed to resolve \"http://none:1\" (lookup none: no address))"},
+		{"--name=jj --initial-cluster=jj=http://127.0.0.1:21481 --initial-advertise-peer-urls=http://127.0.0.1:21480",
+			`--initial-cluster has jj=http://127.0.0.1:21481 but missing from --initial-advertise-peer-urls=http://127.0.0.1:21480 (resolved urls: "http://127.0.0.1:21480" != "http://127.0.0.1:21481")`},
 		{"--name=jj --initial-cluster=jj=http://127.0.0.1:21480 --initial-advertise-peer-urls=http://127.0.0.1:21480,http://127.0.0.1:21482", `--initial-advertise-peer-urls has http://127.0.0.1:21482 but missing from --initial-cluster=jj=http://127.0.0.1:21480,jj=http://127.0.0.1:21482`},
 		{"--name=n --initial-cluster=m=http://one:1", `couldn't find local name "n" in the initial cluster configuration`},
-		{"--name=n --initial-cluster=m=http://one:1 --initial-cluster-state=existing", `couldn't find local name "n" in the initial cluster configuration`},
+		{"--name=n --initial-cluster=m=http://one:1 --initial-cluster-state=existing",
+			`couldn't find local name "n" in the initial cluster configuration`},
 		{"--name=jj --initial-cluster=kk=http://127.0.0.1:21480,jj=http://127.0.0.1:21480 --initial-advertise-peer-urls=http://127.0.0.1:21480", "initial cluster jj=http://127.0.0.1:21480,kk=http://127.0.0.1:21480 has duplicate url"},
-		{"--name=n --initial-cluster=n=http://one:1,m=http://one:1 --initial-cluster-state=existing", "initial cluster m=http://one:1,n=http://one:1 has duplicate url"},
-		{"--name=jj --initial-cluster=jj=http://127.0.0.1:21480,kk=foo", "error setting up initial cluster: URL scheme must be http, https, unix, or unixs: foo"},
-		{"--name=n --initial-cluster=n=http://one:1,m=http://two:1 --initial-cluster-state=existing", "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"},
-		{"--name=n --initial-cluster=n=http://one:1 --initial-cluster-state=existing", "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"},
-		{"--discovery-endpoints=http://h:1 --discovery-token=t --initial-cluster-state=existing", "discovery URL should not be set when joining existing initial cluster"},
+		{"--name=n --initial-cluster=n=http://one:1,m=http://one:1 --initial-cluster-state=existing",
+			"initial cluster m=http://one:1,n=http://one:1 has duplicate url"},
+		{"--name=jj --initial-cluster=jj=http://127.0.0.1:21480,kk=foo",
+			"error setting up initial cluster: URL scheme must be http, https, unix, or unixs: foo"},
+		{"--name=n --initial-cluster=n=http://one:1,m=http://two:1 --initial-cluster-state=existing",
+			"cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"},
+		{"--name=n --initial-cluster=n=http://one:1 --initial-cluster-state=existing",
+			"cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"},
+		{"--discovery-endpoints=http://h:1 --discovery-token=t --initial-cluster-state=existing",
+			"discovery URL should not be set when joining existing initial cluster"},
 		{"--discovery-endpoints=http://h:1 --discovery-token=t", "failed to join discovery cluster (connection refused)"},
-		{"--discovery-srv=x.org", "error setting up initial cluster: error querying DNS SRV records for _etcd-server-ssl lookup localhost: no such host\nerror querying DNS SRV records for _etcd-server lookup localhost: no such host"},
+		{"--discovery-srv=x.org",
+			"error setting up initial cluster: error querying DNS SRV records for _etcd-server-ssl lookup localhost: no such host\nerror querying DNS SRV records for _etcd-server lookup localhost: no such host"},
 	} {
 		d := deps()
 		d.Lookup = lookup
@@ -111,10 +122,12 @@ func TestAlreadyBootstrapped(t *testing.T) {
 		members []membership.Member
 		want    string
 	}{
-		{[]membership.Member{{ID: own, ClientURLs: []string{"http://c"}}}, fmt.Sprintf("member %s has already been bootstrapped", own)},
+		{[]membership.Member{{ID: own, ClientURLs: []string{"http://c"}}},
+			fmt.Sprintf("member %s has already been bootstrapped", own)},
 		{[]membership.Member{{ID: own}}, ""},
 		{[]membership.Member{{ID: own + 1, ClientURLs: []string{"http://c"}}}, ""},
-		{[]membership.Member{{ID: own + 1, PeerURLs: []string{"http://localhost:2380"}, ClientURLs: []string{"http://c"}}}, ""}, // an older member, with another token
+		{[]membership.Member{{ID: own + 1, PeerURLs: []string{"http://localhost:2380"}, ClientURLs: []string{"http://c"}}},
+			""}, // an older member, with another token
 		{[]membership.Member{{ID: own + 1, PeerURLs: []string{"http://localhost:2380"}}},
 			fmt.Sprintf("cluster 7 is running and waits for this member, which would bootstrap cluster %s", founded.ClusterID)},
 		{nil, ""},

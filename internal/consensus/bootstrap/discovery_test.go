@@ -188,10 +188,14 @@ func TestDiscoveryRefused(t *testing.T) {
 		{"size negative", newRegistry("-1"), "failed to join discovery cluster (discovery: size key is bad)"},
 		{"size a word", newRegistry("three"), "failed to join discovery cluster (discovery: size key is bad)"},
 		{"size huge", newRegistry("99999999999999999999"), "failed to join discovery cluster (discovery: size key is bad)"},
-		{"full", newRegistry("2", "a=http://10.0.0.1:1", "b=http://10.0.0.2:1"), "failed to join discovery cluster (discovery: cluster is full)"},
-		{"more than full", newRegistry("1", "a=http://10.0.0.1:1", "b=http://10.0.0.2:1"), "failed to join discovery cluster (discovery: cluster is full)"},
-		{"garbage among the members", newRegistry("2", "a=ftp://h"), "failed to join discovery cluster (discovery: invalid peer URL)"},
-		{"same URL", newRegistry("2", "a=http://10.0.0.9:1"), "discovery cluster a=http://10.0.0.9:1,n=http://10.0.0.9:1 has duplicate url"},
+		{"full", newRegistry("2", "a=http://10.0.0.1:1", "b=http://10.0.0.2:1"),
+			"failed to join discovery cluster (discovery: cluster is full)"},
+		{"more than full", newRegistry("1", "a=http://10.0.0.1:1", "b=http://10.0.0.2:1"),
+			"failed to join discovery cluster (discovery: cluster is full)"},
+		{"garbage among the members", newRegistry("2", "a=ftp://h"),
+			"failed to join discovery cluster (discovery: invalid peer URL)"},
+		{"same URL", newRegistry("2", "a=http://10.0.0.9:1"),
+			"discovery cluster a=http://10.0.0.9:1,n=http://10.0.0.9:1 has duplicate url"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			if _, err := decideAt(t, row.registry, "n", me, nil); err == nil || err.Error() != row.want {

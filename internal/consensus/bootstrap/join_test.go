@@ -62,17 +62,23 @@ func TestJoinRefused(t *testing.T) {
 		change     func(*fakePeers)
 		want       string
 	}{
-		{"count", "--name=c --initial-cluster-state=existing --initial-cluster=c=http://10.0.0.3:1,b=http://10.0.0.2:1", nil, shown + "member count is unequal"},
+		{"count", "--name=c --initial-cluster-state=existing --initial-cluster=c=http://10.0.0.3:1,b=http://10.0.0.2:1",
+			nil, shown + "member count is unequal"},
 		{"other URL", "--name=c --initial-cluster-state=existing --initial-cluster=c=http://10.0.0.3:1,b=http://10.0.0.2:1,x=http://10.0.0.9:1", nil,
 			shown + `PeerURLs: no match found for existing member (1, [http://10.0.0.1:1]), last resolver error (resolved urls: "http://10.0.0.1:1" != "http://10.0.0.3:1")`},
 		{"nobody inside", joining, func(p *fakePeers) { p.members["http://10.0.0.2:1"] = nil },
 			"cannot fetch cluster info from peer urls: failed to get raft cluster member(s) from the given URLs"},
-		{"too new", joining, func(p *fakePeers) { p.versions["http://10.0.0.2:1"] = "3.8.0" }, "incompatible with current running cluster"},
-		{"too old", joining, func(p *fakePeers) { p.versions["http://10.0.0.1:1"] = "2.3.0" }, "incompatible with current running cluster"},
-		{"undecided", joining, func(p *fakePeers) { p.versions["http://10.0.0.1:1"] = "not_decided" }, "incompatible with current running cluster"},
+		{"too new", joining, func(p *fakePeers) { p.versions["http://10.0.0.2:1"] = "3.8.0" },
+			"incompatible with current running cluster"},
+		{"too old", joining, func(p *fakePeers) { p.versions["http://10.0.0.1:1"] = "2.3.0" },
+			"incompatible with current running cluster"},
+		{"undecided", joining, func(p *fakePeers) { p.versions["http://10.0.0.1:1"] = "not_decided" },
+			"incompatible with current running cluster"},
 		{"silent", joining, func(p *fakePeers) { p.versions = nil }, "incompatible with current running cluster"},
-		{"downgrading", joining, func(p *fakePeers) { p.downgrade["http://10.0.0.2:1"] = true }, "incompatible with current running cluster"},
-		{"learners", joining, func(p *fakePeers) { p.members["http://10.0.0.2:1"][0].IsLearner = true }, "membership: too many learner members in cluster"},
+		{"downgrading", joining, func(p *fakePeers) { p.downgrade["http://10.0.0.2:1"] = true },
+			"incompatible with current running cluster"},
+		{"learners", joining, func(p *fakePeers) { p.members["http://10.0.0.2:1"][0].IsLearner = true },
+			"membership: too many learner members in cluster"},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			d := deps()
@@ -98,7 +104,8 @@ func TestCompatible(t *testing.T) {
 		{"", "3.5.0", "", true}, {"2.9.9", "3.7.0", "", false}, {"3.7.0", "3.8.0", "", false}, {"3.7.1", "", "", false},
 		{"3.4.0", "", "", false}, {"3.5.0", "3.3.0", "", false},
 		{"4.0.0", "", "", false}, {"", "", "", false}, {"not_decided", "unknown", "", false}, {"3.7", "3.7.0", "", true},
-		{"3.8.0", "3.8.0", "true", true}, {"3.7.0", "", "true", false}, {"3.9.0", "", "true", false}, {"3.8.0-rc.1+x", "", "true", true},
+		{"3.8.0", "3.8.0", "true", true}, {"3.7.0", "", "true", false}, {"3.9.0", "", "true", false},
+		{"3.8.0-rc.1+x", "", "true", true},
 	} {
 		p := &fakePeers{versions: map[string]string{}, downgrade: map[string]bool{}}
 		for url, v := range map[string]string{"http://a2:1": row.a, "http://b:1": row.b} {

@@ -55,7 +55,8 @@ func equalOnTheWire(a, b membership.Member) bool { return bytes.Equal(encode(a),
 // FuzzHashKV checks that an accepted hash survives a round trip, and that the handler responds to any request.
 func FuzzHashKV(f *testing.F) {
 	for _, s := range []string{
-		`{"header":{"revision":3},"hash":218506979,"compact_revision":-1,"hash_revision":3}`, `{}`, `{"header":null}`, `{"header":{}}`, "[]", `{"hash":1e400}`,
+		`{"header":{"revision":3},"hash":218506979,"compact_revision":-1,"hash_revision":3}`, `{}`, `{"header":null}`,
+		`{"header":{}}`, "[]", `{"hash":1e400}`,
 	} {
 		f.Add([]byte(s))
 	}

@@ -41,7 +41,8 @@ const (
 // is escaped as in Go.
 func requests() []string {
 	var all []string
-	for _, path := range []string{pathMembers, pathVersion, pathLeases, pathLeaseInternal, pathHashKV, pathPromote + "1", pathDowngrade} {
+	for _, path := range []string{pathMembers, pathVersion, pathLeases, pathLeaseInternal, pathHashKV, pathPromote + "1",
+		pathDowngrade} {
 		for _, method := range []string{"GET", "POST", "PUT", "HEAD", "DELETE", "OPTIONS"} {
 			if path == pathLeaseInternal && method == "POST" { // etcd drops the connection
 				continue
@@ -49,15 +50,18 @@ func requests() []string {
 			all = append(all, method+" "+path)
 		}
 	}
-	for _, path := range []string{"/", "/members/", "/members/x", "/members?x=1", "//members", "/version/", "/leases/x", "/metrics", "/health", "/nope"} {
+	for _, path := range []string{"/", "/members/", "/members/x", "/members?x=1", "//members", "/version/", "/leases/x",
+		"/metrics", "/health", "/nope"} {
 		all = append(all, "GET "+path)
 	}
 	all = append(all, "POST /leases/x", "POST /leases/")
-	for _, id := range []string{"", "abc", "0", "-1", "+1", "18446744073709551615", "18446744073709551616", "1/2", "a%20b", "7616583982444832909"} {
+	for _, id := range []string{"", "abc", "0", "-1", "+1", "18446744073709551615", "18446744073709551616", "1/2",
+		"a%20b", "7616583982444832909"} {
 		all = append(all, "POST "+pathPromote+id)
 	}
 	for _, body := range []string{
-		`{}`, `{`, `null`, `[]`, `{"revision":1}`, `{"Revision":1}`, `{"revision":"1"}`, `{"revision":100}`, `{"revision":1.5}`,
+		`{}`, `{`, `null`, `[]`, `{"revision":1}`, `{"Revision":1}`, `{"revision":"1"}`, `{"revision":100}`,
+		`{"revision":1.5}`,
 		`{"revision":1}x`, `{"revision":9223372036854775808}`, `{"foo":1}`,
 	} {
 		all = append(all, "GET "+pathHashKV+" "+body)
@@ -70,7 +74,8 @@ func requests() []string {
 	for _, body := range []string{"`\\b\\a`", "`\\b\\b`", "`\\b`", "`\\x12\\x01x`", zeros + "65536", zeros + "65537"} {
 		all = append(all, "POST "+pathLeases+" "+body)
 	}
-	for _, body := range []string{"`\\n\\x02\\b\\a`", "`\\n\\x04\\b\\a\\x10\\x01`", "`\\x12\\x00\\n\\x02\\b\\a`", "`\\n\\x02\\b\\a\\n\\x02\\x10\\x01`", "`\\n\\x00`", "`\\n\\x02\\b\\b`", "`\\n\\x05\\b`", "`\\b`", zeros + "65537"} {
+	for _, body := range []string{"`\\n\\x02\\b\\a`", "`\\n\\x04\\b\\a\\x10\\x01`", "`\\x12\\x00\\n\\x02\\b\\a`",
+		"`\\n\\x02\\b\\a\\n\\x02\\x10\\x01`", "`\\n\\x00`", "`\\n\\x02\\b\\b`", "`\\n\\x05\\b`", "`\\b`", zeros + "65537"} {
 		all = append(all, "POST "+pathLeaseInternal+" "+body)
 	}
 	return all
@@ -287,19 +292,26 @@ func TestRefusals(t *testing.T) {
 	}{
 		{nil, "GET /members", "200 OK", "null\n"},
 		{nil, "GET /version", "200 OK", `{"etcdserver":"3.7.1","etcdcluster":"not_decided","storage":"unknown"}`},
-		{errs.ErrTimeout, "GET /downgrade/enabled", "500 Internal Server Error", "failed linearized read: etcdserver: request timed out\n"},
-		{errs.ErrLearnerNotReady, "POST /members/promote/5", "412 Precondition Failed", "etcdserver: can only promote a learner member which is in sync with leader\n"},
-		{errs.ErrMemberNotLearner, "POST /members/promote/5", "412 Precondition Failed", "membership: can only promote a learner member\n"},
-		{errs.ErrPermissionDenied, "POST /members/promote/5", "500 Internal Server Error", `{"message":"Internal Server Error"}`},
+		{errs.ErrTimeout, "GET /downgrade/enabled", "500 Internal Server Error",
+			"failed linearized read: etcdserver: request timed out\n"},
+		{errs.ErrLearnerNotReady, "POST /members/promote/5", "412 Precondition Failed",
+			"etcdserver: can only promote a learner member which is in sync with leader\n"},
+		{errs.ErrMemberNotLearner, "POST /members/promote/5", "412 Precondition Failed",
+			"membership: can only promote a learner member\n"},
+		{errs.ErrPermissionDenied, "POST /members/promote/5", "500 Internal Server Error",
+			`{"message":"Internal Server Error"}`},
 		{plain, "POST /members/promote/5", "500 Internal Server Error", `{"message":"Internal Server Error"}`},
-		{fmt.Errorf("wrapped: %w", errs.ErrCompacted), "GET /members/hashkv {}", "400 Bad Request", "mvcc: required revision has been compacted\n"},
+		{fmt.Errorf("wrapped: %w", errs.ErrCompacted), "GET /members/hashkv {}", "400 Bad Request",
+			"mvcc: required revision has been compacted\n"},
 		{plain, "GET /members/hashkv {}", "400 Bad Request", "disk on fire\n"},
 		{nil, "GET /members/hashkv " + zeros + "65537", "413 Request Entity Too Large", "request body too large\n"},
 		{errs.ErrNotPrimaryLessor, "POST /leases", "400 Bad Request", "not a primary lessor\n"},
-		{errs.ErrTimeoutWaitAppliedIndex, "POST /leases", "408 Request Timeout", "waiting for node to catch up its applied index has timed out\n"},
+		{errs.ErrTimeoutWaitAppliedIndex, "POST /leases", "408 Request Timeout",
+			"waiting for node to catch up its applied index has timed out\n"},
 		{plain, "POST /leases", "400 Bad Request", "disk on fire\n"},
 		{errs.ErrNotPrimaryLessor, "POST /leases/internal `\\n\\x00`", "500 Internal Server Error", "not a primary lessor\n"},
-		{errs.ErrTimeoutWaitAppliedIndex, "POST /leases/internal `\\n\\x00`", "408 Request Timeout", "waiting for node to catch up its applied index has timed out\n"},
+		{errs.ErrTimeoutWaitAppliedIndex, "POST /leases/internal `\\n\\x00`", "408 Request Timeout",
+			"waiting for node to catch up its applied index has timed out\n"},
 		{nil, "POST /leases/internal", "400 Bad Request", "error unmarshalling request\n"},
 		{nil, "GET /raft", "404 Not Found", "404 page not found\n"},
 	} {

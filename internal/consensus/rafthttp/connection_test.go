@@ -120,8 +120,10 @@ func TestReplacedConnection(t *testing.T) {
 	}
 	conn.Close()
 	eventually(t, "the loss", func() bool { return n.peer(1).streams[messageStream].writing.Load() == nil })
-	for _, line := range []string{"established TCP streaming connection with remote peer", "lost TCP streaming connection with remote peer",
-		"closed TCP streaming connection with remote peer", "peer became active", "peer became inactive (message send to peer failed)"} {
+	for _, line := range []string{"established TCP streaming connection with remote peer",
+		"lost TCP streaming connection with remote peer",
+		"closed TCP streaming connection with remote peer", "peer became active",
+		"peer became inactive (message send to peer failed)"} {
 		eventually(t, line, func() bool { return n.logged(line) })
 	}
 }

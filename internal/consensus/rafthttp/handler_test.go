@@ -66,7 +66,8 @@ func TestStreamRefusals(t *testing.T) {
 		{"cluster", "GET", msgapp + "1", set("X-Etcd-Cluster-ID", "1"), 412, "cluster ID mismatch"},
 		{"no cluster", "GET", msgapp + "1", without("X-Etcd-Cluster-ID"), 412, "cluster ID mismatch"},
 		{"cluster before path", "GET", "/raft/stream/x/1", set("X-Etcd-Cluster-ID", "1"), 412, "cluster ID mismatch"},
-		{"restored from another snapshot", "GET", msgapp + "1", set("X-Keelson-First-Revision", "11"), 412, "cluster ID mismatch"},
+		{"restored from another snapshot", "GET", msgapp + "1", set("X-Keelson-First-Revision", "11"), 412,
+			"cluster ID mismatch"},
 		{"restored from the same", "GET", "/raft/stream/x/1", set("X-Keelson-First-Revision", "21"), 404, "invalid path"},
 		{"path", "GET", "/raft/stream/x/1", nil, 404, "invalid path"},
 		{"from", "GET", msgapp + "xyz", nil, 404, "invalid from"},
@@ -139,19 +140,25 @@ func TestPostMessage(t *testing.T) {
 		{"version", "POST", changed(same), set("X-Server-Version", "2.0.0"), 412, "incompatible version"},
 		{"cluster", "POST", changed(same), set("X-Etcd-Cluster-ID", "1"), 412, "cluster ID mismatch"},
 		{"not a message", "POST", strings.NewReader("\xff"), nil, 400, "error unmarshalling raft message"},
-		{"removed sender", "POST", changed(func(m *pb.Message) { m.From = proto.Uint64(0xdead) }), nil, 500, "error processing raft message"},
-		{"to another", "POST", changed(func(m *pb.Message) { m.To = proto.Uint64(3) }), nil, 500, "error processing raft message"},
+		{"removed sender", "POST", changed(func(m *pb.Message) { m.From = proto.Uint64(0xdead) }), nil, 500,
+			"error processing raft message"},
+		{"to another", "POST", changed(func(m *pb.Message) { m.To = proto.Uint64(3) }), nil, 500,
+			"error processing raft message"},
 		{"snapshot", "POST", encodeMessage(t, snapshotMessage(1, 2, 9)), nil, 500, "error processing raft message"},
-		{"local type", "POST", changed(func(m *pb.Message) { m.Type = pb.MsgBeat.Enum() }), nil, 500, "error processing raft message"},
+		{"local type", "POST", changed(func(m *pb.Message) { m.Type = pb.MsgBeat.Enum() }), nil, 500,
+			"error processing raft message"},
 		{"no type", "POST", changed(func(m *pb.Message) { m.Type = nil }), nil, 500, "error processing raft message"},
 		{"no term", "POST", changed(func(m *pb.Message) { m.Term = nil }), nil, 500, "error processing raft message"},
-		{"empty proposal", "POST", changed(func(m *pb.Message) { m.Type = pb.MsgProp.Enum() }), nil, 500, "error processing raft message"},
-		{"read without ID", "POST", changed(func(m *pb.Message) { m.Type = pb.MsgReadIndex.Enum() }), nil, 500, "error processing raft message"},
+		{"empty proposal", "POST", changed(func(m *pb.Message) { m.Type = pb.MsgProp.Enum() }), nil, 500,
+			"error processing raft message"},
+		{"read without ID", "POST", changed(func(m *pb.Message) { m.Type = pb.MsgReadIndex.Enum() }), nil, 500,
+			"error processing raft message"},
 		{"short context", "POST", changed(func(m *pb.Message) {
 			m.Type, m.Context = pb.MsgHeartbeatResp.Enum(), []byte("short")
 		}), nil, 500, "error processing raft message"},
 		{"gap", "POST", changed(func(m *pb.Message) {
-			m.Type, m.Index, m.LogTerm, m.Entries = pb.MsgApp.Enum(), proto.Uint64(4), proto.Uint64(2), []*pb.Entry{entry(6, 2, "x")}
+			m.Type, m.Index, m.LogTerm, m.Entries = pb.MsgApp.Enum(), proto.Uint64(4), proto.Uint64(2),
+				[]*pb.Entry{entry(6, 2, "x")}
 		}), nil, 500, "error processing raft message"},
 		{"conf change v2", "POST", changed(func(m *pb.Message) {
 			e := entry(0, 0, "")

@@ -143,12 +143,15 @@ func TestSnapshotAnswers(t *testing.T) {
 		{"empty", "POST", "", nil, 400, "failed to decode raft message (EOF)"},
 		{"oversize", "POST", "\x00\x00\x00\x00\x04\x00\x00\x01", nil, 400,
 			"failed to decode raft message (message is longer than the protocol allows: 67108865 bytes)"},
-		{"envelope cut off", "POST", "\x00\x00\x00\x00\x04\x00\x00\x00x", nil, 400, "failed to decode raft message (unexpected EOF)"},
+		{"envelope cut off", "POST", "\x00\x00\x00\x00\x04\x00\x00\x00x", nil, 400,
+			"failed to decode raft message (unexpected EOF)"},
 		{"not a message", "POST", "\x00\x00\x00\x00\x00\x00\x00\x01\xff", nil, 400, ""},
 		{"wrong type", "POST", envelope(t, heartbeat(1, 2, 3)), nil, 400, "wrong raft message type"},
 		{"no metadata", "POST", envelope(t, bare), nil, 400, "wrong raft message type"},
-		{"removed", "POST", envelope(t, gone), nil, 500, "failed to process raft message (cannot process message from removed member)"},
-		{"to another", "POST", envelope(t, snapshotMessage(1, 3, 9)), nil, 500, "failed to process raft message (cannot process message to mismatch member)"},
+		{"removed", "POST", envelope(t, gone), nil, 500,
+			"failed to process raft message (cannot process message from removed member)"},
+		{"to another", "POST", envelope(t, snapshotMessage(1, 3, 9)), nil, 500,
+			"failed to process raft message (cannot process message to mismatch member)"},
 		{"good", "POST", envelope(t, snapshotMessage(1, 2, 9)) + "body", nil, 204, ""},
 	} {
 		resp := ask(t, n, c.method, "/raft/snapshot", strings.NewReader(c.body), c.change)

@@ -45,7 +45,8 @@ func TestReceiveRefuses(t *testing.T) {
 		"change of version 2": with(message(pb.MsgProp, 2, 0), func(m *pb.Message) {
 			m.Entries = []*pb.Entry{{Type: pb.EntryConfChangeV2.Enum()}}
 		}),
-		"entries with a gap":    with(message(pb.MsgApp, 2, 1), func(m *pb.Message) { m.Entries = []*pb.Entry{entry(1, 1), entry(3, 1)} }),
+		"entries with a gap": with(message(pb.MsgApp, 2, 1),
+			func(m *pb.Message) { m.Entries = []*pb.Entry{entry(1, 1), entry(3, 1)} }),
 		"entries behind a gap":  with(message(pb.MsgApp, 2, 1), func(m *pb.Message) { m.Entries = []*pb.Entry{entry(2, 1)} }),
 		"entries of no term":    with(message(pb.MsgApp, 2, 1), func(m *pb.Message) { m.Entries = []*pb.Entry{entry(1, 0)} }),
 		"entries of the future": with(message(pb.MsgApp, 2, 1), func(m *pb.Message) { m.Entries = []*pb.Entry{entry(1, 2)} }),

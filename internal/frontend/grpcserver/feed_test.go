@@ -44,7 +44,8 @@ func newFeed(path string, request []byte, calls, perRead int) *feedConn {
 	enc := hpack.NewEncoder(&block)
 	frames := func() []byte {
 		block.Reset()
-		for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", path}, {":authority", "127.0.0.1:2379"},
+		for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", path},
+			{":authority", "127.0.0.1:2379"},
 			{"content-type", "application/grpc"}, {"user-agent", "grpc-go/1.85.0"}, {"te", "trailers"},
 			{"grpc-accept-encoding", "gzip"}, {"hasleader", "true"}, {"client-api-version", "3.7.1"}} {
 			_ = enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]})

@@ -41,7 +41,8 @@ func (c *scriptConn) SetWriteDeadline(time.Time) error { return nil }
 func FuzzConnection(f *testing.F) {
 	var head bytes.Buffer
 	enc := hpack.NewEncoder(&head)
-	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/test.Inline/Unary"}, {":authority", "x"}, {"content-type", "application/grpc"}} {
+	for _, h := range [][2]string{{":method", "POST"}, {":scheme", "http"}, {":path", "/test.Inline/Unary"},
+		{":authority", "x"}, {"content-type", "application/grpc"}} {
 		if err := enc.WriteField(hpack.HeaderField{Name: h[0], Value: h[1]}); err != nil {
 			f.Fatal(err)
 		}

@@ -88,7 +88,8 @@ func TestValidBinary(t *testing.T) {
 		}
 		for _, e := range []*base64.Encoding{base64.StdEncoding, base64.RawStdEncoding} {
 			text := e.EncodeToString([]byte(all[:n]))
-			for _, value := range []string{text, text + "=", text + "A", strings.Replace(text, "b", "!", 1), text + "==" + text} {
+			for _, value := range []string{text, text + "=", text + "A", strings.Replace(text, "b", "!", 1),
+				text + "==" + text} {
 				_, err := decodeValue("x-bin", value)
 				if got := validBinary(value); got != (err == nil) {
 					t.Fatalf("%d bytes as %.20q...: valid %v, but decoding says %v", n, value, got, err)

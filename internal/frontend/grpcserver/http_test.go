@@ -86,7 +86,8 @@ func TestHTTP(t *testing.T) {
 	large := strings.Repeat("0123456789", 300000)
 	resp, body = ask(t, c, "POST", "http://there/echo", strings.NewReader(large))
 	if body != large || resp.Trailer.Get("Sum") != fmt.Sprint(len(large), " <nil>") {
-		t.Fatalf("POST /echo: got %d bytes and trailer %v, want %d bytes and their count", len(body), resp.Trailer, len(large))
+		t.Fatalf("POST /echo: got %d bytes and trailer %v, want %d bytes and their count", len(body), resp.Trailer,
+			len(large))
 	}
 	if resp, _ := ask(t, c, "GET", "http://there/nothing", nil); resp.StatusCode != http.StatusNotFound {
 		t.Fatalf("GET /nothing: got %s, want 404", resp.Status)

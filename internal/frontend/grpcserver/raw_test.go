@@ -179,46 +179,76 @@ func TestClientErrors(t *testing.T) {
 		send func(c *rawClient)
 		want string
 	}{
-		"even stream":        {func(c *rawClient) { c.next = 2; c.call(unary, "") }, "goaway 0 PROTOCOL_ERROR"},
-		"stream again":       {func(c *rawClient) { c.call(unary, ""); c.next = 1; c.open(true, unary) }, "goaway 1 STREAM_CLOSED"},
-		"data of idle":       {func(c *rawClient) { c.must(c.fr.WriteData(5, true, nil)) }, "goaway 0 PROTOCOL_ERROR"},
-		"data after the end": {func(c *rawClient) { id := c.call("/test.Inline/Wait", ""); c.must(c.fr.WriteData(id, true, nil)) }, "reset 1 STREAM_CLOSED"},
+		"even stream": {func(c *rawClient) { c.next = 2; c.call(unary, "") }, "goaway 0 PROTOCOL_ERROR"},
+		"stream again": {func(c *rawClient) { c.call(unary, ""); c.next = 1; c.open(true, unary) },
+			"goaway 1 STREAM_CLOSED"},
+		"data of idle": {func(c *rawClient) { c.must(c.fr.WriteData(5, true, nil)) }, "goaway 0 PROTOCOL_ERROR"},
+		"data after the end": {func(c *rawClient) {
+			id := c.call("/test.Inline/Wait",
+				"")
+			c.must(c.fr.WriteData(id, true, nil))
+		}, "reset 1 STREAM_CLOSED"},
 		"data after a reset": {func(c *rawClient) {
 			id := c.open(false, "/test.Inline/Wait")
 			c.must(c.fr.WriteRSTStream(id, http2.ErrCodeCancel))
 			c.must(c.fr.WriteData(id, true, nil))
 		}, "reset 1 STREAM_CLOSED"},
-		"reset of idle":        {func(c *rawClient) { c.must(c.fr.WriteRSTStream(5, http2.ErrCodeCancel)) }, "goaway 0 PROTOCOL_ERROR"},
-		"no preface":           {func(c *rawClient) { c.must(c.fr.WriteRawFrame(http2.FrameData, 0, 0, nil)) }, "goaway 0 PROTOCOL_ERROR"},
-		"too large":            {func(c *rawClient) { c.must(c.fr.WriteRawFrame(http2.FrameData, 0, 1, make([]byte, 20000))) }, "goaway 0 FRAME_SIZE_ERROR"},
-		"window of nothing":    {func(c *rawClient) { c.must(c.fr.WriteWindowUpdate(0, 0)) }, "goaway 0 PROTOCOL_ERROR"},
-		"window too large":     {func(c *rawClient) { c.must(c.fr.WriteWindowUpdate(0, 1<<31-1)) }, "goaway 0 FLOW_CONTROL_ERROR"},
-		"stream window":        {func(c *rawClient) { id := c.open(false, unary); c.must(c.fr.WriteWindowUpdate(id, 1<<31-1)) }, "reset 1 FLOW_CONTROL_ERROR"},
+		"reset of idle": {func(c *rawClient) { c.must(c.fr.WriteRSTStream(5, http2.ErrCodeCancel)) },
+			"goaway 0 PROTOCOL_ERROR"},
+		"no preface": {func(c *rawClient) { c.must(c.fr.WriteRawFrame(http2.FrameData, 0, 0, nil)) },
+			"goaway 0 PROTOCOL_ERROR"},
+		"too large": {func(c *rawClient) {
+			c.must(c.fr.WriteRawFrame(http2.FrameData, 0, 1,
+				make([]byte, 20000)))
+		}, "goaway 0 FRAME_SIZE_ERROR"},
+		"window of nothing": {func(c *rawClient) { c.must(c.fr.WriteWindowUpdate(0, 0)) }, "goaway 0 PROTOCOL_ERROR"},
+		"window too large": {func(c *rawClient) { c.must(c.fr.WriteWindowUpdate(0, 1<<31-1)) },
+			"goaway 0 FLOW_CONTROL_ERROR"},
+		"stream window": {func(c *rawClient) {
+			id := c.open(false,
+				unary)
+			c.must(c.fr.WriteWindowUpdate(id, 1<<31-1))
+		}, "reset 1 FLOW_CONTROL_ERROR"},
 		"more than the window": {func(c *rawClient) { c.flood(70, 16<<10) }, "FLOW_CONTROL_ERROR"},
-		"push":                 {func(c *rawClient) { c.must(c.fr.WriteRawFrame(http2.FramePushPromise, 4, 1, make([]byte, 4))) }, "goaway 0 PROTOCOL_ERROR"},
-		"bad block":            {func(c *rawClient) { c.must(c.fr.WriteRawFrame(http2.FrameHeaders, 5, 1, []byte{0x80})) }, "goaway 0 COMPRESSION_ERROR"},
+		"push": {func(c *rawClient) {
+			c.must(c.fr.WriteRawFrame(http2.FramePushPromise, 4, 1,
+				make([]byte, 4)))
+		}, "goaway 0 PROTOCOL_ERROR"},
+		"bad block": {func(c *rawClient) { c.must(c.fr.WriteRawFrame(http2.FrameHeaders, 5, 1, []byte{0x80})) },
+			"goaway 0 COMPRESSION_ERROR"},
 		"interrupted block": {func(c *rawClient) {
 			c.must(c.fr.WriteRawFrame(http2.FrameHeaders, 0, 1, nil))
 			c.must(c.fr.WritePing(false, [8]byte{}))
 		}, "goaway 0 PROTOCOL_ERROR"},
-		"upper case":         {func(c *rawClient) { c.call(unary, "", "Upper", "x") }, "reset 1 PROTOCOL_ERROR"},
-		"connection header":  {func(c *rawClient) { c.call(unary, "", "connection", "close") }, "reset 1 PROTOCOL_ERROR"},
-		"unknown pseudo":     {func(c *rawClient) { c.call(unary, "", ":unknown", "x") }, "reset 1 PROTOCOL_ERROR"},
-		"not gRPC":           {func(c *rawClient) { c.call(unary, "", "content-type", "text/plain") }, "headers 1 end=true :status=415 content-type=application/grpc grpc-status=3"},
-		"no content type":    {func(c *rawClient) { c.call(unary, "", "content-type", "") }, `invalid gRPC request content-type ""`},
-		"not POST":           {func(c *rawClient) { c.call(unary, "", ":method", "GET") }, "headers 1 end=true :status=405"},
-		"bad timeout":        {func(c *rawClient) { c.call(unary, "", "grpc-timeout", "soon") }, "malformed grpc-timeout"},
-		"bad binary":         {func(c *rawClient) { c.call(unary, "", "x-bin", "!") }, "malformed binary metadata"},
-		"no te":              {func(c *rawClient) { c.call(unary, "", "te", "") }, "headers 1 end=true grpc-status=0"},
-		"subtype":            {func(c *rawClient) { c.call(unary, "", "content-type", "application/grpc+proto") }, "content-type=application/grpc+proto"},
-		"unknown encoding":   {func(c *rawClient) { c.call(unary, "", "grpc-encoding", "zip") }, "grpc-status=12"},
-		"half a message":     {func(c *rawClient) { c.must(c.fr.WriteData(c.open(false, unary), true, framed("x")[:5])) }, "grpc-message=unexpected EOF"},
-		"no message":         {func(c *rawClient) { c.open(true, unary) }, "received no request message"},
-		"two messages":       {func(c *rawClient) { c.must(c.fr.WriteData(c.open(false, unary), true, make([]byte, 10))) }, "received multiple request messages"},
-		"strange prefix":     {func(c *rawClient) { c.must(c.fr.WriteData(c.open(false, unary), true, []byte{9, 0, 0, 0, 0})) }, "received unexpected payload format 9"},
-		"compressed nothing": {func(c *rawClient) { c.must(c.fr.WriteData(c.open(false, unary), true, []byte{1, 0, 0, 0, 0})) }, "compressed flag set with identity or empty encoding"},
-		"no time":            {func(c *rawClient) { c.call(unary, "", "grpc-timeout", "0n") }, "grpc-status=4"},
-		"content length":     {func(c *rawClient) { c.call(unary, "", "content-length", "3") }, "reset 1 PROTOCOL_ERROR"},
+		"upper case":        {func(c *rawClient) { c.call(unary, "", "Upper", "x") }, "reset 1 PROTOCOL_ERROR"},
+		"connection header": {func(c *rawClient) { c.call(unary, "", "connection", "close") }, "reset 1 PROTOCOL_ERROR"},
+		"unknown pseudo":    {func(c *rawClient) { c.call(unary, "", ":unknown", "x") }, "reset 1 PROTOCOL_ERROR"},
+		"not gRPC": {func(c *rawClient) { c.call(unary, "", "content-type", "text/plain") },
+			"headers 1 end=true :status=415 content-type=application/grpc grpc-status=3"},
+		"no content type": {func(c *rawClient) { c.call(unary, "", "content-type", "") },
+			`invalid gRPC request content-type ""`},
+		"not POST":    {func(c *rawClient) { c.call(unary, "", ":method", "GET") }, "headers 1 end=true :status=405"},
+		"bad timeout": {func(c *rawClient) { c.call(unary, "", "grpc-timeout", "soon") }, "malformed grpc-timeout"},
+		"bad binary":  {func(c *rawClient) { c.call(unary, "", "x-bin", "!") }, "malformed binary metadata"},
+		"no te":       {func(c *rawClient) { c.call(unary, "", "te", "") }, "headers 1 end=true grpc-status=0"},
+		"subtype": {func(c *rawClient) { c.call(unary, "", "content-type", "application/grpc+proto") },
+			"content-type=application/grpc+proto"},
+		"unknown encoding": {func(c *rawClient) { c.call(unary, "", "grpc-encoding", "zip") }, "grpc-status=12"},
+		"half a message": {func(c *rawClient) { c.must(c.fr.WriteData(c.open(false, unary), true, framed("x")[:5])) },
+			"grpc-message=unexpected EOF"},
+		"no message": {func(c *rawClient) { c.open(true, unary) }, "received no request message"},
+		"two messages": {func(c *rawClient) { c.must(c.fr.WriteData(c.open(false, unary), true, make([]byte, 10))) },
+			"received multiple request messages"},
+		"strange prefix": {func(c *rawClient) {
+			c.must(c.fr.WriteData(c.open(false, unary), true,
+				[]byte{9, 0, 0, 0, 0}))
+		}, "received unexpected payload format 9"},
+		"compressed nothing": {func(c *rawClient) {
+			c.must(c.fr.WriteData(c.open(false, unary), true,
+				[]byte{1, 0, 0, 0, 0}))
+		}, "compressed flag set with identity or empty encoding"},
+		"no time":        {func(c *rawClient) { c.call(unary, "", "grpc-timeout", "0n") }, "grpc-status=4"},
+		"content length": {func(c *rawClient) { c.call(unary, "", "content-length", "3") }, "reset 1 PROTOCOL_ERROR"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			client := raw(t, listen(t, serverOf(t, Config{})))

@@ -171,7 +171,8 @@ func poolsLose() bool {
 func BenchmarkHotCalls(b *testing.B) {
 	meter := traffic.New(clock.Real{})
 	for method, request := range hotCalls {
-		for name, account := range map[string]func() grpcserver.Account{"": nil, "/counted": func() grpcserver.Account { return meter.Open() }} {
+		for name, account := range map[string]func() grpcserver.Account{"": nil,
+			"/counted": func() grpcserver.Account { return meter.Open() }} {
 			b.Run(method+name, func(b *testing.B) {
 				srv := promptServer(account)
 				defer srv.Stop()

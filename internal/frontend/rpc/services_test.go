@@ -159,8 +159,10 @@ func TestMalformed(t *testing.T) {
 	ctx := t.Context()
 	bad := []byte{0x0a, 0x7f, 'x'}
 	for _, method := range []string{"/etcdserverpb.KV/Range", "/etcdserverpb.KV/Put", "/etcdserverpb.KV/DeleteRange",
-		"/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Compact", "/etcdserverpb.Lease/LeaseGrant", "/etcdserverpb.Lease/LeaseLeases",
-		"/etcdserverpb.Cluster/MemberAdd", "/etcdserverpb.Maintenance/Status", "/v3lockpb.Lock/Lock", "/v3electionpb.Election/Leader",
+		"/etcdserverpb.KV/Txn", "/etcdserverpb.KV/Compact", "/etcdserverpb.Lease/LeaseGrant",
+		"/etcdserverpb.Lease/LeaseLeases",
+		"/etcdserverpb.Cluster/MemberAdd", "/etcdserverpb.Maintenance/Status", "/v3lockpb.Lock/Lock",
+		"/v3electionpb.Election/Leader",
 		"/grpc.health.v1.Health/Check"} {
 		_, err := r.invokeRaw(ctx, method, bad)
 		st := status.Convert(err)
@@ -383,22 +385,33 @@ func TestAuthService(t *testing.T) {
 		want string // of the response, without the header
 	}{
 		{func() (proto.Message, error) { return c.AuthEnable(ctx, &pb.AuthEnableRequest{}) }, "1000 AuthEnableRequest", ""},
-		{func() (proto.Message, error) { return c.AuthDisable(ctx, &pb.AuthDisableRequest{}) }, "1011 AuthDisableRequest", ""},
-		{func() (proto.Message, error) { return c.AuthStatus(ctx, &pb.AuthStatusRequest{}) }, "1013 AuthStatusRequest", `"enabled":true,"authRevision":"7"`},
-		{func() (proto.Message, error) { return c.Authenticate(ctx, &pb.AuthenticateRequest{Name: "u"}) }, "Authenticate", `"token":"u's token"`},
+		{func() (proto.Message, error) { return c.AuthDisable(ctx, &pb.AuthDisableRequest{}) }, "1011 AuthDisableRequest",
+			""},
+		{func() (proto.Message, error) { return c.AuthStatus(ctx, &pb.AuthStatusRequest{}) }, "1013 AuthStatusRequest",
+			`"enabled":true,"authRevision":"7"`},
+		{func() (proto.Message, error) { return c.Authenticate(ctx, &pb.AuthenticateRequest{Name: "u"}) }, "Authenticate",
+			`"token":"u's token"`},
 		{func() (proto.Message, error) { return c.UserAdd(ctx, &pb.AuthUserAddRequest{}) }, "1100 AuthUserAddRequest", ""},
-		{func() (proto.Message, error) { return c.UserGet(ctx, &pb.AuthUserGetRequest{}) }, "1102 AuthUserGetRequest", `"roles":["a","b"]`},
-		{func() (proto.Message, error) { return c.UserList(ctx, &pb.AuthUserListRequest{}) }, "1106 AuthUserListRequest", `"users":["a","b"]`},
-		{func() (proto.Message, error) { return c.UserDelete(ctx, &pb.AuthUserDeleteRequest{}) }, "1101 AuthUserDeleteRequest", ""},
+		{func() (proto.Message, error) { return c.UserGet(ctx, &pb.AuthUserGetRequest{}) }, "1102 AuthUserGetRequest",
+			`"roles":["a","b"]`},
+		{func() (proto.Message, error) { return c.UserList(ctx, &pb.AuthUserListRequest{}) }, "1106 AuthUserListRequest",
+			`"users":["a","b"]`},
+		{func() (proto.Message, error) { return c.UserDelete(ctx, &pb.AuthUserDeleteRequest{}) },
+			"1101 AuthUserDeleteRequest", ""},
 		{func() (proto.Message, error) {
 			return c.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{})
 		}, "1103 AuthUserChangePasswordRequest", ""},
-		{func() (proto.Message, error) { return c.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{}) }, "1104 AuthUserGrantRoleRequest", ""},
-		{func() (proto.Message, error) { return c.UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{}) }, "1105 AuthUserRevokeRoleRequest", ""},
+		{func() (proto.Message, error) { return c.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{}) },
+			"1104 AuthUserGrantRoleRequest", ""},
+		{func() (proto.Message, error) { return c.UserRevokeRole(ctx, &pb.AuthUserRevokeRoleRequest{}) },
+			"1105 AuthUserRevokeRoleRequest", ""},
 		{func() (proto.Message, error) { return c.RoleAdd(ctx, &pb.AuthRoleAddRequest{}) }, "1200 AuthRoleAddRequest", ""},
-		{func() (proto.Message, error) { return c.RoleGet(ctx, &pb.AuthRoleGetRequest{}) }, "1202 AuthRoleGetRequest", `"perm":[{"key":"aw=="}]`},
-		{func() (proto.Message, error) { return c.RoleList(ctx, &pb.AuthRoleListRequest{}) }, "1107 AuthRoleListRequest", `"roles":["a","b"]`},
-		{func() (proto.Message, error) { return c.RoleDelete(ctx, &pb.AuthRoleDeleteRequest{}) }, "1201 AuthRoleDeleteRequest", ""},
+		{func() (proto.Message, error) { return c.RoleGet(ctx, &pb.AuthRoleGetRequest{}) }, "1202 AuthRoleGetRequest",
+			`"perm":[{"key":"aw=="}]`},
+		{func() (proto.Message, error) { return c.RoleList(ctx, &pb.AuthRoleListRequest{}) }, "1107 AuthRoleListRequest",
+			`"roles":["a","b"]`},
+		{func() (proto.Message, error) { return c.RoleDelete(ctx, &pb.AuthRoleDeleteRequest{}) },
+			"1201 AuthRoleDeleteRequest", ""},
 		{func() (proto.Message, error) {
 			return c.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{})
 		}, "1203 AuthRoleGrantPermissionRequest", ""},

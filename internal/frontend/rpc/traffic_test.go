@@ -61,10 +61,11 @@ func TestOutline(t *testing.T) {
 		`put "k\n"`:         {traffic.Put, put},
 		"list a (limit 5)":  {traffic.List, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b"), Limit: 5}},
 		"list a (no limit)": {traffic.List, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}},
-		`txn "k\n"`:         {traffic.Txn, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}},
-		"txn c":             {traffic.Txn, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("c")}}}},
-		"txn ":              {traffic.Txn, &pb.TxnRequest{}},
-		"LeaseGrant":        {traffic.Lease, &pb.LeaseGrantRequest{TTL: 5}},
+		`txn "k\n"`: {traffic.Txn,
+			&pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: put}}}}},
+		"txn c":      {traffic.Txn, &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("c")}}}},
+		"txn ":       {traffic.Txn, &pb.TxnRequest{}},
+		"LeaseGrant": {traffic.Lease, &pb.LeaseGrantRequest{TTL: 5}},
 	} {
 		raw, err := proto.Marshal(c.request)
 		if err != nil {

@@ -38,7 +38,8 @@ func TestWatch(t *testing.T) {
 	for _, want := range []*pb.WatchResponse{
 		{Header: header(1), Created: true},
 		{Header: header(1), Created: true, WatchId: 9},
-		{Header: header(1), Created: true, Canceled: true, WatchId: -1, CancelReason: "mvcc: duplicate watch ID provided on the WatchStream"},
+		{Header: header(1), Created: true, Canceled: true, WatchId: -1,
+			CancelReason: "mvcc: duplicate watch ID provided on the WatchStream"},
 		{Header: header(1), WatchId: -1},
 	} {
 		if got := recv(t, stream); !proto.Equal(got, want) {
@@ -158,9 +159,12 @@ func TestWatchEnds(t *testing.T) {
 				bad.ProtoReflect().SetUnknown([]byte{0x0a, 0x7f})
 				ask(t, s, bad)
 			}},
-		{name: "no leader at the start", fake: &fakeMember{leadless: true}, ctx: wantsLeader, code: codes.Unavailable, text: errs.ErrNoLeader.Text, free: true},
-		{name: "learner", fake: &fakeMember{learner: true}, code: codes.FailedPrecondition, text: errs.ErrNotSupportedForLearner.Text, free: true},
-		{name: "not capable", fake: &fakeMember{incap: true}, code: codes.FailedPrecondition, text: errs.ErrNotCapable.Text, free: true},
+		{name: "no leader at the start", fake: &fakeMember{leadless: true}, ctx: wantsLeader, code: codes.Unavailable,
+			text: errs.ErrNoLeader.Text, free: true},
+		{name: "learner", fake: &fakeMember{learner: true}, code: codes.FailedPrecondition,
+			text: errs.ErrNotSupportedForLearner.Text, free: true},
+		{name: "not capable", fake: &fakeMember{incap: true}, code: codes.FailedPrecondition, text: errs.ErrNotCapable.Text,
+			free: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			if c.fake == nil {
