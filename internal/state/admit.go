@@ -7,9 +7,9 @@ import (
 	"keelson/internal/state/alarm"
 )
 
-// admit decodes a request and returns its cost. It refuses the request because of its caller or of
-// alarms. Both are replicated, so all members refuse the same entries. The order of the checks: the
-// role root, the alarms CORRUPT and NOSPACE, the permissions for keys.
+// admit decodes a request, returns its quota cost, and rejects it if the caller lacks permission or
+// an alarm forbids it. Permissions and alarms are both replicated, so all members reject the same
+// entries. It checks the root role first, then the CORRUPT and NOSPACE alarms, then key permissions.
 func (a *apply) admit() (cost int64, err error) {
 	if a.rules.root {
 		if err := a.caller.CheckRoot(); err != nil {
@@ -43,8 +43,8 @@ func (a *apply) putCost() int64   { return PutCost(&a.putReq) }
 func (a *apply) txnCost() int64   { return TxnCost(&a.txnReq) }
 func (a *apply) leaseCost() int64 { return LeaseCost }
 
-// isRefusal reports whether err refuses a request. Other errors stop the member.
-func isRefusal(err error) bool {
+// isRejection reports whether err merely rejects a request. Any other error stops the member.
+func isRejection(err error) bool {
 	var e *errs.Error
 	return errors.As(err, &e)
 }

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestApplyAllocations limits what applying an entry allocates in a batch: parts of growing
-// buffers, the decoded operations of a transaction, and its response.
+// TestApplyAllocations limits the allocations of an entry that is applied in a batch to amortized
+// buffer growth, the decoded operations of a transaction, and its response.
 func TestApplyAllocations(t *testing.T) {
 	f := newFeed(t)
 	put := &etcdserverpb.PutRequest{Key: []byte("/registry/leases/kube-system/kube-scheduler"), Value: make([]byte, 200)}

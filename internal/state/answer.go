@@ -9,33 +9,32 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// The response to a transaction is not part of the replicated state, and it may be larger than the
-// memory: a request of 3 KB can read all keys 127 times. So most pairs of a response are read after
-// the request is applied. Only small responses, which are most, are read at once:
+// The response to a transaction is not part of the replicated state, and it may not even fit in
+// memory: a 3 KB request can read every key 127 times. Large responses are therefore read after the
+// request has been applied. Only small responses, the common case, are read immediately:
 //
-//	apply     each operation leaves a part: its numbers, and its pairs or the range to read
-//	          later (mvcc.DeferredRange)
-//	publish
-//	answer    on the goroutine that sends the response: the size is computed from the index, and
-//	          refused above MaxAnswerBytes. Then the pairs are read one by one
+//	apply     each operation records a part: its counts, and either its key-value pairs or
+//	          the range to read later (mvcc.DeferredRange)
+//	publish   the batch becomes visible to readers
+//	respond   the goroutine that sends the response computes its size from the index, rejects
+//	          it if it exceeds MaxAnswerBytes, and then reads the pairs one by one
 //
-// Other members than the proposer make no parts.
+// Only the member that proposed the request records parts.
 
 // MaxAnswerBytes is the size of the largest response, as in etcd's gRPC server.
 const MaxAnswerBytes = 1<<31 - 1
 
-// While requests are applied they may read pairs that they answer: so many bytes each, and
-// so many all requests of a batch together. One pair that a put or a delete returns may
-// exceed that.
+// These constants limit the bytes of key-value pairs that are read for responses during apply, per
+// request and per batch. The single pair that a put or a delete returns may exceed the limit.
 const (
 	readAtOnce      = 64 << 10
 	readAtOnceBatch = 4 << 20
 )
 
-// BeginBatch is called before the first entry of a batch is applied.
+// BeginBatch resets the batch's read limit. Call it before applying the first entry of a batch.
 func (m *Machine) BeginBatch() { m.readInBatch = 0 }
 
-// mayReadNow is how many bytes of pairs the next request may read at once.
+// mayReadNow returns how many bytes of pairs the next request may read during apply.
 func (m *Machine) mayReadNow() int { return min(readAtOnce, readAtOnceBatch-m.readInBatch) }
 
 // part is the response of one operation of a transaction. The parts of a nested transaction follow
@@ -45,14 +44,14 @@ type part struct {
 	revision int64
 	count    int64
 	more     bool
-	kvs      [][]byte            // pairs that are read
+	kvs      [][]byte            // pairs that were read during apply
 	later    *mvcc.DeferredRange // the pairs to read later, or nil
 
 	succeeded bool // for a transaction
 	inner     int  // how many of the next parts are nested in it
 }
 
-// bytes is how many bytes of pairs were read.
+// bytes returns the total size of the pairs that were read during apply.
 func (p *part) bytes() (n int) {
 	for _, kv := range p.kvs {
 		n += len(kv)
@@ -69,7 +68,7 @@ const (
 	opTxn
 )
 
-// Unread is a response whose pairs are not read yet.
+// Unread is a response whose key-value pairs have not been read yet.
 type Unread struct {
 	kind      wire.Kind // KindTxn, KindDeleteRange or KindPut
 	succeeded bool
@@ -84,29 +83,30 @@ func (u *Unread) Deleted() int64 {
 	return u.parts[0].count
 }
 
-// Lister locates the records of a range, like *mvcc.View.
+// Lister locates the records of a range. It is implemented by *mvcc.View.
 type Lister interface {
 	ListDeferred(ctx context.Context, l *mvcc.DeferredRange, keep bool) (*mvcc.Listing, error)
 }
 
-// Extent returns the first key of the largest range to read, and an estimate of the keys of all ranges.
+// Extent returns the first key of the largest deferred range, and an estimate of the number of keys
+// in all deferred ranges.
 func (u *Unread) Extent() (key []byte, keys int) {
-	most := 0
+	largest := 0
 	for i := range u.parts {
 		if l := u.parts[i].later; l != nil {
 			o, n := l.Extent()
 			keys += n
-			if n > most {
-				key, most = o.Key, n
+			if n > largest {
+				key, largest = o.Key, n
 			}
 		}
 	}
 	return key, keys
 }
 
-// Reader returns the response. It reads the pairs from v while the response is read, so v must not
-// be released before. For an applied request v is the view that is published next. A response above
-// MaxAnswerBytes is refused, as in etcd.
+// Reader returns a reader for the encoded response. Pairs are read from v on demand, so v must not
+// be released until the reader is done. For an applied request, v is the next view to be published.
+// As in etcd, a response larger than MaxAnswerBytes is an error.
 func (u *Unread) Reader(ctx context.Context, v Lister, h wire.ResponseHeader) (*wire.Reader, error) {
 	b := builder{ctx: ctx, view: v}
 	if u.kind != wire.KindTxn {
@@ -129,26 +129,26 @@ func (u *Unread) Reader(ctx context.Context, v Lister, h wire.ResponseHeader) (*
 // builder encodes parts.
 type builder struct {
 	ctx  context.Context
-	view Lister // nil: no part is read later
+	view Lister // nil if no part is deferred
 	size int    // bytes of the pairs so far
 	kept int    // number of pairs whose location is stored
 }
 
-// mostKept is for how many pairs the location is stored between the computation of the size and the
-// read: 8 bytes each. The others are searched again.
-const mostKept = 64 << 10
+// maxKept is the number of pairs whose locations (8 bytes each) are remembered between computing the
+// size of a response and reading it. The remaining pairs are looked up a second time.
+const maxKept = 64 << 10
 
-// pathBytes is about the size of the nodes of the index that one write copies.
+// pathBytes is the approximate size of the index nodes that one write copies.
 const pathBytes = 4 << 10
 
-// Holds is about how many bytes the Reader of the answer holds. A range keeps the nodes that later
-// writes have replaced.
+// Holds estimates how many bytes of memory the response's Reader retains. This includes the index
+// nodes that a deferred range keeps alive after later writes have replaced them.
 func (u *Unread) Holds() int64 {
 	var held int64
 	for i := range u.parts {
 		switch p := &u.parts[i]; {
 		case held == 0 && p.later != nil && !p.later.IsSingle():
-			held = 8 * mostKept
+			held = 8 * maxKept
 		case held > 0 && (p.op == opPut || p.op == opDelete):
 			held += pathBytes
 		}
@@ -186,12 +186,12 @@ func (b *builder) append(d *wire.Draft, parts []part) error {
 	return nil
 }
 
-// pairs returns the pairs of a part. l is nil if they are read already.
+// pairs returns the pairs of a part. The listing l is nil if they have already been read.
 func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 	if p.later == nil {
 		return wire.Pairs{KVs: p.kvs}, nil, nil
 	}
-	if l, err = b.view.ListDeferred(b.ctx, p.later, b.kept < mostKept); err != nil {
+	if l, err = b.view.ListDeferred(b.ctx, p.later, b.kept < maxKept); err != nil {
 		return kvs, nil, err
 	}
 	b.kept += l.Len()

@@ -26,20 +26,20 @@ func txnOf(t testing.TB, text string) *etcdserverpb.TxnRequest {
 func (f *feed) responses(res Result) *etcdserverpb.TxnResponse {
 	f.t.Helper()
 	must(f.t, res.Err)
-	answer := append([]byte(nil), res.Responses...)
+	resp := append([]byte(nil), res.Responses...)
 	f.KV.Publish()
 	if res.Unread != nil {
 		v := f.KV.View()
 		defer v.Release()
-		answer = f.read(v, res.Unread)
+		resp = f.read(v, res.Unread)
 	}
 	m := new(etcdserverpb.TxnResponse)
-	must(f.t, proto.Unmarshal(answer, m))
+	must(f.t, proto.Unmarshal(resp, m))
 	return m
 }
 
-// TestReadLater: the response of each operation has the state before the next operation, whether it
-// is read at once or after the transaction.
+// TestReadLater checks that each operation's response reflects the state before the next operation,
+// whether the response is read immediately or after the transaction.
 func TestReadLater(t *testing.T) {
 	ops := `success:{request_range:{key:"a"}}
 		success:{request_put:{key:"a" value:"2" prev_kv:true}}
@@ -92,8 +92,8 @@ func allocated(f func()) uint64 {
 	return after.TotalAlloc - before.TotalAlloc
 }
 
-// TestApplyReadsNoAnswers: large responses are not read while a transaction or a delete is applied.
-// Members that do not answer do not make a response at all.
+// TestApplyReadsNoAnswers checks that large responses are not read while a transaction or a delete is
+// applied, and that only the proposer builds a response at all.
 func TestApplyReadsNoAnswers(t *testing.T) {
 	f := newFeed(t)
 	const keys, size = 200, 20 << 10
@@ -114,10 +114,14 @@ func TestApplyReadsNoAnswers(t *testing.T) {
 	for i, row := range []struct {
 		kind    wire.Kind
 		request proto.Message
-		answer  int
+		resp    int
 	}{
 		{wire.KindTxn, everything, 100 * keys * size},
-		{wire.KindDeleteRange, &etcdserverpb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("k1"), PrevKv: true}, 100 * size},
+		{
+			wire.KindDeleteRange,
+			&etcdserverpb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("k1"), PrevKv: true},
+			100 * size,
+		},
 	} {
 		body, err := proto.Marshal(row.request)
 		must(t, err)
@@ -133,7 +137,7 @@ func TestApplyReadsNoAnswers(t *testing.T) {
 			}
 			must(t, err)
 			if want != (res.Unread != nil) {
-				t.Fatalf("kind %d: asked %v, but the answer is %v", row.kind, want, res.Unread)
+				t.Fatalf("kind %d: response wanted = %v, but Unread = %v", row.kind, want, res.Unread)
 			}
 		}
 		f.KV.Publish()
@@ -141,12 +145,12 @@ func TestApplyReadsNoAnswers(t *testing.T) {
 		n := allocated(func() {
 			r, err := res.Unread.Reader(t.Context(), v, wire.ResponseHeader{})
 			must(t, err)
-			if r.Size() < row.answer {
-				t.Errorf("kind %d: an answer of %d bytes", row.kind, r.Size())
+			if r.Size() < row.resp {
+				t.Errorf("kind %d: response has %d bytes, want at least %d", row.kind, r.Size(), row.resp)
 			}
 		})
 		v.Release()
-		if n > uint64(row.answer)/50 { // the record at the end of the log is read to find out its length
+		if n > uint64(row.resp)/50 { // the record at the end of the log is read to find out its length
 			t.Errorf("kind %d: %d bytes were allocated to find out the size", row.kind, n)
 		}
 	}
@@ -157,23 +161,35 @@ func TestApplyReadsNoAnswers(t *testing.T) {
 	}
 }
 
-// TestBatchReadsLittle: the requests of a batch together read few of the pairs that they answer. The
-// others are read later, and are the same.
+// TestBatchReadsLittle checks that a batch reads only a few of its responses' pairs during apply, and
+// that deferring the rest does not change the responses.
 func TestBatchReadsLittle(t *testing.T) {
 	const size = 50 << 10
 	pair := &etcdserverpb.PutRequest{Key: []byte("k"), Value: make([]byte, size)}
 	for _, row := range []struct {
 		kind    wire.Kind
 		request proto.Message
-		answer  interface {
+		resp    interface {
 			proto.Message
 			GetHeader() *etcdserverpb.ResponseHeader
 		}
 	}{
-		{wire.KindPut, &etcdserverpb.PutRequest{Key: pair.Key, IgnoreValue: true, PrevKv: true}, new(etcdserverpb.PutResponse)},
+		{
+			wire.KindPut,
+			&etcdserverpb.PutRequest{Key: pair.Key, IgnoreValue: true, PrevKv: true},
+			new(etcdserverpb.PutResponse),
+		},
 		{wire.KindTxn, txnOf(t, `success:{request_range:{key:"k"}}`), new(etcdserverpb.TxnResponse)},
-		{wire.KindTxn, txnOf(t, `success:{request_put:{key:"k" ignore_value:true prev_kv:true}}`), new(etcdserverpb.TxnResponse)},
-		{wire.KindDeleteRange, &etcdserverpb.DeleteRangeRequest{Key: pair.Key, PrevKv: true}, new(etcdserverpb.DeleteRangeResponse)},
+		{
+			wire.KindTxn,
+			txnOf(t, `success:{request_put:{key:"k" ignore_value:true prev_kv:true}}`),
+			new(etcdserverpb.TxnResponse),
+		},
+		{
+			wire.KindDeleteRange,
+			&etcdserverpb.DeleteRangeRequest{Key: pair.Key, PrevKv: true},
+			new(etcdserverpb.DeleteRangeResponse),
+		},
 	} {
 		f := newFeed(t)
 		f.BeginBatch()
@@ -194,10 +210,10 @@ func TestBatchReadsLittle(t *testing.T) {
 		}
 		f.KV.Publish()
 		v := f.KV.View()
-		must(t, proto.Unmarshal(f.read(v, res.Unread), row.answer))
+		must(t, proto.Unmarshal(f.read(v, res.Unread), row.resp))
 		v.Release()
-		if n := proto.Size(row.answer); n < size || n > size+200 {
-			t.Errorf("%v: an answer of %d bytes", row.request, n)
+		if n := proto.Size(row.resp); n < size || n > size+200 {
+			t.Errorf("%v: response has %d bytes, want about %d", row.request, n, size)
 		}
 		f.BeginBatch()
 		_, err := f.request(wire.KindPut, pair)

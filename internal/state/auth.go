@@ -13,14 +13,14 @@ import (
 
 // AuthResult is the result of a request to the auth store.
 type AuthResult struct {
-	Enabled  bool // after the request, like the revision
+	Enabled  bool // Enabled and Revision describe the store after the request
 	Revision uint64
 
 	Names       []string             // the requested users or roles; must not be changed
 	Permissions []*authpb.Permission // of a role; must not be changed
 
-	Login    auth.Login // the login of an Authenticate; without a User there was none
-	Outdated string     // the tokens of this user become invalid
+	Login    auth.Login // set by Authenticate; User is empty for other requests
+	Outdated string     // a user whose tokens become invalid
 	Disabled bool       // authentication was disabled: all tokens become invalid
 }
 
@@ -30,8 +30,8 @@ type authRequest[M any] interface {
 	proto.Message
 }
 
-// ofAuth returns the run of Rules for a request to the auth store.
-func ofAuth[M any, P authRequest[M]](do func(*apply, P, *AuthResult) error) func(*apply) error {
+// authHandler adapts a handler of auth requests for use as Rules.run.
+func authHandler[M any, P authRequest[M]](do func(*apply, P, *AuthResult) error) func(*apply) error {
 	return func(a *apply) error {
 		r, out := P(new(M)), &AuthResult{}
 		if err := a.unmarshal(r); err != nil {
@@ -87,7 +87,7 @@ func (a *apply) decodeRoleGet() error {
 	return err
 }
 
-// mayGetUser: every user may read his own roles.
+// mayGetUser lets users read their own roles, and root read anyone's.
 func (a *apply) mayGetUser() error {
 	if a.name == a.caller.Name() {
 		return nil
@@ -95,7 +95,7 @@ func (a *apply) mayGetUser() error {
 	return a.caller.CheckRoot()
 }
 
-// mayGetRole: users may read the permissions of their own roles.
+// mayGetRole lets users read the permissions of their own roles. Root may read any role.
 func (a *apply) mayGetRole() error {
 	if a.Auth.View().HasRole(a.caller.Name(), a.name) {
 		return nil

@@ -9,8 +9,8 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// How much requests count for the space quota, in bytes. The numbers are etcd's: all members of a
-// cluster must refuse the same entries.
+// The cost of requests against the space quota, in bytes. The numbers match etcd's, because all
+// members of a cluster must reject the same entries.
 const (
 	putOverhead = 256
 	LeaseCost   = 64 // of a LeaseGrant
@@ -19,8 +19,8 @@ const (
 // PutCost returns the cost of a put.
 func PutCost(r *wire.PutRequest) int64 { return int64(putOverhead + len(r.Key) + len(r.Value)) }
 
-// TxnCost returns the cost of a transaction: all puts of its more expensive branch, with nested
-// ones.
+// TxnCost returns the cost of a transaction, which is the sum of the puts in its more expensive
+// branch, including nested transactions.
 func TxnCost(r *wire.TxnRequest) int64 { return max(branchCost(r.Success), branchCost(r.Failure)) }
 
 func branchCost(ops []wire.RequestOp) (sum int64) {
@@ -66,43 +66,44 @@ func DeletedBy(r *wire.TxnRequest) (ranges []base.KeyRange) {
 	return ranges
 }
 
-// While a transaction is applied, no other write is. 1.5 MB can hold some 70,000 compares. Most
-// cost O(log n), whatever their range. Some may visit every key or read values. The member that
-// gets the request adds up their work before it proposes the transaction. A committed entry is
-// always applied.
+// Applying a transaction blocks all other writes, and a 1.5 MB request can hold about 70,000
+// compares. Most compares cost O(log n) regardless of their range, but some visit every key or read
+// values. A committed entry must always be applied, so the member that receives the request
+// estimates this work before proposing it.
 const (
-	// mostVisits is the limit for visited keys, in addition to the number of all keys.
-	mostVisits = 1 << 20
-	// leastVisits is the least that a range counts, because it may grow until it is applied.
-	leastVisits = 4 << 10
-	// fewValues may be read without adding them up.
+	// maxVisits is how many keys a transaction may visit beyond one pass over the whole key space.
+	maxVisits = 1 << 20
+	// minVisits is the minimum charge for a range, because the range may grow before it is applied.
+	minVisits = 4 << 10
+	// fewValues is how many values a transaction may read without having their sizes checked.
 	fewValues = 16
-	// mostCopies is the limit for writes that copy nodes of the index again, see copies.
-	mostCopies = 4 << 10
+	// maxCopies limits the writes that copy index nodes repeatedly; see copies.
+	maxCopies = 4 << 10
 )
 
-// IsLight reports whether a transaction can only read little while it is applied, whatever is
-// stored. Then CheckWork is not necessary.
+// IsLight reports whether a transaction is cheap to apply regardless of the stored data, in which
+// case CheckWork is unnecessary.
 func IsLight(r *wire.TxnRequest) bool {
 	values := fewValues
 	return isLight(r, &values) && !copiesTooMuch(r)
 }
 
-// copies counts the writes of nested transactions that copy nodes of the index again. A range that
-// is read later keeps a state of the index until it is answered, so the writes after it copy their
-// nodes. For the first state each node is copied once, as for any view. Both branches count.
+// copies counts the writes in nested transactions that copy index nodes repeatedly. A deferred range
+// pins a version of the index until its response is sent, so the writes that follow it must copy their
+// nodes. The first pinned version is free, because any view causes each node to be copied once. Both
+// branches are counted.
 type copies struct {
-	listed         bool // since the last write
+	listed         bool // a range was deferred since the last write
 	states, writes int
 }
 
 func copiesTooMuch(r *wire.TxnRequest) bool {
-	if len(r.Raw) <= mostCopies {
+	if len(r.Raw) <= maxCopies {
 		return false
 	}
 	var c copies
 	c.txn(r, false)
-	return c.writes > mostCopies
+	return c.writes > maxCopies
 }
 
 func (c *copies) txn(r *wire.TxnRequest, nested bool) {
@@ -156,18 +157,18 @@ func isLight(r *wire.TxnRequest, values *int) bool {
 }
 
 // ReadsValues reports whether a transaction reads stored values while it is applied, to compare them
-// or to store them again. What it answers does not count.
+// or to store them again. Values that are read only for the response do not count.
 func ReadsValues(r *wire.TxnRequest) bool {
 	values := fewValues
 	return !isLight(r, &values) || values < fewValues
 }
 
-// manyValues is what a compare of the values of a range counts: they are not summed up.
+// manyValues is the flat charge for comparing the values of a range, whose sizes are not added up.
 const manyValues = 16 << 20
 
-// TxnReads is about how many bytes of stored values a transaction reads while it is applied. least is
-// what a value that is stored again counts at least. Both branches count.
-func TxnReads(v *mvcc.View, r *wire.TxnRequest, least int) (bytes int) {
+// TxnReads estimates how many bytes of stored values a transaction reads while it is applied, counting
+// both branches. A value that is stored again (ignore_value) counts as at least minBytes.
+func TxnReads(v *mvcc.View, r *wire.TxnRequest, minBytes int) (bytes int) {
 	for i := range r.Compare {
 		switch c := &r.Compare[i]; {
 		case c.Target != wire.CompareValue:
@@ -181,28 +182,28 @@ func TxnReads(v *mvcc.View, r *wire.TxnRequest, least int) (bytes int) {
 		for i := range ops {
 			switch op := &ops[i]; {
 			case op.Put != nil:
-				bytes += PutReads(v, op.Put, least)
+				bytes += PutReads(v, op.Put, minBytes)
 			case op.Txn != nil:
-				bytes += TxnReads(v, op.Txn, least)
+				bytes += TxnReads(v, op.Txn, minBytes)
 			}
 		}
 	}
 	return bytes
 }
 
-// PutReads is TxnReads for a put.
-func PutReads(v *mvcc.View, r *wire.PutRequest, least int) (bytes int) {
+// PutReads is like TxnReads for a single put.
+func PutReads(v *mvcc.View, r *wire.PutRequest, minBytes int) (bytes int) {
 	if !r.IgnoreValue {
 		return 0
 	}
-	return max(storedBytes(v, r.Key), least)
+	return max(storedBytes(v, r.Key), minBytes)
 }
 
-// storedBytes is the size of a pair, which is not read.
+// storedBytes returns the size of a key-value pair without reading it.
 func storedBytes(v *mvcc.View, key []byte) int {
 	l, err := v.List(context.Background(), mvcc.RangeOptions{KeyRange: base.KeyRange{Key: key}})
 	if err != nil {
-		return 0 // reading the value reports the fault
+		return 0 // the error is reported when the value is read
 	}
 	return l.Bytes()
 }
@@ -212,21 +213,21 @@ func visitsKeys(c *wire.Compare) bool {
 	return !c.Range().IsSingle() && (c.Target == wire.CompareValue || c.Result == wire.CompareNotEqual)
 }
 
-// CheckWork refuses a transaction that would visit too many keys while it is applied, copy too much
+// CheckWork rejects a transaction that would visit too many keys while it is applied, copy too much
 // of the index, or read more than the given number of bytes of values. Both branches count.
 func CheckWork(ctx context.Context, v *mvcc.View, r *wire.TxnRequest, bytes int64) error {
 	if copiesTooMuch(r) {
 		return errs.ErrTooManyOps
 	}
-	w := work{ctx: ctx, view: v, visits: v.Keys() + mostVisits, bytes: bytes}
+	w := work{ctx: ctx, view: v, visits: v.Keys() + maxVisits, bytes: bytes}
 	return w.txn(r)
 }
 
-// storeWeight is how many times a value counts that is stored again (ignore_value). Writing it takes
-// about so many times as long as comparing it.
+// storeWeight multiplies the size of a value that is stored again (ignore_value), because writing a
+// value takes about this many times as long as comparing it.
 const storeWeight = 16
 
-// work is what a transaction may still do.
+// work is the remaining budget of a transaction.
 type work struct {
 	ctx           context.Context
 	view          *mvcc.View
@@ -266,7 +267,7 @@ func (w *work) txn(r *wire.TxnRequest) error {
 
 func (w *work) visit(kr base.KeyRange) error {
 	res, err := w.view.Range(w.ctx, mvcc.RangeOptions{KeyRange: kr, CountOnly: true})
-	w.visits -= max(res.Count, leastVisits)
+	w.visits -= max(res.Count, minVisits)
 	if w.visits < 0 {
 		return errs.ErrTooManyOps
 	}

@@ -40,8 +40,8 @@ func TestQuotaCosts(t *testing.T) {
 	}
 }
 
-// TestCheckWork: transactions that could delay others are refused before they are proposed. Those
-// that clients usually send are not.
+// TestCheckWork checks that transactions that could delay other writes are rejected before they are
+// proposed, and that typical transactions are not.
 func TestCheckWork(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -90,7 +90,7 @@ func TestCheckWork(t *testing.T) {
 	}
 }
 
-// TestDeletedBy: deletes are found in both branches and in nested transactions.
+// TestDeletedBy checks that deletes are found in both branches and in nested transactions.
 func TestDeletedBy(t *testing.T) {
 	del := func(key string) wire.RequestOp {
 		return wire.RequestOp{DeleteRange: &wire.DeleteRangeRequest{Key: []byte(key)}}
@@ -107,7 +107,8 @@ func TestDeletedBy(t *testing.T) {
 	}
 }
 
-// TestWritesBetweenLists: each list keeps a state of the index, and the writes after it copy nodes.
+// TestWritesBetweenLists checks the limit on writes that copy index nodes because an earlier range
+// has pinned a version of the index.
 func TestWritesBetweenLists(t *testing.T) {
 	const list = `success:{request_range:{key:"k" range_end:"l" limit:1}} `
 	// ops returns n puts with a text after each, in nested transactions of 30 or in none.
@@ -133,7 +134,11 @@ func TestWritesBetweenLists(t *testing.T) {
 	}{
 		{"lists", ops(6000, list, true), errs.ErrTooManyOps},
 		{"old revisions", ops(6000, `success:{request_range:{key:"k" revision:1}} `, true), errs.ErrTooManyOps},
-		{"deletes that answer", ops(6000, `success:{request_delete_range:{key:"a" range_end:"b" prev_kv:true}} `, true), errs.ErrTooManyOps},
+		{
+			"deletes that return pairs",
+			ops(6000, `success:{request_delete_range:{key:"a" range_end:"b" prev_kv:true}} `, true),
+			errs.ErrTooManyOps,
+		},
 		{"fewer", ops(3000, list, true), nil},
 		{"not nested", ops(6000, list, false), nil},
 		{"single keys", ops(6000, `success:{request_range:{key:"k"}} `, true), nil},
@@ -151,6 +156,6 @@ func TestWritesBetweenLists(t *testing.T) {
 	got := allocated(func() { res, err = f.request(wire.KindTxn, r) })
 	must(t, err)
 	if holds := res.Unread.Holds(); holds < int64(got)/2 {
-		t.Errorf("the answer counts %d bytes, and %d were allocated", holds, got)
+		t.Errorf("Holds = %d, want at least half of the %d bytes allocated", holds, got)
 	}
 }

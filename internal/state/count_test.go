@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestOperationsCount: the counts are those of etcd 3.7.1 for the same requests in the same order.
+// TestOperationsCount checks that the counts match etcd 3.7.1's for the same sequence of requests.
 func TestOperationsCount(t *testing.T) {
 	f := newFeed(t)
 	for _, step := range []struct {
@@ -26,7 +26,7 @@ func TestOperationsCount(t *testing.T) {
 		{`put key:"a" prev_kv:true lease:77`, Operations{}},
 		{`delete key:"none"`, Operations{Deletes: 1}},
 		{`delete key:"a" prev_kv:true`, Operations{Deletes: 1, Ranges: 1, Txns: 1}},
-		// A compare and a put use two states: this is no transaction.
+		// A compare and a put use different states, so no transaction is counted.
 		{`txn compare:{key:"a" target:VERSION result:EQUAL version:0} success:{request_put:{key:"a" value:"1"}}`,
 			Operations{Puts: 1, Ranges: 1, PutBytes: 2}},
 		// The check reads the previous pair, and so does the put.
@@ -60,8 +60,8 @@ func TestOperationsCount(t *testing.T) {
 	}
 }
 
-// TestUnaskedRangesAreNotCounted: ranges of a transaction count only on the member that answers.
-// Reads of previous pairs by puts count on all.
+// TestUnaskedRangesAreNotCounted checks that a transaction's ranges are counted only on the member
+// that responds, whereas a put's read of the previous pair is counted on all members.
 func TestUnaskedRangesAreNotCounted(t *testing.T) {
 	f := newFeed(t)
 	var m etcdserverpb.TxnRequest
@@ -78,7 +78,7 @@ func TestUnaskedRangesAreNotCounted(t *testing.T) {
 	}
 }
 
-// TestReadTxnCounts: compares and ranges of the executed branch use one state.
+// TestReadTxnCounts checks that the compares and the ranges of the executed branch use one state.
 func TestReadTxnCounts(t *testing.T) {
 	f := newFeed(t)
 	v := f.KV.View()

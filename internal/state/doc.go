@@ -6,9 +6,9 @@
 // have the same state, byte for byte (passwordHash has the one exception). So the result of an
 // entry never depends on local conditions, such as the free space of the disk.
 //
-// Changes of two stores that belong together (a lease and its keys) are made in one entry. A
-// refused request changes nothing, and Apply returns no error for it. An error of Apply is a
-// storage error, or an *InvalidEntryError: the member must stop.
+// Related changes to two stores, such as a lease and its keys, are made in one entry. A rejected
+// request changes nothing and is reported in Result.Err. If Apply itself returns an error, which is
+// either a storage error or an *InvalidEntryError, the member must stop.
 //
 // # Subsystem
 //

@@ -15,7 +15,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// hashed is dump and the hash of the history.
+// hashed returns the output of dump together with the hash of the history.
 func (f *feed) hashed() string {
 	text := f.dump()
 	h, _, err := f.KV.HashKV(f.t.Context(), 0)
@@ -78,8 +78,8 @@ func entryBytes(rng *rand.Rand) []byte {
 	return wire.AppendRaftRequest(nil, wire.RequestHeader{ID: 1 + rng.Uint64N(100)}, kind, body)
 }
 
-// TestEqualMembers: members that apply the same entries have the same state, with any batches, on
-// the proposer and on others, and at any time during a compaction.
+// TestEqualMembers checks that members that apply the same entries reach the same state, regardless of
+// batching, of which member proposed them, and of how far a compaction has progressed.
 func TestEqualMembers(t *testing.T) {
 	for seed := range uint64(8) {
 		rng := rand.New(rand.NewPCG(seed, 4))
@@ -106,7 +106,7 @@ func TestEqualMembers(t *testing.T) {
 	}
 }
 
-// TestRefusedChangesNothing: a refused or malformed entry does not change the state.
+// TestRefusedChangesNothing checks that a rejected or malformed entry does not change the state.
 func TestRefusedChangesNothing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	f := newFeed(t)
@@ -128,8 +128,8 @@ func TestRefusedChangesNothing(t *testing.T) {
 	}
 }
 
-// TestMalformedEntries: for a malformed entry Apply returns an error with its index. It does not
-// panic.
+// TestMalformedEntries checks that a malformed entry makes Apply return an error with the entry's
+// index instead of panicking.
 func TestMalformedEntries(t *testing.T) {
 	f := newFeed(t)
 	id := wire.RequestHeader{ID: 7}
@@ -157,7 +157,7 @@ func TestMalformedEntries(t *testing.T) {
 			continue
 		}
 		if err == nil || !strings.Contains(err.Error(), "apply entry") {
-			t.Errorf("%s: %v", name, err)
+			t.Errorf("%s: got error %v, want one that names the entry", name, err)
 		}
 		if f.hashed() != before {
 			t.Errorf("%s changed the state", name)
@@ -173,7 +173,7 @@ func confBytes(t testing.TB, id uint64, ch membership.Change) []byte {
 	return b
 }
 
-// FuzzApply: Apply returns a result or an error for any entry, and the same on two members.
+// FuzzApply checks that Apply handles any entry without panicking, and that two members agree.
 func FuzzApply(f *testing.F) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 20 {

@@ -17,7 +17,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// feed is a Machine with a log in memory, and the entries for it.
+// feed is a Machine with an in-memory log, and a source of entries for it.
 type feed struct {
 	*Machine
 	t     testing.TB

@@ -34,19 +34,19 @@ func (a *apply) put() error {
 	return nil
 }
 
-// looksBack reports whether a put reads the previous pair.
-func looksBack(r *wire.PutRequest) bool { return r.PrevKV || r.IgnoreValue || r.IgnoreLease }
+// readsPrevious reports whether a put reads the previous key-value pair.
+func readsPrevious(r *wire.PutRequest) bool { return r.PrevKV || r.IgnoreValue || r.IgnoreLease }
 
-// checkPut makes all checks that can refuse a put, before anything is changed. Keys are read from
-// in, or from the newest state if it is nil. The read of the previous pair is counted here, even if
-// the put itself does not read it.
+// checkPut performs every check that can reject a put, before anything is changed. It reads keys
+// from in, or from the latest state if in is nil. The read of the previous pair is counted here, even
+// if the put turns out not to need it.
 func (m *Machine) checkPut(r *wire.PutRequest, in stateReader, done *Operations) error {
 	if r.Lease != 0 {
 		if _, ok := m.Leases.Lookup(r.Lease); !ok {
 			return errs.ErrLeaseNotFound
 		}
 	}
-	if looksBack(r) {
+	if readsPrevious(r) {
 		done.Ranges++
 	}
 	if !r.IgnoreValue && !r.IgnoreLease {
@@ -110,7 +110,7 @@ func (a *apply) deleteRange() error {
 }
 
 // deleteTx deletes a range. The response has the previous pairs if the request asks for them and
-// the response is wanted. With mayRead the pair of a single key is read at once.
+// the response is wanted. If mayRead is set, a single key's pair is read immediately instead of deferred.
 func (m *Machine) deleteTx(
 	tx *mvcc.Tx,
 	r *wire.DeleteRangeRequest,
@@ -135,7 +135,8 @@ func (m *Machine) deleteTx(
 		p.later = tx.DeferRange(held)
 	}
 	if !held.IsSingle() {
-		p.count, err = tx.DeleteRange(held.KeyRange, func(key []byte, last mvcc.Entry) { m.Leases.Move(key, last.Lease, 0) })
+		detach := func(key []byte, last mvcc.Entry) { m.Leases.Move(key, last.Lease, 0) }
+		p.count, err = tx.DeleteRange(held.KeyRange, detach)
 	} else if last, ok := tx.Get(r.Key); ok {
 		m.Leases.Move(r.Key, last.Lease, 0)
 		p.count = 1
@@ -147,7 +148,7 @@ func (m *Machine) deleteTx(
 	return p, err
 }
 
-// readRange applies a range from the raft log. Keelson does not propose ranges.
+// readRange applies a range request found in the raft log. Keelson itself never proposes one.
 func (a *apply) readRange() error {
 	var r wire.RangeRequest
 	if err := a.unmarshalWire(r.UnmarshalWire); err != nil || !a.want {
@@ -164,7 +165,7 @@ func (a *apply) readRange() error {
 	return err
 }
 
-// RangeOptions are the options of a range request.
+// RangeOptions converts a range request to mvcc options.
 func RangeOptions(r *wire.RangeRequest) mvcc.RangeOptions {
 	return mvcc.RangeOptions{
 		KeyRange: r.Range(), Limit: r.Limit, Revision: r.Revision,
@@ -203,8 +204,8 @@ type ranger interface {
 	DeferRange(mvcc.RangeOptions) *mvcc.DeferredRange
 }
 
-// revisioner returns the revision for the responses of a transaction. A write transaction gets its
-// own with the first change.
+// revisioner returns the revision to report in a transaction's responses. A write transaction
+// advances to a new revision with its first change.
 type revisioner interface{ Rev() int64 }
 
 // viewReader is a ranger for a view.

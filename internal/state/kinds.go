@@ -7,13 +7,13 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// Rules are the properties of one kind of request: what applying it does, and what is checked
-// before. The zero value of a field means no restriction and no promise.
+// Rules describes one kind of request: what is checked first, and how it is applied. A field's zero
+// value means no restriction and no guarantee.
 type Rules struct {
 	// For the member that proposes the request:
 
-	NeedsUser bool // refused without an authenticated user; not checked when it is applied
-	Urgent    bool // allowed for longer while the member lags behind the log, see the feature gate PriorityRequests
+	NeedsUser bool // rejected without an authenticated user; not checked again during apply
+	Urgent    bool // still accepted when apply lags further behind; see the PriorityRequests feature gate
 
 	// For each member, before it applies the request:
 
@@ -21,15 +21,15 @@ type Rules struct {
 	Stores  bool                              // the revision log stores the content of the request
 	Deletes func(body []byte) []base.KeyRange // the ranges it may delete: each key needs a tombstone
 
-	// For the result of an entry, so they must be equal on all members. The functions are called in
-	// this order. Refusal calls all but run before the request is proposed.
+	// The remaining fields determine an entry's result, so they must be the same on all members. They
+	// are evaluated in this order. Refusal evaluates all but run before the request is proposed.
 
-	root           bool               // only for users with the role root
-	decode         func(*apply) error // for cost, may and run
-	cost           func(*apply) int64 // bytes of the space quota; above 0 it is refused on NOSPACE
-	stopsOnCorrupt bool               // refused while there is a CORRUPT alarm
-	may            func(*apply) error // checks permissions, if run does not
-	run            func(*apply) error // applies the request; a refusal is an *errs.Error
+	root           bool               // requires the root role
+	decode         func(*apply) error // decodes the body for cost, may and run
+	cost           func(*apply) int64 // quota cost in bytes; if positive, NOSPACE rejects the request
+	stopsOnCorrupt bool               // rejected while a CORRUPT alarm is active
+	may            func(*apply) error // checks permissions, unless run does
+	run            func(*apply) error // applies the request; a rejection is an *errs.Error
 }
 
 // kinds has a row for each kind of request in package wire.
@@ -37,7 +37,8 @@ var kinds = [...]*Rules{
 	wire.KindRange: {stopsOnCorrupt: true, run: (*apply).readRange},
 	wire.KindPut: {
 		Quick: true, Stores: true,
-		decode: (*apply).decodePut, cost: (*apply).putCost, stopsOnCorrupt: true, may: (*apply).mayPutIt, run: (*apply).put,
+		decode: (*apply).decodePut, cost: (*apply).putCost, stopsOnCorrupt: true,
+		may: (*apply).mayPutIt, run: (*apply).put,
 	},
 	wire.KindDeleteRange: {
 		Deletes: deletedByRange,
@@ -45,7 +46,8 @@ var kinds = [...]*Rules{
 	},
 	wire.KindTxn: {
 		Quick: true, Stores: true, Deletes: deletedByTxn,
-		decode: (*apply).decodeTxn, cost: (*apply).txnCost, stopsOnCorrupt: true, may: (*apply).mayTxnIt, run: (*apply).txn,
+		decode: (*apply).decodeTxn, cost: (*apply).txnCost, stopsOnCorrupt: true,
+		may: (*apply).mayTxnIt, run: (*apply).txn,
 	},
 	wire.KindCompaction: {stopsOnCorrupt: true, run: (*apply).compact},
 
@@ -72,34 +74,34 @@ var kinds = [...]*Rules{
 	wire.KindDowngradeInfoSet:     {run: (*apply).downgrade},
 	wire.KindDowngradeVersionTest: {run: (*apply).nothing},
 
-	wire.KindAuthEnable:     {root: true, run: ofAuth((*apply).enableAuth)},
-	wire.KindAuthDisable:    {root: true, run: ofAuth((*apply).disableAuth)},
-	wire.KindAuthenticate:   {run: ofAuth((*apply).authenticate)},
-	wire.KindAuthStatus:     {run: ofAuth((*apply).authStatus)},
-	wire.KindAuthUserAdd:    {root: true, run: ofAuth((*apply).addUser)},
-	wire.KindAuthUserDelete: {root: true, run: ofAuth((*apply).deleteUser)},
+	wire.KindAuthEnable:     {root: true, run: authHandler((*apply).enableAuth)},
+	wire.KindAuthDisable:    {root: true, run: authHandler((*apply).disableAuth)},
+	wire.KindAuthenticate:   {run: authHandler((*apply).authenticate)},
+	wire.KindAuthStatus:     {run: authHandler((*apply).authStatus)},
+	wire.KindAuthUserAdd:    {root: true, run: authHandler((*apply).addUser)},
+	wire.KindAuthUserDelete: {root: true, run: authHandler((*apply).deleteUser)},
 	wire.KindAuthUserGet: {
 		decode: (*apply).decodeUserGet,
 		may:    (*apply).mayGetUser,
-		run:    ofAuth((*apply).user),
+		run:    authHandler((*apply).user),
 	},
-	wire.KindAuthUserChangePassword: {root: true, run: ofAuth((*apply).changePassword)},
-	wire.KindAuthUserGrantRole:      {root: true, run: ofAuth((*apply).grantRole)},
-	wire.KindAuthUserRevokeRole:     {root: true, run: ofAuth((*apply).revokeRole)},
-	wire.KindAuthUserList:           {root: true, run: ofAuth((*apply).users)},
-	wire.KindAuthRoleList:           {root: true, run: ofAuth((*apply).roles)},
-	wire.KindAuthRoleAdd:            {root: true, run: ofAuth((*apply).addRole)},
-	wire.KindAuthRoleDelete:         {root: true, run: ofAuth((*apply).deleteRole)},
+	wire.KindAuthUserChangePassword: {root: true, run: authHandler((*apply).changePassword)},
+	wire.KindAuthUserGrantRole:      {root: true, run: authHandler((*apply).grantRole)},
+	wire.KindAuthUserRevokeRole:     {root: true, run: authHandler((*apply).revokeRole)},
+	wire.KindAuthUserList:           {root: true, run: authHandler((*apply).users)},
+	wire.KindAuthRoleList:           {root: true, run: authHandler((*apply).roles)},
+	wire.KindAuthRoleAdd:            {root: true, run: authHandler((*apply).addRole)},
+	wire.KindAuthRoleDelete:         {root: true, run: authHandler((*apply).deleteRole)},
 	wire.KindAuthRoleGet: {
 		decode: (*apply).decodeRoleGet,
 		may:    (*apply).mayGetRole,
-		run:    ofAuth((*apply).role),
+		run:    authHandler((*apply).role),
 	},
-	wire.KindAuthRoleGrantPermission:  {root: true, run: ofAuth((*apply).grantPermission)},
-	wire.KindAuthRoleRevokePermission: {root: true, run: ofAuth((*apply).revokePermission)},
+	wire.KindAuthRoleGrantPermission:  {root: true, run: authHandler((*apply).grantPermission)},
+	wire.KindAuthRoleRevokePermission: {root: true, run: authHandler((*apply).revokePermission)},
 }
 
-// unknown are the rules for requests of a newer version.
+// unknown holds the rules for request kinds that were introduced by a newer version.
 var unknown = Rules{run: func(a *apply) error {
 	return invalid(errors.New("the request is of an unknown kind"))
 }}

@@ -6,7 +6,7 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestEveryKindHasItsRow: an entry of a kind without a row would stop the member.
+// TestEveryKindHasItsRow checks that kinds is complete, because a missing row would stop the member.
 func TestEveryKindHasItsRow(t *testing.T) {
 	known := 0
 	for k := wire.Kind(-1); k < 10_000; k++ {

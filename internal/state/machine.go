@@ -25,20 +25,20 @@ type Machine struct {
 	Alarms  *alarm.Store
 	Auth    *auth.Store
 
-	// Memory that Apply reuses for the next entry. It must not be used after the call.
+	// Scratch memory that Apply reuses for each entry. It must not be retained after the call.
 	now  apply
 	eval txn
 	res  Result
 
-	readInBatch int // bytes of pairs that answers of the batch have read, see readAtOnce
+	readInBatch int // bytes of pairs read for responses in this batch; see readAtOnce
 }
 
 // Result is the result of one entry.
 type Result struct {
 	Index base.Index
-	ID    uint64    // the proposer waits for this request ID; 0 is none
+	ID    uint64    // the request ID that the proposer waits for, or 0
 	Kind  wire.Kind // 0 for an empty entry or a configuration change
-	Err   error     // *errs.Error, when the request was refused
+	Err   error     // an *errs.Error if the request was rejected
 
 	Revision int64 // revision of the key space after the entry, not published yet
 	Cost     int64 // for the space quota, in bytes
@@ -51,12 +51,12 @@ type Result struct {
 	Range     mvcc.RangeResult
 	Succeeded bool   // for a Txn
 	Responses []byte // for a Txn, encoded; valid until the next one is applied
-	// Unread is a larger response of a Txn or DeleteRange, instead of PrevKVs and Responses. It is
+	// Unread replaces PrevKVs and Responses if the response is too large to read during apply. It is
 	// read after the next Publish.
 	Unread *Unread
 	Alarms []alarm.Alarm
 
-	// Changes, for the parts of the member that depend on the state.
+	// What changed, for the components that track the state.
 	Granted     lease.Info
 	Revoked     base.LeaseID
 	Checkpoints []lease.Info
@@ -78,14 +78,13 @@ type Result struct {
 	Members []membership.Member // after the change, if the result is wanted
 }
 
-// Operations are the numbers of operations of a request, counted as in etcd. A compare is a range.
-// So is the read of the previous pairs by a put or a delete.
+// Operations counts the operations of a request in the same way as etcd. A compare counts as a range,
+// and so does reading the previous pairs for a put or a delete.
 type Operations struct {
 	Puts, Deletes, Ranges int
 	PutBytes              int64 // of keys and values
-	// Txns is how often more than one operation was made on the same state. A transaction that
-	// writes makes its compares and checks on the state before it, so it counts as none, one or
-	// two.
+	// Txns counts the groups of two or more operations that ran against the same state. A write
+	// transaction evaluates its compares and checks against the preceding state, so it adds 0, 1 or 2.
 	Txns int
 }
 
@@ -107,15 +106,15 @@ func (o Operations) together() Operations {
 	return o
 }
 
-// Compaction is the compaction of an entry.
+// Compaction describes the compaction that an entry requested.
 type Compaction struct {
 	Accepted bool
 	Revision int64
 	Physical bool // the proposer waits until it has run
 }
 
-// Apply applies one entry. want reports whether the response is needed, which is so on the member
-// that proposed it. The bytes of the entry may be kept.
+// Apply applies one entry. want reports whether the response to a request ID is needed, which is the
+// case on the member that proposed it. Apply may retain the entry's bytes.
 func (m *Machine) Apply(e *pb.Entry, want func(id uint64) bool) (Result, error) {
 	var err error
 	m.res.Index = base.Index(e.GetIndex())
@@ -144,7 +143,7 @@ func (m *Machine) applyConf(data []byte, want func(uint64) bool, res *Result) er
 	res.IsConf, res.ID = true, cc.GetId()
 	ch, err := m.Members.Validate(cc)
 	if err != nil {
-		if !isRefusal(err) {
+		if !isRejection(err) {
 			return invalid(err)
 		}
 		res.Err = err
@@ -207,9 +206,9 @@ func (a *apply) forget() {
 // nothing applies a request that only tests propose.
 func (a *apply) nothing() error { return nil }
 
-// outcome stores a refusal in the result. Other errors are returned.
+// outcome stores a rejection in the result, and returns any other error.
 func (a *apply) outcome(err error) error {
-	if err == nil || !isRefusal(err) {
+	if err == nil || !isRejection(err) {
 		return err
 	}
 	a.res.Err = err

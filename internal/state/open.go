@@ -26,8 +26,8 @@ func NewMachine(minLeaseTTL int64, maxLearners int) *Machine {
 	}
 }
 
-// Open gives a new Machine the state of a checkpoint, or the empty state if ck is nil. It sets
-// kv.Log. Without an error the caller must close KV and then the log.
+// Open loads a checkpoint into a new Machine, or creates an empty state if ck is nil. It opens the
+// revision log itself, ignoring kv.Log. On success the caller must close KV and then the returned log.
 func (m *Machine) Open(ck *checkpoint.Checkpoint, opts revlog.Options, kv mvcc.Config) (_ *revlog.Log, err error) {
 	pos := mvcc.EmptyPosition()
 	if ck == nil {

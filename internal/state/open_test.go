@@ -14,7 +14,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestOpenFollowsConfState: a member that the checkpoint lists as a learner votes if raft says so.
+// TestOpenFollowsConfState checks that a member listed as a learner becomes a voter if raft's
+// configuration says so.
 func TestOpenFollowsConfState(t *testing.T) {
 	fs := memfs.NewMem()
 	must(t, fs.MkdirAll("r"))

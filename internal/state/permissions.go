@@ -9,18 +9,18 @@ import (
 // The permissions that requests need while authentication is on. They are checked when an entry is
 // applied, and when a read-only transaction is served without the raft log.
 
-// Refusal returns the error with which a request would be refused now because of its caller. nil if
-// it would not, or if that is checked only when it is applied.
+// Refusal returns the error with which a request would currently be rejected because of its caller.
+// It returns nil if the request is permitted, or if that can only be checked during apply.
 func (m *Machine) Refusal(c auth.Caller, kind wire.Kind, body []byte) error {
 	if c.CheckRoot() == nil { // also if authentication is off
 		return nil
 	}
 	a := &apply{Machine: m, kind: kind, rules: RulesOf(kind), body: body, caller: c}
-	if _, err := a.admit(); isRefusal(err) {
+	if _, err := a.admit(); isRejection(err) {
 		return err
 	}
-	// A transaction without keys needs no permission. Clients without a user must not fill the raft
-	// log with it. This is not checked when it is applied.
+	// A transaction without keys needs no permission, so unauthenticated clients could fill the raft
+	// log with large ones. This check is not repeated during apply.
 	if kind == wire.KindTxn && len(body) > anonymousTxnBytes {
 		return c.CheckKnown()
 	}
@@ -55,7 +55,8 @@ func mayDelete(c auth.Caller, r *wire.DeleteRangeRequest) error {
 	return c.CheckRead(r.Range())
 }
 
-// MayTxn checks both branches, whichever is executed.
+// MayTxn checks the caller's permissions for the compares and for both branches, regardless of which
+// branch would be executed.
 func (m *Machine) MayTxn(c auth.Caller, r *wire.TxnRequest) error {
 	if c.MayAll() {
 		return nil
@@ -89,8 +90,8 @@ func (m *Machine) mayOp(c auth.Caller, op *wire.RequestOp) error {
 	return nil
 }
 
-// MayWriteLease checks the permission to write all keys of a lease. Revoking and renewing it need
-// that. A lease that does not exist has no keys.
+// MayWriteLease checks that the caller may write all keys of a lease, which is required to revoke or
+// renew it. A lease that does not exist has no keys.
 func (m *Machine) MayWriteLease(c auth.Caller, id base.LeaseID) error {
 	return m.mayLease(c, id, true)
 }
@@ -100,7 +101,7 @@ func (m *Machine) MayReadLease(c auth.Caller, id base.LeaseID) error {
 	return m.mayLease(c, id, false)
 }
 
-// leaseCaller is a caller and the access to the keys of a lease, see lease.Store.AllKeys.
+// leaseCaller identifies a caller and a type of access, as the cache key for lease.Store.AllKeys.
 type leaseCaller struct {
 	auth.Rights
 	write bool

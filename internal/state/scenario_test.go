@@ -177,12 +177,12 @@ func (f *feed) show(res Result, err error) string {
 		f.KV.Publish()
 		v := f.KV.View()
 		defer v.Release()
-		answer := f.read(v, res.Unread)
+		resp := f.read(v, res.Unread)
 		if res.Kind == wire.KindTxn {
-			res.Responses = answer
+			res.Responses = resp
 		} else {
 			var d etcdserverpb.DeleteRangeResponse
-			must(f.t, proto.Unmarshal(answer, &d))
+			must(f.t, proto.Unmarshal(resp, &d))
 			for _, kv := range d.PrevKvs {
 				b, err := proto.Marshal(kv)
 				must(f.t, err)
@@ -229,12 +229,12 @@ func (f *feed) show(res Result, err error) string {
 func (f *feed) read(v *mvcc.View, u *Unread) []byte {
 	r, err := u.Reader(f.t.Context(), v, wire.ResponseHeader{})
 	must(f.t, err)
-	answer, err := io.ReadAll(r)
+	resp, err := io.ReadAll(r)
 	must(f.t, err)
-	if len(answer) != r.Size() {
-		f.t.Errorf("the answer has %d bytes, not %d", len(answer), r.Size())
+	if len(resp) != r.Size() {
+		f.t.Errorf("read %d bytes of the response, but Size = %d", len(resp), r.Size())
 	}
-	return answer
+	return resp
 }
 
 func showAuth(r *AuthResult) string {

@@ -12,8 +12,8 @@ const (
 	SectionMembers = "members"
 	SectionAlarms  = "alarms"
 	SectionHashes  = "hashes"
-	// SectionAuth has the entries of etcd's database. The first versions of Keelson wrote it only
-	// for data of etcd.
+	// SectionAuth holds the entries of etcd's auth buckets. Early versions of Keelson wrote it only
+	// for data imported from etcd.
 	SectionAuth = "auth-etcd"
 )
 

@@ -12,10 +12,13 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// A transaction runs in three steps. First it is decided which branches are executed, nested ones
-// too. All compares read the state before the transaction. Then everything that can fail on these
-// branches is checked, so that the transaction fails as a whole. Then the operations are executed
-// in order, and each one sees the changes of those before it.
+// A transaction runs in three steps:
+//
+//  1. decide evaluates the compares against the state before the transaction, and chooses the
+//     branches to execute, including nested ones.
+//  2. check looks for anything on those branches that could fail, so that the transaction fails
+//     as a whole or not at all.
+//  3. run executes the operations in order. Each sees the changes made by its predecessors.
 
 func (a *apply) txn() error {
 	tx := a.KV.Begin()
@@ -51,7 +54,7 @@ func (a *apply) txn() error {
 	a.res.Done.Add(t.done.together())
 	a.readInBatch += a.mayReadNow() - t.left
 	a.res.Succeeded = t.path[0]
-	a.res.Responses, a.res.Unread, err = t.answer()
+	a.res.Responses, a.res.Unread, err = t.response()
 	return err
 }
 
@@ -62,8 +65,8 @@ type TxnAnswer struct {
 	Unread    *Unread
 }
 
-// ReadTxn evaluates a transaction that only reads, on a view. At most so many bytes of pairs are
-// read at once. What was done is counted when it fails too.
+// ReadTxn evaluates a read-only transaction on a view. It reads at most atOnce bytes of key-value pairs
+// immediately and defers the rest. done counts the operations even if the transaction fails.
 func (m *Machine) ReadTxn(
 	ctx context.Context,
 	v *mvcc.View,
@@ -80,7 +83,7 @@ func (m *Machine) ReadTxn(
 	}
 	if err == nil {
 		a.Succeeded = t.path[0]
-		a.Responses, a.Unread, err = t.answer()
+		a.Responses, a.Unread, err = t.response()
 	}
 	return a, t.done.together(), err
 }
@@ -127,8 +130,8 @@ func IsSerializable(r *wire.TxnRequest) bool {
 	return true
 }
 
-// txn is one evaluation. path has the outcome of each transaction that is executed, outer ones
-// before inner ones. next is the position in it.
+// txn is one evaluation of a transaction. path holds the outcome of each executed transaction, outer
+// before inner, and next is the current position in path.
 type txn struct {
 	*Machine
 	want   bool
@@ -142,7 +145,7 @@ type txn struct {
 	next      int
 	ops, puts int // on the path, counted by check
 
-	parts   []part // what the operations answer
+	parts   []part // the responses of the operations
 	left    int    // bytes of pairs that may still be read at once
 	unread  bool   // some are to be read later
 	encoded []byte // memory for the responses
@@ -230,7 +233,7 @@ func (t *txn) valueHolds(c *wire.Compare, key []byte) (bool, error) {
 	return outcome(c.Result, bytes.Compare(kv.Value, c.Value)), nil
 }
 
-// compareNumber compares a number of a key with that of the compare. Unknown targets are equal.
+// compareNumber evaluates a compare of a numeric field against an entry. Unknown targets compare equal.
 func compareNumber(c *wire.Compare, e mvcc.Entry) bool {
 	number, v, ok := numberOf(c)
 	if !ok {
@@ -255,7 +258,7 @@ func numberOf(c *wire.Compare) (of mvcc.Number, v int64, ok bool) {
 	return 0, 0, false
 }
 
-// outcome applies the operator. Unknown ones are true.
+// outcome applies a compare's operator to an ordering. Unknown operators yield true.
 func outcome(result int32, order int) bool {
 	switch result {
 	case wire.CompareEqual:
@@ -317,10 +320,10 @@ func (t *txn) run(r *wire.TxnRequest) error {
 		case op.DeleteRange != nil:
 			var p part
 			p, err = t.deleteTx(t.write, op.DeleteRange, t.want, t.mayRead(), &t.done)
-			t.answered(p)
+			t.addPart(p)
 		case op.Txn != nil:
 			at := len(t.parts)
-			t.answered(part{op: opTxn, succeeded: t.path[t.next]})
+			t.addPart(part{op: opTxn, succeeded: t.path[t.next]})
 			if err = t.run(op.Txn); err == nil && t.want {
 				t.parts[at].inner = len(t.parts) - at - 1
 			}
@@ -353,13 +356,13 @@ func (t *txn) runRange(r *wire.RangeRequest) error {
 	if !now {
 		p.later = t.ranges.DeferRange(o)
 	}
-	t.answered(p)
+	t.addPart(p)
 	return nil
 }
 
 func (t *txn) runPut(r *wire.PutRequest) error {
 	p := part{op: opPut}
-	if looksBack(r) {
+	if readsPrevious(r) {
 		t.done.Ranges++
 	}
 	now := t.mayRead()
@@ -370,15 +373,15 @@ func (t *txn) runPut(r *wire.PutRequest) error {
 	if prev != nil {
 		p.kvs = [][]byte{prev}
 	}
-	t.answered(p)
+	t.addPart(p)
 	return err
 }
 
 // mayRead reports whether another pair may be read at once.
 func (t *txn) mayRead() bool { return t.left > 0 }
 
-// answered adds the part of an executed operation.
-func (t *txn) answered(p part) {
+// addPart records the response of an executed operation.
+func (t *txn) addPart(p part) {
 	if !t.want {
 		return
 	}
@@ -388,8 +391,9 @@ func (t *txn) answered(p part) {
 	t.parts = append(t.parts, p)
 }
 
-// answer encodes the responses if all pairs are read. They are valid until the next transaction.
-func (t *txn) answer() (responses []byte, later *Unread, err error) {
+// response encodes the responses if all pairs have been read, and otherwise returns them as an Unread.
+// The encoded bytes are valid until the next transaction.
+func (t *txn) response() (responses []byte, later *Unread, err error) {
 	if t.unread {
 		later = &Unread{kind: wire.KindTxn, succeeded: t.path[0], parts: t.parts}
 		t.parts = nil
@@ -402,11 +406,11 @@ func (t *txn) answer() (responses []byte, later *Unread, err error) {
 	if cap(t.encoded) > readAtOnce {
 		t.encoded = nil
 	}
-	if cap(t.parts) > mostParts {
+	if cap(t.parts) > maxParts {
 		t.parts = nil
 	}
 	return d.Bytes, nil, err
 }
 
-// mostParts is the largest number of parts whose memory is reused.
-const mostParts = 256
+// maxParts is the largest number of parts whose memory is reused.
+const maxParts = 256

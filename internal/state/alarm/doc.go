@@ -1,4 +1,6 @@
-// Package alarm stores the active alarms, pairs of a member and a kind. They are replicated,
-// survive restarts, and stay until they are disarmed. They change only when a log entry is applied.
-// The package has no goroutines. The store is one section of a checkpoint, see AppendTo.
+// Package alarm stores the active alarms, each of which is a member ID and a kind. Alarms are
+// replicated, survive restarts, and stay active until they are disarmed. They change only when a log
+// entry is applied.
+//
+// The package starts no goroutines. The store is saved as one section of a checkpoint; see AppendTo.
 package alarm

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/decode"
 )
 
-// Kind is a kind of alarm, with the numbers of etcdserverpb.AlarmType.
+// Kind is the type of an alarm. Its values match etcdserverpb.AlarmType.
 type Kind int32
 
 // None is only used in requests and means any kind.

@@ -13,8 +13,8 @@ type Identity struct {
 	Revision uint64
 }
 
-// Caller is the user of a request, with the permissions of the View that For was called on. The
-// zero value may do everything, as when authentication is off.
+// Caller is the user who made a request, with the permissions recorded in the View that created it.
+// The zero value may do everything, as when authentication is disabled.
 type Caller struct {
 	view     *View
 	identity *Identity // nil: not authenticated
@@ -36,7 +36,8 @@ func (c Caller) Revision() uint64 {
 	return c.identity.Revision
 }
 
-// Rights identify permissions: callers with equal Rights have the same.
+// Rights is a comparable key for a caller's permissions: callers with equal Rights have the same
+// permissions.
 type Rights struct {
 	name            string
 	identity, store uint64
@@ -62,7 +63,8 @@ func (c Caller) CheckKnown() error {
 	return nil
 }
 
-// CheckRoot returns an error unless the caller has the role root. An old identity is enough.
+// CheckRoot returns an error unless the caller has the root role. It accepts an identity from an older
+// revision of the store.
 func (c Caller) CheckRoot() error {
 	if c.MayAll() {
 		return nil
@@ -107,8 +109,8 @@ func (c Caller) check(kr base.KeyRange, do authpb.Permission_Type) error {
 	return nil
 }
 
-// CheckStill returns an error if the store has changed since the permissions were checked: the data
-// that was read may be newer.
+// CheckStill returns ErrAuthOldRevision if the store has changed since the caller was authenticated.
+// Call it after a read, because the data that was read may be newer than the permission check.
 func (c Caller) CheckStill(s *Store) error {
 	if c.view != nil && c.Revision() != 0 && c.Revision() != s.View().revision {
 		return errs.ErrAuthOldRevision
@@ -116,7 +118,8 @@ func (c Caller) CheckStill(s *Store) error {
 	return nil
 }
 
-// CheckUnchanged is CheckStill for requests that an old identity may make too.
+// CheckUnchanged is like CheckStill, for requests that accept an identity from an older revision. It
+// fails only if the store has changed since the Caller was created.
 func (c Caller) CheckUnchanged(s *Store) error {
 	if c.view != nil && c.view.revision != s.View().revision {
 		return errs.ErrAuthOldRevision

@@ -1,11 +1,13 @@
-// Package auth stores users, roles and permissions, and whether authentication is on. It changes
-// only when a log entry is applied and decides only by its own state, so all members decide alike.
-// Names, rules, the order of the checks and the stored form are those of etcd.
+// Package auth stores users, roles and permissions, and whether authentication is enabled. The store
+// changes only when a log entry is applied, and its decisions depend on nothing but its own state, so
+// all members reach the same decision. Names, rules, the order of checks and the storage format match
+// etcd's.
 //
 // # Reading without a lock
 //
-// Each change publishes an immutable View. It has the union of each user's permissions as sorted,
-// disjoint intervals: a check is a look-up and a binary search. A request uses one View.
+// Each change publishes an immutable View, and each request uses a single View. The View holds the
+// union of each user's permissions as sorted, disjoint intervals, so a permission check is one map
+// lookup and one binary search.
 //
 //	granted   [a ...... d)      [g .. k)
 //	               [c ... g)                [p]
@@ -13,11 +15,11 @@
 //
 // # Tokens
 //
-// After a login a client identifies itself by a token. Tokens are in the memory of each member, not
-// in the replicated state. --auth-token chooses the kind. Simple tokens are random: each member
-// stores them when it applies the login. JWTs are signed and need no memory.
+// After logging in, a client identifies itself with a token. Tokens live in each member's memory, not
+// in the replicated state. --auth-token selects the kind. Simple tokens are random, so each member
+// stores them when it applies the login. JWTs are signed and need not be stored.
 //
-// The package has no goroutines. The store is one section of a checkpoint, see AppendTo. Not here:
-// which user makes a request (package caller), and which permissions a request needs (package
-// state).
+// The package starts no goroutines. The store is saved as one section of a checkpoint; see AppendTo.
+// Package caller determines which user made a request, and package state decides which permissions
+// the request needs.
 package auth

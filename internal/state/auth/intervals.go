@@ -72,11 +72,11 @@ func allows(p *authpb.Permission, do authpb.Permission_Type) bool {
 	return p.PermType == do || p.PermType == authpb.Permission_READWRITE
 }
 
-// grants are the permissions of a list of roles. All users with that list share them. What checks
-// need is built by the first one: a change of a role does not pay for all its users.
+// grants holds the permissions of a list of roles, and is shared by all users who have that list. The
+// lookup structures are built on first use, so that changing a role with many users stays cheap.
 type grants struct {
 	list        string         // the names of the roles
-	roles       []*authpb.Role // nil for one that does not exist
+	roles       []*authpb.Role // an element is nil if the role does not exist
 	once        sync.Once      // for the intervals
 	read, write access
 }
@@ -108,10 +108,10 @@ func (g *grants) may(do authpb.Permission_Type, kr base.KeyRange) bool {
 	return a.in.cover(kr)
 }
 
-// coverNothing is cover for a range that ends before it begins. All members have to agree on the
-// answer, because a transaction with such a range may write too. etcd's answer depends on the
-// structure of its interval tree, so that tree is used here. Each interval that it visits contains
-// the first key, so one is enough. Contains would visit all.
+// coverNothing is the equivalent of cover for a range that ends before it begins. All members have
+// to agree on the result, because a transaction with such a range may also write. etcd's result
+// depends on the structure of its interval tree, so we use the same tree. Every interval that the tree
+// visits contains the first key, so we stop at the first one; Contains would visit them all.
 func coverNothing(tree adt.IntervalTree, kr base.KeyRange) (found bool) {
 	tree.Visit(adt.NewBytesAffineInterval(kr.Key, kr.End), func(*adt.IntervalValue) bool {
 		found = true

@@ -93,7 +93,7 @@ func TestRightsModel(t *testing.T) {
 	}
 }
 
-// TestChecksDoNotAllocate: these checks run for each request.
+// TestChecksDoNotAllocate covers the checks that run for every request.
 func TestChecksDoNotAllocate(t *testing.T) {
 	s := sample(t)
 	who := s.View().For(&Identity{Name: "eve", Revision: s.View().Revision()})
@@ -121,7 +121,7 @@ func BenchmarkCheckRead(b *testing.B) {
 	}
 }
 
-// withPermissions returns a store in which eve's role has n permissions more.
+// withPermissions returns a store in which eve's role has n additional permissions.
 func withPermissions(t *testing.T, n int) *Store {
 	s := sample(t)
 	for i := range n {
@@ -136,7 +136,8 @@ func withPermissions(t *testing.T, n int) *Store {
 	return s
 }
 
-// TestInvertedRangesShareTheTree: a transaction may have 77,000 of them.
+// TestInvertedRangesShareTheTree checks that the interval tree is not rebuilt for each inverted range,
+// because one transaction may contain 77,000 of them.
 func TestInvertedRangesShareTheTree(t *testing.T) {
 	v := withPermissions(t, 300).View()
 	who := v.For(&Identity{Name: "eve", Revision: v.Revision()})
@@ -146,7 +147,7 @@ func TestInvertedRangesShareTheTree(t *testing.T) {
 	}
 }
 
-// TestUsersShareRights: the permissions of a role are not copied for each of its users.
+// TestUsersShareRights checks that a role's permissions are not copied for each of its users.
 func TestUsersShareRights(t *testing.T) {
 	const n = 300
 	s := withPermissions(t, n)
@@ -201,7 +202,8 @@ func (c *countedTree) Visit(in adt.Interval, f adt.IntervalVisitor) {
 	c.IntervalTree.Visit(in, func(v *adt.IntervalValue) bool { c.visited++; return f(v) })
 }
 
-// TestInvertedRangeVisitsOneInterval: however many permissions contain its key.
+// TestInvertedRangeVisitsOneInterval checks that only one interval is visited, no matter how many
+// permissions contain the key.
 func TestInvertedRangeVisitsOneInterval(t *testing.T) {
 	var granted []*authpb.Permission
 	for i := range 100 {

@@ -15,20 +15,20 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// signed is the JWTs. The public key checks them, the private key issues them, possibly in another
-// program. A token names the revision of the store when it was issued, and is too old for keys
-// after the next change.
+// signed implements Tokens with JWTs. The public key verifies tokens and the private key issues them,
+// possibly in another program. A token records the store's revision at the time it was issued, so it
+// no longer grants access to keys once the store changes.
 type signed struct {
 	method  jwt.SigningMethod
-	private any // nil: tokens are only checked
+	private any // nil if this member only verifies tokens
 	public  any
 	ttl     time.Duration
-	// checked holds tokens with a valid signature, because a check takes as long as the rest of a
-	// request.
+	// checked caches tokens with a valid signature, because verifying one takes as long as the rest of
+	// a request.
 	checked tickets
 }
 
-// maxChecked limits these tokens.
+// maxChecked limits the size of signed.checked.
 const maxChecked = 1 << 12
 
 // newSigned parses the options of --auth-token=jwt.
@@ -62,7 +62,7 @@ func newSigned(c TokenConfig, options map[string]string) (*signed, error) {
 	return s, s.setKeys(pem[0], pem[1])
 }
 
-// setKeys parses keys in PEM. For HMAC the private one is the secret itself.
+// setKeys parses PEM-encoded keys. For HMAC, private is the secret itself.
 func (s *signed) setKeys(public, private []byte) error {
 	var parsePublic, parsePrivate func([]byte) (any, error)
 	switch s.method.(type) {
@@ -149,7 +149,7 @@ func (s *signed) Identify(token string, _ uint64) (*Identity, bool) {
 func (s *signed) check(token string) (k ticket, err error) {
 	parsed, err := jwt.Parse(token, func(t *jwt.Token) (any, error) {
 		if t.Method.Alg() != s.method.Alg() {
-			return nil, errors.New("another signing method")
+			return nil, errors.New("unexpected signing method")
 		}
 		return s.public, nil
 	}, jwt.WithTimeFunc(s.checked.now))
@@ -160,7 +160,7 @@ func (s *signed) check(token string) (k ticket, err error) {
 	name, named := claims["username"].(string)
 	revision, dated := claims["revision"].(float64)
 	if !named || !dated {
-		return k, errors.New("no user name or no revision")
+		return k, errors.New("token has no user name or no revision")
 	}
 	k = ticket{token: token, who: Identity{Name: name, Revision: uint64(revision)}}
 	if end, err := claims.GetExpirationTime(); err == nil && end != nil {

@@ -14,8 +14,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// The checkpoint section has the entries of etcd's auth buckets, so a state can be converted
-// without decoding them. For each entry, ascending by bucket and key:
+// The checkpoint section holds the entries of etcd's auth buckets, so a snapshot can be converted
+// without decoding them. Entries are sorted by bucket and key, and each is encoded as:
 //
 //	+--------+---------+-----+-----------+-------+
 //	| bucket | key len | key | value len | value |    lengths are varints
@@ -28,14 +28,14 @@ type Entry struct {
 	Key, Value []byte
 }
 
-// Keys in the bucket of the state. Its values are one byte, 1 for on, and a
-// big-endian number.
+// Keys in the "auth" bucket. The value of keyEnabled is one byte, 1 if enabled; the value of
+// keyRevision is a big-endian uint64.
 const (
 	keyEnabled  = "authEnabled"
 	keyRevision = "authRevision"
 )
 
-// Buckets are the names of the buckets, in the order of their numbers.
+// Buckets returns the bucket names, indexed by their number in the section.
 func Buckets() []string { return []string{bucketState, bucketUsers, bucketRoles} }
 
 const (
@@ -48,7 +48,7 @@ const (
 func AppendEntry(dst []byte, e Entry) ([]byte, error) {
 	i := slices.Index(Buckets(), e.Bucket)
 	if i < 0 {
-		return nil, fmt.Errorf("%q is no bucket of auth", e.Bucket)
+		return nil, fmt.Errorf("%q is not an auth bucket", e.Bucket)
 	}
 	dst = append(dst, byte(i))
 	for _, part := range [][]byte{e.Key, e.Value} {

@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// simple is the simple tokens: random words. Each member stores them when it applies the login, and
-// decides on its own when they expire. They are lost when the process ends.
+// simple implements Tokens with etcd's simple tokens, which are random words. Each member stores a
+// token when it applies the login, and expires it independently. Tokens are lost when the process exits.
 //
-//	KjqLbPzWkWxYcTdn.1042     word, index of the entry before the login's
+//	KjqLbPzWkWxYcTdn.1042     the word, and the index of the entry before the login
 type simple struct {
 	secret  io.Reader
 	ttl     time.Duration
 	tickets tickets
 }
 
-// maxSimple limits the tokens to some 30 MB. A login takes tens of milliseconds, so there are
+// maxSimple limits the stored tokens to about 30 MB. A login takes tens of milliseconds, so there are
 // usually far fewer.
 const maxSimple = 1 << 17
 
@@ -26,8 +26,8 @@ const (
 	letters    = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
 )
 
-// Word returns random letters of equal probability: bytes that would favour the first letters are
-// discarded.
+// Word returns uniformly distributed random letters. It discards the bytes that would bias the result
+// toward the first letters.
 func (s *simple) Word() (string, error) {
 	word, b := make([]byte, 0, wordLength), make([]byte, 1)
 	for len(word) < wordLength {
@@ -50,7 +50,8 @@ func (s *simple) Token(l Login) (string, error) {
 	return l.Word + "." + strconv.FormatUint(l.Index, 10), nil
 }
 
-// Identify returns the present revision: permissions may change while a simple token is valid.
+// Identify reports the store's current revision, because a simple token stays valid when permissions
+// change.
 func (s *simple) Identify(token string, revision uint64) (*Identity, bool) {
 	who, ok := s.tickets.find(token, s.ttl)
 	if !ok {
@@ -63,7 +64,7 @@ func (s *simple) Identify(token string, revision uint64) (*Identity, bool) {
 func (s *simple) Forget(user string) { s.tickets.forget(func(u string) bool { return u == user }) }
 func (s *simple) ForgetAll()         { s.tickets.forget(func(string) bool { return true }) }
 
-// KnownFrom returns the index in the token.
+// KnownFrom returns the log index of the login, which is derived from the token's suffix.
 func (s *simple) KnownFrom(token string) uint64 {
 	_, text, _ := strings.Cut(token, ".")
 	before, err := strconv.ParseUint(text, 10, 64)

@@ -26,11 +26,11 @@ func NewStore() *Store {
 	return s
 }
 
-// View returns the present state.
+// View returns the current state.
 func (s *Store) View() *View { return s.view.Load() }
 
-// change publishes an edited copy of the view at the next revision. edit must replace what it
-// changes, because older views share users, roles and permissions.
+// change publishes an edited copy of the view at the next revision. edit must copy anything that it
+// modifies, because users, roles and permissions are shared with older views.
 func (s *Store) change(edit func(*View)) {
 	next := *s.View()
 	next.revision++
@@ -110,7 +110,7 @@ func (s *Store) DeleteUser(name string) error {
 	return nil
 }
 
-// ChangePassword changes a user's password. A user without one keeps none.
+// ChangePassword changes a user's password. A user created with NoPassword still has none afterward.
 func (s *Store) ChangePassword(name, hash string) error {
 	old, ok := s.View().users[name]
 	if !ok {
@@ -172,8 +172,8 @@ func without(roles []string, role string) (left []string) {
 	return left
 }
 
-// putUsers stores users with the present permissions of their roles. After a change of a role, us
-// must be all that have it.
+// putUsers stores users with the current permissions of their roles. After a role has changed, us
+// must include every user who has that role.
 func (v *View) putUsers(us ...*authpb.User) {
 	v.users = maps.Clone(v.users)
 	for _, u := range us {
@@ -243,10 +243,12 @@ func (v *View) putRole(r *authpb.Role) {
 	v.putUsers(have...)
 }
 
-// GrantPermission grants a permission for a range of keys to a role. For a range that it has
-// already, the type changes. Of several ranges with the same key only the first is compared, and
-// the sort order is etcd's, also for equal keys: all members must get the same permissions, or they
-// would apply entries differently.
+// GrantPermission grants a role a permission for a key range. If the role already has that range,
+// only the permission type changes.
+//
+// It reproduces two quirks of etcd: among ranges that start at the same key only the first is
+// compared, and such ranges are sorted in etcd's order. All members must end up with the same
+// permissions, or they would apply later entries differently.
 func (s *Store) GrantPermission(role string, p *authpb.Permission) error {
 	switch {
 	case p == nil:
@@ -259,11 +261,8 @@ func (s *Store) GrantPermission(role string, p *authpb.Permission) error {
 		return errs.ErrRoleNotFound
 	}
 	all := slices.Clone(old.KeyPermission)
-	if at := sort.Search(
-		len(all),
-		func(i int) bool { return bytes.Compare(all[i].Key, p.Key) >= 0 },
-	); at < len(all) &&
-		isRange(p.Key, p.RangeEnd)(all[at]) {
+	at := sort.Search(len(all), func(i int) bool { return bytes.Compare(all[i].Key, p.Key) >= 0 })
+	if at < len(all) && isRange(p.Key, p.RangeEnd)(all[at]) {
 		all[at] = p
 	} else {
 		all = append(all, p)

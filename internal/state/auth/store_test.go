@@ -44,7 +44,7 @@ func sample(t testing.TB) *Store {
 	return s
 }
 
-// TestViewsStay: a view does not change.
+// TestViewsStay checks that a view is unaffected by later changes to the store.
 func TestViewsStay(t *testing.T) {
 	s := sample(t)
 	old := s.View()
@@ -61,10 +61,10 @@ func TestViewsStay(t *testing.T) {
 		t.Errorf("a newer permission counts: %v", err)
 	}
 	if roles, err := old.RolesOf("eve"); err != nil || len(roles) != 2 {
-		t.Errorf("%v, %v", roles, err)
+		t.Errorf("RolesOf(eve) in the old view = %v, %v; want two roles", roles, err)
 	}
 	if err := eve.CheckStill(s); !errors.Is(err, errs.ErrAuthOldRevision) {
-		t.Errorf("an answer read by old rights: %v", err)
+		t.Errorf("CheckStill with outdated permissions = %v, want ErrAuthOldRevision", err)
 	}
 	if err := s.View().For(
 		&Identity{Name: "eve", Revision: s.View().Revision()},
@@ -78,8 +78,8 @@ func TestViewsStay(t *testing.T) {
 	}
 }
 
-// TestSection: a store is restored from its section with all permissions. Sections of the first
-// versions, without users, are accepted.
+// TestSection checks that a store is restored from its section with all permissions, and that
+// sections from early versions, which have no users, are accepted.
 func TestSection(t *testing.T) {
 	s := sample(t)
 	section, err := s.AppendTo(nil)
@@ -130,7 +130,7 @@ func TestSection(t *testing.T) {
 	}
 }
 
-// TestPasswords: CheckPassword accepts the hashes of HashPassword.
+// TestPasswords checks that CheckPassword accepts the hashes that HashPassword produces.
 func TestPasswords(t *testing.T) {
 	s := sample(t)
 	hash, err := HashPassword("secret", 4)
@@ -151,7 +151,7 @@ func TestPasswords(t *testing.T) {
 			t.Errorf("%s with %q: %v, want %v", row.user, row.password, err, row.want)
 		}
 	}
-	// A refusal takes as long as a successful check, for any user.
+	// A rejection takes as long as a successful check, for any user.
 	for _, rootsCost := range []int{0, 5} {
 		want := bcrypt.DefaultCost
 		if rootsCost > 0 {
@@ -163,9 +163,9 @@ func TestPasswords(t *testing.T) {
 			must(t, s.ChangePassword(Root, ""))
 		}
 		for _, user := range []string{"none", "cert"} {
-			hash, refusal := s.View().hashOf(user)
-			if cost, err := bcrypt.Cost(hash); cost != want || refusal == nil {
-				t.Errorf("%s is refused (%v) at cost %d (%v), want %d", user, refusal, cost, err, want)
+			hash, rejection := s.View().hashOf(user)
+			if cost, err := bcrypt.Cost(hash); cost != want || rejection == nil {
+				t.Errorf("%s is refused (%v) at cost %d (%v), want %d", user, rejection, cost, err, want)
 			}
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// tickets stores the users of tokens, up to a limit. The least recently used one is dropped.
+// tickets is a bounded map from token to user. When it is full, the least recently used token is evicted.
 type tickets struct {
 	now func() time.Time
 	max int
@@ -27,7 +27,7 @@ func newTickets(now func() time.Time, limit int) tickets {
 	return tickets{now: now, max: limit, byToken: map[string]*list.Element{}, used: list.New()}
 }
 
-// add stores a token. A known one is ignored.
+// add stores a token unless it is already known.
 func (t *tickets) add(k ticket) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -35,12 +35,12 @@ func (t *tickets) add(k ticket) {
 		return
 	}
 	t.byToken[k.token] = t.used.PushFront(&k)
-	for e := t.used.Back(); e != nil && (t.used.Len() > t.max || t.isOverLocked(e)); e = t.used.Back() {
+	for e := t.used.Back(); e != nil && (t.used.Len() > t.max || t.isExpiredLocked(e)); e = t.used.Back() {
 		t.dropLocked(e)
 	}
 }
 
-// find returns the user of a token. With a ttl, the token expires after that time from now.
+// find returns the user of a token. A positive ttl extends the token to expire ttl from now.
 func (t *tickets) find(token string, ttl time.Duration) (Identity, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -48,7 +48,7 @@ func (t *tickets) find(token string, ttl time.Duration) (Identity, bool) {
 	switch {
 	case !ok:
 		return Identity{}, false
-	case t.isOverLocked(e):
+	case t.isExpiredLocked(e):
 		t.dropLocked(e)
 		return Identity{}, false
 	}
@@ -73,7 +73,7 @@ func (t *tickets) forget(whose func(user string) bool) {
 	}
 }
 
-func (t *tickets) isOverLocked(e *list.Element) bool {
+func (t *tickets) isExpiredLocked(e *list.Element) bool {
 	until := e.Value.(*ticket).until
 	return !until.IsZero() && t.now().After(until)
 }

@@ -19,12 +19,13 @@ type Tokens interface {
 	Note(Login)
 	// Token returns the token for the client.
 	Token(Login) (string, error)
-	// Identify returns the user of a token. revision is that of the store, for tokens without one.
+	// Identify returns the user of a token. revision is the store's current revision, which is used for
+	// tokens that do not carry their own.
 	Identify(token string, revision uint64) (*Identity, bool)
-	// KnownFrom returns the index that must be applied before an unknown token is certainly
-	// invalid: the login may have been answered by a member that is ahead. 0 is none.
+	// KnownFrom returns the log index that must be applied before an unknown token can be considered
+	// invalid, or 0 if there is none. The client may have logged in at a member that is further ahead.
 	KnownFrom(token string) uint64
-	// Forget invalidates the stored tokens of a user, ForgetAll those of all users.
+	// Forget invalidates one user's stored tokens, and ForgetAll invalidates all stored tokens.
 	Forget(user string)
 	ForgetAll()
 }
@@ -33,7 +34,7 @@ type Tokens interface {
 type Login struct {
 	User     string
 	Word     string // see Tokens.Word
-	Index    uint64 // index of the entry before its own, as in etcd
+	Index    uint64 // index of the entry before the login, as in etcd
 	Revision uint64 // of the store
 }
 
@@ -75,10 +76,10 @@ func NewTokens(c TokenConfig) (Tokens, error) {
 	return nil, errOptions
 }
 
-// defaultTTL is for both kinds.
+// defaultTTL applies to both simple tokens and JWTs.
 const defaultTTL = 5 * time.Minute
 
-// Nobody is the Tokens for an empty --auth-token. There are no tokens, and logins fail.
+// Nobody implements Tokens for an empty --auth-token: there are no tokens, and every login fails.
 type Nobody struct{}
 
 func (Nobody) Word() (string, error)                     { return "", nil }
@@ -89,6 +90,6 @@ func (Nobody) KnownFrom(string) uint64                   { return 0 }
 func (Nobody) Forget(string)                             {}
 func (Nobody) ForgetAll()                                {}
 
-// ErrAhead means that a token may be of a login that is not applied here yet, see Tokens.KnownFrom.
-// Clients do not see it.
-var ErrAhead = errors.New("the token is of a login that is still to be applied here")
+// ErrAhead means that a token may belong to a login that this member has not applied yet; see
+// Tokens.KnownFrom. It is never returned to clients.
+var ErrAhead = errors.New("the token belongs to a login that this member has not applied yet")

@@ -61,9 +61,11 @@ func TestTokenOptions(t *testing.T) {
 		{"simple", nil}, {"", nil}, {"simple,a=b", nil},
 		{"simple,", errOptions}, {"simple,a", errOptions}, {"simple,a=b=c", errOptions}, {"simple,a=b,a=c", errOptions},
 		{"odd", errOptions}, {"jwt", errOptions}, {"jwt,sign-method=none,priv-key=rsa", errors.New("unsupported")},
-		{"jwt,sign-method=RS256", errNoKey}, {"jwt,sign-method=HS256", errNoKey}, {"jwt,sign-method=HS256,pub-key=secret", errNoKey},
+		{"jwt,sign-method=RS256", errNoKey}, {"jwt,sign-method=HS256", errNoKey},
+		{"jwt,sign-method=HS256,pub-key=secret", errNoKey},
 		{"jwt,sign-method=RS256,priv-key=none", errOptions}, {"jwt,sign-method=RS256,priv-key=rsa,ttl=x", errOptions},
-		{"jwt,sign-method=RS256,priv-key=junk", errors.New("not a key")}, {"jwt,sign-method=ES256,pub-key=rsa.pub", errors.New("another key")},
+		{"jwt,sign-method=RS256,priv-key=junk", errors.New("not a key")},
+		{"jwt,sign-method=ES256,pub-key=rsa.pub", errors.New("another key")},
 		{"jwt,sign-method=RS256,priv-key=rsa,pub-key=rsa.pub,ttl=1m,unknown=1", nil},
 	} {
 		_, err := NewTokens(TokenConfig{Kind: row.kind, Read: f.read, Now: time.Now})
@@ -74,7 +76,9 @@ func TestTokenOptions(t *testing.T) {
 	}
 	other := keys(t)
 	f["rsa.pub"], f["ec.pub"], f["ed.pub"] = other["rsa.pub"], other["ec.pub"], other["ed.pub"]
-	for _, kind := range []string{"RS256,priv-key=rsa,pub-key=rsa.pub", "ES256,priv-key=ec,pub-key=ec.pub", "EdDSA,priv-key=ed,pub-key=ed.pub"} {
+	for _, kind := range []string{
+		"RS256,priv-key=rsa,pub-key=rsa.pub", "ES256,priv-key=ec,pub-key=ec.pub", "EdDSA,priv-key=ed,pub-key=ed.pub",
+	} {
 		if _, err := NewTokens(
 			TokenConfig{Kind: "jwt,sign-method=" + kind, Read: f.read, Now: time.Now},
 		); !errors.Is(
@@ -103,7 +107,7 @@ func TestSignedTokens(t *testing.T) {
 		checks := tokens(row.checks)
 		for range 2 { // the second check uses the stored result
 			if who, ok := checks.Identify(token, 99); !ok || *who != (Identity{"eve", 12}) {
-				t.Errorf("%s: %v, %v", row.checks, who, ok)
+				t.Errorf("%s: Identify = %v, %v; want eve at revision 12", row.checks, who, ok)
 			}
 		}
 		if _, ok := checks.Identify(token[:len(token)-4]+"AAAA", 99); ok {
@@ -185,7 +189,7 @@ func TestSimpleTokens(t *testing.T) {
 	}
 }
 
-// TestTicketsAreBounded: above the limit the least recently used token is removed.
+// TestTicketsAreBounded checks that the least recently used token is evicted at the limit.
 func TestTicketsAreBounded(t *testing.T) {
 	k := newTickets(func() time.Time { return time.Unix(1, 0) }, 3)
 	for _, token := range []string{"a", "b", "c", "d"} {

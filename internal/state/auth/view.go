@@ -32,7 +32,7 @@ func (v *View) Enabled() bool { return v.enabled }
 // Revision counts the changes of users and roles.
 func (v *View) Revision() uint64 { return v.revision }
 
-// For returns the caller for an identity in this view. nil is not authenticated.
+// For returns the Caller for an identity in this view. A nil identity is unauthenticated.
 func (v *View) For(i *Identity) Caller {
 	if !v.enabled {
 		return Caller{}
@@ -70,7 +70,8 @@ func (v *View) RolesOf(user string) ([]string, error) {
 	return u.Roles, nil
 }
 
-// PermissionsOf returns the permissions of a role, by key. Those of root are not stored.
+// PermissionsOf returns a role's permissions, sorted by key. For root it returns an implicit
+// permission that covers all keys.
 func (v *View) PermissionsOf(role string) ([]*authpb.Permission, error) {
 	r, ok := v.roles[role]
 	switch {
@@ -88,18 +89,19 @@ func (v *View) CheckPassword(user, password string) error {
 	if !v.enabled {
 		return errs.ErrAuthNotEnabled
 	}
-	hash, refusal := v.hashOf(user)
+	hash, rejection := v.hashOf(user)
 	matches := passwordMatches(hash, password)
 	switch {
-	case refusal != nil:
-		return refusal
+	case rejection != nil:
+		return rejection
 	case !matches:
 		return errs.ErrAuthFailed
 	}
 	return nil
 }
 
-// PasswordHash returns the hash of a user's password, "" without a password. It differs after each change.
+// PasswordHash returns the hash of a user's password, or "" if the user has none. The hash differs
+// after every password change.
 func (v *View) PasswordHash(user string) (hash string, exists bool) {
 	u, exists := v.users[user]
 	if !exists {
@@ -108,28 +110,29 @@ func (v *View) PasswordHash(user string) (hash string, exists bool) {
 	return string(u.Password), true
 }
 
-// hashOf returns the hash of a user's password. If there is none it returns the error, and the hash
-// of root for the same cost.
-func (v *View) hashOf(user string) (hash []byte, refusal error) {
+// hashOf returns the hash of a user's password. If there is none, it returns the error to report along
+// with a substitute hash, preferably root's, so that the comparison takes equally long.
+func (v *View) hashOf(user string) (hash []byte, rejection error) {
 	u, ok := v.users[user]
 	switch {
 	case !ok:
-		refusal = errs.ErrAuthFailed
+		rejection = errs.ErrAuthFailed
 	case u.GetOptions().GetNoPassword():
-		refusal = errs.ErrPasswordNotAllowed
+		rejection = errs.ErrPasswordNotAllowed
 	default:
 		return u.Password, nil
 	}
 	if root, ok := v.users[Root]; ok && len(root.Password) > 0 {
-		return root.Password, refusal
+		return root.Password, rejection
 	}
-	return []byte(dummyHash), refusal
+	return []byte(dummyHash), rejection
 }
 
 // dummyHash is the hash of a random password at the default cost.
 const dummyHash = "$2a$10$O1Ni/YH0LJRhgcB76mcFE.o/QPL3uzyFzwHiUsTxjhvGwHm8A9fr."
 
-// CheckLogin makes the checks of CheckPassword without a password, when a login is applied.
+// CheckLogin performs the checks of CheckPassword except for the password itself. It is called when a
+// login is applied.
 func (v *View) CheckLogin(user string) error {
 	if !v.enabled {
 		return errs.ErrAuthNotEnabled

@@ -2,20 +2,20 @@ package lease
 
 import "keelson/internal/base"
 
-// Putting a key with a lease, or renewing the lease, needs permission for all keys attached to it.
-// There may be hundreds of thousands. So a lease stores for each caller which keys were checked.
-// Only later ones have to be checked.
+// Putting a key with a lease, or renewing the lease, requires permission for every attached key, and
+// there may be hundreds of thousands. Each lease therefore remembers which keys it has checked for
+// each caller, so that only newly attached keys need checking.
 
-// checked holds what was checked for a lease. Guarded by Store.mu.
+// checked records the permission checks already made for a lease. It is guarded by Store.mu.
 type checked struct {
-	// order has the attached keys in the order in which they were attached, and some that are
-	// detached. It is nil until the first check.
+	// order lists the keys in the order in which they were attached, including some that have since
+	// been detached. It is nil until the first check.
 	order []string
-	upTo  map[any]int // by caller: number of keys of order that are allowed
+	upTo  map[any]int // for each caller, the length of the prefix of order that is allowed
 }
 
 const (
-	// maxCallers limits the callers of a lease; then all are dropped.
+	// maxCallers limits the callers remembered per lease. At the limit, all of them are forgotten.
 	maxCallers = 64
 	// checkedAtOnce limits the keys checked with the store's lock held.
 	checkedAtOnce = 256
@@ -27,16 +27,16 @@ func (a *checked) attached(key string) {
 	}
 }
 
-// detached resets a when most keys of order are detached. keys is the number of attached ones.
+// detached resets a once most keys in order have been detached. keys is the number still attached.
 func (a *checked) detached(keys int) {
 	if len(a.order) > 2*keys+checkedAtOnce {
 		*a = checked{}
 	}
 }
 
-// AllKeys reports whether allowed returns true for all keys attached to a lease. Without such a
-// lease it is true. caller identifies the caller (compared with ==). A key that was allowed for it
-// is not checked again, so the answer must not change. allowed must not use the store.
+// AllKeys reports whether allowed returns true for every key attached to a lease. It returns true if
+// the lease does not exist. Results are cached by caller, which is compared with ==, so a key that was
+// once allowed for a caller must remain allowed. allowed must not use the store.
 func (s *Store) AllKeys(id base.LeaseID, caller any, allowed func(key string) bool) bool {
 	for {
 		if all, more := s.someKeys(id, caller, allowed); !all || !more {
@@ -45,7 +45,8 @@ func (s *Store) AllKeys(id base.LeaseID, caller any, allowed func(key string) bo
 	}
 }
 
-// someKeys checks the next keys.
+// someKeys checks up to checkedAtOnce further keys. It reports whether all of them were allowed and
+// whether more remain.
 func (s *Store) someKeys(id base.LeaseID, caller any, allowed func(key string) bool) (all, more bool) {
 	s.mu.RLock()
 	r, ok := s.leases[id]

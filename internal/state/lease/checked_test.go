@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base"
 )
 
-// TestAllKeysChecksOnce: not every put checks all keys of a lease.
+// TestAllKeysChecksOnce checks that a lease's keys are not all checked again for every put.
 func TestAllKeysChecksOnce(t *testing.T) {
 	s := NewStore(1)
 	_, err := s.Grant(1, 10)
@@ -29,7 +29,7 @@ func TestAllKeysChecksOnce(t *testing.T) {
 	if checked != 2*(keys-1) {
 		t.Errorf("checked %d times for %d keys and two users", checked, keys)
 	}
-	for range 100 { // who may not is refused by the same key
+	for range 100 { // a caller without permission is rejected at the same key each time
 		s.AllKeys(1, "eve", func(k string) bool { checked++; return k != "2000" })
 	}
 	if checked > 2*keys+keys+100 {
@@ -37,7 +37,7 @@ func TestAllKeysChecksOnce(t *testing.T) {
 	}
 }
 
-// TestAllKeys: the answer is that of asking for every key.
+// TestAllKeys checks that the cached result equals the result of checking every key.
 func TestAllKeys(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	s := NewStore(1)

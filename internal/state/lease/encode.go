@@ -21,8 +21,8 @@ func (s *Store) AppendTo(dst []byte) []byte {
 	return dst
 }
 
-// Restore replaces the content of the store by a section written by AppendTo.
-// Attachments are empty afterwards; the caller moves every leased key in.
+// Restore replaces the contents of the store with a section written by AppendTo. No keys are attached
+// afterward, so the caller must call Move for every key that has a lease.
 func (s *Store) Restore(section []byte) error {
 	n, w := binary.Uvarint(section)
 	if w <= 0 || n > uint64(len(section)) {
@@ -35,18 +35,19 @@ func (s *Store) Restore(section []byte) error {
 		for i := range f {
 			v, w := binary.Varint(b)
 			if w <= 0 {
-				return fmt.Errorf("lease section: cut short at byte %d of %d", len(section)-len(b), len(section))
+				return fmt.Errorf("lease section: truncated at byte %d of %d", len(section)-len(b), len(section))
 			}
 			f[i], b = v, b[w:]
 		}
 		id := base.LeaseID(f[0])
 		if _, ok := leases[id]; ok || id == 0 {
-			return fmt.Errorf("lease section: lease %s is there twice or zero", id)
+			return fmt.Errorf("lease section: lease ID %s is a duplicate or zero", id)
 		}
-		leases[id] = &storedLease{Info: Info{ID: id, TTL: max(f[1], s.minTTL), Remaining: f[2]}, gone: make(chan struct{})}
+		info := Info{ID: id, TTL: max(f[1], s.minTTL), Remaining: f[2]}
+		leases[id] = &storedLease{Info: info, gone: make(chan struct{})}
 	}
 	if len(b) != 0 {
-		return fmt.Errorf("lease section: %d bytes behind the last lease", len(b))
+		return fmt.Errorf("lease section: %d bytes after the last lease", len(b))
 	}
 	s.replace(leases)
 	return nil

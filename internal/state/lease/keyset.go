@@ -5,14 +5,14 @@ import (
 	"sort"
 )
 
-// keySet is the keys of a lease in byte order. A revocation needs this order, and sorting 300,000
-// keys then would delay all writes. The zero value is empty.
+// keySet holds the keys of a lease in byte order. Revocation needs that order, and sorting 300,000
+// keys at that point would delay all writes. The zero value is an empty set.
 type keySet struct {
 	chunks [][]string // ascending; none is empty
 	len    int
 }
 
-// chunkKeys is the most keys of a chunk. A change moves at most 4 KiB within it.
+// chunkKeys is the maximum number of keys in a chunk, so a change moves at most 4 KiB.
 const chunkKeys = 256
 
 // find returns the position of key, or where it has to be inserted.
@@ -60,8 +60,8 @@ func (s *keySet) remove(key string) {
 	}
 }
 
-// without removes element i. It moves nothing for the first one, because a range is deleted in
-// ascending order.
+// without removes element i. Removing the first element copies nothing, which matters because ranges
+// are deleted in ascending order.
 func without[T any](s []T, i int) []T {
 	if i > 0 {
 		return slices.Delete(s, i, i+1)
@@ -70,7 +70,7 @@ func without[T any](s []T, i int) []T {
 	return s[1:]
 }
 
-// all returns a copy of the keys, which is not nil.
+// all returns a non-nil copy of the keys.
 func (s *keySet) all() []string {
 	keys := make([]string, 0, s.len)
 	for _, chunk := range s.chunks {

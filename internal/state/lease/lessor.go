@@ -13,11 +13,12 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Times, mostly those of etcd.
+// Timing parameters, most of which match etcd's.
 const (
 	// RevokeRetry is the time until Due returns an expired lease again.
 	RevokeRetry = 7 * time.Second
-	// spreadPerSecond limits the leases that expire in one second after a change of the leader.
+	// spreadPerSecond limits how many leases expire per second after a leader change, provided that
+	// there are at least spreadFrom leases.
 	spreadPerSecond = 750
 	spreadFrom      = 1000
 	// CheckpointInterval is how long a lease goes without a renewal before its remaining TTL is
@@ -116,7 +117,7 @@ func (l *Lessor) spreadLocked(now time.Time) {
 	}
 }
 
-// Demote stops expiry: this member does not lead any more.
+// Demote stops expiry because this member is no longer the leader.
 func (l *Lessor) Demote() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -175,8 +176,8 @@ type Renewal struct {
 	Clear   bool  // its checkpoint must be cleared through the log first
 }
 
-// Renew resets a lease to its full TTL. Errors: ErrNotPrimaryLessor if this member does not lead,
-// ErrLeaseNotFound.
+// Renew resets a lease to its full TTL. It returns ErrNotPrimaryLessor if this member is not the
+// leader, and ErrLeaseNotFound if the lease does not exist.
 func (l *Lessor) Renew(id base.LeaseID) (Renewal, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -213,7 +214,7 @@ func (l *Lessor) Remaining(id base.LeaseID) (time.Duration, error) {
 	return it.expires.Sub(l.clock.Now()), nil
 }
 
-// ByRemaining returns all lease IDs by remaining time, nil if this member does not lead.
+// ByRemaining returns all lease IDs sorted by remaining time, or nil if this member is not the leader.
 func (l *Lessor) ByRemaining() []base.LeaseID {
 	type remaining struct {
 		id   base.LeaseID

@@ -52,8 +52,8 @@ func TestIdleLessor(t *testing.T) {
 	}
 }
 
-// TestExpiry: never early, not even by a nanosecond; again after RevokeRetry
-// while it is not revoked.
+// TestExpiry checks that a lease is never due early, not even by a nanosecond, and that it is due
+// again after RevokeRetry until it is revoked.
 func TestExpiry(t *testing.T) {
 	l, clk := fakeLessor()
 	l.Promote(nil, 0)
@@ -100,7 +100,7 @@ func TestRenew(t *testing.T) {
 	l.Resume([]Info{{ID: 1, TTL: 10}, {ID: 2, TTL: 10, Remaining: 3}}, 0)
 	clk.Advance(9 * time.Second)
 	if r, err := l.Renew(1); err != nil || r != (Renewal{TTL: 10}) {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("Renew = %+v, %v; want a TTL of 10", r, err)
 	}
 	if got := remaining(t, l, 1); got != 10*time.Second {
 		t.Fatalf("renewed to %v", got)
@@ -159,8 +159,7 @@ func TestResume(t *testing.T) {
 	}
 }
 
-// TestLongestLease: the longest TTL, prolonged, must not wrap around and be
-// over at once.
+// TestLongestLease checks that extending the maximum TTL does not overflow and expire the lease.
 func TestLongestLease(t *testing.T) {
 	l, clk := fakeLessor()
 	l.Promote([]Info{{ID: 1, TTL: MaxTTL}}, 10*time.Second)
@@ -170,16 +169,15 @@ func TestLongestLease(t *testing.T) {
 		t.Fatalf("due after an hour: %v", got)
 	}
 	if r, err := l.Renew(1); err != nil || r.Expired {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("Renew = %+v, %v; want a lease that has not expired", r, err)
 	}
 	if d := remaining(t, l, 2); d <= 0 {
 		t.Fatalf("%v left", d)
 	}
 }
 
-// TestSpread: after a change of leader not more than spreadPerSecond leases run
-// out in any second that starts with an expiry, none earlier than its due, and
-// a lease that needs no delay gets none.
+// TestSpread checks that after a leader change at most spreadPerSecond leases expire in any second
+// that starts with an expiry, that none expires early, and that none is delayed needlessly.
 func TestSpread(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -218,7 +216,7 @@ func TestSpread(t *testing.T) {
 					}
 				}
 			}
-			// The heaps agree with it: walking the clock hands out each once.
+			// The heaps agree: advancing the clock returns each lease exactly once.
 			seen := map[base.LeaseID]bool{}
 			for range 4000 {
 				clk.Advance(time.Second)
@@ -252,7 +250,7 @@ func TestDueIsBounded(t *testing.T) {
 	}
 	rest := append(l.Due(4), l.Due(4)...)
 	if !reflect.DeepEqual(rest, []base.LeaseID{6, 5, 4, 3, 2, 1}) {
-		t.Fatalf("%v", rest)
+		t.Fatalf("remaining leases = %v, want 6 down to 1", rest)
 	}
 }
 
@@ -339,7 +337,7 @@ func TestManyLeasesAgainstModel(t *testing.T) {
 	}
 }
 
-// hundredThousand is a primary lessor with as many leases.
+// hundredThousand returns a primary lessor with 100,000 leases.
 func hundredThousand() (*Lessor, *fakeclock.Clock) {
 	l, clk := fakeLessor()
 	all := make([]Info, 100_000)
@@ -374,7 +372,7 @@ func BenchmarkDue100k(b *testing.B) {
 	}
 }
 
-// TestRenewDoesNotAllocate: keepalives of 100k leases make no garbage.
+// TestRenewDoesNotAllocate checks that keepalives for 100,000 leases create no garbage.
 func TestRenewDoesNotAllocate(t *testing.T) {
 	l, _ := hundredThousand()
 	id := base.LeaseID(0)
@@ -389,17 +387,17 @@ func TestRenewDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// TestCheckpointOnItsWay: from the moment a remaining TTL is handed out a
-// renewal must take it back, even if it is not applied yet.
+// TestCheckpointOnItsWay checks that a renewal clears a checkpoint as soon as Checkpoints has returned
+// it, even if it has not been applied yet.
 func TestCheckpointOnItsWay(t *testing.T) {
 	c := fakeclock.New(time.Unix(0, 0))
 	l := NewLessor(c, true)
 	l.Promote([]Info{{ID: 1, TTL: 329}}, 0)
 	c.Advance(CheckpointInterval)
 	if got := l.Checkpoints(10); len(got) != 1 || got[0].Remaining != 29 {
-		t.Fatalf("%+v", got)
+		t.Fatalf("Checkpoints = %+v, want one with 29 s remaining", got)
 	}
 	if r, err := l.Renew(1); err != nil || !r.Clear {
-		t.Fatalf("%+v, %v", r, err)
+		t.Fatalf("Renew = %+v, %v; want Clear", r, err)
 	}
 }

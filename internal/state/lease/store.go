@@ -11,8 +11,8 @@ import (
 // MaxTTL is the longest TTL that a client may request, in seconds.
 const MaxTTL = 9_000_000_000
 
-// Info is one lease. TTL is the granted one. Remaining is its last checkpoint, 0 without one. Both
-// are in seconds.
+// Info describes a lease. TTL is the granted TTL, and Remaining is the TTL recorded by the last lease
+// checkpoint, or 0 if there is none. Both are in seconds.
 type Info struct {
 	ID        base.LeaseID
 	TTL       int64
@@ -51,8 +51,8 @@ func NewStore(minTTL int64) *Store {
 	return &Store{minTTL: minTTL, leases: make(map[base.LeaseID]*storedLease)}
 }
 
-// Grant creates a lease and returns it with its actual TTL. The proposer has chosen the ID: 0 is
-// ErrLeaseNotFound.
+// Grant creates a lease and returns it with its actual TTL. The proposer must already have chosen an
+// ID, so an ID of 0 yields ErrLeaseNotFound.
 func (s *Store) Grant(id base.LeaseID, ttl int64) (Info, error) {
 	switch {
 	case id == 0:
@@ -73,8 +73,8 @@ func (s *Store) Grant(id base.LeaseID, ttl int64) (Info, error) {
 // Like returns an empty store with the same minimum TTL.
 func (s *Store) Like() *Store { return NewStore(s.minTTL) }
 
-// Replace moves the content of from to s. from must not be used afterwards. Channels of Gone are
-// closed for leases that no longer exist.
+// Replace moves the contents of from into s; from must not be used afterward. It closes the Gone
+// channels of leases that no longer exist.
 func (s *Store) Replace(from *Store) { s.replace(from.leases) }
 
 func (s *Store) replace(leases map[base.LeaseID]*storedLease) {
@@ -129,7 +129,8 @@ func (s *Store) Checkpoint(id base.LeaseID, remaining int64) {
 	}
 }
 
-// Move changes the lease of a key. 0 is no lease. Unknown leases are ignored.
+// Move detaches a key from one lease and attaches it to another. An ID of 0 means no lease, and
+// unknown leases are ignored.
 func (s *Store) Move(key []byte, from, to base.LeaseID) {
 	if from == to {
 		return

@@ -21,7 +21,7 @@ func TestGrantRules(t *testing.T) {
 	}{
 		{1, 60, 60, nil},
 		{2, 2, 2, nil},
-		{3, 1, 2, nil},     // raised to the shortest
+		{3, 1, 2, nil},     // raised to the minimum
 		{4, 0, 2, nil},     // zero too
 		{-5, -100, 2, nil}, // a negative TTL, and a negative ID, which is used as it is
 		{6, MaxTTL, MaxTTL, nil},
@@ -123,7 +123,7 @@ func TestRevoke(t *testing.T) {
 	if _, ok := s.Keys(1); ok {
 		t.Fatal("a revoked lease has keys")
 	}
-	// The same ID again is another lease, whose own end is still to come.
+	// Granting the same ID again creates a new lease, which is not gone yet.
 	if _, err := s.Grant(1, 10); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +144,7 @@ func TestCheckpoint(t *testing.T) {
 	s.Checkpoint(1, 40)
 	s.Checkpoint(2, 40) // unknown: ignored
 	if in, _ := s.Lookup(1); in.Remaining != 40 || in.Left() != 40 || in.TTL != 100 {
-		t.Fatalf("%+v", in)
+		t.Fatalf("Lookup = %+v, want a TTL of 100 with 40 remaining", in)
 	}
 	s.Checkpoint(1, -7)
 	if in, _ := s.Lookup(1); in.Remaining != 0 || in.Left() != 100 {
@@ -192,8 +192,8 @@ func TestEncodeRestore(t *testing.T) {
 	}
 }
 
-// TestRestoreCut: a section cut anywhere, or with something behind it, is an
-// error and changes nothing.
+// TestRestoreCut checks that a truncated section, or one with trailing bytes, is rejected and changes
+// nothing.
 func TestRestoreCut(t *testing.T) {
 	enc := sample(t, 20, 7).AppendTo(nil)
 	for cut := range len(enc) {
@@ -233,8 +233,8 @@ func FuzzRestore(f *testing.F) {
 	})
 }
 
-// TestReplace: a received state replaces the present one. Channels of Gone are closed only for
-// leases that it does not have.
+// TestReplace checks that a received snapshot replaces the current state, and that Gone channels are
+// closed only for leases that the snapshot lacks.
 func TestReplace(t *testing.T) {
 	s := NewStore(2)
 	for _, id := range []base.LeaseID{1, 2} {
@@ -263,7 +263,7 @@ func TestReplace(t *testing.T) {
 	default:
 	}
 	if keys, ok := s.Keys(3); !ok || len(keys) != 1 {
-		t.Errorf("%q, %v", keys, ok)
+		t.Errorf("Keys(3) = %q, %v; want one key", keys, ok)
 	}
 	if in, _ := s.Lookup(3); in.TTL != 2 {
 		t.Errorf("%+v: the rules changed", in)

@@ -25,7 +25,7 @@ func NewID(peerURLs []string, token string, now *time.Time) base.MemberID {
 	return base.MemberID(binary.BigEndian.Uint64(sum[:8]))
 }
 
-// NewClusterID computes the ID of a cluster from those of its first members.
+// NewClusterID computes a cluster's ID from the IDs of its initial members.
 func NewClusterID(members []base.MemberID) base.ClusterID {
 	ids := slices.Clone(members)
 	slices.Sort(ids)

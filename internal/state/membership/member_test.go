@@ -14,7 +14,7 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// TestKnownIDs: a member started without flags has these IDs in every etcd.
+// TestKnownIDs checks the IDs that every etcd version assigns to a member started without flags.
 func TestKnownIDs(t *testing.T) {
 	id := NewID([]string{"http://localhost:2380"}, "etcd-cluster", nil)
 	if id.String() != "8e9e05c52164694d" {
@@ -112,7 +112,7 @@ func TestConfChangeRules(t *testing.T) {
 	}
 }
 
-// TestContextJSON holds the contexts against what etcd 3.7 writes.
+// TestContextJSON compares the contexts with what etcd 3.7 writes.
 func TestContextJSON(t *testing.T) {
 	for want, ch := range map[string]Change{
 		`{"id":18446744073709551615,"peerURLs":["http://h:2380"]}`:             voter(1<<64-1, "http://h:2380"),
@@ -139,7 +139,7 @@ func TestMalformedContextIsAnError(t *testing.T) {
 	}
 }
 
-// TestFollow: raft's configuration decides the members and voters.
+// TestFollow checks that raft's configuration determines the members and voters.
 func TestFollow(t *testing.T) {
 	s := NewStore(1)
 	for id := range base.MemberID(4) {

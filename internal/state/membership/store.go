@@ -15,8 +15,8 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Member is one member. Its JSON form, including the order of the fields, is that of etcd's member
-// endpoints and, with IsPromote, of configuration changes.
+// Member describes a cluster member. Its JSON form, including the field order, matches etcd's member
+// endpoints and, together with IsPromote, etcd's configuration changes.
 type Member struct {
 	ID         base.MemberID `json:"id"`
 	PeerURLs   []string      `json:"peerURLs"`
@@ -61,7 +61,7 @@ func NewStore(maxLearners int) *Store {
 // Like returns an empty store with the same limit.
 func (s *Store) Like() *Store { return NewStore(s.maxLearners) }
 
-// Validate checks a configuration change that is being applied, and returns its context. It refuses
+// Validate checks a configuration change during apply, and returns its context. It rejects the change
 // with ErrMemberNotFound, ErrMemberExist, ErrPeerURLExist, ErrTooManyLearners or
 // ErrMemberNotLearner. Any other error means that the change is malformed.
 func (s *Store) Validate(cc *pb.ConfChange) (Change, error) {
@@ -166,8 +166,8 @@ func (s *Store) Apply(typ pb.ConfChangeType, ch Change) {
 	}
 }
 
-// SetAttributes sets the name and client URLs of a member. It returns false for an unknown or
-// removed one.
+// SetAttributes sets the name and client URLs of a member. It returns false if the member has never
+// been in the cluster. For a removed member it does nothing and returns true.
 func (s *Store) SetAttributes(id base.MemberID, name string, clientURLs []string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -276,7 +276,7 @@ func (s *Store) Follow(conf *pb.ConfState, lg *zap.Logger) error {
 	for id := range learner {
 		if _, ok := s.members[id]; !ok {
 			return fmt.Errorf(
-				"member %s is in raft's configuration and not in the list of members: remove it from the cluster first",
+				"member %s is in raft's configuration but not in the member list: remove it from the cluster first",
 				id,
 			)
 		}
@@ -286,14 +286,14 @@ func (s *Store) Follow(conf *pb.ConfState, lg *zap.Logger) error {
 		switch {
 		case !ok:
 			lg.Warn(
-				"the list of members has one that raft's configuration does not have; removing it",
+				"removing a member that is in the member list but not in raft's configuration",
 				zap.Stringer("member-id", id),
 				zap.String("name", m.Name),
 			)
 			delete(s.members, id)
 			s.removed[id] = true
 		case is != m.IsLearner:
-			lg.Warn("the list of members and raft's configuration disagree about who votes; the configuration counts",
+			lg.Warn("the member list and raft's configuration disagree about who votes; using the configuration",
 				zap.Stringer("member-id", id), zap.String("name", m.Name), zap.Bool("is-learner", is))
 			m.IsLearner = is
 			s.members[id] = m

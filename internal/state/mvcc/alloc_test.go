@@ -40,7 +40,7 @@ func TestAllocations(t *testing.T) {
 		{"Get", 0, func() { v.Get(one.Key) }},
 		{"KV", 0, func() {
 			if _, ok, err := v.KV(one.Key); !ok || err != nil {
-				t.Fatal(ok, err)
+				t.Fatalf("KV = %v, %v; want the key to be found", ok, err)
 			}
 		}},
 		{"Range one key", 3, read(RangeOptions{KeyRange: one})},
@@ -66,8 +66,8 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
-// TestPutAllocations: a put allocates the copy of a leaf after a publish, and its share of
-// growing buffers.
+// TestPutAllocations checks that a put allocates only the copy of a leaf after a publish, plus
+// amortized buffer growth.
 func TestPutAllocations(t *testing.T) {
 	m := newMemberOpts(t, revlogOptions(8<<20))
 	key, value := []byte("/registry/leases/kube-system/kube-scheduler"), make([]byte, 400)

@@ -99,10 +99,16 @@ func BenchmarkRange(b *testing.B) {
 		{"one key", RangeOptions{KeyRange: base.KeyRange{Key: benchKey(123_456)}}},
 		{"limit 500 of 1M", RangeOptions{KeyRange: pods("", "z"), Limit: 500}},
 		{"limit 500 keys only", RangeOptions{KeyRange: pods("", "z"), Limit: 500, KeysOnly: true}},
-		{"limit 500 at an old revision", RangeOptions{KeyRange: pods("namespace-07", "namespace-08"), Limit: 500, Revision: 9_000}},
+		{
+			"limit 500 at an old revision",
+			RangeOptions{KeyRange: pods("namespace-07", "namespace-08"), Limit: 500, Revision: 9_000},
+		},
 		{"count 1M", RangeOptions{KeyRange: pods("", "z"), CountOnly: true}},
 		{"list 50k", RangeOptions{KeyRange: pods("namespace-10", "namespace-12x")}},
-		{"list 50k by mod", RangeOptions{KeyRange: pods("namespace-10", "namespace-12x"), SortTarget: TargetMod, SortOrder: SortDescend}},
+		{
+			"list 50k by mod",
+			RangeOptions{KeyRange: pods("namespace-10", "namespace-12x"), SortTarget: TargetMod, SortOrder: SortDescend},
+		},
 	} {
 		b.Run(bench.name, func(b *testing.B) {
 			b.ReportAllocs()
@@ -179,7 +185,7 @@ func BenchmarkHashKV(b *testing.B) {
 	}
 }
 
-// BenchmarkDigest is what the digest adds to a put.
+// BenchmarkDigest measures the cost that the digest adds to a put.
 func BenchmarkDigest(b *testing.B) {
 	m, kv, sum := revlog.Meta{Rev: base.Revision{Main: 5}}, make([]byte, 150), uint64(0)
 	b.ReportAllocs()

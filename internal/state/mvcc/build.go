@@ -23,15 +23,15 @@ import (
 //	tree      the leaves of all parts under common inner nodes
 
 const (
-	// partsPerProc is above one because parts differ in size.
+	// partsPerProc is greater than one to balance the load, because parts differ in size.
 	partsPerProc = 4
 	maxParts     = 64
-	// leastPart is the minimum number of keys of a part.
-	leastPart = 4096
+	// minPartKeys is the minimum number of keys of a part.
+	minPartKeys = 4096
 )
 
-// buildIndex merges runs that have wanted live versions together. An error means
-// that the index file among them is damaged or does not fit.
+// buildIndex merges runs into a tree. wanted is the expected total number of live versions. An
+// error means that the index file among the runs is damaged or does not match the log.
 func buildIndex(runs []*indexFile, wanted int64) (*keyindex.Tree, error) {
 	bounds := slices.Concat([][]byte{nil}, pivots(runs), [][]byte{nil})
 	loaders := make([]*keyindex.Loader, len(bounds)-1)
@@ -58,8 +58,8 @@ func buildIndex(runs []*indexFile, wanted int64) (*keyindex.Tree, error) {
 	return loaders[0].Tree(), nil
 }
 
-// pivots returns keys that split the key space into parts of about equal size. They are first
-// keys of blocks. None is empty.
+// pivots returns non-empty keys that split the key space into parts of about equal size. Each pivot
+// is the first key of a block.
 func pivots(runs []*indexFile) (all [][]byte) {
 	var blocks []indexBlock
 	var total int64
@@ -67,7 +67,7 @@ func pivots(runs []*indexFile) (all [][]byte) {
 		blocks, total = append(blocks, x.blocks...), total+x.Keys
 	}
 	slices.SortFunc(blocks, func(a, b indexBlock) int { return bytes.Compare(a.first, b.first) })
-	size := max(leastPart, total/int64(min(partsPerProc*runtime.GOMAXPROCS(0), maxParts)))
+	size := max(minPartKeys, total/int64(min(partsPerProc*runtime.GOMAXPROCS(0), maxParts)))
 	var last []byte
 	var keys int64 // since the last pivot
 	for _, b := range blocks {
@@ -115,7 +115,7 @@ func mergeRuns(loader *keyindex.Loader, runs []*indexFile, lo, hi []byte) (versi
 // runHeap is a heap.Interface of readers, by key and then by revision.
 type runHeap []*indexReader
 
-// hasNewer reports whether another run has the key of the first.
+// hasNewer reports whether another run is positioned at the same key as the top of the heap.
 func (h runHeap) hasNewer() bool {
 	return len(h) > 1 && bytes.Equal(h[0].key, h[1].key) || len(h) > 2 && bytes.Equal(h[0].key, h[2].key)
 }

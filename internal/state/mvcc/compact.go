@@ -75,16 +75,16 @@ func (s *Store) schedule(c scheduled) {
 func (s *Store) CompactionPending() bool { return len(s.compaction.queue) > 0 }
 
 // RemovedByCompaction returns the number of records that compactions have removed since Open.
-// Applier only.
+// Only the applier may call it.
 func (s *Store) RemovedByCompaction() int64 { return s.compaction.removed }
 
 // FinishedCompaction returns the last compaction whose physical part is finished, or
-// NeverCompacted. Applier only.
+// NeverCompacted. Only the applier may call it.
 func (s *Store) FinishedCompaction() int64 { return s.finished }
 
 // CompactStep does a part of the physical work: it visits at most maxRecords records, about a
 // microsecond each. more reports whether there is work left. The applier calls it between
-// batches, after Publish. An error is a storage fault (*revlog.CorruptError); the compaction
+// batches, after Publish. An error is a storage error (*revlog.CorruptError); the compaction
 // stays unfinished.
 func (s *Store) CompactStep(maxRecords int) (more bool, err error) {
 	s.mustBeBetweenBatches("CompactStep")
@@ -120,8 +120,8 @@ func (s *Store) beginCompaction() {
 	}
 }
 
-// firstsPerRecord: this many records that supersede nothing count as one, because they need no
-// index lookup.
+// firstsPerRecord is how many records that supersede nothing count as one toward a step's limit. They
+// are cheap because they need no index lookup.
 const firstsPerRecord = 16
 
 // compactSlice visits the next records and compacts their keys at revision at. The walk reads
@@ -153,7 +153,7 @@ func (s *Store) compactBelow(m *revlog.Meta, at int64) {
 	s.tree.Compact(m.Key, upTo, s.dead)
 }
 
-// died marks a version dead that the index has dropped.
+// died marks a version as dead in the log after the index has dropped it.
 func (s *Store) died(rev base.Revision) {
 	s.compaction.died++
 	s.compaction.removed++
@@ -168,7 +168,7 @@ func (s *Store) finishCompaction() {
 	c.queue = c.queue[1:]
 	c.started = false
 	s.installView()
-	s.cfg.Logger.Debug("the compaction has removed what it had to",
+	s.cfg.Logger.Debug("finished removing compacted revisions from the index",
 		zap.Int64("compact-revision", s.finished),
 		zap.Int64("records-visited", c.seen),
 		zap.Int64("records-removed", c.died))

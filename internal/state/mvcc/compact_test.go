@@ -8,8 +8,8 @@ import (
 	"keelson/internal/base"
 )
 
-// TestCompactStepVisitsFew: the work of a compaction is proportional to what was written since
-// the last one, not to the number of keys.
+// TestCompactStepVisitsFew checks that a compaction's work is proportional to what was written since
+// the previous compaction, not to the number of keys.
 func TestCompactStepVisitsFew(t *testing.T) {
 	m := newMember(t)
 	for i := range 500 {
@@ -34,8 +34,8 @@ func TestCompactStepVisitsFew(t *testing.T) {
 	m.hashes.Load().idle.Wait()
 }
 
-// TestViewSurvivesCompaction: an old view stays readable while its records are compacted and
-// reclaimed.
+// TestViewSurvivesCompaction checks that an old view stays readable while its records are compacted
+// and reclaimed.
 func TestViewSurvivesCompaction(t *testing.T) {
 	m := newMember(t)
 	for i := range 100 {
@@ -68,8 +68,8 @@ func TestViewSurvivesCompaction(t *testing.T) {
 	}
 }
 
-// TestCompactionsQueue: a compaction accepted during another one waits for it, and both are
-// hashed.
+// TestCompactionsQueue checks that a compaction accepted during another waits for it, and that both
+// are hashed.
 func TestCompactionsQueue(t *testing.T) {
 	m := newMember(t)
 	for i := range 20 {

@@ -19,9 +19,9 @@ func (e *HistoryError) Error() string {
 	return fmt.Sprintf("the two histories differ at revision %d", e.Revision)
 }
 
-// CheckContinues returns a *HistoryError if v cannot be a later state of the store that earlier is a
-// view of. It compares only the oldest records of v, and compaction may have removed all evidence,
-// so nil does not prove that there is one history. Damaged records of earlier are skipped.
+// CheckContinues returns a *HistoryError if v cannot be a later state of the same store as earlier.
+// It compares only the oldest records of v, and compaction may have removed all evidence, so a nil
+// result does not prove that the views share a history. Damaged records in earlier are skipped.
 func (v *View) CheckContinues(earlier *View) error {
 	var mismatch error
 	left := continuationSample

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestMemoryForEachKey bounds what requests over many keys allocate. It stands for their time,
-// which a test cannot measure. The race detector changes allocations.
+// TestMemoryForEachKey bounds the allocations of requests over many keys, as a proxy for their run
+// time, which a test cannot measure reliably. It is excluded from race builds, which allocate more.
 func TestMemoryForEachKey(t *testing.T) {
 	const keys = 40_000
 	m := filledWith(t, keys, revlog.Options{Inline: true}) // no other goroutine allocates

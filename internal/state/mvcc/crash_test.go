@@ -15,7 +15,7 @@ import (
 )
 
 // This file simulates the store's surroundings for TestModel: checkpoints, reclaims and power
-// failures, also during each other.
+// failures, which may overlap.
 
 // saved is a checkpoint on disk and the state that opening it must restore.
 type saved struct {
@@ -24,7 +24,7 @@ type saved struct {
 	index []string
 }
 
-// meanwhile does what may happen while another goroutine works.
+// meanwhile runs operations that may happen while a background goroutine is working.
 func (p *player) meanwhile() {
 	for range p.rnd.IntN(3) {
 		p.step()
@@ -98,7 +98,7 @@ func (p *player) reclaim() {
 	p.save()
 }
 
-// crashSome restarts from a checkpoint, usually the newest. The index must be that of the
+// crashSome restarts from a checkpoint, usually the newest. The index must match the
 // checkpoint. The model replaces the raft log: it repeats the later changes.
 func (p *player) crashSome() {
 	i := len(p.saved) - 1
@@ -193,7 +193,7 @@ func deletedKey(t *testing.T) *member {
 	}
 	m.put("victim", "old")
 	for i := range 20 {
-		m.put(fmt.Sprintf("live%02d", i), strings.Repeat("x", 120)) // too large to be merged with a neighbour
+		m.put(fmt.Sprintf("live%02d", i), strings.Repeat("x", 120)) // too large to be merged with a neighbor
 	}
 	rotate()
 	m.del("victim")
@@ -234,8 +234,8 @@ func onDisk(t *testing.T, m *member, key string) (n int) {
 	return n
 }
 
-// TestTombstoneMayGoFirst: the last tombstone of a key may be reclaimed before the puts below
-// it. No restart may bring the key back.
+// TestTombstoneMayGoFirst checks that no restart resurrects a key whose last tombstone was reclaimed
+// before the puts that preceded it.
 func TestTombstoneMayGoFirst(t *testing.T) {
 	m := deletedKey(t)
 	m.compact(m.Revision())
@@ -261,8 +261,8 @@ func TestTombstoneMayGoFirst(t *testing.T) {
 	}
 }
 
-// TestChurnLeavesNothing: keys that are created and deleted leave no records on disk, without a
-// restart.
+// TestChurnLeavesNothing checks that keys that are created and deleted leave no records on disk, even
+// without a restart.
 func TestChurnLeavesNothing(t *testing.T) {
 	m := newMember(t)
 	for round := range 5 {

@@ -2,9 +2,9 @@ package mvcc
 
 import "context"
 
-// DeferredRange is a range on one state of the key space that is read after the transaction.
-// Creating it costs O(log n) regardless of the result's size. So the applier does not read the
-// records of a response.
+// DeferredRange is a range on one state of the key space that is read after the transaction ends,
+// which spares the applier from reading the records of a response. Creating it costs O(log n)
+// regardless of the size of the result.
 type DeferredRange struct {
 	o    RangeOptions
 	from reader // without a log
@@ -44,8 +44,8 @@ func (l *DeferredRange) Extent() (o RangeOptions, keys int) {
 	return l.o, int(l.from.MostKeys(l.o))
 }
 
-// ListDeferred is List for a deferred range. Without keep the Listing has only the sizes, and
-// finds its records again when they are read.
+// ListDeferred is like List for a deferred range. If keep is false, the Listing stores only the
+// sizes, and looks its records up again when they are read.
 func (v *View) ListDeferred(ctx context.Context, l *DeferredRange, keep bool) (*Listing, error) {
 	r := l.from
 	r.log, r.walks = v.log, v.walks

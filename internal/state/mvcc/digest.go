@@ -7,15 +7,15 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Digest returns a checksum of all changes since the store was opened. Between two entries of the
-// raft log it grows by the same number at all members. Applier only.
+// Digest returns a checksum of all changes since the store was opened. Between any two raft log
+// entries it increases by the same amount on all members. Only the applier may call it.
 //
-// It is a sum, not a chain: so the difference of two members stays the same while they apply the same
-// changes, and shows which members agree.
+// It is a sum rather than a hash chain, so the difference between two members' digests stays constant
+// as long as they apply the same changes. That shows which members agree.
 func (s *Store) Digest() uint64 { return s.digest }
 
-// digestOf mixes revision and payload of a record. It leaves out Meta.Prev, which members do not know if
-// they got their state from etcd.
+// digestOf hashes the revision and payload of a record. It omits Meta.Prev, which is unknown to members
+// that imported their state from etcd.
 func digestOf(m *revlog.Meta, kv []byte) uint64 {
 	const a, b = 0x9e3779b97f4a7c15, 0xc2b2ae3d27d4eb4f // odd, with random bits
 	x := uint64(m.Rev.Main)*a + uint64(m.Rev.Sub)<<1

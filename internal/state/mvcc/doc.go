@@ -13,7 +13,7 @@
 //	                                                  revision, compact revision
 //	readers  Store.View() -> Range, Scan, HashKV -> Release
 //
-// # Promises
+// # Guarantees
 //
 // One applier goroutine calls Begin, the methods of Tx, Publish, Compact, CompactStep, Capture
 // and Replace. All other functions may be called from any goroutine. Store.View takes no lock.
@@ -26,20 +26,21 @@
 // Results depend only on the sequence of calls, not on time, the progress of a compaction, or
 // reclaimed space: members that applied the same commands return the same results and hashes.
 //
-// # Left to others
+// # Out of scope
 //
-// Package state and above: leases, permissions, request validation and the order of checks in a
-// transaction. The raft log and the checkpoint: durability. A Position and a revlog.Manifest
-// captured between the same two batches restore the store, see Capture and Open.
+// Leases, permissions, request validation and the order of checks in a transaction belong to package
+// state and the layers above it. Durability comes from the raft log and checkpoints: a Position and a
+// revlog.Manifest captured between the same two batches are enough to restore the store. See Capture
+// and Open.
 //
 // # Goroutines
 //
-// At most one, "mvcc-hash", while the hash of a compaction is computed from a view. Close
-// cancels it. The applier does the physical part of compactions with CompactStep.
+// The package runs at most one goroutine, "mvcc-hash", which computes the hash of a compaction from a
+// view. Close cancels it. The applier does the physical part of compactions by calling CompactStep.
 //
 // # Bytes on disk
 //
-// A record's payload in revlog is a marshalled mvccpb.KeyValue, the same bytes as in etcd; for
+// A record's payload in revlog is a marshaled mvccpb.KeyValue, the same bytes as in etcd; for
 // a delete it has only the key. The cached compaction hashes are a checkpoint section, see
-// hashcache.go. The index file is docs/reference/format/index.md.
+// hashcache.go. The index file is described in docs/reference/format/index.md.
 package mvcc

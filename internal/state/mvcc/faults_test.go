@@ -15,8 +15,8 @@ import (
 
 var everything = base.KeyRange{Key: []byte{0}, End: []byte{0}}
 
-// TestCorruptRecord: every read of a damaged record returns an error that names the file, and
-// never wrong bytes. Calls that need only the index still work.
+// TestCorruptRecord checks that every read of a damaged record returns an error that names the file,
+// never wrong bytes, and that calls that need only the index still work.
 func TestCorruptRecord(t *testing.T) {
 	fs := memfs.NewMem()
 	m := newMemberOpts(t, revlog.Options{FS: fs, SegmentBytes: 4 << 10, TailBytes: 512})
@@ -114,8 +114,8 @@ func flip(t *testing.T, fs vfs.FS, what []byte) bool {
 	return false
 }
 
-// TestFailedAppend: the change that meets a write error returns it, and so does every later
-// one.
+// TestFailedAppend checks that a write error is returned by the change that hits it and by every
+// later change.
 func TestFailedAppend(t *testing.T) {
 	fs := memfs.NewFaulty(memfs.NewMem())
 	m := newMemberOpts(t, revlog.Options{FS: fs, SegmentBytes: 64 << 10, TailBytes: 256})
@@ -149,7 +149,9 @@ func TestOpenRefuses(t *testing.T) {
 	for name, p := range map[string]Position{
 		"revision 0":       {CompactRev: NeverCompacted, Scheduled: NeverCompacted},
 		"compact below -1": {Revision: 5, CompactRev: -2},
-		"bad hash cache":   {Revision: 5, CompactRev: NeverCompacted, Scheduled: NeverCompacted, HashCache: []byte{hashSectionVersion, 1}},
+		"bad hash cache": {
+			Revision: 5, CompactRev: NeverCompacted, Scheduled: NeverCompacted, HashCache: []byte{hashSectionVersion, 1},
+		},
 	} {
 		if s, err := Open(m.cfg, p); err == nil {
 			s.Close()
@@ -158,7 +160,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// TestMisusePanics: calls in the wrong order are bugs and panic.
+// TestMisusePanics checks that calls in the wrong order, which are bugs, panic.
 func TestMisusePanics(t *testing.T) {
 	panics := func(what string, f func()) {
 		t.Helper()

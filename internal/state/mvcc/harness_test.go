@@ -36,7 +36,7 @@ func newMember(t testing.TB) *member {
 func newMemberOpts(t testing.TB, opts revlog.Options) *member {
 	t.Helper()
 	_, simulated := opts.FS.(*memfs.Mem)
-	opts.NoSync = !simulated // there syncs cost nothing, and power can fail
+	opts.NoSync = !simulated // on the simulated disk, syncs are free and power can fail
 	if opts.Dir == "" {
 		opts.Dir = "revlog"
 	}

@@ -26,9 +26,9 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // hashSeed is the name of etcd's bucket, with which every hash starts.
 const hashSeed = "key"
 
-// HashKV implements the HashKV request. It returns the hash up to rev (0: the current revision)
-// and the current revision. The hash of a compaction is returned from the cache, as its data is
-// gone. It reads every record up to rev. Any goroutine may call it.
+// HashKV implements the HashKV request. It returns the hash up to rev, where 0 means the current
+// revision, and also the current revision. For a compaction revision the hash comes from the cache,
+// because the data is gone. Otherwise HashKV reads every record up to rev. Any goroutine may call it.
 func (s *Store) HashKV(ctx context.Context, rev int64) (h KVHash, currentRev int64, err error) {
 	v := s.View()
 	defer v.Release()
@@ -50,20 +50,20 @@ func (s *Store) HashKV(ctx context.Context, rev int64) (h KVHash, currentRev int
 	return h, v.rev, err
 }
 
-// A long read yields its processor after yieldBytes, about 0.1 ms. Each record counts recordBytes more
-// than it has.
+// A long read yields the CPU after every yieldBytes, which take about 0.1 ms. Each record is charged
+// recordBytes in addition to its size.
 const (
 	yieldBytes  = 256 << 10
 	recordBytes = 1 << 10
 )
 
-// longRead is the progress of a read of many records. The zero value is its start.
+// longRead tracks the progress of a read of many records. The zero value is ready to use.
 type longRead struct {
 	yielder clock.Yielder
 	bytes   int // since the last yield
 }
 
-// step counts a record. Now and then it yields, and returns the cause if ctx has ended.
+// step counts a record. Periodically it yields the CPU and, if ctx is done, returns the cause.
 func (l *longRead) step(ctx context.Context, bytes int) error {
 	l.bytes += recordBytes + bytes
 	if l.bytes < yieldBytes {
@@ -78,7 +78,7 @@ func (l *longRead) step(ctx context.Context, bytes int) error {
 type hashPlan struct {
 	rev        int64
 	compactRev int64
-	// keepsNone: a compaction at rev would keep no version at or below rev. etcd then filters
+	// keepsNone is set if a compaction at rev would keep no version at or below rev. etcd then filters
 	// nothing, so all versions at or below compactRev count, although they are not live at rev.
 	keepsNone bool
 }

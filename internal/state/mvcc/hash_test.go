@@ -89,8 +89,8 @@ func TestGoldenHashes(t *testing.T) {
 	}
 }
 
-// TestCompactionHashEqualsHash: the cached hash of a compaction equals that of HashKV before
-// it.
+// TestCompactionHashEqualsHash checks that a compaction's cached hash equals what HashKV returned
+// before the compaction.
 func TestCompactionHashEqualsHash(t *testing.T) {
 	m := newMember(t)
 	var want []KVHash
@@ -108,7 +108,7 @@ func TestCompactionHashEqualsHash(t *testing.T) {
 		want = append(want, h)
 		m.compact(m.Revision())
 	}
-	// Only those of the ten highest revisions are kept.
+	// Only the hashes of the ten highest revisions are kept.
 	want = want[len(want)-maxCachedHashes:]
 	for _, h := range want {
 		got, current, err := m.HashKV(context.Background(), h.Revision)
@@ -124,7 +124,7 @@ func TestCompactionHashEqualsHash(t *testing.T) {
 	}
 }
 
-// TestHashWithinBytes: no hash is cached if there are more live bytes than the limit.
+// TestHashWithinBytes checks that no hash is cached if the live bytes exceed the limit.
 func TestHashWithinBytes(t *testing.T) {
 	m := newMember(t)
 	m.Store.cfg.HashMaxBytes = 1000
@@ -140,8 +140,8 @@ func TestHashWithinBytes(t *testing.T) {
 	}
 }
 
-// TestHashesBounded: while one hash is computed and one waits, a further compaction is not
-// hashed, and its view is released.
+// TestHashesBounded checks that while one hash is being computed and another is waiting, a third
+// compaction is not hashed and its view is released.
 func TestHashesBounded(t *testing.T) {
 	m := newMember(t)
 	m.put("a", "1")
@@ -167,8 +167,8 @@ func TestHashesBounded(t *testing.T) {
 	}
 }
 
-// TestHashAwaited: a request during the computation gets the hash under the previous
-// compaction, not one under the compaction that has just finished.
+// TestHashAwaited checks that a request that arrives during the computation gets the hash relative to
+// the previous compaction, not to the one that has just finished.
 func TestHashAwaited(t *testing.T) {
 	m := newMember(t)
 	m.put("a", "1")
@@ -188,17 +188,17 @@ func TestHashAwaited(t *testing.T) {
 			t.Errorf("the hash at %d was not waited for: %v", 2+rev, err)
 		}
 	}
-	answer := make(chan KVHash)
+	result := make(chan KVHash)
 	go func() {
 		h, _, err := m.HashKV(context.Background(), 3)
 		if err != nil {
 			t.Error(err)
 		}
-		answer <- h
+		result <- h
 	}()
 	m.hashes.Load().idle.Add(1)
 	go m.hashes.Load().run(slow)
-	if got := <-answer; got != want {
+	if got := <-result; got != want {
 		t.Errorf("%+v, want %+v", got, want)
 	}
 	m.hashes.Load().idle.Wait()
@@ -230,8 +230,7 @@ func TestCancelledHash(t *testing.T) {
 	}
 }
 
-// TestHashIgnoresProgress: Hash does not depend on the progress of a compaction, or on
-// restarts.
+// TestHashIgnoresProgress checks that Hash does not depend on a compaction's progress or on restarts.
 func TestHashIgnoresProgress(t *testing.T) {
 	m := newMember(t)
 	for i := range int64(200) {

@@ -13,15 +13,15 @@ import (
 	"go.uber.org/zap"
 )
 
-// hashCache has the hashes of the latest compactions. Members compare them after the data is
-// gone. A hash is computed in the background from a view that was taken before the compaction
-// removed anything.
+// hashCache holds the hashes of the latest compactions, so that members can compare them after the
+// data is gone. Each hash is computed in the background from a view that was taken before the
+// compaction removed anything.
 //
-// One hash is computed at a time, and one more may wait. Further ones are skipped: each would
-// keep old files, and compactions come faster than the data can be read.
+// One hash is computed at a time, and one more may wait. If compactions arrive faster than that, their
+// hashes are skipped, because each waiting view would keep old files on disk.
 type hashCache struct {
 	logger *zap.Logger
-	ctx    context.Context // cancelled by close
+	ctx    context.Context // canceled by close
 	cancel context.CancelFunc
 	idle   sync.WaitGroup // waits for the goroutine
 
@@ -61,8 +61,8 @@ func (s *Store) CompactionHashes() []KVHash {
 	return slices.Clone(h.mu.done)
 }
 
-// AwaitHashes waits for the hashes of the compactions so far. Until then they keep old segments on
-// disk. Any goroutine may call it.
+// AwaitHashes waits until all pending compaction hashes have been computed, and thus no longer keep
+// old segments on disk. Any goroutine may call it.
 func (s *Store) AwaitHashes(ctx context.Context) error {
 	h := s.hashes.Load()
 	h.mu.Lock()
@@ -88,7 +88,7 @@ func (s *Store) hashable() bool {
 	if live <= s.cfg.HashMaxBytes {
 		return true
 	}
-	s.cfg.Logger.Info("the compaction is not hashed, there is too much data",
+	s.cfg.Logger.Info("not hashing the compaction because the data exceeds the size limit for hashing",
 		zap.Int64("live-bytes", live), zap.Int64("limit-bytes", s.cfg.HashMaxBytes))
 	return false
 }
@@ -110,7 +110,7 @@ func (h *hashCache) submit(v *View, c scheduled) {
 		h.mu.waiting = job
 	default:
 		v.Release()
-		h.logger.Warn("the compaction is not hashed, two earlier ones are still under way",
+		h.logger.Warn("not hashing the compaction because two earlier hashes are still pending",
 			zap.Int64("compact-revision", c.at))
 	}
 }
@@ -126,7 +126,7 @@ func (h *hashCache) run(job *hashJob) {
 	}
 }
 
-// take returns the waiting job, or nil: then the goroutine must end.
+// take returns the waiting job. If it returns nil, the goroutine must exit.
 func (h *hashCache) take() *hashJob {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -149,7 +149,7 @@ func (h *hashCache) compute(job *hashJob) {
 	}
 }
 
-// store adds a hash, and drops that of the lowest revision if there are too many.
+// store adds a hash, and evicts the oldest if the cache is full.
 func (h *hashCache) store(kh KVHash) {
 	h.logger.Info("storing new hash", zap.Uint32("hash", kh.Hash),
 		zap.Int64("revision", kh.Revision), zap.Int64("compact-revision", kh.CompactRev))
@@ -267,7 +267,8 @@ func DecodeHashes(b []byte) ([]KVHash, error) {
 		return nil, nil
 	}
 	if b[0] != hashSectionVersion {
-		return nil, fmt.Errorf("mvcc: compaction hashes have version %d, this release knows %d", b[0], hashSectionVersion)
+		return nil, fmt.Errorf("mvcc: compaction hashes have version %d, this release knows %d",
+			b[0], hashSectionVersion)
 	}
 	b = b[1:]
 	if len(b)%hashEntryBytes != 0 || len(b) > maxCachedHashes*hashEntryBytes {
@@ -282,7 +283,8 @@ func DecodeHashes(b []byte) ([]KVHash, error) {
 			Hash:       binary.LittleEndian.Uint32(b[16:]),
 		}
 		if n := len(hs); n > 0 && hs[n-1].Revision >= kh.Revision {
-			return nil, fmt.Errorf("mvcc: compaction hash of revision %d follows that of %d", kh.Revision, hs[n-1].Revision)
+			return nil, fmt.Errorf("mvcc: compaction hashes are out of order: revision %d follows %d",
+				kh.Revision, hs[n-1].Revision)
 		}
 		hs = append(hs, kh)
 	}

@@ -59,8 +59,8 @@ func (v *View) scan(log recordReader, from, to int64, yield func(base.Event) boo
 	})
 }
 
-// shownPrev returns the record that prev_kv has for a change: the version of the key at the
-// revision before. That is usually m.Prev, or none. The index is needed only if the key was
+// shownPrev returns the revision to report as prev_kv for a change, which is the key's version at the
+// preceding revision. That is usually m.Prev, or none. The index is needed only if the key was
 // changed twice in one transaction, or if Prev is unknown because the record was imported (then
 // it equals Rev).
 func shownPrev(m *revlog.Meta, root keyindex.Root, compactRev int64) base.Revision {
@@ -100,8 +100,8 @@ func kvAt(log recordReader, rev base.Revision) (payload []byte, ok bool, err err
 	return nil, false, readError(rev, err)
 }
 
-// StoredRecord returns the record of rev as revlog.AppendRecord encodes it. If it is damaged, that is
-// an error, even if other members have it.
+// StoredRecord returns the record at rev as revlog.AppendRecord encodes it. A damaged record is an
+// error; it is not fetched from other members.
 func (v *View) StoredRecord(rev base.Revision) ([]byte, error) { return v.log.Stored(rev) }
 
 // Records yields every record that the last compaction retains, in revision order: the content

@@ -11,13 +11,13 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// An index file is the key index at one revision, in key order. With it a start loads leaves
-// instead of sorting the keys of all sidecars. See docs/reference/format/index.md:
+// An index file holds the key index at one revision, in key order. It lets startup load leaves
+// directly instead of sorting the keys of all sidecars. See docs/reference/format/index.md:
 //
 //	header | blocks, each with entries | table of the blocks | footer
 //
-// It has no data that the revision log does not have. If it is missing, damaged or of another
-// history, the next start takes longer.
+// It contains nothing that the revision log does not. If it is missing, damaged or belongs to another
+// history, the next startup merely takes longer.
 const (
 	// IndexFileName is the file's name in the directory of the checkpoints.
 	IndexFileName = "keys.index"
@@ -30,8 +30,8 @@ const (
 	// indexBlockBytes is the size at which a block ends. A block is checked and decoded as a
 	// whole. The table is then a thousandth of the file.
 	indexBlockBytes = 64 << 10
-	// leastIndexEntry is the smallest entry: flags, shared, suffix, main.
-	leastIndexEntry = 4
+	// minIndexEntry is the size of the smallest entry: flags, shared, suffix, main.
+	minIndexEntry = 4
 )
 
 // Flags of an entry. A field without its flag has the default.
@@ -52,7 +52,7 @@ type IndexInfo struct {
 	Revision int64
 	// CompactRev is the last compaction at that time; none was unfinished.
 	CompactRev int64
-	// Origin is that of the revision log, see revlog.Log.Origin.
+	// Origin identifies the revision log; see revlog.Log.Origin.
 	Origin uint32
 	Keys   int64
 	// Versions is the number of versions of all keys.
@@ -79,7 +79,7 @@ type indexFile struct {
 	live func(base.Revision) bool
 }
 
-var errIndexFile = errors.New("contents are malformed behind a valid checksum")
+var errIndexFile = errors.New("contents are malformed despite a valid checksum")
 
 // appendIndexHeader appends the header.
 func appendIndexHeader(b []byte, info IndexInfo) []byte {
@@ -102,7 +102,7 @@ func appendIndexFooter(b []byte, info IndexInfo, header, table []byte, blocks in
 	return binary.LittleEndian.AppendUint32(b, indexSum(header, table, b[from:]))
 }
 
-// indexSum is the checksum of header, table and footer. The table has those of the blocks.
+// indexSum returns the checksum of the header, table and footer. The table holds the blocks' checksums.
 func indexSum(header, table, footer []byte) uint32 {
 	sum := crc32.Update(0, castagnoli, header)
 	sum = crc32.Update(sum, castagnoli, table)
@@ -139,12 +139,8 @@ func (x *indexFile) load() error {
 	if string(header[:8]) != indexMagic {
 		return errors.New("this is not an index file")
 	}
-	if version, flags := binary.LittleEndian.Uint32(
-		header[8:],
-	), binary.LittleEndian.Uint32(
-		header[12:],
-	); version != indexVersion ||
-		flags != 0 {
+	version, flags := binary.LittleEndian.Uint32(header[8:]), binary.LittleEndian.Uint32(header[12:])
+	if version != indexVersion || flags != 0 {
 		return fmt.Errorf("version %d with flags %#x is not known to this release", version, flags)
 	}
 	end := size - indexFooterBytes
@@ -198,7 +194,7 @@ func (x *indexFile) parseTable(table []byte, blocks int, tableAt int64) error {
 		case c.Bad,
 			k.bytes > tableAt-at,
 			k.keys < 1,
-			k.keys > k.bytes/leastIndexEntry,
+			k.keys > k.bytes/minIndexEntry,
 			k.versions < k.keys,
 			k.versions > k.bytes:
 			return errIndexFile

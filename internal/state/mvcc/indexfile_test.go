@@ -79,8 +79,8 @@ func (m *member) imageOf() Image {
 	return im
 }
 
-// TestIndexFile: the index built from the file and the later records equals the one built from
-// the log.
+// TestIndexFile checks that the index built from the file and later records equals the index built
+// from the log alone.
 func TestIndexFile(t *testing.T) {
 	for seed := range uint64(6) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
@@ -107,8 +107,8 @@ func TestIndexFile(t *testing.T) {
 	}
 }
 
-// TestIndexFileBeforeCompactions: the file is used after compactions below and above its revision,
-// also if the last one is unfinished.
+// TestIndexFileBeforeCompactions checks that the file is still used after compactions below and above
+// its revision, even if the last compaction is unfinished.
 func TestIndexFileBeforeCompactions(t *testing.T) {
 	for seed := range uint64(40) {
 		rnd := rand.New(rand.NewPCG(seed, 1))
@@ -141,12 +141,12 @@ func TestIndexFileBeforeCompactions(t *testing.T) {
 	}
 }
 
-// TestIndexFileInBlocks: a file with many blocks is loaded in parts that start inside a block.
-// Some keys are long, or prefixes of each other.
+// TestIndexFileInBlocks loads a file with many blocks in parts that start inside a block. Some keys
+// are long, or are prefixes of each other.
 func TestIndexFileInBlocks(t *testing.T) {
 	tree := keyindex.New()
 	rnd := rand.New(rand.NewPCG(5, 6))
-	const n = 12 * leastPart
+	const n = 12 * minPartKeys
 	for i := range int64(n) {
 		key := fmt.Appendf(nil, "/%d/%s", rnd.IntN(n), strings.Repeat("x", rnd.IntN(40)))
 		tree.Put(key, Entry{Mod: base.Revision{Main: i + 2, Sub: i % 3}, Create: i + 1, Version: 1 + i%2})
@@ -160,7 +160,7 @@ func TestIndexFileInBlocks(t *testing.T) {
 	im := Image{root: tree.Freeze(), info: IndexInfo{Revision: n + 3, CompactRev: NeverCompacted}}
 	pieces := 0
 	if _, err := im.Write(disk, "x", func(int) error { pieces++; return nil }); err != nil || pieces < 3 {
-		t.Fatal(pieces, err)
+		t.Fatalf("Write made %d writes and returned %v; want at least 3 and no error", pieces, err)
 	}
 	x, err := openIndexFile(disk, "x")
 	must(t, err)
@@ -175,7 +175,7 @@ func TestIndexFileInBlocks(t *testing.T) {
 	}
 }
 
-// TestIndexFileRefused: a file that does not fit the checkpoint is not used, and is deleted.
+// TestIndexFileRefused checks that a file that does not match the checkpoint is ignored and deleted.
 func TestIndexFileRefused(t *testing.T) {
 	for _, c := range []struct {
 		name string
@@ -245,7 +245,7 @@ func TestIndexFileRefused(t *testing.T) {
 }
 
 // refusing returns the content of a member's index file, and a function that checks that a
-// damaged one is refused and the index is built from the log.
+// damaged copy is rejected and the index is built from the log.
 func refusing(m *member) (whole []byte, try func(b []byte, what string)) {
 	t := m.t
 	m.writeImage(m.imageOf())
@@ -270,7 +270,7 @@ func refusing(m *member) (whole []byte, try func(b []byte, what string)) {
 	}
 }
 
-// TestDamagedIndexFile changes or removes every byte: the file must be refused.
+// TestDamagedIndexFile changes or removes each byte in turn and checks that the file is rejected.
 func TestDamagedIndexFile(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	m := newMember(t)
@@ -287,8 +287,8 @@ func TestDamagedIndexFile(t *testing.T) {
 	try(append(slices.Clone(whole), 0), "a byte more")
 }
 
-// TestDamagedIndexBlocks damages the blocks of a long file, also so that the result is another
-// valid key, revision or lease.
+// TestDamagedIndexBlocks damages the blocks of a long file, including in ways that produce a
+// different but valid key, revision or lease.
 func TestDamagedIndexBlocks(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	m := newMember(t)
@@ -320,7 +320,7 @@ func TestDamagedIndexBlocks(t *testing.T) {
 	}
 }
 
-// TestIndexFileNotWritten: after a failure the previous file exists, and nothing else.
+// TestIndexFileNotWritten checks that a failed write leaves only the previous file.
 func TestIndexFileNotWritten(t *testing.T) {
 	m := newMember(t)
 	churn(m, rand.New(rand.NewPCG(3, 4)), 60, 30)
@@ -344,7 +344,7 @@ func TestIndexFileNotWritten(t *testing.T) {
 		in := faulty.Inject(memfs.Rule{Op: op, Err: vfs.ErrNoSpace})
 		_, err := im.Write(faulty, m.indexFile(), func(int) error { return nil })
 		if !errors.Is(err, vfs.ErrNoSpace) {
-			t.Fatal(op, err)
+			t.Fatalf("%v: got error %v, want ErrNoSpace", op, err)
 		}
 		check(err)
 		in.Remove()

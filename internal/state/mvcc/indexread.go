@@ -116,7 +116,7 @@ func (r *indexReader) nextBlock() bool {
 // and the revisions are valid.
 func (r *indexReader) entry() bool {
 	c := &r.c
-	if len(c.B) < leastIndexEntry {
+	if len(c.B) < minIndexEntry {
 		return false
 	}
 	flags := c.Byte()

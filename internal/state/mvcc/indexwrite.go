@@ -10,16 +10,16 @@ import (
 	"keelson/internal/state/mvcc/keyindex"
 )
 
-// Image is the index at one moment, for Write. It references no files. Index nodes that have
-// changed since then are kept in memory.
+// Image is a point-in-time copy of the index that can be written to a file. It references no files,
+// but keeps index nodes in memory that have since been replaced.
 type Image struct {
 	root keyindex.Root
 	info IndexInfo
 }
 
 // Image returns the index of the last Publish. ok is false while a compaction is unfinished,
-// because the file could not say which versions it has dropped so far. Applier only, between
-// batches.
+// because the file could not record which versions have been dropped so far. Only the applier may
+// call it, between batches.
 func (s *Store) Image() (im Image, ok bool) {
 	s.mustBeBetweenBatches("Image")
 	if s.finished != s.compactRev || s.dirty {
@@ -29,19 +29,19 @@ func (s *Store) Image() (im Image, ok bool) {
 	return Image{root: v.root, info: IndexInfo{Revision: s.rev, CompactRev: s.compactRev, Origin: s.log.Origin()}}, true
 }
 
-// Revision returns the store's revision at that moment.
+// Revision returns the store's revision when the image was taken.
 func (im Image) Revision() int64 { return im.info.Revision }
 
-// Origin returns that of the revision log at that moment.
+// Origin returns the revision log's origin when the image was taken.
 func (im Image) Origin() uint32 { return im.info.Origin }
 
 // indexPiece is the size of one write.
 const indexPiece = 256 << 10
 
 // Write writes the image to a temporary file, syncs and renames it, and returns its length.
-// After each write it calls pace, which may block, and whose error ends it. After an error the
-// previous file is unchanged. Any goroutine may call it. It needs memory for one write and the
-// table.
+// After each write it calls pace, which may block; an error from pace aborts the write. After any
+// error the previous file is unchanged. Write buffers only one piece and the block table. Any
+// goroutine may call it.
 func (im Image) Write(fsys vfs.FS, name string, pace func(bytes int) error) (size int64, err error) {
 	f, err := fsys.Create(name + ".tmp")
 	if err != nil {
@@ -87,7 +87,7 @@ func (w *indexWriter) write(root keyindex.Root) (err error) {
 	return w.flush()
 }
 
-// blockEncoder encodes entries in key order. It counts those of finished blocks in info.
+// blockEncoder encodes entries in key order. info counts the entries of the finished blocks.
 type blockEncoder struct {
 	info  IndexInfo
 	block indexBlock // the current one
@@ -118,8 +118,8 @@ func (enc *blockEncoder) endBlock() indexBlock {
 }
 
 // appendIndexEntry appends the entry of a key that has shared bytes in common with the previous
-// one. The latest main revision is stored as distance from that of the file, older ones as
-// distance from the latest.
+// key. The latest main revision is stored as a distance from the file's revision, and older revisions
+// as distances from the latest.
 func appendIndexEntry(b []byte, rev int64, shared int, key []byte, olds []keyindex.Old, e Entry) []byte {
 	flagsAt := len(b)
 	b = append(b, 0)

@@ -30,7 +30,7 @@ const keyTag = 1<<3 | 2
 // parse decodes a payload. Its checksum was valid, so an error is a bug of the writer.
 func parse(rev base.Revision, payload []byte) (kv wire.KeyValueView, err error) {
 	if err := kv.UnmarshalWire(payload); err != nil {
-		return kv, fmt.Errorf("mvcc: the record of revision %v is no KeyValue: %w", rev, err)
+		return kv, fmt.Errorf("mvcc: the record at revision %v is not a valid KeyValue: %w", rev, err)
 	}
 	return kv, nil
 }
@@ -38,7 +38,7 @@ func parse(rev base.Revision, payload []byte) (kv wire.KeyValueView, err error) 
 // readError adds the revision to err. errors.As still finds a *revlog.CorruptError.
 func readError(rev base.Revision, err error) error {
 	if errors.Is(err, revlog.ErrNotFound) {
-		return fmt.Errorf("mvcc: the index names revision %v, the revision log does not hold it: %w", rev, err)
+		return fmt.Errorf("mvcc: revision %v is in the index but not in the revision log: %w", rev, err)
 	}
 	return fmt.Errorf("mvcc: read revision %v: %w", rev, err)
 }

@@ -12,9 +12,8 @@ import (
 // known. The View must be held until the last one is read. Only one goroutine may use it, and
 // it can be read once.
 //
-// The location of a record takes 8 bytes, for as long as the response waits for its client. So
-// a Listing has the locations of at most some 100,000 records, and finds the next ones when
-// they are needed.
+// Each record's location takes 8 bytes for as long as the response waits for its client, so a Listing
+// holds a limited number of locations (see listedAtOnce) and looks up the rest as they are needed.
 type Listing struct {
 	// Count, More and Revision are as in RangeResult.
 	Count    int64
@@ -22,9 +21,9 @@ type Listing struct {
 	Revision int64
 
 	bytes  int
-	made   [][]byte             // elements without values, already built; or
-	unread revlog.PayloadReader // records
-	last   []byte               // key of the last one, to continue after it
+	made   [][]byte             // keys-only elements, already encoded; used instead of unread
+	unread revlog.PayloadReader // records still to be read
+	last   []byte               // the last located key, after which the next part starts
 	rest   *rest                // the elements after these; nil if there are none
 }
 
@@ -38,16 +37,16 @@ type rest struct {
 
 const (
 	// listedAtOnce is how many elements are located at a time. For elements without values it
-	// is fewer if they take more than madeAtOnce bytes. A sorted list is located as a whole.
-	listedAtOnce = 64 << 10
-	madeAtOnce   = 1 << 20
+	// is fewer if they take more than maxBuiltBytes bytes. A sorted list is located as a whole.
+	listedAtOnce  = 64 << 10
+	maxBuiltBytes = 1 << 20
 )
 
-// Sorted reports whether the order of the range is not that of the index.
+// Sorted reports whether the range is requested in an order other than ascending by key.
 func (o *RangeOptions) Sorted() bool { return o.SortTarget != TargetKey || o.SortOrder == SortDescend }
 
-// MostKeys returns how many keys a range returns at the present revision and without its filters.
-// It costs O(log n).
+// MostKeys returns an upper bound on the keys that a range returns at the current revision, ignoring
+// its filters. It costs O(log n).
 func (r *reader) MostKeys(o RangeOptions) int64 {
 	if o.CountOnly {
 		return 0
@@ -59,25 +58,25 @@ func (r *reader) MostKeys(o RangeOptions) int64 {
 	return n
 }
 
-// Holds returns about how many bytes the Listing of a range takes until it is read. It costs
+// Holds estimates how many bytes of memory a range's Listing retains until it is read. It costs
 // O(log n).
 func (r *reader) Holds(o RangeOptions) int64 {
-	const placeBytes, madeBytes = 8, 128 // of a location, and of an element without a value
+	const locationBytes, builtBytes = 8, 128 // of a location, and of an element without a value
 	n, sorted := r.MostKeys(o), o.Sorted()
 	if !sorted {
 		n = min(n, listedAtOnce)
 	}
 	switch {
 	case !o.KeysOnly:
-		return n * placeBytes
+		return n * locationBytes
 	case sorted:
-		return n * madeBytes
+		return n * builtBytes
 	}
-	return min(n*madeBytes, madeAtOnce)
+	return min(n*builtBytes, maxBuiltBytes)
 }
 
-// KeysHold returns how many bytes a list of keys without values takes until it is read, if all its
-// elements take so many. It corrects Holds, which does not know the length of keys.
+// KeysHold returns how many bytes of memory a keys-only Listing retains until it is read, given the
+// total size of its elements. It refines the estimate of Holds, which does not know the key lengths.
 func KeysHold(o RangeOptions, bytes int) int64 {
 	switch {
 	case !o.KeysOnly:
@@ -85,7 +84,7 @@ func KeysHold(o RangeOptions, bytes int) int64 {
 	case o.Sorted():
 		return int64(bytes)
 	}
-	return int64(min(bytes, madeAtOnce))
+	return int64(min(bytes, maxBuiltBytes))
 }
 
 // List returns the same result as Range, but reads only the records that it needs for sorting
@@ -163,7 +162,7 @@ func (l *Listing) Len() int {
 // Bytes returns the size of all elements in a response, see wire.Elements.
 func (l *Listing) Bytes() int { return l.bytes }
 
-// Next returns the next marshalled KeyValue. It is read-only, and valid until the next call and
+// Next returns the next marshaled KeyValue. It is read-only, and valid until the next call or
 // the View's Release. Next must not be called after the last one.
 func (l *Listing) Next() ([]byte, error) {
 	if len(l.made) == 0 && l.unread.Len() == 0 {
@@ -192,7 +191,7 @@ func (l *Listing) forget(r *reader, o RangeOptions) {
 
 // locateNext locates the next elements.
 func (l *Listing) locateNext() error {
-	if !l.rest.o.Sorted() { // a response that has begun does not wait for the sorts of others
+	if !l.rest.o.Sorted() { // a response in progress must not wait for other requests' sorts
 		r := *l.rest.r
 		r.walks, l.rest.r = nil, &r
 	}

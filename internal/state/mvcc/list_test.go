@@ -45,8 +45,8 @@ func listed(v *View, o RangeOptions) (RangeResult, error) {
 	return RangeResult{KVs: kvs, Count: l.Count, More: l.More, Revision: l.Revision}, err
 }
 
-// TestListDamaged: a damaged value is detected when its record is read, a damaged head when the
-// record is located. The records before it are returned.
+// TestListDamaged checks that a damaged value is detected when its record is read and a damaged header
+// when it is located, and that the preceding records are still returned.
 func TestListDamaged(t *testing.T) {
 	for name, fs := range map[string]vfs.FS{"mapped": memfs.NewMem(), "not mapped": memfs.NewMemWithoutMap()} {
 		t.Run(name, func(t *testing.T) {
@@ -90,7 +90,7 @@ func TestListDamaged(t *testing.T) {
 	}
 }
 
-// TestListIsReadLate: a list is not affected by later changes.
+// TestListIsReadLate checks that a list is not affected by later changes.
 func TestListIsReadLate(t *testing.T) {
 	m := newMember(t)
 	for range 3 {
@@ -129,7 +129,7 @@ func TestListIsReadLate(t *testing.T) {
 	}
 }
 
-// TestSortsAtOnce: large sorted or filtered lists wait for each other, small ones do not.
+// TestSortsAtOnce checks that large sorted or filtered lists wait for each other and small ones do not.
 func TestSortsAtOnce(t *testing.T) {
 	m := newMemberOpts(t, revlog.Options{FS: memfs.NewMem()})
 	tx := m.Begin()
@@ -182,7 +182,7 @@ func TestSortsAtOnce(t *testing.T) {
 	}
 }
 
-// TestLongList: a list that is located in several parts equals the result of Range.
+// TestLongList checks that a list that is located in several parts equals the result of Range.
 func TestLongList(t *testing.T) {
 	m := newMemberOpts(t, revlog.Options{FS: memfs.NewMem()})
 	const keys = 2*listedAtOnce + 1000
@@ -205,8 +205,10 @@ func TestLongList(t *testing.T) {
 	v := m.View()
 	defer v.Release()
 	for i, o := range []RangeOptions{
-		{}, {Limit: listedAtOnce}, {Limit: listedAtOnce + 1}, {Limit: keys + 1}, {Limit: keys + 2}, {Revision: first}, {KeysOnly: true},
-		{KeysOnly: true, Limit: 300}, {KeysOnly: true, Revision: first, Limit: keys}, {MinMod: first + 1}, {MinMod: 1, Limit: keys}, {SortOrder: SortDescend},
+		{}, {Limit: listedAtOnce}, {Limit: listedAtOnce + 1}, {Limit: keys + 1}, {Limit: keys + 2},
+		{Revision: first}, {KeysOnly: true},
+		{KeysOnly: true, Limit: 300}, {KeysOnly: true, Revision: first, Limit: keys},
+		{MinMod: first + 1}, {MinMod: 1, Limit: keys}, {SortOrder: SortDescend},
 	} {
 		plain := i == 0
 		o.KeyRange = everything
@@ -214,7 +216,7 @@ func TestLongList(t *testing.T) {
 		must(t, err)
 		l, err := v.List(t.Context(), o)
 		must(t, err)
-		if o.SortOrder != SortDescend && (l.unread.Len() > listedAtOnce || len(l.made) > madeAtOnce/10) {
+		if o.SortOrder != SortDescend && (l.unread.Len() > listedAtOnce || len(l.made) > maxBuiltBytes/10) {
 			t.Errorf("%+v: %d elements are kept", o, l.unread.Len()+len(l.made))
 		}
 		if plain {

@@ -51,7 +51,7 @@ func (s *Store) openIndex(p Position) (last int64, err error) {
 			return last, nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			cfg.Logger.Warn("the index file cannot be used; the index is made of the revision log alone",
+			cfg.Logger.Warn("the index file cannot be used; rebuilding the index from the revision log",
 				zap.String("file", cfg.IndexFile), zap.Error(err))
 			if err := dropIndexFile(cfg); err != nil {
 				return 0, err
@@ -98,10 +98,10 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 	}
 	defer x.close() // read only: the error does not matter
 	if x.Origin != s.log.Origin() {
-		return 0, errors.New("it is of another revision log: the member has received a state")
+		return 0, errors.New("it belongs to another revision log, because the member has received a snapshot")
 	}
 	if x.Revision > p.Revision || x.CompactRev > p.CompactRev {
-		return 0, fmt.Errorf("it is of revision %d, compacted at %d; the checkpoint is of revision %d, compacted at %d",
+		return 0, fmt.Errorf("it is at revision %d, compacted at %d, but the checkpoint is at %d, compacted at %d",
 			x.Revision, x.CompactRev, p.Revision, p.CompactRev)
 	}
 	runs, err := readRuns(s.log.Metas, x.Revision, runBytes)
@@ -118,7 +118,7 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 		return 0, err
 	}
 	if x.live != nil && !s.samplesMatch(x) {
-		return 0, errors.New("its keys are not those of the revision log")
+		return 0, errors.New("its keys do not match the revision log")
 	}
 	s.indexFile, s.indexLag = x.IndexInfo, lag
 	s.cfg.Logger.Info("loaded the index file", zap.String("file", s.cfg.IndexFile), zap.Int64("revision", x.Revision),
@@ -126,8 +126,8 @@ func (s *Store) loadIndex(p Position) (last int64, err error) {
 	return last, nil
 }
 
-// samplesMatch compares some keys of the loaded index with their records. The number of live versions
-// proves little: other data may have had the same revisions.
+// samplesMatch compares a sample of the loaded index's keys with their records. A matching number of
+// live versions proves little, because different data may have had the same revisions.
 func (s *Store) samplesMatch(x *indexFile) bool {
 	const samples = 16
 	root, v := s.tree.Freeze(), s.log.Publish()
@@ -146,5 +146,5 @@ func (s *Store) samplesMatch(x *indexFile) bool {
 	return match
 }
 
-// afterMain is after every record of a main revision.
+// afterMain returns a revision that sorts after every record with the given main revision.
 func afterMain(main int64) base.Revision { return base.Revision{Main: main, Sub: math.MaxInt64} }

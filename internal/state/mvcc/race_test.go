@@ -14,7 +14,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestReadersAgainstApplier: the applier writes groups of keys with equal values, compacts,
+// TestReadersAgainstApplier has the applier write groups of keys with equal values while it compacts,
 // reclaims and publishes. Readers check that every view is complete and that revisions never
 // decrease. It is meant for the race detector.
 func TestReadersAgainstApplier(t *testing.T) {

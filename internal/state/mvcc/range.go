@@ -42,7 +42,7 @@ type RangeOptions struct {
 
 // RangeResult is the result of a Range.
 type RangeResult struct {
-	// KVs are marshalled KeyValues, ready to be copied into a response. They alias the records:
+	// KVs are marshaled KeyValues, ready to be copied into a response. They alias the records:
 	// they are read-only, and valid until the View's Release (in a transaction: until the next
 	// Publish).
 	KVs [][]byte
@@ -63,7 +63,7 @@ type RangeResult struct {
 // version use index entries, so only returned records are read. At an older revision the walk
 // covers the whole range, and create revision and version are read from the records.
 //
-// If ctx is cancelled, a long walk ends with ctx's error.
+// If ctx is canceled, a long walk ends with ctx's error.
 func (r *reader) Range(ctx context.Context, o RangeOptions) (RangeResult, error) {
 	rev, err := r.resolve(o.Revision)
 	if err != nil {
@@ -109,7 +109,8 @@ func (r *reader) collect(ctx context.Context, o *RangeOptions, rev int64) (Range
 
 // run collects the range at a resolved revision.
 func (c *collector) run(rev int64) (err error) {
-	if c.plan, err = c.o.plan(); err != nil || c.o.IsEmpty() {
+	c.plan, err = c.o.plan()
+	if err != nil || c.o.IsEmpty() {
 		return err
 	}
 	root := &c.r.root
@@ -139,7 +140,7 @@ func (c *collector) run(rev int64) (err error) {
 	return c.err
 }
 
-// shortWalk keys or less are sorted or filtered without waiting for reader.walks.
+// shortWalk is the largest number of keys that are sorted or filtered without a slot in reader.walks.
 const shortWalk = 10_000
 
 // takeSlot waits for a slot of reader.walks, unless the collector has one. It may set c.err.
@@ -162,7 +163,7 @@ func (c *collector) releaseSlot() {
 	}
 }
 
-// runOne is run for one live key at the current revision, whose entry is e.
+// runOne is like run for a single live key at the current revision, whose entry is e.
 func (c *collector) runOne(e Entry) (err error) {
 	if c.plan, err = c.o.plan(); err != nil {
 		return err
@@ -223,17 +224,16 @@ type collector struct {
 	ctx    context.Context
 	plan   plan
 	latest bool // the walk yields whole entries; otherwise only the revision
-	// exact: compute the count even if this needs a longer walk. Chunks of a stream do not need
-	// it.
+	// exact requests the count even if that takes a longer walk. Stream chunks do not need it.
 	exact bool
 	list  *locations // collect locations instead of records; nil: read them
-	// parts: the walk may end before the limit, unless keys are sorted. cut: it did, if there
-	// are more.
+	// parts allows an unsorted walk to end before the limit. cut records that it did so, provided
+	// that more keys follow.
 	parts, cut bool
 	made       int // bytes of elements without values
 
 	hasSlot bool // of reader.walks
-	visited int  // for checking ctx now and then
+	visited int  // used to check ctx periodically
 	count   int64
 	taken   int64    // keys that passed, if not sorted
 	full    bool     // fetchLimit is reached; the walk continues to the next key that passes
@@ -244,8 +244,8 @@ type collector struct {
 	slab    slab     // memory of elements without values
 	err     error
 
-	// unread are records after those in kvs that are read together: a few dozen at once take
-	// half the time (revlog.View.GetAll).
+	// unread queues the records that follow kvs. Reading a few dozen at once takes half as long as
+	// reading them one by one; see revlog.View.GetAll.
 	unread      [unreadRecords]base.Revision
 	unreadCount int // length of unread
 }
@@ -277,7 +277,7 @@ func (c *collector) reserve(n int64) {
 	}
 }
 
-// visitOld is visit for a walk at an old revision. If only the count is missing, the walk ends
+// visitOld is like visit for a walk at an old revision. If only the count is missing, the walk ends
 // and run counts the rest without building its keys.
 func (c *collector) visitOld(key []byte, mod base.Revision) bool {
 	c.count++
@@ -320,7 +320,7 @@ func (c *collector) visit(key []byte, e Entry) bool {
 		}
 		c.taken++
 		c.full = c.taken == c.plan.fetchLimit
-		c.cut = !c.full && c.parts && (c.taken >= listedAtOnce || c.made >= madeAtOnce)
+		c.cut = !c.full && c.parts && (c.taken >= listedAtOnce || c.made >= maxBuiltBytes)
 		c.full = c.full || c.cut
 		if c.full && c.list != nil {
 			c.list.last = bytes.Clone(key)

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/base"
 )
 
-// TestSortTies: many equal elements must have the order of sort.Sort over whole KeyValues, as
-// in etcd.
+// TestSortTies checks that equal elements end up in the same order as in etcd, which calls sort.Sort
+// on whole KeyValues.
 func TestSortTies(t *testing.T) {
 	m := newMemberOpts(t, revlogOptions(1<<20))
 	model := newModel()
@@ -53,7 +53,8 @@ func TestSortTies(t *testing.T) {
 							KeysOnly:   keysOnly,
 						}
 						want, wantErr := model.rangeOver(o, model.rev)
-						for name, read := range map[string]func(*View, RangeOptions) (RangeResult, error){"Range": ranged, "List": listed} {
+						readers := map[string]func(*View, RangeOptions) (RangeResult, error){"Range": ranged, "List": listed}
+						for name, read := range readers {
 							got, err := read(v, o)
 							if err != nil || wantErr != nil || got.Count != want.Count || got.More != want.More ||
 								!slices.EqualFunc(got.KVs, want.KVs, bytes.Equal) {
@@ -76,8 +77,8 @@ func TestSortTies(t *testing.T) {
 	}
 }
 
-// TestLimitStopsTheWalk: with a limit and in key order, neither the count nor the limit visits
-// more keys than are returned.
+// TestLimitStopsTheWalk checks that a limited range in key order visits no more keys than it returns,
+// even to compute the count.
 func TestLimitStopsTheWalk(t *testing.T) {
 	m := newMemberOpts(t, revlogOptions(8<<20))
 	tx := m.Begin()
@@ -112,16 +113,20 @@ func TestLimitStopsTheWalk(t *testing.T) {
 	}
 }
 
-// TestKeyOf: the key is found without decoding the payload. Bytes that are no KeyValue have
-// none.
+// TestKeyOf checks that the key is found without decoding the payload, and that malformed payloads
+// have no key.
 func TestKeyOf(t *testing.T) {
-	for _, key := range []string{"", "a", string(bytes.Repeat([]byte("k"), 127)), string(bytes.Repeat([]byte("k"), 128)), string(bytes.Repeat([]byte("k"), 20_000))} {
+	long := func(n int) string { return string(bytes.Repeat([]byte("k"), n)) }
+	for _, key := range []string{"", "a", long(127), long(128), long(20_000)} {
 		c := change{rev: base.Revision{Main: 5}, key: key, value: "v", create: 3, version: 2}
 		if got := keyOf(c.payload()); string(got) != key {
 			t.Errorf("key of %d bytes: got %d bytes", len(key), len(got))
 		}
 	}
-	for _, b := range [][]byte{nil, {0x12}, {0x0a}, {0x0a, 5, 'a'}, {0x0a, 0xff}, {0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f}} {
+	for _, b := range [][]byte{
+		nil, {0x12}, {0x0a}, {0x0a, 5, 'a'}, {0x0a, 0xff},
+		{0x0a, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f},
+	} {
 		if got := keyOf(b); got != nil {
 			t.Errorf("key of %x: %x", b, got)
 		}

@@ -56,9 +56,9 @@ func (c *collector) outputItem(it *item) []byte {
 	return it.kv
 }
 
-// sortItems sorts items that are in key order. sort.Sort is not stable, but for equal input it
-// makes equal swaps. So the order of equal items is the same as in etcd. It must never be
-// replaced by another sort. Keys differ, so for target KEY reversing is enough.
+// sortItems sorts items that are in key order. It must keep using sort.Sort: that sort is unstable
+// but deterministic, so it leaves equal items in the same order as etcd does. Keys are unique, so for
+// target KEY reversing is enough.
 func sortItems(items []item, target int32, descend bool) {
 	var by sort.Interface
 	switch target {
@@ -78,9 +78,9 @@ func sortItems(items []item, target int32, descend bool) {
 	sort.Sort(by)
 }
 
-// runFirst answers a request for the oldest or youngest key at the current revision without
-// collecting the others. Each contender for a lock or an election makes one. It returns false for
-// other requests, and if several keys are first: only sortItems knows their order.
+// runFirst serves a request for the oldest or newest key at the current revision without collecting
+// the others. Every contender for a lock or an election makes such a request. It returns false for
+// other requests, and if several keys tie for first place, because only sortItems knows their order.
 func (c *collector) runFirst(lo, hi []byte) bool {
 	var order keyindex.Order
 	switch o := c.o; {
@@ -115,10 +115,10 @@ func onlyFirst(items []item, target int32, descend bool) bool {
 	}
 	first, same := 0, false
 	for i := 1; i < len(items); i++ {
-		switch num, least := items[i].num, items[first].num; {
-		case num == least:
+		switch num, best := items[i].num, items[first].num; {
+		case num == best:
 			same = true
-		case num < least != descend:
+		case num < best != descend:
 			first, same = i, false
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestOnlyFirst: onlyFirst finds the same first item as the sort.
+// TestOnlyFirst checks that onlyFirst finds the same first item as a full sort.
 func TestOnlyFirst(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	found := 0

@@ -9,24 +9,24 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// reader is one consistent state to read from: that of a View, or of a transaction in progress.
+// reader is a consistent state to read from, belonging to a View or to a transaction in progress.
 // All fields are set once.
 type reader struct {
 	log        *revlog.View
 	root       keyindex.Root
 	rev        int64        // the current revision of this state
-	compactRev int64        // reads below it are refused; or NeverCompacted
+	compactRev int64        // reads below it are rejected; may be NeverCompacted
 	pending    []base.Event // changes after log, in revision order; only in a transaction
-	// walks is a semaphore with a slot for each processor. A large sorted or filtered range takes
-	// one, because it may visit all of its keys in one piece. Sorting also needs 100 bytes per key.
-	// nil in a transaction, which never waits.
+	// walks is a semaphore with one slot per CPU. A large sorted or filtered range takes a slot, because
+	// it may visit all of its keys without pausing, and because sorting needs 100 bytes per key. It is nil
+	// in a transaction, which never waits.
 	walks chan struct{}
 }
 
 // Revision returns the current revision of this state.
 func (r *reader) Revision() int64 { return r.rev }
 
-// CompactRevision returns the revision below which reads are refused, or NeverCompacted.
+// CompactRevision returns the revision below which reads are rejected, or NeverCompacted.
 func (r *reader) CompactRevision() int64 { return r.compactRev }
 
 // Keys returns the number of live keys.
@@ -41,7 +41,7 @@ func (r *reader) Get(key []byte) (Entry, bool) {
 	return e, true
 }
 
-// KV returns the marshalled KeyValue of a live key at the current revision.
+// KV returns the marshaled KeyValue of a live key at the current revision.
 func (r *reader) KV(key []byte) (payload []byte, ok bool, err error) {
 	e, ok := r.Get(key)
 	if !ok {
@@ -67,10 +67,10 @@ func (r *reader) Entries(kr base.KeyRange, yield func(key []byte, e Entry) bool)
 	r.root.Scan(lo, hi, yield)
 }
 
-// Number selects one of the numbers of an Entry.
+// Number selects one of the numeric fields of an Entry.
 type Number = keyindex.Number
 
-// The numbers of an Entry.
+// The numeric fields of an Entry.
 const (
 	Version = keyindex.Version
 	Create  = keyindex.Create
@@ -78,9 +78,9 @@ const (
 	Lease   = keyindex.Lease
 )
 
-// AllCompare reports whether holds accepts every live key of a range: it is called with the
-// result of cmp.Compare(number, v). found reports whether there is a key. It usually takes
-// O(log n), see keyindex.Root.AllCompare.
+// AllCompare reports whether every live key in kr satisfies a comparison, and whether kr contains any
+// live key. holds receives cmp.Compare(number, v), where number is the field selected by of. It usually
+// takes O(log n); see keyindex.Root.AllCompare.
 func (r *reader) AllCompare(kr base.KeyRange, of Number, v int64, holds func(order int) bool) (all, found bool) {
 	if kr.IsEmpty() {
 		return true, false
@@ -89,7 +89,7 @@ func (r *reader) AllCompare(kr base.KeyRange, of Number, v int64, holds func(ord
 	return r.root.AllCompare(lo, hi, of, v, holds)
 }
 
-// resolve returns the revision to read at for that of a request.
+// resolve validates a request's revision and returns the revision to read at.
 func (r *reader) resolve(rev int64) (int64, error) {
 	switch {
 	case rev > r.rev:

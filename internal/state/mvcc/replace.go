@@ -6,22 +6,23 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Replace switches s to the state of from, a store opened on another log: the state received
-// from another member. Readers are not interrupted. Views taken before keep the old state, and
-// the old log is in use until the last one is released. from must not be used or closed
-// afterwards. Applier only, between batches.
+// Replace switches s to the state of from, a store that was opened on a snapshot received from another
+// member. Readers are not interrupted: existing views keep the old state, and the old log stays in use
+// until the last of them is released. from must not be used or closed afterward. Only the applier may
+// call Replace, between batches.
 //
 // The Store object stays the same because View takes no lock: a reader that had fetched a
 // pointer to the old Store would otherwise find it closed.
 //
 // If from has a lower revision, Replace returns an error and changes nothing. There are no
 // events for the differences; the caller publishes an empty batch with the new revision to the
-// watch hub. A hash of the old state that is being computed is cancelled.
+// watch hub. Any hash of the old state that is still being computed is canceled.
 func (s *Store) Replace(from *Store) (old *revlog.Log, err error) {
 	s.mustBeBetweenBatches("Replace")
 	from.mustBeBetweenBatches("Replace")
 	if from.rev < s.rev {
-		return nil, fmt.Errorf("mvcc: the state received ends at revision %d, this store is at %d already", from.rev, s.rev)
+		return nil, fmt.Errorf("mvcc: the received snapshot ends at revision %d, but this store is already at %d",
+			from.rev, s.rev)
 	}
 	hashes := s.hashes.Swap(from.hashes.Load())
 	old = s.log

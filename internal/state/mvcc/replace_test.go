@@ -41,9 +41,9 @@ func hashOf(t *testing.T, s *Store, rev int64) KVHash {
 	return h
 }
 
-// TestReplace: readers continue during the switch, and old views do not change. Writes and
-// compactions continue on the new log. The old one is deleted after its last view. Hashes are
-// those of the sender, including the cached ones.
+// TestReplace checks that readers continue during the switch, that old views do not change, and that
+// writes and compactions continue on the new log. The old log must be deleted after its last view is
+// released, and all hashes, including cached ones, must be the sender's.
 func TestReplace(t *testing.T) {
 	sender, behind := newMember(t), newMember(t)
 	write := func(m *member, from, to int) {
@@ -72,7 +72,7 @@ func TestReplace(t *testing.T) {
 			}
 			v := behind.View()
 			if _, ok, err := v.KV([]byte("key002")); !ok || err != nil {
-				t.Errorf("%v %v", ok, err)
+				t.Errorf("KV(key002) during the switch = %v, %v; want it to be found", ok, err)
 			}
 			v.Release()
 			if _, _, err := behind.HashKV(context.Background(), 0); err != nil {
@@ -99,7 +99,7 @@ func TestReplace(t *testing.T) {
 	}
 	gone := old.Retire()
 	if _, ok, err := held.KV([]byte("key001")); !ok || err != nil {
-		t.Fatalf("%v %v", ok, err)
+		t.Fatalf("KV(key001) in the old view = %v, %v; want it to be found", ok, err)
 	}
 	held.Release()
 	<-gone
@@ -120,7 +120,7 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-// TestReplaceByOlder: a state with a lower revision is refused.
+// TestReplaceByOlder checks that a snapshot with a lower revision is rejected.
 func TestReplaceByOlder(t *testing.T) {
 	m := newMember(t)
 	m.put("a", "1")
@@ -130,6 +130,6 @@ func TestReplaceByOlder(t *testing.T) {
 		t.Fatal("the store went back")
 	}
 	if kv, ok, err := m.View().KV([]byte("a")); !ok || err != nil || len(kv) == 0 {
-		t.Fatal(ok, err)
+		t.Fatalf("KV(a) after the rejected Replace = %v, %v; want it to be found", ok, err)
 	}
 }

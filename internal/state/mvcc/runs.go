@@ -16,7 +16,8 @@ const (
 	runBytes = 16 << 20
 	// versionBytes is the size of a version and its keyDigit.
 	versionBytes = 64
-	// maxSorters is the number of runs that are sorted at once. Reading the log is then the limit.
+	// maxSorters is the number of runs that are sorted at once. Beyond that, reading the log is the
+	// bottleneck.
 	maxSorters = 4
 )
 
@@ -90,8 +91,8 @@ func (vs *versions) add(m *revlog.Meta) {
 	})
 }
 
-// doubled returns s with room for n more. The small steps of append would allocate five times the
-// final size.
+// doubled returns s with capacity for n more elements, doubling it if necessary. The smaller growth
+// steps of append would allocate five times the final size in total.
 func doubled[T any](s []T, n int) []T {
 	if cap(s)-len(s) >= n {
 		return s
@@ -125,7 +126,8 @@ func (vs *versions) sortedRun() indexFile {
 			olds = append(olds, keyindex.Old{Rev: rev, Tombstone: v.tombstone})
 			continue
 		}
-		full := enc.add(key, olds, Entry{Mod: rev, Create: v.create, Version: v.puts, Lease: v.lease, Tombstone: v.tombstone})
+		latest := Entry{Mod: rev, Create: v.create, Version: v.puts, Lease: v.lease, Tombstone: v.tombstone}
+		full := enc.add(key, olds, latest)
 		olds = olds[:0]
 		if full || !more {
 			b := enc.endBlock()

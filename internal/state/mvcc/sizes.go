@@ -11,13 +11,13 @@ import (
 // KeySizes are the sizes of the records of one key, in bytes of the revision log.
 type KeySizes struct {
 	Live    int64 // of the newest version; 0 if the key is deleted
-	History int64 // of all others that are still there, and of deletions
+	History int64 // of all other retained versions, including tombstones
 	Records int64
 }
 
-// Sizes passes add all keys of a range in order, also deleted ones whose history is still there, with
-// the sizes of their records. It reads no record. key is valid only during the call. The error is
-// that of ctx, or says that index and log disagree.
+// Sizes calls add for each key in a range, in order, with the sizes of its records. This includes
+// deleted keys whose history is still retained. It reads no records, and key is valid only during the
+// call. It fails if ctx is done or if the index and the log disagree.
 func (v *View) Sizes(ctx context.Context, kr base.KeyRange, add func(key []byte, s KeySizes)) error {
 	if kr.IsEmpty() {
 		return nil

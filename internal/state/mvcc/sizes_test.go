@@ -11,8 +11,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestSizes: the sizes are those of a naive count over all retained records, after puts, deletions,
-// compactions and restarts, and add up to the live bytes of the log.
+// TestSizes checks that the sizes match a naive count over all retained records after puts, deletions,
+// compactions and restarts, and that they add up to the log's live bytes.
 func TestSizes(t *testing.T) {
 	for seed := range uint64(8) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -67,7 +67,7 @@ func (m *member) checkSizes() {
 	}
 }
 
-// TestSizesCanceled: a scan ends soon after its caller has gone.
+// TestSizesCanceled checks that a scan ends soon after its context is canceled.
 func TestSizesCanceled(t *testing.T) {
 	m := newMember(t)
 	for i := range 1000 {

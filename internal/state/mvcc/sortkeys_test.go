@@ -80,12 +80,13 @@ func FuzzSortByKey(f *testing.F) {
 	})
 }
 
-// TestBuildIndex: an index that is merged from runs equals one made by single changes. Runs end
-// inside revisions, and share keys.
+// TestBuildIndex checks that an index merged from runs equals one built by individual changes, even
+// when runs end in the middle of a revision and share keys.
 func TestBuildIndex(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	for _, c := range []struct{ versions, keys, runs int }{
-		{0, 1, 0}, {1, 1, 1}, {10, 1, 10}, {1000, 20, 50}, {8 * leastPart, 8 * leastPart, 1}, {8 * leastPart, 8 * leastPart, 2}, {8 * leastPart, 100, 256},
+		{0, 1, 0}, {1, 1, 1}, {10, 1, 10}, {1000, 20, 50},
+		{8 * minPartKeys, 8 * minPartKeys, 1}, {8 * minPartKeys, 8 * minPartKeys, 2}, {8 * minPartKeys, 100, 256},
 	} {
 		n := c.versions
 		var metas []revlog.Meta
@@ -101,7 +102,7 @@ func TestBuildIndex(t *testing.T) {
 			want.Put(m.Key, Entry{Mod: rev, Create: m.Create, Version: m.Version, Lease: m.Lease, Tombstone: m.Tombstone})
 		}
 		runs := runsOf(t, metas, n/max(c.runs, 1)*(versionBytes+len("k000000")))
-		if len(runs) != c.runs || n > leastPart && len(pivots(runs)) == 0 {
+		if len(runs) != c.runs || n > minPartKeys && len(pivots(runs)) == 0 {
 			t.Fatalf("%+v: %d runs, %d pivots", c, len(runs), len(pivots(runs)))
 		}
 		got, err := buildIndex(runs, int64(n))

@@ -19,16 +19,16 @@ const NeverCompacted int64 = -1
 // Entry is the latest version of a key in the index.
 type Entry = keyindex.Entry
 
-// Config of a Store.
+// Config configures a Store.
 type Config struct {
-	// Log has the records. Only the store appends to it. The caller closes it after the store.
+	// Log holds the records. Only the store appends to it. The caller closes it after the store.
 	Log    *revlog.Log
 	Logger *zap.Logger
-	// HashMaxBytes: no hash of a compaction is computed if the log has more live bytes. 0 is no
-	// limit.
+	// HashMaxBytes disables compaction hashes while the log has more live bytes than this. Zero means
+	// no limit.
 	HashMaxBytes int64
-	// FS and IndexFile name an index file written by Image.Write, which may be missing. Empty:
-	// none.
+	// FS and IndexFile locate an index file written by Image.Write, which need not exist. If IndexFile
+	// is empty, no index file is used.
 	FS        vfs.FS
 	IndexFile string
 }
@@ -40,7 +40,7 @@ type Position struct {
 	// CompactRev is the last compaction whose physical part is finished.
 	CompactRev int64
 	// Scheduled is the last accepted compaction. If it is above CompactRev, it is unfinished:
-	// reads are refused below it, and Open continues it.
+	// reads below it are rejected, and Open continues it.
 	Scheduled int64
 	// HashCache has the encoded hashes of compactions; nil if there are none.
 	HashCache []byte
@@ -51,9 +51,6 @@ func EmptyPosition() Position {
 	return Position{Revision: 1, CompactRev: NeverCompacted, Scheduled: NeverCompacted}
 }
 
-// Batch has the changes of one Publish.
-// Events are in revision order. They and their bytes are read-only and belong to the
-// caller.
 // Store is the key space of one member.
 type Store struct {
 	// Set once.
@@ -62,7 +59,7 @@ type Store struct {
 	indexFile IndexInfo
 	walks     chan struct{} // see reader.walks
 
-	// Any goroutine. view has one reference for the store; nil after Close.
+	// Safe for any goroutine. The store holds one reference to view, which is nil after Close.
 	view   atomic.Pointer[View]
 	hashes atomic.Pointer[hashCache]
 
@@ -113,7 +110,7 @@ func (s *Store) View() *View {
 }
 
 // Publish makes all changes since the last Publish visible to View at once, and returns their
-// events. Applier only, between transactions.
+// events. Only the applier may call it, between transactions.
 func (s *Store) Publish() base.Batch {
 	s.mustBeBetweenTxs("Publish")
 	if s.dirty {
@@ -154,7 +151,7 @@ func (s *Store) installView() {
 }
 
 // Capture returns the position for a checkpoint. The log's manifest must be captured between
-// the same two batches. Applier only, after Publish.
+// the same two batches. Only the applier may call it, after Publish.
 func (s *Store) Capture() Position {
 	s.mustBeBetweenBatches("Capture")
 	return Position{
@@ -165,11 +162,11 @@ func (s *Store) Capture() Position {
 	}
 }
 
-// Revision returns the current revision, including unpublished changes. Applier only.
+// Revision returns the current revision, including unpublished changes. Only the applier may call it.
 func (s *Store) Revision() int64 { return s.rev }
 
-// CompactRevision returns the last accepted compaction, published or not. Applier only; readers
-// use that of their View.
+// CompactRevision returns the last accepted compaction, published or not. Only the applier may call
+// it; readers use View.CompactRevision.
 func (s *Store) CompactRevision() int64 { return s.compactRev }
 
 // Close cancels the current hash and releases the published view. All readers and the applier

@@ -22,7 +22,7 @@ type Stream struct {
 }
 
 // Chunk is a part of a streamed result. It is valid until the next call of Next or Close. Count
-// and More are those of the whole range, and are set in the last chunk only.
+// and More describe the whole range, and are set in the last chunk only.
 type Chunk struct {
 	*Listing
 	// Last reports whether the stream is complete.
@@ -30,7 +30,7 @@ type Chunk struct {
 }
 
 // Stream starts a streamed range. Chunks are in key order: sort order, target and revision
-// filters are ignored, so the caller must refuse requests that have them.
+// filters are ignored, so the caller must reject requests that have them.
 func (s *Store) Stream(o RangeOptions) *Stream {
 	o.SortOrder, o.SortTarget = SortNone, TargetKey
 	o.MinMod, o.MaxMod, o.MinCreate, o.MaxCreate = 0, 0, 0, 0

@@ -12,7 +12,7 @@ import (
 
 // Tx is a write transaction. It cannot be rolled back, so all checks come before it. Its
 // changes have one main revision, the current one plus one, and ascending sub revisions.
-// Without a change it creates no revision. Reads see its own changes and those of earlier
+// Without a change it creates no revision. Reads see its own changes and any from earlier
 // transactions that are not published yet.
 //
 // The values of unpublished changes are read from the events of the batch, which have the
@@ -61,7 +61,7 @@ func (tx *Tx) Rev() int64 {
 // BaseRev returns the revision before the transaction.
 func (tx *Tx) BaseRev() int64 { return tx.base }
 
-// CompactRevision returns the revision below which reads are refused, or NeverCompacted.
+// CompactRevision returns the revision below which reads are rejected, or NeverCompacted.
 func (tx *Tx) CompactRevision() int64 { return tx.s.compactRev }
 
 // Put stores a value under a key. Key and value are copied.
@@ -114,7 +114,7 @@ func (tx *Tx) DeleteRange(kr base.KeyRange, each func(key []byte, last Entry)) (
 	return tx.subs - before, err
 }
 
-// DeleteKeys deletes those of the keys that are live. The keys must ascend.
+// DeleteKeys deletes the given keys, which must be sorted. Keys that are not live are skipped.
 func (tx *Tx) DeleteKeys(keys []string) error {
 	tx.mustBeOpen()
 	tx.Expect(len(keys))
@@ -130,7 +130,7 @@ func (tx *Tx) Expect(n int) {
 	tx.s.log.Expect(n)
 }
 
-// ended returns the record of a delete and puts its payload into s.buf.
+// ended returns the metadata of a tombstone and puts its payload into s.buf.
 func (tx *Tx) ended(key []byte, prev base.Revision) revlog.Meta {
 	tx.s.buf = wire.AppendKeyValue(tx.s.buf[:0], key, 0, 0, 0, nil, 0)
 	return revlog.Meta{Rev: tx.next(), Prev: prev, Tombstone: true, Key: key}
@@ -170,7 +170,8 @@ func (tx *Tx) record(m *revlog.Meta) error {
 		return err
 	}
 	s.pending = append(s.pending, base.Event{
-		Delete: m.Tombstone, Rev: m.Rev, Prev: shownPrev(m, s.tree.Peek(), s.compactRev), Key: keyOf(stored), KV: stored,
+		Delete: m.Tombstone, Rev: m.Rev, Prev: shownPrev(m, s.tree.Peek(), s.compactRev),
+		Key: keyOf(stored), KV: stored,
 	})
 	s.dirty = true
 	s.digest += digestOf(m, s.buf)
@@ -187,7 +188,7 @@ func (tx *Tx) Get(key []byte) (Entry, bool) {
 	return cursor.Entry, true
 }
 
-// KV returns the marshalled KeyValue of a live key, valid until the next Publish.
+// KV returns the marshaled KeyValue of a live key, valid until the next Publish.
 func (tx *Tx) KV(key []byte) (payload []byte, ok bool, err error) {
 	e, ok := tx.Get(key)
 	if !ok {
@@ -204,7 +205,8 @@ func (tx *Tx) Entries(kr base.KeyRange, yield func(key []byte, e Entry) bool) {
 	r.Entries(kr, yield)
 }
 
-// AllCompare is that of reader.
+// AllCompare reports whether every live key in kr satisfies the comparison, and whether kr contains any
+// live key. See reader.AllCompare.
 func (tx *Tx) AllCompare(kr base.KeyRange, of Number, v int64, holds func(order int) bool) (all, found bool) {
 	r := tx.reader()
 	return r.AllCompare(kr, of, v, holds)

@@ -35,13 +35,13 @@ func (v *View) Release() {
 	}
 }
 
-// Prefetch is revlog.View.Prefetch for the current value of a key.
+// Prefetch calls revlog.View.Prefetch for the current value of a key.
 func (v *View) Prefetch(key []byte) (cached bool) {
 	e, ok := v.Get(key)
 	return !ok || v.log.Prefetch(e.Mod)
 }
 
-// Await is revlog.View.Await for the current value of a key.
+// Await calls revlog.View.Await for the current value of a key.
 func (v *View) Await(key []byte) {
 	if e, ok := v.Get(key); ok {
 		v.log.Await(e.Mod)

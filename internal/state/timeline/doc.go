@@ -1,5 +1,6 @@
-// Package timeline remembers which revision the store had at which time, for a day and every ten
-// seconds. So people can ask for the state of ten minutes ago.
+// Package timeline maps times to revisions, so that users can ask for the state as of, say, ten
+// minutes ago. It records the store's revision every ten seconds and keeps a day of history.
 //
-// Each member keeps its own Timeline, in memory and in its checkpoints. A Timeline has no goroutine.
+// Each member keeps its own Timeline, in memory and in its checkpoints. The package starts no
+// goroutines.
 package timeline

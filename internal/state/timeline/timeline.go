@@ -17,20 +17,20 @@ const (
 	kept = 24 * time.Hour
 )
 
-// Point says that the store had Revision at Time, and no higher one.
+// Point records that the store's current revision at Time was Revision.
 type Point struct {
 	Time     time.Time // to the millisecond
 	Revision int64
 }
 
-// Timeline has the points of the last day. Any goroutine may use it.
+// Timeline holds the points of the last day. It is safe for concurrent use.
 type Timeline struct {
 	mu     sync.Mutex
 	points []Point // both fields ascend
 }
 
-// Note adds a point. Points that the clock or the store contradict are dropped: the clock was set
-// back, or an older state was installed.
+// Note adds a point. It drops earlier points that contradict it, which happens if the clock was set
+// back or an older state was installed.
 func (t *Timeline) Note(now time.Time, revision int64) {
 	now = now.Truncate(time.Millisecond)
 	t.mu.Lock()
@@ -44,7 +44,7 @@ func (t *Timeline) Note(now time.Time, revision int64) {
 		first++
 	}
 	t.points = append(slices.Delete(t.points[:end], 0, first), Point{now, revision})
-	// Of a time without writes the first and the last point are enough.
+	// For a period without writes, the first and the last point are enough.
 	if n := len(t.points); n > 2 && t.points[n-3].Revision == revision && t.points[n-2].Revision == revision {
 		t.points = slices.Delete(t.points, n-2, n-1)
 	}
@@ -55,7 +55,9 @@ func (t *Timeline) Note(now time.Time, revision int64) {
 func (t *Timeline) At(when time.Time) (p Point, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	i, found := slices.BinarySearchFunc(t.points, when, func(p Point, when time.Time) int { return p.Time.Compare(when) })
+	i, found := slices.BinarySearchFunc(t.points, when, func(p Point, when time.Time) int {
+		return p.Time.Compare(when)
+	})
 	switch {
 	case found:
 		return t.points[i], true
@@ -67,8 +69,9 @@ func (t *Timeline) At(when time.Time) (p Point, ok bool) {
 	return Point{}, false
 }
 
-// When returns the first point that has a revision: it was written before that time, and after the
-// point before. ok is false if the revision is older than the Timeline, or not written yet.
+// When returns the first point that includes a revision, which was therefore written between the
+// preceding point and this one. ok is false if the revision predates the Timeline or its last point
+// does not include it yet.
 func (t *Timeline) When(revision int64) (p Point, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,7 +79,7 @@ func (t *Timeline) When(revision int64) (p Point, ok bool) {
 		if p.Revision < revision {
 			return -1
 		}
-		return 1 // the first of equal ones
+		return 1 // never 0, so that the search finds the first of several equal points
 	})
 	if i == 0 || i == len(t.points) {
 		return Point{}, false
@@ -84,8 +87,8 @@ func (t *Timeline) When(revision int64) (p Point, ok bool) {
 	return t.points[i], true
 }
 
-// AppendTo encodes the points: for each the distances of time, in milliseconds, and revision from
-// the one before, as varints.
+// AppendTo appends the encoded points to b. Each point is two varints: its distance from the previous
+// point in milliseconds and in revisions.
 func (t *Timeline) AppendTo(b []byte) []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -99,7 +102,7 @@ func (t *Timeline) AppendTo(b []byte) []byte {
 	return b
 }
 
-// Restore replaces the points by those that AppendTo has encoded. After an error nothing has changed.
+// Restore replaces the points with those encoded by AppendTo. On error the Timeline is unchanged.
 func (t *Timeline) Restore(b []byte) error {
 	var points []Point
 	var ms, revision int64
@@ -117,7 +120,7 @@ func (t *Timeline) Restore(b []byte) error {
 	return nil
 }
 
-// Between returns the points whose revisions are above after and not above upTo.
+// Between returns the points with after < Revision <= upTo.
 func (t *Timeline) Between(after, upTo int64) []Point {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -65,7 +65,8 @@ func firstWith(all []Point, revision int64) int {
 	return len(all)
 }
 
-// TestBackwards: a clock that was set back and an older state replace what they contradict.
+// TestBackwards checks that setting the clock back, or installing an older state, drops the points
+// that it contradicts.
 func TestBackwards(t *testing.T) {
 	var line Timeline
 	at := func(s int64) time.Time { return time.Unix(s, 0) }
@@ -73,11 +74,11 @@ func TestBackwards(t *testing.T) {
 	line.Note(at(200), 9)
 	line.Note(at(150), 12) // the clock was set back
 	if p, ok := line.At(at(300)); !ok || p != (Point{at(150), 12}) {
-		t.Errorf("%+v, %v", p, ok)
+		t.Errorf("At(300) = %+v, %v; want revision 12 at 150", p, ok)
 	}
 	line.Note(at(400), 7) // an older state was installed
 	if p, ok := line.At(at(200)); !ok || p.Revision != 5 {
-		t.Errorf("%+v, %v", p, ok)
+		t.Errorf("At(200) = %+v, %v; want revision 5", p, ok)
 	}
 }
 

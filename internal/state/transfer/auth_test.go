@@ -21,7 +21,7 @@ func TestAuthSection(t *testing.T) {
 	got, err := decodeAuth(b)
 	must(t, err)
 	if !reflect.DeepEqual(got, authSample()) {
-		t.Fatalf("%+v", got)
+		t.Fatalf("decoded entries = %+v, want %+v", got, authSample())
 	}
 	for i := 1; i < len(b); i++ {
 		if got, err := decodeAuth(b[:i]); err == nil && len(got) == 3 {

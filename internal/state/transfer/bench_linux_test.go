@@ -51,7 +51,7 @@ func benchNode(b *testing.B) *node {
 	return n
 }
 
-// cpu returns the processor time of the process.
+// cpu returns the CPU time that the process has used.
 func cpu(b *testing.B) float64 {
 	var u syscall.Rusage
 	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &u))

@@ -103,20 +103,20 @@ func (b *builder) checkLimits(received int64) error {
 func (b *builder) check(r *revlog.Record) error {
 	switch {
 	case !revlog.ValidRevision(r.Rev) || r.Rev.Main > maxRevision:
-		return errors.New("no store gives such a revision")
+		return errors.New("the revision is out of range")
 	case !b.last.Less(r.Rev):
 		return fmt.Errorf("it follows %v", b.last)
 	case b.upTo > 0 && r.Rev.Main > b.upTo:
-		return fmt.Errorf("the state ends at revision %d", b.upTo)
+		return fmt.Errorf("the snapshot ends at revision %d", b.upTo)
 	case r.Rev.Less(r.Prev) || !r.Prev.IsZero() && !revlog.ValidRevision(r.Prev):
 		return fmt.Errorf("it supersedes %v", r.Prev)
 	}
 	var kv wire.KeyValueView
 	if err := kv.UnmarshalWire(r.KV); err != nil {
-		return fmt.Errorf("the payload is no KeyValue: %w", err)
+		return fmt.Errorf("the payload is not a valid KeyValue: %w", err)
 	}
 	if !bytes.Equal(kv.Key, r.Key) {
-		return errors.New("the payload is of another key")
+		return errors.New("the payload belongs to another key")
 	}
 	if r.Tombstone {
 		return nil
@@ -124,8 +124,9 @@ func (b *builder) check(r *revlog.Record) error {
 	if len(r.KV) == 0 { // etcdutl creates such records to raise the revision
 		return nil
 	}
-	if kv.ModRevision != r.Rev.Main || kv.CreateRevision != r.Create || kv.Version != r.Version || kv.Lease != r.Lease ||
-		r.Create < 1 || r.Create > r.Rev.Main || r.Version < 1 {
+	matches := kv.ModRevision == r.Rev.Main && kv.CreateRevision == r.Create && kv.Version == r.Version &&
+		kv.Lease == r.Lease
+	if !matches || r.Create < 1 || r.Create > r.Rev.Main || r.Version < 1 {
 		return fmt.Errorf(
 			"the payload says revision %d, created %d, version %d",
 			kv.ModRevision,

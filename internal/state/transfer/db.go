@@ -23,11 +23,11 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// tempDBName is in the log's directory, so it is deleted with that.
+// tempDBName is created in the log's directory, so it is deleted along with that directory.
 const tempDBName = "received.db"
 
-// receiveDB receives the database file of an etcd member. It is saved first, because its pages
-// are in no order that a stream could be read in.
+// receiveDB receives the database file of an etcd member. The file is saved to disk first, because
+// its pages cannot be read sequentially.
 func receiveDB(b *builder, m *pb.Message, body io.Reader) (ck *checkpoint.Checkpoint, err error) {
 	name := path.Join(b.dir, tempDBName)
 	defer func() {
@@ -213,14 +213,14 @@ func ContentOf(s *State, storageVersion string) (*etcddb.Content, error) {
 	return c, nil
 }
 
-// DBOptions are options of WriteDB.
+// DBOptions configures WriteDB.
 type DBOptions struct {
 	StorageVersion string // "3.7.0"
 	// Planned, if not nil, is called with the length of the file before it is written.
 	Planned func(bytes int64)
 }
 
-// readWeight is how many bytes read for the layout cost as much processor time as one byte sent
+// readWeight is how many bytes read for the layout cost as much CPU time as one byte sent
 // (docs/internals/adr/0004).
 const readWeight = 8
 
@@ -229,8 +229,8 @@ const readWeight = 8
 //
 // pace, if not nil, is called before each write with its number of bytes, and during the layout
 // with an equivalent number; it may block. w receives writes of framePayload or more. After an
-// error, or if ctx is cancelled, a part of the file was sent. The caller must abort the stream
-// then, as the receiver could take the part for the whole.
+// error, or if ctx is canceled, only part of the file has been sent. The caller must then abort the
+// stream, because the receiver could mistake that part for the whole file.
 func WriteDB(ctx context.Context, w io.Writer, o DBOptions, s *State, pace func(bytes int)) error {
 	if err := writeDB(ctx, w, o, s, ready(ctx, pace)); err != nil {
 		return fmt.Errorf("send database: %w", err)

@@ -9,7 +9,7 @@ import (
 	"io"
 )
 
-// The stream, in little-endian numbers (docs/reference/format/transfer.md draws it):
+// The stream format, with little-endian integers (see docs/reference/format/transfer.md):
 //
 //	header  magic, version, flags, CRC of these
 //	frame   size u32, kind u8, payload, CRC
@@ -67,7 +67,7 @@ func parseTotals(b []byte) (t totals, ok bool) {
 	}, true
 }
 
-// sum returns the CRC of frame seq. b is its head and payload.
+// sum returns the CRC of frame number seq, whose header and payload are b.
 func sum(seq uint64, b []byte) uint32 {
 	table := crc32.MakeTable(crc32.Castagnoli)
 	return crc32.Update(crc32.Checksum(binary.LittleEndian.AppendUint64(nil, seq), table), table, b)
@@ -209,7 +209,7 @@ func (f *frameReader) atEnd() error {
 	case err != nil:
 		return err
 	}
-	return damaged("something follows its end")
+	return damaged("unexpected data follows the end frame")
 }
 
 // stateBuffer collects the parts of the state. Its memory is bounded by what has arrived.
@@ -218,7 +218,7 @@ type stateBuffer struct{ bytes.Buffer }
 // add returns an error if the state is larger than limit.
 func (p *stateBuffer) add(b []byte, limit int) error {
 	if p.Len()+len(b) > limit {
-		return damaged("the state has more than %d bytes", limit)
+		return damaged("the snapshot's metadata exceeds %d bytes", limit)
 	}
 	p.Write(b)
 	return nil

@@ -30,7 +30,7 @@ func reframe(b []byte) []byte {
 	return b
 }
 
-// FuzzReceive: any input gives an error without files, or a state that can be opened and read.
+// FuzzReceive checks that any input either fails without leaving files or yields a readable state.
 func FuzzReceive(f *testing.F) {
 	for _, txs := range []int{0, 1, 8} {
 		n := newNode(f)

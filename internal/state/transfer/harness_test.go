@@ -235,7 +235,7 @@ func (n *node) close() {
 	_ = n.log.Close()
 }
 
-// start does what app does at a start.
+// start does what package app does at startup.
 func start(t testing.TB, fsys vfs.FS) *node {
 	t.Helper()
 	ck, older, err := checkpoint.Load(fsys, snapDir, zap.NewNop())

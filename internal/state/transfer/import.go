@@ -20,9 +20,9 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Edit is a change of a database during an import. The zero value changes nothing.
+// Edit describes changes to make to a database while importing it. The zero value changes nothing.
 type Edit struct {
-	// Applied and Term replace the position in the raft log; 0 keeps that of the file.
+	// Applied and Term replace the position in the raft log. Zero keeps the file's value.
 	Applied base.Index
 	Term    base.Term
 	// Members, if not nil, replace the membership; the list of removed members is cleared.
@@ -104,7 +104,7 @@ const recordOverhead = 16 + base.RevisionBytes
 // importAll fills the log and returns its checkpoint.
 func (b *builder) importAll(c *etcddb.Content, conf *pb.ConfState, bump int64) (*checkpoint.Checkpoint, error) {
 	if c.Applied == 0 || c.AppliedTerm == 0 || len(c.Members) == 0 {
-		return nil, fmt.Errorf("it stands at entry %d of term %d and has %d members: that is no state of a member",
+		return nil, fmt.Errorf("it is at entry %d of term %d and has %d members, which is not a valid member state",
 			c.Applied, c.AppliedTerm, len(c.Members))
 	}
 	ck := positionOf(c)
@@ -148,7 +148,7 @@ func positionOf(c *etcddb.Content) *checkpoint.Checkpoint {
 	return ck
 }
 
-// beginDefault is begin for the default directory.
+// beginDefault is like begin, but uses the default directory.
 func (b *builder) beginDefault() (err error) {
 	dir := path.Join(b.o.StateDir, revlog.DefaultDirName)
 	if err := b.o.FS.MkdirAll(dir); err != nil {

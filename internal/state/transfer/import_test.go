@@ -34,8 +34,8 @@ func exported(t *testing.T, n *node) *etcddb.File {
 	return f
 }
 
-// TestImport: without an Edit the import has the hash of the source. With one, the members and
-// the position in the log are changed, and after a Bump the old revisions are compacted.
+// TestImport checks that an unedited import has the same hash as its source, that an Edit changes the
+// members and the log position, and that a Bump marks the old revisions as compacted.
 func TestImport(t *testing.T) {
 	n := newNode(t)
 	n.write(3, 120, 40)
@@ -81,14 +81,14 @@ func TestImport(t *testing.T) {
 	}
 }
 
-// TestImportRefusals: a failed import leaves no files.
+// TestImportRefusals checks that a failed import leaves no files.
 func TestImportRefusals(t *testing.T) {
 	n := newNode(t)
 	n.write(3, 20, 40)
 	for what, e := range map[string]Edit{
-		"overflow": {Bump: math.MaxInt64},
-		"no room":  {Bump: 1 << 62}, // for later revisions
-		"members":  {Members: []membership.Member{}},
+		"overflow":          {Bump: math.MaxInt64},
+		"no revisions left": {Bump: 1 << 62}, // leaves no space for later revisions
+		"members":           {Members: []membership.Member{}},
 	} {
 		disk := memfs.NewMem()
 		must(t, disk.MkdirAll(memberDir))
@@ -96,7 +96,7 @@ func TestImportRefusals(t *testing.T) {
 			t.Errorf("%s: no error", what)
 		}
 		if names, err := disk.List(memberDir); err != nil || len(names) > 0 {
-			t.Errorf("%s: %v %v", what, names, err)
+			t.Errorf("%s: List = %v, %v; want no files", what, names, err)
 		}
 	}
 	f := exported(t, n)

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Incoming is a received state: durable, but not in use yet. Only one goroutine at a time may
-// use it. There are two ways to end it:
+// Incoming is a received snapshot that is durable but not in use yet. It is not safe for concurrent
+// use. There are two ways to finish with it:
 //
 //	Open, Commit: the caller then owns log and store. Close if Commit fails.
 //	Discard
@@ -53,8 +53,8 @@ func (in *Incoming) Position() mvcc.Position {
 	}
 }
 
-// Commit writes the checkpoint. From its rename on a start finds the new state. After it
-// returns, the older checkpoints and their files can be deleted: they are useless, because the
+// Commit writes the checkpoint. Once that has been renamed into place, a restart finds the new state.
+// After Commit returns, the older checkpoints and their files can be deleted. They are useless, because the
 // raft log between them and the new state was never on this member.
 //
 // vfs.ErrNoSpace means that nothing has changed, and the caller may retry. After any other
@@ -65,16 +65,16 @@ func (in *Incoming) Commit(snapDir string) error {
 	return err
 }
 
-// Discard deletes a state that was not committed. The next start deletes what is left after an
-// error.
+// Discard deletes a snapshot that was not committed. If it fails, the next startup deletes whatever
+// is left.
 func (in *Incoming) Discard() error {
 	if in.committed {
-		return errors.New("transfer: a committed state was to be discarded")
+		return errors.New("transfer: cannot discard a committed snapshot")
 	}
 	return errors.Join(in.Close(), in.fs.RemoveAll(in.Dir))
 }
 
-// Close closes log and store. The files stay, as the next start may need them.
+// Close closes the log and the store. It keeps the files, because the next startup may need them.
 func (in *Incoming) Close() error {
 	if in.store != nil {
 		in.store.Close()

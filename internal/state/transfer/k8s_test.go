@@ -38,8 +38,8 @@ func messageOf(c *etcddb.Content) *pb.Message {
 	}}}
 }
 
-// TestKubernetes imports the database of a real etcd: revisions, hash, leases and members are
-// those that etcd reports. Exporting it gives the same content.
+// TestKubernetes imports a real etcd database and checks that the revisions, hash, leases and members
+// match what etcd reports, and that exporting it yields the same content.
 func TestKubernetes(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

@@ -18,7 +18,7 @@ func importMembers(s *stores, c *etcddb.Content) error {
 			return fmt.Errorf("member %s: %w", m.ID, err)
 		}
 		if ch.ID != m.ID {
-			return fmt.Errorf("member %s says it is %s", m.ID, ch.ID)
+			return fmt.Errorf("the record of member %s contains the ID %s", m.ID, ch.ID)
 		}
 		s.members.Apply(pb.ConfChangeAddNode, ch)
 	}

@@ -15,7 +15,7 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// importBytes imports a database like a restore, or like the first start on etcd's data
+// importBytes imports a database like a restore, or like the first startup on etcd's data
 // directory, and then uses the store. It reports whether the import succeeded.
 func importBytes(t *testing.T, b []byte) bool {
 	t.Helper()
@@ -50,8 +50,8 @@ func importBytes(t *testing.T, b []byte) bool {
 	return true
 }
 
-// TestMutatedDatabases: a damaged database is rejected, or imported if the damage cannot be
-// detected. It never causes a panic or uses too much memory.
+// TestMutatedDatabases checks that a damaged database is rejected, or imported if the damage cannot be
+// detected, and never causes a panic or excessive memory use.
 func TestMutatedDatabases(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

@@ -25,7 +25,7 @@ const (
 	FormatRecords = "keelson-records-1" // WriteRecords
 )
 
-// Options of Receive and Import.
+// Options configures Receive and Import.
 type Options struct {
 	FS       vfs.FS
 	Keys     *encryption.Keys // for all files; nil is plaintext
@@ -36,12 +36,13 @@ type Options struct {
 	// SegmentBytes and TailBytes are the revision log's; 0 is its default.
 	SegmentBytes int64
 	TailBytes    int
-	Repair       func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error) // the revision log's
+	// Repair is passed on to the revision log.
+	Repair func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error)
 
 	inline bool // revlog's Inline, for deterministic tests
 }
 
-// maxStateBytes bounds the state before the records: the small stores.
+// maxStateBytes limits the part of the stream that precedes the records, which holds the small stores.
 const maxStateBytes = 1 << 30
 
 // maxAttempts is the maximum number of directories for one index.
@@ -57,13 +58,13 @@ func (o Options) logOptions(dir string) revlog.Options {
 	}
 }
 
-// Receive builds the state in body, in one of the formats, next to the current one. m is the
-// message of the snapshot: index, term and configuration must be equal. When it returns,
-// everything is durable except the checkpoint, which is not written. It ends if ctx is
-// cancelled or the body returns an error.
+// Receive reads a snapshot in the given format from body and builds its state next to the current
+// one. m is the raft snapshot message, whose index, term and configuration must match the body's. When
+// Receive returns, everything is durable except the checkpoint, which has not been written. It fails if
+// ctx is canceled or reading the body fails.
 //
-// A member receives a state only from its leader, and only when raft has requested it. If the
-// state is not newer than the current one, receiving it is useless: raft ignores the message.
+// A member receives a snapshot only from its leader, and only when raft has requested it. Receiving a
+// snapshot that is not newer than the current state is pointless, because raft ignores the message.
 func Receive(ctx context.Context, o Options, m *pb.Message, format string, body io.Reader) (*Incoming, error) {
 	in, err := receive(ctx, o, m, format, body)
 	if err != nil {
@@ -141,7 +142,7 @@ func receiveRecords(b *builder, m *pb.Message, body io.Reader) (*checkpoint.Chec
 			}
 		case kindEnd:
 			if t, ok := parseTotals(payload); !ok || t != records.t || len(records.part) > 0 {
-				return nil, damaged("it does not hold what its end says")
+				return nil, damaged("its contents do not match the totals in the end frame")
 			}
 			return ck, f.atEnd()
 		default:
@@ -165,8 +166,8 @@ func decodeState(b []byte, m *pb.Message) (*checkpoint.Checkpoint, error) {
 	return ck, checkSections(ck)
 }
 
-// claim creates a new directory for the log of an index. The lock prevents that two concurrent
-// calls use the same one.
+// claim creates a new directory for the log at an index. The lock prevents two concurrent calls from
+// using the same directory.
 func claim(o *Options, index uint64) (dir string, lock io.Closer, err error) {
 	for attempt := range maxAttempts {
 		dir = path.Join(o.StateDir, revlog.ReceivedDirName(index, attempt))
@@ -188,7 +189,7 @@ func claim(o *Options, index uint64) (dir string, lock io.Closer, err error) {
 		}
 		return dir, lock, nil
 	}
-	return "", nil, fmt.Errorf("%d directories of index %d are in the way in %s", maxAttempts, index, o.StateDir)
+	return "", nil, fmt.Errorf("all %d directory names for index %d are taken in %s", maxAttempts, index, o.StateDir)
 }
 
 // lockName is a file in the log's directory while it is being built.

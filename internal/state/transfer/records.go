@@ -10,7 +10,7 @@ import (
 
 // WriteRecords sends a state as a stream of records. pace, if not nil, is called before each
 // write with its number of bytes, and may block. Memory is bounded by the largest record. After
-// an error, or if ctx is cancelled, the stream is incomplete, which a receiver detects. The
+// an error, or if ctx is canceled, the stream is incomplete, which a receiver detects. The
 // caller should still abort it, so that the receiver notices at once.
 func WriteRecords(ctx context.Context, w io.Writer, s *State, pace func(bytes int)) error {
 	ck := s.sent()

@@ -47,7 +47,8 @@ func TestDamagedStream(t *testing.T) {
 	receiveFails(t, to, m, FormatRecords, db, "a database as records")
 }
 
-// TestDisagreement: the state has another index, term or configuration than its message.
+// TestDisagreement checks that a snapshot is rejected if its index, term or configuration differs from
+// its message.
 func TestDisagreement(t *testing.T) {
 	from, to := newNode(t), newNode(t)
 	from.write(1, 5, 30)
@@ -78,8 +79,8 @@ func TestDisagreement(t *testing.T) {
 	}
 }
 
-// membersFollow: the members in etcd's database may be wrong. The configuration in the message
-// is right.
+// membersFollow checks that the configuration in the message overrides the members in etcd's database,
+// which may be wrong.
 func membersFollow(t *testing.T, m *pb.Message, db []byte) {
 	t.Helper()
 	in, err := Receive(t.Context(), options(newNode(t).fs), m, FormatDB, bytes.NewReader(db))

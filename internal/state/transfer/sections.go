@@ -14,7 +14,7 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// stores are the small stores of a state.
+// stores holds the parts of a state other than the key space.
 type stores struct {
 	leases  *lease.Store
 	members *membership.Store
@@ -75,7 +75,7 @@ func (s *stores) sections() ([]checkpoint.Section, error) {
 func checkSections(ck *checkpoint.Checkpoint) error {
 	for _, name := range []string{state.SectionLeases, state.SectionMembers, state.SectionAlarms} {
 		if _, ok := ck.Section(name); !ok {
-			return fmt.Errorf("the state has no section %q", name)
+			return fmt.Errorf("the snapshot has no section %q", name)
 		}
 	}
 	s, err := readSections(ck)

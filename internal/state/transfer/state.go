@@ -22,8 +22,8 @@ type State struct {
 	Records func(yield func(revlog.Record) bool) error
 }
 
-// sent returns the checkpoint for the receiver. The records are those that the last compaction
-// retains, so for the receiver it is finished.
+// sent returns the checkpoint for the receiver. Only records that the last compaction retains are
+// sent, so from the receiver's point of view that compaction has finished.
 func (s *State) sent() *checkpoint.Checkpoint {
 	ck := s.Checkpoint
 	ck.Log = nil
@@ -49,7 +49,7 @@ func checkPosition(ck *checkpoint.Checkpoint) error {
 func checkMessage(ck *checkpoint.Checkpoint, m *pb.Message) error {
 	meta := m.GetSnapshot().GetMetadata()
 	if uint64(ck.Applied) != meta.GetIndex() || uint64(ck.AppliedTerm) != meta.GetTerm() {
-		return fmt.Errorf("the state is of index %d, term %d, the message says index %d, term %d",
+		return fmt.Errorf("the snapshot is at index %d, term %d, but its message says index %d, term %d",
 			ck.Applied, ck.AppliedTerm, meta.GetIndex(), meta.GetTerm())
 	}
 	var conf pb.ConfState
@@ -58,7 +58,7 @@ func checkMessage(ck *checkpoint.Checkpoint, m *pb.Message) error {
 	}
 	if !sameConf(&conf, meta.GetConfState()) {
 		return fmt.Errorf(
-			"the state has the configuration {%s}, the message {%s}",
+			"the snapshot has the configuration {%s}, but its message has {%s}",
 			confText(&conf),
 			confText(meta.GetConfState()),
 		)

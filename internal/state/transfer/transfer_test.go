@@ -52,8 +52,8 @@ func same(t *testing.T, what, got, want string) {
 	t.Fatalf("%s: %d lines, want %d", what, len(g), len(w))
 }
 
-// TestTransfer: with both formats the receiver returns the same results as the sender, accepts
-// writes, and can restart.
+// TestTransfer checks, for both formats, that the receiver returns the same results as the sender,
+// accepts writes, and can restart.
 func TestTransfer(t *testing.T) {
 	for what, body := range map[string]func(*node) ([]byte, *pb.Message){"records": (*node).records, "db": (*node).db} {
 		t.Run(what, func(t *testing.T) {
@@ -94,8 +94,8 @@ func TestTransfer(t *testing.T) {
 	}
 }
 
-// TestReceivedStateIsEncrypted: no key of a received state is written as plaintext, not even to the
-// temporary copy of a database. The member can send it on.
+// TestReceivedStateIsEncrypted checks that no key of a received snapshot is written as plaintext, not
+// even to the temporary copy of a database, and that the member can send the snapshot on.
 func TestReceivedStateIsEncrypted(t *testing.T) {
 	from := ahead(t)
 	for format, body := range map[string]func() ([]byte, *pb.Message){FormatRecords: from.records, FormatDB: from.db} {
@@ -130,8 +130,8 @@ func withoutHash(s, rev string) string {
 	}), "\n")
 }
 
-// TestUnfinishedCompaction: while a compaction is in progress, the receiver gets only the
-// records that it retains.
+// TestUnfinishedCompaction checks that during a compaction the receiver gets only the records that the
+// compaction retains.
 func TestUnfinishedCompaction(t *testing.T) {
 	from, to := ahead(t), behind(t)
 	must(t, from.kv.Compact(200))
@@ -154,7 +154,7 @@ func TestUnfinishedCompaction(t *testing.T) {
 	same(t, "installed", withoutHash(to.summary(), "200"), withoutHash(from.summary(), "200"))
 }
 
-// TestEmptyState: a store without a record.
+// TestEmptyState transfers a store that has no records.
 func TestEmptyState(t *testing.T) {
 	from, to := newNode(t), newNode(t)
 	for _, body := range []func(*node) ([]byte, *pb.Message){(*node).records, (*node).db} {
@@ -167,7 +167,7 @@ func TestEmptyState(t *testing.T) {
 		in, err := Receive(t.Context(), options(to.fs), m, format, bytes.NewReader(b))
 		must(t, err)
 		if in.Checkpoint.CompactRev != -1 || in.Checkpoint.ScheduledCompact != -1 {
-			t.Fatalf("%+v", in.Checkpoint)
+			t.Fatalf("checkpoint = %+v, want one that was never compacted", in.Checkpoint)
 		}
 		gone, err := to.install(in)
 		must(t, err)
@@ -176,7 +176,7 @@ func TestEmptyState(t *testing.T) {
 	}
 }
 
-// TestLongRecord: records of many frames that arrive byte by byte.
+// TestLongRecord transfers records that span many frames and arrive byte by byte.
 func TestLongRecord(t *testing.T) {
 	from, to := newNode(t), newNode(t)
 	from.write(1, 3, 10)
@@ -193,7 +193,7 @@ func TestLongRecord(t *testing.T) {
 	same(t, "installed", to.summary(), from.summary())
 }
 
-// TestFullDisk: Receive fails without leaving files, and the member still works.
+// TestFullDisk checks that Receive fails without leaving files, and that the member still works.
 func TestFullDisk(t *testing.T) {
 	from := ahead(t)
 	for _, body := range []func(*node) ([]byte, *pb.Message){(*node).records, (*node).db} {
@@ -204,14 +204,15 @@ func TestFullDisk(t *testing.T) {
 		}
 		to := behind(t)
 		disk := to.fs.(*memfs.Mem)
-		for _, room := range []int64{0, 5 << 10, 20 << 10, 50 << 10} {
+		for _, free := range []int64{0, 5 << 10, 20 << 10, 50 << 10} {
 			used := disk.UsedBytes()
-			disk.SetQuota(used + room)
-			if _, err := Receive(t.Context(), options(disk), m, format, bytes.NewReader(b)); !errors.Is(err, vfs.ErrNoSpace) {
-				t.Fatalf("room for %d: %v", room, err)
+			disk.SetQuota(used + free)
+			_, err := Receive(t.Context(), options(disk), m, format, bytes.NewReader(b))
+			if !errors.Is(err, vfs.ErrNoSpace) {
+				t.Fatalf("%d bytes free: got error %v, want ErrNoSpace", free, err)
 			}
 			if disk.UsedBytes() != used {
-				t.Fatalf("room for %d: %d bytes are left behind", room, disk.UsedBytes()-used)
+				t.Fatalf("%d bytes free: %d bytes are left behind", free, disk.UsedBytes()-used)
 			}
 			disk.SetQuota(0)
 			to.write(5, 3, 100)
@@ -228,7 +229,7 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
-// TestEveryFailure: Receive reports every failed call of the disk.
+// TestEveryFailure checks that Receive reports every failed disk operation.
 func TestEveryFailure(t *testing.T) {
 	from := newNode(t)
 	from.write(1, 60, 200)
@@ -239,12 +240,15 @@ func TestEveryFailure(t *testing.T) {
 		if b[0] != streamMagic[0] {
 			format = FormatDB
 		}
-		for _, op := range []memfs.Op{memfs.OpCreate, memfs.OpWrite, memfs.OpSync, memfs.OpSyncDir, memfs.OpPreallocate, memfs.OpTruncate, memfs.OpRename, memfs.OpRead} {
+		for _, op := range []memfs.Op{
+			memfs.OpCreate, memfs.OpWrite, memfs.OpSync, memfs.OpSyncDir,
+			memfs.OpPreallocate, memfs.OpTruncate, memfs.OpRename, memfs.OpRead,
+		} {
 			to := newNode(t)
 			faulty := memfs.NewFaulty(to.fs)
 			faulty.Inject(memfs.Rule{Op: op, Err: injected})
 			if _, err := Receive(t.Context(), options(faulty), m, format, bytes.NewReader(b)); !errors.Is(err, injected) {
-				t.Errorf("%v: %v", op, err)
+				t.Errorf("%v: got error %v, want the injected error", op, err)
 			}
 			faulty.Clear()
 			if names, _ := to.fs.List(memberDir); !slices.Equal(names, []string{"revlog", "snap"}) {
@@ -254,7 +258,7 @@ func TestEveryFailure(t *testing.T) {
 	}
 }
 
-// TestCancel: both sides end if their context is cancelled, or if the other side fails.
+// TestCancel checks that each side stops if its context is canceled or the other side fails.
 func TestCancel(t *testing.T) {
 	from, to := ahead(t), newNode(t)
 	gone, cancel := context.WithCancel(t.Context())
@@ -309,7 +313,7 @@ type failing struct{ err error }
 func (f failing) Write([]byte) (int, error) { return 0, f.err }
 func (f failing) Read([]byte) (int, error)  { return 0, f.err }
 
-// TestPace: pace is called for every byte before it is sent.
+// TestPace checks that pace is called for every byte before it is sent.
 func TestPace(t *testing.T) {
 	from := ahead(t)
 	s, release := from.state()
@@ -328,8 +332,8 @@ func TestPace(t *testing.T) {
 	}
 }
 
-// TestSeveralAttempts: two transfers of the same index do not affect each other, and Discard
-// deletes the files.
+// TestSeveralAttempts checks that two transfers of the same index do not affect each other, and that
+// Discard deletes the files.
 func TestSeveralAttempts(t *testing.T) {
 	from, to := ahead(t), behind(t)
 	b, m := from.records()
@@ -353,8 +357,8 @@ func TestSeveralAttempts(t *testing.T) {
 	}
 }
 
-// TestCommitFails: if the checkpoint may be on disk, the state must stay. After ErrNoSpace it
-// may be discarded.
+// TestCommitFails checks that a snapshot cannot be discarded if its checkpoint may be on disk, but can
+// be after ErrNoSpace.
 func TestCommitFails(t *testing.T) {
 	b, m := ahead(t).records()
 	for _, c := range []struct {
@@ -367,7 +371,7 @@ func TestCommitFails(t *testing.T) {
 		must(t, err)
 		faulty.Inject(memfs.Rule{Op: c.op, Err: c.err})
 		if err := in.Commit(snapDir); !errors.Is(err, c.err) {
-			t.Fatalf("%v: %v", c.op, err)
+			t.Fatalf("%v: got error %v, want %v", c.op, err, c.err)
 		}
 		faulty.Clear()
 		if err := in.Discard(); (err == nil) != c.goes {
@@ -379,7 +383,7 @@ func TestCommitFails(t *testing.T) {
 	}
 }
 
-// TestAuthIsKept: auth entries are equal after an import and an export.
+// TestAuthIsKept checks that auth entries are unchanged by an import followed by an export.
 func TestAuthIsKept(t *testing.T) {
 	from, to := ahead(t), behind(t)
 	var err error

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// etcd's snapshot messages also have the membership as a dump of its v2 store. Version 3.7
+// etcd's snapshot messages also carry the membership as a dump of its v2 store. Version 3.7
 // writes it and does not read it; 3.6 exits if it cannot be read; 3.5 takes its members and the
 // cluster version from it.
 //

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// TestMembershipData: everything that etcd 3.6 reads is there.
+// TestMembershipData checks that the dump contains everything that etcd 3.6 reads.
 func TestMembershipData(t *testing.T) {
 	n := ahead(t)
 	s, release := n.state()

@@ -49,7 +49,9 @@ func takeQueued(tb testing.TB, s *Stream, want int) {
 
 // One event for many watchers: matching, encoding, queueing, taking out.
 func BenchmarkFanOut(b *testing.B) {
-	for _, c := range []struct{ streams, watchers int }{{1, 1}, {1, 1000}, {1000, 1}, {100, 100}, {1, 10_000}, {10_000, 1}} {
+	for _, c := range []struct{ streams, watchers int }{
+		{1, 1}, {1, 1000}, {1000, 1}, {100, 100}, {1, 10_000}, {10_000, 1},
+	} {
 		b.Run(fmt.Sprintf("streams=%d/watchers=%d", c.streams, c.watchers), func(b *testing.B) {
 			h := newIdleHub()
 			defer h.Close()
@@ -96,7 +98,9 @@ func serveQueued(tb testing.TB, l *ReadyList, ready []*Stream, dst []Response, w
 
 // The same with a ready list and one sender for all streams.
 func BenchmarkFanOutServed(b *testing.B) {
-	for _, c := range []struct{ streams, watchers, events int }{{1, 1000, 1}, {1000, 1, 1}, {1000, 1, 50}, {10_000, 1, 1}} {
+	for _, c := range []struct{ streams, watchers, events int }{
+		{1, 1000, 1}, {1000, 1, 1}, {1000, 1, 50}, {10_000, 1, 1},
+	} {
 		b.Run(fmt.Sprintf("streams=%d/watchers=%d/events=%d", c.streams, c.watchers, c.events), func(b *testing.B) {
 			h := newIdleHub()
 			defer h.Close()
@@ -317,7 +321,7 @@ func TestIdleMemory(t *testing.T) {
 		dst := append([]Response(nil), Response{}, Response{})
 		var before, after runtime.MemStats
 		runtime.GC()
-		runtime.GC() // what pools kept of other tests goes with the second
+		runtime.GC() // the second collection frees what other tests left in pools
 		runtime.ReadMemStats(&before)
 		make(h, l)
 		for got := 0; got < many; {
@@ -376,7 +380,7 @@ func TestManyWatchers(t *testing.T) {
 		h.write(put("k", "x"))
 		h.settle()
 		if st := h.hub.Stats(); st.Watchers != 2*many || st.PendingEvents != 2*many || st.SlowWatchers != 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v; want %d watchers and pending events, and no slow watchers", st, 2*many)
 		}
 		takeQueued(t, one, 2*many)
 		for _, s := range streams {
@@ -386,7 +390,7 @@ func TestManyWatchers(t *testing.T) {
 			s.Close()
 		}
 		if st := h.hub.Stats(); st.Watchers != many || st.Streams != 1 || st.PendingEvents != 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v; want %d watchers on one stream, and no pending events", st, many)
 		}
 	})
 }

@@ -6,15 +6,15 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// body is the events of a response: marshalled mvccpb.Event messages. It is immutable and shared by
-// all watchers with the same events. refs counts the queued responses with it.
+// body holds the events of a response as marshaled mvccpb.Event messages. It is immutable and shared
+// by all watchers that receive the same events. refs counts the queued responses that refer to it.
 type body struct {
 	events    [][]byte
 	bytes     int   // of all events
 	framing   int32 // bytes of their tags and lengths in a response
 	refs      atomic.Int32
-	chargedTo *client   // counts it as history; nil: none
-	solo      [1][]byte // memory of events if there is one
+	chargedTo *client   // the client whose historyBytes include this body, or nil
+	solo      [1][]byte // backing array of events if there is only one
 }
 
 // newBody returns the body of one event.
@@ -44,14 +44,14 @@ func join(parts []*body) *body {
 	return b
 }
 
-// hold counts n more queued responses with b.
+// hold adds n references to b. The first reference charges b to the hub's total.
 func (h *Hub) hold(b *body, n int32) {
 	if b.refs.Add(n) == n {
 		h.count(b, int64(b.bytes))
 	}
 }
 
-// drop counts n queued responses less with b.
+// drop removes n references from b. Removing the last one releases its charge.
 func (h *Hub) drop(b *body, n int32) {
 	if n > 0 && b.refs.Add(-n) == 0 {
 		h.count(b, -int64(b.bytes))

@@ -38,8 +38,8 @@ func (h *harness) whole(s *Stream) map[int64]int {
 	return got
 }
 
-// TestLongRevisionsInHistory: wherever the limit of a reading of history falls, in a
-// revision, at its end or at its beginning, each watcher gets every event once.
+// TestLongRevisionsInHistory checks that each watcher gets every event once, whether a history scan
+// reaches its limit at the beginning, in the middle or at the end of a revision.
 func TestLongRevisionsInHistory(t *testing.T) {
 	for _, sizes := range [][]int{
 		{25_000, 1},
@@ -70,8 +70,8 @@ func TestLongRevisionsInHistory(t *testing.T) {
 	}
 }
 
-// TestLongRevisionInGap: the same of what is published while history is read, up to which
-// the reading goes on at its end.
+// TestLongRevisionInGap checks the same for revisions that are published during a history scan, which
+// the scan continues into at its end.
 func TestLongRevisionInGap(t *testing.T) {
 	for _, sizes := range [][]int{{3 * gapEvents, 1}, {gapEvents, 1}, {gapEvents - 1, 2, 1}, {1, 2 * gapEvents, 1}} {
 		t.Run(fmt.Sprint(sizes), func(t *testing.T) {
@@ -110,9 +110,9 @@ func (c turningClock) Now() time.Time {
 	return c.Clock.Now()
 }
 
-// TestBatchDuringCreate: a change arrives while the first watcher is being created, at any step. It
-// is at or below the header revision of the answer, or it is delivered without waiting for the next
-// change.
+// TestBatchDuringCreate publishes a change at each step of creating the first watcher. The change must
+// either be covered by the header revision of the created response, or be delivered without waiting for
+// the next change.
 func TestBatchDuringCreate(t *testing.T) {
 	for _, start := range []int64{0, 2, 3, 4} {
 		for _, at := range []string{"the present is looked at", "progress is scheduled"} {

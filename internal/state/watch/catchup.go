@@ -11,18 +11,18 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Limits of one catch-up pass. They keep it to some ten milliseconds and a few MiB: a long history
-// does not delay a short one, and clients get events while the rest is read.
+// Limits of one catch-up pass. They keep a pass to about ten milliseconds and a few MiB, so that a long
+// history does not delay a short one, and clients receive events while the rest is being read.
 const (
 	passWatchers  = 512      // watchers served together
 	passLookAhead = 4096     // unsynced watchers examined for a pass
-	passWindow    = 10_000   // revisions between the position of the first watcher and those of the others
+	passWindow    = 10_000   // maximum distance from the first watcher, in revisions
 	passEvents    = 10_000   // events read
 	passMatches   = 64 << 10 // events found, counted per watcher
 	passBytes     = 16 << 20 // bytes encoded, shared ones once
 
-	// A revision is read as a whole. passWide collectors of a pass may get more than wideEvents of one.
-	// The others get it in a later pass.
+	// A revision is always read as a whole. At most passWide collectors of a pass may receive more than
+	// wideEvents events from one revision; the others receive that revision in a later pass.
 	passWide, wideEvents = 8, 4096
 
 	// maxResponseRevisions limits the distinct revisions in one catch-up response.
@@ -38,7 +38,7 @@ const (
 type pass struct {
 	hub        *Hub
 	view       SourceView
-	local      bool // view is of Config.LocalSource
+	local      bool // view came from Config.LocalSource
 	collectors []*collector
 	set        matchSet
 	open       int // collectors that are not full
@@ -55,7 +55,7 @@ type pass struct {
 	main    int64
 	touched []*collector
 	hits    []*group
-	stopped []*watcher // by the present event; they are still in set
+	stopped []*watcher // stopped by the current event, and still in set
 	last    *collector // the one queued last
 }
 
@@ -63,7 +63,7 @@ type pass struct {
 // is where the following response starts.
 type collector struct {
 	w         *watcher
-	source    *collector // collects for it: itself, or an earlier one that wants the same
+	source    *collector // the collector that does the work: itself, or an earlier equivalent one
 	next      int64
 	found     []*body // single events
 	body      *body   // all of found, once queued
@@ -121,8 +121,8 @@ func (h *Hub) nextPass() *pass {
 	return p
 }
 
-// fillLocked moves unsynced watchers into p: the one that waited longest, and others near its
-// position.
+// fillLocked moves unsynced watchers into p: the one that has waited longest, and others near its
+// revision.
 func (h *Hub) fillLocked(p *pass, compacted int64) {
 	first := h.unsynced.first.next
 	looked := 0
@@ -362,7 +362,7 @@ func (h *Hub) logUnreadable(p *pass, end int64) {
 		}
 	}
 	if failed > 0 {
-		h.cfg.Logger.Error("history cannot be read, the watchers that need it are cancelled",
+		h.cfg.Logger.Error("history cannot be read; canceling the watchers that need it",
 			zap.Int64("up-to-revision", end), zap.Int("watchers", failed), zap.Error(err))
 	}
 }

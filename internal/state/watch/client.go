@@ -2,7 +2,7 @@ package watch
 
 import "sync/atomic"
 
-// client is the memory that the streams of one connection hold.
+// client tracks the memory held by the streams of one connection.
 type client struct {
 	key          any
 	streams      int // guarded by Hub.mu
@@ -10,21 +10,21 @@ type client struct {
 	historyBytes atomic.Int64 // of responses from history that are not sent yet
 }
 
-// memoryKind is what Config.ClientsBytes limits. Each kind has that limit.
+// memoryKind is a category of memory. Config.ClientsBytes limits each category separately.
 type memoryKind int
 
 const (
 	ofWatchers memoryKind = iota
-	ofRequests            // their queued answers, and Stream.ChargeRequests
+	ofRequests            // queued control responses, and Stream.ChargeRequests
 	memoryKinds
 )
 
 const (
-	// One client may hold 1/clientShare of Config.ClientsBytes, and 1/littleShare whatever the others
-	// hold.
-	clientShare, littleShare = 4, 256
-	// The memory of a watcher without its keys, and of an answer without its reason.
-	watcherBytes, answerBytes = 256, 128
+	// One client may hold up to 1/clientShare of Config.ClientsBytes. It is guaranteed 1/guaranteedShare
+	// regardless of what the others hold.
+	clientShare, guaranteedShare = 4, 256
+	// The size of a watcher without its keys, and of a control response without its cancel reason.
+	watcherBytes, controlBytes = 256, 128
 )
 
 // clientLocked returns the client of a new stream. A stream without a key has its own.
@@ -70,17 +70,17 @@ func (s *Stream) charge(kind memoryKind, n int) {
 func (s *Stream) fits(kind memoryKind, n int) bool {
 	limit := s.hub.cfg.ClientsBytes
 	mine, all := s.client.bytes[kind].Load()+int64(n), s.hub.clientsBytes[kind].Load()+int64(n)
-	return mine <= limit/littleShare || mine <= limit/clientShare && all <= limit
+	return mine <= limit/guaranteedShare || mine <= limit/clientShare && all <= limit
 }
 
 // ChargeRequests counts n bytes of requests that the caller keeps for later. A negative n releases
 // them. Close releases all.
 func (s *Stream) ChargeRequests(n int) { s.charge(ofRequests, n) }
 
-// IsOverLimit reports that the client has too many requests whose answers it has not read, on all
-// its streams. The caller must pass no more of them.
+// IsOverLimit reports whether the client has too many requests, across all its streams, whose responses
+// it has not read. If so, the caller must not pass on any more of its requests.
 func (s *Stream) IsOverLimit() bool { return !s.fits(ofRequests, 0) }
 
 func (r *CreateRequest) bytes() int { return watcherBytes + len(r.Key) + len(r.End) }
 
-func (r *Response) answerBytes() int { return answerBytes + len(r.CancelReason) }
+func (r *Response) controlBytes() int { return controlBytes + len(r.CancelReason) }

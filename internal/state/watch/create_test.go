@@ -90,7 +90,7 @@ func TestCancel(t *testing.T) {
 		s.Create(CreateRequest{KeyRange: prefix("k"), WatchID: 5})
 		h.write(put("k", "a"))
 		h.settle()
-		s.Cancel(99) // unknown: no answer
+		s.Cancel(99) // unknown: no response
 		s.Cancel(0)
 		s.Cancel(0)
 		h.write(put("k", "b"))
@@ -102,7 +102,7 @@ func TestCancel(t *testing.T) {
 	})
 }
 
-// A compacted watcher's id can be cancelled, as clients do, and taken over.
+// A compacted watcher's id can be canceled, as clients do, and taken over.
 func TestCancelAfterCompaction(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		h.write(put("k", "a"))
@@ -149,7 +149,7 @@ func TestCreateOnClosed(t *testing.T) {
 	})
 }
 
-// Requests wait while the client does not read their answers.
+// TestAnswersAreBounded checks that requests wait while the client does not read their responses.
 func TestAnswersAreBounded(t *testing.T) {
 	inBubble(t, Config{MaxAnswers: 4}, func(h *harness) {
 		s := h.hub.NewStream(nil)
@@ -167,7 +167,7 @@ func TestAnswersAreBounded(t *testing.T) {
 		}
 		s.Progress() // left out, not waiting
 		if got := len(h.drainResponses(s)); got != 20 {
-			t.Errorf("%d answers, wanted 20", got)
+			t.Errorf("got %d responses, want 20", got)
 		}
 		// Closing frees a request that waits.
 		go func() {
@@ -180,8 +180,8 @@ func TestAnswersAreBounded(t *testing.T) {
 	})
 }
 
-// TestAfterClose: requests that arrive when the hub was closed do nothing. They do
-// not look at the store, which may be closed as well.
+// TestAfterClose checks that requests that arrive after the hub has closed do nothing. In particular
+// they must not access the store, which may be closed as well.
 func TestAfterClose(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		s := h.hub.NewStream(nil)

@@ -227,12 +227,12 @@ func TestCountsWhileOpen(t *testing.T) {
 		st := h.hub.Stats()
 		if st.Streams != 2 || st.Watchers != 3 || st.SlowWatchers != 1 || st.PendingEvents != 2 || st.QueuedEvents != 2 ||
 			st.InboxBytes != 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("unexpected Stats while the streams are open: %+v", st)
 		}
 		a.Close()
 		st = h.hub.Stats()
 		if st.Streams != 1 || st.Watchers != 1 || st.SlowWatchers != 0 || st.PendingEvents != 0 || st.PendingBytes != 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v; want one stream with one synced watcher, and nothing pending", st)
 		}
 	})
 }

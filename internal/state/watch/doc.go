@@ -4,9 +4,10 @@
 // # Use
 //
 // The applier passes each batch of changes to Hub.Publish. A Stream is the server side of one gRPC
-// Watch stream: Create, Cancel and Progress queue answers and add watchers, and responses are taken
-// in the order in which they must be sent. Next waits for one, on a goroutine of the stream. With a
-// ReadyList one goroutine serves thousands of streams with Take.
+// Watch stream. Its Create, Cancel and Progress methods handle the client's requests and queue control
+// responses, which are responses without events. Responses are taken from the queue in the order in
+// which they must be sent. Next waits for one response and needs a goroutine per stream. With a
+// ReadyList and Take, one goroutine serves thousands of streams.
 //
 // # Guarantees
 //
@@ -20,12 +21,12 @@
 //   - Memory is limited: Config has limits for the inbox, one watcher, one stream, and all streams.
 //     Beyond them a watcher reads history instead. Slow watchers lose no events. A revision is never
 //     split, so one response may exceed a limit. pressure.go bounds that: it may end streams that do
-//     not read. client.go limits the watchers and unread answers of a connection.
+//     not read. client.go limits the watchers and unread control responses of a connection.
 //
-// # Not here
+// # Out of scope
 //
-// Permissions (the caller checks them before Create, or calls Refuse), member ID and term of
-// response headers, and the encoding of responses around the events.
+// The caller checks permissions before Create, and calls Refuse if they are missing. It also adds the
+// member ID and term to response headers, and encodes the response around the events.
 //
 // # States of a watcher
 //
@@ -42,11 +43,11 @@
 //	 +------------------------------------------ synced <--- Create, start 0
 //	              queue full                                 or in the future
 //
-// An unsynced or scanning watcher whose next response has no memory is starved until it has.
+// If there is no memory for its next response, an unsynced or scanning watcher is starved until there is.
 //
 // # Goroutines
 //
-// Start starts them and Close ends them:
+// Start starts these goroutines, and Close stops them:
 //
 //	matcher             takes batches from the inbox, matches them and queues responses
 //	catch-up workers    read history for unsynced watchers; Config.Workers of them

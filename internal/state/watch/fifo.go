@@ -29,7 +29,7 @@ func (f *fifo[T]) grow() {
 // front returns the oldest value, valid until the next push or pop.
 func (f *fifo[T]) front() *T { return &f.buf[f.head] }
 
-// at returns the value i places behind the oldest, valid like that of front.
+// at returns the value i places behind the oldest, valid until the next push or pop.
 func (f *fifo[T]) at(i int) *T { return &f.buf[(f.head+i)&(len(f.buf)-1)] }
 
 // pop removes the oldest value. An empty buffer with more than keep slots is freed.

@@ -1,35 +1,36 @@
 package watch
 
-// When a stream is behind, the queued responses of a watcher leave as one. A client pays for each
-// response, far more than for an event in it.
+// When a stream is behind, a watcher's queued responses are merged into one, because a response costs
+// the client far more than an additional event does.
 //
 //	queued   A5 B5 A6 B6 A7 B7 progress A8 B8
 //	taken    A5,6,7  B5,6,7    progress A8 B8
 //
-// Each response is linked to the next one of its watcher. Responses that left with an earlier one
-// stay in the queue, empty, until they reach its front. No link crosses an answer: a client resumes
-// at the revision of a progress message, and would get events twice that had passed it.
+// Each response is linked to its watcher's next response. Responses that were merged into an earlier
+// one stay in the queue, empty, until they reach the front. No link crosses a control response, because
+// a client resumes at the revision of a progress message, and would receive events twice if they had
+// overtaken that message.
 
 const (
-	// gatherAbove is the length of the queue up to which responses leave as they were queued. etcd
-	// buffers as many for a stream before it joins revisions, and clients are tested against that.
+	// gatherAbove is the queue length above which responses are merged. etcd buffers the same number for
+	// a stream before it merges revisions, and clients are tested against that behavior.
 	gatherAbove = 128
-	// eventFramingBytes is at least the tag and the length of an event in a gathered response.
+	// eventFramingBytes is the allowance for an event's tag and length in a merged response.
 	eventFramingBytes = 4
 )
 
-// linkLocked links the last queued response of w to the one that is pushed next. Positions wrap
-// around. That can only lead to a response of another watcher, and then there is no link.
+// linkLocked links the last queued response of w to the response that is pushed next. Positions wrap
+// around, but a wrapped position can only point to another watcher's response, which is never linked.
 func (s *Stream) linkLocked(w *watcher) {
 	distance := s.pushed - w.lastQueued
-	if d := int(distance); w.pendingBytes > 0 && d > 0 && d <= min(s.sinceAnswer, s.queue.len()) {
+	if d := int(distance); w.pendingBytes > 0 && d > 0 && d <= min(s.sinceControl, s.queue.len()) {
 		if e := s.queue.at(s.queue.len() - d); e.w == w {
 			e.next = distance
 		}
 	}
 	w.lastQueued = s.pushed
 	s.pushed++
-	s.sinceAnswer = min(s.sinceAnswer, s.queue.len()) + 1
+	s.sinceControl = min(s.sinceControl, s.queue.len()) + 1
 }
 
 // gatherLocked adds later responses of the same watcher to r, which is the whole front response. r

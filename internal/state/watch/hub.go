@@ -20,7 +20,7 @@ import (
 // ErrClosed is returned by Next and Take when the stream or the hub is closed.
 var ErrClosed = errors.New("watch: closed")
 
-// Config holds a hub's dependencies and limits. Limits of 0 get defaults.
+// Config holds a hub's dependencies and limits. A zero limit selects the default.
 type Config struct {
 	Source Source
 	// LocalSource is read with the hub's lock held. Its views must fail rather than wait for another
@@ -40,12 +40,12 @@ type Config struct {
 	WatcherBytes int
 	StreamBytes  int
 	TotalBytes   int64
-	// ClientsBytes limits the watchers of all clients, and separately the answers to their requests.
-	// One client may hold a quarter. Beyond that, creates are refused or IsOverLimit is true.
+	// ClientsBytes limits the memory for all clients' watchers and, separately, for their queued control
+	// responses. One client may hold a quarter. Beyond that, creates are rejected or IsOverLimit is true.
 	ClientsBytes int64
 	// MaxFragmentBytes limits a fragment of a response.
 	MaxFragmentBytes int
-	// MaxAnswers limits the queued answers to a stream's own requests. Further requests wait.
+	// MaxAnswers limits the control responses queued for a stream. At the limit, further requests wait.
 	MaxAnswers int
 	// ProgressInterval is the time between progress messages of a watcher without events. Each
 	// stream adds up to a tenth.
@@ -67,7 +67,7 @@ const (
 	defaultMaxFragmentBytes = 2 << 20
 	defaultMaxAnswers       = 16 << 10
 	defaultProgressInterval = 10 * time.Minute
-	mostWorkers             = 2
+	maxWorkers              = 2
 )
 
 func (c Config) withDefaults() Config {
@@ -81,7 +81,7 @@ func (c Config) withDefaults() Config {
 	orInt(&c.StreamBytes, defaultStreamBytes)
 	orInt(&c.MaxFragmentBytes, defaultMaxFragmentBytes)
 	orInt(&c.MaxAnswers, defaultMaxAnswers)
-	orInt(&c.Workers, max(1, min(mostWorkers, runtime.GOMAXPROCS(0)/2)))
+	orInt(&c.Workers, max(1, min(maxWorkers, runtime.GOMAXPROCS(0)/2)))
 	if c.TotalBytes == 0 {
 		c.TotalBytes = defaultTotalBytes
 	}
@@ -116,7 +116,7 @@ type Hub struct {
 	clientsBytes [memoryKinds]atomic.Int64 // sums of client.bytes
 
 	mu             lockorder.Mutex[lockorder.WatchHub]
-	unsyncedFilled sync.Cond // signalled when a watcher becomes unsynced and when the hub closes
+	unsyncedFilled sync.Cond // signaled when a watcher becomes unsynced and when the hub closes
 
 	// Guarded by mu.
 	closed               bool
@@ -159,6 +159,7 @@ func NewHub(cfg Config) *Hub {
 	return h
 }
 
+// Start starts the goroutines that deliver events. Close stops them.
 func (h *Hub) Start() {
 	h.spawn("watch-matcher", h.match)
 	h.spawn("watch-timekeeper", h.keepTime)
@@ -191,16 +192,16 @@ func (h *Hub) Close() {
 	h.tasks.Wait()
 }
 
-// Publish passes the next batch of applied changes to the hub. It never blocks. The hub keeps the
-// events' bytes, which must not change. A view with the batch must be published before. An empty
-// batch with a higher revision means that the store was replaced by a snapshot: watchers then
-// continue from history.
+// Publish passes the next batch of applied changes to the hub. It never blocks. The hub retains the
+// events' bytes, which must not change. The store must already have published a view that includes the
+// batch. An empty batch with a higher revision means that the store was replaced by a snapshot, in
+// which case watchers continue from history.
 func (h *Hub) Publish(b base.Batch) { h.inbox.put(b) }
 
 // Compacted cancels the watchers that still need history below rev. It never blocks.
 func (h *Hub) Compacted(rev int64) { h.inbox.putCompacted(rev) }
 
-// Stats are numbers for metrics.
+// Stats holds a hub's counters, for metrics.
 type Stats struct {
 	Streams       int64
 	Watchers      int64
@@ -211,7 +212,7 @@ type Stats struct {
 	QueuedEvents  uint64 // since the start, counted for each receiver
 }
 
-// Stats returns the present numbers, which are not of the same instant.
+// Stats returns the current counters. They are not read atomically.
 func (h *Hub) Stats() Stats {
 	pending := 0
 	h.mu.Lock()

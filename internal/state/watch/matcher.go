@@ -21,7 +21,7 @@ func (h *Hub) matchBatch(b base.Batch) {
 	for len(events) > 0 {
 		h.mu.Lock()
 		events = h.matchSomeLocked(events)
-		h.answerProgressAskedLocked()
+		h.queueRequestedProgressLocked()
 		h.notifyReadyLocked()
 		h.mu.Unlock()
 	}
@@ -29,7 +29,7 @@ func (h *Hub) matchBatch(b base.Batch) {
 	defer h.mu.Unlock()
 	if b.Revision > h.matched {
 		h.jumpLocked(b.Revision)
-		h.answerProgressAskedLocked()
+		h.queueRequestedProgressLocked()
 		h.notifyReadyLocked()
 	}
 }
@@ -140,8 +140,8 @@ func (h *Hub) queueFoundLocked() {
 	}
 }
 
-// queueChainLocked queues a group's response for each of its watchers, and parks those without
-// room. Watchers of one stream in a row are handled under one lock.
+// queueChainLocked queues a group's response for each of its watchers, and parks the watchers whose
+// queue is full. Consecutive watchers of one stream are handled under one lock acquisition.
 func (h *Hub) queueChainLocked(c *chain) {
 	r := &h.round
 	b := r.bodyOf(c)
@@ -205,9 +205,9 @@ func (h *Hub) queueLateLocked(w *watcher, first int32, header int64) {
 	h.queuedEvents.Add(uint64(len(b.events)))
 }
 
-// failChainLocked makes the watchers of a group unsynced that need the event that cannot be encoded.
-// A pass then gets its previous value from another member, or cancels them. The round has no events
-// after its revision.
+// failChainLocked unsyncs the watchers of a group that need an event that could not be encoded. A
+// catch-up pass then fetches the event's previous value from another member, or cancels the watchers.
+// The round contains no events after the failed revision.
 func (h *Hub) failChainLocked(c *chain) {
 	g := c.group
 	for i := len(g.watchers) - 1; i >= 0; i-- { // backwards, because watchers are removed
@@ -236,16 +236,16 @@ func (h *Hub) applyCompaction(rev int64) {
 }
 
 // cancelCompactedLocked cancels a watcher whose next events are compacted. Its id stays known until
-// the client cancels it, because clients do so and wait for the answer. A create may use the id.
+// the client cancels it, because clients do so and wait for the response. A create may reuse the id.
 func (h *Hub) cancelCompactedLocked(w *watcher, compacted int64) {
-	h.toCancelledLocked(w)
-	w.stream.pushAnswer(Response{WatchID: w.id, Canceled: true, CompactRevision: compacted})
+	h.toCanceledLocked(w)
+	w.stream.pushControl(Response{WatchID: w.id, Canceled: true, CompactRevision: compacted})
 }
 
 // failLocked cancels w because its next event cannot be read. The header has the revision up to
 // which w got all events.
 func (h *Hub) failLocked(w *watcher, err error) {
-	h.toCancelledLocked(w)
+	h.toCanceledLocked(w)
 	w.stream.removeLocked(w.id)
-	w.stream.pushAnswer(Response{WatchID: w.id, Canceled: true, CancelReason: err.Error(), HeaderRevision: w.next - 1})
+	w.stream.pushControl(Response{WatchID: w.id, Canceled: true, CancelReason: err.Error(), HeaderRevision: w.next - 1})
 }

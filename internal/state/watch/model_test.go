@@ -182,7 +182,7 @@ func (m *model) write(rng *rand.Rand, clk *fakeclock.Clock, n int) {
 // four kilobytes, encoded twice at most.
 func (m *model) checkBounds() {
 	st, cfg := m.hub.Stats(), m.hub.cfg
-	watchers := m.created.Load() // what was queued for a cancelled one stays queued
+	watchers := m.created.Load() // what was queued for a canceled one stays queued
 	limit := cfg.TotalBytes + watchers*int64(cfg.WatcherBytes/2+8192)
 	if st.PendingBytes > limit {
 		m.t.Errorf("seed %d: %d bytes queued, the bound for %d watchers is %d", m.seed, st.PendingBytes, watchers, limit)
@@ -197,19 +197,19 @@ type modelStream struct {
 	s     *Stream
 	slow  bool
 
-	mu       sync.Mutex
-	creates  []*modelWatcher // in request order; answers come in that order
-	answered int
-	watchers map[int64]*modelWatcher
-	retired  []*modelWatcher
-	finalRev int64 // 0 until the writer is done
-	complete bool  // everything up to finalRev was received
+	mu        sync.Mutex
+	creates   []*modelWatcher // in request order, which is also the order of the responses
+	confirmed int
+	watchers  map[int64]*modelWatcher
+	retired   []*modelWatcher
+	finalRev  int64 // 0 until the writer is done
+	complete  bool  // everything up to finalRev was received
 }
 
 type modelWatcher struct {
 	req       CreateRequest
 	first     int64 // first revision it must see
-	header    int64 // of the created answer
+	header    int64 // of the created response
 	got       []*mvccpb.Event
 	partial   bool  // in the middle of fragments
 	progress  int64 // highest progress; later events must be above
@@ -294,7 +294,7 @@ func (s *modelStream) addFinal() CreateRequest {
 }
 
 // receive is the stream's sender. Once the writer is done it asks for progress
-// until it gets the final revision; watchers of the future are cancelled then.
+// until it gets the final revision; watchers of the future are canceled then.
 func (s *modelStream) receive() {
 	defer s.s.Close()
 	for n := 0; ; n++ {
@@ -392,7 +392,7 @@ func (s *modelStream) ask() {
 }
 
 // settleFuture cancels watchers that start after final; they would hold back
-// progress for ever. It reports whether it cancelled one.
+// progress for ever. It reports whether it canceled one.
 func (s *modelStream) settleFuture(final int64) bool {
 	s.mu.Lock()
 	var id int64
@@ -415,10 +415,10 @@ func (s *modelStream) take(r Response, final int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r.Created {
-		w := s.creates[s.answered]
-		s.answered++
+		w := s.creates[s.confirmed]
+		s.confirmed++
 		if r.Canceled || len(r.Events) > 0 || s.watchers[r.WatchID] != nil {
-			s.fail("created answer %+v", r)
+			s.fail("unexpected created response %+v", r)
 		}
 		w.header, w.first = r.HeaderRevision, w.req.StartRev
 		if w.first == 0 {
@@ -433,7 +433,7 @@ func (s *modelStream) take(r Response, final int64) bool {
 				s.noteProgress(id, w, r.HeaderRevision)
 			}
 		}
-		return final != 0 && r.HeaderRevision >= final && s.answered == len(s.creates)
+		return final != 0 && r.HeaderRevision >= final && s.confirmed == len(s.creates)
 	}
 	w := s.watchers[r.WatchID]
 	switch {
@@ -444,7 +444,7 @@ func (s *modelStream) take(r Response, final int64) bool {
 			s.fail("compaction cancel %+v", r)
 		}
 		if w.partial {
-			s.fail("watcher %d: cancelled inside a fragmented response", r.WatchID)
+			s.fail("watcher %d: canceled inside a fragmented response", r.WatchID)
 		}
 		if r.CompactRevision != 0 {
 			w.ended, w.compacted = true, r.CompactRevision
@@ -530,7 +530,7 @@ func (s *modelStream) check(final int64) {
 		if w.compacted != 0 && len(w.got) < len(want) && want[len(w.got)].Rev.Main >= w.compacted &&
 			s.needsNothingBelow(w, want) {
 			s.fail(
-				"watcher %+v: cancelled by compaction %d with %d of %d events and nothing missing below",
+				"watcher %+v: canceled by compaction %d with %d of %d events and nothing missing below",
 				w.req,
 				w.compacted,
 				len(w.got),
@@ -573,7 +573,7 @@ func (s *modelStream) compare(w *modelWatcher, want []base.Event) {
 			s.fail("watcher %+v: event %d has previous value %v", w.req, i, ev.PrevKv)
 		}
 	}
-	// A cancelled watcher may stop early, but never inside a revision.
+	// A canceled watcher may stop early, but never inside a revision.
 	if n := len(w.got); n > 0 && n < len(want) && want[n].Rev.Main == want[n-1].Rev.Main {
 		s.fail("watcher %+v ends inside revision %d", w.req, want[n].Rev.Main)
 	}

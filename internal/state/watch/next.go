@@ -5,21 +5,22 @@ import "context"
 // Response is a WatchResponse without member ID and term.
 type Response struct {
 	WatchID         int64
-	HeaderRevision  int64 // 0 if compaction cancelled the watcher
+	HeaderRevision  int64 // 0 if compaction canceled the watcher
 	Created         bool
 	Canceled        bool
 	Fragment        bool // the next response continues this one
-	Shared          bool // Events count for the hub's limits until the next response is taken: they need no copy
+	Shared          bool // Events need no copy: they stay charged to the hub until the next response is taken
 	CompactRevision int64
 	CancelReason    string
-	// Events are marshalled mvccpb.Event messages. They are immutable, shared, and may be kept.
+	// Events are marshaled mvccpb.Event messages. They are immutable, shared, and may be kept.
 	Events [][]byte
 	// EventBytes is their size in a WatchResponse, with tags and lengths.
 	EventBytes int
 }
 
 // Next waits for the stream's next response. The error is ctx's or ErrClosed. One goroutine at a
-// time may call it, and only for streams without a ReadyList. Call it when the last response is sent.
+// time may call it, and only for streams without a ReadyList. Call it only after the previous response
+// has been sent.
 func (s *Stream) Next(ctx context.Context) (Response, error) {
 	var one [1]Response
 	for {

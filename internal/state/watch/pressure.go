@@ -2,8 +2,8 @@ package watch
 
 import "time"
 
-// A revision is never split, so one response may have any size, and each watcher that reads
-// history may get another one. While the responses of all streams have reached Config.TotalBytes:
+// A revision is never split, so a single response may be arbitrarily large, and each watcher that reads
+// history may get a different one. While the responses of all streams exceed Config.TotalBytes:
 //
 //   - a client gets a response from history only within its own share. Its other watchers are
 //     starved: they wait without holding memory
@@ -12,8 +12,8 @@ import "time"
 const (
 	// Each client may always hold 1/historyShare of Config.TotalBytes, 8 MiB by default.
 	historyShare = 32
-	// retryInterval is how often all starved watchers are looked at. The first ones are looked at
-	// as soon as memory is free.
+	// retryInterval is how often all starved watchers are retried. Those at the front of the list are
+	// also retried as soon as memory is freed.
 	retryInterval = 100 * time.Millisecond
 	// stallTime is how long a stream may take to send what it has queued.
 	stallTime = time.Minute
@@ -23,7 +23,7 @@ const (
 
 func (h *Hub) isFull() bool { return h.queuedBytes.Load() >= h.cfg.TotalBytes }
 
-// admits reports whether w may get a response of so many bytes from history.
+// admits reports whether w may receive a response of the given size from history.
 func (h *Hub) admits(w *watcher, bytes int64) bool {
 	return !h.isFull() || w.stream.client.historyBytes.Load()+bytes <= h.cfg.TotalBytes/historyShare
 }
@@ -68,7 +68,8 @@ func (h *Hub) handlePressure() time.Duration {
 	return 0
 }
 
-// checkStalled reports that the stream holds events, and has not sent what it had at the check before.
+// checkStalled reports whether the stream holds events and has still not sent what it had queued at the
+// previous check.
 func (s *Stream) checkStalled() (stalled bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

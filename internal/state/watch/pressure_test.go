@@ -16,8 +16,8 @@ func (h *harness) events(s *Stream) (n int) {
 	return n
 }
 
-// TestLargeHistoryWaits: a client that requests a large revision again and again holds little more
-// than the total. Another client reads short history meanwhile. No event is lost.
+// TestLargeHistoryWaits checks that a client that repeatedly requests a large revision holds little more
+// than the total limit, that another client can still read a short history, and that no event is lost.
 func TestLargeHistoryWaits(t *testing.T) {
 	const total, size = 1 << 20, 300_000
 	inBubble(t, Config{TotalBytes: total}, func(h *harness) {
@@ -44,8 +44,8 @@ func TestLargeHistoryWaits(t *testing.T) {
 	})
 }
 
-// TestStalledStreams: only under pressure, and only streams that do not read, are ended. A large
-// response counts until it is sent.
+// TestStalledStreams checks that streams are ended only under pressure and only if they do not read,
+// and that a large response is charged until it has been sent.
 func TestStalledStreams(t *testing.T) {
 	const size = 600_000
 	inBubble(t, Config{TotalBytes: 1 << 20}, func(h *harness) {
@@ -94,8 +94,8 @@ func TestStalledStreams(t *testing.T) {
 	})
 }
 
-// TestOverlappingRanges: the matcher and a pass serve a large revision to few distinct ranges at a
-// time. All get each event once, also those of the revisions around it.
+// TestOverlappingRanges checks that the matcher and a pass serve a large revision to only a few distinct
+// ranges at a time, and that every watcher still gets each event exactly once.
 func TestOverlappingRanges(t *testing.T) {
 	const ranges, keys = 70, wideEvents + 100
 	inBubble(t, Config{}, func(h *harness) {
@@ -130,7 +130,8 @@ func TestOverlappingRanges(t *testing.T) {
 	})
 }
 
-// TestEqualWatchersShareAPass: also a large revision is read once for all that resume together.
+// TestEqualWatchersShareAPass checks that even a large revision is read only once for equal watchers
+// that resume together.
 func TestEqualWatchersShareAPass(t *testing.T) {
 	const watchers, keys = 3 * passWide, wideEvents + 1
 	inBubble(t, Config{}, func(h *harness) {
@@ -155,7 +156,7 @@ func TestEqualWatchersShareAPass(t *testing.T) {
 	})
 }
 
-// TestStateOfClients: watchers are refused beyond the share of their client, on all its streams.
+// TestStateOfClients checks that watchers are rejected beyond their client's share, across its streams.
 func TestStateOfClients(t *testing.T) {
 	const limit = 1 << 20
 	inBubble(t, Config{ClientsBytes: limit}, func(h *harness) {
@@ -172,7 +173,7 @@ func TestStateOfClients(t *testing.T) {
 		for id := range int64(100) {
 			first.Cancel(id)
 			if !create(first, large) {
-				t.Fatal("a cancelled watcher counts")
+				t.Fatal("a canceled watcher counts")
 			}
 		}
 		if n := len(first.notifiers) + len(first.ahead); n > 4 {
@@ -184,16 +185,16 @@ func TestStateOfClients(t *testing.T) {
 			}
 		}
 		if small := h.hub.NewStream("small"); !create(small, 3000) || small.IsOverLimit() {
-			t.Error("a small client is refused for the others")
+			t.Error("a small client is rejected for the others")
 		}
 		if first.IsOverLimit() {
-			t.Error("watchers count as unread answers")
+			t.Error("watchers count as unread responses")
 		}
-		for range limit/clientShare/answerBytes + 1 {
+		for range limit/clientShare/controlBytes + 1 {
 			first.Progress()
 		}
 		if !second.IsOverLimit() {
-			t.Error("unread answers do not count")
+			t.Error("unread responses do not count toward the limit")
 		}
 		first.Close()
 		if second.IsOverLimit() {

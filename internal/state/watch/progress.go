@@ -2,10 +2,10 @@ package watch
 
 import "slices"
 
-// Progress handles a progress request. It queues one message for the stream if all its watchers are
-// synced and have reached their start, else nothing: the client asks again. The message has at
-// least the store's revision at the time of the call, so it may have to wait for the matcher.
-// Requests meanwhile share it.
+// Progress handles a progress request. If all of the stream's watchers are synced and have reached
+// their start revision, it queues one message for the stream. Otherwise it queues nothing, and the
+// client must ask again. The message reports at least the store's revision at the time of the call, so
+// it may have to wait for the matcher; requests that arrive in the meantime share it.
 func (s *Stream) Progress() {
 	h := s.hub
 	h.mu.Lock()
@@ -18,7 +18,7 @@ func (s *Stream) Progress() {
 	switch {
 	case s.active == 0:
 	case revision <= h.matched:
-		h.answerProgressLocked(s)
+		h.queueProgressLocked(s)
 	default:
 		if s.askedAt == 0 {
 			h.progressAsked = append(h.progressAsked, s)
@@ -27,8 +27,8 @@ func (s *Stream) Progress() {
 	}
 }
 
-// answerProgressAskedLocked answers the requests whose revision is matched.
-func (h *Hub) answerProgressAskedLocked() {
+// queueRequestedProgressLocked responds to the progress requests whose revision has been matched.
+func (h *Hub) queueRequestedProgressLocked() {
 	waiting := h.progressAsked[:0]
 	for _, s := range h.progressAsked {
 		switch {
@@ -37,24 +37,24 @@ func (h *Hub) answerProgressAskedLocked() {
 			waiting = append(waiting, s)
 		default:
 			s.askedAt = 0
-			h.answerProgressLocked(s)
+			h.queueProgressLocked(s)
 		}
 	}
 	clear(h.progressAsked[len(waiting):])
 	h.progressAsked = waiting
 }
 
-// answerProgressLocked queues the stream's progress message if all watchers allow it. All events up
-// to matched are queued before it. Compacted watchers do not count. If too many answers are queued
-// the message is left out.
-func (h *Hub) answerProgressLocked(s *Stream) {
+// queueProgressLocked queues the stream's progress message if all watchers allow it. All events up
+// to matched are queued before it. Compacted watchers do not count. If too many control responses are
+// queued, the message is dropped.
+func (h *Hub) queueProgressLocked(s *Stream) {
 	if s.active == 0 || s.slow > 0 || !s.reachedStartsLocked() {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.answers < h.cfg.MaxAnswers {
-		s.pushAnswerLocked(nil, Response{WatchID: noWatchID, HeaderRevision: h.matched})
+	if s.controls < h.cfg.MaxAnswers {
+		s.pushControlLocked(nil, Response{WatchID: noWatchID, HeaderRevision: h.matched})
 	}
 }
 
@@ -62,7 +62,7 @@ func (h *Hub) answerProgressLocked(s *Stream) {
 // are dropped from ahead.
 func (s *Stream) reachedStartsLocked() bool {
 	for n := len(s.ahead); n > 0; n-- {
-		if w := s.ahead[n-1]; w.state != cancelled && w.progressAt > s.hub.matched {
+		if w := s.ahead[n-1]; w.state != canceled && w.progressAt > s.hub.matched {
 			return false
 		}
 		s.ahead = slices.Delete(s.ahead, n-1, n)

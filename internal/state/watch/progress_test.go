@@ -15,10 +15,10 @@ func TestManualProgress(t *testing.T) {
 		s.Progress() // no watchers
 		h.expect(s)
 		s.Create(CreateRequest{KeyRange: single("k")})
-		s.Progress() // not before the created answer
+		s.Progress() // not before the created response
 		h.expect(s, "0@1: created", "-1@1: progress")
 		h.write(put("x", "1"))
-		s.Progress() // the matcher may be behind: the answer waits for it
+		s.Progress() // the matcher may be behind, so the response waits for it
 		h.expect(s, "-1@2: progress")
 		h.write(put("k", "1"))
 		s.Progress()
@@ -48,7 +48,7 @@ func TestManualProgress(t *testing.T) {
 	})
 }
 
-// Asking often while the matcher is behind costs one answer, not many.
+// Repeated requests while the matcher is behind share one response.
 func TestManualProgressIsShared(t *testing.T) {
 	inBubble(t, Config{}, func(h *harness) {
 		s, gone := h.hub.NewStream(nil), h.hub.NewStream(nil)

@@ -1,25 +1,24 @@
 package watch
 
-// queuedResponse is one queued response: events or an answer. It has neither if its events left
-// with an earlier response.
+// queuedResponse is an element of a stream's queue, holding either events or a control response. It
+// holds neither if its events were merged into an earlier response.
 type queuedResponse struct {
-	w      *watcher  // nil unless events, or progress of this watcher
-	body   *body     // nil for an answer
-	answer *Response // nil for events
-	header int64     // header revision of events
-	charge int32     // its part of Stream.pendingBytes
-	next   uint16    // distance to the next events of w, 0 without a link; see gather.go
+	w       *watcher  // nil unless events, or progress of this watcher
+	body    *body     // nil for a control response
+	control *Response // nil for events
+	header  int64     // header revision of events
+	charge  int32     // its part of Stream.pendingBytes
+	next    uint16    // distance to the next events of w, 0 without a link; see gather.go
 }
 
 // responseBytes is the size of a queued response without its events.
 const responseBytes = 40
 
-// queueKeepSlots is the buffer that an empty queue keeps, if two responses for each watcher are not
-// more.
+// queueKeepSlots is the buffer size that an empty queue keeps, or two slots per watcher if that is more.
 const queueKeepSlots = 4
 
-// isFullLocked reports whether w has to wait. For each limit something is queued whose removal ends
-// the wait: events of w for the first and the third, events of the stream for the second.
+// isFullLocked reports whether w has to wait. Each condition implies that something is queued whose
+// removal will end the wait: w's own events for the first and third, the stream's for the second.
 func (s *Stream) isFullLocked(w *watcher) bool {
 	cfg := &s.hub.cfg
 	return w.pendingBytes >= cfg.WatcherBytes ||
@@ -43,21 +42,21 @@ func (s *Stream) pushEventsLocked(w *watcher, b *body, header int64) {
 	s.readyLocked()
 }
 
-// pushAnswer queues an answer. Hub.mu is held.
-func (s *Stream) pushAnswer(r Response) {
+// pushControl queues a control response. Hub.mu must be held.
+func (s *Stream) pushControl(r Response) {
 	s.mu.Lock()
-	s.pushAnswerLocked(nil, r)
+	s.pushControlLocked(nil, r)
 	s.mu.Unlock()
 }
 
-func (s *Stream) pushAnswerLocked(w *watcher, r Response) {
+func (s *Stream) pushControlLocked(w *watcher, r Response) {
 	if s.closed {
 		return
 	}
-	s.queue.push(queuedResponse{w: w, answer: &r})
-	s.answers++
-	s.chargeLocked(ofRequests, r.answerBytes())
-	s.sinceAnswer = 0
+	s.queue.push(queuedResponse{w: w, control: &r})
+	s.controls++
+	s.chargeLocked(ofRequests, r.controlBytes())
+	s.sinceControl = 0
 	s.readyLocked()
 }
 
@@ -81,22 +80,22 @@ func (s *Stream) readyLocked() {
 // calls Hub.drop for its body.
 func (s *Stream) dropFrontLocked() {
 	e := s.queue.front()
-	if e.answer != nil {
-		s.answers--
-		s.chargeLocked(ofRequests, -e.answer.answerBytes())
+	if e.control != nil {
+		s.controls--
+		s.chargeLocked(ofRequests, -e.control.controlBytes())
 		if e.w != nil {
 			e.w.progressQueued = false
 		}
-		if s.answers == s.hub.cfg.MaxAnswers-1 {
-			s.room.Broadcast()
+		if s.controls == s.hub.cfg.MaxAnswers-1 {
+			s.notFull.Broadcast()
 		}
-		e.answer = nil
+		e.control = nil
 	} else {
 		s.emptyLocked(e)
 	}
 	for s.queue.len() > 0 {
 		e = s.queue.front()
-		if e.body != nil || e.answer != nil {
+		if e.body != nil || e.control != nil {
 			break
 		}
 		s.pendingBytes -= int(e.charge)
@@ -116,26 +115,26 @@ func (s *Stream) emptyLocked(e *queuedResponse) {
 	e.w, e.body = nil, nil
 }
 
-// waitForRoom waits while too many answers are queued. Streams with a ReadyList use HasRoom
-// instead.
-func (s *Stream) waitForRoom() {
+// waitForCapacity blocks while too many control responses are queued. Streams with a ReadyList use
+// HasRoom instead.
+func (s *Stream) waitForCapacity() {
 	if s.served != nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.answers >= s.hub.cfg.MaxAnswers && !s.closed {
-		s.room.Wait()
+	for s.controls >= s.hub.cfg.MaxAnswers && !s.closed {
+		s.notFull.Wait()
 	}
 }
 
-// HasRoom reports whether another request may be passed to a stream with a ReadyList. If not, keep
-// the request for later: its methods do not wait. Messages of the hub itself may exceed the limit
-// by one for each watcher.
+// HasRoom reports whether another request may be passed to a stream with a ReadyList. The methods of
+// such a stream never wait, so if it returns false the caller must keep the request for later. The hub's
+// own messages may exceed the limit by one per watcher.
 func (s *Stream) HasRoom() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.answers < s.hub.cfg.MaxAnswers || s.closed
+	return s.controls < s.hub.cfg.MaxAnswers || s.closed
 }
 
 // parkLocked adds w to the watchers that wait for the queue to drain.
@@ -173,7 +172,7 @@ func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []
 		return out
 	}
 	if pendingBefore <= streamLow {
-		if w.parkedSlot >= 0 && s.hasRoomLocked(w) {
+		if w.parkedSlot >= 0 && s.hasCapacityLocked(w) {
 			s.unparkLocked(w)
 			out = append(out, w)
 		}
@@ -181,7 +180,7 @@ func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []
 	}
 	// The stream has just fallen below its mark: check all that waited for it.
 	for i := len(s.parked) - 1; i >= 0; i-- {
-		if p := s.parked[i]; s.hasRoomLocked(p) {
+		if p := s.parked[i]; s.hasCapacityLocked(p) {
 			s.unparkLocked(p)
 			out = append(out, p)
 		}
@@ -189,7 +188,7 @@ func (s *Stream) drainedLocked(out []*watcher, w *watcher, pendingBefore int) []
 	return out
 }
 
-// hasRoomLocked reports whether half of w's own limit is free.
-func (s *Stream) hasRoomLocked(w *watcher) bool {
+// hasCapacityLocked reports whether half of w's own limit is free.
+func (s *Stream) hasCapacityLocked(w *watcher) bool {
 	return w.pendingBytes <= s.hub.cfg.WatcherBytes/2
 }

@@ -21,9 +21,9 @@ const (
 	// roundBytes limits the events of a response, unless it is one revision. Larger responses save
 	// nothing, and a transport has to hold one for each stream that does not read.
 	roundBytes = 32 << 10
-	// When a round has cost wideCost within one revision, an event goes to wideGroups groups at most.
-	// The other groups read the revision from history. So overlapping ranges do not multiply a large
-	// revision.
+	// Once a round's cost reaches wideCost within one revision, each event goes to at most wideGroups
+	// groups, and the other groups read the revision from history. This keeps overlapping ranges from
+	// multiplying the cost of a large revision.
 	wideCost, wideGroups = 256 << 10, 8
 	// roundKeep is the largest buffer that is kept for the next round.
 	roundKeep = 64 << 10
@@ -41,7 +41,7 @@ type round struct {
 	touched []chain // groups with events, in the order of their first event
 	bodies  map[bodyKey]*joined
 	parts   []*body
-	full    []*watcher // watchers without room
+	full    []*watcher // watchers whose queue is full
 	late    []*watcher // watchers that want only a part of the response
 }
 

@@ -105,7 +105,7 @@ func TestTotalBudget(t *testing.T) {
 		}
 		h.settle()
 		if st := h.hub.Stats(); st.PendingBytes < 3<<10 || st.PendingBytes > 5<<10 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v, want 3 to 5 KiB pending", st)
 		}
 		other := h.hub.NewStream(nil)
 		other.Create(CreateRequest{KeyRange: prefix("k"), StartRev: 2})
@@ -185,7 +185,7 @@ func TestCompactionHitsOnlyTheSlow(t *testing.T) {
 		h.compact(3) // already queued: nothing is lost
 		h.settle()
 		if st := h.hub.Stats(); st.Watchers != 2 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v, want 2 watchers", st)
 		}
 		h.compact(101)
 		got := h.drain(slow)
@@ -298,7 +298,7 @@ func TestCancelDuringPass(t *testing.T) {
 		close(proceed)
 		h.expect(s, "0@11: created", "0@11: canceled")
 		if st := h.hub.Stats(); st.PendingBytes != 0 || st.PendingEvents != 0 || st.SlowWatchers != 0 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v, want nothing pending and no slow watchers", st)
 		}
 	})
 }

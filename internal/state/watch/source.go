@@ -17,7 +17,7 @@ type SourceView interface {
 	// returns false. With from >= CompactRevision none is missing. An event's bytes are valid
 	// during yield only.
 	Scan(from, to int64, yield func(base.Event) bool) error
-	// KVAt returns the marshalled KeyValue written at rev, valid until Release. It returns false if
+	// KVAt returns the marshaled KeyValue written at rev, valid until Release. It returns false if
 	// there is none, or no longer. It may be called during a Scan.
 	KVAt(rev base.Revision) ([]byte, bool, error)
 	// Release must not block.

@@ -9,7 +9,7 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Reasons of refused creates. Clients get them as cancel_reason.
+// Reasons for rejecting a create request. Clients receive them as cancel_reason.
 const (
 	reasonEmptyRange  = "mvcc: watcher range is empty"
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
@@ -47,17 +47,17 @@ type Stream struct {
 	notify   chan struct{} // wakes Next; holds one token
 
 	// Guarded by Hub.mu.
-	watchers  watcherTable // one cancelled by compaction stays until the client cancels it
+	watchers  watcherTable // one canceled by compaction stays until the client cancels it
 	nextID    int64
-	active    int        // watchers that are not cancelled
+	active    int        // watchers that are not canceled
 	slow      int        // of these, not synced
 	ahead     []*watcher // watchers whose progressAt was above matched, see reachedStartsLocked
 	askedAt   int64      // a requested progress message is sent when matched is here; 0: none
-	notifiers []*watcher // watchers with periodic progress; cancelled ones are removed at a tick
+	notifiers []*watcher // watchers with periodic progress; canceled ones are removed at a tick
 	tickAt    time.Time  // of the next progress tick
 	tickSlot  int        // index in Hub.ticks+1; 0: no ticks
 
-	room sync.Cond // signalled when answers falls below the limit, and by Close
+	notFull sync.Cond // signaled when controls falls below the limit, and by Close
 
 	mu     sync.Mutex
 	closed bool // written with both locks held: either is enough to read it
@@ -70,32 +70,34 @@ type Stream struct {
 	pendingBytes  int     // of events in queue
 	pendingEvents int     // in queue
 	lastPushed    *body   // body of the last response; its bytes are counted already
-	sinceAnswer   int     // so many responses at the end of queue, at most all, are no answers
+	sinceControl  int     // number of responses queued since the last control response
 	population    int     // number of watchers, for the size of the queue's buffer
 	taken, sent   int64   // responses that have left the queue; of these, those known to be sent
 	sending       []*body // of the Shared responses of the last take
 
-	answers       int              // in queue
+	controls      int              // control responses in queue
 	parked        []*watcher       // paused watchers
 	charged       [memoryKinds]int // its part of client.bytes
 	queuedAtCheck int64            // see checkStalled
 }
 
-// NewStream opens a stream for Next. Streams with an equal client share the limits of a client. nil
-// shares them with no other.
+// NewStream opens a stream whose responses are taken with Next. Streams with equal client values share
+// one client's limits; a nil client shares them with no other stream.
 func (h *Hub) NewStream(client any) *Stream {
 	return h.open(&Stream{notify: make(chan struct{}, 1)}, client)
 }
 
 // Owner sends the responses of a stream with a ReadyList.
 type Owner interface {
-	// Stalled means that memory is short, and that the stream has not sent in a minute what it had
-	// queued. The owner ends it, unless its client still reads. It must not block. One goroutine calls
-	// it, with no lock held. A stream for Next is closed instead.
+	// Stalled is called when memory is short and the stream has not sent its queued responses for a
+	// minute. The owner should end the stream unless its client is still reading. Stalled must not
+	// block; it is called from a single goroutine with no lock held. Streams without an owner are
+	// closed instead.
 	Stalled()
 }
 
-// NewServedStream is NewStream for Take. l returns the stream when there is something to take.
+// NewServedStream is like NewStream, but responses are taken with Take. l yields the stream whenever
+// there is something to take.
 func (h *Hub) NewServedStream(l *ReadyList, owner Owner, client any) *Stream {
 	return h.open(&Stream{served: l, owner: owner}, client)
 }
@@ -105,7 +107,7 @@ func (s *Stream) Owner() Owner { return s.owner }
 
 func (h *Hub) open(s *Stream, client any) *Stream {
 	s.hub, s.born, s.interval = h, h.cfg.Clock.Now(), h.cfg.ProgressInterval
-	s.room.L = &s.mu
+	s.notFull.L = &s.mu
 	h.mu.Lock()
 	defer h.unlock()
 	if jitter := int64(s.interval / 10); h.cfg.Rand != nil && jitter > 0 {
@@ -118,12 +120,12 @@ func (h *Hub) open(s *Stream, client any) *Stream {
 	return s
 }
 
-// Create adds a watcher or refuses it, and queues one answer. Call it before checking permissions
-// if StartRev is negative. It waits while too many answers are queued, unless the stream has a
-// ReadyList: see HasRoom.
+// Create adds a watcher or rejects the request, and queues one response. If StartRev is negative, call
+// it before checking permissions. It blocks while too many control responses are queued, unless the
+// stream has a ReadyList; see HasRoom.
 func (s *Stream) Create(req CreateRequest) {
 	h := s.hub
-	s.waitForRoom()
+	s.waitForCapacity()
 	h.mu.Lock()
 	defer h.unlock()
 	if s.closed {
@@ -135,22 +137,22 @@ func (s *Stream) Create(req CreateRequest) {
 	}
 }
 
-// createLocked reports whether a watcher was created, even if it is cancelled already.
+// createLocked reports whether a watcher was created, even if it is canceled already.
 func (s *Stream) createLocked(req CreateRequest) bool {
 	h := s.hub
-	// Read with the lock held, the present is not older than matched. So a watcher that starts
+	// Because the lock is held, the current revision is not older than matched, so a watcher that starts
 	// there misses nothing.
 	revision, compacted := h.present()
 	if len(req.Key) == 0 {
 		req.Key = []byte{0}
 	}
-	if reason := s.refusalLocked(req); reason != "" {
-		s.pushAnswer(refused(reason, revision))
+	if reason := s.rejectionLocked(req); reason != "" {
+		s.pushControl(rejected(reason, revision))
 		return false
 	}
 	h.skipLocked()
 	w := s.newWatcherLocked(req, revision)
-	s.pushAnswer(Response{WatchID: w.id, Created: true, HeaderRevision: revision})
+	s.pushControl(Response{WatchID: w.id, Created: true, HeaderRevision: revision})
 	compacted = max(compacted, h.compacted)
 	switch {
 	case req.StartRev == 0:
@@ -167,15 +169,15 @@ func (s *Stream) createLocked(req CreateRequest) bool {
 	return true
 }
 
-// refusalLocked returns why req cannot be served, "" if it can.
-func (s *Stream) refusalLocked(req CreateRequest) string {
+// rejectionLocked returns why req cannot be served, "" if it can.
+func (s *Stream) rejectionLocked(req CreateRequest) string {
 	if req.StartRev < 0 {
 		return errs.ErrCompacted.Text
 	}
 	if req.IsEmpty() {
 		return reasonEmptyRange
 	}
-	if w := s.watchers.get(req.WatchID); req.WatchID != 0 && w != nil && w.state != cancelled {
+	if w := s.watchers.get(req.WatchID); req.WatchID != 0 && w != nil && w.state != canceled {
 		return reasonDuplicateID
 	}
 	if !s.fits(ofWatchers, req.bytes()) {
@@ -203,7 +205,7 @@ func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
 		progressAt: max(req.StartRev, revision),
 		parkedSlot: -1,
 	}
-	if s.watchers.get(id) != nil { // cancelled by a compaction
+	if s.watchers.get(id) != nil { // canceled by a compaction
 		s.removeLocked(id)
 	}
 	s.watchers.put(w)
@@ -222,16 +224,16 @@ func (s *Stream) newWatcherLocked(req CreateRequest, revision int64) *watcher {
 	return w
 }
 
-// appendLocked appends w to a list that keeps cancelled watchers for a while. It removes them when
+// appendLocked appends w to a list that keeps canceled watchers for a while. It removes them when
 // they are more than half.
 func (s *Stream) appendLocked(list []*watcher, w *watcher) []*watcher {
 	if len(list) > 2*s.active {
-		list = slices.DeleteFunc(list, func(w *watcher) bool { return w.state == cancelled })
+		list = slices.DeleteFunc(list, func(w *watcher) bool { return w.state == canceled })
 	}
 	return append(list, w)
 }
 
-// removeLocked forgets the id of a cancelled watcher.
+// removeLocked forgets the id of a canceled watcher.
 func (s *Stream) removeLocked(id int64) {
 	s.watchers.remove(id)
 	s.charge(ofWatchers, -watcherBytes)
@@ -250,36 +252,37 @@ func (r *CreateRequest) interest() (i interest) {
 	return i
 }
 
-func refused(reason string, revision int64) Response {
+func rejected(reason string, revision int64) Response {
 	return Response{WatchID: noWatchID, Created: true, Canceled: true, CancelReason: reason, HeaderRevision: revision}
 }
 
-// Refuse answers a create without permission.
+// Refuse queues the response to a create request that the caller has rejected for lack of permission.
 func (s *Stream) Refuse(reason string) {
-	s.waitForRoom()
+	s.waitForCapacity()
 	s.hub.mu.Lock()
 	defer s.hub.unlock()
 	if s.closed {
 		return
 	}
 	revision, _ := s.hub.present()
-	s.pushAnswer(refused(reason, revision))
+	s.pushControl(rejected(reason, revision))
 }
 
-// Cancel cancels the watcher id. The answer is its last response. An unknown id gets no answer.
+// Cancel cancels the watcher with the given id and queues its final response. An unknown id gets no
+// response.
 func (s *Stream) Cancel(id int64) {
 	h := s.hub
-	s.waitForRoom()
+	s.waitForCapacity()
 	h.mu.Lock()
 	defer h.unlock()
 	w := s.watchers.get(id)
 	if s.closed || w == nil {
 		return
 	}
-	h.toCancelledLocked(w)
+	h.toCanceledLocked(w)
 	s.removeLocked(id)
 	revision, _ := h.present()
-	s.pushAnswer(Response{WatchID: id, Canceled: true, HeaderRevision: revision})
+	s.pushControl(Response{WatchID: id, Canceled: true, HeaderRevision: revision})
 }
 
 // Close closes the stream and frees its queue. It may be called more than once.
@@ -294,7 +297,7 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 		return
 	}
 	delete(h.streams, s)
-	s.watchers.each(h.toCancelledLocked)
+	s.watchers.each(h.toCanceledLocked)
 	s.watchers, s.notifiers, s.ahead = watcherTable{}, nil, nil
 	h.stopTicksLocked(s)
 	s.mu.Lock()
@@ -311,5 +314,5 @@ func (h *Hub) closeStreamLocked(s *Stream) {
 	h.releaseClientLocked(s)
 	s.notified = false
 	s.readyLocked()
-	s.room.Broadcast()
+	s.notFull.Broadcast()
 }

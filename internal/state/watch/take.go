@@ -19,8 +19,8 @@ const (
 // return the stream with ReadyList.Return. Otherwise the list returns the stream when there is
 // more. The error is ErrClosed.
 //
-// A response is Shared if it is large, or reaches limitBytes alone. Make the next call when it is
-// sent.
+// A response is Shared if it is large or reaches limitBytes by itself. After receiving one, do not call
+// Take again until it has been sent.
 func (s *Stream) Take(dst []Response, limitBytes int) (n int, more bool, err error) {
 	return s.take(dst, limitBytes)
 }
@@ -39,8 +39,8 @@ func (s *Stream) take(dst []Response, limitBytes int) (n int, more bool, err err
 		r := &dst[n]
 		n++
 		front := s.queue.front()
-		if front.answer != nil {
-			*r = *front.answer
+		if front.control != nil {
+			*r = *front.control
 			s.dropFrontLocked()
 			continue
 		}
@@ -99,8 +99,8 @@ func (s *Stream) takeEventsLocked(r *Response, e *queuedResponse) bool {
 	return true
 }
 
-// bodyRun releases equal bodies in a row together, so that goroutines contend less for their
-// counters.
+// bodyRun releases consecutive references to the same body in one step, to reduce contention on its
+// reference count.
 type bodyRun struct {
 	hub  *Hub
 	body *body
@@ -167,7 +167,7 @@ func (l *ReadyList) Return(s *Stream) {
 	}
 }
 
-// Close ends Wait. It does not close the streams.
+// Close unblocks Wait. It does not close the streams.
 func (l *ReadyList) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -173,7 +173,7 @@ func TestBatchIsOneResponse(t *testing.T) {
 		h.writeTogether(3, func(i int) []change { return []change{put(fmt.Sprintf("k%d", i), "v")} })
 		h.settle()
 		if st := h.hub.Stats(); st.PendingEvents != 9 || st.QueuedEvents != 9 {
-			t.Errorf("%+v", st)
+			t.Errorf("Stats = %+v, want 9 pending and 9 queued events", st)
 		}
 		if all, single := h.hub.queuedBytes.Load(), int64(len("kNv")+20); all > 6*single {
 			t.Errorf("%d bytes are kept: the same events more than once", all)
@@ -267,11 +267,11 @@ func TestReadyList(t *testing.T) {
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")})
 		if !a.HasRoom() {
-			t.Error("no room for a second answer")
+			t.Error("a second request is not accepted, but the limit is 2")
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")})
 		if a.HasRoom() {
-			t.Error("room for a third answer, the bound is 2")
+			t.Error("a third request is accepted, but the limit is 2")
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")}) // does not wait all the same
 		ready, _ = l.Wait(ready)

@@ -119,7 +119,7 @@ func (h *Hub) progressTickLocked(s *Stream, now time.Time) {
 	defer s.mu.Unlock()
 	kept := s.notifiers[:0]
 	for _, w := range s.notifiers {
-		if w.state == cancelled {
+		if w.state == canceled {
 			continue
 		}
 		kept = append(kept, w)
@@ -127,7 +127,7 @@ func (h *Hub) progressTickLocked(s *Stream, now time.Time) {
 		w.sentSinceTick = false
 		if quiet && w.state == synced && w.progressAt <= h.matched && !w.progressQueued {
 			w.progressQueued = true
-			s.pushAnswerLocked(w, Response{WatchID: w.id, HeaderRevision: h.matched})
+			s.pushControlLocked(w, Response{WatchID: w.id, HeaderRevision: h.matched})
 		}
 	}
 	clear(s.notifiers[len(kept):])

@@ -4,19 +4,19 @@ package watch
 type watcherState uint8
 
 const (
-	fresh     watcherState = iota // being created
-	synced                        // the matcher queues its events; in Hub.synced and Hub.matching
-	unsynced                      // waits for a catch-up worker; in Hub.unsynced
-	scanning                      // in a catch-up pass
-	paused                        // waits for its queue to drain; in Hub.paused
-	starved                       // waits for memory, see pressure.go; in Hub.starved
-	cancelled                     // nothing is queued for it any more
+	fresh    watcherState = iota // being created
+	synced                       // the matcher queues its events; in Hub.synced and Hub.matching
+	unsynced                     // waits for a catch-up worker; in Hub.unsynced
+	scanning                     // in a catch-up pass
+	paused                       // waits for its queue to drain; in Hub.paused
+	starved                      // waits for memory, see pressure.go; in Hub.starved
+	canceled                     // nothing is queued for it any more
 )
 
 // watcher is one watcher of a stream. There may be very many, so it takes only 128 bytes plus its
 // keys.
 type watcher struct {
-	// Set once, but keys are cleared when it is cancelled.
+	// Set once, but keys are cleared when it is canceled.
 	stream     *Stream
 	id         int64
 	keys       keySet
@@ -100,7 +100,7 @@ func (h *Hub) toSyncedLocked(w *watcher) {
 	h.matching.add(w)
 }
 
-// toUnsyncedLocked has w read history from next on.
+// toUnsyncedLocked makes w read history, starting at revision next.
 func (h *Hub) toUnsyncedLocked(w *watcher, next int64) {
 	h.leaveLocked(w)
 	h.setStateLocked(w, unsynced)
@@ -109,7 +109,7 @@ func (h *Hub) toUnsyncedLocked(w *watcher, next int64) {
 	h.unsyncedFilled.Signal()
 }
 
-// toPausedLocked pauses w. Its stream has parked it before.
+// toPausedLocked pauses w, which its stream must already have parked.
 func (h *Hub) toPausedLocked(w *watcher, next int64) {
 	h.leaveLocked(w)
 	h.setStateLocked(w, paused)
@@ -117,7 +117,7 @@ func (h *Hub) toPausedLocked(w *watcher, next int64) {
 	h.paused.push(w)
 }
 
-// toStarvedLocked has w wait until there is memory for its next response.
+// toStarvedLocked makes w wait until there is memory for its next response.
 func (h *Hub) toStarvedLocked(w *watcher) {
 	h.leaveLocked(w)
 	h.setStateLocked(w, starved)
@@ -127,14 +127,14 @@ func (h *Hub) toStarvedLocked(w *watcher) {
 	}
 }
 
-// toCancelledLocked cancels w: nothing more is queued for it. A pass drops what it has found for
+// toCanceledLocked cancels w: nothing more is queued for it. A pass drops what it has found for
 // it.
-func (h *Hub) toCancelledLocked(w *watcher) {
-	if w.state == cancelled {
+func (h *Hub) toCanceledLocked(w *watcher) {
+	if w.state == canceled {
 		return
 	}
 	h.leaveLocked(w)
-	h.setStateLocked(w, cancelled)
+	h.setStateLocked(w, canceled)
 	h.watchers.Add(-1)
 	w.stream.unpark(w)
 	w.stream.charge(ofWatchers, -len(w.keys.key)-len(w.keys.end))
@@ -155,7 +155,7 @@ func (h *Hub) setStateLocked(w *watcher, to watcherState) {
 		h.slowWatchers.Add(int64(change))
 		w.stream.slow += change
 	}
-	if to == cancelled {
+	if to == canceled {
 		w.stream.active--
 	}
 	w.state = to

@@ -5,8 +5,8 @@ import (
 	"encoding/binary"
 )
 
-// block is the start of a sorted set of keys: keys of an inner node, dir of a leaf. It is
-// immutable once its node is frozen, so a node and its copies share it.
+// block is the common header of a sorted set of keys, used by keys in inner nodes and by dir in
+// leaves. It is immutable once its node is frozen, so a node and its copies share it.
 //
 //	+---+------+--------+----------+-----
 //	| n | plen | prefix | n x head | ...
@@ -51,8 +51,8 @@ func (b block) head(i int) uint32 {
 	return binary.LittleEndian.Uint32(b[blockHeader+b.prefixLen()+headBytes*i:])
 }
 
-// narrow searches the heads. Keys before number lo are below key, and those from number hi on
-// are above it. Those in between have the same head as rest, which is key without the prefix.
+// narrow searches the heads. Keys before index lo are less than key, and keys from index hi on are
+// greater. The keys in between have the same head as rest, which is key without the prefix.
 func (b block) narrow(key []byte) (lo, hi int, rest []byte) {
 	n := b.count()
 	if n == 0 {
@@ -82,7 +82,7 @@ func (b block) narrow(key []byte) (lo, hi int, rest []byte) {
 	return lo, hi, rest
 }
 
-// headsBelow returns the number of the first head from lo on that is >= want.
+// headsBelow returns the index of the first head at or after lo that is >= want.
 func headsBelow(heads []byte, lo int, want uint32) int {
 	hi := len(heads) / headBytes
 	for lo < hi {

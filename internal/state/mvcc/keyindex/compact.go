@@ -156,7 +156,7 @@ func (n *node) cutRecord(i int) {
 	}
 }
 
-// removeChild removes child i and a separator next to it, so that a neighbour covers its range.
+// removeChild removes child i and an adjacent separator, so that a neighbor covers its range.
 func (n *node) removeChild(i int) {
 	n.children = slices.Delete(n.children, i, i+1)
 	if n.keys().count() > 0 {

@@ -21,7 +21,7 @@ func (t *Tree) Delete(lo, hi []byte, end func(key []byte, e Entry) (base.Revisio
 	return d.below(&t.root, lo, hi)
 }
 
-// DeleteKeys is Delete for those of the keys that are live. The keys must ascend.
+// DeleteKeys is like Delete for a sorted list of keys. Keys that are not live are skipped.
 func (t *Tree) DeleteKeys(keys []string, end func(key []byte, e Entry) (base.Revision, error)) error {
 	if len(keys) == 0 {
 		return nil
@@ -72,7 +72,7 @@ func (d *deleter) below(k *child, lo, hi []byte) error {
 	return nil
 }
 
-// listed is below for a list of keys.
+// listed is like below for a list of keys.
 func (d *deleter) listed(k *child, keys []string) error {
 	if k.live == 0 {
 		return nil
@@ -81,7 +81,7 @@ func (d *deleter) listed(k *child, keys []string) error {
 		which := make([]uint8, 0, maxSlots)
 		dir, next := k.n.dir(), 0
 		for _, key := range keys {
-			i, ok := next, next < dir.count() && dir.key(k.n.body, next).is(key) // the keys are often neighbours
+			i, ok := next, next < dir.count() && dir.key(k.n.body, next).is(key) // the keys are often adjacent
 			if !ok {
 				i, ok = dir.search(k.n.body, []byte(key))
 			}
@@ -107,11 +107,11 @@ func (d *deleter) listed(k *child, keys []string) error {
 	return nil
 }
 
-// The number of a key in a leaf fits into a byte.
+// The index of a key within a leaf must fit in a byte.
 const _ = uint8(maxSlots - 1)
 
-// leaf deletes the live ones among the keys with these numbers. A few become deltas. For more the
-// body is written again.
+// leaf deletes the live keys at the given indexes. A few deletions are stored as deltas; for more, the
+// body is rewritten.
 func (d *deleter) leaf(k *child, which []uint8) (err error) {
 	if len(which) == 0 {
 		return nil

@@ -20,7 +20,7 @@ const (
 	// maxDeltas is how many changed slots a leaf may have. With 8, copying deltas and bodies
 	// costs about the minimum.
 	maxDeltas = 8
-	// deltaOffsets is the size of the offsets before the slots, deltaBytes that of a slot.
+	// deltaOffsets is the size of the offsets before the slots, and deltaBytes is the size of a slot.
 	deltaOffsets = maxDeltas * offsetBytes
 	deltaBytes   = 32
 )
@@ -81,7 +81,7 @@ func (l deltas) with(offset int, s *slot) deltas {
 	return l
 }
 
-// copied returns a copy for a new leaf, with room for one more slot.
+// copied returns a copy for a new leaf, with capacity for one more slot.
 func (l deltas) copied() deltas {
 	switch l.count() {
 	case 0:

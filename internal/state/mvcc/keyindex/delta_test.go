@@ -7,8 +7,8 @@ import (
 	"keelson/internal/base"
 )
 
-// TestDeltas: successive frozen roots share the slots of a leaf and have different deltas. Each
-// root must stay the same, also when the body is rewritten.
+// TestDeltas checks that successive frozen roots, which share a leaf's slots but have different
+// deltas, never change, even when the body is rewritten.
 func TestDeltas(t *testing.T) {
 	const keys, changes = 20, 3 * maxDeltas
 	tree := New()
@@ -54,7 +54,7 @@ func TestDeltas(t *testing.T) {
 	}
 }
 
-// TestDeltasMove: deltas stay with their keys when other keys are inserted or removed.
+// TestDeltasMove checks that deltas stay with their keys when other keys are inserted or removed.
 func TestDeltasMove(t *testing.T) {
 	tree := New()
 	for i := range 10 {
@@ -88,7 +88,7 @@ func TestDeltasMove(t *testing.T) {
 	}
 }
 
-// TestStaleCursor: a cursor is valid for one change.
+// TestStaleCursor checks that a cursor is valid for only one change.
 func TestStaleCursor(t *testing.T) {
 	tree := New()
 	tree.Put([]byte("a"), putEntry(2))

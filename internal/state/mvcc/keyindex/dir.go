@@ -10,14 +10,14 @@ import (
 // the leaf's body.
 //
 //	+-------+------------+-------------+
-//	| block | n x head   | n x offset  |      block: see there
+//	| block | n x head   | n x offset  |      block: see type block
 //	+-------+------------+-------------+
 //	          4 each       2 each
 //
 // An insert copies at most the directory, six bytes per key. Two bytes are enough for
 // an offset, see maxSlots and maxSuffixBytes: a single long key has no suffix.
 //
-//	body  [rec 17][rec 3][rec 40] .. [rec n] (room)
+//	body  [rec 17][rec 3][rec 40] .. [rec n] (spare capacity)
 //
 // The body has a record for each key, in order of insertion. Copies of a leaf share its memory:
 // a frozen leaf has offsets of its own records only, and only the newest copy, which the writer
@@ -74,8 +74,8 @@ func (d dir) search(body, key []byte) (int, bool) {
 	return lo, false
 }
 
-// insert returns the directory with a new key i. If no other node has its memory, it is changed in
-// place while the size class of its allocation has room.
+// insert returns the directory with a new key at index i. If own is set, no other node shares the
+// directory, so it is changed in place as long as it has spare capacity.
 func (d dir) insert(i int, head uint32, offset int, own bool) dir {
 	n, size := d.count(), len(d.block)+headBytes+offsetBytes
 	headAt, offsetAt := blockHeader+d.prefixLen()+headBytes*i, d.offsetsAt()+offsetBytes*i
@@ -133,13 +133,13 @@ func packLeaf(list []splitKey, slots []slot) (block, []byte) {
 	return out, body
 }
 
-// growBody returns a copy of a body with room for more bytes and for later inserts. items is
-// the number of keys after it. The extra room is an eighth, so an insert copies eight times its
-// own size on average, but no more than a full leaf probably needs.
+// growBody returns a copy of a body with capacity for more bytes and for later inserts. items is the
+// resulting number of keys. The spare capacity is an eighth of the size, so an insert copies eight
+// times its own size on average, but it never exceeds what a full leaf is likely to need.
 func growBody(body []byte, more, items int) []byte {
 	need := len(body) + more
-	room := min(need/8, need/items*max(maxSlots-items, 0))
-	return append(slices.Grow([]byte(nil), need+room), body...)
+	spare := min(need/8, need/items*max(maxSlots-items, 0))
+	return append(slices.Grow([]byte(nil), need+spare), body...)
 }
 
 // recordBytes returns the size of a record with a suffix of this length.

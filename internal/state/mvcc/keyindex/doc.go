@@ -16,7 +16,7 @@
 //	                              insertion, no pointers; copies of the leaf share it
 //	                        side: leases, older versions and deltas, if any
 //
-// Promises:
+// Guarantees:
 //   - One goroutine at a time may call the methods of a Tree or a Loader. A Root is an
 //     immutable value that any number of goroutines may read without locks.
 //   - Freeze is O(1). The first change of a node after a Freeze copies the node, but not its
@@ -29,9 +29,8 @@
 //     passed to a yield function are valid only until it returns.
 //   - At most 75 bytes of heap per 40-byte key with one version. A test checks this.
 //
-// Left to others (package mvcc): which revisions exist in the log, when to compact, how readers
-// get a Root.
+// Package mvcc decides which revisions exist in the log, when to compact, and how readers get a Root.
 //
-// The package has no goroutine and writes nothing to disk. Revisions or keys out of order and
-// sub revisions above 32 bits are bugs of the caller: they panic with both values.
+// The package starts no goroutines and writes nothing to disk. It panics on revisions or keys that are
+// out of order and on sub-revisions that exceed 32 bits, because these are bugs in the caller.
 package keyindex

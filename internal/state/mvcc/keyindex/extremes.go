@@ -5,10 +5,10 @@ import (
 	"math"
 )
 
-// Number selects one of the numbers of an Entry.
+// Number selects one of the numeric fields of an Entry.
 type Number int
 
-// The numbers of an Entry.
+// The numeric fields of an Entry.
 const (
 	Version Number = iota
 	Create
@@ -17,7 +17,7 @@ const (
 	numbers
 )
 
-// Number returns one of the numbers of e.
+// Number returns the field of e that n selects.
 func (e *Entry) Number(n Number) int64 {
 	switch n {
 	case Version:
@@ -77,10 +77,10 @@ func (n *node) forgetExtremes() {
 	}
 }
 
-// AllCompare reports whether holds accepts every live key in [lo, hi): it is called with the
-// result of cmp.Compare(number, v). found reports whether there is a key. It takes O(log n),
-// except if some numbers are lower than v, others higher, and only an equal one would not hold:
-// then it takes O(n).
+// AllCompare reports whether every live key in [lo, hi) satisfies a comparison, and whether the range
+// contains any live key. holds receives cmp.Compare(number, v), where number is the field selected by
+// of. AllCompare takes O(log n), except for a "not equal" comparison over numbers on both sides of v,
+// which takes O(n).
 func (r Root) AllCompare(lo, hi []byte, of Number, v int64, holds func(order int) bool) (all, found bool) {
 	q := comparison{of: of, v: v, holds: holds}
 	all = r.top.n == nil || q.allHold(r.top, lo, hi)

@@ -2,7 +2,7 @@ package keyindex
 
 import "testing"
 
-// TestExtremesAreKept: a change drops only the extremes of the nodes above it.
+// TestExtremesAreKept checks that a change invalidates only the extremes of the nodes above it.
 func TestExtremesAreKept(t *testing.T) {
 	const keys = 50_000
 	tree := fill(randomKeys(keys), keys)

@@ -17,8 +17,8 @@ type First struct {
 }
 
 // First returns the first key in [lo, hi) in an Order. It skips the nodes whose extremes rule them
-// out. That takes O(log n) if the numbers ascend with the keys, as those of the contenders for a
-// lock mostly do, and O(n) at worst. It allocates no memory for the other keys.
+// out. That takes O(log n) if the numbers ascend with the keys, as they mostly do for the contenders
+// for a lock, and O(n) at worst. It allocates no memory for the other keys.
 func (r Root) First(lo, hi []byte, o Order) First {
 	q := firstSearch{Order: o}
 	q.below(r.top, lo, hi)
@@ -90,7 +90,8 @@ func (q *firstSearch) visit(n *node, i int) {
 	if e.Tombstone || !q.matters(v, v) {
 		return
 	}
-	switch q.More = q.Found; {
+	q.More = q.Found
+	switch {
 	case q.Found && v == q.best:
 		q.Tied = true
 	case !q.Found || v > q.best == q.Descend:

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base"
 )
 
-// history has the older versions of all keys of a leaf.
+// history holds the older versions of all keys in a leaf.
 //
 // It is a log because a frequently written key may have a million versions, and the leaf is
 // copied after each Freeze. Copies of the leaf share the log's memory: a frozen leaf sees the

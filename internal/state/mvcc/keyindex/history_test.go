@@ -7,7 +7,7 @@ import (
 	"keelson/internal/base"
 )
 
-// TestHotKey writes very many versions of one key, while its neighbours are inserted, split
+// TestHotKey writes very many versions of one key, while its neighbors are inserted, split
 // off, compacted and removed. Frozen roots must have their own versions only, although all
 // copies of the leaf share one log.
 func TestHotKey(t *testing.T) {
@@ -23,7 +23,7 @@ func TestHotKey(t *testing.T) {
 		tree.Put(hot, Entry{Mod: base.Revision{Main: first + 2*i}, Create: 502, Version: i + 2})
 		if i%1000 == 0 {
 			roots = append(roots, tree.Freeze())
-			// Neighbours split the leaf around the hot key.
+			// Neighbors split the leaf around the hot key.
 			for j := range 40 {
 				tree.Put(fmt.Appendf(nil, "key-0500-%05d-%02d", i, j), putEntry(first+2*i+1))
 			}

@@ -9,7 +9,7 @@ import (
 // keys are the separators of an inner node, in one block of memory:
 //
 //	+-------+------------+-----------+----------+-----+
-//	| block | n x head   | n x end   | suffix 0 | ... |      block: see there
+//	| block | n x head   | n x end   | suffix 0 | ... |      block: see type block
 //	+-------+------------+-----------+----------+-----+
 //	          4 each       4 each
 //
@@ -56,7 +56,7 @@ func (k keys) search(key []byte) (int, bool) {
 	return lo, false
 }
 
-// childFor returns the number of the child that covers key. A separator is the lowest key that
+// childFor returns the index of the child that covers key. A separator is the lowest key that
 // may be on its right side.
 func (k keys) childFor(key []byte) int {
 	i, found := k.search(key)

@@ -95,7 +95,7 @@ func (l *Loader) flush() {
 	l.arena, l.ends, l.leases = l.arena[:0], l.ends[:0], l.leases[:0]
 }
 
-// Append appends the keys of o, which must all be above those of l. o cannot be used
+// Append appends the keys of o, which must all sort after the keys of l. o cannot be used
 // afterwards.
 func (l *Loader) Append(o *Loader) {
 	if len(l.ends) > 0 {

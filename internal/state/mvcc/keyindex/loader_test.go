@@ -12,7 +12,9 @@ import (
 // TestLoader builds random trees of many sizes and compares them with the
 // model, before and after further writes.
 func TestLoader(t *testing.T) {
-	for _, n := range []int{0, 1, 2, fillSlots - 1, fillSlots, fillSlots + 1, maxSlots + 1, 1000, fillSlots*fillChildren + 1, 9000} {
+	for _, n := range []int{
+		0, 1, 2, fillSlots - 1, fillSlots, fillSlots + 1, maxSlots + 1, 1000, fillSlots*fillChildren + 1, 9000,
+	} {
 		for name, makeKey := range keyMakers {
 			if n > 1000 && (name == "huge" || name == "long") {
 				continue // short keys give the same trees and are faster
@@ -80,7 +82,7 @@ func mustPanic(t *testing.T, f func()) string {
 	return text
 }
 
-// TestBrokenPreconditions: bugs of the caller panic with both values.
+// TestBrokenPreconditions checks that caller bugs panic with both offending values.
 func TestBrokenPreconditions(t *testing.T) {
 	at := func(main, sub int64) Entry { return Entry{Mod: base.Revision{Main: main, Sub: sub}, Version: 1} }
 	loader := func(n int) *Loader {
@@ -133,7 +135,7 @@ func TestBrokenPreconditions(t *testing.T) {
 	}
 }
 
-// TestLargestSub: sub revisions may use all 32 bits.
+// TestLargestSub checks that sub-revisions may use all 32 bits.
 func TestLargestSub(t *testing.T) {
 	tree := New()
 	e := Entry{Mod: base.Revision{Main: 7, Sub: 1<<32 - 1}, Create: 7, Version: 1}
@@ -144,7 +146,7 @@ func TestLargestSub(t *testing.T) {
 	}
 }
 
-// TestEmpty: all methods work on an empty tree and on the zero Root.
+// TestEmpty checks that all methods work on an empty tree and on the zero Root.
 func TestEmpty(t *testing.T) {
 	for _, r := range []Root{{}, New().Freeze(), NewLoader().Tree().Freeze()} {
 		if _, ok := r.Get(nil); ok || r.Len() != 0 || r.Count(nil, nil) != 0 || r.CountAt(nil, nil, 9) != 0 {
@@ -162,7 +164,9 @@ func TestEmpty(t *testing.T) {
 // TestAppend splits the keys at any position and appends the loaders.
 func TestAppend(t *testing.T) {
 	const keys = 300
-	for _, cuts := range [][]int{{0, 300}, {0, 0, 300}, {0, 1, 300}, {0, 56, 112, 300}, {0, 100, 100, 299, 300}, {0, 300, 300}} {
+	for _, cuts := range [][]int{
+		{0, 300}, {0, 0, 300}, {0, 1, 300}, {0, 56, 112, 300}, {0, 100, 100, 299, 300}, {0, 300, 300},
+	} {
 		var all *Loader
 		for i := 1; i < len(cuts); i++ {
 			l := NewLoader()
@@ -190,7 +194,7 @@ func TestAppend(t *testing.T) {
 	}
 }
 
-// TestAppendOutOfOrder: appended keys must be above the others.
+// TestAppendOutOfOrder checks that appended keys must sort after the existing keys.
 func TestAppendOutOfOrder(t *testing.T) {
 	for _, second := range []string{"a", "b"} {
 		l, o := NewLoader(), NewLoader()

@@ -17,8 +17,7 @@ func heapBytes() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// TestMemoryPerKey: a 40-byte key takes at most 75 bytes, in whatever order the keys were
-// inserted.
+// TestMemoryPerKey checks that a 40-byte key takes at most 75 bytes, regardless of insertion order.
 func TestMemoryPerKey(t *testing.T) {
 	n := 200_000 // the result is the same for a million
 	if testing.Short() || raceEnabled {

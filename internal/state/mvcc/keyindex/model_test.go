@@ -312,7 +312,7 @@ func runModel(seed uint64, steps int, makeKey func(*rand.Rand) string) error {
 	tree, m := New(), model{}
 	var roots []frozen
 	main, sub := int64(1), int64(0)
-	deletes := 10 + r.IntN(40) // per cent
+	deletes := 10 + r.IntN(40) // percent
 	for step := range steps {
 		sub++
 		if r.IntN(3) > 0 {
@@ -397,8 +397,8 @@ func runModel(seed uint64, steps int, makeKey func(*rand.Rand) string) error {
 	return nil
 }
 
-// deleteBoth deletes at most so many keys of a range. With a stride it lists every so many of them,
-// and some that do not exist, for DeleteKeys.
+// deleteBoth deletes a limited number of keys in a range from both the tree and the model. Given a
+// stride, it calls DeleteKeys with every stride-th key and some keys that do not exist.
 func deleteBoth(tree *Tree, m model, lo, hi []byte, main, sub int64, most, stride int) (int64, error) {
 	var want, got, listed []string
 	enough := errors.New("enough")
@@ -470,7 +470,7 @@ func compareSome(r *rand.Rand, f frozen, makeKey func(*rand.Rand) string) error 
 	return nil
 }
 
-// TestScanStops: a scan ends when yield returns false.
+// TestScanStops checks that a scan ends when yield returns false.
 func TestScanStops(t *testing.T) {
 	tree := New()
 	for i := range 1000 {

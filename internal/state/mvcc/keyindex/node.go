@@ -8,13 +8,17 @@ import (
 	"keelson/internal/base"
 )
 
-// Limits of a node. The numbers of items were measured: a larger leaf makes the tree flatter
-// and gives the garbage collector fewer objects; a smaller one makes a change cheaper, as an
-// insert copies the leaf's directory and sometimes its body. With 128 keys a leaf takes some 2
-// KiB, and puts cost 10 % less than with 64. An inner node is copied after nearly every Freeze,
-// with 16 bytes per child, but there is only one for many leaves. So it is smaller, which adds
-// no level at a million keys. Key bytes are limited too, so that nodes with long keys have few
-// of them. The common prefix does not count, as splitting does not make it smaller.
+// Node size limits, chosen by measurement.
+//
+// A larger leaf makes the tree flatter and gives the garbage collector fewer objects, while a smaller
+// leaf makes changes cheaper, because an insert copies the leaf's directory and sometimes its body.
+// With 128 keys a leaf takes about 2 KiB, and puts cost 10% less than with 64.
+//
+// Inner nodes are smaller because they are copied after nearly every Freeze, at 16 bytes per child.
+// There are few of them, so this adds no level at a million keys.
+//
+// Key bytes are limited too, so that a node holds fewer keys if they are long. The common prefix does
+// not count, because splitting would not shrink it.
 const (
 	maxSlots       = 128      // keys of a leaf
 	maxChildren    = 32       // children of an inner node
@@ -35,8 +39,8 @@ type node struct {
 	gen      uint64
 	side     *side  // leaf: nil if no key needs it
 	body     []byte // leaf: a record for each key, see dir
-	ownFrom  uint16 // leaf: records from this offset on are in no other node
-	ownDir   bool   // leaf: block is in no other node
+	ownFrom  uint16 // leaf: records from this offset on are not shared with another node
+	ownDir   bool   // leaf: block is not shared with another node
 	// extremes is nil until it is needed after a change.
 	extremes atomic.Pointer[extremes]
 }
@@ -50,7 +54,7 @@ type child struct {
 	live int64
 }
 
-// side has the data that most keys do not need. It belongs to one node.
+// side holds the data that most keys do not need. It belongs to one node.
 type side struct {
 	leases []int64 // per slot, 0 = none; nil = all zero
 	deltas deltas  // slots that replace those in the body
@@ -107,7 +111,9 @@ func (t *Tree) own(k *child) *node {
 		n.forgetExtremes()
 		return n
 	}
-	c := &node{gen: t.gen, block: n.block, children: slices.Clone(n.children), body: n.body, ownFrom: uint16(len(n.body))}
+	c := &node{
+		gen: t.gen, block: n.block, children: slices.Clone(n.children), body: n.body, ownFrom: uint16(len(n.body)),
+	}
 	if n.side != nil {
 		s := *n.side
 		s.leases, s.cuts, s.deltas = slices.Clone(s.leases), slices.Clone(s.cuts), s.deltas.copied()
@@ -117,8 +123,8 @@ func (t *Tree) own(k *child) *node {
 	return c
 }
 
-// ownForInsert is own for a leaf that gets a new key i. It also inserts an item into the tables
-// with one item per key.
+// ownForInsert is like own for a leaf that is about to get a new key at index i. It also inserts an
+// element into each per-key side table.
 func (t *Tree) ownForInsert(k *child, i int) *node {
 	n := k.n
 	inPlace := n.gen == t.gen

@@ -5,7 +5,7 @@ import "keelson/internal/base"
 // Root is the index at one moment. It is an immutable value that any goroutine may read. It
 // keeps its nodes in memory. The zero Root is empty.
 //
-// In all methods an empty lo is the lowest key. hi is exclusive; nil is no upper bound.
+// In all methods, an empty lo means the lowest key, hi is exclusive, and a nil hi means no upper bound.
 type Root struct {
 	top  child
 	pool *scratchPool
@@ -33,7 +33,7 @@ func (r Root) At(key []byte, rev int64) (mod base.Revision, tombstone, ok bool) 
 	return o.Rev, o.Tombstone, ok
 }
 
-// find returns the leaf of key and the key's number in it.
+// find returns the leaf for key and the key's index in it.
 func (r Root) find(key []byte) (*node, int, bool) {
 	n := r.top.n
 	if n == nil {
@@ -52,7 +52,7 @@ func (n *node) at(i int, rev int64) (Old, bool) {
 	return n.atSlot(&s, i, rev)
 }
 
-// atSlot is at for a slot that was already read.
+// atSlot is like at for a slot that has already been read.
 func (n *node) atSlot(s *slot, i int, rev int64) (Old, bool) {
 	if s.main <= rev {
 		return Old{Rev: s.revision(), Tombstone: s.tombstone()}, true

@@ -35,7 +35,7 @@ func (p *scratchPool) put(s *scratch) {
 	}
 }
 
-// walk calls visit for the leaves with keys in [lo, hi), in order, with the numbers of these
+// walk calls visit for the leaves with keys in [lo, hi), in order, with the indexes of these
 // keys. With liveOnly it skips subtrees without live keys. It returns false if visit did.
 func walk(k child, lo, hi []byte, liveOnly bool, visit func(n *node, from, to int) bool) bool {
 	n := k.n
@@ -139,8 +139,7 @@ func (r Root) CountAt(lo, hi []byte, rev int64) int64 {
 }
 
 // countAt counts at most maxSlots keys of a leaf. It looks up older versions after it has read
-// all slots: the processor then runs several cache misses in parallel, which takes a third of
-// the time.
+// all slots, so that the CPU can overlap several cache misses. That cuts the time to a third.
 func (n *node) countAt(from, to int, rev int64) (live int64) {
 	var older [maxSlots]struct{ newest, cut recordPos }
 	waits := 0
@@ -204,8 +203,8 @@ const lineBytes = 64 // usual size of a cache line
 
 // join prepares reading the keys in [from, to) of a leaf.
 func (n *node) join(tmp *scratch, from, to int) joiner {
-	// The records are in order of insertion. Touching the whole body first lets the processor
-	// run the cache misses in parallel.
+	// The records are in insertion order. Touching the whole body first lets the CPU overlap the
+	// cache misses.
 	if to-from > 4 {
 		for at := 0; at < len(n.body); at += lineBytes {
 			tmp.touched += n.body[at]

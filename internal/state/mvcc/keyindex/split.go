@@ -57,7 +57,7 @@ func middle(list []splitKey) int {
 	}
 }
 
-// leafCuts returns the positions at which list must be split into leaves. added is the number
+// leafCuts returns the positions at which list must be split into leaves. added is the index
 // of the key that was added, or -1.
 func leafCuts(cuts []int, list []splitKey, offset, added int) []int {
 	n := len(list)
@@ -122,8 +122,8 @@ func liveSlots(slots []slot) int64 {
 	return live
 }
 
-// logOwner returns the part of a split leaf that keeps the log of older versions: the one with
-// most of them. So splitting a leaf does not copy the versions of a key with very many.
+// logOwner returns the part of a split leaf that keeps the log of older versions, which is the part
+// with the most versions. This avoids copying the long history of a frequently written key.
 func (t *Tree) logOwner(n *node, cuts []int) int {
 	if n.side == nil || len(n.side.log) == 0 {
 		return -1
@@ -142,8 +142,8 @@ func (t *Tree) logOwner(n *node, cuts []int) int {
 	return logOwner
 }
 
-// takeSide gives n its part of the side table of src. n gets these slots, which start at number
-// from of src. Slots whose older versions move to another log are updated.
+// takeSide gives n its share of src's side table. n receives the given slots, which start at index
+// from in src. Slots whose older versions move to another log are updated.
 func (n *node) takeSide(src *node, from int, slots []slot, logOwner bool) {
 	if src.side == nil {
 		return

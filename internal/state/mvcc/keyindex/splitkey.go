@@ -1,7 +1,7 @@
 package keyindex
 
-// splitKey is a key in two parts, as it is stored in a block. So moving keys between nodes
-// copies nothing.
+// splitKey is a key in two parts, as it is stored in a block, so that keys can be moved between nodes
+// without joining them first.
 type splitKey struct{ prefix, suffix []byte }
 
 func (s splitKey) len() int { return len(s.prefix) + len(s.suffix) }

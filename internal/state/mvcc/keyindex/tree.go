@@ -6,7 +6,7 @@ import (
 	"keelson/internal/base"
 )
 
-// Tree is the index for its one writer.
+// Tree is the mutable index, for use by a single writer.
 type Tree struct {
 	gen  uint64 // nodes of this generation may be changed in place
 	root child  // n is nil while the tree is empty
@@ -15,7 +15,7 @@ type Tree struct {
 	list  []splitKey // keys that are moved between nodes; empty between calls
 	slots []slot     // their slots
 
-	path    []int  // child numbers from the root to the leaf of the last Locate
+	path    []int  // child indexes from the root to the leaf of the last Locate
 	lookups uint64 // number of lookups and changes, to detect an invalid Cursor
 }
 
@@ -45,7 +45,7 @@ type Cursor struct {
 	Found bool
 
 	key []byte
-	at  int    // number in the leaf
+	at  int    // index in the leaf
 	of  uint64 // Tree.lookups
 }
 

@@ -79,7 +79,7 @@ func TestGrowAndEmpty(t *testing.T) {
 					tree.Freeze()
 				}
 				if c == n*9/10 {
-					// If keys are removed in random order, neighbours must have merged.
+					// If keys are removed in random order, neighbors must have merged.
 					if leaves := countLeaves(tree.root.n); leaves > n/10/8 {
 						t.Errorf("in %s, out %s: %d keys in %d leaves", inName, outName, n/10, leaves)
 					}
