@@ -237,7 +237,7 @@ func (v *queuedView) ListDeferred(ctx context.Context, l *mvcc.DeferredRange, ke
 // beginRange is beginRead for a range. It also returns an estimate of its keys.
 func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reader, keys int, err error) {
 	v := s.kv.View()
-	keys = int(v.MostKeys(o))
+	keys = int(v.MaxKeys(o))
 	v.Release()
 	r, err = s.beginRead(reader{from: from, key: o.Key, end: o.End}, keys)
 	return r, keys, err

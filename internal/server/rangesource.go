@@ -177,7 +177,7 @@ func (s *Server) listHolding(
 // sourceOf returns the source of an answer. Closing it releases v. An answer that is too large
 // for etcd's gRPC server is refused, as in etcd.
 func (s *Server) sourceOf(r *wire.Reader, count int64, v heldView) (*rangeSource, error) {
-	if r.Size() > state.MaxAnswerBytes {
+	if r.Size() > state.MaxResponseBytes {
 		v.Release()
 		return nil, state.TooLarge(r.Size())
 	}

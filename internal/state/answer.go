@@ -17,12 +17,12 @@ import (
 //	          the range to read later (mvcc.DeferredRange)
 //	publish   the batch becomes visible to readers
 //	respond   the goroutine that sends the response computes its size from the index, rejects
-//	          it if it exceeds MaxAnswerBytes, and then reads the pairs one by one
+//	          it if it exceeds MaxResponseBytes, and then reads the pairs one by one
 //
 // Only the member that proposed the request records parts.
 
-// MaxAnswerBytes is the size of the largest response, as in etcd's gRPC server.
-const MaxAnswerBytes = 1<<31 - 1
+// MaxResponseBytes is the size of the largest response, as in etcd's gRPC server.
+const MaxResponseBytes = 1<<31 - 1
 
 // These constants limit the bytes of key-value pairs that are read for responses during apply, per
 // request and per batch. The single pair that a put or a delete returns may exceed the limit.
@@ -106,7 +106,7 @@ func (u *Unread) Extent() (key []byte, keys int) {
 
 // Reader returns a reader for the encoded response. Pairs are read from v on demand, so v must not
 // be released until the reader is done. For an applied request, v is the next view to be published.
-// As in etcd, a response larger than MaxAnswerBytes is an error.
+// As in etcd, a response larger than MaxResponseBytes is an error.
 func (u *Unread) Reader(ctx context.Context, v Lister, h wire.ResponseHeader) (*wire.Reader, error) {
 	b := builder{ctx: ctx, view: v}
 	if u.kind != wire.KindTxn {
@@ -196,7 +196,7 @@ func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 	}
 	b.kept += l.Len()
 	b.size += l.Bytes()
-	if b.size > MaxAnswerBytes {
+	if b.size > MaxResponseBytes {
 		return kvs, nil, TooLarge(b.size)
 	}
 	return wire.Pairs{Unread: l}, l, nil
@@ -206,6 +206,6 @@ func (b *builder) pairs(p *part) (kvs wire.Pairs, l *mvcc.Listing, err error) {
 func TooLarge(size int) error {
 	return errs.New(
 		errs.ResourceExhausted,
-		fmt.Sprintf("grpc: trying to send message larger than max (%d vs. %d)", size, MaxAnswerBytes),
+		fmt.Sprintf("grpc: trying to send message larger than max (%d vs. %d)", size, MaxResponseBytes),
 	)
 }

@@ -58,8 +58,8 @@ func (a *apply) txn() error {
 	return err
 }
 
-// TxnAnswer is the response to a transaction. If Unread is not nil, the responses are not read yet.
-type TxnAnswer struct {
+// TxnResponse is the response to a transaction. If Unread is not nil, the responses are not read yet.
+type TxnResponse struct {
 	Succeeded bool
 	Responses []byte // encoded
 	Unread    *Unread
@@ -72,7 +72,7 @@ func (m *Machine) ReadTxn(
 	v *mvcc.View,
 	r *wire.TxnRequest,
 	atOnce int,
-) (a TxnAnswer, done Operations, err error) {
+) (a TxnResponse, done Operations, err error) {
 	t := txn{Machine: m, want: true, left: atOnce, read: v, ranges: viewReader{v, ctx}, rev: viewReader{v, ctx}}
 	if err = t.decide(r); err == nil {
 		err = t.check(r, v.Revision())

@@ -199,7 +199,7 @@ func TestWatchEnds(t *testing.T) {
 
 // TestWatchBacklog checks that requests of a client that does not read are kept, up to a limit.
 func TestWatchBacklog(t *testing.T) {
-	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{MaxAnswers: 3}))
+	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{MaxControlResponses: 3}))
 	stream := m.open(t, t.Context())
 	const many = 5000
 	sent := make(chan error, 1)

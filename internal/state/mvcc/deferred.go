@@ -36,12 +36,12 @@ func (v *View) DeferRange(o RangeOptions) *DeferredRange {
 // IsSingle reports whether the result has one pair at most.
 func (l *DeferredRange) IsSingle() bool { return l.single }
 
-// Extent returns the options of the range and its MostKeys. It costs O(log n).
+// Extent returns the options of the range and its MaxKeys. It costs O(log n).
 func (l *DeferredRange) Extent() (o RangeOptions, keys int) {
 	if l.single {
 		return l.o, 1
 	}
-	return l.o, int(l.from.MostKeys(l.o))
+	return l.o, int(l.from.MaxKeys(l.o))
 }
 
 // ListDeferred is like List for a deferred range. If keep is false, the Listing stores only the

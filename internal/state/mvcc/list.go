@@ -45,9 +45,9 @@ const (
 // Sorted reports whether the range is requested in an order other than ascending by key.
 func (o *RangeOptions) Sorted() bool { return o.SortTarget != TargetKey || o.SortOrder == SortDescend }
 
-// MostKeys returns an upper bound on the keys that a range returns at the current revision, ignoring
+// MaxKeys returns an upper bound on the keys that a range returns at the current revision, ignoring
 // its filters. It costs O(log n).
-func (r *reader) MostKeys(o RangeOptions) int64 {
+func (r *reader) MaxKeys(o RangeOptions) int64 {
 	if o.CountOnly {
 		return 0
 	}
@@ -62,7 +62,7 @@ func (r *reader) MostKeys(o RangeOptions) int64 {
 // O(log n).
 func (r *reader) Holds(o RangeOptions) int64 {
 	const locationBytes, builtBytes = 8, 128 // of a location, and of an element without a value
-	n, sorted := r.MostKeys(o), o.Sorted()
+	n, sorted := r.MaxKeys(o), o.Sorted()
 	if !sorted {
 		n = min(n, listedAtOnce)
 	}

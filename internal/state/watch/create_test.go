@@ -151,7 +151,7 @@ func TestCreateOnClosed(t *testing.T) {
 
 // TestAnswersAreBounded checks that requests wait while the client does not read their responses.
 func TestAnswersAreBounded(t *testing.T) {
-	inBubble(t, Config{MaxAnswers: 4}, func(h *harness) {
+	inBubble(t, Config{MaxControlResponses: 4}, func(h *harness) {
 		s := h.hub.NewStream(nil)
 		made := make(chan int, 100)
 		go func() {

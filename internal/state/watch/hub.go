@@ -45,8 +45,8 @@ type Config struct {
 	ClientsBytes int64
 	// MaxFragmentBytes limits a fragment of a response.
 	MaxFragmentBytes int
-	// MaxAnswers limits the control responses queued for a stream. At the limit, further requests wait.
-	MaxAnswers int
+	// MaxControlResponses limits the control responses queued for a stream. At the limit, further requests wait.
+	MaxControlResponses int
 	// ProgressInterval is the time between progress messages of a watcher without events. Each
 	// stream adds up to a tenth.
 	ProgressInterval time.Duration
@@ -59,15 +59,15 @@ type Config struct {
 // A stream may have four times what a transport buffers. Two workers read history as fast as
 // watchers take it.
 const (
-	defaultInboxBytes       = 32 << 20
-	defaultWatcherBytes     = 1 << 20
-	defaultStreamBytes      = 16 << 20
-	defaultTotalBytes       = 256 << 20
-	defaultClientsBytes     = 1 << 30
-	defaultMaxFragmentBytes = 2 << 20
-	defaultMaxAnswers       = 16 << 10
-	defaultProgressInterval = 10 * time.Minute
-	maxWorkers              = 2
+	defaultInboxBytes          = 32 << 20
+	defaultWatcherBytes        = 1 << 20
+	defaultStreamBytes         = 16 << 20
+	defaultTotalBytes          = 256 << 20
+	defaultClientsBytes        = 1 << 30
+	defaultMaxFragmentBytes    = 2 << 20
+	defaultMaxControlResponses = 16 << 10
+	defaultProgressInterval    = 10 * time.Minute
+	maxWorkers                 = 2
 )
 
 func (c Config) withDefaults() Config {
@@ -80,7 +80,7 @@ func (c Config) withDefaults() Config {
 	orInt(&c.WatcherBytes, defaultWatcherBytes)
 	orInt(&c.StreamBytes, defaultStreamBytes)
 	orInt(&c.MaxFragmentBytes, defaultMaxFragmentBytes)
-	orInt(&c.MaxAnswers, defaultMaxAnswers)
+	orInt(&c.MaxControlResponses, defaultMaxControlResponses)
 	orInt(&c.Workers, max(1, min(maxWorkers, runtime.GOMAXPROCS(0)/2)))
 	if c.TotalBytes == 0 {
 		c.TotalBytes = defaultTotalBytes

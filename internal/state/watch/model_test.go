@@ -54,14 +54,14 @@ func runModel(t *testing.T, seed uint64) {
 	clk := fakeclock.New(time.Unix(1_700_000_000, 0))
 	cfg := Config{
 		Source: store.Acquire, Clock: clk, Rand: rand.New(rand.NewPCG(seed, 1)),
-		InboxBytes:       1 << (8 + rng.IntN(14)),
-		WatcherBytes:     1 << (7 + rng.IntN(10)),
-		StreamBytes:      1 << (8 + rng.IntN(12)),
-		TotalBytes:       1 << (9 + rng.IntN(14)),
-		MaxFragmentBytes: 100 + rng.IntN(2000),
-		MaxAnswers:       4 + rng.IntN(100),
-		ProgressInterval: time.Second,
-		Workers:          1 + rng.IntN(3),
+		InboxBytes:          1 << (8 + rng.IntN(14)),
+		WatcherBytes:        1 << (7 + rng.IntN(10)),
+		StreamBytes:         1 << (8 + rng.IntN(12)),
+		TotalBytes:          1 << (9 + rng.IntN(14)),
+		MaxFragmentBytes:    100 + rng.IntN(2000),
+		MaxControlResponses: 4 + rng.IntN(100),
+		ProgressInterval:    time.Second,
+		Workers:             1 + rng.IntN(3),
 	}
 	m := &model{t: t, seed: seed, store: store, hub: NewHub(cfg)}
 	m.hub.Start()

@@ -53,7 +53,7 @@ func (h *Hub) queueProgressLocked(s *Stream) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.controls < h.cfg.MaxAnswers {
+	if s.controls < h.cfg.MaxControlResponses {
 		s.pushControlLocked(nil, Response{WatchID: noWatchID, HeaderRevision: h.matched})
 	}
 }

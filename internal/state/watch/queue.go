@@ -86,7 +86,7 @@ func (s *Stream) dropFrontLocked() {
 		if e.w != nil {
 			e.w.progressQueued = false
 		}
-		if s.controls == s.hub.cfg.MaxAnswers-1 {
+		if s.controls == s.hub.cfg.MaxControlResponses-1 {
 			s.notFull.Broadcast()
 		}
 		e.control = nil
@@ -123,7 +123,7 @@ func (s *Stream) waitForCapacity() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.controls >= s.hub.cfg.MaxAnswers && !s.closed {
+	for s.controls >= s.hub.cfg.MaxControlResponses && !s.closed {
 		s.notFull.Wait()
 	}
 }
@@ -134,7 +134,7 @@ func (s *Stream) waitForCapacity() {
 func (s *Stream) HasRoom() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.controls < s.hub.cfg.MaxAnswers || s.closed
+	return s.controls < s.hub.cfg.MaxControlResponses || s.closed
 }
 
 // parkLocked adds w to the watchers that wait for the queue to drain.

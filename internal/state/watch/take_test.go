@@ -224,7 +224,7 @@ func TestBrokenInBatch(t *testing.T) {
 }
 
 func TestReadyList(t *testing.T) {
-	inBubble(t, Config{MaxAnswers: 2}, func(h *harness) {
+	inBubble(t, Config{MaxControlResponses: 2}, func(h *harness) {
 		l := NewReadyList()
 		a, b := h.hub.NewServedStream(l, &owner{name: "a"}, nil), h.hub.NewServedStream(l, &owner{name: "b"}, nil)
 		named := func() (out string) {
