@@ -66,7 +66,8 @@ func (c *conn) addHeaderBytesLocked(more int) {
 	before := c.mu.streams.headerBytes
 	c.mu.streams.headerBytes += more
 	if before > guaranteedHeaderBytes || c.mu.streams.headerBytes > guaranteedHeaderBytes {
-		c.srv.budget.headerBytes.Add(int64(max(guaranteedHeaderBytes, c.mu.streams.headerBytes) - max(guaranteedHeaderBytes, before)))
+		delta := max(guaranteedHeaderBytes, c.mu.streams.headerBytes) - max(guaranteedHeaderBytes, before)
+		c.srv.budget.headerBytes.Add(int64(delta))
 	}
 }
 
