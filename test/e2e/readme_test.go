@@ -26,16 +26,6 @@ func TestReadmeEmbedExample(t *testing.T) {
 	if err := os.Mkdir(module, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	files := map[string]string{
-		"go.mod":  "module example\n\n" + fencedBlock(t, readme, "go.mod"),
-		"main.go": fencedBlock(t, readme, "go"),
-	}
-	for name, content := range files {
-		if err := os.WriteFile(filepath.Join(module, name), []byte(content), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-
 	runGo := func(args ...string) string {
 		t.Helper()
 		var stderr strings.Builder
@@ -48,6 +38,17 @@ func TestReadmeEmbedExample(t *testing.T) {
 			t.Fatalf("go %s: %v\n%s", strings.Join(args, " "), err, stderr.String())
 		}
 		return string(stdout)
+	}
+	runGo("mod", "init", "example")
+	goMod := string(must(os.ReadFile(filepath.Join(module, "go.mod")))(t))
+	files := map[string]string{
+		"go.mod":  goMod + fencedBlock(t, readme, "go.mod"),
+		"main.go": fencedBlock(t, readme, "go"),
+	}
+	for name, content := range files {
+		if err := os.WriteFile(filepath.Join(module, name), []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
 	runGo("mod", "tidy")
 	got := runGo("run", "-trimpath", ".")
