@@ -34,9 +34,9 @@ const (
 // DefaultName is the default of Config.Name.
 const DefaultName = config.DefaultName
 
-// Config has the settings of a member. The fields have the names of etcd's
-// embed.Config. docs/reference/configuration.md explains them under the names in their tags.
-// Use NewConfig or ConfigFromFile: a zero Config does not have the defaults.
+// Config holds the settings of a member. Its fields have the same names as in etcd's embed.Config, and
+// docs/reference/configuration.md describes them under the names in their JSON tags. Create a Config with
+// NewConfig or ConfigFromFile, because the zero value lacks the defaults.
 type Config struct {
 	Name   string `json:"name"`
 	Dir    string `json:"data-dir"`
@@ -132,13 +132,13 @@ type Config struct {
 	// NewZapLoggerBuilder.
 	ZapLoggerBuilder func(*Config) error `json:"-"`
 
-	// InMemory keeps the files of the member in memory. Close deletes them. Dir is
-	// then only a name in log lines. etcd's Config does not have this field.
+	// InMemory keeps the member's files in memory, so they are lost on Close. Dir then appears only in log
+	// messages. etcd's Config has no such field.
 	InMemory bool `json:"-"`
 
 	logger *zap.Logger
-	// file is the configuration file, and loaded has the fields above as they were
-	// after reading it. Fields that were changed since replace keys of the file.
+	// file is the parsed configuration file, and loaded records the fields above as they were right after it was
+	// read. Fields that have changed since then override the file.
 	file, loaded object
 }
 
@@ -327,8 +327,8 @@ func (c *Config) object() (object, error) {
 	return o, json.Unmarshal(b, &o)
 }
 
-// parse converts c to the configuration of a member. The checks and error messages
-// are those of the command line. notes are for the log.
+// parse converts c to the server's configuration, with the same checks and error messages as on the command
+// line. The caller should log the returned notes.
 func (c *Config) parse() (cfg config.Config, notes []config.Note, err error) {
 	now, err := c.object()
 	if err != nil {
@@ -368,7 +368,7 @@ func (c *Config) Validate() error {
 	return err
 }
 
-// InitialClusterFromName returns an InitialCluster that has only this member.
+// InitialClusterFromName returns a value for InitialCluster that lists only this member, under the given name.
 func (c *Config) InitialClusterFromName(name string) string {
 	if name == "" {
 		name = DefaultName

@@ -65,8 +65,8 @@ func ExampleStartEtcd() {
 	// Output: ready
 }
 
-// TestOnDisk: a member on disk keeps its keys after a restart. Its configuration
-// file is like that of k3s.
+// TestOnDisk checks that a member on disk keeps its keys across a restart. Its configuration file resembles
+// the one that k3s writes.
 func TestOnDisk(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "config")
@@ -90,7 +90,7 @@ experimental-watch-progress-notify-interval: 5000000000
 			t.Fatal(err)
 		}
 		if cfg.Name != "node-1" || cfg.TickMs != 500 || cfg.ListenClientUrls[0].Host != "127.0.0.1:0" {
-			t.Fatalf("%+v", cfg)
+			t.Fatalf("configuration does not match the file: %+v", cfg)
 		}
 		cfg.QuotaBackendBytes = 100 << 20 // changed after it was read
 		e, err := embed.StartEtcd(cfg)
@@ -123,7 +123,7 @@ experimental-watch-progress-notify-interval: 5000000000
 	}
 }
 
-// TestRemoved: a member that is removed from its cluster stops with ErrMemberRemoved.
+// TestRemoved checks that a member stops with ErrMemberRemoved when it is removed from its cluster.
 func TestRemoved(t *testing.T) {
 	first := memberConfig(t, "first")
 	e, err := embed.StartEtcd(first)

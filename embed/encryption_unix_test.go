@@ -11,7 +11,7 @@ import (
 	"keelson/embed"
 )
 
-// TestEncryptionKey: the configuration file may name a program or a variable that has the key.
+// TestEncryptionKey checks that the configuration file can name a program or a variable as the key source.
 func TestEncryptionKey(t *testing.T) {
 	const key = "id:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	program := filepath.Join(t.TempDir(), "get-keys")
@@ -31,7 +31,8 @@ func TestEncryptionKey(t *testing.T) {
 		}
 		addresses := memberConfig(t, "default")
 		c.Dir, c.LogLevel, c.InitialCluster = dir, "error", addresses.InitialCluster
-		c.ListenClientUrls, c.ListenPeerUrls, c.AdvertisePeerUrls = addresses.ListenClientUrls, addresses.ListenPeerUrls, addresses.AdvertisePeerUrls
+		c.ListenClientUrls, c.ListenPeerUrls = addresses.ListenClientUrls, addresses.ListenPeerUrls
+		c.AdvertisePeerUrls = addresses.AdvertisePeerUrls
 		e, err := embed.StartEtcd(c)
 		if err != nil {
 			t.Fatalf("%s: %v", source, err)

@@ -18,7 +18,8 @@ import (
 	"keelson/internal/storage/encryption/keyring"
 )
 
-// ErrMemberRemoved is the reason why a member stops that was removed from its cluster.
+// ErrMemberRemoved is reported by Etcd.Err and Server.ErrNotify when the member stops because it was removed
+// from its cluster.
 var ErrMemberRemoved = errors.New("the member has been permanently removed from the cluster")
 
 // Etcd is a running member. All methods may be called from any goroutine.
@@ -39,16 +40,16 @@ type Etcd struct {
 	}
 }
 
-// Server has the state of a member.
+// Server reports the state of a running member. It offers a subset of the methods of etcd's EtcdServer.
 type Server struct {
 	e       *Etcd
 	stopped chan struct{}
 	err     chan error
 }
 
-// StartEtcd starts a member and returns when its listeners are open and its data
-// is read. The member serves clients when Server.ReadyNotify is closed, which needs
-// a majority of the cluster. The Config is copied.
+// StartEtcd starts a member and returns once it has opened its listeners and loaded its data. The member does
+// not serve clients until Server.ReadyNotify is closed, which requires a quorum. StartEtcd makes a copy of the
+// Config. The caller must call Close.
 func StartEtcd(in *Config) (*Etcd, error) {
 	e := &Etcd{cfg: *in, errs: make(chan error, 1), closing: make(chan struct{})}
 	e.Server = &Server{e: e, stopped: make(chan struct{}), err: make(chan error, 1)}
@@ -79,7 +80,7 @@ func StartEtcd(in *Config) (*Etcd, error) {
 	return e, nil
 }
 
-// watch closes the member when it stops by itself or Close is called.
+// watch waits until the member stops on its own or Close is called, and then releases its resources.
 func (e *Etcd) watch() {
 	select {
 	case <-e.closing:
@@ -95,9 +96,9 @@ func (e *Etcd) watch() {
 	close(e.Server.stopped)
 }
 
-// Start starts a cluster of one and returns when it serves clients, on free ports
-// of 127.0.0.1. The data is in dir, or in memory if dir is empty. Warnings are
-// logged to stderr.
+// Start starts a single-member cluster on free ports of 127.0.0.1, and returns once it is ready to serve
+// clients. The data is stored in dir, or in memory if dir is empty. Warnings are logged to stderr. The caller
+// must call Close.
 func Start(ctx context.Context, dir string) (*Etcd, error) {
 	c := NewConfig()
 	c.Dir, c.InMemory = dir, dir == ""
@@ -119,7 +120,7 @@ func Start(ctx context.Context, dir string) (*Etcd, error) {
 	return nil, err
 }
 
-// Client returns a client of this member. Close closes it.
+// Client returns a new client connected to this member. Closing the member also closes the client.
 func (e *Etcd) Client() (*clientv3.Client, error) {
 	if len(e.Clients) == 0 {
 		return nil, errors.New("the member has no client URL")
@@ -146,8 +147,7 @@ func (e *Etcd) Client() (*clientv3.Client, error) {
 // Config returns a copy of the configuration that the member was started with.
 func (e *Etcd) Config() Config { return e.cfg }
 
-// Err returns a channel that receives the reason why the member stopped by itself.
-// Close closes it.
+// Err returns a channel that receives an error if the member stops on its own. Close closes the channel.
 func (e *Etcd) Err() <-chan error { return e.errs }
 
 // Close stops the member gracefully and returns when it has stopped. It may be called
@@ -165,14 +165,13 @@ func (e *Etcd) Close() {
 	})
 }
 
-// ReadyNotify returns a channel that is closed when clients are served.
+// ReadyNotify returns a channel that is closed when the member is ready to serve clients.
 func (s *Server) ReadyNotify() <-chan struct{} { return s.e.node.Ready() }
 
 // StopNotify returns a channel that is closed when the member has stopped.
 func (s *Server) StopNotify() <-chan struct{} { return s.stopped }
 
-// ErrNotify returns a channel that receives the reason why the member stopped by
-// itself, such as ErrMemberRemoved.
+// ErrNotify returns a channel that receives an error, such as ErrMemberRemoved, if the member stops on its own.
 func (s *Server) ErrNotify() <-chan error { return s.err }
 
 // Stop calls Etcd.Close.

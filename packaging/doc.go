@@ -1,4 +1,3 @@
-// Package packaging has the files that distributions, containers and Kubernetes
-// need for the three programs: see docs/start/install.md. Its tests fail if a file does not
-// fit the programs.
+// Package packaging holds the files for deploying Keelson with systemd, containers and Kubernetes; see
+// docs/start/install.md. Its tests check that those files stay consistent with the programs.
 package packaging

@@ -136,7 +136,7 @@ func TestStaticPod(t *testing.T) {
 		t.Errorf("kubeadm would not find this pod: %+v", pod)
 	}
 	args := checkContainer(t, spec.Containers[0], nil)
-	// The flags are exactly those of kubeadm.
+	// The flags match kubeadm's exactly.
 	var names []string
 	for _, a := range args {
 		name, _, _ := strings.Cut(strings.TrimPrefix(a, "--"), "=")

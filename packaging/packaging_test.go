@@ -11,8 +11,8 @@ import (
 	"keelson/internal/config"
 )
 
-// parse parses a command line and an environment with the server's parser. The test
-// fails if a flag does not exist or a value is refused.
+// parse parses a command line and an environment with the server's parser. It fails the test if a flag does
+// not exist or a value is rejected.
 func parse(t *testing.T, args, environ []string) config.Config {
 	t.Helper()
 	c, out := config.Parse(config.Input{Args: args, Environ: environ, ReadFile: os.ReadFile})
@@ -58,8 +58,8 @@ func unit(t *testing.T, name string) map[string][]string {
 	return settings
 }
 
-// variables returns the KEY=VALUE lines of an environment file, with uncomment also
-// those in comments.
+// variables returns the KEY=VALUE lines of an environment file. If uncomment is set, it includes lines that
+// are commented out.
 func variables(t *testing.T, name string, uncomment bool) []string {
 	t.Helper()
 	var env []string
@@ -109,8 +109,8 @@ func TestUnit(t *testing.T) {
 	for _, kv := range u["Service/Environment"] {
 		parse(t, nil, []string{strings.ReplaceAll(kv, "%m", "0123456789abcdef")})
 	}
-	// The settings in comments are valid, too. For systemd the last line of a variable
-	// counts, for the parser the first one.
+	// The commented-out settings must be valid too. If a variable is repeated, systemd uses the last value,
+	// whereas the parser uses the first.
 	env = variables(t, "systemd/etcd.env", true)
 	slices.Reverse(env)
 	if c := parse(

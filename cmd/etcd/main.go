@@ -1,5 +1,5 @@
-// Command etcd is the server. It connects the operating system with package app: arguments in, exit
-// code or signal out.
+// Command etcd is the Keelson server. It is a thin layer between the operating system and package app: it
+// passes in the arguments, environment and signals, and exits with the code or signal that app returns.
 package main
 
 import (
@@ -32,8 +32,9 @@ var gitSHA string
 // the memory.
 const gcPercent = 50
 
-// ballastBytes are allocated and never touched, so they take no memory. They let the heap grow by 16 MiB
-// more before a collection. A small heap would otherwise be collected dozens of times a second.
+// ballastBytes is the size of an allocation that is never touched and therefore uses no physical memory. It
+// lets the heap grow by an extra 16 MiB between collections. Without it, a small heap would be collected
+// dozens of times a second.
 const ballastBytes = 32 << 20
 
 func main() {
@@ -43,11 +44,11 @@ func main() {
 	var ballast []byte
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(gcPercent)
-		if debug.SetMemoryLimit(-1) >= 32*ballastBytes { // the ballast counts for that limit
+		if debug.SetMemoryLimit(-1) >= 32*ballastBytes { // the ballast counts toward the memory limit
 			ballast = make([]byte, ballastBytes)
 		}
 	}
-	// Without a reader, writes to stdout and stderr return an error. The member continues.
+	// If nobody reads stdout or stderr any more, writes should fail rather than kill the member.
 	signal.Ignore(syscall.SIGPIPE)
 	var children sync.Mutex
 	if os.Getpid() == 1 {
@@ -78,8 +79,8 @@ func main() {
 	os.Exit(exit.Code)
 }
 
-// onContention returns a function that has a goroutine call addProcessors, which waits for the garbage
-// collector. It is called twice in ten seconds at most.
+// onContention returns a callback that runs addProcessors in a background goroutine, because changing
+// GOMAXPROCS waits for the garbage collector. The callback is called at most twice in ten seconds.
 func onContention() func(bool) {
 	changes := make(chan bool, 16)
 	go func() {
@@ -90,13 +91,13 @@ func onContention() func(bool) {
 	return func(on bool) { changes <- on }
 }
 
-// spareProcessors is by how much GOMAXPROCS exceeds the number of CPUs while clients contend.
+// spareProcessors is how far GOMAXPROCS is raised above the number of CPUs while clients contend for them.
 const spareProcessors = 4
 
-// addProcessors raises GOMAXPROCS, or sets it back. When all its processors are busy, Go polls the
-// network only every 10 ms, and runs goroutines in the order of their arrival. With spare ones the
-// kernel decides, which prefers threads that have run little. A value from the environment stays,
-// and so does a lower one from a cgroup's quota: more threads would be throttled sooner.
+// addProcessors raises GOMAXPROCS, or restores its default. When all of its Ps are busy, the Go runtime polls
+// the network only every 10 ms and runs goroutines in arrival order. With spare Ps, scheduling is left to the
+// kernel, which favors threads that have used little CPU time. A GOMAXPROCS set in the environment is left
+// alone. So is one lowered by a cgroup quota, because more threads would only be throttled sooner.
 func addProcessors(on bool) {
 	switch {
 	case os.Getenv("GOMAXPROCS") != "":
@@ -107,7 +108,7 @@ func addProcessors(on bool) {
 	}
 }
 
-// runProxy runs `etcd gateway` and `etcd grpc-proxy`. Signals have their default actions.
+// runProxy runs `etcd gateway` and `etcd grpc-proxy`. It installs no signal handlers.
 func runProxy(ctx context.Context) int {
 	return proxy.Main(ctx, proxy.System{
 		Args: os.Args, Stdout: os.Stdout, Stderr: os.Stderr, Notify: notify, FS: vfs.OS{}, Clock: clock.Real{},
@@ -125,7 +126,7 @@ func programs(children *sync.Mutex) keyring.RunFunc {
 	}
 }
 
-// revision returns the commit that this was built from.
+// revision returns the Git commit that the binary was built from.
 func revision() string {
 	if gitSHA != "" {
 		return gitSHA
@@ -140,7 +141,7 @@ func revision() string {
 	return "Not provided"
 }
 
-// signals installs the handlers. Its goroutine runs until the process ends.
+// signals installs handlers for SIGINT and SIGTERM, and returns a channel that receives the first such signal.
 func signals() <-chan syscall.Signal {
 	in := make(chan os.Signal, 1)
 	signal.Notify(in, syscall.SIGINT, syscall.SIGTERM)
@@ -153,14 +154,14 @@ func signals() <-chan syscall.Signal {
 	return out
 }
 
-// notify reports to systemd. Without its socket it does nothing.
+// notify sends a state notification to systemd. It does nothing if systemd did not provide a socket.
 func notify(state string) error {
 	_, err := daemon.SdNotify(false, state)
 	return err
 }
 
-// raise raises a signal with its default action, so that the parent process sees the cause. If the
-// parent had ignored it (a script's background job), the exit code is that of a shell.
+// raise terminates the process with sig, so that the parent process can see the cause. If the signal was
+// inherited as ignored, as in a script's background job, raise exits with the code that a shell would report.
 func raise(sig syscall.Signal) {
 	signal.Reset(sig)
 	if p, err := os.FindProcess(os.Getpid()); err == nil && p.Signal(sig) == nil {
@@ -169,5 +170,5 @@ func raise(sig syscall.Signal) {
 	os.Exit(128 + int(sig))
 }
 
-// raiseWait is the time for the signal to arrive.
+// raiseWait is how long raise waits for the signal to be delivered.
 const raiseWait = time.Second

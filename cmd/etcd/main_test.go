@@ -18,7 +18,7 @@ func TestAddProcessors(t *testing.T) {
 		runtime.GOMAXPROCS(c.before)
 		addProcessors(true)
 		if runtime.GOMAXPROCS(0) != c.want {
-			t.Errorf("%+v: %d", c, runtime.GOMAXPROCS(0))
+			t.Errorf("%+v: GOMAXPROCS = %d, want %d", c, runtime.GOMAXPROCS(0), c.want)
 		}
 	}
 	addProcessors(false)

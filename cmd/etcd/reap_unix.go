@@ -10,16 +10,16 @@ import (
 	"syscall"
 )
 
-// reap waits for orphaned processes if this is process 1, as in a container. Otherwise they would
-// stay as zombies. It collects the exit status of every child. While children is locked it collects
-// none: the server waits for a program that it has started (test/arch checks that it starts no
-// others). The goroutine runs until the process ends.
+// reap collects orphaned processes, which would otherwise remain zombies when the server runs as PID 1 in a
+// container. It never returns. Because it collects the exit status of every child, it pauses while children is
+// locked, which is when the server is waiting for a program of its own. (test/arch checks that the server
+// starts programs in no other way.)
 func reap(children *sync.Mutex) {
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, syscall.SIGCHLD)
 	for {
 		children.Lock()
-		// One signal may be for several children.
+		// Signals are coalesced, so one SIGCHLD may stand for several children.
 		for {
 			pid, err := syscall.Wait4(-1, nil, syscall.WNOHANG, nil)
 			if pid <= 0 && !errors.Is(err, syscall.EINTR) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// TestProgramsOfProcess1: reap does not collect the exit status of a program that the server started.
+// TestProgramsOfProcess1 checks that reap does not steal the exit status of a program that the server started.
 func TestProgramsOfProcess1(t *testing.T) {
 	var children sync.Mutex
 	go reap(&children) // until the tests end

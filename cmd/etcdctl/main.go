@@ -1,4 +1,4 @@
-// Command etcdctl is the command line client of Keelson and etcd.
+// Command etcdctl is the command-line client for Keelson and etcd.
 package main
 
 import (
@@ -41,7 +41,7 @@ func main() {
 	os.Exit(etcdctl.Main(os.Args[1:], p))
 }
 
-// readPassword reads a line without echo. A signal ends the process, after the echo is restored.
+// readPassword reads a line without echoing it. On SIGINT or SIGTERM, it restores the terminal and exits.
 func readPassword(fd int) (string, error) {
 	state, err := term.GetState(fd)
 	if err != nil {
@@ -55,7 +55,7 @@ func readPassword(fd int) (string, error) {
 	go func() {
 		select {
 		case s := <-signals:
-			_ = term.Restore(fd, state) // errors cannot be handled
+			_ = term.Restore(fd, state) // best effort: the process is about to exit
 			if s == syscall.SIGTERM {
 				os.Exit(128 + int(syscall.SIGTERM))
 			}
@@ -76,7 +76,8 @@ func columns(fd int) int {
 	return width
 }
 
-// interrupts returns a channel for SIGINT and SIGTERM. Before it is called they end the process.
+// interrupts starts catching SIGINT and SIGTERM, which until then kill the process, and returns a channel that
+// reports them.
 func interrupts() <-chan struct{} {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
@@ -85,7 +86,7 @@ func interrupts() <-chan struct{} {
 		for range signals {
 			select {
 			case out <- struct{}{}:
-			default: // one is enough
+			default: // an interrupt is already pending
 			}
 		}
 	}()

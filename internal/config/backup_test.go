@@ -23,7 +23,7 @@ func TestBackupFlags(t *testing.T) {
 		"--backup-url file:///b --backup-interval 1s":      "--backup-interval must be",
 		"--backup-url file:///b --backup-log-interval 1ms": "--backup-log-interval must be",
 		"--backup-url file:///b --backup-log-interval 0":   "",
-		"--backup-url file:///b --backup-keep -1":          "must not be below 0",
+		"--backup-url file:///b --backup-keep -1":          "must not be negative",
 	} {
 		_, out := parse(args, nil, "")
 		if got := out.Err; (got == nil) != (want == "") || got != nil && !strings.Contains(got.Error(), want) {

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// initialFromName returns the initial cluster of a member that knows only itself.
+// initialFromName returns an initial cluster that consists of only this member.
 func (c *Config) initialFromName() string {
 	parts := make([]string, len(c.Advertise.Peer))
 	for i, u := range c.Advertise.Peer {
@@ -16,8 +16,8 @@ func (c *Config) initialFromName() string {
 	return strings.Join(parts, ",")
 }
 
-// WantsDefaultHost reports whether the host's address should replace an advertised one, because
-// that is the default and the member listens on all addresses.
+// WantsDefaultHost reports whether an advertised URL should use the host's address instead of localhost. That
+// is the case if the URL has its default value and the member listens on all addresses.
 func (c Config) WantsDefaultHost() bool {
 	return onAllAddresses(c.Listen.Peer) && c.Advertise.Peer.String() == DefaultPeerURL ||
 		onAllAddresses(c.Listen.Client) && c.Advertise.Client.String() == DefaultClientURL
@@ -25,8 +25,8 @@ func (c Config) WantsDefaultHost() bool {
 
 func onAllAddresses(us URLs) bool { return len(us) > 0 && us[0].Hostname() == "0.0.0.0" }
 
-// UseDefaultHost returns c with host in those URLs. The initial cluster changes only if it was made
-// from the name, and not for the name "default", as in etcd.
+// UseDefaultHost returns a copy of c with host substituted into the URLs that WantsDefaultHost describes. As
+// in etcd, the initial cluster is updated only if it was derived from a name other than "default".
 func (c Config) UseDefaultHost(host string) Config {
 	if onAllAddresses(c.Listen.Peer) && c.Advertise.Peer.String() == DefaultPeerURL {
 		c.Advertise.Peer = withHost(c.Advertise.Peer[0], host, c.Listen.Peer[0].Port())

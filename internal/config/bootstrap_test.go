@@ -21,7 +21,8 @@ func TestUseDefaultHost(t *testing.T) {
 		d := c.UseDefaultHost("10.0.0.7")
 		if d.Advertise.Peer.String() != row.peer || d.Advertise.Client.String() != row.client ||
 			d.Cluster.Initial != row.initial {
-			t.Errorf("%s: %s %s %s", row.args, d.Advertise.Peer, d.Advertise.Client, d.Cluster.Initial)
+			t.Errorf("%s: got peer URLs %s, client URLs %s, initial cluster %s; want %+v",
+				row.args, d.Advertise.Peer, d.Advertise.Client, d.Cluster.Initial, row)
 		}
 	}
 }
@@ -50,8 +51,7 @@ func TestArchAndSubCommands(t *testing.T) {
 	}
 }
 
-// FuzzConfigFile: no file may make the parser panic, and what is refused must
-// say why.
+// FuzzConfigFile checks that no file makes the parser panic, and that every rejection gives a reason.
 func FuzzConfigFile(f *testing.F) {
 	for _, s := range []string{"name: x", "{", "client-transport-security: 5", "log-outputs: [[]]", "a: &a [*a]", "listen-peer-urls: [1]", "feature-gates: 3", "- 1"} {
 		f.Add(s)

@@ -6,13 +6,13 @@ import (
 	"time"
 )
 
-// Config is the configuration of a member. "0 means the default" is already resolved. It does not
-// change after Parse (UseDefaultHost returns a changed copy).
+// Config is the configuration of a member. Parse has already replaced zero values that stand for a default. A
+// Config does not change after Parse; UseDefaultHost returns a modified copy.
 type Config struct {
 	Name    string
 	DataDir string // never empty
-	WALDir  string // "" is the usual place inside DataDir
-	// ForceNewCluster turns a member of a lost cluster into a cluster of one.
+	WALDir  string // "" means the default location inside DataDir
+	// ForceNewCluster removes all other members, turning this one into a single-member cluster.
 	ForceNewCluster bool
 
 	Listen     Listen
@@ -41,7 +41,7 @@ type Config struct {
 	Scrub      Scrub
 	// ConsoleWrite allows changes through the web console.
 	ConsoleWrite bool
-	// UsageMetrics counts keys for metrics.
+	// UsageMetrics enables request tracking and the periodic key scan behind the space usage metrics.
 	UsageMetrics bool
 	// MetricsKeyGroups adds the names of the largest groups of keys to those metrics.
 	MetricsKeyGroups bool
@@ -55,7 +55,7 @@ type Config struct {
 	fromEnviron []string
 }
 
-// Listen has the URLs of the listeners.
+// Listen holds the URLs to listen on, and their socket options.
 type Listen struct {
 	Peer URLs
 	// Client serves gRPC, and also HTTP if ClientHTTP is empty.
@@ -69,53 +69,53 @@ type Listen struct {
 	ReuseAddress bool
 }
 
-// Encryption has the settings of encryption at rest.
+// Encryption holds the settings for encryption at rest.
 type Encryption struct {
-	Key      string        // where the outer key comes from: keyring.ParseSources; "" is no encryption
-	Refresh  time.Duration // above 0
-	Rotation time.Duration // 0 is never
+	Key      string        // key sources in the syntax of keyring.ParseSources; "" disables encryption
+	Refresh  time.Duration // how often to check the sources for a new key; always positive
+	Rotation time.Duration // how often to generate a new data key; 0 means never
 }
 
-// Backup has the settings of automatic backups.
+// Backup holds the settings for automatic backups.
 type Backup struct {
-	URL         string        // of the repository; "" is no backups
-	Interval    time.Duration // between two bases; above 0
-	Schedule    string        // of bases, instead of Interval: five fields as for cron, in UTC
-	LogInterval time.Duration // between two log files; 0 is none
-	Retention   time.Duration // in which every moment can be restored
-	Keep        int           // older bases
-	Recipients  string        // file with age public keys
+	URL         string        // the backup repository; "" disables backups
+	Interval    time.Duration // time between full backups
+	Schedule    string        // cron schedule for full backups, in UTC; overrides Interval
+	LogInterval time.Duration // time between incremental backups; 0 disables them
+	Retention   time.Duration // how far back a point-in-time restore can go
+	Keep        int           // number of full backups to keep beyond Retention
+	Recipients  string        // path of a file with age public keys
 	Plaintext   bool          // allows S3 without Recipients
 }
 
-// Admission has the settings of queues and limits.
+// Admission holds the settings for admission control: fair queueing and per-client limits.
 type Admission struct {
 	Fair         bool
 	MaxQueueTime time.Duration
 	LimitsFile   string
 }
 
-// Scrub has the settings of the search for damage on disk.
+// Scrub holds the settings for detecting and repairing corruption on disk.
 type Scrub struct {
-	Interval   time.Duration // between two readings of all files; 0 is never
+	Interval   time.Duration // time between scrubs; 0 means never
 	SelfRepair bool
-	Digests    time.Duration // between two comparisons of digests; 0 is never
+	Digests    time.Duration // time between digest comparisons with other members; 0 means never
 }
 
-// Advertise has the URLs under which clients and other members reach this one.
+// Advertise holds the URLs at which clients and other members can reach this member.
 type Advertise struct {
 	Peer   URLs
 	Client URLs
 }
 
-// States of the cluster for a member without data.
+// Values of Cluster.State.
 const (
 	StateNew      = "new"
 	StateExisting = "existing"
 )
 
-// Cluster is the cluster of a member without data, and settings for later changes of the
-// membership.
+// Cluster describes the cluster that a member without data bootstraps or joins, and holds the settings for
+// later membership changes.
 type Cluster struct {
 	// Initial is "name=url,name=url"; ParseInitialCluster reads it.
 	Initial        string
@@ -160,15 +160,16 @@ func (r Raft) ElectionTimeout() time.Duration {
 	return time.Duration(r.ElectionMs) * time.Millisecond
 }
 
-// RequestTimeout returns the limit for a proposal or a linearizable read: 5 s, and two election
-// timeouts for a change of the leader.
+// RequestTimeout returns the timeout for a proposal or a linearizable read: 5 s, plus two election timeouts to
+// allow for a leader change.
 func (r Raft) RequestTimeout() time.Duration { return 5*time.Second + 2*r.ElectionTimeout() }
 
-// Storage has the settings of the data on disk.
+// Storage holds the settings for the data on disk.
 type Storage struct {
-	// QuotaBytes as given: 0 is the default, negative is none. Use Quota.
+	// QuotaBytes is the value as given: 0 means the default, and a negative value means no quota. Use Quota to
+	// interpret it.
 	QuotaBytes int64
-	// UnsafeNoFsync skips every sync: tests only.
+	// UnsafeNoFsync skips every fsync. It is meant only for tests.
 	UnsafeNoFsync bool
 	MaxSnapshots  uint // 0 is no limit
 	MaxWALs       uint // 0 is no limit
@@ -176,16 +177,15 @@ type Storage struct {
 	// CompactionBatchLimit and CompactionSleep pace the physical compaction.
 	CompactionBatchLimit int
 	CompactionSleep      time.Duration
-	// BootstrapDefragMB is how many MiB must be reclaimable for a defragmentation at the start. 0
-	// is never.
+	// BootstrapDefragMB is how many MiB must be reclaimable to trigger a defragmentation at startup. Zero means never.
 	BootstrapDefragMB uint
-	// The three below describe etcd's bbolt backend. Keelson has none.
+	// The following three settings configure etcd's bbolt backend. Keelson accepts and ignores them.
 	BackendFreelist      string
 	BackendBatchInterval time.Duration
 	BackendBatchLimit    int
 }
 
-// Quota returns the space quota in bytes. ok is false without a quota.
+// Quota returns the space quota in bytes. ok is false if the quota is disabled.
 func (s Storage) Quota() (limitBytes int64, ok bool) {
 	switch {
 	case s.QuotaBytes < 0:
@@ -207,8 +207,8 @@ type Limits struct {
 
 // GRPC has the gRPC settings of the client port.
 type GRPC struct {
-	// KeepAliveMinTime is the shortest interval between a client's pings; <= 0
-	// leaves gRPC's own five minutes.
+	// KeepAliveMinTime is the minimum interval between a client's pings. If it is not positive, gRPC's default of
+	// five minutes applies.
 	KeepAliveMinTime  time.Duration
 	KeepAliveInterval time.Duration
 	KeepAliveTimeout  time.Duration
@@ -218,8 +218,7 @@ type GRPC struct {
 
 // HTTP has the HTTP settings of the client port.
 type HTTP struct {
-	// CORS holds the allowed origins, HostWhitelist the allowed Host headers;
-	// empty or "*" is all.
+	// CORS lists the allowed origins, and HostWhitelist the allowed Host headers. An empty list or "*" allows all.
 	CORS          []string
 	HostWhitelist []string
 	Pprof         bool
@@ -240,7 +239,8 @@ const (
 type AutoCompaction struct {
 	Mode      string
 	Retention string
-	// Period (periodic) or Revisions (revision) is the parsed Retention. 0 is off.
+	// Period and Revisions hold the parsed Retention in periodic and revision mode, respectively. Zero disables
+	// automatic compaction.
 	Period    time.Duration
 	Revisions int64
 }
@@ -262,7 +262,7 @@ type Checks struct {
 	CompactHash time.Duration
 }
 
-// Log has the settings of the log. Rotation is used if Rotate is set.
+// Log holds the logging settings. Rotation applies only if Rotate is set.
 type Log struct {
 	Logger       string
 	Level        string
@@ -271,7 +271,7 @@ type Log struct {
 	Rotate       bool
 	RotationJSON string
 	Rotation     LogRotation
-	// Welcome prints a short help for a first start.
+	// Welcome prints getting-started hints once the member is ready.
 	Welcome bool
 }
 
@@ -284,7 +284,7 @@ type LogRotation struct {
 	Compress   bool `json:"compress"`
 }
 
-// Debug reports whether debug lines are logged, which also opens pprof.
+// Debug reports whether debug logging is on, which also enables pprof.
 func (l Log) Debug() bool { return l.Level == "debug" }
 
 // Auth has the settings of authentication.
@@ -323,8 +323,8 @@ func (d Discovery) set() bool {
 	return d.SRVDomain != "" || d.SRVName != "" || len(d.Endpoints) > 0
 }
 
-// Addresses returns the endpoints without user names and passwords. etcd's client does not log in with
-// those, but it would repeat them in its log lines and errors.
+// Addresses returns the endpoints with any user names and passwords removed. etcd's client does not use those
+// to authenticate, but would include them in its log lines and errors.
 func (d Discovery) Addresses() []string {
 	addresses := make([]string, len(d.Endpoints))
 	for i, endpoint := range d.Endpoints {
@@ -366,8 +366,8 @@ const (
 	defaultRotationJSON     = `{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}`
 )
 
-// Default returns the configuration without any flag. DataDir is empty, and numbers that mean "the
-// default" are 0.
+// Default returns the configuration before any flag is applied. DataDir is empty, and settings for which zero
+// stands for a default are still zero.
 func Default() Config {
 	peer, client := mustURLs(DefaultPeerURL), mustURLs(DefaultClientURL)
 	return Config{

@@ -13,15 +13,14 @@ func IsLoopback(u url.URL) bool {
 	return u.Hostname() == "localhost" || err == nil && ip.IsLoopback()
 }
 
-// ClientsAreRestricted reports whether a client needs more than a route to this member: a
-// certificate, or access to a unix socket.
+// ClientsAreRestricted reports whether network access alone is not enough to use this member, because clients
+// need a certificate or access to a Unix socket.
 func (c *Config) ClientsAreRestricted() bool {
 	certificates := AnySecure(c.Listen.Client) && (c.ClientTLS.ClientCertAuth || c.ClientTLS.TrustedCAFile != "")
 	return certificates || !slices.ContainsFunc(c.Listen.Client, func(u url.URL) bool { return !IsUnix(u) })
 }
 
-// checkConsole returns an error for a URL of the console that cannot work, or that protects less
-// than the client URLs.
+// checkConsole rejects a console URL that cannot work, or that is less secure than the client URLs.
 func (c *Config) checkConsole() error {
 	for _, u := range c.Listen.Console {
 		switch {

@@ -1,13 +1,13 @@
 // Package config parses the command line, the environment and the configuration file into a Config.
 //
-// Flag names, defaults, ETCD_* variables, keys and number formats of the file, the order of the
-// checks, texts and exit codes are those of etcd. Parse is a function of its Input: it does not
-// read variables, print or exit. The caller prints, logs and exits according to the Outcome. One
-// table of settings (settings.go) is the source for parsing, the help text and
+// Flag names, defaults, ETCD_* variables, the file's keys and number formats, the order of the
+// checks, error messages and exit codes all match etcd. [Parse] depends only on its [Input]: it does
+// not read the process environment, print or exit. Instead it returns an [Outcome] that tells the
+// caller what to do. A single table in settings.go drives parsing, the help text and
 // docs/reference/configuration.md.
 //
-// Not here: log files (obs), listeners (web), the first members (bootstrap), and the comparison
-// with the data directory (app). The package has no goroutines.
+// The package only describes a member. Other packages open the log files and listeners, determine
+// the initial members (bootstrap), and check the configuration against the data directory (app).
 //
 // # Subsystem
 //

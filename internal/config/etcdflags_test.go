@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// etcdFacts are the lines of testdata/etcd-flags.txt of one sort, without it.
+// etcdFacts returns the lines of one kind from testdata/etcd-flags.txt, without the leading kind.
 func etcdFacts(t *testing.T, sort string) (rows [][]string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join("testdata", "etcd-flags.txt"))
@@ -27,7 +27,7 @@ func etcdFacts(t *testing.T, sort string) (rows [][]string) {
 	return rows
 }
 
-// badFor is a value that a flag of a kind refuses, and etcd's reason.
+// badFor maps each kind of flag to an invalid value and to etcd's error message for it.
 var badFor = map[string][2]string{
 	"bool":     {"maybe", "parse error"},
 	"uint":     {"-1", "parse error"},
@@ -38,7 +38,7 @@ var badFor = map[string][2]string{
 	"gates":    {"Nope=true", "unrecognized feature gate: Nope"},
 }
 
-// TestFlagsAreEtcds: the same names, defaults and kinds, and a few more.
+// TestFlagsAreEtcds checks that every etcd flag exists with the same default and kind.
 func TestFlagsAreEtcds(t *testing.T) {
 	c := Default()
 	ours := map[string]string{"config-file": "", "version": "false"}
@@ -92,9 +92,9 @@ func TestFlagsAreEtcds(t *testing.T) {
 	}
 }
 
-// TestFlagsThatAreGone: etcd 3.7 refuses all of them. Here those of 3.5 and 3.6
-// are accepted with a warning, and older ones are unknown: refused as a flag,
-// warned about as a variable or in the file.
+// TestFlagsThatAreGone covers the flags that etcd 3.7 has removed. Those from 3.5 and 3.6 are accepted with a
+// warning. Older ones are unknown, so they are rejected as flags and cause a warning as variables or in the
+// file.
 func TestFlagsThatAreGone(t *testing.T) {
 	known := map[string]former{}
 	for _, f := range formers() {
@@ -144,8 +144,8 @@ func TestFlagsThatAreGone(t *testing.T) {
 	}
 }
 
-// TestFormerNames: a value reaches the setting's present name; what is given by
-// that name as well wins.
+// TestFormerNames checks that a value given under a former name reaches the current setting, and that the
+// current name wins if both are given.
 func TestFormerNames(t *testing.T) {
 	for _, row := range []struct {
 		args, env, file string
@@ -184,7 +184,7 @@ func TestFormerNames(t *testing.T) {
 	}
 }
 
-// TestUnknownKeys: a misspelt key is warned about, wherever it stands.
+// TestUnknownKeys checks that a misspelled key causes a warning at any nesting level.
 func TestUnknownKeys(t *testing.T) {
 	_, out := parse(
 		"--config-file=f",
@@ -202,8 +202,7 @@ func TestUnknownKeys(t *testing.T) {
 	}
 }
 
-// TestFileKeysAreEtcds: every key is known and takes values of its JSON type
-// and no others.
+// TestFileKeysAreEtcds checks that each of etcd's file keys is known, and accepts only values of its JSON type.
 func TestFileKeysAreEtcds(t *testing.T) {
 	c := Default()
 	ours := map[string]option{}

@@ -13,7 +13,7 @@ import (
 // object is one level of the configuration file.
 type object map[string]json.RawMessage
 
-// get returns the value of a key. The exact spelling comes before other cases.
+// get returns the value of a key. It matches case-insensitively, but prefers an exact match.
 func (o object) get(key string) (json.RawMessage, bool) {
 	if raw, ok := o[key]; ok {
 		return raw, true

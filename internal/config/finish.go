@@ -16,22 +16,23 @@ func (p *parser) finish() Outcome {
 	p.derive()
 
 	if err := checkLog(&c.Log); err != nil {
-		return p.refuse(err)
+		return p.reject(err)
 	}
 	if !knownLevel(c.Log.Level) {
 		// etcd panics here with this exit code.
 		return Outcome{Done: true, Code: 2, Stderr: fmt.Sprintf("panic: unrecognized level: %q\n", c.Log.Level)}
 	}
 	if err := p.validate(); err != nil {
-		return p.refuse(err)
+		return p.reject(err)
 	}
 	p.noteUnused()
 	p.fillDefaults()
 	return Outcome{}
 }
 
-// refuse returns the Outcome for err, with default logging options if those are wrong.
-func (p *parser) refuse(err error) Outcome {
+// reject returns the Outcome for err. It resets invalid logging options to their defaults, so that the caller
+// can log the error.
+func (p *parser) reject(err error) Outcome {
 	if checkLog(&p.c.Log) != nil {
 		p.c.Log = Default().Log
 	}
@@ -48,7 +49,8 @@ func (p *parser) deprecations() {
 	if p.given["v2-deprecation"] {
 		p.note(
 			zap.WarnLevel,
-			"--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
+			"--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring "+
+				"user input.",
 		)
 	}
 }
@@ -87,7 +89,7 @@ func (p *parser) derive() {
 	}
 }
 
-// noteUnused adds warnings for settings of parts that Keelson does not have.
+// noteUnused warns about settings for parts of etcd that Keelson does not have.
 func (p *parser) noteUnused() {
 	def := Default()
 	defaults := settings(&def)
@@ -106,7 +108,7 @@ func (p *parser) spell(s setting) string {
 	return "--" + s.flagKey()
 }
 
-// fillDefaults replaces the numbers that mean "the default".
+// fillDefaults replaces zero values that stand for a default.
 func (p *parser) fillDefaults() {
 	c := &p.c
 	if c.DataDir == "" {
@@ -123,10 +125,7 @@ func (p *parser) fillDefaults() {
 		p.note(
 			zap.InfoLevel,
 			"updating snapshot catch-up entries to default",
-			zap.Uint64(
-				"given-snapshot-catchup-entries",
-				0,
-			),
+			zap.Uint64("given-snapshot-catchup-entries", 0),
 			zap.Uint64("updated-snapshot-catchup-entries", defaultCatchUpEntries),
 		)
 	}

@@ -12,30 +12,31 @@ import (
 	"go.uber.org/zap"
 )
 
-// former is a setting of etcd 3.5 or 3.6 that etcd 3.7 renamed or removed. It is accepted with a
-// warning as flag, variable and key of the file. It has flag, gate or neither. Without both it has
-// no effect.
+// former is a setting from etcd 3.5 or 3.6 that etcd 3.7 renamed or removed. It is accepted with a warning as
+// a flag, a variable or a file key. At most one of flag and gate names its successor. A setting without a
+// successor has no effect.
 type former struct {
 	name string
 	flag string // new name, with the same values
 	gate string // the feature gate that replaces it
 	// note says why a setting without a successor has no effect.
 	note string
-	// harmless has the values that can always be ignored, nil for all. Other values decide what a
-	// member without data becomes, so on the command line they prevent a bootstrap.
+	// harmless lists the values that are always safe to ignore; nil means all of them. Any other value would
+	// change how a member without data bootstraps, so on the command line it prevents such a member from starting.
 	harmless []string
 	isBool   bool
 }
 
-// formers returns them by name. Settings of etcd 3.4 and before are unknown.
+// formers returns the former settings, sorted by name. Settings from etcd 3.4 and earlier are not included.
 func formers() []former {
 	var all []former
 	for _, name := range []string{
-		"bootstrap-defrag-threshold-megabytes", "compact-hash-check-time", "compaction-batch-limit", "compaction-sleep-interval",
-		"corrupt-check-time", "distributed-tracing-address", "distributed-tracing-instance-id", "distributed-tracing-sampling-rate",
-		"distributed-tracing-service-name", "downgrade-check-time", "enable-distributed-tracing", "max-learners", "memory-mlock",
-		"peer-skip-client-san-verification", "snapshot-catchup-entries", "warning-apply-duration", "warning-unary-request-duration",
-		"watch-progress-notify-interval",
+		"bootstrap-defrag-threshold-megabytes", "compact-hash-check-time", "compaction-batch-limit",
+		"compaction-sleep-interval", "corrupt-check-time", "distributed-tracing-address",
+		"distributed-tracing-instance-id", "distributed-tracing-sampling-rate", "distributed-tracing-service-name",
+		"downgrade-check-time", "enable-distributed-tracing", "max-learners", "memory-mlock",
+		"peer-skip-client-san-verification", "snapshot-catchup-entries", "warning-apply-duration",
+		"warning-unary-request-duration", "watch-progress-notify-interval",
 	} {
 		all = append(all, former{name: "experimental-" + name, flag: name})
 	}
@@ -95,7 +96,7 @@ func find(table []setting, flag string) (setting, bool) {
 	return table[i], true
 }
 
-// registerFormers registers them as flags. takeFormers sets their successors later, when all other
+// registerFormers registers the former settings as flags. takeFormers applies them later, once all other
 // settings are known.
 func (p *parser) registerFormers() {
 	for _, f := range formers() {
@@ -113,7 +114,7 @@ func (p *parser) registerFormers() {
 	}
 }
 
-// takeFormers sets the successors, unless they are set themselves.
+// takeFormers copies each former setting to its successor, unless the successor was set explicitly.
 func (p *parser) takeFormers() error {
 	for _, f := range formers() {
 		value, ok := p.former[f.name]
@@ -224,7 +225,7 @@ func (p *parser) ignoreFormer(given, flagName string) {
 	p.note(zap.WarnLevel, msg)
 }
 
-// noteUnknownKeys adds warnings for unknown keys of the file, such as misspelt ones.
+// noteUnknownKeys warns about unknown keys in the file, which are often misspellings.
 func (p *parser) noteUnknownKeys(top object) {
 	known := map[string]bool{}
 	for _, s := range p.table {
@@ -253,7 +254,7 @@ func (p *parser) noteUnknownKeys(top object) {
 	walk("", top)
 }
 
-// cutLast cuts s at the last sep; without one before is empty.
+// cutLast is like strings.Cut, but cuts at the last sep. If there is none, before is empty.
 func cutLast(s, sep string) (before, after string, found bool) {
 	if i := strings.LastIndex(s, sep); i >= 0 {
 		return s[:i], s[i+len(sep):], true

@@ -53,15 +53,15 @@ func KnownGates() []Gate {
 	}
 }
 
-// Gates has the state of the feature gates. In the zero value all are off. Use the one in Config.
+// Gates holds the state of the feature gates. A gate that the operator has not set has its default value.
 type Gates struct {
 	given map[string]bool // what the operator wrote
 }
 
 func newGates() Gates { return Gates{given: map[string]bool{}} }
 
-// Enabled reports whether a gate is on: the operator's value, else that of AllAlpha or AllBeta for
-// its stage, else the default.
+// Enabled reports whether a gate is on. An explicit value for the gate takes precedence over AllAlpha or
+// AllBeta, which in turn takes precedence over the default.
 func (g Gates) Enabled(name string) bool {
 	if on, ok := g.given[name]; ok {
 		return on
@@ -82,7 +82,7 @@ func (g Gates) Enabled(name string) bool {
 	return false
 }
 
-// String returns the operator's values as for the flag, by name.
+// String returns the explicitly set gates in the syntax of --feature-gates, sorted by name.
 func (g Gates) String() string {
 	parts := make([]string, 0, len(g.given))
 	for _, name := range slices.Sorted(maps.Keys(g.given)) {

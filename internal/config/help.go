@@ -5,31 +5,31 @@ import (
 	"strings"
 )
 
-// UsageText returns the short usage, which is printed to stderr after mistakes.
+// UsageText returns the short usage message, which is printed to stderr for --help and after an invalid flag.
 func UsageText() string {
 	return `Usage:
 
   etcd [flags]
-    Run a member. Every --flag-name can also be given as ETCD_FLAG_NAME in the
-    environment, but not both ways at once. Flags that etcd does not have use
-    KEELSON_FLAG_NAME instead.
+    Run a member of Keelson, a drop-in replacement for etcd. Each --flag-name
+    can also be set with the environment variable ETCD_FLAG_NAME, but setting
+    both is an error. Keelson's own flags use KEELSON_FLAG_NAME instead.
 
   etcd --config-file FILE
-    Run a member as the YAML or JSON file says; other flags and environment
-    variables are then ignored.
+    Run a member with the settings in a YAML or JSON file. Other flags and
+    environment variables are ignored.
 
   etcd --version
     Print the version.
 
   etcd -h | --help
-    Explain every flag.
+    Describe all flags.
 
   etcd gateway start
-    Pass TCP connections on to the members of a cluster.
+    Run a TCP proxy that forwards connections to the members of a cluster.
+    Add --help for its flags.
 
   etcd grpc-proxy start
-    Answer gRPC clients in front of a cluster. Both explain their own flags
-    with --help.
+    Run a gRPC proxy in front of a cluster. Add --help for its flags.
 `
 }
 
@@ -56,7 +56,7 @@ func HelpText() string {
 	return b.String()
 }
 
-// writeWrapped writes words in indented lines that fit every terminal.
+// writeWrapped writes text as indented lines of at most 80 columns.
 func writeWrapped(b *strings.Builder, text string) {
 	const columns, indent = 80, "   "
 	width := 0

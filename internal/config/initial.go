@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// InitialCluster has the peer URLs of the first members by name.
+// InitialCluster maps the name of each initial member to its peer URLs.
 type InitialCluster map[string]URLs
 
 // ParseInitialCluster parses "name=url,name=url". A repeated name has several URLs. Empty parts are

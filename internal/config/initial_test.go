@@ -26,13 +26,13 @@ func TestInitialCluster(t *testing.T) {
 			continue
 		}
 		if ic.String() != row.out || ic.HasDuplicateURL() != row.twice {
-			t.Errorf("%s: %s %t", row.in, ic, ic.HasDuplicateURL())
+			t.Errorf("%s: got %s, duplicate %t; want %s, %t", row.in, ic, ic.HasDuplicateURL(), row.out, row.twice)
 		}
 	}
 }
 
-// FuzzInitialCluster: the text comes from flags and from a discovery service.
-// What is accepted means the same when it is written down again.
+// FuzzInitialCluster checks that every accepted value survives a round trip through String. The input comes
+// from flags or from a discovery service.
 func FuzzInitialCluster(f *testing.F) {
 	for _, s := range []string{"a=http://h:1,b=http://h:2", "a", "=", ",,", "a=unix://x:1,a=http://[::1]:1", "a=http://%zz:1", "a= http://h:1 "} {
 		f.Add(s)

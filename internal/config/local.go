@@ -4,9 +4,9 @@ import (
 	"net/netip"
 )
 
-// LocalAddress returns the local address for connections to other members with the gate
-// SetMemberLocalAddr: the first IP address in the advertised peer URLs that is not a loopback
-// address. "" is any address.
+// LocalAddress returns the source address for connections to other members, or "" to let the system choose. If
+// the SetMemberLocalAddr gate is on, it is the first IP address in the advertised peer URLs that is neither
+// loopback nor unspecified.
 func (c *Config) LocalAddress() string {
 	if !c.Gates.Enabled(GateSetMemberLocalAddr) {
 		return ""
@@ -20,8 +20,8 @@ func (c *Config) LocalAddress() string {
 	return ""
 }
 
-// OpenPeerURLs returns the peer URLs that anyone can use like a member: not on the loopback, and
-// without TLS or without a check of certificates.
+// OpenPeerURLs returns the peer URLs on which anyone could pose as a member: those that are reachable from
+// other machines and do not require a client certificate.
 func (c *Config) OpenPeerURLs() (open []string) {
 	for _, u := range c.Listen.Peer {
 		local := IsUnix(u) || IsLoopback(u)

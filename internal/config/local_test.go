@@ -49,6 +49,6 @@ func TestHideSecrets(t *testing.T) {
 	)
 	want := "etcd --discovery-password=*** -discovery-password=*** --name=n --discovery-password *** discovery-password z --discovery-password"
 	if got := strings.Join(HideSecrets(args), " "); got != want || args[1] != "--discovery-password=a=b" {
-		t.Errorf("%s", got)
+		t.Errorf("HideSecrets = %q, want %q and the input unchanged", got, want)
 	}
 }

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// option is the value of a setting, a flag.Value. Set parses a flag or variable, file a value of
-// the configuration file.
+// option is the value of a setting, and implements flag.Value. set parses a flag or an environment variable,
+// and file parses a value from the configuration file.
 type option struct {
 	set    func(string) error
 	text   func() string
@@ -44,7 +44,7 @@ func numberError(err error) error {
 	return errParse
 }
 
-// decode returns a decoder into p. It names types like encoding/json.
+// decode returns a function that decodes JSON into p. Its errors name types as encoding/json does.
 func decode[T any](p *T) func(json.RawMessage) error {
 	return func(raw json.RawMessage) error {
 		var v T
@@ -83,7 +83,7 @@ func text(p *string) option {
 	return option{set: set, text: func() string { return *p }, file: fromText(set)}
 }
 
-// choice allows only some words as a flag. In the file it is checked later with the rest.
+// choice is a string flag that accepts only the given words. A value from the file is checked later, by validate.
 func choice(p *string, words ...string) option {
 	o := text(p)
 	take := o.set
@@ -142,7 +142,7 @@ func unsigned[T uint | uint32 | uint64](p *T, bits int) option {
 	}
 }
 
-// plainUint32 is a number whose refusals are strconv's own.
+// plainUint32 is a number that reports strconv's errors unchanged, as etcd does for this flag.
 func plainUint32(p *uint32) option {
 	o := unsigned(p, 32)
 	o.set = func(s string) error {
@@ -188,8 +188,8 @@ func urls(p *URLs) option {
 	return option{set: set, text: func() string { return p.String() }, file: fileURLs(set)}
 }
 
-// fileURLs marks a refused URL, which etcd answers differently from a value
-// of the wrong type.
+// fileURLs wraps the errors of set in badURLError, because etcd reports an invalid URL differently from a
+// value of the wrong type.
 func fileURLs(set func(string) error) func(json.RawMessage) error {
 	return func(raw json.RawMessage) error {
 		s, err := fileText(raw)
@@ -208,8 +208,8 @@ type badURLError struct{ cause error }
 func (e *badURLError) Error() string { return e.cause.Error() }
 func (e *badURLError) Unwrap() error { return e.cause }
 
-// origins is a list of URLs or the word "*"; it keeps the texts. An empty text
-// is no URL; in the file it means "*".
+// origins is a list of URLs, kept as strings, or "*". An empty string is invalid as a flag, but means "*" in
+// the file.
 func origins(p *[]string) option {
 	set := func(s string) error {
 		if s == "*" {

@@ -23,7 +23,7 @@ type Input struct {
 	Build    Build
 }
 
-// Note is a line for the log, which does not exist yet.
+// Note is a log message that Parse defers, because the logger cannot be created until parsing has finished.
 type Note struct {
 	Level  zapcore.Level
 	Msg    string
@@ -41,17 +41,17 @@ func (n *Note) Error() string {
 	return text
 }
 
-// Outcome is the result of Parse besides the Config. At most one of Done, Err and Fatal is set.
-// With none of them the member can start.
+// Outcome tells the caller of Parse what to do next. At most one of Done, Err and Fatal is set. If none is,
+// the member can start.
 type Outcome struct {
-	// Done means: print Stdout and Stderr and exit with Code, without a start and a log.
+	// Done tells the caller to print Stdout and Stderr and exit with Code, without logging anything.
 	Done           bool
 	Code           int
 	Stdout, Stderr string
 	// Notes are logged in order, before Err or Fatal.
 	Notes []Note
-	// Err is the reason why the configuration is refused. Log it as "failed to verify flags" and
-	// exit with 1. Log has usable logging options.
+	// Err is the reason why the configuration was rejected. The caller should log it as "failed to verify flags"
+	// and exit with code 1. Config.Log is still usable.
 	Err error
 	// Fatal is a line to log at fatal level before exiting with 1.
 	Fatal *Note
@@ -70,7 +70,7 @@ type parser struct {
 	given map[string]bool
 	// onCommandLine holds the names of the flags that were given as arguments.
 	onCommandLine map[string]bool
-	// fromFile: names in messages are file keys, not flags.
+	// fromFile is set if a configuration file is used, in which case messages name file keys rather than flags.
 	fromFile bool
 	// former has the values of renamed settings.
 	former map[string]string
@@ -251,7 +251,8 @@ func (p *parser) checkUnusedEnv(used, onCommandLine map[string]bool) *Note {
 		case onCommandLine[key]:
 			return &Note{
 				zap.FatalLevel,
-				"conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
+				"conflicting environment variable is shadowed by corresponding command-line flag (either unset " +
+					"environment variable or disable flag))",
 				[]zap.Field{zap.String("environment-variable", key)},
 			}
 		case strings.HasPrefix(key, keelsonPrefix):

@@ -26,7 +26,7 @@ func parse(args string, env []string, file string) (Config, Outcome) {
 	})
 }
 
-// ok parses what must be accepted.
+// ok parses a configuration and fails the test if it is rejected.
 func ok(t *testing.T, args string, env []string, file string) Config {
 	t.Helper()
 	c, out := parse(args, env, file)
@@ -36,7 +36,7 @@ func ok(t *testing.T, args string, env []string, file string) Config {
 	return c
 }
 
-// notes renders the log lines, one a row.
+// notes renders the log messages, one per line.
 func notes(out Outcome) string {
 	var b strings.Builder
 	for _, n := range out.Notes {
@@ -74,8 +74,8 @@ func TestDefaults(t *testing.T) {
 	}
 }
 
-// TestRefusals has one row for each mistake of the reference: what it ends
-// with (2 at once, 1 through "failed to verify flags") and its text.
+// TestRefusals checks the message and the exit code for each invalid configuration. Code 2 means an immediate
+// exit, and code 1 an exit through "failed to verify flags".
 func TestRefusals(t *testing.T) {
 	for _, row := range []struct {
 		args, file string
@@ -328,7 +328,7 @@ func TestNotes(t *testing.T) {
 	}
 }
 
-// TestBrokenLogOptions: the refusal must still find a logger that works.
+// TestBrokenLogOptions checks that invalid log options still leave a working logger to report the error with.
 func TestBrokenLogOptions(t *testing.T) {
 	c, out := parse("--log-format=x --log-outputs=a.log", nil, "")
 	if out.Err == nil || c.Log.Format != "json" || c.Log.Outputs[0] != "default" {

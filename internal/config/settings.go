@@ -1,24 +1,25 @@
 package config
 
-// support is how a setting is supported.
+// support describes the extent to which Keelson implements a setting.
 type support int
 
 const (
-	// works: the setting has its effect.
+	// works means that the setting behaves as documented.
 	works support = iota
-	// noBackend: accepted and logged as without effect, because Keelson does not have that part of
-	// etcd.
+	// noBackend means that the setting configures etcd's bbolt backend, which Keelson does not have. The setting
+	// is accepted with a warning.
 	noBackend
-	// unused: accepted, without effect in this version.
+	// unused means that the setting is accepted and silently ignored.
 	unused
 )
 
-// setting is one row of the table for parsing, the help text and docs/reference/configuration.md.
+// setting is one row of the table that drives parsing, the help text and docs/reference/configuration.md.
 type setting struct {
-	// name is the flag, and with it the variable; "" for a file-only key.
+	// name is the name of the flag, from which the environment variable is derived. It is empty for a setting that
+	// exists only in the configuration file.
 	name string
-	// key is the dotted path in the configuration file; "" is the same as
-	// name, "-" is none.
+	// key is the dotted path in the configuration file. It defaults to name; noConfigKey means that the file has
+	// no such key.
 	key   string
 	group string
 	option
@@ -41,7 +42,7 @@ const (
 	groupChecks   = "Consistency checks"
 	groupFeatures = "Features"
 	groupUnsafe   = "Unsafe (may break the guarantees of consensus)"
-	groupKeelson  = "Not flags of etcd"
+	groupKeelson  = "Keelson extensions"
 	noConfigKey   = "-"
 )
 
@@ -60,7 +61,7 @@ func (s setting) flagKey() string {
 	return s.name
 }
 
-// fileKey returns the path in the file, "" without one.
+// fileKey returns the setting's path in the configuration file, or "" if it has none.
 func (s setting) fileKey() string {
 	switch s.key {
 	case noConfigKey:
@@ -71,7 +72,7 @@ func (s setting) fileKey() string {
 	return s.key
 }
 
-// settings returns the table with values in c.
+// settings returns the table of settings, bound to the fields of c.
 func settings(c *Config) []setting {
 	var all []setting
 	for _, part := range [][]setting{
@@ -88,51 +89,53 @@ func memberSettings(c *Config) []setting {
 	g := groupMember
 	return []setting{
 		{name: "name", group: g, option: text(&c.Name),
-			help: "Name of this member; unique in its cluster."},
+			help: "Name of this member. Must be unique within the cluster."},
 		{name: "data-dir", group: g, option: text(&c.DataDir), shown: "${name}.etcd",
-			help: "Directory for everything the member stores."},
+			help: "Directory in which the member stores its data."},
 		{name: "wal-dir", group: g, option: text(&c.WALDir),
 			help: "Separate directory for the raft log, for example on a faster disk."},
 		{name: "snapshot-count", group: g, option: unsigned(&c.Raft.SnapshotCount, 64),
-			help: "Applied entries after which a checkpoint is taken."},
+			help: "Number of applied raft entries between checkpoints."},
 		{name: "snapshot-catchup-entries", group: g, option: unsigned(&c.Raft.SnapshotCatchUpEntries, 64),
-			help: "Raft entries kept for slow members when the log is compacted."},
+			help: "Number of raft entries to keep for slow followers when the log is compacted."},
 		{name: "max-snapshots", group: g, option: unsigned(&c.Storage.MaxSnapshots, 64), support: unused,
-			help: "Snapshot files that etcd keeps; two checkpoints are kept. Deprecated."},
+			help: "Deprecated and ignored. Keelson always keeps two checkpoints."},
 		{name: "max-wals", group: g, option: unsigned(&c.Storage.MaxWALs, 64),
-			help: "Raft log files to keep (0: all)."},
+			help: "Maximum number of raft log files to keep (0: unlimited)."},
 		{name: "heartbeat-interval", group: g, option: unsigned(&c.Raft.HeartbeatMs, 64),
-			help: "Milliseconds between two heartbeats of a leader."},
+			help: "Interval between the leader's heartbeats, in milliseconds."},
 		{name: "election-timeout", group: g, option: unsigned(&c.Raft.ElectionMs, 64),
-			help: "Milliseconds without a leader before an election; at least five heartbeats, at most 50000."},
+			help: "How long a follower waits for the leader before it starts an election, in milliseconds. Must be at " +
+				"least five heartbeat intervals and at most 50000."},
 		{name: "initial-election-tick-advance", group: g, option: boolean(&c.Raft.InitialTickAdvance),
-			help: "Shorten the wait for the first election after a start."},
+			help: "Shorten the wait for the first election at startup."},
 		{name: "quota-backend-bytes", group: g, option: signed(&c.Storage.QuotaBytes),
-			help: "Size of live data and history (dbSizeInUse) at which writes are refused (0: 2 GiB; negative: no limit)."},
+			help: "Reject writes once live data and history (dbSizeInUse) reach this many bytes (0: 2 GiB; negative: no" +
+				" limit)."},
 		{name: "backend-bbolt-freelist-type", group: g, option: text(&c.Storage.BackendFreelist), support: noBackend,
-			help: "Free list of etcd's bbolt backend; no effect, there is no such backend."},
+			help: "Ignored. In etcd, this sets the freelist type of the bbolt backend, which Keelson does not use."},
 		{name: "backend-batch-interval", group: g, option: duration(&c.Storage.BackendBatchInterval), support: noBackend,
-			help: "Commit interval of etcd's bbolt backend; no effect."},
+			help: "Ignored. In etcd, this sets the commit interval of the bbolt backend."},
 		{name: "backend-batch-limit", group: g, option: signed(&c.Storage.BackendBatchLimit), support: noBackend,
-			help: "Commit batch size of etcd's bbolt backend; no effect."},
+			help: "Ignored. In etcd, this sets the commit batch size of the bbolt backend."},
 		{name: "memory-mlock", group: g, option: boolean(&c.Storage.MemoryLock),
-			help: "Keep the data in RAM, out of the swap space."},
+			help: "Lock the member's memory in RAM, so that it is never swapped out."},
 		{name: "bootstrap-defrag-threshold-megabytes", group: g, option: unsigned(&c.Storage.BootstrapDefragMB, 64),
-			help: "Reclaim space before serving if at least this many MiB would be freed (0: never)."},
+			help: "Defragment at startup if that would free at least this many MiB (0: never)."},
 		{name: "max-txn-ops", group: g, option: unsigned(&c.Limits.MaxTxnOps, 64),
-			help: "Operations allowed in one transaction."},
+			help: "Maximum number of operations in a transaction."},
 		{name: "max-request-bytes", group: g, option: unsigned(&c.Limits.MaxRequestBytes, 64),
-			help: "Largest request accepted, in bytes."},
+			help: "Maximum size of a request, in bytes."},
 		{name: "compaction-batch-limit", group: g, option: signed(&c.Storage.CompactionBatchLimit), shown: "1000",
-			help: "Revisions dropped in one step of a compaction."},
+			help: "Maximum number of revisions to remove in one compaction batch."},
 		{name: "compaction-sleep-interval", group: g, option: duration(&c.Storage.CompactionSleep), shown: "10ms",
-			help: "Pause between two steps of a compaction."},
+			help: "Pause between compaction batches."},
 		{name: "warning-apply-duration", group: g, option: duration(&c.Warn.Apply),
-			help: "Log a request whose application takes longer than this."},
+			help: "Log a warning if applying a request takes longer than this."},
 		{name: "warning-unary-request-duration", group: g, option: duration(&c.Warn.UnaryRequest),
-			help: "Log a request that takes longer than this from arrival to answer."},
+			help: "Log a warning if responding to a unary request takes longer than this."},
 		{name: "v2-deprecation", group: g, option: v2Deprecation(),
-			help: "Stage of the removal of the v2 store. Deprecated; the value is ignored."},
+			help: "Deprecated and ignored. In etcd, this selects the deprecation stage of the v2 store."},
 	}
 }
 
@@ -140,31 +143,32 @@ func listenSettings(c *Config) []setting {
 	g := groupListen
 	return []setting{
 		{name: "listen-peer-urls", group: g, option: urls(&c.Listen.Peer),
-			help: "URLs to listen on for other members."},
+			help: "URLs to listen on for traffic from other members."},
 		{name: "listen-client-urls", group: g, option: urls(&c.Listen.Client),
-			help: "URLs to listen on for clients: gRPC, and HTTP unless --listen-client-http-urls is given."},
+			help: "URLs to listen on for client traffic. They serve gRPC, and also HTTP unless " +
+				"--listen-client-http-urls is set."},
 		{name: "listen-client-http-urls", group: g, option: urls(&c.Listen.ClientHTTP),
-			help: "URLs to listen on for clients that speak plain HTTP only; takes HTTP away from --listen-client-urls."},
+			help: "URLs to listen on for HTTP client traffic. If set, --listen-client-urls serves only gRPC."},
 		{name: "advertise-client-urls", group: g, option: urls(&c.Advertise.Client),
-			help: "URLs at which clients reach this member; required with --listen-client-urls."},
+			help: "URLs at which clients can reach this member. Required if --listen-client-urls is set."},
 		{name: "max-concurrent-streams", group: g, option: plainUint32(&c.Limits.MaxConcurrentStreams),
-			help: "Streams a client may have open on one connection."},
+			help: "Maximum number of concurrent streams on one client connection."},
 		{name: "enable-grpc-gateway", group: g, option: boolean(&c.GRPC.Gateway),
 			help: "Serve the JSON gateway under /v3/."},
 		{name: "grpc-keepalive-min-time", group: g, option: duration(&c.GRPC.KeepAliveMinTime),
-			help: "Shortest time a client must leave between two pings."},
+			help: "Minimum interval that a client must leave between keepalive pings."},
 		{name: "grpc-keepalive-interval", group: g, option: duration(&c.GRPC.KeepAliveInterval),
-			help: "Time between pings of the server to an idle client (0: off)."},
+			help: "Interval at which the server pings an idle client (0: disabled)."},
 		{name: "grpc-keepalive-timeout", group: g, option: duration(&c.GRPC.KeepAliveTimeout),
-			help: "Time after an unanswered ping until the connection is closed (0: off)."},
+			help: "How long to wait for the response to a ping before closing the connection (0: disabled)."},
 		{name: "socket-reuse-port", key: "socket-options.reuse-port", group: g, option: boolean(&c.Listen.ReusePort),
 			help: "Listen with SO_REUSEPORT, so that a port in use can be bound again."},
 		{name: "socket-reuse-address", key: "socket-options.reuse-address", group: g, option: boolean(&c.Listen.ReuseAddress),
 			help: "Listen with SO_REUSEADDR, so that an address in TIME_WAIT can be bound."},
 		{name: "cors", group: g, option: origins(&c.HTTP.CORS),
-			help: "Origins allowed to read answers in a browser (empty or '*': all)."},
+			help: "Comma-separated origins to allow for cross-origin (CORS) requests (empty or '*': all)."},
 		{name: "host-whitelist", group: g, option: uniqueWords(&c.HTTP.HostWhitelist),
-			help: "Host headers accepted on plain HTTP (empty or '*': all)."},
+			help: "Comma-separated Host headers to accept over HTTP without TLS (empty or '*': all)."},
 	}
 }
 
@@ -172,33 +176,37 @@ func clusterSettings(c *Config) []setting {
 	g := groupCluster
 	return []setting{
 		{name: "initial-advertise-peer-urls", group: g, option: urls(&c.Advertise.Peer),
-			help: "URLs at which other members reach this one."},
+			help: "URLs at which other members can reach this member."},
 		{name: "initial-cluster", group: g, option: text(&c.Cluster.Initial),
-			help: "Members of a new cluster: 'name=url,name=url'. Read only without data."},
+			help: "Members of the cluster, as 'name=url,name=url'. Ignored once the member has data."},
 		{name: "initial-cluster-state", group: g, option: choice(&c.Cluster.State, StateNew, StateExisting),
-			help: "'new' to found a cluster, 'existing' to join one. Read only without data."},
+			help: "'new' to bootstrap a cluster, or 'existing' to join one. Ignored once the member has data."},
 		{name: "initial-cluster-token", group: g, option: text(&c.Cluster.Token),
-			help: "Word that tells clusters with equal URLs apart; part of every ID."},
+			help: "Token from which cluster and member IDs are derived. Use a different one for each cluster, so that " +
+				"clusters with the same URLs cannot be confused."},
 		{name: "strict-reconfig-check", group: g, option: boolean(&c.Cluster.StrictReconfig),
-			help: "Refuse membership changes that would lose the quorum."},
+			help: "Reject membership changes that would cause a loss of quorum."},
 		{name: "pre-vote", group: g, option: boolean(&c.Raft.PreVote),
-			help: "Ask whether an election could be won before starting it."},
+			help: "Check whether an election can be won before starting it, so that a rejoining member does not disrupt" +
+				" the cluster."},
 		{name: "max-learners", group: g, option: signed(&c.Cluster.MaxLearners),
-			help: "Learners allowed in the cluster."},
+			help: "Maximum number of learners in the cluster."},
 		{name: "downgrade-check-time", group: g, option: duration(&c.Cluster.DowngradeCheck),
-			help: "How often the leader looks whether a downgrade is finished (0: never)."},
+			help: "How often the leader checks whether a downgrade has finished (0: never)."},
 		{name: "raft-read-timeout", key: noConfigKey, group: g, option: duration(&c.Cluster.PeerReadTimeout),
-			help: "Timeout of one read on a connection to a member; at least 5s."},
+			help: "Timeout for each read on a peer connection (at least 5s)."},
 		{name: "raft-write-timeout", key: noConfigKey, group: g, option: duration(&c.Cluster.PeerWriteTimeout),
-			help: "Timeout of one write on a connection to a member; at least 5s."},
+			help: "Timeout for each write on a peer connection (at least 5s)."},
 		{name: "auto-compaction-mode", group: g, option: text(&c.Compaction.Mode),
-			help: "How to read --auto-compaction-retention: 'periodic' (time) or 'revision' (count)."},
+			help: "How to interpret --auto-compaction-retention: 'periodic' for a duration, or 'revision' for a number " +
+				"of revisions."},
 		{name: "auto-compaction-retention", group: g, option: text(&c.Compaction.Retention),
-			help: "History to keep: hours or a duration, or revisions (0: do not compact)."},
+			help: "How much history automatic compaction keeps: a duration or a number of hours in periodic mode, or a " +
+				"number of revisions in revision mode (0: never compact)."},
 	}
 }
 
-// discoverySettings returns the settings that only a member without data uses.
+// discoverySettings returns the discovery settings, which matter only while a member has no data.
 func discoverySettings(d *Discovery) []setting {
 	row := func(name, key string, o option, help string) setting {
 		return setting{name: name, key: key, group: groupCluster, option: o, help: help}
@@ -210,7 +218,8 @@ func discoverySettings(d *Discovery) []setting {
 			uniqueOutputs(&d.Endpoints),
 			"Endpoints of the discovery service.",
 		),
-		row("discovery-token", "discovery-config.token", text(&d.Token), "Token of the cluster at the discovery service."),
+		row("discovery-token", "discovery-config.token", text(&d.Token),
+			"Token that identifies the cluster to the discovery service."),
 		row(
 			"discovery-dial-timeout",
 			"discovery-config.client.dial-timeout",
@@ -221,31 +230,31 @@ func discoverySettings(d *Discovery) []setting {
 			"discovery-request-timeout",
 			"discovery-config.client.request-timeout",
 			duration(&d.RequestTimeout),
-			"Timeout of one discovery request.",
+			"Timeout for each request to the discovery service.",
 		),
 		row(
 			"discovery-keepalive-time",
 			"discovery-config.client.keepalive-time",
 			duration(&d.KeepAliveTime),
-			"Time between pings to the discovery service.",
+			"Interval between keepalive pings to the discovery service.",
 		),
 		row(
 			"discovery-keepalive-timeout",
 			"discovery-config.client.keepalive-timeout",
 			duration(&d.KeepAliveTimeout),
-			"Time to wait for a ping's answer.",
+			"How long to wait for the discovery service to respond to a keepalive ping.",
 		),
 		row(
 			"discovery-insecure-transport",
 			"discovery-config.client.secure.insecure-transport",
 			boolean(&d.InsecureTransport),
-			"Talk to the discovery service without TLS.",
+			"Connect to the discovery service without TLS.",
 		),
 		row(
 			"discovery-insecure-skip-tls-verify",
 			"discovery-config.client.secure.insecure-skip-tls-verify",
 			boolean(&d.InsecureSkipVerify),
-			"Do not verify the discovery service's certificate; for tests.",
+			"Do not verify the discovery service's certificate. Use only for testing.",
 		),
 		row(
 			"discovery-cert",
@@ -253,12 +262,12 @@ func discoverySettings(d *Discovery) []setting {
 			text(&d.CertFile),
 			"Client certificate for the discovery service.",
 		),
-		row("discovery-key", "discovery-config.client.secure.key", text(&d.KeyFile), "Key of that certificate."),
+		row("discovery-key", "discovery-config.client.secure.key", text(&d.KeyFile), "Private key for --discovery-cert."),
 		row(
 			"discovery-cacert",
 			"discovery-config.client.secure.cacert",
 			text(&d.CAFile),
-			"CA certificates to verify the discovery service with.",
+			"CA bundle for verifying the discovery service's certificate.",
 		),
 		row("", "discovery-config.client.secure.server-name", text(&d.ServerName), ""),
 		row("discovery-user", "discovery-config.client.auth.username", text(&d.User), "User name for the discovery service."),
@@ -271,13 +280,13 @@ func discoverySettings(d *Discovery) []setting {
 		row("", "discovery-config.client.auth.token", text(&d.AuthToken), ""),
 		row("", "discovery-config.client.max-request-bytes", signed(&d.MaxRequestBytes), ""),
 		row("", "discovery-config.client.max-recv-bytes", signed(&d.MaxRecvBytes), ""),
-		row("discovery-srv", "", text(&d.SRVDomain), "Domain whose DNS SRV records name the initial members."),
+		row("discovery-srv", "", text(&d.SRVDomain), "Domain whose DNS SRV records list the initial members."),
 		row("discovery-srv-name", "", text(&d.SRVName), "Suffix of the SRV service name."),
 		row(
 			"discovery-fallback",
 			noConfigKey,
 			choice(&d.Fallback, "exit", "proxy"),
-			"What to do when discovery fails; only 'exit' is left.",
+			"What to do if discovery fails. Only 'exit' is supported.",
 		),
 	}
 }
@@ -290,33 +299,34 @@ func clientTLSSettings(t *TLSFiles) []setting {
 		return setting{name: name, key: key, group: groupSecurity, option: o, help: help}
 	}
 	return []setting{
-		row("cert-file", "cert-file", text(&t.CertFile), "Certificate shown to clients."),
-		row("key-file", "key-file", text(&t.KeyFile), "Key of that certificate."),
+		row("cert-file", "cert-file", text(&t.CertFile), "TLS certificate to present to clients."),
+		row("key-file", "key-file", text(&t.KeyFile), "Private key for --cert-file."),
 		row(
 			"client-cert-file",
 			"client-cert-file",
 			text(&t.ClientCertFile),
-			"Certificate to use when this member is the client; checked at the start and not needed: the JSON gateway connects inside the process.",
+			"Client certificate for etcd's JSON gateway. Keelson validates it at startup but does not use it, because "+
+				"its gateway runs in-process.",
 		),
-		row("client-key-file", "client-key-file", text(&t.ClientKeyFile), "Key of that certificate."),
+		row("client-key-file", "client-key-file", text(&t.ClientKeyFile), "Private key for --client-cert-file."),
 		row(
 			"client-cert-auth",
 			"client-cert-auth",
 			boolean(&t.ClientCertAuth),
-			"Require certificates of clients and take their CN as user name.",
+			"Require clients to present a certificate, and use its common name (CN) as the user name.",
 		),
-		row("client-crl-file", noConfigKey, text(&t.CRLFile), "List of revoked client certificates."),
+		row("client-crl-file", noConfigKey, text(&t.CRLFile), "Certificate revocation list for client certificates."),
 		row(
 			"client-cert-allowed-hostname",
 			"allowed-hostname",
 			words(&t.AllowedHostnames),
-			"Host names a client's certificate must be valid for.",
+			"Accept only client certificates that are valid for one of these host names.",
 		),
 		row(
 			"trusted-ca-file",
 			"trusted-ca-file",
 			text(&t.TrustedCAFile),
-			"CA certificates for clients; giving them requires client certificates.",
+			"CA bundle for verifying client certificates. If set, clients must present a certificate.",
 		),
 		row("auto-tls", "auto-tls", boolean(&t.Auto), "Serve clients with a self-signed certificate."),
 		row("", "allowed-cn", words(&t.AllowedCNs), ""),
@@ -332,36 +342,38 @@ func peerTLSSettings(t *TLSFiles) []setting {
 		return setting{name: name, key: key, group: groupSecurity, option: o, help: help}
 	}
 	return []setting{
-		row("peer-cert-file", "cert-file", text(&t.CertFile), "Certificate shown to other members."),
-		row("peer-key-file", "key-file", text(&t.KeyFile), "Key of that certificate."),
+		row("peer-cert-file", "cert-file", text(&t.CertFile), "TLS certificate to present to other members."),
+		row("peer-key-file", "key-file", text(&t.KeyFile), "Private key for --peer-cert-file."),
 		row(
 			"peer-client-cert-file",
 			"client-cert-file",
 			text(&t.ClientCertFile),
-			"Certificate used when dialling other members.",
+			"TLS certificate to present when connecting to other members (empty: use --peer-cert-file).",
 		),
-		row("peer-client-key-file", "client-key-file", text(&t.ClientKeyFile), "Key of that certificate."),
+		row("peer-client-key-file", "client-key-file", text(&t.ClientKeyFile), "Private key for --peer-client-cert-file."),
 		row(
 			"peer-client-cert-auth",
 			"client-cert-auth",
 			boolean(&t.ClientCertAuth),
-			"Require certificates of other members.",
+			"Require other members to present a certificate.",
 		),
-		row("peer-trusted-ca-file", "trusted-ca-file", text(&t.TrustedCAFile), "CA certificates for other members."),
-		row("peer-cert-allowed-cn", "allowed-cn", words(&t.AllowedCNs), "Common names accepted from other members."),
+		row("peer-trusted-ca-file", "trusted-ca-file", text(&t.TrustedCAFile),
+			"CA bundle for verifying peer certificates."),
+		row("peer-cert-allowed-cn", "allowed-cn", words(&t.AllowedCNs),
+			"Accept only peer certificates that have one of these common names (CN)."),
 		row(
 			"peer-cert-allowed-hostname",
 			"allowed-hostname",
 			words(&t.AllowedHostnames),
-			"Host names accepted from other members.",
+			"Accept only peer certificates that are valid for one of these host names.",
 		),
 		row("peer-auto-tls", "auto-tls", boolean(&t.Auto), "Use a self-signed certificate between members."),
-		row("peer-crl-file", noConfigKey, text(&t.CRLFile), "List of revoked member certificates."),
+		row("peer-crl-file", noConfigKey, text(&t.CRLFile), "Certificate revocation list for peer certificates."),
 		row(
 			"peer-skip-client-san-verification",
 			"skip-client-san-verification",
 			boolean(&t.SkipClientSANVerify),
-			"Do not compare a member's address with its certificate.",
+			"Do not check that a peer's certificate is valid for the address that the peer connects from.",
 		),
 	}
 }
@@ -369,45 +381,48 @@ func peerTLSSettings(t *TLSFiles) []setting {
 func tlsSettings(c *Config) []setting {
 	return []setting{
 		{name: "self-signed-cert-validity", group: groupSecurity, option: unsigned(&c.TLS.SelfSignedYears, 64),
-			help: "Years a self-signed certificate is valid."},
+			help: "Validity of self-signed certificates, in years."},
 		{name: "cipher-suites", group: groupSecurity, option: words(&c.TLS.CipherSuites),
-			help: "Cipher suites to use with clients and members (empty: Go's choice)."},
+			help: "Comma-separated TLS cipher suites for client and peer connections (empty: Go's defaults)."},
 		{name: "tls-min-version", group: groupSecurity, option: text(&c.TLS.MinVersion),
-			help: "Lowest TLS version: TLS1.2 or TLS1.3."},
+			help: "Minimum TLS version: TLS1.2 or TLS1.3."},
 		{name: "tls-max-version", group: groupSecurity, option: text(&c.TLS.MaxVersion),
-			help: "Highest TLS version: TLS1.2 or TLS1.3 (empty: Go's choice)."},
+			help: "Maximum TLS version: TLS1.2 or TLS1.3 (empty: Go's default)."},
 		{name: "auth-token", group: groupAuth, option: text(&c.Auth.Token),
-			help: "Kind of token that users get: 'simple', or 'jwt' with sign-method, pub-key, priv-key and ttl."},
+			help: "Type of authentication token: 'simple', or 'jwt' followed by the options sign-method, pub-key, " +
+				"priv-key and ttl."},
 		{name: "auth-token-ttl", group: groupAuth, option: unsigned(&c.Auth.TokenTTLSecs, 64),
-			help: "Seconds a simple token lives after its last use."},
+			help: "Number of seconds for which a simple token stays valid after its last use."},
 		{name: "bcrypt-cost", group: groupAuth, option: unsigned(&c.Auth.BcryptCost, 64),
-			help: "Cost of hashing a password, 4 to 31."},
+			help: "bcrypt cost factor for hashing passwords, from 4 to 31."},
 	}
 }
 
 func monitorSettings(c *Config) []setting {
 	return []setting{
 		{name: "enable-pprof", group: groupMonitor, option: boolean(&c.HTTP.Pprof),
-			help: "Serve profiles under /debug/pprof/ at the client URL; also on with --log-level=debug."},
+			help: "Serve runtime profiles under /debug/pprof/ on the client URLs. --log-level=debug also enables them."},
 		{name: "metrics", group: groupMonitor, option: text(&c.HTTP.Metrics),
-			help: "'extensive' measures the time of every RPC as well."},
+			help: "Level of detail of the metrics: 'basic', or 'extensive' to add RPC latency histograms."},
 		{name: "listen-metrics-urls", group: groupMonitor, option: urls(&c.Listen.Metrics),
-			help: "More URLs to listen on for /metrics and the health paths."},
+			help: "Additional URLs on which to serve /metrics and the health endpoints."},
 	}
 }
 
 func logSettings(l *Log) []setting {
 	g := groupLogging
 	return []setting{
-		{name: "logger", group: g, option: text(&l.Logger), help: "Kind of logger; only 'zap'."},
+		{name: "logger", group: g, option: text(&l.Logger), help: "Logger implementation. Only 'zap' is supported."},
 		{name: "log-outputs", group: g, option: uniqueOutputs(&l.Outputs),
 			help: "Where to log: 'default' (stderr), 'stdout', 'stderr', 'systemd/journal' or file names."},
 		{name: "log-level", group: g, option: text(&l.Level),
-			help: "debug, info, warn, error, dpanic, panic or fatal."},
-		{name: "log-format", group: g, option: text(&l.Format), help: "json or console."},
-		{name: "enable-log-rotation", group: g, option: boolean(&l.Rotate), help: "Rotate the one file in --log-outputs."},
+			help: "Log level: debug, info, warn, error, dpanic, panic or fatal."},
+		{name: "log-format", group: g, option: text(&l.Format), help: "Log format: json or console."},
+		{name: "enable-log-rotation", group: g, option: boolean(&l.Rotate),
+			help: "Rotate the log file. --log-outputs must name exactly one file."},
 		{name: "log-rotation-config-json", group: g, option: text(&l.RotationJSON),
-			help: "When to rotate: maxsize in MB, maxage in days, maxbackups (0: no limit), localtime, compress."},
+			help: "Log rotation settings as JSON: maxsize (MB), maxage (days), maxbackups (0: no limit), localtime and " +
+				"compress."},
 	}
 }
 
@@ -416,23 +431,26 @@ func tracingSettings(t *Tracing) []setting {
 		return setting{name: name, group: groupTracing, option: o, help: help}
 	}
 	return []setting{
-		row("enable-distributed-tracing", boolean(&t.Enabled), "Send OpenTelemetry spans of requests."),
+		row("enable-distributed-tracing", boolean(&t.Enabled), "Export traces of requests with OpenTelemetry."),
 		row(
 			"distributed-tracing-address",
 			text(&t.Address),
-			"Address (host:port) of an OTLP collector that speaks gRPC without TLS.",
+			"Address (host:port) of an OTLP collector that accepts gRPC without TLS.",
 		),
-		row("distributed-tracing-service-name", text(&t.ServiceName), "Name of the service; the same for all members."),
-		row("distributed-tracing-instance-id", text(&t.InstanceID), "ID of this instance; different for all members."),
+		row("distributed-tracing-service-name", text(&t.ServiceName),
+			"Service name to report in traces. Use the same name on all members."),
+		row("distributed-tracing-instance-id", text(&t.InstanceID),
+			"Instance ID to report in traces. Use a different ID on each member."),
 		row(
 			"distributed-tracing-sampling-rate",
 			signed(&t.PerMillion),
-			"Requests sampled out of a million; callers that trace decide for their own.",
+			"Number of requests to sample per million. Requests that are already part of a trace follow the caller's "+
+				"sampling decision.",
 		),
 	}
 }
 
-// keelsonSettings are for what etcd does not have.
+// keelsonSettings returns the settings that etcd does not have.
 func keelsonSettings(c *Config) []setting {
 	e, b := &c.Encryption, &c.Backup
 	return []setting{
@@ -440,74 +458,84 @@ func keelsonSettings(c *Config) []setting {
 			name:   "welcome",
 			group:  groupKeelson,
 			option: boolean(&c.Log.Welcome),
-			help:   "Say on stderr how to try this member, once it serves clients, and log no warnings that matter only in production.",
+			help: "Print getting-started hints to stderr once the member is ready, and suppress warnings that matter " +
+				"only in production.",
 		},
 		{
 			name:   "usage-metrics",
 			group:  groupKeelson,
 			option: boolean(&c.UsageMetrics),
-			help:   "Count requests for 'etcdctl top' and 'slow', and the keys every few minutes, for metrics of the space that they take.",
+			help: "Track requests for 'etcdctl top' and 'etcdctl slow', and scan the keys every few minutes to export" +
+				" metrics on space usage.",
 		},
 		{name: "metrics-key-groups", group: groupKeelson, option: boolean(&c.MetricsKeyGroups),
-			help: "Break those metrics down by the 50 largest groups of keys. " +
+			help: "Break the space usage metrics down by the 50 largest groups of keys. " +
 				"Anyone who can reach /metrics then sees these key prefixes, without logging in."},
 		{name: "log-keys", group: groupKeelson, option: boolean(&c.LogKeys),
-			help: "Name the keys of requests in the log, in traces, and in 'etcdctl top' and 'slow'. " +
+			help: "Include the keys of requests in logs, traces, 'etcdctl top' and 'etcdctl slow'. " +
 				"Values are never shown."},
 		{name: "fair-queueing", group: groupKeelson, option: boolean(&c.Admission.Fair),
-			help: "Under a backlog, give clients equal shares instead of serving requests in the order of their arrival."},
+			help: "When requests queue up, give each client an equal share instead of serving requests in arrival order."},
 		{name: "max-queue-time", group: groupKeelson, option: duration(&c.Admission.MaxQueueTime),
-			help: "How long a write may wait for its share before it is refused (0: until its deadline)."},
+			help: "How long a write may wait in the queue before it is rejected (0: until its deadline)."},
 		{name: "limits-file", group: groupKeelson, option: text(&c.Admission.LimitsFile),
-			help: "YAML file with limits for users, certificates, addresses and prefixes. Changes need no restart."},
+			help: "YAML file that sets limits for users, certificates, addresses and key prefixes. Changes take effect " +
+				"without a restart."},
 		{name: "listen-console-urls", group: groupKeelson, option: urls(&c.Listen.Console),
-			help: "URLs to serve the web console on, such as http://127.0.0.1:2381. https uses --cert-file and --key-file."},
+			help: "URLs on which to serve the web console, such as http://127.0.0.1:2381. HTTPS URLs use --cert-file " +
+				"and --key-file."},
 		{name: "console-write", group: groupKeelson, option: boolean(&c.ConsoleWrite),
 			help: "Let users of the web console put and delete keys, compact, disarm alarms and move the leader."},
 		{
 			name:   "encryption-key",
 			group:  groupKeelson,
 			option: text(&e.Key),
-			help:   "Where the key that protects the data directory comes from: file:PATH, env:NAME, command:PATH, kms:unix:///SOCKET, or 'plain' to write plaintext. Of several, separated by commas, the first encrypts and the others are only used to read.",
+			help: "Source of the key that encrypts the data directory: file:PATH, env:NAME, command:PATH, " +
+				"kms:unix:///SOCKET, or 'plain' to write plaintext. In a comma-separated list, the first source " +
+				"encrypts new data and the others only decrypt existing data.",
 		},
 		{name: "encryption-key-refresh", group: groupKeelson, option: duration(&e.Refresh),
-			help: "How often that place is looked at for a new key."},
+			help: "How often to check the key source for a new key."},
 		{name: "encryption-rotation", group: groupKeelson, option: duration(&e.Rotation),
-			help: "Age at which the member makes itself a new data key (0: never)."},
+			help: "How often the member generates a new data key (0: never)."},
 		{
 			name:   "backup-url",
 			group:  groupKeelson,
 			option: text(&b.URL),
-			help:   "Where backups go: s3://BUCKET/PREFIX?endpoint=URL&region=NAME or file:///DIR. The leader makes them, so give all members the same flags.",
+			help: "Where to store automatic backups: s3://BUCKET/PREFIX?endpoint=URL&region=NAME or file:///DIR. " +
+				"Backups are taken by the current leader, so use the same backup flags on all members.",
 		},
 		{name: "backup-interval", group: groupKeelson, option: duration(&b.Interval),
-			help: "Time between two backups of the whole state."},
+			help: "Interval between full backups."},
 		{
 			name:   "backup-schedule",
 			group:  groupKeelson,
 			option: text(&b.Schedule),
-			help:   "When to back up the whole state, instead of --backup-interval: five fields as for cron, in UTC, such as '0 2,14 * * *'.",
+			help: "Cron schedule for full backups (five fields, in UTC), such as '0 2,14 * * *'. Overrides " +
+				"--backup-interval.",
 		},
 		{name: "backup-log-interval", group: groupKeelson, option: duration(&b.LogInterval),
-			help: "Time between two backups of the changes: as much can be lost (0: whole states only)."},
+			help: "Interval between incremental backups. A restore can lose the changes of up to one interval (0: full " +
+				"backups only)."},
 		{name: "backup-retention", group: groupKeelson, option: duration(&b.Retention),
-			help: "Every moment of this time can be restored."},
+			help: "How far back a point-in-time restore can go."},
 		{name: "backup-keep", group: groupKeelson, option: signed(&b.Keep),
-			help: "Older backups of the whole state to keep besides, one a day at most."},
+			help: "Number of full backups to keep beyond --backup-retention, at most one per day."},
 		{
 			name:   "backup-recipients",
 			group:  groupKeelson,
 			option: text(&b.Recipients),
-			help:   "File with age public keys, one a line: backups are encrypted for them. The member does not need the private keys.",
+			help: "File of public keys, one per line, with which to encrypt backups in the 'age' format. The member " +
+				"does not need the private keys.",
 		},
 		{name: "backup-plaintext", group: groupKeelson, option: boolean(&b.Plaintext),
-			help: "Allow backups in S3 without encryption by the member."},
+			help: "Allow backups to S3 without --backup-recipients. The member then uploads them unencrypted."},
 		{name: "scrub-interval", group: groupKeelson, option: duration(&c.Scrub.Interval),
-			help: "How often the member reads all its files to find damage, at 8 MB/s at most (0: never)."},
+			help: "How often the member reads all of its files to detect corruption, at up to 8 MB/s (0: never)."},
 		{name: "digest-interval", group: groupKeelson, option: duration(&c.Scrub.Digests),
-			help: "How often the members compare a checksum of all changes (0: never)."},
+			help: "How often the members compare a running checksum of their changes to detect divergence (0: never)."},
 		{name: "self-repair", group: groupKeelson, option: boolean(&c.Scrub.SelfRepair),
-			help: "Get damaged values from other members, and write damaged files again."},
+			help: "Repair corrupt files automatically, fetching damaged values from other members."},
 	}
 }
 
@@ -516,20 +544,21 @@ func otherSettings(c *Config) []setting {
 		{name: "corrupt-check-time", group: groupChecks, option: duration(&c.Checks.Corrupt),
 			help: "How often the leader compares the members' data (0: never)."},
 		{name: "compact-hash-check-time", group: groupChecks, option: duration(&c.Checks.CompactHash),
-			help: "How often the leader compares hashes of compacted revisions; with the gate CompactHashCheck."},
+			help: "How often the leader compares the members' compaction hashes. Requires the CompactHashCheck feature " +
+				"gate."},
 		{
 			name:   "watch-progress-notify-interval",
 			group:  groupFeatures,
 			option: duration(&c.Watch.ProgressNotifyInterval),
 			shown:  "10m",
-			help:   "How often quiet watchers that asked for it learn the revision.",
+			help:   "How often to send the current revision to idle watchers that requested progress notifications.",
 		},
 		{name: "feature-gates", group: groupFeatures, option: gates(&c.Gates),
-			help: "Features to switch on or off, 'Name=true,Name=false':"},
+			help: "Features to enable or disable, as 'Name=true,Name=false'."},
 		{name: "force-new-cluster", group: groupUnsafe, option: boolean(&c.ForceNewCluster),
-			help: "Make a cluster of one out of a member that lost the others."},
+			help: "Force this member to become a single-member cluster, removing all other members."},
 		{name: "unsafe-no-fsync", group: groupUnsafe, option: boolean(&c.Storage.UnsafeNoFsync),
-			help: "Never wait for the disk. Loses data."},
+			help: "Disable fsync. A crash or power failure can then lose acknowledged writes."},
 	}
 	for _, name := range []string{
 		"cluster-active-size", "cluster-remove-delay", "cluster-sync-interval", "config", "force",

@@ -7,8 +7,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// StartFields returns the fields of the line "starting an etcd server" that the configuration has,
-// with etcd's names and order. Tests and scripts match pieces of its JSON.
+// StartFields returns the configuration fields of the "starting an etcd server" log line. Their names and
+// order match etcd's, because tests and scripts match fragments of the JSON.
 func (c Config) StartFields() []zap.Field {
 	quota, ok := c.Storage.Quota()
 	if !ok {

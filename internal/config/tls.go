@@ -20,7 +20,7 @@ type TLSFiles struct {
 	SkipClientSANVerify           bool
 }
 
-// Given reports whether there is an own certificate.
+// Given reports whether a certificate or key file is configured.
 func (t TLSFiles) Given() bool { return t.CertFile != "" || t.KeyFile != "" }
 
 // String returns the files in the format of etcd's log lines.
@@ -56,7 +56,7 @@ func (t TLSFiles) check() error {
 	return nil
 }
 
-// TLSPolicy has the settings of both sides.
+// TLSPolicy holds the TLS settings that apply to both client and peer connections.
 type TLSPolicy struct {
 	CipherSuites    []string
 	MinVersion      string
@@ -64,8 +64,7 @@ type TLSPolicy struct {
 	SelfSignedYears uint // of 365 days
 }
 
-// Versions returns the lowest and the highest TLS version as in crypto/tls. A highest of 0 is Go's
-// default.
+// Versions returns the minimum and maximum TLS versions as crypto/tls constants. A maximum of 0 means Go's default.
 func (p TLSPolicy) Versions() (low, high uint16, err error) {
 	if low, err = tlsVersion(p.MinVersion); err != nil {
 		return 0, 0, err
@@ -138,8 +137,9 @@ func (p TLSPolicy) check() error {
 	return err
 }
 
-// checkTLSFiles returns an error for contradictory files, and for https URLs without a certificate.
-// Unused client files only cause a warning at the start. Peer files are always used for dialling.
+// checkTLSFiles rejects inconsistent TLS files, and https URLs that have no certificate. Client files are
+// checked only if a listener uses them; otherwise they just cause a warning at startup. Peer files are always
+// checked, because they are also used for dialing.
 func (c *Config) checkTLSFiles() error {
 	if err := c.PeerTLS.check(); err != nil {
 		return err

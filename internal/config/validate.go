@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// validate makes the checks in the order of etcd, with its texts. So the same one of several
-// mistakes is reported.
+// validate runs the checks in the same order as etcd, so that both report the same error for a configuration
+// with several problems.
 func (p *parser) validate() error {
 	c := &p.c
 	checks := []func() error{
@@ -48,7 +48,7 @@ func (c *Config) checkKeyNames() error {
 func (e Encryption) check() error {
 	if e.Refresh <= 0 || e.Rotation < 0 {
 		return fmt.Errorf(
-			"--encryption-key-refresh must be above 0 and --encryption-rotation not below, they are %v and %v",
+			"--encryption-key-refresh must be positive and --encryption-rotation must not be negative (got %v and %v)",
 			e.Refresh,
 			e.Rotation,
 		)
@@ -65,14 +65,15 @@ func (b Backup) check() error {
 		return errors.New("--backup-url must begin with s3:// or file://") // the value may have a password
 	case scheme == "s3" && b.Recipients == "" && !b.Plaintext:
 		return errors.New(
-			"backups hold every secret of the cluster: give --backup-recipients to encrypt them, or --backup-plaintext if the bucket may have them as they are",
+			"backups contain all of the cluster's secrets: set --backup-recipients to encrypt them, or " +
+				"--backup-plaintext to upload them unencrypted",
 		)
 	case b.Interval < time.Minute && b.Schedule == "":
-		return fmt.Errorf("--backup-interval must be a minute or more, it is %v", b.Interval)
+		return fmt.Errorf("--backup-interval must be at least 1m (got %v)", b.Interval)
 	case b.LogInterval != 0 && b.LogInterval < time.Second:
-		return fmt.Errorf("--backup-log-interval must be 0, or a second or more, it is %v", b.LogInterval)
+		return fmt.Errorf("--backup-log-interval must be 0 or at least 1s (got %v)", b.LogInterval)
 	case b.Retention < 0 || b.Keep < 0:
-		return fmt.Errorf("--backup-retention and --backup-keep must not be below 0, they are %v and %d", b.Retention, b.Keep)
+		return fmt.Errorf("--backup-retention and --backup-keep must not be negative (got %v and %d)", b.Retention, b.Keep)
 	}
 	if b.Schedule != "" {
 		if _, err := cron.ParseStandard(b.Schedule); err != nil {
@@ -84,7 +85,7 @@ func (b Backup) check() error {
 
 func (a Admission) check() error {
 	if a.MaxQueueTime < 0 {
-		return fmt.Errorf("--max-queue-time must not be below 0, it is %v", a.MaxQueueTime)
+		return fmt.Errorf("--max-queue-time must not be negative (got %v)", a.MaxQueueTime)
 	}
 	return nil
 }
@@ -92,7 +93,7 @@ func (a Admission) check() error {
 func (s Scrub) check() error {
 	if s.Interval < 0 || s.Digests < 0 {
 		return fmt.Errorf(
-			"--scrub-interval and --digest-interval must not be below 0, they are %v and %v",
+			"--scrub-interval and --digest-interval must not be negative (got %v and %v)",
 			s.Interval,
 			s.Digests,
 		)
@@ -176,7 +177,7 @@ func (r Raft) check() error {
 		return fmt.Errorf("--heartbeat-interval must be >0 (set to %dms)", r.HeartbeatMs)
 	case r.ElectionMs == 0:
 		return fmt.Errorf("--election-timeout must be >0 (set to %dms)", r.ElectionMs)
-	case 5*r.HeartbeatMs > r.ElectionMs || r.HeartbeatMs > maxElectionMs: // the second condition prevents an overflow of 5*x
+	case r.HeartbeatMs > maxElectionMs || 5*r.HeartbeatMs > r.ElectionMs: // the first test guards against overflow
 		return fmt.Errorf(
 			"--election-timeout[%dms] should be at least as 5 times as --heartbeat-interval[%dms]",
 			r.ElectionMs,
@@ -280,7 +281,8 @@ func (p *parser) checkName() error {
 	if p.c.Name == DefaultName {
 		p.note(
 			zap.WarnLevel,
-			"it isn't recommended to use default name, please set a value for --name. Note that etcd might run into issue when multiple members have the same default name",
+			"it isn't recommended to use default name, please set a value for --name. Note that etcd might run into "+
+				"issue when multiple members have the same default name",
 			zap.String("name", p.c.Name),
 		)
 	}
@@ -343,7 +345,7 @@ func checkRotation(l *Log) error {
 	return nil
 }
 
-// knownLevel also accepts capitals, and "" for "info".
+// knownLevel reports whether zap accepts level. That includes uppercase names, and "" for "info".
 func knownLevel(level string) bool {
 	_, err := zapcore.ParseLevel(level)
 	return err == nil

@@ -2,15 +2,15 @@ package config
 
 import "fmt"
 
-// Version is the compatible version of etcd. Clients and tools read it from --version, /version and
-// Status, and depend on it.
+// Version is the etcd version that Keelson is compatible with. Clients and tools read it from --version,
+// /version and the Status RPC, and base their behavior on it.
 const Version = "3.7.5"
 
 // KeelsonVersion is the version of Keelson itself. It is in VersionHeader, which etcd's clients
 // ignore.
 const KeelsonVersion = "0.1.0"
 
-// VersionHeader is in the answers of /version, and among the trailers of Status.
+// VersionHeader carries KeelsonVersion in /version responses and in the trailers of the Status RPC.
 const VersionHeader = "X-Keelson-Version"
 
 // These trailers of a Status response list the member's problems. Each has one value per problem, in
@@ -35,7 +35,7 @@ func (b Build) VersionText() string {
 		Version, b.GitSHA, b.GoVersion, b.OS, b.Arch, KeelsonVersion)
 }
 
-// CheckArch returns an error line for untested processors, unless ETCD_UNSUPPORTED_ARCH allows
+// CheckArch returns an error line for untested architectures, unless ETCD_UNSUPPORTED_ARCH allows
 // them. Print the line to stdout in any case. ok reports whether the process may continue.
 func CheckArch(arch string, environ []string) (line string, ok bool) {
 	switch arch {

@@ -6,7 +6,7 @@
 # them. For TLS put the certificates into a Secret, and write https:// and the
 # --*-file flags as in static-pod.yaml.
 #
-# More replicas alone do not make the cluster larger. For another member run
+# Raising the replica count does not grow the cluster. To add a member, run
 # "etcdctl member add" first, see docs/operate/cluster.md. The new pod needs the new
 # --initial-cluster and --initial-cluster-state=existing.
 apiVersion: v1
@@ -49,7 +49,7 @@ metadata:
   labels:
     app.kubernetes.io/name: etcd
 spec:
-  # A cluster of three needs two members.
+  # A three-member cluster needs two members for a quorum.
   maxUnavailable: 1
   selector:
     matchLabels:
@@ -79,7 +79,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "2381"
     spec:
-      # More than a leader needs to transfer its leadership.
+      # Leaves enough time for a leader to hand off leadership.
       terminationGracePeriodSeconds: 60
       securityContext:
         runAsNonRoot: true
@@ -96,7 +96,7 @@ spec:
               matchLabels:
                 app.kubernetes.io/name: etcd
             topologyKey: kubernetes.io/hostname
-      # The image has no shell: Kubernetes puts the names into the arguments.
+      # The image has no shell, so Kubernetes expands the variables in the arguments.
       containers:
       - name: etcd
         image: keelson/etcd:3.7.5-0.1.0
@@ -127,8 +127,8 @@ spec:
           containerPort: 2380
         - name: metrics
           containerPort: 2381
-        # Ten minutes for the start with a large data directory. A member that
-        # waits for a majority is alive: /livez does not fail.
+        # Allow ten minutes to start with a large data directory. A member that is
+        # waiting for a quorum still passes /livez.
         startupProbe:
           httpGet:
             path: /livez

@@ -1,5 +1,5 @@
-// Command man writes the manual pages etcd.1, etcdctl.1 and etcdutl.1 from the
-// output of the programs with --help, so that the two cannot differ:
+// Command man generates the manual pages etcd.1, etcdctl.1 and etcdutl.1 from the programs' --help output, so
+// that the two cannot diverge:
 //
 //	go run ./packaging/man -bin bin -out dist/man
 package main
@@ -41,7 +41,7 @@ func run(bin, out string) error {
 	return nil
 }
 
-// program has the text of a page that is not in the help.
+// program holds the parts of a manual page that do not come from the program's help.
 type program struct {
 	name, purpose, about string
 	extra                []string // further command lines whose output belongs in the page
@@ -53,25 +53,26 @@ func programs() []program {
 		{
 			"etcd",
 			"distributed, consistent key-value store",
-			"etcd is the server of Keelson, a drop-in replacement for etcd 3.7. Every flag " +
-				"can also be given as a variable: ETCD_ and its name in capitals, with _ for -. " +
-				"Flags that etcd does not have use KEELSON_ instead. With --config-file, flags and variables are ignored.",
+			"etcd is the server of Keelson, a drop-in replacement for etcd 3.7. Every flag can also be set with an " +
+				"environment variable: --data-dir becomes ETCD_DATA_DIR. Keelson's own flags use the prefix " +
+				"KEELSON_ instead. With --config-file, other flags and variables are ignored.",
 			[]string{"gateway start --help", "grpc-proxy start --help"},
 			"etcdctl(1), etcdutl(1)",
 		},
 		{
 			"etcdctl",
-			"talks to a running member of a cluster",
-			"etcdctl reads and writes keys and looks after members, leases, alarms, users and roles. " +
-				"Every flag of \"etcdctl options\" can also be given as a variable: ETCDCTL_ and its name in capitals, with _ for -.",
+			"command-line client for Keelson and etcd",
+			"etcdctl reads and writes keys and manages members, leases, alarms, users and roles. " +
+				"Every flag listed by \"etcdctl options\" can also be set with an environment variable: " +
+				"--dial-timeout becomes ETCDCTL_DIAL_TIMEOUT.",
 			[]string{"options"},
 			"etcd(1), etcdutl(1)",
 		},
 		{
 			"etcdutl",
 			"works on the files of a stopped member",
-			"etcdutl restores snapshots, checks and prints data directories and takes over those of etcd. " +
-				"It needs no server.",
+			"etcdutl restores snapshots and backups, verifies and inspects data directories, and converts " +
+				"etcd data directories to Keelson's format. It does not need a running server.",
 			nil,
 			"etcd(1), etcdctl(1)",
 		},

@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 )
 
-// columns is the greatest width of help: that of the usual terminal.
+// columns is the maximum width of help output, chosen to fit a standard terminal.
 const columns = 80
 
 // TestPages makes the pages from freshly built programs, and checks their help.
@@ -73,8 +73,7 @@ func formats(t *testing.T, page string) {
 	}
 }
 
-// checkHelp: each help fits the terminal, has a usage line, and lists only commands
-// that exist.
+// checkHelp checks that each help text fits the terminal, has a usage line, and lists only commands that exist.
 func checkHelp(t *testing.T, bin, name string, words []string) {
 	t.Helper()
 	text, err := say(bin, name, append(slices.Clone(words), "--help")...)
@@ -109,6 +108,6 @@ func checkHelp(t *testing.T, bin, name string, words []string) {
 
 func TestEscape(t *testing.T) {
 	if got := escape(".a\\b --c\n'd"); got != "\\&.a\\eb \\-\\-c\n\\&'d" {
-		t.Errorf("%q", got)
+		t.Errorf("escape returned %q", got)
 	}
 }

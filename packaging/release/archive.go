@@ -53,7 +53,7 @@ func (r release) archive(p platform) (string, error) {
 	return name, create(filepath.Join(r.dist, name), func(w io.Writer) error { return write(w, files, r.time) })
 }
 
-// tree lists the files under a directory. If from is a file, it lists this one.
+// tree lists the files under the directory from, or just from itself if it is a regular file.
 func tree(name, from string) ([]file, error) {
 	var files []file
 	err := filepath.WalkDir(from, func(at string, d fs.DirEntry, err error) error {

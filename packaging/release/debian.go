@@ -11,9 +11,9 @@ import (
 	"github.com/goreleaser/nfpm/v2/files"
 )
 
-// debian writes the package for one processor and returns the file's name.
-// There is one package for the server and the tools. It replaces Debian's etcd-server
-// and etcd-client, whose files have the same names.
+// debian writes the Debian package for one architecture and returns its file name. The package contains both
+// the server and the tools. It replaces Debian's etcd-server and etcd-client, which install files with the
+// same names.
 func (r release) debian(arch string) (string, error) {
 	stage, err := os.MkdirTemp("", "keelson-deb")
 	if err != nil {
@@ -72,7 +72,8 @@ func (r release) debian(arch string) (string, error) {
 		Name: "keelson", Version: r.version, Arch: arch, Platform: "linux", MTime: r.time, DisableGlobbing: true,
 		Section: "database", Maintainer: "Keelson's maintainers <maintainers@keelson.invalid>",
 		Description: "distributed key-value store, a drop-in replacement for etcd\n" +
-			"The server etcd and its tools etcdctl and etcdutl, with etcd's API, flags\nand raft protocol. The service etcd.service is neither enabled nor started.",
+			"Provides the etcd server and the tools etcdctl and etcdutl, with etcd's API,\n" +
+			"flags and raft protocol. etcd.service is not enabled or started automatically.",
 		Overridables: nfpm.Overridables{
 			Contents: contents, Depends: []string{"passwd"},
 			Conflicts: etcd, Replaces: etcd, Provides: etcd,

@@ -18,8 +18,8 @@ import (
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 )
 
-// tag returns the name of the images. kubeadm compares the tag as a semantic version
-// with the old one. So etcd's version comes first: an upgrade has a higher one.
+// tag returns the name of the images. etcd's version comes first, because kubeadm compares the old and new
+// tags as semantic versions and expects an upgrade to increase the version.
 func (r release) tag() string { return "keelson/etcd:" + r.etcd + "-" + r.version }
 
 // images writes a file for `docker load` for each architecture. It also writes an OCI
@@ -80,13 +80,8 @@ func (r release) images(platforms []platform) ([]string, error) {
 		return nil, err
 	}
 	file := base + ".tar"
-	return append(
-			made,
-			file,
-		), create(
-			filepath.Join(r.dist, file),
-			func(w io.Writer) error { return writeTar(w, files, r.time) },
-		)
+	err = create(filepath.Join(r.dist, file), func(w io.Writer) error { return writeTar(w, files, r.time) })
+	return append(made, file), err
 }
 
 // image returns an image with the programs at the same paths as in etcd's image, and no
@@ -122,8 +117,7 @@ func (r release) image(p platform, certificates string) (v1.Image, error) {
 			OS: p.os, Architecture: p.arch, Created: v1.Time{Time: r.time}, RootFS: v1.RootFS{Type: "layers"},
 			Config: v1.Config{
 				Cmd: []string{"/usr/local/bin/etcd"},
-				// An ETCD_ variable here would be an error together with the flag of the
-				// same name.
+				// Set no ETCD_* variables here, because they would conflict with the corresponding flags.
 				Env:          []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
 				WorkingDir:   "/var/lib/etcd",
 				ExposedPorts: map[string]struct{}{"2379/tcp": {}, "2380/tcp": {}},

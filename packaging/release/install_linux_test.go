@@ -21,14 +21,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// inside is the variable with the directory of the packages. It is set in the process
-// that installs them.
+// inside is the environment variable that passes the package directory to the child process that installs the
+// packages.
 const inside = "KEELSON_TEST_PACKAGES"
 
-// TestInstalled packs the programs for this machine, installs the Debian package and
-// unpacks the image, and starts a member from each. It does so in a process with
-// namespaces of its own for mounts, network and processes. So nothing on the machine
-// changes, the ports are free, and all processes end with the test.
+// TestInstalled packages the programs for this machine, installs the Debian package, unpacks the image, and
+// starts a member from each. It runs in a child process with its own mount, network and PID namespaces, so
+// that the machine is not modified, the ports are free, and all processes exit with the test.
 func TestInstalled(t *testing.T) {
 	r := release{
 		root:    "../..",

@@ -11,8 +11,8 @@ import (
 	"strings"
 )
 
-// licenses is the file in dist with the licences of all modules in the programs. Most
-// licences require a copy with each binary.
+// licenses is the file in dist that collects the licenses of all modules linked into the programs. Most
+// licenses require that a copy accompany each binary.
 const licenses = "THIRD-PARTY-LICENSES"
 
 var licenseFile = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)`)
@@ -65,11 +65,12 @@ func (r release) writeLicenses(platforms []platform) error {
 			found = true
 		}
 		if !found {
-			return fmt.Errorf("%s has no licence in %s", name, modules[name])
+			return fmt.Errorf("%s has no license file in %s", name, modules[name])
 		}
 	}
 	text.WriteString(
-		"==== The schema of Kubernetes' objects\n\nDerived from k8s.io/api, apimachinery, apiextensions-apiserver and kube-aggregator.\n" +
+		"==== The schema of Kubernetes' objects\n\n" +
+			"Derived from k8s.io/api, apimachinery, apiextensions-apiserver and kube-aggregator.\n" +
 			"Copyright The Kubernetes Authors. Apache License 2.0, as above for k8s.io/kms.\n",
 	)
 	return os.WriteFile(filepath.Join(r.dist, licenses), text.Bytes(), 0o644)

@@ -1,10 +1,9 @@
-// Command release packs the three programs: an archive for each platform, Debian
-// packages and container images for Linux, and the checksums of all of them. It is a
-// module of its own, so that the product does not depend on its libraries.
-// `make release` builds what it needs and runs it.
+// Command release packages the three programs. It writes an archive for each platform, Debian packages and
+// container images for Linux, and checksums of all of them. It is a separate module, so that Keelson itself
+// does not depend on its libraries. `make release` builds its inputs and runs it.
 //
-// Builds are reproducible: the same commit gives the same bytes. Every file has the
-// time of the commit, SOURCE_DATE_EPOCH.
+// Builds are reproducible: every file is stamped with the commit time, SOURCE_DATE_EPOCH, so the same commit
+// always produces the same bytes.
 package main
 
 import (
@@ -32,7 +31,7 @@ type release struct {
 func main() {
 	r := release{}
 	flag.StringVar(&r.root, "root", "../..", "the repository")
-	flag.StringVar(&r.dist, "dist", "../../dist", "directory with what was built, and for the packages")
+	flag.StringVar(&r.dist, "dist", "../../dist", "directory that holds the build output and receives the packages")
 	flag.StringVar(&r.version, "version", "", "version of Keelson")
 	flag.StringVar(&r.etcd, "etcd", "", "compatible version of etcd")
 	flag.Parse()

@@ -14,8 +14,8 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/validate"
 )
 
-// TestSameBytes packs the same files twice, written at different times and in
-// different directories: the checksums are equal, and sha256sum agrees.
+// TestSameBytes packages the same files twice, with different modification times and in different directories.
+// It checks that the checksums are equal and that sha256sum accepts them.
 func TestSameBytes(t *testing.T) {
 	var sums [2]string
 	for i := range sums {
@@ -67,7 +67,7 @@ func write(t *testing.T, name string, i int) {
 	}
 }
 
-// validImages checks the file that has an image for each processor.
+// validImages checks the OCI layout that contains an image for each architecture.
 func validImages(t *testing.T, name string) {
 	t.Helper()
 	f, err := os.Open(name)

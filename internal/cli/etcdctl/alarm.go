@@ -13,28 +13,28 @@ func (c *ctl) alarmCommand() *cobra.Command {
 	list := c.bareCommand("list", "Lists all alarms", "alarm list command accepts no arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.AlarmList(ctx)
-			return c.show(alarmAnswer{resp}, err)
+			return c.show(alarmResult{resp}, err)
 		})
 	disarm := c.bareCommand("disarm", "Disarms all alarms", "alarm disarm command accepts no arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			// The zero value means all alarms.
 			resp, err := client.AlarmDisarm(ctx, &clientv3.AlarmMember{})
-			return c.show(alarmAnswer{resp}, err)
+			return c.show(alarmResult{resp}, err)
 		})
 	return group("alarm <subcommand>", "Alarm related commands", list, disarm)
 }
 
-type alarmAnswer struct{ resp *clientv3.AlarmResponse }
+type alarmResult struct{ resp *clientv3.AlarmResponse }
 
-func (a alarmAnswer) value() any { return (*pb.AlarmResponse)(a.resp) }
+func (a alarmResult) value() any { return (*pb.AlarmResponse)(a.resp) }
 
-func (a alarmAnswer) simple(w *simpleWriter) {
+func (a alarmResult) simple(w *simpleWriter) {
 	for _, alarm := range a.resp.Alarms {
 		w.printf("memberID:%d alarm:%s\n", alarm.MemberID, alarm.Alarm)
 	}
 }
 
-func (a alarmAnswer) fields(w *fieldsWriter) {
+func (a alarmResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	for _, alarm := range a.resp.Alarms {
 		w.id("MemberID", alarm.MemberID)
@@ -43,7 +43,7 @@ func (a alarmAnswer) fields(w *fieldsWriter) {
 	}
 }
 
-// alarmName returns the name of an alarm in endpoint health.
+// alarmName returns the name that `endpoint health` prints for an alarm.
 func alarmName(t pb.AlarmType) string {
 	switch t {
 	case pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT:

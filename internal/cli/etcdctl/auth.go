@@ -32,8 +32,8 @@ func (c *ctl) authEnableCommand() *cobra.Command {
 		})
 }
 
-// enableAuth grants the role root to the user root if only that is missing. The user must exist,
-// because a password is needed.
+// enableAuth enables authentication, first granting the root role to the root user if necessary. It cannot
+// create the user, because that requires a password.
 func enableAuth(ctx context.Context, client *clientv3.Client) error {
 	_, err := client.AuthEnable(ctx)
 	if !errors.Is(err, rpctypes.ErrRootRoleNotExist) {
@@ -67,21 +67,21 @@ func (c *ctl) authStatusCommand() *cobra.Command {
 		"auth status command does not accept any arguments",
 		func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.AuthStatus(ctx)
-			return c.show(authStatusAnswer{(*pb.AuthStatusResponse)(resp)}, err)
+			return c.show(authStatusResult{(*pb.AuthStatusResponse)(resp)}, err)
 		},
 	)
 }
 
-type authStatusAnswer struct{ resp *pb.AuthStatusResponse }
+type authStatusResult struct{ resp *pb.AuthStatusResponse }
 
-func (a authStatusAnswer) value() any { return a.resp }
+func (a authStatusResult) value() any { return a.resp }
 
-func (a authStatusAnswer) simple(w *simpleWriter) {
+func (a authStatusResult) simple(w *simpleWriter) {
 	w.printf("Authentication Status: %v\nAuthRevision: %d\n", a.resp.Enabled, a.resp.AuthRevision)
 }
 
-// changeAnswer is the answer to a change of a user or role: a text, and the header from the server.
-type changeAnswer struct {
+// changeResult is the result of changing a user or a role: a confirmation message and the server's response.
+type changeResult struct {
 	text string
 	resp headed
 }
@@ -92,10 +92,10 @@ type headed interface {
 	GetHeader() *pb.ResponseHeader
 }
 
-func changed(resp headed, format string, args ...any) changeAnswer {
-	return changeAnswer{text: fmt.Sprintf(format, args...), resp: resp}
+func changed(resp headed, format string, args ...any) changeResult {
+	return changeResult{text: fmt.Sprintf(format, args...), resp: resp}
 }
 
-func (a changeAnswer) value() any             { return a.resp }
-func (a changeAnswer) simple(w *simpleWriter) { w.printf("%s\n", a.text) }
-func (a changeAnswer) fields(w *fieldsWriter) { w.header(a.resp.GetHeader()) }
+func (a changeResult) value() any             { return a.resp }
+func (a changeResult) simple(w *simpleWriter) { w.printf("%s\n", a.text) }
+func (a changeResult) fields(w *fieldsWriter) { w.header(a.resp.GetHeader()) }

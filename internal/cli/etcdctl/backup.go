@@ -19,7 +19,7 @@ import (
 func (c *ctl) backupCommand() *cobra.Command {
 	status := c.command(
 		"status",
-		"Prints what can be restored from the automatic backups",
+		"Shows what can be restored from the automatic backups",
 		func(cmd *cobra.Command, _ []string) error {
 			found, err := c.findBackups(cmd)
 			if err != nil {
@@ -29,21 +29,21 @@ func (c *ctl) backupCommand() *cobra.Command {
 		},
 	)
 	var wait bool
-	now := c.command("now", "Backs up the whole state now", func(cmd *cobra.Command, _ []string) error {
+	now := c.command("now", "Starts a full backup", func(cmd *cobra.Command, _ []string) error {
 		return c.backupNow(cmd, wait)
 	})
-	now.Flags().BoolVar(&wait, "wait", false, "wait until it is done")
+	now.Flags().BoolVar(&wait, "wait", false, "wait for the backup to finish")
 	var cluster bool
-	check := operationsCommand(c, "check", "Checks that the endpoints can write, read and delete", "backup", &cluster,
+	check := operationsCommand(c, "check", "Checks that members can access the backup repository", "backup", &cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (backupCheck, error) {
 			r, err := o.BackupCheck(ctx, &keelsonv1.BackupCheckRequest{})
 			return backupCheck{endpoint, r.GetUrl()}, err
-		}, func(all []backupCheck) error { return c.out.print(backupCheckAnswer(all)) })
+		}, func(all []backupCheck) error { return c.out.print(backupCheckResult(all)) })
 	check.Flags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return group("backup <subcommand>", "Automatic backup related commands", status, now, check, c.restoreKeysCommand())
 }
 
-// backups is what a member says about the backups, if possible the one that makes them.
+// backups is the backup status as reported by one member, preferably the one that takes the backups.
 type backups struct {
 	endpoint string
 	name     string // of that member
@@ -51,8 +51,8 @@ type backups struct {
 	now      time.Time
 }
 
-// findBackups asks the endpoints, then the other members, until it finds the one that makes the
-// backups.
+// findBackups queries the endpoints, and then the other members, until it finds the member that takes the
+// backups. If that member is unreachable, it returns another member's status.
 func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 	cfg, endpoints, err := c.oneByOne(cmd, new(bool))
 	if err != nil {
@@ -65,14 +65,10 @@ func (c *ctl) findBackups(cmd *cobra.Command) (found *backups, err error) {
 			cfg,
 			endpoints[i:i+1],
 			func(ctx context.Context, client *clientv3.Client, endpoint string) error {
-				s, err := keelsonv1.NewOperationsClient(
-					client.ActiveConnection(),
-				).BackupStatus(
-					ctx,
-					&keelsonv1.BackupStatusRequest{},
-				)
+				operations := keelsonv1.NewOperationsClient(client.ActiveConnection())
+				s, err := operations.BackupStatus(ctx, &keelsonv1.BackupStatusRequest{})
 				if err != nil {
-					return foreign(ctx, client, endpoint, "backup", err)
+					return endpointError(ctx, client, endpoint, "backup", err)
 				}
 				found = &backups{endpoint: endpoint, status: s, now: c.Clock.Now()}
 				members, err := client.MemberList(ctx)
@@ -116,20 +112,16 @@ func (c *ctl) backupNow(cmd *cobra.Command, wait bool) error {
 		return err
 	}
 	defer client.Close()
-	ctx := context.Background() // as for snapshots there is no default timeout
+	ctx := context.Background() // like snapshots, backups have no default timeout
 	if !wait || cmd.Flags().Changed("command-timeout") {
 		limited, cancel := c.limited()
 		defer cancel()
 		ctx = limited
 	}
-	r, err := keelsonv1.NewOperationsClient(
-		client.ActiveConnection(),
-	).BackupNow(
-		ctx,
-		&keelsonv1.BackupNowRequest{Wait: wait},
-	)
+	operations := keelsonv1.NewOperationsClient(client.ActiveConnection())
+	r, err := operations.BackupNow(ctx, &keelsonv1.BackupNowRequest{Wait: wait})
 	if err != nil {
-		return refusal{status.Convert(err)}
+		return statusError{status.Convert(err)}
 	}
 	return c.out.print((*backupStarted)(r))
 }
@@ -175,7 +167,7 @@ func (a *backups) table() (header []string, rows [][]string) {
 	return []string{"BACKUPS", a.endpoint}, a.lines()
 }
 
-// lines returns pairs of a title and a text.
+// lines returns the status as rows of a label and a value.
 func (a *backups) lines() (rows [][]string) {
 	s := a.status
 	add := func(title, format string, args ...any) {
@@ -189,7 +181,7 @@ func (a *backups) lines() (rows [][]string) {
 	if s.OnDuty {
 		add("BACKED UP BY", "%s", a.name)
 	} else {
-		add("BACKED UP BY", "another member, which does not answer")
+		add("BACKED UP BY", "another member, which is not responding")
 	}
 	if s.BaseRevision == 0 {
 		add("NEWEST BASE", "none yet")
@@ -251,11 +243,11 @@ type backupCheck struct {
 	URL      string
 }
 
-type backupCheckAnswer []backupCheck
+type backupCheckResult []backupCheck
 
-func (a backupCheckAnswer) value() any { return a }
+func (a backupCheckResult) value() any { return a }
 
-func (a backupCheckAnswer) simple(w *simpleWriter) {
+func (a backupCheckResult) simple(w *simpleWriter) {
 	for _, one := range a {
 		w.printf("%s can write, read, list and delete in %s\n", one.Endpoint, one.URL)
 	}

@@ -20,10 +20,10 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A call that did not reach a server ends with its deadline, without a reason from the RPC library.
-// So each endpoint is dialled again, step by step. The first step that fails is the reason.
+// When a call never reaches a server, gRPC reports only that the deadline was exceeded. To find the real
+// cause, etcdctl connects to each endpoint again, one step at a time, and reports the first step that fails.
 
-// Time limits for that.
+// Limits on that diagnosis.
 const (
 	causeTimeout      = 2 * time.Second // for all endpoints together
 	maxCauseEndpoints = 3
@@ -33,15 +33,15 @@ const (
 // 9113, section 3.4).
 const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + "\x00\x00\x00\x04\x00\x00\x00\x00\x00"
 
-// withCause adds the reason why the endpoints cannot be reached to an error. It does not change
-// errors from a server.
+// withCause annotates err with the reason why the endpoints are unreachable. Errors that came from a server
+// are returned unchanged.
 func (c *ctl) withCause(err error, cfg clientv3.Config, endpoints ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), causeTimeout)
 	defer cancel()
 	return c.explain(ctx, err, cfg, endpoints...)
 }
 
-// explain is withCause with the time limit of ctx.
+// explain is like withCause, but uses the deadline of ctx.
 func (c *ctl) explain(ctx context.Context, err error, cfg clientv3.Config, endpoints ...string) error {
 	var known *unreachable
 	if c.Dial == nil || err == nil || !timedOut(err) || errors.As(err, &known) {
@@ -83,8 +83,8 @@ func timedOut(err error) bool {
 	return code == codes.DeadlineExceeded || code == codes.Unavailable
 }
 
-// cause returns why an endpoint does not answer HTTP/2, and what may help. "" means that it
-// answers.
+// cause returns the reason why an endpoint does not respond to HTTP/2, with a hint on how to fix it. It
+// returns "" if the endpoint responds.
 func (c *ctl) cause(ctx context.Context, settings *tls.Config, endpoint string) string {
 	conn, cause := c.connectTo(ctx, settings, endpoint, "h2")
 	if conn == nil {
@@ -108,13 +108,13 @@ func (c *ctl) cause(ctx context.Context, settings *tls.Config, endpoint string) 
 	case secure && err != nil:
 		return tlsCause(err)
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return "connected, but the server does not answer"
+		return "connected, but the server is not responding"
 	}
 	return "the server does not speak HTTP/2 without TLS; try https://" + address
 }
 
-// storageCause returns why a member closes the connections of gRPC clients, as its /readyz reports
-// it. It returns "" if the member's storage check passes or the page cannot be read.
+// storageCause returns the storage failure that makes a member close gRPC connections, as reported by its
+// /readyz endpoint. It returns "" if the storage check passes or the endpoint cannot be read.
 func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint string) string {
 	conn, _ := c.connectTo(ctx, settings, endpoint, "http/1.1")
 	if conn == nil {
@@ -131,8 +131,8 @@ func (c *ctl) storageCause(ctx context.Context, settings *tls.Config, endpoint s
 	return reason
 }
 
-// connectTo dials an endpoint, and does the TLS handshake for an ALPN protocol if the endpoint uses
-// TLS. If that fails, it returns nil and the cause.
+// connectTo dials an endpoint and, if it uses TLS, performs the handshake with the given ALPN protocol. On
+// failure it returns nil and the cause.
 func (c *ctl) connectTo(ctx context.Context, settings *tls.Config, endpoint, protocol string) (net.Conn, string) {
 	network, address, host, secure := dialTarget(endpoint, settings)
 	conn, err := c.Dial(ctx, network, address)
@@ -140,7 +140,7 @@ func (c *ctl) connectTo(ctx context.Context, settings *tls.Config, endpoint, pro
 		return nil, dialCause(err)
 	}
 	if deadline, ok := ctx.Deadline(); ok {
-		_ = conn.SetDeadline(deadline) // an error means that there are no deadlines
+		_ = conn.SetDeadline(deadline) // fails only if the connection does not support deadlines
 	}
 	if !secure {
 		return conn, ""
@@ -155,7 +155,7 @@ func (c *ctl) connectTo(ctx context.Context, settings *tls.Config, endpoint, pro
 	}
 	encrypted := tls.Client(conn, settings)
 	if err := encrypted.HandshakeContext(ctx); err != nil {
-		_ = conn.Close() // the handshake's error says more
+		_ = conn.Close() // the handshake error is more informative
 		return nil, tlsCause(err)
 	}
 	return encrypted, ""
@@ -189,7 +189,7 @@ func dialCause(err error) string {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused; is a member running there?"
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		return "no answer to the connection attempt; check the address and firewalls"
+		return "the connection attempt timed out; check the address and any firewalls"
 	}
 	return err.Error()
 }
@@ -200,13 +200,13 @@ func tlsCause(err error) string {
 	var alert tls.AlertError
 	switch {
 	case errors.As(err, &unknown):
-		return unknown.Error() + "; give its CA with --cacert"
+		return unknown.Error() + "; pass the server's CA with --cacert"
 	case errors.As(err, &plain):
 		return "the server does not speak TLS; try http://"
 	case errors.As(err, &alert), strings.Contains(err.Error(), "remote error: tls:"):
 		return err.Error() + "; check --cert and --key"
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, os.ErrDeadlineExceeded):
-		return "connected, but the server does not answer"
+		return "connected, but the server is not responding"
 	}
 	return err.Error()
 }

@@ -16,7 +16,7 @@ import (
 	"keelson/internal/testing/ports"
 )
 
-// TestCause: the error of a call that reached no server has the cause and a hint.
+// TestCause checks that the error for a call that reached no server includes the cause and a hint.
 func TestCause(t *testing.T) {
 	quiet := log.New(io.Discard, "", 0)
 	secure := httptest.NewUnstartedServer(nil)
@@ -43,7 +43,7 @@ func TestCause(t *testing.T) {
 	for _, row := range []struct {
 		name, endpoint string
 		tls            *tls.Config
-		want           string // empty: the server answers
+		want           string // empty: the server responds
 	}{
 		{"nothing listens", closed, nil, "connection refused"},
 		{"unknown host", "http://nowhere.invalid:1", nil, "nowhere.invalid"},
@@ -68,6 +68,6 @@ func TestCause(t *testing.T) {
 	}
 	c := &ctl{Process: Process{Dial: (&net.Dialer{}).DialContext}}
 	if err := c.withCause(io.EOF, clientv3.Config{}, closed); err != io.EOF {
-		t.Errorf("a refusal got a cause: %v", err)
+		t.Errorf("an error from the server got a cause: %v", err)
 	}
 }

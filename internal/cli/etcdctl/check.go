@@ -12,7 +12,7 @@ import (
 )
 
 func (c *ctl) checkCommand() *cobra.Command {
-	return group("check <subcommand>", "Checks what a cluster can bear", c.checkPerfCommand(), c.checkDatascaleCommand())
+	return group("check <subcommand>", "Runs load tests against the cluster", c.checkPerfCommand(), c.checkDatascaleCommand())
 }
 
 type checkFlags struct {
@@ -23,14 +23,14 @@ type checkFlags struct {
 }
 
 func (f *checkFlags) register(cmd *cobra.Command, fs *pflag.FlagSet, prefix string) {
-	fs.StringVar(&f.load, "load", "s", "how much: s (small), m (medium), l (large) or xl (xLarge)")
-	fs.StringVar(&f.prefix, "prefix", prefix, "prefix of the keys that are written, and deleted in the end")
-	fs.BoolVar(&f.autoCompact, "auto-compact", false, "compact to the last revision afterwards")
-	fs.BoolVar(&f.autoDefrag, "auto-defrag", false, "defragment the endpoints afterwards")
+	fs.StringVar(&f.load, "load", "s", "workload size: s (small), m (medium), l (large) or xl (xLarge)")
+	fs.StringVar(&f.prefix, "prefix", prefix, "prefix for the test keys, which are deleted afterwards")
+	fs.BoolVar(&f.autoCompact, "auto-compact", false, "compact to the latest revision after the test")
+	fs.BoolVar(&f.autoDefrag, "auto-defrag", false, "defragment the endpoints after the test")
 	must(cmd.RegisterFlagCompletionFunc("load", fixedValues("small", "medium", "large", "xLarge")))
 }
 
-// loadCommand returns a check that writes keys, by default with the given prefix.
+// loadCommand returns a check subcommand that writes keys. prefix is the default for --prefix.
 func (c *ctl) loadCommand(
 	use, short, prefix string,
 	check func(cmd *cobra.Command, f *checkFlags, loadName string) error,
@@ -86,7 +86,7 @@ func prefixInUse(ctx context.Context, client *clientv3.Client, prefix string) (b
 	return len(resp.Kvs) > 0, nil
 }
 
-// checkStepLimit limits each step of the cleanup.
+// checkStepLimit is the timeout for each step of the cleanup.
 const checkStepLimit = 30 * time.Second
 
 func (c *ctl) checkCompact(client *clientv3.Client, revision int64) error {

@@ -17,8 +17,8 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// hastyClock jumps ahead by the duration of each new timer. So a minute of constant load takes only
-// as long as the requests.
+// hastyClock jumps ahead by the duration of each new timer, so a minute of steady load takes only as long as
+// its requests.
 type hastyClock struct {
 	mu  sync.Mutex
 	now time.Time
@@ -39,7 +39,7 @@ func (h *hastyClock) NewTimer(d time.Duration) clock.Timer {
 
 func (h *hastyClock) NewTicker(time.Duration) clock.Ticker { return silentTicker{} }
 
-// metrics answers like /metrics of a server, with one body after the other.
+// metrics imitates a server's /metrics endpoint, returning a different body for each request.
 type metrics struct {
 	bodies []string
 	urls   []string
@@ -161,7 +161,7 @@ func TestPerfVerdict(t *testing.T) {
 		c.change(&s)
 		var out bytes.Buffer
 		if passed := perfVerdict(&out, &s, 150); out.String() != c.want || passed != strings.HasSuffix(c.want, "\nPASS\n") {
-			t.Errorf("%s: %v %q", name, passed, out.String())
+			t.Errorf("%s: passed = %v, output %q, want output %q", name, passed, out.String(), c.want)
 		}
 	}
 }
@@ -314,7 +314,7 @@ func TestProgressBarOnATerminal(t *testing.T) {
 	}
 	b.finish()
 	if lines[0] != "\r0 / 2 [__________] 0.00% ? p/s" || lines[4] != "\r1 / 2 [--->_____] 50.00% 1 p/s" {
-		t.Errorf("%q", lines)
+		t.Errorf("unexpected progress lines: %q", lines)
 	}
 }
 

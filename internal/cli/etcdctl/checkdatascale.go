@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// datascaleLoads returns the number of pairs and clients for a load.
+// datascaleLoads returns the number of key-value pairs and of clients for a workload size.
 func datascaleLoads(name string) (pairs, clients int) {
 	switch name {
 	case "m":
@@ -34,12 +34,12 @@ const (
 func (c *ctl) checkDatascaleCommand() *cobra.Command {
 	cmd := c.loadCommand(
 		"datascale [options]",
-		"Checks how much memory a server takes for many keys",
+		"Measures how much memory a server needs for many keys",
 		"/etcdctl-check-datascale/",
 		c.checkDatascale,
 	)
-	cmd.Long = `Writes many keys and compares the memory of the first endpoint's server, as its
-metrics tell it, before and after.`
+	cmd.Long = `Writes many keys and reports how much the memory usage of the first endpoint
+grew, according to its metrics.`
 	return cmd
 }
 
@@ -115,7 +115,7 @@ const (
 	metricsMaxBytes = 64 << 20 // a server's metrics have well under one MiB
 )
 
-// residentMemory returns the memory of the first endpoint, from its metrics.
+// residentMemory returns the resident memory size of the first endpoint, according to its metrics.
 func (c *ctl) residentMemory(cfg clientv3.Config) (bytes float64, err error) {
 	url := cfg.Endpoints[0] + "/metrics"
 	if !strings.HasPrefix(url, "http://") && !strings.HasPrefix(url, "https://") {

@@ -32,14 +32,14 @@ const (
 func (c *ctl) checkPerfCommand() *cobra.Command {
 	return c.loadCommand(
 		"perf [options]",
-		"Checks whether the cluster bears a load for a minute",
+		"Checks whether the cluster sustains a write load for a minute",
 		"/etcdctl-check-perf/",
 		c.checkPerf,
 	)
 }
 
-// checkPerf writes at a constant rate for a minute, or until an interrupt, deletes the keys, and
-// reports.
+// checkPerf writes at a constant rate for a minute or until interrupted. It then deletes the keys and prints a
+// report.
 func (c *ctl) checkPerf(cmd *cobra.Command, f *checkFlags, loadName string) error {
 	perSecond, count := perfLoads(loadName)
 	clients, _, err := c.connectMany(cmd, count)
@@ -78,7 +78,7 @@ func (c *ctl) checkPerf(cmd *cobra.Command, f *checkFlags, loadName string) erro
 	return nil
 }
 
-// cleanPerf deletes the keys. An error is part of the report.
+// cleanPerf deletes the test keys. A failed deletion is printed as part of the report rather than returned.
 func (c *ctl) cleanPerf(client *clientv3.Client, f *checkFlags) error {
 	ctx, cancel := context.WithTimeout(context.Background(), checkStepLimit)
 	defer cancel()
@@ -96,7 +96,7 @@ func (c *ctl) cleanPerf(client *clientv3.Client, f *checkFlags) error {
 	return nil
 }
 
-// The limits of a good cluster.
+// Thresholds that a cluster must meet to pass.
 const (
 	perfRateShare      = 0.9 // of the target
 	perfSlowestSeconds = 0.5

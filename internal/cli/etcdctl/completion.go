@@ -6,13 +6,13 @@ func (c *ctl) completionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion [bash|zsh|fish|powershell]",
 		Short: "Generates a completion script for a shell",
-		Long: `Prints a script that teaches a shell etcdctl's commands, flags and values.
+		Long: `Prints a script that lets a shell complete etcdctl's commands and flags.
 
 bash        source <(etcdctl completion bash)
             for every session:
             etcdctl completion bash > /etc/bash_completion.d/etcdctl
 zsh         etcdctl completion zsh > "${fpath[1]}/_etcdctl"
-            where completion is off:
+            if completion is not enabled yet:
             echo "autoload -U compinit; compinit" >> ~/.zshrc
 fish        etcdctl completion fish > ~/.config/fish/completions/etcdctl.fish
 powershell  etcdctl completion powershell | Out-String | Invoke-Expression`,

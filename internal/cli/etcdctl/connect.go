@@ -15,8 +15,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// configure returns the client configuration from flags, environment, discovery and prompts, and
-// selects the printer. The order of its checks decides which of several mistakes is reported.
+// configure builds the client configuration from flags, the environment, DNS discovery and prompts, and
+// selects the printer. The order of its checks matters, because only the first error is reported.
 func (c *ctl) configure(cmd *cobra.Command) (clientv3.Config, error) {
 	if err := c.applyEnviron(cmd); err != nil {
 		return clientv3.Config{}, err
@@ -29,7 +29,7 @@ func (c *ctl) configure(cmd *cobra.Command) (clientv3.Config, error) {
 	if err != nil {
 		return clientv3.Config{}, err
 	}
-	if err := c.refuseEmptyTLSFlags(cmd); err != nil {
+	if err := c.rejectEmptyTLSFlags(cmd); err != nil {
 		return clientv3.Config{}, err
 	}
 	user, password, err := c.credentials()
@@ -70,8 +70,8 @@ func (c *ctl) configure(cmd *cobra.Command) (clientv3.Config, error) {
 	return cfg, nil
 }
 
-// logGRPC suppresses the log of the RPC library unless debug is set. With ETCD_CLIENT_DEBUG
-// clientv3 has set its own logger.
+// logGRPC silences gRPC's log unless debug is set. If ETCD_CLIENT_DEBUG is set, it leaves the logger that
+// clientv3 has installed.
 func (c *ctl) logGRPC(debug bool) {
 	switch {
 	case c.LogGRPC == nil || c.getenv("ETCD_CLIENT_DEBUG") != "":
@@ -83,7 +83,7 @@ func (c *ctl) logGRPC(debug bool) {
 	c.LogGRPC = nil
 }
 
-// connect returns the client of an ordinary command. It is closed when the program ends.
+// connect returns a client for the configured endpoints. The client is closed when Main returns.
 func (c *ctl) connect(cmd *cobra.Command) (*clientv3.Client, error) {
 	cfg, err := c.configure(cmd)
 	if err != nil {
@@ -117,7 +117,8 @@ func (c *ctl) request(cmd *cobra.Command, calls func(context.Context, *clientv3.
 	return calls(ctx, client)
 }
 
-// limitedByFlag is limited for work that grows with the store. It has no default timeout.
+// limitedByFlag is like limited, but applies a timeout only if --command-timeout was set explicitly. It is for
+// commands whose duration grows with the size of the store.
 func (c *ctl) limitedByFlag(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	if cmd.Flags().Changed("command-timeout") {
 		return c.limited()
@@ -125,8 +126,8 @@ func (c *ctl) limitedByFlag(cmd *cobra.Command) (context.Context, context.Cancel
 	return context.WithCancel(context.Background())
 }
 
-// bareCommand returns a command for one request without arguments. extra is the error text for
-// arguments.
+// bareCommand returns a command that takes no arguments and makes one request. extra is the error message to
+// print if arguments are given.
 func (c *ctl) bareCommand(
 	use, short, extra string,
 	calls func(context.Context, *clientv3.Client) error,
@@ -139,7 +140,7 @@ func (c *ctl) bareCommand(
 	})
 }
 
-// sleep waits. An interrupt ends the process.
+// sleep waits for d. It does not catch interrupts, so Ctrl-C kills the process.
 func (c *ctl) sleep(d time.Duration) {
 	timer := c.Clock.NewTimer(d)
 	defer timer.Stop()
@@ -154,7 +155,7 @@ func trimmed(list []string) []string {
 	return out
 }
 
-// credentials returns user and password, both empty with a token.
+// credentials returns the user name and password. Both are empty if a token was given.
 func (c *ctl) credentials() (user, password string, err error) {
 	if c.globals.token != "" {
 		return "", "", nil
@@ -162,7 +163,8 @@ func (c *ctl) credentials() (user, password string, err error) {
 	return c.login(c.globals.user, c.globals.password, "Password: ")
 }
 
-// login splits --user at the first colon. Without any password it prompts for one.
+// login returns the user name and password from the given flag values. If password is empty, it is taken from
+// after the first colon in user or, failing that, from a prompt.
 func (c *ctl) login(user, password, prompt string) (string, string, error) {
 	switch {
 	case user == "":
@@ -190,13 +192,13 @@ func (c *ctl) askPassword(prompt string) (string, error) {
 		return c.ReadPassword()
 	}
 	line, err := c.stdin.ReadString('\n')
-	if err != nil && !errors.Is(err, io.EOF) { // no line at all is an empty password
+	if err != nil && !errors.Is(err, io.EOF) { // empty input is an empty password
 		return "", err
 	}
 	return strings.TrimRight(line, "\r\n"), nil
 }
 
-// discover returns endpoints from DNS, none without --discovery-srv or records.
+// discover looks up the endpoints in DNS. It returns none if --discovery-srv is not set or there are no records.
 func (c *ctl) discover() ([]string, error) {
 	g := &c.globals
 	if g.discoverySRV == "" {

@@ -21,8 +21,8 @@ import (
 	"keelson/internal/frontend/console"
 )
 
-// linkLife is how long the last printed link of a running console works.
-const linkLife = 30 * 24 * time.Hour
+// linkLifetime is how long the most recently printed sign-in link stays valid.
+const linkLifetime = 30 * 24 * time.Hour
 
 func (c *ctl) consoleCommand() *cobra.Command {
 	var at string
@@ -30,7 +30,7 @@ func (c *ctl) consoleCommand() *cobra.Command {
 	var write bool
 	cmd := c.command(
 		"console [options]",
-		"Shows the cluster in a web browser",
+		"Opens a web console for the cluster",
 		func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return badArguments("console takes no arguments")
@@ -43,7 +43,8 @@ func (c *ctl) consoleCommand() *cobra.Command {
 			case err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https":
 				return badArguments("--at needs the URL of a member's console, such as https://m1:2381")
 			case write || port != 0:
-				return badArguments("--write and --port do not go with --at: the member's flags decide")
+				return badArguments("--write and --port cannot be used with --at, because a member's console is " +
+					"configured by that member's flags")
 			}
 			return c.request(
 				cmd,
@@ -51,25 +52,26 @@ func (c *ctl) consoleCommand() *cobra.Command {
 			)
 		},
 	)
-	cmd.Long = `Shows the cluster in a web browser: members, plots, keys and their history,
-leases, users, alarms. It prints a link and runs until Ctrl-C.
+	cmd.Long = `Serves a web console that shows the cluster's members, graphs, keys and their
+history, leases, users and alarms. Prints a link and runs until interrupted.
 
   etcdctl console
   etcdctl console --at https://m1:2381
 
-The pages are served to this machine only. They have the rights of your
-certificate or user. The cluster needs no setting, and may run etcd 3.5 to 3.7.
+The console is reachable only from this machine and acts with the permissions of
+your certificate or user. It needs no server configuration, and also works with
+etcd 3.5 to 3.7.
 
-With --at it only prints a link that signs you in to the console of a member,
-see etcd --listen-console-urls.`
+With --at, etcdctl only prints a sign-in link for a console that a member serves
+itself (see etcd --listen-console-urls).`
 	cmd.Flags().StringVar(&at, "at", "", "URL of a member's console to sign in to")
-	cmd.Flags().Uint16Var(&port, "port", 0, "port on 127.0.0.1; any free one by default")
-	cmd.Flags().BoolVar(&write, "write", false, "allow changes: put, delete, compact, disarm, move the leader")
+	cmd.Flags().Uint16Var(&port, "port", 0, "port to listen on at 127.0.0.1 (default: any free port)")
+	cmd.Flags().BoolVar(&write, "write", false, "allow changes: put, delete, compact, disarm alarms and move the leader")
 	return cmd
 }
 
-// serveConsole serves the console on loopback until an interrupt. Other users of this machine can connect,
-// too. So a browser needs a code.
+// serveConsole serves the console on the loopback interface until interrupted. Other users of this machine can
+// connect to that interface too, so a browser must present a sign-in code.
 func (c *ctl) serveConsole(cmd *cobra.Command, port uint16, write bool) error {
 	var cluster *console.Remote
 	if err := c.request(cmd, func(ctx context.Context, client *clientv3.Client) (err error) {
@@ -86,7 +88,7 @@ func (c *ctl) serveConsole(cmd *cobra.Command, port uint16, write bool) error {
 	login := &console.Login{User: cmp.Or(c.client.Username, commonName(c.client.TLS)), Cluster: cluster}
 	var handler *console.Console
 	link := func() string {
-		return fmt.Sprintf("http://%s/#c=%s", listener.Addr(), handler.NewCode(login, linkLife))
+		return fmt.Sprintf("http://%s/#c=%s", listener.Addr(), handler.NewCode(login, linkLifetime))
 	}
 	handler = console.New(console.Config{
 		Write: write, Clock: c.Clock, Logger: zap.NewNop(),
@@ -110,7 +112,7 @@ func (c *ctl) serveConsole(cmd *cobra.Command, port uint16, write bool) error {
 	}
 }
 
-// commonName returns the name in the client's certificate, "" without one.
+// commonName returns the common name of the client certificate, or "" if there is none.
 func commonName(c *tls.Config) string {
 	if c == nil || c.GetClientCertificate == nil {
 		return ""
@@ -122,11 +124,11 @@ func commonName(c *tls.Config) string {
 	return certificate.Leaf.Subject.CommonName
 }
 
-// printConsoleLink gets a code from the member that serves a console: the one with that host and port.
-// If there is none, as behind a tunnel, it is the first endpoint with a console.
+// printConsoleLink prints a sign-in link with a code from the member whose console has the host and port of
+// at. If no member matches, as when at is a tunnel, it uses the first endpoint that has a console.
 func (c *ctl) printConsoleLink(ctx context.Context, client *clientv3.Client, at *url.URL) error {
 	endpoints := client.Endpoints()
-	if list, err := client.MemberList(ctx, clientv3.WithSerializable()); err == nil { // a learner has no list
+	if list, err := client.MemberList(ctx, clientv3.WithSerializable()); err == nil { // fails on a learner
 		for _, m := range list.Members {
 			endpoints = append(endpoints, m.ClientURLs...)
 		}
@@ -148,7 +150,7 @@ func (c *ctl) printConsoleLink(ctx context.Context, client *clientv3.Client, at 
 		defer conn.Close()
 		a, err := keelsonv1.NewOperationsClient(conn).ConsoleCode(ctx, &keelsonv1.ConsoleCodeRequest{})
 		if err != nil {
-			failure = foreign(ctx, client, endpoint, "console --at", err)
+			failure = endpointError(ctx, client, endpoint, "console --at", err)
 		} else if slices.ContainsFunc(a.Urls, hasPort) {
 			code, from = a.Code, endpoint
 			break

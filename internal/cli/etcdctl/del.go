@@ -20,14 +20,14 @@ type delFlags struct {
 
 func (f *delFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.prefix, "prefix", false, "delete the keys with this prefix")
-	fs.BoolVar(&f.fromKey, "from-key", false, "delete this key and all behind it in byte order")
-	fs.BoolVar(&f.prevKV, "prev-kv", false, "return the deleted pairs")
-	fs.BoolVar(&f.rangeMeant, "range", false, "delete [key, range_end) without a delay")
+	fs.BoolVar(&f.fromKey, "from-key", false, "delete all keys from this key onward, in byte order")
+	fs.BoolVar(&f.prevKV, "prev-kv", false, "return the deleted key-value pairs")
+	fs.BoolVar(&f.rangeMeant, "range", false, "delete [key, range_end) without the 2-second safety delay")
 }
 
-// regretDelay is the time to interrupt a deletion whose second argument may have been meant as a
-// second key.
-const regretDelay = 2 * time.Second
+// rangeDeleteDelay gives the user time to interrupt a range deletion, in case the second argument was meant as
+// another key rather than as the end of a range.
+const rangeDeleteDelay = 2 * time.Second
 
 func (c *ctl) delCommand() *cobra.Command {
 	var f delFlags
@@ -44,12 +44,12 @@ func (c *ctl) del(cmd *cobra.Command, f *delFlags, args []string) error {
 	}
 	return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 		resp, err := client.Delete(ctx, key, opts...)
-		return c.show(delAnswer{(*pb.DeleteRangeResponse)(resp)}, err)
+		return c.show(delResult{(*pb.DeleteRangeResponse)(resp)}, err)
 	})
 }
 
-// delOperation checks the arguments. It warns and waits if a range may be a mistake. txn uses it
-// too.
+// delOperation validates the arguments of del, on the command line or inside txn. It warns and pauses if a
+// range may be unintended.
 func (c *ctl) delOperation(f *delFlags, args []string) (key string, opts []clientv3.OpOption, err error) {
 	switch {
 	case len(args) == 0 || len(args) > 2:
@@ -63,11 +63,12 @@ func (c *ctl) delOperation(f *delFlags, args []string) (key string, opts []clien
 		if !f.rangeMeant {
 			fmt.Fprintf(
 				c.Stderr,
-				"Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to cancel. You can provide `--range` flag to avoid the delay.\n",
+				"Warning: Keys between %q and %q will be deleted. Please interrupt the command within next 2 seconds to "+
+					"cancel. You can provide `--range` flag to avoid the delay.\n",
 				args[0],
 				args[1],
 			)
-			c.sleep(regretDelay)
+			c.sleep(rangeDeleteDelay)
 		}
 	}
 	return args[0], append(opts, when(f.prefix, clientv3.WithPrefix()), when(f.prevKV, clientv3.WithPrevKV()),

@@ -1,24 +1,24 @@
-// Package etcdctl is etcdctl. Command names, flags, environment variables, output, error texts and exit
-// codes are those of etcdctl 3.7.
+// Package etcdctl implements the etcdctl command. Its command names, flags, environment variables,
+// output, error messages and exit codes match etcdctl 3.7.
 //
-// Main runs one command line with a Process (streams, environment, clock, interrupts) and returns
-// the exit code. Commands return errors, which determine the exit code. No other function ends the
-// process.
+// [Main] runs one command line in a [Process], which supplies the streams, environment, clock and
+// interrupts, and returns the exit code. Commands never exit the process. They return errors, which
+// determine the exit code.
 //
-// There is one file for each group of commands, with flags, calls and answers, and one for each
-// output format (simple.go, json.go, fields.go, table.go, protobuf.go). printer.go connects answers
-// and formats.
+// Each group of commands has a file with its flags, calls and result types. Each output format also
+// has a file (simple.go, json.go, fields.go, table.go, protobuf.go, yaml.go), and printer.go
+// connects results to formats.
 //
-// The order of the checks decides which of several mistakes is reported: flags, arguments,
-// environment, discovery, passwords, output format, TLS files, login, the call, and last whether
-// the format supports the answer.
+// If a command line has several errors, only the first is reported. The order of the checks is:
+// flags, arguments, environment, discovery, passwords, output format, TLS files, authentication,
+// the call itself, and finally whether the output format supports the result.
 //
-// Not here: the protocol, retries and balancing (clientv3), and parsing of flags and shell
-// completion (cobra).
+// The protocol, retries and load balancing are left to clientv3, and flag parsing and shell
+// completion to cobra.
 //
-// Some commands have goroutines: endpoint health has one per endpoint; interactive watch one for
-// stdin and one per watch; lock, elect and check perf one for interrupts; a check one per client
-// and one for its progress; make-mirror one for its count. Memory is limited to single answers: a
-// mirror has one page or one watch response, a check one key per client. Only snapshot save writes
-// a file, as FILE.part until it is complete.
+// A few commands start goroutines: `endpoint health` one per endpoint, an interactive watch one for
+// stdin and one per watch, and the load tests one per client. Others use one to wait for interrupts
+// or to report progress. Long-running commands use bounded memory: make-mirror holds one page or one
+// watch response at a time, and a load test one key per client. `snapshot save` writes to FILE.part
+// and renames it once it is complete.
 package etcdctl

@@ -10,8 +10,8 @@ import (
 )
 
 func (c *ctl) downgradeCommand() *cobra.Command {
-	validate := c.downgradeTo("validate", "Asks whether the cluster could be downgraded", clientv3.DowngradeValidate)
-	enable := c.downgradeTo("enable", "Prepares the cluster for members of an older version", clientv3.DowngradeEnable)
+	validate := c.downgradeTo("validate", "Checks whether the cluster can be downgraded", clientv3.DowngradeValidate)
+	enable := c.downgradeTo("enable", "Starts a downgrade, so that older members can join", clientv3.DowngradeEnable)
 	cancel := c.command("cancel", "Cancels the downgrade in progress", func(cmd *cobra.Command, _ []string) error {
 		return c.downgrade(cmd, "cancel", clientv3.DowngradeCancel, "")
 	})
@@ -35,17 +35,17 @@ func (c *ctl) downgradeTo(name, short string, action clientv3.DowngradeAction) *
 func (c *ctl) downgrade(cmd *cobra.Command, name string, action clientv3.DowngradeAction, target string) error {
 	return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 		resp, err := client.Downgrade(ctx, action, target)
-		return c.show(downgradeAnswer{done: name, resp: (*pb.DowngradeResponse)(resp)}, err)
+		return c.show(downgradeResult{done: name, resp: (*pb.DowngradeResponse)(resp)}, err)
 	})
 }
 
-type downgradeAnswer struct {
+type downgradeResult struct {
 	done string // "validate"
 	resp *pb.DowngradeResponse
 }
 
-func (a downgradeAnswer) value() any { return a.resp }
+func (a downgradeResult) value() any { return a.resp }
 
-func (a downgradeAnswer) simple(w *simpleWriter) {
+func (a downgradeResult) simple(w *simpleWriter) {
 	w.printf("Downgrade %s success, cluster version %s\n", a.done, a.resp.Version)
 }

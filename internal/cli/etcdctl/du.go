@@ -17,8 +17,8 @@ func (c *ctl) duCommand() *cobra.Command {
 	var fresh bool
 	cmd := &cobra.Command{
 		Use:   "du [options] [prefix]",
-		Short: "Shows which keys take the space",
-		Long: `Shows which keys take the space, and how much of it is history.
+		Short: "Shows which keys use the most space",
+		Long: `Shows which keys use the most space, and how much of that space is history.
 
   etcdctl du
   etcdctl du /registry/configmaps/ --sort history
@@ -26,13 +26,13 @@ func (c *ctl) duCommand() *cobra.Command {
   etcdctl du app/ --depth 2
   etcdctl du --keys -n 10
 
-LIVE is what the newest versions of the keys take, with their values, HISTORY
-what older versions and deletions take until a compaction. Both are bytes in the
-files of the member, so together they are its size in use.
+LIVE is the space used by the current versions of the keys and their values.
+HISTORY is the space used by older versions and deletions, which a compaction
+frees. Both count bytes on disk, so they add up to the member's size in use.
 
-One member answers from its index. It reads no value, and also answers when it
-is full or has no leader. It needs about a second for a million keys, so there
-is no timeout unless --command-timeout is given.`,
+A single member computes the report from its index without reading any values,
+so du works even if the member is out of space or has no leader. It takes about
+a second per million keys, and has no timeout unless --command-timeout is set.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error {
 			prefix := ""
 			if len(args) > 1 {
@@ -50,34 +50,34 @@ is no timeout unless --command-timeout is given.`,
 				defer cancel()
 				a, err := keelsonv1.NewOperationsClient(client.ActiveConnection()).Usage(counting, r)
 				if err != nil {
-					return foreign(ctx, client, client.Endpoints()[0], "du", err)
+					return endpointError(ctx, client, client.Endpoints()[0], "du", err)
 				}
 				f.Sort(a)
-				return c.out.print(&usageAnswer{a, &f, c.Clock.Now(), c.width()})
+				return c.out.print(&usageResult{a, &f, c.Clock.Now(), c.width()})
 			})
 		}),
 	}
 	f.Register(cmd.Flags())
-	cmd.Flags().BoolVar(&fresh, "fresh", false, "count again, even if the last count is younger than 10 s")
+	cmd.Flags().BoolVar(&fresh, "fresh", false, "recount even if the cached result is less than 10 seconds old")
 	return cmd
 }
 
-type usageAnswer struct {
+type usageResult struct {
 	*keelsonv1.UsageResponse
 	flags *report.Flags
 	now   time.Time
 	width int
 }
 
-func (a *usageAnswer) value() any { return a.UsageResponse }
-func (a *usageAnswer) simple(w *simpleWriter) {
+func (a *usageResult) value() any { return a.UsageResponse }
+func (a *usageResult) simple(w *simpleWriter) {
 	w.printf("%s", a.flags.Text(a.UsageResponse, a.now, a.width))
 }
-func (a *usageAnswer) table() (header []string, rows [][]string) {
+func (a *usageResult) table() (header []string, rows [][]string) {
 	return a.flags.Table(a.UsageResponse)
 }
 
-func (a *usageAnswer) fields(w *fieldsWriter) {
+func (a *usageResult) fields(w *fieldsWriter) {
 	w.id("MemberID", a.MemberId)
 	report.Fields(a.UsageResponse, w.field)
 }

@@ -32,7 +32,7 @@ func (c *ctl) electCommand() *cobra.Command {
 			}
 			return c.campaign(client, args[0], args[1])
 		})
-	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "only observe")
+	cmd.Flags().BoolVarP(&listen, "listen", "l", false, "observe the election without taking part")
 	return cmd
 }
 
@@ -45,7 +45,7 @@ func (c *ctl) observe(client *clientv3.Client, name string) error {
 	ctx, interrupted, stop := c.interruptible()
 	defer stop()
 	for resp := range concurrency.NewElection(session, name).Observe(ctx) {
-		if err := c.out.print(getAnswer{resp: (*pb.RangeResponse)(resp)}); err != nil {
+		if err := c.out.print(getResult{resp: (*pb.RangeResponse)(resp)}); err != nil {
 			return err
 		}
 	}

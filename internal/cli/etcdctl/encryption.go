@@ -17,20 +17,20 @@ func (c *ctl) encryptionCommand() *cobra.Command {
 	status := operationsCommand(
 		c,
 		"status",
-		"Prints how much of each member is encrypted, and under which key",
+		"Shows how much data is encrypted, and with which key",
 		"encryption",
 		&cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (encryptionStatus, error) {
 			s, err := o.EncryptionStatus(ctx, &keelsonv1.EncryptionStatusRequest{})
 			return encryptionStatus{endpoint, s}, err
 		},
-		func(all []encryptionStatus) error { return c.out.print(encryptionAnswer(all)) },
+		func(all []encryptionStatus) error { return c.out.print(encryptionResult(all)) },
 	)
-	rotate := operationsCommand(c, "rotate", "Writes all files again under a new data key", "encryption", &cluster,
+	rotate := operationsCommand(c, "rotate", "Re-encrypts all files with a new data key", "encryption", &cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (rotation, error) {
 			r, err := o.RotateKeys(ctx, &keelsonv1.RotateKeysRequest{})
 			return rotation{endpoint, r}, err
-		}, func(all []rotation) error { return c.out.print(rotationAnswer(all)) })
+		}, func(all []rotation) error { return c.out.print(rotationResult(all)) })
 	cmd := group("encryption <subcommand>", "Encryption at rest related commands", status, rotate)
 	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return cmd
@@ -41,10 +41,10 @@ type encryptionStatus struct {
 	Status   *keelsonv1.EncryptionStatusResponse
 }
 
-type encryptionAnswer []encryptionStatus
+type encryptionResult []encryptionStatus
 
-// value has the names of the states. Their numbers say little.
-func (a encryptionAnswer) value() any {
+// value replaces the numeric states with their names, which are more readable.
+func (a encryptionResult) value() any {
 	type status struct {
 		State string `json:"state"`
 		*keelsonv1.EncryptionStatusResponse
@@ -60,18 +60,18 @@ func (a encryptionAnswer) value() any {
 	return all
 }
 
-func (a encryptionAnswer) simple(w *simpleWriter) {
+func (a encryptionResult) simple(w *simpleWriter) {
 	header, rows := a.table()
 	w.columns(append([][]string{header}, rows...))
 	for _, one := range a {
 		if why := one.Status.SourceError; why != "" {
-			w.printf("\n%s would not start again: %s\n", one.Endpoint, why)
+			w.printf("\n%s would fail to restart: %s\n", one.Endpoint, why)
 		}
 	}
 }
 
 // table fits into 80 columns unless something is wrong.
-func (a encryptionAnswer) table() (header []string, rows [][]string) {
+func (a encryptionResult) table() (header []string, rows [][]string) {
 	for _, one := range a {
 		s := one.Status
 		total := uint64(s.EncryptedBytes + s.PlaintextBytes)
@@ -83,7 +83,7 @@ func (a encryptionAnswer) table() (header []string, rows [][]string) {
 		case s.OutdatedBytes > 0:
 			row[3] = timeLeft(s.OutdatedBytes)
 		case s.State == keelsonv1.EncryptionStatusResponse_ENCRYPTED && s.PlaintextFiles > 0:
-			row[3] = "delete etcd's files" // an adoption has kept them
+			row[3] = "delete etcd's files" // left behind by the conversion from etcd's format
 		}
 		if s.DataKeys > 0 {
 			row[4], row[5] = s.KeyId, shortAge(s.NewestDataKeySeconds)+" old"
@@ -96,8 +96,7 @@ func (a encryptionAnswer) table() (header []string, rows [][]string) {
 	return []string{"ENDPOINT", "STATE", "ENCRYPTED", "LEFT", "KEY", "DATA KEY"}, rows
 }
 
-// timeLeft estimates how long a member needs to write files again. It does that with 64 MB/s at
-// most.
+// timeLeft estimates how long a member needs to rewrite the given number of bytes, at its limit of 64 MB/s.
 func timeLeft(bytes int64) string {
 	if seconds := bytes / (64 << 20); seconds >= 60 {
 		return shortAge(seconds)
@@ -105,7 +104,7 @@ func timeLeft(bytes int64) string {
 	return "< 1 min"
 }
 
-// shortAge returns a number of seconds in one unit.
+// shortAge formats a number of seconds using a single unit, such as "3 h".
 func shortAge(seconds int64) string {
 	d := time.Duration(seconds) * time.Second
 	switch {
@@ -119,7 +118,7 @@ func shortAge(seconds int64) string {
 	return fmt.Sprintf("%d s", seconds)
 }
 
-func (a encryptionAnswer) fields(w *fieldsWriter) {
+func (a encryptionResult) fields(w *fieldsWriter) {
 	for _, one := range a {
 		s := one.Status
 		w.quoted("Endpoint", one.Endpoint)
@@ -143,24 +142,24 @@ type rotation struct {
 	Rotation *keelsonv1.RotateKeysResponse
 }
 
-type rotationAnswer []rotation
+type rotationResult []rotation
 
-func (a rotationAnswer) value() any { return a }
+func (a rotationResult) value() any { return a }
 
-func (a rotationAnswer) simple(w *simpleWriter) {
+func (a rotationResult) simple(w *simpleWriter) {
 	for _, one := range a {
-		w.printf("%s writes all files again under the new data key %d\n", one.Endpoint, one.Rotation.DataKey)
+		w.printf("%s is re-encrypting all files with the new data key %d\n", one.Endpoint, one.Rotation.DataKey)
 	}
 }
 
-func (a rotationAnswer) table() (header []string, rows [][]string) {
+func (a rotationResult) table() (header []string, rows [][]string) {
 	for _, one := range a {
 		rows = append(rows, []string{one.Endpoint, fmt.Sprint(one.Rotation.DataKey)})
 	}
 	return []string{"ENDPOINT", "DATA KEY"}, rows
 }
 
-func (a rotationAnswer) fields(w *fieldsWriter) {
+func (a rotationResult) fields(w *fieldsWriter) {
 	for _, one := range a {
 		w.quoted("Endpoint", one.Endpoint)
 		w.id("MemberID", one.Rotation.MemberId)

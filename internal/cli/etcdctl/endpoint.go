@@ -54,8 +54,8 @@ func (c *ctl) oneByOne(cmd *cobra.Command, cluster *bool) (clientv3.Config, []st
 	return cfg, endpoints, nil
 }
 
-// atEndpoint returns a client for one endpoint. The caller closes it. An error concerns all
-// endpoints, such as a refused login.
+// atEndpoint returns a client for a single endpoint. The caller must close it. An error, such as failed
+// authentication, would occur for every endpoint alike.
 func atEndpoint(cfg clientv3.Config, endpoint string) (*clientv3.Client, error) {
 	cfg.Endpoints = []string{endpoint}
 	client, err := clientv3.New(cfg)
@@ -65,8 +65,8 @@ func atEndpoint(cfg clientv3.Config, endpoint string) (*clientv3.Client, error) 
 	return client, nil
 }
 
-// askEach contacts one endpoint after the other. It reports an error to failed and continues. last
-// is the last error.
+// askEach calls ask for each endpoint in turn. If ask fails, askEach passes the error to failed and continues;
+// last is the last such error. err is set only if no client could be created.
 func (c *ctl) askEach(
 	cfg clientv3.Config,
 	endpoints []string,
@@ -100,7 +100,7 @@ func (c *ctl) endpointHealthCommand(cluster *bool) *cobra.Command {
 		for _, endpoint := range endpoints {
 			go func() { results <- c.checkHealth(cfg, endpoint) }() // limited by the command timeout
 		}
-		var all endpointHealthAnswer
+		var all endpointHealthResult
 		healthy := true
 		for range endpoints {
 			one := <-results
@@ -158,22 +158,23 @@ func (c *ctl) endpointStatusCommand(cluster *bool) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		// The version of Keelson ("" for etcd) and problems are in the trailers.
+		// The response trailers carry the Keelson version (absent for etcd) and any problems of the member.
 		var trailer metadata.MD
 		cfg.DialOptions = append(slices.Clip(cfg.DialOptions), grpc.WithChainUnaryInterceptor(
-			func(ctx context.Context, method string, req, res any, cc *grpc.ClientConn, call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+			func(ctx context.Context, method string, req, res any, cc *grpc.ClientConn,
+				call grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 				return call(ctx, method, req, res, cc, append(opts, grpc.Trailer(&trailer))...)
 			},
 		))
-		var all endpointStatusAnswer
+		var all endpointStatusResult
 		last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
 			status, err := client.Status(ctx, endpoint)
 			if err != nil {
 				return err
 			}
-			for _, trouble := range trailer.Get(config.ProblemTrailer) {
-				if !slices.Contains(status.Errors, trouble) {
-					status.Errors = append(status.Errors, trouble)
+			for _, problem := range trailer.Get(config.ProblemTrailer) {
+				if !slices.Contains(status.Errors, problem) {
+					status.Errors = append(status.Errors, problem)
 				}
 			}
 			all = append(
@@ -207,7 +208,7 @@ func (c *ctl) endpointHashKVCommand(cluster *bool) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			var all endpointHashAnswer
+			var all endpointHashResult
 			last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
 				hash, err := client.HashKV(ctx, endpoint, revision)
 				if err == nil {

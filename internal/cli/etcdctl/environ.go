@@ -25,8 +25,8 @@ func envName(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// applyEnviron sets inherited flags from the environment. A flag with both is an error, even with
-// equal values. Flags of the command itself have no variable.
+// applyEnviron sets the inherited flags from the environment. Setting both a flag and its variable is an
+// error, even if the values are equal. A command's local flags have no variables.
 func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 	known := map[string]bool{}
 	if cmd.Name() == "watch" {
@@ -54,7 +54,8 @@ func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 	})
 	if conflict != "" {
 		c.logFatal(
-			"conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))",
+			"conflicting environment variable is shadowed by corresponding command-line flag (either unset environment "+
+				"variable or disable flag))",
 			zap.String("environment-variable", conflict),
 		)
 		return silent(exitError)
@@ -70,7 +71,7 @@ func (c *ctl) applyEnviron(cmd *cobra.Command) error {
 	return nil
 }
 
-// dumpSettings prints the first part of --debug.
+// dumpSettings prints the effective value of each inherited flag, for --debug.
 func (c *ctl) dumpSettings(cmd *cobra.Command) {
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 		value := f.Value.String()
@@ -86,7 +87,7 @@ func (c *ctl) logger(level zapcore.Level) *zap.Logger {
 	return zap.New(c.logCore(level), zap.AddCaller(), zap.WithClock(clock.ForLogs(c.Clock)))
 }
 
-// logFatal writes a line of level fatal. zap's own Fatal would end the process.
+// logFatal logs a message at fatal level. Unlike zap's Fatal, it does not exit the process.
 func (c *ctl) logFatal(message string, fields ...zap.Field) {
 	entry := zapcore.Entry{Level: zapcore.FatalLevel, Time: c.Clock.Now(), Message: message}
 	_ = c.logCore(zapcore.FatalLevel).Write(entry, fields) // nowhere to report a broken stderr

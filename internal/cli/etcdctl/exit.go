@@ -8,11 +8,11 @@ import (
 // Exit codes. Scripts depend on them.
 const (
 	exitOK          = 0
-	exitError       = 1   // the server refused, time ran out, or cobra refused the command line
-	exitConnection  = 2   // no client; also refusals of lease queries
+	exitError       = 1   // the request failed or timed out, or the command line could not be parsed
+	exitConnection  = 2   // the client could not be created, or a lease query failed
 	exitInput       = 3   // invalid input on stdin
 	exitUnsupported = 4   // unsupported value of a flag
-	exitInterrupted = 5   // the server ended a watch; a snapshot was not saved
+	exitInterrupted = 5   // the server canceled a watch, or a snapshot could not be saved
 	exitArguments   = 128 // wrong arguments, unusable TLS files
 )
 
@@ -43,7 +43,7 @@ func badArguments(format string, args ...any) error { return failf(exitArguments
 // silent returns an error that only sets the exit code.
 func silent(code int) error { return &failure{code: code} }
 
-// asFailure returns err with an exit code. Plain errors are refusals of the server.
+// asFailure returns err as a failure. An error that has no exit code gets exitError.
 func asFailure(err error) *failure {
 	var f *failure
 	if errors.As(err, &f) {

@@ -23,9 +23,8 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// fakeServer answers each request with a fixed response that depends only on the request. It
-// records the requests that depend on flags. It listens in memory under the name demo:2379.
-// Connections to other names are refused.
+// fakeServer returns canned responses that depend only on the request, and records the requests whose contents
+// depend on flags. It listens in memory as demo:2379. Connections to other addresses are refused.
 type fakeServer struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -237,11 +236,11 @@ func (f *fakeServer) Txn(_ context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 				out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: &pb.RangeResponse{Header: inner}}
 				break
 			}
-			answer, err := fakeRange(o.RequestRange, inner)
+			reply, err := fakeRange(o.RequestRange, inner)
 			if err != nil {
 				return nil, err
 			}
-			out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: answer}
+			out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: reply}
 		case *pb.RequestOp_RequestPut:
 			out.Response = &pb.ResponseOp_ResponsePut{ResponsePut: fakePut(o.RequestPut, inner)}
 		case *pb.RequestOp_RequestDeleteRange:
@@ -354,14 +353,14 @@ func (f *fakeServer) LeaseKeepAlive(s pb.Lease_LeaseKeepAliveServer) error {
 		if err != nil {
 			return nil // the client has canceled
 		}
-		answers := []int64{500}
+		ttls := []int64{500}
 		switch r.ID {
 		case 1:
-			answers = []int64{0}
+			ttls = []int64{0}
 		case 2:
-			answers = []int64{500, 0}
+			ttls = []int64{500, 0}
 		}
-		for _, ttl := range answers {
+		for _, ttl := range ttls {
 			if err := s.Send(&pb.LeaseKeepAliveResponse{Header: fakeHeader(84), ID: r.ID, TTL: ttl}); err != nil {
 				return err
 			}

@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// fakeAuth serves users and roles without state: "nobody" and "none" never exist, the user joe may
-// log in, and enabling takes the steps of the mode.
+// fakeAuth is a stateless auth service. The names "nobody" and "none" never exist, the user joe can
+// authenticate, and what AuthEnable requires depends on the mode.
 type fakeAuth struct {
 	pb.UnimplementedAuthServer
 	fake *fakeServer

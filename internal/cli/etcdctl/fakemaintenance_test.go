@@ -35,7 +35,7 @@ func (f *fakeServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.Statu
 	}, nil
 }
 
-// HashKV refuses revisions above 100.
+// HashKV rejects revisions above 100.
 func (f *fakeServer) HashKV(_ context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
 	f.note("HashKV", r)
 	if r.Revision > 100 {

@@ -9,7 +9,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// fakeOperations serves what etcd does not have.
+// fakeOperations implements the Operations service, which only Keelson has.
 type fakeOperations struct {
 	keelsonv1.UnimplementedOperationsServer
 	fake *fakeServer
@@ -18,7 +18,7 @@ type fakeOperations struct {
 	etcd, off bool
 }
 
-// fakeStatuses are of one member at different times. The requests of one command get them in turn.
+// fakeStatuses describe one member at different times. Successive requests of a command receive them in turn.
 var fakeStatuses = []*keelsonv1.EncryptionStatusResponse{
 	{MemberId: fakeMember, PlaintextBytes: 1_800_000_000, PlaintextFiles: 57},
 	{
@@ -105,7 +105,7 @@ func (o *fakeOperations) RotateKeys(
 	return &keelsonv1.RotateKeysResponse{MemberId: fakeMember, DataKey: 2}, nil
 }
 
-// fakeScrubs are of one member at different times.
+// fakeScrubs describe one member at different times.
 var fakeScrubs = []*keelsonv1.ScrubStatusResponse{
 	{MemberId: fakeMember, NextUnixMs: 1_798_000_000_000, EqualIndex: 91136, EqualUnixMs: 1_797_900_000_000},
 	{

@@ -12,8 +12,8 @@ import (
 // fieldsPrinter writes one "Name" : value per line.
 type fieldsPrinter struct{ w fieldsWriter }
 
-func (p *fieldsPrinter) print(a answer) error {
-	f, ok := a.(fieldsAnswer)
+func (p *fieldsPrinter) print(a result) error {
+	f, ok := a.(fieldsResult)
 	if !ok {
 		return notSupported("fields")
 	}
@@ -30,7 +30,7 @@ type fieldsWriter struct {
 	hex bool // ids in hexadecimal; keys and values stay quoted strings
 }
 
-// field writes numbers, booleans, durations and errors bare.
+// field writes a number, boolean, duration or error without quotes.
 func (w *fieldsWriter) field(name string, value any) {
 	fmt.Fprintf(w.out, "%q : %v\n", name, value)
 }
@@ -47,7 +47,7 @@ func (w *fieldsWriter) quotedList(name string, values []string) {
 	fmt.Fprintln(w.out)
 }
 
-// id is a cluster's or a member's.
+// id writes a cluster ID or a member ID.
 func (w *fieldsWriter) id(name string, id uint64) {
 	if w.hex {
 		fmt.Fprintf(w.out, "%q : %x\n", name, id)
@@ -64,7 +64,7 @@ func (w *fieldsWriter) lease(name string, id int64) {
 	w.field(name, id)
 }
 
-// header omits a revision of 0, as in answers about members.
+// header writes a response header. It omits the revision if that is 0, as in membership responses.
 func (w *fieldsWriter) header(h *pb.ResponseHeader) {
 	w.id("ClusterID", h.GetClusterId())
 	w.id("MemberID", h.GetMemberId())

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// formatMatrix has the output formats that each command supports: s, j, f, t and p for their first
-// letters. "fixed" commands always print the same text. "any" ones ignore the format.
+// formatMatrix lists the output formats that each command supports, by their first letters. Commands marked
+// "fixed" always print the same text, and those marked "any" ignore the format.
 var formatMatrix = []struct{ formats, line string }{
 	{"sjfp", "get alpha"},
 	{"sjfp", "put alpha four"},

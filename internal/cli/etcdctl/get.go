@@ -26,20 +26,20 @@ type getFlags struct {
 
 func (f *getFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.prefix, "prefix", false, "get the keys with this prefix")
-	fs.BoolVar(&f.fromKey, "from-key", false, "get this key and all behind it in byte order")
-	fs.Int64Var(&f.limit, "limit", 0, "largest number of results")
+	fs.BoolVar(&f.fromKey, "from-key", false, "get all keys from this key onward, in byte order")
+	fs.Int64Var(&f.limit, "limit", 0, "maximum number of results")
 	fs.Int64Var(&f.rev, "rev", 0, "revision to read at")
 	fs.StringVar(&f.order, "order", "", "order of results: ASCEND or DESCEND")
-	fs.StringVar(&f.sortBy, "sort-by", "", "what to sort by: CREATE, KEY, MODIFY, VALUE or VERSION")
+	fs.StringVar(&f.sortBy, "sort-by", "", "field to sort by: CREATE, KEY, MODIFY, VALUE or VERSION")
 	fs.BoolVar(&f.keysOnly, "keys-only", false, "get only keys")
 	fs.BoolVar(&f.countOnly, "count-only", false, "get only the count")
 	fs.BoolVar(&f.valueOnly, "print-value-only", false, `print only values (with -w simple)`)
 	fs.StringVar(&f.consistency, "consistency", "l", "linearizable (l) or serializable (s)")
-	fs.Int64Var(&f.minCreate, "min-create-rev", 0, "smallest create revision")
-	fs.Int64Var(&f.maxCreate, "max-create-rev", 0, "largest create revision")
-	fs.Int64Var(&f.minMod, "min-mod-rev", 0, "smallest modification revision")
-	fs.Int64Var(&f.maxMod, "max-mod-rev", 0, "largest modification revision")
-	fs.BoolVar(&f.stream, "stream", false, "use the RangeStream call")
+	fs.Int64Var(&f.minCreate, "min-create-rev", 0, "minimum create revision")
+	fs.Int64Var(&f.maxCreate, "max-create-rev", 0, "maximum create revision")
+	fs.Int64Var(&f.minMod, "min-mod-rev", 0, "minimum modification revision")
+	fs.Int64Var(&f.maxMod, "max-mod-rev", 0, "maximum modification revision")
+	fs.BoolVar(&f.stream, "stream", false, "stream the results with the RangeStream RPC")
 }
 
 func (c *ctl) getCommand() *cobra.Command {
@@ -51,7 +51,7 @@ func (c *ctl) getCommand() *cobra.Command {
 		&f.managedFields,
 		"show-managed-fields",
 		false,
-		"keep managedFields of Kubernetes objects (with -w yaml)",
+		"include the managedFields of Kubernetes objects (with -w yaml)",
 	)
 	must(cmd.RegisterFlagCompletionFunc("consistency", fixedValues("l", "s")))
 	must(cmd.RegisterFlagCompletionFunc("order", fixedValues("ASCEND", "DESCEND")))
@@ -75,7 +75,7 @@ func (c *ctl) get(cmd *cobra.Command, f *getFlags, args []string) error {
 		if f.valueOnly && c.globals.writeOut != "simple" {
 			return badArguments("print-value-only is only for `--write-out=simple`")
 		}
-		return c.out.print(getAnswer{resp: (*pb.RangeResponse)(resp), valueOnly: f.valueOnly, managedFields: f.managedFields})
+		return c.out.print(getResult{resp: (*pb.RangeResponse)(resp), valueOnly: f.valueOnly, managedFields: f.managedFields})
 	})
 }
 
@@ -95,7 +95,7 @@ func (f *getFlags) call(
 	return clientv3.GetStreamToGetResponse(stream)
 }
 
-// operation checks the arguments; txn uses it too.
+// operation validates the arguments of get, on the command line or inside txn.
 func (f *getFlags) operation(args []string) (key string, opts []clientv3.OpOption, err error) {
 	if err := f.checkArguments(args); err != nil {
 		return "", nil, err
@@ -133,7 +133,7 @@ func (f *getFlags) operation(args []string) (key string, opts []clientv3.OpOptio
 	), nil
 }
 
-// when returns option if the condition is true, else an option without effect.
+// when returns option if condition is true, and a no-op option otherwise.
 func when(condition bool, option clientv3.OpOption) clientv3.OpOption {
 	if condition {
 		return option

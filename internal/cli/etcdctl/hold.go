@@ -7,8 +7,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// interruptible returns a context that ends with the first SIGINT or SIGTERM, and a channel that is
-// closed then.
+// interruptible returns a context that is canceled by the first SIGINT or SIGTERM, and a channel that is
+// closed at the same time.
 func (c *ctl) interruptible() (context.Context, <-chan struct{}, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(context.Background())
 	interrupted := make(chan struct{})
@@ -33,5 +33,5 @@ func (c *ctl) showHeld(ctx context.Context, client *clientv3.Client, key, lost s
 	if len(resp.Kvs) == 0 {
 		return failf(exitError, "%s", lost)
 	}
-	return c.out.print(getAnswer{resp: (*pb.RangeResponse)(resp)})
+	return c.out.print(getResult{resp: (*pb.RangeResponse)(resp)})
 }

@@ -7,16 +7,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// jsonPrinter writes one value per line by the rules of encoding/json, not those of protobuf:
-// programs decode it into the structs of clientv3.
+// jsonPrinter writes one value per line. It uses encoding/json rather than protobuf's JSON mapping, because
+// programs decode the output into clientv3's structs.
 type jsonPrinter struct {
 	out io.Writer
 	hex bool
 }
 
-func (p *jsonPrinter) print(a answer) error {
+func (p *jsonPrinter) print(a result) error {
 	v := a.value()
-	if h, ok := a.(hexAnswer); ok && p.hex {
+	if h, ok := a.(hexResult); ok && p.hex {
 		v = h.hexValue()
 	}
 	line, err := json.Marshal(v)

@@ -16,7 +16,7 @@ func (c *ctl) leaseCommand() *cobra.Command {
 }
 
 func (c *ctl) leaseGrantCommand() *cobra.Command {
-	return c.command("grant <ttl>", "Creates leases", func(cmd *cobra.Command, args []string) error {
+	return c.command("grant <ttl>", "Creates a lease", func(cmd *cobra.Command, args []string) error {
 		if len(args) != 1 {
 			return badArguments("lease grant command needs TTL argument")
 		}
@@ -29,13 +29,13 @@ func (c *ctl) leaseGrantCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("failed to grant lease (%w)", err)
 			}
-			return c.out.print(leaseGrantAnswer{resp})
+			return c.out.print(leaseGrantResult{resp})
 		})
 	})
 }
 
 func (c *ctl) leaseRevokeCommand() *cobra.Command {
-	return c.command("revoke <leaseID>", "Revokes leases", func(cmd *cobra.Command, args []string) error {
+	return c.command("revoke <leaseID>", "Revokes a lease", func(cmd *cobra.Command, args []string) error {
 		id, err := leaseID(args, "lease revoke command needs 1 argument")
 		if err != nil {
 			return err
@@ -45,7 +45,7 @@ func (c *ctl) leaseRevokeCommand() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("failed to revoke lease (%w)", err)
 			}
-			return c.out.print(leaseRevokeAnswer{id: id, resp: resp})
+			return c.out.print(leaseRevokeResult{id: id, resp: resp})
 		})
 	})
 }
@@ -54,7 +54,7 @@ func (c *ctl) leaseTimeToLiveCommand() *cobra.Command {
 	var keys bool
 	cmd := c.command(
 		"timetolive <leaseID> [options]",
-		"Gets lease information",
+		"Shows a lease's remaining time to live",
 		func(cmd *cobra.Command, args []string) error {
 			id, err := leaseID(args, "lease timetolive command needs lease ID as argument")
 			if err != nil {
@@ -72,7 +72,7 @@ func (c *ctl) leaseTimeToLiveCommand() *cobra.Command {
 			if err != nil {
 				return fail(exitConnection, err)
 			}
-			return c.out.print(leaseTimeToLiveAnswer{resp: resp, keys: keys})
+			return c.out.print(leaseTimeToLiveResult{resp: resp, keys: keys})
 		},
 	)
 	cmd.Flags().BoolVar(&keys, "keys", false, "show the keys attached to the lease")
@@ -89,7 +89,7 @@ func (c *ctl) leaseListCommand() *cobra.Command {
 		if err != nil {
 			return fail(exitConnection, err)
 		}
-		return c.out.print(leaseListAnswer{resp})
+		return c.out.print(leaseListResult{resp})
 	})
 }
 
@@ -97,7 +97,7 @@ func (c *ctl) leaseKeepAliveCommand() *cobra.Command {
 	var once bool
 	cmd := c.command(
 		"keep-alive [options] <leaseID>",
-		"Keeps leases alive (renew)",
+		"Keeps a lease alive by renewing it",
 		func(cmd *cobra.Command, args []string) error {
 			id, err := leaseID(args, "lease keep-alive command needs lease ID as argument")
 			if err != nil {
@@ -112,7 +112,7 @@ func (c *ctl) leaseKeepAliveCommand() *cobra.Command {
 				if err != nil {
 					return fail(exitConnection, err)
 				}
-				return c.out.print(leaseKeepAliveAnswer{resp})
+				return c.out.print(leaseKeepAliveResult{resp})
 			}
 			return c.keepAlive(client, id)
 		},
@@ -121,14 +121,14 @@ func (c *ctl) leaseKeepAliveCommand() *cobra.Command {
 	return cmd
 }
 
-// keepAlive renews a lease until it expires or is revoked, which is no error.
+// keepAlive renews a lease until it expires or is revoked. Neither is an error.
 func (c *ctl) keepAlive(client *clientv3.Client, id clientv3.LeaseID) error {
 	renewals, err := client.KeepAlive(context.Background(), id)
 	if err != nil {
 		return fail(exitConnection, err)
 	}
 	for resp := range renewals {
-		if err := c.out.print(leaseKeepAliveAnswer{resp}); err != nil {
+		if err := c.out.print(leaseKeepAliveResult{resp}); err != nil {
 			return err
 		}
 	}
@@ -138,7 +138,8 @@ func (c *ctl) keepAlive(client *clientv3.Client, id clientv3.LeaseID) error {
 	return nil
 }
 
-// leaseID parses the only argument. wrongCount is the error text for another number of arguments.
+// leaseID parses the only argument as a lease ID. wrongCount is the error message to use if there is not
+// exactly one argument.
 func leaseID(args []string, wrongCount string) (clientv3.LeaseID, error) {
 	if len(args) != 1 {
 		return 0, badArguments("%s", wrongCount)

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// load writes pairs with random keys through several clients:
+// load writes key-value pairs with random keys through several clients:
 //
 //	pace -> keys (one waits for each client) -> one goroutine per client -> Put
 type load struct {
@@ -27,19 +27,20 @@ type load struct {
 	prefix     string
 	keyBytes   int // after the prefix
 	valueBytes int
-	// requestLimit limits each request, so that a run ends even if the server does not answer. 0 is
-	// no limit.
+	// requestLimit is the timeout for each request, so that a run ends even if the server stops responding. Zero
+	// means no timeout.
 	requestLimit time.Duration
 
-	done atomic.Int64 // answered requests, including errors
+	done atomic.Int64 // completed requests, including failed ones
 }
 
-// pace waits for the start of the next request. It returns false at the end.
+// pace schedules the requests of a load. wait blocks until the next request is due, and returns false when
+// there are no more.
 type pace interface {
 	wait(ctx context.Context) bool
 }
 
-// run ends with the pace or with ctx, after all requests are answered.
+// run writes until p is exhausted or ctx is canceled, and then waits for the outstanding requests.
 func (l *load) run(ctx context.Context, p pace) loadStats {
 	keys := make(chan string, len(l.clients))
 	each := make([]loadStats, len(l.clients))
@@ -69,7 +70,7 @@ func (l *load) run(ctx context.Context, p pace) loadStats {
 	return all
 }
 
-// put continues after the end of the run: started requests count.
+// put writes one key. It ignores the run's context, so that requests in flight finish and are counted.
 func (l *load) put(client *clientv3.Client, key, value string) error {
 	ctx := context.Background()
 	if l.requestLimit > 0 {
@@ -93,8 +94,8 @@ func (l *load) produce(ctx context.Context, p pace, keys chan<- string) {
 	}
 }
 
-// steadyPace starts one request per interval, for a total time. It catches up only within
-// paceSlack, so that a server gets no burst after a pause.
+// steadyPace starts one request per interval until total has elapsed. If it falls behind, it catches up by at
+// most paceSlack, so that the server is not hit by a burst after a stall.
 type steadyPace struct {
 	clock    clock.Clock
 	interval time.Duration
@@ -103,7 +104,7 @@ type steadyPace struct {
 	end      time.Time
 }
 
-// paceSlack is more than the inaccuracy of timers.
+// paceSlack is large enough to absorb timer inaccuracy.
 const paceSlack = 10 * time.Millisecond
 
 func (p *steadyPace) wait(ctx context.Context) bool {
@@ -138,7 +139,7 @@ func (p *countedPace) wait(ctx context.Context) bool {
 	return p.left >= 0 && ctx.Err() == nil
 }
 
-// loadStats has the results. Times are in seconds and only of successful requests.
+// loadStats holds the results of a run. Latencies are in seconds and cover only successful requests.
 type loadStats struct {
 	succeeded  int
 	sum, sumSq float64

@@ -24,7 +24,7 @@ func (c *ctl) lockCommand() *cobra.Command {
 			}
 			return c.lock(client, args[0], args[1:], ttl)
 		})
-	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds after which the lock of a dead holder is free")
+	cmd.Flags().IntVar(&ttl, "ttl", 10, "seconds until the lock is released if its holder dies")
 	return cmd
 }
 

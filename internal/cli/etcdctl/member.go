@@ -23,7 +23,7 @@ func (c *ctl) memberAddCommand() *cobra.Command {
 	var learner bool
 	cmd := c.command(
 		"add <memberName> [options]",
-		"Adds a member into the cluster",
+		"Adds a member to the cluster",
 		func(cmd *cobra.Command, args []string) error {
 			if err := checkMemberAdd(args, peerURLs); err != nil {
 				return err
@@ -34,12 +34,12 @@ func (c *ctl) memberAddCommand() *cobra.Command {
 					add = client.MemberAddAsLearner
 				}
 				resp, err := add(ctx, strings.Split(peerURLs, ","))
-				return c.show(memberAddAnswer{resp: resp, name: args[0], peerURLs: peerURLs}, err)
+				return c.show(memberAddResult{resp: resp, name: args[0], peerURLs: peerURLs}, err)
 			})
 		},
 	)
-	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma separated peer URLs of the new member")
-	cmd.Flags().BoolVar(&learner, "learner", false, "add it as a member without a vote")
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma-separated peer URLs of the new member")
+	cmd.Flags().BoolVar(&learner, "learner", false, "add the member as a non-voting learner")
 	return cmd
 }
 
@@ -73,7 +73,7 @@ func (c *ctl) memberRemoveCommand() *cobra.Command {
 			}
 			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 				resp, err := client.MemberRemove(ctx, id)
-				return c.show(memberChangeAnswer{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
+				return c.show(memberChangeResult{id: id, done: "removed from", resp: (*pb.MemberRemoveResponse)(resp)}, err)
 			})
 		},
 	)
@@ -92,22 +92,22 @@ func (c *ctl) memberUpdateCommand() *cobra.Command {
 			}
 			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 				resp, err := client.MemberUpdate(ctx, id, strings.Split(peerURLs, ","))
-				return c.show(memberChangeAnswer{id: id, done: "updated in", resp: (*pb.MemberUpdateResponse)(resp)}, err)
+				return c.show(memberChangeResult{id: id, done: "updated in", resp: (*pb.MemberUpdateResponse)(resp)}, err)
 			})
 		})
-	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "comma separated new peer URLs")
+	cmd.Flags().StringVar(&peerURLs, "peer-urls", "", "new comma-separated peer URLs of the member")
 	return cmd
 }
 
 func (c *ctl) memberPromoteCommand() *cobra.Command {
-	return c.command("promote <memberID>", "Gives a learner its vote", func(cmd *cobra.Command, args []string) error {
+	return c.command("promote <memberID>", "Promotes a learner to a voting member", func(cmd *cobra.Command, args []string) error {
 		id, err := memberID(args)
 		if err != nil {
 			return err
 		}
 		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.MemberPromote(ctx, id)
-			return c.show(memberChangeAnswer{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
+			return c.show(memberChangeResult{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
 		})
 	})
 }
@@ -125,7 +125,7 @@ func (c *ctl) memberListCommand() *cobra.Command {
 		}
 		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 			resp, err := client.MemberList(ctx, opts...)
-			return c.show(memberListAnswer{resp}, err)
+			return c.show(memberListResult{resp}, err)
 		})
 	})
 	cmd.Flags().StringVar(&consistency, "consistency", "l", "linearizable (l) or serializable (s)")

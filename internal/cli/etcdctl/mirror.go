@@ -31,37 +31,38 @@ func (f *mirrorFlags) register(fs *pflag.FlagSet) {
 		&f.rev,
 		"rev",
 		0,
-		"first revision to mirror, without the keys that stood before it (0 or 1: copy everything first)",
+		"mirror only the changes from this revision onward (0 or 1 copies all existing keys first)",
 	)
-	fs.UintVar(&f.maxTxnOps, "max-txn-ops", 128, "largest number of operations in a transaction of the destination")
-	fs.StringVar(&f.destPrefix, "dest-prefix", "", "takes the place of the prefix in the destination")
-	fs.BoolVar(&f.noDestPrefix, "no-dest-prefix", false, "leave the prefix out in the destination")
+	fs.UintVar(&f.maxTxnOps, "max-txn-ops", 128, "maximum number of operations per transaction at the destination")
+	fs.StringVar(&f.destPrefix, "dest-prefix", "", "prefix that replaces --prefix at the destination")
+	fs.BoolVar(&f.noDestPrefix, "no-dest-prefix", false, "strip --prefix from the keys at the destination")
 	fs.StringVar(&f.tls.cert, "dest-cert", "", "client certificate file for the destination")
 	fs.StringVar(&f.tls.key, "dest-key", "", "client key file for the destination")
-	fs.StringVar(&f.tls.caCert, "dest-cacert", "", "CA bundle that the destination's certificates are checked with")
+	fs.StringVar(&f.tls.caCert, "dest-cacert", "", "CA bundle for verifying the destination's certificates")
 	fs.BoolVar(
 		&f.tls.insecureTransport,
 		"dest-insecure-transport",
 		true,
-		"do without TLS to the destination where nothing else asks for it",
+		"connect to the destination without TLS unless an https endpoint or a TLS flag requires it",
 	)
 	fs.StringVar(
 		&f.user,
 		"dest-user",
 		"",
-		"name[:password] to log in with at the destination (asks for a missing password)",
+		"name[:password] to authenticate as at the destination (prompts if the password is omitted)",
 	)
-	fs.StringVar(&f.password, "dest-password", "", "password for the destination; --dest-user is then the bare name")
+	fs.StringVar(&f.password, "dest-password", "", "password for the destination (--dest-user must then be only the"+
+		" name)")
 }
 
 func (c *ctl) makeMirrorCommand() *cobra.Command {
 	var f mirrorFlags
 	cmd := &cobra.Command{
 		Use:   "make-mirror [options] <destination>",
-		Short: "Keeps a copy of keys in another cluster",
-		Long: `Copies the keys of this cluster to the destination (an endpoint), and then every
-change, until it is interrupted. Leases are not copied. Prints the number of
-keys written so far twice a minute.`,
+		Short: "Mirrors keys to another cluster",
+		Long: `Copies this cluster's keys to the destination endpoint, and then replicates
+every change until interrupted. Leases are not copied. Every 30 seconds, prints
+the number of keys written so far.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error { return c.makeMirror(cmd, &f, args) }),
 	}
 	f.register(cmd.Flags())
@@ -133,7 +134,8 @@ func (m *mirror) run(ctx context.Context) error {
 	m.destPrefix = m.flags.destPrefix
 	base := m.flags.rev - 1
 	if base <= 0 {
-		// Only now, as in etcdctl: without a copy, keys without --dest-prefix lose their prefix.
+		// Like etcd's etcdctl, apply this default only when copying. With --rev and no --dest-prefix, keys therefore
+		// lose their prefix.
 		if m.destPrefix == "" && !m.flags.noDestPrefix {
 			m.destPrefix = m.flags.prefix
 		}
@@ -145,7 +147,7 @@ func (m *mirror) run(ctx context.Context) error {
 	return m.follow(ctx, base+1)
 }
 
-// mirrorPageKeys limits the keys in memory during the copy.
+// mirrorPageKeys is the number of keys to read at a time during the initial copy.
 const mirrorPageKeys = 1000
 
 // copy writes all keys of the newest revision to the destination, page by page, and returns the
@@ -183,7 +185,7 @@ func (m *mirror) copy(ctx context.Context) (revision int64, err error) {
 	}
 }
 
-// follow applies the changes from a revision on.
+// follow replicates all changes, starting at revision from.
 func (m *mirror) follow(ctx context.Context, from int64) error {
 	events := m.from.Watch(ctx, m.flags.prefix, clientv3.WithPrefix(), clientv3.WithRev(from))
 	for resp := range events {

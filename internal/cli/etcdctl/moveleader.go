@@ -58,16 +58,16 @@ func (c *ctl) moveLeaderFrom(ctx context.Context, client *clientv3.Client, leade
 	if err != nil {
 		return err
 	}
-	return c.out.print(moveLeaderAnswer{from: leader, to: target, resp: resp})
+	return c.out.print(moveLeaderResult{from: leader, to: target, resp: resp})
 }
 
-type moveLeaderAnswer struct {
+type moveLeaderResult struct {
 	from, to uint64
 	resp     *clientv3.MoveLeaderResponse
 }
 
-func (a moveLeaderAnswer) value() any { return (*pb.MoveLeaderResponse)(a.resp) }
+func (a moveLeaderResult) value() any { return (*pb.MoveLeaderResponse)(a.resp) }
 
-func (a moveLeaderAnswer) simple(w *simpleWriter) {
+func (a moveLeaderResult) simple(w *simpleWriter) {
 	w.printf("Leadership transferred from %x to %x\n", a.from, a.to)
 }

@@ -14,8 +14,8 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// operationsCommand returns a command for something that etcd does not have. ask is called for each
-// endpoint, and show with the answers that came. command is its name in messages.
+// operationsCommand returns a command that uses Keelson's Operations service. It calls ask for each endpoint,
+// and then show with the successful results. command is the name to use in error messages.
 func operationsCommand[T any](c *ctl, use, short, command string, cluster *bool,
 	ask func(context.Context, keelsonv1.OperationsClient, string) (T, error), show func([]T) error) *cobra.Command {
 	return c.command(use, short, func(cmd *cobra.Command, _ []string) error {
@@ -34,7 +34,7 @@ func operate[T any](c *ctl, cfg clientv3.Config, endpoints []string, command str
 	last, err := c.askEach(cfg, endpoints, func(ctx context.Context, client *clientv3.Client, endpoint string) error {
 		one, err := ask(ctx, keelsonv1.NewOperationsClient(client.ActiveConnection()), endpoint)
 		if err != nil {
-			return foreign(ctx, client, endpoint, command, err)
+			return endpointError(ctx, client, endpoint, command, err)
 		}
 		all = append(all, one)
 		return nil
@@ -60,17 +60,18 @@ func operate[T any](c *ctl, cfg clientv3.Config, endpoints []string, command str
 	return nil
 }
 
-// refusal is a gRPC status that shows only its message.
-type refusal struct{ *status.Status }
+// statusError is a gRPC status whose Error method returns only the message, without the code.
+type statusError struct{ *status.Status }
 
-func (r refusal) Error() string              { return r.Message() }
-func (r refusal) GRPCStatus() *status.Status { return r.Status }
+func (r statusError) Error() string              { return r.Message() }
+func (r statusError) GRPCStatus() *status.Status { return r.Status }
 
-// foreign names the server in an error, and says so if it does not have the method.
-func foreign(ctx context.Context, client *clientv3.Client, endpoint, command string, err error) error {
+// endpointError adds the server's address to err. If the server does not implement the method, the error says which
+// etcd version it runs.
+func endpointError(ctx context.Context, client *clientv3.Client, endpoint, command string, err error) error {
 	address := endpoint[strings.LastIndexByte(endpoint, '/')+1:]
 	if !isUnimplemented(err) {
-		return fmt.Errorf("%s: %w", address, refusal{status.Convert(err)})
+		return fmt.Errorf("%s: %w", address, statusError{status.Convert(err)})
 	}
 	version := "a server"
 	if s, err := client.Status(ctx, endpoint); err == nil {

@@ -10,14 +10,15 @@ import (
 	"strconv"
 )
 
-// outFile is a file that a command writes as a whole. Until commit the bytes are in NAME.part, a
-// new private file. Pipes, devices and open files (/dev/stdout, /dev/fd/3) are written directly.
+// outFile is an output file that is replaced atomically. Until commit, the data goes to NAME.part, a new file
+// that only the user can read. Pipes, devices and open descriptors (/dev/stdout, /dev/fd/3) are written
+// directly.
 type outFile struct {
 	*os.File
 	target string // the file to replace; empty for direct writes
 }
 
-// createOut follows links and replaces the file behind them.
+// createOut opens name for output. If name is a symbolic link, the link's target is replaced.
 func createOut(name string) (*outFile, error) {
 	target := name
 	for range maxLinks {
@@ -26,7 +27,7 @@ func createOut(name string) (*outFile, error) {
 		}
 		next, err := os.Readlink(target)
 		if err != nil {
-			break // no link, or it does not exist
+			break // not a link, or does not exist
 		}
 		if !filepath.IsAbs(next) {
 			next = filepath.Dir(target) + string(filepath.Separator) + next // not cleaned: the directory may be a link
@@ -52,10 +53,10 @@ func createOut(name string) (*outFile, error) {
 	return &outFile{f, target}, nil
 }
 
-// maxLinks is the limit of Linux.
+// maxLinks is the maximum number of symbolic links to follow, as on Linux.
 const maxLinks = 40
 
-// descriptor parses the names of open descriptors.
+// descriptor returns the file descriptor that a name such as /dev/fd/3 refers to.
 func descriptor(name string) (fd uintptr, ok bool) {
 	if dir := filepath.Dir(name); runtime.GOOS == "windows" || dir != "/proc/self/fd" && dir != "/dev/fd" {
 		return 0, false
@@ -73,7 +74,7 @@ func (f *outFile) commit() error {
 		return fmt.Errorf("could not fsync: %w", err)
 	}
 	if !f.inPlace() {
-		return fmt.Errorf("%s was replaced meanwhile; is something else writing to the same file?", f.Name())
+		return fmt.Errorf("%s was replaced while it was being written; is something else writing to the same file?", f.Name())
 	}
 	if err := f.Close(); err != nil {
 		return fmt.Errorf("could not close file descriptor: %w", err)
@@ -87,7 +88,7 @@ func (f *outFile) commit() error {
 	return nil
 }
 
-// discard closes the file after an error and removes an incomplete one.
+// discard closes the file after an error and removes NAME.part, unless another process has replaced it.
 func (f *outFile) discard() error {
 	ours := f.target != "" && f.inPlace()
 	_ = f.Close() // it may be closed already

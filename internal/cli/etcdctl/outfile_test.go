@@ -26,7 +26,7 @@ func wantFile(t *testing.T, name, content string) {
 	}
 }
 
-// TestOutFileLinks: a link stays a link, whether its target exists or not.
+// TestOutFileLinks checks that a symbolic link is preserved, whether or not its target exists.
 func TestOutFileLinks(t *testing.T) {
 	dir := t.TempDir()
 	file, link := filepath.Join(dir, "backups", "today"), filepath.Join(dir, "latest")
@@ -47,8 +47,8 @@ func TestOutFileLinks(t *testing.T) {
 	}
 }
 
-// TestOutFilePlanted: another user may have created a link or a readable file with the name of the
-// incomplete file.
+// TestOutFilePlanted checks that a link or a readable file that another user has planted at NAME.part is not
+// written to.
 func TestOutFilePlanted(t *testing.T) {
 	dir := t.TempDir()
 	name, victim := filepath.Join(dir, "s.db"), filepath.Join(dir, "victim")
@@ -69,13 +69,13 @@ func TestOutFilePlanted(t *testing.T) {
 		wantFile(t, victim, "precious")
 		wantFile(t, name, "secret")
 		if st, err := os.Lstat(name); err != nil || !st.Mode().IsRegular() || st.Mode().Perm()&0o077 != 0 {
-			t.Errorf("%v %v", st.Mode(), err)
+			t.Errorf("Lstat = %v, %v; want a private regular file", st.Mode(), err)
 		}
 	}
 }
 
-// TestOutFileTwice: if two commands write to the same name, neither renames or removes the
-// incomplete file of the other.
+// TestOutFileTwice checks that when two commands write to the same name, neither renames or removes the
+// other's incomplete file.
 func TestOutFileTwice(t *testing.T) {
 	name := filepath.Join(t.TempDir(), "s.db")
 	first, err := createOut(name)

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestOutFileDirect: pipes and open descriptors are written directly and not replaced.
+// TestOutFileDirect checks that pipes and open descriptors are written directly rather than replaced.
 func TestOutFileDirect(t *testing.T) {
 	dir := t.TempDir()
 	fifo := filepath.Join(dir, "fifo")
@@ -51,13 +51,13 @@ func TestOutFileDirect(t *testing.T) {
 	for _, f := range []*os.File{reader, r} {
 		got := make([]byte, len("bytes"))
 		if _, err := io.ReadFull(f, got); err != nil || string(got) != "bytes" {
-			t.Errorf("%q %v", got, err)
+			t.Errorf("read %q, %v; want \"bytes\"", got, err)
 		}
 	}
 	if st, err := os.Lstat(fifo); err != nil || st.Mode()&os.ModeNamedPipe == 0 {
 		t.Errorf("the fifo became %v %v", st.Mode(), err)
 	}
 	if names, err := os.ReadDir(dir); err != nil || len(names) != 2 {
-		t.Errorf("%v %v", names, err)
+		t.Errorf("ReadDir = %v, %v; want 2 entries", names, err)
 	}
 }

@@ -5,33 +5,33 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// printer prints answers in one output format to stdout, each with a single write, except YAML.
-// Several goroutines may use it.
+// printer writes results to stdout in one output format. It is safe for concurrent use, because it prints each
+// result with a single write (except in YAML).
 type printer interface {
-	print(a answer) error
+	print(a result) error
 }
 
-// answer is the result of a command. All support plain text and encoding/json. Optional interfaces
-// support other formats:
+// result is the output of a command. Every result supports plain text and JSON, and can support more formats
+// by implementing these interfaces:
 //
-//	fieldsAnswer   -w fields
-//	tableAnswer    -w table
-//	messageAnswer  -w protobuf, where the value is no message or the wrong one
-//	hexAnswer      -w json --hex differs from -w json
-type answer interface {
+//	fieldsResult   -w fields
+//	tableResult    -w table
+//	messageResult  -w protobuf, if value does not return the right message
+//	hexResult      -w json --hex, if that differs from -w json
+type result interface {
 	simple(w *simpleWriter)
 	value() any
 }
 
-type fieldsAnswer interface{ fields(w *fieldsWriter) }
+type fieldsResult interface{ fields(w *fieldsWriter) }
 
-type tableAnswer interface {
+type tableResult interface {
 	table() (header []string, rows [][]string)
 }
 
-type messageAnswer interface{ message() (proto.Message, error) }
+type messageResult interface{ message() (proto.Message, error) }
 
-type hexAnswer interface{ hexValue() any }
+type hexResult interface{ hexValue() any }
 
 // choosePrinter returns the printer for --write-out, or an error for an unknown format.
 func (c *ctl) choosePrinter(cmd *cobra.Command) (printer, error) {
@@ -54,8 +54,8 @@ func (c *ctl) choosePrinter(cmd *cobra.Command) (printer, error) {
 	return nil, failf(exitUnsupported, "unsupported output format")
 }
 
-// show prints the answer to a call, or returns the error of the call.
-func (c *ctl) show(a answer, err error) error {
+// show returns err if it is not nil, and prints a otherwise.
+func (c *ctl) show(a result, err error) error {
 	if err != nil {
 		return err
 	}

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// Process holds what the program uses of its environment. The caller of Main sets it.
+// Process is the program's interface to the operating system. The caller of Main fills it in.
 type Process struct {
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
@@ -30,20 +30,19 @@ type Process struct {
 	Interrupts func() <-chan struct{}
 	// LookupSRV finds the records of _service._tcp.domain.
 	LookupSRV func(ctx context.Context, service, domain string) ([]*net.SRV, error)
-	// ReadPassword reads a line without echo. nil if stdin is no terminal: then the line is read
-	// from Stdin.
+	// ReadPassword reads a line without echoing it. It is nil if stdin is not a terminal, in which case passwords
+	// are read from Stdin.
 	ReadPassword func() (string, error)
-	// StderrWidth returns the columns of the terminal on stderr. nil if it is none: then a progress
-	// bar shows only its end.
+	// StderrWidth returns the width of the terminal on stderr. It is nil if stderr is not a terminal, in which
+	// case a progress bar prints only its final state.
 	StderrWidth func() int
-	// HTTP requests a server's metrics. nil is a transport with the TLS settings of the flags.
+	// HTTP fetches a server's metrics. If it is nil, a transport is built from the TLS flags.
 	HTTP http.RoundTripper
-	// LogGRPC sets the output for the log of the RPC library. It is called at most once, before the
-	// first connection.
+	// LogGRPC sets the destination of gRPC's log. It is called at most once, before the first connection.
 	LogGRPC func(w io.Writer)
-	// Dial connects to an endpoint to find out why a call got no answer. May be nil.
+	// Dial connects to an endpoint to diagnose why a call got no response. It may be nil.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// DialOptions are added to those of every connection.
+	// DialOptions are added to every gRPC connection.
 	DialOptions []grpc.DialOption
 }
 
@@ -66,7 +65,7 @@ func Main(args []string, p Process) int {
 		return exitOK
 	}
 	if !c.started {
-		explainRefusal(p.Stderr, cmd, err)
+		printUsageError(p.Stderr, cmd, err)
 		return exitError
 	}
 	f := asFailure(err)
@@ -76,8 +75,8 @@ func Main(args []string, p Process) int {
 	return f.code
 }
 
-// explainRefusal prints the error for invalid command lines: unknown words and wrong flags.
-func explainRefusal(w io.Writer, cmd *cobra.Command, err error) {
+// printUsageError prints the error for a command line with an unknown command or an invalid flag.
+func printUsageError(w io.Writer, cmd *cobra.Command, err error) {
 	fmt.Fprintf(w, "Error: %v\n", err)
 	if strings.HasPrefix(err.Error(), "unknown command") {
 		fmt.Fprintf(w, "Run '%s --help' for usage.\n", cmd.CommandPath())
@@ -91,7 +90,7 @@ type ctl struct {
 	Process
 	stdin   *bufio.Reader // shared by all readers of stdin, so that no bytes are lost
 	globals globals
-	started bool            // a command runs: errors are not about flags
+	started bool            // the command line was parsed, so errors should not print the usage
 	closers []func()        // run in reverse when the program ends
 	out     printer         // set by configure
 	client  clientv3.Config // set by configure
@@ -103,8 +102,8 @@ func (c *ctl) close() {
 	}
 }
 
-// getenv returns the value of a variable, empty if unset. The last of several equal names counts,
-// as in a shell.
+// getenv returns the value of an environment variable, or "" if it is unset. If the name occurs more than
+// once, the last value wins, as in a shell.
 func (c *ctl) getenv(name string) string {
 	value := ""
 	for _, entry := range c.Environ {

@@ -66,7 +66,7 @@ func (b *progressBar) finish() {
 	fmt.Fprintf(b.w, "%s\n", b.line())
 }
 
-// line returns a line as wide as the terminal, so that it covers the one before.
+// line renders the bar at the full width of the terminal, so that it overwrites the previous one.
 func (b *progressBar) line() string {
 	done := min(b.current(), b.total)
 	elapsed := b.clock.Now().Sub(b.start)
@@ -83,7 +83,7 @@ func (b *progressBar) line() string {
 	return left + barOf(width-len(left)-len(right), done, b.total) + right
 }
 
-// barOf returns a bar of size columns, "" without room.
+// barOf returns a bar that is size columns wide, or "" if size is not positive.
 func barOf(size, done, total int) string {
 	if size <= 0 {
 		return ""

@@ -9,9 +9,9 @@ import (
 // protobufPrinter writes the bare message, with no frame and no newline.
 type protobufPrinter struct{ out io.Writer }
 
-func (p *protobufPrinter) print(a answer) error {
+func (p *protobufPrinter) print(a result) error {
 	message, ok := a.value().(proto.Message)
-	if own, is := a.(messageAnswer); is {
+	if own, is := a.(messageResult); is {
 		var err error
 		if message, err = own.message(); err != nil {
 			return fail(exitUnsupported, err)

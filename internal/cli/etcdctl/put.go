@@ -20,10 +20,10 @@ type putFlags struct {
 }
 
 func (f *putFlags) register(fs *pflag.FlagSet) {
-	fs.StringVar(&f.lease, "lease", "0", "lease (in hexadecimal) to attach to the key")
-	fs.BoolVar(&f.prevKV, "prev-kv", false, "return the pair that is replaced")
-	fs.BoolVar(&f.ignoreValue, "ignore-value", false, "keep the stored value")
-	fs.BoolVar(&f.ignoreLease, "ignore-lease", false, "keep the stored lease")
+	fs.StringVar(&f.lease, "lease", "0", "ID of the lease to attach to the key, in hexadecimal")
+	fs.BoolVar(&f.prevKV, "prev-kv", false, "return the previous key-value pair")
+	fs.BoolVar(&f.ignoreValue, "ignore-value", false, "keep the key's current value")
+	fs.BoolVar(&f.ignoreLease, "ignore-lease", false, "keep the key's current lease")
 }
 
 func (c *ctl) putCommand() *cobra.Command {
@@ -33,12 +33,12 @@ func (c *ctl) putCommand() *cobra.Command {
 		Short: "Puts the given key into the store",
 		Long: `Puts the given key into the store.
 
-A value that begins with '-' would be read as a flag; write -- before it:
+If the value begins with '-', put -- before it so that it is not read as a flag:
 
 $ etcdctl put <key> -- <value>
 
-Without a value on the command line, all of stdin is the value, its last newline
-included.`,
+If no value is given on the command line, it is read from stdin, including any
+trailing newline.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error { return c.put(cmd, &f, args) }),
 	}
 	f.register(cmd.Flags())
@@ -52,12 +52,12 @@ func (c *ctl) put(cmd *cobra.Command, f *putFlags, args []string) error {
 	}
 	return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
 		resp, err := client.Put(ctx, key, value, opts...)
-		return c.show(putAnswer{(*pb.PutResponse)(resp)}, err)
+		return c.show(putResult{(*pb.PutResponse)(resp)}, err)
 	})
 }
 
-// operation checks the arguments and reads a value that is not among them; txn
-// uses it too.
+// operation validates the arguments of put, on the command line or inside txn. It reads the value from stdin
+// if the arguments do not include one.
 func (f *putFlags) operation(args []string, stdin io.Reader) (key, value string, opts []clientv3.OpOption, err error) {
 	const usage = "put command needs 1 argument and input from stdin or 2 arguments"
 	switch {

@@ -21,21 +21,21 @@ import (
 )
 
 const (
-	pageKeys     = 5000      // keys in one answer of a comparison
-	pageValues   = 16        // values in one answer
-	putBackKeys  = 100       // keys in one transaction
-	putBackBytes = 1 << 20   // of their values
-	maxChanges   = 1_000_000 // that undo keeps in memory
+	pageKeys     = 5000      // keys to read per request while comparing
+	pageValues   = 16        // values to read per request
+	putBackKeys  = 100       // maximum keys per transaction
+	putBackBytes = 1 << 20   // maximum total size of the values per transaction
+	maxChanges   = 1_000_000 // maximum changes to hold in memory
 )
 
-// change is a key that differs from what it was.
+// change is a key whose current state differs from its state at the target revision.
 type change struct {
 	key []byte
-	was int64 // its mod revision then; 0: it did not exist
-	is  int64 // its mod revision now; 0: it does not exist
+	was int64 // mod revision at the target revision, or 0 if the key did not exist
+	is  int64 // current mod revision, or 0 if the key does not exist
 }
 
-// What has happened to a key since.
+// What has happened to a key since the target revision.
 const (
 	keyDeleted = "deleted"
 	keyChanged = "changed"
@@ -46,7 +46,7 @@ func (ch change) sign() string {
 	return map[string]string{keyDeleted: "+", keyChanged: "~", keyCreated: "-"}[ch.word()]
 }
 
-// word says what has happened to the key since.
+// word returns keyDeleted, keyChanged or keyCreated.
 func (ch change) word() string {
 	switch {
 	case ch.is == 0:
@@ -57,40 +57,40 @@ func (ch change) word() string {
 	return keyChanged
 }
 
-// past is the state that keys are put back from: earlier history of the cluster, or a backup.
+// past is the source from which keys are restored: the cluster's history or a backup.
 type past interface {
-	keys() keyList // by key
-	// values returns the keys of changes as they were, nil for one that did not exist.
+	keys() keyList // in key order
+	// values returns the old key-value pair for each change, or nil if the key did not exist.
 	values(some []change) ([]*mvccpb.KeyValue, error)
 }
 
-// keyList is read from the front.
+// keyList is an iterator over keys.
 type keyList interface {
-	// first returns the first key that is left, nil if there is none. It may have no value.
+	// first returns the current key, or nil at the end. The value may be omitted.
 	first() (*mvccpb.KeyValue, error)
 	next()
 }
 
-// putBack puts keys back as they were at a revision.
+// putBack restores keys to their state at a target revision.
 type putBack struct {
 	c        *ctl
 	client   *clientv3.Client
 	flags    *undoFlags
 	key      string
 	revision int64
-	when     time.Time // of the revision, zero if a revision was asked for
+	when     time.Time // time of the revision; zero if the user specified a revision
 	past     past
 
 	changes                   []change // in key order; created ones only with --delete-new
 	deleted, changed, created int
-	skipped                   [][]byte // changed by others meanwhile
+	skipped                   [][]byte // keys that another client modified in the meantime
 }
 
-// progressInterval is the time before the first line about progress, and between two.
+// progressInterval is the delay before the first progress message, and between subsequent ones.
 const progressInterval = 5 * time.Second
 
-// progress returns a function that takes how many keys are done, and sometimes prints that on stderr.
-// total is 0 if it is not known.
+// progress returns a function to call with the number of keys done so far, which periodically prints that
+// number to stderr. total is 0 if it is unknown.
 func (p *putBack) progress(verb string, total int) func(done int) {
 	last := p.c.Clock.Now()
 	return func(done int) {
@@ -127,7 +127,7 @@ func (p *putBack) compare() error {
 		order := 0
 		switch {
 		case old == nil && current == nil:
-			return p.leaveEqual()
+			return p.dropUnchanged()
 		case old == nil:
 			order = 1
 		case current == nil:
@@ -156,15 +156,15 @@ func (p *putBack) compare() error {
 		}
 		if len(p.changes) > maxChanges {
 			return fmt.Errorf(
-				"more than %s keys were changed since; choose a longer prefix, or restore a snapshot",
+				"more than %s keys have changed; choose a longer prefix, or restore a snapshot",
 				humanize.Comma(maxChanges),
 			)
 		}
 	}
 }
 
-// leaveEqual drops keys that were written since and have the value of then.
-func (p *putBack) leaveEqual() error {
+// dropUnchanged drops the changes for keys that were rewritten but still have their old value.
+func (p *putBack) dropUnchanged() error {
 	kept, show := p.changes[:0], p.progress("compared the values of", len(p.changes))
 	for rest := p.changes; len(rest) > 0; {
 		show(len(p.changes) - len(rest))
@@ -195,7 +195,7 @@ func (p *putBack) leaveEqual() error {
 	return nil
 }
 
-// history is the past that the cluster still has.
+// history reads the past from the cluster's uncompacted revisions.
 type history struct{ *putBack }
 
 func (h history) keys() keyList { return h.pages(h.revision) }
@@ -204,7 +204,8 @@ func (h history) values(some []change) ([]*mvccpb.KeyValue, error) {
 	return h.putBack.values(some, func(change) int64 { return h.revision })
 }
 
-// values returns the keys of changes at a revision for each, nil for one that does not exist.
+// values reads the key of each change at the revision that the callback selects. The result is nil for a key
+// that does not exist at that revision.
 func (p *putBack) values(some []change, revision func(change) int64) ([]*mvccpb.KeyValue, error) {
 	if len(some) == 0 {
 		return nil, nil
@@ -248,7 +249,7 @@ func (p *putBack) keyRange() base.KeyRange {
 	return r
 }
 
-// keyPages reads the keys of a range, without values. All pages are of one revision.
+// keyPages reads the keys of a range page by page, without their values. All pages are read at the same revision.
 type keyPages struct {
 	c         *ctl
 	client    *clientv3.Client
@@ -258,7 +259,7 @@ type keyPages struct {
 	done      bool
 }
 
-// first returns the first key that is left, nil if there is none.
+// first returns the current key, or nil at the end.
 func (k *keyPages) first() (*mvccpb.KeyValue, error) {
 	if len(k.page) > 0 {
 		return k.page[0], nil
@@ -327,18 +328,18 @@ func (p *putBack) apply() error {
 	if len(p.skipped) == 0 {
 		return nil
 	}
-	why := "it was changed meanwhile"
+	why := "it was modified in the meantime"
 	if p.flags.toPrefix != "" {
-		why = "it exists"
+		why = "it already exists"
 	}
 	for _, key := range p.skipped {
-		fmt.Fprintf(p.c.Stderr, "left alone, because %s: %s\n", why, shownKey(key))
+		fmt.Fprintf(p.c.Stderr, "skipped because %s: %s\n", why, shownKey(key))
 	}
 	return silent(exitError)
 }
 
 func (p *putBack) unfinished(done int, err error) error {
-	return fmt.Errorf("%d of %d keys are done; run the command again for the others: %w", done, len(p.changes), err)
+	return fmt.Errorf("restored %d of %d keys; run the command again to restore the rest: %w", done, len(p.changes), err)
 }
 
 // write is one change with its condition.
@@ -375,7 +376,8 @@ func (p *putBack) read(some []change) ([]write, error) {
 	return writes, nil
 }
 
-// lease returns the lease for a key that had one: none, or that one if it lives and is wanted.
+// lease returns the lease to attach to a restored key: its old lease id if --keep-lease is set and that lease
+// is still alive, and no lease otherwise.
 func (p *putBack) lease(id int64) clientv3.LeaseID {
 	if id == 0 || !p.flags.keepLease {
 		return clientv3.NoLease
@@ -389,8 +391,8 @@ func (p *putBack) lease(id int64) clientv3.LeaseID {
 	return clientv3.LeaseID(id)
 }
 
-// write writes a batch in one transaction. If another client has changed one of the keys, each is
-// tried alone.
+// write applies a batch in one transaction. If that fails because another client has modified one of the keys,
+// it retries each key separately.
 func (p *putBack) write(batch []write) error {
 	if len(batch) == 0 {
 		return nil

@@ -24,10 +24,10 @@ import (
 	"keelson/internal/ops/backup"
 )
 
-// maxSavedBytes limits the keys and values of a backup in memory.
+// maxSavedBytes limits the total size of the keys and values that are loaded from a backup into memory.
 const maxSavedBytes = 1 << 30
 
-// backupFlags name a moment in a repository of backups.
+// backupFlags select a backup repository and a point in time within it.
 type backupFlags struct {
 	url, identity, at string
 	revision          int64
@@ -38,9 +38,10 @@ func (c *ctl) restoreKeysCommand() *cobra.Command {
 	var b backupFlags
 	cmd := &cobra.Command{
 		Use:   "restore-keys [options] <key>",
-		Short: "Puts back keys from an automatic backup",
-		Long: `Puts back keys as they were in an automatic backup. Like undo it shows first
-what it would do, and asks. The private keys are needed on this machine only.
+		Short: "Restores keys from an automatic backup",
+		Long: `Restores keys to their values in an automatic backup. Like undo, it shows the
+changes first and asks for confirmation. The backup is decrypted locally, so the
+private keys never leave this machine.
 
   etcdctl backup restore-keys --url s3://backups/prod-etcd --identity key.txt \
     --at 2026-12-18T20:00:00Z --prefix /registry/configmaps/shop/`,
@@ -56,10 +57,11 @@ what it would do, and asks. The private keys are needed on this machine only.
 	}
 	f.add(cmd)
 	fs := cmd.Flags()
-	fs.StringVar(&b.url, "url", "", "address of the backups, as in --backup-url of the server")
-	fs.StringVar(&b.identity, "identity", "", "file with the private keys of age that decrypt them")
-	fs.StringVar(&b.at, "at", "latest", "time when the keys were right: 2026-12-18T20:00:00Z, -15m (ago) or latest")
-	fs.Int64Var(&b.revision, "rev", 0, "revision at which the keys were right, instead of --at")
+	fs.StringVar(&b.url, "url", "", "URL of the backup repository, as in the server's --backup-url")
+	fs.StringVar(&b.identity, "identity", "", "age identity file with the private keys that decrypt the backups")
+	fs.StringVar(&b.at, "at", "latest", "time to restore to: a timestamp such as 2026-12-18T20:00:00Z, an offset "+
+		"such as -15m, or latest")
+	fs.Int64Var(&b.revision, "rev", 0, "revision to restore to, instead of --at")
 	return cmd
 }
 
@@ -69,7 +71,7 @@ func (c *ctl) restoreKeys(cmd *cobra.Command, f *undoFlags, b *backupFlags, key 
 		return err
 	}
 	p := &putBack{c: c, client: client, flags: f, key: key}
-	// As for snapshots there is no default timeout.
+	// Like snapshots, backups have no default timeout.
 	m, err := p.readBackup(context.Background(), b)
 	if err != nil {
 		return err
@@ -117,7 +119,7 @@ func (p *putBack) readBackup(ctx context.Context, b *backupFlags) (m backup.Mome
 
 func (c *ctl) moment(ctx context.Context, r *backup.Reader, b *backupFlags) (backup.Moment, error) {
 	if b.revision < 0 {
-		return backup.Moment{}, badArguments("--rev must be above 0")
+		return backup.Moment{}, badArguments("--rev must be greater than 0")
 	}
 	if b.revision != 0 {
 		return r.AtRevision(ctx, b.revision)
@@ -135,7 +137,7 @@ func (c *ctl) moment(ctx context.Context, r *backup.Reader, b *backupFlags) (bac
 	return r.AtTime(ctx, when)
 }
 
-// savedKeys are the keys of a backup with their values, by key.
+// savedKeys holds the key-value pairs loaded from a backup, sorted by key.
 type savedKeys []*mvccpb.KeyValue
 
 // collect reads the last version of each key in a range.
@@ -157,7 +159,7 @@ func collect(s *backup.State, keys base.KeyRange) (savedKeys, error) {
 		size += len(payload)
 		if size > maxSavedBytes {
 			failed = fmt.Errorf(
-				"the keys have more than %s; choose a longer prefix, or restore the whole state with etcdutl",
+				"the keys and values exceed %s; choose a longer prefix, or restore the whole backup with etcdutl",
 				humanize.IBytes(maxSavedBytes),
 			)
 		}
@@ -185,11 +187,10 @@ func (s *savedKeys) next() { *s = (*s)[1:] }
 func (s savedKeys) values(some []change) ([]*mvccpb.KeyValue, error) {
 	values := make([]*mvccpb.KeyValue, len(some))
 	for i, ch := range some {
-		if at, ok := slices.BinarySearchFunc(
-			s,
-			ch.key,
-			func(kv *mvccpb.KeyValue, key []byte) int { return bytes.Compare(kv.Key, key) },
-		); ok {
+		at, ok := slices.BinarySearchFunc(s, ch.key, func(kv *mvccpb.KeyValue, key []byte) int {
+			return bytes.Compare(kv.Key, key)
+		})
+		if ok {
 			values[i] = s[at]
 		}
 	}

@@ -35,11 +35,11 @@ func (c *ctl) roleDeleteCommand() *cobra.Command {
 }
 
 func (c *ctl) roleGetCommand() *cobra.Command {
-	return c.accountCommand("get <role name>", "Gets detailed information of a role", 1,
+	return c.accountCommand("get <role name>", "Shows a role's permissions", 1,
 		"role get command requires role name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
 			resp, err := client.RoleGet(ctx, args[0])
-			return c.show(roleGetAnswer{name: args[0], resp: (*pb.AuthRoleGetResponse)(resp)}, err)
+			return c.show(roleGetResult{name: args[0], resp: (*pb.AuthRoleGetResponse)(resp)}, err)
 		})
 }
 
@@ -47,7 +47,7 @@ func (c *ctl) roleListCommand() *cobra.Command {
 	return c.accountCommand("list", "Lists all roles", 0, "role list command requires no arguments",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
 			resp, err := client.RoleList(ctx)
-			return c.show(roleListAnswer{(*pb.AuthRoleListResponse)(resp)}, err)
+			return c.show(roleListResult{(*pb.AuthRoleListResponse)(resp)}, err)
 		})
 }
 
@@ -103,15 +103,16 @@ func (c *ctl) roleRevokePermissionCommand() *cobra.Command {
 type permissionFlags struct{ prefix, fromKey bool }
 
 func (f *permissionFlags) register(fs *pflag.FlagSet) {
-	fs.BoolVar(&f.prefix, "prefix", false, "the keys with this prefix")
-	fs.BoolVar(&f.fromKey, "from-key", false, "this key and all behind it in byte order")
+	fs.BoolVar(&f.prefix, "prefix", false, "apply to all keys with this prefix")
+	fs.BoolVar(&f.fromKey, "from-key", false, "apply to all keys from this key onward, in byte order")
 }
 
-// openEnd is the end of a range to the end of the key space.
+// openEnd is the range end that means "to the end of the key space".
 const openEnd = "\x00"
 
-// keys returns the range of a permission. end is empty for one key. An empty key is the whole key
-// space with a range flag, otherwise the first possible key, and then end is ignored.
+// keys returns the key range of a permission; end is empty for a single key. An empty key means the whole key
+// space if --prefix or --from-key is set. Otherwise it means the smallest possible key, and any end key is
+// ignored.
 func (f *permissionFlags) keys(key string, rest []string) (begin, end string, err error) {
 	switch {
 	case f.prefix && f.fromKey && (key == "" || len(rest) == 0):

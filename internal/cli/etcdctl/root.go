@@ -28,7 +28,7 @@ func (c *ctl) rootCommand() *cobra.Command {
 	cobra.EnablePrefixMatching = true // for `etcdctl compact 5`, which is documented
 	root := &cobra.Command{
 		Use:   "etcdctl",
-		Short: "Command line client of a Keelson or etcd v3 server.",
+		Short: "A command-line client for Keelson and etcd v3.",
 
 		// Main prints errors.
 		SilenceErrors: true,
@@ -89,7 +89,7 @@ func (c *ctl) rootCommand() *cobra.Command {
 	return root
 }
 
-// run returns body for cobra. Its errors are printed by Main, without the usage.
+// run adapts body to cobra's RunE. Main prints the errors of body without the usage message.
 func (c *ctl) run(body func(cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c.started = true
@@ -102,7 +102,7 @@ func (c *ctl) command(use, short string, body func(cmd *cobra.Command, args []st
 	return &cobra.Command{Use: use, Short: short, RunE: c.run(body)}
 }
 
-// group returns a command with subcommands only. Alone it shows its help.
+// group returns a command that only has subcommands. Run on its own, it prints its help.
 func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 	cmd := &cobra.Command{Use: use, Short: short}
 	cmd.AddCommand(commands...)
@@ -112,8 +112,9 @@ func group(use, short string, commands ...*cobra.Command) *cobra.Command {
 func (c *ctl) helpCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "help [command]",
-		Short: "Helps about any command",
-		ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) (names []string, _ cobra.ShellCompDirective) {
+		Short: "Shows help for any command",
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) ([]string, cobra.ShellCompDirective) {
+			var names []string
 			topic, _, err := cmd.Root().Find(args)
 			if err != nil {
 				return nil, cobra.ShellCompDirectiveNoFileComp
@@ -144,7 +145,7 @@ func (c *ctl) versionCommand() *cobra.Command {
 	})
 }
 
-// apiVersion returns major and minor of a version.
+// apiVersion returns the major and minor parts of a version, such as "3.7".
 func apiVersion(version string) string {
 	return version[:strings.LastIndexByte(version, '.')]
 }

@@ -17,21 +17,21 @@ func (c *ctl) scrubCommand() *cobra.Command {
 	status := operationsCommand(
 		c,
 		"status",
-		"Prints when all files were read last, and what damage there was",
+		"Shows when the last scrub finished and what it found",
 		"scrub",
 		&cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (scrubStatus, error) {
 			s, err := o.ScrubStatus(ctx, &keelsonv1.ScrubStatusRequest{})
 			return scrubStatus{endpoint, s}, err
 		},
-		func(all []scrubStatus) error { return c.out.print(scrubAnswer(all)) },
+		func(all []scrubStatus) error { return c.out.print(scrubResult(all)) },
 	)
-	now := operationsCommand(c, "now", "Reads all files to find damage, in the background", "scrub", &cluster,
+	now := operationsCommand(c, "now", "Starts a background scrub of all files", "scrub", &cluster,
 		func(ctx context.Context, o keelsonv1.OperationsClient, endpoint string) (scrubStart, error) {
 			r, err := o.ScrubNow(ctx, &keelsonv1.ScrubNowRequest{})
 			return scrubStart{endpoint, r}, err
 		}, func(all []scrubStart) error { return c.out.print(scrubStarts(all)) })
-	cmd := group("scrub <subcommand>", "Search for damage on disk", status, now)
+	cmd := group("scrub <subcommand>", "Checks the members' files for corruption", status, now)
 	cmd.PersistentFlags().BoolVar(&cluster, "cluster", false, "use the client URLs of all members")
 	return cmd
 }
@@ -41,11 +41,11 @@ type scrubStatus struct {
 	Status   *keelsonv1.ScrubStatusResponse
 }
 
-type scrubAnswer []scrubStatus
+type scrubResult []scrubStatus
 
-func (a scrubAnswer) value() any { return a }
+func (a scrubResult) value() any { return a }
 
-func (a scrubAnswer) simple(w *simpleWriter) {
+func (a scrubResult) simple(w *simpleWriter) {
 	header, rows := a.table()
 	w.columns(append([][]string{header}, rows...))
 	for _, one := range a {
@@ -63,7 +63,7 @@ func (a scrubAnswer) simple(w *simpleWriter) {
 	}
 }
 
-func (a scrubAnswer) table() (header []string, rows [][]string) {
+func (a scrubResult) table() (header []string, rows [][]string) {
 	for _, one := range a {
 		s := one.Status
 		next := minute(s.NextUnixMs)
@@ -75,7 +75,7 @@ func (a scrubAnswer) table() (header []string, rows [][]string) {
 	return []string{"ENDPOINT", "ALL READ", "NEXT", "DAMAGE", "EQUAL TO OTHERS"}, rows
 }
 
-// equality says whether a member has the data of the others.
+// equality describes whether a member's data matches the other members' data.
 func equality(s *keelsonv1.ScrubStatusResponse) string {
 	switch {
 	case len(s.Different) > 0:
@@ -86,7 +86,7 @@ func equality(s *keelsonv1.ScrubStatusResponse) string {
 	return fmt.Sprintf("at index %d", s.EqualIndex)
 }
 
-// minute returns "never" for 0.
+// minute formats a time to the minute. Zero is "never".
 func minute(unixMs int64) string {
 	if unixMs == 0 {
 		return "never"
@@ -94,7 +94,7 @@ func minute(unixMs int64) string {
 	return time.UnixMilli(unixMs).UTC().Format("2006-01-02 15:04 UTC")
 }
 
-func (a scrubAnswer) fields(w *fieldsWriter) {
+func (a scrubResult) fields(w *fieldsWriter) {
 	for _, one := range a {
 		s := one.Status
 		w.quoted("Endpoint", one.Endpoint)
@@ -130,7 +130,7 @@ func (a scrubStarts) value() any { return a }
 
 func (a scrubStarts) simple(w *simpleWriter) {
 	for _, one := range a {
-		w.printf("%s reads all its files now\n", one.Endpoint)
+		w.printf("%s has started a scrub\n", one.Endpoint)
 	}
 }
 

@@ -13,7 +13,7 @@ import (
 // simplePrinter prints the default format, plain text.
 type simplePrinter struct{ w simpleWriter }
 
-func (p *simplePrinter) print(a answer) error {
+func (p *simplePrinter) print(a result) error {
 	var out bytes.Buffer
 	w := p.w
 	w.out = &out
@@ -22,7 +22,7 @@ func (p *simplePrinter) print(a answer) error {
 	return err
 }
 
-// simpleWriter has the common parts of plain text answers.
+// simpleWriter provides the helpers that results use to print plain text.
 type simpleWriter struct {
 	out, errOut io.Writer
 	hex         bool // keys and values as \x61\x62
@@ -47,7 +47,7 @@ func (w *simpleWriter) kv(kv *mvccpb.KeyValue) {
 	w.bytesLine(kv.GetValue())
 }
 
-// rows are lists of columns, one per line.
+// rows writes each row on its own line, with the columns separated by commas.
 func (w *simpleWriter) rows(rows [][]string) {
 	for _, row := range rows {
 		w.printf("%s\n", strings.Join(row, ", "))

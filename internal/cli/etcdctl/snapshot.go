@@ -19,18 +19,18 @@ import (
 func (c *ctl) snapshotCommand() *cobra.Command {
 	save := &cobra.Command{
 		Use:   "save <filename>",
-		Short: "Stores a member's backend snapshot to a given file",
-		Example: `  # everything that the cluster holds, asked of one member
+		Short: "Saves a snapshot of a member's data to a file",
+		Example: `  # Save all of the cluster's data from one member.
   etcdctl --endpoints=https://10.0.0.1:2379 --cacert=ca.crt \
     --cert=client.crt --key=client.key snapshot save backup.db
 
-  # as root, when users are on; the date in the name
+  # Authenticate as root, and put the date in the file name.
   etcdctl --user=root:password snapshot save backup-$(date +%F).db
 
-  # compressed on the way
+  # Compress the snapshot while saving it.
   set -o pipefail; etcdctl snapshot save /dev/stdout | gzip > backup.db.gz
 
-  # is it intact? what is in it?
+  # Verify the snapshot and show what it contains.
   etcdutl snapshot status backup.db -w table`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
@@ -57,8 +57,8 @@ func (c *ctl) snapshotCommand() *cobra.Command {
 	)
 }
 
-// movedCommand returns an error for a command that etcdctl had before 3.6. etcdctl prints help and
-// exits with 0, which scripts would take for a successful restore.
+// movedCommand returns a hidden command for a subcommand that moved to etcdutl in 3.6. It always fails. etcd's
+// etcdctl prints its help and exits with 0 instead, which a script would mistake for a successful restore.
 func (c *ctl) movedCommand(name string) *cobra.Command {
 	return &cobra.Command{
 		Use:                name,
@@ -120,14 +120,14 @@ func (c *ctl) saveSnapshot(ctx context.Context, cfg clientv3.Config, path string
 	}
 	log.Info("saved", zap.String("path", path))
 	fmt.Fprintf(messages, "Snapshot saved at %s\n", path)
-	if resp.Version != "" { // the storage version, which servers before 3.6 do not name
+	if resp.Version != "" { // the storage version, which servers before 3.6 do not report
 		fmt.Fprintf(messages, "Server version %s\n", resp.Version)
 	}
 	return nil
 }
 
-// copyChecked copies a snapshot and compares the SHA-256 at its end. A database has whole sectors
-// of 512 bytes, so the size shows whether there is a sum.
+// copyChecked copies a snapshot and verifies the SHA-256 checksum at its end. A database is a multiple of 512
+// bytes long, so the total size shows whether a checksum is present.
 func copyChecked(dst io.Writer, src io.Reader) (size int64, err error) {
 	sum := sha256.New()
 	var tail []byte // the last bytes read: the checksum, if there is one

@@ -8,8 +8,8 @@ import (
 
 type tablePrinter struct{ out io.Writer }
 
-func (p *tablePrinter) print(a answer) error {
-	t, ok := a.(tableAnswer)
+func (p *tablePrinter) print(a result) error {
+	t, ok := a.(tableResult)
 	if !ok {
 		return notSupported("table")
 	}
@@ -17,5 +17,5 @@ func (p *tablePrinter) print(a answer) error {
 	return err
 }
 
-// width returns how many columns the lines on stdout may have.
+// width returns the maximum line width for stdout.
 func (c *ctl) width() int { return texttable.Width(childStream(c.Stdout)) }

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// refuseEmptyTLSFlags returns an error for --cert=$UNSET, which would mean no TLS.
-func (c *ctl) refuseEmptyTLSFlags(cmd *cobra.Command) error {
+// rejectEmptyTLSFlags catches mistakes such as --cert=$UNSET, which would silently disable TLS.
+func (c *ctl) rejectEmptyTLSFlags(cmd *cobra.Command) error {
 	for _, name := range []string{"cert", "key", "cacert"} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
 			return badArguments("empty string is passed to --%s option", name)
@@ -24,7 +24,7 @@ type tlsSettings struct {
 	cert, key, caCert string // files
 	insecureTransport bool
 	insecureSkip      bool   // accept any server certificate
-	serverName        string // checked instead of the host that is dialled
+	serverName        string // name to verify instead of the dialed host
 }
 
 func (g *globals) tlsSettings() tlsSettings {
@@ -38,7 +38,8 @@ func (g *globals) tlsSettings() tlsSettings {
 	return s
 }
 
-// config returns nil without TLS flags. For https endpoints clientv3 then uses the system's CAs.
+// config returns the TLS configuration, or nil if no TLS flag is set. In that case clientv3 uses the system's
+// CAs for https endpoints.
 func (s tlsSettings) config() (*tls.Config, error) {
 	if s.cert == "" && s.key == "" && s.caCert == "" && s.insecureTransport && !s.insecureSkip {
 		return nil, nil
@@ -51,7 +52,7 @@ func (s tlsSettings) config() (*tls.Config, error) {
 		if _, err := tls.LoadX509KeyPair(s.cert, s.key); err != nil {
 			return nil, err
 		}
-		// Read for each handshake: a watch may run longer than its certificate is valid.
+		// Reload the certificate for each handshake, because a watch may outlive it.
 		cfg.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			pair, err := tls.LoadX509KeyPair(s.cert, s.key)
 			return &pair, err

@@ -21,9 +21,9 @@ func (c *ctl) topCommand() *cobra.Command {
 	var cluster, once bool
 	var waiting waitingFlags
 	f := topFlags{rows: 10}
-	cmd := c.command("top", "Shows which clients and keys make the work", func(cmd *cobra.Command, _ []string) error {
+	cmd := c.command("top", "Shows the busiest clients and keys", func(cmd *cobra.Command, _ []string) error {
 		if orders[f.sort] == nil || f.rows < 1 {
-			return badArguments("--sort is cpu, requests, written or read, and -n is at least 1")
+			return badArguments("--sort must be cpu, requests, written or read, and -n must be at least 1")
 		}
 		cfg, endpoints, err := c.oneByOne(cmd, &cluster)
 		if err != nil {
@@ -45,17 +45,18 @@ func (c *ctl) topCommand() *cobra.Command {
 		}
 		return c.refreshTop(cfg, endpoints, &f)
 	})
-	cmd.Long = `Shows which clients and keys make the work, in the last 30 to 60 seconds. On a
-terminal it goes on until it is interrupted.
+	cmd.Long = `Shows the clients and keys that caused the most load in the last 30 to 60
+seconds. On a terminal, the display refreshes until interrupted.
 
-CPU is the share of the estimated time on a processor. Clients are counted
-exactly, keys from one request in 16 and all large ones. Behind a proxy or a
-load balancer all clients have its address.`
+The CPU column is the share of the estimated CPU time. Figures for clients are
+exact; figures for keys are based on all large requests and a 1-in-16 sample of
+the others. Clients behind a proxy or load balancer all appear under its
+address.`
 	fs := cmd.Flags()
-	fs.BoolVar(&cluster, "cluster", false, "add up all members of the cluster")
-	fs.BoolVar(&once, "once", false, "print once, also on a terminal")
+	fs.BoolVar(&cluster, "cluster", false, "show totals for all members of the cluster")
+	fs.BoolVar(&once, "once", false, "print once and exit, even on a terminal")
 	fs.BoolVar(&f.keys, "keys", false, "show the busiest keys")
-	fs.StringVar(&f.sort, "sort", "cpu", "cpu, requests, written or read")
+	fs.StringVar(&f.sort, "sort", "cpu", "column to sort by: cpu, requests, written or read")
 	fs.IntVarP(&f.rows, "rows", "n", 10, "number of rows in each table")
 	waiting.add(fs)
 	return cmd
@@ -68,16 +69,16 @@ func askTop(ctx context.Context, o keelsonv1.OperationsClient, _ string) (*keels
 func (c *ctl) showTop(f *topFlags, all []*keelsonv1.TopResponse) error {
 	sum := report.Sum(all)
 	report.Sort(sum, orders[f.sort])
-	return c.out.print(&topAnswer{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, c.width()})
+	return c.out.print(&topResult{report.Top{Members: all, Sum: sum, Keys: f.keys, Rows: f.rows}, c.width()})
 }
 
-// refreshTop draws the tables again and again, until it is interrupted or no member answers.
+// refreshTop redraws the tables periodically until it is interrupted or no member responds.
 func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) error {
 	interrupted := c.Interrupts()
 	for {
 		var all []*keelsonv1.TopResponse
-		err := operate(c, cfg, endpoints, "top", askTop, func(answers []*keelsonv1.TopResponse) error {
-			all = answers
+		err := operate(c, cfg, endpoints, "top", askTop, func(responses []*keelsonv1.TopResponse) error {
+			all = responses
 			return nil
 		})
 		if all == nil {
@@ -85,7 +86,7 @@ func (c *ctl) refreshTop(cfg clientv3.Config, endpoints []string, f *topFlags) e
 		}
 		fmt.Fprint(c.Stdout, "\x1b[H\x1b[2J")
 		if missing := len(endpoints) - len(all); missing > 0 {
-			fmt.Fprintf(c.Stdout, "no answer from %d of %d endpoints: --once shows why\n", missing, len(endpoints))
+			fmt.Fprintf(c.Stdout, "%d of %d endpoints did not respond; use --once to see why\n", missing, len(endpoints))
 		}
 		if err := c.showTop(f, all); err != nil {
 			return err
@@ -106,7 +107,7 @@ type topFlags struct {
 	rows int
 }
 
-// orders are the values of --sort of top.
+// orders maps the values of top's --sort flag to the corresponding sort keys.
 var orders = map[string]func(w *keelsonv1.Work) int64{
 	"cpu":      (*keelsonv1.Work).GetCpuUs,
 	"requests": (*keelsonv1.Work).GetRequests,
@@ -114,17 +115,17 @@ var orders = map[string]func(w *keelsonv1.Work) int64{
 	"read":     (*keelsonv1.Work).GetReadBytes,
 }
 
-type topAnswer struct {
+type topResult struct {
 	report.Top
 	width int
 }
 
-// value is the answer of each member.
-func (a *topAnswer) value() any                                { return a.Members }
-func (a *topAnswer) simple(w *simpleWriter)                    { w.printf("%s", a.Text(a.width)) }
-func (a *topAnswer) table() (header []string, rows [][]string) { return a.Table() }
+// value returns the individual response of each member.
+func (a *topResult) value() any                                { return a.Members }
+func (a *topResult) simple(w *simpleWriter)                    { w.printf("%s", a.Text(a.width)) }
+func (a *topResult) table() (header []string, rows [][]string) { return a.Table() }
 
-func (a *topAnswer) fields(w *fieldsWriter) {
+func (a *topResult) fields(w *fieldsWriter) {
 	w.field("Seconds", a.Sum.Seconds)
 	rows := func(name string, all []*keelsonv1.Work) {
 		for _, one := range all {

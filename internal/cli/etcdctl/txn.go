@@ -17,9 +17,10 @@ func (c *ctl) txnCommand() *cobra.Command {
 	var interactive bool
 	cmd := &cobra.Command{
 		Use:   "txn [options]",
-		Short: "Processes all the requests of stdin in one transaction",
-		Long: `Reads a transaction from stdin: comparisons, requests for success, requests
-for failure; each list one per line and ended by an empty line. For example:
+		Short: "Runs the requests read from stdin as one transaction",
+		Long: `Reads a transaction from stdin as three lists: the comparisons, the requests to
+run if they all succeed, and the requests to run otherwise. Each list has one
+item per line and ends with an empty line. For example:
 
 mod("key1") > "0"
 
@@ -71,7 +72,7 @@ func (c *ctl) txn(cmd *cobra.Command, interactive bool) error {
 	}
 
 	resp, err := client.Txn(context.Background()).If(compares...).Then(success...).Else(failure...).Commit()
-	return c.show(txnAnswer{(*pb.TxnResponse)(resp)}, err)
+	return c.show(txnResult{(*pb.TxnResponse)(resp)}, err)
 }
 
 // readSection calls use for the lines of one list, up to the empty line.
@@ -100,8 +101,8 @@ func (c *ctl) readOperations() (ops []clientv3.Op, err error) {
 	return ops, err
 }
 
-// parseOperation parses a put, get or del with the arguments and flags of these commands. It uses a
-// separate tree of commands, for equal prefixes, flags and defaults.
+// parseOperation parses one put, get or del line of a transaction. It uses a separate cobra command tree, so
+// that abbreviations, flags and defaults work as they do on the command line.
 func (c *ctl) parseOperation(line string) (clientv3.Op, error) {
 	tokens, err := splitWords(line)
 	if err != nil {

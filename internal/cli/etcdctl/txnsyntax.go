@@ -63,9 +63,9 @@ func numberCompare(line string, target clientv3.Cmp, operator string, number int
 	return clientv3.Compare(target, operator, number), nil
 }
 
-// splitWords splits a line of txn or interactive watch into arguments. At the start of a word "…"
-// is a Go string with escapes and '…' is literal. Anything else ends at the next blank. An unclosed
-// quote is dropped.
+// splitWords splits a line of txn or interactive watch input into arguments. A word that starts with a double
+// quote is a Go string with escapes, and one that starts with a single quote is literal. Any other word ends
+// at the next whitespace. An unmatched quote is dropped.
 func splitWords(line string) ([]string, error) {
 	var words []string
 	for rest := strings.TrimSpace(line); rest != ""; rest = strings.TrimLeft(rest, blanks) {

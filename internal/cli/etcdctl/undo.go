@@ -29,17 +29,18 @@ func (c *ctl) undoCommand() *cobra.Command {
 	var f undoFlags
 	cmd := &cobra.Command{
 		Use:   "undo [options] <key>",
-		Short: "Puts back keys that were deleted or changed",
-		Long: `Puts back keys as they were at an earlier time or revision, from the history
-that the cluster still has. It shows first what it would do, and asks.
+		Short: "Restores keys that were deleted or changed",
+		Long: `Restores keys to their values at an earlier time or revision, using history that
+has not been compacted yet. It shows the changes first and asks for
+confirmation.
 
   etcdctl undo --prefix /registry/configmaps/shop/ --ago 10m
 
-A key that is changed by others meanwhile is left alone. Keys are put back in
-transactions of at most 100, not all at once.
+Keys that another client modifies in the meantime are skipped. The restore is
+not atomic: it uses transactions of up to 100 keys.
 
-Servers know the revisions of times 10 seconds apart. --ago and --at take the
-last one before the time, so up to 10 seconds more are undone.`,
+Members record the current revision every 10 seconds. --ago and --at use the
+last record before the given time, so they may undo up to 10 extra seconds.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error {
 			if err := f.check("undo", args); err != nil {
 				return err
@@ -49,25 +50,26 @@ last one before the time, so up to 10 seconds more are undone.`,
 	}
 	f.add(cmd)
 	fs := cmd.Flags()
-	fs.DurationVar(&f.ago, "ago", 0, "how long ago the keys were right, such as 10m")
-	fs.StringVar(&f.at, "at", "", "time when the keys were right, such as 2026-12-18T20:00:00Z")
-	fs.Int64Var(&f.revision, "rev", 0, "revision at which the keys were right")
+	fs.DurationVar(&f.ago, "ago", 0, "how far back to go, such as 10m")
+	fs.StringVar(&f.at, "at", "", "time to restore to, such as 2026-12-18T20:00:00Z")
+	fs.Int64Var(&f.revision, "rev", 0, "revision to restore to")
 	return cmd
 }
 
-// add adds the flags that say what to put back, not when it was right.
+// add registers the flags that undo and restore-keys share. They select what to restore, but not the point in time.
 func (f *undoFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
-	fs.BoolVar(&f.prefix, "prefix", false, "put back all keys with this prefix")
-	fs.BoolVar(&f.deleteNew, "delete-new", false, "delete keys that were created since")
-	fs.StringVar(&f.toPrefix, "to-prefix", "", "put the keys under another prefix, and leave the current ones as they are")
-	fs.BoolVar(&f.keepLease, "keep-lease", false, "attach the keys to their lease again if it still lives")
-	fs.BoolVar(&f.every, "all", false, "show all keys, not only the first ones")
-	fs.BoolVar(&f.dryRun, "dry-run", false, "only show what would be done")
-	fs.BoolVar(&f.yes, "yes", false, "do not ask")
+	fs.BoolVar(&f.prefix, "prefix", false, "restore all keys with this prefix")
+	fs.BoolVar(&f.deleteNew, "delete-new", false, "also delete keys that were created after that point")
+	fs.StringVar(&f.toPrefix, "to-prefix", "", "restore the keys under this prefix instead, leaving the current "+
+		"keys unchanged")
+	fs.BoolVar(&f.keepLease, "keep-lease", false, "reattach the keys to their leases, if those have not expired")
+	fs.BoolVar(&f.every, "all", false, "list all affected keys, not just the first 20")
+	fs.BoolVar(&f.dryRun, "dry-run", false, "show the changes without making them")
+	fs.BoolVar(&f.yes, "yes", false, "do not ask for confirmation")
 }
 
-// check checks the arguments of a command. The prefix may be empty: it is that of all keys.
+// check validates the arguments. An empty prefix is allowed and matches all keys.
 func (f *undoFlags) check(command string, args []string) error {
 	switch {
 	case len(args) != 1 || args[0] == "" && !f.prefix:
@@ -85,20 +87,20 @@ func (c *ctl) undo(cmd *cobra.Command, f *undoFlags, key string) error {
 	}
 	times := keelsonv1.NewOperationsClient(client.ActiveConnection())
 	p := &putBack{c: c, client: client, flags: f, key: key}
-	if p.revision, p.when, err = c.rightRevision(times, f); err != nil {
+	if p.revision, p.when, err = c.targetRevision(times, f); err != nil {
 		return err
 	}
 	p.past = history{p}
 	return c.explainCompacted(times, p.run(times))
 }
 
-// run shows the changes, asks, and makes them.
+// run shows the changes, asks for confirmation and applies them.
 func (p *putBack) run(times keelsonv1.OperationsClient) error {
 	c, f := p.c, p.flags
 	if err := p.compare(); err != nil {
 		return err
 	}
-	if err := c.out.print(&undoAnswer{putBack: p, times: times}); err != nil || len(p.changes) == 0 || f.dryRun {
+	if err := c.out.print(&undoResult{putBack: p, times: times}); err != nil || len(p.changes) == 0 || f.dryRun {
 		return err
 	}
 	if !f.yes && !c.confirm("Put them back?") {
@@ -107,8 +109,9 @@ func (p *putBack) run(times keelsonv1.OperationsClient) error {
 	return p.apply()
 }
 
-// rightRevision returns the revision that the flags name, and its time if they name one.
-func (c *ctl) rightRevision(times keelsonv1.OperationsClient, f *undoFlags) (revision int64, at time.Time, err error) {
+// targetRevision returns the revision that the flags select. If they specify a time, it also returns the time
+// of that revision.
+func (c *ctl) targetRevision(times keelsonv1.OperationsClient, f *undoFlags) (revision int64, at time.Time, err error) {
 	given := 0
 	for _, is := range []bool{f.revision != 0, f.ago != 0, f.at != ""} {
 		if is {
@@ -116,7 +119,7 @@ func (c *ctl) rightRevision(times keelsonv1.OperationsClient, f *undoFlags) (rev
 		}
 	}
 	if given != 1 || f.revision < 0 || f.ago < 0 {
-		return 0, at, badArguments("undo needs exactly one of --ago, --at and --rev, above 0")
+		return 0, at, badArguments("undo needs exactly one of --ago, --at and --rev, and its value must be positive")
 	}
 	if f.revision != 0 {
 		return f.revision, at, nil
@@ -128,7 +131,7 @@ func (c *ctl) rightRevision(times keelsonv1.OperationsClient, f *undoFlags) (rev
 			return 0, at, badArguments("--at needs a time like 2026-12-18T20:00:00Z")
 		}
 		if when.After(now) {
-			return 0, at, badArguments("--at %s is in the future; Z means UTC, +02:00 is two hours ahead of it", f.at)
+			return 0, at, badArguments("--at %s is in the future; check the time zone (Z means UTC)", f.at)
 		}
 	}
 	ctx, cancel := c.limited()
@@ -137,23 +140,24 @@ func (c *ctl) rightRevision(times keelsonv1.OperationsClient, f *undoFlags) (rev
 	switch {
 	case isUnimplemented(err):
 		return 0, at, errors.New(
-			"this server is etcd, which does not know the times of revisions; name a revision with --rev",
+			"this server runs etcd, which does not record the times of revisions; specify a revision with --rev",
 		)
 	case err != nil:
 		return 0, at, err
 	case r.Revision == 0 && r.OldestUnixMs == 0:
-		return 0, at, errors.New("the member does not know the times of revisions yet; name a revision with --rev")
+		return 0, at, errors.New("the member has not recorded the times of any revisions yet; specify a revision with" +
+			" --rev")
 	case r.Revision == 0:
 		return 0, at, fmt.Errorf(
-			"the member knows revisions since %s only; name a revision with --rev",
+			"the member has recorded the times of revisions only since %s; specify a revision with --rev",
 			clockTime(r.OldestUnixMs),
 		)
 	}
 	return r.Revision, time.UnixMilli(r.UnixMs), nil
 }
 
-// explainCompacted says how far the history reaches back, if err is that it does not reach far
-// enough.
+// explainCompacted annotates a compaction error with how far back the history goes. Other errors are returned
+// unchanged.
 func (c *ctl) explainCompacted(times keelsonv1.OperationsClient, err error) error {
 	if !isCompacted(err) {
 		return err
@@ -180,16 +184,16 @@ func clockTime(unixMs int64) string {
 // confirm asks a question on stderr. Only "y" and "yes" mean yes.
 func (c *ctl) confirm(question string) bool {
 	fmt.Fprintf(c.Stderr, "%s [y/N] ", question)
-	answer, _ := c.stdin.ReadString('\n') // at the end of the input the answer is no
-	answer = strings.ToLower(strings.TrimSpace(answer))
-	return answer == "y" || answer == "yes"
+	reply, _ := c.stdin.ReadString('\n') // at the end of the input the reply is no
+	reply = strings.ToLower(strings.TrimSpace(reply))
+	return reply == "y" || reply == "yes"
 }
 
 // shownChanges is how many changes are shown without --all.
 const shownChanges = 20
 
-// undoAnswer is what undo would do.
-type undoAnswer struct {
+// undoResult is the preview of the changes that undo would make.
+type undoResult struct {
 	*putBack
 	times keelsonv1.OperationsClient
 }
@@ -207,7 +211,7 @@ type undoneJSON struct {
 	Change string `json:"change"`
 }
 
-func (a *undoAnswer) value() any {
+func (a *undoResult) value() any {
 	out := undoJSON{Revision: a.revision, Deleted: a.deleted, Changed: a.changed, Created: a.created, Keys: []undoneJSON{}}
 	for _, ch := range a.changes {
 		out.Keys = append(out.Keys, undoneJSON{string(ch.key), ch.word()})
@@ -215,7 +219,7 @@ func (a *undoAnswer) value() any {
 	return out
 }
 
-func (a *undoAnswer) simple(w *simpleWriter) {
+func (a *undoResult) simple(w *simpleWriter) {
 	if len(a.changes) == 0 && a.created == 0 {
 		w.printf("all keys are as they were at %s\n", a.moment())
 		return
@@ -252,12 +256,13 @@ func (a *undoAnswer) simple(w *simpleWriter) {
 	}
 	if strings.HasPrefix(a.key, "/registry/") {
 		w.printf(
-			"These are objects of Kubernetes: no admission checks them, their owners may be gone, and encrypted ones need the API server's key of then.\n",
+			"These are Kubernetes objects. Restoring them bypasses admission control, their owners may no longer exist," +
+				" and encrypted ones need the key that the API server used at the time.\n",
 		)
 	}
 }
 
-// moment names the revision, and its time if that was looked up.
+// moment describes the target revision, including its time if known.
 func (p *putBack) moment() string {
 	if p.when.IsZero() {
 		return fmt.Sprint("revision ", p.revision)
@@ -269,8 +274,8 @@ func countKeys(n int) string {
 	return humanize.Comma(int64(n)) + " " + english.PluralWord(n, "key", "")
 }
 
-// since says when a key was changed, if that is known.
-func (a *undoAnswer) since(ch change) string {
+// since returns the time at which a key was last modified, or "" if that is unknown.
+func (a *undoResult) since(ch change) string {
 	if ch.is == 0 {
 		return ""
 	}
@@ -283,7 +288,7 @@ func (a *undoAnswer) since(ch change) string {
 	return " " + clockTime(r.UnixMs)
 }
 
-// shownKey returns a key for a terminal.
+// shownKey returns a key for display, quoted if it contains special characters.
 func shownKey(key []byte) string {
 	quoted := fmt.Sprintf("%q", key)
 	if plain := quoted[1 : len(quoted)-1]; plain == string(key) {

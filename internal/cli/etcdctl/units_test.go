@@ -237,8 +237,8 @@ func TestPasswordFromTerminal(t *testing.T) {
 	}
 }
 
-// observe prints leaders until the interrupt, which is no error. How many it prints is random, so
-// this is not a scenario.
+// TestObserveUntilInterrupt checks that observe prints leaders until it is interrupted, and then succeeds. The
+// number of lines varies, so this cannot be a golden scenario.
 func TestObserveUntilInterrupt(t *testing.T) {
 	interrupts := make(chan struct{}, 1)
 	out := &triggerBuffer{trigger: func() { interrupts <- struct{}{} }}
@@ -255,10 +255,14 @@ func TestObserveUntilInterrupt(t *testing.T) {
 	}
 }
 
-// TestKeelsonVersion: the version of Keelson is the last column of endpoint status.
+// TestKeelsonVersion checks that `endpoint status` shows the Keelson version in its last column.
 func TestKeelsonVersion(t *testing.T) {
 	for format, want := range map[string]string{
-		"simple": ", true, 0.9.1\n", "json": `,"Keelson":"0.9.1"}]` + "\n", "fields": "\"Keelson\" : \"0.9.1\"\n\n", "table": " memberID:5 alarm:NOSPACE, more, m\u00fcde │", "table ": " KEELSON │\n",
+		"simple": ", true, 0.9.1\n",
+		"json":   `,"Keelson":"0.9.1"}]` + "\n",
+		"fields": "\"Keelson\" : \"0.9.1\"\n\n",
+		"table":  " memberID:5 alarm:NOSPACE, more, m\u00fcde │",
+		"table ": " KEELSON │\n",
 	} {
 		fake := newFakeServer(t)
 		fake.keelson = "0.9.1"
@@ -267,7 +271,7 @@ func TestKeelsonVersion(t *testing.T) {
 			Stdin: strings.NewReader(""), Stdout: &out, Stderr: &errOut, Clock: frozenClock{}, DialOptions: fake.dialOptions(),
 		})
 		if rc != 0 || !strings.Contains(out.String(), want) {
-			t.Errorf("%s: %d %q %q", format, rc, out.String(), errOut.String())
+			t.Errorf("%s: exit code %d, stdout %q, stderr %q; want %q", format, rc, out.String(), errOut.String(), want)
 		}
 	}
 }

@@ -19,8 +19,8 @@ func (c *ctl) userCommand() *cobra.Command {
 		c.userPasswdCommand(), c.userGrantRoleCommand(), c.userRevokeRoleCommand())
 }
 
-// accountCommand returns a command about users or roles with count arguments. As in etcdctl there
-// is no deadline: a script that adds users may start before its cluster.
+// accountCommand returns a user or role command that takes exactly count arguments. As in etcd's etcdctl, it
+// has no timeout, because a script that adds users may start before its cluster is up.
 func (c *ctl) accountCommand(use, short string, count int, wrongCount string,
 	call func(ctx context.Context, client *clientv3.Client, args []string) error) *cobra.Command {
 	return c.command(use, short, func(cmd *cobra.Command, args []string) error {
@@ -63,14 +63,15 @@ func (c *ctl) userAddCommand() *cobra.Command {
 			return c.show(changed((*pb.AuthUserAddResponse)(resp), "User %s created", name), err)
 		},
 	)
-	cmd.Flags().BoolVar(&f.interactive, "interactive", true, "ask for the password twice; false reads it once from stdin")
+	cmd.Flags().BoolVar(&f.interactive, "interactive", true, "prompt for the password; if false, read it from stdin")
 	cmd.Flags().StringVar(&f.password, "new-user-password", "", "password of the new user")
-	cmd.Flags().BoolVar(&f.noPassword, "no-password", false, "a user without password, who logs in by certificate only")
+	cmd.Flags().BoolVar(&f.noPassword, "no-password", false, "create a user without a password, who can "+
+		"authenticate only with a certificate")
 	return cmd
 }
 
-// newUser returns name and password of a new user. The argument is split at a colon unless a flag
-// concerns the password.
+// newUser returns the name and password of a new user. arg is split at its first colon, unless --no-password
+// or --new-user-password is set.
 func (c *ctl) newUser(arg string, f *userAddFlags) (name, password string, err error) {
 	if f.noPassword {
 		return arg, "", nil
@@ -129,21 +130,21 @@ func (c *ctl) userDeleteCommand() *cobra.Command {
 
 func (c *ctl) userGetCommand() *cobra.Command {
 	var detail bool
-	cmd := c.accountCommand("get <user name> [options]", "Gets detailed information of a user", 1,
+	cmd := c.accountCommand("get <user name> [options]", "Shows a user's roles", 1,
 		"user get command requires user name as its argument",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
 			resp, err := client.UserGet(ctx, args[0])
 			if err == nil && detail {
 				return c.showRolesOf(client, args[0], resp.Roles)
 			}
-			return c.show(userGetAnswer{name: args[0], resp: (*pb.AuthUserGetResponse)(resp)}, err)
+			return c.show(userGetResult{name: args[0], resp: (*pb.AuthUserGetResponse)(resp)}, err)
 		})
-	cmd.Flags().BoolVar(&detail, "detail", false, "show what each role of the user permits")
+	cmd.Flags().BoolVar(&detail, "detail", false, "also show the permissions of each role")
 	return cmd
 }
 
-// showRolesOf prints the roles of a user. The frame is always plain text, each role has the output
-// format.
+// showRolesOf prints the permissions of a user's roles. The heading is always plain text, while the roles use
+// the selected output format.
 func (c *ctl) showRolesOf(client *clientv3.Client, user string, roles []string) error {
 	fmt.Fprintf(c.Stdout, "User: %s\n", user)
 	for _, role := range roles {
@@ -152,7 +153,7 @@ func (c *ctl) showRolesOf(client *clientv3.Client, user string, roles []string) 
 		if err != nil {
 			return err
 		}
-		if err := c.out.print(roleGetAnswer{name: role, resp: (*pb.AuthRoleGetResponse)(resp)}); err != nil {
+		if err := c.out.print(roleGetResult{name: role, resp: (*pb.AuthRoleGetResponse)(resp)}); err != nil {
 			return err
 		}
 	}
@@ -163,7 +164,7 @@ func (c *ctl) userListCommand() *cobra.Command {
 	return c.accountCommand("list", "Lists all users", 0, "user list command requires no arguments",
 		func(ctx context.Context, client *clientv3.Client, args []string) error {
 			resp, err := client.UserList(ctx)
-			return c.show(userListAnswer{(*pb.AuthUserListResponse)(resp)}, err)
+			return c.show(userListResult{(*pb.AuthUserListResponse)(resp)}, err)
 		})
 }
 
@@ -185,7 +186,7 @@ func (c *ctl) userPasswdCommand() *cobra.Command {
 			resp, err := client.UserChangePassword(context.Background(), args[0], password)
 			return c.show(changed((*pb.AuthUserChangePasswordResponse)(resp), "Password updated"), err)
 		})
-	cmd.Flags().BoolVar(&interactive, "interactive", true, "ask for the password twice; false reads it once from stdin")
+	cmd.Flags().BoolVar(&interactive, "interactive", true, "prompt for the password; if false, read it from stdin")
 	return cmd
 }
 

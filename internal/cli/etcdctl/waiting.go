@@ -15,15 +15,15 @@ import (
 	"keelson/internal/base/texttable"
 )
 
-// waitingFlags are those of "top --waiting".
+// waitingFlags holds the flags for `top --waiting`.
 type waitingFlags struct {
 	waiting bool
 	explain string
 }
 
 func (f *waitingFlags) add(fs *pflag.FlagSet) {
-	fs.BoolVar(&f.waiting, "waiting", false, "show once which clients wait or are refused")
-	fs.StringVar(&f.explain, "explain", "", "show the last refusals of this client")
+	fs.BoolVar(&f.waiting, "waiting", false, "show which clients are being queued or rejected, and exit")
+	fs.StringVar(&f.explain, "explain", "", "show this client's most recently rejected requests")
 }
 
 func (f *waitingFlags) given() bool { return f.waiting || f.explain != "" }
@@ -34,24 +34,24 @@ func (c *ctl) showWaiting(cfg clientv3.Config, endpoints []string, f waitingFlag
 			return o.Admission(ctx, &keelsonv1.AdmissionRequest{})
 		},
 		func(all []*keelsonv1.AdmissionResponse) error {
-			return c.out.print(waitingAnswer{all, f.explain, rows})
+			return c.out.print(waitingResult{all, f.explain, rows})
 		})
 }
 
-// waitingAnswer does not add up the members: each has its own queues and limits.
-type waitingAnswer struct {
+// waitingResult shows each member separately, because each has its own queues and limits.
+type waitingResult struct {
 	members []*keelsonv1.AdmissionResponse
-	explain string // a part of the names of clients
+	explain string // substring that selects clients by name
 	rows    int
 }
 
-func (a waitingAnswer) value() any { return a.members }
+func (a waitingResult) value() any { return a.members }
 
 func admissionMember(m *keelsonv1.AdmissionResponse) string {
 	return cmp.Or(m.MemberName, fmt.Sprintf("%x", m.MemberId))
 }
 
-func (a waitingAnswer) simple(w *simpleWriter) {
+func (a waitingResult) simple(w *simpleWriter) {
 	for i, m := range a.members {
 		if i > 0 {
 			w.printf("\n")
@@ -73,18 +73,18 @@ func (a waitingAnswer) simple(w *simpleWriter) {
 		if rows, left := a.tableOf(m); len(rows) > 1 {
 			w.printf("\n%s", texttable.Align(rows, left...))
 		} else if a.explain != "" {
-			w.printf("No client with %q in its name was refused.\n", a.explain)
+			w.printf("No requests were rejected from clients whose name contains %q.\n", a.explain)
 		}
 		if len(m.Limits) > 0 && a.explain == "" {
 			w.printf("\n%s", texttable.Align(limitRows(m.Limits), 0, 2, 3))
 		}
 		if m.LimitsError != "" {
-			w.printf("\nThe limits file is not used until it is corrected: %s\n", m.LimitsError)
+			w.printf("\nThe limits file is invalid and is ignored until it is fixed: %s\n", m.LimitsError)
 		}
 	}
 }
 
-func (a waitingAnswer) table() (header []string, rows [][]string) {
+func (a waitingResult) table() (header []string, rows [][]string) {
 	for _, m := range a.members {
 		own, _ := a.tableOf(m)
 		header = append([]string{"MEMBER"}, own[0]...)
@@ -95,8 +95,8 @@ func (a waitingAnswer) table() (header []string, rows [][]string) {
 	return header, rows
 }
 
-// tableOf returns the header and the rows for a member, and which columns are text.
-func (a waitingAnswer) tableOf(m *keelsonv1.AdmissionResponse) (rows [][]string, left []int) {
+// tableOf returns a member's table, including the header row, and the indexes of its left-aligned columns.
+func (a waitingResult) tableOf(m *keelsonv1.AdmissionResponse) (rows [][]string, left []int) {
 	if a.explain != "" {
 		rows = [][]string{{"TIME (UTC)", "CLIENT", "REQUEST", "COST", "BECAUSE"}}
 		for _, cl := range m.Clients {
@@ -166,7 +166,7 @@ func limitRows(limits []*keelsonv1.Limit) [][]string {
 	return rows
 }
 
-func (a waitingAnswer) fields(w *fieldsWriter) {
+func (a waitingResult) fields(w *fieldsWriter) {
 	for _, m := range a.members {
 		for _, cl := range m.Clients {
 			w.quoted("Member", admissionMember(m))

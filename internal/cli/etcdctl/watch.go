@@ -23,9 +23,9 @@ type watchFlags struct {
 
 func (f *watchFlags) register(fs *pflag.FlagSet) {
 	fs.BoolVar(&f.prefix, "prefix", false, "watch the keys with this prefix")
-	fs.Int64Var(&f.rev, "rev", 0, "first revision to show (0 means from now)")
-	fs.BoolVar(&f.prevKV, "prev-kv", false, "show the pair before the event")
-	fs.BoolVar(&f.progress, "progress-notify", false, "ask for periodic progress")
+	fs.Int64Var(&f.rev, "rev", 0, "revision to start watching from (0 means now)")
+	fs.BoolVar(&f.prevKV, "prev-kv", false, "also show the previous key-value pair of each event")
+	fs.BoolVar(&f.progress, "progress-notify", false, "request periodic progress notifications")
 }
 
 func (c *ctl) watchCommand() *cobra.Command {
@@ -33,7 +33,7 @@ func (c *ctl) watchCommand() *cobra.Command {
 	var interactive bool
 	cmd := c.command(
 		"watch [flags] [key or prefix] [range_end] [-- command args...]",
-		"Watches events stream on keys or prefixes",
+		"Watches keys or prefixes for changes",
 		func(cmd *cobra.Command, args []string) error {
 			if interactive {
 				return c.watchInteractive(cmd)
@@ -50,7 +50,7 @@ func (c *ctl) watchCommand() *cobra.Command {
 		},
 	)
 	f.register(cmd.Flags())
-	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watches from stdin")
+	cmd.Flags().BoolVarP(&interactive, "interactive", "i", false, "read watch commands from stdin")
 	return cmd
 }
 
@@ -116,7 +116,7 @@ func (c *ctl) showEvents(events clientv3.WatchChan, command []string) error {
 		if resp.IsProgressNotify() {
 			fmt.Fprintf(c.Stdout, "progress notify: %d\n", resp.Header.Revision)
 		}
-		if err := c.out.print(watchAnswer{&resp}); err != nil {
+		if err := c.out.print(watchResult{&resp}); err != nil {
 			return err
 		}
 		if len(command) == 0 {
@@ -144,11 +144,11 @@ func (c *ctl) runForEvent(command []string, revision int64, ev *mvccpb.Event) er
 	return cmd.Run()
 }
 
-type watchAnswer struct{ resp *clientv3.WatchResponse }
+type watchResult struct{ resp *clientv3.WatchResponse }
 
-func (a watchAnswer) value() any { return a.resp }
+func (a watchResult) value() any { return a.resp }
 
-func (a watchAnswer) message() (proto.Message, error) {
+func (a watchResult) message() (proto.Message, error) {
 	return &pb.WatchResponse{
 		Header:          a.resp.Header,
 		CompactRevision: a.resp.CompactRevision,
@@ -158,7 +158,7 @@ func (a watchAnswer) message() (proto.Message, error) {
 	}, nil
 }
 
-func (a watchAnswer) simple(w *simpleWriter) {
+func (a watchResult) simple(w *simpleWriter) {
 	for _, ev := range a.resp.Events {
 		w.printf("%s\n", ev.Type)
 		if ev.PrevKv != nil {
@@ -168,7 +168,7 @@ func (a watchAnswer) simple(w *simpleWriter) {
 	}
 }
 
-func (a watchAnswer) fields(w *fieldsWriter) {
+func (a watchResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	for _, ev := range a.resp.Events {
 		w.field("Type", ev.Type)

@@ -45,8 +45,8 @@ type inputLine struct {
 	err  error
 }
 
-// readLines reads stdin until an error or the end of ctx. The last read of an idle terminal ends
-// with the process.
+// readLines sends lines from stdin until a read fails or ctx is canceled. A read that is blocked on an idle
+// terminal cannot be interrupted, and lasts until the process exits.
 func (c *ctl) readLines(ctx context.Context, lines chan<- inputLine) {
 	for {
 		text, err := c.stdin.ReadString('\n')
@@ -61,7 +61,8 @@ func (c *ctl) readLines(ctx context.Context, lines chan<- inputLine) {
 	}
 }
 
-// watchLine executes one line. A returned error ends the program. Other mistakes are only reported.
+// watchLine executes one line of input. It returns an error only if the program should exit; other errors are
+// just printed.
 func (c *ctl) watchLine(ctx context.Context, client *clientv3.Client, line string, failed chan<- error) error {
 	words, err := splitWords(line)
 	if err != nil {

@@ -12,11 +12,11 @@ import (
 	"keelson/internal/frontend/kubetypes"
 )
 
-// yamlPrinter prints the answer of get, a document for each key.
+// yamlPrinter prints the result of get, with one YAML document per key.
 type yamlPrinter struct{ out io.Writer }
 
-func (p *yamlPrinter) print(a answer) error {
-	get, ok := a.(getAnswer)
+func (p *yamlPrinter) print(a result) error {
+	get, ok := a.(getResult)
 	if !ok {
 		return notSupported("yaml")
 	}
@@ -36,7 +36,7 @@ func (p *yamlPrinter) print(a answer) error {
 	return nil
 }
 
-// objectYAML returns an object of Kubernetes as kubectl prints it, after a comment with its key.
+// objectYAML formats a Kubernetes object as kubectl would, preceded by a comment with its key.
 func objectYAML(kv *mvccpb.KeyValue, managedFields bool) (string, error) {
 	o, err := kubetypes.Decode(kv.Value, kubetypes.Options{ManagedFields: managedFields, SecretData: true})
 	if err != nil {
@@ -45,13 +45,13 @@ func objectYAML(kv *mvccpb.KeyValue, managedFields bool) (string, error) {
 	o.SetResourceVersion(kv.ModRevision)
 	comment := "# " + safetext.Key(kv.Key) + "\n"
 	if o.UnknownFields > 0 {
-		comment += fmt.Sprintf("# incomplete: fields of another release of Kubernetes are left out (%d)\n", o.UnknownFields)
+		comment += fmt.Sprintf("# incomplete: omitted fields from another Kubernetes release (%d)\n", o.UnknownFields)
 	}
 	text, err := o.YAML()
 	return comment + string(text), err
 }
 
-// pairYAML returns a key with its value as it is. why is the error of objectYAML.
+// pairYAML formats a key and its raw value. why is the error that objectYAML returned for it.
 func pairYAML(kv *mvccpb.KeyValue, why error) (string, error) {
 	pair := yaml.MapSlice{
 		{Key: "key", Value: string(kv.Key)}, // the library writes !!binary if it is not UTF-8

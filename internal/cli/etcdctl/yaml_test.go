@@ -34,7 +34,7 @@ func TestYAML(t *testing.T) {
 	}
 	for _, managedFields := range []bool{false, true} {
 		var out strings.Builder
-		err := (&yamlPrinter{&out}).print(getAnswer{resp: &resp, managedFields: managedFields})
+		err := (&yamlPrinter{&out}).print(getResult{resp: &resp, managedFields: managedFields})
 		if err != nil || strings.Contains(out.String(), "managedFields") != managedFields {
 			t.Errorf("%v: %s", err, &out)
 		}

@@ -17,11 +17,14 @@ func (u *utl) adoptCommand() *cobra.Command {
 	var undo bool
 	cmd := &cobra.Command{
 		Use:   "adopt <data-dir>",
-		Short: "Makes a data directory of etcd one of Keelson",
-		Long: "Makes the data directory of a stopped member of etcd 3.5 to 3.7 one of Keelson: the same member of the same cluster,\n" +
-			"with everything it had promised to the others. The server does the same when it is started on such a directory. The\n" +
-			"original is kept in the directory etcd of member/snap and of the raft log, or, with --to, where it is. Never start etcd\n" +
-			"on it again after the member has run: it would vote and answer for the same member twice.",
+		Short: "Converts an etcd data directory to Keelson's format",
+		Long: `Converts the data directory of a stopped etcd 3.5 to 3.7 member to Keelson's
+format. The member keeps its identity, its cluster and its raft state. The
+server performs the same conversion when it starts on an etcd data directory.
+
+The original files are kept in a subdirectory named "etcd" of member/snap and of
+the WAL directory. With --to, they stay where they are. Never start etcd on them
+once the converted member has run: the same member could then vote twice.`,
 		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			source := datadir.Of(args[0], walDir)
@@ -41,9 +44,11 @@ func (u *utl) adoptCommand() *cobra.Command {
 			return u.adopt(ctx, o)
 		}),
 	}
-	cmd.Flags().StringVar(&walDir, "wal-dir", "", "Raft log outside of the data directory")
-	cmd.Flags().StringVar(&to, "to", "", "Empty or new directory for the adopted member; the original is left alone")
-	cmd.Flags().BoolVar(&undo, "undo", false, "Give the directory back to etcd, as long as the adopted member has not run")
+	cmd.Flags().StringVar(&walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data directory")
+	cmd.Flags().StringVar(&to, "to", "", "Write the converted member to this new or empty directory, leaving the "+
+		"original unchanged")
+	cmd.Flags().BoolVar(&undo, "undo", false, "Revert the directory to etcd's format (possible only until the "+
+		"converted member first runs)")
 	cmd.MarkFlagsMutuallyExclusive("to", "undo")
 	for _, name := range []string{"wal-dir", "to"} {
 		if err := cmd.MarkFlagDirname(name); err != nil {

@@ -82,7 +82,7 @@ func TestAdopt(t *testing.T) {
 	}
 }
 
-// TestAdoptBusyDatabase: the command waits for the lock up to --timeout.
+// TestAdoptBusyDatabase checks that the command waits up to --timeout for the lock.
 func TestAdoptBusyDatabase(t *testing.T) {
 	dir := etcdDir(t, adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1})
 	var waited time.Duration
@@ -95,12 +95,12 @@ func TestAdoptBusyDatabase(t *testing.T) {
 	}
 }
 
-// TestEtcdsDirectory: commands that do not work on etcd's data directory name those that do.
+// TestEtcdsDirectory checks that commands that do not work on an etcd data directory suggest one that does.
 func TestEtcdsDirectory(t *testing.T) {
 	dir := etcdDir(t, adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1})
 	for line, want := range map[string]string{
 		"verify " + dir:                                        "etcdutl snapshot status " + dir + "/member/snap/db",
-		"defrag --data-dir " + dir:                             "defragment it with the etcdutl of that release",
+		"defrag --data-dir " + dir:                             "defragment it with that release's etcdutl",
 		"migrate --target-version 3.6 --data-dir " + dir:       "migrate it with the etcdutl of that release",
 		"snapshot status " + dir + "/member/snap/db -w fields": "",
 	} {

@@ -22,15 +22,17 @@ import (
 func (u *utl) backupCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "backup <subcommand>",
-		Short: "Reads the repository of automatic backups",
-		Long: "Reads the repository of automatic backups: file:///DIRECTORY or s3://BUCKET/PREFIX, as in --backup-url of the server. " +
-			"Credentials for S3 come from AWS_* variables, the shared credentials file or the machine's role.",
+		Short: "Lists, verifies and restores automatic backups",
+		Long: `Reads a repository of automatic backups. The URL is file:///DIRECTORY or
+s3://BUCKET/PREFIX, as in the server's --backup-url. S3 credentials come from
+the AWS_* environment variables, the shared credentials file or the instance
+role.`,
 	}
 	cmd.AddCommand(u.backupListCommand(), u.backupVerifyCommand(), u.backupRestoreCommand(), u.backupExportCommand())
 	return cmd
 }
 
-// wanted has the flags for a moment in a repository.
+// wanted holds the flags that select a point in time in a backup repository.
 type wanted struct {
 	identity, at string
 	revision     int64
@@ -38,9 +40,10 @@ type wanted struct {
 
 func (w *wanted) flags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&w.identity, "identity", "", "File with the private keys of age that decrypt the backups")
-	f.StringVar(&w.at, "at", "latest", "Time of the state: 2026-12-18T20:00:00Z, -15m (ago) or latest")
-	f.Int64Var(&w.revision, "revision", 0, "Revision of the state, instead of --at")
+	f.StringVar(&w.identity, "identity", "", "Path to the age identity file that decrypts the backups")
+	f.StringVar(&w.at, "at", "latest", "Time to restore to: a timestamp such as 2026-12-18T20:00:00Z, an offset "+
+		"such as -15m, or latest")
+	f.Int64Var(&w.revision, "revision", 0, "Revision to restore to, instead of --at")
 	cmd.MarkFlagsMutuallyExclusive("at", "revision")
 }
 
@@ -48,7 +51,7 @@ func (u *utl) openStore(address string) (backup.Store, error) {
 	return backup.OpenStore(address, backup.Outside{FS: u.FS, Clock: u.Clock})
 }
 
-// openBackup lists a repository and finds the moment.
+// openBackup lists a repository and finds the point in time that w selects.
 func (u *utl) openBackup(ctx context.Context, address string, w wanted) (r *backup.Reader, m backup.Moment, err error) {
 	store, err := u.openStore(address)
 	if err != nil {
@@ -65,7 +68,7 @@ func (u *utl) openBackup(ctx context.Context, address string, w wanted) (r *back
 	}
 	switch {
 	case w.revision < 0:
-		err = failf(exitArguments, "--revision must be above 0")
+		err = failf(exitArguments, "--revision must be greater than 0")
 	case w.revision > 0:
 		m, err = r.AtRevision(ctx, w.revision)
 	case w.at == "latest":
@@ -91,7 +94,8 @@ func (u *utl) timeOf(at string) (time.Time, error) {
 	return when, nil
 }
 
-// fetchBackup opens a moment. Damaged objects are reported, and others used instead if there are any.
+// fetchBackup downloads the state at m into dir. It reports and skips damaged objects, and tries to reach the
+// same state from other objects.
 func (u *utl) fetchBackup(
 	ctx context.Context,
 	r *backup.Reader,
@@ -104,7 +108,7 @@ func (u *utl) fetchBackup(
 		if !errors.As(err, &damage) {
 			return s, damaged, err
 		}
-		fmt.Fprintf(u.Stderr, "%v; looking for another way\n", damage)
+		fmt.Fprintf(u.Stderr, "%v; trying to restore without it\n", damage)
 		damaged = append(damaged, damage)
 		r.Skip(damage.Name)
 	}
@@ -116,9 +120,10 @@ func (u *utl) backupVerifyCommand() *cobra.Command {
 	var w wanted
 	cmd := &cobra.Command{
 		Use:   "verify <url>",
-		Short: "Restores a state into a temporary directory and checks it",
-		Long:  "Fetches a state into a temporary directory (TMPDIR), reads all of it, compares its hash with the recorded one, and deletes it.",
-		Args:  cobra.ExactArgs(1),
+		Short: "Checks a backup by restoring it to a temporary directory",
+		Long: `Restores a backup to a temporary directory under TMPDIR, reads all of it,
+compares its hash with the recorded hash, and then deletes the directory.`,
+		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			r, m, err := u.openBackup(ctx, args[0], w)
 			if err != nil {
@@ -166,7 +171,7 @@ func verifyState(ctx context.Context, s *backup.State) (text string, err error) 
 		return "", err
 	}
 	if sum.Hash != s.Hash.Hash {
-		return "", fmt.Errorf("HashKV of revision %d is %d, recorded was %d", s.Hash.Revision, sum.Hash, s.Hash.Hash)
+		return "", fmt.Errorf("HashKV of revision %d is %d, but the backup recorded %d", s.Hash.Revision, sum.Hash, s.Hash.Hash)
 	}
 	return fmt.Sprintf("%s, HashKV %d of revision %d as recorded", text, sum.Hash, s.Hash.Revision), nil
 }
@@ -176,7 +181,7 @@ func (u *utl) backupExportCommand() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use:   "export <url> -o <filename>",
-		Short: "Writes a state as a snapshot for etcd's tools",
+		Short: "Exports a backup as a snapshot file that etcd's tools can read",
 		Args:  cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			r, m, err := u.openBackup(ctx, args[0], w)
@@ -195,14 +200,14 @@ func (u *utl) backupExportCommand() *cobra.Command {
 		}),
 	}
 	w.flags(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "", "Name of the snapshot file")
+	cmd.Flags().StringVarP(&output, "output", "o", "", "Path of the snapshot file to write")
 	if err := cmd.MarkFlagRequired("output"); err != nil {
 		panic(err) // the flag is defined above
 	}
 	return cmd
 }
 
-// writeSnapshot writes a state like `etcdctl snapshot save`.
+// writeSnapshot writes s to a file in the format of `etcdctl snapshot save`.
 func (u *utl) writeSnapshot(ctx context.Context, s *backup.State, name string) error {
 	f, err := u.FS.Create(name + ".part")
 	if err != nil {
@@ -214,7 +219,7 @@ func (u *utl) writeSnapshot(ctx context.Context, s *backup.State, name string) e
 func (u *utl) backupListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list <url>",
-		Short: "Prints what can be restored",
+		Short: "Lists the backups and the period that can be restored",
 		Args:  cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			show, err := u.printer()

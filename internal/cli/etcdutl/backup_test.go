@@ -80,8 +80,8 @@ func backupOf(t *testing.T) (url, identity, whole string) {
 	return url, identity, whole
 }
 
-// TestBackupCommands: list, verify, restore and export of the same state have the same hash as the
-// snapshot at that revision.
+// TestBackupCommands checks that list, verify, restore and export agree with the hash of a snapshot at the
+// same revision.
 func TestBackupCommands(t *testing.T) {
 	url, identity, whole := backupOf(t)
 	dir := filepath.ToSlash(t.TempDir())
@@ -134,14 +134,14 @@ func TestBackupCommands(t *testing.T) {
 		"--encryption-key",
 		"file:"+key,
 	)
-	ok(fmt.Sprint(", ", raisedBy+36, ", ", raisedBy+36), "hashkv", dir+"/raised", "--encryption-key", "file:"+key)
+	ok(fmt.Sprint(", ", revisionBump+36, ", ", revisionBump+36), "hashkv", dir+"/raised", "--encryption-key", "file:"+key)
 	ok("", "verify", dir+"/raised", "--encryption-key", "file:"+key)
 	if names, err := (vfs.OS{}).List(dir + "/raised/member"); err != nil || strings.Contains(fmt.Sprint(names), "backup") {
 		t.Errorf("left are %v, %v", names, err)
 	}
 }
 
-// TestBackupErrors: what is wrong is said, and nothing is left.
+// TestBackupErrors checks that failures are explained and leave no files behind.
 func TestBackupErrors(t *testing.T) {
 	url, identity, _ := backupOf(t)
 	_, others, _ := backupOf(t)

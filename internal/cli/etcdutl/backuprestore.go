@@ -15,8 +15,9 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// raisedBy is added to revisions, so that they never go back for clients that watch or cache.
-const raisedBy = 1_000_000_000
+// revisionBump is added to the revision of a restored cluster, so that clients that watch or cache never see the
+// revision go backward.
+const revisionBump = 1_000_000_000
 
 func (u *utl) backupRestoreCommand() *cobra.Command {
 	var w wanted
@@ -24,11 +25,12 @@ func (u *utl) backupRestoreCommand() *cobra.Command {
 	var dryRun, keepRevisions bool
 	cmd := &cobra.Command{
 		Use:   "restore <url> --data-dir {output dir} [options]",
-		Short: "Makes the data directory of a member of a new cluster from a backup",
-		Long: "Makes the data directory of a member of a new cluster from the state at a time or a revision. " +
-			"All members must be restored from the same revision.",
-		Example: "  etcdutl backup restore s3://backups/prod-etcd --identity key.txt --at 2026-12-18T20:00:00Z --name m1 --data-dir /var/lib/etcd",
-		Args:    cobra.ExactArgs(1),
+		Short: "Restores a backup to the data directory of a new cluster's member",
+		Long: `Creates the data directory for a member of a new cluster from a backup, as of a
+given time or revision. Restore all members from the same revision.`,
+		Example: `  etcdutl backup restore s3://backups/prod-etcd --identity key.txt \
+    --at 2026-12-18T20:00:00Z --name m1 --data-dir /var/lib/etcd`,
+		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			from, m, err := u.openBackup(ctx, args[0], w)
 			if err != nil {
@@ -37,8 +39,8 @@ func (u *utl) backupRestoreCommand() *cobra.Command {
 			fmt.Fprintf(u.Stdout, "will restore revision %d, written %s; %s later revisions are left out\n",
 				m.Revision, momentText(m.Time), humanize.Comma(m.Newer))
 			if !keepRevisions {
-				r.bump = raisedBy
-				fmt.Fprintf(u.Stdout, "revisions are raised by %s, the old ones count as compacted\n", humanize.Comma(raisedBy))
+				r.bump = revisionBump
+				fmt.Fprintf(u.Stdout, "revisions are raised by %s, the old ones count as compacted\n", humanize.Comma(revisionBump))
 			}
 			if r.token == "" {
 				// Members that were restored from different revisions must not form a cluster.
@@ -61,18 +63,19 @@ func (u *utl) backupRestoreCommand() *cobra.Command {
 	w.flags(cmd)
 	r.memberFlags(cmd, "")
 	f := cmd.Flags()
-	f.BoolVar(&dryRun, "dry-run", false, "Only print what would be restored")
+	f.BoolVar(&dryRun, "dry-run", false, "Show what would be restored without restoring it")
 	f.BoolVar(
 		&keepRevisions,
 		"keep-revisions",
 		false,
-		"Do not raise the revisions. Clients that watch or cache can then miss changes",
+		"Do not bump the revisions. Clients that watch or cache keys may then miss changes",
 	)
-	f.Lookup("initial-cluster-token").Usage = "Initial cluster token. By default it has the revision: members with different ones refuse each other"
+	f.Lookup("initial-cluster-token").Usage = "Initial cluster token. The default includes the revision, so that " +
+		"members restored from different revisions cannot form a cluster"
 	return cmd
 }
 
-// importBackup builds the state of a new member from a moment of a repository.
+// importBackup builds the state of a new member from a point in time in a backup repository.
 func (u *utl) importBackup(
 	ctx context.Context,
 	from *backup.Reader,

@@ -15,17 +15,21 @@ func (u *utl) certsCommand() *cobra.Command {
 	a := tlsconf.Authority{FS: u.FS, Clock: u.Clock}
 	cmd := &cobra.Command{
 		Use:   "certs <member=host[,host...]|user>...",
-		Short: "Makes certificates to try TLS with",
-		Long: "Makes a certificate authority, ca.crt and ca.key, and with it NAME.crt and NAME.key for each name. A name with hosts is a\n" +
-			"member's, at these names or addresses and at localhost. Others are users'. An authority that is there is used again, and\n" +
-			"certificates of the same names are replaced. Its key has no password: for production use the authority that you have.",
+		Short: "Generates TLS certificates for testing",
+		Long: `Creates a certificate authority (ca.crt and ca.key) and uses it to issue
+NAME.crt and NAME.key for each argument. NAME=HOSTS issues a member certificate
+that is valid for those hosts and for localhost. A bare NAME issues a client
+certificate for that user. An existing CA is reused, and existing certificates
+with the same names are replaced.
+
+The CA's key is not protected by a password, so use your own CA in production.`,
 		Example: "  etcdutl certs m1=10.0.0.1 m2=10.0.0.2 m3=10.0.0.3 root",
 		Args:    cobra.MinimumNArgs(1),
 		RunE: u.body(func(_ context.Context, args []string) error {
 			for _, arg := range args {
 				name, list, member := strings.Cut(arg, "=")
 				if name == "" || name == "ca" || strings.ContainsAny(name, `/\`) || member && list == "" {
-					return failf(exitArguments, "%q is neither a user nor member=host", arg)
+					return failf(exitArguments, "invalid argument %q: expected USER or MEMBER=HOST[,HOST...]", arg)
 				}
 				var hosts []string
 				if member {
@@ -39,8 +43,8 @@ func (u *utl) certsCommand() *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().StringVar(&a.Dir, "dir", "certs", "directory of the files")
-	cmd.Flags().IntVar(&a.Days, "days", 365, "how long they are valid")
+	cmd.Flags().StringVar(&a.Dir, "dir", "certs", "Directory to write the files to")
+	cmd.Flags().IntVar(&a.Days, "days", 365, "Validity of the certificates, in days")
 	if err := cmd.MarkFlagDirname("dir"); err != nil {
 		panic(err) // the flag is defined above
 	}

@@ -10,8 +10,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// TestCerts: certificates are valid only for their purpose. A second run keeps the certificate
-// authority.
+// TestCerts checks that each certificate is valid only for its purpose, and that a second run reuses the CA.
 func TestCerts(t *testing.T) {
 	dir := filepath.ToSlash(t.TempDir()) + "/certs"
 	run := func(want int, args ...string) {

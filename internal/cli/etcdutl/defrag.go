@@ -22,8 +22,9 @@ func (u *utl) defragCommand() *cobra.Command {
 	var dataDir string
 	cmd := &cobra.Command{
 		Use:   "defrag",
-		Short: "Defragments the storage of the etcd",
-		Long:  "Gives the space of compacted revisions back to the system. The member must be stopped; a running one does it by itself.",
+		Short: "Defragments a data directory",
+		Long: `Returns the space used by compacted revisions to the file system. The member
+must be stopped. A running member reclaims this space automatically.`,
 		RunE: u.body(func(ctx context.Context, _ []string) error {
 			if err := u.defrag(ctx, dataDir); err != nil {
 				//lint:ignore ST1005 etcd's text
@@ -32,12 +33,13 @@ func (u *utl) defragCommand() *cobra.Command {
 			return nil
 		}),
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "Required. Defragments a data directory not in use by etcd.")
+	cmd.Flags().StringVar(&dataDir, "data-dir", "", "Path to the data directory of a stopped member (required)")
 	requireDir(cmd, "data-dir")
 	return cmd
 }
 
-// missing returns the error for a directory without a checkpoint. It is etcd's if there is no member.
+// missing returns the error for a directory that has no checkpoint. If the directory has no member at all, the
+// error is the same as etcd's.
 func (u *utl) missing(p datadir.Dirs) error {
 	if p.Guarded(u.FS) {
 		return fmt.Errorf("%s holds no checkpoint", p.Checkpoints)
@@ -51,7 +53,8 @@ func (u *utl) defrag(ctx context.Context, dataDir string) (err error) {
 	p := datadir.Of(dataDir, "")
 	if p.HasDB(u.FS) {
 		return errors.New(
-			"it was written by etcd: defragment it with the etcdutl of that release, or start Keelson on it, which leaves free space behind",
+			"the directory was written by etcd: defragment it with that release's etcdutl, or start Keelson on it, " +
+				"which drops the free space during the conversion",
 		)
 	}
 	if !p.HasCheckpoint(u.FS) {
@@ -106,7 +109,7 @@ func (u *utl) reclaim(
 	}
 	for more := true; more; {
 		var err error
-		if more, err = log.Reclaim(ctx, leastDeadShare, nil); err != nil {
+		if more, err = log.Reclaim(ctx, minDeadShare, nil); err != nil {
 			return err
 		}
 	}
@@ -131,8 +134,8 @@ func (u *utl) reclaim(
 	return nil
 }
 
-// leastDeadShare selects all segments with dead records.
-const leastDeadShare = 1e-9
+// minDeadShare is small enough to select every segment that has any dead records.
+const minDeadShare = 1e-9
 
 func sizes(bytes, inUse int64) []zap.Field {
 	return []zap.Field{
@@ -144,8 +147,8 @@ func sizes(bytes, inUse int64) []zap.Field {
 // compactSlice is the number of records in one step of a compaction.
 const compactSlice = 10_000
 
-// finishCompaction completes an incomplete compaction, whose records are dead then. Only that needs
-// the key index.
+// finishCompaction completes an interrupted compaction, so that the records it covers become dead. This is the
+// only part of defrag that needs the key index.
 func finishCompaction(ck *checkpoint.Checkpoint, log *revlog.Log) error {
 	if ck.ScheduledCompact <= ck.CompactRev {
 		return nil

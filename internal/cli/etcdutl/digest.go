@@ -11,8 +11,8 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// checkWhole checks the length and the digest of a snapshot. A plain copy of etcd's database has no
-// digest: that is a warning.
+// checkWhole verifies the length and the digest of a snapshot. A plain copy of an etcd database has no digest,
+// which only causes a warning.
 func (u *utl) checkWhole(ctx context.Context, file string) error {
 	info, err := u.FS.Stat(file)
 	switch {
@@ -22,18 +22,18 @@ func (u *utl) checkWhole(ctx context.Context, file string) error {
 		return u.checkDigest(ctx, file)
 	case !etcddb.HasWholePages(info.Size):
 		return fmt.Errorf(
-			"%w: %d bytes are the length of no snapshot: a part is missing or was added",
+			"%w: %d bytes is not a valid length for a snapshot: the file was truncated or extended",
 			etcddb.ErrFormat,
 			info.Size,
 		)
 	}
-	u.logger().Warn("the file has no digest, as a copy of a member's database has none: "+
-		"a change of its content cannot be seen, and a restore needs --skip-hash-check", zap.String("path", file))
+	u.logger().Warn("the file has no digest, which is normal for a copy of a member's database; "+
+		"corruption cannot be detected, and restoring it requires --skip-hash-check", zap.String("path", file))
 	return nil
 }
 
-// checkDigest compares the SHA-256 at the end of a snapshot with that of the bytes before it. If
-// they differ the error wraps etcddb.ErrFormat.
+// checkDigest verifies the SHA-256 digest at the end of a snapshot. A mismatch is reported as an error that
+// wraps etcddb.ErrFormat.
 func (u *utl) checkDigest(ctx context.Context, file string) (err error) {
 	f, err := u.FS.Open(file)
 	if err != nil {

@@ -1,47 +1,50 @@
-// Package etcdutl is etcdutl. It works on the files of a stopped member, on copies and on snapshots,
-// without a server.
+// Package etcdutl implements the etcdutl command, which works without a server on the files of a
+// stopped member, on snapshots and on backups.
 //
-//	snapshot restore   snapshot of either kind -> a member of a new cluster
-//	adopt              data directory of etcd  -> the same member of Keelson
-//	snapshot status    hash, revision and size of a snapshot or of etcd's database; checks its digest
-//	hashkv             HashKV of one, or of a data directory
+//	snapshot restore   creates a member of a new cluster from a Keelson or etcd snapshot
+//	snapshot status    prints the hash, revision and size of a snapshot, and verifies its digest
+//	hashkv             computes HashKV for a snapshot or a data directory
 //	defrag             frees the space of dead records
-//	migrate            checks whether a data directory fits a version
-//	verify             checks each byte of a data directory or snapshot
+//	migrate            checks whether a data directory is compatible with a version
+//	adopt              converts an etcd data directory to Keelson's format
+//	backup             lists, verifies, restores and exports automatic backups
+//	verify             checks every byte of a data directory or snapshot
+//	du                 shows which keys use the most space
 //	dump               prints each record as text
-//	recover            survivors of a lost cluster -> a member of a new one
-//	encryption         makes a key; prints what is encrypted, and under which key
-//	certs              issues certificates for tests
+//	recover            rebuilds a cluster that has lost its quorum from the survivors
+//	encryption         generates a key, or shows what is encrypted with which key
+//	certs              issues certificates for testing
 //
-// Commands, flags, outputs, log lines and exit codes are those of etcdutl. adopt, backup, certs,
-// encryption, recover, verify and dump are additional.
+// The first five commands match etcd's etcdutl in their flags, output, log lines and exit codes.
+// The others exist only in Keelson.
 //
-// All commands find out by themselves that a data directory is encrypted, and use the key of
-// --encryption-key or KEELSON_ENCRYPTION_KEY. With such a key, restore and adopt make encrypted
-// members.
+// All commands detect an encrypted data directory, and take its key from --encryption-key or
+// KEELSON_ENCRYPTION_KEY. If a key is given, restore and adopt create encrypted members.
 //
 // # Guarantees
 //
-//   - Only restore, adopt, defrag, recover and certs write, and only to the given directory. Files that are
-//     read never change.
-//   - No plaintext is written into an encrypted directory.
-//   - A new member gets its final name by one rename, when all of it is durable. A failed run
-//     removes its files. Files of a killed run are not accepted as a member, and the next run
-//     removes them.
-//   - Memory does not grow with the data: restore and adopt keep the small stores, status and
-//     hashkv some 40 bytes per key, defrag nothing unless a compaction is incomplete.
+//   - Only restore, adopt, defrag and recover write to a data directory, and only to the one that
+//     they are given. Input files are never modified.
+//   - No plaintext is written to an encrypted directory.
+//   - A new member gets its final name through a single rename, once all of its files are durable.
+//     A failed run removes its files. The files of a killed run are never mistaken for a member,
+//     and the next run removes them.
+//   - Values are streamed rather than held in memory. restore and adopt hold only the small stores,
+//     status and hashkv need about 40 bytes per key, and defrag loads the key index only to finish
+//     an interrupted compaction.
 //
-// # Not here
+// # Related packages
 //
-// File formats and their checks (dbfile, wal, snap, revlog), conversions (transfer, adopt), keys
-// (keyring), the members of a new cluster (bootstrap), and what a recovery loses (recovery).
+// The file formats and their checks are in etcddb, wal, checkpoint and revlog. Conversions are in
+// transfer and adopt, and keys in keyring. Package bootstrap determines the members of a new
+// cluster, and lostquorum works out what a recovery would lose.
 //
 // # Files
 //
-//	<data-dir>/member.restoring/   a member being restored
-//	<wal-dir>.restoring/           the same for a separate raft log
-//	<data-dir>/member.recovering/  a member that `recover apply` builds, <wal-dir>.recovering/ too
-//	<data-dir>/member.before-*/    the member before a recovery, <wal-dir>.before-*/ too
-//	<data-dir>/recover.tmp/        copy of etcd's member while it is read
-//	<data-dir>/RECOVERED           the plan that was applied
+//	<data-dir>/member.restoring/   a member that is being restored
+//	<wal-dir>.restoring/           its raft log, if --wal-dir is set
+//	<data-dir>/member.recovering/  a member that `recover apply` is building (also <wal-dir>.recovering/)
+//	<data-dir>/member.before-*/    the member as it was before a recovery (also <wal-dir>.before-*/)
+//	<data-dir>/recover.tmp/        a converted copy of an etcd member, while recover reads it
+//	<data-dir>/RECOVERED           the recovery plan that was applied
 package etcdutl

@@ -22,10 +22,10 @@ func (u *utl) duCommand() *cobra.Command {
 	var f report.Flags
 	cmd := &cobra.Command{
 		Use:   "du <filename> [prefix]",
-		Short: "Shows which keys take the space of a given file",
-		Long: `Shows which keys take the space in a snapshot, in the database file of etcd, or
-in a data directory, and how much of it is history. "etcdctl du --help" explains
-the columns. It needs some 150 bytes of memory for each key.`,
+		Short: "Shows which keys use the most space in a snapshot or data directory",
+		Long: `Shows which keys use the most space in a snapshot, an etcd database file or a
+data directory, and how much of that space is history. See "etcdctl du --help"
+for the columns. Needs about 150 bytes of memory per key.`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			show, err := u.printer()

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/testing/adopttest"
 )
 
-// TestDu: a snapshot, and the member that is restored from it, have the same keys.
+// TestDu checks that a snapshot and the member restored from it report the same keys.
 func TestDu(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	dir, _ := restored(t, file)
@@ -31,11 +31,11 @@ func TestDu(t *testing.T) {
 		}
 	}
 	if rc, stdout, stderr := onDisk(vfs.OS{}, "du", file, "--sort", "x"); rc != exitArguments || stdout != "" {
-		t.Errorf("%d %s %s", rc, stdout, stderr)
+		t.Errorf("du --sort x: exit code %d, stdout %q, stderr %q; want a usage error", rc, stdout, stderr)
 	}
 }
 
-// TestDuLikeServer: what is read from files equals the count of the server.
+// TestDuLikeServer checks that the sizes read from files equal those that the server reports.
 func TestDuLikeServer(t *testing.T) {
 	disk := memfs.NewMem()
 	must(t, disk.MkdirAll("log"))

@@ -21,7 +21,8 @@ import (
 
 func (u *utl) dumpCommand() *cobra.Command {
 	var walDir string
-	part := func(name, short string, unlock func(context.Context, datadir.Dirs) error, dump func(datadir.Dirs) error) *cobra.Command {
+	part := func(name, short string, unlock func(context.Context, datadir.Dirs) error,
+		dump func(datadir.Dirs) error) *cobra.Command {
 		return &cobra.Command{
 			Use:   name + " <data-dir>",
 			Short: short,
@@ -36,12 +37,13 @@ func (u *utl) dumpCommand() *cobra.Command {
 		}
 	}
 	cmd := &cobra.Command{Use: "dump <subcommand>", Short: "Prints the files of a stopped member as text"}
-	cmd.PersistentFlags().StringVar(&walDir, "wal-dir", "", "raft log outside of the data directory")
+	cmd.PersistentFlags().StringVar(&walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data "+
+		"directory")
 	cmd.AddCommand(
 		part("wal", "Prints the records of the raft log", u.unlockIfGiven, u.dumpWAL),
 		part("checkpoint", "Prints the checkpoints, newest first", u.unlock, u.dumpCheckpoints),
-		part("revlog", "Prints the revisions that the newest checkpoint holds", u.unlock, u.dumpRevlog),
-		part("index", "Prints the index file, which only shortens starts", u.unlock, u.dumpIndex),
+		part("revlog", "Prints the revisions in the newest checkpoint", u.unlock, u.dumpRevlog),
+		part("index", "Prints the index file, a cache that speeds up startup", u.unlock, u.dumpIndex),
 	)
 	return cmd
 }
@@ -161,7 +163,7 @@ func (u *utl) dumpRevlog(p datadir.Dirs) error {
 	)
 }
 
-// dumpIndex prints the keys up to the first damage, which is the error.
+// dumpIndex prints the keys in the index file. It stops at the first corruption and returns it as the error.
 func (u *utl) dumpIndex(p datadir.Dirs) error {
 	_, err := mvcc.WalkIndexFile(u.files(), indexFile(p), func(key []byte, olds []keyindex.Old, e mvcc.Entry) error {
 		what := "put"

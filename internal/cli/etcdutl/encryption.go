@@ -18,9 +18,10 @@ import (
 
 func (u *utl) encryptionCommand() *cobra.Command {
 	keygen := &cobra.Command{
-		Use:     "keygen",
-		Short:   "Makes a key for --encryption-key",
-		Long:    "Prints a new random key as ID:BASE64, a line for the key file. The first line of that file encrypts, all decrypt.",
+		Use:   "keygen",
+		Short: "Generates a key for --encryption-key",
+		Long: `Prints a new random key as a line for the key file, in the form ID:BASE64. The
+first key in the file encrypts new data; any of them can decrypt.`,
 		Example: "  etcdutl encryption keygen > /etc/keelson/keys && chmod 0400 /etc/keelson/keys",
 		Args:    cobra.NoArgs,
 		RunE: u.body(func(context.Context, []string) error {
@@ -34,9 +35,10 @@ func (u *utl) encryptionCommand() *cobra.Command {
 	var walDir string
 	status := &cobra.Command{
 		Use:   "status <data-dir>",
-		Short: "Prints how much of a data directory is encrypted, and under which key",
-		Long:  "Prints how much of a data directory is encrypted, and under which key. It needs no key, and the member may run.",
-		Args:  cobra.ExactArgs(1),
+		Short: "Shows how much of a data directory is encrypted, and with which key",
+		Long: `Shows how much of a data directory is encrypted, and with which key. This does
+not require the key, and works while the member is running.`,
+		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(_ context.Context, args []string) error {
 			show, err := u.printer()
 			if err != nil {
@@ -49,13 +51,13 @@ func (u *utl) encryptionCommand() *cobra.Command {
 			return show(s)
 		}),
 	}
-	status.Flags().StringVar(&walDir, "wal-dir", "", "raft log outside of the data directory")
+	status.Flags().StringVar(&walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data directory")
 	cmd := &cobra.Command{Use: "encryption <subcommand>", Short: "Encryption at rest related commands"}
 	cmd.AddCommand(keygen, status)
 	return cmd
 }
 
-// encryptionStatus is the result of `encryption status`. The names are those of etcdctl.
+// encryptionStatus is the result of `encryption status`. Its field names match those in etcdctl.
 type encryptionStatus struct {
 	State          string    `json:"state"`
 	Source         string    `json:"source"`
@@ -119,25 +121,10 @@ func (s encryptionStatus) table() (header, row []string) {
 	if s.PlaintextFiles > 0 {
 		left = fmt.Sprintf("%d files, %s", s.PlaintextFiles, humanize.Bytes(uint64(s.PlaintextBytes)))
 	}
-	return []string{
-			"STATE",
-			"KEY",
-			"DATA KEYS",
-			"NEWEST",
-			"ENCRYPTED",
-			"PLAINTEXT LEFT",
-		}, []string{
-			s.State,
-			key,
-			fmt.Sprint(len(s.Keys)),
-			newest,
-			fmt.Sprintf(
-				"%s of %s",
-				humanize.Bytes(uint64(s.EncryptedBytes)),
-				humanize.Bytes(uint64(s.EncryptedBytes+s.PlaintextBytes)),
-			),
-			left,
-		}
+	encrypted := humanize.Bytes(uint64(s.EncryptedBytes))
+	total := humanize.Bytes(uint64(s.EncryptedBytes + s.PlaintextBytes))
+	header = []string{"STATE", "KEY", "DATA KEYS", "NEWEST", "ENCRYPTED", "PLAINTEXT LEFT"}
+	return header, []string{s.State, key, fmt.Sprint(len(s.Keys)), newest, encrypted + " of " + total, left}
 }
 
 // lines is the simple format: the table's row, and the data keys.

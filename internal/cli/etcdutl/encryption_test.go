@@ -27,8 +27,8 @@ func keyFile(t *testing.T, disk vfs.FS, name string) (id string) {
 	return id
 }
 
-// encryptedMembers returns a disk with two members that are encrypted under the key in the file
-// keys: r was restored, a adopted. The file other has another key.
+// encryptedMembers returns a disk with two members, r (restored) and a (adopted), that are encrypted with the
+// key in the file "keys". The file "other" holds a different key.
 func encryptedMembers(t *testing.T) (disk *memfs.Mem, keyID string) {
 	t.Helper()
 	disk = memfs.NewMem()
@@ -61,8 +61,8 @@ func noPlaintext(t *testing.T, disk vfs.FS, dir string) {
 	}
 }
 
-// TestEncryptedMembers: every command works with the key, and without it or with another one it
-// names the key. Nothing writes plaintext.
+// TestEncryptedMembers checks that every command works with the right key, names the required key when it is
+// missing or wrong, and never writes plaintext.
 func TestEncryptedMembers(t *testing.T) {
 	disk, id := encryptedMembers(t)
 	_, hash, _ := command(disk, "hashkv s.db")
@@ -111,7 +111,7 @@ func TestEncryptedMembers(t *testing.T) {
 	}
 }
 
-// TestKeyVariable: the key of the server's environment is used, unless there is a flag.
+// TestKeyVariable checks that the server's key variable is used unless the flag is set.
 func TestKeyVariable(t *testing.T) {
 	disk, _ := encryptedMembers(t)
 	for flag, want := range map[string]int{"": 0, "--encryption-key=file:other": 1} {
@@ -124,7 +124,7 @@ func TestKeyVariable(t *testing.T) {
 	}
 }
 
-// TestVerifyWithoutKey: damage is found without the key, here after a defragmentation.
+// TestVerifyWithoutKey checks that verify detects corruption without the key, here after a defragmentation.
 func TestVerifyWithoutKey(t *testing.T) {
 	disk, id := encryptedMembers(t)
 	u := &utl{Outside: Outside{FS: disk, Clock: clock.Real{}, Stderr: io.Discard}, encryptionKey: "file:keys"}
@@ -135,7 +135,7 @@ func TestVerifyWithoutKey(t *testing.T) {
 	}
 	noPlaintext(t, disk, "r")
 	rc, stdout, stderr := command(disk, "verify r")
-	if rc != 0 || !strings.Contains(stdout, `not checked without the key "`+id+`" (file)`) ||
+	if rc != 0 || !strings.Contains(stdout, `pass the key "`+id+`" (file)`) ||
 		!strings.Contains(stdout, "revlog: segments 1, records 150\n") {
 		t.Errorf("rc %d, %s%s", rc, stdout, stderr)
 	}
@@ -157,7 +157,7 @@ func TestVerifyWithoutKey(t *testing.T) {
 	}
 }
 
-// TestEncryptionStatus needs no key.
+// TestEncryptionStatus checks that `encryption status` works without the key.
 func TestEncryptionStatus(t *testing.T) {
 	disk, id := encryptedMembers(t)
 	must(t, vfs.WriteFile(disk, "a/member/snap/old.broken", []byte("plaintext")))
@@ -181,8 +181,8 @@ func TestEncryptionStatus(t *testing.T) {
 	}
 }
 
-// TestUndoEncryptedAdoption: etcd's directory does not ask for a key after an adoption has failed or
-// was undone.
+// TestUndoEncryptedAdoption checks that an etcd directory does not require a key after its adoption has failed
+// or been undone.
 func TestUndoEncryptedAdoption(t *testing.T) {
 	disk, _ := encryptedMembers(t)
 	full := memfs.NewFaulty(disk)
@@ -204,7 +204,7 @@ func TestUndoEncryptedAdoption(t *testing.T) {
 	}
 }
 
-// TestNoKeyForNewMember: a key that cannot be read leaves no files.
+// TestNoKeyForNewMember checks that no files are left behind if the key cannot be read.
 func TestNoKeyForNewMember(t *testing.T) {
 	disk, _ := encryptedMembers(t)
 	for _, line := range []string{"snapshot restore s.db --data-dir x", "adopt e --to x", "adopt e"} {

@@ -19,7 +19,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// kvHash is the result of `hashkv`. Names and order of the JSON are etcd's.
+// kvHash is the result of `hashkv`. The JSON field names and their order match etcd's.
 type kvHash struct {
 	Hash            uint32 `json:"hash"`
 	HashRevision    int64  `json:"hashRevision"`
@@ -40,8 +40,9 @@ func (u *utl) hashKVCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "hashkv <filename>",
 		Short: "Prints the KV history hash of a given file",
-		Long:  "Prints the hash of the key history in a snapshot, in the database file of etcd, or in a data directory.",
-		Args:  cobra.ExactArgs(1),
+		Long: `Prints the hash of the key-value history in a snapshot, an etcd database file or
+a data directory.`,
+		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			show, err := u.printer()
 			if err != nil {
@@ -54,7 +55,7 @@ func (u *utl) hashKVCommand() *cobra.Command {
 			return show(h)
 		}),
 	}
-	cmd.Flags().Int64Var(&rev, "rev", 0, "maximum revision to hash (default: latest revision)")
+	cmd.Flags().Int64Var(&rev, "rev", 0, "Maximum revision to hash (default: latest revision)")
 	return cmd
 }
 
@@ -66,8 +67,7 @@ func (u *utl) hashKV(ctx context.Context, name string, rev int64) (sum kvHash, e
 	return sum, err
 }
 
-// readHistory calls use with the history of a snapshot, of the database file of etcd, or of a data
-// directory.
+// readHistory calls use with the history in a snapshot, an etcd database file or a data directory.
 func (u *utl) readHistory(ctx context.Context, name string, use func(history) error) error {
 	info, err := u.FS.Stat(name)
 	if err != nil {
@@ -96,16 +96,16 @@ func (u *utl) readHistory(ctx context.Context, name string, use func(history) er
 	return errors.Join(err, f.Close())
 }
 
-// history is the records of a key space.
+// history gives access to all records of a key space, in revision order.
 type history struct {
 	records func(yield func(rev base.Revision, tombstone bool, payload []byte) error) error
-	walk    func(yield func(r revlog.Record) error) error // the same; nil for a database
-	// revision is the current revision, compacted that of the last requested compaction, -1 for
-	// none.
+	walk    func(yield func(r revlog.Record) error) error // like records, but nil for a database file
+	// revision is the current revision. compacted is the revision of the last requested compaction, or -1 if there
+	// was none.
 	revision, compacted int64
 }
 
-// historyOf reads all records once to find the last one.
+// historyOf returns the history in a database. It scans all records once to find the current revision.
 func historyOf(c *etcddb.Content) (history, error) {
 	h := history{compacted: c.CompactRev}
 	if c.ScheduledRev > c.CompactRev && c.ScheduledRev > 0 {
@@ -156,7 +156,8 @@ func (u *utl) historyOfDir(p datadir.Dirs) (history, error) {
 	return h, nil
 }
 
-// warnBehind warns if the raft log has entries after the checkpoint. A start applies them.
+// warnBehind warns if the raft log has committed entries that the checkpoint does not include yet. The member
+// applies them at startup.
 func (u *utl) warnBehind(p datadir.Dirs, applied base.Index) {
 	sum, err := wal.Verify(u.FS, p.WAL, nil)
 	if err != nil {
@@ -165,21 +166,22 @@ func (u *utl) warnBehind(p datadir.Dirs, applied base.Index) {
 	}
 	if commit := base.Index(sum.HardState.GetCommit()); commit > applied {
 		u.logger().Warn(
-			"the newest checkpoint does not hold all that was committed; a start and stop of the member brings it up to date",
+			"the newest checkpoint does not include all committed entries; start and stop the member to bring it up to date",
 			zap.Uint64("checkpoint-index", uint64(applied)),
 			zap.Uint64("commit-index", uint64(commit)),
 		)
 	}
 }
 
-// Errors with the texts of etcdutl, which has no server prefix.
+// These messages match etcd's etcdutl, which omits the server's "etcdserver:" prefix.
 var (
 	errFuture    = errors.New("mvcc: required revision is a future revision")
 	errCompacted = errors.New("mvcc: required revision has been compacted")
 )
 
-// hash computes HashKV like etcd in two scans of the records. The first finds the newest record
-// below the compaction of each live key, the second hashes. It needs some 40 bytes per key.
+// hash computes the same HashKV as etcd, in two passes over the records. The first pass finds the record of
+// each live key that a compaction would keep, and the second computes the hash. It needs about 40 bytes of
+// memory per key.
 func (h history) hash(rev int64) (kvHash, error) {
 	switch {
 	case rev > 0 && rev < h.compacted:
@@ -211,7 +213,7 @@ func (h history) hash(rev int64) (kvHash, error) {
 	return kvHash{Hash: sum.Sum32(), HashRevision: rev, CompactRevision: h.compacted}, err
 }
 
-// ordinals is a set of records by their position.
+// ordinals is a bit set of records, indexed by their position in the history.
 type ordinals []uint64
 
 func (o ordinals) has(i int) bool { return i/64 < len(o) && o[i/64]>>(i%64)&1 == 1 }

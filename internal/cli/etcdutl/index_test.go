@@ -40,8 +40,8 @@ func withIndex(t *testing.T) vfs.FS {
 	return disk
 }
 
-// TestIndexFile: the file is verified and printed. Damage is reported, but does not fail the check
-// of the member.
+// TestIndexFile checks that the index file is verified and dumped, and that corruption in it is reported
+// without failing the verification of the member.
 func TestIndexFile(t *testing.T) {
 	disk := withIndex(t)
 	if rc, stdout, stderr := command(
@@ -60,7 +60,7 @@ func TestIndexFile(t *testing.T) {
 		disk,
 		"verify d",
 	); rc != 0 ||
-		!strings.Contains(stdout, "\nindex: damaged, the next start makes another one: ") {
+		!strings.Contains(stdout, "\nindex: damaged, will be rebuilt at the next startup: ") {
 		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
 	}
 	if rc, _, stderr := command(

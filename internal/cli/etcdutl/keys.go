@@ -10,11 +10,11 @@ import (
 	"keelson/internal/storage/encryption/keyring"
 )
 
-// keyVariable is used without --encryption-key. It is that of the server, so that both work in the
-// same environment.
+// keyVariable is the fallback for --encryption-key. The server reads the same variable, so both programs work
+// in the same environment.
 const keyVariable = "KEELSON_ENCRYPTION_KEY"
 
-// keySource returns the value of --encryption-key, "" if no key was given.
+// keySource returns the value of --encryption-key or of keyVariable, or "" if neither is set.
 func (u *utl) keySource() string {
 	if u.encryptionKey != "" {
 		return u.encryptionKey
@@ -42,8 +42,8 @@ func (u *utl) keyringOptions(memberDir string) (keyring.Options, error) {
 	}, nil
 }
 
-// unlock gets the data keys of a stopped member. If it is encrypted and its key was not given, the
-// error names the key.
+// unlock loads the data keys of a stopped member. If the member is encrypted and its key was not given, the
+// error names the required key.
 func (u *utl) unlock(ctx context.Context, p datadir.Dirs) error {
 	o, err := u.keyringOptions(p.Member)
 	if err == nil {
@@ -60,7 +60,7 @@ func (u *utl) unlockIfGiven(ctx context.Context, p datadir.Dirs) error {
 	return u.unlock(ctx, p)
 }
 
-// newKeys makes the keyring of a new member, if a key was given, or opens the one that is there.
+// newKeys creates the keyring of a new member if a key was given, or opens the existing keyring.
 func (u *utl) newKeys(ctx context.Context, p datadir.Dirs) (*encryption.Keys, error) {
 	if u.keySource() == "" && u.Getenv("ETCD_ENCRYPTION_KEY") != "" {
 		u.logger().Warn("ETCD_ENCRYPTION_KEY is ignored, so the new member is not encrypted; " +
@@ -75,5 +75,5 @@ func (u *utl) newKeys(ctx context.Context, p datadir.Dirs) (*encryption.Keys, er
 	return ring.Keys(), err
 }
 
-// files returns the file system for files that are written once.
+// files returns the file system for write-once files, which encrypts and decrypts them with the member's keys.
 func (u *utl) files() vfs.FS { return encryption.FS{FS: u.FS, Keys: u.keys} }

@@ -11,10 +11,11 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// lockPause is the time between two attempts to lock.
-const lockPause = 100 * time.Millisecond
+// lockRetryInterval is the delay between attempts to acquire the lock.
+const lockRetryInterval = 100 * time.Millisecond
 
-// lock prevents a start of the member meanwhile. It waits up to --timeout.
+// lock acquires the member's lock file, so that the member cannot start while the command runs. It waits up to
+// --timeout.
 func (u *utl) lock(p datadir.Dirs) (io.Closer, error) {
 	begin := u.Clock.Now()
 	for {
@@ -25,7 +26,7 @@ func (u *utl) lock(p datadir.Dirs) (io.Closer, error) {
 		if u.timeout > 0 && u.Clock.Now().Sub(begin) >= u.timeout {
 			return nil, fmt.Errorf("%s is in use by a running member: stop it first: %w", p.Data, err)
 		}
-		timer := u.Clock.NewTimer(lockPause)
+		timer := u.Clock.NewTimer(lockRetryInterval)
 		<-timer.C()
 	}
 }

@@ -22,7 +22,7 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// Outside holds what the program uses of the system.
+// Outside is the program's interface to the operating system.
 type Outside struct {
 	FS             vfs.FS
 	Clock          clock.Clock
@@ -30,7 +30,7 @@ type Outside struct {
 	Stdout, Stderr io.Writer
 	// Dial connects to other members.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
-	// Width returns the number of columns if Stderr is a terminal. nil shows no progress.
+	// Width returns the width of the terminal on Stderr. If it is nil, no progress is shown.
 	Width func() int
 	// Lookup resolves the host names of peer URLs.
 	Lookup config.Lookup
@@ -43,15 +43,16 @@ type Outside struct {
 	HoldSignals func(onSignal func()) (release func())
 }
 
-// Main runs one command line (without the program's name) and returns the exit
-// code. out has Stdin, Stdout, Stderr, Getenv, RunProgram and HoldSignals; the rest is the system's.
+// Main runs one command line (without the program name) and returns the exit code. The caller sets Stdin,
+// Stdout, Stderr, Getenv, RunProgram and HoldSignals in out. Main fills in the other fields with the real
+// operating system.
 func Main(args []string, out Outside) int {
 	out.FS, out.Clock, out.Dial = vfs.OS{}, clock.Real{}, new(net.Dialer).DialContext
 	out.Width, out.Lookup, out.LockDB = terminalWidth(out.Stderr), net.DefaultResolver.LookupHost, etcddb.Lock
 	return Run(out, args)
 }
 
-// terminalWidth returns nil if w is no terminal.
+// terminalWidth returns a function that reports the width of w, or nil if w is not a terminal.
 func terminalWidth(w io.Writer) func() int {
 	f, ok := w.(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
@@ -66,7 +67,7 @@ func terminalWidth(w io.Writer) func() int {
 	}
 }
 
-// Run is Main with another system: everything in out is set.
+// Run is like Main, but takes every field of out from the caller, so that tests can replace them.
 func Run(out Outside, args []string) int {
 	u := &utl{Outside: out}
 	root := u.rootCommand()
@@ -118,35 +119,37 @@ type utl struct {
 	began   bool          // the command line was valid
 
 	encryptionKey string           // --encryption-key
-	keys          *encryption.Keys // of the data directory, see unlock; nil: plaintext, or without its key
+	keys          *encryption.Keys // set by unlock; nil if the directory is not encrypted or no key was given
 }
 
 func (u *utl) rootCommand() *cobra.Command {
 	cobra.EnablePrefixMatching = true // as in etcdctl
 	root := &cobra.Command{
 		Use:   "etcdutl",
-		Short: "Works on the files of a member that is stopped.",
+		Short: "Works offline on the data directories, snapshots and backups of Keelson and etcd.",
 	}
-	root.SetHelpTemplate("{{.UsageString}}")
+	// As in etcd, the help starts with the usage. The description follows it.
+	root.SetHelpTemplate("{{.UsageString}}{{with .Long}}\n{{.}}\n{{end}}")
 	flags := root.PersistentFlags()
 	flags.StringVarP(
 		&u.format,
 		"write-out",
 		"w",
 		"simple",
-		"set the output format (fields, json, protobuf, simple, table)",
+		"Output format: fields, json, protobuf, simple or table",
 	)
 	flags.DurationVar(
 		&u.timeout,
 		"timeout",
 		10*time.Second,
-		"time to wait to obtain a file lock on db file, 0 to block indefinitely",
+		"How long to wait for the lock on the member's files (0 waits indefinitely)",
 	)
 	flags.StringVar(
 		&u.encryptionKey,
 		"encryption-key",
 		"",
-		"where the key of the data directory comes from, as for etcd: file:PATH, env:NAME, command:PATH or kms:unix:///SOCKET (default $"+keyVariable+")",
+		"Source of the data directory's encryption key, as for the server: "+
+			"file:PATH, env:NAME, command:PATH or kms:unix:///SOCKET (default $"+keyVariable+")",
 	)
 	if err := root.RegisterFlagCompletionFunc("write-out", cobra.FixedCompletions(
 		[]string{"fields", "json", "protobuf", "simple", "table"}, cobra.ShellCompDirectiveDefault)); err != nil {
@@ -172,7 +175,7 @@ func (u *utl) rootCommand() *cobra.Command {
 	return root
 }
 
-// body runs a command. Its errors do not print the usage.
+// body adapts run to cobra's RunE. The errors of run are printed without the usage message.
 func (u *utl) body(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		cmd.SilenceErrors, u.began = true, true
@@ -180,7 +183,7 @@ func (u *utl) body(run func(ctx context.Context, args []string) error) func(*cob
 	}
 }
 
-// requireDir makes flags for directories mandatory.
+// requireDir marks the named flags as required directory names.
 func requireDir(cmd *cobra.Command, names ...string) {
 	for _, name := range names {
 		if err := errors.Join(cmd.MarkFlagRequired(name), cmd.MarkFlagDirname(name)); err != nil {
@@ -204,7 +207,7 @@ func (u *utl) versionCommand() *cobra.Command {
 func minorOf(version string) string { return version[:strings.LastIndexByte(version, '.')] }
 
 func (u *utl) snapshotCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "snapshot <subcommand>", Short: "Manages etcd node snapshots"}
+	cmd := &cobra.Command{Use: "snapshot <subcommand>", Short: "Restores and inspects snapshots"}
 	cmd.AddCommand(u.restoreCommand(), u.statusCommand())
 	return cmd
 }

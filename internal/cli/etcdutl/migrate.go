@@ -18,8 +18,9 @@ func (u *utl) migrateCommand() *cobra.Command {
 	var dataDir, target string
 	cmd := &cobra.Command{
 		Use:   "migrate",
-		Short: "Changes the storage version that a data directory states",
-		Long:  "Tells whether a data directory fits a version. Its form does not depend on the version, so nothing is ever changed.",
+		Short: "Checks whether a data directory is compatible with an etcd version",
+		Long: `Checks whether a data directory is compatible with the target version. Keelson's
+format does not depend on the version, so the directory is never modified.`,
 		RunE: u.body(func(context.Context, []string) error {
 			v, err := parseTarget(target)
 			if err != nil {
@@ -28,10 +29,10 @@ func (u *utl) migrateCommand() *cobra.Command {
 			return u.migrate(datadir.Of(dataDir, ""), v)
 		}),
 	}
-	cmd.Flags().StringVar(&dataDir, "data-dir", "", "Path to the etcd data dir")
+	cmd.Flags().StringVar(&dataDir, "data-dir", "", "Path to the data directory")
 	cmd.Flags().StringVar(&target, "target-version", "",
-		`Target etcd version to migrate contents of data dir. Minimal value 3.5. Format "X.Y" for example 3.6.`)
-	cmd.Flags().Bool("force", false, "Accepted and without effect: there is nothing that could be forced.")
+		`Target etcd version as "X.Y", such as 3.6 (at least 3.5)`)
+	cmd.Flags().Bool("force", false, "Ignored; accepted for compatibility with etcd")
 	requireDir(cmd, "data-dir")
 	if err := cmd.MarkFlagRequired("target-version"); err != nil {
 		panic(err) // the flag is defined above
@@ -54,12 +55,12 @@ func parseTarget(s string) (*semver.Version, error) {
 	return v, nil
 }
 
-// migrate handles a directory of Keelson. Its version is always that of the running release, and
-// etcd cannot read it.
+// migrate checks a data directory against the target version. A Keelson directory always has the version of
+// the running release, and no etcd release can read it.
 func (u *utl) migrate(p datadir.Dirs, target *semver.Version) error {
 	if p.HasDB(u.FS) {
 		return errors.New("this data directory was written by etcd: migrate it with the etcdutl of that release; " +
-			"Keelson starts on those of 3.5 to 3.7 as they are")
+			"Keelson can start on directories from etcd 3.5 to 3.7 without a migration")
 	}
 	if !p.HasCheckpoint(u.FS) {
 		return u.missing(p)
@@ -74,6 +75,6 @@ func (u *utl) migrate(p datadir.Dirs, target *semver.Version) error {
 	case target.Minor > ours.Minor:
 		return fmt.Errorf("cannot create migration plan: version %q is not supported", target)
 	}
-	return fmt.Errorf("cannot create migration plan: etcd %s cannot read a data directory of Keelson: "+
+	return fmt.Errorf("cannot create migration plan: etcd %s cannot read a Keelson data directory: "+
 		"take a snapshot with `etcdctl snapshot save` and restore it with the etcdutl of etcd %s", wanted, wanted)
 }

@@ -14,8 +14,8 @@ import (
 	"keelson/internal/testing/adopttest"
 )
 
-// TestOwner: files that root creates in the directory of another user belong to that user. Without
-// root there is only one user, for whom the same is true.
+// TestOwner checks that files that root creates in another user's directory belong to that user. When the test
+// does not run as root, this holds trivially.
 func TestOwner(t *testing.T) {
 	uid, gid := os.Getuid(), os.Getgid()
 	if uid == 0 {

@@ -12,8 +12,9 @@ import (
 //
 //	checking  [###########---------]  54% of 1.1 GB
 //
-// Steps that end within progressDelay show nothing, so that programs with a pseudo-terminal get
-// unchanged output. It has no goroutine: add draws, at most once per progressRedraw.
+// A step that finishes within progressDelay prints nothing, so that programs that capture the output through a
+// pseudo-terminal are not affected. There is no goroutine: add redraws the bar, at most once per
+// progressRedraw.
 type progress struct {
 	u     *utl
 	what  string
@@ -60,7 +61,7 @@ func (p *progress) end() {
 	}
 }
 
-// line returns the text, no longer than the terminal is wide.
+// line renders the bar, truncated to the width of the terminal.
 func (p *progress) line() string {
 	done := min(p.done, p.total)
 	filled := int(barColumns * done / p.total)

@@ -16,9 +16,9 @@ import (
 // restoredTerm is the term of the first entries of a restored cluster.
 const restoredTerm = 1
 
-// createRaftLog writes the first raft log of a restored member, like etcd except for a field of the
-// metadata: the members as entries 1 to N, committed and part of the state. A mark next to the
-// checkpoint prevents a start with another log, such as an old one in --wal-dir.
+// createRaftLog writes the initial raft log of a restored member. As in etcd, entries 1 to N add the members,
+// and they are already committed and applied. The only difference is an extra field in the metadata. A mark
+// next to the checkpoint keeps the member from starting with a different log, such as an old one in --wal-dir.
 func (u *utl) createRaftLog(p datadir.Dirs, plan bootstrap.Plan) error {
 	contexts, err := plan.FirstContexts()
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// recovering has the flags of all commands of `recover`.
+// recovering holds the flags that all `recover` subcommands share.
 type recovering struct {
 	*utl
 	walDir, certFile, keyFile string
@@ -33,21 +33,23 @@ func (u *utl) recoverCommand() *cobra.Command {
 	r := &recovering{utl: u}
 	cmd := &cobra.Command{
 		Use:   "recover <data-dir>",
-		Short: "Makes a new cluster from the survivors of one that has lost its majority",
-		Long: "Says whether a cluster needs a recovery, and how to go on. It changes nothing.\n" +
-			"Exit code 3 means that the cluster can run without one. Directories of etcd 3.5 to 3.7 work too, while etcd is stopped.",
+		Short: "Rebuilds a cluster that has lost its quorum from the surviving members",
+		Long: `Reports whether a cluster needs to be recovered and what to do next, without
+changing anything. Exit code 3 means that no recovery is needed. Also accepts
+the data directories of stopped etcd 3.5 to 3.7 members.`,
 		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error { return r.look(ctx, args[0]) }),
 	}
 	f := cmd.PersistentFlags()
-	f.StringVar(&r.walDir, "wal-dir", "", "Raft log outside of the data directory")
-	f.StringVar(&r.certFile, "cert", "", "Certificate of this member, if the others require one")
-	f.StringVar(&r.keyFile, "key", "", "Key of the certificate")
+	f.StringVar(&r.walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data directory")
+	f.StringVar(&r.certFile, "cert", "", "This member's peer certificate, if the other members require one")
+	f.StringVar(&r.keyFile, "key", "", "Private key for --cert")
 	report := &cobra.Command{
 		Use:   "report <data-dir>",
-		Short: "Prints what a member has, as JSON for `recover plan`",
-		Long:  "Reads all files of a member and prints a report for `recover plan`: small, without keys and values. It changes nothing.",
-		Args:  cobra.ExactArgs(1),
+		Short: "Prints a JSON report on a member's data, for `recover plan`",
+		Long: `Reads all of a member's files, without changing them, and prints a small report
+for "recover plan". The report contains no keys or values.`,
+		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			s, err := r.read(ctx, datadir.Of(args[0], r.walDir))
 			if err != nil {
@@ -69,16 +71,16 @@ func (u *utl) printJSON(v any) error {
 	return err
 }
 
-// survivor is a Survivor whose files may be a copy.
+// survivor is a lostquorum.Survivor whose files may be a temporary copy, which close removes.
 type survivor struct {
 	*lostquorum.Survivor
 	close func() error
 }
 
-// copyDir has the adopted copy of a directory of etcd while it is read.
+// copyDir holds a converted copy of an etcd data directory while it is being read.
 const copyDir = "recover.tmp"
 
-// read reads a data directory. One of etcd is first adopted to a copy.
+// read reads a data directory. An etcd directory is first converted into a temporary copy.
 func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err error) {
 	remove := func() error { return nil }
 	if p.HasDB(r.FS) && !p.HasCheckpoint(r.FS) {
@@ -88,10 +90,7 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 			return s, err
 		}
 		_, err := adopt.Run(ctx, adopt.Options{
-			FS: vfs.WithOwnerOf(
-				r.FS,
-				p.Data,
-			),
+			FS:       vfs.WithOwnerOf(r.FS, p.Data),
 			Clock:    r.Clock,
 			Logger:   zap.NewNop(),
 			Source:   p,
@@ -123,9 +122,9 @@ func (r *recovering) read(ctx context.Context, p datadir.Dirs) (s survivor, err 
 	return s, nil
 }
 
-// sizeOfLog returns the size of all revision logs, for the progress.
+// sizeOfLog returns the total size of the revision logs, for the progress bar.
 func (u *utl) sizeOfLog(p datadir.Dirs) (bytes int64) {
-	dirs, _ := u.FS.List(p.Member) // read again by those who need it
+	dirs, _ := u.FS.List(p.Member) // an error resurfaces when the files are read
 	for _, dir := range dirs {
 		if !strings.HasPrefix(dir, "revlog") {
 			continue
@@ -142,7 +141,7 @@ func (u *utl) sizeOfLog(p datadir.Dirs) (bytes int64) {
 type outlook struct {
 	Report  lostquorum.Report `json:"report"`
 	Others  []otherMember     `json:"others"`
-	Missing int               `json:"missing"` // voters that have to come back for a majority; 0: it is there
+	Missing int               `json:"missing"` // how many more voters a quorum needs; 0 if there is one
 	dir     string
 }
 
@@ -177,7 +176,8 @@ func (r *recovering) look(ctx context.Context, dir string) error {
 	return &failure{exitNotNeeded, &lostquorum.NotNeededError{Start: start}}
 }
 
-// running sets Missing and returns the members that can run: this one and those that answer.
+// running sets Missing and returns the names of the voters that can run: this member, if its data is intact,
+// and those that responded.
 func (o *outlook) running() (names []string) {
 	voters := 0
 	for _, m := range o.Report.Members {
@@ -222,7 +222,8 @@ func (o outlook) lines() string {
 	r := o.Report
 	if r.Data == lostquorum.Damaged {
 		return fmt.Sprintf("Member %s of cluster %s: its data cannot be used.\n  %s\n"+
-			"Look for data of the other members. If there is none, restore a backup: etcdutl backup restore, or etcdutl snapshot restore.\n", r.Member, r.Cluster, r.Damage)
+			"Check the other members for usable data. If there is none, restore a backup: "+
+			"etcdutl backup restore, or etcdutl snapshot restore.\n", r.Member, r.Cluster, r.Damage)
 	}
 	var voters, silent []string
 	for _, m := range r.Members {
@@ -238,7 +239,7 @@ func (o outlook) lines() string {
 		len(voters),
 		strings.Join(voters, " "),
 	)
-	data := "whole: every byte read and right"
+	data := "intact: all files verified"
 	if r.Damage != "" {
 		data = r.Data + ": " + r.Damage
 	}
@@ -251,17 +252,17 @@ func (o outlook) lines() string {
 		humanize.Comma(int64(r.Index)),
 	)
 	for i, m := range o.Others {
-		title, answer := "others", "answers"
+		title, state := "others", "answers"
 		if i > 0 {
 			title = ""
 		}
 		if !m.Answers {
-			answer = "no answer"
+			state = "no answer"
 			if !m.Learner {
 				silent = append(silent, m.Name)
 			}
 		}
-		fmt.Fprintf(&b, "  %-8s %s %s %s\n", title, m.Name, strings.Join(m.URLs, ","), answer)
+		fmt.Fprintf(&b, "  %-8s %s %s %s\n", title, m.Name, strings.Join(m.URLs, ","), state)
 	}
 	if r.Removed {
 		fmt.Fprintf(&b, "%s was removed from the cluster; its data ends there.\n", r.Name)
@@ -275,7 +276,7 @@ func (o outlook) lines() string {
 	} else if len(silent) == 1 {
 		back = silent[0]
 	}
-	fmt.Fprintf(&b, "A majority is missing. If %s can come back, bring it back: nothing is lost then. Otherwise:\n"+
+	fmt.Fprintf(&b, "A majority is missing. If %s can come back, bring it back, and nothing will be lost. Otherwise:\n"+
 		"  1. on each machine that still has data:   etcdutl recover report %s > %s.json\n"+
 		"  2. anywhere, with all these files:        etcdutl recover plan *.json -o recovery.plan\n", back, o.dir, r.Name)
 	return b.String()
@@ -286,7 +287,7 @@ func (r *recovering) planCommand() *cobra.Command {
 	var oldData bool
 	cmd := &cobra.Command{
 		Use:   "plan <report>...",
-		Short: "Decides from the reports of all survivors which one goes on, and says what may be lost",
+		Short: "Chooses the survivor to recover from, and shows what may be lost",
 		Args:  cobra.MinimumNArgs(1),
 		RunE: r.body(func(ctx context.Context, args []string) error {
 			show, err := r.printer()
@@ -299,7 +300,7 @@ func (r *recovering) planCommand() *cobra.Command {
 					return err
 				}
 			}
-			o := lostquorum.Options{Now: r.Clock.Now(), Raise: raisedBy, AcceptOldData: oldData}
+			o := lostquorum.Options{Now: r.Clock.Now(), Raise: revisionBump, AcceptOldData: oldData}
 			if backupURL != "" {
 				if o.Backup, err = r.newestBackup(ctx, backupURL, identity, reports[0].Cluster); err != nil {
 					return err
@@ -324,23 +325,23 @@ func (r *recovering) planCommand() *cobra.Command {
 					return err
 				}
 			}
-			return show(planAnswer{p, out, o.Backup})
+			return show(planResult{p, out, o.Backup})
 		}),
 	}
 	f := cmd.Flags()
-	f.StringVarP(&out, "output", "o", "", "File for the plan")
+	f.StringVarP(&out, "output", "o", "", "File to write the plan to")
 	f.StringVar(
 		&backupURL,
 		"with-backup",
 		"",
-		"Repository of the cluster's automatic backups. If it is newer than all survivors, its data is used",
+		"URL of the cluster's backup repository, which is used if it is newer than all survivors",
 	)
-	f.StringVar(&identity, "identity", "", "File with the private keys of age that decrypt the backups")
+	f.StringVar(&identity, "identity", "", "Path to the age identity file that decrypts the backups")
 	f.BoolVar(
 		&oldData,
 		"accept-old-data",
 		false,
-		"Go on with the data of a member that was removed from the cluster earlier",
+		"Allow recovery from a member that had been removed from the cluster",
 	)
 	return cmd
 }
@@ -359,63 +360,57 @@ func (u *utl) readJSON(name string, to any) error {
 	return nil
 }
 
-// newestBackup returns the newest state of a repository, which must be the cluster's.
+// newestBackup returns the newest restorable state in a repository, which must belong to the given cluster.
 func (u *utl) newestBackup(ctx context.Context, url, identity, cluster string) (*lostquorum.Backup, error) {
 	store, err := u.openStore(url)
 	if err != nil {
 		return nil, err
 	}
 	if of, err := backup.ClusterOf(ctx, store); err != nil || of != cluster {
-		return nil, errors.Join(err, fmt.Errorf("%s has backups of cluster %q, the survivors are of %s", url, of, cluster))
+		return nil, errors.Join(err, fmt.Errorf("%s has backups of cluster %q, but the survivors belong to cluster %s", url, of, cluster))
 	}
 	_, m, err := u.openBackup(ctx, url, wanted{identity: identity, at: "latest"})
 	return &lostquorum.Backup{URL: url, Revision: m.Revision}, err
 }
 
-// planAnswer prints a plan.
-type planAnswer struct {
+// planResult prints a plan.
+type planResult struct {
 	*lostquorum.Plan
 	file  string
 	asked *lostquorum.Backup // of --with-backup
 }
 
-func (a planAnswer) survivors() []lostquorum.Survived {
+func (a planResult) survivors() []lostquorum.Survived {
 	return append([]lostquorum.Survived{a.Survivor}, a.Others...)
 }
 
-func (a planAnswer) table() (header, row []string) {
+func (a planResult) table() (header, row []string) {
 	return []string{"SURVIVOR", "TERM", "INDEX", "REVISION", "NOTHING LOST", "KEPT REVISION", "NEW REVISION"}, []string{
 		a.Survivor.Name, fmt.Sprint(a.Survivor.Term), fmt.Sprint(a.Survivor.Index), fmt.Sprint(a.Survivor.Revision),
 		fmt.Sprint(a.NothingLost), fmt.Sprint(a.KeptRevision), fmt.Sprint(a.NewRevision),
 	}
 }
 
-func (a planAnswer) fields() []field {
+func (a planResult) fields() []field {
 	return []field{
-		{
-			"Survivor",
-			a.Survivor.Name,
-		},
+		{"Survivor", a.Survivor.Name},
 		{"Term", a.Survivor.Term},
 		{"Index", a.Survivor.Index},
 		{"Revision", a.Survivor.Revision},
-		{
-			"NothingLost",
-			a.NothingLost,
-		},
+		{"NothingLost", a.NothingLost},
 		{"KeptRevision", a.KeptRevision},
 		{"NewRevision", a.NewRevision},
 		{"NewCluster", a.NewCluster},
 	}
 }
 
-func (a planAnswer) lines() string {
+func (a planResult) lines() string {
 	var rows [][]string
 	for i, s := range a.survivors() {
 		data := s.Data
 		switch {
 		case i == 0:
-			data += "  <- everything else follows from it"
+			data += "  <- the new cluster starts from this member"
 		case s.Removed:
 			data += ", removed earlier"
 		case slices.Contains(a.Differ, s.Name):

@@ -25,7 +25,7 @@ import (
 	"keelson/internal/testing/adopttest"
 )
 
-// recoverWith runs `etcdutl recover`. No other member answers.
+// recoverWith runs `etcdutl recover` with no other member reachable.
 func recoverWith(stdin string, args ...string) (rc int, stdout, stderr string) {
 	return recoverAmong(
 		func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no route") },
@@ -52,7 +52,7 @@ func recoverAmong(
 	return rc, out.String(), errOut.String()
 }
 
-// lostMember is etcd's member a, which is left of a, b and c. It has revision 11.
+// lostMember creates the etcd member a, the only survivor of a, b and c, at revision 11.
 func lostMember(t *testing.T) (dir string) {
 	t.Helper()
 	members := []etcddb.Member{}
@@ -68,7 +68,7 @@ func lostMember(t *testing.T) (dir string) {
 	)
 }
 
-// TestRecoverEtcd goes through all steps with a data directory of etcd, as the page does.
+// TestRecoverEtcd follows the documented recovery procedure with an etcd data directory.
 func TestRecoverEtcd(t *testing.T) {
 	dir := lostMember(t)
 	_, hash, _ := onDisk(vfs.OS{}, "hashkv", dir)
@@ -81,7 +81,7 @@ func TestRecoverEtcd(t *testing.T) {
 		return stdout
 	}
 	text := ok(
-		"Member a (abc) of a cluster of 3 voters: b c a.\n  data     whole: every byte read and right\n  newest   revision 11; raft term 2, index 3\n"+
+		"Member a (abc) of a cluster of 3 voters: b c a.\n  data     intact: all files verified\n  newest   revision 11; raft term 2, index 3\n"+
 			"  others   b http://b:1 no answer\n           c http://c:1 no answer\nA majority is missing. If 1 of b, c can come back, bring it back",
 		dir,
 	)
@@ -134,7 +134,7 @@ func TestRecoverEtcd(t *testing.T) {
 	}
 }
 
-// TestRecoverFromBackup: a backup that is newer than all survivors replaces their data.
+// TestRecoverFromBackup checks that a backup that is newer than all survivors is used instead of their data.
 func TestRecoverFromBackup(t *testing.T) {
 	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
 	url, identity, _ := backupOf(t)
@@ -158,7 +158,7 @@ func TestRecoverFromBackup(t *testing.T) {
 		[]byte(out),
 		&p,
 	); rc != 0 || err != nil || p.KeptRevision != 51 ||
-		p.NewRevision != 51+raisedBy {
+		p.NewRevision != 51+revisionBump {
 		t.Fatal(rc, out, stderr)
 	}
 	if rc, out, stderr := recoverWith("", "apply", work+"/plan", dir, "--yes", "--identity", identity); rc != 0 {
@@ -199,13 +199,13 @@ func TestRecoverFromBackup(t *testing.T) {
 	}
 }
 
-// TestRecoverRefuses: a plan is only for the directories and the state that it was made from.
+// TestRecoverRefuses checks that a plan applies only to the directories and the state that it was made from.
 func TestRecoverRefuses(t *testing.T) {
 	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
 	_, report, _ := recoverWith("", "report", dir)
 	for name, c := range map[string]struct{ from, to, want string }{
 		"changed": {`"index": 3`, `"index": 2`, "has changed since its report"},
-		"other":   {`"member": "abc"`, `"member": "1"`, "the plan is not about member abc"},
+		"other":   {`"member": "abc"`, `"member": "1"`, "the plan does not cover member abc"},
 	} {
 		must(t, vfs.WriteFile(vfs.OS{}, work+"/r", []byte(strings.Replace(report, c.from, c.to, 1))))
 		if rc, out, stderr := recoverWith("", "plan", work+"/r", "-o", work+"/plan"); rc != 0 {
@@ -227,8 +227,8 @@ func TestRecoverRefuses(t *testing.T) {
 	}
 }
 
-// TestRecoverOthersRun: nothing is recovered while a majority can run, also if it answers only members
-// with a certificate. Another cluster at the same address does not count.
+// TestRecoverOthersRun checks that nothing is recovered while a quorum can run, even if those members accept
+// only clients with a certificate. A different cluster at the same address does not count.
 func TestRecoverOthersRun(t *testing.T) {
 	dir, work := lostMember(t), filepath.ToSlash(t.TempDir())
 	_, report, _ := recoverWith("", "report", dir)
@@ -282,8 +282,8 @@ func TestRecoverOthersRun(t *testing.T) {
 	}
 }
 
-// TestRecoverRestored: the raft log of a restored member begins at entry 1, but it does not have the
-// keys of the snapshot. So it cannot replace a damaged checkpoint.
+// TestRecoverRestored checks that the raft log of a restored member is not used in place of a damaged
+// checkpoint. The log begins at entry 1, but lacks the keys from the snapshot.
 func TestRecoverRestored(t *testing.T) {
 	dir, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}))
 	if _, out, stderr := recoverWith("", "report", dir); !strings.Contains(out, `"revision": 21`) {

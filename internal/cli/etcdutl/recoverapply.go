@@ -30,9 +30,11 @@ func (r *recovering) applyCommand() *cobra.Command {
 	var identity string
 	cmd := &cobra.Command{
 		Use:   "apply <plan> <data-dir>",
-		Short: "Carries out a plan in the data directory of a stopped survivor",
-		Long: "Carries out a plan in the data directory of a stopped survivor: the one that goes on becomes a cluster of one, the others are\n" +
-			"emptied to join it. The old data is kept. A second run with the same plan continues where the first one ended.",
+		Short: "Applies a recovery plan to the data directory of a stopped survivor",
+		Long: `Applies a recovery plan to the data directory of a stopped survivor. The chosen
+survivor becomes a single-member cluster. The directories of the others are
+emptied so that they can join it. The old data is kept under a different name.
+If the command is interrupted, run it again with the same plan to resume.`,
 		Args: cobra.ExactArgs(2),
 		RunE: r.body(func(ctx context.Context, args []string) error {
 			show, err := r.printer()
@@ -44,7 +46,8 @@ func (r *recovering) applyCommand() *cobra.Command {
 				return err
 			}
 			if a.plan.Version != lostquorum.ReportVersion {
-				return fmt.Errorf("%s is no plan that this program knows: make it with the same release", args[0])
+				return fmt.Errorf("%s is not a plan that this version of etcdutl supports; create the plan with the same "+
+					"release", args[0])
 			}
 			if !yes {
 				if err := a.confirm(); err != nil {
@@ -57,8 +60,9 @@ func (r *recovering) applyCommand() *cobra.Command {
 			return show(a.result())
 		}),
 	}
-	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask")
-	cmd.Flags().StringVar(&identity, "identity", "", "File with the private keys of age, if the plan uses a backup")
+	cmd.Flags().BoolVar(&yes, "yes", false, "Do not ask for confirmation")
+	cmd.Flags().StringVar(&identity, "identity", "", "Path to the age identity file, if the plan uses an encrypted "+
+		"backup")
 	return cmd
 }
 
@@ -83,15 +87,16 @@ func (a *application) confirm() error {
 // formerSuffix marks the old directories.
 func (a *application) formerSuffix() string { return ".before-" + a.plan.Stamp() }
 
-// run does these steps. Each is durable before the next one, and a second run finds out how far the
-// first one got:
+// run performs the following steps. Each is durable before the next begins, so a second run can tell how far
+// the first one got and resume there.
 //
 //	1  build the new member in member.recovering
 //	2  rename the old directories, the raft log first
 //	3  rename the new ones, the raft log last
 //	4  write RECOVERED
 //
-// Between 2 and 3 there is no member. A start then refuses to make a new one (datadir.CutOff).
+// Between steps 2 and 3 the directory has no member. If the server is started then, it refuses to bootstrap a
+// new one (see datadir.CutOff).
 func (a *application) run(ctx context.Context) (err error) {
 	a.FS = vfs.WithOwnerOf(a.FS, a.final.Data)
 	former, building := a.final.WithSuffix(a.formerSuffix()), a.final.WithSuffix(datadir.RecoveringSuffix)
@@ -121,8 +126,8 @@ func (a *application) run(ctx context.Context) (err error) {
 	return a.FS.SyncDir(a.final.Data)
 }
 
-// moveOnce renames a directory, unless an earlier run did, or there is none: a member that joins
-// empty has no new directories.
+// moveOnce renames a directory. It does nothing if an earlier run already did so, or if the source does not
+// exist, as for a member that will join with an empty directory.
 func (a *application) moveOnce(from, to string) error {
 	switch _, err := a.FS.Stat(to); {
 	case err == nil:
@@ -148,10 +153,8 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		return err
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
-	if err := errors.Join(
-		a.FS.RemoveAll(building.Member),
-		a.FS.RemoveAll(building.WAL),
-	); err != nil { // of a run that was killed
+	// Remove what a killed run may have left behind.
+	if err := errors.Join(a.FS.RemoveAll(building.Member), a.FS.RemoveAll(building.WAL)); err != nil {
 		return err
 	}
 	log, err := wal.Verify(a.FS, a.final.WAL, nil)
@@ -160,11 +163,11 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 		return errors.Join(err, metaErr, fmt.Errorf("there is no raft log in %s", a.final.WAL))
 	}
 	a.own = id.String()
-	survivors := planAnswer{Plan: &a.plan}.survivors()
+	survivors := planResult{Plan: &a.plan}.survivors()
 	if cluster.String() != a.plan.Cluster ||
 		!slices.ContainsFunc(survivors, func(s lostquorum.Survived) bool { return s.ID == id }) {
 		return fmt.Errorf(
-			"the plan is not about member %s of cluster %s: make a report of %s, and the plan anew",
+			"the plan does not cover member %s of cluster %s; create a report for %s, and then a new plan",
 			id,
 			cluster,
 			a.final.Data,
@@ -183,7 +186,7 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	defer func() { err = errors.Join(err, s.close()) }()
 	if s.Report.Term != a.plan.Survivor.Term || s.Report.Index != a.plan.Survivor.Index ||
 		s.Report.Data == lostquorum.Damaged {
-		return fmt.Errorf("%s has changed since its report: make the report and the plan anew", a.final.Data)
+		return fmt.Errorf("%s has changed since its report was made; create a new report and a new plan", a.final.Data)
 	}
 	first := a.plan.FirstMember()
 	plan := bootstrap.Plan{
@@ -221,9 +224,10 @@ func (a *application) source(s survivor) importer {
 	}
 }
 
-// checkOthers asks the other members. Those that answer may have newer data than the plan knows.
+// checkOthers contacts the other members. It fails if a quorum can run, or if a member that the plan does not
+// cover responds, because that member may have newer data.
 func (a *application) checkOthers(ctx context.Context) error {
-	survivors := planAnswer{Plan: &a.plan}.survivors()
+	survivors := planResult{Plan: &a.plan}.survivors()
 	others, err := a.ask(ctx, a.plan.Cluster, append([]membership.Member{a.plan.Survivor.Member}, a.plan.Join...), a.own)
 	if err != nil {
 		return err
@@ -248,7 +252,7 @@ func (a *application) checkOthers(ctx context.Context) error {
 		return failf(exitNotNeeded, "a majority of the members can run: start this one without a recovery")
 	case len(unknown) > 0:
 		return fmt.Errorf(
-			"%s answers, and the plan does not know its data: make a report there, and the plan anew",
+			"%s is running, but the plan does not include its data; create a report there, and then a new plan",
 			strings.Join(unknown, ", "),
 		)
 	}
@@ -260,7 +264,7 @@ type applied struct {
 	Member     string   `json:"member"`
 	NewCluster string   `json:"new_cluster"`
 	Former     string   `json:"former_data"`
-	Next       []string `json:"next"` // commands; the first one is a step of the user
+	Next       []string `json:"next"` // the next steps: one instruction, followed by commands
 }
 
 func (a *application) result() applied {
@@ -268,7 +272,7 @@ func (a *application) result() applied {
 	out := applied{NewCluster: p.NewCluster, Former: a.final.WithSuffix(a.formerSuffix()).Member}
 	if a.final.HasCheckpoint(a.FS) {
 		out.Member = p.Survivor.Name
-		out.Next = append(out.Next, "start "+p.Survivor.Name+" as before: with the same flags, but another --backup-url")
+		out.Next = append(out.Next, "start "+p.Survivor.Name+" with its usual flags, but a different --backup-url")
 	} else {
 		out.Next = append(out.Next, "wait until "+p.Survivor.Name+" runs")
 	}
@@ -305,7 +309,8 @@ func (r applied) lines() string {
 		text = fmt.Sprintf("%s is the only member of the new cluster %s.", r.Member, r.NewCluster)
 	}
 	return fmt.Sprintf(
-		"%s The former data is in %s.\nNext, one member after the other, each with an empty data directory and its other flags:\n  %s\n",
+		"%s The old data is in %s.\nNext, add the members one at a time, each with an empty data directory and its "+
+			"usual flags:\n  %s\n",
 		text,
 		r.Former,
 		strings.Join(r.Next, "\n  "),

@@ -14,10 +14,10 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// answerTimeout is how long another member has for its answer.
-const answerTimeout = 3 * time.Second
+// responseTimeout is how long to wait for the other members to respond.
+const responseTimeout = 3 * time.Second
 
-// ask asks the other members whether they run.
+// ask contacts the other members to find out which of them are running.
 func (r *recovering) ask(
 	ctx context.Context,
 	cluster string,
@@ -28,7 +28,7 @@ func (r *recovering) ask(
 	if err != nil {
 		return nil, err
 	}
-	// Who answers need not be proved: a wrong answer can only prevent a recovery.
+	// There is no need to verify the server: a forged response can only prevent a recovery.
 	conf := &tls.Config{InsecureSkipVerify: true} //nolint:gosec
 	if r.certFile != "" {
 		cert, err := r.certificate()
@@ -42,7 +42,7 @@ func (r *recovering) ask(
 	client := peerapi.Client{HTTP: transport}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	timer := r.Clock.NewTimer(answerTimeout)
+	timer := r.Clock.NewTimer(responseTimeout)
 	defer timer.Stop()
 	others := []otherMember{}
 	for _, m := range members {
@@ -55,7 +55,7 @@ func (r *recovering) ask(
 		asking.Go(func() {
 			for _, url := range others[i].URLs {
 				_, its, err := client.Members(ctx, url)
-				others[i].Answers = others[i].Answers || err == nil && its == expected || refusesCertificate(err)
+				others[i].Answers = others[i].Answers || err == nil && its == expected || isCertificateRejection(err)
 			}
 		})
 	}
@@ -73,9 +73,9 @@ func (r *recovering) ask(
 	return others, nil
 }
 
-// refusesCertificate reports whether a TLS server has answered, but not to a client without the
-// right certificate.
-func refusesCertificate(err error) bool {
+// isCertificateRejection reports whether err is a TLS alert, which means that the server is running but did not
+// accept our certificate.
+func isCertificateRejection(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }

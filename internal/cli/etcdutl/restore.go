@@ -36,8 +36,9 @@ func (u *utl) restoreCommand() *cobra.Command {
 	var r restoration
 	cmd := &cobra.Command{
 		Use:   "restore <filename> --data-dir {output dir} [options]",
-		Short: "Restores an etcd member snapshot to an etcd directory",
-		Long:  "Makes the data directory of a member of a new cluster from a snapshot of Keelson or of etcd.",
+		Short: "Restores a snapshot to a new data directory",
+		Long: `Creates the data directory for a member of a new cluster from a Keelson or etcd
+snapshot.`,
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			if len(args) != 1 {
 				return failf(exitArguments, "snapshot restore requires exactly one argument")
@@ -61,20 +62,20 @@ func (u *utl) restoreCommand() *cobra.Command {
 		&r.skipHash,
 		"skip-hash-check",
 		false,
-		"Ignore snapshot integrity hash value (required if copied from data directory)",
+		"Skip the snapshot's integrity check (required for a db file copied from a data directory)",
 	)
 	f.Uint64Var(
 		&r.mapSize,
 		"initial-memory-map-size",
 		10<<30,
-		"Accepted and without effect: nothing is mapped into memory",
+		"Ignored; accepted for compatibility with etcd",
 	)
 	f.Uint64Var(&r.bump, "bump-revision", 0, "How much to increase the latest revision after restore")
 	f.BoolVar(
 		&r.markCompacted,
 		"mark-compacted",
 		false,
-		"Mark the latest revision after restore as the point of scheduled compaction (required if --bump-revision > 0, disallowed otherwise)",
+		"Mark the bumped revision as compacted (required if --bump-revision > 0, and not allowed otherwise)",
 	)
 	return cmd
 }
@@ -83,18 +84,18 @@ func (u *utl) restoreCommand() *cobra.Command {
 func (r *restoration) memberFlags(cmd *cobra.Command, token string) {
 	f := cmd.Flags()
 	f.StringVar(&r.dataDir, "data-dir", "", "Path to the output data directory")
-	f.StringVar(&r.walDir, "wal-dir", "", "Path to the WAL directory (use --data-dir if none given)")
+	f.StringVar(&r.walDir, "wal-dir", "", "Path to the WAL directory (default: inside --data-dir)")
 	f.StringVar(
 		&r.cluster,
 		"initial-cluster",
 		"default=http://localhost:2380",
-		"Initial cluster configuration for restore bootstrap",
+		"Members of the restored cluster, as name=url,name=url",
 	)
 	f.StringVar(
 		&r.token,
 		"initial-cluster-token",
 		token,
-		"Initial cluster token for the etcd cluster during restore bootstrap",
+		"Initial cluster token of the restored cluster",
 	)
 	f.StringVar(
 		&r.advertised,
@@ -115,10 +116,10 @@ type importer func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*t
 
 // restore creates the directory of a member from a snapshot or another source:
 //
-//	<data-dir>/member.restoring/   grows
-//	<data-dir>/member/             the same, renamed when all of it is durable
+//	<data-dir>/member.restoring/   while the member is being built
+//	<data-dir>/member/             its final name, once all files are durable
 //
-// A separate raft log is renamed last, because a start takes a raft log without a checkpoint for a
+// A separate raft log is renamed last, because the server would mistake a raft log without a checkpoint for a
 // new member. Incomplete files are removed by this run or the next.
 func (u *utl) restore(ctx context.Context, source string, r restoration, load importer) error {
 	plan, err := u.restorePlan(ctx, r)
@@ -135,10 +136,7 @@ func (u *utl) restore(ctx context.Context, source string, r restoration, load im
 	}
 	lg := u.logger()
 	where := []zap.Field{
-		zap.String(
-			"path",
-			source,
-		),
+		zap.String("path", source),
 		zap.String("wal-dir", final.WAL),
 		zap.String("data-dir", r.dataDir),
 		zap.String("snap-dir", final.Checkpoints),
@@ -164,7 +162,8 @@ func (u *utl) restore(ctx context.Context, source string, r restoration, load im
 // restoringSuffix marks an incomplete directory.
 const restoringSuffix = datadir.RestoringSuffix
 
-// restorePlan determines the members. The checks and their order are those of a first start.
+// restorePlan determines the members of the new cluster, with the same checks in the same order as when a
+// member bootstraps.
 func (u *utl) restorePlan(ctx context.Context, r restoration) (bootstrap.Plan, error) {
 	cfg := config.Config{Name: r.name}
 	var err error
@@ -182,7 +181,7 @@ func (u *utl) restorePlan(ctx context.Context, r restoration) (bootstrap.Plan, e
 	)
 }
 
-// noPeers are the other members, which do not run yet.
+// noPeers stands in for the other members, which are not running yet.
 type noPeers struct{}
 
 var errNotAsked = errors.New("not asked")
@@ -195,7 +194,7 @@ func (noPeers) Version(context.Context, string) (v peerapi.Versions, err error) 
 }
 func (noPeers) DowngradeEnabled(context.Context, string) (bool, error) { return false, errNotAsked }
 
-// restoreTarget returns an error if a member exists. It removes files of a killed run.
+// restoreTarget checks that the target directories are unused, after removing any files left by a killed run.
 func (u *utl) restoreTarget(p datadir.Dirs) error {
 	names, err := u.FS.List(p.Data)
 	if len(names) == 1 && names[0] == "member"+restoringSuffix {
@@ -229,10 +228,8 @@ func (u *utl) restoreInto(
 		return err
 	}
 	lg := u.logger()
-	plan.FirstRevision = max(
-		in.Checkpoint.Revision,
-		2,
-	) // 1 would say that there is nothing before the log: no users either
+	// Use at least 2, because 1 would mean that no state precedes the log, not even users.
+	plan.FirstRevision = max(in.Checkpoint.Revision, 2)
 	if r.bump > 0 {
 		latest := in.Checkpoint.ScheduledCompact
 		lg.Info("bumping latest revision", zap.Int64("latest-revision", latest-int64(r.bump)),
@@ -244,10 +241,7 @@ func (u *utl) restoreInto(
 			"added member",
 			zap.Stringer("cluster-id", plan.ClusterID),
 			zap.String("local-member-id", "0"),
-			zap.Stringer(
-				"added-peer-id",
-				m.ID,
-			),
+			zap.Stringer("added-peer-id", m.ID),
 			zap.Strings("added-peer-peer-urls", m.PeerURLs),
 			zap.Bool("added-peer-is-learner", false),
 		)
@@ -261,8 +255,8 @@ func (u *utl) restoreInto(
 	return u.createRaftLog(p, plan)
 }
 
-// checkAndImport imports the state while the digest is computed, which takes as long. A wrong
-// digest discards the state.
+// checkAndImport imports a snapshot and verifies its digest concurrently, because both take about as long. If
+// the digest is wrong, it discards the imported state.
 func (u *utl) checkAndImport(
 	ctx context.Context,
 	p datadir.Dirs,
@@ -314,7 +308,8 @@ func (u *utl) importSnapshot(
 	return u.importContent(ctx, p, &f.Content, u.sizeOf(file), r, plan)
 }
 
-// importContent builds the state of a new member from that of an old one, of about this many bytes.
+// importContent builds the state of a new member from the contents of a database. bytes is the approximate
+// size, for the progress bar.
 func (u *utl) importContent(
 	ctx context.Context,
 	p datadir.Dirs,
@@ -341,7 +336,8 @@ func (u *utl) importContent(
 	}, bar.add)
 }
 
-// hasDigest checks the length of a snapshot.
+// hasDigest checks from a snapshot's length that it ends with a digest. If skip is set, a missing digest is
+// not an error.
 func (u *utl) hasDigest(file string, skip bool) error {
 	f, err := u.FS.Open(file)
 	if err != nil {
@@ -365,7 +361,7 @@ func (u *utl) hasDigest(file string, skip bool) error {
 // errInvalid has the text of the system's EINVAL.
 var errInvalid = errors.New("invalid argument")
 
-// putInPlace renames a complete member.
+// putInPlace syncs a completely built member and renames it to its final location.
 func (u *utl) putInPlace(built, final datadir.Dirs) error {
 	for _, dir := range []string{built.Member, built.Checkpoints} {
 		if err := u.FS.SyncDir(dir); err != nil {

@@ -37,7 +37,7 @@ func snapshotFile(t testing.TB, s adopttest.Etcd) string {
 	return name
 }
 
-// TestAnswers tests all formats. The numbers are those of etcdutl for the same file.
+// TestAnswers tests all formats. The numbers match etcd's etcdutl for the same file.
 func TestAnswers(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	for line, want := range map[string]string{
@@ -117,7 +117,8 @@ func restored(t testing.TB, file string, args ...string) (dir, stderr string) {
 	return dir, stderr
 }
 
-// TestRestore: members, raft log and index are those of a new cluster. All other data is kept.
+// TestRestore checks that a restore creates the members, raft log and index of a new cluster, and keeps all
+// other data.
 func TestRestore(t *testing.T) {
 	const cluster = "b=http://b:1,a=http://a:1,a=http://a:2,c=http://c:1"
 	dir, stderr := restored(
@@ -174,8 +175,8 @@ func TestRestore(t *testing.T) {
 	}
 }
 
-// TestRestoredLogsDiffer: the raft log of a restored member identifies its first keys. A start with
-// another log is refused.
+// TestRestoredLogsDiffer checks that the raft log of a restored member identifies its initial data, so that
+// the member refuses to start with a different log.
 func TestRestoredLogsDiffer(t *testing.T) {
 	dir, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 900, Term: 20, Records: 20}))
 	other, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 800, Term: 20, Records: 10}))
@@ -201,8 +202,8 @@ func TestRestoredLogsDiffer(t *testing.T) {
 	}
 }
 
-// TestRestoreCutOff: the restore fails at any call of the disk. Then no member can be started from
-// the files, and the next run succeeds or finds the completed member.
+// TestRestoreCutOff fails each disk operation of a restore in turn. It checks that no member can start from
+// the leftovers, and that the next run succeeds or finds the completed member.
 func TestRestoreCutOff(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	for nth, failed := 1, true; failed; nth++ {
@@ -228,7 +229,7 @@ func TestRestoreCutOff(t *testing.T) {
 	}
 }
 
-// TestRestoreIsDurable: the member survives a power cut, with the directories that were created for it.
+// TestRestoreIsDurable checks that a restored member and its parent directories survive a power failure.
 func TestRestoreIsDurable(t *testing.T) {
 	snapshot, err := vfs.ReadFile(vfs.OS{}, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20}), 1<<20)
 	must(t, err)
@@ -245,7 +246,7 @@ func TestRestoreIsDurable(t *testing.T) {
 	}
 }
 
-// TestRestoreAfterKill: files of a killed run do not prevent the next one.
+// TestRestoreAfterKill checks that the files of a killed run do not block the next run.
 func TestRestoreAfterKill(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	dir := filepath.ToSlash(t.TempDir())
@@ -264,7 +265,7 @@ func TestRestoreAfterKill(t *testing.T) {
 	}
 }
 
-// TestBump: the raised revision is compacted, and the hash is that of etcd.
+// TestBump checks that the bumped revision is compacted, and that the hash matches etcd's.
 func TestBump(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	dir, stderr := restored(t, file, "--bump-revision", "1000", "--mark-compacted")
@@ -294,7 +295,7 @@ func TestBump(t *testing.T) {
 	}
 }
 
-// TestDefrag: dead records are removed, and the hash does not change.
+// TestDefrag checks that dead records are removed and that the hash does not change.
 func TestDefrag(t *testing.T) {
 	dir, _ := restored(t, snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 2000}))
 	kill(t, &utl{Outside: Outside{FS: vfs.OS{}}}, dir, 2001)
@@ -355,7 +356,7 @@ func TestMigrate(t *testing.T) {
 		rc                 int
 	}{
 		{dir, "3.7", "storage version up-to-date\t{\"storage-version\": \"3.7\"}", 0},
-		{dir, "3.6", "etcd 3.6 cannot read a data directory of Keelson", 1},
+		{dir, "3.6", "etcd 3.6 cannot read a Keelson data directory", 1},
 		{dir, "3.8", `cannot create migration plan: version "3.8.0" is not supported`, 1},
 		{dir, "4.0", "cannot create migration plan: changing major storage version is not supported", 1},
 		{etcds, "3.6", "was written by etcd", 1},
@@ -367,7 +368,7 @@ func TestMigrate(t *testing.T) {
 	}
 }
 
-// TestProgress: a long step shows a bar on a terminal, and removes it at the end.
+// TestProgress checks that a long step shows a progress bar on a terminal and erases it at the end.
 func TestProgress(t *testing.T) {
 	var out bytes.Buffer
 	now := fakeclock.New(time.Unix(1, 0))
@@ -393,7 +394,7 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// TestStatusOfDamage: the error names the damage.
+// TestStatusOfDamage checks that the error describes the corruption.
 func TestStatusOfDamage(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 2000})
 	b, err := vfs.ReadFile(vfs.OS{}, file, 1<<30)
@@ -413,7 +414,7 @@ func TestStatusOfDamage(t *testing.T) {
 	}
 }
 
-// TestChangedSnapshot: status and verify detect each change of a snapshot, before a restore does.
+// TestChangedSnapshot checks that status and verify detect any modification of a snapshot.
 func TestChangedSnapshot(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	saved, err := vfs.ReadFile(vfs.OS{}, file, 1<<30)
@@ -434,8 +435,8 @@ func TestChangedSnapshot(t *testing.T) {
 		"as saved":              {saved, ""},
 		"a value":               {flipped(value + 2), "expected sha256 "},
 		"the digest":            {flipped(len(saved) - 1), "expected sha256 "},
-		"half a digest":         {saved[:len(saved)-16], "are the length of no snapshot"},
-		"a byte more":           {append(bytes.Clone(saved), '\n'), "are the length of no snapshot"},
+		"half a digest":         {saved[:len(saved)-16], "is not a valid length for a snapshot"},
+		"a byte more":           {append(bytes.Clone(saved), '\n'), "is not a valid length for a snapshot"},
 		"the last page":         {saved[:len(saved)-32-4096], "it says it has"},
 		"a copy of the db file": {saved[:len(saved)-32], ""},
 	} {
@@ -454,11 +455,11 @@ func TestChangedSnapshot(t *testing.T) {
 	}
 }
 
-// TestVerifyNoMember: a path without a member is not reported as damaged.
+// TestVerifyNoMember checks that a path without a member is not reported as damaged.
 func TestVerifyNoMember(t *testing.T) {
 	dir := filepath.ToSlash(t.TempDir())
 	for path, want := range map[string]string{
-		dir:           "is no data directory of a member",
+		dir:           "is not a member's data directory",
 		dir + "/none": "no such file",
 	} {
 		rc, stdout, stderr := onDisk(vfs.OS{}, "verify", path)

@@ -14,7 +14,7 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// status is the result of `snapshot status`. Names and order of the JSON are etcd's.
+// status is the result of `snapshot status`. The JSON field names and their order match etcd's.
 type status struct {
 	Hash      uint32 `json:"hash"`
 	Revision  int64  `json:"revision"`
@@ -25,10 +25,7 @@ type status struct {
 
 func (s status) table() (header, row []string) {
 	return []string{"HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"}, []string{
-		fmt.Sprintf(
-			"%x",
-			s.Hash,
-		),
+		fmt.Sprintf("%x", s.Hash),
 		fmt.Sprint(s.Revision),
 		fmt.Sprint(s.TotalKey),
 		humanize.Bytes(uint64(s.TotalSize)),
@@ -49,7 +46,7 @@ func (s status) fields() []field {
 func (u *utl) statusCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "status <filename>",
-		Short: "Gets backend snapshot status of a given file",
+		Short: "Prints the hash, revision, key count and size of a snapshot",
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			if len(args) != 1 {
 				return failf(exitArguments, "snapshot status requires exactly one argument")
@@ -74,9 +71,9 @@ func (u *utl) statusCommand() *cobra.Command {
 	}
 }
 
-// status reads a database and checks its structure and its digest. It takes no lock, so the file of
-// a running member can be read unless it changes meanwhile. It shows no progress, because a
-// pseudo-terminal would have it in the line of the answer.
+// status reads a database and verifies its structure and digest. It takes no lock, so it can read the file of
+// a running member as long as the file does not change. It shows no progress bar, because on a pseudo-terminal
+// the bar would end up on the same line as the result.
 func (u *utl) status(ctx context.Context, name string) (s status, err error) {
 	sum := crc32.New(crc32.MakeTable(crc32.Castagnoli))
 	live := newKeySet()
@@ -120,7 +117,7 @@ func (u *utl) status(ctx context.Context, name string) (s status, err error) {
 	return s, err
 }
 
-// sizeOf returns the size for the progress.
+// sizeOf returns the size of a file for the progress bar, or 0 if it is unknown.
 func (u *utl) sizeOf(name string) int64 {
 	info, err := u.FS.Stat(name)
 	if err != nil {
@@ -129,14 +126,14 @@ func (u *utl) sizeOf(name string) int64 {
 	return info.Size
 }
 
-// keySet is a set of keys with 16 bytes for each.
+// keySet is a set of keys that stores only a 16-byte hash of each.
 type keySet struct {
 	seed [2]maphash.Seed
 	keys map[keyHash]struct{}
 }
 
-// keyHash identifies a key. Two keys have the same one with a probability of 2^-128. The hash is
-// seeded, so collisions cannot be constructed.
+// keyHash identifies a key. Two keys collide with a probability of 2^-128, and the random seed prevents
+// deliberate collisions.
 type keyHash [2]uint64
 
 func newKeySet() *keySet {

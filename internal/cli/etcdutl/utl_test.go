@@ -37,7 +37,7 @@ func command(fs vfs.FS, line string) (rc int, stdout, stderr string) {
 
 // newMember writes the files of a member that has put and deleted one key, with or without a
 // checkpoint at the end.
-func newMember(t *testing.T, withCheckpoint bool) vfs.FS { return memberIn(t, checkpoint, "revlog") }
+func newMember(t *testing.T, withCheckpoint bool) vfs.FS { return memberIn(t, withCheckpoint, "revlog") }
 
 // memberIn has its revision log in the directory of a state received from another member.
 func memberIn(t *testing.T, withCheckpoint bool, logDir string) *memfs.Mem {
@@ -139,7 +139,7 @@ func TestVerifyFindsDamage(t *testing.T) {
 	}
 }
 
-// TestReceivedState: the revision log of a received state is found by the checkpoint.
+// TestReceivedState checks that the revision log of a received snapshot is found through the checkpoint.
 func TestReceivedState(t *testing.T) {
 	dir := revlog.ReceivedDirName(1, 0)
 	fs := memberIn(t, true, dir)
@@ -225,8 +225,8 @@ func TestCommandLine(t *testing.T) {
 	}
 }
 
-// TestMistakes: the usage is printed to stderr, and only for an invalid command line. So scripts
-// that read stdout get nothing.
+// TestMistakes checks that the usage is printed only for an invalid command line, and only to stderr, so that
+// scripts that read stdout never see it.
 func TestMistakes(t *testing.T) {
 	for line, want := range map[string]struct {
 		rc    int

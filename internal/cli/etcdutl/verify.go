@@ -25,12 +25,13 @@ func (u *utl) verifyCommand() *cobra.Command {
 	var walDir string
 	cmd := &cobra.Command{
 		Use:   "verify <data-dir or snapshot>",
-		Short: "Checks the files of a stopped member, or a snapshot",
-		Long: "Reads and checks every byte of a stopped member's data directory, or of a snapshot. Nothing is changed. Without the key\n" +
-			"of an encrypted directory only the checksums are checked.",
+		Short: "Checks a snapshot or the files of a stopped member for corruption",
+		Long: `Reads and verifies every byte of a snapshot or of a stopped member's data
+directory, without changing anything. If the directory is encrypted and no key
+is given, only the checksums are verified.`,
 		Args: cobra.ExactArgs(1),
 	}
-	cmd.Flags().StringVar(&walDir, "wal-dir", "", "raft log outside of the data directory")
+	cmd.Flags().StringVar(&walDir, "wal-dir", "", "Path to the WAL directory, if it is outside the data directory")
 	cmd.RunE = u.body(func(ctx context.Context, args []string) error {
 		info, err := u.FS.Stat(args[0])
 		switch {
@@ -70,23 +71,23 @@ func (u *utl) verifySnapshot(ctx context.Context, name string) error {
 	return err
 }
 
-// verify checks all files even if one is damaged: the intact ones decide how the member can be
-// repaired.
+// verify checks all files, even after finding a damaged one, because the choice of repair depends on which
+// files are intact.
 func (u *utl) verify(ctx context.Context, p datadir.Dirs) error {
 	if p.HasDB(u.FS) && !p.HasCheckpoint(u.FS) {
-		return fmt.Errorf("%s was written by etcd: its database is checked by `etcdutl snapshot status %s`, "+
-			"and all of it when Keelson is started on it", p.Data, p.DB())
+		return fmt.Errorf("%s was written by etcd: check its database with `etcdutl snapshot status %s`; "+
+			"Keelson checks the remaining files when it starts on the directory", p.Data, p.DB())
 	}
 	if !wal.Exist(u.FS, p.WAL) {
 		if !p.HasCheckpoint(u.FS) {
 			return fmt.Errorf(
-				"%s is no data directory of a member: there is no raft log in %s and no checkpoint in %s",
+				"%s is not a member's data directory: there is no raft log in %s and no checkpoint in %s",
 				p.Data,
 				p.WAL,
 				p.Checkpoints,
 			)
 		}
-		fmt.Fprintf(u.Stdout, "wal: none in %s; if it is elsewhere, say where with --wal-dir\n", p.WAL)
+		fmt.Fprintf(u.Stdout, "wal: none in %s; if it is elsewhere, specify --wal-dir\n", p.WAL)
 	}
 	if u.keySource() == "" {
 		keys, err := keyring.Describe(u.FS, p.Member)
@@ -110,8 +111,8 @@ func (u *utl) verify(ctx context.Context, p datadir.Dirs) error {
 	return nil
 }
 
-// complete checks that the raft log continues from the newest checkpoint, or from the start without
-// one.
+// complete checks that the raft log continues where the newest checkpoint ends or, if there is no checkpoint,
+// that it starts at the first entry.
 func complete(p datadir.Dirs, log wal.Summary, newest *checkpoint.Checkpoint) error {
 	applied := base.Index(0)
 	if newest != nil {
@@ -136,13 +137,13 @@ func (u *utl) verifyWAL(dir string) (wal.Summary, error) {
 	fmt.Fprintf(u.Stdout, "wal: member %s of cluster %s, files %d, records %d, entries %d to %d, commit %d\n",
 		member, cluster, len(sum.Segments), sum.Records, sum.FirstIndex, sum.LastIndex, sum.HardState.GetCommit())
 	if sum.Torn != "" {
-		fmt.Fprintf(u.Stdout, "wal: an unfinished write at the end will be cut at the next start: %s\n", sum.Torn)
+		fmt.Fprintf(u.Stdout, "wal: an incomplete write at the end will be truncated at the next startup: %s\n", sum.Torn)
 	}
 	return sum, nil
 }
 
-// verifyCheckpoints also checks the revision log, because only a checkpoint has its length. newest
-// is nil if there is none.
+// verifyCheckpoints verifies the checkpoints and returns the newest intact one, or nil. It also verifies the
+// revision log, because only a checkpoint records its length.
 func (u *utl) verifyCheckpoints(p datadir.Dirs) (newest *checkpoint.Checkpoint, err error) {
 	all, err := u.checkpoints(p.Checkpoints)
 	for _, c := range all {
@@ -157,14 +158,14 @@ func (u *utl) verifyCheckpoints(p datadir.Dirs) (newest *checkpoint.Checkpoint, 
 	return all[0], err
 }
 
-// verifyIndex checks the index file. Damage there is only a warning: the next start ignores the
-// file.
+// verifyIndex checks the index file. Corruption there is only a warning, because the member ignores a damaged
+// index file at startup.
 func (u *utl) verifyIndex(p datadir.Dirs) {
 	info, err := mvcc.WalkIndexFile(u.files(), indexFile(p), func([]byte, []keyindex.Old, mvcc.Entry) error { return nil })
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		fmt.Fprintf(u.Stdout, "index: damaged, the next start makes another one: %v\n", err)
+		fmt.Fprintf(u.Stdout, "index: damaged, will be rebuilt at the next startup: %v\n", err)
 	default:
 		fmt.Fprintf(u.Stdout, "index: keys %d, records %d, up to revision %d\n", info.Keys, info.Versions, info.Revision)
 	}
@@ -172,7 +173,7 @@ func (u *utl) verifyIndex(p datadir.Dirs) {
 
 func indexFile(p datadir.Dirs) string { return path.Join(p.Checkpoints, mvcc.IndexFileName) }
 
-// checkpoints returns the intact ones, newest first. err is about the others.
+// checkpoints returns the intact checkpoints, newest first. err describes the damaged ones.
 func (u *utl) checkpoints(dir string) (good []*checkpoint.Checkpoint, err error) {
 	indexes, err := checkpoint.List(u.FS, dir)
 	if err != nil {

@@ -15,9 +15,9 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// verifySums checks the checksums of an encrypted member without its key. The checkpoint, which
-// has the segments that belong to the state, may be encrypted, so all of them are checked. keys is
-// the keyring, or keyErr why it cannot be read.
+// verifySums verifies the checksums of an encrypted member without its key. It checks every segment, because
+// the checkpoint that lists the current segments may itself be encrypted. keys describes the keyring, and
+// keyErr is the error from reading it.
 func (u *utl) verifySums(p datadir.Dirs, keys []keyring.Entry, keyErr error) error {
 	_, walErr := u.verifyWAL(p.WAL)
 	err := errors.Join(keyErr, walErr, u.checkpointSums(p), u.revlogSums(p))
@@ -25,8 +25,8 @@ func (u *utl) verifySums(p datadir.Dirs, keys []keyring.Entry, keyErr error) err
 		return fmt.Errorf("the member's files are damaged:\n%w", err)
 	}
 	newest := keys[len(keys)-1]
-	_, err = fmt.Fprintf(u.Stdout, "all checksums are right; not checked without the key %q (%s) of --encryption-key: "+
-		"whether the encrypted parts can be decrypted, and whether the files fit together\n", newest.Key, newest.Source)
+	_, err = fmt.Fprintf(u.Stdout, "all checksums are valid; to also check that the files can be decrypted and are "+
+		"consistent with each other, pass the key %q (%s) with --encryption-key\n", newest.Key, newest.Source)
 	return err
 }
 
@@ -48,7 +48,7 @@ func (u *utl) checkpointSums(p datadir.Dirs) error {
 		return err
 	})
 	if wrong != nil && !errors.Is(wrong, fs.ErrNotExist) {
-		fmt.Fprintf(u.Stdout, "index: damaged, the next start makes another one: %v\n", wrong)
+		fmt.Fprintf(u.Stdout, "index: damaged, will be rebuilt at the next startup: %v\n", wrong)
 	}
 	return err
 }

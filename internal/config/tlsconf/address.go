@@ -10,9 +10,9 @@ import (
 	"strings"
 )
 
-// CheckAddress returns an error if the client's certificate has names or addresses, but not the one
-// that the client connects from. DNS names are resolved in both directions, until ctx ends.
-// Certificates without names, clients without a certificate, and Unix sockets are accepted.
+// CheckAddress returns an error if the client's certificate lists host names or IP addresses, but none of them
+// matches the address that the client connects from. It tries both forward and reverse DNS lookups, bounded by
+// ctx. Certificates without names, clients without a certificate, and Unix sockets are accepted.
 func (s *Side) CheckAddress(ctx context.Context, c *tls.Conn) error {
 	certs := c.ConnectionState().PeerCertificates
 	if len(certs) == 0 || c.RemoteAddr().Network() == "unix" {
@@ -21,7 +21,8 @@ func (s *Side) CheckAddress(ctx context.Context, c *tls.Conn) error {
 	return s.checkAddress(ctx, certs[0], c.RemoteAddr().String())
 }
 
-// checkAddress: remote is "ip:port". The order is etcd's, as are the errors.
+// checkAddress implements CheckAddress for a remote address of the form "ip:port". The order of the checks and
+// the error messages match etcd.
 func (s *Side) checkAddress(ctx context.Context, cert *x509.Certificate, remote string) error {
 	if len(cert.IPAddresses) == 0 && len(cert.DNSNames) == 0 {
 		return nil
@@ -46,8 +47,8 @@ func (s *Side) checkAddress(ctx context.Context, cert *x509.Certificate, remote 
 	return fmt.Errorf("tls: %q does not match any of DNSNames %q", ip, cert.DNSNames)
 }
 
-// resolves reports whether the name of ip is in dnsNames ("*.x" is any name that ends with ".x"),
-// or whether one of dnsNames has ip. err is the last error on the way.
+// resolves reports whether a reverse lookup of ip matches one of dnsNames, or one of dnsNames resolves to ip.
+// The pattern "*.x" matches any name that ends in ".x". err is the last lookup error.
 func (s *Side) resolves(ctx context.Context, ip string, dnsNames []string) (found bool, err error) {
 	names, err := s.o.Resolver.LookupAddr(ctx, ip)
 	for _, name := range names {

@@ -14,8 +14,8 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Authority issues certificates for tests. Its own key is in the same directory without a password,
-// as ca.crt and ca.key. Anyone with that key can issue certificates for members and users.
+// Authority is a certificate authority for testing. It keeps its certificate and its unprotected key in Dir,
+// as ca.crt and ca.key. Anyone who can read that key can issue certificates for members and users.
 type Authority struct {
 	Dir   string
 	Days  int // validity of new certificates

@@ -1,16 +1,16 @@
-// Package tlsconf creates TLS configurations from certificate files: a Side for clients and a Side
-// for other members, each for both directions.
+// Package tlsconf builds TLS configurations from certificate files. A member has one [Side] for
+// clients and one for peers, and each Side can both accept and dial connections.
 //
-// The rules are those of etcd. Certificates, keys and the list of revoked certificates are read
-// again for each handshake, CA files once. With a CA file or client-cert-auth, client certificates
-// are required. Allowed common names and host names apply in both directions. On some listeners
-// CheckAddress compares the names in a certificate with the client's address. SelfSigned creates
-// missing certificates. Texts of errors and log lines are etcd's, because tests and people search
-// for them.
+// The rules match etcd's. Certificates, keys and the revocation list are reloaded for each
+// handshake, while CA files are read only once. Client certificates are required if a CA file or
+// client-cert-auth is set. Allowed common names and host names apply to both incoming and outgoing
+// connections. Some listeners also call [Side.CheckAddress] to match a certificate against the
+// client's address. [SelfSigned] generates a certificate for --auto-tls. Error messages and log lines
+// match etcd's, because tests and people search for them.
 //
-// Not here: the use of each side, handshakes and their time limit (web), dialling (peer), and the
-// meaning of a common name (package caller).
+// Handshakes and their timeouts belong to httpserver, dialing to rafthttp, and the mapping from a
+// common name to a user to package caller.
 //
-// Files above 1 MiB are refused. The package has no goroutines. Its functions are called
-// concurrently during handshakes.
+// Certificate, key and CA files larger than 1 MiB are rejected. The package starts no goroutines,
+// and a Side is safe for concurrent use.
 package tlsconf

@@ -8,8 +8,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Rejected logs a refused connection. It ignores those that closed without a handshake, such as
-// port scans and probes of load balancers.
+// Rejected logs a rejected connection. Connections that closed without a handshake, such as port scans and
+// load balancer probes, are logged only at debug level.
 func (s *Side) Rejected(c *tls.Conn, err error) {
 	level := zap.WarnLevel
 	if errors.Is(err, io.EOF) {

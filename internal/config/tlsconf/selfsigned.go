@@ -33,8 +33,8 @@ type SelfSignedOptions struct {
 	Logger *zap.Logger
 }
 
-// SelfSigned returns the certificate of a directory, and creates a missing one. It never renews
-// one: to do that, remove the files and restart.
+// SelfSigned returns the certificate files in o.Dir, generating them if they are missing. It never renews a
+// certificate. To renew one, remove the files and restart the member.
 func SelfSigned(o SelfSignedOptions) (config.TLSFiles, error) {
 	if o.Years == 0 {
 		return config.TLSFiles{}, errors.New("selfSignedCertValidity is invalid,it should be greater than 0")
@@ -53,8 +53,8 @@ func SelfSigned(o SelfSignedOptions) (config.TLSFiles, error) {
 	if err := o.FS.MkdirAll(o.Dir); err != nil {
 		return config.TLSFiles{}, fmt.Errorf("cannot create cert directory: %w", err)
 	}
-	// An interrupted start may have left one file. The certificate is removed first and written
-	// last, so that two existing files belong together.
+	// A crash may have left only one of the two files. Remove the certificate first and write it last, so that
+	// whenever both files exist, they belong together.
 	if err := o.FS.Remove(certFile); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return config.TLSFiles{}, err
 	}

@@ -28,7 +28,7 @@ type Options struct {
 	// SelfSigned means that each member created its own files with SelfSigned, so members cannot
 	// verify each other.
 	SelfSigned bool
-	// ServerName is the required name in a server's certificate. "" is the dialled host.
+	// ServerName is the name that a server's certificate must be valid for. It defaults to the dialed host.
 	ServerName string
 	FS         vfs.FS
 	Logger     *zap.Logger
@@ -51,8 +51,8 @@ type Side struct {
 	showing bool           // there is a certificate to show
 }
 
-// Open reads the CA files and checks that certificates and keys are valid. They may change later.
-// Without a certificate only Client works.
+// Open reads the CA files and checks that the certificates and keys are currently valid. If no certificate is
+// configured, the Side can only be used through Client.
 func Open(o Options) (*Side, error) {
 	if o.Resolver == nil {
 		o.Resolver = net.DefaultResolver
@@ -89,7 +89,7 @@ func Open(o Options) (*Side, error) {
 	return s, nil
 }
 
-// unusable adds the flags of invalid files to err.
+// unusable annotates err with advice that names the flags of the offending files.
 func (s *Side) unusable(err error, names ...string) error {
 	prefix := "--"
 	if s.o.Endpoint == "peer" {
@@ -98,18 +98,18 @@ func (s *Side) unusable(err error, names ...string) error {
 	flags := prefix + strings.Join(names, " and "+prefix)
 	next := "correct " + flags
 	if errors.Is(err, fs.ErrPermission) {
-		next = "let the user of this process read what " + flags + " name"
+		next = "make the files given in " + flags + " readable by the user that runs this process"
 	}
 	return &errs.Advice{Err: err, Next: next}
 }
 
-// Showing reports whether there is an own certificate, which Server needs.
+// Showing reports whether the Side has a certificate to present, which Server requires.
 func (s *Side) Showing() bool { return s.showing }
 
-// Ends returns which of the own certificate files expires first, and when. It reads the files
-// again.
+// Ends rereads the Side's certificate files, and returns the one that expires first and its expiry time.
 func (s *Side) Ends() (file string, at time.Time, err error) {
-	for _, pair := range [][2]string{{s.o.Files.CertFile, s.o.Files.KeyFile}, {s.o.Files.ClientCertFile, s.o.Files.ClientKeyFile}} {
+	f := &s.o.Files
+	for _, pair := range [][2]string{{f.CertFile, f.KeyFile}, {f.ClientCertFile, f.ClientKeyFile}} {
 		if pair[0] == "" {
 			continue
 		}
@@ -130,7 +130,7 @@ func (s *Side) Ends() (file string, at time.Time, err error) {
 	return file, at, nil
 }
 
-// Server returns the configuration of listeners. protocols are offered by ALPN.
+// Server returns the TLS configuration for listeners, which offers the given protocols through ALPN.
 func (s *Side) Server(protocols ...string) *tls.Config {
 	c := s.base()
 	c.NextProtos = protocols
@@ -147,7 +147,7 @@ func (s *Side) Server(protocols ...string) *tls.Config {
 	return c
 }
 
-// ServerForBrowsers is Server without a request for the client's certificate.
+// ServerForBrowsers is like Server, but does not request a client certificate.
 func (s *Side) ServerForBrowsers() *tls.Config { return s.base() }
 
 // IsFor reports whether the server's certificate is valid for a host name.
@@ -156,8 +156,8 @@ func (s *Side) IsFor(host string) bool {
 	return err == nil && own.Leaf != nil && own.Leaf.VerifyHostname(host) == nil
 }
 
-// Client returns the configuration for dialling. Servers are verified by the CA file, or by the
-// system's CAs without one.
+// Client returns the TLS configuration for dialing. It verifies servers against the CA file, or against the
+// system's CAs if there is none.
 func (s *Side) Client() *tls.Config {
 	c := s.base()
 	c.RootCAs = s.caPool
@@ -187,7 +187,7 @@ func (s *Side) base() *tls.Config {
 	return c
 }
 
-// maxFileBytes limits each file. Bundles of all public CAs have some 250 KiB.
+// maxFileBytes limits the size of a certificate, key or CA file. A bundle of all public CAs is about 250 KiB.
 const maxFileBytes = 1 << 20
 
 func (s *Side) loadCAs(file string) (*x509.CertPool, error) {

@@ -114,8 +114,8 @@ func (b *bench) open(f config.TLSFiles, adjust ...func(*Options)) *Side {
 	return s
 }
 
-// shake lets a client meet a server; the errors are each end's own. The client
-// reads once, because with TLS 1.3 a refusal comes after its handshake.
+// shake performs a handshake and returns the error at each end. The client also reads once, because in TLS 1.3
+// a rejection arrives after the client's handshake has finished.
 func shake(t *testing.T, server, client *tls.Config) (srv, cli *tls.Conn, srvErr, cliErr error) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -263,8 +263,7 @@ func TestReload(t *testing.T) {
 	serial()
 }
 
-// TestRevoked: a revoked certificate is refused, also from a client that connected before and
-// resumes the session.
+// TestRevoked checks that a revoked certificate is rejected, even if the client resumes an earlier session.
 func TestRevoked(t *testing.T) {
 	b := newBench(t)
 	files, alice := b.issue("server"), b.issue("alice")
@@ -343,7 +342,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// names is a name service.
+// names is a fake DNS resolver.
 type names struct{ ptr, host map[string][]string }
 
 var errNoSuchHost = errors.New("no such host")
@@ -465,7 +464,7 @@ func TestSelfSigned(t *testing.T) {
 	if again.CertFile != files.CertFile || read() != before {
 		t.Error("the certificate was made again")
 	}
-	// A start that was cut off between the two files.
+	// Simulate a crash between writing the two files.
 	b.must(b.fs.Remove(files.KeyFile))
 	_, err = SelfSigned(o)
 	b.must(err)

@@ -35,8 +35,8 @@ func (s *Side) allowed(leaf *x509.Certificate) bool {
 	)
 }
 
-// checkRevoked checks the client's certificates against the list of revoked ones. If the list
-// cannot be read all clients are refused.
+// checkRevoked checks the client's certificates against the revocation list. If the list cannot be read, all
+// clients are rejected.
 func (s *Side) checkRevoked(cs tls.ConnectionState) error {
 	if s.o.Files.CRLFile == "" || len(cs.PeerCertificates) == 0 {
 		return nil
@@ -59,5 +59,5 @@ func (s *Side) checkRevoked(cs tls.ConnectionState) error {
 	return nil
 }
 
-// maxCRLBytes limits the list of revoked certificates, some half a million.
+// maxCRLBytes limits the size of the revocation list, to about half a million entries.
 const maxCRLBytes = 16 << 20

@@ -6,7 +6,7 @@ metadata:
   resourceVersion: "7"
 ---
 # "/registry/configmaps/a/\nkind: Dog"
-# incomplete: fields of another release of Kubernetes are left out (1)
+# incomplete: omitted fields from another Kubernetes release (1)
 apiVersion: v1
 kind: ConfigMap
 metadata:

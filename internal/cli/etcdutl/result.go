@@ -9,10 +9,10 @@ import (
 	"keelson/internal/base/texttable"
 )
 
-// answer is the result of a command.
-type answer interface {
-	// table returns the header and the row. The row is also the simple format, unless the answer has
-	// a method lines. An answer with several rows has a method rows.
+// result is the output of a command.
+type result interface {
+	// table returns the header and the row for -w table. The row also serves as the simple format, unless the
+	// result has a lines method. A result with several rows also has a rows method.
 	table() (header, row []string)
 	// fields returns names and values for the format "fields".
 	fields() []field
@@ -23,12 +23,12 @@ type field struct {
 	value any
 }
 
-// printer returns a function that prints answers in the format of --write-out. Call it before the
-// work, to detect an invalid format early.
-func (u *utl) printer() (func(answer) error, error) {
+// printer returns a function that prints results in the format selected by --write-out. Call it before doing
+// any work, so that an invalid format is detected early.
+func (u *utl) printer() (func(result) error, error) {
 	switch u.format {
 	case "simple":
-		return func(a answer) error {
+		return func(a result) error {
 			if long, ok := a.(interface{ lines() string }); ok {
 				_, err := io.WriteString(u.Stdout, long.lines())
 				return err
@@ -38,7 +38,7 @@ func (u *utl) printer() (func(answer) error, error) {
 			return err
 		}, nil
 	case "fields":
-		return func(a answer) error {
+		return func(a result) error {
 			var b strings.Builder
 			for _, f := range a.fields() {
 				fmt.Fprintf(&b, "%q : %v\n", f.name, f.value)
@@ -47,7 +47,7 @@ func (u *utl) printer() (func(answer) error, error) {
 			return err
 		}, nil
 	case "json":
-		return func(a answer) error {
+		return func(a result) error {
 			b, err := json.Marshal(a)
 			if err != nil {
 				return err
@@ -56,7 +56,7 @@ func (u *utl) printer() (func(answer) error, error) {
 			return err
 		}, nil
 	case "table":
-		return func(a answer) error {
+		return func(a result) error {
 			header, row := a.table()
 			rows := [][]string{row}
 			if long, ok := a.(interface{ rows() [][]string }); ok {
@@ -65,8 +65,8 @@ func (u *utl) printer() (func(answer) error, error) {
 			_, err := io.WriteString(u.Stdout, texttable.Draw(header, rows))
 			return err
 		}, nil
-	case "protobuf": // a known name without a message for these answers
-		return func(answer) error { return failf(exitUnsupported, "protobuf not supported as output format") }, nil
+	case "protobuf": // a valid format, but no result has a protobuf message
+		return func(result) error { return failf(exitUnsupported, "protobuf not supported as output format") }, nil
 	}
 	return nil, failf(exitUnsupported, "unsupported output format")
 }

@@ -8,14 +8,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-type userGetAnswer struct {
+type userGetResult struct {
 	name string
 	resp *pb.AuthUserGetResponse
 }
 
-func (a userGetAnswer) value() any { return a.resp }
+func (a userGetResult) value() any { return a.resp }
 
-func (a userGetAnswer) simple(w *simpleWriter) {
+func (a userGetResult) simple(w *simpleWriter) {
 	w.printf("User: %s\nRoles:", a.name)
 	for _, role := range a.resp.Roles {
 		w.printf(" %s", role)
@@ -23,40 +23,40 @@ func (a userGetAnswer) simple(w *simpleWriter) {
 	w.printf("\n")
 }
 
-type userListAnswer struct{ resp *pb.AuthUserListResponse }
+type userListResult struct{ resp *pb.AuthUserListResponse }
 
-func (a userListAnswer) value() any { return a.resp }
+func (a userListResult) value() any { return a.resp }
 
-func (a userListAnswer) simple(w *simpleWriter) {
+func (a userListResult) simple(w *simpleWriter) {
 	for _, name := range a.resp.Users {
 		w.printf("%s\n", name)
 	}
 }
 
-type roleListAnswer struct{ resp *pb.AuthRoleListResponse }
+type roleListResult struct{ resp *pb.AuthRoleListResponse }
 
-func (a roleListAnswer) value() any { return a.resp }
+func (a roleListResult) value() any { return a.resp }
 
-func (a roleListAnswer) simple(w *simpleWriter) {
+func (a roleListResult) simple(w *simpleWriter) {
 	for _, name := range a.resp.Roles {
 		w.printf("%s\n", name)
 	}
 }
 
-func (a roleListAnswer) fields(w *fieldsWriter) {
+func (a roleListResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	w.quotedList("Roles", a.resp.Roles)
 }
 
-type roleGetAnswer struct {
+type roleGetResult struct {
 	name string
 	resp *pb.AuthRoleGetResponse
 }
 
-func (a roleGetAnswer) value() any { return a.resp }
+func (a roleGetResult) value() any { return a.resp }
 
-// simple prints a permission to read and write twice.
-func (a roleGetAnswer) simple(w *simpleWriter) {
+// simple lists a read-write permission under both headings.
+func (a roleGetResult) simple(w *simpleWriter) {
 	show := func(title string, kind authpb.Permission_Type) {
 		w.printf("%s:\n", title)
 		for _, p := range a.resp.Perm {
@@ -70,7 +70,7 @@ func (a roleGetAnswer) simple(w *simpleWriter) {
 	show("KV Write", authpb.WRITE)
 }
 
-// permittedKeys returns a key or a range. A range that could be a prefix is shown as one.
+// permittedKeys formats the key or range of a permission. A range that is equivalent to a prefix is labeled as one.
 func permittedKeys(p *authpb.Permission) string {
 	key, end := string(p.Key), string(p.RangeEnd)
 	if end == "" {
@@ -90,17 +90,18 @@ func keyRange(key, end string) string {
 	return fmt.Sprintf("[%s, %s)", key, end)
 }
 
-func (a roleGetAnswer) fields(w *fieldsWriter) {
+func (a roleGetResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	for _, p := range a.resp.Perm {
-		w.field("PermType", " "+p.PermType.String()) // two blanks: scripts may rely on them
+		w.field("PermType", " "+p.PermType.String()) // etcd prints two spaces, and scripts may rely on that
 		w.quoted("Key", string(p.Key))
 		w.quoted("RangeEnd", string(p.RangeEnd))
 	}
 }
 
-// revokedPermission has the key as typed. For an empty key that differs from the request.
-func revokedPermission(role, typedKey, end string, resp *pb.AuthRoleRevokePermissionResponse) changeAnswer {
+// revokedPermission returns the confirmation for revoke-permission. It shows the key as the user typed it,
+// which differs from the key in the request if it was empty.
+func revokedPermission(role, typedKey, end string, resp *pb.AuthRoleRevokePermissionResponse) changeResult {
 	if end == "" {
 		return changed(resp, "Permission of key %s is revoked from role %s", typedKey, role)
 	}

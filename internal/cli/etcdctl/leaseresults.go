@@ -8,31 +8,31 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The lease answers of clientv3 are no protobuf messages. etcdctl shows only their header, and
-// nothing for a revocation.
+// Most of clientv3's lease responses are not protobuf messages, so -w protobuf shows only their header. For a
+// revocation it shows nothing.
 
-type leaseGrantAnswer struct{ resp *clientv3.LeaseGrantResponse }
+type leaseGrantResult struct{ resp *clientv3.LeaseGrantResponse }
 
-func (a leaseGrantAnswer) value() any { return a.resp }
+func (a leaseGrantResult) value() any { return a.resp }
 
-func (a leaseGrantAnswer) simple(w *simpleWriter) {
+func (a leaseGrantResult) simple(w *simpleWriter) {
 	w.printf("lease %016x granted with TTL(%ds)\n", int64(a.resp.ID), a.resp.TTL)
 }
 
-func (a leaseGrantAnswer) fields(w *fieldsWriter) {
+func (a leaseGrantResult) fields(w *fieldsWriter) {
 	w.header(a.resp.ResponseHeader)
 	w.lease("ID", int64(a.resp.ID))
 	w.field("TTL", a.resp.TTL)
 }
 
-type leaseRevokeAnswer struct {
+type leaseRevokeResult struct {
 	id   clientv3.LeaseID
 	resp *clientv3.LeaseRevokeResponse
 }
 
-func (a leaseRevokeAnswer) value() any { return a.resp }
+func (a leaseRevokeResult) value() any { return a.resp }
 
-func (a leaseRevokeAnswer) message() (proto.Message, error) {
+func (a leaseRevokeResult) message() (proto.Message, error) {
 	h := a.resp.Header
 	return nil, fmt.Errorf(
 		"marshal unsupported for type %T (header:{cluster_id:%d member_id:%d revision:%d raft_term:%d})",
@@ -44,20 +44,20 @@ func (a leaseRevokeAnswer) message() (proto.Message, error) {
 	)
 }
 
-func (a leaseRevokeAnswer) simple(w *simpleWriter) {
+func (a leaseRevokeResult) simple(w *simpleWriter) {
 	w.printf("lease %016x revoked\n", int64(a.id))
 }
 
-func (a leaseRevokeAnswer) fields(w *fieldsWriter) { w.header(a.resp.Header) }
+func (a leaseRevokeResult) fields(w *fieldsWriter) { w.header(a.resp.Header) }
 
-type leaseTimeToLiveAnswer struct {
+type leaseTimeToLiveResult struct {
 	resp *clientv3.LeaseTimeToLiveResponse
 	keys bool // requested
 }
 
-func (a leaseTimeToLiveAnswer) value() any { return a.resp }
+func (a leaseTimeToLiveResult) value() any { return a.resp }
 
-func (a leaseTimeToLiveAnswer) simple(w *simpleWriter) {
+func (a leaseTimeToLiveResult) simple(w *simpleWriter) {
 	r := a.resp
 	if r.GrantedTTL == 0 && r.TTL == -1 {
 		w.printf("lease %016x already expired\n", int64(r.ID))
@@ -74,7 +74,7 @@ func (a leaseTimeToLiveAnswer) simple(w *simpleWriter) {
 	w.printf("\n")
 }
 
-func (a leaseTimeToLiveAnswer) fields(w *fieldsWriter) {
+func (a leaseTimeToLiveResult) fields(w *fieldsWriter) {
 	w.header(a.resp.ResponseHeader)
 	w.lease("ID", int64(a.resp.ID))
 	w.field("TTL", a.resp.TTL)
@@ -84,35 +84,35 @@ func (a leaseTimeToLiveAnswer) fields(w *fieldsWriter) {
 	}
 }
 
-type leaseListAnswer struct{ resp *clientv3.LeaseLeasesResponse }
+type leaseListResult struct{ resp *clientv3.LeaseLeasesResponse }
 
-func (a leaseListAnswer) value() any { return a.resp }
+func (a leaseListResult) value() any { return a.resp }
 
-func (a leaseListAnswer) simple(w *simpleWriter) {
+func (a leaseListResult) simple(w *simpleWriter) {
 	w.printf("found %d leases\n", len(a.resp.Leases))
 	for _, lease := range a.resp.Leases {
 		w.printf("%016x\n", int64(lease.ID))
 	}
 }
 
-func (a leaseListAnswer) fields(w *fieldsWriter) {
+func (a leaseListResult) fields(w *fieldsWriter) {
 	w.header(a.resp.ResponseHeader)
 	for _, lease := range a.resp.Leases {
 		w.lease("ID", int64(lease.ID))
 	}
 }
 
-type leaseKeepAliveAnswer struct {
+type leaseKeepAliveResult struct {
 	resp *clientv3.LeaseKeepAliveResponse
 }
 
-func (a leaseKeepAliveAnswer) value() any { return a.resp }
+func (a leaseKeepAliveResult) value() any { return a.resp }
 
-func (a leaseKeepAliveAnswer) simple(w *simpleWriter) {
+func (a leaseKeepAliveResult) simple(w *simpleWriter) {
 	w.printf("lease %016x keepalived with TTL(%d)\n", int64(a.resp.ID), a.resp.TTL)
 }
 
-func (a leaseKeepAliveAnswer) fields(w *fieldsWriter) {
+func (a leaseKeepAliveResult) fields(w *fieldsWriter) {
 	w.header(a.resp.ResponseHeader)
 	w.lease("ID", int64(a.resp.ID))
 	w.field("TTL", a.resp.TTL)

@@ -6,16 +6,16 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// getAnswer also shows the key that lock and elect hold.
-type getAnswer struct {
+// getResult is the result of get. lock and elect also use it to show the key that they hold.
+type getResult struct {
 	resp          *pb.RangeResponse
 	valueOnly     bool // --print-value-only
 	managedFields bool // --show-managed-fields
 }
 
-func (a getAnswer) value() any { return a.resp }
+func (a getResult) value() any { return a.resp }
 
-func (a getAnswer) simple(w *simpleWriter) {
+func (a getResult) simple(w *simpleWriter) {
 	for _, kv := range a.resp.Kvs {
 		if !a.valueOnly {
 			w.bytesLine(kv.Key)
@@ -24,7 +24,7 @@ func (a getAnswer) simple(w *simpleWriter) {
 	}
 }
 
-func (a getAnswer) fields(w *fieldsWriter) {
+func (a getResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	for _, kv := range a.resp.Kvs {
 		w.kv("", kv)
@@ -33,36 +33,36 @@ func (a getAnswer) fields(w *fieldsWriter) {
 	w.field("Count", a.resp.Count)
 }
 
-type putAnswer struct{ resp *pb.PutResponse }
+type putResult struct{ resp *pb.PutResponse }
 
-func (a putAnswer) value() any { return a.resp }
+func (a putResult) value() any { return a.resp }
 
-func (a putAnswer) simple(w *simpleWriter) {
+func (a putResult) simple(w *simpleWriter) {
 	w.printf("OK\n")
 	if a.resp.PrevKv != nil {
 		w.kv(a.resp.PrevKv)
 	}
 }
 
-func (a putAnswer) fields(w *fieldsWriter) {
+func (a putResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	if a.resp.PrevKv != nil {
 		w.kv("Prev", a.resp.PrevKv)
 	}
 }
 
-type delAnswer struct{ resp *pb.DeleteRangeResponse }
+type delResult struct{ resp *pb.DeleteRangeResponse }
 
-func (a delAnswer) value() any { return a.resp }
+func (a delResult) value() any { return a.resp }
 
-func (a delAnswer) simple(w *simpleWriter) {
+func (a delResult) simple(w *simpleWriter) {
 	w.printf("%d\n", a.resp.Deleted)
 	for _, kv := range a.resp.PrevKvs {
 		w.kv(kv)
 	}
 }
 
-func (a delAnswer) fields(w *fieldsWriter) {
+func (a delResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	w.field("Deleted", a.resp.Deleted)
 	for _, kv := range a.resp.PrevKvs {
@@ -70,12 +70,12 @@ func (a delAnswer) fields(w *fieldsWriter) {
 	}
 }
 
-type txnAnswer struct{ resp *pb.TxnResponse }
+type txnResult struct{ resp *pb.TxnResponse }
 
-func (a txnAnswer) value() any                      { return newTxnJSON(a.resp) }
-func (a txnAnswer) message() (proto.Message, error) { return a.resp, nil }
+func (a txnResult) value() any                      { return newTxnJSON(a.resp) }
+func (a txnResult) message() (proto.Message, error) { return a.resp, nil }
 
-func (a txnAnswer) simple(w *simpleWriter) {
+func (a txnResult) simple(w *simpleWriter) {
 	if a.resp.Succeeded {
 		w.printf("SUCCESS\n")
 	} else {
@@ -87,7 +87,7 @@ func (a txnAnswer) simple(w *simpleWriter) {
 	}
 }
 
-func (a txnAnswer) fields(w *fieldsWriter) {
+func (a txnResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	w.field("Succeeded", a.resp.Succeeded)
 	for _, op := range a.operations() {
@@ -95,24 +95,24 @@ func (a txnAnswer) fields(w *fieldsWriter) {
 	}
 }
 
-// kvAnswer is the answer of one operation inside a transaction.
-type kvAnswer interface {
-	answer
-	fieldsAnswer
+// kvResult is the result of one operation in a transaction.
+type kvResult interface {
+	result
+	fieldsResult
 }
 
-func (a txnAnswer) operations() []kvAnswer {
-	out := make([]kvAnswer, 0, len(a.resp.Responses))
+func (a txnResult) operations() []kvResult {
+	out := make([]kvResult, 0, len(a.resp.Responses))
 	for _, op := range a.resp.Responses {
 		switch r := op.Response.(type) {
 		case *pb.ResponseOp_ResponseRange:
-			out = append(out, getAnswer{resp: r.ResponseRange})
+			out = append(out, getResult{resp: r.ResponseRange})
 		case *pb.ResponseOp_ResponsePut:
-			out = append(out, putAnswer{r.ResponsePut})
+			out = append(out, putResult{r.ResponsePut})
 		case *pb.ResponseOp_ResponseDeleteRange:
-			out = append(out, delAnswer{r.ResponseDeleteRange})
+			out = append(out, delResult{r.ResponseDeleteRange})
 		case *pb.ResponseOp_ResponseTxn:
-			out = append(out, txnAnswer{r.ResponseTxn})
+			out = append(out, txnResult{r.ResponseTxn})
 		}
 	}
 	return out

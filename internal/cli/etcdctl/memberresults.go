@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// The JSON of member answers with --hex: ids are strings, and always present.
+// JSON types for membership results with --hex. IDs are strings and are never omitted.
 
 type hexHeaderJSON struct {
 	ClusterID string `json:"cluster_id"`
@@ -58,19 +58,19 @@ func hexMember(m *pb.Member) hexMemberJSON {
 	}
 }
 
-type memberAddAnswer struct {
+type memberAddResult struct {
 	resp     *clientv3.MemberAddResponse
-	name     string // for the new member, which has none in the answer
+	name     string // the new member's name, which the response does not include
 	peerURLs string // as typed
 }
 
-func (a memberAddAnswer) value() any { return (*pb.MemberAddResponse)(a.resp) }
-func (a memberAddAnswer) hexValue() any {
+func (a memberAddResult) value() any { return (*pb.MemberAddResponse)(a.resp) }
+func (a memberAddResult) hexValue() any {
 	return hexMembers(a.resp.Header, a.resp.Member, a.resp.Members)
 }
 
-// simple also prints the settings for the start of the new member.
-func (a memberAddAnswer) simple(w *simpleWriter) {
+// simple also prints the environment variables with which to start the new member.
+func (a memberAddResult) simple(w *simpleWriter) {
 	learner := ""
 	if a.resp.Member.GetIsLearner() {
 		learner = "as learner "
@@ -94,8 +94,8 @@ func (a memberAddAnswer) simple(w *simpleWriter) {
 	w.printf("ETCD_INITIAL_CLUSTER_STATE=\"existing\"\n")
 }
 
-// memberChangeAnswer is the answer of remove, update and promote.
-type memberChangeAnswer struct {
+// memberChangeResult is the result of member remove, update and promote.
+type memberChangeResult struct {
 	id   uint64
 	done string // "removed from"
 	resp interface {
@@ -104,22 +104,22 @@ type memberChangeAnswer struct {
 	}
 }
 
-func (a memberChangeAnswer) value() any { return a.resp }
+func (a memberChangeResult) value() any { return a.resp }
 
-func (a memberChangeAnswer) hexValue() any {
+func (a memberChangeResult) hexValue() any {
 	return hexMembers(a.resp.GetHeader(), nil, a.resp.GetMembers())
 }
 
-func (a memberChangeAnswer) simple(w *simpleWriter) {
+func (a memberChangeResult) simple(w *simpleWriter) {
 	w.printf("Member %16x %s cluster %16x\n", a.id, a.done, a.resp.GetHeader().GetClusterId())
 }
 
-type memberListAnswer struct{ resp *clientv3.MemberListResponse }
+type memberListResult struct{ resp *clientv3.MemberListResponse }
 
-func (a memberListAnswer) value() any    { return (*pb.MemberListResponse)(a.resp) }
-func (a memberListAnswer) hexValue() any { return hexMembers(a.resp.Header, nil, a.resp.Members) }
+func (a memberListResult) value() any    { return (*pb.MemberListResponse)(a.resp) }
+func (a memberListResult) hexValue() any { return hexMembers(a.resp.Header, nil, a.resp.Members) }
 
-func (a memberListAnswer) table() (header []string, rows [][]string) {
+func (a memberListResult) table() (header []string, rows [][]string) {
 	for _, m := range a.resp.Members {
 		status := "started"
 		if m.Name == "" {
@@ -133,12 +133,12 @@ func (a memberListAnswer) table() (header []string, rows [][]string) {
 	return []string{"ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"}, rows
 }
 
-func (a memberListAnswer) simple(w *simpleWriter) {
+func (a memberListResult) simple(w *simpleWriter) {
 	_, rows := a.table()
 	w.rows(rows)
 }
 
-func (a memberListAnswer) fields(w *fieldsWriter) {
+func (a memberListResult) fields(w *fieldsWriter) {
 	w.header(a.resp.Header)
 	for _, m := range a.resp.Members {
 		w.id("ID", m.ID)

@@ -18,12 +18,12 @@ type endpointHealth struct {
 	Error    string `json:"error,omitempty"`
 }
 
-// endpointHealthAnswer is in the order of the answers.
-type endpointHealthAnswer []endpointHealth
+// endpointHealthResult lists the endpoints in the order in which they responded.
+type endpointHealthResult []endpointHealth
 
-func (a endpointHealthAnswer) value() any { return a }
+func (a endpointHealthResult) value() any { return a }
 
-func (a endpointHealthAnswer) simple(w *simpleWriter) {
+func (a endpointHealthResult) simple(w *simpleWriter) {
 	for _, h := range a {
 		if h.Error == "" {
 			w.printf("%s is healthy: successfully committed proposal: took = %s\n", h.Endpoint, h.Took)
@@ -33,7 +33,7 @@ func (a endpointHealthAnswer) simple(w *simpleWriter) {
 	}
 }
 
-func (a endpointHealthAnswer) fields(w *fieldsWriter) {
+func (a endpointHealthResult) fields(w *fieldsWriter) {
 	for _, h := range a {
 		w.quoted("Endpoint", h.Endpoint)
 		w.field("Health", h.Health)
@@ -43,7 +43,7 @@ func (a endpointHealthAnswer) fields(w *fieldsWriter) {
 	}
 }
 
-func (a endpointHealthAnswer) table() (header []string, rows [][]string) {
+func (a endpointHealthResult) table() (header []string, rows [][]string) {
 	for _, h := range a {
 		rows = append(rows, []string{h.Endpoint, fmt.Sprint(h.Health), h.Took, h.Error})
 	}
@@ -53,15 +53,15 @@ func (a endpointHealthAnswer) table() (header []string, rows [][]string) {
 type endpointStatus struct {
 	Endpoint string
 	Status   *clientv3.StatusResponse
-	// Keelson is its version, "" for etcd.
+	// Keelson is the member's Keelson version, or "" if the member runs etcd.
 	Keelson string `json:",omitempty"`
 }
 
-type endpointStatusAnswer []endpointStatus
+type endpointStatusResult []endpointStatus
 
-func (a endpointStatusAnswer) value() any { return a }
+func (a endpointStatusResult) value() any { return a }
 
-func (a endpointStatusAnswer) table() (header []string, rows [][]string) {
+func (a endpointStatusResult) table() (header []string, rows [][]string) {
 	header = []string{
 		"ENDPOINT", "ID", "VERSION", "STORAGE VERSION", "DB SIZE", "IN USE", "PERCENTAGE NOT IN USE", "QUOTA",
 		"IS LEADER", "IS LEARNER", "RAFT TERM", "RAFT INDEX", "RAFT APPLIED INDEX", "ERRORS",
@@ -99,12 +99,12 @@ func (a endpointStatusAnswer) table() (header []string, rows [][]string) {
 	return header, rows
 }
 
-func (a endpointStatusAnswer) simple(w *simpleWriter) {
+func (a endpointStatusResult) simple(w *simpleWriter) {
 	_, rows := a.table()
 	w.rows(rows)
 }
 
-func (a endpointStatusAnswer) fields(w *fieldsWriter) {
+func (a endpointStatusResult) fields(w *fieldsWriter) {
 	for _, one := range a {
 		s := one.Status
 		w.header(s.Header)
@@ -130,7 +130,7 @@ func (a endpointStatusAnswer) fields(w *fieldsWriter) {
 
 func downgradeOf(s *clientv3.StatusResponse) *pb.DowngradeInfo { return s.DowngradeInfo }
 
-// percentNotInUse handles an empty database.
+// percentNotInUse returns the unused share of a database, or 0% if it is empty.
 func percentNotInUse(size, inUse int64) string {
 	if size <= 0 {
 		return "0%"
@@ -143,23 +143,23 @@ type endpointHash struct {
 	HashKV   *clientv3.HashKVResponse
 }
 
-type endpointHashAnswer []endpointHash
+type endpointHashResult []endpointHash
 
-func (a endpointHashAnswer) value() any { return a }
+func (a endpointHashResult) value() any { return a }
 
-func (a endpointHashAnswer) table() (header []string, rows [][]string) {
+func (a endpointHashResult) table() (header []string, rows [][]string) {
 	for _, one := range a {
 		rows = append(rows, []string{one.Endpoint, fmt.Sprint(one.HashKV.Hash), fmt.Sprint(one.HashKV.HashRevision)})
 	}
 	return []string{"ENDPOINT", "HASH", "HASH REVISION"}, rows
 }
 
-func (a endpointHashAnswer) simple(w *simpleWriter) {
+func (a endpointHashResult) simple(w *simpleWriter) {
 	_, rows := a.table()
 	w.rows(rows)
 }
 
-func (a endpointHashAnswer) fields(w *fieldsWriter) {
+func (a endpointHashResult) fields(w *fieldsWriter) {
 	for _, one := range a {
 		w.header(one.HashKV.Header)
 		w.quoted("Endpoint", one.Endpoint)
