@@ -129,7 +129,7 @@ func BenchmarkReadmePictures(b *testing.B) {
 		}
 	}
 	page := openTab(b, ms[0].console)
-	page.shows("All well", "Database in use")
+	page.shows("Healthy", "Database in use")
 	page.screenshot("../../docs/images/console-cluster.png", "light")
 	page.look("load")
 	pod := must(ms[0].Get(ctx, "/registry/pods/", clientv3.WithPrefix(), clientv3.WithLimit(1)))(b).Kvs[0]

@@ -71,12 +71,12 @@ func TestKubernetes(t *testing.T) {
 	m.ctl("backup now --wait")
 	for page, texts := range map[string][]string{
 		"cluster": {"m1 is the leader", "Database in use"},
-		"alarms":  {"Every member answers", "No file is known to be damaged"},
-		"space":   {"configmaps 5,447", "Who hits it", "console"},
+		"alarms":  {"All members are responding", "No unrepaired damage has been found"},
+		"space":   {"configmaps 5,447", "Load by client and key", "console"},
 		"limits":  {"batch-jobs", "500 requests/s"},
 		"leases":  {"locks/scheduler"},
-		"backups": {"You can go back", "etcdutl backup restore file://"},
-		"disks":   {"No file is known to be damaged", "Age of the data key"},
+		"backups": {"You can restore", "etcdutl backup restore file://"},
+		"disks":   {"No unrepaired damage has been found", "Data key age"},
 		"users":   {"Authentication is off"},
 	} {
 		b.visit(page, texts...)
@@ -157,7 +157,7 @@ func TestChanges(t *testing.T) {
 	b.fill("textarea", "size: 3\ncolor: red\n")
 	b.shows("+ color: red", "etcdctl put shop/item-0")
 	b.look("edit")
-	b.click("Write it")
+	b.click("Save")
 	b.shows("Written at revision 16")
 	b.click("Close")
 	b.lacks("<dialog")
@@ -189,18 +189,18 @@ func TestChanges(t *testing.T) {
 		}
 		return nil
 	})
-	b.visit("alarms", "Writes are refused: the database is full.", "no member pauses", "logs/", "% is history")
+	b.visit("alarms", "The database is full, so writes are being rejected.", "keep serving requests", "logs/", "% is history")
 	b.look("nospace")
 	b.click("Run")
 	b.click("Compact")
-	b.shows("The old versions are removed")
+	b.shows("The old versions have been removed")
 	b.click("Close")
 	m.ctl("defrag")
 	b.until(
 		`!document.querySelector('dialog') && [...document.querySelectorAll('.command')].some(c => c.innerText.includes('disarm') && !c.querySelector('button').click())`,
 	)
 	b.click("Disarm")
-	b.shows("The alarms are disarmed")
+	b.shows("The alarms have been disarmed")
 	b.lacks("No writes")
 }
 
@@ -226,12 +226,12 @@ func TestMembersFail(t *testing.T) {
 	b.look("three-members")
 
 	ms[2].kill()
-	b.shows("m3 has not answered for", "Reads and writes still work", "If one more member fails, writes stop", "No answer")
+	b.shows("m3 has not responded for", "Reads and writes still work", "If one more member fails, writes will stop", "No response")
 	b.look("member-down")
-	remote.await("overview", `{}`, "m3 is missing")
+	remote.await("overview", `{}`, "m3 is unreachable")
 
 	ms[1].kill()
-	b.visit("alarms", "nothing can be written", "No answer from m2 and m3", "etcdutl recover")
+	b.visit("alarms", "the cluster cannot accept writes", "No response from m2 and m3", "etcdutl recover")
 	b.look("no-leader")
 	b.visit("keys?key=greeting", "hello")
 	b.visit("space", "greeting")
@@ -240,7 +240,7 @@ func TestMembersFail(t *testing.T) {
 
 	b.visit("cluster", "Requests per second")
 	ms[0].kill()
-	b.shows("Not updated since", "The console does not answer")
+	b.shows("Not updated since", "The console is not responding")
 	b.look("stale")
 }
 
@@ -252,13 +252,13 @@ func TestSignIn(t *testing.T) {
 	b := openTab(t, m.console, "status of 40[13]")
 	b.fill("[name=user]", "ann")
 	b.click("Sign in")
-	b.shows("The name or the password is wrong")
+	b.shows("Incorrect user name or password")
 	b.look("sign-in")
 	b.fill("[name=password]", "pw")
 	b.click("Sign in")
 	b.shows("Signed in as ann")
 	b.until(`document.cookie === ''`)
-	for page, text := range map[string]string{"keys": "1 key that ann may read", "users": "Read keys that start with shop/", "watch": "Watching", "space": "ann has no permission"} {
+	for page, text := range map[string]string{"keys": "1 key that ann may read", "users": "Read keys that start with shop/", "watch": "Watching", "space": "ann does not have permission"} {
 		b.visit(page, text)
 		b.lacks("vault")
 		b.look("user-" + page)
@@ -275,7 +275,7 @@ func TestEtcd(t *testing.T) {
 	m := startCluster(t, plan{program: program})[0]
 	m.put("locks/scheduler", "m1", clientv3.WithLease(must(m.Grant(t.Context(), 3600))(t).ID))
 	b := openTab(t, m.ctlConsole())
-	b.shows("All well", "Needs Keelson. This cluster runs etcd 3.")
+	b.shows("Healthy", "Requires Keelson. This cluster runs etcd 3.")
 	b.look("etcd-cluster")
 	b.visit("watch", "Watching all keys")
 	rollOut(m)
@@ -287,7 +287,7 @@ func TestEtcd(t *testing.T) {
 	b.visit("users", "Authentication is off")
 	b.visit("alarms", "No alarms")
 	for _, page := range []string{"space", "limits", "backups", "disks"} {
-		b.visit(page, "Needs Keelson")
+		b.visit(page, "Requires Keelson")
 	}
 	b.look("etcd-disks")
 }

@@ -59,7 +59,7 @@ func (b *browser) post(path, body string, changes ...func(*http.Request)) *httpt
 		change(r)
 	}
 	b.ServeHTTP(w, r)
-	var a loginAnswer
+	var a loginResponse
 	if json.Unmarshal(w.Body.Bytes(), &a) == nil && a.Proof != "" && a.Proof != b.proof {
 		b.cookie, b.proof = w.Header().Get("Set-Cookie"), a.Proof
 	}
@@ -74,7 +74,7 @@ func (b *browser) isSignedIn() bool {
 	return strings.Contains(b.post("login", "{}").Body.String(), `"signed_in":true`)
 }
 
-func TestEveryPathRefusesStrangers(t *testing.T) {
+func TestEveryPathRejectsStrangers(t *testing.T) {
 	b := newBrowser()
 	b.signIn("ann", "right")
 	if !strings.HasPrefix(b.cookie, "__Host-keelson=") ||
@@ -154,8 +154,8 @@ func TestCodesWorkOnce(t *testing.T) {
 	got := []int{use("guess"), use(first), use(first)}
 	b.clock.Advance(61 * time.Second)
 	got = append(got, use(second))
-	if !slices.Equal(got, []int{401, 200, 401, 401}) {
-		t.Error(got)
+	if want := []int{401, 200, 401, 401}; !slices.Equal(got, want) {
+		t.Errorf("sign-in statuses = %v, want %v", got, want)
 	}
 }
 
@@ -171,8 +171,8 @@ func TestWrongPasswordsAreLimited(t *testing.T) {
 	)
 	b.clock.Advance(time.Minute)
 	got = append(got, b.signIn("ann", "right"))
-	if !slices.Equal(got, []int{401, 401, 401, 200, 401, 401, 429, 200, 200}) {
-		t.Error(got)
+	if want := []int{401, 401, 401, 200, 401, 401, 429, 200, 200}; !slices.Equal(got, want) {
+		t.Errorf("sign-in statuses = %v, want %v", got, want)
 	}
 }
 

@@ -20,18 +20,18 @@ import (
 	"keelson/internal/base/lifecycle"
 )
 
-// routeKind decides what a request needs, and how long it may take.
+// routeKind determines what a request requires and how long it may take.
 type routeKind int
 
 const (
-	reads     routeKind = iota // needs a session
-	readsLong                  // the same, with longTimeout
-	streams                    // the same, until the page is closed
-	writes                     // needs a session and Config.Write
-	public
+	reads     routeKind = iota // requires a session
+	readsLong                  // like reads, but limited by longTimeout
+	streams                    // like reads, but runs until the page is closed
+	writes                     // requires a session and Config.Write
+	public                     // requires no session
 )
 
-// route serves POST /api/NAME. A handler that returns nil, nil has written the answer itself.
+// route serves POST /api/NAME. A handler that returns nil, nil has written the response itself.
 type route struct {
 	kind  routeKind
 	serve func(ctx context.Context, x *call, body []byte) (any, error)
@@ -64,7 +64,7 @@ func (c *Console) allRoutes() map[string]route {
 	}
 }
 
-// Paths returns the names below /api/, sorted.
+// Paths returns the sorted names of all routes under /api/.
 func Paths() []string { return slices.Sorted(maps.Keys(new(Console).allRoutes())) }
 
 func newRoute[Request any](kind routeKind, handler func(context.Context, *call, Request) (any, error)) route {
@@ -77,16 +77,16 @@ func newRoute[Request any](kind routeKind, handler func(context.Context, *call, 
 	}}
 }
 
-// none is a request or an answer without fields.
+// none is an empty request or response.
 type none struct{}
 
-// call is one request of a page.
+// call is the state of one API request.
 type call struct {
 	*session // nil only on a public route
 	w        http.ResponseWriter
 	r        *http.Request
 	now      func() time.Time
-	// memberTimeout is how long askEach waits.
+	// memberTimeout is how long askEach waits for the members.
 	memberTimeout time.Duration
 	guard         *lifecycle.Guard
 }
@@ -111,21 +111,15 @@ func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) 
 	w.Header().Set("Content-Type", "application/json")
 	x := &call{session: c.sessionOf(r), w: w, r: r, now: c.cfg.Clock.Now, memberTimeout: memberTimeout}
 	x.guard = c.cfg.Guard
-	// Requests without a session are small, and must not hold up the others.
+	// Requests without a session take no slot. They are small, and must not crowd out signed-in users.
 	if kind := c.routes[name].kind; x.session != nil && kind != public {
 		slots := c.requests
 		if kind == streams {
 			slots = c.streams
 		}
 		if !slots.take(x.User) {
-			x.finish(
-				nil,
-				&apiError{
-					http.StatusServiceUnavailable,
-					"unavailable",
-					"The console has too many requests. Close some of its pages.",
-				},
-			)
+			const text = "The console is handling too many requests. Close some of its browser tabs."
+			x.finish(nil, &apiError{http.StatusServiceUnavailable, "unavailable", text})
 			return
 		}
 		defer slots.release(x.User)
@@ -133,7 +127,7 @@ func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) 
 	x.finish(c.run(x, name))
 }
 
-// finish sends an answer or an error.
+// finish sends the response, or the error if there is one.
 func (x *call) finish(answer any, err error) {
 	if err != nil {
 		e := asAPIError(err)
@@ -141,7 +135,7 @@ func (x *call) finish(answer any, err error) {
 		answer = map[string]any{"error": e}
 	}
 	if answer != nil {
-		_ = x.send(answer) // the browser is gone
+		_ = x.send(answer) // fails only if the browser has disconnected
 	}
 }
 
@@ -159,9 +153,9 @@ func (c *Console) run(x *call, name string) (any, error) {
 	rt, exists := c.routes[name]
 	switch {
 	case x.session == nil && rt.kind != public:
-		return nil, signInError("The session has ended.")
+		return nil, signInError("Your session has ended.")
 	case !exists:
-		return nil, &apiError{http.StatusNotFound, "failed", "The console has no such path. Load the page again."}
+		return nil, &apiError{http.StatusNotFound, "failed", "The console does not recognize this request. Reload the page."}
 	case rt.kind == writes && !c.cfg.Write:
 		return nil, &apiError{http.StatusForbidden, "read-only", "This console is read-only."}
 	}
@@ -199,7 +193,7 @@ func readBody(x *call, limit int64) ([]byte, error) {
 	return body, err
 }
 
-// apiError is an error for a page. web/ui.js has the words for each kind.
+// apiError is an error as a page receives it. The Failure component in web/ui.js renders each kind.
 type apiError struct {
 	status  int
 	Kind    string `json:"kind"`
@@ -212,7 +206,8 @@ func badRequest(text string) error  { return &apiError{http.StatusBadRequest, "f
 func signInError(text string) error { return &apiError{http.StatusUnauthorized, "sign-in", text} }
 func busyError(text string) error   { return &apiError{http.StatusTooManyRequests, "failed", text} }
 
-// asAPIError classifies an error. What the cluster does not have is an ordinary answer with status 200.
+// asAPIError classifies an error. A feature that the cluster lacks or has disabled is not a failure,
+// so it is reported with status 200.
 func asAPIError(err error) *apiError {
 	var e *apiError
 	if err == nil || errors.As(err, &e) {
@@ -232,7 +227,8 @@ func asAPIError(err error) *apiError {
 	return &apiError{http.StatusBadGateway, "failed", s.Message()}
 }
 
-// is reports whether err is one of etcd's errors. etcd 3.5 sends some of them with another code.
+// is reports whether err is the given etcd error. It compares the texts, because etcd 3.5 sends
+// some errors with a different code.
 func is(err, etcdError error) bool {
 	return err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(etcdError)
 }

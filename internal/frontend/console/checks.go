@@ -10,34 +10,24 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// checksAnswer has what costs too much for each overview. A check that the user or the cluster cannot
-// make is in neither list.
-type checksAnswer struct {
+// checksResponse holds the results of the checks that are too expensive to run for every overview. A
+// check that the user may not run, or that the cluster does not support, appears in neither list.
+type checksResponse struct {
 	Problems []problem `json:"problems"`
 	Passed   []string  `json:"passed"`
 }
 
 func checks(ctx context.Context, x *call, _ none) (any, error) {
-	a := &checksAnswer{Problems: []problem{}, Passed: []string{}}
-	x.memberTimeout *= 4 // no page waits for this, and a member with a bad disk is slow
-	if all, err := askOperations[*keelsonv1.ScrubStatusResponse](
-		ctx,
-		x,
-		"ScrubStatus",
-		&keelsonv1.ScrubStatusRequest{},
-	); err == nil {
-		a.scrub(all)
-	} else if asAPIError(
-		err,
-	).Kind == "unavailable" {
-		return nil, err // the page keeps what it has
+	a := &checksResponse{Problems: []problem{}, Passed: []string{}}
+	x.memberTimeout *= 4 // no page waits for these checks, and a member with a failing disk is slow
+	scrubs, err := askOperations[*keelsonv1.ScrubStatusResponse](ctx, x, "ScrubStatus", &keelsonv1.ScrubStatusRequest{})
+	if err == nil {
+		a.scrub(scrubs)
+	} else if asAPIError(err).Kind == "unavailable" {
+		return nil, err // the page keeps its previous results
 	}
-	if all, err := askOperations[*keelsonv1.EncryptionStatusResponse](
-		ctx,
-		x,
-		"EncryptionStatus",
-		&keelsonv1.EncryptionStatusRequest{},
-	); err == nil {
+	request := &keelsonv1.EncryptionStatusRequest{}
+	if all, err := askOperations[*keelsonv1.EncryptionStatusResponse](ctx, x, "EncryptionStatus", request); err == nil {
 		a.encryption(all)
 	}
 	if b, err := x.backupStatus(ctx); err == nil {
@@ -46,14 +36,14 @@ func checks(ctx context.Context, x *call, _ none) (any, error) {
 	return a, nil
 }
 
-func (a *checksAnswer) warn(short, sentence, context string, next step) {
+func (a *checksResponse) warn(short, sentence, context string, next step) {
 	a.Problems = append(
 		a.Problems,
-		problem{Level: lookAtIt, Short: short, Sentence: sentence, Context: printable(context), Steps: []step{next}},
+		problem{Level: levelWarning, Short: short, Sentence: sentence, Context: printable(context), Steps: []step{next}},
 	)
 }
 
-func (a *checksAnswer) scrub(all []answerOf[*keelsonv1.ScrubStatusResponse]) {
+func (a *checksResponse) scrub(all []memberResult[*keelsonv1.ScrubStatusResponse]) {
 	var damaged, different []string
 	compared := true
 	for _, m := range all {
@@ -66,25 +56,25 @@ func (a *checksAnswer) scrub(all []answerOf[*keelsonv1.ScrubStatusResponse]) {
 		compared = compared && m.Answer.GetEqualIndex() > 0
 	}
 	next := step{
-		Title:   "See what was found.",
-		Text:    "Replace a member that cannot repair itself.",
+		Title:   "Review the findings.",
+		Text:    "If a member cannot repair itself, replace it.",
 		Command: "etcdctl scrub status --cluster",
 	}
 	if len(damaged) > 0 {
 		a.warn(
 			"Damaged files",
-			"Files of "+english.WordSeries(damaged, "and")+" are damaged.",
+			"Damaged files were found on "+english.WordSeries(damaged, "and")+".",
 			"The damage has not been repaired.",
 			next,
 		)
 	} else {
-		a.Passed = append(a.Passed, "No file is known to be damaged.")
+		a.Passed = append(a.Passed, "No unrepaired damage has been found.")
 	}
 	if len(different) > 0 {
 		a.warn(
 			"Data differs",
 			"The members do not have the same data.",
-			"Found by "+english.WordSeries(different, "and")+".",
+			"The difference was detected by "+english.WordSeries(different, "and")+".",
 			next,
 		)
 	} else if compared {
@@ -92,17 +82,17 @@ func (a *checksAnswer) scrub(all []answerOf[*keelsonv1.ScrubStatusResponse]) {
 	}
 }
 
-func (a *checksAnswer) encryption(all []answerOf[*keelsonv1.EncryptionStatusResponse]) {
+func (a *checksResponse) encryption(all []memberResult[*keelsonv1.EncryptionStatusResponse]) {
 	reached := 0
 	for _, m := range all {
 		if why := m.Answer.GetSourceError(); why != "" {
 			a.warn(
 				"No encryption key",
-				m.Name+" cannot get its encryption key, and could not start again.",
+				m.Name+" cannot get its encryption key and would fail to restart.",
 				why,
 				step{
-					Title:   "Bring the source of the key back.",
-					Text:    "Do not restart the member before.",
+					Title:   "Restore access to the key source.",
+					Text:    "Do not restart the member until then.",
 					Command: "etcdctl encryption status --cluster",
 				},
 			)
@@ -115,15 +105,15 @@ func (a *checksAnswer) encryption(all []answerOf[*keelsonv1.EncryptionStatusResp
 	}
 }
 
-func (a *checksAnswer) backups(b *keelsonv1.BackupStatusResponse) {
+func (a *checksResponse) backups(b *keelsonv1.BackupStatusResponse) {
 	why := cmp.Or(b.Error, b.RemovalError)
-	next := step{Title: "Try the repository.", Text: "This names what is missing.", Command: "etcdctl backup check"}
+	next := step{Title: "Test the backup repository.", Text: "This command reports what is wrong.", Command: "etcdctl backup check"}
 	switch {
 	case b.Error != "":
-		a.warn("Backups fail", "Backups cannot be written.", why, next)
+		a.warn("Backups failing", "Backups cannot be written.", why, next)
 	case why != "":
-		a.warn("Backups grow", "Old backups cannot be removed.", why, next)
+		a.warn("Backups piling up", "Old backups cannot be removed.", why, next)
 	case b.BaseUnixMs > 0:
-		a.Passed = append(a.Passed, "Backups are written.")
+		a.Passed = append(a.Passed, "Backups are being written.")
 	}
 }

@@ -17,41 +17,43 @@ import (
 	"keelson/internal/base/lifecycle"
 )
 
-// Cluster makes calls with the rights of one user. Its own calls go to any one member.
+// Cluster makes gRPC calls with the permissions of one user. Calls on the Cluster itself may go to
+// any member.
 type Cluster interface {
 	grpc.ClientConnInterface
-	// Members returns the members without asking a quorum. The header names the member that answered.
+	// Members lists the members without requiring a quorum. The header identifies the member that
+	// responded.
 	Members(context.Context) (*pb.MemberListResponse, error)
-	// Member returns a connection to one member, for the methods that IsMemberMethod names.
+	// Member returns a connection to one member. It supports the methods that IsMemberMethod accepts.
 	Member(*pb.Member) grpc.ClientConnInterface
 }
 
 // Login is an authenticated user.
 type Login struct {
-	User    string // "" without a name
+	User    string // "" for an anonymous user
 	Cluster Cluster
-	// Valid reports whether the user may still use the console. nil: always.
+	// Valid reports whether the user may still use the console. If it is nil, the login stays valid.
 	Valid func() bool
 }
 
-// Host has the ways to sign in other than a code.
+// Host provides the ways to sign in other than with a one-time code.
 type Host interface {
-	// Anonymous returns the login for a request without a session, nil if it has to sign in.
+	// Anonymous returns the login for a request without a session, or nil if the user must sign in.
 	Anonymous(*http.Request) *Login
 	// TakesPasswords reports whether SignIn may be called.
 	TakesPasswords() bool
-	// SignIn checks a password. Its errors are those of etcd's Authenticate.
+	// SignIn checks a password. It returns the same errors as etcd's Authenticate.
 	SignIn(ctx context.Context, user, password string) (*Login, error)
-	// HasName reports whether a host name is one of this server.
+	// HasName reports whether a host name belongs to this server.
 	HasName(string) bool
 }
 
-// Config is what a Console is built from.
+// Config configures a Console.
 type Config struct {
-	Name  string // of the cluster; "": its ID
-	Write bool   // allows changes
-	Host  Host   // nil: only codes sign in, and the only host name is localhost
-	// CodeUsed is called after a code has signed in. May be nil.
+	Name  string // display name of the cluster; defaults to its ID
+	Write bool   // allows changes to the cluster
+	Host  Host   // if nil, users can sign in only with a code, and localhost is the only host name
+	// CodeUsed is called after a user has signed in with a code. It may be nil.
 	CodeUsed func()
 	Clock    clock.Clock
 	Logger   *zap.Logger
@@ -67,7 +69,7 @@ const (
 	maxStreams  = 64
 	// memberTimeout is how long a page waits for one member.
 	memberTimeout = time.Second
-	// requestTimeout limits a request of a page, longTimeout one that visits all keys.
+	// requestTimeout limits an ordinary request, and longTimeout a request that scans all keys.
 	requestTimeout = 15 * time.Second
 	longTimeout    = 5 * time.Minute
 )
@@ -81,7 +83,7 @@ type Console struct {
 	failures          failures
 	known             lastKnown
 	requests, streams *slots
-	// decoding is held while a value is decoded. A hostile one can take 200 MB.
+	// decoding serializes the decoding of values, because a malicious value can take 200 MB.
 	decoding sync.Mutex
 }
 
@@ -95,12 +97,14 @@ func New(cfg Config) *Console {
 	return c
 }
 
-// NewCode returns a code for the link /#c=CODE. It signs in once, within the given time.
+// NewCode returns a code for the sign-in link /#c=CODE. The code works once, and expires after the
+// given duration.
 func (c *Console) NewCode(l *Login, within time.Duration) string {
 	return c.sessions.newCode(l, within)
 }
 
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; " +
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; " +
+	"img-src 'self' data:; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 // ServeHTTP implements http.Handler.
@@ -121,7 +125,8 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request) {
 	case !c.isOwnHost(r.Host):
 		http.Error(
 			w,
-			"The console does not know this host name. Use an IP address, localhost, or a name of the member's certificate or of --advertise-client-urls.",
+			"The console does not know this host name. Use an IP address, localhost, "+
+				"or a name from the member's certificate or --advertise-client-urls.",
 			http.StatusMisdirectedRequest,
 		)
 	case !isAPI:
@@ -129,7 +134,7 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request) {
 	case !isFromOwnPage(r):
 		http.Error(
 			w,
-			"Only the console's pages may use this path. Scripts use /v3/ and /keelson/v1/ on the client port.",
+			"Only the console's pages may use this path. Scripts should use /v3/ and /keelson/v1/ on the client port.",
 			http.StatusForbidden,
 		)
 	default:
@@ -137,14 +142,15 @@ func (c *Console) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// isOwnHost refuses DNS rebinding: a foreign name that resolves to this server.
+// isOwnHost reports whether a Host header names this server. It defends against DNS rebinding, in
+// which an attacker's name resolves to this server.
 func (c *Console) isOwnHost(hostPort string) bool {
 	name := (&url.URL{Host: hostPort}).Hostname()
 	_, err := netip.ParseAddr(name)
 	return err == nil || name == "localhost" || c.cfg.Host != nil && c.cfg.Host.HasName(name)
 }
 
-// isFromOwnPage refuses cross-site requests.
+// isFromOwnPage reports whether a request comes from the console itself rather than another site.
 func isFromOwnPage(r *http.Request) bool {
 	origin := "http://" + r.Host
 	if r.TLS != nil {

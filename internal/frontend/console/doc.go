@@ -1,16 +1,17 @@
-// Package console is the web console: its pages, and the JSON that they ask for.
+// Package console implements the web console: its pages and the JSON API behind them.
 //
 //	browser --POST /api/NAME--> Console --gRPC, as the signed-in user--> members
 //
-// A Console is an http.Handler with two hosts. `etcdctl console` gives it a Remote, which reaches the
-// members by their client URLs. A member gives it the Cluster of package hosted. Either way the
-// console has no rights of its own: the members check each call as they do for any client.
+// A Console is an http.Handler that runs in one of two places. In `etcdctl console` it uses a Remote,
+// which reaches the members at their client URLs. Inside a member it uses the Cluster from package
+// hosted. Either way the console has no permissions of its own: members authorize each call as they
+// would for any other client.
 //
-// console.go checks where a request comes from, sessions.go who sent it. api.go has the table of all
-// paths. The pages are ES modules below web/, without a build step; each file of web/pages/ is one
-// page. docs/operate/console.md describes the use and the rules of access.
+// console.go checks a request's origin, sessions.go identifies its user, and api.go lists the routes.
+// The pages are ES modules in web/ and need no build step; each file in web/pages/ is one page. See
+// docs/operate/console.md for usage and the access rules.
 //
-// Bounds: 256 sessions, 200 rows of a tree in one answer, 32 requests at work and 64 event streams.
-// Beyond that, or beyond half of it for one user, a request is refused and the page repeats it.
-// Goroutines end with their request.
+// A Console allows 256 sessions, 32 concurrent requests and 64 event streams, and returns at most 200
+// tree rows per response. One user may hold half of the requests and streams. Requests over the limit
+// are rejected, and the page retries them. All goroutines end with the request that started them.
 package console

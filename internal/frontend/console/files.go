@@ -14,7 +14,8 @@ import (
 //go:embed web
 var embedded embed.FS
 
-// files are the static files. Their paths begin with a hash of all of them, so browsers may keep them.
+// files holds the static files. Their paths begin with a hash of all their contents, so browsers can
+// cache them indefinitely.
 type files struct {
 	prefix string
 	index  []byte
@@ -45,7 +46,7 @@ func loadFiles() *files {
 		return err
 	})
 	if err != nil {
-		panic(err) // embedded files can be read
+		panic(err) // reading embedded files cannot fail
 	}
 	f.byName["pages.js"] = pages
 	f.prefix = fmt.Sprintf("/static/%.6x/", hash.Sum(nil))
@@ -64,5 +65,5 @@ func (f *files) serve(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "max-age=31536000, immutable")
 	}
 	w.Header().Set("Content-Type", contentType)
-	_, _ = w.Write(body) // the browser is gone
+	_, _ = w.Write(body) // fails only if the browser has disconnected
 }

@@ -22,7 +22,8 @@ import (
 
 const (
 	maxVersions = 999
-	// historyBytes is how many bytes of values one answer compares. Older versions get no name.
+	// historyBytes limits the bytes of values that one request compares. Older versions beyond the
+	// limit get no description of what changed.
 	historyBytes = 8 << 20
 )
 
@@ -31,10 +32,10 @@ type historyRequest struct {
 	Limit int
 }
 
-type historyAnswer struct {
+type historyResponse struct {
 	Versions []version `json:"versions"` // the newest first
 	More     bool      `json:"more"`
-	// Compacted means that the key had older versions.
+	// Compacted reports that older versions of the key were removed by compaction.
 	Compacted bool `json:"compacted"`
 }
 
@@ -49,7 +50,7 @@ type version struct {
 	Setting bool `json:"setting,omitempty"`
 }
 
-// history lists the versions of a key, each named by what it changed.
+// history lists the versions of a key, each with a summary of what changed.
 func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, error) {
 	limit := min(max(q.Limit, 1), maxVersions)
 	ask := &keelsonv1.HistoryRequest{Key: []byte(q.Key), Limit: int32(limit + 1)}
@@ -60,7 +61,7 @@ func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, 
 	if err != nil {
 		return nil, err
 	}
-	a := historyAnswer{Versions: []version{}}
+	a := historyResponse{Versions: []version{}}
 	var newer *mvccpb.KeyValue
 	at, read := found.Revision, 0
 	for i, f := range found.Versions {
@@ -91,13 +92,15 @@ func (c *Console) history(ctx context.Context, x *call, q historyRequest) (any, 
 	a.More = len(a.Versions) > limit
 	if a.More {
 		a.Versions = a.Versions[:limit]
-	} else if a.Compacted = newer.GetVersion() > 1; a.Compacted {
+	} else if newer.GetVersion() > 1 {
+		a.Compacted = true
 		a.Versions[len(a.Versions)-1].Name = "Oldest version kept"
 	}
 	return a, nil
 }
 
-// walkBack is History for etcd. It does not find the versions before a delete.
+// walkBack emulates the History method for etcd, which lacks it. It cannot find versions from before
+// a deletion.
 func (x *call) walkBack(ctx context.Context, q *keelsonv1.HistoryRequest) (*keelsonv1.HistoryResponse, error) {
 	a := &keelsonv1.HistoryResponse{}
 	for at := int64(0); len(a.Versions) < int(q.Limit); {
@@ -115,10 +118,10 @@ func (x *call) walkBack(ctx context.Context, q *keelsonv1.HistoryRequest) (*keel
 	return a, nil
 }
 
-// nameChange describes the difference of two versions in a few words, such as "replicas 3 → 5".
+// nameChange summarizes the difference between two versions, for example "replicas 3 → 5".
 func (c *Console) nameChange(older, newer *mvccpb.KeyValue) (name string, setting bool) {
 	if bytes.Equal(older.Value, newer.Value) {
-		return "Written again, the same", false
+		return "Rewritten with the same value", false
 	}
 	c.decoding.Lock()
 	defer c.decoding.Unlock()
@@ -136,7 +139,7 @@ func (c *Console) nameChange(older, newer *mvccpb.KeyValue) (name string, settin
 	case a.Formats[0] == "text" && b.Formats[0] == "text" && len(older.Value)+len(newer.Value) <= 60:
 		return printable(fromTo(string(older.Value), string(newer.Value))), false
 	case len(older.Value) == len(newer.Value):
-		return "Changed, the same size", false
+		return "Changed, same size", false
 	}
 	return fmt.Sprintf(
 		"%s → %s bytes",
@@ -156,10 +159,11 @@ func parse(document []byte) (v any) {
 // difference finds the changed field that matters most.
 type difference struct {
 	name        string
-	rank, count int // count is that of the changes of this rank
+	rank, count int // count is the number of changes with this rank
 }
 
-// rankOf orders the top fields of a Kubernetes object. All others come first.
+// rankOf ranks the top-level fields of a Kubernetes object. Lower is more important, and fields that
+// are not listed have rank 0.
 var rankOf = map[string]int{"status": 1, "metadata": 2}
 
 func (d *difference) compare(top, field string, a, b any) {
@@ -199,7 +203,7 @@ func (d *difference) note(top, name string) {
 	}
 }
 
-// fromTo returns "a → b". Of long texts it leaves out the common start, up to a separator.
+// fromTo returns "a → b". If the texts are long, it omits their common prefix up to a separator.
 func fromTo(a, b string) string {
 	const width = 24
 	if len(a)+len(b) > 2*width {

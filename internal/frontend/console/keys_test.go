@@ -18,7 +18,7 @@ import (
 	"keelson/internal/base"
 )
 
-// sortedKeys is a Cluster that answers ranges. It refuses one with a forbidden key.
+// sortedKeys is a Cluster that serves ranges. It rejects a range that contains a forbidden key.
 type sortedKeys struct {
 	Cluster
 	keys []string
@@ -60,7 +60,7 @@ func walk(t *testing.T, x *call, prefix Key) (keys []string) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := answer.(*treeAnswer)
+		a := answer.(*treeResponse)
 		for _, row := range a.Rows {
 			below := []string{string(row.Path)}
 			if row.Group {
@@ -145,8 +145,9 @@ func TestTreeSkipsGroups(t *testing.T) {
 		}
 	}
 	a, err := tree(t.Context(), callOn(c), treeRequest{Prefix: kubernetesPrefix, Kinds: true})
-	want := "[{/registry/example.com/shops/ example.com/shops true 1000} {/registry/minions/ nodes true 1000} {/registry/services/specs/ services true 1000}]"
-	if err != nil || fmt.Sprint(a.(*treeAnswer).Rows) != want || c.sent > 3*seekKeys {
+	want := "[{/registry/example.com/shops/ example.com/shops true 1000} {/registry/minions/ nodes true 1000} " +
+		"{/registry/services/specs/ services true 1000}]"
+	if err != nil || fmt.Sprint(a.(*treeResponse).Rows) != want || c.sent > 3*seekKeys {
 		t.Errorf("%v, %v after reading %d keys", a, err, c.sent)
 	}
 }
@@ -166,7 +167,8 @@ func FuzzKeyText(f *testing.F) {
 }
 
 func TestSecretsAreHiddenInEveryFormat(t *testing.T) {
-	for _, value := range []string{`{"apiVersion":"v1","kind":"Secret","metadata":{},"data":{"a":"ZZZZZZZZ"}}`, "k8s\x00ZZZZZZZZ", "ZZZZZZZZ"} {
+	const secret = `{"apiVersion":"v1","kind":"Secret","metadata":{},"data":{"a":"ZZZZZZZZ"}}`
+	for _, value := range []string{secret, "k8s\x00ZZZZZZZZ", "ZZZZZZZZ"} {
 		kv := &mvccpb.KeyValue{Key: []byte("/registry/secrets/a/b"), Value: []byte(value)}
 		for _, format := range []string{"yaml", "json", "text", "hex"} {
 			for _, asked := range []bool{false, true} {
@@ -189,8 +191,16 @@ func TestNamesOfChanges(t *testing.T) {
 	for _, c := range [][3]string{
 		{"blue", "red", "blue → red"},
 		{"\x00", "\x00\x00", "1 → 2 bytes"},
-		{`{"metadata":{"generation":1},"spec":{"replicas":3},"status":{"a":1}}`, `{"metadata":{"generation":2},"spec":{"replicas":5},"status":{"a":2}}`, "replicas 3 → 5"},
-		{`[{"image":"images.example.com/shop/cart:1.0"}]`, `[{"image":"images.example.com/shop/cart:1.1"}]`, "image …1.0 → …1.1"},
+		{
+			`{"metadata":{"generation":1},"spec":{"replicas":3},"status":{"a":1}}`,
+			`{"metadata":{"generation":2},"spec":{"replicas":5},"status":{"a":2}}`,
+			"replicas 3 → 5",
+		},
+		{
+			`[{"image":"images.example.com/shop/cart:1.0"}]`,
+			`[{"image":"images.example.com/shop/cart:1.1"}]`,
+			"image …1.0 → …1.1",
+		},
 		{`{"b":[],"c":{}}`, `{"a":1,"b":[1],"c":[]}`, "a added, 2 more"},
 		{`{"n":9007199254740992}`, `{"n":9007199254740993}`, "n 9007199254740992 → 9007199254740993"},
 	} {

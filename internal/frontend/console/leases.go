@@ -27,7 +27,7 @@ type lease struct {
 
 func leaseID(id int64) string { return fmt.Sprintf("%016x", id) }
 
-// leases returns the leases that end first.
+// leases returns the leases that expire first.
 func leases(ctx context.Context, x *call, q struct{ Limit int }) (any, error) {
 	var all *pb.LeaseLeasesResponse
 	_, leader, err := x.leader(ctx)

@@ -25,7 +25,8 @@ func isStatusMethod(name string) bool {
 	return strings.HasSuffix(name, "Status") || slices.Contains([]string{"Series", "Top", "Slow", "Admission"}, name)
 }
 
-// IsMemberMethod reports whether the console calls a gRPC method on particular members.
+// IsMemberMethod reports whether the console calls a gRPC method on specific members, rather than on
+// any member.
 func IsMemberMethod(fullName string) bool {
 	if name, ok := strings.CutPrefix(fullName, operationsPath); ok {
 		return isStatusMethod(name)
@@ -34,27 +35,27 @@ func IsMemberMethod(fullName string) bool {
 		fullName == pb.Lease_LeaseLeases_FullMethodName
 }
 
-// nameOf returns the name of a member. One that has not started yet has none.
+// nameOf returns a member's name, or its ID if the member has not started yet and so has no name.
 func nameOf(m *pb.Member) string { return printable(cmp.Or(m.Name, hexID(m.ID))) }
 
-// answerOf is the answer of one member, or its error.
-type answerOf[T any] struct {
+// memberResult is one member's response or error.
+type memberResult[T any] struct {
 	ID     string    `json:"id"`
 	Name   string    `json:"name"`
 	Answer T         `json:"answer,omitempty"`
 	Error  *apiError `json:"error,omitempty"`
 }
 
-// askEach asks members at the same time. The answers are sorted by name.
+// askEach calls ask for all members concurrently. The results are sorted by member name.
 func askEach[T any](
 	ctx context.Context,
 	x *call,
 	members []*pb.Member,
 	ask func(context.Context, *pb.Member, grpc.ClientConnInterface) (T, error),
-) []answerOf[T] {
+) []memberResult[T] {
 	ctx, cancel := context.WithTimeout(ctx, x.memberTimeout)
 	defer cancel()
-	all := make([]answerOf[T], len(members))
+	all := make([]memberResult[T], len(members))
 	var calls sync.WaitGroup
 	for i, m := range members {
 		calls.Go(func() {
@@ -63,31 +64,28 @@ func askEach[T any](
 				a, err = ask(ctx, m, x.Cluster.Member(m))
 				return err
 			})
-			all[i] = answerOf[T]{hexID(m.ID), nameOf(m), a, asAPIError(err)}
+			all[i] = memberResult[T]{hexID(m.ID), nameOf(m), a, asAPIError(err)}
 		})
 	}
 	calls.Wait()
 	slices.SortFunc(
 		all,
-		func(a, b answerOf[T]) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) },
+		func(a, b memberResult[T]) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) },
 	)
 	return all
 }
 
-// askOperations calls a method of Operations on all members. It fails if none of them answers.
+// askOperations calls an Operations method on all members. It fails only if every call fails.
 func askOperations[T proto.Message](
 	ctx context.Context,
 	x *call,
 	method string,
 	request proto.Message,
-) ([]answerOf[T], error) {
-	m := keelsonv1.File_api_keelson_v1_operations_proto.Services().ByName(
-		"Operations",
-	).Methods().ByName(
-		protoreflect.Name(method),
-	)
+) ([]memberResult[T], error) {
+	service := keelsonv1.File_api_keelson_v1_operations_proto.Services().ByName("Operations")
+	m := service.Methods().ByName(protoreflect.Name(method))
 	if m == nil || !isStatusMethod(method) {
-		return nil, badRequest("Members have no such status.")
+		return nil, badRequest("Unknown status method.")
 	}
 	response, err := protoregistry.GlobalTypes.FindMessageByName(m.Output().FullName())
 	if err != nil {
@@ -113,18 +111,18 @@ func askOperations[T proto.Message](
 		if a.Error == nil {
 			return all, nil
 		}
-		if err == nil || a.Error.Kind != "unavailable" { // a refusal says more than a timeout
+		if err == nil || a.Error.Kind != "unavailable" { // a rejection is more informative than a timeout
 			err = a.Error
 		}
 	}
 	return nil, err
 }
 
-// statusOfMembers calls a method such as ScrubStatus on all members. A page for a new feature needs no
-// path of its own.
+// statusOfMembers calls a status method such as ScrubStatus on all members. It is generic so that a
+// page for a new feature does not need a route of its own.
 func statusOfMembers(ctx context.Context, x *call, q struct{ Method string }) (any, error) {
 	if q.Method == "Series" {
-		return nil, badRequest("Series have their own path: JSON has no NaN.")
+		return nil, badRequest("Use /api/series for time series, because plain JSON cannot represent NaN.")
 	}
 	return askOperations[proto.Message](ctx, x, q.Method, &emptypb.Empty{})
 }
@@ -147,8 +145,8 @@ func (x *call) leader(ctx context.Context) ([]*pb.Member, grpc.ClientConnInterfa
 	return nil, nil, rpctypes.ErrGRPCNoLeader
 }
 
-// backups returns the state of the backups. The leader makes them and knows most. Only one member is
-// asked, since it has to list the repository.
+// backups returns the backup status. It prefers the leader, which makes the backups and so knows the
+// most, and it queries only one member because the call lists the repository.
 func backups(ctx context.Context, x *call, _ none) (any, error) { return x.backupStatus(ctx) }
 
 func (x *call) backupStatus(ctx context.Context) (*keelsonv1.BackupStatusResponse, error) {

@@ -22,33 +22,33 @@ import (
 	"keelson/internal/config"
 )
 
-// overview is the state of the cluster, which every page asks for every two seconds. Times are
-// milliseconds since 1970, and 0 if they are not known.
+// overview is the state of the cluster, which every page polls every two seconds. Times are Unix
+// milliseconds, or 0 if unknown.
 type overview struct {
-	Name     string      `json:"name"`
-	Now      int64       `json:"now"`
-	Revision int64       `json:"revision"`
-	Members  []*member   `json:"members"`
-	Problems []problem   `json:"problems"` // the worst first
-	Events   []happening `json:"events"`   // the newest first
+	Name     string         `json:"name"`
+	Now      int64          `json:"now"`
+	Revision int64          `json:"revision"`
+	Members  []*member      `json:"members"`
+	Problems []problem      `json:"problems"` // the worst first
+	Events   []clusterEvent `json:"events"`   // the newest first
 
-	leader *member            // nil: none
-	events []*keelsonv1.Event // of the member that has run longest, the oldest first
+	leader *member            // nil if there is no leader
+	events []*keelsonv1.Event // from the longest-running member, oldest first
 }
 
 type member struct {
-	ID      string `json:"id"`
-	Name    string `json:"name"`
-	URL     string `json:"url"`
-	Address string `json:"address"`
-	Learner bool   `json:"learner"`
-	Leader  bool   `json:"leader"`
-	Asked   bool   `json:"asked"` // keys are read from it
-	Answers bool   `json:"answers"`
-	Since   int64  `json:"since"` // when it stopped answering
-	Behind  uint64 `json:"behind"`
-	// figures are the last known ones of a member that does not answer. They are zero if there are none:
-	// etcd shows its status only to root, and not on the peer port.
+	ID       string `json:"id"`
+	Name     string `json:"name"`
+	URL      string `json:"url"`
+	Address  string `json:"address"`
+	Learner  bool   `json:"learner"`
+	Leader   bool   `json:"leader"`
+	Asked    bool   `json:"asked"` // the console reads keys from this member
+	Responds bool   `json:"answers"`
+	Since    int64  `json:"since"` // when the member stopped responding
+	Behind   uint64 `json:"behind"`
+	// figures holds the last known values if the member is not responding. It is zero if there are
+	// none, which happens with etcd: it shows its status only to root, and not on the peer port.
 	figures
 
 	started  bool
@@ -73,7 +73,7 @@ type figures struct {
 	revision        int64
 }
 
-// lastKnown keeps what members said last, for the time when they do not answer.
+// lastKnown remembers each member's latest data, to show while the member is not responding.
 type lastKnown struct {
 	mu      sync.Mutex
 	members map[string]*knownMember
@@ -117,7 +117,7 @@ func (c *Console) overview(ctx context.Context, x *call, _ none) (any, error) {
 		m := a.Answer
 		m.Asked = m.ID == hexID(list.Header.GetMemberId())
 		c.known.update(m.ID, func(k *knownMember) {
-			if m.Answers {
+			if m.Responds {
 				k.figures = m.figures
 			}
 			m.figures = k.figures
@@ -129,7 +129,7 @@ func (c *Console) overview(ctx context.Context, x *call, _ none) (any, error) {
 	return o, nil
 }
 
-// askMember returns the state of a member. That it does not answer is part of the state.
+// askMember returns the state of a member. A failure to respond is part of that state, not an error.
 func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientConnInterface) (*member, error) {
 	m := &member{ID: hexID(of.ID), Name: nameOf(of), Learner: of.IsLearner, started: len(of.ClientURLs) > 0}
 	if urls := slices.Concat(of.ClientURLs, of.PeerURLs); len(urls) > 0 {
@@ -140,14 +140,14 @@ func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientCon
 	var trailer metadata.MD
 	s, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}, grpc.Trailer(&trailer))
 	if err != nil {
-		m.Answers, m.failure = isDenied(err) || status.Code(err) == codes.Unimplemented, status.Convert(err).Message()
+		m.Responds, m.failure = isDenied(err) || status.Code(err) == codes.Unimplemented, status.Convert(err).Message()
 		return m, nil
 	}
 	if s.Header.GetMemberId() != of.ID {
-		m.failure = "another member answers at " + m.URL
+		m.failure = "a different member is listening at " + m.URL
 		return m, nil
 	}
-	m.Answers, m.errors, m.reported = true, s.Errors, problemsIn(trailer)
+	m.Responds, m.errors, m.reported = true, s.Errors, problemsIn(trailer)
 	m.figures = figures{
 		Seen:     x.now().UnixMilli(),
 		Version:  s.Version,
@@ -161,12 +161,8 @@ func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientCon
 	}
 	if version := trailer.Get(config.VersionHeader); len(version) > 0 {
 		// A member without series has no events and no start time.
-		recent, _ := keelsonv1.NewOperationsClient(
-			conn,
-		).Series(
-			ctx,
-			&keelsonv1.SeriesRequest{Names: []string{"sync_p99"}, FromUnixMs: x.now().Add(-time.Minute).UnixMilli()},
-		)
+		request := &keelsonv1.SeriesRequest{Names: []string{"sync_p99"}, FromUnixMs: x.now().Add(-time.Minute).UnixMilli()}
+		recent, _ := keelsonv1.NewOperationsClient(conn).Series(ctx, request)
 		m.Keelson, m.Version, m.Started, m.events = true, version[0], recent.GetStartedUnixMs(), recent.GetEvents()
 		for _, s := range recent.GetSeries() {
 			if values := slices.DeleteFunc(s.Values, isNaN); len(values) > 0 {
@@ -192,12 +188,12 @@ func problemsIn(trailer metadata.MD) (all []base.Problem) {
 }
 func isNaN(v float32) bool { return math.IsNaN(float64(v)) }
 
-// conclude fills in what follows from the states of all members.
+// conclude derives the leader, each member's lag, the events and the problems from the members' states.
 func (o *overview) conclude() {
 	var term uint64
 	longest := int64(math.MaxInt64)
 	for _, m := range o.Members {
-		if !m.Answers {
+		if !m.Responds {
 			continue
 		}
 		o.Revision = max(o.Revision, m.revision)
@@ -213,20 +209,21 @@ func (o *overview) conclude() {
 		if o.leader != nil && m.Seen > 0 && o.leader.applied > m.applied {
 			m.Behind = o.leader.applied - m.applied
 		}
-		if !m.Answers {
+		if !m.Responds {
 			m.Since = m.Seen
-			if e := o.lastEvent(
-				func(e *keelsonv1.Event) bool { return e.Kind != keelsonv1.Event_LEADER && hexID(e.MemberId) == m.ID },
-			); e.GetKind() == keelsonv1.Event_DISCONNECTED {
+			e := o.lastEvent(func(e *keelsonv1.Event) bool {
+				return e.Kind != keelsonv1.Event_LEADER && hexID(e.MemberId) == m.ID
+			})
+			if e.GetKind() == keelsonv1.Event_DISCONNECTED {
 				m.Since = e.UnixMs
 			}
 		}
 	}
-	o.Events = o.happenings()
+	o.Events = o.recentEvents()
 	o.Problems = o.problems()
 }
 
-// member returns a member, nil if it was removed.
+// member returns the member with the given ID, or nil if it was removed.
 func (o *overview) member(id uint64) *member {
 	for _, m := range o.Members {
 		if m.ID == hexID(id) {
@@ -252,33 +249,33 @@ func (o *overview) lastEvent(matches func(*keelsonv1.Event) bool) *keelsonv1.Eve
 	return nil
 }
 
-// happening is an event in words.
-type happening struct {
+// clusterEvent is a cluster event, described for display.
+type clusterEvent struct {
 	Time int64  `json:"time"`
 	Text string `json:"text"`
-	Mark string `json:"mark,omitempty"` // of a change of the leader, for plots
+	Mark string `json:"mark,omitempty"` // labels a leader change in plots
 }
 
-// happenings returns the events of the last day.
-func (o *overview) happenings() []happening {
-	all := []happening{}
+// recentEvents returns the events of the last day.
+func (o *overview) recentEvents() []clusterEvent {
+	all := []clusterEvent{}
 	for _, m := range o.Members {
-		all = append(all, happening{Time: m.Started, Text: m.Name + " started."})
+		all = append(all, clusterEvent{Time: m.Started, Text: m.Name + " started."})
 	}
 	var leader uint64
 	for _, e := range o.events {
-		h, name := happening{Time: e.UnixMs}, o.nameOf(e.MemberId)
+		h, name := clusterEvent{Time: e.UnixMs}, o.nameOf(e.MemberId)
 		switch {
 		case e.Kind == keelsonv1.Event_DISCONNECTED:
 			h.Text = "The connection to " + name + " was lost."
 		case e.Kind == keelsonv1.Event_CONNECTED:
-			h.Text = name + " is connected again."
+			h.Text = name + " reconnected."
 		case e.Kind == keelsonv1.Event_ALARM_RAISED:
-			h.Text = "The alarm " + e.Alarm + " was raised."
+			h.Text = "The " + e.Alarm + " alarm was raised."
 		case e.Kind == keelsonv1.Event_ALARM_DISARMED:
-			h.Text = "The alarm " + e.Alarm + " was disarmed."
+			h.Text = "The " + e.Alarm + " alarm was disarmed."
 		case e.Kind != keelsonv1.Event_LEADER:
-			continue // of a later release
+			continue // a kind added in a later release
 		case e.MemberId == 0:
 			h.Text = "The leader was lost."
 		case leader == 0 || leader == e.MemberId:
@@ -289,7 +286,7 @@ func (o *overview) happenings() []happening {
 		}
 		all = append(all, h)
 	}
-	slices.SortStableFunc(all, func(a, b happening) int { return cmp.Compare(a.Time, b.Time) })
+	slices.SortStableFunc(all, func(a, b clusterEvent) int { return cmp.Compare(a.Time, b.Time) })
 	slices.Reverse(all)
-	return slices.DeleteFunc(all, func(h happening) bool { return o.Now-h.Time > (24 * time.Hour).Milliseconds() })
+	return slices.DeleteFunc(all, func(h clusterEvent) bool { return o.Now-h.Time > (24 * time.Hour).Milliseconds() })
 }

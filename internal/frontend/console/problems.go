@@ -18,8 +18,8 @@ import (
 
 // Levels of a problem. "bad" sorts first.
 const (
-	actNow   = "bad"
-	lookAtIt = "warn"
+	levelCritical = "bad"
+	levelWarning  = "warn"
 )
 
 const (
@@ -36,18 +36,19 @@ type problem struct {
 	Sentence string `json:"sentence"`
 	Context  string `json:"context"`
 	Steps    []step `json:"steps"`
-	Space    bool   `json:"space,omitempty"` // the page adds what takes the space
+	Space    bool   `json:"space,omitempty"` // the page should also show space usage
 }
 
-// step is one step of the way out.
+// step is one step toward fixing a problem.
 type step struct {
 	Title   string `json:"title"`
 	Text    string `json:"text"`
 	Command string `json:"command,omitempty"`
-	Action  string `json:"action,omitempty"` // the path that does the same as the command
+	Action  string `json:"action,omitempty"` // the API route that is equivalent to Command
 }
 
-// statusCommand names all endpoints, because --cluster needs a leader.
+// statusCommand returns an etcdctl command that lists all endpoints explicitly, because --cluster
+// needs a leader.
 func (o *overview) statusCommand() string {
 	var urls []string
 	for _, m := range o.Members {
@@ -58,7 +59,7 @@ func (o *overview) statusCommand() string {
 	return "etcdctl endpoint status -w table --endpoints " + strings.Join(urls, ",")
 }
 
-// problems applies all rules, the most urgent first.
+// problems applies all rules and returns the problems found, most urgent first.
 func (o *overview) problems() []problem {
 	all := []problem{}
 	rules := []func() []problem{o.noLeader, o.corrupt, o.full, o.missing, o.behind, o.reported, o.elections}
@@ -77,12 +78,12 @@ func (o *overview) lasting(since int64) string {
 	return " for " + strings.TrimSpace(humanize.RelTime(time.UnixMilli(since), time.UnixMilli(o.Now), "", ""))
 }
 
-// voters returns the number of voting members, and the names of those that do not answer.
+// voters returns the number of voting members and the names of the unresponsive ones.
 func (o *overview) voters() (n int, silent []string) {
 	for _, m := range o.Members {
 		if !m.Learner {
 			n++
-			if !m.Answers {
+			if !m.Responds {
 				silent = append(silent, m.Name)
 			}
 		}
@@ -94,14 +95,14 @@ func (o *overview) noLeader() []problem {
 	if o.leader != nil {
 		return nil
 	}
-	if !slices.ContainsFunc(o.Members, func(m *member) bool { return m.Answers && m.Seen > 0 }) {
+	if !slices.ContainsFunc(o.Members, func(m *member) bool { return m.Responds && m.Seen > 0 }) {
 		return []problem{
 			{
-				Level:    lookAtIt,
-				Short:    "State not known",
-				Sentence: "No member has told its state.",
-				Context:  "etcd may show it only to users with the role root.",
-				Steps:    []step{{Title: "Ask the members directly.", Command: o.statusCommand()}},
+				Level:    levelWarning,
+				Short:    "Status unknown",
+				Sentence: "No member has reported its status.",
+				Context:  "etcd may restrict this information to users with the root role.",
+				Steps:    []step{{Title: "Query the members directly.", Command: o.statusCommand()}},
 			},
 		}
 	}
@@ -111,32 +112,33 @@ func (o *overview) noLeader() []problem {
 	}
 	voters, silent := o.voters()
 	p := problem{
-		Level:    actNow,
+		Level:    levelCritical,
 		Short:    "No leader",
-		Sentence: "No leader" + o.lasting(since) + ": nothing can be written.",
-		Context:  fmt.Sprintf("At least %d of %d members must run and reach each other.", voters/2+1, voters),
+		Sentence: "No leader" + o.lasting(since) + ": the cluster cannot accept writes.",
+		Context:  fmt.Sprintf("At least %d of %d members must be running and able to reach each other.", voters/2+1, voters),
 		Steps: []step{
 			{
-				Title:   "Start the missing members.",
-				Text:    "Nothing is lost if they come back. This shows which ones answer.",
+				Title:   "Find the members that are down, and start them.",
+				Text:    "No data is lost if they come back. This command shows which members respond.",
 				Command: o.statusCommand(),
 			},
 		},
 	}
 	if len(silent) > 0 {
-		p.Context = "No answer from " + english.WordSeries(silent, "and") + ". " + p.Context
+		p.Context = "No response from " + english.WordSeries(silent, "and") + ". " + p.Context
 		p.Steps = append(p.Steps, step{
-			Title: "If they are lost for good, recover from what is left.", Command: "etcdutl recover DATA-DIRECTORY",
-			Text: "Run this on a member that has its data. It changes nothing, and says what may be lost.",
+			Title: "If they are permanently lost, recover from a surviving member.", Command: "etcdutl recover DATA-DIRECTORY",
+			Text: "Run this on a member that still has its data. It changes nothing and reports what may be lost.",
 		})
 	}
 	return []problem{p}
 }
 
-// alarmText is an alarm among the errors of a status. Listing alarms would need a leader.
+// alarmText matches an alarm in the errors of a Status response, in etcd's format. We parse these
+// because listing alarms requires a leader.
 var alarmText = regexp.MustCompile(`(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)`)
 
-// alarm returns the members that have an alarm, and since when it is raised.
+// alarm returns the members that have an alarm of the given kind, and when it was raised.
 func (o *overview) alarm(kind string) (members []uint64, since int64) {
 	for _, m := range o.Members {
 		for _, text := range m.errors {
@@ -146,9 +148,8 @@ func (o *overview) alarm(kind string) (members []uint64, since int64) {
 			}
 		}
 	}
-	if e := o.lastEvent(
-		func(e *keelsonv1.Event) bool { return e.Alarm == kind },
-	); e.GetKind() == keelsonv1.Event_ALARM_RAISED {
+	e := o.lastEvent(func(e *keelsonv1.Event) bool { return e.Alarm == kind })
+	if e.GetKind() == keelsonv1.Event_ALARM_RAISED {
 		since = e.UnixMs
 	}
 	slices.Sort(members)
@@ -159,20 +160,20 @@ func (o *overview) corrupt() (all []problem) {
 	members, _ := o.alarm("CORRUPT")
 	for _, id := range members {
 		p := problem{
-			Level:    actNow,
+			Level:    levelCritical,
 			Short:    "Data differs",
 			Sentence: "The members hold different data.",
-			Context:  "Reads and writes are refused until the alarm is disarmed.",
+			Context:  "Reads and writes are rejected until the alarm is disarmed.",
 			Steps: []step{
 				{
 					Title:   "Compare the members.",
-					Text:    "Equal hashes at one revision mean equal data.",
+					Text:    "Members with the same hash at the same revision have the same data.",
 					Command: "etcdctl endpoint hashkv --cluster -w table",
 				},
 			},
 		}
 		if m := o.member(id); m != nil && len(o.Members) > 1 {
-			p.Sentence = m.Name + " holds other data than the rest of the cluster."
+			p.Sentence = m.Name + " has different data from the rest of the cluster."
 			p.Steps = append(
 				p.Steps,
 				step{
@@ -190,49 +191,55 @@ func (o *overview) corrupt() (all []problem) {
 
 func (o *overview) full() []problem {
 	defrag := step{
-		Title:   "Give the room back to the disk.",
-		Text:    "Requests go on meanwhile; no member pauses.",
+		Title:   "Return the freed space to the file system.",
+		Text:    "Members keep serving requests while this runs.",
 		Command: "etcdctl defrag --cluster",
 	}
 	var percent, quota int64
 	for _, m := range o.Members {
 		counted := m.InUse // etcd counts its whole file
-		if m.Answers && !m.Keelson {
-			counted, defrag.Text = m.Disk, "Each member of etcd stops answering while it does this."
+		if m.Responds && !m.Keelson {
+			counted, defrag.Text = m.Disk, "Each etcd member stops responding while it defragments."
 		}
-		if m.Answers && m.Quota > 0 && counted*100/m.Quota >= percent {
+		if m.Responds && m.Quota > 0 && counted*100/m.Quota >= percent {
 			percent, quota = counted*100/m.Quota, m.Quota
 		}
 	}
 	compact := step{
-		"Remove all old versions, for good.",
-		"Every key stays as it is now. Earlier changes can no longer be undone.",
+		"Permanently remove all old versions.",
+		"Current values are not affected, but earlier changes can no longer be undone.",
 		fmt.Sprintf("etcdctl compact %d", o.Revision),
 		"compact",
 	}
 	lasting := step{
-		Title: "Keep it from coming back.",
-		Text:  "If history filled it, set --auto-compaction-retention. If live keys did, delete some, or raise --quota-backend-bytes.",
+		Title: "Prevent it from happening again.",
+		Text: "If history filled the database, set --auto-compaction-retention. " +
+			"If live keys did, delete some or raise --quota-backend-bytes.",
 	}
 	if members, since := o.alarm("NOSPACE"); len(members) > 0 {
 		p := problem{
-			Level:    actNow,
+			Level:    levelCritical,
 			Short:    "No writes",
-			Sentence: "Writes are refused: the database is full.",
+			Sentence: "The database is full, so writes are being rejected.",
 			Context:  "Reads and deletes still work.",
 			Space:    true,
 			Steps: []step{
 				compact,
 				defrag,
-				{"Allow writes again.", "If the database is still full, the alarm comes back.", "etcdctl alarm disarm", "disarm"},
+				{
+					"Allow writes again.",
+					"If the database is still full, the alarm is raised again.",
+					"etcdctl alarm disarm",
+					"disarm",
+				},
 				lasting,
 			},
 		}
-		if corrupt, _ := o.alarm("CORRUPT"); len(corrupt) > 0 { // the command would disarm that one, too
+		if corrupt, _ := o.alarm("CORRUPT"); len(corrupt) > 0 { // "alarm disarm" would clear CORRUPT too
 			p.Steps = []step{compact, defrag, lasting}
 		}
 		if d := o.lasting(since); d != "" {
-			p.Context += " The alarm has been raised" + d + "."
+			p.Context += " The alarm has been active" + d + "."
 		}
 		return []problem{p}
 	}
@@ -240,8 +247,9 @@ func (o *overview) full() []problem {
 		return nil
 	}
 	return []problem{{
-		Level: lookAtIt, Short: "Nearly full", Sentence: fmt.Sprintf("The database is %d %% full.", percent), Space: true,
-		Context: "At " + humanize.Bytes(uint64(quota)) + " writes are refused.", Steps: []step{compact, defrag, lasting},
+		Level: levelWarning, Short: "Nearly full", Sentence: fmt.Sprintf("The database is %d %% full.", percent), Space: true,
+		Context: "Writes will be rejected when it reaches " + humanize.Bytes(uint64(quota)) + ".",
+		Steps:   []step{compact, defrag, lasting},
 	}}
 }
 
@@ -251,13 +259,13 @@ func (o *overview) missing() (all []problem) {
 	nospace, _ := o.alarm("NOSPACE")
 	corrupt, _ := o.alarm("CORRUPT")
 	for _, m := range o.Members {
-		if m.Answers {
+		if m.Responds {
 			continue
 		}
-		p := problem{Level: lookAtIt, Short: m.Name + " is missing", Sentence: m.Name + " does not answer.", Steps: []step{
+		p := problem{Level: levelWarning, Short: m.Name + " is unreachable", Sentence: m.Name + " is not responding.", Steps: []step{
 			{
-				Title:   "Ask it directly.",
-				Text:    "Then read its log on " + m.Address + ". The console got: " + printable(shorten(m.failure, 200)),
+				Title:   "Check the member's health.",
+				Text:    "Then read its log on " + m.Address + ". The console received this error: " + printable(shorten(m.failure, 200)),
 				Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
 			},
 		}}
@@ -265,32 +273,32 @@ func (o *overview) missing() (all []problem) {
 			p.Steps = append(
 				p.Steps,
 				step{
-					Title:   "If it is lost for good, remove it.",
+					Title:   "If the member is permanently lost, remove it.",
 					Text:    "Then add a new member.",
 					Command: "etcdctl member remove " + m.ID,
 				},
 			)
 		}
 		if !m.started {
-			p.Sentence = "The member " + m.Name + " was added, but has not started."
+			p.Sentence = "Member " + m.Name + " was added but has not started."
 			p.Steps[0] = step{
 				Title:   "Start it on " + m.Address + ".",
-				Text:    "It needs --initial-cluster-state=existing, and all members in --initial-cluster.",
+				Text:    "Use --initial-cluster-state=existing, and list all members in --initial-cluster.",
 				Command: "etcdctl member list",
 			}
 		} else if d := o.lasting(m.Since); d != "" {
-			p.Sentence = m.Name + " has not answered" + d + "."
+			p.Sentence = m.Name + " has not responded" + d + "."
 		}
-		if o.leader != nil && o.leader.Answers && spare >= 0 && len(nospace)+len(corrupt) == 0 {
+		if o.leader != nil && o.leader.Responds && spare >= 0 && len(nospace)+len(corrupt) == 0 {
 			p.Sentence += " Reads and writes still work."
 		}
 		switch {
 		case spare == 0:
-			p.Context = "If one more member fails, writes stop."
+			p.Context = "If one more member fails, writes will stop."
 		case spare > 0:
-			p.Context = fmt.Sprintf("Writes stop if %d more members fail.", spare+1)
+			p.Context = fmt.Sprintf("Writes will stop if %d more members fail.", spare+1)
 		case o.leader != nil:
-			p.Context = "The cluster still names a leader. It may be only the console that cannot reach this member."
+			p.Context = "The cluster still has a leader, so this member may be unreachable only from the console."
 		}
 		all = append(all, p)
 	}
@@ -310,23 +318,23 @@ func shellWord(text string) string {
 func (o *overview) behind() (all []problem) {
 	for _, m := range o.Members {
 		p := problem{
-			Level:    lookAtIt,
+			Level:    levelWarning,
 			Short:    m.Name + " is behind",
 			Sentence: fmt.Sprintf("%s is %s entries behind the leader.", m.Name, humanize.Comma(int64(m.Behind))),
-			Context:  "Its clients wait longer, or read old data.",
+			Context:  "Its clients may see higher latency or stale data.",
 			Steps: []step{
 				{
 					Title:   "See whether it catches up.",
-					Text:    "If not, look at the disk and the network of " + m.Address + ".",
+					Text:    "If it does not, check the disk and the network on " + m.Address + ".",
 					Command: o.statusCommand(),
 				},
 			},
 		}
 		cutOff := o.leader != nil && m.Seen > 0 && m.leader == 0
 		if cutOff {
-			p.Short, p.Sentence = m.Name+" is cut off", m.Name+" runs, but does not reach the leader."
+			p.Short, p.Sentence = m.Name+" is cut off", m.Name+" is running but cannot reach the leader."
 		}
-		if m.Answers && (cutOff || m.Behind >= farBehind) {
+		if m.Responds && (cutOff || m.Behind >= farBehind) {
 			all = append(all, p)
 		}
 	}
@@ -348,7 +356,7 @@ func (o *overview) reported() (all []problem) {
 // explain chooses a headline and a remedy by the kind of a problem. The member's own text is shown
 // below the headline, and is never interpreted.
 func (m *member) explain(r base.Problem) problem {
-	p := problem{Level: lookAtIt, Short: "Check " + m.Name, Sentence: m.Name + " reports a problem."}
+	p := problem{Level: levelWarning, Short: "Check " + m.Name, Sentence: m.Name + " reports a problem."}
 	if text := []rune(printable(r.Text)); len(text) > 0 {
 		p.Context = strings.ToUpper(string(text[0])) + string(text[1:]) + "."
 	}
@@ -359,7 +367,7 @@ func (m *member) explain(r base.Problem) problem {
 	}
 	switch r.Kind {
 	case base.ProblemDiskFull:
-		p.Level, p.Short, p.Space = actNow, "Disk full", true
+		p.Level, p.Short, p.Space = levelCritical, "Disk full", true
 		p.Sentence = m.Name + " is out of disk space."
 		next = step{
 			Title:   "Free up disk space on " + m.Address + ".",
@@ -367,7 +375,7 @@ func (m *member) explain(r base.Problem) problem {
 			Command: "etcdctl du",
 		}
 	case base.ProblemNotFollowing:
-		p.Level, p.Sentence = actNow, m.Name+" cannot process writes."
+		p.Level, p.Sentence = levelCritical, m.Name+" cannot process writes."
 	case base.ProblemWithdrawn:
 		p.Sentence = m.Name + " has stopped serving clients."
 	case base.ProblemDiskSlow:
@@ -398,10 +406,10 @@ func (o *overview) elections() []problem {
 	}
 	return []problem{
 		{
-			Level:    lookAtIt,
+			Level:    levelWarning,
 			Short:    "Leader changes",
 			Sentence: fmt.Sprintf("The leader changed %d times in %.0f minutes.", n, manyElectionsFor.Minutes()),
-			Context:  "Writes wait during each election.",
+			Context:  "Writes are delayed during each election.",
 			Steps: []step{
 				{
 					Title:   "Look for a slow disk or network.",

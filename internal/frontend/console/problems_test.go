@@ -18,24 +18,27 @@ func TestSentences(t *testing.T) {
 	}
 	for want, change := range map[string]func(m1, m2, m3 *member){
 		"": func(_, _, _ *member) {},
-		"warn m3 has not answered for 7 minutes. Reads and writes still work.": func(m1, _, m3 *member) {
-			m3.Answers, m1.events = false, []*keelsonv1.Event{event(430, keelsonv1.Event_DISCONNECTED, 3)}
+		"warn m3 has not responded for 7 minutes. Reads and writes still work.": func(m1, _, m3 *member) {
+			m3.Responds, m1.events = false, []*keelsonv1.Event{event(430, keelsonv1.Event_DISCONNECTED, 3)}
 		},
-		"bad No leader for 12 seconds: nothing can be written. warn m2 does not answer. warn m3 does not answer.": func(m1, m2, m3 *member) {
-			m1.leader, m2.Answers, m3.Answers = 0, false, false
+		"bad No leader for 12 seconds: the cluster cannot accept writes. " +
+			"warn m2 is not responding. warn m3 is not responding.": func(m1, m2, m3 *member) {
+			m1.leader, m2.Responds, m3.Responds = 0, false, false
 			m1.events = []*keelsonv1.Event{event(12, keelsonv1.Event_LEADER, 0)}
 			m1.reported = []base.Problem{{Kind: base.ProblemNoMajority, Text: "any text"}}
 		},
-		"bad m2 holds other data than the rest of the cluster.": func(m1, _, m3 *member) {
+		"bad m2 has different data from the rest of the cluster.": func(m1, _, m3 *member) {
 			m1.errors, m3.errors = []string{"memberID:2 alarm:CORRUPT "}, []string{"memberID:2  alarm:CORRUPT"}
 		},
-		"bad Writes are refused: the database is full. warn m3 does not answer.": func(m1, _, m3 *member) {
-			m1.errors, m3.Answers = []string{"memberID:1 alarm:NOSPACE"}, false
+		"bad The database is full, so writes are being rejected. warn m3 is not responding.": func(m1, _, m3 *member) {
+			m1.errors, m3.Responds = []string{"memberID:1 alarm:NOSPACE"}, false
 		},
-		"warn The database is 85 % full.":              func(_, m2, _ *member) { m2.InUse, m2.Disk = 850, 990 },
-		"warn The database is 99 % full.":              func(_, m2, _ *member) { m2.InUse, m2.Disk, m2.Keelson = 850, 990, false },
-		"warn m3 is 39,280 entries behind the leader.": func(_, _, m3 *member) { m3.applied -= 39_280 },
-		"warn m3 runs, but does not reach the leader.": func(_, _, m3 *member) { m3.leader = 0 },
+		"warn The database is 85 % full.": func(_, m2, _ *member) { m2.InUse, m2.Disk = 850, 990 },
+		"warn The database is 99 % full.": func(_, m2, _ *member) {
+			m2.InUse, m2.Disk, m2.Keelson = 850, 990, false
+		},
+		"warn m3 is 39,280 entries behind the leader.":    func(_, _, m3 *member) { m3.applied -= 39_280 },
+		"warn m3 is running but cannot reach the leader.": func(_, _, m3 *member) { m3.leader = 0 },
 		"bad m2 is out of disk space. warn m1 has a slow disk.": func(m1, m2, _ *member) {
 			m1.reported = []base.Problem{{Kind: base.ProblemDiskSlow, Text: "voting members: certificate"}}
 			m2.reported = []base.Problem{{Kind: base.ProblemDiskFull, Text: "any text"}}
@@ -48,7 +51,7 @@ func TestSentences(t *testing.T) {
 	} {
 		o := &overview{Now: now}
 		for id := 1; id <= 3; id++ {
-			o.Members = append(o.Members, &member{ID: fmt.Sprint(id), Name: fmt.Sprint("m", id), Answers: true, started: true,
+			o.Members = append(o.Members, &member{ID: fmt.Sprint(id), Name: fmt.Sprint("m", id), Responds: true, started: true,
 				figures: figures{Seen: now, Keelson: true, Started: int64(id), Term: 2, Quota: 1000, leader: 1, applied: 50_000}})
 		}
 		change(o.Members[0], o.Members[1], o.Members[2])
@@ -67,26 +70,26 @@ func TestSentences(t *testing.T) {
 }
 
 func TestChecks(t *testing.T) {
-	var a checksAnswer
-	a.scrub([]answerOf[*keelsonv1.ScrubStatusResponse]{
+	var a checksResponse
+	a.scrub([]memberResult[*keelsonv1.ScrubStatusResponse]{
 		{Name: "m1", Answer: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{Repair: "from m2"}}}},
 		{Name: "m2", Answer: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{}}}},
 		{Name: "m3"},
 	})
 	a.encryption(
-		[]answerOf[*keelsonv1.EncryptionStatusResponse]{
+		[]memberResult[*keelsonv1.EncryptionStatusResponse]{
 			{Name: "m1", Answer: &keelsonv1.EncryptionStatusResponse{SourceError: "no socket"}},
 		},
 	)
 	a.backups(&keelsonv1.BackupStatusResponse{BaseUnixMs: 1, Error: "denied"})
 	want := []string{
-		"Files of m2 are damaged.",
-		"m1 cannot get its encryption key, and could not start again.",
+		"Damaged files were found on m2.",
+		"m1 cannot get its encryption key and would fail to restart.",
 		"Backups cannot be written.",
 	}
 	if len(a.Passed) > 0 ||
 		!slices.EqualFunc(a.Problems, want, func(p problem, sentence string) bool { return p.Sentence == sentence }) {
-		t.Errorf("%+v", a)
+		t.Errorf("checks = %+v, want the problems %q and no passed checks", a, want)
 	}
 }
 
@@ -97,7 +100,7 @@ func TestSeriesOfMembersAreCombined(t *testing.T) {
 			Series:     []*keelsonv1.TimeSeries{{Name: "puts", Values: values}, {Name: "sync_p99", Values: values}},
 		}
 	}
-	got, err := json.Marshal(combine([]answerOf[*keelsonv1.SeriesResponse]{
+	got, err := json.Marshal(combine([]memberResult[*keelsonv1.SeriesResponse]{
 		{
 			ID:     "ahead",
 			Answer: of(0, 1, 1, 1, 1, 1),
@@ -106,8 +109,9 @@ func TestSeriesOfMembersAreCombined(t *testing.T) {
 		{ID: "down", Answer: of(0, 4, 4), Error: errChanged},
 		{ID: "etcd", Error: errChanged},
 	}, 5, 15))
-	want := `{"from":5,"step":5,"length":3,"series":{"puts":[5,1,3],"sync_p99":[4,1,2]},"sync":{"ahead":[1,1,1],"down":[4,null,null],"new":[null,null,2]}}`
+	want := `{"from":5,"step":5,"length":3,"series":{"puts":[5,1,3],"sync_p99":[4,1,2]},` +
+		`"sync":{"ahead":[1,1,1],"down":[4,null,null],"new":[null,null,2]}}`
 	if string(got) != want {
-		t.Errorf("%s, %v", got, err)
+		t.Errorf("combined series = %s, %v; want %s", got, err, want)
 	}
 }

@@ -14,13 +14,14 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// Remote is a Cluster that is reached by client URLs, with the credentials of a client. Keys are read
-// from one member, so that revisions do not go back. When that one fails, Members chooses another.
+// Remote is a Cluster that reaches the members at their client URLs, with a client's credentials. It
+// reads keys from a single member so that revisions never go backward. When that member fails, Members
+// switches to another.
 type Remote struct {
 	client  *clientv3.Client
 	cluster uint64
-	// given has the endpoints of the client by member. They may be tunnels, so they are preferred to
-	// advertised URLs.
+	// given maps member IDs to the endpoints that the client was configured with. These may be tunnels,
+	// so they take precedence over advertised URLs.
 	given map[uint64]string
 
 	mu      sync.Mutex
@@ -29,8 +30,8 @@ type Remote struct {
 	conns   map[string]*grpc.ClientConn
 }
 
-// NewRemote finds the members behind the endpoints of a client. It fails if none answers before ctx ends.
-// The Remote changes the client's endpoints. Close it before the client.
+// NewRemote discovers the members behind a client's endpoints. It fails if none responds before ctx is
+// done. The Remote changes the client's endpoints, and must be closed before the client.
 func NewRemote(ctx context.Context, client *clientv3.Client) (*Remote, error) {
 	list, err := client.MemberList(ctx, clientv3.WithSerializable())
 	if err != nil {
@@ -91,7 +92,7 @@ func (r *Remote) list(ctx context.Context, endpoint string) (*pb.MemberListRespo
 	defer cancel()
 	list, err := pb.NewClusterClient(endpointConn{r, endpoint}).MemberList(ctx, &pb.MemberListRequest{})
 	if err == nil && list.Header.GetClusterId() != r.cluster {
-		return nil, status.Errorf(codes.Unavailable, "another cluster answers at %s", endpoint)
+		return nil, status.Errorf(codes.Unavailable, "a different cluster is listening at %s", endpoint)
 	}
 	return list, err
 }
@@ -177,15 +178,11 @@ func (c endpointConn) Invoke(
 	if err != nil {
 		return err
 	}
-	if err = conn.Invoke(
-		ctx,
-		method,
-		request,
-		response,
-		append(options, grpc.MaxCallRecvMsgSize(math.MaxInt32))...); status.Code(
-		err,
-	) == codes.Unavailable {
-		conn.ResetConnectBackoff() // else a member that is back is missing for up to two more minutes
+	options = append(options, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	err = conn.Invoke(ctx, method, request, response, options...)
+	if status.Code(err) == codes.Unavailable {
+		// Otherwise a member that has come back would appear down for up to two more minutes.
+		conn.ResetConnectBackoff()
 	}
 	return err
 }

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base"
 )
 
-// span is the keys from one key up to another, which is not included. An empty to has no end.
+// span is the half-open key range [from, to). If to is empty, the range is unbounded.
 type span struct{ from, to string }
 
 func spanOf(r base.KeyRange) span {
@@ -46,15 +46,15 @@ func merge(all []span) (merged []span) {
 	return merged
 }
 
-// readable is what a user may read. It only tells the console what to ask for, since members refuse a
-// whole range if a part of it is forbidden.
+// readable caches the key ranges that a user may read. It enforces nothing. It only tells the console
+// what to request, because members reject a whole range if any part of it is forbidden.
 type readable struct {
 	spans []span
 	at    time.Time
 }
 
-// readableKept is how long permissions are used again. Reading them takes entries of the raft log.
-const readableKept = 30 * time.Second
+// readableTTL is how long permissions are cached, because reading them adds entries to the raft log.
+const readableTTL = 30 * time.Second
 
 // readableParts returns the parts of a span that the user may read, in order.
 func (x *call) readableParts(ctx context.Context, whole span) ([]span, error) {
@@ -66,8 +66,8 @@ func (x *call) readableParts(ctx context.Context, whole span) ([]span, error) {
 		return []span{whole}, nil
 	}
 	r := x.readable.Load()
-	if r == nil || x.now().Sub(r.at) > readableKept {
-		if r != nil { // without a leader the old ones have to do
+	if r == nil || x.now().Sub(r.at) > readableTTL {
+		if r != nil { // without a leader, time out quickly and keep the cached permissions
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithTimeout(ctx, memberTimeout)
 			defer cancel()

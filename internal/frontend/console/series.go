@@ -11,7 +11,8 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// plots has the series of the whole cluster. Value i of each is that at From + i * Step milliseconds.
+// plots holds the time series of the whole cluster. Value i of each series was measured at
+// From + i*Step, in Unix milliseconds.
 type plots struct {
 	From   int64             `json:"from"`
 	Step   int64             `json:"step"`
@@ -65,9 +66,9 @@ func (c *Console) series(ctx context.Context, x *call, q struct{ Day bool }) (an
 	return combine(all, step.Milliseconds(), length.Milliseconds()), nil
 }
 
-// combine joins the series of members. They end at the last step that all answering members have, so
-// that sums do not drop at the end.
-func combine(all []answerOf[*keelsonv1.SeriesResponse], step, length int64) *plots {
+// combine merges the members' series. The result ends at the last step that all responding members
+// have, so that sums do not dip at the end.
+func combine(all []memberResult[*keelsonv1.SeriesResponse], step, length int64) *plots {
 	p := &plots{Step: step, Series: map[string]values{}, Sync: map[string]values{}}
 	from, end := int64(math.MaxInt64), int64(math.MaxInt64)
 	for _, a := range all {
@@ -94,8 +95,8 @@ func combine(all []answerOf[*keelsonv1.SeriesResponse], step, length int64) *plo
 	return p
 }
 
-// add adds the series of one member, which begins at from. Of latencies, and of what every member has a
-// copy of, it takes the highest.
+// add merges one member's series, which starts at from, into to. It takes the maximum for latencies
+// and for replicated quantities such as the key count, and the sum for everything else.
 func (p *plots) add(to values, s *keelsonv1.TimeSeries, from int64) values {
 	if to == nil {
 		to = slices.Repeat(values{float32(math.NaN())}, int(p.Length))

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	maxSessions = 256 // and as many codes
+	maxSessions = 256 // also limits unused codes
 	sessionIdle = 30 * time.Minute
 	sessionLife = 12 * time.Hour
 )
@@ -26,7 +26,7 @@ type session struct {
 	proof    string
 	readable atomic.Pointer[readable]
 
-	ends, endsAtLatest time.Time // guarded by sessions.mu
+	ends, hardDeadline time.Time // guarded by sessions.mu
 }
 
 type sessions struct {
@@ -46,8 +46,8 @@ func newSecret() string {
 	return base64.RawURLEncoding.EncodeToString(b[:])
 }
 
-// add stores a session under a new secret. At the bound the user with the most sessions loses the one
-// that ends first.
+// add stores a session under a new secret. At the limit, the user with the most sessions loses the
+// session that expires first.
 func (ss *sessions) add(to map[string]*session, s *session) (secret string) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -75,7 +75,7 @@ func (ss *sessions) newCode(l *Login, within time.Duration) string {
 	return ss.add(ss.byCode, &session{Login: l, ends: ss.clock.Now().Add(within)})
 }
 
-// useCode returns the login of a code, nil if it is unknown, used or too old.
+// useCode consumes a code and returns its login, or nil if the code is unknown, used or expired.
 func (ss *sessions) useCode(code string) *Login {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -89,11 +89,11 @@ func (ss *sessions) useCode(code string) *Login {
 
 func (ss *sessions) begin(l *Login) (cookie, proof string) {
 	now := ss.clock.Now()
-	s := &session{Login: l, proof: newSecret(), ends: now.Add(sessionIdle), endsAtLatest: now.Add(sessionLife)}
+	s := &session{Login: l, proof: newSecret(), ends: now.Add(sessionIdle), hardDeadline: now.Add(sessionLife)}
 	return ss.add(ss.byCookie, s), s.proof
 }
 
-// find returns a session and extends it. It is nil if there is none.
+// find returns the matching session and extends its lifetime. It returns nil if there is none.
 func (ss *sessions) find(cookie, proof string) *session {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -106,8 +106,8 @@ func (ss *sessions) find(cookie, proof string) *session {
 		return nil
 	}
 	s.ends = ss.clock.Now().Add(sessionIdle)
-	if s.ends.After(s.endsAtLatest) {
-		s.ends = s.endsAtLatest
+	if s.ends.After(s.hardDeadline) {
+		s.ends = s.hardDeadline
 	}
 	return s
 }

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// cookieFor returns the session's cookie without a value. Without TLS the name has the port, so that
-// two consoles on one machine do not replace each other's cookie.
+// cookieFor returns the session cookie without a value. Without TLS the name includes the port, so
+// that two consoles on one machine do not overwrite each other's cookie.
 func cookieFor(r *http.Request) *http.Cookie {
 	c := &http.Cookie{
 		Name:     "keelson-" + (&url.URL{Host: r.Host}).Port(),
@@ -29,7 +29,7 @@ func cookieFor(r *http.Request) *http.Cookie {
 	return c
 }
 
-// sessionOf returns the session of a request, nil if it has to sign in.
+// sessionOf returns the session of a request, or nil if the user must sign in.
 func (c *Console) sessionOf(r *http.Request) *session {
 	if cookie, err := r.Cookie(cookieFor(r).Name); err == nil {
 		if s := c.sessions.find(cookie.Value, r.Header.Get("X-Keelson-Proof")); s != nil {
@@ -46,7 +46,7 @@ func (c *Console) sessionOf(r *http.Request) *session {
 
 type loginRequest struct{ Code, User, Password string }
 
-type loginAnswer struct {
+type loginResponse struct {
 	OnMember  bool   `json:"on_member"`
 	Passwords bool   `json:"passwords"`
 	SignedIn  bool   `json:"signed_in"`
@@ -57,13 +57,13 @@ type loginAnswer struct {
 
 // login signs in with a code or a password. With neither it describes the current session.
 func (c *Console) login(ctx context.Context, x *call, q loginRequest) (_ any, err error) {
-	a := loginAnswer{OnMember: c.cfg.Host != nil, Passwords: c.cfg.Host != nil && c.cfg.Host.TakesPasswords()}
+	a := loginResponse{OnMember: c.cfg.Host != nil, Passwords: c.cfg.Host != nil && c.cfg.Host.TakesPasswords()}
 	var l *Login
 	switch {
 	case q.Code != "":
 		l = c.sessions.useCode(q.Code)
 		if l == nil {
-			return nil, signInError("This link was used already, or is too old.")
+			return nil, signInError("This link has expired or has already been used.")
 		}
 		if c.cfg.CodeUsed != nil {
 			c.cfg.CodeUsed()
@@ -73,7 +73,7 @@ func (c *Console) login(ctx context.Context, x *call, q loginRequest) (_ any, er
 			return nil, err
 		}
 	case q.User != "":
-		return nil, signInError("This console takes no passwords.")
+		return nil, signInError("This console does not accept passwords.")
 	default:
 		if x.session != nil {
 			a.SignedIn, a.Proof, a.User, a.Write = true, x.proof, x.User, c.cfg.Write
@@ -90,7 +90,7 @@ func (c *Console) login(ctx context.Context, x *call, q loginRequest) (_ any, er
 
 func (c *Console) checkPassword(ctx context.Context, r *http.Request, q loginRequest) (*Login, error) {
 	address, _, _ := net.SplitHostPort(r.RemoteAddr)
-	// The attempt counts before it is checked, so that parallel ones are limited, too.
+	// Count the attempt before checking it, so that concurrent attempts are limited too.
 	if !c.failures.add(address, c.cfg.Clock.Now()) {
 		return nil, busyError("Too many attempts. Try again in a minute.")
 	}
@@ -103,10 +103,10 @@ func (c *Console) checkPassword(ctx context.Context, r *http.Request, q loginReq
 		return nil, &apiError{
 			http.StatusServiceUnavailable,
 			"unavailable",
-			"The password could not be checked: signing in needs a cluster with a leader.",
+			"The password could not be checked. Signing in requires the cluster to have a leader.",
 		}
 	}
-	return nil, signInError("The name or the password is wrong.")
+	return nil, signInError("Incorrect user name or password.")
 }
 
 func (c *Console) logout(_ context.Context, x *call, _ none) (any, error) {
@@ -118,8 +118,9 @@ func (c *Console) logout(_ context.Context, x *call, _ none) (any, error) {
 }
 
 const (
-	maxFailures = 5 // of one address in a minute
-	// maxAddresses is how many addresses may fail in a minute. Others have to wait; codes still work.
+	maxFailures = 5 // per address and minute
+	// maxAddresses limits how many addresses with recent failures are tracked. At the limit, other
+	// addresses have to wait, but sign-in codes still work.
 	maxAddresses = 1024
 )
 
@@ -150,7 +151,7 @@ func (fs *failures) add(address string, now time.Time) bool {
 	return true
 }
 
-// remove takes back one failure.
+// remove undoes one call to add.
 func (fs *failures) remove(address string) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

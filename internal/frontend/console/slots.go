@@ -2,7 +2,7 @@ package console
 
 import "sync"
 
-// slots bounds what runs at the same time. One user gets half of them at most.
+// slots limits concurrent requests. One user may hold at most half of the slots.
 type slots struct {
 	max int
 
@@ -13,7 +13,7 @@ type slots struct {
 
 func newSlots(max int) *slots { return &slots{max: max, byUser: map[string]int{}} }
 
-// take takes a slot. It returns false if the user gets none.
+// take acquires a slot for a user, and reports whether one was available.
 func (s *slots) take(user string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,7 +10,7 @@ import (
 	usagereport "keelson/internal/telemetry/usage/report"
 )
 
-// listedRows is the most keys, clients and slow requests that a page gets.
+// listedRows limits how many keys, clients and slow requests are sent to a page.
 const listedRows = 100
 
 type usageRequest struct {
@@ -18,7 +18,7 @@ type usageRequest struct {
 	By     string // "", namespace or key
 }
 
-type usageAnswer struct {
+type usageResponse struct {
 	*keelsonv1.UsageResponse
 	Groups []usageRow `json:"groups"`
 }
@@ -28,7 +28,7 @@ type usageRow struct {
 	Hint string `json:"hint,omitempty"`
 }
 
-// spaceUsage is `etcdctl du`.
+// spaceUsage returns the data of `etcdctl du`.
 func spaceUsage(ctx context.Context, x *call, q usageRequest) (any, error) {
 	r := &keelsonv1.UsageRequest{Prefix: []byte(q.Prefix), ByNamespace: q.By == "namespace"}
 	if q.By == "key" {
@@ -38,22 +38,22 @@ func spaceUsage(ctx context.Context, x *call, q usageRequest) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := usageAnswer{res, []usageRow{}}
+	a := usageResponse{res, []usageRow{}}
 	for _, g := range res.Groups {
 		a.Groups = append(a.Groups, usageRow{g, usagereport.Note(res, g)})
 	}
 	return a, nil
 }
 
-type loadAnswer struct {
-	Members []string        `json:"members"` // that have answered
+type loadResponse struct {
+	Members []string        `json:"members"` // the members that responded
 	Seconds float64         `json:"seconds"`
 	Total   *keelsonv1.Work `json:"total"`
 	Clients []workRow       `json:"clients"`
 	Groups  []workRow       `json:"groups"`
 	Keys    []workRow       `json:"keys"`
 	Slow    []slowRow       `json:"slow"`
-	Notes   []string        `json:"notes"` // that belong to no row
+	Notes   []string        `json:"notes"` // notes about the cluster as a whole
 }
 
 type workRow struct {
@@ -66,7 +66,7 @@ type slowRow struct {
 	SpentOn string `json:"spent_on"`
 }
 
-// load is `etcdctl top` and `etcdctl slow`, of all members.
+// load returns the data of `etcdctl top` and `etcdctl slow`, combined for all members.
 func load(ctx context.Context, x *call, _ none) (any, error) {
 	tops, err := askOperations[*keelsonv1.TopResponse](ctx, x, "Top", &keelsonv1.TopRequest{Limit: listedRows})
 	if err != nil {
@@ -76,7 +76,7 @@ func load(ctx context.Context, x *call, _ none) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	a := loadAnswer{Slow: []slowRow{}}
+	a := loadResponse{Slow: []slowRow{}}
 	var answers []*keelsonv1.TopResponse
 	for _, m := range tops {
 		if m.Error == nil {
@@ -85,19 +85,9 @@ func load(ctx context.Context, x *call, _ none) (any, error) {
 	}
 	sum := report.Sum(answers)
 	a.Seconds, a.Total, a.Notes = sum.Seconds, sum.Total, report.Notes(sum)
-	a.Clients, a.Groups, a.Keys = workRows(
-		sum,
-		sum.Clients,
-		report.ClientNote,
-	), workRows(
-		sum,
-		sum.Groups,
-		report.GroupNote,
-	), workRows(
-		sum,
-		sum.Keys,
-		report.KeyNote,
-	)
+	a.Clients = workRows(sum, sum.Clients, report.ClientNote)
+	a.Groups = workRows(sum, sum.Groups, report.GroupNote)
+	a.Keys = workRows(sum, sum.Keys, report.KeyNote)
 	for _, m := range slows {
 		for _, s := range m.Answer.GetRequests() {
 			a.Slow = append(a.Slow, slowRow{s, report.Call{SlowCall: s}.SpentOn()})

@@ -7,8 +7,8 @@ import (
 	"unicode/utf8"
 )
 
-// Key is a key, or a part of one. In JSON, in addresses and on pages it is text: each byte that cannot
-// be shown is written \xNN, and so is a backslash.
+// Key is a key or part of a key. In JSON, in URLs and on pages it appears as text in which
+// unprintable bytes and backslashes are escaped as \xNN.
 type Key string
 
 // MarshalText implements encoding.TextMarshaler.
@@ -33,8 +33,8 @@ func (k *Key) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// printable returns text with lines for a page. Control characters, bidirectional marks and invalid
-// UTF-8 are written \xNN.
+// printable makes multi-line text safe to display. It escapes control characters, bidirectional marks
+// and invalid UTF-8 as \xNN.
 func printable(text string) string {
 	return escape(text, func(r rune) bool { return r == '\n' || r == '\t' || strconv.IsGraphic(r) })
 }
@@ -58,7 +58,7 @@ func escape(text string, keep func(rune) bool) string {
 // maxListedKey is how much of a key is sent in lists of events and examples.
 const maxListedKey = 1024
 
-// listedKey is a key in such a list.
+// listedKey is a key that is truncated to maxListedKey bytes.
 type listedKey struct {
 	Key Key  `json:"key"`
 	Cut bool `json:"cut,omitempty"`
@@ -68,5 +68,6 @@ func listed(key []byte) listedKey {
 	return listedKey{Key(key[:min(len(key), maxListedKey)]), len(key) > maxListedKey}
 }
 
-// hexID returns the ID of a member or cluster as etcdctl shows it. JavaScript's numbers are too short.
+// hexID formats a member or cluster ID as etcdctl does. IDs are sent as strings because JavaScript
+// numbers cannot hold 64 bits.
 func hexID(id uint64) string { return strconv.FormatUint(id, 16) }

@@ -12,22 +12,23 @@ import (
 )
 
 const (
-	// An answer ends at the first of these bounds. etcd visits all keys of a range to count them, so that
-	// the time matters there.
+	// A response ends when it reaches any of these limits. The time limit matters for etcd, which visits
+	// every key in a range to count it.
 	treeRows  = 200
 	treeBytes = 1 << 20
 	treeTime  = time.Second
 	// seekKeys is the number of keys that one read returns.
 	seekKeys = 16
 
-	// maxGroupBytes is the longest prefix that forms a group. Keys below a longer one are listed one by
-	// one, because a range request has the prefix twice and could exceed the limit for requests.
+	// maxGroupBytes is the length of the longest prefix that forms a group. Keys under a longer prefix
+	// are listed individually, because a range request contains the prefix twice and could exceed the
+	// request size limit.
 	maxGroupBytes = 16 << 10
 
 	kubernetesPrefix = "/registry/"
 )
 
-// countKeys returns how many keys the user may read, and how many of them are those of Kubernetes.
+// countKeys returns how many keys the user may read, and how many of them belong to Kubernetes.
 func countKeys(ctx context.Context, x *call, _ none) (any, error) {
 	parts, err := x.readableParts(ctx, prefixSpan(""))
 	if err != nil {
@@ -43,13 +44,13 @@ func countKeys(ctx context.Context, x *call, _ none) (any, error) {
 
 type treeRequest struct {
 	Prefix Key
-	From   Key  // the Next of the answer before
-	Kinds  bool // group by the kinds of Kubernetes
+	From   Key  // Next from the previous response
+	Kinds  bool // group by Kubernetes resource kind
 }
 
-type treeAnswer struct {
+type treeResponse struct {
 	Rows []treeRow `json:"rows"`
-	// Keys is the number of keys with the prefix. More of them begin at Next.
+	// Keys is the number of keys with the prefix. More is how many remain to be listed, starting at Next.
 	Keys int64 `json:"keys"`
 	More int64 `json:"more"`
 	Next Key   `json:"next"`
@@ -79,15 +80,15 @@ func (q *treeRequest) rowOf(key []byte) treeRow {
 	return treeRow{Path: Key(key)}
 }
 
-// tree returns one level of the keys with a prefix. It reads the first keys of a group, counts the
-// group, and goes on behind it. So its time does not depend on the number of keys.
+// tree returns one level of the key tree under a prefix. For each group it reads the first keys, counts
+// the group and then skips past it, so its running time does not depend on the number of keys.
 func tree(ctx context.Context, x *call, q treeRequest) (any, error) {
 	whole := prefixSpan(q.Prefix)
 	parts, err := x.readableParts(ctx, whole)
 	if err != nil {
 		return nil, err
 	}
-	a := &treeAnswer{Rows: []treeRow{}}
+	a := &treeResponse{Rows: []treeRow{}}
 	if a.Keys, err = x.count(ctx, parts, whole); err != nil {
 		return nil, err
 	}
@@ -118,11 +119,11 @@ func tree(ctx context.Context, x *call, q treeRequest) (any, error) {
 // seeker finds keys in ascending order.
 type seeker struct {
 	x     *call
-	parts []span   // that have not been read to their end
+	parts []span   // the spans that have not been read to the end
 	keys  [][]byte // read ahead
 }
 
-// seek returns the first key from a key on, nil if there is none.
+// seek returns the first key at or after from, or nil if there is none.
 func (s *seeker) seek(ctx context.Context, from string) ([]byte, error) {
 	for {
 		for ; len(s.keys) > 0; s.keys = s.keys[1:] {

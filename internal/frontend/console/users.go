@@ -10,12 +10,13 @@ import (
 	"keelson/internal/base"
 )
 
-// maxUsers is how many users are listed, and how many roles. Each takes an entry of the raft log.
+// maxUsers limits how many users and how many roles are listed, because reading each one adds an entry
+// to the raft log.
 const maxUsers = 500
 
 type usersAnswer struct {
 	Enabled bool `json:"enabled"`
-	// OnlyOwn means that the user may not see the others.
+	// OnlyOwn reports that the user may not see other users.
 	OnlyOwn   bool   `json:"only_own"`
 	UserCount int    `json:"user_count"`
 	RoleCount int    `json:"role_count"`
@@ -57,7 +58,7 @@ func describe(p *authpb.Permission) permission {
 	}
 }
 
-// users returns users and roles. A user without the role root gets their own.
+// users returns the users and roles. A user without the root role sees only their own.
 func users(ctx context.Context, x *call, _ none) (any, error) {
 	auth := pb.NewAuthClient(x.Cluster)
 	a := &usersAnswer{Enabled: true}

@@ -20,14 +20,14 @@ import (
 
 const (
 	maxHexBytes = 64 << 10
-	// JSON is shown as text if it has more lines, or needs more bytes for their indentation.
+	// JSON that exceeds either limit when indented is shown as plain text instead.
 	maxLines       = 100_000
 	maxIndentation = 4 << 20
 )
 
 // valueOptions say how to show a value.
 type valueOptions struct {
-	Format  string // yaml, json, text or hex; any other is the best for the value
+	Format  string // yaml, json, text or hex; anything else selects the best format for the value
 	Managed bool   // show the managedFields of Kubernetes
 	Secret  bool   // show the data of a Secret
 }
@@ -38,17 +38,17 @@ type shownValue struct {
 	Format  string   `json:"format"`
 	Formats []string `json:"formats"`
 	Note    string   `json:"note,omitempty"`
-	// Editable means that the format "text" is exactly the value.
+	// Editable reports that the "text" format reproduces the value exactly.
 	Editable bool `json:"editable,omitempty"`
 	// What was left out.
 	ManagedFields int  `json:"managed_fields,omitempty"`
 	SecretHidden  bool `json:"secret_hidden,omitempty"`
 
 	document []byte            // the value as JSON, nil if it has no fields
-	object   *kubetypes.Object // nil unless it is of Kubernetes
+	object   *kubetypes.Object // nil unless the value is a Kubernetes object
 }
 
-// decode finds out what a value is. Text and Format are not set.
+// decode detects the type of a value. It does not set Text or Format.
 func decode(kv *mvccpb.KeyValue, o valueOptions) (v shownValue) {
 	object, err := kubetypes.Decode(kv.Value, kubetypes.Options{ManagedFields: o.Managed, SecretData: o.Secret})
 	if err == nil {
@@ -59,7 +59,7 @@ func decode(kv *mvccpb.KeyValue, o valueOptions) (v shownValue) {
 	case err == nil:
 		v.Note = fmt.Sprintf("decoded from %s %s", object.APIVersion, object.Kind)
 		if object.UnknownFields > 0 {
-			v.Note += "; fields of a newer Kubernetes are left out"
+			v.Note += "; fields from a newer Kubernetes version are omitted"
 		}
 		v.object, v.ManagedFields, v.SecretHidden = object, object.ManagedFields, object.SecretHidden
 		v.Formats = []string{"yaml", "json", "text", "hex"}
@@ -156,13 +156,13 @@ func shorten(text string, n int) string {
 
 type keyRequest struct {
 	Key     Key
-	At      int64 // revision; 0: the newest
+	At      int64 // revision to read, or 0 for the latest
 	NoValue bool  `json:"no_value"`
 	valueOptions
 }
 
-type keyAnswer struct {
-	// Revision is that of the last put, 0 if the key does not exist. Times are 0 if they are not known.
+type keyResponse struct {
+	// Revision is the key's mod revision, or 0 if the key does not exist. Times are 0 if unknown.
 	Revision        int64  `json:"revision"`
 	Changed         int64  `json:"changed"`
 	CreatedRevision int64  `json:"created_revision"`
@@ -179,10 +179,10 @@ func (c *Console) readKey(ctx context.Context, x *call, q keyRequest) (any, erro
 		&pb.RangeRequest{Key: []byte(q.Key), Revision: q.At, KeysOnly: q.NoValue, Serializable: true},
 	)
 	if err != nil || len(res.Kvs) == 0 {
-		return keyAnswer{}, err
+		return keyResponse{}, err
 	}
 	kv := res.Kvs[0]
-	a := keyAnswer{
+	a := keyResponse{
 		Revision: kv.ModRevision, Changed: x.timeOf(ctx, kv.ModRevision), Version: kv.Version, Bytes: len(kv.Value),
 		CreatedRevision: kv.CreateRevision, Created: x.timeOf(ctx, kv.CreateRevision),
 	}
@@ -197,8 +197,8 @@ func (c *Console) readKey(ctx context.Context, x *call, q keyRequest) (any, erro
 	return a, err
 }
 
-// timeOf returns when a revision was written, in milliseconds since 1970. It is 0 if that is not
-// known, as with etcd.
+// timeOf returns when a revision was written, in Unix milliseconds. It returns 0 if the time is
+// unknown, which is always the case with etcd.
 func (x *call) timeOf(ctx context.Context, revision int64) int64 {
 	a, _ := x.operations().RevisionAt(ctx, &keelsonv1.RevisionAtRequest{Revision: revision})
 	return a.GetUnixMs()

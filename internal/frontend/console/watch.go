@@ -21,7 +21,7 @@ const (
 
 type watchRequest struct{ Prefix Key }
 
-// batch is one line of the answer. The last one may have an error instead.
+// batch is one line of the streamed response. The last line may carry an error instead of events.
 type batch struct {
 	Time   int64     `json:"time"`
 	Count  int       `json:"count"`
@@ -43,7 +43,8 @@ type batcher struct {
 	next     batch
 }
 
-// watch streams the events below a prefix, without values. The first line comes when the watchers exist.
+// watch streams the events under a prefix, without values. It sends the first line only after all
+// watchers have been created.
 func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, error) {
 	parts, err := x.readableParts(ctx, prefixSpan(q.Prefix))
 	if err != nil {
@@ -62,9 +63,8 @@ func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, erro
 	receiving.Go(func() { cancel(receive()) })
 	for _, s := range parts {
 		create := &pb.WatchCreateRequest{Key: []byte(s.from), RangeEnd: s.end(), Fragment: true}
-		_ = stream.Send(
-			&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}},
-		) // receive gets the error
+		request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+		_ = stream.Send(request) // receive reports the error
 	}
 	t := c.cfg.Clock.NewTicker(batchInterval)
 	defer t.Stop()
@@ -76,7 +76,7 @@ func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, erro
 		}
 		next, started := b.take()
 		if c.sessionOf(x.r) == nil {
-			return batch{Error: asAPIError(signInError("The session has ended."))}, nil
+			return batch{Error: asAPIError(signInError("Your session has ended."))}, nil
 		}
 		next.Time = x.now().UnixMilli()
 		if started && x.send(next) != nil {
@@ -94,7 +94,7 @@ func (b *batcher) receive(stream pb.Watch_WatchClient) error {
 		case strings.Contains(res.CancelReason, rpctypes.ErrPermissionDenied.Error()):
 			return rpctypes.ErrGRPCPermissionDenied
 		case res.Canceled:
-			return errors.New("the member ended the watch: " + res.CancelReason)
+			return errors.New("the member canceled the watch: " + res.CancelReason)
 		}
 		b.add(res)
 	}

@@ -8,15 +8,16 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-var errChanged = &apiError{http.StatusConflict, "changed", "Another client has written there meanwhile."}
+var errChanged = &apiError{http.StatusConflict, "changed", "Another client made a change in the meantime."}
 
-// changed is the answer to a change of keys.
+// changed is the response to a put or delete.
 type changed struct {
 	Revision int64 `json:"revision"`
 	Deleted  int64 `json:"deleted"`
 }
 
-// change makes a change if the keys are still as the page has shown them.
+// change applies op in a transaction, provided that the keys have not changed since the page showed
+// them.
 func (x *call) change(ctx context.Context, unchanged *pb.Compare, revision int64, op *pb.RequestOp) (any, error) {
 	unchanged.Target, unchanged.TargetUnion = pb.Compare_MOD, &pb.Compare_ModRevision{ModRevision: revision}
 	res, err := x.kv().Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{op}})
@@ -32,7 +33,7 @@ func (x *call) change(ctx context.Context, unchanged *pb.Compare, revision int64
 type putRequest struct {
 	Key      Key
 	Value    string
-	Revision int64 // of the version that is replaced; 0: the key is new
+	Revision int64 // mod revision of the version being replaced, or 0 for a new key
 }
 
 // put writes a key. It keeps the key's lease.
@@ -45,7 +46,7 @@ func put(ctx context.Context, x *call, q putRequest) (any, error) {
 type deleteRequest struct {
 	Key      Key
 	Prefix   bool
-	Revision int64 // of the preview
+	Revision int64 // the revision at which the preview was read
 }
 
 func (q *deleteRequest) keys() (key, end []byte) {
@@ -99,10 +100,8 @@ func disarm(ctx context.Context, x *call, _ none) (any, error) {
 		return nil, err
 	}
 	for _, a := range raised.Alarms {
-		if _, err := maintenance.Alarm(
-			ctx,
-			&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm},
-		); err != nil {
+		request := &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: a.MemberID, Alarm: a.Alarm}
+		if _, err := maintenance.Alarm(ctx, request); err != nil {
 			return nil, err
 		}
 	}

@@ -20,10 +20,11 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// maxConns is how many users have a connection. At the bound any one is closed, and its calls fail once.
+// maxConns limits how many users have a connection. At the limit an arbitrary connection is closed,
+// which fails the calls in flight on it.
 const maxConns = 512
 
-// Calls makes gRPC calls to the members for users. Set its fields before the first use.
+// Calls makes gRPC calls to the members on behalf of users. Set its fields before the first use.
 type Calls struct {
 	MemberID  base.MemberID
 	ClusterID base.ClusterID
@@ -40,7 +41,7 @@ type Calls struct {
 	conns  map[string]*grpc.ClientConn // by user
 }
 
-// Conn is the server's end of a connection in memory.
+// Conn is the server's end of an in-memory connection.
 type Conn struct {
 	net.Conn
 	Caller caller.InProcess
@@ -49,7 +50,7 @@ type Conn struct {
 // RemoteAddr returns "console", which `etcdctl top` shows as the address of the client.
 func (c *Conn) RemoteAddr() net.Addr { return address{c} }
 
-// address differs for each connection.
+// address prints as "console", but compares as distinct for each connection.
 type address struct{ of *Conn }
 
 func (address) Network() string { return "pipe" }
@@ -60,7 +61,7 @@ func (c *Calls) connOf(user string) (*grpc.ClientConn, error) {
 	defer c.mu.Unlock()
 	switch {
 	case c.closed:
-		return nil, status.Error(codes.Unavailable, "the member stops")
+		return nil, status.Error(codes.Unavailable, "the member is shutting down")
 	case c.conns[user] != nil:
 		return c.conns[user], nil
 	case c.conns == nil:
@@ -82,7 +83,7 @@ func (c *Calls) connOf(user string) (*grpc.ClientConn, error) {
 	return conn, err
 }
 
-// keepLocked closes all connections but n.
+// keepLocked closes connections until at most n remain.
 func (c *Calls) keepLocked(n int) {
 	for user, conn := range c.conns {
 		if len(c.conns) > n {
@@ -92,7 +93,7 @@ func (c *Calls) keepLocked(n int) {
 	}
 }
 
-// Close ends all calls, and refuses new ones.
+// Close cancels all calls and rejects new ones.
 func (c *Calls) Close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -127,7 +128,8 @@ func (c cluster) NewStream(
 	return conn.NewStream(ctx, d, method, options...)
 }
 
-// Members does not call MemberList, which a learner refuses. Every user may list the members.
+// Members reads the local membership instead of calling MemberList, which learners reject. No
+// permission check is needed, because every user may list the members.
 func (c cluster) Members(context.Context) (*pb.MemberListResponse, error) {
 	list := &pb.MemberListResponse{
 		Header: &pb.ResponseHeader{ClusterId: uint64(c.calls.ClusterID), MemberId: uint64(c.calls.MemberID)},

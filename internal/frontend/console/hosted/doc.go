@@ -1,12 +1,14 @@
 // Package hosted lets a member host the web console.
 //
-// It authenticates browsers no weaker than the client port does (host.go). Then it makes their calls
-// with the rights of their user, over connections in memory to the member's own gRPC server (calls.go).
-// So checks, limits and metrics are those of any client.
+// The package authenticates browsers at least as strictly as the client port does (host.go). It then
+// makes their calls with the permissions of the signed-in user, over in-memory connections to the
+// member's own gRPC server (calls.go), so the usual checks, limits and metrics apply.
 //
-// A member has no client certificate for the other members. So it asks them on the peer port, and they
-// make the call to themselves (relay.go). The peer port is trusted with the name of the user, as it is
-// with the user of a forwarded proposal. Every member answers there, also without a console of its own.
+// A member has no client certificate for the other members. It therefore sends calls for them to
+// their peer port, and each of them makes the call locally (relay.go). The user name in such a request
+// is trusted, just like the user of a forwarded proposal. Every member serves these requests, even if
+// it does not host a console itself.
 //
-// Goroutines: those of the connections in memory, which are opened on first use and end with Close.
+// The only goroutines belong to the in-memory connections, which are opened on first use and end with
+// Close.
 package hosted

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Host is the console.Host of a member. A browser needs what a client needs:
+// Host implements console.Host for a member. What a browser needs depends on what clients need:
 //
 //	clients need                  the browser needs
 //	a certificate, a unix socket  a code, which only a client can get
@@ -27,20 +27,21 @@ import (
 type Host struct {
 	Config *config.Config
 	Calls  *Calls
-	TLS    *tlsconf.Side // of the client port; may be nil
+	TLS    *tlsconf.Side // the client port's TLS settings; may be nil
 }
 
-// isOpen reports whether clients need nothing.
+// isOpen reports whether clients can connect without any credentials.
 func (h *Host) isOpen() bool {
 	return !h.Config.ClientsAreRestricted() && !h.Calls.Auth.View().Enabled()
 }
 
-// Check returns an error if the console would listen on a network without any way to know its users.
+// Check returns an error if the console would be reachable over the network without authentication.
 func (h *Host) Check() error {
 	for _, u := range h.Config.Listen.Console {
 		if h.isOpen() && !config.IsLoopback(u) {
 			return fmt.Errorf(
-				"--listen-console-urls: %s can be reached from outside and nobody would have to log in; enable auth, or use http://127.0.0.1:%s",
+				"--listen-console-urls: %s can be reached from outside and nobody would have to log in; "+
+					"enable auth, or use http://127.0.0.1:%s",
 				u.Hostname(),
 				u.Port(),
 			)
@@ -63,16 +64,12 @@ func (h *Host) TakesPasswords() bool {
 	return !h.Config.ClientsAreRestricted() && h.Calls.Auth.View().Enabled()
 }
 
-// SignIn implements console.Host. The token is not kept: it would expire long before the session.
+// SignIn implements console.Host. It discards the token, which would expire long before the session.
 func (h *Host) SignIn(ctx context.Context, user, password string) (*console.Login, error) {
 	for range 2 { // this member may learn of a new password during the first attempt
 		l := h.login(user)
-		if _, err := pb.NewAuthClient(
-			cluster{calls: h.Calls},
-		).Authenticate(
-			ctx,
-			&pb.AuthenticateRequest{Name: user, Password: password},
-		); err != nil {
+		request := &pb.AuthenticateRequest{Name: user, Password: password}
+		if _, err := pb.NewAuthClient(cluster{calls: h.Calls}).Authenticate(ctx, request); err != nil {
 			return nil, err
 		}
 		if l.Valid() {
@@ -82,8 +79,8 @@ func (h *Host) SignIn(ctx context.Context, user, password string) (*console.Logi
 	return nil, errs.ErrAuthFailed
 }
 
-// LoginOf returns the login for a client of the client port. It refuses an outdated token, and a
-// certificate that names no user.
+// LoginOf returns the login for a caller on the client port. It rejects an outdated token, and a
+// certificate that does not name a user.
 func (h *Host) LoginOf(who auth.Caller) (*console.Login, error) {
 	l := h.login(who.Name())
 	if err := who.CheckStill(h.Calls.Auth); err != nil {

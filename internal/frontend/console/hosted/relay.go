@@ -33,7 +33,7 @@ const (
 	relayTimeout     = 15 * time.Second
 )
 
-// relayRequest and relayResponse are the bodies, as JSON. Message is protobuf.
+// relayRequest and relayResponse are the JSON bodies of a relayed call. Message is encoded protobuf.
 type relayRequest struct {
 	Method, User string
 	Message      []byte
@@ -54,7 +54,7 @@ func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from membersh
 		return
 	}
 	var q relayRequest
-	var request, response emptypb.Empty // they keep all fields as unknown ones
+	var request, response emptypb.Empty // Empty preserves any message as unknown fields
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxRequestBytes))
 	if err != nil || json.Unmarshal(body, &q) != nil || !console.IsMemberMethod(q.Method) ||
 		proto.Unmarshal(q.Message, &request) != nil {
@@ -74,7 +74,7 @@ func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from membersh
 	s := status.Convert(cluster{c, q.User}.Invoke(ctx, q.Method, &request, &response, grpc.Trailer(&a.Trailer)))
 	a.Code, a.Error, a.Message = s.Code(), s.Message(), response.ProtoReflect().GetUnknown()
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(a) // the other member is gone
+	_ = json.NewEncoder(w).Encode(a) // fails only if the other member has disconnected
 }
 
 // isPolled reports whether a method only returns the figures that open pages keep requesting. Such

@@ -1,7 +1,7 @@
-// Signing in, the navigation, and the data that all pages share.
+// The application shell: sign-in, navigation, and the data that all pages share.
 //
-// A page is a file in pages/ that exports {title, place, hotkey, badge, View}. The name of the file is its address.
-// place is its position in the navigation, where each ten begins a group. A page with parent has no entry there.
+// A page is a file in pages/ that exports {title, place, hotkey, badge, View}. The file name is the page's address.
+// place is the position in the navigation; each multiple of ten starts a new group. A page with a parent is not listed.
 import { Command, Dialog, Failure, Freshness, Notice, Status, classes, html, render, useEffect, useLayoutEffect, useMemo, useRef, useState } from './ui.js'
 import { App, address, ask, go, link, useApp, useData, useEvent, useKeys } from './data.js'
 import * as pages from './pages.js'
@@ -19,17 +19,17 @@ function Help({ close }) {
   const [, draw] = useState()
   const choice = (name, options) => html`<span class="switch">${options.map(([value, label]) => html`<button type="button"
     aria-current=${(localStorage[name] ?? '') === value ? 'true' : null} onClick=${() => { localStorage[name] = value, applyTheme(), draw({}) }}>${label}</button>`)}</span>`
-  const keys = [['/', 'Search'], ['j k', 'Down, up'], ['→ ←', 'Open, close a group'], ['Enter', 'Open'], ['Esc', 'Back'], ['[ ]', 'Older, newer version'],
-    ['Space', 'Pause events'], ['y', 'Copy as etcdctl'], ['?', 'This list'], ...entries.map(([, p]) => ['g ' + p.hotkey, p.title])]
+  const keys = [['/', 'Search'], ['j k', 'Down, up'], ['→ ←', 'Expand, collapse'], ['Enter', 'Open'], ['Esc', 'Back'], ['[ ]', 'Older, newer version'],
+    ['Space', 'Pause events'], ['y', 'Copy as etcdctl'], ['?', 'This help'], ...entries.map(([, p]) => ['g ' + p.hotkey, p.title])]
   return html`<${Dialog} title="Keyboard and theme" close=${close}>
     <dl class="keys">${keys.map(([names, what]) => html`<div><dt>${names.split(' ').map(k => html`<kbd>${k}</kbd>`)}</dt><dd>${what}</dd></div>`)}</dl>
-    <div class="row">${choice('keys', [['', 'Keys on'], ['off', 'Off']])}${choice('theme', [['', 'System'], ['light', 'Light'], ['dark', 'Dark']])}</div>
+    <div class="row">${choice('keys', [['', 'Shortcuts on'], ['off', 'Off']])}${choice('theme', [['', 'System'], ['light', 'Light'], ['dark', 'Dark']])}</div>
     <div class="buttons"><button type="button" class="leave" onClick=${close}>Close</button></div><//>`
 }
 
 function Navigation({ current, help }) {
   const app = useApp(), { session, overview, problems, stale } = app, [menu, setMenu] = useState(false)
-  const state = stale ? { level: 'none', short: 'No answer' } : problems[0] ?? (overview.data && { level: 'ok', short: 'All well' })
+  const state = stale ? { level: 'none', short: 'No response' } : problems[0] ?? (overview.data && { level: 'ok', short: 'Healthy' })
   const asked = overview.data?.members.find(m => m.asked)
   return html`<nav class=${menu ? 'open' : ''}>
     <div class="cluster"><${Logo} /><div><b>${overview.data?.name ?? 'Keelson'}</b>${state && html`<span class="label"><${Status} level=${state.level} />${state.short}</span>`}</div>
@@ -91,9 +91,9 @@ function SignIn({ session, signIn }) {
   }
   return html`<form class="sign-in" onSubmit=${submit}><${Logo} /><h1>Sign in to the console</h1>
     ${session.error && html`<div role="alert"><${Notice} level="warn" title=${session.error.message} /></div>`}
-    ${session.passwords && html`<label class="field">Name<input name="user" autocomplete="username" required autofocus /></label>
+    ${session.passwords && html`<label class="field">User name<input name="user" autocomplete="username" required autofocus /></label>
       <label class="field">Password<input name="password" type="password" autocomplete="current-password" /></label><button class="primary">Sign in</button>`}
-    <p class="t2">${!session.on_member ? 'Open the last link that this command has printed:' : session.passwords ? 'Or run this, and open its link:' : 'Run this with your usual certificate or user, and open its link:'}</p>
+    <p class="t2">${!session.on_member ? 'Open the most recent link printed by this command:' : session.passwords ? 'Or run this command and open the link it prints:' : 'Run this command with your usual credentials and open the link it prints:'}</p>
     <${Command} text=${session.on_member ? 'etcdctl console --at ' + location.origin : 'etcdctl console'} /></form>`
 }
 

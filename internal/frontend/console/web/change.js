@@ -1,16 +1,16 @@
-// Dialogs that change the cluster. Each shows its command first, and the way back afterwards.
+// Dialogs that change the cluster. Each shows the equivalent command first, and how to undo the change afterward.
 import { Command, Dialog, Failure, Key, Notice, html, useEffect, useMemo, useState } from './ui.js'
 import { ask, refresh, useApp } from './data.js'
 import { etcdctl, lastPart, number, plural } from './format.js'
 import { Difference, compare } from './code.js'
 
-// Opens is a button that opens a dialog, if the console may write. The dialog keeps the properties of that moment.
+// Opens is a button that opens a dialog, if the console may write. The dialog keeps the props it was opened with.
 export function Opens({ dialog, label, look, ...props }) {
   const { session, open } = useApp()
   return session.write ? html`<button class=${look} onClick=${() => open(html`<${dialog} ...${props} close=${() => open(null)} />`)}>${label}</button>` : null
 }
 
-// Change asks before it sends a request. done describes the answer.
+// Change asks for confirmation before it sends a request. done renders the response.
 export function Change({ title, verb, leave = 'Cancel', danger, ready = true, path, request, command, done, close, children, last }) {
   const [{ busy, answer, error }, setState] = useState({})
   async function submit() {
@@ -22,7 +22,7 @@ export function Change({ title, verb, leave = 'Cancel', danger, ready = true, pa
   if (answer) return html`<${Dialog} key="done" title="Done" close=${close}>${done(answer)}
     <div class="buttons"><button type="button" class="leave" onClick=${close}>Close</button></div><//>`
   return html`<${Dialog} title=${title} close=${close} submit=${submit}>${children}<${Command} text=${command} />${last}<${Failure} error=${error} />
-    ${['gone', 'unavailable'].includes(error?.kind) && html`<p>The change may have been made all the same.</p>`}
+    ${['gone', 'unavailable'].includes(error?.kind) && html`<p>The change may still have been applied.</p>`}
     <div class="buttons"><button type="button" class="leave" onClick=${close}>${leave}</button>
       <button class=${danger ? 'danger' : 'primary'} disabled=${!ready || busy}>${verb}</button></div><//>`
 }
@@ -41,20 +41,20 @@ export function Delete({ path, prefix, shown, close }) {
     path="delete" request=${{ ...keys, revision: shown ?? revision }} ready=${typed.replaceAll(',', '').trim() === String(count)} command=${etcdctl('del', [path], flag)}
     done=${answer => undo(plural(answer.deleted, 'key') + ' deleted', answer, path, flag)}
     last=${html`<p>You can undo this until the next compaction.</p>
-      <label class="row">Type ${count} to go on<input size="8" inputmode="numeric" onInput=${e => setTyped(e.target.value)} /></label>`}>
+      <label class="row">Type ${count} to confirm<input size="8" inputmode="numeric" onInput=${e => setTyped(e.target.value)} /></label>`}>
     <p>${prefix ? 'All keys that start with ' : 'The key '}<code><${Key} text=${path} /></code>.
-      ${path.startsWith('/registry/') && ' Kubernetes will act on it, without its own checks and finalizers.'}</p>
+      ${path.startsWith('/registry/') && ' Kubernetes will react to the deletion, but its checks and finalizers are bypassed.'}</p>
     ${prefix && html`<div class="examples">${first.map((k, i) => html`${i > 0 && ', '}<${Key} text=${k.key.slice(path.lastIndexOf('/') + 1)} max="40" />`)}
       ${count > first.length && html`<span class="t3"> and ${number(count - first.length)} more</span>`}</div>`}<//>`
 }
 
-// Put edits the version of a key with that revision. Without one it makes a new key.
+// Put edits a key, provided that it is still at the given revision. Without a revision, Put creates a key.
 export function Put({ path = '', revision = 0, lease, close }) {
   const [key, setKey] = useState(path), [old, setOld] = useState(revision ? {} : { text: '' }), [edited, setEdited] = useState()
   useEffect(() => { revision && ask('key', { key, format: 'text', secret: true }).then(setOld, error => setOld({ error })) }, [])
   const value = edited ?? old.text ?? '', { lines, changed } = useMemo(() => compare(old.text, value), [old, value])
   const word = value.replace(/[\\\n\t]/g, c => '\\x' + c.charCodeAt(0).toString(16).padStart(2, '0'))
-  return html`<${Change} title=${revision ? html`Edit <${Key} text=${lastPart(key)} max="40" />` : 'New key'} verb="Write it" close=${close}
+  return html`<${Change} title=${revision ? html`Edit <${Key} text=${lastPart(key)} max="40" />` : 'New key'} verb="Save" close=${close}
     path="put" request=${{ key, value, revision }} ready=${revision ? 'text' in old && value !== old.text : key !== ''}
     command=${etcdctl('put', [key, word], lease ? '--ignore-lease' : '')} done=${answer => undo('Written', answer, key, !revision ? '--delete-new' : lease ? '--keep-lease' : '')}>
     <${Failure} error=${old.error} />
@@ -66,12 +66,12 @@ export function Put({ path = '', revision = 0, lease, close }) {
 const said = title => () => html`<${Notice} level="ok" title=${title} />`
 
 export const Compact = ({ revision, close }) => html`<${Change} title="Remove all versions before revision ${number(revision)}?" verb="Compact" leave="Keep them" danger
-  close=${close} path="compact" request=${{ revision }} command="etcdctl compact ${revision}" done=${said('The old versions are removed.')}>
-  <p>Every key stays as it is now. This cannot be undone, and earlier changes can no longer be undone either. Watchers that are behind have to list again.</p><//>`
+  close=${close} path="compact" request=${{ revision }} command="etcdctl compact ${revision}" done=${said('The old versions have been removed.')}>
+  <p>Current values are not affected. Compaction is permanent, and earlier changes can no longer be undone. Watchers that are behind will have to list their keys again.</p><//>`
 
 export const Disarm = ({ close }) => html`<${Change} title="Disarm all alarms?" verb="Disarm" close=${close} path="disarm" command="etcdctl alarm disarm"
-  done=${said('The alarms are disarmed.')}><p>Requests are allowed again. An alarm comes back if its cause is still there.</p><//>`
+  done=${said('The alarms have been disarmed.')}><p>Requests will be accepted again. An alarm is raised again if its cause persists.</p><//>`
 
 export const MoveLeader = ({ from, to, close }) => html`<${Change} title="Make ${to.name} the leader?" verb="Move the leader" close=${close} path="move-leader"
-  request=${{ to: to.id }} command=${etcdctl(`move-leader ${to.id} --endpoints`, [from.url])} done=${said(to.name + ' leads now.')}>
-  <p>${from.name} hands over. Writes pause for a moment.</p><//>`
+  request=${{ to: to.id }} command=${etcdctl(`move-leader ${to.id} --endpoints`, [from.url])} done=${said(to.name + ' is now the leader.')}>
+  <p>${from.name} will transfer leadership. Writes will pause briefly.</p><//>`

@@ -15,7 +15,7 @@ function Line({ text, fields }) {
   return field ? html`<span class="t2">${field}</span>${text.slice(field.length)}` : text
 }
 
-// Paged draws the first lines of many.
+// Paged renders the first lines of a long list, and a button to show more.
 function Paged({ lines, draw }) {
   const [limit, setLimit] = useState(PAGE)
   return html`${lines.slice(0, limit).map(draw)}${lines.length > limit && html`
@@ -74,7 +74,7 @@ export function Difference({ lines }) {
     }
     const draw = row => row.to
       ? html`<button type="button" class="fold" onClick=${() => setOpened([...opened, row.from])}>
-          ${[plural(row.to - row.from, 'line') + ' the same', fieldPath(lines, row.to + 2)].filter(Boolean).join(' · ')}</button>`
+          ${[plural(row.to - row.from, 'unchanged line'), fieldPath(lines, row.to + 2)].filter(Boolean).join(' · ')}</button>`
       : html`<div class=${row.sign && (row.a ? 'removed' : 'added')}><i>${row.a}</i><i>${row.b}</i><b>${row.sign}</b><span>${marked(row.text, row.other)}</span></div>`
     return html`<div class="lines difference code"><${Paged} lines=${rows} draw=${draw} /></div>`
   }, [lines, opened])

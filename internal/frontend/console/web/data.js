@@ -24,10 +24,10 @@ function checked(path, answer) {
   return answer
 }
 
-// ask returns the answer of a path. It throws {kind, message}.
+// ask calls an API path and returns the response. It throws {kind, message}.
 export const ask = async (path, body = {}, signal) => checked(path, await (await post(path, body, signal)).json())
 
-// stream yields the lines of an answer.
+// stream yields each line of a streamed response.
 export async function* stream(path, body, signal) {
   const reader = (await post(path, body, signal)).body.pipeThrough(new TextDecoderStream()).getReader()
   try {
@@ -48,8 +48,8 @@ export const waiting = new Set()
 
 const mayPass = error => ['gone', 'unavailable'].includes(error?.kind)
 
-// useData asks a path, unless it is false, and again every so many milliseconds while the tab is visible.
-// It returns {data, asked, error, at}. The old data stays until the new is there; asked is its request.
+// useData loads an API path (unless path is false), and reloads it at intervals of `every` ms while the tab is visible.
+// It returns {data, asked, error, at}. Old data is kept until new data arrives; asked is the request that produced data.
 export function useData(path, request = {}, every = 0) {
   const [state, setState] = useState({})
   const text = JSON.stringify(request)
@@ -109,7 +109,7 @@ export function useNow() {
   return Date.now()
 }
 
-// useKeys calls the handler of a key that is pressed outside of fields and dialogs. It returns false to pass the key on.
+// useKeys calls the handler of a key that is pressed outside of fields and dialogs. A handler returns false to pass the key on.
 export function useKeys(handlers) {
   useEvent('keydown', e => {
     if (e.ctrlKey || e.altKey || e.metaKey || e.defaultPrevented || localStorage.keys === 'off' || e.target.closest?.('input, textarea, dialog')) return
@@ -117,7 +117,7 @@ export function useKeys(handlers) {
   })
 }
 
-// long has the values that are too long for an address, which has \longN in their place.
+// long holds values that are too long for the URL, where \longN stands in for them.
 const long = []
 const shortened = value => value.length > 8000 ? '\\long' + (long.includes(value) ? long.indexOf(value) : long.push(value) - 1) : value
 const whole = value => long[/^\\long(\d+)$/.exec(value)?.[1]] ?? value

@@ -1,4 +1,4 @@
-// Plots and sparklines of the answer of /api/series.
+// Plots and sparklines for the data from /api/series.
 import { html, useLayoutEffect, useRef, useState } from './ui.js'
 import { useEvent } from './data.js'
 import { clock } from './format.js'
@@ -81,7 +81,7 @@ export function Plot(props) {
     <div class="plot" ref=${box} role="img" aria-label=${title} /></section>`
 }
 
-// alone returns the indexes of values without a neighbour, which no line shows.
+// alone returns the indexes of values without a neighbor, which no line shows.
 const alone = (u, line) => u.data[line].flatMap((v, i, all) => v !== null && all[i - 1] == null && all[i + 1] == null ? [i] : [])
 
 // Sparkline has a dot at the last value. If its member is missing, the time since then is hatched.

@@ -1,4 +1,4 @@
-// The components of all pages. Text only ever becomes text nodes.
+// Components shared by all pages. Text is always rendered as text nodes, never as HTML.
 import { html, useLayoutEffect, useRef, useState } from './lib/standalone.module.js'
 import { here, link, refresh, useApp, useEvent, useKeys, useNow, waiting } from './data.js'
 import { NONE, clock, duration, etcdctl, moment, plural, utc } from './format.js'
@@ -9,10 +9,10 @@ export const classes = (...names) => names.filter(Boolean).join(' ')
 
 const disc = 'M10 1a9 9 0 1 0 0 18a9 9 0 0 0 0-18'
 const symbols = {
-  ok: ['Well', disc, 'm6 10.2 2.8 2.8 5.2-5.6'],
-  warn: ['Look at it', 'M10 1 19.8 18.5H.2z', 'M10 7.5v4.3m0 3.3v.1'],
-  bad: ['Act now', 'M6.2 1h7.6L19 6.2v7.6L13.8 19H6.2L1 13.8V6.2z', 'm7 7 6 6m0-6-6 6'],
-  none: ['No answer', disc, ''],
+  ok: ['Healthy', disc, 'm6 10.2 2.8 2.8 5.2-5.6'],
+  warn: ['Warning', 'M10 1 19.8 18.5H.2z', 'M10 7.5v4.3m0 3.3v.1'],
+  bad: ['Critical', 'M6.2 1h7.6L19 6.2v7.6L13.8 19H6.2L1 13.8V6.2z', 'm7 7 6 6m0-6-6 6'],
+  none: ['No response', disc, ''],
 }
 
 export function Status({ level }) {
@@ -26,7 +26,7 @@ export function Key({ text = '', max = 90 }) {
   return html`<bdi dir="ltr" title=${text.slice(0, 2000)}>${shown.split(/((?:\\x[0-9a-f]{2})+)/).map((part, i) => i % 2 ? html`<span class="t3">${part}</span>` : part)}</bdi>`
 }
 
-// KeyLink opens a key of a list. If the server has cut it, it is searched.
+// KeyLink opens a key of a list. If the server truncated the key, the link searches for it instead.
 export const KeyLink = ({ of, page = 'keys' }) =>
   html`<a class="code quiet" href=${of.cut ? link('keys', { search: of.key }) : link(page, { key: of.key })}><${Key} text=${of.key} /></a>`
 
@@ -91,7 +91,7 @@ export function Freshness() {
 function Loading() {
   const [since, setSince] = useState(0), now = useNow()
   useEvent('waiting', () => setSince(old => waiting.size ? old || Date.now() : 0))
-  return since ? html`<div class="loading">${now - since > 2000 && html`<p>Reading, ${duration(now - since)} so far.
+  return since ? html`<div class="loading">${now - since > 2000 && html`<p>Loading, ${duration(now - since)} so far.
     <button onClick=${() => waiting.forEach(request => request.abort())}>Stop</button></p>`}</div>` : null
 }
 
@@ -109,22 +109,22 @@ export const Notice = ({ level, title, command, details, children }) => html`<di
   ${level && html`<${Status} level=${level} />`}<div><b>${title}</b><p>${children}</p><${Command} text=${command} />
   ${details && html`<details><summary>Details</summary><code>${details}</code></details>`}</div></div>`
 
-// Failure stands in the place of a part that failed. lacks completes "etcd does not …".
-export function Failure({ error, lacks = 'have this' }) {
+// Failure is shown in place of content that failed to load. lacks completes "etcd does not …".
+export function Failure({ error, lacks = 'support this' }) {
   const { session, overview } = useApp()
   const retry = html`<button class="link" type="button" onClick=${refresh}>Try again</button>`
   if (!error) return null
   const statusCommand = overview.data ? etcdctl('endpoint status -w table --endpoints', [overview.data.members.map(m => m.url).join()]) : 'etcdctl endpoint status'
   switch (error.kind) {
-    case 'needs-keelson': return html`<${Notice} title="Needs Keelson.">This cluster runs etcd ${overview.data?.members.find(m => !m.keelson)?.version}, which does not ${lacks}.<//>`
-    case 'off': return html`<${Notice} title="Not available.">The member says: ${error.message}.<//>`
+    case 'needs-keelson': return html`<${Notice} title="Requires Keelson.">This cluster runs etcd ${overview.data?.members.find(m => !m.keelson)?.version}, which does not ${lacks}.<//>`
+    case 'off': return html`<${Notice} title="Not available.">The member reports: ${error.message}.<//>`
     case 'stopped': return html`<${Notice} title="Stopped.">${retry}<//>`
-    case 'changed': return html`<${Notice} level="warn" title="Nothing was changed.">${error.message} Close this, and look again.<//>`
-    case 'denied': return html`<${Notice} level="warn" title="${session.user || 'This client'} has no permission for this."
-      command=${etcdctl('user grant-role', [session.user || 'USER', 'ROLE'])}>A user with the role root can grant a role that allows it:<//>`
-    case 'gone': return html`<${Notice} level="warn" title="The console does not answer." command=${session.on_member ? statusCommand : 'etcdctl console'}>
-      ${session.on_member ? 'Its member may have stopped.' : 'It has ended. Start it again, and open the new link.'} ${retry}<//>`
-    case 'unavailable': return html`<${Notice} level="warn" title="The cluster did not answer." command=${statusCommand} details=${error.message}>
+    case 'changed': return html`<${Notice} level="warn" title="Nothing was changed.">${error.message} Close this dialog and review the current state.<//>`
+    case 'denied': return html`<${Notice} level="warn" title="${session.user || 'This client'} does not have permission to do this."
+      command=${etcdctl('user grant-role', [session.user || 'USER', 'ROLE'])}>A user with the root role can grant a role that allows it:<//>`
+    case 'gone': return html`<${Notice} level="warn" title="The console is not responding." command=${session.on_member ? statusCommand : 'etcdctl console'}>
+      ${session.on_member ? 'The member that hosts it may have stopped.' : 'It has exited. Start it again and open the new link.'} ${retry}<//>`
+    case 'unavailable': return html`<${Notice} level="warn" title="The cluster did not respond." command=${statusCommand} details=${error.message}>
       A member is down or slow, or there is no leader. ${retry}<//>`
   }
   return html`<${Notice} level="bad" title="The request failed.">${error.message} ${retry}<//>`
@@ -157,7 +157,7 @@ export function Table({ columns, rows, id, hint, look, limit = Infinity, what = 
     ${columns.map(c => html`<td class=${c.look}>${c.cell(row)}</td>`)}${hint && html`<td class="hint">${arrow && html`<span>${arrow}</span>`}</td>`}</tr>`
   return html`<table class=${hint ? 'hinted' : ''}><thead><tr>${columns.map((c, i) => html`
     <th class=${c.look} style=${{ '--width': c.width ? c.width + 'rem' : 'auto' }} aria-sort=${sort.column === i ? (sort.sign > 0 ? 'ascending' : 'descending') : null}>
-      ${c.sort ? html`<button onClick=${() => sortBy(i)}>${c.title}</button>` : c.title}</th>`)}${hint && html`<th class="hint" aria-label="Remark" />`}</tr></thead>
+      ${c.sort ? html`<button onClick=${() => sortBy(i)}>${c.title}</button>` : c.title}</th>`)}${hint && html`<th class="hint" aria-label="Note" />`}</tr></thead>
     <tbody>${shown.map(row => line(row, look?.(row), hint?.(row)))}
       ${shown.length < rows.length && html`<tr><td><button class="link" onClick=${() => setAll(true)}>
         ${plural(rows.length - shown.length, 'more ' + what, 'more ' + what + (what.endsWith('x') ? 'es' : 's'))}</button></td>

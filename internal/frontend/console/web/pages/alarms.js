@@ -1,4 +1,4 @@
-// What is wrong, and what do I do now?
+// The Alarms page lists the current problems and the steps to fix them.
 import { Command, Failure, Header, Section, Status, html, withFlags } from '../ui.js'
 import { useApp, useData } from '../data.js'
 import { bytes, moment } from '../format.js'
@@ -14,15 +14,15 @@ export default {
 const Steps = ({ of, revision }) => html`<ol class="steps">${of.steps.map(s => html`<li><p><b>${s.title}</b> <span class="t2">${withFlags(s.text)}</span></p>
   <${Command} text=${s.command}>${s.action && html`<${Opens} dialog=${{ compact: Compact, disarm: Disarm }[s.action]} label="Run…" revision=${revision} />`}<//></li>`)}</ol>`
 
-// passed returns the rules of the overview that have found nothing.
+// passed describes the overview's checks that found no problem.
 function passed({ members, problems }) {
   const known = members.every(m => m.seen) && !problems.length
   return [
-    members.every(m => m.answers) && 'Every member answers.',
+    members.every(m => m.answers) && 'All members are responding.',
     members.some(m => m.leader) && 'The cluster has a leader.',
-    known && 'No alarm is raised, and no member is far behind.',
+    known && 'No alarms are active, and no member is far behind.',
     known && members.every(m => m.quota) && 'The database is less than 80 % full.',
-    known && members.every(m => m.keelson) && 'No disk is full or slow, and no certificate ends soon.',
+    known && members.every(m => m.keelson) && 'No disk is full or slow, and no certificate is about to expire.',
   ].filter(Boolean)
 }
 
@@ -32,12 +32,12 @@ function View() {
   const usage = useData(worst?.space && 'usage', {}, 15000), plots = useData(worst?.space && 'series', { day }, 5000).data
   if (!o) return html`<${Header} name="Alarms" />`
   return html`
-    <${Header} name="Alarms" level=${stale ? 'none' : worst?.level ?? 'ok'} sentence=${stale ? `Not updated since ${moment(at)}.` : worst?.sentence ?? 'No alarms, and nothing to do.'}>
-      ${worst ? worst.context : 'A problem would stand here, with the commands that end it.'}<//>
-    ${worst && html`<div class="columns"><${Section} title="The way out" note="add your usual --endpoints and credentials"><${Steps} of=${worst} revision=${o.revision} /><//>
-      ${plots && html`<${Plot} title="Size of the database" plots=${plots} format=${bytes} limit=${Math.max(...o.members.map(m => m.quota))}
+    <${Header} name="Alarms" level=${stale ? 'none' : worst?.level ?? 'ok'} sentence=${stale ? `Not updated since ${moment(at)}.` : worst?.sentence ?? 'No alarms. No action is needed.'}>
+      ${worst ? worst.context : 'Any problems will appear here, along with the commands to fix them.'}<//>
+    ${worst && html`<div class="columns"><${Section} title="How to fix it" note="add your usual --endpoints and credentials"><${Steps} of=${worst} revision=${o.revision} /><//>
+      ${plots && html`<${Plot} title="Database size" plots=${plots} format=${bytes} limit=${Math.max(...o.members.map(m => m.quota))}
         lines=${[{ label: 'in use', color: 'ac', values: plots.series.in_use_bytes }, { label: 'on disk', color: 's4', values: plots.series.disk_bytes }]} />`}</div>`}
-    ${worst?.space && html`<${Section} title="What fills it"><${Failure} error=${usage.error} lacks="count its keys by group" />${usage.data && html`<${UsageTable} ...${usage} limit=${5} />`}<//>`}
+    ${worst?.space && html`<${Section} title="Space usage"><${Failure} error=${usage.error} lacks="count its keys by group" />${usage.data && html`<${UsageTable} ...${usage} limit=${5} />`}<//>`}
     <${Section} title=${worst ? 'Other checks' : 'Checks'}><ul class="list">
       ${others.map(p => html`<li key=${p.short}><${Status} level=${p.level} /><details><summary>${p.sentence}<span>What to do</span></summary>
         <p class="t2">${p.context}</p><${Steps} of=${p} revision=${o.revision} /></details></li>`)}

@@ -1,4 +1,4 @@
-// Could I go back, and how? The console never restores.
+// The Backups page shows what can be restored and the commands to do so. The console itself never restores.
 import { Command, CopyCommand, Facts, Failure, Header, Notice, Section, Time, html, useState } from '../ui.js'
 import { useData } from '../data.js'
 import { bytes, etcdctl, moment, number, orNone, plural, utc } from '../format.js'
@@ -7,21 +7,21 @@ export default { title: 'Backups', place: 30, hotkey: 'b', View }
 
 function View() {
   const { data: b, error } = useData('backups', {}, 30000)
-  if (error?.kind === 'off') return html`<${Header} name="Backups" sentence="No automatic backups.">Snapshots that you save yourself do not show here.<//>
-    <${Notice} title="Go back to any moment of the last 7 days." command="--backup-url=file:///backup/etcd">Start all members with this flag. It takes s3://BUCKET/PATH, too.<//>`
-  if (!b) return html`<${Header} name="Backups" sentence=${error && 'The state of backups is not known.'} /><${Failure} error=${error} lacks="make backups by itself" />`
+  if (error?.kind === 'off') return html`<${Header} name="Backups" sentence="No automatic backups.">Snapshots that you save manually are not listed here.<//>
+    <${Notice} title="Automatic backups can restore any point in the last 7 days." command="--backup-url=file:///backup/etcd">To enable them, start all members with this flag. It also accepts s3://BUCKET/PATH.<//>`
+  if (!b) return html`<${Header} name="Backups" sentence=${error && 'The backup status is unavailable.'} /><${Failure} error=${error} lacks="make automatic backups" />`
   const gaps = b.gaps ?? [], failure = b.error ?? b.removal_error, restorable = b.oldest_unix_ms > 0 && b.log_unix_ms > 0
   return html`
     <${Header} name="Backups" level=${failure || !restorable ? 'warn' : 'ok'} tools=${html`<${CopyCommand} text="etcdctl backup status" />`}
       sentence=${b.error ? 'Backups cannot be written.' : !restorable ? 'The first backup is not complete yet.'
-        : `You can go back to any moment since ${moment(b.oldest_unix_ms)}${gaps.length ? ', but for ' + plural(gaps.length, 'gap') : ''}.`}>
-      In <code>${b.url}</code>, ${b.recipients ? 'encrypted for ' + plural(b.recipients, 'key') : 'not encrypted'}.<//>
+        : `You can restore to any point since ${moment(b.oldest_unix_ms)}${gaps.length ? ', except for ' + plural(gaps.length, 'gap') : ''}.`}>
+      Stored in <code>${b.url}</code>, ${b.recipients ? 'encrypted for ' + plural(b.recipients, 'key') : 'not encrypted'}.<//>
     <${Failure} error=${error} />
     ${failure && html`<${Notice} title=${b.error ? 'The last attempt failed.' : 'Old backups cannot be removed.'} command="etcdctl backup check">${failure}<//>`}
     ${restorable && html`<section><${Facts} of=${[
-      ['Changes saved until', html`<${Time} at=${b.log_unix_ms} />, revision ${number(b.log_revision)}`],
+      ['Changes saved through', html`<${Time} at=${b.log_unix_ms} />, revision ${number(b.log_revision)}`],
       ['Last full backup', html`<${Time} at=${b.base_unix_ms} />, ${bytes(b.base_bytes)}`], ['Verified', orNone(b.verified, v => v.join(', '))],
-      ['Next full backup', html`<${Time} at=${b.next_base_unix_ms} />`], ['Next removal', html`<${Time} at=${b.next_removal_unix_ms} />`]]} /></section>
+      ['Next full backup', html`<${Time} at=${b.next_base_unix_ms} />`], ['Next cleanup', html`<${Time} at=${b.next_removal_unix_ms} />`]]} /></section>
       <${Timeline} b=${b} gaps=${gaps} />`}`
 }
 
@@ -30,14 +30,14 @@ function Timeline({ b, gaps }) {
   const [chosen, choose] = useState(Infinity), at = Math.max(from, Math.min(chosen, to)), share = ms => 100 * ms / (to - from || 1) + '%'
   const gap = gaps.find(g => g.from_unix_ms < at && at < g.to_unix_ms)
   const flags = revision => `${at === to ? `${revision} ${b.log_revision}` : '--at ' + utc(at)}${b.recipients ? ' --identity KEY-FILE' : ''}`
-  return html`<${Section} title="Choose a moment" note=${gaps.length > 0 && 'nothing can be restored where it is hatched'}>
+  return html`<${Section} title="Choose a point in time" note=${gaps.length > 0 && 'hatched periods cannot be restored'}>
       <div class="timeline">${gaps.map(g => html`<i style=${{ left: share(g.from_unix_ms - from), width: share(g.to_unix_ms - g.from_unix_ms) }} />`)}
-        <input type="range" aria-label="Moment" aria-valuetext=${moment(at)} min=${from} max=${to} step="1000" value=${at} onInput=${e => choose(Number(e.target.value))} /></div>
+        <input type="range" aria-label="Point in time" aria-valuetext=${moment(at)} min=${from} max=${to} step="1000" value=${at} onInput=${e => choose(Number(e.target.value))} /></div>
       <div class="row ends label"><${Time} at=${from} /><${Time} at=${to} /></div><//>
-    ${gap ? html`<${Notice} level="warn" title="This moment is in a gap.">Choose one up to ${moment(gap.from_unix_ms)}, or from ${moment(gap.to_unix_ms)} on.<//>`
-    : html`<${Section} title="Go back to ${moment(at)}" note="both commands show first what they would do"><ul class="steps">
-      <li><p><b>Some keys, into the running cluster.</b> <span class="t2">Fill in their prefix.</span></p>
+    ${gap ? html`<${Notice} level="warn" title="This time falls in a gap in the backups.">Choose a time before ${moment(gap.from_unix_ms)} or after ${moment(gap.to_unix_ms)}.<//>`
+    : html`<${Section} title="Restore to ${moment(at)}" note="both commands show a preview first"><ul class="steps">
+      <li><p><b>Restore some keys into the running cluster.</b> <span class="t2">Replace PREFIX with their prefix.</span></p>
         <${Command} text=${etcdctl('backup restore-keys --url', [b.url], flags('--rev') + ' --prefix PREFIX')} /></li>
-      <li><p><b>Everything, as a new cluster.</b> <span class="t2">Then run it on each machine, with the member's flags in place of <span class="flag">--dry-run</span>.</span></p>
+      <li><p><b>Restore everything as a new cluster.</b> <span class="t2">After the preview, run the command on each machine with that member's flags in place of <span class="flag">--dry-run</span>.</span></p>
         <${Command} text=${etcdctl('backup restore', [b.url], flags('--revision') + ' --dry-run').replace('etcdctl', 'etcdutl')} /></li></ul><//>`}`
 }

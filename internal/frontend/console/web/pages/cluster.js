@@ -1,4 +1,4 @@
-// Is the cluster well, and since when not?
+// The Cluster page shows the health of the cluster, its members, and recent load and events.
 import { Bar, Command, Failure, Header, Section, Status, Switch, Table, Time, html, useMemo } from '../ui.js'
 import { here, link, useApp, useData } from '../data.js'
 import { NONE, bytes, duration, latency, moment, number, orNone, percent, plural, rate } from '../format.js'
@@ -7,10 +7,10 @@ import { MoveLeader, Opens } from '../change.js'
 
 export default { title: 'Cluster', place: 10, hotkey: 'c', View }
 
-function allWell({ members }) {
+function healthySummary({ members }) {
   const n = [, , 'two', 'three', 'four', 'five', 'six', 'seven'][members.length] ?? members.length, leader = members.find(m => m.leader)
-  if (members.length === 1) return `All well: ${members[0].name} answers, and is the only member.`
-  return `All well: ${n} of ${n} members answer, and ${leader.name} leads.`
+  if (members.length === 1) return `Healthy: ${members[0].name} is up and is the only member.`
+  return `Healthy: ${n} of ${n} members are up, and ${leader.name} is the leader.`
 }
 
 function View({ params }) {
@@ -19,27 +19,27 @@ function View({ params }) {
   if (!o) return html`<${Header} name="Cluster" />`
   const marks = o.events.filter(e => e.mark), [last] = o.events, step = worst?.steps[0]
   return html`
-    <${Header} name="Cluster" level=${stale ? 'none' : worst?.level ?? 'ok'} sentence=${stale ? `Not updated since ${moment(at)}.` : worst?.sentence ?? allWell(o)}
+    <${Header} name="Cluster" level=${stale ? 'none' : worst?.level ?? 'ok'} sentence=${stale ? `Not updated since ${moment(at)}.` : worst?.sentence ?? healthySummary(o)}
       tools=${plots && html`<${Switch} name="range" value=${params.range} options=${[['', '1 hour'], ['day', '24 hours']]} />`}>
       ${worst ? html`${worst.context} <a href=${link('alarms')}>${problems.length > 1 ? plural(problems.length - 1, 'more problem') : 'All steps'}</a>
         <div class="row next">${step.title}<${Command} text=${step.command} /></div>`
-      : last ? html`Last change, <${Time} at=${last.time} />: ${last.text}` : o.revision > 0 && `Revision ${number(o.revision)}.`}<//>
+      : last ? html`Last event, <${Time} at=${last.time} />: ${last.text}` : o.revision > 0 && `Revision ${number(o.revision)}.`}<//>
     <section><${Members} o=${o} plots=${plots} /></section>
     ${plots ? html`<${Plots} plots=${plots} marks=${marks} /><${Tiles} o=${o} plots=${plots} marks=${marks} chosen=${params.plot} />`
-    : error && html`${o.revision > 0 && html`<${SinceOpened} o=${o} />`}<${Section} title="Requests, latency and the last day"><${Failure} error=${error} lacks="keep figures of its past" /><//>`}
-    ${last && html`<${Section} title="What happened" note="last 24 hours, as far as running members remember"><ul class="list">
+    : error && html`${o.revision > 0 && html`<${SinceOpened} o=${o} />`}<${Section} title="Requests and latency"><${Failure} error=${error} lacks="keep a history of its metrics" /><//>`}
+    ${last && html`<${Section} title="Events" note="last 24 hours, as recorded by the running members"><ul class="list">
       ${o.events.slice(0, 12).map(e => html`<li><span class="t3"><${Time} at=${e.time} /></span>${e.text}</li>`)}</ul><//>`}`
 }
 
 function Members({ o, plots }) {
   const quota = Math.max(...o.members.map(m => m.quota)), leader = o.members.find(m => m.leader), { session } = useApp()
-  const role = m => !m.answers ? html`<b class="warn">No answer</b>` : m.leader ? html`<b>Leader</b>` : m.learner ? 'Learner' : leader || m.seen ? 'Follower' : NONE
+  const role = m => !m.answers ? html`<b class="warn">No response</b>` : m.leader ? html`<b>Leader</b>` : m.learner ? 'Learner' : leader || m.seen ? 'Follower' : NONE
   const behind = m => m.leader || !m.seen || !leader?.seen ? NONE : plural(m.behind, 'entry', 'entries')
   const up = m => m.answers ? orNone(m.started, t => duration(o.now - t)) : orNone(m.since, t => 'down ' + duration(o.now - t))
   return html`<${Table} rows=${o.members} look=${m => !m.answers && 'stale'} columns=${[
     { title: 'Member', cell: m => html`<span class="member"><${Status} level=${m.answers ? 'ok' : 'none'} /><b>${m.name}</b><span class="t3 wider">${m.address}</span><span class="narrow t2">${role(m)}</span></span>
       <span class="narrow second label">${m.address}${up(m) !== NONE && ` · ${m.answers ? 'up ' : ''}${up(m)}`}</span>` },
-    { title: 'Role', width: 5.5, look: 'wide t2', cell: role },
+    { title: 'Role', width: 6.5, look: 'wide t2', cell: role },
     { title: 'Behind leader', width: 7, look: 'num wide t2', cell: m => !m.answers && m.behind ? html`<b class="warn">${behind(m)}</b>` : behind(m) },
     { title: 'Term', width: 4, look: 'num wider t2', cell: m => orNone(m.term) },
     plots && { title: 'Disk sync p99', width: 7, look: 'num', cell: m => orNone(m.sync, latency) },
@@ -47,7 +47,7 @@ function Members({ o, plots }) {
     { title: 'On disk', width: 5.5, look: plots ? 'num wide' : 'num', cell: m => m.seen ? bytes(m.disk) : NONE },
     { title: quota > 0 && 'of ' + bytes(quota), width: 6, look: 'wider', cell: m => m.quota > 0 && html`<${Bar} value=${m.disk} of=${m.quota} />` },
     { title: 'Version', width: 6, look: 'num wider t2', cell: m => orNone(m.version, v => m.keelson ? v : 'etcd ' + v) },
-    plots && { title: 'Up for', width: 6.5, look: session.write ? 'num wider t2' : 'num wide t2', cell: up },
+    plots && { title: 'Uptime', width: 6.5, look: session.write ? 'num wider t2' : 'num wide t2', cell: up },
     session.write && o.members.length > 1 && { width: 6, look: 'num wide', cell: m => leader && m.answers && !m.leader && !m.learner &&
       html`<${Opens} dialog=${MoveLeader} label="Make leader" look="link" from=${leader} to=${m} />` },
   ].filter(Boolean)} />`
@@ -58,14 +58,14 @@ function Plots({ plots, marks }) {
   return html`<div class="columns">
     <${Plot} title="Requests per second" plots=${plots} marks=${marks} format=${rate} lines=${[
       line('get', 'ac', s.gets), line('txn', 's2', s.txns), line('put, del', 's3', s.puts?.map((n, i) => n === null ? n : n + s.deletes[i])), line('lease', 's4', s.leases)]} />
-    <${Plot} title="Time to answer" plots=${plots} marks=${marks} format=${latency} least=${0.0003} lines=${[
+    <${Plot} title="Latency" plots=${plots} marks=${marks} format=${latency} least=${0.0003} lines=${[
       line('write p99', 'ac', s.write_p99), line('write p50', 's4', s.write_p50), line('read p99', 's2', s.read_p99)]} /></div>`
 }
 
-// seen has the overviews of the last hour, by steps of five seconds.
+// seen holds the overviews of the last hour, one for every five seconds.
 const seen = new Map()
 
-// SinceOpened plots what the status of etcd shows.
+// SinceOpened plots the status values collected since the page was opened, because etcd keeps no history of them.
 function SinceOpened({ o }) {
   const step = 5000, last = Math.floor(o.now / step)
   const plots = useMemo(() => {
@@ -76,7 +76,7 @@ function SinceOpened({ o }) {
     return { from: first * step, step, length: all.length, writes, used: most('in_use'), disk: most('disk') }
   }, [last])
   return html`<div class="columns"><${Plot} title="Writes per second" plots=${plots} format=${rate} lines=${[{ label: 'revisions', color: 'ac', values: plots.writes }]} />
-    <${Plot} title="Size of the database" plots=${plots} format=${bytes} lines=${[{ label: 'in use', color: 'ac', values: plots.used }, { label: 'on disk', color: 's4', values: plots.disk }]} /></div>`
+    <${Plot} title="Database size" plots=${plots} format=${bytes} lines=${[{ label: 'in use', color: 'ac', values: plots.used }, { label: 'on disk', color: 's4', values: plots.disk }]} /></div>`
 }
 
 function Tiles({ o, plots, marks, chosen }) {

@@ -1,4 +1,4 @@
-// How did a key change? Its versions, and the difference of any two.
+// The History page lists the versions of a key and shows the difference between any two.
 import { CopyCommand, Failure, Header, Key, Notice, Switch, Time, html, useMemo, useRef, useState } from '../ui.js'
 import { go, here, link, useApp, useData, useKeys } from '../data.js'
 import { duration, etcdctl, lastPart, number, plural } from '../format.js'
@@ -34,16 +34,16 @@ function View({ params }) {
   return html`
     <${Header} name=${html`<a href=${link('keys', { key })}>Keys</a> · <${Key} text=${key} />`}
       sentence=${data && html`<${Key} text=${lastPart(key)} max="50" /> ${summary(data, overview.data?.now ?? Date.now())}`}>
-      ${listed.length > 1 && 'Choose a version to see what it changed, or its box to compare it with another.'}<//>
+      ${listed.length > 1 && 'Select a version to see what changed, or click its box to compare it with another version.'}<//>
     <${Failure} error=${newest.error ?? error} />
-    ${data && !b && html`<${Notice} title="The cluster knows nothing of this key.">It never existed, or it was deleted. etcd shows no history of deleted keys; Keelson does until the next compaction.<//>`}
+    ${data && !b && html`<${Notice} title="The cluster has no record of this key.">It never existed, or it was deleted. Keelson shows the history of a deleted key until the next compaction; etcd does not show it at all.<//>`}
     ${data && b && html`<div class="panes stacked"><div class="versions"><p class="t2">${plural(listed.length, 'version')}</p>
       ${listed.map(v => html`<div key=${v.revision} class=${v === a || v === b ? 'chosen' : ''}>
         <a class="box" href=${pair(v)} aria-label="Compare with revision ${v.revision}">${v === b ? 'B' : v === a && 'A'}</a>
         <a class="item" href=${change(v)} aria-current=${v === b ? 'true' : null} title=${v.name}><bdi dir="ltr" class=${v.setting ? 'strong' : ''}>${v.name}</bdi>
           <span class="label">${v.time > 0 && html`about <${Time} at=${v.time} /> · `}revision ${number(v.revision)}</span></a></div>`)}
       ${data.more && limit < MOST && html`<p><a href=${here({ limit: Math.min(3 * limit, MOST) })}>Older versions</a></p>`}
-      ${data.compacted && html`<p class="label">Older versions were removed by a compaction. A backup may still have them: <a href=${link('backups')}>look in backups</a>.</p>`}</div>
+      ${data.compacted && html`<p class="label">Older versions were removed by a compaction. A backup may still have them: <a href=${link('backups')}>check the backups</a>.</p>`}</div>
       <div class="object"><${Comparison} path=${key} a=${a} b=${b} compacted=${data.compacted || data.more} hide=${params.hide} /></div></div>`}`
 }
 

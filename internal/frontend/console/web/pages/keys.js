@@ -1,4 +1,4 @@
-// What is in the cluster? A tree of the keys, and the value of one.
+// The Keys page shows a tree of the keys and the value of the selected key.
 import { CopyCommand, Facts, Failure, Header, Key, Notice, Search, Switch, Time, html, useLayoutEffect, useRef, useState } from '../ui.js'
 import { go, here, link, refresh, useApp, useData, useKeys } from '../data.js'
 import { bytes, etcdctl, lastPart, number, plural } from '../format.js'
@@ -25,12 +25,12 @@ function View({ params }) {
     <${Header} name="Keys" sentence=${sentence} tools=${html`<${Opens} dialog=${Put} label="New key" path=${group?.path ?? search} />
       ${count?.kubernetes > 0 && !search && html`<${Switch} name="view" value=${kinds ? 'kinds' : 'all'} options=${[['kinds', 'Kubernetes'], ['all', 'All keys']]} />`}`}>
       ${largest && html`The largest ${asked.kinds ? 'kind' : 'group'} is <${Key} text=${largest.kind ?? largest.path} max="50" /> with ${plural(largest.keys, 'key')}. `}
-      No value is read until you open it. <button class="link" onClick=${refresh}>List again</button><//>
+      Values are read only when you open them. <button class="link" onClick=${refresh}>Refresh</button><//>
     <div class="panes ${key ? 'at-object' : 'at-list'}">
       <div class="tree"><${Search} name="search" value=${search} />
         <${Rows} key=${asked?.prefix} level=${top} depth=${0} chosen=${key} onGroup=${setGroup} />
-        ${data?.keys === 0 && (search ? html`<${Notice} title="Nothing found.">The search is for the start of a key${count?.kubernetes > 0 && ', such as /registry/pods/'}.<//>`
-          : html`<${Notice} title="No keys yet." command="etcdctl put greeting hello">This writes the first one:<//>`)}</div>
+        ${data?.keys === 0 && (search ? html`<${Notice} title="Nothing found.">The search matches only the beginning of a key${count?.kubernetes > 0 && ', such as /registry/pods/'}.<//>`
+          : html`<${Notice} title="No keys yet." command="etcdctl put greeting hello">To create one, run:<//>`)}</div>
       <div class="object">${key ? html`<${Value} path=${key} format=${params.format} />` : html`<${Group} ...${group ?? { path: search, keys: data?.keys }} />`}</div>
     </div>`
 }
@@ -95,7 +95,7 @@ function Value({ path, format }) {
       <${CopyCommand} text=${etcdctl('get', [key], v.format === 'yaml' ? '-w yaml' : '')} />
       ${v.editable && html`<${Opens} dialog=${Put} label="Edit…" path=${key} revision=${v.revision} lease=${v.lease} />`}
       ${v.revision > 0 && html`<${Opens} dialog=${Delete} label="Delete…" path=${key} shown=${v.revision} />`}<//>
-    ${!v.revision ? html`<${Notice} title="This key does not exist.">If it was deleted, its history may still have it.<//>` : html`
+    ${!v.revision ? html`<${Notice} title="This key does not exist.">If it was deleted, its history may still contain the value.<//>` : html`
       <${Facts} of=${[...times.changed ? [['Changed', html`about <${Time} at=${times.changed} />`]] : [], ['Revision', number(v.revision)], ['Version', number(v.version)],
         ['Created', times.created ? html`about <${Time} at=${times.created} />` : 'revision ' + number(v.created_revision)], ['Size', bytes(v.bytes)],
         ['Lease', v.lease ? html`<code>${v.lease}</code>` : 'None']]} />

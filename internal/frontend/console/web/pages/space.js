@@ -40,25 +40,25 @@ function Work({ title, rows, load: { seconds, total } }) {
 const slowColumns = [
   { title: 'Request', cell: s => html`<code><${Key} text=${s.request} /></code>` },
   { title: 'Client', width: 11, look: 'wide', cell: s => html`<${Client} name=${s.client} />` },
-  figure('Time', 6.5, 'unix_ms', at => html`<${Time} at=${at} />`, 't2 wide'), figure('Took', 5, 'took_us', (n = 0) => latency(n / 1e6)),
-  figure('Answer', 5, 'response_bytes', bytes, 't2 wide'), { title: 'Spent on', look: 'wider wraps t2', cell: s => s.spent_on },
+  figure('Time', 6.5, 'unix_ms', at => html`<${Time} at=${at} />`, 't2 wide'), figure('Duration', 5, 'took_us', (n = 0) => latency(n / 1e6)),
+  figure('Response', 5, 'response_bytes', bytes, 't2 wide'), { title: 'Spent on', look: 'wider wraps t2', cell: s => s.spent_on },
 ]
 
 function View({ params: { prefix = '', by } }) {
   const usage = useData('usage', { prefix, by }, 15000), { data: load, error } = useData('load', {}, 5000), { data: u } = usage, { count } = useApp()
-  if (usage.error && usage.error.kind === error?.kind && !u) return html`<${Header} name="Space & load" sentence="Space and load are not known." />
-    <${Failure} error=${error} lacks="count space by key, or requests by client" />`
+  if (usage.error && usage.error.kind === error?.kind && !u) return html`<${Header} name="Space & load" sentence="Space and load data is unavailable." />
+    <${Failure} error=${error} lacks="track space by key or requests by client" />`
   const [largest] = u?.groups ?? [], busy = load?.clients.find(w => w.hint)
-  const space = u && (largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'take' : 'takes'} ${percent(size(largest), size(u.total))} of the space${prefix && ' of this prefix'}.` : 'No key takes any space.')
+  const space = u && (largest ? html`<${Key} text=${largest.name} max="50" /> ${largest.kind ? 'use' : 'uses'} ${percent(size(largest), size(u.total))} of the space${prefix && ' under this prefix'}.` : 'No space is used by keys.')
   return html`
     <${Header} name="Space & load" level=${busy && 'warn'} sentence=${busy ? html`The load from <${Key} text=${busy.name} max="60" /> stands out.` : space}
       tools=${html`<${CopyCommand} text=${etcdctl('du', prefix ? [prefix] : [], { key: '--keys', namespace: '--by namespace' }[by])} />`}>
       ${busy && `This client ${busy.hint}. `}${busy && space} ${u && `${bytes(u.db_size_in_use)}${u.db_size_quota ? ' of ' + bytes(u.db_size_quota) : ''} in use, ${bytes(u.db_size)} on disk.`}<//>
-    <${Section} title="Who fills it" note=${u && html`${prefix && html`<${Key} text=${prefix} /> (<a href=${here({ prefix: '' })}>all keys</a>), `}counted on ${u.member_name} at ${clock(u.unix_ms)}`}
+    <${Section} title="Space usage" note=${u && html`${prefix && html`<${Key} text=${prefix} /> (<a href=${here({ prefix: '' })}>all keys</a>), `}counted on ${u.member_name} at ${clock(u.unix_ms)}`}
       tools=${html`<span class="legend bars wide"><span><i />live</span><span><i />history</span></span>
         <${Switch} name="by" value=${by} options=${[['', 'Groups'], ...count.data?.kubernetes ? [['namespace', 'Namespaces']] : [], ['key', 'Largest keys']]} />`}>
       <${Failure} error=${usage.error} />${u && html`<${UsageTable} ...${usage} />`}<//>
-    <${Section} title="Who hits it" note=${load && `last ${number(load.seconds)} seconds on ${load.members.join(', ')}: ${rate((load.total.requests ?? 0) / load.seconds)} requests per second`}>
+    <${Section} title="Load by client and key" note=${load && `last ${number(load.seconds)} seconds on ${load.members.join(', ')}: ${rate((load.total.requests ?? 0) / load.seconds)} requests per second`}>
       <${Failure} error=${error} />${load && html`<${Work} title="Client" rows=${load.clients} load=${load} />
         <${Work} title="Group" rows=${load.groups} load=${load} /><${Work} title="Key" rows=${load.keys} load=${load} />
         ${load.notes?.map(note => html`<p class="after row"><${Status} level="warn" />${note}</p>`)}`}<//>

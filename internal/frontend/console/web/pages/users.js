@@ -1,4 +1,4 @@
-// Who may do what?
+// The Users page lists users, roles and their permissions.
 import { Failure, Header, Key, Notice, Section, Table, html } from '../ui.js'
 import { useData } from '../data.js'
 import { NONE, plural } from '../format.js'
@@ -20,13 +20,13 @@ function View() {
     <${Table} rows=${rows} limit=${25} what=${title.toLowerCase()} columns=${[
       { title, width: 12, cell: r => html`<b><${Key} text=${r.name} /></b>` },
       { title: related, width: 12, look: 'wide t2 wraps', cell: r => names(relatedOf(r)) },
-      { title: 'May', look: 'wraps', cell: r => may(rolesOf(r)) }]} /><//>`
+      { title: 'Permissions', look: 'wraps', cell: r => may(rolesOf(r)) }]} /><//>`
   return html`
     <${Header} name="Users & roles" sentence=${!data.enabled ? 'Authentication is off.'
       : data.only_own ? html`<${Key} text=${users[0].name} /> has ${plural(data.role_count, 'role')}.` : `${plural(data.user_count, 'user')} and ${plural(data.role_count, 'role')}.`}>
-      ${!data.enabled ? 'Every client that can connect may read and change everything.' : data.only_own ? 'Only users with the role root see the others.' : 'Authentication is on: a client may do only what its roles allow.'}<//>
-    ${!data.enabled && html`<${Notice} title="With users, each client gets only its own keys."
-      command="${users.some(u => u.name === 'root') ? '' : 'etcdctl user add root && '}etcdctl auth enable">Give your clients users first: afterwards all others are refused.<//>`}
+      ${!data.enabled ? 'Every client that can connect may read and change everything.' : data.only_own ? 'Only users with the root role can see other users.' : 'Authentication is on: a client may do only what its roles allow.'}<//>
+    ${!data.enabled && html`<${Notice} title="Authentication lets you restrict each client to its own keys."
+      command="${users.some(u => u.name === 'root') ? '' : 'etcdctl user add root && '}etcdctl auth enable">Create users for your clients first. Once authentication is on, clients without one are rejected.<//>`}
     ${table('User', users, data.user_count, 'Roles', u => u.roles, u => u.roles)}
     ${table('Role', roles, data.role_count, 'Users', r => users.filter(u => u.roles?.includes(r.name)).map(u => u.name), r => [r.name])}`
 }

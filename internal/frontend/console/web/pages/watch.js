@@ -1,4 +1,4 @@
-// What is happening? Live events below a prefix.
+// The Watch page shows live events for the keys under a prefix.
 import { CopyCommand, Failure, Header, Key, KeyLink, Notice, Search, Table, html, useLayoutEffect, useMemo, useState } from '../ui.js'
 import { stream, useEvent, useKeys } from '../data.js'
 import { NONE, bytes, clock, etcdctl, number, plural, rate } from '../format.js'
@@ -6,7 +6,7 @@ import { NONE, bytes, clock, etcdctl, number, plural, rate } from '../format.js'
 export default { title: 'Watch', place: 21, hotkey: 'w', View }
 
 const KEPT = 1000 // events
-const DRAWN = 60 // of them, while they move
+const DRAWN = 60 // events rendered while the list is live
 
 // useEvents returns {events, count, perSecond, since, gap, error}. It connects again after an error.
 // A hidden tab gives up its stream after a minute: a browser has six connections for all tabs.
@@ -61,11 +61,11 @@ function View({ params: { prefix = '' } }) {
   return html`
     <${Header} name="Watch" sentence=${live.error ? 'Not watching.' : live.since && html`Watching ${what}${!prefix && '.'}`} tools=${html`<${CopyCommand} text=${etcdctl('watch', [prefix], '--prefix')} />`}>
       ${live.since && `${plural(live.count, 'event')} since ${clock(live.since)}. The last ${number(KEPT)} are kept.`}
-      ${live.skips && ' Some came too fast to be listed.'}${live.gap && ` Events are missing before ${clock(live.gap)}: the connection was lost, or this tab was hidden.`}<//>
+      ${live.skips && ' Some arrived too quickly to be listed.'}${live.gap && ` Events are missing before ${clock(live.gap)}: the connection was lost, or this tab was hidden.`}<//>
     <section><div class="row watching"><${Search} name="prefix" value=${prefix} />
       <span>${paused ? html`Paused at ${clock(paused.at)}. <b>${plural(live.count - paused.count, 'newer event')}</b> since then.`
         : live.since && !live.error && html`<i class="dot" /> ${rate(live.perSecond)} per second`}</span>
-      <button onClick=${toggle}>${paused ? 'Go on' : 'Pause'}</button></div>
+      <button onClick=${toggle}>${paused ? 'Resume' : 'Pause'}</button></div>
       <${Failure} error=${live.error} />
-      ${events.length ? table : live.since && html`<${Notice} title="Nothing has changed yet.">Each put and delete appears here, the newest on top.<//>`}</section>`
+      ${events.length ? table : live.since && html`<${Notice} title="Nothing has changed yet.">Each put and delete appears here, newest first.<//>`}</section>`
 }
