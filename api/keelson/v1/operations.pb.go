@@ -4,7 +4,8 @@
 // 	protoc        v3.21.12
 // source: api/keelson/v1/operations.proto
 
-// What Keelson offers beyond etcd. An etcd server answers Unimplemented.
+// Package keelson.v1 is the API that Keelson offers in addition to etcd's. An etcd server returns
+// Unimplemented for these methods.
 
 package keelsonv1
 
@@ -28,13 +29,13 @@ type EncryptionStatusResponse_State int32
 const (
 	// OFF: new files are plaintext, and no file is encrypted.
 	EncryptionStatusResponse_OFF EncryptionStatusResponse_State = 0
-	// ENCRYPTING: new files are encrypted, older ones are being written again.
+	// ENCRYPTING: new files are encrypted, and older files are being rewritten.
 	EncryptionStatusResponse_ENCRYPTING EncryptionStatusResponse_State = 1
 	// ENCRYPTED: every file is encrypted.
 	EncryptionStatusResponse_ENCRYPTED EncryptionStatusResponse_State = 2
-	// DECRYPTING: new files are plaintext, older ones are being written again.
+	// DECRYPTING: new files are plaintext, and older files are being rewritten.
 	EncryptionStatusResponse_DECRYPTING EncryptionStatusResponse_State = 3
-	// ROTATING: every file is encrypted, older ones are being written again under a newer data key.
+	// ROTATING: every file is encrypted, and older files are being rewritten with a newer data key.
 	EncryptionStatusResponse_ROTATING EncryptionStatusResponse_State = 4
 )
 
@@ -86,9 +87,9 @@ func (EncryptionStatusResponse_State) EnumDescriptor() ([]byte, []int) {
 type Event_Kind int32
 
 const (
-	// LEADER: member_id leads now; 0 if no member does.
+	// LEADER: member_id is the new leader, or 0 if there is no leader.
 	Event_LEADER Event_Kind = 0
-	// DISCONNECTED, CONNECTED: the connection to member_id.
+	// DISCONNECTED, CONNECTED: the connection to member_id was lost or established.
 	Event_DISCONNECTED   Event_Kind = 1
 	Event_CONNECTED      Event_Kind = 2
 	Event_ALARM_RAISED   Event_Kind = 3
@@ -180,22 +181,22 @@ type EncryptionStatusResponse struct {
 	state    protoimpl.MessageState         `protogen:"open.v1"`
 	MemberId uint64                         `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	State    EncryptionStatusResponse_State `protobuf:"varint,2,opt,name=state,proto3,enum=keelson.v1.EncryptionStatusResponse_State" json:"state,omitempty"`
-	// source of the outer key: file, env, command or kms.
+	// source is where the outer key comes from: file, env, command or kms.
 	Source string `protobuf:"bytes,3,opt,name=source,proto3" json:"source,omitempty"`
 	// key_id is the ID of the outer key that protects the member.
 	KeyId string `protobuf:"bytes,4,opt,name=key_id,json=keyId,proto3" json:"key_id,omitempty"`
-	// source_error is why the source cannot be reached now. A running member needs it only to
-	// change keys, a start needs it always.
+	// source_error explains why the key source is currently unreachable. A running member needs the
+	// source only to change keys, but it cannot start without it.
 	SourceError string `protobuf:"bytes,5,opt,name=source_error,json=sourceError,proto3" json:"source_error,omitempty"`
 	DataKeys    int32  `protobuf:"varint,6,opt,name=data_keys,json=dataKeys,proto3" json:"data_keys,omitempty"`
 	// newest_data_key_seconds is the age of the newest data key.
 	NewestDataKeySeconds int64 `protobuf:"varint,7,opt,name=newest_data_key_seconds,json=newestDataKeySeconds,proto3" json:"newest_data_key_seconds,omitempty"`
-	// encrypted_bytes and plaintext_bytes are those of files with keys or values.
+	// encrypted_bytes and plaintext_bytes count only the files that contain keys or values.
 	EncryptedBytes int64 `protobuf:"varint,8,opt,name=encrypted_bytes,json=encryptedBytes,proto3" json:"encrypted_bytes,omitempty"`
 	PlaintextBytes int64 `protobuf:"varint,9,opt,name=plaintext_bytes,json=plaintextBytes,proto3" json:"plaintext_bytes,omitempty"`
 	PlaintextFiles int64 `protobuf:"varint,10,opt,name=plaintext_files,json=plaintextFiles,proto3" json:"plaintext_files,omitempty"`
-	// outdated_bytes are still to be written again: plaintext, or under an older data key after
-	// RotateKeys.
+	// outdated_bytes is how much remains to be rewritten, because it is plaintext or, after RotateKeys,
+	// encrypted with an older data key.
 	OutdatedBytes int64 `protobuf:"varint,11,opt,name=outdated_bytes,json=outdatedBytes,proto3" json:"outdated_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -399,9 +400,9 @@ func (x *RotateKeysResponse) GetDataKey() uint32 {
 
 type RevisionAtRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// unix_ms is the time, in milliseconds since 1970.
+	// unix_ms is the time to look up.
 	UnixMs int64 `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
-	// revision, if not 0, asks for the time when the store got this revision.
+	// revision, if not 0, asks instead for the time when this revision was written.
 	Revision      int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -453,14 +454,14 @@ func (x *RevisionAtRequest) GetRevision() int64 {
 
 type RevisionAtResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision is the last one that was written by unix_ms. That is at most ten seconds from the exact
-	// answer. Both are 0 if the member does not know it.
+	// revision is the last revision written by unix_ms, accurate to within ten seconds. Both fields
+	// are 0 if the member does not know.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
 	UnixMs   int64 `protobuf:"varint,2,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
-	// oldest_unix_ms is the first time that the member knows a revision of.
+	// oldest_unix_ms is the earliest time for which the member knows the revision.
 	OldestUnixMs int64 `protobuf:"varint,3,opt,name=oldest_unix_ms,json=oldestUnixMs,proto3" json:"oldest_unix_ms,omitempty"`
-	// compact_revision is the last compaction: revisions before it cannot be read. The store got it at
-	// compact_unix_ms, 0 if the member does not know the time.
+	// compact_revision is the revision of the last compaction; earlier revisions cannot be read. It was
+	// written at compact_unix_ms, which is 0 if the member does not know the time.
 	CompactRevision int64 `protobuf:"varint,4,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	CompactUnixMs   int64 `protobuf:"varint,5,opt,name=compact_unix_ms,json=compactUnixMs,proto3" json:"compact_unix_ms,omitempty"`
 	unknownFields   protoimpl.UnknownFields
@@ -535,7 +536,7 @@ func (x *RevisionAtResponse) GetCompactUnixMs() int64 {
 type HistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	// limit is the number of versions, at most 1000. 0 is 1000.
+	// limit is the maximum number of versions to return, up to 1000. 0 means 1000.
 	Limit         int32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -587,10 +588,10 @@ func (x *HistoryRequest) GetLimit() int32 {
 
 type HistoryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// revision is that of the store.
+	// revision is the store's current revision.
 	Revision int64 `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"`
-	// versions has the newest first. The last one may be older than the last compaction: read a
-	// version at the revision before the next one.
+	// versions is sorted newest first. The oldest version's own revision may have been compacted, so
+	// read each version at the revision just before the next newer version.
 	Versions      []*KeyVersion `protobuf:"bytes,2,rep,name=versions,proto3" json:"versions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -703,15 +704,15 @@ func (x *KeyVersion) GetUnixMs() int64 {
 
 type SeriesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// names of the series; empty: all. Unknown names are ignored.
+	// names selects the series; if it is empty, all are returned. Unknown names are ignored.
 	//
-	//	a second:   gets, puts, txns, deletes, leases, sent_bytes, received_bytes
-	//	in seconds: read_p50, read_p99, write_p50, write_p99, sync_p50, sync_p99
-	//	amounts:    disk_bytes, in_use_bytes, keys, watchers, slow_watchers
+	//	rates per second:     gets, puts, txns, deletes, leases, sent_bytes, received_bytes
+	//	latencies in seconds: read_p50, read_p99, write_p50, write_p99, sync_p50, sync_p99
+	//	gauges:               disk_bytes, in_use_bytes, keys, watchers, slow_watchers
 	Names      []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
 	FromUnixMs int64    `protobuf:"varint,2,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
-	// step_ms up to 5000 asks for steps of five seconds, which are kept for an hour. More asks for
-	// steps of a minute, which are kept for a day.
+	// step_ms selects the resolution. Values up to 5000 select five-second steps, which are kept for an
+	// hour. Larger values select one-minute steps, which are kept for a day.
 	StepMs        int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -772,11 +773,11 @@ type SeriesResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MemberId      uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	StartedUnixMs int64                  `protobuf:"varint,2,opt,name=started_unix_ms,json=startedUnixMs,proto3" json:"started_unix_ms,omitempty"`
-	// Value i of each series is that at from_unix_ms + i * step_ms.
+	// Value i of each series was measured at from_unix_ms + i * step_ms.
 	FromUnixMs int64         `protobuf:"varint,3,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
 	StepMs     int64         `protobuf:"varint,4,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
 	Series     []*TimeSeries `protobuf:"bytes,5,rep,name=series,proto3" json:"series,omitempty"`
-	// events has the last 100, the newest last.
+	// events holds the last 100 events, oldest first.
 	Events        []*Event `protobuf:"bytes,6,rep,name=events,proto3" json:"events,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -907,7 +908,8 @@ func (x *TimeSeries) GetValues() []float32 {
 	return nil
 }
 
-// Event is a change that the member saw. It looks every five seconds, and misses shorter states.
+// Event is a change that the member observed. The member polls every five seconds, so it can miss
+// shorter-lived states.
 type Event struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	UnixMs   int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
@@ -1106,32 +1108,34 @@ func (*BackupStatusRequest) Descriptor() ([]byte, []int) {
 type BackupStatusResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// on_duty means that this member makes the backups.
+	// on_duty reports whether this member is the one that makes the backups.
 	OnDuty bool `protobuf:"varint,2,opt,name=on_duty,json=onDuty,proto3" json:"on_duty,omitempty"`
 	// url is the address of the repository, without secrets.
 	Url string `protobuf:"bytes,3,opt,name=url,proto3" json:"url,omitempty"`
-	// recipients is how many public keys the backups are encrypted for. 0: they are plaintext.
+	// recipients is the number of public keys that backups are encrypted for, or 0 if they are plaintext.
 	Recipients int32 `protobuf:"varint,4,opt,name=recipients,proto3" json:"recipients,omitempty"`
-	// The newest backup of the whole state; all 0 if there is none.
+	// These fields describe the newest full backup. They are all 0 if there is none.
 	BaseRevision int64 `protobuf:"varint,5,opt,name=base_revision,json=baseRevision,proto3" json:"base_revision,omitempty"`
 	BaseUnixMs   int64 `protobuf:"varint,6,opt,name=base_unix_ms,json=baseUnixMs,proto3" json:"base_unix_ms,omitempty"`
 	BaseBytes    int64 `protobuf:"varint,7,opt,name=base_bytes,json=baseBytes,proto3" json:"base_bytes,omitempty"`
-	// verified has "upload", "content" and "members". It is empty if the member does not know.
+	// verified lists the checks that passed: "upload", "content" and "members". It is empty if the
+	// member does not know.
 	Verified []string `protobuf:"bytes,8,rep,name=verified,proto3" json:"verified,omitempty"`
-	// equal_members of all members had the same data. Both are 0 if the member does not know.
+	// equal_members is how many members had the same data, out of the total in members. Both are 0 if
+	// the member does not know.
 	EqualMembers int32 `protobuf:"varint,9,opt,name=equal_members,json=equalMembers,proto3" json:"equal_members,omitempty"`
 	Members      int32 `protobuf:"varint,10,opt,name=members,proto3" json:"members,omitempty"`
-	// log_revision is the last revision that can be restored. At log_unix_ms there was no newer one.
+	// log_revision is the newest revision that can be restored. It was still current at log_unix_ms.
 	LogRevision int64 `protobuf:"varint,11,opt,name=log_revision,json=logRevision,proto3" json:"log_revision,omitempty"`
 	LogUnixMs   int64 `protobuf:"varint,12,opt,name=log_unix_ms,json=logUnixMs,proto3" json:"log_unix_ms,omitempty"`
-	// Every moment since oldest_unix_ms can be restored, but for the gaps.
+	// Any point in time since oldest_unix_ms can be restored, except for the gaps.
 	OldestUnixMs   int64        `protobuf:"varint,13,opt,name=oldest_unix_ms,json=oldestUnixMs,proto3" json:"oldest_unix_ms,omitempty"`
 	Gaps           []*BackupGap `protobuf:"bytes,14,rep,name=gaps,proto3" json:"gaps,omitempty"`
 	NextBaseUnixMs int64        `protobuf:"varint,15,opt,name=next_base_unix_ms,json=nextBaseUnixMs,proto3" json:"next_base_unix_ms,omitempty"`
-	// The next removal by --backup-retention; 0 if none is due.
+	// next_removal_unix_ms is when --backup-retention next removes a backup, or 0 if no removal is due.
 	NextRemovalUnixMs int64 `protobuf:"varint,16,opt,name=next_removal_unix_ms,json=nextRemovalUnixMs,proto3" json:"next_removal_unix_ms,omitempty"`
-	// error is why the last attempt to write to the repository failed, removal_error the same for
-	// the last removal. They are empty after a success.
+	// error and removal_error explain why the last write to the repository and the last removal failed.
+	// They are empty after a success.
 	Error        string `protobuf:"bytes,17,opt,name=error,proto3" json:"error,omitempty"`
 	RemovalError string `protobuf:"bytes,18,opt,name=removal_error,json=removalError,proto3" json:"removal_error,omitempty"`
 	// pinned_bytes is the disk space of compacted history that the repository does not have yet.
@@ -1303,7 +1307,7 @@ func (x *BackupStatusResponse) GetPinnedBytes() int64 {
 	return 0
 }
 
-// BackupGap is a time of which no revision can be restored.
+// BackupGap is a period from which no revision can be restored.
 type BackupGap struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	FromUnixMs    int64                  `protobuf:"varint,1,opt,name=from_unix_ms,json=fromUnixMs,proto3" json:"from_unix_ms,omitempty"`
@@ -1358,7 +1362,7 @@ func (x *BackupGap) GetToUnixMs() int64 {
 
 type BackupNowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// wait for the end of the backup.
+	// wait makes the call return only when the backup has finished.
 	Wait          bool `protobuf:"varint,1,opt,name=wait,proto3" json:"wait,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1404,7 +1408,7 @@ func (x *BackupNowRequest) GetWait() bool {
 type BackupNowResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// revision of the new backup, if the request waited.
+	// revision is the new backup's revision. It is set only if the request had wait set.
 	Revision      int64 `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"`
 	Bytes         int64 `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1589,20 +1593,20 @@ func (*ScrubStatusRequest) Descriptor() ([]byte, []int) {
 type ScrubStatusResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	MemberId uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
-	// complete_unix_ms is when all files had been read, in milliseconds since 1970; 0: never.
+	// complete_unix_ms is when the last full scrub finished, or 0 if none has.
 	CompleteUnixMs int64 `protobuf:"varint,2,opt,name=complete_unix_ms,json=completeUnixMs,proto3" json:"complete_unix_ms,omitempty"`
-	// next_unix_ms is when the member begins to read them again; 0: only after ScrubNow.
+	// next_unix_ms is when the next scrub starts, or 0 if scrubs run only on ScrubNow.
 	NextUnixMs int64 `protobuf:"varint,3,opt,name=next_unix_ms,json=nextUnixMs,proto3" json:"next_unix_ms,omitempty"`
-	// reading is true while files are read. percent of them are done.
+	// reading is true while a scrub is running, and percent is its progress.
 	Reading bool  `protobuf:"varint,4,opt,name=reading,proto3" json:"reading,omitempty"`
 	Percent int32 `protobuf:"varint,5,opt,name=percent,proto3" json:"percent,omitempty"`
-	// damage has the last findings, the newest last.
+	// damage holds the most recent findings, oldest first.
 	Damage []*Damage `protobuf:"bytes,6,rep,name=damage,proto3" json:"damage,omitempty"`
-	// equal_index is the last entry of the raft log after which the member had the same data as the others,
-	// and equal_unix_ms when that was found. Both are 0 without a comparison.
+	// equal_index is the last raft index at which the member's data matched the other members', and
+	// equal_unix_ms is when that was determined. Both are 0 if there has been no comparison.
 	EqualIndex  uint64 `protobuf:"varint,7,opt,name=equal_index,json=equalIndex,proto3" json:"equal_index,omitempty"`
 	EqualUnixMs int64  `protobuf:"varint,8,opt,name=equal_unix_ms,json=equalUnixMs,proto3" json:"equal_unix_ms,omitempty"`
-	// different has the IDs of the members that have other data now.
+	// different lists the IDs of the members whose data currently differs from this member's.
 	Different     []uint64 `protobuf:"varint,9,rep,packed,name=different,proto3" json:"different,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1701,14 +1705,14 @@ func (x *ScrubStatusResponse) GetDifferent() []uint64 {
 	return nil
 }
 
-// Damage is a part of a file that is not as it was written.
+// Damage is a part of a file that no longer matches what was written.
 type Damage struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	UnixMs int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	File   string                 `protobuf:"bytes,2,opt,name=file,proto3" json:"file,omitempty"`
 	Offset int64                  `protobuf:"varint,3,opt,name=offset,proto3" json:"offset,omitempty"`
 	Reason string                 `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
-	// repair says how the file was repaired, "" if it was not.
+	// repair describes how the file was repaired. It is empty if the file was not repaired.
 	Repair        string `protobuf:"bytes,5,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1899,19 +1903,19 @@ type AdmissionResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MemberId   uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	MemberName string                 `protobuf:"bytes,2,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
-	// The flags --fair-queueing and --max-queue-time.
+	// The values of --fair-queueing and --max-queue-time.
 	FairQueueing   bool  `protobuf:"varint,3,opt,name=fair_queueing,json=fairQueueing,proto3" json:"fair_queueing,omitempty"`
 	MaxQueueTimeMs int64 `protobuf:"varint,4,opt,name=max_queue_time_ms,json=maxQueueTimeMs,proto3" json:"max_queue_time_ms,omitempty"`
-	// seconds is the time that the figures of clients cover, up to a minute.
+	// seconds is the period that the client statistics cover, up to a minute.
 	Seconds float64          `protobuf:"fixed64,5,opt,name=seconds,proto3" json:"seconds,omitempty"`
 	Lanes   []*AdmissionLane `protobuf:"bytes,6,rep,name=lanes,proto3" json:"lanes,omitempty"`
-	// clients have written, read many keys or were refused. They are sorted by refused, queued and
-	// cost_us, the highest first.
+	// clients lists the clients that wrote, read many keys or were rejected, in descending order of
+	// refused, queued and cost_us.
 	Clients []*AdmissionClient `protobuf:"bytes,7,rep,name=clients,proto3" json:"clients,omitempty"`
-	// limits are the rules in force. limits_error is why the present --limits-file is not used.
+	// limits lists the active rules. limits_error explains why the current --limits-file is not in use.
 	Limits      []*Limit `protobuf:"bytes,8,rep,name=limits,proto3" json:"limits,omitempty"`
 	LimitsError string   `protobuf:"bytes,9,opt,name=limits_error,json=limitsError,proto3" json:"limits_error,omitempty"`
-	// memory_used is the live heap as a part of the memory limit, 0 without a limit.
+	// memory_used is the live heap as a fraction of the memory limit, or 0 if there is no limit.
 	MemoryUsed    float64 `protobuf:"fixed64,10,opt,name=memory_used,json=memoryUsed,proto3" json:"memory_used,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2021,7 +2025,7 @@ type AdmissionLane struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is vital, normal or bulk.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// queued requests wait now. waited and refused count since the start of the member.
+	// queued is the number of requests waiting now. waited and refused are totals since startup.
 	Queued        int64 `protobuf:"varint,2,opt,name=queued,proto3" json:"queued,omitempty"`
 	Waited        int64 `protobuf:"varint,3,opt,name=waited,proto3" json:"waited,omitempty"`
 	Refused       int64 `protobuf:"varint,4,opt,name=refused,proto3" json:"refused,omitempty"`
@@ -2089,18 +2093,18 @@ func (x *AdmissionLane) GetRefused() int64 {
 
 type AdmissionClient struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// name is that of Top.
+	// name identifies the client in the same way as Top.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// cost_us is the estimated time on a processor of what was started.
+	// cost_us is the estimated CPU time of the requests that were admitted.
 	CostUs int64 `protobuf:"varint,2,opt,name=cost_us,json=costUs,proto3" json:"cost_us,omitempty"`
-	// queued requests wait now.
+	// queued is the number of requests waiting now.
 	Queued int64 `protobuf:"varint,3,opt,name=queued,proto3" json:"queued,omitempty"`
 	// Percentiles of the time in the queue, rounded up to 100 us times a power of two. Each step of a
 	// large read counts.
 	WaitP50Us int64 `protobuf:"varint,4,opt,name=wait_p50_us,json=waitP50Us,proto3" json:"wait_p50_us,omitempty"`
 	WaitP99Us int64 `protobuf:"varint,5,opt,name=wait_p99_us,json=waitP99Us,proto3" json:"wait_p99_us,omitempty"`
 	Refused   int64 `protobuf:"varint,6,opt,name=refused,proto3" json:"refused,omitempty"`
-	// refusals are the last eight, the newest first.
+	// refusals holds the last eight rejections, newest first.
 	Refusals      []*Refusal `protobuf:"bytes,7,rep,name=refusals,proto3" json:"refusals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2188,12 +2192,12 @@ func (x *AdmissionClient) GetRefusals() []*Refusal {
 type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	UnixMs int64                  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
-	// request is the kind and the first key.
+	// request gives the request's type and first key.
 	Request string `protobuf:"bytes,2,opt,name=request,proto3" json:"request,omitempty"`
 	Lane    string `protobuf:"bytes,3,opt,name=lane,proto3" json:"lane,omitempty"`
 	// cost_us is 0 if the request did not reach a queue.
 	CostUs int64 `protobuf:"varint,4,opt,name=cost_us,json=costUs,proto3" json:"cost_us,omitempty"`
-	// reason is queue-full, timeout, limit or memory. text is that of the trailer keelson-reason.
+	// reason is queue-full, timeout, limit or memory. text is the value of the keelson-reason trailer.
 	Reason        string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
 	Text          string `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2272,11 +2276,11 @@ func (x *Refusal) GetText() string {
 	return ""
 }
 
-// Limit is a rule of --limits-file. A limit of 0 is none.
+// Limit is a rule from --limits-file. A limit of 0 means unlimited.
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// match is like "user=batch-* prefix=/jobs/", or "all".
+	// match describes what the rule applies to, such as "user=batch-* prefix=/jobs/" or "all".
 	Match                 string `protobuf:"bytes,2,opt,name=match,proto3" json:"match,omitempty"`
 	RequestsPerSecond     int64  `protobuf:"varint,3,opt,name=requests_per_second,json=requestsPerSecond,proto3" json:"requests_per_second,omitempty"`
 	WrittenBytesPerSecond int64  `protobuf:"varint,4,opt,name=written_bytes_per_second,json=writtenBytesPerSecond,proto3" json:"written_bytes_per_second,omitempty"`
@@ -2286,7 +2290,7 @@ type Limit struct {
 	SizeBytes             int64  `protobuf:"varint,8,opt,name=size_bytes,json=sizeBytes,proto3" json:"size_bytes,omitempty"`
 	// priority is a lane, or empty.
 	Priority string `protobuf:"bytes,9,opt,name=priority,proto3" json:"priority,omitempty"`
-	// refused counts since a rule of this name is in force.
+	// refused counts the rejections since a rule with this name became active.
 	Refused       int64 `protobuf:"varint,10,opt,name=refused,proto3" json:"refused,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2394,21 +2398,20 @@ func (x *Limit) GetRefused() int64 {
 
 type UsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// prefix of the keys that are counted; empty: all keys.
+	// prefix selects the keys to count. If it is empty, all keys are counted.
 	Prefix []byte `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// depth is how many parts behind the prefix make a group. 0 is one part, but keys of Kubernetes
-	// are grouped by kind if the prefix does not go further than kubernetes_prefix.
+	// depth is how many key segments after the prefix form a group. 0 means one segment, except that
+	// Kubernetes keys are grouped by kind if the prefix does not extend beyond kubernetes_prefix.
 	Depth int32 `protobuf:"varint,2,opt,name=depth,proto3" json:"depth,omitempty"`
-	// delimiter ends a part. Empty: "/".
+	// delimiter ends a segment. The default is "/".
 	Delimiter string `protobuf:"bytes,3,opt,name=delimiter,proto3" json:"delimiter,omitempty"`
-	// by_namespace groups keys of Kubernetes by namespace instead.
+	// by_namespace groups Kubernetes keys by namespace instead of by kind.
 	ByNamespace bool `protobuf:"varint,4,opt,name=by_namespace,json=byNamespace,proto3" json:"by_namespace,omitempty"`
-	// kubernetes_prefix is what the keys of Kubernetes begin with. Empty: "/registry/".
+	// kubernetes_prefix is the prefix of Kubernetes keys. The default is "/registry/".
 	KubernetesPrefix string `protobuf:"bytes,5,opt,name=kubernetes_prefix,json=kubernetesPrefix,proto3" json:"kubernetes_prefix,omitempty"`
-	// largest_keys, if not 0, asks for that many keys with the most bytes, at most 1000, instead of
-	// groups.
+	// largest_keys, if not 0, asks for that many of the largest keys (at most 1000) instead of groups.
 	LargestKeys int32 `protobuf:"varint,6,opt,name=largest_keys,json=largestKeys,proto3" json:"largest_keys,omitempty"`
-	// fresh asks for a new count.
+	// fresh asks for a new count rather than a cached result.
 	Fresh         bool `protobuf:"varint,7,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2497,15 +2500,15 @@ type UsageResponse struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	MemberId   uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	MemberName string                 `protobuf:"bytes,2,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
-	// revision is that of the counted state. Older versions go back to compact_revision, which the
-	// store got at compact_unix_ms, 0 if the member does not know the time.
+	// revision is the revision that was counted. History goes back to compact_revision, which was
+	// written at compact_unix_ms (0 if the member does not know the time).
 	Revision        int64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	CompactRevision int64 `protobuf:"varint,4,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	CompactUnixMs   int64 `protobuf:"varint,5,opt,name=compact_unix_ms,json=compactUnixMs,proto3" json:"compact_unix_ms,omitempty"`
-	// groups have at most 1000 members, most bytes first, and "(others)" last.
+	// groups holds at most 1000 groups, largest first, with "(others)" last.
 	Groups []*UsageGroup `protobuf:"bytes,6,rep,name=groups,proto3" json:"groups,omitempty"`
 	Total  *UsageGroup   `protobuf:"bytes,7,opt,name=total,proto3" json:"total,omitempty"`
-	// The sizes of the whole store, as in the status of the member. quota is 0 without a limit.
+	// The sizes of the whole store, as in the member's status. db_size_quota is 0 if there is no quota.
 	DbSize      int64 `protobuf:"varint,8,opt,name=db_size,json=dbSize,proto3" json:"db_size,omitempty"`
 	DbSizeInUse int64 `protobuf:"varint,9,opt,name=db_size_in_use,json=dbSizeInUse,proto3" json:"db_size_in_use,omitempty"`
 	DbSizeQuota int64 `protobuf:"varint,10,opt,name=db_size_quota,json=dbSizeQuota,proto3" json:"db_size_quota,omitempty"`
@@ -2630,23 +2633,23 @@ func (x *UsageResponse) GetTookUs() int64 {
 	return 0
 }
 
-// UsageGroup is a group of keys, or one key. Bytes are those of the records in the files.
+// UsageGroup is a group of keys or a single key. Byte counts are the sizes of the records on disk.
 type UsageGroup struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// name is the common start of the keys, the kind, the namespace or the key. It is in quotes, with
-	// escapes as in Go, if it has bytes that cannot be shown.
+	// name is the keys' common prefix, the kind, the namespace or the key. If it contains unprintable
+	// bytes, it is quoted and escaped like a Go string.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// kind means that name is a kind of Kubernetes.
+	// kind reports whether name is a Kubernetes resource kind.
 	Kind bool `protobuf:"varint,2,opt,name=kind,proto3" json:"kind,omitempty"`
-	// keys that exist.
+	// keys is the number of keys that currently exist.
 	Keys int64 `protobuf:"varint,3,opt,name=keys,proto3" json:"keys,omitempty"`
-	// live_bytes are those of the newest version of each key that exists, history_bytes of all others
-	// and of deletions.
+	// live_bytes counts the newest version of each existing key. history_bytes counts all other
+	// versions and deletions.
 	LiveBytes    int64 `protobuf:"varint,4,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`
 	HistoryBytes int64 `protobuf:"varint,5,opt,name=history_bytes,json=historyBytes,proto3" json:"history_bytes,omitempty"`
 	// versions is the number of records.
 	Versions int64 `protobuf:"varint,6,opt,name=versions,proto3" json:"versions,omitempty"`
-	// largest_bytes is the most that the newest version of a key takes.
+	// largest_bytes is the size of the largest current version of any key in the group.
 	LargestBytes  int64 `protobuf:"varint,7,opt,name=largest_bytes,json=largestBytes,proto3" json:"largest_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2733,7 +2736,8 @@ func (x *UsageGroup) GetLargestBytes() int64 {
 
 type TopRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is the number of clients, groups and keys, 0: 100. There are at most 1000 clients.
+	// limit is the maximum number of clients, groups and keys to return. 0 means 100. There are at most
+	// 1000 clients.
 	Limit         int32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2781,11 +2785,11 @@ type TopResponse struct {
 	MemberId   uint64                 `protobuf:"varint,1,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
 	MemberName string                 `protobuf:"bytes,2,opt,name=member_name,json=memberName,proto3" json:"member_name,omitempty"`
 	Leader     bool                   `protobuf:"varint,3,opt,name=leader,proto3" json:"leader,omitempty"`
-	// seconds is how long the counts below took to come together.
+	// seconds is the period that the counts below cover.
 	Seconds float64 `protobuf:"fixed64,4,opt,name=seconds,proto3" json:"seconds,omitempty"`
-	// total is the work for all clients. clients are exact. groups and keys are estimated from one
-	// request in 16 and from all large ones. Only those are returned that certainly are among the
-	// busiest. All are sorted by cpu_us.
+	// total is the load from all clients. clients is exact. groups and keys are estimated from a sample
+	// of one in 16 requests plus all large requests, and include only entries that are certain to be
+	// among the busiest. All lists are sorted by cpu_us.
 	Total   *Work   `protobuf:"bytes,5,opt,name=total,proto3" json:"total,omitempty"`
 	Clients []*Work `protobuf:"bytes,6,rep,name=clients,proto3" json:"clients,omitempty"`
 	Groups  []*Work `protobuf:"bytes,7,rep,name=groups,proto3" json:"groups,omitempty"`
@@ -2889,12 +2893,12 @@ func (x *TopResponse) GetSingleKeyLeases() int64 {
 	return 0
 }
 
-// Work is what a member did for a client, or for keys.
+// Work is the load on a member from one client, or for one key or group of keys.
 type Work struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// name is USER@ADDRESS or ADDRESS, a group as in UsageGroup, or a key.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// Numbers of requests. lists are those for more than one key.
+	// Request counts by type. lists counts reads of more than one key.
 	Puts    int64 `protobuf:"varint,2,opt,name=puts,proto3" json:"puts,omitempty"`
 	Txns    int64 `protobuf:"varint,3,opt,name=txns,proto3" json:"txns,omitempty"`
 	Deletes int64 `protobuf:"varint,4,opt,name=deletes,proto3" json:"deletes,omitempty"`
@@ -2904,24 +2908,25 @@ type Work struct {
 	Watches int64 `protobuf:"varint,8,opt,name=watches,proto3" json:"watches,omitempty"`
 	// requests is the sum of these.
 	Requests int64 `protobuf:"varint,9,opt,name=requests,proto3" json:"requests,omitempty"`
-	// written_bytes are those of requests that write, read_bytes those of responses.
+	// written_bytes is the size of write requests, and read_bytes the size of responses.
 	WrittenBytes int64 `protobuf:"varint,10,opt,name=written_bytes,json=writtenBytes,proto3" json:"written_bytes,omitempty"`
 	ReadBytes    int64 `protobuf:"varint,11,opt,name=read_bytes,json=readBytes,proto3" json:"read_bytes,omitempty"`
-	// cpu_us is an estimate of the time on a processor, in microseconds. It is good for comparisons.
+	// cpu_us is the estimated CPU time in microseconds. It is meant for comparing rows.
 	CpuUs int64 `protobuf:"varint,12,opt,name=cpu_us,json=cpuUs,proto3" json:"cpu_us,omitempty"`
-	// slow is the number of requests that Slow has, or had.
+	// slow is the number of requests that were recorded for Slow.
 	Slow int64 `protobuf:"varint,13,opt,name=slow,proto3" json:"slow,omitempty"`
-	// others are requests of all other kinds, such as snapshots.
+	// others counts requests of all other types, such as snapshots.
 	Others int64 `protobuf:"varint,14,opt,name=others,proto3" json:"others,omitempty"`
-	// watchers is how many the clients have now. Their events are part of read_bytes.
+	// watchers is the current number of watchers. Their events count toward read_bytes.
 	Watchers int64 `protobuf:"varint,15,opt,name=watchers,proto3" json:"watchers,omitempty"`
-	// key_watchers are those that watch a single key. It is estimated from the share of such watchers
-	// among all that a connection has asked for.
+	// key_watchers is the number of watchers on a single key. It is estimated from the share of such
+	// watchers among all that a connection has created.
 	KeyWatchers int64 `protobuf:"varint,16,opt,name=key_watchers,json=keyWatchers,proto3" json:"key_watchers,omitempty"`
-	// large_lists had no limit and returned more than 10,000 keys each, large_list_keys in all.
+	// large_lists counts reads without a limit that returned more than 10,000 keys, and large_list_keys
+	// is the total number of keys that they returned.
 	LargeLists    int64 `protobuf:"varint,17,opt,name=large_lists,json=largeLists,proto3" json:"large_lists,omitempty"`
 	LargeListKeys int64 `protobuf:"varint,18,opt,name=large_list_keys,json=largeListKeys,proto3" json:"large_list_keys,omitempty"`
-	// user_agent is that of one of a client's connections.
+	// user_agent is taken from one of the client's connections.
 	UserAgent     string `protobuf:"bytes,19,opt,name=user_agent,json=userAgent,proto3" json:"user_agent,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3092,7 +3097,7 @@ func (x *Work) GetUserAgent() string {
 
 type SlowRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is the number of requests, 0: all that the member has, at most 256.
+	// limit is the maximum number of requests to return. 0 means all; a member keeps at most 256.
 	Limit         int32 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3198,25 +3203,26 @@ func (x *SlowResponse) GetRequests() []*SlowCall {
 
 type SlowCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The request came at unix_ms and was answered after took_us microseconds.
+	// The request arrived at unix_ms and took took_us microseconds.
 	UnixMs int64  `protobuf:"varint,1,opt,name=unix_ms,json=unixMs,proto3" json:"unix_ms,omitempty"`
 	TookUs int64  `protobuf:"varint,2,opt,name=took_us,json=tookUs,proto3" json:"took_us,omitempty"`
 	Client string `protobuf:"bytes,3,opt,name=client,proto3" json:"client,omitempty"`
-	// request is the kind and the key, without values.
+	// request gives the request's type and key. It never includes values.
 	Request string `protobuf:"bytes,4,opt,name=request,proto3" json:"request,omitempty"`
 	// response_bytes is the size of the response.
 	ResponseBytes int64 `protobuf:"varint,5,opt,name=response_bytes,json=responseBytes,proto3" json:"response_bytes,omitempty"`
 	RequestBytes  int64 `protobuf:"varint,6,opt,name=request_bytes,json=requestBytes,proto3" json:"request_bytes,omitempty"`
-	// sending_us is the part of took_us until a large response was sent. A slow client makes it long.
+	// sending_us is the part of took_us spent sending a large response. A slow client increases it.
 	SendingUs int64 `protobuf:"varint,7,opt,name=sending_us,json=sendingUs,proto3" json:"sending_us,omitempty"`
-	// The other parts of took_us. syncing_us: a write waited while this member wrote and synced its raft
-	// log. raft_us: the rest of the wait for a leader, a quorum and earlier entries. applying_us: a write
-	// and the rest of its batch were applied. reading_us: keys were read.
+	// The other parts of took_us. syncing_us is the time that a write waited for this member to write
+	// and sync its raft log. raft_us is the remaining wait for a leader, a quorum and earlier entries.
+	// applying_us is the time to apply a write and the rest of its batch. reading_us is the time to read
+	// keys.
 	SyncingUs  int64 `protobuf:"varint,8,opt,name=syncing_us,json=syncingUs,proto3" json:"syncing_us,omitempty"`
 	RaftUs     int64 `protobuf:"varint,9,opt,name=raft_us,json=raftUs,proto3" json:"raft_us,omitempty"`
 	ApplyingUs int64 `protobuf:"varint,10,opt,name=applying_us,json=applyingUs,proto3" json:"applying_us,omitempty"`
 	ReadingUs  int64 `protobuf:"varint,11,opt,name=reading_us,json=readingUs,proto3" json:"reading_us,omitempty"`
-	// keys is how many were returned or changed; for a transaction, its operations.
+	// keys is the number of keys returned or changed. For a transaction it is the number of operations.
 	Keys          int64 `protobuf:"varint,12,opt,name=keys,proto3" json:"keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

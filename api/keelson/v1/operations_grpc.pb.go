@@ -4,7 +4,8 @@
 // - protoc             v3.21.12
 // source: api/keelson/v1/operations.proto
 
-// What Keelson offers beyond etcd. An etcd server answers Unimplemented.
+// Package keelson.v1 is the API that Keelson offers in addition to etcd's. An etcd server returns
+// Unimplemented for these methods.
 
 package keelsonv1
 
@@ -42,46 +43,48 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Operations looks after one member: each method answers for the member that it is sent to, and
-// needs no quorum. With authentication on, the user needs the role root unless the method says
-// otherwise.
+// Operations inspects and maintains a single member. Each method applies to the member that receives
+// the call and does not need a quorum. When authentication is enabled, the caller needs the root role
+// unless the method says otherwise. Fields that end in unix_ms are milliseconds since the Unix epoch.
 //
-// The same methods are served as JSON: POST /keelson/v1/EncryptionStatus.
+// The methods are also served as JSON, for example at POST /keelson/v1/EncryptionStatus.
 type OperationsClient interface {
-	// EncryptionStatus says which key protects the files of the member, and how much of them.
+	// EncryptionStatus reports which key protects the member's files and how much data is encrypted.
 	EncryptionStatus(ctx context.Context, in *EncryptionStatusRequest, opts ...grpc.CallOption) (*EncryptionStatusResponse, error)
-	// RotateKeys makes a new data key and has all files written again under it, in the background.
+	// RotateKeys creates a new data key and re-encrypts all files with it in the background.
 	RotateKeys(ctx context.Context, in *RotateKeysRequest, opts ...grpc.CallOption) (*RotateKeysResponse, error)
-	// RevisionAt says which revision the store had at a time of the last day, or when it got a
-	// revision. Any user may ask.
+	// RevisionAt converts a time within the last day to a revision, or a revision to the time when it
+	// was written. Any user may call it.
 	RevisionAt(ctx context.Context, in *RevisionAtRequest, opts ...grpc.CallOption) (*RevisionAtResponse, error)
-	// History lists the versions of a key that the store still has, also those before a delete. Any
-	// user who may read the key may ask.
+	// History lists the versions of a key that the store still has, including those from before a
+	// deletion. Any user who may read the key may call it.
 	History(ctx context.Context, in *HistoryRequest, opts ...grpc.CallOption) (*HistoryResponse, error)
-	// Series returns figures and events since the member's start, a day at most. Any user may ask.
+	// Series returns the metrics and events recorded since the member started, for up to one day. Any
+	// user may call it.
 	Series(ctx context.Context, in *SeriesRequest, opts ...grpc.CallOption) (*SeriesResponse, error)
-	// ConsoleCode returns a code that signs in to the member's console with the rights of the caller.
-	// It is good once, for 60 seconds. Any user may ask.
+	// ConsoleCode returns a code that signs in to the member's console with the caller's permissions.
+	// The code works once and expires after 60 seconds. Any user may call it.
 	ConsoleCode(ctx context.Context, in *ConsoleCodeRequest, opts ...grpc.CallOption) (*ConsoleCodeResponse, error)
-	// BackupStatus says what the repository of --backup-url has. Every member with that flag answers.
+	// BackupStatus reports the contents of the --backup-url repository. Any member with that flag
+	// can respond.
 	BackupStatus(ctx context.Context, in *BackupStatusRequest, opts ...grpc.CallOption) (*BackupStatusResponse, error)
-	// BackupNow makes a backup of the whole state. Only the member that makes the backups does.
+	// BackupNow makes a full backup. It must be sent to the member that makes the backups.
 	BackupNow(ctx context.Context, in *BackupNowRequest, opts ...grpc.CallOption) (*BackupNowResponse, error)
-	// BackupCheck writes, reads, lists and deletes a small object in the repository. It fails with
-	// the name of the permission that is missing.
+	// BackupCheck writes, reads, lists and deletes a small object in the repository. If a permission
+	// is missing, the error names it.
 	BackupCheck(ctx context.Context, in *BackupCheckRequest, opts ...grpc.CallOption) (*BackupCheckResponse, error)
-	// ScrubStatus says when the files of the member were last read, and what damage was found.
+	// ScrubStatus reports when the member's files were last verified and what damage was found.
 	ScrubStatus(ctx context.Context, in *ScrubStatusRequest, opts ...grpc.CallOption) (*ScrubStatusResponse, error)
-	// ScrubNow starts to read all files in the background, unless that is under way.
+	// ScrubNow starts verifying all files in the background, unless a scrub is already running.
 	ScrubNow(ctx context.Context, in *ScrubNowRequest, opts ...grpc.CallOption) (*ScrubNowResponse, error)
-	// Admission says which clients wait or are refused, and which limits are in force.
+	// Admission reports which clients are queued or rejected and which limits are active.
 	Admission(ctx context.Context, in *AdmissionRequest, opts ...grpc.CallOption) (*AdmissionResponse, error)
-	// Usage says which keys fill the member. It reads no value, and also answers when the member is
-	// full or has no leader. Answers younger than 10 s may be sent again.
+	// Usage reports which keys use the member's space. It reads no values, and works even when the
+	// member is full or has no leader. Results may be cached for up to 10 seconds.
 	Usage(ctx context.Context, in *UsageRequest, opts ...grpc.CallOption) (*UsageResponse, error)
-	// Top says which clients and keys the member worked for in the last 30 to 60 seconds.
+	// Top reports the busiest clients and keys on the member over the last 30 to 60 seconds.
 	Top(ctx context.Context, in *TopRequest, opts ...grpc.CallOption) (*TopResponse, error)
-	// Slow returns the last requests that took longer than --warning-unary-request-duration.
+	// Slow returns the most recent requests that took longer than --warning-unary-request-duration.
 	Slow(ctx context.Context, in *SlowRequest, opts ...grpc.CallOption) (*SlowResponse, error)
 }
 
@@ -247,46 +250,48 @@ func (c *operationsClient) Slow(ctx context.Context, in *SlowRequest, opts ...gr
 // All implementations must embed UnimplementedOperationsServer
 // for forward compatibility.
 //
-// Operations looks after one member: each method answers for the member that it is sent to, and
-// needs no quorum. With authentication on, the user needs the role root unless the method says
-// otherwise.
+// Operations inspects and maintains a single member. Each method applies to the member that receives
+// the call and does not need a quorum. When authentication is enabled, the caller needs the root role
+// unless the method says otherwise. Fields that end in unix_ms are milliseconds since the Unix epoch.
 //
-// The same methods are served as JSON: POST /keelson/v1/EncryptionStatus.
+// The methods are also served as JSON, for example at POST /keelson/v1/EncryptionStatus.
 type OperationsServer interface {
-	// EncryptionStatus says which key protects the files of the member, and how much of them.
+	// EncryptionStatus reports which key protects the member's files and how much data is encrypted.
 	EncryptionStatus(context.Context, *EncryptionStatusRequest) (*EncryptionStatusResponse, error)
-	// RotateKeys makes a new data key and has all files written again under it, in the background.
+	// RotateKeys creates a new data key and re-encrypts all files with it in the background.
 	RotateKeys(context.Context, *RotateKeysRequest) (*RotateKeysResponse, error)
-	// RevisionAt says which revision the store had at a time of the last day, or when it got a
-	// revision. Any user may ask.
+	// RevisionAt converts a time within the last day to a revision, or a revision to the time when it
+	// was written. Any user may call it.
 	RevisionAt(context.Context, *RevisionAtRequest) (*RevisionAtResponse, error)
-	// History lists the versions of a key that the store still has, also those before a delete. Any
-	// user who may read the key may ask.
+	// History lists the versions of a key that the store still has, including those from before a
+	// deletion. Any user who may read the key may call it.
 	History(context.Context, *HistoryRequest) (*HistoryResponse, error)
-	// Series returns figures and events since the member's start, a day at most. Any user may ask.
+	// Series returns the metrics and events recorded since the member started, for up to one day. Any
+	// user may call it.
 	Series(context.Context, *SeriesRequest) (*SeriesResponse, error)
-	// ConsoleCode returns a code that signs in to the member's console with the rights of the caller.
-	// It is good once, for 60 seconds. Any user may ask.
+	// ConsoleCode returns a code that signs in to the member's console with the caller's permissions.
+	// The code works once and expires after 60 seconds. Any user may call it.
 	ConsoleCode(context.Context, *ConsoleCodeRequest) (*ConsoleCodeResponse, error)
-	// BackupStatus says what the repository of --backup-url has. Every member with that flag answers.
+	// BackupStatus reports the contents of the --backup-url repository. Any member with that flag
+	// can respond.
 	BackupStatus(context.Context, *BackupStatusRequest) (*BackupStatusResponse, error)
-	// BackupNow makes a backup of the whole state. Only the member that makes the backups does.
+	// BackupNow makes a full backup. It must be sent to the member that makes the backups.
 	BackupNow(context.Context, *BackupNowRequest) (*BackupNowResponse, error)
-	// BackupCheck writes, reads, lists and deletes a small object in the repository. It fails with
-	// the name of the permission that is missing.
+	// BackupCheck writes, reads, lists and deletes a small object in the repository. If a permission
+	// is missing, the error names it.
 	BackupCheck(context.Context, *BackupCheckRequest) (*BackupCheckResponse, error)
-	// ScrubStatus says when the files of the member were last read, and what damage was found.
+	// ScrubStatus reports when the member's files were last verified and what damage was found.
 	ScrubStatus(context.Context, *ScrubStatusRequest) (*ScrubStatusResponse, error)
-	// ScrubNow starts to read all files in the background, unless that is under way.
+	// ScrubNow starts verifying all files in the background, unless a scrub is already running.
 	ScrubNow(context.Context, *ScrubNowRequest) (*ScrubNowResponse, error)
-	// Admission says which clients wait or are refused, and which limits are in force.
+	// Admission reports which clients are queued or rejected and which limits are active.
 	Admission(context.Context, *AdmissionRequest) (*AdmissionResponse, error)
-	// Usage says which keys fill the member. It reads no value, and also answers when the member is
-	// full or has no leader. Answers younger than 10 s may be sent again.
+	// Usage reports which keys use the member's space. It reads no values, and works even when the
+	// member is full or has no leader. Results may be cached for up to 10 seconds.
 	Usage(context.Context, *UsageRequest) (*UsageResponse, error)
-	// Top says which clients and keys the member worked for in the last 30 to 60 seconds.
+	// Top reports the busiest clients and keys on the member over the last 30 to 60 seconds.
 	Top(context.Context, *TopRequest) (*TopResponse, error)
-	// Slow returns the last requests that took longer than --warning-unary-request-duration.
+	// Slow returns the most recent requests that took longer than --warning-unary-request-duration.
 	Slow(context.Context, *SlowRequest) (*SlowResponse, error)
 	mustEmbedUnimplementedOperationsServer()
 }
