@@ -67,7 +67,7 @@ func (n *Node) serveConsole() error {
 	if err := n.console.host.Check(); err != nil {
 		return err
 	}
-	conns := httpserver.NewConns(n.consoleConns).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(n.consoleConns).EvictIdle(n.out.Clock)
 	for _, b := range n.consoles {
 		front := httpserver.FrontConfig{
 			HTTP:        n.console.handler,

@@ -209,7 +209,7 @@ func (n *Node) serveEarly() {
 	pages := n.pages()
 	relay := n.member.verifier.Guard(n.console.serveRelay)
 	n.peerFronts = n.servePeers(route(hosted.RelayPath, relay, n.member.PeerHandler()))
-	conns := httpserver.NewConns(metricsConns).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)
 	for _, b := range n.metrics {
 		n.front(b, conns, httpserver.NewMetricsHandler(pages), nil, n.tls.forMetrics(b, n.cfg.ClientTLS))
 	}
@@ -220,7 +220,7 @@ func (n *Node) servePeers(handler http.Handler) (fronts []*httpserver.Front) {
 	// net/http would recover a panic as well, but it would neither log nor count it.
 	handler = n.out.Metrics.Guard.Handler("peer port", handler)
 	handler = httpserver.LimitStalls(handler, n.out.Clock, peerTimeout)
-	conns := httpserver.NewConns(peerConns).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(peerConns).EvictIdle(n.out.Clock)
 	for _, b := range n.peers {
 		fronts = append(fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 			HTTP: handler, Secure: n.tls.forPeers(b, n.cfg.PeerTLS), HandshakeTimeout: peerHandshakeTimeout,
@@ -261,7 +261,7 @@ func (n *Node) serveClients() error {
 		h := httpserver.NewClientHandler(all)
 		n.otherHTTP2.Store(&h)
 	}
-	conns := httpserver.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(func() int { return max(1, clientConns()-n.consoleConns()) }).EvictIdle(n.out.Clock)
 	for _, b := range n.clients {
 		var pages http.Handler
 		var serve func(net.Listener) error

@@ -95,7 +95,7 @@ func (n *Node) serveRepairing(peers http.Handler) {
 		_ = b.Close() // if it stays open, the next bind fails
 	}
 	n.fronts = append(n.fronts, n.servePeers(peers)...)
-	conns := httpserver.NewConns(metricsConns).MakeWay(n.out.Clock)
+	conns := httpserver.NewConns(metricsConns).EvictIdle(n.out.Clock)
 	serve := func(b bound, secure *httpserver.Secure) {
 		n.fronts = append(n.fronts, httpserver.Serve(conns.Limit(b.Listener), httpserver.FrontConfig{
 			HTTP: http.HandlerFunc(repairingPage), GRPC: closeEach, Secure: secure, Clock: n.out.Clock, Logger: n.out.Logger,

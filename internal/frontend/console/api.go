@@ -128,22 +128,22 @@ func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) 
 }
 
 // finish sends the response, or the error if there is one.
-func (x *call) finish(answer any, err error) {
+func (x *call) finish(response any, err error) {
 	if err != nil {
 		e := asAPIError(err)
 		x.w.WriteHeader(e.status)
-		answer = map[string]any{"error": e}
+		response = map[string]any{"error": e}
 	}
-	if answer != nil {
-		_ = x.send(answer) // fails only if the browser has disconnected
+	if response != nil {
+		_ = x.send(response) // fails only if the browser has disconnected
 	}
 }
 
 // send writes one line of JSON. A browser that does not read it is disconnected.
-func (x *call) send(answer any) error {
+func (x *call) send(response any) error {
 	rc := http.NewResponseController(x.w)
 	_ = rc.SetWriteDeadline(x.now().Add(requestTimeout))
-	if err := json.NewEncoder(x.w).Encode(answer); err != nil {
+	if err := json.NewEncoder(x.w).Encode(response); err != nil {
 		return err
 	}
 	return rc.Flush()
@@ -174,12 +174,12 @@ func (c *Console) run(x *call, name string) (any, error) {
 	if err != nil {
 		return nil, badRequest(err.Error())
 	}
-	answer, err := rt.serve(ctx, x, body)
+	response, err := rt.serve(ctx, x, body)
 	if rt.kind == writes {
 		c.cfg.Logger.Info("change through the console", zap.String("request", name), zap.String("user", x.User),
 			zap.String("remote-addr", x.r.RemoteAddr), zap.Error(err))
 	}
-	return answer, err
+	return response, err
 }
 
 // readBody reads the body of a request within requestTimeout.

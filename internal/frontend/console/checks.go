@@ -47,13 +47,13 @@ func (a *checksResponse) scrub(all []memberResult[*keelsonv1.ScrubStatusResponse
 	var damaged, different []string
 	compared := true
 	for _, m := range all {
-		if slices.ContainsFunc(m.Answer.GetDamage(), func(d *keelsonv1.Damage) bool { return d.Repair == "" }) {
+		if slices.ContainsFunc(m.Response.GetDamage(), func(d *keelsonv1.Damage) bool { return d.Repair == "" }) {
 			damaged = append(damaged, m.Name)
 		}
-		if len(m.Answer.GetDifferent()) > 0 {
+		if len(m.Response.GetDifferent()) > 0 {
 			different = append(different, m.Name)
 		}
-		compared = compared && m.Answer.GetEqualIndex() > 0
+		compared = compared && m.Response.GetEqualIndex() > 0
 	}
 	next := step{
 		Title:   "Review the findings.",
@@ -85,7 +85,7 @@ func (a *checksResponse) scrub(all []memberResult[*keelsonv1.ScrubStatusResponse
 func (a *checksResponse) encryption(all []memberResult[*keelsonv1.EncryptionStatusResponse]) {
 	reached := 0
 	for _, m := range all {
-		if why := m.Answer.GetSourceError(); why != "" {
+		if why := m.Response.GetSourceError(); why != "" {
 			a.warn(
 				"No encryption key",
 				m.Name+" cannot get its encryption key and would fail to restart.",
@@ -96,7 +96,7 @@ func (a *checksResponse) encryption(all []memberResult[*keelsonv1.EncryptionStat
 					Command: "etcdctl encryption status --cluster",
 				},
 			)
-		} else if m.Answer.GetState() != keelsonv1.EncryptionStatusResponse_OFF {
+		} else if m.Response.GetState() != keelsonv1.EncryptionStatusResponse_OFF {
 			reached++
 		}
 	}

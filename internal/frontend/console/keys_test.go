@@ -56,11 +56,11 @@ func callOn(c Cluster) *call {
 // walk opens all groups and pages below a prefix, and checks their counts.
 func walk(t *testing.T, x *call, prefix Key) (keys []string) {
 	for q := (treeRequest{Prefix: prefix}); ; {
-		answer, err := tree(t.Context(), x, q)
+		response, err := tree(t.Context(), x, q)
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := answer.(*treeResponse)
+		a := response.(*treeResponse)
 		for _, row := range a.Rows {
 			below := []string{string(row.Path)}
 			if row.Group {

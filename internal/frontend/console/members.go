@@ -40,10 +40,10 @@ func nameOf(m *pb.Member) string { return printable(cmp.Or(m.Name, hexID(m.ID)))
 
 // memberResult is one member's response or error.
 type memberResult[T any] struct {
-	ID     string    `json:"id"`
-	Name   string    `json:"name"`
-	Answer T         `json:"answer,omitempty"`
-	Error  *apiError `json:"error,omitempty"`
+	ID       string    `json:"id"`
+	Name     string    `json:"name"`
+	Response T         `json:"answer,omitempty"`
+	Error    *apiError `json:"error,omitempty"`
 }
 
 // askEach calls ask for all members concurrently. The results are sorted by member name.

@@ -114,7 +114,7 @@ func (c *Console) overview(ctx context.Context, x *call, _ none) (any, error) {
 		Now:  x.now().UnixMilli(),
 	}
 	for _, a := range askEach(ctx, x, list.Members, x.askMember) {
-		m := a.Answer
+		m := a.Response
 		m.Asked = m.ID == hexID(list.Header.GetMemberId())
 		c.known.update(m.ID, func(k *knownMember) {
 			if m.Responds {

@@ -72,13 +72,13 @@ func TestSentences(t *testing.T) {
 func TestChecks(t *testing.T) {
 	var a checksResponse
 	a.scrub([]memberResult[*keelsonv1.ScrubStatusResponse]{
-		{Name: "m1", Answer: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{Repair: "from m2"}}}},
-		{Name: "m2", Answer: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{}}}},
+		{Name: "m1", Response: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{Repair: "from m2"}}}},
+		{Name: "m2", Response: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{}}}},
 		{Name: "m3"},
 	})
 	a.encryption(
 		[]memberResult[*keelsonv1.EncryptionStatusResponse]{
-			{Name: "m1", Answer: &keelsonv1.EncryptionStatusResponse{SourceError: "no socket"}},
+			{Name: "m1", Response: &keelsonv1.EncryptionStatusResponse{SourceError: "no socket"}},
 		},
 	)
 	a.backups(&keelsonv1.BackupStatusResponse{BaseUnixMs: 1, Error: "denied"})
@@ -102,11 +102,11 @@ func TestSeriesOfMembersAreCombined(t *testing.T) {
 	}
 	got, err := json.Marshal(combine([]memberResult[*keelsonv1.SeriesResponse]{
 		{
-			ID:     "ahead",
-			Answer: of(0, 1, 1, 1, 1, 1),
+			ID:       "ahead",
+			Response: of(0, 1, 1, 1, 1, 1),
 		},
-		{ID: "new", Answer: of(15, 2)},
-		{ID: "down", Answer: of(0, 4, 4), Error: errChanged},
+		{ID: "new", Response: of(15, 2)},
+		{ID: "down", Response: of(0, 4, 4), Error: errChanged},
 		{ID: "etcd", Error: errChanged},
 	}, 5, 15))
 	want := `{"from":5,"step":5,"length":3,"series":{"puts":[5,1,3],"sync_p99":[4,1,2]},` +

@@ -58,9 +58,9 @@ func (c *Console) series(ctx context.Context, x *call, q struct{ Day bool }) (an
 	for i, a := range all {
 		c.known.update(a.ID, func(k *knownMember) {
 			if a.Error == nil {
-				k.series[step.Milliseconds()] = a.Answer
+				k.series[step.Milliseconds()] = a.Response
 			}
-			all[i].Answer = k.series[step.Milliseconds()]
+			all[i].Response = k.series[step.Milliseconds()]
 		})
 	}
 	return combine(all, step.Milliseconds(), length.Milliseconds()), nil
@@ -72,10 +72,10 @@ func combine(all []memberResult[*keelsonv1.SeriesResponse], step, length int64) 
 	p := &plots{Step: step, Series: map[string]values{}, Sync: map[string]values{}}
 	from, end := int64(math.MaxInt64), int64(math.MaxInt64)
 	for _, a := range all {
-		for _, s := range a.Answer.GetSeries() {
-			from = min(from, a.Answer.FromUnixMs)
+		for _, s := range a.Response.GetSeries() {
+			from = min(from, a.Response.FromUnixMs)
 			if a.Error == nil {
-				end = min(end, a.Answer.FromUnixMs+int64(len(s.Values))*step)
+				end = min(end, a.Response.FromUnixMs+int64(len(s.Values))*step)
 			}
 		}
 	}
@@ -85,10 +85,10 @@ func combine(all []memberResult[*keelsonv1.SeriesResponse], step, length int64) 
 	p.From = max(from, end-length)
 	p.Length = (end - p.From) / step
 	for _, a := range all {
-		for _, s := range a.Answer.GetSeries() {
-			p.Series[s.Name] = p.add(p.Series[s.Name], s, a.Answer.FromUnixMs)
+		for _, s := range a.Response.GetSeries() {
+			p.Series[s.Name] = p.add(p.Series[s.Name], s, a.Response.FromUnixMs)
 			if s.Name == "sync_p99" {
-				p.Sync[a.ID] = p.add(nil, s, a.Answer.FromUnixMs)
+				p.Sync[a.ID] = p.add(nil, s, a.Response.FromUnixMs)
 			}
 		}
 	}

@@ -77,19 +77,19 @@ func load(ctx context.Context, x *call, _ none) (any, error) {
 		return nil, err
 	}
 	a := loadResponse{Slow: []slowRow{}}
-	var answers []*keelsonv1.TopResponse
+	var responses []*keelsonv1.TopResponse
 	for _, m := range tops {
 		if m.Error == nil {
-			a.Members, answers = append(a.Members, m.Name), append(answers, m.Answer)
+			a.Members, responses = append(a.Members, m.Name), append(responses, m.Response)
 		}
 	}
-	sum := report.Sum(answers)
+	sum := report.Sum(responses)
 	a.Seconds, a.Total, a.Notes = sum.Seconds, sum.Total, report.Notes(sum)
 	a.Clients = workRows(sum, sum.Clients, report.ClientNote)
 	a.Groups = workRows(sum, sum.Groups, report.GroupNote)
 	a.Keys = workRows(sum, sum.Keys, report.KeyNote)
 	for _, m := range slows {
-		for _, s := range m.Answer.GetRequests() {
+		for _, s := range m.Response.GetRequests() {
 			a.Slow = append(a.Slow, slowRow{s, report.Call{SlowCall: s}.SpentOn()})
 		}
 	}

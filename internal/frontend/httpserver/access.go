@@ -12,12 +12,12 @@ import (
 	"go.uber.org/zap"
 )
 
-// access checks requests before the client handler. It refuses plain HTTP with an unexpected Host
-// header, sets the CORS headers, and maps old paths of the gateway. It refuses gateway requests
-// with a name in the client's certificate, because the gateway would ignore it.
+// access checks requests before they reach the client handler. It rejects plain HTTP with an unexpected
+// Host header, sets the CORS headers, and rewrites the gateway's old /v3beta/ paths. It also rejects
+// gateway requests whose client certificate has a common name, because the gateway would ignore it.
 type access struct {
-	hosts   []string // empty or with "*": all
-	origins []string // empty or with "*": all
+	hosts   []string // all are allowed if it is empty or contains "*"
+	origins []string // all are allowed if it is empty or contains "*"
 	// ignoresNames is Config.IgnoresNames.
 	ignoresNames func() bool
 
@@ -48,7 +48,7 @@ func (a *access) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		allowOrigin(w, origin)
 	}
 	if !a.maySocket(r) {
-		http.Error(w, "This origin is not allowed to open a WebSocket; --cors names those that are.", http.StatusForbidden)
+		http.Error(w, "This origin is not allowed to open a WebSocket; add it to --cors to allow it.", http.StatusForbidden)
 		return
 	}
 	if r.Method == http.MethodOptions {
@@ -63,8 +63,8 @@ func forGateway(path string) bool {
 	return strings.HasPrefix(path, "/v3/") || strings.HasPrefix(path, "/keelson/")
 }
 
-// maySocket refuses WebSockets from pages of other origins than the configured ones, if there are
-// any. CORS does not protect WebSockets.
+// maySocket reports false for a WebSocket request from an origin that is not allowed. The check is
+// needed because browsers do not apply CORS to WebSockets.
 func (a *access) maySocket(r *http.Request) bool {
 	origin := r.Header.Get("Origin")
 	if origin == "" || allowed(a.origins, origin) || !strings.EqualFold(r.Header.Get("Upgrade"), "websocket") {
@@ -105,7 +105,7 @@ func allowOrigin(w http.ResponseWriter, origin string) {
 
 func unexpectedHost(host string) string {
 	return fmt.Sprintf(`
-This server does not expect to be called %q, so it did not answer the request.
+This server does not expect to be called %q, so it rejected the request.
 
 A web page could otherwise reach it under a name of its own ("DNS rebinding", CVE-2018-5702).
 To allow the name, add it to the list in the configuration, for example with --host-whitelist %q,

@@ -6,11 +6,11 @@ import (
 	"sync"
 )
 
-// costlyPages limits pages that take milliseconds to make and are long: the metrics and the
-// variables. One page is made at a time, into a buffer. So a client that does not read holds only
-// those bytes.
+// costlyPages limits the pages that are large and take milliseconds to render: /metrics and
+// /debug/vars. It renders one page at a time into a buffer, so a client that does not read its
+// response holds only that buffer.
 type costlyPages struct {
-	making chan struct{}
+	rendering chan struct{}
 
 	mu   sync.Mutex
 	open map[string]*pageTurns // by remote address
@@ -22,11 +22,11 @@ type pageTurns struct {
 	requests int // guarded by costlyPages.mu
 }
 
-// pagesOfConnection is how many unread pages one connection may have. Its other requests wait.
-const pagesOfConnection = 16
+// maxPagesPerConn is how many unread pages one connection may have. Its other requests wait.
+const maxPagesPerConn = 16
 
 func newCostlyPages() *costlyPages {
-	return &costlyPages{making: make(chan struct{}, 1), open: map[string]*pageTurns{}}
+	return &costlyPages{rendering: make(chan struct{}, 1), open: map[string]*pageTurns{}}
 }
 
 func (c *costlyPages) limit(next http.Handler) http.Handler {
@@ -40,16 +40,16 @@ func (c *costlyPages) limit(next http.Handler) http.Handler {
 			return
 		}
 		select {
-		case c.making <- struct{}{}:
+		case c.rendering <- struct{}{}:
 		case <-r.Context().Done():
 			return
 		}
 		page := &bufferedPage{ResponseWriter: w}
 		func() {
-			defer func() { <-c.making }()
+			defer func() { <-c.rendering }()
 			next.ServeHTTP(page, r)
 		}()
-		_, _ = w.Write(page.body.Bytes()) // an error means that the client is gone
+		_, _ = w.Write(page.body.Bytes()) // fails only if the client has disconnected
 	})
 }
 
@@ -58,7 +58,7 @@ func (c *costlyPages) enter(from string) *pageTurns {
 	defer c.mu.Unlock()
 	turns := c.open[from]
 	if turns == nil {
-		turns = &pageTurns{taken: make(chan struct{}, pagesOfConnection)}
+		turns = &pageTurns{taken: make(chan struct{}, maxPagesPerConn)}
 		c.open[from] = turns
 	}
 	turns.requests++
@@ -75,7 +75,7 @@ func (c *costlyPages) leave(from string) {
 	}
 }
 
-// bufferedPage keeps the body of an answer.
+// bufferedPage buffers the body of a response.
 type bufferedPage struct {
 	http.ResponseWriter
 	body bytes.Buffer

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-// unread is the answer to a client that does not read.
+// unread is the response writer of a client that does not read.
 type unread struct {
 	*httptest.ResponseRecorder
 	gone chan struct{}
@@ -18,13 +18,13 @@ func (u unread) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// TestUnreadPages: a connection has few unread pages. Its other requests wait; other connections do not.
+// TestUnreadPages checks that a connection with too many unread pages waits, while others do not.
 func TestUnreadPages(t *testing.T) {
 	for _, path := range []string{"/metrics", "/debug/vars"} {
 		synctest.Test(t, func(t *testing.T) {
 			c, _, _ := testConfig(&member{})
 			h, gone := NewClientHandler(c), make(chan struct{})
-			for range pagesOfConnection {
+			for range maxPagesPerConn {
 				go h.ServeHTTP(unread{httptest.NewRecorder(), gone}, httptest.NewRequest("GET", path, nil))
 			}
 			synctest.Wait()

@@ -1,14 +1,14 @@
-// Package httpserver serves HTTP: the health paths, the version, the metrics and the debug pages. It also
-// has the listeners, on which HTTP/1.1 and gRPC share a port.
+// Package httpserver serves the health, version, metrics and debug pages over HTTP. It also provides
+// the listeners on which HTTP/1.1 and gRPC share a port.
 //
-// NewClientHandler and NewMetricsHandler return the handlers. Bodies, codes and headers are those
-// of etcd, because probes and scripts compare them. Listen opens the listener for a URL. Serve runs
-// a Front on it, which detects the protocol of each connection, does the TLS handshake, and passes
-// the connection to gRPC or to the HTTP server.
+// NewClientHandler and NewMetricsHandler return the handlers. Their bodies, status codes and headers
+// match etcd's, because probes and scripts depend on them. Listen opens the listener for a URL. Serve
+// runs a Front on it, which detects each connection's protocol, performs the TLS handshake, and hands
+// the connection to the gRPC or HTTP server.
 //
-// Not here: health itself (Health), the metrics (obs), the gRPC server (app), certificates
-// (tlsconf), and the JSON gateway below /v3/ (gateway).
+// Other packages determine health (see Health), collect metrics (obs), load certificates (tlsconf),
+// and serve gRPC (grpcserver) and the JSON API under /v3/ (jsongateway).
 //
-// A Front has one goroutine that accepts, one for each connection whose protocol is not known yet,
-// and those of the servers. Shutdown waits for all of them.
+// A Front runs one goroutine that accepts connections, one for each connection whose protocol is not
+// yet known, and the servers' own goroutines. Shutdown waits for all of them.
 package httpserver

@@ -22,21 +22,21 @@ import (
 
 // Default limits of a Front.
 const (
-	// DefaultHandshakeTimeout is the time for a TLS handshake. It is grpc-go's, the longest that any
+	// DefaultHandshakeTimeout limits a TLS handshake. It is grpc-go's default, and the longest that any
 	// of etcd's listeners allows.
 	DefaultHandshakeTimeout = 2 * time.Minute
-	// DefaultHeaderTimeout is the time for the headers of an HTTP request.
+	// DefaultHeaderTimeout limits the time to read the headers of an HTTP request.
 	DefaultHeaderTimeout = 5 * time.Minute
 )
 
-// FrontConfig is the configuration of a listener. If both HTTP and GRPC are set, the protocol of
-// each connection decides.
+// FrontConfig configures a Front. If both HTTP and GRPC are set, each connection's protocol determines
+// which one serves it.
 type FrontConfig struct {
 	HTTP http.Handler
 	// GRPC serves gRPC connections until the listener is closed, like (*grpc.Server).Serve. Stop
 	// that server before Shutdown.
 	GRPC func(net.Listener) error
-	// AllHTTP2 passes all HTTP/2 connections to GRPC, also those of clients that support HTTP/1.1.
+	// AllHTTP2 passes all HTTP/2 connections to GRPC, even from clients that also support HTTP/1.1.
 	AllHTTP2 bool
 	// RejectGRPC reports whether new connections of gRPC clients are to be closed at once. Clients
 	// that offer HTTP/1.1, such as probes, are still served. It may be nil.
@@ -48,7 +48,8 @@ type FrontConfig struct {
 	// MaxConcurrentStreams limits the requests on one HTTP/2 connection of the HTTP server. 0 is
 	// net/http's default.
 	MaxConcurrentStreams int
-	// IdleTimeout closes connections without a request, including new ones. 0 keeps them.
+	// IdleTimeout closes connections that send no request for this long, including new connections.
+	// If it is 0, they stay open.
 	IdleTimeout time.Duration
 	Clock       clock.Clock
 	Logger      *zap.Logger
@@ -63,7 +64,7 @@ type FrontConfig struct {
 //
 // A silent connection needs one goroutine and 24 bytes, or the buffers of a TLS handshake. Clients
 // may connect long before their first request, so without IdleTimeout such a connection is closed
-// only when its descriptor is needed (Conns.MakeWay).
+// only when its descriptor is needed (Conns.EvictIdle).
 type Front struct {
 	cfg      FrontConfig
 	listener net.Listener
@@ -75,7 +76,7 @@ type Front struct {
 	routines  sync.WaitGroup
 	ctx       context.Context // ends with Shutdown
 	stop      context.CancelFunc
-	done      chan struct{} // closed when nothing serves any more
+	done      chan struct{} // closed when all goroutines have exited
 
 	mu struct {
 		sync.Mutex
@@ -153,7 +154,7 @@ func withPeer(ctx context.Context, c net.Conn) context.Context {
 	return peer.NewContext(withLimited(ctx, c), &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr()})
 }
 
-// run starts a goroutine of the Front. Its error ends the Front.
+// run runs serve in a goroutine. If serve fails, the Front stops and Err returns the error.
 func (f *Front) run(serve func() error) {
 	f.routines.Go(func() {
 		err := serve()
@@ -175,7 +176,7 @@ func (f *Front) Addr() net.Addr { return f.listener.Addr() }
 // Done is closed after Shutdown or a failure, when all goroutines have ended.
 func (f *Front) Done() <-chan struct{} { return f.done }
 
-// Err returns why serving failed, nil before that and after Shutdown.
+// Err returns the error that made serving fail. It returns nil while serving and after a clean Shutdown.
 func (f *Front) Err() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -207,8 +208,8 @@ func (f *Front) Shutdown(ctx context.Context) error {
 	return err
 }
 
-// acceptLoop accepts connections until the listener is closed. Without free descriptors it waits a
-// little, as net/http does.
+// acceptLoop accepts connections until the listener is closed. If the process runs out of file
+// descriptors, it backs off and retries, as net/http does.
 func (f *Front) acceptLoop() error {
 	const firstPause, longestPause = 5 * time.Millisecond, time.Second
 	pause := firstPause
@@ -242,7 +243,7 @@ func (f *Front) route(c net.Conn) {
 		return
 	}
 	known, to := f.identify(c)
-	f.letGo(c)
+	f.untrack(c)
 	if to == nil || to == f.grpcConn && f.rejectsGRPC(known) {
 		_ = c.Close()
 		return
@@ -266,8 +267,8 @@ func (f *Front) rejectsGRPC(c net.Conn) bool {
 	return !ok || !slices.Contains(raw.protocols, alpnHTTP1)
 }
 
-// identify returns the connection for its server and the queue of that server, nil if there is
-// none.
+// identify detects a connection's protocol. It returns the connection to serve and the queue of the
+// right server, or a nil queue if the connection must be closed.
 func (f *Front) identify(c net.Conn) (net.Conn, *queue) {
 	if f.cfg.Secure != nil && f.cfg.Secure.Only {
 		return f.secure(c)
@@ -287,7 +288,7 @@ func (f *Front) identify(c net.Conn) (net.Conn, *queue) {
 	return known, f.httpConn
 }
 
-// hold registers a connection for Shutdown. After Shutdown it returns false.
+// hold registers a connection so that Shutdown can close it. It returns false once Shutdown has begun.
 func (f *Front) hold(c net.Conn) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -298,7 +299,7 @@ func (f *Front) hold(c net.Conn) bool {
 	return true
 }
 
-func (f *Front) letGo(c net.Conn) {
+func (f *Front) untrack(c net.Conn) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	delete(f.mu.unknown, c)
@@ -321,7 +322,7 @@ func (f *Front) sniff(c net.Conn, head []byte) (n int, p protocol, err error) {
 	return n, p, c.SetReadDeadline(time.Time{})
 }
 
-// classify is the function classify, with TLS if both TLS and plain connections are allowed.
+// classify is like the function classify, but also detects TLS if the listener accepts it.
 func (f *Front) classify(head []byte) protocol {
 	if f.cfg.Secure != nil && beginsTLS(head) {
 		return protocolTLS

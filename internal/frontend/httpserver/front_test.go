@@ -32,7 +32,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// hello answers every path.
+// hello responds to every path.
 func hello() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "hello %s", r.URL.Path) })
 }
@@ -55,7 +55,7 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// within bounds a wait that must end; it is no measurement.
+// within is a generous timeout for waits that should end. It does not measure speed.
 func within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -121,29 +121,30 @@ func TestBothProtocolsOnOnePort(t *testing.T) {
 	c := dial(t, f)
 	for _, path := range []string{"/a", "/b"} { // kept alive
 		if got := fetch(t, c, path); got != "hello "+path {
-			t.Errorf("%q", got)
+			t.Errorf("unexpected response body %q", got)
 		}
 	}
-	// h2c by upgrade is not offered: the answer is HTTP/1.1.
+	// Upgrading to h2c is not supported, so the response is HTTP/1.1.
 	up := dial(t, f)
 	fmt.Fprint(
 		up,
-		"GET /u HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n",
+		"GET /u HTTP/1.1\r\nHost: x\r\nConnection: Upgrade, HTTP2-Settings\r\n"+
+			"Upgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQAAP__\r\n\r\n",
 	)
 	if line, err := bufio.NewReader(up).ReadString('\n'); err != nil || line != "HTTP/1.1 200 OK\r\n" {
-		t.Errorf("%q %v", line, err)
+		t.Errorf("response to an h2c upgrade = %q, %v; want HTTP/1.1 200", line, err)
 	}
-	// Nonsense is the HTTP server's business.
+	// Garbage goes to the HTTP server.
 	bad := dial(t, f)
 	fmt.Fprint(bad, "\x16\x03\x01\x02\x00\r\n\r\n")
 	if line, err := bufio.NewReader(bad).ReadString('\n'); err != nil || !strings.HasPrefix(line, "HTTP/1.1 400 ") {
-		t.Errorf("%q %v", line, err)
+		t.Errorf("response to garbage = %q, %v; want status 400", line, err)
 	}
 	srv.GracefulStop()
 	shutdown(t, f)
 }
 
-// TestPrefaceByteByByte: the decision does not depend on packet borders.
+// TestPrefaceByteByByte checks that protocol detection does not depend on packet boundaries.
 func TestPrefaceByteByByte(t *testing.T) {
 	got := make(chan []byte, 1)
 	cfg := frontConfig(nil)
@@ -166,13 +167,13 @@ func TestPrefaceByteByByte(t *testing.T) {
 		}
 	}
 	if b := <-got; string(b) != preface+"xyz" {
-		t.Errorf("%q", b)
+		t.Errorf("the gRPC server read %q, want the preface followed by xyz", b)
 	}
 	shutdown(t, f)
 }
 
-// TestHalfOpen: with IdleTimeout, a connection that does not say what it speaks is dropped, and
-// others are served meanwhile.
+// TestHalfOpen checks that IdleTimeout closes a connection that never reveals its protocol, and that
+// other connections are served in the meantime.
 func TestHalfOpen(t *testing.T) {
 	srv := grpc.NewServer()
 	cfg := frontConfig(srv)
@@ -183,7 +184,7 @@ func TestHalfOpen(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := fetch(t, dial(t, f), "/x"); got != "hello /x" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	for _, c := range []net.Conn{silent, stalled} {
 		if n, err := c.Read(make([]byte, 1)); err == nil {
@@ -199,7 +200,7 @@ func TestHalfOpen(t *testing.T) {
 	shutdown(t, f)
 }
 
-// TestSlowHeaders: having shown its protocol is not enough.
+// TestSlowHeaders checks that a connection is closed if it reveals its protocol but then stalls.
 func TestSlowHeaders(t *testing.T) {
 	cfg := frontConfig(grpc.NewServer())
 	cfg.HeaderTimeout = 100 * time.Millisecond
@@ -214,8 +215,8 @@ func TestSlowHeaders(t *testing.T) {
 	shutdown(t, f)
 }
 
-// TestShutdownEndsHalfOpen: no goroutine is left behind, whatever a client
-// waits for.
+// TestShutdownEndsHalfOpen checks that Shutdown leaves no goroutine behind, whatever state the clients
+// are in.
 func TestShutdownEndsHalfOpen(t *testing.T) {
 	srv := grpc.NewServer()
 	f := Serve(listen(t), frontConfig(srv))
@@ -239,7 +240,7 @@ func TestShutdownEndsHalfOpen(t *testing.T) {
 	if _, err := net.Dial("tcp", f.Addr().String()); err == nil {
 		t.Error("still listening")
 	}
-	shutdown(t, f) // twice is once
+	shutdown(t, f) // a second call is harmless
 }
 
 // counted counts what a listener handed out.
@@ -276,7 +277,7 @@ func TestConnectionLimit(t *testing.T) {
 	}
 	_ = first.Close()
 	if got := fetch(t, second, "/2"); got != "hello /2" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	shutdown(t, f)
 }
@@ -284,7 +285,7 @@ func TestConnectionLimit(t *testing.T) {
 func TestOneProtocolOnly(t *testing.T) {
 	f := Serve(listen(t), frontConfig(nil))
 	if got := fetch(t, dial(t, f), "/m"); got != "hello /m" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	shutdown(t, f)
 
@@ -325,7 +326,7 @@ func TestAcceptFails(t *testing.T) {
 		t.Fatal("serves on")
 	}
 	if !errors.Is(f.Err(), broken) {
-		t.Errorf("%v", f.Err())
+		t.Errorf("Err() = %v, want %v", f.Err(), broken)
 	}
 }
 
@@ -345,7 +346,7 @@ func TestUnixSocket(t *testing.T) {
 	f := Serve(l, frontConfig(srv))
 	checkGRPC(t, "unix:"+path)
 	if got := fetch(t, dial(t, f), "/s"); got != "hello /s" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	srv.GracefulStop()
 	shutdown(t, f)
@@ -362,7 +363,7 @@ func TestUnixSocket(t *testing.T) {
 		file,
 		ListenOptions{FS: vfs.OS{}},
 	); err == nil ||
-		!strings.Contains(err.Error(), "is no socket") {
+		!strings.Contains(err.Error(), "is not a socket") {
 		t.Errorf("where a file is: %v", err)
 	}
 	if _, err := os.Stat(file); err != nil {
@@ -383,14 +384,17 @@ func TestAddressInUse(t *testing.T) {
 		ListenOptions{},
 	); err == nil ||
 		!strings.Contains(err.Error(), "bind: address already in use") {
-		t.Errorf("%v", err)
+		t.Errorf("error = %v, want address already in use", err)
 	}
 }
 
-// FuzzClassify: whatever arrives, in whatever pieces, exactly what begins with
-// the preface is HTTP/2.
+// FuzzClassify checks that input is classified as HTTP/2 if and only if it begins with the preface,
+// however it is split into reads.
 func FuzzClassify(f *testing.F) {
-	for _, s := range []string{"", "P", "PRI", "POST / HTTP/1.1\r\n", preface, preface + "\x00", "PRI * HTTP/2.0\r\n\r\nSN", "\x16\x03\x01"} {
+	seeds := []string{
+		"", "P", "PRI", "POST / HTTP/1.1\r\n", preface, preface + "\x00", "PRI * HTTP/2.0\r\n\r\nSN", "\x16\x03\x01",
+	}
+	for _, s := range seeds {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {

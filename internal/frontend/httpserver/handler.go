@@ -20,13 +20,13 @@ import (
 // Config is the configuration of the handlers.
 type Config struct {
 	Health Health
-	// Problems returns texts about problems of a working member.
+	// Problems describes the problems of the member, for the verbose output of /readyz.
 	Problems func() []string
 	// Storage says whether the member can do its job. It may be nil.
 	Storage StorageHealth
 	Observe HealthObserver
-	// Versions returns the versions of the program, the cluster and the storage; ""
-	// is not decided yet.
+	// Versions returns the server, cluster and storage versions. A version that has not been decided
+	// yet is "".
 	Versions func() (server, cluster, storage string)
 	// Metrics serves /metrics.
 	Metrics http.Handler
@@ -37,13 +37,13 @@ type Config struct {
 	Pprof bool
 	// Traces enables /debug/requests and /debug/events, the pages of golang.org/x/net/trace.
 	Traces bool
-	// HostWhitelist and CORS: see access.go.
+	// HostWhitelist and CORS list the allowed Host headers and origins. An empty list allows all.
 	HostWhitelist []string
 	CORS          []string
-	// Gateway serves everything below /v3/ and /keelson/; nil without one.
+	// Gateway serves everything under /v3/ and /keelson/. It may be nil.
 	Gateway http.Handler
-	// IgnoresNames reports whether the name in a client's certificate identifies a user, but not
-	// for the gateway. May be nil.
+	// IgnoresNames reports whether the common name in a client certificate identifies a user over gRPC,
+	// in which case the gateway would silently ignore it. It may be nil.
 	IgnoresNames func() bool
 	Logger       *zap.Logger
 	// Guard logs and counts panics of the handlers. It may be nil.
@@ -90,18 +90,18 @@ func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
 	})
 }
 
-// versionAnswer is the body of /version, in this order.
-type versionAnswer struct {
+// versionResponse is the body of /version, in this order.
+type versionResponse struct {
 	Server  string `json:"etcdserver"`
 	Cluster string `json:"etcdcluster"`
 	Storage string `json:"storage"`
 }
 
 func (c *Config) version(w http.ResponseWriter, r *http.Request) {
-	if refuseMethod(w, r) {
+	if rejectNonGET(w, r) {
 		return
 	}
-	var a versionAnswer
+	var a versionResponse
 	a.Server, a.Cluster, a.Storage = c.Versions()
 	if a.Cluster == "" {
 		a.Cluster = "not_decided"
@@ -115,12 +115,12 @@ func (c *Config) version(w http.ResponseWriter, r *http.Request) {
 		panic(err)
 	}
 	w.Header().Set("Content-Type", "application/json")
-	_, _ = w.Write(body) // an error means that the client is gone
+	_, _ = w.Write(body) // fails only if the client has disconnected
 }
 
 // debugVars writes the variables, sorted by name.
 func (c *Config) debugVars(w http.ResponseWriter, r *http.Request) {
-	if refuseMethod(w, r) {
+	if rejectNonGET(w, r) {
 		return
 	}
 	var mem runtime.MemStats
@@ -140,7 +140,7 @@ func (c *Config) debugVars(w http.ResponseWriter, r *http.Request) {
 	fmt.Fprint(w, "\n}\n")
 }
 
-// mutexProfileFraction: one of so many contended locks is recorded.
+// mutexProfileFraction makes the runtime record one in this many mutex contention events.
 const mutexProfileFraction = 5
 
 func installPprof(mux *http.ServeMux, vars func() map[string]any) {

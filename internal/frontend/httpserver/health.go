@@ -20,8 +20,8 @@ type Health interface {
 	Alarms() []alarm.Alarm
 	HasLeader() bool
 	IsLearner() bool
-	// Read makes a small read like a client. It ends with ctx or after the server's request
-	// timeout.
+	// Read performs a small read as a client would. It returns when ctx is done or the server's request
+	// timeout expires, at the latest.
 	Read(ctx context.Context, linearizable bool) error
 }
 
@@ -33,16 +33,16 @@ type StorageHealth interface {
 	Withdrawn() bool
 }
 
-// HealthObserver gets the results, for metrics.
+// HealthObserver receives the results of health checks, for metrics.
 type HealthObserver interface {
-	// HealthAnswered reports an answer of /health.
+	// HealthAnswered reports the result of a request for /health.
 	HealthAnswered(healthy bool)
 	// HealthChecked reports one check of "livez" or "readyz".
 	HealthChecked(kind, name string, ok bool)
 }
 
-// healthAnswer is the body of /health, in this order.
-type healthAnswer struct {
+// healthResponse is the body of /health, in this order.
+type healthResponse struct {
 	Health string `json:"health"`
 	Reason string `json:"reason"`
 }
@@ -56,7 +56,7 @@ type healthPage struct {
 }
 
 func (p *healthPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if refuseMethod(w, r) {
+	if rejectNonGET(w, r) {
 		p.lg.Warn("/health error", zap.Int("status-code", http.StatusMethodNotAllowed))
 		return
 	}
@@ -64,11 +64,11 @@ func (p *healthPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	reason := p.whyUnhealthy(r.Context(), q["exclude"], q.Get("serializable") == "true")
 	p.observe.HealthAnswered(reason == "")
 
-	answer := healthAnswer{Health: "true"}
+	response := healthResponse{Health: "true"}
 	if reason != "" {
-		answer = healthAnswer{Health: "false", Reason: reason}
+		response = healthResponse{Health: "false", Reason: reason}
 	}
-	body, err := json.Marshal(answer)
+	body, err := json.Marshal(response)
 	if err != nil { // two strings always encode
 		panic(err)
 	}
@@ -78,7 +78,7 @@ func (p *healthPage) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	_, _ = w.Write(body) // an error means that the client is gone
+	_, _ = w.Write(body) // fails only if the client has disconnected
 	p.lg.Debug("/health OK", zap.Int("status-code", http.StatusOK))
 }
 
@@ -129,8 +129,8 @@ func isAuthError(err error) bool {
 	return errors.Is(err, errs.ErrUserEmpty) || errors.Is(err, errs.ErrPermissionDenied)
 }
 
-// refuseMethod refuses all methods except GET with 405.
-func refuseMethod(w http.ResponseWriter, r *http.Request) bool {
+// rejectNonGET responds with status 405 unless the method is GET, and reports whether it did.
+func rejectNonGET(w http.ResponseWriter, r *http.Request) bool {
 	if r.Method == http.MethodGet {
 		return false
 	}

@@ -13,44 +13,44 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// Conns limits the open connections of one or more listeners together. Beyond the limit, new ones
-// wait in the kernel's queue. With MakeWay, the connection that was idle longest is closed instead.
+// Conns limits the total number of open connections across one or more listeners. At the limit, new
+// connections wait in the kernel's queue. With EvictIdle, the longest-idle connection is closed instead.
 type Conns struct {
-	most  func() int
-	clock clock.Clock // nil without MakeWay
+	maxConns func() int
+	clock    clock.Clock // nil without EvictIdle
 
 	mu struct {
 		sync.Mutex
 		open    int
 		changed chan struct{} // closed when a connection is closed, or is the first to be idle
-		idle    list.List     // of *limited without a request, with clock; longest first
+		idle    list.List     // the idle *limited connections, longest idle first; used only with EvictIdle
 	}
 }
 
-// NewConns returns a limit. most is called for each connection.
-func NewConns(most func() int) *Conns {
-	c := &Conns{most: most}
+// NewConns returns a connection limit. maxConns is called for each connection, so the limit may change.
+func NewConns(maxConns func() int) *Conns {
+	c := &Conns{maxConns: maxConns}
 	c.mu.changed = make(chan struct{})
 	return c
 }
 
-// MakeWay closes idle connections for new ones. Call it before Limit. It needs a Front, which
-// reports HTTP requests. gRPC connections are never closed.
-func (c *Conns) MakeWay(clk clock.Clock) *Conns {
+// EvictIdle makes c close idle connections to admit new ones. Call it before Limit. The listener must be
+// served by a Front, which reports when HTTP requests start and end. gRPC connections are never closed.
+func (c *Conns) EvictIdle(clk clock.Clock) *Conns {
 	c.clock = clk
 	return c
 }
 
-// leastIdle is the time that each connection has for a request. So clients that reconnect at once
-// do not keep others out.
-const leastIdle = 250 * time.Millisecond
+// minIdle is how long a connection must be idle before it can be evicted. It gives each client time
+// to send a request, so that clients that reconnect immediately cannot lock others out.
+const minIdle = 250 * time.Millisecond
 
 // LimitConns limits the open connections of a listener to n.
 func LimitConns(l net.Listener, n int) net.Listener {
 	return NewConns(func() int { return n }).Limit(l)
 }
 
-// Limit returns l with the limit.
+// Limit returns a listener that wraps l and counts toward the limit.
 func (c *Conns) Limit(l net.Listener) net.Listener {
 	return &limit{Listener: l, conns: c, closed: make(chan struct{})}
 }
@@ -59,7 +59,7 @@ func (c *Conns) Limit(l net.Listener) net.Listener {
 func (c *Conns) acquire(closed <-chan struct{}) bool {
 	for {
 		c.mu.Lock()
-		if c.mu.open < c.most() {
+		if c.mu.open < c.maxConns() {
 			c.mu.open++
 			c.mu.Unlock()
 			return true
@@ -67,7 +67,7 @@ func (c *Conns) acquire(closed <-chan struct{}) bool {
 		changed, oldest := c.mu.changed, c.mu.idle.Front()
 		var due time.Duration
 		if oldest != nil {
-			due = leastIdle - c.clock.Now().Sub(oldest.Value.(*limited).since)
+			due = minIdle - c.clock.Now().Sub(oldest.Value.(*limited).since)
 		}
 		c.mu.Unlock()
 		if oldest != nil && due <= 0 {
@@ -171,10 +171,10 @@ type limited struct {
 	closed   bool
 	requests int
 	since    time.Time     // the last request ended
-	idle     *list.Element // in conns.idle; nil during a request, after Close, and without MakeWay
+	idle     *list.Element // in conns.idle; nil during a request, after Close, and without EvictIdle
 }
 
-// hold returns the connection after acquire.
+// hold wraps a connection for which acquire has succeeded.
 func (c *Conns) hold(nc net.Conn) *limited {
 	l := &limited{Conn: nc, conns: c}
 	if c.clock != nil {
@@ -224,7 +224,7 @@ func withLimited(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// limitedBelow returns the *limited of a connection, nil without MakeWay.
+// limitedBelow unwraps c until it finds its *limited. It returns nil if EvictIdle is not in use.
 func limitedBelow(c net.Conn) *limited {
 	for {
 		if l, ok := c.(*limited); ok {
@@ -252,13 +252,13 @@ func countRequests(next http.Handler) http.Handler {
 	})
 }
 
-// NetConn is the connection below, as with tls.Conn.
+// NetConn returns the underlying connection, like tls.Conn.NetConn.
 func (c *limited) NetConn() net.Conn { return c.Conn }
 
-// NetConn is the connection below, as with tls.Conn.
+// NetConn returns the underlying connection, like tls.Conn.NetConn.
 func (s *sniffed) NetConn() net.Conn { return s.Conn }
 
-// NetConn is the connection below, as with tls.Conn.
+// NetConn returns the underlying connection, like tls.Conn.NetConn.
 func (o *offering) NetConn() net.Conn { return o.Conn }
 
 // CloseWrite closes the sending direction.

@@ -14,9 +14,9 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// TestMakeWay: for a new connection the one is closed that has been without a request
-// for longest, but not before it had time to send one; never one with a request.
-func TestMakeWay(t *testing.T) {
+// TestEvictIdle checks that a new connection evicts the longest-idle one, but never one that is serving a
+// request or has not yet had time to send one.
+func TestEvictIdle(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1, 0))
 	arrived, goOn := make(chan struct{}), make(chan struct{})
 	cfg := frontConfig(nil)
@@ -28,37 +28,37 @@ func TestMakeWay(t *testing.T) {
 		_, _ = io.WriteString(w, "hello "+r.URL.Path)
 	})
 	l := &counted{Listener: listen(t)}
-	f := Serve(NewConns(func() int { return 3 }).MakeWay(clk).Limit(l), cfg)
+	f := Serve(NewConns(func() int { return 3 }).EvictIdle(clk).Limit(l), cfg)
 	defer shutdown(t, f)
-	long, answer := dial(t, f), make(chan string)
-	go func() { answer <- fetch(t, long, "/long") }()
+	long, response := dial(t, f), make(chan string)
+	go func() { response <- fetch(t, long, "/long") }()
 	<-arrived
 	silent, served := dial(t, f), dial(t, f)
 	fetch(t, served, "/1") // it was accepted last, so silent is older
-	clk.Advance(leastIdle / 2)
+	clk.Advance(minIdle / 2)
 	newest := dial(t, f)
 	clk.BlockUntil(1)
 	if n := l.count(); n != 4 {
 		t.Errorf("%d accepted, want the new one, too", n)
 	}
 	fetch(t, served, "/2") // silent stays the oldest
-	clk.Advance(leastIdle / 2)
+	clk.Advance(minIdle / 2)
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
 		t.Error("the idle connection is still open")
 	}
 	if got := fetch(t, newest, "/3"); got != "hello /3" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	if got := fetch(t, served, "/4"); got != "hello /4" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	close(goOn)
-	if got := <-answer; got != "hello /long" {
-		t.Errorf("%q", got)
+	if got := <-response; got != "hello /long" {
+		t.Errorf("unexpected response body %q", got)
 	}
 }
 
-// TestSharedLimit: what one listener has open, another cannot have.
+// TestSharedLimit checks that connections on one listener count against the limit of another.
 func TestSharedLimit(t *testing.T) {
 	conns := NewConns(func() int { return 2 }) // each listener has a place for its next one
 	one, two := &counted{Listener: listen(t)}, &counted{Listener: listen(t)}
@@ -74,17 +74,17 @@ func TestSharedLimit(t *testing.T) {
 	}
 	_, _ = first.Close(), second.Close()
 	if got := fetch(t, third, "/3"); got != "hello /3" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	shutdown(t, f)
 	shutdown(t, g)
 }
 
-// TestGRPCStays: a connection that speaks gRPC does not make way, one that says nothing does.
+// TestGRPCStays checks that a silent connection is evicted but a gRPC connection is not.
 func TestGRPCStays(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1, 0))
 	srv := grpc.NewServer()
-	f := Serve(NewConns(func() int { return 2 }).MakeWay(clk).Limit(listen(t)), frontConfig(srv))
+	f := Serve(NewConns(func() int { return 2 }).EvictIdle(clk).Limit(listen(t)), frontConfig(srv))
 	speaks, silent := dial(t, f), dial(t, f)
 	if _, err := io.WriteString(speaks, preface+"\x00\x00\x00\x04\x00\x00\x00\x00\x00"); err != nil {
 		t.Fatal(err)
@@ -94,9 +94,9 @@ func TestGRPCStays(t *testing.T) {
 	}
 	newest := dial(t, f)
 	clk.BlockUntil(1)
-	clk.Advance(leastIdle)
+	clk.Advance(minIdle)
 	if got := fetch(t, newest, "/"); got != "hello /" {
-		t.Errorf("%q", got)
+		t.Errorf("unexpected response body %q", got)
 	}
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
 		t.Error("the idle connection is still open")
@@ -108,10 +108,10 @@ func TestGRPCStays(t *testing.T) {
 	shutdown(t, f)
 }
 
-// TestClosedDuringRequest: a connection that is closed before its request has ended cannot
-// make way once more.
+// TestClosedDuringRequest checks that a connection that is closed during a request does not become a
+// candidate for eviction when the request ends.
 func TestClosedDuringRequest(t *testing.T) {
-	c := NewConns(func() int { return 1 }).MakeWay(fakeclock.New(time.Unix(1, 0)))
+	c := NewConns(func() int { return 1 }).EvictIdle(fakeclock.New(time.Unix(1, 0)))
 	conn, other := net.Pipe()
 	defer other.Close()
 	if !c.acquire(nil) {
@@ -129,9 +129,9 @@ func TestClosedDuringRequest(t *testing.T) {
 }
 
 // A new connection that found all others busy gets the place of the first one to become idle.
-func TestMakeWayAfterRequest(t *testing.T) {
+func TestEvictIdleAfterRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := NewConns(func() int { return 1 }).MakeWay(clock.Real{})
+		c := NewConns(func() int { return 1 }).EvictIdle(clock.Real{})
 		conn, other := net.Pipe()
 		defer other.Close()
 		c.acquire(nil)
@@ -141,7 +141,7 @@ func TestMakeWayAfterRequest(t *testing.T) {
 		go func() { acquired <- c.acquire(t.Context().Done()) }()
 		synctest.Wait()
 		busy.request(-1)
-		<-time.After(2 * leastIdle) // virtual time
+		<-time.After(2 * minIdle) // virtual time
 		if len(acquired) == 0 {
 			t.Error("the new connection still waits, want it to replace the idle one")
 		}

@@ -36,7 +36,7 @@ func Listen(ctx context.Context, network, address string, o ListenOptions) (net.
 	return lc.Listen(ctx, network, address)
 }
 
-// removeSocket removes the socket of an earlier process. It removes no other file.
+// removeSocket removes a socket left behind by an earlier process. It never removes other file types.
 func removeSocket(files vfs.FS, address string) error {
 	st, err := files.Stat(address)
 	switch {
@@ -44,7 +44,7 @@ func removeSocket(files vfs.FS, address string) error {
 		return nil
 	case err == nil && st.Mode.Type() != fs.ModeSocket:
 		return fmt.Errorf(
-			"cannot listen on unix socket %s: the file there is no socket (mode %s); remove it or choose another path",
+			"cannot listen on unix socket %s: the file exists and is not a socket (mode %s); remove it or choose another path",
 			address,
 			st.Mode,
 		)

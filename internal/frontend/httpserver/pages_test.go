@@ -16,7 +16,7 @@ import (
 	"keelson/internal/state/alarm"
 )
 
-// member is a Health that says what a test wants.
+// member is a fake Health.
 type member struct {
 	alarms           []alarm.Alarm
 	noLeader         bool
@@ -76,7 +76,7 @@ var (
 	corrupt = alarm.Alarm{Member: 2, Kind: alarm.Corrupt}
 )
 
-// TestHealth has the exact bodies.
+// TestHealth checks the exact response bodies of /health.
 func TestHealth(t *testing.T) {
 	const healthy = `{"health":"true","reason":""}`
 	for _, row := range []struct {
@@ -86,17 +86,25 @@ func TestHealth(t *testing.T) {
 		body         string
 	}{
 		{"healthy", "/health", member{}, 200, healthy},
-		{"alarm", "/health", member{alarms: []alarm.Alarm{noSpace}}, 503, `{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
+		{"alarm", "/health", member{alarms: []alarm.Alarm{noSpace}}, 503,
+			`{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
 		{"excluded", "/health?exclude=NOSPACE", member{alarms: []alarm.Alarm{noSpace}}, 200, healthy},
-		{"one of two excluded", "/health?exclude=NOSPACE", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 503, `{"health":"false","reason":"ALARM CORRUPT"}` + "\n"},
-		{"both excluded", "/health?exclude=NOSPACE&exclude=CORRUPT", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 200, healthy},
-		{"commas are no lists", "/health?exclude=NOSPACE,CORRUPT", member{alarms: []alarm.Alarm{noSpace}}, 503, `{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
-		{"unknown alarm", "/health", member{alarms: []alarm.Alarm{{Member: 1, Kind: 9}}}, 503, `{"health":"false","reason":"ALARM UNKNOWN"}` + "\n"},
-		{"alarm before leader", "/health", member{alarms: []alarm.Alarm{noSpace}, noLeader: true}, 503, `{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
+		{"one of two excluded", "/health?exclude=NOSPACE", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 503,
+			`{"health":"false","reason":"ALARM CORRUPT"}` + "\n"},
+		{"both excluded", "/health?exclude=NOSPACE&exclude=CORRUPT", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 200,
+			healthy},
+		{"commas are no lists", "/health?exclude=NOSPACE,CORRUPT", member{alarms: []alarm.Alarm{noSpace}}, 503,
+			`{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
+		{"unknown alarm", "/health", member{alarms: []alarm.Alarm{{Member: 1, Kind: 9}}}, 503,
+			`{"health":"false","reason":"ALARM UNKNOWN"}` + "\n"},
+		{"alarm before leader", "/health", member{alarms: []alarm.Alarm{noSpace}, noLeader: true}, 503,
+			`{"health":"false","reason":"ALARM NOSPACE"}` + "\n"},
 		{"no leader", "/health", member{noLeader: true}, 503, `{"health":"false","reason":"RAFT NO LEADER"}` + "\n"},
 		{"no leader, local", "/health?serializable=true", member{noLeader: true, linear: errors.New("x")}, 200, healthy},
-		{"other words are linearizable", "/health?serializable=1", member{noLeader: true}, 503, `{"health":"false","reason":"RAFT NO LEADER"}` + "\n"},
-		{"read fails", "/health", member{linear: errs.ErrTimeout}, 503, `{"health":"false","reason":"RANGE ERROR:etcdserver: request timed out"}` + "\n"},
+		{"other words are linearizable", "/health?serializable=1", member{noLeader: true}, 503,
+			`{"health":"false","reason":"RAFT NO LEADER"}` + "\n"},
+		{"read fails", "/health", member{linear: errs.ErrTimeout}, 503,
+			`{"health":"false","reason":"RANGE ERROR:etcdserver: request timed out"}` + "\n"},
 		{"permission is health", "/health", member{linear: errs.ErrPermissionDenied}, 200, healthy},
 		{"no user is health", "/health", member{linear: errs.ErrUserEmpty}, 200, healthy},
 	} {
@@ -106,7 +114,7 @@ func TestHealth(t *testing.T) {
 			t.Errorf("%s: %d %q, want %d %q", row.name, w.Code, w.Body, row.code, row.body)
 		}
 		if ct := w.Header().Get("Content-Type"); ct != "text/plain; charset=utf-8" {
-			t.Errorf("%s: %s", row.name, ct)
+			t.Errorf("%s: Content-Type = %q, want plain text", row.name, ct)
 		}
 		if want := map[bool]string{true: "+health", false: "-health"}[row.code == 200]; len(results.lines) != 1 ||
 			results.lines[0] != want {
@@ -122,12 +130,12 @@ func TestHealthLogs(t *testing.T) {
 	get(h, "GET", "/health")
 	if logs.FilterMessage("serving /health false; no leader").Len() != 1 ||
 		logs.FilterMessage("/health error").Len() != 1 {
-		t.Errorf("%v", logs.All())
+		t.Errorf("unexpected log of a failed health check: %v", logs.All())
 	}
 	m.noLeader = false
 	get(h, "GET", "/health")
 	if logs.FilterMessage("/health OK").Len() != 1 {
-		t.Errorf("%v", logs.All())
+		t.Errorf("log = %v, want one \"/health OK\" line", logs.All())
 	}
 }
 
@@ -151,11 +159,19 @@ func TestProbes(t *testing.T) {
 		{"/readyz?verbose", member{}, 200, allLines + "ok\n"},
 		{"/readyz?verbose", member{problems: []string{"it is slow"}}, 200, allLines + "[!]it is slow\nok\n"},
 		{"/readyz", member{alarms: []alarm.Alarm{noSpace}}, 200, "ok\n"},
-		{"/readyz", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 503, "[-]data_corruption failed: alarm activated: CORRUPT\n[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\n\n"},
-		{"/readyz", member{linear: changed}, 503, "[+]data_corruption ok\n[+]serializable_read ok\n[-]linearizable_read failed: etcdserver: leader changed\n[+]non_learner ok\n\n"},
-		{"/readyz", member{learner: true}, 503, "[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n[-]non_learner failed: not supported for learner\n\n"},
-		{"/readyz?exclude=linearizable_read&exclude=nope&verbose", member{linear: changed}, 200, "[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n"},
-		{"/readyz/linearizable_read", member{linear: changed}, 503, "[-]linearizable_read failed: etcdserver: leader changed\n\n"},
+		{"/readyz", member{alarms: []alarm.Alarm{noSpace, corrupt}}, 503,
+			"[-]data_corruption failed: alarm activated: CORRUPT\n" +
+				"[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\n\n"},
+		{"/readyz", member{linear: changed}, 503,
+			"[+]data_corruption ok\n[+]serializable_read ok\n" +
+				"[-]linearizable_read failed: etcdserver: leader changed\n[+]non_learner ok\n\n"},
+		{"/readyz", member{learner: true}, 503,
+			"[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\n" +
+				"[-]non_learner failed: not supported for learner\n\n"},
+		{"/readyz?exclude=linearizable_read&exclude=nope&verbose", member{linear: changed}, 200,
+			"[+]data_corruption ok\n[+]serializable_read ok\n[+]non_learner ok\nok\n"},
+		{"/readyz/linearizable_read", member{linear: changed}, 503,
+			"[-]linearizable_read failed: etcdserver: leader changed\n\n"},
 		{"/readyz/non_learner?verbose", member{}, 200, "[+]non_learner ok\nok\n"},
 		{"/readyz/nope", member{}, 404, "404 page not found\n"},
 	} {
@@ -188,7 +204,7 @@ func TestProbeResultsAreCounted(t *testing.T) {
 	get(NewClientHandler(c), "GET", "/readyz")
 	got := strings.Join(results.lines, " ")
 	if got != "+readyz/data_corruption +readyz/serializable_read -readyz/linearizable_read +readyz/non_learner" {
-		t.Error(got)
+		t.Errorf("counted checks = %q, want only linearizable_read to fail", got)
 	}
 }
 
@@ -198,7 +214,7 @@ func TestMethods(t *testing.T) {
 	for _, path := range []string{"/health", "/livez", "/readyz/non_learner", "/version", "/debug/vars"} {
 		w := get(h, "POST", path)
 		if w.Code != 405 || w.Header().Get("Allow") != "GET" || w.Body.String() != "Method Not Allowed\n" {
-			t.Errorf("%s: %d %v %q", path, w.Code, w.Header(), w.Body)
+			t.Errorf("%s: got %d %v %q, want status 405 with Allow: GET", path, w.Code, w.Header(), w.Body)
 		}
 	}
 }
@@ -235,7 +251,7 @@ func TestOtherPages(t *testing.T) {
 	}
 	for _, path := range []string{"/", "/v2/keys", "/v3/kv/range", "/debug/pprof/", "/members", "/debug/requests"} {
 		if w := get(h, "GET", path); w.Code != 404 || w.Body.String() != "404 page not found\n" {
-			t.Errorf("%s: %d %q", path, w.Code, w.Body)
+			t.Errorf("%s: got %d %q, want status 404", path, w.Code, w.Body)
 		}
 	}
 	c.Pprof = true
@@ -274,7 +290,7 @@ func TestAccess(t *testing.T) {
 		t.Errorf("%d %q", w.Code, w.Body)
 	}
 	if logs.FilterMessage("rejecting HTTP request to prevent DNS rebinding attacks").Len() != 1 {
-		t.Errorf("%v", logs.All())
+		t.Errorf("log = %v, want one line about DNS rebinding", logs.All())
 	}
 	if w := get(h, "GET", "https://evil/health"); w.Code != 200 {
 		t.Errorf("TLS: %d", w.Code)
@@ -295,10 +311,13 @@ func TestAccess(t *testing.T) {
 			t.Errorf("%+v: %d %v", row, w.Code, w.Header())
 		}
 		if row.method == "OPTIONS" && w.Body.Len() != 0 {
-			t.Errorf("OPTIONS answered %q", w.Body)
+			t.Errorf("OPTIONS returned the body %q, want none", w.Body)
 		}
 	}
-	for origin, code := range map[string]int{"": 404, "https://a.example:443": 404, "http://good:1": 404, "https://b.example:443": 403, "null": 403} {
+	codes := map[string]int{
+		"": 404, "https://a.example:443": 404, "http://good:1": 404, "https://b.example:443": 403, "null": 403,
+	}
+	for origin, code := range codes {
 		r := httptest.NewRequest("GET", "http://good:1/none", nil)
 		r.Header.Set("Upgrade", "WebSocket")
 		r.Header.Set("Connection", "Upgrade")
@@ -319,7 +338,7 @@ func TestAccess(t *testing.T) {
 		"Access-Control-Allow-Headers": "accept, content-type, authorization",
 	} {
 		if w.Header().Get(name) != want {
-			t.Errorf("%s: %q", name, w.Header().Get(name))
+			t.Errorf("header %s = %q, want %q", name, w.Header().Get(name), want)
 		}
 	}
 }

@@ -46,8 +46,7 @@ func corruption(h Health) error {
 	return nil
 }
 
-// probe serves /livez or /readyz with all checks, or one of its sub-paths
-// with one.
+// probe serves /livez or /readyz with all checks, or one of their subpaths with a single check.
 type probe struct {
 	kind    string // "livez"
 	path    string // "/livez/serializable_read"
@@ -73,7 +72,7 @@ func installProbe(mux *http.ServeMux, p probe) {
 }
 
 func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if refuseMethod(w, r) {
+	if rejectNonGET(w, r) {
 		p.lg.Warn("Health request error", zap.String("path", p.path), zap.Int("status-code", http.StatusMethodNotAllowed))
 		return
 	}
@@ -99,7 +98,7 @@ func (p *probe) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if _, verbose := q["verbose"]; !verbose {
 		lines = ""
 	}
-	_, _ = fmt.Fprint(w, lines+"ok\n") // an error means that the client is gone
+	_, _ = fmt.Fprint(w, lines+"ok\n") // fails only if the client has disconnected
 	p.lg.Debug(
 		"Health check OK",
 		zap.String("path", p.path),
@@ -135,7 +134,8 @@ func (p *probe) run(ctx context.Context, excluded []string) (lines string, ok bo
 	return b.String(), ok
 }
 
-// warnUnknown logs unknown checks. They are no error, because another version may have them.
+// warnUnknown logs excluded checks that do not exist. They are not an error, because another version
+// may have them.
 func (p *probe) warnUnknown(excluded []string) {
 	var unknown []string
 	for _, name := range excluded {

@@ -19,12 +19,12 @@ const (
 type Secure struct {
 	// Config is for handshakes. It determines the ALPN protocols.
 	Config *tls.Config
-	// Check runs after a handshake, until ctx ends at most. An error closes the connection. May be
-	// nil. It and Rejected are called from many goroutines.
+	// Check runs after a handshake and must return when ctx is done. If it returns an error, the
+	// connection is closed. It may be nil. Check and Rejected are called concurrently.
 	Check func(ctx context.Context, c *tls.Conn) error
 	// Rejected reports failed connections.
 	Rejected func(c *tls.Conn, err error)
-	// Only allows TLS connections only. Otherwise plain HTTP is served too.
+	// Only restricts the listener to TLS connections. Otherwise plain HTTP is served too.
 	Only bool
 }
 
@@ -38,12 +38,12 @@ type offering struct {
 // errNoH2 is grpc-go's text for a gRPC client without ALPN.
 var errNoH2 = errors.New("credentials: cannot check peer: missing selected ALPN property")
 
-// secure does the TLS handshake within HandshakeTimeout, and Check within the same time again,
-// because it may use DNS.
+// secure performs the TLS handshake within HandshakeTimeout. Check then gets the same amount of time
+// again, because it may use DNS.
 //
-// If both HTTP and gRPC are served it then chooses the server. Clients that offer only h2 are gRPC
-// clients and get the gRPC engine. Browsers, curl and probes offer HTTP/1.1 too and get the HTTP
-// server. That one passes on gRPC requests by their content type, more slowly.
+// If both HTTP and gRPC are served, secure also chooses the server. Clients that offer only h2 are gRPC
+// clients and go to the gRPC server. Browsers, curl and probes also offer HTTP/1.1 and go to the HTTP
+// server, which recognizes gRPC requests by their content type and forwards them on a slower path.
 func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 	s := f.cfg.Secure
 	raw := &offering{Conn: c}
@@ -77,7 +77,7 @@ func (f *Front) secure(c net.Conn) (net.Conn, *queue) {
 	return conn, f.httpConn
 }
 
-// noteOffers returns the TLS configuration for handshakes on an offering.
+// noteOffers returns a TLS configuration that records the client's ALPN protocols in its offering.
 func noteOffers(s *Secure) *tls.Config {
 	if s == nil {
 		return nil

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// rejection is what a Front says of a connection it refused.
+// rejection is a Front's report of a rejected connection.
 type rejection struct {
 	from string
 	err  error
@@ -150,13 +150,13 @@ func TestOnlyTLS(t *testing.T) {
 	}
 }
 
-func TestGarbageBesidePlain(t *testing.T) {
+func TestGarbageOnMixedPort(t *testing.T) {
 	f := newSecureFront(t, nil)
 	if _, err := dial(t, f.Front).Write([]byte{0, 1, 2, 3, 4, 5, 6, 7}); err != nil {
 		t.Fatal(err)
 	}
 	if r := <-f.rejected; !strings.HasPrefix(r.err.Error(), "tls: first record does not look like") {
-		t.Error(r.err)
+		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
 	}
 }
 
@@ -171,7 +171,7 @@ func TestOnlyGRPCWithTLS(t *testing.T) {
 	}
 	defer c.Close()
 	if r := <-f.rejected; !errors.Is(r.err, errNoH2) {
-		t.Error(r.err)
+		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
 	}
 }
 
@@ -208,7 +208,7 @@ func TestCheckAfterHandshake(t *testing.T) {
 		t.Error("the connection is open")
 	}
 	if r := <-f.rejected; !errors.Is(r.err, no) {
-		t.Error(r.err)
+		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
 	}
 }
 
@@ -220,12 +220,12 @@ func TestHandshakeThatStalls(t *testing.T) {
 	}
 	var late net.Error
 	if r := <-f.rejected; !errors.As(r.err, &late) || !late.Timeout() {
-		t.Error(r.err)
+		t.Errorf("the connection was rejected with an unexpected error: %v", r.err)
 	}
 }
 
-// TestShutdownDuringHandshake: neither a stalled handshake nor a check that asks
-// a silent name server holds a stop up, and neither is logged.
+// TestShutdownDuringHandshake checks that neither a stalled handshake nor a check that waits for DNS
+// delays Shutdown, and that neither is logged.
 func TestShutdownDuringHandshake(t *testing.T) {
 	asked := make(chan struct{})
 	f := newSecureFront(t, func(c *FrontConfig) {

@@ -15,13 +15,13 @@ type protocol int
 
 const (
 	protocolUnknown protocol = iota // more bytes are needed
-	protocolHTTP1                   // or invalid: the HTTP server answers 400
+	protocolHTTP1                   // or invalid, in which case the HTTP server returns 400
 	protocolHTTP2
 	protocolTLS // only if TLS and plain connections share a port
 )
 
-// beginsTLS reports whether a connection starts with TLS. HTTP starts with a letter, a TLS
-// handshake with 0x16. All else is taken for a broken handshake, because those are logged.
+// beginsTLS reports whether a connection starts with TLS. HTTP starts with a letter and a TLS handshake
+// with 0x16. Anything else is treated as a broken handshake, so that it gets logged.
 func beginsTLS(head []byte) bool {
 	if len(head) == 0 {
 		return false

@@ -17,7 +17,7 @@ func (h *halfConn) CloseWrite() error {
 	return nil
 }
 
-// TestSniffedCloseWrite: what the connection below can do, the sniffed one can.
+// TestSniffedCloseWrite checks that CloseWrite reaches the underlying connection.
 func TestSniffedCloseWrite(t *testing.T) {
 	half := &halfConn{}
 	if err := (&sniffed{Conn: half}).CloseWrite(); err != nil || half.closed != 1 {

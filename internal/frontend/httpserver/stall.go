@@ -8,9 +8,9 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// LimitStalls closes connections that stall: each read of a request's body and each write of an
-// answer may take at most limit. etcd does so on its peer port. Otherwise a frozen member would
-// hold memory forever.
+// LimitStalls closes connections that stall: each read of a request body and each write of a response
+// must finish within limit. etcd does the same on its peer port. Otherwise a frozen member could hold
+// memory forever.
 func LimitStalls(next http.Handler, c clock.Clock, limit time.Duration) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		rc := http.NewResponseController(w)
@@ -18,7 +18,7 @@ func LimitStalls(next http.Handler, c clock.Clock, limit time.Duration) http.Han
 			r.Body = &stallingBody{ReadCloser: r.Body, rc: rc, clock: c, limit: limit}
 		}
 		sw := &stallingWriter{ResponseWriter: w, rc: rc, clock: c, limit: limit}
-		defer sw.extend() // for the end of the answer
+		defer sw.extend() // for the end of the response
 		next.ServeHTTP(sw, r)
 	})
 }

@@ -15,8 +15,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// TestStalledBody: a body that stops is an error for its reader, not a wait
-// without end.
+// TestStalledBody checks that reading a stalled request body fails instead of blocking forever.
 func TestStalledBody(t *testing.T) {
 	result := make(chan error, 1)
 	h := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -38,7 +37,7 @@ func TestStalledBody(t *testing.T) {
 	}
 }
 
-// TestStalledReader: if the client does not read, the write of the answer fails.
+// TestStalledReader checks that writing the response fails if the client does not read it.
 func TestStalledReader(t *testing.T) {
 	result := make(chan error, 1)
 	h := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -65,7 +64,7 @@ func TestStalledReader(t *testing.T) {
 	}
 }
 
-// TestNextRequest: the deadlines of one request do not reach the next.
+// TestNextRequest checks that one request's deadlines do not affect the next request.
 func TestNextRequest(t *testing.T) {
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		b, err := io.ReadAll(r.Body)
@@ -98,7 +97,7 @@ func TestNextRequest(t *testing.T) {
 		}
 		b, err := io.ReadAll(resp.Body)
 		if err != nil || strings.TrimSpace(string(b)) != "hello" {
-			t.Fatalf("answer %q, %v", b, err)
+			t.Fatalf("response = %q, %v; want hello", b, err)
 		}
 	}
 }

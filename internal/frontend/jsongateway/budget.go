@@ -27,14 +27,15 @@ type budget struct {
 }
 
 const (
-	// In units of the longest message in JSON, 16 MiB by default.
+	// These sizes are multiples of the longest JSON message, which is 16 MiB by default.
 	clientMessages = 2
 	poolMessages   = 8
-	// 1/freeShare of a gRPC message needs no grant, 64 KiB by default.
+	// Objects up to 1/freeShare of the gRPC message limit (64 KiB by default) need no grant.
 	freeShare = 32
 	// pieceBytes is the most that is read from a request at once.
 	pieceBytes = 64 << 10
-	// messageBytes is counted for each JSON object inside a request: "{}" is decoded to so many.
+	// messageBytes is charged for each JSON object nested in a request, because even "{}" takes about
+	// this much memory once decoded.
 	messageBytes = 128
 )
 
@@ -67,7 +68,7 @@ type body struct {
 
 	// mu guards the request, because a stream reads it on a goroutine that may outlive the handler.
 	mu          sync.Mutex
-	object      int64 // bytes of the object being read, or whose call runs
+	object      int64 // size of the object that is being read or whose call is running
 	allowed     int64 // how far object may grow with the grants that it has
 	grant, huge *grant
 	decoded     bool // the object is complete; whatever follows it is discarded or starts the next one
@@ -77,10 +78,10 @@ type body struct {
 // response is the memory for the message that is being sent to the client.
 type response struct {
 	bytes       int64
-	own, shared *grant // from the pool of the connection, and from that of the budget
+	own, shared *grant // from the connection's pool and from the budget's pool
 }
 
-// begin is called before an object is read. The one before now belongs to its call.
+// begin is called before an object is read. It releases the previous object, which its call now owns.
 func (b *body) begin() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -116,9 +117,9 @@ func (b *body) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// count adds a piece to the object. Requests that each waited for a little more could deadlock, so an
-// object reserves all that it may need at once. If it turns out to be huge it waits a second time,
-// but the holders of that pool never wait.
+// count charges a piece of input to the current object. Requests that each waited for a little more
+// memory could deadlock, so an object reserves everything that it may need at once. An object that
+// turns out to be huge waits a second time, which is safe because holders of the huge pool never wait.
 func (b *body) count(piece []byte) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -139,7 +140,7 @@ func (b *body) count(piece []byte) error {
 
 	from, to, size := b.budget.requests, &b.grant, b.budget.large
 	if b.length >= 0 {
-		size = min(size, b.length+b.budget.free) // with some room for nested objects
+		size = min(size, b.length+b.budget.free) // leave some slack for nested objects
 	}
 	if max(b.object, b.length) > size {
 		from, to, size = b.budget.hugeRequests, &b.huge, b.budget.maxRequest
@@ -196,7 +197,7 @@ func (b *body) releaseResponse() {
 	b.response = response{}
 }
 
-// end releases the request's part.
+// end releases all memory that the request holds.
 func (b *body) end() {
 	b.releaseResponse()
 	b.mu.Lock()

@@ -121,7 +121,7 @@ func TestBurstOfLargeRequests(t *testing.T) {
 	}
 }
 
-func TestUnfinishedRequestsMakeWay(t *testing.T) {
+func TestUnfinishedRequestsAreEvicted(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	clk := fakeclock.New(time.Unix(100, 0))
 	p := g.budget.hugeRequests
@@ -207,7 +207,7 @@ func TestWatcherHasNoDeadlines(t *testing.T) {
 	}
 }
 
-// TestFormIsCounted: with this header the library reads the body as a form.
+// TestFormIsCounted checks that a body counts toward the budget when the library reads it as a form.
 func TestFormIsCounted(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	_, body := post(t, url+"/v3/kv/range", strings.Repeat("a", int(g.budget.maxRequest)+1),
@@ -217,7 +217,8 @@ func TestFormIsCounted(t *testing.T) {
 	}
 }
 
-// TestObjectsAreCounted: an empty object takes far more memory than its three bytes.
+// TestObjectsAreCounted checks that nested objects count toward the budget, because an empty object
+// takes far more memory than its three bytes.
 func TestObjectsAreCounted(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	objects := strings.Repeat("{},", int(g.budget.maxRequest)/messageBytes)

@@ -18,9 +18,9 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// clients is the gRPC connections of the gateway, one for each client connection with requests. So
-// the gRPC server's limits for a client (waiting calls, unread answers, cancelled calls) apply to
-// each client separately.
+// clients holds the gateway's gRPC connections, one for each client connection that has active
+// requests. This makes the gRPC server's per-client limits (on waiting calls, unread responses and
+// canceled calls) apply to each JSON client separately.
 type clients struct {
 	dial          func() (*grpc.ClientConn, error)
 	clock         clock.Clock
@@ -35,19 +35,19 @@ type clients struct {
 	}
 }
 
-// idleClients is how many connections are kept for reuse. Opening one costs as much as some calls.
-const idleClients = 16
+// maxIdleConns is how many connections are kept for reuse. Opening one costs as much as several calls.
+const maxIdleConns = 16
 
 // connection is one gRPC connection.
 type connection struct {
 	*grpc.ClientConn
-	// spoiled is set if calls were cancelled or may still run. Then it is not reused for another
-	// client.
+	// spoiled is set if calls were canceled or may still be running, in which case the connection is
+	// not reused for another client.
 	spoiled atomic.Bool
 	// responses is the client's share of the memory for responses, see budget.
 	responses *pool
-	// receiving is held while a response of unknown size is received and waits for memory. The other
-	// ones stay with the gRPC server meanwhile, whose limits apply to them.
+	// receiving is held while a response of unknown size is received and waits for memory. Meanwhile
+	// other responses stay in the gRPC server, where its limits apply to them.
 	receiving *semaphore.Weighted
 
 	// Guarded by clients.mu.
@@ -57,8 +57,9 @@ type connection struct {
 
 var errClosed = errors.New("the gateway is closed")
 
-// take returns the connection for a request, until give. Requests of one client connection have the
-// same peer in their contexts. A request without a peer gets its own.
+// take returns the gRPC connection for a request. The caller must return it with give. Requests that
+// arrive on the same client connection have the same peer in their contexts, and share a connection. A
+// request without a peer gets its own.
 func (c *clients) take(ctx context.Context) (*connection, error) {
 	p, _ := peer.FromContext(ctx)
 	c.mu.Lock()
@@ -94,7 +95,8 @@ func (c *clients) take(ctx context.Context) (*connection, error) {
 	return one, nil
 }
 
-// give ends a request. After the last one the connection is reused or closed.
+// give returns a connection obtained from take. After its last request, the connection is kept for
+// reuse or closed.
 func (c *clients) give(one *connection) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +107,7 @@ func (c *clients) give(one *connection) {
 	delete(c.mu.active, one)
 	delete(c.mu.byPeer, one.peer)
 	one.peer = nil
-	if !one.spoiled.Load() && len(c.mu.idle) < idleClients {
+	if !one.spoiled.Load() && len(c.mu.idle) < maxIdleConns {
 		c.mu.idle = append(c.mu.idle, one)
 		return
 	}
@@ -131,12 +133,14 @@ func (c *clients) close() error {
 // bodyKey is the context key for the *body of a request.
 type bodyKey struct{}
 
-// calls is used by the generated code. It sends each call over the connection of its client.
+// calls is the connection that the generated code uses. It sends each call over the gRPC connection of
+// the client that made it.
 type calls struct{}
 
 var _ grpc.ClientConnInterface = calls{}
 
-// Invoke implements grpc.ClientConnInterface. It uses a stream to see the header before the answer.
+// Invoke implements grpc.ClientConnInterface. It uses a stream so that it can read the header before
+// the response.
 func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ...grpc.CallOption) error {
 	b := ctx.Value(bodyKey{}).(*body)
 	codec := &responseCodec{CodecV2: encoding.GetCodecV2("proto")}

@@ -11,27 +11,27 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// TestClientsApart: a client that has used up what the gRPC server allows one client
-// holds up no other.
+// TestClientsApart checks that a client that has reached the gRPC server's per-client limit does not
+// block other clients.
 func TestClientsApart(t *testing.T) {
 	f, _, url := newTestGateway(t, grpc.MaxConcurrentStreams(1))
 	for range 3 {
-		answer, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{}}`))
+		resp, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{}}`))
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() {
-			answer.Body.Close()
+			resp.Body.Close()
 			<-f.ended
 		}()
 	}
-	if answer, body := post(t, url+"/v3/kv/range", "{}"); answer.StatusCode != 200 {
-		t.Errorf("%s %s while others watch", answer.Status, body)
+	if resp, body := post(t, url+"/v3/kv/range", "{}"); resp.StatusCode != 200 {
+		t.Errorf("%s %s while others watch", resp.Status, body)
 	}
 }
 
-// TestAddressesOfClients: the gRPC server bounds what one client may hold by the address of
-// its connection, which must be no other client's.
+// TestAddressesOfClients checks that each connection has a distinct address, because the gRPC server
+// applies its per-client limits by address.
 func TestAddressesOfClients(t *testing.T) {
 	l := newLink()
 	seen := map[net.Addr]bool{}
@@ -49,8 +49,8 @@ func TestAddressesOfClients(t *testing.T) {
 	}
 }
 
-// TestConnections: requests of one client share a connection, those of two never do, and
-// one is used again only if no call on it was given up.
+// TestConnections checks that requests share a connection only if they come from the same client, and
+// that a connection is reused only if none of its calls was canceled.
 func TestConnections(t *testing.T) {
 	_, g, _ := newTestGateway(t)
 	take := func(p *peer.Peer) *connection {
@@ -64,7 +64,7 @@ func TestConnections(t *testing.T) {
 	a, b := new(peer.Peer), new(peer.Peer)
 	first, again, other := take(a), take(a), take(b)
 	if first != again || first == other {
-		t.Fatalf("the connections of a client are %p and %p, that of another one %p", first, again, other)
+		t.Fatalf("one client got %p and %p, another got %p; want one connection each", first, again, other)
 	}
 	g.clients.give(first)
 	if take(a) != first {

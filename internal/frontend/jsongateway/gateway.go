@@ -31,12 +31,12 @@ type Config struct {
 	Serve func(net.Listener) error
 	// MaxMessageBytes is the server's limit for a gRPC message.
 	MaxMessageBytes int
-	Clock           clock.Clock // nil is the system's
+	Clock           clock.Clock // nil means the system clock
 	Logger          *zap.Logger
 }
 
-// escapedBytes is how many bytes of JSON a byte can need: 4/3 in base64, each with six bytes as
-// \u00xx.
+// escapedBytes is the most bytes of JSON that one byte can require: base64 expands it by 4/3, and each
+// character may be escaped as the six bytes \u00xx.
 const escapedBytes = 8
 
 // Gateway serves HTTP/JSON below /v3/ and /keelson/.
@@ -54,7 +54,7 @@ type Gateway struct {
 
 	mu struct {
 		sync.Mutex
-		closing bool // serving does not grow any more
+		closing bool // no more goroutines may be added to serving
 	}
 }
 
@@ -98,10 +98,8 @@ func (g *Gateway) dial() (*grpc.ClientConn, error) {
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // it never leaves the process
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithDisableServiceConfig(),
-		grpc.WithStaticStreamWindowSize(
-			caller.AnnouncedFrom,
-		),
-		grpc.WithStaticConnWindowSize(1<<20), // a stream receives little ahead
+		grpc.WithStaticStreamWindowSize(caller.AnnouncedFrom), // a stream reads only a little ahead
+		grpc.WithStaticConnWindowSize(1<<20),
 		experimental.WithBufferPool(bufpool.Pool),
 		grpc.WithReadBufferSize(bufferBytes),
 		grpc.WithWriteBufferSize(bufferBytes),
@@ -131,7 +129,7 @@ func (g *Gateway) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	g.mux.ServeHTTP(&writer{w, b}, r)
 }
 
-// begin registers a WebSocket until serving.Done. After Close it returns false.
+// begin registers a WebSocket, whose handler must then call serving.Done. It returns false after Close.
 func (g *Gateway) begin() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -141,8 +139,8 @@ func (g *Gateway) begin() bool {
 	return !g.mu.closing
 }
 
-// Close cancels WebSockets and calls and waits for the Gateway's goroutines. Stop the gRPC server
-// before. Later requests fail. It may be called more than once.
+// Close cancels all WebSockets and calls, and waits for the Gateway's goroutines. Stop the gRPC server
+// first. Later requests fail. Close may be called more than once.
 func (g *Gateway) Close() (err error) {
 	g.mu.Lock()
 	first := !g.mu.closing

@@ -20,20 +20,19 @@ func post(t *testing.T, url, body string, headers ...string) (*http.Response, st
 		name, value, _ := strings.Cut(h, ": ")
 		r.Header.Set(name, value)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	b, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer, strings.NewReplacer(" ", "", "\u00a0", "").Replace(string(b))
+	return resp, strings.NewReplacer(" ", "", "\u00a0", "").Replace(string(b))
 }
 
-// TestUnary: what etcd's own answers look like is in test/e2e; here are the
-// cases that need a member with other answers.
+// TestUnary checks the cases that need a fake member. test/e2e compares ordinary responses with etcd's.
 func TestUnary(t *testing.T) {
 	f, _, url := newTestGateway(t)
 	for _, row := range []struct {
@@ -42,26 +41,28 @@ func TestUnary(t *testing.T) {
 	}{
 		{`{"key":"YWI="}`, `{"count":"2"}`, 200},
 		{`{"key":"ZGVuaWVk"}`, `{"code":16,"message":"etcdserver:invalidauthtoken"}`, 401},
-		{`{"key":"` + strings.Repeat("YWFh", testMessageBytes/3) + `"}`, `{"code":8,"message":"grpc:receivedmessagelargerthanmax(4098vs.4096)"}`, 429},
+		{`{"key":"` + strings.Repeat("YWFh", testMessageBytes/3) + `"}`,
+			`{"code":8,"message":"grpc:receivedmessagelargerthanmax(4098vs.4096)"}`, 429},
 		{`{"key":"` + strings.Repeat(`\u0059\u0057\u0046\u0068`, testMessageBytes/3-3) + `"}`, `{"count":"4086"}`, 200},
-		{`{"key":"` + strings.Repeat("a", 9*testMessageBytes) + `"}`, `{"code":3,"message":"aJSONobjectintherequestistoolong"}`, 400},
+		{`{"key":"` + strings.Repeat("a", 9*testMessageBytes) + `"}`,
+			`{"code":3,"message":"aJSONobjectintherequestistoolong"}`, 400},
 		{`{"x":` + strings.Repeat("[", 20000), `{"code":3,"message":"invalidcharacter'['exceededmaxdepth"}`, 400},
 	} {
-		answer, body := post(t, url+"/v3/kv/range", row.body)
-		if answer.StatusCode != row.code || body != row.want {
-			t.Errorf("%.60s: %d %q, want %d %q", row.body, answer.StatusCode, body, row.code, row.want)
+		resp, body := post(t, url+"/v3/kv/range", row.body)
+		if resp.StatusCode != row.code || body != row.want {
+			t.Errorf("%.60s: %d %q, want %d %q", row.body, resp.StatusCode, body, row.code, row.want)
 		}
-		if www := answer.Header.Get("WWW-Authenticate"); row.code == 401 && www != "etcdserver: invalid auth token" {
+		if www := resp.Header.Get("WWW-Authenticate"); row.code == 401 && www != "etcdserver: invalid auth token" {
 			t.Errorf("WWW-Authenticate: %q", www)
 		}
 	}
 	<-f.metadata
-	if answer, body := post(t, url+"/v3/lock/lock", `{"name":"YQ=="}`); answer.StatusCode != 501 {
-		t.Errorf("a service that is not registered: %d %q, want 501", answer.StatusCode, body)
+	if resp, body := post(t, url+"/v3/lock/lock", `{"name":"YQ=="}`); resp.StatusCode != 501 {
+		t.Errorf("a service that is not registered: %d %q, want 501", resp.StatusCode, body)
 	}
 }
 
-// TestOperations: each method of keelson.v1.Operations is a path below /keelson/v1/.
+// TestOperations checks that each method of keelson.v1.Operations has a path under /keelson/v1/.
 func TestOperations(t *testing.T) {
 	_, _, url := newTestGateway(t)
 	for _, row := range []struct {
@@ -74,9 +75,9 @@ func TestOperations(t *testing.T) {
 		{"RotateKeys", "Authorization: t", 501, `{"code":12,"message":"methodRotateKeysnotimplemented"}`},
 		{"Other", "Authorization: t", 404, `{"code":5,"message":"NotFound"}`},
 	} {
-		answer, body := post(t, url+"/keelson/v1/"+row.method, "{}", row.token)
-		if answer.StatusCode != row.code || body != row.want {
-			t.Errorf("%s, %s: %d %q, want %d %q", row.method, row.token, answer.StatusCode, body, row.code, row.want)
+		resp, body := post(t, url+"/keelson/v1/"+row.method, "{}", row.token)
+		if resp.StatusCode != row.code || body != row.want {
+			t.Errorf("%s, %s: %d %q, want %d %q", row.method, row.token, resp.StatusCode, body, row.code, row.want)
 		}
 	}
 }
@@ -94,7 +95,8 @@ func TestMetadata(t *testing.T) {
 	)
 	md := <-f.metadata
 	for name, want := range map[string]string{
-		"authorization": "Bearer t", "hasleader": "true", "grpcgateway-accept": "a/b", "grpcgateway-authorization": "Bearer t", "x-other": "",
+		"authorization": "Bearer t", "hasleader": "true", "grpcgateway-accept": "a/b",
+		"grpcgateway-authorization": "Bearer t", "x-other": "",
 		"x-forwarded-for": "127.0.0.1",
 	} {
 		if got := strings.Join(md.Get(name), "|"); got != want {
@@ -103,8 +105,7 @@ func TestMetadata(t *testing.T) {
 	}
 }
 
-// TestRecipeFiles holds the descriptors against what is written on the wire by
-// package wire.
+// TestRecipeFiles checks that the descriptors match the encoding that package wire produces.
 func TestRecipeFiles(t *testing.T) {
 	for _, file := range []func() (protoreflect.FileDescriptor, error){lockFile, electionFile} {
 		d, err := file()
@@ -123,30 +124,30 @@ func TestRecipeFiles(t *testing.T) {
 
 func TestCloseEndsStreams(t *testing.T) {
 	f, g, url := newTestGateway(t)
-	answer, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"watch_id":3}}`))
+	resp, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"watch_id":3}}`))
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer resp.Body.Close()
 	c, _ := openSocket(t, url, "/v3/kv/range", nil) // says nothing
 	if err := g.Close(); err != nil {
 		t.Error(err)
 	}
-	if body, err := io.ReadAll(answer.Body); err != nil || !strings.Contains(string(body), `"error"`) {
+	if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), `"error"`) {
 		t.Errorf("the stream ended with %q, %v; want a line with an error", body, err)
 	}
 	<-f.ended
-	for err == nil { // there may be an answer before the end
+	for err == nil { // a response may arrive before the end
 		_, _, err = c.ReadMessage()
 	}
-	if answer, _ := post(t, url+"/v3/kv/range", "{}"); answer.StatusCode == 200 {
-		t.Error("a closed gateway answers")
+	if resp, _ := post(t, url+"/v3/kv/range", "{}"); resp.StatusCode == 200 {
+		t.Error("a closed gateway served a request")
 	}
-	if _, answer, err := websocket.DefaultDialer.Dial(
+	if _, resp, err := websocket.DefaultDialer.Dial(
 		"ws"+strings.TrimPrefix(url, "http")+"/v3/watch",
 		nil,
-	); answer == nil ||
-		answer.StatusCode != 503 {
-		t.Errorf("a closed gateway upgrades: %v, %v", answer, err)
+	); resp == nil ||
+		resp.StatusCode != 503 {
+		t.Errorf("a closed gateway upgrades: %v, %v", resp, err)
 	}
 }

@@ -19,7 +19,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// fakeMember answers what the tests ask.
+// fakeMember implements the gRPC methods that the tests call.
 type fakeMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
@@ -56,8 +56,8 @@ func (f *fakeMember) EncryptionStatus(
 	}, nil
 }
 
-// Watch answers each creation, with as many bytes as its start revision says, until a
-// watch is cancelled or the client has gone.
+// Watch responds to each create request with as many bytes as its start revision specifies, until a
+// watch is canceled or the client disconnects.
 func (f *fakeMember) Watch(s pb.Watch_WatchServer) error {
 	for {
 		r, err := s.Recv()
@@ -110,15 +110,15 @@ func newTestGateway(t *testing.T, options ...grpc.ServerOption) (f *fakeMember, 
 	return f, g, web.URL
 }
 
-// openSocket shakes hands.
+// openSocket opens a WebSocket.
 func openSocket(t *testing.T, url, path string, header http.Header) (*websocket.Conn, *http.Response) {
 	t.Helper()
-	c, answer, err := websocket.DefaultDialer.DialContext(t.Context(), "ws"+strings.TrimPrefix(url, "http")+path, header)
+	c, resp, err := websocket.DefaultDialer.DialContext(t.Context(), "ws"+strings.TrimPrefix(url, "http")+path, header)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { c.Close() })
-	return c, answer
+	return c, resp
 }
 
 // Bits of the first byte of a frame, and the opcode of all frames of a message but the first.
@@ -127,7 +127,7 @@ const (
 	continued = 0
 )
 
-// frame is one of a client, masked, of up to 64 KiB.
+// frame returns a masked client frame with up to 64 KiB of payload.
 func frame(first byte, payload string) []byte {
 	mask := [4]byte{1, 2, 3, 4}
 	out := []byte{first, 0x80 | 126, byte(len(payload) >> 8), byte(len(payload))}
@@ -138,7 +138,7 @@ func frame(first byte, payload string) []byte {
 	return out
 }
 
-// write sends bytes past the library.
+// write sends raw bytes, bypassing the WebSocket library.
 func write(t *testing.T, c *websocket.Conn, b []byte) {
 	t.Helper()
 	if _, err := c.NetConn().Write(b); err != nil {

@@ -9,11 +9,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// errTooLong is for objects beyond the limit.
+// errTooLong is returned for a JSON object that exceeds the size limit.
 var errTooLong = errors.New("a JSON object in the request is too long")
 
-// marshaler is etcd's JSON mapping: field names of the .proto files, without zero values, unknown
-// names ignored. The size of objects is limited.
+// marshaler implements etcd's JSON mapping: it uses the field names from the .proto files, omits zero
+// values and ignores unknown fields. It also limits the size of objects.
 type marshaler struct {
 	runtime.HTTPBodyMarshaler
 	limit int
@@ -35,15 +35,15 @@ func newMarshaler(limit int) *marshaler {
 
 // Marshal implements runtime.Marshaler.
 func (m *marshaler) Marshal(v any) ([]byte, error) {
-	answer, unary := v.(proto.Message)
+	response, unary := v.(proto.Message)
 	if chunk, ok := v.(map[string]any); ok { // of a stream
-		answer, _ = chunk["result"].(proto.Message)
+		response, _ = chunk["result"].(proto.Message)
 	}
-	size := proto.Size(answer)
+	size := proto.Size(response)
 	slot := m.slots.take(size)
 	defer slot.release()
 	if unary && size >= hugeBytes { // a buffer that grows step by step would take five times the memory
-		return jsonOptions.MarshalAppend(make([]byte, 0, size+size/2), answer)
+		return jsonOptions.MarshalAppend(make([]byte, 0, size+size/2), response)
 	}
 	return m.HTTPBodyMarshaler.Marshal(v)
 }
@@ -64,8 +64,8 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 	})
 }
 
-// objectReader gives a decoder an object in pieces, up to the limit. It holds a slot from one Read
-// to the next, which is when the decoder works.
+// objectReader feeds an object to a decoder in pieces, up to the limit. It holds a slot between calls to
+// Read, because that is when the decoder uses the CPU.
 type objectReader struct {
 	from io.Reader
 	of   *marshaler

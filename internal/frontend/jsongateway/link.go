@@ -8,8 +8,8 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// link is a listener in memory: dial and Accept return the two ends of a connection. dial waits for
-// Accept.
+// link is an in-memory listener. dial and Accept return the two ends of a connection, and dial blocks
+// until Accept is called.
 type link struct {
 	conns  chan net.Conn
 	once   sync.Once
@@ -58,7 +58,7 @@ type farEnd struct {
 
 func (c farEnd) RemoteAddr() net.Addr { return c.from }
 
-type farAddr struct{ _ byte } // pointers to nothing may be equal
+type farAddr struct{ _ byte } // not empty, because pointers to zero-size values may compare equal
 
 func (*farAddr) Network() string { return caller.PipeNetwork }
 func (*farAddr) String() string  { return "pipe" }

@@ -27,7 +27,7 @@ type message struct {
 	fields []field
 }
 
-// header returns the first field of each answer.
+// header returns the first field of every response.
 func header() field { return field{"header", "etcdserverpb.ResponseHeader"} }
 
 func lockFile() (protoreflect.FileDescriptor, error) {

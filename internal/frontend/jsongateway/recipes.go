@@ -17,11 +17,11 @@ import (
 
 // route is one method that has no generated code for JSON.
 type route struct {
-	path, method    string
-	request, answer protoreflect.MessageDescriptor
-	stream          bool
-	conn            grpc.ClientConnInterface
-	mux             *runtime.ServeMux
+	path, method      string
+	request, response protoreflect.MessageDescriptor
+	stream            bool
+	conn              grpc.ClientConnInterface
+	mux               *runtime.ServeMux
 }
 
 // registerRecipes registers Lock and Election, like the generated code for the other services.
@@ -36,10 +36,10 @@ func registerRecipes(mux *runtime.ServeMux, conn grpc.ClientConnInterface) error
 	}
 	const locks, elections = "/v3lockpb.Lock/", "/v3electionpb.Election/"
 	for _, r := range []struct {
-		path, method    string
-		file            protoreflect.FileDescriptor
-		request, answer protoreflect.Name
-		stream          bool
+		path, method      string
+		file              protoreflect.FileDescriptor
+		request, response protoreflect.Name
+		stream            bool
 	}{
 		{"/v3/lock/lock", locks + "Lock", lock, "LockRequest", "LockResponse", false},
 		{"/v3/lock/unlock", locks + "Unlock", lock, "UnlockRequest", "UnlockResponse", false},
@@ -52,7 +52,7 @@ func registerRecipes(mux *runtime.ServeMux, conn grpc.ClientConnInterface) error
 		messages := r.file.Messages()
 		t := &route{
 			path: r.path, method: r.method, stream: r.stream, conn: conn, mux: mux,
-			request: messages.ByName(r.request), answer: messages.ByName(r.answer),
+			request: messages.ByName(r.request), response: messages.ByName(r.response),
 		}
 		if err := mux.HandlePath(http.MethodPost, r.path, t.serve); err != nil {
 			return err
@@ -80,14 +80,14 @@ func (t *route) serve(w http.ResponseWriter, r *http.Request, _ map[string]strin
 		t.forwardStream(call, out, w, r, request)
 		return
 	}
-	answer, md := dynamicpb.NewMessage(t.answer), runtime.ServerMetadata{}
-	err = t.conn.Invoke(call, t.method, request, answer, grpc.Header(&md.HeaderMD), grpc.Trailer(&md.TrailerMD))
+	response, md := dynamicpb.NewMessage(t.response), runtime.ServerMetadata{}
+	err = t.conn.Invoke(call, t.method, request, response, grpc.Header(&md.HeaderMD), grpc.Trailer(&md.TrailerMD))
 	call = runtime.NewServerMetadataContext(call, md)
 	if err != nil {
 		runtime.HTTPError(call, t.mux, out, w, r, err)
 		return
 	}
-	runtime.ForwardResponseMessage(call, t.mux, out, w, r, answer)
+	runtime.ForwardResponseMessage(call, t.mux, out, w, r, response)
 }
 
 // read decodes the request from the body. An empty body is an empty request. It discards the rest,
@@ -101,7 +101,7 @@ func (t *route) read(in runtime.Marshaler, r *http.Request) (proto.Message, erro
 	return request, nil
 }
 
-// forwardStream sends the answers of a streaming method.
+// forwardStream forwards the responses of a streaming method.
 func (t *route) forwardStream(
 	call context.Context,
 	out runtime.Marshaler,
@@ -116,13 +116,12 @@ func (t *route) forwardStream(
 		return
 	}
 	runtime.ForwardResponseStream(call, t.mux, out, w, r, func() (proto.Message, error) {
-		answer := dynamicpb.NewMessage(t.answer)
-		return answer, stream.RecvMsg(answer)
+		response := dynamicpb.NewMessage(t.response)
+		return response, stream.RecvMsg(response)
 	})
 }
 
-// open sends the request of a streaming method and waits for the headers of
-// its answer.
+// open sends the request of a streaming method and waits for the response headers.
 func (t *route) open(
 	call context.Context,
 	request proto.Message,

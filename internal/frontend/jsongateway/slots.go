@@ -2,14 +2,14 @@ package jsongateway
 
 import "runtime"
 
-// slots limit how many goroutines convert large JSON at one time. Go's scheduler gives each busy
-// goroutine 10 ms, so beside 100 of them every step of another request would wait half a second.
+// slots limits how many goroutines convert large JSON objects at a time. Go's scheduler gives each busy
+// goroutine 10 ms, so with 100 of them every step of another request would wait half a second.
 //
-// Small objects need no slot. Huge ones have their own, so that large ones do not wait for them. A
-// goroutine waits for a slot in order of arrival. It holds none while it waits for its client.
+// Small objects need no slot. Huge objects have separate slots so that they do not delay large ones.
+// Slots are granted in order of arrival, and a goroutine never holds one while it waits for its client.
 type slots struct{ large, huge chan struct{} }
 
-// Sizes from which an object is large and huge.
+// These are the minimum sizes of large and huge objects.
 const (
 	largeBytes = 16 << 10
 	hugeBytes  = 1 << 20
@@ -20,7 +20,7 @@ func newSlots() slots {
 	return slots{large: make(chan struct{}, n), huge: make(chan struct{}, n)}
 }
 
-// slot is a taken slot. The zero value is none.
+// slot is an acquired slot. The zero value holds nothing.
 type slot struct{ of chan struct{} }
 
 // take waits for the slot that an object of this size needs.

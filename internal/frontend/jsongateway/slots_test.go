@@ -10,17 +10,17 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// TestSlots: an object waits only while the slots for its own size are taken.
+// TestSlots checks that an object waits only while the slots for its own size class are taken.
 func TestSlots(t *testing.T) {
 	for name, convert := range map[string]func(m *marshaler, text string) error{
 		"request": func(m *marshaler, text string) error {
 			return m.NewDecoder(strings.NewReader(`{"name":"` + text + `"}`)).Decode(new(pb.AuthenticateRequest))
 		},
-		"answer": func(m *marshaler, text string) error {
+		"response": func(m *marshaler, text string) error {
 			_, err := m.Marshal(&pb.AuthenticateResponse{Token: text})
 			return err
 		},
-		"answer of a stream": func(m *marshaler, text string) error {
+		"response of a stream": func(m *marshaler, text string) error {
 			_, err := m.Marshal(map[string]any{"result": &pb.WatchResponse{CancelReason: text}})
 			return err
 		},

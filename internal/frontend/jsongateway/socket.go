@@ -18,8 +18,8 @@ import (
 // upgrader accepts all origins: package httpserver has checked them.
 var upgrader = websocket.Upgrader{CheckOrigin: func(*http.Request) bool { return true }}
 
-// serveSocket serves a WebSocket: messages of the client are the body of one POST request, and each
-// line of the answer is a message.
+// serveSocket serves a WebSocket. The client's messages form the body of a single POST request, and
+// each line of the response is sent as one message.
 func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 	if !g.begin() {
 		http.Error(w, "etcdserver: server stopped", http.StatusServiceUnavailable)
@@ -31,7 +31,7 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 		accepted = http.Header{"Sec-Websocket-Protocol": {"Bearer"}}
 	}
 	conn, err := upgrader.Upgrade(w, r, accepted)
-	if err != nil { // it was answered
+	if err != nil { // Upgrade has already sent an error response
 		g.lg.Warn("error upgrading websocket", zap.Error(err))
 		return
 	}
@@ -44,8 +44,8 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 	b.disconnect = cancel
 	var reading sync.WaitGroup
 	defer reading.Wait()
-	// The reader waits for a message, or until the call has read the last one. Closing both ends
-	// the wait.
+	// The reader blocks either on the next message or until the call has consumed the previous one.
+	// Closing both the connection and the pipe unblocks it in either case.
 	closeBoth := func() {
 		_ = conn.Close()
 		_ = feed.Close()
@@ -85,8 +85,8 @@ func innerRequest(ctx context.Context, r *http.Request, body io.ReadCloser) *htt
 	return request
 }
 
-// socket is a WebSocket as an http.ResponseWriter. Each line of the answer is a message. The client
-// gets no status and no headers.
+// socket adapts a WebSocket to http.ResponseWriter. Each line of the response becomes a message. The
+// status and headers are discarded.
 type socket struct {
 	*websocket.Conn
 	clock  clock.Clock
@@ -156,7 +156,7 @@ func (s *socket) send(line []byte) error {
 	return message.Close()
 }
 
-// finish sends the rest of the answer and closes the WebSocket.
+// finish sends the rest of the response and closes the WebSocket.
 func (s *socket) finish() {
 	if s.send(s.line) == nil {
 		over := websocket.FormatCloseMessage(websocket.CloseNormalClosure, "")

@@ -16,8 +16,8 @@ import (
 
 func TestSocketWatch(t *testing.T) {
 	f, _, url := newTestGateway(t)
-	c, answer := openSocket(t, url, "/v3/watch", http.Header{"Sec-Websocket-Protocol": {"Bearer, tok"}})
-	if got := answer.Header.Get("Sec-Websocket-Protocol"); got != "Bearer" {
+	c, resp := openSocket(t, url, "/v3/watch", http.Header{"Sec-Websocket-Protocol": {"Bearer, tok"}})
+	if got := resp.Header.Get("Sec-Websocket-Protocol"); got != "Bearer" {
 		t.Errorf("protocol %q", got)
 	}
 	var pong string
@@ -51,8 +51,9 @@ func TestSocketWatch(t *testing.T) {
 	}
 }
 
-// TestSocketLongAnswer: an answer that is sent in pieces is one message, and the end is announced.
-func TestSocketLongAnswer(t *testing.T) {
+// TestSocketLongResponse checks that a response written in pieces arrives as one message, followed by a
+// close frame.
+func TestSocketLongResponse(t *testing.T) {
 	_, _, url := newTestGateway(t)
 	c, _ := openSocket(t, url, "/v3/watch", nil)
 	const size = 3 * pieceBytes
@@ -62,11 +63,11 @@ func TestSocketLongAnswer(t *testing.T) {
 	}
 	write(t, c, frame(final|websocket.TextMessage, `{"cancel_request":{}}`))
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
-		t.Errorf("after the answer: %v", err)
+		t.Errorf("after the response: %v", err)
 	}
 }
 
-func TestSocketRefused(t *testing.T) {
+func TestSocketRejected(t *testing.T) {
 	_, _, url := newTestGateway(t)
 	for _, row := range []struct {
 		header, value string
@@ -83,26 +84,25 @@ func TestSocketRefused(t *testing.T) {
 			r.Header.Set(k, v)
 		}
 		r.Header.Set(row.header, row.value)
-		answer, err := http.DefaultClient.Do(r)
+		resp, err := http.DefaultClient.Do(r)
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer.Body.Close()
-		if answer.StatusCode != row.code {
-			t.Errorf("%s: %s gives %s, want %d", row.header, row.value, answer.Status, row.code)
+		resp.Body.Close()
+		if resp.StatusCode != row.code {
+			t.Errorf("%s: %s gives %s, want %d", row.header, row.value, resp.Status, row.code)
 		}
 	}
 }
 
-// TestSocketGone: the call ends when the connection does, without a goodbye or
-// with nonsense.
+// TestSocketGone checks that the call ends when the connection drops or sends invalid frames.
 func TestSocketGone(t *testing.T) {
 	f, _, url := newTestGateway(t)
 	for _, last := range [][]byte{nil, {0x81, 0x01, 'x'}, {0xff, 0xff}, frame(final|3, ""), frame(websocket.PingMessage, "x")} {
 		c, _ := openSocket(t, url, "/v3/watch", nil)
 		write(t, c, frame(final|websocket.BinaryMessage, `{"create_request":{}}`))
 		if _, _, err := c.ReadMessage(); err != nil {
-			t.Fatalf("no answer to the first request: %v", err)
+			t.Fatalf("no response to the first request: %v", err)
 		}
 		write(t, c, last)
 		if last == nil {
@@ -112,7 +112,7 @@ func TestSocketGone(t *testing.T) {
 	}
 }
 
-// TestSocketBounds: a message of many frames has one bound.
+// TestSocketBounds checks that the size limit applies to a whole message rather than to each frame.
 func TestSocketBounds(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	half := strings.Repeat("a", g.messageLimit*2/3)
@@ -125,7 +125,7 @@ func TestSocketBounds(t *testing.T) {
 }
 
 // A WebSocket that stops in the middle of a large message is closed when others need its memory.
-func TestUnfinishedSocketMakesWay(t *testing.T) {
+func TestUnfinishedSocketIsEvicted(t *testing.T) {
 	_, g, url := newTestGateway(t)
 	clk := fakeclock.New(time.Unix(100, 0))
 	p := g.budget.requests

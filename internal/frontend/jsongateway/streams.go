@@ -43,7 +43,8 @@ type stream struct {
 	codec sizeCodec
 }
 
-// RecvMsg implements grpc.ClientStream. The previous message is written, so its memory is released.
+// RecvMsg implements grpc.ClientStream. It first releases the memory of the previous message, which has
+// been written by now.
 func (s *stream) RecvMsg(m any) error {
 	s.body.releaseResponse()
 	for {
@@ -59,7 +60,7 @@ func (s *stream) RecvMsg(m any) error {
 // sizeCodec notes announcements instead of decoding them.
 type sizeCodec struct {
 	encoding.CodecV2
-	announced int // by the last message; 0: it was no announcement
+	announced int // the size that the last message announced, or 0 if it was an ordinary message
 }
 
 // Name implements encoding.CodecV2, see responseCodec.

@@ -27,7 +27,7 @@ func (s announcing) SendMsg(m any) error {
 	return s.ServerStream.SendMsg(m)
 }
 
-// TestStreamWaitsForMemory: an announced message waits for its budget, and frees it when it is sent.
+// TestStreamWaitsForMemory checks that an announced message waits for memory and releases it once sent.
 func TestStreamWaitsForMemory(t *testing.T) {
 	_, g, url := newTestGateway(
 		t,
@@ -44,13 +44,13 @@ func TestStreamWaitsForMemory(t *testing.T) {
 	held := fill(t, huge)
 	line := make(chan string, 1)
 	go func() {
-		answer, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"watch_id":3}}`))
+		resp, err := http.Post(url+"/v3/watch", "application/json", strings.NewReader(`{"create_request":{"watch_id":3}}`))
 		if err != nil {
 			line <- err.Error()
 			return
 		}
-		defer answer.Body.Close()
-		text, _ := bufio.NewReader(answer.Body).ReadString('\n')
+		defer resp.Body.Close()
+		text, _ := bufio.NewReader(resp.Body).ReadString('\n')
 		line <- text
 	}()
 	awaitPool(t, huge, "the message waits", func() bool { return huge.waiting == 1 })

@@ -8,7 +8,7 @@ import (
 
 const (
 	maxBytes     = 4 << 20 // the API server takes requests of up to 3 MiB
-	maxValues    = 100_000 // the YAML library holds some 2 kB for each until the document ends
+	maxValues    = 100_000 // the YAML library holds about 2 kB per value until the document ends
 	maxDepth     = 200
 	maxNameBytes = 2048 // sorting names for YAML copies both in each comparison
 	maxYAMLBytes = 16 << 20
@@ -19,10 +19,10 @@ var (
 	errTooLarge = errors.New("the object is too large to show")
 )
 
-// decoder has the counts of one call of Decode.
+// decoder holds the counters for one call to Decode.
 type decoder struct{ values, unknownFields int }
 
-// count counts a value at a depth, and fails at a bound.
+// count records one value at the given depth. It fails if there are too many values or levels.
 func (d *decoder) count(depth int) error {
 	d.values++
 	switch {
@@ -41,7 +41,7 @@ func checkSize(b []byte) error {
 	return nil
 }
 
-// set sets an entry whose name comes from the value.
+// set sets a map entry whose name comes from untrusted input.
 func set(m map[string]any, name string, v any) error {
 	if len(name) > maxNameBytes {
 		return fmt.Errorf("%w: a name of more than %d bytes", errTooLarge, maxNameBytes)

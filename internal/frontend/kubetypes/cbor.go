@@ -21,8 +21,8 @@ const (
 	tagSelfDescribed = 55799
 )
 
-// cbor decodes the part of CBOR that Kubernetes writes: all lengths are definite, and bytes are
-// text unless they have tagBase64.
+// cbor decodes the subset of CBOR that Kubernetes writes: all lengths are definite, and byte strings
+// are text unless they are tagged with tagBase64.
 func (d *decoder) cbor(b []byte, depth int) (any, error) {
 	if err := checkSize(b); err != nil {
 		return nil, err
@@ -64,7 +64,8 @@ func (d *decoder) cborItem(in *bytes.Buffer, depth int) (any, error) {
 	return nil, errDamaged
 }
 
-// cborHead reads the start of an item. If its argument n is a length, that many bytes are left.
+// cborHead reads the head of an item. If the argument n is a length, ok guarantees that at least n
+// bytes remain.
 func cborHead(in *bytes.Buffer) (major, info byte, n uint64, ok bool) {
 	first, err := in.ReadByte()
 	major, info = first>>5, first&31

@@ -3,13 +3,13 @@
 //
 //	k8s\0 ...      protobuf: the built-in kinds
 //	{ ...          JSON: custom resources
-//	d9 d9 f7 ...   CBOR: custom resources, if that is switched on
+//	d9 d9 f7 ...   CBOR: custom resources, if enabled
 //	k8s:enc: ...   encrypted by the API server
 //
-// Protobuf has no names of fields. They are in kubernetes.schema, which `make generate NAME=kubetypes` writes from
-// the Go types of Kubernetes, and which is parsed on first use. Protobuf descriptors would not do:
-// they do not say which zero is shown (replicas: 0) and which is left out.
+// Protobuf does not encode field names, so they come from kubernetes.schema, which is generated from
+// Kubernetes' Go types by gen and parsed on first use. Protobuf descriptors would not be enough, because
+// they do not say which zero values are shown (replicas: 0) and which are omitted.
 //
-// Any client can write any value. Size, depth and the number of fields are bounded; a value beyond
-// a bound is an error. Any goroutine may call Decode.
+// Values are untrusted, because any client can write them. Decode returns an error if a value exceeds
+// the limits on size, depth or number of fields. It is safe for concurrent use.
 package kubetypes

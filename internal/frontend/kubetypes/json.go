@@ -25,7 +25,7 @@ func (d *decoder) json(b []byte, depth int) (any, error) {
 	return d.jsonValue(in, depth)
 }
 
-// jsonValue reads token by token, to stop at a bound before the memory is taken.
+// jsonValue reads token by token, so that it can stop at a limit before allocating the memory.
 func (d *decoder) jsonValue(in *json.Decoder, depth int) (any, error) {
 	if err := d.count(depth); err != nil {
 		return nil, err
@@ -71,7 +71,8 @@ func (d *decoder) jsonValue(in *json.Decoder, depth int) (any, error) {
 	return token, err
 }
 
-// number returns a whole number as an int64, as kubectl prints it. It refuses what JSON cannot have.
+// number returns f as an int64 if it is a whole number, which is how kubectl prints it. It rejects
+// values that JSON cannot represent.
 func number(f float64) (any, error) {
 	switch {
 	case math.IsNaN(f) || math.IsInf(f, 0):

@@ -107,10 +107,10 @@ func TestErrors(t *testing.T) {
 		negations = bytesField(28, negations)
 	}
 	for _, c := range []struct{ value, want string }{
-		{"", "not an object"},
-		{`{"kind":"cat"}`, "not an object"},
-		{cborPrefix + "\x01", "not an object"},
-		{"k8s:enc:\x1b:", "not an object"},
+		{"", "not a Kubernetes object"},
+		{`{"kind":"cat"}`, "not a Kubernetes object"},
+		{cborPrefix + "\x01", "not a Kubernetes object"},
+		{"k8s:enc:\x1b:", "not a Kubernetes object"},
 		{envelope("v1", "Cat\n", ""), `kind "Cat\n" of "v1" is not known`},
 		{envelope("v1", "Pod", "\x08\x01"), "damaged"},
 		{custom("1e999"), "damaged"},
@@ -137,7 +137,8 @@ func TestErrors(t *testing.T) {
 	}
 }
 
-// FuzzDecode: what is decoded can be written as JSON, and as YAML that is safe on a terminal.
+// FuzzDecode checks that any decoded object can be written as JSON, and as YAML that is safe to print
+// on a terminal.
 func FuzzDecode(f *testing.F) {
 	for _, name := range examples {
 		for _, value := range stored(name) {
@@ -153,7 +154,7 @@ func FuzzDecode(f *testing.F) {
 		o.SetResourceVersion(1)
 		must(json.Marshal(o.Fields))
 		if text, _ := o.YAML(); bytes.ContainsAny(text, "\x00\x1b\r\u009b") {
-			t.Errorf("%q", text)
+			t.Errorf("YAML contains a control character: %q", text)
 		}
 	})
 }

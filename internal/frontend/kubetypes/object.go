@@ -12,12 +12,12 @@ import (
 type Options struct {
 	// ManagedFields keeps metadata.managedFields.
 	ManagedFields bool
-	// SecretData keeps the data of a Secret. Otherwise each datum, and each annotation that is known
-	// to repeat data, is replaced by a note of its size.
+	// SecretData keeps the data of a Secret. Otherwise each value, and each annotation that is known to
+	// repeat the data, is replaced with a placeholder that gives its size.
 	SecretData bool
 }
 
-// Object is an object of Kubernetes. Its strings are valid UTF-8, and may have control characters.
+// Object is a Kubernetes object. Its strings are valid UTF-8, but may contain control characters.
 type Object struct {
 	APIVersion, Kind string
 	Encoding         string // "protobuf", "json" or "cbor"
@@ -26,11 +26,11 @@ type Object struct {
 	Fields        map[string]any
 	ManagedFields int  // entries of metadata.managedFields that were left out
 	SecretHidden  bool // data of a Secret was replaced
-	UnknownFields int  // fields of another release of Kubernetes that were left out
+	UnknownFields int  // fields from another Kubernetes release that were left out
 }
 
-// ErrNotKubernetes is the error for a value in none of the formats of Kubernetes.
-var ErrNotKubernetes = errors.New("not an object of Kubernetes")
+// ErrNotKubernetes is returned for a value that is not in any of Kubernetes' formats.
+var ErrNotKubernetes = errors.New("not a Kubernetes object")
 
 // EncryptedError is the error for a value that the API server has encrypted.
 type EncryptedError struct {
@@ -48,8 +48,9 @@ const (
 
 var encrypted = regexp.MustCompile(`^k8s:enc:([\w-]{1,32}):`)
 
-// Decode decodes a stored value. The result shares no memory with it. The error is ErrNotKubernetes,
-// an *EncryptedError, or says that the object is of an unknown kind, damaged or too large.
+// Decode decodes a stored value. The result shares no memory with value. Decode returns
+// ErrNotKubernetes, an *EncryptedError, or another error if the object is damaged, too large or of an
+// unknown kind.
 func Decode(value []byte, o Options) (*Object, error) {
 	if m := encrypted.FindSubmatch(value); m != nil {
 		return nil, &EncryptedError{Provider: string(m[1])}
@@ -105,7 +106,7 @@ func (o *Object) metadata() map[string]any {
 	return m
 }
 
-// secretAnnotations are those in which kubectl, kapp and OpenShift repeat the data of a Secret.
+// secretAnnotations lists the annotations in which kubectl, kapp and OpenShift repeat a Secret's data.
 var secretAnnotations = []string{
 	"kubectl.kubernetes.io/last-applied-configuration",
 	"kapp.k14s.io/original",

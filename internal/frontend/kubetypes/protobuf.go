@@ -24,7 +24,7 @@ func (e encoded) isZero() bool { return e.number == 0 && len(e.bytes) == 0 }
 // message has the occurrences of each field.
 type message map[protowire.Number][]encoded
 
-// last returns the occurrence that counts for a field that is not repeated.
+// last returns the last occurrence of a field, which is the one that counts unless the field is repeated.
 func (m message) last(n protowire.Number) encoded {
 	if all := m[n]; len(all) > 0 {
 		return all[len(all)-1]
@@ -93,7 +93,7 @@ func (d *decoder) protobuf(b []byte) (any, error) {
 	return fields, nil
 }
 
-// fields decodes a message of the schema to what encoding/json makes of its Go type. It changes m.
+// fields decodes a message into the form that encoding/json would produce for its Go type. It modifies m.
 func (d *decoder) fields(name string, m message, depth int) (map[string]any, error) {
 	out := map[string]any{}
 	for _, f := range loadSchema().messages[name] {

@@ -6,9 +6,9 @@ import (
 	"go.yaml.in/yaml/v2"
 )
 
-// YAML returns the object as `kubectl get -o yaml` prints it. Control characters are escaped. It fails
-// if the text has more than 16 MiB. The largest object that Decode accepts takes some 200 MB
-// meanwhile: a server must limit concurrent calls.
+// YAML returns the object as `kubectl get -o yaml` prints it, with control characters escaped. It fails
+// if the output exceeds 16 MiB. Encoding the largest object that Decode accepts takes about 200 MB, so a
+// server must limit concurrent calls.
 func (o *Object) YAML() ([]byte, error) {
 	var out boundedBuffer
 	e := yaml.NewEncoder(&out)

@@ -8,19 +8,19 @@ import (
 )
 
 // anonymous checks whether the cluster accepts requests without a token, that is, whether
-// authentication is off. Changes are not reported, so it sends a small read for each caller.
-// Callers that arrive meanwhile share the next one.
+// authentication is off. The cluster does not announce changes to that setting, so each check needs a
+// small read. Callers that arrive while a read is in flight share the next one.
 type anonymous struct {
 	ctx context.Context // ends with the proxy
 	kv  pb.KVClient
 
 	mu      sync.Mutex
-	next    *asked // starts after the present one; nil if it is not needed
+	next    *authProbe // starts after the current read; nil if no caller is waiting for it
 	running bool
 }
 
-// asked is one read.
-type asked struct {
+// authProbe is one read and its result.
+type authProbe struct {
 	done chan struct{}
 	err  error // read after done
 }
@@ -30,12 +30,12 @@ func (a *anonymous) allowed(ctx context.Context) error {
 	a.mu.Lock()
 	r := a.next
 	if r == nil {
-		r = &asked{done: make(chan struct{})}
+		r = &authProbe{done: make(chan struct{})}
 		a.next = r
 	}
 	if !a.running {
 		a.running = true
-		go a.ask() // ends without callers
+		go a.ask() // exits when no callers are waiting
 	}
 	a.mu.Unlock()
 	select {

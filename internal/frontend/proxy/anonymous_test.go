@@ -9,22 +9,22 @@ import (
 	"google.golang.org/grpc"
 )
 
-// gatedKV answers each Range when the test lets it.
+// gatedKV blocks each Range until the test releases it.
 type gatedKV struct {
 	pb.KVClient
-	began  chan struct{}
-	answer chan error
+	began    chan struct{}
+	response chan error
 }
 
 func (k *gatedKV) Range(context.Context, *pb.RangeRequest, ...grpc.CallOption) (*pb.RangeResponse, error) {
 	k.began <- struct{}{}
-	return nil, <-k.answer
+	return nil, <-k.response
 }
 
-// TestAnonymousIsAskedAnew: a read that started before a request is not valid for it. Waiting
-// requests share one read.
-func TestAnonymousIsAskedAnew(t *testing.T) {
-	kv := &gatedKV{began: make(chan struct{}), answer: make(chan error)}
+// TestAnonymousProbesAgain checks that a request never relies on a read that started before it, and
+// that waiting requests share one read.
+func TestAnonymousProbesAgain(t *testing.T) {
+	kv := &gatedKV{began: make(chan struct{}), response: make(chan error)}
 	a := &anonymous{ctx: t.Context(), kv: kv}
 	first := make(chan error, 1)
 	go func() { first <- a.allowed(t.Context()) }()
@@ -34,7 +34,7 @@ func TestAnonymousIsAskedAnew(t *testing.T) {
 	for range callers {
 		go func() { results <- a.allowed(t.Context()) }()
 	}
-	kv.answer <- nil
+	kv.response <- nil
 	if err := <-first; err != nil {
 		t.Error(err)
 	}
@@ -42,7 +42,7 @@ func TestAnonymousIsAskedAnew(t *testing.T) {
 	for got := 0; got < callers; {
 		select {
 		case <-kv.began:
-			kv.answer <- refused
+			kv.response <- refused
 		case err := <-results:
 			got++
 			if !errors.Is(err, refused) {

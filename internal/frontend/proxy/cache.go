@@ -9,37 +9,38 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// Limits of the cache. The first is etcd's. Answers above the last are not cached.
+// Cache limits. cacheEntries matches etcd. Responses larger than maxCachedResponseBytes are not cached.
 const (
-	cacheEntries     = 2048
-	cacheBytes       = 64 << 20
-	cacheAnswerBytes = 1 << 20
+	cacheEntries           = 2048
+	cacheBytes             = 64 << 20
+	maxCachedResponseBytes = 1 << 20
 )
 
-// cache is an LRU cache of answers to ranges.
+// cache is an LRU cache of range responses.
 //
-// A write through this proxy removes what it may change. An answer that was requested before a
-// write may arrive after it, and must not be cached. So each request is registered (begin), and a
-// write removes the registrations too.
+// A write through this proxy evicts the responses that it may change. A response that was requested
+// before a write can arrive after it, and must not be cached. Each request is therefore registered with
+// begin, and a write removes the affected registrations too.
 type cache struct {
 	mu struct {
 		sync.Mutex
-		entries   map[string]*cachedAnswer // by request
-		recent    *list.List               // of *cachedAnswer, the latest used first
+		entries   map[string]*cacheEntry // by request
+		recent    *list.List             // of *cacheEntry, the latest used first
 		bytes     int
-		single    map[string]map[*cachedAnswer]struct{} // by key: requests for one key
-		ranges    map[*cachedAnswer]struct{}            // all others
+		single    map[string]map[*cacheEntry]struct{} // by key: requests for one key
+		ranges    map[*cacheEntry]struct{}            // all others
 		compacted int64
 	}
 	changed func(entries int) // called after each change with the mutex held
 }
 
-// cachedAnswer is an answer, or a registered request without one: then place is nil.
-type cachedAnswer struct {
+// cacheEntry is a cached response, or a registered request that has none yet, in which case place
+// is nil.
+type cacheEntry struct {
 	request  string
 	key, end []byte
 	pinned   bool // at a fixed revision: writes do not change it
-	answer   *pb.RangeResponse
+	response *pb.RangeResponse
 	bytes    int
 	place    *list.Element
 	struck   bool
@@ -47,8 +48,8 @@ type cachedAnswer struct {
 
 func newCache(changed func(int)) *cache {
 	c := &cache{changed: changed}
-	c.mu.entries, c.mu.recent = map[string]*cachedAnswer{}, list.New()
-	c.mu.single, c.mu.ranges = map[string]map[*cachedAnswer]struct{}{}, map[*cachedAnswer]struct{}{}
+	c.mu.entries, c.mu.recent = map[string]*cacheEntry{}, list.New()
+	c.mu.single, c.mu.ranges = map[string]map[*cacheEntry]struct{}{}, map[*cacheEntry]struct{}{}
 	c.mu.compacted = -1
 	return c
 }
@@ -81,50 +82,50 @@ func (c *cache) get(r *pb.RangeRequest) *pb.RangeResponse {
 		return nil
 	}
 	c.mu.recent.MoveToFront(e.place)
-	return e.answer
+	return e.response
 }
 
 // begin registers a request. Call end afterwards.
-func (c *cache) begin(r *pb.RangeRequest) *cachedAnswer {
-	e := &cachedAnswer{request: cacheKey(r), key: r.Key, end: r.RangeEnd, pinned: r.Revision > 0}
+func (c *cache) begin(r *pb.RangeRequest) *cacheEntry {
+	e := &cacheEntry{request: cacheKey(r), key: r.Key, end: r.RangeEnd, pinned: r.Revision > 0}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.indexLocked(e)
 	return e
 }
 
-// end stores the answer to a registered request, nil for none.
-func (c *cache) end(e *cachedAnswer, answer *pb.RangeResponse) {
+// end finishes a registered request and caches its response, which is nil if the request failed.
+func (c *cache) end(e *cacheEntry, response *pb.RangeResponse) {
 	size := len(e.request)
-	if answer != nil {
-		size += proto.Size(answer)
+	if response != nil {
+		size += proto.Size(response)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if answer == nil || e.struck || size > cacheAnswerBytes {
+	if response == nil || e.struck || size > maxCachedResponseBytes {
 		c.unindexLocked(e)
 		return
 	}
 	if old := c.mu.entries[e.request]; old != nil {
 		c.dropLocked(old)
 	}
-	e.answer, e.bytes, e.place = answer, size, c.mu.recent.PushFront(e)
+	e.response, e.bytes, e.place = response, size, c.mu.recent.PushFront(e)
 	c.mu.entries[e.request] = e
 	c.mu.bytes += size
 	for len(c.mu.entries) > cacheEntries || c.mu.bytes > cacheBytes {
-		c.dropLocked(c.mu.recent.Back().Value.(*cachedAnswer))
+		c.dropLocked(c.mu.recent.Back().Value.(*cacheEntry))
 	}
 	c.changed(len(c.mu.entries))
 }
 
-// compact sets the compaction revision. get then ignores answers at older revisions.
+// compact sets the compaction revision, after which get ignores responses at older revisions.
 func (c *cache) compact(rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.compacted = max(c.mu.compacted, rev)
 }
 
-// invalidate removes the answers that a write to [key, end) may change. Without end it is one key.
+// invalidate evicts the responses that a write to [key, end) may change. An empty end means one key.
 func (c *cache) invalidate(key, end []byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,12 +150,12 @@ func (c *cache) invalidate(key, end []byte) {
 	c.changed(len(c.mu.entries))
 }
 
-// within: end "\x00" is the end of all keys.
+// within reports whether a key is in a range. An end of "\x00" means that the range is unbounded.
 func within(k, key, end []byte) bool {
 	return bytes.Compare(k, key) >= 0 && (bytes.Equal(end, []byte{0}) || bytes.Compare(k, end) < 0)
 }
 
-// overlap: a has an end, b may be a single key.
+// overlap reports whether a and b have a key in common. a must be a range; b may be a single key.
 func overlap(aKey, aEnd, bKey, bEnd []byte) bool {
 	if len(bEnd) == 0 {
 		return within(bKey, aKey, aEnd)
@@ -162,33 +163,33 @@ func overlap(aKey, aEnd, bKey, bEnd []byte) bool {
 	return within(aKey, bKey, bEnd) || within(bKey, aKey, aEnd)
 }
 
-func (c *cache) strikeLocked(e *cachedAnswer) {
+func (c *cache) strikeLocked(e *cacheEntry) {
 	e.struck = true
 	if e.place != nil {
 		c.dropLocked(e)
 	}
 }
 
-func (c *cache) dropLocked(e *cachedAnswer) {
+func (c *cache) dropLocked(e *cacheEntry) {
 	c.mu.recent.Remove(e.place)
 	delete(c.mu.entries, e.request)
 	c.mu.bytes -= e.bytes
 	c.unindexLocked(e)
 }
 
-func (c *cache) indexLocked(e *cachedAnswer) {
+func (c *cache) indexLocked(e *cacheEntry) {
 	switch {
 	case e.pinned:
 	case len(e.end) > 0:
 		c.mu.ranges[e] = struct{}{}
 	case c.mu.single[string(e.key)] == nil:
-		c.mu.single[string(e.key)] = map[*cachedAnswer]struct{}{e: {}}
+		c.mu.single[string(e.key)] = map[*cacheEntry]struct{}{e: {}}
 	default:
 		c.mu.single[string(e.key)][e] = struct{}{}
 	}
 }
 
-func (c *cache) unindexLocked(e *cachedAnswer) {
+func (c *cache) unindexLocked(e *cacheEntry) {
 	delete(c.mu.ranges, e)
 	if all := c.mu.single[string(e.key)]; all != nil {
 		delete(all, e)

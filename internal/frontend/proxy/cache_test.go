@@ -21,11 +21,11 @@ func fill(c *cache, r *pb.RangeRequest, count int64) {
 }
 
 func cached(c *cache, r *pb.RangeRequest) int64 {
-	answer := c.get(r)
-	if answer == nil {
+	response := c.get(r)
+	if response == nil {
 		return -1
 	}
-	return answer.Count
+	return response.Count
 }
 
 func TestCacheInvalidation(t *testing.T) {
@@ -69,7 +69,7 @@ func TestCacheInvalidation(t *testing.T) {
 	}
 }
 
-// TestCacheRace: a response from before a write must not be cached.
+// TestCacheRace checks that a response from before a write is not cached.
 func TestCacheRace(t *testing.T) {
 	c := newCache(func(int) {})
 	for _, r := range []*pb.RangeRequest{single("k"), span("a", "z")} {
@@ -77,7 +77,7 @@ func TestCacheRace(t *testing.T) {
 		c.invalidate([]byte("k"), nil)
 		c.end(e, &pb.RangeResponse{Count: 1})
 		if got := cached(c, r); got != -1 {
-			t.Errorf("%v: an old answer is kept", r)
+			t.Errorf("%v: a stale response was cached", r)
 		}
 		c.end(c.begin(r), nil) // a failed request
 	}
@@ -97,9 +97,10 @@ func TestCacheBoundsAndCompaction(t *testing.T) {
 	if got := cached(c, single("k10")); got != 1 {
 		t.Error("too much was removed")
 	}
-	c.end(c.begin(single("big")), &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, cacheAnswerBytes)}}})
+	big := &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, maxCachedResponseBytes)}}}
+	c.end(c.begin(single("big")), big)
 	if got := cached(c, single("big")); got != -1 {
-		t.Error("an answer that is too large is kept")
+		t.Error("an oversized response was cached")
 	}
 	old := &pb.RangeRequest{Key: []byte("o"), Revision: 5, Serializable: true}
 	fill(c, old, 3)
@@ -114,7 +115,7 @@ func TestCacheBoundsAndCompaction(t *testing.T) {
 	linear := &pb.RangeRequest{Key: []byte("l")}
 	fill(c, linear, 4)
 	if got := cached(c, single("l")); got != 4 {
-		t.Errorf("a linearizable answer serves serializable readers: %d", got)
+		t.Errorf("a linearizable response serves serializable readers: %d", got)
 	}
 }
 

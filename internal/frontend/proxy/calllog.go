@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// callLogger logs all requests and responses as JSON. It omits the content of those with credentials
-// and of those whose types are unknown (locks and elections).
+// callLogger logs all requests and responses as JSON. It omits the content of messages that carry
+// credentials or whose types are unknown (locks and elections).
 type callLogger struct{ lg *zap.Logger }
 
 func (l callLogger) unary(
@@ -26,9 +26,9 @@ func (l callLogger) unary(
 ) (any, error) {
 	c := l.of(ctx, info.FullMethod)
 	c.request(req, nil)
-	answer, err := call(ctx, req)
-	c.answer(answer, err)
-	return answer, err
+	response, err := call(ctx, req)
+	c.logResponse(response, err)
+	return response, err
 }
 
 func (l callLogger) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, call grpc.StreamHandler) error {
@@ -48,7 +48,7 @@ func (s *loggedStream) RecvMsg(m any) error {
 
 func (s *loggedStream) SendMsg(m any) error {
 	err := s.ServerStream.SendMsg(m)
-	s.call.answer(m, err)
+	s.call.logResponse(m, err)
 	return err
 }
 
@@ -82,7 +82,7 @@ func (c loggedCall) request(m any, err error) {
 	c.lg.Info("received payload logged as grpc.request.content field", content("request", m, d, err)...)
 }
 
-func (c loggedCall) answer(m any, err error) {
+func (c loggedCall) logResponse(m any, err error) {
 	var d protoreflect.MessageDescriptor
 	if c.method != nil {
 		d = c.method.Output()

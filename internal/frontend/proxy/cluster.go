@@ -17,8 +17,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// clusterService is etcdserverpb.Cluster. For clients the proxies are the members, so that they
-// stay connected to them.
+// clusterService implements etcdserverpb.Cluster. It presents the proxies as the members, so that
+// clients that sync their endpoints stay connected to the proxies.
 type clusterService struct {
 	pb.UnsafeClusterServer
 	direct    pb.ClusterClient

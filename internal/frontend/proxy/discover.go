@@ -87,7 +87,7 @@ func endpointsOf(all []found) []string {
 // validationTimeout limits a connection that checks a certificate.
 const validationTimeout = 5 * time.Second
 
-// validate returns the endpoints with a valid certificate.
+// validate returns the endpoints that present a valid certificate.
 func validate(ctx context.Context, sys System, d discovery, all []found, lg *zap.Logger) ([]found, error) {
 	side, err := tlsconf.Open(tlsconf.Options{
 		Endpoint: "client", Files: config.TLSFiles{TrustedCAFile: d.caFile}, ServerName: d.domain, FS: sys.FS, Logger: lg,

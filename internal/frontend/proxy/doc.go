@@ -1,8 +1,8 @@
-// Package proxy has the subcommands `etcd gateway start`, which forwards TCP connections to
-// members, and `etcd grpc-proxy start`, which serves gRPC clients with the help of a cluster.
-// Neither stores data.
+// Package proxy implements the subcommands `etcd gateway start`, which forwards TCP connections to
+// members, and `etcd grpc-proxy start`, which is a caching gRPC proxy for a cluster. Neither stores
+// data.
 //
-// Main runs both, from arguments to exit code. System has what the operating system provides.
+// Main runs either command and returns its exit code. System holds the operating system dependencies.
 //
 //	main.go            arguments -> command -> exit code
 //	gateway*.go, tcp.go   connections in, connections out
@@ -14,9 +14,9 @@
 //	cluster.go         proxies as members
 //	relay.go           all other methods, as bytes
 //
-// Flags, defaults, texts, log lines and pages are those of etcd. Each request is sent with the
-// client's token. A shared watch uses the token of the client that opened it. The permissions of
-// others are checked by a read before they join it.
+// Flags, defaults, messages, log lines and pages match etcd's. Each request is forwarded with the
+// client's token. A shared watch uses the token of the client that opened it, so the proxy checks other
+// clients' permissions with a read before they join it.
 //
 // The proxy resumes watches, but does not retry other calls. An error goes only to the client that
 // caused it.
@@ -26,6 +26,6 @@
 // it. Connections are limited by the file descriptors of the process.
 //
 // Goroutines: the gateway has two per connection and one that retries failed endpoints. The gRPC
-// proxy has those of its listeners, one per watch in the cluster, three per watch stream, two per
-// stream of renewals, and those of the registration. All end with the context given to Main.
+// proxy has one per watch in the cluster, three per watch stream and two per keep-alive stream, plus the
+// goroutines for its listeners and its registration. All end with the context given to Main.
 package proxy

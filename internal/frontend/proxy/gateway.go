@@ -25,30 +25,30 @@ type gatewayOptions struct {
 }
 
 func (o *gatewayOptions) register(f *pflag.FlagSet) {
-	f.StringVar(&o.listen, "listen-addr", "127.0.0.1:23790", "where clients connect")
-	f.StringVar(&o.discovery.domain, "discovery-srv", "", "domain whose SRV records name the members")
-	f.StringVar(&o.discovery.name, "discovery-srv-name", "", "suffix of the service in those records")
+	f.StringVar(&o.listen, "listen-addr", "127.0.0.1:23790", "address to listen on for clients")
+	f.StringVar(&o.discovery.domain, "discovery-srv", "", "domain whose DNS SRV records list the members")
+	f.StringVar(&o.discovery.name, "discovery-srv-name", "", "suffix of the service name in the SRV records")
 	f.BoolVar(
 		&o.discovery.insecure,
 		"insecure-discovery",
 		false,
-		"take discovered members as they are, without a TLS check",
+		"accept discovered members without verifying their certificates",
 	)
-	f.StringVar(&o.discovery.caFile, "trusted-ca-file", "", "CA certificates that discovered members are checked with")
+	f.StringVar(&o.discovery.caFile, "trusted-ca-file", "", "CA certificates for verifying discovered members")
 	f.StringSliceVar(
 		&o.endpoints,
 		"endpoints",
 		[]string{"127.0.0.1:2379"},
-		"members to pass connections to, separated by commas",
+		"comma-separated endpoints to forward connections to",
 	)
-	f.DurationVar(&o.retryDelay, "retry-delay", time.Minute, "pause before a member that failed is tried again")
+	f.DurationVar(&o.retryDelay, "retry-delay", time.Minute, "how long to wait before retrying a failed member")
 }
 
 // defaultRetryDelay replaces a delay of 0.
 const defaultRetryDelay = 5 * time.Minute
 
-// startGateway serves until ctx ends or the listener fails. Errors of the start are printed to
-// standard output, as in etcd.
+// startGateway serves until ctx is done or the listener fails. Startup errors are printed to standard
+// output, as in etcd.
 func startGateway(ctx context.Context, sys System, o gatewayOptions) (code int) {
 	logs, err := newLog(sys, false)
 	if err != nil {

@@ -51,8 +51,7 @@ type grpcProxy struct {
 // connectTimeout limits connecting to the cluster.
 const connectTimeout = 5 * time.Second
 
-// startProxy serves until ctx ends or a listener fails. Errors of the start are printed to standard
-// error.
+// startProxy serves until ctx is done or a listener fails. Startup errors are printed to standard error.
 func startProxy(ctx context.Context, sys System, o proxyOptions) (code int) {
 	if err := o.check(); err != nil {
 		fmt.Fprintln(sys.Stderr, err)
@@ -112,7 +111,7 @@ func (p *grpcProxy) start() (err error) {
 	return p.serveMetrics()
 }
 
-// connect creates the client of the cluster, with the wrappers of the options.
+// connect creates the cluster client and wraps it as the options require.
 func (p *grpcProxy) connect() error {
 	found, err := discover(p.ctx, p.sys, p.o.discovery, p.lg)
 	if err != nil {
@@ -178,7 +177,7 @@ func (p *grpcProxy) dialForReplays() (clientv3.Watcher, io.Closer, error) {
 // orderPause is the time between two attempts to read the cluster's revision.
 const orderPause = time.Second
 
-// awaitOrder reads a revision that no later read may be behind.
+// awaitOrder reads the cluster's revision, which becomes the lower bound for all later reads.
 func (p *grpcProxy) awaitOrder() error {
 	p.lg.Info("waiting for linearized read from cluster to recover ordering")
 	for {
@@ -314,7 +313,7 @@ func (p *grpcProxy) serveMetrics() error {
 	return nil
 }
 
-// wait waits for the end. It returns nil after the context ended, else the error of a listener.
+// wait blocks until the proxy stops. It returns nil if the context ended, or else a listener's error.
 func (p *grpcProxy) wait() error {
 	failed := make(chan error, len(p.fronts))
 	for _, f := range p.fronts {

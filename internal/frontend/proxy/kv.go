@@ -10,8 +10,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// kvService is etcdserverpb.KV on a client, which may have a namespace or keep an order of
-// revisions.
+// kvService implements etcdserverpb.KV on top of a client, which may add a namespace or enforce the
+// ordering of revisions.
 type kvService struct {
 	pb.UnsafeKVServer
 	kv      clientv3.KV
@@ -21,9 +21,9 @@ type kvService struct {
 	anonymous, anonymousWithLeader *anonymous
 }
 
-// Range serves serializable requests from the cache if possible, and caches answers. The cache does
-// not know permissions. So requests with a user bypass it, and it serves others only while the
-// cluster accepts requests without a user.
+// Range caches responses and serves serializable requests from the cache if possible. The cache knows
+// nothing about permissions, so authenticated requests bypass it, and anonymous requests use it only
+// while the cluster accepts them.
 func (s *kvService) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	id := identify(ctx)
 	isUser := id.isUser()

@@ -9,7 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// leaseService is etcdserverpb.Lease.
+// leaseService implements etcdserverpb.Lease.
 type leaseService struct {
 	pb.UnsafeLeaseServer
 	// direct is for grants, because the client library cannot request an ID, and for renewals.

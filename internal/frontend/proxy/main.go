@@ -16,7 +16,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// System has what the operating system provides.
+// System holds the command's operating system dependencies.
 type System struct {
 	Args           []string // with the program's name
 	Stdout, Stderr io.Writer
@@ -84,7 +84,7 @@ func newLog(sys System, debug bool) (*obs.Log, error) {
 	if err != nil {
 		return nil, err
 	}
-	log.SetOutput(lg.Text) // what the standard library says
+	log.SetOutput(lg.Text) // capture the standard library's log output
 	return lg, nil
 }
 
@@ -98,8 +98,8 @@ func notifyReady(sys System, lg *zap.Logger) {
 	lg.Info("successfully notified init daemon")
 }
 
-// maxConnections returns how many client connections the descriptors allow if each needs another
-// one to a member.
+// maxConnections returns how many client connections fit within the file descriptor limit, given that
+// each one needs a second connection to a member.
 func maxConnections() (int, error) {
 	const reserved = 32 // standard streams, listeners, name services
 	limit, err := obs.DescriptorLimit()

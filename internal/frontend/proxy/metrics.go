@@ -14,7 +14,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// metrics has the metrics of a member. The proxy sets its own and those of RPCs.
+// metrics exposes the same metrics as a member. The proxy updates only the proxy and RPC metrics.
 type metrics struct {
 	obs.ProxyMetrics
 	server *obs.Metrics
@@ -41,12 +41,12 @@ func (m *metrics) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo
 	s := m.series(info.FullMethod, "unary")
 	started := s.Started()
 	s.Received()
-	answer, err := call(ctx, req)
+	response, err := call(ctx, req)
 	if err == nil {
 		s.Sent()
 	}
 	s.Handled(status.Code(err), started)
-	return answer, err
+	return response, err
 }
 
 // stream counts streams and their messages.

@@ -6,7 +6,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Requests as operations of the client library.
+// This file converts requests to clientv3 operations.
 
 func rangeOp(r *pb.RangeRequest) clientv3.Op {
 	opts := []clientv3.OpOption{
@@ -49,7 +49,7 @@ func deleteOp(r *pb.DeleteRangeRequest) clientv3.Op {
 	return clientv3.OpDelete(string(r.Key), opts...)
 }
 
-// txnOp returns an error for requests that a member would refuse and the library cannot express.
+// txnOp returns an error for requests that a member would reject and that clientv3 cannot express.
 func txnOp(r *pb.TxnRequest) (clientv3.Op, error) {
 	compares := make([]clientv3.Cmp, len(r.Compare))
 	for i, c := range r.Compare {

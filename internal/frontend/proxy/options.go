@@ -44,109 +44,109 @@ type proxyOptions struct {
 }
 
 func (o *proxyOptions) register(f *pflag.FlagSet) {
-	f.StringVar(&o.listen, "listen-addr", "127.0.0.1:23790", "where clients connect")
-	f.StringVar(&o.discovery.domain, "discovery-srv", "", "domain whose SRV records name the members")
-	f.StringVar(&o.discovery.name, "discovery-srv-name", "", "suffix of the service in those records")
-	f.StringVar(&o.metricsURL, "metrics-addr", "", "further URL that serves /metrics and health pages only")
+	f.StringVar(&o.listen, "listen-addr", "127.0.0.1:23790", "address to listen on for clients")
+	f.StringVar(&o.discovery.domain, "discovery-srv", "", "domain whose DNS SRV records list the members")
+	f.StringVar(&o.discovery.name, "discovery-srv-name", "", "suffix of the service name in the SRV records")
+	f.StringVar(&o.metricsURL, "metrics-addr", "", "additional URL that serves only /metrics and the health pages")
 	f.BoolVar(
 		&o.discovery.insecure,
 		"insecure-discovery",
 		false,
-		"take discovered members as they are, without a TLS check",
+		"accept discovered members without verifying their certificates",
 	)
 	f.StringSliceVar(
 		&o.endpoints,
 		"endpoints",
 		[]string{"127.0.0.1:2379"},
-		"members to pass requests to, separated by commas",
+		"comma-separated endpoints to forward requests to",
 	)
-	f.DurationVar(&o.autoSync, "endpoints-auto-sync-interval", 0, "how often the list of members is read anew (0: never)")
+	f.DurationVar(&o.autoSync, "endpoints-auto-sync-interval", 0, "how often to refresh the member list (0 disables)")
 	f.DurationVar(
 		&o.dialKeepAlive,
 		"dial-keepalive-time",
 		0,
-		"how often an idle connection to a member is pinged (0: never)",
+		"how often to ping an idle connection to a member (0 disables)",
 	)
 	f.DurationVar(
 		&o.dialKeepAliveWait,
 		"dial-keepalive-timeout",
 		20*time.Second,
-		"how long the answer to such a ping may take",
+		"how long to wait for a member to respond to a ping",
 	)
-	f.BoolVar(&o.permitWithoutStream, "permit-without-stream", false, "ping members also while no request is under way")
+	f.BoolVar(&o.permitWithoutStream, "permit-without-stream", false, "ping members even when no requests are active")
 	f.StringVar(
 		&o.advertise,
 		"advertise-client-url",
 		"127.0.0.1:23790",
-		"address under which clients reach this proxy, for registration",
+		"client address to register for this proxy",
 	)
-	f.StringVar(&o.resolverPrefix, "resolver-prefix", "", "register this proxy under a prefix, the same for all proxies")
-	f.IntVar(&o.resolverTTL, "resolver-ttl", 0, "seconds after which the registration of a dead proxy ends")
-	f.StringVar(&o.namespace, "namespace", "", "prefix that every key gets on its way to the cluster")
-	f.BoolVar(&o.pprof, "enable-pprof", false, "serve profiles of the running process under /debug/pprof/")
-	f.StringVar(&o.dataDir, "data-dir", "default.proxy", "where files of the proxy are kept (its own certificates)")
-	f.IntVar(&o.maxSendBytes, "max-send-bytes", 3<<19, "largest message sent to a member, in bytes")
-	f.IntVar(&o.maxRecvBytes, "max-recv-bytes", math.MaxInt32, "largest message taken from a member, in bytes")
+	f.StringVar(&o.resolverPrefix, "resolver-prefix", "", "key prefix to register under; shared by all proxies")
+	f.IntVar(&o.resolverTTL, "resolver-ttl", 0, "seconds until a dead proxy's registration expires")
+	f.StringVar(&o.namespace, "namespace", "", "prefix to add to every key sent to the cluster")
+	f.BoolVar(&o.pprof, "enable-pprof", false, "serve runtime profiles at /debug/pprof/")
+	f.StringVar(&o.dataDir, "data-dir", "default.proxy", "directory for the proxy's generated certificates")
+	f.IntVar(&o.maxSendBytes, "max-send-bytes", 3<<19, "maximum size in bytes of a message to a member")
+	f.IntVar(&o.maxRecvBytes, "max-recv-bytes", math.MaxInt32, "maximum size in bytes of a message from a member")
 	f.DurationVar(
 		&o.keepAliveMin,
 		"grpc-keepalive-min-time",
 		5*time.Second,
-		"clients that ping more often than this are cut off",
+		"clients that ping more often than this are disconnected",
 	)
 	f.DurationVar(
 		&o.keepAliveInterval,
 		"grpc-keepalive-interval",
 		2*time.Hour,
-		"how often idle clients are pinged (0: gRPC's default)",
+		"how often to ping idle clients (0 uses gRPC's default)",
 	)
 	f.DurationVar(
 		&o.keepAliveTimeout,
 		"grpc-keepalive-timeout",
 		20*time.Second,
-		"how long a client may take to answer (0: gRPC's default)",
+		"how long to wait for a client to respond to a ping (0 uses gRPC's default)",
 	)
 	f.Uint32Var(
 		&o.maxStreams,
 		"max-concurrent-streams",
 		math.MaxUint32,
-		"requests under way at once on one client connection",
+		"maximum number of concurrent requests per client connection",
 	)
 	o.registerTLS(f)
 	f.BoolVar(
 		&o.ordering,
 		"experimental-serializable-ordering",
 		false,
-		"serializable reads never go back to an older revision",
+		"ensure that serializable reads never go back to an older revision",
 	)
 	f.StringVar(
 		&o.leasingPrefix,
 		"experimental-leasing-prefix",
 		"",
-		"prefix of the leases that let linearizable reads stay local",
+		"key prefix for the leasing metadata that lets the proxy serve linearizable reads locally",
 	)
-	f.BoolVar(&o.logging, "experimental-enable-grpc-logging", false, "log every request and its answer")
-	f.BoolVar(&o.debug, "debug", false, "log at level debug")
+	f.BoolVar(&o.logging, "experimental-enable-grpc-logging", false, "log every request and response")
+	f.BoolVar(&o.debug, "debug", false, "enable debug logging")
 }
 
 func (o *proxyOptions) registerTLS(f *pflag.FlagSet) {
-	f.StringVar(&o.cert, "cert", "", "certificate shown to members")
-	f.StringVar(&o.key, "key", "", "key of that certificate")
-	f.StringVar(&o.ca, "cacert", "", "CA certificates that members are checked with")
-	f.BoolVar(&o.insecure, "insecure-skip-tls-verify", false, "do not check the certificates of members (for tests only)")
-	f.StringVar(&o.files.CertFile, "cert-file", "", "certificate shown to clients")
-	f.StringVar(&o.files.KeyFile, "key-file", "", "key of that certificate")
-	f.StringVar(&o.files.TrustedCAFile, "trusted-ca-file", "", "CA certificates that clients are checked with")
+	f.StringVar(&o.cert, "cert", "", "certificate presented to members")
+	f.StringVar(&o.key, "key", "", "private key for --cert")
+	f.StringVar(&o.ca, "cacert", "", "CA certificates for verifying members")
+	f.BoolVar(&o.insecure, "insecure-skip-tls-verify", false, "do not verify members' certificates (for testing only)")
+	f.StringVar(&o.files.CertFile, "cert-file", "", "certificate presented to clients")
+	f.StringVar(&o.files.KeyFile, "key-file", "", "private key for --cert-file")
+	f.StringVar(&o.files.TrustedCAFile, "trusted-ca-file", "", "CA certificates for verifying clients")
 	f.StringSliceVar(
 		&o.policy.CipherSuites,
 		"listen-cipher-suites",
 		nil,
-		"cipher suites for clients, separated by commas (none: Go's own)",
+		"comma-separated cipher suites for clients (empty uses Go's defaults)",
 	)
-	f.BoolVar(&o.files.Auto, "auto-tls", false, "make a certificate for clients when none is given")
+	f.BoolVar(&o.files.Auto, "auto-tls", false, "generate a self-signed certificate if none is given")
 	f.StringVar(&o.files.CRLFile, "client-crl-file", "", "list of revoked client certificates")
-	f.UintVar(&o.selfSignedYears, "self-signed-cert-validity", 1, "years that a certificate made by --auto-tls is valid")
-	f.StringVar(&o.policy.MinVersion, "tls-min-version", "TLS1.2", "lowest TLS version for clients: TLS1.2 or TLS1.3")
-	f.StringVar(&o.policy.MaxVersion, "tls-max-version", "", "highest TLS version for clients (none: Go's own)")
+	f.UintVar(&o.selfSignedYears, "self-signed-cert-validity", 1, "validity in years of the --auto-tls certificate")
+	f.StringVar(&o.policy.MinVersion, "tls-min-version", "TLS1.2", "minimum TLS version for clients: TLS1.2 or TLS1.3")
+	f.StringVar(&o.policy.MaxVersion, "tls-max-version", "", "maximum TLS version for clients (empty uses Go's default)")
 }
 
 // check returns an error for invalid combinations.
@@ -161,7 +161,10 @@ func (o *proxyOptions) check() error {
 	case o.files.Auto && o.selfSignedYears == 0:
 		return errors.New("selfSignedCertValidity is invalid,it should be greater than 0")
 	}
-	for _, v := range []struct{ flag, value string }{{"tls-min-version", o.policy.MinVersion}, {"tls-max-version", o.policy.MaxVersion}} {
+	for _, v := range []struct{ flag, value string }{
+		{"tls-min-version", o.policy.MinVersion},
+		{"tls-max-version", o.policy.MaxVersion},
+	} {
 		if _, _, err := (config.TLSPolicy{MinVersion: v.value}).Versions(); err != nil {
 			return fmt.Errorf("%s is invalid: %w", v.flag, err)
 		}

@@ -41,7 +41,7 @@ func (p *grpcProxy) pages(withPprof bool) http.Handler {
 // maxMetricsBytes limits a member's metrics.
 const maxMetricsBytes = 64 << 20
 
-// memberMetrics shows the metrics of one member, always the same.
+// memberMetrics serves the metrics of one member, which is the same for every request.
 func (p *grpcProxy) memberMetrics() http.Handler {
 	endpoint := pick(p.client.Endpoints())
 	transport := &http.Transport{TLSClientConfig: p.tls.cluster}
@@ -61,7 +61,7 @@ func (p *grpcProxy) memberMetrics() http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "text/plain; version=0.0.4")
-		_, _ = w.Write(body) // an error means that the client is gone
+		_, _ = w.Write(body) // fails only if the client has disconnected
 	})
 }
 
@@ -70,21 +70,21 @@ func fetch(ctx context.Context, t http.RoundTripper, target string) ([]byte, err
 	if err != nil {
 		return nil, err
 	}
-	answer, err := t.RoundTrip(q)
+	response, err := t.RoundTrip(q)
 	if err != nil {
 		return nil, err
 	}
-	body, err := io.ReadAll(io.LimitReader(answer.Body, maxMetricsBytes))
-	return body, errors.Join(err, answer.Body.Close())
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxMetricsBytes))
+	return body, errors.Join(err, response.Body.Close())
 }
 
-// healthAnswer is the body of the health pages, in this order.
-type healthAnswer struct {
+// healthResponse is the body of the health pages, in this order.
+type healthResponse struct {
 	Health string `json:"health"`
 	Reason string `json:"reason"`
 }
 
-// health answers with the result of why. "" is healthy.
+// health responds with the result of why, where "" means healthy.
 func (p *grpcProxy) health(why func(context.Context) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
@@ -93,21 +93,21 @@ func (p *grpcProxy) health(why func(context.Context) string) http.Handler {
 			p.lg.Warn("/health error", zap.Int("status-code", http.StatusMethodNotAllowed))
 			return
 		}
-		answer := healthAnswer{Health: "true", Reason: why(p.ctx)}
-		if answer.Reason != "" {
-			answer.Health = "false"
+		response := healthResponse{Health: "true", Reason: why(p.ctx)}
+		if response.Reason != "" {
+			response.Health = "false"
 		}
-		body, err := json.Marshal(answer)
+		body, err := json.Marshal(response)
 		if err != nil { // two strings always encode
 			panic(err)
 		}
-		if answer.Reason != "" {
+		if response.Reason != "" {
 			http.Error(w, string(body), http.StatusServiceUnavailable)
 			p.lg.Warn("/health error", zap.ByteString("output", body), zap.Int("status-code", http.StatusServiceUnavailable))
 			return
 		}
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-		_, _ = w.Write(body) // an error means that the client is gone
+		_, _ = w.Write(body) // fails only if the client has disconnected
 		p.lg.Debug("/health OK", zap.Int("status-code", http.StatusOK))
 	})
 }
@@ -118,7 +118,7 @@ const (
 	healthWatchPatience = 3 * time.Second
 )
 
-// whyUnhealthy makes a read. A refusal for lack of permissions is healthy.
+// whyUnhealthy tries a read and returns why it failed, or "". A permission error counts as healthy.
 func whyUnhealthy(ctx context.Context, c *clientv3.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, healthReadPatience)
 	defer cancel()
@@ -128,7 +128,7 @@ func whyUnhealthy(ctx context.Context, c *clientv3.Client) string {
 	return ""
 }
 
-// whyProxyUnhealthy makes a read and a watch through the proxy itself.
+// whyProxyUnhealthy tries a read and a watch through the proxy itself, and returns why they failed, or "".
 func whyProxyUnhealthy(ctx context.Context, c *clientv3.Client) string {
 	if c == nil {
 		return "no connection to proxy"

@@ -45,8 +45,8 @@ func (codec) Unmarshal(b []byte, v any) error {
 	return fmt.Errorf("cannot decode into %T", v)
 }
 
-// identity is the metadata of a client that its requests to the cluster need: token or
-// authorization, and whether it requires a leader.
+// identity is the client metadata that must accompany its requests to the cluster: its token or
+// authorization header, and whether it requires a leader.
 type identity struct {
 	token, authorization string
 	needsLeader          bool
@@ -105,8 +105,7 @@ func toStatus(err error) error {
 // relay forwards methods without decoding.
 type relay struct{ conn grpc.ClientConnInterface }
 
-// register registers a service on a server: methods with one answer and methods with a stream of
-// answers.
+// register registers a service's unary and server-streaming methods on a server.
 func (r relay) register(s grpc.ServiceRegistrar, service string, unary, streams []string) {
 	s.RegisterService(r.describe(service, unary, streams), struct{}{})
 }
@@ -127,8 +126,8 @@ func (r relay) describe(service string, unary, streams []string) *grpc.ServiceDe
 
 func (r relay) unary(method string) grpc.MethodHandler {
 	call := func(ctx context.Context, req any) (any, error) {
-		answer := new(bytesMessage)
-		return answer, r.conn.Invoke(forCluster(ctx), method, req, answer, grpc.ForceCodec(codec{}))
+		response := new(bytesMessage)
+		return response, r.conn.Invoke(forCluster(ctx), method, req, response, grpc.ForceCodec(codec{}))
 	}
 	return func(_ any, ctx context.Context, decode func(any) error, around grpc.UnaryServerInterceptor) (any, error) {
 		req := new(bytesMessage)
@@ -158,9 +157,9 @@ func (r relay) stream(method string) grpc.StreamHandler {
 			err = cluster.CloseSend()
 		}
 		for err == nil {
-			answer := new(bytesMessage)
-			if err = cluster.RecvMsg(answer); err == nil {
-				err = client.SendMsg(answer)
+			response := new(bytesMessage)
+			if err = cluster.RecvMsg(response); err == nil {
+				err = client.SendMsg(response)
 			}
 		}
 		if errors.Is(err, io.EOF) {

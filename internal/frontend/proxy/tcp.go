@@ -89,10 +89,10 @@ func (f *forwarder) serve(ctx context.Context, in net.Conn) {
 	stop := context.AfterFunc(ctx, closeBoth)
 	defer stop()
 	defer closeBoth()
-	var answers sync.WaitGroup
-	answers.Go(func() { copyHalf(in, out) })
+	var responses sync.WaitGroup
+	responses.Go(func() { copyHalf(in, out) })
 	copyHalf(out, in)
-	answers.Wait()
+	responses.Wait()
 }
 
 // copyHalf copies until the end of from, and then closes the sending direction of to.
@@ -146,8 +146,9 @@ func (f *forwarder) setDead(b *backend, dead bool) {
 	b.dead = dead
 }
 
-// pick returns a backend of the best priority: those with a weight at random in proportion to it,
-// those without in rotation. If there are both, the latter get one in a hundred.
+// pick returns a backend with the best priority. Weighted backends are chosen at random in proportion to
+// their weights, and unweighted backends in rotation. If both exist, the unweighted backends get one in
+// a hundred connections.
 func (f *forwarder) pick() *backend {
 	f.mu.Lock()
 	defer f.mu.Unlock()

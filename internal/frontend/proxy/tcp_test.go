@@ -68,8 +68,8 @@ func TestPick(t *testing.T) {
 	}
 }
 
-// TestForward: bytes are forwarded in both directions, also after one side is closed. An
-// unreachable backend is skipped.
+// TestForward checks that bytes are forwarded in both directions, even after one side has closed, and
+// that an unreachable backend is skipped.
 func TestForward(t *testing.T) {
 	backend, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -175,18 +175,22 @@ func TestCommands(t *testing.T) {
 		{"gateway start --help", 0, "--retry-delay duration", ""},
 		{"gateway start --nope", 1, "", "Error: unknown flag: --nope\nUsage:\n  etcd gateway start [flags]\n"},
 		{"gateway start --endpoints=x", 1, `error parsing endpoint "x"`, ""},
-		{"gateway --endpoints=127.0.0.1:23790 start", 1, "SRV or endpoint (127.0.0.1:23790->127.0.0.1:23790) should not resolve to the gateway listen addr (127.0.0.1:23790)\n", ""},
+		{"gateway --endpoints=127.0.0.1:23790 start", 1,
+			"SRV or endpoint (127.0.0.1:23790->127.0.0.1:23790) should not resolve to the gateway listen addr (127.0.0.1:23790)\n", ""},
 		{"gateway start --listen-addr=x", 1, "failed to validate listen address: x\n", ""},
 		{"gateway start --listen-addr=nowhere:1", 1, "failed to resolve listen host: nowhere\n", ""},
 		{"gateway start --endpoints=nowhere:1", 1, "failed to resolve endpoint host: nowhere\n", ""},
 		{"gateway start --discovery-srv=d", 1, "", "no such record"},
 		{"grpc-proxy start --resolver-prefix=p", 1, "", "invalid resolver-ttl 0\n"},
 		{"grpc-proxy start --resolver-ttl=5", 1, "", "invalid resolver-prefix \"\"\n"},
-		{"grpc-proxy start --resolver-prefix=p --resolver-ttl=5 --advertise-client-url=", 1, "", "invalid advertise-client-url \"\"\n"},
+		{"grpc-proxy start --resolver-prefix=p --resolver-ttl=5 --advertise-client-url=", 1,
+			"", "invalid advertise-client-url \"\"\n"},
 		{"grpc-proxy start --auto-tls --self-signed-cert-validity=0", 1, "", "selfSignedCertValidity is invalid"},
 		{"grpc-proxy start --tls-min-version=TLS9", 1, "", "tls-min-version is invalid: "},
-		{"grpc-proxy start --tls-min-version=TLS1.3 --tls-max-version=TLS1.2", 1, "", "min version (TLS1.3) is greater than max version (TLS1.2)\n"},
-		{"grpc-proxy start --tls-min-version=TLS1.3 --listen-cipher-suites=x", 1, "", "cipher suites cannot be configured when only TLS1.3 is enabled\n"},
+		{"grpc-proxy start --tls-min-version=TLS1.3 --tls-max-version=TLS1.2", 1,
+			"", "min version (TLS1.3) is greater than max version (TLS1.2)\n"},
+		{"grpc-proxy start --tls-min-version=TLS1.3 --listen-cipher-suites=x", 1,
+			"", "cipher suites cannot be configured when only TLS1.3 is enabled\n"},
 		{"grpc-proxy start --cert-file=c", 1, "", "KeyFile and CertFile must both be present"},
 		{"grpc-proxy start --cert=c", 1, "", "KeyFile and CertFile must both be present[key: , cert: c]\n"},
 		{"grpc-proxy start --listen-addr=127.0.0.1:99999", 1, "", "invalid port"},
@@ -198,7 +202,7 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestFlagsAreEtcds: both commands have exactly etcd's flags, with the same types and defaults.
+// TestFlagsAreEtcds checks that both commands have exactly etcd's flags, types and defaults.
 func TestFlagsAreEtcds(t *testing.T) {
 	facts, err := os.ReadFile(filepath.Join("testdata", "etcd-flags.txt"))
 	if err != nil {

@@ -15,11 +15,11 @@ import (
 	"keelson/internal/frontend/httpserver"
 )
 
-// proxyTLS is the TLS of a gRPC proxy; each may be nil.
+// proxyTLS holds the TLS configurations of a gRPC proxy. Each may be nil.
 type proxyTLS struct {
 	cluster *tls.Config        // towards the members
 	clients *httpserver.Secure // towards clients
-	self    *tls.Config        // of the client of itself
+	self    *tls.Config        // for the proxy's connection to itself
 }
 
 func openTLS(o proxyOptions, sys System, lg *zap.Logger) (t proxyTLS, err error) {
@@ -56,7 +56,7 @@ func openTLS(o proxyOptions, sys System, lg *zap.Logger) (t proxyTLS, err error)
 	return t, nil
 }
 
-// clusterTLS returns the configuration for dialling members, nil without TLS options.
+// clusterTLS returns the configuration for dialing members, or nil if no TLS options are set.
 func clusterTLS(o proxyOptions, sys System, lg *zap.Logger) (*tls.Config, error) {
 	files := config.TLSFiles{CertFile: o.cert, KeyFile: o.key, TrustedCAFile: o.ca}
 	if !files.Given() && o.ca == "" && !o.insecure {
@@ -78,7 +78,7 @@ func clusterTLS(o proxyOptions, sys System, lg *zap.Logger) (*tls.Config, error)
 		return nil, err
 	}
 	if o.cert != "" {
-		if err := refuseCommonName(sys.FS, o.cert); err != nil {
+		if err := rejectCommonName(sys.FS, o.cert); err != nil {
 			return nil, err
 		}
 	}
@@ -86,7 +86,8 @@ func clusterTLS(o proxyOptions, sys System, lg *zap.Logger) (*tls.Config, error)
 	c.InsecureSkipVerify = o.insecure
 	if o.insecure {
 		lg.Warn(
-			"--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server TLS certificates. This option should be enabled only for testing purposes.",
+			"--insecure-skip-tls-verify was given, this grpc proxy process skips authentication of etcd server " +
+				"TLS certificates. This option should be enabled only for testing purposes.",
 		)
 	}
 	lg.Info("gRPC proxy client TLS", zap.String("tls-info", files.String()))
@@ -101,9 +102,9 @@ func missingHalf(files config.TLSFiles) error {
 // maxCertificateBytes limits a certificate file.
 const maxCertificateBytes = 1 << 20
 
-// refuseCommonName returns an error for a common name in the proxy's certificate: members would use
+// rejectCommonName returns an error for a common name in the proxy's certificate: members would use
 // it as the user of all its clients.
-func refuseCommonName(fs vfs.FS, file string) error {
+func rejectCommonName(fs vfs.FS, file string) error {
 	data, err := vfs.ReadFile(fs, file, maxCertificateBytes)
 	if err != nil {
 		return err

@@ -16,9 +16,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// watchService is etcdserverpb.Watch. A watcher belongs to a client's stream and to a feed, a watch
-// in the cluster that watchers of the same range share (watchfeed.go). A watcher that is behind its
-// feed catches up with a replay, a watch of its own.
+// watchService implements etcdserverpb.Watch. A watcher belongs to a client's stream and to a feed,
+// which is a watch in the cluster that watchers of the same range share (watchfeed.go). A watcher that
+// is behind its feed catches up with a replay, which is a watch of its own.
 //
 //	client --stream--> watcher --+
 //	client --stream--> watcher --+--> feed --> one watch in the cluster
@@ -106,7 +106,7 @@ const fragmentBytes = 3 << 19
 const pieceBytes = 128 << 10
 
 // sendWatchResponse sends a response, in pieces if it is large. A revision is split only if the
-// watcher asked for fragments.
+// watcher authProbe for fragments.
 func sendWatchResponse(client pb.Watch_WatchServer, q queuedResponse) error {
 	r := q.response
 	if r.Created || r.Canceled {

@@ -66,7 +66,7 @@ func (m *Monitor) RunCondition() {
 
 func (m *Monitor) reportCondition(last, now replica.Condition) {
 	notFollowing, withdrawn := "", ""
-	if now.Cause != replica.DiskFull { // that one has a problem of its own
+	if now.Cause != replica.DiskFull { // a full disk is reported as its own kind
 		notFollowing = now.Cause.String()
 	}
 	if now.Withdrawn {
@@ -86,8 +86,8 @@ func (m *Monitor) reportCondition(last, now replica.Condition) {
 	}
 }
 
-// ReportDiskFull records that writes are rejected for lack of disk space. RunDisk notices when that
-// is over.
+// ReportDiskFull records that writes are rejected for lack of disk space. RunDisk notices when space
+// is available again.
 func (m *Monitor) ReportDiskFull() {
 	m.SetProblem(base.ProblemDiskFull, replica.DiskFull.String())
 	m.Replica.SetDiskFull(true)
@@ -102,19 +102,19 @@ func (m *Monitor) RunDisk() {
 	for {
 		select {
 		case <-t.C():
-			m.lookAtDisk()
+			m.updateDiskFull()
 		case <-m.Life.Done():
 			return
 		}
 	}
 }
 
-func (m *Monitor) lookAtDisk() {
+func (m *Monitor) updateDiskFull() {
 	if m.Problem(base.ProblemDiskFull) == "" {
 		_ = m.CheckDisk(m.Life.Context()) // it reports a full disk itself
 	} else if m.SpaceOK() == nil {
 		m.SetProblem(base.ProblemDiskFull, "")
-		m.Logger.Info("the disk has room again")
+		m.Logger.Info("the disk has free space again")
 		m.ConditionChanged() // Unfit may have reported it without the replica ever noticing
 	}
 	m.Replica.SetDiskFull(m.Problem(base.ProblemDiskFull) != "")

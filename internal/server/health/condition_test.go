@@ -32,7 +32,7 @@ func TestDiskIsCheckedWithoutWrites(t *testing.T) {
 		return space
 	}
 	for _, space = range []error{nil, errors.New("full"), errors.New("still full"), nil} {
-		m.lookAtDisk()
+		m.updateDiskFull()
 		want := space != nil
 		if r.full != want || metrics.problems["disk_full"] != want || (m.Unfit() != "") != want {
 			t.Errorf("space error %v: replica told %v, metric %v, reason %q; want all to say full=%v",

@@ -17,20 +17,20 @@ import (
 )
 
 const (
-	// leaderlessPolls is the number of election timeouts in a row without a leader after
-	// which streams end.
+	// leaderlessPolls is the number of consecutive election timeouts without a leader after
+	// which streams that require a leader are ended.
 	leaderlessPolls = 3
-	// A pause is reported when the process did not run for pauseLimit, and shown for
+	// A pause is reported when the process has not run for pauseLimit, and remains visible for
 	// pauseShown.
 	pauseLimit = 2 * time.Second
 	pauseShown = time.Minute
-	// A disk is slow when a sync takes slowSync on average of a period of syncPeriod;
-	// a good one takes a millisecond, and etcd advises 10 ms.
+	// A disk is slow if its syncs average at least slowSync over syncPeriod. A good disk takes
+	// about a millisecond, and etcd recommends less than 10 ms.
 	slowSync   = 100 * time.Millisecond
 	syncPeriod = 10 * time.Second
 )
 
-// Config is what a Monitor is built from.
+// Config configures a Monitor.
 type Config struct {
 	ElectionTimeout time.Duration
 	Members         *membership.Store
@@ -49,13 +49,13 @@ type Config struct {
 
 // Metrics are the metrics that a Monitor sets and reads.
 type Metrics interface {
-	// Problem is called when a kind of problem begins, changes or ends.
-	Problem(kind string, there bool)
-	// Syncs returns how many syncs of the raft log there were, and the time of all.
+	// Problem is called when a problem of the given kind appears, changes or is resolved.
+	Problem(kind string, active bool)
+	// Syncs returns the number of raft log syncs so far and their total duration.
 	Syncs() (n uint64, took time.Duration)
 }
 
-// Monitor knows what is wrong with a member. All methods may be called from any goroutine.
+// Monitor tracks the problems of a member. It is safe for concurrent use.
 type Monitor struct {
 	Config
 
@@ -67,7 +67,7 @@ type Monitor struct {
 	streams  map[*func()]struct{}
 }
 
-// New returns a Monitor. Nothing runs yet.
+// New returns a Monitor. It starts no goroutines.
 func New(cfg Config) *Monitor {
 	return &Monitor{
 		Config: cfg, changed: make(chan struct{}, 1),
@@ -75,8 +75,8 @@ func New(cfg Config) *Monitor {
 	}
 }
 
-// Register makes the monitor call lost, once, when no leader was known for three election
-// timeouts.
+// Register makes the monitor call lost, once, when no leader has been known for three
+// election timeouts.
 func (m *Monitor) Register(lost func()) (unregister func()) {
 	key := &lost
 	m.mu.Lock()
@@ -111,7 +111,7 @@ func (m *Monitor) Run() {
 		case <-m.Life.Done():
 			return
 		}
-		m.Guard.Run("health", func() { m.look(&last) })
+		m.Guard.Run("health", func() { m.poll(&last) })
 		if m.Leader.Known() {
 			missed = 0
 			m.SetProblem(base.ProblemNoMajority, "")
@@ -125,60 +125,60 @@ func (m *Monitor) Run() {
 	}
 }
 
-// observed is what look saw before.
+// observed is the state that poll keeps between calls.
 type observed struct {
-	at       time.Time // of the last call
+	at       time.Time // when poll last ran
 	pausedAt time.Time
-	syncsAt  time.Time // the period began
-	syncs    uint64    // until then
+	syncsAt  time.Time // when the current period began
+	syncs    uint64    // the number of syncs before the current period
 	syncTime time.Duration
 }
 
-// look is called every election timeout, for problems that no other code detects.
-func (m *Monitor) look(o *observed) {
+// poll runs every election timeout and checks for process pauses and a slow disk.
+func (m *Monitor) poll(o *observed) {
 	now := m.Clock.Now()
 	if away := now.Sub(o.at) - m.ElectionTimeout; !o.at.IsZero() && away >= pauseLimit {
 		o.pausedAt = now
-		sentence := fmt.Sprintf(
-			"this process did not run for %s: it was stopped, its machine was paused, or others took all processor time",
+		text := fmt.Sprintf(
+			"this process did not run for %s: it was stopped, its machine was paused, or other processes used all the CPU",
 			away.Round(100*time.Millisecond),
 		)
-		m.SetProblem(base.ProblemPaused, sentence)
-		m.Logger.Warn(sentence)
+		m.SetProblem(base.ProblemPaused, text)
+		m.Logger.Warn(text)
 	} else if now.Sub(o.pausedAt) >= pauseShown {
 		m.SetProblem(base.ProblemPaused, "")
 	}
 	o.at = now
 
 	if now.Sub(o.syncsAt) >= syncPeriod {
-		m.lookAtSyncs(o, now)
+		m.checkSyncs(o, now)
 	}
 }
 
-// lookAtSyncs judges the syncs of a period, and begins the next one.
-func (m *Monitor) lookAtSyncs(o *observed, now time.Time) {
+// checkSyncs evaluates the sync latency of the period that just ended and starts the next one.
+func (m *Monitor) checkSyncs(o *observed, now time.Time) {
 	syncs, took := m.Metrics.Syncs()
 	n, mean := syncs-o.syncs, time.Duration(0)
 	if n > 0 {
 		mean = (took - o.syncTime) / time.Duration(n)
 	}
-	first := o.syncsAt.IsZero() // syncs of the recovery say little
+	first := o.syncsAt.IsZero() // syncs during startup recovery are not representative
 	o.syncsAt, o.syncs, o.syncTime = now, syncs, took
 	was := m.Problem(base.ProblemDiskSlow) != ""
 	switch {
 	case first:
 	case mean >= slowSync:
-		sentence := fmt.Sprintf(
-			"the disk of the raft log is slow: a sync takes %s on average, and writes wait for it",
+		text := fmt.Sprintf(
+			"the raft log disk is slow: syncs take %s on average, which delays writes",
 			mean.Round(time.Millisecond),
 		)
-		m.SetProblem(base.ProblemDiskSlow, sentence)
+		m.SetProblem(base.ProblemDiskSlow, text)
 		if !was {
-			m.Logger.Warn(sentence, zap.Uint64("syncs", n))
+			m.Logger.Warn(text, zap.Uint64("syncs", n))
 		}
 	case was:
 		m.SetProblem(base.ProblemDiskSlow, "")
-		m.Logger.Info("the disk of the raft log is no longer slow", zap.Duration("sync", mean))
+		m.Logger.Info("the raft log disk is no longer slow", zap.Duration("sync", mean))
 	}
 }
 
@@ -192,16 +192,16 @@ func (m *Monitor) reportNoLeader() {
 		}
 	}
 	here := len(voters) - len(missing)
-	sentence := fmt.Sprintf("no leader, though %d of %d voting members are connected", here, len(voters))
+	text := fmt.Sprintf("no leader, although %d of %d voting members are connected", here, len(voters))
 	if here < membership.Quorum(len(voters)) {
-		sentence = fmt.Sprintf(
-			"waits for a majority: %d of %d voting members are connected, missing: %s",
+		text = fmt.Sprintf(
+			"waiting for a majority: %d of %d voting members are connected, missing: %s",
 			here,
 			len(voters),
 			strings.Join(missing, ", "),
 		)
 	}
-	if m.SetProblem(base.ProblemNoMajority, sentence) {
-		m.Logger.Warn(sentence)
+	if m.SetProblem(base.ProblemNoMajority, text) {
+		m.Logger.Warn(text)
 	}
 }

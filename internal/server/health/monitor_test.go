@@ -14,7 +14,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// disk are metrics with syncs that a test makes up. It remembers the problems.
+// disk is a fake Metrics. It returns the syncs that the test sets and records the problems.
 type disk struct {
 	syncs    uint64
 	took     time.Duration
@@ -24,7 +24,7 @@ type disk struct {
 func (d *disk) Syncs() (uint64, time.Duration)  { return d.syncs, d.took }
 func (d *disk) Problem(kind string, there bool) { d.problems[kind] = there }
 
-// TestProblems: problems are reported, and end.
+// TestProblems checks that a slow disk and a pause are reported and later cleared.
 func TestProblems(t *testing.T) {
 	d := &disk{problems: map[string]bool{}}
 	c := fakeclock.New(time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC))
@@ -36,7 +36,7 @@ func TestProblems(t *testing.T) {
 		d.syncs += syncs
 		d.took += time.Duration(syncs) * each
 		c.Advance(after)
-		m.look(&o)
+		m.poll(&o)
 	}
 	expect := func(kind base.ProblemKind, want string) {
 		t.Helper()
@@ -51,7 +51,7 @@ func TestProblems(t *testing.T) {
 	for range 10 {
 		tick(time.Second, 8, 300*time.Millisecond)
 	}
-	expect(base.ProblemDiskSlow, "the disk of the raft log is slow: a sync takes 300ms on average, and writes wait for it")
+	expect(base.ProblemDiskSlow, "the raft log disk is slow: syncs take 300ms on average, which delays writes")
 	expect(base.ProblemPaused, "")
 	for range 10 {
 		tick(time.Second, 100, time.Millisecond)
@@ -60,7 +60,7 @@ func TestProblems(t *testing.T) {
 	tick(13*time.Second, 0, 0)
 	expect(
 		base.ProblemPaused,
-		"this process did not run for 12s: it was stopped, its machine was paused, or others took all processor time",
+		"this process did not run for 12s: it was stopped, its machine was paused, or other processes used all the CPU",
 	)
 	for range 60 {
 		tick(time.Second, 0, 0)
@@ -68,11 +68,11 @@ func TestProblems(t *testing.T) {
 	expect(base.ProblemPaused, "")
 
 	if all := m.ProblemTexts(); len(all) != 0 {
-		t.Errorf("%q", all)
+		t.Errorf("remaining problems = %q, want none", all)
 	}
 }
 
-// TestStreamsEndOnce: a stream is ended once, and not at all when it ended by itself.
+// TestStreamsEndOnce checks that a stream is ended once, and not at all after it has unregistered.
 func TestStreamsEndOnce(t *testing.T) {
 	m := New(Config{})
 	ended := map[string]int{}
@@ -91,12 +91,12 @@ func TestStreamsEndOnce(t *testing.T) {
 	}
 }
 
-// alone are the connections of a member that reaches no other one.
+// alone is the transport of a member that cannot reach any other member.
 type alone struct{}
 
 func (alone) ActiveSince(base.MemberID) (time.Time, bool) { return time.Time{}, false }
 
-// TestMissingMajority: without a leader, the missing members are named.
+// TestMissingMajority checks that a member without a leader names the missing members.
 func TestMissingMajority(t *testing.T) {
 	members := membership.NewStore(1)
 	for id, name := range map[base.MemberID]string{0x2000: "a", 0x2001: "b", 0x2002: ""} { // one never started
@@ -107,10 +107,8 @@ func TestMissingMajority(t *testing.T) {
 		Metrics: &disk{problems: map[string]bool{}}, Clock: clock.Real{}, Logger: zap.NewNop(),
 	})
 	m.reportNoLeader()
-	if got, want := m.ProblemTexts(), "waits for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"; len(
-		got,
-	) != 1 ||
-		got[0] != want {
-		t.Errorf("%q, want %q", got, want)
+	const want = "waiting for a majority: 1 of 3 voting members are connected, missing: b (2001), 2002"
+	if got := m.ProblemTexts(); len(got) != 1 || got[0] != want {
+		t.Errorf("problems = %q, want %q", got, want)
 	}
 }
