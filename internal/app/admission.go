@@ -19,11 +19,11 @@ import (
 
 const (
 	maxLimitsBytes = 1 << 20
-	// sizeShare is the part of a processor that counting the sizes for limits may take, 1/sizeShare.
+	// sizeShare limits measuring key ranges for size limits to 1/sizeShare of one CPU.
 	sizeShare = 50
 )
 
-// runAdmission follows the limits file and the memory until ctx ends. The limits are in force when
+// runAdmission polls the limits file and memory usage until ctx is done. The limits are already in effect when
 // it returns.
 func (m *Member) runAdmission(ctx context.Context) {
 	m.out.Metrics.Register(admissionCollector(m.Server.Queues))
@@ -77,7 +77,7 @@ func (m *Member) eachSecond(ctx context.Context, f func()) {
 	})
 }
 
-// readLimits puts the limits file in force if it has changed. before is the result of the last call.
+// readLimits loads the limits file if it has changed. before is the value that the previous call returned.
 func (m *Member) readLimits(before string) (seen string) {
 	file := m.cfg.Admission.LimitsFile
 	data, err := vfs.ReadFile(m.out.FS, file, maxLimitsBytes)
@@ -94,7 +94,7 @@ func (m *Member) readLimits(before string) (seen string) {
 	}
 	if err != nil {
 		m.out.Logger.Error(
-			"the limits file is not used, and the limits stay as they are; correct it, no restart is needed",
+			"ignoring the limits file and keeping the current limits; fix the file, no restart is needed",
 			zap.String("path", file),
 			zap.Error(err),
 		)
@@ -106,7 +106,7 @@ func (m *Member) readLimits(before string) (seen string) {
 }
 
 // memoryLimit returns the lowest of GOMEMLIMIT and the limits of the process's cgroup and its
-// parents, in bytes. 0: there is none.
+// parents, in bytes. It returns 0 if there is no limit.
 func memoryLimit(readFile func(string) ([]byte, error)) int64 {
 	if readFile == nil { // inside another program, whose heap says nothing about the member
 		return 0

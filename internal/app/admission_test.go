@@ -33,7 +33,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// TestLimitsFile follows a file with limits, a mistake and no limits, as a client sees it.
+// TestLimitsFile checks what a client sees as the limits file goes from valid to invalid to empty.
 func TestLimitsFile(t *testing.T) {
 	disk := memfs.NewMem()
 	write := func(text string) { must(t, vfs.WriteFile(disk, "limits.yaml", []byte(text))) }
@@ -150,7 +150,7 @@ func TestLimitHeap(t *testing.T) {
 	}
 }
 
-// TestAdmissionIsReported: the memory in use reaches the queues, and a refusal the metrics and the log.
+// TestAdmissionIsReported checks that memory usage reaches the queues, and that a rejection is counted and logged.
 func TestAdmissionIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg, registry := config.Default(), prometheus.NewRegistry()

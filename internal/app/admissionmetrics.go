@@ -11,15 +11,15 @@ func admissionCollector(c *admission.Controller) prometheus.Collector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc(name, help, labels, nil)
 	}
-	waits := desc("keelson_admission_wait_seconds", "Time in the queue, of requests that had to wait.", "lane")
-	queued := desc("keelson_admission_queued", "Requests that wait in the queue.", "lane")
+	waits := desc("keelson_admission_wait_seconds", "Time spent in the queue by requests that had to wait.", "lane")
+	queued := desc("keelson_admission_queued", "Number of requests waiting in the queue.", "lane")
 	refused := desc(
 		"keelson_admission_refused_total",
-		"Requests that were refused because of a backlog or a limit.",
+		"Total number of requests rejected because of a backlog or a limit.",
 		"lane",
 		"reason",
 	)
-	invalid := desc("keelson_admission_limits_invalid", "1 if the limits file cannot be read or has a mistake.")
+	invalid := desc("keelson_admission_limits_invalid", "1 if the limits file is unreadable or invalid, 0 otherwise.")
 	return prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
 		totals, isInvalid := c.Totals()
 		for l, t := range totals {
@@ -32,7 +32,8 @@ func admissionCollector(c *admission.Controller) prometheus.Collector {
 			out <- prometheus.MustNewConstHistogram(waits, uint64(t.Waits.Count), t.Waits.Sum.Seconds(), buckets, lane)
 			out <- prometheus.MustNewConstMetric(queued, prometheus.GaugeValue, float64(t.Queued), lane)
 			for reason, n := range t.Refused {
-				out <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(n), lane, admission.Reason(reason).String())
+				label := admission.Reason(reason).String()
+				out <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(n), lane, label)
 			}
 		}
 		value := 0.0

@@ -14,18 +14,18 @@ import (
 )
 
 const (
-	// etcdExitTimeout is how long a start waits for an etcd that is stopping.
+	// etcdExitTimeout is how long startup waits for an etcd process that is still shutting down.
 	etcdExitTimeout = 10 * time.Second
 	// adoptionReport is the interval of log lines during an adoption.
 	adoptionReport = 10 * time.Second
 	// adoptionLookBytes is how many bytes are processed between two reads of the clock.
 	adoptionLookBytes = 1 << 20
-	// extendTimeout asks systemd for two more minutes, whatever the unit's limit for a start is.
+	// extendTimeout asks systemd for two more minutes, regardless of the unit's startup timeout.
 	extendTimeout = "EXTEND_TIMEOUT_USEC=120000000"
 )
 
-// adoptEtcd converts the data directory of a stopped etcd, or completes a conversion that an
-// earlier start or `etcdutl adopt` has started. It ignores all other directories.
+// adoptEtcd converts the data directory of a stopped etcd, or completes a conversion that an earlier run or
+// `etcdutl adopt` began. It leaves any other directory alone.
 func (rc *recoverer) adoptEtcd(ctx context.Context, r *recovered) error {
 	dirs := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir)
 	if !adopt.Due(rc.fs, dirs) {
@@ -61,7 +61,7 @@ func (rc *recoverer) adoptEtcd(ctx context.Context, r *recovered) error {
 	return nil
 }
 
-// checkLostDB lets a directory of etcd without its database start from the raft log alone.
+// checkLostDB lets a member start from the raft log alone if etcd's database file is missing.
 func (rc *recoverer) checkLostDB(r *recovered, dirs datadir.Dirs) (err error) {
 	r.lostDB, err = adopt.LostDB(rc.fs, dirs)
 	if r.lostDB && err == nil {
@@ -74,15 +74,15 @@ func (rc *recoverer) checkLostDB(r *recovered, dirs datadir.Dirs) (err error) {
 func (rc *recoverer) warnOfOriginal(dirs datadir.Dirs) {
 	if kept, ok := adopt.Original(rc.fs, dirs); ok {
 		rc.logger.Warn(
-			"etcd's own files are kept: never start etcd on them again, it would vote a second time; remove them when you do not want to go back",
+			"etcd's own files are kept: never start etcd on them again, because it would vote a second time; "+
+				"remove them once you no longer need to roll back",
 			zap.String("snap-dir", kept.Checkpoints),
 			zap.String("wal-dir", kept.WAL),
 		)
 	}
 }
 
-// adoptionStep reports the progress of a long step to the log, and to the init daemon that the
-// start is not stuck.
+// adoptionStep logs the progress of a long step and tells the init daemon that startup is not stuck.
 func (rc *recoverer) adoptionStep(what string, bytes int64) (add func(int), end func()) {
 	rc.askForTime()
 	var done, looked int64

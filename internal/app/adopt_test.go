@@ -33,8 +33,8 @@ func stoppedEtcd(t testing.TB, walDir string) *memfs.Mem {
 	return disk.Crash(memfs.CrashKeep, 0)
 }
 
-// TestStartOnEtcd: the member continues as Keelson with all data. A second start finds nothing to
-// adopt.
+// TestStartOnEtcd checks that an etcd member continues as Keelson with all its data, and that a restart finds
+// nothing to adopt.
 func TestStartOnEtcd(t *testing.T) {
 	disk := stoppedEtcd(t, "")
 	before := adopttest.Files(t, disk, dataDir+"/member/wal")
@@ -101,8 +101,8 @@ func TestPowerCutsWhileAdopting(t *testing.T) {
 	}
 }
 
-// TestStartBesideEtcd: a start on the files of a running etcd changes nothing, and the error says
-// what to do.
+// TestStartBesideEtcd checks that starting on the files of a running etcd changes nothing, and that the error
+// says what to do.
 func TestStartBesideEtcd(t *testing.T) {
 	disk := stoppedEtcd(t, "")
 	before := adopttest.Files(t, disk, "")
@@ -135,7 +135,7 @@ func TestStartOnEtcdWithUsers(t *testing.T) {
 	stopMember(t, m)
 }
 
-// TestLongAdoption: a long start is reported to the log and to the init daemon.
+// TestLongAdoption checks that a slow startup is reported to the log and to the init daemon.
 func TestLongAdoption(t *testing.T) {
 	now := fakeclock.New(time.Unix(1, 0))
 	core, lines := observer.New(zap.InfoLevel)
@@ -192,7 +192,8 @@ func TestKillWhileAdopting(t *testing.T) {
 	}
 }
 
-// TestStartOnUnfinished checks that a start refuses what etcdutl has not finished, and the wrong raft log.
+// TestStartOnUnfinished checks that a member refuses to start on etcdutl's unfinished work or on the wrong
+// raft log.
 func TestStartOnUnfinished(t *testing.T) {
 	d := datadir.Of(dataDir, "")
 	for left, want := range map[string]string{

@@ -33,24 +33,24 @@ func newTokens(cfg *config.Config, out Outside) (auth.Tokens, error) {
 	return tokens, err
 }
 
-// maxKeyBytes limits the file of a key.
+// maxKeyBytes limits the size of a key file.
 const maxKeyBytes = 1 << 20
 
 // bcryptCost returns the cost of hashing a password.
 func (m *Member) bcryptCost() int {
-	wish := m.cfg.Auth.BcryptCost
-	cost, ok := auth.Cost(wish)
+	requested := m.cfg.Auth.BcryptCost
+	cost, ok := auth.Cost(requested)
 	if !ok {
 		m.out.Logger.Warn(
 			"use default bcrypt cost instead of the invalid given cost",
 			zap.Int("default-cost", cost),
-			zap.Uint("given-cost", wish),
+			zap.Uint("given-cost", requested),
 		)
 	}
 	return cost
 }
 
-// logged returns the last index of the raft log at the start.
+// logged returns the last index of the raft log at startup.
 func (r *recovered) logged() base.Index {
 	if n := len(r.replay.Entries); n > 0 {
 		return base.Index(r.replay.Entries[n-1].GetIndex())
@@ -58,7 +58,7 @@ func (r *recovered) logged() base.Index {
 	return r.applied
 }
 
-// loggedTerm returns the term of that entry, 0 if there is none to replay.
+// loggedTerm returns the term of the last entry in the raft log, or 0 if there are no entries to replay.
 func (r *recovered) loggedTerm() base.Term {
 	if n := len(r.replay.Entries); n > 0 {
 		return base.Term(r.replay.Entries[n-1].GetTerm())

@@ -14,7 +14,7 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// newBackups returns the backups that the flags ask for. Nothing runs yet.
+// newBackups creates the backup scheduler that the flags describe, without starting it.
 func (m *Member) newBackups() (*scheduler.Manager, error) {
 	b := &m.cfg.Backup
 	c := scheduler.Config{
@@ -56,8 +56,8 @@ func (m *Member) makesBackups() bool {
 	})
 }
 
-// isOnDuty reports whether own makes the backups: the leader does. If that runs etcd, the voter with
-// the lowest ID does that is connected and does not. voters are by ID.
+// isOnDuty reports whether the member own is responsible for backups. Normally the leader is. If the leader
+// runs etcd, the connected Keelson voter with the lowest ID takes over. voters must be sorted by ID.
 func isOnDuty(own, leader base.MemberID, voters []membership.Member, isKeelson func(base.MemberID) bool) bool {
 	if leader == own || leader == 0 || isKeelson(leader) {
 		return leader == own

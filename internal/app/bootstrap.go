@@ -72,16 +72,17 @@ func (rc *recoverer) createLog(r *recovered) error {
 	return nil
 }
 
-// repeatBootstrap repeats a bootstrap that was interrupted before the first entries were durable.
-// Without them no leader could be elected. The new ones are equal.
+// repeatBootstrap repeats a bootstrap that was interrupted before the initial entries were durable, because no
+// leader can be elected without them. The new entries are identical to the lost ones.
 func (rc *recoverer) repeatBootstrap(ctx context.Context, r *recovered) (err error) {
 	if r.plan, err = rc.plan(ctx); err != nil {
 		return err
 	}
 	if r.plan.MemberID != r.memberID || r.plan.ClusterID != r.clusterID {
 		return fmt.Errorf(
-			"the raft log in %s is empty and belongs to member %s of cluster %s, the configuration founds member %s of cluster %s: "+
-				"start with the configuration of the first time, or empty the data directory",
+			"the raft log in %s is empty and belongs to member %s of cluster %s, "+
+				"but the configuration bootstraps member %s of cluster %s: "+
+				"start with the original configuration, or empty the data directory",
 			r.walDir,
 			r.memberID,
 			r.clusterID,
@@ -89,24 +90,24 @@ func (rc *recoverer) repeatBootstrap(ctx context.Context, r *recovered) (err err
 			r.plan.ClusterID,
 		)
 	}
-	rc.logger.Warn("the first start of this member was cut off; founding it again")
+	rc.logger.Warn("the first startup of this member was interrupted; bootstrapping again")
 	r.isNew = true
 	return nil
 }
 
-// repeatJoin repeats a join that was interrupted before anything was received. The raft log does
-// not have the other members, so they are requested again. If no member answers, one of them will
-// connect to this one.
+// repeatJoin repeats a join that was interrupted before anything was received. The raft log does not list the
+// other members yet, so it asks for them again. If no member responds, this member waits for one of them to
+// connect.
 func (rc *recoverer) repeatJoin(ctx context.Context, r *recovered) {
 	plan, err := rc.plan(ctx)
 	switch {
 	case err != nil:
 		rc.logger.Warn(
-			"the first start of this member was cut off, and the others do not say who they are; waiting for them",
+			"the first startup of this member was interrupted and the member list is unavailable; waiting for peers",
 			zap.Error(err),
 		)
 	case plan.MemberID == r.memberID && plan.ClusterID == r.clusterID:
-		rc.logger.Info("the first start of this member was cut off; joining again")
+		rc.logger.Info("the first startup of this member was interrupted; joining again")
 		r.plan = plan
 	}
 }
@@ -165,8 +166,7 @@ func others(all []membership.Member, own base.MemberID) map[base.MemberID][]stri
 	return urls
 }
 
-// logDiscoveryUsedUp logs what to do after a start through a discovery service failed. It returns
-// false for other errors.
+// logDiscoveryUsedUp logs advice if err comes from the discovery service, and reports whether it does.
 func logDiscoveryUsedUp(lg *zap.Logger, err error) bool {
 	var used *bootstrap.DiscoveryError
 	if !errors.As(err, &used) {

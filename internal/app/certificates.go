@@ -16,7 +16,8 @@ const (
 	certificateWarning = 30 * 24 * time.Hour
 )
 
-// watchCertificates checks the own certificates until ctx ends. They may be replaced at any time.
+// watchCertificates periodically checks the expiry of the member's certificates until ctx is done. It rereads
+// them each time because they can be replaced while the member runs.
 func (n *Node) watchCertificates(ctx context.Context) {
 	t := n.out.Clock.NewTicker(certificateCheck)
 	defer t.Stop()
@@ -38,7 +39,7 @@ func (n *Node) checkCertificates() {
 	}
 }
 
-// ending returns a text about own certificates that expire soon or have expired, "" if there are
+// ending describes the member's certificates that have expired or will expire soon. It returns "" if there are
 // none.
 func (s sides) ending(now time.Time, m *obs.Metrics) string {
 	var all []string

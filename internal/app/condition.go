@@ -10,11 +10,10 @@ import (
 // followCondition returns the function that applies a change of the member's condition to its
 // clients. It must be called from one goroutine at a time.
 //
-// When the member withdraws, it closes all connections, and the listeners reject new ones from gRPC
-// clients. Returning errors would not be enough: etcd's clients spread their calls over all
-// endpoints that they are connected to, and do not retry writes. Closing also ends watches,
-// keepalive streams and waits for locks, also for JSON clients, in the same way as
-// when etcd exits.
+// When the member withdraws from service, it closes all connections, and the listeners reject new gRPC
+// connections. Returning errors would not be enough, because etcd's clients spread their calls over all
+// connected endpoints and do not retry writes. Closing the connections also ends watches, keepalive streams
+// and lock waits, including those from JSON clients, just as when etcd exits.
 func (n *Node) followCondition() func() {
 	wasWithdrawn := false
 	return func() {
@@ -28,7 +27,7 @@ func (n *Node) followCondition() func() {
 }
 
 // grpcHealth is the gRPC health service. It reports NOT_SERVING while the member cannot do its job,
-// and during the defragmentations that it is told about.
+// and during defragmentations registered with addDefragmentations.
 type grpcHealth struct {
 	*health.Server
 	unfit func() string

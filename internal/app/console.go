@@ -19,20 +19,20 @@ import (
 )
 
 const (
-	// consoleIdle is how long the connection of a browser may be idle.
+	// consoleIdle is how long a browser connection may stay idle.
 	consoleIdle = time.Minute
-	// consoleCodeLife is how long the link of `etcdctl console --at` works.
+	// consoleCodeLife is how long the link printed by `etcdctl console --at` stays valid.
 	consoleCodeLife = time.Minute
 )
 
-// webConsole is the console of a node, and its answers to the consoles of other members.
+// webConsole is a node's web console. It also serves the calls that other members' consoles relay to this node.
 type webConsole struct {
 	server  *server.Server
 	host    *hosted.Host
 	handler *console.Console // nil without --listen-console-urls
 }
 
-// newConsole returns the console. Its calls can be made once buildGRPC has run.
+// newConsole creates the console. It cannot make calls until buildGRPC has run.
 func (n *Node) newConsole() *webConsole {
 	m := n.member
 	c := &webConsole{server: m.Server, host: &hosted.Host{
@@ -54,7 +54,7 @@ func (n *Node) newConsole() *webConsole {
 	return c
 }
 
-// consoleConns limits the connections of browsers. They are taken from those of clients.
+// consoleConns returns the limit on browser connections, which is deducted from the limit on client connections.
 func (n *Node) consoleConns() int {
 	if len(n.consoles) == 0 {
 		return 0
@@ -62,7 +62,8 @@ func (n *Node) consoleConns() int {
 	return min(256, max(1, clientConns()/8))
 }
 
-// serveConsole serves browsers. The member must be ready: only then it knows whether there are users.
+// serveConsole starts serving browsers. The member must be ready, because only then does it know whether users
+// exist.
 func (n *Node) serveConsole() error {
 	if err := n.console.host.Check(); err != nil {
 		return err

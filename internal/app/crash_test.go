@@ -85,7 +85,7 @@ func cutPower(t *testing.T, seed uint64) {
 			_, err := q.send(t.Context(), t, m)
 			c.acked.Add(1)
 			if !errors.Is(err, want) {
-				t.Fatalf("seed %d life %d request %d, %v: answered %v, want %v", seed, life, i, q, err, want)
+				t.Fatalf("seed %d life %d request %d, %v: got %v, want %v", seed, life, i, q, err, want)
 			}
 			if i%90 == 89 {
 				_, err := m.Server.Defragment(t.Context(), &pb.DefragmentRequest{})

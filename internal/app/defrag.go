@@ -9,8 +9,8 @@ import (
 	"keelson/internal/server"
 )
 
-// defragAtStart defragments if that frees much space. It does not delay requests, so the member
-// serves meanwhile, unlike etcd.
+// defragAtStart defragments in the background if that would free at least the configured threshold. Unlike
+// etcd, the member serves in the meantime, because defragmentation does not block requests.
 func (m *Member) defragAtStart() {
 	threshold := int64(m.cfg.Storage.BootstrapDefragMB) << 20
 	if threshold <= 0 {
@@ -39,7 +39,7 @@ func (m *Member) defragAtStart() {
 }
 
 // notServingWhileDefragmenting reports NOT_SERVING to load balancers during a defragmentation (the
-// feature gate StopGRPCServiceOnDefrag). Requests are served all the same.
+// feature gate StopGRPCServiceOnDefrag). Requests are still served.
 type notServingWhileDefragmenting struct {
 	*server.Server
 	health *grpcHealth

@@ -11,22 +11,22 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// How the limit of file descriptors is divided, so that there are always some for files.
-// Connections beyond their share wait, or replace idle ones. With a usual limit for servers nearly
-// all are for clients.
+// These constants divide the file descriptor limit so that some descriptors always remain for files.
+// Connections beyond their share wait, or replace idle connections. With a typical server limit, nearly all
+// descriptors go to clients.
 const (
-	// reservedDescriptors are for files, members and monitoring, the rest is for clients.
+	// reservedDescriptors are set aside for files, peers and monitoring. Clients get the rest.
 	reservedDescriptors = 150
-	// peerDescriptors are for connections of other members, which have some ten each.
+	// peerDescriptors are for connections from other members, each of which opens about ten.
 	peerDescriptors = 64
 	// metricsDescriptors are for connections to the metrics URLs.
 	metricsDescriptors = 16
-	// peerShare and metricsShare of a high limit are for them.
+	// With a high limit, peers get 1/peerShare of it and the metrics URLs get 1/metricsShare.
 	peerShare, metricsShare = 16, 64
 )
 
-// peerConns, metricsConns and clientConns return the present limits of connections. The limit of
-// descriptors can change while the process runs.
+// peerConns, metricsConns and clientConns return the current connection limits. They are functions because the
+// descriptor limit can change while the process runs.
 func peerConns() int    { return max(peerDescriptors, openFiles()/peerShare) }
 func metricsConns() int { return max(metricsDescriptors, openFiles()/metricsShare) }
 func clientConns() int {
@@ -45,9 +45,9 @@ func openFiles() int {
 // descriptorRetry is the time between two attempts to open a file.
 const descriptorRetry = 20 * time.Millisecond
 
-// scarcity makes the storage of a running member wait while there are too many open files. During a
-// start it returns the error, because the start would wait forever.
-type scarcity struct {
+// descriptorWaiter makes a running member's storage wait while the process has too many open files. During startup the
+// error is returned instead, because startup would wait forever.
+type descriptorWaiter struct {
 	clock   clock.Clock
 	logger  *zap.Logger
 	running atomic.Bool
@@ -56,7 +56,7 @@ type scarcity struct {
 }
 
 // again implements vfs.Retrying.Retry.
-func (s *scarcity) again(err error) bool {
+func (s *descriptorWaiter) again(err error) bool {
 	if !s.running.Load() {
 		return false
 	}
@@ -64,7 +64,7 @@ func (s *scarcity) again(err error) bool {
 	now := s.clock.Now().UnixNano()
 	if last := s.logged.Load(); now-last >= pause && s.logged.CompareAndSwap(last, now) {
 		s.logger.Warn(
-			"storage waits for a file descriptor; raise the limit of open files (ulimit -n), or close connections",
+			"storage is waiting for a file descriptor; raise the limit of open files (ulimit -n), or close connections",
 			zap.Error(err),
 		)
 	}
@@ -78,5 +78,7 @@ func (s *scarcity) again(err error) bool {
 	}
 }
 
-// patient returns fs with these waits.
-func (s *scarcity) patient(fs vfs.FS) vfs.FS { return &vfs.Retrying{FS: fs, Retry: s.again} }
+// retryOnEMFILE wraps fs so that it retries operations that fail for lack of file descriptors.
+func (s *descriptorWaiter) retryOnEMFILE(fs vfs.FS) vfs.FS {
+	return &vfs.Retrying{FS: fs, Retry: s.again}
+}

@@ -2,7 +2,7 @@
 //
 //	recover.go   files -> stores, as they were when the member stopped
 //	member.go    stores -> replica, server, services; Start and Stop
-//	listen.go    services -> listeners
+//	node.go      services -> listeners
 //	process.go   command line -> member -> exit code
 //
 // # Subsystem

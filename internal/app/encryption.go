@@ -13,7 +13,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// openKeyring unlocks the data keys. No other process uses the directory.
+// openKeyring unlocks the data keys. The caller must have locked the directory.
 func (rc *recoverer) openKeyring(ctx context.Context, r *recovered) error {
 	sources, err := keyring.ParseSources(rc.cfg.Encryption.Key)
 	if err != nil {
@@ -66,7 +66,7 @@ func (m *Member) untilStopped() context.Context {
 	return ctx
 }
 
-// reclaimOutdated has segments rewritten whose data key is outdated, also the active one.
+// reclaimOutdated triggers a rewrite of the segments whose data key is outdated, including the active segment.
 func (m *Member) reclaimOutdated(ctx context.Context) (err error) {
 	if stopped := m.Server.OnApply(ctx, func() { err = m.Server.Log().LeaveOutdated() }); stopped != nil {
 		return stopped

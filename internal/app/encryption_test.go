@@ -157,8 +157,8 @@ func convertingMember(t *testing.T, disk *memfs.Mem, source string) (*Member, *o
 	return m, lines
 }
 
-// awaitConverted waits until the member has written everything again and logged it. If a start finds
-// nothing to write again, there is no line.
+// awaitConverted waits until the member has rewritten all files and logged that. A member that finds nothing
+// to rewrite at startup logs nothing.
 func awaitConverted(t *testing.T, m *Member, disk *memfs.Mem, lines *observer.ObservedLogs, to string) {
 	t.Helper()
 	begun := func() bool { return lines.FilterMessageSnippet("writing files again").Len() > 0 }
@@ -263,8 +263,8 @@ func convertBoth(t *testing.T, idle bool) {
 	stopMember(t, m)
 }
 
-// TestStartErrors: each reason for which encrypted files cannot be read has its own error, which says
-// what to do. Such a start changes no file.
+// TestStartErrors checks that each reason why encrypted files are unreadable has its own error that says what
+// to do, and that the failed startup changes no file.
 func TestStartErrors(t *testing.T) {
 	stopped := func(writes int) *memfs.Mem {
 		disk := memfs.NewMem()
@@ -433,7 +433,7 @@ func TestAdoptionWithKey(t *testing.T) {
 		rc := recoverer{cfg: &cfg, fs: disk, clock: clock.Real{}, logger: zap.NewNop(), getenv: keyIn,
 			lockDB: func(string, time.Duration) (io.Closer, error) { return nil, etcddb.ErrBusy }}
 		if _, err := rc.run(t.Context()); err == nil || !maps.Equal(before, adopttest.Files(t, disk, "")) {
-			t.Errorf("beside a running etcd: %v\n%s", err, listing(t, disk, "."))
+			t.Errorf("with etcd still running: got %v, want an error and unchanged files\n%s", err, listing(t, disk, "."))
 		}
 		disk.SetQuota(disk.UsedBytes() + 64<<10)
 		if _, err := openMember(

@@ -56,11 +56,9 @@ func (n *Node) buildGRPC() {
 		Guard:      n.out.Metrics.Guard,
 	}
 	c := grpcserver.Config{
-		Clock:  n.out.Clock,
-		Logger: n.out.Logger,
-		MaxRecvBytes: rpc.MaxMessageBytes(
-			int(n.cfg.Limits.MaxRequestBytes),
-		),
+		Clock:                n.out.Clock,
+		Logger:               n.out.Logger,
+		MaxRecvBytes:         rpc.MaxMessageBytes(int(n.cfg.Limits.MaxRequestBytes)),
 		MaxConcurrentStreams: n.cfg.Limits.MaxConcurrentStreams,
 		KeepAliveMinTime:     max(n.cfg.GRPC.KeepAliveMinTime, 0),
 		HTTP: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -115,7 +113,7 @@ type keys interface {
 	Usage(context.Context, *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error)
 }
 
-// connInfo returns the client's certificate for handlers, or the user of the console.
+// connInfo returns the identity that handlers see for a connection: the client's certificate, or the console user.
 func connInfo(c net.Conn) credentials.AuthInfo {
 	if own, ok := c.(*hosted.Conn); ok {
 		return own.Caller

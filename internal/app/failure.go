@@ -15,8 +15,8 @@ import (
 	"keelson/internal/config"
 )
 
-// failureLine returns the line on stderr for a failed start: cause and next step. The log has the
-// details.
+// failureLine returns the line to print on stderr when startup fails. It gives the cause and the next step;
+// the details are in the log.
 func failureLine(err error, dataDir string) string {
 	cause, next := err.Error(), ""
 	var advice *errs.Advice
@@ -28,9 +28,9 @@ func failureLine(err error, dataDir string) string {
 		}
 		next = advice.Next
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, vfs.ErrNoSpace):
-		next = "make room on that disk; nothing is lost"
+		next = "free some space on that disk; nothing is lost"
 	case errors.Is(err, syscall.EROFS):
-		next = "mount that disk for writing"
+		next = "remount that disk read-write"
 	case errors.Is(err, fs.ErrPermission) && errors.As(err, &file):
 		next = fmt.Sprintf(
 			"run etcd as the user who owns the files, or give them to this user: chown -R %d %s",
@@ -52,8 +52,8 @@ const (
 	wsaNoSuchLocal = syscall.Errno(10049)
 )
 
-// cannotListen explains the error of a listener for the URL of a flag. It looks for the process
-// that uses the port, so call it before listeners are closed.
+// cannotListen explains why listening on u, a URL given in flag, failed. It looks up the process that holds
+// the port, so it must be called before the member's own listeners are closed.
 func cannotListen(err error, flag string, u url.URL) error {
 	var failed *net.OpError
 	if !errors.As(err, &failed) {
@@ -67,7 +67,7 @@ func cannotListen(err error, flag string, u url.URL) error {
 	case is(syscall.EADDRINUSE, wsaInUse):
 		holder := portHolder(port)
 		if holder.pid == os.Getpid() {
-			advice.Cause = fmt.Sprintf("port %s is wanted twice by this member", port)
+			advice.Cause = fmt.Sprintf("port %s is configured for two listeners", port)
 			advice.Next = "choose another one for " + flag
 			break
 		}
@@ -83,7 +83,7 @@ func cannotListen(err error, flag string, u url.URL) error {
 	return advice
 }
 
-// process is the process that uses a port or file. The zero value is unknown.
+// process identifies the process that holds a port or file. The zero value means that it is unknown.
 type process struct {
 	pid  int
 	name string

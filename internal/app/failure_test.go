@@ -83,7 +83,7 @@ func TestFailedStart(t *testing.T) {
 			want = "port " + port + " is wanted twice by this member: choose another one for --listen-peer-urls"
 		}
 		if got := failureLine(err, "d"); got != "etcd: "+want+"\n" {
-			t.Errorf("%q", got)
+			t.Errorf("got %q, want %q", got, "etcd: "+want+"\n")
 		}
 		if !errors.Is(err, syscall.EADDRINUSE) && runtime.GOOS != "windows" {
 			t.Errorf("the cause is lost: %v", err)

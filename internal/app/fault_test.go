@@ -119,7 +119,7 @@ func TestBrokenCheckpoint(t *testing.T) {
 	}
 	startsWithoutNewest(t, disk, adjust)
 
-	// Without a valid checkpoint the start is refused with an error.
+	// Without a valid checkpoint the member refuses to start.
 	for _, n := range names {
 		must(t, disk.Corrupt(path.Join(dataDir, "member/snap", n), 9, 0xff))
 	}
@@ -225,7 +225,7 @@ func TestRaftLogGone(t *testing.T) {
 	}
 }
 
-// TestSmallDisk: with the default sizes a member serves on a disk of 70 MB, and leaves room on it.
+// TestSmallDisk checks that a member with the default sizes serves on a 70 MB disk without filling it.
 func TestSmallDisk(t *testing.T) {
 	const size = 70_000_000
 	disk := memfs.NewMem()
@@ -242,8 +242,8 @@ func TestSmallDisk(t *testing.T) {
 	}
 }
 
-// TestSecondProcess: a start on a data directory that is in use is refused. Afterwards the
-// directory can be used.
+// TestSecondProcess checks that a member refuses to start on a data directory that is in use, and that the
+// directory remains usable.
 func TestSecondProcess(t *testing.T) {
 	disk := memfs.NewMem()
 	m := startMember(t, disk)
@@ -581,7 +581,7 @@ func TestQuota(t *testing.T) {
 }
 
 // TestTooManyOpenFiles: checkpoints and both logs wait for a file descriptor. The member continues
-// and loses nothing. A start without free descriptors returns an error.
+// and loses nothing. Startup fails if no descriptors are free.
 func TestTooManyOpenFiles(t *testing.T) {
 	disk := memfs.NewMem()
 	faulty := memfs.NewFaulty(disk)
@@ -611,7 +611,7 @@ func TestTooManyOpenFiles(t *testing.T) {
 	stopMember(t, m)
 	faulty.Inject(memfs.Rule{Op: memfs.OpOpen, Err: syscall.EMFILE})
 	if _, err := openMember(faulty, smallSizes, nil); !errors.Is(err, syscall.EMFILE) {
-		t.Errorf("a start without descriptors: %v", err)
+		t.Errorf("startup without free descriptors: got %v, want EMFILE", err)
 	}
 	m = startSized(t, disk, smallSizes, nil)
 	if got := everything(t, m.Server.Machine()); got != want {

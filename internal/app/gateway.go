@@ -8,7 +8,7 @@ import (
 	"keelson/internal/frontend/rpc"
 )
 
-// openGateway creates the JSON gateway, unless it is switched off.
+// openGateway creates the JSON gateway, unless it is disabled.
 func (n *Node) openGateway() (err error) {
 	if !n.cfg.GRPC.Gateway {
 		return nil
@@ -26,7 +26,9 @@ func (n *Node) openGateway() (err error) {
 func (n *Node) withGateway(pages httpserver.Config) httpserver.Config {
 	if n.gateway != nil {
 		pages.Gateway = n.gateway
-		pages.IgnoresNames = func() bool { return n.cfg.ClientTLS.ClientCertAuth && n.member.Server.Machine().Auth.View().Enabled() }
+		pages.IgnoresNames = func() bool {
+			return n.cfg.ClientTLS.ClientCertAuth && n.member.Server.Machine().Auth.View().Enabled()
+		}
 	}
 	return pages
 }

@@ -42,7 +42,7 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// Outside holds what a member uses of its environment.
+// Outside holds a member's dependencies on its environment, so that tests and the simulator can replace them.
 type Outside struct {
 	FS        vfs.FS
 	Clock     clock.Clock
@@ -55,11 +55,11 @@ type Outside struct {
 	DialPeer  DialFunc      // connects to other members; nil is the network
 	PeerTLS   *tlsconf.Side // for https members; nil: no certificate and the system's CAs
 	LockDB    LockDB        // locks etcd's database during an adoption
-	Args      []string      // of the process, for /debug/vars
-	GitSHA    string        // of the binary, for the log
+	Args      []string      // command line of the process, for /debug/vars
+	GitSHA    string        // commit that the binary was built from, for the log
 	Sizes     Sizes
 
-	// Notify reports to the init daemon that a start takes long. May be nil.
+	// Notify tells the init daemon that startup is taking a long time. May be nil.
 	Notify func(state string) error
 	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
 	HoldSignals func(onSignal func()) (release func())
@@ -69,10 +69,11 @@ type Outside struct {
 	Repairing func(peers http.Handler)
 	// Restarts is set if the caller starts the member again after repair.ErrRestart.
 	Restarts bool
-	// Getenv and RunProgram are for the sources of --encryption-key. May be nil without them.
+	// Getenv and RunProgram are used by the key sources of --encryption-key. They may be nil if there are no such
+	// sources.
 	Getenv     func(name string) string
 	RunProgram keyring.RunFunc
-	// MemoryLimit is that of the process in bytes, 0 for none. With one, LiveHeap is needed.
+	// MemoryLimit is the process's memory limit in bytes, or 0 for none. If it is set, LiveHeap must be set too.
 	MemoryLimit int64
 	LiveHeap    func() uint64
 	// OnContention is admission.Config.OnContention. May be nil.
@@ -86,14 +87,14 @@ type Outside struct {
 // LockDB is the type of etcddb.Lock.
 type LockDB func(name string, timeout time.Duration) (io.Closer, error)
 
-// Sizes are limits without a flag. 0 is the default. Tests use small ones.
+// Sizes holds limits that have no flag. Zero selects the default. Tests use small values.
 type Sizes struct {
-	WALSegmentBytes    int64 // of the raft log's files
+	WALSegmentBytes    int64 // size of a raft log file
 	RevlogSegmentBytes int64
 	RevlogTailBytes    int
-	CheckpointBytes    int64 // raft log after which a checkpoint is due
-	IndexRecords       int64 // records after which an index file is written
-	IndexBytes         int64 // raft log after which it is written again
+	CheckpointBytes    int64 // bytes of raft log between checkpoints
+	IndexRecords       int64 // number of records from which an index file is written
+	IndexBytes         int64 // bytes of raft log between rewrites of the index file
 	WindowWrites       int64 // admission.Config.Writes
 }
 
@@ -111,7 +112,7 @@ type Member struct {
 	traffic *traffic.Meter
 
 	calls    *peerapi.Calls    // this member's requests to Keelson's own peer endpoints
-	verifier *peerapi.Verifier // of the other members' requests
+	verifier *peerapi.Verifier // verifies requests from other members
 
 	ended      chan error    // see Ended
 	stopping   chan struct{} // closed by Stop
@@ -139,8 +140,8 @@ func StartMember(ctx context.Context, cfg *config.Config, out Outside) (*Member,
 			out.Repairing(peerHandlerDuringRepair(calls))
 		}
 	})
-	files := &scarcity{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
-	out.FS = files.patient(out.FS)
+	files := &descriptorWaiter{clock: out.Clock, logger: out.Logger, stopped: make(chan struct{})}
+	out.FS = files.retryOnEMFILE(out.FS)
 	var records *scrub.Records
 	if cfg.Scrub.SelfRepair {
 		records = scrub.NewRecords(out.Clock, out.Logger)
@@ -234,7 +235,7 @@ func checkLearners(r *recovered, limit int) error {
 	return nil
 }
 
-// build creates the parts that run.
+// build creates the member's components without starting them.
 func (m *Member) build() (err error) {
 	quota, limited := m.cfg.Storage.Quota()
 	if !limited {
@@ -329,8 +330,8 @@ func (m *Member) build() (err error) {
 	return err
 }
 
-// hashedBytes limits the data that a compaction hashes. There is no limit if the operator wants
-// these hashes.
+// hashedBytes returns the limit on the data that a compaction hashes, or 0 (no limit) if the operator has
+// enabled the comparison of these hashes.
 func hashedBytes(cfg *config.Config) int64 {
 	if cfg.Gates.Enabled(config.GateCompactHashCheck) {
 		return 0
@@ -350,17 +351,19 @@ func compactHashCheck(cfg *config.Config) time.Duration {
 const (
 	// maxRequestSlack is how much larger a message may be than a raft request.
 	maxRequestSlack = 512 << 10
-	// checkpointBytes of raft log make a checkpoint due. Replaying them takes some 0.3 s for small
-	// puts. It is well below the size of a segment of the revision log: on a full disk a restart
-	// has only the active segment and the spare one.
+	// checkpointBytes is how much raft log triggers a checkpoint. Replaying that much takes about 0.3 s for small
+	// puts. It is well below the size of a revision log segment, because a restart on a full disk can write only
+	// to the active segment and the spare.
 	checkpointBytes = 16 << 20
-	// Without an index file, this many records add some 20 ms to a start.
+	// indexRecords is the number of records from which an index file pays off. Without one, this many records add
+	// about 20 ms to startup.
 	indexRecords = 50_000
-	// indexBytes of raft log are up to 40,000 small puts. Merging them takes a start as long.
+	// indexBytes is how much raft log triggers a new index file. It holds up to 40,000 small puts, and merging
+	// those adds about the same time to startup.
 	indexBytes = 4 << 20
 )
 
-// storageVersion returns the storage version: that of the release, with patch level 0.
+// storageVersion returns the storage version, which is the release's version with patch level 0.
 func storageVersion() string {
 	return config.Version[:strings.LastIndexByte(config.Version, '.')] + ".0"
 }
@@ -404,9 +407,9 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 	}
 	c.HardState, c.ConfState = m.r.replay.HardState, m.r.machine.Members.ConfState()
 	c.Entries, c.Last = m.r.replay.Entries, m.r.applied
-	// Raft reads the term of the entry before the first. Here that is the last applied one, unless
-	// the log is complete. After a restore it has its first entry, but not the keys from before. Then
-	// it begins later, so that a new member gets the state.
+	// Raft needs the term of the entry before the first one. Unless the log is complete, we start after the last
+	// applied entry. After a restore the log does begin at entry 1, but it lacks the restored keys, so we report a
+	// later first index to make raft send new members a snapshot.
 	c.First, c.FirstTerm = m.r.applied+1, m.r.appliedTerm
 	switch first := m.r.wal.FirstIndex(); {
 	case first <= 1 && m.r.applied > 0 && m.r.firstRevision == 1:
@@ -424,7 +427,7 @@ func (m *Member) newReplica() (*replica.Replica, error) {
 	return replica.New(withCommit(c))
 }
 
-// withCommit raises the stored commit index to the applied index, because it is written late.
+// withCommit raises the stored commit index to the applied index, because the commit index is persisted lazily.
 func withCommit(c replica.Config) replica.Config {
 	hs := c.HardState
 	if hs == nil {

@@ -24,7 +24,7 @@ func TestRestart(t *testing.T) {
 
 	m = startMember(t, fs)
 	if got := get(t, m, "k07"); len(got.Kvs) != 1 || string(got.Kvs[0].Value) != "97" || got.Header.Revision != 101 {
-		t.Fatalf("after an orderly stop: %v", got)
+		t.Fatalf("after a graceful shutdown: got %v, want value 97 at revision 101", got)
 	}
 	put(t, m, "k07", "after")
 	crashed := fs.CrashClone(memfs.CrashLose, 1)

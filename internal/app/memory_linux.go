@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockMemory locks all present and future memory of this process in RAM, when it is first used. It
-// returns an error if the process may lock only a part, because it would fail later.
+// lockMemory locks all current and future memory of the process in RAM, each page on first use. It returns an
+// error if the process may lock only part of its memory, because allocations would fail later.
 func lockMemory() error {
 	var r unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_MEMLOCK, &r); err != nil {
@@ -16,7 +16,8 @@ func lockMemory() error {
 	}
 	if r.Cur != unix.RLIM_INFINITY && !mayLockAll() {
 		return errors.New(
-			"memory-mlock: this process may not lock all of its memory; raise its limit (ulimit -l unlimited, LimitMEMLOCK=infinity)",
+			"memory-mlock: this process may not lock all of its memory; " +
+				"raise its limit (ulimit -l unlimited, LimitMEMLOCK=infinity)",
 		)
 	}
 	if err := unix.Mlockall(unix.MCL_CURRENT | unix.MCL_FUTURE | unix.MCL_ONFAULT); err != nil {
@@ -25,7 +26,7 @@ func lockMemory() error {
 	return nil
 }
 
-// mayLockAll reports whether the limit does not apply to this process.
+// mayLockAll reports whether the process has CAP_IPC_LOCK, which exempts it from RLIMIT_MEMLOCK.
 func mayLockAll() bool {
 	var caps [2]unix.CapUserData // version 3 has 64 bits
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}

@@ -35,8 +35,8 @@ type Node struct {
 	otherHTTP2 atomic.Pointer[http.Handler]
 	health     *grpcHealth
 	console    *webConsole
-	gateway    *jsongateway.Gateway // nil when it is switched off
-	tracing    *obs.Tracing         // nil when it is switched off
+	gateway    *jsongateway.Gateway // nil if disabled
+	tracing    *obs.Tracing         // nil if disabled
 
 	peers, clients, metrics []bound
 	consoles                []bound
@@ -69,7 +69,7 @@ func Start(ctx context.Context, cfg *config.Config, out Outside) (Running, error
 	return n, nil
 }
 
-// bound is a listener and its URL, or the first of two URLs.
+// bound is a listener and its URL. If two URLs share the address, url is the first one.
 type bound struct {
 	url url.URL
 	net.Listener
@@ -77,8 +77,8 @@ type bound struct {
 	httpOnly      bool
 }
 
-// StartNode opens the listeners, recovers the member and serves it. Peers and metrics are served at
-// once. Clients can connect at once, and get answers when the member is ready.
+// StartNode opens the listeners, recovers the member and serves it. Peers and metrics are served immediately.
+// Clients can connect immediately, but get responses only once the member is ready.
 func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, err error) {
 	n := &Node{cfg: cfg, out: out, ready: make(chan struct{}), done: make(chan struct{}), closing: make(chan struct{})}
 	defer func() {
@@ -115,7 +115,7 @@ func StartNode(ctx context.Context, cfg *config.Config, out Outside) (_ *Node, e
 	return n, nil
 }
 
-// run serves clients when the member is ready and waits for the end.
+// run starts serving clients once the member is ready, and returns when the node fails or is closed.
 func (n *Node) run() {
 	failed := n.member.Server.Failure()
 	select {
@@ -172,11 +172,11 @@ func (n *Node) MemberID() base.MemberID { return n.member.ID() }
 // Ready is closed when clients are served.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
-// Done is closed when the node cannot continue: a storage fault, a failed listener, or (without an
-// error) a member that was removed from its cluster. Close it then.
+// Done is closed when the node cannot continue: after a storage failure, a listener failure, or the member's
+// removal from its cluster, which is not an error. The caller must then call Close.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Err returns the reason after Done.
+// Err returns the reason why the node stopped. It is valid once Done is closed.
 func (n *Node) Err() error { return n.err }
 
 // bind opens all listeners, peers first.
@@ -344,9 +344,9 @@ func (n *Node) listenerFailed() <-chan error {
 	return failed
 }
 
-// Close stops the node: new requests are refused, running ones get gracePeriod, then the member
-// transfers its leadership, stops and closes its files. Other members are served until then. It may
-// be called more than once.
+// Close stops the node. New requests are rejected and running ones get gracePeriod to finish. The member then
+// transfers its leadership, stops and closes its files; peers are served until that point. Close may be called
+// more than once.
 func (n *Node) Close() { n.closeOnce.Do(n.close) }
 
 func (n *Node) close() {
@@ -385,7 +385,7 @@ func shutdown(fronts []*httpserver.Front, lg *zap.Logger) {
 	}
 }
 
-// gracePeriod is the time for running requests during a stop.
+// gracePeriod is how long running requests may take to finish during shutdown.
 const gracePeriod = time.Second
 
 func (n *Node) closeListeners() {

@@ -37,7 +37,7 @@ func (p peers) connected(id base.MemberID) bool {
 // DialFunc opens connections to other members.
 type DialFunc func(ctx context.Context, network, address string) (net.Conn, error)
 
-// dialTimeout returns the time limit for dialling a member, as in etcd.
+// dialTimeout returns the timeout for dialing a member, as in etcd.
 func dialTimeout(cfg *config.Config) time.Duration { return time.Second + cfg.Raft.ElectionTimeout() }
 
 // dialFrom returns a DialFunc with a local address, nil without one.
@@ -124,11 +124,11 @@ func route(prefix string, h, rest http.Handler) http.Handler {
 	})
 }
 
-// Ended has an error when the member must be stopped: the cluster was recovered without it, or the
-// error is repair.ErrRestart.
+// Ended delivers an error when the member must be stopped, either because the cluster was recovered without it
+// or because it needs a repair (repair.ErrRestart).
 func (m *Member) Ended() <-chan error { return m.ended }
 
-// end passes err to Ended. It returns false if that has an error already.
+// end sends err to Ended. It returns false if an error is already pending.
 func (m *Member) end(err error) bool {
 	select {
 	case m.ended <- err:
@@ -138,18 +138,19 @@ func (m *Member) end(err error) bool {
 	}
 }
 
-// outlivedBy ends a member of a lost cluster that was recovered without it.
+// outlivedBy stops a member whose cluster lost its quorum and was recovered without this member.
 func (m *Member) outlivedBy(recovered string) {
 	err := &errs.Advice{
-		Err:  fmt.Errorf("this member belongs to the cluster before the recovery of %s", recovered),
-		Next: "empty its data directory, and let it join the new cluster: etcdctl member add, then --initial-cluster-state=existing",
+		Err: fmt.Errorf("this member belongs to the cluster before the recovery of %s", recovered),
+		Next: "empty its data directory, and let it join the new cluster: " +
+			"etcdctl member add, then --initial-cluster-state=existing",
 	}
 	if m.end(err) {
 		m.out.Logger.Error("the cluster was recovered without this member", zap.Error(err))
 	}
 }
 
-// raftReceiver receives the messages of other members. It is used only when the member is built.
+// raftReceiver receives messages from other members. It must not be called until the member is built.
 type raftReceiver struct{ m *Member }
 
 func (p raftReceiver) Step(msg *raftpb.Message) bool { return p.m.replica.Receive(msg) }
@@ -171,16 +172,16 @@ func (p raftReceiver) Receive(ctx context.Context, msg *raftpb.Message, format s
 	return err
 }
 
-// A member that starts among others advances its ticks, so that it does not wait a whole election
-// timeout without a leader. Two ticks remain for a leader's heartbeat. It polls for connections
-// this long, as etcd does.
+// A member that starts in a running cluster advances its election ticks, so that it does not wait a whole
+// election timeout without a leader. It leaves advanceLeft ticks for a leader's heartbeat to arrive. Like
+// etcd, it polls for peer connections for up to advanceWait.
 const (
 	advanceWait = 5 * time.Second
 	advancePoll = 50 * time.Millisecond
 	advanceLeft = 2
 )
 
-// advanceTicks runs in the background of a start.
+// advanceTicks advances the election ticks once peers are connected. It runs in the background at startup.
 func (m *Member) advanceTicks() {
 	t := m.out.Clock.NewTicker(advancePoll)
 	defer t.Stop()

@@ -38,7 +38,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// System holds what the process uses of its operating system.
+// System holds the process's dependencies on the operating system.
 type System struct {
 	Args           []string // including the program's name
 	Environ        []string
@@ -55,8 +55,8 @@ type System struct {
 	HoldSignals func(onSignal func()) (release func())
 	FS          vfs.FS
 	Clock       clock.Clock
-	// RunProgram runs a program without arguments and returns its output: keyring.RunProgram, but
-	// process 1 must not collect the program's exit status elsewhere.
+	// RunProgram runs a program without arguments and returns its output, like keyring.RunProgram. When running as
+	// PID 1, it must keep the zombie reaper from collecting the program's exit status.
 	RunProgram keyring.RunFunc
 	// Proxy runs `etcd gateway` or `etcd grpc-proxy` and returns the exit code.
 	Proxy func(ctx context.Context) int
@@ -129,7 +129,7 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 	return exit
 }
 
-// run runs the process after its log was opened. It has logged the returned error.
+// run is the part of Main that follows opening the log. Any error that it returns has already been logged.
 func run(
 	ctx context.Context,
 	sys System,
@@ -192,9 +192,9 @@ func run(
 // spacePause is the time between attempts to start on a full disk.
 const spacePause = 5 * time.Second
 
-// waitsForSpace reports whether the process outlasts err because free space is all that the member
-// lacks. That happens when the entries that it applies again at startup no longer fit. Creating a member
-// or converting etcd's data directory fails instead, because an operator is waiting for the result.
+// waitsForSpace reports whether the process should retry after err because the member lacks only free space.
+// That happens when the entries that it replays at startup no longer fit. Creating a member or converting
+// etcd's data directory fails instead, because an operator is waiting for the result.
 func waitsForSpace(err error, cfg config.Config, out Outside) bool {
 	if !errors.Is(err, vfs.ErrNoSpace) {
 		return false
@@ -217,7 +217,7 @@ func pauseForSpace(ctx context.Context, cause error, out Outside) error {
 	}
 }
 
-// signalError is the cause of a context that a signal has ended.
+// signalError is the cause of a context that was canceled by a signal.
 type signalError struct{ syscall.Signal }
 
 func (e signalError) Error() string { return e.String() }
@@ -231,7 +231,7 @@ func awaitSignal(ctx context.Context, signals <-chan syscall.Signal, stop contex
 	}
 }
 
-// runMember starts the member, calls ready when it serves, and waits for its end or that of ctx.
+// runMember starts the member, calls ready once it serves clients, and waits until it stops or ctx is done.
 func runMember(ctx context.Context, cfg config.Config, out Outside, start StartFunc, ready func()) error {
 	lg := out.Logger
 	m, err := start(ctx, &cfg, out)
@@ -240,7 +240,7 @@ func runMember(ctx context.Context, cfg config.Config, out Outside, start StartF
 			return nil // a signal during a repair
 		}
 		if !waitsForSpace(err, cfg, out) && !logDiscoveryUsedUp(lg, err) {
-			lg.Fatal("discovery failed", zap.Error(err)) // etcd's line for all other errors of a start
+			lg.Fatal("discovery failed", zap.Error(err)) // etcd logs this for all other startup errors
 		}
 		return err
 	}
@@ -260,8 +260,8 @@ func runMember(ctx context.Context, cfg config.Config, out Outside, start StartF
 	}
 }
 
-// welcome returns a short help for a first start. program is the path of etcd; etcdctl is in the
-// same directory.
+// welcome returns a short introduction for first-time users. program is the path of the etcd binary; etcdctl
+// is expected in the same directory.
 func welcome(cfg config.Config, program string) string {
 	ctl := "etcdctl"
 	if program != filepath.Base(program) { // started by path
@@ -276,8 +276,8 @@ func welcome(cfg config.Config, program string) string {
 		"Read on: docs/reference/etcdctl.md\n", url.String(), ctl)
 }
 
-// errRemoved is the error of a start. A member that was removed while it served stops without an
-// error.
+// errRemoved is returned if a member finds at startup that it was removed. A member that is removed while
+// serving exits without an error.
 var errRemoved = &errs.Advice{
 	Err:  errors.New("this member was removed from its cluster"),
 	Next: "to bring it back, add it again (etcdctl member add) and start it with an empty data directory",
@@ -336,8 +336,8 @@ func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.
 	return n, nil
 }
 
-// stoppedItself closes a member that is done, and returns the reason. That it was removed is no
-// error.
+// stoppedItself closes a member that has stopped on its own and returns the reason, or nil if the member was
+// removed from the cluster.
 func stoppedItself(m Running, cfg config.Config, out Outside) error {
 	lg := out.Logger
 	err := m.Err()
@@ -374,8 +374,8 @@ func logOptions(l config.Log, sys System) obs.LogOptions {
 	}
 }
 
-// setLibraryLogs sets the loggers of the gRPC library and the standard library, which have one per
-// process. gRPC gets ours at debug level, else its warnings as plain text.
+// setLibraryLogs sets the process-wide loggers of gRPC and the standard library. At debug level gRPC logs
+// through lg; otherwise only its warnings and errors are written, as plain text.
 func setLibraryLogs(l config.Log, lg *zap.Logger, text io.Writer) {
 	log.SetOutput(text)
 	if l.Debug() {
@@ -437,7 +437,7 @@ func defaultHost() (string, error) {
 // privateDir is the expected mode of a data directory.
 const privateDir fs.FileMode = 0o700
 
-// checkDataDir logs what the data directory contains. After an error the process must end.
+// checkDataDir logs what the data directory contains. If it returns an error, the process must exit.
 func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 	names, err := files.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -445,10 +445,8 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 		return Exit{Code: 1}, fmt.Errorf("cannot read the data directory: %w", err)
 	}
 	// On Windows the mode does not show which users have access.
-	if st, statErr := files.Stat(
-		dir,
-	); err == nil && statErr == nil && st.Mode.Perm() != privateDir &&
-		runtime.GOOS != "windows" {
+	st, statErr := files.Stat(dir)
+	if err == nil && statErr == nil && st.Mode.Perm() != privateDir && runtime.GOOS != "windows" {
 		lg.Warn("check file permission", zap.Error(fmt.Errorf("directory %q exist, but the permission is %q. "+
 			"The recommended permission is %q to prevent possible unprivileged access to the data", dir, st.Mode, privateDir)))
 	}
@@ -466,21 +464,13 @@ func checkDataDir(files vfs.FS, dir string, lg *zap.Logger) (Exit, error) {
 	switch {
 	case hasMember && hasProxy:
 		lg.Fatal("invalid datadir; both member and proxy directories exist")
-		return Exit{
-				Code: 1,
-			}, fmt.Errorf(
-				"there are both %s and %s: move the one away that is not to be used",
-				path.Join(dir, "member"),
-				path.Join(dir, "proxy"),
-			)
+		return Exit{Code: 1}, fmt.Errorf("both %s and %s exist: move away the one that you do not want to use",
+			path.Join(dir, "member"), path.Join(dir, "proxy"))
 	case hasProxy:
 		lg.Error("v2 http proxy has already been deprecated in 3.6", zap.String("dir-type", "proxy"))
-		return Exit{
-				Code: 2,
-			}, fmt.Errorf(
-				"%s is the data directory of a v2 proxy, which etcd does not have since 3.6: choose another --data-dir",
-				dir,
-			) // etcd panics
+		// Exit code 2 matches etcd, which panics here.
+		return Exit{Code: 2}, fmt.Errorf(
+			"%s is the data directory of a v2 proxy, which was removed in etcd 3.6: choose another --data-dir", dir)
 	case hasMember:
 		lg.Info("server has already been initialized", zap.String("data-dir", dir), zap.String("dir-type", "member"))
 	default:

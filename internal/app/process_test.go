@@ -155,7 +155,7 @@ func TestExitsBeforeLogging(t *testing.T) {
 			p.sys.Build.Arch = row.arch
 		}
 		if exit := p.run(); exit != (Exit{Code: row.code}) {
-			t.Errorf("%v: %+v", row.args, exit)
+			t.Errorf("%v: got %+v, want exit code %d", row.args, exit, row.code)
 		}
 		if !strings.HasPrefix(p.stdout.String(), row.stdout) || !strings.HasPrefix(p.stderr.String(), row.stderr) {
 			t.Errorf("%v: stdout %q stderr %q", row.args, p.stdout.String(), p.stderr.String())
@@ -169,32 +169,32 @@ func TestExitsBeforeLogging(t *testing.T) {
 func TestRefusedConfiguration(t *testing.T) {
 	p := newProc("--listen-client-urls=http://127.0.0.1:1")
 	if exit := p.run(); exit.Code != 1 {
-		t.Errorf("%+v", exit)
+		t.Errorf("got %+v, want exit code 1", exit)
 	}
 	got := p.messages(t)
 	if got[0] != "info Running: " || !has(got, "warn failed to verify flags") ||
 		!has(got, "warn advertise client URLs are not set") {
-		t.Errorf("%q", got)
+		t.Errorf("the log lacks the warnings about the flags: %q", got)
 	}
 	if !strings.Contains(
 		p.stderr.String(),
 		`"msg":"Running: ","args":["etcd","--listen-client-urls=http://127.0.0.1:1"]}`,
 	) {
-		t.Errorf("%s", p.stderr.String())
+		t.Errorf("the log lacks the command line:\n%s", p.stderr.String())
 	}
 
 	p = newProc("--name=x")
 	p.sys.Environ = []string{"ETCD_NAME=y"}
 	if exit := p.run(); exit.Code != 1 {
-		t.Errorf("%+v", exit)
+		t.Errorf("got %+v, want exit code 1", exit)
 	}
 	if got := p.messages(t); !strings.HasPrefix(got[len(got)-1], "fatal conflicting environment variable") {
-		t.Errorf("%q", got)
+		t.Errorf("the log does not end with the conflicting variable: %q", got)
 	}
 
 	p = newProc("--log-outputs=/no/such/dir/x.log")
 	if exit := p.run(); exit.Code != 1 || !has(p.messages(t), "warn failed to verify flags") {
-		t.Errorf("%+v %s", exit, p.stderr.String())
+		t.Errorf("got %+v, want exit code 1 and a warning; log:\n%s", exit, p.stderr.String())
 	}
 }
 
@@ -320,7 +320,7 @@ func TestSignal(t *testing.T) {
 			t.Errorf("notified %v", p.notified)
 		}
 		if p.started.DataDir != "n.etcd" {
-			t.Errorf("%q", p.started.DataDir)
+			t.Errorf("data directory = %q, want n.etcd", p.started.DataDir)
 		}
 	}
 }
@@ -355,7 +355,7 @@ func TestNoHandlerBeforeReady(t *testing.T) {
 	p.member.done = closedChan()
 	p.sys.Signals = func() <-chan syscall.Signal { t.Error("installed"); return nil }
 	if exit := p.run(); exit != (Exit{Code: 1}) || len(p.notified) != 0 {
-		t.Errorf("%+v %v", exit, p.notified)
+		t.Errorf("got %+v and notifications %v, want exit code 1 and none", exit, p.notified)
 	}
 }
 
@@ -367,7 +367,7 @@ func TestStoppedItself(t *testing.T) {
 		t.Errorf("removed: %+v", exit)
 	}
 	if got := p.messages(t); !has(got, "error failed to notify systemd for readiness") {
-		t.Errorf("%q", got)
+		t.Errorf("the log lacks the failed notification: %q", got)
 	}
 
 	boom := errors.New("boom")
@@ -376,14 +376,14 @@ func TestStoppedItself(t *testing.T) {
 		p.member.err = err
 		p.member.ready, p.member.done = nil, closedChan()
 		if exit := p.run(); exit != (Exit{Code: 1}) || !has(p.messages(t), want) || !p.member.closed {
-			t.Errorf("%+v %s", exit, p.stderr.String())
+			t.Errorf("got %+v, want exit code 1, a closed member and %q; log:\n%s", exit, want, p.stderr.String())
 		}
 	}
 
 	p = newProc()
 	p.startErr = errors.New("bind: address already in use")
 	if exit := p.run(); exit != (Exit{Code: 1}) || !has(p.messages(t), "fatal discovery failed") {
-		t.Errorf("%+v %s", exit, p.stderr.String())
+		t.Errorf("got %+v, want exit code 1 and a fatal line; log:\n%s", exit, p.stderr.String())
 	}
 }
 
@@ -405,7 +405,7 @@ func TestDataDir(t *testing.T) {
 		p.member.ready, p.member.done = closedChan(), make(chan struct{})
 		p.sys.Notify = func(string) error { close(p.member.done); return nil }
 		if exit := p.run(); exit.Code != row.code || !has(p.messages(t), row.want) {
-			t.Errorf("%s: %+v %s", row.dirs, exit, p.stderr.String())
+			t.Errorf("%s: got %+v, want exit code %d and %q; log:\n%s", row.dirs, exit, row.code, row.want, p.stderr.String())
 		}
 	}
 }

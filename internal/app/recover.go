@@ -35,7 +35,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// Names inside the data directory.
+// paths holds the locations inside the data directory:
 //
 //	<data-dir>/member/LOCK                 one process at a time
 //	<data-dir>/member/keyring              data keys, if files are encrypted
@@ -44,7 +44,7 @@ import (
 //	<data-dir>/member/wal/*.wal            raft log, etcd's format
 //	<data-dir>/member/snap/*.ckpt          checkpoints
 //	<data-dir>/member/snap/db/             keeps etcd from starting here
-//	<data-dir>/member/snap/keys.index      the key index, to start sooner
+//	<data-dir>/member/snap/keys.index      the key index, for faster startup
 //	<data-dir>/member/snap/raftlog.mark    how far the raft log was applied
 //	<data-dir>/member/revlog/*.seg, *.idx  values and their sidecars
 //	<data-dir>/member/revlog-*/            the same, received from another member;
@@ -77,12 +77,12 @@ type recovered struct {
 	wal         *wal.WAL
 	replay      wal.Replay
 	checkpoints []checkpointer.Kept
-	sections    []checkpoint.Section // of the newest
+	sections    []checkpoint.Section // from the newest checkpoint
 	applied     base.Index
 	appliedTerm base.Term
 	isNew       bool
 	lostDB      bool           // the raft log is etcd's, and its snapshot records have no checkpoints
-	plan        bootstrap.Plan // of a new member
+	plan        bootstrap.Plan // set for a new member
 }
 
 // close closes everything in reverse order.
@@ -103,9 +103,9 @@ func (r *recovered) close() error {
 	return errors.Join(all...)
 }
 
-// recoverer recovers or bootstraps a member. State and log agree because the checkpoint has the
-// exact lengths of the segments and the applied index in one file. The log is opened from that
-// index, and later entries are applied again.
+// recoverer recovers or bootstraps a member. The state and the raft log are consistent because a checkpoint
+// records the exact segment lengths and the applied index in one file. The log is opened at that index, and
+// later entries are replayed.
 type recoverer struct {
 	cfg        *config.Config
 	records    *scrub.Records // nil without --self-repair
@@ -160,7 +160,7 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 			return err
 		}
 	}
-	if r.ring == nil { // an adoption has opened it
+	if r.ring == nil { // already open after an adoption
 		if err := rc.openKeyring(ctx, r); err != nil {
 			return err
 		}
@@ -228,14 +228,15 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 		return rc.forceNewCluster(ctx, r)
 	case ck == nil && rc.cfg.Cluster.State == config.StateNew && r.replay.HardState.GetCommit() == 0:
 		return rc.repeatBootstrap(ctx, r)
-	case ck == nil && rc.cfg.Cluster.State == config.StateExisting && r.replay.HardState.GetCommit() == 0 && len(r.replay.Entries) == 0:
+	case ck == nil && rc.cfg.Cluster.State == config.StateExisting && r.replay.HardState.GetCommit() == 0 &&
+		len(r.replay.Entries) == 0:
 		rc.repeatJoin(ctx, r)
 	}
 	return nil
 }
 
 // checkNew returns an error if a member without a raft log has other files. The raft log is created
-// first, so it was lost, or its disk is not mounted.
+// first, so in that case it was either lost or is on a disk that is not mounted.
 func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 	names, err := rc.fs.List(r.memberDir)
 	if err != nil {
@@ -246,7 +247,8 @@ func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 	}
 	return fmt.Errorf(
 		"there is data of a member in %s, but no raft log in %s: bring the raft log back (is its disk mounted?); "+
-			"if it is gone, remove this member from the cluster and add it again with an empty data directory, or restore a snapshot if it is the only one",
+			"if it is gone, remove this member from the cluster and add it again with an empty data directory, "+
+			"or restore a snapshot if it is the only member",
 		r.memberDir,
 		r.walDir,
 	)
@@ -295,19 +297,20 @@ func (rc *recoverer) keepEtcdOut() error {
 	return dirs.Unfence(rc.fs) // left if an adoption was interrupted at its very end
 }
 
-// checkOwner returns an error if the directory has files of etcd. If the guard was missing, an etcd
-// that was started here has created a database. Adopting that would discard the checkpoints.
+// checkOwner returns an error if the directory contains etcd's database. That happens if etcd was started here
+// while the guard was missing. Adopting that database would discard the checkpoints.
 func (rc *recoverer) checkOwner() error {
 	if d := datadir.Of(rc.cfg.DataDir, rc.cfg.WALDir); d.HasDB(rc.fs) {
 		return fmt.Errorf("data directory %s is Keelson's, but another program, such as etcd, made %s in it: "+
-			"move that file away, or run `etcdutl adopt` if the other one has served clients as this member since", rc.cfg.DataDir, d.DB())
+			"move that file away, or run `etcdutl adopt` if that program has since served clients as this member",
+			rc.cfg.DataDir, d.DB())
 	}
 	return nil
 }
 
-// removeReplaced completes the installation of a received state after a power cut. It removes the
-// other revision logs, and before them the checkpoints that name them. These cannot be used any
-// more, because the raft log after them was never here.
+// removeReplaced completes a snapshot installation that a power loss interrupted. It removes the checkpoints
+// that refer to other revision logs, and then those logs. They are no longer usable, because this member never
+// had the raft entries that follow them.
 func (rc *recoverer) removeReplaced(r *recovered) error {
 	own := path.Base(r.revlogDir)
 	of := func(k checkpointer.Kept) bool { return k.Manifest.DirName() == own }
@@ -335,10 +338,10 @@ func (rc *recoverer) makeDir(dir string) error {
 // openBoth opens the stores and the raft log. It does so in parallel unless a failure of one would
 // make the other's writes wrong:
 //
-//	no checkpoint        first the raft log. It must be complete, because the stores then start
-//	                     empty and delete their files
-//	a state received     first the stores. The raft log may be older, and drops its entries for
-//	                     the state only if that is complete
+//	no checkpoint        The raft log comes first. It must be complete, because the stores then
+//	                     start empty and delete their files.
+//	snapshot received    The stores come first. The raft log may be older, and must drop its
+//	                     entries in favor of the snapshot only if the snapshot is complete.
 func (rc *recoverer) openBoth(r *recovered, ck *checkpoint.Checkpoint) error {
 	switch {
 	case r.isNew:
@@ -360,9 +363,9 @@ func (rc *recoverer) openBoth(r *recovered, ck *checkpoint.Checkpoint) error {
 	return both.Wait()
 }
 
-// justReceived reports whether the state may be a received one that the raft log has not recorded
-// yet. Such a state has its own directory. The log has recorded it when a second checkpoint names
-// that directory.
+// justReceived reports whether the state may come from a received snapshot that the raft log has not recorded
+// yet. A received snapshot has its own directory, and the log is known to have recorded it once a second
+// checkpoint refers to that directory.
 func (r *recovered) justReceived() bool {
 	n := len(r.checkpoints)
 	if n == 0 || r.checkpoints[n-1].Manifest.Dir == "" {
@@ -412,8 +415,8 @@ func (rc *recoverer) openStores(r *recovered, ck *checkpoint.Checkpoint) (err er
 // maxHashedBytes limits the data that a compaction hashes for the comparison between members.
 const maxHashedBytes = 256 << 20
 
-// minLeaseTTL returns the shortest TTL in seconds: one and a half election timeouts, so that a
-// change of the leader does not end a lease. Rounded like etcd.
+// minLeaseTTL returns the minimum lease TTL in seconds. It is one and a half election timeouts, rounded as in
+// etcd, so that a leader change does not expire a lease.
 func minLeaseTTL(cfg *config.Config) int64 {
 	ticks := 3 * cfg.Raft.ElectionTicks() / 2
 	d := time.Duration(ticks) * cfg.Raft.Heartbeat()
@@ -467,7 +470,7 @@ func (rc *recoverer) openLog(r *recovered, ck *checkpoint.Checkpoint) (err error
 		from.Followed = !r.justReceived() && !r.lostDB
 		if from.Mark, err = wal.ReadMark(rc.fs, path.Join(r.snapDir, wal.MarkName)); err != nil {
 			rc.logger.Warn(
-				"it is not known how far the raft log was applied; whether it is the right one is checked less strictly",
+				"cannot tell how far the raft log was applied; checking less strictly that it matches the checkpoint",
 				zap.Error(err),
 			)
 		}
@@ -476,7 +479,7 @@ func (rc *recoverer) openLog(r *recovered, ck *checkpoint.Checkpoint) (err error
 		return err
 	}
 	if term, stored := uint64(r.appliedTerm), r.replay.HardState; stored.GetTerm() < term {
-		// A repair has fetched a state of a later term. This member has not voted in it.
+		// A repair has fetched a snapshot from a later term, in which this member has not voted.
 		r.replay.HardState = &raftpb.HardState{Term: &term, Vote: proto.Uint64(0), Commit: proto.Uint64(stored.GetCommit())}
 	}
 	var meta pb.Metadata

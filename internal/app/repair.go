@@ -16,7 +16,7 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// newRepair returns what repairs the files of r. The keyring is open.
+// newRepair returns the manager that repairs the files of r. The keyring must be open.
 func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 	var urls []string
 	initial, _ := config.ParseInitialCluster(rc.cfg.Cluster.Initial) // only a first start needs the flag
@@ -48,7 +48,7 @@ func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 	}}
 }
 
-// runRepair finishes the repair of this start, and ends the member if it needs another one.
+// runRepair finishes a repair that began at startup, and stops the member if it needs another repair.
 func (m *Member) runRepair(ctx context.Context) {
 	m.r.repair.Report(m.Scrub)
 	m.background.Go(func() {
@@ -66,15 +66,17 @@ func peerHandlerDuringRepair(calls *peerapi.Calls) http.Handler {
 	}))
 }
 
-// startMember starts the member. A repair may take minutes, so connections do not wait for it as
-// they do for a start. That uses up the listeners, and they are opened again.
+// startMember starts the member. A repair may take minutes, so during one the node rejects connections instead
+// of leaving them waiting as in a normal startup. Doing so consumes the listeners, so they are reopened
+// afterward.
 func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	repaired := false
 	out.Repairing = func(peers http.Handler) {
 		repaired = true
 		n.serveRepairing(peers)
 	}
-	if n.member, err = StartMember(ctx, n.cfg, out); !repaired {
+	n.member, err = StartMember(ctx, n.cfg, out)
+	if !repaired {
 		return err
 	}
 	shutdown(n.fronts, out.Logger)
@@ -83,13 +85,13 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 		return err
 	}
 	if err = n.bind(ctx); err != nil {
-		_ = n.member.Stop() // err says more
+		_ = n.member.Stop() // the bind error is more useful
 	}
 	return err
 }
 
-// serveRepairing responds to probes, serves peers on the peer URLs, and rejects gRPC clients. These
-// get Unavailable, or use another endpoint.
+// serveRepairing responds to probes, serves peers on the peer URLs, and rejects gRPC clients, which then get
+// Unavailable or use another endpoint.
 func (n *Node) serveRepairing(peers http.Handler) {
 	for _, b := range n.consoles {
 		_ = b.Close() // if it stays open, the next bind fails
@@ -109,10 +111,10 @@ func (n *Node) serveRepairing(peers http.Handler) {
 	}
 }
 
-// repairingPage fails all requests but /livez: a restart would only begin the transfer again.
+// repairingPage fails all requests except /livez, because a restart would only begin the transfer again.
 func repairingPage(w http.ResponseWriter, r *http.Request) {
 	if strings.HasPrefix(r.URL.Path, "/livez") {
-		_, _ = w.Write([]byte("ok\n")) // or the client is gone
+		_, _ = w.Write([]byte("ok\n")) // fails only if the client is gone
 		return
 	}
 	http.Error(w, "this member is being repaired", http.StatusServiceUnavailable)

@@ -11,10 +11,10 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// scrubFile is the name of the file in the member's directory that has the position of the scrub.
+// scrubFile is the file in the member directory that records the scrub's progress.
 const scrubFile = "scrub"
 
-// recordSource returns the Repair of revlog.Options.
+// recordSource returns the value for revlog.Options.Repair.
 func recordSource(r *scrub.Records) func(base.Revision, uint32, *revlog.CorruptError) (revlog.Record, error) {
 	if r == nil {
 		return nil

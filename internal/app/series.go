@@ -9,7 +9,7 @@ import (
 	"keelson/internal/telemetry/series"
 )
 
-// runSeries records the member's figures for plots until ctx ends.
+// runSeries records the member's time series for charts until ctx is done.
 func (m *Member) runSeries(ctx context.Context) {
 	if !m.cfg.UsageMetrics {
 		return

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/config"
 )
 
-// TestTooManyLearners: a start with more learners than --max-learners allows is refused.
+// TestTooManyLearners checks that a member refuses to start with more learners than --max-learners allows.
 func TestTooManyLearners(t *testing.T) {
 	fs := memfs.NewMem()
 	m := startMember(t, fs)

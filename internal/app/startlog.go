@@ -11,16 +11,13 @@ import (
 	"keelson/internal/config"
 )
 
-// Log lines of a start and a stop that people and scripts know from etcd.
+// This file has the startup and shutdown log lines that operators and scripts know from etcd.
 
-// logStart logs the configuration of the start.
+// logStart logs the configuration at startup.
 func logStart(cfg *config.Config, out Outside) {
 	names, _ := out.FS.List(cfg.DataDir) // errors are reported later
 	out.Logger.Info("starting an etcd server", slices.Concat([]zap.Field{
-		zap.String(
-			"etcd-version",
-			config.Version,
-		),
+		zap.String("etcd-version", config.Version),
 		zap.String("keelson-version", config.KeelsonVersion),
 		zap.String("git-sha", out.GitSHA),
 		zap.String("go-version", runtime.Version()),
@@ -33,10 +30,7 @@ func logStart(cfg *config.Config, out Outside) {
 	}, cfg.StartFields())...)
 	quota, limited := cfg.Storage.Quota()
 	fields := []zap.Field{
-		zap.String(
-			"quota-name",
-			"v3-applier",
-		),
+		zap.String("quota-name", "v3-applier"),
 		zap.Int64("quota-size-bytes", quota),
 		zap.String("quota-size", humanize.Bytes(uint64(max(quota, 0)))),
 	}
@@ -49,7 +43,7 @@ func logStart(cfg *config.Config, out Outside) {
 	}
 }
 
-// logRecovered logs the member of the data directory.
+// logRecovered logs the member that was recovered from the data directory.
 func (n *Node) logRecovered() {
 	v := n.member.r.machine.KV.View()
 	n.out.Logger.Info("kvstore restored", zap.Int64("current-rev", int64(v.Revision())))
@@ -68,15 +62,9 @@ func (n *Node) logServing() {
 	n.out.Logger.Info(
 		"now serving peer/client/metrics",
 		zap.Stringer("local-member-id", n.member.ID()),
-		zap.Strings(
-			"initial-advertise-peer-urls",
-			c.Advertise.Peer.Strings(),
-		),
+		zap.Strings("initial-advertise-peer-urls", c.Advertise.Peer.Strings()),
 		zap.Strings("listen-peer-urls", c.Listen.Peer.Strings()),
-		zap.Strings(
-			"advertise-client-urls",
-			c.Advertise.Client.Strings(),
-		),
+		zap.Strings("advertise-client-urls", c.Advertise.Client.Strings()),
 		zap.Strings("listen-client-urls", c.Listen.Client.Strings()),
 		zap.Strings("listen-metrics-urls", c.Listen.Metrics.Strings()),
 	)
@@ -90,7 +78,7 @@ func (n *Node) logPeers(msg string) {
 	}
 }
 
-// closingFields returns the fields of the first and last line of a stop.
+// closingFields returns the fields of the first and last log lines of a shutdown.
 func (n *Node) closingFields() []zap.Field {
 	return []zap.Field{
 		zap.String("name", n.cfg.Name), zap.String("data-dir", n.cfg.DataDir),

@@ -36,7 +36,7 @@ func openSides(cfg *config.Config, out Outside) (s sides, err error) {
 	return s, err
 }
 
-// openSide reads or creates one certificate. urls are for a self-signed one.
+// openSide reads or creates one certificate. urls supplies the host names for a self-signed certificate.
 func openSide(
 	cfg *config.Config,
 	out Outside,
@@ -58,10 +58,7 @@ func openSide(
 			out.Logger.Warn(
 				"certificates of the other end are not checked with self-signed certificates",
 				zap.String("endpoint", endpoint),
-				zap.Bool(
-					"client-cert-auth",
-					files.ClientCertAuth,
-				),
+				zap.Bool("client-cert-auth", files.ClientCertAuth),
 				zap.String("trusted-ca-file", files.TrustedCAFile),
 				zap.String("crl-file", files.CRLFile),
 			)
@@ -118,8 +115,8 @@ func warnIgnored(lg *zap.Logger, endpoint string, files config.TLSFiles, urls co
 	}
 }
 
-// TLS for the three kinds of listeners. Only clients may use HTTP/2. Members and clients of metrics
-// must connect from an address in their certificate.
+// The following methods configure TLS for the three kinds of listeners. Only clients may use HTTP/2. Peers and
+// metrics scrapers must connect from an address that their certificate lists.
 
 func (s sides) forClients(b bound) *httpserver.Secure {
 	if !b.secure {
@@ -147,7 +144,7 @@ func (s sides) forPeers(b bound, files config.TLSFiles) *httpserver.Secure {
 	return front
 }
 
-// toPeers returns the TLS configuration for dialling other members, nil in some tests.
+// toPeers returns the TLS configuration for dialing other members. It is nil in some tests.
 func (o Outside) toPeers() *tls.Config {
 	if o.PeerTLS == nil {
 		return nil

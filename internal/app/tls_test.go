@@ -119,6 +119,6 @@ func TestServerNameFromSRV(t *testing.T) {
 	cfg.Discovery.SRVDomain = "cluster.example"
 	s, _, err := opened(memfs.NewMem(), cfg)
 	if err != nil || s.peer.Client().ServerName != "cluster.example" {
-		t.Errorf("%v %v", s.peer.Client().ServerName, err)
+		t.Errorf("server name = %q, %v; want cluster.example", s.peer.Client().ServerName, err)
 	}
 }

@@ -29,14 +29,14 @@ func openTracing(ctx context.Context, cfg *config.Config, lg *zap.Logger) (*obs.
 	return t, nil
 }
 
-// tracer makes obs.Tracing what package rpc asks for.
+// tracer adapts obs.Tracing to the interface that package rpc expects.
 type tracer struct{ *obs.Tracing }
 
 func (t tracer) Begin(ctx context.Context, method string) rpc.Trace {
 	return t.Tracing.Begin(ctx, method)
 }
 
-// closeTracing is called after the last call has ended. Lost spans are no error.
+// closeTracing is called after the last call has ended. Losing spans is not an error.
 func (n *Node) closeTracing(lg *zap.Logger) {
 	if err := n.tracing.Close(); err != nil {
 		lg.Debug("the last spans could not be sent", zap.Error(err))

@@ -62,7 +62,7 @@ func (a activity) check(ctx context.Context) error {
 	return nil
 }
 
-// accounts returns what opens the counters of a connection, nil if requests are not counted.
+// accounts returns the function that opens a connection's traffic account, or nil if requests are not counted.
 func (a activity) accounts() func() grpcserver.Account {
 	if !a.m.cfg.UsageMetrics {
 		return nil
@@ -70,7 +70,7 @@ func (a activity) accounts() func() grpcserver.Account {
 	return func() grpcserver.Account { return a.m.traffic.Open() }
 }
 
-// timedLog reports the writes of the raft log to the meter, which explains slow requests with them.
+// timedLog reports raft log writes to the meter, which uses them to explain slow requests.
 type timedLog struct {
 	replica.Log
 	meter *traffic.Meter

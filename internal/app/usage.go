@@ -12,7 +12,7 @@ import (
 
 const (
 	usageInterval = 5 * time.Minute
-	// usageShare is the part of a processor that counting keys for metrics may take, 1/usageShare.
+	// usageShare limits counting keys for metrics to 1/usageShare of one CPU.
 	usageShare = 200
 )
 
@@ -24,7 +24,7 @@ func (m *Member) runUsageMetrics(ctx context.Context) {
 	var last atomic.Pointer[keelsonv1.UsageResponse]
 	m.out.Metrics.CollectUsage(last.Load, m.cfg.MetricsKeyGroups)
 	m.background.Go(func() {
-		pause := usageInterval / 10 // a start has more important work
+		pause := usageInterval / 10 // let startup finish first
 		for {
 			t := m.out.Clock.NewTimer(pause)
 			select {

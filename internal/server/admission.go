@@ -20,7 +20,7 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Writes and large reads of clients pass package admission, see docs/internals/fairness.md.
+// Client writes and large reads go through package admission. See docs/internals/fairness.md.
 
 func originOf(ctx context.Context, who auth.Caller) admission.Origin {
 	p, _ := peer.FromContext(ctx)
@@ -48,15 +48,15 @@ func (s *Server) tickQueues(now time.Time) {
 	}
 }
 
-// wakeIf has raft take the writes that have left the queue. Any lock may be held.
+// wakeIf wakes the raft loop if writes were dequeued. It is safe to call with any lock held.
 func (s *Server) wakeIf(wrote bool) {
 	if wrote {
 		s.rep.Wake()
 	}
 }
 
-// because returns an error that the client gets as err, with the *admission.Refusal in a trailer.
-func because(err *errs.Error, refusal error) error { return fmt.Errorf("%w: %w", err, refusal) }
+// withReason returns an error that reaches the client as err, with the *admission.Refusal in a trailer.
+func withReason(err *errs.Error, refusal error) error { return fmt.Errorf("%w: %w", err, refusal) }
 
 // firstKey returns the first key of a write, nil if it has none.
 func firstKey(kind wire.Kind, body []byte) []byte {
@@ -72,7 +72,8 @@ func (s *Server) setTicket(w *waiter, body []byte) {
 		return
 	}
 	lane := admission.Vital
-	switch w.key = firstKey(w.kind, body); w.kind {
+	w.key = firstKey(w.kind, body)
+	switch w.kind {
 	case wire.KindLeaseRevoke:
 	case wire.KindPut, wire.KindDeleteRange, wire.KindTxn, wire.KindLeaseGrant:
 		lane = s.Queues.LaneOf(w.from, base.KeyRange{Key: w.key}, admission.WriteLane(w.key))
@@ -87,7 +88,7 @@ func isKubernetesKey(key []byte) bool { return bytes.HasPrefix(key, []byte("/reg
 
 func (w *waiter) hasTicket() bool { return w.ticket.Request != nil }
 
-// queue gives the proposal of a waiter to the replica, now or when it is its turn.
+// queue hands a waiter's proposal to the replica, either immediately or when admission lets it start.
 func (s *Server) queue(w *waiter) error {
 	if !w.hasTicket() {
 		return w.Start()
@@ -110,26 +111,26 @@ func (w *waiter) Refuse(err error) { w.prop.Refused(err) }
 // Describe implements admission.Request.
 func (w *waiter) Describe() string { return admission.Describe(w.kind.String(), w.key) }
 
-// refusal returns the error for the client of a write that will not be in the log.
+// refusal returns the error that the client gets for a write that will never enter the log.
 func (w *waiter) refusal(err error) error {
 	var why *admission.Refusal
 	switch {
 	case !errors.As(err, &why):
 		return proposalError(err)
 	case w.kind == wire.KindTxn && isKubernetesKey(w.key):
-		return because(errs.ErrProposalDropped, why) // kube-apiserver retries it, but not yet in 1.34
+		return withReason(errs.ErrProposalDropped, why) // kube-apiserver retries it, but not yet in 1.34
 	}
-	return because(errs.ErrOverLimit, why)
+	return withReason(errs.ErrOverLimit, why)
 }
 
-// ticketApplied frees the place of an applied write in the window. w may be nil.
+// ticketApplied frees an applied write's slot in the admission window. w may be nil.
 func (s *Server) ticketApplied(w *waiter, at span) {
 	if w != nil && w.hasTicket() {
 		s.Queues.Applied(&w.ticket, at.took(), at.to)
 	}
 }
 
-// A read with more keys or bytes is in the bulk lane.
+// A read that exceeds either of these sizes goes in the bulk lane.
 const (
 	bulkKeys  = 10_000
 	bulkBytes = 8 << 20
@@ -138,10 +139,11 @@ const (
 // reader is a read that may be large. The zero value never waits.
 type reader struct {
 	from admission.Origin
-	key  []byte // nil: not known
-	end  []byte // of the range that starts at key
+	key  []byte // nil if unknown
+	end  []byte // end of the range that starts at key
 	bulk bool
-	// begun is set if it must not be refused: a write is applied, or a part of the response is sent.
+	// begun is set if the read must not be rejected, because its write has been applied or part of its response
+	// has been sent.
 	begun bool
 
 	beforeWait func() // called if no slot is free; may be nil
@@ -151,15 +153,15 @@ type reader struct {
 type readStep struct {
 	reader
 	ticket admission.Ticket
-	done   chan error // one place
+	done   chan error // buffered (1)
 }
 
 func (t *readStep) Start() error     { t.done <- nil; return nil }
 func (t *readStep) Refuse(err error) { t.done <- err }
 func (t *readStep) Describe() string { return admission.Describe("Range", t.key) }
 
-// takeSlot waits for a slot. Call release after the step, also after an error. The step must not
-// wait for the client.
+// takeSlot waits for a read slot. The caller must call release after the step, even if takeSlot returns an
+// error. The step must not wait for the client.
 func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket) (release func(), err error) {
 	if !s.Queues.Queues(r.from) {
 		return func() {}, nil
@@ -177,7 +179,7 @@ func (s *Server) takeSlot(ctx context.Context, r reader, ticket admission.Ticket
 		select {
 		case why := <-t.done:
 			if why != nil {
-				err = because(errs.ErrOverloaded, why)
+				err = withReason(errs.ErrOverloaded, why)
 			}
 		case <-ctx.Done():
 			err = lifecycle.ContextError(lifecycle.Cause(ctx))
@@ -194,12 +196,14 @@ func (a *rangeSource) AwaitTurn(bytes int, beforeWait func()) (done func()) {
 	r := a.reader
 	r.beforeWait, r.begun = beforeWait, true
 	r.bulk = r.bulk || a.Size() > bulkBytes
-	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes}) // it fails only when the member stops
+	// takeSlot fails only when the member stops.
+	done, _ = a.s.takeSlot(context.Background(), r, admission.Ticket{Bytes: bytes})
 	return done
 }
 
-// takeWalkSlot is takeSlot for locating about so many keys of a range. A few need no slot, unless
-// they are part of a bulk read. Nor do sorting and filtering, which may take seconds.
+// takeWalkSlot is takeSlot for locating the given number of keys of a range. A small number of keys needs no
+// slot unless it is part of a bulk read. Sorted and filtered ranges take no slot either, because they may run
+// for seconds.
 func (s *Server) takeWalkSlot(
 	ctx context.Context,
 	r reader,
@@ -212,15 +216,15 @@ func (s *Server) takeWalkSlot(
 	return s.takeSlot(ctx, r, admission.Ticket{Keys: keys})
 }
 
-// queuedView locates each range of a transaction in a slot.
+// queuedView takes a read slot for each range of a transaction while it locates the range's keys.
 type queuedView struct {
 	s *Server
 	heldView
 	wait context.Context // ends the waits for slots
 }
 
-// appliedWait is how long the ranges of an applied write wait for slots in all. After that they are
-// located without: a timeout would lose the response.
+// appliedWait is the total time that the ranges of an applied write may wait for slots. After that they
+// proceed without a slot, because a timeout would lose the response.
 const appliedWait = time.Second
 
 // ListDeferred implements state.Lister.
@@ -243,13 +247,13 @@ func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reade
 	return r, keys, err
 }
 
-// beginRead returns r with its lane. It refuses a bulk read if memory is short and other responses
-// will release some.
+// beginRead returns r with its lane set. It rejects a bulk read if memory is short and other responses are
+// going to release some.
 func (s *Server) beginRead(r reader, keys int) (_ reader, err error) {
 	r.bulk = keys > bulkKeys
-	if r.bulk && !r.begun && s.unreadBytes.holdMuch() {
+	if r.bulk && !r.begun && s.responseBytes.underPressure() {
 		if why := s.Queues.CheckMemory(r.from, &readStep{reader: r}, s.cfg.Clock.Now()); why != nil {
-			err = because(errs.ErrOverloaded, why)
+			err = withReason(errs.ErrOverloaded, why)
 		}
 	}
 	return r, err

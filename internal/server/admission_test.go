@@ -37,8 +37,8 @@ func toldAt(p *peer.Peer) *told {
 	return c
 }
 
-// backlog stops applying until resume. One client sends the puts k0 to k999, another one a put
-// before and after them. So there are 1002.
+// backlog pauses applying until resume is called. One client sends puts k0 to k999, and another client sends
+// one put before and one after them, for a total of 1002.
 func (f *fixture) backlog() (calls []*told, ids []uint64, greedy *peer.Peer, resume func()) {
 	stopped, proceed := make(chan struct{}), make(chan struct{})
 	resume = sync.OnceFunc(func() { close(proceed) })
@@ -161,7 +161,7 @@ func (f *fixture) send(ctx context.Context, m proto.Message) (err error) {
 	return err
 }
 
-// TestLimitsOfEachRequest: the first request uses up the limit, and the second one is refused.
+// TestLimitsOfEachRequest checks that the first request uses up the limit and the second is rejected.
 func TestLimitsOfEachRequest(t *testing.T) {
 	k := []byte("k")
 	before, after := []byte("a"), []byte("z")
@@ -280,7 +280,7 @@ func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 	f := withBulkKeys(t)
 	f.Queues.SetMemory(0.95)
 	for range clientShare / 4 { // slow readers hold a quarter of the total
-		release, err := f.unreadBytes.acquire(t.Context(), peerAt(2).Addr, f.unreadBytes.client)
+		release, err := f.responseBytes.acquire(t.Context(), peerAt(2).Addr, f.responseBytes.client)
 		must(t, err)
 		defer release()
 	}
@@ -309,7 +309,7 @@ func TestQueuedWritesTimeOutAsInEtcd(t *testing.T) {
 		f.Queues.Applied(&admission.Ticket{}, 0, start.Add(waited)) // the cluster is busy, not down
 		f.tickQueues(start.Add(waited))
 	}
-	f.answerLate(f.waiters.takeAsync(start.Add(time.Hour)), start.Add(timeout))
+	f.respondTimedOut(f.waiters.takeAsync(start.Add(time.Hour)), start.Add(timeout))
 	const queued = 900
 	want := f.leader.TimeoutError(start)
 	wantErr(t, "put that was still queued at the request timeout", calls[queued].once(t).err, want)

@@ -9,8 +9,8 @@ import (
 // shownAlarms are the alarms that the metrics show.
 type shownAlarms map[alarm.Alarm]struct{}
 
-// showAlarms updates the metrics after a start, an entry about alarms, or the installation of a
-// received state. It runs on the apply goroutine.
+// showAlarms updates the alarm metrics at startup, after an alarm entry and after a snapshot is installed. It
+// runs on the apply goroutine.
 func (s *Server) showAlarms() {
 	raised := shownAlarms{}
 	for _, a := range s.cfg.Machine.Alarms.List(alarm.None) {

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// answered is a Completion that does not allocate. It is also the Lane of all calls.
+// answered is a Completion that does not allocate. It is also the Flusher of all calls.
 type answered struct {
 	caller.Client
 	all  sync.WaitGroup

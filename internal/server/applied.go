@@ -13,15 +13,15 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// answer is an outcome that is sent when the batch is published.
-type answer struct {
+// pendingResponse is an outcome that is sent once its batch is published.
+type pendingResponse struct {
 	w        *waiter
 	out      outcome
-	from, to int // of Server.encoded, when the answer is there
+	from, to int // bounds in Server.encoded, if the response is stored there
 }
 
-// Apply applies a batch of committed entries. Answers are sent after the new view is
-// published, so that a client can read what it wrote.
+// Apply applies a batch of committed entries. Responses are sent after the new view is published, so that a
+// client can read what it wrote.
 func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error {
 	start := s.cfg.Clock.Now()
 	from := start
@@ -31,7 +31,7 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 	for _, e := range ents {
 		res, err := s.cfg.Machine.Apply(e, s.waiters.has)
 		if err != nil {
-			s.answerFailed()
+			s.respondFailed()
 			return err
 		}
 		at := span{from, s.cfg.Clock.Now()}
@@ -49,7 +49,7 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 			s.compactor.Begin()
 		}
 		if err := s.follow(e, &res); err != nil {
-			s.answerFailed()
+			s.respondFailed()
 			return err
 		}
 		size := s.prepare(&res, at)
@@ -69,49 +69,49 @@ func (s *Server) Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState
 	}
 	s.reads.AppliedTo(base.Index(index))
 	s.wakeIf(s.Queues.Dispatch(from))
-	s.answerAll()
-	s.answerUnread()
+	s.respondAll()
+	s.respondDeferred()
 	s.batchApplied(start, len(ents))
 	s.checkpoints.BatchApplied()
 	return nil
 }
 
-// answerAll sends the answers of the batch.
-func (s *Server) answerAll() {
+// respondAll sends the responses of the batch.
+func (s *Server) respondAll() {
 	now := s.cfg.Clock.Now()
-	for i := range s.answered {
-		a := &s.answered[i]
+	for i := range s.responses {
+		a := &s.responses[i]
 		if a.w.to == nil {
 			a.w.done <- a.out
 		} else {
 			if a.to > 0 {
 				a.out.msg = s.encoded[a.from:a.to]
 			}
-			s.lanes.add(s.finish(a.w, a.out, now))
+			s.flushers.add(s.finish(a.w, a.out, now))
 			s.waiters.reuse(a.w)
 		}
-		*a = answer{}
+		*a = pendingResponse{}
 	}
-	s.lanes.flush()
-	s.answered = s.answered[:0]
+	s.flushers.flush()
+	s.responses = s.responses[:0]
 	s.encoded = s.encoded[:0]
 	if cap(s.encoded) > keepEncoded {
 		s.encoded = nil
 	}
 }
 
-// answerFailed answers the applied requests of a batch that failed. The member stops, and what
-// it applied may not be durable here.
-func (s *Server) answerFailed() {
-	for i := range s.answered {
-		a := &s.answered[i]
+// respondFailed returns errors for the applied requests of a batch that failed. The member is about to stop,
+// and what it applied may not be durable locally.
+func (s *Server) respondFailed() {
+	for i := range s.responses {
+		a := &s.responses[i]
 		a.out.drop()
-		*a = answer{w: a.w, out: outcome{err: errs.ErrStopped}}
+		*a = pendingResponse{w: a.w, out: outcome{err: errs.ErrStopped}}
 	}
-	s.answerAll()
+	s.respondAll()
 }
 
-// keepEncoded is the largest buffer for answers that is kept between batches.
+// keepEncoded is the capacity of the largest response buffer that is kept between batches.
 const keepEncoded = 1 << 20
 
 // follow notifies the parts of the server of what an entry changed.
@@ -148,9 +148,9 @@ func (s *Server) warnOfV2Write(e *pb.Entry) {
 		"so copy them to the v3 API before you migrate more members", zap.Uint64("index", e.GetIndex()))
 }
 
-// prepare encodes the answer to an entry if the entry has a waiter here. It must run before
-// Publish, which may invalidate the bytes of the result. It returns the size of the answer, 0
-// if that is not known.
+// prepare encodes the response to an entry if the entry has a waiter on this member. It must run before
+// Publish, which may invalidate the bytes of the result. It returns the size of the response, or 0 if the size
+// is unknown.
 func (s *Server) prepare(res *state.Result, at span) (size int) {
 	full := s.Space.Outgrown(res)
 	if res.ID == 0 {
@@ -158,7 +158,7 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 	}
 	if res.Unread != nil && res.Err == nil && !full {
 		s.ticketApplied(s.waiters.find(res.ID), at)
-		s.unread = append(s.unread, unread{res.ID, at, s.header(res.Revision), res.Unread})
+		s.deferred = append(s.deferred, deferredResponse{res.ID, at, s.header(res.Revision), res.Unread})
 		return 0
 	}
 	w := s.waiters.take(res.ID)
@@ -179,7 +179,7 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 		}
 	}
 	// As in etcd, a request that was admitted just before the quota ran out takes effect, and
-	// its answer is NOSPACE.
+	// its response is NOSPACE.
 	if full {
 		if out.frame != nil {
 			out.frame.Free()
@@ -187,16 +187,16 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 		out = outcome{err: errs.ErrNoSpace, at: at}
 		s.encoded = s.encoded[:from]
 	}
-	a := answer{w: w, out: out}
+	a := pendingResponse{w: w, out: out}
 	if to := len(s.encoded); to > from {
 		a.from, a.to = from, to
 	}
-	s.answered = append(s.answered, a)
+	s.responses = append(s.responses, a)
 	return size
 }
 
-// encodeSmall appends the response of a hot request to those of the batch. It returns false if
-// the response is not small.
+// encodeSmall appends the response of a hot-path request to the batch's shared buffer. It returns false if the
+// response is not small.
 func (s *Server) encodeSmall(res *state.Result) bool {
 	h := s.header(res.Revision)
 	switch {
@@ -208,9 +208,9 @@ func (s *Server) encodeSmall(res *state.Result) bool {
 		s.encoded = wire.AppendDeleteRangeResponse(s.encoded, h, res.Deleted, nil)
 	case res.Kind == wire.KindTxn && len(res.Responses) <= smallMessage:
 		s.encoded = wire.AppendTxnResponse(s.encoded, h, res.Succeeded, res.Responses)
-	case res.Kind == wire.KindLeaseGrant: // its fields are numbered as those of a renewal
+	case res.Kind == wire.KindLeaseGrant: // same field numbers as a keepalive response
 		s.encoded = wire.AppendLeaseKeepAliveResponse(s.encoded, h, res.Granted.ID, res.Granted.TTL)
-	case res.Kind == wire.KindLeaseRevoke: // nothing but a header, as a put's
+	case res.Kind == wire.KindLeaseRevoke: // only a header, like a put response
 		s.encoded = wire.AppendPutResponse(s.encoded, h, nil)
 	default:
 		return false
@@ -218,7 +218,7 @@ func (s *Server) encodeSmall(res *state.Result) bool {
 	return true
 }
 
-// encode returns the response of a hot request, nil for others.
+// encode returns the response of a hot-path request, or nil for other requests.
 func (s *Server) encode(res *state.Result) *wire.Frame {
 	h := s.header(res.Revision)
 	switch res.Kind {
@@ -250,5 +250,5 @@ func (s *Server) Background() (more bool, err error) {
 	return false, s.compactor.Step()
 }
 
-// ReadIndex is called by the replica with the answer to a read-index request.
+// ReadIndex is called by the replica with the response to a read-index request.
 func (s *Server) ReadIndex(id uint64, index base.Index) { s.reads.Deliver(id, index) }

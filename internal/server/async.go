@@ -14,39 +14,39 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Asynchronous requests need no goroutine that waits. The method queues the request and
-// returns; its Completion gets the answer later, together with the others of the batch. The
-// blocking methods (Put, Range ...) do the same for a goroutine that waits.
+// Asynchronous requests do not need a waiting goroutine. The method queues the request and returns, and the
+// request's Completion receives the response later, together with the rest of its batch. The blocking methods,
+// such as Put and Range, do the same work for a goroutine that waits.
 //
 //	connection's reader       log or apply goroutine
 //	-------------------       ----------------------
 //	PutAsync  LeaseGrantAsync ...
 //	Submit ------------------> apply, publish
 //	                           Answer  Answer ...
-//	                           Flush of each lane
+//	                           Flush of each Flusher
 //
-// Each request is answered exactly once: with its outcome; by Abandon; after the request
-// timeout (sweep.go); or with ErrStopped. The goroutine that takes the waiter out of the
-// table answers.
+// Each request gets exactly one response: its outcome, an error from Abandon, a timeout (see sweep.go), or
+// ErrStopped. The goroutine that removes the waiter from the table is the one that responds.
 
-// Types of package caller for the two ends of a request.
+// Aliases for the types of package caller that deliver responses.
 type (
 	Completion  = caller.Completion
 	Lane        = caller.Lane
 	RangeSource = caller.RangeSource
 )
 
-// smallMessage is the size up to which an answer is built in a shared buffer. Larger ones get
-// a frame, whose bytes are not copied again.
+// smallMessage is the size up to which a response is built in a shared buffer. A larger response gets its own
+// frame, so that its bytes are not copied again.
 const smallMessage = 4 << 10
 
-// PutAsync is Put without waiting. r is not kept. After an error c gets no answer.
-// auth.ErrAhead means that the request has to wait: use Put. The ID is for Abandon.
+// PutAsync is the non-blocking form of Put. It does not retain r. If it returns an error, c gets no response;
+// auth.ErrAhead means that the request would have to wait, and the caller should use Put instead. The returned
+// ID can be passed to Abandon.
 func (s *Server) PutAsync(r *wire.PutRequest, c Completion) (id uint64, err error) {
 	return s.proposeAsync(wire.KindPut, r.Raw, c)
 }
 
-// DeleteRangeAsync is DeleteRange without waiting, see PutAsync.
+// DeleteRangeAsync is the non-blocking form of DeleteRange. See PutAsync.
 func (s *Server) DeleteRangeAsync(r *wire.DeleteRangeRequest, c Completion) (id uint64, err error) {
 	if err := s.Space.DeletesFit(r.Range()); err != nil {
 		return 0, err
@@ -54,8 +54,9 @@ func (s *Server) DeleteRangeAsync(r *wire.DeleteRangeRequest, c Completion) (id 
 	return s.proposeAsync(wire.KindDeleteRange, r.Raw, c)
 }
 
-// TxnAsync is Txn without waiting, for transactions that may write; for others ok is false.
-// auth.ErrAhead also means that the work of the transaction has to be added up: use Txn.
+// TxnAsync is the non-blocking form of Txn for transactions that may write; ok is false for read-only ones. It
+// also returns auth.ErrAhead if the transaction's work must be estimated first, in which case the caller
+// should use Txn.
 func (s *Server) TxnAsync(r *wire.TxnRequest, c Completion) (id uint64, ok bool, err error) {
 	if state.IsReadOnly(r) {
 		return 0, false, nil
@@ -70,17 +71,17 @@ func (s *Server) TxnAsync(r *wire.TxnRequest, c Completion) (id uint64, ok bool,
 	return id, true, err
 }
 
-// LeaseGrantAsync is LeaseGrant without waiting, see PutAsync.
+// LeaseGrantAsync is the non-blocking form of LeaseGrant. See PutAsync.
 func (s *Server) LeaseGrantAsync(r *wire.LeaseGrantRequest, c Completion) (id uint64, err error) {
 	return s.proposeAsync(wire.KindLeaseGrant, wire.EncodeLeaseGrantRequest(s.Leases.GrantedID(r), r.TTL), c)
 }
 
-// LeaseRevokeAsync is LeaseRevoke without waiting, see PutAsync.
+// LeaseRevokeAsync is the non-blocking form of LeaseRevoke. See PutAsync.
 func (s *Server) LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c Completion) (id uint64, err error) {
 	return s.proposeAsync(wire.KindLeaseRevoke, wire.EncodeLeaseRevokeRequest(r.ID), c)
 }
 
-// Submit starts the queued requests. Call it once after several.
+// Submit starts the queued requests. Call it once after queuing a batch of them.
 func (s *Server) Submit() { s.rep.Submit() }
 
 // proposeAsync queues a proposal for the next Submit.
@@ -98,7 +99,7 @@ func (s *Server) proposeAsync(kind wire.Kind, body []byte, c Completion) (id uin
 	return id, nil
 }
 
-// proposerNow is admit and proposer without waiting.
+// proposerNow is the non-blocking form of admit followed by proposer.
 func (s *Server) proposerNow(kind wire.Kind, body []byte, c Completion) (who auth.Caller, err error) {
 	if err := s.admit(kind); err != nil {
 		return who, err
@@ -116,9 +117,9 @@ func (s *Server) proposerNow(kind wire.Kind, body []byte, c Completion) (who aut
 	return who, err
 }
 
-// Abandon ends the wait for an asynchronous request: its client went away (cause is
-// context.Canceled) or its deadline has passed. The answer is the error for that. Nothing
-// happens if the request is answered already.
+// Abandon stops waiting for an asynchronous request because its client went away (cause is context.Canceled)
+// or its deadline passed, and responds with the corresponding error. It does nothing if the request already
+// has a response.
 func (s *Server) Abandon(id uint64, cause error) {
 	w := s.waiters.take(id)
 	if w == nil {
@@ -133,8 +134,8 @@ func (s *Server) Abandon(id uint64, cause error) {
 	s.finish(w, outcome{err: err}, s.cfg.Clock.Now()).Flush()
 }
 
-// finish answers an asynchronous request whose waiter was taken out of the table. The caller
-// must flush the returned lane. The Completion is not used afterwards.
+// finish responds to an asynchronous request whose waiter has been removed from the table. The caller must
+// flush the returned Flusher. The Completion must not be used afterward.
 func (s *Server) finish(w *waiter, out outcome, now time.Time) Lane {
 	if w.read == nil {
 		s.ended(w, &out, now)
@@ -142,38 +143,38 @@ func (s *Server) finish(w *waiter, out outcome, now time.Time) Lane {
 	if t, ok := w.to.(caller.Timed); ok {
 		t.Agreed(cmp.Or(out.at.from, now))
 	}
-	lane := w.to.Lane()
+	flusher := w.to.Lane()
 	if out.src != nil {
 		w.to.AnswerFrom(out.src)
 	} else {
 		w.to.Answer(out.msg, out.frame, out.err)
 	}
-	return lane
+	return flusher
 }
 
-// lanes are the lanes to flush after a batch, nearly always one.
-type lanes []Lane
+// flushers is the set of Flushers to flush after a batch. It nearly always has one element.
+type flushers []Lane
 
-func (l *lanes) add(lane Lane) {
+func (l *flushers) add(f Lane) {
 	for _, known := range *l {
-		if known == lane {
+		if known == f {
 			return
 		}
 	}
-	*l = append(*l, lane)
+	*l = append(*l, f)
 }
 
-func (l *lanes) flush() {
-	for i, lane := range *l {
-		lane.Flush()
+func (l *flushers) flush() {
+	for i, f := range *l {
+		f.Flush()
 		(*l)[i] = nil
 	}
 	*l = (*l)[:0]
 }
 
-// ReadNow reads a range without waiting, if it is small and no round of read index is needed.
-// So a connection's reader can call it. The answer is appended to dst, or is a frame if it is
-// larger than that. Otherwise ok is false, and the range has only been counted for the limits.
+// ReadNow reads a range without blocking, so a connection's reader can call it. The response is appended to
+// dst, or returned as a frame if it is large. If the range is not small or needs a read-index round, ok is
+// false and the request has only been counted against the limits.
 func (s *Server) ReadNow(
 	r *wire.RangeRequest,
 	c caller.Client,
@@ -189,7 +190,7 @@ func (s *Server) ReadNow(
 	if err == nil {
 		err = who.CheckRead(r.Range())
 	}
-	if err != nil { // RangeFrom waits for a login that is not applied yet
+	if err != nil { // on ErrAhead the caller falls back to a blocking read, which waits for the login
 		return dst, nil, !errors.Is(err, auth.ErrAhead), err
 	}
 	v := s.kv.View()
@@ -210,7 +211,7 @@ func (s *Server) ReadNow(
 	return msg, large, true, err
 }
 
-// TxnNow is ReadNow for a transaction of nothing but ranges.
+// TxnNow is ReadNow for a transaction that contains only ranges.
 func (s *Server) TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []byte, ok bool, err error) {
 	if err := s.limitReadTxn(c, r); err != nil {
 		return dst, true, err
@@ -238,7 +239,7 @@ func (s *Server) TxnNow(r *wire.TxnRequest, c caller.Client, dst []byte) (msg []
 	return s.readTxnNow(who, r, dst)
 }
 
-// smallTxn is how many operations are read inline, txnNowBytes how many bytes of pairs.
+// A transaction is read inline if it has at most smallTxn operations and txnNowBytes of key-value pairs.
 const (
 	smallTxn    = 16
 	txnNowBytes = 64 << 10
@@ -256,9 +257,8 @@ func (s *Server) linearNow() bool {
 	return false
 }
 
-// RangeAsync reads a small linearizable range after the next round of read index. r is
-// copied. ok is false if the range may be large: reading that should end when its client goes
-// away, which needs a context.
+// RangeAsync reads a small linearizable range after the next read-index round. It copies r. ok is false if the
+// range may be large, because a large read needs a context so that it can stop when its client goes away.
 func (s *Server) RangeAsync(r *wire.RangeRequest, c Completion) (id uint64, ok bool, err error) {
 	if r.Serializable || !s.isSmallNow(r) {
 		return 0, false, nil

@@ -22,7 +22,7 @@ import (
 	"keelson/internal/state/lease"
 )
 
-// told is a Completion and its Lane. It counts responses and flushes.
+// told is a Completion and its Flusher. It counts responses and flushes.
 type told struct {
 	caller.Client
 	got  chan reply
@@ -84,11 +84,11 @@ func (c *told) Lane() Lane { return c.lane }
 // once waits for the response and checks that there is only one.
 func (c *told) once(t *testing.T) reply {
 	t.Helper()
-	r := await(t, c.got, "an answer")
+	r := await(t, c.got, "a response")
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.n != 1 {
-		t.Fatalf("answered %d times", c.n)
+		t.Fatalf("got %d responses, want 1", c.n)
 	}
 	return r
 }
@@ -111,8 +111,8 @@ func txnRequest(t testing.TB, p *pb.TxnRequest) *wire.TxnRequest {
 	return &r
 }
 
-// TestAsyncBatch: asynchronous requests are answered after Submit, with the same messages as the
-// blocking methods return, and flushed.
+// TestAsyncBatch checks that asynchronous requests get their responses after Submit, that these equal the
+// blocking methods' responses, and that they are flushed.
 func TestAsyncBatch(t *testing.T) {
 	f := newFixture(t, true, nil)
 	lane := &flushes{}
@@ -264,8 +264,8 @@ func TestAsyncEnds(t *testing.T) {
 	})
 }
 
-// TestReadsNow: a single member answers small reads at once. Large reads, and reads that need the
-// other members, are not answered.
+// TestReadsNow checks that a single member serves small reads inline, and declines reads that are large or
+// need the other members.
 func TestReadsNow(t *testing.T) {
 	f := newFixture(t, true, nil)
 	for i := range 2 * smallRange {
@@ -318,7 +318,7 @@ func TestReadsNow(t *testing.T) {
 		return r
 	}
 	if _, ok, err := f.TxnNow(txnRequest(t, get(2)), nil, nil); !ok || err != nil {
-		t.Fatal(ok, err)
+		t.Fatalf("TxnNow = %v, %v; want true, nil", ok, err)
 	}
 	if _, ok, _ := f.TxnNow(txnRequest(t, get(smallTxn+1)), nil, nil); ok {
 		t.Fatal("a large transaction was read on the caller's goroutine")
@@ -333,7 +333,7 @@ func TestReadsNow(t *testing.T) {
 		t.Fatal("a serializable read waits")
 	}
 	if !other.Space.HasRoom(1) {
-		t.Fatal("no room without a quota")
+		t.Fatal("HasRoom = false without a quota")
 	}
 }
 
@@ -358,7 +358,7 @@ func TestAsyncReadsShareARound(t *testing.T) {
 			all = append(all, d)
 			_, ok, err := nd.RangeAsync(rangeRequest(t, &pb.RangeRequest{Key: []byte("k")}), d)
 			if !ok || err != nil {
-				t.Fatal(ok, err)
+				t.Fatalf("ok, err = %v, %v; want true, nil", ok, err)
 			}
 		}
 		for _, d := range all {
@@ -367,7 +367,7 @@ func TestAsyncReadsShareARound(t *testing.T) {
 			var resp pb.RangeResponse
 			must(t, proto.Unmarshal(r.msg, &resp))
 			if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != "v" {
-				t.Fatalf("%v", &resp)
+				t.Fatalf("got %v, want one key with value v", &resp)
 			}
 		}
 	}
@@ -380,14 +380,14 @@ func TestRenewNow(t *testing.T) {
 	res, err := f.Leases.LeaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 60})
 	must(t, err)
 	if ttl, ok, err := f.Leases.RenewNow(nil, base.LeaseID(res.ID)); !ok || err != nil || ttl != 60 {
-		t.Fatal(ttl, ok, err)
+		t.Fatalf("RenewNow = %v, %v, %v; want 60, true, nil", ttl, ok, err)
 	}
 	f.Leases.Applied(&state.Result{Checkpoints: []lease.Info{{ID: base.LeaseID(res.ID), Remaining: 33}}})
 	if _, ok, _ := f.Leases.RenewNow(nil, base.LeaseID(res.ID)); ok {
 		t.Fatal("the next leader would end it early")
 	}
 	if _, ok, err := f.Leases.RenewNow(nil, 12345); !ok || !errors.Is(err, errs.ErrLeaseNotFound) {
-		t.Fatal(ok, err)
+		t.Fatalf("RenewNow of an unknown lease = %v, %v; want true, ErrLeaseNotFound", ok, err)
 	}
 	if _, ok, _ := newFixture(t, false, nil).Leases.RenewNow(nil, 1); ok {
 		t.Fatal("renewed without leading")
@@ -402,7 +402,7 @@ func TestReadAllocations(t *testing.T) {
 	dst := make([]byte, 0, 4096)
 	n := testing.AllocsPerRun(100, func() {
 		if _, _, ok, err := f.ReadNow(r, nil, dst); !ok || err != nil {
-			t.Fatal(ok, err)
+			t.Fatalf("ReadNow = %v, %v; want true, nil", ok, err)
 		}
 	})
 	if n > 4 {
@@ -410,8 +410,8 @@ func TestReadAllocations(t *testing.T) {
 	}
 }
 
-// TestFailedBatchIsAnswered: if an entry fails, the requests of its batch that were applied before
-// are answered with an error.
+// TestFailedBatchIsAnswered checks that when an entry fails, the requests applied earlier in its batch get an
+// error.
 func TestFailedBatchIsAnswered(t *testing.T) {
 	f := newFixture(t, true, nil)
 	c := newTold()
@@ -443,6 +443,6 @@ func TestFailedBatchIsAnswered(t *testing.T) {
 	case r := <-c.got:
 		wantErr(t, "the first one", r.err, errs.ErrStopped)
 	default:
-		t.Error("the first one has no answer")
+		t.Error("the first request got no response")
 	}
 }

@@ -20,11 +20,11 @@ type read struct {
 	who auth.Caller // at the time of the request; may read the range
 }
 
-// readLoop reads for asynchronous requests whose round has ended: small ranges one after the
-// other, large ones on goroutines of their own.
+// readLoop serves the asynchronous reads whose read-index round has ended. It reads small ranges one after
+// another, and starts a goroutine for each large one.
 func (s *Server) readLoop() {
 	var dst []byte
-	var out lanes
+	var out flushers
 	for {
 		select {
 		case <-s.reads.Ended():
@@ -32,7 +32,7 @@ func (s *Server) readLoop() {
 			return
 		}
 		authOn := s.cfg.Machine.Auth.View().Enabled()
-		room := readLoopBytes
+		budget := readLoopBytes
 		for _, round := range s.reads.TakeEnded() {
 			for _, id := range round.IDs {
 				if w := s.waiters.take(id); w != nil {
@@ -40,7 +40,7 @@ func (s *Server) readLoop() {
 					if err == nil && authOn {
 						err = w.read.checkCaller()
 					}
-					dst = s.readFor(w, err, dst[:0], &room, &out)
+					dst = s.readFor(w, err, dst[:0], &budget, &out)
 				}
 			}
 		}
@@ -48,8 +48,8 @@ func (s *Server) readLoop() {
 	}
 }
 
-// readLoopBytes is how many bytes of answers are read one after the other when rounds have ended.
-// Others are read on goroutines, when their client has room for them.
+// readLoopBytes is how many response bytes readLoop reads itself in one pass. The remaining responses are read
+// on separate goroutines, once their clients have the budget for them.
 const readLoopBytes = 4 << 20
 
 // checkCaller is called when authentication is on. If it was off at the time of the request,
@@ -61,9 +61,9 @@ func (r *read) checkCaller() error {
 	return nil
 }
 
-// readFor answers one read, and takes the size of the answer from room. It returns dst for the next
-// one.
-func (s *Server) readFor(w *waiter, err error, dst []byte, room *int, out *lanes) []byte {
+// readFor serves one read and subtracts the size of the response from budget. It returns dst for reuse by the
+// next read.
+func (s *Server) readFor(w *waiter, err error, dst []byte, budget *int, out *flushers) []byte {
 	agreed := s.cfg.Clock.Now()
 	if err == nil {
 		v := s.kv.View()
@@ -74,7 +74,7 @@ func (s *Server) readFor(w *waiter, err error, dst []byte, room *int, out *lanes
 		}
 		var large *wire.Frame
 		var how readSteps
-		dst, large, how, err = s.readSmall(&w.read.req, v, dst, min(sourceBytes, max(smallMessage+1, *room)), agreed)
+		dst, large, how, err = s.readSmall(&w.read.req, v, dst, min(sourceBytes, max(smallMessage+1, *budget)), agreed)
 		v.Release()
 		if errors.Is(err, errNotInline) {
 			s.readLarge(w, agreed)
@@ -84,7 +84,7 @@ func (s *Server) readFor(w *waiter, err error, dst []byte, room *int, out *lanes
 			err = w.read.who.CheckStill(s.cfg.Machine.Auth)
 		}
 		made := outcome{err: err, msg: dst, frame: large}
-		*room -= made.size()
+		*budget -= made.size()
 		s.rangeDone(&w.read.req, w.start, how, made.size(), err)
 		out.add(s.finish(w, made, agreed))
 	} else {
@@ -107,10 +107,10 @@ func (s *Server) readLarge(w *waiter, agreed time.Time) {
 	}
 }
 
-// smallRange is how many keys are read without a goroutine of their own: some ten microseconds.
+// smallRange is how many keys are read inline, without a goroutine. That takes tens of microseconds.
 const smallRange = 64
 
-// errNotInline means that a few keys hold more than may be read now, or are not in the page cache.
+// errNotInline means that the values of a small range are too large to read inline, or are not in the page cache.
 var errNotInline = errors.New("the read needs a goroutine")
 
 // isSmallRange reports whether a range touches few keys.
@@ -118,10 +118,8 @@ func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
 	if r.Range().IsSingle() {
 		return true
 	}
-	if o := state.RangeOptions(
-		r,
-	); r.SortOrder == 0 && !o.Filtered() && r.Revision == 0 &&
-		(r.CountOnly || r.Limit > 0 && r.Limit <= smallRange) {
+	o := state.RangeOptions(r)
+	if r.SortOrder == 0 && !o.Filtered() && r.Revision == 0 && (r.CountOnly || r.Limit > 0 && r.Limit <= smallRange) {
 		return true // the other keys are only counted, in the index
 	}
 	if r.Revision != 0 {
@@ -131,18 +129,18 @@ func (s *Server) isSmallRange(r *wire.RangeRequest, v *mvcc.View) bool {
 	return err == nil && res.Count <= smallRange
 }
 
-// readSmall reads a small range of less than most bytes into dst, or into a frame. After errNotInline no
-// answer was made.
+// readSmall reads a small range of less than maxBytes into dst or into a frame. If it returns errNotInline, it
+// has built no response.
 func (s *Server) readSmall(
 	r *wire.RangeRequest,
 	v *mvcc.View,
 	dst []byte,
-	most int,
+	maxBytes int,
 	now time.Time,
 ) (msg []byte, large *wire.Frame, how readSteps, err error) {
 	how.asked, how.agreed = true, now
 	if !r.Range().IsSingle() {
-		return s.readList(r, v, dst, most, how)
+		return s.readList(r, v, dst, maxBytes, how)
 	}
 	if isGet(r) && s.cold.isCold(v, r.Key) {
 		return dst, nil, how, errNotInline
@@ -157,7 +155,7 @@ func (s *Server) readSmall(
 	switch {
 	case how.keys == 0 || len(res.KVs[0]) <= smallMessage:
 		return wire.AppendRangeResponse(dst, h, res.KVs, res.More, res.Count), nil, how, nil
-	case len(res.KVs[0]) >= most:
+	case len(res.KVs[0]) >= maxBytes:
 		return dst, nil, how, errNotInline
 	}
 	return dst, wire.NewRangeResponse(h, res.KVs, res.More, res.Count), how, nil
@@ -168,7 +166,7 @@ func (s *Server) readList(
 	r *wire.RangeRequest,
 	v *mvcc.View,
 	dst []byte,
-	most int,
+	maxBytes int,
 	how readSteps,
 ) (msg []byte, large *wire.Frame, _ readSteps, err error) {
 	l, err := v.List(context.Background(), state.RangeOptions(r))
@@ -178,7 +176,7 @@ func (s *Server) readList(
 	how.read, how.count, how.revision, how.keys = s.cfg.Clock.Now(), l.Count, v.Revision(), l.Len()
 	src := &rangeSource{s: s, r: wire.NewRangeReader(s.header(v.Revision()), l, l.More, l.Count)}
 	switch size := src.Size(); {
-	case size >= most:
+	case size >= maxBytes:
 		return dst, nil, how, errNotInline
 	case size > smallMessage:
 		large, err = wire.ReadFrame(size, src)

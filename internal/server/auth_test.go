@@ -312,10 +312,10 @@ func TestTokenIsAhead(t *testing.T) {
 	}
 	r := rangeRequest(t, &pb.RangeRequest{Key: []byte("k")})
 	if _, _, ok, _ := f.ReadNow(r, toldAs(token), nil); ok {
-		t.Error("a read is answered")
+		t.Error("a read was served inline")
 	}
 	if _, ok := f.WatchRefusalNow(toldAs(token), base.KeyRange{}); ok {
-		t.Error("a watch is answered")
+		t.Error("a watch was checked inline")
 	}
 	_, err := caller.Whole(f.Range(withMeta("token", token), r))
 	wantErr(t, "an unknown token", err, errs.ErrInvalidAuthToken)
@@ -361,8 +361,8 @@ func TestRightsChangeWhileReading(t *testing.T) {
 	wantErr(t, "after a change", r.who.CheckStill(s), errs.ErrAuthOldRevision)
 }
 
-// TestRightsComeBack: after permissions are granted again, a member that has not applied that yet
-// does not refuse the client, on any path of a read.
+// TestRightsComeBack checks that after permissions are granted again, a member that has not applied the grant
+// yet does not reject the client on any read path.
 func TestRightsComeBack(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { withUsers(t, cfg) })
 	l := c.leader()

@@ -10,11 +10,12 @@ import (
 	"keelson/internal/base/lifecycle"
 )
 
-// unreadAnswers limits the memory for responses that are read while they are sent: the locations of
-// their records. Each client has a share of the total. If a client exceeds it, its requests wait
-// for its own responses. If all clients together exceed the total, the same happens to clients with
-// more than a small amount. So a client that does not read its responses does not affect others.
-type unreadAnswers struct {
+// responseBudget limits the memory used by streamed responses, which hold the locations of their records until
+// they are sent. Each client has a share of the total. A client that exceeds its share waits until its own
+// earlier responses are sent. If all clients together exceed the total, so does every client that holds more
+// than a small guaranteed amount. A client that does not read its responses therefore cannot affect the
+// others.
+type responseBudget struct {
 	total, client, little int64
 
 	mu    sync.Mutex
@@ -28,36 +29,36 @@ type clientPart struct {
 	sem *semaphore.Weighted
 	// turn is held by the one request of the client that may wait for the total.
 	turn  chan struct{}
-	held  int64 // guarded by unreadAnswers.mu, as users
+	held  int64 // guarded by responseBudget.mu, as is users
 	users int   // responses that hold memory or wait
 }
 
 const (
 	// DefaultAnswerBytes is the total if Config.AnswerBytes is 0.
 	DefaultAnswerBytes = 1 << 30
-	// clientShare: one client may hold this part of the total, 128 MiB by default. littleShare: a
-	// small amount is this part of that, 4 MiB.
-	clientShare = 8
-	littleShare = 32
-	// leastHeld is counted for each response: a goroutine and a view.
-	leastHeld = 16 << 10
+	// One client may hold 1/clientShare of the total, 128 MiB by default. It is guaranteed 1/guaranteedShare of
+	// that, 4 MiB by default.
+	clientShare     = 8
+	guaranteedShare = 32
+	// minHeld is the minimum charge for a response, which covers its goroutine and its view.
+	minHeld = 16 << 10
 )
 
-func newUnreadAnswers(total int64) *unreadAnswers {
+func newResponseBudget(total int64) *responseBudget {
 	if total <= 0 {
 		total = DefaultAnswerBytes
 	}
 	client := max(total/clientShare, 1)
-	return &unreadAnswers{total: total, client: client, little: client / littleShare, by: map[net.Addr]*clientPart{}}
+	return &responseBudget{total: total, client: client, little: client / guaranteedShare, by: map[net.Addr]*clientPart{}}
 }
 
 // acquire waits until a client may hold more bytes. The caller must call release when the response
 // is sent. from is nil for reads of the member itself.
-func (u *unreadAnswers) acquire(ctx context.Context, from net.Addr, bytes int64) (release func(), err error) {
+func (u *responseBudget) acquire(ctx context.Context, from net.Addr, bytes int64) (release func(), err error) {
 	if from == nil {
 		return func() {}, nil
 	}
-	n := min(max(bytes, leastHeld), u.client)
+	n := min(max(bytes, minHeld), u.client)
 	p := u.enter(from)
 	if err := p.sem.Acquire(ctx, n); err != nil {
 		u.leave(from, p, 0)
@@ -74,7 +75,7 @@ func (u *unreadAnswers) acquire(ctx context.Context, from net.Addr, bytes int64)
 	}, nil
 }
 
-func (u *unreadAnswers) enter(from net.Addr) *clientPart {
+func (u *responseBudget) enter(from net.Addr) *clientPart {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.by[from]
@@ -87,7 +88,7 @@ func (u *unreadAnswers) enter(from net.Addr) *clientPart {
 }
 
 // take waits until the total allows the client n more bytes, and counts them.
-func (u *unreadAnswers) take(ctx context.Context, p *clientPart, n int64) error {
+func (u *responseBudget) take(ctx context.Context, p *clientPart, n int64) error {
 	select {
 	case p.turn <- struct{}{}:
 		defer func() { <-p.turn }()
@@ -109,7 +110,7 @@ func (u *unreadAnswers) take(ctx context.Context, p *clientPart, n int64) error 
 
 // tryTake counts n bytes and returns nil if the client may hold them. Otherwise it returns a channel
 // that is closed when it is worth trying again.
-func (u *unreadAnswers) tryTake(p *clientPart, n int64) <-chan struct{} {
+func (u *responseBudget) tryTake(p *clientPart, n int64) <-chan struct{} {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.all+n <= u.total || p.held == 0 || p.held+n <= u.little {
@@ -123,7 +124,7 @@ func (u *unreadAnswers) tryTake(p *clientPart, n int64) <-chan struct{} {
 	return u.freed
 }
 
-func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
+func (u *responseBudget) leave(from net.Addr, p *clientPart, n int64) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p.held -= n
@@ -138,15 +139,15 @@ func (u *unreadAnswers) leave(from net.Addr, p *clientPart, n int64) {
 	}
 }
 
-// holdMuch reports whether all responses together hold more than a quarter of the total.
-func (u *unreadAnswers) holdMuch() bool {
+// underPressure reports whether all responses together hold more than a quarter of the total.
+func (u *responseBudget) underPressure() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.all > u.total/4
 }
 
-// holdAny reports whether any response is being sent.
-func (u *unreadAnswers) holdAny() bool {
+// inUse reports whether any response is being sent.
+func (u *responseBudget) inUse() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.all > 0
@@ -155,9 +156,9 @@ func (u *unreadAnswers) holdAny() bool {
 // UnderPressure reports whether the responses that clients have not read yet hold much memory, or may
 // keep files on disk that the member no longer needs. It does not block.
 func (s *Server) UnderPressure() bool {
-	if !s.unreadBytes.holdAny() {
+	if !s.responseBytes.inUse() {
 		return false
 	}
 	retired := s.retiredLog.Load()
-	return s.unreadBytes.holdMuch() || s.revlog.Load().HasObsoleteFiles() || retired != nil && retired.HasObsoleteFiles()
+	return s.responseBytes.underPressure() || s.revlog.Load().HasObsoleteFiles() || retired != nil && retired.HasObsoleteFiles()
 }

@@ -20,10 +20,10 @@ import (
 // SendSnapshot implements replica.Snapshots, as do SnapshotIgnored and Install.
 func (s *Server) SendSnapshot(m *pb.Message) { s.CatchUp.Send(m) }
 
-// SnapshotIgnored deletes the state that was received with a snapshot.
+// SnapshotIgnored deletes the data of a received snapshot that raft has ignored.
 func (s *Server) SnapshotIgnored(snapshot *pb.Snapshot) { s.CatchUp.Ignore(snapshot) }
 
-// Snapshot sends the state to a client, see catchup.Manager.Export.
+// Snapshot streams a snapshot to a client. See catchup.Manager.Export.
 func (s *Server) Snapshot(
 	ctx context.Context,
 	_ *etcdserverpb.SnapshotRequest,
@@ -47,7 +47,7 @@ func (s *Server) purgeRaftLog() {
 	}
 }
 
-// catchupMember has the functions that package catchup needs.
+// catchupMember adapts Server to catchup.Member.
 type catchupMember struct{ *Server }
 
 func (m catchupMember) StorageVersion() string { return m.Versions.Storage() }

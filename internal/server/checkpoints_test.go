@@ -68,7 +68,7 @@ func TestPauseIsUsed(t *testing.T) {
 		func() bool { return f.newest() > 0 && f.index().Versions == 3 },
 	)
 	if info := f.index(); info.Keys != 2 || info.Revision != 4 || info.CompactRev != mvcc.NeverCompacted {
-		t.Fatalf("%+v", info)
+		t.Fatalf("index file = %+v, want 2 keys at revision 4, never compacted", info)
 	}
 	before := f.newest()
 	for range 5 {
@@ -85,7 +85,7 @@ func TestPauseIsUsed(t *testing.T) {
 	fr.Free()
 	f.until(time.Second, "another index file", func() bool { return f.index().CompactRev == 4 })
 	if info := f.index(); info.Keys != 2 || info.Versions != 2 {
-		t.Fatalf("%+v", info)
+		t.Fatalf("index file = %+v, want 2 keys and 2 versions", info)
 	}
 }
 

@@ -54,8 +54,8 @@ func nodeURL(id base.MemberID) string { return fmt.Sprintf("http://node-%d:1", u
 // newCluster starts members 1 to n and waits until all are ready.
 func newCluster(t *testing.T, n int, adjust func(base.MemberID, *Config)) *testCluster {
 	t.Helper()
-	// The test moves the clocks as fast as it can. With several processors, it would go on while the
-	// kernel holds up the thread of a member, which would miss its timeouts.
+	// The test advances the clocks as fast as it can. With several CPUs it would keep going while the kernel holds
+	// up a member's thread, and that member would miss its timeouts.
 	procs := runtime.GOMAXPROCS(1)
 	t.Cleanup(func() { runtime.GOMAXPROCS(procs) })
 	c := &testCluster{

@@ -9,21 +9,21 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// coldReads finds the gets whose value is not in the page cache. They get a goroutine, because the
-// requests behind them would wait for the disk too. Asking the kernel takes a system call. So it is
-// asked only for a while after a slow get.
+// coldReads detects gets whose value is not in the page cache. Such a get runs on its own goroutine, because
+// otherwise the requests behind it would wait for the disk too. Asking the kernel costs a system call, so we
+// only ask for a while after a slow get.
 type coldReads struct {
 	checks  atomic.Int32  // gets that are still to be checked
 	waiting chan struct{} // a semaphore of diskWaits
 }
 
 const (
-	// slowGet is less than a read from a fast disk, and many times a get from memory.
+	// slowGet is faster than a read from a fast disk, but many times slower than a get from memory.
 	slowGet = 50 * time.Microsecond
-	// Gets that are checked after a slow one, which may only have been preempted, and after a cold one.
+	// How many gets to check after a slow get, which may only have been preempted, and after a cold one.
 	checksAfterSlow = 16
 	checksAfterCold = 1024
-	// diskWaits gets wait for the disk at a time, each on a thread. The others wait for these.
+	// diskWaits is how many gets may wait for the disk at once. Each occupies a thread; the rest queue behind them.
 	diskWaits = 16
 )
 
@@ -40,7 +40,8 @@ func (c *coldReads) took(d time.Duration) {
 	}
 }
 
-// isCold reports whether the value of key is known to be on the disk. Its read has then been started.
+// isCold reports whether the value of key is known not to be cached. If so, it has started reading the value
+// from disk.
 func (c *coldReads) isCold(v cachedValues, key []byte) bool {
 	if c.checks.Load() <= 0 {
 		return false

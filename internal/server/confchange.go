@@ -16,17 +16,17 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// changeAgain is how long a change of the membership waits before it is proposed again. A
-// leader silently drops one that was forwarded to it while another one is under way.
+// changeAgain is how long to wait before proposing a membership change again. A leader silently drops a
+// forwarded change while another change is in progress.
 const changeAgain = 2 * time.Second
 
-// ProposeChange proposes a change of the membership until it is applied, and returns the
-// members after it. It gives cc an ID and has no timeout but that of ctx.
-// replica.ErrConfPending while another change is under way.
+// ProposeChange proposes a membership change repeatedly until it is applied, and returns the resulting
+// members. It assigns cc an ID, and has no timeout other than ctx. It returns replica.ErrConfPending while
+// another change is in progress.
 //
-// All proposals have the same ID: the first one in the log is answered, and the others are
-// refused when they are applied, because the member exists already, or does not any more.
-// Only an update could be applied twice, and undo another one, so it is proposed once.
+// All proposals have the same ID. The first one in the log produces the response, and the others are rejected
+// when they are applied, because the member already exists or no longer does. Only an update could take effect
+// twice, and so undo another update, so an update is proposed only once.
 func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error) {
 	id, log, repeated := s.ids.next(), s.revlog.Load(), false
 	cc.Id = proto.Uint64(id)
@@ -41,7 +41,7 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 	}
 	again := s.cfg.Clock.NewTicker(changeAgain)
 	defer again.Stop()
-	// A member may learn of its own removal from another one only, and never get the entry.
+	// A member may learn of its own removal only from a peer, and never receive the entry.
 	var removed <-chan struct{}
 	if cc.GetType() == raftpb.ConfChangeRemoveNode && base.MemberID(cc.GetNodeId()) == s.cfg.MemberID {
 		removed = s.Cluster.Removed()
@@ -55,7 +55,7 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 				func(m membership.Member) bool { return m.ID == s.cfg.MemberID },
 			), nil
 		case out := <-w.done:
-			if out.err != nil && repeated && s.revlog.Load() != log { // a received state may contain the first proposal
+			if out.err != nil && repeated && s.revlog.Load() != log { // a received snapshot may contain the first proposal
 				return nil, errs.ErrTimeout
 			}
 			if out.err != nil {
@@ -67,7 +67,7 @@ func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]me
 				continue
 			}
 			repeated = true
-			// That this one is refused says nothing about the one before.
+			// A rejection of this proposal says nothing about the earlier one.
 			if err := s.rep.Propose(&replica.Proposal{Conf: cc}); err != nil {
 				s.log.Debug("a configuration change was not proposed again", zap.Error(err))
 			}

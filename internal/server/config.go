@@ -29,7 +29,7 @@ import (
 )
 
 // maxApplyLag is how many committed entries may wait to be applied before new requests are
-// refused.
+// rejected.
 const (
 	maxApplyLag         = 5000
 	maxPriorityApplyLag = 10000 // for requests that release space, see PriorityRequests
@@ -55,10 +55,10 @@ type Config struct {
 	Applied     base.Index
 	AppliedTerm base.Term
 	Checkpoints []checkpointer.Kept  // checkpoints on disk, oldest first, all of this Log
-	Sections    []checkpoint.Section // of the newest one
+	Sections    []checkpoint.Section // from the newest checkpoint
 
-	// Peers has the connections to the other members. nil is for a member that runs alone and
-	// refuses to add others.
+	// Peers provides the connections to the other members. If it is nil, the member runs alone and rejects
+	// attempts to add members.
 	Peers Peers
 	// LaxReconfig disables the checks of membersvc.Config.Strict.
 	LaxReconfig bool
@@ -96,8 +96,7 @@ type Config struct {
 	HideKeys       bool // log lines about requests have no keys
 	// Guard recovers panics of work that only observes the member. It may be nil.
 	Guard *lifecycle.Guard
-	// PriorityRequests accepts revokes of leases longer than other requests when the member lags
-	// behind.
+	// PriorityRequests keeps accepting lease revocations up to a higher apply lag than other requests.
 	PriorityRequests bool
 	// LeaseCheckpoints replicates the remaining TTLs of long leases, see package leasesvc.
 	LeaseCheckpoints bool
@@ -106,9 +105,8 @@ type Config struct {
 	CompactionBatch int
 	CompactionPause time.Duration
 
-	// Tokens issues and checks the tokens of users. Without it logins are refused. Logins up to the
-	// index Logged were in the log at the start. Their simple tokens were lost with the last
-	// process.
+	// Tokens issues and checks user tokens. If it is nil, logins are rejected. Logins up to index Logged were
+	// already in the log at startup, and their simple tokens were lost with the previous process.
 	Tokens     auth.Tokens
 	Logged     base.Index
 	LoggedTerm base.Term // of the entry at Logged; 0 if there is none to replay
@@ -116,11 +114,11 @@ type Config struct {
 	BcryptCost int
 	// ClientCertAuth uses the common name of a client certificate as the user.
 	ClientCertAuth bool
-	// OpenPeerURLs are the own peer URLs that accept every client as a member.
+	// OpenPeerURLs are this member's peer URLs that accept any client as a member.
 	OpenPeerURLs []string
 
-	// Options for a state that is received from another member.
-	Receive   transfer.Options // StateDir: the directory around SnapDir if empty
+	// Options for snapshots received from other members.
+	Receive   transfer.Options // StateDir defaults to the parent of SnapDir
 	HashBytes int64            // mvcc.Config.HashMaxBytes
 }
 
@@ -147,7 +145,7 @@ type Metrics interface {
 	HashTook(d time.Duration)   // of the whole state
 	HashKVTook(d time.Duration) // of the key space at a revision
 
-	InstallSyncTook(d time.Duration) // of a received state
+	InstallSyncTook(d time.Duration) // to sync a received snapshot
 	Alarm(member base.MemberID, kind string, raised bool)
 }
 

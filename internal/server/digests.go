@@ -8,11 +8,10 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// SectionDigest is the section of a checkpoint with the digest of its state, see hashcheck.Digests. Others
-// may leave it out.
+// SectionDigest names the optional checkpoint section that holds the digest of the state. See hashcheck.Digests.
 const SectionDigest = "digest"
 
-// restoreDigests begins with the digest of a checkpoint.
+// restoreDigests resets the digests to the one stored in a checkpoint.
 func (s *Server) restoreDigests(sections []checkpoint.Section, applied base.Index) {
 	ck := checkpoint.Checkpoint{Sections: sections}
 	data, _ := ck.Section(SectionDigest)

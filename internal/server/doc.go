@@ -1,5 +1,5 @@
-// Package server serves requests: it checks and proposes them, waits for the result, and answers.
-// It connects the other parts of a member, which have their own packages (parts.go).
+// Package server serves client requests: it checks and proposes them, waits for the result, and responds. It
+// also connects the other parts of a member, which have their own packages (see parts.go).
 //
 // # A write
 //
@@ -19,8 +19,8 @@
 //
 // # Asynchronous requests
 //
-// Hot requests have no goroutine that waits: they are asynchronous (async.go). A Completion gets
-// the response, with the others of its batch.
+// Requests on the hot path are asynchronous: no goroutine waits for them (async.go). A Completion receives the
+// response together with the rest of its batch.
 //
 // # Permissions
 //
@@ -29,11 +29,10 @@
 //
 // # Limits
 //
-// Committed entries that are not applied: maxApplyLag. Bytes of proposals that wait:
-// replica.Config. Responses that are built while others wait: 4 MiB for a batch of entries, and for
-// the reads that end together. Responses that are read while they are sent: Config.AnswerBytes, and
-// a part of it for one client (budget.go). Each wait ends with the context of the client, the
-// request timeout or Stop.
+// At most maxApplyLag committed entries may wait to be applied, and replica.Config bounds the bytes of pending
+// proposals. Responses that are built while other requests wait are limited to 4 MiB per batch of entries or
+// reads. Streamed responses are limited to Config.AnswerBytes, of which each client gets a share (budget.go).
+// Every wait ends with the client's context, the request timeout or Stop.
 //
 // # Subsystem
 //

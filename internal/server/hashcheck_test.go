@@ -105,7 +105,7 @@ func TestPeriodicCheckFindsOtherData(t *testing.T) {
 	c.mustRefuse(l)
 }
 
-// mustRefuse checks which requests a CORRUPT alarm refuses.
+// mustRefuse checks which requests are rejected during a CORRUPT alarm.
 func (c *testCluster) mustRefuse(nd *node) {
 	c.t.Helper()
 	ctx, key := c.t.Context(), []byte("a")
@@ -254,7 +254,7 @@ func TestInitialCheck(t *testing.T) {
 	must(t, check())
 
 	c.cutOff(late.id, true)
-	must(t, check()) // no member answers
+	must(t, check()) // no member responds
 	c.cutOff(late.id, false)
 
 	c.differ(late.id)

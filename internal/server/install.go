@@ -17,34 +17,31 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Install replaces the state of the member by a received one, on the apply goroutine. A crash
-// between two steps is safe because of their order:
+// Install replaces the member's state with a received snapshot. It runs on the apply goroutine. The order of
+// the steps makes a crash between any two of them safe:
 //
-//  1. check the received state; nothing has changed yet
-//  2. write the checkpoint that names the new revision log: a restart finds the new state now
-//  3. replace the stores in memory, all at the same index
-//  4. notify peers, watchers and waiting reads
-//  5. delete the old revision log when the last view of it is released
+//  1. Check the snapshot. Nothing has changed yet.
+//  2. Write the checkpoint that refers to the new revision log. A restart now finds the new state.
+//  3. Replace the in-memory stores, all at the same index.
+//  4. Notify peers, watchers and waiting reads.
+//  5. Delete the old revision log once its last view is released.
 //
-// Readers and watchers are not interrupted: their views do not change. A watcher that is behind
-// continues in the history of the new state, or gets the error that its revision is compacted.
+// Readers and watchers are not interrupted, because their views do not change. A watcher that is behind
+// continues in the new state's history, or is told that its revision has been compacted.
 func (s *Server) Install(snapshot *pb.Snapshot) error {
 	s.counts.SnapshotApplying(true)
 	defer s.counts.SnapshotApplying(false)
 	start, at := s.cfg.Clock.Now(), snapshot.GetMetadata()
 	fields := []zap.Field{
 		zap.Uint64("current-applied-index", uint64(s.Applied())),
-		zap.Uint64(
-			"incoming-leader-snapshot-index",
-			at.GetIndex(),
-		),
+		zap.Uint64("incoming-leader-snapshot-index", at.GetIndex()),
 		zap.Uint64("incoming-leader-snapshot-term", at.GetTerm()),
 	}
 	s.log.Info("applying snapshot", fields...)
 	r := s.CatchUp.Take(snapshot)
 	if r == nil {
 		return fmt.Errorf(
-			"failed to find the state of index %d, term %d: it was never received here",
+			"cannot install the snapshot at index %d, term %d: it was never received here",
 			at.GetIndex(),
 			at.GetTerm(),
 		)
@@ -52,7 +49,7 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 	if have, gets := s.kv.Revision(), r.Store.Revision(); gets < have {
 		s.CatchUp.Discard(r)
 		return fmt.Errorf(
-			"the state received ends at revision %d, this member is at %d already: they are not of one history",
+			"the received snapshot ends at revision %d, but this member is already at %d: their histories differ",
 			gets,
 			have,
 		)
@@ -66,7 +63,7 @@ func (s *Server) Install(snapshot *pb.Snapshot) error {
 	return nil
 }
 
-// switchState does steps 2 and 3 and retires the old log.
+// switchState writes the snapshot's checkpoint, replaces the in-memory stores and retires the old log.
 func (s *Server) switchState(r *catchup.Received) error {
 	var old *revlog.Log
 	m, ck, before := s.cfg.Machine, r.Incoming.Checkpoint, s.cfg.Machine.Members.Version()
@@ -109,7 +106,7 @@ func (s *Server) switchState(r *catchup.Received) error {
 	return nil
 }
 
-// notifyInstalled does step 4.
+// notifyInstalled tells peers, watchers and waiting reads about the new state.
 func (s *Server) notifyInstalled(r *catchup.Received) {
 	s.Space.Installed()
 	s.compactor.Restart()

@@ -71,7 +71,7 @@ func (g *lagging) catchUp() {
 	g.until("it to catch up", func() bool { return g.behind.Applied() == g.leader().Applied() })
 }
 
-// sameAsLeader compares the replicated state with that of the leader.
+// sameAsLeader compares the replicated state with the leader's.
 func (g *lagging) sameAsLeader() {
 	g.t.Helper()
 	g.until("both to stand still", func() bool { return g.behind.Applied() == g.l.Applied() })
@@ -157,9 +157,9 @@ func (w *watcher) last() int64 {
 	return w.revs[len(w.revs)-1]
 }
 
-// TestInstall: a member that is too far behind gets the state of the leader, during writes, and
-// while its own clients read and watch. The requests of the clients are not interrupted. The old
-// log is deleted after its last read. The new state is on disk.
+// TestInstall checks that a member that is too far behind installs the leader's snapshot during writes,
+// without interrupting its own clients' reads and watches. The new state must be on disk, and the old log must
+// be deleted after its last read.
 func TestInstall(t *testing.T) {
 	g := newLagging(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -176,7 +176,7 @@ func TestInstall(t *testing.T) {
 	g.put("missed", 20)
 	g.forget()
 
-	// Reads and writes run all the time, on all processors.
+	// Reads and writes run all the time, on all CPUs.
 	runtime.SetDefaultGOMAXPROCS()
 	held := g.behind.kv.View()
 	var stop atomic.Bool
@@ -236,10 +236,10 @@ func TestInstall(t *testing.T) {
 	held.Release()
 	await(t, old.Retire(), "the old log to go")
 
-	// A start finds the new state. Entries are applied and checkpoints are taken as before.
+	// A restart finds the new state. Entries are applied and checkpoints are taken as usual.
 	newest, older, err := checkpoint.Load(g.behind.disk.CrashClone(0, 0), "m/snap", zap.NewNop())
 	if err != nil || newest.Applied <= base.Index(g.cutAt) || len(older) > 1 {
-		t.Fatalf("%v, %v, %v", newest, older, err)
+		t.Fatalf("checkpoints = %v, %v, %v; want one after the cut and at most one older", newest, older, err)
 	}
 	g.put("after", 10)
 	g.sameAsLeader()
@@ -410,6 +410,6 @@ func TestInstallRefused(t *testing.T) {
 	f.SnapshotIgnored(snapshotAt(1000, 9)) // no effect
 	indexes, lerr := checkpoint.List(f.disk, "m/snap")
 	if lerr != nil || len(indexes) != 0 {
-		t.Fatalf("%v, %v", indexes, lerr)
+		t.Fatalf("got checkpoints %v, %v; want none", indexes, lerr)
 	}
 }

@@ -13,11 +13,11 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// readRetry is how often an unanswered read-index round is repeated.
+// readRetry is how often a read-index request is repeated while it gets no response.
 const readRetry = 500 * time.Millisecond
 
-// Range reads a range. The answer is a source that reads the values while they are sent. The caller
-// must close it.
+// Range reads a range. The response is a source that reads the values while they are sent. The caller must
+// close it.
 func (s *Server) Range(ctx context.Context, r *wire.RangeRequest) (*wire.Frame, RangeSource, error) {
 	start := s.cfg.Clock.Now()
 	src, how, err := s.rangeAgreed(ctx, r, start)
@@ -26,8 +26,7 @@ func (s *Server) Range(ctx context.Context, r *wire.RangeRequest) (*wire.Frame, 
 	return out.made()
 }
 
-// rangeDone reports a range to the metrics and, if it was slow, to the log. size is that of the
-// answer.
+// rangeDone reports a range to the metrics and, if it was slow, to the log. size is the size of the response.
 func (s *Server) rangeDone(r *wire.RangeRequest, start time.Time, how readSteps, size int, err error) {
 	end := s.cfg.Clock.Now()
 	took := end.Sub(start)
@@ -41,7 +40,7 @@ func (s *Server) rangeDone(r *wire.RangeRequest, start time.Time, how readSteps,
 	}
 }
 
-// readSteps is how a range was read.
+// readSteps records the timing and the result size of a read.
 type readSteps struct {
 	agreed, read    time.Time // ends of the steps; zero when not reached
 	asked           bool      // the range was executed: the metrics count it
@@ -53,9 +52,9 @@ type readSteps struct {
 // at once. They grow to the limit of a request, as in etcd, but not above the size of pooled
 // buffers.
 const (
-	firstChunkKeys   = 10
-	maxChunkKeys     = 64 << 10
-	mostStreamTarget = 1000 << 10
+	firstChunkKeys  = 10
+	maxChunkKeys    = 64 << 10
+	maxStreamTarget = 1000 << 10
 )
 
 // RangeStream reads a range in messages, all at one revision. Each message is sent before the next
@@ -76,7 +75,7 @@ func (s *Server) RangeStream(ctx context.Context, r *wire.RangeRequest, send fun
 	if err == nil {
 		err = s.stream(ctx, originOf(ctx, who), r, send)
 	}
-	if err == nil { // after an error some messages are sent already
+	if err == nil { // if this check fails, the messages have already been sent
 		err = who.CheckStill(s.cfg.Machine.Auth)
 	}
 	return err
@@ -95,7 +94,7 @@ func (s *Server) stream(
 	if err != nil {
 		return err
 	}
-	giveBack, err := s.unreadBytes.acquire(
+	giveBack, err := s.responseBytes.acquire(
 		ctx,
 		from.Addr(),
 		max(8*int64(min(all, maxChunkKeys)), mvcc.KeysHold(state.RangeOptions(r), math.MaxInt)),
@@ -107,7 +106,7 @@ func (s *Server) stream(
 	st := s.kv.Stream(state.RangeOptions(r))
 	defer st.Close()
 	var head *wire.ResponseHeader
-	target := min(s.cfg.MaxRequestBytes, mostStreamTarget)
+	target := min(s.cfg.MaxRequestBytes, maxStreamTarget)
 	for keys := firstChunkKeys; ; {
 		release, err := s.takeWalkSlot(ctx, rd, mvcc.RangeOptions{}, min(keys, all))
 		if err != nil {
@@ -154,15 +153,15 @@ func (s *Server) pieceServed(start time.Time, err error) {
 	s.cfg.Metrics.RangeServed(s.cfg.Clock.Now().Sub(start), err == nil)
 }
 
-// nextChunk returns how many keys to read next, so that the size of the message is about target if
-// the keys are like the last ones. If they are not, the number is at most doubled.
+// nextChunk returns how many keys to read next so that the message is about target bytes, assuming that the
+// keys resemble the previous ones. In case they do not, the count at most doubles.
 func nextChunk(keys, size, target int) int {
 	like := int64(keys) * int64(target) / int64(max(size, 1))
 	return int(min(max(like, 1), int64(keys)*2, maxChunkKeys))
 }
 
-// readError returns refusals. Other errors are storage errors, which are reported to the member:
-// they must never look like an empty response.
+// readError converts the error of a read. Rejections are returned unchanged. Storage errors are also reported
+// to the member, because they must never look like an empty response.
 func (s *Server) readError(err error) error {
 	if _, ok := errors.AsType[*admission.Refusal](err); ok {
 		return err // with its reason

@@ -24,14 +24,14 @@ func (s *Server) StateChanged(st replica.State) {
 
 // firstOfTerm is called for the empty entry that a new leader proposes first.
 func (s *Server) firstOfTerm(term base.Term) {
-	s.reads.AskAgain() // a leader answers only after this entry
+	s.reads.AskAgain() // a leader responds to read-index requests only after this entry
 	if s.Leases.FirstOfTerm(term) {
 		s.Versions.Elected()
 	}
 }
 
-// MoveLeader transfers the leadership and returns when the other member leads. It has no
-// timeout but that of ctx.
+// MoveLeader transfers the leadership and returns once the other member is the leader. It has no timeout other
+// than ctx.
 func (s *Server) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
 	if err := s.callers.CheckRoot(ctx); err != nil {
 		return nil, err

@@ -56,17 +56,17 @@ func TestLeasesAnywhere(t *testing.T) {
 	must(t, c.run("a put", func() error { return l.put(&pb.PutRequest{Key: []byte("k"), Lease: 7}) }))
 	for _, nd := range c.nodes {
 		if ttl, err := c.renew(nd, 7); err != nil || ttl != 60 {
-			t.Errorf("%d: %d, %v", nd.id, ttl, err)
+			t.Errorf("member %d: renew = %d, %v; want 60", nd.id, ttl, err)
 		}
 		r, err := c.ttl(nd, 7)
 		if err != nil || r.GrantedTTL != 60 || r.TTL < 55 || len(r.Keys) != 1 || r.Header.MemberId != uint64(nd.id) {
-			t.Errorf("%d: %v, %v", nd.id, r, err)
+			t.Errorf("member %d: time to live = %v, %v; want 55 to 60 s and one key", nd.id, r, err)
 		}
 		if _, err := c.renew(nd, 99); !errors.Is(err, errs.ErrLeaseNotFound) {
-			t.Errorf("%d: %v", nd.id, err)
+			t.Errorf("member %d: renewing an unknown lease: got %v, want ErrLeaseNotFound", nd.id, err)
 		}
 		if r, err := c.ttl(nd, 99); err != nil || r.TTL != -1 {
-			t.Errorf("%d: %v, %v", nd.id, r, err)
+			t.Errorf("member %d: time to live of an unknown lease = %v, %v; want -1", nd.id, r, err)
 		}
 	}
 	if renewals, ttls := c.count("renew"), c.count("ttl"); renewals != 4 || ttls != 4 {
@@ -86,7 +86,7 @@ func TestForwardAcrossElection(t *testing.T) {
 	f := c.others(old)[0]
 	c.cutOff(old.id, true)
 	if ttl, err := c.renew(f, 7); err != nil || ttl != 60 {
-		t.Fatalf("%d, %v", ttl, err)
+		t.Fatalf("renew = %d, %v; want 60", ttl, err)
 	}
 	if c.leader() == old {
 		t.Fatal("no new leader")
@@ -126,7 +126,7 @@ func TestDeposedLeaderEndsNoLease(t *testing.T) {
 	}
 	for range 12 {
 		if ttl, err := c.renew(l, 7); err != nil || ttl != 10 {
-			t.Fatalf("%d, %v", ttl, err)
+			t.Fatalf("renew = %d, %v; want 10", ttl, err)
 		}
 		for range 100 {
 			c.advance(10 * time.Millisecond)
@@ -202,8 +202,8 @@ func TestRenewWhileApplyIsStuck(t *testing.T) {
 	}
 }
 
-// TestPausedLeaderAsksAgain: a leader that was stopped for less than an election timeout is still
-// the leader, but must confirm that before it answers.
+// TestPausedLeaderAsksAgain checks that a leader that was paused for less than an election timeout confirms
+// its leadership before it responds.
 func TestPausedLeaderAsksAgain(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -243,7 +243,7 @@ func TestMoveLeader(t *testing.T) {
 	}
 	for _, id := range []uint64{0, 99, uint64(learner.id)} {
 		if err := move(l, id); !errors.Is(err, errs.ErrBadLeaderTransferee) {
-			t.Errorf("%d: %v", id, err)
+			t.Errorf("moving to %d: got %v, want ErrBadLeaderTransferee", id, err)
 		}
 	}
 	must(t, move(l, uint64(l.id))) // it is the leader already

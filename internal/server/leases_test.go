@@ -40,7 +40,7 @@ func TestAsyncLeases(t *testing.T) {
 	given, err := grant(wire.LeaseGrantRequest{TTL: 60, ID: 7})
 	must(t, err)
 	if chosen.ID <= 0 || chosen.TTL != 30 || given.ID != 7 || given.TTL != 60 || given.Header.GetMemberId() != ownID {
-		t.Fatalf("%v %v", chosen, given)
+		t.Fatalf("grants = %v and %v, want a generated ID with TTL 30 and ID 7 with TTL 60", chosen, given)
 	}
 	if _, err := grant(wire.LeaseGrantRequest{TTL: 60, ID: 7}); !errors.Is(err, errs.ErrLeaseExist) {
 		t.Fatal(err)
@@ -49,7 +49,7 @@ func TestAsyncLeases(t *testing.T) {
 	gone, err := revoke(wire.LeaseRevokeRequest{ID: 7})
 	must(t, err)
 	if gone.Header.GetRevision() != 3 {
-		t.Fatalf("revision %d, want that of the delete", gone.Header.GetRevision())
+		t.Fatalf("revision = %d, want the delete's revision, 3", gone.Header.GetRevision())
 	}
 	if _, err := revoke(wire.LeaseRevokeRequest{ID: 7}); !errors.Is(err, errs.ErrLeaseNotFound) {
 		t.Fatal(err)

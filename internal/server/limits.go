@@ -15,15 +15,15 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// The limits of --limits-file are checked before a request is proposed, never when it is applied:
-// members must not differ. A request counts only if its user has the permission. Otherwise any
+// The limits of --limits-file are checked before a request is proposed and never when it is applied, because
+// all members must apply it the same way. A request counts only if its user has permission; otherwise any
 // client could use up the limit of a prefix.
 
 func (s *Server) hasLimits() bool { return len(s.Queues.Rules()) > 0 }
 
 func (s *Server) charge(from admission.Origin, kind wire.Kind, ops ...admission.Op) error {
 	if why := s.Queues.Charge(from, kind.String(), ops, s.storedBytes, s.cfg.Clock.Now()); why != nil {
-		return because(errs.ErrOverLimit, why)
+		return withReason(errs.ErrOverLimit, why)
 	}
 	return nil
 }
@@ -116,7 +116,7 @@ func (s *Server) LimitWatch(c caller.Client, keys base.KeyRange) (release func()
 	}
 	release, why := s.Queues.Watch(admission.Origin{Peer: c.Peer(), User: s.User(c)}, keys, s.cfg.Clock.Now())
 	if why != nil {
-		return nil, because(errs.ErrOverLimit, why).Error()
+		return nil, withReason(errs.ErrOverLimit, why).Error()
 	}
 	return release, ""
 }

@@ -40,7 +40,7 @@ func (s *Server) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRes
 	if st.Leader == 0 {
 		res.Errors = append(res.Errors, errs.ErrNoLeader.Text)
 	}
-	// Tools take any error for a member that is down, so troubles that reject nothing are left out.
+	// Tools treat any error as a member that is down, so problems that do not reject requests are omitted.
 	if reason := s.Health.Unfit(); reason != "" {
 		res.Errors = append(res.Errors, reason)
 	}
@@ -50,8 +50,8 @@ func (s *Server) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRes
 	return res, nil
 }
 
-// Alarm lists, raises or disarms alarms. The right to do so is checked here only, because
-// members raise alarms, too.
+// Alarm lists, raises or disarms alarms. Permissions are checked only here and not when the entry is applied,
+// because members raise alarms too.
 func (s *Server) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.AlarmResponse, error) {
 	check := s.callers.CheckRoot
 	if r.Action == pb.AlarmRequest_GET {
@@ -137,8 +137,7 @@ func (s *Server) Read(ctx context.Context, linearizable bool) error {
 // Machine returns the replicated state, for metrics.
 func (s *Server) Machine() *state.Machine { return s.cfg.Machine }
 
-// CheckRoot returns an error unless the caller may administrate: authentication is off, or the
-// user has the role root.
+// CheckRoot returns an error unless authentication is disabled or the caller has the root role.
 func (s *Server) CheckRoot(ctx context.Context) error { return s.callers.CheckRoot(ctx) }
 
 // KnownCaller returns the user of a call. While authentication is on, a call without one is an error.
@@ -159,7 +158,8 @@ func (s *Server) User(c caller.Client) string {
 	return who.Name()
 }
 
-// TakeCheckpoint takes a checkpoint, keeps so many, and deletes the files that only older ones needed.
+// TakeCheckpoint takes a checkpoint, keeps the newest keep checkpoints, and deletes the files that only older
+// ones needed.
 func (s *Server) TakeCheckpoint(ctx context.Context, keep int) error {
 	return s.checkpoints.Take(ctx, keep)
 }

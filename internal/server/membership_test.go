@@ -63,10 +63,10 @@ func TestMembershipOfThree(t *testing.T) {
 	must(t, err)
 	if got := r.Member; got.ID == 0 || !got.IsLearner || got.Name != "" ||
 		fmt.Sprint(got.PeerURLs) != "[http://new:1 http://new:2]" {
-		t.Fatalf("%v", got)
+		t.Fatalf("unexpected new member: %v", got)
 	}
 	if r.Header.Revision != 0 || r.Header.MemberId != uint64(f.id) || r.Header.RaftTerm == 0 || len(r.Members) != 4 {
-		t.Fatalf("%v", r)
+		t.Fatalf("got %v, want four members and the follower's header without a revision", r)
 	}
 	if _, err := c.addMember(l, []string{"http://more:1"}, true); !errors.Is(err, errs.ErrTooManyLearners) {
 		t.Error(err)
@@ -243,7 +243,7 @@ func TestConcurrentChanges(t *testing.T) {
 		done++
 	}
 	if done != 2 {
-		t.Fatalf("%d", done)
+		t.Fatalf("%d changes succeeded, want 2", done)
 	}
 }
 
@@ -404,7 +404,7 @@ func TestToldOfRemoval(t *testing.T) {
 	f.Cluster.Leave()
 	f.Cluster.Leave()
 	await(t, f.Cluster.Removed(), "the end")
-	must(t, await(t, answer, "the answer"))
+	must(t, await(t, answer, "the response"))
 }
 
 // TestLearnerIsReady: a learner publishes itself, and serves only requests that need no quorum.
@@ -420,8 +420,8 @@ func TestLearnerIsReady(t *testing.T) {
 	fr.Free()
 }
 
-// TestProposedAgainAfterInstall: a received state may contain the first proposal of a change. So if
-// the repeated one is refused, the outcome is unknown.
+// TestProposedAgainAfterInstall checks that the outcome of a change is reported as unknown if its repeated
+// proposal is rejected after a snapshot, which may contain the first proposal.
 func TestProposedAgainAfterInstall(t *testing.T) {
 	g := newLagging(t)
 	add := func(nd *node) <-chan error {

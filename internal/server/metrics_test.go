@@ -196,7 +196,7 @@ func (o onPut) Operation(puts, _, _, _ int, _ int64) {
 	}
 }
 
-// TestCountedBeforeAnswered: when a put is counted, it has no answer yet and cannot be read.
+// TestCountedBeforeAnswered checks that a put is counted before it gets its response or can be read.
 func TestCountedBeforeAnswered(t *testing.T) {
 	var f *fixture
 	c, visible := newTold(), make(chan bool, 1)

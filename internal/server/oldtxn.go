@@ -9,9 +9,9 @@ import (
 	"keelson/internal/state"
 )
 
-// mayFailOnlyHere reports whether members of etcd 3.5 or 3.6 could carry out a transaction that we
-// reject. Unless they proposed the transaction, they drop its ranges before they apply it, and so
-// do not notice that the revision of a range is compacted or in the future.
+// mayFailOnlyHere reports whether etcd 3.5 or 3.6 members could execute a transaction that we reject. Unless
+// they proposed the transaction, they drop its ranges before applying it, and so do not notice that a range's
+// revision is compacted or in the future.
 func (s *Server) mayFailOnlyHere(r *wire.TxnRequest) bool {
 	return state.ReadsAtRevision(r) && s.Versions.Before37()
 }

@@ -24,8 +24,8 @@ import (
 	"keelson/internal/server/versionsvc"
 )
 
-// Parts are the parts of a member that do not belong to the path of a request. Other packages use
-// the exported ones. New sets callers, Queues and Users, Bind the others.
+// Parts holds the components of a member other than the request path. Other packages use the exported ones.
+// New sets callers, Queues and Users; Bind sets the rest.
 type Parts struct {
 	reads       *readindex.Rounds     // combines linearizable reads
 	leader      *leader.Tracker       // knows which member leads
@@ -35,7 +35,7 @@ type Parts struct {
 	Leases      *leasesvc.Manager     // serves leases and revokes them when they expire
 	Cluster     *membersvc.Manager    // changes the members of the cluster
 	Versions    *versionsvc.Manager   // decides the version of the cluster and downgrades it
-	CatchUp     *catchup.Manager      // sends the state to members that are behind, and receives it
+	CatchUp     *catchup.Manager      // sends snapshots to members that are behind, and receives them
 	HashCheck   *hashcheck.Checker    // finds members whose data differs
 	Health      *health.Monitor       // knows the problems of this member
 	Space       *space.Manager        // keeps the revision log below its quota
@@ -44,8 +44,8 @@ type Parts struct {
 	retention   *retention.Compactor  // compacts automatically
 }
 
-// Bind connects the server with its replica, and peers with the members that are known already. It
-// must be called before the replica is started.
+// Bind connects the server to its replica, and the peer transport to the known members. It must be called
+// before the replica is started.
 func (s *Server) Bind(r *replica.Replica) {
 	s.rep = r
 	c := &s.cfg

@@ -55,7 +55,7 @@ func TestWaitersConcurrent(t *testing.T) {
 				w := ws.add(id)
 				go func() { ws.take(id).done <- outcome{res: &state.Result{ID: id}} }()
 				if out := <-w.done; out.res.ID != id {
-					t.Errorf("got the answer of %d instead of %d", out.res.ID, id)
+					t.Errorf("got the response for %d, want %d", out.res.ID, id)
 				}
 				ws.reuse(w)
 			}
@@ -68,13 +68,13 @@ func TestWaitersConcurrent(t *testing.T) {
 func TestIDs(t *testing.T) {
 	g := newIDs(0xddd67b312462fd7b, time.UnixMilli(0x19_a202cbbb71&(1<<40-1)))
 	if id := g.next(); id != 0xfd7ba202cbbb7101 {
-		t.Fatalf("%x", id)
+		t.Fatalf("first ID = %x, want fd7ba202cbbb7101", id)
 	}
 	seen := map[uint64]bool{}
 	for range 1000 {
 		id := g.next()
 		if seen[id] || id>>48 != 0xfd7b {
-			t.Fatalf("%x", id)
+			t.Fatalf("ID %x is a duplicate or has the wrong member prefix", id)
 		}
 		seen[id] = true
 	}
@@ -91,7 +91,7 @@ func TestUnreadAnswersOfClients(t *testing.T) {
 	defer cancel()
 	over, end := context.WithCancel(ctx)
 	end()
-	u := newUnreadAnswers(64 << 20) // 8 MiB for each client; 256 KiB is a small amount
+	u := newResponseBudget(64 << 20) // 8 MiB for each client; 256 KiB is a small amount
 	var clients []*net.TCPAddr
 	for range 12 {
 		clients = append(clients, new(net.TCPAddr))
@@ -108,7 +108,7 @@ func TestUnreadAnswersOfClients(t *testing.T) {
 		}
 	}
 	_, err := hold(over, 0, 1)
-	wantErr(t, "a third answer", err, errs.ErrRawCanceled)
+	wantErr(t, "a third response", err, errs.ErrRawCanceled)
 	waiting := later(func() error {
 		r, err := hold(ctx, 0, 1<<20)
 		if err == nil {
@@ -143,7 +143,7 @@ func TestUnreadAnswersOfClients(t *testing.T) {
 	for _, r := range slices.Backward(release) { // the response of the client that waits is released last
 		r()
 	}
-	must(t, await(t, waiting, "room"))
+	must(t, await(t, waiting, "free capacity"))
 	must(t, await(t, beyondTotal, "memory of the total"))
 	if u.all != 0 || len(u.by) != 0 {
 		t.Errorf("%d bytes and %d clients are left", u.all, len(u.by))
@@ -152,7 +152,8 @@ func TestUnreadAnswersOfClients(t *testing.T) {
 
 func TestNextChunk(t *testing.T) {
 	for _, c := range []struct{ keys, size, want int }{
-		{10, 100, 20}, {20, 500, 40}, {20, 800, 25}, {20, 1000, 20}, {20, 2000, 10}, {1, 99999, 1}, {7, 0, 14}, {maxChunkKeys, 1, maxChunkKeys},
+		{10, 100, 20}, {20, 500, 40}, {20, 800, 25}, {20, 1000, 20}, {20, 2000, 10},
+		{1, 99999, 1}, {7, 0, 14}, {maxChunkKeys, 1, maxChunkKeys},
 	} {
 		if got := nextChunk(c.keys, c.size, 1000); got != c.want {
 			t.Errorf("%d keys in %d bytes: next %d, want %d", c.keys, c.size, got, c.want)
@@ -162,7 +163,9 @@ func TestNextChunk(t *testing.T) {
 
 func TestProposalErrors(t *testing.T) {
 	for in, want := range map[error]error{
-		replica.ErrBusy: errs.ErrRequestTooManyRequests, replica.ErrDropped: errs.ErrProposalDropped, replica.ErrStopped: errs.ErrStopped,
+		replica.ErrBusy:    errs.ErrRequestTooManyRequests,
+		replica.ErrDropped: errs.ErrProposalDropped,
+		replica.ErrStopped: errs.ErrStopped,
 	} {
 		if got := proposalError(in); !errors.Is(got, want) {
 			t.Errorf("%v became %v, want %v", in, got, want)

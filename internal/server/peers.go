@@ -23,18 +23,16 @@ import (
 // Peers are the connections to the other members. Methods without a context are called on the
 // apply goroutine and must not block; the others may block until ctx ends. All are called from
 // many goroutines.
+//
+// For the methods that send a request to a member's URL (see peerapi.Client), an *errs.Error is the member's
+// response, and any other error means that it did not respond.
 type Peers interface {
+	catchup.Peers
 	hashcheck.Peers
 	leader.Peers
+	leasesvc.Peers
 	membersvc.Peers
 	versionsvc.Peers
-	leasesvc.Peers
-
-	catchup.Peers
-
-	// Questions to one URL of a member, see peerapi.Client: an *errs.Error is
-	// the member's answer, any other error means that there is none.
-
 }
 
 // isKeelson reports whether a member is known to run Keelson. Only Keelson announces its own snapshot
@@ -48,11 +46,10 @@ type noPeers struct{}
 
 var errNoTransport = errors.New("this member has no way to reach others")
 
-func (noPeers) AddPeer(base.MemberID, []string)    {}
-func (noPeers) UpdatePeer(base.MemberID, []string) {}
-func (noPeers) RemovePeer(base.MemberID)           {}
-func (noPeers) SetPeers(map[base.MemberID][]string) {
-}
+func (noPeers) AddPeer(base.MemberID, []string)             {}
+func (noPeers) UpdatePeer(base.MemberID, []string)          {}
+func (noPeers) RemovePeer(base.MemberID)                    {}
+func (noPeers) SetPeers(map[base.MemberID][]string)         {}
 func (noPeers) ActiveSince(base.MemberID) (time.Time, bool) { return time.Time{}, false }
 func (noPeers) SnapshotFormat(base.MemberID) string         { return "" }
 func (noPeers) SendSnapshot(context.Context, *pb.Message, string, func(io.Writer) error) error {

@@ -14,9 +14,8 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// A large answer is not built in memory. Its records are read from the files when the
-// connection has room for the next piece. A short one is read as a whole when the connection has
-// room for it.
+// A large response is not built in memory. Its records are read from the files whenever the connection can
+// take the next piece. A short response is read as a whole once the connection can take it.
 //
 //	search the index, locate the records -> size -> piece -> piece -> ... -> Close
 //	[---------------------------- view pinned ------------------------------------]
@@ -24,10 +23,10 @@ import (
 // The checksum of a record is verified when it is copied into a piece. So damage may be found
 // after the first pieces were sent: see grpcserver.Call.ReplyFrom for what the client gets.
 
-// sourceBytes is the size from which an answer is never built by a goroutine that others wait for.
+// sourceBytes is the size from which a response is never built on a goroutine that other requests wait for.
 const sourceBytes = 128 << 10
 
-// made returns an outcome as the services get it.
+// made returns the outcome in the form that the services expect.
 func (o *outcome) made() (*wire.Frame, RangeSource, error) {
 	if o.src == nil { // an interface that holds a nil is not nil
 		return o.frame, nil, o.err
@@ -35,7 +34,7 @@ func (o *outcome) made() (*wire.Frame, RangeSource, error) {
 	return nil, o.src, nil
 }
 
-// size is the length of the answer.
+// size returns the length of the response in bytes.
 func (o *outcome) size() int {
 	switch {
 	case o.src != nil:
@@ -106,7 +105,7 @@ func (s *Server) rangeOnView(
 	return src, how, err
 }
 
-// heldView is a view and the memory that an answer holds of its client's part.
+// heldView is a view together with the response's charge against its client's memory budget.
 type heldView struct {
 	*mvcc.View
 	giveBack func()
@@ -118,8 +117,7 @@ func (v heldView) Release() {
 	v.giveBack()
 }
 
-// list locates the records of a range in the published view, when the client may hold that
-// much.
+// list locates the records of a range in the published view, once the client's memory budget allows it.
 func (s *Server) list(
 	ctx context.Context,
 	from admission.Origin,
@@ -132,14 +130,14 @@ func (s *Server) list(
 	if l, v, err = s.listHolding(ctx, from, r, holds); err != nil {
 		return nil, v, err
 	}
-	if need := mvcc.KeysHold(o, l.Bytes()); need > 4*max(holds, leastHeld) { // the keys are long
+	if need := mvcc.KeysHold(o, l.Bytes()); need > 4*max(holds, minHeld) { // the keys are long
 		v.Release()
 		return s.listHolding(ctx, from, r, need)
 	}
 	return l, v, nil
 }
 
-// listHolding is list for a result that holds so many bytes.
+// listHolding is list for a result that is expected to hold the given number of bytes.
 func (s *Server) listHolding(
 	ctx context.Context,
 	from admission.Origin,
@@ -151,7 +149,7 @@ func (s *Server) listHolding(
 	if v.reader, keys, err = s.beginRange(from, o); err != nil {
 		return nil, v, err
 	}
-	if v.giveBack, err = s.unreadBytes.acquire(ctx, from.Addr(), holds); err != nil {
+	if v.giveBack, err = s.responseBytes.acquire(ctx, from.Addr(), holds); err != nil {
 		return nil, v, err
 	}
 	release, err := s.takeWalkSlot(ctx, v.reader, o, keys)
@@ -174,8 +172,8 @@ func (s *Server) listHolding(
 	return l, v, nil
 }
 
-// sourceOf returns the source of an answer. Closing it releases v. An answer that is too large
-// for etcd's gRPC server is refused, as in etcd.
+// sourceOf returns the source of a response. Closing the source releases v. As in etcd, a response that is too
+// large for etcd's gRPC server is rejected.
 func (s *Server) sourceOf(r *wire.Reader, count int64, v heldView) (*rangeSource, error) {
 	if r.Size() > state.MaxResponseBytes {
 		v.Release()
@@ -198,10 +196,10 @@ func (a *rangeSource) Size() int { return a.r.Size() }
 
 func (a *rangeSource) Count() int64 { return a.count }
 
-// Read copies the next bytes of the answer. A storage fault is reported to the member.
+// Read copies the next bytes of the response. A storage failure is reported to the member.
 func (a *rangeSource) Read(dst []byte) (n int, err error) {
-	// A page may have left the memory since its record was checked. If the device fails then, that
-	// is a storage fault of the member.
+	// A page may have been evicted since its record was checked. If the device then fails to read it, that is a
+	// storage failure.
 	err = vfs.ReadMapped(func() (err error) {
 		n, err = a.r.Read(dst)
 		return err

@@ -74,7 +74,7 @@ func TestRangeFrom(t *testing.T) {
 		must(t, err)
 		got, pieces := f.whole(r, 1+rng.IntN(300<<10))
 		if !bytes.Equal(got, want.Bytes()) {
-			t.Fatalf("%v: the answer differs from the built one", p)
+			t.Fatalf("%v: the streamed response differs from the one built in memory", p)
 		}
 		if pieces {
 			inPieces++
@@ -84,7 +84,7 @@ func TestRangeFrom(t *testing.T) {
 		want.Free()
 	}
 	if inPieces == 0 {
-		t.Error("no answer was large")
+		t.Error("no response was large")
 	}
 }
 
@@ -120,17 +120,17 @@ func TestFewLargeValues(t *testing.T) {
 			t.Fatalf("%s: not accepted: %v", name, err)
 		}
 		if got := c.once(t); got.err != nil || !bytes.Equal(got.msg, want.Bytes()) {
-			t.Errorf("%s: another answer than that of Range, %v", name, got.err)
+			t.Errorf("%s: the response differs from Range's (error: %v)", name, got.err)
 		}
 		if len(c.size) == 0 {
-			t.Errorf("%s: the answer was built", name)
+			t.Errorf("%s: the response was built in memory", name)
 		}
 		want.Free()
 	}
 }
 
-// TestReadLoopMakesLittle: reads whose round has ended are answered one after the other, but for those
-// that find no room: theirs are read when their client has.
+// TestReadLoopMakesLittle checks that the read loop serves reads itself only until its budget is used up, and
+// streams the rest.
 func TestReadLoopMakesLittle(t *testing.T) {
 	f := newFixture(t, true, nil)
 	must(t, f.put(&pb.PutRequest{Key: []byte("large"), Value: make([]byte, sourceBytes/2)}))
@@ -142,20 +142,20 @@ func TestReadLoopMakesLittle(t *testing.T) {
 	}{{"large", true}, {"large", false}, {"small", true}} {
 		c := sourced{newTold(), make(chan int, 1)}
 		w := &waiter{to: c, kind: wire.KindRange, read: &read{req: *rangeRequest(t, &pb.RangeRequest{Key: []byte(row.key)})}}
-		var out lanes
+		var out flushers
 		f.readFor(w, nil, nil, &room, &out)
 		out.flush()
 		if got := c.once(t); got.err != nil || len(got.msg) < smallMessage/2 {
 			t.Errorf("%d, %s: %d bytes, %v", i, row.key, len(got.msg), got.err)
 		}
 		if built := len(c.size) == 0; built != row.built {
-			t.Errorf("%d, %s: the answer was built: %v", i, row.key, built)
+			t.Errorf("%d, %s: built in memory = %v, want %v", i, row.key, built, row.built)
 		}
 	}
 }
 
-// TestRangeFromKeepsItsView: what is under way does not change, holds no copy of
-// the answer, and may be given up at any moment.
+// TestRangeFromKeepsItsView checks that a response in progress does not change, holds no copy of the data, and
+// can be abandoned at any time.
 func TestRangeFromKeepsItsView(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 1 << 20 })
 	const keys = 100
@@ -176,7 +176,7 @@ func TestRangeFromKeepsItsView(t *testing.T) {
 	_, left, err := f.Range(t.Context(), r)
 	must(t, err)
 	if src == nil || left == nil {
-		t.Fatal("the answer was built")
+		t.Fatal("the response was built in memory")
 	}
 	piece := make([]byte, 64<<10)
 	if _, err := io.ReadFull(left, piece); err != nil {
@@ -267,11 +267,11 @@ func TestLongKeysCount(t *testing.T) {
 	count := int64(0)
 	check := func(src RangeSource) error {
 		defer src.Close()
-		f.unreadBytes.mu.Lock()
-		defer f.unreadBytes.mu.Unlock()
+		f.responseBytes.mu.Lock()
+		defer f.responseBytes.mu.Unlock()
 		count++
-		if f.unreadBytes.all < size {
-			t.Errorf("%d bytes are counted", f.unreadBytes.all)
+		if f.responseBytes.all < size {
+			t.Errorf("%d bytes are counted", f.responseBytes.all)
 		}
 		return nil
 	}

@@ -46,8 +46,8 @@ func (s *Server) readIsSlow(first uint64) {
 		zap.Uint64("sent-request-id", first), zap.Duration("retry-timeout", readRetry))
 }
 
-// readTimedOut counts a read without an answer. There may be thousands, so the log gets one line
-// in a request timeout.
+// readTimedOut counts a read that timed out. There may be thousands, so it logs at most one line per request
+// timeout.
 func (s *Server) readTimedOut() {
 	s.cfg.Metrics.ReadIndexFailed()
 	now, last, timeout := s.cfg.Clock.Now().UnixNano(), s.readWarned.Load(), s.cfg.requestTimeout()
@@ -59,8 +59,8 @@ func (s *Server) readTimedOut() {
 	}
 }
 
-// repeatReads repeats read-index requests without an answer. Raft silently drops them while
-// there is no leader, and messages get lost.
+// repeatReads repeats read-index requests that got no response, because raft silently drops them while there
+// is no leader and messages can get lost.
 func (s *Server) repeatReads(c clock.Clock) {
 	t := c.NewTicker(readRetry)
 	defer t.Stop()

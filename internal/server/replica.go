@@ -14,9 +14,9 @@ const (
 	quickBytes   = 64 << 10
 )
 
-// Quick reports whether a batch has few and small entries, of kinds that take microseconds. Deletes
-// of a range may take seconds. A transaction with one may count as quick, and delays the next write
-// once.
+// Quick reports whether a batch consists of a few small entries of kinds that take microseconds to apply.
+// Range deletes are not quick, because they may take seconds. A transaction that contains one may still count
+// as quick, which delays the next write once.
 func (s *Server) Quick(ents []*pb.Entry) bool {
 	if len(ents) > quickEntries {
 		return false
@@ -33,13 +33,13 @@ func (s *Server) Quick(ents []*pb.Entry) bool {
 
 var _ replica.QuickMachine = (*Server)(nil)
 
-// Room returns how many bytes the revision log has room for, see space.Manager.
+// Room returns how many bytes the revision log can still take. See space.Manager.
 func (s *Server) Room() (bytes int64, plenty bool) { return s.Space.Room() }
 
 // Weight estimates how many bytes an entry needs in the revision log.
 func (s *Server) Weight(data []byte) int64 { return s.Space.Weight(data) }
 
-// LogFull is called when entries wait because the raft log has no room.
+// LogFull is called when entries are waiting because there is no space for the raft log.
 func (s *Server) LogFull() { s.checkpoints.MakeRoom() }
 
 // ConditionChanged is called with the raft lock held when the replica's condition has changed.

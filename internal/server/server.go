@@ -40,13 +40,13 @@ type Server struct {
 	ids     *ids
 	waiters *waiters
 	life    *lifecycle.Group
-	// readWarned is when reads without an answer were last logged, in ns.
-	readWarned  atomic.Int64
-	ready       chan struct{}
-	unreadBytes *unreadAnswers
-	times       timeline.Timeline
-	largest     largest
-	usage       usageCount
+	// readWarned is when a timed-out read was last logged, in Unix nanoseconds.
+	readWarned    atomic.Int64
+	ready         chan struct{}
+	responseBytes *responseBudget
+	times         timeline.Timeline
+	largest       largest
+	usage         usageCount
 
 	// Any goroutine.
 	applied    atomic.Uint64
@@ -57,11 +57,11 @@ type Server struct {
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
 	appliedTerm base.Term
-	answered    []answer // of the batch being applied
-	encoded     []byte   // its small responses
-	unread      []unread // its large responses, which are read later
-	lanes       lanes    // for its responses
-	slowEntries int      // in it
+	responses   []pendingResponse  // for the batch being applied
+	encoded     []byte             // the batch's small responses
+	deferred    []deferredResponse // the batch's large responses, which are read later
+	flushers    flushers           // to flush after the batch
+	slowEntries int                // in the batch
 	alarms      shownAlarms
 	digests     hashcheck.Digests
 	v2Warned    time.Time // when a skipped v2 write was last logged
@@ -69,8 +69,8 @@ type Server struct {
 	tasks chan func() // for the apply goroutine, see OnApply
 
 	stopOnce sync.Once
-	failed   chan error    // one place: why the server had to stop
-	broken   atomic.Bool   // failed was used: what is in memory may be half an entry
+	failed   chan error    // buffered (1); receives the fatal error
+	broken   atomic.Bool   // set after a fatal error; the in-memory state may reflect half an entry
 	had      atomic.Uint64 // the raft log has lost entries up to this one
 }
 
@@ -79,13 +79,13 @@ func New(cfg Config) *Server {
 	s := &Server{
 		cold: coldReads{waiting: make(chan struct{}, diskWaits)},
 		cfg:  cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
-		ids:         newIDs(cfg.MemberID, cfg.Start),
-		life:        lifecycle.New(cfg.Clock),
-		unreadBytes: newUnreadAnswers(cfg.AnswerBytes),
-		usage:       newUsageCount(),
-		ready:       make(chan struct{}),
-		tasks:       make(chan func(), 16),
-		failed:      make(chan error, 1),
+		ids:           newIDs(cfg.MemberID, cfg.Start),
+		life:          lifecycle.New(cfg.Clock),
+		responseBytes: newResponseBudget(cfg.AnswerBytes),
+		usage:         newUsageCount(),
+		ready:         make(chan struct{}),
+		tasks:         make(chan func(), 16),
+		failed:        make(chan error, 1),
 	}
 	s.Queues = admission.New(cfg.Admission, cfg.Clock.Now())
 	s.waiters = newWaiters(s.refused)
@@ -124,8 +124,8 @@ func (s *Server) Ready() <-chan struct{} { return s.ready }
 // Failure returns a channel for the storage error that stops the member.
 func (s *Server) Failure() <-chan error { return s.failed }
 
-// Stop stops the server, then the replica, and takes a last checkpoint, so that the next start has
-// no entries to apply. A leader first transfers the leadership.
+// Stop stops the server and then the replica, and takes a last checkpoint so that the next startup has no
+// entries to replay. A leader first transfers its leadership.
 func (s *Server) Stop() {
 	s.stopOnce.Do(func() {
 		if !s.broken.Load() { // otherwise the replica has stopped already
@@ -133,7 +133,7 @@ func (s *Server) Stop() {
 		}
 		s.life.Stop()
 		s.rep.Stop()
-		s.answerStopped() // also those that are in the raft log but not applied
+		s.respondStopped() // including requests that are in the raft log but not applied
 		s.CatchUp.Close()
 		if !s.broken.Load() {
 			s.checkpoints.Last()
@@ -163,7 +163,7 @@ func (s *Server) Failed(err error) {
 	}
 }
 
-// fault finds out whether an error of a read or write is a refusal, for the client, or a storage
+// fault classifies the error of a read or write as either a rejection, which goes to the client, or a storage
 // error, which stops the member.
 type fault struct {
 	report func(error)
@@ -192,8 +192,8 @@ func (s *Server) IsLearner() bool {
 // IsCapable reports whether this program can serve requests at the cluster's version.
 func (s *Server) IsCapable() bool { return s.Versions.IsCapable() }
 
-// Log returns the current revision log. It may differ from that of Config. The caller must close
-// it, and the store, after Stop.
+// Log returns the current revision log, which may differ from Config.Log. The caller must close it and the
+// store after Stop.
 func (s *Server) Log() *revlog.Log { return s.revlog.Load() }
 
 // Header returns the header for a response now.

@@ -135,12 +135,12 @@ func TestLeaseEnds(t *testing.T) {
 	gone, _ := f.cfg.Machine.Leases.Gone(7)
 	f.clock.Advance(9999 * time.Millisecond)
 	if ttl, err := f.Leases.LeaseRenew(t.Context(), 7); err != nil || ttl != 10 {
-		t.Fatalf("%d, %v", ttl, err)
+		t.Fatalf("LeaseRenew = %d, %v; want 10", ttl, err)
 	}
 	f.clock.Advance(9999 * time.Millisecond)
 	if r, err := f.Leases.LeaseTimeToLive(t.Context(), &wire.LeaseTimeToLiveRequest{ID: 7, Keys: true}); err != nil ||
 		r.TTL != 0 || r.GrantedTTL != 10 || len(r.Keys) != 1 {
-		t.Fatalf("%v, %v", r, err)
+		t.Fatalf("time to live = %v, %v; want 0 of 10 s and one key", r, err)
 	}
 	select {
 	case <-gone:
@@ -160,7 +160,7 @@ func TestLeaseEnds(t *testing.T) {
 		t.Fatal("the key outlived its lease")
 	}
 	if r, err := f.Leases.LeaseTimeToLive(t.Context(), &wire.LeaseTimeToLiveRequest{ID: 7}); err != nil || r.TTL != -1 {
-		t.Fatalf("%v, %v", r, err)
+		t.Fatalf("time to live = %v, %v; want -1", r, err)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestRenewPaths(t *testing.T) {
 		}
 	}
 	if ttl, err := f.Leases.LeaseRenew(t.Context(), 7); err != nil || ttl != 350 {
-		t.Fatalf("%d, %v", ttl, err)
+		t.Fatalf("LeaseRenew = %d, %v; want 350", ttl, err)
 	}
 	if in, _ := f.cfg.Machine.Leases.Lookup(7); in.Remaining != 0 {
 		t.Fatalf("the checkpoint stayed: %+v", in)
@@ -193,7 +193,7 @@ func TestRenewPaths(t *testing.T) {
 		r, err := f.Leases.LeaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 50})
 		must(t, err)
 		if r.ID <= 0 || seen[r.ID] || r.TTL != 50 {
-			t.Fatalf("%v", r)
+			t.Fatalf("grant = %v, want a new positive ID and TTL 50", r)
 		}
 		seen[r.ID] = true
 	}
@@ -257,7 +257,7 @@ func TestQuotaAtApply(t *testing.T) {
 	}
 	wg.Wait()
 	if a := f.Alarms(); len(a) != 1 || a[0] != (alarm.Alarm{Member: ownID, Kind: alarm.NoSpace}) {
-		t.Fatalf("%v", a)
+		t.Fatalf("alarms = %v, want this member's NOSPACE", a)
 	}
 	must(t, f.Space.CheckQuota(t.Context(), 0)) // a request without cost is accepted
 }
@@ -294,7 +294,7 @@ func TestCompactPhysical(t *testing.T) {
 	}
 	must(t, advanceUntil(f, 10*time.Microsecond, compacted, "the compaction"))
 	if f.kv.FinishedCompaction() != 2000 {
-		t.Fatalf("answered with compaction %d finished", f.kv.FinishedCompaction())
+		t.Fatalf("finished compaction = %d when the request returned, want 2000", f.kv.FinishedCompaction())
 	}
 	if err := compact(); !errors.Is(err, errs.ErrCompacted) {
 		t.Fatal(err)
@@ -335,7 +335,7 @@ func TestStatus(t *testing.T) {
 	must(t, err)
 	if st.Header.Revision != 2 || st.Leader != ownID || st.RaftAppliedIndex == 0 || st.RaftIndex < st.RaftAppliedIndex ||
 		st.Version != "3.7.1" || len(st.Errors) != 0 || st.DbSize == 0 {
-		t.Fatalf("%v", st)
+		t.Fatalf("unexpected status: %v", st)
 	}
 	for _, linearizable := range []bool{true, false} {
 		must(t, f.Read(t.Context(), linearizable))

@@ -21,8 +21,8 @@ type span struct{ from, to time.Time }
 
 func (s span) took() time.Duration { return s.to.Sub(s.from) }
 
-// entryApplied reports an applied entry to the metrics and, if it was slow or refused, to the
-// log. size is that of the answer, 0 if this member does not answer.
+// entryApplied reports an applied entry to the metrics and, if it was slow or rejected, to the log. size is
+// the size of the response, or 0 if this member sends none.
 func (s *Server) entryApplied(e *pb.Entry, res *state.Result, took time.Duration, size int) {
 	if res.Kind == 0 {
 		return // no request
@@ -32,7 +32,7 @@ func (s *Server) entryApplied(e *pb.Entry, res *state.Result, took time.Duration
 	request := func() string { return wire.DescribeRaftRequest(e.Data) }
 	if took > s.cfg.SlowApply {
 		s.slowEntries++
-		s.tookTooLong(took, "", res.Kind, request, answerSize(res, size), res.Err)
+		s.tookTooLong(took, "", res.Kind, request, responseSize(res, size), res.Err)
 	}
 	if ok {
 		return
@@ -43,8 +43,8 @@ func (s *Server) entryApplied(e *pb.Entry, res *state.Result, took time.Duration
 	}
 }
 
-// answerSize describes an answer by its size.
-func answerSize(res *state.Result, size int) string {
+// responseSize describes a response by its size.
+func responseSize(res *state.Result, size int) string {
 	if size == 0 {
 		return ""
 	}
@@ -116,13 +116,13 @@ func (s *Server) logTrace(t trace, end time.Time) {
 		return
 	}
 	id := uint32(s.ids.next())
-	least, from := traceLimit/time.Duration(len(t.steps)+1), t.start
+	minStep, from := traceLimit/time.Duration(len(t.steps)+1), t.start
 	shown := []string{}
 	for _, st := range t.steps {
 		if st.end.IsZero() {
 			continue
 		}
-		if d := st.end.Sub(from); d >= least {
+		if d := st.end.Sub(from); d >= minStep {
 			shown = append(shown, fmt.Sprintf("trace[%d] '%s' (duration: %v)", id, st.text, d))
 		}
 		from = st.end

@@ -84,7 +84,7 @@ func TestRefusedEntryIsLogged(t *testing.T) {
 	}
 	fields := one(t, lines, "failed to apply request")
 	if r, _ := fields["request"].(string); !strings.HasSuffix(r, "lease_revoke:<ID:77 >") || fields["error"] == nil {
-		t.Fatalf("%v", fields)
+		t.Fatalf("log fields = %v, want the revoke request and an error", fields)
 	}
 	must(t, f.compact(1))
 	if err := f.compact(1); !errors.Is(err, errs.ErrCompacted) {
@@ -130,7 +130,7 @@ func TestTraceHidesKeys(t *testing.T) {
 		span{},
 	)
 	if fields := one(t, lines, "trace"); fields["detail"] != "{key:; req_size:5; }" {
-		t.Fatalf("%v", fields)
+		t.Fatalf("trace fields = %v, want a detail without the key", fields)
 	}
 }
 
@@ -140,6 +140,6 @@ func TestTraceWithoutOutcome(t *testing.T) {
 	start := f.clock.Now()
 	f.traceWrite(wire.KindCompaction, nil, start, start.Add(7*time.Second), span{})
 	if fields := one(t, lines, "trace"); fields["operation"] != "compact" || fields["step_count"] != int64(1) {
-		t.Fatalf("%v", fields)
+		t.Fatalf("trace fields = %v, want a compaction with one step", fields)
 	}
 }

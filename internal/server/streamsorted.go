@@ -9,14 +9,13 @@ import (
 )
 
 // asksForOrder reports whether a streamed range is sorted by something other than the key. A
-// direction would have been refused, so the order is ascending.
+// request with a sort order would already have been rejected, so the order is ascending.
 func asksForOrder(r *wire.RangeRequest) bool {
 	return r.SortTarget != mvcc.TargetKey && !r.CountOnly
 }
 
-// streamSorted answers such a range in one message, like Range: the first key in order may be
-// the last one that is read. etcd sorts each piece of ten keys for itself, which is wrong for
-// longer ranges.
+// streamSorted sends a sorted range in a single message, like Range, because the first key in order may be the
+// last one read. etcd sorts each batch of ten keys separately, which gives the wrong order for longer ranges.
 func (s *Server) streamSorted(
 	ctx context.Context,
 	from admission.Origin,

@@ -7,12 +7,12 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// sweeps is how many times in a request timeout the asynchronous requests are searched for
-// those that took longer. A timer for each would cost more than the request.
+// sweeps is how many times per request timeout the asynchronous requests are scanned for expired ones. A timer
+// for each request would cost more than the request itself.
 const sweeps = 64
 
-// sweepLoop answers asynchronous requests that took longer than the request timeout and, when
-// the member stops, all others.
+// sweepLoop fails asynchronous requests that exceed the request timeout, and all remaining ones when the
+// member stops.
 func (s *Server) sweepLoop() {
 	timeout := s.cfg.requestTimeout()
 	t := s.cfg.Clock.NewTicker(max(timeout/sweeps, time.Millisecond))
@@ -25,16 +25,16 @@ func (s *Server) sweepLoop() {
 			}
 			now := s.cfg.Clock.Now()
 			s.tickQueues(now)
-			s.answerLate(s.waiters.takeAsync(now.Add(-timeout)), now)
+			s.respondTimedOut(s.waiters.takeAsync(now.Add(-timeout)), now)
 		case <-s.life.Done():
-			s.answerStopped()
+			s.respondStopped()
 			return
 		}
 	}
 }
 
-func (s *Server) answerLate(late []*waiter, now time.Time) {
-	var out lanes
+func (s *Server) respondTimedOut(late []*waiter, now time.Time) {
+	var out flushers
 	for _, w := range late {
 		var err error
 		if w.read != nil {
@@ -49,10 +49,10 @@ func (s *Server) answerLate(late []*waiter, now time.Time) {
 	out.flush()
 }
 
-// answerStopped answers all asynchronous requests with ErrStopped.
-func (s *Server) answerStopped() {
+// respondStopped fails all asynchronous requests with ErrStopped.
+func (s *Server) respondStopped() {
 	now := s.cfg.Clock.Now()
-	var out lanes
+	var out flushers
 	for _, w := range s.waiters.takeAsync(now.Add(time.Hour)) {
 		out.add(s.finish(w, outcome{err: errs.ErrStopped}, now))
 	}

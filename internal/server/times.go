@@ -11,13 +11,13 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// SectionTimes is the section of a checkpoint with the Timeline. Others may leave it out.
+// SectionTimes names the optional checkpoint section that holds the Timeline.
 const SectionTimes = "times"
 
 // noteRevisions fills the Timeline until the server stops.
 func (s *Server) noteRevisions() {
 	select {
-	case <-s.ready: // before that, the revision is one of the past
+	case <-s.ready: // until then, the revision may be stale
 	case <-s.life.Done():
 		return
 	}
@@ -33,8 +33,7 @@ func (s *Server) noteRevisions() {
 	}
 }
 
-// restoreTimes takes the Timeline of a checkpoint. It is only a help for people, so a malformed one
-// is ignored.
+// restoreTimes loads the Timeline from a checkpoint. It is only informational, so a malformed one is ignored.
 func (s *Server) restoreTimes(sections []checkpoint.Section) {
 	for _, sec := range sections {
 		if sec.Name == SectionTimes {

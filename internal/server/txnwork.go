@@ -8,25 +8,25 @@ import (
 	"keelson/internal/state"
 )
 
-// mostValues is how many values of the largest size a transaction may compare while it is applied:
-// twice the operations that --max-txn-ops allows without nesting. It may store fewer again.
-const mostValues = 256
+// maxValues limits the work of applying a transaction: it may compare as many bytes as this many maximum-size
+// values. That is twice the number of operations that --max-txn-ops allows without nesting. The limit on
+// values that it stores again is lower.
+const maxValues = 256
 
-// checkWork refuses a transaction that would delay other writes for long.
+// checkWork rejects a transaction that would delay other writes for a long time.
 func (s *Server) checkWork(ctx context.Context, r *wire.TxnRequest) error {
 	if state.IsLight(r) {
 		return nil
 	}
 	v := s.kv.View()
 	defer v.Release()
-	if err := state.CheckWork(ctx, v, r, int64(s.cfg.MaxRequestBytes)*mostValues); err != nil {
+	if err := state.CheckWork(ctx, v, r, int64(s.cfg.MaxRequestBytes)*maxValues); err != nil {
 		return s.readError(err)
 	}
 	return nil
 }
 
-// PutReads returns about how many bytes a put reads and stores again although the request does not
-// have them (ignore_value).
+// PutReads estimates how many stored bytes a put reads and writes again because it has ignore_value set.
 func (s *Server) PutReads(r *wire.PutRequest) int {
 	v := s.kv.View()
 	defer v.Release()
@@ -54,5 +54,5 @@ func (l *largest) add(bytes int) {
 
 func (l *largest) get() int { return int(max(l.now.Load(), l.before.Load())) }
 
-// forget is called once in a request timeout. It forgets what came before the last call.
+// forget is called once per request timeout. It forgets the requests from before the previous call.
 func (l *largest) forget() { l.before.Store(l.now.Swap(0)) }

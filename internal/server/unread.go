@@ -11,56 +11,56 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Large answers, and those beyond some MB of a batch, are not read while their entry is applied
-// (state.Unread), but afterwards from the view of their batch, each on a goroutine of its own:
+// Large responses, and any beyond the first few MB of a batch, are not read while their entry is applied (see
+// state.Unread). Each is read afterward on its own goroutine, from the batch's view:
 //
 //	apply goroutine                          goroutine
 //	---------------                          ---------
-//	Machine.Apply, the waiter stays
-//	publish, pin the view -----------------> add up the size; refuse if too large
-//	                                         read when the client has room for it
+//	Machine.Apply; the waiter stays
+//	publish, pin the view -----------------> add up the size; reject if too large
+//	                                         read once the client's budget allows
 //	                                         release the view
 //
-// Until the size is known the wait can end: the client goes away, or the request times out.
+// Until the size is known, the wait can still end because the client goes away or the request times out.
 
-// unread is such an answer.
-type unread struct {
+// deferredResponse is a response that is read after its batch is published.
+type deferredResponse struct {
 	id     uint64
 	at     span
 	header wire.ResponseHeader
-	answer *state.Unread
+	body   *state.Unread
 }
 
-// answerUnread starts the goroutines for the unread answers of a batch that is published.
-func (s *Server) answerUnread() {
-	for i, u := range s.unread {
-		s.unread[i] = unread{}
+// respondDeferred starts a goroutine for each deferred response of the batch that was just published.
+func (s *Server) respondDeferred() {
+	for i, u := range s.deferred {
+		s.deferred[i] = deferredResponse{}
 		v := s.kv.View()
-		if !s.life.Go("unread", func() { s.readUnread(u, v) }) {
-			v.Release() // the stop answers it
+		if !s.life.Go("unread", func() { s.readDeferred(u, v) }) {
+			v.Release() // Stop responds to the request
 		}
 	}
-	s.unread = s.unread[:0]
+	s.deferred = s.deferred[:0]
 }
 
-// readUnread reads an answer and releases v.
-func (s *Server) readUnread(u unread, v *mvcc.View) {
+// readDeferred reads a deferred response and releases v.
+func (s *Server) readDeferred(u deferredResponse, v *mvcc.View) {
 	ctx, cancel := context.WithCancel(s.life.Context())
 	defer cancel()
-	from, ok := s.waiters.making(u.id, cancel)
+	from, ok := s.waiters.setCancel(u.id, cancel)
 	if !ok {
 		v.Release()
 		return
 	}
-	src, err := s.source(ctx, reader{from: from, begun: true}, v, u.answer, u.header)
+	src, err := s.source(ctx, reader{from: from, begun: true}, v, u.body, u.header)
 	out := outcome{src: src, err: err, at: u.at}
-	if w := s.waiters.made(u.id, out); w != nil {
+	if w := s.waiters.deliver(u.id, out); w != nil {
 		s.finish(w, out, s.cfg.Clock.Now()).Flush()
 	}
 }
 
-// source returns the source of an unread answer. Closing it releases v; after an error v is
-// released already.
+// source returns the source of a deferred response. Closing the source releases v. If source returns an error,
+// it has already released v.
 func (s *Server) source(
 	ctx context.Context,
 	rd reader,
@@ -71,8 +71,9 @@ func (s *Server) source(
 	var keys int
 	rd.key, keys = u.Extent()
 	held := heldView{View: v}
-	if held.reader, err = s.beginRead(rd, keys); err == nil {
-		held.giveBack, err = s.unreadBytes.acquire(ctx, rd.from.Addr(), u.Holds())
+	held.reader, err = s.beginRead(rd, keys)
+	if err == nil {
+		held.giveBack, err = s.responseBytes.acquire(ctx, rd.from.Addr(), u.Holds())
 	}
 	if err != nil {
 		v.Release()
@@ -123,7 +124,8 @@ func (s *Server) readTxn(ctx context.Context, r *wire.TxnRequest) (out outcome, 
 	case a.Unread == nil:
 		v.Release()
 	default:
-		if src, err = s.source(ctx, reader{from: originOf(ctx, who)}, v, a.Unread, h); err == nil {
+		src, err = s.source(ctx, reader{from: originOf(ctx, who)}, v, a.Unread, h)
+		if err == nil {
 			size = src.Size()
 		}
 	}
@@ -144,8 +146,8 @@ func (s *Server) readTxn(ctx context.Context, r *wire.TxnRequest) (out outcome, 
 	return out, err
 }
 
-// readTxnNow is readTxn for a small transaction. The answer is appended to dst. ok is false,
-// and nothing has happened, if the answer is not small.
+// readTxnNow is readTxn for a small transaction. The response is appended to dst. If the response is not
+// small, ok is false and the call has no effect.
 func (s *Server) readTxnNow(who auth.Caller, r *wire.TxnRequest, dst []byte) (msg []byte, ok bool, err error) {
 	if err := s.cfg.Machine.MayTxn(who, r); err != nil {
 		return dst, true, err

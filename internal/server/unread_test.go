@@ -62,7 +62,7 @@ func TestUnreadAnswers(t *testing.T) {
 		fr.Free()
 		c := newTold()
 		if _, ok, err := f.TxnAsync(r, c); !ok || err != nil {
-			t.Fatal(ok, err)
+			t.Fatalf("TxnAsync = %v, %v; want true, nil", ok, err)
 		}
 		f.Submit()
 		got := c.once(t)
@@ -87,8 +87,8 @@ func TestUnreadAnswers(t *testing.T) {
 	}
 }
 
-// TestManyLargeAnswers: of the answers of a batch few are built. The others are read when their client
-// has room for them.
+// TestManyLargeAnswers checks that only a few responses of a batch are built in memory, and that the rest are
+// streamed.
 func TestManyLargeAnswers(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const size, puts = 900 << 10, 32
@@ -116,7 +116,7 @@ func TestManyLargeAnswers(t *testing.T) {
 		}
 	}
 	if built > puts/2 {
-		t.Errorf("%d answers of %d bytes were built", built, size)
+		t.Errorf("%d responses of %d bytes were built in memory, want at most %d", built, size, puts/2)
 	}
 }
 
@@ -150,8 +150,8 @@ func TestStoredBytes(t *testing.T) {
 	}
 }
 
-// TestTooLargeAnswer: a request of a few KB can ask for more than any message can hold.
-// It takes effect, and is refused in the words of etcd before anything is read.
+// TestTooLargeAnswer checks that a small write whose response exceeds the maximum message size takes effect,
+// and then fails with etcd's error before anything is read.
 func TestTooLargeAnswer(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.fill(24, 900<<10)
@@ -190,12 +190,12 @@ func TestUnreadAnswerGivenUp(t *testing.T) {
 	for _, giveUp := range []func(){func() { w.take(7) }, func() { w.takeAsync(time.Now().Add(time.Hour)) }} {
 		w.put(&waiter{id: 7, to: newTold()})
 		canceled := false
-		if _, ok := w.making(7, func() { canceled = true }); !ok {
+		if _, ok := w.setCancel(7, func() { canceled = true }); !ok {
 			t.Fatal("no request waits")
 		}
 		giveUp()
-		if _, ok := w.making(7, nil); !canceled || ok {
-			t.Error("the answer is still being made")
+		if _, ok := w.setCancel(7, nil); !canceled || ok {
+			t.Error("the response is still being read")
 		}
 	}
 }
@@ -208,7 +208,7 @@ func TestUnreadAnswerTooLate(t *testing.T) {
 		"given up, then made": func(wt *waiter, answer func()) { w.giveUp(wt); answer() },
 	} {
 		closed := 0
-		inOrder(w.add(7), func() { w.made(7, outcome{src: &rangeSource{release: func() { closed++ }}}) })
+		inOrder(w.add(7), func() { w.deliver(7, outcome{src: &rangeSource{release: func() { closed++ }}}) })
 		if closed != 1 {
 			t.Errorf("%s: closed %d times", name, closed)
 		}

@@ -13,15 +13,15 @@ import (
 	"keelson/internal/telemetry/usage"
 )
 
-// usageReused is how long an answer of Usage is sent again for the same question.
+// usageReused is how long a Usage response is reused for identical requests.
 const usageReused = 10 * time.Second
 
-// usageCount lets one goroutine at a time count keys. Its place holds the last count.
+// usageCount lets one goroutine at a time count keys. Its single buffered element holds the last result.
 type usageCount chan lastUsage
 
 type lastUsage struct {
-	asked    *keelsonv1.UsageRequest
-	answered *keelsonv1.UsageResponse
+	request  *keelsonv1.UsageRequest
+	response *keelsonv1.UsageResponse
 	at       time.Time
 }
 
@@ -39,7 +39,8 @@ func (s *Server) Usage(ctx context.Context, r *keelsonv1.UsageRequest) (*keelson
 	return s.CountKeys(ctx, r)
 }
 
-// CountKeys is Usage for the member itself. Others may use the answer, too: it is read-only.
+// CountKeys is Usage without the permission check, for the member itself. The response may be shared, so the
+// caller must not modify it.
 func (s *Server) CountKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {
 	var last lastUsage
 	select {
@@ -49,19 +50,19 @@ func (s *Server) CountKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*kee
 	}
 	defer func() { s.usage <- last }()
 	fresh := r.Fresh
-	r.Fresh = false // it does not change the answer
-	if !fresh && last.asked != nil && s.cfg.Clock.Now().Sub(last.at) < usageReused && proto.Equal(last.asked, r) {
-		return last.answered, nil
+	r.Fresh = false // it does not affect the response
+	if !fresh && last.request != nil && s.cfg.Clock.Now().Sub(last.at) < usageReused && proto.Equal(last.request, r) {
+		return last.response, nil
 	}
-	answer, err := s.countKeys(ctx, r)
+	resp, err := s.countKeys(ctx, r)
 	switch {
 	case ctx.Err() != nil:
 		return nil, lifecycle.ContextError(lifecycle.Cause(ctx))
 	case err != nil:
 		return nil, err // it does not stop the member: no client gets wrong data
 	}
-	last = lastUsage{r, answer, s.cfg.Clock.Now()}
-	return answer, nil
+	last = lastUsage{r, resp, s.cfg.Clock.Now()}
+	return resp, nil
 }
 
 func (s *Server) countKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*keelsonv1.UsageResponse, error) {

@@ -21,8 +21,8 @@ func (f *fixture) usageOf(r *keelsonv1.UsageRequest) *keelsonv1.UsageResponse {
 	return a
 }
 
-// TestUsage: the answer has the sizes of the store, and comes again for 10 s. It also comes when
-// the member is full.
+// TestUsage checks that the response has the store's sizes, is cached for 10 s, and is available when the
+// member is full.
 func TestUsage(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.QuotaBytes = 1 << 30 })
 	for i := range 10 {
@@ -37,33 +37,33 @@ func TestUsage(t *testing.T) {
 	a := f.usageOf(&keelsonv1.UsageRequest{})
 	if g := a.Groups[0]; len(a.Groups) != 1 || g.Name != "a/" || g.Keys != 5 || g.Versions != 10 || g.LiveBytes < 500 ||
 		g.HistoryBytes < 500 {
-		t.Errorf("%v", a.Groups)
+		t.Errorf("unexpected groups: %v", a.Groups)
 	}
 	if sum := a.Total.LiveBytes + a.Total.HistoryBytes; sum > a.DbSizeInUse || sum < a.DbSizeInUse-100 ||
 		a.Revision != 11 ||
 		a.MemberId != ownID ||
 		a.DbSizeQuota != 1<<30 {
-		t.Errorf("%v", a)
+		t.Errorf("unexpected usage: %v", a)
 	}
 	if f.usageOf(&keelsonv1.UsageRequest{}) != a {
-		t.Error("the second question was not answered with the last answer")
+		t.Error("an identical request did not get the cached response")
 	}
 	if f.usageOf(&keelsonv1.UsageRequest{Depth: 2}) == a {
-		t.Error("another question got the last answer")
+		t.Error("a different request got the cached response")
 	}
 	a = f.usageOf(&keelsonv1.UsageRequest{})
 	if b := f.usageOf(&keelsonv1.UsageRequest{Fresh: true}); a == b {
-		t.Error("a fresh answer was asked for")
+		t.Error("a request with Fresh got the cached response")
 	}
 	a = f.usageOf(&keelsonv1.UsageRequest{})
 	f.clock.Advance(usageReused)
 	if f.usageOf(&keelsonv1.UsageRequest{}) == a {
-		t.Error("the answer is 10 s old")
+		t.Error("the cached response was reused after 10 s")
 	}
 }
 
-// TestUsageOnce: one caller counts, the others wait and get the same answer. One that gives up does
-// not hold up the others. No leader is needed.
+// TestUsageOnce checks that one caller counts while the others wait and get the same response. A caller that
+// gives up does not block the others, and no leader is needed.
 func TestUsageOnce(t *testing.T) {
 	f := newFixture(t, false, nil)
 	last := <-f.usage
@@ -75,13 +75,13 @@ func TestUsageOnce(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
 	if _, err := f.Usage(ctx, &keelsonv1.UsageRequest{}); err == nil {
-		t.Error("an answer while another one counts")
+		t.Error("got a response while another caller was counting")
 	}
 	f.usage <- last
 	callers.Wait()
 	for _, a := range answers {
 		if a == nil || a != answers[0] {
-			t.Errorf("%v", a)
+			t.Errorf("got %v, want the same response as the first caller", a)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // TestClusterVersion: it starts as the lowest version of all members. It rises when the last old
-// member is replaced, but not while a member does not answer.
+// member is replaced, but not while a member is unreachable.
 func TestClusterVersion(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	all := func(want string) func() bool {
@@ -65,7 +65,7 @@ func TestMixedVersions(t *testing.T) {
 		&pb.StatusRequest{},
 	); err != nil || st.StorageVersion != "3.6.0" ||
 		st.Version != "3.7.1" {
-		t.Fatalf("%v, %v", st, err)
+		t.Fatalf("unexpected status: %v, %v", st, err)
 	}
 	c.set(func() { c.versions[3] = "3.7.0" })
 	if c.leader().id == 3 { // it uses its own version, not /version
@@ -91,7 +91,7 @@ func TestTooNewVersionStops(t *testing.T) {
 		t.Fatal("no reason")
 	}
 	f.stop()
-	if err := await(t, got, "the answer"); err == nil {
+	if err := await(t, got, "the response"); err == nil {
 		t.Fatal("acknowledged")
 	}
 }
@@ -142,10 +142,10 @@ func TestDowngrade(t *testing.T) {
 		t.Error(err)
 	}
 	if r, err := c.downgrade(f, cancel, ""); err != nil || r.Version != "3.7" {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("cancel = %v, %v; want version 3.7", r, err)
 	}
 	if r, err := c.downgrade(f, validate, "3.6.4"); err != nil || r.Version != "3.7" || r.Header.Revision == 0 {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("validate = %v, %v; want version 3.7 and a revision", r, err)
 	}
 	if _, err := c.downgrade(f, enable, "3.6"); err != nil {
 		t.Fatal(err)
@@ -179,7 +179,7 @@ func TestDowngrade(t *testing.T) {
 			&pb.StatusRequest{},
 		); err != nil || !st.DowngradeInfo.Enabled ||
 			st.DowngradeInfo.TargetVersion != "3.6.0" {
-			t.Errorf("%v, %v", st, err)
+			t.Errorf("status = %v, %v; want a downgrade to 3.6.0", st, err)
 		}
 	}
 	// The programs are replaced. The leader uses its own version, so it is the last one.

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/state"
 )
 
-// outcome is the result for a waiter: an error, an encoded response, or the result of the machine
-// if the request is not hot.
+// outcome is what a waiter receives: an error, an encoded response, or the state machine's result for requests
+// that are not on the hot path.
 type outcome struct {
 	err   error
 	frame *wire.Frame
@@ -32,8 +32,8 @@ func (o *outcome) drop() {
 	}
 }
 
-// waiter waits for the outcome of one request: a goroutine that receives from done, or to
-// gets the answer of an asynchronous request (async.go).
+// waiter represents a request that waits for its outcome. A blocking request receives the outcome from done;
+// an asynchronous request receives it through to (see async.go).
 type waiter struct {
 	id    uint64
 	kind  wire.Kind
@@ -42,8 +42,8 @@ type waiter struct {
 	prop  replica.Proposal
 	read  *read // in place of prop
 	to    Completion
-	done  chan outcome // one place: answering never blocks
-	// cancel ends the making of the answer, if that is under way; guarded by the shard.
+	done  chan outcome // buffered (1), so that responding never blocks
+	// cancel aborts the reading of a deferred response, if one is in progress. It is guarded by the shard's lock.
 	cancel context.CancelFunc
 
 	// For writes, see admission.go.
@@ -52,19 +52,19 @@ type waiter struct {
 	key    []byte // the first one, in prop.Data
 }
 
-// waiters finds the waiter of an entry. It is split so that thousands of requests do not
-// meet at one lock.
+// waiters maps request IDs to their waiters. It is sharded so that thousands of requests do not contend for
+// one lock.
 type waiters struct {
 	shards [64]struct {
 		sync.Mutex
 		m map[uint64]*waiter
 	}
 	pool sync.Pool
-	// refused is called when a proposal is refused, with the ID of its waiter.
+	// refused is called with the waiter's ID when a proposal is rejected.
 	refused func(id uint64, err error)
 }
 
-// keepWaiterBytes is how large a request may be whose memory is used again.
+// keepWaiterBytes is the size of the largest request buffer that a pooled waiter keeps.
 const keepWaiterBytes = 4 << 10
 
 func newWaiters(refused func(id uint64, err error)) *waiters {
@@ -85,8 +85,8 @@ func (w *waiters) new() *waiter {
 	return wt
 }
 
-// reuse takes back a waiter whose entry was applied and whose outcome has arrived. The
-// replica may need the proposal until raft has copied the entry; then it is not used again.
+// reuse returns a waiter to the pool after its entry was applied and its outcome has arrived. It skips the
+// waiter if raft has not copied the entry yet, because the replica may still need the proposal.
 func (w *waiters) reuse(wt *waiter) {
 	if wt.read != nil || !wt.prop.Copied() {
 		return
@@ -109,7 +109,7 @@ func (w *waiters) put(wt *waiter) {
 	s.Unlock()
 }
 
-// takeAsync takes out the waiters of asynchronous requests from before a moment.
+// takeAsync removes and returns the waiters of asynchronous requests that started before the given time.
 func (w *waiters) takeAsync(before time.Time) (late []*waiter) {
 	for i := range w.shards {
 		s := &w.shards[i]
@@ -117,7 +117,7 @@ func (w *waiters) takeAsync(before time.Time) (late []*waiter) {
 		for id, wt := range s.m {
 			if wt.to != nil && wt.start.Before(before) {
 				delete(s.m, id)
-				wt.stopMaking()
+				wt.cancelRead()
 				late = append(late, wt)
 			}
 		}
@@ -138,23 +138,23 @@ func (w *waiters) find(id uint64) *waiter {
 	return wt
 }
 
-// take removes and returns the waiter of an ID, nil if there is none. The caller must answer
-// it. If its answer is being read, that ends.
+// take removes and returns the waiter for id, or nil if there is none. It cancels any deferred response that
+// is being read. The caller must respond to the waiter.
 func (w *waiters) take(id uint64) *waiter {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
 	wt := s.m[id]
 	delete(s.m, id)
 	if wt != nil {
-		wt.stopMaking()
+		wt.cancelRead()
 	}
 	s.Unlock()
 	return wt
 }
 
-// making registers cancel, which ends the reading of an answer, and returns the client that
-// waits for it. ok is false if the ID has no waiter any more.
-func (w *waiters) making(id uint64, cancel context.CancelFunc) (from admission.Origin, ok bool) {
+// setCancel registers the function that aborts the reading of a deferred response, and returns the waiting
+// client. ok is false if id no longer has a waiter.
+func (w *waiters) setCancel(id uint64, cancel context.CancelFunc) (from admission.Origin, ok bool) {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
 	defer s.Unlock()
@@ -166,9 +166,9 @@ func (w *waiters) making(id uint64, cancel context.CancelFunc) (from admission.O
 	return wt.from, true
 }
 
-// made delivers an answer to a goroutine that waits. For an asynchronous request it returns
-// the waiter, which the caller must answer. Without a waiter the answer is dropped.
-func (w *waiters) made(id uint64, out outcome) (async *waiter) {
+// deliver passes an outcome to the goroutine that waits for it. For an asynchronous request it returns the
+// waiter instead, and the caller must respond. If there is no waiter, the outcome is dropped.
+func (w *waiters) deliver(id uint64, out outcome) (async *waiter) {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()
 	defer s.Unlock()
@@ -178,7 +178,7 @@ func (w *waiters) made(id uint64, out outcome) (async *waiter) {
 		out.drop()
 		return nil
 	}
-	wt.stopMaking()
+	wt.cancelRead()
 	if wt.to == nil {
 		wt.done <- out // under the lock, so that giveUp finds it
 		return nil
@@ -186,7 +186,7 @@ func (w *waiters) made(id uint64, out outcome) (async *waiter) {
 	return wt
 }
 
-func (w *waiter) stopMaking() {
+func (w *waiter) cancelRead() {
 	if w.cancel != nil {
 		w.cancel()
 		w.cancel = nil

@@ -16,8 +16,7 @@ import (
 // Permissions are checked when a watcher is created. As in etcd, the watcher stays when they are
 // revoked.
 
-// WatchRefusal returns the cancel_reason for a client that may not watch a range, "" for one
-// that may.
+// WatchRefusal returns the cancel_reason for a client that may not watch a range, or "" if the client may.
 func (s *Server) WatchRefusal(ctx context.Context, keys base.KeyRange) (reason string) {
 	who, err := s.callers.Of(ctx)
 	return watchRefusal(who, err, keys)

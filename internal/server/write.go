@@ -21,13 +21,13 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Put stores a key-value pair. A small answer is returned as a frame, another one as a source that
-// reads the values while they are sent. The caller must free the frame or close the source.
+// Put stores a key-value pair. A small response is returned as a frame, and a large one as a source that reads
+// the values while they are sent. The caller must free the frame or close the source.
 func (s *Server) Put(ctx context.Context, r *wire.PutRequest) (*wire.Frame, RangeSource, error) {
 	return s.write(ctx, wire.KindPut, r.Raw)
 }
 
-// DeleteRange deletes the keys of a range. The answer is returned like that of Put.
+// DeleteRange deletes the keys in a range. It returns its response in the same way as Put.
 func (s *Server) DeleteRange(ctx context.Context, r *wire.DeleteRangeRequest) (*wire.Frame, RangeSource, error) {
 	if err := s.Space.DeletesFit(r.Range()); err != nil {
 		return nil, nil, err
@@ -35,8 +35,8 @@ func (s *Server) DeleteRange(ctx context.Context, r *wire.DeleteRangeRequest) (*
 	return s.write(ctx, wire.KindDeleteRange, r.Raw)
 }
 
-// Txn executes a transaction: through the log if it may write, else on a view. The answer is
-// returned like that of Put.
+// Txn executes a transaction, through the raft log if it may write and on a view otherwise. It returns its
+// response in the same way as Put.
 func (s *Server) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, RangeSource, error) {
 	out, err := s.txn(ctx, r)
 	out.err = err
@@ -79,7 +79,7 @@ func (s *Server) Compact(ctx context.Context, r *wire.CompactionRequest) (*wire.
 	return f, err
 }
 
-// write proposes a request whose answer is encoded.
+// write proposes a request whose response is encoded when the request is applied.
 func (s *Server) write(ctx context.Context, kind wire.Kind, body []byte) (*wire.Frame, RangeSource, error) {
 	out, err := s.propose(ctx, 0, kind, body)
 	out.err = err
@@ -114,9 +114,9 @@ func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, bo
 	return out, out.err
 }
 
-// enqueue wraps a request into an entry and queues its proposal for the next Submit of the
-// replica. The waiter of the ID is in the table; with a Completion it may be answered, and
-// used again for another request, when enqueue returns.
+// enqueue wraps a request in an entry, registers its waiter, and queues the proposal for the replica's next
+// Submit. If to is not nil, the waiter may already have received its response and been reused by the time
+// enqueue returns.
 func (s *Server) enqueue(
 	id uint64,
 	who auth.Caller,
@@ -150,16 +150,17 @@ func (s *Server) enqueue(
 	s.setTicket(w, kept)
 	s.waiters.put(w)
 	s.cfg.Metrics.ProposalPending(1)
-	if err := s.queue(w); err != nil && s.waiters.take(id) != nil { // else Stop has answered it
+	err = s.queue(w)
+	if err != nil && s.waiters.take(id) != nil { // otherwise Stop has already responded
 		s.cfg.Metrics.ProposalPending(-1)
 		return nil, w.refusal(err)
 	}
 	return w, nil
 }
 
-// proposer returns the user of a request: that of ctx, or root for decisions of the member as the
-// leader of a term. A login has no user yet. A request that would be refused because of its user is
-// refused here, before it is in the raft log.
+// proposer returns the user of a request: the user in ctx, or root for decisions that the member makes as the
+// leader of a term. A login has no user yet. A request that its user is not permitted to make is rejected
+// here, before it enters the raft log.
 func (s *Server) proposer(
 	ctx context.Context,
 	kind wire.Kind,
@@ -172,24 +173,25 @@ func (s *Server) proposer(
 	case term != 0:
 		ctx = caller.AsRoot(ctx)
 	}
-	if who, err = s.callers.Of(ctx); err == nil {
+	who, err = s.callers.Of(ctx)
+	if err == nil {
 		err = mayPropose(who, kind)
 	}
 	if err != nil || s.cfg.Machine.Refusal(who, kind, body) == nil {
 		return who, err
 	}
-	// Another member may have answered changes of users, roles and permissions that are not applied
-	// here yet.
+	// Another member may have acknowledged changes to users, roles or permissions that are not applied here yet.
 	if err := s.Linearize(ctx); err != nil {
 		return who, err
 	}
-	if who, err = s.callers.Of(ctx); err == nil {
+	who, err = s.callers.Of(ctx)
+	if err == nil {
 		err = s.cfg.Machine.Refusal(who, kind, body)
 	}
 	return who, err
 }
 
-// mayPropose checks what is not checked when the entry is applied.
+// mayPropose makes the permission checks that are not made when the entry is applied.
 func mayPropose(who auth.Caller, kind wire.Kind) error {
 	if state.RulesOf(kind).NeedsUser {
 		return who.CheckKnown()
@@ -197,7 +199,7 @@ func mayPropose(who auth.Caller, kind wire.Kind) error {
 	return nil
 }
 
-// admit refuses requests while too many committed entries are not applied.
+// admit rejects requests while too many committed entries are waiting to be applied.
 func (s *Server) admit(kind wire.Kind) error {
 	if !s.cfg.admits(kind, s.rep.Committed(), s.Applied()) {
 		return errs.ErrRequestTooManyRequests
@@ -231,8 +233,8 @@ func (s *Server) await(ctx context.Context, w *waiter) (out outcome, received bo
 	}
 }
 
-// abandon ends the wait. An error of the context means that the request was certainly not executed.
-// All other errors leave that open.
+// abandon stops waiting for a proposal. If it returns a context error, the request was certainly not executed;
+// with any other error it may have been.
 func (s *Server) abandon(w *waiter, cause error) error {
 	s.waiters.giveUp(w)
 	return s.givenUp(&w.prop, cause, w.start)
@@ -257,7 +259,7 @@ func (s *Server) givenUp(p *replica.Proposal, cause error, start time.Time) erro
 	return s.leader.TimeoutError(start)
 }
 
-// refused answers a request whose proposal was refused.
+// refused responds to a request whose proposal was rejected.
 func (s *Server) refused(id uint64, err error) {
 	if w := s.waiters.take(id); w != nil {
 		s.cfg.Metrics.ProposalFailed()
@@ -292,16 +294,16 @@ func (s *Server) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (
 	return s.ProposeAsLeader(ctx, 0, kind, m)
 }
 
-// ProposeAsLeader is Propose for a decision as the leader of a term. The request is refused if
-// this member does not lead in that term any more. The result is nil for requests whose answer
-// is encoded when they are applied: put, delete, txn and compaction.
+// ProposeAsLeader is Propose for a decision made as the leader of a term. The request is rejected if this
+// member no longer leads in that term. The result is nil for requests whose response is encoded when they are
+// applied: put, delete, txn and compaction.
 func (s *Server) ProposeAsLeader(
 	ctx context.Context,
 	term base.Term,
 	kind wire.Kind,
 	m proto.Message,
 ) (*state.Result, error) {
-	// Unknown fields stay out of the raft log. A request that is too large with them is refused.
+	// Keep unknown fields out of the raft log. If they make the request too large, leave them so that it is rejected.
 	if r := m.ProtoReflect(); len(r.GetUnknown()) > 0 && proto.Size(m) <= s.cfg.MaxRequestBytes {
 		r.SetUnknown(nil)
 	}
@@ -328,8 +330,7 @@ func (s *Server) ended(w *waiter, out *outcome, now time.Time) {
 	}
 }
 
-// took reports how long a request took, to the metrics and to the pace of states that are
-// sent to other members.
+// took reports a request's latency to the metrics and to the pacer of snapshot transfers.
 func (s *Server) took(kind wire.Kind, start, now time.Time, err error) {
 	s.cfg.Metrics.Request(kind.String(), now.Sub(start), err == nil)
 	if err == nil {
@@ -337,7 +338,7 @@ func (s *Server) took(kind wire.Kind, start, now time.Time, err error) {
 	}
 }
 
-// header returns the header of an answer at a revision.
+// header returns the response header for a revision.
 func (s *Server) header(revision int64) wire.ResponseHeader {
 	return wire.ResponseHeader{
 		ClusterID: uint64(s.cfg.ClusterID), MemberID: uint64(s.cfg.MemberID),

@@ -17,10 +17,10 @@ import (
 // Origin is where a request comes from. The zero value is the member itself.
 type Origin struct {
 	Peer *peer.Peer
-	User string // "": none
+	User string // empty if there is no user
 }
 
-// Addr identifies the connection: its address is a pointer that no other one has. It is nil for the
+// Addr identifies the connection, because each connection's address is a distinct pointer. It is nil for the
 // member itself.
 func (o Origin) Addr() net.Addr {
 	if o.Peer == nil {
@@ -30,14 +30,14 @@ func (o Origin) Addr() net.Addr {
 }
 
 const (
-	// Beyond maxClients, new clients share one of sharedClients, by a hash of their name.
+	// Beyond maxClients, each new client is hashed by name into one of sharedClients shared entries.
 	maxClients    = 1024
 	sharedClients = 64
-	// idleAfter without a request a connection may be forgotten.
+	// idleAfter is how long a connection must go without a request before it may be forgotten.
 	idleAfter = 10 * time.Second
-	// countPeriod is the time that one counts covers. Two are kept.
+	// countPeriod is the time that one set of counters covers. The current and the previous set are kept.
 	countPeriod = 30 * time.Second
-	// keptRefusals is how many refusals of a client are kept.
+	// keptRefusals is how many recent rejections are kept for each client.
 	keptRefusals = 8
 )
 
@@ -45,8 +45,8 @@ const (
 type conn struct {
 	client   *client
 	lines    [gates]line
-	applying time.Duration // moving mean of its writes
-	tickets  int           // that wait or run
+	applying time.Duration // moving average of the time to apply its writes
+	tickets  int           // waiting or running
 	used     bool          // since the last sweep
 }
 
@@ -55,8 +55,8 @@ type client struct {
 	flows               [gates][lanes]flow
 	conns               int
 	queued, queuedBytes int
-	counts              [2]counts            // of this period and the last
-	refusals            []*keelsonv1.Refusal // the newest first; each is immutable
+	counts              [2]counts            // for the current and the previous period
+	refusals            []*keelsonv1.Refusal // newest first; each is immutable
 	noticed             time.Time
 }
 
@@ -137,7 +137,7 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.Text }
 
-// refuseLocked counts a refusal and returns it.
+// refuseLocked records a rejection and returns it as an error.
 func (c *Controller) refuseLocked(
 	cl *client,
 	lane Lane,
@@ -166,7 +166,7 @@ func (c *Controller) refuseLocked(
 	return why
 }
 
-// Notice is a refusal for the log. A client causes one in a minute.
+// Notice describes a rejection for the log. Each client causes at most one per minute.
 type Notice struct{ Client, Text string }
 
 // TakeNotices returns the notices since the last call.

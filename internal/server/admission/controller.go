@@ -11,13 +11,13 @@ import (
 
 // Config is the configuration of a Controller.
 type Config struct {
-	Fair         bool          // false: no ticket waits. Limits still hold
-	MaxQueueTime time.Duration // for writes; 0: no bound. Reads wait until their deadline, as in etcd
+	Fair         bool          // if false, no ticket waits, but limits still apply
+	MaxQueueTime time.Duration // for writes; 0 means no bound. Reads wait until their deadline, as in etcd
 	Processors   int
-	HideKeys     bool  // refusals are reported without their keys
-	Writes       int64 // for simulations: the window holds so many writes, without a reserve. 0: the usual size
-	// OnContention is called by Tick: with true when requests wait while several clients are active,
-	// and with false ten seconds after the last time. It must not block. May be nil.
+	HideKeys     bool  // report rejections without their keys
+	Writes       int64 // for simulations: a fixed window of this many writes, without a reserve; 0 for the default
+	// OnContention is called by Tick with true when requests start to wait while several clients are active, and
+	// with false ten seconds after that last happened. It must not block. May be nil.
 	OnContention func(bool)
 }
 
@@ -30,16 +30,18 @@ const (
 )
 
 const (
-	// maxQueuedBytes of writes may wait. Beyond that, clients with at least an equal share of them
-	// are refused. Beyond twice that, all are. tightQueuedBytes takes its place when memory is short.
+	// maxQueuedBytes is how many bytes of writes may wait. Beyond it, clients that hold at least an equal share of
+	// the queue are rejected; beyond twice as much, all clients are. tightQueuedBytes replaces it when memory is
+	// short.
 	maxQueuedBytes   = 1 << 30
 	tightQueuedBytes = 128 << 20
 	// The periods of the gates.
 	writePeriod = 500 * time.Millisecond
 	readPeriod  = 100 * time.Millisecond
-	// outageAfter without an applied write, a backlog is not taken for overload.
+	// outageAfter is how long the cluster may go without applying a write before we treat a backlog as an outage
+	// rather than as overload. Queued writes do not expire during an outage.
 	outageAfter = time.Second
-	// Parts of the memory limit at which bulk reads get one slot, and at which they may be refused.
+	// Fractions of the memory limit at which bulk reads get only one slot, and at which they may be rejected.
 	memoryTight = 0.8
 	memoryFull  = 0.9
 )
@@ -54,21 +56,21 @@ type Controller struct {
 	window    window
 	writers   several[*flow]
 	users     several[*client]
-	applied   time.Time // the last write
-	resumed   time.Time // the first write that was applied after a pause of outageAfter
-	memory    float64   // part of the limit that is in use
+	applied   time.Time // when the last write was applied
+	resumed   time.Time // when writes last resumed after a pause of outageAfter
+	memory    float64   // fraction of the memory limit in use
 	contended time.Time // the last tick with contention; zero after OnContention(false)
 
 	conns       map[net.Addr]*conn
 	clients     map[string]*client
-	swept       time.Time    // conns
-	counted     [2]time.Time // starts of client.counts
+	swept       time.Time    // when idle connections were last dropped
+	counted     [2]time.Time // when the periods of client.counts began
 	totals      [lanes]LaneTotals
 	notices     []Notice
 	limitsError string
 }
 
-// several knows whether different values were seen in the last idleAfter.
+// several tracks whether more than one distinct value was seen within the last idleAfter.
 type several[T comparable] struct {
 	yes     bool
 	last    T
@@ -99,7 +101,7 @@ func New(cfg Config, now time.Time) *Controller {
 	return c
 }
 
-// SetMemory sets which part of the memory limit is in use.
+// SetMemory sets the fraction of the memory limit that is in use.
 func (c *Controller) SetMemory(part float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -120,8 +122,9 @@ func (c *Controller) CheckMemory(from Origin, r Request, now time.Time) error {
 // Queues reports whether requests of an origin need tickets.
 func (c *Controller) Queues(from Origin) bool { return c.cfg.Fair && from.Addr() != nil }
 
-// Write enters the ticket of a write. With start the caller starts it. An error is a *Refusal.
-// Otherwise it waits, or has left already. Applied or Leave must follow.
+// Write submits the ticket of a write. If start is true, the caller must start the write. If there is an
+// error, it is a *Refusal. Otherwise the ticket is waiting or has already left. The caller must later call
+// Applied or Leave.
 func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -142,8 +145,8 @@ func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, e
 	return c.enterLocked(t, now), nil
 }
 
-// Read enters the ticket of a step of a read. With start the caller starts it. Otherwise it waits.
-// Leave must follow.
+// Read submits the ticket of one step of a read. If start is true, the caller must start the step; otherwise
+// the ticket waits. The caller must later call Leave.
 func (c *Controller) Read(t *Ticket, from Origin, now time.Time) (start bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -183,7 +186,7 @@ func (c *Controller) enterLocked(t *Ticket, now time.Time) (start bool) {
 	c.resizeLocked()
 	t.conn.tickets++
 	switch g := t.gate; {
-	case g.tickets == 0 && g.hasRoom():
+	case g.tickets == 0 && g.hasCapacity():
 	case g.fitsReserve(t):
 		t.reserved = true
 	default:
@@ -205,7 +208,7 @@ func (c *Controller) startLocked(t *Ticket, now time.Time) {
 	counts.cost += t.cost
 }
 
-// Applied ends the ticket of a write that took so long to apply. Call Dispatch after the batch.
+// Applied ends the ticket of a write, given how long it took to apply. Call Dispatch after the batch.
 func (c *Controller) Applied(t *Ticket, took time.Duration, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -215,15 +218,15 @@ func (c *Controller) Applied(t *Ticket, took time.Duration, now time.Time) {
 	c.applied = now
 	if t.state == running {
 		c.window.applied(t.since, now, c.writers.yes)
-		// One long time is mostly a pause of the goroutine, so it changes the mean only a little.
+		// A single long duration usually means that the goroutine was paused, so its effect on the mean is capped.
 		mean := &t.conn.applying
 		*mean += (min(took, 2**mean+writeCost) - *mean) / 8
 	}
 	t.leave()
 }
 
-// Leave ends a ticket in any state, also a second time. If it has not started, it never will. The
-// result is that of Dispatch.
+// Leave ends a ticket in any state, and may be called more than once. A ticket that has not started by then
+// never will. Like Dispatch, Leave reports whether it started any writes.
 func (c *Controller) Leave(t *Ticket, now time.Time) (wrote bool) {
 	c.mu.Lock()
 	ran := t.state == running
@@ -235,14 +238,14 @@ func (c *Controller) Leave(t *Ticket, now time.Time) (wrote bool) {
 	return c.dispatchAndUnlock(now, nil, t.gate)
 }
 
-// Dispatch starts the writes that have room. It reports whether there were any.
+// Dispatch starts the waiting writes that fit in the window. It reports whether it started any.
 func (c *Controller) Dispatch(now time.Time) (wrote bool) {
 	c.mu.Lock()
 	return c.dispatchAndUnlock(now, nil, &c.gates[writes])
 }
 
-// LeaderChanged empties the window of writes, because they may be lost. The next Dispatch or Tick
-// fills it.
+// LeaderChanged empties the write window, because the writes in flight may be lost. The next Dispatch or Tick
+// refills it.
 func (c *Controller) LeaderChanged(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -259,7 +262,7 @@ type failure struct {
 func (c *Controller) dispatchAndUnlock(now time.Time, failed []failure, at ...*gate) (wrote bool) {
 	c.resizeLocked()
 	for _, g := range at {
-		for g.tickets > 0 && g.hasRoom() {
+		for g.tickets > 0 && g.hasCapacity() {
 			t := g.pop()
 			c.waitedLocked(t, now)
 			c.startLocked(t, now)
@@ -278,7 +281,7 @@ func (c *Controller) dispatchAndUnlock(now time.Time, failed []failure, at ...*g
 }
 
 // Tick rejects writes that have waited too long and forgets idle clients. Call it about ten times a second.
-// The result is that of Dispatch.
+// Like Dispatch, it reports whether it started any writes.
 func (c *Controller) Tick(now time.Time) (wrote bool) {
 	c.mu.Lock()
 	c.writers.tick(now)

@@ -146,7 +146,7 @@ func TestReadSlots(t *testing.T) {
 	c, a := newController(), connect(1)
 	for i := range 5 {
 		if c.list(a, Bulk).started != (i < 4) {
-			t.Fatal("a single client must have two slots for each processor")
+			t.Fatal("a single client must have two slots for each CPU")
 		}
 	}
 	c = newController()

@@ -1,5 +1,5 @@
 // Package admission decides which request runs next when there is a backlog, and which requests
-// exceed a limit of the operator. docs/internals/fairness.md has the design.
+// exceed a limit set by the operator. See docs/internals/fairness.md for the design.
 //
 //	queue.go       the order of waiting requests
 //	gate.go        what runs at once, and what waits
@@ -7,10 +7,10 @@
 //	controller.go  the gates of a member, behind one lock
 //	clients.go     clients, connections and their counters
 //	limits.go      the rules of --limits-file; limitsfile.go parses them
-//	report.go      the answer of Operations.Admission, and metrics
+//	report.go      the response of Operations.Admission, and metrics
 //
-// A request is either started or refused, never both. The writes of a connection start in the order
-// of their arrival. Without a backlog a request of a known connection allocates nothing.
+// A request is either started or rejected, never both. The writes of a connection start in arrival order. When
+// there is no backlog, a request on a known connection allocates nothing.
 //
 // The package has no goroutine, clock or file. Callers pass the time and call Controller.Tick.
 package admission

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// Request is the owner of a Ticket. If the ticket has to wait, Start or Refuse follows, unless it
-// leaves before.
+// Request is the owner of a Ticket. If the ticket has to wait, the Controller later calls Start or Refuse,
+// unless the ticket leaves first.
 type Request interface {
-	// Start is called with the Controller's lock held. It must not block. After an error Refuse is
-	// called with it.
+	// Start is called with the Controller's lock held. It must not block. If it returns an error, Refuse is called
+	// with that error.
 	Start() error
 	// Refuse is called without the lock. It must not block.
 	Refuse(error)
@@ -23,16 +23,16 @@ type Ticket struct {
 	Request  Request
 	Lane     Lane
 	Bytes    int  // written or copied
-	Keys     int  // that a read locates
-	NoExpiry bool // Config.MaxQueueTime does not apply. It never does in the vital lane
+	Keys     int  // number of keys that a read locates
+	NoExpiry bool // exempt from Config.MaxQueueTime, as all tickets in the vital lane are
 
 	// Guarded by Controller.mu.
 	state    ticketState
 	reserved bool // it runs on the reserve
 	cost     time.Duration
 	weight   int64     // in the window: the cost of a write, 1 for a read
-	since    time.Time // of the state
-	period   uint64    // of the gate, when it started
+	since    time.Time // when it entered its current state
+	period   uint64    // the gate's period when it started
 	gate     *gate
 	conn     *conn
 	flow     *flow
@@ -49,23 +49,23 @@ const (
 	left
 )
 
-// maxRunning is how many tickets a window holds. With the reserve it is below the 5000 unapplied
-// entries at which a member refuses all writes.
+// maxRunning is how many tickets a window holds. Even with the reserve, it stays below the 5000 unapplied
+// entries at which a member rejects all writes.
 const maxRunning = 4096
 
-// gate limits the weight of the tickets that run. The last one may exceed the window, so any ticket
-// fits into an empty one.
+// gate limits the total weight of running tickets. The last ticket to start may exceed the window, so that a
+// ticket of any size fits into an empty gate.
 //
-// Only tickets that started in this period or the one before count. So a ticket that never leaves
-// cannot close the gate.
+// Only tickets that started in the current or the previous period count, so a ticket that never leaves cannot
+// block the gate forever.
 type gate struct {
 	queue
 	window  int64
 	most    int64 // tickets in the window
-	reserve int64 // in addition, for flows far below their share
+	reserve int64 // extra weight for flows far below their share
 
 	period uint64
-	began  time.Time // the period
+	began  time.Time // when the period began
 	loads  [2]load   // by period, modulo 2
 }
 
@@ -73,12 +73,12 @@ type load struct{ tickets, weight, reserved int64 }
 
 func (g *gate) weight() int64 { return g.loads[0].weight + g.loads[1].weight }
 
-func (g *gate) hasRoom() bool {
+func (g *gate) hasCapacity() bool {
 	return g.weight() < g.window && g.loads[0].tickets+g.loads[1].tickets < g.most
 }
 
-// fitsReserve reports whether t may pass those that wait: its flow stays below half of an equal
-// share, or this is its only read.
+// fitsReserve reports whether t may overtake the waiting tickets, which it may if its flow stays below half of
+// an equal share or if this is the flow's only read.
 func (g *gate) fitsReserve(t *Ticket) bool {
 	share := max(g.weight()/int64(2*(g.flows()+1)), 1)
 	return t.line.tickets.Len() == 0 && t.flow.lines.Len() == 0 && t.flow.running+t.weight <= share &&

@@ -17,11 +17,11 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// Rule is one entry of the limits file. A limit of 0 is none.
+// Rule is one entry of the limits file. A limit of 0 means unlimited.
 type Rule struct {
 	name              string
 	match             match
-	requests, written int64 // in a second
+	requests, written int64 // per second
 	watchers, size    int64
 	lane              Lane
 	hasLane           bool
@@ -34,7 +34,7 @@ type use struct {
 	watchers, size, refused int64
 }
 
-// match says which requests a rule is for. A zero field matches all.
+// match selects the requests to which a rule applies. A zero field matches everything.
 type match struct {
 	user, cn *regexp.Regexp
 	address  netip.Prefix
@@ -81,8 +81,8 @@ func hasPrefix(key []byte, prefix string) bool {
 	return len(key) >= len(prefix) && string(key[:len(prefix)]) == prefix
 }
 
-// bucket is a leaky bucket that holds one second of its rate. An empty one takes any amount, so a
-// request that is larger than the rate passes at times.
+// bucket is a leaky bucket that holds one second's worth of its rate. An empty bucket accepts any amount, so
+// that a request larger than the rate can still pass occasionally.
 type bucket struct {
 	level float64
 	at    time.Time
@@ -97,7 +97,7 @@ func (b *bucket) fits(n, rate int64, now time.Time) bool {
 	return n == 0 || b.level == 0 || b.level+float64(n) <= float64(rate)
 }
 
-// SetRules puts the result of ParseLimits in force. With an error the rules before stay.
+// SetRules applies the result of ParseLimits. If err is not nil, the previous rules stay in effect.
 func (c *Controller) SetRules(rules []*Rule, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -160,8 +160,8 @@ func (c *Controller) rulesFor(dst []*Rule, from Origin, keys base.KeyRange) (rul
 // usualRules is how many rules of one range fit on the stack.
 const usualRules = 4
 
-// LaneOf returns the least important lane that any key of the range has. A key has the lane of its
-// rule, or else usual.
+// LaneOf returns the lowest-priority lane of any key in the range. A key is in the lane that its rule
+// specifies, or in usual if no rule specifies one.
 func (c *Controller) LaneOf(from Origin, keys base.KeyRange, usual Lane) Lane {
 	rules, covered := c.rulesFor(make([]*Rule, 0, usualRules), from, keys)
 	lane := usual
@@ -178,7 +178,7 @@ func (c *Controller) LaneOf(from Origin, keys base.KeyRange, usual Lane) Lane {
 	return lane
 }
 
-// WriteLane returns the usual lane of a write. Kubernetes elects its leaders with the vital keys.
+// WriteLane returns the default lane of a write. The keys that Kubernetes uses for leader election are vital.
 func WriteLane(key []byte) Lane {
 	if hasPrefix(key, "/registry/leases/kube-system/") || hasPrefix(key, "/registry/masterleases/") {
 		return Vital
@@ -186,7 +186,7 @@ func WriteLane(key []byte) Lane {
 	return Normal
 }
 
-// Describe returns the text for a request of a kind. It cuts a long key.
+// Describe formats a request's kind and key for operators, truncating a long key.
 func Describe(kind string, key []byte) string {
 	if len(key) == 0 {
 		return kind
@@ -205,7 +205,7 @@ type Op struct {
 // charge is what one request takes from one rule.
 type charge struct {
 	rule           *Rule
-	key            []byte // the first
+	key            []byte // the first key that matched
 	written, grown int64
 }
 
@@ -215,9 +215,10 @@ type sizedPut struct {
 	charge int // index
 }
 
-// Charge counts a request for the rules that match its operations. If it exceeds one, it counts for
-// none, and the error is a *Refusal. stored returns the bytes of a key and its value, 0 if there is
-// none. It is called without the lock, and only if the rates allow the request.
+// Charge counts a request against the rules that match its operations. If the request would exceed any of
+// them, it is counted against none and Charge returns a *Refusal. stored returns the current size in bytes of
+// a key and its value, or 0 if the key does not exist. It is called without the lock, and only if the rate
+// limits allow the request.
 func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key []byte) int, now time.Time) error {
 	charges := make([]charge, 0, 4)
 	var sized []sizedPut
@@ -272,7 +273,7 @@ func (c *Controller) checkLocked(from Origin, kind string, charges []charge, now
 	return nil
 }
 
-// exceeds returns the limit that has no room for the charge, or "".
+// exceeds describes the limit that the charge would exceed, or returns "" if there is none.
 func (ch charge) exceeds(now time.Time) string {
 	switch r := ch.rule; {
 	case ch.grown > 0 && r.use.size+ch.grown > r.size:

@@ -87,7 +87,8 @@ func (r *Rule) set(name string, n *yaml.Node) (err error) {
 	case "name":
 		r.name = n.Value
 	case "match":
-		if err = eachField(n, r.match.set); r.match.text == "" {
+		err = eachField(n, r.match.set)
+		if r.match.text == "" {
 			r.match.text = "all"
 		}
 	case "requests":
@@ -145,7 +146,7 @@ func (m *match) set(name string, n *yaml.Node) (err error) {
 	return err
 }
 
-// pattern compiles a text in which * is any text.
+// pattern compiles a glob in which * matches any text.
 func pattern(text string) (*regexp.Regexp, error) {
 	return regexp.Compile("(?s)^" + strings.ReplaceAll(regexp.QuoteMeta(text), `\*`, ".*") + "$")
 }

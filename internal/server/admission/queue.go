@@ -19,12 +19,13 @@ const (
 
 func (l Lane) String() string { return [lanes]string{"vital", "normal", "bulk"}[l] }
 
-// stride is the inverse of a lane's share. The shares are 45 %, 45 % and 10 % if all have a backlog.
+// stride is inversely proportional to a lane's share. If all lanes have a backlog, the shares are 45%, 45% and 10%.
 func (l Lane) stride() time.Duration { return [lanes]time.Duration{2, 2, 9}[l] }
 
-// queue orders tickets by start-time fair queueing, first among lanes, then among the clients of a
-// lane. Each has a virtual time, which advances by the cost that it is served. The earliest is next.
-// One that was idle starts at the time of the last one served, so it cannot save up.
+// queue orders tickets by start-time fair queueing, first among lanes and then among the clients of a lane.
+// Each lane and client has a virtual time, which advances by the cost of the tickets served for it, and the
+// earliest goes next. After being idle it resumes at the virtual time of the last one served, so it cannot
+// accumulate credit.
 type queue struct {
 	now   time.Duration // virtual, among lanes
 	lanes [lanes]struct {
@@ -40,11 +41,11 @@ type queue struct {
 type flow struct {
 	start   time.Duration // virtual
 	index   int           // in the heap, while it has lines
-	lines   list.List     // of *line: those whose first ticket is of this flow. They take turns
+	lines   list.List     // of *line, served round-robin: the lines whose first ticket belongs to this flow
 	running int64         // weight of its tickets that have started and not left
 }
 
-// line has the waiting tickets of one connection at one gate, in the order of their arrival.
+// line holds the waiting tickets of one connection at one gate, in arrival order.
 type line struct {
 	tickets list.List
 	place   *list.Element // in flow.lines
@@ -118,7 +119,7 @@ func (q *queue) flows() int {
 	return len(q.lanes[Vital].flows) + len(q.lanes[Normal].flows) + len(q.lanes[Bulk].flows)
 }
 
-// arrivedBy returns the tickets that have waited since a time or longer.
+// arrivedBy returns the waiting tickets that arrived at or before the given time.
 func (q *queue) arrivedBy(at time.Time) (old []*Ticket) {
 	for l := range lanes {
 		for _, f := range q.lanes[l].flows {

@@ -9,7 +9,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// Histogram counts waits. Bucket i has those below Bound(i); the last one has all longer ones too.
+// Histogram counts wait times. Bucket i counts waits below Bound(i); the last bucket also counts all longer waits.
 type Histogram struct {
 	Buckets [18]int64
 	Count   int64
@@ -25,7 +25,7 @@ func (h *Histogram) add(d time.Duration) {
 	h.Sum += d
 }
 
-// waited returns the bound of the wait that only so many percent of the client's tickets exceeded.
+// waited returns an upper bound on the wait time that only the given percentage of the client's tickets exceeded.
 func (cl *client) waited(percent int64) time.Duration {
 	a, b := &cl.counts[0], &cl.counts[1]
 	longer := (a.started + b.started) * percent / 100
@@ -38,14 +38,14 @@ func (cl *client) waited(percent int64) time.Duration {
 	return 0
 }
 
-// LaneTotals are the figures of a lane since the start.
+// LaneTotals holds a lane's statistics since startup.
 type LaneTotals struct {
 	Queued  int // now
 	Waits   Histogram
 	Refused [reasons]int64 // by Reason
 }
 
-// Totals returns the figures by Lane, and whether the limits file has a mistake.
+// Totals returns the statistics indexed by Lane, and whether the limits file is invalid.
 func (c *Controller) Totals() (_ []LaneTotals, limitsInvalid bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -58,7 +58,7 @@ func (c *Controller) Totals() (_ []LaneTotals, limitsInvalid bool) {
 	return all[:], c.limitsError != ""
 }
 
-// Report returns the answer of Operations.Admission, without the member.
+// Report returns the response of Operations.Admission. The caller fills in the member's ID and name.
 func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 	out := &keelsonv1.AdmissionResponse{FairQueueing: c.cfg.Fair, MaxQueueTimeMs: c.cfg.MaxQueueTime.Milliseconds()}
 	totals, _ := c.Totals()

@@ -16,7 +16,7 @@ func connect(host int) Origin {
 	return Origin{Peer: &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, byte(host>>8), byte(host))}}}
 }
 
-// world is a member in simulated time. A write takes its cost on one processor, then a fixed delay.
+// world is a member in simulated time. A write takes its cost on one CPU, then a fixed delay.
 // Clients send a new write for each one that ends. It checks the contract of doc.go.
 type world struct {
 	*Controller
@@ -130,8 +130,8 @@ func (w *world) run(d time.Duration, senders ...*sender) {
 	}
 }
 
-// TestShares: 50 clients differ in connections, writes in flight and sizes. In each second each one
-// gets an equal part of its lane, and each lane its part of the whole.
+// TestShares runs 50 clients that differ in connections, writes in flight and sizes. It checks that in every
+// second each client gets an equal share of its lane, and each lane its share of the total.
 func TestShares(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -168,8 +168,8 @@ func TestShares(t *testing.T) {
 	}
 }
 
-// TestWindowFollowsTheDisk: the processor stays busy whatever a sync takes, and a modest client
-// does not wait for the backlog of 250 ms. The other one mixes lanes on its connections.
+// TestWindowFollowsTheDisk checks that the CPU stays busy however long a sync takes, and that a modest client
+// does not wait behind a 250 ms backlog. The heavy client mixes lanes on its connections.
 func TestWindowFollowsTheDisk(t *testing.T) {
 	w := newWorld(t, 0)
 	modest := w.join(1, 1, 1, 100, Normal)

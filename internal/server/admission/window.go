@@ -2,8 +2,8 @@ package admission
 
 import "time"
 
-// Costs are estimates of the time on a processor, from bench/NOTES.md. Mostly their ratios
-// matter, because the window follows the measured latency.
+// Costs are estimates of CPU time, taken from bench/NOTES.md. It is mostly their ratios that matter, because
+// the window adapts to the measured latency.
 const (
 	writeCost     = 12 * time.Microsecond // without applying
 	writeByteCost = 2 * time.Nanosecond
@@ -16,33 +16,35 @@ const (
 	// minWindow is 128 small puts or 1 MiB. maxWindow is what package grpcserver lets in, 64 MiB.
 	minWindow = 2 * time.Millisecond
 	maxWindow = 64 * minWindow
-	// slowdown is the latency that the window aims at, as a multiple of the base. It is above 2,
-	// because a write under load waits for the sync before its own.
+	// slowdown is the target latency as a multiple of the base latency. It is above 2 because a write under load
+	// also waits for the sync that precedes its own.
 	slowdown = 3
-	// probeRounds is after how many rounds the base is measured again. That takes three short ones.
+	// probeRounds is the number of rounds between measurements of the base latency. A measurement takes three
+	// short rounds.
 	probeRounds = 128
 )
 
-// window finds how much cost may be in flight: enough to keep disk and network busy, and so little
-// that the backlog is in the queue. It changes once in a round, which ends when a write is applied
-// that started in it.
+// window determines how much cost may be in flight: enough to keep the disk and the network busy, but little
+// enough that the backlog stays in the fair queue. The size changes once per round. A round ends when a write
+// that started during it is applied.
 //
-// The base is the latency with at most minWindow in flight. Under a lasting backlog the window
-// shrinks to that at intervals, because disk and network may have become faster or slower.
+// The base latency is the latency with at most minWindow in flight. Under a sustained backlog the window
+// periodically shrinks to minWindow to measure it again, because the disk or the network may have become
+// faster or slower.
 type window struct {
 	size time.Duration
 	base time.Duration
 	age  int // of base, in rounds
 
-	began        time.Time     // the round
-	sum          time.Duration // of the latencies in it
+	began        time.Time     // when the round began
+	sum          time.Duration // total latency of the round's writes
 	writes       int
-	peak, before time.Duration // the most that a write found in flight, in this round and the last
+	peak, before time.Duration // peak cost in flight in this round and the previous one
 }
 
 func (w *window) started(inFlight time.Duration) { w.peak = max(w.peak, inFlight) }
 
-// applied takes the latency of a write. inUse is false while the size limits nothing.
+// applied records the latency of a write. inUse is false while the window size is not being enforced.
 func (w *window) applied(started, now time.Time, inUse bool) {
 	w.sum += now.Sub(started)
 	w.writes++
@@ -60,7 +62,7 @@ func (w *window) applied(started, now time.Time, inUse bool) {
 		w.size = minWindow
 	case inUse:
 		w.age++
-		// Half of the step, because the latency shows a change one round late.
+		// Take only half of the step, because the latency reflects a change one round late.
 		factor := min((1+float64(slowdown*w.base)/float64(latency))/2, 2)
 		if factor < 1 || wasFull {
 			w.size = time.Duration(float64(w.size) * factor)

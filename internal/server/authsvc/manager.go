@@ -20,13 +20,13 @@ import (
 type Config struct {
 	Store  *auth.Store
 	Tokens auth.Tokens
-	// Recovered is the last entry that was in the log when the member started. Logins up
-	// to it give no tokens: those ended with the process before. RecoveredTerm is its term. An
-	// entry of a later term has replaced one that was not committed.
+	// Recovered and RecoveredTerm identify the last entry that was in the log at startup. Replaying logins up to
+	// that entry creates no tokens, because those tokens ended with the previous process. An entry with a later
+	// term is new even at a lower index: it has replaced an uncommitted entry.
 	Recovered     base.Index
 	RecoveredTerm base.Term
 	BcryptCost    int
-	// OpenPeerURLs are own addresses where every client can act as a member.
+	// OpenPeerURLs are this member's peer URLs on which any client can act as a member.
 	OpenPeerURLs []string
 	Member       Member
 	// Header returns the header of a response at a revision.
@@ -35,7 +35,7 @@ type Config struct {
 	Logger  *zap.Logger
 }
 
-// Member is what users need of the member they belong to.
+// Member is what a Manager needs from the member that it belongs to.
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
@@ -64,7 +64,7 @@ func New(cfg Config) *Manager {
 	return m
 }
 
-// AuthRequest carries out any request but Authenticate. It changes r.
+// AuthRequest executes any Auth request except Authenticate. It modifies r.
 func (m *Manager) AuthRequest(
 	ctx context.Context,
 	kind wire.Kind,
@@ -80,9 +80,8 @@ func (m *Manager) AuthRequest(
 	return m.Header(res.Revision), res.Auth, nil
 }
 
-// hashPassword replaces the password of a request by its hash. A new user may have an
-// empty password, or none. A change to an empty password takes the hash that the client
-// sent.
+// hashPassword replaces the password in a request with its hash. A new user may have an empty password, or
+// none at all. A password change with an empty password keeps the hash that the client sent.
 func (m *Manager) hashPassword(ctx context.Context, r proto.Message) (err error) {
 	switch r := r.(type) {
 	case *pb.AuthUserAddRequest:
@@ -108,7 +107,7 @@ func (m *Manager) hash(ctx context.Context, password string) (hash string, err e
 	return hash, err
 }
 
-// limited runs f when few enough passwords are being hashed.
+// limited runs f once a hashing slot is free.
 func (m *Manager) limited(ctx context.Context, f func() error) error {
 	select {
 	case m.hashing <- struct{}{}:
@@ -154,7 +153,8 @@ func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (
 	}
 }
 
-// loggedName is how many bytes of a name are logged: any client chooses it.
+// loggedName is how many bytes of a user name are logged. The limit is needed because any client can choose
+// the name.
 const loggedName = 256
 
 func (m *Manager) checkPassword(ctx context.Context, v *auth.View, r *pb.AuthenticateRequest) error {
@@ -186,8 +186,7 @@ func (m *Manager) Applied(index base.Index, term base.Term, r *state.AuthResult)
 	m.report()
 }
 
-// Installed ends all tokens, after the store was replaced by the one of another member:
-// passwords may have changed.
+// Installed invalidates all tokens after a snapshot has replaced the store, because passwords may have changed.
 func (m *Manager) Installed() {
 	m.Tokens.ForgetAll()
 	m.report()
@@ -204,7 +203,8 @@ func (m *Manager) report() {
 	m.Logger.Info(map[bool]string{true: "enabled authentication", false: "disabled authentication"}[v.Enabled()])
 	if v.Enabled() && len(m.OpenPeerURLs) > 0 {
 		m.Logger.Warn(
-			"authentication does not protect the peer port: whoever reaches it has full control; use TLS with --peer-client-cert-auth",
+			"authentication does not protect the peer port: whoever reaches it has full control; "+
+				"use TLS with --peer-client-cert-auth",
 			zap.Strings("listen-peer-urls", m.OpenPeerURLs),
 		)
 	}

@@ -120,8 +120,8 @@ func TestStaleCheckIsRepeated(t *testing.T) {
 	}
 }
 
-// TestTokensEnd: tokens of logins before the start are none, and those of later ones end when
-// passwords may have changed.
+// TestTokensEnd checks that logins from before startup create no tokens, and that later tokens are invalidated
+// when passwords may have changed.
 func TestTokensEnd(t *testing.T) {
 	login := func(user string) *state.AuthResult {
 		return &state.AuthResult{Login: auth.Login{User: user, Word: user}}

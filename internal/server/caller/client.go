@@ -15,15 +15,15 @@ type Client interface {
 	Peer() *peer.Peer
 }
 
-// Metadata that identifies the user. Calls of the gateway have the third one, because their
-// certificate is that of the gateway.
+// Metadata keys that identify the user. MetaGateway marks calls from the JSON gateway, whose certificate is
+// the gateway's rather than the user's.
 const (
 	MetaToken         = "token"
 	metaAuthorization = "authorization"
 	MetaGateway       = "grpcgateway-accept"
 )
 
-// FromContext returns the client of a call of package grpc.
+// FromContext returns the client of the gRPC call that ctx belongs to.
 func FromContext(ctx context.Context) Client { return contextClient{ctx} }
 
 type contextClient struct{ ctx context.Context }
@@ -54,8 +54,7 @@ func token(c Client) (string, bool) {
 	return c.Metadata(metaAuthorization)
 }
 
-// WithToken returns a context as if its client had sent a token. An empty one changes
-// nothing.
+// WithToken returns a context that looks as if its client had sent token. If token is empty, it returns ctx.
 func WithToken(ctx context.Context, token string) context.Context {
 	if token == "" {
 		return ctx
@@ -66,28 +65,28 @@ func WithToken(ctx context.Context, token string) context.Context {
 // rootKey marks contexts of AsRoot.
 type rootKey struct{}
 
-// AsRoot returns a context for what the member does by itself.
+// AsRoot returns a context with root's permissions, for requests that the member makes on its own behalf.
 func AsRoot(ctx context.Context) context.Context { return context.WithValue(ctx, rootKey{}, true) }
 
 // InProcess is the credentials.AuthInfo of a connection that the member makes to itself, for a user
 // whom it has authenticated. No connection from the network has it.
 type InProcess struct {
-	User string // "": none
+	User string // empty if there is no user
 }
 
 // AuthType implements credentials.AuthInfo.
 func (InProcess) AuthType() string { return "in-process" }
 
-// A client inside the process has an address of PipeNetwork. It gets the size of a large response in
-// the header SizeHeader, so that it can refuse the response before that is in its memory.
+// An in-process client has an address on PipeNetwork. It gets the size of a large response in the SizeHeader
+// header, so that it can reject the response before reading it into memory.
 const (
 	PipeNetwork = "pipe"
 	SizeHeader  = "keelson-response-bytes"
 )
 
-// A client that sets the metadata MetaAnnounceSizes on a stream gets an announcement before each
-// message of AnnouncedFrom bytes or more. That is a message of AnnouncementBytes with the size, in a
-// field that no response has.
+// A client that sets the MetaAnnounceSizes metadata on a stream gets an announcement before each message of
+// AnnouncedFrom bytes or more. An announcement is a message of AnnouncementBytes bytes that carries the size
+// in a field that no response uses.
 const (
 	MetaAnnounceSizes = "keelson-announce-sizes"
 	AnnouncedFrom     = 64 << 10

@@ -2,29 +2,29 @@ package caller
 
 import "keelson/internal/base/wire"
 
-// Completion is where the answer to a request goes that no goroutine waits for.
+// Completion receives the response to an asynchronous request, for which no goroutine waits.
 type Completion interface {
-	// Client is asked only while the request is let in.
+	// Client's methods are called only while the request is being admitted.
 	Client
-	// Answer is the last call, once, on any goroutine, and must not block. Either err is
-	// not nil; or large is a frame, from now on the Completion's; or msg is the
-	// encoded answer, valid during the call only.
+	// Answer delivers the response. It is the last call, is made once on any goroutine, and must not block. The
+	// response is err if that is not nil; otherwise large, a frame that the Completion now owns; otherwise msg,
+	// the encoded response, which is valid only during the call.
 	Answer(msg []byte, large *wire.Frame, err error)
-	// AnswerFrom is Answer with one that is made while it is sent. It blocks until then,
-	// and closes src.
+	// AnswerFrom is like Answer for a response that is encoded while it is sent. It blocks until the response is
+	// sent, and closes src.
 	AnswerFrom(src RangeSource)
-	// Keep is called while the request is let in: raw is a copy of its bytes that does not
-	// change until Answer has returned.
+	// Keep is called while the request is being admitted. raw is a copy of the request's bytes that stays
+	// unchanged until Answer returns.
 	Keep(raw []byte)
-	// Lane is what to flush when the answers of a batch were given.
+	// Flusher returns what to flush after all responses of a batch have been delivered.
 	Lane() Lane
 }
 
-// Lane sends the answers of many Completions on when it is flushed.
+// Flusher sends the buffered responses of many Completions at once.
 type Lane interface{ Flush() }
 
-// RangeSource is an answer that is made while it is sent. One goroutine uses it;
-// Close is called once.
+// RangeSource is a response that is encoded while it is sent. It is not safe for concurrent use, and Close
+// must be called exactly once.
 type RangeSource interface {
 	Size() int    // bytes of the message
 	Count() int64 // as in the message
@@ -32,7 +32,7 @@ type RangeSource interface {
 	Close()
 }
 
-// Whole returns an answer that came as a frame or as a source, which is closed, as a frame.
+// Whole returns a response as a single frame. If the response is a source, Whole reads and closes it.
 func Whole(f *wire.Frame, src RangeSource, err error) (*wire.Frame, error) {
 	if src == nil {
 		return f, err

@@ -1,12 +1,11 @@
-// Package caller finds out who makes a request, and says where its answer goes.
+// Package caller identifies the user who makes a request, and defines where the response goes.
 //
-// With authentication on, the user is:
+// With authentication enabled, the user depends on what the request carries:
 //
-//	a token      the user that logged in for it; an unknown one is refused, whatever
-//	             is asked for
+//	a token      the user who logged in to get it; any request with an unknown
+//	             token is rejected
 //	no token     the common name of the client's certificate, with --client-cert-auth
-//	neither      no user, without any rights
+//	neither      no user, and no permissions
 //
-// While authentication is off, every caller may do everything. What a user may do is
-// said by auth.Caller.
+// With authentication disabled, every caller may do everything. auth.Caller decides what a user may do.
 package caller

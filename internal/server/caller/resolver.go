@@ -17,10 +17,10 @@ import (
 type Resolver struct {
 	Store  *auth.Store
 	Tokens auth.Tokens
-	// Certificates takes the common name of a certificate for the user's.
+	// Certificates makes a certificate's common name count as the user name.
 	Certificates bool
 	Applied      func() base.Index
-	// Linearize waits until this member knows all that was committed.
+	// Linearize waits until this member has applied everything that is committed.
 	Linearize func(context.Context) error
 	Logger    *zap.Logger
 }
@@ -43,7 +43,7 @@ func (r *Resolver) identify(c Client, revision uint64) (*auth.Identity, error) {
 		return r.certified(c, revision), nil
 	}
 	token = strings.TrimPrefix(token, "Bearer ")
-	applied := r.Applied() // before, so that a login that comes between is not missed
+	applied := r.Applied() // read first, so that a login applied in between is not missed
 	who, ok := r.Tokens.Identify(token, revision)
 	switch {
 	case ok:
@@ -54,8 +54,8 @@ func (r *Resolver) identify(c Client, revision uint64) (*auth.Identity, error) {
 	return nil, errs.ErrInvalidAuthToken
 }
 
-// certified takes the common name of a verified certificate for the user's name, also
-// when it is empty. An InProcess connection names its user itself.
+// certified uses the common name of a verified certificate as the user name, even if it is empty. An InProcess
+// connection carries its own user name.
 func (r *Resolver) certified(c Client, revision uint64) *auth.Identity {
 	if c.Peer() == nil {
 		return nil
@@ -75,8 +75,8 @@ func (r *Resolver) certified(c Client, revision uint64) *auth.Identity {
 	return nil
 }
 
-// Of returns the user of a context. If the login of its token is not applied here yet, it waits
-// until everything is applied that is committed now.
+// Of returns the user of the call that ctx belongs to. If the token's login has not been applied here yet, Of
+// waits until everything committed so far is applied.
 func (r *Resolver) Of(ctx context.Context) (auth.Caller, error) {
 	v := r.Store.View()
 	if !v.Enabled() {
@@ -91,17 +91,18 @@ func (r *Resolver) Of(ctx context.Context) (auth.Caller, error) {
 			r.Logger.Warn("a token could not be checked: the login may not have arrived here yet", zap.Error(err))
 			return who, errs.ErrInvalidAuthToken
 		}
-		if who, err = r.Now(contextClient{ctx}); errors.Is(err, auth.ErrAhead) {
+		who, err = r.Now(contextClient{ctx})
+		if errors.Is(err, auth.ErrAhead) {
 			err = errs.ErrInvalidAuthToken
 		}
 	}
 	return who, err
 }
 
-// CheckRoot refuses every caller but root, while authentication is on.
+// CheckRoot rejects every caller except root if authentication is enabled.
 func (r *Resolver) CheckRoot(ctx context.Context) error { return r.check(ctx, auth.Caller.CheckRoot) }
 
-// CheckKnown refuses callers without a user, while authentication is on.
+// CheckKnown rejects anonymous callers if authentication is enabled.
 func (r *Resolver) CheckKnown(ctx context.Context) error { return r.check(ctx, auth.Caller.CheckKnown) }
 
 func (r *Resolver) check(ctx context.Context, check func(auth.Caller) error) error {

@@ -108,8 +108,8 @@ func TestWho(t *testing.T) {
 	}
 }
 
-// TestChecks: without a user almost everything is refused. Only root may do everything. While
-// authentication is off, every caller may.
+// TestChecks checks that an anonymous caller may do almost nothing and only root may do everything, unless
+// authentication is disabled.
 func TestChecks(t *testing.T) {
 	r := newResolver(t, &log{}, 0)
 	for _, c := range []struct {
@@ -149,7 +149,7 @@ func TestLoginAhead(t *testing.T) {
 		t.Errorf("in the end: %q, %v", who.Name(), err)
 	}
 
-	// The login is applied behind the look at the tokens.
+	// The login is applied just after the token lookup.
 	*l = log{applied: 4, login: 5, lookup: func() { l.applied = 5 }}
 	if _, err := r.Now(FromContext(ctx)); !errors.Is(err, auth.ErrAhead) {
 		t.Errorf("applied meanwhile: %v", err)

@@ -7,14 +7,14 @@ import (
 
 // Timed is a request that records where it spends its time. A Completion may implement it.
 type Timed interface {
-	// Agreed is called before the answer, with the end of the wait for raft: the entry began to be
+	// Agreed is called before the response with the time at which the wait for raft ended: the entry began to be
 	// applied, the read index was reached, or the wait failed.
 	Agreed(at time.Time)
 }
 
 type timedKey struct{}
 
-// WithTimed returns the context for a request that blocks. It must not be used after the answer.
+// WithTimed returns a context that carries t, for a blocking request. It must not be used after the response.
 func WithTimed(ctx context.Context, t Timed) context.Context {
 	return context.WithValue(ctx, timedKey{}, t)
 }

@@ -1,25 +1,25 @@
-// Package catchup sends a member's state to members that are behind, and receives one.
+// Package catchup sends snapshots to members that have fallen behind, and receives them.
 //
-// A member is behind when it needs entries that the raft log of the leader no longer has.
-// It gets the whole state instead, and the log from there on:
+// A member has fallen behind when it needs entries that the leader's raft log no longer has. It gets a
+// snapshot of the whole state instead, followed by the log from that point:
 //
-//	leader    Send      capture the state, stream it at a pace that spares the writes
-//	          HoldsLog  keep the entries that follow it, until the member has them
-//	follower  Receive   store the state next to the one in use, build its index
-//	          Take      raft accepted it: package server switches to it
-//	          Ignore    raft did not: delete it
+//	leader    Send      capture the state and stream it, paced to protect write latency
+//	          HoldsLog  keep the entries that follow the snapshot until the member has them
+//	follower  Receive   store the snapshot next to the current state and build its index
+//	          Take      raft accepted the snapshot: package server switches to it
+//	          Ignore    raft ignored the snapshot: delete it
 //
-// Export streams the same state to a client that makes a backup, at the same pace.
-// docs/internals/flow-catchup.md has the whole way, package transfer the formats.
+// Export streams a snapshot to a client that is making a backup, using the same pacer. See
+// docs/internals/flow-catchup.md for the whole flow and package transfer for the formats.
 //
 // # Bounds
 //
-// States being sent to members: sendsAtOnce, one to each. States being received: one.
-// States that wait for raft's decision: maxPending. Memory is that of package transfer. The
-// files of a state stay on disk while it is sent.
+// At most sendsAtOnce snapshots are sent at a time, and only one to each member. One is received at a time,
+// and at most maxPending wait for raft's decision. Package transfer bounds the memory. A snapshot's files stay
+// on disk while it is being sent.
 //
 // # Goroutines
 //
-// One for each state that is sent to a member, and one for each that is deleted. They end
-// with the lifecycle.Group. After it has stopped, Close deletes what was not installed.
+// Each snapshot that is being sent to a member or deleted has a goroutine, which ends with the
+// lifecycle.Group. After the group has stopped, Close deletes the snapshots that were not installed.
 package catchup

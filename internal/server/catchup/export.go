@@ -14,27 +14,27 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// exportChunk is how much of the file a message holds. etcd has 32 KiB; with the few bytes
-// around them they would go into buffers of the next size, a megabyte, and clearing those
-// took a third of all the time.
+// exportChunk is how many bytes of the file one message holds. etcd uses 32 KiB, but with its framing such a
+// message would need the next buffer size, a megabyte, and clearing those buffers would take a third of the
+// total time.
 const exportChunk = 28 << 10
 
-// So many bytes count for the pace as one byte to a member. That member's disk, often the one that
-// is written to here, has to take its bytes as well.
+// For pacing, this many exported bytes count as one byte sent to a member. Bytes sent to a member weigh more
+// because it must also write them to its disk, which is often the same device as ours.
 const (
-	// backupWeight is for automatic backups, which are in no hurry: at least 64 MiB/s.
+	// backupWeight is for automatic backups, which are not urgent. It allows at least 64 MiB/s.
 	backupWeight = 4
-	// clientWeight is for a client, which waits for its snapshot: at least 384 MiB/s. etcd has no
-	// pace, and sends some 300 MB/s on two processors.
+	// clientWeight is for a client that is waiting for its snapshot. It allows at least 384 MiB/s; etcd does not
+	// pace snapshots, and sends about 300 MB/s on two cores.
 	clientWeight = 24
 )
 
-// Export sends the state to a client as an etcd database file, followed by its SHA-256.
-// Writes go on meanwhile. The files of the state stay on disk until Export returns. Its errors
-// are those of send, of ctx, and *revlog.CorruptError for damaged storage.
+// Export streams the state to a client as an etcd database file, followed by its SHA-256. Writes continue in
+// the meantime, and the state's files stay on disk until Export returns. It returns the errors of send and
+// ctx, and *revlog.CorruptError for damaged storage.
 //
-// The layout of the file needs all records before the client has taken a byte. So one is computed at
-// a time, and other calls wait for that. None waits for the client of another.
+// Computing the file's layout requires a pass over all records before the client receives a byte, so only one
+// layout is computed at a time and other calls wait their turn. No call ever waits for another call's client.
 func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) error) error {
 	start := m.Clock.Now()
 	select {
@@ -70,8 +70,7 @@ func (m *Manager) Export(ctx context.Context, send func(*pb.SnapshotResponse) er
 	return nil
 }
 
-// WriteDB writes a captured state as etcd's database file, at a pace that spares the writes of this
-// member.
+// WriteDB writes a captured state as an etcd database file, paced to protect this member's write latency.
 func (m *Manager) WriteDB(ctx context.Context, w io.Writer, o transfer.DBOptions, st *transfer.State) error {
 	return m.writePaced(ctx, w, o, st, backupWeight)
 }
@@ -92,7 +91,7 @@ type chunks struct {
 	send    func(*pb.SnapshotResponse) error
 	version string
 	digest  hash.Hash
-	left    int64 // of the file
+	left    int64 // bytes of the file not yet sent
 	buf     []byte
 }
 

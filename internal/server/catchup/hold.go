@@ -9,15 +9,14 @@ import (
 	"keelson/internal/base"
 )
 
-// A member that was sent a state needs the entries after it. If they are gone, it is sent
-// another state, and so on as long as clients write. So the log is held
+// A member that was sent a snapshot needs the entries that follow it. If they are gone, it needs another
+// snapshot, and that can repeat for as long as clients write. The log is therefore held:
 //
-//	while a state is being sent                      for any member
+//	while a snapshot is being sent                   to any member
 //	then, until the member has those entries         as long as it makes progress
 //	never                                            when the disk is nearly full
 //
-// In the last case the member needs a later state: it can wait, the writes of this member
-// cannot.
+// In the last case the member needs another snapshot, because it can wait and this member's writes cannot.
 const (
 	// holdLog is how long the log is held for a member that makes no progress.
 	holdLog = 30 * time.Second
@@ -27,7 +26,7 @@ const (
 	holdFree = 32 << 20
 )
 
-// HoldsLog reports whether the log below an index must stay for members that catch up.
+// HoldsLog reports whether the log below the given index must be kept for members that are catching up.
 func (m *Manager) HoldsLog(below base.Index) bool {
 	if !m.recipients.any() {
 		return false
@@ -44,7 +43,7 @@ func (m *Manager) HoldsLog(below base.Index) bool {
 	free, err := m.FS.FreeBytes(m.SnapDir)
 	if err == nil && free < holdFree {
 		m.Logger.Warn(
-			"the disk runs short: the log is not kept for members that are being sent a snapshot, they may need another one",
+			"the disk is nearly full; releasing the log although members that are being sent a snapshot may need another one",
 			zap.Int64("free-bytes", free),
 		)
 		return false
@@ -52,8 +51,8 @@ func (m *Manager) HoldsLog(below base.Index) bool {
 	return true
 }
 
-// recipients are the members that are being sent a state, and those that got one and are
-// still catching up from the log.
+// recipients are the members that are being sent a snapshot, and those that have received one and are still
+// catching up from the log.
 type recipients struct {
 	mu         sync.Mutex
 	sending    map[base.MemberID]bool
@@ -70,7 +69,7 @@ func newRecipients() recipients {
 	return recipients{sending: map[base.MemberID]bool{}, catchingUp: map[base.MemberID]progress{}}
 }
 
-// begin notes that a state is being sent to a member; false if one is already.
+// begin records that a snapshot is being sent to a member. It returns false if one already is.
 func (r *recipients) begin(to base.MemberID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,7 +80,7 @@ func (r *recipients) begin(to base.MemberID) bool {
 	return true
 }
 
-// end notes that the state was sent. Without ok the member will be sent another one.
+// end records the end of a transfer. If ok is false, the member will be sent another snapshot.
 func (r *recipients) end(to base.MemberID, ok bool, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,8 +96,8 @@ func (r *recipients) any() bool {
 	return len(r.sending)+len(r.catchingUp) > 0
 }
 
-// needLog reports whether a member needs the log below an index. matches are the last
-// entries that the members have, as far as this one knows.
+// needLog reports whether any recipient needs the log below the given index. matches holds each member's last
+// entry, as far as this member knows.
 func (r *recipients) needLog(now time.Time, below base.Index, matches map[base.MemberID]base.Index) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

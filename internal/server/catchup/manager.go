@@ -33,11 +33,11 @@ type Config struct {
 	// Diverged is called when a snapshot is rejected because it does not continue this member's data.
 	// It must not block, and may be nil.
 	Diverged func()
-	// IsOutvoted reports whether a majority has other data than this member, which then sends its own to
-	// no member. It may be nil.
+	// IsOutvoted reports whether this member's data differs from the majority's, in which case it sends no
+	// snapshots. It may be nil.
 	IsOutvoted func() bool
-	// Transfer is how a received state is built. FS, Clock and Logger are those above. An
-	// empty StateDir is the directory around SnapDir.
+	// Transfer configures how a received snapshot is stored. Its FS, Clock and Logger are taken from this Config.
+	// If StateDir is empty, the parent of SnapDir is used.
 	Transfer  transfer.Options
 	HashBytes int64 // mvcc.Config.HashMaxBytes
 	// FreeSpace deletes files that the member can do without. It is called when a snapshot did not
@@ -74,7 +74,7 @@ type Replica interface {
 
 // Peers are the connections to the other members.
 type Peers interface {
-	// SnapshotFormat returns the best format of package transfer that a member takes.
+	// SnapshotFormat returns the best snapshot format (see package transfer) that a member accepts.
 	SnapshotFormat(id base.MemberID) string
 	// SendSnapshot sends a MsgSnap and its body. It returns when the member has stored them,
 	// and reports the outcome to raft.
@@ -83,23 +83,23 @@ type Peers interface {
 
 // Metrics are called from many goroutines.
 type Metrics interface {
-	SnapshotTook(d time.Duration) // to stream one to a client
+	SnapshotTook(d time.Duration) // time to stream a snapshot to a client
 }
 
-// Manager sends and receives states. All methods may be called from any goroutine.
+// Manager sends and receives snapshots. It is safe for concurrent use.
 type Manager struct {
 	Config
 
 	pace       pacer
 	recipients recipients
 	retries    retries
-	sends      chan struct{} // has a token for each state being sent to a member
-	receives   chan struct{} // has a token while a state is being received
+	sends      chan struct{} // has a token for each snapshot being sent to a member
+	receives   chan struct{} // has a token while a snapshot is being received
 	layouts    chan struct{} // has a token while the layout of a snapshot for a client is computed
 	pending    pending
 }
 
-// New returns a Manager. It belongs to the caller, who calls Close when Life has stopped.
+// New returns a Manager. The caller must call Close after Life has stopped.
 func New(cfg Config) *Manager {
 	cfg.Transfer.FS, cfg.Transfer.Clock, cfg.Transfer.Logger = cfg.FS, cfg.Clock, cfg.Logger
 	if cfg.Transfer.StateDir == "" {
@@ -111,10 +111,9 @@ func New(cfg Config) *Manager {
 	}
 }
 
-// Close deletes the states that were received and not taken. Those that arrive later are
-// deleted at once.
+// Close deletes the snapshots that were received but not taken. Any that arrive later are deleted immediately.
 func (m *Manager) Close() {
 	for _, r := range m.pending.close() {
-		_ = r.Incoming.Discard() // the next start removes what is left
+		_ = r.Incoming.Discard() // the next startup removes any leftovers
 	}
 }

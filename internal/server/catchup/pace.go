@@ -6,48 +6,47 @@ import (
 	"time"
 )
 
-// Sending a state slows the writes of this member down. It takes processor time, network and,
-// where members share a device, every sync of the receiver. How much that is cannot be known
-// beforehand. So the pace follows the latency of writes, window by window. A window is bad when
-// more than one in twenty of its writes was slow. Slow is half as much again as the slowest
-// twentieth took while nothing was sent.
+// Sending a snapshot slows down this member's writes. It uses CPU time and network bandwidth, and if members
+// share a device, the receiver's syncs compete with ours. The effect cannot be predicted, so the rate adapts
+// to the write latency, one window at a time. A window is bad if more than one in twenty of its writes was
+// slow. A write is slow if it took 1.5 times the 95th percentile latency measured while nothing was being
+// sent.
 //
-//	not sending  the latencies are the baseline, in which the past fades; so is the share of
-//	             windows that are bad all the same
-//	sending      a bad window halves the pace, another one raises it. The raise is such that
-//	             a pace is kept at which hardly more windows are bad than in the baseline,
-//	             and never more than badMost
+//	not sending  The latencies form the baseline, which decays over time. The baseline also
+//	             tracks the share of windows that are bad even without a transfer.
+//	sending      A bad window halves the rate, and any other window raises it. The increase is
+//	             chosen so that the rate settles where the share of bad windows is only slightly
+//	             above the baseline, and never above maxBadShare.
 //
-// Writes may be slow for another reason. So the pace never falls below a floor, and the
-// latencies at the floor slowly become the new baseline.
+// Writes may be slow for other reasons, so the rate never falls below a floor, and the latencies at the floor
+// gradually become the new baseline.
 const (
 	paceFloor   = 16 << 20 // bytes per second
 	paceStart   = 32 << 20
 	paceCeiling = 256 << 20
 
-	// A window is long enough for some writes, and short enough that a pace which is too
-	// high does not last.
-	windowLeast  = 100 * time.Millisecond
-	windowMost   = time.Second
-	windowWrites = 20 // end a window that has lasted windowLeast
-	windowIdle   = 5  // fewer writes say nothing, and are not worth a lower pace
+	// A window is long enough to contain several writes, and short enough that an excessive rate is corrected quickly.
+	minWindow    = 100 * time.Millisecond
+	maxWindow    = time.Second
+	windowWrites = 20 // this many writes end a window once it has lasted minWindow
+	windowIdle   = 5  // fewer writes are no evidence, and do not justify a lower rate
 
-	slowShare  = 1.0 / 20
-	slowFactor = 1.5
-	slowLeast  = 2 * time.Millisecond // less is never slow
-	badMore    = 0.02                 // of the windows may be bad, more than in the baseline
-	badMost    = 0.06
+	slowShare     = 1.0 / 20
+	slowFactor    = 1.5
+	minSlow       = 2 * time.Millisecond // a faster write never counts as slow
+	extraBadShare = 0.02                 // share of windows that may be bad in addition to the baseline's
+	maxBadShare   = 0.06
 
-	// Each window lets the past fade: half of it in two seconds of many writes, so that a
-	// load that has just ended is no baseline.
-	baselineFades = 0.04
-	baselineLeast = 5 // windows, before there is something to compare with
-	// A window while sending at the floor counts as so much of one without sending. It takes
-	// three seconds until the slowest twentieth of the baseline are such writes.
+	// The baseline decays with each window, with a half-life of two seconds under heavy writes, so that a load
+	// that has just ended does not serve as the baseline.
+	baselineFades      = 0.04
+	minBaselineWindows = 5 // windows needed before the baseline is usable
+	// floorWeight is the weight of a window at the floor rate relative to a window without a transfer. At this
+	// weight, such writes make up the slowest 5% of the baseline after three seconds.
 	floorWeight = 0.05
 )
 
-// latencyBuckets are four to a factor of two, from a microsecond to a minute.
+// latencyBuckets covers a microsecond to a minute with four buckets per doubling.
 const latencyBuckets = 104
 
 func bucketOf(took time.Duration) int {
@@ -57,14 +56,14 @@ func bucketOf(took time.Duration) int {
 	return min(int(4*math.Log2(float64(took)/float64(time.Microsecond))), latencyBuckets-1)
 }
 
-// pacer is the pace of all states that are being sent together.
+// pacer controls the combined rate of all snapshots that are being sent.
 type pacer struct {
 	mu      sync.Mutex
 	sending int
 	rate    float64   // bytes per second, while sending
-	free    time.Time // when the bytes reserved so far are sent, at the rate
+	free    time.Time // when the bytes reserved so far will have been sent at this rate
 
-	opened time.Time // the window
+	opened time.Time // when the current window began
 	n      int
 	window [latencyBuckets]uint32
 
@@ -73,7 +72,7 @@ type pacer struct {
 	windows, badWindows float64
 }
 
-// observe takes the latency of a write, as its client saw it.
+// observe records the latency of a write, as its client saw it.
 func (p *pacer) observe(now time.Time, took time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -82,7 +81,7 @@ func (p *pacer) observe(now time.Time, took time.Duration) {
 	p.n++
 }
 
-// begin counts one more state that is sent.
+// begin records the start of a transfer.
 func (p *pacer) begin(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -117,7 +116,7 @@ func (p *pacer) reserve(now time.Time, n int) time.Duration {
 
 func (p *pacer) closeIfOver(now time.Time) {
 	age := now.Sub(p.opened)
-	if age >= windowMost || age >= windowLeast && p.n >= windowWrites {
+	if age >= maxWindow || age >= minWindow && p.n >= windowWrites {
 		p.close(now)
 	}
 }
@@ -137,7 +136,7 @@ func (p *pacer) close(now time.Time) {
 	p.opened, p.n, p.window = now, 0, [latencyBuckets]uint32{}
 }
 
-// isBad judges the window.
+// isBad reports whether too many writes in the current window were slow.
 func (p *pacer) isBad() bool {
 	slow := 0
 	for _, n := range p.window[p.slowFrom():] {
@@ -148,7 +147,7 @@ func (p *pacer) isBad() bool {
 
 // slowFrom returns the first bucket that is slow.
 func (p *pacer) slowFrom() int {
-	if p.windows < baselineLeast {
+	if p.windows < minBaselineWindows {
 		return latencyBuckets
 	}
 	b, above := latencyBuckets, 0.0
@@ -157,7 +156,7 @@ func (p *pacer) slowFrom() int {
 		above += p.baseline[b]
 	}
 	b += int(math.Ceil(4 * math.Log2(slowFactor)))
-	return min(max(b, bucketOf(slowLeast)), latencyBuckets)
+	return min(max(b, bucketOf(minSlow)), latencyBuckets)
 }
 
 // adapt changes the rate after a window.
@@ -169,7 +168,7 @@ func (p *pacer) adapt(bad bool) {
 		p.rate *= 1.5
 	default:
 		// With a share b of bad windows, raising by 2^(b/(1-b)) and halving are in balance.
-		b := min(badMore+p.badWindows/max(p.windows, 1), badMost)
+		b := min(extraBadShare+p.badWindows/max(p.windows, 1), maxBadShare)
 		p.rate *= math.Exp2(b / (1 - b))
 	}
 	p.rate = min(max(p.rate, paceFloor), paceCeiling)

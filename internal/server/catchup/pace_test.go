@@ -76,7 +76,7 @@ func TestPaceNaturalStalls(t *testing.T) {
 	p.expect(t, "as ever", paceStart, paceCeiling)
 }
 
-// TestPaceForgetsLoad: a load that has ended some seconds ago is no measure.
+// TestPaceForgetsLoad checks that a load that ended a few seconds ago does not serve as the baseline.
 func TestPaceForgetsLoad(t *testing.T) {
 	p := newPaced()
 	for range 20 { // ten times as many writes as later
@@ -104,8 +104,7 @@ func TestPaceWithoutWriters(t *testing.T) {
 	p.expect(t, "nothing to compare with", paceCeiling, paceCeiling)
 }
 
-// TestPaceNewMeasure: what writes take when the pace is at its floor is not the
-// sending's fault.
+// TestPaceNewMeasure checks that the write latency at the floor rate becomes the new baseline.
 func TestPaceNewMeasure(t *testing.T) {
 	p := newPaced()
 	p.write(10*time.Second, steadily(time.Millisecond))
@@ -116,8 +115,7 @@ func TestPaceNewMeasure(t *testing.T) {
 	p.expect(t, "a minute later", paceFloor*2, paceCeiling)
 }
 
-// TestPaceReserve: two states share one pace, and what was not sent is not made up
-// for.
+// TestPaceReserve checks that two transfers share one rate, and that unused bandwidth is not made up later.
 func TestPaceReserve(t *testing.T) {
 	p := newPaced()
 	p.begin(p.now)

@@ -21,8 +21,8 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// Received is a state of another member. It is durable and its index is built, but it is not
-// in use. Its owner must pass it to Incoming.Commit or Manager.Discard.
+// Received is a snapshot from another member. It is durable and indexed, but not yet in use. Its owner must
+// pass it to Incoming.Commit or Manager.Discard.
 type Received struct {
 	Position
 	Incoming *transfer.Incoming
@@ -30,7 +30,7 @@ type Received struct {
 	Leases   *lease.Store // with their keys
 }
 
-// Position is the last entry that a state contains.
+// Position is the last entry that a snapshot contains.
 type Position struct {
 	Index base.Index
 	Term  base.Term
@@ -40,9 +40,9 @@ func positionOf(s *pb.Snapshot) Position {
 	return Position{base.Index(s.GetMetadata().GetIndex()), base.Term(s.GetMetadata().GetTerm())}
 }
 
-// Receive stores the state that comes with a MsgSnap. It returns when the state is durable
-// and ready to be installed; then the message is to be given to raft. Nothing has changed
-// until raft decides.
+// Receive stores the snapshot that accompanies a MsgSnap. It returns when the snapshot is durable and ready to
+// install, and the caller must then pass the message to raft. The member's state does not change until raft
+// accepts it.
 func (m *Manager) Receive(ctx context.Context, msg *pb.Message, format string, body io.Reader) error {
 	select {
 	case m.receives <- struct{}{}:
@@ -67,7 +67,7 @@ func (m *Manager) Receive(ctx context.Context, msg *pb.Message, format string, b
 	return err
 }
 
-// store receives a state and keeps it until raft decides.
+// store receives a snapshot and keeps it until raft accepts or ignores it.
 func (m *Manager) store(ctx context.Context, msg *pb.Message, format string, body io.Reader) error {
 	in, err := transfer.Receive(ctx, m.Transfer, msg, format, body)
 	if err != nil {
@@ -84,10 +84,9 @@ func (m *Manager) store(ctx context.Context, msg *pb.Message, format string, bod
 	return nil
 }
 
-// prepare does all that can be done before the state is in use, so that installing it takes
-// a moment only.
+// prepare does as much work as possible ahead of time, so that installing the snapshot is quick.
 func (m *Manager) prepare(r *Received) (err error) {
-	// Stores of its own show now what could not be restored later.
+	// Restoring into scratch stores detects problems now rather than during the installation.
 	s := state.Machine{
 		Leases:  m.Machine.Leases.Like(),
 		Members: m.Machine.Members.Like(),
@@ -111,8 +110,8 @@ func (m *Manager) prepare(r *Received) (err error) {
 	return nil
 }
 
-// Take returns the state that was received with a snapshot, for its installation; nil if there is
-// none. It deletes other states that are not newer.
+// Take returns the data received for s so that it can be installed, or nil if there is none. It deletes other
+// pending snapshots that are not newer.
 func (m *Manager) Take(s *pb.Snapshot) *Received {
 	r := m.pending.take(positionOf(s))
 	for _, old := range m.pending.takeUpTo(positionOf(s).Index) {
@@ -121,8 +120,7 @@ func (m *Manager) Take(s *pb.Snapshot) *Received {
 	return r
 }
 
-// Ignore deletes the state that was received with a snapshot, in the background: raft does
-// not need it. It does not block.
+// Ignore deletes the data received for s, which raft does not need. It works in the background and does not block.
 func (m *Manager) Ignore(s *pb.Snapshot) {
 	if r := m.pending.take(positionOf(s)); r != nil {
 		m.discardLater(r)
@@ -135,27 +133,27 @@ func (m *Manager) discardLater(r *Received) {
 	}
 }
 
-// Discard deletes a state that was not committed.
+// Discard deletes a snapshot that was not committed.
 func (m *Manager) Discard(r *Received) {
 	if err := r.Incoming.Discard(); err != nil {
-		m.Logger.Warn("failed to remove a received state that is not needed; the next start tries again",
+		m.Logger.Warn("failed to remove an unneeded snapshot; will retry at the next startup",
 			zap.String("directory", r.Incoming.Dir), zap.Error(err))
 	}
 }
 
-// maxPending states wait for raft's decision at most. Raft decides about one before the next
-// is sent, so more are left from messages that got lost.
+// maxPending is how many snapshots may wait for raft's decision. Raft decides on one snapshot before the next
+// is sent, so any others are left over from lost messages.
 const maxPending = 3
 
-// pending are the received states that raft has not decided about, oldest first.
+// pending holds the received snapshots that await raft's decision, oldest first.
 type pending struct {
 	mu     sync.Mutex
 	states []*Received
 	closed bool
 }
 
-// add keeps r. It returns the state that has to be discarded, if any. A repeated state is kept
-// too: raft may have accepted the first message, and ignore the second.
+// add keeps r and returns the snapshot that must be discarded, if any. A duplicate is kept too, because raft
+// may accept the first message and ignore the second.
 func (p *pending) add(r *Received) (surplus *Received) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -169,7 +167,7 @@ func (p *pending) add(r *Received) (surplus *Received) {
 	return surplus
 }
 
-// take removes the state of a position and returns it, nil if there is none.
+// take removes and returns the snapshot at the given position, or nil if there is none.
 func (p *pending) take(at Position) *Received {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -182,7 +180,7 @@ func (p *pending) take(at Position) *Received {
 	return nil
 }
 
-// takeUpTo removes the states at or below an index and returns them.
+// takeUpTo removes and returns the snapshots at or below index.
 func (p *pending) takeUpTo(index base.Index) (taken []*Received) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -195,7 +193,7 @@ func (p *pending) takeUpTo(index base.Index) (taken []*Received) {
 	return taken
 }
 
-// close removes all states and returns them. No state can be added any more.
+// close removes and returns all snapshots. None can be added afterward.
 func (p *pending) close() []*Received {
 	p.mu.Lock()
 	defer p.mu.Unlock()

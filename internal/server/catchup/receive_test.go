@@ -73,8 +73,8 @@ func TestSendAndReceive(t *testing.T) {
 	}
 }
 
-// TestReceiveRefused: bodies that are no state leave nothing behind, and one that is not newer
-// is read and dropped.
+// TestReceiveRefused checks that invalid bodies leave nothing behind, and that a stale snapshot is read and
+// dropped.
 func TestReceiveRefused(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 5

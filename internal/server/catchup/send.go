@@ -18,12 +18,11 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// sendsAtOnce is how many members are sent the state at the same time.
+// sendsAtOnce is how many members can be sent a snapshot concurrently.
 const sendsAtOnce = 2
 
-// Send sends this member's state to msg.To, in the background, as
-// replica.Snapshots.SendSnapshot demands. It does not block. After a failed transfer the next one
-// to that member is delayed, and raft waits for it like for a slow one.
+// Send sends a snapshot to msg.To in the background, as replica.Snapshots.SendSnapshot requires. It does not
+// block. After a failed transfer, the next one to that member is delayed, which raft sees as a slow transfer.
 func (m *Manager) Send(msg *pb.Message) {
 	to := base.MemberID(msg.GetTo())
 	delay, ok := m.retries.begin(to, m.Clock.Now())
@@ -63,12 +62,12 @@ func (m *Manager) send(msg *pb.Message, to base.MemberID) (ok bool) {
 	}
 	if err != nil {
 		if !m.Life.Stopping() {
-			m.Logger.Error("failed to send the state", zap.Stringer("to", to), zap.Error(err))
+			m.Logger.Error("failed to send a snapshot", zap.Stringer("to", to), zap.Error(err))
 		}
 		m.Replica.SnapshotSent(to, false)
 		return false
 	}
-	// Paced until the answer: the receiver's last syncs may be on a device we share.
+	// Keep pacing until the response arrives, because the receiver's last syncs may hit a device that we share.
 	defer m.startPacing()()
 	err = m.Peers.SendSnapshot(ctx, msg, format, func(w io.Writer) error { return m.write(ctx, w, format, st) })
 	if _, damaged := errors.AsType[*revlog.CorruptError](err); damaged {
@@ -90,8 +89,8 @@ func (m *Manager) captureForMember(ctx context.Context) (st *transfer.State, rel
 	return m.Member.Capture(ctx)
 }
 
-// Write writes this member's state as records, for a member that has asked for it. Before that it
-// calls begin with the message for transfer.Receive. The pace and the log are kept as for Send.
+// Write writes a snapshot in the records format for a member that has requested one. It first calls begin with
+// the message for transfer.Receive. It paces the transfer and holds the log as Send does.
 func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begin func(*pb.Message) error) (err error) {
 	if !m.recipients.begin(to) {
 		return fmt.Errorf("the state is being sent to %s already", to)
@@ -101,7 +100,7 @@ func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begi
 	defer cancel()
 	defer context.AfterFunc(m.Life.Context(), cancel)()
 	done := make(chan error)
-	// A stop waits for this goroutine, which reads the revision log.
+	// Shutdown waits for this goroutine, which reads the revision log.
 	if !m.Life.Go("write state", func() { done <- m.writeCaptured(ctx, w, begin) }) {
 		return errs.ErrStopped
 	}
@@ -126,8 +125,8 @@ func (m *Manager) writeCaptured(ctx context.Context, w io.Writer, begin func(*pb
 	return m.write(ctx, w, transfer.FormatRecords, st)
 }
 
-// describe returns msg for the state that is really sent. It may be newer than the one that
-// raft asked for, never older: raft would believe that the member has more than it got.
+// describe returns a copy of msg that describes the snapshot actually being sent. The snapshot may be newer
+// than raft asked for but never older, or raft would believe that the member has more than it received.
 func describe(msg *pb.Message, st *transfer.State, format string) (*pb.Message, error) {
 	ck := &st.Checkpoint
 	if asked := msg.GetSnapshot().GetMetadata().GetIndex(); uint64(ck.Applied) < asked {
@@ -161,18 +160,18 @@ func (m *Manager) write(ctx context.Context, w io.Writer, format string, st *tra
 	return transfer.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: m.Member.StorageVersion()}, st, m.awaitPace)
 }
 
-// startPacing counts one more state that is being sent, until end is called.
+// startPacing registers a transfer with the pacer until end is called.
 func (m *Manager) startPacing() (end func()) {
 	m.pace.begin(m.Clock.Now())
 	return func() { m.pace.end(m.Clock.Now()) }
 }
 
-// awaitPace waits until so many bytes may be sent.
+// awaitPace waits until the given number of bytes may be sent.
 func (m *Manager) awaitPace(bytes int) {
 	if wait := m.pace.reserve(m.Clock.Now(), bytes); wait > 0 {
 		m.Life.Sleep(m.Life.Context(), wait)
 	}
 }
 
-// ObserveWrite takes the latency of a write, as its client saw it: the pace follows it.
+// ObserveWrite records the latency of a write as its client saw it. The transfer rate adapts to these latencies.
 func (m *Manager) ObserveWrite(now time.Time, took time.Duration) { m.pace.observe(now, took) }

@@ -32,8 +32,8 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// TestOldStateIsNotSent: raft hears that a state could not be sent which is older than it asked
-// for, and the files of that state do not stay.
+// TestOldStateIsNotSent checks that a snapshot older than raft asked for is reported as failed, and that its
+// files are released.
 func TestOldStateIsNotSent(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 5
@@ -42,7 +42,8 @@ func TestOldStateIsNotSent(t *testing.T) {
 	f.awaitSent(outcome{2, false})
 }
 
-// TestSendOnce: a member is sent one state at a time, and raft hears of the refusal.
+// TestSendOnce checks that a member is sent one snapshot at a time, and that raft is told when a second is
+// rejected.
 func TestSendOnce(t *testing.T) {
 	f := newFixture(t)
 	f.recipients.begin(2)

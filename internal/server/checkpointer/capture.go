@@ -22,17 +22,17 @@ type capture struct {
 	ck       checkpoint.Checkpoint
 	conf     *pb.ConfState
 	manifest revlog.Manifest
-	bytes    int64 // of raft log since the one before
+	bytes    int64 // of raft log since the previous checkpoint
 	image    mvcc.Image
-	whole    bool // image is one
+	whole    bool // whether image is valid
 	err      error
 }
 
-// errReplaced is a checkpoint of a state that another one has replaced.
+// errReplaced means that a received snapshot has replaced the captured state.
 var errReplaced = errors.New("another state was installed meanwhile")
 
-// replaced reports whether a capture is of a state that is no longer in use. mu is held,
-// or the caller is on the log goroutine.
+// replaced reports whether the captured state is no longer in use. The caller must hold mu or be on the log
+// goroutine.
 func (m *Manager) replaced(c *capture) bool { return c.log != m.Member.Log() }
 
 // capture runs on the apply goroutine.
@@ -56,8 +56,8 @@ func (m *Manager) capture() capture {
 	return c
 }
 
-// store makes a capture durable and releases what it replaces. A full disk is no fault:
-// the checkpoint is tried again later, the raft log is kept.
+// store makes a capture durable and releases what it supersedes. A full disk is not fatal: the raft log is
+// kept and the checkpoint is retried later.
 func (m *Manager) store(c *capture, keep int) error {
 	start := m.Clock.Now()
 	if c.err == nil {
@@ -76,7 +76,7 @@ func (m *Manager) store(c *capture, keep int) error {
 	}
 	err := m.Replica.OnLog(func() error {
 		if m.replaced(c) {
-			return errReplaced // the log has the record of that one
+			return errReplaced // the log already records the received snapshot
 		}
 		return m.WAL.SaveSnapshot(c.ck.Applied, c.ck.AppliedTerm, c.conf)
 	})
@@ -94,7 +94,7 @@ func (m *Manager) store(c *capture, keep int) error {
 	return err
 }
 
-// makeDurable does steps 1 and 2 of the package comment.
+// makeDurable syncs the segments and the raft log mark, and then writes the checkpoint file.
 func (m *Manager) makeDurable(c *capture) error {
 	// The longest part needs no lock: the captured part of a log does not change.
 	if err := c.log.SyncTo(c.manifest); err != nil && !errors.Is(err, revlog.ErrRetired) {
@@ -123,7 +123,7 @@ func (m *Manager) makeDurable(c *capture) error {
 	return nil
 }
 
-// sizeOf is about the length of a checkpoint file.
+// sizeOf estimates the size of a checkpoint file in bytes.
 func sizeOf(ck *checkpoint.Checkpoint) int64 {
 	size := len(ck.Log)
 	for _, sec := range ck.Sections {
@@ -132,8 +132,8 @@ func sizeOf(ck *checkpoint.Checkpoint) int64 {
 	return int64(size)
 }
 
-// markLog notes how far the raft log is applied. After a state was received there is no
-// mark until the first entry is applied.
+// markLog records how far the raft log has been applied. After a snapshot is installed, there is no mark until
+// the next entry is applied.
 func (m *Manager) markLog(sync bool) error {
 	mark, ok := m.WAL.Mark(m.Member.Applied())
 	if !ok {
@@ -141,45 +141,45 @@ func (m *Manager) markLog(sync bool) error {
 	}
 	err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), mark, sync)
 	if errors.Is(err, vfs.ErrNoSpace) {
-		return nil // the one before is good as well
+		return nil // the previous mark is still valid
 	}
 	return err
 }
 
-// Fence makes every later start fail whose raft log does not reach to had: the log has
-// lost entries that this member had acknowledged, and it would vote without them. It is
-// called when all goroutines have ended.
+// Fence makes the member refuse to start unless its raft log reaches index had. It is used when the log has
+// lost entries that this member acknowledged, because the member must not vote without them. It must be called
+// after all goroutines have ended.
 func (m *Manager) Fence(had base.Index) {
 	if err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), wal.Mark{Index: had}, true); err != nil {
-		m.Logger.Warn("the next start may not notice at once that the raft log has lost entries", zap.Error(err))
+		m.Logger.Warn("the next startup may not immediately notice that the raft log has lost entries", zap.Error(err))
 	}
 }
 
-// reserve holds room for the next checkpoint, so that a full disk can still be cleared:
-// the raft log, too, is released only after one.
+// reserve preallocates space for the next checkpoint, so that the member can recover from a full disk: even
+// the raft log can be released only after a checkpoint.
 func (m *Manager) reserve() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.reserveLocked()
 }
 
-// reserveLocked: the next one may be larger than the last; on a disk that is nearly full
-// there is room for one like it.
+// reserveLocked allows for the next checkpoint to be larger than the last. On a nearly full disk it settles
+// for the same size.
 func (m *Manager) reserveLocked() error {
 	err := checkpoint.Reserve(m.files, m.Dir, 1<<20+2*m.size)
 	if errors.Is(err, vfs.ErrNoSpace) {
 		err = checkpoint.Reserve(m.files, m.Dir, 16<<10+m.size)
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
-		return nil // there may be some when it is written
+		return nil // there may be space by the time it is written
 	}
 	return err
 }
 
-// leastLogRoom is the room below which the raft log counts as full, in bytes.
-const leastLogRoom = 4 << 10
+// minLogSpace is the remaining capacity, in bytes, below which the raft log counts as full.
+const minLogSpace = 4 << 10
 
-// release does step 4 of the package comment.
+// release deletes the segments and raft log files that only older checkpoints needed.
 func (m *Manager) release(c *capture, keep int) error {
 	oldest, newest, err := m.releaseFiles(c, keep)
 	if err != nil || newest == 0 {
@@ -200,9 +200,9 @@ func (m *Manager) release(c *capture, keep int) error {
 		return err
 	}
 	m.WAL.AwaitRoom()
-	// After a start the revision log may have taken the space of the raft log's next file. Without
-	// that file not even a delete can be written.
-	if room, ahead := m.WAL.Room(); !ahead && room < leastLogRoom {
+	// At startup the revision log may have taken the space for the raft log's next file. Without that file not
+	// even a delete can be written.
+	if free, ahead := m.WAL.Room(); !ahead && free < minLogSpace {
 		if err := m.Member.Log().GiveUpSpare(m.WAL.RetrySpare); err != nil {
 			return err
 		}
@@ -225,13 +225,13 @@ func (m *Manager) releaseFiles(c *capture, keep int) (oldest, newest base.Index,
 	for i, k := range left {
 		manifests[i] = k.Manifest
 	}
-	// Without the lock, since deleting takes its time. If a state is installed meanwhile,
-	// this log is deleted as a whole.
+	// Deleting is slow, so it is done without the lock. If a snapshot is installed in the meantime, this whole log
+	// is deleted anyway.
 	c.log.Retain(manifests...)
 	return left[0].Applied, left[len(left)-1].Applied, nil
 }
 
-// purge deletes all checkpoints but the newest ones and returns those.
+// purge deletes all but the newest keep checkpoints and returns the remaining ones.
 func (m *Manager) purge(c *capture, keep int) ([]Kept, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -247,9 +247,8 @@ func (m *Manager) purge(c *capture, keep int) ([]Kept, error) {
 	return slices.Clone(m.kept), m.reserveLocked()
 }
 
-// releaseLog releases the raft log before the older checkpoint, but leaves catchUp entries
-// before the newest for members that lag. Files that must be written again because of their
-// encryption are not left.
+// releaseLog releases the raft log before the oldest checkpoint, but keeps catchUp entries before the newest
+// one for lagging members. It does not keep them in files whose encryption is outdated.
 func (m *Manager) releaseLog(oldest, newest, catchUp base.Index) error {
 	var first base.Index
 	if newest > catchUp {

@@ -1,22 +1,20 @@
 // Package checkpointer makes the applied state durable, and releases what only older
 // checkpoints needed.
 //
-// A checkpoint is taken in two parts. The apply goroutine captures the state between two
-// batches: the small stores encoded, the exact lengths of the segments. Then Run makes it
-// durable while entries go on being applied:
+// A checkpoint is taken in two phases. First the apply goroutine captures the state between two batches: it
+// encodes the small stores and notes the exact lengths of the segments. Then Run makes the capture durable
+// while entries continue to be applied:
 //
-//  1. every byte of the segments that it names is synced, and the mark of the raft log
-//  2. the checkpoint file is written, synced, renamed      <- it counts from here
-//  3. the raft log gets a record of it
-//  4. what only older checkpoints needed is released: segments, files of the raft log
+//  1. It syncs every segment byte that the checkpoint refers to, and the raft log mark.
+//  2. It writes, syncs and renames the checkpoint file. This is the commit point.
+//  3. It records the checkpoint in the raft log.
+//  4. It releases the segments and raft log files that only older checkpoints needed.
 //
-// Two checkpoints are kept, so that a damaged one does not lose the store.
+// Two checkpoints are kept, so that damage to one does not lose the store.
 //
-// A state received from another member may be installed meanwhile (Replace), by the apply
-// goroutine while the log goroutine waits for it. So neither may be waited for with
-// Manager.mu held, and every step checks first whether the captured state is still the
-// one in use.
+// At any time the apply goroutine may install a snapshot from another member (see Replace) while the log
+// goroutine waits for it. Code that holds Manager.mu must therefore not wait for either goroutine, and every
+// step first checks that the captured state is still in use.
 //
-// After some checkpoints RunIndex writes the key index to a file, from which a start loads
-// it sooner.
+// After some checkpoints, RunIndex writes the key index to a file to speed up the next startup.
 package checkpointer

@@ -13,38 +13,37 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// With the index file a start loads the key index instead of building it from the whole revision
-// log. After a checkpoint the index of that checkpoint is written. No data depends on the file, so
-// it is written slowly, and so rarely that it costs little compared with the log:
+// The index file lets a member load the key index at startup instead of rebuilding it from the whole revision
+// log. It is written after a checkpoint and describes that checkpoint. No data depends on the file, so it is
+// written slowly, and rarely enough to cost little compared with the log:
 //
-//	bytes of raft log since the last one    at least IndexBytes and half its size
-//	time since the last one                 its size at a pace, a faster one while
-//	                                        few writes come
+//	raft log since the last file    at least IndexBytes, and at least half the file's size
+//	time since the last file        the file's size divided by a rate, which is higher
+//	                                while there are few writes
 //
-// A finished compaction makes it due, too: the old file is slower to load, and has the names of
-// deleted keys. So does a received state, for which the old file cannot be used.
+// A finished compaction also makes a new file due, because the old one is slower to load and contains the
+// names of deleted keys. So does a received snapshot, which makes the old file unusable.
 const (
-	// indexPerSecond is what index files may take of the disk in the long run, under
-	// load and while it is quiet.
+	// indexPerSecond and indexPerSecondQuiet are the long-term disk bandwidth, in bytes per second, that index
+	// files may use under load and while the member is quiet.
 	indexPerSecond      = 512 << 10
 	indexPerSecondQuiet = 4 << 20
-	// indexPace is how fast one is written, with a pause after so many bytes, which are
-	// some 3 ms of work.
+	// An index file is written at indexPace bytes per second, with a pause after every indexPause bytes, which is
+	// about 3 ms of work.
 	indexPace  = 32 << 20
 	indexPause = 256 << 10
-	// indexRetry is how long to wait for the outcome of one, or after one could not be
-	// written.
+	// indexRetry is how long to wait for an index file to be written, and before retrying after a failure.
 	indexRetry = time.Minute
 )
 
-// index says when another index file is due.
+// index describes the last index file, to decide when the next one is due.
 type index struct {
-	bytes     int64         // of raft log since the last one
-	compacted int64         // its compaction
-	origin    uint32        // of its revision log
-	size      int64         // its length, 0 when there is none
-	next      time.Time     // not before
-	settled   *writtenIndex // what size and next are from
+	bytes     int64         // of raft log since it was written
+	compacted int64         // its compaction revision
+	origin    uint32        // origin of its revision log
+	size      int64         // its length, or 0 if there is no file
+	next      time.Time     // earliest time for the next file
+	settled   *writtenIndex // the write that size and next were derived from
 }
 
 // writtenIndex is the last index file that was written. After a failure its size is 0.
@@ -53,7 +52,7 @@ type writtenIndex struct {
 	at   time.Time
 }
 
-// bytesPerRecord is about what a record has in the raft log.
+// bytesPerRecord estimates how much raft log one record corresponds to.
 const bytesPerRecord = 100
 
 func (m *Manager) recoveredIndex() index {
@@ -69,8 +68,8 @@ func (m *Manager) recoveredIndex() index {
 
 func (m *Manager) indexFile() string { return path.Join(m.Dir, mvcc.IndexFileName) }
 
-// indexDue reports whether an index file is to be written now, with bytes of raft log
-// after the last checkpoint. It waits for the end of a compaction.
+// indexDue reports whether an index file should be written now, given the bytes of raft log since the last
+// checkpoint. No file is due during a compaction.
 func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	i := &m.index
 	switch {
@@ -78,7 +77,7 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 		return false
 	case i.settled != nil && i.settled.size == 0: // the last one has failed
 		return true
-	case i.size == 0: // a store that has shrunk replaces the file that it has
+	case i.size == 0: // the threshold applies only to the first file; a store that has shrunk still replaces its file
 		return m.Member.Log().Stats().Records >= m.IndexRecords
 	case i.origin != m.Member.Log().Origin():
 		return true
@@ -89,7 +88,7 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	return m.Compactor.Finished() != i.compacted || i.bytes+bytes >= max(m.IndexBytes, i.size/2)
 }
 
-// atPace is how long so many bytes take.
+// atPace returns how long it takes to write bytes at the given rate.
 func atPace(bytes, perSecond int64) time.Duration {
 	return time.Duration(bytes / 1024 * int64(time.Second) / (perSecond / 1024))
 }
@@ -112,8 +111,8 @@ func (m *Manager) offerIndex(c *capture) {
 	}
 }
 
-// dropOutdated deletes the index file, and copies of damaged checkpoints, if their encryption is
-// outdated. Otherwise they would stay until another index file is due, or for ever.
+// dropOutdated deletes the index file and the copies of damaged checkpoints if their encryption is outdated.
+// Otherwise they would remain until the next index file is due, or forever.
 func (m *Manager) dropOutdated() error {
 	if m.Keys == nil {
 		return nil
@@ -135,7 +134,7 @@ func (m *Manager) dropOutdated() error {
 	return err
 }
 
-// settle takes note of an index file that was written meanwhile.
+// settle records an index file that was written since the last call.
 func (i *index) settle(w *writtenIndex) {
 	if w != nil && w != i.settled {
 		i.settled, i.size = w, w.size
@@ -174,7 +173,8 @@ func (m *Manager) writeIndex(im mvcc.Image) {
 	switch {
 	case errors.Is(err, errs.ErrStopped):
 	case err != nil:
-		m.Logger.Warn("failed to write the index file; the next start makes the index from the revision log", zap.Error(err))
+		m.Logger.Warn("failed to write the index file; the next startup will rebuild the index from the revision log",
+			zap.Error(err))
 		m.written.Store(&writtenIndex{at: now.Add(indexRetry)})
 	default:
 		m.Logger.Info(

@@ -25,8 +25,7 @@ import (
 // Keep is how many checkpoints are kept.
 const Keep = 2
 
-// retryPause is how long a disk stays full before a checkpoint that released nothing is
-// tried again.
+// retryPause is how long to wait, while the disk stays full, before retrying a checkpoint that released nothing.
 const retryPause = 5 * time.Second
 
 // Config is what a Manager is built from.
@@ -37,8 +36,7 @@ type Config struct {
 	WAL       *wal.WAL
 	Space     Space
 	Compactor Compactor
-	// HoldsLog reports whether the raft log below an index must stay for members that
-	// catch up.
+	// HoldsLog reports whether the raft log below the given index must be kept for members that are catching up.
 	HoldsLog func(below base.Index) bool
 
 	FS   vfs.FS
@@ -46,14 +44,14 @@ type Config struct {
 	Dir  string
 	Kept []Kept // on disk, oldest first, all of the revision log in use
 
-	// A checkpoint is due after so many entries, as in etcd, or so many bytes of them,
-	// which bounds the time of a restart.
+	// A checkpoint is due after Entries entries, as in etcd, or after Bytes bytes of entries, which bounds the
+	// restart time.
 	Entries uint64
 	Bytes   int64
-	// CatchUpEntries of the raft log before a checkpoint stay for members that lag.
+	// CatchUpEntries is how many raft entries before a checkpoint are kept for lagging members.
 	CatchUpEntries uint64
-	// IndexRecords is how many records of the revision log make an index file worth
-	// while, IndexBytes how many bytes of the raft log another one.
+	// IndexRecords is how many revision log records make a first index file worthwhile. IndexBytes is how many
+	// bytes of raft log make the next one due.
 	IndexRecords int64
 	IndexBytes   int64
 
@@ -86,9 +84,9 @@ type Replica interface {
 	Compact(first base.Index) error
 }
 
-// Space is what is known of the room on the disk.
+// Space reports on the free space on the disk.
 type Space interface {
-	// OK returns an error while the next files of a log have no room.
+	// OK returns an error while there is no space for the next files of a log.
 	OK() error
 	// Measure is called after files were deleted.
 	Measure()
@@ -118,14 +116,14 @@ type Manager struct {
 	Config
 	files vfs.FS // FS, encrypted with Keys
 
-	requests chan struct{} // for one soon
-	now      chan request  // for one at once
-	full     chan struct{} // something waits for room on the disk
+	requests chan struct{} // asks for a checkpoint soon
+	now      chan request  // asks for a checkpoint immediately
+	full     chan struct{} // something is waiting for free space
 	advanced chan struct{} // entries were applied
 	cleared  lifecycle.Gate
 	logged   atomic.Int64 // bytes of raft log that were applied, as of the last batch
 
-	pending atomic.Bool // the last capture is not on the disk: a stop or a full disk may drop it
+	pending atomic.Bool // the last capture is not on disk yet; a shutdown or a full disk may drop it
 
 	images  chan mvcc.Image // to RunIndex
 	written atomic.Pointer[writtenIndex]
@@ -135,9 +133,9 @@ type Manager struct {
 	since since // owned by the apply goroutine, as is total
 	total int64 // bytes of raft log that were applied
 
-	mu   sync.Mutex // held while a checkpoint is written, and while a state is installed
+	mu   sync.Mutex // held while a checkpoint is written or a snapshot is installed
 	kept []Kept
-	size int64 // of the newest, about; 0 is unknown
+	size int64 // approximate size of the newest checkpoint; 0 if unknown
 }
 
 // since counts what a restart would have to apply again.
@@ -185,22 +183,22 @@ func (m *Manager) Advanced() { lifecycle.Signal(m.advanced) }
 // full. It does not block.
 func (m *Manager) MakeRoom() { lifecycle.Signal(m.full) }
 
-// AwaitRoom is MakeRoom, and waits until that checkpoint is taken, for d at most.
+// AwaitRoom calls MakeRoom and waits up to d for that checkpoint to be taken.
 func (m *Manager) AwaitRoom(ctx context.Context, d time.Duration) {
 	m.cleared.Shut()
 	m.MakeRoom()
 	m.Life.AwaitFor(ctx, &m.cleared, d)
 }
 
-// request is one for a checkpoint.
+// request asks for a checkpoint.
 type request struct {
-	keep int  // checkpoints to keep afterwards
-	full bool // because the disk is
+	keep int  // checkpoints to keep afterward
+	full bool // requested because the disk is full
 	done chan error
 }
 
-// Take takes a checkpoint now and returns when it is durable. With keep 1 the files that
-// only the one before needed are released at once.
+// Take takes a checkpoint now and returns when it is durable. If keep is 1, the files that only the previous
+// checkpoint needed are released immediately.
 func (m *Manager) Take(ctx context.Context, keep int) error {
 	done := make(chan error, 1)
 	select {
@@ -239,7 +237,7 @@ func (m *Manager) Run() {
 				m.cleared.Open()
 				continue
 			}
-			r.keep, r.full = 1, true // one releases more of the log than two
+			r.keep, r.full = 1, true // keeping one checkpoint releases more of the log than keeping two
 		case <-m.advanced:
 			if err := m.markLog(false); err != nil {
 				m.Member.Failed(err)
@@ -262,7 +260,7 @@ func (m *Manager) Run() {
 		err := m.take(r.keep)
 		m.pace.last = m.Clock.Now()
 		m.pace.took, m.pace.full = m.pace.last.Sub(start), r.full
-		if r.full { // others do not make all the room there could be
+		if r.full { // other checkpoints do not free as much space as possible
 			m.cleared.Open()
 		}
 		if r.done != nil {
@@ -271,9 +269,9 @@ func (m *Manager) Run() {
 	}
 }
 
-// mayMakeRoom reports whether a checkpoint can release some of the raft log: one of the
-// same index as the last can only if that was not taken for this, or if files were deleted
-// meanwhile.
+// mayMakeRoom reports whether a checkpoint could release some of the raft log. A checkpoint at the same index
+// as the last one can only help if the last one was not taken to free space, or if files have been deleted
+// since.
 func (m *Manager) mayMakeRoom() bool {
 	return !m.pace.full || m.Member.Applied() != m.pace.applied || m.Clock.Now().Sub(m.pace.last) >= retryPause
 }
@@ -293,9 +291,9 @@ func (m *Manager) take(keep int) error {
 	return err
 }
 
-// Last takes a checkpoint when all goroutines have ended, so that the next start has
-// nothing to apply again. It must not be called after a failure: the machine may have
-// stopped in the middle of an entry.
+// Last takes a final checkpoint after all goroutines have ended, so that the next startup has nothing to
+// replay. It must not be called after a failure, because the state machine may have stopped in the middle of
+// an entry.
 func (m *Manager) Last() {
 	if m.since.entries == 0 && !m.pending.Load() {
 		return
@@ -308,13 +306,13 @@ func (m *Manager) Last() {
 		c.err = checkpoint.Purge(m.FS, m.Dir, Keep)
 	}
 	if c.err != nil {
-		m.Logger.Warn("failed to take a last checkpoint; the next start replays the raft log instead", zap.Error(c.err))
+		m.Logger.Warn("failed to take a last checkpoint; the next startup replays the raft log instead", zap.Error(c.err))
 	}
 }
 
-// Replace is called on the apply goroutine. install makes a received state the one in use;
-// ck is its checkpoint, already on disk, and kept names it. No checkpoint is written
-// meanwhile, and older ones are deleted afterwards: they name another revision log.
+// Replace calls install, which switches to a received snapshot. ck is the snapshot's checkpoint, which is
+// already on disk, and kept describes it. No checkpoint is written during the switch, and older ones are
+// deleted afterward because they refer to another revision log. Replace must be called on the apply goroutine.
 func (m *Manager) Replace(ck *checkpoint.Checkpoint, kept Kept, install func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -324,7 +322,7 @@ func (m *Manager) Replace(ck *checkpoint.Checkpoint, kept Kept, install func() e
 	m.Member.Log().Keep(kept.Manifest)
 	m.since = since{}
 	m.kept, m.size = []Kept{kept}, sizeOf(ck)
-	if err := checkpoint.Purge(m.FS, m.Dir, 1); err != nil { // the next start ignores what is left
+	if err := checkpoint.Purge(m.FS, m.Dir, 1); err != nil { // the next startup ignores leftovers
 		m.Logger.Warn("failed to remove old checkpoints", zap.Error(err))
 	}
 	return nil

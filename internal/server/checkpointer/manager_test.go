@@ -178,7 +178,7 @@ func TestReplacedWhileTaken(t *testing.T) {
 	}
 }
 
-// TestReplacedWhileRecorded: nor does the raft log get a record of it.
+// TestReplacedWhileRecorded checks that the raft log does not record a checkpoint whose state was replaced.
 func TestReplacedWhileRecorded(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 1
@@ -313,13 +313,13 @@ func TestMayMakeRoom(t *testing.T) {
 	} {
 		f.pace = c.pace
 		if f.mayMakeRoom() != c.want {
-			t.Errorf("%s: %v", c.name, !c.want)
+			t.Errorf("%s: mayMakeRoom = %v, want %v", c.name, !c.want, c.want)
 		}
 	}
 }
 
-// TestAwaitRoom: a caller that needs room waits for the checkpoint that makes some, not for the end of
-// one that is being taken already.
+// TestAwaitRoom checks that a caller that needs free space waits for the checkpoint that frees it, not for one
+// that is already in progress.
 func TestAwaitRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
@@ -339,7 +339,7 @@ func TestAwaitRoom(t *testing.T) {
 			select {
 			case <-waited:
 				if !over {
-					t.Fatal("the checkpoint that makes room is not taken yet")
+					t.Fatal("the checkpoint that frees space has not been taken yet")
 				}
 			default:
 				if over {
@@ -360,7 +360,7 @@ func TestRaftLogGetsASpare(t *testing.T) {
 	w.AwaitRoom()
 	f.WAL, f.full, f.applied = w, vfs.ErrNoSpace, 1
 	f.disk.SetQuota(f.disk.UsedBytes() + 8<<10) // for the checkpoint
-	for index, room := uint64(1), int64(leastLogRoom); room >= leastLogRoom; index++ {
+	for index, room := uint64(1), int64(minLogSpace); room >= minLogSpace; index++ {
 		must(t, w.Append(nil, []*pb.Entry{{Index: &index, Term: proto.Uint64(1), Data: make([]byte, 500)}}, true))
 		w.AwaitRoom()
 		room, _ = w.Room()

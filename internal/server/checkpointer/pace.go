@@ -6,20 +6,20 @@ import (
 	"keelson/internal/base"
 )
 
-// Besides the checkpoints that Config.Entries and Config.Bytes make due, which bound the
-// time of a restart under any load, there are some that make it short when they cost
-// little: when writes have paused, and now and then under a light load.
+// The checkpoints that Config.Entries and Config.Bytes trigger bound the restart time under any load.
+// Additional checkpoints shorten it further when they are cheap: when writes have paused, and occasionally
+// under light load.
 const (
-	// paceLook is how often Run looks.
+	// paceLook is how often Run checks whether such a checkpoint is due.
 	paceLook = time.Second
-	// quietBytes of raft log a second are no load.
+	// Less than quietBytes of raft log per second counts as a pause.
 	quietBytes = 64 << 10
-	// pauseBytes are worth a checkpoint in a pause, lightBytes at any time: replaying
-	// them takes some 10 and 50 ms when it is all small puts.
+	// pauseBytes of raft log justify a checkpoint during a pause, and lightBytes at any time. Replaying them takes
+	// about 10 ms and 50 ms if they are all small puts.
 	pauseBytes = 1 << 20
 	lightBytes = 4 << 20
-	// lightEvery is the least time between those under load. A put that meets the
-	// syncs of a checkpoint waits for them; at most one in lightShare shall.
+	// lightEvery is the minimum time between these checkpoints under load. A put that coincides with a
+	// checkpoint's syncs has to wait for them, which should happen to at most one put in lightShare.
 	lightEvery = 5 * time.Second
 	lightShare = 250
 )
@@ -28,17 +28,17 @@ const (
 type pace struct {
 	last    time.Time     // when the last checkpoint was finished
 	took    time.Duration // how long it took
-	taken   int64         // Manager.logged at it
-	applied base.Index    // what it holds
-	seen    int64         // Manager.logged at the last look
-	quiet   bool          // next to nothing was written between the last two looks
+	taken   int64         // Manager.logged when it was taken
+	applied base.Index    // its applied index
+	seen    int64         // Manager.logged at the last check
+	quiet   bool          // almost nothing was written between the last two checks
 	full    bool          // it was taken because the disk was full
 
-	idleAt    base.Index // applied at the last look
-	committed base.Index // the raft log on disk says that this was committed
+	idleAt    base.Index // applied index at the last check
+	committed base.Index // commit index in the raft log on disk
 }
 
-// due: bytes are those of the raft log since the last checkpoint.
+// due reports whether a checkpoint is due, given the bytes of raft log since the last one.
 func (p *pace) due(bytes int64, now time.Time) bool {
 	if p.quiet {
 		return bytes >= pauseBytes
@@ -55,10 +55,9 @@ func (m *Manager) dueInPause() bool {
 	return p.due(logged-p.taken, now) || p.quiet && m.indexDue(logged-p.taken, now)
 }
 
-// storeCommit makes the commit index and the mark of the raft log durable when nothing was
-// applied since the last look. The commit index is otherwise written with the next entries
-// only, and a tool that reads the raft log of a stopped member, or etcd, would take the
-// last ones for uncommitted.
+// storeCommit makes the commit index and the raft log mark durable if nothing was applied since the last
+// check. Otherwise the commit index is written only with the next entries, so etcd or a tool that reads a
+// stopped member's raft log would treat the last entries as uncommitted.
 func (m *Manager) storeCommit() error {
 	p, applied := &m.pace, m.Member.Applied()
 	if applied != p.idleAt || applied == p.committed {

@@ -28,12 +28,12 @@ func TestCheckpointPace(t *testing.T) {
 	} {
 		p := pace{quiet: c.quiet, took: c.took, last: start}
 		if got := p.due(c.bytes, start.Add(c.since)); got != c.want {
-			t.Errorf("%s: %v", c.what, got)
+			t.Errorf("%s: due = %v, want %v", c.what, got, c.want)
 		}
 	}
 }
 
-// TestDue: a checkpoint is due after so many entries, or so many bytes of them.
+// TestDue checks that a checkpoint is due after the configured number of entries or bytes.
 func TestDue(t *testing.T) {
 	for _, c := range []struct {
 		entries int

@@ -21,8 +21,8 @@ const (
 // Config is what a Compactor is built from.
 type Config struct {
 	KV *mvcc.Store
-	// A compaction visits Batch records and then pauses for Pause, or finer at the same
-	// pace; zeroes are the defaults.
+	// A compaction visits Batch records and then pauses for Pause, or uses smaller steps at the same rate. Zero
+	// selects the default.
 	Batch int
 	Pause time.Duration
 
@@ -34,7 +34,7 @@ type Config struct {
 	Nudge func()
 	// Finished is called on the apply goroutine when a compaction has ended.
 	Finished func()
-	// Sizes are fields of a log line: what the key space takes on disk.
+	// Sizes returns log fields that describe the key space's size on disk.
 	Sizes func() []zap.Field
 }
 
@@ -45,7 +45,7 @@ type Metrics interface {
 	CompactionIndexTook(d time.Duration) // the longest slice of a compaction
 }
 
-// Compactor carries out one compaction after the other.
+// Compactor runs compactions, one at a time.
 type Compactor struct {
 	cfg      Config
 	slice    int
@@ -72,8 +72,8 @@ func New(cfg Config) *Compactor {
 	return c
 }
 
-// pace is the pace that the operator asked for, in slices as small as the usual ones:
-// 1000 records and then 10 ms is 100 and then 1 ms.
+// pace converts the rate that the operator asked for into slices of about the default size. For example, 1000
+// records per 10 ms becomes 100 records per 1 ms.
 func pace(batch int, pause time.Duration) (int, time.Duration) {
 	if batch <= 0 || pause <= 0 {
 		return defaultSlice, defaultPause
@@ -91,8 +91,8 @@ func (c *Compactor) Begin() {
 	lifecycle.Signal(c.due)
 }
 
-// Restart is called on the apply goroutine when the key space was replaced by another
-// one: the compaction under way went with it.
+// Restart is called on the apply goroutine after the key space was replaced, which ends any compaction of the
+// old one.
 func (c *Compactor) Restart() {
 	c.began = time.Time{}
 	c.removedBefore = c.cfg.KV.RemovedByCompaction()
@@ -112,7 +112,7 @@ func (c *Compactor) UnderWay() bool { return c.underWay.IsShut() }
 // Await waits until no compaction is being carried out.
 func (c *Compactor) Await(ctx context.Context) error { return c.cfg.Life.Await(ctx, &c.underWay) }
 
-// AwaitFor is Await for d at most; it reports whether none is under way.
+// AwaitFor is like Await but waits at most d. It reports whether no compaction is running.
 func (c *Compactor) AwaitFor(ctx context.Context, d time.Duration) bool {
 	return c.cfg.Life.AwaitFor(ctx, &c.underWay, d)
 }

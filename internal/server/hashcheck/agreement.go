@@ -11,20 +11,20 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Agreement says how the data of this member compares with that of the others.
+// Agreement describes how this member's data compares with the other members'.
 type Agreement struct {
 	Equal, Members int  // members with the same hash, this one included, and all members
 	Minority       bool // more than half of all members have another hash: the data here is wrong
 }
 
-// A member may apply a revision a moment later than this one. It is asked so many times.
+// Another member may apply a revision slightly later than this one, so it is asked up to askTimes times.
 const (
 	askTimes = 3
 	askPause = time.Second
 )
 
-// CompareAt compares the data at a revision that this member has. It raises no alarm. Members that do
-// not answer, or have compacted other revisions, count as not equal.
+// CompareAt compares the members' data at a revision that this member has. It raises no alarm. Members that do
+// not respond, or that have a different compaction revision, count as not equal.
 func (c *Checker) CompareAt(ctx context.Context, rev int64) (Agreement, error) {
 	for try := 1; ; try++ {
 		own, _, err := c.KV.HashKV(ctx, rev)

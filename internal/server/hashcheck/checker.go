@@ -30,13 +30,12 @@ import (
 type Config struct {
 	ID        base.MemberID
 	ClusterID base.ClusterID
-	// Interval is the time between two calls of Compare by Run, CompactionInterval that
-	// between two calls of CompareCompactions by RunCompactions. Without one (0) the
-	// method returns at once.
+	// Interval is how often Run calls Compare, and CompactionInterval is how often RunCompactions calls
+	// CompareCompactions. If an interval is 0, its method returns immediately.
 	Interval           time.Duration
 	CompactionInterval time.Duration
 	DigestInterval     time.Duration // between two calls of CompareDigests by RunDigests; 0: none
-	RequestTimeout     time.Duration // of each question to another member
+	RequestTimeout     time.Duration // for each request to another member
 
 	KV      *mvcc.Store
 	Members *membership.Store
@@ -56,10 +55,10 @@ type Config struct {
 
 // Peers are the connections to the other members.
 type Peers interface {
-	// HashKV asks the member at a URL for its hash at a revision. An *errs.Error is the
-	// member's answer, any other error means that there is none.
+	// HashKV asks the member at url for its hash at a revision. An *errs.Error is the member's response; any other
+	// error means that it did not respond.
 	HashKV(ctx context.Context, url string, cluster base.ClusterID, rev int64) (peerapi.HashKVReply, error)
-	// Digests asks the member at a URL for its digests. peerapi.ErrNoDigests means that it never has
+	// Digests asks the member at url for its digests. peerapi.ErrNoDigests means that it never has
 	// any.
 	Digests(ctx context.Context, url string, cluster base.ClusterID) (peerapi.DigestReply, error)
 }
@@ -70,16 +69,15 @@ type Member interface {
 	Linearize(ctx context.Context) error
 	// Digests returns the digests of this member.
 	Digests(ctx context.Context) (peerapi.DigestReply, error)
-	// AgreeDigest makes the digests known: the one after an entry is that of the other members.
+	// AgreeDigest adopts the other members' digest for an entry. See Digests.Agree.
 	AgreeDigest(ctx context.Context, at peerapi.Digest) error
-	// ConfirmDigests calls Digests.Confirm, and has the result stored.
+	// ConfirmDigests calls Digests.Confirm and persists the result.
 	ConfirmDigests(ctx context.Context, others map[base.MemberID]peerapi.DigestReply) error
 	// Propose puts a request into the log and waits until it is applied.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
 }
 
-// Checker compares the data of this member with that of the others. All methods may be
-// called from any goroutine.
+// Checker compares this member's data with the other members'. It is safe for concurrent use.
 type Checker struct {
 	Config
 
@@ -97,9 +95,9 @@ func New(cfg Config) *Checker {
 	return c
 }
 
-// AtStart compares the recovered state with that of the other members. It is called
-// before the member starts. An error means that another member has different data at the
-// same revision after the same compaction. Members that do not answer are left out.
+// AtStart compares the recovered state with the other members' before the member starts. It returns an error
+// if another member has different data at the same revision after the same compaction. Members that do not
+// respond are ignored.
 func (c *Checker) AtStart(ctx context.Context) error {
 	c.Logger.Info("starting initial corruption check",
 		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))
@@ -146,8 +144,7 @@ func (c *Checker) fields(own mvcc.KVHash, p peerHash) []zap.Field {
 		zap.Int64("remote-peer-compact-revision", p.reply.CompactRevision), zap.Uint32("remote-peer-hash", p.reply.Hash))
 }
 
-// ask asks all other members for their hash at a revision, at the same time. The answers
-// are ordered by member ID.
+// ask concurrently asks all other members for their hash at a revision. The responses are ordered by member ID.
 func (c *Checker) ask(ctx context.Context, rev int64) []peerHash {
 	others := c.others()
 	got := make(chan peerHash, len(others))
@@ -218,8 +215,8 @@ func (c *Checker) whileLeading(interval time.Duration, f func()) {
 	}
 }
 
-// Compare compares the present key spaces. Only the first member that differs gets the
-// alarm: the others were compared with data that may be wrong itself.
+// Compare compares the current key spaces. Only the first member that differs gets the alarm, because the
+// others were compared with data that may itself be wrong.
 func (c *Checker) Compare(ctx context.Context) error {
 	before, _, err := c.KV.HashKV(ctx, 0)
 	if err != nil {
@@ -250,10 +247,7 @@ func (c *Checker) Compare(ctx context.Context) error {
 			zap.Int64("revision-1", before.Revision),
 			zap.Int64("compact-revision-1", before.CompactRev),
 			zap.Uint32("hash-1", before.Hash),
-			zap.Int64(
-				"revision-2",
-				after.Revision,
-			),
+			zap.Int64("revision-2", after.Revision),
 			zap.Int64("compact-revision-2", after.CompactRev),
 			zap.Uint32("hash-2", after.Hash),
 		)
@@ -261,13 +255,13 @@ func (c *Checker) Compare(ctx context.Context) error {
 	if len(found) > 0 {
 		c.raiseAlarm(ctx, found[0].member)
 	}
-	answered := 0
+	responded := 0
 	for _, p := range peers {
 		if p.err == nil {
-			answered++
+			responded++
 		}
 	}
-	c.Logger.Info("finished peer corruption check", zap.Int("number-of-peers-checked", answered))
+	c.Logger.Info("finished peer corruption check", zap.Int("number-of-peers-checked", responded))
 	return nil
 }
 
@@ -281,9 +275,8 @@ func (c *Checker) RunCompactions() {
 	c.whileLeading(c.CompactionInterval, func() { checked = c.CompareCompactions(c.Life.Context(), checked) })
 }
 
-// CompareCompactions compares the hashes of the compactions after the revision checked.
-// It begins with the newest and ends with the first one that leaves no question open. It
-// returns the revision of that one, else checked.
+// CompareCompactions compares the hashes of the compactions after revision checked, newest first, and stops at
+// the first conclusive one. It returns that compaction's revision, or checked if none was conclusive.
 func (c *Checker) CompareCompactions(ctx context.Context, checked int64) int64 {
 	c.Logger.Info("starting compact hash check",
 		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))
@@ -331,7 +324,8 @@ func (c *Checker) compareCompaction(ctx context.Context, own mvcc.KVHash, peers 
 	}
 	if len(r.different) > 0 && !r.majority {
 		c.Logger.Error(
-			"Detected compaction hash mismatch but cannot identify the corrupted members, so intentionally set the memberID as 0",
+			"Detected compaction hash mismatch but cannot identify the corrupted members, "+
+				"so intentionally set the memberID as 0",
 			leader...)
 		c.raiseAlarm(ctx, 0)
 	}

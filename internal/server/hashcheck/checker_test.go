@@ -21,7 +21,7 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// urls are the answers at some URLs. There is none at the others.
+// urls holds the responses by URL. Other URLs do not respond.
 type urls map[string]error
 
 func (u urls) HashKV(_ context.Context, url string, _ base.ClusterID, rev int64) (peerapi.HashKVReply, error) {
@@ -56,7 +56,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// namedPeers answer as the first word of the URL says.
+// namedPeers respond according to the first word of the URL.
 type namedPeers struct{ urls }
 
 func (namedPeers) HashKV(ctx context.Context, url string, _ base.ClusterID, _ int64) (peerapi.HashKVReply, error) {

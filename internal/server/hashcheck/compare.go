@@ -11,12 +11,12 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// peerHash is the answer of another member.
+// peerHash is another member's response.
 type peerHash struct {
 	id    base.MemberID
 	urls  []string
 	reply peerapi.HashKVReply
-	err   error // there is no hash
+	err   error // set if there is no hash
 }
 
 // mismatch is a difference between the leader and a member.
@@ -26,10 +26,10 @@ type mismatch struct {
 	peer   *peerHash // nil: the hash of the leader itself changed
 }
 
-// compareWithLeader compares the hash of the leader with those of the others. The leader
-// hashed itself before it asked them, and again, at revision now, after it had applied
-// everything that was committed when they had answered. So no member may be ahead of now,
-// and hashes of the same revision after the same compaction must be equal.
+// compareWithLeader compares the leader's hash with the other members'. The leader computed before ahead of
+// asking them. It computed after, at revision now, once it had applied everything that was committed when they
+// responded. No member may therefore be ahead of now, and hashes of the same revision after the same
+// compaction must be equal.
 func compareWithLeader(
 	leader base.MemberID,
 	before, after mvcc.KVHash,
@@ -59,8 +59,8 @@ func compareWithLeader(
 
 // comparison is the result of comparing the hashes of one compaction.
 type comparison struct {
-	// conclusive: earlier compactions need no comparison, because all members have the
-	// same hash or because a difference was found.
+	// conclusive means that earlier compactions need not be compared, because all members have the same hash or a
+	// difference was found.
 	conclusive bool
 	// different are the members without the hash of the majority, grouped by hash. Without a
 	// majority it is all members.
@@ -79,23 +79,23 @@ type hashGroup struct {
 // compareAll compares the hashes of one compaction at all members.
 func compareAll(leader base.MemberID, own mvcc.KVHash, peers []peerHash) comparison {
 	by := map[uint64][]base.MemberID{uint64(own.Hash): {leader}}
-	answered := 0
+	responded := 0
 	for _, p := range peers {
 		if !sameCompaction(own, p) {
 			continue
 		}
-		answered++
+		responded++
 		by[uint64(p.reply.Hash)] = append(by[uint64(p.reply.Hash)], p.id)
 	}
 	if len(by) == 1 {
-		return comparison{conclusive: answered == len(peers)}
+		return comparison{conclusive: responded == len(peers)}
 	}
 	r := split(by, len(peers)+1)
 	r.conclusive = true
 	return r
 }
 
-// split separates the majority, if there is one, from the other members. by has them by hash.
+// split separates the majority, if there is one, from the other members. by groups the members by hash.
 func split(by map[uint64][]base.MemberID, members int) (r comparison) {
 	for hash, ids := range by {
 		if len(ids) >= membership.Quorum(members) {

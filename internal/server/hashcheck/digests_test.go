@@ -48,7 +48,7 @@ type digestReader struct{ *digestMember }
 
 func (m digestReader) Digests(context.Context) (peerapi.DigestReply, error) { return m.Reply(), nil }
 
-// digestPeers are members by URL, nil for one of etcd. There is no connection to the others.
+// digestPeers maps URLs to members, with nil for an etcd member. Other URLs are unreachable.
 type digestPeers map[string]*digestMember
 
 func (digestPeers) HashKV(context.Context, string, base.ClusterID, int64) (peerapi.HashKVReply, error) {
@@ -66,15 +66,15 @@ func (p digestPeers) Digests(_ context.Context, url string, _ base.ClusterID) (p
 	return m.Reply(), nil
 }
 
-// TestAgree: members whose states came without a digest agree on one. Members of etcd do not matter, but a
-// member that does not answer may know a digest.
+// TestAgree checks that members whose states came without a digest agree on one. They ignore etcd members, but
+// wait for an unresponsive member because it may know a digest.
 func TestAgree(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		known int // a member whose state has a digest, or 0
 		etcd  bool
 		began int // a member that has begun its digest among members of etcd, or 0
-		away  int // a member that does not answer, or 0
+		away  int // a member that does not respond, or 0
 		equal bool
 	}{
 		{name: "none knows", equal: true},

@@ -17,8 +17,8 @@ import (
 
 // Equality is the result of comparing digests.
 type Equality struct {
-	// Index and Time are of the last comparison in which this member was equal to all others that had
-	// digests. They are zero without one.
+	// Index and Time identify the last comparison in which this member matched all others that had digests. They
+	// are zero if there has been none.
 	Index base.Index
 	Time  time.Time
 	// Different are the members that differed from this one in the last comparison.
@@ -32,7 +32,7 @@ type Equality struct {
 // Equality returns the last result of CompareDigests.
 func (c *Checker) Equality() Equality { return *c.equality.Load() }
 
-// Outvoted has a value after each comparison that leaves this member outvoted.
+// Outvoted returns a channel that is signaled after each comparison that leaves this member outvoted.
 func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
 
 // SignalOutvoted makes Outvoted ready, for a difference from the leader that was found by other means
@@ -60,7 +60,7 @@ func (c *Checker) RunDigests() {
 	}
 }
 
-// peerDigests is the answer of another member.
+// peerDigests is another member's response.
 type peerDigests struct {
 	id    base.MemberID
 	reply peerapi.DigestReply
@@ -73,7 +73,7 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	peers := c.askDigests(ctx)
 	own, err := c.Member.Digests(ctx) // after the others, which may be behind
 	if err != nil {
-		return // it stops
+		return // the member is stopping
 	}
 	if !own.Known {
 		c.beginDigests(ctx, own, peers)
@@ -82,7 +82,7 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	for _, p := range peers {
 		theirs, ours, ok := common(p.reply, own)
 		if ok && theirs.Since > ours.Since { // it took over etcd's data, and this member has replayed the log
-			_ = c.Member.AgreeDigest(ctx, theirs) // or it stops
+			_ = c.Member.AgreeDigest(ctx, theirs) // fails only if the member stops
 			return
 		}
 	}
@@ -140,9 +140,9 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 	}
 }
 
-// ConfirmData returns an error unless a majority of the voters, not counting one member, has the HashKV
-// of this one. It reads every record of every member: digests cover only the changes since they began.
-// bytes is the size of the store. The time limit of the others grows with it.
+// ConfirmData returns an error unless a majority of the voters, excluding the member without, has the same
+// HashKV as this one. It reads every record on every member, because digests cover only the changes made since
+// they began. bytes is the size of the store, which determines the other members' timeout.
 func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes int64) error {
 	own, _, err := c.KV.HashKV(ctx, 0)
 	if err != nil {
@@ -189,13 +189,13 @@ func (c *Checker) areQuorum(ids []base.MemberID) bool {
 	return n >= membership.Quorum(len(voters))
 }
 
-// beginDigests agrees with the others on where digests begin, after a start with a state without one. If no
-// member knows it, the one with the lowest ID decides, as soon as all others have answered.
+// beginDigests agrees with the other members on where digests begin, after starting from a state that has no
+// digest. If no member knows one, the member with the lowest ID decides once all others have responded.
 func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, peers []peerDigests) {
 	first := true
 	for _, p := range peers {
 		if theirs, _, ok := common(p.reply, own); ok {
-			_ = c.Member.AgreeDigest(ctx, theirs) // or it stops
+			_ = c.Member.AgreeDigest(ctx, theirs) // fails only if the member stops
 			return
 		}
 		first = first && (errors.Is(p.err, peerapi.ErrNoDigests) || p.err == nil && !p.reply.Known && c.ID < p.id)
@@ -206,8 +206,8 @@ func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, pee
 	}
 }
 
-// common returns the digests of two members after the last entry for which both have one. ok is false if there
-// is none, or those of a are not known.
+// common returns two members' digests at the last entry for which both have one. ok is false if there is no
+// such entry, or if a's digests are unknown.
 func common(a, b peerapi.DigestReply) (ofA, ofB peerapi.Digest, ok bool) {
 	if !a.Known {
 		return ofA, ofB, false
@@ -242,7 +242,8 @@ func (c *Checker) askDigests(ctx context.Context) (all []peerDigests) {
 func (c *Checker) askDigestsOf(ctx context.Context, m membership.Member) peerDigests {
 	p := peerDigests{id: m.ID, err: errNoURL}
 	for _, url := range m.PeerURLs {
-		if p.reply, p.err = c.Peers.Digests(ctx, url, c.ClusterID); p.err == nil {
+		p.reply, p.err = c.Peers.Digests(ctx, url, c.ClusterID)
+		if p.err == nil {
 			break
 		}
 	}

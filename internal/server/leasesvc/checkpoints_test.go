@@ -51,7 +51,7 @@ func (f *fake) commitCheckpoints(t *testing.T, term base.Term, n int, remaining 
 		res.Checkpoints = append(res.Checkpoints, lease.Info{ID: base.LeaseID(c.ID), Remaining: c.Remaining_TTL})
 	}
 	f.Applied(res)
-	p.answer <- nil
+	p.result <- nil
 	synctest.Wait()
 }
 
@@ -117,7 +117,7 @@ func TestRenewalsClearCheckpointsTogether(t *testing.T) {
 			t.Fatal("RenewNow responded for a lease with a checkpoint, want it to wait")
 		}
 		r := f.renew(t.Context(), firstIDs(n)...)
-		(<-f.proposals).answer <- errs.ErrProposalDropped
+		(<-f.proposals).result <- errs.ErrProposalDropped
 		r.want(t, "after a dropped proposal")
 		f.advance(forwardPause)
 		f.commitCheckpoints(t, f.term, checkpointsAtOnce, 0)
@@ -157,7 +157,7 @@ func TestClearInherited(t *testing.T) {
 		gated.Life.Go("clear", gated.ClearInherited)
 		f.wantNoProposal(t, "before the log is applied")
 		close(ready)
-		(<-f.proposals).answer <- errs.ErrTimeout
+		(<-f.proposals).result <- errs.ErrTimeout
 		f.advance(expiryInterval)
 		f.commitCheckpoints(t, 0, 3, 0)
 		gated.wantNoProposal(t, "with the gate on")

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// Pace of expiry, etcd's: every half second at most 500 leases, 16 at a time.
+// Leases expire at etcd's rate: at most 500 every half second, 16 at a time.
 const (
 	expiryInterval  = 500 * time.Millisecond
 	revokesPerRound = 500
@@ -26,9 +26,8 @@ func (m *Manager) Run() {
 	defer t.Stop()
 	slots := make(chan struct{}, revokesAtOnce)
 	for {
-		// A process may have been stopped for a while, and another leader elected. What
-		// follows is proposed for this term only, so it cannot end leases that were
-		// renewed there.
+		// The process may have been paused while another leader was elected. The proposals below are tied to this
+		// term, so they cannot revoke leases that the new leader has renewed.
 		if term := m.lessorTerm(); term != 0 {
 			m.revokeExpired(term, slots)
 			m.maintainCheckpoints(term)

@@ -64,8 +64,8 @@ type Leader interface {
 	Ask(ctx context.Context, pause time.Duration, ask func(ctx context.Context, url string) (final bool, err error)) error
 }
 
-// Peers are the connections to the other members. An *errs.Error is the member's answer,
-// any other error means that there is none.
+// Peers are the connections to the other members. An *errs.Error is the member's response; any other error
+// means that it did not respond.
 type Peers interface {
 	RenewLease(ctx context.Context, url string, id base.LeaseID) (ttl int64, err error)
 	RenewLeases(ctx context.Context, url string, ids []base.LeaseID) (ttls []int64, err error)
@@ -93,7 +93,7 @@ type Metrics interface {
 type Manager struct {
 	Config
 	lessor *lease.Lessor
-	// checkpointing has one place. It is held while checkpoints are put into the log.
+	// checkpointing is a semaphore that is held while lease checkpoints are being proposed.
 	checkpointing chan struct{}
 	// started is the last term in which this member started the lessor. Only the goroutine that
 	// applies entries changes it.
@@ -118,10 +118,10 @@ func (m *Manager) StateChanged(st replica.State) {
 	}
 }
 
-// FirstOfTerm is called when the empty entry of a new leader is applied: everything from
-// before its term is applied too, so the lessor can start. It reports whether this member
-// is the leader of that term, and a new one. Raft replaces a refused configuration change
-// by an empty entry, which looks the same and must not start the lessor again.
+// FirstOfTerm is called when a new leader's empty entry is applied. All entries of earlier terms have been
+// applied by then, so the lessor can start. It reports whether this member has just become the leader of that
+// term. Raft also replaces a rejected configuration change with an empty entry, which looks the same but must
+// not restart the lessor.
 func (m *Manager) FirstOfTerm(term base.Term) bool {
 	if uint64(term) <= m.started.Load() || m.Leader.Term() != term {
 		return false

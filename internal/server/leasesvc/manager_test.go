@@ -41,11 +41,11 @@ type fake struct {
 	etcd       base.MemberID // the member that runs etcd, if any
 }
 
-// proposal waits until answer gets its outcome.
+// proposal waits until result gets its outcome.
 type proposal struct {
 	term    base.Term // 0: not bound to one
 	request proto.Message
-	answer  chan error
+	result  chan error
 }
 
 func (f *fake) Term() base.Term               { return f.term }
@@ -160,7 +160,7 @@ func (f *fake) ProposeAsLeader(
 	p := proposal{term, m, make(chan error, 1)}
 	f.proposals <- p
 	select {
-	case err := <-p.answer:
+	case err := <-p.result:
 		return &state.Result{}, err
 	case <-ctx.Done():
 		return nil, lifecycle.WaitError(ctx)
@@ -221,7 +221,7 @@ func TestRevocations(t *testing.T) {
 					t.Fatalf("revoked in term %d", p.term)
 				}
 				failed[p.request.(*pb.LeaseRevokeRequest).ID] = true
-				p.answer <- errs.ErrTimeout
+				p.result <- errs.ErrTimeout
 			}
 		}
 		synctest.Wait()
@@ -245,7 +245,7 @@ func TestRevocationSparesNewLease(t *testing.T) {
 		f.advance(time.Hour)
 		f.revoke(t, last)
 		f.grant(t, last, 100)
-		(<-f.proposals).answer <- nil
+		(<-f.proposals).result <- nil
 		synctest.Wait()
 		for len(f.proposals) > 0 {
 			if (<-f.proposals).request.(*pb.LeaseRevokeRequest).ID == last {
@@ -255,8 +255,8 @@ func TestRevocationSparesNewLease(t *testing.T) {
 	})
 }
 
-// TestGrantedMeanwhile: a lease is not taken for an unknown one whose grant is applied while it
-// is renewed. Another member may have answered the grant already.
+// TestGrantedMeanwhile checks that a lease whose grant is applied during its renewal is not reported as
+// unknown. Another member may already have acknowledged the grant.
 func TestGrantedMeanwhile(t *testing.T) {
 	f := newFake(t, 0)
 	defer f.Life.Stop()
@@ -377,12 +377,15 @@ func TestMissingLeaseNeedsQuorum(t *testing.T) {
 	}
 }
 
-// TestAnswersToMembers: a member that cannot prove that it leads sends the others on.
+// TestAnswersToMembers checks that a member that cannot prove its leadership tells other members to look elsewhere.
 func TestAnswersToMembers(t *testing.T) {
 	f := newFake(t, 1)
 	defer f.Life.Stop()
 	for _, c := range []struct{ unproven, want error }{
-		{nil, nil}, {errs.ErrTimeout, errs.ErrNotPrimaryLessor}, {errs.ErrNotPrimaryLessor, errs.ErrNotPrimaryLessor}, {errs.ErrStopped, errs.ErrStopped},
+		{nil, nil},
+		{errs.ErrTimeout, errs.ErrNotPrimaryLessor},
+		{errs.ErrNotPrimaryLessor, errs.ErrNotPrimaryLessor},
+		{errs.ErrStopped, errs.ErrStopped},
 	} {
 		f.unproven = c.unproven
 		if ttl, err := f.RenewLeaseHere(t.Context(), 1); !errors.Is(err, c.want) || err == nil && ttl != 100 {

@@ -93,8 +93,8 @@ func decided(ttls []int64) []int64 {
 	return ttls
 }
 
-// RenewNow is LeaseRenew without waiting. When something has to be waited for, or c is not
-// allowed to renew the lease, ok is false and LeaseRenew has the answer.
+// RenewNow is the non-blocking form of LeaseRenew. If the renewal would have to wait, or c may not renew the
+// lease, ok is false and the caller must use LeaseRenew.
 func (m *Manager) RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool, err error) {
 	if term := m.lessorTerm(); term == 0 || !m.Leader.Confirmed(term) {
 		return 0, false, nil

@@ -29,8 +29,7 @@ func (m *Manager) LeaseGrant(ctx context.Context, r *wire.LeaseGrantRequest) (*p
 	return &pb.LeaseGrantResponse{Header: m.Header(res.Revision), ID: int64(res.Granted.ID), TTL: res.Granted.TTL}, nil
 }
 
-// GrantedID returns the ID that a new lease gets: that of the request, or a new positive
-// one when that is 0.
+// GrantedID returns the ID for a new lease: the requested ID, or a new positive one if that is 0.
 func (m *Manager) GrantedID(r *wire.LeaseGrantRequest) base.LeaseID {
 	id := r.ID
 	for id == 0 {
@@ -75,8 +74,7 @@ func (m *Manager) LeaseTimeToLive(
 	return res, nil
 }
 
-// caller returns who makes a request. It refuses callers without a user, while
-// authentication is on.
+// caller returns the user of a request. It rejects anonymous callers if authentication is enabled.
 func (m *Manager) caller(ctx context.Context) (auth.Caller, error) {
 	who, err := m.Callers.Of(ctx)
 	if err == nil {
@@ -85,8 +83,8 @@ func (m *Manager) caller(ctx context.Context) (auth.Caller, error) {
 	return who, err
 }
 
-// timeToLive asks the leader for the remaining TTL of a lease. ErrLeaseNotFound when there
-// is no such lease.
+// timeToLive asks the leader for the remaining TTL of a lease. It returns ErrLeaseNotFound if there is no such
+// lease.
 func (m *Manager) timeToLive(ctx context.Context, id base.LeaseID, keys bool) (left peerapi.LeaseTTLReply, err error) {
 	err = m.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
 		if url == "" {
@@ -99,8 +97,8 @@ func (m *Manager) timeToLive(ctx context.Context, id base.LeaseID, keys bool) (l
 	return left, err
 }
 
-// timeToLiveHere answers as the leader. ErrNotPrimaryLessor when this member cannot prove
-// that it leads, ErrLeaderChanged when it is deposed meanwhile.
+// timeToLiveHere returns a lease's remaining TTL on the leader. It returns ErrNotPrimaryLessor if this member
+// cannot prove its leadership, and ErrLeaderChanged if it is deposed during the call.
 func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
 	res := peerapi.LeaseTTLReply{ID: id}
 	if err := m.Leader.Confirm(ctx); err != nil {
@@ -137,8 +135,8 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 	return res, nil
 }
 
-// LeaseTimeToLiveHere answers another member that takes this one for the leader.
-// ErrNotPrimaryLessor when this member cannot prove that it leads.
+// LeaseTimeToLiveHere serves a member that believes this one to be the leader. It returns ErrNotPrimaryLessor
+// if this member cannot prove its leadership.
 func (m *Manager) LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
 	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
 	defer cancel()
@@ -146,8 +144,8 @@ func (m *Manager) LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys
 	return left, notProven(err)
 }
 
-// notProven returns ErrNotPrimaryLessor for ErrTimeout: a leader that the other members do
-// not answer was most likely deposed.
+// notProven converts ErrTimeout to ErrNotPrimaryLessor, because a leader that gets no response from the other
+// members has most likely been deposed.
 func notProven(err error) error {
 	if errors.Is(err, errs.ErrTimeout) {
 		return errs.ErrNotPrimaryLessor
@@ -156,7 +154,7 @@ func notProven(err error) error {
 }
 
 // LeaseLeases returns the leases that this member knows. The caller must be allowed to read
-// the keys of all of them. The leader puts the one that expires first in front.
+// the keys of all of them. On the leader they are sorted by remaining TTL, shortest first.
 func (m *Manager) LeaseLeases(ctx context.Context) (*pb.LeaseLeasesResponse, error) {
 	who, err := m.caller(ctx)
 	if err != nil {

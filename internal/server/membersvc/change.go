@@ -32,15 +32,15 @@ func (m *Manager) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.
 	return &pb.MemberListResponse{Header: m.header(), Members: pbMembers(m.Members.All())}, nil
 }
 
-// errAlone refuses a new member where Config.Alone is set.
+// errAlone is returned by MemberAdd if Config.Alone is set.
 var errAlone = errs.New(errs.Unimplemented, "etcdserver: this member runs alone, without a peer transport")
 
 // maxPeerURLs limits the work for a new member: as in etcd, its URLs are parsed before the caller is
 // checked.
 const maxPeerURLs = 1024
 
-// MemberAdd adds a voter or a learner. Like etcd it keeps a URL that is given twice: the ID
-// of the new member depends on it.
+// MemberAdd adds a voter or a learner. Like etcd, it keeps duplicate URLs, because the new member's ID depends
+// on them.
 func (m *Manager) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	if len(r.PeerURLs) > maxPeerURLs {
 		return nil, errs.ErrMemberBadURLs
@@ -70,7 +70,7 @@ func (m *Manager) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.Me
 	return &pb.MemberAddResponse{Header: m.header(), Members: pbMembers(all), Member: pbMember(added)}, nil
 }
 
-// MemberRemove removes a member for ever.
+// MemberRemove removes a member permanently.
 func (m *Manager) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
 	if err := m.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
@@ -83,8 +83,8 @@ func (m *Manager) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (
 	return &pb.MemberRemoveResponse{Header: m.header(), Members: pbMembers(all)}, nil
 }
 
-// MemberUpdate changes the peer URLs of a member. Members of etcd do not check them, and
-// panic at every start when one is not a URL.
+// MemberUpdate changes the peer URLs of a member. It validates them because etcd members do not, and then
+// panic at every startup if one is malformed.
 func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	if err := m.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
@@ -93,7 +93,7 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 	current, known := m.Members.Get(updated.ID)
 	// Many releases of etcd 3.5 replace this flag along with the URLs, and would list a learner as a voter.
 	updated.IsLearner = current.IsLearner
-	if known { // an unknown one is refused as such
+	if known { // an unknown member is rejected later, as not found
 		if _, err := config.ParseURLList(r.PeerURLs); err != nil {
 			return nil, errs.ErrMemberBadURLs
 		}
@@ -111,9 +111,9 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 	return &pb.MemberUpdateResponse{Header: m.header(), Members: pbMembers(all)}, nil
 }
 
-// Replace removes a member and adds a learner, as two changes: etcd knows no joint ones. It does nothing
-// if both are done. It fails if only the first is: that removal may be an operator's. The caller has
-// checked that the cluster can do without the old member.
+// Replace removes a member and adds a learner. It makes two separate changes because etcd does not support
+// joint ones. It does nothing if both are already done, and fails if only the removal is, because an operator
+// may have removed the member. The caller must have checked that the cluster can do without the old member.
 func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner membership.Member) (err error) {
 	if _, bad := config.ParseURLList(learner.PeerURLs); bad != nil {
 		return errs.ErrMemberBadURLs
@@ -131,7 +131,8 @@ func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member
 		}
 		return nil
 	}
-	if _, err = m.change(ctx, unchanged, raftpb.ConfChangeRemoveNode, old, nil); err == nil {
+	_, err = m.change(ctx, unchanged, raftpb.ConfChangeRemoveNode, old, nil)
+	if err == nil {
 		learner.IsLearner = true
 		_, err = m.change(
 			ctx,
@@ -144,12 +145,11 @@ func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member
 	return err
 }
 
-// changePause is the pause before a change is tried again that met another one.
+// changePause is how long to wait before retrying a change that collided with another one.
 const changePause = 50 * time.Millisecond
 
-// change proposes a change of the membership when check allows it, and returns the members
-// after it. There can be one change at a time: while another one is under way this one
-// waits, and then it is checked again.
+// change proposes a membership change if check allows it, and returns the resulting members. Only one change
+// can be in progress at a time, so it waits for any other change and then calls check again.
 func (m *Manager) change(
 	ctx context.Context,
 	check func() error,
@@ -185,8 +185,8 @@ func (m *Manager) change(
 	}
 }
 
-// checkLearners keeps a learner beyond --max-learners out of the log. It would be refused when it is
-// applied, but not by a member that replays the entry with a higher limit.
+// checkLearners keeps a learner that exceeds --max-learners out of the log. The entry would be rejected when
+// it is applied, but not by a member that replays it with a higher limit.
 func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) error {
 	if cc.GetType() != raftpb.ConfChangeAddLearnerNode {
 		return nil
@@ -200,7 +200,7 @@ func (m *Manager) checkLearners(ctx context.Context, cc *raftpb.ConfChange) erro
 	return nil
 }
 
-// header returns the header of a response; those about members have no revision.
+// header returns a response header. Membership responses have no revision.
 func (m *Manager) header() *pb.ResponseHeader {
 	return &pb.ResponseHeader{
 		ClusterId: uint64(m.ClusterID),

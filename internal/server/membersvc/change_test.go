@@ -91,7 +91,8 @@ func (behind) ProposeChange(context.Context, *raftpb.ConfChange) ([]membership.M
 	return nil, errs.ErrProposalDropped
 }
 
-// TestSurplusLearnerIsNotProposed, unless the other learner has gone meanwhile.
+// TestSurplusLearnerIsNotProposed checks that a learner over the limit is not proposed, unless the other
+// learner has been removed in the meantime.
 func TestSurplusLearnerIsNotProposed(t *testing.T) {
 	members, first := membership.NewStore(1), membership.Change{Member: membership.Member{ID: 2, IsLearner: true}}
 	members.Apply(raftpb.ConfChangeAddLearnerNode, first)

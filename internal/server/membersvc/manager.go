@@ -26,11 +26,11 @@ type Config struct {
 	ClusterID  base.ClusterID
 	Name       string
 	ClientURLs []string
-	// Strict refuses changes that could cost the cluster its quorum.
+	// Strict rejects changes that could cost the cluster its quorum.
 	Strict bool
-	// Alone is a member without connections to others. It lets none join.
+	// Alone means that the member has no peer transport, so no other member can join.
 	Alone bool
-	// RequestTimeout is the one that Member.Propose has.
+	// RequestTimeout is the timeout of Member.Propose.
 	RequestTimeout time.Duration
 
 	Members *membership.Store
@@ -50,14 +50,14 @@ type Config struct {
 // Peers are the connections to the other members. All methods but Promote are called while
 // an entry is applied and must not block.
 type Peers interface {
-	// AddPeer, UpdatePeer and RemovePeer follow the membership; each may be repeated.
-	// SetPeers replaces all of it. They never name this member.
+	// AddPeer, UpdatePeer and RemovePeer track membership changes, and must be idempotent. SetPeers replaces the
+	// whole set. None of them is called with this member's ID.
 	AddPeer(id base.MemberID, urls []string)
 	UpdatePeer(id base.MemberID, urls []string)
 	RemovePeer(id base.MemberID)
 	SetPeers(all map[base.MemberID][]string)
-	// Promote asks the member at a URL to promote a learner. An *errs.Error is the
-	// member's answer, any other error means that there is none.
+	// Promote asks the member at url to promote a learner. An *errs.Error is the member's response; any other
+	// error means that it did not respond.
 	Promote(ctx context.Context, url string, id base.MemberID, token string) ([]membership.Member, error)
 }
 
@@ -67,9 +67,8 @@ type Member interface {
 	Linearize(ctx context.Context) error
 	// Propose puts a request into the log and waits until it is applied.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
-	// ProposeChange does the same with a change of the membership, however long that
-	// takes, and returns the members after it. It gives cc an ID. replica.ErrConfPending
-	// while another change is under way.
+	// ProposeChange does the same for a membership change, without a timeout, and returns the resulting members.
+	// It assigns cc an ID. It returns replica.ErrConfPending while another change is in progress.
 	ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error)
 }
 
@@ -83,7 +82,7 @@ type Metrics interface {
 type Manager struct {
 	Config
 	installed chan struct{} // wakes Publish
-	leaving   chan bool     // to Run: at once?
+	leaving   chan bool     // tells Run to leave; true means immediately
 	removed   chan struct{}
 }
 
@@ -94,7 +93,7 @@ func New(cfg Config) *Manager {
 	}
 }
 
-// ConnectPeers connects this member with exactly those that are members now.
+// ConnectPeers connects this member to exactly the current members.
 func (m *Manager) ConnectPeers() {
 	others := map[base.MemberID][]string{}
 	for _, o := range m.Members.All() {
@@ -105,7 +104,7 @@ func (m *Manager) ConnectPeers() {
 	m.Peers.SetPeers(others)
 }
 
-// Installed is called when a state was installed that came from another member.
+// Installed is called after a snapshot from another member was installed.
 func (m *Manager) Installed() {
 	m.ConnectPeers()
 	lifecycle.Signal(m.installed)
@@ -118,7 +117,7 @@ func (m *Manager) Installed() {
 func (m *Manager) Changed(res *state.Result) {
 	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
 	if res.Err != nil {
-		m.Logger.Warn("a configuration change was refused when it was applied", append(local, zap.Error(res.Err))...)
+		m.Logger.Warn("a configuration change was rejected when it was applied", append(local, zap.Error(res.Err))...)
 		return
 	}
 	id, ch := base.MemberID(res.Conf.GetNodeId()), res.Change
@@ -149,8 +148,8 @@ func (m *Manager) Changed(res *state.Result) {
 	}
 }
 
-// Removed is closed when this member was removed from the cluster and has to end. Its data
-// must be deleted.
+// Removed is closed when this member has been removed from the cluster and must exit. Its data must then be
+// deleted.
 func (m *Manager) Removed() <-chan struct{} { return m.removed }
 
 // Leave closes Removed soon: another member reported that this one was removed.
@@ -163,7 +162,7 @@ func (m *Manager) leave(atOnce bool) {
 	}
 }
 
-// errRemoved is what the log says of a member that was removed.
+// errRemoved is logged when this member has been removed.
 var errRemoved = errors.New("the member has been permanently removed from the cluster")
 
 // leaveDelay is how long a member continues after it has applied its own removal, so that the

@@ -73,8 +73,8 @@ func TestPeersFollow(t *testing.T) {
 	}
 }
 
-// TestRemoved: a member ends that learns of its removal, from the log, from a received state,
-// or from another member. Only in the last case there is no client left to be answered.
+// TestRemoved checks that a member exits when it learns of its removal from the log, a snapshot or another
+// member. Only in the last case is no client waiting for a response.
 func TestRemoved(t *testing.T) {
 	own := uint64(ownID)
 	for _, c := range []struct {
@@ -125,7 +125,7 @@ func TestRemoved(t *testing.T) {
 	}
 }
 
-// silent is a Member whose proposals get no answer.
+// silent is a Member whose proposals get no response.
 type silent struct{ Member }
 
 func (silent) Propose(ctx context.Context, _ wire.Kind, _ proto.Message) (*state.Result, error) {
@@ -133,8 +133,8 @@ func (silent) Propose(ctx context.Context, _ wire.Kind, _ proto.Message) (*state
 	return nil, ctx.Err()
 }
 
-// TestPublishedInState: the entry that publishes a member may be part of a received state. Then
-// it is not applied here, and the members of that state are looked at.
+// TestPublishedInState checks that Publish succeeds if its entry arrives as part of a snapshot and so is never
+// applied locally.
 func TestPublishedInState(t *testing.T) {
 	for _, c := range []struct {
 		name, url string

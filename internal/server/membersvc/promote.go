@@ -15,7 +15,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// readyShare of the leader's log must have reached a learner before it may vote.
+// readyShare is the fraction of the leader's log that a learner must have before it can be promoted.
 const readyShare = 0.9
 
 // MemberPromote makes a learner a voter.
@@ -46,7 +46,7 @@ func (m *Manager) Promote(ctx context.Context, id base.MemberID) ([]membership.M
 			return !errors.Is(err, errs.ErrNotLeader), err
 		}
 		all, err = m.Peers.Promote(ctx, url, id, token)
-		return err == nil || isAnswer(err) && !errors.Is(err, errs.ErrTimeout), err
+		return err == nil || isResponse(err) && !errors.Is(err, errs.ErrTimeout), err
 	})
 	return all, err
 }
@@ -97,8 +97,8 @@ func (m *Manager) checkLearner(ctx context.Context, id base.MemberID) error {
 	return nil
 }
 
-// isAnswer reports whether an error is the answer of another member.
-func isAnswer(err error) bool {
+// isResponse reports whether err is another member's response rather than a failure to reach it.
+func isResponse(err error) bool {
 	var refusal *errs.Error
 	return errors.As(err, &refusal)
 }

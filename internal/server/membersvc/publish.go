@@ -13,11 +13,11 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// publishPause is the pause before a publication that failed is tried again.
+// publishPause is how long to wait before retrying a failed publication.
 const publishPause = 100 * time.Millisecond
 
 // Publish writes the name and the client URLs of this member into the log. It returns true
-// when they are applied, and false when Life ends before.
+// once they are applied, and false if Life ends first.
 func (m *Manager) Publish() bool {
 	req := &membershippb.ClusterMemberAttrSetRequest{
 		Member_ID:        uint64(m.ID),
@@ -25,10 +25,8 @@ func (m *Manager) Publish() bool {
 	}
 	fields := []zap.Field{
 		zap.Stringer("local-member-id", m.ID),
-		zap.String(
-			"local-member-attributes",
-			fmt.Sprintf("{Name:%s ClientURLs:%v}", m.Name, m.ClientURLs),
-		), // as etcd writes them
+		// The attributes are formatted as in etcd.
+		zap.String("local-member-attributes", fmt.Sprintf("{Name:%s ClientURLs:%v}", m.Name, m.ClientURLs)),
 	}
 	for {
 		for changed := m.Leader.Changed(); !m.Leader.Known(); changed = m.Leader.Changed() {
@@ -55,8 +53,8 @@ func (m *Manager) Publish() bool {
 	}
 }
 
-// publish proposes the request. When this member installs a state meanwhile, the entry may
-// be part of it: it is not applied here then, and the members in that state are looked at.
+// publish proposes the request. If this member installs a snapshot in the meantime, the entry may be part of
+// the snapshot and never be applied here, so publish then checks the member list instead.
 func (m *Manager) publish(req *membershippb.ClusterMemberAttrSetRequest) error {
 	ctx, cancel := context.WithCancel(m.Life.Context())
 	defer cancel()

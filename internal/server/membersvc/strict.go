@@ -10,9 +10,9 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// The checks of --strict-reconfig-check keep an operator from a change after which the
-// cluster could not have a quorum. They use what this member knows now, before anything is
-// proposed: they protect against mistakes and guarantee nothing.
+// The checks of --strict-reconfig-check stop an operator from making a change that would leave the cluster
+// without a quorum. They use what this member knows before anything is proposed, so they protect against
+// operator errors but guarantee nothing.
 
 // healthInterval is how long members must have been connected to count.
 const healthInterval = 5 * time.Second
@@ -41,7 +41,7 @@ func (m *Manager) checkAdd(learner bool) error {
 	if !learner && !startedEnough(started(vs), len(vs)+1) {
 		return m.reject("member add", errs.ErrMemberNotEnoughStarted)
 	}
-	if len(vs) == 1 { // the way from one member to several
+	if len(vs) == 1 { // a single member must be able to grow
 		return nil
 	}
 	if m.connected(vs) < membership.Quorum(len(vs)+1) {
@@ -50,8 +50,8 @@ func (m *Manager) checkAdd(learner bool) error {
 	return nil
 }
 
-// startedEnough reports whether a cluster of size voters may have only so many that have
-// started. One of two is allowed: that is how a cluster grows from one.
+// startedEnough reports whether it is acceptable for only started of size voters to have started. One of two
+// is allowed, because that is how a cluster grows from a single member.
 func startedEnough(started, size int) bool {
 	return started == 1 && size == 2 || started >= membership.Quorum(size)
 }
@@ -69,8 +69,8 @@ func (m *Manager) checkPromote() error {
 	return nil
 }
 
-// checkRemove checks that the remaining members have a quorum. The removal of a learner or
-// of a member that is down takes nothing from it.
+// checkRemove checks that the remaining members have a quorum. Removing a learner or a member that is down
+// cannot hurt the quorum.
 func (m *Manager) checkRemove(id base.MemberID) error {
 	if !m.Strict {
 		return nil

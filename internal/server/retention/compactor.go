@@ -31,8 +31,8 @@ type Config struct {
 
 // Member is what automatic compaction needs of the member it belongs to.
 type Member interface {
-	// ProposeAsLeader puts a request into the log, only while this member leads the term,
-	// and waits until it is applied.
+	// ProposeAsLeader proposes a request, provided that this member is the leader of term, and waits until it is
+	// applied.
 	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
 }
 

@@ -1,7 +1,6 @@
-// Package retention compacts automatically, as the flags --auto-compaction-mode and
-// --auto-compaction-retention say.
+// Package retention compacts history automatically, as configured by --auto-compaction-mode and
+// --auto-compaction-retention.
 //
-// Every member follows the revision at each tick, so that a new leader knows how old each
-// revision is. Only the leader compacts. Run is one goroutine; server starts it, and it
-// ends with the member.
+// Every member samples the revision at each tick, so that a new leader knows how old each revision is, but
+// only the leader compacts. Package server starts Run on a goroutine, which ends with the member.
 package retention

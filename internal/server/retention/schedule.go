@@ -48,7 +48,7 @@ type periodSchedule struct {
 
 	samples []int64 // ascending in time, the last is the newest
 	next    time.Time
-	last    int64 // compacted last; 0 is never
+	last    int64 // the last compacted revision; 0 if none
 }
 
 // Ticks of periodic compaction, the same as etcd's.

@@ -2,28 +2,28 @@ package space
 
 import "go.uber.org/zap"
 
-// fullness is how much of the space quota is used, in steps. The steps warn operators before writes
-// are refused. There is no alarm to disarm: the step falls when history is compacted.
+// fullness is the warning level for the use of the space quota. The levels warn operators before writes are
+// rejected. There is no alarm to disarm: the level drops when history is compacted.
 type fullness int
 
 const (
-	roomy fullness = iota
+	belowWarning fullness = iota
 	filling
 	nearlyFull
 )
 
-// Shares of the quota, in percent, at which a step begins. It ends at a slightly lower share, so
-// that small changes do not repeat the warning.
+// Percentages of the quota at which each level begins. A level ends at a slightly lower percentage, so that
+// small changes do not repeat the warning.
 const (
 	fillingPercent    = 80
 	nearlyFullPercent = 95
 	slackPercent      = 5
 )
 
-// next returns the step after this one when used bytes of the quota are used.
+// next returns the level that follows f when used bytes of the quota are in use.
 func (f fullness) next(used, quota int64) fullness {
 	if quota <= 0 {
-		return roomy
+		return belowWarning
 	}
 	at := func(percent int64) bool { return float64(used) >= float64(quota)*float64(percent)/100 }
 	switch {
@@ -36,10 +36,10 @@ func (f fullness) next(used, quota int64) fullness {
 	case f >= filling && at(fillingPercent-slackPercent):
 		return filling
 	}
-	return roomy
+	return belowWarning
 }
 
-// percent returns the share at which the step begins.
+// percent returns the percentage at which the level begins.
 func (f fullness) percent() int {
 	switch f {
 	case filling:
@@ -69,14 +69,11 @@ func (m *Manager) measureLog() {
 	fields := []zap.Field{
 		zap.Int64("bytes-in-use", sizes.LiveBytes),
 		zap.Int64("quota-bytes", m.Quota),
-		zap.Int(
-			"percent-used",
-			int(100*float64(sizes.LiveBytes)/float64(m.Quota)),
-		),
+		zap.Int("percent-used", int(100*float64(sizes.LiveBytes)/float64(m.Quota))),
 		zap.Int("warning-percent", m.warned.percent()),
 	}
 	if m.warned > was {
-		m.Logger.Warn("the space quota is nearly used up; compact old revisions, or writes will be refused", fields...)
+		m.Logger.Warn("the space quota is nearly used up; compact old revisions, or writes will be rejected", fields...)
 		return
 	}
 	m.Logger.Info("history was compacted; less of the space quota is used", fields...)

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// historyMost is how many bytes compacted history may take on disk until a backup has it.
-const historyMost = 1 << 30
+// maxHistoryBytes is how many bytes compacted history may take on disk until a backup has it.
+const maxHistoryBytes = 1 << 30
 
 // history is what is kept of compacted history.
 type history struct {
@@ -20,8 +20,9 @@ type history struct {
 	from int64       // the log has every change since this revision
 }
 
-// KeepHistory keeps the changes from a revision on, also compacted ones, until the next call. It
-// returns the revision since which they are complete: a later one, if something was removed before.
+// KeepHistory keeps all changes from revision from onward, even compacted ones, until the next call. It
+// returns the revision from which the history is complete, which is later than from if some changes were
+// already removed.
 //
 // The history is dropped when compacted changes take more than 1 GiB or a tenth of the free disk, or
 // when the segments come near the quota: writes are more important.
@@ -30,8 +31,8 @@ func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, 
 	return complete, err
 }
 
-// Installed keeps the history of a received state, if that of the state before was kept. It runs on the
-// apply goroutine.
+// Installed starts keeping the history of an installed snapshot if the previous state's history was being
+// kept. It runs on the apply goroutine.
 func (m *Manager) Installed() {
 	m.history.mu.Lock()
 	kept := m.history.log != nil
@@ -64,17 +65,17 @@ func (m *Manager) dropHistory() {
 	if h.log == nil {
 		return
 	}
-	bytes, most := h.log.HeldBytes(), min(historyMost, m.free.Load()/10)
-	if bytes == 0 || bytes <= most && crowding(m.used.Load(), m.Quota) == 0 {
+	bytes, limit := h.log.HeldBytes(), min(maxHistoryBytes, m.free.Load()/10)
+	if bytes == 0 || bytes <= limit && crowding(m.used.Load(), m.Quota) == 0 {
 		return
 	}
 	m.Logger.Info("compacted history is not kept any longer for the next backup: it takes too much space",
-		zap.Int64("bytes", bytes), zap.Int64("most", most), zap.Int64("from-revision", h.from))
+		zap.Int64("bytes", bytes), zap.Int64("most", limit), zap.Int64("from-revision", h.from))
 	h.log.Hold(math.MaxInt64)
 	h.log = nil
 }
 
-// HistoryBytes returns how many bytes only KeepHistory keeps on disk.
+// HistoryBytes returns how many bytes are on disk only because of KeepHistory.
 func (m *Manager) HistoryBytes() int64 {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()

@@ -26,13 +26,13 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// How long a write waits until there is room.
+// How long a write waits for space to be freed.
 const (
 	reclaimPatience = 500 * time.Millisecond
 	// compactPatience is less than the 5 s that etcdctl waits.
 	compactPatience    = 3 * time.Second
 	checkpointPatience = 3 * time.Second // on a full disk
-	// fullDiskPause is the time until a write on a full disk tries again to make room.
+	// fullDiskPause is the minimum time between two attempts to free space on a full disk.
 	fullDiskPause = 5 * time.Second
 )
 
@@ -48,9 +48,9 @@ type Config struct {
 	Dir         string // a directory on the disk of the revision log
 	Checkpoints Checkpoints
 	Compactor   Compactor
-	// Ready is closed when the entries that were in the log at the start are applied.
+	// Ready is closed once the entries that were in the log at startup have been applied.
 	Ready <-chan struct{}
-	// DiskFull is called when writes are refused because the disk is full.
+	// DiskFull is called when writes are rejected because the disk is full.
 	DiskFull func()
 
 	Clock   clock.Clock
@@ -112,7 +112,7 @@ type Manager struct {
 
 	used, live    atomic.Int64              // bytes of the segments, and of the needed records
 	free          atomic.Int64              // free bytes of the disk, see look
-	refusedWrites atomic.Pointer[time.Time] // when the last refused write was logged
+	refusedWrites atomic.Pointer[time.Time] // when a rejected write was last logged
 	refusedDelete atomic.Int64              // the same for deletes, in ns
 	lookedAt      time.Time                 // last call of look that read the disk; owned by the apply goroutine
 
@@ -146,7 +146,7 @@ func (m *Manager) exceeds(cost int64) bool { return m.Quota > 0 && m.live.Load()
 // crowded reports whether the segments and cost more bytes exceed the quota.
 func (m *Manager) crowded(cost int64) bool { return m.Quota > 0 && m.used.Load()+cost >= m.Quota }
 
-// OK returns an error while there is no room for the next file of a log.
+// OK returns an error while there is no space for the next file of either log.
 func (m *Manager) OK() error {
 	if err := m.Member.Log().SpaceOK(); err != nil {
 		return fmt.Errorf("revision log: %w", err)
@@ -161,14 +161,13 @@ func (m *Manager) OK() error {
 // that are not strictly needed, and calls Config.DiskFull if that is not enough.
 func (m *Manager) CheckDisk(ctx context.Context) error {
 	if err := m.OK(); err != nil {
-		return m.makeRoom(ctx, err)
+		return m.freeSpace(ctx, err)
 	}
 	return nil
 }
 
-// CheckQuota refuses a request of cost bytes if the quota is used up or the disk is full. If the
-// quota is used up it raises the alarm. Before it refuses, it waits some seconds for space to be
-// released.
+// CheckQuota rejects a request of cost bytes if the quota is used up or the disk is full. If the quota is used
+// up, it also raises the alarm. It waits a few seconds for space to be freed before it gives up.
 func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 	if cost <= 0 {
 		return nil
@@ -178,7 +177,7 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 	}
 	if m.exceeds(cost) {
 		if !m.Compactor.AwaitFor(ctx, compactPatience) {
-			return errs.ErrNoSpace // no alarm: there may be room after the compaction
+			return errs.ErrNoSpace // no alarm, because the compaction may free enough space
 		}
 		m.measureLog()
 		if m.exceeds(cost) {
@@ -199,8 +198,8 @@ func (m *Manager) HasRoom(cost int64) bool { return m.OK() == nil && !m.crowded(
 
 // Outgrown reports whether an applied entry has exceeded the quota, and starts to raise the alarm.
 // Any member may have proposed the entry, because the sizes and quotas of members differ. During a
-// compaction it returns false, because the size is not known yet. Entries that are applied again at
-// the start raise no alarm.
+// compaction it returns false, because the size is not known yet. Entries that are replayed at startup raise
+// no alarm.
 func (m *Manager) Outgrown(res *state.Result) bool {
 	if res.Err != nil || res.Cost <= 0 || !m.exceeds(res.Cost) || m.Compactor.UnderWay() {
 		return false
@@ -226,8 +225,7 @@ func (m *Manager) RunAlarm() {
 	}
 }
 
-// raiseAlarm proposes the NOSPACE alarm of this member. All members refuse writes until it is
-// disarmed.
+// raiseAlarm proposes this member's NOSPACE alarm. All members reject writes until it is disarmed.
 func (m *Manager) raiseAlarm(ctx context.Context) {
 	own := alarm.Alarm{Member: m.ID, Kind: alarm.NoSpace}
 	for _, a := range m.Alarms.List(alarm.NoSpace) {
@@ -245,10 +243,10 @@ func (m *Manager) raiseAlarm(ctx context.Context) {
 	}
 }
 
-// makeRoom takes a checkpoint, which releases files that are not strictly needed. If there is still
-// no room for the next files of the logs, it refuses the write, and the writes of the next seconds
-// without another try. Deletes, compactions and reads continue: there is reserved space for them.
-func (m *Manager) makeRoom(ctx context.Context, err error) error {
+// freeSpace takes a checkpoint, which releases files that are not strictly needed. If the logs' next files
+// still do not fit, it rejects the write, and for the next fullDiskPause it rejects writes without trying
+// again. Deletes, compactions and reads continue, because space is reserved for them.
+func (m *Manager) freeSpace(ctx context.Context, err error) error {
 	tried := func() bool {
 		last := m.refusedWrites.Load()
 		return last != nil && m.Clock.Now().Sub(*last) < fullDiskPause
@@ -258,7 +256,8 @@ func (m *Manager) makeRoom(ctx context.Context, err error) error {
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
 		m.Checkpoints.AwaitRoom(ctx, checkpointPatience)
-		if err = m.OK(); err == nil {
+		err = m.OK()
+		if err == nil {
 			return nil
 		}
 	}

@@ -26,8 +26,8 @@ type compaction struct {
 
 func (c compaction) UnderWay() bool { return c.underWay }
 
-// TestOutgrown: an entry that exceeds the quota raises the alarm, unless a compaction may still
-// make room, or the entry is applied again by a start.
+// TestOutgrown checks that an entry that exceeds the quota raises the alarm, unless a running compaction may
+// free space or the entry is being replayed at startup.
 func TestOutgrown(t *testing.T) {
 	ready := make(chan struct{})
 	close(ready)
@@ -73,8 +73,8 @@ func (m *member) AwaitRoom(context.Context, time.Duration) {
 	m.makesRoom()
 }
 
-// TestFullDisk: a write on a full disk takes a checkpoint to make room. If that did not help, the
-// writes of the next seconds are refused at once.
+// TestFullDisk checks that a write on a full disk takes a checkpoint to free space. If that does not help,
+// writes are rejected immediately for the next few seconds.
 func TestFullDisk(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -129,6 +129,6 @@ func TestFullDisk(t *testing.T) {
 	before, _ := m.Room()
 	m.Measure()
 	if after, _ := m.Room(); after <= before {
-		t.Errorf("room for %d bytes after space was freed, %d before", after, before)
+		t.Errorf("Room = %d after space was freed, want more than %d", after, before)
 	}
 }

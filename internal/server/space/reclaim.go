@@ -17,14 +17,13 @@ import (
 
 const (
 	reclaimDeadShare = 0.5 // rewrite a segment when half of it is dead
-	// leastDeadShare is the required share when the quota is reached.
-	leastDeadShare = 1.0 / 32
+	// minDeadShare is the required share when the quota is reached.
+	minDeadShare = 1.0 / 32
 	// anyDeadShare makes Defragment rewrite a segment for a single dead record.
 	anyDeadShare = 1e-9
 
-	// Pace in bytes read and written. With rewrites at 64 or 128 MB/s, syncs of the raft log hardly
-	// took longer than without. With 256 MB/s they did. Background work gets a quarter of the pace
-	// of work that a client waits for.
+	// Rates in bytes read and written per second. Rewriting at 64 or 128 MB/s hardly slows the raft log's syncs,
+	// but 256 MB/s does. Background work gets a quarter of the rate of work that a client is waiting for.
 	reclaimBytesPerS = 64 << 20
 	defragBytesPerS  = 256 << 20
 	reclaimCheck     = time.Minute
@@ -32,8 +31,8 @@ const (
 	// Pauses are short and frequent, because a write may have to wait for the work between two
 	// pauses.
 	limiterBytes = 256 << 10
-	// limiterLongest limits the pause after work that took very long.
-	limiterLongest = 100 * time.Millisecond
+	// maxLimiterPause limits the pause after work that took very long.
+	maxLimiterPause = 100 * time.Millisecond
 	// After limiterIdle without an applied entry there are no pauses.
 	limiterIdle = time.Second
 )
@@ -51,11 +50,11 @@ func crowding(used, quota int64) float64 {
 	return min(float64(used-from)/float64(quota-from), 1)
 }
 
-// wasteful reports whether a rewrite is useful when the quota is reached: at least one segment has
-// leastDeadShare, because all segments together have it.
+// wasteful reports whether a rewrite would help once the quota is reached. If the segments together have
+// minDeadShare of dead bytes, at least one of them does.
 func (m *Manager) wasteful() bool {
 	used := m.used.Load()
-	return float64(used-m.live.Load()) > leastDeadShare*float64(used)
+	return float64(used-m.live.Load()) > minDeadShare*float64(used)
 }
 
 // background returns the required dead share and the limiter for the next segment of RunReclaim.
@@ -63,9 +62,9 @@ func (m *Manager) background() (share float64, limit func(int)) {
 	m.dropHistory()
 	free := 1 - crowding(m.used.Load(), m.Quota)
 	if free == 0 {
-		return leastDeadShare, nil // writes wait for it
+		return minDeadShare, nil // writes wait for it
 	}
-	return max(reclaimDeadShare*free, leastDeadShare), m.Limiter(int(reclaimBytesPerS / free))
+	return max(reclaimDeadShare*free, minDeadShare), m.Limiter(int(reclaimBytesPerS / free))
 }
 
 // RunReclaim rewrites segments with many dead records, after each compaction and at intervals. It
@@ -101,11 +100,8 @@ func (m *Manager) RunReclaim() {
 // which can be rewritten only when it is sealed.
 func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
 	var rotated error
-	if err := m.Member.OnApply(
-		m.Life.Context(),
-		func() { rotated = m.Member.Log().Rotate() },
-	); err != nil ||
-		rotated != nil {
+	err = m.Member.OnApply(m.Life.Context(), func() { rotated = m.Member.Log().Rotate() })
+	if err != nil || rotated != nil {
 		return before, nil // the next run tries again
 	}
 	rewrote, err = m.rewrite(m.Life.Context(), m.background)
@@ -173,7 +169,7 @@ func (m *Manager) Defragment(ctx context.Context) error {
 	}
 	err := m.defragment(ctx)
 	if errors.Is(err, vfs.ErrNoSpace) {
-		err = m.defragment(ctx) // the first run has made room
+		err = m.defragment(ctx) // the first pass has freed some space
 	}
 	if err != nil {
 		return err
@@ -218,10 +214,7 @@ func Sizes(st revlog.Stats) []zap.Field {
 	return []zap.Field{
 		zap.Int64("current-db-size-bytes", st.Bytes),
 		zap.String("current-db-size", humanize.Bytes(uint64(st.Bytes))),
-		zap.Int64(
-			"current-db-size-in-use-bytes",
-			st.LiveBytes,
-		),
+		zap.Int64("current-db-size-in-use-bytes", st.LiveBytes),
 		zap.String("current-db-size-in-use", humanize.Bytes(uint64(st.LiveBytes))),
 	}
 }
@@ -236,7 +229,7 @@ func (m *Manager) Limiter(bytesPerS int) func(int) {
 		if owed < limiterBytes {
 			return
 		}
-		worked := min(m.Clock.Now().Sub(resumed), limiterLongest)
+		worked := min(m.Clock.Now().Sub(resumed), maxLimiterPause)
 		m.Life.Sleep(m.Life.Context(), max(worked, time.Duration(owed)*time.Second/time.Duration(bytesPerS)-worked))
 		owed, resumed = 0, m.Clock.Now()
 	}
@@ -254,8 +247,8 @@ func (m *Manager) limiterWhileWritten(bytesPerS int) func(int) {
 	}
 }
 
-// writes finds out by the applied index whether there are writes in the cluster. Requests to this
-// member are not enough, because clients may be connected to other members.
+// writes detects write activity in the cluster by watching the applied index. Watching this member's requests
+// would not be enough, because clients may be connected to other members.
 type writes struct {
 	seen base.Index
 	last time.Time // when it last changed

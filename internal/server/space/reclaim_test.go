@@ -24,7 +24,7 @@ func TestWritesGoOn(t *testing.T) {
 		{time.Hour, 9, true}, {time.Hour + 1, 9, true}, {2 * time.Hour, 9, false},
 	} {
 		if got := w.goOn(start.Add(c.after), c.index); got != c.want {
-			t.Errorf("%d: %+v: %v", i, c, got)
+			t.Errorf("case %d, %+v: goOn = %v", i, c, got)
 		}
 	}
 }

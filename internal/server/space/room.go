@@ -14,10 +14,10 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// If the revision log has no room for a committed entry, the member must stop. So on an almost full
-// disk the size of each entry is estimated before it is in the raft log, see replica.SpaceReporter.
-// A delete of many keys needs the most room: the request is short, but each key needs a tombstone.
-// It is refused before it is proposed. Smaller deletes are not, because they help against a full
+// If a committed entry does not fit in the revision log, the member must stop. On an almost full disk, the
+// size of each entry is therefore estimated before it enters the raft log (see replica.SpaceReporter). A delete
+// of many keys needs the most space, because the request is short but each key needs a tombstone. Such a
+// delete is rejected before it is proposed. Smaller deletes are allowed, because they help to clear a full
 // disk.
 
 const (
@@ -61,9 +61,9 @@ func (m *Manager) measureDisk() {
 	}
 }
 
-// Room returns how many bytes the entries in progress may need: half of what the
-// revision log surely has room for, because weights are estimates. plenty is true if there is more
-// than they can need.
+// Room returns how many bytes the entries in progress may use. Because weights are estimates, this is half of
+// the space that the revision log is sure to have. plenty is true if there is more space than the entries
+// could need.
 func (m *Manager) Room() (bytes int64, plenty bool) {
 	bytes, full := m.Member.Log().Room()
 	free := m.free.Load()
@@ -98,21 +98,21 @@ func (m *Manager) tombstones(ranges ...base.KeyRange) (keys int64) {
 	defer v.Release()
 	for _, r := range ranges {
 		n, err := v.Range(context.Background(), mvcc.RangeOptions{KeyRange: r, CountOnly: true})
-		if err == nil { // otherwise it is refused when it is applied
+		if err == nil { // otherwise the request fails when it is applied
 			keys += n.Count
 		}
 	}
 	return keys
 }
 
-// DeletesFit refuses deletes for which there is no room.
+// DeletesFit returns errs.ErrNoSpace if the tombstones for the ranges do not fit on the disk.
 func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
-	room, plenty := m.Room()
+	capacity, plenty := m.Room()
 	if plenty || len(ranges) == 0 || len(ranges) == 1 && ranges[0].IsSingle() {
 		return nil
 	}
 	keys := m.tombstones(ranges...)
-	if keys <= 1 || keys*tombstoneBytes <= room {
+	if keys <= 1 || keys*tombstoneBytes <= capacity {
 		return nil
 	}
 	now, last := m.Clock.Now().UnixNano(), m.refusedDelete.Load()
@@ -120,9 +120,10 @@ func (m *Manager) DeletesFit(ranges ...base.KeyRange) error {
 		return errs.ErrNoSpace
 	}
 	m.Logger.Warn(
-		"refused to delete so many keys at once: the disk has no room for the marks they leave; delete fewer at a time, then compact",
+		"rejected a large delete because the disk has no space for its tombstones; "+
+			"delete fewer keys at a time, then compact",
 		zap.Int64("keys", keys),
-		zap.Int64("at-most", room/tombstoneBytes),
+		zap.Int64("at-most", capacity/tombstoneBytes),
 	)
 	return errs.ErrNoSpace
 }

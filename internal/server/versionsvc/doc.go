@@ -2,19 +2,19 @@
 //
 // There are three versions, each of the form major.minor.patch:
 //
-//	server    of the program that a member runs
-//	cluster   the lowest minor version of all servers. The leader decides it through the
+//	server    the version of the binary that a member runs
+//	cluster   the lowest minor version among the servers. The leader sets it through the
 //	          raft log. It only rises, except in a downgrade.
-//	storage   what a member says of its data. It follows the cluster version.
+//	storage   the version that a member reports for its data. It follows the cluster version.
 //
-// A downgrade goes one minor version down:
+// A downgrade lowers the version by one minor release:
 //
-//  1. the operator enables it, Manager.Downgrade
-//  2. the leader lowers the cluster version
-//  3. each member takes a checkpoint and lowers its storage version
-//  4. the operator replaces the programs one by one
-//  5. the leader ends the downgrade when all members run the target version
+//  1. The operator enables it (Manager.Downgrade).
+//  2. The leader lowers the cluster version.
+//  3. Each member takes a checkpoint and lowers its storage version.
+//  4. The operator replaces the binaries one by one.
+//  5. The leader ends the downgrade once all members run the target version.
 //
-// Three goroutines belong to a Manager: Run, RunStorage and RunDowngrade. They look at the
-// versions every few seconds and when one has changed. They end with Config.Life.
+// A Manager has three goroutines: Run, RunStorage and RunDowngrade. They check the versions every few seconds
+// and whenever one changes, and end with Config.Life.
 package versionsvc

@@ -25,7 +25,7 @@ func (m *Manager) Downgrade(ctx context.Context, r *pb.DowngradeRequest) (*pb.Do
 	case pb.DowngradeRequest_ENABLE:
 		err = m.enable(ctx, r.Version)
 	case pb.DowngradeRequest_CANCEL:
-		// As in etcd, a client is never told that cancelling failed.
+		// As in etcd, a client is never told that canceling failed.
 		if err := m.cancel(ctx); err != nil {
 			m.Logger.Warn("failed to cancel downgrade", zap.Error(err))
 		}

@@ -31,10 +31,9 @@ type Config struct {
 	ClusterID base.ClusterID
 	Server    string // the version of this program, "3.7.1"
 	Storage   string // the storage version while no cluster version is decided, "3.7.0"
-	// DowngradeCheck is how often the leader looks whether a downgrade is complete; 0 is
-	// never.
+	// DowngradeCheck is how often the leader checks whether a downgrade is complete; 0 means never.
 	DowngradeCheck time.Duration
-	RequestTimeout time.Duration // of asking all members
+	RequestTimeout time.Duration // for asking all members for their versions
 
 	Members *membership.Store
 	Leader  *leader.Tracker
@@ -63,8 +62,8 @@ type Peers interface {
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
-	// Propose puts a request into the log and waits until it is applied. With
-	// ProposeAsLeader it only gets there while this member leads in term.
+	// Propose puts a request into the log and waits until it is applied. ProposeAsLeader does the same only while
+	// this member is the leader of term.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
 	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
 	// Header returns the header of a response at the present revision.
@@ -77,8 +76,8 @@ type Metrics interface {
 	ClusterVersion(before, now string)
 }
 
-// check is how often the versions are looked at.
-const check = 4 * time.Second
+// checkInterval is how often the versions are checked.
+const checkInterval = 4 * time.Second
 
 // Manager knows the versions of the cluster and of this member. All methods may be called
 // from any goroutine.
@@ -136,7 +135,7 @@ func (m *Manager) Before37() bool {
 }
 
 // IsCapable reports whether this program can serve requests at the present cluster
-// version. Every request asks, so the answer is kept until the version changes.
+// version. Every request calls it, so the result is cached until the version changes.
 func (m *Manager) IsCapable() bool {
 	now := m.Members.Version()
 	c := m.capable.Load()
@@ -148,7 +147,7 @@ func (m *Manager) IsCapable() bool {
 	return c.capable
 }
 
-// capability is the answer of IsCapable for a cluster version.
+// capability is the cached result of IsCapable for a cluster version.
 type capability struct {
 	cluster string
 	capable bool
@@ -161,7 +160,7 @@ func (m *Manager) Understands(cluster string) bool {
 	return err != nil || !m.own.LessThan(*v)
 }
 
-// Restored reports a cluster version that came with a state and not through the log.
+// Restored reports a cluster version that came from a checkpoint or snapshot rather than from the log.
 func (m *Manager) Restored() {
 	if v := m.cluster(); v != nil {
 		m.Logger.Info("set cluster version from store", zap.String("cluster-version", short(v)))
@@ -173,9 +172,9 @@ func (m *Manager) Restored() {
 // to be decided.
 func (m *Manager) Elected() { lifecycle.Signal(m.elected) }
 
-// Changed is called when a cluster version was applied; before is empty for the first one.
-// An error means that the version is above that of this program: the member must stop,
-// because it may not understand what follows in the log.
+// Changed is called when a cluster version was applied; before is empty for the first one. It returns an error
+// if the version is higher than this binary's. The member must then stop, because it may not understand the
+// rest of the log.
 func (m *Manager) Changed(before, now string) error {
 	v, err := parse(now)
 	if err != nil {
@@ -207,7 +206,7 @@ func (m *Manager) Changed(before, now string) error {
 
 // Run decides the cluster version while this member leads.
 func (m *Manager) Run() {
-	t := m.Clock.NewTicker(check)
+	t := m.Clock.NewTicker(checkInterval)
 	defer t.Stop()
 	for {
 		select {
@@ -258,7 +257,7 @@ func (m *Manager) update(term base.Term) {
 	m.Logger.Info("cluster version is updated", zap.String("cluster-version", short(next)))
 }
 
-// serverVersion is the version of a member's program, empty when it did not answer.
+// serverVersion is the version of a member's binary, or empty if the member did not respond.
 type serverVersion struct {
 	id      base.MemberID
 	version string
@@ -325,7 +324,7 @@ func (m *Manager) lowest(all []serverVersion) (lowest *semver.Version) {
 
 // RunStorage makes the storage version follow the cluster version.
 func (m *Manager) RunStorage() {
-	t := m.Clock.NewTicker(check)
+	t := m.Clock.NewTicker(checkInterval)
 	defer t.Stop()
 	for {
 		m.hideLogStart()
@@ -354,9 +353,9 @@ func (m *Manager) hideLogStart() {
 	}
 }
 
-// updateStorage changes the storage version. The format of the data does not depend on it;
-// operators and older members read it. Before it is lowered a checkpoint is taken, so that
-// a start applies no entry of the higher version.
+// updateStorage updates the storage version. The data format does not depend on it, but operators and older
+// members read it. A checkpoint is taken before the version is lowered, so that a restart replays no entry of
+// the higher version.
 func (m *Manager) updateStorage() {
 	v, was := m.cluster(), m.Storage()
 	if v == nil || *v == version.V3_0 || v.String() == was {

@@ -37,9 +37,9 @@ func below(v *semver.Version) semver.Version {
 
 var errTarget = errors.New("invalid downgrade target")
 
-// decide returns the next cluster version, nil to keep the present one. lowest is the
-// lowest version of all servers, nil when one is unknown. target is that of the downgrade
-// under way, nil when there is none.
+// decide returns the next cluster version, or nil to keep the current one. lowest is the lowest version among
+// the servers, or nil if any is unknown. target is the target of the downgrade in progress, or nil if there is
+// none.
 func decide(present, lowest, target *semver.Version) (*semver.Version, error) {
 	switch {
 	case present == nil && lowest != nil:

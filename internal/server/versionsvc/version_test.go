@@ -20,7 +20,7 @@ func TestParse(t *testing.T) {
 	} {
 		v, err := parse(in)
 		if (err == nil) != (want != "") || err == nil && v.String() != want {
-			t.Errorf("%q: %v, %v", in, v, err)
+			t.Errorf("parse(%q) = %v, %v; want %q", in, v, err, want)
 		}
 	}
 	for in, want := range map[string]string{"3.6": "3.6.0", "3.6.5": "3.6.0", "3": "", "": "", "v3.6": "", "3.6.": ""} {
@@ -43,7 +43,7 @@ func TestDecide(t *testing.T) {
 	for _, c := range []struct{ present, lowest, target, want, err string }{
 		{"", "3.7.1", "", "3.7.0", ""},
 		{"", "3.6.9", "", "3.6.0", ""},
-		{"", "", "", "3.0.0", ""}, // a member does not answer at the beginning
+		{"", "", "", "3.0.0", ""}, // a member is unreachable at first
 		{"3.0.0", "", "", "", ""},
 		{"3.0.0", "3.7.1", "", "3.7.0", ""},
 		{"3.6.0", "3.7.0", "", "3.7.0", ""},
@@ -64,7 +64,7 @@ func TestDecide(t *testing.T) {
 			s = got.String()
 		}
 		if s != c.want || (err != nil) != (c.err != "") {
-			t.Errorf("%+v: %q, %v", c, s, err)
+			t.Errorf("%+v: decide = %q, %v", c, s, err)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func TestChanged(t *testing.T) {
 	}
 }
 
-// TestLowest: it is unknown while a member does not answer.
+// TestLowest checks that the lowest version is unknown while a member does not respond.
 func TestLowest(t *testing.T) {
 	m := New(Config{Server: "3.7.1", Members: membership.NewStore(1), Metrics: noMetrics{}, Logger: zap.NewNop()})
 	for _, c := range []struct {
