@@ -197,7 +197,7 @@ func TestAdmissionIsReported(t *testing.T) {
 				}
 			}
 		}
-		if lines := logs.FilterMessageSnippet("refused a request").Len(); refused != 2 || lines != 1 {
+		if lines := logs.FilterMessageSnippet("rejected a request").Len(); refused != 2 || lines != 1 {
 			t.Errorf("%v refusals in the metrics, %d in the log", refused, lines)
 		}
 	})

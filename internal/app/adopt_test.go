@@ -66,8 +66,8 @@ func TestStartOnEtcd(t *testing.T) {
 	stopMember(t, m)
 }
 
-// TestPowerCutsWhileAdopting stops the power at each step of the first start on etcd's files. The
-// next start has the same member with the same state.
+// TestPowerCutsWhileAdopting stops the power at each step of the first startup on etcd's files. The
+// next startup has the same member with the same state.
 func TestPowerCutsWhileAdopting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -93,7 +93,7 @@ func TestPowerCutsWhileAdopting(t *testing.T) {
 				t.Fatalf("power cut at step %d (%s): member %s\n%s", f.step, f.call, m.ID(), diff(got, want))
 			}
 			if datadir.Of(dataDir, walDir).Fenced(f.disk) {
-				t.Fatalf("power cut at step %d (%s): the fence is left after the next start", f.step, f.call)
+				t.Fatalf("power cut at step %d (%s): the fence is left after the next startup", f.step, f.call)
 			}
 			stopMember(t, m)
 		}
@@ -119,7 +119,7 @@ func TestStartBesideEtcd(t *testing.T) {
 	}
 }
 
-// TestStartOnEtcdWithUsers: authentication stays enabled.
+// TestStartOnEtcdWithUsers checks that authentication stays enabled.
 func TestStartOnEtcdWithUsers(t *testing.T) {
 	disk := memfs.NewMem()
 	e := adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1, Records: 2, AuthOn: true}
@@ -163,7 +163,7 @@ func TestLongAdoption(t *testing.T) {
 	}
 }
 
-// TestKillWhileAdopting kills the first start before each sync of the member's directory. The power is
+// TestKillWhileAdopting kills the first startup before each sync of the member's directory. The power is
 // cut during the second one.
 func TestKillWhileAdopting(t *testing.T) {
 	if testing.Short() {

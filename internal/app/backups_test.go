@@ -7,7 +7,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestOnDuty: exactly one member makes the backups, also while etcd leads.
+// TestOnDuty checks that exactly one member makes the backups, even while etcd leads.
 func TestOnDuty(t *testing.T) {
 	voters := []membership.Member{{ID: 1}, {ID: 2}, {ID: 3}}
 	for _, c := range []struct {

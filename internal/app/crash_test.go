@@ -116,7 +116,7 @@ func cutPower(t *testing.T, seed uint64) {
 func checkFound(t *testing.T, seed uint64, f found, states []string) {
 	t.Helper()
 	at := fmt.Sprintf(
-		"seed %d, power cut at step %d (%s) after %d answers of %d requests",
+		"seed %d, power cut at step %d (%s) after %d responses of %d requests",
 		seed,
 		f.step,
 		f.call,
@@ -186,8 +186,8 @@ func diff(got, want string) string {
 	return b.String()
 }
 
-// TestPowerCutsWhileFounding stops the power at each step of the first start of a new member. The
-// next start must create or complete the same member.
+// TestPowerCutsWhileFounding stops the power at each step of the first startup of a new member. The
+// next startup must create or complete the same member.
 func TestPowerCutsWhileFounding(t *testing.T) {
 	disk := memfs.NewMem()
 	c := &cutter{disk: disk, stride: 1, seed: 5}
@@ -279,8 +279,8 @@ func TestKillThenPowerCut(t *testing.T) {
 	}
 }
 
-// TestManyWritersPowerCut: many clients write at the same time, so that entries share a sync. All
-// acknowledged writes survive.
+// TestManyWritersPowerCut checks that all acknowledged writes survive a power cut when many clients write
+// at once, so that entries share a sync.
 func TestManyWritersPowerCut(t *testing.T) {
 	disk := memfs.NewMem()
 	m := startSized(t, disk, smallSizes, func(c *config.Config) { c.Raft.SnapshotCount = 40 })
@@ -326,7 +326,7 @@ func TestManyWritersPowerCut(t *testing.T) {
 		m := startSized(t, mo.disk, smallSizes, nil)
 		for _, a := range mo.acks {
 			if res := get(t, m, a.key); len(res.Kvs) != 1 || res.Kvs[0].ModRevision != a.rev {
-				t.Fatalf("power cut %d: %s was answered at revision %d, now %v", i, a.key, a.rev, res)
+				t.Fatalf("power cut %d: %s was acknowledged at revision %d, now %v", i, a.key, a.rev, res)
 			}
 		}
 		stopMember(t, m)
@@ -334,7 +334,7 @@ func TestManyWritersPowerCut(t *testing.T) {
 	t.Logf("%d power cuts", len(moments))
 }
 
-// TestRefusedIsKnown: the errors that the tests above compare are the real ones.
+// TestRefusedIsKnown checks that the errors that the tests above compare are the real ones.
 func TestRefusedIsKnown(t *testing.T) {
 	ref := newReference(t)
 	err := ref.apply(request{8, &pb.LeaseGrantRequest{ID: 1, TTL: 10}})
@@ -344,7 +344,7 @@ func TestRefusedIsKnown(t *testing.T) {
 	}
 }
 
-// TestFoundingWithAnotherConfiguration: an interrupted bootstrap cannot be completed with a
+// TestFoundingWithAnotherConfiguration checks that an interrupted bootstrap cannot be completed with a
 // configuration for another member.
 func TestFoundingWithAnotherConfiguration(t *testing.T) {
 	disk := memfs.NewMem()

@@ -112,8 +112,8 @@ func useEverything(t *testing.T, m *Member, life int) {
 	must(t, m.Server.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil }))
 }
 
-// TestNothingIsPlaintext: no file gets a key, a value or the name of a user or role in plaintext,
-// whatever the member does and however it ends.
+// TestNothingIsPlaintext checks that no file gets a key, a value or the name of a user or role in
+// plaintext, whatever the member does and however it ends.
 func TestNothingIsPlaintext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, found := memfs.NewMem(), leaks{}
@@ -203,9 +203,9 @@ func noPlaintext(t *testing.T, disk *memfs.Mem, text string) {
 	}
 }
 
-// TestConversion: a member with data is encrypted, gets other keys, and is decrypted again, while it
-// serves or while it is idle. It has the same data all the time. A power cut at any step loses
-// nothing, and the next start completes the conversion.
+// TestConversion checks that a member with data is encrypted, gets other keys, and is decrypted again,
+// while it serves or while it is idle. It has the same data all the time. A power cut at any step loses
+// nothing, and the next startup completes the conversion.
 func TestConversion(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -340,8 +340,8 @@ func TestStartErrors(t *testing.T) {
 	}
 }
 
-// TestRotateWhileIdle: after a rotation everything is written again under the new data key, also if
-// nothing else happens.
+// TestRotateWhileIdle checks that after a rotation everything is written again under the new data key, even
+// if nothing else happens.
 func TestRotateWhileIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := memfs.NewMem()
@@ -362,8 +362,8 @@ func TestRotateWhileIdle(t *testing.T) {
 	})
 }
 
-// TestLostKeyring: soon after each change of the keyring a checkpoint has a copy of it, also if the
-// member is idle. So a member whose keyring is lost does not need an outer key that was replaced.
+// TestLostKeyring checks that soon after each change of the keyring a checkpoint has a copy of it, even if
+// the member is idle. So a member whose keyring is lost does not need an outer key that was replaced.
 func TestLostKeyring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := memfs.NewMem()
@@ -395,7 +395,8 @@ func TestLostKeyring(t *testing.T) {
 	})
 }
 
-// TestLeftOverPlaintext: what a crash or damage has left of a plaintext member does not stay either.
+// TestLeftOverPlaintext checks that encryption also removes plaintext files left behind by a crash or by
+// damage.
 func TestLeftOverPlaintext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := memfs.NewMem()
@@ -422,8 +423,8 @@ func TestLeftOverPlaintext(t *testing.T) {
 	})
 }
 
-// TestAdoptionWithKey: the files of an etcd member are adopted into encrypted ones, except its raft
-// log, which is replaced soon. A start that fails leaves no keyring.
+// TestAdoptionWithKey checks that the files of an etcd member are adopted into encrypted ones, except its
+// raft log, which is replaced soon. A failed startup leaves no keyring.
 func TestAdoptionWithKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := stoppedEtcd(t, "")
@@ -465,8 +466,8 @@ func TestAdoptionWithKey(t *testing.T) {
 	})
 }
 
-// TestConversionOfAFullDisk: a member whose disk is full can be encrypted and decrypted. It serves, and
-// completes the conversion when there is room.
+// TestConversionOfAFullDisk checks that a member whose disk is full can be encrypted and decrypted. It
+// serves, and completes the conversion when there is free space.
 func TestConversionOfAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sizes := Sizes{
@@ -498,7 +499,7 @@ func TestConversionOfAFullDisk(t *testing.T) {
 			used := disk.UsedBytes() // the power cut may drop spares, but the disk does not shrink
 			disk = disk.Crash(memfs.CrashRandom, 1)
 			_ = m.Stop()                                        // its disk has no power
-			disk.SetQuota(max(used, disk.UsedBytes()) + 16<<10) // no room for a segment
+			disk.SetQuota(max(used, disk.UsedBytes()) + 16<<10) // no space for a segment
 			core, lines := observer.New(zap.InfoLevel)
 			m, err = openLogged(disk, sizes, zap.New(core), withKey(source))
 			must(t, err)

@@ -45,7 +45,7 @@ func startOnDisk(t *testing.T) (m *Member, dir string) {
 	return m, cfg.DataDir
 }
 
-// TestExport: a snapshot, opened with bbolt, has exactly the state, and its digest is correct.
+// TestExport checks that a snapshot, opened with bbolt, has exactly the state, and its digest is correct.
 func TestExport(t *testing.T) {
 	m, dir := startOnDisk(t)
 	ref := newReference(t)
@@ -157,7 +157,7 @@ func noScratch(t *testing.T, dir string) {
 	}
 }
 
-// TestExportEndsEarly: if the client cancels, no file remains and the member continues.
+// TestExportEndsEarly checks that if the client cancels, no file remains and the member continues.
 func TestExportEndsEarly(t *testing.T) {
 	m, dir := startOnDisk(t)
 	for i := range 50 {

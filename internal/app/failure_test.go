@@ -18,8 +18,8 @@ import (
 	"keelson/internal/config"
 )
 
-// TestFailedStart: the last line on stderr after a failed start is plain text with the cause and
-// the next step.
+// TestFailedStart checks that the last line on stderr after a failed startup is plain text with the cause
+// and the next step.
 func TestFailedStart(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
@@ -80,7 +80,7 @@ func TestFailedStart(t *testing.T) {
 		err = cannotListen(listenError(t, taken.Addr().String()), "--listen-peer-urls", urls[0])
 		want := "port " + port + " is taken by another process: stop it, or choose other --listen-peer-urls"
 		if self != "" { // this process uses it
-			want = "port " + port + " is wanted twice by this member: choose another one for --listen-peer-urls"
+			want = "port " + port + " is configured for two listeners: choose another one for --listen-peer-urls"
 		}
 		if got := failureLine(err, "d"); got != "etcd: "+want+"\n" {
 			t.Errorf("got %q, want %q", got, "etcd: "+want+"\n")
@@ -91,7 +91,7 @@ func TestFailedStart(t *testing.T) {
 	})
 }
 
-// TestFailedStartOfMember: errors that a test with root permissions cannot cause.
+// TestFailedStartOfMember covers the startup errors that a test running as root cannot provoke.
 func TestFailedStartOfMember(t *testing.T) {
 	denied := &fs.PathError{Op: "mkdir", Path: "d/member/snap", Err: fs.ErrPermission}
 	for _, row := range []struct {
@@ -101,7 +101,7 @@ func TestFailedStartOfMember(t *testing.T) {
 		{fmt.Errorf("cannot access data directory: %w", denied),
 			"cannot access data directory: mkdir d/member/snap: permission denied: run etcd as the user who owns the files, or give them to this user: chown -R .* default.etcd"},
 		{errors.Join(errors.New("a"), errors.New("b")), "a; b"},
-		{fmt.Errorf("write: %w", syscall.ENOSPC), "write: .*: make room on that disk; nothing is lost"},
+		{fmt.Errorf("write: %w", syscall.ENOSPC), "write: .*: free some space on that disk; nothing is lost"},
 	} {
 		p := newProc()
 		p.startErr = row.err

@@ -23,7 +23,7 @@ import (
 
 var errBroken = errors.New("the drive is broken")
 
-// TestRaftLogFails: a failed write or sync of the raft log stops the member. No request is
+// TestRaftLogFails checks that a failed write or sync of the raft log stops the member. No request is
 // acknowledged after that. Those that were acknowledged before are there after a restart.
 func TestRaftLogFails(t *testing.T) {
 	for _, op := range []memfs.Op{memfs.OpSync, memfs.OpWrite} {
@@ -38,10 +38,10 @@ func TestRaftLogFails(t *testing.T) {
 			q := request{wire.KindPut, &pb.PutRequest{Key: []byte("lost"), Value: []byte("v")}}
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
-			answers := make(chan error, 1)
+			responses := make(chan error, 1)
 			go func() {
 				_, err := q.send(ctx, t, m)
-				answers <- err
+				responses <- err
 			}()
 			select {
 			case err := <-m.Server.Failure():
@@ -52,7 +52,7 @@ func TestRaftLogFails(t *testing.T) {
 				t.Fatal("the failure is not reported")
 			}
 			_ = m.Stop() // returns the error of the log
-			if err := <-answers; err == nil {
+			if err := <-responses; err == nil {
 				t.Fatal("a put was acknowledged that is not on disk")
 			}
 			if _, err := q.send(ctx, t, m); err == nil {
@@ -73,8 +73,8 @@ func TestRaftLogFails(t *testing.T) {
 	}
 }
 
-// TestNothingIsStoredAfterAFailure: if the machine has stopped in the middle of an entry, the stop
-// must not take a checkpoint. Its applied index would not fit the state.
+// TestNothingIsStoredAfterAFailure checks that if the machine has stopped in the middle of an entry, the
+// stop must not take a checkpoint. Its applied index would not fit the state.
 func TestNothingIsStoredAfterAFailure(t *testing.T) {
 	disk := memfs.NewMem()
 	m := startMember(t, disk)
@@ -101,8 +101,8 @@ func checkpoints(t testing.TB, fs vfs.FS) (names []string) {
 	return names
 }
 
-// TestBrokenCheckpoint: if the newest checkpoint is damaged, the one before and the raft log result
-// in the same state.
+// TestBrokenCheckpoint checks that if the newest checkpoint is damaged, the one before and the raft log
+// result in the same state.
 func TestBrokenCheckpoint(t *testing.T) {
 	disk := memfs.NewMem()
 	adjust := func(c *config.Config) { c.Raft.SnapshotCount = 20 }
@@ -154,8 +154,8 @@ func startsWithoutNewest(t *testing.T, disk *memfs.Mem, adjust func(*config.Conf
 	}
 }
 
-// TestBrokenCheckpointAfterRewrite: while the older of two checkpoints is kept, the segments that
-// were rewritten since then are kept, too, and the raft log from there on.
+// TestBrokenCheckpointAfterRewrite checks that while the older of two checkpoints is kept, the segments
+// that were rewritten since then are kept, too, and the raft log from there on.
 func TestBrokenCheckpointAfterRewrite(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -209,7 +209,7 @@ func breakAfterRewrite(t *testing.T, source string) {
 	startsWithoutNewest(t, disk, adjust)
 }
 
-// TestRaftLogGone: a checkpoint or a revision log without a raft log is refused.
+// TestRaftLogGone checks that a checkpoint or a revision log without a raft log is rejected.
 func TestRaftLogGone(t *testing.T) {
 	for _, gone := range [][]string{{"wal"}, {"wal", "snap"}} {
 		disk := memfs.NewMem()
@@ -255,9 +255,9 @@ func TestSecondProcess(t *testing.T) {
 	stopMember(t, startMember(t, disk))
 }
 
-// TestFullDisk: on a full disk writes are refused with a clear error. Reads, deletes, compactions
-// and defragmentation continue, and the member does not stop. Writes are accepted again when there
-// is room. No acknowledged write is lost.
+// TestFullDisk checks that on a full disk writes are rejected with a clear error. Reads, deletes,
+// compactions and defragmentation continue, and the member does not stop. Writes are accepted again when
+// there is free space. No acknowledged write is lost.
 func TestFullDisk(t *testing.T) {
 	for _, source := range []string{"", "env:A"} {
 		t.Run("key "+source, func(t *testing.T) { fillDisk(t, source) })
@@ -326,7 +326,7 @@ func fillDisk(t *testing.T, source string) {
 			break
 		}
 		if !errors.Is(err, errs.ErrNoSpace) || deadline.Err() != nil {
-			t.Fatalf("with room again: %v", err)
+			t.Fatalf("with free space again: %v", err)
 		}
 	}
 	want := everything(t, m.Server.Machine())
@@ -345,7 +345,7 @@ func fillDisk(t *testing.T, source string) {
 	stopMember(t, m)
 }
 
-// TestLongFullDisk: many deletes on a disk that stays full do not stop the member. The raft log
+// TestLongFullDisk checks that many deletes on a disk that stays full do not stop the member. The raft log
 // drops entries that are not strictly needed.
 func TestLongFullDisk(t *testing.T) {
 	if testing.Short() {
@@ -379,7 +379,7 @@ func TestLongFullDisk(t *testing.T) {
 	stopMember(t, m)
 }
 
-// TestWayOutOfAFullDisk: on a full disk, deleting everything at once is refused before it could
+// TestWayOutOfAFullDisk checks that on a full disk, deleting everything at once is rejected before it could
 // stop the member. Smaller deletes and compactions free space.
 func TestWayOutOfAFullDisk(t *testing.T) {
 	sizes := Sizes{
@@ -399,7 +399,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 		_, err := q(stored).send(t.Context(), t, m)
 		must(t, err)
 	}
-	// There is no room for a segment, even if a checkpoint releases space.
+	// There is no space for a segment, even if a checkpoint releases space.
 	full := faulty.Inject(memfs.Rule{Op: memfs.OpPreallocate, Name: "*.seg", Err: vfs.ErrNoSpace})
 	var err error
 	for ; err == nil && stored < 2000; stored++ {
@@ -447,7 +447,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	insist("a write when there is room again", q(0))
+	insist("a write when there is free space again", q(0))
 	stopMember(t, m)
 }
 
@@ -481,8 +481,8 @@ func failureOf(m *Member) error {
 	}
 }
 
-// TestQuotaOfCompactedHistory: the quota counts only needed data, however much is written. The size
-// of the segments stays near the quota.
+// TestQuotaOfCompactedHistory checks that the quota counts only needed data, however much is written. The
+// size of the segments stays near the quota.
 func TestQuotaOfCompactedHistory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -527,8 +527,8 @@ func TestQuotaOfCompactedHistory(t *testing.T) {
 	}
 }
 
-// TestQuota: if the space quota is exceeded, one alarm is raised. Writes are refused until it is
-// disarmed, even if space is released. Deletes are accepted.
+// TestQuota checks that if the space quota is exceeded, one alarm is raised. Writes are rejected until it
+// is disarmed, even if space is released. Deletes are accepted.
 func TestQuota(t *testing.T) {
 	disk := memfs.NewMem()
 	m := startSized(t, disk, smallSizes, func(c *config.Config) { c.Storage.QuotaBytes = 100 << 10 })
@@ -580,8 +580,8 @@ func TestQuota(t *testing.T) {
 	stopMember(t, m)
 }
 
-// TestTooManyOpenFiles: checkpoints and both logs wait for a file descriptor. The member continues
-// and loses nothing. Startup fails if no descriptors are free.
+// TestTooManyOpenFiles checks that checkpoints and both logs wait for a file descriptor. The member
+// continues and loses nothing. Startup fails if no descriptors are free.
 func TestTooManyOpenFiles(t *testing.T) {
 	disk := memfs.NewMem()
 	faulty := memfs.NewFaulty(disk)

@@ -117,7 +117,7 @@ func (r request) body(t testing.TB) []byte {
 func (r request) String() string { return fmt.Sprintf("%T{%v}", r.msg, r.msg) }
 
 // send sends the request to the server, as package rpc would.
-func (r request) send(ctx context.Context, t testing.TB, m *Member) (answer []byte, err error) {
+func (r request) send(ctx context.Context, t testing.TB, m *Member) (resp []byte, err error) {
 	var f *wire.Frame
 	s, body := m.Server, r.body(t)
 	switch r.kind {
@@ -161,10 +161,10 @@ func (r request) send(ctx context.Context, t testing.TB, m *Member) (answer []by
 		t.Fatalf("no client sends kind %d", r.kind)
 	}
 	if f != nil && err == nil {
-		answer = bytes.Clone(f.Bytes())
+		resp = bytes.Clone(f.Bytes())
 		f.Free()
 	}
-	return answer, err
+	return resp, err
 }
 
 func must(t testing.TB, err error) {

@@ -385,7 +385,7 @@ func setLibraryLogs(l config.Log, lg *zap.Logger, text io.Writer) {
 	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, text, text))
 }
 
-// newMetrics returns the member's metrics, with those of the configuration set.
+// newMetrics creates the member's metrics and sets the ones that come from the configuration.
 func newMetrics(cfg config.Config, sys System, lg *zap.Logger) *obs.Metrics {
 	o := obs.MetricsOptions{
 		ServerVersion: config.Version, KeelsonVersion: config.KeelsonVersion, GitSHA: sys.Build.GitSHA,

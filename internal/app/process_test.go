@@ -198,7 +198,7 @@ func TestRefusedConfiguration(t *testing.T) {
 	}
 }
 
-// TestSignalDuringRepair: the member is started again for a repair, and a signal ends that start.
+// TestSignalDuringRepair checks that a signal ends a startup that was triggered by a repair.
 func TestSignalDuringRepair(t *testing.T) {
 	p := newProc("--name=n")
 	p.member.err = repair.ErrRestart
@@ -251,7 +251,7 @@ func TestStartWaitsForSpace(t *testing.T) {
 			if exit != row.want || starts != row.starts {
 				t.Errorf("%s: got %+v after %d starts, want %+v after %d", row.name, exit, starts, row.want, row.starts)
 			}
-			for _, text := range []string{`"fatal"`, "make room on that disk"} {
+			for _, text := range []string{`"fatal"`, "free some space on that disk"} {
 				if got, want := strings.Contains(p.stderr.String(), text), exit.Code != 0; got != want {
 					t.Errorf("%s: the log contains %s: got %v, want %v", row.name, text, got, want)
 				}
@@ -260,7 +260,7 @@ func TestStartWaitsForSpace(t *testing.T) {
 	}
 }
 
-// TestSecretsAreHidden: the first line of the log and /debug/vars have the command line without
+// TestSecretsAreHidden checks that the first line of the log and /debug/vars have the command line without
 // secrets.
 func TestSecretsAreHidden(t *testing.T) {
 	p := newProc("--name=n", "--discovery-password", "s3cret")
@@ -274,7 +274,7 @@ func TestSecretsAreHidden(t *testing.T) {
 	}
 }
 
-// TestOpenDataDir: etcd's warning about a directory that other users can read.
+// TestOpenDataDir checks etcd's warning about a data directory that other users can read.
 func TestOpenDataDir(t *testing.T) {
 	for mode, warns := range map[fs.FileMode]bool{0o700: false, 0o755: true} {
 		dir := filepath.Join(t.TempDir(), "data")
@@ -325,7 +325,7 @@ func TestSignal(t *testing.T) {
 	}
 }
 
-// TestWelcome: a first start prints a short help and no warnings.
+// TestWelcome checks that the first startup prints a short help and no warnings.
 func TestWelcome(t *testing.T) {
 	p := newProc(
 		"--welcome",
@@ -420,8 +420,8 @@ func TestDataDirWithFence(t *testing.T) {
 	}
 }
 
-// TestDefaultHost: the test does not know whether this machine has a default route. But one of the
-// two lines must be there, with the matching URL.
+// TestDefaultHost checks that one of the two log lines about the default host appears, with the matching
+// URL. Which one depends on whether the machine has a default route.
 func TestDefaultHost(t *testing.T) {
 	p := newProc("--name=n", "--listen-peer-urls=http://0.0.0.0:2380")
 	p.signals <- syscall.SIGINT

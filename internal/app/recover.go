@@ -61,7 +61,7 @@ func newPaths(cfg *config.Config) paths {
 	}
 }
 
-// recovered is the state read from disk, or that of a new member.
+// recovered is the state read from disk, or a new member's initial state.
 type recovered struct {
 	paths
 	lock      io.Closer
@@ -178,7 +178,7 @@ func (rc *recoverer) recover(ctx context.Context, r *recovered) error {
 	})
 }
 
-// open opens the files in a locked directory, or creates those of a new member.
+// open opens the files in a locked directory, or creates them for a new member.
 func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	ck, older, err := checkpoint.Load(r.files(rc.fs), r.snapDir, rc.logger)
 	if err != nil && !errors.Is(err, checkpoint.ErrNone) {

@@ -19,7 +19,7 @@ import (
 // newRepair returns the manager that repairs the files of r. The keyring must be open.
 func (rc *recoverer) newRepair(r *recovered) *repair.Manager {
 	var urls []string
-	initial, _ := config.ParseInitialCluster(rc.cfg.Cluster.Initial) // only a first start needs the flag
+	initial, _ := config.ParseInitialCluster(rc.cfg.Cluster.Initial) // only the first startup needs the flag
 	for name, us := range initial {
 		if name != rc.cfg.Name && len(initial) > 1 {
 			urls = append(urls, us.Strings()...)

@@ -31,7 +31,8 @@ func TestTooManyLearners(t *testing.T) {
 	stopMember(t, m)
 }
 
-// TestDefragmentAtStart: enough dead space is freed automatically, and the member serves meanwhile.
+// TestDefragmentAtStart checks that enough dead space is freed automatically, and the member serves
+// meanwhile.
 func TestDefragmentAtStart(t *testing.T) {
 	fs := memfs.NewMem()
 	value := strings.Repeat("v", 64<<10)

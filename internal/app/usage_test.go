@@ -19,8 +19,8 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// TestUsageMetrics: the metrics come some time after the start, and requests are counted, unless that
-// is off.
+// TestUsageMetrics checks that the metrics come some time after startup, and requests are counted, unless
+// that is off.
 func TestUsageMetrics(t *testing.T) { synctest.Test(t, usageMetrics) }
 
 func usageMetrics(t *testing.T) {

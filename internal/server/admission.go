@@ -41,7 +41,7 @@ func (s *Server) tickQueues(now time.Time) {
 	s.wakeIf(s.Queues.Tick(now))
 	for _, n := range s.Queues.TakeNotices() {
 		s.log.Warn(
-			"refused a request; 'etcdctl top --waiting' shows more",
+			"rejected a request; 'etcdctl top --waiting' shows more",
 			zap.String("client", n.Client),
 			zap.String("reason", n.Text),
 		)

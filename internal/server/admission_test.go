@@ -238,7 +238,7 @@ func withBulkKeys(t *testing.T) *fixture {
 
 func bulkRange() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")} }
 
-// TestEachBulkReadWaits: ranges in transactions and streams need a slot too. No read is rejected
+// TestEachBulkReadWaits checks that ranges in transactions and streams need a slot too. No read is rejected
 // for waiting, and the response to a write waits for a limited time.
 func TestEachBulkReadWaits(t *testing.T) {
 	all := bulkRange()
@@ -275,7 +275,8 @@ func TestEachBulkReadWaits(t *testing.T) {
 	}
 }
 
-// TestBulkReadsWhenMemoryIsShort: one at a time is still served, and puts go on.
+// TestBulkReadsWhenMemoryIsShort checks that bulk reads are still served one at a time when memory is
+// short, and that puts continue.
 func TestBulkReadsWhenMemoryIsShort(t *testing.T) {
 	f := withBulkKeys(t)
 	f.Queues.SetMemory(0.95)

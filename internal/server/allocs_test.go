@@ -12,28 +12,28 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// answered is a Completion that does not allocate. It is also the Flusher of all calls.
-type answered struct {
+// quietCompletion is a Completion that does not allocate. It is also the Flusher of all calls.
+type quietCompletion struct {
 	caller.Client
 	all  sync.WaitGroup
 	err  error
 	from *peer.Peer
 }
 
-func (c *answered) Answer(_ []byte, _ *wire.Frame, err error) {
+func (c *quietCompletion) Answer(_ []byte, _ *wire.Frame, err error) {
 	if err != nil {
 		c.err = err
 	}
 	c.all.Done()
 }
-func (c *answered) AnswerFrom(src RangeSource) {
+func (c *quietCompletion) AnswerFrom(src RangeSource) {
 	src.Close()
 	c.all.Done()
 }
-func (c *answered) Keep([]byte)      {}
-func (c *answered) Lane() Lane       { return c }
-func (c *answered) Flush()           {}
-func (c *answered) Peer() *peer.Peer { return c.from }
+func (c *quietCompletion) Keep([]byte)      {}
+func (c *quietCompletion) Lane() Lane       { return c }
+func (c *quietCompletion) Flush()           {}
+func (c *quietCompletion) Peer() *peer.Peer { return c.from }
 
 // TestPutAllocations limits what a put allocates from PutAsync over raft, a log on a simulated
 // disk, and the machine to the response.
@@ -48,7 +48,7 @@ func TestPutAllocations(t *testing.T) {
 		)
 	}
 	next := 0
-	c := answered{from: peerAt(1)}
+	c := quietCompletion{from: peerAt(1)}
 	puts := func(n int) func() {
 		return func() {
 			c.all.Add(n)

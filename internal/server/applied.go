@@ -171,11 +171,14 @@ func (s *Server) prepare(res *state.Result, at span) (size int) {
 	if out.err == nil {
 		if w.to != nil && s.encodeSmall(res) {
 			size = len(s.encoded) - from
-		} else if out.frame = s.encode(res); out.frame == nil {
-			kept := *res
-			out.res = &kept
 		} else {
-			size = len(out.frame.Bytes())
+			out.frame = s.encode(res)
+			if out.frame == nil {
+				kept := *res
+				out.res = &kept
+			} else {
+				size = len(out.frame.Bytes())
+			}
 		}
 	}
 	// As in etcd, a request that was admitted just before the quota ran out takes effect, and

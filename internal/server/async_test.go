@@ -177,7 +177,7 @@ func mustMarshal(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// TestAsyncEnds: all ways in which an asynchronous request ends without a result.
+// TestAsyncEnds covers all the ways in which an asynchronous request can end without a result.
 func TestAsyncEnds(t *testing.T) {
 	put := &pb.PutRequest{Key: []byte("k")}
 	for _, c := range []struct {
@@ -337,8 +337,8 @@ func TestReadsNow(t *testing.T) {
 	}
 }
 
-// TestAsyncReadsShareARound: in a cluster asynchronous reads wait for a round without a goroutine
-// for each, on the leader and on followers.
+// TestAsyncReadsShareARound checks that in a cluster asynchronous reads wait for a round without a
+// goroutine for each, on the leader and on followers.
 func TestAsyncReadsShareARound(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -373,8 +373,8 @@ func TestAsyncReadsShareARound(t *testing.T) {
 	}
 }
 
-// TestRenewNow: a lease is renewed at once if the leadership is confirmed, unless its remaining TTL
-// is in the log.
+// TestRenewNow checks that a lease is renewed at once if the leadership is confirmed, unless its remaining
+// TTL is in the log.
 func TestRenewNow(t *testing.T) {
 	f := newFixture(t, true, nil)
 	res, err := f.Leases.LeaseGrant(t.Context(), &wire.LeaseGrantRequest{TTL: 60})

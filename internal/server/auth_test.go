@@ -82,7 +82,7 @@ func wantErr(t *testing.T, what string, err, want error) {
 	}
 }
 
-// TestPermissionsOnEveryWay: asynchronous, immediate and blocking requests have the same
+// TestPermissionsOnEveryWay checks that asynchronous, immediate and blocking requests have the same
 // permissions.
 func TestPermissionsOnEveryWay(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
@@ -219,7 +219,7 @@ func TestWhoMayWhat(t *testing.T) {
 	}
 }
 
-// TestWhoReadsALease: a user that may only read the keys of a lease can neither renew nor revoke
+// TestWhoReadsALease checks that a user that may only read the keys of a lease can neither renew nor revoke
 // it.
 func TestWhoReadsALease(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
@@ -245,7 +245,7 @@ func TestWhoReadsALease(t *testing.T) {
 	wantErr(t, "revoke", err, errs.ErrPermissionDenied)
 }
 
-// TestLeaseEndsUnderAuth: the leader revokes expired leases as root.
+// TestLeaseEndsUnderAuth checks that the leader revokes expired leases as root.
 func TestLeaseEndsUnderAuth(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
@@ -258,7 +258,7 @@ func TestLeaseEndsUnderAuth(t *testing.T) {
 	advanceUntil(f, 500*time.Millisecond, gone, "the lease to end")
 }
 
-// TestTokenEnds: each use of a simple token extends it. Without use it expires.
+// TestTokenEnds checks that each use of a simple token extends it. Without use it expires.
 func TestTokenEnds(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
@@ -271,8 +271,8 @@ func TestTokenEnds(t *testing.T) {
 	wantErr(t, "after six minutes", f.callers.CheckKnown(ann), errs.ErrInvalidAuthToken)
 }
 
-// TestCommonName: without a token the verified certificate identifies the user. This is not so for
-// requests of the gateway, which would have the certificate of the gateway.
+// TestCommonName checks that without a token the verified certificate identifies the user. This is not so
+// for requests of the gateway, which would have the certificate of the gateway.
 func TestCommonName(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c); c.ClientCertAuth = true })
 	enableAuth(t, f.Server)
@@ -295,7 +295,7 @@ func TestCommonName(t *testing.T) {
 	wantErr(t, "without the flag", put(as("ann")), errs.ErrUserEmpty)
 }
 
-// TestTokenIsAhead: if the login of an unknown token may still be in the log, the request waits
+// TestTokenIsAhead checks that if the login of an unknown token may still be in the log, the request waits
 // until that is applied. Otherwise the token is invalid.
 func TestTokenIsAhead(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
@@ -321,8 +321,8 @@ func TestTokenIsAhead(t *testing.T) {
 	wantErr(t, "an unknown token", err, errs.ErrInvalidAuthToken)
 }
 
-// TestTokensOfMembers: after a login on one member all members know the token. A member that lags
-// waits until it has applied the login. Logins from before the start have no valid tokens.
+// TestTokensOfMembers checks that after a login on one member all members know the token. A member that
+// lags waits until it has applied the login. Logins from before startup have no valid tokens.
 func TestTokensOfMembers(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { withUsers(t, cfg) })
 	l := c.leader()
@@ -344,7 +344,8 @@ func TestTokensOfMembers(t *testing.T) {
 	}
 }
 
-// TestRightsChangeWhileReading: the permissions for a read that had to wait are those at its end.
+// TestRightsChangeWhileReading checks that the permissions for a read that had to wait are those at its
+// end.
 func TestRightsChangeWhileReading(t *testing.T) {
 	s := auth.NewStore()
 	r := &read{req: wire.RangeRequest{Key: []byte("k")}}
@@ -396,7 +397,7 @@ func TestRightsComeBack(t *testing.T) {
 	must(t, result(c, "an asynchronous read", async.got).err)
 }
 
-// TestRefusedCallersCostNothing: a request without permission gets the same error as if it were
+// TestRefusedCallersCostNothing checks that a request without permission gets the same error as if it were
 // applied, but is not proposed.
 func TestRefusedCallersCostNothing(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
@@ -442,7 +443,8 @@ func TestRefusedCallersCostNothing(t *testing.T) {
 	}
 }
 
-// TestOpenPeerPortIsWarnedOf: the warning is logged when authentication is enabled, and only then.
+// TestOpenPeerPortIsWarnedOf checks that the warning is logged when authentication is enabled, and only
+// then.
 func TestOpenPeerPortIsWarnedOf(t *testing.T) {
 	const start = "authentication does not protect the peer port"
 	for _, urls := range [][]string{nil, {"http://10.0.0.1:2380"}} {
@@ -468,7 +470,7 @@ func TestOpenPeerPortIsWarnedOf(t *testing.T) {
 	}
 }
 
-// TestStrangersWriteLittle: a client without permissions cannot fill the raft log.
+// TestStrangersWriteLittle checks that a client without permissions cannot fill the raft log.
 func TestStrangersWriteLittle(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)

@@ -53,8 +53,8 @@ func (c turningClient) Keep(raw []byte) {
 	c.late()
 }
 
-// TestRightsChangeMeanwhile: on any path, the permissions of a client may be revoked after the
-// request was accepted. The request must not change anything, and must not return later writes.
+// TestRightsChangeMeanwhile revokes a client's permissions after its request was accepted, on every path.
+// The request must not change anything or return later writes.
 func TestRightsChangeMeanwhile(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
@@ -144,7 +144,7 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 			} else {
 				c.early = turn
 			}
-			wantErr(t, "the answer", way.call(c, turningContext{withMeta("token", token), turn}), errs.ErrAuthOldRevision)
+			wantErr(t, "the response", way.call(c, turningContext{withMeta("token", token), turn}), errs.ErrAuthOldRevision)
 			now, err := caller.Whole(f.Range(root, get))
 			must(t, err)
 			if !strings.Contains(string(now.Bytes()), "secret") {
@@ -169,8 +169,8 @@ func (t turningTokens) Word() (string, error) {
 	return t.Tokens.Word()
 }
 
-// TestLoginChangesMeanwhile: a login succeeds only if the user can still log in when the entry is
-// applied.
+// TestLoginChangesMeanwhile checks that a login succeeds only if the user can still log in when the entry
+// is applied.
 func TestLoginChangesMeanwhile(t *testing.T) {
 	for name, c := range map[string]struct {
 		kind wire.Kind
@@ -211,8 +211,8 @@ type expiring struct {
 
 func (m expiring) LeaseExpired() { m.expired() }
 
-// TestRevocationOfThePast: a leader decides to revoke a lease, but loses the leadership before it
-// proposes that. The client has renewed the lease at the next leader, so it must stay.
+// TestRevocationOfThePast checks that a lease survives if a leader decides to revoke it but loses the
+// leadership before proposing that, and the client renews it at the next leader.
 func TestRevocationOfThePast(t *testing.T) {
 	var armed atomic.Uint64 // the ID of the member that is stopped
 	decided, goOn := make(chan struct{}), make(chan struct{})
@@ -258,8 +258,8 @@ func (c *testCluster) replace(old *node) (l *node) {
 	return l
 }
 
-// TestRemainingTimeOfThePast: a leader wants to replicate the remaining TTL of a lease, but another
-// one leads already and has renewed the lease. The old TTL must not get into the log.
+// TestRemainingTimeOfThePast checks that a deposed leader cannot put a lease's old remaining TTL into the
+// log after the next leader has renewed the lease.
 func TestRemainingTimeOfThePast(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
@@ -288,7 +288,7 @@ type versionMetrics struct {
 
 func (v versionMetrics) ClusterVersion(_, now string) { v.told <- now }
 
-// TestAppliedIsVisible: the view has all entries up to the applied index.
+// TestAppliedIsVisible checks that the view has all entries up to the applied index.
 func TestAppliedIsVisible(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

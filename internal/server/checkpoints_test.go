@@ -54,7 +54,7 @@ func (f *fixture) until(step time.Duration, what string, so func() bool) {
 	}
 }
 
-// TestPauseIsUsed: after the last write a checkpoint and an index file are written. After that
+// TestPauseIsUsed checks that after the last write a checkpoint and an index file are written. After that
 // there are no more until the next write.
 func TestPauseIsUsed(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.IndexRecords, c.IndexBytes = 2, 100 })
@@ -89,8 +89,8 @@ func TestPauseIsUsed(t *testing.T) {
 	}
 }
 
-// TestCommitIsStoredInAPause: soon after the last write, the raft log on disk has the last commit
-// index. Then nothing more is written.
+// TestCommitIsStoredInAPause checks that soon after the last write, the raft log on disk has the last
+// commit index. Then nothing more is written.
 func TestCommitIsStoredInAPause(t *testing.T) {
 	// A checkpoint or an index file would store it, too.
 	f := newFixture(t, true, func(c *Config) { c.IndexRecords, c.IndexBytes = 1<<40, 1<<40 })

@@ -155,11 +155,11 @@ func (nd *node) settle() {
 }
 
 // result waits for the result of a request on another goroutine, and moves the clocks.
-func result[T any](c *testCluster, what string, answer <-chan T) (v T) {
+func result[T any](c *testCluster, what string, resp <-chan T) (v T) {
 	c.t.Helper()
 	c.until(what, func() bool {
 		select {
-		case v = <-answer:
+		case v = <-resp:
 			return true
 		default:
 			return false

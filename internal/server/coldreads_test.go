@@ -17,7 +17,7 @@ func (p *pageCache) Prefetch(key []byte) bool {
 
 func (*pageCache) Await([]byte) {}
 
-// TestColdReadIsCanceled: a get that waits for other cold gets ends with its call.
+// TestColdReadIsCanceled checks that a get that waits for other cold gets ends with its call.
 func TestColdReadIsCanceled(t *testing.T) {
 	c := coldReads{waiting: make(chan struct{}, 1)}
 	c.took(2 * slowGet)

@@ -87,8 +87,8 @@ func (c *testCluster) awaitAlarms(want string) {
 	}
 }
 
-// TestPeriodicCheckFindsOtherData: the leader finds a follower with other data. There is no alarm
-// while all are equal.
+// TestPeriodicCheckFindsOtherData checks that the leader finds a follower with other data. There is no
+// alarm while all are equal.
 func TestPeriodicCheckFindsOtherData(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.CorruptCheck = time.Minute })
 	l := c.leader()
@@ -173,8 +173,8 @@ func encoded(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// TestCompactHashCheck: hashes of compactions show which member differs from the majority. Without
-// a majority the alarm has no member.
+// TestCompactHashCheck checks that hashes of compactions show which member differs from the majority.
+// Without a majority the alarm has no member.
 func TestCompactHashCheck(t *testing.T) {
 	for _, others := range []int{1, 2} {
 		t.Run(fmt.Sprintf("%d differ", others), func(t *testing.T) {
@@ -206,8 +206,8 @@ func TestCompactHashCheck(t *testing.T) {
 	}
 }
 
-// TestCompactHashCheckGoesBack: a compaction that all members have compared is not compared again.
-// It is compared later if a member was not available.
+// TestCompactHashCheckGoesBack checks that a compaction that all members have compared is not compared
+// again. It is compared later if a member was not available.
 func TestCompactHashCheckGoesBack(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -240,8 +240,8 @@ func TestCompactHashCheckGoesBack(t *testing.T) {
 	}
 }
 
-// TestInitialCheck: a member does not start if another member has other data at the same revision.
-// Members that cannot be compared are ignored.
+// TestInitialCheck checks that a member does not start if another member has other data at the same
+// revision. Members that cannot be compared are ignored.
 func TestInitialCheck(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -274,7 +274,7 @@ func TestInitialCheck(t *testing.T) {
 	}
 }
 
-// TestAutomaticCompaction: only the leader starts compactions, and all members make them.
+// TestAutomaticCompaction checks that only the leader starts compactions, and all members make them.
 func TestAutomaticCompaction(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.Retention = retention.Policy{Revisions: 2} })
 	l := c.leader()

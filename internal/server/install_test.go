@@ -260,7 +260,7 @@ func (g *lagging) catchUp2(stop *atomic.Bool, wg *sync.WaitGroup) {
 	g.catchUp()
 }
 
-// TestInstallCompacted: a watcher that needs history which the received state does not have is
+// TestInstallCompacted checks that a watcher that needs history which the snapshot does not have is
 // canceled. One that is up to date continues.
 func TestInstallCompacted(t *testing.T) {
 	g := newLagging(t)
@@ -298,8 +298,8 @@ func TestInstallCompacted(t *testing.T) {
 	}
 }
 
-// TestInstallEndsWaits: a read that waits for an index continues if the received state has that
-// entry. Old tokens become invalid, because passwords may have changed.
+// TestInstallEndsWaits checks that a read that waits for an index continues if the snapshot has that entry.
+// Old tokens become invalid, because passwords may have changed.
 func TestInstallEndsWaits(t *testing.T) {
 	g := newLagging(t)
 	tokens, login := g.behind.cfg.Tokens, auth.Login{User: "ann", Word: "word", Index: 1}
@@ -329,7 +329,7 @@ type authHook func()
 
 func (h authHook) AuthRevision(uint64) { h() }
 
-// TestInstallPermissionsFirst: the keys of a received state are not visible before its permissions.
+// TestInstallPermissionsFirst checks that the keys of a snapshot are not visible before its permissions.
 func TestInstallPermissionsFirst(t *testing.T) {
 	g := newLagging(t)
 	g.cutOff(g.behind.id, true)
@@ -349,7 +349,7 @@ func TestInstallPermissionsFirst(t *testing.T) {
 	}
 }
 
-// TestJoinBySnapshot: a new member gets the state if the log does not have the first entries any
+// TestJoinBySnapshot checks that a new member gets the state if the log does not have the first entries any
 // more. It is ready without waiting for a timeout.
 func TestJoinBySnapshot(t *testing.T) {
 	c := newCluster(t, 1, forgetful)
@@ -368,12 +368,12 @@ func TestJoinBySnapshot(t *testing.T) {
 	}
 }
 
-// TestSendFails: raft is notified and sends the snapshot again.
+// TestSendFails checks that raft is told about a failed transfer and sends the snapshot again.
 func TestSendFails(t *testing.T) {
 	g := newLagging(t)
 	g.cutOff(g.behind.id, true)
 	g.forget()
-	g.behind.disk.SetQuota(g.behind.disk.UsedBytes()) // no room for the state
+	g.behind.disk.SetQuota(g.behind.disk.UsedBytes()) // no space for the snapshot
 	g.cutOff(g.behind.id, false)
 	g.until("two attempts", func() bool { g.mu.Lock(); defer g.mu.Unlock(); return g.sent >= 2 })
 	g.behind.disk.SetQuota(-1)
@@ -398,8 +398,8 @@ func snapshotAt(index, term uint64) *raftpb.Snapshot {
 	}
 }
 
-// TestInstallRefused: a snapshot that was not received cannot be installed. The member stops before
-// anything has changed.
+// TestInstallRefused checks that a snapshot that was not received cannot be installed. The member stops
+// before anything has changed.
 func TestInstallRefused(t *testing.T) {
 	f := newFixture(t, true, nil)
 	var err error

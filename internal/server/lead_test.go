@@ -48,7 +48,7 @@ func (c *testCluster) count(kind string) int {
 	return c.calls[kind]
 }
 
-// TestLeasesAnywhere: only the leader expires leases, but all members serve requests for them.
+// TestLeasesAnywhere checks that only the leader expires leases, but all members serve requests for them.
 func TestLeasesAnywhere(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -77,8 +77,8 @@ func TestLeasesAnywhere(t *testing.T) {
 	}
 }
 
-// TestForwardAcrossElection: if the leader vanishes during a renewal and never responds, the next
-// leader gets the request.
+// TestForwardAcrossElection checks that if the leader vanishes during a renewal and never responds, the
+// next leader gets the request.
 func TestForwardAcrossElection(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
@@ -108,9 +108,9 @@ func TestForwardAcrossElection(t *testing.T) {
 	}
 }
 
-// TestDeposedLeaderEndsNoLease: the process of a leader is stopped (SIGSTOP) until its leases have
-// expired by its own clock. The others have elected another leader, where the client renews the
-// lease. When the old leader continues it must neither revoke nor renew the lease.
+// TestDeposedLeaderEndsNoLease pauses a leader (as with SIGSTOP) until its leases have expired by its own
+// clock, while the client renews at a new leader. When the old leader resumes, it must neither revoke nor
+// renew the lease.
 func TestDeposedLeaderEndsNoLease(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
@@ -226,7 +226,7 @@ func TestPausedLeaderAsksAgain(t *testing.T) {
 	must(t, result(c, "the confirmation", asked))
 }
 
-// TestMoveLeader: which members are accepted, and that the new one leads afterwards.
+// TestMoveLeader checks which members are accepted as the target, and that the target leads afterward.
 func TestMoveLeader(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	learner := c.join(true)
@@ -266,7 +266,7 @@ func TestMoveLeader(t *testing.T) {
 	}
 }
 
-// TestStopHandsOver: a leader that stops transfers the leadership to the member with the longest
+// TestStopHandsOver checks that a leader that stops transfers the leadership to the member with the longest
 // connection, which gives leases their full TTL.
 func TestStopHandsOver(t *testing.T) {
 	c := newCluster(t, 3, nil)
@@ -300,7 +300,7 @@ func TestStopHandsOver(t *testing.T) {
 	}
 }
 
-// TestStopAlone: a single member does not wait for a leadership transfer when it stops.
+// TestStopAlone checks that a single member does not wait for a leadership transfer when it stops.
 func TestStopAlone(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -312,7 +312,7 @@ func TestStopAlone(t *testing.T) {
 	c.until("the stop", func() bool { return closed(done) })
 }
 
-// TestTimeoutReasons: the errors of a proposed write without a response.
+// TestTimeoutReasons checks the errors of a proposed write that gets no response.
 func TestTimeoutReasons(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -348,8 +348,8 @@ func TestTimeoutReasons(t *testing.T) {
 	}
 }
 
-// TestFirstOfTermOnce: raft replaces a configuration change that is proposed too early by an empty
-// entry. It is not the first one of a term.
+// TestFirstOfTermOnce checks that the empty entry with which raft replaces a premature configuration change
+// is not mistaken for the first entry of a term.
 func TestFirstOfTermOnce(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.grant(7, 100)
@@ -377,8 +377,8 @@ func TestFirstLeaderIsCounted(t *testing.T) {
 	}
 }
 
-// TestForwardToNewMember: a member that was disconnected may follow a leader that it does not know
-// yet. Requests for the leader wait until the entry that added it is applied.
+// TestForwardToNewMember checks that a member that was disconnected may follow a leader that it does not
+// know yet. Requests for the leader wait until the entry that added it is applied.
 func TestForwardToNewMember(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -397,8 +397,8 @@ func TestForwardToNewMember(t *testing.T) {
 	}
 }
 
-// TestStopBetweenQuestions: a request that waits to ask the leader again ends with ErrStopped. Clients
-// try another member after that error, but not after ErrCanceled.
+// TestStopBetweenQuestions checks that a request that waits to ask the leader again ends with ErrStopped.
+// Clients try another member after that error, but not after ErrCanceled.
 func TestStopBetweenQuestions(t *testing.T) {
 	cfg := newFixture(t, true, nil).leader.Config
 	for range 100 {

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestAsyncLeases: asynchronous grants and revokes of leases have the same responses and errors as
-// the blocking methods.
+// TestAsyncLeases checks that asynchronous grants and revokes of leases have the same responses and errors
+// as the blocking methods.
 func TestAsyncLeases(t *testing.T) {
 	f := newFixture(t, true, nil)
 	grant := func(r wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {

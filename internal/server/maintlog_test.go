@@ -7,7 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// TestLinesHaveEtcdsFields: tools search for the fields by name.
+// TestLinesHaveEtcdsFields checks that log lines have etcd's field names, because tools search for them.
 func TestLinesHaveEtcdsFields(t *testing.T) {
 	f, lines := observed(t, func(c *Config) {
 		c.Name, c.ClientURLs = "m1", []string{"http://a:1", "http://b:2"}

@@ -25,14 +25,14 @@ import (
 )
 
 func (c *testCluster) addMember(nd *node, urls []string, learner bool) (*pb.MemberAddResponse, error) {
-	type answer struct {
+	type resp struct {
 		r   *pb.MemberAddResponse
 		err error
 	}
-	got := make(chan answer, 1)
+	got := make(chan resp, 1)
 	go func() {
 		r, err := nd.Cluster.MemberAdd(context.Background(), &pb.MemberAddRequest{PeerURLs: urls, IsLearner: learner})
-		got <- answer{r, err}
+		got <- resp{r, err}
 	}()
 	a := result(c, "MemberAdd", got)
 	return a.r, a.err
@@ -154,7 +154,7 @@ func (c *testCluster) join(learner bool) *node {
 	return nd
 }
 
-// TestPromote: a learner that lags is not promoted. One that is ready is promoted, also if a
+// TestPromote checks that a learner that lags is not promoted. One that is ready is promoted, even if a
 // follower gets the request, which forwards it with the token. Only a voter serves all requests.
 func TestPromote(t *testing.T) {
 	c := newCluster(t, 3, nil)
@@ -208,7 +208,7 @@ func TestPromote(t *testing.T) {
 	c.until("all to know", func() bool { return describe(f.Local().Members()) == "1:m1 2:m2 3:m3 4:m4" })
 }
 
-// TestPromoteStrict: a promotion is refused if the cluster would lose its quorum.
+// TestPromoteStrict checks that a promotion is rejected if the cluster would lose its quorum.
 func TestPromoteStrict(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	for id := base.MemberID(10); id < 12; id++ { // voters that never start; raft still has a quorum
@@ -220,7 +220,7 @@ func TestPromoteStrict(t *testing.T) {
 	}
 }
 
-// TestConcurrentChanges: one change runs at a time. The others wait and are not lost.
+// TestConcurrentChanges checks that one change runs at a time. The others wait and are not lost.
 func TestConcurrentChanges(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.LaxReconfig = true })
 	var all []<-chan error
@@ -247,7 +247,7 @@ func TestConcurrentChanges(t *testing.T) {
 	}
 }
 
-// TestConfigureWaits: a change waits until the client's context ends. The error says whether the
+// TestConfigureWaits checks that a change waits until the client's context ends. The error says whether the
 // change may still happen.
 func TestConfigureWaits(t *testing.T) {
 	f := newFixture(t, false, func(c *Config) { c.LaxReconfig = true })
@@ -298,8 +298,8 @@ func (p *proposals) of(id uint64) int {
 	return p.n[id]
 }
 
-// TestProposedAgain: a leader may drop a change silently. A removal is proposed again. An update is
-// not, because it could undo a later one.
+// TestProposedAgain checks that a removal that the leader silently dropped is proposed again, and that an
+// update is not, because it could undo a later one.
 func TestProposedAgain(t *testing.T) {
 	sent := &proposals{n: map[uint64]int{}}
 	first := []replica.Peer{
@@ -348,8 +348,8 @@ func TestProposedAgain(t *testing.T) {
 	}
 }
 
-// TestRemoved: a member that applies its own removal stops after a second. The others close their
-// connections to it.
+// TestRemoved checks that a member that applies its own removal stops after a second. The others close
+// their connections to it.
 func TestRemoved(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.advance(6 * time.Second)
@@ -371,7 +371,8 @@ func TestRemoved(t *testing.T) {
 	must(t, c.run("a put", func() error { return l.put(&pb.PutRequest{Key: []byte("k")}) }))
 }
 
-// TestRemovedLeader: the same for a leader. The others continue.
+// TestRemovedLeader checks that a leader that applies its own removal stops, and that the other members
+// continue.
 func TestRemovedLeader(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.advance(6 * time.Second)
@@ -386,11 +387,11 @@ func TestRemovedLeader(t *testing.T) {
 	must(t, c.run("a put", func() error { return c.leader().put(&pb.PutRequest{Key: []byte("k")}) }))
 }
 
-// TestToldOfRemoval: a member that learns of its removal from others stops at once. It does not
+// TestToldOfRemoval checks that a member that learns of its removal from others stops at once. It does not
 // wait for the request that removed it.
 func TestToldOfRemoval(t *testing.T) {
 	f := newFixture(t, false, nil)
-	answer := make(chan error, 1)
+	resp := make(chan error, 1)
 	go func() {
 		all, err := f.ProposeChange(
 			t.Context(),
@@ -399,15 +400,15 @@ func TestToldOfRemoval(t *testing.T) {
 		if err == nil && slices.ContainsFunc(all, func(m membership.Member) bool { return m.ID == ownID }) {
 			err = errors.New("it is still listed")
 		}
-		answer <- err
+		resp <- err
 	}()
 	f.Cluster.Leave()
 	f.Cluster.Leave()
 	await(t, f.Cluster.Removed(), "the end")
-	must(t, await(t, answer, "the response"))
+	must(t, await(t, resp, "the response"))
 }
 
-// TestLearnerIsReady: a learner publishes itself, and serves only requests that need no quorum.
+// TestLearnerIsReady checks that a learner publishes itself, and serves only requests that need no quorum.
 func TestLearnerIsReady(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	learner := c.join(true)
@@ -437,7 +438,7 @@ func TestProposedAgainAfterInstall(t *testing.T) {
 	must(t, result(g.testCluster, "the addition", add(g.l))) // stands for the first proposal
 	g.forget()
 	g.catchUp()
-	wantErr(t, "the repeated change", result(g.testCluster, "the answer", repeated), errs.ErrTimeout)
+	wantErr(t, "the repeated change", result(g.testCluster, "the response", repeated), errs.ErrTimeout)
 	if err := result(g.testCluster, "the refusal", add(g.behind)); err == nil || errors.Is(err, errs.ErrTimeout) {
 		t.Errorf("a new change: %v, want a refusal", err)
 	}

@@ -60,8 +60,8 @@ func (y *tally) String() string {
 	return fmt.Sprint(y.ops, y.putBytes, y.removed)
 }
 
-// TestOperationsAreCounted: operations in transactions are counted, too. A transaction is counted
-// only if it has several operations on the same state, as in etcd.
+// TestOperationsAreCounted checks that operations in transactions are counted, too. A transaction is
+// counted only if it has several operations on the same state, as in etcd.
 func TestOperationsAreCounted(t *testing.T) {
 	y := &tally{applied: map[string]int{}}
 	f := newFixture(t, true, func(c *Config) { c.Metrics = y })
@@ -109,7 +109,7 @@ func TestOperationsAreCounted(t *testing.T) {
 	}
 }
 
-// TestPiecesOfStreamsAreCounted: each message of a stream is counted as a range, but not as a
+// TestPiecesOfStreamsAreCounted checks that each message of a stream is counted as a range, but not as a
 // request. A limit counts one more range, for the number of remaining keys.
 func TestPiecesOfStreamsAreCounted(t *testing.T) {
 	var y rangeTally
@@ -154,8 +154,8 @@ func (r *rangeTally) Request(kind string, _ time.Duration, _ bool) {
 	}
 }
 
-// TestReadsOfProbesAreCounted: reads of health checks are counted like those of clients. A read
-// that fails before the range is executed is a request but no range.
+// TestReadsOfProbesAreCounted checks that reads of health checks are counted like client reads. A read that
+// fails before the range is executed is a request but no range.
 func TestReadsOfProbesAreCounted(t *testing.T) {
 	var y rangeTally
 	f := newFixture(t, true, func(c *Config) { c.Metrics = &y })

@@ -7,8 +7,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestPriorityRequests: with the feature gate, leases can be revoked while other requests are
-// refused.
+// TestPriorityRequests checks that with the feature gate, leases can be revoked while other requests are
+// rejected.
 func TestPriorityRequests(t *testing.T) {
 	for _, c := range []struct {
 		priority bool

@@ -64,7 +64,7 @@ func TestWaitersConcurrent(t *testing.T) {
 	wg.Wait()
 }
 
-// TestIDs: the IDs have the same format as etcd's.
+// TestIDs checks that the IDs have the same format as etcd's.
 func TestIDs(t *testing.T) {
 	g := newIDs(0xddd67b312462fd7b, time.UnixMilli(0x19_a202cbbb71&(1<<40-1)))
 	if id := g.next(); id != 0xfd7ba202cbbb7101 {
@@ -84,8 +84,8 @@ func TestIDs(t *testing.T) {
 	}
 }
 
-// TestUnreadAnswersOfClients: a client waits only for its own responses. It waits sooner
-// while all clients together exceed the total, and is never rejected.
+// TestUnreadAnswersOfClients checks that a client waits only for its own responses. It waits sooner while
+// all clients together exceed the total, and is never rejected.
 func TestUnreadAnswersOfClients(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TestQuotaOfAnotherMember: a member whose quota is exceeded by the writes of another member's
-// clients raises the alarm. Then all members refuse writes.
+// TestQuotaOfAnotherMember checks that a member whose quota is exceeded by the writes of another member's
+// clients raises the alarm. Then all members reject writes.
 func TestQuotaOfAnotherMember(t *testing.T) {
 	const small = base.MemberID(2)
 	c := newCluster(t, 3, func(id base.MemberID, cfg *Config) {
@@ -38,7 +38,7 @@ func TestQuotaOfAnotherMember(t *testing.T) {
 	}
 }
 
-// TestQuotaAmidCompaction: no alarm is raised during a compaction, because there may be room
+// TestQuotaAmidCompaction checks that no alarm is raised during a compaction, because there may be space
 // afterwards.
 func TestQuotaAmidCompaction(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.QuotaBytes, c.CompactionBatch, c.CompactionPause = 20<<10, 1, time.Hour })

@@ -49,7 +49,8 @@ func (c *counting) shown(alarm string) bool {
 	return c.alarms[alarm]
 }
 
-// TestQuotaWarnings: the warnings rise in steps before the alarm, and end when space is reclaimed.
+// TestQuotaWarnings checks that the warnings rise in steps before the alarm, and end when space is
+// reclaimed.
 func TestQuotaWarnings(t *testing.T) {
 	m := &counting{}
 	f := newFixture(t, true, func(c *Config) { c.QuotaBytes, c.Metrics = 400<<10, m })
@@ -74,7 +75,7 @@ func TestQuotaWarnings(t *testing.T) {
 	}
 }
 
-// TestAlarmsShown: the metrics have each raised alarm.
+// TestAlarmsShown checks that the metrics have each raised alarm.
 func TestAlarmsShown(t *testing.T) {
 	m := &counting{}
 	f := newFixture(t, true, func(c *Config) {

@@ -21,7 +21,7 @@ import (
 )
 
 // whole reads the result of RangeFrom in pieces of a given size.
-func (f *fixture) whole(r *wire.RangeRequest, piece int) (answer []byte, pieces bool) {
+func (f *fixture) whole(r *wire.RangeRequest, piece int) (resp []byte, pieces bool) {
 	f.t.Helper()
 	fr, src, err := f.Range(f.t.Context(), r)
 	must(f.t, err)
@@ -30,20 +30,20 @@ func (f *fixture) whole(r *wire.RangeRequest, piece int) (answer []byte, pieces 
 		return bytes.Clone(fr.Bytes()), false
 	}
 	defer src.Close()
-	answer = make([]byte, src.Size())
-	for at := 0; at < len(answer); at += piece {
-		if _, err := io.ReadFull(src, answer[at:min(at+piece, len(answer))]); err != nil {
+	resp = make([]byte, src.Size())
+	for at := 0; at < len(resp); at += piece {
+		if _, err := io.ReadFull(src, resp[at:min(at+piece, len(resp))]); err != nil {
 			f.t.Fatal(err)
 		}
 	}
 	if n, err := src.Read(make([]byte, 1)); n != 0 || err != io.EOF {
 		f.t.Fatalf("%d bytes follow the message, %v", n, err)
 	}
-	return answer, true
+	return resp, true
 }
 
-// TestRangeFrom: large responses are read in pieces. Their bytes are the same as those of a
-// response in one message.
+// TestRangeFrom checks that large responses are read in pieces. Their bytes are the same as in a response
+// in one message.
 func TestRangeFrom(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -99,8 +99,8 @@ func (c sourced) AnswerFrom(src RangeSource) {
 	c.told.AnswerFrom(src)
 }
 
-// TestFewLargeValues: a few keys may have large values. The connection's reader does not read them,
-// and the response is not built in memory.
+// TestFewLargeValues checks that a few large values are neither read by the connection's reader nor built
+// into a response in memory.
 func TestFewLargeValues(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.fill(3, sourceBytes/2)
@@ -135,7 +135,7 @@ func TestReadLoopMakesLittle(t *testing.T) {
 	f := newFixture(t, true, nil)
 	must(t, f.put(&pb.PutRequest{Key: []byte("large"), Value: make([]byte, sourceBytes/2)}))
 	must(t, f.put(&pb.PutRequest{Key: []byte("small"), Value: make([]byte, smallMessage/2)}))
-	room := sourceBytes * 3 / 4
+	budget := sourceBytes * 3 / 4
 	for i, row := range []struct {
 		key   string
 		built bool
@@ -143,7 +143,7 @@ func TestReadLoopMakesLittle(t *testing.T) {
 		c := sourced{newTold(), make(chan int, 1)}
 		w := &waiter{to: c, kind: wire.KindRange, read: &read{req: *rangeRequest(t, &pb.RangeRequest{Key: []byte(row.key)})}}
 		var out flushers
-		f.readFor(w, nil, nil, &room, &out)
+		f.readFor(w, nil, nil, &budget, &out)
 		out.flush()
 		if got := c.once(t); got.err != nil || len(got.msg) < smallMessage/2 {
 			t.Errorf("%d, %s: %d bytes, %v", i, row.key, len(got.msg), got.err)
@@ -229,8 +229,8 @@ func (d *damaged) Next() ([]byte, error) {
 	return make([]byte, d.bytes), nil
 }
 
-// TestRangeFromDamaged: a damaged record ends a response that is being sent, and stops the member,
-// like all damage.
+// TestRangeFromDamaged checks that a damaged record ends a response that is being sent, and stops the
+// member, like all damage.
 func TestRangeFromDamaged(t *testing.T) {
 	f := newFixture(t, true, nil)
 	list := &damaged{left: 100, bytes: 3000}
@@ -255,7 +255,7 @@ func TestRangeFromDamaged(t *testing.T) {
 	await(t, f.Failure(), "the member's failure")
 }
 
-// TestLongKeysCount: a list of keys counts with their length, and a stream holds a part of them.
+// TestLongKeysCount checks that a list of keys counts with their length, and a stream holds a part of them.
 func TestLongKeysCount(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
 	const keys, size = 8, 600_000

@@ -19,8 +19,8 @@ import (
 	"keelson/internal/state/alarm"
 )
 
-// TestWaitEnds: the error of an ended wait says whether the request may have been executed. Errors
-// of the context mean that it certainly was not.
+// TestWaitEnds checks that the error of an ended wait says whether the request may have been executed.
+// Errors of the context mean that it certainly was not.
 func TestWaitEnds(t *testing.T) {
 	t.Run("no leader, client gone", func(t *testing.T) {
 		f := newFixture(t, false, nil)
@@ -126,7 +126,7 @@ func (f *fixture) grant(id base.LeaseID, ttl int64) {
 	must(f.t, err)
 }
 
-// TestLeaseEnds: an expired lease is revoked with its keys, not earlier than its TTL. A renewal
+// TestLeaseEnds checks that an expired lease is revoked with its keys, not earlier than its TTL. A renewal
 // after the revocation returns that the lease does not exist.
 func TestLeaseEnds(t *testing.T) {
 	f := newFixture(t, true, nil)
@@ -204,8 +204,8 @@ func TestRenewPaths(t *testing.T) {
 	}
 }
 
-// TestRenewWithoutPrimary: the member is elected, but does not expire leases yet. A renewal waits
-// until the client or the server ends, without using the CPU.
+// TestRenewWithoutPrimary checks that a renewal on a new leader that does not expire leases yet waits,
+// without spinning, until the client or the server ends.
 func TestRenewWithoutPrimary(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.grant(7, 100)
@@ -223,8 +223,8 @@ func TestRenewWithoutPrimary(t *testing.T) {
 	}
 }
 
-// TestQuotaAtApply: a request that was accepted just before the quota was used up takes effect, but
-// the response is NOSPACE. The alarm is raised once.
+// TestQuotaAtApply checks that a request that was accepted just before the quota was used up takes effect,
+// but the response is NOSPACE. The alarm is raised once.
 func TestQuotaAtApply(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.QuotaBytes = 20 << 10 })
 	raised := make(chan struct{})
@@ -262,7 +262,7 @@ func TestQuotaAtApply(t *testing.T) {
 	must(t, f.Space.CheckQuota(t.Context(), 0)) // a request without cost is accepted
 }
 
-// TestNoLeaderEndsStreams: streams that require a leader end once, after three election timeouts
+// TestNoLeaderEndsStreams checks that streams that require a leader end once, after three election timeouts
 // without one.
 func TestNoLeaderEndsStreams(t *testing.T) {
 	f := newFixture(t, false, nil)
@@ -272,7 +272,7 @@ func TestNoLeaderEndsStreams(t *testing.T) {
 	advanceUntil(f, f.cfg.ElectionTimeout, lost, "the stream to end")
 }
 
-// TestCompactPhysical: the request returns when the compaction has run.
+// TestCompactPhysical checks that the request returns when the compaction has run.
 func TestCompactPhysical(t *testing.T) {
 	f := newFixture(t, true, nil)
 	for range 2000 {
@@ -301,8 +301,8 @@ func TestCompactPhysical(t *testing.T) {
 	}
 }
 
-// TestFaults: if a read finds damaged data, the client gets DataLoss and the member stops. Refusals
-// and a full disk do not stop it.
+// TestFaults checks that if a read finds damaged data, the client gets DataLoss and the member stops.
+// Rejections and a full disk do not stop it.
 func TestFaults(t *testing.T) {
 	var reported []error
 	fa := fault{report: func(err error) { reported = append(reported, err) }}
@@ -327,7 +327,7 @@ func TestFaults(t *testing.T) {
 	}
 }
 
-// TestStatus: Status and similar responses have the values of the parts.
+// TestStatus checks that Status and similar responses report the components' values.
 func TestStatus(t *testing.T) {
 	f := newFixture(t, true, nil)
 	must(t, f.put(&pb.PutRequest{Key: []byte("k")}))

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/state"
 )
 
-// Log lines about slow requests. Messages and fields are those of etcd, because people and
+// Log lines about slow requests. Messages and fields match etcd's, because people and
 // alerts search for them. They never contain values.
 
 // span is a period of time.

@@ -37,7 +37,7 @@ func one(t *testing.T, lines *observer.ObservedLogs, msg string) map[string]any 
 	return all[0].ContextMap()
 }
 
-// TestSlowEntryIsLogged: each slow request has a line, without its value.
+// TestSlowEntryIsLogged checks that each slow request has a line, without its value.
 func TestSlowEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, func(c *Config) { c.SlowApply = -1 }) // everything is slow
 	must(t, f.put(&pb.PutRequest{Key: []byte("foo"), Value: []byte("secret")}))
@@ -70,7 +70,8 @@ func TestSlowEntryIsLogged(t *testing.T) {
 	}
 }
 
-// TestRefusedEntryIsLogged: refused requests are logged, but not a compaction that was made before.
+// TestRefusedEntryIsLogged checks that rejected requests are logged, but not a compaction that was made
+// before.
 func TestRefusedEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, nil)
 	if _, err := f.Leases.LeaseRevoke(
@@ -93,7 +94,7 @@ func TestRefusedEntryIsLogged(t *testing.T) {
 	one(t, lines, "failed to apply request")
 }
 
-// TestTrace: the slow steps of a slow request are logged.
+// TestTrace checks that the slow steps of a slow request are logged.
 func TestTrace(t *testing.T) {
 	f, lines := observed(t, nil)
 	start := f.clock.Now()
@@ -134,7 +135,7 @@ func TestTraceHidesKeys(t *testing.T) {
 	}
 }
 
-// TestTraceWithoutOutcome: a request that was abandoned has no steps in the server.
+// TestTraceWithoutOutcome checks that a request that was abandoned has no steps in the server.
 func TestTraceWithoutOutcome(t *testing.T) {
 	f, lines := observed(t, nil)
 	start := f.clock.Now()

@@ -32,8 +32,8 @@ func (f *fixture) streamed(p *pb.RangeRequest) (all *pb.RangeResponse, pieces in
 	return all, pieces, err
 }
 
-// TestStreamsSortAsRangesDo: a streamed range with a sort target has the same result as a range,
-// also if it is longer than one message.
+// TestStreamsSortAsRangesDo checks that a streamed range with a sort target has the same result as a range,
+// even if it is longer than one message.
 func TestStreamsSortAsRangesDo(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const keys = 3 * firstChunkKeys

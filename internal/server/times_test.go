@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestTimelineBeginsWhenReady: until a member is ready its revision may be old, so it is not noted.
+// TestTimelineBeginsWhenReady checks that until a member is ready its revision may be old, so it is not
+// noted.
 func TestTimelineBeginsWhenReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, false, nil)

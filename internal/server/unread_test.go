@@ -35,7 +35,7 @@ func (f *fixture) fill(keys, size int) {
 	}
 }
 
-// TestUnreadAnswers: the response to a write is the same on all paths, whatever its size.
+// TestUnreadAnswers checks that the response to a write is the same on all paths, whatever its size.
 func TestUnreadAnswers(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
 	for _, size := range []int{10, 30 << 10} {
@@ -120,8 +120,8 @@ func TestManyLargeAnswers(t *testing.T) {
 	}
 }
 
-// TestStoredBytes: a request that stores a value again costs what the value has, and what it may have
-// when its turn comes.
+// TestStoredBytes checks that a request that stores a value again costs what the value has, and what it may
+// have when its turn comes.
 func TestStoredBytes(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const size = 100 << 10
@@ -184,7 +184,7 @@ func TestTooLargeAnswer(t *testing.T) {
 	refused("a read from a source", err)
 }
 
-// TestUnreadAnswerGivenUp: if the client cancels, its response is no longer computed.
+// TestUnreadAnswerGivenUp checks that if the client cancels, its response is no longer computed.
 func TestUnreadAnswerGivenUp(t *testing.T) {
 	w := newWaiters(nil)
 	for _, giveUp := range []func(){func() { w.take(7) }, func() { w.takeAsync(time.Now().Add(time.Hour)) }} {
@@ -200,12 +200,13 @@ func TestUnreadAnswerGivenUp(t *testing.T) {
 	}
 }
 
-// TestUnreadAnswerTooLate: a response that is computed while the client cancels releases its files.
+// TestUnreadAnswerTooLate checks that a response that is computed while the client cancels releases its
+// files.
 func TestUnreadAnswerTooLate(t *testing.T) {
 	w := newWaiters(nil)
-	for name, inOrder := range map[string]func(wt *waiter, answer func()){
-		"made, then given up": func(wt *waiter, answer func()) { answer(); w.giveUp(wt) },
-		"given up, then made": func(wt *waiter, answer func()) { w.giveUp(wt); answer() },
+	for name, inOrder := range map[string]func(wt *waiter, respond func()){
+		"made, then given up": func(wt *waiter, respond func()) { respond(); w.giveUp(wt) },
+		"given up, then made": func(wt *waiter, respond func()) { w.giveUp(wt); respond() },
 	} {
 		closed := 0
 		inOrder(w.add(7), func() { w.deliver(7, outcome{src: &rangeSource{release: func() { closed++ }}}) })

@@ -67,10 +67,10 @@ func TestUsage(t *testing.T) {
 func TestUsageOnce(t *testing.T) {
 	f := newFixture(t, false, nil)
 	last := <-f.usage
-	answers := make([]*keelsonv1.UsageResponse, 8)
+	responses := make([]*keelsonv1.UsageResponse, 8)
 	var callers sync.WaitGroup
-	for i := range answers {
-		callers.Go(func() { answers[i] = f.usageOf(&keelsonv1.UsageRequest{}) })
+	for i := range responses {
+		callers.Go(func() { responses[i] = f.usageOf(&keelsonv1.UsageRequest{}) })
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 	defer cancel()
@@ -79,8 +79,8 @@ func TestUsageOnce(t *testing.T) {
 	}
 	f.usage <- last
 	callers.Wait()
-	for _, a := range answers {
-		if a == nil || a != answers[0] {
+	for _, a := range responses {
+		if a == nil || a != responses[0] {
 			t.Errorf("got %v, want the same response as the first caller", a)
 		}
 	}

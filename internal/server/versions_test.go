@@ -14,8 +14,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestClusterVersion: it starts as the lowest version of all members. It rises when the last old
-// member is replaced, but not while a member is unreachable.
+// TestClusterVersion checks that the cluster version starts as the lowest version among the members. It
+// rises when the last old member is replaced, but not while a member is unreachable.
 func TestClusterVersion(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	all := func(want string) func() bool {
@@ -48,7 +48,7 @@ func TestClusterVersion(t *testing.T) {
 	l.cfg.Machine.Members.SetVersion("3.7.0")
 }
 
-// TestMixedVersions: one older member keeps the cluster at its version.
+// TestMixedVersions checks that one older member keeps the cluster at its version.
 func TestMixedVersions(t *testing.T) {
 	old := func(id base.MemberID, cfg *Config) {
 		if id == 3 {
@@ -76,7 +76,7 @@ func TestMixedVersions(t *testing.T) {
 	c.until("its end", func() bool { return closed(c.nodes[2].Failure()) })
 }
 
-// TestTooNewVersionStops: see versionsvc.Manager.Changed.
+// TestTooNewVersionStops checks that a member stops if the cluster version is higher than its own.
 func TestTooNewVersionStops(t *testing.T) {
 	f := newFixture(t, true, nil)
 	got := later(func() error {
@@ -199,7 +199,7 @@ func TestDowngrade(t *testing.T) {
 	c.until("the end", func() bool { return f.cfg.Machine.Members.DowngradeJob() == (membership.Downgrade{}) })
 }
 
-// TestCancelDowngrade: a downgrade can be canceled before the programs are replaced. Then the
+// TestCancelDowngrade checks that a downgrade can be canceled before the programs are replaced. Then the
 // version rises again.
 func TestCancelDowngrade(t *testing.T) {
 	c := newCluster(t, 1, nil)

@@ -168,14 +168,14 @@ func (c *Controller) bindLocked(t *Ticket, gate int, from Origin, now time.Time)
 // resizeLocked sets the windows. Small ones cost throughput, so a single client gets large ones.
 func (c *Controller) resizeLocked() {
 	w, r, b := &c.gates[writes], &c.gates[reads], &c.gates[bulkReads]
-	processors := int64(max(c.cfg.Processors, 2))
-	w.window, r.window, b.window = math.MaxInt64, 2*processors, 2*processors
-	r.reserve, b.reserve = processors, processors/2
+	cpus := int64(max(c.cfg.Processors, 2))
+	w.window, r.window, b.window = math.MaxInt64, 2*cpus, 2*cpus
+	r.reserve, b.reserve = cpus, cpus/2
 	if c.writers.yes {
 		w.window = int64(c.window.size)
 	}
 	if c.users.yes {
-		r.window, b.window = processors, processors/2
+		r.window, b.window = cpus, cpus/2
 	}
 	if c.memory >= memoryTight {
 		b.window, b.reserve = 1, 0

@@ -61,7 +61,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// TestPasswordsStayHere: the log gets the hash of a password and never the password.
+// TestPasswordsStayHere checks that the log gets the hash of a password and never the password.
 func TestPasswordsStayHere(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -102,8 +102,8 @@ func TestPasswordsStayHere(t *testing.T) {
 	}
 }
 
-// TestStaleCheckIsRepeated: a user whose password changed while it was checked does not get
-// in with the old one.
+// TestStaleCheckIsRepeated checks that a user whose password changed while it was checked does not get in
+// with the old one.
 func TestStaleCheckIsRepeated(t *testing.T) {
 	old, err := auth.HashPassword("old", 4)
 	must(t, err)
@@ -157,7 +157,7 @@ func TestTokensEnd(t *testing.T) {
 	}
 }
 
-// TestHashingIsBounded: a client that leaves does not wait until a password can be hashed.
+// TestHashingIsBounded checks that a client that leaves does not wait until a password can be hashed.
 func TestHashingIsBounded(t *testing.T) {
 	m := newManager(t, &fake{})
 	for range cap(m.hashing) {
@@ -177,7 +177,8 @@ func TestHashingIsBounded(t *testing.T) {
 	}
 }
 
-// TestFailedLoginLogsLittle: any client chooses the name.
+// TestFailedLoginLogsLittle checks that a failed login logs only a prefix of the user name, which any
+// client can choose.
 func TestFailedLoginLogsLittle(t *testing.T) {
 	hash, err := auth.HashPassword("r", 4)
 	must(t, err)

@@ -136,8 +136,8 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-// TestLoginAhead: an unknown token is checked again after the entries that were committed are applied.
-// Only then it is invalid.
+// TestLoginAhead checks that an unknown token is checked again after the entries that were committed are
+// applied. Only then it is invalid.
 func TestLoginAhead(t *testing.T) {
 	ctx := call(t.Context(), "-", MetaToken, "t")
 	l := &log{applied: 4, login: 5}

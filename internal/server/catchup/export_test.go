@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// TestExportsAtOnce: a snapshot waits for the layout of another one, and not for its client.
+// TestExportsAtOnce checks that a snapshot waits for the layout of another one, and not for its client.
 func TestExportsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

@@ -9,8 +9,8 @@ import (
 
 type matches = map[base.MemberID]base.Index
 
-// TestLogHeld: while a state is being sent, and then as long as the member makes
-// progress.
+// TestLogHeld checks that the log is held while a snapshot is being sent, and then for as long as the
+// member makes progress.
 func TestLogHeld(t *testing.T) {
 	r := newRecipients()
 	now := time.Unix(0, 0)
@@ -52,7 +52,7 @@ func TestLogHeld(t *testing.T) {
 	expect(false, 300, nil)
 }
 
-// TestLogHeldOnFullDisk: this member's writes come before another's transfer.
+// TestLogHeldOnFullDisk checks that this member's writes come before another's transfer.
 func TestLogHeldOnFullDisk(t *testing.T) {
 	f := newFixture(t)
 	expect := func(want bool, when string) {
@@ -67,5 +67,5 @@ func TestLogHeldOnFullDisk(t *testing.T) {
 	f.disk.SetQuota(f.disk.UsedBytes() + holdFree/2)
 	expect(false, "the disk is nearly full")
 	f.disk.SetQuota(0)
-	expect(true, "there is room again")
+	expect(true, "there is free space again")
 }

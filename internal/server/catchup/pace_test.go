@@ -42,8 +42,8 @@ func (p *paced) expect(t *testing.T, what string, from, to float64) {
 	}
 }
 
-// TestPaceFollowsWrites: up while writes take what they took, down at once when
-// they do not, and up again.
+// TestPaceFollowsWrites checks that the rate rises while write latency is unchanged, drops immediately when
+// latency grows, and then rises again.
 func TestPaceFollowsWrites(t *testing.T) {
 	p := newPaced()
 	p.write(10*time.Second, mixed(50))
@@ -60,8 +60,8 @@ func TestPaceFollowsWrites(t *testing.T) {
 	p.end(p.now)
 }
 
-// TestPaceNaturalStalls: windows that are bad without any sending do not bring
-// the pace down to the floor.
+// TestPaceNaturalStalls checks that windows that are bad without any sending do not bring the pace down to
+// the floor.
 func TestPaceNaturalStalls(t *testing.T) {
 	stalls := func(i int) time.Duration { // 20 ms of each two seconds
 		if i%400 < 4 {
@@ -91,7 +91,7 @@ func TestPaceForgetsLoad(t *testing.T) {
 	p.expect(t, "slower than before", paceFloor, paceFloor)
 }
 
-// TestPaceWithoutWriters: the pace is as high as it can be.
+// TestPaceWithoutWriters checks that the rate reaches its maximum when there are no writes.
 func TestPaceWithoutWriters(t *testing.T) {
 	p := newPaced()
 	p.begin(p.now)

@@ -26,8 +26,8 @@ func (f *fixture) logs() (names []string) {
 	return names
 }
 
-// TestSendAndReceive: what one member sends another can take, once. A state that is not taken
-// leaves nothing behind.
+// TestSendAndReceive checks that a snapshot can be taken exactly once by its receiver, and leaves nothing
+// behind if it is not taken.
 func TestSendAndReceive(t *testing.T) {
 	from, to := newFixture(t), newFixture(t)
 	_, err := from.machine.Leases.Grant(7, 600)
@@ -97,7 +97,7 @@ func TestReceiveRefused(t *testing.T) {
 	}
 }
 
-// TestPending: the states that wait for raft's decision are bounded, and none is kept after the
+// TestPending checks that the states that wait for raft's decision are bounded, and none is kept after the
 // end.
 func TestPending(t *testing.T) {
 	var p pending

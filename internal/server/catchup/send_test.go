@@ -10,7 +10,7 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// TestDescribe: the message says what is sent, which is never older than what raft asked for.
+// TestDescribe checks that the message says what is sent, which is never older than what raft asked for.
 func TestDescribe(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 20

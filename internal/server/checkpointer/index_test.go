@@ -2,8 +2,8 @@ package checkpointer
 
 import "testing"
 
-// TestIndexOfShrunkenStore: a store that is too small for a first index file still replaces the one
-// that it has.
+// TestIndexOfShrunkenStore checks that a store that is too small for a first index file still replaces the
+// one that it has.
 func TestIndexOfShrunkenStore(t *testing.T) {
 	f := newFixture(t)
 	f.IndexRecords, f.IndexBytes = 1000, 1<<30

@@ -142,8 +142,8 @@ func (f *fixture) onDisk() []base.Index {
 	return indexes
 }
 
-// TestSameCheckpointAgain: a checkpoint of the same entry as the newest replaces it, and
-// what the older one needs stays.
+// TestSameCheckpointAgain checks that a checkpoint of the same entry as the newest replaces it, and what
+// the older one needs stays.
 func TestSameCheckpointAgain(t *testing.T) {
 	f := newFixture(t)
 	for _, f.applied = range []base.Index{1, 2, 2} {
@@ -158,8 +158,8 @@ func TestSameCheckpointAgain(t *testing.T) {
 	}
 }
 
-// TestReplacedWhileTaken: a checkpoint that was captured before another state was installed
-// is not written.
+// TestReplacedWhileTaken checks that a checkpoint that was captured before another state was installed is
+// not written.
 func TestReplacedWhileTaken(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 1
@@ -215,7 +215,7 @@ func (f *fixture) rewrite() {
 	}
 }
 
-// TestAllKeptAreWhole: after a power cut each checkpoint on the disk has its segments, even if
+// TestAllKeptAreWhole checks that after a power cut each checkpoint on the disk has its segments, even if
 // they were rewritten since, and the raft log from there on.
 func TestAllKeptAreWhole(t *testing.T) {
 	f := newFixture(t)
@@ -242,8 +242,8 @@ func TestAllKeptAreWhole(t *testing.T) {
 	}
 }
 
-// TestNewestStaysWhole: the segments of a checkpoint stay until the next one is on the disk, also if
-// it was received, or the raft log has not recorded it.
+// TestNewestStaysWhole checks that the segments of a checkpoint stay until the next one is on the disk,
+// even if it was received, or the raft log has not recorded it.
 func TestNewestStaysWhole(t *testing.T) {
 	for _, received := range []bool{true, false} {
 		t.Run(fmt.Sprint("received ", received), func(t *testing.T) {
@@ -274,7 +274,7 @@ func TestNewestStaysWhole(t *testing.T) {
 	}
 }
 
-// TestRaftLogHeld: the raft log stays for members that catch up, unless the disk is full.
+// TestRaftLogHeld checks that the raft log stays for members that catch up, unless the disk is full.
 func TestRaftLogHeld(t *testing.T) {
 	f := newFixture(t)
 	f.CatchUpEntries = 50
@@ -295,7 +295,7 @@ func TestRaftLogHeld(t *testing.T) {
 	}
 }
 
-// TestMayMakeRoom: a checkpoint that was taken because the disk is full is taken again when
+// TestMayMakeRoom checks that a checkpoint that was taken because the disk is full is taken again when
 // entries were applied, or after a while: files may have been deleted.
 func TestMayMakeRoom(t *testing.T) {
 	f := newFixture(t)
@@ -350,7 +350,8 @@ func TestAwaitRoom(t *testing.T) {
 	})
 }
 
-// TestRaftLogGetsASpare: on a full disk a full raft log gets the space of a spare of the revision log.
+// TestRaftLogGetsASpare checks that on a full disk a full raft log gets the space of a spare of the
+// revision log.
 func TestRaftLogGetsASpare(t *testing.T) {
 	f := newFixture(t)
 	w, err := wal.Create(wal.Options{FS: f.disk, Dir: "m/small", Clock: f.Clock, SegmentBytes: 32 << 10}, []byte("meta"))
@@ -360,10 +361,10 @@ func TestRaftLogGetsASpare(t *testing.T) {
 	w.AwaitRoom()
 	f.WAL, f.full, f.applied = w, vfs.ErrNoSpace, 1
 	f.disk.SetQuota(f.disk.UsedBytes() + 8<<10) // for the checkpoint
-	for index, room := uint64(1), int64(minLogSpace); room >= minLogSpace; index++ {
+	for index, free := uint64(1), int64(minLogSpace); free >= minLogSpace; index++ {
 		must(t, w.Append(nil, []*pb.Entry{{Index: &index, Term: proto.Uint64(1), Data: make([]byte, 500)}}, true))
 		w.AwaitRoom()
-		room, _ = w.Room()
+		free, _ = w.Room()
 	}
 	must(t, f.take(1))
 	if !w.AwaitRoom() {
@@ -371,7 +372,8 @@ func TestRaftLogGetsASpare(t *testing.T) {
 	}
 }
 
-// TestLastAfterDroppedCapture: a stop may end Run between a capture and its write.
+// TestLastAfterDroppedCapture checks that Last takes a checkpoint if a shutdown ended Run between a capture
+// and its write.
 func TestLastAfterDroppedCapture(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 7

@@ -65,7 +65,7 @@ func (f *fixture) compact(versions int) {
 	f.Begin()
 }
 
-// TestSlices: there is a pause after each slice, and a request that waits for the compaction
+// TestSlices checks that there is a pause after each slice, and a request that waits for the compaction
 // returns after the last one.
 func TestSlices(t *testing.T) {
 	f := newFixture(t)
@@ -94,7 +94,7 @@ func TestSlices(t *testing.T) {
 	}
 }
 
-// TestRestart: a compaction ends with the key space that it was of.
+// TestRestart checks that a compaction ends with the key space that it was of.
 func TestRestart(t *testing.T) {
 	f := newFixture(t)
 	f.Begin() // of a key space that is replaced

@@ -36,7 +36,7 @@ func (urls) Digests(context.Context, string, base.ClusterID) (peerapi.DigestRepl
 	return peerapi.DigestReply{}, peerapi.ErrNoDigests
 }
 
-// TestAsk: all others are asked, at one URL after the other until there is a hash.
+// TestAsk checks that all others are asked, at one URL after the other until there is a hash.
 func TestAsk(t *testing.T) {
 	members := membership.NewStore(1)
 	for id, urls := range map[base.MemberID][]string{1: {"own"}, 2: {"a", "b", "c"}, 3: {"d"}, 4: nil} {
@@ -69,7 +69,8 @@ func (namedPeers) HashKV(ctx context.Context, url string, _ base.ClusterID, _ in
 	}
 }
 
-// TestConfirm: member 1 leads, and member 2 asks for a repair of 1 GiB.
+// TestConfirm checks the confirmation of the leader's data when member 1 leads and member 2 asks for a 1
+// GiB repair.
 func TestConfirm(t *testing.T) {
 	for others, want := range map[string]string{
 		"equal": "true 0s", "differs": "false 0s", "compacted": "false 0s", "equal differs differs": "false 0s",

@@ -15,7 +15,7 @@ func responded(id base.MemberID, hash uint32, compact, revision int64) peerHash 
 	return peerHash{id: id, reply: peerapi.HashKVReply{Hash: hash, CompactRevision: compact, Revision: revision}}
 }
 
-func silent(id base.MemberID) peerHash { return peerHash{id: id, err: errors.New("no answer")} }
+func silent(id base.MemberID) peerHash { return peerHash{id: id, err: errors.New("no response")} }
 
 func TestCompareWithLeader(t *testing.T) {
 	own := mvcc.KVHash{Hash: 7, CompactRev: 5, Revision: 10}
@@ -29,7 +29,7 @@ func TestCompareWithLeader(t *testing.T) {
 		{"all equal", own, 10, []peerHash{responded(2, 7, 5, 10), responded(3, 7, 5, 10)}, ""},
 		{"writes went on", mvcc.KVHash{Hash: 8, CompactRev: 5, Revision: 12}, 12, []peerHash{responded(2, 7, 5, 12)}, ""},
 		{"a compaction went on", mvcc.KVHash{Hash: 8, CompactRev: 9, Revision: 10}, 10, []peerHash{responded(2, 6, 9, 10)}, ""},
-		{"no answers", own, 10, []peerHash{silent(2), silent(3)}, ""},
+		{"no responses", own, 10, []peerHash{silent(2), silent(3)}, ""},
 		{"other data", own, 10, []peerHash{responded(2, 7, 5, 10), responded(3, 9, 5, 10)}, "3"},
 		{"other data under an older compaction proves nothing", own, 10, []peerHash{responded(2, 9, 4, 10)}, ""},
 		{"ahead of the leader", own, 10, []peerHash{responded(2, 7, 5, 11)}, "2"},

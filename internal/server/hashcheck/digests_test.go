@@ -138,7 +138,7 @@ func TestAgree(t *testing.T) {
 	}
 }
 
-// TestStored: a state continues with the digest of its checkpoint, and Note does not allocate.
+// TestStored checks that a state continues with the digest of its checkpoint, and Note does not allocate.
 func TestStored(t *testing.T) {
 	a, b := &digestMember{}, &digestMember{sum: 9, applied: 3000}
 	a.Restore(1, nil, 0, 0)

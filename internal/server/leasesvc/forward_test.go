@@ -83,7 +83,7 @@ func newFollower(t *testing.T, leader *remote, n int, options ...func(*Config)) 
 	return f
 }
 
-// TestForwardInBatches checks that a lone renewal is sent at once, that those of other streams share the
+// TestForwardInBatches checks that a lone renewal is sent at once, that renewals from other streams share the
 // next request, and that an expired lease only delays the responses behind it on its own stream.
 func TestForwardInBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -41,7 +41,7 @@ type fake struct {
 	etcd       base.MemberID // the member that runs etcd, if any
 }
 
-// proposal waits until result gets its outcome.
+// proposal waits until its outcome is sent on result.
 type proposal struct {
 	term    base.Term // 0: not bound to one
 	request proto.Message
@@ -194,8 +194,8 @@ func newFake(t *testing.T, n int, options ...func(*Config)) *fake {
 	return f
 }
 
-// TestRevocations: expired leases are revoked 16 at a time, as the leader of the term, and
-// again when that failed.
+// TestRevocations checks that expired leases are revoked 16 at a time, as the leader of the term, and again
+// when that failed.
 func TestRevocations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 20
@@ -289,7 +289,7 @@ func (d *deposed) Term() base.Term {
 	return d.term
 }
 
-// TestFirstOfTerm: the lessor starts once in a term, or leases would live longer. It does not
+// TestFirstOfTerm checks that the lessor starts once in a term, or leases would live longer. It does not
 // stay started when the term ends meanwhile.
 func TestFirstOfTerm(t *testing.T) {
 	f := newFake(t, 1)

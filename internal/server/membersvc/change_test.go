@@ -28,8 +28,8 @@ func (b busy) ProposeChange(context.Context, *raftpb.ConfChange) ([]membership.M
 	return nil, replica.ErrConfPending
 }
 
-// TestChangeWaits: a change that met another one is checked again before it is proposed
-// again. The wait ends with the client and with the member.
+// TestChangeWaits checks that a change that met another one is checked again before it is proposed again.
+// The wait ends with the client and with the member.
 func TestChangeWaits(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1e9, 0))
 	for _, c := range []struct {

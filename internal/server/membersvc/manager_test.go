@@ -46,7 +46,7 @@ func newFollower(members *membership.Store) (*Manager, *peers, *fakeclock.Clock)
 	), p, clk
 }
 
-// TestPeersFollow: connections follow the applied changes. None is made to this member itself.
+// TestPeersFollow checks that connections follow the applied changes. None is made to this member itself.
 func TestPeersFollow(t *testing.T) {
 	members := membership.NewStore(1)
 	m, p, _ := newFollower(members)

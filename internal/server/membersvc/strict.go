@@ -27,7 +27,7 @@ func started(ms []membership.Member) (n int) {
 	return n
 }
 
-// connected counts those of ms that have been connected for healthInterval.
+// connected counts the members in ms that have been connected for healthInterval.
 func (m *Manager) connected(ms []membership.Member) int {
 	return m.Leader.Connected(ms, m.Clock.Now().Add(-healthInterval))
 }

@@ -26,7 +26,7 @@ func (a *always) due(_ time.Time, revision int64) (int64, bool) {
 	return revision, true
 }
 
-// TestFollowerFollows: a member that does not lead compacts nothing, but knows how old each
+// TestFollowerFollows checks that a member that does not lead compacts nothing, but knows how old each
 // revision is, for when it leads. A proposal would panic: there is no Member.
 func TestFollowerFollows(t *testing.T) {
 	must := func(err error) {

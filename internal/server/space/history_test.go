@@ -19,8 +19,8 @@ func (m *member) OnApply(_ context.Context, f func()) error {
 	return nil
 }
 
-// TestKeepHistory: a compaction removes only what is not kept. History that takes too much space is
-// dropped, and what the compaction has removed then is missing.
+// TestKeepHistory checks that a compaction removes only what is not kept. History that takes too much space
+// is dropped, and what the compaction has removed then is missing.
 func TestKeepHistory(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -94,7 +94,7 @@ func TestKeepHistory(t *testing.T) {
 	}
 	keep(50, kv.Revision()+1)
 
-	// As after a received state, the hold is that of another log.
+	// As after a snapshot, the hold belongs to another log.
 	m.free.Store(1 << 40)
 	log.Hold(1 << 60)
 	m.history.log = new(revlog.Log)

@@ -50,7 +50,7 @@ func rests(clk *fakeclock.Clock, f func()) time.Duration {
 	}
 }
 
-// TestLimiterLeavesHalf: on a disk that is slower than the pace, pauses are as long as the work.
+// TestLimiterLeavesHalf checks that on a disk that is slower than the pace, pauses are as long as the work.
 func TestLimiterLeavesHalf(t *testing.T) {
 	m, clk := newLimited()
 	limit := m.Limiter(defragBytesPerS)
@@ -61,7 +61,7 @@ func TestLimiterLeavesHalf(t *testing.T) {
 	}
 }
 
-// TestLimiter: pauses keep the work below the pace. They end with the member.
+// TestLimiter checks that pauses keep the work below the pace. They end with the member.
 func TestLimiter(t *testing.T) {
 	m, clk := newLimited()
 	limit := m.Limiter(reclaimBytesPerS)

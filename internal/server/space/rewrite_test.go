@@ -32,8 +32,8 @@ func (r releasing) Take(context.Context, int) error {
 	return nil
 }
 
-// TestRewriteOnAFullDisk: half of a full disk is freed by two rewrites at once, although the hash of the
-// compaction takes long.
+// TestRewriteOnAFullDisk checks that half of a full disk is freed by two rewrites at once, although the
+// hash of the compaction takes long.
 func TestRewriteOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {

@@ -69,7 +69,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-// TestStorageFollows: the storage version is lowered only after a checkpoint.
+// TestStorageFollows checks that the storage version is lowered only after a checkpoint.
 func TestStorageFollows(t *testing.T) {
 	members := membership.NewStore(1)
 	members.SetVersion("3.7.0")
@@ -104,8 +104,8 @@ func TestStorageFollows(t *testing.T) {
 	}
 }
 
-// TestChanged: a cluster version above that of the program stops the member. A lower one than
-// before has a checkpoint taken.
+// TestChanged checks that a cluster version above the binary's stops the member. A lower one than before
+// has a checkpoint taken.
 func TestChanged(t *testing.T) {
 	members := membership.NewStore(1)
 	requested := 0
