@@ -31,7 +31,7 @@ func (c *quietCompletion) AnswerFrom(src RangeSource) {
 	c.all.Done()
 }
 func (c *quietCompletion) Keep([]byte)      {}
-func (c *quietCompletion) Lane() Lane       { return c }
+func (c *quietCompletion) Flusher() Flusher { return c }
 func (c *quietCompletion) Flush()           {}
 func (c *quietCompletion) Peer() *peer.Peer { return c.from }
 

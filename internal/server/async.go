@@ -31,7 +31,7 @@ import (
 // Aliases for the types of package caller that deliver responses.
 type (
 	Completion  = caller.Completion
-	Lane        = caller.Lane
+	Flusher     = caller.Flusher
 	RangeSource = caller.RangeSource
 )
 
@@ -136,14 +136,14 @@ func (s *Server) Abandon(id uint64, cause error) {
 
 // finish responds to an asynchronous request whose waiter has been removed from the table. The caller must
 // flush the returned Flusher. The Completion must not be used afterward.
-func (s *Server) finish(w *waiter, out outcome, now time.Time) Lane {
+func (s *Server) finish(w *waiter, out outcome, now time.Time) Flusher {
 	if w.read == nil {
 		s.ended(w, &out, now)
 	}
 	if t, ok := w.to.(caller.Timed); ok {
 		t.Agreed(cmp.Or(out.at.from, now))
 	}
-	flusher := w.to.Lane()
+	flusher := w.to.Flusher()
 	if out.src != nil {
 		w.to.AnswerFrom(out.src)
 	} else {
@@ -153,9 +153,9 @@ func (s *Server) finish(w *waiter, out outcome, now time.Time) Lane {
 }
 
 // flushers is the set of Flushers to flush after a batch. It nearly always has one element.
-type flushers []Lane
+type flushers []Flusher
 
-func (l *flushers) add(f Lane) {
+func (l *flushers) add(f Flusher) {
 	for _, known := range *l {
 		if known == f {
 			return

@@ -25,11 +25,11 @@ import (
 // told is a Completion and its Flusher. It counts responses and flushes.
 type told struct {
 	caller.Client
-	got  chan reply
-	lane *flushes
-	mu   sync.Mutex
-	raw  []byte
-	n    int
+	got     chan reply
+	flusher *flushes
+	mu      sync.Mutex
+	raw     []byte
+	n       int
 }
 
 type reply struct {
@@ -55,7 +55,7 @@ func (c *told) Peer() *peer.Peer {
 	return c.Client.Peer()
 }
 
-func newTold() *told { return &told{got: make(chan reply, 8), lane: &flushes{}} }
+func newTold() *told { return &told{got: make(chan reply, 8), flusher: &flushes{}} }
 
 func (c *told) Answer(msg []byte, large *wire.Frame, err error) {
 	if large != nil {
@@ -79,7 +79,7 @@ func (c *told) Keep(raw []byte) {
 	c.mu.Unlock()
 }
 
-func (c *told) Lane() Lane { return c.lane }
+func (c *told) Flusher() Flusher { return c.flusher }
 
 // once waits for the response and checks that there is only one.
 func (c *told) once(t *testing.T) reply {
@@ -115,11 +115,11 @@ func txnRequest(t testing.TB, p *pb.TxnRequest) *wire.TxnRequest {
 // blocking methods' responses, and that they are flushed.
 func TestAsyncBatch(t *testing.T) {
 	f := newFixture(t, true, nil)
-	lane := &flushes{}
+	flusher := &flushes{}
 	var all []*told
 	for i := range 50 {
 		c := newTold()
-		c.lane = lane
+		c.flusher = flusher
 		all = append(all, c)
 		id, err := f.PutAsync(putRequest(t, &pb.PutRequest{Key: fmt.Append(nil, i), Value: []byte("v")}), c)
 		must(t, err)
@@ -163,9 +163,9 @@ func TestAsyncBatch(t *testing.T) {
 	if d.Deleted != 1 || len(d.PrevKvs) != 1 || !x.Succeeded || len(x.Responses[1].GetResponseRange().Kvs) != 1 {
 		t.Fatalf("%v %v", &d, x.Succeeded)
 	}
-	lane.mu.Lock()
-	defer lane.mu.Unlock()
-	if lane.n == 0 {
+	flusher.mu.Lock()
+	defer flusher.mu.Unlock()
+	if flusher.n == 0 {
 		t.Fatal("never flushed")
 	}
 }

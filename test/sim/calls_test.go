@@ -25,7 +25,7 @@ import (
 // asynchronous, or blocking. As on a real connection, the memory of an asynchronous request is
 // overwritten as soon as the method returns.
 
-// clientCall is one request. It is the Completion of an asynchronous one, and its Lane.
+// clientCall is one request. It is the Completion of an asynchronous one, and its Flusher.
 type clientCall struct {
 	ctx  context.Context // with the metadata of identity
 	life *life
@@ -81,9 +81,9 @@ func (c *clientCall) Keep(raw []byte) {
 	c.kept = raw
 }
 
-// Lane implements server.Completion. Each call has its own, so a response that is never flushed is
+// Flusher implements server.Completion. Each call has its own, so a response that is never flushed is
 // never received.
-func (c *clientCall) Lane() server.Lane { return c }
+func (c *clientCall) Flusher() server.Flusher { return c }
 
 // Answer implements server.Completion.
 func (c *clientCall) Answer(msg []byte, large *wire.Frame, err error) {
@@ -111,7 +111,7 @@ func (c *clientCall) AnswerFrom(src server.RangeSource) {
 	c.Answer(nil, frame, err)
 }
 
-// Flush implements server.Lane.
+// Flush implements server.Flusher.
 func (c *clientCall) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -47,7 +47,7 @@ func (a *fakeAsync) begin(
 			f = nil
 		}
 		c.Answer(nil, f, err)
-		c.Lane().Flush()
+		c.Flusher().Flush()
 		cancel(nil)
 	})
 	return a.last
@@ -192,7 +192,7 @@ func TestCostlyWritesWait(t *testing.T) {
 		}
 		m.running.Add(-1)
 		c.Answer(nil, nil, nil)
-		c.Lane().Flush()
+		c.Flusher().Flush()
 	}
 	for range calls {
 		if err := <-errs; err != nil {

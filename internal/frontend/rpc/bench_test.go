@@ -38,9 +38,9 @@ func (m *promptMember) PutAsync(_ *wire.PutRequest, c caller.Completion) (uint64
 func (m *promptMember) Submit() {
 	resp := wire.AppendPutResponse(nil, m.Header(), nil)
 	for _, c := range m.puts {
-		lane := c.Lane()
+		flusher := c.Flusher()
 		c.Answer(resp, nil, nil)
-		lane.Flush()
+		flusher.Flush()
 	}
 	m.puts = m.puts[:0]
 }

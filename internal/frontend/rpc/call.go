@@ -130,7 +130,7 @@ func (l *lane) fail(c *grpcserver.Call, err error) {
 	l.replies.Fail(c, err)
 }
 
-// Flush implements caller.Lane.
+// Flush implements caller.Flusher.
 func (l *lane) Flush() {
 	l.mu.Lock()
 	l.replies.Flush()
@@ -241,8 +241,8 @@ func (x *call) Answer(msg []byte, large *wire.Frame, err error) {
 	x.respond(&x.hot.lane, msg, large, err)
 }
 
-// Lane implements caller.Completion.
-func (x *call) Lane() caller.Lane { return &x.hot.lane }
+// Flusher implements caller.Completion.
+func (x *call) Flusher() caller.Flusher { return &x.hot.lane }
 
 // reasonTrailer is the trailer that says why package admission rejected a call.
 const reasonTrailer = "keelson-reason"

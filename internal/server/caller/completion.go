@@ -17,11 +17,11 @@ type Completion interface {
 	// unchanged until Answer returns.
 	Keep(raw []byte)
 	// Flusher returns what to flush after all responses of a batch have been delivered.
-	Lane() Lane
+	Flusher() Flusher
 }
 
 // Flusher sends the buffered responses of many Completions at once.
-type Lane interface{ Flush() }
+type Flusher interface{ Flush() }
 
 // RangeSource is a response that is encoded while it is sent. It is not safe for concurrent use, and Close
 // must be called exactly once.
