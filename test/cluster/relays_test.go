@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -170,8 +171,10 @@ func (r *relays) pump(way link, from, to net.Conn) {
 	stop := make(chan struct{})
 	go func() {
 		defer close(queue)
+		// Most reads are a few bytes. A new buffer for each would keep the garbage collector running,
+		// and on a busy machine its pauses outlast the members' timeouts.
+		buf := make([]byte, chunkBytes)
 		for {
-			buf := make([]byte, chunkBytes)
 			n, err := from.Read(buf)
 			if n > 0 {
 				w, _ := r.links.look(way.from, way.to)
@@ -180,7 +183,7 @@ func (r *relays) pump(way link, from, to net.Conn) {
 					due = due.Add(retransmission)
 				}
 				select {
-				case queue <- chunk{buf[:n], due}:
+				case queue <- chunk{bytes.Clone(buf[:n]), due}:
 				case <-stop:
 					return
 				}
