@@ -100,12 +100,12 @@ func isStream(name string) bool {
 	return ok
 }
 
-// callOptions remove the limits of the client, so that those of the server are tested.
+// callOptions lifts the client's message size limits, so that the tests reach the server's.
 func callOptions() []grpc.CallOption {
 	return []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)}
 }
 
-// unary runs a command with one answer.
+// unary runs a command that has a single response.
 func (s *scene) unary(ctx context.Context, word, text string) (string, error) {
 	switch word {
 	case "raw":
@@ -133,8 +133,8 @@ func (s *scene) unary(ctx context.Context, word, text string) (string, error) {
 	return s.message(response), nil
 }
 
-// rangeStream merges the answers, because the API does not define how they are split. Only the last
-// one may have the header and the totals.
+// rangeStream merges the responses, because the API does not define how they are split. Only the last
+// response may carry the header and the totals.
 func (s *scene) rangeStream(text string) (string, error) {
 	request := &pb.RangeRequest{}
 	if err := prototext.Unmarshal([]byte(text), request); err != nil {
@@ -250,7 +250,7 @@ type received struct {
 	err     error // io.EOF for the status OK
 }
 
-// send sends on a stream. It opens the stream at the first use.
+// send sends a request on the named stream, opening the stream on first use.
 func (s *scene) send(name, text string) error {
 	m, _ := streamMethod(name)
 	request := m.request()
@@ -348,8 +348,8 @@ func (s *scene) endText(err error) string {
 	return s.errorText(err)
 }
 
-// errorText returns an error in the format of the table. It replaces no-break spaces: the protobuf
-// library has them in the errors of some builds.
+// errorText formats an error for the table. It replaces no-break spaces, which some builds of the
+// protobuf library put into their error messages.
 func (s *scene) errorText(err error) string {
 	st := status.Convert(err)
 	return s.statusText(st.Code(), st.Message())

@@ -1,13 +1,13 @@
-// Package texttable is the compatibility table. Its rows are requests and expected answers of the etcd
-// v3 API, as text, for the edge cases of KV, Watch, Lease, Lock, Election and health. They can run
-// against any server.
+// Package apitable is the API compatibility table. Each row is a sequence of etcd v3 requests and their
+// expected responses, written as text. The rows cover the edge cases of KV, Watch, Lease, Lock, Election
+// and health checks, and can run against any server.
 //
-// # Job
+// # Overview
 //
-// The rows are in rows/*.txt. [Run] sends the requests of each row over gRPC, without the retries
-// of clientv3, and compares the answers. Two tests use it: TestTable of this package starts the
-// real Keelson binary. TestTable of test/compat starts etcd 3.7.5 with the same rows: this proves
-// that the expected answers are those of etcd.
+// The rows are in rows/*.txt. [Run] sends each row's requests over gRPC, without clientv3's retries,
+// and compares the responses. Two tests use it. TestTable in this package runs the real Keelson binary.
+// TestTable in test/compat runs the same rows against etcd 3.7.5, which proves that the expected
+// responses match etcd's.
 //
 // # Reading a row
 //
@@ -60,8 +60,8 @@
 //	http2 PATH KEY="value" ... body="bytes"
 //	                         like raw, but with headers that a gRPC library refuses to send; > ok or an error
 //
-// After a command that sends on a stream, > lines are received as with recv. If the server should
-// send nothing, the next answer on the stream shows that.
+// After a command that sends on a stream, > lines are received as with recv. To check that the server
+// sends nothing, a row expects the response to a later request as the stream's next message.
 //
 // # Settings
 //

@@ -154,7 +154,7 @@ func (s *scene) number(in protoreflect.Message, name string, n int64) string {
 	return strconv.FormatInt(n, 10)
 }
 
-// relative prints a revision relative to that at the start of the row.
+// relative formats a revision relative to the revision at which the row began.
 func (s *scene) relative(n int64) string {
 	switch {
 	case n <= 0:

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// patience is the timeout of an answer. Only a missing answer takes that long.
+// patience is how long to wait for a response. It should expire only if the response never comes.
 const patience = 30 * time.Second
 
 // leaseBase is the first lease ID for rows. Each row has 16.
@@ -46,8 +46,8 @@ type call struct {
 	cancel context.CancelFunc
 }
 
-// Run runs all rows against the server of conn and returns their number. The server must be new: a
-// cluster of one member with default settings, without any write before.
+// Run runs all rows against the server behind conn and returns the number of rows. The server must be a
+// new single-member cluster with default settings that has never been written to.
 func Run(t *testing.T, conn *grpc.ClientConn) int {
 	t.Helper()
 	all, err := load()

@@ -1,4 +1,4 @@
-// Package backup tests backup repositories with an S3 server in memory, and with etcd's etcdutl,
-// which restores a base without Keelson. It is a module of its own, because the product must not
-// depend on these.
+// Package backup tests backup repositories against an in-memory S3 server, and checks that etcd's
+// etcdutl can restore a base backup without Keelson. It is a separate module, because the product must
+// not depend on either.
 package backup

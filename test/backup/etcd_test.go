@@ -36,8 +36,8 @@ func unpack(t *testing.T, in io.Reader, out io.Writer) {
 	must(t, err)
 }
 
-// TestWithoutKeelson: `age -d | zstd -d` of a base gives a file that etcd's own etcdutl restores, with
-// the HashKV of the manifest.
+// TestWithoutKeelson checks that piping a base backup through `age -d | zstd -d` yields a file that etcd's
+// own etcdutl can restore, and that the result has the HashKV recorded in the manifest.
 func TestWithoutKeelson(t *testing.T) {
 	dir := t.TempDir()
 	s, err := backup.OpenStore(

@@ -32,8 +32,8 @@ import (
 // bucket is an S3 server in memory with the bucket "backups".
 type bucket struct {
 	s3 http.Handler
-	// fault answers a request instead of the server, and returns nil. Or it returns the writer for
-	// the server's answer.
+	// fault either handles a request in place of the server and returns nil, or returns the writer
+	// that the server should send its response to.
 	fault atomic.Pointer[func(w http.ResponseWriter, r *http.Request) http.ResponseWriter]
 }
 
@@ -78,7 +78,7 @@ func newBucket(t *testing.T) (*bucket, backup.Store) {
 	return b, store
 }
 
-// refuse answers with an error of S3.
+// refuse responds with an S3 error.
 func refuse(w http.ResponseWriter, status int, code string) http.ResponseWriter {
 	w.WriteHeader(status)
 	_, _ = io.WriteString(w, "<Error><Code>"+code+"</Code><Message>no</Message></Error>")
@@ -181,8 +181,8 @@ func newRepository(t *testing.T, s backup.Store) (*backup.Repository, []age.Iden
 	return &backup.Repository{Store: s, Cluster: 0xabc, Recipients: backup.Recipients{id.Recipient()}}, []age.Identity{id}
 }
 
-// TestS3: a base of several parts, log files and a restore. The server refuses every third request
-// as too busy, and breaks connections.
+// TestS3 writes a multipart base backup and log files, and then restores them. The server rejects every
+// third request as too busy, and breaks connections.
 func TestS3(t *testing.T) {
 	b, s := newBucket(t)
 	var requests atomic.Int64

@@ -30,7 +30,7 @@ const (
 	pollInterval = 50 * time.Millisecond
 )
 
-// settings are the settings that histories change. All others are etcd's defaults.
+// settings holds the options that a history may change. All other options keep etcd's defaults.
 type settings struct {
 	heartbeatMillis, electionMillis int
 	snapshotCount, catchUpEntries   int
@@ -229,7 +229,7 @@ func (c *cluster) awaitServing(m *member) error {
 	})
 }
 
-// eventually retries until try succeeds. After a timeout it returns the last error.
+// eventually calls try until it succeeds. On timeout it returns the last error.
 func (c *cluster) eventually(try func(context.Context) error) error {
 	end := time.Now().Add(patience)
 	if !c.latest.IsZero() && c.latest.Before(end) {

@@ -36,7 +36,7 @@ const (
 // killed. Otherwise processes that wait for a frozen file system could never end.
 const guardScript = `cat >/dev/null; fsfreeze -u "$0" 2>/dev/null; echo "$1 0" 2>/dev/null >"$2"; umount -l "$0"; rm -f "$3"`
 
-// disksMissing returns an error if this machine cannot make a disk for each member.
+// disksMissing returns an error if this machine cannot create a disk for each member.
 func disksMissing() error {
 	if os.Geteuid() != 0 {
 		return errors.New("only root can mount a disk for each member")
@@ -81,7 +81,7 @@ func newDisk(dir string) (*disk, error) {
 	return d, d.guard.Start()
 }
 
-// close unmounts the disk. Its member must have ended.
+// close unmounts the disk. The member that uses it must have exited.
 func (d *disk) close() error {
 	err := d.thaw()
 	d.input.Close()
@@ -146,7 +146,7 @@ func (d *disk) fill(leave int64) error {
 	return nil
 }
 
-// free deletes the file of fill.
+// free deletes the file that fill created.
 func (d *disk) free() error {
 	if err := os.Remove(d.filler()); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err

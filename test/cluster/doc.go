@@ -1,51 +1,51 @@
-// Package cluster tests the guarantees of a cluster from outside. Members are real processes, with
-// a network that can be cut and disks that can be frozen. Clients record all their operations, and
-// checkers verify the records.
+// Package cluster is a black-box test of a cluster's guarantees. Members are real processes, with
+// a network that can be partitioned and disks that can be frozen. Clients record all their operations,
+// and checkers verify the records.
 //
 // # One history
 //
-//	boot     3 or 5 new members, with one configuration file each
-//	load     clients that each use one member, one that uses any, clients with leases, and
-//	         two watches of every member from revision 1 on, which are resumed after errors
-//	         and sometimes without a reason
-//	nemesis  one kind of fault again and again, by the seed of the history
-//	finish   all faults end; the clients end; the leases expire; all watches reach the last
-//	         revision; the whole history is read from every member, and parts of it from
-//	         random revisions; a compaction; the members are compared
-//	check    see below; a history with errors is kept
+//	boot     start 3 or 5 new members, each with its own configuration file
+//	load     run clients pinned to one member, one client that uses any member, clients with
+//	         leases, and two watches per member that start at revision 1 and are resumed
+//	         after errors and at random
+//	nemesis  inject one kind of fault repeatedly, as the history's seed dictates
+//	finish   end all faults, stop the clients, let the leases expire, and wait for all watches
+//	         to reach the last revision; read the whole history from every member, and parts
+//	         of it from random revisions; compact; compare the members
+//	check    run the checks below, and keep the history if any fails
 //
 // # What is checked
 //
-// By package witness, which test/sim shares:
+// The checks are in package witness, which test/sim also uses:
 //
-//   - checkRegisters: the operations on each key are linearizable. porcupine checks that without the
-//     revisions. If it does not finish in time, that is reported.
-//   - checkLedger: every operation fits the final history, also with several keys and previous values.
-//     Every change belongs to an operation. No answer is older than what was known before the call. A
-//     serializable read returns a state that existed, and its revision does not go back between two
-//     starts of a member.
-//   - checkWatches: events are in order, unique, complete and without gaps. Progress is never ahead of
-//     events. Previous values are right.
-//   - checkLeases: no lease expires or is refused before its time. finish checks that all leases expire.
-//   - checkRetriable: the error of a failed read allows a retry, unless the read was refused.
-//   - CheckEnd: at the end HashKV, the members and raft's indexes are equal on all members.
+//   - checkRegisters: the operations on each key are linearizable. porcupine checks this without
+//     looking at revisions, and a check that does not finish in time is reported.
+//   - checkLedger: every operation is consistent with the final history, including multi-key operations
+//     and previous values. Every change belongs to an operation. No response is older than what was
+//     known before the call. A serializable read returns a state that once existed, and its revision
+//     never decreases unless the member restarts.
+//   - checkWatches: events are ordered, unique and complete. Progress notifications never run ahead
+//     of events. Previous values are correct.
+//   - checkLeases: no lease expires or is rejected early. finish checks that all leases do expire.
+//   - checkRetriable: a failed read returns a retriable error, unless the read was rejected.
+//   - CheckEnd: in the end, all members agree on HashKV, the member list and the raft indexes.
 //
-// An operation without an answer may still be applied later. Each value is written once, so the
-// final history shows whether and when. Witness's TestCheckersFind damages a valid history in every
-// way and checks that each damage is found.
+// An operation that got no response may still be applied later. Each value is written only once, so the
+// final history shows whether and when that happened. TestCheckersFind in package witness corrupts a
+// valid history in many ways and checks that each corruption is detected.
 //
 // # Faults
 //
 // Network: cuts in one or both directions, flapping, delay and loss. As root on Linux each member
 // has a network namespace, and this process forwards the packets. Otherwise there are TCP relays,
-// also with KEELSON_CLUSTER_NET=relays. The connections of clients have no faults. TestNetworks
-// tests both kinds.
+// which KEELSON_CLUSTER_NET=relays also selects. Client connections are never disturbed. TestNetworks
+// tests both kinds of network.
 //
-// Processes: SIGKILL and SIGSTOP, and an end of all at once. Disks, as root on Linux: each member
-// has a loop device with ext4, which is frozen, slowed down by the blkio controller, or filled.
+// Processes: SIGKILL, SIGSTOP, and stopping all members at once. Disks (as root on Linux): each member
+// has an ext4 loop device, which can be frozen, throttled by the blkio controller, or filled.
 //
-// Everything ends with the test, even if it is killed: the kernel kills members when the thread
-// ends that started them, namespaces have no names, and a guard process unmounts the disks.
+// Nothing outlives the test, even if the test is killed: the kernel kills the members when the thread
+// that started them exits, the namespaces are anonymous, and a guard process unmounts the disks.
 //
 // # Migration
 //
@@ -61,9 +61,9 @@
 //	KEELSON_ETCD_BIN=PATH        etcd 3.7 for TestMixed and TestMigration
 //	KEELSON_ETCD35_BIN=PATH      etcd 3.5 for TestMigration
 //	KEELSON_ETCD36_BIN=PATH      etcd 3.6 for TestMigration
-//	KEELSON_CLUSTER_MINUTES=N    long histories, again and again for N minutes
+//	KEELSON_CLUSTER_MINUTES=N    repeat long histories for N minutes
 //	KEELSON_CLUSTER_SEED=N       the first seed; each history logs its own. The same seed
-//	                             gives the same faults and requests, but another timing
+//	                             gives the same faults and requests, but different timing
 //	KEELSON_CLUSTER_NET=relays   no namespaces
 //	KEELSON_CLUSTER_KEEP=DIR     directory for histories with errors
 //	KEELSON_CLUSTER_CHECK=DIR    TestSaved checks a kept history again

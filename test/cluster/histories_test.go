@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// histories has all kinds of faults.
+// histories lists one history for each kind of fault.
 var histories = []history{
 	{name: "memberships", members: 3, nemesis: memberships, atLeast: 16 * time.Second}, // the longest ones come first
 	{name: "full-disks", members: 3, set: withDisks, load: bulky, nemesis: fullDisks, atLeast: 14 * time.Second},
@@ -28,11 +28,11 @@ const bySnapshot = "applied snapshot"
 
 func withDisks(s *settings) { s.disks = true }
 
-// bulky writes enough to fill a log file of 64 MB in a few seconds. Log files are preallocated, so
-// a full disk has no effect before the next one.
+// bulky writes enough to fill a 64 MB log file in a few seconds. Log files are preallocated, so
+// a full disk has no effect until the member needs the next file.
 func bulky(l *load) { l.bulkBytes = 600 << 10 }
 
-// shortLog keeps so few entries that a member needs a snapshot after a second without connection.
+// shortLog keeps so few entries that a member needs a snapshot after being disconnected for a second.
 func shortLog(s *settings) { s.snapshotCount, s.catchUpEntries = 40, 10 }
 
 // TestHistories runs every history.
@@ -46,7 +46,7 @@ func TestHistories(t *testing.T) {
 func TestMixed(t *testing.T) {
 	skipIfShort(t)
 	etcd := etcdBinary(t, "3.7")
-	// Member i is etcd if its letter is e. After the last letter the first one follows.
+	// Member i is etcd if letter i is e. The pattern repeats for later members.
 	kinds := func(letters string) func(*settings) {
 		return func(s *settings) {
 			shortLog(s)

@@ -19,8 +19,8 @@ import (
 // serverBinary is the member under test. Set once by TestMain.
 var serverBinary string
 
-// minutes is how long the histories are repeated. 0 means each one once, and short. seed is that of
-// the first history. TestMain sets both.
+// minutes is how long to repeat the histories; 0 runs a short version of each history once. seed is
+// the first history's seed. TestMain sets both.
 var (
 	minutes int
 	seed    uint64

@@ -20,7 +20,7 @@ type member struct {
 	at     place
 	disk   *disk // nil: the data is on a disk of the machine
 
-	// life counts the starts. Some guarantees hold only until the next one.
+	// life counts how often the member has started. Some guarantees hold only until the next restart.
 	life atomic.Int64
 
 	mu      sync.Mutex
@@ -29,7 +29,7 @@ type member struct {
 	removed bool // from the cluster
 }
 
-// process is one process of a member, from a start to its end.
+// process is one run of a member, from startup to exit.
 type process struct {
 	cmd    *exec.Cmd
 	exited chan struct{} // closed when cmd.ProcessState is set
@@ -119,7 +119,7 @@ func cleanEnviron() []string {
 	return env
 }
 
-// kill kills the process and waits for its end.
+// kill kills the process and waits for it to exit.
 func (m *member) kill() {
 	m.mu.Lock()
 	p := m.proc

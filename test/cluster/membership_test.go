@@ -40,7 +40,7 @@ func (c *cluster) grow(binary string) error {
 	err := c.eventually(func(ctx context.Context) (err error) {
 		list, err = cli.MemberAddAsLearner(ctx, []string{m.peerURL()})
 		if errors.Is(err, rpctypes.ErrPeerURLExist) {
-			// An earlier attempt has succeeded without an answer: read the ID from the list.
+			// An earlier attempt succeeded but its response was lost, so read the ID from the member list.
 			got, listErr := cli.MemberList(ctx)
 			if listErr != nil {
 				return listErr
@@ -65,7 +65,7 @@ func (c *cluster) grow(binary string) error {
 	if err := m.writeConfig(c.set, strings.Join(peers, ","), "existing"); err != nil {
 		return err
 	}
-	// The new member asks any other one for the members, and ends if it is not among them.
+	// The new member fetches the member list from any peer, and exits if it is not on that list.
 	for _, other := range c.presentBut(m) {
 		if err := c.awaitServing(other); err != nil {
 			return fmt.Errorf("%s does not apply the addition of %s: %w", other.name, m.name, err)
@@ -102,7 +102,7 @@ func (c *cluster) presentBut(m *member) []*member {
 	return ms
 }
 
-// remove removes a member and waits until it ends by itself.
+// remove removes a member and waits for it to exit on its own.
 func (c *cluster) remove(m *member) error {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

@@ -118,7 +118,7 @@ func (p *port) setUp(i int) error {
 	return configure("tun0", net.ParseIP(address(i)).To4())
 }
 
-// configure sets the address of a device in this thread's namespace, and switches it on.
+// configure sets the address of a device in this thread's namespace and brings the device up.
 func configure(name string, addr net.IP) error {
 	s, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

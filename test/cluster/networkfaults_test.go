@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// partitions makes one partition after the other.
+// partitions injects a series of network partitions.
 func partitions(ctx context.Context, c *cluster) {
 	for ctx.Err() == nil {
 		c.partition(ctx)
@@ -14,7 +14,7 @@ func partitions(ctx context.Context, c *cluster) {
 	}
 }
 
-// partition makes one fault and ends it after a while.
+// partition injects one network fault and heals it after a while.
 func (c *cluster) partition(ctx context.Context) {
 	faults := []func(context.Context, *cluster){minorityLeader, isolation, bridge, oneWay, flapping, delayAndLoss}
 	c.mayHaveStaleLeader.Store(true)
@@ -112,7 +112,7 @@ func flapping(ctx context.Context, c *cluster) {
 	}
 }
 
-// delayAndLoss gives every link another delay and loss.
+// delayAndLoss gives each link its own delay and loss rate.
 func delayAndLoss(ctx context.Context, c *cluster) {
 	all := numbers(c.present())
 	for _, from := range all {
@@ -151,9 +151,9 @@ func catchUps(ctx context.Context, c *cluster) {
 	}
 }
 
-// fillLog adds more entries to the raft log than members keep, also on a slow machine. It uses
-// lists of alarms, which are entries that change nothing. etcd compacts its log in steps of a
-// hundred entries.
+// fillLog appends more entries to the raft log than members retain, even on a slow machine. It lists
+// alarms, because those requests become entries that change nothing. etcd compacts its log in steps
+// of a hundred entries.
 func (c *cluster) fillLog(ctx context.Context, through []*member) {
 	const entries, atOnce = 250, 8
 	cli := c.client(through...)
@@ -195,10 +195,10 @@ func (c *cluster) transferOnce(ctx context.Context) {
 	c.note("leadership from %s to %s: %v", l.name, to.name, err)
 }
 
-// quiet makes no faults. It shows errors that do not depend on one.
+// quiet injects no faults, to expose bugs that do not depend on any.
 func quiet(ctx context.Context, c *cluster) { <-ctx.Done() }
 
-// medley makes faults of all kinds, one after the other.
+// medley injects faults of every kind in turn.
 func medley(ctx context.Context, c *cluster) {
 	faults := []func(context.Context){c.killOne, c.pauseSome, c.partition, c.transferOnce, c.restartAll}
 	for ctx.Err() == nil {

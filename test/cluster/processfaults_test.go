@@ -99,8 +99,8 @@ func (c *cluster) slowOne(ctx context.Context) {
 	c.note("disk of %s works again", m.name)
 }
 
-// fullDisks fills the disk of one member and frees it again. The member may stop, but must then
-// start without a loss.
+// fullDisks fills one member's disk and frees it again. The member may exit, but must then
+// restart without losing data.
 func fullDisks(ctx context.Context, c *cluster) {
 	for ctx.Err() == nil {
 		m := c.victim(ctx)
@@ -128,7 +128,7 @@ func fullDisks(ctx context.Context, c *cluster) {
 	}
 }
 
-// must fails the test if a fault could not be made.
+// must fails the test if a fault could not be injected.
 func (c *cluster) must(err error) {
 	c.t.Helper()
 	if err != nil {

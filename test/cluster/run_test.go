@@ -251,7 +251,7 @@ func (r *run) readBack(rec *witness.Record, problem func(string, ...any)) {
 	}
 }
 
-// isEtcd reports whether a binary is etcd: it has the name etcdref, or is that of mixed clusters.
+// isEtcd reports whether a binary is etcd, meaning that it is named etcdref or is the one used in mixed clusters.
 func isEtcd(binary string) bool {
 	other, err := exec.LookPath(os.Getenv("KEELSON_ETCD_BIN"))
 	return filepath.Base(binary) == "etcdref" || err == nil && other == binary

@@ -2,10 +2,10 @@ package cluster
 
 import "runtime"
 
-// A thread is a thread of the operating system that runs functions, one after the other. It starts
-// the members of a network, and ends with the network: the kernel kills a member when the thread
-// that started it ends (dieWithParent). Go ends other threads at any time, such as when a goroutine
-// returns that has locked its thread.
+// A thread is an OS thread that runs functions sequentially. It starts a network's members and lives
+// as long as the network, because the kernel kills a member when the thread that started it exits
+// (see dieWithParent). Any other thread may be terminated by the Go runtime, for example when a
+// goroutine returns while locked to it.
 type thread struct{ work chan func() }
 
 func newThread() *thread {

@@ -114,7 +114,7 @@ func watch(
 		case r.Canceled:
 			return fmt.Errorf("canceled: %s (compact revision %d)", r.CancelReason, r.CompactRevision)
 		case r.Created:
-			// Not earlier: etcd holds events back until it has sent this answer, but not progress.
+			// Progress must not be requested earlier: until etcd has sent this response, it holds back events but not progress.
 			asking.Go(func() { askProgress(ctx, stream) })
 			continue
 		}

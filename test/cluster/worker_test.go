@@ -119,7 +119,7 @@ func (w *worker) do(op *witness.Operation) {
 	if w.pinned != nil {
 		op.Member, life = w.pinned.number, w.pinned.life.Load()
 	}
-	// Do not use the context of the run: its end would leave one more call without an answer.
+	// Avoid the run's context, because canceling it would leave one more call with an unknown outcome.
 	ctx, cancel := context.WithTimeout(context.Background(), opTimeout)
 	defer cancel()
 	op.Call = w.c.now()
@@ -157,8 +157,8 @@ func (w *worker) do(op *witness.Operation) {
 	w.ops = append(w.ops, *op)
 }
 
-// outcomeOf returns the outcome of a call. Only errors of the state machine mean that nothing was
-// changed. After other errors the outcome is unknown.
+// outcomeOf classifies the result of a call. Only an error from the state machine guarantees that
+// nothing changed; after any other error the outcome is unknown.
 func outcomeOf(err error) string {
 	if errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return witness.Refused
@@ -292,8 +292,8 @@ func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
 	}
 }
 
-// bulkKeys is the number of keys with bulk data. It is small, and so are the members' memory and
-// the final history.
+// bulkKeys is the number of keys with bulk data. It is small to limit the members' memory use and
+// the size of the final history.
 const bulkKeys = 4
 
 // runBulk fills the members' logs, for histories with full disks. Most requests are txns whose

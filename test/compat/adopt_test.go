@@ -23,8 +23,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// TestAdopt: Keelson adopts the data directory of an etcd that was stopped or killed, with etcdutl
-// or at its start. The result is the same member, and etcd can still use the original files.
+// TestAdopt checks that Keelson adopts the data directory of a stopped or killed etcd, either through
+// etcdutl or at startup. The member keeps its identity, and etcd can still use the original files.
 func TestAdopt(t *testing.T) {
 	t.Parallel()
 	stopped, killed := (*server).stop, func(s *server) error { s.kill(); return nil }
@@ -72,8 +72,8 @@ func TestAdopt(t *testing.T) {
 	}
 }
 
-// TestStartThatCannotAdopt: if the data directory of etcd is incomplete, the server does not
-// bootstrap a new member. Its error describes what to do.
+// TestStartThatCannotAdopt checks that the server does not bootstrap a new member when etcd's data
+// directory is incomplete, and that its error says what to do.
 func TestStartThatCannotAdopt(t *testing.T) {
 	dir := t.TempDir()
 	cutOff := []byte(`{"next": [{"in": "wal", "from": "adopting/x", "to": "x"}]}`)
@@ -87,8 +87,8 @@ func TestStartThatCannotAdopt(t *testing.T) {
 	}
 }
 
-// TestStartOnClosedStore: if authentication is on in etcd, it is on in Keelson, with the same users
-// and rights.
+// TestStartOnClosedStore checks that authentication stays enabled when Keelson adopts etcd's data,
+// with the same users and permissions.
 func TestStartOnClosedStore(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "m")
 	etcd := startEtcd(t, serverOptions{dir: dir})
@@ -162,9 +162,9 @@ func TestKubernetesAdopted(t *testing.T) {
 	}
 }
 
-// TestMixedCluster: a cluster is restored from a snapshot, with one member of Keelson and two of
-// etcd. Then Keelson adopts both members of etcd while the others run: one after a stop, with
-// etcdutl, and one after a kill, at its start.
+// TestMixedCluster restores a cluster of one Keelson member and two etcd members from a snapshot.
+// Keelson then adopts each etcd member while the others keep running: one through etcdutl after a
+// graceful shutdown, and the other at startup after a kill.
 func TestMixedCluster(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

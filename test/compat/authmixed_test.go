@@ -18,9 +18,9 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestMixedAuth: a cluster of both kinds is restored from a snapshot with authentication on. The
-// token of one member is valid at all of them. A user with few permissions sends transactions to
-// all members, and all have the same keys afterwards.
+// TestMixedAuth restores a mixed cluster from a snapshot with authentication enabled, and checks that a
+// token from one member is valid on all of them. A user with limited permissions then sends
+// transactions to every member, after which all members must have the same keys.
 func TestMixedAuth(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

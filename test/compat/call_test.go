@@ -19,8 +19,8 @@ import (
 // callLimit is the timeout of a call. Only a hang takes that long.
 const callLimit = 30 * time.Second
 
-// rawCodec sends and receives messages as bytes. So requests can be invalid, and answers are
-// complete.
+// rawCodec sends and receives messages as bytes, so that requests can be invalid and no part of a
+// response is dropped.
 type rawCodec struct{}
 
 func (rawCodec) Name() string { return "proto" }
@@ -129,8 +129,8 @@ func (a answer) same(b answer) bool {
 	return proto.Equal(a.message, b.message)
 }
 
-// errorText returns the code and message of an error. It replaces no-break spaces: the protobuf
-// library has them in the errors of some builds, on purpose.
+// errorText returns the code and message of an error. It replaces no-break spaces, which some builds
+// of the protobuf library deliberately put into their error messages.
 func errorText(err error) string {
 	s := status.Convert(err)
 	return fmt.Sprintf("%v: %s", s.Code(), strings.ReplaceAll(s.Message(), "\u00a0", " "))

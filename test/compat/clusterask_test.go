@@ -23,8 +23,8 @@ type question struct {
 	limit   time.Duration // timeout of the client; 0: callLimit
 	leader  bool          // send the metadata hasleader
 	stream  bool          // the RPC is a stream
-	// removesItself means that the member removes itself. etcd stops at once, and may answer with an
-	// error because of that.
+	// removesItself means that the member removes itself. etcd then stops immediately, so it may
+	// return an error.
 	removesItself bool
 	// changesVersion means that the leader changes the cluster version at its next check. The
 	// answer has the version before or after that.

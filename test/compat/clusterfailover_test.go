@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestClusterFailover kills the leader, and transfers the leadership, while followers receive many
-// requests. Which requests fail is random. The test compares the errors that are possible.
+// TestClusterFailover kills the leader and transfers leadership while the followers are under load.
+// Which requests fail is a matter of chance, so the test compares the sets of possible errors.
 func TestClusterFailover(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, clusterSettings{names: []string{"m1", "m2", "m3"}})

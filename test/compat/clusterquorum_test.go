@@ -77,7 +77,7 @@ func harmless(at string) (out []question) {
 func noQuorum(t *testing.T, p *pair, at string) {
 	calls := everyCall(at)
 	const long = 18 * time.Second
-	// Those with a short timeout come first and alone, so that immediate answers are in time.
+	// Requests with a short timeout go first and on their own, so that immediate responses arrive in time.
 	p.allSame(t, asked(calls, func(q *question) { q.limit = 2 * time.Second }))
 	all := asked(calls, func(q *question) { q.limit = long })
 	all = append(all, asked(everyCall(at), func(q *question) { q.leader, q.limit = true, long })...)

@@ -37,8 +37,8 @@ type cluster struct {
 	ids   map[string]uint64 // IDs of members by name, also of removed ones
 }
 
-// node has the addresses, the directory and the process of a member. It exists before the start and
-// after the end.
+// node holds a member's addresses, directory and process. It exists before the member starts and
+// after it exits.
 type node struct {
 	name      string
 	clientURL string
@@ -50,7 +50,7 @@ type node struct {
 	server *server // the current or last process
 }
 
-// pair is a cluster of etcd and one of Keelson whose members have equal names.
+// pair is an etcd cluster and a Keelson cluster whose members have the same names.
 type pair struct {
 	sides [2]*cluster
 }

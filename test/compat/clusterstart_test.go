@@ -22,7 +22,7 @@ type failingStart struct {
 	lines []string
 }
 
-// TestClusterStart compares the exit codes and errors of starts that fail.
+// TestClusterStart compares the exit codes and error messages of failed startups.
 func TestClusterStart(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, clusterSettings{names: []string{"m1", "m2", "m3"}, heartbeatMillis: 200})

@@ -16,8 +16,8 @@ const (
 	// sequenceLength is the number of steps of a sequence. It is enough for a few compactions and
 	// dozens of watchers, and small enough to shrink a failure in a minute.
 	sequenceLength = 60
-	// pairLife is how many sequences run on one pair of servers. A start takes about a second.
-	// State that earlier sequences have left makes the test better.
+	// pairLife is how many sequences run on one pair of servers. Startup takes about a second, and
+	// the state left by earlier sequences improves coverage.
 	pairLife = 20
 	// sliceLength is how many sequences each lane runs in an ordinary test run. They are always the
 	// same.
@@ -89,7 +89,7 @@ func (c *campaign) progress() (stop func()) {
 	return func() { tick.Stop(); close(done) }
 }
 
-// more reports whether a lane runs another sequence after so many.
+// more reports whether a lane that has completed the given number of sequences should run another.
 func (c *campaign) more(done uint64) bool {
 	if c.differences.Load() >= differenceLimit {
 		return false

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestLogAfterStop: after a graceful stop, etcd's code reads Keelson's raft log with the snapshot
-// records, and finds every request.
+// TestLogAfterStop checks that after a graceful shutdown, etcd's code can read Keelson's raft log,
+// including its snapshot records, and finds every request.
 func TestLogAfterStop(t *testing.T) {
 	member := startKeelson(t, serverOptions{dir: filepath.Join(t.TempDir(), "m"), snapshotCount: 100})
 	client := newClient(t, member.clientURL)
@@ -168,7 +168,7 @@ func checkPuts(t *testing.T, log logContent, want int) {
 	}
 }
 
-// TestSnapshotServedByEtcd: etcd's tools accept a snapshot of Keelson, and a member of etcd that is
+// TestSnapshotServedByEtcd checks that etcd's tools accept a Keelson snapshot, and that an etcd member
 // restored from it has the same data.
 func TestSnapshotServedByEtcd(t *testing.T) {
 	dir := t.TempDir()

@@ -8,8 +8,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// gen makes requests from a step's random numbers. There are only few keys and values, so that
-// requests use the same ones. Among them are unusual ones, which are more likely to show errors.
+// gen generates requests from a step's random numbers. It draws from a small set of keys and values, so
+// that requests collide. The set includes unusual ones, which are more likely to expose bugs.
 type gen struct {
 	*rand.Rand
 	r *run

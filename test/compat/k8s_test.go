@@ -33,8 +33,8 @@ const (
 )
 
 // TestKubernetesData writes the state of a real control plane to Keelson through the API. Every
-// record gets the same revision, sub-revision, creation revision and version as in the source. So
-// the hash of all data must be that of etcd.
+// record gets the same revision, sub-revision, creation revision and version as in the source, so
+// the hash of all data must equal etcd's.
 func TestKubernetesData(t *testing.T) {
 	t.Parallel()
 	source := readSource(t, k8sSnapshot)

@@ -56,8 +56,8 @@ func TestKnownDifferences(t *testing.T) {
 	})
 }
 
-// TestPoison checks etcd's behaviour in row T1: a request ends the member, and then also every
-// start, because the entry is in the log.
+// TestPoison checks etcd's behavior in row T1: a request crashes the member, and crashes it again on
+// every restart, because the entry is in the log.
 func TestPoison(t *testing.T) {
 	opts := serverOptions{dir: filepath.Join(t.TempDir(), "etcd")}
 	member := startEtcd(t, opts)
@@ -75,7 +75,7 @@ func TestPoison(t *testing.T) {
 		{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), IgnoreValue: true}}},
 	}}
 	if _, err := pb.NewKVClient(client.ActiveConnection()).Txn(ctx, poison); err == nil {
-		t.Fatal("etcd answers; row T1 of docs/reference/compat.md is out of date")
+		t.Fatal("etcd accepted the request; row T1 of docs/reference/compat.md is out of date")
 	}
 	<-member.done
 	opts.clientURL, opts.peerURL = member.clientURL, member.peerURL

@@ -114,9 +114,9 @@ func buckets(t testing.TB, path string, names ...string) map[string]string {
 	return all
 }
 
-// TestRestoreOfEtcdsSnapshot: Keelson and etcd restore a snapshot of etcd to the same data and the
-// same raft log, also with --bump-revision. A snapshot of the restored member has the same data
-// again, with users and roles.
+// TestRestoreOfEtcdsSnapshot checks that Keelson and etcd restore an etcd snapshot to the same data and
+// the same raft log, with and without --bump-revision. A snapshot of the restored member must again have
+// the same data, including users and roles.
 func TestRestoreOfEtcdsSnapshot(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -258,7 +258,7 @@ func checkTools(t *testing.T, path string) {
 	}
 }
 
-// TestRestoreRefusals: Keelson's etcdutl refuses the same as etcd's, with the same errors.
+// TestRestoreRefusals checks that Keelson's etcdutl rejects the same input as etcd's, with the same errors.
 func TestRestoreRefusals(t *testing.T) {
 	dir := t.TempDir()
 	source := startKeelson(t, serverOptions{dir: filepath.Join(dir, "source"), noSync: true})
@@ -325,8 +325,8 @@ func TestRestoreRefusals(t *testing.T) {
 	}
 }
 
-// TestKubernetesRestored: etcdutl restores a snapshot of a real control plane. The data is as etcd
-// reported it, and a member continues with it.
+// TestKubernetesRestored restores a snapshot of a real control plane with etcdutl. The data must match
+// what etcd reported, and a member must be able to run on it.
 func TestKubernetesRestored(t *testing.T) {
 	t.Parallel()
 	source := readSource(t, k8sSnapshot)
@@ -436,9 +436,10 @@ func eventually(ctx context.Context, t *testing.T, check func() error) {
 	}
 }
 
-// TestEtcdGoesOn: a snapshot of Keelson with empty values, values of many pages, and several levels
-// of branch pages. bbolt finds no damage in it. etcd writes, compacts and defragments it, and has
-// the same data as the member that made it. Then Keelson restores a snapshot of that etcd.
+// TestEtcdGoesOn takes a Keelson snapshot with empty values, values that span many pages, and several
+// levels of branch pages. bbolt must find no damage in it. etcd then writes to it, compacts it and
+// defragments it, and must have the same data as the original member. Finally, Keelson restores a
+// snapshot of that etcd.
 func TestEtcdGoesOn(t *testing.T) {
 	dir := t.TempDir()
 	keelson := startKeelson(t, serverOptions{dir: filepath.Join(dir, "keelson"), noSync: true})

@@ -17,7 +17,7 @@ import (
 )
 
 // A step is one operation of a random sequence. It depends only on its two numbers and the current
-// state. So steps can be left out without a change of the others.
+// state, so steps can be removed without changing the others.
 type step struct {
 	seed  uint64
 	index int
@@ -167,9 +167,9 @@ func (r *run) raw(m method, request []byte) [2]answer {
 	return out
 }
 
-// settled repeats a status request until both servers have the same storage version. etcd sets it
-// some seconds after a start and answers 3.5.0 before that. Keelson has it at once. If the versions
-// still differ after a timeout, the caller finds the difference.
+// settled repeats a status request until both servers report the same storage version. etcd sets the
+// version a few seconds after startup and reports 3.5.0 until then, whereas Keelson has it immediately.
+// If the versions still differ after a timeout, the caller reports the difference.
 func (r *run) settled(out [2]answer) [2]answer {
 	ask := func() bool {
 		first, ok := out[0].message.(*pb.StatusResponse)

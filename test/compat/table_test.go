@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// TestTable runs the compatibility table of test/apitable with etcd: this proves that its expected
-// answers are those of etcd. The table is in the product's module. Its test binary runs as a
-// separate process, so that etcd is built with the library versions of its release.
+// TestTable runs the compatibility table in test/apitable against etcd, which proves that the expected
+// responses match etcd's. The table belongs to the product's module, so its test binary runs as a
+// separate process. That way etcd is built with the library versions of its own release.
 //
 // KEELSON_TABLE_REWRITE=1 writes etcd's answers into the table.
 func TestTable(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// tally counts the kinds of answers. So a run shows which kinds it has not reached.
+// tally counts responses by kind, to show which kinds a run never reached.
 type tally struct {
 	mu     sync.Mutex
 	counts map[string]int

@@ -20,7 +20,7 @@ const (
 	futureStream = streamCount - 1
 )
 
-// patience is the timeout until both servers have delivered the same events.
+// patience is how long to wait for both servers to deliver the same events.
 const patience = 30 * time.Second
 
 // broadcast is the watch ID of answers to progress requests.
@@ -141,8 +141,8 @@ func opWatchCreate(r *run, g *gen) error {
 	return nil
 }
 
-// expectCompacted waits for the answer that the history is compacted, and cancels the watcher.
-// Otherwise etcd would keep the watcher and answer no progress request (docs/reference/compat.md).
+// expectCompacted waits for the response that reports compacted history, and cancels the watcher.
+// Otherwise etcd would keep the watcher and ignore progress requests (see docs/reference/compat.md).
 func (r *run) expectCompacted(p *watchPair, id int64) error {
 	if err := r.waitCanceled(p, id, p.canceledBefore(id)); err != nil {
 		return err

@@ -70,7 +70,7 @@ func (v *visitor) post(path, body string) answer {
 	return answer{response.StatusCode, must(bufio.NewReader(response.Body).ReadString('\n'))(v.t)}
 }
 
-// await asks until the answer has a text. Like a page, it also asks again if a member was too slow.
+// await repeats a request until the response contains text. Like a page, it also retries if a member was too slow.
 func (v *visitor) await(path, body, text string) (a answer) {
 	v.t.Helper()
 	eventually(v.t, func(context.Context) error {
@@ -92,7 +92,7 @@ func (v *visitor) expect(path, body string, status int) string {
 	return a.line
 }
 
-// TestRights asks every path of both hosts for what ann must not see or do.
+// TestRights requests every path on both hosts to check what ann must not see or do.
 func TestRights(t *testing.T) {
 	m := startCluster(t, plan{settings: settings{"console-write": true, "warning-unary-request-duration": 1}})[0]
 	for _, key := range []string{"a-vault", "motd", "motd-vault", "shop/color", "shop0vault", "vault/key"} {

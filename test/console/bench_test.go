@@ -34,8 +34,8 @@ func every(t testing.TB, interval time.Duration, work func(i int)) (stop func())
 	return func() { cancel(); running.Wait() }
 }
 
-// BenchmarkLargeStore measures the first page of the key browser, and 500 puts a second beside five open
-// consoles, that page and du, in turns with a quiet member.
+// BenchmarkLargeStore measures the key browser's first page. It also measures 500 puts per second on an
+// otherwise idle member, and while five consoles are open, that page is loading, or du is running.
 func BenchmarkLargeStore(b *testing.B) {
 	m := startCluster(b, plan{settings: settings{"max-txn-ops": 1000, "unsafe-no-fsync": false}})[0]
 	var fill errgroup.Group

@@ -36,8 +36,8 @@ func findChromium(t testing.TB) string {
 	return ""
 }
 
-// openTab opens a link. The browser logs each failed request. Those that match expected are no error,
-// nor is status 503: on a busy machine a member can miss its second, and the page asks again.
+// openTab opens a link. The browser logs each failed request. Failures that match expected are ignored,
+// as is status 503, because on a busy machine a member can miss its one-second deadline and the page retries.
 func openTab(t testing.TB, link string, expected ...string) *tab {
 	options := append(
 		chromedp.DefaultExecAllocatorOptions[:],
@@ -148,7 +148,7 @@ func (b *tab) visit(address string, texts ...string) {
 	b.shows(texts...)
 }
 
-// click clicks the first link or button of the dialog or page whose text begins so.
+// click clicks the first link or button in the dialog or page whose text has the given prefix.
 func (b *tab) click(text string) {
 	b.t.Helper()
 	b.until(
@@ -170,7 +170,7 @@ func (b *tab) fill(selector, text string) {
 
 func (b *tab) press(keys string) { b.do(chromedp.KeyEvent(keys)) }
 
-// look checks the page at three widths, and keeps pictures if that is asked for.
+// look checks the page at three widths, and saves screenshots if requested.
 func (b *tab) look(name string) {
 	b.t.Helper()
 	b.until(

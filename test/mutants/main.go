@@ -18,9 +18,9 @@ import (
 )
 
 var (
-	only    = flag.String("only", "", "regular expression: bugs whose name or file of bugs it matches")
+	only    = flag.String("only", "", "run only the bugs whose name or file matches this regular expression")
 	allowed = flag.Int("allow", 0, "how many bugs may be missed")
-	limit   = flag.Duration("limit", 5*time.Minute, "for one run of go test")
+	limit   = flag.Duration("limit", 5*time.Minute, "timeout for each run of go test")
 	check   = flag.Bool("check", false, "only check whether all bugs still apply and build")
 	verbose = flag.Bool("v", false, "print the output of the tests")
 )
@@ -61,7 +61,7 @@ func run(ctx context.Context) error {
 		}
 	}
 	if len(bugs) == 0 {
-		return errors.New("no such bug; run it at the top of the repository")
+		return errors.New("no bug matches; check -only, and run this command from the repository root")
 	}
 	dir, err := os.MkdirTemp("", "mutants")
 	if err != nil {
@@ -136,8 +136,8 @@ type tree struct {
 	clean map[string]error // results of tests without a bug
 }
 
-// try applies a bug, runs its tests and undoes the bug. by is the test that has found it, or the
-// reason why it is stale. After an error there is no result.
+// try applies a bug, runs its tests and reverts the bug. by names the test that caught the bug, or says
+// why the bug is stale. The result is meaningless if err is not nil.
 func (t *tree) try(ctx context.Context, b *bug) (result, by string, err error) {
 	if !*check {
 		for _, args := range b.tests {
@@ -174,7 +174,7 @@ func (t *tree) try(ctx context.Context, b *bug) (result, by string, err error) {
 	return missed, "by all tests", nil
 }
 
-// passes runs a test without a bug. It does so only once per test.
+// passes checks that a test passes without any bug. It caches the result for each test.
 func (t *tree) passes(ctx context.Context, args []string) error {
 	key := strings.Join(args, " ")
 	err, known := t.clean[key]
@@ -206,8 +206,8 @@ func (t *tree) command(ctx context.Context, args ...string) (string, error) {
 	return string(out), err
 }
 
-// isSlow reports whether go test reached its timeout only because the machine is busy: then the
-// running test had just started.
+// isSlow reports whether go test timed out only because the machine is busy, which it infers from the
+// running test having started recently.
 func isSlow(out string, limit time.Duration) bool {
 	running := regexp.MustCompile(
 		`panic: test timed out after .*\n\s*running tests:\n\s*\S+ \((\S+)\)`,

@@ -87,14 +87,14 @@ func TestBugsAreWellFormed(t *testing.T) {
 	}
 }
 
-// TestIsSlow: a test that ran until the timeout has found a bug. One that had just started has not.
+// TestIsSlow checks that a timeout counts as catching a bug only if the running test had not just started.
 func TestIsSlow(t *testing.T) {
 	const timeout = "panic: test timed out after 4m0s\n\trunning tests:\n\t\tTestOne/part (%s)\n\ngoroutine 7 [running]:\n"
 	for out, want := range map[string]bool{
 		fmt.Sprintf(timeout, "2s"): true, fmt.Sprintf(timeout, "3m59s"): false, "--- FAIL: TestOne (2s)\n": false,
 	} {
 		if got := isSlow(out, 4*time.Minute); got != want {
-			t.Errorf("%q: %v", out, got)
+			t.Errorf("isSlow(%q) = %v, want %v", out, got, want)
 		}
 	}
 }

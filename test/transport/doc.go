@@ -1,24 +1,26 @@
-// Package grpcserver tests gRPC server engines from outside, with ordinary clients and with
-// attackers. The engines are Keelson's (internal/frontend/grpcserver), and grpc-go's server as the baseline.
+// Package transport runs black-box tests of gRPC server engines, with ordinary clients and with attackers.
+// It tests Keelson's engine (internal/frontend/grpcserver), and uses grpc-go's server as the baseline.
 //
-// # Job
+// # Overview
 //
 //   - TestH2spec runs h2spec, the conformance suite of HTTP/2. Keelson's engine must pass all cases.
 //   - TestInterop runs gRPC's interop client with the interop service.
-//   - TestWire sends requests that no client library sends, frame by frame, and compares the status, texts and resets.
-//   - TestIntegrity sends random bytes through many calls at the same time. The same bytes must come back.
-//   - TestMetadata and TestTell check what handlers can read about a call.
-//   - TestBackPressure reads answers late. TestBusyClient makes many calls.
-//   - TestShutdown, TestKeepAlive and TestClientGoesAway end connections, from either side.
-//   - TestHTTP fetches the pages that share the port with gRPC, with net/http.
-//   - TestAttacks runs attacks. Other clients must be served meanwhile, memory must stay below the limit of the attack, and no calls and goroutines may be left. It
-//     also prints the CPU time, but does not check it.
-//   - TestCrowd and BenchmarkCrowd send expensive requests to a member, and measure an ordinary client meanwhile. The benchmark has many more kinds of requests, and
-//     can compare with etcd.
+//   - TestWire sends, frame by frame, requests that no client library would send, and compares the
+//     statuses, messages and resets.
+//   - TestIntegrity sends random bytes through many concurrent calls, and expects the same bytes back.
+//   - TestMetadata and TestTell check what handlers can learn about a call.
+//   - TestBackPressure reads responses late. TestBusyClient makes many calls.
+//   - TestShutdown, TestKeepAlive and TestClientGoesAway close connections from either side.
+//   - TestHTTP uses net/http to fetch the pages that share the port with gRPC.
+//   - TestAttacks runs attacks. Other clients must still be served, memory must stay below each
+//     attack's limit, and no calls or goroutines may leak. CPU time is printed but not checked.
+//   - TestCrowd and BenchmarkCrowd are the noisy-neighbor test and benchmark. They send expensive
+//     requests to a member while measuring an ordinary client. The benchmark has many more kinds of
+//     requests, and can compare with etcd.
 //
 // docs/develop/transport-conformance.md has the results.
 //
-// # Why a module of its own
+// # Why a separate module
 //
 // h2spec and the interop client have dependencies that the product must never have.
 //
