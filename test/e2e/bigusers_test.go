@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// These tests start members with all settings that large users of etcd give to it. Only addresses
+// These tests start members with the exact settings that major etcd deployments use. Only addresses
 // and paths are changed.
 
 // site has the addresses, certificates and directory of a member.
@@ -106,7 +106,7 @@ const kubeadmFlags = `--name=node-1 --feature-gates=InitialCorruptCheck=true
 	--peer-cert-file=$MEMBERCERT --peer-key-file=$MEMBERKEY --peer-trusted-ca-file=$CA --peer-client-cert-auth=true
 	--snapshot-count=10000 --listen-metrics-urls=http://$METRICS --watch-progress-notify-interval=5s`
 
-// TestKubeadm: the first node, a restart, and a second node that joins.
+// TestKubeadm starts the first node, restarts it, and joins a second node, as kubeadm does.
 func TestKubeadm(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -126,7 +126,7 @@ func TestKubeadm(t *testing.T) {
 	if got := first.etcdctl("https://"+first.local, "get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("after the restart: %q", got)
 	}
-	// kubeadm join: a learner, the manifest with what MemberAdd answered, a promotion.
+	// Follow kubeadm join: add a learner, start it with the cluster that MemberAdd returned, and promote it.
 	second := newSite(t)
 	second.ca, second.server, second.member = first.ca, first.ca.issue("server-2"), first.ca.issue("peer-2")
 	second.etcdctl("https://"+first.client, "member", "add", "node-2", "--learner", "--peer-urls=https://"+second.peer)
@@ -160,8 +160,8 @@ func needTool(t *testing.T, pkg string) {
 	}
 }
 
-// TestBitnami: all settings are environment variables. There are also variables of the chart, and
-// those that Kubernetes sets for services.
+// TestBitnami passes all settings as environment variables, as the Bitnami chart does. The environment
+// also has the chart's own variables and the ones that Kubernetes sets for services.
 func TestBitnami(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -200,8 +200,8 @@ func TestBitnami(t *testing.T) {
 	}
 }
 
-// TestKubespray: the variables of its environment file. The member reports once to systemd's socket
-// that it is ready.
+// TestKubespray uses the variables from Kubespray's environment file, and checks that the member reports
+// readiness to systemd's socket exactly once.
 func TestKubespray(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -280,8 +280,8 @@ socket-options:
 watch-progress-notify-interval: 5000000000
 `
 
-// TestK3s: its configuration file, and then the same with force-new-cluster, as k3s writes it for
-// --cluster-reset.
+// TestK3s starts a member with k3s's configuration file, and again with force-new-cluster added, as k3s
+// does for --cluster-reset.
 func TestK3s(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

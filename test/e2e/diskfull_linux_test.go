@@ -13,16 +13,16 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Sizes of the test with a full disk. Next to the ballast file 70 MB are free. etcd would start
-// with that, but have space for only a few values, because it preallocates 64 MB for its log.
+// Sizes for the full-disk test. The ballast file leaves 70 MB free. etcd would start with that much,
+// but could store only a few values, because it preallocates 64 MB for its log.
 const (
 	diskBytes    = 110 << 20
 	ballastBytes = 40 << 20
 	leastValues  = 45
 )
 
-// TestDiskFull fills a real file system. The packages that write test the same on a simulated disk,
-// at every write.
+// TestDiskFull fills a real file system. The packages that write files run the same test on a simulated
+// disk, for every write.
 func TestDiskFull(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

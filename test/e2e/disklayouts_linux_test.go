@@ -88,9 +88,9 @@ var diskLayouts = []diskLayout{
 		args: []string{"--wal-dir=$T/fast"}, raftLog: "disk"},
 }
 
-// TestDiskLayouts: the server adopts etcd's data with the same flags, for each layout. The raft log
-// stays on its disk, and after another boot all acknowledged keys are there. New members can start
-// with the same layouts.
+// TestDiskLayouts checks that for each layout, the server adopts etcd's data with unchanged flags. The raft
+// log must stay on its disk, and all acknowledged keys must survive a reboot. New members must be able to
+// start with the same layouts.
 func TestDiskLayouts(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

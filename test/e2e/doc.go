@@ -1,9 +1,9 @@
-// Package e2e tests the real binaries from outside. They are built once per run. Members run on
-// free loopback ports with new data. Clients are Debian's etcdctl, clientv3, raw gRPC and plain
+// Package e2e runs black-box tests of the real binaries, which are built once per run. Members run on
+// free loopback ports with empty data directories. Clients are Debian's etcdctl, clientv3, raw gRPC and plain
 // HTTP. Tests also kill and restart members, fill their disks and damage their files.
 //
-// Every test starts its own members. They are killed at its end, and on Linux also when the test
-// process ends. Tests use only the API, the log, the exit code and the files of a member.
+// Every test starts its own members. They are killed when the test ends, and on Linux also when the test
+// process exits. Tests look only at a member's API, log, exit code and files.
 //
 // Variables:
 //

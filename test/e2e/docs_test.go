@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	// The same as in main_test.go, for the other programs.
+	// These imports defeat the test cache for the other programs, as in main_test.go.
 	_ "keelson/internal/cli/etcdctl"
 	_ "keelson/internal/cli/etcdutl"
 )
@@ -212,8 +212,8 @@ func (s *docSession) openShell() *shell {
 	return sh
 }
 
-// enter runs a command, and repeats it until the output is that of the page: a cluster, or a watch
-// in the background, may need time. It returns the output.
+// enter runs a command and returns its output. It retries until the output matches the page, because a
+// cluster or a background watch may need time.
 func (sh *shell) enter(command string) string {
 	t := sh.s.t
 	t.Helper()

@@ -97,7 +97,7 @@ func (kmsPlugin) Decrypt(_ context.Context, r *kms.DecryptRequest) (*kms.Decrypt
 	return &kms.DecryptResponse{Plaintext: text}, nil
 }
 
-// TestLatePlugin: a member waits at its start for the KMS plugin, and does not need it later. In
+// TestLatePlugin checks that a member waits for the KMS plugin at startup, and does not need it later. In
 // Kubernetes the plugin may be a static pod that starts after the member.
 func TestLatePlugin(t *testing.T) {
 	skipIfShort(t)
@@ -124,7 +124,7 @@ func TestLatePlugin(t *testing.T) {
 		ctx, cli := testContext(t), m.client()
 		must(cli.Put(ctx, "k", "v"))(t)
 		if r := must(cli.Get(ctx, "k"))(t); len(r.Kvs) != 1 {
-			t.Errorf("%v", r)
+			t.Errorf("Get returned %v, want one key", r)
 		}
 		m.terminate()
 	}

@@ -107,7 +107,7 @@ func flipAnywhere(t *testing.T, rng *rand.Rand, st *stopped) {
 // place returns the offset of the byte to damage, -1 if the file has none.
 type place func(file []byte) int
 
-// share returns the place at a share of the used bytes.
+// share returns the place at the given fraction of the used bytes.
 func share(s float64) place {
 	return func(file []byte) int { return int(s * float64(len(bytes.TrimRight(file, "\x00")))) }
 }

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// TestFloods sends requests of faulty and hostile clients. Each request must get the right error.
-// Afterwards the member still answers, and has no more goroutines and memory than before.
+// TestFloods sends the requests of buggy and hostile clients. Each request must get the right error.
+// Afterwards the member must still respond, and use no more goroutines or memory than before.
 func TestFloods(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -61,7 +61,7 @@ func TestFloods(t *testing.T) {
 	m.terminate()
 }
 
-// usage has the figures that a leak would increase.
+// usage holds the measurements that a leak would increase.
 type usage struct {
 	goroutines int
 	heap       int64 // bytes in use after a collection
@@ -267,7 +267,7 @@ func floodIdle(t *testing.T, m *member) {
 	}
 }
 
-// floodGarbage sends bytes that are no valid protocol.
+// floodGarbage sends bytes that are not valid in any protocol.
 func floodGarbage(t *testing.T, m *member) {
 	for _, say := range []string{
 		"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + strings.Repeat("\x00", 500), // a TLS hello

@@ -35,14 +35,14 @@ func identity() []string {
 	}
 }
 
-// TestGatewayTranscript compares the answers of the JSON gateway, with their headers, with those of
-// etcd 3.7. In the file, a line that begins with "> " is a request:
+// TestGatewayTranscript compares the JSON gateway's responses, including headers, with etcd 3.7's.
+// In the transcript file, a line that begins with "> " is a request:
 //
 //	> METHOD path [Header: value] ... body
 //
-// The method STREAM-n is a POST of whose answer only n lines are read. In bodies "@n" stands for n
-// bytes in base64 and `\n` for a new line. The answer follows the request. All requests go to one
-// member with new data, in their order.
+// The method STREAM-n is a POST that reads only the first n lines of the response. In a body, "@n" stands
+// for n bytes in base64 and `\n` for a newline. The expected response follows the request. All requests
+// go to one new member, in order.
 func TestGatewayTranscript(t *testing.T) {
 	skipIfShort(t)
 	path := filepath.Join("testdata", "gateway-etcd-3.7.txt")

@@ -51,8 +51,8 @@ func TestGatewaySwitchedOff(t *testing.T) {
 	}
 }
 
-// TestGatewayAccess: the gateway has the checks of the HTTP server, also on a separate HTTP
-// listener. The metrics count its calls like those of other clients.
+// TestGatewayAccess checks that the HTTP server's access checks apply to the gateway, even on a separate
+// HTTP listener, and that the metrics count gateway calls like any others.
 func TestGatewayAccess(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

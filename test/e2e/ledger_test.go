@@ -14,8 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// ledger has the knowledge of the clients of a crash test: all requested changes, which of them
-// were acknowledged, and the history as it was read so far.
+// ledger records what the clients of a crash test know: all requested changes, which of them
+// were acknowledged, and the history read so far.
 type ledger struct {
 	mu sync.Mutex
 
@@ -103,7 +103,7 @@ func (l *ledger) attempt(op clientv3.Op) *attempt {
 	return a
 }
 
-// settle adds the answer.
+// settle records the response to a change.
 func (l *ledger) settle(a *attempt, rev int64, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -245,7 +245,7 @@ func (l *ledger) compactRevision(ctx context.Context, t *testing.T, cli *clientv
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// A watch can start at the compacted revision itself, so a compaction of revision 1 does not show.
+	// A watch can start at the compacted revision itself, so a compaction at revision 1 is undetectable.
 	c := second.CompactRevision
 	if c < l.compacted && l.compacted > 1 || c > l.asked {
 		t.Fatalf("%s: compacted at %d, want between %d (acknowledged) and %d (requested)", when, c, l.compacted, l.asked)

@@ -25,8 +25,8 @@ func stderrTo(t *testing.T, flag int) (m *member, pipe *os.File) {
 	return m, pipe
 }
 
-// TestStuckLogPipe: nothing reads stderr, so the pipe is full. The member still starts, serves and
-// stops, and counts the dropped lines.
+// TestStuckLogPipe checks that a member starts, serves and stops while its stderr is a full pipe that
+// nothing reads, and that it counts the dropped lines.
 func TestStuckLogPipe(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -52,9 +52,9 @@ func backup(t *testing.T, value string) (file string) {
 	return file
 }
 
-// TestMembersWithOtherData: a cluster was restored from two different backups with the same
-// revision. With the initial corruption check, a member does not start. Without it, the leader
-// finds the difference and raises an alarm, which stops writes.
+// TestMembersWithOtherData restores a cluster from two different backups with the same revision. With
+// the initial corruption check, a member refuses to start. Without the check, the leader detects the
+// difference and raises an alarm, which stops writes.
 func TestMembersWithOtherData(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -147,8 +147,8 @@ func TestMembersWithOtherData(t *testing.T) {
 	}
 }
 
-// TestMaintenanceByItself: automatic compaction, the comparison of hashes after compactions, and
-// the log of slow requests.
+// TestMaintenanceByItself tests automatic compaction, the hash comparison after compactions, and
+// the slow request log.
 func TestMaintenanceByItself(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -190,7 +190,7 @@ func TestMaintenanceByItself(t *testing.T) {
 	}
 	line := members[0].awaitLine(`"request stats"`)
 	if !strings.Contains(line, `"level":"warn"`) || !strings.Contains(line, `"response type":"/etcdserverpb.`) {
-		t.Errorf("%s", line)
+		t.Errorf("got log line %s, want a warning with the response type", line)
 	}
 	members[0].awaitLine(`"apply request took too long"`)
 	if strings.Contains(members[0].log.all(), "a-secret-value") {

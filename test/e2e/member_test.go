@@ -43,7 +43,7 @@ type member struct {
 	*process
 }
 
-// process is one process of a member, from a start to its end.
+// process is one run of a member, from startup to exit.
 type process struct {
 	cmd    *exec.Cmd
 	log    *logTail
@@ -66,7 +66,7 @@ func startProcess(t testing.TB, cmd *exec.Cmd) *process {
 	return p
 }
 
-// startMember starts a member with new data and more flags, and waits until it serves. It is killed
+// startMember starts a new member with additional flags and waits until it serves. The member is killed
 // at the end of the test.
 func startMember(t testing.TB, args ...string) *member {
 	t.Helper()
@@ -146,7 +146,7 @@ func (m *member) kill() {
 	<-m.exited
 }
 
-// terminate sends SIGTERM, waits for the end, and checks that the process was ended by that signal.
+// terminate sends SIGTERM, waits for the process to exit, and checks that the signal terminated it.
 func (m *member) terminate() {
 	m.t.Helper()
 	if err := m.cmd.Process.Signal(syscall.SIGTERM); err != nil {
@@ -188,7 +188,7 @@ func (m *member) dial() *clientv3.Client {
 	m.t.Helper()
 	c, err := clientv3.New(clientv3.Config{
 		Endpoints: []string{m.clientURL()}, Logger: zap.NewNop(), DialTimeout: patience,
-		// The usual pauses between two connection attempts grow beyond the TTL of a short lease.
+		// The default backoff between connection attempts grows beyond the TTL of a short lease.
 		DialOptions: []grpc.DialOption{grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff: backoff.Config{
 				BaseDelay:  100 * time.Millisecond,

@@ -113,8 +113,8 @@ func unmoved() map[string]string {
 	return all
 }
 
-// TestMetricsOfCluster: after traffic on three members, every metric of etcd exists, and changes on
-// at least one member if it should.
+// TestMetricsOfCluster checks that after traffic on three members, every etcd metric exists, and that
+// each metric that should change has changed on at least one member.
 func TestMetricsOfCluster(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -165,8 +165,8 @@ func TestMetricsOfCluster(t *testing.T) {
 	}
 }
 
-// traffic does everything that metrics count. It also kills one member, and returns the metrics
-// that this one had before.
+// traffic exercises everything that the metrics count. It also kills one member, and returns that
+// member's metrics from before the kill.
 func traffic(t *testing.T, members []*member) (lost samples) {
 	t.Helper()
 	ctx := testContext(t)
@@ -276,8 +276,8 @@ func maintenance(ctx context.Context, t *testing.T, members []*member) {
 	}
 }
 
-// changes moves the leadership and stops a member, until it needs a snapshot to catch up. When it
-// runs again, it also shows an alarm that was raised meanwhile.
+// changes transfers leadership and keeps a member stopped until it needs a snapshot to catch up. After
+// the restart, that member also reports an alarm that was raised in the meantime.
 func changes(ctx context.Context, t *testing.T, members []*member) {
 	t.Helper()
 	c := members[0].client()

@@ -18,13 +18,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// ended is a process that has ended.
+// ended describes a process that has exited.
 type ended struct {
 	code           int
 	stdout, stderr string
 }
 
-// runEtcd runs the server with flags with which it ends by itself.
+// runEtcd runs the server with flags that make it exit on its own.
 func runEtcd(t *testing.T, env []string, args ...string) ended {
 	t.Helper()
 	ctx := testContext(t)
@@ -41,7 +41,7 @@ func runEtcd(t *testing.T, env []string, args ...string) ended {
 	return ended{cmd.ProcessState.ExitCode(), out.String(), errs.String()}
 }
 
-// TestExitCodes: the exit codes and errors of starts with invalid settings.
+// TestExitCodes checks the exit codes and error messages for invalid settings.
 func TestExitCodes(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -167,7 +167,7 @@ func TestSecondProcess(t *testing.T) {
 	m.start()
 }
 
-// TestTakenPort: the process ends with an error that names the address.
+// TestTakenPort checks that when a port is in use, the process exits with an error that names the address.
 func TestTakenPort(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -182,7 +182,7 @@ func TestTakenPort(t *testing.T) {
 	}
 }
 
-// TestUnusableDataDir: the error names the directory and the reason.
+// TestUnusableDataDir checks that the error names the unusable directory and the reason.
 func TestUnusableDataDir(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -252,8 +252,8 @@ func TestSignals(t *testing.T) {
 	}
 }
 
-// TestIgnoredInterrupt: a background job of a script ignores SIGINT, so the signal cannot end it.
-// The member still stops, with the exit code that a shell has for the signal.
+// TestIgnoredInterrupt runs the member like a script's background job, which ignores SIGINT and so cannot be
+// terminated by it. The member must still stop, with the exit code that a shell reports for that signal.
 func TestIgnoredInterrupt(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -269,7 +269,7 @@ func TestIgnoredInterrupt(t *testing.T) {
 	}
 }
 
-// TestLeaseAcrossRestart: as in etcd, a restart gives a lease its full TTL again.
+// TestLeaseAcrossRestart checks that a restart resets a lease to its full TTL, as in etcd.
 func TestLeaseAcrossRestart(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

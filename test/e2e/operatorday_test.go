@@ -7,12 +7,12 @@ import (
 
 	"filippo.io/age"
 
-	// The same as in main_test.go, for the third binary.
+	// This import defeats the test cache for the third binary, as in main_test.go.
 	_ "keelson/internal/cli/etcdutl"
 )
 
-// TestOperatorsDay does the usual work of an operator on a cluster, from the first start to the
-// recovery from failures. It uses only the three binaries.
+// TestOperatorsDay performs an operator's usual tasks on a cluster, from bootstrap to failure
+// recovery, using only the three binaries.
 func TestOperatorsDay(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -20,9 +20,9 @@ func TestOperatorsDay(t *testing.T) {
 	playScript(t, "operators-day.txt")
 }
 
-// TestDisasterDay loses keys, most members and all members of a cluster with TLS, encrypted members
-// and backups under load. Of the acknowledged writes none are missing afterwards, or exactly those
-// that the tools have named.
+// TestDisasterDay loses first keys, then most members, then all members of a loaded cluster that uses TLS,
+// encryption and backups. Afterwards no acknowledged write may be missing, except for exactly the ones
+// that the tools reported as lost.
 func TestDisasterDay(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -53,7 +53,7 @@ func TestDisasterDay(t *testing.T) {
 	)
 }
 
-// TestDivergence: the process of a member that differs stops serving, repairs it and serves again.
+// TestDivergence checks that a diverged member stops serving, repairs itself and serves again.
 func TestDivergence(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

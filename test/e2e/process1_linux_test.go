@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// TestFirstProcess: in a container the server is process 1. The kernel does not end process 1 by a
-// signal, so the server exits with 0 after SIGTERM. It also waits for orphaned processes.
+// TestFirstProcess runs the server as PID 1, as in a container. The kernel does not let a signal terminate
+// PID 1, so the server must exit with status 0 after SIGTERM. It must also reap orphaned processes.
 func TestFirstProcess(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -21,7 +21,7 @@ func TestFirstProcess(t *testing.T) {
 		t.Skipf("this machine cannot create PID namespaces: %v", err)
 	}
 	m := newMember(t, filepath.Join(t.TempDir(), "data"))
-	// The shell starts a child and then becomes the server, which so has an orphaned process.
+	// The shell starts a child and then execs the server, which thereby inherits an orphaned process.
 	m.wrap = append(inside, "sh", "-c", `true & exec "$0" "$@"`)
 	m.start()
 	// Only the child of unshare is process 1.

@@ -273,7 +273,7 @@ func TestGRPCProxyWatchPermissions(t *testing.T) {
 	asAnn, asRoot := login("ann", "a"), login("root", "r")
 	invalid := metadata.AppendToOutgoingContext(ctx, "token", "abcdefghijklmnop.3")
 
-	// Rejections are a member's, also if there is a feed to join.
+	// A rejection must come from a member, even if there is an existing feed to join.
 	secret := &pb.WatchCreateRequest{Key: []byte("secret")}
 	rawWatch(asRoot, t, proxy, secret)
 	for name, ctx := range map[string]context.Context{"no token": ctx, "ann": asAnn, "an invalid token": invalid} {

@@ -183,8 +183,8 @@ func streamError(s grpc.ServerStreamingClient[pb.RangeStreamResponse], err error
 	return err
 }
 
-// TestGRPCProxyCacheAndAuth: after authentication was switched on, the cache does not answer reads
-// without a user.
+// TestGRPCProxyCacheAndAuth checks that once authentication is enabled, the cache no longer serves
+// unauthenticated reads.
 func TestGRPCProxyCacheAndAuth(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -218,8 +218,8 @@ func TestGRPCProxyCacheAndAuth(t *testing.T) {
 	}
 }
 
-// TestGRPCProxyWatches: the proxy has one watcher in the cluster for many clients. Each client gets
-// every event, also after a restart of the member.
+// TestGRPCProxyWatches checks that the proxy shares one cluster watcher among many clients, and that each
+// client gets every event, even across a member restart.
 func TestGRPCProxyWatches(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -339,8 +339,8 @@ func TestGRPCProxyLeases(t *testing.T) {
 	}
 }
 
-// TestGRPCProxyTLS: a proxy with a self-signed certificate serves gRPC and HTTP over TLS. It can
-// also connect to itself.
+// TestGRPCProxyTLS checks that a proxy with a self-signed certificate serves gRPC and HTTP over TLS, and
+// can connect to itself.
 func TestGRPCProxyTLS(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -203,8 +203,8 @@ func (s *script) awaitServing(where, name string) {
 	}
 }
 
-// awaitApplied makes a linearizable read at each member. The answer to a write implies only that the
-// member that answers has applied it.
+// awaitApplied performs a linearizable read on each member. The response to a write implies only that
+// the responding member has applied it.
 func (s *script) awaitApplied(urls string) {
 	s.t.Helper()
 	for url := range strings.SplitSeq(urls, ",") {
@@ -273,7 +273,7 @@ func (s *script) fetch(where, rest string) {
 	}
 }
 
-// write plays the steps about the client that writes all the time.
+// write runs the "writer" steps, which control the continuously writing client.
 func (s *script) write(where, rest string) {
 	s.t.Helper()
 	verb, urls, _ := strings.Cut(rest, " ")
@@ -309,8 +309,8 @@ func (s *script) client(urls string) *clientv3.Client {
 	return must(clientv3.New(cfg))(s.t)
 }
 
-// checkKept compares what lost writers have written with what is there. Writes that may be missing,
-// and are, are not expected later.
+// checkKept compares the lost writers' writes with the cluster's data. A write that is missing, and is
+// allowed to be, is not expected in later checks.
 func (s *script) checkKept(where, urls string, exactly bool) {
 	s.t.Helper()
 	revision := must(strconv.ParseInt(strings.TrimSpace(s.out), 10, 64))(s.t)

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestSignalBeforeReady: a member that waits for a majority does not handle signals yet. Each
-// signal ends it at once.
+// TestSignalBeforeReady checks that any signal immediately terminates a member that is still waiting for a
+// quorum, because the member does not handle signals yet.
 func TestSignalBeforeReady(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -74,7 +74,7 @@ func secureClient(t *testing.T, m *secureMember, c *tls.Config) *clientv3.Client
 	return cli
 }
 
-// TestTLSCluster: a cluster of three that requires certificates from clients and peers.
+// TestTLSCluster tests a three-member cluster that requires certificates from clients and peers.
 func TestTLSCluster(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -230,7 +230,7 @@ func refuseStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *author
 	}
 }
 
-// TestAutoTLS: members make their own certificates. One also serves plain HTTP on the same port.
+// TestAutoTLS checks that members generate their own certificates. One also serves plain HTTP on the same port.
 func TestAutoTLS(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -267,7 +267,7 @@ func TestAutoTLS(t *testing.T) {
 	defer plain.Close()
 	for _, cli := range []*clientv3.Client{plain, c} {
 		if r, err := cli.Get(ctx, "k"); err != nil || len(r.Kvs) != 1 {
-			t.Errorf("%v %v", r, err)
+			t.Errorf("Get returned %v, %v; want one key", r, err)
 		}
 	}
 }

@@ -87,8 +87,8 @@ func (c *collector) paths(traceID string) (out []string) {
 	return out
 }
 
-// TestTracing: the spans of a call are children of the client's span. All have arrived when the
-// member has stopped.
+// TestTracing checks that a call's spans are children of the client's span, and that all of them have been
+// exported by the time the member stops.
 func TestTracing(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -117,7 +117,7 @@ func TestTracing(t *testing.T) {
 	}
 	watching, cancel := context.WithCancel(ctx)
 	if r := <-cli.Watch(watching, "k", clientv3.WithCreatedNotify()); !r.Created {
-		t.Fatalf("%+v", r)
+		t.Fatalf("first watch response is %+v, want a creation notice", r)
 	}
 	cancel()
 	if _, err := cli.Delete(context.Background(), "k"); err != nil { // not sampled
@@ -143,7 +143,7 @@ func TestTracing(t *testing.T) {
 	}
 }
 
-// TestTracingWithoutCollector: a member serves and stops also if the collector cannot be reached.
+// TestTracingWithoutCollector checks that a member serves and stops even if the collector is unreachable.
 func TestTracingWithoutCollector(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -161,6 +161,6 @@ func TestTracingWithoutCollector(t *testing.T) {
 	}
 	m.terminate()
 	if log := m.log.all(); strings.Contains(log, `"level":"error"`) {
-		t.Error(log)
+		t.Errorf("the member logged an error:\n%s", log)
 	}
 }

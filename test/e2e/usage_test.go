@@ -58,7 +58,7 @@ func succeeds(t *testing.T) func(any, error) {
 	}
 }
 
-// TestUsageInTrouble: du, top and slow answer during alarms, on a learner, and without a leader.
+// TestUsageInTrouble checks that du, top and slow work during alarms, on a learner, and without a leader.
 func TestUsageInTrouble(t *testing.T) {
 	skipIfShort(t)
 	withEtcdctl(t)
@@ -136,12 +136,12 @@ func TestUsageOfHostileKeys(t *testing.T) {
 	for _, command := range []string{"top", "top --keys", "du", "du --keys", "slow"} {
 		m.inspect(command, `\x1b[2J\r\n`)
 		if text := m.inspect(command+" -w json", `\\x1b[2J`); !json.Valid([]byte(text)) {
-			t.Errorf("%s: %s", command, text)
+			t.Errorf("%s printed invalid JSON: %s", command, text)
 		}
 	}
 }
 
-// TestTopOfLists: of all ways to list many keys, only that in one response gets a note.
+// TestTopOfLists checks that among the ways to list many keys, only a single unpaginated response gets a note.
 func TestTopOfLists(t *testing.T) {
 	skipIfShort(t)
 	withEtcdctl(t)

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// TestUsers: users and their permissions in a cluster, also after restarts, a snapshot to another
-// member, and a restore.
+// TestUsers tests users and their permissions in a cluster, including after restarts, a snapshot
+// transfer to another member, and a restore.
 func TestUsers(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -53,7 +53,7 @@ func enableAuth(t *testing.T, c *clientv3.Client) {
 	must(c.AuthEnable(ctx))(t)
 }
 
-// TestUsersOfClientv3: the Go client with simple tokens, while permissions change.
+// TestUsersOfClientv3 tests the Go client with simple tokens while permissions change.
 func TestUsersOfClientv3(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -123,7 +123,7 @@ func TestUsersOfClientv3(t *testing.T) {
 	must(root.Get(ctx, "ann/1"))(t)
 }
 
-// TestUsersOfProxy: the cache does not return keys to other users than the one that read them.
+// TestUsersOfProxy checks that the cache returns keys only to the user who read them.
 func TestUsersOfProxy(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -156,7 +156,7 @@ func TestUsersOfProxy(t *testing.T) {
 	}
 }
 
-// TestUsersOfGateway: in the JSON gateway the token is an HTTP header.
+// TestUsersOfGateway checks that the JSON gateway accepts the token in an HTTP header.
 func TestUsersOfGateway(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -197,8 +197,8 @@ func TestUsersOfGateway(t *testing.T) {
 	}
 }
 
-// TestSignedTokens: JWTs expire, and become invalid after each change of users. Clients with a
-// password get new ones by themselves. They are valid after a restart, and other programs with the
+// TestSignedTokens checks that JWTs expire, and become invalid whenever users change. Clients with a
+// password fetch new tokens automatically. Tokens survive a restart, and any program that has the
 // key can sign them.
 func TestSignedTokens(t *testing.T) {
 	skipIfShort(t)

@@ -118,8 +118,8 @@ func eventually(ctx context.Context, t *testing.T, what string, try func(context
 	}
 }
 
-// TestPromotedByEtcd35: a learner that etcd 3.5 has promoted is a voter in Keelson, although etcd's
-// list of members still has it as a learner. A removed member stays removed.
+// TestPromotedByEtcd35 checks that a learner promoted by etcd 3.5 is a voter in Keelson, even though etcd's
+// stored member list still shows it as a learner. A removed member must stay removed.
 func TestPromotedByEtcd35(t *testing.T) {
 	old, keelson := build(t, ".", "./program"), build(t, filepath.Join("..", ".."), "./cmd/etcd")
 	ctx, cancel := context.WithTimeout(context.Background(), patience)

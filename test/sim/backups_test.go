@@ -100,7 +100,7 @@ func newBackedUp(t *testing.T, members int) (*scene, *bucket) {
 	return s, b
 }
 
-// canRestore restores a revision and compares it with acknowledged writes, which have all one key.
+// canRestore restores a revision and compares it with the acknowledged writes, which all use the same key.
 func (s *scene) canRestore(b *bucket, revision int64, acked []int64) {
 	s.t.Helper()
 	r, err := backup.NewReader(context.Background(), b.Store, nil)
@@ -175,9 +175,9 @@ func (s *scene) backupStatus() *keelsonv1.BackupStatusResponse {
 	return status
 }
 
-// TestBackupsGoOn: every revision can be restored, although history is compacted at once, leaders
-// lose their power, and the bucket is away for a while. The time of the last look advances without
-// writes.
+// TestBackupsGoOn checks that every revision can be restored even though history is compacted immediately,
+// leaders lose power, and the bucket is temporarily unavailable. The time of the last check must advance
+// even without writes.
 func TestBackupsGoOn(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -230,8 +230,8 @@ func TestBackupsGoOn(t *testing.T) {
 	})
 }
 
-// TestPowerCutsDuringBackups: the leader loses its power while it stores an object, each in turn,
-// and directly after. The next leader goes on without a gap.
+// TestPowerCutsDuringBackups cuts the leader's power during and right after the upload of each object in
+// turn. The next leader must continue without a gap.
 func TestPowerCutsDuringBackups(t *testing.T) {
 	skipIfShort(t)
 	for step := 1; step <= 8; step++ {
@@ -262,8 +262,8 @@ func TestPowerCutsDuringBackups(t *testing.T) {
 	}
 }
 
-// TestBackupGap: compacted history that is not saved takes no more than a tenth of the free disk.
-// Then it is missing in the backups, and a new base follows.
+// TestBackupGap checks that compacted history awaiting backup uses at most a tenth of the free disk space.
+// Beyond that, the backups get a gap and a new base backup follows.
 func TestBackupGap(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -296,7 +296,7 @@ func TestBackupGap(t *testing.T) {
 	})
 }
 
-// TestFullBackupDisk: the disk of the backups is full for a while. Afterwards nothing is missing.
+// TestFullBackupDisk checks that nothing is missing after the backup disk was temporarily full.
 func TestFullBackupDisk(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -314,8 +314,8 @@ func TestFullBackupDisk(t *testing.T) {
 	})
 }
 
-// TestOtherDisk: for a while an empty directory is in the place of the repository, as when its disk
-// is not mounted. Then log files disappear. In the end everything can be restored from each.
+// TestOtherDisk temporarily replaces the repository with an empty directory, as when its disk is not
+// mounted, and then deletes log files. In the end, either directory must be able to restore everything.
 func TestOtherDisk(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -339,7 +339,7 @@ func TestOtherDisk(t *testing.T) {
 	})
 }
 
-// TestBackupClock: a base that was made while the clock was a year ahead does not put off the next one.
+// TestBackupClock checks that a base backup taken while the clock was a year ahead does not delay the next one.
 func TestBackupClock(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -359,7 +359,7 @@ func TestBackupClock(t *testing.T) {
 	})
 }
 
-// TestBackupsOfHistories: whatever happens to the members, revisions are restored as they were.
+// TestBackupsOfHistories checks that revisions are restored faithfully, whatever happens to the members.
 func TestBackupsOfHistories(t *testing.T) {
 	skipIfShort(t)
 	for seed := uint64(1); seed <= 3; seed++ {

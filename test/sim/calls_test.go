@@ -21,7 +21,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Requests of clients use the same paths as in internal/frontend/rpc (call.go): answered at once,
+// Client requests take the same paths as in internal/frontend/rpc (call.go): immediate,
 // asynchronous, or blocking. As on a real connection, the memory of an asynchronous request is
 // overwritten as soon as the method returns.
 
@@ -218,8 +218,8 @@ func (c *clientCall) txn(raw []byte) ([]byte, error) {
 	return inFrame(s.Txn)(c.ctx, &r)
 }
 
-// begin starts an asynchronous write. If the write has to wait for room, or for the login of its
-// client to be applied, this goroutine makes a blocking call.
+// begin starts an asynchronous write. If the write has to wait for capacity, or for its client's
+// login to be applied, this goroutine makes a blocking call instead.
 func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte, q Q, cost int64,
 	begin func(Q, server.Completion) (uint64, error), blocking func(context.Context, Q) ([]byte, error)) ([]byte, error) {
 	if err := q.UnmarshalWire(raw); err != nil {

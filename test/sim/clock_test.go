@@ -8,9 +8,9 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// machineClock is the clock of one machine. It depends on the time of the bubble. Its wall clock
-// can jump. It can run slower. It can be frozen, like the process of a stopped virtual machine:
-// then no timer fires, and all that were due fire when it continues.
+// machineClock is one machine's clock, derived from the synctest bubble's time. It can run slow, and its
+// wall clock can jump. It can also be frozen, like a suspended virtual machine: no timer fires while
+// it is frozen, and all overdue timers fire when it resumes.
 type machineClock struct {
 	mu     sync.Mutex
 	origin time.Time     // of the bubble, when rate was set
@@ -90,7 +90,7 @@ func (c *machineClock) fire(f func()) {
 	f()
 }
 
-// inBubble returns how long d of this clock takes in the bubble.
+// inBubble converts a duration on this clock to bubble time.
 func (c *machineClock) inBubble(d time.Duration) time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -177,7 +177,7 @@ func (t *machineTimer) deliver(arm int) {
 	}
 }
 
-// machineTicker hides the results of Stop, as clock.Ticker asks.
+// machineTicker drops the result of Stop, as clock.Ticker requires.
 type machineTicker struct{ t *machineTimer }
 
 func (t machineTicker) C() <-chan time.Time { return t.t.c }

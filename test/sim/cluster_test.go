@@ -174,7 +174,7 @@ func (c *cluster) until(within time.Duration, f func() bool) bool {
 	return true
 }
 
-// must is until for something that a cluster without faults always reaches.
+// must is like until, for a condition that a healthy cluster always reaches.
 func (c *cluster) must(what string, f func() bool) bool {
 	ok := c.until(patience, f)
 	if !ok {

@@ -20,12 +20,11 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// The files of a stopped or killed member are damaged. Then the member must have all writes that it
-// acknowledged, or refuse to start with an error that says what to do. In a cluster of three it may
-// also catch up from the others, or repair itself. It keeps its ID.
-// No write may be lost by that.
+// These tests damage the files of a stopped or killed member. The member must then either have every write
+// that it acknowledged, or refuse to start with an error that says what to do. In a cluster of three it may
+// also catch up from the others or repair itself, as long as it keeps its ID and no write is lost.
 
-// nextSteps are the possible instructions in the error of a refused start.
+// nextSteps lists the instructions that a member's error may give when it refuses to start.
 var nextSteps = []string{
 	"remove this member from the cluster",
 	"restore a snapshot",
@@ -36,7 +35,7 @@ var nextSteps = []string{
 	"move the keyring away",
 }
 
-// outcome is the expected result of a start with damaged files.
+// outcome is the expected result of starting a member with damaged files.
 type outcome int
 
 const (
@@ -62,7 +61,7 @@ const (
 
 // damage is a row of the table.
 type damage struct {
-	// checkpoints are taken before the end, so that so many have a copy of the newest data key.
+	// checkpoints is how many checkpoints to take before the member stops; each has a copy of the newest data key.
 	checkpoints int
 
 	name           string
@@ -289,9 +288,9 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 	}
 }
 
-// TestForceNewCluster: any member of a lost cluster can start a new cluster with all acknowledged
-// writes, to which members can be added. Then the others cannot do the same. It is refused while a
-// majority is available. Later starts may have the flag, too.
+// TestForceNewCluster checks that any member of a lost cluster can bootstrap a new cluster that has all
+// acknowledged writes and accepts new members. After that, the other old members cannot do the same. The
+// flag is rejected while a majority is available, and may stay set on later restarts.
 func TestForceNewCluster(t *testing.T) {
 	skipIfShort(t)
 	for _, e := range endings {
@@ -355,9 +354,9 @@ func (s *scene) grow() {
 	s.c.must("the new member to have every write", func() bool { return b.life.Load().writes() >= int64(s.acked) })
 }
 
-// TestOldDiskElects: a member with an old copy of its disk and a member that was down elect a
-// leader, while the third, which has the last writes, is down. They cannot detect the loss. The
-// third member does not follow them, and its error says that its files should be kept.
+// TestOldDiskElects lets a member with an old copy of its disk and a member that was down elect a
+// leader, while the third member, which has the latest writes, is down. The two cannot detect the loss.
+// The third member must refuse to follow them, with an error that says to keep its files.
 func TestOldDiskElects(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {

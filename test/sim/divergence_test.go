@@ -108,8 +108,8 @@ func restartingScene(t *testing.T, members int) *scene {
 	return s
 }
 
-// TestDivergenceRepaired: a follower or leader that differs stops by itself, and its next start repairs
-// it. There is no alarm, so writes go on.
+// TestDivergenceRepaired checks that a diverged follower or leader stops on its own and is repaired at its
+// next startup. No alarm is raised, so writes continue.
 func TestDivergenceRepaired(t *testing.T) {
 	skipIfShort(t)
 	for _, leads := range []bool{false, true} {

@@ -20,18 +20,18 @@
 //
 // Some tests have backups: backups_test.go has a bucket outside of all members, which fails now and then.
 //
-// Clients use the same paths as a real connection, but without encoding frames: requests are
-// answered at once, asynchronous, or on a goroutine (calls_test.go). Watches are served from a
+// Clients take the same paths as a real connection, but without encoding frames: requests are
+// handled inline, asynchronously, or on a goroutine (calls_test.go). Watches are served from a
 // ready list (pump_test.go). In every third history authentication is enabled (users_test.go). In half
 // of them most members encrypt their files (encryption_test.go).
 //
 // # Time
 //
-// A history runs in a bubble of testing/synctest. Time passes only when all goroutines wait, and
-// then it jumps to the next timer. So half a minute takes half a second of CPU time, and timeouts
-// do not depend on the load of the machine. A goroutine that waits for a mutex does not count as
-// waiting. So code that sleeps must not hold a mutex that others need (see drive). If a history
-// hangs without using the CPU, some code does that.
+// A history runs in a testing/synctest bubble. Time advances only when all goroutines are blocked, and
+// then jumps to the next timer. Half a minute therefore takes half a second of CPU time, and timeouts
+// do not depend on the machine's load. A goroutine that waits for a mutex does not count as blocked,
+// so code that sleeps must not hold a mutex that others need (see drive). A history that hangs without
+// using the CPU indicates that some code breaks this rule.
 //
 // # What the seed decides
 //

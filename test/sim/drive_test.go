@@ -18,10 +18,9 @@ const syncTime = 2 * time.Millisecond
 
 var errBroken = errors.New("sim: input/output error")
 
-// drive is the disk for one life of a member. Syncs of the raft log take time. With faults they
-// take long, or do not end. All other calls take no time. In a bubble time does not pass while a
-// goroutine waits for a mutex. So a call that takes time must not hold a lock that other goroutines
-// need.
+// drive is the disk for one life of a member. Syncing the raft log takes time, and with faults it may
+// be slow or never finish. All other calls are instantaneous. Bubble time does not advance while a
+// goroutine waits for a mutex, so a call that takes time must not hold a lock that other goroutines need.
 type drive struct {
 	vfs.FS
 	fault *memfs.Faulty // FS uses it

@@ -126,8 +126,8 @@ type moment struct {
 	do func()
 }
 
-// round starts some faults, which overlap, and ends them. Afterwards the cluster must acknowledge
-// writes. Mostly it waits for all members before the next round.
+// round starts several overlapping faults and ends them, after which the cluster must acknowledge
+// writes. It usually waits for all members to recover before the next round.
 func (h *history) round(choose func(*rand.Rand) fault) {
 	rng := h.c.rng
 	var plan []moment

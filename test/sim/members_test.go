@@ -12,7 +12,7 @@ import (
 	"keelson/internal/config"
 )
 
-// most is the largest number of members in a history, with removed ones.
+// most is the maximum number of members in a history, including removed ones.
 const most = 9
 
 // replaceMember adds a learner, promotes it, and removes another member. This may continue after

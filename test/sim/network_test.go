@@ -15,10 +15,10 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// road is the connections from one box to another one, in one direction.
+// road identifies the connections from one box to another, in one direction.
 type road struct{ from, to int }
 
-// weather is the faults of a road.
+// weather holds the faults of a road.
 type weather struct {
 	shut      bool          // connections are closed and new ones are refused
 	swallowed bool          // all bytes are lost

@@ -47,8 +47,8 @@ func TestRecover(t *testing.T) {
 	}
 }
 
-// recoverSome makes up to so many writes between two faults. It returns how many acknowledged ones were
-// lost.
+// recoverSome performs up to the given number of writes between two faults. It returns how many
+// acknowledged writes were lost.
 func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	seed := plainSeed
 	if survivors%2 == 0 {
@@ -74,7 +74,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 		write(rng.IntN(writes))
 		s.revive(b)
 	}
-	// Those that are away at the end lack the last writes. They survive, if there are so few.
+	// Members that are offline at the end miss the last writes. They survive if there are few enough of them.
 	order := s.c.some(rng, members)
 	away := members - membership.Quorum(members)
 	for _, b := range order[:away] {
@@ -93,7 +93,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	for _, b := range order[:survivors] {
 		rc, out, stderr := b.etcdutl(b.disk, "recover", "report", dataDir)
 		if rc != 0 {
-			t.Fatal(rc, stderr)
+			t.Fatalf("etcdutl exited with code %d, want 0: %s", rc, stderr)
 		}
 		must(t, vfs.WriteFile(disk, b.name, []byte(out)))
 		names, reports = append(names, b.name), append(reports, out)
@@ -140,8 +140,8 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	return lost
 }
 
-// TestRecoverYoung: any two of four members have every acknowledged write, also before the first
-// checkpoint, when the raft log still has the founding of the cluster.
+// TestRecoverYoung checks that any two of four members have every acknowledged write, even before the first
+// checkpoint, while the raft log still holds the cluster's bootstrap entries.
 func TestRecoverYoung(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -154,7 +154,7 @@ func TestRecoverYoung(t *testing.T) {
 			b.powerCut(memfs.CrashKeep)
 			rc, out, stderr := b.etcdutl(b.disk, "recover", "report", dataDir)
 			if rc != 0 {
-				t.Fatal(rc, stderr)
+				t.Fatalf("etcdutl exited with code %d, want 0: %s", rc, stderr)
 			}
 			must(t, vfs.WriteFile(disk, b.name, []byte(out)))
 		}
@@ -244,8 +244,9 @@ func (l *life) keys(t *testing.T) map[string]bool {
 	return keys
 }
 
-// TestRecoverPowerCuts cuts the power at steps of `recover apply`. After each cut there is the old
-// member, the new one, or a mark that prevents the start of an empty one. A second run completes it.
+// TestRecoverPowerCuts cuts the power at various steps of `recover apply`. Each cut must leave the old
+// member, the new member, or a marker that keeps an empty member from starting. A second run must
+// complete the recovery.
 func TestRecoverPowerCuts(t *testing.T) {
 	skipIfShort(t)
 	for _, ownDisk := range []bool{false, true} {
@@ -322,15 +323,15 @@ func TestRecoverPowerCuts(t *testing.T) {
 				}
 			}
 			if seen[p.Cluster] == 0 || seen[p.NewCluster] == 0 {
-				t.Errorf("%v", seen)
+				t.Errorf("states after power cuts: %v; want both the old and the new cluster", seen)
 			}
 			t.Log(seen)
 		})
 	}
 }
 
-// TestRecoverDamage flips bits in each file of a survivor. Its report has the same data then, or says
-// what is damaged. In a third of the cases the newest checkpoint is missing, too.
+// TestRecoverDamage flips bits in each file of a survivor. The survivor's report must then either show the
+// same data or say what is damaged. In a third of the cases the newest checkpoint is missing too.
 func TestRecoverDamage(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -350,7 +351,8 @@ func TestRecoverDamage(t *testing.T) {
 			return r, stderr
 		}
 		want, _ := read(b.disk)
-		// Random bits seldom hit what only the newest checkpoint has. So one case of each segment is its last byte there.
+		// Random flips rarely hit data that only the newest checkpoint has, so for each segment one case flips
+		// the last byte of that data.
 		s.disk = b.disk
 		ck, err := checkpoint.Read(b.disk, s.newest(snapDir, ".ckpt"))
 		must(t, err)

@@ -21,7 +21,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// A start repairs the member with the state of the leader: docs/internals/flow-repair.md.
+// A member repairs itself at startup from the leader's snapshot; see docs/internals/flow-repair.md.
 
 var allRepairs = flag.Bool("sim.repairs", false, "play all cases of repairs, not a sample")
 
@@ -40,7 +40,7 @@ func (s *scene) kill() base.MemberID {
 	return id
 }
 
-// spoil damages the files so that a start needs a repair of this kind.
+// spoil damages the files so that the next startup needs the given kind of repair.
 func (s *scene) spoil(kind string) {
 	s.t.Helper()
 	if kind == scrub.Identity {
@@ -124,8 +124,8 @@ func (s *scene) whileWriting(f func() error) error {
 	return <-done
 }
 
-// TestRenewal: all files of one kind are damaged in a member that is down. It starts while the
-// cluster is used, and has the data of the others in the end.
+// TestRenewal damages all files of one kind in a stopped member. The member starts while the cluster
+// is under load, and must end up with the same data as the others.
 func TestRenewal(t *testing.T) {
 	skipIfShort(t)
 	for i, v := range []struct{ dir, suffix string }{
@@ -232,7 +232,7 @@ func (s *scene) startUntil(n int) bool {
 	return ctx.Err() != nil
 }
 
-// TestRenewalLayouts: directories are mount points, and authentication is on.
+// TestRenewalLayouts tests repairs where directories are mount points and authentication is enabled.
 func TestRenewalLayouts(t *testing.T) {
 	skipIfShort(t)
 	for _, kind := range renewals {
@@ -256,7 +256,8 @@ func TestRenewalLayouts(t *testing.T) {
 	}
 }
 
-// staysDown checks that a start is refused for a reason, and leaves members and raft log as they are.
+// staysDown checks that the member refuses to start for the given reason, without changing the membership
+// or its raft log.
 func (s *scene) staysDown(reason string) {
 	s.t.Helper()
 	state := func() string {
@@ -276,7 +277,8 @@ func (s *scene) staysDown(reason string) {
 	}
 }
 
-// TestRenewalRefused has the conditions that need a cluster. Package repair tests all of the leader.
+// TestRenewalRefused covers the rejections that need a whole cluster. Package repair tests all of the
+// leader's conditions.
 func TestRenewalRefused(t *testing.T) {
 	skipIfShort(t)
 	for name, play := range map[string]func(s *scene, kind string, old base.MemberID){
@@ -341,7 +343,7 @@ func TestRenewalRefused(t *testing.T) {
 	}
 }
 
-// TestRepairLimit: the fourth damaged file in a week stays as it is. Reads are still right.
+// TestRepairLimit checks that the fourth damaged file in a week is not repaired, and that reads stay correct.
 func TestRepairLimit(t *testing.T) {
 	skipIfShort(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -355,7 +357,7 @@ func TestRepairLimit(t *testing.T) {
 		s.revive(s.b)
 		s.scrub(s.b)
 		if got := s.b.life.Load().Scrub.Counts(); got.Repaired[scrub.Values] != 3 || got.Failed[scrub.Values] == 0 {
-			t.Errorf("%+v", got)
+			t.Errorf("scrub counts = %+v, want 3 repaired value files and at least one failure", got)
 		}
 		s.readsAll(s.b)
 	})

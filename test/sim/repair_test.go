@@ -76,8 +76,8 @@ var victims = []struct {
 	{"active raft log", memberDir + "/wal", ".wal", true},
 }
 
-// TestRepair: files of a member are damaged while the cluster is used. The member always returns
-// right data, repairs all files without help, and does not need the others after that.
+// TestRepair damages a member's files while the cluster is under load. The member must always return
+// correct data, repair all files automatically, and afterwards no longer depend on the other members.
 func TestRepair(t *testing.T) {
 	skipIfShort(t)
 	for _, seed := range []uint64{plainSeed, encryptedSeed} {

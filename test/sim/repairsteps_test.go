@@ -19,8 +19,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestRepairStepsRefused: an operator removes a member before or after step 4, and it stays removed.
-// Only the learner that replaces a member is promoted.
+// TestRepairStepsRefused checks that a member that an operator removes during its repair stays removed,
+// and that only the learner that replaces a member is promoted.
 func TestRepairStepsRefused(t *testing.T) {
 	skipIfShort(t)
 	for _, replaced := range []bool{false, true} {

@@ -95,8 +95,8 @@ func TestWritesGoOn(t *testing.T) {
 	}
 }
 
-// TestHurriedClients: clients send requests without pauses while checkpoints are taken. So many
-// writes share a sync, and reads run during writes.
+// TestHurriedClients sends requests without pauses while checkpoints are taken, so that many
+// writes share a sync and reads overlap with writes.
 func TestHurriedClients(t *testing.T) {
 	skipIfShort(t)
 	for _, members := range []int{1, 3} {
@@ -104,7 +104,7 @@ func TestHurriedClients(t *testing.T) {
 	}
 }
 
-// TestBacklog: writes wait at each of three members. None is both refused and applied.
+// TestBacklog queues writes on all three members, and checks that no write is both rejected and applied.
 func TestBacklog(t *testing.T) {
 	skipIfShort(t)
 	for seed := uint64(1); seed <= 20; seed++ {
@@ -119,7 +119,7 @@ func TestBacklog(t *testing.T) {
 	t.Error("no write was refused")
 }
 
-// TestMembersChange: members are added, promoted and replaced while others lose power.
+// TestMembersChange adds, promotes and replaces members while others lose power.
 func TestMembersChange(t *testing.T) {
 	skipIfShort(t)
 	judge(t, script{seed: 1, members: 3, steps: 8, only: []string{"new member for old", "power cut of one"}})

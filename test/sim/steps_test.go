@@ -12,9 +12,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestPowerCutsWhileJoining stops the power at each step of a new member, from its first file to
-// the state that it receives. The next start must continue as the same member and receive
-// everything.
+// TestPowerCutsWhileJoining cuts a new member's power at each step, from creating its first file to
+// receiving a snapshot. After a restart it must continue as the same member and catch up completely.
 func TestPowerCutsWhileJoining(t *testing.T) {
 	skipIfShort(t)
 	everyStep(t, 1, func(s *scene, step int) (reached bool) {
@@ -32,16 +31,15 @@ func TestPowerCutsWhileJoining(t *testing.T) {
 	})
 }
 
-// TestPowerCutsWhileInstalling stops the power at each step of a member that needs the state of the
-// leader, because the logs do not have its next entries.
+// TestPowerCutsWhileInstalling cuts the power at each step of a member that needs the leader's
+// snapshot, because its next entries are no longer in any log.
 func TestPowerCutsWhileInstalling(t *testing.T) {
 	skipIfShort(t)
 	everyStep(t, 3, func(s *scene, step int) (reached bool) {
 		b := s.c.some(s.c.rng, 1)[0]
 		b.powerCut(crashMode(s.c.rng))
 		s.put("before")
-		// A leader keeps its log for a while after it has sent a state. So another member must
-		// lead.
+		// A leader retains its log for a while after sending a snapshot, so another member must lead.
 		old := s.c.leader().box
 		old.powerCut(memfs.CrashRandom)
 		s.revive(old)
@@ -76,8 +74,8 @@ func everyStep(t *testing.T, members int, cut func(s *scene, step int) (reached 
 	})
 }
 
-// overwrite overwrites keys until the log has been cut, and compacts the history. So the state does
-// not grow.
+// overwrite overwrites keys until the log has been truncated, and compacts the history so that the
+// snapshot does not grow.
 func (s *scene) overwrite() {
 	s.t.Helper()
 	var revision int64

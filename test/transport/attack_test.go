@@ -23,10 +23,9 @@ type attack struct {
 	run    func(a *attacker)
 }
 
-// TestAttacks runs each attack on a new server of each engine. During the attack and afterwards,
-// every call of an ordinary client on another connection must be answered, and memory must stay
-// below the limit. After the end of the attackers' connections, no calls and goroutines may be
-// left.
+// TestAttacks runs each attack against a new server of each engine. During and after the attack, an
+// ordinary client on another connection must get a response to every call, and memory must stay below
+// the limit. Once the attackers disconnect, no calls or goroutines may be left.
 func TestAttacks(t *testing.T) {
 	var table strings.Builder
 	fmt.Fprintf(

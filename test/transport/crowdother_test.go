@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// other is the ordinary client beside a load. It runs in a process of its own. In the process of
-// the load it would wait for the goroutines and the garbage collector of the load's clients.
+// other is the ordinary client that runs during a load. It has its own process, because otherwise it
+// would be delayed by the goroutines and garbage collections of the load's clients.
 type other struct {
 	Address, Token string
 	JSON           bool

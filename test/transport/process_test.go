@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// answerLimit is the timeout for a start, and for the answer to a command. An engine fails here if
-// an attack uses all CPU time.
+// answerLimit is the timeout for startup and for the response to a command. An engine exceeds it if
+// an attack consumes all CPU time.
 const answerLimit = 30 * time.Second
 
 // server is a running child process.

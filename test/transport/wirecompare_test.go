@@ -11,7 +11,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// TestWire compares the answers of Keelson's engine with those of the baseline.
+// TestWire compares the responses of Keelson's engine with the baseline's.
 func TestWire(t *testing.T) {
 	names := engines(t)
 	servers := make([]*server, len(names))
