@@ -238,7 +238,7 @@ func (s *scene) rawStream(text string) (string, error) {
 	}
 }
 
-// stream is an open stream with its answers.
+// stream is an open stream with its responses.
 type stream struct {
 	grpc.ClientStream
 	method method
@@ -326,7 +326,7 @@ func (st *stream) next() (received, error) {
 	}
 }
 
-// awaitEnd returns the remaining answers of a stream and its status.
+// awaitEnd returns the remaining responses of a stream and its status.
 func (s *scene) awaitEnd(name string) ([]string, error) {
 	var got []string
 	for {

@@ -11,7 +11,7 @@
 //
 // # Reading a row
 //
-//	== range: a limit shortens the answer and sets more, count stays
+//	== range: a limit shortens the response and sets more, count stays
 //	put key:"~a"
 //	put key:"~b"
 //	range key:"~a" range_end:"~z" limit:1
@@ -19,26 +19,26 @@
 //
 // A line "== name" begins a row. Lines with # before it are comments. Each other line is a command,
 // with a request in the text format of protobuf. An indented line continues the line above. Lines
-// that begin with > are the expected answers to the command above. A command without answers must
+// that begin with > are the expected responses to the command above. A command without responses must
 // succeed.
 //
-// In requests and answers:
+// In requests and responses:
 //
 //	~      the key prefix of the row: each row has its own. Prefixes ascend, so a row can
 //	       also use all keys up to the end of the key space.
-//	$R     the revision at the start of the row; also $R+1, $R-1. Answers have R+1
+//	$R     the revision at the start of the row; also $R+1, $R-1. Responses have R+1
 //	       without the dollar.
 //	$L1    a lease ID for this row; $x1 is the same in hexadecimal
 //	$big(N)          N bytes of x
 //	$nest(N)         a success branch with N nested transactions
-//	$self            the ID of the member that answers
+//	$self            the ID of the member that responds
 //	@N{ ... }        the text N times; $i counts from 0
 //	header{R+1}      a complete header: the IDs of the member and its cluster, a term, and
 //	                 this revision. "bare" after it: only the revision. header{}: an empty
 //	                 header.
 //	<left>           a remaining TTL below the granted one
 //	<chosen>, <hex>  a lease ID from the server, and its text in a key
-//	<self>, <url>    the ID of the member that answers, one of its URLs
+//	<self>, <url>    the ID of the member that responds, one of its URLs
 //	<number>         any number above zero
 //
 // # Commands
@@ -52,7 +52,7 @@
 //	half STREAM              half-close it
 //	end STREAM               receive until it ends; > has the status
 //	go NAME COMMAND          run a command in the background
-//	join NAME                wait for its answer
+//	join NAME                wait for its response
 //	abandon NAME             cancel it
 //	with KEY="value"         metadata of all calls and streams opened later in the row
 //	raw PATH "bytes"         send these bytes as the request of a unary RPC
@@ -66,5 +66,5 @@
 // # Settings
 //
 //	KEELSON_TABLE_TARGET=host:port   run against this server, which must be new, instead of Keelson
-//	KEELSON_TABLE_REWRITE=1          write the answers of the server to rows/*.txt; then read the diff
+//	KEELSON_TABLE_REWRITE=1          write the responses of the server to rows/*.txt; then read the diff
 package apitable

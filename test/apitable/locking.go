@@ -15,7 +15,7 @@ import (
 )
 
 // The generated code of Lock and Election is in etcd's server module, which this module must not
-// import. So their schema is here. It is not registered, so there is no conflict with the generated
+// import, so their schema is here. It is not registered, so there is no conflict with the generated
 // code in test/compat.
 const (
 	lockSchema = `

@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 )
 
-// message prints an answer in the format of the table. Fields are sorted by number. Values that
-// depend on the member or the time are replaced by placeholders.
+// message prints a response in the format of the table. Fields are sorted by number. Values that
+// depend on the member or the time are replaced with placeholders.
 func (s *scene) message(m proto.Message) string {
 	switch m := m.(type) {
 	case *pb.LeaseTimeToLiveResponse:

@@ -25,12 +25,12 @@ type row struct {
 	steps []*step
 }
 
-// step is a command with its expected answers.
+// step is a command with its expected responses.
 type step struct {
 	line    int    // index in file.lines
 	command string // with its continuation lines
 	want    []string
-	first   int // lines [first, last) hold the answers
+	first   int // lines [first, last) hold the responses
 	last    int
 	got     []string // after the run
 }
@@ -116,7 +116,7 @@ func parse(name, text string) (*file, error) {
 	return f, nil
 }
 
-// rewritten returns the text of the file with the received answers.
+// rewritten returns the text of the file with the received responses.
 func (f *file) rewritten() string {
 	var out []string
 	next := 0
@@ -135,7 +135,7 @@ func (f *file) rewritten() string {
 	return strings.Join(append(out, f.lines[next:]...), "\n") + "\n"
 }
 
-// wrap breaks a long answer into lines, before a word and outside of quotes.
+// wrap breaks a long response into lines, before a word and outside of quotes.
 func wrap(line string) []string {
 	const width = 120
 	var out []string

@@ -113,7 +113,7 @@ func (to *target) run(t *testing.T, f *file, r *row, number int) {
 	}
 }
 
-// perform runs one step and returns the answers in the format of the table.
+// perform runs one step and returns the responses in the format of the table.
 func (s *scene) perform(st *step) ([]string, error) {
 	word, rest, _ := strings.Cut(st.command, " ")
 	rest, err := s.expand(rest)

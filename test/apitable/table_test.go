@@ -34,7 +34,7 @@ func TestTable(t *testing.T) {
 	t.Logf("%d rows", Run(t, conn))
 }
 
-// startKeelson builds the binary, starts it with new data and returns its address. It is killed at
+// startKeelson builds the binary, starts it with an empty data directory and returns its address. It is killed at
 // the end of the test.
 func startKeelson(t *testing.T) string {
 	t.Helper()
@@ -95,7 +95,7 @@ func await(said io.Reader, log *strings.Builder, ready chan struct{}) {
 	}
 }
 
-// withoutVariables returns the environment without variables that configure a server.
+// withoutVariables returns the environment without the variables that configure a server.
 func withoutVariables() []string {
 	var out []string
 	for _, v := range os.Environ() {

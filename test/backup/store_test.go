@@ -226,7 +226,7 @@ func TestS3(t *testing.T) {
 	}
 }
 
-// TestPermissions: Repository.Check names the missing permission.
+// TestPermissions checks that Repository.Check names the missing permission.
 func TestPermissions(t *testing.T) {
 	b, s := newBucket(t)
 	r := &backup.Repository{Store: s, Cluster: 1}

@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	// patience is the timeout of all waits. Only a hang takes that long.
+	// patience is the timeout for all waits. It should expire only if something hangs.
 	patience = 60 * time.Second
-	// oneTry is the timeout of one attempt of a call that is retried.
+	// oneTry is the timeout for one attempt of a call that is retried.
 	oneTry = 3 * time.Second
 	// pollInterval is the time between two checks of a condition that has no event.
 	pollInterval = 50 * time.Millisecond

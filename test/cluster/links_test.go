@@ -21,7 +21,7 @@ type linkFaults struct {
 type links struct {
 	mu      sync.Mutex
 	byLink  map[link]linkFaults
-	changed chan struct{} // each change closes and replaces it
+	changed chan struct{} // closed and replaced on every change
 	rng     *rand.Rand
 }
 

@@ -108,7 +108,7 @@ func (m *member) setBinary(binary string) {
 	m.binary = binary
 }
 
-// cleanEnviron returns the environment without variables of the server.
+// cleanEnviron returns the environment without the variables that configure a server.
 func cleanEnviron() []string {
 	var env []string
 	for _, v := range os.Environ() {
@@ -176,7 +176,7 @@ func (m *member) runningLocked() bool {
 	}
 }
 
-// ended returns a channel that is closed when the current process ends.
+// ended returns a channel that is closed when the current process exits.
 func (m *member) ended() <-chan struct{} {
 	m.mu.Lock()
 	defer m.mu.Unlock()

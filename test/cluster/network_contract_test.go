@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestNetworks: every kind of network applies the faults of its links, on existing and new
+// TestNetworks checks that every kind of network applies the faults of its links, on existing and new
 // connections.
 func TestNetworks(t *testing.T) {
 	for name, make := range map[string]func(*links) (network, error){
@@ -34,7 +34,7 @@ func obeysLinks(t *testing.T, n network, l *links) {
 	b.await("received", 1)
 	a.await("echoes", 1)
 
-	// In one direction: b receives from a, but its answer does not arrive.
+	// In one direction: b receives from a, but its response does not arrive.
 	l.cut(1, 0)
 	a.send(b)
 	b.await("received", 2)

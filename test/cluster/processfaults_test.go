@@ -58,10 +58,10 @@ func restarts(ctx context.Context, c *cluster) {
 }
 
 func (c *cluster) restartAll(ctx context.Context) {
-	orderly := c.rng.IntN(3) == 0
-	c.note("end all, orderly: %v", orderly)
+	graceful := c.rng.IntN(3) == 0
+	c.note("end all, orderly: %v", graceful)
 	for _, m := range c.present() {
-		if orderly {
+		if graceful {
 			m.terminate()
 			continue
 		}

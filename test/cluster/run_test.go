@@ -65,8 +65,8 @@ func (h history) play(t *testing.T, seed uint64, length time.Duration) {
 	r.begin(l)
 	// On a busy machine the clients need more time for enough operations, and the fault for its effect.
 	for end := time.Now().Add(patience); ; {
-		trouble, over := context.WithTimeout(context.Background(), max(length, h.atLeast))
-		h.nemesis(trouble, c)
+		faultCtx, over := context.WithTimeout(context.Background(), max(length, h.atLeast))
+		h.nemesis(faultCtx, c)
 		over()
 		enough := r.worked.Load() >= witness.Enough && (h.proof == "" || c.logged(h.proof))
 		if enough || !time.Now().Before(end) || t.Failed() {

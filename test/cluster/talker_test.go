@@ -163,7 +163,7 @@ func (w *talker) send(to *talker) {
 	}
 }
 
-// await waits until the answer to a command is a number.
+// await waits until the response to a command is a number.
 func (w *talker) await(command string, want int) {
 	w.t.Helper()
 	c := &cluster{}
@@ -177,7 +177,7 @@ func (w *talker) await(command string, want int) {
 	}
 }
 
-// stays checks that the answer to a command does not change for a while.
+// stays checks that the response to a command does not change for a while.
 func (w *talker) stays(command string, want int) {
 	w.t.Helper()
 	wait(context.Background(), 400*time.Millisecond)

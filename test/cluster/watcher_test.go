@@ -30,7 +30,7 @@ func (c *cluster) conn(m *member) *grpc.ClientConn {
 	return conn
 }
 
-// watcher watches one member from revision 1 on and records all answers. When a watch ends, it
+// watcher watches one member from revision 1 on and records all responses. When a watch ends, it
 // starts the next one. It uses gRPC directly, because clientv3 does not show where a watch was
 // resumed.
 type watcher struct {
@@ -75,7 +75,7 @@ func (w *watcher) run(ctx context.Context) {
 // progressEvery is the time between two progress requests.
 const progressEvery = 300 * time.Millisecond
 
-// watch watches all keys from s.Start on and records the answers in s. It ends when more returns
+// watch watches all keys from s.Start on and records the responses in s. It ends when more returns
 // false or the stream ends.
 func watch(
 	ctx context.Context,

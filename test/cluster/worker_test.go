@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// opTimeout is the timeout of one call.
+	// opTimeout is the timeout for one call.
 	opTimeout = 1500 * time.Millisecond
 	// registers is the number of keys that the workers share.
 	registers = 6
@@ -179,7 +179,7 @@ func codeOf(err error) string {
 	}
 }
 
-// send makes the call and adds the answer to op.
+// send makes the call and adds the response to op.
 func (w *worker) send(ctx context.Context, op *witness.Operation) error {
 	switch op.Kind {
 	case witness.Grant:

@@ -123,7 +123,7 @@ func TestStartOnClosedStore(t *testing.T) {
 	}
 }
 
-// TestKubernetesAdopted: Keelson adopts the data directory of a real control plane.
+// TestKubernetesAdopted checks that Keelson adopts the data directory of a real control plane.
 func TestKubernetesAdopted(t *testing.T) {
 	t.Parallel()
 	const memberID, clusterID = uint64(12328053997652247864), uint64(2415596799041264236)

@@ -137,7 +137,7 @@ type authRun struct {
 	tokens map[string][2]string
 }
 
-// play runs one sequence. It switches authentication on at the start, and compares everything at
+// play runs one sequence. It enables authentication at the start, and compares everything at
 // the end.
 func (a *authRun) play(seed uint64) error {
 	a.trace = nil
@@ -173,7 +173,7 @@ func (a *authRun) become(who string) {
 	}
 }
 
-// begin switches authentication on, if it is off, and logs in as root.
+// begin enables authentication, if it is off, and logs in as root.
 func (a *authRun) begin() error {
 	a.become("")
 	for _, q := range []one{
@@ -286,7 +286,7 @@ func (a *authRun) perform(g *gen) error {
 	return errors.New("the sum of the weights is wrong")
 }
 
-// watch compares the first answer of a stream.
+// watch compares the first response of a stream.
 func (a *authRun) watch(g *gen) error {
 	q := &pb.WatchCreateRequest{Key: g.key(), RangeEnd: g.rangeEnd(), StartRevision: pick[int64](g, 0, 0, 0, -1)}
 	body, err := proto.Marshal(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: q}})

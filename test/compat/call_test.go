@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// callLimit is the timeout of a call. Only a hang takes that long.
+// callLimit is the timeout for a call. It should expire only if something hangs.
 const callLimit = 30 * time.Second
 
 // rawCodec sends and receives messages as bytes, so that requests can be invalid and no part of a
@@ -94,13 +94,13 @@ var (
 	rpcHashKV      = rpc[pb.HashKVRequest, pb.HashKVResponse]("/etcdserverpb.Maintenance/HashKV")
 )
 
-// answer is the answer of one server in a comparable form.
+// answer is the response of one server in a comparable form.
 type answer struct {
 	message proto.Message // nil after an error
 	err     error
 }
 
-// interpret decodes an answer and removes values that may differ.
+// interpret decodes a response and removes values that may differ.
 func interpret(m method, body []byte, err error) answer {
 	if err != nil {
 		return answer{err: err}
@@ -109,11 +109,11 @@ func interpret(m method, body []byte, err error) answer {
 	if err := proto.Unmarshal(body, message); err != nil {
 		return answer{err: fmt.Errorf("undecodable answer: %w", err)}
 	}
-	normalise(message)
+	normalize(message)
 	return answer{message: message}
 }
 
-// text returns a readable form of the answer.
+// text returns a readable form of the response.
 func (a answer) text() string {
 	if a.err != nil {
 		return errorText(a.err)
@@ -142,9 +142,9 @@ func messageText(m proto.Message) string {
 	return strings.ReplaceAll(text, "  ", " ")
 }
 
-// normalise replaces values that depend on the member and not on its data: each value that is set
+// normalize replaces values that depend on the member and not on its data: each value that is set
 // becomes 1. The revision is not changed.
-func normalise(m proto.Message) {
+func normalize(m proto.Message) {
 	if h, ok := m.(interface{ GetHeader() *pb.ResponseHeader }); ok {
 		normaliseHeader(h.GetHeader())
 	}

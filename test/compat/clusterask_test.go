@@ -95,7 +95,7 @@ func (c *cluster) send(q question) (proto.Message, error) {
 	return answer, proto.Unmarshal(body, answer)
 }
 
-// say returns an answer as text, without IDs and addresses, so that it can be compared with the
+// say returns a response as text, without IDs and addresses, so that it can be compared with the
 // other cluster.
 func (c *cluster) say(answer proto.Message, err error) string {
 	if err != nil {
@@ -153,7 +153,7 @@ func (c *cluster) say(answer proto.Message, err error) string {
 	return text
 }
 
-// same sends a question to both clusters and compares the answers.
+// same sends a question to both clusters and compares the responses.
 func (p *pair) same(t *testing.T, q question) (answers [2]proto.Message) {
 	t.Helper()
 	var said [2]string

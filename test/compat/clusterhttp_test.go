@@ -110,7 +110,7 @@ func (c *cluster) series(at string) []string {
 				out = append(out, found[1]+found[2])
 			}
 		default:
-			// IDs that were not replaced by a name belong to removed members.
+			// IDs that were not replaced with a name belong to removed members.
 			out = append(out, found[1]+goneID.ReplaceAllString(found[2], "<gone>"))
 		}
 	}

@@ -38,7 +38,7 @@ func askLearner(t *testing.T, p *pair, at string) {
 	}
 }
 
-// exits waits until a member has ended in both clusters, and compares the exit codes.
+// exits waits until a member has exited in both clusters, and compares the exit codes.
 func (p *pair) exits(t *testing.T, name, why string) {
 	t.Helper()
 	var codes [2]int
@@ -90,7 +90,7 @@ func (p *pair) sameLines(t *testing.T, name string, lines ...string) {
 func removals(t *testing.T, p *pair) {
 	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("new"), note: "a follower"})
 	p.exits(t, "new", "removed")
-	// A removed member may never get the entry that removes it. Then its peers refuse it.
+	// A removed member may never get the entry that removes it. Then its peers reject it.
 	p.sameLines(t, "new", `"server error"`, "the member has been permanently removed from the cluster",
 		"data-dir used by this member must be removed", `"added member"`, `"promote member"`)
 	p.sameLines(t, "m3", `"set cluster version from store"`, `"restarting local member"`)

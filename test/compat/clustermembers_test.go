@@ -86,7 +86,7 @@ func TestClusterMembers(t *testing.T) {
 	removals(t, p)
 }
 
-// badURLs adds members with invalid URLs. They are refused before all other checks.
+// badURLs adds members with invalid URLs. They are rejected before all other checks.
 func badURLs(t *testing.T, p *pair) {
 	for _, urls := range [][]string{
 		nil, {""}, {" "}, {"127.0.0.1:1"}, {"http://127.0.0.1"}, {"http://127.0.0.1:1/path"}, {"http://127.0.0.1:1/"},

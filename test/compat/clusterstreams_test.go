@@ -54,7 +54,7 @@ func (o *openedStream) send(t *testing.T, p *pair, request func(*cluster) proto.
 	}
 }
 
-// next compares the next answers of both clusters.
+// next compares the next responses of both clusters.
 func (o *openedStream) next(t *testing.T, p *pair, when string) {
 	t.Helper()
 	var said [2]string

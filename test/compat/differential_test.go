@@ -125,7 +125,7 @@ func (c *campaign) lane(t *testing.T, first uint64) {
 				continue
 			}
 			if last := r.sides[0].server.lastWords(); last != "" {
-				// docs/reference/compat.md, row T1: there is no answer to compare.
+				// docs/reference/compat.md, row T1: there is no response to compare.
 				c.crashes.Add(1)
 				t.Logf("etcd crashed: %s\n%s\n%s", last, r.trace[len(r.trace)-1], replayCommand(history))
 				break

@@ -3,7 +3,7 @@
 // # Overview
 //
 // TestDifferential sends the same random requests to a Keelson member and an etcd 3.7 member. It
-// compares answers, headers, error codes and texts, events and hashes.
+// compares responses, headers, error codes and texts, events and hashes.
 //
 // The cluster tests start one cluster of each kind, with the same member names, and treat both alike:
 // they change the membership, stop the leader or a majority, and start members with invalid settings.

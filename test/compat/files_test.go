@@ -55,7 +55,7 @@ func TestLogAfterStop(t *testing.T) {
 	checkPuts(t, log, puts)
 }
 
-// TestLogAfterKill: after a kill under load, etcd's code finds every acknowledged write in the raft
+// TestLogAfterKill checks that after a kill under load, etcd's code finds every acknowledged write in the raft
 // log.
 func TestLogAfterKill(t *testing.T) {
 	member := startKeelson(t, serverOptions{dir: filepath.Join(t.TempDir(), "m")})

@@ -131,8 +131,8 @@ func opMetadata(r *run, g *gen) error {
 	var out [2]answer
 	r.each(func(i int, s *side) {
 		ctx := metadata.NewOutgoingContext(context.Background(), metadata.Pairs(pairs...))
-		answerBody, err := call(ctx, s.conn, rpcRange.path, body)
-		out[i] = interpret(rpcRange, answerBody, err)
+		responseBody, err := call(ctx, s.conn, rpcRange.path, body)
+		out[i] = interpret(rpcRange, responseBody, err)
 	})
 	r.requests++
 	r.note(rpcRange, strings.Join(pairs, "="), out)

@@ -10,7 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// TestKnownDifferences checks Keelson's behaviour in rows of docs/reference/compat.md that TestDifferential
+// TestKnownDifferences checks Keelson's behavior in rows of docs/reference/compat.md that TestDifferential
 // avoids.
 func TestKnownDifferences(t *testing.T) {
 	if keelsonKind() != "keelson" {

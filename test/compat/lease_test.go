@@ -27,8 +27,8 @@ func opGrantShort(r *run, g *gen) error {
 	var out [2]answer
 	var id [2]int64
 	r.each(func(i int, s *side) {
-		answerBody, err := call(context.Background(), s.conn, rpcGrant.path, body)
-		out[i] = interpret(rpcGrant, answerBody, err)
+		responseBody, err := call(context.Background(), s.conn, rpcGrant.path, body)
+		out[i] = interpret(rpcGrant, responseBody, err)
 		granted, ok := out[i].message.(*pb.LeaseGrantResponse)
 		if !ok {
 			return
@@ -67,7 +67,7 @@ func opKeepAlive(r *run, g *gen) error {
 	return r.exchange(rpcKeepAlive, requests)
 }
 
-// exchange sends messages on a new stream, half-closes it, and compares all answers and the status.
+// exchange sends messages on a new stream, half-closes it, and compares all responses and the status.
 func (r *run) exchange(m method, requests [][]byte) error {
 	var said [2]string
 	r.each(func(i int, s *side) {

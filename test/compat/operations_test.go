@@ -225,7 +225,7 @@ func (r *run) compact(request *pb.CompactionRequest) error {
 }
 
 // finishCompaction waits for a compaction in the background. It requests a physical compaction of a
-// revision that is already compacted: the servers refuse it only after the running one has
+// revision that is already compacted: the servers reject it only after the running one has
 // finished.
 func (r *run) finishCompaction() error {
 	if !r.compacting {

@@ -31,7 +31,7 @@ func must(t testing.TB, err error) {
 // roleVariable has the role of a process of the test binary. It is empty for the test itself.
 const roleVariable = "KEELSON_COMPAT_ROLE"
 
-// startLimit is the timeout of a start. On two busy cores a start took three seconds.
+// startLimit is the timeout for startup. On two busy cores startup took three seconds.
 const startLimit = 60 * time.Second
 
 func TestMain(m *testing.M) {
@@ -288,7 +288,7 @@ func (s *server) stop() error {
 	}
 }
 
-// kill ends the server without a graceful stop. The keeper kills Keelson when its standard input is
+// kill ends the server without a graceful shutdown. The keeper kills Keelson when its standard input is
 // closed. The process of etcd exits at once.
 func (s *server) kill() {
 	s.stdin.Close()
@@ -308,7 +308,7 @@ func (s *server) logged(line string) bool {
 	return strings.Contains(string(text), line)
 }
 
-// lastWords returns how a server has ended by itself. It is empty while the server runs.
+// lastWords returns how a server has exited on its own. It is empty while the server runs.
 func (s *server) lastWords() string {
 	select {
 	case <-s.done:
@@ -389,7 +389,7 @@ func keelsonKind() string {
 	return "keelson"
 }
 
-// cleanEnvironment returns the environment without variables that configure a server.
+// cleanEnvironment returns the environment without the variables that configure a server.
 func cleanEnvironment() []string {
 	var out []string
 	for _, entry := range os.Environ() {

@@ -25,7 +25,7 @@ type step struct {
 
 func (s step) random() *rand.Rand { return rand.New(rand.NewPCG(s.seed, uint64(s.index))) }
 
-// difference is a difference between the answers of the two servers.
+// difference is a difference between the responses of the two servers.
 type difference struct {
 	what      string
 	reference string
@@ -77,14 +77,14 @@ func (s *side) dial() (err error) {
 }
 
 // run is a pair of servers with equal histories. One goroutine makes all requests. It sends each to
-// both servers at the same time, and waits for both answers before the next request.
+// both servers at the same time, and waits for both responses before the next request.
 type run struct {
 	t     testing.TB
 	sides [2]*side // first etcd
 	dir   string
 	set   func(*serverOptions) // if not nil, changes the default options
 
-	current    int64 // revision, from the answers of etcd
+	current    int64 // revision, from the responses of etcd
 	compacted  int64 // highest accepted compaction, -1 before the first
 	compacting bool  // a compaction may still run in the background
 	// forgotten is the last compaction before a restart. etcd no longer has its hash.
@@ -92,7 +92,7 @@ type run struct {
 	// compactedZero means that a compaction at revision 0 was accepted.
 	compactedZero bool
 	streams       [streamCount]*watchPair
-	trace         []string // requests and answers of this sequence
+	trace         []string // requests and responses of this sequence
 	requests      int
 	kinds         *tally // nil while shrink runs
 	events        *atomic.Int64
@@ -150,7 +150,7 @@ func (r *run) each(do func(i int, s *side)) {
 	wg.Wait()
 }
 
-// raw sends bytes to both servers and returns both answers.
+// raw sends bytes to both servers and returns both responses.
 func (r *run) raw(m method, request []byte) [2]answer {
 	var out [2]answer
 	r.each(func(i int, s *side) {
@@ -187,7 +187,7 @@ func (r *run) settled(out [2]answer) [2]answer {
 	return out
 }
 
-// ask sends a message to both servers, adds it to the trace, and returns both answers.
+// ask sends a message to both servers, adds it to the trace, and returns both responses.
 func (r *run) ask(m method, request proto.Message) [2]answer {
 	body, err := proto.MarshalOptions{AllowPartial: true}.Marshal(request)
 	if err != nil {
@@ -198,13 +198,13 @@ func (r *run) ask(m method, request proto.Message) [2]answer {
 	return out
 }
 
-// must sends a message and compares the answers.
+// must sends a message and compares the responses.
 func (r *run) must(m method, request proto.Message) (answer, error) {
 	out := r.ask(m, request)
 	return out[0], r.equal(m.path, out)
 }
 
-// equal returns a difference if the answers are not the same.
+// equal returns a difference if the responses are not the same.
 func (r *run) equal(what string, out [2]answer) error {
 	r.kinds.add(what, out[0])
 	tolerateTime(out)

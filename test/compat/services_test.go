@@ -108,12 +108,12 @@ func opRestart(r *run, g *gen) error {
 	if err := r.endSequence(); err != nil {
 		return err
 	}
-	orderly := g.chance(2)
-	r.notef("restart, orderly: %t", orderly)
+	graceful := g.chance(2)
+	r.notef("restart, orderly: %t", graceful)
 	var errs [2]error
 	r.each(func(i int, s *side) {
 		s.conn.Close()
-		if orderly {
+		if graceful {
 			errs[i] = s.server.stop()
 		} else {
 			s.server.kill()

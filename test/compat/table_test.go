@@ -11,7 +11,7 @@ import (
 // responses match etcd's. The table belongs to the product's module, so its test binary runs as a
 // separate process. That way etcd is built with the library versions of its own release.
 //
-// KEELSON_TABLE_REWRITE=1 writes etcd's answers into the table.
+// KEELSON_TABLE_REWRITE=1 writes etcd's responses into the table.
 func TestTable(t *testing.T) {
 	t.Parallel()
 	binary := filepath.Join(t.TempDir(), "table.test.exe")

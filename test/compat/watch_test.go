@@ -23,7 +23,7 @@ const (
 // patience is how long to wait for both servers to deliver the same events.
 const patience = 30 * time.Second
 
-// broadcast is the watch ID of answers to progress requests.
+// broadcast is the watch ID of responses to progress requests.
 const broadcast = -1
 
 // watchPair is a stream on both servers.
@@ -202,7 +202,7 @@ func (r *run) cancelWatcher(p *watchPair, id int64) error {
 	return r.waitCanceled(p, id, before)
 }
 
-// opWatchCancel cancels a watcher, or an unknown one, which has no answer. First it waits for
+// opWatchCancel cancels a watcher, or an unknown one, which has no response. First it waits for
 // pending events: otherwise it would be random whether they arrive before the cancel response.
 func opWatchCancel(r *run, g *gen) error {
 	p := r.stream(g.IntN(streamCount))
@@ -243,7 +243,7 @@ func opWatchProgress(r *run, g *gen) error {
 }
 
 // settle waits until all watchers of both servers have their events, and compares them. If the
-// stream answers progress requests, it waits for an answer, which guarantees that all events up to
+// stream answers progress requests, it waits for a response, which guarantees that all events up to
 // its revision were delivered.
 func (r *run) settle() error {
 	for n, p := range r.streams {
@@ -300,7 +300,7 @@ func (r *run) awaitProgress(n int, p *watchPair) error {
 	return nil
 }
 
-// awaitEqual waits for the slower server, and then compares the answers to all watchers of the
+// awaitEqual waits for the slower server, and then compares the responses to all watchers of the
 // stream.
 func (r *run) awaitEqual(n int, p *watchPair) error {
 	until := time.Now().Add(patience)
@@ -318,7 +318,7 @@ func (r *run) awaitEqual(n int, p *watchPair) error {
 	}
 }
 
-// compare returns a *difference for the first watcher with different answers, or nil.
+// compare returns a *difference for the first watcher with different responses, or nil.
 func (p *watchPair) compare(n int) error {
 	a, b := p.sides[0], p.sides[1]
 	a.mu.Lock()

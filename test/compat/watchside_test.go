@@ -24,12 +24,12 @@ type watchSide struct {
 	items    map[int64][]string
 	answers  []*pb.WatchResponse // to create requests
 	canceled map[int64]int       // cancel responses by watcher
-	progress []int64             // header revisions of progress answers
+	progress []int64             // header revisions of progress responses
 	open     map[int64]bool      // a fragmented response is being received
 	last     map[int64]int64     // revision of the last event by watcher
 	broken   string              // first violation of the protocol
 	ended    error
-	changed  chan struct{} // each change closes and replaces it
+	changed  chan struct{} // closed and replaced on every change
 }
 
 // receive reads until the stream ends.

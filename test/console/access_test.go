@@ -174,7 +174,7 @@ func TestRights(t *testing.T) {
 	}
 }
 
-// TestCertificates: if clients need a certificate, neither loopback nor a password opens the console.
+// TestCertificates checks that if clients need a certificate, neither loopback nor a password opens the console.
 func TestCertificates(t *testing.T) {
 	files := must(
 		transport.SelfCert(zap.NewNop(), t.TempDir()+"/tls", []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth),
@@ -237,7 +237,7 @@ func TestUnprotectedConsoleIsRefused(t *testing.T) {
 	}
 }
 
-// TestHistory: versions before a delete are found, and compacted ones are not.
+// TestHistory checks that versions before a delete are found, and compacted ones are not.
 func TestHistory(t *testing.T) {
 	m := startCluster(t, plan{})[0]
 	v := newVisitor(t, m.console)

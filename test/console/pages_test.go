@@ -29,7 +29,7 @@ func TestKubernetes(t *testing.T) {
 	) // without a pause
 	b.shows("configmaps 5,447", "secrets 199", "apiservices")
 	b.click("services")
-	b.shows("default 1") // the only group opens by itself
+	b.shows("default 1") // the only group opens on its own
 	b.click("kubernetes")
 	b.shows("kind: Service", "decoded from v1 Service", "managedFields: 1 entry hidden")
 	b.look("keys")

@@ -35,7 +35,7 @@ func newSite(t *testing.T) *site {
 	}
 }
 
-// fill replaces the variables in a text by the site's addresses and files.
+// fill replaces the variables in a text with the site's addresses and files.
 func (s *site) fill(text string) string {
 	return strings.NewReplacer(
 		"$DIR", s.dir, "$CLIENT", s.client, "$LOCAL", s.local, "$PEER", s.peer, "$METRICS", s.metrics,

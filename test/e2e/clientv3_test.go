@@ -72,7 +72,7 @@ func clientKV(t *testing.T, m *member) {
 	if r.Count != 30 || len(r.Kvs) != 0 {
 		t.Errorf("count only: %v", r)
 	}
-	// The stream returns the same keys in several answers.
+	// The stream returns the same keys in several responses.
 	stream := must(cli.GetStream(ctx, "kv/", clientv3.WithPrefix()))(t)
 	n := 0
 	for part := range stream {

@@ -109,7 +109,7 @@ type leasedKey struct {
 	key string
 }
 
-// run writes until the first error, which means that the member has ended.
+// run writes until the first error, which means that the member has exited.
 func (w *crashWriter) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if err := w.step(ctx); err != nil {

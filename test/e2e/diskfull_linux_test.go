@@ -18,7 +18,7 @@ import (
 const (
 	diskBytes    = 110 << 20
 	ballastBytes = 40 << 20
-	leastValues  = 45
+	minValues    = 45
 )
 
 // TestDiskFull fills a real file system. The packages that write files run the same test on a simulated
@@ -45,11 +45,11 @@ func TestDiskFull(t *testing.T) {
 	ctx, cli := testContext(t), m.client()
 
 	written := fillDisk(t, cli, 0)
-	if written < leastValues {
+	if written < minValues {
 		t.Errorf("full after %d values of 1 MB, although there are 70 MB", written)
 	}
 	// On a full disk the member deletes files that it does not need, which may free some space.
-	// Fill it until writes are refused again.
+	// Fill it until writes are rejected again.
 	checkFull := func(when string) {
 		t.Helper()
 		written = fillDisk(t, cli, written)
@@ -126,7 +126,7 @@ func valueKey(i int) string { return fmt.Sprintf("value/%04d", i) }
 
 func bigValue(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), 125_000) }
 
-// fillDisk writes values of 1 MB, beginning with number from, until the member refuses one. It
+// fillDisk writes values of 1 MB, beginning with number from, until the member rejects one. It
 // returns the number of that one.
 func fillDisk(t *testing.T, cli *clientv3.Client, from int) int {
 	t.Helper()

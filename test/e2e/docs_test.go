@@ -32,7 +32,7 @@ import (
 //	```console              does not run: systemd, containers, other machines
 //
 // If a page starts no server, there is one on 127.0.0.1:2379. Addresses of 127.0.0.1 are replaced
-// by free ports. Directories that belong to root are replaced by ones in the directory of the test.
+// by free ports. Directories that belong to root are replaced with ones in the directory of the test.
 func TestDocs(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -49,7 +49,7 @@ func TestDocs(t *testing.T) {
 	}
 }
 
-// TestLinks: every file that a page links to exists.
+// TestLinks checks that every file that a page links to exists.
 func TestLinks(t *testing.T) {
 	t.Parallel()
 	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "docs/*/*/*.md", "bench/*.md"} {
@@ -230,7 +230,7 @@ func (sh *shell) enter(command string) string {
 			t.Fatalf("%s ended with %v", name, p.cmd.ProcessState)
 		}
 	}
-	if strings.Contains(command, "--endpoints=") { // etcdctl refuses a flag together with its variable
+	if strings.Contains(command, "--endpoints=") { // etcdctl rejects a flag together with its variable
 		command = "(unset ETCDCTL_ENDPOINTS; " + command + ")"
 	}
 	first := ""
@@ -292,7 +292,7 @@ func newDocSession(t *testing.T) *docSession {
 
 var loopbackPort = regexp.MustCompile(`127\.0\.0\.1:\d+`)
 
-// translate replaces the ports of the page by free ones.
+// translate replaces the ports of the page with free ones.
 func (s *docSession) translate(text string) string {
 	return loopbackPort.ReplaceAllStringFunc(text, func(addr string) string {
 		if s.ports[addr] == "" {

@@ -18,7 +18,7 @@ import (
 
 const encryptionKey = "first:AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"
 
-// TestEncryption kills a member again and again under load, while encryption is on, off, and being
+// TestEncryption kills a member repeatedly under load, while encryption is on, off, and being
 // switched. Nothing is lost, and no file of an encrypted member contains a key in plaintext.
 func TestEncryption(t *testing.T) {
 	skipIfShort(t)

@@ -162,7 +162,7 @@ func newStopped(t *testing.T, values, size int, args ...string) *stopped {
 	return st
 }
 
-// readKey reads a key and replaces its value by a digest.
+// readKey reads a key and replaces its value with a digest.
 func readKey(ctx context.Context, cli *clientv3.Client, key string) (event, error) {
 	r, err := cli.Get(ctx, key)
 	if err != nil || len(r.Kvs) == 0 {

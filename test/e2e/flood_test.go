@@ -106,7 +106,7 @@ func parallel(n int, f func(i int)) {
 
 func floodOversized(t *testing.T, m *member) {
 	ctx, conn := testContext(t), m.conn()
-	// Above the limit of a message: refused because of its length, before it is read.
+	// Above the limit of a message: rejected because of its length, before it is read.
 	tooLong := fields{}.text(1, "k").bytes(2, make([]byte, 4<<20))
 	// Below that limit, but above the limit of a request.
 	tooLarge := fields{}.text(1, "k").bytes(2, make([]byte, 1_700_000))
@@ -310,7 +310,7 @@ func floodWatches(t *testing.T, m *member) {
 						return
 					}
 				}
-				if _, err := stream.Recv(); err != nil { // read one answer only
+				if _, err := stream.Recv(); err != nil { // read one response only
 					t.Error(err)
 				}
 			}()
@@ -327,7 +327,7 @@ func floodWatches(t *testing.T, m *member) {
 	}
 }
 
-// floodSlowReader requests a large list many times and does not read the answers.
+// floodSlowReader requests a large list many times and does not read the responses.
 func floodSlowReader(t *testing.T, m *member) {
 	cli := m.client()
 	ctx := testContext(t)

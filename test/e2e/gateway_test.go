@@ -19,7 +19,7 @@ import (
 	"testing"
 )
 
-// recordGateway is an etcd with new data and the flags of identity(), whose answers are recorded as
+// recordGateway is an etcd with an empty data directory and the flags of identity(), whose responses are recorded as
 // the expected ones.
 var recordGateway = flag.String(
 	"record-gateway",
@@ -61,7 +61,7 @@ func TestGatewayTranscript(t *testing.T) {
 		if part.request == "" {
 			continue
 		}
-		got := gatewayAnswer(t, addr, part.request)
+		got := gatewayResponse(t, addr, part.request)
 		fmt.Fprintf(&out, "> %s\n%s\n", part.request, got)
 		if *recordGateway == "" && got != part.answer {
 			t.Errorf("%s\n got: %s\nwant: %s", part.request, got, part.answer)
@@ -96,7 +96,7 @@ func transcriptParts(file string) (parts []transcriptPart) {
 		}
 	}
 	parts = append(parts, part)
-	for i := range parts { // an empty line ends each answer
+	for i := range parts { // an empty line ends each response
 		parts[i].answer = strings.TrimSuffix(parts[i].answer, "\n")
 	}
 	return parts
@@ -107,8 +107,8 @@ var (
 	someBytes = regexp.MustCompile(`@[0-9]+`)
 )
 
-// gatewayAnswer sends a request on a new connection.
-func gatewayAnswer(t *testing.T, addr, line string) string {
+// gatewayResponse sends a request on a new connection.
+func gatewayResponse(t *testing.T, addr, line string) string {
 	t.Helper()
 	method, rest, _ := strings.Cut(line, " ")
 	path, rest, _ := strings.Cut(rest, " ")
@@ -141,12 +141,12 @@ func gatewayAnswer(t *testing.T, addr, line string) string {
 		t.Fatalf("%s: %v", line, err)
 	}
 	defer answer.Body.Close()
-	return printAnswer(t, line, answer, lines)
+	return printResponse(t, line, answer, lines)
 }
 
-// printAnswer prints the status, the sorted headers, and the first lines of the body. 0 means all
+// printResponse prints the status, the sorted headers, and the first lines of the body. 0 means all
 // lines.
-func printAnswer(t *testing.T, line string, r *http.Response, lines int) string {
+func printResponse(t *testing.T, line string, r *http.Response, lines int) string {
 	t.Helper()
 	var out strings.Builder
 	fmt.Fprintf(&out, "%s\n", r.Status)
@@ -175,7 +175,7 @@ func printAnswer(t *testing.T, line string, r *http.Response, lines int) string 
 	return out.String()
 }
 
-// commonHeaders are the headers of a usual answer. They are not printed.
+// commonHeaders are the headers of a usual response. They are not printed.
 var commonHeaders = map[string]string{
 	"Access-Control-Allow-Headers": "accept, content-type, authorization",
 	"Access-Control-Allow-Methods": "POST, GET, OPTIONS, PUT, DELETE",

@@ -103,7 +103,7 @@ func gatewayGet(t *testing.T, url string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
-// TestGatewayStop: streams of the gateway do not delay the stop of a member.
+// TestGatewayStop checks that streams of the gateway do not delay the stop of a member.
 func TestGatewayStop(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -123,7 +123,7 @@ func TestGatewayStop(t *testing.T) {
 	}
 }
 
-// TestGatewaySocket: a watch over a WebSocket returns one event per message, and ends with the
+// TestGatewaySocket checks that a watch over a WebSocket returns one event per message, and ends with the
 // member.
 func TestGatewaySocket(t *testing.T) {
 	skipIfShort(t)

@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// TestHeaderFieldsLogged: GODEBUG=http2debug=2 logs the headers that a client or a load balancer
+// TestHeaderFieldsLogged checks that GODEBUG=http2debug=2 logs the headers that a client or a load balancer
 // sends, also those of repeated requests.
 func TestHeaderFieldsLogged(t *testing.T) {
 	skipIfShort(t)

@@ -47,7 +47,7 @@ type outcome int
 const (
 	pending outcome = iota
 	acknowledged
-	unknown // the connection ended before the answer
+	unknown // the connection ended before the response
 	never   // unknown before, and not in the history after the next start
 )
 
@@ -147,7 +147,7 @@ func (l *ledger) compactionDone(at int64) {
 	l.compacted = max(l.compacted, at)
 }
 
-// note adds the events of a watch answer to the history. If a revision is already there, it
+// note adds the events of a watch response to the history. If a revision is already there, it
 // compares the events.
 func (l *ledger) note(events []*clientv3.Event) error {
 	l.mu.Lock()

@@ -50,7 +50,7 @@ func TestStuckLogPipe(t *testing.T) {
 	m.terminate()
 }
 
-// TestLogReaderEnds: the member still serves after the reader of stderr has ended.
+// TestLogReaderEnds checks that the member still serves after the reader of stderr has ended.
 func TestLogReaderEnds(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -14,7 +14,7 @@ type logTail struct {
 		sync.Mutex
 		text    []byte
 		ended   bool
-		changed chan struct{} // each change closes and replaces it
+		changed chan struct{} // closed and replaced on every change
 	}
 }
 
@@ -42,7 +42,7 @@ func (l *logTail) end() {
 	l.mu.changed = make(chan struct{})
 }
 
-// await waits for the first complete line with the text. ok is false if the process has ended
+// await waits for the first complete line with the text. ok is false if the process has exited
 // without one.
 func (l *logTail) await(t testing.TB, text string) (line string, ok bool) {
 	t.Helper()

@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// patience is the timeout of all waits. Only a hang takes that long.
+	// patience is the timeout for all waits. It should expire only if something hangs.
 	patience = 60 * time.Second
 	// readyLine is logged when a member serves and handles signals.
 	readyLine = `"successfully notified init daemon"`
@@ -122,7 +122,7 @@ func (m *member) launch() {
 	m.process = startProcess(m.t, cmd)
 }
 
-// cleanEnviron returns the environment without variables of the server and the clients.
+// cleanEnviron returns the environment without the variables that configure a server and the clients.
 func cleanEnviron() []string {
 	var env []string
 	for _, v := range os.Environ() {
@@ -133,7 +133,7 @@ func cleanEnviron() []string {
 	return env
 }
 
-// awaitReady waits until the member serves. It returns false if the member has ended.
+// awaitReady waits until the member serves. It returns false if the member has exited.
 func (m *member) awaitReady() bool {
 	m.t.Helper()
 	_, ok := m.log.await(m.t, readyLine)

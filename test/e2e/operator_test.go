@@ -149,7 +149,7 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// TestSecondProcess: a second process with the same data directory does not start.
+// TestSecondProcess checks that a second process with the same data directory does not start.
 func TestSecondProcess(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -227,7 +227,7 @@ func TestUnusableDataDir(t *testing.T) {
 	}
 }
 
-// TestSignals: SIGTERM and SIGINT stop the process gracefully, and its exit status shows the signal.
+// TestSignals checks that SIGTERM and SIGINT stop the process gracefully, and its exit status shows the signal.
 func TestSignals(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -68,7 +68,7 @@ func (f fields) int(n protowire.Number, v int64) fields {
 	return protowire.AppendVarint(protowire.AppendTag(f, n, protowire.VarintType), uint64(v))
 }
 
-// field returns a length-delimited field of an answer.
+// field returns a length-delimited field of a response.
 func field(t *testing.T, message []byte, want protowire.Number) []byte {
 	t.Helper()
 	for rest := message; len(rest) > 0; {

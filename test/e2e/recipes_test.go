@@ -31,7 +31,7 @@ func TestServiceRegistry(t *testing.T) {
 	d.next(ctx)
 	d.expect("10.0.0.1:80 10.0.0.2:80 10.0.0.3:80")
 
-	must(two.cli.Revoke(ctx, two.lease))(t) // a graceful stop
+	must(two.cli.Revoke(ctx, two.lease))(t) // a graceful shutdown
 	d.next(ctx)
 	d.expect("10.0.0.1:80 10.0.0.3:80")
 

@@ -33,7 +33,7 @@ import (
 //	stop NAME              SIGTERM; the exit status must show this signal
 //	kill NAME...           SIGKILL
 //	start NAME             the same command again, and waits until it serves
-//	exit NAME CODE         waits until the server ends by itself with this exit code
+//	exit NAME CODE         waits until the server ends on its own with this exit code
 //	log NAME: TEXT         waits until the log has a line with the text
 //	nolog NAME: TEXT       the log has no such line
 //	$ COMMAND              a shell command, which succeeds
@@ -51,7 +51,7 @@ import (
 //
 // A client that writes uses the certificates of the variables ETCDCTL_CACERT, _CERT and _KEY.
 //
-// Addresses of 127.0.0.1 are replaced by free ports, the same in all steps.
+// Addresses of 127.0.0.1 are replaced with free ports, the same in all steps.
 type script struct {
 	*docSession
 	commands map[string]string // commands of servers, by name
@@ -129,7 +129,7 @@ func (s *script) endChapter(next string) {
 	s.chapter, s.start = next, time.Now()
 }
 
-// expand replaces variables by their values.
+// expand replaces variables with their values.
 func (s *script) expand(text string) string {
 	return os.Expand(text, func(name string) string {
 		for i := len(s.exports) - 1; i >= 0; i-- {

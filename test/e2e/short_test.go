@@ -2,7 +2,7 @@ package e2e
 
 import "testing"
 
-// skipIfShort leaves a test to "make test-all".
+// skipIfShort skips a test in short mode, leaving it to "make test-all".
 func skipIfShort(t *testing.T) {
 	t.Helper()
 	if testing.Short() {

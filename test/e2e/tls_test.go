@@ -169,7 +169,7 @@ func TestTLSCluster(t *testing.T) {
 			t.Errorf("member list: %s", got)
 		}
 	})
-	t.Run("strangers", func(t *testing.T) { refuseStrangers(t, members[0], ca, peerCA, stranger) })
+	t.Run("strangers", func(t *testing.T) { rejectStrangers(t, members[0], ca, peerCA, stranger) })
 	t.Run("replaced", func(t *testing.T) {
 		serial := func() string {
 			c, err := tls.Dial("tcp", members[0].clientAddr, ca.client(alice))
@@ -202,9 +202,9 @@ func TestTLSCluster(t *testing.T) {
 	})
 }
 
-// refuseStrangers checks that connections without a valid certificate are refused, and that the log
+// rejectStrangers checks that connections without a valid certificate are rejected, and that the log
 // has the reason.
-func refuseStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *authority) {
+func rejectStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *authority) {
 	for _, row := range []struct {
 		addr, endpoint string
 		as             *tls.Config

@@ -99,7 +99,7 @@ func TestUsersOfClientv3(t *testing.T) {
 	}
 	denied("a lock outside", concurrency.NewMutex(session, "lock").Lock(ctx))
 
-	// An existing watch continues after the permission was revoked. A new one is refused.
+	// An existing watch continues after the permission was revoked. A new one is rejected.
 	must(root.RoleRevokePermission(ctx, "own", "ann/", "ann0"))(t)
 	_, err = ann.Get(ctx, "ann/1")
 	denied("a read after the role has changed", err)
@@ -118,7 +118,7 @@ func TestUsersOfClientv3(t *testing.T) {
 		t.Errorf("with the old password: %v", err)
 	}
 
-	// After a restart simple tokens are invalid. Clients log in again by themselves.
+	// After a restart simple tokens are invalid. Clients log in again on their own.
 	m.restart()
 	must(root.Get(ctx, "ann/1"))(t)
 }
@@ -235,7 +235,7 @@ func TestSignedTokens(t *testing.T) {
 	want("an expired token", own(-time.Second), rpctypes.ErrInvalidAuthToken)
 }
 
-// TestUsersByCertificate: the common name of a client certificate is the user, except for requests
+// TestUsersByCertificate checks that the common name of a client certificate is the user, except for requests
 // to the JSON gateway.
 func TestUsersByCertificate(t *testing.T) {
 	skipIfShort(t)

@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	// writeTimeout is the timeout of one attempt. It ends the wait for a member that has stopped
+	// writeTimeout is the timeout for one attempt. It ends the wait for a member that has stopped
 	// during the request.
 	writeTimeout = 3 * time.Second
 	// writePause is the pause between two writes.
@@ -57,7 +57,7 @@ func (w *writer) loop(ctx context.Context) {
 			w.longest, last = max(w.longest, time.Since(last)), time.Now()
 			w.written++
 			w.acknowledged[key] = r.Header.Revision
-			if r.PrevKv != nil { // an attempt without an answer has written it before
+			if r.PrevKv != nil { // an attempt without a response has written it before
 				w.acknowledged[key] = r.PrevKv.CreateRevision
 			}
 		case ctx.Err() != nil:

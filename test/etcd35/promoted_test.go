@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// patience is the timeout of all waits.
+// patience is the timeout for all waits.
 const patience = 2 * time.Minute
 
 // member is a member of the cluster. Its program changes from etcd to Keelson.

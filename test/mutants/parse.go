@@ -15,7 +15,7 @@ type bug struct {
 	changes      []change
 }
 
-// change replaces old by new. old must be in the file exactly once.
+// change replaces old with new. old must be in the file exactly once.
 type change struct{ file, old, new string }
 
 // readBugs reads the bugs of all files that match a pattern.

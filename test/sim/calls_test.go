@@ -31,15 +31,15 @@ type clientCall struct {
 	life *life
 	as   identity
 	sent []byte // copy of the request
-	done chan callAnswer
+	done chan callResponse
 
 	mu       sync.Mutex
 	kept     []byte
 	answered bool
-	answer   *callAnswer // set by Answer, taken by Flush
+	answer   *callResponse // set by Answer, taken by Flush
 }
 
-type callAnswer struct {
+type callResponse struct {
 	msg []byte
 	err error
 }
@@ -101,7 +101,7 @@ func (c *clientCall) Answer(msg []byte, large *wire.Frame, err error) {
 		msg = large.Bytes()
 		defer large.Free()
 	}
-	c.answered, c.answer = true, &callAnswer{bytes.Clone(msg), err}
+	c.answered, c.answer = true, &callResponse{bytes.Clone(msg), err}
 }
 
 // AnswerFrom implements server.Completion.
@@ -127,7 +127,7 @@ func (l *life) carry(ctx context.Context, as identity, request, answer proto.Mes
 	if err != nil {
 		return err
 	}
-	c := &clientCall{ctx: as.context(ctx), life: l, as: as, sent: bytes.Clone(raw), done: make(chan callAnswer, 1)}
+	c := &clientCall{ctx: as.context(ctx), life: l, as: as, sent: bytes.Clone(raw), done: make(chan callResponse, 1)}
 	msg, err := c.serve(request, raw)
 	if err != nil {
 		return err
@@ -247,7 +247,7 @@ func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte
 }
 
 // await waits for the response to an asynchronous request. If the client cancels, it calls Abandon
-// as soon as its machine runs. The server must still answer.
+// as soon as its machine runs. The server must still respond.
 func (c *clientCall) await(id uint64) ([]byte, error) {
 	select {
 	case a := <-c.done:

@@ -177,7 +177,7 @@ func (k *client) doAt(b *box, op *witness.Operation) {
 			Code:         codeOf(err).String(),
 			Error:        err.Error(),
 		}
-		// A lease that is refused because of permissions may exist.
+		// A lease that is rejected because of permissions may exist.
 		if errors.Is(err, errs.ErrLeaseNotFound) ||
 			(errors.Is(err, errs.ErrPermissionDenied) || errors.Is(err, errs.ErrOverLimit)) && len(op.Then) > 0 {
 			op.Outcome = witness.Refused

@@ -553,13 +553,13 @@ func (s *scene) empty(dir string) {
 	must(s.t, s.disk.MkdirAll(dir))
 }
 
-// take replaces a directory by that of another disk.
+// take replaces a directory with that of another disk.
 func (s *scene) take(from *memfs.Mem, dir string) {
 	s.remove(dir)
 	copyTree(s.t, from, s.disk, dir)
 }
 
-// takeFile replaces a file by that of another disk.
+// takeFile replaces a file with that of another disk.
 func (s *scene) takeFile(from *memfs.Mem, name string) {
 	b, err := vfs.ReadFile(from, name, 1<<20)
 	must(s.t, err)

@@ -22,7 +22,7 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// TestDivergence: a member that applies one key differently and cannot repair itself withdraws within
+// TestDivergence checks that a member that applies one key differently and cannot repair itself withdraws within
 // ten seconds, and at once after a restart. It gives up the leadership, and the others keep accepting writes.
 func TestDivergence(t *testing.T) {
 	skipIfShort(t)
@@ -159,7 +159,7 @@ func TestDivergenceRepaired(t *testing.T) {
 	}
 }
 
-// TestDivergenceStays: if no repair is possible, no member stops and writes go on. Members withdraw
+// TestDivergenceStays checks that if no repair is possible, no member stops and writes go on. Members withdraw
 // only if a majority outvotes them.
 func TestDivergenceStays(t *testing.T) {
 	skipIfShort(t)
@@ -215,7 +215,7 @@ func (s *scene) allEqual(within time.Duration) {
 	}
 }
 
-// TestCopyIsNoWitness: a member that got a snapshot from a diverged leader does not outvote the correct
+// TestCopyIsNoWitness checks that a member that got a snapshot from a diverged leader does not outvote the correct
 // member, even after restarts. If it got the snapshot before the divergence, it does outvote the leader.
 func TestCopyIsNoWitness(t *testing.T) {
 	skipIfShort(t)

@@ -65,7 +65,7 @@
 // revision and that there are no other changes, that results are not stale, that watches have no
 // gaps and no duplicates, that leases do not expire early whatever the clocks do, and that all
 // members are equal at the end. In addition: a member starts after every power cut. It does not
-// stop by itself unless its disk failed. No term has two leaders. Writes are acknowledged after the
+// stop on its own unless its disk failed. No term has two leaders. Writes are acknowledged after the
 // faults, and during each one that leaves a majority (TestWritesGoOn). Members can be added,
 // promoted and removed within a time limit.
 //

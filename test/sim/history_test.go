@@ -44,7 +44,7 @@ type script struct {
 	aim aim
 	// hurried is for how long clients send requests without a pause.
 	hurried time.Duration
-	// crowded members propose one write at a time. The others wait, and some are refused.
+	// crowded members propose one write at a time. The others wait, and some are rejected.
 	crowded bool
 	// backups gets backups, which are compared with the history at the end. nil: there are none.
 	backups *bucket

@@ -23,7 +23,7 @@ import (
 )
 
 // The rounds of a history check safety, and that the cluster recovers once their faults end. That
-// cannot reveal a cluster that merely waits for a fault to end. So this file checks liveness: a fault
+// cannot reveal a cluster that merely waits for a fault to end, so this file checks liveness: a fault
 // of a minority stays in place, and the other members must serve in spite of it.
 
 const (
@@ -384,7 +384,7 @@ func TestLiveness(t *testing.T) {
 }
 
 // TestLivenessCheckFails shows that the check notices a cluster that stops serving, even briefly but
-// again and again.
+// repeatedly.
 func TestLivenessCheckFails(t *testing.T) {
 	skipIfShort(t)
 	for _, o := range []outage{

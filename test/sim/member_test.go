@@ -63,7 +63,7 @@ type box struct {
 	broken bool // the disk has lost power or returned errors
 	left   bool // not a member, or removed
 	id     uint64
-	ended  chan struct{} // closed at the end of a graceful stop or a background start; nil: there was none
+	ended  chan struct{} // closed at the end of a graceful shutdown or a background start; nil: there was none
 	booted time.Time     // wall time of the last start
 	again  bool          // the next start has the same wall time
 
@@ -308,7 +308,7 @@ func (b *box) powerCut(mode memfs.CrashMode) {
 	b.goOn()
 }
 
-// crashLocked replaces the disk by the one after a power cut.
+// crashLocked replaces the disk with the one after a power cut.
 func (b *box) crashLocked(mode memfs.CrashMode) {
 	b.drive.letGo()
 	b.c.cuts++
@@ -321,7 +321,7 @@ func (b *box) crashLocked(mode memfs.CrashMode) {
 	b.disk.SetQuota(b.capacity)
 }
 
-// stop starts a graceful stop. A faulty disk may delay it.
+// stop starts a graceful shutdown. A faulty disk may delay it.
 func (b *box) stop() {
 	b.c.mu.Lock()
 	starting := b.abort != nil

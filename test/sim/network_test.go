@@ -305,8 +305,8 @@ type piece struct {
 	at    time.Time // when they arrive
 }
 
-// halfRoom is the size of the socket buffers for one direction.
-const halfRoom = 256 << 10
+// halfCapacity is the size of the socket buffers for one direction.
+const halfCapacity = 256 << 10
 
 func newHalf(n *network, r, dialed road) *half {
 	return &half{net: n, road: r, dialed: dialed, news: make(chan struct{})}
@@ -396,8 +396,8 @@ func (h *half) write(b []byte) (n int, err error) {
 		case expired(h.writeBy, now):
 			h.mu.Unlock()
 			return n, os.ErrDeadlineExceeded
-		case !frozen && h.bytes < halfRoom:
-			some := b[n:min(len(b), n+halfRoom-h.bytes)]
+		case !frozen && h.bytes < halfCapacity:
+			some := b[n:min(len(b), n+halfCapacity-h.bytes)]
 			h.lost = h.lost || swallowed
 			if !h.lost {
 				at := now.Add(late)

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// TestStampedTimes: the results of stamp behave like times of the system's clock.
+// TestStampedTimes checks that the results of stamp behave like times of the system's clock.
 func TestStampedTimes(t *testing.T) {
 	wall := time.Date(2026, 2, 3, 4, 5, 6, 7, time.UTC)
 	a, b := stamp(wall, time.Second), stamp(wall.Add(-time.Hour), 3*time.Second)

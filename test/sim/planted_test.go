@@ -54,7 +54,7 @@ type lyingFile struct{ vfs.File }
 func (lyingFile) Sync() error     { return nil }
 func (lyingFile) SyncData() error { return nil }
 
-// TestPlantedFaultsAreFound: for each planted fault the checks report an expected problem in some
+// TestPlantedFaultsAreFound checks that for each planted fault the checks report an expected problem in some
 // history.
 func TestPlantedFaultsAreFound(t *testing.T) {
 	skipIfShort(t)

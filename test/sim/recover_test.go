@@ -315,7 +315,7 @@ func TestRecoverPowerCuts(t *testing.T) {
 					}
 					b.disk = before
 				} else if _, err := disk.Stat(dirs.WAL); ownDisk && dirs.HasCheckpoint(disk) && err != nil {
-					state = "no raft log" // a start refuses this
+					state = "no raft log" // a start rejects this
 				}
 				seen[state]++
 				if _, ok := util(disk, "apply", "plan", dataDir, "--yes"); !ok || state == "" || whose(disk) != p.NewCluster {

@@ -86,7 +86,7 @@ func TestSim(t *testing.T) {
 	}
 }
 
-// TestWritesGoOn: writes are acknowledged during every fault that leaves a majority.
+// TestWritesGoOn checks that writes are acknowledged during every fault that leaves a majority.
 func TestWritesGoOn(t *testing.T) {
 	skipIfShort(t)
 	for _, members := range []int{3, 5} {

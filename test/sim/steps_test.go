@@ -97,7 +97,7 @@ func (s *scene) cutWhileStarting(b *box, step int) (reached bool) {
 	s.t.Helper()
 	disk, end := b.disk, b.disk.Ops()+step
 	disk.StopAfter(end)
-	b.damaged = true // the member may stop by itself
+	b.damaged = true // the member may stop on its own
 	if err := b.start(context.Background()); err == nil {
 		s.c.must("the step, or the end of them", func() bool {
 			l, leader := b.life.Load(), s.c.leader()

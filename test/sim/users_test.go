@@ -137,7 +137,7 @@ func (h *history) users(rng *rand.Rand, r authRequest, done error) bool {
 	return ok
 }
 
-// denied finds requests that were served without permissions and requests that were refused with
+// denied finds requests that were served without permissions and requests that were rejected with
 // permissions. Serializable reads are not checked, because the member may lag.
 func (h *history) denied(ops []witness.Operation) {
 	for _, op := range ops {

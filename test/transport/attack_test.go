@@ -191,7 +191,7 @@ func parallel(n int, f func(i int)) {
 	all.Wait()
 }
 
-// answerContext returns a context with the timeout of the tests.
-func answerContext() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.Background(), answerLimit)
+// responseContext returns a context with the timeout of the tests.
+func responseContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), responseTimeout)
 }

@@ -10,7 +10,7 @@ import (
 type flood struct {
 	connections int
 	rounds      int  // of each attacker, on all its connections together
-	reads       bool // the attacker reads the answers, and waits until the server has handled all frames
+	reads       bool // the attacker reads the responses, and waits until the server has handled all frames
 	readsLate   bool // the same, but it reads only after some calls of the other client
 	unfinished  bool // a round ends inside a header block, so no PING can follow
 	settings    settings

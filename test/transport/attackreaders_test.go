@@ -11,7 +11,7 @@ var wideOpen = settings{{ID: http2.SettingInitialWindowSize, Val: 1<<31 - 1}}
 // shut sets a window of 0: the server may send no messages.
 var shut = settings{{ID: http2.SettingInitialWindowSize, Val: 0}}
 
-// readerAttacks returns attacks that request large answers and read little or nothing
+// readerAttacks returns attacks that request large responses and read little or nothing
 // (CVE-2019-9511, -9517). Each requests more than the memory limit in total.
 func readerAttacks() []attack {
 	answer := body(&testpb.SimpleRequest{ResponseSize: 256 << 10})
@@ -19,7 +19,7 @@ func readerAttacks() []attack {
 	for range 64 {
 		sizes = append(sizes, &testpb.ResponseParameters{Size: 64 << 10})
 	}
-	stream := body(&testpb.StreamingOutputCallRequest{ResponseParameters: sizes}) // 4 MiB of answers
+	stream := body(&testpb.StreamingOutputCallRequest{ResponseParameters: sizes}) // 4 MiB of responses
 	widen := func(w *wire) { w.to.WriteWindowUpdate(0, 1<<31-1-65535) }
 	return []attack{
 		// After the requests are handled there are 128 answers of 256 KiB: 32 MiB, and twice as

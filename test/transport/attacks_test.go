@@ -43,8 +43,8 @@ func resetAttacks() []attack {
 	}
 }
 
-// frameFloods returns attacks with cheap frames that need an answer, or have no effect
-// (CVE-2019-9512, -9515, -9518). If the attacker does not read the answers, they accumulate.
+// frameFloods returns attacks with cheap frames that need a response, or have no effect
+// (CVE-2019-9512, -9515, -9518). If the attacker does not read the responses, they accumulate.
 func frameFloods() []attack {
 	return []attack{
 		{

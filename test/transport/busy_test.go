@@ -2,9 +2,9 @@ package transport
 
 import "testing"
 
-// TestBusyClient: the server does not end the connection of a busy client. Like grpc-go's client,
-// it sends a window update after each large answer, which arrives after the end of the stream, and
-// pings after answers.
+// TestBusyClient checks that the server does not end the connection of a busy client. Like grpc-go's client,
+// it sends a window update after each large response, which arrives after the end of the stream, and
+// pings after responses.
 func TestBusyClient(t *testing.T) {
 	const batches, calls = 60, 500
 	for _, engine := range engines(t) {
@@ -21,7 +21,7 @@ func TestBusyClient(t *testing.T) {
 				if err := w.flush(); err != nil {
 					t.Fatal(err)
 				}
-				if err := w.readAnswers(calls, 0); err != nil {
+				if err := w.readResponses(calls, 0); err != nil {
 					t.Fatal(err)
 				}
 				for id := first; id < w.next; id += 2 {

@@ -118,7 +118,7 @@ type outcome struct {
 	machine      time.Duration // longest delay of a process that only sleeps and syncs, see probe
 	cpu          time.Duration
 	answers      string
-	err          error // the member has ended, or a call of the other client has failed
+	err          error // the member has exited, or a call of the other client has failed
 }
 
 // cells returns the figures for the table.
@@ -191,6 +191,6 @@ func (l load) against(t testing.TB, engine string) outcome {
 var quickly = grpc.WithConnectParams(
 	grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1, MaxDelay: 10 * time.Millisecond},
-		MinConnectTimeout: answerLimit,
+		MinConnectTimeout: responseTimeout,
 	},
 )

@@ -43,12 +43,12 @@ const (
 
 // crowd has the clients of a load.
 type crowd struct {
-	*attacker // raw connections; it also counts the answers
+	*attacker // raw connections; it also counts the responses
 	member    *member
 	ctx       context.Context // ends after loadLimit, or at the end of the load
 	conn      *grpc.ClientConn
 	kv        pb.KVClient
-	token     string // of root, if fill has switched authentication on
+	token     string // of root, if fill has enabled authentication
 }
 
 // newCrowd connects to a starting member, and returns when it serves.
@@ -74,8 +74,8 @@ func newCrowd(t testing.TB, m *member) (c *crowd, leave func()) {
 	}
 }
 
-// mostAnswer limits the memory of the clients: they refuse longer answers without reading them.
-const mostAnswer = 256 << 20
+// maxResponseBytes limits the memory of the clients: they reject longer responses without reading them.
+const maxResponseBytes = 256 << 20
 
 // dial opens another connection.
 func (c *crowd) dial() *grpc.ClientConn {
@@ -83,7 +83,7 @@ func (c *crowd) dial() *grpc.ClientConn {
 		"passthrough:///"+c.member.Plain,
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		quickly,
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(mostAnswer)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxResponseBytes)),
 	)
 	if err != nil {
 		panic(err) // an option is invalid
@@ -92,7 +92,7 @@ func (c *crowd) dial() *grpc.ClientConn {
 	return conn
 }
 
-// call makes a call, discards the answer and counts its status.
+// call makes a call, discards the response and counts its status.
 func (c *crowd) call(conn *grpc.ClientConn, method string, request proto.Message, options ...grpc.CallOption) {
 	body, err := proto.Marshal(request)
 	if err == nil {
@@ -110,26 +110,26 @@ func (c *crowd) send(conn *grpc.ClientConn, method string, body []byte, options 
 		append(options, grpc.ForceCodec(discard{}))...)
 }
 
-// discard sends messages as bytes and discards the answers.
+// discard sends messages as bytes and discards the responses.
 type discard struct{}
 
 func (discard) Name() string                  { return "proto" }
 func (discard) Marshal(v any) ([]byte, error) { return v.([]byte), nil }
 func (discard) Unmarshal([]byte, any) error   { return nil }
 
-// answered counts an answer by its status.
+// answered counts a response by its status.
 func (c *crowd) answered(err error) {
 	code := status.Code(err).String()
 	if code == "Unknown" {
 		code += " " + strconv.Quote(status.Convert(err).Message()) // Lock and Election use this code for all errors
 	}
-	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("vs. %d", mostAnswer)) {
-		code = "OK" // only the client has refused the answer
+	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("vs. %d", maxResponseBytes)) {
+		code = "OK" // only the client has rejected the response
 	}
 	c.wasCut(code)
 }
 
-// post sends JSON and discards the answer.
+// post sends JSON and discards the response.
 func (c *crowd) post(ctx context.Context, path string, body io.Reader) (code int, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.member.Plain+path, body)
 	if err != nil {
@@ -144,7 +144,7 @@ func (c *crowd) post(ctx context.Context, path string, body io.Reader) (code int
 	return answer.StatusCode, err
 }
 
-// repeat runs f again and again for loadTime, in n clients with one connection each.
+// repeat runs f repeatedly for loadTime, in n clients with one connection each.
 func (c *crowd) repeat(n int, f func(conn *grpc.ClientConn)) {
 	until := time.Now().Add(loadTime)
 	parallel(n, func(int) {

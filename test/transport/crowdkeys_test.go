@@ -151,7 +151,7 @@ func tree(next func() *pb.RequestOp, level int, deeper ...int) []*pb.RequestOp {
 	return ops
 }
 
-// gzipLoads returns loads with compressed answers.
+// gzipLoads returns loads with compressed responses.
 func gzipLoads() []load {
 	packed := grpc.UseCompressor(gzip.Name)
 	from, to := below("g/")

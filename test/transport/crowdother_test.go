@@ -104,7 +104,7 @@ func callAsOther() error {
 	out, pause := json.NewEncoder(os.Stdout), time.Tick(otherPause)
 	for i := 0; ; i++ {
 		<-pause
-		ctx, cancel := answerContext()
+		ctx, cancel := responseContext()
 		start := time.Now()
 		err := calls[i%len(calls)](ctx)
 		cancel()

@@ -221,12 +221,12 @@ func (c *crowd) jsonWatchers(n int, create string) {
 }
 
 // push opens n connections. Each sends begin and size bytes, and then nothing, and does not read.
-// If there are more bytes, it sends them after an answer of the server to begin.
+// If there are more bytes, it sends them after a response of the server to begin.
 func (c *crowd) push(n int, address, begin string, size int, more ...byte) {
 	rest := append(more, strings.Repeat("a", size)...)
 	conns := make([]net.Conn, n)
 	parallel(n, func(i int) {
-		conn, err := net.DialTimeout("tcp", address, answerLimit)
+		conn, err := net.DialTimeout("tcp", address, responseTimeout)
 		if err != nil {
 			c.wasCut("refused")
 			return

@@ -28,7 +28,7 @@
 //
 // An engine runs in a second process of the test binary, so that its CPU time and memory can be
 // measured, and a crash does not end the test. The test sends commands to its standard input. The
-// process ends when that is closed. h2spec also runs in a separate process, because it prints,
+// process exits when that is closed. h2spec also runs in a separate process, because it prints,
 // keeps its state in package variables, and may exit. Members are built from cmd/etcd.
 //
 // The tests need Linux: memory and CPU time are read from /proc.

@@ -22,7 +22,7 @@ import (
 //
 //	Unary   answers at once
 //	Later   the same; an inline handler answers from another goroutine, many calls at once
-//	Stream  one answer for each message
+//	Stream  one response for each message
 //	Tell    returns what the handler can read about the call
 const (
 	echoService       = "conformance.Echo"

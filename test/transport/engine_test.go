@@ -33,7 +33,7 @@ const (
 	keepAliveTimeout = 20 * time.Second
 )
 
-// engine serves both listeners until the process ends.
+// engine serves both listeners until the process exits.
 type engine struct {
 	name  string
 	serve func(c serverConfig, plain, secure net.Listener) running
@@ -93,7 +93,7 @@ func serveGRPCGo(c serverConfig, plain, secure net.Listener) running {
 	return s
 }
 
-// keepAlive returns the interval of the server's pings, and the timeout of their answers.
+// keepAlive returns the interval of the server's pings, and the timeout of their responses.
 func (c serverConfig) keepAlive() (every, timeout time.Duration) {
 	if c.Restless {
 		return time.Second, time.Second

@@ -57,7 +57,7 @@ func (s *server) browser(t *testing.T, secure bool) browser {
 	t.Cleanup(transport.CloseIdleConnections)
 	if !secure {
 		protocols.SetUnencryptedHTTP2(true)
-		return browser{&http.Client{Transport: transport, Timeout: answerLimit}, "http://" + s.Plain}
+		return browser{&http.Client{Transport: transport, Timeout: responseTimeout}, "http://" + s.Plain}
 	}
 	protocols.SetHTTP2(true)
 	config, err := s.clientTLS()
@@ -65,10 +65,10 @@ func (s *server) browser(t *testing.T, secure bool) browser {
 		t.Fatal(err)
 	}
 	transport.TLSClientConfig = config
-	return browser{&http.Client{Transport: transport, Timeout: answerLimit}, "https://" + s.TLS}
+	return browser{&http.Client{Transport: transport, Timeout: responseTimeout}, "https://" + s.TLS}
 }
 
-// tell returns an answer as text, without values that always differ.
+// tell returns a response as text, without values that always differ.
 func (b browser) tell(answer *http.Response, err error) string {
 	if err != nil {
 		return "error " + strings.ReplaceAll(err.Error(), b.base, "")
@@ -159,7 +159,7 @@ func httpCases() []httpCase {
 	return cases
 }
 
-// converseWith sends each word after the answer to the last one.
+// converseWith sends each word after the response to the last one.
 func converseWith(t *testing.T, b browser) string {
 	r, w := io.Pipe()
 	request, err := http.NewRequestWithContext(t.Context(), "POST", b.base+"/converse", r)
@@ -184,7 +184,7 @@ func converseWith(t *testing.T, b browser) string {
 	return fmt.Sprint(received) + b.tell(answer, nil)
 }
 
-// giveUp cancels a request during its answer. The next request on the connection must still work.
+// giveUp cancels a request during its response. The next request on the connection must still work.
 func giveUp(t *testing.T, b browser) string {
 	ctx, cancel := context.WithCancel(t.Context())
 	request, err := http.NewRequestWithContext(ctx, "GET", b.base+"/large", nil)

@@ -49,15 +49,15 @@ func inlineUnaryCall(c *grpcserver.Call) {
 const queueLimit = 64 << 10
 
 // inlineOutput implements StreamingOutputCall and FullDuplexCall as inline streams. It sends the
-// requested answers in order, as fast as the client reads.
+// requested responses in order, as fast as the client reads.
 type inlineOutput struct {
 	stream *grpcserver.Stream
 
 	mu      sync.Mutex
-	sizes   []int32 // sizes of the next answers
+	sizes   []int32 // sizes of the next responses
 	waiting bool    // for OnDrain
 	ended   bool    // the client sends no more, or err is set
-	err     error   // ends the stream after the answers
+	err     error   // ends the stream after the responses
 	over    bool
 }
 

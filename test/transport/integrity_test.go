@@ -16,7 +16,7 @@ import (
 )
 
 // TestIntegrity sends random bytes through many calls and streams at the same time. Some are
-// cancelled or have short deadlines. The same bytes must come back: an engine that reuses buffers
+// canceled or have short deadlines. The same bytes must come back: an engine that reuses buffers
 // must never mix them up.
 func TestIntegrity(t *testing.T) {
 	const clients, rounds = 8, 30
@@ -63,7 +63,7 @@ func (g *echoer) payload() *testpb.Payload {
 }
 
 func (g *echoer) ask(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, answerLimit)
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
 	service := []string{echoService, inlineEchoService}[g.IntN(2)]
 	method := []string{"Unary", "Later", "Stream"}[g.IntN(3)]

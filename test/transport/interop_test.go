@@ -65,7 +65,7 @@ func interopOver(t *testing.T, conn *grpc.ClientConn) {
 			}
 			err := caught(func() { c.do(ctx, client) })
 			// The client half-closes the stream right after the cancellation. A fast server answers
-			// that, and a slow client accepts the answer.
+			// that, and a slow client accepts the response.
 			for tries := 1; err != nil && c.name == "cancel_after_begin" && tries < 10; tries++ {
 				err = caught(func() { c.do(ctx, client) })
 			}

@@ -63,7 +63,7 @@ func until(t *testing.T, s *server, what string, ok func(measure) bool) {
 	for limit := deadline(); !ok(s.tell(t, "measure")); <-tick.C {
 		if time.Now().After(limit) {
 			s.tell(t, "stacks")
-			t.Fatalf("%s: %s: not within %v\n%s", s.engine, what, answerLimit, s.said)
+			t.Fatalf("%s: %s: not within %v\n%s", s.engine, what, responseTimeout, s.said)
 		}
 	}
 }
@@ -134,7 +134,7 @@ func stopGracefully(t *testing.T, s *server, method string) string {
 	return strings.Join(received, "; ")
 }
 
-// TestKeepAlive: the server pings an idle client. If there is no answer, it ends the connection.
+// TestKeepAlive checks that the server pings an idle client. If there is no response, it ends the connection.
 func TestKeepAlive(t *testing.T) {
 	for _, engine := range engines(t) {
 		for _, answers := range []bool{true, false} {
@@ -171,7 +171,7 @@ func TestKeepAlive(t *testing.T) {
 	}
 }
 
-// TestClientGoesAway: when a client has disconnected, its calls end.
+// TestClientGoesAway checks that when a client has disconnected, its calls end.
 func TestClientGoesAway(t *testing.T) {
 	for _, engine := range engines(t) {
 		t.Run(engine, func(t *testing.T) {

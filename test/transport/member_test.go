@@ -22,8 +22,8 @@ import (
 // etcdVariable names an etcd 3.7 to compare with.
 const etcdVariable = "KEELSON_ETCD_BIN"
 
-// mostMemory is the memory at which a member is killed in any case, to protect the machine.
-const mostMemory = 6 << 30
+// maxMemory is the memory at which a member is killed in any case, to protect the machine.
+const maxMemory = 6 << 30
 
 // member is a process of cmd/etcd, or of etcd.
 type member struct {
@@ -49,7 +49,7 @@ var buildKeelson = sync.OnceValues(func() (string, error) {
 	return binary, nil
 })
 
-// startMember starts a member with new data. It is killed at the end of the test.
+// startMember starts a member with an empty data directory. It is killed at the end of the test.
 func startMember(t testing.TB, engine string, files int) *member {
 	t.Helper()
 	binary := os.Getenv(etcdVariable)
@@ -129,7 +129,7 @@ func (m *member) guard(over chan struct{}) {
 			if most := m.anonymous.Load(); u.Anonymous > most {
 				m.anonymous.CompareAndSwap(most, u.Anonymous)
 			}
-			if u.RSS > mostMemory {
+			if u.RSS > maxMemory {
 				m.excessive = true
 				m.cmd.Process.Kill()
 			}
@@ -142,7 +142,7 @@ func (m *member) kill() {
 	<-m.ended
 }
 
-// died returns the reason if a member has ended by itself or was killed by guard.
+// died returns the reason if a member has exited on its own or was killed by guard.
 func (m *member) died() error {
 	select {
 	case <-m.ended:
@@ -150,7 +150,7 @@ func (m *member) died() error {
 		return nil
 	}
 	if m.excessive {
-		return fmt.Errorf("killed at %d GiB", mostMemory>>30)
+		return fmt.Errorf("killed at %d GiB", maxMemory>>30)
 	}
 	return errors.New("ended by itself")
 }

@@ -13,14 +13,14 @@ import (
 )
 
 // TestMetadata sends metadata that repeats sometimes, while the header blocks change the
-// compression table all the time. Handlers must always get the right metadata, also if the server
+// compression table all the time. Handlers must always get the right metadata, even if the server
 // caches header blocks.
 func TestMetadata(t *testing.T) {
 	const clients, calls = 4, 400
 	for _, engine := range engines(t) {
 		t.Run(engine, func(t *testing.T) {
 			conn := start(t, serverConfig{Engine: engine, Streams: 100}).dial(t, false)
-			defer time.AfterFunc(2*answerLimit, func() { conn.Close() }).Stop()
+			defer time.AfterFunc(2*responseTimeout, func() { conn.Close() }).Stop()
 			parallel(clients, func(i int) {
 				r := rand.New(rand.NewPCG(2, uint64(i)))
 				for range calls {
@@ -36,7 +36,7 @@ func TestMetadata(t *testing.T) {
 					}
 					if r.IntN(8) == 0 { // a deadline has another value each time, so its header block never repeats
 						var cancel context.CancelFunc
-						ctx, cancel = context.WithTimeout(ctx, answerLimit)
+						ctx, cancel = context.WithTimeout(ctx, responseTimeout)
 						defer cancel()
 					}
 					if err := conn.Invoke(ctx, "/"+service+"/Tell", new(testpb.Payload), answer); err != nil {

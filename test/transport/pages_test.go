@@ -15,7 +15,7 @@ func pages() http.Handler {
 		io.WriteString(w, `{"health":"true","reason":""}`)
 	})
 	// The page for h2spec. It reads the whole request first, so that an error in the request comes
-	// before the answer. Some cases use POST.
+	// before the response. Some cases use POST.
 	m.HandleFunc("/read", func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
 		io.WriteString(w, "all of it was read")

@@ -10,7 +10,7 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
 
-// TestBackPressure requests more answers than a server keeps for one connection, and reads them
+// TestBackPressure requests more responses than a server keeps for one connection, and reads them
 // late. All must arrive completely, and other clients must be served meanwhile.
 func TestBackPressure(t *testing.T) {
 	const calls, size = 400, 256 << 10
@@ -33,7 +33,7 @@ func TestBackPressure(t *testing.T) {
 						t.Fatal(err)
 					}
 					v.wait(holdCalls)
-					if err := w.readAnswers(calls, size); err != nil {
+					if err := w.readResponses(calls, size); err != nil {
 						t.Error(err)
 					}
 					if err := v.finish(); err != nil {
@@ -65,8 +65,8 @@ func (s *server) wire(t *testing.T, secure bool) *wire {
 	return w
 }
 
-// readAnswers reads until the given number of streams have ended, each with at least size bytes.
-func (w *wire) readAnswers(streams, size int) error {
+// readResponses reads until the given number of streams have ended, each with at least size bytes.
+func (w *wire) readResponses(streams, size int) error {
 	got := map[uint32]int{}
 	for open := streams; open > 0; {
 		w.SetReadDeadline(deadline())

@@ -12,9 +12,9 @@ import (
 	"time"
 )
 
-// answerLimit is the timeout for startup and for the response to a command. An engine exceeds it if
+// responseTimeout is the timeout for startup and for the response to a command. An engine exceeds it if
 // an attack consumes all CPU time.
-const answerLimit = 30 * time.Second
+const responseTimeout = 30 * time.Second
 
 // server is a running child process.
 type server struct {
@@ -64,7 +64,7 @@ func start(t testing.TB, c serverConfig) *server {
 }
 
 func (s *server) wait() error {
-	killer := time.AfterFunc(answerLimit, func() { s.cmd.Process.Kill() })
+	killer := time.AfterFunc(responseTimeout, func() { s.cmd.Process.Kill() })
 	defer killer.Stop()
 	return s.cmd.Wait()
 }
@@ -75,9 +75,9 @@ func (s *server) decode(v any) error {
 	select {
 	case err := <-done:
 		return err
-	case <-time.After(answerLimit):
+	case <-time.After(responseTimeout):
 		s.cmd.Process.Kill()
-		return fmt.Errorf("no answer within %v", answerLimit)
+		return fmt.Errorf("no answer within %v", responseTimeout)
 	}
 }
 

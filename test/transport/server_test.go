@@ -20,7 +20,7 @@ type address struct {
 	Certificate []byte
 }
 
-// measure is the answer of a server to a command.
+// measure is the response of a server to a command.
 type measure struct {
 	CPUMicros  int64 // user and system, since the process began
 	RSS        int64 // bytes, now

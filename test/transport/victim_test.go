@@ -64,7 +64,7 @@ func (v *victim) greet(t testing.TB, engine string) {
 }
 
 func (v *victim) call() error {
-	ctx, cancel := answerContext()
+	ctx, cancel := responseContext()
 	defer cancel()
 	which := v.count % int64(len(v.calls))
 	start := time.Now()

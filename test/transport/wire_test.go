@@ -27,14 +27,14 @@ type wire struct {
 
 // dialWire connects without sending anything. hello starts HTTP/2.
 func dialWire(addr string, config *tls.Config) (*wire, error) {
-	conn, err := (&net.Dialer{Timeout: answerLimit}).Dial("tcp", addr)
+	conn, err := (&net.Dialer{Timeout: responseTimeout}).Dial("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
 	if config != nil {
 		conn = tls.Client(conn, config)
 	}
-	w := &wire{Conn: conn, next: 1, limit: answerLimit}
+	w := &wire{Conn: conn, next: 1, limit: responseTimeout}
 	w.to = http2.NewFramer(&w.out, nil)
 	w.to.AllowIllegalWrites = true
 	w.from = http2.NewFramer(nil, conn)
@@ -105,7 +105,7 @@ func prefix(compressed byte, length int) []byte {
 	return binary.BigEndian.AppendUint32([]byte{compressed}, uint32(length))
 }
 
-// mark is the data of a PING. Its answer shows that the server has handled all frames before it.
+// mark is the data of a PING. Its response shows that the server has handled all frames before it.
 var mark = [8]byte{'t', 'h', 'e', ' ', 'e', 'n', 'd', '!'}
 
 // ear reads a connection in the background.
@@ -146,5 +146,5 @@ func (w *wire) listen() *ear {
 	return e
 }
 
-// deadline returns the deadline of an answer.
-func deadline() time.Time { return time.Now().Add(answerLimit) }
+// deadline returns the deadline of a response.
+func deadline() time.Time { return time.Now().Add(responseTimeout) }

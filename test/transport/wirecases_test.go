@@ -25,18 +25,18 @@ const (
 type wireCase struct {
 	name string
 	send func(w *wire)
-	// also is another valid answer: after a deadline, either the status of the handler or the end
+	// also is another valid response: after a deadline, either the status of the handler or the end
 	// of the stream comes first, also in grpc-go.
 	also string
-	// ours is the answer of Keelson's engine, if it differs on purpose.
+	// ours is the response of Keelson's engine, if it differs on purpose.
 	ours string
 }
 
-const emptyAnswer = `HEADERS :status="200" content-type="application/grpc" end=false; DATA "\x00\x00\x00\x00\x02\n\x00"; HEADERS grpc-message="" grpc-status="0" end=true`
+const emptyResponse = `HEADERS :status="200" content-type="application/grpc" end=false; DATA "\x00\x00\x00\x00\x02\n\x00"; HEADERS grpc-message="" grpc-status="0" end=true`
 
 const byDeadline = "RST_STREAM CANCEL"
 
-// wireCases returns requests that client libraries do not send, or whose answers they hide.
+// wireCases returns requests that client libraries do not send, or whose responses they hide.
 func wireCases() []wireCase {
 	cases := []wireCase{
 		{name: "unknown service", send: unary("/no.Such/Method")},
@@ -193,7 +193,7 @@ func unaryCases(method string) []wireCase {
 			w.to.WriteHeaders(
 				http2.HeadersFrameParam{StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: w.headers("x-late", "1")},
 			)
-		}, ours: emptyAnswer}, // HTTP/2 allows trailers in a request; grpc-go ends the connection
+		}, ours: emptyResponse}, // HTTP/2 allows trailers in a request; grpc-go ends the connection
 		{name: in("message in pieces and padded"), send: func(w *wire) {
 			message := framed(body(&testpb.SimpleRequest{ResponseSize: 7, Payload: &testpb.Payload{Body: make([]byte, 300)}}))
 			id := w.open(false, grpcFields(method)...)
