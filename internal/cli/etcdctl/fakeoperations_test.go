@@ -52,7 +52,7 @@ var fakeStatuses = []*keelsonv1.EncryptionStatusResponse{
 		DataKeys:             3,
 		NewestDataKeySeconds: 6 * 86400,
 		EncryptedBytes:       1_800_000_000,
-		SourceError:          "--encryption-key: kms:unix:///run/kms/vault.sock: no answer within 3s",
+		SourceError:          "--encryption-key: kms:unix:///run/kms/vault.sock: no response within 3s",
 	},
 	{
 		MemberId:             fakeMember,

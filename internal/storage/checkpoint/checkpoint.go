@@ -7,7 +7,7 @@ import (
 	"keelson/internal/base"
 )
 
-// NeverCompacted is the CompactRev of a store without a compaction.
+// NeverCompacted is the CompactRev of a store that has never been compacted.
 const NeverCompacted = -1
 
 // Checkpoint is the state of a member at one applied index, without the values, which are in
@@ -18,9 +18,9 @@ type Checkpoint struct {
 
 	Revision         int64 // the store's revision
 	CompactRev       int64 // the last finished compaction, or NeverCompacted
-	ScheduledCompact int64 // the last accepted one; unfinished if it differs
+	ScheduledCompact int64 // the last accepted compaction; unfinished if it differs from CompactRev
 
-	ConfState []byte // marshalled raftpb.ConfState at Applied
+	ConfState []byte // marshaled raftpb.ConfState at Applied
 	Log       []byte // manifest of the revision log, opaque here
 
 	// Sections are the small stores, each encoded by its package. Names are unique and in their
@@ -77,8 +77,8 @@ func (e *CorruptError) Error() string {
 	return fmt.Sprintf("checkpoint %s is damaged at byte %d: %s", e.File, e.Offset, e.Reason)
 }
 
-// VersionError means that a later release wrote the checkpoint. An older checkpoint must not be
-// used instead: everything since then would be lost silently.
+// VersionError means that a newer release wrote the checkpoint. The caller must not fall back to an
+// older checkpoint, because every change since then would be lost silently.
 type VersionError struct {
 	File    string
 	Version uint32

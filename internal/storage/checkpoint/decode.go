@@ -24,7 +24,7 @@ func Decode(b []byte) (*Checkpoint, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Each part is valid. This checks that they were written together.
+	// Each part is valid on its own. The trailer proves that the parts were written together.
 	trailer := len(b) - crcBytes
 	if binary.LittleEndian.Uint32(b[trailer:]) != checksum(d.sums) {
 		return nil, corrupt(trailer, "checksum of the file does not match")
@@ -98,9 +98,9 @@ func (d *decoder) section() (Section, error) {
 		return Section{}, corrupt(at, "section name of %d bytes", nameBytes)
 	}
 	// This comparison cannot overflow.
-	room := uint64(len(d.rest) - sectionHeaderBytes - crcBytes)
-	if uint64(nameBytes) > room || dataBytes > room-uint64(nameBytes) {
-		return Section{}, corrupt(at, "section of %d bytes where %d are left", dataBytes, room)
+	remaining := uint64(len(d.rest) - sectionHeaderBytes - crcBytes)
+	if uint64(nameBytes) > remaining || dataBytes > remaining-uint64(nameBytes) {
+		return Section{}, corrupt(at, "section of %d bytes where %d are left", dataBytes, remaining)
 	}
 	nameEnd := sectionHeaderBytes + int(nameBytes)
 	dataEnd := nameEnd + int(dataBytes)

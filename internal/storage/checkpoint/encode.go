@@ -14,8 +14,9 @@ import (
 //	...
 //	trailer  CRC of all the CRCs above, in order
 //
-// The trailer connects the parts. It covers the CRCs instead of the bytes, because the CRC over
-// data and its own CRC is the same for any data: parts of two files could be mixed up.
+// The trailer ties the parts together. It covers the CRCs instead of the bytes because the CRC of
+// any data followed by its own CRC is a constant, so a CRC of the bytes would not detect a file
+// that mixes the parts of two checkpoints.
 const (
 	magic         = "KEELCKPT"
 	formatVersion = 1
@@ -74,7 +75,7 @@ func (c *Checkpoint) Encode() ([]byte, error) {
 	return binary.LittleEndian.AppendUint32(b, checksum(sums)), nil
 }
 
-// encodedBytes returns the length of the file. It returns an error if Decode would refuse the
+// encodedBytes returns the length of the file. It returns an error if Decode would reject the
 // result.
 func (c *Checkpoint) encodedBytes() (int, error) {
 	size := minFileBytes + sectionBytes(stateSection, stateBytes) +

@@ -156,9 +156,9 @@ func reseal(b []byte) {
 	binary.LittleEndian.PutUint32(b[28:], checksum(b[:28]))
 	sums := slices.Clone(b[28:headerBytes])
 	for at, end := headerBytes, len(b)-crcBytes; at+sectionHeaderBytes+crcBytes <= end; {
-		room := uint64(end - at - sectionHeaderBytes - crcBytes)
+		remaining := uint64(end - at - sectionHeaderBytes - crcBytes)
 		name, data := uint64(binary.LittleEndian.Uint32(b[at:])), binary.LittleEndian.Uint64(b[at+4:])
-		if name > room || data > room-name {
+		if name > remaining || data > remaining-name {
 			break
 		}
 		sum := at + sectionHeaderBytes + int(name+data)

@@ -89,14 +89,14 @@ func Read(fsys vfs.FS, name string) (*Checkpoint, error) {
 	return c, nil
 }
 
-// Load reads all checkpoints of a directory. It returns the newest valid one, and the older
-// ones, newest first, whose files must be kept too. Damaged ones are logged and renamed, so
-// that Purge does not count them. So are unreadable ones that are newer than the one returned: the
-// start deletes their segments.
+// Load reads all checkpoints in a directory. It returns the newest valid checkpoint and, newest
+// first, the older ones, whose files must also be kept. Damaged checkpoints are logged and renamed
+// so that Purge does not count them. Unreadable checkpoints that are newer than the one returned
+// are renamed too, because startup deletes their segments.
 //
-// The error is ErrNone if there is no checkpoint, a *VersionError if a later release wrote the
-// newest valid one, and one of encryption.IsKeyError if a file cannot be decrypted. If none can
-// be used, it names all files.
+// The error is ErrNone if there is no checkpoint and a *VersionError if a newer release wrote the
+// newest valid one. It satisfies encryption.IsKeyError if a file cannot be decrypted. If no
+// checkpoint is usable, the error lists all files.
 func Load(fsys vfs.FS, dir string, logger *zap.Logger) (newest *Checkpoint, older []*Checkpoint, err error) {
 	indexes, err := List(fsys, dir)
 	if err != nil {
@@ -144,8 +144,7 @@ func readAt(fsys vfs.FS, dir string, index base.Index) (*Checkpoint, error) {
 	return c, err
 }
 
-// putAside renames the damaged files. An error is only logged: the files are ignored in any
-// case.
+// putAside renames the damaged files. Errors are only logged, because the files are ignored anyway.
 func putAside(fsys vfs.FS, dir string, names []string, logger *zap.Logger) {
 	renamed := false
 	for _, name := range names {

@@ -206,7 +206,7 @@ func TestWriteReportsEveryFailure(t *testing.T) {
 			wantLoad(t, after, 3, 1)
 			if op != memfs.OpRename && op != memfs.OpSyncDir {
 				if _, err := m.Stat(dir + "/" + tmpName); !errors.Is(err, fs.ErrNotExist) {
-					t.Fatalf("the unfinished file still takes room: %v", err)
+					t.Fatalf("the unfinished file still takes up space: %v", err)
 				}
 			}
 		})

@@ -8,8 +8,8 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// tmpName is the file that Write writes. Load ignores it. The fixed name prevents that several
-// are left after crashes.
+// tmpName is the file that Write writes before renaming it. Load ignores it. The name is fixed so
+// that repeated crashes cannot leave several temporary files behind.
 const tmpName = "next" + suffix + ".tmp"
 
 // Write writes a checkpoint, makes it durable and returns its base name. The order of the steps
@@ -23,7 +23,7 @@ func Write(fsys vfs.FS, dir string, c *Checkpoint) (name string, err error) {
 	if err != nil {
 		return "", err
 	}
-	// Reserve may have created the file: its space may be the last on the disk.
+	// Reuse the file if Reserve created it, because it may hold the last free space on the disk.
 	f, err := openTmp(fsys, dir+"/"+tmpName)
 	if err != nil {
 		return "", fmt.Errorf("checkpoint: %w", err)
@@ -47,16 +47,16 @@ func openTmp(fsys vfs.FS, tmp string) (vfs.File, error) {
 	return f, err
 }
 
-// Reserve preallocates space for the next checkpoint. On a full disk space is freed by a
-// compaction, a reclaim, and a checkpoint that no longer names the old segments. So writing
-// that checkpoint must not fail.
+// Reserve preallocates space for the next checkpoint. Freeing space on a full disk takes a
+// compaction, a reclaim, and then a checkpoint that no longer refers to the old segments, so
+// writing that checkpoint must not fail.
 func Reserve(fsys vfs.FS, dir string, bytes int64) error {
 	f, err := openTmp(fsys, dir+"/"+tmpName)
 	if err != nil {
-		return fmt.Errorf("room for a checkpoint: %w", err)
+		return fmt.Errorf("reserve space for a checkpoint: %w", err)
 	}
 	if err := errors.Join(f.Preallocate(bytes), f.Close()); err != nil {
-		return fmt.Errorf("room for a checkpoint: %w", err)
+		return fmt.Errorf("reserve space for a checkpoint: %w", err)
 	}
 	return nil
 }

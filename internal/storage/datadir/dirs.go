@@ -26,11 +26,11 @@ func in(dataDir, suffix, walDir string) Dirs {
 	return d
 }
 
-// WALInside reports whether the raft log is at its place without --wal-dir.
+// WALInside reports whether the raft log is in its default location, as it is without --wal-dir.
 func (d Dirs) WALInside() bool { return d.WAL == path.Join(d.Member, "wal") }
 
-// WithSuffix returns the directories with a suffix in their names, next to those of d. A rename
-// within the same file system turns one member into the other.
+// WithSuffix returns sibling directories whose names end in suffix. They are on the same file
+// systems as d, so a rename turns one member into the other.
 func (d Dirs) WithSuffix(suffix string) Dirs {
 	if d.WALInside() {
 		return in(d.Data, suffix, "")
@@ -38,8 +38,8 @@ func (d Dirs) WithSuffix(suffix string) Dirs {
 	return in(d.Data, suffix, d.WAL)
 }
 
-// Subdir returns the directories with this name in each directory of d. They are on the same
-// file systems as those of d, even if these are mount points or links.
+// Subdir returns the subdirectory with the given name in each of d's directories. Each is on the
+// same file system as its parent, even if the parent is a mount point or a symbolic link.
 func (d Dirs) Subdir(name string) Dirs {
 	return Dirs{
 		Data:        d.Data,
@@ -53,7 +53,7 @@ func (d Dirs) Subdir(name string) Dirs {
 const RecoveringSuffix = ".recovering"
 
 // CutOff reports whether `etcdutl recover apply` was interrupted after it had moved the old member
-// away: a start would make an empty one.
+// away. Starting in that state would create an empty member.
 func (d Dirs) CutOff(fsys vfs.FS) bool {
 	_, err := fsys.Stat(d.Member)
 	_, building := fsys.Stat(d.WithSuffix(RecoveringSuffix).Member)
@@ -69,8 +69,8 @@ func (d Dirs) HasDB(fsys vfs.FS) bool {
 	return err == nil && !info.IsDir
 }
 
-// HasCheckpoint reports whether there is a checkpoint: this software has used the data
-// directory. A new member has none yet. The checkpoint may be damaged.
+// HasCheckpoint reports whether there is a checkpoint, possibly a damaged one, which shows that
+// Keelson has used the data directory. A new member has no checkpoint yet.
 func (d Dirs) HasCheckpoint(fsys vfs.FS) bool {
 	indexes, err := checkpoint.List(fsys, d.Checkpoints)
 	return err == nil && len(indexes) > 0

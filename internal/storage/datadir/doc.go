@@ -1,4 +1,4 @@
-// Package datadir names the directories of a member, and detects whether etcd or this software
+// Package datadir names the directories of a member, and detects whether etcd or Keelson
 // has used them.
 //
 //	<data-dir>/member/snap/       checkpoints
@@ -10,6 +10,6 @@
 //	<wal-dir>.<what>/             its raft log, if --wal-dir is set
 //	<each of them>/<what>/        the files of another member, on the same disk
 //
-// It changes nothing on disk but the guard and the fence. It has no goroutine, and does not lock
-// the directories.
+// The package changes nothing on disk except the guard and the fence, which both keep etcd from
+// starting. It starts no goroutines and does not lock the directories.
 package datadir

@@ -14,7 +14,7 @@ const RestoringSuffix = ".restoring"
 func (d Dirs) AdoptingMark() string { return path.Join(d.Data, "member.adopting") }
 
 // CheckFinished returns an error if a command that builds a member in the directory has not finished.
-// A start would take such a directory for that of a new member, and serve no keys.
+// Otherwise the server would mistake the directory for a new member's and serve an empty keyspace.
 func (d Dirs) CheckFinished(fsys vfs.FS) error {
 	switch {
 	case d.CutOff(fsys):

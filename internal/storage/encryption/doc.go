@@ -1,5 +1,5 @@
-// Package encryption encrypts the files of a data directory. docs/reference/format/encryption.md has the
-// bytes.
+// Package encryption encrypts the files of a data directory. The on-disk format is described in
+// docs/reference/format/encryption.md.
 //
 //	outer key              --wraps-->        data key             --HKDF, salt of the file-->  key of a file
 //	(package keyring)                        (Keys)                                            (FileKey)
@@ -12,14 +12,14 @@
 //     raft log. Their packages encrypt each record with a FileKey and keep an Info at the start
 //     of each file.
 //
-// # Promises
+// # Guarantees
 //
-//   - The header of each file has the number of its data key. There is no separate list that could
-//     be wrong.
-//   - The cipher is AES-256-GCM with random nonces. So it is safe to write the same position again
-//     after a crash, and every changed byte is found.
-//   - A missing key, a wrong key and damage are different errors. Damage is found without a key,
-//     by checksums over the encrypted bytes.
+//   - The header of each file contains the number of its data key, so there is no separate list
+//     that could be wrong.
+//   - The cipher is AES-256-GCM with random nonces, so it is safe to rewrite the same position
+//     after a crash, and any modified byte is detected.
+//   - A missing key, a wrong key and corruption produce different errors. Corruption is detected
+//     without a key, because the checksums cover the ciphertext.
 //
-// A nil *Keys writes plaintext and reads no encrypted file. The package has no goroutine.
+// A nil *Keys writes plaintext and cannot read encrypted files. The package starts no goroutines.
 package encryption

@@ -8,18 +8,20 @@ import (
 // ErrWrongKey means that the file is not damaged, but was encrypted under another data key with
 // the same number: it belongs to another member, or to an earlier data directory of this one.
 var ErrWrongKey = errors.New(
-	"the file was encrypted under another key: it belongs to another member, or to an older copy of this directory; " + hint,
+	"the file was encrypted under another key: it belongs to another member, " +
+		"or to an older copy of this directory; " + hint,
 )
 
 // hint describes what an operator can do if the keyring and a file do not belong together.
-const hint = "bring back the keyring and the files that this member used last; if they are gone, remove this member from the cluster " +
+const hint = "bring back the keyring and the files that this member used last; " +
+	"if they are gone, remove this member from the cluster " +
 	"and add it again with an empty data directory, or restore a snapshot if it is the only one"
 
-// ErrChanged means that encrypted bytes are not what was written, although their checksum is
-// right: they were changed or exchanged on purpose.
+// ErrChanged means that the ciphertext fails authentication although its checksum is correct,
+// which indicates deliberate tampering.
 var ErrChanged = errors.New("the encrypted bytes were changed or exchanged")
 
-// MissingKeyError means that a file needs a data key that is not there.
+// MissingKeyError means that a file needs a data key that is not available.
 type MissingKeyError struct {
 	Number uint32
 	Known  bool // there are other data keys
@@ -28,7 +30,8 @@ type MissingKeyError struct {
 func (e *MissingKeyError) Error() string {
 	if e.Known {
 		return fmt.Sprintf(
-			"the file is encrypted under data key %d, which is not in the keyring: the keyring is of another member, or older than the file; "+hint,
+			"the file is encrypted under data key %d, which is not in the keyring: "+
+				"the keyring is of another member, or older than the file; "+hint,
 			e.Number,
 		)
 	}

@@ -15,9 +15,9 @@ import (
 //
 //	data key u32 | algorithm u32 | salt 24 | check 28 | crc u32      little endian
 //
-// check is an empty text, encrypted with the header of the file and the fields before as
-// associated data. It distinguishes a wrong key from damage. crc is the CRC-32C of the same bytes
-// and check.
+// check is the encryption of an empty plaintext, with the file header and the preceding fields as
+// associated data. It distinguishes a wrong key from corruption. crc is the CRC-32C of that
+// associated data followed by check.
 const InfoBytes = 64
 
 const (
@@ -28,7 +28,7 @@ const (
 	derivation = "keelson file" // HKDF's info
 )
 
-// Overhead is the number of bytes that encryption adds to a text: a nonce and a tag.
+// Overhead is the number of bytes that encryption adds to a plaintext: a nonce and a tag.
 const Overhead = 12 + 16
 
 func checksum(parts ...[]byte) uint32 {
@@ -39,7 +39,7 @@ func checksum(parts ...[]byte) uint32 {
 	return sum
 }
 
-// FileKey encrypts and decrypts the records of one file. Any goroutine may use it.
+// FileKey encrypts and decrypts the records of one file. It is safe for concurrent use.
 type FileKey struct {
 	number uint32
 	aead   cipher.AEAD
@@ -136,13 +136,13 @@ func (f *FileKey) Number() uint32 {
 	return f.number
 }
 
-// Encrypt appends the encrypted text to dst. It is Overhead longer than text. Decrypt needs the
-// same associated data. text and dst must not overlap.
+// Encrypt appends the ciphertext, which is Overhead bytes longer than text, to dst. Decrypt must be
+// given the same associated data. text and dst must not overlap.
 func (f *FileKey) Encrypt(dst, text, associated []byte) []byte {
 	return f.aead.Seal(dst, nil, text, associated)
 }
 
-// Decrypt appends the text to dst. The error is ErrChanged.
+// Decrypt appends the plaintext to dst. It returns ErrChanged if authentication fails.
 func (f *FileKey) Decrypt(dst, encrypted, associated []byte) ([]byte, error) {
 	if len(encrypted) < Overhead {
 		return dst, ErrChanged

@@ -39,7 +39,7 @@ const (
 	pieceOverhead = 4 + Overhead
 )
 
-// encryptedBytes returns the length of the pieces of a text.
+// encryptedBytes returns the total length of the pieces for a plaintext of the given length.
 func encryptedBytes(text int64) int64 {
 	return text + max(1, (text+pieceBytes-1)/pieceBytes)*pieceOverhead
 }
@@ -105,8 +105,7 @@ type fileInfo struct {
 
 var errPlaintext = errors.New("the file is not encrypted")
 
-// readInfo reads the start of a file. The error is errPlaintext, a *FormatError, or that of
-// reading.
+// readInfo reads the header of a file. The error is errPlaintext, a *FormatError, or an I/O error.
 func readInfo(f vfs.File) (i fileInfo, err error) {
 	head := make([]byte, fileHeadBytes+InfoBytes)
 	n, err := f.ReadAt(head, 0)

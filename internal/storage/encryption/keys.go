@@ -8,14 +8,14 @@ import (
 // DataKeyBytes is the length of a data key.
 const DataKeyBytes = 32
 
-// DataKey is a key that a member made for its files. Numbers begin with 1 and ascend.
+// DataKey is a key that a member generated to encrypt its files. Keys are numbered from 1 upward.
 type DataKey struct {
 	Number uint32
 	Secret [DataKeyBytes]byte
 }
 
-// Keys are the data keys of a member. Any goroutine may use them. All methods but Set work on a
-// nil *Keys.
+// Keys holds the data keys of a member. It is safe for concurrent use. All methods except Set work
+// on a nil *Keys.
 type Keys struct {
 	mu      sync.RWMutex
 	keys    map[uint32]*DataKey
@@ -24,9 +24,9 @@ type Keys struct {
 	keyring []byte
 }
 
-// Set replaces the keys. New files use the key current; 0 makes them plaintext. Files under keys
-// below oldest, and plaintext files, are outdated. FS stores keyring in its files without encrypting
-// it: the keys in it are wrapped. Set keeps keys and keyring.
+// Set replaces the keys. New files use the key numbered current, or are plaintext if current is 0.
+// Plaintext files and files under keys below oldest become outdated. FS stores keyring in its files
+// unencrypted, which is safe because the keys in it are wrapped. Set retains both slices.
 func (k *Keys) Set(keys []DataKey, current, oldest uint32, keyring []byte) {
 	byNumber := make(map[uint32]*DataKey, len(keys))
 	for i := range keys {
@@ -64,8 +64,8 @@ func (k *Keys) Enabled() bool {
 	return key != nil
 }
 
-// Outdated reports whether a file under this data key is to be written again. 0 stands for
-// plaintext.
+// Outdated reports whether a file encrypted under the given data key should be rewritten. Number 0
+// stands for plaintext.
 func (k *Keys) Outdated(number uint32) bool {
 	if k == nil {
 		return number != 0

@@ -17,7 +17,7 @@ type reader struct {
 	begin int64 // of the first piece
 	size  int64 // of the plaintext
 
-	// last keeps the last piece of which only a part was read, for the next read.
+	// last caches the most recent partially read piece for the next read.
 	last struct {
 		sync.Mutex
 		piece int64 // -1: none
@@ -33,7 +33,7 @@ func newReader(f vfs.File, i fileInfo, keys *Keys) (*reader, error) {
 	return newKeyReader(f, i, key)
 }
 
-// newKeyReader returns a reader. Without a key only checked works.
+// newKeyReader returns a reader for f. If key is nil, only the checked method may be used.
 func newKeyReader(f vfs.File, i fileInfo, key *FileKey) (*reader, error) {
 	size, err := f.Size()
 	if err != nil {
@@ -82,7 +82,7 @@ func (r *reader) ReadAt(b []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// part copies a part of a piece from offset from on to b.
+// part copies plaintext into b, starting at offset from within the piece.
 func (r *reader) part(b []byte, piece int64, from int, length int64) (n int, err error) {
 	r.last.Lock()
 	defer r.last.Unlock()

@@ -12,9 +12,9 @@ type Content struct {
 	AppliedTerm base.Term
 	// ConfState is raft's configuration as JSON, see the function ConfState.
 	ConfState []byte
-	// CompactRev is the last finished compaction, negative if there was none. ScheduledRev is
-	// the last accepted one. If it is above CompactRev, it is unfinished: some records below it
-	// are still there although it does not retain them. Otherwise it has no meaning.
+	// CompactRev is the last finished compaction, or negative if there was none. ScheduledRev is
+	// the last accepted compaction. If it is above CompactRev, that compaction is unfinished and some
+	// of the records it discards are still present. Otherwise ScheduledRev is meaningless.
 	CompactRev     int64
 	ScheduledRev   int64
 	StorageVersion string

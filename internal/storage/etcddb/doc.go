@@ -2,11 +2,10 @@
 // which every etcd tool reads, and the body of etcd's raft snapshots. See
 // docs/reference/format/database.md.
 //
-// A file is written in two passes over the content. The first one plans the pages and computes
-// the length, the second one writes the file from start to end to a stream. So there is no
-// temporary file, and memory is bounded by a constant and the largest record.
+// Writing takes two passes over the content. The first plans the pages and computes the length,
+// and the second streams the file from start to end. No temporary file is needed, and memory use
+// is bounded by a constant plus the largest record.
 //
-// A file is read with all entries but the records in memory; the records are streamed. The
-// reader checks everything, because the file may come over the network. The package has no
-// goroutine.
+// Reading streams the records and loads all other entries into memory. The reader validates
+// everything, because the file may have arrived over the network. The package starts no goroutines.
 package etcddb

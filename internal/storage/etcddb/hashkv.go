@@ -8,10 +8,10 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// KVHasher computes etcd's HashKV in one pass over the records of a store, of which a finished
-// compaction has left at most one per key up to its revision. This one counts unless the key was
-// changed later. That is known only at the end, so the checksum of each is kept, 16 bytes, and
-// they are combined then.
+// KVHasher computes etcd's HashKV in one pass over the records of a store. A finished compaction
+// leaves at most one record per key at or below its revision, and that record is hashed only if the
+// key has not changed since. Because this is not known until the end, the hasher keeps 16 bytes for
+// each such record, including its checksum, and Sum combines the checksums.
 type KVHasher struct {
 	compacted int64
 	seed      maphash.Seed
@@ -41,7 +41,7 @@ func NewKVHasher(compacted int64) *KVHasher {
 	}
 }
 
-// Add adds the next record, in revision order. It keeps nothing of it.
+// Add adds the next record in revision order. It does not retain payload.
 func (h *KVHasher) Add(rev base.Revision, tombstone bool, payload []byte) {
 	if rev.Main == h.compacted && tombstone {
 		return
@@ -79,9 +79,9 @@ func (h *KVHasher) Sum() uint32 {
 	return joinSums(sum, h.late, h.lateBytes)
 }
 
-// joinSums returns the CRC of a text of which the parts have the CRCs a and b; b is of this many
-// bytes. The CRC of a is multiplied by x^(8 bytes), modulo the polynomial. In a number the highest
-// bit is the coefficient of x^0.
+// joinSums returns the CRC of the concatenation of two byte strings, given their CRCs a and b and
+// the length of the second. It multiplies a by x^(8*bytes) modulo the polynomial. The highest bit of
+// a value is the coefficient of x^0.
 func joinSums(a, b uint32, bytes int64) uint32 {
 	for i := 3; bytes > 0; i, bytes = i+1, bytes>>1 {
 		if bytes&1 != 0 {

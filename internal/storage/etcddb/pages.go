@@ -20,7 +20,7 @@ type pageWriter struct {
 func pagesOf(bytes int64) uint64 { return uint64((bytes + pageBytes - 1) / pageBytes) }
 
 // allocate assigns the next pages, enough for this many bytes. It returns ctx's error if ctx is
-// cancelled.
+// canceled.
 func (p *pageWriter) allocate(bytes int64) (id, pages uint64, err error) {
 	id, pages = p.next, pagesOf(bytes)
 	if pages > 1<<32 {
@@ -69,12 +69,12 @@ func (l *leafPage) reset() {
 // bytes returns the size of the page without padding.
 func (l *leafPage) bytes() int64 { return pageHeaderBytes + int64(l.count)*entryBytes + l.size }
 
-// hasRoom reports whether another entry goes into this leaf.
-func (l *leafPage) hasRoom(key, value []byte) bool {
+// hasSpace reports whether another entry goes into this leaf.
+func (l *leafPage) hasSpace(key, value []byte) bool {
 	have := l.bytes()
 	with := have + entryBytes + int64(len(key)+len(value))
-	room := int64(pagesOf(have)) * pageBytes
-	return l.count == 0 || with <= room || have < room/10*9 && pagesOf(with) <= maxLeafPages
+	capacity := int64(pagesOf(have)) * pageBytes
+	return l.count == 0 || with <= capacity || have < capacity/10*9 && pagesOf(with) <= maxLeafPages
 }
 
 // ordered returns an error unless key is above all previous keys.
@@ -148,7 +148,7 @@ func (t *treeWriter) add(flags uint32, key, value []byte) error {
 	if err := t.leaf.ordered(key); err != nil {
 		return err
 	}
-	if !t.leaf.hasRoom(key, value) {
+	if !t.leaf.hasSpace(key, value) {
 		if err := t.endLeaf(); err != nil {
 			return err
 		}

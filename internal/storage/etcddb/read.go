@@ -76,7 +76,7 @@ func (r *File) load() error {
 		return true, b.bucket(e.value, func(e entry) (bool, error) {
 			small.bytes += len(e.key) + len(e.value)
 			if small.bytes > maxSmallBytes {
-				return false, broken("more than %d bytes beside the records", maxSmallBytes)
+				return false, broken("more than %d bytes outside the key bucket", maxSmallBytes)
 			}
 			if err := read(e.key, e.value); err != nil {
 				return false, broken("bucket %s, key %q: %v", name, clip(e.key), err)

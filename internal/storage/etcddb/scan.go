@@ -61,14 +61,14 @@ func databaseBytes(f vfs.File) (int64, error) {
 // DigestBytes is the length of the SHA-256 after the database in a snapshot file.
 const DigestBytes = 32
 
-// leastPageBytes is the smallest page size. The length of every database is a multiple of it.
-const leastPageBytes = 512
+// minPageBytes is the smallest page size. The length of every database is a multiple of it.
+const minPageBytes = 512
 
 // HasDigest reports whether a file of this length ends with a digest.
-func HasDigest(size int64) bool { return size%leastPageBytes == DigestBytes }
+func HasDigest(size int64) bool { return size%minPageBytes == DigestBytes }
 
 // HasWholePages reports whether a file of this length can be a database without a digest.
-func HasWholePages(size int64) bool { return size%leastPageBytes == 0 }
+func HasWholePages(size int64) bool { return size%minPageBytes == 0 }
 
 // KeyBucket is the name of the bucket with the records.
 const KeyBucket = "key"

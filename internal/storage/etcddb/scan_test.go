@@ -14,7 +14,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestScan compares the order and content with those of bbolt.
+// TestScan checks that Scan yields the same entries in the same order as bbolt.
 func TestScan(t *testing.T) {
 	name := onDisk(t, sample())
 	var want, got []string

@@ -7,10 +7,10 @@ import (
 	"keelson/internal/base"
 )
 
-// RecordTap is an io.Writer that finds the records in a file while Plan.Write writes it. It keeps
-// one page, which may be as large as the largest record. It takes any key that has the form of a
-// revision for a record: 17 bytes, one of them '_' (8 bytes of a name before it make a revision
-// above 2^56). Only the names of users and roles could be mistaken.
+// RecordTap is an io.Writer that extracts the records from a file while Plan.Write writes it. It
+// buffers one page, which may be as large as the largest record. It treats any key that looks like a
+// revision as a record: 17 bytes, with '_' as the ninth. Only user and role names could have that
+// form, and their first 8 bytes would decode to a revision above 2^56, which is ignored.
 type RecordTap struct {
 	// Yield gets each record, in revision order. The bytes are valid until it returns.
 	Yield func(rev base.Revision, tombstone bool, payload []byte)
@@ -75,5 +75,5 @@ func (t *RecordTap) leaf(page []byte) error {
 	return nil
 }
 
-// maxTapped is above the revisions of any store, and below a name in their place.
+// maxTapped is higher than any real revision, and lower than a name decoded as a revision.
 const maxTapped = 1 << 56

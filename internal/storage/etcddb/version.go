@@ -2,8 +2,8 @@ package etcddb
 
 import "fmt"
 
-// CheckVersions returns an error if a later release than ours wrote the data, as it may contain
-// unknown data. Patch versions are ignored. Old data may have no version.
+// CheckVersions returns an error if a release newer than ours wrote the data, which may then contain
+// fields that we do not know. Patch versions are ignored. Old data may have no version.
 func (c *Content) CheckVersions(ours string) error {
 	var major, minor int
 	if _, err := fmt.Sscanf(ours, "%d.%d", &major, &minor); err != nil {

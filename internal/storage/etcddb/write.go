@@ -20,7 +20,7 @@ import (
 // bbolt allows any order of pages, so a branch page can follow its children. Only one open
 // branch page per level is in memory. But the meta pages come first and need the root and the
 // number of pages. So a first pass computes the same layout without writing. Using bbolt with a
-// temporary file instead took 7 seconds of processor time per gigabyte and as much disk space
+// temporary file instead took 7 seconds of CPU time per gigabyte and as much disk space
 // as the file (docs/internals/adr/0004).
 //
 // pageBytes is bbolt's usual page size; it can read any. An entry that does not fit starts a
@@ -47,7 +47,7 @@ type Plan struct {
 	root  uint64
 }
 
-// NewPlan reads all of the content once. It returns ctx's error if ctx is cancelled.
+// NewPlan reads all of the content once. It returns ctx's error if ctx is canceled.
 func NewPlan(ctx context.Context, c *Content) (*Plan, error) {
 	p := &Plan{c: c}
 	var err error
@@ -62,7 +62,7 @@ func (p *Plan) Bytes() int64 { return int64(p.pages) * pageBytes }
 
 // Write reads the content again and writes the file, with writes of any length: w should be
 // buffered. Memory is bounded by a constant and the largest record. After an error, or if ctx
-// is cancelled, a part of the file is written.
+// is canceled, a part of the file is written.
 func (p *Plan) Write(ctx context.Context, w io.Writer) error {
 	if err := p.write(ctx, w); err != nil {
 		return fmt.Errorf("write database file: %w", err)
@@ -88,7 +88,7 @@ func (p *Plan) write(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// metaPage returns one of the two meta pages. The transaction IDs are those of a new bbolt
+// metaPage returns one of the two meta pages, with the same transaction ID as in a new bbolt
 // database.
 func (p *Plan) metaPage(id uint64) []byte {
 	le := binary.LittleEndian

@@ -209,7 +209,7 @@ func TestDense(t *testing.T) {
 	}
 }
 
-// TestWriteFails: a cancelled context, a source that fails or changes, a full disk, and content
+// TestWriteFails: a canceled context, a source that fails or changes, a full disk, and content
 // that does not fit into a database.
 func TestWriteFails(t *testing.T) {
 	gone, cancel := context.WithCancel(t.Context())

@@ -23,11 +23,11 @@ type appender struct {
 	limit   int64         // preallocated length of the file
 	last    base.Revision // of the log, not only of this segment
 
-	// gap is how many bytes a record is longer in the file, because it is encrypted. The tail has
-	// so many unused bytes before each record. So its offsets are those of the file.
+	// gap is the number of bytes that encryption adds to each record in the file. The tail leaves
+	// that many bytes unused before each record, so that its offsets match the file's.
 	gap int
-	// encrypted has the bytes of the tail as the file gets them, if that is encrypted. newTail
-	// reuses it, when all of it is written. SyncTo reads what is not written, see flushTo.
+	// encrypted holds the tail as it will be written, if the file is encrypted. newTail reuses the
+	// buffer once all of it has been written. SyncTo reads the unwritten part; see flushTo.
 	encrypted []byte
 	// warned is set after the warning that an outdated segment stays in use.
 	warned bool
@@ -40,7 +40,7 @@ func (a *appender) start(f *segFile) {
 	*a = appender{
 		file:      f,
 		tailOff:   firstRecord(f.key),
-		limit:     f.room,
+		limit:     f.capacity,
 		last:      a.last,
 		gap:       int(overhead(f.key)),
 		encrypted: a.encrypted,
@@ -66,9 +66,9 @@ func (a *appender) info(sealed bool) SegmentInfo {
 	}
 }
 
-// Append adds a record. m.Rev must be higher than all revisions before. Append
-// keeps nothing of m and kv. stored is the log's copy of kv on the heap: it never
-// changes, and stays valid while it is referenced. The record is visible to views
+// Append adds a record. m.Rev must be higher than all previous revisions. Append
+// retains neither m nor kv. stored is the log's own heap copy of kv, which never
+// changes and stays valid while it is referenced. The record is visible to views
 // published later, and durable after SyncTo.
 //
 // After any error but ErrTooLarge the log has failed, because a transaction cannot
@@ -91,7 +91,7 @@ func (l *Log) Append(m *Meta, kv []byte) (stored []byte, err error) {
 		}
 	}
 	if a.end()+int64(a.gap)+bound > a.limit || !a.tab.fits(m.Rev.Main) {
-		if err := l.makeRoom(bound); err != nil {
+		if err := l.ensureSpace(bound); err != nil {
 			return nil, l.fail(err)
 		}
 	}
@@ -102,7 +102,7 @@ func (l *Log) Append(m *Meta, kv []byte) (stored []byte, err error) {
 	}
 	if a.expected > 0 {
 		if len(a.tab.pos) == cap(a.tab.pos) {
-			fit := (a.limit - a.end()) / int64(a.gap+leastRecordBytes+len(kv))
+			fit := (a.limit - a.end()) / int64(a.gap+minRecordBytes+len(kv))
 			a.tab.pos = slices.Grow(a.tab.pos, min(a.expected, int(fit)))
 		}
 		a.expected--
@@ -121,9 +121,9 @@ func (l *Log) Append(m *Meta, kv []byte) (stored []byte, err error) {
 // them. Applier only.
 func (l *Log) Expect(n int) { l.app.expected = n }
 
-// makeRoom makes sure that a record of bound bytes fits into the active segment. A
+// ensureSpace makes sure that a record of bound bytes fits into the active segment. A
 // record larger than a segment gets a larger segment for itself.
-func (l *Log) makeRoom(bound int64) error {
+func (l *Log) ensureSpace(bound int64) error {
 	if len(l.app.tab.pos) > 0 {
 		if err := l.rotate(); err != nil {
 			return err
@@ -149,7 +149,7 @@ func (l *Log) makeRoom(bound int64) error {
 	return nil
 }
 
-// newTail writes the tail buffer and starts a new one with room for need bytes.
+// newTail writes out the tail buffer and starts a new one that can hold need bytes.
 func (l *Log) newTail(need int64) error {
 	a := &l.app
 	if err := l.flush(); err != nil {
@@ -183,8 +183,8 @@ func (l *Log) LeaveOutdated() error {
 	return nil
 }
 
-// leaveOutdated continues in a new segment if the data key of the active one is outdated. On a
-// full disk it stays.
+// leaveOutdated switches to a new segment if the active segment's data key is outdated. If the
+// disk is full, it keeps using the active segment.
 func (l *Log) leaveOutdated() error {
 	if !l.opts.Keys.Outdated(l.app.file.key.Number()) {
 		return nil
@@ -197,7 +197,7 @@ func (l *Log) leaveOutdated() error {
 	case !l.app.warned:
 		l.app.warned = true
 		l.opts.Logger.Warn(
-			"no room for a segment under the current data key: new records go to the old segment until there is",
+			"no space for a segment under the current data key; appending to the old segment until space is freed",
 			zapFile(l.app.file.name),
 			zap.Uint32("data-key", l.app.file.key.Number()),
 			zapError(err),
@@ -206,10 +206,10 @@ func (l *Log) leaveOutdated() error {
 	return nil
 }
 
-// Rotate seals the active segment, so that Reclaim can rewrite it. Defragment
-// begins with it. An empty segment is not sealed, but replaced if its data key is
-// outdated. If there is no room for another segment, it returns vfs.ErrNoSpace and
-// changes nothing.
+// Rotate seals the active segment so that Reclaim can rewrite it, which is the first
+// step of a defragmentation. An empty segment is not sealed, but it is replaced if its
+// data key is outdated. If there is no space for another segment, Rotate returns
+// vfs.ErrNoSpace and changes nothing.
 func (l *Log) Rotate() error {
 	if err := l.failed(); err != nil {
 		return err
@@ -226,9 +226,9 @@ func (l *Log) Rotate() error {
 	return nil
 }
 
-// rotate seals the active segment and continues in a spare. The housekeeper
-// truncates and syncs the sealed one and writes its sidecar. An empty segment leaves
-// the log.
+// rotate seals the active segment and switches to a spare. The housekeeper later
+// truncates and syncs the sealed segment and writes its sidecar. An empty segment is
+// dropped from the log instead.
 func (l *Log) rotate() error {
 	next, err := l.takeSpare()
 	if err != nil {

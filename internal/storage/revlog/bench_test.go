@@ -79,7 +79,7 @@ func BenchmarkAppend(b *testing.B) {
 }
 
 // BenchmarkList does what the server does for a list of 10,000 records: it locates them, and copies
-// each one into the answer.
+// each one into the response.
 func BenchmarkList(b *testing.B) {
 	for _, size := range []int{100, 512, 4096} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
@@ -97,8 +97,8 @@ func BenchmarkList(b *testing.B) {
 					if err := find.Find(revs, sizes); err != nil {
 						b.Fatal(err)
 					}
-					answer := make([]byte, len(revs)*size)
-					rest := answer
+					response := make([]byte, len(revs)*size)
+					rest := response
 					for r := v.Read(find.Locations); r.Len() > 0; {
 						kv, _, err := r.Next()
 						if err != nil {

@@ -40,7 +40,7 @@ func (c *recordReader) read(i int, r *Record) (raw []byte, err error) {
 	return raw, s.checked(i, r, err)
 }
 
-// whole is read, but a damaged record comes from elsewhere.
+// whole is like read, but fetches a damaged record through Options.Repair.
 func (c *recordReader) whole(i int, r *Record) (raw []byte, err error) {
 	if raw, err = c.read(i, r); err == nil {
 		return raw, nil
@@ -66,9 +66,9 @@ func (l *Log) Sealed() []string {
 	return names
 }
 
-// Check reads a sealed segment and its sidecar and checks every byte. The error is the first
-// damage, a *CorruptError, or that of reading. A segment that has left the log is not damaged.
-// limiter is called before each read with the number of bytes, and may block.
+// Check reads a sealed segment and its sidecar and verifies every byte. It returns a *CorruptError
+// for the first corruption that it finds, or an I/O error. It returns nil if the segment is no longer
+// part of the log. limiter is called with the number of bytes before each read, and may block.
 func (l *Log) Check(name string, limiter func(bytes int)) error {
 	if l.failed() != nil {
 		return nil

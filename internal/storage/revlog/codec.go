@@ -24,9 +24,9 @@ const (
 // maxMetaBytes bounds an encoded Meta without its key: flags and eight numbers.
 const maxMetaBytes = 1 + 8*binary.MaxVarintLen64
 
-// appendMeta encodes m without the bytes of its key. Main is stored as distance
-// from from, Create and Prev as distances from Main, so that each usually takes one
-// or two bytes. Distances wrap around, so every value can be stored.
+// appendMeta encodes m without the bytes of its key. Main is stored as a delta from the
+// argument from, and Create and Prev as deltas from Main, so that each usually takes one
+// or two bytes. Deltas wrap around, so every value can be stored.
 func appendMeta(dst []byte, m *Meta, from int64, flags byte) []byte {
 	at := len(dst)
 	dst = append(dst, 0)

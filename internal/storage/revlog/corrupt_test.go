@@ -213,8 +213,8 @@ func remove(name string) func(*memfs.Mem) error {
 	return func(disk *memfs.Mem) error { return disk.Remove(name) }
 }
 
-// TestTruncatedMapping reads through a mapping whose file was truncated: the processor
-// faults, and the reader gets an error.
+// TestTruncatedMapping checks that reading through the mapping of a truncated file, which
+// causes a memory fault, returns an error.
 func TestTruncatedMapping(t *testing.T) {
 	for name, keys := range map[string]*encryption.Keys{"plain": nil, "encrypted": keysOf(1, 1)} {
 		t.Run(name, func(t *testing.T) { testTruncatedMapping(t, keys) })

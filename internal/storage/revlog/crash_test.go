@@ -19,7 +19,7 @@ type checkpoint struct {
 	man   Manifest
 	coded []byte          // the manifest, as in the file
 	revs  []base.Revision // every record the log held at Capture
-	live  []base.Revision // those of them that were not marked dead
+	live  []base.Revision // the subset of revs that was not marked dead
 	stats Stats
 }
 

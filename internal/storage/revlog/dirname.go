@@ -32,7 +32,7 @@ func ReceivedDirName(index uint64, attempt int) string {
 	return name
 }
 
-// IsDirName reports whether name is that of a log's directory.
+// IsDirName reports whether name is a valid name for a log's directory.
 func IsDirName(name string) bool {
 	if name == DefaultDirName {
 		return true
@@ -41,8 +41,8 @@ func IsDirName(name string) bool {
 	return ok && rest != "" && len(name) <= maxDirName && strings.Trim(rest, "0123456789abcdef-") == ""
 }
 
-// manifestDir returns Manifest.Dir for a log in dir: empty for the default name, and
-// for names that are not those of a member's log, as in tests.
+// manifestDir returns Manifest.Dir for a log in dir. It is empty for the default name and
+// for names that a member never uses, as in tests.
 func manifestDir(dir string) string {
 	name := path.Base(dir)
 	if name == DefaultDirName || !IsDirName(name) {
@@ -51,8 +51,8 @@ func manifestDir(dir string) string {
 	return name
 }
 
-// Origin tells a received log from the logs that the member had before. It is the CRC-32C of
-// Manifest.Dir, and so 0 for a log that the member created.
+// Origin distinguishes a received log from the member's earlier logs. It is the CRC-32C of
+// Manifest.Dir, and therefore 0 for a log that the member created itself.
 func (l *Log) Origin() uint32 { return crc32.Checksum([]byte(manifestDir(l.opts.Dir)), crcTable) }
 
 // DirName returns the name of the log's directory inside the member's.

@@ -6,40 +6,40 @@
 //	                                                   |
 //	                                 Reclaim rewrites those with many dead records
 //
-// # Job
+// # Overview
 //
-// A record has a revision, the fields that the key index needs (Meta), and a
-// payload: the marshalled mvccpb.KeyValue, opaque here. Records are found by
-// revision, through a position table per segment. So Reclaim can move them, and
-// their users do not notice.
+// A record consists of a revision, the fields that the key index needs (Meta), and a
+// payload: the marshaled mvccpb.KeyValue, which is opaque to this package. Records are
+// looked up by revision through a per-segment position table, so Reclaim can move them
+// without callers noticing.
 //
-// # Promises
+// # Guarantees
 //
-//   - A published record is found by every later View, until it is marked dead and
-//     reclaimed. A View keeps all records that it had when it was published.
-//   - No data with a wrong checksum is returned: reads and Open return a
-//     *CorruptError with file and offset instead. With Options.Repair a read returns the record from
-//     elsewhere, if there is one.
-//   - After SyncTo(m), Open(m) restores exactly the records and marks of m, whatever
-//     was written, marked or reclaimed since. This ends when Retain is called
-//     without m.
-//   - With Options.Keys new files are encrypted, and Reclaim rewrites the others. A missing or
-//     wrong key is an error of its own, after which no file was changed.
-//   - A failed write or sync is final: every later call that stores anything returns
-//     that error. On a full disk SpaceOK fails one whole segment before Append does.
+//   - A published record is visible in every later View until it is marked dead and
+//     reclaimed. A View keeps all the records that it had when it was published.
+//   - Data with a bad checksum is never returned. Reads and Open return a *CorruptError
+//     with the file and offset instead, unless Options.Repair can supply another copy
+//     of the record for a read.
+//   - After SyncTo(m), Open(m) restores exactly the records and marks of m, no matter
+//     what has been written, marked or reclaimed since. This holds until Retain is
+//     called without m.
+//   - With Options.Keys, new files are encrypted and Reclaim rewrites the others. A missing
+//     or wrong key is reported as a distinct error and leaves all files unchanged.
+//   - A failed write or sync is permanent: every later call that stores anything returns
+//     the same error. On a full disk, SpaceOK fails a whole segment before Append does.
 //
-// # Left to others
+// # The caller's responsibilities
 //
-// Nothing is durable before SyncTo: the raft log has what is newer than the last
-// checkpoint. The checkpoint file stores the Manifest. The index decides which
-// records are dead. Marks made after Capture must be made again after Open.
+// Nothing is durable before SyncTo, so the caller relies on the raft log for everything
+// newer than the last checkpoint. The caller stores the Manifest in the checkpoint file
+// and decides which records are dead. Marks made after Capture must be repeated after Open.
 //
 // # Goroutines
 //
 // The housekeeper preallocates segments, finishes sealed ones (truncate, sync,
-// sidecar), and closes and deletes unused files. It ends with Close, or after the
-// last file of a retired log. A MetaWalk reads each sidecar in a short goroutine,
-// which Close awaits.
+// sidecar), and closes and deletes unused files. It exits on Close, or once the last
+// file of a retired log is deleted. A MetaWalk reads each sidecar in a short-lived
+// goroutine, which Close waits for.
 //
 // Append, Publish, MarkDead, Capture, Rotate and Metas belong to one goroutine, the
 // applier. All other methods may be called from any goroutine.

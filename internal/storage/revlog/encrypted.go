@@ -7,7 +7,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// In an encrypted segment each record is encrypted by itself, see docs/reference/format/encryption.md:
+// In an encrypted segment, each record is encrypted separately; see docs/reference/format/encryption.md:
 //
 //	crc u32 | size u32 | payload length u32 | encrypted: nonce 12, record, tag 16
 //
@@ -15,7 +15,7 @@ import (
 // of bytes after size. The associated data is size and payload length.
 const (
 	encryptedHeadBytes = recordPrefixBytes + 4
-	// encryptedOverhead is how many bytes a record is longer in an encrypted segment.
+	// encryptedOverhead is the number of bytes that encryption adds to a record.
 	encryptedOverhead = encryptedHeadBytes + encryption.Overhead
 )
 
@@ -28,7 +28,7 @@ func firstRecord(key *encryption.FileKey) int64 {
 	return encryptedHeaderBytes
 }
 
-// overhead returns how many bytes a record is longer in a segment with this key.
+// overhead returns the number of bytes that encryption with key adds to a record.
 func overhead(key *encryption.FileKey) int64 {
 	if key == nil {
 		return 0
@@ -49,7 +49,7 @@ func encryptRecord(dst []byte, key *encryption.FileKey, record []byte, payload i
 
 // checkEncrypted checks the length and the checksum of the encrypted record b.
 func checkEncrypted(b []byte) error {
-	if len(b) < encryptedOverhead+leastRecordBytes || recordSize(b) != int64(len(b)) {
+	if len(b) < encryptedOverhead+minRecordBytes || recordSize(b) != int64(len(b)) {
 		return errRecordShort
 	}
 	if crc32.Checksum(b[4:], crcTable) != binary.LittleEndian.Uint32(b) {
@@ -58,10 +58,10 @@ func checkEncrypted(b []byte) error {
 	return nil
 }
 
-// decryptRecord appends the record in b to memory. The cipher finds every changed byte after the
-// checksum, so the checksum is needed only to tell damage from exchanged bytes.
+// decryptRecord decrypts the record in b and appends it to memory. The cipher detects any change to
+// the bytes after the checksum, so the checksum is needed only to tell corruption from tampering.
 func decryptRecord(memory []byte, key *encryption.FileKey, b []byte) ([]byte, error) {
-	if len(b) < encryptedOverhead+leastRecordBytes {
+	if len(b) < encryptedOverhead+minRecordBytes {
 		return nil, errRecordShort
 	}
 	record, err := key.Decrypt(memory, b[encryptedHeadBytes:], b[4:encryptedHeadBytes])
@@ -74,8 +74,8 @@ func decryptRecord(memory []byte, key *encryption.FileKey, b []byte) ([]byte, er
 	return nil, err
 }
 
-// openStored is openRecord for the record b of a file with this key. If b is encrypted, r aliases
-// memory, or new memory if that has no room.
+// openStored is like openRecord for a record b from a file with the given key. If b is encrypted, r
+// aliases memory, or a new buffer if memory is too small.
 func openStored(b []byte, key *encryption.FileKey, r *Record, memory []byte) error {
 	if key == nil {
 		return openRecord(b, r)
@@ -89,11 +89,11 @@ func openStored(b []byte, key *encryption.FileKey, r *Record, memory []byte) err
 
 // peekEncrypted is peekRecord for an encrypted record.
 func peekEncrypted(b []byte) (payload int, err error) {
-	if len(b) < encryptedOverhead+leastRecordBytes || recordSize(b) != int64(len(b)) {
+	if len(b) < encryptedOverhead+minRecordBytes || recordSize(b) != int64(len(b)) {
 		return 0, errRecordShort
 	}
 	n := binary.LittleEndian.Uint32(b[recordPrefixBytes:])
-	if int64(n) > int64(len(b)-encryptedOverhead-leastRecordBytes) {
+	if int64(n) > int64(len(b)-encryptedOverhead-minRecordBytes) {
 		return 0, errRecordMeta
 	}
 	return int(n), nil

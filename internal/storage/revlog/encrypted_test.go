@@ -156,7 +156,7 @@ func TestKeyErrors(t *testing.T) {
 	m.fill(4, 300)
 	man := m.log.Capture()
 	must(t, m.log.SyncTo(man))
-	m.fill(6, 300) // files that the next start deletes
+	m.fill(6, 300) // files that the next Open deletes
 	disk = disk.Crash(memfs.CrashKeep, 0)
 	other := new(encryption.Keys)
 	setKeys(other, 9, 1, 1, 2)
@@ -218,7 +218,7 @@ func TestKeyErrors(t *testing.T) {
 		if err := changed(func(one, two []byte) { copy(two, one[:headerBytes]) }); !errors.As(err, &damage) {
 			t.Errorf("%s of another header: %v", what, err)
 		}
-		// The header is right, but the records are those of another segment.
+		// The header is correct, but the records belong to another segment.
 		exchanged := func(one, two []byte) {
 			n := recordSize(one[encryptedHeaderBytes:])
 			first := two[encryptedHeaderBytes:]
@@ -283,8 +283,8 @@ func TestVerify(t *testing.T) {
 	}
 }
 
-// TestOutdatedOnAFullDisk: without room for a new segment the old one stays in use, with one
-// warning. Its key is left when there is room.
+// TestOutdatedOnAFullDisk checks that the old segment stays in use, with a single warning, while
+// there is no space for a new one, and that the log switches keys once space is available.
 func TestOutdatedOnAFullDisk(t *testing.T) {
 	disk := memfs.NewMem()
 	fake := fakeclock.New(time.Unix(1, 0))
@@ -307,7 +307,7 @@ func TestOutdatedOnAFullDisk(t *testing.T) {
 	fake.Advance(spareRetry)
 	m.write(1, 100)
 	if n := m.log.app.file.key.Number(); n != 1 {
-		t.Errorf("with room records go to a segment under key %d", n)
+		t.Errorf("with free space, records go to a segment under key %d, want key 1", n)
 	}
 	v := m.log.Publish()
 	m.check(v, m.revs)
@@ -371,7 +371,7 @@ func FuzzEncryptedRecord(f *testing.F) {
 		if err == nil && (peekErr != nil || n != len(r.KV) || !bytes.Equal(r.KV, kv)) {
 			t.Fatalf("payload %q, the head says %d bytes, %v", r.KV, n, peekErr)
 		}
-		if whole := len(b) >= encryptedOverhead+leastRecordBytes && recordSize(b) == int64(len(b)) &&
+		if whole := len(b) >= encryptedOverhead+minRecordBytes && recordSize(b) == int64(len(b)) &&
 			crc32.Checksum(b[4:], crcTable) == binary.LittleEndian.Uint32(b); whole != (checkEncrypted(b) == nil) {
 			t.Fatalf("%d bytes: the checksum is right: %v", len(b), whole)
 		}

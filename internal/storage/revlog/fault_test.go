@@ -45,7 +45,7 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 		t.Fatalf("SyncTo on a full disk: %v", err)
 	}
 	if _, err := disk.Stat(sidecarName(opts.Dir, man.Segments[0].ID)); !errors.Is(err, fs.ErrNotExist) {
-		t.Fatalf("there was room for a sidecar: %v", err)
+		t.Fatalf("Stat of the sidecar on a full disk: got %v, want ErrNotExist", err)
 	}
 	// The last spare is enough for one rewrite. Its space is free again only after a
 	// checkpoint.
@@ -66,7 +66,7 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 	}
 	m.log.Retain(man)
 	if ok, err := m.log.Reclaim(context.Background(), 0, nil); !ok || err != nil {
-		t.Fatalf("Reclaim with the room of the first: %v, %v", ok, err)
+		t.Fatalf("Reclaim in the space that the first rewrite freed = %v, %v; want true, nil", ok, err)
 	}
 
 	disk.SetQuota(0)
@@ -78,7 +78,7 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 	must(t, m.log.SyncTo(m.log.Capture()))
 	m.log.MarkDead(m.revs[sealed/2+1])
 	if ok, err := m.log.Reclaim(context.Background(), 0, nil); !ok || err != nil {
-		t.Fatalf("Reclaim with room: %v, %v", ok, err)
+		t.Fatalf("Reclaim with free space = %v, %v; want true, nil", ok, err)
 	}
 	v := m.log.Publish()
 	m.check(v, m.revs[sealed/2+2:])
@@ -107,7 +107,7 @@ func TestReopenOnAFullDisk(t *testing.T) {
 		t.Fatalf("SpaceOK: %v", err)
 	}
 	if err := m.tx(10); !errors.Is(err, vfs.ErrNoSpace) {
-		t.Fatalf("Append without any room: %v", err)
+		t.Fatalf("Append on a full disk: got %v, want ErrNoSpace", err)
 	}
 	if err := l.Close(); !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("Close: %v", err)
@@ -210,7 +210,7 @@ func TestDeathDuringReclaim(t *testing.T) {
 	m.log.MarkDead(late[0]) // removed already: ignored
 	m.log.Publish().Release()
 	if st := m.log.Stats(); st.DeadRecords != 0 || st.Records != int64(len(m.revs)-3) {
-		t.Fatalf("%+v", st)
+		t.Fatalf("Stats = %+v, want %d records and no dead ones", st, len(m.revs)-3)
 	}
 	m.checkMetas(append([]base.Revision{first.rev(2)}, m.revs[4:]...))
 }

@@ -7,12 +7,12 @@ import (
 
 // A range reads records in key order, which is random order in the log. Most reads
 // are cache misses. GetAll therefore looks up a few dozen records and touches their
-// memory first, so that the processor loads them in parallel, and decodes them
+// memory first, so that the CPU loads them in parallel, and decodes them
 // afterwards. For random records of 100 bytes out of a million this takes 200 ns
 // each instead of 410.
 
 // aheadRecords is how many records are touched before the first one is decoded. A
-// processor runs 10 to 20 loads in parallel. With more records the first ones would
+// CPU runs 10 to 20 loads in parallel. With more records the first ones would
 // leave the L1 cache before they are read.
 const aheadRecords = 32
 
@@ -117,8 +117,8 @@ func (v *View) Prefetch(rev base.Revision) (cached bool) {
 	return !ok || fetch([]recordRef{{src, i}})
 }
 
-// Await returns when the record of rev is in the page cache. It waits in a system call. A page fault
-// would keep one of Go's processors from running other goroutines.
+// Await blocks until the record of rev is in the page cache. It waits in a system call, because a
+// page fault would keep the Go scheduler from running other goroutines on this P.
 func (v *View) Await(rev base.Revision) {
 	if src, i, ok := v.find(rev); ok && !fetch([]recordRef{{src, i}}) {
 		from, to := src.extent(i)
@@ -126,7 +126,7 @@ func (v *View) Await(rev base.Revision) {
 	}
 }
 
-// touch reads the first bytes of each mapped record into the processor's cache. It
+// touch reads the first bytes of each mapped record into the CPU cache. It
 // ignores faults: decoding the record reports them with their position.
 func touch(refs []recordRef, bytes int64) {
 	_ = vfs.ReadMapped(func() error {

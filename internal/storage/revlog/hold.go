@@ -5,9 +5,9 @@ import "math"
 // holdsNothing is the initial Hold.
 const holdsNothing = math.MaxInt64
 
-// Hold makes Reclaim keep dead records of main revision from and later, and those that share a
-// segment with them, until the next call. A Reclaim that runs already may still remove what was dead
-// before.
+// Hold makes Reclaim keep dead records whose main revision is at least from, along with any that
+// share a segment with them, until the next call. A Reclaim that is already running may still remove
+// records that were dead before the call.
 func (l *Log) Hold(from int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

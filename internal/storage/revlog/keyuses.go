@@ -10,7 +10,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// KeyUse is what is stored under one data key.
+// KeyUse describes how much data is stored under one data key.
 type KeyUse struct {
 	Files int
 	Bytes int64 // length of the files, preallocated space included

@@ -92,14 +92,14 @@ func (l *Locator) Find(revs []base.Revision, sizes []int) error {
 	return nil
 }
 
-// prefetch calls fetch for a part of the batches only, as long as they are in the page
-// cache. Each check is a system call, which costs as much as copying a dozen records.
+// prefetch calls fetch for only some batches while the records keep turning out to be in the
+// page cache, because each check is a system call that costs as much as copying a dozen records.
 type prefetch struct{ skip, skipped int }
 
-// mostSkipped is how many batches are skipped at most after one that was cached. A batch counts once more
-// for each skippedBytes of its first record.
+// maxSkipped is the maximum number of batches to skip after a cached one. A batch counts as one
+// more for every skippedBytes of its first record.
 const (
-	mostSkipped  = 15
+	maxSkipped   = 15
 	skippedBytes = 2 << 10
 )
 
@@ -114,15 +114,15 @@ func (f *prefetch) fetch(refs []recordRef) {
 	}
 	f.skipped = 0
 	if fetch(refs) {
-		f.skip = min(2*f.skip+1, mostSkipped)
+		f.skip = min(2*f.skip+1, maxSkipped)
 	} else {
 		f.skip = 0
 	}
 }
 
 // payloadSizes reads the payload lengths from the heads of records, and returns how many
-// it has read. guard costs as much as reading one head, so one call covers all records
-// that are mapped.
+// it has read. vfs.ReadMapped costs as much as reading one head, so one call covers all
+// mapped records.
 func payloadSizes(refs []recordRef, sizes []int) (n int, err error) {
 	peek := func() error {
 		for ; n < len(refs); n++ {
@@ -165,7 +165,7 @@ func (s recordRef) bytes() []byte {
 	return nil
 }
 
-// repaired reads a record from elsewhere. It must be as long as Find has said.
+// repaired fetches a record through Options.Repair. Its length must match what Find reported.
 func (s recordRef) repaired(r *Record, cause error) error {
 	if err := s.src.repaired(s.i, r, cause); err != nil {
 		return err
@@ -188,8 +188,8 @@ type PayloadReader struct {
 	memory    []byte // for decrypting a record, used again for the next one
 }
 
-// mostMemory is the largest memory that a PayloadReader keeps.
-const mostMemory = 64 << 10
+// maxBufferBytes is the size of the largest decryption buffer that a PayloadReader reuses.
+const maxBufferBytes = 64 << 10
 
 // Read returns a reader for locations found in this view. It keeps the slice.
 func (v *View) Read(locations []Location) PayloadReader {
@@ -208,7 +208,7 @@ func (r *PayloadReader) Next() (kv []byte, rev base.Revision, err error) {
 	}
 	s := r.view.resolve(r.locations[r.next])
 	memory := slices.Grow(r.memory[:0], s.src.decrypts(s.i))
-	if cap(memory) <= mostMemory {
+	if cap(memory) <= maxBufferBytes {
 		r.memory = memory
 	}
 	var rec Record

@@ -57,7 +57,7 @@ func FuzzPeekRecord(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		n, err := peekRecord(b)
-		if err == nil && (n < 0 || n > len(b)-leastRecordBytes) {
+		if err == nil && (n < 0 || n > len(b)-minRecordBytes) {
 			t.Fatalf("%d of %d bytes", n, len(b))
 		}
 		var r Record
@@ -67,8 +67,8 @@ func FuzzPeekRecord(f *testing.F) {
 	})
 }
 
-// TestLocations: located records are those of GetAll, in any order, across segments and
-// the tail, with and without mappings.
+// TestLocations checks that located records match what GetAll returns, in any order, across
+// segments and the tail, with and without mappings.
 func TestLocations(t *testing.T) {
 	for name, opts := range map[string]Options{
 		"mapped": {FS: memfs.NewMem()}, "not mapped": {FS: memfs.NewMemWithoutMap()},

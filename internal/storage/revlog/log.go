@@ -21,7 +21,7 @@ type Log struct {
 	liveMaps atomic.Bool // mappings show later writes, see initFile
 	reported struct {    // sizes of the active segment at the last Publish
 		bytes, records atomic.Int64
-		room           atomic.Int64 // preallocated and unused
+		free           atomic.Int64 // preallocated and unused
 	}
 
 	// Locks are taken in this order. mu is never held during disk access.
@@ -62,7 +62,7 @@ type Log struct {
 	gone    chan struct{}  // closed when a retired log is deleted
 }
 
-// turn is a lock whose holder may pause, or ask other members for a record. It has room for one holder.
+// turn is a mutex built on a channel, for holders that may pause or ask other members for a record.
 type turn chan struct{}
 
 func (t turn) take() { t <- struct{}{} }
@@ -109,7 +109,7 @@ func Create(opts Options) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("revlog: first segment: %w", err)
 	}
-	l.mapActive(first, first.room)
+	l.mapActive(first, first.capacity)
 	l.app.start(first)
 	l.mu.onDisk[first.id] = first
 	l.mu.set = newSet(nil, first)
@@ -187,9 +187,9 @@ func (l *Log) failed() error {
 }
 
 // Close stops the housekeeper and closes the files. Files that a View still reads are
-// closed by its Release. Nothing is flushed: the raft log has what SyncTo has not made
-// durable. No other call may run at the same time or follow. It returns the error that
-// failed the log before.
+// closed when it is released. Nothing is flushed, because the raft log has whatever SyncTo
+// has not made durable. No other method may be called during or after Close. If the log had
+// already failed, Close returns that error.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.mu.closed {

@@ -38,8 +38,8 @@ const (
 	manifestVersionDir = 3 // the same, after the name of the directory
 )
 
-// AppendTo appends the encoding of m. It has no checksum: that of the checkpoint
-// covers it.
+// AppendTo appends the encoding of m to dst. The encoding has no checksum, because the
+// checkpoint's checksum covers it.
 func (m Manifest) AppendTo(dst []byte) []byte {
 	if m.Dir == "" {
 		dst = append(dst, manifestVersion)
@@ -89,8 +89,8 @@ func ParseManifest(b []byte) (Manifest, error) {
 	}
 	m.NextID = c.Uvarint()
 	n := c.Uvarint()
-	const leastBytes = 9 // of a segment: each number takes at least one
-	if c.Bad || n > uint64(len(c.B)/leastBytes) {
+	const minBytes = 9 // per segment: each of its numbers takes at least one byte
+	if c.Bad || n > uint64(len(c.B)/minBytes) {
 		return m, fmt.Errorf("%w: %d segments do not fit", errManifest, n)
 	}
 	for range n {
@@ -120,7 +120,8 @@ func ParseManifest(b []byte) (Manifest, error) {
 // check rejects numbers that no segment can have.
 func (s SegmentInfo) check() error {
 	switch {
-	case s.Bytes < headerBytes || s.Bytes > maxFileBytes || s.Records < 0 || s.Records > (s.Bytes-headerBytes)/leastRecordBytes,
+	case s.Bytes < headerBytes || s.Bytes > maxFileBytes,
+		s.Records < 0 || s.Records > (s.Bytes-headerBytes)/minRecordBytes,
 		s.Records == 0 && (s.Sealed || s.Bytes != headerBytes && s.Bytes != encryptedHeaderBytes):
 		return fmt.Errorf("%w: segment %016x: %d records in %d bytes", errManifest, s.ID, s.Records, s.Bytes)
 	case s.Dead.count < 0 || s.Dead.count > s.Records:

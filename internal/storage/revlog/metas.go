@@ -180,7 +180,7 @@ func (r *metaReader) fromSegment(src *source, dead *marks, feed chan<- metaItem)
 	return nil
 }
 
-// batch returns an empty batch with room for at most want Metas.
+// batch returns an empty batch, either a recycled one or a new one for up to want Metas.
 func (r *metaReader) batch(want int64) []Meta {
 	select {
 	case b := <-r.free:

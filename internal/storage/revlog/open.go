@@ -304,7 +304,7 @@ func (l *Log) openActive(info SegmentInfo) error {
 	limit := max(size, l.opts.FirstBytes)
 	if err := sf.f.Preallocate(limit); errors.Is(err, vfs.ErrNoSpace) {
 		// The next Append will use a spare, if one can be created.
-		l.opts.Logger.Warn("no room for the rest of the active segment", zapFile(sf.name), zapError(err))
+		l.opts.Logger.Warn("no space to preallocate the rest of the active segment", zapFile(sf.name), zapError(err))
 		limit = info.Bytes
 	} else if err != nil {
 		return err

@@ -21,14 +21,14 @@ const (
 	// DefaultTailBytes is large enough to make the cost of write calls small, and
 	// small enough that buffers referenced by old views take little memory.
 	DefaultTailBytes = 1 << 20
-	// MaxSegmentBytes keeps the offsets in a segment below 2^32, with room for one
-	// record of MaxRecordBytes, also when it is rewritten in encrypted form.
+	// MaxSegmentBytes keeps the offsets in a segment below 2^32, even with an additional
+	// record of MaxRecordBytes and after the segment is rewritten in encrypted form.
 	MaxSegmentBytes = 256 << 20
 	// MaxRecordBytes bounds key and payload of one record together.
 	MaxRecordBytes = 1 << 30
 )
 
-// Options of a Log. FS and Dir are required.
+// Options configures a Log. FS and Dir are required.
 type Options struct {
 	FS  vfs.FS
 	Dir string // holds nothing but the files of this log
@@ -48,9 +48,9 @@ type Options struct {
 	// this. Reclaim rewrites outdated sealed segments.
 	Keys *encryption.Keys
 
-	// Repair returns a record from elsewhere when the one on disk is damaged. It may block. sum is
-	// the checksum on disk of that record without encryption, 0 if it is not known. It is damaged,
-	// too, if no other copy has it. nil: the damage is an error of the read.
+	// Repair fetches another copy of a record that is damaged on disk. It may block. sum is the
+	// checksum stored on disk for the unencrypted record, or 0 if it is unknown. If no other copy
+	// matches sum, the checksum itself is damaged. If Repair is nil, reading a damaged record fails.
 	Repair func(rev base.Revision, sum uint32, damage *CorruptError) (Record, error)
 
 	Logger *zap.Logger // nil logs nothing

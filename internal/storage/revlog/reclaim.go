@@ -11,17 +11,21 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// Reclaim does one step of removing dead records. It rewrites the sealed segment with
-// the largest share of dead bytes, if that is at least minDeadShare, together with small
-// neighbours. If there is none, it rewrites a segment whose data key is outdated, and if
-// there is none either, it merges small neighbouring segments. On a nearly full disk it
-// chooses a rewrite that fits and frees space; each one makes room for a larger one. It
-// reports whether it changed anything. Calling it until it does not is a defragmentation,
-// after Rotate for the active segment. The old files are deleted once the caller has
-// written a checkpoint, published a view and called Retain.
+// Reclaim performs one step of removing dead records, and reports whether it changed anything.
+// It does the first of the following that applies:
+//
+//  1. Rewrite the sealed segment with the largest share of dead bytes, together with its
+//     small neighbors, if that share is at least minDeadShare.
+//  2. Rewrite a segment whose data key is outdated.
+//  3. Merge small adjacent segments.
+//
+// On a nearly full disk, it chooses a rewrite that fits and frees space, so that each rewrite
+// makes a larger one possible. To defragment the log, call Rotate and then call Reclaim until it
+// returns false. The old files are deleted once the caller has written a checkpoint, published
+// a view and called Retain.
 //
 // limiter, if not nil, is called before each read or write with the number of bytes, and
-// may block. A full disk (vfs.ErrNoSpace) and a cancelled ctx change nothing.
+// may block. A full disk (vfs.ErrNoSpace) and a canceled ctx change nothing.
 func (l *Log) Reclaim(ctx context.Context, minDeadShare float64, limiter func(bytes int)) (rewrote bool, err error) {
 	l.reclaiming.take()
 	defer l.reclaiming.give()
@@ -56,8 +60,8 @@ func (l *Log) Reclaim(ctx context.Context, minDeadShare float64, limiter func(by
 	return true, nil
 }
 
-// Rewrite writes one sealed segment again, because Check has found damage. Damaged records come from
-// elsewhere. An error is not final, and the old file stays in use then.
+// Rewrite rewrites one sealed segment in which Check has found corruption, fetching the damaged
+// records through Options.Repair. An error does not fail the log; the old file then stays in use.
 func (l *Log) Rewrite(ctx context.Context, name string, limiter func(bytes int)) error {
 	l.reclaiming.take()
 	defer l.reclaiming.give()
@@ -106,16 +110,16 @@ func (t layout) liveBytes(g *segment, d *marks) int64 {
 	return g.info.Bytes - firstRecord(g.file.key) - d.bytes + records*(t.overhead-overhead(g.file.key))
 }
 
-// chooseRun selects the segments to rewrite. n is 0 if there is nothing to gain or, with
-// an error, no room.
+// chooseRun selects the segments to rewrite. The run is empty if there is nothing to gain.
+// If there is not enough space for a rewrite, chooseRun returns an error.
 func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 	target := l.layout()
 	c := choice{
-		sealed: set.sealed,
-		live:   make([]int64, len(set.sealed)),
-		first:  target.first,
-		most:   l.segmentBytes(),
-		room:   l.rewriteRoom(),
+		sealed:   set.sealed,
+		live:     make([]int64, len(set.sealed)),
+		first:    target.first,
+		maxBytes: l.segmentBytes(),
+		budget:   l.rewriteBudget(),
 	}
 	l.mu.Lock()
 	for i, g := range set.sealed {
@@ -125,11 +129,11 @@ func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 	full := l.mu.spareErr != nil
 	l.mu.Unlock()
 
-	from, tooLarge := c.mostDead(minDeadShare)
+	from, tooLarge := c.bestCandidate(minDeadShare)
 	n := 1
 	switch {
 	case from < 0 && tooLarge:
-		return run{}, fmt.Errorf("revlog: no room to rewrite a segment: %w", vfs.ErrNoSpace)
+		return run{}, fmt.Errorf("revlog: not enough free space to rewrite a segment: %w", vfs.ErrNoSpace)
 	case from >= 0 && c.live[from] == 0: // no live record: it is only deleted
 	case from >= 0:
 		from, n = c.widen(from)
@@ -155,43 +159,43 @@ func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 	return r, nil
 }
 
-// rewriteRoom estimates how many bytes a rewrite may take: most of the free space, since
+// rewriteBudget estimates how many bytes a rewrite may take: most of the free space, since
 // it also writes a sidecar, or the size of a spare.
-func (l *Log) rewriteRoom() int64 {
+func (l *Log) rewriteBudget() int64 {
 	free, err := l.opts.FS.FreeBytes(l.opts.Dir)
 	if err != nil {
 		return math.MaxInt64 // the rewrite will fail if there is none
 	}
-	room := free / 4 * 3
+	budget := free / 4 * 3
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, sf := range l.mu.spares {
-		room = max(room, sf.room)
+		budget = max(budget, sf.capacity)
 	}
-	return room
+	return budget
 }
 
-// choice is what the choice of a run depends on.
+// choice holds the inputs for choosing a run.
 type choice struct {
-	sealed []*segment
-	live   []int64 // size of the live records of each one in a new segment
-	first  int64   // offset of the first record in a new segment
-	most   int64   // size of a new segment
-	room   int64   // what a rewrite may take
+	sealed   []*segment
+	live     []int64 // size of the live records of each one in a new segment
+	first    int64   // offset of the first record in a new segment
+	maxBytes int64   // size of a new segment
+	budget   int64   // disk space that a rewrite may use
 }
 
-// mostDead returns the segment whose rewrite frees the largest share of its bytes, among those
-// whose live records fit into the room, -1 if no share reaches least. tooLarge reports whether one
-// did not fit.
-func (c *choice) mostDead(least float64) (best int, tooLarge bool) {
+// bestCandidate returns the segment whose rewrite would free the largest share of its bytes, among
+// those whose live records fit in the budget. It returns -1 if no share reaches minShare. tooLarge
+// reports whether a candidate was skipped because it did not fit.
+func (c *choice) bestCandidate(minShare float64) (best int, tooLarge bool) {
 	best, bestShare := -1, 0.0
 	for i, g := range c.sealed {
 		records := g.info.Bytes - firstRecord(g.file.key)
 		share := float64(records-c.live[i]) / float64(records)
-		if share <= bestShare || share < least {
+		if share <= bestShare || share < minShare {
 			continue
 		}
-		if c.live[i] > 0 && c.first+c.live[i] > c.room {
+		if c.live[i] > 0 && c.first+c.live[i] > c.budget {
 			tooLarge = true
 			continue
 		}
@@ -200,23 +204,23 @@ func (c *choice) mostDead(least float64) (best int, tooLarge bool) {
 	return best, tooLarge
 }
 
-// outdated returns the first segment whose data key is outdated and that fits into the room, -1 if
-// there is none.
+// outdated returns the first segment whose data key is outdated and that fits in the budget, or -1
+// if there is none.
 func (c *choice) outdated(keys *encryption.Keys) int {
 	for i, g := range c.sealed {
-		if keys.Outdated(g.file.key.Number()) && c.first+c.live[i] <= c.room {
+		if keys.Outdated(g.file.key.Number()) && c.first+c.live[i] <= c.budget {
 			return i
 		}
 	}
 	return -1
 }
 
-// widen adds small neighbours to segment i, as long as the result fits into one segment
-// and into the room.
+// widen adds small neighbors to segment i as long as the result fits in one segment and in
+// the budget.
 func (c *choice) widen(i int) (from, n int) {
 	total := c.first + c.live[i]
 	fits := func(k, first, last int) bool {
-		return c.live[k] <= c.most/4 && total+c.live[k] <= min(c.most, c.room) &&
+		return c.live[k] <= c.maxBytes/4 && total+c.live[k] <= min(c.maxBytes, c.budget) &&
 			c.sealed[last].info.Last.Main-c.sealed[first].info.First.Main <= math.MaxUint32
 	}
 	from, to := i, i+1
@@ -231,10 +235,10 @@ func (c *choice) widen(i int) (from, n int) {
 	return from, to - from
 }
 
-// smallRun finds small neighbouring segments. n is 0 if there are none.
+// smallRun finds small neighboring segments. n is 0 if there are none.
 func (c *choice) smallRun() (from, n int) {
 	for i := range c.sealed {
-		if c.live[i] > c.most/4 {
+		if c.live[i] > c.maxBytes/4 {
 			continue
 		}
 		if from, n := c.widen(i); n > 1 {
@@ -294,7 +298,7 @@ func (l *Log) fill(c *copier, run []*segment, dead []marks) error {
 	if err := c.flush(); err != nil {
 		return err
 	}
-	if c.off != c.file.room { // a spare, or Keys.Set was called meanwhile
+	if c.off != c.file.capacity { // a spare, or Keys.Set was called meanwhile
 		if err := c.file.f.Truncate(c.off); err != nil {
 			return err
 		}

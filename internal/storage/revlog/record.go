@@ -43,10 +43,10 @@ type Record struct {
 // Only sealRecord, openRecord and peekRecord know this encoding.
 const (
 	recordPrefixBytes = 8
-	leastRecordBytes  = recordPrefixBytes + 3 // flags, main and key length
+	minRecordBytes    = recordPrefixBytes + 3 // flags, main and key length
 )
 
-// crcTable is for CRC-32C (Castagnoli), which processors have an instruction for.
+// crcTable is for CRC-32C (Castagnoli), which CPUs compute in hardware.
 var crcTable = crc32.MakeTable(crc32.Castagnoli)
 
 // recordBound is an upper bound of the size of the record of m and kv.
@@ -54,8 +54,8 @@ func recordBound(m *Meta, kv []byte) int64 {
 	return recordPrefixBytes + maxMetaBytes + int64(len(m.Key)) + int64(len(kv))
 }
 
-// sealRecord appends the record of m and kv to dst, whose capacity must have room for
-// recordBound. It returns the offset of the payload in the result.
+// sealRecord appends the record of m and kv to dst, which must have recordBound bytes of spare
+// capacity. It returns the offset of the payload in the result.
 func sealRecord(dst []byte, m *Meta, kv []byte) (_ []byte, payload int) {
 	at := len(dst)
 	dst = append(dst, 0, 0, 0, 0, 0, 0, 0, 0)
@@ -73,7 +73,7 @@ func sealRecord(dst []byte, m *Meta, kv []byte) (_ []byte, payload int) {
 	return dst, payload
 }
 
-// keyOffset is the offset of the key in a marshalled KeyValue: after one byte of tag and
+// keyOffset is the offset of the key in a marshaled KeyValue: after one byte of tag and
 // the length as a varint. If a payload does not have its key there, the key is stored
 // before it.
 func keyOffset(keyLen int) int {
@@ -126,18 +126,15 @@ func decodeRecord(b []byte, r *Record) error {
 // peekRecord returns the length of the payload from the head of the record b, without
 // checking the checksum. It agrees with openRecord if the record is not damaged.
 func peekRecord(b []byte) (payload int, err error) {
-	if len(b) < leastRecordBytes || recordSize(b) != int64(len(b)) {
+	if len(b) < minRecordBytes || recordSize(b) != int64(len(b)) {
 		return 0, errRecordShort
 	}
 	flags, rest := b[recordPrefixBytes], b[recordPrefixBytes+1:]
 	// Main, the optional fields and the length of the key are varints, which end with
 	// the first byte below 0x80.
-	numbers := 2 + bits.OnesCount8(
-		flags&(flagSub|flagPrev|flagCreate|flagVersion|flagLease),
-	) + bits.OnesCount8(
-		flags&flagPrev,
-	)
-	last := 0 // start of the last number
+	optional := bits.OnesCount8(flags & (flagSub | flagPrev | flagCreate | flagVersion | flagLease))
+	numbers := 2 + optional + bits.OnesCount8(flags&flagPrev) // Prev is two numbers
+	last := 0                                                 // start of the last number
 	for i, c := range rest {
 		if c >= 0x80 {
 			continue

@@ -38,8 +38,8 @@ func (l *Log) Retain(ms ...Manifest) {
 	}
 }
 
-// Keep adds a checkpoint to those of Retain. It must be called before the next Capture, which releases
-// the files of m. It does not use the disk.
+// Keep adds a checkpoint to the set that was passed to Retain. It must be called before the next
+// Capture, which would otherwise release the files of m. It does not access the disk.
 func (l *Log) Keep(m Manifest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -82,7 +82,7 @@ func (l *Log) removeUnused() {
 	for _, id := range l.unneeded(idle) {
 		if err := l.removeSegment(id); err != nil {
 			l.opts.Logger.Warn(
-				"deleting a segment failed, it is tried again later",
+				"failed to delete a segment; will retry later",
 				zapFile(segmentName(l.opts.Dir, id)),
 				zapError(err),
 			)

@@ -6,12 +6,12 @@ import (
 	"runtime/pprof"
 )
 
-// Retire ends a log that was replaced: the checkpoint on disk names another directory.
-// It does not block. Calls that store anything return ErrRetired, also those that are in
-// progress. Views stay readable: their files are deleted with the last reference, all
-// others at once, and the directory at the end. Then gone is closed.
+// Retire shuts down a log that has been replaced, meaning that the checkpoint on disk names
+// another directory. It does not block. Calls that store anything return ErrRetired, including
+// calls in progress. Views remain readable: their files are deleted when the last reference is
+// released, and all other files immediately. Finally the directory is deleted and gone is closed.
 //
-// If the process stops before that, the next start deletes the directory. Close may be
+// If the process exits before that, the directory is deleted at the next startup. Close may be
 // called at any time.
 func (l *Log) Retire() (gone <-chan struct{}) {
 	l.failure.CompareAndSwap(nil, &failure{ErrRetired})
@@ -70,7 +70,7 @@ func (l *Log) removeDir() bool {
 	}
 	if err != nil {
 		l.opts.Logger.Warn(
-			"deleting a log that was replaced failed, the next start tries it again",
+			"failed to delete a replaced revision log; will retry at the next startup",
 			zapFile(l.opts.Dir),
 			zapError(err),
 		)

@@ -33,7 +33,7 @@ const (
 	// maxFileBytes is a header and MaxSegmentBytes plus one record of MaxRecordBytes, all
 	// encrypted. Offsets in a file fit into 32 bits.
 	maxFileBytes = encryptedHeaderBytes + recordPrefixBytes + maxMetaBytes + MaxSegmentBytes + MaxRecordBytes +
-		(MaxSegmentBytes/leastRecordBytes+1)*encryptedOverhead
+		(MaxSegmentBytes/minRecordBytes+1)*encryptedOverhead
 	_ = uint32(maxFileBytes)
 )
 
@@ -47,21 +47,21 @@ const (
 
 // segFile is the file of one segment.
 type segFile struct {
-	id   uint64   // set once
-	name string   // set once
-	f    vfs.File // set once; closed when refs reaches zero
-	room int64    // set once: preallocated length; 0 if the file existed before
+	id       uint64   // set once
+	name     string   // set once
+	f        vfs.File // set once; closed when refs reaches zero
+	capacity int64    // set once: preallocated length; 0 if the file existed before
 	// key is nil if the file is plaintext. It is set before the file has records; Log.mu guards it
 	// until then.
 	key *encryption.FileKey
-	// repair is that of the Options. Set once.
+	// repair is Options.Repair. Set once.
 	repair func(base.Revision, uint32, *CorruptError) (Record, error)
 
 	// mapping is nil if the platform has none or it would not show later writes.
 	// It is set at most once while the file is in use.
 	mapping atomic.Pointer[mapping]
 
-	// write serialises the flushes of the applier and of SyncTo, so that each byte
+	// write serializes the flushes of the applier and of SyncTo, so that each byte
 	// is written once.
 	write struct {
 		sync.Mutex
@@ -121,7 +121,7 @@ func (l *Log) newHeader(id uint64) ([]byte, *encryption.FileKey, error) {
 }
 
 // readHeader reads and checks the header of segment id. The error is a *CorruptError, a
-// *encryption.MissingKeyError, encryption.ErrWrongKey, or that of reading. The key is nil if the
+// *encryption.MissingKeyError, encryption.ErrWrongKey, or an I/O error. The key is nil if the
 // segment is plaintext.
 func readHeader(f vfs.File, id uint64, keys *encryption.Keys) (*encryption.FileKey, error) {
 	b := make([]byte, encryptedHeaderBytes)
@@ -183,7 +183,7 @@ func (l *Log) newFile(size int64) (_ *segFile, err error) {
 		return nil, err
 	}
 	l.dirDirty.Store(true)
-	sf := &segFile{id: id, name: name, f: f, room: size, repair: l.opts.Repair}
+	sf := &segFile{id: id, name: name, f: f, capacity: size, repair: l.opts.Repair}
 	if err := l.initFile(sf); err != nil {
 		return nil, errors.Join(err, f.Close(), l.opts.FS.Remove(name))
 	}
@@ -192,7 +192,7 @@ func (l *Log) newFile(size int64) (_ *segFile, err error) {
 
 func (l *Log) initFile(sf *segFile) error {
 	f := sf.f
-	if err := f.Preallocate(sf.room); err != nil {
+	if err := f.Preallocate(sf.capacity); err != nil {
 		return err
 	}
 	// Map before writing the header: this shows whether mappings of this file system

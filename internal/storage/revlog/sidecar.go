@@ -16,17 +16,17 @@ import (
 //
 //	header | entries: size of the record, meta | keys | crc u32
 //
-// In that of an encrypted segment everything between header and crc is encrypted with the key of
-// the segment. So the keys of both are there or missing together. A bad one is rebuilt from the
-// segment.
+// If the segment is encrypted, everything between the header and the crc is encrypted with the
+// segment's key, so either both files can be decrypted or neither can. A bad sidecar is rebuilt
+// from its segment.
 const (
 	sidecarMagic       = "KEELSIDE"
 	sidecarVersion     = 1
 	sidecarHeaderBytes = 56
 	sidecarCRCBytes    = 4
 
-	// leastEntryBytes is the smallest entry: size, flags, main, key length.
-	leastEntryBytes = 4
+	// minEntryBytes is the smallest entry: size, flags, main, key length.
+	minEntryBytes = 4
 )
 
 // sidecarBuilder builds the sidecar of a segment from its records in order.
@@ -113,13 +113,9 @@ func parseSidecar(b []byte, info SegmentInfo, key *encryption.FileKey) (*sidecar
 	if flags != sidecarFlags(key) {
 		return nil, errors.New("only one of segment and sidecar is encrypted")
 	}
-	id, bytes, records := binary.LittleEndian.Uint64(
-		b[16:],
-	), binary.LittleEndian.Uint64(
-		b[24:],
-	), binary.LittleEndian.Uint64(
-		b[32:],
-	)
+	id := binary.LittleEndian.Uint64(b[16:])
+	bytes := binary.LittleEndian.Uint64(b[24:])
+	records := binary.LittleEndian.Uint64(b[32:])
 	if id != info.ID || bytes != uint64(info.Bytes) || records != uint64(info.Records) {
 		return nil, fmt.Errorf("it describes segment %016x with %d records in %d bytes", id, records, bytes)
 	}
@@ -132,7 +128,7 @@ func parseSidecar(b []byte, info SegmentInfo, key *encryption.FileKey) (*sidecar
 	}
 	entries, keys := binary.LittleEndian.Uint64(b[40:]), binary.LittleEndian.Uint64(b[48:])
 	rest := uint64(len(text))
-	if entries > rest || keys != rest-entries || records > entries/leastEntryBytes {
+	if entries > rest || keys != rest-entries || records > entries/minEntryBytes {
 		return nil, errSidecar
 	}
 	return &sidecar{

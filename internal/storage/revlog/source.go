@@ -39,7 +39,7 @@ func (s *source) extent(i int) (from, to int64) {
 	return from, to
 }
 
-// decrypts returns how much memory record needs for record i: 0 if that is plaintext.
+// decrypts returns the buffer size needed to decrypt record i, or 0 if the record is plaintext.
 func (s *source) decrypts(i int) int {
 	if s.file.key == nil || int64(s.tab.pos[i].offset) >= s.tailOff {
 		return 0
@@ -52,7 +52,7 @@ func (s *source) decrypts(i int) int {
 // mapping, new memory. An encrypted one is decrypted into memory, which is empty and has the
 // capacity decrypts(i), or into new memory if it is nil.
 //
-// A damaged record comes from elsewhere, see Options.Repair.
+// A damaged record is fetched through Options.Repair.
 func (s *source) record(i int, r *Record, memory []byte) error {
 	if err := s.stored(i, r, memory); err != nil {
 		return s.repaired(i, r, err)
@@ -60,8 +60,8 @@ func (s *source) record(i int, r *Record, memory []byte) error {
 	return nil
 }
 
-// repaired reads record i from elsewhere. cause is the error of reading it here, which it returns if
-// there is no other copy.
+// repaired fetches record i through Options.Repair. cause is the error from reading the local copy,
+// and is returned if there is no other copy.
 func (s *source) repaired(i int, r *Record, cause error) error {
 	if s.file.repair == nil || s.local {
 		return cause
@@ -177,8 +177,8 @@ func (s *source) scan(i int, to base.Revision, yield func(Record) bool) (bool, e
 type readAhead struct{ window, until int64 }
 
 const (
-	leastAhead = 64 << 10
-	mostAhead  = 2 << 20
+	minReadAhead = 64 << 10
+	maxReadAhead = 2 << 20
 )
 
 // reach must be called before each record is read, with the record's end.
@@ -186,11 +186,11 @@ func (a *readAhead) reach(mapped []byte, end int64) {
 	switch {
 	case a.window == 0:
 		a.until = end // no readahead for the first record
-		a.window = leastAhead
+		a.window = minReadAhead
 	case end > a.until:
 		vfs.WillNeed(mapped, a.until, end+a.window)
 		a.until = end + a.window/2
-		a.window = min(2*a.window, mostAhead)
+		a.window = min(2*a.window, maxReadAhead)
 	}
 }
 

@@ -12,19 +12,18 @@ import (
 // spareRetry is how often SpaceOK retries after a full disk.
 const spareRetry = time.Second
 
-// The active segment and two spares are preallocated. So SpaceOK fails long before the
-// disk is full: the server then refuses requests that grow the store, while deletes and
-// compactions still have preallocated space. Reclaim may use one of the spares if there is
-// no other space.
+// The active segment and two spares are preallocated, so SpaceOK fails long before Append
+// does. The server then rejects requests that grow the store, while deletes and compactions
+// still have preallocated space. Reclaim may use one of the spares if there is no other space.
 //
 //	[ active: used | free ]   [ spare ] [ spare ]      SpaceOK
 //	[ active: used | free ]   [ spare ]                ErrNoSpace; Append and Reclaim work
 //	[ active: used | free ]                            ErrNoSpace; Append works
 const spares = 2
 
-// sizeShare: a new segment takes 1/sizeShare of the log, between Options.FirstBytes and
-// SegmentBytes. So the preallocated space is proportional to the data, and a spare is large
-// enough for rewriting nearly any segment.
+// sizeShare sets the size of a new segment to 1/sizeShare of the log, clamped between
+// Options.FirstBytes and SegmentBytes. This keeps the preallocated space proportional to the
+// data, and makes a spare large enough for rewriting nearly any segment.
 const sizeShare = 16
 
 // segmentBytes returns the size of a new segment.
@@ -70,9 +69,9 @@ func (l *Log) SpaceOK() error {
 func (l *Log) Room() (bytes int64, full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	bytes = l.reported.room.Load()
+	bytes = l.reported.free.Load()
 	for _, sf := range l.mu.spares {
-		bytes += sf.room - firstRecord(sf.key)
+		bytes += sf.capacity - firstRecord(sf.key)
 	}
 	return bytes, l.mu.spareErr != nil
 }
@@ -81,12 +80,12 @@ func (l *Log) Room() (bytes int64, full bool) {
 // freed.
 func (l *Log) MakeSpares() {
 	if err := l.makeSpares(); err != nil && errors.Is(err, vfs.ErrNoSpace) {
-		l.opts.Logger.Warn("no room for the next segment", zapFile(l.opts.Dir), zapError(err))
+		l.opts.Logger.Warn("no space to preallocate the next segment", zapFile(l.opts.Dir), zapError(err))
 	}
 }
 
-// GiveUpSpare deletes a spare, unless it is the last one. It calls take, which may use the space, before
-// another one is created.
+// GiveUpSpare deletes a spare, unless it is the last one, and then calls take. No new spare is
+// created until take returns, so take can claim the freed space.
 func (l *Log) GiveUpSpare(take func()) error {
 	l.spareMu.Lock()
 	defer l.spareMu.Unlock()
@@ -134,7 +133,7 @@ func (l *Log) makeSparesLocked() error {
 				return l.fail(err)
 			}
 		} else {
-			l.mapActive(sf, sf.room)
+			l.mapActive(sf, sf.capacity)
 		}
 		l.mu.Lock()
 		l.mu.spareErr, l.mu.spareTried = err, l.opts.Clock.Now()
@@ -197,7 +196,7 @@ func (l *Log) takeSpare() (*segFile, error) {
 func (l *Log) popSpare(size int64) *segFile {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	i := slices.IndexFunc(l.mu.spares, func(sf *segFile) bool { return sf.room >= size })
+	i := slices.IndexFunc(l.mu.spares, func(sf *segFile) bool { return sf.capacity >= size })
 	if i < 0 {
 		return nil
 	}

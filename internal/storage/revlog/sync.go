@@ -55,11 +55,11 @@ func (l *Log) SyncTo(m Manifest) error {
 	return l.storageError(err)
 }
 
-// Writeback writes the tail, and waits until the device has it and until sealed segments
-// are finished. Call it after each WritebackBytes when filling a log fast: then SyncTo has
-// little left to write, and syncs of the raft log on the same disk are not delayed. Nothing
-// is durable after it. Small syncs instead would each flush the disk's cache, also for what
-// others wrote. Applier only.
+// Writeback writes the tail, then waits until it has reached the device and any sealed segments
+// are finished. Call it after every WritebackBytes when filling a log quickly, so that SyncTo has
+// little left to write and raft log syncs on the same disk are not delayed. Writeback does not make
+// anything durable. Frequent small syncs would, but each would flush the disk's entire cache,
+// including other writers' data. Applier only.
 func (l *Log) Writeback() error {
 	if err := l.failed(); err != nil {
 		return err
@@ -176,7 +176,7 @@ func (l *Log) finishSealed() {
 	for _, g := range set.sealed {
 		if err := l.finish(g); err != nil {
 			if err = l.storageError(err); errors.Is(err, vfs.ErrNoSpace) {
-				l.opts.Logger.Warn("no room to finish a sealed segment", zapFile(g.file.name), zapError(err))
+				l.opts.Logger.Warn("no space to finish a sealed segment", zapFile(g.file.name), zapError(err))
 			}
 			return
 		}

@@ -15,8 +15,8 @@ type position struct {
 	offset uint32 // from the start of the file
 }
 
-// table maps the revisions of one segment to positions. It is immutable. That of the active
-// segment grows by append, which does not change earlier copies.
+// table maps the revisions of one segment to positions. It is immutable: the active segment's
+// table grows by appending, which does not affect earlier copies.
 type table struct {
 	base int64 // main revision of the first record
 	pos  []position
@@ -80,11 +80,11 @@ func (t *table) order(i int) uint64 { return uint64(t.pos[i].delta)<<32 | uint64
 // nearRecords is the first stride of bracket.
 const nearRecords = 8
 
-// search returns the index of the first record at or after x. Halving would take a cache
-// miss per step. Main revisions are spread evenly, so interpolation comes close. Within a
-// transaction sub revisions are consecutive, so a second step is exact. From there,
-// doubling strides find a bracket, which is halved: at worst this takes twice the steps of
-// halving alone. A second interpolation was measured and costs more than it saves.
+// search returns the index of the first record at or after x. A plain binary search would take a
+// cache miss per step. Main revisions are spread evenly, so interpolation comes close, and sub
+// revisions are consecutive within a transaction, so a second step is exact. From there, a
+// galloping search finds a bracket for the final binary search. The worst case takes twice as many
+// steps as a binary search alone. A second interpolation was measured to cost more than it saves.
 func (t *table) search(x uint64) int {
 	lo, hi := 0, len(t.pos)-1
 	below, above := t.order(lo), t.order(hi)

@@ -9,18 +9,18 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// Sums is what Verify has read.
+// Sums summarizes what Verify read.
 type Sums struct {
 	Segments int // with records
 	Records  int64
-	// Open is why the records of the active segment end before its file does, "" if they do not:
-	// a write was not finished, or the segment is damaged. Only a manifest tells which.
+	// Open explains why the active segment's records end before its file does, or is empty. The cause
+	// is either an unfinished write or corruption; only a manifest can tell which.
 	Open string
 }
 
-// Verify checks the checksums of all segments in dir without a manifest and without a key: both
-// may be out of reach, as a checkpoint is encrypted too. No Log may have the directory open. Damage
-// of a sealed segment is a *CorruptError.
+// Verify checks the checksums of all segments in dir. It needs neither a manifest nor a key, because
+// the manifest is in a checkpoint that may itself be encrypted. No Log may have the directory open.
+// Corruption in a sealed segment is reported as a *CorruptError.
 func Verify(fsys vfs.FS, dir string) (s Sums, err error) {
 	names, err := fsys.List(dir)
 	if err != nil {

@@ -35,7 +35,7 @@ func (l *Log) Publish() *View {
 func (l *Log) report() {
 	l.reported.bytes.Store(l.app.end())
 	l.reported.records.Store(int64(len(l.app.tab.pos)))
-	l.reported.room.Store(l.app.limit - l.app.end())
+	l.reported.free.Store(l.app.limit - l.app.end())
 }
 
 // TryRef takes a reference. It returns false if the last one was released already.
@@ -81,8 +81,8 @@ func (v *View) Record(rev base.Revision) (Record, error) {
 	return r, err
 }
 
-// Stored returns the record of rev as AppendRecord encodes it. If it is damaged, that is an error, also
-// with Options.Repair.
+// Stored returns the record of rev as AppendRecord encodes it. It returns an error for a damaged
+// record even if Options.Repair is set.
 func (v *View) Stored(rev base.Revision) ([]byte, error) {
 	var r Record
 	if err := v.Local().read(rev, &r); err != nil {

@@ -13,7 +13,7 @@ import (
 )
 
 // walkBytes is the size of one read of a walk. Processing it takes 0.1 ms, after which the
-// walk yields the processor.
+// walk yields to other goroutines.
 const walkBytes = 256 << 10
 
 // walker reads a segment file from start to end with ordinary reads, checks it, and yields
@@ -21,7 +21,7 @@ const walkBytes = 256 << 10
 type walker struct {
 	f         vfs.File
 	encrypted bool
-	key       *encryption.FileKey // without that of an encrypted file only checksums are checked
+	key       *encryption.FileKey // if nil for an encrypted file, only checksums are verified
 	id        uint64
 	bytes     int64 // end of the last record
 	yield     func(offset int64, raw []byte, r *Record) error
@@ -146,9 +146,9 @@ func (w *walker) corrupt(off int64, why string) error {
 // offset. No Log may have the directory open. It changes nothing. The record is valid until
 // yield returns; an error from yield ends the walk.
 //
-// Of a segment whose key is missing or wrong only the checksums are checked. The error is a
-// *encryption.MissingKeyError or encryption.ErrWrongKey then, after all segments were read, unless
-// one is damaged.
+// If a segment's key is missing or wrong, only its checksums are verified. Walk then continues
+// with the other segments and, unless one is damaged, returns a *encryption.MissingKeyError or
+// encryption.ErrWrongKey at the end.
 func Walk(
 	fs vfs.FS,
 	keys *encryption.Keys,
@@ -159,7 +159,8 @@ func Walk(
 	return walkAll(m, func(info SegmentInfo) error { return walkOne(fs, keys, dir, info, yield) })
 }
 
-// walkAll walks over each segment of m. It returns the first error, and that of a key at the end.
+// walkAll walks each segment of m. It stops at the first error, except that a key error is
+// returned only after all segments have been walked.
 func walkAll(m Manifest, walk func(SegmentInfo) error) error {
 	if err := m.check(); err != nil {
 		return err

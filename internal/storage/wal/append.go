@@ -25,7 +25,7 @@ const keepBufferBytes = 8 << 20
 // their Data. ErrOutOfOrder and vfs.ErrNoSpace (without ErrFailed) mean that
 // nothing was written and the log is unchanged. ErrFailed is final.
 //
-//	make room -> encode -> write -> sync -> visible to readers
+//	reserve space -> encode -> write -> sync -> visible to readers
 func (w *WAL) Append(hs *raftpb.HardState, ents []*raftpb.Entry, mustSync bool) error {
 	w.tail.Lock()
 	defer w.tail.Unlock()
@@ -35,7 +35,7 @@ func (w *WAL) Append(hs *raftpb.HardState, ents []*raftpb.Entry, mustSync bool) 
 	if err := w.checkOrder(ents); err != nil {
 		return err
 	}
-	if err := w.makeRoomLocked(w.batchBound(ents)); err != nil {
+	if err := w.ensureSpaceLocked(w.batchBound(ents)); err != nil {
 		return err
 	}
 	w.tail.buf = w.tail.buf[:0]
@@ -75,7 +75,7 @@ func (w *WAL) saveSnapshotLocked(index base.Index, term base.Term, data []byte) 
 	if bytes.Equal(data, w.tail.snapshot) {
 		return nil
 	}
-	if err := w.makeRoomLocked(int64(len(data)) + recordOverhead); err != nil {
+	if err := w.ensureSpaceLocked(int64(len(data)) + recordOverhead); err != nil {
 		return err
 	}
 	w.tail.buf = w.tail.buf[:0]
@@ -102,7 +102,7 @@ func (w *WAL) usableLocked() error {
 	return w.renewLocked()
 }
 
-// checkOrder refuses entries that would leave a gap in the log, or that begin
+// checkOrder rejects entries that would leave a gap in the log, or that begin
 // before its first entry.
 func (w *WAL) checkOrder(ents []*raftpb.Entry) error {
 	if len(ents) == 0 {
@@ -193,11 +193,11 @@ func (w *WAL) flushLocked(sync bool) error {
 		}
 		t.off += int64(len(t.buf))
 		t.unsynced += int64(len(t.buf))
-		w.left.Store(t.room - t.off)
+		w.left.Store(t.capacity - t.off)
 		t.seg.end.Store(t.off)
 		t.batchBytes += (int64(len(t.buf)) - t.batchBytes) / averagedBatches
-		if from := min(t.room/2, fillFromBytes); t.off > from && t.batchBytes < fillBelowBytes {
-			w.spare.fill(float64(len(t.buf)) / float64(t.room-from))
+		if from := min(t.capacity/2, fillFromBytes); t.off > from && t.batchBytes < fillBelowBytes {
+			w.spare.fill(float64(len(t.buf)) / float64(t.capacity-from))
 		}
 	}
 	if cap(t.buf) > keepBufferBytes {
@@ -225,9 +225,9 @@ func (w *WAL) syncLocked() error {
 	return nil
 }
 
-// syncTailLocked calls a sync of the last segment. If that fails, it writes the unsynced bytes once more,
-// as far as it can. Linux may keep them in the page cache as clean pages. The next process would read
-// them, and its sync would not write them.
+// syncTailLocked calls sync, which syncs the last segment. If that fails, it makes a best-effort
+// attempt to write the unsynced bytes again. Linux may otherwise keep them in the page cache as clean
+// pages, which the next process would read but its sync would never write to disk.
 func (w *WAL) syncTailLocked(sync func() error) error {
 	t := &w.tail
 	err := w.barrier(sync)

@@ -72,8 +72,8 @@ func (s *scanner) checkAll(limiter func(bytes int)) error {
 	}
 }
 
-// typeCheck checks that the records of one segment are what their types say. The checksum does not cover
-// the type. It refuses only what a start would refuse.
+// typeCheck verifies that the records of one segment match their types, because the checksum does
+// not cover the type. It rejects only what Open would reject.
 type typeCheck struct {
 	records   int
 	metadata  []byte

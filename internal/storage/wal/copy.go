@@ -13,10 +13,10 @@ import (
 // copyBatchBytes is how much Copy collects for one write.
 const copyBatchBytes = 1 << 20
 
-// Copy copies segments of the log in from to opts.Dir, and syncs them. Of each one the first Bytes
-// are copied, which end with a record. The log has no encrypted segment. With opts.Keys the data of
-// entries is encrypted in the copy; otherwise the files are equal. progress is called with the
-// number of bytes that were read.
+// Copy copies the given segments from the directory from to opts.Dir and syncs them. It copies the
+// first Bytes of each segment, which must end on a record boundary. The source must not be encrypted.
+// With opts.Keys, entry data is encrypted in the copy; otherwise the files are identical. progress is
+// called with the number of bytes read.
 func Copy(ctx context.Context, opts Options, from string, segments []SegmentInfo, progress func(bytes int)) error {
 	w := &WAL{opts: opts.withDefaults()}
 	s := &scanner{}
@@ -84,7 +84,7 @@ func (w *WAL) copySegment(
 }
 
 // copyRecord adds a record to the batch. If the copy is encrypted its checksums differ, because
-// they are those of the encrypted bytes.
+// they cover the ciphertext.
 func (w *WAL) copyRecord(rec record) error {
 	t := &w.tail
 	switch rec.kind {

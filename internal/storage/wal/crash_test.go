@@ -60,7 +60,7 @@ func (m *crashModel) check(running *memfs.Mem, mode memfs.CrashMode, cut, seed u
 		return nil
 	}
 	opts := testOptions(disk)
-	if opts.Keys != nil { // a start with the same data key, another one, or none
+	if opts.Keys != nil { // restart with the same data key, another one, or none
 		opts.Keys = keysOf(1, 2, uint32(seed%3))
 	}
 	w, r, err := Open(opts, Position{})

@@ -23,7 +23,7 @@ func Create(opts Options, metadata []byte) (*WAL, error) {
 	if err != nil {
 		return nil, fmt.Errorf("wal: create %s: %w", opts.Dir, err)
 	}
-	w.spare = newSpare(opts, w.tail.room)
+	w.spare = newSpare(opts, w.tail.capacity)
 	return w, nil
 }
 
@@ -45,9 +45,9 @@ func create(opts Options, metadata []byte) (*WAL, error) {
 	if err := w.openSegment(SegmentInfo{Name: segmentName(0, 0)}); err != nil {
 		return nil, err
 	}
-	w.tail.seg, w.tail.room = w.index.segs[0], opts.FirstBytes
+	w.tail.seg, w.tail.capacity = w.index.segs[0], opts.FirstBytes
 	w.tail.seg.key = key
-	w.left.Store(w.tail.room - w.tail.off)
+	w.left.Store(w.tail.capacity - w.tail.off)
 	w.tail.seg.end.Store(w.tail.off)
 	w.index.table.reset(0, 0)
 	return w, nil
@@ -68,7 +68,7 @@ func makeSegmentFile(fs vfs.FS, name string, bytes int64) (vfs.File, error) {
 	return file, nil
 }
 
-// writeFirst creates the first segment, with a head and no entry. info is that of its key.
+// writeFirst creates the first segment, with a head and no entries. info describes its key.
 func (w *WAL) writeFirst(info []byte) error {
 	t := &w.tail
 	w.encodeHeadLocked(info)

@@ -11,7 +11,7 @@ import (
 // errNoSpare means that the log could not switch segments: there is no next one.
 var errNoSpare = errors.New("wal: there is no next segment")
 
-// makeRoomLocked makes sure that the next bytes bytes go to preallocated space,
+// ensureSpaceLocked makes sure that the next bytes bytes go to preallocated space,
 // so that writing them cannot fail on a full disk:
 //
 //  1. they fit into the current segment, or
@@ -19,28 +19,28 @@ var errNoSpare = errors.New("wal: there is no next segment")
 //  3. the current segment grows: the batch is larger than a segment, or there
 //     is no spare (the disk is full, or there are no more file descriptors).
 //
-// vfs.ErrNoSpace means that none of it worked and nothing changed.
-func (w *WAL) makeRoomLocked(bytes int64) error {
+// vfs.ErrNoSpace means that none of these worked and nothing changed.
+func (w *WAL) ensureSpaceLocked(bytes int64) error {
 	t := &w.tail
-	if t.off+bytes <= t.room && !w.leaving.Load() {
+	if t.off+bytes <= t.capacity && !w.leaving.Load() {
 		return nil
 	}
 	if t.off > w.headBound() { // a segment without entries is never cut
 		if err := w.cutLocked(); err != nil && !errors.Is(err, errNoSpare) {
 			return err
 		}
-		if t.off+bytes <= t.room {
+		if t.off+bytes <= t.capacity {
 			return nil
 		}
 	}
 	err := t.seg.file.Preallocate(t.off + bytes)
 	switch {
 	case err == nil:
-		t.room = t.off + bytes
+		t.capacity = t.off + bytes
 		w.left.Store(bytes)
 		return nil
 	case errors.Is(err, vfs.ErrNoSpace):
-		return fmt.Errorf("wal: no room for %d bytes at the end of %s: %w", bytes, t.seg.name, err)
+		return fmt.Errorf("wal: no space for %d bytes at the end of %s: %w", bytes, t.seg.name, err)
 	}
 	return w.fail("preallocate "+t.seg.name, err)
 }
@@ -86,14 +86,14 @@ func (w *WAL) cutLocked() error {
 	w.index.Lock()
 	w.index.segs = append(w.index.segs, next)
 	w.index.Unlock()
-	t.seg, t.off, t.room = next, off, max(size, off)
+	t.seg, t.off, t.capacity = next, off, max(size, off)
 	w.leaving.Store(false)
-	w.left.Store(t.room - t.off)
+	w.left.Store(t.capacity - t.off)
 	return nil
 }
 
-// Leave makes the next batch begin a new segment, if there is a spare. A start does not need the present one
-// after the next checkpoint then.
+// Leave makes the next batch start a new segment, if a spare is available. After the next checkpoint,
+// the current segment is then no longer needed for a restart.
 func (w *WAL) Leave() { w.leaving.Store(true) }
 
 // moveLocked does the disk work of cutLocked and returns the end of the head.

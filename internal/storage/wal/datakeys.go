@@ -13,7 +13,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// KeyUse is what is stored under one data key.
+// KeyUse describes how much data is stored under one data key.
 type KeyUse struct {
 	Files int
 	Bytes int64 // length of the files, preallocated zeros included
@@ -78,10 +78,10 @@ func keyUse(fsys vfs.FS, name string) (number uint32, bytes int64, err error) {
 	return 0, bytes, nil
 }
 
-// Outdated returns the index from which on no entry is in an outdated segment (Keys.Outdated); 0 if
-// no segment before the current one is. When a checkpoint has all entries before that index,
-// ReleaseTo deletes the outdated files. A member without new entries needs it: the entries that
-// usually stay for slow followers would keep these files for ever.
+// Outdated returns the first index after the last outdated segment (see Keys.Outdated), or 0 if no
+// segment before the current one is outdated. Once a checkpoint covers all entries before that index,
+// ReleaseTo can delete the outdated files. An idle member needs this, because the entries that are
+// normally retained for slow followers would otherwise pin these files forever.
 func (w *WAL) Outdated() base.Index {
 	w.index.RLock()
 	defer w.index.RUnlock()

@@ -1,40 +1,40 @@
-// Package wal is the raft log on disk, in etcd's WAL format: a member can
-// continue in a directory that etcd wrote, and the other way round.
-// docs/reference/format/wal.md draws the bytes.
+// Package wal stores the raft log on disk in etcd's WAL format, so a member can
+// take over a directory that etcd wrote, and vice versa. The format is described
+// in docs/reference/format/wal.md.
 //
-// # Job
+// # Overview
 //
 // Append writes one batch of entries and its hard state with one WriteAt and at
 // most one SyncData. Open reads the log back: all entries after a position, the
 // last hard state and the member's metadata. ReadEntries reads entries for
 // followers that need more than raft keeps in memory.
 //
-// # Promises
+// # Guarantees
 //
-//   - What a successful Append synced is found by every later Open. Of what was
-//     not synced a prefix is found, or nothing.
-//   - A tail torn by a crash is truncated to the last good record. A copy with
+//   - Everything that a successful Append synced is found by every later Open. Of
+//     the unsynced data, Open finds a prefix, which may be empty.
+//   - A tail torn by a crash is truncated to the last good record, and a copy with
 //     the suffix .broken is kept. Any other damage is a *CorruptError and the log
-//     does not open: entries are never dropped silently.
+//     does not open, so entries are never dropped silently.
 //   - Every entry that is read is checked against its checksum.
-//   - With Options.Keys no file has the data of an entry in plaintext, except those
-//     written before. Outdated says how these are removed. A log whose key is
-//     missing or wrong does not open, and no file is changed.
-//   - A failed write or sync is permanent (ErrFailed): the content of the file
-//     is unknown after it, so the log refuses all further writes.
-//   - A full disk is detected early: segments are preallocated, and the next one
-//     exists before the current one is full. SpaceOK reports when it cannot be
-//     created, while the current segment still has room.
+//   - With Options.Keys, entry data is never written in plaintext. See Outdated for
+//     how older plaintext files are removed. If a key is missing or wrong, the log
+//     does not open and no file is changed.
+//   - A failed write or sync is permanent (ErrFailed). The file's content is unknown
+//     afterward, so the log rejects all further writes.
+//   - A full disk is detected early, because segments are preallocated and the next
+//     one is created before the current one is full. SpaceOK reports a failure to
+//     create it while the current segment still has free space.
 //
-// # Left to others
+// # The caller's responsibilities
 //
-// Which entries may be released (ReleaseTo), what entries mean, and stopping the
-// member after ErrFailed.
+// The caller interprets the entries, decides which may be released (ReleaseTo), and
+// stops the member after ErrFailed.
 //
 // # Goroutines
 //
-// One per open log, which creates the next segment (spare.go). Append,
-// SaveSnapshot and Close are serialised by a lock and meant for one log writer.
+// Each open log has one goroutine, which creates the next segment (spare.go). Append,
+// SaveSnapshot and Close are serialized by a lock and are meant for a single writer.
 // All other methods may be called from any goroutine.
 //
 // # Bytes on disk

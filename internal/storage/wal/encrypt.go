@@ -16,12 +16,11 @@ import (
 //
 //	crc | metadata | key | state | encrypted entry | entry without data | ...
 //
-// The checksums cover what is on the disk. So damage, and the end of a torn write, are found
-// without a key.
+// The checksums cover the bytes on disk, so corruption and torn writes are detected without a key.
 
-// renewLocked continues the log in a new segment if the current one is not under the current data
-// key, so that every new byte is. If there is no spare, an encrypted segment goes on meanwhile. A
-// plaintext one does not: the error is errNoSpare, and nothing changed.
+// renewLocked switches to a new segment if the current one does not use the current data key, so
+// that all new data does. If there is no spare, an encrypted segment stays in use for now, but a
+// plaintext one does not: renewLocked then returns errNoSpare and changes nothing.
 func (w *WAL) renewLocked() error {
 	old := w.tail.seg.key
 	if w.opts.Keys.Current() == old.Number() {
@@ -46,8 +45,8 @@ func (w *WAL) encryptLocked(head, data []byte) {
 	length := len(head) - uvarintLen(uint64(len(data)))
 	fields := head[:length-1] // the tag of the data is one byte
 
-	// The record begins with its checksum, which is known only afterwards. So the text is encrypted
-	// a bit behind its place, in the free part of the same buffer.
+	// The record begins with its checksum, which is known only after encryption. The ciphertext is
+	// therefore written slightly past its final position, in the free part of the same buffer.
 	at := len(t.buf) + recordOverhead + wire.RaftEntryHeadBytes
 	t.buf = slices.Grow(t.buf, at-len(t.buf)+len(data)+encryption.Overhead)
 	encrypted := t.seg.key.Encrypt(t.buf[:at], data, fields)[at:]
@@ -70,9 +69,8 @@ func parseEntryRecord(rec record, encrypted bool) (e wire.RaftEntry, err error) 
 	return e, err
 }
 
-// message returns the entry that parseEntryRecord decoded, with bytes of its own. key is that of
-// the segment; only Verify has none, and gets an encrypted entry without Data. The error is
-// encryption.ErrChanged.
+// message returns a copy of the entry that parseEntryRecord decoded. key is the segment's key. It is
+// nil only for Verify, which gets encrypted entries without Data. The error is encryption.ErrChanged.
 func (rec record) message(e wire.RaftEntry, key *encryption.FileKey) (*raftpb.Entry, error) {
 	switch {
 	case rec.kind == KindEntry:

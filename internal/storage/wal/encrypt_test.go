@@ -146,7 +146,7 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	before, err := KeyUses(disk, testDir)
 	must(t, err)
 	if before[0].Files != 3 || len(before) != 1 {
-		t.Fatalf("%+v", before)
+		t.Fatalf("key uses before the conversion = %+v, want only 3 plaintext files", before)
 	}
 
 	opts.Keys = keysOf(1, 1, 1)
@@ -163,7 +163,7 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	after, err := KeyUses(disk, testDir)
 	must(t, err)
 	if after[1].Files != 1 || after[1].Bytes < 4096 || len(after) != 1 || w.Outdated() != 0 {
-		t.Fatalf("%+v", after)
+		t.Fatalf("key uses after the conversion = %+v, want only 1 file under key 1 and nothing outdated", after)
 	}
 	from := Position{Index: 40, Term: 1, Followed: true}
 	w, r = mustReopen(t, &w, opts, from)
@@ -260,7 +260,7 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 	uses, err := KeyUses(disk, testDir)
 	must(t, err)
 	if uses[0].Files != 2 || uses[1].Files != 1 || uses[2].Files != 2 {
-		t.Errorf("%+v", uses)
+		t.Errorf("key uses = %+v, want 2, 1 and 2 files under keys 0, 1 and 2", uses)
 	}
 	got, err := w.ReadEntries(1, last+1, 1<<20)
 	must(t, err)
@@ -268,7 +268,7 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 	_, r := mustReopen(t, &w, opts, Position{})
 	wantEntries(t, r.Entries, marked(1, last))
 	if w.tail.seg.seq != 4 {
-		t.Error("a start made another segment without need")
+		t.Error("reopening the log created an unnecessary segment")
 	}
 	must(t, w.ReleaseTo(w.Outdated()))
 	if uses, err = KeyUses(disk, testDir); err != nil || len(uses) != 1 || uses[2].Files != 1 {

@@ -8,16 +8,16 @@ import (
 )
 
 var (
-	// ErrFailed: a write or sync failed. It wraps the cause, and every later
-	// write returns it too.
+	// ErrFailed means that a write or sync failed. It is returned together with the
+	// cause, and every later write returns it too.
 	ErrFailed = errors.New("wal: a write to the log failed, it accepts nothing more")
-	// ErrClosed: the log was closed before the call.
+	// ErrClosed means that the log was closed before the call.
 	ErrClosed = errors.New("wal: log is closed")
-	// ErrCompacted: the index is before the first entry of the log.
+	// ErrCompacted means that the index is before the first entry of the log.
 	ErrCompacted = errors.New("wal: entry is no longer kept")
-	// ErrUnavailable: the index is after the last entry.
+	// ErrUnavailable means that the index is after the last entry.
 	ErrUnavailable = errors.New("wal: entry is not in the log")
-	// ErrOutOfOrder: the batch does not continue the log. Nothing was written.
+	// ErrOutOfOrder means that the batch does not continue the log. Nothing was written.
 	ErrOutOfOrder = errors.New("wal: batch does not continue the log")
 )
 
@@ -36,7 +36,8 @@ func (e *CorruptError) Error() string {
 
 // hintReplace is for a damaged log. This member has no other copy of the
 // entries, but the other members have them.
-const hintReplace = "check the disk; then remove this member from the cluster and add it again with an empty data directory, " +
+const hintReplace = "check the disk; then remove this member from the cluster " +
+	"and add it again with an empty data directory, " +
 	"or restore all members from a snapshot if it is the only one"
 
 // hintMissing is for a missing file.

@@ -125,7 +125,7 @@ func TestDamagedLengthIsNotATornWrite(t *testing.T) {
 	}
 }
 
-// TestCheckFindsEveryFlippedBit: the scrub finds what would stop the next start.
+// TestCheckFindsEveryFlippedBit checks that Check finds any corruption that would prevent a restart.
 func TestCheckFindsEveryFlippedBit(t *testing.T) {
 	disk := newDisk(t)
 	flipLog(t, disk)

@@ -88,7 +88,7 @@ func (h *history) classify(s *scanner, seg *segment, cause error, last bool) (to
 	return nil, corrupt(seg.name, s.off, "%s", bad.reason)
 }
 
-// add applies a record. It also refuses damaged records with a good checksum:
+// add applies a record. It also rejects damaged records with a good checksum:
 // the checksum does not cover the record type.
 func (h *history) add(seg *segment, f frame) error {
 	h.inSegment++
@@ -134,7 +134,7 @@ func (h *history) addMetadata(b []byte) error {
 		h.metadata = append([]byte{}, b...)
 	}
 	if !bytes.Equal(h.metadata, b) {
-		return fmt.Errorf("the metadata differs from that of the first segment")
+		return fmt.Errorf("the metadata differs from the first segment's")
 	}
 	return nil
 }

@@ -39,7 +39,7 @@ func (t *table) mark(i base.Index) (m Mark, ok bool) {
 }
 
 // MarkName is the file in the checkpoint directory that stores how far the raft
-// log was applied. A start refuses a raft log that ends before it.
+// log was applied. A member refuses to start with a raft log that ends before that point.
 const MarkName = "raftlog.mark"
 
 // The mark is kept outside of the log's directory, so that it stays when the log
@@ -87,7 +87,8 @@ func ReadMark(fsys vfs.FS, name string) (m Mark, err error) {
 		return Mark{}, nil
 	case err != nil:
 		return Mark{}, fmt.Errorf("wal: read mark: %w", err)
-	case len(b) != markBytes || string(b[:8]) != markMagic || crc32.Checksum(b[:28], castagnoli()) != binary.LittleEndian.Uint32(b[28:]):
+	case len(b) != markBytes || string(b[:8]) != markMagic ||
+		crc32.Checksum(b[:28], castagnoli()) != binary.LittleEndian.Uint32(b[28:]):
 		return Mark{}, fmt.Errorf("wal: read mark: %s holds none", name)
 	}
 	return Mark{
@@ -96,8 +97,8 @@ func ReadMark(fsys vfs.FS, name string) (m Mark, err error) {
 	}, nil
 }
 
-// ForeignError means that the state was not made from this log. Nothing was
-// changed.
+// ForeignError means that the member's state was not built from this log. No file
+// was changed.
 type ForeignError struct {
 	Dir    string
 	Reason string
@@ -114,7 +115,8 @@ func (e *ForeignError) Error() string {
 
 // hintForeign is for a log that was exchanged: acknowledged writes may be
 // missing in it.
-const hintForeign = "bring back the raft log that this member used last (is the right disk mounted there?); if it is gone, remove this member from the cluster " +
+const hintForeign = "bring back the raft log that this member used last (is the right disk mounted there?); " +
+	"if it is gone, remove this member from the cluster " +
 	"and add it again with an empty data directory, or restore a snapshot if it is the only one"
 
 // checkOrigin returns an error unless the state at h.from was made from this log.

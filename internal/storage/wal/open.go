@@ -14,7 +14,7 @@ import (
 //
 //	list -> lock -> replay -> repair the tail -> join with from
 //
-// If the current data key is not that of the last segment, the log continues in a new one.
+// If the last segment does not use the current data key, the log continues in a new segment.
 //
 // If the log does not contain from, the state is newer: it came from a leader as
 // a snapshot. It then replaces the log, and Open writes a snapshot record. If
@@ -26,7 +26,7 @@ func Open(opts Options, from Position) (*WAL, Replay, error) {
 		err = errors.Join(err, releaseAll(w.index.segs))
 		return nil, Replay{}, fmt.Errorf("wal: open %s: %w", w.opts.Dir, err)
 	}
-	w.spare = newSpare(w.opts, w.tail.room)
+	w.spare = newSpare(w.opts, w.tail.capacity)
 	err := w.join(h)
 	if err == nil {
 		err = w.renewLocked()

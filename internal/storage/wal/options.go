@@ -12,7 +12,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// DefaultSegmentBytes is etcd's size of a segment.
+// DefaultSegmentBytes is etcd's segment size.
 const DefaultSegmentBytes = 64_000_000
 
 // DefaultFirstBytes is the size of the first segment. Each one is twice as large
@@ -23,7 +23,7 @@ const DefaultFirstBytes = DefaultSegmentBytes / 32
 // slowSync is the duration from which a sync is logged as slow, as in etcd.
 const slowSync = time.Second
 
-// Options of a log.
+// Options configures a log.
 type Options struct {
 	FS  vfs.FS
 	Dir string
@@ -65,7 +65,7 @@ func (o Options) withDefaults() Options {
 	return o
 }
 
-// freeShare: a segment takes at most 1/freeShare of the free disk space, so that
+// freeShare limits a segment to 1/freeShare of the free disk space, so that
 // the log does not fill a small volume.
 const freeShare = 8
 

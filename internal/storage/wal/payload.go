@@ -14,7 +14,7 @@ import (
 )
 
 // The data of records, as etcd 3.7 encodes it. Appenders write the same bytes as
-// the protobuf library. Parsers accept every encoding of a message, but refuse
+// the protobuf library. Parsers accept every encoding of a message, but reject
 // values that no writer produces: the checksum does not cover the record type,
 // so a flipped bit there could turn one message into another.
 
@@ -151,7 +151,7 @@ func AppendMetadata(dst []byte, member base.MemberID, cluster base.ClusterID) []
 const firstRevisionField = 15
 
 // AppendFirstRevision adds to metadata the revision of the key space that the log
-// begins with: 1 in a new cluster, that of the snapshot in a restored one. Zero
+// begins with: 1 in a new cluster, or the snapshot's revision in a restored one. Zero
 // means unknown and adds nothing.
 func AppendFirstRevision(dst []byte, revision int64) []byte {
 	if revision == 0 {

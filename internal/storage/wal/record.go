@@ -12,7 +12,7 @@ import (
 //
 // A record is the protobuf message {type=1, crc=2, data=3}. The checksum covers
 // the data only. So each record has exactly one valid encoding, and the parser
-// refuses any other: this detects damage outside of the data.
+// rejects any other, which detects corruption outside the data.
 
 // Kind is the type of a record; the numbers are etcd's.
 type Kind uint8
@@ -24,7 +24,7 @@ const (
 	KindCRC      Kind = 4 // first record of each segment: the checksum so far
 	KindSnapshot Kind = 5 // state up to an index is durable outside the log
 
-	// Not of etcd, see docs/reference/format/encryption.md.
+	// These kinds do not exist in etcd; see docs/reference/format/encryption.md.
 	KindEncryptedEntry Kind = 75 // one raft entry whose Data is encrypted
 	KindKey            Kind = 76 // third record of an encrypted segment: which key it needs
 )
@@ -76,7 +76,7 @@ type record struct {
 // the log began, across segments. A record stores the value after its data.
 type chain uint32
 
-// castagnoli returns the table that selects the processor's CRC instruction.
+// castagnoli returns the table that selects the CPU's CRC instruction.
 func castagnoli() *crc32.Table { return crc32.MakeTable(crc32.Castagnoli) }
 
 func (c chain) add(data []byte) chain {
@@ -93,7 +93,7 @@ func lengthWord(n int) (word uint64, pad int) {
 	return word, pad
 }
 
-// parseLengthWord is the inverse of lengthWord and refuses any other word.
+// parseLengthWord is the inverse of lengthWord and rejects any other word.
 func parseLengthWord(word uint64) (n int64, pad int, ok bool) {
 	n = int64(word &^ (0xff << 56))
 	back, pad := lengthWord(int(n))

@@ -117,8 +117,11 @@ func (s *scanner) check(f *frame, body, padding []byte) string {
 			return fmt.Sprintf("checksum %08x does not continue %08x", sum, s.sum)
 		}
 		s.started = true
-	} else if sum = s.sum.add(rec.data); uint32(sum) != rec.crc {
-		return fmt.Sprintf("checksum is %08x, the record says %08x", uint32(sum), rec.crc)
+	} else {
+		sum = s.sum.add(rec.data)
+		if uint32(sum) != rec.crc {
+			return fmt.Sprintf("checksum is %08x, the record says %08x", uint32(sum), rec.crc)
+		}
 	}
 	s.sum, f.record = sum, rec
 	return ""

@@ -13,9 +13,8 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// TestFullDiskIsSeenOneSegmentAhead fills the disk. First SpaceOK fails while there
-// is room, then Append refuses without harm, and all works again after space was
-// freed.
+// TestFullDiskIsSeenOneSegmentAhead fills the disk. SpaceOK must fail while entries still
+// fit, Append must then fail without harm, and both must work again once space is freed.
 func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -24,7 +23,7 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 	w := mustCreate(t, opts)
 	awaitSpare(w)
 	must(t, w.SpaceOK())
-	disk.SetQuota(disk.UsedBytes()) // room for the current segment and the spare
+	disk.SetQuota(disk.UsedBytes()) // enough for the current segment and the spare
 
 	last := base.Index(0)
 	put := func(n int) error {
@@ -41,16 +40,16 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 	if err := w.SpaceOK(); !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) {
 		t.Fatalf("SpaceOK on a full disk: %v", err)
 	}
-	room := 0
+	fitted := 0
 	var err error
 	for err = put(1000); err == nil; err = put(1000) {
-		room++
+		fitted++
 	}
 	if !errors.Is(err, vfs.ErrNoSpace) || errors.Is(err, ErrFailed) {
 		t.Fatalf("append on a full disk: %v", err)
 	}
-	if room < 25 {
-		t.Fatalf("only %d entries fitted after the warning", room)
+	if fitted < 25 {
+		t.Fatalf("only %d entries fit after the warning, want at least 25", fitted)
 	}
 	must(t, put(1)) // a smaller one still fits
 	got, err := w.ReadEntries(1, last+1, 1<<30)
@@ -96,16 +95,16 @@ func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
 		last++
 	}
 	<-held.started // the next spare is being created
-	answer := make(chan error, 1)
-	go func() { answer <- w.SpaceOK() }()
+	result := make(chan error, 1)
+	go func() { result <- w.SpaceOK() }()
 	select {
-	case err := <-answer:
+	case err := <-result:
 		t.Fatalf("SpaceOK while nothing is known: %v", err)
 	default:
 	}
 	disk.SetQuota(disk.UsedBytes())
 	close(held.goOn)
-	if err := <-answer; !errors.Is(err, vfs.ErrNoSpace) {
+	if err := <-result; !errors.Is(err, vfs.ErrNoSpace) {
 		t.Fatalf("SpaceOK on a disk that is full: %v", err)
 	}
 	disk.SetQuota(0)
@@ -115,8 +114,8 @@ func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
 	}
 }
 
-// TestRoom: what Room reports fits, even if the disk is full otherwise. Deleting
-// released segments gives room again.
+// TestRoom checks that the bytes that Room reports fit even on a full disk, and that deleting
+// released segments frees space.
 func TestRoom(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -126,7 +125,7 @@ func TestRoom(t *testing.T) {
 		t.Fatal("no next segment on an empty disk")
 	}
 	if bytes, ahead := w.Room(); !ahead || bytes < opts.SegmentBytes || bytes > 2*opts.SegmentBytes {
-		t.Fatalf("%d bytes of room, %v", bytes, ahead)
+		t.Fatalf("Room = %d, %v; want between one and two segments, true", bytes, ahead)
 	}
 	disk.SetQuota(disk.UsedBytes())
 	last := base.Index(0)
@@ -139,7 +138,7 @@ func TestRoom(t *testing.T) {
 		last++
 	}
 	if last < 50 || w.AwaitRoom() {
-		t.Fatalf("%d entries until there was no room, next segment: %v", last, w.AwaitRoom())
+		t.Fatalf("%d entries fit and AwaitRoom = %v; want at least 50 and false", last, w.AwaitRoom())
 	}
 	for range 20 { // the reserve
 		must(t, w.SaveSnapshot(last, 1, voters(1)))
@@ -163,7 +162,7 @@ func TestSegmentsGrow(t *testing.T) {
 		for seq := w.tail.seg.seq; w.tail.seg.seq == seq; last++ {
 			must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
 		}
-		return w.tail.room
+		return w.tail.capacity
 	}
 	awaitSpare(w)
 	if used := disk.UsedBytes(); used > 3*opts.FirstBytes+8<<10 {
@@ -191,7 +190,7 @@ func TestSegmentsGrow(t *testing.T) {
 		fill()
 	}
 	if free, err := disk.FreeBytes(testDir); err != nil || free >= opts.FirstBytes {
-		t.Fatalf("no room for a segment where %d bytes are free, %v", free, err)
+		t.Fatalf("FreeBytes = %d, %v; want less than the smallest segment", free, err)
 	}
 }
 
@@ -205,7 +204,7 @@ func TestSameSnapshotAgain(t *testing.T) {
 	before, _ := w.Room()
 	must(t, w.SaveSnapshot(2, 1, voters(1)))
 	if after, _ := w.Room(); after != before {
-		t.Fatalf("%d bytes of room, then %d", before, after)
+		t.Fatalf("Room = %d after repeating a snapshot, want %d", after, before)
 	}
 	must(t, w.SaveSnapshot(3, 1, voters(1)))
 	_, r := mustReopen(t, &w, opts, Position{Index: 3, Term: 1})
@@ -367,7 +366,7 @@ func TestSpareIsFilledOnlyForSmallBatches(t *testing.T) {
 		opts.FirstBytes = DefaultFirstBytes
 		w := mustCreate(t, opts)
 		awaitSpare(w)
-		for i := base.Index(1); w.tail.off < w.tail.room*3/4; i++ {
+		for i := base.Index(1); w.tail.off < w.tail.capacity*3/4; i++ {
 			must(t, w.Append(nil, entriesOf(i, i, 1, bytes), true))
 		}
 		w.spare.state.Lock()

@@ -18,13 +18,12 @@ const (
 	// fillChunkBytes is written and synced at once while a spare is filled. A
 	// sync of the log may have to wait for one chunk: 2 ms at 125 MB/s.
 	fillChunkBytes = 256 << 10
-	// fillFromBytes of a segment, or half of a small one, are written before the spare gets zeros.
+	// fillFromBytes is how much of a segment is written (at most half) before filling the spare begins.
 	fillFromBytes = 1 << 20
-	// fillBelowBytes is the average size of a batch below which spares are filled. The zeros cost
-	// as many bytes as the batch. They save 12 KiB for each sync on ext4, and 4 KiB without a
-	// journal.
+	// fillBelowBytes is the average batch size below which spares are filled. Filling writes as many
+	// extra bytes as the batch has, and saves 12 KiB per sync on ext4, or 4 KiB without a journal.
 	fillBelowBytes = 8 << 10
-	// averagedBatches is about how many of the last batches make that average.
+	// averagedBatches is roughly the number of recent batches in that average.
 	averagedBatches = 64
 )
 
@@ -50,7 +49,7 @@ type spare struct {
 
 	state struct {
 		sync.Mutex
-		changed sync.Cond // state.L; signalled at every change of phase, and when filling ends
+		changed sync.Cond // state.L; signaled at every change of phase, and when filling ends
 		phase   phase
 		file    vfs.File // when ready
 		size    int64    // of the spare when ready, else of the segment before it
@@ -245,8 +244,8 @@ func (w *WAL) RetrySpare() {
 	w.spare.await()
 }
 
-// fill lets the zeros advance by a share of the spare. So they are written at the pace of the log, and
-// not in a burst that its syncs would wait for.
+// fill schedules another share of the spare to be zeroed. The zeros are thus written at the pace of
+// the log, rather than in a burst that would delay the log's syncs.
 func (s *spare) fill(share float64) {
 	if s.opts.NoSync {
 		return

@@ -22,7 +22,7 @@ func (w *WAL) repairTail(s *scanner, seg *segment, torn *badFrame) error {
 	if err != nil {
 		return err
 	}
-	room := (max(s.size, w.opts.FirstBytes) + 7) &^ 7 // a length word fits as a whole, or not at all
+	capacity := (max(s.size, w.opts.FirstBytes) + 7) &^ 7 // a length word fits as a whole, or not at all
 	if torn != nil || end > s.off {
 		reason := "bytes behind the last record"
 		if torn != nil {
@@ -30,10 +30,7 @@ func (w *WAL) repairTail(s *scanner, seg *segment, torn *badFrame) error {
 		}
 		w.opts.Logger.Warn(
 			"cutting an unfinished write off the end of the log",
-			zap.String(
-				"path",
-				seg.name,
-			),
+			zap.String("path", seg.name),
 			zap.Int64("offset", s.off),
 			zap.Int64("bytes", end-s.off),
 			zap.String("reason", reason),
@@ -45,26 +42,26 @@ func (w *WAL) repairTail(s *scanner, seg *segment, torn *badFrame) error {
 			return err
 		}
 	}
-	err = seg.file.Preallocate(room)
+	err = seg.file.Preallocate(capacity)
 	switch {
 	case errors.Is(err, vfs.ErrNoSpace):
 		// Append will use the spare as soon as there is one. Until then SpaceOK
 		// reports the error.
-		w.opts.Logger.Warn("no room to preallocate the last log segment", zap.String("path", seg.name), zap.Error(err))
-		room = s.off
+		w.opts.Logger.Warn("no space to preallocate the last log segment", zap.String("path", seg.name), zap.Error(err))
+		capacity = s.off
 	case err != nil:
 		return err
 	}
-	w.tail.seg, w.tail.off, w.tail.room = seg, s.off, room
-	w.left.Store(room - s.off)
+	w.tail.seg, w.tail.off, w.tail.capacity = seg, s.off, capacity
+	w.left.Store(capacity - s.off)
 	seg.end.Store(s.off)
 	w.tail.unsynced = s.off // it is not known what the last process has synced
 	return w.syncTailLocked(seg.file.Sync)
 }
 
-// keepBroken copies the segment up to end to a .broken file, for diagnosis. On a
-// full disk there is no copy: what is truncated was never acknowledged. Nor is
-// there one that would have to be deleted because of its data key.
+// keepBroken copies the segment up to end to a .broken file, for diagnosis. It skips the
+// copy on a full disk, which is safe because the truncated data was never acknowledged. It
+// also skips the copy if the data key is outdated, because the copy would have to be deleted.
 func (w *WAL) keepBroken(s *scanner, seg *segment, end int64) error {
 	if w.opts.Keys != nil && w.opts.Keys.Outdated(seg.key.Number()) {
 		return nil
@@ -72,7 +69,7 @@ func (w *WAL) keepBroken(s *scanner, seg *segment, end int64) error {
 	name := seg.name + brokenSuffix
 	err := copyTo(w.opts.FS, name, s, end)
 	if errors.Is(err, vfs.ErrNoSpace) {
-		w.opts.Logger.Warn("no room to keep a copy of the broken log segment", zap.String("path", name), zap.Error(err))
+		w.opts.Logger.Warn("no space to keep a copy of the broken log segment", zap.String("path", name), zap.Error(err))
 		return w.opts.FS.RemoveAll(name)
 	}
 	return err

@@ -61,21 +61,21 @@ func (s Summary) Valid() []Snapshot {
 // Verify reads all records of the log in dir. It changes and locks nothing. It
 // checks what Open checks, and calls yield, if not nil, for every record; an
 // error from yield ends it. Damage is a *CorruptError: the records before it
-// were yielded, and the summary covers them. It needs no key: the checksums are
-// those of the encrypted bytes.
+// were yielded, and the summary covers them. It needs no key, because the checksums
+// cover the ciphertext.
 func Verify(fs vfs.FS, dir string, yield func(Record) error) (Summary, error) {
 	return Decrypt(fs, dir, nil, yield)
 }
 
-// Decrypt is Verify, but also decrypts every entry if keys is not nil. The error may then be about
-// a key, as that of Open.
+// Decrypt is like Verify, but also decrypts every entry if keys is not nil. It may then return
+// the same key errors as Open.
 func Decrypt(fs vfs.FS, dir string, keys *encryption.Keys, yield func(Record) error) (Summary, error) {
 	return verify(fs, dir, &history{keys: keys}, yield)
 }
 
-// Inspect reads the whole log, like Decrypt, and compares it with its mark. damaged means that bytes
-// of it have changed; the summary covers the records before them. An error means that the right log
-// may be whole: files or keys are missing, or this is another log or an older copy.
+// Inspect reads the whole log, like Decrypt, and compares it with its mark. damaged reports that the
+// log is corrupt; the summary then covers the records before the corruption. An error means that an
+// intact log may still exist: files or keys are missing, or this is another log or an older copy.
 func Inspect(opts Options, mark Mark) (sum Summary, damaged bool, err error) {
 	h := &history{keys: opts.Keys, from: Position{Mark: mark}}
 	sum, err = verify(opts.FS, opts.Dir, h, nil)

@@ -25,16 +25,16 @@ type WAL struct {
 	// failure is set by the first failed write or sync and never cleared.
 	failure atomic.Pointer[error]
 
-	// tail is where records are written. Its lock serialises Append,
+	// tail is where records are written. Its lock serializes Append,
 	// SaveSnapshot and Close, and is held during writes and syncs.
 	tail struct {
 		sync.Mutex
-		seg    *segment
-		off    int64 // end of the last record
-		room   int64 // the file is preallocated up to here
-		sum    chain // after the last record
-		state  hardState
-		closed bool
+		seg      *segment
+		off      int64 // end of the last record
+		capacity int64 // the file is preallocated up to here
+		sum      chain // after the last record
+		state    hardState
+		closed   bool
 		// batchBytes is the moving average of the size of a write.
 		batchBytes int64
 		unsynced   int64 // bytes written since the last sync
@@ -57,10 +57,10 @@ type WAL struct {
 
 	leaving atomic.Bool // see Leave
 
-	// left is tail.room - tail.off, readable without tail's lock.
+	// left is tail.capacity - tail.off, readable without tail's lock.
 	left atomic.Int64
 
-	// release serialises ReleaseTo.
+	// release serializes ReleaseTo.
 	release struct {
 		sync.Mutex
 		files []string // released, not yet deleted, oldest first; base names
@@ -128,7 +128,7 @@ func (w *WAL) Room() (bytes int64, ahead bool) {
 // exists.
 func (w *WAL) AwaitRoom() bool { return w.spare.await() }
 
-// reserveShare: 1/reserveShare of the smallest segment is reserved, which is
+// reserveShare reserves 1/reserveShare of the smallest segment, which is
 // enough for 2000 snapshot records or 4000 elections.
 const reserveShare = 8
 

@@ -333,7 +333,7 @@ func TestCreateRefusesWhatIsThere(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
 	must(t, disk.MkdirAll(testDir))
-	writeFile(t, disk, testDir+"/first.tmp", []byte("of a start that was cut off"))
+	writeFile(t, disk, testDir+"/first.tmp", []byte("left by an interrupted Create"))
 	w := mustCreate(t, opts)
 	must(t, w.Close())
 	if _, err := Create(opts, testMetadata()); !errors.Is(err, fs.ErrExist) {

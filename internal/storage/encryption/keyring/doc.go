@@ -1,23 +1,24 @@
-// Package keyring keeps the data keys of a member. They are wrapped with an outer key, which is not in
-// the data directory. Package encryption uses the data keys. docs/reference/format/encryption.md has the bytes.
+// Package keyring manages the data keys that package encryption uses. They are stored wrapped with an
+// outer key, which is kept outside the data directory. The on-disk format is described in
+// docs/reference/format/encryption.md.
 //
 //	--encryption-key             member/keyring            encryption.Keys
 //	outer keys  (Sources)  --->  wrapped data keys  --->   data keys in memory
 //
-// # Promises
+// # Guarantees
 //
 //   - Without --encryption-key and without a keyring nothing is written, and Open returns nil.
-//   - A data key is durable in the keyring before a file uses it. It was also unwrapped once, to prove
-//     that the next start can do so.
-//   - All data keys are wrapped with the same outer key. When the outer key changes, all are wrapped
-//     again.
-//   - A running member does not need the source of the outer key: it has its data keys in memory. Only
-//     a start needs the source.
-//   - No error, log line or file has a key that is not wrapped.
+//   - Before any file uses a data key, the key is durable in the keyring and has been unwrapped once,
+//     to prove that the member will be able to restart.
+//   - All data keys are wrapped with the same outer key. When the outer key changes, they are all
+//     rewrapped.
+//   - The source of the outer key is required only at startup, because a running member has its data
+//     keys in memory.
+//   - No error, log line or file ever contains an unwrapped key.
 //
-// # Left to others
+// # The caller's responsibilities
 //
-// The caller holds the lock of the data directory. It starts Run, the only goroutine, and calls
-// Forget. Each encrypted checkpoint has a copy of the keyring. The caller takes a checkpoint soon after
-// a change, so that the newest copy is complete.
+// The caller holds the data directory's lock, starts Run (the only goroutine), and calls Forget. Each
+// encrypted checkpoint contains a copy of the keyring, so the caller should take a checkpoint soon
+// after a change to keep the newest copy complete.
 package keyring

@@ -15,14 +15,14 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// Entry is a line of the keyring: a wrapped data key. It has no secret.
+// Entry is one line of the keyring: a wrapped data key. It contains no secrets.
 type Entry struct {
 	Number  uint32    `json:"number"`
 	Created time.Time `json:"created"`
 	Source  string    `json:"source"` // file, env, command or kms
 	Key     string    `json:"key"`    // ID of the outer key
 	Wrapped []byte    `json:"wrapped"`
-	// Annotations are those of the KMS plugin.
+	// Annotations are the annotations that the KMS plugin returned.
 	Annotations map[string][]byte `json:"annotations,omitempty"`
 	// Rewrite means that files under older data keys are outdated.
 	Rewrite bool `json:"rewrite,omitempty"`
@@ -105,8 +105,7 @@ func readCopy(fsys vfs.FS, dir string) ([]Entry, string, error) {
 	return nil, "", nil
 }
 
-// write replaces the keyring. After a crash there is the old one or the new one. Without entries
-// the file is removed.
+// write atomically replaces the keyring file, or removes it if there are no entries.
 func write(fsys vfs.FS, memberDir string, entries []Entry) error {
 	name := path.Join(memberDir, FileName)
 	if len(entries) == 0 {

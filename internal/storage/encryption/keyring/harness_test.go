@@ -122,12 +122,12 @@ func (s *harness) start(spec string) *keyring.Ring {
 	return r
 }
 
-// failure returns the error of a start.
+// failure returns the error with which startup fails.
 func (s *harness) failure(spec string) string {
 	s.t.Helper()
 	_, err := keyring.Open(s.t.Context(), s.options(spec))
 	if err == nil {
-		s.t.Fatalf("a start with %q works", spec)
+		s.t.Fatalf("startup with %q succeeded, want an error", spec)
 	}
 	s.noSecret(err.Error())
 	return err.Error()

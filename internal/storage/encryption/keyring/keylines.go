@@ -43,7 +43,7 @@ func NewKeyLine(c clock.Clock, random io.Reader) (string, error) {
 	), nil
 }
 
-// parseKeyLines parses key lines. Errors do not quote the text, because it has keys.
+// parseKeyLines parses key lines. Errors never quote the text, because it contains keys.
 func parseKeyLines(text string) (keyLines, error) {
 	var keys keyLines
 	for i, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == ',' }) {
@@ -83,7 +83,7 @@ func associated(e Entry) []byte {
 	return append(binary.LittleEndian.AppendUint32(nil, e.Number), e.Key...)
 }
 
-// current unwraps e: so it also notices another key with the same ID.
+// current unwraps e instead of comparing IDs, so that it also detects a different key with the same ID.
 func (k keyLines) current(e Entry) bool {
 	_, err := k[:1].unwrap(context.Background(), e)
 	return err == nil
@@ -103,7 +103,8 @@ func (k keyLines) unwrap(_ context.Context, e Entry) ([]byte, error) {
 	secret, err := k[i].aead.Open(nil, nil, e.Wrapped, associated(e))
 	if err != nil {
 		return nil, fmt.Errorf(
-			"it has another key with this ID, or data key %d in the keyring is damaged; in that case move the keyring away, then the copy in the newest checkpoint is used",
+			"it has another key with this ID, or data key %d in the keyring is damaged; "+
+				"in that case move the keyring away, then the copy in the newest checkpoint is used",
 			e.Number,
 		)
 	}

@@ -17,8 +17,8 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// plugin is a client of a Kubernetes KMS plugin, version 2 of the protocol. Limits and timeout are
-// those of kube-apiserver.
+// plugin is a client for version 2 of the Kubernetes KMS plugin protocol. It uses the same limits
+// and timeout as kube-apiserver.
 type plugin struct {
 	socket string
 	clock  clock.Clock
@@ -108,7 +108,8 @@ func (p *plugin) wrap(ctx context.Context, e *Entry, secret []byte) error {
 	switch {
 	case got.KeyId != p.keyID:
 		return fmt.Errorf(
-			"the plugin encrypted under the key %.100q, but its status has %.100q: if the key was rotated just now, this ends by itself",
+			"the plugin encrypted under the key %.100q, but its status has %.100q: "+
+				"if the key was rotated just now, this ends by itself",
 			got.KeyId,
 			p.keyID,
 		)

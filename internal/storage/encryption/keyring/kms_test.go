@@ -31,7 +31,7 @@ type fakeKMS struct {
 	state   kms.StatusResponse
 	key     byte                       // the current one
 	takes   time.Duration              // duration of each call
-	encrypt func(*kms.EncryptResponse) // changes answers
+	encrypt func(*kms.EncryptResponse) // modifies responses
 	decrypt error
 	calls   map[string]int
 }
@@ -211,7 +211,7 @@ func TestUnixSocket(t *testing.T) {
 	s.canRead(r.Keys(), s.encrypt(r.Keys()))
 }
 
-// TestKMSLater: a start waits some minutes for the plugin, which may be a container that starts later.
+// TestKMSLater checks that Open waits a few minutes for the plugin, whose container may start later.
 func TestKMSLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)
@@ -245,18 +245,18 @@ func TestKMSLater(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		if _, err := keyring.Open(ctx, s.options(kmsSource)); !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("a start that is cancelled: %v", err)
+			t.Errorf("Open with an expired context: got %v, want DeadlineExceeded", err)
 		}
 	})
 }
 
-// TestBadKMS: a plugin with a fault is an error, and its data key is not used.
+// TestBadKMS checks that a misbehaving plugin causes an error and that its data key is not used.
 func TestBadKMS(t *testing.T) {
 	for _, c := range []struct {
 		what, want string
 		change     func(f *fakeKMS)
 	}{
-		{"slow", "no answer within 3s", func(f *fakeKMS) { f.takes = 4 * time.Second }},
+		{"slow", "no response within 3s", func(f *fakeKMS) { f.takes = 4 * time.Second }},
 		{"old", `speaks version "v1beta1"`, func(f *fakeKMS) { f.state.Version = "v1beta1" }},
 		{"unhealthy", `not healthy: "sealed"`, func(f *fakeKMS) { f.state.Healthz = "sealed" }},
 		{"no key ID", "key_id of 0 bytes", func(f *fakeKMS) { f.state.KeyId = "" }},

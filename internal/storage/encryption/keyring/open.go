@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	startTimeout = 5 * time.Minute // how long a start waits for a KMS
+	startTimeout = 5 * time.Minute // how long Open waits for a KMS
 	startRetry   = 5 * time.Second
 )
 
-// Options are for Open and Unlock.
+// Options configures Open and Unlock.
 type Options struct {
 	FS      vfs.FS
 	Member  string // directory of the member; it exists
@@ -39,14 +39,14 @@ type Options struct {
 	Rotation time.Duration // age at which a new data key is made; 0: never
 	DataDirs []string      // a key file in one of them causes a warning
 	Logger   *zap.Logger
-	// AskForTime is called before each wait of a start. It extends the start timeout of the service
-	// manager.
+	// AskForTime is called each time Open is about to wait, to extend the service manager's startup
+	// timeout.
 	AskForTime func()
 }
 
-// Open reads the keyring and unwraps the data keys. If there are none, it makes the first one. It does
-// not change an existing keyring, because the start may still fail: Run does that. It waits some
-// minutes for a KMS. It returns nil for a member without encryption.
+// Open reads the keyring and unwraps the data keys, or generates the first one if there are none.
+// It leaves changes to an existing keyring to Run, because startup may still fail. It waits up to
+// five minutes for a KMS. It returns nil for a member without encryption.
 func Open(ctx context.Context, o Options) (*Ring, error) {
 	entries, copyIn, err := read(o.FS, o.Member)
 	if err != nil {
@@ -164,7 +164,8 @@ func (s source) unwrap(ctx context.Context, o *Options, entries []Entry) ([]data
 	return data, nil
 }
 
-// warnOfKeysInside warns of a key file in a data directory: a copy of the directory would have the key.
+// warnOfKeysInside warns about key files inside a data directory, because any copy of the directory
+// would include the key.
 func (o *Options) warnOfKeysInside() {
 	for _, s := range o.Sources.list {
 		for _, dir := range o.DataDirs {

@@ -15,8 +15,8 @@ import (
 // RunFunc is the type of RunProgram.
 type RunFunc func(ctx context.Context, program string, withheld []string) ([]byte, error)
 
-// RunProgram runs a program without arguments and returns its output. If ctx ends, the program is
-// killed. Its messages on stderr are dropped, because they may have keys. It inherits the
+// RunProgram runs a program without arguments and returns its output. The program is killed when ctx
+// is done. Its standard error is discarded, because it may contain keys. The program inherits the
 // environment of this process, except for the variables that withheld names.
 //
 // In process 1 the caller must make sure that no other code collects the program's exit status: see

@@ -17,7 +17,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// kmsRetry is the time between two calls of a KMS that fails, as in kube-apiserver.
+// kmsRetry is the interval between calls to a failing KMS, as in kube-apiserver.
 const kmsRetry = 10 * time.Second
 
 // Ring is the keyring of a running member. All methods may be called from any goroutine. A nil *Ring
@@ -74,7 +74,7 @@ func sleep(ctx context.Context, c clock.Clock, d time.Duration) bool {
 	return lifecycle.New(c).Sleep(ctx, d)
 }
 
-// refresh updates the keyring. It logs a failure only if the one before had another reason.
+// refresh updates the keyring. It logs a failure only if it differs from the previous one.
 func (r *Ring) refresh(ctx context.Context) {
 	before := r.Status().Err
 	err := r.update(ctx, false)
@@ -167,8 +167,8 @@ func (r *Ring) next(ctx context.Context, data []dataKey, rotate bool) ([]dataKey
 	return data, nil
 }
 
-// wrap wraps a data key, and unwraps it to prove that the next start can. A KMS may allow one and
-// not the other.
+// wrap wraps a data key, then unwraps it to prove that the member will be able to restart. A KMS may
+// permit encryption but not decryption.
 func wrap(ctx context.Context, outer outerKeys, k *dataKey) error {
 	if err := outer.wrap(ctx, &k.Entry, k.secret[:]); err != nil {
 		return err
@@ -183,8 +183,8 @@ func wrap(ctx context.Context, outer outerKeys, k *dataKey) error {
 	return nil
 }
 
-// rotationDue reports whether a new data key is due. It is also due if the newest one is from the
-// future: then the clock was wrong.
+// rotationDue reports whether a new data key is due. A creation time far in the future also counts,
+// because it means that the clock was wrong.
 func (r *Ring) rotationDue(data []dataKey) bool {
 	switch {
 	case r.o.Sources.Plain:
@@ -272,7 +272,8 @@ func (r *Ring) data() []dataKey {
 func (r *Ring) note(err error) {
 	r.state.Lock()
 	defer r.state.Unlock()
-	if r.state.err = err; err != nil {
+	r.state.err = err
+	if err != nil {
 		r.state.failures++
 	}
 }

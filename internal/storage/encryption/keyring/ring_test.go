@@ -133,7 +133,7 @@ func TestNewOuterKey(t *testing.T) {
 	})
 }
 
-// TestRotation: a data key is made when it is due, or at the next start if the member did not run.
+// TestRotation checks that a data key is generated when it is due, or at startup if the member was down.
 func TestRotation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)

@@ -40,8 +40,8 @@ const (
 	commandTimeout = 30 * time.Second
 )
 
-// ParseSources parses the value of --encryption-key. Errors do not quote the value: it may be a key, by
-// mistake.
+// ParseSources parses the value of --encryption-key. Errors never quote the value, because the
+// operator may have pasted a key into it.
 func ParseSources(spec string) (s Sources, err error) {
 	if spec == "" {
 		return s, nil
@@ -169,8 +169,8 @@ func (s source) look(ctx context.Context, o *Options) (outerKeys, error) {
 	return parseKeyLines(string(text))
 }
 
-// explain adds the source to an error. The result is an errs.Advice: otherwise the member would add
-// advice about files of the data directory. Errors of a KMS may be temporary, so they are unavailable.
+// explain adds the source to an error. The result is an errs.Advice, so that the member does not add
+// its own advice about data files. KMS errors may be temporary, so they are marked as unavailable.
 func (s source) explain(err error) error {
 	err = &errs.Advice{Err: fmt.Errorf("--encryption-key: %s: %w", s, err)}
 	if s.kind == fromKMS {
@@ -189,7 +189,7 @@ func within(ctx context.Context, c clock.Clock, d time.Duration, f func(context.
 	defer cancel()
 	err := f(ctx)
 	if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
-		return fmt.Errorf("no answer within %v", d)
+		return fmt.Errorf("no response within %v", d)
 	}
 	return err
 }
