@@ -51,8 +51,7 @@ func TestEncodeDecode(t *testing.T) {
 	}
 }
 
-// TestFormatIsFixed: these bytes are the format of existing files. A change needs a new format
-// version.
+// TestFormatIsFixed pins the bytes of existing files. Changing them requires a new format version.
 func TestFormatIsFixed(t *testing.T) {
 	c := &Checkpoint{Applied: 0x11, AppliedTerm: 2, Revision: 3, CompactRev: -1, ScheduledCompact: 5,
 		ConfState: []byte("C"), Log: []byte("L"), Sections: []Section{{Name: "x", Data: []byte("X")}}}

@@ -185,7 +185,7 @@ func TestLoadSurvivesAReadError(t *testing.T) {
 	}
 }
 
-// TestWriteReportsEveryFailure: every failed call is reported, and the older checkpoint is
+// TestWriteReportsEveryFailure checks that every failed call is reported, and the older checkpoint is
 // still found.
 func TestWriteReportsEveryFailure(t *testing.T) {
 	for _, op := range []memfs.Op{

@@ -92,8 +92,8 @@ func TestWholeFiles(t *testing.T) {
 	}
 }
 
-// TestPlaintext: without keys new files are plaintext. Plaintext files can be read with and without
-// keys.
+// TestPlaintext checks that without keys new files are plaintext. Plaintext files can be read with and
+// without keys.
 func TestPlaintext(t *testing.T) {
 	disk := memfs.NewMem()
 	for _, keys := range []*encryption.Keys{nil, new(encryption.Keys)} {
@@ -111,7 +111,7 @@ func TestPlaintext(t *testing.T) {
 	}
 }
 
-// TestReservedSpace: Preallocate reserves enough space for the encrypted file.
+// TestReservedSpace checks that Preallocate reserves enough space for the encrypted file.
 func TestReservedSpace(t *testing.T) {
 	disk := memfs.NewMem()
 	files := encryption.FS{FS: disk, Keys: keysOf(1, 1)}
@@ -139,7 +139,7 @@ func TestReservedSpace(t *testing.T) {
 	}
 }
 
-// TestErrors: a missing key, a wrong key and damage are different errors.
+// TestErrors checks that a missing key, a wrong key and damage are different errors.
 func TestErrors(t *testing.T) {
 	disk := memfs.NewMem()
 	own := keysOf(1, 1, 2)
@@ -198,7 +198,8 @@ func TestErrors(t *testing.T) {
 	})
 }
 
-// TestFileKeyOfAnotherFile: a record cannot be decrypted at another position or in another file.
+// TestFileKeyOfAnotherFile checks that a record cannot be decrypted at another position or in another
+// file.
 func TestFileKeyOfAnotherFile(t *testing.T) {
 	keys := keysOf(1, 1)
 	one, info, err := keys.NewFile([]byte("one"))
@@ -228,8 +229,8 @@ func TestFileKeyOfAnotherFile(t *testing.T) {
 	}
 }
 
-// TestOutdated: after a rotation, files under older keys are outdated. After encryption was switched
-// off, all encrypted files are.
+// TestOutdated checks that after a rotation, files under older keys are outdated. After encryption was
+// switched off, all encrypted files are.
 func TestOutdated(t *testing.T) {
 	keys := keysOf(1, 1, 2)
 	for _, c := range []struct {
@@ -243,7 +244,7 @@ func TestOutdated(t *testing.T) {
 	}
 }
 
-// FuzzOpen: no content of a file causes a panic, or a text that is longer than the file.
+// FuzzOpen checks that no content of a file causes a panic, or a text that is longer than the file.
 func FuzzOpen(f *testing.F) {
 	disk := memfs.NewMem()
 	files := encryption.FS{FS: disk, Keys: keysOf(1, 1)}
@@ -269,7 +270,8 @@ func FuzzOpen(f *testing.F) {
 	})
 }
 
-// TestReadErrorIsNoDamage: the data key of a file that counts as damaged may be deleted.
+// TestReadErrorIsNoDamage checks that a read error is not reported as corruption, because the data key
+// of a corrupt file may be deleted.
 func TestReadErrorIsNoDamage(t *testing.T) {
 	disk, cause := memfs.NewFaulty(memfs.NewMem()), errors.New("input/output error")
 	write(t, encryption.FS{FS: disk, Keys: keysOf(1, 1)}, "f", text(10), rand.New(rand.NewPCG(1, 2)))

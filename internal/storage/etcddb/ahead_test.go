@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestAhead: reads in and out of order return the same as the file itself, including errors,
-// with fewer calls.
+// TestAhead checks that reads in and out of order return the same as the file itself, including
+// errors, with fewer calls.
 func TestAhead(t *testing.T) {
 	data := make([]byte, 3*aheadBytes+100)
 	for i := range data {

@@ -74,8 +74,8 @@ func etcdHash(all []change, compacted int64) uint32 {
 	return sum.Sum32()
 }
 
-// TestTapAndHash: the tap finds the records of a file while it is written, and the hash in one pass
-// is etcd's. Some stores are so small that their bucket is inside the root page.
+// TestTapAndHash checks that the tap finds the records of a file while it is written, and the hash in
+// one pass is etcd's. Some stores are so small that their bucket is inside the root page.
 func TestTapAndHash(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {

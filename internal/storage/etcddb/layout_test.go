@@ -136,8 +136,8 @@ func holds(t *testing.T, c *Content, want []string) {
 	}
 }
 
-// TestLayouts: from an empty content to three levels of branch pages, and a branch page whose
-// keys do not fit into one page.
+// TestLayouts covers everything from an empty database to three levels of branch pages, including a
+// branch whose keys do not fit in one page.
 func TestLayouts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

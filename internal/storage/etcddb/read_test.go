@@ -186,13 +186,13 @@ func readAll(b []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// TestReadDigest: the digest of a snapshot file is ignored.
+// TestReadDigest checks that the digest of a snapshot file is ignored.
 func TestReadDigest(t *testing.T) {
 	b := image(t, full())
 	must(t, readAll(append(bytes.Clone(b), make([]byte, DigestBytes)...)))
 }
 
-// TestReadMeta: one damaged meta page is tolerated. Two, or a short file, are an error.
+// TestReadMeta checks that one damaged meta page is tolerated. Two, or a short file, are an error.
 func TestReadMeta(t *testing.T) {
 	b := image(t, full())
 	size := len(b)

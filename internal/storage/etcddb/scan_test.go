@@ -54,7 +54,7 @@ func TestScan(t *testing.T) {
 	}
 }
 
-// TestLock: bbolt's lock allows one writer or several readers.
+// TestLock checks that bbolt's lock allows one writer or several readers.
 func TestLock(t *testing.T) {
 	name := written(t, sample())
 	db, err := bolt.Open(name, 0o600, nil)
@@ -86,7 +86,7 @@ func TestParseRevision(t *testing.T) {
 	}
 }
 
-// FuzzScan: any input gives an error or ends.
+// FuzzScan checks that Scan terminates on any input.
 func FuzzScan(f *testing.F) {
 	theirs, err := vfs.ReadFile(vfs.OS{}, onDisk(f, sample()), 1<<30)
 	if err != nil {

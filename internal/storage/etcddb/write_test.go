@@ -81,7 +81,7 @@ func check(t testing.TB, db *bolt.DB) {
 	must(t, err)
 }
 
-// TestWrite: every bucket and key is the same as in etcd.
+// TestWrite checks that every bucket and key is the same as in etcd.
 func TestWrite(t *testing.T) {
 	db := opened(t, written(t, sample()))
 	compact := []byte{0, 0, 0, 0, 0, 0, 0, 9, '_', 0, 0, 0, 0, 0, 0, 0, 0}
@@ -126,7 +126,7 @@ func TestWrite(t *testing.T) {
 	must(t, err)
 }
 
-// TestNeverCompacted: without a compaction and a cluster version their keys are missing.
+// TestNeverCompacted checks that without a compaction and a cluster version their keys are missing.
 func TestNeverCompacted(t *testing.T) {
 	c := sample()
 	c.CompactRev, c.ClusterVersion, c.Downgrade = -1, "", nil
@@ -140,8 +140,8 @@ func TestNeverCompacted(t *testing.T) {
 	})
 }
 
-// TestGoesOn: bbolt can change the file: append, delete all over the tree, and add entries to
-// every bucket.
+// TestGoesOn checks that bbolt can change the file: append, delete all over the tree, and add entries
+// to every bucket.
 func TestGoesOn(t *testing.T) {
 	c := sample()
 	c.Records = records(3000, 900)
@@ -181,8 +181,8 @@ func TestGoesOn(t *testing.T) {
 	})
 }
 
-// TestDense: for all lengths of values the file is only a little larger than the values, and
-// memory does not grow with their number.
+// TestDense checks that for all lengths of values the file is only a little larger than the values,
+// and memory does not grow with their number.
 func TestDense(t *testing.T) {
 	for _, size := range []int{0, 100, 500, 1200, 2100, 3000, 4096, 9000, 70_000} {
 		n := 8_000_000 / (size + 40)
@@ -209,8 +209,8 @@ func TestDense(t *testing.T) {
 	}
 }
 
-// TestWriteFails: a canceled context, a source that fails or changes, a full disk, and content
-// that does not fit into a database.
+// TestWriteFails covers a canceled context, a source that fails or changes, a full disk, and content
+// that does not fit in a database.
 func TestWriteFails(t *testing.T) {
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()

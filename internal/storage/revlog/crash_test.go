@@ -404,7 +404,7 @@ func (f busyFile) SyncData() error {
 	return err
 }
 
-// TestWrittenDuringSync: what is written during a sync must be synced by the next one.
+// TestWrittenDuringSync checks that data written during a sync is covered by the next sync.
 func TestWrittenDuringSync(t *testing.T) {
 	disk := memfs.NewMem()
 	busy := &busyFS{FS: disk}

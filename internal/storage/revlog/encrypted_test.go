@@ -103,8 +103,8 @@ func TestConversion(t *testing.T) {
 	must(t, m.log.Close())
 }
 
-// TestOldSegmentsCount: a data key is in use until the last old segment is deleted, also after a
-// restart.
+// TestOldSegmentsCount checks that a data key is in use until the last old segment is deleted, even
+// after a restart.
 func TestOldSegmentsCount(t *testing.T) {
 	opts := smallOptions(memfs.NewMem())
 	opts.Keys = keysOf(1, 1)
@@ -145,8 +145,8 @@ func TestOldSegmentsCount(t *testing.T) {
 	must(t, l.Close())
 }
 
-// TestKeyErrors: missing keys, wrong keys, damage and exchanged files have their own errors. After
-// an error of a key no file was changed.
+// TestKeyErrors checks that missing keys, wrong keys, damage and exchanged files have their own
+// errors. After an error of a key no file was changed.
 func TestKeyErrors(t *testing.T) {
 	disk := memfs.NewMem()
 	opts := smallOptions(disk)
@@ -238,8 +238,8 @@ func TestKeyErrors(t *testing.T) {
 	}
 }
 
-// TestVerify: the segments are checked without manifest and key. Damage of the active one may be an
-// unfinished write.
+// TestVerify checks that the segments are checked without manifest and key. Damage of the active one
+// may be an unfinished write.
 func TestVerify(t *testing.T) {
 	for _, keys := range []*encryption.Keys{nil, keysOf(1, 1)} {
 		disk := memfs.NewMem()
@@ -315,8 +315,8 @@ func TestOutdatedOnAFullDisk(t *testing.T) {
 	must(t, m.log.Close())
 }
 
-// TestRotateEmptySegment: also an active segment without records leaves an outdated key, and the
-// old file is deleted after the next checkpoint.
+// TestRotateEmptySegment checks that even an empty active segment moves off an outdated key, and that
+// the old file is deleted after the next checkpoint.
 func TestRotateEmptySegment(t *testing.T) {
 	opts := smallOptions(memfs.NewMem())
 	opts.Keys = new(encryption.Keys)

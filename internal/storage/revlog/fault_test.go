@@ -86,8 +86,8 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 	must(t, m.log.Close())
 }
 
-// TestReopenOnAFullDisk: while the member is down, something else uses the space of its
-// active segment. It must start and serve, and refuse growth.
+// TestReopenOnAFullDisk checks that the log opens, serves reads and rejects growth after something
+// else has taken the active segment's space while the member was down.
 func TestReopenOnAFullDisk(t *testing.T) {
 	disk := memfs.NewMem()
 	opts := smallOptions(disk)
@@ -305,7 +305,8 @@ func TestUnknownVersionsAreRefused(t *testing.T) {
 	}
 }
 
-// TestSyncWithoutSpace: a failed sync may have dropped the data. It is not repeated, whatever its error is.
+// TestSyncWithoutSpace checks that a failed sync is never retried, whatever its error, because it may
+// have dropped the data.
 func TestSyncWithoutSpace(t *testing.T) {
 	for _, rule := range []memfs.Rule{{Op: memfs.OpSync, Name: "*.seg"}, {Op: memfs.OpSyncDir}} {
 		disk := memfs.NewFaulty(memfs.NewMem())
@@ -324,7 +325,8 @@ func TestSyncWithoutSpace(t *testing.T) {
 	}
 }
 
-// TestKeyUsesReadError: a segment that cannot be read is not left out. Its data key would be deleted.
+// TestKeyUsesReadError checks that an unreadable segment is not skipped, because its data key would
+// then be deleted.
 func TestKeyUsesReadError(t *testing.T) {
 	disk, broken := memfs.NewFaulty(memfs.NewMem()), errors.New("input/output error")
 	l, err := Create(Options{FS: disk, Dir: "d", Inline: true})

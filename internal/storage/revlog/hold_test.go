@@ -7,8 +7,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestHold: dead records stay while they are held, also when their segments are merged. Afterwards
-// they are removed.
+// TestHold checks that dead records stay while they are held, even when their segments are merged.
+// Afterwards they are removed.
 func TestHold(t *testing.T) {
 	m := newModel(t, mustCreate(t, smallOptions(memfs.NewMem())), 1)
 	m.fill(6, 300)

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestPeekRecord: the head alone gives the same length as the whole record.
+// TestPeekRecord checks that the head alone gives the same length as the whole record.
 func TestPeekRecord(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	number := func() int64 { return rng.Int64N(1 << (1 + rng.IntN(40))) }
@@ -47,7 +47,7 @@ func appendUvarint(n int) []byte {
 	return append(b, byte(n))
 }
 
-// FuzzPeekRecord: invalid heads are refused or give some length, but never panic.
+// FuzzPeekRecord checks that invalid heads are refused or give some length, but never panic.
 func FuzzPeekRecord(f *testing.F) {
 	m := Meta{Rev: base.Revision{Main: 300, Sub: 2}, Create: 7, Version: 3, Key: []byte("key")}
 	for _, kv := range [][]byte{nil, []byte("\x0a\x03key and more")} {

@@ -141,8 +141,8 @@ func TestManifestOfAnotherVersion(t *testing.T) {
 	}
 }
 
-// TestCaptureIsOfItsMoment: a manifest must not include later marks, also not those that
-// a rewrite copies.
+// TestCaptureIsOfItsMoment checks that a manifest includes no later marks, not even those that a
+// rewrite copies.
 func TestCaptureIsOfItsMoment(t *testing.T) {
 	m := newModel(t, mustCreate(t, smallOptions(memfs.NewMem())), 30)
 	fill := func() {

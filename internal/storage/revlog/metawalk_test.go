@@ -73,8 +73,8 @@ func TestMetaWalk(t *testing.T) {
 	}
 }
 
-// TestMetaWalkWhileReclaiming: a walk continues over segments that were rewritten since
-// its last slice, and visits every live record.
+// TestMetaWalkWhileReclaiming checks that a walk continues over segments that were rewritten since its
+// last slice, and visits every live record.
 func TestMetaWalkWhileReclaiming(t *testing.T) {
 	opts := smallOptions(memfs.NewMem())
 	opts.SegmentBytes = 4096

@@ -6,8 +6,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestOrphanedSpare: old spares have IDs below the manifest's NextID, but are in no
-// manifest. After a crash Open must delete them at once: the new spares need their space.
+// TestOrphanedSpare checks that Open deletes old spares right after a crash, because the new spares
+// need their space. Old spares have IDs below the manifest's NextID but are in no manifest.
 func TestOrphanedSpare(t *testing.T) {
 	opts := smallOptions(memfs.NewMem())
 	m := newModel(t, mustCreate(t, opts), 1)

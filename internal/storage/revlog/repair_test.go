@@ -10,9 +10,9 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestRepairedReads: with Options.Repair all ways of reading return the right payloads, whichever byte of a
-// segment is changed, or if the disk returns an error. Only a length that Find has announced wrongly is an
-// error.
+// TestRepairedReads checks that with Options.Repair all ways of reading return the right payloads,
+// whichever byte of a segment is changed, or if the disk returns an error. Only a length that Find has
+// announced wrongly is an error.
 func TestRepairedReads(t *testing.T) {
 	mem := memfs.NewMem()
 	disk := memfs.NewFaulty(mem)

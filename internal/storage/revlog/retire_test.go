@@ -21,7 +21,7 @@ func exists(t *testing.T, fsys vfs.FS, name string) bool {
 	return err == nil
 }
 
-// TestRetire: views of a retired log stay readable, and the directory is deleted with the
+// TestRetire checks that views of a retired log stay readable, and the directory is deleted with the
 // last one. Calls that store anything fail.
 func TestRetire(t *testing.T) {
 	for _, inline := range []bool{false, true} {
@@ -71,7 +71,7 @@ func TestRetire(t *testing.T) {
 	}
 }
 
-// TestRetireDuringReclaim: a rewrite in progress leaves no files.
+// TestRetireDuringReclaim checks that a rewrite in progress leaves no files.
 func TestRetireDuringReclaim(t *testing.T) {
 	disk := memfs.NewMem()
 	m := newModel(t, mustCreate(t, smallOptions(disk)), 3)
@@ -113,7 +113,7 @@ func TestCloseAfterRetire(t *testing.T) {
 	}
 }
 
-// TestRetireFails: it is no error if the directory cannot be deleted.
+// TestRetireFails checks that failing to delete the directory is not an error.
 func TestRetireFails(t *testing.T) {
 	disk := memfs.NewMem()
 	faulty := memfs.NewFaulty(disk)
@@ -137,7 +137,7 @@ func TestDirNames(t *testing.T) {
 	}
 }
 
-// TestManifestNamesItsDirectory: the manifest of a received log has its directory's name,
+// TestManifestNamesItsDirectory checks that the manifest of a received log has its directory's name,
 // and cannot be used to open another one.
 func TestManifestNamesItsDirectory(t *testing.T) {
 	disk := memfs.NewMem()

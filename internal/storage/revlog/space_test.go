@@ -11,7 +11,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// TestSegmentsGrowWithTheLog: the preallocated space is proportional to the size of the
+// TestSegmentsGrowWithTheLog checks that the preallocated space is proportional to the size of the
 // log.
 func TestSegmentsGrowWithTheLog(t *testing.T) {
 	disk := memfs.NewMem()
@@ -35,7 +35,7 @@ func TestSegmentsGrowWithTheLog(t *testing.T) {
 	must(t, m.log.Close())
 }
 
-// TestReclaimOnAFullDisk: after every second record died, all of their space is freed,
+// TestReclaimOnAFullDisk checks that after every second record died, all of their space is freed,
 // although there was almost none for the rewrites.
 func TestReclaimOnAFullDisk(t *testing.T) {
 	disk := memfs.NewMem()

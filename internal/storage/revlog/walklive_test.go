@@ -8,8 +8,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestWalkLive: it leaves out exactly the records that were dead at the capture, for all
-// encodings of a manifest.
+// TestWalkLive checks that WalkLive skips exactly the records that were dead at the capture, for every
+// manifest encoding.
 func TestWalkLive(t *testing.T) {
 	for name, dead := range map[string]func(i int) bool{
 		"none": func(int) bool { return false }, "all": func(int) bool { return true },

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestWriteChunks: everything is written, and the writeback of each chunk is awaited
-// unless NoSync is set.
+// TestWriteChunks checks that everything is written, and the writeback of each chunk is awaited unless
+// NoSync is set.
 func TestWriteChunks(t *testing.T) {
 	for _, noSync := range []bool{false, true} {
 		disk := memfs.NewFaulty(memfs.NewMem())
@@ -36,7 +36,7 @@ func TestWriteChunks(t *testing.T) {
 	}
 }
 
-// TestLostWritebackFailsTheLog: an error of the writeback during a rewrite fails the log,
+// TestLostWritebackFailsTheLog checks that an error of the writeback during a rewrite fails the log,
 // like a failed sync.
 func TestLostWritebackFailsTheLog(t *testing.T) {
 	broken := errors.New("input/output error")
@@ -61,7 +61,7 @@ func TestLostWritebackFailsTheLog(t *testing.T) {
 	}
 }
 
-// TestWriteback: calling it now and then does not change the log. This runs on a real
+// TestWriteback checks that occasional calls to Writeback do not change the log. It runs on a real
 // disk, where there is writeback to wait for.
 func TestWriteback(t *testing.T) {
 	opts := Options{FS: vfs.OS{}, Dir: t.TempDir(), SegmentBytes: 8 << 20}
@@ -90,7 +90,7 @@ func TestWriteback(t *testing.T) {
 	}
 }
 
-// TestWritebackFails: an error fails the log.
+// TestWritebackFails checks that an error fails the log.
 func TestWritebackFails(t *testing.T) {
 	broken := errors.New("input/output error")
 	disk := memfs.NewFaulty(memfs.NewMem())

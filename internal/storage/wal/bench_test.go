@@ -27,7 +27,7 @@ func osOptions(b testing.TB) Options {
 	}
 }
 
-// TestAppendDoesNotAllocate: only the table of entry locations grows, now and then.
+// TestAppendDoesNotAllocate checks that only the table of entry locations grows, now and then.
 func TestAppendDoesNotAllocate(t *testing.T) {
 	opts := osOptions(t)
 	opts.Keys = suiteKeys

@@ -13,8 +13,8 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// TestCopy: the copy of a log without its first segment has the same entries, hard state and
-// snapshot records. Without keys its files are equal, with keys they have no data of entries.
+// TestCopy checks that the copy of a log without its first segment has the same entries, hard state
+// and snapshot records. Without keys its files are equal, with keys they have no data of entries.
 func TestCopy(t *testing.T) {
 	disk := newDisk(t)
 	w := mustCreate(t, testOptions(disk))
@@ -70,7 +70,7 @@ func TestCopy(t *testing.T) {
 	}
 }
 
-// TestCopyFails: damage, a full disk and the end of the context end a copy.
+// TestCopyFails checks that corruption, a full disk and a canceled context each abort a copy.
 func TestCopyFails(t *testing.T) {
 	disk := newDisk(t)
 	w := mustCreate(t, testOptions(disk))

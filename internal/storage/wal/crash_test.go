@@ -248,8 +248,8 @@ func TestTornTailIsKeptAside(t *testing.T) {
 	}
 }
 
-// TestRepairOnAFullDisk: a full disk must not keep a member from starting. What is
-// truncated was never acknowledged, so the copy is optional.
+// TestRepairOnAFullDisk checks that a full disk does not keep a member from starting. The truncated
+// data was never acknowledged, so the copy is optional.
 func TestRepairOnAFullDisk(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)

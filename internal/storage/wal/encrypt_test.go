@@ -113,7 +113,7 @@ func tear(t testing.TB, disk vfs.FS, w *WAL) {
 	must(t, errors.Join(err, f.Close()))
 }
 
-// TestNoPlaintext: no file of an encrypted log has data of entries.
+// TestNoPlaintext checks that no file of an encrypted log has data of entries.
 func TestNoPlaintext(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -132,8 +132,8 @@ func TestNoPlaintext(t *testing.T) {
 	wantNoSecret(t, disk, spareSuffix)
 }
 
-// TestIdleMemberIsConverted: a plaintext log, also with a copy of a broken segment, is replaced
-// without a new entry, and without a bound for the number of files.
+// TestIdleMemberIsConverted checks that a plaintext log, even with a copy of a broken segment, is
+// replaced without a new entry, and without a bound for the number of files.
 func TestIdleMemberIsConverted(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -234,8 +234,8 @@ func TestCrashWhileConverting(t *testing.T) {
 	wantNoSecret(t, disk, segmentSuffix)
 }
 
-// TestKeysChangeWhileWriting: encryption is switched on, rotated and switched off. Each time the next
-// batch is in a new segment, and everything can be read.
+// TestKeysChangeWhileWriting enables encryption, rotates the key and disables encryption. After each
+// change, the next batch must be in a new segment and everything must be readable.
 func TestKeysChangeWhileWriting(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -276,8 +276,8 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 	}
 }
 
-// TestNoRoomForTheNextKey: on a full disk an encrypted segment goes on under the old key, a plaintext
-// one does not.
+// TestNoRoomForTheNextKey checks that on a full disk an encrypted segment goes on under the old key, a
+// plaintext one does not.
 func TestNoRoomForTheNextKey(t *testing.T) {
 	for _, c := range []struct{ before, after uint32 }{{1, 2}, {1, 0}, {0, 1}} {
 		disk := newDisk(t)
@@ -313,7 +313,7 @@ func TestNoRoomForTheNextKey(t *testing.T) {
 	}
 }
 
-// TestKeyErrors: each reason why a log cannot be decrypted has its own error, and no file
+// TestKeyErrors checks that each reason why a log cannot be decrypted has its own error, and no file
 // changes, although there is a torn write to truncate and a spare to delete.
 func TestKeyErrors(t *testing.T) {
 	own := keysOf(1, 2, 2)
@@ -420,7 +420,8 @@ func forge(t testing.TB, disk vfs.FS, name string) {
 	writeFile(t, disk, name, out)
 }
 
-// TestDecrypt: with keys the content of entries is known, without them what raft needs.
+// TestDecrypt checks that entry data is readable with keys, and that the fields raft needs are
+// readable without them.
 func TestDecrypt(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)

@@ -26,7 +26,7 @@ const (
 	k8sCluster = base.ClusterID(2415596799041264236)
 )
 
-// TestCreateWritesWhatEtcdWrites: a new log is the one that etcd creates, byte for byte.
+// TestCreateWritesWhatEtcdWrites checks that a new log is the one that etcd creates, byte for byte.
 func TestCreateWritesWhatEtcdWrites(t *testing.T) {
 	disk := newDisk(t)
 	w := mustCreate(t, testOptions(disk))

@@ -62,8 +62,8 @@ func TestEveryFlippedBitIsFound(t *testing.T) {
 	}
 }
 
-// TestDamageLeavesFilesAlone: opening a damaged log does not change its files, so
-// that the damage can be examined.
+// TestDamageLeavesFilesAlone checks that opening a damaged log does not change its files, so that the
+// damage can be examined.
 func TestDamageLeavesFilesAlone(t *testing.T) {
 	disk := newDisk(t)
 	all := flipLog(t, disk)
@@ -103,8 +103,8 @@ func TestDamageLeavesFilesAlone(t *testing.T) {
 	}
 }
 
-// TestDamagedLengthIsNotATornWrite: a length word that is too large looks like an
-// interrupted write. The record itself proves that it is not.
+// TestDamagedLengthIsNotATornWrite checks that an oversized length word, which looks like an
+// interrupted write, is recognized as corruption from the record's own fields.
 func TestDamagedLengthIsNotATornWrite(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)

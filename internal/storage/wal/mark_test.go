@@ -9,7 +9,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestOrigin: a log is opened only for the state that was made from it.
+// TestOrigin checks that a log is opened only for the state that was made from it.
 func TestOrigin(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)

@@ -34,7 +34,7 @@ func TestFramesAreAligned(t *testing.T) {
 	}
 }
 
-// TestPayloadsAreProtobuf: the encoders agree with the protobuf library.
+// TestPayloadsAreProtobuf checks that the encoders agree with the protobuf library.
 func TestPayloadsAreProtobuf(t *testing.T) {
 	hs := hardState{1 << 40, 0, 99}
 	want, err := proto.Marshal(hs.message())
@@ -98,8 +98,8 @@ func TestSegmentNames(t *testing.T) {
 	}
 }
 
-// FuzzRecord: the decoder accepts only what the encoder writes, so damage to any
-// byte of a record is detected.
+// FuzzRecord checks that the decoder accepts only what the encoder writes, so damage to any byte of a
+// record is detected.
 func FuzzRecord(f *testing.F) {
 	f.Add(appendRecord(nil, KindEntry, 77, wire.AppendRaftEntryHead(nil, entry(1, 1, 3)), []byte("abc"))[8:])
 	f.Add(appendRecord(nil, KindCRC, 1<<31, nil, nil)[8:])

@@ -78,8 +78,8 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 	}
 }
 
-// TestSpaceIsKnownOnlyWhenTheSpareIsMade: after a switch to the next segment SpaceOK
-// waits until the one after it exists, however long that takes.
+// TestSpaceIsKnownOnlyWhenTheSpareIsMade checks that after a switch to the next segment SpaceOK waits
+// until the one after it exists, however long that takes.
 func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -150,7 +150,7 @@ func TestRoom(t *testing.T) {
 	}
 }
 
-// TestSegmentsGrow: segments begin small and grow to their full size, also across a
+// TestSegmentsGrow checks that segments begin small and grow to their full size, even across a
 // restart; on a small disk they stay small.
 func TestSegmentsGrow(t *testing.T) {
 	disk := newDisk(t)
@@ -194,7 +194,7 @@ func TestSegmentsGrow(t *testing.T) {
 	}
 }
 
-// TestSameSnapshotAgain: a repeated checkpoint uses no space.
+// TestSameSnapshotAgain checks that a repeated checkpoint uses no space.
 func TestSameSnapshotAgain(t *testing.T) {
 	opts := testOptions(newDisk(t))
 	w := mustCreate(t, opts)
@@ -312,8 +312,8 @@ func TestStorageFaultIsFinal(t *testing.T) {
 	}
 }
 
-// TestLogGrowsWithoutASpare: without a next segment the current one grows, so a
-// member that is out of file descriptors for a moment continues.
+// TestLogGrowsWithoutASpare checks that without a next segment the current one grows, so a member that
+// is out of file descriptors for a moment continues.
 func TestLogGrowsWithoutASpare(t *testing.T) {
 	disk := newDisk(t)
 	faulty := memfs.NewFaulty(disk)
@@ -339,8 +339,8 @@ func TestLogGrowsWithoutASpare(t *testing.T) {
 	wantEntries(t, r.Entries, entriesOf(1, 10, 1, 600))
 }
 
-// TestSpareIsFilledAhead: zeros written ahead must never overwrite records. It
-// appends while spares are filled, in segments of several chunks.
+// TestSpareIsFilledAhead checks that zeros written ahead never overwrite records. It appends while
+// spares of several chunks are being filled.
 func TestSpareIsFilledAhead(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -408,7 +408,8 @@ func TestFailedFillIsNotUsed(t *testing.T) {
 	wantEntries(t, r.Entries, entriesOf(1, last, 1, 500))
 }
 
-// TestFailedSyncWritesAgain: the batch of a failed sync is dirty again for the next process.
+// TestFailedSyncWritesAgain checks that the batch of a failed sync is dirty again for the next
+// process.
 func TestFailedSyncWritesAgain(t *testing.T) {
 	disk := memfs.NewMem()
 	faulty := memfs.NewFaulty(disk)
@@ -431,6 +432,6 @@ func TestFailedSyncWritesAgain(t *testing.T) {
 		Position{},
 	); err == nil || len(writes) != 3 ||
 		!strings.HasSuffix(writes[2], writes[0]) {
-		t.Errorf("the next start: %v after the writes %q", err, writes)
+		t.Errorf("reopening the log: %v after the writes %q", err, writes)
 	}
 }

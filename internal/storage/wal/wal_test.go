@@ -171,8 +171,8 @@ func TestOnlyNewsIsSynced(t *testing.T) {
 	wantState(t, r.HardState, state(2, 3, 6))
 }
 
-// TestVoteOutlivesItsSegment: term and vote stay after the segment they were written
-// to is released.
+// TestVoteOutlivesItsSegment checks that term and vote stay after the segment they were written to is
+// released.
 func TestVoteOutlivesItsSegment(t *testing.T) {
 	for what, hs := range map[string]*raftpb.HardState{"none": nil, "empty": state(0, 0, 0), "the same": state(3, 2, 1)} {
 		opts := testOptions(newDisk(t))
@@ -217,8 +217,8 @@ func TestSnapshotRecordOfTheLogItself(t *testing.T) {
 	}
 }
 
-// TestSnapshotOfALeaderReplacesTheLog: a follower that is far behind, or has entries
-// that were never committed, receives the leader's state, which replaces its log.
+// TestSnapshotOfALeaderReplacesTheLog checks that the leader's snapshot replaces the log of a follower
+// that is far behind or has entries that were never committed.
 func TestSnapshotOfALeaderReplacesTheLog(t *testing.T) {
 	for _, tc := range []struct {
 		name  string
@@ -249,8 +249,8 @@ func TestSnapshotOfALeaderReplacesTheLog(t *testing.T) {
 	}
 }
 
-// TestStateNewerThanTheLogReplacesIt: the state of a leader was installed, and the
-// member stopped before the log had a snapshot record of it.
+// TestStateNewerThanTheLogReplacesIt covers a member that installed a leader's snapshot and stopped
+// before recording it in the log.
 func TestStateNewerThanTheLogReplacesIt(t *testing.T) {
 	for _, from := range []Position{
 		{Index: 100, Term: 4, ConfState: voters(1)}, // newer than the log
@@ -312,8 +312,8 @@ func (f mountFS) Rename(from, to string) error {
 	return f.FS.Rename(from, to)
 }
 
-// TestCreateInRootOfDisk: the log's directory may be a mount point with other files,
-// which stay.
+// TestCreateInRootOfDisk checks that the log's directory may be a mount point with other files, which
+// stay.
 func TestCreateInRootOfDisk(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)

@@ -191,7 +191,7 @@ func TestKMS(t *testing.T) {
 	})
 }
 
-// TestUnixSocket: a plugin is called over a real socket.
+// TestUnixSocket checks that a plugin is called over a real socket.
 func TestUnixSocket(t *testing.T) {
 	dir, err := os.MkdirTemp("", "kms") // the path of a socket must be short
 	if err != nil {
@@ -286,8 +286,8 @@ func TestBadKMS(t *testing.T) {
 	}
 }
 
-// TestKMSRotatesBetweenCalls: if the key changes between Status and Encrypt, the first attempt fails
-// and the next one works.
+// TestKMSRotatesBetweenCalls checks that if the key changes between Status and Encrypt, the first
+// attempt fails and the next one works.
 func TestKMSRotatesBetweenCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)

@@ -15,7 +15,7 @@ import (
 
 const fileSource = "file:" + keyFile
 
-// TestOffMeansAbsent: without encryption nothing is written.
+// TestOffMeansAbsent checks that without encryption nothing is written.
 func TestOffMeansAbsent(t *testing.T) {
 	s := newHarness(t)
 	s.checkpoint("0000000000000001.ckpt", nil)
@@ -39,7 +39,7 @@ func TestOffMeansAbsent(t *testing.T) {
 	}
 }
 
-// TestSources: a member moves from each kind of source to the next.
+// TestSources checks that a member moves from each kind of source to the next.
 func TestSources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)
@@ -72,7 +72,7 @@ func TestSources(t *testing.T) {
 	})
 }
 
-// TestErrors: the messages of failed starts.
+// TestErrors checks the error messages of failed startups.
 func TestErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)
@@ -108,7 +108,7 @@ func TestErrors(t *testing.T) {
 	})
 }
 
-// TestNewOuterKey: a running member uses the new first line of its key file.
+// TestNewOuterKey checks that a running member uses the new first line of its key file.
 func TestNewOuterKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)
@@ -163,8 +163,8 @@ func TestRotation(t *testing.T) {
 	})
 }
 
-// TestRotateAndForget: after `etcdctl encryption rotate` all files are outdated. When they were written
-// again, the older data keys are removed.
+// TestRotateAndForget checks that after `etcdctl encryption rotate` all files are outdated. When they
+// were written again, the older data keys are removed.
 func TestRotateAndForget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)
@@ -250,7 +250,7 @@ func TestWarnsOfKeysInside(t *testing.T) {
 	}
 }
 
-// FuzzKeyring: no content of the keyring causes a panic.
+// FuzzKeyring checks that no content of the keyring causes a panic.
 func FuzzKeyring(f *testing.F) {
 	f.Add(
 		[]byte(
@@ -268,7 +268,8 @@ func FuzzKeyring(f *testing.F) {
 	})
 }
 
-// TestCrash: after a crash at any operation on the disk the member starts and reads its files.
+// TestCrash checks that after a crash at any operation on the disk the member starts and reads its
+// files.
 func TestCrash(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)
@@ -309,7 +310,7 @@ func TestCrash(t *testing.T) {
 	})
 }
 
-// TestFailingDisk: a new data key is not used if the keyring cannot be written.
+// TestFailingDisk checks that a new data key is not used if the keyring cannot be written.
 func TestFailingDisk(t *testing.T) {
 	s := newHarness(t)
 	s.setKeys("a")
