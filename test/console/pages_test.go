@@ -228,7 +228,7 @@ func TestMembersFail(t *testing.T) {
 	ms[2].kill()
 	b.shows("m3 has not responded for", "Reads and writes still work", "If one more member fails, writes will stop", "No response")
 	b.look("member-down")
-	remote.await("overview", `{}`, "m3 is unreachable")
+	remote.await("overview", `{}`, "m3 unreachable")
 
 	ms[1].kill()
 	b.visit("alarms", "the cluster cannot accept writes", "No response from m2 and m3", "etcdutl recover")

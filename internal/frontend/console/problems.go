@@ -262,7 +262,7 @@ func (o *overview) missing() (all []problem) {
 		if m.Responds {
 			continue
 		}
-		p := problem{Level: levelWarning, Short: m.Name + " is unreachable", Sentence: m.Name + " is not responding.", Steps: []step{
+		p := problem{Level: levelWarning, Short: m.Name + " unreachable", Sentence: m.Name + " is not responding.", Steps: []step{
 			{
 				Title:   "Check the member's health.",
 				Text:    "Then read its log on " + m.Address + ". The console received this error: " + printable(shorten(m.failure, 200)),
