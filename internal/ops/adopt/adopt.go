@@ -21,7 +21,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// Options of Run and Undo.
+// Options configures Run and Undo.
 type Options struct {
 	FS vfs.FS
 	// Keys returns the data keys for the adopted member, whose directory exists. If the function or
@@ -39,8 +39,8 @@ type Options struct {
 	// etcd for at most Patience; 0 is no limit.
 	LockDB   func(name string, timeout time.Duration) (io.Closer, error)
 	Patience time.Duration
-	// Step starts a long step of about this many bytes. add is called often with the bytes that
-	// are done, end at the end.
+	// Step reports the start of a long step that processes about the given number of bytes. The step
+	// calls add as it makes progress, and end when it finishes.
 	Step func(what string, bytes int64) (add func(bytes int), end func())
 	// HoldSignals, if not nil, delays the signals that end the process until release is called, and
 	// calls onSignal when one arrives. A signal cancels the copy, so that etcd can start again, but the
@@ -64,9 +64,9 @@ const (
 	originalDir = "etcd"     // the original of an adopted member
 )
 
-// Due reports whether Run must adopt the directory: it is one of etcd, or an adoption was
-// interrupted while files were moved. It is false if etcd was started in a directory of Keelson:
-// only the operator knows which of the two is current.
+// Due reports whether Run must adopt the directory, either because it is an etcd data directory or
+// because an adoption was interrupted while moving files. It returns false if etcd was started in a
+// Keelson data directory, because only the operator knows which of the two data sets is current.
 func Due(fsys vfs.FS, d datadir.Dirs) bool {
 	return cutOff(fsys, d) || d.HasDB(fsys) && !d.HasCheckpoint(fsys)
 }
@@ -89,7 +89,7 @@ func exists(fsys vfs.FS, name string) bool {
 	return err == nil
 }
 
-// adoption is one call of Run or Undo.
+// adoption holds the state of a single call to Run or Undo.
 type adoption struct {
 	Options
 	target   datadir.Dirs // of the adopted member
@@ -98,7 +98,7 @@ type adoption struct {
 	watcher  etcddb.Watcher // of etcd's database while it is locked; may be nil
 }
 
-// unlock gets the data keys. The target's directory exists.
+// unlock loads the data keys. The target directory must exist.
 func (a *adoption) unlock(ctx context.Context) (err error) {
 	if a.Keys != nil {
 		a.keys, err = a.Keys(ctx, a.target.Member)
@@ -133,7 +133,7 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 		return a.describe()
 	case errors.Is(err, vfs.ErrNoSpace):
 		err = fmt.Errorf(
-			"%w: make room, or have the adopted member on another disk with `etcdutl adopt %s --to DIR`",
+			"%w: free some space, or write the adopted member to another disk with `etcdutl adopt %s --to DIR`",
 			err,
 			o.Source.Data,
 		)
@@ -202,7 +202,7 @@ func (a *adoption) run(ctx context.Context) error {
 	return errors.Join(err, locks.close())
 }
 
-// check returns what is wrong with the directories, before any work is done.
+// check validates the directories before any work is done.
 func (a *adoption) check() error {
 	from := a.Source
 	switch {
@@ -257,15 +257,15 @@ func (c closers) close() error {
 	return errors.Join(all...)
 }
 
-// lock takes the locks of a running etcd. The lock of the database is shared, so those of the
-// raft log exclude a second adoption.
+// lock takes the locks that a running etcd would hold. The database lock is shared, so it is the
+// raft log locks that exclude a second adoption.
 func (a *adoption) lock() (closers, error) {
 	l, err := a.LockDB(a.Source.DB(), a.Patience)
 	switch {
 	case errors.Is(err, etcddb.ErrBusy):
 		return nil, a.busy(err)
 	case err != nil:
-		// dbfile describes damage better than bbolt.
+		// Package etcddb describes damage better than bbolt does.
 		f, wrong := etcddb.Read(a.FS, a.Source.DB())
 		if wrong == nil {
 			wrong = errors.Join(err, f.Close())

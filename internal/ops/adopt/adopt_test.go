@@ -77,7 +77,7 @@ func originalFiles(t testing.TB, disk vfs.FS, d datadir.Dirs) map[string]string 
 	return files
 }
 
-// adopted is what a start reads of a member.
+// adopted is what a member reads from its files at startup.
 type adopted struct {
 	Adopted
 	log        wal.Summary
@@ -126,7 +126,7 @@ func adoptOn(t testing.TB, disk *memfs.Mem) adopted {
 	got, err := Run(t.Context(), options(disk, inside))
 	must(t, err)
 	if got.Member != adopttest.OwnID || got.Cluster != adopttest.ClusterID || got.Original.WAL != "d/member/wal/etcd" {
-		t.Errorf("%+v", got)
+		t.Errorf("adopted member has the wrong IDs or original WAL directory: %+v", got)
 	}
 	if !maps.Equal(before, originalFiles(t, disk, inside)) {
 		t.Error("the original has changed")
@@ -136,7 +136,7 @@ func adoptOn(t testing.TB, disk *memfs.Mem) adopted {
 	return a
 }
 
-// TestKeepsPromises: term, vote, commit and uncommitted entries are kept.
+// TestKeepsPromises checks that term, vote, commit and uncommitted entries are kept.
 func TestKeepsPromises(t *testing.T) {
 	a := adopt(t, adopttest.Etcd{Terms: []uint64{1, 1, 1, 2, 2}, Commit: 3, Applied: 3, Term: 1, Records: 9})
 	if hs := a.log.HardState; a.log.LastIndex != 5 || hs.GetTerm() != 2 || hs.GetVote() != adopttest.OwnID ||
@@ -147,11 +147,11 @@ func TestKeepsPromises(t *testing.T) {
 		t.Errorf("%d entries behind %+v, %d records", len(a.replay.Entries), a.checkpoint, a.records)
 	}
 	if a.Term != 2 || a.Revision != 10 || a.Compacted != -1 {
-		t.Errorf("%+v", a.Adopted)
+		t.Errorf("adopted member = %+v, want term 2, revision 10 and compacted revision -1", a.Adopted)
 	}
 }
 
-// TestMarksRaftLog: another raft log is rejected at the first start, even if it is long enough.
+// TestMarksRaftLog checks that the first startup rejects a different raft log, even one that is long enough.
 func TestMarksRaftLog(t *testing.T) {
 	e := adopttest.Etcd{Terms: []uint64{1, 1, 1, 1, 1}, Commit: 4, Applied: 2, Term: 1, Records: 1}
 	disk := etcd(t, e, inside)
@@ -187,8 +187,8 @@ func TestTornLog(t *testing.T) {
 	}
 }
 
-// TestReceivedDatabase: the log has a snapshot from the leader, but etcd crashed before it
-// moved the database to its place.
+// TestReceivedDatabase covers a log with a snapshot from the leader, where etcd crashed before it
+// moved the received database into place.
 func TestReceivedDatabase(t *testing.T) {
 	for _, commit := range []uint64{3, 2} {
 		disk := etcd(t, adopttest.Etcd{Terms: []uint64{1, 1, 1}, Commit: commit, Applied: 3, Term: 1, Records: 1,
@@ -206,8 +206,7 @@ func TestReceivedDatabase(t *testing.T) {
 	}
 }
 
-// TestStateBeyondLog: the log has lost entries of the database in a crash, or has them with an
-// older term.
+// TestStateBeyondLog covers a log that lost applied entries in a crash, or has them with an older term.
 func TestStateBeyondLog(t *testing.T) {
 	for name, e := range map[string]adopttest.Etcd{
 		"lost":        {Terms: []uint64{1, 1, 1}, Commit: 3, Applied: 5, Term: 1, Records: 4},
@@ -221,7 +220,7 @@ func TestStateBeyondLog(t *testing.T) {
 	}
 }
 
-// TestOldDatabase: a database without a term, of a member that never had a quorum.
+// TestOldDatabase covers a database without a term, from a member that never had a quorum.
 func TestOldDatabase(t *testing.T) {
 	a := adopt(t, adopttest.Etcd{Terms: []uint64{1, 4, 4}, Commit: 3, Applied: 2, Records: 4, Version: "3.6.0"})
 	if a.checkpoint.AppliedTerm != 4 {
@@ -233,8 +232,8 @@ func TestOldDatabase(t *testing.T) {
 	}
 }
 
-// TestMembersFollowRaft: etcd 3.5 stored a promotion and a removal only in raft's
-// configuration, and lists a removed member again.
+// TestMembersFollowRaft covers etcd 3.5 storing a promotion and a removal only in raft's
+// configuration, so that its database still lists a removed member.
 func TestMembersFollowRaft(t *testing.T) {
 	e := good
 	e.Snapshot = wal.Snapshot{Index: 2, Term: 1}
@@ -253,12 +252,11 @@ func TestMembersFollowRaft(t *testing.T) {
 		t.Errorf("%+v, removed %v", all, members.Removed())
 	}
 	if !slices.Equal(conf.Voters, []uint64{adopttest.OwnID}) || len(conf.Learners) > 0 {
-		t.Errorf("%v", conf)
+		t.Errorf("configuration = %v, want this member as the only voter and no learners", conf)
 	}
 }
 
-// TestConfAt: the configuration of the last snapshot with the later changes, as applied by
-// etcd.
+// TestConfAt checks that later changes are applied to the last snapshot's configuration as etcd does.
 func TestConfAt(t *testing.T) {
 	var log membershipEntries
 	for i, c := range []struct {
@@ -294,7 +292,7 @@ func TestConfAt(t *testing.T) {
 	}
 }
 
-// TestSections: the data besides the keys.
+// TestSections checks that data other than keys is adopted.
 func TestSections(t *testing.T) {
 	a := adopt(t, good)
 	for _, name := range []string{"leases", "members", "alarms", "auth-etcd"} {
@@ -304,7 +302,7 @@ func TestSections(t *testing.T) {
 	}
 }
 
-// TestRefusals: every error says what is wrong, and leaves the disk unchanged.
+// TestRefusals checks that every error says what is wrong, and leaves the disk unchanged.
 func TestRefusals(t *testing.T) {
 	newer, headless := good, good
 	newer.Version = "3.8.0"
@@ -341,7 +339,7 @@ func TestRefusals(t *testing.T) {
 		{"damaged database", "add it again with an empty data directory", good, func(disk *memfs.Mem, _ *Options) {
 			must(t, vfs.WriteFile(disk, inside.DB(), make([]byte, 16<<10)))
 		}},
-		{"full disk", "make room, or have the adopted member on another disk", good, func(disk *memfs.Mem, _ *Options) {
+		{"full disk", "free some space, or write the adopted member", good, func(disk *memfs.Mem, _ *Options) {
 			disk.SetQuota(disk.UsedBytes() + 10<<20)
 		}},
 	} {
@@ -353,7 +351,7 @@ func TestRefusals(t *testing.T) {
 			}
 			before := adopttest.Files(t, disk, "")
 			if _, err := Run(t.Context(), o); err == nil || !strings.Contains(err.Error(), c.want) {
-				t.Errorf("%v", err)
+				t.Errorf("Run returned %v, want an error containing %q", err, c.want)
 			}
 			if !maps.Equal(before, adopttest.Files(t, disk, "")) {
 				t.Error("something has changed")
@@ -362,7 +360,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// TestOursAlready: a second run changes nothing and reports that.
+// TestOursAlready checks that a second run changes nothing and reports that.
 func TestOursAlready(t *testing.T) {
 	disk := etcd(t, good, inside)
 	if !Due(disk, inside) {
@@ -381,7 +379,7 @@ func TestOursAlready(t *testing.T) {
 	}
 }
 
-// TestFreePages: a database with many free pages needs little space.
+// TestFreePages checks that a database with many free pages needs little space.
 func TestFreePages(t *testing.T) {
 	disk := etcd(t, good, inside)
 	f, err := disk.OpenReadWrite(inside.DB())
@@ -391,7 +389,7 @@ func TestFreePages(t *testing.T) {
 	_, err = Run(t.Context(), options(disk, inside))
 	must(t, err)
 	if a := look(t, disk, inside); a.records != good.Records {
-		t.Errorf("%+v", a)
+		t.Errorf("adopted member = %+v, want %d records", a, good.Records)
 	}
 }
 
@@ -416,7 +414,7 @@ func dirsOf(layout string) datadir.Dirs {
 	return inside
 }
 
-// TestStuck: any failed step but the last leaves the original in its place, and the next run succeeds.
+// TestStuck checks that any failed step but the last leaves the original in its place, and the next run succeeds.
 func TestStuck(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -465,7 +463,7 @@ func TestStuck(t *testing.T) {
 	}
 }
 
-// TestPowerCuts: after a power failure at any step the disk has every byte of the original, and
+// TestPowerCuts checks that after a power failure at any step the disk has every byte of the original, and
 // the next run starts again or completes the adoption.
 func TestPowerCuts(t *testing.T) {
 	if testing.Short() {
@@ -549,7 +547,7 @@ func TestPowerCuts(t *testing.T) {
 	}
 }
 
-// TestCutOffWithAnotherLogDir: completing an adoption with another --wal-dir changes nothing.
+// TestCutOffWithAnotherLogDir checks that resuming an adoption with a different --wal-dir changes nothing.
 func TestCutOffWithAnotherLogDir(t *testing.T) {
 	disk := etcd(t, good, outside)
 	var cut *memfs.Mem
@@ -572,7 +570,7 @@ func TestCutOffWithAnotherLogDir(t *testing.T) {
 	look(t, cut, outside)
 }
 
-// TestUndo: as long as the adopted member has not voted or appended entries, etcd's files can
+// TestUndo checks that as long as the adopted member has not voted or appended entries, etcd's files can
 // be restored.
 func TestUndo(t *testing.T) {
 	for layout, disk := range layouts(t) {
@@ -598,7 +596,7 @@ func TestUndo(t *testing.T) {
 	}
 }
 
-// TestElsewhere: the adopted member is created in another directory, and the original is not
+// TestElsewhere checks that the adopted member is created in another directory, and the original is not
 // moved.
 func TestElsewhere(t *testing.T) {
 	disk := etcd(t, good, outside)
@@ -611,7 +609,7 @@ func TestElsewhere(t *testing.T) {
 		t.Errorf("the original is %+v", got.Original)
 	}
 	if a := look(t, disk, datadir.Of("new/place", "")); a.records != good.Records {
-		t.Errorf("%+v", a)
+		t.Errorf("adopted member = %+v, want %d records", a, good.Records)
 	}
 	for name, content := range adopttest.Files(t, disk, "") {
 		if !strings.HasPrefix(name, "new/") && before[name] != content {

@@ -48,7 +48,7 @@ func (a *adoption) build(ctx context.Context) (err error) {
 	if err := a.unlock(ctx); err != nil {
 		return err
 	}
-	if err := a.checkRoom(o); err != nil {
+	if err := a.checkSpace(o); err != nil {
 		return err
 	}
 	if err := a.buildState(ctx, o); err != nil {
@@ -57,8 +57,8 @@ func (a *adoption) build(ctx context.Context) (err error) {
 	if err := a.copyLog(ctx, o); err != nil {
 		return err
 	}
-	// Open the raft log like a start does: this checks that log and state fit. If entries
-	// between them are missing, it writes a snapshot record.
+	// Open the raft log as startup does, to verify that the log matches the state. If entries
+	// between them are missing, Open writes a snapshot record.
 	w, replay, err := wal.Open(wal.Options{FS: a.FS, Keys: a.keys, Dir: a.building.WAL, Clock: a.Clock}, o.applied)
 	if err != nil {
 		return err
@@ -101,8 +101,8 @@ func (a *adoption) markLog(w *wal.WAL, committed base.Index) error {
 	return a.FS.SyncDir(a.building.Checkpoints)
 }
 
-// buildState writes the state. A member that has applied nothing has none: all its entries are
-// in the log.
+// buildState converts etcd's database. A member that has applied nothing has no state to convert,
+// because all its entries are still in the log.
 func (a *adoption) buildState(ctx context.Context, o *original) error {
 	if o.applied.Index == 0 {
 		empty := true

@@ -20,7 +20,7 @@ import (
 // version, ascending by index.
 type membershipEntries []*raftpb.Entry
 
-// add takes the next entry of the log, which overrides those from its index on.
+// add records the next log entry, which overrides any earlier entries at or after its index.
 func (c *membershipEntries) add(e *raftpb.Entry, class state.EntryClass) {
 	for n := len(*c); n > 0 && (*c)[n-1].GetIndex() >= e.GetIndex(); n-- {
 		*c = (*c)[:n-1]

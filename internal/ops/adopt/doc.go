@@ -1,8 +1,8 @@
-// Package adopt converts the data directory of a stopped member of etcd 3.5 to 3.7 to one of
-// ours. It stays the same member of the same cluster. `etcdutl adopt` does this on demand, the
-// server when it is started on such a directory.
+// Package adopt converts the data directory of a stopped etcd member (3.5 to 3.7) to Keelson's
+// format. The member keeps its identity and stays in the same cluster. `etcdutl adopt` converts a
+// directory on demand, and the server does so automatically when it is started on one.
 //
-// # Promises
+// # Guarantees
 //
 //   - Term, vote and every entry of the raft log are kept, including uncommitted entries.
 //   - No byte of the original is changed, and every file stays on its disk. etcd's locks are
@@ -13,22 +13,22 @@
 //     Undo with etcd's.
 //   - The fence of package datadir exists from before the copy until the plan is gone. The guard
 //     replaces etcd's database before any other file moves.
-//   - Run gives way to an etcd that is waiting for the database's lock, where the system shows it.
-//   - Another directory as the target is marked until the member in it is complete.
+//   - Run yields to an etcd that is waiting for the database lock, if the OS reports such waiters.
+//   - A separate target directory is marked as unfinished until the member in it is complete.
 //   - An etcd that gets past the fence loses no writes. A plan is discarded if etcd's files are
 //     in place, and Run stops if they have changed after some were moved.
 //   - Memory does not grow with the data, except for the small stores.
 //
-// # Left to others
+// # Related packages
 //
-// The formats are those of packages dbfile, wal and snap. Package transfer converts a database
-// to a state.
+// Packages etcddb, wal and checkpoint implement the file formats. Package transfer converts the
+// database.
 //
 // # Goroutines
 //
 // None, except those of an open raft log and revision log.
 //
-// # Bytes on disk
+// # Files
 //
 // In each of member/, member/snap/ and the raft log's directory, which may be on different
 // disks, mount points or links:

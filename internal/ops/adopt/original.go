@@ -30,11 +30,9 @@ type original struct {
 
 func (o *original) close() error { return o.db.Close() }
 
-// read reads the original. It changes nothing.
-//
-//	1  read the raft log to its end, or to a write torn by a crash
-//	2  if a database was received from the leader, but not yet moved to its final
-//	   name, use that one
+// read reads etcd's files without changing them. It reads the raft log to its end, or up to a write
+// that was torn by a crash. If etcd received a database from the leader but had not yet renamed it,
+// read uses that database.
 func (a *adoption) read() (*original, error) {
 	o := &original{Dirs: a.Source, dbName: a.Source.DB()}
 	var err error
@@ -97,17 +95,17 @@ func (a *adoption) useReceived(o *original) error {
 	f, err := etcddb.Read(a.FS, name)
 	if err != nil {
 		return fmt.Errorf(
-			"the database stands at entry %d, the raft log goes on from a snapshot at %d, and that is not to be had: %w",
+			"the database is at entry %d and the raft log continues from a snapshot at %d, which cannot be read: %w",
 			o.db.Applied,
 			last.Index,
 			err,
 		)
 	}
-	a.Logger.Warn("a snapshot from the leader was not put in its place; it is used now", zap.String("path", name))
+	a.Logger.Warn("using a snapshot that etcd received from the leader but never installed", zap.String("path", name))
 	old := o.db
 	o.db, o.dbName = f, name
 	if f.Applied < last.Index {
-		err = fmt.Errorf("%s stands at entry %d and not at %d", name, f.Applied, last.Index)
+		err = fmt.Errorf("%s is at entry %d, expected %d", name, f.Applied, last.Index)
 	}
 	return errors.Join(err, old.Close())
 }

@@ -57,9 +57,9 @@ func (p place) of(d datadir.Dirs) string {
 	return d.Member
 }
 
-// holds reports whether a file in the directory belongs to the member. The root of a disk has
-// others, such as lost+found. There are revision logs if etcd was started in a directory of
-// ours.
+// holds reports whether a file in the directory belongs to the member. The root of a disk also has
+// unrelated entries, such as lost+found. Revision logs are present if etcd was started in a Keelson
+// data directory.
 func (p place) holds(name string, isDir bool) bool {
 	switch p {
 	case inMember:
@@ -333,9 +333,9 @@ func (a *adoption) undo(all plan) error {
 	return a.giveBack()
 }
 
-// giveBack deletes the files of a run that has failed or was undone, and lets etcd in again. If only
-// files of etcd are left that includes the keyring: nothing needs it, and the next start would ask for
-// its key.
+// giveBack deletes the files of a failed or undone run and allows etcd to start again. If only etcd's
+// files remain, it also deletes the keyring, which nothing needs and whose key the next startup would
+// otherwise require.
 func (a *adoption) giveBack() error {
 	if err := a.sweep(); err != nil || cutOff(a.FS, a.target) {
 		return err
@@ -374,7 +374,8 @@ func (a *adoption) sweep() error {
 	}
 	all := []error{a.removeDirs(adoptingDir), a.FS.RemoveAll(planFile(a.target) + tmpSuffix)}
 	kept := a.target.Subdir(originalDir)
-	for _, dir := range []string{kept.Checkpoints, kept.WAL, kept.Member, path.Join(a.target.Member, revlog.DefaultDirName)} {
+	revisions := path.Join(a.target.Member, revlog.DefaultDirName)
+	for _, dir := range []string{kept.Checkpoints, kept.WAL, kept.Member, revisions} {
 		if names, err := a.FS.List(dir); err == nil && len(names) == 0 {
 			all = append(all, a.FS.Remove(dir))
 		}

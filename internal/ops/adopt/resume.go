@@ -177,7 +177,7 @@ func (a *adoption) checkUnchanged(all plan) error {
 }
 
 // checkLogUnused returns an error if an etcd has appended to Keelson's raft log, which an undo deletes.
-// That takes a log that is in place, and it changes etcd's database too.
+// That can only happen once the log is in place, and it also changes etcd's database.
 func (a *adoption) checkLogUnused(all plan) error {
 	for _, m := range all.Next {
 		if m.In == inWAL && strings.HasSuffix(m.From, ".wal") && exists(a.FS, path.Join(a.target.WAL, m.From)) {

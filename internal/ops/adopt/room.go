@@ -12,9 +12,9 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// checkRoom returns an error if the disk is too full for the new member: its data, and the
+// checkSpace returns an error if the disk is too full for the new member: its data, and the
 // preallocated segments that it needs to run.
-func (a *adoption) checkRoom(o *original) error {
+func (a *adoption) checkSpace(o *original) error {
 	log, state := int64(3*wal.DefaultFirstBytes), int64(4*revlog.DefaultFirstBytes)
 	for _, info := range o.segments() {
 		log += info.Bytes
@@ -41,8 +41,8 @@ func (a *adoption) checkRoom(o *original) error {
 	return errors.Join(err, a.needs(a.building.Member, state))
 }
 
-// recordOverhead is the size of a record in segment and sidecar without its payload, with a key
-// of Kubernetes.
+// recordOverhead is the space that a record takes in its segment and sidecar, excluding the payload
+// and assuming a typical Kubernetes key.
 const recordOverhead = 160
 
 func (a *adoption) needs(dir string, bytes int64) error {

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// BaseInfo describes the state that a base is made of.
+// BaseInfo describes the state captured in a base (a full backup).
 type BaseInfo struct {
 	Member   base.MemberID
 	Revision int64
@@ -112,8 +112,8 @@ func (c *countingWriter) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// WriteManifest completes the base: only now it is a backup. Pass "members" as verified if other
-// members have the same HashKV.
+// WriteManifest completes the base, which does not count as a backup until then. Pass "members" in
+// verified if other members have the same HashKV.
 func (r *Repository) WriteManifest(ctx context.Context, m Manifest, verified ...string) error {
 	m.Verified = append([]string{"upload", "content"}, verified...)
 	return putJSON(ctx, r.Store, path.Join(m.Base, manifestName), m)

@@ -23,8 +23,8 @@ import (
 )
 
 const (
-	// partBytes is the size of a part of an upload. S3 takes 10,000 parts. An upload needs memory
-	// for three.
+	// partBytes is the part size of a multipart upload. S3 accepts up to 10,000 parts. An upload
+	// holds three parts in memory.
 	partBytes  = 16 << 20
 	maxCABytes = 1 << 20
 )
@@ -75,7 +75,7 @@ func newBucketStore(u *url.URL, o Outside) (Store, error) {
 			s.storageClass = value
 		default:
 			return nil, fmt.Errorf(
-				"backup URL: unknown option %q, there are endpoint, region, path-style, ca-file, sse, sse-key-id and storage-class",
+				"backup URL: unknown option %q; use endpoint, region, path-style, ca-file, sse, sse-key-id or storage-class",
 				name,
 			)
 		}
@@ -129,7 +129,8 @@ func (s *bucketStore) failed(permission, name string, err error) error {
 	case e.StatusCode == http.StatusForbidden && e.Code == minio.AccessDenied:
 		if c, cerr := s.credentials.GetWithContext(nil); cerr == nil && c.SignerType.IsAnonymous() {
 			err = errors.New(
-				"no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, write the shared credentials file, or give this machine a role",
+				"no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, " +
+					"write the shared credentials file, or give this machine a role",
 			)
 		}
 		return &PermissionError{s.String(), permission, err}
@@ -137,7 +138,7 @@ func (s *bucketStore) failed(permission, name string, err error) error {
 	return fmt.Errorf("%s: %s: %s: %w", s, permission, e.Code, err)
 }
 
-// Put implements Store. An object of one part is one request.
+// Put implements Store. An object that fits in one part is sent in a single request.
 func (s *bucketStore) Put(ctx context.Context, name string, r io.Reader) (int64, error) {
 	counted := &countingReader{r: r}
 	var first bytes.Buffer
@@ -153,9 +154,8 @@ func (s *bucketStore) Put(ctx context.Context, name string, r io.Reader) (int64,
 	size, body := int64(first.Len()), io.Reader(bytes.NewReader(first.Bytes())) // can be read again for a retry
 	if size > partBytes {
 		size, body = -1, io.MultiReader(body, counted)
-		o.SendContentMd5 = !s3utils.IsGoogleEndpoint(
-			*s.client.EndpointURL(),
-		) // the client sends Google the whole object in one request
+		// With Content-MD5, the client would send Google the whole object in one request.
+		o.SendContentMd5 = !s3utils.IsGoogleEndpoint(*s.client.EndpointURL())
 	}
 	if _, err := s.client.Client.PutObject(ctx, s.bucket, s.prefix+name, body, size, o); err != nil {
 		return 0, s.failed("s3:PutObject", name, err)
@@ -220,7 +220,8 @@ func (o *bucketObject) Close() error { return o.body.Close() }
 
 // List implements Store.
 func (s *bucketStore) List(ctx context.Context, prefix string) (all []Object, err error) {
-	for o := range s.client.Client.ListObjects(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}) {
+	opts := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
+	for o := range s.client.Client.ListObjects(ctx, s.bucket, opts) {
 		if o.Err != nil {
 			err = o.Err // the list ends with it
 			continue

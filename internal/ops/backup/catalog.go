@@ -40,14 +40,14 @@ type Log struct {
 	history int
 }
 
-// Gap is a range of revisions that cannot be restored, at least not by time: those that no
-// compaction has removed are still in the next base.
+// Gap is a range of revisions that cannot be restored by time. Those that have not been compacted
+// can still be restored by revision from the next base.
 type Gap struct {
 	From, To   int64     // both included
-	Start, End time.Time // the neighbours that can be restored; without a later one End is the last log file's
+	Start, End time.Time // the nearest restorable moments; if none follows, End is the last log file's time
 }
 
-// reach is a base and everything that log files add to it without a gap. Later bases may be inside.
+// reach is the contiguous range covered by a base and the log files after it. It may contain later bases.
 type reach struct {
 	history    int
 	from, to   int64 // revisions
@@ -100,9 +100,9 @@ func newCatalog(objects []Object) *Catalog {
 	return c
 }
 
-// replacedAfter is the difference in time at which a repository with higher revisions than a new base
-// means that the cluster was restored from an older state. A smaller difference is normal: while a base
-// is made, log files with later revisions are written. Also, clocks differ.
+// replacedAfter is how much older than a new base a backup with higher revisions must be before we
+// conclude that the cluster was restored from an older state. Smaller differences are normal, because
+// log files with later revisions are written while a base is being taken, and because clocks differ.
 const replacedAfter = 5 * time.Minute
 
 // historyOf returns the history that a new base belongs to.
@@ -143,7 +143,7 @@ func (c *Catalog) findRanges() {
 	}
 	for i, r := range c.ranges {
 		lost := c.after(r)
-		// Bases that are kept longer have no log files between them. That is no gap.
+		// Bases that are retained longer have no log files between them, which does not count as a gap.
 		if i+1 < len(c.ranges) && c.ranges[i+1].history == r.history {
 			if next := c.ranges[i+1]; r.logs > 0 || len(lost) > 0 && lost[0].From <= next.from {
 				c.Gaps = append(c.Gaps, Gap{r.to + 1, next.from - 1, r.end, next.start})
@@ -169,8 +169,8 @@ func (c *Catalog) after(r reach) []Log {
 // maxRevision is above every revision.
 const maxRevision = 1<<63 - 1
 
-// cover returns the fewest log files of a history that have all revisions above from, up to to or up
-// to the first gap. Of equal log files it takes the last.
+// cover returns the smallest set of a history's log files that covers the revisions in (from, to],
+// stopping at the first gap. Among equivalent log files it picks the last.
 func (c *Catalog) cover(history int, from, to int64) []Log {
 	find := func(history int) int {
 		i, _ := slices.BinarySearchFunc(

@@ -34,8 +34,8 @@ func (l *listing) catalog() *Catalog {
 	return newCatalog(*l)
 }
 
-// TestCatalog: log files of several members, a gap, an incomplete base, and a cluster that was
-// restored from an older state.
+// TestCatalog covers log files from several members, a gap, an incomplete base, and a cluster that
+// was restored from an older state.
 func TestCatalog(t *testing.T) {
 	var l listing
 	l.base(-3000, 5, 1) // kept longer, without log files
@@ -81,7 +81,7 @@ func TestCatalog(t *testing.T) {
 	}
 }
 
-// TestGaps: the first log file after a base is missing, and no base follows the missing one.
+// TestGaps covers a missing first log file after a base, and a missing log file with no later base.
 func TestGaps(t *testing.T) {
 	var l listing
 	a := l.base(0, 100, 1)

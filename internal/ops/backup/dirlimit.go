@@ -8,18 +8,18 @@ import (
 	"time"
 )
 
-// A call to a network file system may never return, and cannot be interrupted. So a dirStore makes its
-// calls on another goroutine, one at a time. A call that hangs keeps that one goroutine, and no later
-// call overtakes it. The garbage collector closes its file.
+// A call to a network file system may never return, and cannot be interrupted. A dirStore therefore
+// makes its calls on another goroutine, one at a time. A hung call ties up only that goroutine, and no
+// later call can overtake it. The garbage collector eventually closes its file.
 
-// cancelGrace is how long a call may take after its context has ended. A disk that works finishes
-// and cleans up within it.
+// cancelGrace is how long a call may continue after its context is canceled. A working disk finishes
+// and cleans up within this time.
 const cancelGrace = 5 * time.Second
 
 var errHangs = errors.New("the file system does not answer (is its server running?)")
 
-// limited returns the result of call, or errHangs after stalledAfter. call may still run then, so it
-// must not use memory of the caller.
+// limited returns the result of call, or errHangs after stalledAfter. In that case call may still be
+// running, so it must not use the caller's memory.
 func limited[T any](ctx context.Context, s *dirStore, call func() (T, error)) (T, error) {
 	var (
 		result, none T

@@ -13,8 +13,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestDirectoryHangs: the file system stops answering at each call of a Put. All requests end, and
-// work again when it answers.
+// TestDirectoryHangs makes the file system hang at each call of a Put. All requests must return, and
+// must succeed again once the file system recovers.
 func TestDirectoryHangs(t *testing.T) {
 	for n, hung := 1, true; hung; n++ {
 		synctest.Test(t, func(t *testing.T) {
@@ -47,7 +47,7 @@ func TestDirectoryHangs(t *testing.T) {
 			_, put := s.Put(ctx, "a", strings.NewReader("new"))
 			r, get := s.Get(ctx, "a")
 			if put != nil || get != nil {
-				t.Fatal(put, get)
+				t.Fatalf("Put returned %v and Get returned %v, want no errors", put, get)
 			}
 			if b, err := io.ReadAll(r); string(b) != "new" || err != nil || r.Close() != nil {
 				t.Errorf("call %d: %q, %v", n, b, err)

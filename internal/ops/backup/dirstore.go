@@ -39,8 +39,8 @@ func (s *dirStore) failed(permission string, err error) error {
 	return err
 }
 
-// unfinished marks a file that is being written. It is listed like an object, so that the rest of
-// an interrupted upload is deleted with its base.
+// unfinished is the suffix of a file that is being written. Such a file is listed like an object, so
+// that the remains of an interrupted upload are deleted along with their base.
 const unfinished = ".part"
 
 // Put implements Store.
@@ -66,7 +66,7 @@ func (s *dirStore) Put(ctx context.Context, name string, r io.Reader) (int64, er
 	return n, s.failed("write", s.do(ctx, func() error { return vfs.Replace(s.fs, f, name, err) }))
 }
 
-// fileWriter writes a file from its start on.
+// fileWriter writes a file sequentially from the beginning.
 type fileWriter struct {
 	ctx    context.Context
 	f      vfs.File

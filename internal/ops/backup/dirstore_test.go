@@ -9,7 +9,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestPutIsDurable: an object survives a power cut, with the directories that Put has created.
+// TestPutIsDurable checks that an object survives a power cut, with the directories that Put has created.
 func TestPutIsDurable(t *testing.T) {
 	disk := memfs.NewMem()
 	s, err := newDirStore(&url.URL{Path: "/mnt/backups"}, Outside{FS: disk, Clock: clock.Real{}})
@@ -24,7 +24,7 @@ func TestPutIsDurable(t *testing.T) {
 	}
 }
 
-// TestDeleteAfterKill: an object is deleted only when the one that replaces it is durable.
+// TestDeleteAfterKill checks that an object is deleted only when the one that replaces it is durable.
 func TestDeleteAfterKill(t *testing.T) {
 	for seed := range uint64(20) {
 		disk := memfs.NewMem()

@@ -1,7 +1,8 @@
-// Package backup reads and writes backup repositories: docs/reference/format/backup.md. Nothing here needs a
-// running member.
+// Package backup reads and writes backup repositories, whose format is described in
+// docs/reference/format/backup.md. A repository holds bases (full backups) and log files (the changes
+// between them). Nothing in this package needs a running member.
 //
-// # Job
+// # Main types
 //
 //	Store       objects in a directory or an S3 bucket
 //	Repository  writes bases and log files, merges log files, deletes
@@ -9,20 +10,20 @@
 //	Retention   what can be deleted
 //	Reader      finds the state at a revision or time, and fetches it as the content of a database file
 //
-// # Promises
+// # Guarantees
 //
-//   - A base without a manifest is no backup. So the caller verifies the base between WriteBase and
-//     WriteManifest.
+//   - A base without a manifest does not count as a backup, so the caller can verify the base between
+//     WriteBase and WriteManifest.
 //   - Everything is compressed and encrypted before it reaches the Store. A Repository has public
 //     keys only.
 //   - Memory is bounded: three parts of an upload, the largest record, the leases and users, and 16
 //     bytes per key for a base.
 //   - A missing, short or damaged object is an error that names it.
 //
-// # Left to others
+// # Out of scope
 //
-// The schedule, the comparison with other members, the pace and metrics. There are no locks: two
-// members may write to a repository at the same time.
+// Scheduling, comparison with other members, rate limiting and metrics are up to the caller. There is
+// no locking, so two members may write to a repository at the same time.
 //
 // # Goroutines
 //

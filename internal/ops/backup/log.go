@@ -111,7 +111,7 @@ func (w *LogWriter) part(kind byte, data []byte) error {
 }
 
 // State adds leases, members, alarms and users as of the end of the range. The checkpoint's Log is
-// ignored. It may be left out if only records have changed since the previous file.
+// ignored. The call may be omitted if only records have changed since the previous file.
 func (w *LogWriter) State(ck *checkpoint.Checkpoint) error {
 	if ck.Revision != w.file.To {
 		return fmt.Errorf("the state is of revision %d, not %d", ck.Revision, w.file.To)

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// logReader has functions for the parts of log files. Nil functions are not called.
+// logReader holds the callbacks for the parts of a log file. Any of them may be nil.
 type logReader struct {
 	want   func(f LogFile) bool            // reports whether to read this file
 	record func(r *revlog.Record) error    // in revision order; valid until it returns
@@ -52,8 +52,8 @@ func readLog(ctx context.Context, s Store, ids []age.Identity, l Log, to logRead
 	})
 }
 
-// fetch reads an object with a function. If the function returns an error, the object is damaged,
-// unless the error is an errUse or the store has failed.
+// fetch opens an object and passes it to read. An error from read is reported as damage to the object,
+// unless it is an errUse or the store itself has failed.
 func fetch(ctx context.Context, s Store, name string, read func(io.Reader) error) error {
 	object, err := s.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -150,7 +150,7 @@ func (to *logReader) file(in io.Reader, name string, f LogFile, ids []age.Identi
 				return errors.Join(fmt.Errorf("%d bytes follow its end", n), err)
 			}
 			return nil
-		default: // of a later release
+		default: // skip parts added by a later release
 		}
 		if err != nil {
 			return err

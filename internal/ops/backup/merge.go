@@ -13,9 +13,9 @@ import (
 // mergeAfter is the age at which log files are merged.
 const mergeAfter = time.Hour
 
-// Merge replaces the log files of each past hour by one, and returns how many were replaced. The
-// files are copied as they are, because a member cannot decrypt them. If a deletion fails, Merge
-// returns its error and merges no further hour: that would only take more space.
+// Merge combines the log files of each past hour into a single file, and returns how many files were
+// replaced. The files are copied verbatim, because a member cannot decrypt them. If a deletion fails,
+// Merge returns the error and stops, because further merging would only use more space.
 func (r *Repository) Merge(ctx context.Context, c *Catalog, now time.Time) (merged int, err error) {
 	hours := map[string][]Log{}
 	var order []string

@@ -25,8 +25,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// State is a state that was fetched from a repository to temporary files. They are encrypted with a
-// key that is only in memory: after a crash they cannot be read.
+// State is a cluster state that was fetched from a repository into temporary files. The files are
+// encrypted with a key that exists only in memory, so they are unreadable after a crash.
 type State struct {
 	// Content has every record from the last compaction before the base on. Leases, members, alarms
 	// and users are those of the last log file before the moment.
@@ -43,7 +43,7 @@ type State struct {
 	last    int64 // revision
 }
 
-// Bytes returns about how many bytes reading all records takes.
+// Bytes returns the approximate number of bytes that reading all records involves.
 func (s *State) Bytes() int64 { return s.bytes }
 
 // Close deletes the files.
@@ -61,8 +61,8 @@ func (s *State) Close() error {
 const (
 	databaseFile = "base.db"
 	changesFile  = "changes"
-	// orphanTTL is the TTL in seconds of a lease that no log file has. It was granted and ended
-	// between two log files, but had a key at the restored revision.
+	// orphanTTL is the TTL in seconds for a lease that appears in no log file. Such a lease was granted
+	// and ended between two log files, but had a key attached at the restored revision.
 	orphanTTL = 60
 )
 
@@ -199,7 +199,7 @@ func (r *Reader) fetchChanges(ctx context.Context, s *State, l *laterState, logs
 type laterState struct {
 	upTo     int64                  // the revision that is restored
 	at       int64                  // the revision of latest, or of the base
-	latest   *checkpoint.Checkpoint // the last one up to upTo; nil: that of the base
+	latest   *checkpoint.Checkpoint // the last one at or before upTo; nil means the base's
 	attached map[base.LeaseID]int64 // leases that records have, and the last revision with them
 	ttl      map[base.LeaseID]int64 // of leases in the state after upTo
 }

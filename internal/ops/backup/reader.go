@@ -11,7 +11,7 @@ import (
 	"keelson/internal/state/timeline"
 )
 
-// Reader reads a repository. One goroutine at a time may use it.
+// Reader reads a repository. It is not safe for concurrent use.
 type Reader struct {
 	*Catalog
 	store Store

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base"
 )
 
-// Repository writes to a store for one cluster. Any goroutine may use it.
+// Repository writes one cluster's backups to a store. It is safe for concurrent use.
 type Repository struct {
 	Store      Store
 	Cluster    base.ClusterID
@@ -132,7 +132,7 @@ func readSmall(ctx context.Context, s Store, name string) ([]byte, error) {
 	return b, errors.Join(err, in.Close())
 }
 
-// DamagedError means that an object is not what was stored.
+// DamagedError reports that an object is missing or differs from what was stored.
 type DamagedError struct {
 	Name string
 	Err  error

@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// TestAnyRevision: in random histories with compactions, missing log files, several bases and merged
+// TestAnyRevision checks that in random histories with compactions, missing log files, several bases and merged
 // hours, every revision is restored exactly. Only a revision in a gap may be an error.
 func TestAnyRevision(t *testing.T) {
 	if testing.Short() {
@@ -87,7 +87,7 @@ func testAnyRevision(t *testing.T, rng *rand.Rand) {
 	}
 }
 
-// TestLosses: the error for a missing or damaged object names it, and its content is not used. After
+// TestLosses checks that the error for a missing or damaged object names it, and its content is not used. After
 // Skip the state is restored from other objects, if they have it.
 func TestLosses(t *testing.T) {
 	r, disk, ids := newRepository(t)

@@ -12,7 +12,7 @@ type Retention struct {
 	Keep  int           // number of older bases that are also kept, at most one per day
 }
 
-// Removal is what can be deleted.
+// Removal lists the objects that the retention policy allows to be deleted.
 type Removal struct {
 	Names       []string // of objects, in this order
 	Bases, Logs int      // how many
@@ -25,7 +25,7 @@ const abandonedAfter = day
 
 const day = 24 * time.Hour
 
-// Apply returns what can be deleted of a catalog.
+// Apply returns the objects in c that can be deleted at the time now.
 func (r Retention) Apply(c *Catalog, now time.Time) (out Removal) {
 	// The oldest moment that must be restorable needs the last base before it. All later bases are kept.
 	first := 0
@@ -52,7 +52,8 @@ func (r Retention) Apply(c *Catalog, now time.Time) (out Removal) {
 		complete[b.Name] = true
 		if !keep[b.Name] {
 			out.Bases++
-			out.Names = append(out.Names, path.Join(b.Name, manifestName)) // first: the rest is no backup without it
+			// Delete the manifest first, so that a partly deleted base never counts as a backup.
+			out.Names = append(out.Names, path.Join(b.Name, manifestName))
 		}
 	}
 	for _, d := range c.dirs {

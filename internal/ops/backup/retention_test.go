@@ -15,7 +15,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestRetention: every moment of the last week can be restored, and before that one base a day is
+// TestRetention checks that every moment of the last week can be restored, and before that one base a day is
 // kept. Incomplete bases do not count: a month of them deletes no complete one.
 func TestRetention(t *testing.T) {
 	keep := Retention{Every: 7 * 24 * time.Hour, Keep: 3}
@@ -71,7 +71,7 @@ func TestRetention(t *testing.T) {
 	}
 }
 
-// TestObjectLock: if nothing can be deleted, one hour is merged, and only once. The error says which
+// TestObjectLock checks that if nothing can be deleted, one hour is merged, and only once. The error says which
 // permission is missing.
 func TestObjectLock(t *testing.T) {
 	r, disk, _ := newRepository(t)
@@ -108,7 +108,7 @@ func TestObjectLock(t *testing.T) {
 	}
 }
 
-// TestRefusedRanges: a log file without all records of its range is not stored.
+// TestRefusedRanges checks that a log file without all records of its range is not stored.
 func TestRefusedRanges(t *testing.T) {
 	r, _, _ := newRepository(t)
 	record := func(main, sub int64) *revlog.Record {

@@ -71,12 +71,12 @@ type stored struct {
 	sha256 string
 }
 
-// seal stores what write writes, compressed and encrypted. An error of write leaves no object.
+// seal compresses, encrypts and stores the output of write. If write fails, no object is created.
 func (r Recipients) seal(ctx context.Context, s Store, name string, write func(io.Writer) error) (stored, error) {
 	return upload(ctx, s, name, func(w io.Writer) error { return r.sealTo(w, write) })
 }
 
-// upload stores what write writes. An error of write leaves no object.
+// upload stores the output of write. If write fails, no object is created.
 func upload(ctx context.Context, s Store, name string, write func(io.Writer) error) (stored, error) {
 	reader, writer := io.Pipe()
 	sum := sha256.New()
@@ -102,7 +102,7 @@ func upload(ctx context.Context, s Store, name string, write func(io.Writer) err
 }
 
 // errStopped is what a writer gets after the store has failed.
-var errStopped = errors.New("the store takes no more")
+var errStopped = errors.New("the store stopped accepting data")
 
 func (r Recipients) sealTo(w io.Writer, write func(io.Writer) error) error {
 	var sealed io.WriteCloser
@@ -126,11 +126,11 @@ func (r Recipients) sealTo(w io.Writer, write func(io.Writer) error) error {
 	return sealed.Close()
 }
 
-// maxWindowBytes is the most memory that reading an object takes: the limit of `zstd -d`.
+// maxWindowBytes limits the memory used to decompress an object. It matches the limit of `zstd -d`.
 const maxWindowBytes = 128 << 20
 
-// unseal returns the text of a sealed object. Any damage of the object is an error before the end of
-// the text. Close frees memory; it does not close in.
+// unseal returns the plaintext of a sealed object. Any damage is reported as an error before the
+// reader reaches EOF. Closing the reader frees memory, but does not close in.
 func unseal(in io.Reader, name string, ids []age.Identity) (io.ReadCloser, error) {
 	if isEncrypted(name) {
 		if len(ids) == 0 {

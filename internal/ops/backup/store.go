@@ -11,9 +11,9 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Store keeps objects. Their names have '/' between the parts. Any goroutine may use it.
+// Store is an object store with slash-separated names. It is safe for concurrent use.
 //
-// A missing object is an error that wraps fs.ErrNotExist. A refusal for a missing permission is a
+// The error for a missing object wraps fs.ErrNotExist. The error for a missing permission is a
 // *PermissionError.
 type Store interface {
 	// Put stores everything that r returns, and returns the length. It creates or replaces the
@@ -23,20 +23,19 @@ type Store interface {
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List returns the objects whose names start with prefix, sorted by name.
 	List(ctx context.Context, prefix string) ([]Object, error)
-	// Delete deletes an object. A missing one is no error.
+	// Delete deletes an object. Deleting a missing object is not an error.
 	Delete(ctx context.Context, name string) error
 	// String returns the address without secrets.
 	String() string
 }
 
-// Object is an entry of a list.
+// Object is an entry in the result of Store.List.
 type Object struct {
 	Name  string
 	Bytes int64
 }
 
-// PermissionError means that the store has refused a request, because the credentials do not permit
-// it.
+// PermissionError reports that the store rejected a request because the credentials do not permit it.
 type PermissionError struct {
 	Store      string // its address
 	Permission string // for S3 the name of the action, "s3:PutObject"; for files "write", "read", "list" or "delete"
@@ -49,7 +48,7 @@ func (e *PermissionError) Error() string {
 
 func (e *PermissionError) Unwrap() error { return e.Err }
 
-// Outside has the parts of the system that stores use.
+// Outside holds the system dependencies of a store.
 type Outside struct {
 	FS    vfs.FS
 	Clock clock.Clock

@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	// stalledAfter ends a connection on which no byte has moved, and the wait for a file system.
+	// stalledAfter is the timeout for a connection that makes no progress, and for a file system call.
 	stalledAfter = 5 * time.Minute
 	dialTimeout  = 10 * time.Second
-	// maxRefusalBytes limits the text of an error of S3.
-	maxRefusalBytes = 1 << 20
+	// maxErrorBytes limits the body of an S3 error response.
+	maxErrorBytes = 1 << 20
 )
 
 // transport is an http.Transport for a client that retries requests with the same body. If a busy
-// store answers before it has received the whole body, an http.Transport may read the body after
+// store responds before it has received the whole body, an http.Transport may read the body after
 // RoundTrip has returned. The retry would then miss the bytes that the first request still reads.
 type transport struct{ *http.Transport }
 
@@ -34,21 +34,21 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	body := &requestBody{ReadCloser: r.Body}
 	sent := *r
 	sent.Body = body
-	answer, err := t.Transport.RoundTrip(&sent)
-	if err == nil && answer.StatusCode < http.StatusBadRequest {
-		return answer, nil
+	resp, err := t.Transport.RoundTrip(&sent)
+	if err == nil && resp.StatusCode < http.StatusBadRequest {
+		return resp, nil
 	}
-	if err == nil { // leave ends the connection, so the answer is read before
+	if err == nil { // leave ends the connection, so read the response first
 		var text []byte
-		text, err = io.ReadAll(io.LimitReader(answer.Body, maxRefusalBytes))
-		err = errors.Join(err, answer.Body.Close())
-		answer.Body = io.NopCloser(bytes.NewReader(text))
+		text, err = io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
+		err = errors.Join(err, resp.Body.Close())
+		resp.Body = io.NopCloser(bytes.NewReader(text))
 	}
 	body.leave()
 	if err != nil {
 		return nil, err
 	}
-	return answer, nil
+	return resp, nil
 }
 
 // requestBody is a body that is not read any more after leave.

@@ -16,7 +16,7 @@
 // A member with a damaged raft log does not count: it may have lost entries that it acknowledged. Each
 // configuration of the cluster has its own quorums, so changes of members are considered.
 //
-// # Promises
+// # Guarantees
 //
 //   - Read changes no file. What it writes is in memory.
 //   - Make is a pure function. It returns a *NotNeededError if the survivors are a majority.

@@ -13,9 +13,9 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// overlay reads a directory and keeps all changes in memory. So the stores can be opened as at a
-// start, and can apply the rest of the raft log, without a change on disk. Missing directories count
-// as empty. Memory grows with what is written.
+// overlay is a file system that reads from disk but keeps all changes in memory. It lets us open the
+// stores as at startup and apply the rest of the raft log without modifying the disk. Missing
+// directories count as empty. Memory use grows with the amount written.
 type overlay struct {
 	vfs.FS // the files below, which are only read
 
@@ -180,7 +180,7 @@ func (n *node) load(b []byte, off int64) error {
 	return err
 }
 
-// each splits a range at the borders of blocks.
+// each splits a range at block boundaries and calls do for each part.
 func each(p []byte, off int64, do func(part []byte, block, at int64) error) error {
 	for len(p) > 0 {
 		at := off % blockBytes

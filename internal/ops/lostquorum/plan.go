@@ -16,7 +16,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Options of Make.
+// Options configures Make.
 type Options struct {
 	Now time.Time
 	// Raise is added to the revision, so that clients never see it go back, even if writes were lost.
@@ -56,7 +56,7 @@ type Plan struct {
 	NewRevision  int64 `json:"new_revision"` // the first write gets a higher one
 	// Backup replaces the data of the survivor, because it is newer.
 	Backup *Backup `json:"backup,omitempty"`
-	// Differ has the members whose data differs from that of the survivor at the same revision.
+	// Differ lists the members whose data differs from the survivor's at the same revision.
 	Differ []string `json:"differ,omitempty"`
 }
 
@@ -122,7 +122,8 @@ func Make(reports []Report, o Options) (*Plan, error) {
 		usable = present
 	} else if !o.AcceptOldData {
 		return nil, fmt.Errorf("%s was removed from the cluster, and its data ends there, at revision %d: "+
-			"look for data of the other members; to go on with the old data give --accept-old-data", usable[0].title(), usable[0].Revision)
+			"look for data of the other members; to go on with the old data give --accept-old-data",
+			usable[0].title(), usable[0].Revision)
 	}
 	agreeing, differ, err := largestGroup(usable)
 	if err != nil {
@@ -144,7 +145,7 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	}
 	for i, v := range newest.Voters {
 		if i+2 < len(newest.Voters) && newest.Voters[i+2].Since <= newest.Committed {
-			continue // no quorum of it can be in use: raft applies a change of members before it accepts the next
+			continue // this configuration is obsolete: raft applies one membership change before it accepts the next
 		}
 		n, left := len(v.IDs), len(holding(v, agreeing))
 		p.Voters, p.LostVoters = n, n-left

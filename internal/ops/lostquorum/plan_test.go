@@ -46,8 +46,8 @@ func hashed(rev int64, hash uint32) func(*Report) {
 	return func(r *Report) { r.Hashes = []Hash{{Revision: rev, Hash: hash}} }
 }
 
-// TestMake: the survivor, the kept revision and the other contents of a plan. "-" is a plan in which
-// writes may be lost, "=" one in which none are.
+// TestMake checks the survivor, the kept revision and the rest of a plan. In the expected results,
+// "-" means that writes may be lost and "=" that none are.
 func TestMake(t *testing.T) {
 	logDamaged := func(r *Report) { r.Log = false }
 	rebuilt := func(r *Report) { r.Data = Rebuilt }
@@ -115,7 +115,7 @@ func TestMake(t *testing.T) {
 			}
 			if p.NewRevision != last+1000 || len(p.Others) != len(c.reports)-1 ||
 				len(p.Join) != len(p.Survivor.survivorsOf(c.reports))-1 {
-				t.Errorf("%s: %+v", c.name, p)
+				t.Errorf("%s: inconsistent plan: %+v", c.name, p)
 			}
 		}
 		if err == nil && got != c.want || err != nil && !strings.Contains(got, c.want) {
@@ -134,7 +134,7 @@ func (s Survived) survivorsOf(reports []Report) []membership.Member {
 	return nil
 }
 
-// TestNewIdentity: plans of different times have different cluster IDs. Equal plans have equal ones.
+// TestNewIdentity checks that plans of different times have different cluster IDs. Equal plans have equal ones.
 func TestNewIdentity(t *testing.T) {
 	seen := map[string]bool{}
 	for second := range 3 {
@@ -157,7 +157,7 @@ func TestHashedRevisions(t *testing.T) {
 			want = "[48100 48120 48127]"
 		}
 		if got != want {
-			t.Errorf("%+v: %s", c, got)
+			t.Errorf("hashed revisions for %+v = %s, want %s", c, got, want)
 		}
 	}
 }

@@ -30,7 +30,7 @@ type Report struct {
 	CommittedRevision int64      `json:"committed_revision"`
 	Hashes            []Hash     `json:"hashes"`
 
-	// Data is Whole, Rebuilt or Damaged. Log is true if the raft log is whole. Otherwise the member
+	// Data is Whole, Rebuilt or Damaged. Log is true if the raft log is intact. Otherwise the member
 	// may have lost entries that it acknowledged.
 	Data    string `json:"data"`
 	Log     bool   `json:"raft_log_whole"`
@@ -43,7 +43,7 @@ func (r *Report) id() base.MemberID {
 	return base.MemberID(id)
 }
 
-// Voters is a configuration of the cluster. It is valid since an entry of the raft log.
+// Voters is a cluster configuration, in effect from the raft log entry Since.
 type Voters struct {
 	Since base.Index `json:"since"`
 	IDs   []string   `json:"ids"`
@@ -63,8 +63,8 @@ type Hash struct {
 	Hash            uint32 `json:"hash"`
 }
 
-// hashedRevisions returns the revisions whose hashes are reported: the last one, and round numbers
-// before it. So members whose last revisions differ a little have some in common.
+// hashedRevisions returns the revisions whose hashes are reported: the last revision and some round
+// numbers before it, so that members whose last revisions differ slightly still have some in common.
 func hashedRevisions(last, compacted int64) (all []int64) {
 	for step := int64(10_000); step >= 1; step /= 10 {
 		if rev := last - last%step; rev >= max(1, compacted) && (len(all) == 0 || all[len(all)-1] < rev) {

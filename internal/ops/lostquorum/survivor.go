@@ -51,11 +51,11 @@ type Survivor struct {
 // minLeaseTTL is the shortest lease TTL in seconds with etcd's default election timeout.
 const minLeaseTTL = 2
 
-// Read reads all files of a member and applies its whole raft log, also entries that are not known to
-// be committed. Damage is no error: the report describes it. Content may be called unless Report.Data
-// is Damaged. The caller must Close the result.
+// Read reads all of a member's files and applies its whole raft log, including entries that are not
+// known to be committed. Damage is described in the report rather than returned as an error. Content
+// may be called unless Report.Data is Damaged. The caller must Close the result.
 //
-// The member may run, but should be idle: a checkpoint that it takes meanwhile looks like damage.
+// The member may be running, but should be idle, because a concurrent checkpoint looks like damage.
 func Read(ctx context.Context, src Source) (*Survivor, error) {
 	log, damage := wal.Decrypt(src.FS, src.Dirs.WAL, src.Keys, nil)
 	if encryption.IsKeyError(damage) {
@@ -88,7 +88,7 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 			if s, err = r.try(ctx, src, ck); err == nil {
 				return s, nil
 			}
-			r.Data = Rebuilt // a start skips damaged checkpoints, but fails with this error
+			r.Data = Rebuilt // startup skips damaged checkpoints, but would fail with this error
 		}
 		if encryption.IsKeyError(err) || ctx.Err() != nil {
 			return nil, err
@@ -144,7 +144,7 @@ func checkDivergence(src Source) error {
 	waiting, err := checkpoint.List(src.FS, path.Join(src.Dirs.Member, job.Received))
 	if len(waiting) > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.New(
-			"its data differs from that of the majority; start the member once, to put the state in place that it has received",
+			"its data differs from that of the majority; start the member once to install the snapshot that it received",
 		)
 	}
 	return nil
@@ -176,7 +176,7 @@ func (r *Report) try(ctx context.Context, src Source, ck *checkpoint.Checkpoint)
 	return s, nil
 }
 
-// openStores opens the stores as a start does.
+// openStores opens the stores in the same way as startup.
 func (s *Survivor) openStores(src Source, ck *checkpoint.Checkpoint) (err error) {
 	s.machine = state.NewMachine(minLeaseTTL, math.MaxInt)
 	opts := revlog.Options{
@@ -275,9 +275,9 @@ func (s *Survivor) entries(
 		if err := errors.Join(err, proto.Unmarshal(ck.ConfState, from.ConfState)); err != nil {
 			return nil, 0, err
 		}
-		from.Followed = m.Dir == "" // otherwise the state was received, and may be newer than the log
+		from.Followed = m.Dir == "" // otherwise it came from a snapshot, which may be newer than the log
 	}
-	// Without a mark the check that this is the right log is less strict, as at a start.
+	// As at startup, the check that this is the right log is less strict without a mark.
 	from.Mark, _ = wal.ReadMark(src.FS, path.Join(src.Dirs.Checkpoints, wal.MarkName))
 	w, replay, err := wal.Open(
 		wal.Options{FS: s.files, Keys: src.Keys, Dir: src.Dirs.WAL, Clock: src.Clock, NoSync: true},

@@ -38,7 +38,8 @@ func (p *Plan) MayBeLost() string {
 		)
 	case p.Backup != nil:
 		return fmt.Sprintf(
-			"Writes after revision %s, if there were any. The backup ends there, %s revisions after %s. It replaces the data of %s.",
+			"Writes after revision %s, if there were any. The backup ends there, %s revisions after %s. "+
+				"It replaces the data of %s.",
 			kept,
 			humanize.Comma(p.KeptRevision-p.Survivor.Revision),
 			own,

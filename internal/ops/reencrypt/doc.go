@@ -1,12 +1,12 @@
-// Package reencrypt writes files again whose encryption is outdated, while the member serves. Such a
-// file is plaintext although there is a key, encrypted although --encryption-key is plain, or encrypted
-// under a data key that was rotated.
+// Package reencrypt rewrites files whose encryption is outdated while the member keeps serving. A file
+// is outdated if it is plaintext although a key is configured, encrypted although --encryption-key is
+// plain, or encrypted under a data key that has since been rotated.
 //
 //	segments of the revision log    rewritten by package space, at its pace
 //	checkpoints, sidecars, index    replaced by the next ones
 //	raft log                        deleted when a checkpoint has its entries
 //
-// Files that an adoption or a repair has kept are plaintext and stay: the operator removes them.
+// Plaintext files kept by an adoption or a repair are left alone; the operator must remove them.
 //
 // The package also serves keelson.v1.Operations.EncryptionStatus and RotateKeys. Run is its only
 // goroutine.

@@ -25,14 +25,14 @@ import (
 )
 
 const (
-	// busyPause is the time between two checks of the files while some are outdated, idlePause
-	// otherwise. The keyring is checked each keyPause.
+	// The files are checked every busyPause while some are outdated, and every idlePause otherwise.
+	// The keyring is checked every keyPause.
 	busyPause = 10 * time.Second
 	idlePause = time.Hour
 	keyPause  = time.Minute
 )
 
-// Config is what a Manager is built from.
+// Config configures a Manager.
 type Config struct {
 	MemberID base.MemberID
 	Ring     *keyring.Ring // nil without encryption
@@ -79,7 +79,7 @@ func (m *Manager) Run(ctx context.Context) {
 		left, err := m.convert(ctx)
 		if err != nil && ctx.Err() == nil {
 			m.Logger.Warn(
-				"cannot write the files again whose encryption is outdated; trying again",
+				"failed to rewrite files with outdated encryption; will retry",
 				zap.Error(err),
 				zap.Duration("after", busyPause),
 			)
@@ -102,10 +102,11 @@ func (m *Manager) Run(ctx context.Context) {
 	}
 }
 
-// wait returns after d, or when the keyring is no longer this one.
+// wait returns after d, or as soon as the member's keyring differs from the given one.
 func (m *Manager) wait(ctx context.Context, d time.Duration, keyring []byte) {
 	group := lifecycle.New(m.Clock)
-	for end := m.Clock.Now().Add(d); ctx.Err() == nil && m.Clock.Now().Before(end) && bytes.Equal(m.Ring.Keys().Keyring(), keyring); {
+	end := m.Clock.Now().Add(d)
+	for ctx.Err() == nil && m.Clock.Now().Before(end) && bytes.Equal(m.Ring.Keys().Keyring(), keyring) {
 		part, cancel := group.WithTimeout(ctx, min(d, keyPause))
 		select {
 		case <-m.changed:
@@ -129,7 +130,7 @@ func (m *Manager) convert(ctx context.Context) (left int64, err error) {
 		if !m.converting {
 			m.converting = true
 			m.Logger.Info(
-				"writing files again whose encryption is outdated",
+				"rewriting files with outdated encryption",
 				zap.Int64("files", outdated.Files),
 				zap.String("size", humanize.Bytes(uint64(outdated.Bytes))),
 			)
@@ -207,7 +208,7 @@ func (m *Manager) EncryptionStatus(
 		out.State = keelsonv1.EncryptionStatusResponse_ROTATING
 	case keys.Enabled():
 		out.State = keelsonv1.EncryptionStatusResponse_ENCRYPTED
-	case encrypted.Files > 0, status.DataKeys > 0: // a start without --encryption-key would be refused
+	case encrypted.Files > 0, status.DataKeys > 0: // the member would not start without --encryption-key
 		out.State = keelsonv1.EncryptionStatusResponse_DECRYPTING
 	}
 	return out, nil

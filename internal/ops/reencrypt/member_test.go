@@ -144,7 +144,7 @@ const (
 	decrypting = keelsonv1.EncryptionStatusResponse_DECRYPTING
 )
 
-// TestRun: encryption is switched on, the data key is rotated, and encryption is switched off. Each
+// TestRun checks that encryption is switched on, the data key is rotated, and encryption is switched off. Each
 // time all files are converted while the member runs.
 func TestRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestRun(t *testing.T) {
 	})
 }
 
-// TestStates: the state follows from the keyring and the files.
+// TestStates checks that the state follows from the keyring and the files.
 func TestStates(t *testing.T) {
 	s := newHarness(t)
 	dirs := datadir.Of("data", "")
@@ -248,7 +248,7 @@ func TestStates(t *testing.T) {
 	check(ring(""), off)
 }
 
-// TestRights: if authentication is on, only users with the role root may call the methods.
+// TestRights checks that if authentication is on, only users with the role root may call the methods.
 func TestRights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)

@@ -15,7 +15,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// Survey has the use of each data key in a data directory. 0 stands for plaintext.
+// Survey maps each data key number to its use in a data directory. Number 0 stands for plaintext.
 type Survey map[uint32]Use
 
 // Use is a number of files and their length in bytes, with preallocated space.
@@ -40,8 +40,8 @@ func (s Survey) Sum(match func(number uint32) bool) (sum Use) {
 	return sum
 }
 
-// Look reads the headers of all files with keys or values. It needs no key, and the member may
-// run.
+// Look surveys a data directory by reading the headers of all files that contain keys or values. It
+// needs no encryption key, and is safe to call while the member is running.
 func Look(fsys vfs.FS, dirs datadir.Dirs) (Survey, error) {
 	s := Survey{}
 	logs, err := wal.KeyUses(fsys, dirs.WAL)
@@ -65,7 +65,7 @@ func Look(fsys vfs.FS, dirs datadir.Dirs) (Survey, error) {
 		dir := path.Join(dirs.Member, name)
 		values, err := revlog.KeyUses(fsys, dir)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // a received state has replaced it meanwhile
+			continue // replaced by a received snapshot in the meantime
 		}
 		if err != nil {
 			return nil, err

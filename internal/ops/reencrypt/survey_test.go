@@ -11,7 +11,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// TestLook: files are counted by data key. Those that are damaged, of other programs or deleted
+// TestLook checks that files are counted by data key. Those that are damaged, of other programs or deleted
 // meanwhile are not.
 func TestLook(t *testing.T) {
 	disk, dirs := memfs.NewMem(), datadir.Of("data", "")

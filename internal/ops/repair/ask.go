@@ -19,12 +19,12 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// A request is a POST of its JSON to Path and a step. The status of the answer is
+// Each step is a POST of the request, as JSON, to Path plus the step's name. The response status is:
 //
-//	102  the leader still compares hashes; another status follows
-//	200  done; for stepCheck with the member as JSON, for stepState with headerSnapshot and the records
-//	421  not the leader; with all members as JSON
-//	409  refused; with the reason
+//	102  the leader is still comparing hashes; another status follows
+//	200  done; stepCheck returns the member as JSON, stepState returns headerSnapshot and the records
+//	421  not the leader; the body lists all members as JSON
+//	409  rejected; the body gives the reason
 const (
 	// Path is the prefix of all requests on the peer port.
 	Path = "/keelson/v1/repair/"
@@ -35,16 +35,16 @@ const (
 	stepPromote = "promote"
 
 	headerCluster  = "X-Etcd-Cluster-ID"
-	headerBytes    = "X-Keelson-Bytes" // of the state, in the answer to stepCheck
-	headerSnapshot = "X-Keelson-State" // raft's message for the state, in base64
+	headerBytes    = "X-Keelson-Bytes" // snapshot size, in the response to stepCheck
+	headerSnapshot = "X-Keelson-State" // raft's snapshot message, in base64
 )
 
 const (
-	// startPatience is how long a start repeats a step, runPatience how long a running member does.
+	// A step is retried for startPatience at startup, and for runPatience in a running member.
 	startPatience = 30 * time.Second
 	runPatience   = 5 * time.Second
 	askPause      = 500 * time.Millisecond
-	// silence is how long the leader may send nothing.
+	// silence is how long we wait for the leader to send anything before giving up.
 	silence = 30 * time.Second
 	// aliveInterval is the time between two calls of Config.Alive while the leader works.
 	aliveInterval = 10 * time.Second
@@ -52,7 +52,7 @@ const (
 
 var errNoLeader = errors.New("no leader answers that runs Keelson with --self-repair")
 
-// agree does steps 2 and 3.
+// agree asks the leader to approve the repair, checks the free space, and saves the job.
 func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) error {
 	err := m.ask(ctx, j, stepCheck, patience, func(h http.Header, body io.Reader) error {
 		stateBytes, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // 0: the transfer shows it
@@ -68,8 +68,8 @@ func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) err
 	return m.save(j)
 }
 
-// ask sends a step to all known members in turn, until one has done it and use has accepted the
-// answer. use may be nil. After patience it returns the last error of a leader.
+// ask sends a step to all known members in turn, until one of them performs it and use accepts the
+// response. use may be nil. Once patience has elapsed, ask returns the last error from a leader.
 func (m *Manager) ask(
 	ctx context.Context,
 	j *job,
@@ -131,7 +131,7 @@ func (m *Manager) post(
 		if use == nil {
 			return nil
 		}
-		return use(resp.Header, &answer{body: resp.Body, m: m, progress: progress, alive: m.Clock.Now()})
+		return use(resp.Header, &progressReader{body: resp.Body, m: m, progress: progress, alive: m.Clock.Now()})
 	case http.StatusConflict:
 		reason, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // a part of it will do
 		return fmt.Errorf("the cluster refuses: %s", bytes.TrimSpace(reason))
@@ -144,15 +144,15 @@ func (m *Manager) post(
 	return errNoLeader
 }
 
-// answer reports each read of a body as progress.
-type answer struct {
+// progressReader reports each read of a response body as progress.
+type progressReader struct {
 	body     io.Reader
 	m        *Manager
 	progress func()
 	alive    time.Time // of the last call of Alive
 }
 
-func (a *answer) Read(b []byte) (int, error) {
+func (a *progressReader) Read(b []byte) (int, error) {
 	a.progress()
 	if now := a.m.Clock.Now(); now.Sub(a.alive) >= aliveInterval {
 		a.alive = now

@@ -25,8 +25,8 @@ type view struct {
 type seen struct {
 	membership.Member
 	match   base.Index // it has acknowledged entries up to this one
-	runs    bool       // it answers raft's messages
-	healthy bool       // and does not wait for a state
+	runs    bool       // it responds to raft messages
+	healthy bool       // it runs and is not waiting for a snapshot
 }
 
 // checkFirst returns an error unless a repair may begin.
@@ -45,11 +45,11 @@ func (v *view) checkFirst(req *request) error {
 	return checkReplacements(v.replaced, v.now)
 }
 
-// checkState returns an error unless the state may be sent.
+// checkState returns an error unless the snapshot may be sent.
 func (v *view) checkState(req *request) error { return v.check(req, req.idAfter(), false) }
 
-// check has the conditions of all steps. id is that of the member now, and running is set if it has
-// not stopped yet.
+// check verifies the conditions common to all steps. id is the member's current ID, and running is
+// set if the member has not stopped yet.
 func (v *view) check(req *request, id base.MemberID, running bool) error {
 	var own *seen
 	voters, healthy := 0, 0

@@ -11,7 +11,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// TestConditions: member 1 of five asks. Package sim tests whole repairs.
+// TestConditions checks when member 1 of five may be repaired. Package sim tests complete repairs.
 func TestConditions(t *testing.T) {
 	now := time.Unix(1e9, 0)
 	replaced := func(ago time.Duration) scrub.Repairs {
@@ -54,7 +54,7 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-// TestNewIDIsUsedOnce: a disk that is put back to the middle of a repair gets no second empty raft log.
+// TestNewIDIsUsedOnce checks that a disk rolled back to the middle of a repair gets no second empty raft log.
 func TestNewIDIsUsedOnce(t *testing.T) {
 	v, r := fiveMembers(scrub.Identity)
 	own := &v.members[0]

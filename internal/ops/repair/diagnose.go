@@ -17,7 +17,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// isDamage reports whether an error of a start means that files are not as they were written.
+// isDamage reports whether a startup error indicates corrupted files.
 func isDamage(err error) bool {
 	var format *encryption.FormatError
 	return errors.As(err, new(*revlog.CorruptError)) || errors.As(err, new(*checkpoint.CorruptError)) ||
@@ -31,27 +31,24 @@ var (
 	errNoMark = errors.New("the mark of the raft log is missing")
 )
 
-// diagnose returns the repair that the files need: m.job if that is to be continued. It changes
-// nothing on disk.
+// diagnose returns the repair that the files need, which is m.job if an earlier repair should be
+// resumed. It changes nothing on disk.
 func (m *Manager) diagnose(damage error) (*job, error) {
 	j := &job{Damage: scrub.Describe(m.Clock.Now(), m.Dirs.Member, damage), Peers: m.knownPeers()}
 	if len(j.Peers) == 0 {
 		return nil, errAlone
 	}
-	mark, _ := wal.ReadMark(m.FS, path.Join(m.Dirs.Checkpoints, wal.MarkName)) // a damaged one is none
+	mark, _ := wal.ReadMark(m.FS, path.Join(m.Dirs.Checkpoints, wal.MarkName)) // treat a damaged mark as missing
 	log, damaged, err := wal.Inspect(m.WAL, mark)
 	if err != nil || len(log.Metadata) == 0 {
 		return nil, errNoLog
 	}
 	j.request = request{
-		Kind:   scrub.State,
-		Member: membership.Member{Name: m.Name},
-		Committed: max(
-			mark.Index,
-			base.Index(log.HardState.GetCommit()),
-		),
-		Last:     log.LastIndex,
-		LastTerm: max(log.LastTerm, mark.Term),
+		Kind:      scrub.State,
+		Member:    membership.Member{Name: m.Name},
+		Committed: max(mark.Index, base.Index(log.HardState.GetCommit())),
+		Last:      log.LastIndex,
+		LastTerm:  max(log.LastTerm, mark.Term),
 	}
 	var badIDs error
 	j.Member.ID, j.Cluster, badIDs = wal.ParseMetadata(log.Metadata)
@@ -75,13 +72,14 @@ func (m *Manager) diagnose(damage error) (*job, error) {
 	return j, m.checkLimits(j.Kind)
 }
 
-// knownPeers returns the URLs of other members in the job, and in the newest checkpoint that can be
-// read. The flags count only without one: they may name the members from before --force-new-cluster.
+// knownPeers returns the other members' URLs from the job and from the newest readable checkpoint.
+// The flags are used only if there is no such checkpoint, because they may still name the members
+// from before --force-new-cluster.
 func (m *Manager) knownPeers() (urls []string) {
 	if m.job != nil {
 		urls = m.job.Peers
 	}
-	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // then the flags must do
+	indexes, _ := checkpoint.List(m.FS, m.Dirs.Checkpoints) // on error, fall back to --initial-cluster
 	for _, index := range indexes {
 		ck, err := checkpoint.Read(m.files(), path.Join(m.Dirs.Checkpoints, checkpoint.FileName(index)))
 		if err != nil {
@@ -95,7 +93,7 @@ func (m *Manager) knownPeers() (urls []string) {
 	return m.withPeers(slices.Concat(urls, m.Peers), nil)
 }
 
-// withPeers returns urls and those of the other members, each once.
+// withPeers returns urls plus the other members' peer URLs, without duplicates.
 func (m *Manager) withPeers(urls []string, all []membership.Member) []string {
 	urls = slices.Clone(urls)
 	for _, o := range all {

@@ -1,9 +1,9 @@
-// Package repair gives a member the state of its leader if its own is damaged or differs. A member
-// with a damaged raft log gets a new ID, too. docs/internals/flow-repair.md has the steps, the conditions and
-// the reasons why no acknowledged write is lost.
+// Package repair replaces a member's data with a snapshot from the leader if the data is damaged or
+// has diverged. A member with a damaged raft log also gets a new ID. docs/internals/flow-repair.md
+// describes the steps and their conditions, and explains why no acknowledged write is lost.
 //
-// A Manager is the side of the damaged member. Open is part of a start, before raft runs. Run
-// belongs to the running member, on a goroutine of the caller. A Leader answers on the peer port.
+// A Manager runs on the damaged member. Open is called at startup, before raft runs, and Run is called
+// on the caller's goroutine once the member is running. A Leader serves their requests on the peer port.
 //
 // # Files
 //

@@ -25,14 +25,14 @@ import (
 // files returns the file system for checkpoints.
 func (m *Manager) files() vfs.FS { return encryption.FS{FS: m.FS, Keys: m.Transfer.Keys} }
 
-// receive does step 5, and sets j.Received.
+// receive stores the leader's snapshot next to the old files, and sets j.Received.
 func (m *Manager) receive(ctx context.Context, j *job, h http.Header, body io.Reader) error {
 	var msg raftpb.Message
 	b, err := base64.StdEncoding.DecodeString(h.Get(headerSnapshot))
 	if err := errors.Join(err, proto.Unmarshal(b, &msg)); err != nil {
 		return err
 	}
-	// Those of attempts that were cut off.
+	// Remove the revision logs of interrupted attempts.
 	if _, err := revlog.RemoveOthers(m.FS, m.Dirs.Member, j.Old...); err != nil {
 		return err
 	}
@@ -47,7 +47,7 @@ func (m *Manager) receive(ctx context.Context, j *job, h http.Header, body io.Re
 	return nil
 }
 
-// install does step 7 if it is due.
+// install switches the member to the received snapshot, if there is one.
 func (m *Manager) install() error {
 	if m.job == nil || m.job.Received == "" {
 		return nil
@@ -69,8 +69,8 @@ func (m *Manager) install() error {
 			byHand,
 		)
 	}
-	// Also after a process that was killed here. If the checkpoint came back after raft has run, step
-	// 7 would replace a raft log with votes.
+	// Sync even if the checkpoint was already gone, because an earlier process may have been killed here.
+	// If the checkpoint reappeared after raft has run, install would replace a raft log that holds votes.
 	if err := m.FS.SyncDir(dir); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -19,10 +19,10 @@ type request struct {
 	Kind          string         `json:"kind"` // scrub.State, Divergence or Identity
 	Cluster       base.ClusterID `json:"cluster"`
 	FirstRevision int64          `json:"firstRevision"` // 0: not known
-	// Member has the old ID and the name. The leader's first answer adds the rest.
+	// Member holds the old ID and the name. The leader's first response fills in the rest.
 	Member membership.Member `json:"member"`
-	// Committed is the last entry that the member knows to be committed. Last and LastTerm are of
-	// the last one that can be read in its raft log.
+	// Committed is the last entry that the member knows to be committed. Last and LastTerm identify
+	// the last readable entry in its raft log.
 	Committed base.Index `json:"committed"`
 	Last      base.Index `json:"last"`
 	LastTerm  base.Term  `json:"lastTerm"`
@@ -42,8 +42,8 @@ type job struct {
 	request
 	Damage scrub.Damage `json:"damage"`
 	Peers  []string     `json:"peers"` // URLs of the other members
-	// Old are the directories of revision logs from before, nil until a start has listed them.
-	// Received is the new one, when it is complete.
+	// Old lists the revision log directories from before the repair; it is nil until startup has
+	// listed them. Received is the new directory, once it is complete.
 	Old      []string `json:"old"`
 	Received string   `json:"received,omitempty"`
 	// Kept is the name of the directories for the replaced files, and SetAside is set once all of
@@ -95,10 +95,10 @@ func (m *Manager) drop() error {
 	return m.FS.SyncDir(m.Dirs.Member)
 }
 
-// At most mostReplacements members get a new ID within replacementTime.
+// At most maxReplacements members get a new ID within replacementTime.
 const (
-	mostReplacements = 2
-	replacementTime  = 24 * time.Hour
+	maxReplacements = 2
+	replacementTime = 24 * time.Hour
 )
 
 // checkReplacements returns an error if there were too many new IDs.
@@ -109,7 +109,7 @@ func checkReplacements(past scrub.Repairs, now time.Time) error {
 			n++
 		}
 	}
-	if n >= mostReplacements {
+	if n >= maxReplacements {
 		return fmt.Errorf("%d damaged raft logs were replaced within a day", n)
 	}
 	return nil

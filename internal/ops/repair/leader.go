@@ -52,7 +52,7 @@ func (l *Leader) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "the files are of another cluster", http.StatusConflict)
 	case c.Leader.Term() == 0:
 		w.WriteHeader(http.StatusMisdirectedRequest)
-		_ = json.NewEncoder(w).Encode(c.Members.All()) // or the member is gone
+		_ = json.NewEncoder(w).Encode(c.Members.All()) // fails only if the member has disconnected
 	default:
 		_, _ = io.Copy(io.Discard, io.LimitReader(r.Body, maxJSONBytes)) // ends the time limit for reading
 		if err := l.admit(w, r, &req); err != nil {
@@ -122,7 +122,7 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 		if err := v.checkState(req); err != nil {
 			return err
 		}
-		if err := l.confirm(ctx, w, req); err != nil { // the leader may be another one now
+		if err := l.confirm(ctx, w, req); err != nil { // the leader may have changed since stepCheck
 			return err
 		}
 		audit("sending a snapshot to a member for its repair")
@@ -131,8 +131,8 @@ func (l *Leader) serve(w http.ResponseWriter, r *http.Request, req *request, dam
 	return fmt.Errorf("unknown step %q", step)
 }
 
-// confirm returns an error unless a quorum without the member has the data of this one. It may take
-// minutes.
+// confirm returns an error unless a quorum that excludes the damaged member has the same data as the
+// leader. It may take minutes.
 func (l *Leader) confirm(ctx context.Context, w http.ResponseWriter, req *request) error {
 	s := l.Server
 	return whileProcessing(w, s.Cluster.Clock, func() error {
@@ -190,7 +190,7 @@ func (l *Leader) look(ctx context.Context) (*view, error) {
 	return v, nil
 }
 
-// replace does step 4, unless it is done.
+// replace removes the damaged member and adds it back under its new ID. It is idempotent.
 func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 	c := l.Server.Cluster
 	if req.Kind != scrub.Identity {
@@ -208,7 +208,7 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 			}
 		}()
 	}
-	// The second change must follow the first also if the member is gone: no later request makes it.
+	// Finish the second membership change even if the member disconnects, because no later request would.
 	ctx, cancel := c.Life.WithTimeout(context.WithoutCancel(ctx), silence)
 	defer cancel()
 	return c.Replace(
@@ -218,7 +218,7 @@ func (l *Leader) replace(ctx context.Context, v *view, req *request) error {
 	)
 }
 
-// send writes the state. It returns an error only if it has written nothing.
+// send streams a snapshot to w. It returns an error only if it has written nothing.
 func (l *Leader) send(ctx context.Context, w http.ResponseWriter, to base.MemberID) error {
 	begun := false
 	err := l.Server.CatchUp.Write(ctx, w, to, func(msg *raftpb.Message) error {

@@ -19,9 +19,9 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// Config is what a Manager is built from.
+// Config configures a Manager.
 type Config struct {
-	Enabled   bool // otherwise only a state that was received already is put in place
+	Enabled   bool // if false, only a snapshot that was already received is installed
 	Name      string
 	Peers     []string // URLs of other members, if no checkpoint can be read
 	FS        vfs.FS
@@ -43,7 +43,7 @@ type Manager struct {
 	job *job // nil: none
 }
 
-// byHand is the next step if a repair fails.
+// byHand is the advice that we give the operator when a repair fails.
 const byHand = "remove this member from the cluster and add it again with an empty data directory"
 
 // Open calls open, which opens the member's files, and repairs them if that is needed. open may be
@@ -68,7 +68,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	} else {
 		damage = open()
 		if m.Enabled && isDamage(damage) {
-			damage = open() // it may have been an error of the memory
+			damage = open() // retry, in case it was a transient memory error
 		}
 		if damage == nil && waiting {
 			m.Logger.Warn("starting without a repair that had begun", zap.String("reason", m.job.Damage.Reason))
@@ -92,7 +92,7 @@ func (m *Manager) Open(ctx context.Context, open func() error) error {
 	return open()
 }
 
-// fetch does steps 1 to 6.
+// fetch diagnoses the damage, gets the leader's approval and downloads its snapshot.
 func (m *Manager) fetch(ctx context.Context, damage error) error {
 	j, err := m.diagnose(damage)
 	if err != nil {

@@ -58,7 +58,7 @@ func (p pipes) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// agreeWith does steps 2 and 3 with a leader that has 1 MB of data, and needs some time for its hashes.
+// agreeWith calls agree against a leader that has 1 MB of data and takes a while to compare hashes.
 func agreeWith(t *testing.T, m *Manager, hashing time.Duration) error {
 	l := make(pipes)
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -117,7 +117,7 @@ func TestNoRoom(t *testing.T) {
 	}
 }
 
-// TestNoSecondTry: the received state is damaged, too. The original files stay.
+// TestNoSecondTry checks that the original files are kept if the received snapshot is also damaged.
 func TestNoSecondTry(t *testing.T) {
 	m := newManager(t, memfs.NewMem())
 	w, err := wal.Create(m.WAL, wal.AppendMetadata(nil, 1, 2))

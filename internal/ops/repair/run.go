@@ -13,10 +13,10 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// ErrRestart means that the member must be stopped and started again. That start repairs it.
+// ErrRestart reports that the member must be restarted, so that startup can repair it.
 var ErrRestart = errors.New("the data of this member differs from that of the majority; its next start repairs it")
 
-// Report adds the repair of this start, if there was one, to the list of all.
+// Report adds the repair made during this startup, if any, to the repair history.
 func (m *Manager) Report(list *scrub.Manager) {
 	if m.job == nil {
 		return
@@ -29,11 +29,12 @@ func (m *Manager) Report(list *scrub.Manager) {
 	list.Record(m.job.Kind, d)
 }
 
-// Run does steps 9 and 10. If the caller can restart the member, it then waits until its data
-// differs from that of the majority and the leader agrees to a repair, and returns ErrRestart.
-// Otherwise it returns nil, at the latest when ctx ends.
+// Run completes a repair that began at startup, promoting the member if necessary. If the caller can
+// restart the member, Run then waits until the member's data diverges from the majority's and the
+// leader approves a repair, and returns ErrRestart. Otherwise it returns nil, at the latest when ctx
+// is canceled.
 func (m *Manager) Run(ctx context.Context, s *server.Server, list *scrub.Manager, restarts bool) error {
-	m.Alive = func() {} // the start is over
+	m.Alive = func() {} // startup is over
 	if m.job != nil && !m.finish(ctx, s) || !m.Enabled || !restarts {
 		return nil
 	}
@@ -72,7 +73,7 @@ const (
 	maxRetryPause = 5 * time.Minute
 )
 
-// finish returns false if ctx ends before the job is done.
+// finish promotes the member if necessary and deletes the job. It returns false if ctx is canceled first.
 func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
 	for m.job.Promote {
 		select {
@@ -102,7 +103,7 @@ func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
 	return true
 }
 
-// fence does steps 2 and 3 for a member that differs.
+// fence gives up leadership and asks the leader to approve the repair of this diverged member.
 func (m *Manager) fence(ctx context.Context, s *server.Server, d scrub.Damage) error {
 	if err := m.checkLimits(scrub.Divergence); err != nil {
 		return err

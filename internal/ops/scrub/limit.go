@@ -8,10 +8,10 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// A disk that needed mostRepairs within repairTime gets no more.
+// After maxRepairs repairs within repairTime, the disk should be replaced, so we stop repairing it.
 const (
-	mostRepairs = 3
-	repairTime  = 7 * 24 * time.Hour
+	maxRepairs = 3
+	repairTime = 7 * 24 * time.Hour
 )
 
 // Repair is a repair that has succeeded.
@@ -36,7 +36,7 @@ func (all Repairs) After(t time.Time) Repairs {
 
 // Check returns an error if no more repairs are allowed now.
 func (all Repairs) Check(now time.Time) error {
-	if n := len(all.After(now.Add(-repairTime))); n >= mostRepairs {
+	if n := len(all.After(now.Add(-repairTime))); n >= maxRepairs {
 		return fmt.Errorf("replace the disk: this member was repaired %d times within a week", n)
 	}
 	return nil

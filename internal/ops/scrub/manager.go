@@ -34,14 +34,14 @@ const (
 	saveInterval = 10 * time.Minute
 	// retryInterval is the time after which the files are read again if one could not be repaired.
 	retryInterval = 24 * time.Hour
-	// mostDamage is how many findings are kept.
-	mostDamage = 16
+	// maxDamage is how many findings are kept.
+	maxDamage = 16
 )
 
-// Config is what a Manager is built from.
+// Config configures a Manager.
 type Config struct {
 	MemberID base.MemberID
-	Interval time.Duration // between two readings of all files; 0: only when asked
+	Interval time.Duration // between two scrubs; 0 means only on request
 	FS       vfs.FS        // of the raft log and the position
 	Files    vfs.FS        // of the checkpoints: it decrypts them
 	File     string        // name of the file for the position
@@ -63,7 +63,7 @@ type Config struct {
 	Equality       func() hashcheck.Equality
 	// Limiter returns a function that pauses its caller after some bytes.
 	Limiter func(bytesPerS int) func(bytes int)
-	// CheckRoot returns an error unless the caller may administrate.
+	// CheckRoot returns an error unless the caller has administrator rights.
 	CheckRoot func(context.Context) error
 
 	Clock  clock.Clock
@@ -79,7 +79,7 @@ type Manager struct {
 	mu sync.Mutex
 	// Guarded by mu.
 	at     position
-	share  float64 // of the files that are read, of those of the reading under way
+	share  float64 // fraction of the files that the current scrub has read
 	counts Counts
 }
 
@@ -107,7 +107,7 @@ const (
 	Identity   = "identity"   // the raft log could not be opened
 )
 
-// Kinds has all kinds.
+// Kinds lists all kinds of files and repairs.
 var Kinds = []string{Values, Checkpoint, RaftLog, Keyring, State, Divergence, Identity}
 
 // New returns a Manager that continues at the position on disk.
@@ -152,7 +152,7 @@ func (m *Manager) Run(ctx context.Context) {
 	}
 }
 
-// wait returns true when the files are to be read. Until then it repairs what reads have found.
+// wait returns true when a scrub is due. Meanwhile it repairs the damage that ordinary reads find.
 func (m *Manager) wait(ctx context.Context) bool {
 	var due <-chan time.Time // never
 	if m.Interval > 0 {
@@ -178,7 +178,7 @@ func (m *Manager) wait(ctx context.Context) bool {
 	}
 }
 
-// file is a file to read. check returns nil if it is whole.
+// file is a file to scrub. check returns nil if the file is intact.
 type file struct {
 	kind, name string
 	check      func(limiter func(bytes int)) error
@@ -273,7 +273,8 @@ func (m *Manager) readAll(ctx context.Context) {
 			return
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			if err = f.check(limiter); err != nil && !errors.Is(err, fs.ErrNotExist) { // not an error of the memory
+			err = f.check(limiter) // read again, to rule out a transient memory error
+			if err != nil && !errors.Is(err, fs.ErrNotExist) {
 				m.damaged(ctx, f, err)
 			}
 		}
@@ -305,7 +306,7 @@ func (m *Manager) damaged(ctx context.Context, f file, err error) {
 	if m.Records != nil && (f.kind == Values || !errors.Is(err, errUnavailable)) {
 		d.Repair = m.repair(ctx, f)
 	}
-	if ctx.Err() == nil { // otherwise the next start finds it again
+	if ctx.Err() == nil { // otherwise the damage is found again after the restart
 		m.Record(f.kind, d)
 	}
 }

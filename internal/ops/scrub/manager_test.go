@@ -106,7 +106,7 @@ func newest(t *testing.T, disk *memfs.Mem, dir, suffix string) (name string) {
 	return name
 }
 
-// TestDamage: a changed bit, zeros and a cut are found in each kind of file of a member that runs.
+// TestDamage checks that a changed bit, zeros and a cut are found in each kind of file of a member that runs.
 func TestDamage(t *testing.T) {
 	for _, key := range []string{"", "env:KEY"} {
 		for _, f := range []struct{ dir, suffix string }{{"revlog", ".idx"}, {"revlog", ".seg"}, {"snap", ".ckpt"}, {"wal", ".wal"}} {
@@ -157,7 +157,7 @@ func change(t *testing.T, disk *memfs.Mem, name string, how func(file) error) {
 	must(t, f.Close())
 }
 
-// TestInterval: a member reads its files in each interval, also if it is started again each minute.
+// TestInterval checks that a member reads its files in each interval, also if it is started again each minute.
 func TestInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := memfs.NewMem()

@@ -14,18 +14,18 @@ import (
 
 // position is what is kept across restarts, as JSON.
 type position struct {
-	// Next is when the next reading begins by itself.
+	// Next is when the next scheduled scrub begins.
 	Next time.Time `json:"next"`
-	// Complete is when all files had been read, the zero time if never.
+	// Complete is when the last scrub finished, or the zero time if none has.
 	Complete time.Time `json:"complete"`
-	// UnderWay is set while the files are read. After is the last one that was, "" if none.
+	// UnderWay is set during a scrub. After is the last file that it has read, or "" if none.
 	UnderWay bool     `json:"underWay"`
 	After    string   `json:"after,omitempty"`
 	Damage   []Damage `json:"damage,omitempty"` // the newest last
 	Repairs  Repairs  `json:"repairs,omitempty"`
 }
 
-// Damage is a part of a file that is not as it was written.
+// Damage describes a corrupted part of a file.
 type Damage struct {
 	Time   time.Time `json:"time"`
 	File   string    `json:"file"`
@@ -34,20 +34,20 @@ type Damage struct {
 	Repair string    `json:"repair,omitempty"` // how the file was repaired, "" if it was not
 }
 
-// add adds a finding. The same one of an earlier reading is replaced.
+// add records a finding, replacing any earlier one at the same file and offset.
 func (p *position) add(d Damage) {
-	kept := make([]Damage, 0, mostDamage)
+	kept := make([]Damage, 0, maxDamage)
 	for _, old := range p.Damage {
 		if old.File != d.File || old.Offset != d.Offset {
 			kept = append(kept, old)
 		}
 	}
 	kept = append(kept, d)
-	p.Damage = kept[max(len(kept)-mostDamage, 0):]
+	p.Damage = kept[max(len(kept)-maxDamage, 0):]
 }
 
-// hasRepaired reports whether a repair is counted already. A start may report the one of the start
-// before, and a file that is not needed is found by each reading until it is deleted.
+// hasRepaired reports whether a repair has already been counted. A startup may report the previous
+// startup's repair again, and every scrub finds an obsolete damaged file until it is deleted.
 func (p *position) hasRepaired(d Damage) bool {
 	return slices.ContainsFunc(p.Damage, func(old Damage) bool {
 		return old.File == d.File && old.Repair == d.Repair && (old.Time.Equal(d.Time) || d.Repair == notNeeded)
@@ -78,7 +78,7 @@ func (m *Manager) load() {
 	}
 	if !errors.Is(err, fs.ErrNotExist) {
 		m.Logger.Warn(
-			"it is not known when the files were last read; starting anew",
+			"cannot read the saved scrub position; starting over",
 			zap.String("file", m.File),
 			zap.Error(err),
 		)
@@ -100,7 +100,7 @@ func (m *Manager) save() {
 		}
 	}
 	if err != nil {
-		m.Logger.Warn("cannot store which files were read", zap.String("file", m.File), zap.Error(err))
+		m.Logger.Warn("cannot save the scrub position", zap.String("file", m.File), zap.Error(err))
 	}
 }
 

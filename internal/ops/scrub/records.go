@@ -16,11 +16,11 @@ import (
 )
 
 const (
-	// readPatience is how long a read waits for the record of another member, and refusal how long
-	// the next ones do not ask after that failed.
-	readPatience = 2 * time.Second
-	refusal      = 10 * time.Second
-	// keptBytes limits the memory for records from others, until their segments are written again.
+	// readPatience is how long a read waits for another member's copy of a record. After a failure,
+	// reads do not ask again for failureBackoff.
+	readPatience   = 2 * time.Second
+	failureBackoff = 10 * time.Second
+	// keptBytes limits the memory for fetched records, which are cached until their segments are rewritten.
 	keptBytes = 16 << 20
 )
 
@@ -38,15 +38,15 @@ type Peers interface {
 	Record(ctx context.Context, url string, cluster base.ClusterID, rev base.Revision) (revlog.Record, error)
 }
 
-// Records gets records from other members if they are damaged here. It is made before the revision
-// log is opened; until Connect there are no others.
+// Records fetches copies of locally damaged records from other members. It is created before the
+// revision log is opened, and knows no other members until Connect is called.
 type Records struct {
 	clock  clock.Clock
 	logger *zap.Logger
 	found  chan struct{} // wakes the Manager
 
-	// turn has room for one holder. It is held while others are asked, so reads that need the same
-	// record ask once. It guards what follows.
+	// turn is a mutex that guards the fields below. It is held while other members are asked, so
+	// that concurrent reads of the same record ask only once.
 	turn    chan struct{}
 	others  *Others
 	kept    map[base.Revision]revlog.Record
@@ -55,7 +55,7 @@ type Records struct {
 	damaged []*revlog.CorruptError // where reads found damage, one in each file
 }
 
-// NewRecords returns Records without others.
+// NewRecords returns a Records that is not yet connected to other members.
 func NewRecords(c clock.Clock, logger *zap.Logger) *Records {
 	return &Records{
 		clock:  c,
@@ -66,25 +66,25 @@ func NewRecords(c clock.Clock, logger *zap.Logger) *Records {
 	}
 }
 
-func (r *Records) letGo() { <-r.turn }
+func (r *Records) unlock() { <-r.turn }
 
 // Connect sets the other members.
 func (r *Records) Connect(o *Others) {
 	r.turn <- struct{}{}
-	defer r.letGo()
+	defer r.unlock()
 	r.others = o
 }
 
 var errNoCopy = errors.New("no other member has the record")
 
-// Get is the Repair of revlog.Options.
+// Get implements revlog.Options.Repair.
 func (r *Records) Get(rev base.Revision, sum uint32, damage *revlog.CorruptError) (revlog.Record, error) {
 	r.turn <- struct{}{}
-	defer r.letGo()
+	defer r.unlock()
 	if got, ok := r.kept[rev]; ok {
 		return got, nil
 	}
-	if r.others == nil || r.clock.Now().Sub(r.failed) < refusal {
+	if r.others == nil || r.clock.Now().Sub(r.failed) < failureBackoff {
 		return revlog.Record{}, errNoCopy
 	}
 	got, ok := choose(r.askLocked(rev), sum)
@@ -103,7 +103,7 @@ func (r *Records) Get(rev base.Revision, sum uint32, damage *revlog.CorruptError
 	return got, nil
 }
 
-// noteLocked has the file written again.
+// noteLocked asks the Manager to rewrite the damaged file.
 func (r *Records) noteLocked(rev base.Revision, damage *revlog.CorruptError) {
 	for _, d := range r.damaged {
 		if d.File == damage.File {
@@ -118,7 +118,7 @@ func (r *Records) noteLocked(rev base.Revision, damage *revlog.CorruptError) {
 // take returns the damage that reads have found since the last call.
 func (r *Records) take() []*revlog.CorruptError {
 	r.turn <- struct{}{}
-	defer r.letGo()
+	defer r.unlock()
 	all := r.damaged
 	r.damaged = nil
 	return all
@@ -127,7 +127,7 @@ func (r *Records) take() []*revlog.CorruptError {
 // forget is called when a file was written again. It also drops the records that were kept for reads.
 func (r *Records) forget(file string) {
 	r.turn <- struct{}{}
-	defer r.letGo()
+	defer r.unlock()
 	clear(r.kept)
 	r.bytes = 0
 	r.damaged = slices.DeleteFunc(r.damaged, func(d *revlog.CorruptError) bool { return d.File == file })
@@ -138,33 +138,33 @@ func (r *Records) askLocked(rev base.Revision) (all []revlog.Record) {
 	ctx, cancel := lifecycle.New(r.clock).WithTimeout(context.Background(), readPatience)
 	defer cancel()
 	others := 0
-	answers := make(chan *revlog.Record)
+	responses := make(chan *revlog.Record)
 	for _, m := range r.others.Members.All() {
 		if m.ID == r.others.ID {
 			continue
 		}
 		others++
 		go func() {
-			var answer *revlog.Record
+			var record *revlog.Record
 			for _, url := range m.PeerURLs {
 				if got, err := r.others.Peers.Record(ctx, url, r.others.Cluster, rev); err == nil {
-					answer = &got
+					record = &got
 					break
 				}
 			}
-			answers <- answer
+			responses <- record
 		}()
 	}
 	for range others {
-		if got := <-answers; got != nil {
+		if got := <-responses; got != nil {
 			all = append(all, *got)
 		}
 	}
 	return all
 }
 
-// choose returns the record with this checksum. The checksum itself may be damaged, or not be known.
-// Then it returns what more than half of the responding members have: a tie would be a guess.
+// choose returns the record with the given checksum. Because the checksum itself may be damaged or
+// unknown, it falls back to the record that more than half of the responding members have.
 func choose(all []revlog.Record, sum uint32) (best revlog.Record, ok bool) {
 	votes := map[string]int{}
 	for _, r := range all {

@@ -20,7 +20,7 @@ func record(value string) revlog.Record {
 	return revlog.Record{Meta: revlog.Meta{Rev: base.Revision{Main: 5}, Key: []byte("k")}, KV: []byte(value)}
 }
 
-// TestChoose: the checksum decides. Without one it is what most members have.
+// TestChoose checks that the checksum decides, and that the majority does if no checksum matches.
 func TestChoose(t *testing.T) {
 	right, wrong := record("right"), record("wrong")
 	for _, c := range []struct {
@@ -36,12 +36,12 @@ func TestChoose(t *testing.T) {
 		{"none", nil, 0, ""},
 	} {
 		if got, ok := choose(c.all, c.sum); string(got.KV) != c.want || ok != (c.want != "") {
-			t.Errorf("%s: %q %v", c.name, got.KV, ok)
+			t.Errorf("%s: choose returned %q, %v; want %q", c.name, got.KV, ok, c.want)
 		}
 	}
 }
 
-// peers answer after a time; 0 is never.
+// peers respond after a delay; 0 means never.
 type peers struct {
 	after time.Duration
 	asked int
@@ -57,8 +57,8 @@ func (p *peers) Record(ctx context.Context, _ string, _ base.ClusterID, _ base.R
 	return revlog.Record{}, ctx.Err()
 }
 
-// TestPatience: a read waits two seconds for others that do not answer. Then reads fail at once for a
-// while. Reads that need the same record ask once.
+// TestPatience checks that a read waits two seconds for unresponsive members, that later reads then
+// fail fast for a while, and that reads of the same record ask only once.
 func TestPatience(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &peers{}
@@ -79,7 +79,7 @@ func TestPatience(t *testing.T) {
 		r.Connect(&Others{ID: 1, Members: others, Peers: p})
 		get(errNoCopy, readPatience)
 		get(errNoCopy, 0)
-		<-time.After(refusal)
+		<-time.After(failureBackoff)
 		p.after = time.Second
 		get(nil, time.Second)
 		get(nil, 0)

@@ -13,16 +13,16 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// notNeeded is the repair of a file of the raft log.
+// notNeeded is the repair reported for a raft log file that startup no longer reads.
 const notNeeded = "not needed any more"
 
-// repair makes a damaged file unnecessary, and returns how. "" means that it failed.
+// repair makes a damaged file unnecessary. It returns a description of the repair, or "" if it failed.
 //
 //	segment      written again, with the damaged records from other members
 //	checkpoint   a new one is taken: all that it has is in memory
 //	keyring      written again from memory
-//	raft log     the log continues in a new file. With a checkpoint of an entry in that, a start no
-//	             longer reads the damaged one
+//	raft log     the log continues in a new file; once a checkpoint covers an entry in that file,
+//	             startup no longer reads the damaged one
 func (m *Manager) repair(ctx context.Context, f file) (how string) {
 	at := m.position()
 	if at.hasRepaired(Damage{File: f.name, Repair: notNeeded}) {
@@ -66,11 +66,11 @@ func (m *Manager) replace(ctx context.Context, f file) error {
 	return err
 }
 
-// rewriteBytesPerS is that of reclaiming.
+// rewriteBytesPerS matches the rate at which space is reclaimed.
 const rewriteBytesPerS = 64 << 20
 
-// leave makes the raft log continue in a new file, unless it has left this one, and waits until an entry of
-// a later file is applied, a minute at most.
+// leave switches the raft log to a new file, unless it has already moved past the named one, and waits
+// up to a minute for an entry in a later file to be applied.
 func (m *Manager) leave(ctx context.Context, name string) error {
 	if m.isOld(name, m.Applied()) {
 		return nil
@@ -93,7 +93,7 @@ func (m *Manager) leave(ctx context.Context, name string) error {
 
 var errIdle = errors.New("a start needs the file until there is a write")
 
-// isOld reports whether a start with a checkpoint of that index does not read this file of the raft log.
+// isOld reports whether startup from a checkpoint at the applied index would skip the named raft log file.
 func (m *Manager) isOld(name string, applied base.Index) bool {
 	infos, err := wal.Segments(m.FS, m.RaftLog)
 	next := 1 + slices.IndexFunc(infos, func(i wal.SegmentInfo) bool { return path.Join(m.RaftLog, i.Name) == name })

@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// duePause is the time between two checks whether a job has something to do.
+	// duePause is the interval at which a job checks whether it has work to do.
 	duePause = time.Second
 	// cleanupPause is the time between two cleanups.
 	cleanupPause = time.Hour
@@ -27,7 +27,7 @@ type result struct {
 	err error
 }
 
-// keepBases makes a base when one is due, and merges and removes old files. It is a job.
+// keepBases is the job that takes a base when one is due, and merges and removes old files.
 func (m *Manager) keepBases(ctx context.Context) (time.Duration, error) {
 	now := m.Clock.Now()
 	m.mu.Lock()
@@ -42,13 +42,13 @@ func (m *Manager) keepBases(ctx context.Context) (time.Duration, error) {
 	m.mu.waiting = nil
 	m.mu.Unlock()
 	if !p.onDuty {
-		answer(asked, result{err: failed})
+		notifyAll(asked, result{err: failed})
 		return duePause, nil
 	}
 	due := !now.Before(m.nextBase(p.base.Time)) || m.nextBase(now).Before(p.base.Time) // the clock was ahead then
 	if len(asked) > 0 || p.base.Name == "" || p.broken || due {
 		man, err := m.makeBase(ctx)
-		answer(asked, result{man, err})
+		notifyAll(asked, result{man, err})
 		if err != nil {
 			return 0, err
 		}
@@ -62,13 +62,13 @@ func (m *Manager) keepBases(ctx context.Context) (time.Duration, error) {
 	return duePause, nil
 }
 
-func answer(asked []chan<- result, r result) {
+func notifyAll(asked []chan<- result, r result) {
 	for _, c := range asked {
 		c <- r
 	}
 }
 
-// nextBase returns when the base after one of that time is due.
+// nextBase returns when the next base is due, given the time of the last one.
 func (m *Manager) nextBase(last time.Time) time.Time {
 	if m.Schedule != nil {
 		return m.Schedule.Next(last.UTC())
@@ -76,8 +76,8 @@ func (m *Manager) nextBase(last time.Time) time.Time {
 	return last.Add(m.Interval)
 }
 
-var errWrongData = errors.New("most members have other data than this one: its data is wrong, and is not backed up. " +
-	"Compare them with `etcdctl endpoint hashkv --cluster`, and replace this member")
+var errWrongData = errors.New("this member's data differs from the majority's, so it is not backed up. " +
+	"Compare the members with `etcdctl endpoint hashkv --cluster`, and replace this member")
 
 // makeBase stores and verifies the whole state.
 func (m *Manager) makeBase(ctx context.Context) (man backup.Manifest, err error) {
@@ -131,10 +131,7 @@ func (m *Manager) makeBase(ctx context.Context) (man backup.Manifest, err error)
 		"backed up the whole state",
 		zap.String("base", man.Base),
 		zap.Int64("revision", man.Revision),
-		zap.Int64(
-			"bytes",
-			man.StoredBytes,
-		),
+		zap.Int64("bytes", man.StoredBytes),
 		zap.Int("equal-members", members.Equal),
 		zap.Int("members", members.Members),
 		zap.Duration("took", took),
@@ -153,8 +150,8 @@ func (m *Manager) makeBase(ctx context.Context) (man backup.Manifest, err error)
 	return man, nil
 }
 
-// cleanUp merges log files and removes old backups. BackupStatus shows a failure. Some stores refuse
-// to delete an object for a time.
+// cleanUp merges log files and removes old backups. A failure is not fatal, because some stores lock
+// objects against deletion for a while. BackupStatus reports it.
 func (m *Manager) cleanUp(ctx context.Context) {
 	err := m.tryCleanUp(ctx)
 	m.mu.Lock()

@@ -21,12 +21,12 @@ import (
 const (
 	// fileBytes limits the records of one log file. A single revision may have more.
 	fileBytes = 64 << 20
-	// followPause is the time after which a member that is not on duty reads the repository again.
-	// It then releases the history that is saved.
+	// followPause is the interval at which a member that is not on duty rereads the repository, so
+	// that it can release the history that has been saved.
 	followPause = 5 * time.Minute
 )
 
-// saveChanges saves the changes since the last log file. It is a job.
+// saveChanges is the job that saves the changes since the last log file.
 func (m *Manager) saveChanges(ctx context.Context) (time.Duration, error) {
 	if !m.OnDuty() {
 		return duePause, m.follow(ctx)
@@ -54,7 +54,7 @@ func (m *Manager) follow(ctx context.Context) error {
 	return m.read(ctx)
 }
 
-// takeOver begins the duty: it reads the repository to see where to continue.
+// takeOver puts this member on duty. It reads the repository to find out where to continue.
 func (m *Manager) takeOver(ctx context.Context) error {
 	if err := m.counted("claim", m.repository().Claim(ctx)); err != nil {
 		return err
@@ -78,7 +78,7 @@ func (m *Manager) takeOver(ctx context.Context) error {
 	return nil
 }
 
-// read lists the repository, and keeps the history that it does not have yet.
+// read lists the repository, and retains the history that has not been saved there yet.
 func (m *Manager) read(ctx context.Context) error {
 	c, err := backup.ReadCatalog(ctx, m.Store)
 	if m.counted("list", err) != nil {
@@ -104,7 +104,7 @@ func (m *Manager) read(ctx context.Context) error {
 	return err
 }
 
-// progressOf returns the progress that the names in a repository show; false if it has no base.
+// progressOf derives the progress from a repository's catalog. ok is false if there is no base.
 func progressOf(c *backup.Catalog) (p progress, ok bool) {
 	if p.saved, p.savedAt, ok = c.Newest(); ok {
 		p.base.Base = c.Bases[len(c.Bases)-1]

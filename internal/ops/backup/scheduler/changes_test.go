@@ -8,7 +8,7 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// TestStateChanged: leases and users are stored again only if they changed. Sections that change
+// TestStateChanged checks that leases and users are stored again only if they changed. Sections that change
 // with keys or time do not count.
 func TestStateChanged(t *testing.T) {
 	for name, want := range map[string]bool{

@@ -19,15 +19,15 @@ import (
 )
 
 const (
-	// step is the time between two steps of Run. Each notes the time of the current revision, and
+	// step is the tick interval of Run. Each tick records the time of the current revision and
 	// starts the jobs that are due.
 	step = time.Second
-	// After a failure a job pauses for leastPause, then twice as long each time, up to mostPause.
-	leastPause = time.Second
-	mostPause  = 5 * time.Minute
+	// After a failure a job pauses for minPause, then twice as long each time, up to maxPause.
+	minPause = time.Second
+	maxPause = 5 * time.Minute
 )
 
-// Config is what a Manager is built from.
+// Config configures a Manager.
 type Config struct {
 	MemberID   base.MemberID
 	ClusterID  base.ClusterID
@@ -65,11 +65,11 @@ type Manager struct {
 		waiting []chan<- result  // for the next base
 		failed  map[string]error // the last failure of each job, until it succeeds
 		removal error            // why old files could not be merged or removed the last time
-		figures obs.Backups      // without those of progress
+		figures obs.Backups      // excludes the values derived from progress
 	}
 }
 
-// progress is what the repository has.
+// progress describes what has been saved to the repository.
 type progress struct {
 	onDuty bool // this member is on duty and has read the repository since
 	base   newestBase
@@ -85,7 +85,7 @@ type progress struct {
 type newestBase struct {
 	backup.Base
 	verified       []string // nil: not known
-	equal, members int      // equal of the members had the same data; 0: not known
+	equal, members int      // how many members had the same data, out of how many; 0 if unknown
 }
 
 // New returns a Manager.
@@ -130,7 +130,7 @@ func (m *Manager) revision() int64 {
 	return v.Revision()
 }
 
-// job is a function that runs again and again, but never twice at the same time.
+// job is a function that runs repeatedly, but never concurrently with itself.
 type job struct {
 	name string
 	run  func(context.Context) (pause time.Duration, err error)
@@ -153,7 +153,7 @@ func (j *job) begin(now time.Time) bool {
 	return true
 }
 
-// end marks the job as done. It returns the pause after err, or after a success.
+// end marks the job as done and returns the delay until its next run, with backoff if err is not nil.
 func (j *job) end(now time.Time, pause time.Duration, err error) time.Duration {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -161,8 +161,8 @@ func (j *job) end(now time.Time, pause time.Duration, err error) time.Duration {
 	if err == nil {
 		j.failures = 0
 	} else {
-		pause = min(leastPause<<min(j.failures, 16), mostPause)
-		pause += time.Duration(now.UnixNano()) % (pause/4 + 1) // clusters that fail together try at different times
+		pause = min(minPause<<min(j.failures, 16), maxPause)
+		pause += time.Duration(now.UnixNano()) % (pause/4 + 1) // jitter, so that clusters do not retry in step
 		j.failures++
 	}
 	j.next = now.Add(pause)

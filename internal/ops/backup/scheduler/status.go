@@ -34,7 +34,7 @@ func (m *Manager) check(ctx context.Context) error {
 	return nil
 }
 
-// BackupStatus implements rpc.Operations. If the repository does not answer, it returns what is known.
+// BackupStatus implements rpc.Operations. If the repository is unreachable, it returns the last known status.
 func (m *Manager) BackupStatus(
 	ctx context.Context,
 	_ *keelsonv1.BackupStatusRequest,
@@ -139,7 +139,7 @@ func (m *Manager) BackupCheck(
 	return &keelsonv1.BackupCheckResponse{MemberId: uint64(m.MemberID), Url: m.Store.String()}, nil
 }
 
-// Figures returns the values of the metrics; false if this member is not on duty.
+// Figures returns the current metric values, and whether this member is on duty.
 func (m *Manager) Figures() (obs.Backups, bool) {
 	onDuty, pinned := m.OnDuty(), m.Server.Space.HistoryBytes()
 	m.mu.Lock()
