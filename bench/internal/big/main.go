@@ -1,9 +1,9 @@
-// Package big fills a member with ten million keys and twenty gigabytes of values. It
-// measures the rate of the fill by tenths, memory, gets, lists and du, a compaction under
-// load, the time until the member is healthy after a kill, and with -join a new member that
-// catches up. No result makes it fail.
-// The directory for temporary files needs space for the values, 20 % more, and half a
-// gigabyte for the raft log.
+// Package big fills a member with ten million keys and twenty gigabytes of values. It measures the
+// write rate for each tenth of the fill, memory use, gets, lists and du, a compaction under load,
+// the recovery time after a kill and, with -join, how fast a new member catches up. It only reports
+// results and enforces no thresholds.
+//
+// The temporary directory needs space for the values plus 20%, and half a gigabyte for the raft log.
 package big
 
 import (
@@ -27,8 +27,8 @@ import (
 // Main runs the benchmark with the flags in os.Args, and exits.
 func Main() {
 	bin := flag.String("bin", "../bin/etcd", "server binary")
-	keys := flag.Int("keys", 10_000_000, "keys to fill in")
-	size := flag.Int("size", 2000, "bytes of a value")
+	keys := flag.Int("keys", 10_000_000, "number of keys to write")
+	size := flag.Int("size", 2000, "value size in bytes")
 	join := flag.Bool("join", false, "add a member at the end; needs twice the disk space")
 	keep := flag.Bool("keep", false, "keep data and log")
 	limit := flag.Duration("limit", 2*time.Hour, "give up after this time")
@@ -84,7 +84,7 @@ func run(ctx context.Context, dir, bin string, keys, size int, join bool) error 
 	return nil
 }
 
-// du counts all keys with the etcdctl beside the server binary.
+// du counts all keys, using the etcdctl in the same directory as the server binary.
 func (b *bench) du(ctx context.Context) error {
 	begin := time.Now()
 	out, err := exec.CommandContext(
@@ -195,8 +195,7 @@ func (b *bench) lists(ctx context.Context) error {
 	})
 }
 
-// measure runs a request from some clients and prints its latency and the
-// server's processor time.
+// measure runs a request from several clients and prints its latency and the server's CPU time.
 func (b *bench) measure(
 	ctx context.Context,
 	name string,

@@ -111,7 +111,8 @@ func (b *bench) compaction(ctx context.Context) error {
 		return err
 	}
 	fmt.Printf(
-		"compaction              %8.2f s for %d dead records; put p50 / p99 %.2f / %.2f ms quiet, %.2f / %.2f ms meanwhile (p99 x%.2f)\n",
+		"compaction              %8.2f s for %d dead records; "+
+			"put p50 / p99 %.2f / %.2f ms quiet, %.2f / %.2f ms meanwhile (p99 x%.2f)\n",
 		took.Seconds(),
 		b.keys/20,
 		load.Ms(

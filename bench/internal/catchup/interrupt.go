@@ -43,7 +43,7 @@ func (t *trial) interrupt(ctx context.Context) error {
 	return nil
 }
 
-// awaitMiddle waits until the member has received some segments of a state.
+// awaitMiddle waits until the member has received some segments of a snapshot.
 func (t *trial) awaitMiddle(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 2*time.Minute, errors.New("no transfer began within two minutes"))
 	defer cancel()
@@ -89,7 +89,7 @@ func (t *trial) awaitSender(ctx context.Context) error {
 	}
 }
 
-// received returns the segments of states that the member has received or is receiving.
+// received returns the segments of the snapshots that the member has received or is receiving.
 func (t *trial) received() []string {
 	segments, _ := filepath.Glob(filepath.Join(t.stateDir(), "revlog-*", "*.seg"))
 	return segments
@@ -99,8 +99,8 @@ func (t *trial) stateDir() string {
 	return filepath.Join(t.cluster.Members[away].Dir, "data", "member")
 }
 
-// rubbish checks that only one state is left of all that were received. The deletion of
-// the old one may take a moment.
+// rubbish checks that only one of the received snapshots remains on disk. Deleting the old one
+// may take a moment.
 func (t *trial) rubbish(ctx context.Context, name string) error {
 	if name != "keelson" {
 		return nil // the check is for Keelson's files only

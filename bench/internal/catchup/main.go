@@ -1,10 +1,10 @@
 // Package catchup measures a member that was down while the others wrote gigabytes. The
 // entries that it needs are compacted, so it is sent a snapshot while clients continue to
-// write. The command prints how long the member takes to catch up, the latency of the
-// clients, and the memory of the sender and the receiver. No result makes it fail, but it
-// fails if the members differ at the end.
+// write. The benchmark prints how long the member takes to catch up, client latency, and the
+// memory use of the sender and the receiver. It enforces no thresholds, but fails if the
+// members' data differs at the end.
 //
-// All members share the processors and the disk, so the work of the receiver also slows
+// All members share the CPUs and the disk, so the receiver's work also slows
 // down the clients. In production the receiver is on another machine: -apart imitates that.
 package catchup
 
@@ -46,16 +46,17 @@ func Main() {
 	flag.StringVar(&o.peer, "peer", "", "etcd's server binary, to compare with; 'build' builds it; empty: no comparison")
 	flag.StringVar(&o.module, "module", "../test/compat", "module to build etcd from")
 	flag.Float64Var(&o.gb, "gb", 1, "gigabytes that are written while the member is away")
-	flag.IntVar(&o.size, "size", 16<<10, "bytes of a value of those")
-	flag.IntVar(&o.fillers, "fillers", 16, "clients that write them")
+	flag.IntVar(&o.size, "size", 16<<10, "size in bytes of the values written while the member is away")
+	flag.IntVar(&o.fillers, "fillers", 16, "number of clients that write while the member is away")
 	flag.IntVar(&o.rate, "rate", 200, "puts per second while the member catches up")
-	flag.IntVar(&o.putSize, "put-size", 512, "bytes of a value of those")
+	flag.IntVar(&o.putSize, "put-size", 512, "size in bytes of the values written while the member catches up")
 	flag.DurationVar(&o.window, "window", 10*time.Second, "time for which puts are measured before and after")
 	flag.StringVar(
 		&o.apart,
 		"apart",
 		"",
-		"as if the member were on a machine of its own: its data under this directory (another disk, /dev/shm), its priority the lowest",
+		"imitate a separate machine: keep the member's data under this directory (another disk, or /dev/shm) "+
+			"and run it at the lowest priority",
 	)
 	flag.IntVar(&o.kills, "kills", 0, "how often a transfer is interrupted by killing the member that receives it")
 	flag.BoolVar(&o.killSender, "kill-sender", false, "kill the sender every second time")
@@ -71,11 +72,12 @@ func Main() {
 }
 
 func (o *options) run(ctx context.Context, dir string) error {
-	if err := o.checkRoom(dir); err != nil {
+	if err := o.checkSpace(dir); err != nil {
 		return err
 	}
 	fmt.Printf(
-		"3 members; one is away while %.1f GB are written in values of %d B (snapshot-count %d, snapshot-catchup-entries %d),\n",
+		"3 members; one is away while %.1f GB are written in values of %d B "+
+			"(snapshot-count %d, snapshot-catchup-entries %d),\n",
 		o.gb,
 		o.size,
 		snapshotCount,
@@ -105,9 +107,9 @@ func (o *options) run(ctx context.Context, dir string) error {
 	return nil
 }
 
-// checkRoom returns an error if the disk is too small. Two members are filled, and the
+// checkSpace returns an error if the disk is too small. Two members are filled, and the
 // third keeps its old state until it has the new one.
-func (o *options) checkRoom(dir string) error {
+func (o *options) checkSpace(dir string) error {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(dir, &fs); err != nil {
 		return err

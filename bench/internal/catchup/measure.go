@@ -75,7 +75,7 @@ func (o *options) measure(ctx context.Context, name, bin, dir string) error {
 	return t.compare(ctx)
 }
 
-// goAway stops the member gracefully, after another one leads.
+// goAway stops the member gracefully, after moving leadership to another member.
 func (t *trial) goAway(ctx context.Context) error {
 	if err := t.cluster.MakeLeader(ctx, 0); err != nil {
 		return err
@@ -205,7 +205,7 @@ func (t *trial) comeBack(ctx context.Context) (*report, error) {
 }
 
 // awaitCaughtUp waits until the member has applied everything that the leader had
-// committed at the check before, some 50 ms ago.
+// committed at the previous check, about 50 ms earlier.
 func (t *trial) awaitCaughtUp(ctx context.Context) error {
 	// Below 5 MB/s something is broken.
 	limit := time.Minute + time.Duration(t.o.gb*200)*time.Second
@@ -244,7 +244,7 @@ func (t *trial) compare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		res, err := client.Get(ctx, "steady/1") // linearizable: the member has applied the revision of the answer
+		res, err := client.Get(ctx, "steady/1") // linearizable: the member has applied the revision of the response
 		if err != nil {
 			return fmt.Errorf("%s: %w", m.Name, err)
 		}

@@ -7,8 +7,8 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// promisedRatio is the limit of the ratio between the p99 latency of puts while a member
-// catches up, and before.
+// promisedRatio is the target for the p99 put latency while a member catches up, as a
+// multiple of the p99 latency before.
 const promisedRatio = 2
 
 // report has the results of one system.

@@ -1,10 +1,10 @@
 // Package cluster compares a cluster of three Keelson members with one of three
 // etcd members: throughput, latency, server CPU and memory of puts, linearizable
-// gets and a mix, on one machine in one run. No result makes it fail.
+// gets and a mix, on one machine in one run. It enforces no thresholds.
 //
 // Both clusters run all the time. The load alternates between them in short turns, because
 // the speed of a shared machine changes from minute to minute. The idle cluster only sends
-// heartbeats. The clients run on the same processors, so throughput depends on members and
+// heartbeats. The clients run on the same CPUs, so throughput depends on both members and
 // clients. CPU per request is measured for each of them.
 package cluster
 
@@ -41,8 +41,8 @@ func Main() {
 	flag.IntVar(&o.rounds, "rounds", 0, "turns of each system under each load (default 4, quick 2)")
 	flag.DurationVar(&o.turn, "turn", 0, "measured length of a turn (default 3.2s, quick 900ms)")
 	flag.IntVar(&o.conns, "conns", 12, "connections that the clients of a load share")
-	flag.IntVar(&o.size, "size", 512, "bytes of a value")
-	flag.IntVar(&o.keys, "keys", 10_000, "keys")
+	flag.IntVar(&o.size, "size", 512, "value size in bytes")
+	flag.IntVar(&o.keys, "keys", 10_000, "number of keys")
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs")
 	flag.Parse()
 	if o.rounds == 0 {

@@ -10,8 +10,8 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// The chart has one row per work and one panel per figure. The scale is logarithmic, from 1/lowest to
-// highest. A bar goes from 1, which is etcd, to the ratio. The line at its end is the spread.
+// The chart has one row per workload and one panel per metric. The scale is logarithmic, from 1/lowest
+// to highest. Each bar runs from 1 (etcd) to the ratio, and the line at its end shows the spread.
 const (
 	rowHeight   = 18
 	nameWidth   = 350

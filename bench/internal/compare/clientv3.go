@@ -19,8 +19,8 @@ import (
 	"keelson/bench/internal/proc"
 )
 
-// withClientv3 returns the works, each followed by the same work through clientv3 unless it has one
-// client only. Goals are for the lean client.
+// withClientv3 returns the workloads, each followed by a copy that uses clientv3, unless oneClient is
+// set. The goals apply to the lean client.
 func withClientv3(works []work) []work {
 	var all []work
 	for _, w := range works {
@@ -66,7 +66,7 @@ func (all clients) close() {
 	}
 }
 
-// messagesOf returns an empty request and an empty answer of a method.
+// messagesOf returns an empty request and an empty response of a method.
 func messagesOf(m lean.Method) (request, answer proto.Message) {
 	switch m {
 	case putMethod:
@@ -85,7 +85,7 @@ func messagesOf(m lean.Method) (request, answer proto.Message) {
 	panic("no messages of " + m)
 }
 
-// anySize lifts grpc-go's limit for answers, as clientv3 does.
+// anySize lifts grpc-go's limit on response size, as clientv3 does.
 var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
 
 // caller sends the requests of one client of a load. They pass clientv3's interceptors and balancer,
@@ -120,7 +120,7 @@ func (c *caller) call(ctx context.Context, m lean.Method, msg []byte) (answer pr
 	return answer, c.stream.RecvMsg(answer)
 }
 
-// drainer returns a function that sends one request and reads all its answers, with the client of
+// drainer returns a function that sends one request and reads all its responses, with the client of
 // the turn. It returns their bytes. The connection ends with ctx.
 func (s *system) drainer(ctx context.Context) (func(m lean.Method, msg []byte) (int, error), error) {
 	if !s.clientv3 {
@@ -173,7 +173,7 @@ func (s *system) run(ctx context.Context, l *lean.Closed) (*lean.Result, error) 
 	return (&closedRun{Closed: l}).run(ctx, all)
 }
 
-// stuckLimit ends a turn whose server does not answer.
+// stuckLimit ends a turn whose server does not respond.
 const stuckLimit = 15 * time.Minute
 
 // closedRun is a load through clientv3, with a goroutine for each client.
@@ -211,7 +211,7 @@ func (r *closedRun) run(ctx context.Context, all clients) (*lean.Result, error) 
 	return &r.result, errors.Join(err, r.wrong, ctx.Err())
 }
 
-// client sends requests until the load is over. It checks the first answer.
+// client sends requests until the load is over. It checks the first response.
 func (r *closedRun) client(ctx context.Context, n int, c *caller) {
 	var buf []byte
 	for first := true; !r.over.Load() && ctx.Err() == nil; first = false {

@@ -11,7 +11,7 @@ import (
 
 const keyPrefix = "/registry/bench/"
 
-// keyStages returns stages with puts of several value sizes. The first one also has all other works
+// keyStages returns stages with puts of several value sizes. The first one also has all other workloads
 // with single keys.
 func keyStages(o *options) []stage {
 	var all []stage
@@ -113,7 +113,7 @@ func getWork(name string, clients, keys int, serializable bool) work {
 	}}
 }
 
-// swapWork returns a work with transactions. Each client puts its own key if the key has the
+// swapWork returns a workload with transactions. Each client puts its own key if the key has the
 // version of the client's last put.
 func swapWork(name string, clients, size int) work {
 	return work{name: name, run: func(ctx context.Context, s *system) (turn, error) {
@@ -132,7 +132,7 @@ func swapWork(name string, clients, size int) work {
 	}}
 }
 
-// mixWork returns a work with 80 % linearizable gets and 20 % puts.
+// mixWork returns a workload with 80 % linearizable gets and 20 % puts.
 func mixWork(name string, clients, keys, size int) work {
 	return work{name: name, run: func(ctx context.Context, s *system) (turn, error) {
 		l := s.closed(clients)
@@ -156,7 +156,7 @@ func mixWork(name string, clients, keys, size int) work {
 	}}
 }
 
-// checkHeader checks that an answer has a header with a revision.
+// checkHeader checks that a response has a header with a revision.
 func checkHeader(_, _ int, b []byte) error {
 	found := false
 	err := fields(b, func(field int, _ uint64, header []byte) error {
@@ -174,7 +174,7 @@ func checkHeader(_, _ int, b []byte) error {
 	return err
 }
 
-// checkCount checks that a RangeResponse has so many kvs (field 2).
+// checkCount checks that a RangeResponse has the given number of kvs (field 2).
 func checkCount(want int) func(client, kind int, b []byte) error {
 	return func(_, _ int, b []byte) error {
 		got := 0

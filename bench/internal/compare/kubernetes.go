@@ -38,7 +38,7 @@ func kubernetesStage(o *options) stage {
 		pods: max(1, int(fullPods*o.scale)), nodes: max(1, int(fullNodes*o.scale)),
 		length: time.Duration(float64(fullLength) * min(o.scale, 1)),
 	}
-	// If the first work was not selected, the next one loads the cluster.
+	// If the first workload was not selected, the next one loads the cluster.
 	loaded := func(run func(context.Context, *system) (turn, error)) func(context.Context, *system) (turn, error) {
 		return func(ctx context.Context, s *system) (turn, error) {
 			have, err := s.count(ctx, podPrefix)
@@ -205,9 +205,9 @@ func (k kubernetes) load(ctx context.Context, s *system) (turn, error) {
 	return m.totals(int64(k.pods + k.nodes))
 }
 
-// running measures all at once: node leases, pod updates and gets at fixed rates, a watcher of each
-// resource, watchers from an old revision, lists and compactions. The latency in the columns is that
-// of node leases, from the moment when the request was due.
+// running measures everything at once: node leases, pod updates and gets at fixed rates, a watcher on
+// each resource, watchers from an old revision, lists and compactions. The latency columns show node
+// lease updates, measured from the moment when each request was due.
 func (k kubernetes) running(ctx context.Context, s *system) (turn, error) {
 	ctx, cancel := context.WithTimeout(ctx, k.length+stuckLimit)
 	defer cancel()

@@ -11,7 +11,7 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// listClients is small, so that the latency is that of a list, without the wait for other lists.
+// listClients is small, so that the measured latency does not include waiting for other lists.
 const listClients = 4
 
 // listStage is 50,000 keys of 1 KiB, all of them written twice.

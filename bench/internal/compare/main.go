@@ -37,10 +37,10 @@ func Main() {
 	flag.IntVar(&o.members, "members", 1, "members of each cluster: 1 or 3 (the stage 'three' always has 3)")
 	flag.IntVar(&o.clients, "clients", 0, "clients of the loads that are otherwise run with 1, 64 and 1000")
 	flag.IntVar(&o.conns, "conns", 100, "connections that clients share, at most one per client")
-	flag.IntVar(&o.value, "value", 0, "bytes of a value in the loads that are otherwise run with 256, 1024 and 16384")
+	flag.IntVar(&o.value, "value", 0, "value size in bytes for the loads that otherwise use 256, 1024 and 16384")
 	flag.DurationVar(&o.duration, "duration", 0, "measured time of a round (default 1.5s, quick 600ms)")
-	flag.IntVar(&o.rounds, "rounds", 0, "rounds of each system and work (default 5, quick 2)")
-	flag.StringVar(&only, "only", "", "regular expression: only works whose stage/name it matches")
+	flag.IntVar(&o.rounds, "rounds", 0, "rounds per system and workload (default 5, quick 2)")
+	flag.StringVar(&only, "only", "", "run only the workloads whose stage/name matches this regular expression")
 	flag.StringVar(
 		&o.profiles,
 		"pprof",
@@ -89,7 +89,7 @@ func pick[T any](first bool, a, b T) T {
 }
 
 // warmUp returns the time before a measurement: dozens of round trips of the slowest load on two
-// processors.
+// CPUs.
 func (o *options) warmUp() time.Duration { return min(o.duration/4, 300*time.Millisecond) }
 
 func (o *options) run(ctx context.Context, dir string) error {
@@ -150,7 +150,7 @@ func (o *options) run(ctx context.Context, dir string) error {
 	return r.save(o.results)
 }
 
-// stage starts new clusters, fills them, and runs the selected works of a stage.
+// stage starts new clusters, fills them, and runs the selected workloads of a stage.
 func (o *options) stage(ctx context.Context, st stage, systems []*system, r *report) error {
 	var works []work
 	for _, w := range pick(o.lean, st.works, withClientv3(st.works)) {
@@ -186,7 +186,7 @@ func (o *options) stage(ctx context.Context, st stage, systems []*system, r *rep
 			return err
 		}
 		if err != nil {
-			// The other works do not depend on it.
+			// The other workloads do not depend on it.
 			fmt.Printf("\n%s failed: %v\n", res.Name, err)
 			r.Failed = append(r.Failed, fmt.Sprintf("%s: %v", res.Name, err))
 			continue
@@ -204,7 +204,7 @@ func (o *options) stage(ctx context.Context, st stage, systems []*system, r *rep
 	return nil
 }
 
-// measure runs the rounds of a work.
+// measure runs the rounds of a workload.
 func (w *workResult) measure(ctx context.Context, of work, systems []*system, rounds int) error {
 	for round := range rounds {
 		for i, s := range systems {

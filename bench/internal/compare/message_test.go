@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestRequests: the protobuf library decodes the requests that are encoded by hand.
+// TestRequests checks that the protobuf library decodes the requests that are encoded by hand.
 func TestRequests(t *testing.T) {
 	key, long := []byte("k"), bytes.Repeat([]byte("v"), 300)
 	putOp := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: long}}}

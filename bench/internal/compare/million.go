@@ -22,7 +22,7 @@ func bigStages(o *options) []stage {
 	return all
 }
 
-// bigStage returns a stage with n keys of 64 bytes. The fill is its first work.
+// bigStage returns a stage with n keys of 64 bytes. The fill is its first workload.
 func bigStage(n int, name string) stage {
 	const size = 64
 	limited := prefix(keyPrefix)
@@ -36,7 +36,7 @@ func bigStage(n int, name string) stage {
 		t[disk], err = s.diskUse()
 		return t, err
 	}
-	// If the first work was not selected, the next one fills the cluster.
+	// If the first workload was not selected, the next one fills the cluster.
 	filled := func(run func(ctx context.Context, s *system) (turn, error)) func(ctx context.Context, s *system) (turn, error) {
 		return func(ctx context.Context, s *system) (turn, error) {
 			have, err := s.count(ctx, keyPrefix)
@@ -71,7 +71,7 @@ func bigStage(n int, name string) stage {
 	}}
 }
 
-// each converts the figures per request to figures per operation: each request has n.
+// each converts per-request figures to per-operation figures, given n operations per request.
 func (t turn) each(n float64) {
 	t[rate] *= n
 	for _, m := range []metric{cpu, client, written} {
@@ -97,7 +97,7 @@ func (s *system) diskUse() (float64, error) {
 }
 
 // killed kills the members, starts them again and waits until they are healthy.
-// The CPU is that of the start.
+// The reported CPU time covers only the startup.
 func (s *system) killed(ctx context.Context, under string, n int) (turn, error) {
 	took, err := s.restart(ctx, syscall.SIGKILL)
 	if err != nil {

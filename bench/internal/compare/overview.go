@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// overviewRows are the works in the README's chart, with their titles.
+// overviewRows are the workloads in the overview chart, with their titles.
 var overviewRows = []struct{ work, name string }{
 	{"kubernetes/running", "a large Kubernetes cluster"},
 	{"put-256/1000-clients", "write, 1000 clients"},
@@ -34,7 +34,7 @@ text{font:14px system-ui,-apple-system,"Segoe UI",sans-serif;fill:#1f2328}
 `
 )
 
-// overview draws the README's chart: the CPU time of Keelson as a share of etcd's. Works that did
+// overview draws a summary chart of Keelson's CPU time as a share of etcd's. Workloads that did
 // not run have no row.
 func (r *report) overview() []byte {
 	var rows bytes.Buffer

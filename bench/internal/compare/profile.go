@@ -35,7 +35,7 @@ func (o *options) profile(ctx context.Context, w work, name string, systems []*s
 		_, err = w.run(ctx, s)
 		s.profiled = false
 		if fetched := <-done; fetched != nil {
-			// There is no profile if the work restarts the server.
+			// There is no profile if the workload restarts the server.
 			fmt.Printf("  ! no profile of %s: %v\n", s.name, fetched)
 		}
 		if err != nil {

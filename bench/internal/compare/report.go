@@ -29,10 +29,10 @@ type report struct {
 	// LoadBefore is the load average of the machine before the run.
 	LoadBefore string       `json:"loadBefore"`
 	Works      []workResult `json:"works"`
-	Failed     []string     `json:"failed,omitempty"` // works that could not be measured, and why
+	Failed     []string     `json:"failed,omitempty"` // workloads that could not be measured, and why
 }
 
-// workResult has the results of one work, first Keelson's, then etcd's.
+// workResult has the results of one workload, first Keelson's, then etcd's.
 type workResult struct {
 	Name    string                 `json:"name"`
 	Per     string                 `json:"per"`
@@ -165,7 +165,8 @@ func short(x float64) string {
 func (r *report) printSummary(out io.Writer) {
 	fmt.Fprintf(
 		out,
-		"\n| work | throughput | p50 | p99 | CPU per operation: ratio (spread), us | client CPU: ratio, us | device: ratio, bytes | anonymous MB | other |\n|---|---|---|---|---|---|---|---|---|\n",
+		"\n| work | throughput | p50 | p99 | CPU per operation: ratio (spread), us | client CPU: ratio, us "+
+			"| device: ratio, bytes | anonymous MB | other |\n|---|---|---|---|---|---|---|---|---|\n",
 	)
 	pair := func(w *workResult, m metric) string {
 		if len(w.Systems[0].values(m)) == 0 {

@@ -64,7 +64,7 @@ func TestReport(t *testing.T) {
 	}
 }
 
-// TestChart: the chart is well-formed XML for any names of works, and also without results.
+// TestChart checks that the chart is well-formed XML for any names of workloads, and also without results.
 func TestChart(t *testing.T) {
 	empty := &report{Works: []workResult{{Name: "nothing", Systems: []systemResult{{}, {}}}}}
 	for _, r := range []*report{sample(), empty, {}} {
@@ -91,7 +91,7 @@ func TestChart(t *testing.T) {
 	}
 }
 
-// TestStages: every work has a unique name, which -only can select.
+// TestStages checks that every workload has a unique name, which -only can select.
 func TestStages(t *testing.T) {
 	for _, o := range []*options{{}, {quick: true}, {clients: 8, value: 100}, {huge: true}} {
 		seen := map[string]bool{}
@@ -118,7 +118,7 @@ func TestShort(t *testing.T) {
 	}
 }
 
-// TestOverview: the README's chart has a bar for each of its works that ran.
+// TestOverview checks that the overview chart has a bar for each of its workloads that ran.
 func TestOverview(t *testing.T) {
 	r := sample()
 	r.Works[0].Name = "put-256/1000-clients"

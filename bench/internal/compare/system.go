@@ -68,7 +68,7 @@ func (s *system) close() {
 	}
 }
 
-// restart ends the members with a signal and starts them again. It returns how long the start took.
+// restart stops the members with a signal and starts them again. It returns how long startup took.
 func (s *system) restart(ctx context.Context, sig syscall.Signal) (time.Duration, error) {
 	for _, m := range s.cluster.Members {
 		if err := m.Signal(sig); err != nil {
@@ -112,7 +112,7 @@ func (s *system) call(ctx context.Context, m lean.Method, msg []byte) ([]byte, e
 	return c.Call(m, msg)
 }
 
-// revision returns the current revision: ResponseHeader 1 of an answer has revision 3.
+// revision returns the current revision: ResponseHeader 1 of a response has revision 3.
 func (s *system) revision(ctx context.Context) (rev int64, err error) {
 	b, err := s.call(ctx, rangeMethod, appendRange(nil, rangeOf{key: "x"}))
 	if err != nil {

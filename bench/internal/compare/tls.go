@@ -10,7 +10,7 @@ import (
 	"keelson/bench/internal/lean"
 )
 
-// tlsStage has three members with mutual TLS on all ports, as most clusters do. Its works use clientv3,
+// tlsStage has three members with mutual TLS on all ports, as most clusters do. Its workloads use clientv3,
 // because the lean client does not speak TLS.
 func tlsStage(o *options) stage {
 	n := pick(o.clients > 0, o.clients, 100)

@@ -29,7 +29,7 @@ func deleteStage(o *options) stage {
 }
 
 // deleteRange fills a prefix and deletes it with one request. DeleteRangeRequest has key 1 and
-// range_end 2; the answer has deleted 2.
+// range_end 2; the response has deleted 2.
 func (s *system) deleteRange(ctx context.Context, n int) (turn, error) {
 	const under = "/delete/"
 	if _, err := s.fill(ctx, under, n, 64); err != nil {

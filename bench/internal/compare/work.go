@@ -16,7 +16,7 @@ const (
 	resident  metric = "RSS MB"
 	written   metric = "device B/op"
 
-	// Only some works have these.
+	// Only some workloads have these.
 	failed      metric = "failed requests"
 	growth      metric = "RSS growth MB"
 	anonGrowth  metric = "anon growth MB"
@@ -46,15 +46,15 @@ func (m metric) moreIsBetter() bool { return m == rate || m == megabytes }
 // turn has the results of one turn of one system.
 type turn map[metric]float64
 
-// work is one load.
+// work is one workload.
 type work struct {
 	name   string
 	per    string // name of an operation; empty: request
 	rounds int    // greatest number of rounds; 0: no limit
 	run    func(ctx context.Context, s *system) (turn, error)
 	goals  []goal
-	// oneClient means that the work is not repeated through clientv3: it uses that already, or the
-	// client does not matter.
+	// oneClient means that the workload is not repeated through clientv3, either because it already
+	// uses clientv3 or because the client does not matter.
 	oneClient bool
 }
 

@@ -1,12 +1,11 @@
 // Package failover measures how long writes wait when a cluster of three loses its leader:
 // by a kill, by a graceful stop, and by MoveLeader. Heartbeat and election timeout have
-// their defaults. No result makes it fail.
+// their default values. The benchmark enforces no thresholds.
 //
-// A new write starts every few milliseconds, also while earlier ones are not answered. So
-// the result does not depend on when a client retries. There are two kinds of clients.
-// Probes have one connection to each member; those to the remaining members count. The
-// other one is etcd's client, connected to all members, with its default balancer and
-// retries.
+// A new write starts every few milliseconds, even while earlier ones are outstanding, so the
+// result does not depend on when a client retries. There are two kinds of clients. Each probe
+// is connected to a single member, and only the probes of the remaining members count. The
+// other client is etcd's own, connected to all members, with its default balancer and retries.
 //
 // Connections to a killed process are reset at once. If a whole machine fails, clients
 // also wait for their keep-alive timeout. That is not measured here.
@@ -52,7 +51,7 @@ func Main() {
 	flag.StringVar(&o.bin, "bin", "../bin/etcd", "Keelson's server binary")
 	flag.StringVar(&o.peer, "peer", "", "etcd's server binary, to compare with; 'build' builds it; empty: no comparison")
 	flag.StringVar(&o.module, "module", "../test/compat", "module to build etcd from")
-	flag.IntVar(&o.n, "n", 20, "times of each event")
+	flag.IntVar(&o.n, "n", 20, "number of times to repeat each event")
 	flag.DurationVar(&o.interval, "interval", 10*time.Millisecond, "time between two writes of one client")
 	flag.StringVar(&o.events, "events", "kill,stop,move", "what happens to the leader")
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs")

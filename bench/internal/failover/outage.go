@@ -113,7 +113,8 @@ func printKills(systems []*system) {
 			verdict += ", though chance may have decided: more times (-n) tell"
 		}
 		fmt.Printf(
-			"%s: %s\n  median %.0f ms (with 95 %% certainty %.0f to %.0f), target at most election timeout + 2 heartbeats = %.0f ms: %s\n",
+			"%s: %s\n  median %.0f ms (with 95 %% certainty %.0f to %.0f), "+
+				"target at most election timeout + 2 heartbeats = %.0f ms: %s\n",
 			s.name,
 			strings.Join(all, " "),
 			load.Ms(median),

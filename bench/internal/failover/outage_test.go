@@ -8,7 +8,7 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// TestSee: next counts only writes that began after the event. The gap counts every
+// TestSee checks that next counts only writes that began after the event. The gap counts every
 // successful write.
 func TestSee(t *testing.T) {
 	begin := time.Now()

@@ -25,8 +25,8 @@ type writers struct {
 	stopped bool
 }
 
-// limit is the timeout of a write. A write that was sent to a killed leader is never
-// answered: the members would return a timeout only after 7 s.
+// limit is the timeout of a write. A write that was forwarded to a killed leader never
+// completes, and the members would report a timeout only after 7 s.
 const limit = 2 * time.Second
 
 // startWriters opens new connections, so that none is in backoff when the event happens.
@@ -78,8 +78,8 @@ func (w *writers) stop() {
 	}
 }
 
-// settle waits until all writes succeed, and then for a random part of a few heartbeats.
-// So the time between a heartbeat and the event varies.
+// settle waits until all writes succeed, and then for a random part of a few heartbeats,
+// so that the time between a heartbeat and the event varies.
 func (w *writers) settle(ctx context.Context) error {
 	begin := time.Now()
 	for _, p := range append(slices.Clone(w.probes), w.client) {

@@ -2,7 +2,7 @@
 // sends 500 puts and 1000 lease renewals a second from 127.0.0.2. Client B keeps many requests in
 // flight from 127.0.0.1, in a process of its own. Keelson with and without --fair-queueing, and etcd,
 // take turns. In the turn "apart" B has another member, so only the machine is shared. Figures are
-// medians of the rounds; errors are sums. No result makes it fail.
+// medians of the rounds; errors are sums. The benchmark enforces no thresholds.
 package fairness
 
 import (
@@ -74,12 +74,12 @@ func Main() {
 	var o options
 	flag.StringVar(&o.bin, "bin", "../bin/etcd", "Keelson's server binary")
 	flag.StringVar(&o.peer, "peer", "", "etcd's server binary; 'build' builds it; empty: no comparison")
-	flag.StringVar(&o.only, "only", "", "regular expression for the rows, which are like '100 lists, fair'")
+	flag.StringVar(&o.only, "only", "", "run only the rows that match this regular expression, such as '100 lists, fair'")
 	flag.IntVar(&o.rounds, "rounds", 3, "rounds of each row")
-	flag.IntVar(&o.keys, "keys", 50_000, "keys of a list")
-	flag.IntVar(&o.bytes, "bytes", 100, "bytes of their values; etcd needs memory for 100 lists")
-	flag.DurationVar(&o.length, "length", 3*time.Second, "time of a round")
-	addrB := flag.String("client-b", "", "be client B of the row -only at this address; the command starts itself so")
+	flag.IntVar(&o.keys, "keys", 50_000, "number of keys in a list")
+	flag.IntVar(&o.bytes, "bytes", 100, "size in bytes of the listed values; etcd needs memory for 100 lists")
+	flag.DurationVar(&o.length, "length", 3*time.Second, "duration of a round")
+	addrB := flag.String("client-b", "", "internal: act as client B for the row in -only, against this address")
 	flag.Parse()
 	if *addrB != "" {
 		os.Exit(proc.Main("fairness", false, func(ctx context.Context, _ string) error { return o.clientB(ctx, *addrB) }))
@@ -101,7 +101,8 @@ func (o *options) run(ctx context.Context, dir string) error {
 		names, bins = append(names, "etcd"), append(bins, peer)
 	}
 	fmt.Println(
-		"| B | server | A put p50, ms | p99 | renewal p99 | errors | B puts/s | lists/s | errors | CPU us/put | peak MB |\n|---|---|---|---|---|---|---|---|---|---|---|",
+		"| B | server | A put p50, ms | p99 | renewal p99 | errors | B puts/s | lists/s | errors | CPU us/put | peak MB |\n" +
+			"|---|---|---|---|---|---|---|---|---|---|---|",
 	)
 	for _, r := range rows {
 		seen := make([][columns][]float64, len(names))

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// canned is a connection that answers every request at once with the same message.
+// canned is a connection that immediately responds to every request with the same message.
 type canned struct {
 	net.Conn
 	headers, trailers []byte
@@ -74,7 +74,7 @@ func (a *again) End(_ *Stream, err error) {
 
 func (a *again) ask() { a.c.Open(put, a, true).Send([]byte("0123456789"), true) }
 
-// TestNoAllocations: requests on a used connection allocate nothing.
+// TestNoAllocations checks that requests on a used connection allocate nothing.
 func TestNoAllocations(t *testing.T) {
 	c := &Conn{
 		nc:           newCanned(),
@@ -128,7 +128,7 @@ func BenchmarkRequest(b *testing.B) {
 	}
 }
 
-// TestSender: a decoder reads the header blocks of a sender.
+// TestSender checks that a decoder reads the header blocks of a sender.
 func TestSender(t *testing.T) {
 	s, got := newSender("a:1", 4096), ""
 	dec := hpack.NewDecoder(4096, func(f hpack.HeaderField) {

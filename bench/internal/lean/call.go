@@ -34,7 +34,7 @@ func (c *Conn) Call(m Method, msg []byte) ([]byte, error) {
 	return a.answer, a.err
 }
 
-// tally is a Handler that counts the answers of a stream.
+// tally is a Handler that counts the responses of a stream.
 type tally struct {
 	messages, bytes int
 	over            bool
@@ -47,7 +47,7 @@ func (t *tally) End(s *Stream, err error) {
 	t.messages, t.bytes, t.over, t.err = s.Messages(), s.Bytes(), true, err
 }
 
-// Drain sends one message and discards the answers. It returns their number and size.
+// Drain sends one message and discards the responses. It returns their number and size.
 func (c *Conn) Drain(m Method, msg []byte) (messages, bytes int, err error) {
 	t := &tally{}
 	c.Open(m, t, true).Send(msg, true)

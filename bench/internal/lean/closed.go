@@ -14,7 +14,7 @@ import (
 // Kinds is how many kinds of request one load may mix.
 const Kinds = 2
 
-// Closed is a closed-loop load: each client sends its next request when it has the answer.
+// Closed is a closed-loop load: each client sends its next request when it has the response.
 type Closed struct {
 	Addrs   []string // the connections are spread over them
 	Conns   int      // the clients are spread over them
@@ -25,11 +25,11 @@ type Closed struct {
 	// Next appends the client's next request to b. ok false ends the client. Each
 	// connection has one goroutine, which calls Next for all of its clients.
 	Next func(client int, b []byte) (m Method, kind int, msg []byte, ok bool)
-	// Check, if not nil, is called with the first answer of every connection and then with
-	// one in a thousand. The bodies of other answers are discarded.
+	// Check, if not nil, is called with the first response of every connection and then with
+	// one in a thousand. The bodies of other responses are discarded.
 	Check func(client, kind int, answer []byte) error
 	// Streams means that every client uses one stream for all requests. Each message has one
-	// answer.
+	// response.
 	Streams bool
 	// Edge, if not nil, is called at the start and at the end of the measured time. With a
 	// Length the clients run meanwhile.
@@ -39,10 +39,10 @@ type Closed struct {
 // Result has the results of the measured time.
 type Result struct {
 	Took      [Kinds]load.Histogram // latency of successful requests
-	Bytes     int64                 // of those answers
+	Bytes     int64                 // of those responses
 	Errors    int
 	LastError error
-	Checked   int // number of answers that Check has seen
+	Checked   int // number of responses that Check has seen
 	Elapsed   time.Duration
 }
 
@@ -62,17 +62,17 @@ const (
 	after
 )
 
-// drainLimit bounds the wait for the last answers of a load. They may be 100 lists of a gigabyte.
+// drainLimit bounds the wait for the last responses of a load. They may be 100 lists of a gigabyte.
 const drainLimit = 5 * time.Minute
 
 // stuckLimit bounds loads without a length, in case the server never answers.
 const stuckLimit = 15 * time.Minute
 
-// sampleEvery is the number of answers of a connection of which one is checked.
+// sampleEvery is the sampling rate of Check: one in this many responses on each connection.
 const sampleEvery = 1000
 
-// Run runs the load. A broken connection or a failed Check is an error. Refused requests
-// are counted.
+// Run runs the load. A broken connection or a failed Check is an error. Rejected requests
+// are only counted.
 func (l *Closed) Run(ctx context.Context) (*Result, error) {
 	if l.Clients < 1 || l.Conns < 1 || len(l.Addrs) == 0 {
 		return nil, errors.New("a load without clients, connections or addresses")

@@ -1,5 +1,5 @@
-// Package lean is a gRPC client that uses little CPU time. So a load generator on the same
-// machine measures the server and not itself.
+// Package lean is a gRPC client that uses little CPU time, so that a load generator on the same
+// machine measures the server rather than itself.
 //
 // A Conn is one HTTP/2 connection without TLS. One goroutine calls Step, which reads from the
 // socket, passes every complete message and every end of a stream to a Handler, and writes all
@@ -8,8 +8,8 @@
 // the dynamic table, so the server has the same work as with ordinary clients. Flow control
 // works in both directions.
 //
-// It is no general client: it has no TLS, no compression of messages, no retries and no
-// deadlines. A GOAWAY of the server is an error. Message bodies may be discarded, but every
+// It is not a general-purpose client: it has no TLS, message compression, retries or
+// deadlines. A GOAWAY from the server is an error. Message bodies may be discarded, but every
 // status is checked.
 //
 // Closed is a load of many clients over several connections. It records the latency of each

@@ -24,7 +24,7 @@ const (
 	keepAlive = Method("/etcdserverpb.Lease/LeaseKeepAlive")
 )
 
-// echo answers a range with a value of as many bytes as the limit of the request.
+// echo responds to a range request with a value whose length is the request's limit.
 type echo struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
@@ -121,7 +121,7 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestLongMessages: messages in both directions are longer than frames and windows.
+// TestLongMessages checks that messages in both directions are longer than frames and windows.
 func TestLongMessages(t *testing.T) {
 	c := dial(t, serve(t, grpc.MaxRecvMsgSize(8<<20)))
 	for _, n := range []int{16<<10 - 5, 16 << 10, 65535, 1 << 20, 6 << 20} {
@@ -209,7 +209,7 @@ func TestClosed(t *testing.T) {
 	}
 }
 
-// TestClosedStreams: a load over streams closes all of them at its end.
+// TestClosedStreams checks that a load over streams closes all of them at its end.
 func TestClosedStreams(t *testing.T) {
 	const clients, each = 10, 20
 	asked := make([]int, clients)
@@ -272,7 +272,7 @@ func TestChangesTable(t *testing.T) {
 	}
 }
 
-// FuzzFrames: invalid data of a server is an error, not a panic.
+// FuzzFrames checks that invalid data from a server causes an error, not a panic.
 func FuzzFrames(f *testing.F) {
 	f.Add([]byte{0, 0, 0, 4, 0, 0, 0, 0, 0})
 	f.Add(append(appendFrameHead(nil, 1, frameHeaders, flagEndHeaders, 1), 0x88))

@@ -62,7 +62,7 @@ func Closed(
 					own.Took[kind] = append(own.Took[kind], took)
 				}
 				if err != nil {
-					wait(ctx, 10*time.Millisecond) // do not repeat refused requests in a busy loop
+					wait(ctx, 10*time.Millisecond) // do not repeat rejected requests in a busy loop
 				}
 			}
 			mu.Lock()

@@ -1,7 +1,7 @@
 // Package load runs loads on members and records the latency of each request.
 //
-// There are two kinds of load. In a Closed load each client sends its next request when it has
-// the answer to the last one: it measures throughput. A Paced load starts a request at a fixed
-// rate, also while earlier ones are not answered: it measures the latency that users see. If
-// the system pauses, all requests of that time are late, and not only one per client.
+// There are two kinds of load. A Closed load measures throughput: each client sends its next request
+// once it has the previous response. A Paced load measures the latency that users see: it starts
+// requests at a fixed rate, even while earlier ones are outstanding. If the system pauses, every
+// request due in that time is late, not just one per client.
 package load

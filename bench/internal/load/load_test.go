@@ -23,7 +23,7 @@ func TestQuantiles(t *testing.T) {
 	}
 }
 
-// TestClosed: requests of every client within the measured time are counted, errors separately.
+// TestClosed checks that requests of every client within the measured time are counted, errors separately.
 // It runs in a synctest bubble: time passes only while all clients wait.
 func TestClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestClosed(t *testing.T) {
 		if err != nil || edges != 2 {
 			t.Fatalf("%d edges, %v", edges, err)
 		}
-		// Requests end after 3, 6, ... 24 ms. Those of the client whose requests are refused
+		// Requests end after 3, 6, ... 24 ms. Those of the client whose requests are rejected
 		// end after 3 and 16 ms, because it pauses for 10 ms. Those from 5 to 25 ms count.
 		if len(res.Took[0]) != 2*7 || len(res.Took[1]) != 7 || res.Errors != 1 || res.LastError == nil {
 			t.Errorf("answers %d and %d, errors %d (%v)", len(res.Took[0]), len(res.Took[1]), res.Errors, res.LastError)
@@ -72,7 +72,7 @@ func TestClosedInterrupted(t *testing.T) {
 	}
 }
 
-// TestPaced: a request that hangs does not delay others. It is counted at its timeout.
+// TestPaced checks that a request that hangs does not delay others. It is counted at its timeout.
 func TestPaced(t *testing.T) {
 	first := make(chan struct{})
 	n := 0
@@ -113,7 +113,7 @@ func TestPaced(t *testing.T) {
 	}
 }
 
-// TestHistogram: the value of each bucket is inside it, and the error of quantiles is below 1 %.
+// TestHistogram checks that the value of each bucket is inside it, and the error of quantiles is below 1 %.
 func TestHistogram(t *testing.T) {
 	for _, d := range []time.Duration{0, 1, 127, 128, 255, 256, 257, 1000, 123_456, time.Second, 10 * time.Minute} {
 		if got := valueOf(bucketOf(d)); bucketOf(got) != bucketOf(d) || got < d-d/100 || got > d+d/100 {

@@ -17,8 +17,8 @@ type Sample struct {
 // Took returns the latency, as a user sees it.
 func (s Sample) Took() time.Duration { return s.End.Sub(s.Begin) }
 
-// outstanding limits the unanswered requests of one paced load. At the limit the next request
-// starts when one is answered. This wait is part of its latency.
+// outstanding limits the in-flight requests of a paced load. At the limit, the next request waits
+// for one to complete, and the wait counts toward its latency.
 const outstanding = 4096
 
 // Paced is a running load of one request per interval.

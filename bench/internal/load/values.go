@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// Values makes values that are all different and do not compress. Each is the same random block
-// with changes in eight places: that is faster than random bytes. One goroutine may use it.
+// Values generates distinct, incompressible values. Each is the same random block changed in eight
+// places, which is faster than generating random bytes. It is not safe for concurrent use.
 type Values struct{ block []byte }
 
 // NewValues returns Values of size bytes, at least 8.

@@ -1,6 +1,6 @@
 // Package million fills a member with a million small keys. It measures the time of the fill,
 // memory, the server CPU of lists and counts, the time until the member is healthy after a kill,
-// and the latency of puts during a compaction and during du. No result makes it fail.
+// and the latency of puts during a compaction and during du. It enforces no thresholds.
 package million
 
 import (
@@ -22,8 +22,8 @@ import (
 // Main runs the benchmark with the flags in os.Args, and exits.
 func Main() {
 	bin := flag.String("bin", "../bin/etcd", "server binary")
-	keys := flag.Int("keys", 1_000_000, "keys to fill in")
-	size := flag.Int("size", 64, "bytes of a value")
+	keys := flag.Int("keys", 1_000_000, "number of keys to write")
+	size := flag.Int("size", 64, "value size in bytes")
 	keep := flag.Bool("keep", false, "keep data and log")
 	flag.Parse()
 	os.Exit(
@@ -54,7 +54,8 @@ func run(ctx context.Context, dir, bin string, keys, size int) error {
 		return err
 	}
 	defer b.c.Close()
-	for _, step := range []func(context.Context) error{b.fill, b.memory, b.lists, b.restart, b.memory, b.compaction, b.du} {
+	steps := []func(context.Context) error{b.fill, b.memory, b.lists, b.restart, b.memory, b.compaction, b.du}
+	for _, step := range steps {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -122,7 +123,7 @@ func (b *bench) memory(context.Context) error {
 	return err
 }
 
-// lists measures the server CPU of requests with small answers on many keys.
+// lists measures the server CPU of requests with small responses on many keys.
 func (b *bench) lists(ctx context.Context) error {
 	for _, w := range []struct {
 		name string

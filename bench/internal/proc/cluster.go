@@ -113,7 +113,7 @@ func (c *Cluster) Close() {
 	wg.Wait()
 }
 
-// Err returns an error if a member has ended by itself.
+// Err returns an error if a member has exited unexpectedly.
 func (c *Cluster) Err() error {
 	for _, m := range c.Members {
 		if m.cmd == nil || m.signaled {
@@ -234,7 +234,7 @@ func (c *Cluster) Others(place int) []int {
 	return others
 }
 
-// Dial connects a client to the given URLs. The client does not log, because these programs stop
+// Dial connects a client to the given URLs. The client does not log, because the benchmarks stop
 // members on purpose.
 func Dial(urls ...string) (*clientv3.Client, error) {
 	return dial(nil, urls...)

@@ -9,9 +9,9 @@ import (
 	"syscall"
 )
 
-// Main is the main function of a program that starts members. It calls run with a context that ends
-// at an interrupt, and with a directory for all files. It removes the directory afterwards, unless
-// keep is set. A second interrupt ends the program at once. The result is the exit code.
+// Main runs a benchmark that starts members, and returns the exit code. It calls run with a context that
+// an interrupt cancels, and with a directory for all files, which it removes afterward unless keep is
+// set. A second interrupt exits the program immediately.
 func Main(name string, keep bool, run func(ctx context.Context, dir string) error) (code int) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

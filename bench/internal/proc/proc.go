@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// Settings are more lines of a configuration file, by the names of the flags.
+// Settings are additional lines for a configuration file, keyed by flag name.
 type Settings map[string]any
 
 // Member is one member, running or not.

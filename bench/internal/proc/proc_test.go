@@ -64,7 +64,7 @@ func TestNewCluster(t *testing.T) {
 	c.Close()
 }
 
-// TestMemberThatEnds: a program that ends by itself is an error, and nothing waits for it.
+// TestMemberThatEnds checks that a program that ends by itself is an error, and nothing waits for it.
 func TestMemberThatEnds(t *testing.T) {
 	c, err := NewCluster("/bin/false", t.TempDir(), 1, nil)
 	if err != nil {
@@ -93,7 +93,7 @@ func TestCountOf(t *testing.T) {
 	}
 }
 
-// TestCPUTime: the CPU time of a process increases while it works. A process that does not exist is
+// TestCPUTime checks that the CPU time of a process increases while it works. A process that does not exist is
 // an error.
 func TestCPUTime(t *testing.T) {
 	before, err := cpuTime(os.Getpid())

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 )
 
-// BuildPeer is the value of a flag that means: build etcd.
+// BuildPeer is the flag value that asks for etcd to be built from source.
 const BuildPeer = "build"
 
 // Peer returns the etcd binary to compare with. If name is BuildPeer, it builds one from module

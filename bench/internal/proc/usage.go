@@ -69,8 +69,8 @@ func statusOf(pid int, names ...string) ([]int64, error) {
 	return values, nil
 }
 
-// Watch reads the anonymous memory of the process every few milliseconds. The result stops that and
-// returns the peak. The kernel only has a peak of resident memory, which includes mapped files.
+// Watch samples the process's anonymous memory every few milliseconds. The returned function stops
+// sampling and returns the peak. The kernel tracks only peak resident memory, which includes mapped files.
 func (m *Member) Watch() (peakAnonymous func() int64) { return WatchAnonymous(m.Pid()) }
 
 // WatchAnonymous is Member.Watch for any process of this user.

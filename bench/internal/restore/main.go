@@ -1,6 +1,6 @@
-// Package restore measures how a member is made from a snapshot, and from a data directory of etcd:
-// time, CPU time and peak memory. It compares them with etcd's restore of the same snapshot. The
-// data comes from a real etcd. No result makes it fail, but it fails if a new data directory is
+// Package restore measures the time, CPU time and peak memory needed to create a member from a snapshot
+// and from an etcd data directory, and compares them with etcd's restore of the same snapshot. The data
+// comes from a real etcd. The benchmark enforces no thresholds, but fails if a new data directory is
 // damaged or the hashes differ.
 package restore
 
@@ -40,9 +40,9 @@ func Main() {
 	flag.StringVar(&o.bin, "bin", "../bin/etcdutl", "Keelson's etcdutl")
 	flag.StringVar(&o.module, "module", "../test/compat", "module to build etcd and its restore from")
 	flag.Float64Var(&o.gb, "gb", 1, "gigabytes of values")
-	flag.IntVar(&o.size, "size", 4<<10, "bytes of a value")
-	flag.IntVar(&o.batch, "batch", 8, "puts in a transaction, as the data are made")
-	flag.IntVar(&o.rounds, "rounds", 5, "times that each is measured; the median is shown")
+	flag.IntVar(&o.size, "size", 4<<10, "value size in bytes")
+	flag.IntVar(&o.batch, "batch", 8, "puts per transaction while generating the data")
+	flag.IntVar(&o.rounds, "rounds", 5, "number of rounds; the median is shown")
 	flag.BoolVar(&o.keep, "keep", false, "keep the data")
 	flag.Parse()
 	os.Exit(proc.Main("restore", o.keep, o.run))
@@ -242,7 +242,7 @@ func report(steps []*step) error {
 		}
 	}
 	fmt.Println(
-		"own memory: anonymous, looked at every 10 ms; resident: mapped files too, as the kernel counts. All hashes are equal.",
+		"own memory: anonymous, sampled every 10 ms; resident: includes mapped files. All hashes are equal.",
 	)
 	return nil
 }

@@ -1,7 +1,7 @@
 // Package snapshot measures how a backup affects writes. A member with much data receives puts at a
-// constant rate, first alone, then while a client downloads a snapshot. The command prints the
-// latency of both, the speed of the download, and the CPU time, memory and disk use of the server.
-// With -peer it also measures etcd, alternately. No result makes it fail, but it fails if the
+// constant rate, first alone, then while a client downloads a snapshot. The benchmark prints the put
+// latency in both phases, the download speed, and the server's CPU time, memory and disk use.
+// With -peer it also measures etcd, in alternating turns. It enforces no thresholds, but fails if the
 // checksum of a download is wrong.
 //
 // The client that downloads is a separate process with the lowest priority. In production it is on
@@ -40,11 +40,11 @@ func Main() {
 	flag.StringVar(&o.peer, "peer", "", "etcd's server binary, to compare with; 'build' builds it; empty: no comparison")
 	flag.StringVar(&o.module, "module", "../test/compat", "module to build etcd from")
 	flag.Float64Var(&o.gb, "gb", 1, "gigabytes of values")
-	flag.IntVar(&o.size, "size", 1<<10, "bytes of a value")
+	flag.IntVar(&o.size, "size", 1<<10, "size in bytes of the preloaded values")
 	flag.IntVar(&o.rate, "rate", 500, "puts per second")
-	flag.IntVar(&o.putSize, "put-size", 512, "bytes of a value of those")
+	flag.IntVar(&o.putSize, "put-size", 512, "value size in bytes for the measured puts")
 	flag.DurationVar(&o.quiet, "quiet", 10*time.Second, "time for which puts are measured without a download")
-	flag.IntVar(&o.rounds, "rounds", 3, "times that each is measured; the median is shown")
+	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds; the median is shown")
 	flag.BoolVar(&o.keep, "keep", false, "keep data and logs")
 	flag.Parse()
 	os.Exit(proc.Main("snapshot", o.keep, o.run))

@@ -139,7 +139,7 @@ func (s *system) measure(ctx context.Context) error {
 	return nil
 }
 
-// now is the time and the processor time the server has used.
+// now is the time and the CPU time that the server has used.
 func now(m *proc.Member) (time.Time, time.Duration, error) {
 	cpu, err := m.CPU()
 	return time.Now(), cpu, err
