@@ -219,7 +219,7 @@ func (b *bench) measure(
 		return err
 	}
 	after, err := b.m.CPU()
-	n := max(res.Answered(), 1)
+	n := max(res.Completed(), 1)
 	fmt.Printf("%-22s  %8.0f /s   p50 %.2f  p99 %.2f ms   server CPU %.1f us   (%d clients, %d failed)\n", name,
 		float64(n)/res.Elapsed.Seconds(), load.Ms(load.Quantile(res.Took[0], 0.5)), load.Ms(load.Quantile(res.Took[0], 0.99)),
 		load.Us(after-before)/float64(n), clients, res.Errors)

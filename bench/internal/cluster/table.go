@@ -11,7 +11,7 @@ import (
 // row has the results of all turns of one system with one load.
 type row struct {
 	rates     []float64 // requests per second, by turn
-	answered  int
+	completed int
 	took      [load.Kinds][]time.Duration
 	errors    int
 	lastError error
@@ -22,9 +22,9 @@ type row struct {
 }
 
 func (r *row) add(res *load.Result, u *usage, moved bool) {
-	n := res.Answered()
+	n := res.Completed()
 	r.rates = append(r.rates, float64(n)/res.Elapsed.Seconds())
-	r.answered += n
+	r.completed += n
 	for k := range r.took {
 		r.took[k] = append(r.took[k], res.Took[k]...)
 	}
@@ -51,7 +51,7 @@ func (r *row) rate() float64 {
 }
 
 func (r *row) perRequest(cpu time.Duration) float64 {
-	return load.Us(cpu) / float64(max(r.answered, 1))
+	return load.Us(cpu) / float64(max(r.completed, 1))
 }
 
 func printHead() {

@@ -67,7 +67,7 @@ func (all clients) close() {
 }
 
 // messagesOf returns an empty request and an empty response of a method.
-func messagesOf(m lean.Method) (request, answer proto.Message) {
+func messagesOf(m lean.Method) (request, response proto.Message) {
 	switch m {
 	case putMethod:
 		return &pb.PutRequest{}, &pb.PutResponse{}
@@ -96,13 +96,13 @@ type caller struct {
 	stream  grpc.ClientStream
 }
 
-func (c *caller) call(ctx context.Context, m lean.Method, msg []byte) (answer proto.Message, err error) {
-	request, answer := messagesOf(m)
+func (c *caller) call(ctx context.Context, m lean.Method, msg []byte) (response proto.Message, err error) {
+	request, response := messagesOf(m)
 	if err := proto.Unmarshal(msg, request); err != nil {
 		return nil, err
 	}
 	if !c.streams {
-		return answer, c.conn.Invoke(ctx, string(m), request, answer, anySize)
+		return response, c.conn.Invoke(ctx, string(m), request, response, anySize)
 	}
 	if c.stream == nil {
 		if c.stream, err = c.conn.NewStream(
@@ -117,7 +117,7 @@ func (c *caller) call(ctx context.Context, m lean.Method, msg []byte) (answer pr
 	if err := c.stream.SendMsg(request); err != nil {
 		return nil, err
 	}
-	return answer, c.stream.RecvMsg(answer)
+	return response, c.stream.RecvMsg(response)
 }
 
 // drainer returns a function that sends one request and reads all its responses, with the client of
@@ -140,7 +140,7 @@ func (s *system) drainer(ctx context.Context) (func(m lean.Method, msg []byte) (
 	}
 	context.AfterFunc(ctx, all.close)
 	return func(m lean.Method, msg []byte) (bytes int, err error) {
-		request, answer := messagesOf(m)
+		request, response := messagesOf(m)
 		if err := proto.Unmarshal(msg, request); err != nil {
 			return 0, err
 		}
@@ -148,8 +148,8 @@ func (s *system) drainer(ctx context.Context) (func(m lean.Method, msg []byte) (
 		if err == nil {
 			err = stream.SendMsg(request)
 		}
-		for ; err == nil; err = stream.RecvMsg(answer) {
-			bytes += proto.Size(answer)
+		for ; err == nil; err = stream.RecvMsg(response) {
+			bytes += proto.Size(response)
 		}
 		if errors.Is(err, io.EOF) {
 			err = nil
@@ -221,13 +221,13 @@ func (r *closedRun) client(ctx context.Context, n int, c *caller) {
 		}
 		buf = msg
 		begin := time.Now()
-		answer, err := c.call(ctx, m, msg)
+		response, err := c.call(ctx, m, msg)
 		took := time.Since(begin)
 		r.mu.Lock()
 		if err == nil && first && r.Check != nil {
-			b, err := proto.Marshal(answer)
+			b, err := proto.Marshal(response)
 			if err = errors.Join(err, r.Check(n, kind, b)); err != nil {
-				r.wrong = fmt.Errorf("answer to client %d: %w", n, err)
+				r.wrong = fmt.Errorf("response to client %d: %w", n, err)
 			}
 		}
 		switch {

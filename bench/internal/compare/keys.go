@@ -169,7 +169,7 @@ func checkHeader(_, _ int, b []byte) error {
 		})
 	})
 	if err == nil && !found {
-		err = errors.New("no revision in the answer")
+		err = errors.New("no revision in the response")
 	}
 	return err
 }
@@ -185,7 +185,7 @@ func checkCount(want int) func(client, kind int, b []byte) error {
 			return nil
 		})
 		if err == nil && got != want {
-			err = fmt.Errorf("%d keys in the answer, want %d", got, want)
+			err = fmt.Errorf("%d keys in the response, want %d", got, want)
 		}
 		return err
 	}

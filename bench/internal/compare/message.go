@@ -148,4 +148,4 @@ func fields(b []byte, f func(field int, v uint64, bytes []byte) error) error {
 	return nil
 }
 
-var errMessage = errors.New("the answer cannot be decoded")
+var errMessage = errors.New("the response cannot be decoded")

@@ -65,7 +65,7 @@ func TestChecks(t *testing.T) {
 		t.Error(err)
 	}
 	if checkHeader(0, 0, encode(&pb.PutResponse{})) == nil || checkHeader(0, 0, []byte{0xff}) == nil {
-		t.Error("an answer without a header passed")
+		t.Error("a response without a header passed")
 	}
 	two := encode(
 		&pb.RangeResponse{Header: header, Count: 9, Kvs: []*mvccpb.KeyValue{{Key: []byte("a")}, {Key: []byte("b")}}},

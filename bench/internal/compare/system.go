@@ -268,10 +268,10 @@ func (s *system) loaded(ctx context.Context, l *lean.Closed) (turn, error) {
 
 // requests returns the usage and latency per request of a load.
 func (m *meter) requests(res *lean.Result) (turn, error) {
-	if res.Answered() == 0 {
-		return nil, errors.Join(errors.New("no request was answered"), res.LastError)
+	if res.Completed() == 0 {
+		return nil, errors.Join(errors.New("no request succeeded"), res.LastError)
 	}
-	t, err := m.turn(res.Answered())
+	t, err := m.turn(res.Completed())
 	if err != nil {
 		return nil, err
 	}

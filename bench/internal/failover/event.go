@@ -24,7 +24,7 @@ var events = map[string]event{
 		return c.Members[leader].Signal(syscall.SIGKILL)
 	}},
 	"stop": {
-		"leader stopped in order (SIGTERM)",
+		"leader stopped gracefully (SIGTERM)",
 		true,
 		func(_ context.Context, c *proc.Cluster, leader int, _ chan<- error) error {
 			return c.Members[leader].Signal(syscall.SIGTERM)

@@ -351,7 +351,7 @@ func (o *options) clientB(ctx context.Context, addr string) error {
 			defer mu.Unlock()
 			failed = errors.Join(failed, err)
 			if err == nil {
-				got[column] = float64(res.Answered()) / res.Elapsed.Seconds()
+				got[column] = float64(res.Completed()) / res.Elapsed.Seconds()
 				if column == listRate { // one may take longer than the round
 					got[column] = float64(sent.Load()-int64(res.Errors)) / time.Since(start).Seconds()
 				}

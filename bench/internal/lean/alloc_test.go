@@ -79,7 +79,7 @@ func TestNoAllocations(t *testing.T) {
 	c := &Conn{
 		nc:           newCanned(),
 		in:           make([]byte, readBytes),
-		answers:      newReceiver(),
+		responses:    newReceiver(),
 		streams:      map[uint32]*Stream{},
 		nextID:       1,
 		headers:      newSender("a:1", 4096),
@@ -109,7 +109,7 @@ func BenchmarkRequest(b *testing.B) {
 	c := &Conn{
 		nc:           newCanned(),
 		in:           make([]byte, readBytes),
-		answers:      newReceiver(),
+		responses:    newReceiver(),
 		streams:      map[uint32]*Stream{},
 		nextID:       1,
 		headers:      newSender("a:1", 4096),

@@ -7,16 +7,16 @@ import (
 
 // call is the Handler of a unary call.
 type call struct {
-	answer []byte
-	over   bool
-	err    error
+	response []byte
+	over     bool
+	err      error
 }
 
-func (a *call) Message(_ *Stream, b []byte) { a.answer = bytes.Clone(b) }
+func (a *call) Message(_ *Stream, b []byte) { a.response = bytes.Clone(b) }
 
 func (a *call) End(s *Stream, err error) {
 	if err == nil && s.Messages() != 1 {
-		err = errors.New("a unary call without exactly one answer")
+		err = errors.New("a unary call without exactly one response")
 	}
 	a.over, a.err = true, err
 }
@@ -31,7 +31,7 @@ func (c *Conn) Call(m Method, msg []byte) ([]byte, error) {
 			return nil, err
 		}
 	}
-	return a.answer, a.err
+	return a.response, a.err
 }
 
 // tally is a Handler that counts the responses of a stream.

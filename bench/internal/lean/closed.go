@@ -27,7 +27,7 @@ type Closed struct {
 	Next func(client int, b []byte) (m Method, kind int, msg []byte, ok bool)
 	// Check, if not nil, is called with the first response of every connection and then with
 	// one in a thousand. The bodies of other responses are discarded.
-	Check func(client, kind int, answer []byte) error
+	Check func(client, kind int, response []byte) error
 	// Streams means that every client uses one stream for all requests. Each message has one
 	// response.
 	Streams bool
@@ -46,8 +46,8 @@ type Result struct {
 	Elapsed   time.Duration
 }
 
-// Answered returns the number of successful requests.
-func (r *Result) Answered() int64 { return r.Took[0].N() + r.Took[1].N() }
+// Completed returns the number of successful requests.
+func (r *Result) Completed() int64 { return r.Took[0].N() + r.Took[1].N() }
 
 // All returns the latency of requests of all kinds.
 func (r *Result) All() *load.Histogram {
@@ -65,7 +65,7 @@ const (
 // drainLimit bounds the wait for the last responses of a load. They may be 100 lists of a gigabyte.
 const drainLimit = 5 * time.Minute
 
-// stuckLimit bounds loads without a length, in case the server never answers.
+// stuckLimit bounds loads without a length, in case the server never responds.
 const stuckLimit = 15 * time.Minute
 
 // sampleEvery is the sampling rate of Check: one in this many responses on each connection.
@@ -255,28 +255,28 @@ func (a *lane) Message(s *Stream, b []byte) {
 	if b != nil && a.load.Check != nil && a.broken == nil {
 		a.seen.Checked++
 		if err := a.load.Check(s.Client, s.Kind, b); err != nil {
-			a.broken = fmt.Errorf("answer to client %d: %w", s.Client, err)
+			a.broken = fmt.Errorf("response to client %d: %w", s.Client, err)
 		}
 	}
 	if a.load.Streams {
-		a.answered(s, nil)
+		a.completed(s, nil)
 		a.ask(s, s.Client)
 	}
 }
 
 func (a *lane) End(s *Stream, err error) {
 	if err == nil && s.Messages() == 0 {
-		err = errors.New("a call succeeded without an answer")
+		err = errors.New("a call succeeded without a response")
 	}
 	if a.load.Streams && err == nil {
 		err = errors.New("the server ended a stream that is still used")
 	}
 	client := s.Client
-	a.answered(s, err)
+	a.completed(s, err)
 	a.ask(nil, client)
 }
 
-func (a *lane) answered(s *Stream, err error) {
+func (a *lane) completed(s *Stream, err error) {
 	if a.phase.Load() != measured {
 		return
 	}

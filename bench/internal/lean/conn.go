@@ -21,12 +21,12 @@ const (
 type Conn struct {
 	Now time.Time // when the last read returned
 
-	nc      net.Conn
-	in      []byte // in[:held] was read and is not handled yet
-	held    int
-	out     []byte // not written yet
-	headers *sender
-	answers *receiver
+	nc        net.Conn
+	in        []byte // in[:held] was read and is not handled yet
+	held      int
+	out       []byte // not written yet
+	headers   *sender
+	responses *receiver
 
 	streams  map[uint32]*Stream
 	nextID   uint32
@@ -68,7 +68,7 @@ func Dial(ctx context.Context, addr string) (*Conn, error) {
 		return nil, err
 	}
 	c := &Conn{
-		nc: nc, in: make([]byte, readBytes), answers: newReceiver(), streams: map[uint32]*Stream{}, nextID: 1,
+		nc: nc, in: make([]byte, readBytes), responses: newReceiver(), streams: map[uint32]*Stream{}, nextID: 1,
 		window: 65535, streamWindow: 65535, tableBytes: 4096, Now: time.Now(),
 	}
 	c.out = append(c.out, preface...)
@@ -222,7 +222,7 @@ func (c *Conn) headersPart(id uint32, flags byte) error {
 	if flags&flagEndHeaders == 0 {
 		return nil
 	}
-	o, err := c.answers.read(c.block)
+	o, err := c.responses.read(c.block)
 	if err != nil {
 		return err
 	}

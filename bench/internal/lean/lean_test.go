@@ -111,7 +111,7 @@ func TestCalls(t *testing.T) {
 			&res,
 		); err != nil || !bytes.Equal(res.PrevKv.Key, key) ||
 			res.PrevKv.Version != int64(i+1) {
-			t.Fatalf("answer %v %v", &res, err)
+			t.Fatalf("response %v %v", &res, err)
 		}
 		if i%7 == 0 {
 			if b, err = c.Call(get, encode(t, &pb.RangeRequest{Key: key, Limit: 3})); err != nil || len(b) < 3 {
@@ -158,7 +158,7 @@ func TestRefusals(t *testing.T) {
 		}
 	}
 	if _, err := c.Call("/no/Such", nil); err == nil {
-		t.Error("an unknown method was answered")
+		t.Error("an unknown method succeeded")
 	}
 	if _, err := Dial(t.Context(), "127.0.0.1:1"); err == nil {
 		t.Error("connected to a closed port")
@@ -185,7 +185,7 @@ func TestClosed(t *testing.T) {
 		Check: func(n, kind int, b []byte) error {
 			var res pb.PutResponse
 			if err := proto.Unmarshal(b, &res); err != nil || res.PrevKv.Version != int64(100*n) || kind != n%Kinds {
-				return errors.New("another's answer")
+				return errors.New("another's response")
 			}
 			return nil
 		},
@@ -196,11 +196,11 @@ func TestClosed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if res.Answered() != (clients-1)*each || res.Took[0].N() != clients/2*each || res.Errors != each || res.Checked < 6 ||
+	if res.Completed() != (clients-1)*each || res.Took[0].N() != clients/2*each || res.Errors != each || res.Checked < 6 ||
 		edges != 2 {
 		t.Errorf(
-			"%d answers, %d of kind 0, %d errors, %d checked, %d edges",
-			res.Answered(),
+			"%d responses, %d of kind 0, %d errors, %d checked, %d edges",
+			res.Completed(),
 			res.Took[0].N(),
 			res.Errors,
 			res.Checked,
@@ -226,13 +226,13 @@ func TestClosedStreams(t *testing.T) {
 		Check: func(n, _ int, b []byte) error {
 			var res pb.LeaseKeepAliveResponse
 			if err := proto.Unmarshal(b, &res); err != nil || res.ID != int64(n)+1 {
-				return errors.New("another's answer")
+				return errors.New("another's response")
 			}
 			return nil
 		},
 	}
-	if res, err := l.Run(t.Context()); err != nil || res.Errors > 0 || res.Checked == 0 || res.Answered() != clients*each {
-		t.Errorf("%d answers, %d errors, %d checked, %v", res.Answered(), res.Errors, res.Checked, err)
+	if res, err := l.Run(t.Context()); err != nil || res.Errors > 0 || res.Checked == 0 || res.Completed() != clients*each {
+		t.Errorf("%d responses, %d errors, %d checked, %v", res.Completed(), res.Errors, res.Checked, err)
 	}
 }
 
@@ -281,12 +281,12 @@ func FuzzFrames(f *testing.F) {
 		ours, theirs := net.Pipe()
 		defer ours.Close()
 		c := &Conn{
-			nc:      ours,
-			in:      make([]byte, readBytes),
-			answers: newReceiver(),
-			streams: map[uint32]*Stream{},
-			nextID:  1,
-			headers: newSender("a", 4096),
+			nc:        ours,
+			in:        make([]byte, readBytes),
+			responses: newReceiver(),
+			streams:   map[uint32]*Stream{},
+			nextID:    1,
+			headers:   newSender("a", 4096),
 		}
 		go io.Copy(io.Discard, theirs)
 		c.Open(put, &tally{}, false).Send([]byte("x"), true)

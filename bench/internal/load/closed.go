@@ -22,8 +22,8 @@ type Result struct {
 	Elapsed   time.Duration
 }
 
-// Answered returns the number of successful requests.
-func (r *Result) Answered() int {
+// Completed returns the number of successful requests.
+func (r *Result) Completed() int {
 	n := 0
 	for _, t := range r.Took {
 		n += len(t)

@@ -48,7 +48,7 @@ func TestClosed(t *testing.T) {
 		// Requests end after 3, 6, ... 24 ms. Those of the client whose requests are rejected
 		// end after 3 and 16 ms, because it pauses for 10 ms. Those from 5 to 25 ms count.
 		if len(res.Took[0]) != 2*7 || len(res.Took[1]) != 7 || res.Errors != 1 || res.LastError == nil {
-			t.Errorf("answers %d and %d, errors %d (%v)", len(res.Took[0]), len(res.Took[1]), res.Errors, res.LastError)
+			t.Errorf("responses %d and %d, errors %d (%v)", len(res.Took[0]), len(res.Took[1]), res.Errors, res.LastError)
 		}
 		if res.Elapsed != 20*time.Millisecond || res.Took[0][0] != 3*time.Millisecond {
 			t.Errorf("measured for %v, a request took %v", res.Elapsed, res.Took[0][0])

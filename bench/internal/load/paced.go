@@ -41,10 +41,10 @@ func StartPaced(ctx context.Context, interval, limit time.Duration, request func
 }
 
 func (p *Paced) pace(ctx, pacing context.Context, interval, limit time.Duration, request func(context.Context) error) {
-	room := make(chan struct{}, outstanding)
+	slots := make(chan struct{}, outstanding)
 	for due := time.Now(); wait(pacing, time.Until(due)) == nil; due = due.Add(interval) {
 		select {
-		case room <- struct{}{}:
+		case slots <- struct{}{}:
 		case <-pacing.Done():
 			return
 		}
@@ -52,7 +52,7 @@ func (p *Paced) pace(ctx, pacing context.Context, interval, limit time.Duration,
 			limited, cancel := context.WithTimeout(ctx, limit)
 			err := request(limited)
 			cancel()
-			<-room
+			<-slots
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			p.mu.samples = append(p.mu.samples, Sample{Begin: due, End: time.Now(), Err: err})

@@ -41,7 +41,7 @@ func (b *bench) du(ctx context.Context) error {
 		len(walls),
 	)
 	fmt.Printf(
-		"put p50 / p99           %8.2f / %.2f ms quiet, %.2f / %.2f ms beside du (%d and %d puts)\n",
+		"put p50 / p99           %8.2f / %.2f ms quiet, %.2f / %.2f ms during du (%d and %d puts)\n",
 		load.Ms(
 			load.Quantile(quiet, 0.5),
 		),

@@ -16,7 +16,7 @@ func cpuTime(pid int) (time.Duration, error) {
 	clock := int32(^pid)<<3 | scheduler
 	var ts unix.Timespec
 	if err := unix.ClockGettime(clock, &ts); err != nil {
-		return 0, fmt.Errorf("processor time of process %d: %w", pid, err)
+		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
 	return time.Duration(ts.Nano()), nil
 }

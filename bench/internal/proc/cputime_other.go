@@ -8,5 +8,5 @@ import (
 )
 
 func cpuTime(int) (time.Duration, error) {
-	return 0, errors.New("the processor time of other processes is read on Linux only")
+	return 0, errors.New("the CPU time of other processes is read on Linux only")
 }

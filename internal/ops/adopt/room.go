@@ -50,6 +50,6 @@ func (a *adoption) needs(dir string, bytes int64) error {
 	if err != nil || free >= bytes {
 		return err
 	}
-	return fmt.Errorf("the adopted member takes up to %s beside the original, and %s has %s left: %w",
+	return fmt.Errorf("the adopted member takes up to %s in addition to the original, and %s has %s left: %w",
 		humanize.Bytes(uint64(bytes)), dir, humanize.Bytes(uint64(free)), vfs.ErrNoSpace)
 }

@@ -16,7 +16,7 @@ import (
 // and cleans up within this time.
 const cancelGrace = 5 * time.Second
 
-var errHangs = errors.New("the file system does not answer (is its server running?)")
+var errHangs = errors.New("the file system is not responding (is its server running?)")
 
 // limited returns the result of call, or errHangs after stalledAfter. In that case call may still be
 // running, so it must not use the caller's memory.

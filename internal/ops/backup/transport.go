@@ -62,7 +62,7 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.left {
-		return 0, errors.New("the request was answered")
+		return 0, errors.New("the server has already responded")
 	}
 	return b.ReadCloser.Read(p)
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // ErrRestart reports that the member must be restarted, so that startup can repair it.
-var ErrRestart = errors.New("the data of this member differs from that of the majority; its next start repairs it")
+var ErrRestart = errors.New("the data of this member differs from that of the majority; restarting it will repair it")
 
 // Report adds the repair made during this startup, if any, to the repair history.
 func (m *Manager) Report(list *scrub.Manager) {
@@ -98,7 +98,7 @@ func (m *Manager) finish(ctx context.Context, s *server.Server) bool {
 		)
 	}
 	if err := m.drop(); err != nil {
-		m.Logger.Warn("cannot remove the file of a finished repair; the next start tries again", zap.Error(err))
+		m.Logger.Warn("cannot remove the file of a finished repair; will retry at the next startup", zap.Error(err))
 	}
 	return true
 }

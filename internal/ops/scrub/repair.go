@@ -91,7 +91,7 @@ func (m *Manager) leave(ctx context.Context, name string) error {
 	return errIdle
 }
 
-var errIdle = errors.New("a start needs the file until there is a write")
+var errIdle = errors.New("the file is still needed at startup, until the next write")
 
 // isOld reports whether startup from a checkpoint at the applied index would skip the named raft log file.
 func (m *Manager) isOld(name string, applied base.Index) bool {
