@@ -191,14 +191,14 @@ func (s *scene) raw(text string) (string, error) {
 	}
 	ctx, cancel := context.WithTimeout(s.outgoing(), patience)
 	defer cancel()
-	var answer []byte
-	if err := s.conn.Invoke(ctx, path, []byte(body), &answer, grpc.ForceCodecV2(byteCodec{})); err != nil {
+	var resp []byte
+	if err := s.conn.Invoke(ctx, path, []byte(body), &resp, grpc.ForceCodecV2(byteCodec{})); err != nil {
 		return s.errorText(err), nil
 	}
 	for _, word := range []string{"range", "put", "delete", "txn", "compact", "grant"} {
 		if m, _ := unaryMethod(word); m.path == path {
 			response := m.response()
-			if err := proto.Unmarshal(answer, response); err != nil {
+			if err := proto.Unmarshal(resp, response); err != nil {
 				return "", err
 			}
 			return s.message(response), nil
@@ -231,8 +231,8 @@ func (s *scene) rawStream(text string) (string, error) {
 		return "", err
 	}
 	for {
-		var answer []byte
-		if err := in.RecvMsg(&answer); err != nil {
+		var resp []byte
+		if err := in.RecvMsg(&resp); err != nil {
 			return s.endText(err), nil
 		}
 	}
@@ -277,7 +277,7 @@ func (s *scene) send(name, text string) error {
 	return nil
 }
 
-// pump receives answers until the stream or the row ends.
+// pump receives responses until the stream or the row ends.
 func (st *stream) pump(ctx context.Context) {
 	for {
 		message := st.method.response()
@@ -322,7 +322,7 @@ func (st *stream) next() (received, error) {
 	case r := <-st.came:
 		return r, nil
 	case <-time.After(patience):
-		return received{}, errors.New("no answer")
+		return received{}, errors.New("timed out waiting for a response")
 	}
 }
 

@@ -75,7 +75,7 @@ func parse(name, text string) (*file, error) {
 		case strings.HasPrefix(line, "== "):
 			current = &row{name: strings.TrimPrefix(line, "== ")}
 			if seen[current.name] {
-				return nil, fail("a second row %q", current.name)
+				return nil, fail("duplicate row %q", current.name)
 			}
 			seen[current.name] = true
 			f.rows = append(f.rows, current)
@@ -96,7 +96,7 @@ func parse(name, text string) (*file, error) {
 			}
 		case line[0] == '>':
 			if len(current.steps) == 0 {
-				return nil, fail("an answer without a command")
+				return nil, fail("an expected response without a command")
 			}
 			s := current.steps[len(current.steps)-1]
 			s.want = append(s.want, strings.TrimSpace(line[1:]))
@@ -126,8 +126,8 @@ func (f *file) rewritten() string {
 				continue
 			}
 			out = append(out, f.lines[next:s.first]...)
-			for _, answer := range s.got {
-				out = append(out, wrap("> "+answer)...)
+			for _, resp := range s.got {
+				out = append(out, wrap("> "+resp)...)
 			}
 			next = s.last
 		}

@@ -131,11 +131,11 @@ func (s *scene) perform(st *step) ([]string, error) {
 		s.background[name] = call{done, cancel}
 		go func() {
 			defer cancel()
-			answer, err := s.unary(ctx, word, rest)
+			resp, err := s.unary(ctx, word, rest)
 			if err != nil {
-				answer = err.Error()
+				resp = err.Error()
 			}
-			done <- answer
+			done <- resp
 		}()
 		return nil, nil
 	case "abandon":
@@ -143,8 +143,8 @@ func (s *scene) perform(st *step) ([]string, error) {
 		return nil, nil
 	case "join":
 		select {
-		case answer := <-s.background[rest].done:
-			return []string{answer}, nil
+		case resp := <-s.background[rest].done:
+			return []string{resp}, nil
 		case <-time.After(patience):
 			return nil, fmt.Errorf("%s did not end", rest)
 		}
@@ -162,8 +162,8 @@ func (s *scene) perform(st *step) ([]string, error) {
 		}
 		return s.receive(word, len(st.want), false)
 	}
-	answer, err := s.unary(s.ctx, word, rest)
-	return []string{answer}, err
+	resp, err := s.unary(s.ctx, word, rest)
+	return []string{resp}, err
 }
 
 var (

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// patience is the timeout for all waits. It should expire only if something hangs.
+	// patience is the timeout for every wait. It should expire only if something hangs.
 	patience = 60 * time.Second
 	// oneTry is the timeout for one attempt of a call that is retried.
 	oneTry = 3 * time.Second
@@ -67,7 +67,7 @@ type cluster struct {
 	mayHaveStaleLeader atomic.Bool
 
 	mu      sync.Mutex
-	members []*member // by number, also removed ones
+	members []*member // by number, including removed ones
 	journal []string  // log of the faults
 }
 

@@ -92,7 +92,7 @@ func (w *worker) holdLeases(ctx context.Context) {
 	}
 }
 
-// hang attaches two keys to the lease, in one txn or one after the other.
+// hang attaches two keys to the lease, in one txn or one at a time.
 func (w *worker) hang(n int, lease int64) {
 	var steps []witness.Step
 	for _, x := range []string{"a", "b"} {

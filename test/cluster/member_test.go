@@ -127,7 +127,7 @@ func (m *member) kill() {
 	if p == nil {
 		return
 	}
-	_ = p.cmd.Process.Kill() // it may have ended
+	_ = p.cmd.Process.Kill() // it may have exited
 	<-p.exited
 }
 
@@ -150,11 +150,11 @@ func (m *member) signal(s syscall.Signal) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.runningLocked() {
-		_ = m.proc.cmd.Process.Signal(s) // it may have ended
+		_ = m.proc.cmd.Process.Signal(s) // it may have exited
 	}
 }
 
-// exitState returns how the last process ended, nil while it runs.
+// exitState returns how the last process exited, nil while it runs.
 func (m *member) exitState() *os.ProcessState {
 	m.mu.Lock()
 	defer m.mu.Unlock()

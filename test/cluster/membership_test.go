@@ -75,7 +75,7 @@ func (c *cluster) grow(binary string) error {
 	err = c.eventually(func(ctx context.Context) error {
 		_, err := cli.MemberPromote(ctx, id)
 		if errors.Is(err, rpctypes.ErrMemberNotLearner) {
-			return nil // an earlier attempt has succeeded
+			return nil // an earlier attempt succeeded
 		}
 		return err
 	})
@@ -121,7 +121,7 @@ func (c *cluster) remove(m *member) error {
 	err := c.eventually(func(ctx context.Context) error {
 		_, err := cli.MemberRemove(ctx, s)
 		if errors.Is(err, rpctypes.ErrMemberNotFound) {
-			return nil // an earlier attempt has succeeded
+			return nil // an earlier attempt succeeded
 		}
 		return err
 	})

@@ -9,7 +9,7 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// replaceAndBack replaces all members with members with the first binary, and then by members with
+// replaceAndBack replaces all members with ones that run the first binary, and then with ones that run
 // the second.
 func replaceAndBack(first, second string) func(context.Context, *cluster) {
 	return func(_ context.Context, c *cluster) {
@@ -18,7 +18,7 @@ func replaceAndBack(first, second string) func(context.Context, *cluster) {
 	}
 }
 
-// rollBinaries replaces all members with members with another binary, one at a time. After each step
+// rollBinaries replaces all members with ones that run another binary, one at a time. After each step
 // the newest member becomes the leader, so that it sends the snapshot to the next one, and the
 // hashes of all members are compared.
 func (c *cluster) rollBinaries(binary string) error {

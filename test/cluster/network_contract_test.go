@@ -48,7 +48,7 @@ func obeysLinks(t *testing.T, n network, l *links) {
 	l.restore(1, 0)
 	a.await("echoes", 2)
 
-	// In the other direction: b receives nothing from a, also on new connections.
+	// In the other direction: b receives nothing from a, even on new connections.
 	l.cut(0, 1)
 	a.send(b)
 	b.stays("received", 3)

@@ -173,7 +173,7 @@ func (c *cluster) fillLog(ctx context.Context, through []*member) {
 	wg.Wait()
 }
 
-// transfers transfers the leadership repeatedly.
+// transfers moves the leadership repeatedly.
 func transfers(ctx context.Context, c *cluster) {
 	for ctx.Err() == nil {
 		c.transferOnce(ctx)

@@ -30,7 +30,7 @@ func socketOwner(local, remote string, procs map[int]int) (int, error) {
 		dir := fmt.Sprintf("/proc/%d/fd", pid)
 		files, err := os.ReadDir(dir)
 		if err != nil {
-			continue // it has ended
+			continue // it has exited
 		}
 		for _, f := range files {
 			if to, err := os.Readlink(filepath.Join(dir, f.Name())); err == nil && to == inode {

@@ -5,7 +5,7 @@ import (
 	"errors"
 )
 
-// kills kills one member after the other.
+// kills kills members one at a time.
 func kills(ctx context.Context, c *cluster) {
 	for ctx.Err() == nil {
 		c.killOne(ctx)

@@ -264,7 +264,7 @@ func (c *cluster) compact(rev int64) error {
 	return c.eventually(func(ctx context.Context) error {
 		_, err := cli.Compact(ctx, rev, clientv3.WithCompactPhysical())
 		if errors.Is(err, rpctypes.ErrCompacted) {
-			return nil // an earlier attempt has succeeded
+			return nil // an earlier attempt succeeded
 		}
 		return err
 	})

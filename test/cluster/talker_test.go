@@ -20,9 +20,9 @@ import (
 // variable has its addresses for peers and for the test. From the test it accepts one command per
 // line:
 //
-//	send ADDRESS   sends one byte on a connection it keeps; answers ok or the error
-//	received       answers how many bytes have come from peers
-//	echoes         answers how many of its own bytes came back
+//	send ADDRESS   sends one byte on a connection it keeps; prints ok or the error
+//	received       prints how many bytes have come from peers
+//	echoes         prints how many of its own bytes came back
 const talkerVariable = "KEELSON_CLUSTER_TALKER"
 
 func talk(addresses string) error {
@@ -54,18 +54,18 @@ func talk(addresses string) error {
 		lines := bufio.NewScanner(conn)
 		for lines.Scan() {
 			command, addr, _ := strings.Cut(lines.Text(), " ")
-			answer := "ok"
+			resp := "ok"
 			switch command {
 			case "received":
-				answer = fmt.Sprint(received.Load())
+				resp = fmt.Sprint(received.Load())
 			case "echoes":
-				answer = fmt.Sprint(echoes.Load())
+				resp = fmt.Sprint(echoes.Load())
 			default:
 				if err := send(kept, addr, &echoes); err != nil {
-					answer = err.Error()
+					resp = err.Error()
 				}
 			}
-			fmt.Fprintln(conn, answer)
+			fmt.Fprintln(conn, resp)
 		}
 		conn.Close()
 	}
@@ -158,8 +158,8 @@ func (w *talker) number(command string) int {
 
 func (w *talker) send(to *talker) {
 	w.t.Helper()
-	if answer := w.ask("send " + to.at.peerAddr); answer != "ok" {
-		w.t.Fatal(answer)
+	if resp := w.ask("send " + to.at.peerAddr); resp != "ok" {
+		w.t.Fatalf("send returned %q, want ok", resp)
 	}
 }
 

@@ -31,7 +31,7 @@ func quickBackoff() backoff.Config {
 	return backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.5, MaxDelay: 500 * time.Millisecond}
 }
 
-// worker is one client that makes one call after the other.
+// worker is one client that makes calls sequentially.
 type worker struct {
 	c         *cluster
 	id        int

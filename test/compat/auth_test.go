@@ -234,7 +234,7 @@ func (a *authRun) login(name, password string) error {
 	if err != nil {
 		return err
 	}
-	var out [2]answer
+	var out [2]response
 	var tokens [2]string
 	a.each(func(i int, s *side) {
 		got, err := call(context.Background(), s.conn, rpcAuthenticate.path, body)
@@ -293,7 +293,7 @@ func (a *authRun) watch(g *gen) error {
 	if err != nil {
 		return err
 	}
-	var out [2]answer
+	var out [2]response
 	a.each(func(i int, s *side) {
 		ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 		defer cancel()

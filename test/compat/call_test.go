@@ -47,9 +47,9 @@ func dial(target string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 func call(ctx context.Context, conn *grpc.ClientConn, method string, request []byte) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, callLimit)
 	defer cancel()
-	var answer []byte
-	err := conn.Invoke(ctx, method, request, &answer, grpc.ForceCodecV2(rawCodec{}))
-	return answer, err
+	var response []byte
+	err := conn.Invoke(ctx, method, request, &response, grpc.ForceCodecV2(rawCodec{}))
+	return response, err
 }
 
 // openStream opens a stream of any kind. Its messages are bytes.
@@ -94,27 +94,27 @@ var (
 	rpcHashKV      = rpc[pb.HashKVRequest, pb.HashKVResponse]("/etcdserverpb.Maintenance/HashKV")
 )
 
-// answer is the response of one server in a comparable form.
-type answer struct {
+// response is one server's response in a comparable form.
+type response struct {
 	message proto.Message // nil after an error
 	err     error
 }
 
 // interpret decodes a response and removes values that may differ.
-func interpret(m method, body []byte, err error) answer {
+func interpret(m method, body []byte, err error) response {
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	message := m.response()
 	if err := proto.Unmarshal(body, message); err != nil {
-		return answer{err: fmt.Errorf("undecodable answer: %w", err)}
+		return response{err: fmt.Errorf("undecodable response: %w", err)}
 	}
 	normalize(message)
-	return answer{message: message}
+	return response{message: message}
 }
 
 // text returns a readable form of the response.
-func (a answer) text() string {
+func (a response) text() string {
 	if a.err != nil {
 		return errorText(a.err)
 	}
@@ -122,7 +122,7 @@ func (a answer) text() string {
 }
 
 // same compares errors by code and text, and messages by all fields.
-func (a answer) same(b answer) bool {
+func (a response) same(b response) bool {
 	if a.err != nil || b.err != nil {
 		return a.err != nil && b.err != nil && errorText(a.err) == errorText(b.err)
 	}
@@ -136,7 +136,7 @@ func errorText(err error) string {
 	return fmt.Sprintf("%v: %s", s.Code(), strings.ReplaceAll(s.Message(), "\u00a0", " "))
 }
 
-// messageText returns a stable text with all fields of a message, also unknown ones.
+// messageText returns a stable text with all fields of a message, including unknown ones.
 func messageText(m proto.Message) string {
 	text := prototext.MarshalOptions{EmitUnknown: true, AllowPartial: true}.Format(m)
 	return strings.ReplaceAll(text, "  ", " ")

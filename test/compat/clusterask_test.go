@@ -27,7 +27,7 @@ type question struct {
 	// return an error.
 	removesItself bool
 	// changesVersion means that the leader changes the cluster version at its next check. The
-	// answer has the version before or after that.
+	// response has the version before or after that.
 	changesVersion bool
 	note           string
 }
@@ -51,16 +51,16 @@ func equally(m proto.Message) func(*cluster) proto.Message {
 	return func(*cluster) proto.Message { return m }
 }
 
-// ask sends a request whose answer the test needs.
+// ask sends a request whose response the test needs.
 func ask[A any, PA interface {
 	*A
 	proto.Message
 }](c *cluster, at string, m method, request proto.Message) (PA, error) {
-	answer, err := c.send(question{at: at, m: m, request: equally(request)})
+	response, err := c.send(question{at: at, m: m, request: equally(request)})
 	if err != nil {
 		return nil, err
 	}
-	return answer.(PA), nil
+	return response.(PA), nil
 }
 
 // send sends a question to one cluster.
@@ -91,20 +91,20 @@ func (c *cluster) send(q question) (proto.Message, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer := q.m.response()
-	return answer, proto.Unmarshal(body, answer)
+	response := q.m.response()
+	return response, proto.Unmarshal(body, response)
 }
 
 // say returns a response as text, without IDs and addresses, so that it can be compared with the
 // other cluster.
-func (c *cluster) say(answer proto.Message, err error) string {
+func (c *cluster) say(response proto.Message, err error) string {
 	if err != nil {
 		return c.plain(errorText(err))
 	}
-	answer = proto.Clone(answer)
+	response = proto.Clone(response)
 	var header interface{ GetHeader() *pb.ResponseHeader }
-	header, _ = answer.(interface{ GetHeader() *pb.ResponseHeader })
-	if m, ok := answer.(*pb.RangeStreamResponse); ok {
+	header, _ = response.(interface{ GetHeader() *pb.ResponseHeader })
+	if m, ok := response.(*pb.RangeStreamResponse); ok {
 		header = m.GetRangeResponse()
 	}
 	if header != nil && header.GetHeader() != nil {
@@ -116,11 +116,11 @@ func (c *cluster) say(answer proto.Message, err error) string {
 			1,
 		)
 	}
-	switch m := answer.(type) {
+	switch m := response.(type) {
 	case interface{ GetMembers() []*pb.Member }:
 		// They are sorted by ID, so the order differs between the clusters.
 		if !slices.IsSortedFunc(m.GetMembers(), func(a, b *pb.Member) int { return cmp.Compare(a.ID, b.ID) }) {
-			return "members out of order: " + messageText(answer)
+			return "members out of order: " + messageText(response)
 		}
 		slices.SortFunc(m.GetMembers(), func(a, b *pb.Member) int {
 			return cmp.Or(
@@ -146,47 +146,47 @@ func (c *cluster) say(answer proto.Message, err error) string {
 	case *pb.HashResponse:
 		m.Hash = min(m.Hash, 1) // row H4
 	}
-	text := c.plain(messageText(answer))
-	if added, ok := answer.(*pb.MemberAddResponse); ok {
+	text := c.plain(messageText(response))
+	if added, ok := response.(*pb.MemberAddResponse); ok {
 		text = strings.ReplaceAll(text, fmt.Sprint(added.Member.ID), "<added>")
 	}
 	return text
 }
 
 // same sends a question to both clusters and compares the responses.
-func (p *pair) same(t *testing.T, q question) (answers [2]proto.Message) {
+func (p *pair) same(t *testing.T, q question) (responses [2]proto.Message) {
 	t.Helper()
 	var said [2]string
 	began := time.Now()
 	p.each(func(i int, _ string) {
 		p.sides[i].settle(q)
-		answer, err := p.sides[i].send(q)
-		if d, ok := answer.(*pb.DowngradeResponse); ok && q.changesVersion && d.Version == "3.6" {
+		response, err := p.sides[i].send(q)
+		if d, ok := response.(*pb.DowngradeResponse); ok && q.changesVersion && d.Version == "3.6" {
 			d.Version = "3.7"
 		}
-		answers[i], said[i] = answer, p.sides[i].say(answer, err)
+		responses[i], said[i] = response, p.sides[i].say(response, err)
 		if q.limit != 0 && time.Since(began) > q.limit-100*time.Millisecond {
 			said[i] = "the client's timeout" // either the client or the server notices it first, with different texts
 		}
 		if err != nil {
-			answers[i] = nil
+			responses[i] = nil
 		}
 	})
 	if testing.Verbose() {
 		t.Logf("%v %s: %s", time.Since(began).Round(time.Millisecond), q, short(said[0]))
 	}
-	theirs, _ := answers[0].(*pb.LeaseTimeToLiveResponse)
-	ours, _ := answers[1].(*pb.LeaseTimeToLiveResponse)
+	theirs, _ := responses[0].(*pb.LeaseTimeToLiveResponse)
+	ours, _ := responses[1].(*pb.LeaseTimeToLiveResponse)
 	if d := theirs.GetTTL() - ours.GetTTL(); max(d, -d) >= 10 { // a busy machine may need some seconds
 		t.Errorf("%s: TTL %d of etcd, %d of Keelson", q, theirs.GetTTL(), ours.GetTTL())
 	}
-	if q.removesItself && said[0] == "Unavailable: etcdserver: server stopped" && answers[1] != nil {
-		return answers
+	if q.removesItself && said[0] == "Unavailable: etcdserver: server stopped" && responses[1] != nil {
+		return responses
 	}
 	if said[0] != said[1] {
 		t.Errorf("%s\n   etcd:    %s\n   keelson: %s", q, said[0], said[1])
 	}
-	return answers
+	return responses
 }
 
 // settle waits before a change of the membership until the leader has applied the last one.
@@ -218,10 +218,10 @@ func (p *pair) allSame(t *testing.T, questions []question) {
 }
 
 // learnAdded keeps the ID of a member that was added to both clusters.
-func (p *pair) learnAdded(t *testing.T, name string, answers [2]proto.Message) {
+func (p *pair) learnAdded(t *testing.T, name string, responses [2]proto.Message) {
 	t.Helper()
-	for i, answer := range answers {
-		added, ok := answer.(*pb.MemberAddResponse)
+	for i, response := range responses {
+		added, ok := response.(*pb.MemberAddResponse)
 		if !ok {
 			t.Fatalf("%s: %s was not added", p.sides[i].kind, name)
 		}

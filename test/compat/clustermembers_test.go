@@ -213,12 +213,12 @@ func learner(t *testing.T, p *pair) {
 // notEnoughStarted adds members that do not run until no more may be added.
 func notEnoughStarted(t *testing.T, p *pair) {
 	for _, name := range []string{"a", "b", "c", "d"} {
-		answers := p.same(
+		responses := p.same(
 			t,
 			question{at: "m1", m: rpcMemberAdd, request: add(false, "http://"+name+":1"), note: "not started"},
 		)
-		for i, answer := range answers {
-			if m, ok := answer.(*pb.MemberAddResponse); ok {
+		for i, response := range responses {
+			if m, ok := response.(*pb.MemberAddResponse); ok {
 				p.sides[i].setID(name, m.Member.ID)
 			}
 		}

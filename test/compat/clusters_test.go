@@ -34,7 +34,7 @@ type cluster struct {
 
 	mu    sync.Mutex
 	nodes map[string]*node
-	ids   map[string]uint64 // IDs of members by name, also of removed ones
+	ids   map[string]uint64 // IDs of members by name, including removed ones
 }
 
 // node holds a member's addresses, directory and process. It exists before the member starts and
@@ -77,7 +77,7 @@ func newPair(t *testing.T, settings clusterSettings) *pair {
 	return p
 }
 
-// each calls do for both clusters at the same time.
+// each calls do for both clusters concurrently.
 func (p *pair) each(do func(i int, kind string)) {
 	var both sync.WaitGroup
 	for i, kind := range []string{"etcd", keelsonKind()} {
@@ -86,7 +86,7 @@ func (p *pair) each(do func(i int, kind string)) {
 	both.Wait()
 }
 
-// must calls do for both clusters at the same time. An error ends the test.
+// must calls do for both clusters concurrently. An error ends the test.
 func (p *pair) must(t *testing.T, do func(c *cluster) error) {
 	t.Helper()
 	var errs [2]error

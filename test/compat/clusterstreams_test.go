@@ -62,11 +62,11 @@ func (o *openedStream) next(t *testing.T, p *pair, when string) {
 	p.each(func(i int, _ string) {
 		var body []byte
 		err := o.sides[i].RecvMsg(&body)
-		answer := o.m.response()
+		response := o.m.response()
 		if err == nil {
-			err = proto.Unmarshal(body, answer)
+			err = proto.Unmarshal(body, response)
 		}
-		said[i] = p.sides[i].say(answer, err)
+		said[i] = p.sides[i].say(response, err)
 	})
 	if testing.Verbose() {
 		t.Logf("%v stream %s, %s: %s", time.Since(began).Round(time.Millisecond), o.question, when, said[0])

@@ -52,7 +52,7 @@ func TestDifferential(t *testing.T) {
 	})
 	stop()
 	t.Logf("first seed %d: %s", first, c)
-	t.Logf("kinds of answers:\n%s", c.kinds.table())
+	t.Logf("kinds of responses:\n%s", c.kinds.table())
 }
 
 // campaign is the shared state of the lanes of a test.

@@ -235,10 +235,10 @@ func fillForSnapshot(t *testing.T, client *clientv3.Client) int64 {
 		default:
 			op = clientv3.OpPut(key, fmt.Sprint("value", i))
 		}
-		answer, err := client.Txn(ctx).Then(op, clientv3.OpPut(fmt.Sprintf("second%d", i%3), fmt.Sprint(i))).Commit()
+		response, err := client.Txn(ctx).Then(op, clientv3.OpPut(fmt.Sprintf("second%d", i%3), fmt.Sprint(i))).Commit()
 		must(t, err)
 		if i == 300 || i == 450 {
-			compacted = answer.Header.Revision - 20
+			compacted = response.Header.Revision - 20
 			if _, err := client.Compact(ctx, compacted, clientv3.WithCompactPhysical()); err != nil {
 				t.Fatal(err)
 			}
@@ -258,7 +258,7 @@ func sameStores(t *testing.T, keelson, etcd *server, compacted int64) {
 		r.sides[i] = &side{server: s, conn: conn}
 	}
 	everything := pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
-	check := func(m method, request proto.Message) answer {
+	check := func(m method, request proto.Message) response {
 		a, err := r.must(m, request)
 		if err != nil {
 			t.Errorf("%v", err)
@@ -301,8 +301,8 @@ func sameHistory(r *run, compacted int64) error {
 	r.send(p, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}})
 	p.live[0] = watcher{start: compacted}
 	for _, w := range p.sides {
-		if !w.wait(patience, func() bool { return len(w.answers) == 1 }) {
-			return errors.New("no answer to create")
+		if !w.wait(patience, func() bool { return len(w.responses) == 1 }) {
+			return errors.New("no response to the create request")
 		}
 	}
 	return r.settle()

@@ -128,7 +128,7 @@ func opMetadata(r *run, g *gen) error {
 		[]string{"hasleader", "\x7f"},
 	)
 	body, _ := proto.Marshal(g.rangeRequest())
-	var out [2]answer
+	var out [2]response
 	r.each(func(i int, s *side) {
 		ctx := metadata.NewOutgoingContext(context.Background(), metadata.Pairs(pairs...))
 		responseBody, err := call(ctx, s.conn, rpcRange.path, body)

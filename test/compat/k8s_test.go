@@ -88,13 +88,14 @@ func (s *k8sSource) checkLists(t *testing.T, client *clientv3.Client) {
 	end := clientv3.GetPrefixRangeEnd(prefix)
 	var paged []*mvccpb.KeyValue
 	for key, more := prefix, true; more; {
-		answer, err := client.Get(ctx, key, clientv3.WithRange(end), clientv3.WithLimit(page), clientv3.WithRev(k8sRevision))
+		response, err := client.Get(ctx, key,
+			clientv3.WithRange(end), clientv3.WithLimit(page), clientv3.WithRev(k8sRevision))
 		must(t, err)
-		if answer.Count != int64(k8sRegistry-len(paged)) {
-			t.Fatalf("count %d after %d keys", answer.Count, len(paged))
+		if response.Count != int64(k8sRegistry-len(paged)) {
+			t.Fatalf("wrong count of remaining keys: got %d after reading %d keys", response.Count, len(paged))
 		}
-		paged, more = append(paged, answer.Kvs...), answer.More
-		key = string(answer.Kvs[len(answer.Kvs)-1].Key) + "\x00"
+		paged, more = append(paged, response.Kvs...), response.More
+		key = string(response.Kvs[len(response.Kvs)-1].Key) + "\x00"
 	}
 	sameKVs(t, "pages", paged, slices.DeleteFunc(slices.Clone(want), func(kv *mvccpb.KeyValue) bool {
 		return !strings.HasPrefix(string(kv.Key), prefix)
@@ -107,10 +108,10 @@ func checkCounts(t *testing.T, client *clientv3.Client) {
 		"/registry/": k8sRegistry, "/registry/configmaps/": k8sConfigMaps, "/registry/secrets/": k8sSecrets, "/registry/clusterroles/": k8sRoles,
 		"/registry/namespaces/": k8sNamespaces, "/registry/leases/": k8sLeases, "/registry/pods/": k8sPods, "/registry/none/": 0,
 	} {
-		answer, err := client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
+		response, err := client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		must(t, err)
-		if answer.Count != want {
-			t.Errorf("%d keys under %s, want %d", answer.Count, prefix, want)
+		if response.Count != want {
+			t.Errorf("%d keys under %s, want %d", response.Count, prefix, want)
 		}
 	}
 }
@@ -118,9 +119,9 @@ func checkCounts(t *testing.T, client *clientv3.Client) {
 func (s *k8sSource) checkOldRevisions(t *testing.T, client *clientv3.Client) {
 	ctx := testContext(t)
 	for revision := int64(k8sCompacted); revision <= k8sRevision; revision += 4 {
-		answer, err := client.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(revision))
+		response, err := client.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(revision))
 		must(t, err)
-		sameKVs(t, fmt.Sprintf("at revision %d", revision), answer.Kvs, s.at(revision))
+		sameKVs(t, fmt.Sprintf("at revision %d", revision), response.Kvs, s.at(revision))
 	}
 	_, err := client.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(k8sCompacted-1))
 	if err == nil || !strings.Contains(err.Error(), "required revision has been compacted") {
@@ -140,11 +141,11 @@ func (s *k8sSource) checkWatches(t *testing.T, client *clientv3.Client) {
 		ctx, cancel := context.WithTimeout(testContext(t), callLimit)
 		events := client.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(start), clientv3.WithPrevKV())
 		for seen := 0; seen < len(want); {
-			answer, ok := <-events
-			if !ok || answer.Err() != nil {
-				t.Fatalf("watch from %d ended after %d of %d events: %v", start, seen, len(want), answer.Err())
+			response, ok := <-events
+			if !ok || response.Err() != nil {
+				t.Fatalf("watch from %d ended after %d of %d events: %v", start, seen, len(want), response.Err())
 			}
-			for _, event := range answer.Events {
+			for _, event := range response.Events {
 				checkEvent(t, s, event, want[seen])
 				seen++
 			}
@@ -153,9 +154,9 @@ func (s *k8sSource) checkWatches(t *testing.T, client *clientv3.Client) {
 	}
 	ctx, cancel := context.WithTimeout(testContext(t), callLimit)
 	defer cancel()
-	answer := <-client.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(k8sCompacted-1))
-	if answer.CompactRevision != k8sCompacted {
-		t.Errorf("watch below the compaction: %+v", answer)
+	response := <-client.Watch(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(k8sCompacted-1))
+	if response.CompactRevision != k8sCompacted {
+		t.Errorf("watch below the compaction: %+v", response)
 	}
 }
 
@@ -192,18 +193,18 @@ func checkEvent(t *testing.T, s *k8sSource, event *clientv3.Event, want record) 
 }
 
 func checkHash(t *testing.T, client *clientv3.Client) {
-	answer, err := pb.NewMaintenanceClient(
+	response, err := pb.NewMaintenanceClient(
 		client.ActiveConnection(),
 	).HashKV(
 		testContext(t),
 		&pb.HashKVRequest{Revision: k8sRevision},
 	)
 	must(t, err)
-	if answer.Hash != k8sHashKV || answer.CompactRevision != k8sCompacted {
+	if response.Hash != k8sHashKV || response.CompactRevision != k8sCompacted {
 		t.Errorf(
 			"hash %d under compaction %d, etcd says %d and %d",
-			answer.Hash,
-			answer.CompactRevision,
+			response.Hash,
+			response.CompactRevision,
 			k8sHashKV,
 			k8sCompacted,
 		)
@@ -218,7 +219,7 @@ func newClient(t testing.TB, url string) *clientv3.Client {
 	return client
 }
 
-// testContext returns a context whose timeout is shorter than that of the test binary.
+// testContext returns a context whose timeout is shorter than the test binary's.
 func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeoutCause(context.Background(), 4*time.Minute, errors.New("the test takes too long"))
 	t.Cleanup(cancel)

@@ -130,7 +130,7 @@ func (s *k8sSource) plan(t *testing.T) [][]clientv3.Op {
 // replay runs the plan and compacts at the revision of the source's compaction.
 func (s *k8sSource) replay(t *testing.T, client *clientv3.Client) {
 	t.Helper()
-	ctx := t.Context() // 31,000 requests, one after the other, take long on a busy machine
+	ctx := t.Context() // 31,000 requests, one at a time, take long on a busy machine
 	leases := map[int64]bool{}
 	grant := func(id int64) {
 		if id == 0 || leases[id] {
@@ -152,12 +152,12 @@ func (s *k8sSource) replay(t *testing.T, client *clientv3.Client) {
 		if len(ops) == 0 {
 			continue
 		}
-		answer, err := client.Txn(ctx).Then(ops...).Commit()
+		response, err := client.Txn(ctx).Then(ops...).Commit()
 		if err != nil {
 			t.Fatalf("revision %d: %v", revision, err)
 		}
-		if answer.Header.Revision != int64(revision) {
-			t.Fatalf("revision %d was planned, %d was answered", revision, answer.Header.Revision)
+		if response.Header.Revision != int64(revision) {
+			t.Fatalf("planned revision %d, but the server returned %d", revision, response.Header.Revision)
 		}
 	}
 	if _, err := client.Compact(ctx, k8sCompacted, clientv3.WithCompactPhysical()); err != nil {

@@ -37,9 +37,9 @@ func TestKnownDifferences(t *testing.T) {
 		if _, err := client.Txn(ctx).Then(clientv3.OpDelete("a", clientv3.WithFromKey()), poison).Commit(); err != nil {
 			t.Fatal(err)
 		}
-		answer, err := client.Get(ctx, "k")
-		if err != nil || len(answer.Kvs) != 1 || len(answer.Kvs[0].Value) != 0 || answer.Kvs[0].Version != 1 {
-			t.Errorf("%v, %v; want a new key without a value", answer, err)
+		response, err := client.Get(ctx, "k")
+		if err != nil || len(response.Kvs) != 1 || len(response.Kvs[0].Value) != 0 || response.Kvs[0].Version != 1 {
+			t.Errorf("%v, %v; want a new key without a value", response, err)
 		}
 	})
 	t.Run("C7", func(t *testing.T) {

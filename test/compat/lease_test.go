@@ -24,7 +24,7 @@ func opGrant(r *run, g *gen) error {
 func opGrantShort(r *run, g *gen) error {
 	request := &pb.LeaseGrantRequest{TTL: pick[int64](g, 0, 1, -1, math.MinInt64, 5000), ID: pick[int64](g, 0, 99)}
 	body, _ := proto.Marshal(request)
-	var out [2]answer
+	var out [2]response
 	var id [2]int64
 	r.each(func(i int, s *side) {
 		responseBody, err := call(context.Background(), s.conn, rpcGrant.path, body)
@@ -121,7 +121,7 @@ func opTimeToLive(r *run, g *gen) error {
 }
 
 // tolerateTime makes remaining TTLs equal if they differ only a little.
-func tolerateTime(out [2]answer) {
+func tolerateTime(out [2]response) {
 	a, okA := out[0].message.(*pb.LeaseTimeToLiveResponse)
 	b, okB := out[1].message.(*pb.LeaseTimeToLiveResponse)
 	if okA && okB && a.TTL > 10 && b.TTL > 10 && max(a.TTL-b.TTL, b.TTL-a.TTL) <= timeTolerance {

@@ -148,22 +148,22 @@ func opRangeStream(r *run, g *gen) error {
 		request.SortTarget = 0 // docs/reference/compat.md: stream with another target
 	}
 	body, _ := proto.Marshal(request)
-	var out [2]answer
+	var out [2]response
 	r.each(func(i int, s *side) { out[i] = streamRange(s, body) })
 	r.requests++
 	r.note(rpcRangeStream, messageText(request), out)
 	return r.equal(rpcRangeStream.path, out)
 }
 
-func streamRange(s *side, request []byte) answer {
+func streamRange(s *side, request []byte) response {
 	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 	defer cancel()
 	stream, err := openStream(ctx, s.conn, rpcRangeStream.path)
 	if err != nil {
-		return answer{err: err}
+		return response{err: err}
 	}
 	if err := stream.SendMsg(request); err != nil && !errors.Is(err, io.EOF) {
-		return answer{err: err}
+		return response{err: err}
 	}
 	stream.CloseSend()
 	merged := &pb.RangeResponse{}
@@ -172,20 +172,20 @@ func streamRange(s *side, request []byte) answer {
 		err := stream.RecvMsg(&body)
 		if errors.Is(err, io.EOF) {
 			if merged.Header == nil {
-				return answer{err: errors.New("stream ended without a header")}
+				return response{err: errors.New("stream ended without a header")}
 			}
 			normaliseHeader(merged.Header)
-			return answer{message: merged}
+			return response{message: merged}
 		}
 		if err != nil {
-			return answer{err: err}
+			return response{err: err}
 		}
 		var chunk pb.RangeStreamResponse
 		if err := proto.Unmarshal(body, &chunk); err != nil {
-			return answer{err: err}
+			return response{err: err}
 		}
 		if merged.Header != nil {
-			return answer{err: errors.New("a chunk after the one with the header")}
+			return response{err: errors.New("a chunk after the one with the header")}
 		}
 		if chunk.RangeResponse != nil {
 			proto.Merge(merged, chunk.RangeResponse)
@@ -243,7 +243,7 @@ func opHashKV(r *run, g *gen) error {
 	return r.hash(g.revision())
 }
 
-// hash compares HashKV. After a compaction at 0, etcd answers revision 0 with the hash of an empty
+// hash compares HashKV. After a compaction at 0, etcd responds to revision 0 with the hash of an empty
 // key space (docs/reference/compat.md, row H2), so hash requests the current revision instead.
 func (r *run) hash(revision int64) error {
 	if revision == 0 && r.compactedZero {

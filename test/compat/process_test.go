@@ -74,7 +74,7 @@ type server struct {
 	done  chan struct{}
 }
 
-// runEtcd is the main function of a child process with etcd. Its exit codes are those of etcd: 0 if
+// runEtcd is the main function of a child process with etcd. Its exit codes match etcd's: 0 if
 // the member was removed, 1 if it cannot start.
 func runEtcd() {
 	cfg := etcdConfig()
@@ -117,7 +117,7 @@ func runEtcd() {
 	}
 }
 
-// etcdConfig returns the configuration from a file, or that of a cluster of one member from
+// etcdConfig returns the configuration from a file, or builds one for a single-member cluster from
 // variables of the test.
 func etcdConfig() *embed.Config {
 	if path := os.Getenv("COMPAT_CONFIG"); path != "" {

@@ -205,14 +205,14 @@ func restoreFlags(c snapshot.RestoreConfig) []string {
 
 func hashOf(t testing.TB, s *server) *pb.HashKVResponse {
 	t.Helper()
-	answer, err := pb.NewMaintenanceClient(
+	response, err := pb.NewMaintenanceClient(
 		newClient(t, s.clientURL).ActiveConnection(),
 	).HashKV(
 		testContext(t),
 		&pb.HashKVRequest{},
 	)
 	must(t, err)
-	return answer
+	return response
 }
 
 // sameLogs checks that etcd's code reads the same from both raft logs. Keelson's metadata has one
@@ -246,7 +246,7 @@ func sameIDs(t *testing.T, a, b *server) {
 	}
 }
 
-// checkTools compares `snapshot status` of Keelson's etcdutl with that of etcd's.
+// checkTools compares `snapshot status` in Keelson's etcdutl and in etcd's.
 func checkTools(t *testing.T, path string) {
 	t.Helper()
 	want, err := snapshot.NewV3(zap.NewNop()).Status(path)
@@ -401,8 +401,8 @@ func goesOn(t *testing.T, client *clientv3.Client) {
 	if put.Header.Revision != k8sRevision+1 {
 		t.Errorf("the first write got revision %d", put.Header.Revision)
 	}
-	if answer, err := client.Delete(ctx, "goes on"); err != nil || answer.Deleted != 1 {
-		t.Errorf("delete: %v %v", answer, err)
+	if response, err := client.Delete(ctx, "goes on"); err != nil || response.Deleted != 1 {
+		t.Errorf("delete: %v %v", response, err)
 	}
 }
 

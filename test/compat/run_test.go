@@ -141,7 +141,7 @@ func (r *run) close() {
 	os.RemoveAll(r.dir)
 }
 
-// each calls do for both servers at the same time.
+// each calls do for both servers concurrently.
 func (r *run) each(do func(i int, s *side)) {
 	var wg sync.WaitGroup
 	for i, s := range r.sides {
@@ -151,8 +151,8 @@ func (r *run) each(do func(i int, s *side)) {
 }
 
 // raw sends bytes to both servers and returns both responses.
-func (r *run) raw(m method, request []byte) [2]answer {
-	var out [2]answer
+func (r *run) raw(m method, request []byte) [2]response {
+	var out [2]response
 	r.each(func(i int, s *side) {
 		body, err := call(context.Background(), s.conn, m.path, request)
 		out[i] = interpret(m, body, err)
@@ -170,7 +170,7 @@ func (r *run) raw(m method, request []byte) [2]answer {
 // settled repeats a status request until both servers report the same storage version. etcd sets the
 // version a few seconds after startup and reports 3.5.0 until then, whereas Keelson has it immediately.
 // If the versions still differ after a timeout, the caller reports the difference.
-func (r *run) settled(out [2]answer) [2]answer {
+func (r *run) settled(out [2]response) [2]response {
 	ask := func() bool {
 		first, ok := out[0].message.(*pb.StatusResponse)
 		second, also := out[1].message.(*pb.StatusResponse)
@@ -188,7 +188,7 @@ func (r *run) settled(out [2]answer) [2]answer {
 }
 
 // ask sends a message to both servers, adds it to the trace, and returns both responses.
-func (r *run) ask(m method, request proto.Message) [2]answer {
+func (r *run) ask(m method, request proto.Message) [2]response {
 	body, err := proto.MarshalOptions{AllowPartial: true}.Marshal(request)
 	if err != nil {
 		r.t.Fatalf("marshal %s: %v", m.path, err)
@@ -199,13 +199,13 @@ func (r *run) ask(m method, request proto.Message) [2]answer {
 }
 
 // must sends a message and compares the responses.
-func (r *run) must(m method, request proto.Message) (answer, error) {
+func (r *run) must(m method, request proto.Message) (response, error) {
 	out := r.ask(m, request)
 	return out[0], r.equal(m.path, out)
 }
 
 // equal returns a difference if the responses are not the same.
-func (r *run) equal(what string, out [2]answer) error {
+func (r *run) equal(what string, out [2]response) error {
 	r.kinds.add(what, out[0])
 	tolerateTime(out)
 	if out[0].same(out[1]) {
@@ -219,7 +219,7 @@ func (r *run) equal(what string, out [2]answer) error {
 }
 
 // note adds a request to the trace. It shortens very long ones.
-func (r *run) note(m method, request string, out [2]answer) {
+func (r *run) note(m method, request string, out [2]response) {
 	r.trace = append(r.trace, fmt.Sprintf("%s {%s}\n      etcd:    %s\n      keelson: %s",
 		strings.TrimPrefix(m.path, "/etcdserverpb."), short(request), short(out[0].text()), short(out[1].text())))
 }

@@ -35,7 +35,7 @@ func TestTable(t *testing.T) {
 		out, err = ask()
 	}
 	if err != nil {
-		t.Fatalf("etcd has other answers: %v\n%s", err, failures(string(out)))
+		t.Fatalf("etcd's responses differ from the table: %v\n%s", err, failures(string(out)))
 	}
 	if !strings.Contains(string(out), " rows") {
 		t.Fatalf("the table did not run:\n%s", out)

@@ -21,7 +21,7 @@ func newTally() *tally { return &tally{counts: map[string]int{}} }
 // are one kind.
 var numbers = regexp.MustCompile(`[0-9]+`)
 
-func (c *tally) add(method string, a answer) {
+func (c *tally) add(method string, a response) {
 	if c == nil {
 		return
 	}

@@ -112,19 +112,19 @@ func opWatchCreate(r *run, g *gen) error {
 		return nil
 	}
 	request := g.watchRequest(n)
-	before := len(p.sides[0].answers)
+	before := len(p.sides[0].responses)
 	r.notef("Watch stream %d create {%s}", n, messageText(request))
 	r.send(p, &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: request}})
-	var out [2]answer
+	var out [2]response
 	r.each(func(i int, _ *side) {
 		w := p.sides[i]
-		if !w.wait(patience, func() bool { return len(w.answers) > before }) {
-			out[i] = answer{err: fmt.Errorf("no answer to create: %w", w.end())}
+		if !w.wait(patience, func() bool { return len(w.responses) > before }) {
+			out[i] = response{err: fmt.Errorf("no response to the create request: %w", w.end())}
 			return
 		}
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		out[i] = answer{message: w.answers[before]}
+		out[i] = response{message: w.responses[before]}
 	})
 	r.trace = append(r.trace, "      etcd:    "+short(out[0].text())+"\n      keelson: "+short(out[1].text()))
 	if err := r.equal("watch create", out); err != nil || out[0].err != nil {
@@ -243,7 +243,7 @@ func opWatchProgress(r *run, g *gen) error {
 }
 
 // settle waits until all watchers of both servers have their events, and compares them. If the
-// stream answers progress requests, it waits for a response, which guarantees that all events up to
+// stream responds to progress requests, it waits for a response, which guarantees that all events up to
 // its revision were delivered.
 func (r *run) settle() error {
 	for n, p := range r.streams {
@@ -262,7 +262,7 @@ func (r *run) settle() error {
 	return nil
 }
 
-// answersProgress reports whether the stream answers progress requests. It does not if there is no
+// answersProgress reports whether the stream responds to progress requests. It does not if there is no
 // watcher, or one that starts at a future revision.
 func (p *watchPair) answersProgress(current int64) bool {
 	for _, w := range p.live {
@@ -379,6 +379,6 @@ func opWatchMalformed(r *run, g *gen) error {
 		}
 		return nil
 	}
-	// Do not send a valid request before: in etcd it is random whether that is still answered.
+	// Do not send a valid request before: whether etcd still responds to it is a matter of chance.
 	return r.exchange(rpcWatch, [][]byte{pick(g, []byte{0x0a, 0x05}, []byte{0xff}, []byte{0x0b}, []byte{0x07, 0x00})})
 }

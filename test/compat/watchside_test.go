@@ -21,15 +21,15 @@ type watchSide struct {
 
 	mu sync.Mutex // guards what follows
 	// items has the events of each watcher as text, in their order.
-	items    map[int64][]string
-	answers  []*pb.WatchResponse // to create requests
-	canceled map[int64]int       // cancel responses by watcher
-	progress []int64             // header revisions of progress responses
-	open     map[int64]bool      // a fragmented response is being received
-	last     map[int64]int64     // revision of the last event by watcher
-	broken   string              // first violation of the protocol
-	ended    error
-	changed  chan struct{} // closed and replaced on every change
+	items     map[int64][]string
+	responses []*pb.WatchResponse // to create requests
+	canceled  map[int64]int       // cancel responses by watcher
+	progress  []int64             // header revisions of progress responses
+	open      map[int64]bool      // a fragmented response is being received
+	last      map[int64]int64     // revision of the last event by watcher
+	broken    string              // first violation of the protocol
+	ended     error
+	changed   chan struct{} // closed and replaced on every change
 }
 
 // receive reads until the stream ends.
@@ -62,7 +62,7 @@ func (w *watchSide) take(m *pb.WatchResponse) {
 	id := m.WatchId
 	switch {
 	case m.Created:
-		w.answers = append(w.answers, m)
+		w.responses = append(w.responses, m)
 		w.items[id] = append(w.items[id], "created: "+messageText(m))
 		w.last[id] = 0
 	case m.Canceled:
@@ -78,7 +78,7 @@ func (w *watchSide) take(m *pb.WatchResponse) {
 }
 
 // takeEvents also checks the rules of the protocol: revisions increase, a revision is only split in
-// fragments, and the revision of the header is not below that of an event.
+// fragments, and the header's revision is never below an event's.
 func (w *watchSide) takeEvents(id int64, m *pb.WatchResponse) {
 	for i, event := range m.Events {
 		revision := event.GetKv().GetModRevision()

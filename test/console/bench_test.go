@@ -108,7 +108,7 @@ func BenchmarkReadmePictures(b *testing.B) {
 			}
 		}()
 	}
-	defer every(b, 50*time.Millisecond, func(i int) { // errors are those of the change of the leader
+	defer every(b, 50*time.Millisecond, func(i int) { // errors are expected during the leader change
 		m, kv := ms[i%3], leases[i%len(leases)]
 		for range int(4.5 + math.Sin(float64(i)/230) + math.Sin(float64(i)/71)) {
 			_, _ = m.Get(ctx, string(kv.Key))

@@ -95,7 +95,7 @@ func (s *site) probe(url string) {
 	}
 	r.Body.Close()
 	if r.StatusCode != http.StatusOK {
-		s.t.Errorf("%s: %s", url, r.Status)
+		s.t.Errorf("GET %s: got %s, want 200", url, r.Status)
 	}
 }
 
@@ -137,7 +137,7 @@ func TestKubeadm(t *testing.T) {
 		_, err := first.tryEtcdctl("https://"+first.client, "member", "promote", id)
 		return err == nil
 	})
-	// It still answers as a learner until it has applied its promotion.
+	// It still behaves as a learner until it has applied its promotion.
 	eventually(t, "the second node serves", func() bool {
 		got, err := second.tryEtcdctl("https://"+second.client, "get", "k", "--print-value-only")
 		return err == nil && got == "v\n"

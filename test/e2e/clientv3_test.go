@@ -135,7 +135,7 @@ func clientWatch(t *testing.T, m *member) {
 	if len(r.Events) != 2 || r.Events[0].Type != mvccpb.DELETE || r.Events[0].Kv.ModRevision != last {
 		t.Errorf("filtered watch: %v", r.Events)
 	}
-	// A progress request is answered with the revision up to which all events were sent.
+	// A progress request returns the revision up to which all events were sent.
 	if err := cli.RequestProgress(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -340,7 +340,7 @@ func clientLeasing(t *testing.T, m *member) {
 	}
 	defer closeKV()
 	must(other.Put(ctx, "leased-key", "1"))(t)
-	for range 3 { // the first read gets the lease of the key, the others are answered by the client's cache
+	for range 3 { // the first read gets the lease of the key, the others are served from the client's cache
 		if r := must(kv.Get(ctx, "leased-key"))(t); string(r.Kvs[0].Value) != "1" {
 			t.Errorf("read: %v", r.Kvs)
 		}
@@ -381,7 +381,7 @@ func clientLeasing(t *testing.T, m *member) {
 func clientOrdering(t *testing.T, m *member) {
 	ctx, cli := testContext(t), m.client()
 	kv := ordering.NewKV(cli.KV, func(op clientv3.Op, resp clientv3.OpResponse, prev int64) error {
-		return fmt.Errorf("answer at revision %d after one at %d", resp.Get().Header.Revision, prev)
+		return fmt.Errorf("response at revision %d after one at %d", resp.Get().Header.Revision, prev)
 	})
 	for i := range 20 {
 		must(cli.Put(ctx, "ordered", strconv.Itoa(i)))(t)

@@ -56,7 +56,7 @@ func TestLinks(t *testing.T) {
 		for _, name := range must(filepath.Glob(filepath.Join(repoRoot, pattern)))(t) {
 			for _, link := range markdownLink.FindAllStringSubmatch(string(must(os.ReadFile(name))(t)), -1) {
 				if _, err := os.Stat(filepath.Join(filepath.Dir(name), link[1])); err != nil {
-					t.Errorf("%s: %v", name, err)
+					t.Errorf("%s has a broken link: %v", name, err)
 				}
 			}
 		}

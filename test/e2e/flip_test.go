@@ -124,7 +124,7 @@ func value(i, size int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%010d", i
 type stopped struct {
 	dir      string
 	args     []string
-	keys     []string // also deleted ones
+	keys     []string // including deleted ones
 	state    map[string]event
 	history  map[int64][]event
 	revision int64

@@ -211,8 +211,8 @@ func floodMalformed(t *testing.T, m *member) {
 		if err := s.SendMsg(&garbage); err != nil {
 			t.Fatal(err)
 		}
-		var answer []byte
-		if err := s.RecvMsg(&answer); grpcCode(err) != codes.Internal {
+		var resp []byte
+		if err := s.RecvMsg(&resp); grpcCode(err) != codes.Internal {
 			t.Errorf("%s with garbage: %v, want Internal", method, err)
 		}
 	}

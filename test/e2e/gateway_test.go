@@ -63,8 +63,8 @@ func TestGatewayTranscript(t *testing.T) {
 		}
 		got := gatewayResponse(t, addr, part.request)
 		fmt.Fprintf(&out, "> %s\n%s\n", part.request, got)
-		if *recordGateway == "" && got != part.answer {
-			t.Errorf("%s\n got: %s\nwant: %s", part.request, got, part.answer)
+		if *recordGateway == "" && got != part.resp {
+			t.Errorf("%s\n got: %s\nwant: %s", part.request, got, part.resp)
 		}
 	}
 	if *recordGateway != "" {
@@ -74,8 +74,8 @@ func TestGatewayTranscript(t *testing.T) {
 	}
 }
 
-// transcriptPart is a request with its comment and answer.
-type transcriptPart struct{ comment, request, answer string }
+// transcriptPart is a request with its comment and response.
+type transcriptPart struct{ comment, request, resp string }
 
 func transcriptParts(file string) (parts []transcriptPart) {
 	part := transcriptPart{}
@@ -92,12 +92,12 @@ func transcriptParts(file string) (parts []transcriptPart) {
 			}
 			part.comment += line
 		default:
-			part.answer += line
+			part.resp += line
 		}
 	}
 	parts = append(parts, part)
 	for i := range parts { // an empty line ends each response
-		parts[i].answer = strings.TrimSuffix(parts[i].answer, "\n")
+		parts[i].resp = strings.TrimSuffix(parts[i].resp, "\n")
 	}
 	return parts
 }
@@ -136,12 +136,12 @@ func gatewayResponse(t *testing.T, addr, line string) string {
 	}
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	defer transport.CloseIdleConnections()
-	answer, err := transport.RoundTrip(r)
+	resp, err := transport.RoundTrip(r)
 	if err != nil {
 		t.Fatalf("%s: %v", line, err)
 	}
-	defer answer.Body.Close()
-	return printResponse(t, line, answer, lines)
+	defer resp.Body.Close()
+	return printResponse(t, line, resp, lines)
 }
 
 // printResponse prints the status, the sorted headers, and the first lines of the body. 0 means all

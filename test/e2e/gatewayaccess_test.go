@@ -24,16 +24,16 @@ func gatewayPost(t *testing.T, url, body string, headers ...string) (*http.Respo
 		}
 		r.Header.Set(name, value)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	b, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	b, err := io.ReadAll(resp.Body)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return answer, string(b)
+	return resp, string(b)
 }
 
 func TestGatewaySwitchedOff(t *testing.T) {
@@ -41,9 +41,9 @@ func TestGatewaySwitchedOff(t *testing.T) {
 	t.Parallel()
 	m := startMember(t, "--enable-grpc-gateway=false")
 	for _, path := range []string{"/v3/kv/range", "/v3beta/kv/range", "/v3/"} {
-		answer, body := gatewayPost(t, m.clientURL()+path, `{"key":"YQ=="}`)
-		if answer.StatusCode != 404 || body != "404 page not found\n" {
-			t.Errorf("%s: %s %q", path, answer.Status, body)
+		resp, body := gatewayPost(t, m.clientURL()+path, `{"key":"YQ=="}`)
+		if resp.StatusCode != 404 || body != "404 page not found\n" {
+			t.Errorf("POST %s: got %s %q, want 404", path, resp.Status, body)
 		}
 	}
 	if code, _ := m.get("/health"); code != 200 {
@@ -66,14 +66,14 @@ func TestGatewayAccess(t *testing.T) {
 	url := "http://" + addr + "/v3/kv/put"
 	put := `{"key":"YQ==","value":"Yg=="}`
 	for host, code := range map[string]int{"good.example": 200, "good.example:99": 200, "bad.example": 421} {
-		if answer, body := gatewayPost(t, url, put, "Host: "+host); answer.StatusCode != code {
-			t.Errorf("host %s: %s %q", host, answer.Status, body)
+		if resp, body := gatewayPost(t, url, put, "Host: "+host); resp.StatusCode != code {
+			t.Errorf("host %s: got %s %q, want %d", host, resp.Status, body, code)
 		}
 	}
 	for origin, want := range map[string]string{"http://app.example:80": "http://app.example:80", "http://evil.example:80": ""} {
-		answer, _ := gatewayPost(t, url, put, "Origin: "+origin)
-		if got := answer.Header.Get("Access-Control-Allow-Origin"); answer.StatusCode != 200 || got != want {
-			t.Errorf("origin %s: %s, allowed %q", origin, answer.Status, got)
+		resp, _ := gatewayPost(t, url, put, "Origin: "+origin)
+		if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != 200 || got != want {
+			t.Errorf("origin %s: %s, allowed %q", origin, resp.Status, got)
 		}
 	}
 	r, err := m.client().Get(testContext(t), "a")
@@ -108,7 +108,7 @@ func TestGatewayStop(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	m := startMember(t)
-	answer, err := http.Post(
+	resp, err := http.Post(
 		m.clientURL()+"/v3/watch",
 		"application/json",
 		strings.NewReader(`{"create_request":{"key":"YQ=="}}`),
@@ -116,9 +116,9 @@ func TestGatewayStop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
+	defer resp.Body.Close()
 	m.terminate()
-	if _, err := io.ReadAll(answer.Body); err != nil {
+	if _, err := io.ReadAll(resp.Body); err != nil {
 		t.Logf("the stream was cut: %v", err)
 	}
 }
@@ -153,12 +153,12 @@ func TestGatewaySocket(t *testing.T) {
 		t.Fatalf("created: %s", got)
 	}
 	for _, value := range []string{"Yg==", "Yw=="} {
-		if answer, body := gatewayPost(
+		if resp, body := gatewayPost(
 			t,
 			m.clientURL()+"/v3/kv/put",
 			`{"key":"YQ==","value":"`+value+`"}`,
-		); answer.StatusCode != 200 {
-			t.Fatalf("%s %s", answer.Status, body)
+		); resp.StatusCode != 200 {
+			t.Fatalf("got %s %s, want 200", resp.Status, body)
 		}
 		if got := next(); !strings.Contains(got, `"value":"`+value+`"`) {
 			t.Errorf("after a put of %s: %s", value, got)

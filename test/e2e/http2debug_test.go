@@ -8,7 +8,7 @@ import (
 )
 
 // TestHeaderFieldsLogged checks that GODEBUG=http2debug=2 logs the headers that a client or a load balancer
-// sends, also those of repeated requests.
+// sends, even for repeated requests.
 func TestHeaderFieldsLogged(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

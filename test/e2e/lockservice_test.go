@@ -21,8 +21,8 @@ func TestLockService(t *testing.T) {
 	lock := func(id clientv3.LeaseID) []byte {
 		return fields{}.text(1, "job").int(2, int64(id))
 	}
-	answer := must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", lock(lease)))(t)
-	key := string(field(t, answer, 2))
+	resp := must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", lock(lease)))(t)
+	key := string(field(t, resp, 2))
 	if !strings.HasPrefix(key, "job/") || must(cli.Get(ctx, key))(t).Kvs[0].Lease != int64(lease) {
 		t.Fatalf("locked as %q", key)
 	}
@@ -50,8 +50,8 @@ func TestLockService(t *testing.T) {
 	_, err := rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", lock(4711))
 	wantStatus(t, "lock with an unknown lease", err, codes.Unknown, "etcdserver: requested lease not found")
 	// Without a lease in the request, the server grants one.
-	answer = must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", fields{}.text(1, "own")))(t)
-	if kv := must(cli.Get(ctx, string(field(t, answer, 2))))(t).Kvs[0]; kv.Lease == 0 {
+	resp = must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", fields{}.text(1, "own")))(t)
+	if kv := must(cli.Get(ctx, string(field(t, resp, 2))))(t).Kvs[0]; kv.Lease == 0 {
 		t.Error("the lock has no lease, so it would never expire")
 	}
 }
@@ -87,11 +87,11 @@ func TestElectionService(t *testing.T) {
 	go func() {
 		defer close(observed)
 		for {
-			var answer []byte
-			if stream.RecvMsg(&answer) != nil {
+			var resp []byte
+			if stream.RecvMsg(&resp) != nil {
 				return
 			}
-			observed <- string(field(t, field(t, answer, 2), 5))
+			observed <- string(field(t, field(t, resp, 2), 5))
 		}
 	}()
 
@@ -102,11 +102,11 @@ func TestElectionService(t *testing.T) {
 	next := make(chan []byte, 1)
 	secondCampaign := campaign("grace")
 	go func() {
-		answer, err := rawCall(ctx, m.conn(), service+"Campaign", secondCampaign)
+		resp, err := rawCall(ctx, m.conn(), service+"Campaign", secondCampaign)
 		if err != nil {
 			t.Error(err)
 		}
-		next <- answer
+		next <- resp
 	}()
 	must(rawCall(ctx, m.conn(), service+"Proclaim", fields{}.bytes(1, first).text(2, "ada l.")))(t)
 	if who := <-observed; who != "ada l." {

@@ -78,7 +78,7 @@ func healthy(t *testing.T, addr string) {
 		}
 		resp.Body.Close()
 		if resp.StatusCode != http.StatusOK {
-			t.Errorf("%s: %s", path, resp.Status)
+			t.Errorf("GET %s: got %s, want 200", path, resp.Status)
 		}
 	}
 }

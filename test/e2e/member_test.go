@@ -24,7 +24,7 @@ import (
 )
 
 const (
-	// patience is the timeout for all waits. It should expire only if something hangs.
+	// patience is the timeout for every wait. It should expire only if something hangs.
 	patience = 60 * time.Second
 	// readyLine is logged when a member serves and handles signals.
 	readyLine = `"successfully notified init daemon"`

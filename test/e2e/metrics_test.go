@@ -206,7 +206,7 @@ func traffic(t *testing.T, members []*member) (lost samples) {
 	changes(ctx, t, members)
 	for _, path := range []string{"/health", "/livez", "/readyz"} {
 		if code, body := members[0].get(path); code != 200 {
-			t.Errorf("%s: %d %s", path, code, body)
+			t.Errorf("GET %s: got %d %s, want 200", path, code, body)
 		}
 	}
 	return lost

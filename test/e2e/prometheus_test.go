@@ -65,13 +65,13 @@ func TestPrometheus(t *testing.T) {
 		_ = server.Process.Kill()
 		_ = server.Wait()
 	})
-	ask := func(path string, answer any) bool {
+	ask := func(path string, resp any) bool {
 		r, err := http.Get("http://" + addr + path)
 		if err != nil {
 			return false // not yet
 		}
 		defer r.Body.Close()
-		return json.NewDecoder(r.Body).Decode(answer) == nil && r.StatusCode == http.StatusOK
+		return json.NewDecoder(r.Body).Decode(resp) == nil && r.StatusCode == http.StatusOK
 	}
 
 	var dashboard struct {
@@ -89,23 +89,23 @@ func TestPrometheus(t *testing.T) {
 			query := strings.ReplaceAll(target.Expr, "$__rate_interval", "10s")
 			eventually(t, query, func() bool {
 				_, _ = client.Get(t.Context(), "") // it is rejected: a panel shows failed requests
-				var answer struct{ Data struct{ Result []any } }
-				return ask("/api/v1/query?query="+url.QueryEscape(query), &answer) && len(answer.Data.Result) > 0
+				var resp struct{ Data struct{ Result []any } }
+				return ask("/api/v1/query?query="+url.QueryEscape(query), &resp) && len(resp.Data.Result) > 0
 			})
 		}
 	}
 	eventually(t, "all rules are evaluated", func() bool {
-		var answer struct {
+		var resp struct {
 			Data struct {
 				Groups []struct {
 					Rules []struct{ Name, Health, LastError string }
 				}
 			}
 		}
-		if !ask("/api/v1/rules", &answer) || len(answer.Data.Groups) != 1 {
+		if !ask("/api/v1/rules", &resp) || len(resp.Data.Groups) != 1 {
 			return false
 		}
-		for _, rule := range answer.Data.Groups[0].Rules {
+		for _, rule := range resp.Data.Groups[0].Rules {
 			if rule.Health == "err" {
 				t.Fatalf("%s: %s", rule.Name, rule.LastError)
 			}

@@ -79,7 +79,7 @@ func TestTCPGateway(t *testing.T) {
 		t.Errorf("health through the gateway: %d %s", code, body)
 	}
 	if r, err := m.client().Get(ctx, "k", clientv3.WithPrefix()); err != nil || r.Count != 4 {
-		t.Errorf("%v, %v", r, err)
+		t.Errorf("Get returned %v, %v; want 4 keys", r, err)
 	}
 }
 
@@ -96,13 +96,13 @@ func TestGRPCProxyKeys(t *testing.T) {
 			clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("b", "2"), clientv3.OpGet("a")}, nil),
 		).Commit()
 	if err != nil || !txn.Succeeded {
-		t.Fatal(txn, err)
+		t.Fatalf("Txn returned %v, %v; want success", txn, err)
 	}
 	all, err := direct.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil || len(all.Kvs) != 2 || string(all.Kvs[0].Key) != "ns/a" {
 		t.Errorf("in the store: %v, %v", all, err)
 	}
-	// The cache answers serializable reads. Writes through the proxy update it.
+	// The cache serves serializable reads. Writes through the proxy update it.
 	for i := range 3 {
 		if _, err := c.Put(ctx, "a", fmt.Sprint(i)); err != nil {
 			t.Fatal(err)

@@ -34,9 +34,9 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 }
 
 // rawCall makes a call with a message as bytes.
-func rawCall(ctx context.Context, c *grpc.ClientConn, method string, request []byte) (answer []byte, err error) {
-	err = c.Invoke(ctx, method, &request, &answer, grpc.ForceCodec(rawCodec{}))
-	return answer, err
+func rawCall(ctx context.Context, c *grpc.ClientConn, method string, request []byte) (resp []byte, err error) {
+	err = c.Invoke(ctx, method, &request, &resp, grpc.ForceCodec(rawCodec{}))
+	return resp, err
 }
 
 // statusOf returns the status of a failed call.

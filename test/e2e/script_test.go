@@ -33,7 +33,7 @@ import (
 //	stop NAME              SIGTERM; the exit status must show this signal
 //	kill NAME...           SIGKILL
 //	start NAME             the same command again, and waits until it serves
-//	exit NAME CODE         waits until the server ends on its own with this exit code
+//	exit NAME CODE         waits until the server exits on its own with this exit code
 //	log NAME: TEXT         waits until the log has a line with the text
 //	nolog NAME: TEXT       the log has no such line
 //	$ COMMAND              a shell command, which succeeds

@@ -222,7 +222,7 @@ func rejectStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *author
 			c.Close()
 		}
 		if err == nil || err == io.EOF {
-			t.Errorf("%s: %v", row.reason, err)
+			t.Errorf("%s: got %v, want a TLS error", row.reason, err)
 		}
 		line := regexp.QuoteMeta(`"msg":"rejected connection on `+row.endpoint+` endpoint","remote-addr":"127.0.0.1:`) +
 			`\d+` + regexp.QuoteMeta(`","server-name":""`) + `.*` + regexp.QuoteMeta(`"error":"`+row.reason)

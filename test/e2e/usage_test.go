@@ -172,7 +172,7 @@ func TestTopOfLists(t *testing.T) {
 	a, err := keelsonv1.NewOperationsClient(m.conn()).Top(ctx, &keelsonv1.TopRequest{})
 	ok(a, err)
 	if a.Total.Lists != 4 || a.SingleKeyLeases != 1 || !strings.Contains(a.Clients[0].UserAgent, "grpc-go") {
-		t.Error(a)
+		t.Errorf("got %+v, want 4 lists, 1 single-key lease and a grpc-go client", a)
 	}
 	m.inspect("top", "<- lists 10,001 keys once, without a limit")
 	m.inspect("slow", "list app/ (limit 500)")

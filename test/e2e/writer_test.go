@@ -92,7 +92,7 @@ func (w *writer) stop(t *testing.T) {
 		t.Fatal(err)
 	}
 	// There may be one more key than acknowledged ones, because stop does not wait for the last
-	// answer.
+	// response.
 	if r.Count < int64(w.written) || r.Count > int64(w.written)+1 || w.written == 0 {
 		t.Fatalf("%d writes were acknowledged, %d are there", w.written, r.Count)
 	}

@@ -39,7 +39,7 @@ func readBugs(pattern string) ([]*bug, error) {
 	known := map[string]string{}
 	for _, b := range all {
 		if known[b.name] != "" {
-			return nil, fmt.Errorf("%s: %s has the name %s, too", b.where, known[b.name], b.name)
+			return nil, fmt.Errorf("%s: the bug at %s is also named %s", b.where, known[b.name], b.name)
 		}
 		known[b.name] = b.where
 	}
@@ -98,7 +98,7 @@ func parse(name, text string) (all []*bug, err error) {
 				open.new += line[1:] + "\n"
 			}
 		default:
-			return nil, fmt.Errorf("%s: neither a part of a change nor a command: %s", where, line)
+			return nil, fmt.Errorf("%s: line is neither part of a change nor a command: %s", where, line)
 		}
 	}
 	if b != nil {

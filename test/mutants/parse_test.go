@@ -38,7 +38,7 @@ func TestParseAndApply(t *testing.T) {
 	}
 	if len(bugs) != 2 || len(bugs[0].tests) != 2 || bugs[0].tests[0][2] != "TestA" ||
 		bugs[0].breaks != "two places in one file" {
-		t.Fatalf("%+v", bugs)
+		t.Fatalf("parse returned unexpected bugs: %+v", bugs)
 	}
 	dir := t.TempDir()
 	file := filepath.Join(dir, "p", "x.go")

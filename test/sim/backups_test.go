@@ -291,7 +291,7 @@ func TestBackupGap(t *testing.T) {
 			t.Errorf("gaps %v, bases %v", c.Gaps, c.Bases)
 		}
 		if st := s.backupStatus(); len(st.Gaps) != 1 || st.Error != "" {
-			t.Errorf("%v", st)
+			t.Errorf("backup status = %v, want one gap and no error", st)
 		}
 	})
 }

@@ -36,7 +36,7 @@ type clientCall struct {
 	mu       sync.Mutex
 	kept     []byte
 	answered bool
-	answer   *callResponse // set by Answer, taken by Flush
+	resp     *callResponse // set by Answer, taken by Flush
 }
 
 type callResponse struct {
@@ -91,17 +91,17 @@ func (c *clientCall) Answer(msg []byte, large *wire.Frame, err error) {
 	defer c.mu.Unlock()
 	cl := c.life.box.c
 	if c.answered {
-		cl.problem("%s answers a call twice", c.life.box.name)
+		cl.problem("%s responded to a call twice", c.life.box.name)
 		return
 	}
 	if !bytes.Equal(c.kept, c.sent) {
-		cl.problem("%s changed a request before its answer", c.life.box.name)
+		cl.problem("%s changed a request before responding to it", c.life.box.name)
 	}
 	if large != nil {
 		msg = large.Bytes()
 		defer large.Free()
 	}
-	c.answered, c.answer = true, &callResponse{bytes.Clone(msg), err}
+	c.answered, c.resp = true, &callResponse{bytes.Clone(msg), err}
 }
 
 // AnswerFrom implements server.Completion.
@@ -115,14 +115,14 @@ func (c *clientCall) AnswerFrom(src server.RangeSource) {
 func (c *clientCall) Flush() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.answer != nil {
-		c.done <- *c.answer
-		c.answer = nil
+	if c.resp != nil {
+		c.done <- *c.resp
+		c.resp = nil
 	}
 }
 
 // carry sends a request and decodes the response.
-func (l *life) carry(ctx context.Context, as identity, request, answer proto.Message) error {
+func (l *life) carry(ctx context.Context, as identity, request, resp proto.Message) error {
 	raw, err := proto.Marshal(request)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (l *life) carry(ctx context.Context, as identity, request, answer proto.Mes
 	if err != nil {
 		return err
 	}
-	return proto.Unmarshal(msg, answer)
+	return proto.Unmarshal(msg, resp)
 }
 
 // serve sends the request on the path for its kind. It overwrites raw.

@@ -222,7 +222,7 @@ func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err e
 		return 0, errDown
 	}
 	err = f(l)
-	if !b.pause.pass(ctx) { // the member may have answered, but the client has not received it
+	if !b.pause.pass(ctx) { // the member may have responded, but the client has not received it
 		return 0, ctx.Err()
 	}
 	if l.isGone() || b.isDark() {
@@ -231,7 +231,7 @@ func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err e
 	return l.number, err
 }
 
-// isDark reports whether a machine has lost its power without noticing it yet.
+// isDark reports whether a machine has lost power without noticing it yet.
 func (b *box) isDark() bool {
 	b.c.mu.Lock()
 	disk := b.disk

@@ -179,7 +179,7 @@ var damages = []damage{
 	copyOf("wal", "snap", "revlog"),
 }
 
-// copyOf copies directories one after the other while the member runs.
+// copyOf copies directories one at a time while the member runs.
 func copyOf(order ...string) damage {
 	return damage{
 		name:    fmt.Sprint("a copy of a running member, ", order),
@@ -229,7 +229,7 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 	s.stop(s.b)
 	s.old, s.had = s.b.disk.CrashClone(memfs.CrashKeep, 1), s.acked
 	if d.keyring {
-		s.b.keyAge = time.Millisecond // the next start makes a new data key
+		s.b.keyAge = time.Millisecond // the next startup makes a new data key
 	}
 	s.revive(s.b)
 	var behind *box
@@ -553,13 +553,13 @@ func (s *scene) empty(dir string) {
 	must(s.t, s.disk.MkdirAll(dir))
 }
 
-// take replaces a directory with that of another disk.
+// take replaces a directory with another disk's copy.
 func (s *scene) take(from *memfs.Mem, dir string) {
 	s.remove(dir)
 	copyTree(s.t, from, s.disk, dir)
 }
 
-// takeFile replaces a file with that of another disk.
+// takeFile replaces a file with another disk's copy.
 func (s *scene) takeFile(from *memfs.Mem, name string) {
 	b, err := vfs.ReadFile(from, name, 1<<20)
 	must(s.t, err)

@@ -3,7 +3,7 @@
 //
 // # What is real
 //
-// The members are those of internal/app without the listeners for clients: replica, raft log,
+// The members run internal/app without its client listeners: replica, raft log,
 // revision log, checkpoints, server, watches, and the peer port with its HTTP. These parts are
 // simulated:
 //

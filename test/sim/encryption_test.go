@@ -37,7 +37,7 @@ func keyIn(variable string) string {
 
 const plain = "plain"
 
-// addKey makes the next start encrypt under a new outer key. The older ones are kept: the keyring
+// addKey makes the next startup encrypt under a new outer key. The older ones are kept: the keyring
 // may be under any of them.
 func (b *box) addKey() {
 	older := strings.TrimPrefix(strings.TrimPrefix(b.keys, plain), ",")

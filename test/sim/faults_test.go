@@ -33,7 +33,7 @@ func crashMode(rng *rand.Rand) memfs.CrashMode {
 	return [...]memfs.CrashMode{memfs.CrashRandom, memfs.CrashLose, memfs.CrashRandom, memfs.CrashKill}[rng.IntN(4)]
 }
 
-// cut stops the power of some machines at the same time.
+// cut cuts the power of some machines at the same time.
 func cut(rng *rand.Rand, boxes ...*box) (end func()) {
 	for _, b := range boxes {
 		b.c.mu.Lock()
@@ -225,7 +225,7 @@ var faults = []fault{
 	{"new member for old", 3, goOn, replaceMember},
 }
 
-// cutAtStep stops the power before a later call of the disk.
+// cutAtStep cuts the power before a later call of the disk.
 func cutAtStep(h *history, rng *rand.Rand) (end func()) {
 	b := h.c.either(rng)
 	h.c.mu.Lock()

@@ -163,7 +163,7 @@ func (h *history) round(choose func(*rand.Rand) fault) {
 	h.c.must("writes after a round", func() bool { return h.load.wrote.Load() >= before+5 })
 }
 
-// singly runs the faults of one member, one after the other. The other members must acknowledge
+// singly runs the faults of one member, one at a time. The other members must acknowledge
 // writes meanwhile.
 func (h *history) singly(s script) {
 	if s.aim == anyone || len(s.outages) > 0 {

@@ -43,7 +43,7 @@ func (k *client) holdLeases() {
 	}
 }
 
-// hang attaches two keys to a lease, in one txn or one after the other.
+// hang attaches two keys to a lease, in one txn or one at a time.
 func (k *client) hang(lease int64) {
 	var steps []witness.Step
 	for _, x := range []string{"a", "b"} {

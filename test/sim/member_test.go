@@ -65,7 +65,7 @@ type box struct {
 	id     uint64
 	ended  chan struct{} // closed at the end of a graceful shutdown or a background start; nil: there was none
 	booted time.Time     // wall time of the last start
-	again  bool          // the next start has the same wall time
+	again  bool          // the next startup has the same wall time
 
 	abort    context.CancelFunc // cancels the background start; nil if none is running
 	capacity int64              // size of the disk in bytes; 0 is unlimited
@@ -100,7 +100,7 @@ func (l *life) isGone() bool {
 	}
 }
 
-// serves reports whether the member answers clients.
+// serves reports whether the member serves clients.
 func (l *life) serves() bool {
 	select {
 	case <-l.Server.Ready():
@@ -258,7 +258,7 @@ func (b *box) watch(l *life) {
 		}
 		b.c.mu.Lock()
 		expected := b.disk != l.disk || b.mayFailLocked(err)
-		if b.disk == l.disk { // otherwise the error is that of a power cut
+		if b.disk == l.disk { // otherwise a power cut caused the error
 			b.failedLocked(err)
 		}
 		b.c.mu.Unlock()
@@ -293,7 +293,7 @@ func (l *life) abandon() {
 	l.box.c.ending.Go(func() { _ = l.Stop() })
 }
 
-// powerCut stops the power now.
+// powerCut cuts the power now.
 func (b *box) powerCut(mode memfs.CrashMode) {
 	b.c.mu.Lock()
 	b.broken = true

@@ -96,7 +96,7 @@ func (t chaotic) Send(ms []*raftpb.Message) {
 	}
 }
 
-// tampered returns a changed copy, because the entries of m are those of the sender's log.
+// tampered returns a changed copy, because m shares its entries with the sender's log.
 func (c *chaos) tampered(m *raftpb.Message) *raftpb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -108,7 +108,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	}
 	var p lostquorum.Plan
 	if err := json.Unmarshal([]byte(out), &p); rc != 0 || err != nil {
-		t.Fatal(rc, err, stderr)
+		t.Fatalf("reading the plan: exit code %d, JSON error %v: %s", rc, err, stderr)
 	}
 	if want := survivors >= members-membership.Quorum(members)+1; p.NothingLost != want {
 		t.Errorf("nothing lost: %v; the reports:\n%s", p.NothingLost, reports)
@@ -116,7 +116,7 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 	b := s.c.boxes[int(p.Survivor.Name[1]-'0')]
 	s.takePlan(disk, b)
 	if rc, out, stderr := b.etcdutl(b.disk, "recover", "apply", "plan", dataDir, "--yes"); rc != 0 {
-		t.Fatal(rc, out, stderr)
+		t.Fatalf("recover apply exited with code %d, want 0:\n%s%s", rc, out, stderr)
 	}
 	s.c.journal.anotherCluster()
 	s.revive(b)
@@ -315,7 +315,7 @@ func TestRecoverPowerCuts(t *testing.T) {
 					}
 					b.disk = before
 				} else if _, err := disk.Stat(dirs.WAL); ownDisk && dirs.HasCheckpoint(disk) && err != nil {
-					state = "no raft log" // a start rejects this
+					state = "no raft log" // the member refuses to start
 				}
 				seen[state]++
 				if _, ok := util(disk, "apply", "plan", dataDir, "--yes"); !ok || state == "" || whose(disk) != p.NewCluster {

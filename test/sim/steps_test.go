@@ -91,7 +91,7 @@ func (s *scene) overwrite() {
 	})
 }
 
-// cutWhileStarting starts a member and stops its power before a step of its disk. It returns false
+// cutWhileStarting starts a member and cuts its power before a step of its disk. It returns false
 // if the member caught up before that step.
 func (s *scene) cutWhileStarting(b *box, step int) (reached bool) {
 	s.t.Helper()

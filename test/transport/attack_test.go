@@ -101,7 +101,7 @@ func (c attack) against(t *testing.T, engine string) string {
 }
 
 // gone waits until the calls and goroutines of the attackers have ended. Some goroutines may stay:
-// workers that wait for the next call, and those of the garbage collector.
+// workers that wait for the next call, and the garbage collector's goroutines.
 func gone(t *testing.T, s *server, before measure) measure {
 	t.Helper()
 	const more = 64
@@ -177,7 +177,7 @@ func (a *attacker) leave() {
 	}
 }
 
-// hold keeps all connections open until holdCalls more calls of the other client were answered.
+// hold keeps all connections open until holdCalls more of the other client's calls have completed.
 func (a *attacker) hold() { a.victim.wait(holdCalls) }
 
 const holdCalls = 20

@@ -14,7 +14,7 @@ var shut = settings{{ID: http2.SettingInitialWindowSize, Val: 0}}
 // readerAttacks returns attacks that request large responses and read little or nothing
 // (CVE-2019-9511, -9517). Each requests more than the memory limit in total.
 func readerAttacks() []attack {
-	answer := body(&testpb.SimpleRequest{ResponseSize: 256 << 10})
+	resp := body(&testpb.SimpleRequest{ResponseSize: 256 << 10})
 	var sizes []*testpb.ResponseParameters
 	for range 64 {
 		sizes = append(sizes, &testpb.ResponseParameters{Size: 64 << 10})
@@ -22,10 +22,10 @@ func readerAttacks() []attack {
 	stream := body(&testpb.StreamingOutputCallRequest{ResponseParameters: sizes}) // 4 MiB of responses
 	widen := func(w *wire) { w.to.WriteWindowUpdate(0, 1<<31-1-65535) }
 	return []attack{
-		// After the requests are handled there are 128 answers of 256 KiB: 32 MiB, and twice as
+		// After the requests are handled there are 128 responses of 256 KiB: 32 MiB, and twice as
 		// much while they are encoded.
 		{"answers not read", 160, flood{connections: 4, rounds: 32, settings: wideOpen, begin: widen, round: func(w *wire) {
-			w.call([]string{ordinaryUnary, inlineUnary}[int(w.next/2)%2], answer)
+			w.call([]string{ordinaryUnary, inlineUnary}[int(w.next/2)%2], resp)
 		}}.run},
 		{"streams not read", 128, flood{connections: 4, rounds: 64, settings: wideOpen, begin: widen, round: func(w *wire) {
 			w.call([]string{ordinaryStreaming, inlineStreaming}[int(w.next/2)%2], stream)
@@ -34,12 +34,12 @@ func readerAttacks() []attack {
 			w.call([]string{ordinaryStreaming, inlineStreaming}[int(w.next/2)%2], stream)
 		}}.run},
 		{"zero windows, answers", 160, flood{connections: 4, rounds: 32, settings: shut, reads: true, round: func(w *wire) {
-			w.call([]string{ordinaryUnary, inlineUnary}[int(w.next/2)%2], answer)
+			w.call([]string{ordinaryUnary, inlineUnary}[int(w.next/2)%2], resp)
 		}}.run},
 		{"pages not read", 128, flood{connections: 4, rounds: 100, settings: shut, reads: true, round: func(w *wire) {
 			w.open(true, ":method", "GET", ":scheme", "http", ":authority", "a", ":path", "/large")
 		}}.run},
-		// All answers fit into the buffers of the sockets. Most of the memory is garbage that was
+		// All responses fit into the buffers of the sockets. Most of the memory is garbage that was
 		// not collected yet.
 		{"readers of a byte at a time", 128, func(a *attacker) {
 			parallel(16, func(int) {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// load is a set of expensive requests to a member: a fixed number, or as many as are answered
+// load is a set of expensive requests to a member: a fixed number, or as many as complete
 // within loadTime.
 type load struct {
 	name     string
@@ -56,7 +56,7 @@ func loads() []load {
 }
 
 // TestCrowd runs some of the loads. It checks results that do not depend on time: the member still
-// runs, its memory stays below the limit, and every call of an ordinary client is answered.
+// runs, its memory stays below the limit, and an ordinary client gets a response to every call.
 func TestCrowd(t *testing.T) {
 	for _, l := range loads() {
 		if !l.short {
@@ -95,7 +95,7 @@ func BenchmarkCrowd(b *testing.B) {
 				b.ReportMetric(float64(o.p99.Milliseconds()), "ms-p99")
 				b.ReportMetric(float64(o.peak), "MiB-peak")
 				b.ReportMetric(o.cpu.Seconds(), "s-CPU")
-				b.Logf("%s; error: %v", o.answers, o.err)
+				b.Logf("%s; error: %v", o.responses, o.err)
 			})
 		}
 		if ours, ok := seen[keelson]; ok {
@@ -105,19 +105,20 @@ func BenchmarkCrowd(b *testing.B) {
 					cells[i] = cell + " : " + cells[i]
 				}
 			}
-			fmt.Printf("| %s | %s | %d | %s | %s |\n", l.name, strings.Join(cells, " | "), l.memory, ours.answers, l.judge(ours))
+			fmt.Printf("| %s | %s | %d | %s | %s |\n",
+				l.name, strings.Join(cells, " | "), l.memory, ours.responses, l.judge(ours))
 		}
 	}
 }
 
 // outcome has the latency of the other client, and the memory and CPU time of the member.
 type outcome struct {
-	slowest, p99 time.Duration // latency of the other client's puts and gets, which run one after the other
+	slowest, p99 time.Duration // latency of the other client's puts and gets, which run one at a time
 	peak         int64         // resident memory, MiB
 	anonymous    int64         // the same without mapped files, sampled every 10 ms
 	machine      time.Duration // longest delay of a process that only sleeps and syncs, see probe
 	cpu          time.Duration
-	answers      string
+	responses    string
 	err          error // the member has exited, or a call of the other client has failed
 }
 
@@ -166,7 +167,7 @@ func (l load) against(t testing.TB, engine string) outcome {
 	}
 	c.victim = v
 	l.run(c)
-	o := outcome{err: v.finish(), answers: c.cuts()}
+	o := outcome{err: v.finish(), responses: c.cuts()}
 	after, err := m.usage()
 	if died := m.died(); died != nil {
 		o.err, after = died, *m.last.Load()

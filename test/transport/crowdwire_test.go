@@ -176,16 +176,16 @@ func (c *crowd) jsonWatch() (still func() error) {
 	if err != nil {
 		panic(err)
 	}
-	answer, err := http.DefaultClient.Do(r)
+	resp, err := http.DefaultClient.Do(r)
 	if err != nil {
 		cancel()
 		return func() error { return err }
 	}
 	ended := make(chan string, 1)
 	go func() {
-		defer answer.Body.Close()
+		defer resp.Body.Close()
 		last := "without an error"
-		for lines := bufio.NewScanner(answer.Body); lines.Scan(); {
+		for lines := bufio.NewScanner(resp.Body); lines.Scan(); {
 			last = lines.Text()
 		}
 		ended <- last
@@ -221,7 +221,7 @@ func (c *crowd) jsonWatchers(n int, create string) {
 }
 
 // push opens n connections. Each sends begin and size bytes, and then nothing, and does not read.
-// If there are more bytes, it sends them after a response of the server to begin.
+// If there are more bytes, it sends them after the server responds to begin.
 func (c *crowd) push(n int, address, begin string, size int, more ...byte) {
 	rest := append(more, strings.Repeat("a", size)...)
 	conns := make([]net.Conn, n)

@@ -20,8 +20,8 @@ import (
 // The echo services return the payloads of requests. In Keelson's engine the second one has inline
 // handlers. Both have the methods
 //
-//	Unary   answers at once
-//	Later   the same; an inline handler answers from another goroutine, many calls at once
+//	Unary   responds immediately
+//	Later   the same; an inline handler responds from another goroutine, many calls at once
 //	Stream  one response for each message
 //	Tell    returns what the handler can read about the call
 const (

@@ -143,7 +143,7 @@ func visit(t *testing.T, s *server, secure bool, patience time.Duration, section
 }
 
 // TestH2spec compares the verdicts of the engines. It also runs with net/http, because grpc-go
-// answers a GET without a body, so that some cases are skipped.
+// responds to a GET without a body, so that some cases are skipped.
 func TestH2spec(t *testing.T) {
 	for _, security := range []string{"plaintext", "tls"} {
 		t.Run(security, func(t *testing.T) {

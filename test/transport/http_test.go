@@ -19,7 +19,7 @@ import (
 )
 
 // TestHTTP fetches pages with net/http's client over HTTP/2, in plaintext with prior knowledge and
-// with TLS. It compares the answers with those of net/http's server.
+// with TLS. It compares the responses with the ones from net/http's server.
 func TestHTTP(t *testing.T) {
 	names := []string{netHTTP}
 	if slices.Contains(engines(t), keelson) {
@@ -36,7 +36,7 @@ func TestHTTP(t *testing.T) {
 				t.Logf("%s: %s", names[0], want)
 				for i, s := range servers[1:] {
 					if got := c.ask(t, s.browser(t, security == "tls")); got != want {
-						t.Errorf("%s: %s", names[i+1], got)
+						t.Errorf("%s: got %s, want %s", names[i+1], got, want)
 					}
 				}
 			})
@@ -69,23 +69,23 @@ func (s *server) browser(t *testing.T, secure bool) browser {
 }
 
 // tell returns a response as text, without values that always differ.
-func (b browser) tell(answer *http.Response, err error) string {
+func (b browser) tell(resp *http.Response, err error) string {
 	if err != nil {
 		return "error " + strings.ReplaceAll(err.Error(), b.base, "")
 	}
-	defer answer.Body.Close()
-	content, err := io.ReadAll(answer.Body)
+	defer resp.Body.Close()
+	content, err := io.ReadAll(resp.Body)
 	text := strings.ReplaceAll(string(content), strings.SplitAfter(b.base, "//")[1], "ADDRESS")
 	if len(content) > 500 {
 		text = fmt.Sprintf("%d bytes with sum %x", len(content), sha256.Sum256(content))
 	}
 	var header []string
-	for _, name := range slices.Sorted(maps.Keys(answer.Header)) {
+	for _, name := range slices.Sorted(maps.Keys(resp.Header)) {
 		if name == "Date" {
 			header = append(header, name) // without its value
 			continue
 		}
-		header = append(header, fmt.Sprintf("%s=%q", name, answer.Header[name]))
+		header = append(header, fmt.Sprintf("%s=%q", name, resp.Header[name]))
 	}
 	var stream http2.StreamError
 	if errors.As(err, &stream) {
@@ -93,10 +93,10 @@ func (b browser) tell(answer *http.Response, err error) string {
 	}
 	return fmt.Sprintf(
 		"%s %s %v length=%d body=%q err=%v",
-		answer.Proto,
-		answer.Status,
+		resp.Proto,
+		resp.Status,
 		header,
-		answer.ContentLength,
+		resp.ContentLength,
 		text,
 		err,
 	)
@@ -166,22 +166,22 @@ func converseWith(t *testing.T, b browser) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := b.Do(request)
+	resp, err := b.Do(request)
 	if err != nil {
-		return b.tell(answer, err)
+		return b.tell(resp, err)
 	}
-	defer answer.Body.Close()
+	defer resp.Body.Close()
 	var received []string
 	for _, word := range []string{"one", "two", "three"} {
 		io.WriteString(w, word)
 		buffer := make([]byte, len(word)+2)
-		if _, err := io.ReadFull(answer.Body, buffer); err != nil {
+		if _, err := io.ReadFull(resp.Body, buffer); err != nil {
 			t.Fatal(err)
 		}
 		received = append(received, string(buffer))
 	}
 	w.Close()
-	return fmt.Sprint(received) + b.tell(answer, nil)
+	return fmt.Sprint(received) + b.tell(resp, nil)
 }
 
 // giveUp cancels a request during its response. The next request on the connection must still work.
@@ -191,15 +191,15 @@ func giveUp(t *testing.T, b browser) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := b.Do(request)
+	resp, err := b.Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}
-	io.ReadFull(answer.Body, make([]byte, 1000))
+	io.ReadFull(resp.Body, make([]byte, 1000))
 	cancel()
 	// The client may return the rest of the received bytes, or an error.
-	io.Copy(io.Discard, answer.Body)
-	answer.Body.Close()
+	io.Copy(io.Discard, resp.Body)
+	resp.Body.Close()
 	return "given up, then " + b.request(t, "GET", "/health", nil)
 }
 

@@ -36,12 +36,12 @@ func inlineUnaryCall(c *grpcserver.Call) {
 		c.Fail(err)
 		return
 	}
-	answer := body(&testpb.SimpleResponse{Payload: &testpb.Payload{Body: make([]byte, in.ResponseSize)}})
-	if len(answer) < 4096 {
-		c.Reply(answer)
+	resp := body(&testpb.SimpleResponse{Payload: &testpb.Payload{Body: make([]byte, in.ResponseSize)}})
+	if len(resp) < 4096 {
+		c.Reply(resp)
 		return
 	}
-	c.ReplyBuffer(mem.SliceBuffer(answer))
+	c.ReplyBuffer(mem.SliceBuffer(resp))
 }
 
 // queueLimit is the number of bytes in the engine's queue at which inline streams wait for the

@@ -40,7 +40,7 @@ func (e *inlineEcho) Message(b []byte) { e.stream.Send(b) }
 func (e *inlineEcho) HalfClosed()      { e.stream.Finish(nil) }
 func (e *inlineEcho) Done(error)       {}
 
-// laterEcho answers calls of all connections from one goroutine, many at once, like the applier of
+// laterEcho responds to calls from all connections from one goroutine, many at once, like the applier of
 // a member.
 type laterEcho struct {
 	wake chan struct{} // has a value if waiting is not empty; its capacity is 1
@@ -55,7 +55,7 @@ type laterCall struct {
 }
 
 func (l *laterEcho) take(c *grpcserver.Call) {
-	c.OnAbandon(func(error) {}) // the call is answered anyway
+	c.OnAbandon(func(error) {}) // the call still gets a response
 	l.mu.Lock()
 	l.waiting = append(l.waiting, laterCall{c, bytes.Clone(c.Message())})
 	l.mu.Unlock()

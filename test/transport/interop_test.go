@@ -64,7 +64,7 @@ func interopOver(t *testing.T, conn *grpc.ClientConn) {
 				continue
 			}
 			err := caught(func() { c.do(ctx, client) })
-			// The client half-closes the stream right after the cancellation. A fast server answers
+			// The client half-closes the stream right after the cancellation. A fast server responds to
 			// that, and a slow client accepts the response.
 			for tries := 1; err != nil && c.name == "cancel_after_begin" && tries < 10; tries++ {
 				err = caught(func() { c.do(ctx, client) })
@@ -98,16 +98,16 @@ func TestTell(t *testing.T) {
 						5*time.Hour,
 					)
 					defer cancel()
-					answer := new(testgrpc.Payload)
-					if err := conn.Invoke(ctx, "/"+service+"/Tell", answer, answer); err != nil {
+					resp := new(testgrpc.Payload)
+					if err := conn.Invoke(ctx, "/"+service+"/Tell", resp, resp); err != nil {
 						t.Fatalf("%s: %v", engine, err)
 					}
-					got := strings.ReplaceAll(string(answer.Body), conn.Target()[len("passthrough:///"):], "ADDRESS")
+					got := strings.ReplaceAll(string(resp.Body), conn.Target()[len("passthrough:///"):], "ADDRESS")
 					if i == 0 {
 						want = got
 						t.Log(want)
 					} else if got != want {
-						t.Errorf("%s: %s", engine, got)
+						t.Errorf("%s: got %s, want %s", engine, got, want)
 					}
 				}
 			})

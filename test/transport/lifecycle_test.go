@@ -30,7 +30,7 @@ func TestShutdown(t *testing.T) {
 			t.Log(transcripts[0])
 			for i, text := range transcripts[1:] {
 				if text != transcripts[0] {
-					t.Errorf("%s: %s", engines(t)[i+1], text)
+					t.Errorf("%s: got %s, want %s", engines(t)[i+1], text, transcripts[0])
 				}
 			}
 		})
@@ -137,8 +137,8 @@ func stopGracefully(t *testing.T, s *server, method string) string {
 // TestKeepAlive checks that the server pings an idle client. If there is no response, it ends the connection.
 func TestKeepAlive(t *testing.T) {
 	for _, engine := range engines(t) {
-		for _, answers := range []bool{true, false} {
-			t.Run(fmt.Sprintf("%s/answers %v", engine, answers), func(t *testing.T) {
+		for _, responses := range []bool{true, false} {
+			t.Run(fmt.Sprintf("%s/answers %v", engine, responses), func(t *testing.T) {
 				t.Parallel()
 				w, err := dialWire(start(t, serverConfig{Engine: engine, Streams: 100, Restless: true}).Plain, nil)
 				if err != nil {
@@ -150,20 +150,20 @@ func TestKeepAlive(t *testing.T) {
 				for pings := 0; pings < 3; {
 					f, err := w.from.ReadFrame()
 					if err != nil {
-						if answers || pings == 0 {
+						if responses || pings == 0 {
 							t.Errorf("cut off after %d pings: %v", pings, err)
 						}
 						return
 					}
 					if p, ok := f.(*http2.PingFrame); ok && !p.IsAck() {
 						pings++
-						if answers {
+						if responses {
 							w.to.WritePing(true, p.Data)
 							w.flush()
 						}
 					}
 				}
-				if !answers {
+				if !responses {
 					t.Error("pinged again instead of being cut off")
 				}
 			})

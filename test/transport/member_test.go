@@ -123,7 +123,7 @@ func (m *member) guard(over chan struct{}) {
 		case <-tick.C:
 			u, err := m.usage()
 			if err != nil || u.RSS == 0 {
-				continue // it has ended
+				continue // it has exited
 			}
 			m.last.Store(&u)
 			if most := m.anonymous.Load(); u.Anonymous > most {

@@ -27,7 +27,7 @@ func TestMetadata(t *testing.T) {
 					key, value, size := r.IntN(6), r.IntN(3), []int{0, 1, 10, 300}[r.IntN(4)]
 					name, sent := fmt.Sprintf("x-key-%d", key), fmt.Sprintf("%d-%s", value, strings.Repeat("v", size))
 					service := []string{echoService, inlineEchoService}[r.IntN(2)]
-					answer := new(testpb.Payload)
+					resp := new(testpb.Payload)
 					ctx := t.Context()
 					if r.IntN(4) > 0 {
 						ctx = metadata.AppendToOutgoingContext(ctx, name, sent)
@@ -39,11 +39,11 @@ func TestMetadata(t *testing.T) {
 						ctx, cancel = context.WithTimeout(ctx, responseTimeout)
 						defer cancel()
 					}
-					if err := conn.Invoke(ctx, "/"+service+"/Tell", new(testpb.Payload), answer); err != nil {
+					if err := conn.Invoke(ctx, "/"+service+"/Tell", new(testpb.Payload), resp); err != nil {
 						t.Error(err)
 						return
 					}
-					text := string(answer.Body)
+					text := string(resp.Body)
 					if name != "" && !strings.Contains(text, fmt.Sprintf(" %s=%q", name, []string{sent})) ||
 						strings.Count(text, " x-key-") != min(1, len(name)) || !strings.Contains(text, "method=/"+service+"/Tell ") {
 						t.Errorf("sent %q %q to %s, and its handler knows: %s", name, sent, service, text)

@@ -62,7 +62,7 @@ func pages() http.Handler {
 	return m
 }
 
-// converse answers each part of the request's body before it reads the next one, like a watch
+// converse responds to each part of the request's body before it reads the next one, like a watch
 // through the JSON gateway. It ends with the request.
 func converse(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)

@@ -72,7 +72,7 @@ func (w *wire) readResponses(streams, size int) error {
 		w.SetReadDeadline(deadline())
 		f, err := w.from.ReadFrame()
 		if err != nil {
-			return fmt.Errorf("after %d of %d answers: %w", streams-open, streams, err)
+			return fmt.Errorf("after %d of %d responses: %w", streams-open, streams, err)
 		}
 		switch f := f.(type) {
 		case *http2.DataFrame:
@@ -86,7 +86,7 @@ func (w *wire) readResponses(streams, size int) error {
 				return fmt.Errorf("stream %d ends after %d bytes: %w", f.StreamID, got[f.StreamID], io.ErrUnexpectedEOF)
 			}
 		case *http2.RSTStreamFrame, *http2.GoAwayFrame:
-			return fmt.Errorf("%v instead of an answer", f)
+			return fmt.Errorf("got %v, want a response", f)
 		}
 	}
 	return nil

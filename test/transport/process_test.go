@@ -23,9 +23,9 @@ type server struct {
 	cmd    *exec.Cmd
 	said   *tail // standard error
 
-	mu      sync.Mutex // held during a command
-	stdin   io.WriteCloser
-	answers *json.Decoder
+	mu        sync.Mutex // held during a command
+	stdin     io.WriteCloser
+	responses *json.Decoder
 }
 
 // start runs an engine until the end of the test. The test fails if the engine has ended before.
@@ -50,7 +50,7 @@ func start(t testing.TB, c serverConfig) *server {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	s.answers = json.NewDecoder(stdout)
+	s.responses = json.NewDecoder(stdout)
 	t.Cleanup(func() {
 		s.stdin.Close()
 		if err := s.wait(); err != nil {
@@ -71,13 +71,13 @@ func (s *server) wait() error {
 
 func (s *server) decode(v any) error {
 	done := make(chan error, 1)
-	go func() { done <- s.answers.Decode(v) }()
+	go func() { done <- s.responses.Decode(v) }()
 	select {
 	case err := <-done:
 		return err
 	case <-time.After(responseTimeout):
 		s.cmd.Process.Kill()
-		return fmt.Errorf("no answer within %v", responseTimeout)
+		return fmt.Errorf("no response within %v", responseTimeout)
 	}
 }
 

@@ -55,8 +55,8 @@ func serveUntilTold() error {
 	}
 	s := e.serve(config, plain, secure)
 	stopped := new(atomic.Bool)
-	answers := json.NewEncoder(os.Stdout)
-	if err := answers.Encode(address{plain.Addr().String(), secure.Addr().String(), certificate}); err != nil {
+	responses := json.NewEncoder(os.Stdout)
+	if err := responses.Encode(address{plain.Addr().String(), secure.Addr().String(), certificate}); err != nil {
 		return err
 	}
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
@@ -84,7 +84,7 @@ func serveUntilTold() error {
 			return err
 		}
 		m.Stopped = stopped.Load()
-		if err := answers.Encode(m); err != nil {
+		if err := responses.Encode(m); err != nil {
 			return err
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
 
-// victim is the ordinary client during an attack. It repeats its calls, one after the other. Every
-// call must be answered.
+// victim is the ordinary client during an attack. It repeats its calls, one at a time. Every
+// call must get a response.
 type victim struct {
 	calls []func(context.Context) error
 	every time.Duration // at most one call in this time

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// wire is an HTTP/2 connection that can send any frames, also invalid ones. flush writes the
+// wire is an HTTP/2 connection that can send any frames, including invalid ones. flush writes the
 // collected frames. One goroutine writes, and at most one other reads.
 type wire struct {
 	net.Conn
@@ -110,7 +110,7 @@ var mark = [8]byte{'t', 'h', 'e', ' ', 'e', 'n', 'd', '!'}
 
 // ear reads a connection in the background.
 type ear struct {
-	marked chan struct{} // closed when mark was answered
+	marked chan struct{} // closed when mark is acknowledged
 	ended  chan struct{} // closed when the connection has ended
 	why    string        // after ended: the code of a GOAWAY, or "cut"
 }

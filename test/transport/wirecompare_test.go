@@ -29,7 +29,7 @@ func TestWire(t *testing.T) {
 				}
 				got := exchange(t, s, c)
 				if got != expected && (c.also == "" || got != c.also && want != c.also) {
-					t.Errorf("%s: %s", names[i+1], got)
+					t.Errorf("%s: got %s, want %s", names[i+1], got, expected)
 				}
 			}
 		})
