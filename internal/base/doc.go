@@ -1,6 +1,6 @@
-// Package base has the basic types of the store, so that different numbers cannot be mixed up:
-// a raft index is not a revision, a member ID is not a lease ID. It imports no other package of
-// this module, so every package may import it. It has no goroutine and no files.
+// Package base defines the store's basic types, so that different kinds of numbers cannot be confused:
+// a raft index is not a revision, and a member ID is not a lease ID. It imports no other package in
+// this module, so every package may import it. It starts no goroutines and uses no files.
 //
 // # Subsystem
 //

@@ -8,14 +8,14 @@ type Index uint64
 // Term is a raft term. 0 is no term.
 type Term uint64
 
-// MemberID identifies a member; 0 is no member. It is computed from the peer URLs, see package
-// member, and never changes.
+// MemberID identifies a member; 0 means no member. It is computed from the peer URLs (see package
+// membership) and never changes.
 type MemberID uint64
 
 // ClusterID identifies a cluster; 0 is no cluster.
 type ClusterID uint64
 
-// LeaseID identifies a lease; 0 is no lease. Clients may choose any other value, also a
+// LeaseID identifies a lease; 0 means no lease. Clients may choose any other value, including a
 // negative one.
 type LeaseID int64
 

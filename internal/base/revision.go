@@ -6,9 +6,9 @@ import (
 	"fmt"
 )
 
-// Revision identifies one change of one key. Main is the store revision of its transaction: an
-// empty store has 1, the first write creates 2. Sub counts the changes in the transaction from
-// 0. The zero Revision is none.
+// Revision identifies one change to one key. Main is the store revision of the transaction; an empty
+// store is at revision 1, so the first write creates revision 2. Sub numbers the changes within the
+// transaction, starting at 0. The zero Revision means no revision.
 type Revision struct {
 	Main int64
 	Sub  int64

@@ -6,14 +6,14 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Pool has a size for each power of two from 256 bytes to 1 MiB. In grpc's own pool nothing
-// is between 32 KiB and 1 MiB, so a message of 33 KiB takes 1 MiB, all of which is cleared.
+// Pool has a tier for each power of two from 256 bytes to 1 MiB. gRPC's own pool has no tier between
+// 32 KiB and 1 MiB, so there a 33 KiB message takes, and has to clear, a 1 MiB buffer.
 var Pool = newPool()
 
 func newPool() mem.BufferPool {
 	p, err := mem.NewBinaryTieredBufferPool(8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20)
 	if err != nil {
-		panic(fmt.Sprintf("buffers: %v", err)) // a size that no slice can have
+		panic(fmt.Sprintf("bufpool: %v", err)) // only possible for a size that no slice can have
 	}
 	return p
 }

@@ -1,3 +1,3 @@
-// Package bufpool has the pool that messages on their way to and from clients take their
-// memory from. It owns no goroutine.
+// Package bufpool provides the buffer pool for messages sent to and received from clients. It starts no
+// goroutines.
 package bufpool

@@ -1,4 +1,4 @@
-// Package clock gives access to the time. No other package may call time.Now or create timers.
-// The process uses Real, tests and the simulator a clock of internal/testing/fakeclock. Long work
-// shares its processor with a Yielder. The package has no goroutine and no files.
+// Package clock abstracts the passage of time. No other package may call time.Now or create timers.
+// Production code uses Real, while tests and the simulator use internal/testing/fakeclock. Long-running
+// work shares its CPU through a Yielder. The package starts no goroutines and uses no files.
 package clock

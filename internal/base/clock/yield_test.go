@@ -5,7 +5,8 @@ import (
 	"time"
 )
 
-// TestYieldOnABusyMachine: a second of work takes half as long again, however long others run.
+// TestYieldOnABusyMachine checks that yielding stretches a second of work to about 1.5 s, no matter how
+// long other threads run.
 func TestYieldOnABusyMachine(t *testing.T) {
 	start := time.Unix(1, 0)
 	now := start

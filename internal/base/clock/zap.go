@@ -6,8 +6,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// ForLogs returns c for zap.WithClock. Tickers are the system's: zap needs them only to flush
-// buffers, which are not used here.
+// ForLogs adapts c for zap.WithClock. Tickers still come from the system clock, because zap needs them
+// only to flush buffered writers, which we do not use.
 func ForLogs(c Clock) zapcore.Clock { return logClock{zapcore.DefaultClock, c} }
 
 type logClock struct {

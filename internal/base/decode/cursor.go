@@ -2,8 +2,8 @@ package decode
 
 import "encoding/binary"
 
-// Cursor decodes from the front of B. If something is missing, Bad is set, B is empty and all
-// that follows is zero.
+// Cursor decodes values from the front of B. If the input is truncated or malformed, the Cursor sets Bad
+// and empties B, and all later calls return zero values.
 type Cursor struct {
 	B   []byte
 	Bad bool
@@ -16,7 +16,7 @@ func (c *Cursor) Uvarint() uint64 {
 		c.B = c.B[1:]
 		return uint64(v)
 	}
-	return c.longUvarint() // a function of its own makes the usual case 7 % faster
+	return c.longUvarint() // moving the slow path out of line makes the common case 7% faster
 }
 
 func (c *Cursor) longUvarint() uint64 {
@@ -29,7 +29,7 @@ func (c *Cursor) longUvarint() uint64 {
 	return v
 }
 
-// Number decodes a varint that is a length or count: at most 1<<62.
+// Number decodes a varint that represents a length or a count. Values above 1<<62 are invalid.
 func (c *Cursor) Number() int64 {
 	v := c.Uvarint()
 	if v > 1<<62 {

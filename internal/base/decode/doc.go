@@ -1,3 +1,3 @@
-// Package decode reads the numbers and bytes of the project's own file formats. It has no
-// goroutine and no files.
+// Package decode reads the integers and byte strings in Keelson's own file formats. It starts no
+// goroutines and uses no files.
 package decode

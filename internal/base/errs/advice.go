@@ -1,10 +1,10 @@
 package errs
 
-// Advice is an error that prevents a start, with instructions for the operator.
+// Advice is an error that prevents startup, together with instructions for the operator.
 type Advice struct {
-	// Err is for the log. It often has the text of etcd, which scripts search for.
+	// Err is written to the log. It often uses etcd's wording, which scripts search for.
 	Err error
-	// Cause explains the error; empty means that its text is enough.
+	// Cause explains the error. It is empty if Err needs no explanation.
 	Cause string
 	// Next is what the operator should do.
 	Next string

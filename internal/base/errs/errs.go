@@ -23,8 +23,8 @@ const (
 	Unauthenticated    Code = 16
 )
 
-// Error is an error for clients. Compare it with errors.Is. Each text exists only once, in this
-// package.
+// Error is an error that is sent to clients. Compare it with errors.Is. Each text is defined only once,
+// in this package.
 type Error struct {
 	Code Code
 	Text string
@@ -32,7 +32,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Text }
 
-// New returns an error that is not in the table, for a text with a value.
+// New returns an error that is not predefined, such as one whose text includes a value.
 func New(code Code, text string) *Error { return &Error{Code: code, Text: text} }
 
 // The errors of the v3 API (api/v3rpc/rpctypes in etcd). Two of them are sent as Unknown,
@@ -136,13 +136,13 @@ var (
 	ErrRawDeadline        = &Error{DeadlineExceeded, "context deadline exceeded"}
 )
 
-// Texts of cancel_reason in a watch response; they are no gRPC status.
+// Values of cancel_reason in a watch response. They are not gRPC statuses.
 const (
 	ReasonEmptyRange  = "mvcc: watcher range is empty"
 	ReasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 )
 
-// All returns the table. Tests check that it is complete and has no duplicates.
+// All returns the table of predefined errors. Tests check that it is complete and has no duplicates.
 func All() []*Error {
 	return []*Error{
 		ErrEmptyKey,
@@ -222,8 +222,8 @@ func All() []*Error {
 	}
 }
 
-// Refusals of package admission. Clients retry ErrOverloaded by themselves, so it is only for reads.
-// Its text is not etcd's, which clientv3 maps to ResourceExhausted.
+// Errors with which package admission rejects requests. Clients retry ErrOverloaded automatically, so it
+// is used only for reads. Its text differs from etcd's, which clientv3 would map to ResourceExhausted.
 var (
 	ErrOverLimit  = &Error{ResourceExhausted, ErrRequestTooManyRequests.Text}
 	ErrOverloaded = &Error{Unavailable, ErrRequestTooManyRequests.Text + ", try again"}

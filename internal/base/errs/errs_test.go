@@ -9,8 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestTextsAreUnique: clients recognise an error by its text, so no two errors may have the
-// same.
+// TestTextsAreUnique checks that no two errors share a text, because clients recognize errors by text.
 func TestTextsAreUnique(t *testing.T) {
 	seen := map[string]bool{}
 	for _, e := range All() {
@@ -21,7 +20,7 @@ func TestTextsAreUnique(t *testing.T) {
 	}
 }
 
-// TestOfficialClientKnowsEveryText compares the table with that of the client library.
+// TestOfficialClientKnowsEveryText compares our table of errors with the client library's.
 func TestOfficialClientKnowsEveryText(t *testing.T) {
 	unknown := map[*Error]bool{
 		ErrInvalidClientAPIVersion: true, ErrWatchCanceled: true, ErrPermissionNotGiven: true,

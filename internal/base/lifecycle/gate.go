@@ -9,8 +9,8 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Gate is shut while something is under way that others wait for. The zero value is
-// open. All methods may be called from any goroutine.
+// Gate lets goroutines wait for an operation to finish. It is shut while the operation is in progress.
+// The zero value is open. All methods may be called from any goroutine.
 type Gate struct {
 	mu   sync.Mutex
 	shut chan struct{} // closed when the gate opens; nil while it is open
@@ -44,7 +44,8 @@ func (g *Gate) opens() <-chan struct{} {
 	return g.shut
 }
 
-// Await waits until a gate is open. Its error is ErrStopped, or says how ctx ended.
+// Await waits until gate is open. It returns ErrStopped if the group stops first, and the result of
+// ContextError if ctx is done first.
 func (g *Group) Await(ctx context.Context, gate *Gate) error {
 	opens := gate.opens()
 	if opens == nil {
@@ -60,7 +61,7 @@ func (g *Group) Await(ctx context.Context, gate *Gate) error {
 	}
 }
 
-// AwaitFor waits until a gate is open, for d at most, and reports whether it is.
+// AwaitFor waits up to d for gate to open and reports whether it did.
 func (g *Group) AwaitFor(ctx context.Context, gate *Gate, d time.Duration) bool {
 	opens := gate.opens()
 	if opens == nil {
@@ -79,7 +80,7 @@ func (g *Group) AwaitFor(ctx context.Context, gate *Gate, d time.Duration) bool 
 }
 
 // ContextError returns the error for a client whose context ended with err before its request
-// was executed. If that is not certain, use WaitError.
+// was executed. If the request may have been executed, use WaitError instead.
 func ContextError(err error) error {
 	switch {
 	case errors.Is(err, errs.ErrStopped):

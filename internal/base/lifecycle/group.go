@@ -11,24 +11,24 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// Group is the goroutines of a member, and waits that end with it. All methods may be
-// called from any goroutine.
+// Group tracks a member's goroutines and provides waits that end when the member stops. All methods may
+// be called from any goroutine.
 type Group struct {
 	clock  clock.Clock
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	mu     sync.Mutex // so that no goroutine is added while Stop waits
 	wg     sync.WaitGroup
-	timers sync.Pool // of stopped ones: each request needs one for its timeout
+	timers sync.Pool // stopped timers, pooled because every request needs one for its timeout
 }
 
-// New makes a group whose waits follow c.
+// New returns a Group that measures time with c.
 func New(c clock.Clock) *Group {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	return &Group{clock: c, ctx: ctx, cancel: cancel}
 }
 
-// Context ends when Stop is called.
+// Context returns a context that is canceled when Stop is called.
 func (g *Group) Context() context.Context { return g.ctx }
 
 // Done is closed when Stop is called.
@@ -37,8 +37,8 @@ func (g *Group) Done() <-chan struct{} { return g.ctx.Done() }
 // Stopping reports whether Stop was called.
 func (g *Group) Stopping() bool { return g.ctx.Err() != nil }
 
-// Go runs f on a goroutine of its own, which profiles show by name. f must return soon
-// after Done. It is not run, and Go returns false, when Stop was called before.
+// Go runs f on a new goroutine, which is labeled with name in profiles. f must return promptly once Done
+// is closed. If Stop has already been called, Go returns false without running f.
 func (g *Group) Go(name string, f func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -61,8 +61,7 @@ func (g *Group) Stop() {
 	g.wg.Wait()
 }
 
-// Timer returns a timer of the group's clock that fires after d. Give it back with
-// Release.
+// Timer returns a timer on the group's clock that fires after d. Pass it to Release when done.
 func (g *Group) Timer(d time.Duration) clock.Timer {
 	if t, ok := g.timers.Get().(clock.Timer); ok {
 		t.Reset(d)
@@ -71,13 +70,13 @@ func (g *Group) Timer(d time.Duration) clock.Timer {
 	return g.clock.NewTimer(d)
 }
 
-// Release stops a timer and keeps it for another Timer.
+// Release stops a timer and keeps it for reuse by Timer.
 func (g *Group) Release(t clock.Timer) {
 	t.Stop()
 	g.timers.Put(t)
 }
 
-// Sleep waits for d; false when ctx or the group ends first.
+// Sleep waits for d. It returns false if ctx is done or the group stops first.
 func (g *Group) Sleep(ctx context.Context, d time.Duration) bool {
 	t := g.Timer(d)
 	defer g.Release(t)
@@ -108,8 +107,7 @@ func (g *Group) WithTimeout(ctx context.Context, d time.Duration) (context.Conte
 	return ctx, func() { cancel(context.Canceled) }
 }
 
-// Cause says how a context ended: ErrStopped if it belongs to a group that was stopped,
-// else as ctx.Err does.
+// Cause returns ErrStopped if ctx was canceled because its group stopped, and ctx.Err() otherwise.
 func Cause(ctx context.Context) error {
 	if errors.Is(context.Cause(ctx), errs.ErrStopped) {
 		return errs.ErrStopped
@@ -129,7 +127,7 @@ func WaitError(ctx context.Context) error {
 	return errs.ErrCanceled
 }
 
-// Signal leaves a token in a channel with room for one, unless there is one already.
+// Signal sends on c, a channel with capacity 1, unless a signal is already pending. It never blocks.
 func Signal(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:

@@ -8,7 +8,7 @@ import (
 	"unicode/utf8"
 )
 
-// maxKeyBytes is how much of a key Key shows.
+// maxKeyBytes is the length at which Key truncates a key.
 const maxKeyBytes = 512
 
 // Key formats a key or a name. If it has quotes, backslashes or bytes that are not printable, it is

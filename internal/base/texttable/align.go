@@ -6,9 +6,9 @@ import (
 	"unicode/utf8"
 )
 
-// Align returns rows with aligned columns, two spaces apart, without a box. The columns of left are
-// aligned to the left, the others, which are numbers, to the right. A row may be shorter than the
-// first.
+// Align formats rows as columns separated by two spaces, without a box. The columns whose indexes are
+// listed in left are left-aligned; the others hold numbers and are right-aligned. A row may be shorter
+// than the first row.
 func Align(rows [][]string, left ...int) string {
 	widths := columnWidths(rows)
 	var b strings.Builder
@@ -28,22 +28,22 @@ func columnWidths(rows [][]string) []int {
 	return widths
 }
 
-// pad returns a row with each cell cut or filled to the width of its column.
+// pad formats a row, truncating or padding each cell to the width of its column.
 func pad(row []string, widths, left []int) string {
 	cells := make([]string, len(row))
 	for i, cell := range row {
 		cell = Cut(cell, widths[i])
-		room := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
+		padding := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
 		if slices.Contains(left, i) {
-			cells[i] = cell + room
+			cells[i] = cell + padding
 		} else {
-			cells[i] = room + cell
+			cells[i] = padding + cell
 		}
 	}
 	return strings.Join(cells, "  ")
 }
 
-// Cut returns a text with width runes at most. It replaces the middle by "…".
+// Cut shortens s to at most width runes by replacing its middle with "…".
 func Cut(s string, width int) string {
 	if utf8.RuneCountInString(s) <= width {
 		return s

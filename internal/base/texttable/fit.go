@@ -10,7 +10,7 @@ import (
 	"golang.org/x/term"
 )
 
-// Width returns the number of columns of a terminal, at least 40; and 160 for any other writer.
+// Width returns the width of out if it is a terminal, but at least 40. For other writers it returns 160.
 func Width(out io.Writer) int {
 	if f, ok := out.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
@@ -23,8 +23,8 @@ func Width(out io.Writer) int {
 // narrowest is the width below which Fit does not cut a column.
 const narrowest = 16
 
-// Fit is Align for a terminal of that width. It cuts the widest columns of left until the rows fit.
-// notes[i], unless it is empty or missing, follows row i after an arrow: beside it, or else below.
+// Fit is like Align, but truncates the widest left-aligned columns until the rows fit the given width.
+// A nonempty notes[i] follows row i after an arrow, on the same line if it fits and below it otherwise.
 func Fit(rows [][]string, notes []string, width int, left ...int) string {
 	widths := columnWidths(rows)
 	total := 2 * (len(widths) - 1)
@@ -54,8 +54,8 @@ func Fit(rows [][]string, notes []string, width int, left ...int) string {
 	return b.String()
 }
 
-// Wrap breaks text at spaces into lines of that width. The first line begins with prefix, the others
-// are indented. An empty text has no lines.
+// Wrap breaks text at spaces into lines of the given width. The first line begins with prefix, and the
+// others are indented. If text is empty, so is the result.
 func Wrap(prefix, text string, width int) string {
 	words := strings.Fields(text)
 	if len(words) == 0 {

@@ -5,12 +5,12 @@ import (
 	"unicode/utf8"
 )
 
-// Draw draws a box. Each row has as many cells as the header:
+// Draw draws a table in a box. Each row must have as many cells as the header:
 //
 //	┌────┬────┐
-//	│ ID │ B  │   headings centred
+//	│ ID │ B  │   headings are centered
 //	├────┼────┤
-//	│  1 │ xx │   cells to the right
+//	│  1 │ xx │   cells are right-aligned
 //	└────┴────┘
 func Draw(header []string, rows [][]string) string {
 	widths := make([]int, len(header))
@@ -31,22 +31,22 @@ func Draw(header []string, rows [][]string) string {
 		}
 		b.WriteString(right + "\n")
 	}
-	line := func(cells []string, leftShare func(room int) int) {
+	line := func(cells []string, leftShare func(padding int) int) {
 		for i, cell := range cells {
-			room := widths[i] - utf8.RuneCountInString(cell)
-			left := leftShare(room)
-			b.WriteString("│ " + strings.Repeat(" ", left) + cell + strings.Repeat(" ", room-left) + " ")
+			padding := widths[i] - utf8.RuneCountInString(cell)
+			left := leftShare(padding)
+			b.WriteString("│ " + strings.Repeat(" ", left) + cell + strings.Repeat(" ", padding-left) + " ")
 		}
 		b.WriteString("│\n")
 	}
 
 	rule("┌", "┬", "┐")
-	line(header, func(room int) int { return room / 2 })
+	line(header, func(padding int) int { return padding / 2 })
 	if len(rows) > 0 {
 		rule("├", "┼", "┤")
 	}
 	for _, row := range rows {
-		line(row, func(room int) int { return room })
+		line(row, func(padding int) int { return padding })
 	}
 	rule("└", "┴", "┘")
 	return b.String()

@@ -7,8 +7,8 @@ import (
 	"runtime/debug"
 )
 
-// Mappings are read at random positions (MADV_RANDOM): the kernel then reads only the page that
-// is needed, without readahead. Use WillNeed before reading more.
+// Mappings are set up for random access (MADV_RANDOM), so the kernel reads only the page that is needed,
+// without readahead. Call WillNeed before reading a larger range.
 
 // WillNeed starts reading [from, to) of a mapping made by Map from disk and returns at once.
 // For data in the page cache it takes some microseconds per megabyte. It does nothing on
@@ -21,16 +21,16 @@ func WillNeed(mapped []byte, from, to int64) {
 	}
 }
 
-// Resident reports whether byte at of a mapping made by Map is in the page cache, so that
-// reading it does not wait for the disk. It returns true if that is unknown.
+// Resident reports whether the byte at the given offset of a mapping made by Map is in the page cache,
+// so that reading it will not wait for the disk. It returns true if it cannot tell.
 func Resident(mapped []byte, at int64) bool {
 	from := at / int64(os.Getpagesize()) * int64(os.Getpagesize())
 	return from < 0 || from >= int64(len(mapped)) || resident(mapped[from:])
 }
 
-// ReadMapped calls read, which reads memory of File.Map. An I/O error, or a file truncated by
-// another process, causes a fault there (SIGBUS on Linux). ReadMapped returns it as an error;
-// otherwise it would end the process.
+// ReadMapped calls read, which accesses memory returned by File.Map. An I/O error, or truncation of the
+// file by another process, causes a memory fault (SIGBUS on Linux) that would normally crash the
+// process. ReadMapped returns the fault as an error instead.
 func ReadMapped(read func() error) (err error) {
 	old := debug.SetPanicOnFault(true)
 	defer func() {

@@ -11,8 +11,8 @@ import (
 // permanently and stop a healthy member.
 type Retrying struct {
 	FS
-	// Retry is called with such an error. It waits, and returns true to retry, or false if the
-	// member is stopping: the call is then made once more.
+	// Retry is called with such an error. It waits and then returns true to keep retrying, or false if
+	// the member is stopping, in which case the call is attempted one last time.
 	Retry func(err error) bool
 }
 
@@ -21,7 +21,7 @@ func TooManyFiles(err error) bool {
 	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)
 }
 
-// try makes a call until it has a file descriptor.
+// try repeats a call until it no longer fails for lack of file descriptors.
 func (p *Retrying) try(call func() error) error {
 	for {
 		err := call()

@@ -6,8 +6,8 @@ import (
 	"io/fs"
 )
 
-// Errors of every FS, wrapped in *fs.PathError if there is a path. The others are
-// fs.ErrNotExist and fs.ErrExist.
+// Errors that any FS may return, in addition to fs.ErrNotExist and fs.ErrExist. They are wrapped in
+// *fs.PathError if there is a path.
 var (
 	// ErrNoSpace means that the disk or the quota is full (ENOSPC, EDQUOT).
 	ErrNoSpace = errors.New("no space left on device")
@@ -37,7 +37,7 @@ type FS interface {
 	OpenReadWrite(name string) (File, error)
 	// Remove removes a file or an empty directory.
 	Remove(name string) error
-	// RemoveAll removes a directory with its content; a missing one is no error.
+	// RemoveAll removes a directory and its contents. It is not an error if the directory does not exist.
 	RemoveAll(name string) error
 	// Rename atomically renames oldName to newName and replaces an existing file. It is durable
 	// after SyncDir of newName's directory.

@@ -14,8 +14,8 @@ func Move(fsys FS, from, to string) error {
 	return SyncError(fsys.SyncDir(path.Dir(to)))
 }
 
-// SyncError hides ErrNoSpace in the error of a sync, because callers try again after that one. But the
-// kernel may have dropped the data, and a second sync would succeed.
+// SyncError hides ErrNoSpace in the error from a sync, because callers retry after ErrNoSpace. Retrying a
+// sync is unsafe: the kernel may have dropped the data, and the second sync would still succeed.
 func SyncError(err error) error {
 	if errors.Is(err, ErrNoSpace) {
 		return errors.New(err.Error())
@@ -23,8 +23,8 @@ func SyncError(err error) error {
 	return err
 }
 
-// SyncParents makes the path to a directory durable. Any part of it may be new. It returns only I/O errors
-// and a lack of space or descriptors: directories that others have created may be read-only or unreadable.
+// SyncParents makes the path to dir durable, since any part of it may be new. It reports only I/O errors
+// and a lack of space or descriptors, because directories created by others may be read-only or unreadable.
 func SyncParents(fsys FS, dir string) error {
 	for parent := path.Dir(dir); parent != dir; dir, parent = parent, path.Dir(parent) {
 		if err := fsys.SyncDir(parent); errors.Is(err, syscall.EIO) || errors.Is(err, ErrNoSpace) || TooManyFiles(err) {

@@ -110,7 +110,7 @@ func (OS) FreeBytes(dir string) (int64, error) {
 	return n, nil
 }
 
-// osFile is an open file. It is immutable; the kernel serialises concurrent calls.
+// osFile is an open file. It is immutable; the kernel serializes concurrent calls.
 type osFile struct {
 	f    *os.File
 	raw  syscall.RawConn // keeps the descriptor from being reused during a call
@@ -189,7 +189,7 @@ func (f *osFile) restoreLength(size int64) error {
 	return f.Truncate(size)
 }
 
-// zeroChunkBytes makes the cost of system calls small.
+// zeroChunkBytes is large enough to make the system call overhead negligible.
 const zeroChunkBytes = 256 << 10
 
 // writeZeros extends the file from its length from to size by writing zeros, which allocates
@@ -224,15 +224,15 @@ func (f *osFile) Map(size int64) (data []byte, unmap func() error, ok bool, err 
 	}
 	if size < 0 || size > length || int64(int(size)) != size {
 		return nil, nil, false, PathError("mmap", f.name,
-			fmt.Errorf("%d bytes asked of a file of %d: %w", size, length, io.ErrUnexpectedEOF))
+			fmt.Errorf("requested %d bytes, but the file has %d: %w", size, length, io.ErrUnexpectedEOF))
 	}
-	if size == 0 { // the kernel refuses empty mappings
+	if size == 0 { // the kernel rejects empty mappings
 		return []byte{}, func() error { return nil }, mapSupported, nil
 	}
 	return f.mapFile(size)
 }
 
-// control calls call with the file descriptor. Its error has priority.
+// control invokes call with the file descriptor and wraps any error with op and the file name.
 func (f *osFile) control(op string, call func(fd uintptr) error) error {
 	var callErr error
 	if err := f.raw.Control(func(fd uintptr) { callErr = call(fd) }); err != nil {

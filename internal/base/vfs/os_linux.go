@@ -12,8 +12,7 @@ import (
 func (f *osFile) syncData() error {
 	return f.control("fdatasync", func(fd uintptr) error {
 		for {
-			// After EINTR nothing is known to have failed, so this is not a retry after an
-			// error.
+			// EINTR does not indicate a failed write, so retrying is safe here.
 			if err := unix.Fdatasync(int(fd)); err != unix.EINTR {
 				return err
 			}
@@ -94,10 +93,10 @@ func (f *osFile) AwaitWriteback(off, n int64) error {
 	})
 }
 
-// shrinkStepBytes is freed at once by removeInSteps. The slowest thousandth of the syncs of
-// another file took 12 ms when whole files were removed, 3 to 7 ms with steps of 1 and 4 MiB,
-// and 2 to 3 ms with 256 KiB, hardly more than without removals. Smaller steps take too long in
-// total, 0.3 ms each.
+// shrinkStepBytes is how much removeInSteps frees per step. The 99.9th percentile latency of syncs on
+// another file was 12 ms when whole files were removed, 3 to 7 ms with steps of 1 and 4 MiB, and
+// 2 to 3 ms with 256 KiB, which is barely more than with no removals. Smaller steps take too long in
+// total, at 0.3 ms each.
 const shrinkStepBytes = 512 << 10
 
 // removeInSteps removes the name and then truncates the file step by step. Otherwise the kernel

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 )
 
-// WithOwnerOf returns a file system for root in which new files and directories belong to the
-// owner of name, or of its nearest existing parent. So a service that runs as that user can use
-// them. It returns fsys if the process does not run as root, and on Windows.
+// WithOwnerOf is for programs that run as root. It returns a file system in which new files and
+// directories belong to the owner of name, or of its nearest existing parent, so that a service running
+// as that user can use them. On Windows, or if the process is not root, it returns fsys.
 func WithOwnerOf(fsys FS, name string) FS {
 	if _, ok := fsys.(OS); !ok || os.Geteuid() != 0 {
 		return fsys

@@ -45,10 +45,10 @@ func WriteFile(fsys FS, name string, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
-// Replace ends writing f, a new file in the directory of name: it syncs, closes and renames it to
-// name, and syncs the directory. After a crash there is the old file or the new one, whole. err
-// is the result of writing f. If it is not nil, or the sync fails, f is deleted instead and the
-// old file is unchanged.
+// Replace atomically replaces name with f, a newly written file in the same directory. It syncs and
+// closes f, renames it to name, and syncs the directory, so a crash leaves either the complete old file
+// or the complete new one. err is the result of writing f. If err is not nil or the sync fails, f is
+// deleted instead and the old file is unchanged.
 func Replace(fsys FS, f File, name string, err error) error {
 	if err == nil {
 		err = f.SyncData()

@@ -15,11 +15,11 @@ func StartWriteback(f File, off, n int64) {
 	}
 }
 
-// AwaitWriteback writes [off, off+n) of f to disk and returns when the disk has it. It is not
-// durable after it: the disk may still cache it. It delays other files less than a sync,
-// because no cache is flushed and no journal is written. A caller that writes much and calls it
-// regularly is slowed down to the speed of the disk. Treat an error like one of Sync, which may
-// not report it again. It does nothing on platforms without support.
+// AwaitWriteback writes [off, off+n) of f to disk and waits until the disk has received the data. The
+// data is not yet durable, because it may still be in the disk's cache. Writeback delays other files less
+// than a sync does, because it neither flushes that cache nor writes the journal. Calling it regularly
+// throttles a heavy writer to the speed of the disk. Treat an error like a failed Sync, because Sync may
+// not report it again. AwaitWriteback does nothing on platforms without support.
 func AwaitWriteback(f File, off, n int64) error {
 	if w, ok := f.(writebacker); ok && n > 0 {
 		return w.AwaitWriteback(off, n)

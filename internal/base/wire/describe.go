@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// The descriptions below are for logs. They have the text format of protobuf, as in etcd's log
-// lines. They contain the sizes of values, not the values, because more people read logs than data.
-// Their length is limited.
+// The descriptions below are for logs and use the protobuf text format, like etcd's log lines. They
+// include the sizes of values rather than the values, because more people can read the logs than the
+// data. Their length is bounded.
 const (
 	describedKeyBytes = 256
 	describedOps      = 64       // operations or compares of one list
@@ -109,7 +109,7 @@ func (d *description) txn(m *TxnRequest, depth int) {
 	}
 	for i := range m.Compare {
 		if i == describedOps || d.Len() > describedBytes {
-			fmt.Fprintf(d, "and %d compares more ", len(m.Compare)-i)
+			fmt.Fprintf(d, "and %d more compares ", len(m.Compare)-i)
 			break
 		}
 		d.compare(&m.Compare[i])
@@ -120,10 +120,12 @@ func (d *description) txn(m *TxnRequest, depth int) {
 
 func (d *description) compare(c *Compare) {
 	d.WriteString("compare:<")
-	if name, ok := map[int32]string{CompareGreater: "GREATER", CompareLess: "LESS", CompareNotEqual: "NOT_EQUAL"}[c.Result]; ok {
+	results := map[int32]string{CompareGreater: "GREATER", CompareLess: "LESS", CompareNotEqual: "NOT_EQUAL"}
+	if name, ok := results[c.Result]; ok {
 		d.WriteString("result:" + name + " ")
 	}
-	if name, ok := map[int32]string{CompareCreate: "CREATE", CompareMod: "MOD", CompareValue: "VALUE", CompareLease: "LEASE"}[c.Target]; ok {
+	targets := map[int32]string{CompareCreate: "CREATE", CompareMod: "MOD", CompareValue: "VALUE", CompareLease: "LEASE"}
+	if name, ok := targets[c.Target]; ok {
 		d.WriteString("target:" + name + " ")
 	}
 	d.bytes("key", c.Key)
@@ -139,7 +141,7 @@ func (d *description) compare(c *Compare) {
 func (d *description) ops(name string, ops []RequestOp, depth int) {
 	for i := range ops {
 		if i == describedOps || d.Len() > describedBytes {
-			fmt.Fprintf(d, "and %d operations more ", len(ops)-i)
+			fmt.Fprintf(d, "and %d more operations ", len(ops)-i)
 			return
 		}
 		d.WriteString(name + ":<")

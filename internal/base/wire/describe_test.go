@@ -51,7 +51,7 @@ func TestDescribeIsBounded(t *testing.T) {
 	for range 10000 {
 		txn.Success = append(txn.Success, RequestOp{Put: &PutRequest{Key: key, Value: key}})
 	}
-	if d := txn.Describe(); len(d) > 64<<10 || !strings.Contains(d, "and 9936 operations more") {
+	if d := txn.Describe(); len(d) > 64<<10 || !strings.Contains(d, "and 9936 more operations") {
 		t.Errorf("%d bytes, ending with %q", len(d), d[max(0, len(d)-100):])
 	}
 	wide := &TxnRequest{}

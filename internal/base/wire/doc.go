@@ -7,7 +7,7 @@
 // Tests compare the package with google's protobuf and the generated types:
 //   - A decoder accepts exactly the inputs that proto.Unmarshal accepts, with the same result:
 //     unknown fields are skipped, the last scalar counts, repeated sub-messages are merged, a later
-//     member of a oneof replaces the earlier one. Other inputs are refused with the same error
+//     member of a oneof replaces the earlier one. Other inputs are rejected with the same error
 //     text.
 //   - An encoder writes the same bytes as proto.Marshal: fields in number order, no zero scalars,
 //     present sub-messages also when empty.
@@ -16,6 +16,6 @@
 // used. Encoders copy their arguments. Messages that are rarely sent use package proto. Package rpc
 // checks the content of requests.
 //
-// The package has no goroutines and writes no files. Buffers above 1 KiB are from the pool of
-// package bufpool, so a transport can return them after the write.
+// The package starts no goroutines and writes no files. Buffers larger than 1 KiB come from package
+// bufpool, so that a transport can return them to the pool after writing.
 package wire

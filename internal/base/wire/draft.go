@@ -88,7 +88,7 @@ type Reader struct {
 	small [smallPart]byte
 }
 
-// smallPart is room for the tag and the length of an element.
+// smallPart is large enough for the tag and length of an element.
 const smallPart = 16
 
 // NewRangeReader returns a Reader for the message of NewRangeResponse.
@@ -108,7 +108,7 @@ func NewRangeStreamReader(h *ResponseHeader, list Elements, more bool, count int
 	return r
 }
 
-// NewPutReader is NewPutResponse without making it. prev has one pair at most.
+// NewPutReader returns a Reader for the message of NewPutResponse. prev holds at most one pair.
 func NewPutReader(h ResponseHeader, prev Elements) *Reader {
 	r := new(Reader)
 	r.d.Bytes = h.appendField(nil)
@@ -116,14 +116,14 @@ func NewPutReader(h ResponseHeader, prev Elements) *Reader {
 	return r
 }
 
-// NewDeleteRangeReader is NewDeleteRangeResponse without making it.
+// NewDeleteRangeReader returns a Reader for the message of NewDeleteRangeResponse.
 func NewDeleteRangeReader(h ResponseHeader, deleted int64, prevs Elements) *Reader {
 	r := new(Reader)
 	r.d.appendDeleteRange(&h, deleted, &Pairs{Unread: prevs})
 	return r
 }
 
-// NewTxnReader returns a Reader for the message of NewTxnResponse. It takes responses.
+// NewTxnReader returns a Reader for the message of NewTxnResponse. It takes ownership of responses.
 func NewTxnReader(h ResponseHeader, succeeded bool, responses *Draft) *Reader {
 	r := new(Reader)
 	r.d.appendTxn(&h, succeeded, responses)

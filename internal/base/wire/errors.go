@@ -5,9 +5,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
-// The two errors for invalid messages. Their text has the prefix "proto:" with a blank that the
-// protobuf library chooses for each build. So Error creates the text with the library. Clients then
-// see the same text for messages that the library decodes.
+// The two errors for invalid messages. The protobuf library follows its "proto:" prefix with a space
+// character that varies between builds, so the Error methods ask the library for the text. That way,
+// clients see the same text no matter which decoder rejected their message.
 type (
 	errMalformed struct{} // not protobuf
 	errTooDeep   struct{} // more than maxDepth nested messages

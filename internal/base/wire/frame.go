@@ -15,7 +15,7 @@ type Frame struct {
 	small []byte
 }
 
-// newFrame returns an empty frame with room for size bytes.
+// newFrame returns an empty frame with capacity for size bytes.
 func newFrame(size int) *Frame {
 	f := new(Frame)
 	if mem.IsBelowBufferPoolingThreshold(size) {
@@ -55,8 +55,8 @@ func (f *Frame) Buffer() mem.Buffer {
 	return b
 }
 
-// GetBuffer returns an empty buffer with room for at least size bytes. Small buffers are not
-// pooled, because allocating them is cheaper. The limit is grpc's.
+// GetBuffer returns an empty buffer with capacity for at least size bytes. Buffers below gRPC's pooling
+// threshold are not pooled, because allocating them is cheaper.
 func GetBuffer(size int) *[]byte {
 	if mem.IsBelowBufferPoolingThreshold(size) {
 		b := make([]byte, 0, size)

@@ -20,8 +20,8 @@ func (h *ResponseHeader) Size() int {
 	return sizeVarint(h.ClusterID) + sizeVarint(h.MemberID) + sizeVarint(uint64(h.Revision)) + sizeVarint(h.RaftTerm)
 }
 
-// appendField appends the header as field 1, which it has in every response. A nil header is left
-// out, a zero one is an empty message.
+// appendField appends the header as field 1, its number in every response. A nil header is omitted, and a
+// zero header is encoded as an empty message.
 func (h *ResponseHeader) appendField(dst []byte) []byte {
 	if h == nil {
 		return dst

@@ -43,8 +43,8 @@ const (
 	KindDowngradeVersionTest     Kind = 9900
 )
 
-// kinds has what is known of each kind without applying it. Package state has the table of what
-// requests do.
+// kinds describes each kind of request for metrics and logs. The table that says how requests are applied
+// is in the state subsystem.
 var kinds = [...]*struct {
 	name string
 	// For requests whose content is logged: the name of their field, and an empty request. The

@@ -24,7 +24,7 @@ func (m *RangeRequest) UnmarshalWire(b []byte) error {
 }
 
 // merge adds the fields of b to m, as protobuf does when a message appears twice: fields in b
-// replace those of m.
+// replace the ones in m.
 func (m *RangeRequest) merge(b []byte) error {
 	r := reader{b: b}
 	for r.next() {

@@ -170,8 +170,7 @@ func NewCampaignResponse(h ResponseHeader, leader LeaderKey) *Frame {
 // NewLeaderResponse encodes a LeaderResponse. kv is an encoded KeyValue.
 func NewLeaderResponse(h ResponseHeader, kv []byte) *Frame { return NewPutResponse(h, kv) }
 
-// NewHeaderResponse encodes a response that has only a header, such as those of Unlock, Proclaim
-// and Resign.
+// NewHeaderResponse encodes a response that consists only of a header, as for Unlock, Proclaim and Resign.
 func NewHeaderResponse(h ResponseHeader) *Frame {
 	f := newFrame(h.sizeField())
 	*f.data = h.appendField(*f.data)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// TestRaftEntry: the encoding is that of the protobuf library, for all kinds of entry.
+// TestRaftEntry checks that every kind of entry is encoded as the protobuf library would encode it.
 func TestRaftEntry(t *testing.T) {
 	for _, e := range []*raftpb.Entry{
 		{Term: proto.Uint64(1), Index: proto.Uint64(1)},

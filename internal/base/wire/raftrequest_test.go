@@ -22,7 +22,7 @@ func kindFields() (out []protoreflect.FieldDescriptor) {
 	return out
 }
 
-// TestKindsAreTheSchema: the kinds are exactly those of the schema, with the names of their fields.
+// TestKindsAreTheSchema checks that the kinds and their field names match the schema exactly.
 // An unknown kind would stop members that run etcd.
 func TestKindsAreTheSchema(t *testing.T) {
 	inSchema := map[Kind]bool{KindV2: true} // in the schema up to etcd 3.6

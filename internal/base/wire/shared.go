@@ -54,5 +54,5 @@ func (r *SharedMessage) Read(dst []byte) (n int, err error) {
 	return n, nil
 }
 
-// Close does nothing. With it a SharedMessage is a grpcserver.Source.
+// Close does nothing. It exists so that SharedMessage implements grpcserver.Source.
 func (*SharedMessage) Close() {}

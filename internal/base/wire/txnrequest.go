@@ -55,8 +55,8 @@ type RequestOp struct {
 // UnmarshalWire decodes b, which m then aliases.
 func (m *TxnRequest) UnmarshalWire(b []byte) error { return m.UnmarshalLimited(b, math.MaxInt) }
 
-// UnmarshalLimited is UnmarshalWire for a request that is refused if a list has more than maxOps
-// elements. Of such a list it keeps maxOps+1. The others are only checked.
+// UnmarshalLimited is like UnmarshalWire, for a request that will be rejected if a list has more than
+// maxOps elements. It keeps the first maxOps+1 elements of such a list and only validates the rest.
 func (m *TxnRequest) UnmarshalLimited(b []byte, maxOps int) error {
 	*m = TxnRequest{Raw: b}
 	return m.merge(b, maxDepth, maxOps)
@@ -89,8 +89,8 @@ func (m *TxnRequest) merge(b []byte, depth, maxOps int) error {
 	return r.err
 }
 
-// grow allocates room for the elements that b adds, so each list is allocated once. It stops at
-// malformed input, for which merge returns the error.
+// grow reserves capacity for the elements that b adds, so that each list is allocated once. It stops at
+// malformed input and leaves it to merge to report the error.
 func (m *TxnRequest) grow(b []byte, maxOps int) {
 	var compares, success, failure int
 	r := reader{b: b}
@@ -104,13 +104,14 @@ func (m *TxnRequest) grow(b []byte, maxOps int) {
 			failure++
 		}
 	}
-	m.Compare = withRoom(m.Compare, compares, maxOps)
-	m.Success = withRoom(m.Success, success, maxOps)
-	m.Failure = withRoom(m.Failure, failure, maxOps)
+	m.Compare = withCapacity(m.Compare, compares, maxOps)
+	m.Success = withCapacity(m.Success, success, maxOps)
+	m.Failure = withCapacity(m.Failure, failure, maxOps)
 }
 
-// withRoom at least doubles a list that is full: a message may be merged many times.
-func withRoom[T any](list []T, more, maxOps int) []T {
+// withCapacity returns list with capacity for more elements. It at least doubles the capacity when it has to
+// grow, because a message may be merged many times.
+func withCapacity[T any](list []T, more, maxOps int) []T {
 	n := min(len(list)+more-1, maxOps) + 1
 	if n <= cap(list) {
 		return list
@@ -158,8 +159,8 @@ func (m *Compare) clearOperand() {
 	m.Version, m.CreateRevision, m.ModRevision, m.Value, m.Lease = 0, 0, 0, nil, 0
 }
 
-// decode sets an empty operation. A message of the same oneof member is merged with the one before,
-// another member replaces it. Those that are replaced are only checked.
+// decode decodes b into an empty operation. A repeated oneof member is merged with its earlier value,
+// while a different member replaces it. Replaced members are validated but not decoded.
 func (m *RequestOp) decode(b []byte, depth, maxOps int) error {
 	depth--
 	if depth < 0 {
@@ -259,7 +260,7 @@ func (s shape) skip(b []byte, depth int) error {
 	return r.err
 }
 
-// longTxn is more fields than a transaction has within the default of --max-txn-ops, without nesting.
+// longTxn exceeds the number of fields in any unnested transaction within the default --max-txn-ops.
 const longTxn = 8 << 10
 
 // IsLongTxn reports whether a transaction has too many fields to decode it again for a log line.

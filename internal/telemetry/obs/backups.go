@@ -6,34 +6,35 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Backups has the values of the metrics about automatic backups.
+// Backups holds the values of the metrics about automatic backups.
 type Backups struct {
-	BaseAt, LogAt, VerifiedAt time.Time        // zero: never
-	Revision                  int64            // the last that can be restored
+	BaseAt, LogAt, VerifiedAt time.Time        // zero means never
+	Revision                  int64            // the latest revision that can be restored
 	Failures                  map[string]int64 // by step
-	BaseTook, LogTook         time.Duration    // the last ones
-	Bytes                     int64            // stored since the start
+	BaseTook, LogTook         time.Duration    // durations of the latest backups
+	Bytes                     int64            // stored since startup
 	PinnedBytes               int64
 	Gaps                      int
 }
 
-// CollectBackups registers the metrics about automatic backups. Only the member that makes them has
-// values: read returns false for the others. Call it once.
+// CollectBackups registers the metrics about automatic backups. Only the member that takes the backups
+// reports values; on the other members, read returns false. Call it once.
 func (m *Metrics) CollectBackups(read func() (Backups, bool)) {
 	m.registry.MustRegister(&backupCollector{
 		read: read,
 		success: backupDesc(
 			"last_success_timestamp_seconds",
-			"When everything until then was saved: the whole state (base) or the changes (log).",
+			"Unix time up to which the full state (base) or the changes (log) are backed up.",
 			"kind",
 		),
-		verified: backupDesc("verified_timestamp_seconds", "Time of the newest base if all members had the same data."),
+		verified: backupDesc("verified_timestamp_seconds",
+			"Unix time of the newest base backup for which all members had the same data."),
 		revision: backupDesc("revision", "The last revision that can be restored."),
 		failures: backupDesc("failures_total", "Failed requests to the repository, by step.", "step"),
 		took:     backupDesc("duration_seconds", "How long the last backup took.", "kind"),
 		bytes:    backupDesc("bytes_total", "Bytes stored in the repository."),
-		pinned:   backupDesc("pinned_bytes", "Disk space of compacted history that is not saved yet."),
-		gaps:     backupDesc("gaps", "Times of which nothing can be restored."),
+		pinned:   backupDesc("pinned_bytes", "Disk space held by compacted history that is not backed up yet."),
+		gaps:     backupDesc("gaps", "Number of periods that cannot be restored."),
 	})
 }
 
@@ -49,7 +50,8 @@ type backupCollector struct {
 
 // Describe implements prometheus.Collector.
 func (c *backupCollector) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps} {
+	descs := []*prometheus.Desc{c.success, c.verified, c.revision, c.failures, c.took, c.bytes, c.pinned, c.gaps}
+	for _, d := range descs {
 		to <- d
 	}
 }

@@ -10,11 +10,11 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// descriptorInterval is the interval of WatchDescriptors.
+// descriptorInterval is how often WatchDescriptors counts the open file descriptors.
 const descriptorInterval = 10 * time.Minute
 
-// WatchDescriptors updates os_fd_used and os_fd_limit until ctx ends. It warns when four fifths are
-// used.
+// WatchDescriptors updates os_fd_used and os_fd_limit until ctx is done. It logs a warning when 80% of
+// the limit is in use.
 func WatchDescriptors(ctx context.Context, fs vfs.FS, c clock.Clock, m *Metrics, lg *zap.Logger) {
 	tick := c.NewTicker(descriptorInterval)
 	defer tick.Stop()

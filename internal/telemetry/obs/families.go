@@ -2,7 +2,7 @@ package obs
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// ServerMetrics: etcd_server_* and etcd_cluster_version.
+// ServerMetrics holds the etcd_server_* metrics and etcd_cluster_version.
 type ServerMetrics struct {
 	HasLeader, IsLeader, IsLearner prometheus.Gauge
 	LeaderChanges                  prometheus.Counter
@@ -30,14 +30,15 @@ type ServerMetrics struct {
 	healthcheck                                   *prometheus.GaugeVec
 	healthchecks                                  *prometheus.CounterVec
 
-	troubles        map[string]prometheus.Gauge // not in etcd, as what follows
-	certificateEnds *prometheus.GaugeVec        // endpoint; unix seconds
+	// The remaining metrics do not exist in etcd.
+	problems        map[string]prometheus.Gauge
+	certificateEnds *prometheus.GaugeVec // endpoint; unix seconds
 }
 
 func newServerMetrics(f families) ServerMetrics {
 	apply := f.histograms(
 		"etcd_server_apply_duration_seconds",
-		"Time of applying a request, by kind.",
+		"Time taken to apply a request, by kind.",
 		exp(.0001, 2, 20),
 		"version",
 		"op",
@@ -45,18 +46,18 @@ func newServerMetrics(f families) ServerMetrics {
 	)
 	request := f.histograms(
 		"etcd_server_request_duration_seconds",
-		"Time of answering a request, by kind.",
+		"Request latency, by kind.",
 		exp(.001, 2, 14),
 		"type",
 		"success",
 	)
 	ranges := f.histograms(
 		"etcd_server_range_duration_seconds",
-		"Time of reading a range of keys.",
+		"Time taken to read a range of keys.",
 		exp(.0001, 2, 20),
 		"success",
 	)
-	// This is the revision without users.
+	// An auth store without users is at revision 1.
 	authRevision := f.gauge("etcd_debugging_auth_revision", "Revision of the auth store.")
 	authRevision.Set(1)
 	return ServerMetrics{
@@ -66,7 +67,7 @@ func newServerMetrics(f families) ServerMetrics {
 		LeaderChanges: f.counter("etcd_server_leader_changes_seen_total", "Changes of leader seen."),
 		LearnerPromoteFailures: f.counters(
 			"etcd_server_learner_promote_failures",
-			"Refused promotions of learners, on the leader.",
+			"Rejected learner promotions, on the leader.",
 			"Reason",
 		),
 		LearnerPromoteSuccesses: f.counter("etcd_server_learner_promote_successes", "Promotions of learners, on the leader."),
@@ -85,7 +86,7 @@ func newServerMetrics(f families) ServerMetrics {
 		),
 		SlowReadIndexes: f.counter(
 			"etcd_server_slow_read_indexes_total",
-			"Read-index rounds that were not answered in time.",
+			"Read-index rounds that got no response in time.",
 		),
 		ReadIndexesFailed: f.counter("etcd_server_read_indexes_failed_total", "Read-index rounds that failed."),
 		ClientRequests: f.counters(
@@ -100,10 +101,10 @@ func newServerMetrics(f families) ServerMetrics {
 		),
 		QuotaWarning: f.gauge(
 			"keelson_server_quota_warning_percent",
-			"Share of the space quota that the last warning was about, 80 or 95; 0 while less is used.",
+			"Percentage of the space quota (80 or 95) that triggered the last warning; 0 while usage is lower.",
 		),
-		HealthSuccess:  f.counter("etcd_server_health_success", "Times /health said true."),
-		HealthFailures: f.counter("etcd_server_health_failures", "Times /health said false."),
+		HealthSuccess:  f.counter("etcd_server_health_success", "Number of healthy responses to /health."),
+		HealthFailures: f.counter("etcd_server_health_failures", "Number of unhealthy responses to /health."),
 		Alarms: f.gauges(
 			"etcd_debugging_server_alarms",
 			"1 while the alarm is raised, by member.",
@@ -120,27 +121,27 @@ func newServerMetrics(f families) ServerMetrics {
 		},
 		rangeDuration: outcomes{child: func(_, ok string) prometheus.Observer { return ranges.WithLabelValues(ok) }},
 
-		version:   f.gauges("etcd_server_version", "1 for the version that runs.", "server_version"),
+		version:   f.gauges("etcd_server_version", "1 for the running server version.", "server_version"),
 		goVersion: f.gauges("etcd_server_go_version", "1 for the Go version it was built with.", "server_go_version"),
 		id:        f.gauges("etcd_server_id", "1 for this member's ID, in hex.", "server_id"),
 		feature:   f.gauges("etcd_server_feature_enabled", "1 if the feature gate is on, else 0.", "name", "stage"),
 		clusterVersion: f.gauges(
 			"etcd_cluster_version",
-			"1 for the version the cluster works at, 0 for earlier ones.",
+			"1 for the current cluster version, 0 for earlier ones.",
 			"cluster_version",
 		),
 		healthcheck:  f.gauges("etcd_server_healthcheck", "1 if the last health check succeeded, else 0.", "type", "name"),
 		healthchecks: f.counters("etcd_server_healthchecks_total", "Health checks by result.", "type", "name", "status"),
 
-		troubles: map[string]prometheus.Gauge{
-			"disk_full": f.gauge("keelson_server_disk_full", "1 while writes are refused because the disk is full, else 0."),
+		problems: map[string]prometheus.Gauge{
+			"disk_full": f.gauge("keelson_server_disk_full", "1 while writes are rejected because the disk is full, else 0."),
 			"not_following": f.gauge("keelson_server_not_following",
 				"1 while this member cannot store or apply the cluster's writes, else 0."),
 			"withdrawn": f.gauge("keelson_server_withdrawn",
 				"1 while this member turns clients away because healthier members can serve them, else 0."),
 			"waits_for_majority": f.gauge(
 				"keelson_server_waits_for_majority",
-				"1 while there is no leader for more than three election timeouts, else 0.",
+				"1 while there has been no leader for more than three election timeouts, else 0.",
 			),
 			"disk_slow": f.gauge(
 				"keelson_server_disk_slow",
@@ -148,22 +149,22 @@ func newServerMetrics(f families) ServerMetrics {
 			),
 			"paused": f.gauge(
 				"keelson_server_paused",
-				"1 for a minute after the process did not run for seconds, else 0.",
+				"1 for a minute after the process was paused for several seconds, else 0.",
 			),
 			"certificate_ends": f.gauge(
 				"keelson_server_certificate_ends",
-				"1 while an own certificate ends within 30 days, or has ended, else 0.",
+				"1 while one of this member's certificates has expired or expires within 30 days, else 0.",
 			),
 		},
 		certificateEnds: f.gauges(
 			"keelson_certificate_expiry_timestamp_seconds",
-			"Unix time at which the own certificate ends.",
+			"Unix time at which this member's certificate expires.",
 			"endpoint",
 		),
 	}
 }
 
-// MVCCMetrics: etcd_mvcc_* and etcd_debugging_mvcc_* of the store.
+// MVCCMetrics holds the store's etcd_mvcc_* and etcd_debugging_mvcc_* metrics.
 type MVCCMetrics struct {
 	Ranges, Puts, Deletes, Txns           prometheus.Counter
 	TotalBytes, InUseBytes                prometheus.Gauge
@@ -187,25 +188,25 @@ func newMVCCMetrics(f families) MVCCMetrics {
 		InUseBytes: f.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Bytes of the store that are in use."),
 		OpenReads: f.gauge(
 			"etcd_mvcc_db_open_read_transactions",
-			"Reads under way, and the view that the store itself keeps open.",
+			"Reads in progress, plus the view that the store itself keeps open.",
 		),
 		HashDuration: f.histogram(
 			"etcd_mvcc_hash_duration_seconds",
-			"Time of hashing the whole store.",
+			"Time taken to hash the whole store.",
 			exp(.01, 2, 15),
 		),
 		HashRevDuration: f.histogram(
 			"etcd_mvcc_hash_rev_duration_seconds",
-			"Time of hashing the store at a revision.",
+			"Time taken to hash the store at a revision.",
 			exp(.01, 2, 15),
 		),
 		Keys: f.gauge("etcd_debugging_mvcc_keys_total", "Keys in the store."),
 		PutBytes: f.gauge(
 			"etcd_debugging_mvcc_total_put_size_in_bytes",
-			"Bytes of keys and values put since the start.",
+			"Bytes of keys and values put since startup.",
 		),
 		CurrentRevision: f.gauge("etcd_debugging_mvcc_current_revision", "Revision of the store."),
-		CompactRevision: f.gauge("etcd_debugging_mvcc_compact_revision", "Revision compacted last."),
+		CompactRevision: f.gauge("etcd_debugging_mvcc_compact_revision", "Latest compacted revision."),
 		CompactedKeys: f.counter(
 			"etcd_debugging_mvcc_db_compaction_keys_total",
 			"Revisions of keys dropped by compaction.",
@@ -229,7 +230,7 @@ func newMVCCMetrics(f families) MVCCMetrics {
 	}
 }
 
-// DiskMetrics: etcd_disk_* and etcd_debugging_disk_*. Durations in seconds.
+// DiskMetrics holds the etcd_disk_* and etcd_debugging_disk_* metrics. Durations are in seconds.
 type DiskMetrics struct {
 	WALFsync, WALWrite                            prometheus.Histogram
 	WALWriteBytes                                 prometheus.Gauge
@@ -242,50 +243,50 @@ func newDiskMetrics(f families) DiskMetrics {
 	return DiskMetrics{
 		WALFsync: f.histogram(
 			"etcd_disk_wal_fsync_duration_seconds",
-			"Time of syncing the raft log.",
+			"Time taken to sync the raft log.",
 			exp(.001, 2, 14),
 		),
 		WALWrite: f.histogram(
 			"etcd_disk_wal_write_duration_seconds",
-			"Time of writing to the raft log.",
+			"Time taken to write to the raft log.",
 			exp(.001, 2, 14),
 		),
 		WALWriteBytes: f.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the raft log."),
 		BackendCommit: f.histogram(
 			"etcd_disk_backend_commit_duration_seconds",
-			"Time of making the store durable.",
+			"Time taken to make the store durable.",
 			exp(.001, 2, 14),
 		),
 		BackendDefrag: f.histogram(
 			"etcd_disk_backend_defrag_duration_seconds",
-			"Time of a defragmentation.",
+			"Duration of a defragmentation.",
 			exp(.1, 2, 13),
 		),
 		BackendSnapshot: f.histogram(
 			"etcd_disk_backend_snapshot_duration_seconds",
-			"Time of streaming a snapshot.",
+			"Time taken to stream a snapshot.",
 			exp(.01, 2, 17),
 		),
 		DefragInflight: f.gauge("etcd_disk_defrag_inflight", "1 while a defragmentation runs."),
 		CommitRebalance: f.histogram(
 			"etcd_debugging_disk_backend_commit_rebalance_duration_seconds",
-			"Of making the store durable: nothing, there is no tree to rebalance.",
+			"Always 0, because Keelson has no tree to rebalance during a commit.",
 			exp(.001, 2, 14),
 		),
 		CommitSpill: f.histogram(
 			"etcd_debugging_disk_backend_commit_spill_duration_seconds",
-			"Of making the store durable: encoding the checkpoint.",
+			"Part of the commit time spent encoding the checkpoint.",
 			exp(.001, 2, 14),
 		),
 		CommitWrite: f.histogram(
 			"etcd_debugging_disk_backend_commit_write_duration_seconds",
-			"Of making the store durable: writing and syncing the checkpoint.",
+			"Part of the commit time spent writing and syncing the checkpoint.",
 			exp(.001, 2, 14),
 		),
 	}
 }
 
-// SnapMetrics: etcd_snap_* and etcd_debugging_snap_*, in seconds.
+// SnapMetrics holds the etcd_snap_* and etcd_debugging_snap_* metrics. Durations are in seconds.
 type SnapMetrics struct {
 	Fsync, DBSaveTotal, DBFsync prometheus.Histogram
 	Marshalling, SaveTotal      prometheus.Histogram
@@ -293,31 +294,31 @@ type SnapMetrics struct {
 
 func newSnapMetrics(f families) SnapMetrics {
 	return SnapMetrics{
-		Fsync: f.histogram("etcd_snap_fsync_duration_seconds", "Time of syncing a checkpoint.", exp(.001, 2, 14)),
+		Fsync: f.histogram("etcd_snap_fsync_duration_seconds", "Time taken to sync a checkpoint.", exp(.001, 2, 14)),
 		DBSaveTotal: f.histogram(
 			"etcd_snap_db_save_total_duration_seconds",
-			"Time of saving a received snapshot.",
+			"Time taken to save a received snapshot.",
 			exp(.1, 2, 10),
 		),
 		DBFsync: f.histogram(
 			"etcd_snap_db_fsync_duration_seconds",
-			"Time of syncing a received snapshot.",
+			"Time taken to sync a received snapshot.",
 			exp(.001, 2, 14),
 		),
 		Marshalling: f.histogram(
 			"etcd_debugging_snap_save_marshalling_duration_seconds",
-			"Time of encoding a checkpoint.",
+			"Time taken to encode a checkpoint.",
 			exp(.001, 2, 14),
 		),
 		SaveTotal: f.histogram(
 			"etcd_debugging_snap_save_total_duration_seconds",
-			"Time of taking a checkpoint.",
+			"Time taken to create a checkpoint.",
 			exp(.001, 2, 14),
 		),
 	}
 }
 
-// NetworkMetrics: etcd_network_*. Member IDs in labels are hex.
+// NetworkMetrics holds the etcd_network_* metrics. Member IDs in labels are hexadecimal.
 type NetworkMetrics struct {
 	ClientSentBytes, ClientReceivedBytes                                        prometheus.Counter
 	StreamFailures                                                              *prometheus.CounterVec // Type, API
@@ -375,7 +376,7 @@ func newNetworkMetrics(f families) NetworkMetrics {
 		SnapshotSending:      f.gauges("etcd_network_snapshot_send_inflights_total", "Snapshots being sent.", "To"),
 		SnapshotSendDuration: f.histograms(
 			"etcd_network_snapshot_send_total_duration_seconds",
-			"Time of sending a snapshot.",
+			"Time taken to send a snapshot.",
 			exp(.1, 2, 10),
 			"To",
 		),
@@ -392,14 +393,14 @@ func newNetworkMetrics(f families) NetworkMetrics {
 		),
 		SnapshotReceiveDuration: f.histograms(
 			"etcd_network_snapshot_receive_total_duration_seconds",
-			"Time of receiving a snapshot.",
+			"Time taken to receive a snapshot.",
 			exp(.1, 2, 10),
 			"From",
 		),
 	}
 }
 
-// LeaseMetrics: etcd_debugging_lease_*.
+// LeaseMetrics holds the etcd_debugging_lease_* metrics.
 type LeaseMetrics struct {
 	Granted, Revoked, Renewed, Expired prometheus.Counter
 	TTL                                prometheus.Histogram // seconds granted
@@ -410,12 +411,12 @@ func newLeaseMetrics(f families) LeaseMetrics {
 		Granted: f.counter("etcd_debugging_lease_granted_total", "Leases granted."),
 		Revoked: f.counter("etcd_debugging_lease_revoked_total", "Leases revoked."),
 		Renewed: f.counter("etcd_debugging_lease_renewed_total", "Leases renewed, on the leader."),
-		Expired: f.counter("etcd_debugging_server_lease_expired_total", "Leases that ran out."),
-		TTL:     f.histogram("etcd_debugging_lease_ttl_total", "Seconds leases were granted for.", exp(1, 2, 24)),
+		Expired: f.counter("etcd_debugging_server_lease_expired_total", "Leases that expired."),
+		TTL:     f.histogram("etcd_debugging_lease_ttl_total", "TTLs of granted leases, in seconds.", exp(1, 2, 24)),
 	}
 }
 
-// WatchMetrics: the watchers' part of etcd_debugging_*. Durations in seconds.
+// WatchMetrics holds the etcd_debugging_* metrics about watchers. Durations are in seconds.
 type WatchMetrics struct {
 	Streams, Watchers, SlowWatchers, PendingEvents            prometheus.Gauge
 	Events                                                    prometheus.Counter
@@ -432,24 +433,24 @@ func newWatchMetrics(f families) WatchMetrics {
 		Events:        f.counter("etcd_debugging_mvcc_events_total", "Events sent."),
 		SendStream: f.histogram(
 			send+"watch_stream_duration_seconds",
-			"Time of sending an answer with events.",
+			"Time taken to send a watch response with events.",
 			exp(.001, 2, 14),
 		),
 		SendStreamPerEvent: f.histogram(
 			send+"watch_stream_duration_per_event_seconds",
-			"The same, by event.",
+			"Time taken to send a watch response, per event.",
 			exp(.001, 2, 14),
 		),
 		SendControl: f.histogram(
 			send+"control_stream_duration_seconds",
-			"Time of sending an answer without events.",
+			"Time taken to send a watch response without events.",
 			exp(.001, 2, 14),
 		),
-		SendProgress: f.histogram(send+"progress_duration_seconds", "Time of sending progress.", exp(.001, 2, 14)),
+		SendProgress: f.histogram(send+"progress_duration_seconds", "Time taken to send progress.", exp(.001, 2, 14)),
 	}
 }
 
-// ProcessMetrics: os_*.
+// ProcessMetrics holds the os_* metrics.
 type ProcessMetrics struct {
 	DescriptorsUsed, DescriptorsLimit prometheus.Gauge
 }
@@ -463,7 +464,8 @@ func newProcessMetrics(f families) ProcessMetrics {
 
 // ProxyMetrics are set by the gRPC proxy; a member shows them at zero.
 type ProxyMetrics struct {
-	// Watchers share another watcher's watch in the cluster. Events are those they got.
+	// Watchers counts the watchers that share another watcher's upstream watch, and Events counts the
+	// events delivered to them.
 	Watchers                          prometheus.Gauge
 	Events                            prometheus.Counter
 	CacheKeys, CacheHits, CacheMisses prometheus.Gauge
@@ -479,8 +481,8 @@ func newProxyMetrics(f families) ProxyMetrics {
 	}
 }
 
-// registerUnused registers metrics of parts that Keelson does not have (the v2 store). Tests of
-// other projects use the names.
+// registerUnused registers the metrics of the v2 store. Keelson has no v2 store, but other projects'
+// tests look for these names.
 func registerUnused(f families) {
 	f.counters("etcd_debugging_store_reads_total", "Reads of the v2 store; unused.", "action")
 	f.counters("etcd_debugging_store_writes_total", "Writes of the v2 store; unused.", "action")

@@ -18,8 +18,8 @@ import (
 // codeCount is the number of gRPC codes.
 const codeCount = int(codes.Unauthenticated) + 1
 
-// GRPC counts RPCs for the grpc_server_* metrics. All series of the core services exist from the
-// start, because dashboards subtract them. Those of other services appear with the first call.
+// GRPC counts RPCs for the grpc_server_* metrics. All series of the core services exist from startup,
+// because dashboards subtract one from another. The series of other services appear on the first call.
 // Methods may be called from any goroutine.
 type GRPC struct {
 	started, handled, received, sent *prometheus.CounterVec
@@ -155,8 +155,8 @@ func (s *MethodSeries) Handled(code codes.Code, started time.Time) {
 	}
 }
 
-// OpenReads returns how many calls are reading the store. It locks and allocates, so it is only for
-// scrapes.
+// OpenReads returns the number of calls that are reading the store. It takes locks and allocates, so
+// call it only during a scrape.
 func (g *GRPC) OpenReads() int {
 	open := 0.0
 	for _, m := range []method{
@@ -165,7 +165,7 @@ func (g *GRPC) OpenReads() int {
 		{pb.Maintenance_ServiceDesc.ServiceName, "Hash"}, {pb.Maintenance_ServiceDesc.ServiceName, "HashKV"},
 	} {
 		s := g.core[m]
-		// Ended calls are read first, so the result is never negative.
+		// Read the finished calls first, so that the difference is never negative.
 		ended := 0.0
 		for _, c := range s.handled {
 			ended += valueOf(c)
@@ -183,10 +183,10 @@ func valueOf(c prometheus.Counter) float64 {
 	return m.GetCounter().GetValue()
 }
 
-// BytesSent adds the length of an encoded message to a client.
+// BytesSent counts an encoded message of n bytes sent to a client.
 func (g *GRPC) BytesSent(n int) { g.sentBytes.Add(float64(n)) }
 
-// BytesReceived adds the length of an encoded message of a client.
+// BytesReceived counts an encoded message of n bytes received from a client.
 func (g *GRPC) BytesReceived(n int) { g.receivedBytes.Add(float64(n)) }
 
 // ClientRequest counts a request by the client's API version ("" is "unknown"). All kinds except

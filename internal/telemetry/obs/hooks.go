@@ -63,21 +63,21 @@ func (h ServerHooks) ReadIndexSlow() { h.m.Server.SlowReadIndexes.Inc() }
 // ReadIndexFailed counts a failed read-index round.
 func (h ServerHooks) ReadIndexFailed() { h.m.Server.ReadIndexesFailed.Inc() }
 
-// Request records the answer to a request.
+// Request records the latency and outcome of a request.
 func (h ServerHooks) Request(kind string, took time.Duration, ok bool) {
 	h.m.Server.requestDuration.observe(kind, took, ok)
 	h.m.latencies.request(kind, took)
 }
 
-// Applied records the application of an entry.
+// Applied records how long a raft entry took to apply.
 func (h ServerHooks) Applied(kind string, took time.Duration, ok bool) {
 	h.m.Server.applyDuration.observe(kind, took, ok)
 }
 
-// SlowApply counts an application above the warning limit.
+// SlowApply counts an entry that took longer to apply than the warning threshold.
 func (h ServerHooks) SlowApply() { h.m.Server.SlowApply.Inc() }
 
-// RangeServed records the reading of a range.
+// RangeServed records how long a range took to read.
 func (h ServerHooks) RangeServed(took time.Duration, ok bool) {
 	h.m.Server.rangeDuration.observe("", took, ok)
 }
@@ -117,7 +117,7 @@ func (h ServerHooks) LeaseExpired() { h.m.Lease.Expired.Inc() }
 // LeaderChanged counts a new leader.
 func (h ServerHooks) LeaderChanged() { h.m.Server.LeaderChanges.Inc() }
 
-// CompactionDone records a finished compaction that removed keys revisions.
+// CompactionDone records a finished compaction. keys is the number of revisions that it removed.
 func (h ServerHooks) CompactionDone(keys int64, took time.Duration, at time.Time) {
 	h.m.MVCC.LastCompaction.Set(float64(at.Unix()))
 	h.m.MVCC.CompactedKeys.Add(float64(keys))
@@ -135,7 +135,7 @@ func (h ServerHooks) CheckpointTaken(took time.Duration) {
 // DefragDone records a finished defragmentation.
 func (h ServerHooks) DefragDone(took time.Duration) { h.m.Disk.BackendDefrag.Observe(took.Seconds()) }
 
-// Defragmenting reports whether a defragmentation is in progress.
+// Defragmenting records whether a defragmentation is in progress.
 func (h ServerHooks) Defragmenting(underWay bool) { SetFlag(h.m.Disk.DefragInflight, underWay) }
 
 // HashTook records the hashing of the whole state.
@@ -169,13 +169,13 @@ func (h ServerHooks) CheckpointSyncTook(d time.Duration) {
 	h.m.Disk.CommitWrite.Observe(d.Seconds())
 }
 
-// InstallSyncTook records the sync of a received state.
+// InstallSyncTook records how long a received snapshot took to sync.
 func (h ServerHooks) InstallSyncTook(d time.Duration) { h.m.Snap.DBFsync.Observe(d.Seconds()) }
 
-// StateReceived records a received state of another member.
+// StateReceived records how long it took to receive a snapshot from another member.
 func (m *Metrics) StateReceived(took time.Duration) { m.Snap.DBSaveTotal.Observe(took.Seconds()) }
 
-// Alarm reports that an alarm was raised or disarmed.
+// Alarm records that an alarm was raised or disarmed.
 func (h ServerHooks) Alarm(member base.MemberID, kind string, raised bool) {
 	SetFlag(h.m.Server.Alarms.WithLabelValues(member.String(), kind), raised)
 }
@@ -186,7 +186,7 @@ func (h ServerHooks) AuthRevision(revision uint64) { h.m.Server.AuthRevision.Set
 // QuotaWarning sets the last warning about the space quota.
 func (h ServerHooks) QuotaWarning(percent int) { h.m.Server.QuotaWarning.Set(float64(percent)) }
 
-// HealthAnswered counts an answer of /health.
+// HealthAnswered counts a response to /health.
 func (m *Metrics) HealthAnswered(healthy bool) {
 	if healthy {
 		m.Server.HealthSuccess.Inc()
@@ -205,14 +205,14 @@ func (m *Metrics) HealthChecked(kind, name string, ok bool) {
 	m.Server.healthchecks.WithLabelValues(kind, name, status).Inc()
 }
 
-// Problem reports whether there is a problem of a kind. An unknown kind has no metric.
-func (h ServerHooks) Problem(kind string, there bool) {
-	if g, ok := h.m.Server.troubles[kind]; ok {
-		SetFlag(g, there)
+// Problem records whether the member has a problem of the given kind. Unknown kinds are ignored.
+func (h ServerHooks) Problem(kind string, present bool) {
+	if g, ok := h.m.Server.problems[kind]; ok {
+		SetFlag(g, present)
 	}
 }
 
-// Syncs returns the sum of what WALSynced has recorded.
+// Syncs returns the number and total duration of the syncs that WALSynced has recorded.
 func (h ServerHooks) Syncs() (n uint64, took time.Duration) {
 	var now dto.Metric
 	if err := h.m.Disk.WALFsync.Write(&now); err != nil {
@@ -221,7 +221,7 @@ func (h ServerHooks) Syncs() (n uint64, took time.Duration) {
 	return now.GetHistogram().GetSampleCount(), time.Duration(now.GetHistogram().GetSampleSum() * float64(time.Second))
 }
 
-// CertificateEnds sets when the own certificate for "client" or "peer" expires.
+// CertificateEnds records when this member's certificate for endpoint ("client" or "peer") expires.
 func (m *Metrics) CertificateEnds(endpoint string, at time.Time) {
 	m.Server.certificateEnds.WithLabelValues(endpoint).Set(float64(at.Unix()))
 }
@@ -243,7 +243,7 @@ func milliseconds(d time.Duration) float64 { return float64(d) / float64(time.Mi
 // PromoteSucceeded counts a learner that became a voter.
 func (h ServerHooks) PromoteSucceeded() { h.m.Server.LearnerPromoteSuccesses.Inc() }
 
-// PromoteFailed counts a refused promotion.
+// PromoteFailed counts a rejected promotion.
 func (h ServerHooks) PromoteFailed(reason string) {
 	const maxReasonBytes = 256
 	h.m.Server.LearnerPromoteFailures.WithLabelValues(h.m.promoteReasons.value(reason, maxReasonBytes)).Inc()
@@ -252,7 +252,7 @@ func (h ServerHooks) PromoteFailed(reason string) {
 // ClusterVersion sets the cluster version, "major.minor".
 func (h ServerHooks) ClusterVersion(before, now string) { h.m.SetClusterVersion(before, now) }
 
-// SnapshotApplying reports whether a received state is being installed.
+// SnapshotApplying records whether a received snapshot is being installed.
 func (h ServerHooks) SnapshotApplying(underWay bool) {
 	SetFlag(h.m.Server.SnapshotApplyInProgress, underWay)
 }

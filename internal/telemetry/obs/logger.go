@@ -31,15 +31,15 @@ type LogOptions struct {
 	LocalTime  bool
 	Compress   bool
 	Clock      clock.Clock
-	// Stderr is the output for "default" and "stderr". nil is the process's.
+	// Stderr is the output for "default" and "stderr". If it is nil, os.Stderr is used.
 	Stderr io.Writer
 }
 
 // timeLayout has microseconds, and Z or a numeric zone without a colon.
 const timeLayout = "2006-01-02T15:04:05.000000Z0700"
 
-// Lines with equal level and message are sampled beyond a number in each second, so that a repeated
-// error does not fill the disk.
+// Lines with the same level and message are sampled after the first sampleFirst in each second, so that
+// a repeated error does not fill the disk.
 const (
 	sampleFirst      = 100
 	sampleThereafter = 100
@@ -66,7 +66,7 @@ type Log struct {
 	closeFiles []func()
 }
 
-// NewLog opens the outputs. Call Close at the end.
+// NewLog opens the outputs and returns a Log that writes to them. The caller must call Close.
 func NewLog(o LogOptions) (*Log, error) {
 	level, err := zapcore.ParseLevel(o.Level)
 	if err != nil {
@@ -127,7 +127,8 @@ func (l *Log) start(o *output) *output {
 // Dropped returns how many lines were lost.
 func (l *Log) Dropped() uint64 { return l.dropped.Load() }
 
-// Close writes the queued lines, for flushWait at most, and closes the files. Later lines are lost.
+// Close waits up to flushWait for the queued lines to be written, then closes the files. Lines that are
+// logged afterwards are lost.
 func (l *Log) Close() {
 	for _, o := range l.outputs {
 		o.close()
@@ -190,13 +191,14 @@ func newEncoder(format string) (zapcore.Encoder, error) {
 	return nil, fmt.Errorf("unknown log format: %s, supported values json, console", format)
 }
 
-// Fields may have what a client has sent. In a line above lineBytes each is cut to fieldBytes.
+// Fields can contain client input of any size. If a line exceeds lineBytes, each of its fields is
+// truncated to fieldBytes.
 const (
 	lineBytes  = 256 << 10
 	fieldBytes = 4 << 10
 )
 
-// cutting is an encoder that cuts long lines.
+// cutting is an encoder that truncates the fields of long lines.
 type cutting struct{ zapcore.Encoder }
 
 func (c cutting) Clone() zapcore.Encoder { return cutting{c.Encoder.Clone()} }

@@ -138,7 +138,7 @@ func TestRotation(t *testing.T) {
 	pad := strings.Repeat("x", 400<<10)
 	for _, msg := range []string{"a", "b", "c", "d"} {
 		lg.Info(msg + pad)
-		must(t, lg.Sync()) // the queue has room for two
+		must(t, lg.Sync()) // the queue holds only two of these lines
 	}
 	lg.Close()
 	files, err := os.ReadDir(filepath.Dir(path))

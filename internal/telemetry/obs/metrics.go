@@ -18,7 +18,7 @@ import (
 // MetricsOptions is the configuration of the metrics.
 type MetricsOptions struct {
 	ServerVersion string // "3.7.1"
-	// KeelsonVersion and GitSHA are those of the program.
+	// KeelsonVersion and GitSHA identify the running binary.
 	KeelsonVersion, GitSHA string
 	// Extensive adds the duration of each RPC, measured with Clock.
 	Extensive bool
@@ -84,7 +84,7 @@ func NewMetrics(registry *prometheus.Registry, o MetricsOptions) *Metrics {
 	registerUnused(f)
 	m.Server.version.WithLabelValues(o.ServerVersion).Set(1)
 	m.Server.goVersion.WithLabelValues(runtime.Version()).Set(1)
-	f.gauges("keelson_build_info", "1 for the version of Keelson and the commit that run.", "version", "git_sha").
+	f.gauges("keelson_build_info", "Always 1; the labels give Keelson's version and commit.", "version", "git_sha").
 		WithLabelValues(o.KeelsonVersion, o.GitSHA).Set(1)
 	for _, g := range o.Features {
 		m.Server.feature.WithLabelValues(g.Name, g.Stage).Set(flag(g.Enabled))
@@ -103,28 +103,28 @@ func newGuard(f families, o MetricsOptions) *lifecycle.Guard {
 	return &lifecycle.Guard{Logger: o.Logger, Count: panics.Inc, HideKeys: o.HideKeys}
 }
 
-// Handler returns the handler for /metrics, in the text format or in protobuf. onScrape may be nil.
-// It is called before each answer, also concurrently, to update gauges. Call Handler once.
+// Handler returns the handler for /metrics, which serves the text format or protobuf. If onScrape is not
+// nil, it is called before each response, possibly concurrently, to update gauges. Call Handler once.
 func (m *Metrics) Handler(onScrape func()) http.Handler {
 	// One broken metric must not hide all the others.
 	opts := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}
 	if m.logger != nil {
 		opts.ErrorLog = zap.NewStdLog(m.logger)
 	}
-	answer := promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, opts))
+	handler := promhttp.InstrumentMetricHandler(m.registry, promhttp.HandlerFor(m.registry, opts))
 	if onScrape == nil {
-		return answer
+		return handler
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		m.Guard.Run(metricsTask, onScrape)
-		answer.ServeHTTP(w, r)
+		handler.ServeHTTP(w, r)
 	})
 }
 
 // CountDroppedLines registers a counter with the value of count. Call it once.
 func (m *Metrics) CountDroppedLines(count func() uint64) {
 	m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-		Name: "keelson_log_dropped_lines_total", Help: "Log lines that an output did not take in time, or not at all.",
+		Name: "keelson_log_dropped_lines_total", Help: "Log lines dropped because an output was too slow or failed.",
 	}, func() float64 { return float64(count()) }))
 }
 

@@ -16,17 +16,17 @@ import (
 )
 
 const (
-	// queueBytes limits the queued lines of an output, some thousand lines. Its goroutine may have
-	// as many again.
+	// queueBytes limits an output's queue to a few thousand lines. The writer goroutine may hold another
+	// batch of the same size.
 	queueBytes = 1 << 20
-	// flushWait limits the wait for an output: when the log is closed, and after a line above the
-	// level error.
+	// flushWait limits how long we wait for an output when the log is closed, and after a line that is
+	// more severe than an error.
 	flushWait = time.Second
 )
 
-// output writes lines to a sink on its own goroutine. So a pipe without a reader, a full disk or a
-// stopped terminal delays no other goroutine. Beyond queueBytes new lines are dropped, and a line
-// in their place reports how many.
+// output writes lines to a sink on its own goroutine, so that a pipe without a reader, a full disk or a
+// stopped terminal cannot block other goroutines. When the queue exceeds queueBytes, new lines are
+// dropped and replaced by a single line that reports how many were lost.
 type output struct {
 	sink    zapcore.WriteSyncer
 	clock   clock.Clock
@@ -61,8 +61,8 @@ func (o *output) Write(line []byte) (int, error) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	w := &o.waiting
-	// After a dropped line all are dropped until the goroutine takes the batch, so that the report
-	// is where lines are missing.
+	// Once a line is dropped, keep dropping until the goroutine takes the batch, so that the report
+	// appears exactly where the lines are missing.
 	if w.dropped > 0 || len(w.lines) > 0 && w.size+len(line) > queueBytes {
 		w.dropped++
 		o.dropped.Add(1)
@@ -74,7 +74,7 @@ func (o *output) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Sync waits until the lines so far are written, for flushWait at most.
+// Sync waits up to flushWait for the queued lines to be written.
 func (o *output) Sync() error {
 	synced := make(chan struct{})
 	o.mu.Lock()
@@ -91,7 +91,7 @@ func (o *output) Sync() error {
 	return nil
 }
 
-// close ends the goroutine when everything is written. Then ended is closed.
+// close tells the goroutine to exit once everything is written. The goroutine then closes o.ended.
 func (o *output) close() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -99,7 +99,7 @@ func (o *output) close() {
 	o.more.Signal()
 }
 
-// run is the loop of the goroutine. Only it uses the sink.
+// run is the writer goroutine, which is the only user of the sink.
 func (o *output) run() {
 	defer close(o.ended)
 	var lost uint64 // lost lines not reported yet
@@ -145,7 +145,7 @@ func (o *output) next() (b batch, last bool) {
 	return b, o.closing
 }
 
-// reportLost writes the line about lost ones. It returns how many are still to be reported.
+// reportLost writes a line that reports lost lines. It returns how many remain unreported.
 func (o *output) reportLost(lines uint64, cause error) uint64 {
 	if lines == 0 {
 		return 0

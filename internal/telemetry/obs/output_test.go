@@ -78,8 +78,8 @@ func logTo(t *testing.T, w io.Writer, c clock.Clock) *Log {
 	return lg
 }
 
-// TestStuckOutput: nothing that logs waits for a reader that has stopped. What
-// finds no room is counted, and a line says where it is missing.
+// TestStuckOutput checks that logging never waits for a stalled reader. Lines that do not fit in the
+// queue are counted, and a report appears in their place.
 func TestStuckOutput(t *testing.T) {
 	p := newPipe()
 	lg := logTo(t, p, fakeclock.New(time.Unix(0, 0)))
@@ -92,7 +92,7 @@ func TestStuckOutput(t *testing.T) {
 	}
 	lost := int(lg.Dropped())
 	if lost < 12 || lost > 14 {
-		t.Fatalf("dropped %d of 20 lines, with room for 7", lost)
+		t.Fatalf("dropped %d of 20 lines, want 12 to 14 with a queue of 7", lost)
 	}
 	want = append(want, "first")
 	for i := range 20 - lost {

@@ -15,7 +15,7 @@ type PeerHooks struct {
 // PeerHooks returns the hooks of m for member local.
 func (m *Metrics) PeerHooks(local base.MemberID) PeerHooks { return PeerHooks{m, local.String()} }
 
-// PeerActive reports whether a peer is active.
+// PeerActive records whether a peer is active.
 func (h PeerHooks) PeerActive(peer base.MemberID, active bool) {
 	SetFlag(h.m.Network.ActivePeers.WithLabelValues(h.local, peer.String()), active)
 	if !active {
@@ -53,7 +53,7 @@ func (h PeerHooks) ReceiveFailed(from base.MemberID) {
 	h.m.Network.PeerReceivedFailures.WithLabelValues(from.String()).Inc()
 }
 
-// RoundTrip is a sample of the smoothed round trip time.
+// RoundTrip records a sample of the smoothed round-trip time.
 func (h PeerHooks) RoundTrip(to base.MemberID, took time.Duration) {
 	h.m.Network.PeerRoundTrip.WithLabelValues(to.String()).Observe(took.Seconds())
 }
@@ -63,7 +63,7 @@ func (h PeerHooks) SnapshotSending(to base.MemberID, delta int) {
 	h.m.Network.SnapshotSending.WithLabelValues(to.String()).Add(float64(delta))
 }
 
-// SnapshotSent records the end of one.
+// SnapshotSent records the outcome of sending a snapshot.
 func (h PeerHooks) SnapshotSent(to base.MemberID, took time.Duration, ok bool) {
 	if !ok {
 		h.m.Network.SnapshotSendFailures.WithLabelValues(to.String()).Inc()
@@ -78,7 +78,7 @@ func (h PeerHooks) SnapshotReceiving(from base.MemberID, delta int) {
 	h.m.Network.SnapshotReceiving.WithLabelValues(from.String()).Add(float64(delta))
 }
 
-// SnapshotReceived records the end of one.
+// SnapshotReceived records the outcome of receiving a snapshot.
 func (h PeerHooks) SnapshotReceived(from base.MemberID, took time.Duration, ok bool) {
 	if !ok {
 		h.m.Network.SnapshotReceiveFailed.WithLabelValues(from.String()).Inc()

@@ -6,7 +6,7 @@ import (
 	"keelson/internal/telemetry/series"
 )
 
-// latencies are finer histograms than those of /metrics, for Sample.
+// latencies holds the histograms for Sample, which have finer buckets than the ones in /metrics.
 type latencies struct{ reads, writes, syncs series.Latency }
 
 func (l *latencies) request(kind string, took time.Duration) {
@@ -18,7 +18,7 @@ func (l *latencies) request(kind string, took time.Duration) {
 	}
 }
 
-// Sample returns a sample that has the totals since the start.
+// Sample returns the totals since startup.
 func (m *Metrics) Sample() *series.Sample {
 	received := func(service, name string) float64 {
 		return valueOf(m.GRPC.core[method{"etcdserverpb." + service, name}].received)

@@ -2,23 +2,22 @@ package obs
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Scrub has the totals of the search for damage on disk.
+// Scrub holds the totals of the scrubber, which checks the files on disk for damage.
 type Scrub struct {
-	Bytes  int64            // read
-	Damage map[string]int64 // findings by kind of file
-	// Repaired and Failed are repairs by kind of file.
+	Bytes  int64            // bytes read
+	Damage map[string]int64 // damaged files found, by kind of file
+	// Repaired and Failed count repairs by kind of file.
 	Repaired, Failed map[string]int64
-	Different        int // members that have other data now
+	Different        int // members whose data currently differs
 }
 
-// CollectScrub registers the metrics of the search for damage, with the values of state at each
-// scrape. Call it once.
+// CollectScrub registers the scrubber's metrics, which call state on each scrape. Call it once.
 func (m *Metrics) CollectScrub(kinds []string, state func() Scrub) {
 	m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "keelson_scrub_bytes_total", Help: "Bytes read to find damage on disk.",
 	}, func() float64 { return float64(state().Bytes) }))
 	m.registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "keelson_digest_mismatch", Help: "Members whose data differs from that of this one.",
+		Name: "keelson_digest_mismatch", Help: "Number of members whose data differs from this member's.",
 	}, func() float64 { return float64(state().Different) }))
 	for _, kind := range kinds {
 		m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{

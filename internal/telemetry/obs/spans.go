@@ -9,8 +9,8 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// describe returns a span's name and attributes: etcd's, in etcd's order. Requests that etcd
-// makes no span of have no name.
+// describe returns the name and attributes of a request's span, matching etcd's in content and order.
+// The name is empty if etcd creates no span for the request.
 func describe(req any) (string, []attribute.KeyValue) {
 	switch r := req.(type) {
 	case *wire.RangeRequest:
@@ -59,7 +59,7 @@ func withoutKeys(all []attribute.KeyValue) []attribute.KeyValue {
 	return slices.DeleteFunc(all, func(a attribute.KeyValue) bool { return slices.Contains(keyAttributes, a.Key) })
 }
 
-// describeRange has what Range and RangeStream both tell.
+// describeRange returns the attributes that Range and RangeStream have in common.
 func describeRange(r *wire.RangeRequest) []attribute.KeyValue {
 	return []attribute.KeyValue{
 		attribute.String("range_begin", printable(r.Key)),
@@ -146,8 +146,8 @@ func openEnd(end []byte) []byte {
 // a request.
 const keyBytes = 1024
 
-// printable is a key as a span may carry it. A text that is not UTF-8 would
-// make the collector refuse the whole batch.
+// printable truncates a key and makes it valid UTF-8, because invalid text would make the collector
+// reject the whole batch of spans.
 func printable(key []byte) string {
 	return strings.ToValidUTF8(string(key[:min(len(key), keyBytes)]), "\uFFFD")
 }

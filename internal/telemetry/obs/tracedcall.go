@@ -15,28 +15,28 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// TracedCall is the span of one call with those of its requests. The span of a request lasts
-// until it is answered, a watcher's until that is cancelled, and the others until the call
-// ends. Request and Answer may be called at the same time.
+// TracedCall holds the span of one RPC and the spans of its requests. A request's span ends when the
+// response is sent, and a watcher's span ends when the watcher is canceled. Any remaining spans end
+// with the RPC. Request and Answer may be called concurrently.
 type TracedCall struct {
 	t      *Tracing
 	ctx    context.Context // carries the span of the call
 	method string
-	// sampled: spans are made at all. The call's decision holds for all of it.
+	// sampled reports whether spans are recorded. The decision applies to the whole RPC.
 	sampled bool
 
 	mu struct {
 		sync.Mutex
-		over bool // the call has ended; its receiver may still be about
-		// waiting are spans of requests without an answer, oldest first:
-		// answers come in the order of requests.
+		over bool // the RPC has ended, although its receiving goroutine may still be running
+		// waiting holds the spans of requests that have no response yet, oldest first. Responses are sent
+		// in the order of the requests.
 		waiting []trace.Span
-		// watchers are the spans of watchers that live, by ID.
+		// watchers holds the spans of active watchers, by watch ID.
 		watchers map[int64]trace.Span
 	}
 }
 
-// Names of methods whose spans differ from those of others.
+// Methods whose spans need special handling.
 const (
 	methodWatch       = "/etcdserverpb.Watch/Watch"
 	methodRangeStream = "/etcdserverpb.KV/RangeStream"
@@ -53,10 +53,10 @@ func (t *Tracing) Begin(ctx context.Context, method string) *TracedCall {
 	return &TracedCall{t: t, ctx: ctx, method: method, sampled: trace.SpanFromContext(ctx).IsRecording()}
 }
 
-// Request starts the span of a request, if etcd makes one of its kind.
+// Request starts the span of a request, if etcd creates one for that kind of request.
 func (c *TracedCall) Request(req any) {
 	if !c.sampled {
-		return // the whole trace: save the attributes
+		return // the trace is not recorded, so avoid computing the attributes
 	}
 	name, about := describe(req)
 	if r, ok := req.(*wire.RangeRequest); ok && c.method == methodRangeStream {
@@ -76,8 +76,8 @@ func (c *TracedCall) Request(req any) {
 	}
 }
 
-// Answer looks at an encoded message that is about to be sent: the answer to the oldest
-// request that waits, or other news of a watcher.
+// Answer inspects an encoded message that is about to be sent. The message is either the response to
+// the oldest waiting request or a notification for a watcher.
 func (c *TracedCall) Answer(message []byte) {
 	if !c.sampled {
 		return
@@ -103,8 +103,7 @@ func (c *TracedCall) watchAnsweredLocked(message []byte) {
 	id := int64(number(message, watchID))
 	switch {
 	case created:
-		// The span of a watcher that was refused is never ended and thereby
-		// never sent, as in etcd.
+		// As in etcd, the span of a rejected watcher is never ended, so it is never exported.
 		if span := c.oldestLocked(); span != nil && !canceled {
 			if c.mu.watchers == nil {
 				c.mu.watchers = map[int64]trace.Span{}
@@ -119,7 +118,7 @@ func (c *TracedCall) watchAnsweredLocked(message []byte) {
 	}
 }
 
-// oldestLocked takes the oldest span that waits, or nil.
+// oldestLocked removes and returns the oldest waiting span, or nil if there is none.
 func (c *TracedCall) oldestLocked() trace.Span {
 	if len(c.mu.waiting) == 0 {
 		return nil

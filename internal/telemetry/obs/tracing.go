@@ -39,8 +39,8 @@ type TracingConfig struct {
 //	  etcdserverpb.KV/Range      one for each call     TracedCall
 //	    range                    one for each request  spans.go
 //
-// Spans wait in a queue of the library (2048). More are dropped, so a slow or absent collector
-// costs only that memory. Close ends the goroutines of the library. A nil *Tracing does nothing.
+// Spans wait in the library's queue, which holds 2048 and drops the rest, so a slow or absent collector
+// costs a bounded amount of memory. Close stops the library's goroutines. A nil *Tracing does nothing.
 type Tracing struct {
 	provider *trace.TracerProvider
 	requests oteltrace.Tracer
@@ -103,8 +103,8 @@ func (t *Tracing) Close() error {
 	return t.provider.Shutdown(ctx)
 }
 
-// loggedExporter logs when spans start to get lost and when they arrive again. The library would
-// write plain text to stderr for each batch.
+// loggedExporter logs once when exports start failing and once when they recover. Without it, the library
+// would write plain text to stderr for each failed batch.
 type loggedExporter struct {
 	trace.SpanExporter
 	logger *zap.Logger
@@ -114,7 +114,7 @@ type loggedExporter struct {
 func (e *loggedExporter) ExportSpans(ctx context.Context, spans []trace.ReadOnlySpan) error {
 	if err := e.SpanExporter.ExportSpans(ctx, spans); err != nil {
 		if e.lost.Add(int64(len(spans))) == int64(len(spans)) {
-			e.logger.Warn("failed to export traces; spans are dropped until the collector answers", zap.Error(err))
+			e.logger.Warn("failed to export traces; spans are dropped until the collector responds", zap.Error(err))
 		}
 		return nil
 	}

@@ -94,12 +94,12 @@ func newTracing(t *testing.T, address string, perMillion int) (*Tracing, *observ
 	return tr, logs
 }
 
-// made makes a call of one request.
-func made(tr *Tracing, ctx context.Context, method string, req any, answer []byte, err error) {
+// made simulates an RPC with a single request.
+func made(tr *Tracing, ctx context.Context, method string, req any, response []byte, err error) {
 	c := tr.Begin(ctx, method)
 	c.Request(req)
 	if err == nil {
-		c.Answer(answer)
+		c.Answer(response)
 	}
 	c.End(err)
 }

@@ -1,9 +1,9 @@
-// Package series keeps the recent past of one member in memory, for the plots of the console.
+// Package series keeps a member's recent history in memory for the console's plots.
 //
-// A Recorder gets a Sample of the member's counters every five seconds. It keeps one value of each
-// series for every five seconds of the last hour, and for every minute of the last day: some 300 kB.
-// It also keeps the last changes of the leader, of alarms and of connections to other members.
-// Nothing is written to disk, so a restart empties it.
+// A Recorder receives a Sample of the member's counters every five seconds. For each series it keeps
+// one value per five seconds for the last hour and one per minute for the last day, about 300 kB in
+// total. It also keeps the latest changes to the leader, the alarms and the connections to other
+// members. Nothing is written to disk, so the history is lost on restart.
 //
 // The package has no goroutines.
 package series

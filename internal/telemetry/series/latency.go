@@ -10,8 +10,8 @@ import (
 // buckets is enough for two minutes. There are four buckets for each power of two of microseconds.
 const buckets = 104
 
-// Latency counts durations. etcd's histograms begin at a millisecond, which most requests stay
-// below. Any goroutine may use it. The zero value is empty.
+// Latency is a histogram of durations. It exists because etcd's histograms start at one millisecond, and
+// most requests are faster than that. It is safe for concurrent use, and the zero value is empty.
 type Latency struct{ counts [buckets]atomic.Uint32 }
 
 // Observe counts a duration.

@@ -41,7 +41,8 @@ var names = [...]string{
 func between(a, b *Sample) (values [len(names)]float32) {
 	t := max(b.Time.Sub(a.Time).Seconds(), 1)
 	for i, v := range [len(names)]float64{
-		(b.Gets - a.Gets) / t, (b.Puts - a.Puts) / t, (b.Txns - a.Txns) / t, (b.Deletes - a.Deletes) / t, (b.Leases - a.Leases) / t,
+		(b.Gets - a.Gets) / t, (b.Puts - a.Puts) / t, (b.Txns - a.Txns) / t,
+		(b.Deletes - a.Deletes) / t, (b.Leases - a.Leases) / t,
 		(b.SentBytes - a.SentBytes) / t, (b.ReceivedBytes - a.ReceivedBytes) / t,
 		b.Reads.quantile(&a.Reads, .5), b.Reads.quantile(&a.Reads, .99),
 		b.Writes.quantile(&a.Writes, .5), b.Writes.quantile(&a.Writes, .99),
@@ -69,12 +70,12 @@ type row struct {
 func (w *window) add(s *Sample) {
 	number := s.Time.UnixMilli() / w.step.Milliseconds()
 	if n := len(w.rows); n > 0 {
-		// A sample that is a little early or late makes no gap.
+		// A sample that is slightly early or late must not leave a gap.
 		if next := w.rows[n-1].number + 1; number >= next-1 && number <= next+1 {
 			number = next
 		}
 	}
-	// Rows are in the future after the clock was set back.
+	// Drop expired rows, and rows that lie in the future because the clock was set back.
 	w.rows = slices.DeleteFunc(w.rows, func(r row) bool { return r.number >= number || r.number <= number-w.length })
 	w.rows = append(w.rows, row{number, between(w.last, s)})
 	w.last = s
@@ -90,7 +91,7 @@ type Recorder struct {
 	events    []*keelsonv1.Event
 }
 
-// NewRecorder returns a Recorder that begins with a sample, which it keeps.
+// NewRecorder returns a Recorder that starts from the given sample. The Recorder takes ownership of it.
 func NewRecorder(first *Sample) *Recorder {
 	return &Recorder{
 		started: first.Time,
@@ -99,7 +100,7 @@ func NewRecorder(first *Sample) *Recorder {
 	}
 }
 
-// Add adds the next sample, and keeps it.
+// Add records the next sample and takes ownership of it.
 func (r *Recorder) Add(s *Sample) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -142,7 +143,7 @@ func (r *Recorder) noteEventsLocked(a, b *Sample) {
 	r.events = slices.Delete(r.events, 0, max(len(r.events)-maxEvents, 0))
 }
 
-// Answer returns what a request asks for, without the member's ID. Its events are read-only.
+// Answer returns the response to q, without the member's ID. The events in the response are read-only.
 func (r *Recorder) Answer(q *keelsonv1.SeriesRequest) *keelsonv1.SeriesResponse {
 	var wanted []int
 	for i, name := range names {

@@ -9,11 +9,11 @@ import (
 type Conn struct {
 	meter  *Meter
 	client atomic.Pointer[client] // nil: not known yet
-	counts [measures]atomic.Int64 // that are not in a window yet
+	counts [measures]atomic.Int64 // not yet moved to a window
 	phase  atomic.Uint64          // see requestStep
 
-	watchers            atomic.Int64 // now
-	watches, keyWatches atomic.Int64 // ever asked for: all, and those of a single key
+	watchers            atomic.Int64 // currently active
+	watches, keyWatches atomic.Int64 // watches ever requested: in total, and on a single key
 }
 
 type client struct{ name, userAgent string }
@@ -45,8 +45,8 @@ const (
 	phaseStep   = 0xb504f333f9de6484 // 2^64 / √2
 )
 
-// Count counts a request. If weight is not 0, the request stands for that many: the caller finds its
-// key, if it has one, and calls Sample.
+// Count counts a request. A nonzero weight means that the request was chosen as a sample that represents
+// that many requests. The caller should then find the request's key, if it has one, and call Sample.
 func (c *Conn) Count(r Request) (weight int64) {
 	if c == nil {
 		return 0

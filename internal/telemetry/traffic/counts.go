@@ -26,11 +26,11 @@ func (k Kind) String() string {
 	return [kinds]string{"put", "txn", "delete", "get", "list", "lease", "watch", "other"}[k]
 }
 
-// Overhead is the time on a processor to receive and answer any request.
+// Overhead is the CPU time needed to receive any request and respond to it.
 const Overhead = 5 * time.Microsecond
 
-// Cost estimates the time on a processor for a request of a kind with so many bytes in both
-// directions: 16 us for a put with 1000 clients (bench/NOTES.md), and 1 GB/s for lists.
+// Cost estimates the CPU time of a request from its kind and the combined size of request and response.
+// It assumes 16 µs for a put, as measured with 1000 clients (bench/NOTES.md), and 1 GB/s for lists.
 func Cost(k Kind, bytes int) time.Duration {
 	if k == Put || k == Txn || k == Delete {
 		return Overhead + 11*time.Microsecond + time.Duration(bytes)
@@ -38,7 +38,7 @@ func Cost(k Kind, bytes int) time.Duration {
 	return Overhead + time.Duration(bytes)
 }
 
-// Request is what one request has cost.
+// Request describes the cost of one request.
 type Request struct {
 	Kind    Kind
 	Written int // bytes of the request, if it writes
@@ -51,7 +51,7 @@ type Request struct {
 // largeList is the number of keys above which a list should be read in pages.
 const largeList = 10_000
 
-// counts are the sums for a client, a group or a key: the requests of each Kind, then these.
+// counts holds the totals for a client, a group or a key. It is indexed by Kind and by the constants below.
 type counts [measures]int64
 
 const (
@@ -61,7 +61,7 @@ const (
 	slowRequests
 	largeLists
 	largeListKeys
-	samples // that the other sums are estimated from; 0 for a client
+	samples // number of samples behind the other totals; 0 for a client
 	measures
 )
 

@@ -1,5 +1,5 @@
-// Package traffic counts which clients make requests, and for which keys. It has the answers of
-// keelson.v1.Operations.Top and Slow; package report prints them.
+// Package traffic counts requests by client and by key. It provides the data for
+// keelson.v1.Operations.Top and Slow, which package report prints.
 //
 //	counts.go   what is counted
 //	conn.go     the exact counts of one connection, without a lock
@@ -8,10 +8,10 @@
 //	top.go      the sum of the windows: the last 30 to 60 seconds
 //	slow.go     the last slow requests, and how long each waited for the disk
 //
-// Memory is bounded: some 200 bytes a connection; 1000 clients, 512 groups and 512 keys a window.
-// Counting a request never waits, and allocates only until the sketches are full. A sample is dropped
-// while the windows are locked.
+// Memory use is bounded: about 200 bytes per connection, and 1000 clients, 512 groups and 512 keys per
+// window. Counting a request never blocks, and allocates only until the sketches are full. A sample is
+// dropped if the windows are locked.
 //
-// Processor time is measured for reads that are answered at once. Otherwise it is estimated from
-// kind and size (Cost). It is good for comparisons only.
+// CPU time is measured for reads that are served immediately, and estimated from the kind and size for
+// all other requests (see Cost). It is suitable only for comparisons.
 package traffic

@@ -49,7 +49,7 @@ func newWindow(start time.Time) *window {
 	return &window{start: start, clients: rows{}, groups: newSketch(), keys: newSketch()}
 }
 
-// New returns a Meter. Run must be called, too.
+// New returns a Meter. The caller must also call Run.
 func New(c clock.Clock) *Meter {
 	return &Meter{
 		clock: c, grouping: usage.NewGrouping(&keelsonv1.UsageRequest{}), conns: map[*Conn]struct{}{},
@@ -123,12 +123,12 @@ func (w *window) take(c *Conn) {
 	r.add(&n)
 	r.userAgent = who.userAgent
 	if len(w.clients) > maxClients {
-		w.makeRoom()
+		w.mergeQuietClients()
 	}
 }
 
-// makeRoom merges the less busy half of the clients into Others.
-func (w *window) makeRoom() {
+// mergeQuietClients merges the less busy half of the clients into Others.
+func (w *window) mergeQuietClients() {
 	others := w.clients.get(Others)
 	names := slices.SortedFunc(maps.Keys(w.clients), func(a, b string) int {
 		return cmp.Compare(w.clients[a].counts[cpuNanos], w.clients[b].counts[cpuNanos])

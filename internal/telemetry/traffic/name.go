@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base/safetext"
 )
 
-// ClientName returns "user@host". Without a user it takes the common name of the certificate.
-// Without both it returns the host.
+// ClientName returns "user@host". If user is empty, it uses the common name of the client's certificate,
+// and if there is no common name either, it returns only the host.
 func ClientName(user string, p *peer.Peer) string {
 	name := p.Addr.String()
 	if host, _, err := net.SplitHostPort(name); err == nil {
@@ -24,7 +24,7 @@ func ClientName(user string, p *peer.Peer) string {
 	return safetext.Key([]byte(name))
 }
 
-// CommonName returns that of the client's certificate, "" if it has none.
+// CommonName returns the common name of the client's certificate, or "" if there is none.
 func CommonName(p *peer.Peer) string {
 	if info, ok := p.AuthInfo.(credentials.TLSInfo); ok && len(info.State.PeerCertificates) > 0 {
 		return info.State.PeerCertificates[0].Subject.CommonName

@@ -8,17 +8,17 @@ const (
 	maxKeyBytes = 256
 )
 
-// sketch finds the keys with the most processor time in constant memory ("Space-Saving", Metwally,
-// Agrawal, El Abbadi 2005). A key without a counter takes over one of a low rank, and keeps
-// that rank. So a key with more than about 1/512 of the time has a counter, and about that much at
-// most is missing from its counts. No count is too high.
+// sketch finds the keys that use the most CPU time, in constant memory ("Space-Saving", Metwally,
+// Agrawal, El Abbadi 2005). A key without a counter takes over a low-ranked counter and inherits its
+// rank. As a result, any key with more than about 1/512 of the total time has a counter, and its counts
+// are too low by at most about that much. Counts are never too high.
 type sketch struct {
 	seed   maphash.Seed
 	byHash map[uint64]int // a map of strings would allocate for each new key
-	// The rank of a counter is the nanoseconds of all keys that had it.
+	// A counter's rank is the total CPU time, in nanoseconds, of all keys that have used it.
 	ranks    [sketchSize]int64
 	counters [sketchSize]counter
-	// The search for a low rank goes on at next. Ranks up to low will do.
+	// The search for a low rank resumes at next and accepts any rank up to low.
 	next int
 	low  int64
 }
@@ -26,11 +26,11 @@ type sketch struct {
 type counter struct {
 	hash   uint64
 	key    []byte
-	counts counts // since the key has the counter
+	counts counts // since the key took over the counter
 }
 
 func newSketch() *sketch {
-	// A map with much room needs no cleaning after deletions.
+	// An oversized map does not need to be cleaned up after deletions.
 	return &sketch{seed: maphash.MakeSeed(), byHash: make(map[uint64]int, 4*sketchSize)}
 }
 
@@ -49,7 +49,7 @@ func (s *sketch) add(key []byte, n *counts) {
 }
 
 // lowRank returns a counter whose rank is not above the average, and at most an eighth above the lowest.
-// That is usually the next one. A heap, for the very lowest, took much longer in BenchmarkCount.
+// That is usually the next counter. A heap that finds the exact minimum was much slower in BenchmarkCount.
 func (s *sketch) lowRank() int {
 	for {
 		for ; s.next < sketchSize; s.next++ {
@@ -65,7 +65,7 @@ func (s *sketch) lowRank() int {
 	}
 }
 
-// collect adds the counts to rows. It leaves out keys that have most of their rank from other keys.
+// collect adds the counts to rows. It omits keys that inherited most of their rank from other keys.
 func (s *sketch) collect(to rows) {
 	for _, i := range s.byHash {
 		if c := &s.counters[i]; 2*c.counts[cpuNanos] >= s.ranks[i] {

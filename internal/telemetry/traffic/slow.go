@@ -34,7 +34,7 @@ type period struct{ from, to time.Time }
 // longSync is the shortest sync that can matter to a slow request.
 const longSync = 5 * time.Millisecond
 
-// Slow keeps a slow request. c is not nil.
+// Slow records a slow request. Unlike most methods of Conn, it requires a non-nil receiver.
 func (c *Conn) Slow(s SlowCall) {
 	c.counts[slowRequests].Add(1)
 	call := &keelsonv1.SlowCall{
@@ -54,9 +54,9 @@ func (c *Conn) Slow(s SlowCall) {
 	log.calls.add(call)
 }
 
-// syncingLocked returns how much of a wait this member's disk can explain. A write waits for two syncs
-// at most: the one under way, and its own. So the two longest count. The sum of all would blame any busy
-// disk.
+// syncingLocked returns how much of a wait can be attributed to this member's disk. A write waits for at
+// most two syncs, the one in progress and its own, so only the two longest count. Adding up all syncs
+// would blame any busy disk.
 func (l *slowLog) syncingLocked(wait period) time.Duration {
 	var longest, second time.Duration
 	consider := func(p period) {

@@ -8,7 +8,8 @@ import (
 	"keelson/internal/base/safetext"
 )
 
-// Top sets what was done in the last 30 to 60 seconds, for up to limit clients, groups and keys.
+// Top fills in the response with the activity of the last 30 to 60 seconds. It includes up to limit
+// clients, groups and keys each.
 func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
 	clients, groups, keys := rows{}, rows{}, rows{}
 	to.Seconds = m.collect(clients, groups, keys)
@@ -20,16 +21,9 @@ func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
 		to.Clients = append(to.Clients, r.clientMessage(name))
 	}
 	to.Total = total.clientMessage("")
-	to.Clients, to.Groups, to.Keys = busiest(
-		to.Clients,
-		limit,
-	), busiest(
-		estimates(groups),
-		limit,
-	), busiest(
-		estimates(keys),
-		limit,
-	)
+	to.Clients = busiest(to.Clients, limit)
+	to.Groups = busiest(estimates(groups), limit)
+	to.Keys = busiest(estimates(keys), limit)
 }
 
 // collect adds up both windows, and returns the time that they cover.
@@ -64,7 +58,7 @@ func (r *row) clientMessage(name string) *keelsonv1.Work {
 	return w
 }
 
-// estimates returns groups or keys. It leaves out those with one sample that stands for 16 requests.
+// estimates converts groups or keys to messages. It omits rows that are extrapolated from a single sample.
 func estimates(from rows) (all []*keelsonv1.Work) {
 	for key, r := range from {
 		if w := r.message(safetext.Key([]byte(key))); r.counts[samples] > 1 || w.Requests == 1 {

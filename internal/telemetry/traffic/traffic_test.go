@@ -61,7 +61,7 @@ func TestHotKeys(t *testing.T) {
 	}
 }
 
-// TestNoFalseFacts: keys without weight do not get that of others.
+// TestNoFalseFacts checks that light keys do not inherit the weight of other keys.
 func TestNoFalseFacts(t *testing.T) {
 	s := newSketch()
 	for i := range 100_000 {
@@ -153,7 +153,7 @@ func TestSpentOn(t *testing.T) {
 	}
 }
 
-// TestClients: counts are exact, also those of closed connections, and leave after a minute.
+// TestClients checks that counts are exact, even for closed connections, and expire after a minute.
 func TestClients(t *testing.T) {
 	m, clk := newMeter()
 	for i := range 30 {

@@ -1,10 +1,10 @@
-// Package usage counts how much space keys take, by group: the answer of
-// keelson.v1.Operations.Usage without the part that only a running member knows.
+// Package usage counts how much space keys take, by group. It computes the response of
+// keelson.v1.Operations.Usage, except for the fields that only a running member knows.
 //
-// A Tally gets each key once, in ascending order, with the sizes of its versions. The server reads
-// them from the index and the position tables (mvcc.View.Sizes), etcdutl from files. So a group of
-// keys with a common start is complete when the next one begins, and small ones can be added up as
-// "(others)" early: the memory has a bound, whatever the keys are.
+// A Tally receives each key once, in ascending order, with the sizes of its versions. The server reads
+// the sizes from the index and the position tables (mvcc.View.Sizes), and etcdutl reads them from files.
+// Because of the order, a group of keys with a common prefix is complete when the next group begins.
+// Small groups can therefore be merged into "(others)" early, which bounds memory use for any set of keys.
 //
-// The package has no goroutine and reads no file. Package usage/report prints the answers.
+// The package starts no goroutines and reads no files. Package usage/report prints the results.
 package usage

@@ -39,15 +39,15 @@ func (g *Grouping) Name(key []byte) []byte {
 	return name
 }
 
-// Start returns what the keys of a key's group begin with. It is part of key, or nil if the key has no
-// part behind the name of the group.
+// Start returns the prefix shared by the keys in key's group. The result is a subslice of key, or nil if
+// nothing follows the group's name in the key.
 func (g *Grouping) Start(key []byte) []byte {
 	start, _, _ := g.group(key)
 	return start
 }
 
-// group returns the name of a key's group, and what all keys of that group begin with that are next
-// to this one; nil if the next key may be in another group.
+// group returns the name of key's group and a prefix that the adjacent keys of that group share. start
+// is nil if the very next key may belong to another group.
 func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 	kubernetes := bytes.HasPrefix(key, g.kubernetes)
 	switch {
@@ -80,7 +80,7 @@ func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 	return key[:end], key[:end], false
 }
 
-// partEnd returns where the part ends that begins at from, with its delimiter.
+// partEnd returns the end of the key component that begins at from, including its delimiter.
 func partEnd(key []byte, from int, delimiter []byte) int {
 	if i := bytes.Index(key[from:], delimiter); i >= 0 {
 		return from + i + len(delimiter)
@@ -88,8 +88,8 @@ func partEnd(key []byte, from int, delimiter []byte) int {
 	return len(key)
 }
 
-// resource returns the resource of a key of Kubernetes, which begins at from, and where its
-// objects' names begin.
+// resource parses the resource that begins at offset from in a Kubernetes key. It returns the offset of
+// the object's name and the name of the resource.
 //
 //	pods/NAMESPACE/NAME
 //	apiregistration.k8s.io/apiservices/NAME    with the group of the API

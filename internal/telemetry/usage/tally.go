@@ -11,26 +11,26 @@ import (
 )
 
 const (
-	// maxAnswered is the number of groups, or of keys, in an answer.
-	maxAnswered = 1000
-	// maxCounted is the number of groups while keys are counted, some 20 MB. It is that much higher
-	// because the keys of a namespace are not next to each other.
+	// maxReported is the maximum number of groups or keys in a response.
+	maxReported = 1000
+	// maxCounted is the maximum number of groups kept while counting, which take about 20 MB. It is so
+	// much higher because the keys of a namespace are not adjacent.
 	maxCounted = 1 << 16
-	// others is the name of the smallest groups together.
+	// others is the name of the group that combines the smallest groups.
 	others = "(others)"
 )
 
-// Sizes are those of all versions of one key, in bytes of their records.
+// Sizes describes all versions of one key. Sizes are the lengths of the stored records in bytes.
 type Sizes struct {
 	Live     int64 // of the newest version; 0 if the key is deleted
 	History  int64 // of all others, and of deletions
 	Versions int64
 }
 
-// Tally adds up the sizes of keys. One goroutine may use it.
+// Tally adds up the sizes of keys. It is not safe for concurrent use.
 type Tally struct {
 	Grouping
-	largest int // keys to find, 0: groups
+	largest int // number of largest keys to find; 0 means count groups instead
 
 	total   keelsonv1.UsageGroup
 	others  *keelsonv1.UsageGroup
@@ -44,7 +44,7 @@ type Tally struct {
 // New returns a Tally for a request.
 func New(r *keelsonv1.UsageRequest) *Tally {
 	return &Tally{
-		Grouping: NewGrouping(r), largest: min(int(max(r.LargestKeys, 0)), maxAnswered),
+		Grouping: NewGrouping(r), largest: min(int(max(r.LargestKeys, 0)), maxReported),
 		groups: map[string]*keelsonv1.UsageGroup{},
 	}
 }
@@ -89,7 +89,7 @@ func (t *Tally) enter(key []byte) {
 
 // fold keeps the n largest groups, sorts them, and adds the rest to the others.
 func (t *Tally) fold(all []*keelsonv1.UsageGroup, n int) []*keelsonv1.UsageGroup {
-	slices.SortFunc(all, mostBytes)
+	slices.SortFunc(all, bySizeDescending)
 	if len(all) <= n {
 		return all
 	}
@@ -115,29 +115,29 @@ func (t *Tally) addKey(key []byte, s Sizes) {
 	add(g, s)
 	t.keys = append(t.keys, g)
 	if len(t.keys) >= 2*t.largest {
-		slices.SortFunc(t.keys, mostBytes)
+		slices.SortFunc(t.keys, bySizeDescending)
 		t.keys = t.keys[:t.largest]
 		last := t.keys[t.largest-1]
 		t.least = last.LiveBytes + last.HistoryBytes
 	}
 }
 
-func mostBytes(a, b *keelsonv1.UsageGroup) int {
+func bySizeDescending(a, b *keelsonv1.UsageGroup) int {
 	if c := cmp.Compare(b.LiveBytes+b.HistoryBytes, a.LiveBytes+a.HistoryBytes); c != 0 {
 		return c
 	}
 	return strings.Compare(a.Name, b.Name)
 }
 
-// Answer sets the groups and the total of an answer. The Tally must not be used afterwards.
+// Answer fills in the groups and the total of a response. The Tally must not be used afterwards.
 func (t *Tally) Answer(to *keelsonv1.UsageResponse) {
 	to.Total = &t.total
 	if t.largest > 0 {
-		slices.SortFunc(t.keys, mostBytes)
+		slices.SortFunc(t.keys, bySizeDescending)
 		to.Groups = t.keys[:min(len(t.keys), t.largest)]
 		return
 	}
-	to.Groups = t.fold(slices.Collect(maps.Values(t.groups)), maxAnswered)
+	to.Groups = t.fold(slices.Collect(maps.Values(t.groups)), maxReported)
 	for _, g := range to.Groups {
 		g.Name = safetext.Key([]byte(g.Name))
 	}

@@ -93,7 +93,7 @@ func TestBounds(t *testing.T) {
 	if sum != want || a.Total.LiveBytes != want || keys != n || a.Total.Keys != n || a.Total.Versions != 2*n {
 		t.Errorf("%d bytes of %d, %d keys, total %v", sum, want, keys, a.Total)
 	}
-	if len(a.Groups) != maxAnswered+1 || a.Groups[maxAnswered].Name != others || a.Groups[10].LiveBytes != 1005 ||
+	if len(a.Groups) != maxReported+1 || a.Groups[maxReported].Name != others || a.Groups[10].LiveBytes != 1005 ||
 		a.Groups[11].LiveBytes != 10 {
 		t.Errorf("%d groups, %v, %v", len(a.Groups), a.Groups[10], a.Groups[11])
 	}

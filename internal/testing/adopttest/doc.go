@@ -1,4 +1,4 @@
-// Package adopttest creates small data directories of etcd for tests, on any disk. They can be in
-// any state that etcd leaves after a stop or a crash. The package uses the packages that read the
-// formats, and not package adopt.
+// Package adopttest creates small etcd data directories for tests, on any vfs.FS. A directory can be in
+// any state that etcd leaves behind after a shutdown or a crash. The package is built on the packages
+// that implement the file formats and does not use package adopt.
 package adopttest

@@ -71,7 +71,7 @@ func (f *Clock) NewTicker(d time.Duration) clock.Ticker {
 	return ticker{t}
 }
 
-// Advance moves the clock by d and fires the timers that are due until then. A negative d moves it
+// Advance moves the clock forward by d and fires the timers that become due. A negative d moves the clock
 // back and fires nothing.
 func (f *Clock) Advance(d time.Duration) {
 	f.mu.Lock()

@@ -1,2 +1,2 @@
-// Package fakeclock is a clock for tests. Its time changes only by calls.
+// Package fakeclock provides a clock for tests whose time moves only when the test advances it.
 package fakeclock

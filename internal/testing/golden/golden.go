@@ -10,12 +10,12 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-var update = flag.Bool("update", false, "rewrite the files with expected texts; then read the diff")
+var update = flag.Bool("update", false, "rewrite the golden files; review the diff afterwards")
 
 // maxBytes is the size of the largest file.
 const maxBytes = 16 << 20
 
-// File compares got with the content of a file.
+// File fails the test if got differs from the contents of the named file. With -update, it rewrites the file.
 func File(t *testing.T, name, got string) {
 	t.Helper()
 	if *update {
@@ -44,8 +44,8 @@ func firstDifference(want, got string) string {
 	return "got has more lines"
 }
 
-// Scripts runs a subtest for each testdata/*.txt. A script contains commands and their output. play
-// returns it with the current output.
+// Scripts runs a subtest for each file testdata/*.txt. A script contains commands and their expected
+// output. play runs the script and returns it with the actual output.
 func Scripts(t *testing.T, play func(t *testing.T, script string) string) {
 	names, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(names) == 0 {
@@ -69,7 +69,7 @@ func Scripts(t *testing.T, play func(t *testing.T, script string) string) {
 //	----
 //	output
 //
-// run gets the lines of a command and returns whole lines.
+// run receives the lines of a command and returns its output, which must consist of complete lines.
 func Cases(script string, run func(command []string) string) string {
 	var out []string
 	for _, block := range strings.Split(strings.TrimSpace(script), "\n\n") {

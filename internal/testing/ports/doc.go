@@ -1,5 +1,5 @@
-// Package ports reserves TCP ports of 127.0.0.1 for servers that tests start later, or start again.
+// Package ports reserves TCP ports on 127.0.0.1 for servers that a test will start or restart later.
 //
-// The ports are below the ephemeral ones, so the kernel gives them to no other socket. Test binaries
-// run at the same time. They exclude each other by binding the UDP port with the same number.
+// The ports lie below the ephemeral range, so the kernel never assigns them to another socket. Test
+// binaries that run concurrently exclude each other by binding the UDP port with the same number.
 package ports

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// Linux has its ephemeral ports from 32768 on, other systems from 49152 on.
+// Ephemeral ports start at 32768 on Linux and at 49152 on other systems.
 const lowest, highest = 15_000, 32_000
 
 // Address returns a host:port that is reserved until the end of the test.
@@ -39,7 +39,7 @@ func reserve(addr string) (io.Closer, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Do not listen to try the port: a child that is forked meanwhile would keep it until its exec.
+	// Probe by dialing, not by listening: a child forked in the meantime would hold the port until its exec.
 	if conn, err := net.Dial("tcp", addr); err == nil {
 		return nil, errors.Join(fmt.Errorf("%s is in use", addr), conn.Close(), reservation.Close())
 	}

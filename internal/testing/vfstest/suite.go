@@ -123,7 +123,7 @@ func (d disk) wantSize(f vfs.File, want int64) {
 func testCreateReadBack(t *testing.T, d disk) {
 	f := d.create("a", "hello world")
 	if f.Name() != d.at("a") {
-		t.Fatalf("name is %q", f.Name())
+		t.Fatalf("Name() = %q, want %q", f.Name(), d.at("a"))
 	}
 	_, err := f.WriteAt([]byte("W"), 6)
 	d.must(err)
@@ -131,7 +131,7 @@ func testCreateReadBack(t *testing.T, d disk) {
 	_, err = f.ReadAt(got, 6)
 	d.must(err)
 	if string(got) != "World" {
-		t.Fatalf("read %q", got)
+		t.Fatalf("ReadAt read %q, want %q", got, "World")
 	}
 	d.must(f.SyncData())
 	d.must(f.Sync())
@@ -141,7 +141,7 @@ func testCreateReadBack(t *testing.T, d disk) {
 	info, err := d.Stat(d.at("a"))
 	d.must(err)
 	if info.Size != 11 || info.IsDir || !info.Mode.IsRegular() {
-		t.Fatalf("stat says %+v", info)
+		t.Fatalf("Stat = %+v, want a regular file of 11 bytes", info)
 	}
 }
 
@@ -160,7 +160,7 @@ func testReadPastEnd(t *testing.T, d disk) {
 		t.Fatalf("read %d %q %v, want 2 bytes and EOF", n, got[:n], err)
 	}
 	if n, err := f.ReadAt(got, 100); n != 0 || err != io.EOF {
-		t.Fatalf("read far behind the end: %d %v", n, err)
+		t.Fatalf("ReadAt far past the end = %d, %v; want 0, EOF", n, err)
 	}
 	if _, err := f.ReadAt(got, -1); err == nil || err == io.EOF {
 		t.Fatalf("negative offset: %v", err)
@@ -359,7 +359,7 @@ func testDirs(_ *testing.T, d disk) {
 	got, err := d.List(d.at("x"))
 	d.must(err)
 	if !slices.Equal(got, []string{"a", "b", "y"}) {
-		d.t.Fatalf("names are %q", got)
+		d.t.Fatalf("List = %q, want a, b and y", got)
 	}
 	info, err := d.Stat(d.at("x/y"))
 	d.must(err)
@@ -432,7 +432,7 @@ func testMap(t *testing.T, d disk) {
 		d.must(unmap())
 		empty, unmap, ok, err := f.Map(0)
 		if err != nil || !ok || len(empty) != 0 {
-			t.Fatalf("empty mapping: %v %v %v", empty, ok, err)
+			t.Fatalf("Map(0) = %v, %v, %v; want an empty mapping", empty, ok, err)
 		}
 		d.must(unmap())
 	}
@@ -469,7 +469,7 @@ func testSpace(t *testing.T, d disk) {
 	n, err := d.FreeBytes(d.dir)
 	d.must(err)
 	if n <= 0 {
-		t.Fatalf("%d bytes free", n)
+		t.Fatalf("FreeBytes = %d, want a positive number", n)
 	}
 	_, err = d.FreeBytes(d.at("no"))
 	d.wantErr(err, fs.ErrNotExist)

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// checkLimit limits the time of porcupine.
+// checkLimit limits how long porcupine may run.
 const checkLimit = 20 * time.Second
 
 // Enough is the number of successful operations that a history needs.
@@ -18,13 +18,13 @@ const Enough = 100
 // Verdict is the result of Check.
 type Verdict struct {
 	Problems  []string
-	Known     []string // known behaviour of etcd; see Check
-	Undecided bool     // the time of porcupine was not enough: no result
+	Known     []string // violations that are known etcd behavior; see Check
+	Undecided bool     // porcupine ran out of time, so linearizability is unknown
 }
 
-// Check runs all checks. If a history is not linearizable, a picture of it is written to dir,
-// unless that is empty. Check changes the record: operations without a response get their revision
-// in the final history.
+// Check runs all checks. If the history is not linearizable and dir is not empty, Check writes a
+// visualization to dir. It modifies the record: an operation without a response is assigned the
+// revision at which it appears in the final history.
 func Check(r *Record, dir string) Verdict {
 	v := Verdict{Problems: slices.Clone(r.End.Problems)}
 	v.Problems = append(v.Problems, CheckEnd(r)...)
@@ -71,8 +71,7 @@ func CheckEnd(r *Record) (problems []string) {
 	return problems
 }
 
-// checkRetriable checks that each failed read that was not refused has an error after which clients
-// retry.
+// checkRetriable checks that every read that failed without being rejected has an error that clients retry.
 func checkRetriable(r *Record) (problems []string) {
 	for _, op := range r.Operations {
 		if op.Kind == Get && op.Outcome == Unknown && op.Code != codes.Unavailable.String() &&
@@ -109,9 +108,9 @@ func (v Verdict) String() string {
 // Summary returns one line for the log.
 func (v Verdict) Summary(r *Record) string {
 	outcome := func(o string) int { return r.count(func(op *Operation) bool { return op.Outcome == o }) }
-	answers := 0
+	responses := 0
 	for _, s := range r.Watches {
-		answers += len(s.Answers)
+		responses += len(s.Answers)
 	}
 	porcupine := "linearizable"
 	if v.Undecided {
@@ -120,7 +119,8 @@ func (v Verdict) Summary(r *Record) string {
 		porcupine = "see the problems"
 	}
 	line := fmt.Sprintf(
-		"%s, seed %d, %d members on %s: %d operations worked, %d unknown, %d refused; %d revisions; %d watches with %d answers; %d lines of journal; porcupine: %s; %d problems",
+		"%s, seed %d, %d members on %s: %d operations worked, %d unknown, %d refused; %d revisions; "+
+			"%d watches with %d responses; %d lines of journal; porcupine: %s; %d problems",
 		r.Name,
 		r.Seed,
 		len(r.Members),
@@ -130,7 +130,7 @@ func (v Verdict) Summary(r *Record) string {
 		outcome(Refused),
 		r.FinalRev,
 		len(r.Watches),
-		answers,
+		responses,
 		len(r.Journal),
 		porcupine,
 		len(v.Problems),

@@ -7,9 +7,8 @@ import (
 	"time"
 )
 
-// checkLeases checks that no lease has expired before its TTL. A renewal guarantees the TTL at
-// least from the time of the request on. The keys were deleted at the latest when a client saw
-// that.
+// checkLeases checks that no lease expired before its TTL. A renewal guarantees the TTL counted from the
+// time of the request, and a key was deleted no later than when a client first saw the deletion.
 func checkLeases(r *Record) []string {
 	byLease := map[int64][]*Operation{}
 	for i := range r.Operations {
@@ -46,7 +45,7 @@ func checkLeases(r *Record) []string {
 
 func at(t int64) string { return time.Duration(t).Round(time.Millisecond).String() }
 
-// endOfLease is the delete of the keys of a lease.
+// endOfLease describes the deletion of a lease's keys.
 type endOfLease struct {
 	key      string
 	revision int64

@@ -47,7 +47,7 @@ func (l *ledger) Operation(op *Operation) {
 	}
 }
 
-// wrote reports whether a response is that of a change.
+// wrote reports whether the response shows that the operation changed the store.
 func wrote(op *Operation) bool {
 	for i, s := range op.Taken() {
 		if s.Kind == Put || s.Kind == Delete && op.Results[i].Deleted > 0 {

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// realTime checks revisions against time. The revision of an operation is not older than those in
-// responses before its call, and that of a write is newer. A serializable read may be old, but the
-// revisions of one member do not go back until it restarts.
+// realTime checks revisions against real time. An operation's revision must be at least as new as every
+// revision returned before the operation was called, and a write's must be newer. A serializable read
+// may be stale, but a member's revisions must not go backward unless it restarts.
 func (l *ledger) realTime(ops []Operation) {
 	type life struct {
 		member int

@@ -1,6 +1,6 @@
-// Package witness checks what the clients of a cluster have seen. A Record has their requests and
-// watches, the final history, and the state of the members at the end. Check returns everything
-// that a correct cluster cannot do:
+// Package witness checks what the clients of a cluster observed. A Record holds their requests and
+// watches, the final history, and the final state of the members. Check reports everything that a
+// correct cluster could not have done:
 //
 //	checkledger.go     each operation is compared with the final history: writes have made
 //	                   exactly their changes, and there are no other changes
@@ -12,7 +12,7 @@
 //	checklease.go      no lease has expired before its TTL
 //	check.go           all members have the same state at the end; failed reads can be retried
 //
-// Two kinds of tests use the package: test/sim, with whole members in one process, and
-// test/cluster, with processes. It writes no file except a picture of a history that is not
-// linearizable. It has no clock.
+// The package is used by test/sim, which runs whole members in one process, and by test/cluster, which
+// runs separate processes. It does not read the clock, and the only file that it writes is the
+// visualization of a history that is not linearizable.
 package witness

@@ -1,5 +1,5 @@
-// Package memfs has disks for tests. Mem is a disk in memory: a simulated loss of power loses or
-// damages data that is not synced. Faulty makes calls of another disk fail.
+// Package memfs provides simulated disks. Mem is an in-memory disk on which a simulated power failure
+// loses or damages unsynced data. Faulty wraps another disk and injects errors.
 //
 // Package embed uses a Mem for members without a data directory.
 package memfs

@@ -26,9 +26,9 @@ type Faulty struct {
 
 var _ vfs.FS = (*Faulty)(nil)
 
-// Rule selects calls and has their result.
+// Rule selects calls and specifies how they fail.
 type Rule struct {
-	// Op selects kinds of calls; 0 is every kind.
+	// Op selects the kinds of calls; 0 selects all kinds.
 	Op Op
 	// Name is a path.Match pattern for the base name of the file or directory;
 	// empty is every name.
@@ -37,8 +37,8 @@ type Rule struct {
 	Nth int
 	// Times limits how many calls it changes; 0 is no limit.
 	Times int
-	// Err is the error of the call, wrapped with the kind and the name. nil is for wrong data
-	// without an error.
+	// Err is the error that the call returns, wrapped with the kind of call and the name. Leave it nil
+	// to return corrupt data without an error.
 	Err error
 	// Short is how many bytes a failing write still writes before it returns Err.
 	Short int
@@ -57,7 +57,7 @@ type Injection struct {
 	hits int
 }
 
-// NewFaulty returns a Faulty for fs without rules.
+// NewFaulty returns a Faulty that wraps fs and has no rules yet.
 func NewFaulty(fs vfs.FS) *Faulty {
 	return &Faulty{inner: fs, unsynced: map[string]bool{}}
 }
@@ -122,7 +122,7 @@ func matches(pattern, name string) bool {
 	return pattern == "" || err == nil && ok
 }
 
-// fail is decide for calls without data.
+// fail returns the injected error, if any, for a call that transfers no data.
 func (f *Faulty) fail(op Op, name string) error {
 	if r := f.decide(op, name); r.Err != nil {
 		return vfs.PathError(op.String(), name, r.Err)

@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// ErrPowerLost is the error of all calls of a Mem without power.
+// ErrPowerLost is returned by all calls on a Mem that has lost power.
 var ErrPowerLost = errors.New("simulated power loss")
 
 // Errors for renaming and removing a mounted directory.
@@ -22,8 +22,8 @@ var (
 
 var errOutOfFile = errors.New("no such byte")
 
-// Mem is a simulated disk in memory. It stores written data and durable data separately. A test can
-// stop the power at any time and read what a real disk might contain then:
+// Mem is a simulated in-memory disk. It tracks written data and durable data separately, so a test can
+// cut the power at any time and read what a real disk might contain afterwards:
 //
 //	content of a file     durable after Sync or SyncData of it
 //	names in a directory  durable after SyncDir of it; a rename between two
@@ -76,8 +76,8 @@ func NewMemWithoutMap() *Mem {
 	return m
 }
 
-// SetQuota limits the disk to n bytes in whole pages; 0 is no limit. If more is used already, every
-// new page is refused.
+// SetQuota limits the disk to n bytes, counted in whole pages; 0 means no limit. If more than that is
+// already in use, every attempt to allocate a page fails.
 func (m *Mem) SetQuota(n int64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,7 +94,7 @@ func (m *Mem) KeepFull(isFull func(name string) bool) {
 	m.isFull = isFull
 }
 
-// UsedBytes returns the used space with the reserved one.
+// UsedBytes returns the space in use, including preallocated space.
 func (m *Mem) UsedBytes() int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -145,8 +145,8 @@ func (m *Mem) OnOp(fn func(n int, op Op, name string)) {
 	m.onOp = fn
 }
 
-// OnWrite sets a function that is called with the name and the bytes of each write, also of those
-// that are not durable in the end. fn must not use the Mem.
+// OnWrite sets a function that is called with the file name and the bytes of every write, including
+// writes that never become durable. fn must not use the Mem.
 func (m *Mem) OnWrite(fn func(name string, b []byte)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -161,15 +161,15 @@ func (m *Mem) StopAfter(n int) {
 	m.stopAfter = n
 }
 
-// PowerOff stops the power now.
+// PowerOff cuts the power immediately.
 func (m *Mem) PowerOff() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.off = true
 }
 
-// enter starts a call: it counts it, calls the function of OnOp and checks the power. If there is
-// no error, it returns with mu held.
+// enter begins a call: it counts the call, runs the OnOp hook and checks the power. On success it
+// returns with mu held.
 func (m *Mem) enter(op Op, name string) error {
 	m.mu.Lock()
 	if op.Has(OpChange) && !m.off {
@@ -177,7 +177,7 @@ func (m *Mem) enter(op Op, name string) error {
 			m.off = true
 		} else {
 			m.ops++
-			m.tellHookLocked(op, name)
+			m.callHookLocked(op, name)
 		}
 	}
 	if m.off {
@@ -187,8 +187,8 @@ func (m *Mem) enter(op Op, name string) error {
 	return nil
 }
 
-// tellHookLocked releases mu while the function of OnOp runs.
-func (m *Mem) tellHookLocked(op Op, name string) {
+// callHookLocked calls the OnOp hook, releasing mu while the hook runs.
+func (m *Mem) callHookLocked(op Op, name string) {
 	if m.onOp == nil {
 		return
 	}
@@ -260,8 +260,8 @@ func (m *Mem) freeLocked(n *memNode) {
 	}
 }
 
-// roomLocked returns ErrNoSpace if the named file cannot get that many more pages.
-func (m *Mem) roomLocked(name string, pages int64) error {
+// checkSpaceLocked returns ErrNoSpace if the named file cannot grow by the given number of pages.
+func (m *Mem) checkSpaceLocked(name string, pages int64) error {
 	if pages > 0 && m.isFull != nil && m.isFull(name) {
 		return vfs.ErrNoSpace
 	}

@@ -36,16 +36,16 @@ func (c CrashMode) String() string {
 	return "random"
 }
 
-// Crash stops the power and returns the disk after it is back.
+// Crash cuts the power and returns the disk as it is found after a reboot.
 func (m *Mem) Crash(mode CrashMode, seed uint64) *Mem {
 	m.PowerOff()
 	return m.CrashClone(mode, seed)
 }
 
-// CrashClone returns the disk as it would be if the power were lost now. m is not changed. On the
-// new disk everything is durable, except after CrashKill. No file is open or locked. It keeps the
-// settings of SetQuota and KeepFull, but not those of OnOp, OnWrite and StopAfter. seed is for
-// CrashRandom: the same calls and the same seed result in the same disk.
+// CrashClone returns the disk as it would be if the power were lost now, without changing m. On the
+// new disk, no file is open or locked, and everything is durable unless mode is CrashKill. SetQuota and
+// KeepFull carry over, but OnOp, OnWrite and StopAfter do not. seed is used by CrashRandom: the same
+// calls and the same seed produce the same disk.
 func (m *Mem) CrashClone(mode CrashMode, seed uint64) *Mem {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,9 +106,9 @@ func (a namesAfter) of(dir *memNode) map[string]*memNode {
 	return a[dir]
 }
 
-// survivingNamesLocked applies the pending changes that reached the disk to the durable names. A
-// journalling file system would not lose every subset of the changes. So code that is correct on
-// this disk is correct on those.
+// survivingNamesLocked applies the pending changes that reached the disk to the durable names. Any subset
+// of the changes may be lost. That is harsher than a journaling file system, so code that is correct
+// here is correct there as well.
 func (m *Mem) survivingNamesLocked(mode CrashMode, rng *rand.Rand) namesAfter {
 	after := namesAfter{}
 	for _, op := range m.pending {
@@ -142,8 +142,8 @@ func (m *Mem) unnameLocked(after namesAfter, n *memNode) {
 	}
 }
 
-// adopt copies the rest of n, and of the nodes below it, to the new disk. It goes in the order of
-// names, so that the result depends only on the seed.
+// adopt copies what survives of n, and of the nodes below it, to the new disk. It visits names in sorted
+// order, so that the result depends only on the seed.
 func (m *Mem) adopt(n *memNode, names namesAfter, mode CrashMode, rng *rand.Rand) *memNode {
 	if !n.isDir {
 		c := n.survive(mode, rng)
@@ -244,9 +244,9 @@ func (c content) cut() content {
 	return c
 }
 
-// commitNamesLocked makes the names of dir durable: all pending changes of it. If such a change is
-// also one of another directory, earlier changes of that one become durable, too. So no older
-// change is applied after a newer one.
+// commitNamesLocked makes all pending name changes in dir durable. If such a change also involves another
+// directory, that directory's earlier changes become durable too, so that an older change is never
+// applied after a newer one.
 func (m *Mem) commitNamesLocked(dir *memNode) {
 	dirs := map[*memNode]bool{dir: true}
 	commit := make([]bool, len(m.pending))

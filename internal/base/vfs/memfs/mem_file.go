@@ -88,7 +88,7 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 		i, at := off/pageBytes, off%pageBytes
 		chunk := p[written:min(len(p), written+int(pageBytes-at))]
 		if n.live.pages[i] == nil && i >= n.live.reserved {
-			if err := f.disk.roomLocked(f.name, 1); err != nil {
+			if err := f.disk.checkSpaceLocked(f.name, 1); err != nil {
 				return written, vfs.PathError("write", f.name, err)
 			}
 			f.disk.used++
@@ -145,7 +145,7 @@ func (f *memFile) Preallocate(size int64) error {
 	old, oldReserved := c.charged(), c.reserved
 	c.reserved = max(c.reserved, pagesFor(size))
 	more := c.charged() - old
-	if err := f.disk.roomLocked(f.name, more); err != nil {
+	if err := f.disk.checkSpaceLocked(f.name, more); err != nil {
 		c.reserved = oldReserved
 		return vfs.PathError("preallocate", f.name, err)
 	}
@@ -179,7 +179,7 @@ func (f *memFile) Map(size int64) (data []byte, unmap func() error, ok bool, err
 	length := f.node.live.size
 	if size < 0 || size > length {
 		return nil, nil, false, vfs.PathError("map", f.name,
-			fmt.Errorf("%d bytes asked of a file of %d: %w", size, length, io.ErrUnexpectedEOF))
+			fmt.Errorf("requested %d bytes, but the file has %d: %w", size, length, io.ErrUnexpectedEOF))
 	}
 	if f.disk.noMap {
 		return nil, nil, false, nil

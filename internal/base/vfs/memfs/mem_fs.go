@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Create implements FS. It needs room for one page, so a full disk refuses new files.
+// Create implements FS. A new file requires one free page, so creating one fails on a full disk.
 func (m *Mem) Create(name string) (vfs.File, error) {
 	if err := m.enter(OpCreate, name); err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func (m *Mem) createLocked(name string) (*memNode, error) {
 		}
 		return n, nil
 	}
-	if err := m.roomLocked(name, 1); err != nil {
+	if err := m.checkSpaceLocked(name, 1); err != nil {
 		return nil, err
 	}
 	n := newMemFile()

@@ -2,8 +2,8 @@ package memfs
 
 import "slices"
 
-// Files are stored in pages. A crash loses them in sectors. A page is the unit of space, like a
-// block of ext4. A drive writes a sector as a whole or not at all.
+// Files are stored in pages, but a crash loses data by sector. A page is the unit of allocation, like an
+// ext4 block. A sector is the unit that a drive writes atomically.
 const (
 	pageBytes   = 4096
 	sectorBytes = 512

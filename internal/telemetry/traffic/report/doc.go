@@ -1,3 +1,3 @@
-// Package report has what `etcdctl top`, `etcdctl slow` and the console have in common: the sum of
-// the members' answers, the rules that say what is unusual about a row, and the tables as text.
+// Package report holds the code shared by `etcdctl top`, `etcdctl slow` and the console. It adds up the
+// members' responses, points out unusual rows, and formats the tables as text.
 package report

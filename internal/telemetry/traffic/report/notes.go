@@ -11,15 +11,15 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// In this file a is a result of Sum, and w one of its rows. The note for a row continues its name:
-// "makes 55 % of the work". It is "" if nothing is unusual.
+// In this file, a is a result of Sum and w is one of its rows. A row's note is a phrase that follows the
+// row's name, such as "gets 55 % of the writes". The note is empty if nothing is unusual.
 
 const (
-	// Shares mean nothing in an idle cluster: one with fewer requests a second, and less than 1 % of a
-	// processor.
+	// Shares are meaningless in an idle cluster, which is one that serves fewer than busyRequests per
+	// second and uses less than 1% of a CPU.
 	busyRequests = 10
 	busyCPUUs    = 10_000
-	// many watchers or leases for one key each are worth a note.
+	// many is the number of single-key watchers or leases above which we add a note.
 	many = 1000
 )
 
@@ -28,10 +28,10 @@ func ClientNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
 	var work, watchers string
 	busy := frequent(a, a.Total.Requests, busyRequests) || frequent(a, a.Total.CpuUs, busyCPUUs)
 	if n := Share(w.CpuUs, a.Total.CpuUs); n > 50 && busy && len(a.Clients) > 1 && w.Name != traffic.Others {
-		work = fmt.Sprintf("makes %d %% of the work", n)
+		work = fmt.Sprintf("causes %d %% of the load", n)
 	}
 	if w.KeyWatchers > many {
-		watchers = fmt.Sprintf("watches %s single keys: one watch of their prefix may do", humanize.Comma(w.KeyWatchers))
+		watchers = fmt.Sprintf("watches %s single keys: consider one prefix watch instead", humanize.Comma(w.KeyWatchers))
 	}
 	return join(work, listNote(a, w, "lists %s keys %s, without a limit"), watchers)
 }
@@ -54,7 +54,7 @@ func Notes(a *keelsonv1.TopResponse) (all []string) {
 	if a.SingleKeyLeases > many {
 		all = append(
 			all,
-			humanize.Comma(a.SingleKeyLeases)+" leases have one key each: keys that end together can share a lease",
+			humanize.Comma(a.SingleKeyLeases)+" leases have one key each: keys that expire together can share a lease",
 		)
 	}
 	return all

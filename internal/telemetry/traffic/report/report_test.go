@@ -14,22 +14,22 @@ import (
 )
 
 type (
-	work   = keelsonv1.Work
-	answer = keelsonv1.TopResponse
+	work        = keelsonv1.Work
+	topResponse = keelsonv1.TopResponse
 )
 
-// TestSum: the rates of members add up, whatever time each answers for.
+// TestSum checks that the members' rates add up even if their responses cover different periods.
 func TestSum(t *testing.T) {
-	member := func(seconds int64) *answer {
+	member := func(seconds int64) *topResponse {
 		w := &work{Name: "a", Puts: 100 * seconds, Watchers: 7}
-		return &answer{
+		return &topResponse{
 			Seconds:         float64(seconds),
 			SingleKeyLeases: 5,
 			Total:           w,
 			Clients:         []*work{w, {Name: fmt.Sprint(seconds)}},
 		}
 	}
-	a := Sum([]*answer{member(30), member(60), {}})
+	a := Sum([]*topResponse{member(30), member(60), {}})
 	if w := a.Clients[2]; a.Seconds != 60 || a.Total.Puts != 200*60 || w.Puts != 200*60 || w.Watchers != 14 ||
 		a.SingleKeyLeases != 5 {
 		t.Error(a)
@@ -42,7 +42,7 @@ func TestSumHasAllFields(t *testing.T) {
 	for i := range fields.Len() {
 		if f := fields.Get(i); f.Kind() == protoreflect.Int64Kind {
 			w.ProtoReflect().Set(f, protoreflect.ValueOfInt64(1))
-			if Sum([]*answer{{Total: w}, {Total: w}}).Total.ProtoReflect().Get(f).Int() != 2 {
+			if Sum([]*topResponse{{Total: w}, {Total: w}}).Total.ProtoReflect().Get(f).Int() != 2 {
 				t.Errorf("%s is not added up", f.Name())
 			}
 		}
@@ -51,22 +51,23 @@ func TestSumHasAllFields(t *testing.T) {
 
 // TestNotes has each rule on both sides of its limit.
 func TestNotes(t *testing.T) {
-	busy := &answer{
+	busy := &topResponse{
 		Seconds: 60,
 		Total:   &work{Requests: 1000, Puts: 1000, CpuUs: 100, WrittenBytes: 100},
 		Clients: make([]*work, 2),
 	}
-	idle := &answer{
+	idle := &topResponse{
 		Seconds: 60,
 		Total:   &work{Requests: 100, Puts: 100, Leases: 100, CpuUs: 100},
 		Clients: make([]*work, 2),
 	}
 	leases := func(requests, single int64) string {
-		return join(Notes(&answer{Seconds: 60, Total: &work{Requests: 1000, Leases: requests}, SingleKeyLeases: single})...)
+		total := &work{Requests: 1000, Leases: requests}
+		return join(Notes(&topResponse{Seconds: 60, Total: total, SingleKeyLeases: single})...)
 	}
 	for i, c := range [][2]string{
 		{ClientNote(busy, &work{CpuUs: 50, KeyWatchers: 1000, Watchers: 5000}), ""},
-		{ClientNote(busy, &work{CpuUs: 51}), "makes 51 % of the work"},
+		{ClientNote(busy, &work{CpuUs: 51}), "causes 51 % of the load"},
 		{ClientNote(idle, &work{CpuUs: 51}), ""},
 		{ClientNote(busy, &work{CpuUs: 51, Name: traffic.Others}), ""},
 		{ClientNote(idle, &work{KeyWatchers: 1001}), "watches 1,001 single keys"},
@@ -90,7 +91,7 @@ func TestNotes(t *testing.T) {
 func TestText(t *testing.T) {
 	const apiserver = "kube-apiserver-etcd-client@10.0.0.1"
 	long := "/registry/leases/" + strings.Repeat("long/", 50) + "n17"
-	members := []*answer{
+	members := []*topResponse{
 		{
 			MemberName:      "m1",
 			Leader:          true,

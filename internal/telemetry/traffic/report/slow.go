@@ -36,7 +36,10 @@ func (c Call) SpentOn() string {
 	for _, step := range []struct {
 		name string
 		us   int64
-	}{{"disk sync", c.SyncingUs}, {"raft", c.RaftUs}, {"applying", c.ApplyingUs}, {"reading", c.ReadingUs}, {"sending", c.SendingUs}} {
+	}{
+		{"disk sync", c.SyncingUs}, {"raft", c.RaftUs}, {"applying", c.ApplyingUs},
+		{"reading", c.ReadingUs}, {"sending", c.SendingUs},
+	} {
 		if step.us > 0 && step.us >= c.TookUs/10 {
 			parts = append(parts, step.name+" "+duration(step.us))
 		}
@@ -55,10 +58,11 @@ func SlowTable(calls []Call) (header []string, rows [][]string) {
 	return []string{"TIME (UTC)", "TOOK", "KEYS", "SIZE", "REQUEST", "CLIENT", "MEMBER", "SPENT ON"}, rows
 }
 
-// wide is the width from which all columns of SlowTable fit into a line.
+// wide is the minimum width at which all columns of SlowTable fit on one line.
 const wide = 150
 
-// SlowText returns SlowTable for a terminal of that width. In a narrow one a call has two lines.
+// SlowText formats SlowTable for a terminal of the given width. In a narrow terminal, each call takes two
+// lines.
 func SlowText(calls []Call, width int) string {
 	if len(calls) == 0 {
 		return "no slow requests\n"

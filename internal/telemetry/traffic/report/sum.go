@@ -8,11 +8,11 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// Sum adds up the answers of members, the busiest rows first. It does not change them.
+// Sum adds up the members' responses without modifying them, and sorts the busiest rows first.
 //
-// Each member answers for its own last 30 to 60 seconds. Its counts are scaled to the longest of these
-// times, so that a count divided by Seconds is the rate of the cluster. Slow requests and large lists
-// are rare events and are not scaled.
+// Each response covers that member's last 30 to 60 seconds. Its counts are scaled to the longest of these
+// periods, so that a count divided by Seconds is the cluster's rate. Slow requests and large lists are
+// rare events and are not scaled.
 func Sum(members []*keelsonv1.TopResponse) *keelsonv1.TopResponse {
 	sum := &keelsonv1.TopResponse{Total: &keelsonv1.Work{}}
 	for _, m := range members {
@@ -22,19 +22,9 @@ func Sum(members []*keelsonv1.TopResponse) *keelsonv1.TopResponse {
 	for _, m := range members {
 		scale := max(sum.Seconds, 1) / max(m.Seconds, 1)
 		add(sum.Total, cmp.Or(m.Total, &keelsonv1.Work{}), scale)
-		sum.Clients, sum.Groups, sum.Keys = merge(
-			sum.Clients,
-			m.Clients,
-			scale,
-		), merge(
-			sum.Groups,
-			m.Groups,
-			scale,
-		), merge(
-			sum.Keys,
-			m.Keys,
-			scale,
-		)
+		sum.Clients = merge(sum.Clients, m.Clients, scale)
+		sum.Groups = merge(sum.Groups, m.Groups, scale)
+		sum.Keys = merge(sum.Keys, m.Keys, scale)
 	}
 	Sort(sum, (*keelsonv1.Work).GetCpuUs)
 	return sum
@@ -86,5 +76,5 @@ func add(to, w *keelsonv1.Work, scale float64) {
 	to.KeyWatchers += w.KeyWatchers
 }
 
-// Share returns part of all in percent, at most 100: estimates may add up to more than all.
+// Share returns part as a percentage of all. It is capped at 100, because estimates can exceed the total.
 func Share(part, all int64) int64 { return min(part*100/max(all, 1), 100) }

@@ -11,12 +11,12 @@ import (
 	"keelson/internal/base/texttable"
 )
 
-// Top prints the answers of Operations.Top.
+// Top formats the responses of Operations.Top.
 type Top struct {
 	Members []*keelsonv1.TopResponse
 	Sum     *keelsonv1.TopResponse // of Members
-	Keys    bool                   // in place of clients and groups
-	Rows    int                    // of each table, at most
+	Keys    bool                   // show keys instead of clients and groups
+	Rows    int                    // maximum number of rows per table
 }
 
 type noteFunc func(*keelsonv1.TopResponse, *keelsonv1.Work) string
@@ -111,10 +111,7 @@ func (t Top) table(name string, all []*keelsonv1.Work) (header []string, rows []
 	}
 	for _, w := range all[:min(len(all), t.Rows)] {
 		row := []string{
-			fmt.Sprintf(
-				"%d %%",
-				Share(w.CpuUs, t.Sum.Total.CpuUs),
-			),
+			fmt.Sprintf("%d %%", Share(w.CpuUs, t.Sum.Total.CpuUs)),
 			t.rate(w.Requests),
 			t.byteRate(w.WrittenBytes),
 			t.byteRate(w.ReadBytes),

@@ -1,3 +1,2 @@
-// Package report has what `etcdctl du` and `etcdutl du` have in common: flags, and the text of an
-// answer.
+// Package report holds the flags and the output formatting shared by `etcdctl du` and `etcdutl du`.
 package report

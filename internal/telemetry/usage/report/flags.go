@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base/safetext"
 )
 
-// Flags are those of du.
+// Flags holds the flags of the du command.
 type Flags struct {
 	by, sort, delimiter, kubernetes string
 	depth, rows                     int
@@ -19,15 +19,15 @@ type Flags struct {
 	prefix                          string // of the request, as text; names are shown without it
 }
 
-// Register adds the flags to those of a command.
+// Register adds the flags to a command's flag set.
 func (f *Flags) Register(to *pflag.FlagSet) {
-	to.StringVar(&f.by, "by", "", "namespace groups keys of Kubernetes by namespace (default: by kind)")
-	to.IntVar(&f.depth, "depth", 0, "group by this many parts of the key behind the prefix")
-	to.StringVar(&f.delimiter, "delimiter", "/", "what ends a part of a key")
-	to.BoolVar(&f.keys, "keys", false, "show the largest keys, all versions together")
-	to.StringVar(&f.sort, "sort", "size", "size, live, history, keys, versions or name")
+	to.StringVar(&f.by, "by", "", "set to 'namespace' to group Kubernetes keys by namespace instead of by kind")
+	to.IntVar(&f.depth, "depth", 0, "group by this many key components after the prefix")
+	to.StringVar(&f.delimiter, "delimiter", "/", "separator between key components")
+	to.BoolVar(&f.keys, "keys", false, "show the largest keys, counting all their versions")
+	to.StringVar(&f.sort, "sort", "size", "sort by size, live, history, keys, versions or name")
 	to.IntVarP(&f.rows, "rows", "n", 20, "number of rows, at most 1000")
-	to.StringVar(&f.kubernetes, "kubernetes-prefix", "/registry/", "what the keys of Kubernetes begin with")
+	to.StringVar(&f.kubernetes, "kubernetes-prefix", "/registry/", "prefix under which Kubernetes stores its keys")
 }
 
 // orders are the values of --sort.
@@ -46,17 +46,16 @@ func size(g *keelsonv1.UsageGroup) int64 { return g.LiveBytes + g.HistoryBytes }
 func (f *Flags) Request(prefix string) (*keelsonv1.UsageRequest, error) {
 	switch {
 	case f.by != "" && f.by != "namespace":
-		return nil, fmt.Errorf("--by is namespace, not %q", f.by)
+		return nil, fmt.Errorf("--by must be namespace, not %q", f.by)
 	case orders[f.sort] == nil:
-		return nil, fmt.Errorf("--sort is size, live, history, keys, versions or name, not %q", f.sort)
+		return nil, fmt.Errorf("--sort must be size, live, history, keys, versions or name, not %q", f.sort)
 	case f.rows < 1 || f.depth < 0 || f.delimiter == "" || f.kubernetes == "":
-		return nil, fmt.Errorf("-n is at least 1, --depth is not negative, --delimiter and --kubernetes-prefix are not empty")
+		return nil, fmt.Errorf("-n must be at least 1, --depth must not be negative, " +
+			"and --delimiter and --kubernetes-prefix must not be empty")
 	}
 	f.prefix = safetext.Key([]byte(prefix))
 	r := &keelsonv1.UsageRequest{
-		Prefix: []byte(
-			prefix,
-		),
+		Prefix:           []byte(prefix),
 		Depth:            int32(f.depth),
 		Delimiter:        f.delimiter,
 		ByNamespace:      f.by != "",
@@ -68,5 +67,5 @@ func (f *Flags) Request(prefix string) (*keelsonv1.UsageRequest, error) {
 	return r, nil
 }
 
-// Sort sorts the groups of an answer.
+// Sort sorts the groups of a response according to --sort.
 func (f *Flags) Sort(a *keelsonv1.UsageResponse) { slices.SortStableFunc(a.Groups, orders[f.sort]) }

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base/texttable"
 )
 
-// Table returns the rows of an answer, with at most -n groups. The others are one row.
+// Table returns the rows for a response. Groups beyond the limit of -n are combined into one row.
 func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]string) {
 	if f.keys {
 		for _, g := range a.Groups {
@@ -67,7 +67,7 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 	return header, rows
 }
 
-// Text returns an answer for a terminal of that width. now is for the age of the history.
+// Text formats a response for a terminal of the given width. now is used to compute the age of the history.
 func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time, width int) string {
 	header, rows := f.Table(a)
 	left := 0
@@ -114,8 +114,8 @@ func (f *Flags) shown(a *keelsonv1.UsageResponse) int {
 	return max(f.rows, 0)
 }
 
-// Note says what is unusual about a group of a, or returns "": more than 90 % of it is history, and it
-// has at least a twentieth of all bytes.
+// Note returns a remark if more than 90% of g is history and g holds at least 5% of all bytes in a.
+// Otherwise it returns "".
 func Note(a *keelsonv1.UsageResponse, g *keelsonv1.UsageGroup) string {
 	if n := size(g); g.HistoryBytes*10 > n*9 && n >= size(a.Total)/20 {
 		return fmt.Sprintf("%d %% is history, which the next compaction frees", g.HistoryBytes*100/n)
@@ -130,7 +130,7 @@ func bytes(n int64) string {
 	return humanize.Bytes(uint64(n))
 }
 
-// Fields passes the values of an answer to field, for -w fields.
+// Fields calls field for each value of a response, for -w fields.
 func Fields(a *keelsonv1.UsageResponse, field func(name string, value any)) {
 	field("Revision", a.Revision)
 	field("CompactRevision", a.CompactRevision)
