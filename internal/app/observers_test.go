@@ -42,7 +42,7 @@ func TestBackgroundObserversSurvivePanics(t *testing.T) {
 		core, logs := observer.New(zap.ErrorLevel)
 		metrics := obs.NewMetrics(prometheus.NewRegistry(), obs.MetricsOptions{Logger: zap.New(core)})
 		broken := brokenClock{callers: []string{
-			"(*Server).countKeys", "(*Member).sample", "(*Meter).rotate", "(*Monitor).look", "(*Server).noteRevisions",
+			"(*Server).countKeys", "(*Member).sample", "(*Meter).rotate", "(*Monitor).poll", "(*Server).noteRevisions",
 		}}
 		m, err := StartMember(t.Context(), &cfg, Outside{
 			FS: memfs.NewMem(), Clock: broken, Logger: zap.NewNop(), Metrics: metrics,
