@@ -110,6 +110,9 @@ func pollUntil(ctx context.Context, t *testing.T, what string, f func() bool) {
 // When one disk of three stays full, the clients of that member move to the others as if it had
 // exited, and the member serves again when there is space.
 func TestClientsLeaveFullMember(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
 	defer cancel()

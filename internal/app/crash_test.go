@@ -59,7 +59,11 @@ func (c *cutter) cut(n int, op memfs.Op, name string) {
 // would leave, and later starts a member on each copy. The member must have all acknowledged
 // requests and no others, with the same hash of the history. Half of the members encrypt.
 func TestPowerCuts(t *testing.T) {
-	for seed := uint64(1); seed <= 6; seed++ {
+	seeds := uint64(6)
+	if testing.Short() {
+		seeds = 1
+	}
+	for seed := uint64(1); seed <= seeds; seed++ {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			cutPower(t, seed)

@@ -184,6 +184,9 @@ func TestSortsAtOnce(t *testing.T) {
 
 // TestLongList checks that a list that is located in several parts equals the result of Range.
 func TestLongList(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	m := newMemberOpts(t, revlog.Options{FS: memfs.NewMem()})
 	const keys = 2*listedAtOnce + 1000
 	tx := m.Begin()

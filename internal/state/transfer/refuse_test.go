@@ -30,6 +30,9 @@ func receiveFails(t *testing.T, to *node, m *pb.Message, format string, b []byte
 
 // TestDamagedStream cuts the stream at every length and changes every byte.
 func TestDamagedStream(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	from, to := newNode(t), newNode(t)
 	from.write(1, 6, 30)
 	b, m := from.records()

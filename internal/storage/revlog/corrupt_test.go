@@ -15,6 +15,9 @@ import (
 // TestEveryFlippedByteIsNoticed damages each byte of every file of a small log in turn.
 // What is read must be what was written, or a CorruptError with file and offset.
 func TestEveryFlippedByteIsNoticed(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow test; run make test-all SUITE=long")
+	}
 	for _, c := range []struct {
 		disk *memfs.Mem
 		keys *encryption.Keys

@@ -16,6 +16,9 @@ func TestLoader(t *testing.T) {
 		0, 1, 2, fillSlots - 1, fillSlots, fillSlots + 1, maxSlots + 1, 1000, fillSlots*fillChildren + 1, 9000,
 	} {
 		for name, makeKey := range keyMakers {
+			if testing.Short() && n >= 1000 {
+				continue
+			}
 			if n > 1000 && (name == "huge" || name == "long") {
 				continue // short keys give the same trees and are faster
 			}

@@ -286,6 +286,9 @@ func TestModel(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(4) {
+				if testing.Short() && seed > 0 {
+					break
+				}
 				steps := 4000
 				if name == "huge" || name == "long" {
 					steps = 1500
