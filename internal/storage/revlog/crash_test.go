@@ -320,6 +320,9 @@ func (s *crashStory) reopen() {
 // data keys.
 func FuzzCrashAtEveryWrite(f *testing.F) {
 	for seed := range uint64(4) {
+		if testing.Short() && seed != 1 {
+			continue
+		}
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
