@@ -44,12 +44,12 @@ func (m *Member) runAdmission(ctx context.Context) {
 	})
 }
 
-// answerBytes returns server.Config.AnswerBytes.
+// answerBytes returns server.Config.ResponseBudget.
 func (m *Member) answerBytes() int64 {
 	if !m.cfg.Admission.Fair {
-		return server.DefaultAnswerBytes
+		return server.DefaultResponseBudget
 	}
-	return min(m.out.MemoryLimit/4, server.DefaultAnswerBytes)
+	return min(m.out.MemoryLimit/4, server.DefaultResponseBudget)
 }
 
 // pendingBytes returns replica.Config.MaxPendingBytes. Each connection may have a large write in

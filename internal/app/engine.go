@@ -149,11 +149,11 @@ type watches struct {
 }
 
 func (w watches) Refusal(ctx context.Context, keys base.KeyRange) string {
-	return w.s.WatchRefusal(ctx, keys)
+	return w.s.WatchRejection(ctx, keys)
 }
 
-func (w watches) RefusalNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
-	return w.s.WatchRefusalNow(c, keys)
+func (w watches) RejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
+	return w.s.WatchRejectionNow(c, keys)
 }
 
 func (w watches) NewStream(ctx context.Context) rpc.WatchStream {

@@ -26,7 +26,7 @@ func (c *quietCompletion) Answer(_ []byte, _ *wire.Frame, err error) {
 	}
 	c.all.Done()
 }
-func (c *quietCompletion) AnswerFrom(src RangeSource) {
+func (c *quietCompletion) RespondFrom(src RangeSource) {
 	src.Close()
 	c.all.Done()
 }

@@ -145,7 +145,7 @@ func (s *Server) finish(w *waiter, out outcome, now time.Time) Flusher {
 	}
 	flusher := w.to.Flusher()
 	if out.src != nil {
-		w.to.AnswerFrom(out.src)
+		w.to.RespondFrom(out.src)
 	} else {
 		w.to.Answer(out.msg, out.frame, out.err)
 	}

@@ -67,7 +67,7 @@ func (c *told) Answer(msg []byte, large *wire.Frame, err error) {
 	c.got <- reply{append([]byte(nil), msg...), err}
 }
 
-func (c *told) AnswerFrom(src RangeSource) {
+func (c *told) RespondFrom(src RangeSource) {
 	defer src.Close()
 	msg, err := io.ReadAll(src)
 	c.Answer(msg, nil, err)
@@ -332,8 +332,8 @@ func TestReadsNow(t *testing.T) {
 	if _, _, ok, err := other.ReadNow(rangeRequest(t, one), nil, nil); !ok || err != nil {
 		t.Fatal("a serializable read waits")
 	}
-	if !other.Space.HasRoom(1) {
-		t.Fatal("HasRoom = false without a quota")
+	if !other.Space.HasSpace(1) {
+		t.Fatal("HasSpace = false without a quota")
 	}
 }
 

@@ -198,19 +198,19 @@ func TestWhoMayWhat(t *testing.T) {
 			t.Errorf("%s by root: %v", row.what, err)
 		}
 	}
-	if got := f.WatchRefusal(
+	if got := f.WatchRejection(
 		ann,
 		base.KeyRange{Key: []byte("bob/")},
 	); got != "rpc error: code = PermissionDenied desc = etcdserver: permission denied" {
 		t.Errorf("ann watches bob: %q", got)
 	}
-	if got := f.WatchRefusal(
+	if got := f.WatchRejection(
 		context.Background(),
 		base.KeyRange{},
 	); got != "rpc error: code = InvalidArgument desc = etcdserver: user name is empty" {
 		t.Errorf("watch without a user: %q", got)
 	}
-	if got, ok := f.WatchRefusalNow(
+	if got, ok := f.WatchRejectionNow(
 		caller.FromContext(ann),
 		base.KeyRange{Key: []byte("ann/"), End: []byte("ann0")},
 	); got != "" ||
@@ -314,7 +314,7 @@ func TestTokenIsAhead(t *testing.T) {
 	if _, _, ok, _ := f.ReadNow(r, toldAs(token), nil); ok {
 		t.Error("a read was served inline")
 	}
-	if _, ok := f.WatchRefusalNow(toldAs(token), base.KeyRange{}); ok {
+	if _, ok := f.WatchRejectionNow(toldAs(token), base.KeyRange{}); ok {
 		t.Error("a watch was checked inline")
 	}
 	_, err := caller.Whole(f.Range(withMeta("token", token), r))

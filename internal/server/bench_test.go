@@ -78,7 +78,7 @@ func benchServer(b *testing.B) *Server {
 		ElectionTimeout: time.Second,
 		QuotaBytes:      -1,
 		MaxRequestBytes: 1 << 20,
-		AnswerBytes:     1 << 20,
+		ResponseBudget:  1 << 20,
 		SnapshotCount:   100000,
 		SnapshotBytes:   1 << 30,
 		CatchUpEntries:  5000,

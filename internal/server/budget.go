@@ -34,8 +34,8 @@ type clientPart struct {
 }
 
 const (
-	// DefaultAnswerBytes is the total if Config.AnswerBytes is 0.
-	DefaultAnswerBytes = 1 << 30
+	// DefaultResponseBudget is the total if Config.ResponseBudget is 0.
+	DefaultResponseBudget = 1 << 30
 	// One client may hold 1/clientShare of the total, 128 MiB by default. It is guaranteed 1/guaranteedShare of
 	// that, 4 MiB by default.
 	clientShare     = 8
@@ -46,7 +46,7 @@ const (
 
 func newResponseBudget(total int64) *responseBudget {
 	if total <= 0 {
-		total = DefaultAnswerBytes
+		total = DefaultResponseBudget
 	}
 	client := max(total/clientShare, 1)
 	return &responseBudget{total: total, client: client, little: client / guaranteedShare, by: map[net.Addr]*clientPart{}}

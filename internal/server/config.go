@@ -84,7 +84,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 	QuotaBytes      int64 // negative: none
 	MaxRequestBytes int
-	AnswerBytes     int64
+	ResponseBudget  int64
 	SnapshotCount   uint64
 	SnapshotBytes   int64
 	// IndexRecords is the number of records in the revision log from which an index file is useful.

@@ -31,7 +31,7 @@
 //
 // At most maxApplyLag committed entries may wait to be applied, and replica.Config bounds the bytes of pending
 // proposals. Responses that are built while other requests wait are limited to 4 MiB per batch of entries or
-// reads. Streamed responses are limited to Config.AnswerBytes, of which each client gets a share (budget.go).
+// reads. Streamed responses are limited to Config.ResponseBudget, of which each client gets a share (budget.go).
 // Every wait ends with the client's context, the request timeout or Stop.
 //
 // # Subsystem

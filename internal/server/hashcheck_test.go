@@ -102,11 +102,11 @@ func TestPeriodicCheckFindsOtherData(t *testing.T) {
 	c.differ(wrong)
 	c.advance(time.Minute) // the interval of the check
 	c.awaitAlarms("CORRUPT:" + wrong.String())
-	c.mustRefuse(l)
+	c.mustReject(l)
 }
 
-// mustRefuse checks which requests are rejected during a CORRUPT alarm.
-func (c *testCluster) mustRefuse(nd *node) {
+// mustReject checks which requests are rejected during a CORRUPT alarm.
+func (c *testCluster) mustReject(nd *node) {
 	c.t.Helper()
 	ctx, key := c.t.Context(), []byte("a")
 	free := func(f *wire.Frame, err error) error {

@@ -45,7 +45,7 @@ func (f *fixture) whole(r *wire.RangeRequest, piece int) (resp []byte, pieces bo
 // TestRangeFrom checks that large responses are read in pieces. Their bytes are the same as in a response
 // in one message.
 func TestRangeFrom(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
+	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
 	rng := rand.New(rand.NewPCG(3, 4))
 	const keys = 120
 	for i := range keys * 3 / 2 {
@@ -94,9 +94,9 @@ type sourced struct {
 	size chan int // of the source
 }
 
-func (c sourced) AnswerFrom(src RangeSource) {
+func (c sourced) RespondFrom(src RangeSource) {
 	c.size <- src.Size()
-	c.told.AnswerFrom(src)
+	c.told.RespondFrom(src)
 }
 
 // TestFewLargeValues checks that a few large values are neither read by the connection's reader nor built
@@ -157,7 +157,7 @@ func TestReadLoopMakesLittle(t *testing.T) {
 // TestRangeFromKeepsItsView checks that a response in progress does not change, holds no copy of the data, and
 // can be abandoned at any time.
 func TestRangeFromKeepsItsView(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 1 << 20 })
+	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 1 << 20 })
 	const keys = 100
 	fill := func(b byte) {
 		for i := range keys {
@@ -257,7 +257,7 @@ func TestRangeFromDamaged(t *testing.T) {
 
 // TestLongKeysCount checks that a list of keys counts with their length, and a stream holds a part of them.
 func TestLongKeysCount(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
+	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
 	const keys, size = 8, 600_000
 	for i := range keys {
 		must(t, f.put(&pb.PutRequest{Key: bytes.Repeat([]byte{byte('a' + i)}, size)}))

@@ -40,7 +40,7 @@ func (s *Server) Room() (bytes int64, plenty bool) { return s.Space.Room() }
 func (s *Server) Weight(data []byte) int64 { return s.Space.Weight(data) }
 
 // LogFull is called when entries are waiting because there is no space for the raft log.
-func (s *Server) LogFull() { s.checkpoints.MakeRoom() }
+func (s *Server) LogFull() { s.checkpoints.MakeSpace() }
 
 // ConditionChanged is called with the raft lock held when the replica's condition has changed.
 func (s *Server) ConditionChanged() { s.Health.ConditionChanged() }

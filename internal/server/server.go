@@ -81,7 +81,7 @@ func New(cfg Config) *Server {
 		cfg:  cfg, log: cfg.Logger, peers: cfg.Peers, counts: cfg.ClusterMetrics, kv: cfg.Machine.KV,
 		ids:           newIDs(cfg.MemberID, cfg.Start),
 		life:          lifecycle.New(cfg.Clock),
-		responseBytes: newResponseBudget(cfg.AnswerBytes),
+		responseBytes: newResponseBudget(cfg.ResponseBudget),
 		usage:         newUsageCount(),
 		ready:         make(chan struct{}),
 		tasks:         make(chan func(), 16),

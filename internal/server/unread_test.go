@@ -37,7 +37,7 @@ func (f *fixture) fill(keys, size int) {
 
 // TestUnreadAnswers checks that the response to a write is the same on all paths, whatever its size.
 func TestUnreadAnswers(t *testing.T) {
-	f := newFixture(t, true, func(c *Config) { c.AnswerBytes = 64 << 20 })
+	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
 	for _, size := range []int{10, 30 << 10} {
 		f.fill(20, size)
 		ops := []*pb.RequestOp{putOp("k"), getAll(), getAll(), getAll()}

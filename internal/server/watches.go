@@ -16,22 +16,22 @@ import (
 // Permissions are checked when a watcher is created. As in etcd, the watcher stays when they are
 // revoked.
 
-// WatchRefusal returns the cancel_reason for a client that may not watch a range, or "" if the client may.
-func (s *Server) WatchRefusal(ctx context.Context, keys base.KeyRange) (reason string) {
+// WatchRejection returns the cancel_reason for a client that may not watch a range, or "" if the client may.
+func (s *Server) WatchRejection(ctx context.Context, keys base.KeyRange) (reason string) {
 	who, err := s.callers.Of(ctx)
-	return watchRefusal(who, err, keys)
+	return watchRejection(who, err, keys)
 }
 
-// WatchRefusalNow is WatchRefusal without waiting. ok is false if it has to wait.
-func (s *Server) WatchRefusalNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
+// WatchRejectionNow is WatchRejection without waiting. ok is false if it has to wait.
+func (s *Server) WatchRejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
 	who, err := s.callers.Now(c)
 	if errors.Is(err, auth.ErrAhead) {
 		return "", false
 	}
-	return watchRefusal(who, err, keys), true
+	return watchRejection(who, err, keys), true
 }
 
-func watchRefusal(who auth.Caller, err error, keys base.KeyRange) string {
+func watchRejection(who auth.Caller, err error, keys base.KeyRange) string {
 	if len(keys.Key) == 0 {
 		keys.Key = []byte{0}
 	}

@@ -104,8 +104,8 @@ func (c *clientCall) Answer(msg []byte, large *wire.Frame, err error) {
 	c.answered, c.resp = true, &callResponse{bytes.Clone(msg), err}
 }
 
-// AnswerFrom implements server.Completion.
-func (c *clientCall) AnswerFrom(src server.RangeSource) {
+// RespondFrom implements server.Completion.
+func (c *clientCall) RespondFrom(src server.RangeSource) {
 	frame, err := wire.ReadFrame(src.Size(), src)
 	src.Close()
 	c.Answer(nil, frame, err)
@@ -226,7 +226,7 @@ func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte
 		return nil, err
 	}
 	s := c.life.Server
-	if cost == 0 || s.Space.HasRoom(cost) {
+	if cost == 0 || s.Space.HasSpace(cost) {
 		id, err := begin(q, c)
 		clear(raw)
 		if err == nil {

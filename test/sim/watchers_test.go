@@ -87,7 +87,7 @@ func (ws *watchers) reachedAt(b *box) int64 {
 // follow opens one watch and receives its events until the life or the watch ends.
 func (w *watcher) follow(ctx context.Context, l *life) {
 	all := base.KeyRange{Key: []byte{0}, End: []byte{0}}
-	if reason, ok := l.Server.WatchRefusalNow(operator, all); !ok || reason != "" {
+	if reason, ok := l.Server.WatchRejectionNow(operator, all); !ok || reason != "" {
 		w.box.c.problem("%s refuses a watch of root: %s", w.box.name, reason)
 	}
 	s := newPumped(l.Hub())

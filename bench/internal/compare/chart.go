@@ -19,7 +19,7 @@ const (
 	panelGap    = 50
 	headHeight  = 60
 	scaleLowest = 1. / 1000
-	scaleMost   = 10.
+	scaleMax    = 10.
 )
 
 var panels = []metric{cpu, rate, p99}
@@ -62,7 +62,7 @@ func (r *report) chart() []byte {
 func (r *report) panel(b *bytes.Buffer, left int, m metric) {
 	bottom := headHeight + rowHeight*len(r.Works)
 	text(b, left+panelWidth/2, 36, "middle", string(m))
-	for tick := scaleLowest; tick <= scaleMost*1.001; tick *= 10 {
+	for tick := scaleLowest; tick <= scaleMax*1.001; tick *= 10 {
 		x := float64(left) + place(tick)
 		fmt.Fprintf(
 			b,
@@ -107,8 +107,8 @@ func bar(b *bytes.Buffer, left, top int, s load.Spread, good bool) {
 
 // place returns the distance of a ratio from the left edge of its panel.
 func place(ratio float64) float64 {
-	ratio = min(max(ratio, scaleLowest), scaleMost)
-	return panelWidth * math.Log(ratio/scaleLowest) / math.Log(scaleMost/scaleLowest)
+	ratio = min(max(ratio, scaleLowest), scaleMax)
+	return panelWidth * math.Log(ratio/scaleLowest) / math.Log(scaleMax/scaleLowest)
 }
 
 func text(b *bytes.Buffer, x, y int, anchor, s string) {

@@ -37,7 +37,9 @@ func command(fs vfs.FS, line string) (rc int, stdout, stderr string) {
 
 // newMember writes the files of a member that has put and deleted one key, with or without a
 // checkpoint at the end.
-func newMember(t *testing.T, withCheckpoint bool) vfs.FS { return memberIn(t, withCheckpoint, "revlog") }
+func newMember(t *testing.T, withCheckpoint bool) vfs.FS {
+	return memberIn(t, withCheckpoint, "revlog")
+}
 
 // memberIn has its revision log in the directory of a state received from another member.
 func memberIn(t *testing.T, withCheckpoint bool, logDir string) *memfs.Mem {

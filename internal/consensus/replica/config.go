@@ -29,7 +29,7 @@ var (
 	ErrStopped = errors.New("replica stopped")
 )
 
-// Log is the raft log on disk. Only the log goroutine calls Append, SaveSnapshot and AwaitRoom. The other
+// Log is the raft log on disk. Only the log goroutine calls Append, SaveSnapshot and AwaitSpace. The other
 // methods may be called from any goroutine.
 type Log interface {
 	// Append stores entries and, unless it is nil, the hard state. With mustSync they are durable
@@ -45,8 +45,8 @@ type Log interface {
 	// Room returns how many bytes of entries are certain to fit. ahead reports whether the next segment
 	// has been preallocated too. It must not block.
 	Room() (bytes int64, ahead bool)
-	// AwaitRoom waits while the next segment is being created, and reports whether it exists.
-	AwaitRoom() bool
+	// AwaitSpace waits while the next segment is being created, and reports whether it exists.
+	AwaitSpace() bool
 }
 
 // Machine is the state machine that applies committed entries.

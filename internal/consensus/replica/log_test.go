@@ -140,7 +140,7 @@ func (l *memLog) Room() (bytes int64, ahead bool) {
 	return 1 << 40, true
 }
 
-func (l *memLog) AwaitRoom() bool {
+func (l *memLog) AwaitSpace() bool {
 	_, ahead := l.Room()
 	return ahead
 }

@@ -73,7 +73,7 @@ type Replica struct {
 	// writing is when the current write of the log began, nil if there is none.
 	writing atomic.Pointer[time.Time]
 
-	// awaitingLogSpace is set while the log goroutine runs Log.AwaitRoom.
+	// awaitingLogSpace is set while the log goroutine runs Log.AwaitSpace.
 	awaitingLogSpace atomic.Bool
 
 	// Counted up under the raft lock, down by the log goroutine.

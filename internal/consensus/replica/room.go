@@ -109,7 +109,7 @@ func (r *Replica) awaitLogSpace() {
 		return
 	}
 	r.logq.do(func() {
-		ahead := r.cfg.Log.AwaitRoom()
+		ahead := r.cfg.Log.AwaitSpace()
 		r.awaitingLogSpace.Store(false)
 		if ahead {
 			r.inbox.signal()

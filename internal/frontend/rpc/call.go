@@ -230,7 +230,7 @@ func (x *call) block() {
 			x.respond(nil, nil, f, err)
 			return
 		}
-		x.AnswerFrom(src)
+		x.RespondFrom(src)
 	})
 }
 
@@ -297,8 +297,8 @@ func (x *call) sent(bytes int) {
 	x.trace.End(nil)
 }
 
-// AnswerFrom implements caller.Completion. The duration ends when the response begins to be sent.
-func (x *call) AnswerFrom(src caller.RangeSource) {
+// RespondFrom implements caller.Completion. The duration ends when the response begins to be sent.
+func (x *call) RespondFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
 	if from := x.RemoteAddr(); from != nil && from.Network() == caller.PipeNetwork {
 		x.SetHeader(metadata.Pairs(caller.SizeHeader, strconv.Itoa(size)))

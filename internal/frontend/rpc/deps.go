@@ -106,8 +106,8 @@ type Watch interface {
 	NewStream(ctx context.Context) WatchStream
 	// Refusal returns why the client may not watch the keys, or "" if it may.
 	Refusal(ctx context.Context, keys base.KeyRange) (reason string)
-	// RefusalNow is Refusal without waiting. If ok is false, use Refusal.
-	RefusalNow(c caller.Client, keys base.KeyRange) (reason string, ok bool)
+	// RejectionNow is Refusal without waiting. If ok is false, use Refusal.
+	RejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool)
 }
 
 // WatchStream is one Watch stream of package watch. Create, Refuse, Cancel and Progress are called
@@ -190,8 +190,8 @@ type Info interface {
 // (more than 0). It raises the alarm when it rejects a request.
 type Quota interface {
 	CheckQuota(ctx context.Context, cost int64) error
-	// HasRoom reports whether CheckQuota would let a request through without waiting.
-	HasRoom(cost int64) bool
+	// HasSpace reports whether CheckQuota would let a request through without waiting.
+	HasSpace(cost int64) bool
 }
 
 // Health reports problems of this member.

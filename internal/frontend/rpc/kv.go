@@ -74,7 +74,7 @@ func (s *kvService) put(x *call, m *scratch) {
 	if r.IgnoreValue {
 		x.Charge(s.async.PutReads(r))
 	}
-	if !s.quota.HasRoom(state.PutCost(r)) { // raising the alarm may block, so use the blocking path
+	if !s.quota.HasSpace(state.PutCost(r)) { // raising the alarm may block, so use the blocking path
 		x.block()
 		return
 	}
@@ -125,7 +125,7 @@ func (s *kvService) txn(x *call, m *scratch) {
 	if n := s.async.TxnReads(r); n > 0 {
 		x.Charge(n)
 	}
-	if cost := state.TxnCost(r); cost > 0 && !s.quota.HasRoom(cost) {
+	if cost := state.TxnCost(r); cost > 0 && !s.quota.HasSpace(cost) {
 		x.block()
 		return
 	}

@@ -24,7 +24,7 @@ func (s *leaseService) grant(x *call, m *scratch) {
 	if !x.admit(r) {
 		return
 	}
-	if !s.quota.HasRoom(state.LeaseCost) {
+	if !s.quota.HasSpace(state.LeaseCost) {
 		x.block()
 		return
 	}

@@ -119,7 +119,9 @@ func (m *fakeMember) AuthRequest(
 	}, m.called(fmt.Sprintf("%d %s", kind, r.ProtoReflect().Descriptor().Name()))
 }
 
-func (m *fakeMember) HasRoom(cost int64) bool { return m.CheckQuota(context.Background(), cost) == nil }
+func (m *fakeMember) HasSpace(cost int64) bool {
+	return m.CheckQuota(context.Background(), cost) == nil
+}
 
 func (m *fakeMember) CheckQuota(_ context.Context, cost int64) error {
 	if m.quotaErr != nil && cost > 0 {

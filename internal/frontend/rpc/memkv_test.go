@@ -150,7 +150,7 @@ func (s *memKV) Refusal(context.Context, base.KeyRange) string { return "" }
 func (s *memKV) NewServedStream(*watch.ReadyList, watch.Owner, any) *watch.Stream {
 	panic("not used")
 }
-func (s *memKV) RefusalNow(caller.Client, base.KeyRange) (string, bool) { panic("not used") }
+func (s *memKV) RejectionNow(caller.Client, base.KeyRange) (string, bool) { panic("not used") }
 
 // memStream is a stream with one watcher.
 type memStream struct {

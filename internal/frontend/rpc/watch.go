@@ -139,7 +139,7 @@ func (f *watchCall) Message(b []byte) {
 	switch {
 	case f.stream.IsOverLimit():
 		err = errUnreadResponses
-	case len(f.backlog) == 0 && !f.asking && f.stream.HasRoom():
+	case len(f.backlog) == 0 && !f.asking && f.stream.HasSpace():
 		err = f.request(b)
 	case f.backlogBytes+len(b) > backlogBytes:
 		err = errUnreadResponses
@@ -180,7 +180,7 @@ func (f *watchCall) request(b []byte) error {
 func (f *watchCall) create(r watch.CreateRequest) {
 	reason, ok := "", true
 	if r.StartRev >= 0 {
-		reason, ok = f.service.watch.RefusalNow(f.call, r.KeyRange)
+		reason, ok = f.service.watch.RejectionNow(f.call, r.KeyRange)
 	}
 	if ok {
 		f.createOrReject(f.call, r, reason)
@@ -212,7 +212,7 @@ func (f *watchCall) catchUpRequests() error {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for len(f.backlog) > 0 && !f.asking && f.stream.HasRoom() {
+	for len(f.backlog) > 0 && !f.asking && f.stream.HasSpace() {
 		b := f.backlog[0]
 		f.backlog[0] = nil
 		f.backlog = f.backlog[1:]

@@ -63,7 +63,7 @@ func (s *hubStore) Refusal(_ context.Context, keys base.KeyRange) string {
 	return ""
 }
 
-func (s *hubStore) RefusalNow(_ caller.Client, keys base.KeyRange) (string, bool) {
+func (s *hubStore) RejectionNow(_ caller.Client, keys base.KeyRange) (string, bool) {
 	if strings.HasPrefix(string(keys.Key), "later") {
 		return "", false
 	}

@@ -163,7 +163,7 @@ func (to *logReader) records(b []byte) (n uint64, err error) {
 	var r revlog.Record
 	for ; len(b) > 0; n++ {
 		size := int64(math.MaxInt64)
-		if len(b) >= revlog.LeastRecordBytes {
+		if len(b) >= revlog.MinRecordBytes {
 			size = revlog.RecordBytes(b)
 		}
 		if size > int64(len(b)) {

@@ -286,7 +286,7 @@ func (s *State) records(yield func(base.Revision, bool, []byte) bool) error {
 	var one []byte
 	var r revlog.Record
 	for {
-		head, err := in.Peek(revlog.LeastRecordBytes)
+		head, err := in.Peek(revlog.MinRecordBytes)
 		if errors.Is(err, io.EOF) && len(head) == 0 {
 			return nil
 		}

@@ -37,8 +37,8 @@ const (
 	idleAfter = 10 * time.Second
 	// countPeriod is the time that one set of counters covers. The current and the previous set are kept.
 	countPeriod = 30 * time.Second
-	// keptRefusals is how many recent rejections are kept for each client.
-	keptRefusals = 8
+	// keptRejections is how many recent rejections are kept for each client.
+	keptRejections = 8
 )
 
 // conn is a connection. Its first request decides which client it belongs to.
@@ -151,7 +151,7 @@ func (c *Controller) refuseLocked(
 	if c.cfg.HideKeys {
 		request, _, _ = strings.Cut(request, " ") // see Describe
 	}
-	cl.refusals = slices.Insert(cl.refusals[:min(len(cl.refusals), keptRefusals-1)], 0, &keelsonv1.Refusal{
+	cl.refusals = slices.Insert(cl.refusals[:min(len(cl.refusals), keptRejections-1)], 0, &keelsonv1.Refusal{
 		UnixMs:  now.UnixMilli(),
 		Request: request,
 		Lane:    lane.String(),

@@ -10,9 +10,9 @@ type Completion interface {
 	// response is err if that is not nil; otherwise large, a frame that the Completion now owns; otherwise msg,
 	// the encoded response, which is valid only during the call.
 	Answer(msg []byte, large *wire.Frame, err error)
-	// AnswerFrom is like Answer for a response that is encoded while it is sent. It blocks until the response is
+	// RespondFrom is like Answer for a response that is encoded while it is sent. It blocks until the response is
 	// sent, and closes src.
-	AnswerFrom(src RangeSource)
+	RespondFrom(src RangeSource)
 	// Keep is called while the request is being admitted. raw is a copy of the request's bytes that stays
 	// unchanged until Answer returns.
 	Keep(raw []byte)

@@ -199,7 +199,7 @@ func (m *Manager) release(c *capture, keep int) error {
 	if err := m.WAL.PurgeReleased(); err != nil {
 		return err
 	}
-	m.WAL.AwaitRoom()
+	m.WAL.AwaitSpace()
 	// At startup the revision log may have taken the space for the raft log's next file. Without that file not
 	// even a delete can be written.
 	if free, ahead := m.WAL.Room(); !ahead && free < minLogSpace {

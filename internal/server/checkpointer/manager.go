@@ -179,14 +179,14 @@ func (m *Manager) Request() { lifecycle.Signal(m.requests) }
 // Advanced asks for a new mark of how far the raft log is applied. It does not block.
 func (m *Manager) Advanced() { lifecycle.Signal(m.advanced) }
 
-// MakeRoom asks for a checkpoint that releases as much as it can, because the disk is
+// MakeSpace asks for a checkpoint that releases as much as it can, because the disk is
 // full. It does not block.
-func (m *Manager) MakeRoom() { lifecycle.Signal(m.full) }
+func (m *Manager) MakeSpace() { lifecycle.Signal(m.full) }
 
-// AwaitRoom calls MakeRoom and waits up to d for that checkpoint to be taken.
-func (m *Manager) AwaitRoom(ctx context.Context, d time.Duration) {
+// AwaitSpace calls MakeSpace and waits up to d for that checkpoint to be taken.
+func (m *Manager) AwaitSpace(ctx context.Context, d time.Duration) {
 	m.cleared.Shut()
-	m.MakeRoom()
+	m.MakeSpace()
 	m.Life.AwaitFor(ctx, &m.cleared, d)
 }
 
@@ -233,7 +233,7 @@ func (m *Manager) Run() {
 			}
 		case r = <-m.now:
 		case <-m.full:
-			if !m.mayMakeRoom() {
+			if !m.mayMakeSpace() {
 				m.cleared.Open()
 				continue
 			}
@@ -269,10 +269,10 @@ func (m *Manager) Run() {
 	}
 }
 
-// mayMakeRoom reports whether a checkpoint could release some of the raft log. A checkpoint at the same index
+// mayMakeSpace reports whether a checkpoint could release some of the raft log. A checkpoint at the same index
 // as the last one can only help if the last one was not taken to free space, or if files have been deleted
 // since.
-func (m *Manager) mayMakeRoom() bool {
+func (m *Manager) mayMakeSpace() bool {
 	return !m.pace.full || m.Member.Applied() != m.pace.applied || m.Clock.Now().Sub(m.pace.last) >= retryPause
 }
 

@@ -312,8 +312,8 @@ func TestMayMakeRoom(t *testing.T) {
 		{"a while ago", pace{full: true, applied: 5, last: f.Clock.Now().Add(-retryPause)}, true},
 	} {
 		f.pace = c.pace
-		if f.mayMakeRoom() != c.want {
-			t.Errorf("%s: mayMakeRoom = %v, want %v", c.name, !c.want, c.want)
+		if f.mayMakeSpace() != c.want {
+			t.Errorf("%s: mayMakeSpace = %v, want %v", c.name, !c.want, c.want)
 		}
 	}
 }
@@ -331,7 +331,7 @@ func TestAwaitRoom(t *testing.T) {
 		f.Request()
 		synctest.Wait()
 		waited := make(chan struct{})
-		go func() { f.AwaitRoom(t.Context(), time.Hour); close(waited) }()
+		go func() { f.AwaitSpace(t.Context(), time.Hour); close(waited) }()
 		for _, over := range []bool{false, true} {
 			synctest.Wait()
 			goOn <- struct{}{}
@@ -357,17 +357,17 @@ func TestRaftLogGetsASpare(t *testing.T) {
 	w, err := wal.Create(wal.Options{FS: f.disk, Dir: "m/small", Clock: f.Clock, SegmentBytes: 32 << 10}, []byte("meta"))
 	must(t, err)
 	defer func() { must(t, w.Close()) }()
-	f.WAL.AwaitRoom()
-	w.AwaitRoom()
+	f.WAL.AwaitSpace()
+	w.AwaitSpace()
 	f.WAL, f.full, f.applied = w, vfs.ErrNoSpace, 1
 	f.disk.SetQuota(f.disk.UsedBytes() + 8<<10) // for the checkpoint
 	for index, free := uint64(1), int64(minLogSpace); free >= minLogSpace; index++ {
 		must(t, w.Append(nil, []*pb.Entry{{Index: &index, Term: proto.Uint64(1), Data: make([]byte, 500)}}, true))
-		w.AwaitRoom()
+		w.AwaitSpace()
 		free, _ = w.Room()
 	}
 	must(t, f.take(1))
-	if !w.AwaitRoom() {
+	if !w.AwaitSpace() {
 		t.Error("the raft log has no next file")
 	}
 }

@@ -79,8 +79,8 @@ type Checkpoints interface {
 	Take(ctx context.Context, keep int) error
 	// Request asks for one soon.
 	Request()
-	// AwaitRoom takes a checkpoint that releases as much space as possible, and waits for it.
-	AwaitRoom(ctx context.Context, d time.Duration)
+	// AwaitSpace takes a checkpoint that releases as much space as possible, and waits for it.
+	AwaitSpace(ctx context.Context, d time.Duration)
 }
 
 // Compactor runs compactions.
@@ -193,8 +193,8 @@ func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 	return nil
 }
 
-// HasRoom reports whether CheckQuota would return nil without waiting.
-func (m *Manager) HasRoom(cost int64) bool { return m.OK() == nil && !m.crowded(cost) }
+// HasSpace reports whether CheckQuota would return nil without waiting.
+func (m *Manager) HasSpace(cost int64) bool { return m.OK() == nil && !m.crowded(cost) }
 
 // Outgrown reports whether an applied entry has exceeded the quota, and starts to raise the alarm.
 // Any member may have proposed the entry, because the sizes and quotas of members differ. During a
@@ -255,7 +255,7 @@ func (m *Manager) freeSpace(ctx context.Context, err error) error {
 		return errs.ErrNoSpace
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
-		m.Checkpoints.AwaitRoom(ctx, checkpointPatience)
+		m.Checkpoints.AwaitSpace(ctx, checkpointPatience)
 		err = m.OK()
 		if err == nil {
 			return nil

@@ -61,16 +61,16 @@ func TestOutgrown(t *testing.T) {
 type member struct {
 	Member
 	Checkpoints
-	log       *revlog.Log
-	taken     int
-	makesRoom func()
+	log        *revlog.Log
+	taken      int
+	makesSpace func()
 }
 
 func (m *member) Log() *revlog.Log { return m.log }
 
-func (m *member) AwaitRoom(context.Context, time.Duration) {
+func (m *member) AwaitSpace(context.Context, time.Duration) {
 	m.taken++
-	m.makesRoom()
+	m.makesSpace()
 }
 
 // TestFullDisk checks that a write on a full disk takes a checkpoint to free space. If that does not help,
@@ -91,11 +91,11 @@ func TestFullDisk(t *testing.T) {
 	w, err := wal.Create(wal.Options{FS: disk, Dir: "wal", Clock: clk, SegmentBytes: 64 << 10}, nil)
 	must(err)
 	defer func() { must(w.Close()) }()
-	w.AwaitRoom()
+	w.AwaitSpace()
 	kv, err := mvcc.Open(mvcc.Config{Log: log, Logger: zap.NewNop()}, mvcc.EmptyPosition())
 	must(err)
 	defer kv.Close()
-	f, told := &member{log: log, makesRoom: func() {}}, 0
+	f, told := &member{log: log, makesSpace: func() {}}, 0
 	m := New(Config{
 		Member: f, Checkpoints: f, KV: kv, WAL: w, FS: disk, Dir: "revlog", DiskFull: func() { told++ },
 		Clock: clk, Life: lifecycle.New(clk), Logger: zap.NewNop(),
@@ -121,7 +121,7 @@ func TestFullDisk(t *testing.T) {
 	check(errs.ErrNoSpace, 2)
 	must(m.CheckQuota(t.Context(), 0)) // deletes are still possible
 	clk.Advance(fullDiskPause)
-	f.makesRoom = func() {
+	f.makesSpace = func() {
 		disk.SetQuota(0)
 		log.MakeSpares()
 	}

@@ -109,7 +109,7 @@ func (r *recordReader) feed(b []byte, yield func(*revlog.Record) error) error {
 // recordSize returns the length of the record at the start of b, 0 if b is too short to know
 // it.
 func recordSize(b []byte) int64 {
-	if len(b) < revlog.LeastRecordBytes {
+	if len(b) < revlog.MinRecordBytes {
 		return 0
 	}
 	return revlog.RecordBytes(b)
@@ -119,7 +119,7 @@ func recordSize(b []byte) int64 {
 func (r *recordReader) complete(b []byte, yield func(*revlog.Record) error) ([]byte, error) {
 	want := recordSize(r.part)
 	if want == 0 {
-		want = revlog.LeastRecordBytes
+		want = revlog.MinRecordBytes
 	}
 	if want > revlog.MaxEncodedBytes {
 		return nil, damaged("a record of %d bytes", want)

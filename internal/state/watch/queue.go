@@ -116,7 +116,7 @@ func (s *Stream) emptyLocked(e *queuedResponse) {
 }
 
 // waitForCapacity blocks while too many control responses are queued. Streams with a ReadyList use
-// HasRoom instead.
+// HasSpace instead.
 func (s *Stream) waitForCapacity() {
 	if s.served != nil {
 		return
@@ -128,10 +128,10 @@ func (s *Stream) waitForCapacity() {
 	}
 }
 
-// HasRoom reports whether another request may be passed to a stream with a ReadyList. The methods of
+// HasSpace reports whether another request may be passed to a stream with a ReadyList. The methods of
 // such a stream never wait, so if it returns false the caller must keep the request for later. The hub's
 // own messages may exceed the limit by one per watcher.
-func (s *Stream) HasRoom() bool {
+func (s *Stream) HasSpace() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.controls < s.hub.cfg.MaxControlResponses || s.closed

@@ -122,7 +122,7 @@ func (h *Hub) open(s *Stream, client any) *Stream {
 
 // Create adds a watcher or rejects the request, and queues one response. If StartRev is negative, call
 // it before checking permissions. It blocks while too many control responses are queued, unless the
-// stream has a ReadyList; see HasRoom.
+// stream has a ReadyList; see HasSpace.
 func (s *Stream) Create(req CreateRequest) {
 	h := s.hub
 	s.waitForCapacity()

@@ -266,11 +266,11 @@ func TestReadyList(t *testing.T) {
 			t.Errorf("named %q", got)
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")})
-		if !a.HasRoom() {
+		if !a.HasSpace() {
 			t.Error("a second request is not accepted, but the limit is 2")
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")})
-		if a.HasRoom() {
+		if a.HasSpace() {
 			t.Error("a third request is accepted, but the limit is 2")
 		}
 		a.Create(CreateRequest{KeyRange: prefix("x")}) // does not wait all the same

@@ -16,11 +16,11 @@ func AppendRecord(dst []byte, r *Record) []byte {
 	return dst
 }
 
-// LeastRecordBytes is how many bytes of a record RecordBytes needs.
-const LeastRecordBytes = recordPrefixBytes
+// MinRecordBytes is how many bytes of a record RecordBytes needs.
+const MinRecordBytes = recordPrefixBytes
 
 // RecordBytes returns the length of the record at the start of b, which has at least
-// LeastRecordBytes. Nothing is checked: the result may be any number up to 4 GiB.
+// MinRecordBytes. Nothing is checked: the result may be any number up to 4 GiB.
 func RecordBytes(b []byte) int64 { return recordSize(b) }
 
 // MaxEncodedBytes is the largest size of an encoded record.

@@ -121,7 +121,7 @@ func TestRoom(t *testing.T) {
 	opts := testOptions(disk)
 	opts.SegmentBytes = 32 << 10
 	w := mustCreate(t, opts)
-	if !w.AwaitRoom() {
+	if !w.AwaitSpace() {
 		t.Fatal("no next segment on an empty disk")
 	}
 	if bytes, ahead := w.Room(); !ahead || bytes < opts.SegmentBytes || bytes > 2*opts.SegmentBytes {
@@ -130,22 +130,22 @@ func TestRoom(t *testing.T) {
 	disk.SetQuota(disk.UsedBytes())
 	last := base.Index(0)
 	for {
-		w.AwaitRoom()
+		w.AwaitSpace()
 		if bytes, _ := w.Room(); bytes < 1100 {
 			break
 		}
 		must(t, w.Append(state(1, 1, uint64(last)), entriesOf(last+1, last+1, 1, 1000), true))
 		last++
 	}
-	if last < 50 || w.AwaitRoom() {
-		t.Fatalf("%d entries fit and AwaitRoom = %v; want at least 50 and false", last, w.AwaitRoom())
+	if last < 50 || w.AwaitSpace() {
+		t.Fatalf("%d entries fit and AwaitSpace = %v; want at least 50 and false", last, w.AwaitSpace())
 	}
 	for range 20 { // the reserve
 		must(t, w.SaveSnapshot(last, 1, voters(1)))
 	}
 	must(t, w.ReleaseTo(last))
 	must(t, w.PurgeReleased())
-	if !w.AwaitRoom() {
+	if !w.AwaitSpace() {
 		t.Fatal("no next segment where one was deleted")
 	}
 }
@@ -200,7 +200,7 @@ func TestSameSnapshotAgain(t *testing.T) {
 	w := mustCreate(t, opts)
 	must(t, w.Append(nil, entriesOf(1, 3, 1, 10), true))
 	must(t, w.SaveSnapshot(2, 1, voters(1)))
-	w.AwaitRoom() // otherwise it grows meanwhile
+	w.AwaitSpace() // otherwise it grows meanwhile
 	before, _ := w.Room()
 	must(t, w.SaveSnapshot(2, 1, voters(1)))
 	if after, _ := w.Room(); after != before {

@@ -124,9 +124,9 @@ func (w *WAL) Room() (bytes int64, ahead bool) {
 	return bytes, ahead
 }
 
-// AwaitRoom waits while the next segment is being created and reports whether it
+// AwaitSpace waits while the next segment is being created and reports whether it
 // exists.
-func (w *WAL) AwaitRoom() bool { return w.spare.await() }
+func (w *WAL) AwaitSpace() bool { return w.spare.await() }
 
 // reserveShare reserves 1/reserveShare of the smallest segment, which is
 // enough for 2000 snapshot records or 4000 elections.
