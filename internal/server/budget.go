@@ -160,5 +160,6 @@ func (s *Server) UnderPressure() bool {
 		return false
 	}
 	retired := s.retiredLog.Load()
-	return s.responseBytes.underPressure() || s.revlog.Load().HasObsoleteFiles() || retired != nil && retired.HasObsoleteFiles()
+	return s.responseBytes.underPressure() || s.revlog.Load().HasObsoleteFiles() ||
+		retired != nil && retired.HasObsoleteFiles()
 }

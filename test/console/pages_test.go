@@ -189,7 +189,13 @@ func TestChanges(t *testing.T) {
 		}
 		return nil
 	})
-	b.visit("alarms", "The database is full, so writes are being rejected.", "keep serving requests", "logs/", "% is history")
+	b.visit(
+		"alarms",
+		"The database is full, so writes are being rejected.",
+		"keep serving requests",
+		"logs/",
+		"% is history",
+	)
 	b.look("nospace")
 	b.click("Run")
 	b.click("Compact")
@@ -226,7 +232,12 @@ func TestMembersFail(t *testing.T) {
 	b.look("three-members")
 
 	ms[2].kill()
-	b.shows("m3 has not responded for", "Reads and writes still work", "If one more member fails, writes will stop", "No response")
+	b.shows(
+		"m3 has not responded for",
+		"Reads and writes still work",
+		"If one more member fails, writes will stop",
+		"No response",
+	)
 	b.look("member-down")
 	remote.await("overview", `{}`, "m3 unreachable")
 

@@ -38,7 +38,11 @@ var allSuites = []suite{
 	{name: "cluster", args: []string{"./test/cluster", "-skip=^TestMigration"}, prepare: withEtcd(etcd37)},
 	{name: "long", prepare: withPackages(true)},
 	{name: "compat", dir: "test/compat", args: []string{"./..."}},
-	{name: "migration", args: []string{"./test/cluster", "-run=^TestMigration"}, prepare: withEtcd(etcd35, etcd36, etcd37)},
+	{
+		name:    "migration",
+		args:    []string{"./test/cluster", "-run=^TestMigration"},
+		prepare: withEtcd(etcd35, etcd36, etcd37),
+	},
 	{name: "sim", args: []string{"./test/sim"}},
 	{name: "e2e", args: []string{"./test/e2e"}},
 	{name: "transport", dir: "test/transport", args: []string{"./..."}, prepare: withEtcd(etcd37)},

@@ -231,7 +231,10 @@ func TestClosedStreams(t *testing.T) {
 			return nil
 		},
 	}
-	if res, err := l.Run(t.Context()); err != nil || res.Errors > 0 || res.Checked == 0 || res.Completed() != clients*each {
+	if res, err := l.Run(
+		t.Context(),
+	); err != nil || res.Errors > 0 || res.Checked == 0 ||
+		res.Completed() != clients*each {
 		t.Errorf("%d responses, %d errors, %d checked, %v", res.Completed(), res.Errors, res.Checked, err)
 	}
 }

@@ -12,7 +12,12 @@ import (
 )
 
 func (c *ctl) checkCommand() *cobra.Command {
-	return group("check <subcommand>", "Runs load tests against the cluster", c.checkPerfCommand(), c.checkDatascaleCommand())
+	return group(
+		"check <subcommand>",
+		"Runs load tests against the cluster",
+		c.checkPerfCommand(),
+		c.checkDatascaleCommand(),
+	)
 }
 
 type checkFlags struct {

@@ -100,16 +100,20 @@ func (c *ctl) memberUpdateCommand() *cobra.Command {
 }
 
 func (c *ctl) memberPromoteCommand() *cobra.Command {
-	return c.command("promote <memberID>", "Promotes a learner to a voting member", func(cmd *cobra.Command, args []string) error {
-		id, err := memberID(args)
-		if err != nil {
-			return err
-		}
-		return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
-			resp, err := client.MemberPromote(ctx, id)
-			return c.show(memberChangeResult{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
-		})
-	})
+	return c.command(
+		"promote <memberID>",
+		"Promotes a learner to a voting member",
+		func(cmd *cobra.Command, args []string) error {
+			id, err := memberID(args)
+			if err != nil {
+				return err
+			}
+			return c.request(cmd, func(ctx context.Context, client *clientv3.Client) error {
+				resp, err := client.MemberPromote(ctx, id)
+				return c.show(memberChangeResult{id: id, done: "promoted in", resp: (*pb.MemberPromoteResponse)(resp)}, err)
+			})
+		},
+	)
 }
 
 func (c *ctl) memberListCommand() *cobra.Command {

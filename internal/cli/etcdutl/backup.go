@@ -171,7 +171,12 @@ func verifyState(ctx context.Context, s *backup.State) (text string, err error) 
 		return "", err
 	}
 	if sum.Hash != s.Hash.Hash {
-		return "", fmt.Errorf("HashKV of revision %d is %d, but the backup recorded %d", s.Hash.Revision, sum.Hash, s.Hash.Hash)
+		return "", fmt.Errorf(
+			"HashKV of revision %d is %d, but the backup recorded %d",
+			s.Hash.Revision,
+			sum.Hash,
+			s.Hash.Hash,
+		)
 	}
 	return fmt.Sprintf("%s, HashKV %d of revision %d as recorded", text, sum.Hash, s.Hash.Revision), nil
 }

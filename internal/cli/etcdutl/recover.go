@@ -367,7 +367,10 @@ func (u *utl) newestBackup(ctx context.Context, url, identity, cluster string) (
 		return nil, err
 	}
 	if of, err := backup.ClusterOf(ctx, store); err != nil || of != cluster {
-		return nil, errors.Join(err, fmt.Errorf("%s has backups of cluster %q, but the survivors belong to cluster %s", url, of, cluster))
+		return nil, errors.Join(
+			err,
+			fmt.Errorf("%s has backups of cluster %q, but the survivors belong to cluster %s", url, of, cluster),
+		)
 	}
 	_, m, err := u.openBackup(ctx, url, wanted{identity: identity, at: "latest"})
 	return &lostquorum.Backup{URL: url, Revision: m.Revision}, err

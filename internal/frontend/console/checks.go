@@ -107,7 +107,11 @@ func (a *checksResponse) encryption(all []memberResult[*keelsonv1.EncryptionStat
 
 func (a *checksResponse) backups(b *keelsonv1.BackupStatusResponse) {
 	why := cmp.Or(b.Error, b.RemovalError)
-	next := step{Title: "Test the backup repository.", Text: "This command reports what is wrong.", Command: "etcdctl backup check"}
+	next := step{
+		Title:   "Test the backup repository.",
+		Text:    "This command reports what is wrong.",
+		Command: "etcdctl backup check",
+	}
 	switch {
 	case b.Error != "":
 		a.warn("Backups failing", "Backups cannot be written.", why, next)

@@ -262,13 +262,20 @@ func (o *overview) missing() (all []problem) {
 		if m.Responds {
 			continue
 		}
-		p := problem{Level: levelWarning, Short: m.Name + " unreachable", Sentence: m.Name + " is not responding.", Steps: []step{
-			{
-				Title:   "Check the member's health.",
-				Text:    "Then read its log on " + m.Address + ". The console received this error: " + printable(shorten(m.failure, 200)),
-				Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
+		p := problem{
+			Level:    levelWarning,
+			Short:    m.Name + " unreachable",
+			Sentence: m.Name + " is not responding.",
+			Steps: []step{
+				{
+					Title: "Check the member's health.",
+					Text: "Then read its log on " + m.Address + ". The console received this error: " + printable(
+						shorten(m.failure, 200),
+					),
+					Command: "etcdctl endpoint health --endpoints " + shellWord(m.URL),
+				},
 			},
-		}}
+		}
 		if o.leader != nil && o.Now-m.Since > time.Minute.Milliseconds() {
 			p.Steps = append(
 				p.Steps,

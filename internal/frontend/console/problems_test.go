@@ -72,7 +72,10 @@ func TestSentences(t *testing.T) {
 func TestChecks(t *testing.T) {
 	var a checksResponse
 	a.scrub([]memberResult[*keelsonv1.ScrubStatusResponse]{
-		{Name: "m1", Response: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{Repair: "from m2"}}}},
+		{
+			Name:     "m1",
+			Response: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{Repair: "from m2"}}},
+		},
 		{Name: "m2", Response: &keelsonv1.ScrubStatusResponse{EqualIndex: 5, Damage: []*keelsonv1.Damage{{}}}},
 		{Name: "m3"},
 	})
