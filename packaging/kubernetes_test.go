@@ -100,7 +100,11 @@ func checkContainer(t *testing.T, c container, vars map[string]string) []string 
 	for _, p := range c.Ports {
 		names[p.Name] = p.ContainerPort
 	}
-	for what, p := range map[string]probe{"startup": c.StartupProbe, "liveness": c.LivenessProbe, "readiness": c.ReadinessProbe} {
+	for what, p := range map[string]probe{
+		"startup":   c.StartupProbe,
+		"liveness":  c.LivenessProbe,
+		"readiness": c.ReadinessProbe,
+	} {
 		want := map[string][]string{"startup": {"/livez", "/readyz"}, "liveness": {"/livez"}, "readiness": {"/readyz"}}[what]
 		if !slices.Contains(want, p.HTTPGet.Path) || names[p.HTTPGet.Port] != 2381 || p.PeriodSeconds == 0 ||
 			p.TimeoutSeconds == 0 {

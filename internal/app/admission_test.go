@@ -105,7 +105,10 @@ func TestLimitsFile(t *testing.T) {
 		{create("/jobs/a", 1), "duplicate"},
 		{create("/jobs/a", 2), ""},
 		{create("/jobs/b", 3), `limit "jobs": 1 watchers`},
-		{&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 2}}}, ""},
+		{
+			&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: 2}}},
+			"",
+		},
 		{create("/jobs/b", 4), ""},
 	} {
 		must(t, stream.Send(step.send))
@@ -132,7 +135,11 @@ func TestMemoryLimit(t *testing.T) {
 	for want, files := range map[int64]fstest.MapFS{
 		0:   {"sys/fs/cgroup/memory/memory.limit_in_bytes": file("9223372036854771712")},
 		100: {"sys/fs/cgroup/memory.max": file("100"), "proc/self/cgroup": file("0::/")},
-		200: {"sys/fs/cgroup/a/memory.max": file("200"), "sys/fs/cgroup/a/b/memory.max": file("max"), "proc/self/cgroup": file("0::/a/b")},
+		200: {
+			"sys/fs/cgroup/a/memory.max":   file("200"),
+			"sys/fs/cgroup/a/b/memory.max": file("max"),
+			"proc/self/cgroup":             file("0::/a/b"),
+		},
 	} {
 		if got := memoryLimit(func(name string) ([]byte, error) { return files.ReadFile(name[1:]) }); got != want {
 			t.Errorf("%d, want %d", got, want)

@@ -100,7 +100,13 @@ func useEverything(t *testing.T, m *Member, life int) {
 	name := fmt.Sprint(marker, life)
 	for _, r := range []request{
 		{wire.KindAuthRoleAdd, &pb.AuthRoleAddRequest{Name: name}},
-		{wire.KindAuthRoleGrantPermission, &pb.AuthRoleGrantPermissionRequest{Name: name, Perm: &authpb.Permission{Key: []byte(marker), RangeEnd: []byte(marker + "z")}}},
+		{
+			wire.KindAuthRoleGrantPermission,
+			&pb.AuthRoleGrantPermissionRequest{
+				Name: name,
+				Perm: &authpb.Permission{Key: []byte(marker), RangeEnd: []byte(marker + "z")},
+			},
+		},
 		{wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Name: name, Password: marker}},
 	} {
 		_, _, err := m.Server.Users.AuthRequest(t.Context(), r.kind, r.msg)
@@ -300,11 +306,36 @@ func TestStartErrors(t *testing.T) {
 		{name: "no key", source: "", want: `under the key "A" (env); start with --encryption-key and that key`},
 		{name: "only plain", source: "plain", want: `under the key "A" (env); start with --encryption-key and that key`},
 		{name: "wrong key", source: "env:B", want: `under the key "A" (env): --encryption-key: env:B: that key is not there; add it`},
-		{name: "keyring of another member", source: "env:A", want: "ckpt: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member, "keyring") }},
-		{name: "segment of another member", source: "env:A", want: "seg: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member+"/revlog", ".seg") }},
-		{name: "checkpoint of another member", source: "env:A", want: "ckpt: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member+"/snap", ".ckpt") }},
-		{name: "raft log of another member", source: "env:A", want: "wal: the file was encrypted under another key", do: func(disk *memfs.Mem) { exchange(disk, member+"/wal", ".wal") }},
-		{name: "bit in keyring", source: "env:A", want: "move the keyring away", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(member+"/keyring", 100, 1)) }},
+		{
+			name:   "keyring of another member",
+			source: "env:A",
+			want:   "ckpt: the file was encrypted under another key",
+			do:     func(disk *memfs.Mem) { exchange(disk, member, "keyring") },
+		},
+		{
+			name:   "segment of another member",
+			source: "env:A",
+			want:   "seg: the file was encrypted under another key",
+			do:     func(disk *memfs.Mem) { exchange(disk, member+"/revlog", ".seg") },
+		},
+		{
+			name:   "checkpoint of another member",
+			source: "env:A",
+			want:   "ckpt: the file was encrypted under another key",
+			do:     func(disk *memfs.Mem) { exchange(disk, member+"/snap", ".ckpt") },
+		},
+		{
+			name:   "raft log of another member",
+			source: "env:A",
+			want:   "wal: the file was encrypted under another key",
+			do:     func(disk *memfs.Mem) { exchange(disk, member+"/wal", ".wal") },
+		},
+		{
+			name:   "bit in keyring",
+			source: "env:A",
+			want:   "move the keyring away",
+			do:     func(disk *memfs.Mem) { must(t, disk.Corrupt(member+"/keyring", 100, 1)) },
+		},
 		{name: "bit in segment", source: "env:A", want: "seg is damaged at byte 0: the checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/revlog", ".seg"), 50, 1)) }},
 		{name: "bit in raft log", source: "env:A", want: "wal is damaged at offset 64: checksum", do: func(disk *memfs.Mem) { must(t, disk.Corrupt(newest(disk, member+"/wal", ".wal"), 100, 1)) }},
 	} {
@@ -410,8 +441,11 @@ func TestLeftOverPlaintext(t *testing.T) {
 		names := checkpoints(t, disk)
 		must(t, disk.Corrupt(member+"snap/"+names[len(names)-1], 100, 1))
 		must(t, disk.MkdirAll(member+"revlog-00000000000000ff"))
-		for _, name := range []string{"snap/keys.index.tmp", "snap/next.ckpt.tmp", "wal/0.tmp", "wal/1.tmp", "wal/0000000000000000-0000000000000000.wal.broken",
-			"revlog/0000000000000001.idx.tmp", "revlog-00000000000000ff/received.db"} {
+		for _, name := range []string{
+			"snap/keys.index.tmp", "snap/next.ckpt.tmp", "wal/0.tmp", "wal/1.tmp",
+			"wal/0000000000000000-0000000000000000.wal.broken",
+			"revlog/0000000000000001.idx.tmp", "revlog-00000000000000ff/received.db",
+		} {
 			must(t, vfs.WriteFile(disk, member+name, bytes.Repeat([]byte(marker), 1000)))
 		}
 		core, lines := observer.New(zap.InfoLevel)

@@ -45,14 +45,21 @@ func TestFailedStart(t *testing.T) {
 		want string // a regular expression
 	}{
 		"locked": {[]string{"--data-dir=" + locked},
-			"data directory .* is in use by another process" + regexp.QuoteMeta(self) + ": stop it, or choose another --data-dir"},
+			"data directory .* is in use by another process" + regexp.QuoteMeta(self) +
+				": stop it, or choose another --data-dir"},
 		"address": {[]string{"--listen-peer-urls=http://192.0.2.1:2380"},
 			`this machine does not have the address 192\.0\.2\.1: correct --listen-peer-urls \(0\.0\.0\.0 is every address of the machine\)`},
 		"name": {[]string{"--name=x", "--initial-cluster=b=http://127.0.0.1:1,a=http://127.0.0.1:2"},
 			`.*couldn't find local name "x" in the initial cluster configuration: --name must be one of the names in --initial-cluster: a, b`},
-		"no certificate": {[]string{"--cert-file=/no/such.crt", "--key-file=/no/such.key", "--listen-client-urls=https://127.0.0.1:0", "--advertise-client-urls=https://127.0.0.1:1"},
+		"no certificate": {[]string{
+			"--cert-file=/no/such.crt", "--key-file=/no/such.key", "--listen-client-urls=https://127.0.0.1:0",
+			"--advertise-client-urls=https://127.0.0.1:1",
+		},
 			"open /no/such.crt: .*: correct --cert-file and --key-file"},
-		"no CA":        {[]string{"--peer-trusted-ca-file=" + broken}, "no certificate found in .*: correct --peer-trusted-ca-file"},
+		"no CA": {
+			[]string{"--peer-trusted-ca-file=" + broken},
+			"no certificate found in .*: correct --peer-trusted-ca-file",
+		},
 		"refused flag": {[]string{"--heartbeat-interval=0"}, "--heartbeat-interval must be >0 .*"},
 		"unknown flag": {[]string{"--nope"}, "flag provided but not defined: -nope: etcd --help lists all flags"},
 		"no flag":      {[]string{"nope"}, `"nope" is not a valid flag`},

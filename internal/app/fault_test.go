@@ -411,7 +411,10 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	all := &pb.DeleteRangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
 	for _, r := range []request{
 		{wire.KindDeleteRange, all},
-		{wire.KindTxn, &pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}}}},
+		{
+			wire.KindTxn,
+			&pb.TxnRequest{Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}}},
+		},
 	} {
 		if _, err := r.send(t.Context(), t, m); !errors.Is(err, errs.ErrNoSpace) {
 			t.Fatalf("%v on a full disk: %v, %v", r, err, failureOf(m))

@@ -371,7 +371,10 @@ func TestStoppedItself(t *testing.T) {
 	}
 
 	boom := errors.New("boom")
-	for want, err := range map[string]error{"fatal listener failed": listenerError{boom}, "fatal this member cannot continue": boom} {
+	for want, err := range map[string]error{
+		"fatal listener failed":             listenerError{boom},
+		"fatal this member cannot continue": boom,
+	} {
 		p = newProc()
 		p.member.err = err
 		p.member.ready, p.member.done = nil, closedChan()

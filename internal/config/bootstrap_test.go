@@ -9,8 +9,14 @@ func TestUseDefaultHost(t *testing.T) {
 		peer, client, initial string
 	}{
 		{"", false, DefaultPeerURL, DefaultClientURL, "default=http://localhost:2380"},
-		{"--listen-peer-urls=http://0.0.0.0:99", true, "http://10.0.0.7:99", DefaultClientURL, "default=http://localhost:2380"},
-		{"--name=n --listen-peer-urls=http://0.0.0.0:99", true, "http://10.0.0.7:99", DefaultClientURL, "n=http://10.0.0.7:99"},
+		{
+			"--listen-peer-urls=http://0.0.0.0:99", true, "http://10.0.0.7:99", DefaultClientURL,
+			"default=http://localhost:2380",
+		},
+		{
+			"--name=n --listen-peer-urls=http://0.0.0.0:99", true, "http://10.0.0.7:99", DefaultClientURL,
+			"n=http://10.0.0.7:99",
+		},
 		{"--listen-client-urls=http://0.0.0.0:98 --advertise-client-urls=http://localhost:2379", true, DefaultPeerURL, "http://10.0.0.7:98", "default=http://localhost:2380"},
 		{"--listen-client-urls=http://0.0.0.0:98 --advertise-client-urls=http://h:1", false, DefaultPeerURL, "http://h:1", "default=http://localhost:2380"},
 	} {
@@ -53,7 +59,10 @@ func TestArchAndSubCommands(t *testing.T) {
 
 // FuzzConfigFile checks that no file makes the parser panic, and that every rejection gives a reason.
 func FuzzConfigFile(f *testing.F) {
-	for _, s := range []string{"name: x", "{", "client-transport-security: 5", "log-outputs: [[]]", "a: &a [*a]", "listen-peer-urls: [1]", "feature-gates: 3", "- 1"} {
+	for _, s := range []string{
+		"name: x", "{", "client-transport-security: 5", "log-outputs: [[]]", "a: &a [*a]",
+		"listen-peer-urls: [1]", "feature-gates: 3", "- 1",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, file string) {

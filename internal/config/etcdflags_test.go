@@ -157,8 +157,17 @@ func TestFormerNames(t *testing.T) {
 				return c.Gates.Enabled(GateInitialCorruptCheck) && c.Watch.ProgressNotifyInterval.String() == "5s"
 			},
 			want: true},
-		{args: "--experimental-max-learners=3 --max-learners=2", got: func(c Config) any { return c.Cluster.MaxLearners }, want: 2},
-		{args: "--max-learners=2", env: "ETCD_EXPERIMENTAL_MAX_LEARNERS=3", got: func(c Config) any { return c.Cluster.MaxLearners }, want: 2},
+		{
+			args: "--experimental-max-learners=3 --max-learners=2",
+			got:  func(c Config) any { return c.Cluster.MaxLearners },
+			want: 2,
+		},
+		{
+			args: "--max-learners=2",
+			env:  "ETCD_EXPERIMENTAL_MAX_LEARNERS=3",
+			got:  func(c Config) any { return c.Cluster.MaxLearners },
+			want: 2,
+		},
 		{args: "--feature-gates=CompactHashCheck=false --experimental-compact-hash-check-enabled",
 			got: func(c Config) any { return c.Gates.Enabled(GateCompactHashCheck) }, want: false},
 		{env: "ETCD_EXPERIMENTAL_WARNING_APPLY_DURATION=7s", got: func(c Config) any { return c.Warn.Apply.String() }, want: "7s"},
@@ -167,8 +176,14 @@ func TestFormerNames(t *testing.T) {
 				return c.Gates.Enabled(GateCompactHashCheck) && c.Watch.ProgressNotifyInterval.String() == "5s"
 			},
 			want: true},
-		{args: "--config-file=f --experimental-max-learners=7", file: "max-learners: 4", got: func(c Config) any { return c.Cluster.MaxLearners }, want: 4},
-		{args: "--config-file=f --experimental-max-learners=7", env: "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s", file: "name: x",
+		{
+			args: "--config-file=f --experimental-max-learners=7",
+			file: "max-learners: 4",
+			got:  func(c Config) any { return c.Cluster.MaxLearners },
+			want: 4,
+		},
+		{args: "--config-file=f --experimental-max-learners=7",
+			env: "ETCD_EXPERIMENTAL_WATCH_PROGRESS_NOTIFY_INTERVAL=5s", file: "name: x",
 			got: func(c Config) any {
 				return c.Cluster.MaxLearners == 7 || c.Watch.ProgressNotifyInterval.String() == "5s"
 			},

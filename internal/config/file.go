@@ -48,7 +48,8 @@ func (p *parser) readFile(path string) Outcome {
 	}
 	p.note(
 		zap.InfoLevel,
-		"loaded server configuration, other configuration command line flags and environment variables will be ignored if provided",
+		"loaded server configuration, other configuration command line flags "+
+			"and environment variables will be ignored if provided",
 		zap.String("path", path),
 	)
 	p.noteOverriddenByFile()

@@ -34,7 +34,10 @@ func TestInitialCluster(t *testing.T) {
 // FuzzInitialCluster checks that every accepted value survives a round trip through String. The input comes
 // from flags or from a discovery service.
 func FuzzInitialCluster(f *testing.F) {
-	for _, s := range []string{"a=http://h:1,b=http://h:2", "a", "=", ",,", "a=unix://x:1,a=http://[::1]:1", "a=http://%zz:1", "a= http://h:1 "} {
+	for _, s := range []string{
+		"a=http://h:1,b=http://h:2", "a", "=", ",,", "a=unix://x:1,a=http://[::1]:1", "a=http://%zz:1",
+		"a= http://h:1 ",
+	} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

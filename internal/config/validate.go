@@ -126,7 +126,8 @@ func (p *parser) checkURLs() error {
 	}
 	if err := checkHost(c.Advertise.Client); err != nil {
 		return fmt.Errorf(
-			`--advertise-client-urls %q must be in the format "host:port", "unix:/path/to/socket" or "unixs:/path/to/socket" (%w)`,
+			`--advertise-client-urls %q must be in the format `+
+				`"host:port", "unix:/path/to/socket" or "unixs:/path/to/socket" (%w)`,
 			c.Advertise.Client.String(),
 			err,
 		)
@@ -154,7 +155,8 @@ func (c *Config) checkBootstrapFlags() error {
 	}
 	if ways > 1 {
 		return errors.New(
-			`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`,
+			`multiple discovery or bootstrap flags are set. ` +
+				`Choose one of "initial-cluster", "discovery-endpoints" or "discovery-srv"`,
 		)
 	}
 	return nil

@@ -184,7 +184,10 @@ func TestAsyncEnds(t *testing.T) {
 		name  string
 		cause error
 		want  error
-	}{{"client gone", context.Canceled, errs.ErrRawCanceled}, {"deadline", context.DeadlineExceeded, errs.ErrRawDeadline}} {
+	}{
+		{"client gone", context.Canceled, errs.ErrRawCanceled},
+		{"deadline", context.DeadlineExceeded, errs.ErrRawDeadline},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFixture(t, false, nil)
 			w, r := newTold(), newTold()

@@ -154,22 +154,47 @@ func TestWhoMayWhat(t *testing.T) {
 		noUser, ann error
 	}{
 		{"grant", func(ctx context.Context) error { return grant(ctx, 0) }, errs.ErrUserEmpty, nil},
-		{"renew", func(ctx context.Context) error { return one(f.Leases.LeaseRenew(ctx, 7)) }, errs.ErrUserEmpty, errs.ErrPermissionDenied},
-		{"renew nothing", func(ctx context.Context) error { return one(f.Leases.LeaseRenew(ctx, 8)) }, errs.ErrUserEmpty, errs.ErrLeaseNotFound},
+		{
+			"renew",
+			func(ctx context.Context) error { return one(f.Leases.LeaseRenew(ctx, 7)) },
+			errs.ErrUserEmpty,
+			errs.ErrPermissionDenied,
+		},
+		{
+			"renew nothing",
+			func(ctx context.Context) error { return one(f.Leases.LeaseRenew(ctx, 8)) },
+			errs.ErrUserEmpty,
+			errs.ErrLeaseNotFound,
+		},
 		{"time to live", func(ctx context.Context) error {
 			return one(f.Leases.LeaseTimeToLive(ctx, &wire.LeaseTimeToLiveRequest{ID: 7}))
 		}, errs.ErrUserEmpty, nil},
 		{"its keys", func(ctx context.Context) error {
 			return one(f.Leases.LeaseTimeToLive(ctx, &wire.LeaseTimeToLiveRequest{ID: 7, Keys: true}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
-		{"leases", func(ctx context.Context) error { return one(f.Leases.LeaseLeases(ctx)) }, errs.ErrUserEmpty, errs.ErrPermissionDenied},
+		{
+			"leases",
+			func(ctx context.Context) error { return one(f.Leases.LeaseLeases(ctx)) },
+			errs.ErrUserEmpty,
+			errs.ErrPermissionDenied,
+		},
 		{"status", func(ctx context.Context) error { return one(f.Status(ctx, nil)) }, errs.ErrUserEmpty, nil},
-		{"members", func(ctx context.Context) error { return one(f.Cluster.MemberList(ctx, &pb.MemberListRequest{})) }, errs.ErrUserEmpty, nil},
+		{
+			"members",
+			func(ctx context.Context) error { return one(f.Cluster.MemberList(ctx, &pb.MemberListRequest{})) },
+			errs.ErrUserEmpty,
+			nil,
+		},
 		{"alarms", func(ctx context.Context) error { return one(f.Alarm(ctx, &pb.AlarmRequest{})) }, errs.ErrUserEmpty, nil},
 		{"disarm", func(ctx context.Context) error {
 			return one(f.Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
-		{"hash", func(ctx context.Context) error { return one(f.HashKV(ctx, &pb.HashKVRequest{})) }, errs.ErrUserEmpty, errs.ErrPermissionDenied},
+		{
+			"hash",
+			func(ctx context.Context) error { return one(f.HashKV(ctx, &pb.HashKVRequest{})) },
+			errs.ErrUserEmpty,
+			errs.ErrPermissionDenied,
+		},
 		{"remove a member", func(ctx context.Context) error {
 			return one(f.Cluster.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: ownID + 1}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
@@ -179,7 +204,12 @@ func TestWhoMayWhat(t *testing.T) {
 		{"snapshot", func(ctx context.Context) error {
 			return f.Snapshot(ctx, nil, func(*pb.SnapshotResponse) error { return nil })
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},
-		{"defragment", func(ctx context.Context) error { return one(f.Defragment(ctx, nil)) }, errs.ErrUserEmpty, errs.ErrPermissionDenied},
+		{
+			"defragment",
+			func(ctx context.Context) error { return one(f.Defragment(ctx, nil)) },
+			errs.ErrUserEmpty,
+			errs.ErrPermissionDenied,
+		},
 		{"downgrade", func(ctx context.Context) error {
 			return one(f.Versions.Downgrade(ctx, &pb.DowngradeRequest{Action: pb.DowngradeRequest_CANCEL}))
 		}, errs.ErrUserEmpty, errs.ErrPermissionDenied},

@@ -98,12 +98,20 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 		late bool // the permissions are revoked after the request was accepted, not before
 		call func(c turningClient, ctx context.Context) error
 	}{
-		{"range at once", false, func(c turningClient, _ context.Context) error { _, _, _, err := f.ReadNow(get, c, nil); return err }},
+		{
+			"range at once",
+			false,
+			func(c turningClient, _ context.Context) error { _, _, _, err := f.ReadNow(get, c, nil); return err },
+		},
 		{"serializable range at once", false, func(c turningClient, _ context.Context) error {
 			_, _, _, err := f.ReadNow(serializable, c, nil)
 			return err
 		}},
-		{"txn at once", false, func(c turningClient, _ context.Context) error { _, _, err := f.TxnNow(getTxn, c, nil); return err }},
+		{
+			"txn at once",
+			false,
+			func(c turningClient, _ context.Context) error { _, _, err := f.TxnNow(getTxn, c, nil); return err },
+		},
 		{"async range", true, func(c turningClient, _ context.Context) error {
 			_, _, err := f.RangeAsync(get, c)
 			return submit(c, err)
@@ -112,18 +120,30 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 		{"range stream", false, func(_ turningClient, ctx context.Context) error {
 			return f.RangeStream(ctx, get, func(s RangeSource) error { s.Close(); return nil })
 		}},
-		{"read-only txn", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Txn(ctx, getTxn))) }},
+		{
+			"read-only txn",
+			false,
+			func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Txn(ctx, getTxn))) },
+		},
 		{"keys of a lease", false, func(_ turningClient, ctx context.Context) error {
 			return one(f.Leases.LeaseTimeToLive(ctx, &wire.LeaseTimeToLiveRequest{ID: 7, Keys: true}))
 		}},
 		{"async put", true, func(c turningClient, _ context.Context) error { return submit(c, one(f.PutAsync(put, c))) }},
-		{"async delete", true, func(c turningClient, _ context.Context) error { return submit(c, one(f.DeleteRangeAsync(del, c))) }},
+		{
+			"async delete",
+			true,
+			func(c turningClient, _ context.Context) error { return submit(c, one(f.DeleteRangeAsync(del, c))) },
+		},
 		{"async txn", true, func(c turningClient, _ context.Context) error {
 			_, _, err := f.TxnAsync(putTxn, c)
 			return submit(c, err)
 		}},
 		{"put", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Put(ctx, put))) }},
-		{"delete", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.DeleteRange(ctx, del))) }},
+		{
+			"delete",
+			false,
+			func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.DeleteRange(ctx, del))) },
+		},
 		{"txn", false, func(_ turningClient, ctx context.Context) error { return one(caller.Whole(f.Txn(ctx, putTxn))) }},
 	} {
 		t.Run(way.name, func(t *testing.T) {

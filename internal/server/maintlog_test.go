@@ -20,16 +20,19 @@ func TestLinesHaveEtcdsFields(t *testing.T) {
 	fr.Free()
 	_, err = f.Defragment(t.Context(), &pb.DefragmentRequest{})
 	must(t, err)
-	if got := one(t, lines, "published local member to cluster through raft")["local-member-attributes"]; got != "{Name:m1 ClientURLs:[http://a:1 http://b:2]}" {
+	published := one(t, lines, "published local member to cluster through raft")
+	if got := published["local-member-attributes"]; got != "{Name:m1 ClientURLs:[http://a:1 http://b:2]}" {
 		t.Errorf("published as %v", got)
 	}
 	sizes := []string{"current-db-size-bytes", "current-db-size", "current-db-size-in-use-bytes", "current-db-size-in-use"}
 	one(t, lines, "starting defragment")
 	one(t, lines, "finished defragment")
 	for msg, more := range map[string][]string{
-		"finished scheduled compaction":    {"compact-revision", "took", "number-of-keys-compacted"},
-		"defragmenting":                    {"path"},
-		"finished defragmenting directory": {"path", "took", "current-db-size-bytes-diff", "current-db-size-in-use-bytes-diff"},
+		"finished scheduled compaction": {"compact-revision", "took", "number-of-keys-compacted"},
+		"defragmenting":                 {"path"},
+		"finished defragmenting directory": {
+			"path", "took", "current-db-size-bytes-diff", "current-db-size-in-use-bytes-diff",
+		},
 	} {
 		fields := one(t, lines, msg)
 		for _, name := range slices.Concat(sizes, more) {

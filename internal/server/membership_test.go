@@ -51,7 +51,10 @@ func TestMembershipOfThree(t *testing.T) {
 	l := c.leader()
 	f := c.others(l)[0]
 
-	for _, urls := range [][]string{nil, {""}, {"http://h"}, {"http://h:1/p"}, {"ftp://h:1"}, {"h:1"}, {"http://h:1", "x"}, slices.Repeat([]string{"http://h:1"}, 1025)} {
+	for _, urls := range [][]string{
+		nil, {""}, {"http://h"}, {"http://h:1/p"}, {"ftp://h:1"}, {"h:1"}, {"http://h:1", "x"},
+		slices.Repeat([]string{"http://h:1"}, 1025),
+	} {
 		if _, err := c.addMember(f, urls, false); !errors.Is(err, errs.ErrMemberBadURLs) {
 			t.Errorf("URLs %q: %v", urls, err)
 		}

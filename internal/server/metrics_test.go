@@ -81,8 +81,23 @@ func TestOperationsAreCounted(t *testing.T) {
 	}{
 		{nil, "[1 0 0 0] 6 0"},
 		{&pb.TxnRequest{Success: []*pb.RequestOp{put("b")}}, "[2 0 0 0] 12 0"},
-		{&pb.TxnRequest{Compare: []*pb.Compare{compare}, Success: []*pb.RequestOp{read, put("c")}, Failure: []*pb.RequestOp{del}}, "[3 0 1 2] 18 0"},
-		{&pb.TxnRequest{Compare: []*pb.Compare{compare}, Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: []*pb.RequestOp{del}}}}}}, "[3 1 1 3] 18 0"},
+		{
+			&pb.TxnRequest{
+				Compare: []*pb.Compare{compare},
+				Success: []*pb.RequestOp{read, put("c")},
+				Failure: []*pb.RequestOp{del},
+			},
+			"[3 0 1 2] 18 0",
+		},
+		{
+			&pb.TxnRequest{
+				Compare: []*pb.Compare{compare},
+				Success: []*pb.RequestOp{
+					{Request: &pb.RequestOp_RequestTxn{RequestTxn: &pb.TxnRequest{Success: []*pb.RequestOp{del}}}},
+				},
+			},
+			"[3 1 1 3] 18 0",
+		},
 	} {
 		if step.txn == nil {
 			must(t, f.put(&pb.PutRequest{Key: []byte("a"), Value: []byte("12345")}))

@@ -89,7 +89,10 @@ func TestAbandoned(t *testing.T) {
 		{"canceled too late", context.Canceled, true, now, errs.ErrCanceled},
 		{"deadline while queued behind others", context.DeadlineExceeded, false, now, errs.ErrTimeout},
 		{"deadline too late", context.DeadlineExceeded, true, now, errs.ErrTimeout},
-		{"a leader took over meanwhile", context.DeadlineExceeded, true, elected.Add(-time.Second), errs.ErrTimeoutDueToLeaderFail},
+		{
+			"a leader took over meanwhile", context.DeadlineExceeded, true, elected.Add(-time.Second),
+			errs.ErrTimeoutDueToLeaderFail,
+		},
 		{"long before the leader", context.DeadlineExceeded, true, elected.Add(-3 * time.Second), errs.ErrTimeout},
 	} {
 		w := f.waiters.new()
@@ -357,7 +360,10 @@ func TestStatus(t *testing.T) {
 	}
 	for _, id := range []uint64{1, ownID} {
 		_, err := f.Cluster.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: id})
-		if want := map[bool]error{true: errs.ErrMemberNotEnoughStarted, false: errs.ErrMemberNotFound}[id == ownID]; !errors.Is(
+		if want := map[bool]error{
+			true:  errs.ErrMemberNotEnoughStarted,
+			false: errs.ErrMemberNotFound,
+		}[id == ownID]; !errors.Is(
 			err,
 			want,
 		) {

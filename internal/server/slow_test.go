@@ -112,7 +112,12 @@ func TestTrace(t *testing.T) {
 		t.Errorf("steps %v", steps)
 	}
 	for name, want := range map[string]any{
-		"operation": "put", "detail": "{key:foo; req_size:13; }", "duration": 201 * time.Millisecond, "step_count": int64(2), "start": start, "end": at(201),
+		"operation":  "put",
+		"detail":     "{key:foo; req_size:13; }",
+		"duration":   201 * time.Millisecond,
+		"step_count": int64(2),
+		"start":      start,
+		"end":        at(201),
 	} {
 		if fields[name] != want {
 			t.Errorf("%s is %v, want %v", name, fields[name], want)

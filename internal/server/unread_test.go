@@ -133,8 +133,17 @@ func TestStoredBytes(t *testing.T) {
 	}
 	value := &pb.Compare{Key: []byte("k001"), Target: pb.Compare_VALUE, TargetUnion: &pb.Compare_Value{}}
 	for name, row := range map[string]struct{ got, times int }{
-		"put":              {f.PutReads(again), 1},
-		"txn":              {txn(&pb.TxnRequest{Compare: []*pb.Compare{value}, Success: []*pb.RequestOp{rewrite, rewrite}, Failure: []*pb.RequestOp{rewrite}}), 4},
+		"put": {f.PutReads(again), 1},
+		"txn": {
+			txn(
+				&pb.TxnRequest{
+					Compare: []*pb.Compare{value},
+					Success: []*pb.RequestOp{rewrite, rewrite},
+					Failure: []*pb.RequestOp{rewrite},
+				},
+			),
+			4,
+		},
 		"txn without them": {txn(&pb.TxnRequest{Success: []*pb.RequestOp{putOp("k000"), getAll()}}), 0},
 	} {
 		if row.got < row.times*size || row.got > row.times*(size+200) {

@@ -123,9 +123,13 @@ func TestDowngrade(t *testing.T) {
 	f.cfg.Machine.Members.SetVersion("3.7.0")
 	for _, action := range []pb.DowngradeRequest_DowngradeAction{validate, enable} {
 		for in, want := range map[string]error{
-			"": errs.ErrWrongDowngradeVersionFormat, "3": errs.ErrWrongDowngradeVersionFormat, "x.y": errs.ErrWrongDowngradeVersionFormat,
-			"3.7": errs.ErrInvalidDowngradeTargetVersion, "3.5.0": errs.ErrInvalidDowngradeTargetVersion, "3.8": errs.ErrInvalidDowngradeTargetVersion,
-			"2.6": errs.ErrInvalidDowngradeTargetVersion,
+			"":      errs.ErrWrongDowngradeVersionFormat,
+			"3":     errs.ErrWrongDowngradeVersionFormat,
+			"x.y":   errs.ErrWrongDowngradeVersionFormat,
+			"3.7":   errs.ErrInvalidDowngradeTargetVersion,
+			"3.5.0": errs.ErrInvalidDowngradeTargetVersion,
+			"3.8":   errs.ErrInvalidDowngradeTargetVersion,
+			"2.6":   errs.ErrInvalidDowngradeTargetVersion,
 		} {
 			if _, err := c.downgrade(f, action, in); !errors.Is(err, want) {
 				t.Errorf("%v %q: %v, want %v", action, in, err, want)

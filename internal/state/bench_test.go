@@ -36,8 +36,12 @@ func BenchmarkApply(b *testing.B) {
 		"put": func() []byte { return requestBytes(b, wire.KindPut, put()) },
 		"compare and swap": func() []byte {
 			r := &etcdserverpb.TxnRequest{Success: []*etcdserverpb.RequestOp{putOp()}}
-			r.Compare = []*etcdserverpb.Compare{{Key: r.Success[0].GetRequestPut().Key, Target: etcdserverpb.Compare_MOD, Result: etcdserverpb.Compare_GREATER,
-				TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: 0}}}
+			r.Compare = []*etcdserverpb.Compare{{
+				Key:         r.Success[0].GetRequestPut().Key,
+				Target:      etcdserverpb.Compare_MOD,
+				Result:      etcdserverpb.Compare_GREATER,
+				TargetUnion: &etcdserverpb.Compare_ModRevision{ModRevision: 0},
+			}}
 			return requestBytes(b, wire.KindTxn, r)
 		},
 		"txn of 100 puts": func() []byte {

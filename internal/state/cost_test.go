@@ -25,7 +25,8 @@ func decodedTxn(t testing.TB, text string) *wire.TxnRequest {
 
 func TestQuotaCosts(t *testing.T) {
 	r := decodedTxn(t, `success:{request_put:{key:"k"}} success:{request_range:{key:"k"}}
-		success:{request_txn:{success:{request_put:{key:"a"}} success:{request_put:{key:"b"}} failure:{request_put:{key:"c"}}}}
+		success:{request_txn:{success:{request_put:{key:"a"}} success:{request_put:{key:"b"}} `+
+		`failure:{request_put:{key:"c"}}}}
 		failure:{request_put:{key:"kk"}} failure:{request_delete_range:{key:"k"}}`)
 	if got, want := TxnCost(r), int64(3*(256+1)); got != want {
 		t.Errorf("the dearer branch costs %d, want %d", got, want)

@@ -137,14 +137,20 @@ func TestMalformedEntries(t *testing.T) {
 		typ  raftpb.EntryType
 		data []byte
 	}{
-		"rubbish":             {raftpb.EntryNormal, []byte{0xff, 0xff, 0xff}},
-		"no request":          {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, 0, nil)[:0:0]},
-		"no ID":               {raftpb.EntryNormal, wire.AppendRaftRequest(nil, wire.RequestHeader{}, wire.KindPut, []byte{0x0a, 1, 'k'})},
-		"broken put":          {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindPut, []byte{0x0a, 99})},
-		"broken txn":          {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindTxn, []byte{0x12, 1, 0xff})},
-		"broken delete":       {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindDeleteRange, []byte{0xff})},
-		"broken alarm":        {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindAlarm, []byte{0xff})},
-		"broken checkpoint":   {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindLeaseCheckpoint, []byte{0x0a, 9})},
+		"rubbish":    {raftpb.EntryNormal, []byte{0xff, 0xff, 0xff}},
+		"no request": {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, 0, nil)[:0:0]},
+		"no ID": {
+			raftpb.EntryNormal,
+			wire.AppendRaftRequest(nil, wire.RequestHeader{}, wire.KindPut, []byte{0x0a, 1, 'k'}),
+		},
+		"broken put":    {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindPut, []byte{0x0a, 99})},
+		"broken txn":    {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindTxn, []byte{0x12, 1, 0xff})},
+		"broken delete": {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindDeleteRange, []byte{0xff})},
+		"broken alarm":  {raftpb.EntryNormal, wire.AppendRaftRequest(nil, id, wire.KindAlarm, []byte{0xff})},
+		"broken checkpoint": {
+			raftpb.EntryNormal,
+			wire.AppendRaftRequest(nil, id, wire.KindLeaseCheckpoint, []byte{0x0a, 9}),
+		},
 		"broken conf":         {raftpb.EntryConfChange, []byte{0xff}},
 		"conf of another":     {raftpb.EntryConfChange, confBytes(t, 5, membership.Change{Member: membership.Member{ID: 6}})},
 		"unknown entry type":  {raftpb.EntryConfChangeV2, nil},

@@ -28,7 +28,10 @@ func TestPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, has := range map[string][]string{
-		"etcd":    {"\\-\\-listen\\-client\\-urls", "etcd is the server", "Keelson 3.7.", ".SH GATEWAY START\n", ".SH GRPC-PROXY START\n"},
+		"etcd": {
+			"\\-\\-listen\\-client\\-urls", "etcd is the server", "Keelson 3.7.", ".SH GATEWAY START\n",
+			".SH GRPC-PROXY START\n",
+		},
 		"etcdctl": {".SH GET\n", ".SH ENDPOINT STATUS\n", ".SH USER GRANT-ROLE\n", "\\-\\-command\\-timeout"},
 		"etcdutl": {".SH SNAPSHOT RESTORE\n", ".SH DUMP WAL\n"},
 	} {

@@ -25,8 +25,10 @@ func TestSameBytes(t *testing.T) {
 				write(t, filepath.Join(r.dist, "programs", p.os+"-"+p.arch, name), i)
 			}
 		}
-		for _, name := range []string{"man/etcd.1", "man/etcdctl.1", "man/etcdutl.1", "completions/etcdctl.bash", "completions/etcdctl.zsh",
-			"completions/etcdctl.fish", "completions/etcdutl.bash", "completions/etcdutl.zsh", "completions/etcdutl.fish"} {
+		for _, name := range []string{
+			"man/etcd.1", "man/etcdctl.1", "man/etcdutl.1", "completions/etcdctl.bash", "completions/etcdctl.zsh",
+			"completions/etcdctl.fish", "completions/etcdutl.bash", "completions/etcdutl.zsh", "completions/etcdutl.fish",
+		} {
 			write(t, filepath.Join(r.dist, name), i)
 		}
 		if err := r.run(); err != nil {
@@ -109,8 +111,10 @@ func inArchive(t *testing.T, name string) {
 	for _, f := range archive.File {
 		names = append(names, f.Name)
 	}
-	for _, want := range []string{"bin/etcd.exe", "bin/etcdctl.exe", "bin/etcdutl.exe", "man/etcd.1", "completions/etcdctl.bash",
-		"LICENSE", licenses, "README.md", "docs/start/install.md", "packaging/systemd/etcd.env"} {
+	for _, want := range []string{
+		"bin/etcd.exe", "bin/etcdctl.exe", "bin/etcdutl.exe", "man/etcd.1", "completions/etcdctl.bash",
+		"LICENSE", licenses, "README.md", "docs/start/install.md", "packaging/systemd/etcd.env",
+	} {
 		if !slices.Contains(names, "keelson-0.0.1-windows-amd64/"+want) {
 			t.Errorf("%s lacks %s: %q", filepath.Base(name), want, names)
 		}

@@ -19,26 +19,36 @@ import (
 // code in test/compat.
 const (
 	lockSchema = `
-message_type { name:"LockRequest"    field{name:"name" number:1 type:TYPE_BYTES} field{name:"lease" number:2 type:TYPE_INT64} }
-message_type { name:"LockResponse"   field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} field{name:"key" number:2 type:TYPE_BYTES} }
+message_type { name:"LockRequest"    field{name:"name" number:1 type:TYPE_BYTES} ` +
+		`field{name:"lease" number:2 type:TYPE_INT64} }
+message_type { name:"LockResponse"   field{name:"header" number:1 type:TYPE_MESSAGE ` +
+		`type_name:".etcdserverpb.ResponseHeader"} field{name:"key" number:2 type:TYPE_BYTES} }
 message_type { name:"UnlockRequest"  field{name:"key" number:1 type:TYPE_BYTES} }
-message_type { name:"UnlockResponse" field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} }
+message_type { name:"UnlockResponse" ` +
+		`field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} }
 `
 	electionSchema = `
 message_type { name:"LeaderKey" field{name:"name" number:1 type:TYPE_BYTES} field{name:"key" number:2 type:TYPE_BYTES}
   field{name:"rev" number:3 type:TYPE_INT64} field{name:"lease" number:4 type:TYPE_INT64} }
-message_type { name:"CampaignRequest" field{name:"name" number:1 type:TYPE_BYTES} field{name:"lease" number:2 type:TYPE_INT64}
+message_type { name:"CampaignRequest" field{name:"name" number:1 type:TYPE_BYTES} ` +
+		`field{name:"lease" number:2 type:TYPE_INT64}
   field{name:"value" number:3 type:TYPE_BYTES} }
-message_type { name:"CampaignResponse" field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"}
+message_type { name:"CampaignResponse" ` +
+		`field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"}
   field{name:"leader" number:2 type:TYPE_MESSAGE type_name:".v3electionpb.LeaderKey"} }
-message_type { name:"ProclaimRequest" field{name:"leader" number:1 type:TYPE_MESSAGE type_name:".v3electionpb.LeaderKey"}
+message_type { name:"ProclaimRequest" ` +
+		`field{name:"leader" number:1 type:TYPE_MESSAGE type_name:".v3electionpb.LeaderKey"}
   field{name:"value" number:2 type:TYPE_BYTES} }
-message_type { name:"ProclaimResponse" field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} }
+message_type { name:"ProclaimResponse" ` +
+		`field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} }
 message_type { name:"LeaderRequest" field{name:"name" number:1 type:TYPE_BYTES} }
-message_type { name:"LeaderResponse" field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"}
+message_type { name:"LeaderResponse" ` +
+		`field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"}
   field{name:"kv" number:2 type:TYPE_MESSAGE type_name:".mvccpb.KeyValue"} }
-message_type { name:"ResignRequest" field{name:"leader" number:1 type:TYPE_MESSAGE type_name:".v3electionpb.LeaderKey"} }
-message_type { name:"ResignResponse" field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} }
+message_type { name:"ResignRequest" ` +
+		`field{name:"leader" number:1 type:TYPE_MESSAGE type_name:".v3electionpb.LeaderKey"} }
+message_type { name:"ResignResponse" ` +
+		`field{name:"header" number:1 type:TYPE_MESSAGE type_name:".etcdserverpb.ResponseHeader"} }
 `
 )
 

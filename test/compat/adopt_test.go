@@ -77,7 +77,10 @@ func TestAdopt(t *testing.T) {
 func TestStartThatCannotAdopt(t *testing.T) {
 	dir := t.TempDir()
 	cutOff := []byte(`{"next": [{"in": "wal", "from": "adopting/x", "to": "x"}]}`)
-	for name, sub := range map[string]string{"say with --wal-dir where it is": "member/snap/db", "use the --wal-dir of that time": "member/adopting.plan"} {
+	for name, sub := range map[string]string{
+		"say with --wal-dir where it is": "member/snap/db",
+		"use the --wal-dir of that time": "member/adopting.plan",
+	} {
 		data := filepath.Join(dir, filepath.Base(sub))
 		file := filepath.Join(data, filepath.FromSlash(sub))
 		must(t, errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, cutOff, 0o600)))
@@ -140,7 +143,10 @@ func TestKubernetesAdopted(t *testing.T) {
 		"by the start": func(*testing.T, string) {},
 		"by the tool": func(t *testing.T, dir string) {
 			got := mustUtl(t, "adopt", dir)
-			if want := fmt.Sprintf("member %x of cluster %x, term 2, revision %d, compacted %d", memberID, clusterID, k8sRevision, k8sCompacted); !strings.Contains(got, want) {
+			if want := fmt.Sprintf(
+				"member %x of cluster %x, term 2, revision %d, compacted %d",
+				memberID, clusterID, k8sRevision, k8sCompacted,
+			); !strings.Contains(got, want) {
 				t.Errorf("%s does not say %s", got, want)
 			}
 		},

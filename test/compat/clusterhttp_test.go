@@ -80,7 +80,9 @@ func (p *pair) samePages(t *testing.T, at string) {
 	for _, path := range append([]string{"/version", "/members", "/v2/keys", "/raft", "/nothing"}, healthPages...) {
 		all.Go(func() { p.samePage(t, at, path, clientPort) })
 	}
-	for _, path := range []string{"/version", "/nothing", "/health", "/metrics", "/raft/stream/message/1", "/members/promote/12345"} {
+	for _, path := range []string{
+		"/version", "/nothing", "/health", "/metrics", "/raft/stream/message/1", "/members/promote/12345",
+	} {
 		all.Go(func() { p.samePage(t, at, path, peerPort) })
 	}
 	all.Wait()

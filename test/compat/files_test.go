@@ -267,7 +267,9 @@ func sameStores(t *testing.T, keelson, etcd *server, compacted int64) {
 	}
 	current := check(rpcRange, &everything).message.(*pb.RangeResponse).Header.Revision
 	check(rpcLeases, &pb.LeaseLeasesRequest{})
-	for _, revision := range []int64{compacted - 1, compacted, compacted + 1, compacted + 50, current - 1, current, current + 1} {
+	for _, revision := range []int64{
+		compacted - 1, compacted, compacted + 1, compacted + 50, current - 1, current, current + 1,
+	} {
 		at := proto.CloneOf(&everything)
 		at.Revision = revision
 		check(rpcRange, at)

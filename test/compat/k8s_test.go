@@ -105,8 +105,14 @@ func (s *k8sSource) checkLists(t *testing.T, client *clientv3.Client) {
 func checkCounts(t *testing.T, client *clientv3.Client) {
 	ctx := testContext(t)
 	for prefix, want := range map[string]int64{
-		"/registry/": k8sRegistry, "/registry/configmaps/": k8sConfigMaps, "/registry/secrets/": k8sSecrets, "/registry/clusterroles/": k8sRoles,
-		"/registry/namespaces/": k8sNamespaces, "/registry/leases/": k8sLeases, "/registry/pods/": k8sPods, "/registry/none/": 0,
+		"/registry/":              k8sRegistry,
+		"/registry/configmaps/":   k8sConfigMaps,
+		"/registry/secrets/":      k8sSecrets,
+		"/registry/clusterroles/": k8sRoles,
+		"/registry/namespaces/":   k8sNamespaces,
+		"/registry/leases/":       k8sLeases,
+		"/registry/pods/":         k8sPods,
+		"/registry/none/":         0,
 	} {
 		response, err := client.Get(ctx, prefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 		must(t, err)

@@ -63,12 +63,18 @@ func (s *side) dial() (err error) {
 	s.conn, err = dial(
 		s.server.clientURL,
 		grpc.WithUnaryInterceptor(
-			func(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
+			func(
+				ctx context.Context, method string, req, reply any,
+				cc *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption,
+			) error {
 				return invoke(as(ctx), method, req, reply, cc, o...)
 			},
 		),
 		grpc.WithStreamInterceptor(
-			func(ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+			func(
+				ctx context.Context, d *grpc.StreamDesc, cc *grpc.ClientConn,
+				method string, open grpc.Streamer, o ...grpc.CallOption,
+			) (grpc.ClientStream, error) {
 				return open(as(ctx), d, cc, method, o...)
 			},
 		),

@@ -183,7 +183,13 @@ func TestCertificates(t *testing.T) {
 	)
 	m := startCluster(t, plan{
 		scheme: "https", ctl: []string{"--cacert", files.CertFile, "--cert", files.CertFile, "--key", files.KeyFile},
-		settings: settings{"client-transport-security": settings{"cert-file": files.CertFile, "key-file": files.KeyFile, "trusted-ca-file": files.CertFile}},
+		settings: settings{
+			"client-transport-security": settings{
+				"cert-file":       files.CertFile,
+				"key-file":        files.KeyFile,
+				"trusted-ca-file": files.CertFile,
+			},
+		},
 	})[0]
 	stranger := newVisitor(t, m.console)
 	stranger.expect("tree", `{}`, 401)

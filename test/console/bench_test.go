@@ -75,7 +75,12 @@ func BenchmarkLargeStore(b *testing.B) {
 	for range 5 {
 		took["ms/first-page"] = append(took["ms/first-page"], timed(func() { firstPage(0) }))
 		took["ms/du"] = append(took["ms/du"], timed(func() { du(0) }))
-		for name, work := range map[string]func(int){"quiet": func(int) {}, "consoles": consoles, "first-page": firstPage, "du": du} {
+		for name, work := range map[string]func(int){
+			"quiet":      func(int) {},
+			"consoles":   consoles,
+			"first-page": firstPage,
+			"du":         du,
+		} {
 			stop, tick, puts := every(b, 400*time.Millisecond, work), time.Tick(2*time.Millisecond), make([]float64, 1000)
 			for i := range puts {
 				<-tick

@@ -20,7 +20,17 @@ func TestKubernetes(t *testing.T) {
 	key, limits := filepath.Join(dir, "key"), filepath.Join(dir, "limits.yaml")
 	check(t, os.WriteFile(key, must(command(t, "etcdutl", "encryption", "keygen").Output())(t), 0o600))
 	check(t, os.WriteFile(limits, []byte("limits: [{name: batch-jobs, match: {prefix: /jobs/}, requests: 500/s}]"), 0o600))
-	m := startCluster(t, plan{kubernetes: true, settings: settings{"backup-url": "file://" + filepath.ToSlash(dir) + "/backups", "encryption-key": "file:" + key, "limits-file": limits}})[0]
+	m := startCluster(
+		t,
+		plan{
+			kubernetes: true,
+			settings: settings{
+				"backup-url":     "file://" + filepath.ToSlash(dir) + "/backups",
+				"encryption-key": "file:" + key,
+				"limits-file":    limits,
+			},
+		},
+	)[0]
 	b := openTab(t, m.console)
 	b.shows("north-1", "Leader", "Requests per second", "Read-only")
 
@@ -130,7 +140,12 @@ func TestHostileText(t *testing.T) {
 	b.shows(shown, "longWWW")
 	harmless("watch")
 	key := url.QueryEscape(shown + `\x0a`)
-	for address, text := range map[string]string{"history?key=" + key: "lines differ", "space": "longWWW", "leases": shown, "users": shown} {
+	for address, text := range map[string]string{
+		"history?key=" + key: "lines differ",
+		"space":              "longWWW",
+		"leases":             shown,
+		"users":              shown,
+	} {
 		b.visit(address, "<img src=x", text)
 		harmless(strings.Split(address, "?")[0])
 	}
@@ -269,7 +284,12 @@ func TestSignIn(t *testing.T) {
 	b.click("Sign in")
 	b.shows("Signed in as ann")
 	b.until(`document.cookie === ''`)
-	for page, text := range map[string]string{"keys": "1 key that ann may read", "users": "Read keys that start with shop/", "watch": "Watching", "space": "ann does not have permission"} {
+	for page, text := range map[string]string{
+		"keys":  "1 key that ann may read",
+		"users": "Read keys that start with shop/",
+		"watch": "Watching",
+		"space": "ann does not have permission",
+	} {
 		b.visit(page, text)
 		b.lacks("vault")
 		b.look("user-" + page)

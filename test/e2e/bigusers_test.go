@@ -114,7 +114,10 @@ func TestKubeadm(t *testing.T) {
 	first := newSite(t)
 	flags := kubeadmFlags + " --initial-cluster=node-1=https://$PEER"
 	p := first.start(flags, "")
-	for _, probe := range []string{"/livez", "/readyz", "/health?serializable=true", "/health?serializable=false", "/health?exclude=NOSPACE&serializable=true", "/metrics"} {
+	for _, probe := range []string{
+		"/livez", "/readyz", "/health?serializable=true", "/health?serializable=false",
+		"/health?exclude=NOSPACE&serializable=true", "/metrics",
+	} {
 		first.probe("http://$METRICS" + probe)
 	}
 	first.etcdctl("https://"+first.client, "put", "k", "v")
@@ -171,7 +174,8 @@ func TestBitnami(t *testing.T) {
 	_, peerPort, _ := net.SplitHostPort(s.peer)
 	const base = ` ETCD_NAME=etcd-0 ETCD_DATA_DIR=$DIR/data ETCD_LOG_LEVEL=info
 		ETCD_AUTO_COMPACTION_MODE=periodic ETCD_AUTO_COMPACTION_RETENTION=10m
-		ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster-k8s ETCD_INITIAL_CLUSTER_STATE=new ETCD_AUTO_TLS=false ETCD_PEER_AUTO_TLS=false
+		ETCD_INITIAL_CLUSTER_TOKEN=etcd-cluster-k8s ETCD_INITIAL_CLUSTER_STATE=new ETCD_AUTO_TLS=false ` +
+		`ETCD_PEER_AUTO_TLS=false
 		ETCD_ON_K8S=yes ETCD_START_FROM_SNAPSHOT=no ETCD_DISASTER_RECOVERY=no ETCD_CLUSTER_DOMAIN=etcd-headless.default.svc
 		ETCD_INIT_SNAPSHOT_FILENAME= ETCD_ROOT_PASSWORD=secret ALLOW_NONE_AUTHENTICATION=yes MY_POD_NAME=etcd-0
 		ETCD_PORT=tcp://10.96.0.7:2379 ETCD_PORT_2379_TCP=tcp://10.96.0.7:2379 ETCD_SERVICE_HOST=10.96.0.7 ETCD_SERVICE_PORT=2379 `
@@ -181,7 +185,9 @@ func TestBitnami(t *testing.T) {
 		ETCD_LISTEN_PEER_URLS=http://0.0.0.0:%[2]s ETCD_INITIAL_ADVERTISE_PEER_URLS=http://localhost:%[2]s
 		ETCD_INITIAL_CLUSTER=etcd-0=http://localhost:%[2]s`, clientPort, peerPort),
 	)
-	for _, name := range []string{"ETCD_ON_K8S=yes", "ETCD_PORT_2379_TCP=tcp://10.96.0.7:2379", "ETCD_DISASTER_RECOVERY=no"} {
+	for _, name := range []string{
+		"ETCD_ON_K8S=yes", "ETCD_PORT_2379_TCP=tcp://10.96.0.7:2379", "ETCD_DISASTER_RECOVERY=no",
+	} {
 		if !strings.Contains(p.log.all(), `"msg":"unrecognized environment variable","environment-variable":"`+name+`"`) {
 			t.Errorf("the log has no warning that %s has no effect", name)
 		}
@@ -192,7 +198,8 @@ func TestBitnami(t *testing.T) {
 
 	secure := newSite(t)
 	secure.start("", base+`ETCD_LISTEN_CLIENT_URLS=https://$CLIENT ETCD_ADVERTISE_CLIENT_URLS=https://$CLIENT
-		ETCD_LISTEN_PEER_URLS=https://$PEER ETCD_INITIAL_ADVERTISE_PEER_URLS=https://$PEER ETCD_INITIAL_CLUSTER=etcd-0=https://$PEER
+		ETCD_LISTEN_PEER_URLS=https://$PEER ETCD_INITIAL_ADVERTISE_PEER_URLS=https://$PEER `+
+		`ETCD_INITIAL_CLUSTER=etcd-0=https://$PEER
 		ETCD_CERT_FILE=$SERVERCERT ETCD_KEY_FILE=$SERVERKEY ETCD_CLIENT_CERT_AUTH=true ETCD_TRUSTED_CA_FILE=$CA
 		ETCD_PEER_CERT_FILE=$MEMBERCERT ETCD_PEER_KEY_FILE=$MEMBERKEY ETCD_PEER_CLIENT_CERT_AUTH=true ETCD_PEER_TRUSTED_CA_FILE=$CA`)
 	if got := secure.etcdctl("https://"+secure.client, "endpoint", "health"); !strings.Contains(got, "is healthy") {
@@ -221,10 +228,12 @@ func TestKubespray(t *testing.T) {
 		ETCD_LISTEN_METRICS_URLS=http://$METRICS ETCD_ELECTION_TIMEOUT=5000 ETCD_HEARTBEAT_INTERVAL=250
 		ETCD_INITIAL_CLUSTER_TOKEN=k8s_etcd ETCD_LISTEN_PEER_URLS=https://$PEER ETCD_NAME=etcd1 ETCD_PROXY=off
 		ETCD_INITIAL_CLUSTER=etcd1=https://$PEER ETCD_AUTO_COMPACTION_RETENTION=8 ETCD_SNAPSHOT_COUNT=100000
-		ETCD_QUOTA_BACKEND_BYTES=2147483648 ETCD_MAX_REQUEST_BYTES=1572864 ETCD_LOG_LEVEL=info ETCD_LOG_PACKAGE_LEVELS=raft=DEBUG
+		ETCD_QUOTA_BACKEND_BYTES=2147483648 ETCD_MAX_REQUEST_BYTES=1572864 ETCD_LOG_LEVEL=info `+
+			`ETCD_LOG_PACKAGE_LEVELS=raft=DEBUG
 		ETCD_MAX_SNAPSHOTS=5 ETCD_MAX_WALS=5 ETCD_ENABLE_V2=true
 		ETCD_TRUSTED_CA_FILE=$CA ETCD_CERT_FILE=$SERVERCERT ETCD_KEY_FILE=$SERVERKEY ETCD_CLIENT_CERT_AUTH=True
-		ETCD_PEER_TRUSTED_CA_FILE=$CA ETCD_PEER_CERT_FILE=$MEMBERCERT ETCD_PEER_KEY_FILE=$MEMBERKEY ETCD_PEER_CLIENT_CERT_AUTH=True
+		ETCD_PEER_TRUSTED_CA_FILE=$CA ETCD_PEER_CERT_FILE=$MEMBERCERT ETCD_PEER_KEY_FILE=$MEMBERKEY `+
+			`ETCD_PEER_CLIENT_CERT_AUTH=True
 		ETCDCTL_ENDPOINTS=https://127.0.0.1:2379 NOTIFY_SOCKET=`+socket.LocalAddr().String(),
 	)
 	for _, text := range []string{`--proxy has no effect`, `--enable-v2 has no effect`,

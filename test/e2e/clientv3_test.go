@@ -227,7 +227,9 @@ func clientSTM(t *testing.T, m *member) {
 		must(cli.Put(ctx, fmt.Sprintf("account/%d", i), strconv.Itoa(total/accounts)))(t)
 	}
 	var wg sync.WaitGroup
-	for w, level := range []concurrency.Isolation{concurrency.SerializableSnapshot, concurrency.Serializable, concurrency.SerializableSnapshot} {
+	for w, level := range []concurrency.Isolation{
+		concurrency.SerializableSnapshot, concurrency.Serializable, concurrency.SerializableSnapshot,
+	} {
 		cli := m.client()
 		wg.Go(func() {
 			for i := range 15 {

@@ -193,7 +193,9 @@ func floodMalformed(t *testing.T, m *member) {
 	_, err = rawCall(ctx, conn, "/nothing.Nothing/Nothing", nil)
 	wantStatus(t, "unknown service", err, codes.Unimplemented, "unknown service nothing.Nothing")
 	// Malformed messages on streams end the stream, not the member.
-	for _, method := range []string{"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.KV/RangeStream"} {
+	for _, method := range []string{
+		"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.KV/RangeStream",
+	} {
 		// If a method has only one request, the client must half-close the stream: the server may
 		// wait for that.
 		single := method == "/etcdserverpb.KV/RangeStream"

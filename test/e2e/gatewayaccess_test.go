@@ -70,7 +70,10 @@ func TestGatewayAccess(t *testing.T) {
 			t.Errorf("host %s: got %s %q, want %d", host, resp.Status, body, code)
 		}
 	}
-	for origin, want := range map[string]string{"http://app.example:80": "http://app.example:80", "http://evil.example:80": ""} {
+	for origin, want := range map[string]string{
+		"http://app.example:80":  "http://app.example:80",
+		"http://evil.example:80": "",
+	} {
 		resp, _ := gatewayPost(t, url, put, "Origin: "+origin)
 		if got := resp.Header.Get("Access-Control-Allow-Origin"); resp.StatusCode != 200 || got != want {
 			t.Errorf("origin %s: %s, allowed %q", origin, resp.Status, got)

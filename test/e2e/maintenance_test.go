@@ -111,7 +111,10 @@ func TestMembersWithOtherData(t *testing.T) {
 	if code := odd.cmd.ProcessState.ExitCode(); code != 1 {
 		t.Errorf("exit code %d, want 1", code)
 	}
-	for _, text := range []string{"found different hash values from remote peer", "checkInitialHashKV failed", "found data inconsistency with peers", "discovery failed"} {
+	for _, text := range []string{
+		"found different hash values from remote peer", "checkInitialHashKV failed",
+		"found data inconsistency with peers", "discovery failed",
+	} {
 		if !strings.Contains(odd.log.all(), text) {
 			t.Errorf("the log does not say %q", text)
 		}

@@ -290,7 +290,8 @@ func changes(ctx context.Context, t *testing.T, members []*member) {
 		})
 	}
 	eventually(t, "messages to the stopped member fail", func() bool {
-		return members[0].metrics()["etcd_network_peer_sent_failures_total"].sum+members[1].metrics()["etcd_network_peer_sent_failures_total"].sum > 0
+		return members[0].metrics()["etcd_network_peer_sent_failures_total"].sum+
+			members[1].metrics()["etcd_network_peer_sent_failures_total"].sum > 0
 	})
 	members[2].start()
 	eventually(

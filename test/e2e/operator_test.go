@@ -135,7 +135,10 @@ func TestPages(t *testing.T) {
 			t.Errorf("/metrics lacks %s", line)
 		}
 	}
-	for _, name := range []string{"etcd_disk_wal_fsync_duration_seconds_count", "process_resident_memory_bytes", "etcd_mvcc_db_total_size_in_bytes", "go_goroutines"} {
+	for _, name := range []string{
+		"etcd_disk_wal_fsync_duration_seconds_count", "process_resident_memory_bytes",
+		"etcd_mvcc_db_total_size_in_bytes", "go_goroutines",
+	} {
 		if !strings.Contains(metrics, "\n"+name+" ") {
 			t.Errorf("/metrics lacks %s", name)
 		}

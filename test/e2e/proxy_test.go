@@ -138,7 +138,10 @@ func TestGRPCProxyKeys(t *testing.T) {
 	defer conn.Close()
 	kv := pb.NewKVClient(conn)
 	for what, call := range map[string]func() error{
-		"InvalidArgument etcdserver: key is not provided":                     func() error { _, err := kv.Put(ctx, &pb.PutRequest{}); return err },
+		"InvalidArgument etcdserver: key is not provided": func() error {
+			_, err := kv.Put(ctx, &pb.PutRequest{})
+			return err
+		},
 		"OutOfRange etcdserver: mvcc: required revision is a future revision": func() error { _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), Revision: 999}); return err },
 		"NotFound etcdserver: requested lease not found":                      func() error { _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("a"), Lease: 77}); return err },
 		"Unknown not implemented": func() error {

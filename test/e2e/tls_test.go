@@ -240,7 +240,10 @@ func TestAutoTLS(t *testing.T) {
 	if _, err := c.Put(ctx, "k", "v"); err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range []string{"starting with peer TLS", "starting with client TLS", "automatically generate certificates", "serving client traffic securely"} {
+	for _, line := range []string{
+		"starting with peer TLS", "starting with client TLS", "automatically generate certificates",
+		"serving client traffic securely",
+	} {
 		if !strings.Contains(members[0].log.all(), line) {
 			t.Errorf("the log does not say %q", line)
 		}

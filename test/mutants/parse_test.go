@@ -73,7 +73,9 @@ func TestParseAndApply(t *testing.T) {
 }
 
 func TestBadLists(t *testing.T) {
-	for _, text := range []string{"== no title\n", "== a: b\n+++ x\n-y\n", "== a: b\ntest ./x\n", "== a: b\ntest ./x\nnonsense\n"} {
+	for _, text := range []string{
+		"== no title\n", "== a: b\n+++ x\n-y\n", "== a: b\ntest ./x\n", "== a: b\ntest ./x\nnonsense\n",
+	} {
 		if _, err := parse("x.diff", text); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

@@ -129,7 +129,8 @@ func (s *scene) whileWriting(f func() error) error {
 func TestRenewal(t *testing.T) {
 	skipIfShort(t)
 	for i, v := range []struct{ dir, suffix string }{
-		{revlogDir, ".seg"}, {revlogDir, ".idx"}, {snapDir, ".ckpt"}, {snapDir, ".index"}, {snapDir, ".mark"}, {memberDir, "scrub"}, {memberDir + "/wal", ".wal"},
+		{revlogDir, ".seg"}, {revlogDir, ".idx"}, {snapDir, ".ckpt"}, {snapDir, ".index"}, {snapDir, ".mark"},
+		{memberDir, "scrub"}, {memberDir + "/wal", ".wal"},
 	} {
 		for j, h := range harms {
 			if !*allRepairs && j != (i+2)%len(harms) {

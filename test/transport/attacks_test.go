@@ -11,7 +11,10 @@ type settings = []http2.Setting
 // clients that do not read, and connections that stop.
 func attacks() []attack {
 	var all []attack
-	for _, group := range [][]attack{resetAttacks(), frameFloods(), headerAttacks(), messageAttacks(), readerAttacks(), windowAttacks(), standstills()} {
+	for _, group := range [][]attack{
+		resetAttacks(), frameFloods(), headerAttacks(), messageAttacks(), readerAttacks(), windowAttacks(),
+		standstills(),
+	} {
 		all = append(all, group...)
 	}
 	return all

@@ -165,7 +165,8 @@ func (m *member) usage() (measure, error) {
 	if err != nil {
 		return u, err
 	}
-	for _, field := range bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])[11:13] { // utime and stime, in hundredths of a second
+	// utime and stime, in hundredths of a second
+	for _, field := range bytes.Fields(b[bytes.LastIndexByte(b, ')')+1:])[11:13] {
 		n, err := strconv.ParseInt(string(field), 10, 64)
 		if err != nil {
 			return u, err

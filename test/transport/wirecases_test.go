@@ -83,7 +83,10 @@ func wireCases() []wireCase {
 			)
 		}},
 	}
-	for _, contentType := range []string{"application/grpc+proto", "application/grpc;charset=utf-8", "application/grpcx", "application/json", "text/plain", "", "application/grpc+thing"} {
+	for _, contentType := range []string{
+		"application/grpc+proto", "application/grpc;charset=utf-8", "application/grpcx", "application/json",
+		"text/plain", "", "application/grpc+thing",
+	} {
 		cases = append(cases, wireCase{name: "content-type " + contentType, send: func(w *wire) {
 			f := []string{":method", "POST", ":scheme", "http", ":path", ordinaryUnary, ":authority", "a"}
 			if contentType != "" {
@@ -95,7 +98,9 @@ func wireCases() []wireCase {
 	for _, service := range []string{ordinaryUnary, inlineUnary} {
 		cases = append(cases, unaryCases(service)...)
 	}
-	for _, what := range []string{"", "headers", "headers, then error", "headers sent, then error", "details", "plain error", "too large"} {
+	for _, what := range []string{
+		"", "headers", "headers, then error", "headers sent, then error", "details", "plain error", "too large",
+	} {
 		cases = append(cases, wireCase{name: "tell: " + what, send: func(w *wire) {
 			w.to.WriteData(
 				w.open(

@@ -61,7 +61,9 @@ func (r *report) print(o *options) {
 		from, to time.Time
 		p99      *time.Duration
 	}{
-		{"before", r.start, r.back, &before}, {"during", r.back, r.caughtUp, &during}, {"after", r.caughtUp, r.end, new(time.Duration)},
+		{"before", r.start, r.back, &before},
+		{"during", r.back, r.caughtUp, &during},
+		{"after", r.caughtUp, r.end, new(time.Duration)},
 	} {
 		d, failed := r.between(w.from, w.to)
 		*w.p99 = load.Quantile(d, 0.99)

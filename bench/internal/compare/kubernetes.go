@@ -162,7 +162,9 @@ func (r *resource) list(ctx context.Context) (rev int64, err error) {
 func (r *resource) watch(ctx context.Context, after int64, enough func(events int, rev int64) bool) error {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
-	for res := range r.client.Watch(ctx, r.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(after+1)) {
+	for res := range r.client.Watch(
+		ctx, r.prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithRev(after+1),
+	) {
 		if err := res.Err(); err != nil {
 			return err
 		}

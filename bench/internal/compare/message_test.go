@@ -27,10 +27,29 @@ func TestRequests(t *testing.T) {
 		want proto.Message
 		into proto.Message
 	}{
-		"put":   {appendPut(nil, key, long, 7), &pb.PutRequest{Key: key, Value: long, Lease: 7}, &pb.PutRequest{}},
-		"range": {appendRange(nil, r), &pb.RangeRequest{Key: []byte("/a/"), RangeEnd: []byte("/a0"), Limit: 500, Revision: 1 << 40, Serializable: true, CountOnly: true}, &pb.RangeRequest{}},
-		"fill":  {appendPutOp(appendPutOp(nil, key, long), key, long), &pb.TxnRequest{Success: []*pb.RequestOp{putOp, putOp}}, &pb.TxnRequest{}},
-		"swap":  {appendSwap(nil, key, long, 300), &pb.TxnRequest{Compare: []*pb.Compare{compare}, Success: []*pb.RequestOp{putOp}, Failure: []*pb.RequestOp{getOp}}, &pb.TxnRequest{}},
+		"put": {appendPut(nil, key, long, 7), &pb.PutRequest{Key: key, Value: long, Lease: 7}, &pb.PutRequest{}},
+		"range": {
+			appendRange(nil, r),
+			&pb.RangeRequest{
+				Key:          []byte("/a/"),
+				RangeEnd:     []byte("/a0"),
+				Limit:        500,
+				Revision:     1 << 40,
+				Serializable: true,
+				CountOnly:    true,
+			},
+			&pb.RangeRequest{},
+		},
+		"fill": {
+			appendPutOp(appendPutOp(nil, key, long), key, long),
+			&pb.TxnRequest{Success: []*pb.RequestOp{putOp, putOp}},
+			&pb.TxnRequest{},
+		},
+		"swap": {
+			appendSwap(nil, key, long, 300),
+			&pb.TxnRequest{Compare: []*pb.Compare{compare}, Success: []*pb.RequestOp{putOp}, Failure: []*pb.RequestOp{getOp}},
+			&pb.TxnRequest{},
+		},
 		"watch": {appendWatch(nil, "/a/", "/a0"), &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("/a/"), RangeEnd: []byte("/a0")}}}, &pb.WatchRequest{}},
 	} {
 		if err := proto.Unmarshal(c.got, c.into); err != nil {

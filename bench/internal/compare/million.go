@@ -37,7 +37,9 @@ func bigStage(n int, name string) stage {
 		return t, err
 	}
 	// If the first workload was not selected, the next one fills the cluster.
-	filled := func(run func(ctx context.Context, s *system) (turn, error)) func(ctx context.Context, s *system) (turn, error) {
+	filled := func(
+		run func(ctx context.Context, s *system) (turn, error),
+	) func(ctx context.Context, s *system) (turn, error) {
 		return func(ctx context.Context, s *system) (turn, error) {
 			have, err := s.count(ctx, keyPrefix)
 			if err != nil {

@@ -111,7 +111,14 @@ func TestStages(t *testing.T) {
 }
 
 func TestShort(t *testing.T) {
-	for x, want := range map[float64]string{0: "0", 1234.4: "1234", 12.34: "12.3", 1.234: "1.23", 0.0123: "0.012", 0.00123: "0.0012"} {
+	for x, want := range map[float64]string{
+		0:       "0",
+		1234.4:  "1234",
+		12.34:   "12.3",
+		1.234:   "1.23",
+		0.0123:  "0.012",
+		0.00123: "0.0012",
+	} {
 		if got := short(x); got != want {
 			t.Errorf("%v is %q, want %q", x, got, want)
 		}

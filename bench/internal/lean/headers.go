@@ -45,7 +45,9 @@ func (s *sender) block(m Method) []byte {
 	for _, f := range [...]hpack.HeaderField{
 		{Name: ":method", Value: "POST"}, {Name: ":scheme", Value: "http"}, {Name: ":path", Value: string(m)},
 		{Name: ":authority", Value: s.authority}, {Name: "content-type", Value: "application/grpc"},
-		{Name: "user-agent", Value: "grpc-go/1.85.0"}, {Name: "te", Value: "trailers"}, {Name: "client-api-version", Value: "3.7"},
+		{Name: "user-agent", Value: "grpc-go/1.85.0"},
+		{Name: "te", Value: "trailers"},
+		{Name: "client-api-version", Value: "3.7"},
 	} {
 		_ = s.enc.WriteField(f) // into memory
 	}

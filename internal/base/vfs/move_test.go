@@ -10,7 +10,10 @@ import (
 )
 
 func TestSyncParentsErrors(t *testing.T) {
-	for cause, fails := range map[error]bool{syscall.EIO: true, vfs.ErrNoSpace: true, syscall.EMFILE: true, fs.ErrPermission: false, syscall.EINVAL: false} {
+	for cause, fails := range map[error]bool{
+		syscall.EIO: true, vfs.ErrNoSpace: true, syscall.EMFILE: true, fs.ErrPermission: false,
+		syscall.EINVAL: false,
+	} {
 		disk := memfs.NewFaulty(memfs.NewMem())
 		disk.Inject(memfs.Rule{Op: memfs.OpSyncDir, Name: "a", Err: cause})
 		if err := vfs.SyncParents(disk, "/a/b/c"); (err != nil) != fails {

@@ -327,7 +327,12 @@ func TestOneofMerges(t *testing.T) {
 	for _, op := range ops {
 		checkDecode(t, decoders()[3], append([]byte{0x12, byte(len(op))}, op...))
 	}
-	for _, compare := range [][]byte{{0x20, 7, 0x3a, 1, 'v'}, {0x3a, 1, 'v', 0x40, 9}, {0x3a, 1, 'v', 0x20, 0}, {0x28, 3, 0x20, 0x80}} {
+	for _, compare := range [][]byte{
+		{0x20, 7, 0x3a, 1, 'v'},
+		{0x3a, 1, 'v', 0x40, 9},
+		{0x3a, 1, 'v', 0x20, 0},
+		{0x28, 3, 0x20, 0x80},
+	} {
 		checkDecode(t, decoders()[3], append([]byte{0x0a, byte(len(compare))}, compare...))
 	}
 }
@@ -347,7 +352,14 @@ func TestRawIsTheInput(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	for _, seed := range [][]byte{{}, {0x0a, 1, 'k', 0x12, 1, 'v'}, {0x0a, 4, 0x08, 1, 0x20, 0, 0x12, 5, 0x12, 3, 0x0a, 1, 'k'}, {0x0a, 6, 0x2a, 2, 0, 1, 0x28, 1}, {0x13, 0x14}, {0x80}} {
+	for _, seed := range [][]byte{
+		{},
+		{0x0a, 1, 'k', 0x12, 1, 'v'},
+		{0x0a, 4, 0x08, 1, 0x20, 0, 0x12, 5, 0x12, 3, 0x0a, 1, 'k'},
+		{0x0a, 6, 0x2a, 2, 0, 1, 0x28, 1},
+		{0x13, 0x14},
+		{0x80},
+	} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {

@@ -15,7 +15,12 @@ func TestRaftEntry(t *testing.T) {
 		{Term: proto.Uint64(1), Index: proto.Uint64(1)},
 		{Term: proto.Uint64(300), Index: proto.Uint64(1 << 40), Data: []byte("x")},
 		{Term: proto.Uint64(1 << 63), Index: proto.Uint64(127), Data: []byte(strings.Repeat("y", 300))},
-		{Type: raftpb.EntryConfChange.Enum(), Term: proto.Uint64(1 << 62), Index: proto.Uint64(1 << 63), Data: []byte("conf")},
+		{
+			Type:  raftpb.EntryConfChange.Enum(),
+			Term:  proto.Uint64(1 << 62),
+			Index: proto.Uint64(1 << 63),
+			Data:  []byte("conf"),
+		},
 	} {
 		want, err := proto.Marshal(e)
 		if err != nil {

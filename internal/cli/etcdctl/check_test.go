@@ -247,9 +247,17 @@ func TestCheckDatascaleWithoutMetrics(t *testing.T) {
 		calls  int
 	}{
 		"unreachable": {nil, `fetch error: Get "http://demo:2379/metrics": connection refused` + failed + "before the put operations.\n", 1},
-		"missing":     {[]string{"other 1\n"}, "could not find: process_resident_memory_bytes" + failed + "before the put operations.\n", 1},
-		"no number":   {[]string{memoryText + "x\n"}, `parse error: strconv.ParseFloat: parsing "x": invalid syntax` + failed + "before the put operations.\n", 1},
-		"afterwards":  {[]string{memoryText + "1\n", ""}, "could not find: process_resident_memory_bytes" + failed + "after the put operations.\n", 2},
+		"missing": {
+			[]string{"other 1\n"},
+			"could not find: process_resident_memory_bytes" + failed + "before the put operations.\n",
+			1,
+		},
+		"no number": {[]string{memoryText + "x\n"}, `parse error: strconv.ParseFloat: parsing "x": invalid syntax` + failed + "before the put operations.\n", 1},
+		"afterwards": {
+			[]string{memoryText + "1\n", ""},
+			"could not find: process_resident_memory_bytes" + failed + "after the put operations.\n",
+			2,
+		},
 	} {
 		rc, stdout, _, calls, _ := runCheck(t, Process{HTTP: &metrics{bodies: c.bodies}}, "datascale", "--prefix=missing")
 		if rc != exitError || !strings.HasSuffix(stdout, c.want) || len(calls) != c.calls {

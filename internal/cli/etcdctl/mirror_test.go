@@ -49,7 +49,12 @@ func TestMirrorRepeatsRevisions(t *testing.T) {
 	for _, revision := range []int64{5, 5, 5, 5, 5, 6, 7, 7} {
 		events = append(events, &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("k"), ModRevision: revision}})
 	}
-	for limit, want := range map[uint][]int{0: {5, 1, 2}, 1: {1, 1, 1, 1, 1, 1, 1, 1}, 2: {2, 2, 1, 1, 2}, 128: {5, 1, 2}} {
+	for limit, want := range map[uint][]int{
+		0:   {5, 1, 2},
+		1:   {1, 1, 1, 1, 1, 1, 1, 1},
+		2:   {2, 2, 1, 1, 2},
+		128: {5, 1, 2},
+	} {
 		m, fake := fakeMirror(t, mirrorFlags{maxTxnOps: limit})
 		if err := m.repeat(context.Background(), events); err != nil || m.written.Load() != int64(len(events)) {
 			t.Fatalf("%v, %d written", err, m.written.Load())

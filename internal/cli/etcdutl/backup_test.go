@@ -159,8 +159,14 @@ func TestBackupErrors(t *testing.T) {
 	}{
 		{"Error: the backups are encrypted: a private key is needed (--identity)\n", []string{"verify", url}},
 		{"is encrypted for other keys than those in --identity", []string{"verify", url, "--identity", others}},
-		{"the first backup is of 2026-12-18 02:00:00 UTC", []string{"verify", url, "--identity", identity, "--at", "2026-12-01T00:00:00Z"}},
-		{"revision 52 cannot be restored; the repository has 21 to 51", []string{"restore", url, "--identity", identity, "--revision", "52", "--data-dir", dir + "/d"}},
+		{
+			"the first backup is of 2026-12-18 02:00:00 UTC",
+			[]string{"verify", url, "--identity", identity, "--at", "2026-12-01T00:00:00Z"},
+		},
+		{
+			"revision 52 cannot be restored; the repository has 21 to 51",
+			[]string{"restore", url, "--identity", identity, "--revision", "52", "--data-dir", dir + "/d"},
+		},
 		{`--at "soon": it must be like`, []string{"restore", url, "--identity", identity, "--at", "soon"}},
 		{"has no complete backup", []string{"list", "file://" + dir}},
 		{"it must start with file:/// or s3://", []string{"list", "http://x"}},

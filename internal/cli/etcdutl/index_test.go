@@ -51,7 +51,8 @@ func TestIndexFile(t *testing.T) {
 		!strings.Contains(stdout, "\nindex: keys 2, records 3, up to revision 4\nall files are intact\n") {
 		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
 	}
-	want := "put rev=2/0 key=\"k\" create=2 version=1 lease=5 older=0\nput rev=4/0 key=\"l\" create=3 version=2 lease=5 older=1\n"
+	want := "put rev=2/0 key=\"k\" create=2 version=1 lease=5 older=0\n" +
+		"put rev=4/0 key=\"l\" create=3 version=2 lease=5 older=1\n"
 	if rc, stdout, stderr := command(disk, "dump index d"); rc != 0 || stdout != want {
 		t.Errorf("rc %d, %s\n%s", rc, stderr, stdout)
 	}

@@ -41,9 +41,10 @@ func snapshotFile(t testing.TB, s adopttest.Etcd) string {
 func TestAnswers(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	for line, want := range map[string]string{
-		"snapshot status":             "c192a0f6, 21, 20, 16 kB, 3.7.0\n",
-		"snapshot status -w json":     `{"hash":3247612150,"revision":21,"totalKey":20,"totalSize":16384,"version":"3.7.0"}` + "\n",
-		"snapshot status -w fields":   "\"Hash\" : 3247612150\n\"Revision\" : 21\n\"Keys\" : 20\n\"Size\" : 16384\n\"Version\" : 3.7.0\n",
+		"snapshot status":         "c192a0f6, 21, 20, 16 kB, 3.7.0\n",
+		"snapshot status -w json": `{"hash":3247612150,"revision":21,"totalKey":20,"totalSize":16384,"version":"3.7.0"}` + "\n",
+		"snapshot status -w fields": "\"Hash\" : 3247612150\n\"Revision\" : 21\n\"Keys\" : 20\n" +
+			"\"Size\" : 16384\n\"Version\" : 3.7.0\n",
 		"snapshot status -w protobuf": "4 Error: protobuf not supported as output format\n",
 		"snapshot status -w x":        "4 Error: unsupported output format\n",
 		"snapshot status -w table": `┌──────────┬──────────┬────────────┬────────────┬─────────┐
@@ -134,7 +135,10 @@ func TestRestore(t *testing.T) {
 		"tok",
 	)
 	last := 0
-	for _, line := range []string{"restoring snapshot", "Trimming membership information from the backend...", "added member", "restored snapshot"} {
+	for _, line := range []string{
+		"restoring snapshot", "Trimming membership information from the backend...", "added member",
+		"restored snapshot",
+	} {
 		at := strings.Index(stderr, "\t"+line)
 		if at < last {
 			t.Errorf("no line %q, or too early:\n%s", line, stderr)

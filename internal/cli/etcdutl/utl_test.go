@@ -184,7 +184,10 @@ func TestGapBetweenCheckpointAndLog(t *testing.T) {
 func TestDump(t *testing.T) {
 	fs := newMember(t, true)
 	for part, want := range map[string][]string{
-		"wal":        {"metadata member=abc cluster=def", "entry term=1 index=1 put id=7 3 bytes", "state term=1 vote=0 commit=1", "snapshot term=0 index=0", "crc 00000000"},
+		"wal": {
+			"metadata member=abc cluster=def", "entry term=1 index=1 put id=7 3 bytes",
+			"state term=1 vote=0 commit=1", "snapshot term=0 index=0", "crc 00000000",
+		},
 		"checkpoint": {"0000000000000001.ckpt applied=1 term=1 revision=3 compacted=-1 compaction=-1", "records=2 sealed=false revisions=2/0..3/0", "section leases 3 bytes"},
 		"revlog":     {`rev=2/0 prev=0/0 put key="k" create=2 version=1 lease=0 3 bytes`, `rev=3/0 prev=2/0 delete key="k"`},
 	} {

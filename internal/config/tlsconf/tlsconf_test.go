@@ -180,16 +180,54 @@ func TestWhoIsLetIn(t *testing.T) {
 		client *tls.Config
 		want   string
 	}{
-		{"a CA alone asks for a certificate", nil, b.open(config.TLSFiles{TrustedCAFile: "ca.pem"}).Client(), "client didn't provide a certificate"},
+		{
+			"a CA alone asks for a certificate",
+			nil,
+			b.open(config.TLSFiles{TrustedCAFile: "ca.pem"}).Client(),
+			"client didn't provide a certificate",
+		},
 		{"known", nil, b.open(alice).Client(), ""},
 		{"unknown CA", nil, verifyBy(b, other.open(stranger).Client()), "certificate signed by unknown authority"},
 		{"allowed name", func(f *config.TLSFiles) { f.AllowedCNs = []string{"bob", "alice"} }, b.open(alice).Client(), ""},
-		{"not an allowed name", func(f *config.TLSFiles) { f.AllowedCNs = []string{"bob"} }, b.open(alice).Client(), "client certificate authentication failed"},
-		{"allowed host", func(f *config.TLSFiles) { f.AllowedHostnames = []string{"x", "alice.example"} }, b.open(alice).Client(), ""},
-		{"not an allowed host", func(f *config.TLSFiles) { f.AllowedHostnames = []string{"bob.example"} }, b.open(alice).Client(), "client certificate authentication failed"},
-		{"no CA, no questions", func(f *config.TLSFiles) { f.TrustedCAFile = "" }, b.open(config.TLSFiles{TrustedCAFile: "ca.pem"}).Client(), ""},
+		{
+			"not an allowed name",
+			func(f *config.TLSFiles) { f.AllowedCNs = []string{"bob"} },
+			b.open(alice).Client(),
+			"client certificate authentication failed",
+		},
+		{
+			"allowed host",
+			func(f *config.TLSFiles) { f.AllowedHostnames = []string{"x", "alice.example"} },
+			b.open(alice).Client(),
+			"",
+		},
+		{
+			"not an allowed host",
+			func(f *config.TLSFiles) { f.AllowedHostnames = []string{"bob.example"} },
+			b.open(alice).Client(),
+			"client certificate authentication failed",
+		},
+		{
+			"no CA, no questions",
+			func(f *config.TLSFiles) { f.TrustedCAFile = "" },
+			b.open(config.TLSFiles{TrustedCAFile: "ca.pem"}).Client(),
+			"",
+		},
 		{"client-cert-auth by the system's CAs", func(f *config.TLSFiles) { f.TrustedCAFile, f.ClientCertAuth = "", true }, b.open(alice).Client(), "certificate signed by unknown authority"},
-		{"another certificate for dialling", nil, b.open(config.TLSFiles{CertFile: "server.pem", KeyFile: "server.key", TrustedCAFile: "ca.pem", ClientCertFile: "alice.pem", ClientKeyFile: "alice.key"}).Client(), ""},
+		{
+			"another certificate for dialling",
+			nil,
+			b.open(
+				config.TLSFiles{
+					CertFile:       "server.pem",
+					KeyFile:        "server.key",
+					TrustedCAFile:  "ca.pem",
+					ClientCertFile: "alice.pem",
+					ClientKeyFile:  "alice.key",
+				},
+			).Client(),
+			"",
+		},
 	} {
 		t.Run(row.name, func(t *testing.T) {
 			f := server
@@ -327,7 +365,10 @@ func TestOpenRefuses(t *testing.T) {
 	}{
 		{func(o *Options) { o.Files.CertFile = "missing" }, "missing"},
 		{func(o *Options) { o.Files.KeyFile = "other.key" }, "private key does not match public key"},
-		{func(o *Options) { o.Files.ClientCertFile, o.Files.ClientKeyFile = "empty", "empty" }, "failed to find any PEM data"},
+		{
+			func(o *Options) { o.Files.ClientCertFile, o.Files.ClientKeyFile = "empty", "empty" },
+			"failed to find any PEM data",
+		},
 		{func(o *Options) { o.Files.TrustedCAFile = "empty" }, "no certificate found in empty"},
 		{func(o *Options) { o.Files.TrustedCAFile = "huge" }, "at most 1048576 expected"},
 		{func(o *Options) { o.Files.TrustedCAFile = "server.key" }, "server.key: x509"},

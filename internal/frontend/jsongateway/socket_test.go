@@ -80,7 +80,12 @@ func TestSocketRejected(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for k, v := range map[string]string{"Connection": "Upgrade", "Upgrade": "websocket", "Sec-Websocket-Version": "13", "Sec-Websocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="} {
+		for k, v := range map[string]string{
+			"Connection":            "Upgrade",
+			"Upgrade":               "websocket",
+			"Sec-Websocket-Version": "13",
+			"Sec-Websocket-Key":     "dGhlIHNhbXBsZSBub25jZQ==",
+		} {
 			r.Header.Set(k, v)
 		}
 		r.Header.Set(row.header, row.value)
@@ -98,7 +103,13 @@ func TestSocketRejected(t *testing.T) {
 // TestSocketGone checks that the call ends when the connection drops or sends invalid frames.
 func TestSocketGone(t *testing.T) {
 	f, _, url := newTestGateway(t)
-	for _, last := range [][]byte{nil, {0x81, 0x01, 'x'}, {0xff, 0xff}, frame(final|3, ""), frame(websocket.PingMessage, "x")} {
+	for _, last := range [][]byte{
+		nil,
+		{0x81, 0x01, 'x'},
+		{0xff, 0xff},
+		frame(final|3, ""),
+		frame(websocket.PingMessage, "x"),
+	} {
 		c, _ := openSocket(t, url, "/v3/watch", nil)
 		write(t, c, frame(final|websocket.BinaryMessage, `{"create_request":{}}`))
 		if _, _, err := c.ReadMessage(); err != nil {

@@ -215,7 +215,10 @@ func TestFlagsAreEtcds(t *testing.T) {
 		}
 	}
 	got := map[string]string{}
-	for name, register := range map[string]func(*pflag.FlagSet){"gateway": new(gatewayOptions).register, "grpc-proxy": new(proxyOptions).register} {
+	for name, register := range map[string]func(*pflag.FlagSet){
+		"gateway":    new(gatewayOptions).register,
+		"grpc-proxy": new(proxyOptions).register,
+	} {
 		fs := pflag.NewFlagSet(name, pflag.ContinueOnError)
 		register(fs)
 		fs.VisitAll(func(f *pflag.Flag) {

@@ -264,7 +264,8 @@ func TestConfAt(t *testing.T) {
 		id    uint64
 		index uint64
 	}{
-		{raftpb.ConfChangeAddNode, 1, 1}, {raftpb.ConfChangeAddLearnerNode, 2, 2}, {raftpb.ConfChangeRemoveNode, 1, 3}, // 3 is overwritten
+		// 3 is overwritten
+		{raftpb.ConfChangeAddNode, 1, 1}, {raftpb.ConfChangeAddLearnerNode, 2, 2}, {raftpb.ConfChangeRemoveNode, 1, 3},
 		{raftpb.ConfChangeAddNode, 2, 3}, {raftpb.ConfChangeAddNode, 99, 4}, {raftpb.ConfChangeUpdateNode, 1, 5},
 		{raftpb.ConfChangeAddLearnerNode, 3, 6}, {raftpb.ConfChangeRemoveNode, 1, 7},
 	} {
@@ -422,7 +423,9 @@ func TestStuck(t *testing.T) {
 	stuck := errors.New("stuck")
 	for layout, original := range layouts(t) {
 		d, before := dirsOf(layout), adopttest.Files(t, original, "")
-		for _, op := range []memfs.Op{memfs.OpRename, memfs.OpSyncDir, memfs.OpMkdir, memfs.OpSync, memfs.OpCreate, memfs.OpRemove} {
+		for _, op := range []memfs.Op{
+			memfs.OpRename, memfs.OpSyncDir, memfs.OpMkdir, memfs.OpSync, memfs.OpCreate, memfs.OpRemove,
+		} {
 			for nth := 1; ; nth++ {
 				disk := original.CrashClone(memfs.CrashKeep, 0)
 				faulty := memfs.NewFaulty(disk)

@@ -80,7 +80,8 @@ func TestMake(t *testing.T) {
 		{"older backup", []Report{reportOf(1, 3, 1, 9)}, Options{Backup: &Backup{Revision: 9}}, "- m1 8"},
 		{"backup without need", []Report{reportOf(1, 4, 1, 9), reportOf(2, 4, 1, 9)}, Options{Backup: &Backup{Revision: 20}}, "= m1 9"},
 		{"other data, smaller group", []Report{
-			with(reportOf(1, 7, 2, 9), hashed(5, 1)), with(reportOf(2, 7, 1, 8), hashed(5, 2)), with(reportOf(3, 7, 1, 9), hashed(5, 2)),
+			with(reportOf(1, 7, 2, 9), hashed(5, 1)), with(reportOf(2, 7, 1, 8), hashed(5, 2)),
+			with(reportOf(3, 7, 1, 9), hashed(5, 2)),
 		}, Options{}, "- m3 8 differ m1"},
 		{"other data, no majority", []Report{with(reportOf(1, 5, 2, 9), hashed(5, 1)), with(reportOf(2, 5, 1, 9), hashed(5, 2))}, Options{}, "no majority says"},
 		{"other data after what is committed", []Report{with(reportOf(1, 5, 2, 9), hashed(9, 1)), with(reportOf(2, 5, 1, 9), hashed(9, 2))}, Options{}, "- m1 8"},

@@ -109,7 +109,12 @@ func newest(t *testing.T, disk *memfs.Mem, dir, suffix string) (name string) {
 // TestDamage checks that a changed bit, zeros and a cut are found in each kind of file of a member that runs.
 func TestDamage(t *testing.T) {
 	for _, key := range []string{"", "env:KEY"} {
-		for _, f := range []struct{ dir, suffix string }{{"revlog", ".idx"}, {"revlog", ".seg"}, {"snap", ".ckpt"}, {"wal", ".wal"}} {
+		for _, f := range []struct{ dir, suffix string }{
+			{"revlog", ".idx"},
+			{"revlog", ".seg"},
+			{"snap", ".ckpt"},
+			{"wal", ".wal"},
+		} {
 			for name, harm := range map[string]func(*testing.T, *memfs.Mem, string){
 				"bit": func(t *testing.T, disk *memfs.Mem, name string) { must(t, disk.Corrupt(name, 200, 4)) },
 				"cut": func(t *testing.T, disk *memfs.Mem, name string) {

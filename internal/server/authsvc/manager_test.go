@@ -72,7 +72,11 @@ func TestPasswordsStayHere(t *testing.T) {
 	}{
 		{"new user", wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Password: "a", HashedPassword: "x"}, "a", ""},
 		{"new user without a password", wire.KindAuthUserAdd,
-			&pb.AuthUserAddRequest{Password: "a", HashedPassword: "x", Options: &authpb.UserAddOptions{NoPassword: true}}, "", ""},
+			&pb.AuthUserAddRequest{
+				Password:       "a",
+				HashedPassword: "x",
+				Options:        &authpb.UserAddOptions{NoPassword: true},
+			}, "", ""},
 		{"change", wire.KindAuthUserChangePassword, &pb.AuthUserChangePasswordRequest{Password: "b", HashedPassword: "x"}, "b", ""},
 		{"change to a hash", wire.KindAuthUserChangePassword, &pb.AuthUserChangePasswordRequest{HashedPassword: "x"}, "", "x"},
 	} {

@@ -46,7 +46,8 @@ func newResolver(t *testing.T, l *log, committed base.Index) *Resolver {
 	t.Helper()
 	s := auth.NewStore()
 	for _, err := range []error{
-		s.AddUser(auth.Root, "", nil), s.GrantRole(auth.Root, auth.Root), s.AddUser("ann", "", nil), s.AddUser("bob", "", nil), s.Enable(),
+		s.AddUser(auth.Root, "", nil), s.GrantRole(auth.Root, auth.Root), s.AddUser("ann", "", nil),
+		s.AddUser("bob", "", nil), s.Enable(),
 	} {
 		if err != nil {
 			t.Fatal(err)

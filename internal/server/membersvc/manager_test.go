@@ -55,7 +55,10 @@ func TestPeersFollow(t *testing.T) {
 			typ raftpb.ConfChangeType
 			ch  membership.Change
 		}{
-			{raftpb.ConfChangeAddLearnerNode, membership.Change{Member: membership.Member{PeerURLs: []string{"a"}, IsLearner: true}}},
+			{
+				raftpb.ConfChangeAddLearnerNode,
+				membership.Change{Member: membership.Member{PeerURLs: []string{"a"}, IsLearner: true}},
+			},
 			{raftpb.ConfChangeAddNode, membership.Change{IsPromote: true}},
 			{raftpb.ConfChangeUpdateNode, membership.Change{Member: membership.Member{PeerURLs: []string{"b"}}}},
 		} {

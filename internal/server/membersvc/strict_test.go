@@ -110,7 +110,13 @@ func TestStrictReconfig(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%v %s %d", c.others, c.do, c.id), func(t *testing.T) {
 			// Learners change nothing, in whatever state they are.
-			for _, learners := range [][]link{nil, {learner}, {{"l", 0}}, {{"L", 0}}, {learner, learner, {"L", old}, {"l", young}}} {
+			for _, learners := range [][]link{
+				nil,
+				{learner},
+				{{"l", 0}},
+				{{"L", 0}},
+				{learner, learner, {"L", old}, {"l", young}},
+			} {
 				m := newStrict(slices.Concat(c.others, learners))
 				check := func() error {
 					switch c.do {

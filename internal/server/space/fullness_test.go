@@ -8,7 +8,11 @@ func TestFullness(t *testing.T) {
 		used int64
 		want fullness
 	}{
-		{belowWarning, 0, belowWarning}, {belowWarning, 79, belowWarning}, {belowWarning, 80, filling}, {belowWarning, 95, nearlyFull}, {belowWarning, 200, nearlyFull},
+		{belowWarning, 0, belowWarning},
+		{belowWarning, 79, belowWarning},
+		{belowWarning, 80, filling},
+		{belowWarning, 95, nearlyFull},
+		{belowWarning, 200, nearlyFull},
 		{filling, 94, filling}, {filling, 95, nearlyFull}, {filling, 75, filling}, {filling, 74, belowWarning},
 		{nearlyFull, 90, nearlyFull}, {nearlyFull, 89, filling}, {nearlyFull, 74, belowWarning},
 	} {

@@ -23,7 +23,10 @@ func TestCreateAnswers(t *testing.T) {
 			{"present", CreateRequest{KeyRange: single("x")}, []string{"0@10: created"}},
 			{"negative start", CreateRequest{KeyRange: single("x"), StartRev: -1}, []string{
 				`-1@10: created canceled reason="etcdserver: mvcc: required revision has been compacted"`}},
-			{"negative start before an empty range", CreateRequest{KeyRange: base.KeyRange{Key: []byte("b"), End: []byte("a")}, StartRev: -1}, []string{
+			{"negative start before an empty range", CreateRequest{
+				KeyRange: base.KeyRange{Key: []byte("b"), End: []byte("a")},
+				StartRev: -1,
+			}, []string{
 				`-1@10: created canceled reason="etcdserver: mvcc: required revision has been compacted"`}},
 			{"empty range", CreateRequest{KeyRange: base.KeyRange{Key: []byte("b"), End: []byte("a")}}, []string{
 				`-1@10: created canceled reason="mvcc: watcher range is empty"`}},
@@ -36,9 +39,17 @@ func TestCreateAnswers(t *testing.T) {
 			{"next automatic id", CreateRequest{KeyRange: single("x")}, []string{"1@10: created"}},
 			{"automatic id skips one in use", CreateRequest{KeyRange: single("x")}, []string{"3@10: created"}},
 			{"history", CreateRequest{KeyRange: single("k"), StartRev: 9}, []string{"4@10: created", "4@10: k=7/9 k=8/10"}},
-			{"history from the compacted revision", CreateRequest{KeyRange: single("k"), StartRev: 4, PrevKV: true}, []string{"5@10: created",
+			{"history from the compacted revision", CreateRequest{
+				KeyRange: single("k"),
+				StartRev: 4,
+				PrevKV:   true,
+			}, []string{"5@10: created",
 				"5@10: k=2/4 k=3/5(was 2/4) k=4/6(was 3/5) k=5/7(was 4/6) k=6/8(was 5/7) k=7/9(was 6/8) k=8/10(was 7/9)"}},
-			{"compacted", CreateRequest{KeyRange: single("k"), StartRev: 3}, []string{"6@10: created", "6@0: canceled compact=4"}},
+			{
+				"compacted",
+				CreateRequest{KeyRange: single("k"), StartRev: 3},
+				[]string{"6@10: created", "6@0: canceled compact=4"},
+			},
 			{"future", CreateRequest{KeyRange: single("k"), StartRev: 12}, []string{"7@10: created"}},
 			{"empty key with no end is the key 0x00", CreateRequest{}, []string{"8@10: created"}},
 			{"everything", CreateRequest{KeyRange: base.KeyRange{End: []byte{0}}, StartRev: 10}, []string{"9@10: created", "9@10: k=8/10"}},

@@ -205,7 +205,13 @@ func TestReadMeta(t *testing.T) {
 	}
 	c := bytes.Clone(b)
 	c[20], c[4096+20] = c[20]^1, c[4096+20]^1
-	for what, b := range map[string][]byte{"no meta": c, "empty": nil, "text": []byte("hello"), "half": b[:size/2], "one page": b[:4096]} {
+	for what, b := range map[string][]byte{
+		"no meta":  c,
+		"empty":    nil,
+		"text":     []byte("hello"),
+		"half":     b[:size/2],
+		"one page": b[:4096],
+	} {
 		if err := readAll(b); !errors.Is(err, ErrFormat) {
 			t.Errorf("%s: %v", what, err)
 		}

@@ -249,7 +249,11 @@ func TestWriteFails(t *testing.T) {
 			t.Errorf("records out of order: %v", err)
 		}
 	}
-	for _, e := range []AuthEntry{{Bucket: "nobody"}, {Bucket: "auth"}, {Bucket: "auth", Key: make([]byte, maxKeyBytes+1)}} {
+	for _, e := range []AuthEntry{
+		{Bucket: "nobody"},
+		{Bucket: "auth"},
+		{Bucket: "auth", Key: make([]byte, maxKeyBytes+1)},
+	} {
 		c := sample()
 		c.Auth = []AuthEntry{e}
 		if _, err := NewPlan(t.Context(), c); err == nil {

@@ -222,7 +222,8 @@ func (s *crashStory) verify(c checkpoint, disk *memfs.Mem, when string) {
 		if !bytes.Equal(again.AppendTo(nil), c.coded) {
 			s.t.Fatalf("seed %d: %s: reopened as %v instead of %v", s.seed, when, again, c.man)
 		}
-	} else if number, _, err := keyUse(l.opts.FS, segmentName(l.opts.Dir, active), active); err != nil || !opts.Keys.Outdated(number) {
+	} else if number, _, err := keyUse(l.opts.FS, segmentName(l.opts.Dir, active), active); err != nil ||
+		!opts.Keys.Outdated(number) {
 		s.t.Fatalf("seed %d: %s: the active segment under key %d was replaced: %v", s.seed, when, number, err)
 	}
 	s.verifyReclaim(m, c, when)

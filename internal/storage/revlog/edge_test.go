@@ -63,7 +63,14 @@ func TestAppendOutOfOrderPanics(t *testing.T) {
 	if _, err := l.Append(&ok, nil); err != nil {
 		t.Fatal(err)
 	}
-	for _, rev := range []base.Revision{{}, {Main: 5, Sub: 1}, {Main: 5}, {Main: 4, Sub: 7}, {Main: 6, Sub: -1}, {Main: 6, Sub: 1 << 32}} {
+	for _, rev := range []base.Revision{
+		{},
+		{Main: 5, Sub: 1},
+		{Main: 5},
+		{Main: 4, Sub: 7},
+		{Main: 6, Sub: -1},
+		{Main: 6, Sub: 1 << 32},
+	} {
 		func() {
 			defer func() {
 				if recover() == nil {

@@ -72,7 +72,8 @@ func FuzzPeekRecord(f *testing.F) {
 func TestLocations(t *testing.T) {
 	for name, opts := range map[string]Options{
 		"mapped": {FS: memfs.NewMem()}, "not mapped": {FS: memfs.NewMemWithoutMap()},
-		"encrypted": {FS: memfs.NewMem(), Keys: keysOf(1, 1)}, "encrypted, not mapped": {FS: memfs.NewMemWithoutMap(), Keys: keysOf(1, 1)},
+		"encrypted":             {FS: memfs.NewMem(), Keys: keysOf(1, 1)},
+		"encrypted, not mapped": {FS: memfs.NewMemWithoutMap(), Keys: keysOf(1, 1)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			opts.Dir, opts.SegmentBytes, opts.TailBytes = "log", 4<<10, 1<<10

@@ -59,7 +59,9 @@ func TestLowerBound(t *testing.T) {
 					check(base.Revision{Main: r.Main, Sub: r.Sub + d})
 				}
 			}
-			for _, main := range []int64{math.MinInt64, -1, 0, 1, 1000, 1 << 32, 1<<32 + 1000, 1<<32 + 1001, 1 << 40, math.MaxInt64} {
+			for _, main := range []int64{
+				math.MinInt64, -1, 0, 1, 1000, 1 << 32, 1<<32 + 1000, 1<<32 + 1001, 1 << 40, math.MaxInt64,
+			} {
 				for _, sub := range []int64{math.MinInt64, -1, 0, 1, math.MaxUint32, math.MaxUint32 + 1, math.MaxInt64} {
 					check(base.Revision{Main: main, Sub: sub})
 				}
@@ -69,7 +71,9 @@ func TestLowerBound(t *testing.T) {
 }
 
 func BenchmarkLowerBound(b *testing.B) {
-	for _, what := range []string{"every revision", "transactions", "reclaimed", "reclaimed front", "steps", "one transaction"} {
+	for _, what := range []string{
+		"every revision", "transactions", "reclaimed", "reclaimed front", "steps", "one transaction",
+	} {
 		tab := makeTable(500_000, tables[what])
 		for _, order := range []string{"random", "near"} {
 			b.Run(fmt.Sprintf("%s/%s", what, order), func(b *testing.B) {

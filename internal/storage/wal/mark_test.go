@@ -42,7 +42,11 @@ func TestOrigin(t *testing.T) {
 		{"mark behind the state", Position{Index: 9, Term: 1, Followed: true, Mark: marks[1]}, ""},
 		{"other entries", Position{Index: 3, Term: 1, Followed: true, Mark: changed}, "its entries up to 7 are not"},
 		{"shorter than the mark", Position{Index: 3, Term: 1, Followed: true, Mark: later}, "it ends at entry 10, and this member had entries up to 11"},
-		{"shorter than the state", Position{Index: 11, Term: 1, Followed: true}, "it ends at entry 10, and this member had entries up to 11"},
+		{
+			"shorter than the state",
+			Position{Index: 11, Term: 1, Followed: true},
+			"it ends at entry 10, and this member had entries up to 11",
+		},
 		{"only the index is known", Position{Index: 3, Term: 1, Followed: true, Mark: Mark{Index: 9}}, ""},
 		{"another term", Position{Index: 9, Term: 2, Followed: true}, "of term 1, and one of term 2"},
 		{"a state received, and entries behind it", Position{Index: 10, Term: 1, Mark: later}, "it ends at entry 10"},

@@ -73,7 +73,12 @@ func TestBadPayloadsAreRefused(t *testing.T) {
 			t.Errorf("hard state, %s: %+v", name, s)
 		}
 	}
-	for name, b := range map[string][]byte{"empty": {}, "torn": {0x08, 1, 0x10}, "no term": {0x08, 1}, "bad conf state": {0x08, 1, 0x10, 1, 0x1a, 1, 0xff}} {
+	for name, b := range map[string][]byte{
+		"empty":          {},
+		"torn":           {0x08, 1, 0x10},
+		"no term":        {0x08, 1},
+		"bad conf state": {0x08, 1, 0x10, 1, 0x1a, 1, 0xff},
+	} {
 		if s, err := parseSnapshot(b); err == nil {
 			t.Errorf("snapshot, %s: %+v", name, s)
 		}
@@ -91,7 +96,10 @@ func TestSegmentNames(t *testing.T) {
 	if seq, first, ok := parseSegmentName(name); !ok || seq != 0x1f || first != 0xabc {
 		t.Fatal(seq, first, ok)
 	}
-	for _, bad := range []string{"", "0.tmp", name + ".broken", "1f-abc.wal", "000000000000001F-0000000000000abc.wal", "00000000000000+f-0000000000000abc.wal"} {
+	for _, bad := range []string{
+		"", "0.tmp", name + ".broken", "1f-abc.wal", "000000000000001F-0000000000000abc.wal",
+		"00000000000000+f-0000000000000abc.wal",
+	} {
 		if _, _, ok := parseSegmentName(bad); ok {
 			t.Error(bad)
 		}
@@ -110,7 +118,13 @@ func FuzzRecord(f *testing.F) {
 	must(f, err)
 	f.Add(appendRecord(nil, KindKey, 1, info, nil)[8:])
 	f.Add(
-		appendRecord(nil, KindEncryptedEntry, 1, []byte{16, 1, 24, 1, 34, 31}, key.Encrypt(nil, []byte("abc"), []byte{16, 1, 24, 1}))[8:],
+		appendRecord(
+			nil,
+			KindEncryptedEntry,
+			1,
+			[]byte{16, 1, 24, 1, 34, 31},
+			key.Encrypt(nil, []byte("abc"), []byte{16, 1, 24, 1}),
+		)[8:],
 	)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		rec, n, reason := parseRecordPrefix(b)

@@ -33,7 +33,8 @@ func TestJournal(t *testing.T) {
 	}
 	const socket = "/run/systemd/journal/socket"
 	var lg *Log
-	for level, priority := range map[zapcore.Level]string{zap.WarnLevel: "PRIORITY=4", zap.ErrorLevel: "PRIORITY=3"} { // the second time journald was started again
+	// the second time journald was started again
+	for level, priority := range map[zapcore.Level]string{zap.WarnLevel: "PRIORITY=4", zap.ErrorLevel: "PRIORITY=3"} {
 		conn, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: socket, Net: "unixgram"})
 		must(t, err)
 		if lg == nil {

@@ -105,8 +105,10 @@ func use(m *Metrics) {
 		v.WithLabelValues("1", "2").Set(1)
 	}
 	n.DisconnectedPeers.WithLabelValues("1", "2").Inc()
-	for _, v := range []*prometheus.CounterVec{n.PeerSentBytes, n.PeerSentFailures, n.PeerReceivedBytes, n.PeerReceivedFailures,
-		n.SnapshotSent, n.SnapshotSendFailures, n.SnapshotReceived, n.SnapshotReceiveFailed} {
+	for _, v := range []*prometheus.CounterVec{
+		n.PeerSentBytes, n.PeerSentFailures, n.PeerReceivedBytes, n.PeerReceivedFailures,
+		n.SnapshotSent, n.SnapshotSendFailures, n.SnapshotReceived, n.SnapshotReceiveFailed,
+	} {
 		v.WithLabelValues("2").Inc()
 	}
 	for _, v := range []*prometheus.HistogramVec{n.PeerRoundTrip, n.SnapshotSendDuration, n.SnapshotReceiveDuration} {

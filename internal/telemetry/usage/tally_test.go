@@ -53,11 +53,19 @@ func TestGroups(t *testing.T) {
 	}{
 		{&keelsonv1.UsageRequest{}, kubernetes, "apiregistration.k8s.io/apiservices=1 clusterroles=1 compact_rev_key=1 configmaps=3 endpoints=1 example.com/widgets=1 masterleases=1 nodes=1 ranges=1 services=1 strange=1"},
 		{&keelsonv1.UsageRequest{ByNamespace: true}, kubernetes, "(no namespace)=7 a=5 b=1"},
-		{&keelsonv1.UsageRequest{Prefix: []byte("/registry/configmaps/")}, kubernetes[2:5], "/registry/configmaps/a/=2 /registry/configmaps/b/=1"},
+		{
+			&keelsonv1.UsageRequest{Prefix: []byte("/registry/configmaps/")},
+			kubernetes[2:5],
+			"/registry/configmaps/a/=2 /registry/configmaps/b/=1",
+		},
 		{&keelsonv1.UsageRequest{KubernetesPrefix: "/other/"}, kubernetes, "/registry/=12 compact_rev_key=1"},
 		{&keelsonv1.UsageRequest{}, plain, "/x/=2 app/=4 app:g=1 greeting=1"},
 		{&keelsonv1.UsageRequest{Depth: 2}, plain, "/x/y=1 /x/z=1 app/a/=3 app/f=1 app:g=1 greeting=1"},
-		{&keelsonv1.UsageRequest{Prefix: []byte("app"), Delimiter: ":"}, plain[2:7], "app/a/b/c=1 app/a/b/d=1 app/a/e=1 app/f=1 app:g=1"},
+		{
+			&keelsonv1.UsageRequest{Prefix: []byte("app"), Delimiter: ":"},
+			plain[2:7],
+			"app/a/b/c=1 app/a/b/d=1 app/a/e=1 app/f=1 app:g=1",
+		},
 		{&keelsonv1.UsageRequest{Prefix: []byte("app/a"), Depth: 1}, plain[2:5], "app/a/b/=2 app/a/e=1"},
 		{&keelsonv1.UsageRequest{}, []string{"", "\x1b[2J/x", "line\nline", "\xff\xfe", strings.Repeat("x", 1<<20)},
 			`=1 "\x1b[2J/"=1 "\xff\xfe"=1 "line\nline"=1 ` + strings.Repeat("x", 512) + "...=1"},

@@ -176,7 +176,10 @@ func TestMemMount(t *testing.T) {
 			}
 		}
 		for what, err := range map[string]error{
-			"rename": m.Rename("d/disk", "d/moved"), "replace": m.Rename("d/other", "d/disk"), "remove all": m.RemoveAll("d"), "remove": m.Remove("d/disk"),
+			"rename":     m.Rename("d/disk", "d/moved"),
+			"replace":    m.Rename("d/other", "d/disk"),
+			"remove all": m.RemoveAll("d"),
+			"remove":     m.Remove("d/disk"),
 		} {
 			if !errors.Is(err, errBusy) {
 				t.Errorf("%s: %v", what, err)

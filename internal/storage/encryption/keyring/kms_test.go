@@ -262,14 +262,30 @@ func TestBadKMS(t *testing.T) {
 		{"no key ID", "key_id of 0 bytes", func(f *fakeKMS) { f.state.KeyId = "" }},
 		{"long key ID", "key_id of 1024 bytes", func(f *fakeKMS) { f.state.KeyId = strings.Repeat("k", 1024) }},
 		{"wrong key ID", `its status has "other"`, func(f *fakeKMS) { f.state.KeyId = "other" }},
-		{"no ciphertext", "ciphertext of 0 bytes", func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Ciphertext = nil } }},
-		{"long ciphertext", "ciphertext of 1024 bytes", func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Ciphertext = make([]byte, 1024) } }},
+		{
+			"no ciphertext",
+			"ciphertext of 0 bytes",
+			func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Ciphertext = nil } },
+		},
+		{
+			"long ciphertext",
+			"ciphertext of 1024 bytes",
+			func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Ciphertext = make([]byte, 1024) } },
+		},
 		{"bad annotation", "not a domain name", func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Annotations["version"] = nil } }},
 		{"long annotation", "annotations of", func(f *fakeKMS) {
 			f.encrypt = func(a *kms.EncryptResponse) { a.Annotations["a.b"] = make([]byte, 32<<10) }
 		}},
-		{"may not decrypt", "cannot be decrypted: decrypt: no permission", func(f *fakeKMS) { f.decrypt = errors.New("no permission") }},
-		{"decrypts wrongly", "something else", func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Ciphertext[5]++ } }},
+		{
+			"may not decrypt",
+			"cannot be decrypted: decrypt: no permission",
+			func(f *fakeKMS) { f.decrypt = errors.New("no permission") },
+		},
+		{
+			"decrypts wrongly",
+			"something else",
+			func(f *fakeKMS) { f.encrypt = func(a *kms.EncryptResponse) { a.Ciphertext[5]++ } },
+		},
 	} {
 		t.Run(c.what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,11 @@ func TestRunProgram(t *testing.T) {
 	if out, err := keyring.RunProgram(t.Context(), "pwd", nil); err != nil || string(out) != dir+"\n" {
 		t.Errorf("%q, error %v", out, err)
 	}
-	for program, want := range map[string]string{"false": "exit status 1; run it as this user", "yes": "run it as this user", "/no/such/program": "no such file"} {
+	for program, want := range map[string]string{
+		"false":            "exit status 1; run it as this user",
+		"yes":              "run it as this user",
+		"/no/such/program": "no such file",
+	} {
 		if _, err := keyring.RunProgram(t.Context(), program, nil); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", program, err)
 		}
