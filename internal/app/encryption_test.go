@@ -167,7 +167,7 @@ func convertingMember(t *testing.T, disk *memfs.Mem, source string) (*Member, *o
 // to rewrite at startup logs nothing.
 func awaitConverted(t *testing.T, m *Member, disk *memfs.Mem, lines *observer.ObservedLogs, to string) {
 	t.Helper()
-	begun := func() bool { return lines.FilterMessageSnippet("writing files again").Len() > 0 }
+	begun := func() bool { return lines.FilterMessage("rewriting files with outdated encryption").Len() > 0 }
 	done := func() bool { return lines.FilterMessage("everything in "+dataDir+" is "+to+" now").Len() > 0 }
 	pass(time.Second)
 	for wait := 0; begun() && !done(); wait++ {
