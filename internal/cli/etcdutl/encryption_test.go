@@ -191,7 +191,7 @@ func TestUndoEncryptedAdoption(t *testing.T) {
 		full,
 		"adopt e --encryption-key file:keys",
 	); rc != 1 || !strings.Contains(stderr, "made a new data key") ||
-		!strings.Contains(stderr, "make room") {
+		!strings.Contains(stderr, "free some space") {
 		t.Errorf("rc %d, %s", rc, stderr)
 	}
 	if _, err := disk.Stat("e/member/keyring"); err == nil {
