@@ -86,7 +86,7 @@ func parseBuckets(t *testing.T, s string) []float64 {
 	return out
 }
 
-// use makes one series in every labelled family.
+// use makes one series in every labeled family.
 func use(m *Metrics) {
 	h := m.ServerHooks()
 	h.Request("Put", time.Millisecond, true)

@@ -180,7 +180,7 @@ func (m *Manager) tryCleanUp(ctx context.Context) error {
 	}
 	repository := m.repository()
 	merged, failed := repository.Merge(ctx, c, m.Clock.Now())
-	m.counted("merge", failed)
+	failed = m.counted("merge", failed)
 	if merged > 0 {
 		if c, err = backup.ReadCatalog(ctx, m.Store); err != nil {
 			return m.counted("list", err)
