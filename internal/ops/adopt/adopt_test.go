@@ -194,7 +194,7 @@ func TestReceivedDatabase(t *testing.T) {
 		disk := etcd(t, adopttest.Etcd{Terms: []uint64{1, 1, 1}, Commit: commit, Applied: 3, Term: 1, Records: 1,
 			Snapshot: wal.Snapshot{Index: 10, Term: 2}}, inside)
 		_, err := Run(t.Context(), options(disk, inside))
-		if err == nil || !strings.Contains(err.Error(), "goes on from a snapshot at 10") ||
+		if err == nil || !strings.Contains(err.Error(), "continues from a snapshot at 10") ||
 			!strings.Contains(err.Error(), "000000000000000a.snap.db") {
 			t.Fatalf("without the database: %v", err)
 		}
