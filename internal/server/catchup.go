@@ -69,9 +69,11 @@ func (m catchupMember) Capture(ctx context.Context) (*transfer.State, func(), er
 
 // Capture returns the state as of the last applied entry, without the checkpoint's Log. The caller
 // releases the view, whose files stay on disk until then.
-func (s *Server) Capture(ctx context.Context) (ck checkpoint.Checkpoint, v *mvcc.View, err error) {
+func (s *Server) Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View, error) {
+	var ck checkpoint.Checkpoint
+	var v *mvcc.View
 	var failed error
-	err = s.OnApply(ctx, func() {
+	err := s.OnApply(ctx, func() {
 		conf := s.cfg.Machine.Members.ConfState()
 		conf.AutoLeave = proto.Bool(false) // as etcd writes it
 		ck, failed = s.Describe(s.kv.Capture(), conf)
@@ -79,10 +81,10 @@ func (s *Server) Capture(ctx context.Context) (ck checkpoint.Checkpoint, v *mvcc
 			v = s.kv.View()
 		}
 	})
-	if err == nil {
-		err = failed
+	if err != nil {
+		return checkpoint.Checkpoint{}, nil, err
 	}
-	return ck, v, err
+	return ck, v, failed
 }
 
 // Describe returns a checkpoint of what is applied, without its Log. It runs on the apply

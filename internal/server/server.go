@@ -205,7 +205,8 @@ func (s *Server) revision() int64 {
 	return v.Revision()
 }
 
-// OnApply runs f on the apply goroutine between batches, and returns after that.
+// OnApply runs f on the apply goroutine between batches and waits for it. If the member stops, OnApply
+// returns an error while f may still run, so after an error the caller must not touch anything that f sets.
 func (s *Server) OnApply(ctx context.Context, f func()) error {
 	done := make(chan struct{})
 	select {

@@ -27,8 +27,12 @@ type history struct {
 // The history is dropped when compacted changes take more than 1 GiB or a tenth of the free disk, or
 // when the segments come near the quota: writes are more important.
 func (m *Manager) KeepHistory(ctx context.Context, from int64) (complete int64, err error) {
-	err = m.Member.OnApply(ctx, func() { complete = m.keepHistory(from) })
-	return complete, err
+	var kept int64
+	err = m.Member.OnApply(ctx, func() { kept = m.keepHistory(from) })
+	if err != nil {
+		return 0, err
+	}
+	return kept, nil
 }
 
 // Installed starts keeping the history of an installed snapshot if the previous state's history was being
