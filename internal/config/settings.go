@@ -469,7 +469,7 @@ func keelsonSettings(c *Config) []setting {
 				" metrics on space usage.",
 		},
 		{name: "metrics-key-groups", group: groupKeelson, option: boolean(&c.MetricsKeyGroups),
-			help: "Break the space usage metrics down by the 50 largest groups of keys. " +
+			help: "Export space usage metrics for each of the 50 largest groups of keys. " +
 				"Anyone who can reach /metrics then sees these key prefixes, without logging in."},
 		{name: "log-keys", group: groupKeelson, option: boolean(&c.LogKeys),
 			help: "Include the keys of requests in logs, traces, 'etcdctl top' and 'etcdctl slow'. " +
@@ -515,12 +515,12 @@ func keelsonSettings(c *Config) []setting {
 				"--backup-interval.",
 		},
 		{name: "backup-log-interval", group: groupKeelson, option: duration(&b.LogInterval),
-			help: "Interval between incremental backups. A restore can lose the changes of up to one interval (0: full " +
-				"backups only)."},
+			help: "Interval between incremental backups. A restore can lose up to one interval's worth of changes " +
+				"(0: full backups only)."},
 		{name: "backup-retention", group: groupKeelson, option: duration(&b.Retention),
 			help: "How far back a point-in-time restore can go."},
 		{name: "backup-keep", group: groupKeelson, option: signed(&b.Keep),
-			help: "Number of full backups to keep beyond --backup-retention, at most one per day."},
+			help: "Number of daily full backups to keep once they are older than --backup-retention."},
 		{
 			name:   "backup-recipients",
 			group:  groupKeelson,
@@ -533,7 +533,7 @@ func keelsonSettings(c *Config) []setting {
 		{name: "scrub-interval", group: groupKeelson, option: duration(&c.Scrub.Interval),
 			help: "How often the member reads all of its files to detect corruption, at up to 8 MB/s (0: never)."},
 		{name: "digest-interval", group: groupKeelson, option: duration(&c.Scrub.Digests),
-			help: "How often the members compare a running checksum of their changes to detect divergence (0: never)."},
+			help: "How often members compare checksums of the writes they have applied, to detect divergence (0: never)."},
 		{name: "self-repair", group: groupKeelson, option: boolean(&c.Scrub.SelfRepair),
 			help: "Repair corrupt files automatically, fetching damaged values from other members."},
 	}

@@ -19,7 +19,7 @@ import (
 func (c *ctl) backupCommand() *cobra.Command {
 	status := c.command(
 		"status",
-		"Shows what can be restored from the automatic backups",
+		"Shows the automatic backups and the time range they cover",
 		func(cmd *cobra.Command, _ []string) error {
 			found, err := c.findBackups(cmd)
 			if err != nil {

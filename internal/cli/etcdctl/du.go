@@ -28,7 +28,7 @@ func (c *ctl) duCommand() *cobra.Command {
 
 LIVE is the space used by the current versions of the keys and their values.
 HISTORY is the space used by older versions and deletions, which a compaction
-frees. Both count bytes on disk, so they add up to the member's size in use.
+frees. Both count bytes on disk, so they add up to the member's dbSizeInUse.
 
 A single member computes the report from its index without reading any values,
 so du works even if the member is out of space or has no leader. It takes about

@@ -53,7 +53,7 @@ func (g *globals) register(fs *pflag.FlagSet) {
 	fs.StringVar(&g.key, "key", "", "client key file")
 	fs.StringVar(&g.caCert, "cacert", "", "CA bundle for verifying server certificates")
 	fs.StringVar(&g.user, "user", "", "name[:password] to authenticate as (prompts if the password is omitted)")
-	fs.StringVar(&g.password, "password", "", "password to authenticate with (--user must then be only the name)")
+	fs.StringVar(&g.password, "password", "", "password to authenticate with (if set, --user must not include one)")
 	fs.StringVar(&g.token, "auth-jwt-token", "", "JWT to authenticate with, instead of a user name and password")
 	fs.StringVarP(&g.discoverySRV, "discovery-srv", "d", "", "domain whose DNS SRV records list the endpoints")
 	fs.StringVar(&g.discoverySRVName, "discovery-srv-name", "", "suffix of the SRV service name")

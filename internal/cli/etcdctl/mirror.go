@@ -51,8 +51,8 @@ func (f *mirrorFlags) register(fs *pflag.FlagSet) {
 		"",
 		"name[:password] to authenticate as at the destination (prompts if the password is omitted)",
 	)
-	fs.StringVar(&f.password, "dest-password", "", "password for the destination (--dest-user must then be only the"+
-		" name)")
+	fs.StringVar(&f.password, "dest-password", "", "password for the destination (if set, --dest-user must not "+
+		"include one)")
 }
 
 func (c *ctl) makeMirrorCommand() *cobra.Command {

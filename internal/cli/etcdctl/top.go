@@ -48,10 +48,11 @@ func (c *ctl) topCommand() *cobra.Command {
 	cmd.Long = `Shows the clients and keys that caused the most load in the last 30 to 60
 seconds. On a terminal, the display refreshes until interrupted.
 
-The CPU column is the share of the estimated CPU time. Figures for clients are
-exact; figures for keys are based on all large requests and a 1-in-16 sample of
-the others. Clients behind a proxy or load balancer all appear under its
-address.`
+The CPU column shows each row's estimated share of the member's CPU time.
+
+Figures for clients are exact; figures for keys are based on all large requests
+and a 1-in-16 sample of the others. Clients behind a proxy or load balancer all
+appear under its address.`
 	fs := cmd.Flags()
 	fs.BoolVar(&cluster, "cluster", false, "show totals for all members of the cluster")
 	fs.BoolVar(&once, "once", false, "print once and exit, even on a terminal")

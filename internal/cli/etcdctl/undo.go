@@ -39,8 +39,8 @@ confirmation.
 Keys that another client modifies in the meantime are skipped. The restore is
 not atomic: it uses transactions of up to 100 keys.
 
-Members record the current revision every 10 seconds. --ago and --at use the
-last record before the given time, so they may undo up to 10 extra seconds.`,
+Times are mapped to revisions at 10-second intervals, so --ago and --at may go
+back up to 10 seconds further than requested.`,
 		RunE: c.run(func(cmd *cobra.Command, args []string) error {
 			if err := f.check("undo", args); err != nil {
 				return err
@@ -61,8 +61,8 @@ func (f *undoFlags) add(cmd *cobra.Command) {
 	fs := cmd.Flags()
 	fs.BoolVar(&f.prefix, "prefix", false, "restore all keys with this prefix")
 	fs.BoolVar(&f.deleteNew, "delete-new", false, "also delete keys that were created after that point")
-	fs.StringVar(&f.toPrefix, "to-prefix", "", "restore the keys under this prefix instead, leaving the current "+
-		"keys unchanged")
+	fs.StringVar(&f.toPrefix, "to-prefix", "", "write the restored keys to this prefix instead of overwriting "+
+		"the current keys")
 	fs.BoolVar(&f.keepLease, "keep-lease", false, "reattach the keys to their leases, if those have not expired")
 	fs.BoolVar(&f.every, "all", false, "list all affected keys, not just the first 20")
 	fs.BoolVar(&f.dryRun, "dry-run", false, "show the changes without making them")

@@ -22,9 +22,9 @@ func (u *utl) adoptCommand() *cobra.Command {
 format. The member keeps its identity, its cluster and its raft state. The
 server performs the same conversion when it starts on an etcd data directory.
 
-The original files are kept in a subdirectory named "etcd" of member/snap and of
-the WAL directory. With --to, they stay where they are. Never start etcd on them
-once the converted member has run: the same member could then vote twice.`,
+The original files are moved to member/snap/etcd and <wal-dir>/etcd. With --to,
+they stay where they are. Never start etcd on them once the converted member has
+run: the same member could then vote twice.`,
 		Args: cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			source := datadir.Of(args[0], walDir)

@@ -224,7 +224,7 @@ func (u *utl) writeSnapshot(ctx context.Context, s *backup.State, name string) e
 func (u *utl) backupListCommand() *cobra.Command {
 	return &cobra.Command{
 		Use:   "list <url>",
-		Short: "Lists the backups and the period that can be restored",
+		Short: "Lists the backups and the time range they cover",
 		Args:  cobra.ExactArgs(1),
 		RunE: u.body(func(ctx context.Context, args []string) error {
 			show, err := u.printer()

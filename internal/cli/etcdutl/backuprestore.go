@@ -25,7 +25,7 @@ func (u *utl) backupRestoreCommand() *cobra.Command {
 	var dryRun, keepRevisions bool
 	cmd := &cobra.Command{
 		Use:   "restore <url> --data-dir {output dir} [options]",
-		Short: "Restores a backup to the data directory of a new cluster's member",
+		Short: "Restores a backup to a new data directory",
 		Long: `Creates the data directory for a member of a new cluster from a backup, as of a
 given time or revision. Restore all members from the same revision.`,
 		Example: `  etcdutl backup restore s3://backups/prod-etcd --identity key.txt \

@@ -21,7 +21,7 @@ func (u *utl) encryptionCommand() *cobra.Command {
 		Use:   "keygen",
 		Short: "Generates a key for --encryption-key",
 		Long: `Prints a new random key as a line for the key file, in the form ID:BASE64. The
-first key in the file encrypts new data; any of them can decrypt.`,
+first key in the file encrypts new data; all of its keys can decrypt.`,
 		Example: "  etcdutl encryption keygen > /etc/keelson/keys && chmod 0400 /etc/keelson/keys",
 		Args:    cobra.NoArgs,
 		RunE: u.body(func(context.Context, []string) error {

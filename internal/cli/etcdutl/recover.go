@@ -33,7 +33,7 @@ func (u *utl) recoverCommand() *cobra.Command {
 	r := &recovering{utl: u}
 	cmd := &cobra.Command{
 		Use:   "recover <data-dir>",
-		Short: "Rebuilds a cluster that has lost its quorum from the surviving members",
+		Short: "Rebuilds a cluster from its surviving members after quorum loss",
 		Long: `Reports whether a cluster needs to be recovered and what to do next, without
 changing anything. Exit code 3 means that no recovery is needed. Also accepts
 the data directories of stopped etcd 3.5 to 3.7 members.`,
