@@ -129,21 +129,29 @@ func (b *bug) apply(dir string) (undo func() error, err error) {
 		if err != nil {
 			return undo, err
 		}
-		whole, old := "\n"+string(text), "\n"+c.old
-		at := strings.Index(whole, old)
-		if at < 0 {
-			return undo, fmt.Errorf("%s no longer has these lines:\n%s", c.file, c.old)
-		}
-		if strings.Contains(whole[at+1:], old) {
-			return undo, fmt.Errorf("%s has these lines more than once:\n%s", c.file, c.old)
+		changed, err := c.apply(string(text))
+		if err != nil {
+			return undo, err
 		}
 		if _, ok := before[name]; !ok {
 			before[name] = text
 		}
-		changed := whole[1:at+1] + c.new + whole[at+len(old):]
 		if err := os.WriteFile(name, []byte(changed), 0o600); err != nil {
 			return undo, err
 		}
 	}
 	return undo, nil
+}
+
+// apply returns text with the change made. It fails unless the old lines occur in text exactly once.
+func (c change) apply(text string) (string, error) {
+	whole, old := "\n"+text, "\n"+c.old
+	at := strings.Index(whole, old)
+	if at < 0 {
+		return "", fmt.Errorf("%s no longer has these lines:\n%s", c.file, c.old)
+	}
+	if strings.Contains(whole[at+1:], old) {
+		return "", fmt.Errorf("%s has these lines more than once:\n%s", c.file, c.old)
+	}
+	return whole[1:at+1] + c.new + whole[at+len(old):], nil
 }

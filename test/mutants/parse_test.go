@@ -82,11 +82,41 @@ func TestBadLists(t *testing.T) {
 	}
 }
 
-// TestBugsAreWellFormed checks the format. `make -C test mutants` checks whether the bugs still apply.
+// TestBugsAreWellFormed checks that every bug parses and still applies to the source. It neither writes files nor
+// compiles them; `make -C test mutants ARGS=-check` also checks that the bugs compile.
 func TestBugsAreWellFormed(t *testing.T) {
-	if bugs, err := readBugs("bugs/*.diff"); err != nil || len(bugs) == 0 {
-		t.Errorf("%d bugs, %v", len(bugs), err)
+	bugs, err := readBugs("bugs/*.diff")
+	if err != nil {
+		t.Fatal(err)
 	}
+	if len(bugs) == 0 {
+		t.Fatal("found no bugs in bugs/*.diff")
+	}
+	for _, b := range bugs {
+		if err := applyInMemory(b, filepath.Join("..", "..")); err != nil {
+			t.Errorf("%s: update %s to match the source: %v", b.where, b.name, err)
+		}
+	}
+}
+
+// applyInMemory applies the changes of b, in order, to in-memory copies of the files under root.
+func applyInMemory(b *bug, root string) error {
+	files := map[string]string{}
+	for _, c := range b.changes {
+		if _, ok := files[c.file]; !ok {
+			text, err := os.ReadFile(filepath.Join(root, filepath.FromSlash(c.file)))
+			if err != nil {
+				return err
+			}
+			files[c.file] = string(text)
+		}
+		changed, err := c.apply(files[c.file])
+		if err != nil {
+			return err
+		}
+		files[c.file] = changed
+	}
+	return nil
 }
 
 // TestIsSlow checks that a timeout counts as catching a bug only if the running test had not just started.
