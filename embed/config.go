@@ -137,12 +137,12 @@ type Config struct {
 	InMemory bool `json:"-"`
 
 	logger *zap.Logger
-	// file is the parsed configuration file, and loaded records the fields above as they were right after it was
-	// read. Fields that have changed since then override the file.
+	// The file field is the parsed configuration file. The loaded field records the values of the exported fields
+	// right after the file was read. Fields that have changed since then override the file.
 	file, loaded object
 }
 
-// object is a configuration file, or a part of one.
+// object is the JSON form of a configuration file, or of one of its sections.
 type object map[string]json.RawMessage
 
 // NewConfig returns the defaults, which are etcd's.

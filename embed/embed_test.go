@@ -158,8 +158,7 @@ func TestRemoved(t *testing.T) {
 	<-e2.Server.StopNotify()
 }
 
-// memberConfig returns the configuration of a member in memory, with a free port in
-// its peer URL.
+// memberConfig returns the configuration of an in-memory member whose peer URL uses a free port.
 func memberConfig(t *testing.T, name string) *embed.Config {
 	c := embed.NewConfig()
 	c.Name, c.InMemory, c.LogLevel = name, true, "error"

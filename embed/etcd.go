@@ -24,8 +24,8 @@ var ErrMemberRemoved = errors.New("the member has been permanently removed from 
 
 // Etcd is a running member. All methods may be called from any goroutine.
 type Etcd struct {
-	Peers   []net.Listener // for other members
-	Clients []net.Listener // for clients; Addr has the port if the URL had port 0
+	Peers   []net.Listener // listeners for other members
+	Clients []net.Listener // listeners for clients; Addr reports the actual port if the URL had port 0
 	Server  *Server
 
 	cfg     Config

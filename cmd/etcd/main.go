@@ -27,9 +27,9 @@ import (
 // gitSHA is set by the linker: -ldflags "-X main.gitSHA=...".
 var gitSHA string
 
-// gcPercent is how much the heap may grow before a garbage collection. Most of the heap is the key
-// index, which has few pointers, so collections are cheap. Go's default of 100 would only double
-// the memory.
+// gcPercent is how much the heap may grow, in percent, before a garbage collection. Most of the heap is
+// the key index, which has few pointers, so collections are cheap. Go's default of 100 would double the
+// memory use for little benefit.
 const gcPercent = 50
 
 // ballastBytes is the size of an allocation that is never touched and therefore uses no physical memory. It
@@ -96,8 +96,8 @@ const spareProcessors = 4
 
 // addProcessors raises GOMAXPROCS, or restores its default. When all of its Ps are busy, the Go runtime polls
 // the network only every 10 ms and runs goroutines in arrival order. With spare Ps, scheduling is left to the
-// kernel, which favors threads that have used little CPU time. A GOMAXPROCS set in the environment is left
-// alone. So is one lowered by a cgroup quota, because more threads would only be throttled sooner.
+// kernel, which favors threads that have used little CPU time. GOMAXPROCS is left alone if it was set in the
+// environment, or if a cgroup quota has lowered it, in which case more threads would only be throttled sooner.
 func addProcessors(on bool) {
 	switch {
 	case os.Getenv("GOMAXPROCS") != "":
@@ -116,8 +116,8 @@ func runProxy(ctx context.Context) int {
 	})
 }
 
-// programs returns keyring.RunProgram for this process. It locks children while a program runs, so
-// that reap does not collect its exit status.
+// programs wraps keyring.RunProgram so that it holds the children mutex while a program runs. This keeps
+// reap from collecting the program's exit status.
 func programs(children *sync.Mutex) keyring.RunFunc {
 	return func(ctx context.Context, program string, withheld []string) ([]byte, error) {
 		children.Lock()

@@ -11,9 +11,9 @@ import (
 )
 
 // reap collects orphaned processes, which would otherwise remain zombies when the server runs as PID 1 in a
-// container. It never returns. Because it collects the exit status of every child, it pauses while children is
-// locked, which is when the server is waiting for a program of its own. (test/arch checks that the server
-// starts programs in no other way.)
+// container. It never returns. Because it collects the exit status of every child, it pauses while the children
+// mutex is held, that is, while the server waits for a program that it started. (test/arch checks that the
+// server starts programs in no other way.)
 func reap(children *sync.Mutex) {
 	ended := make(chan os.Signal, 1)
 	signal.Notify(ended, syscall.SIGCHLD)

@@ -1,6 +1,6 @@
 package base
 
-// Event is one change of one key. The key space creates it, and watches receive it.
+// Event describes a single change to a key. The key space creates events, and watches receive them.
 type Event struct {
 	// Delete is false for a put.
 	Delete bool

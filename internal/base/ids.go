@@ -2,17 +2,17 @@ package base
 
 import "strconv"
 
-// Index is a position in the raft log. 0 is before the first entry.
+// Index is a position in the raft log. Index 0 precedes the first entry.
 type Index uint64
 
-// Term is a raft term. 0 is no term.
+// Term is a raft term; 0 means no term.
 type Term uint64
 
 // MemberID identifies a member; 0 means no member. It is computed from the peer URLs (see package
 // membership) and never changes.
 type MemberID uint64
 
-// ClusterID identifies a cluster; 0 is no cluster.
+// ClusterID identifies a cluster; 0 means no cluster.
 type ClusterID uint64
 
 // LeaseID identifies a lease; 0 means no lease. Clients may choose any other value, including a

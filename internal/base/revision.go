@@ -33,11 +33,11 @@ func (r Revision) String() string { return fmt.Sprintf("%d/%d", r.Main, r.Sub) }
 // Sizes of an encoded revision in etcd's "key" bucket.
 const (
 	RevisionBytes  = 17 // big-endian main, '_', big-endian sub
-	TombstoneBytes = 18 // the same and 't'
+	TombstoneBytes = 18 // the same, followed by 't'
 )
 
-// AppendRevision appends the key of r in etcd's "key" bucket: 8 bytes main and 8 bytes sub, big
-// endian, separated by '_', and a 't' after a delete. HashKV and the .db snapshot use it.
+// AppendRevision appends r, encoded as a key of etcd's "key" bucket, to dst. The encoding is Main and Sub as
+// 8-byte big-endian integers separated by '_', followed by 't' for a tombstone. HashKV and .db snapshots use it.
 func AppendRevision(dst []byte, r Revision, tombstone bool) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.Main))
 	dst = append(dst, '_')

@@ -6,8 +6,8 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// Pool has a tier for each power of two from 256 bytes to 1 MiB. gRPC's own pool has no tier between
-// 32 KiB and 1 MiB, so there a 33 KiB message takes, and has to clear, a 1 MiB buffer.
+// Pool has a tier for each power of two from 256 bytes to 1 MiB. gRPC's default pool has no tier between
+// 32 KiB and 1 MiB, so it would use, and have to clear, a 1 MiB buffer for a 33 KiB message.
 var Pool = newPool()
 
 func newPool() mem.BufferPool {

@@ -6,9 +6,9 @@ import "time"
 type Clock interface {
 	// Now returns the current time with a monotonic reading.
 	Now() time.Time
-	// NewTimer fires once after d.
+	// NewTimer returns a timer that fires once after d.
 	NewTimer(d time.Duration) Timer
-	// NewTicker fires every d (d > 0); a slow reader misses ticks.
+	// NewTicker returns a ticker that fires every d, which must be positive. A slow reader misses ticks.
 	NewTicker(d time.Duration) Ticker
 }
 

@@ -3,7 +3,7 @@ package errs
 // Code is a gRPC status code.
 type Code uint32
 
-// The codes in this table (google.golang.org/grpc/codes).
+// The status codes that this package uses. The values match google.golang.org/grpc/codes.
 const (
 	Canceled           Code = 1
 	Unknown            Code = 2
@@ -223,7 +223,8 @@ func All() []*Error {
 }
 
 // Errors with which package admission rejects requests. Clients retry ErrOverloaded automatically, so it
-// is used only for reads. Its text differs from etcd's, which clientv3 would map to ResourceExhausted.
+// is used only for reads. Its text differs from etcd's, because clientv3 would map etcd's text to
+// ResourceExhausted.
 var (
 	ErrOverLimit  = &Error{ResourceExhausted, ErrRequestTooManyRequests.Text}
 	ErrOverloaded = &Error{Unavailable, ErrRequestTooManyRequests.Text + ", try again"}

@@ -31,7 +31,7 @@ func New(c clock.Clock) *Group {
 // Context returns a context that is canceled when Stop is called.
 func (g *Group) Context() context.Context { return g.ctx }
 
-// Done is closed when Stop is called.
+// Done returns a channel that is closed when Stop is called.
 func (g *Group) Done() <-chan struct{} { return g.ctx.Done() }
 
 // Stopping reports whether Stop was called.
@@ -89,8 +89,8 @@ func (g *Group) Sleep(ctx context.Context, d time.Duration) bool {
 	return false
 }
 
-// WithTimeout returns a context that ends after d or with the group. WaitError
-// returns the reason.
+// WithTimeout returns a context that is canceled after d or when the group stops. Use WaitError to find out
+// which of the two happened.
 func (g *Group) WithTimeout(ctx context.Context, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	t := g.Timer(d)
@@ -115,8 +115,8 @@ func Cause(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// WaitError returns the error for a client whose wait ended with ctx: ErrStopped, ErrTimeout or
-// ErrCanceled. The request may still be executed.
+// WaitError returns the error to send to a client whose wait ended because ctx was done: ErrStopped,
+// ErrTimeout or ErrCanceled. The request may still be executed.
 func WaitError(ctx context.Context) error {
 	switch cause := context.Cause(ctx); {
 	case errors.Is(cause, errs.ErrStopped):

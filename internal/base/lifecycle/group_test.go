@@ -66,7 +66,7 @@ func TestWaitError(t *testing.T) {
 	}
 }
 
-// TestTimersAgain: a timer that is used again fires after its new time, not before.
+// TestTimersAgain checks that a reused timer fires after its new duration, and no earlier.
 func TestTimersAgain(t *testing.T) {
 	c := fakeclock.New(time.Unix(1e9, 0))
 	g := New(c)
@@ -78,7 +78,7 @@ func TestTimersAgain(t *testing.T) {
 			return false
 		}
 	}
-	for range 100 { // some are not used again
+	for range 100 { // the pool does not reuse every timer
 		timer := g.Timer(time.Second)
 		c.Advance(time.Second) // it fires, but the value is not received
 		g.Release(timer)

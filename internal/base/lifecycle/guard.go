@@ -31,7 +31,7 @@ type Guard struct {
 }
 
 // Do calls f and returns its error. If f panics, Do logs and counts the panic and returns
-// ErrPanicked. task names the work in the log.
+// ErrPanicked. The task argument identifies the work in the log.
 func (g *Guard) Do(task string, f func() error) (err error) {
 	if g == nil {
 		return f()
@@ -41,7 +41,7 @@ func (g *Guard) Do(task string, f func() error) (err error) {
 		if reason == nil {
 			return
 		}
-		if reason != http.ErrAbortHandler { // which handlers use to end a response on purpose
+		if reason != http.ErrAbortHandler { // handlers panic with this value to abort a response on purpose
 			g.report(task, reason)
 		}
 		err = ErrPanicked
@@ -75,7 +75,7 @@ func (g *Guard) Handler(task string, h http.Handler) http.Handler {
 // report must be called while the panicking goroutine is unwinding, so that the stack shows the cause.
 func (g *Guard) report(task string, reason any) {
 	text := fmt.Sprint(reason)
-	_, fromRuntime := reason.(runtime.Error) // these have only numbers and types
+	_, fromRuntime := reason.(runtime.Error) // runtime errors contain only numbers and type names
 	if g.HideKeys && !fromRuntime {
 		text = fmt.Sprintf("%T, not shown because of --log-keys=false", reason)
 	}

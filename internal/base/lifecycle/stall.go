@@ -8,8 +8,9 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// WithStallLimit returns a context that ends when progress was not called for limit. progress does
-// not block, and any goroutine may call it. The caller must call cancel.
+// WithStallLimit returns a context that is canceled once the returned progress function has not been called
+// for the given limit. The progress function does not block, and any goroutine may call it. The caller must
+// call the returned cancel function.
 func WithStallLimit(
 	parent context.Context,
 	c clock.Clock,

@@ -22,7 +22,7 @@ type hold struct {
 	rank      Rank
 }
 
-// shards has the current holds, by goroutine ID. A single table would synchronize all goroutines with
+// shards records the locks currently held, by goroutine ID. A single table would synchronize all goroutines with
 // each other, which would hide data races from the race detector.
 var shards [1024]struct {
 	mu    sync.Mutex

@@ -51,8 +51,8 @@ func Escape(s string) string {
 	return b.String()
 }
 
-// JSON escapes the characters that JSON allows in a string although they are not printable, such as
-// U+009B, which starts a terminal command. The result decodes to the same value as text.
+// JSON escapes the unprintable characters that JSON allows in a string, such as U+009B, which starts a
+// terminal command. The result decodes to the same value as the input.
 func JSON(text string) string {
 	const del = 0x7f // JSON encoders escape the control characters below it
 	unsafe := func(r rune) bool { return r >= del && !strconv.IsPrint(r) }

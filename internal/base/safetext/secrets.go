@@ -12,7 +12,7 @@ const Hidden = "***"
 // pattern is kept. No match includes a quote or ends inside an escape sequence, so replacing it keeps
 // a JSON document valid.
 var secrets = []struct {
-	marker      string // is in every match, and is much cheaper to search for than the pattern
+	marker      string // occurs in every match, and is much cheaper to search for than the pattern
 	pattern     *regexp.Regexp
 	replacement string
 }{
@@ -20,7 +20,7 @@ var secrets = []struct {
 	{"@", regexp.MustCompile(`(://[^\s"\\/:@]*:)[^\s"\\/]+@`), "${1}" + Hidden + "@"},
 	// A key for --encryption-key, which is an ID, a colon and 32 bytes in base64.
 	{"=", regexp.MustCompile(`(:)[A-Za-z0-9+/]{43}=`), "${1}" + Hidden},
-	// The signing key of --auth-token. It should be the name of a file, but HS256 invites a passphrase.
+	// The signing key of --auth-token. It should be a file name, but with HS256 it is tempting to give a passphrase.
 	{"priv-key=", regexp.MustCompile(`(priv-key=)[^,"\\\n]+`), "${1}" + Hidden},
 	// The private key for encrypted backups.
 	{"AGE-SECRET-KEY-", regexp.MustCompile(`(AGE-SECRET-KEY-)[A-Z0-9-]+`), "${1}" + Hidden},

@@ -6,8 +6,8 @@ import (
 	"unicode/utf8"
 )
 
-// Align formats rows as columns separated by two spaces, without a box. The columns whose indexes are
-// listed in left are left-aligned; the others hold numbers and are right-aligned. A row may be shorter
+// Align formats rows as columns separated by two spaces, without a box. The left argument lists the indexes
+// of the left-aligned columns; the other columns hold numbers and are right-aligned. A row may be shorter
 // than the first row.
 func Align(rows [][]string, left ...int) string {
 	widths := columnWidths(rows)

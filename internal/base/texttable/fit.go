@@ -10,7 +10,8 @@ import (
 	"golang.org/x/term"
 )
 
-// Width returns the width of out if it is a terminal, but at least 40. For other writers it returns 160.
+// Width returns the width of the terminal that out writes to, but at least 40. If out is not a terminal,
+// Width returns 160.
 func Width(out io.Writer) int {
 	if f, ok := out.(*os.File); ok {
 		if width, _, err := term.GetSize(int(f.Fd())); err == nil && width > 0 {
@@ -55,7 +56,7 @@ func Fit(rows [][]string, notes []string, width int, left ...int) string {
 }
 
 // Wrap breaks text at spaces into lines of the given width. The first line begins with prefix, and the
-// others are indented. If text is empty, so is the result.
+// others are indented. Wrap returns "" for an empty text.
 func Wrap(prefix, text string, width int) string {
 	words := strings.Fields(text)
 	if len(words) == 0 {

@@ -10,9 +10,9 @@ import (
 // Mappings are set up for random access (MADV_RANDOM), so the kernel reads only the page that is needed,
 // without readahead. Call WillNeed before reading a larger range.
 
-// WillNeed starts reading [from, to) of a mapping made by Map from disk and returns at once.
-// For data in the page cache it takes some microseconds per megabyte. It does nothing on
-// platforms without support.
+// WillNeed starts reading the range [from, to) of a mapping into the page cache, and returns immediately.
+// The mapping must come from File.Map. If the data is already cached, the call takes a few microseconds per
+// megabyte. It does nothing on unsupported platforms.
 func WillNeed(mapped []byte, from, to int64) {
 	page := int64(os.Getpagesize())
 	from, to = max(from, 0)/page*page, min(to, int64(len(mapped)))
@@ -28,7 +28,7 @@ func Resident(mapped []byte, at int64) bool {
 	return from < 0 || from >= int64(len(mapped)) || resident(mapped[from:])
 }
 
-// ReadMapped calls read, which accesses memory returned by File.Map. An I/O error, or truncation of the
+// ReadMapped calls the read function, which accesses memory from File.Map. An I/O error, or truncation of the
 // file by another process, causes a memory fault (SIGBUS on Linux) that would normally crash the
 // process. ReadMapped returns the fault as an error instead.
 func ReadMapped(read func() error) (err error) {

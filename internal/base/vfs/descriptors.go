@@ -79,6 +79,6 @@ func (p *Retrying) Lock(name string) (lock io.Closer, err error) {
 	return lock, err
 }
 
-// removeInSteps implements stepRemover. It needs no retry: without a descriptor the file is
-// removed at once.
+// removeInSteps implements stepRemover. It needs no retry, because if no descriptor is available, the file
+// is simply removed in one step.
 func (p *Retrying) removeInSteps(name string) error { return RemoveLarge(p.FS, name) }

@@ -9,8 +9,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestRetrying: a call without a file descriptor is retried. All other errors are returned at
-// once, and this one if Retry returns false.
+// TestRetrying checks that a call that fails for lack of file descriptors is retried until Retry returns
+// false, and that all other errors are returned immediately.
 func TestRetrying(t *testing.T) {
 	faulty := memfs.NewFaulty(memfs.NewMem())
 	waited := 0

@@ -20,7 +20,7 @@ type Info struct {
 	Size  int64
 	IsDir bool
 	Mode  fs.FileMode
-	// Volume is equal for directories on the same file system. It is 0 for files, and where it
+	// Volume identifies the file system that a directory is on. It is 0 for files, and if the file system
 	// is unknown.
 	Volume uint64
 }
@@ -48,10 +48,10 @@ type FS interface {
 	List(dir string) ([]string, error)
 	// Stat describes a file or directory.
 	Stat(name string) (Info, error)
-	// SyncDir makes created, renamed and removed names of a directory durable.
+	// SyncDir makes the creation, renaming and removal of entries in dir durable.
 	SyncDir(dir string) error
-	// Lock creates name if it is missing and locks it exclusively. It does not wait: the error
-	// is ErrLocked if the file is locked. Close unlocks it.
+	// Lock creates the named file if it is missing and locks it exclusively. It does not wait, but returns
+	// ErrLocked if the file is already locked. Closing the result releases the lock.
 	Lock(name string) (io.Closer, error)
 	// FreeBytes returns the free space on the file system of dir.
 	FreeBytes(dir string) (int64, error)
@@ -83,8 +83,8 @@ type File interface {
 	// open-file-description lock on Linux). The error is ErrLocked if the file is locked. Close
 	// unlocks it.
 	TryLock() error
-	// Map returns the first size bytes as read-only memory, valid until unmap is called. ok is
-	// false on platforms without mappings; use ReadAt there. It is meant for random reads, see
-	// WillNeed.
+	// Map returns the first size bytes as read-only memory, which is valid until unmap is called. The ok
+	// result is false on platforms without memory mapping; use ReadAt there. The mapping is tuned for random
+	// reads; see WillNeed.
 	Map(size int64) (data []byte, unmap func() error, ok bool, err error)
 }

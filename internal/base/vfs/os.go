@@ -192,8 +192,8 @@ func (f *osFile) restoreLength(size int64) error {
 // zeroChunkBytes is large enough to make the system call overhead negligible.
 const zeroChunkBytes = 256 << 10
 
-// writeZeros extends the file from its length from to size by writing zeros, which allocates
-// blocks on every file system.
+// writeZeros extends the file by writing zeros to the range [from, size), which allocates blocks on every
+// file system.
 func (f *osFile) writeZeros(from, size int64) error {
 	if from >= size {
 		return nil
@@ -232,7 +232,7 @@ func (f *osFile) Map(size int64) (data []byte, unmap func() error, ok bool, err 
 	return f.mapFile(size)
 }
 
-// control invokes call with the file descriptor and wraps any error with op and the file name.
+// control passes the file descriptor to the given function, and wraps any error with op and the file name.
 func (f *osFile) control(op string, call func(fd uintptr) error) error {
 	var callErr error
 	if err := f.raw.Control(func(fd uintptr) { callErr = call(fd) }); err != nil {
@@ -250,8 +250,7 @@ func PathError(op, name string, err error) error {
 	return &fs.PathError{Op: op, Path: name, Err: spaceError(err)}
 }
 
-// wrapOS replaces the platform's error for a full disk by ErrNoSpace, and keeps operation and
-// path.
+// wrapOS replaces the platform's disk-full error with ErrNoSpace, preserving the operation and the path.
 func wrapOS(err error) error {
 	if err == nil || !isNoSpace(err) {
 		return err
@@ -267,8 +266,8 @@ func wrapOS(err error) error {
 	return spaceError(err)
 }
 
-// spaceError keeps the platform's error after ErrNoSpace, so that the log distinguishes a quota
-// from a full disk.
+// spaceError wraps a disk-full error in ErrNoSpace. It keeps the platform's error text, so that the log
+// distinguishes an exceeded quota from a full disk.
 func spaceError(err error) error {
 	if !isNoSpace(err) || errors.Is(err, ErrNoSpace) {
 		return err

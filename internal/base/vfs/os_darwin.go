@@ -6,7 +6,7 @@ import "errors"
 // macOS.
 func (f *osFile) syncData() error { return wrapOS(f.f.Sync()) }
 
-// allocate makes Preallocate write zeros.
+// allocate always returns errors.ErrUnsupported, so Preallocate falls back to writing zeros.
 func (f *osFile) allocate(int64) error { return errors.ErrUnsupported }
 
 func (f *osFile) tryLock() error { return f.flock() }

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestOSLockIsAnOpenFileDescriptionLock: etcd's processes respect only this kind of lock.
+// TestOSLockIsAnOpenFileDescriptionLock checks the kind of lock, because etcd respects no other kind.
 func TestOSLockIsAnOpenFileDescriptionLock(t *testing.T) {
 	name := t.TempDir() + "/a"
 	f, err := OS{}.Create(name)
@@ -29,7 +29,7 @@ func TestOSLockIsAnOpenFileDescriptionLock(t *testing.T) {
 	must(t, f.Close())
 }
 
-// TestOSPreallocateRefusedKeepsTheLength: no file system accepts a file of 2^62 bytes.
+// TestOSPreallocateRefusedKeepsTheLength relies on the fact that no file system accepts a file of 2^62 bytes.
 func TestOSPreallocateRefusedKeepsTheLength(t *testing.T) {
 	f, err := openOS(t.TempDir()+"/a", unix.O_RDWR|unix.O_CREAT)
 	must(t, err)
@@ -60,8 +60,8 @@ func TestOSPreallocateReservesBlocks(t *testing.T) {
 	must(t, f.Close())
 }
 
-// TestOSWriteAndSyncDoNotAllocate: the write path of the raft log and the revision log must not
-// allocate here.
+// TestOSWriteAndSyncDoNotAllocate limits allocations, because these calls are on the write path of the raft
+// log and the revision log.
 func TestOSWriteAndSyncDoNotAllocate(t *testing.T) {
 	f, err := OS{}.Create(t.TempDir() + "/a")
 	must(t, err)
@@ -124,7 +124,7 @@ func TestOSAwaitWriteback(t *testing.T) {
 	mustWrite(t, f, make([]byte, size), 0)
 	StartWriteback(f, 0, size)
 	must(t, AwaitWriteback(f, 0, size))
-	must(t, AwaitWriteback(f, 0, 0)) // for the kernel 0 would mean up to the end
+	must(t, AwaitWriteback(f, 0, 0)) // to the kernel, a length of 0 would mean "up to the end of the file"
 	must(t, AwaitWriteback(f, size, -size))
 	must(t, f.Close())
 	if AwaitWriteback(f, 0, size) == nil {
@@ -133,8 +133,8 @@ func TestOSAwaitWriteback(t *testing.T) {
 	StartWriteback(f, 0, size) // its errors are ignored
 }
 
-// TestAdvice: any range is allowed, also outside of the mapping. A page that was just read is
-// in the page cache.
+// TestAdvice checks that any range is accepted, even outside the mapping, and that a page that was just read
+// is reported as being in the page cache.
 func TestAdvice(t *testing.T) {
 	name := t.TempDir() + "/f"
 	f, err := OS{}.Create(name)
@@ -159,8 +159,8 @@ func TestAdvice(t *testing.T) {
 	WillNeed(make([]byte, 100), 0, 100) // not a mapping
 }
 
-// TestOSRemoveLargeSparesOtherNames: a file with another hard link, such as a backup, keeps its
-// content.
+// TestOSRemoveLargeSparesOtherNames checks that a file with another hard link, such as a backup, keeps its
+// contents.
 func TestOSRemoveLargeSparesOtherNames(t *testing.T) {
 	dir := t.TempDir()
 	want := bytes.Repeat([]byte("k"), 2*shrinkStepBytes+1)
@@ -173,7 +173,7 @@ func TestOSRemoveLargeSparesOtherNames(t *testing.T) {
 	}
 }
 
-// TestOSShrink: a removed file that is still open is truncated.
+// TestOSShrink checks that a removed file that is still open is truncated.
 func TestOSShrink(t *testing.T) {
 	dir := t.TempDir()
 	must(t, WriteFile(OS{}, dir+"/a", make([]byte, 3*shrinkStepBytes)))

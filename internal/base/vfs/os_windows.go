@@ -38,7 +38,7 @@ func freeBytes(dir string) (int64, error) {
 	return int64(free), nil
 }
 
-// allocate makes Preallocate write zeros.
+// allocate always returns errors.ErrUnsupported, so Preallocate falls back to writing zeros.
 func (f *osFile) allocate(int64) error { return errors.ErrUnsupported }
 
 // tryLock locks the first byte, like etcd.
@@ -63,6 +63,6 @@ func (f *osFile) mapFile(int64) ([]byte, func() error, bool, error) {
 	return nil, nil, false, nil
 }
 
-// There are no mappings.
+// These are stubs, because files are never mapped on Windows.
 func willNeed([]byte)      {}
 func resident([]byte) bool { return true }

@@ -8,8 +8,8 @@ import (
 )
 
 // WithOwnerOf is for programs that run as root. It returns a file system in which new files and
-// directories belong to the owner of name, or of its nearest existing parent, so that a service running
-// as that user can use them. On Windows, or if the process is not root, it returns fsys.
+// directories belong to the owner of the named file, or of its nearest existing parent, so that a service
+// running as that user can use them. On Windows, or if the process is not root, it returns fsys.
 func WithOwnerOf(fsys FS, name string) FS {
 	if _, ok := fsys.(OS); !ok || os.Geteuid() != 0 {
 		return fsys
@@ -29,7 +29,7 @@ func WithOwnerOf(fsys FS, name string) FS {
 // owner is a user and group ID. Uid 0 means that the owner is not changed.
 type owner struct{ uid, gid int }
 
-// create opens a file that may be missing. Only a new one gets the owner, because an existing
+// create opens a file, creating it if needed. It sets the owner only on a new file, because an existing
 // name may be a link to a file of another user. Some network file systems refuse to change the
 // owner; the file then belongs to root.
 func (o owner) create(name string, flag int) (*osFile, error) {

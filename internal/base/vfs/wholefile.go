@@ -31,9 +31,9 @@ func readWhole(f File, maxBytes int64) ([]byte, error) {
 	return data, nil
 }
 
-// WriteFile creates a file with this content and syncs it. The name is durable after SyncDir. A
-// crash before that may leave any part of the file, so write to another name and rename to
-// replace an existing file.
+// WriteFile creates a file with the given data and syncs it. The name is durable only after SyncDir, and a
+// crash before then may leave any part of the file. To replace an existing file, write to another name
+// and then rename.
 func WriteFile(fsys FS, name string, data []byte) error {
 	f, err := fsys.Create(name)
 	if err != nil {

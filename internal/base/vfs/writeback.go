@@ -6,9 +6,9 @@ type writebacker interface {
 	AwaitWriteback(off, n int64) error
 }
 
-// StartWriteback starts writing [off, off+n) of f to disk and returns at once. Nothing is
-// durable after it, but a later Sync has less to write and delays syncs of other files less. It
-// does nothing on platforms without support, and ignores errors: the Sync reports them.
+// StartWriteback starts writing [off, off+n) of f to disk and returns immediately. It makes nothing
+// durable, but a later Sync has less to write and so interferes less with syncs of other files. It does
+// nothing on unsupported platforms. It ignores errors, because the later Sync reports them.
 func StartWriteback(f File, off, n int64) {
 	if w, ok := f.(writebacker); ok {
 		_ = w.StartWriteback(off, n) // Sync reports the error

@@ -2,7 +2,7 @@ package vfs
 
 import "os"
 
-// WriterProbe watches a file of the operating system for writers, also after the file is renamed.
+// WriterProbe detects processes that have a file open for writing, even after the file is renamed.
 type WriterProbe struct{ file *os.File }
 
 // ProbeWriters opens a probe for the named file.

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hasWriter reports whether f is open for writing anywhere. The kernel refuses a read lease exactly
-// then, except on network file systems, which also refuse it for reasons of their own.
+// hasWriter reports whether any process has f open for writing. The kernel refuses a read lease only in
+// that case, except on network file systems, which may also refuse it for other reasons.
 func hasWriter(f *os.File) bool {
 	var st unix.Statfs_t
 	if unix.Fstatfs(int(f.Fd()), &st) != nil {

@@ -4,5 +4,5 @@ package vfs
 
 import "os"
 
-// hasWriter is false because only Linux can tell whether a file is open for writing.
+// hasWriter always returns false, because only Linux can tell whether a file is open for writing.
 func hasWriter(*os.File) bool { return false }

@@ -15,7 +15,8 @@ func putInput(tb testing.TB) []byte {
 	return marshal(tb, &etcdserverpb.PutRequest{Key: make([]byte, 40), Value: make([]byte, 512), Lease: 7})
 }
 
-// updateTxn is the update of kube-apiserver: put the key if it has not changed, otherwise read it.
+// updateTxn is the transaction that kube-apiserver uses for an update: put the key if it has not changed, and
+// otherwise read it.
 func updateTxn(tb testing.TB) []byte {
 	tb.Helper()
 	key := make([]byte, 40)
@@ -80,7 +81,7 @@ func TestEncodeAllocations(t *testing.T) {
 		run  func()
 	}{
 		{"put response", 2, func() { NewPutResponse(h, nil).Free() }},
-		// the frame; the buffer is usually from the pool
+		// The frame is allocated, but its buffer usually comes from the pool.
 		{"range response", 2, func() { NewRangeResponse(h, kvs, true, 5000).Free() }},
 		{"raft request", 0, func() { AppendRaftRequest(dst, RequestHeader{ID: 1 << 62}, KindPut, put) }},
 		{"event", 0, func() { AppendEvent(dst, false, put, nil, 0, nil) }},
@@ -105,7 +106,8 @@ func field(num protowire.Number, parts ...[]byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, num, protowire.BytesType), slices.Concat(parts...))
 }
 
-// TestRepeatedFieldsAllocateLittle: merging is linear, and a replaced member of a oneof costs nothing.
+// TestRepeatedFieldsAllocateLittle checks that merging allocates a linear amount of memory, and that a oneof
+// member that is later replaced allocates nothing.
 func TestRepeatedFieldsAllocateLittle(t *testing.T) {
 	const n = 5000
 	const little = 10 * n                         // the runtime allocates too, for new threads

@@ -18,7 +18,7 @@ func BenchmarkDecodePut(b *testing.B) {
 	}
 }
 
-// BenchmarkDecodePutProto is the library on the same bytes, to compare with.
+// BenchmarkDecodePutProto decodes the same bytes with the protobuf library, for comparison.
 func BenchmarkDecodePutProto(b *testing.B) {
 	in := putInput(b)
 	b.ReportAllocs()

@@ -16,7 +16,7 @@ const (
 	typeI32    = 5
 )
 
-// maxDepth is the largest depth of nested messages, as in proto.
+// maxDepth is the maximum nesting depth of messages. It is the same as in package proto.
 const maxDepth = protowire.DefaultRecursionLimit
 
 // reader reads the fields of one message:
@@ -42,13 +42,13 @@ type reader struct {
 	sub []byte // value of a length-delimited field; aliases the input
 }
 
-// int, enum and isTrue return the value of a varint field.
+// The int, enum and isTrue methods return the value of the current varint field.
 func (r *reader) int() int64   { return int64(r.num) }
 func (r *reader) enum() int32  { return int32(r.num) }
 func (r *reader) isTrue() bool { return r.num != 0 }
 
-// next reads one field. It returns false at the end and after an error. Unknown fields are checked,
-// too.
+// next reads one field. It returns false at the end of the message or after an error. It also validates
+// unknown fields.
 func (r *reader) next() bool {
 	if len(r.b) == 0 || r.err != nil {
 		return false
@@ -129,8 +129,8 @@ func (r *reader) enums(dst []int32) ([]int32, error) {
 	return dst, nil
 }
 
-// EachField calls yield for each varint field of a message, with nil data, and for each bytes
-// field, with data that aliases b. Other fields are checked and skipped.
+// EachField calls yield for each varint field and each length-delimited field of the message b. The data
+// argument is nil for a varint field, and aliases b otherwise. Other fields are validated and skipped.
 func EachField(b []byte, yield func(num int, v uint64, data []byte)) error {
 	r := reader{b: b}
 	for r.next() {
@@ -144,8 +144,9 @@ func EachField(b []byte, yield func(num int, v uint64, data []byte)) error {
 	return r.err
 }
 
-// FirstKey returns the key of a put, range or delete request, or of the first operation of a
-// transaction, or else of its first comparison. It is nil if there is none. It allocates nothing.
+// FirstKey returns the key of a put, range or delete request. For a transaction, it returns the key of the
+// first operation or, failing that, of the first comparison. It returns nil if there is no key, and it
+// does not allocate.
 func FirstKey(raw []byte, isTxn bool) []byte {
 	const key, compare, success, comparedKey = 1, 1, 2, 3 // numbers of fields
 	if !isTxn {
@@ -157,7 +158,7 @@ func FirstKey(raw []byte, isTxn bool) []byte {
 	return sub(sub(raw, compare), comparedKey)
 }
 
-// sub returns a length-delimited field of a message, nil if it is missing.
+// sub returns the length-delimited field with the given number, or nil if the message has no such field.
 func sub(b []byte, num int) []byte {
 	r := reader{b: b}
 	for r.next() {
@@ -168,8 +169,8 @@ func sub(b []byte, num int) []byte {
 	return nil
 }
 
-// Number returns a varint field of a message that this program has encoded, 0 if the field is
-// missing.
+// Number returns the varint field with the given number, or 0 if the field is missing. The message b must
+// have been encoded by this program.
 func Number(b []byte, num int) uint64 {
 	r := reader{b: b}
 	for r.next() {

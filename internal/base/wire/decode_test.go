@@ -15,12 +15,12 @@ import (
 	"keelson/internal/base"
 )
 
-// decoder is a decoder of this package and the generated type with the same result.
+// decoder pairs one of this package's decoders with the generated type that must give the same result.
 type decoder struct {
 	name string
 	pb   func() proto.Message
 	ours func() unmarshaler
-	// want returns what the decoder must return if the library decodes to pb.
+	// The want function returns the result expected from our decoder when the library decodes the input to pb.
 	want func(proto.Message) unmarshaler
 }
 
@@ -275,9 +275,9 @@ func TestDecodeCorners(t *testing.T) {
 	}
 }
 
-// nested returns n nested transactions. leaf is in the innermost one.
+// nested returns n nested transactions, with the given leaf inside the innermost transaction.
 func nested(n int, leaf []byte) []byte {
-	// The lengths are known from the inside out, so it is written backwards.
+	// The message is written backward, because each length depends on the messages inside it.
 	out := make([]byte, 16*n+len(leaf))
 	start := len(out) - copy(out[len(out)-len(leaf):], leaf)
 	for range n - 1 {
@@ -313,8 +313,8 @@ func TestNestingLimit(t *testing.T) {
 	}
 }
 
-// TestOneofMerges: the same member again is merged. Another member replaces it, and its fields do
-// not come back.
+// TestOneofMerges checks that a oneof member that appears twice is merged, and that a different member
+// replaces it, discarding its fields for good.
 func TestOneofMerges(t *testing.T) {
 	put := func(fields ...byte) []byte { return append([]byte{0x12, byte(len(fields))}, fields...) }
 	rng := []byte{0x0a, 3, 0x0a, 1, 'r'}
@@ -369,7 +369,7 @@ func FuzzDecode(f *testing.F) {
 	})
 }
 
-// TestSkippedPartsAreChecked: what is replaced, or beyond the limit, must be valid all the same.
+// TestSkippedPartsAreChecked checks that fields are validated even if they are replaced or beyond the limit.
 func TestSkippedPartsAreChecked(t *testing.T) {
 	bad, two := []byte{0x80}, slices.Concat(field(1), field(1), field(2), field(2))
 	inputs := [][]byte{

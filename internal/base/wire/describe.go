@@ -15,7 +15,7 @@ const (
 	describedBytes    = 32 << 10 // after this many bytes no more operations or compares are added
 )
 
-// description builds a text. Zero fields are left out, as protobuf does.
+// description builds the text that describes a request. Like protobuf, it omits fields with zero values.
 type description struct{ strings.Builder }
 
 func (d *description) bytes(name string, b []byte) {
@@ -39,7 +39,7 @@ func (d *description) flag(name string, on bool) {
 	}
 }
 
-// Describe returns the request without its value.
+// Describe formats the request for a log, omitting its value.
 func (m *PutRequest) Describe() string {
 	var d description
 	d.put(m)
@@ -55,7 +55,7 @@ func (d *description) put(m *PutRequest) {
 	d.flag("ignore_lease", m.IgnoreLease)
 }
 
-// Describe returns the whole request.
+// Describe formats the whole request for a log.
 func (m *RangeRequest) Describe() string {
 	var d description
 	d.rangeRequest(m)
@@ -82,7 +82,7 @@ func (d *description) rangeRequest(m *RangeRequest) {
 	d.number("max_create_revision", m.MaxCreateRevision)
 }
 
-// Describe returns the whole request.
+// Describe formats the whole request for a log.
 func (m *DeleteRangeRequest) Describe() string {
 	var d description
 	d.deleteRange(m)
@@ -95,7 +95,7 @@ func (d *description) deleteRange(m *DeleteRangeRequest) {
 	d.flag("prev_kv", m.PrevKV)
 }
 
-// Describe returns the request without the values that it puts or compares.
+// Describe formats the request for a log, omitting the values that it puts or compares.
 func (m *TxnRequest) Describe() string {
 	var d description
 	d.txn(m, describedDepth)
@@ -163,20 +163,20 @@ func (d *description) ops(name string, ops []RequestOp, depth int) {
 	}
 }
 
-// Describe returns the whole request.
+// Describe formats the whole request for a log.
 func (m *CompactionRequest) Describe() string {
 	return fmt.Sprintf("revision:%d physical:%t ", m.Revision, m.Physical)
 }
 
-// Describe returns the whole request.
+// Describe formats the whole request for a log.
 func (m *LeaseGrantRequest) Describe() string {
 	return fmt.Sprintf("TTL:%d ID:%d ", m.TTL, int64(m.ID))
 }
 
-// Describe returns the whole request.
+// Describe formats the whole request for a log.
 func (m *LeaseRevokeRequest) Describe() string { return fmt.Sprintf("ID:%d ", int64(m.ID)) }
 
-// DescribeRaftRequest describes the request in an entry.
+// DescribeRaftRequest formats the request in a raft entry for a log.
 func DescribeRaftRequest(data []byte) string {
 	r, err := ParseRaftRequest(data)
 	if err != nil {

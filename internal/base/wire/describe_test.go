@@ -44,7 +44,7 @@ func TestDescribe(t *testing.T) {
 	}
 }
 
-// TestDescribeIsBounded: the length of a description is limited, however large the request is.
+// TestDescribeIsBounded checks that the length of a description is limited, however large the request is.
 func TestDescribeIsBounded(t *testing.T) {
 	key := bytes.Repeat([]byte("k"), 1<<20)
 	txn := &TxnRequest{}
@@ -74,7 +74,8 @@ func TestDescribeIsBounded(t *testing.T) {
 	}
 }
 
-// TestLongTxnIsNotDescribed: it would be decoded again on the apply goroutine.
+// TestLongTxnIsNotDescribed checks that a long transaction is not described, because that would mean decoding
+// it again on the apply goroutine.
 func TestLongTxnIsNotDescribed(t *testing.T) {
 	body := field(2, field(4, bytes.Repeat(field(1), 10_000)))
 	got := DescribeRaftRequest(AppendRaftRequest(nil, RequestHeader{ID: 9}, KindTxn, body))

@@ -2,23 +2,23 @@ package wire
 
 import "io"
 
-// Elements are encoded KeyValues of a response. They are read one by one while the response is
-// sent.
+// Elements is an iterator over the encoded KeyValues of a response. They are read one by one while the
+// response is being sent.
 type Elements interface {
-	Len() int   // how many are not read yet
+	Len() int   // the number of elements not yet read
 	Bytes() int // the sum of SizeElement over all of them
-	// Next is called Len times. What it returns is valid until the next call.
+	// Next returns the next element, which is valid until the following call. It is called Len times.
 	Next() ([]byte, error)
 }
 
 // SizeElement returns the size of an element of n bytes in a response.
 func SizeElement(n int) int { return sizeMessage(n) }
 
-// Pairs are the stored pairs of a response: encoded KeyValues, or Elements that are read while the
-// response is sent.
+// Pairs holds the stored key-value pairs of a response, either as encoded KeyValues or as Elements that are
+// read while the response is being sent.
 type Pairs struct {
 	KVs    [][]byte
-	Unread Elements // nil: KVs
+	Unread Elements // if nil, KVs holds the pairs
 }
 
 func (p *Pairs) size() int {
@@ -28,14 +28,15 @@ func (p *Pairs) size() int {
 	return sizeMessages(p.KVs)
 }
 
-// Draft is an encoded message, or a part of one, without its unread pairs. The zero value is empty.
+// Draft is an encoded message, or part of a message, with gaps for the key-value pairs that have not been read
+// yet. The zero value is an empty draft.
 type Draft struct {
 	Bytes  []byte
 	gaps   []gap // in Bytes, in order
 	unread int   // bytes of all unread pairs
 }
 
-// gap is the position of unread pairs.
+// gap marks the place in a Draft where unread pairs belong.
 type gap struct {
 	at, field int
 	list      Elements
@@ -91,14 +92,14 @@ type Reader struct {
 // smallPart is large enough for the tag and length of an element.
 const smallPart = 16
 
-// NewRangeReader returns a Reader for the message of NewRangeResponse.
+// NewRangeReader returns a Reader for the same message that NewRangeResponse encodes.
 func NewRangeReader(h ResponseHeader, list Elements, more bool, count int64) *Reader {
 	r := new(Reader)
 	r.d.appendRange(&h, &Pairs{Unread: list}, more, count)
 	return r
 }
 
-// NewRangeStreamReader returns a Reader for the message of NewRangeStreamResponse.
+// NewRangeStreamReader returns a Reader for the same message that NewRangeStreamResponse encodes.
 func NewRangeStreamReader(h *ResponseHeader, list Elements, more bool, count int64) *Reader {
 	var inner Draft
 	inner.appendRange(h, &Pairs{Unread: list}, more, count)
@@ -108,7 +109,8 @@ func NewRangeStreamReader(h *ResponseHeader, list Elements, more bool, count int
 	return r
 }
 
-// NewPutReader returns a Reader for the message of NewPutResponse. prev holds at most one pair.
+// NewPutReader returns a Reader for the same message that NewPutResponse encodes. The prev argument holds at
+// most one pair.
 func NewPutReader(h ResponseHeader, prev Elements) *Reader {
 	r := new(Reader)
 	r.d.Bytes = h.appendField(nil)
@@ -116,14 +118,15 @@ func NewPutReader(h ResponseHeader, prev Elements) *Reader {
 	return r
 }
 
-// NewDeleteRangeReader returns a Reader for the message of NewDeleteRangeResponse.
+// NewDeleteRangeReader returns a Reader for the same message that NewDeleteRangeResponse encodes.
 func NewDeleteRangeReader(h ResponseHeader, deleted int64, prevs Elements) *Reader {
 	r := new(Reader)
 	r.d.appendDeleteRange(&h, deleted, &Pairs{Unread: prevs})
 	return r
 }
 
-// NewTxnReader returns a Reader for the message of NewTxnResponse. It takes ownership of responses.
+// NewTxnReader returns a Reader for the same message that NewTxnResponse encodes. It takes ownership of the
+// given Draft.
 func NewTxnReader(h ResponseHeader, succeeded bool, responses *Draft) *Reader {
 	r := new(Reader)
 	r.d.appendTxn(&h, succeeded, responses)

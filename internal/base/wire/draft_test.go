@@ -9,7 +9,7 @@ import (
 	"testing/iotest"
 )
 
-// TestReader: the pieces together are the message, whatever their length.
+// TestReader checks that the pieces add up to the whole message, whatever their length.
 func TestReader(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
@@ -55,10 +55,10 @@ func TestReader(t *testing.T) {
 	}
 }
 
-// elements is a list in memory.
+// elements is an in-memory implementation of Elements.
 type elements struct {
 	kvs  [][]byte
-	fail error // the error instead of the last element
+	fail error // returned in place of the last element
 }
 
 func (e *elements) Len() int { return len(e.kvs) }
@@ -79,7 +79,8 @@ func (e *elements) Next() ([]byte, error) {
 	return kv, nil
 }
 
-// TestReaderBreaks: the bytes before an unreadable element are returned, and then always the error.
+// TestReaderBreaks checks that Read returns the bytes before an unreadable element, and then keeps returning
+// the error.
 func TestReaderBreaks(t *testing.T) {
 	broken := errors.New("broken")
 	list := func() *elements {

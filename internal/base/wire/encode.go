@@ -2,9 +2,9 @@ package wire
 
 import "google.golang.org/protobuf/encoding/protowire"
 
-// The encoders below append one field each and leave out zero scalars, as proto3 does. size*
-// returns the number of bytes that append* appends. The tag is one byte, which is enough for field
-// numbers up to 15. Only AppendRaftRequest has larger ones.
+// The encoders below each append one field and omit zero scalars, as proto3 does. Each size function
+// returns the number of bytes that the matching append function appends. Tags are one byte long, which is
+// enough for field numbers up to 15. Only AppendRaftRequest uses larger field numbers.
 
 func appendVarint(dst []byte, num int, v uint64) []byte {
 	if v == 0 {
@@ -49,14 +49,14 @@ func sizeBytes(n int) int {
 	return sizeMessage(n)
 }
 
-// appendOpen appends the head of a field of n bytes. The caller appends the bytes.
+// appendOpen appends the tag and length of an n-byte field. The caller then appends the contents.
 func appendOpen(dst []byte, num, n int) []byte {
 	dst = append(dst, byte(num<<3|typeBytes))
 	return protowire.AppendVarint(dst, uint64(n))
 }
 
-// sizeMessage returns the size of a sub-message of n bytes with its tag and length. An empty one is
-// written, too.
+// sizeMessage returns the size of an n-byte sub-message, including its tag and length. The tag and length
+// are written even if the sub-message is empty.
 func sizeMessage(n int) int { return 1 + protowire.SizeBytes(n) }
 
 // appendMessages appends encoded elements as a repeated field.

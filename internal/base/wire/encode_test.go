@@ -21,7 +21,7 @@ func marshal(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// marshalKV encodes an optional key-value: nil stays nil.
+// marshalKV encodes an optional key-value pair. It returns nil for a nil pair.
 func marshalKV(t *testing.T, kv *mvccpb.KeyValue) []byte {
 	t.Helper()
 	if kv == nil {
@@ -47,8 +47,8 @@ func headerOf(h *etcdserverpb.ResponseHeader) ResponseHeader {
 	}
 }
 
-// opsOf encodes the responses of a transaction. It first removes fields of the inner headers that
-// are not sent. With unread, the pairs are read later.
+// opsOf encodes the responses of a transaction. It first clears those fields of the inner headers that
+// are not sent. If the unread argument is true, the pairs are left to be read later.
 func opsOf(t *testing.T, list []*etcdserverpb.ResponseOp, unread bool) *Draft {
 	t.Helper()
 	out := new(Draft)
@@ -234,7 +234,7 @@ func TestEncodeEqualsProto(t *testing.T) {
 	}
 }
 
-// TestLeaseRequestsEqualProto: zero fields are left out, negative ones take ten bytes.
+// TestLeaseRequestsEqualProto checks that zero fields are omitted and that negative fields take ten bytes.
 func TestLeaseRequestsEqualProto(t *testing.T) {
 	for _, n := range []int64{0, 1, 127, 128, 1 << 62, -1} {
 		if got, want := EncodeLeaseGrantRequest(
@@ -305,7 +305,7 @@ func TestEventEqualsProto(t *testing.T) {
 	}
 }
 
-// TestStoredRecordVector: the encoding must be exactly etcd's, because HashKV hashes these bytes.
+// TestStoredRecordVector checks that the encoding is exactly etcd's, because HashKV hashes these bytes.
 func TestStoredRecordVector(t *testing.T) {
 	got := AppendKeyValue(nil, []byte("foo"), 2, 2, 1, []byte("bar"), 0)
 	want := []byte("\x0a\x03foo\x10\x02\x18\x02\x20\x01\x2a\x03bar")
@@ -314,7 +314,7 @@ func TestStoredRecordVector(t *testing.T) {
 	}
 }
 
-// TestFrames: small and large frames, with Free and with Buffer.
+// TestFrames tests small and large frames, releasing them with both Free and Buffer.
 func TestFrames(t *testing.T) {
 	for _, n := range []int{0, 1, 1000, 1024, 1025, 5000, 3 << 20} {
 		value := bytes.Repeat([]byte{'v'}, n)

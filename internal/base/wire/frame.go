@@ -38,7 +38,7 @@ func ReadFrame(size int, r io.Reader) (*Frame, error) {
 	return f, nil
 }
 
-// Bytes returns the message. It is valid until Free or Buffer.
+// Bytes returns the message, which is valid until Free or Buffer is called.
 func (f *Frame) Bytes() []byte { return *f.data }
 
 // Free returns the buffer to the pool. The frame must not be used afterwards.
@@ -47,8 +47,8 @@ func (f *Frame) Free() {
 	f.data = nil
 }
 
-// Buffer returns the bytes as a buffer with a reference count. The last Free returns it to the
-// pool. The frame must not be used afterwards.
+// Buffer converts the frame to a reference-counted buffer, which returns to the pool when its last
+// reference is freed. The frame must not be used afterwards.
 func (f *Frame) Buffer() mem.Buffer {
 	b := mem.NewBuffer(f.data, bufpool.Pool)
 	f.data = nil
@@ -67,7 +67,7 @@ func GetBuffer(size int) *[]byte {
 	return b
 }
 
-// PutBuffer returns a buffer of GetBuffer to the pool. Its bytes must not be used afterwards.
+// PutBuffer returns a buffer obtained from GetBuffer to the pool. Its bytes must not be used afterwards.
 func PutBuffer(b *[]byte) {
 	if !mem.IsBelowBufferPoolingThreshold(cap(*b)) {
 		bufpool.Pool.Put(b)

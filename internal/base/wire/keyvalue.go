@@ -50,9 +50,9 @@ func (m *KeyValueView) UnmarshalWire(b []byte) error {
 	return r.err
 }
 
-// AppendEvent appends an encoded mvccpb.Event. A put has kv, the stored KeyValue. A delete has a
-// KeyValue with only key and modRev. Without a previous value prevKV is nil; an empty one is an
-// empty message.
+// AppendEvent appends an encoded mvccpb.Event. For a put, kv is the stored KeyValue. For a delete, the
+// event gets a KeyValue that contains only key and modRev. A nil prevKV means that there is no previous
+// value, while an empty prevKV is encoded as an empty message.
 func AppendEvent(dst []byte, isDelete bool, kv, key []byte, modRev int64, prevKV []byte) []byte {
 	if isDelete {
 		dst = appendBool(dst, 1, true) // type = DELETE
@@ -64,7 +64,7 @@ func AppendEvent(dst []byte, isDelete bool, kv, key []byte, modRev int64, prevKV
 	return appendOptional(dst, 3, prevKV)
 }
 
-// EventOf returns the type and the encoded KeyValue of an encoded mvccpb.Event, which kv aliases.
+// EventOf returns the type and the encoded KeyValue of the encoded mvccpb.Event b. The kv result aliases b.
 func EventOf(b []byte) (isDelete bool, kv []byte, err error) {
 	r := reader{b: b}
 	for r.next() {
@@ -86,7 +86,7 @@ func SizeEvent(isDelete bool, kv, key []byte, modRev int64, prevKV []byte) int {
 	return sizeMessage(len(kv)) + sizeOptional(prevKV)
 }
 
-// appendOptional appends an encoded sub-message. nil is left out.
+// appendOptional appends the encoded sub-message m, unless m is nil.
 func appendOptional(dst []byte, num int, m []byte) []byte {
 	if m == nil {
 		return dst

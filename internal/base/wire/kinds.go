@@ -1,7 +1,7 @@
 package wire
 
-// Kind is the kind of request in a raft entry: the number of its field in
-// etcdserverpb.InternalRaftRequest. 0 is none.
+// Kind identifies the type of request in a raft entry by its field number in
+// etcdserverpb.InternalRaftRequest. The value 0 means no request.
 type Kind int32
 
 // KindV2 is a request for the v2 store of etcd 3.5, see V2Request. We apply it but never propose
@@ -47,8 +47,8 @@ const (
 // is in the state subsystem.
 var kinds = [...]*struct {
 	name string
-	// For requests whose content is logged: the name of their field, and an empty request. The
-	// others may contain passwords.
+	// For requests whose content is logged, these hold the field name and an empty request. Other requests
+	// are not logged because they may contain passwords.
 	field   string
 	message func() described
 }{

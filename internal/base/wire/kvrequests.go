@@ -23,8 +23,8 @@ func (m *RangeRequest) UnmarshalWire(b []byte) error {
 	return m.merge(b)
 }
 
-// merge adds the fields of b to m, as protobuf does when a message appears twice: fields in b
-// replace the ones in m.
+// merge decodes b into m, as protobuf does when a message appears twice: each field that is present in b
+// overwrites the same field of m.
 func (m *RangeRequest) merge(b []byte) error {
 	r := reader{b: b}
 	for r.next() {

@@ -1,7 +1,7 @@
 package wire
 
-// Lists of key-values below are encoded mvccpb.KeyValue messages. They are copied, so their memory
-// may be reused when the call returns.
+// The key-value arguments of the functions below are encoded mvccpb.KeyValue messages. They are copied, so
+// the caller may reuse their memory once the call returns.
 
 // NewRangeResponse encodes a RangeResponse.
 func NewRangeResponse(h ResponseHeader, kvs [][]byte, more bool, count int64) *Frame {
@@ -10,14 +10,13 @@ func NewRangeResponse(h ResponseHeader, kvs [][]byte, more bool, count int64) *F
 	return f
 }
 
-// AppendRangeResponse appends the message of NewRangeResponse to dst. The other Append functions do
-// the same.
+// AppendRangeResponse is like NewRangeResponse, but appends the message to dst.
 func AppendRangeResponse(dst []byte, h ResponseHeader, kvs [][]byte, more bool, count int64) []byte {
 	return appendRange(dst, &h, kvs, more, count)
 }
 
-// NewRangeStreamResponse encodes one message of a range stream. Only the last one has a header. A
-// nil h is left out.
+// NewRangeStreamResponse encodes one message of a range stream. Only the last message has a header; pass a
+// nil h for the others.
 func NewRangeStreamResponse(h *ResponseHeader, kvs [][]byte, more bool, count int64) *Frame {
 	n := sizeRange(h, kvs, more, count)
 	f := newFrame(sizeMessage(n))
@@ -43,7 +42,7 @@ func NewPutResponse(h ResponseHeader, prevKV []byte) *Frame {
 	return f
 }
 
-// AppendPutResponse appends the message of NewPutResponse to dst.
+// AppendPutResponse is like NewPutResponse, but appends the message to dst.
 func AppendPutResponse(dst []byte, h ResponseHeader, prevKV []byte) []byte {
 	return appendPut(dst, &h, prevKV)
 }
@@ -61,7 +60,7 @@ func NewDeleteRangeResponse(h ResponseHeader, deleted int64, prevKVs [][]byte) *
 	return f
 }
 
-// AppendDeleteRangeResponse appends the message of NewDeleteRangeResponse to dst.
+// AppendDeleteRangeResponse is like NewDeleteRangeResponse, but appends the message to dst.
 func AppendDeleteRangeResponse(dst []byte, h ResponseHeader, deleted int64, prevKVs [][]byte) []byte {
 	return appendDeleteRange(dst, &h, deleted, prevKVs)
 }

@@ -96,5 +96,5 @@ func (m *LeaseTimeToLiveRequest) UnmarshalWire(b []byte) error {
 // LeaseLeasesRequest is etcdserverpb.LeaseLeasesRequest, which is empty.
 type LeaseLeasesRequest struct{}
 
-// UnmarshalWire checks that b is protobuf.
+// UnmarshalWire only checks that b is a well-formed protobuf message.
 func (m *LeaseLeasesRequest) UnmarshalWire(b []byte) error { return skipFields(b) }

@@ -2,8 +2,8 @@ package wire
 
 import "keelson/internal/base"
 
-// The lease responses that are sent often. The others use package proto. In both messages header,
-// ID and TTL have the same numbers.
+// This file encodes the two lease responses that are sent often; the others use package proto. The header,
+// ID and TTL fields have the same numbers in both messages.
 
 // NewLeaseGrantResponse encodes a LeaseGrantResponse; ttl is in seconds.
 func NewLeaseGrantResponse(h ResponseHeader, id base.LeaseID, ttl int64) *Frame {
@@ -12,8 +12,8 @@ func NewLeaseGrantResponse(h ResponseHeader, id base.LeaseID, ttl int64) *Frame 
 	return f
 }
 
-// AppendLeaseKeepAliveResponse appends a LeaseKeepAliveResponse. ttl is in seconds. 0 means that
-// the lease does not exist.
+// AppendLeaseKeepAliveResponse appends a LeaseKeepAliveResponse. The TTL is in seconds, and a TTL of 0 means
+// that the lease does not exist.
 func AppendLeaseKeepAliveResponse(dst []byte, h ResponseHeader, id base.LeaseID, ttl int64) []byte {
 	dst = h.appendField(dst)
 	dst = appendVarint(dst, 2, uint64(id))

@@ -8,7 +8,7 @@ import "keelson/internal/base"
 // LockRequest is v3lockpb.LockRequest.
 type LockRequest struct {
 	Name  []byte
-	Lease base.LeaseID // 0: the server grants one
+	Lease base.LeaseID // if 0, the server grants a lease
 }
 
 // UnmarshalWire decodes b, which m then aliases.
@@ -40,7 +40,7 @@ func (m *UnlockRequest) UnmarshalWire(b []byte) (err error) {
 // CampaignRequest is v3electionpb.CampaignRequest.
 type CampaignRequest struct {
 	Name  []byte
-	Lease base.LeaseID // 0: the server grants one
+	Lease base.LeaseID // if 0, the server grants a lease
 	Value []byte
 }
 
@@ -137,7 +137,7 @@ func (m *LeaderRequest) UnmarshalWire(b []byte) (err error) {
 	return err
 }
 
-// bytesField decodes a message whose only field is bytes, field 1.
+// bytesField decodes a message whose only field is a bytes field with number 1.
 func bytesField(b []byte) (v []byte, err error) {
 	r := reader{b: b}
 	for r.next() {

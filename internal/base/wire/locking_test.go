@@ -81,7 +81,7 @@ func (d dynamic) int(name string) int64          { return d.get(name).Int() }
 func (d dynamic) lease(name string) base.LeaseID { return base.LeaseID(d.int(name)) }
 func (d dynamic) sub(name string) dynamic        { return dynamic{d.get(name).Message()} }
 
-// leaderKey is nil when the field is absent.
+// leaderKey returns nil if the field is absent.
 func (d dynamic) leaderKey() *LeaderKey {
 	k := d.sub("leader")
 	if !k.m.IsValid() {

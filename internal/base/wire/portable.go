@@ -10,7 +10,7 @@ import (
 )
 
 // Portable returns an encoding of a client's request that means the same to every version of etcd.
-// The result is body itself for the requests that usual clients send.
+// For the requests that ordinary clients send, it returns the body argument unchanged.
 //
 // We put a client's bytes into the raft log as they are, but etcd members may decode unusual
 // encodings differently than we do:
@@ -46,7 +46,7 @@ func newRequest(kind Kind) proto.Message {
 	return entry.NewField(field).Message().Interface()
 }
 
-// layout is a message whose usual encoding is described in layouts. 0 is none.
+// layout identifies a message type whose usual encoding is described in the layouts table; 0 means none.
 type layout uint8
 
 const (
@@ -103,7 +103,7 @@ func (m layout) matches(b []byte) bool {
 	return r.err == nil
 }
 
-// encodable is a request that can be decoded and encoded by hand.
+// encodable is a request type with a handwritten decoder and encoder.
 type encodable interface {
 	UnmarshalWire([]byte) error
 	appendTo(dst []byte) []byte
@@ -147,7 +147,7 @@ func (m *DeleteRangeRequest) appendTo(dst []byte) []byte {
 	return appendBool(dst, 3, m.PrevKV)
 }
 
-// appendTo omits an operand that is zero, which compares like a missing one.
+// appendTo omits a zero operand, because it compares the same as a missing operand.
 func (m *Compare) appendTo(dst []byte) []byte {
 	dst = appendVarint(dst, 1, uint64(m.Result))
 	dst = appendVarint(dst, 2, uint64(m.Target))

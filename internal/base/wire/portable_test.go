@@ -34,7 +34,8 @@ func TestPortable(t *testing.T) {
 	}
 }
 
-// The usual encoding of a transaction is not copied, and re-encoding an unusual one loses nothing.
+// TestPortableKeepsTheRequest checks that a transaction in the usual encoding is not copied, and that
+// re-encoding an unusually encoded transaction loses nothing.
 func TestPortableKeepsTheRequest(t *testing.T) {
 	g := newGenerator(t, 1)
 	for range 500 {

@@ -15,7 +15,7 @@ type RaftEntry struct {
 	Data  []byte // aliases the input
 }
 
-// ParseRaftEntry decodes an entry in any encoding. Types that raft does not know are an error.
+// ParseRaftEntry decodes an entry in any valid encoding. It returns an error for an unknown entry type.
 func ParseRaftEntry(b []byte) (e RaftEntry, err error) {
 	var kind uint64
 	r := reader{b: b}
@@ -41,7 +41,7 @@ func ParseRaftEntry(b []byte) (e RaftEntry, err error) {
 	return e, nil
 }
 
-// Message returns the entry as raft's type. Both share Data.
+// Message converts e to a raftpb.Entry, which shares e.Data.
 func (e RaftEntry) Message() *raftpb.Entry {
 	box := &struct { // one allocation for the entry and the numbers it points to
 		entry       raftpb.Entry

@@ -32,10 +32,10 @@ func SizeRaftRequest(h RequestHeader, kind Kind, bodyLen int) int {
 		protowire.SizeTag(raftFieldHeader) + protowire.SizeBytes(h.size())
 }
 
-// AppendRaftRequest appends an encoded InternalRaftRequest. body is an encoded request of the given
-// kind. Fields are in number order, as etcd writes them, so the request is before or after the
-// header. An empty body is written as an empty field, because the presence of the field identifies
-// the kind.
+// AppendRaftRequest appends an encoded InternalRaftRequest. The body argument is an encoded request of the
+// given kind. Fields are written in number order, as in etcd, so the kind determines whether the request
+// comes before or after the header. An empty body is written as an empty field, because the presence of
+// the field identifies the kind.
 func AppendRaftRequest(dst []byte, h RequestHeader, kind Kind, body []byte) []byte {
 	dst = slices.Grow(dst, SizeRaftRequest(h, kind, len(body)))
 	if kind < raftFieldHeader {
@@ -72,10 +72,10 @@ type RaftRequest struct {
 	Body   []byte
 }
 
-// ParseRaftRequest decodes an InternalRaftRequest. Body aliases b, unless the field appears more
-// than once: then protobuf demands that they are merged. Two requests of different kinds are an
-// error, because no member proposes that. For a v2 request, bare or wrapped, Body is the encoded
-// V2Request.
+// ParseRaftRequest decodes an InternalRaftRequest. The returned Body aliases b, unless the field appears
+// more than once, in which case protobuf requires the occurrences to be merged. It returns an error for
+// two requests of different kinds, because no member proposes such an entry. For a v2 request, whether
+// bare or wrapped, Body is the encoded V2Request.
 func ParseRaftRequest(b []byte) (req RaftRequest, err error) {
 	var oldID uint64
 	r := reader{b: b}
@@ -122,8 +122,8 @@ func (h *RequestHeader) merge(b []byte) error {
 	return r.err
 }
 
-// FirstKind returns the kind by the first field of an encoded InternalRaftRequest, 0 if that is not
-// a kind.
+// FirstKind returns the kind that the first field of an encoded InternalRaftRequest stands for, or 0 if
+// that field is not a request.
 func FirstKind(b []byte) Kind {
 	if len(b) == 0 || b[0]&7 != typeBytes || b[0] >= 0x80 || !Kind(b[0]>>3).Known() {
 		return 0

@@ -118,8 +118,8 @@ func TestParseRaftRequest(t *testing.T) {
 	}
 }
 
-// TestParseLeavesInputAlone: joining a request of two parts must not overwrite the bytes after the
-// first part.
+// TestParseLeavesInputAlone checks that joining the two parts of a request does not overwrite the bytes
+// after the first part.
 func TestParseLeavesInputAlone(t *testing.T) {
 	in := []byte{0x22, 3, 0x0a, 1, 'k', 0x22, 3, 0x12, 1, 'v'}
 	before := bytes.Clone(in)
@@ -141,12 +141,12 @@ func FuzzParseRaftRequest(f *testing.F) {
 		if err != nil || got.Kind == 0 || got.Kind == KindV2 { // we never encode a v2 request
 			return
 		}
-		// An encoded result decodes to the same again.
+		// Encoding the result and decoding it again must give the same result.
 		again, err := ParseRaftRequest(AppendRaftRequest(nil, got.Header, got.Kind, got.Body))
 		if err != nil || again.Header != got.Header || again.Kind != got.Kind || !bytes.Equal(again.Body, got.Body) {
 			t.Fatalf("%x: %+v became %+v (%v)", in, got, again, err)
 		}
-		// The library may refuse the body. If it accepts the message, the header is the same.
+		// The library may reject the body, but if it accepts the message, it must decode the same header.
 		pb := new(etcdserverpb.InternalRaftRequest)
 		if proto.Unmarshal(in, pb) == nil {
 			id := pb.ID

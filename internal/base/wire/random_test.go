@@ -20,7 +20,7 @@ func newGenerator(t *testing.T, seed uint64) generator {
 	return generator{rand.New(rand.NewPCG(seed, 1))}
 }
 
-// fill sets a random part of m's fields, sub-messages to the given depth.
+// fill sets a random subset of m's fields, including sub-messages up to the given depth.
 func (g generator) fill(m protoreflect.Message, depth int) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
@@ -77,7 +77,7 @@ func (g generator) bytes() []byte {
 	return b
 }
 
-// encoding returns an encoding of m, or two in a row, which are merged.
+// encoding returns one encoding of m, or two concatenated encodings, which a decoder must merge.
 func (g generator) encoding(t *testing.T, m proto.Message) []byte {
 	t.Helper()
 	var out []byte
@@ -93,8 +93,8 @@ func (g generator) encoding(t *testing.T, m proto.Message) []byte {
 	return out
 }
 
-// disturb adds something that a decoder must skip or refuse: unknown fields, groups, wrong wire
-// types, long varints, changed bytes, missing ends.
+// disturb adds something that a decoder must skip or reject: unknown fields, groups, wrong wire
+// types, overlong varints, changed bytes or truncation.
 func (g generator) disturb(b []byte) []byte {
 	switch g.IntN(8) {
 	case 0: // unchanged

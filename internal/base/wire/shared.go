@@ -2,12 +2,12 @@ package wire
 
 import "io"
 
-// SharedMessage reads a message whose last field has encoded elements that other messages share. It
-// copies them only in Read.
+// SharedMessage is a reader for a message whose last field consists of encoded elements that are shared with
+// other messages. The elements are not copied until Read is called.
 type SharedMessage struct {
-	pending  []byte   // is read next
-	element  []byte   // is read after that
-	elements [][]byte // and then these
+	pending  []byte   // the bytes to read next
+	element  []byte   // the element to read after the pending bytes
+	elements [][]byte // the remaining elements
 	field    int
 	open     [11]byte // tag and length of an element
 }
@@ -15,7 +15,8 @@ type SharedMessage struct {
 // SizeFraming returns the size of the tag and the length of an element of n bytes.
 func SizeFraming(n int) int { return sizeMessage(n) - n }
 
-// Shared returns a reader of header and body, see AppendBody, and their size without the events.
+// Shared returns a reader for the given header followed by the body of m (see AppendBody). It also returns
+// the size of that message, not counting the events.
 func (m *WatchResponse) Shared(header []byte) (r *SharedMessage, headBytes int) {
 	head := *m
 	head.Events = nil
@@ -27,7 +28,7 @@ func (m *WatchResponse) Shared(header []byte) (r *SharedMessage, headBytes int) 
 	return r, len(r.pending)
 }
 
-// SharedLeaderResponse returns a reader of the message of NewLeaderResponse, and its size.
+// SharedLeaderResponse returns a reader for the message that NewLeaderResponse encodes, and the message's size.
 func SharedLeaderResponse(h ResponseHeader, kv []byte) (r *SharedMessage, size int) {
 	r = &SharedMessage{pending: h.appendField(nil), elements: [][]byte{kv}, field: 2}
 	return r, len(r.pending) + sizeMessage(len(kv))

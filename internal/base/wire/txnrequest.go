@@ -29,8 +29,8 @@ const (
 	CompareLease   int32 = 4
 )
 
-// Compare is one condition of a transaction. Version to Lease are one oneof: at most one is set.
-// Fields that are not set are 0 or empty, and the target is compared with that.
+// Compare is one condition of a transaction. The fields from Version through Lease form a oneof, so at most
+// one of them is set. An unset field is 0 or empty, and the target is compared with that zero value.
 type Compare struct {
 	Result, Target int32
 	Key, RangeEnd  []byte
@@ -43,8 +43,8 @@ type Compare struct {
 // Range returns the keys that are compared.
 func (m *Compare) Range() base.KeyRange { return base.KeyRange{Key: m.Key, End: m.RangeEnd} }
 
-// RequestOp is one operation of a transaction. At most one field is set, none if the oneof was
-// empty.
+// RequestOp is one operation of a transaction. At most one field is set. No field is set if the oneof
+// was empty.
 type RequestOp struct {
 	Range       *RangeRequest
 	Put         *PutRequest
@@ -62,8 +62,8 @@ func (m *TxnRequest) UnmarshalLimited(b []byte, maxOps int) error {
 	return m.merge(b, maxDepth, maxOps)
 }
 
-// merge adds the fields of b to m. depth is how many more messages may be nested, including this
-// one.
+// merge adds the fields of b to m. The depth argument is the number of nesting levels still allowed,
+// including this message.
 func (m *TxnRequest) merge(b []byte, depth, maxOps int) error {
 	depth--
 	if depth < 0 {
@@ -192,8 +192,8 @@ func (m *RequestOp) decode(b []byte, depth, maxOps int) error {
 	return r.err
 }
 
-// afterLastChange returns how many bytes follow the first field of an operation that is not
-// replaced. r is at a member of the oneof.
+// afterLastChange finds the first field of an operation that no later field replaces, and returns the number
+// of bytes that follow it. The reader r must be positioned at a member of the oneof.
 func afterLastChange(r reader) int {
 	tag, rest := r.tag, len(r.b)
 	for r.next() {
@@ -204,7 +204,7 @@ func afterLastChange(r reader) int {
 	return rest
 }
 
-// made returns *p, which it allocates if it is nil.
+// made returns *p, allocating it first if it is nil.
 func made[T any](p **T) *T {
 	if *p == nil {
 		*p = new(T)
@@ -220,7 +220,7 @@ func mergeLeaf(m interface{ merge([]byte) error }, b []byte, depth int) error {
 	return m.merge(b)
 }
 
-// shape tells which fields of a message in a transaction are messages.
+// shape describes which fields of a message inside a transaction are themselves messages.
 type shape uint8
 
 const (
@@ -230,7 +230,7 @@ const (
 	txnShape
 )
 
-// of returns the shape of a field.
+// The of method returns the shape of the field with the given tag.
 func (s shape) of(tag uint64) shape {
 	switch num := tag >> 3; {
 	case tag&7 != typeBytes:
@@ -266,7 +266,7 @@ const longTxn = 8 << 10
 // IsLongTxn reports whether a transaction has too many fields to decode it again for a log line.
 func IsLongTxn(b []byte) bool { return len(b) > longTxn && txnShape.countDown(b, longTxn) == 0 }
 
-// countDown returns n minus the number of fields in b, nested ones too. It stops at 0.
+// countDown returns n minus the number of fields in b, including nested fields. It stops counting at 0.
 func (s shape) countDown(b []byte, n int) int {
 	r := reader{b: b}
 	for s != noMessage && n > 0 && r.next() {

@@ -7,14 +7,14 @@ package wire
 // Headers inside a transaction have only the revision. The header of a nested TxnResponse is an
 // empty message.
 
-// NewTxnResponse encodes a TxnResponse. responses are its encoded ResponseOps.
+// NewTxnResponse encodes a TxnResponse. The responses argument holds its encoded ResponseOps.
 func NewTxnResponse(h ResponseHeader, succeeded bool, responses []byte) *Frame {
 	f := newFrame(sizeTxn(&h, succeeded, len(responses)))
 	*f.data = appendTxn(*f.data, &h, succeeded, responses)
 	return f
 }
 
-// AppendTxnResponse appends the message of NewTxnResponse to dst.
+// AppendTxnResponse is like NewTxnResponse, but appends the message to dst.
 func AppendTxnResponse(dst []byte, h ResponseHeader, succeeded bool, responses []byte) []byte {
 	return appendTxn(dst, &h, succeeded, responses)
 }
@@ -51,8 +51,8 @@ func (d *Draft) DeleteRangeOp(revision, deleted int64, prevs Pairs) {
 	d.appendDeleteRange(&h, deleted, &prevs)
 }
 
-// TxnOp appends the response of a nested transaction. inner has the responses of its operations and
-// is not used afterwards.
+// TxnOp appends the response of a nested transaction. The inner draft holds the responses of that
+// transaction's operations, and must not be used afterwards.
 func (d *Draft) TxnOp(succeeded bool, inner *Draft) {
 	var h ResponseHeader
 	d.openOp(4, sizeTxn(&h, succeeded, inner.Size()))
@@ -64,8 +64,8 @@ func (d *Draft) appendTxn(h *ResponseHeader, succeeded bool, responses *Draft) {
 	d.appendDraft(responses)
 }
 
-// openOp appends the head of a ResponseOp and of member num of its oneof. The caller appends the n
-// bytes of that member.
+// openOp appends the tag and length of a ResponseOp, and of its oneof member with field number num. The
+// caller then appends the n bytes of that member.
 func (d *Draft) openOp(num, n int) {
 	d.Bytes = appendOpen(appendOpen(d.Bytes, 3, sizeMessage(n)), num, n)
 }

@@ -2,7 +2,7 @@ package wire
 
 import "fmt"
 
-// V2Request has the fields that we use of etcdserverpb.Request, the message of etcd's v2 store.
+// V2Request is the subset that we use of etcdserverpb.Request, the request message of etcd's v2 store.
 // etcd 3.5 and older write it to the raft log to publish a member's attributes, to set the cluster
 // version, and for clients of the v2 API. etcd 3.7 removed the message from the schema.
 type V2Request struct {

@@ -100,7 +100,7 @@ func (m *WatchCancelRequest) merge(b []byte) error {
 	return r.err
 }
 
-// skipFields checks a message whose fields are not needed.
+// skipFields validates a message whose fields are not needed.
 func skipFields(b []byte) error {
 	r := reader{b: b}
 	for r.next() {

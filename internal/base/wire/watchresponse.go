@@ -23,7 +23,7 @@ func (m *WatchResponse) AppendBody(dst []byte) []byte {
 	return appendMessages(dst, watchEventsField, m.Events)
 }
 
-// AppendWatchEvents is a faster AppendBody for a response that has only these fields.
+// AppendWatchEvents is a faster form of AppendBody for a response that has only the given fields.
 func AppendWatchEvents(dst []byte, watchID int64, fragment bool, events [][]byte) []byte {
 	return appendMessages(appendBool(appendVarint(dst, 2, uint64(watchID)), 7, fragment), watchEventsField, events)
 }

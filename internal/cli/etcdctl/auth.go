@@ -86,7 +86,7 @@ type changeResult struct {
 	resp headed
 }
 
-// headed is a message that has a header.
+// headed is any response message that has a header.
 type headed interface {
 	proto.Message
 	GetHeader() *pb.ResponseHeader

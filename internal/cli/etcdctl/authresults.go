@@ -55,7 +55,7 @@ type roleGetResult struct {
 
 func (a roleGetResult) value() any { return a.resp }
 
-// simple lists a read-write permission under both headings.
+// The simple method lists a read-write permission under both the read and the write heading.
 func (a roleGetResult) simple(w *simpleWriter) {
 	show := func(title string, kind authpb.Permission_Type) {
 		w.printf("%s:\n", title)
@@ -70,7 +70,8 @@ func (a roleGetResult) simple(w *simpleWriter) {
 	show("KV Write", authpb.WRITE)
 }
 
-// permittedKeys formats the key or range of a permission. A range that is equivalent to a prefix is labeled as one.
+// permittedKeys formats the key or range of a permission. A range that covers exactly a prefix is labeled as
+// a prefix.
 func permittedKeys(p *authpb.Permission) string {
 	key, end := string(p.Key), string(p.RangeEnd)
 	if end == "" {

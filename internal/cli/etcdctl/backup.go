@@ -43,10 +43,10 @@ func (c *ctl) backupCommand() *cobra.Command {
 	return group("backup <subcommand>", "Automatic backup related commands", status, now, check, c.restoreKeysCommand())
 }
 
-// backups is the backup status as reported by one member, preferably the one that takes the backups.
+// backups holds the backup status that one member reported, preferably the member that takes the backups.
 type backups struct {
 	endpoint string
-	name     string // of that member
+	name     string // the reporting member's name
 	status   *keelsonv1.BackupStatusResponse
 	now      time.Time
 }

@@ -65,7 +65,7 @@ func (c *ctl) explain(ctx context.Context, err error, cfg clientv3.Config, endpo
 	return &unreachable{err, strings.Join(causes, "; ")}
 }
 
-// unreachable is the error of a call that reached no endpoint, with the reason.
+// unreachable is the error returned when a call reached no endpoint. It includes the reason.
 type unreachable struct {
 	err    error
 	causes string

@@ -35,7 +35,7 @@ func (f *checkFlags) register(cmd *cobra.Command, fs *pflag.FlagSet, prefix stri
 	must(cmd.RegisterFlagCompletionFunc("load", fixedValues("small", "medium", "large", "xLarge")))
 }
 
-// loadCommand returns a check subcommand that writes keys. prefix is the default for --prefix.
+// loadCommand returns a check subcommand that writes keys. The prefix argument is the default for --prefix.
 func (c *ctl) loadCommand(
 	use, short, prefix string,
 	check func(cmd *cobra.Command, f *checkFlags, loadName string) error,

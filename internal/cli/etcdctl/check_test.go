@@ -181,7 +181,7 @@ func TestLoadStats(t *testing.T) {
 	}
 }
 
-// After a stall the load catches up, but only a little.
+// TestSteadyPaceAfterAStall checks that after a stall, the load catches up by only a small amount.
 func TestSteadyPaceAfterAStall(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1, 0))
 	p := &steadyPace{clock: clk, interval: time.Millisecond, total: time.Second}

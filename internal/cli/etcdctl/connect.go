@@ -70,8 +70,8 @@ func (c *ctl) configure(cmd *cobra.Command) (clientv3.Config, error) {
 	return cfg, nil
 }
 
-// logGRPC silences gRPC's log unless debug is set. If ETCD_CLIENT_DEBUG is set, it leaves the logger that
-// clientv3 has installed.
+// logGRPC silences gRPC's log unless the debug argument is true. If ETCD_CLIENT_DEBUG is set, it keeps the
+// logger that clientv3 has installed.
 func (c *ctl) logGRPC(debug bool) {
 	switch {
 	case c.LogGRPC == nil || c.getenv("ETCD_CLIENT_DEBUG") != "":
@@ -106,7 +106,8 @@ func (c *ctl) limited() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), c.globals.commandTimeout)
 }
 
-// request connects and makes the calls of a short command. They share the command timeout.
+// request connects and runs the given function, which makes the calls of a short command. All of the calls
+// share one command timeout.
 func (c *ctl) request(cmd *cobra.Command, calls func(context.Context, *clientv3.Client) error) error {
 	client, err := c.connect(cmd)
 	if err != nil {
@@ -117,7 +118,7 @@ func (c *ctl) request(cmd *cobra.Command, calls func(context.Context, *clientv3.
 	return calls(ctx, client)
 }
 
-// limitedByFlag is like limited, but applies a timeout only if --command-timeout was set explicitly. It is for
+// limitedByFlag is like c.limited, but applies a timeout only if --command-timeout was set explicitly. It is for
 // commands whose duration grows with the size of the store.
 func (c *ctl) limitedByFlag(cmd *cobra.Command) (context.Context, context.CancelFunc) {
 	if cmd.Flags().Changed("command-timeout") {
@@ -126,8 +127,8 @@ func (c *ctl) limitedByFlag(cmd *cobra.Command) (context.Context, context.Cancel
 	return context.WithCancel(context.Background())
 }
 
-// bareCommand returns a command that takes no arguments and makes one request. extra is the error message to
-// print if arguments are given.
+// bareCommand returns a command that takes no arguments and makes one request. The extra parameter is the
+// error message to print if the user passes arguments anyway.
 func (c *ctl) bareCommand(
 	use, short, extra string,
 	calls func(context.Context, *clientv3.Client) error,
@@ -163,8 +164,8 @@ func (c *ctl) credentials() (user, password string, err error) {
 	return c.login(c.globals.user, c.globals.password, "Password: ")
 }
 
-// login returns the user name and password from the given flag values. If password is empty, it is taken from
-// after the first colon in user or, failing that, from a prompt.
+// login returns the user name and password from the given flag values. If the password is empty, it is taken
+// from the part of the user argument after the first colon or, failing that, from a prompt.
 func (c *ctl) login(user, password, prompt string) (string, string, error) {
 	switch {
 	case user == "":

@@ -124,8 +124,9 @@ func commonName(c *tls.Config) string {
 	return certificate.Leaf.Subject.CommonName
 }
 
-// printConsoleLink prints a sign-in link with a code from the member whose console has the host and port of
-// at. If no member matches, as when at is a tunnel, it uses the first endpoint that has a console.
+// printConsoleLink prints a sign-in link for the given URL. The sign-in code comes from the member whose console
+// has that URL's host and port. If no member matches, for example because the URL points to a tunnel, the code
+// comes from the first endpoint that has a console.
 func (c *ctl) printConsoleLink(ctx context.Context, client *clientv3.Client, at *url.URL) error {
 	endpoints := client.Endpoints()
 	if list, err := client.MemberList(ctx, clientv3.WithSerializable()); err == nil { // fails on a learner

@@ -16,8 +16,9 @@
 // The protocol, retries and load balancing are left to clientv3, and flag parsing and shell
 // completion to cobra.
 //
-// A few commands start goroutines: `endpoint health` one per endpoint, an interactive watch one for
-// stdin and one per watch, and the load tests one per client. Others use one to wait for interrupts
+// A few commands start goroutines. `endpoint health` starts one per endpoint, an interactive watch starts
+// one for stdin and one per watch, and the load tests start one per client. Other commands use a goroutine
+// to wait for interrupts
 // or to report progress. Long-running commands use bounded memory: make-mirror holds one page or one
 // watch response at a time, and a load test one key per client. `snapshot save` writes to FILE.part
 // and renames it once it is complete.

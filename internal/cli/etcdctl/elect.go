@@ -36,7 +36,7 @@ func (c *ctl) electCommand() *cobra.Command {
 	return cmd
 }
 
-// observe prints each leader until an interrupt.
+// observe prints each new leader until it is interrupted.
 func (c *ctl) observe(client *clientv3.Client, name string) error {
 	session, err := concurrency.NewSession(client)
 	if err != nil {
@@ -57,7 +57,7 @@ func (c *ctl) observe(client *clientv3.Client, name string) error {
 	}
 }
 
-// campaign waits for the election and leads until an interrupt.
+// campaign waits to win the election, and then remains the leader until it is interrupted.
 func (c *ctl) campaign(client *clientv3.Client, name, proposal string) error {
 	session, err := concurrency.NewSession(client)
 	if err != nil {

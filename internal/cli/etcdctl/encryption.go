@@ -70,7 +70,7 @@ func (a encryptionResult) simple(w *simpleWriter) {
 	}
 }
 
-// table fits into 80 columns unless something is wrong.
+// The table method returns a table that fits in 80 columns, unless a member reports a problem.
 func (a encryptionResult) table() (header []string, rows [][]string) {
 	for _, one := range a {
 		s := one.Status

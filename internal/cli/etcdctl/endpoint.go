@@ -65,8 +65,9 @@ func atEndpoint(cfg clientv3.Config, endpoint string) (*clientv3.Client, error) 
 	return client, nil
 }
 
-// askEach calls ask for each endpoint in turn. If ask fails, askEach passes the error to failed and continues;
-// last is the last such error. err is set only if no client could be created.
+// askEach calls the ask function for each endpoint in turn. If a call fails, askEach passes the error to the
+// failed callback and continues. The result named last is the most recent such error, while err is set only
+// if no client could be created.
 func (c *ctl) askEach(
 	cfg clientv3.Config,
 	endpoints []string,

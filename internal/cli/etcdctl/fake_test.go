@@ -36,7 +36,7 @@ type fakeServer struct {
 	operations fakeOperations
 	listener   *bufconn.Listener
 	loadPuts   atomic.Int64
-	keelson    string // its version; "" is etcd
+	keelson    string // the Keelson version to report, or "" to act as etcd
 	mu         struct {
 		sync.Mutex
 		calls []string
@@ -87,7 +87,7 @@ func (f *fakeServer) note(name string, request any) {
 	f.mu.calls = append(f.mu.calls, name+" "+string(text))
 }
 
-// takeCalls returns the requests since the last call.
+// takeCalls returns the requests recorded since takeCalls was last called.
 func (f *fakeServer) takeCalls() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -259,8 +259,8 @@ func (f *fakeServer) Compact(_ context.Context, r *pb.CompactionRequest) (*pb.Co
 	return &pb.CompactionResponse{Header: fakeHeader(15)}, nil
 }
 
-// Watch sends a put and a delete in one response. Then it cancels the watch because of a
-// compaction. A watch of "compacted" is canceled at once. One of "quiet" gets no response.
+// Watch sends a put and a delete in one response, and then cancels the watch because of a compaction. A
+// watch on the key "compacted" is canceled immediately, and a watch on the key "quiet" gets no response.
 func (f *fakeServer) Watch(s pb.Watch_WatchServer) error {
 	for {
 		r, err := s.Recv()

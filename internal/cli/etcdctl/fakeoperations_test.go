@@ -13,8 +13,8 @@ import (
 type fakeOperations struct {
 	keelsonv1.UnimplementedOperationsServer
 	fake *fakeServer
-	// etcd and off are set by lines "! operations ..." of a scenario. The first means that the server
-	// has no such service, the second that it has no key.
+	// The etcd and off fields are set by the "! operations ..." lines of a scenario. The etcd field means that
+	// the server lacks this service, and the off field means that it has no encryption key.
 	etcd, off bool
 }
 

@@ -74,7 +74,7 @@ func (w *fieldsWriter) header(h *pb.ResponseHeader) {
 	w.field("RaftTerm", h.GetRaftTerm())
 }
 
-// kv writes a pair; prefix is "Prev" for the pair an operation replaced.
+// kv writes a key-value pair. The prefix argument is "Prev" for a pair that an operation replaced.
 func (w *fieldsWriter) kv(prefix string, kv *mvccpb.KeyValue) {
 	w.quoted(prefix+"Key", string(kv.GetKey()))
 	w.field(prefix+"CreateRevision", kv.GetCreateRevision())

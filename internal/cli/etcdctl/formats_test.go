@@ -121,7 +121,8 @@ func TestFormatMatrix(t *testing.T) {
 	}
 }
 
-// Each command has a row above. Hidden ones only print the new command.
+// TestFormatMatrixIsComplete checks that each command has a row in formatMatrix. Hidden commands are exempt,
+// because they only print the name of their replacement.
 func TestFormatMatrixIsComplete(t *testing.T) {
 	known := map[string]bool{}
 	root := (&ctl{}).rootCommand()

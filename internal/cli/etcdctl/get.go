@@ -133,7 +133,7 @@ func (f *getFlags) operation(args []string) (key string, opts []clientv3.OpOptio
 	), nil
 }
 
-// when returns option if condition is true, and a no-op option otherwise.
+// The when function returns the given option if the condition is true, and a no-op option otherwise.
 func when(condition bool, option clientv3.OpOption) clientv3.OpOption {
 	if condition {
 		return option

@@ -27,7 +27,7 @@ import (
 //	$ get alpha -w json      the command; it is split like a line of txn
 //	< text                   a line of its stdin
 //
-// The results follow each command. -update writes them:
+// Each command is followed by its results, which the -update flag rewrites:
 //
 //	> Range {...}            a request to the server
 //	  text                   a line of stdout

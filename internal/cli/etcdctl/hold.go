@@ -24,7 +24,7 @@ func (c *ctl) interruptible() (context.Context, <-chan struct{}, context.CancelF
 	return ctx, interrupted, cancel
 }
 
-// showHeld prints the key of a lock or an election, like get.
+// showHeld prints the key of a lock or an election, in the same format as the get command.
 func (c *ctl) showHeld(ctx context.Context, client *clientv3.Client, key, lost string) error {
 	resp, err := client.Get(ctx, key)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// getResult is the result of get. lock and elect also use it to show the key that they hold.
+// getResult is the result of the get command. The lock and elect commands also use it to show the key they hold.
 type getResult struct {
 	resp          *pb.RangeResponse
 	valueOnly     bool // --print-value-only

@@ -121,7 +121,7 @@ func (c *ctl) leaseKeepAliveCommand() *cobra.Command {
 	return cmd
 }
 
-// keepAlive renews a lease until it expires or is revoked. Neither is an error.
+// keepAlive renews a lease until it expires or is revoked. Neither outcome is treated as an error.
 func (c *ctl) keepAlive(client *clientv3.Client, id clientv3.LeaseID) error {
 	renewals, err := client.KeepAlive(context.Background(), id)
 	if err != nil {

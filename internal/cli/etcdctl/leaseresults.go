@@ -52,7 +52,7 @@ func (a leaseRevokeResult) fields(w *fieldsWriter) { w.header(a.resp.Header) }
 
 type leaseTimeToLiveResult struct {
 	resp *clientv3.LeaseTimeToLiveResponse
-	keys bool // requested
+	keys bool // whether the attached keys were requested
 }
 
 func (a leaseTimeToLiveResult) value() any { return a.resp }

@@ -34,8 +34,8 @@ type load struct {
 	done atomic.Int64 // completed requests, including failed ones
 }
 
-// pace schedules the requests of a load. wait blocks until the next request is due, and returns false when
-// there are no more.
+// pace schedules the requests of a load. Its wait method blocks until the next request is due, and returns
+// false when there are no more requests.
 type pace interface {
 	wait(ctx context.Context) bool
 }
@@ -94,7 +94,7 @@ func (l *load) produce(ctx context.Context, p pace, keys chan<- string) {
 	}
 }
 
-// steadyPace starts one request per interval until total has elapsed. If it falls behind, it catches up by at
+// steadyPace starts one request per interval for the total duration. If it falls behind, it catches up by at
 // most paceSlack, so that the server is not hit by a burst after a stall.
 type steadyPace struct {
 	clock    clock.Clock
@@ -131,7 +131,7 @@ func (p *steadyPace) wait(ctx context.Context) bool {
 	return true
 }
 
-// countedPace starts a number of requests as fast as possible.
+// countedPace starts a fixed number of requests as fast as possible.
 type countedPace struct{ left int }
 
 func (p *countedPace) wait(ctx context.Context) bool {

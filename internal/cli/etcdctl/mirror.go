@@ -107,7 +107,7 @@ func (c *ctl) makeMirror(cmd *cobra.Command, f *mirrorFlags, args []string) erro
 
 const mirrorReportEvery = 30 * time.Second
 
-// reportMirrored prints the count until ctx ends.
+// reportMirrored periodically prints the number of mirrored keys until ctx is done.
 func (c *ctl) reportMirrored(ctx context.Context, written *atomic.Int64) {
 	ticker := c.Clock.NewTicker(mirrorReportEvery)
 	defer ticker.Stop()
@@ -185,7 +185,7 @@ func (m *mirror) copy(ctx context.Context) (revision int64, err error) {
 	}
 }
 
-// follow replicates all changes, starting at revision from.
+// follow replicates all changes, starting at the given revision.
 func (m *mirror) follow(ctx context.Context, from int64) error {
 	events := m.from.Watch(ctx, m.flags.prefix, clientv3.WithPrefix(), clientv3.WithRev(from))
 	for resp := range events {
@@ -202,8 +202,8 @@ func (m *mirror) follow(ctx context.Context, from int64) error {
 	return failf(exitError, "the watch of the source has ended")
 }
 
-// repeat applies each revision as one transaction, or as several if the destination's limit
-// requires that.
+// repeat applies the events of each revision to the destination as one transaction, or as several
+// transactions if the destination's limit requires it.
 func (m *mirror) repeat(ctx context.Context, events []*mvccpb.Event) error {
 	var ops []clientv3.Op
 	flush := func() error {

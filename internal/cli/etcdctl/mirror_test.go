@@ -25,7 +25,7 @@ func fakeMirror(t *testing.T, flags mirrorFlags) (*mirror, *fakeServer) {
 	return &mirror{from: client, to: client, flags: &flags}, fake
 }
 
-// All pages are read at the revision of the first one, so the copy is consistent.
+// TestMirrorCopiesPages checks that all pages are read at the first page's revision, so the copy is consistent.
 func TestMirrorCopiesPages(t *testing.T) {
 	m, fake := fakeMirror(t, mirrorFlags{prefix: "many/"})
 	m.destPrefix = "missing/" // the fake server only counts these writes
@@ -43,7 +43,7 @@ func TestMirrorCopiesPages(t *testing.T) {
 	}
 }
 
-// Each revision is one transaction if possible.
+// TestMirrorRepeatsRevisions checks that each revision is applied as one transaction if possible.
 func TestMirrorRepeatsRevisions(t *testing.T) {
 	var events []*mvccpb.Event
 	for _, revision := range []int64{5, 5, 5, 5, 5, 6, 7, 7} {

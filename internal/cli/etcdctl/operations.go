@@ -14,8 +14,9 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// operationsCommand returns a command that uses Keelson's Operations service. It calls ask for each endpoint,
-// and then show with the successful results. command is the name to use in error messages.
+// operationsCommand returns a command that uses Keelson's Operations service. The command calls the ask
+// function for each endpoint, and then passes the successful results to the show function. The command
+// parameter is the name to use in error messages.
 func operationsCommand[T any](c *ctl, use, short, command string, cluster *bool,
 	ask func(context.Context, keelsonv1.OperationsClient, string) (T, error), show func([]T) error) *cobra.Command {
 	return c.command(use, short, func(cmd *cobra.Command, _ []string) error {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// save writes content to name like a command.
+// save writes the given content to the named file in the same way that a command would.
 func save(t *testing.T, name, content string) error {
 	t.Helper()
 	f, err := createOut(name)

@@ -54,7 +54,7 @@ func (c *ctl) choosePrinter(cmd *cobra.Command) (printer, error) {
 	return nil, failf(exitUnsupported, "unsupported output format")
 }
 
-// show returns err if it is not nil, and prints a otherwise.
+// show returns err if it is not nil, and otherwise prints the given result.
 func (c *ctl) show(a result, err error) error {
 	if err != nil {
 		return err

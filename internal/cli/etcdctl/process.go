@@ -85,7 +85,7 @@ func printUsageError(w io.Writer, cmd *cobra.Command, err error) {
 	fmt.Fprintln(w, cmd.UsageString())
 }
 
-// ctl is one run of the program.
+// ctl holds the state of one run of the program.
 type ctl struct {
 	Process
 	stdin   *bufio.Reader // shared by all readers of stdin, so that no bytes are lost

@@ -30,7 +30,7 @@ const (
 	barDefaultWidth = 80
 )
 
-// startBar starts to draw. Call finish afterwards.
+// startBar starts drawing a progress bar. The caller must call the bar's finish method when done.
 func (c *ctl) startBar(total int, current func() int) *progressBar {
 	b := &progressBar{
 		w: c.Stderr, clock: c.Clock, width: c.StderrWidth, total: total, current: current,

@@ -57,7 +57,7 @@ func (ch change) word() string {
 	return keyChanged
 }
 
-// past is the source from which keys are restored: the cluster's history or a backup.
+// The past interface is the source from which keys are restored: the cluster's history or a backup.
 type past interface {
 	keys() keyList // in key order
 	// values returns the old key-value pair for each change, or nil if the key did not exist.
@@ -89,8 +89,8 @@ type putBack struct {
 // progressInterval is the delay before the first progress message, and between subsequent ones.
 const progressInterval = 5 * time.Second
 
-// progress returns a function to call with the number of keys done so far, which periodically prints that
-// number to stderr. total is 0 if it is unknown.
+// progress returns a function that the caller invokes with the number of keys done so far. That function
+// periodically prints the number to stderr. Pass a total of 0 if the total is unknown.
 func (p *putBack) progress(verb string, total int) func(done int) {
 	last := p.c.Clock.Now()
 	return func(done int) {
@@ -195,7 +195,7 @@ func (p *putBack) dropUnchanged() error {
 	return nil
 }
 
-// history reads the past from the cluster's uncompacted revisions.
+// history implements the past interface using the cluster's uncompacted revisions.
 type history struct{ *putBack }
 
 func (h history) keys() keyList { return h.pages(h.revision) }
@@ -229,7 +229,7 @@ func (p *putBack) values(some []change, revision func(change) int64) ([]*mvccpb.
 	return values, nil
 }
 
-// pages reads the keys at a revision; 0 is the current one.
+// pages returns an iterator over the keys at the given revision, where 0 means the current revision.
 func (p *putBack) pages(revision int64) *keyPages {
 	from, end := p.keyRange().Bounds()
 	return &keyPages{
@@ -342,7 +342,7 @@ func (p *putBack) unfinished(done int, err error) error {
 	return fmt.Errorf("restored %d of %d keys; run the command again to restore the rest: %w", done, len(p.changes), err)
 }
 
-// write is one change with its condition.
+// A write is a single change together with the condition under which it is applied.
 type write struct {
 	key  []byte
 	when clientv3.Cmp
@@ -350,7 +350,7 @@ type write struct {
 	size int
 }
 
-// read reads the old values of some changes.
+// read fetches the old values for the given changes.
 func (p *putBack) read(some []change) ([]write, error) {
 	values, err := p.past.values(some)
 	if err != nil {
@@ -376,8 +376,8 @@ func (p *putBack) read(some []change) ([]write, error) {
 	return writes, nil
 }
 
-// lease returns the lease to attach to a restored key: its old lease id if --keep-lease is set and that lease
-// is still alive, and no lease otherwise.
+// lease returns the lease to attach to a restored key. This is the key's old lease, given by id, if
+// --keep-lease is set and that lease is still alive. Otherwise the key gets no lease.
 func (p *putBack) lease(id int64) clientv3.LeaseID {
 	if id == 0 || !p.flags.keepLease {
 		return clientv3.NoLease

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// slowPast has keys that take a millisecond each.
+// slowPast implements the past interface and takes a millisecond to return each key.
 type slowPast struct {
 	clock *fakeclock.Clock
 	left  int

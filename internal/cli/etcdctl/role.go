@@ -110,7 +110,7 @@ func (f *permissionFlags) register(fs *pflag.FlagSet) {
 // openEnd is the range end that means "to the end of the key space".
 const openEnd = "\x00"
 
-// keys returns the key range of a permission; end is empty for a single key. An empty key means the whole key
+// keys returns the key range of a permission. The end is empty for a single key. An empty key means the whole key
 // space if --prefix or --from-key is set. Otherwise it means the smallest possible key, and any end key is
 // ignored.
 func (f *permissionFlags) keys(key string, rest []string) (begin, end string, err error) {

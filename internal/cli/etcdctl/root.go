@@ -20,7 +20,7 @@ const (
 
 const optionsHint = `Use "etcdctl options" for the flags that all commands share.` + "\n"
 
-// helpColumns is the width of the help.
+// helpColumns is the width of the help text, in columns.
 const helpColumns = 80
 
 // rootCommand returns the tree of commands.
@@ -89,7 +89,7 @@ func (c *ctl) rootCommand() *cobra.Command {
 	return root
 }
 
-// run adapts body to cobra's RunE. Main prints the errors of body without the usage message.
+// run adapts the body function to cobra's RunE. Main prints that function's errors without the usage message.
 func (c *ctl) run(body func(cmd *cobra.Command, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		c.started = true
@@ -97,7 +97,7 @@ func (c *ctl) run(body func(cmd *cobra.Command, args []string) error) func(*cobr
 	}
 }
 
-// command returns a command with a body.
+// command returns a cobra command that runs the given function.
 func (c *ctl) command(use, short string, body func(cmd *cobra.Command, args []string) error) *cobra.Command {
 	return &cobra.Command{Use: use, Short: short, RunE: c.run(body)}
 }

@@ -86,7 +86,7 @@ func equality(s *keelsonv1.ScrubStatusResponse) string {
 	return fmt.Sprintf("at index %d", s.EqualIndex)
 }
 
-// minute formats a time to the minute. Zero is "never".
+// minute formats a Unix time in milliseconds, to the minute. It returns "never" for 0.
 func minute(unixMs int64) string {
 	if unixMs == 0 {
 		return "never"

@@ -70,8 +70,8 @@ func (c *ctl) movedCommand(name string) *cobra.Command {
 	}
 }
 
-// saveSnapshot downloads a snapshot and checks it before it replaces path. For a pipe or a device
-// the check comes after the write.
+// saveSnapshot downloads a snapshot and verifies it before replacing the file at the given path. If the path
+// is a pipe or a device, the snapshot is verified only after it has been written.
 func (c *ctl) saveSnapshot(ctx context.Context, cfg clientv3.Config, path string) (err error) {
 	if len(cfg.Endpoints) != 1 {
 		return fmt.Errorf("snapshot must be requested to one selected node, not multiple %v", cfg.Endpoints)

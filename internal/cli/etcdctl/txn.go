@@ -75,7 +75,7 @@ func (c *ctl) txn(cmd *cobra.Command, interactive bool) error {
 	return c.show(txnResult{(*pb.TxnResponse)(resp)}, err)
 }
 
-// readSection calls use for the lines of one list, up to the empty line.
+// readSection calls the given function for each line of one section of a transaction, up to the next empty line.
 func (c *ctl) readSection(use func(line string) error) error {
 	for {
 		line, err := c.stdin.ReadString('\n')

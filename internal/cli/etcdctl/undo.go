@@ -274,7 +274,7 @@ func countKeys(n int) string {
 	return humanize.Comma(int64(n)) + " " + english.PluralWord(n, "key", "")
 }
 
-// since returns the time at which a key was last modified, or "" if that is unknown.
+// The since method returns the time at which a key was last modified, or "" if that time is unknown.
 func (a *undoResult) since(ch change) string {
 	if ch.is == 0 {
 		return ""

@@ -19,8 +19,8 @@ func (c *ctl) userCommand() *cobra.Command {
 		c.userPasswdCommand(), c.userGrantRoleCommand(), c.userRevokeRoleCommand())
 }
 
-// accountCommand returns a user or role command that takes exactly count arguments. As in etcd's etcdctl, it
-// has no timeout, because a script that adds users may start before its cluster is up.
+// accountCommand returns a user or role command that takes exactly the given number of arguments. As in etcd's
+// etcdctl, the command has no timeout, because a script that adds users may start before its cluster is up.
 func (c *ctl) accountCommand(use, short string, count int, wrongCount string,
 	call func(ctx context.Context, client *clientv3.Client, args []string) error) *cobra.Command {
 	return c.command(use, short, func(cmd *cobra.Command, args []string) error {

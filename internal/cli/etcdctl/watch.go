@@ -54,15 +54,15 @@ func (c *ctl) watchCommand() *cobra.Command {
 	return cmd
 }
 
-// watchRequest is one watch, with the command for each event, if any.
+// watchRequest describes one watch, including the optional command to run for each event.
 type watchRequest struct {
 	key     string
 	opts    []clientv3.OpOption
 	command []string
 }
 
-// watchRequest parses the arguments of a watch. dash is the number of arguments before "--", or -1
-// without it.
+// watchRequest parses the arguments of a watch. The dash parameter is the number of arguments before "--",
+// or -1 if there is no "--".
 func (c *ctl) watchRequest(f *watchFlags, args []string, dash int) (watchRequest, error) {
 	var command []string
 	if dash >= 0 {
@@ -107,7 +107,7 @@ func (c *ctl) watch(client *clientv3.Client, r watchRequest) error {
 	return failf(exitInterrupted, "watch is canceled by the server")
 }
 
-// showEvents prints events and runs the command for each.
+// showEvents prints the events and runs the command for each event.
 func (c *ctl) showEvents(events clientv3.WatchChan, command []string) error {
 	for resp := range events {
 		if resp.Canceled {

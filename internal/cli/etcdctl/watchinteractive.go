@@ -11,9 +11,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// watchInteractive reads watches from stdin and runs them concurrently. It ends with the input, or
-// with the first error of a line or of a watch's command. A watch that the server cancels does not
-// end the others.
+// watchInteractive reads watch requests from stdin and runs them concurrently. It returns at the end of the
+// input, or on the first error from an input line or from a watch's command. If the server cancels one
+// watch, the other watches keep running.
 func (c *ctl) watchInteractive(cmd *cobra.Command) error {
 	client, err := c.connect(cmd)
 	if err != nil {

@@ -51,7 +51,7 @@ func objectYAML(kv *mvccpb.KeyValue, managedFields bool) (string, error) {
 	return comment + string(text), err
 }
 
-// pairYAML formats a key and its raw value. why is the error that objectYAML returned for it.
+// pairYAML formats a key and its raw value. The why argument is the error that objectYAML returned for the pair.
 func pairYAML(kv *mvccpb.KeyValue, why error) (string, error) {
 	pair := yaml.MapSlice{
 		{Key: "key", Value: string(kv.Key)}, // the library writes !!binary if it is not UTF-8

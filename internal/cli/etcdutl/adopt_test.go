@@ -29,7 +29,7 @@ func onDisk(fs vfs.FS, args ...string) (rc int, stdout, stderr string) {
 	return rc, out.String(), errOut.String()
 }
 
-// etcdDir creates a data directory of etcd and returns its name.
+// etcdDir creates an etcd data directory and returns its path.
 func etcdDir(t testing.TB, e adopttest.Etcd) string {
 	t.Helper()
 	dir := filepath.ToSlash(t.TempDir()) + "/d"
@@ -95,7 +95,7 @@ func TestAdoptBusyDatabase(t *testing.T) {
 	}
 }
 
-// TestEtcdsDirectory checks that commands that do not work on an etcd data directory suggest one that does.
+// TestEtcdsDirectory checks that a command that cannot use an etcd data directory suggests a command that can.
 func TestEtcdsDirectory(t *testing.T) {
 	dir := etcdDir(t, adopttest.Etcd{Terms: []uint64{1}, Commit: 1, Applied: 1, Term: 1})
 	for line, want := range map[string]string{

@@ -32,7 +32,7 @@ role.`,
 	return cmd
 }
 
-// wanted holds the flags that select a point in time in a backup repository.
+// The wanted type holds the flags that select a point in time in a backup repository.
 type wanted struct {
 	identity, at string
 	revision     int64
@@ -94,8 +94,8 @@ func (u *utl) timeOf(at string) (time.Time, error) {
 	return when, nil
 }
 
-// fetchBackup downloads the state at m into dir. It reports and skips damaged objects, and tries to reach the
-// same state from other objects.
+// fetchBackup downloads the state at the moment m into dir. It reports and skips damaged objects, and tries to
+// rebuild the same state from other objects.
 func (u *utl) fetchBackup(
 	ctx context.Context,
 	r *backup.Reader,
@@ -243,7 +243,7 @@ func (u *utl) backupListCommand() *cobra.Command {
 // backupList is the result of `backup list`.
 type backupList struct {
 	Repository string       `json:"repository"`
-	Since      time.Time    `json:"since"` // every moment from here on, except for the gaps
+	Since      time.Time    `json:"since"` // any later moment can be restored, except in the gaps
 	Until      time.Time    `json:"until"`
 	Revision   int64        `json:"revision"` // at Until
 	Gaps       []backupGap  `json:"gaps"`
@@ -309,7 +309,7 @@ func (l backupList) table() (header, row []string) {
 	}
 }
 
-// lines is the simple format.
+// lines returns the list in the simple output format.
 func (l backupList) lines() string {
 	var b strings.Builder
 	for _, m := range l.Bases {

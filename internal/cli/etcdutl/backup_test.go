@@ -21,8 +21,8 @@ import (
 	"keelson/internal/testing/adopttest"
 )
 
-// backupOf makes an encrypted repository: a base at revision 21 and changes up to 51, one a second. It
-// returns its URL, the file with the private key, and a snapshot with all of it.
+// backupOf creates an encrypted repository with a base at revision 21 and one change per second up to revision
+// 51. It returns the repository's URL, the private key file, and a snapshot that contains the same data.
 func backupOf(t *testing.T) (url, identity, whole string) {
 	t.Helper()
 	dir := filepath.ToSlash(t.TempDir())

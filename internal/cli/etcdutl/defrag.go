@@ -38,8 +38,8 @@ must be stopped. A running member reclaims this space automatically.`,
 	return cmd
 }
 
-// missing returns the error for a directory that has no checkpoint. If the directory has no member at all, the
-// error is the same as etcd's.
+// The missing method returns the error for a directory that has no checkpoint. If the directory has no member
+// at all, the error is the same as etcd's.
 func (u *utl) missing(p datadir.Dirs) error {
 	if p.Guarded(u.FS) {
 		return fmt.Errorf("%s holds no checkpoint", p.Checkpoints)
@@ -88,9 +88,9 @@ func (u *utl) defrag(ctx context.Context, dataDir string) (err error) {
 	return errors.Join(u.reclaim(ctx, p, ck, log, dir, lg), log.Close())
 }
 
-// reclaim rewrites all segments with dead records. The new checkpoint atomically replaces the one
-// with the same index, so after a crash there is the old state or the new one. Older checkpoints
-// are removed, because they refer to the old segments.
+// reclaim rewrites all segments that contain dead records. The new checkpoint atomically replaces the
+// checkpoint with the same index, so a crash leaves either the old state or the new state. Older
+// checkpoints are removed, because they refer to the old segments.
 func (u *utl) reclaim(
 	ctx context.Context,
 	p datadir.Dirs,

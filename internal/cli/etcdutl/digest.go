@@ -68,7 +68,7 @@ func (u *utl) checkDigest(ctx context.Context, file string) (err error) {
 	return nil
 }
 
-// readBytes is the size of a read.
+// readBytes is the number of bytes to read at a time.
 const readBytes = 1 << 20
 
 // digestError is the error for a wrong digest. The text starts like etcd's.

@@ -48,7 +48,7 @@ for the columns. Needs about 150 bytes of memory per key.`,
 	return cmd
 }
 
-// usage adds up the sizes of all keys with the prefix of r.
+// usage adds up the sizes of all keys that have the prefix given in the request.
 func (h history) usage(r *keelsonv1.UsageRequest, to *keelsonv1.UsageResponse) error {
 	keys := map[string]*usage.Sizes{}
 	wanted := base.PrefixRange(r.Prefix)

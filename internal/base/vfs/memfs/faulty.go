@@ -9,12 +9,12 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Faulty is an FS that passes all calls to another one. Rules make calls fail or return wrong data.
+// Faulty is an FS that forwards all calls to an underlying FS. Rules make calls fail or return wrong data.
 // It may be used from any goroutine.
 //
-// After an injected error of Sync or SyncData, later syncs of that file return no error and do
-// nothing, like kernels that mark the pages clean. A caller that retries the sync believes that the
-// data is durable, but a crash of a Mem below loses it.
+// After an error is injected into Sync or SyncData, later syncs of that file succeed without doing
+// anything, as on kernels that mark the pages clean. A caller that retries the sync believes that the
+// data is durable, but a crash of the underlying Mem loses it.
 type Faulty struct {
 	inner vfs.FS
 
@@ -30,20 +30,20 @@ var _ vfs.FS = (*Faulty)(nil)
 type Rule struct {
 	// Op selects the kinds of calls; 0 selects all kinds.
 	Op Op
-	// Name is a path.Match pattern for the base name of the file or directory;
-	// empty is every name.
+	// Name is a path.Match pattern for the base name of the file or directory. An empty pattern matches
+	// every name.
 	Name string
-	// Nth is the first matching call that the rule changes, counted from 1; 0 is the same as 1.
+	// Nth is the number of the first matching call that the rule affects, counted from 1; 0 is the same as 1.
 	Nth int
-	// Times limits how many calls it changes; 0 is no limit.
+	// Times limits how many calls the rule affects; 0 means no limit.
 	Times int
 	// Err is the error that the call returns, wrapped with the kind of call and the name. Leave it nil
 	// to return corrupt data without an error.
 	Err error
 	// Short is how many bytes a failing write still writes before it returns Err.
 	Short int
-	// FlipBit makes a read or mapping succeed with one inverted bit: bit FlipBit-1 of the returned
-	// bytes, modulo their number. 0 is none.
+	// FlipBit makes a read or mapping succeed with one inverted bit. The index of that bit is FlipBit-1,
+	// modulo the number of bits returned. If FlipBit is 0, no bit is inverted.
 	FlipBit int64
 }
 
@@ -62,7 +62,8 @@ func NewFaulty(fs vfs.FS) *Faulty {
 	return &Faulty{inner: fs, unsynced: map[string]bool{}}
 }
 
-// Inject adds a rule. Only the first rule that matches a call counts it. The pattern must be valid.
+// Inject adds a rule, whose Name must be a valid pattern. Rules are tried in the order they were added, and
+// once a rule affects a call, later rules do not count that call.
 func (f *Faulty) Inject(r Rule) *Injection {
 	if _, err := path.Match(r.Name, ""); err != nil {
 		panic("vfs: pattern " + r.Name + ": " + err.Error())
@@ -99,7 +100,7 @@ func (in *Injection) Remove() {
 	in.faulty.rules = slices.DeleteFunc(in.faulty.rules, func(o *Injection) bool { return o == in })
 }
 
-// decide counts a call and returns the rule that changes it, or the zero Rule.
+// decide counts a call and returns the rule that affects it, or the zero Rule if there is none.
 func (f *Faulty) decide(op Op, name string) Rule {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -348,7 +349,7 @@ func (f *faultyFile) Map(size int64) (data []byte, unmap func() error, ok bool, 
 	return data, unmap, ok, err
 }
 
-// flip inverts the bit of the rule in p.
+// flip inverts the bit of p that r.FlipBit selects.
 func (r Rule) flip(p []byte) {
 	if r.FlipBit <= 0 || len(p) == 0 {
 		return

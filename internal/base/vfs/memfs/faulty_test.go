@@ -105,7 +105,7 @@ func TestFaultyFlipBit(t *testing.T) {
 	must(t, file.Close())
 }
 
-// This is why a failed sync must not be retried.
+// TestFaultySyncLiesAfterAFailure shows why a failed sync must not be retried.
 func TestFaultySyncLiesAfterAFailure(t *testing.T) {
 	m := NewMem()
 	f := NewFaulty(m)
@@ -120,7 +120,7 @@ func TestFaultySyncLiesAfterAFailure(t *testing.T) {
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "old" {
 		t.Fatalf("after the crash: %q", got)
 	}
-	// A new file with the same name has no errors.
+	// The earlier failure does not affect a new file with the same name.
 	must(t, vfs.WriteFile(f, "a", []byte("fresh")))
 	if got := mustRead(t, m.CrashClone(CrashLose, 0), "a"); string(got) != "fresh" {
 		t.Fatalf("after the crash: %q", got)

@@ -25,11 +25,11 @@ var errOutOfFile = errors.New("no such byte")
 // Mem is a simulated in-memory disk. It tracks written data and durable data separately, so a test can
 // cut the power at any time and read what a real disk might contain afterwards:
 //
-//	content of a file     durable after Sync or SyncData of it
-//	names in a directory  durable after SyncDir of it; a rename between two
-//	                      directories after SyncDir of either
+//	contents of a file    durable after Sync or SyncData on the file
+//	names in a directory  durable after SyncDir on the directory; a rename between
+//	                      two directories is durable after SyncDir on either
 //
-// CrashClone returns the disk after the loss. A Mem may be used from any goroutine.
+// CrashClone returns the disk as it would be after a power loss. A Mem may be used from any goroutine.
 //
 // Space is counted in pages of 4096 bytes. Each page that is written, or reserved by Preallocate,
 // counts. Holes and directories do not.
@@ -39,12 +39,12 @@ type Mem struct {
 	mu sync.Mutex
 	// Everything below is guarded by mu.
 	root    *memNode
-	pending []nameOp // changes of names that are not durable, oldest first
-	quota   int64    // bytes; 0 is no limit
+	pending []nameOp // directory changes that are not yet durable, oldest first
+	quota   int64    // in bytes; 0 means no limit
 	used    int64    // pages
 	ops     int
 	volumes uint64 // number of mounted volumes
-	// stopAfter is the number of changes until the power is lost; negative: never.
+	// stopAfter is the number of changes after which the power is lost, or negative for no limit.
 	stopAfter int
 	off       bool
 	onOp      func(n int, op Op, name string)
@@ -54,12 +54,12 @@ type Mem struct {
 
 var _ vfs.FS = (*Mem)(nil)
 
-// nameOp is a change of names that is atomic in a crash.
+// nameOp is a set of directory changes that a crash keeps or loses as a whole.
 type nameOp struct {
 	changes []nameChange
 }
 
-// nameChange sets a name of a directory; a nil node removes it.
+// nameChange sets a directory entry, or removes the entry if node is nil.
 type nameChange struct {
 	dir  *memNode
 	base string
@@ -136,9 +136,9 @@ func (m *Mem) Ops() int {
 	return m.ops
 }
 
-// OnOp sets a function that is called before each call of kind OpChange, with its number counted
-// from 1. fn runs on the goroutine of the call without a lock, so it may use the Mem: CrashClone
-// returns the disk before the call. nil removes the function.
+// OnOp sets a hook that is called before each call of kind OpChange, with the call's number, counted
+// from 1. The hook runs on the calling goroutine with no lock held, so it may use the Mem. For example,
+// CrashClone then returns the disk as it was before the call. A nil fn removes the hook.
 func (m *Mem) OnOp(fn func(n int, op Op, name string)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +154,7 @@ func (m *Mem) OnWrite(fn func(name string, b []byte)) {
 }
 
 // StopAfter lets the first n calls of kind OpChange succeed, counted from the creation of the Mem.
-// Then the power is lost: all calls except Close return ErrPowerLost. A negative n is no limit.
+// Then the power is lost, and all calls except Close return ErrPowerLost. A negative n means no limit.
 func (m *Mem) StopAfter(n int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -198,7 +198,7 @@ func (m *Mem) callHookLocked(op Op, name string) {
 	hook(n, op, name)
 }
 
-// lookupLocked returns the node with a name.
+// lookupLocked returns the node with the given name.
 func (m *Mem) lookupLocked(name string) (*memNode, error) {
 	n := m.root
 	for _, part := range splitName(name) {
@@ -214,7 +214,7 @@ func (m *Mem) lookupLocked(name string) (*memNode, error) {
 	return n, nil
 }
 
-// parentLocked returns the directory of a name.
+// parentLocked returns the parent directory and the base name of the given name.
 func (m *Mem) parentLocked(name string) (dir *memNode, base string, err error) {
 	parts := splitName(name)
 	if len(parts) == 0 {
@@ -236,7 +236,7 @@ func splitName(name string) []string {
 	return strings.Split(name, "/")
 }
 
-// setNamesLocked makes one atomic change of names and adds it to pending.
+// setNamesLocked applies the given directory changes atomically and records them in m.pending.
 func (m *Mem) setNamesLocked(changes ...nameChange) {
 	for _, c := range changes {
 		if old := c.dir.names[c.base]; old != nil {
@@ -253,7 +253,7 @@ func (m *Mem) setNamesLocked(changes ...nameChange) {
 	m.pending = append(m.pending, nameOp{changes: changes})
 }
 
-// freeLocked releases the space of a file without names and handles.
+// freeLocked releases a file's space if the file has no name and no open handles left.
 func (m *Mem) freeLocked(n *memNode) {
 	if n != nil && !n.isDir && !n.linked && n.opens == 0 {
 		m.used -= n.live.charged()

@@ -8,16 +8,16 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// CrashMode is what happens to changes that are not durable when the power is lost.
+// CrashMode determines what happens to changes that are not yet durable when the power is lost.
 type CrashMode uint8
 
 const (
-	// CrashRandom decides by the seed. Each change of names is kept or lost. The unsynced bytes of
-	// a file are all lost, all kept, kept up to some sector, or kept in some sectors.
+	// CrashRandom decides at random, based on the seed. Each directory change is kept or lost. The unsynced
+	// bytes of a file are all lost, all kept, kept up to some sector, or kept in a random subset of sectors.
 	CrashRandom CrashMode = iota
-	// CrashLose loses all of them.
+	// CrashLose loses all unsynced changes.
 	CrashLose
-	// CrashKeep keeps all of them.
+	// CrashKeep keeps all unsynced changes.
 	CrashKeep
 	// CrashKill ends only the process. All changes are kept, but they are still not durable: the next
 	// crash may lose them.
@@ -68,7 +68,7 @@ func (m *Mem) CrashClone(mode CrashMode, seed uint64) *Mem {
 	return clone
 }
 
-// copyNode copies both states of n, and of the nodes below it, to the new disk.
+// copyNode copies the live and durable states of n and its descendants to the new disk.
 func (m *Mem) copyNode(n *memNode, copies map[*memNode]*memNode) *memNode {
 	if c, ok := copies[n]; ok {
 		return c
@@ -84,7 +84,7 @@ func (m *Mem) copyNode(n *memNode, copies map[*memNode]*memNode) *memNode {
 	}
 	c.live.pages, c.durable.pages, c.dirty = maps.Clone(n.live.pages), maps.Clone(n.durable.pages), maps.Clone(n.dirty)
 	for i := range c.dirty {
-		if p := c.live.pages[i]; p != nil { // it is changed in place
+		if p := c.live.pages[i]; p != nil { // dirty pages are modified in place, so they cannot be shared
 			own := *p
 			c.live.pages[i] = &own
 		}
@@ -95,10 +95,10 @@ func (m *Mem) copyNode(n *memNode, copies map[*memNode]*memNode) *memNode {
 	return &c
 }
 
-// namesAfter are the names of each directory after the crash.
+// namesAfter maps each directory to the entries that it has after the crash.
 type namesAfter map[*memNode]map[string]*memNode
 
-// of returns the names of dir. They start as the durable ones.
+// The of method returns the entries of dir, which are initially its durable entries.
 func (a namesAfter) of(dir *memNode) map[string]*memNode {
 	if a[dir] == nil {
 		a[dir] = maps.Clone(dir.durableNames)
@@ -120,8 +120,8 @@ func (m *Mem) survivingNamesLocked(mode CrashMode, rng *rand.Rand) namesAfter {
 				delete(after.of(c.dir), c.base)
 				continue
 			}
-			// If an earlier rename of the node was lost but not this one, the node must not have
-			// two names.
+			// If this rename survived but an earlier rename of the same node was lost, the node must not end up
+			// with two names.
 			m.unnameLocked(after, c.node)
 			after.of(c.dir)[c.base] = c.node
 		}
@@ -129,8 +129,8 @@ func (m *Mem) survivingNamesLocked(mode CrashMode, rng *rand.Rand) namesAfter {
 	return after
 }
 
-// unnameLocked removes the names of n from the directories that are in after, and from those where
-// they are durable.
+// unnameLocked removes n from the given post-crash state wherever a pending change touches one of
+// its names.
 func (m *Mem) unnameLocked(after namesAfter, n *memNode) {
 	for _, op := range m.pending {
 		for _, c := range op.changes {
@@ -181,7 +181,7 @@ func (n *memNode) survive(mode CrashMode, rng *rand.Rand) content {
 	switch rng.IntN(3) {
 	case 0:
 		size = n.live.size
-	case 1: // a file that grows may have a part of the new length
+	case 1: // a growing file may keep only part of its new length
 		if grown := n.live.size - n.durable.size; grown > 0 {
 			size += rng.Int64N(grown + 1)
 		}
@@ -198,8 +198,9 @@ func (n *memNode) survive(mode CrashMode, rng *rand.Rand) content {
 	return n.mix(size, func(int64) bool { return rng.IntN(2) == 0 })
 }
 
-// mix returns a content of the given length. Sectors are live if keep returns true, otherwise
-// durable. Sectors after the live end are always durable: a lost truncation has removed no bytes.
+// mix returns file contents of the given size. Each sector comes from the live state if the keep function
+// returns true for it, and from the durable state otherwise. Sectors past the end of the live file always
+// come from the durable state, because a truncation that was lost has removed no bytes.
 func (n *memNode) mix(size int64, keep func(sector int64) bool) content {
 	c := content{size: size, reserved: n.durable.reserved, pages: maps.Clone(n.durable.pages)}
 	if size == n.live.size {
@@ -227,7 +228,7 @@ func (n *memNode) mix(size int64, keep func(sector int64) bool) content {
 	return c.cut()
 }
 
-// cut removes the bytes after the end, so that they are zeros if the file grows.
+// cut discards the bytes past the end of the file, so that they read as zeros if the file grows.
 func (c content) cut() content {
 	for i := range c.pages {
 		if i >= pagesFor(c.size) {
@@ -277,7 +278,8 @@ func (m *Mem) commitNamesLocked(dir *memNode) {
 	m.pending = rest
 }
 
-// Corrupt inverts the bits of mask in the byte at off, in both states, like a failing drive.
+// Corrupt XORs the byte at offset off with mask, in both the live and the durable state, to simulate a
+// failing drive.
 func (m *Mem) Corrupt(name string, off int64, mask byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -302,7 +304,8 @@ func (m *Mem) Corrupt(name string, off int64, mask byte) error {
 	return nil
 }
 
-// CutShort removes the bytes of a file from size on, in both states, like a damaged file system.
+// CutShort truncates a file to the given size, in both the live and the durable state, to simulate a damaged
+// file system.
 // Unlike File.Truncate, it does not count as a call and does not need a sync.
 func (m *Mem) CutShort(name string, size int64) error {
 	m.mu.Lock()

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// memFile is an open file of a Mem. The mu of the disk guards its mutable fields.
+// memFile is an open file on a Mem. Its mutable fields are guarded by disk.mu.
 type memFile struct {
 	disk     *Mem
 	node     *memNode
@@ -71,7 +71,7 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	return n, nil
 }
 
-// WriteAt writes page by page. If the disk becomes full, the first pages are written.
+// WriteAt writes page by page. If the disk fills up partway through, the earlier pages stay written.
 func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	if err := f.enter(OpWrite, true); err != nil {
 		return 0, err
@@ -166,8 +166,8 @@ func (f *memFile) TryLock() error {
 	return nil
 }
 
-// poison fills memory after it is unmapped. A reader that still uses it reads bytes that no
-// checksum accepts.
+// poison is the byte that fills memory once it is unmapped, so that a reader that still uses the memory
+// fails its checksums.
 const poison = 0xdb
 
 // Map implements File. It returns a copy, which later writes do not change.

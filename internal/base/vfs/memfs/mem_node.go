@@ -16,20 +16,20 @@ type page [pageBytes]byte
 type memNode struct {
 	isDir bool
 
-	// Directories: base name to node. Mem.pending has the changes of names that are not durable.
+	// For directories, these map base names to nodes. Mem.pending lists the changes that are not yet durable.
 	names        map[string]*memNode
 	durableNames map[string]*memNode
-	volume       uint64 // names below it are on the same volume, unless another one is mounted there
+	volume       uint64 // descendants are on the same volume, except below another mount point
 
-	// Files: pages that both states share are never changed in place. So the disks after a crash
-	// may share them, too.
+	// For files, these hold the contents. A page that both states share is never modified in place, so the
+	// disks that a crash produces can share it too.
 	live    content
 	durable content
 	dirty   map[int64]struct{} // pages in which the two states may differ
 
-	linked bool     // has a live name
-	opens  int      // open handles; the space is released without names and handles
-	holder *memFile // has the lock
+	linked bool     // whether the node has a name in the live state
+	opens  int      // number of open handles; space is released once no name or handle is left
+	holder *memFile // the handle that holds the lock
 }
 
 func newMemDir() *memNode {
@@ -90,7 +90,7 @@ func (n *memNode) ownPage(i int64) {
 	}
 }
 
-// truncate sets the live length. If the file grows again, it has zeros there.
+// truncate sets the live length. If the file grows again, the truncated range reads as zeros.
 func (n *memNode) truncate(size int64) {
 	for i := range n.live.pages {
 		if i >= pagesFor(size) {
@@ -106,7 +106,7 @@ func (n *memNode) truncate(size int64) {
 	n.live.size = size
 }
 
-// content is the content of a file. Missing pages are zeros.
+// content holds the bytes of a file. Missing pages read as zeros.
 type content struct {
 	size     int64
 	reserved int64 // pages below this number use space, written or not
@@ -116,7 +116,7 @@ type content struct {
 // pagesFor returns the number of pages for size bytes.
 func pagesFor(size int64) int64 { return (size + pageBytes - 1) / pageBytes }
 
-// readAt copies the bytes at off and returns their number.
+// readAt copies the bytes at offset off into p and returns the number of bytes copied.
 func (c *content) readAt(p []byte, off int64) int {
 	n := 0
 	for n < len(p) && off < c.size {
@@ -134,8 +134,8 @@ func (c *content) readAt(p []byte, off int64) int {
 	return n
 }
 
-// charged returns the number of pages that use space: the reserved ones and the written ones after
-// them.
+// charged returns the number of pages that use space: all reserved pages, plus the written pages
+// beyond the reserved range.
 func (c *content) charged() int64 {
 	n := c.reserved
 	for i := range c.pages {
@@ -146,7 +146,7 @@ func (c *content) charged() int64 {
 	return n
 }
 
-// sector returns sector s; nil is zeros.
+// sector returns the sector with index s. A nil result stands for all zeros.
 func (c *content) sector(s int64) []byte {
 	pg := c.pages[s/sectorsPerPage]
 	if pg == nil {

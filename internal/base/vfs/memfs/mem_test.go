@@ -109,7 +109,7 @@ func TestMemNamesAreDurableAfterSyncDir(t *testing.T) {
 		t.Fatalf("before syncdir:\n%swant\n%s", got, want)
 	}
 	must(t, m.SyncDir("/"))
-	// dir is durable, sub in it is not.
+	// The directory "dir" is durable, but its entry "sub" is not.
 	if got, want := dump(t, m.CrashClone(CrashLose, 0)), "/dir/\n/made 32\n/new 31\n"; got != want {
 		t.Fatalf("after syncdir:\n%swant\n%s", got, want)
 	}
@@ -154,8 +154,8 @@ func TestMemRenameBetweenDirectories(t *testing.T) {
 	}
 }
 
-// TestMemMount: files cannot be renamed into or out of a mounted directory. It keeps its name, also
-// after a crash.
+// TestMemMount checks that files cannot be renamed into or out of a mounted directory, and that the
+// directory keeps its name, even after a crash.
 func TestMemMount(t *testing.T) {
 	m := NewMem()
 	must(
@@ -192,8 +192,8 @@ func TestMemMount(t *testing.T) {
 	)
 }
 
-// TestMemRandomCrashTearsBySector: an unsynced overwrite leaves any combination of old and new
-// sectors.
+// TestMemRandomCrashTearsBySector checks that an unsynced overwrite can leave any combination of old and
+// new sectors.
 func TestMemRandomCrashTearsBySector(t *testing.T) {
 	const sectors = 3
 	m := NewMem()

@@ -2,7 +2,7 @@ package memfs
 
 import "strings"
 
-// Op is one or more kinds of calls. Mem counts calls by kind. Rules for Faulty select them by kind.
+// Op is a set of call kinds. Mem counts calls by kind, and the rules of a Faulty select calls by kind.
 type Op uint32
 
 // The kinds of calls.
@@ -10,7 +10,7 @@ const (
 	OpCreate Op = 1 << iota
 	OpOpen      // Open and OpenReadWrite
 	OpRemove    // Remove and RemoveAll
-	OpRename    // with the new name
+	OpRename    // reported with the new name
 	OpMkdir     // MkdirAll
 	OpList
 	OpStat // Stat and File.Size
@@ -23,7 +23,7 @@ const (
 	OpSync // Sync and SyncData
 	OpPreallocate
 	OpMap
-	OpWriteback // AwaitWriteback; only on a Faulty, a Mem does nothing
+	OpWriteback // AwaitWriteback; only Faulty implements it
 
 	opEnd
 )
