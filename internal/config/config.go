@@ -45,7 +45,7 @@ type Config struct {
 	UsageMetrics bool
 	// MetricsKeyGroups adds the names of the largest groups of keys to those metrics.
 	MetricsKeyGroups bool
-	// LogKeys allows the keys of requests in log lines, in spans, and in the reports of Operations.
+	// LogKeys allows request keys to appear in log lines, in spans, and in the reports of the Operations service.
 	LogKeys bool
 
 	// derivedInitial means that Cluster.Initial was made from the name and follows the advertised
@@ -117,7 +117,7 @@ const (
 // Cluster describes the cluster that a member without data bootstraps or joins, and holds the settings for
 // later membership changes.
 type Cluster struct {
-	// Initial is "name=url,name=url"; ParseInitialCluster reads it.
+	// Initial has the form "name=url,name=url" and is parsed by ParseInitialCluster.
 	Initial        string
 	State          string
 	Token          string
@@ -126,8 +126,8 @@ type Cluster struct {
 	// Unsupported, if not empty, says why a member without data must not start: a flag of an older
 	// etcd asks for a way to bootstrap that no longer exists.
 	Unsupported string
-	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete. 0
-	// is never.
+	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete. Zero
+	// disables the check.
 	DowngradeCheck time.Duration
 	// PeerReadTimeout and PeerWriteTimeout limit one read or write on a peer connection. They are
 	// at least 5 s.
@@ -135,7 +135,7 @@ type Cluster struct {
 	PeerWriteTimeout time.Duration
 }
 
-// Raft has the settings of raft and its log.
+// Raft holds the settings for raft and its log.
 type Raft struct {
 	HeartbeatMs uint
 	ElectionMs  uint
@@ -171,8 +171,8 @@ type Storage struct {
 	QuotaBytes int64
 	// UnsafeNoFsync skips every fsync. It is meant only for tests.
 	UnsafeNoFsync bool
-	MaxSnapshots  uint // 0 is no limit
-	MaxWALs       uint // 0 is no limit
+	MaxSnapshots  uint // 0 means no limit
+	MaxWALs       uint // 0 means no limit
 	MemoryLock    bool
 	// CompactionBatchLimit and CompactionSleep pace the physical compaction.
 	CompactionBatchLimit int
@@ -185,7 +185,7 @@ type Storage struct {
 	BackendBatchLimit    int
 }
 
-// Quota returns the space quota in bytes. ok is false if the quota is disabled.
+// Quota returns the space quota in bytes. The ok result is false if the quota is disabled.
 func (s Storage) Quota() (limitBytes int64, ok bool) {
 	switch {
 	case s.QuotaBytes < 0:
@@ -196,27 +196,27 @@ func (s Storage) Quota() (limitBytes int64, ok bool) {
 	return s.QuotaBytes, true
 }
 
-// Limits has limits for requests and connections.
+// Limits holds the limits on requests and connections.
 type Limits struct {
-	// MaxRequestBytes limits an encoded raft request.
+	// MaxRequestBytes limits the size of an encoded raft request.
 	MaxRequestBytes uint
 	MaxTxnOps       uint
 	// MaxConcurrentStreams limits the HTTP/2 streams of a connection.
 	MaxConcurrentStreams uint32
 }
 
-// GRPC has the gRPC settings of the client port.
+// GRPC holds the gRPC settings for the client port.
 type GRPC struct {
 	// KeepAliveMinTime is the minimum interval between a client's pings. If it is not positive, gRPC's default of
 	// five minutes applies.
 	KeepAliveMinTime  time.Duration
 	KeepAliveInterval time.Duration
 	KeepAliveTimeout  time.Duration
-	// Gateway is the JSON gateway under /v3/.
+	// Gateway enables the JSON gateway under /v3/.
 	Gateway bool
 }
 
-// HTTP has the HTTP settings of the client port.
+// HTTP holds the HTTP settings for the client port.
 type HTTP struct {
 	// CORS lists the allowed origins, and HostWhitelist the allowed Host headers. An empty list or "*" allows all.
 	CORS          []string
@@ -235,7 +235,7 @@ const (
 	CompactRevision = "revision"
 )
 
-// AutoCompaction has the settings of automatic compaction.
+// AutoCompaction holds the settings for automatic compaction.
 type AutoCompaction struct {
 	Mode      string
 	Retention string
@@ -245,20 +245,20 @@ type AutoCompaction struct {
 	Revisions int64
 }
 
-// Watch has the settings of watches.
+// Watch holds the settings for watches.
 type Watch struct {
 	ProgressNotifyInterval time.Duration
 }
 
-// Warn has the durations above which a request is logged as slow.
+// Warn holds the durations above which a request is logged as slow.
 type Warn struct {
 	Apply        time.Duration
 	UnaryRequest time.Duration
 }
 
-// Checks has the intervals at which members compare their data.
+// Checks holds the intervals at which members compare their data.
 type Checks struct {
-	Corrupt     time.Duration // 0 is never
+	Corrupt     time.Duration // 0 means never
 	CompactHash time.Duration
 }
 
@@ -287,14 +287,14 @@ type LogRotation struct {
 // Debug reports whether debug logging is on, which also enables pprof.
 func (l Log) Debug() bool { return l.Level == "debug" }
 
-// Auth has the settings of authentication.
+// Auth holds the authentication settings.
 type Auth struct {
 	Token        string
 	TokenTTLSecs uint
 	BcryptCost   uint
 }
 
-// Discovery has the settings for finding the members of a new cluster.
+// Discovery holds the settings for finding the members of a new cluster.
 type Discovery struct {
 	Endpoints          []string
 	Token              string
@@ -318,7 +318,7 @@ type Discovery struct {
 	Fallback           string
 }
 
-// set reports whether discovery is used.
+// The set method reports whether discovery is configured.
 func (d Discovery) set() bool {
 	return d.SRVDomain != "" || d.SRVName != "" || len(d.Endpoints) > 0
 }
@@ -339,13 +339,13 @@ func (d Discovery) Addresses() []string {
 // userinfo matches an endpoint up to the "@" before its host.
 var userinfo = regexp.MustCompile(`^([^:/@]*://)?.*@`)
 
-// Tracing has the settings of OpenTelemetry.
+// Tracing holds the OpenTelemetry settings.
 type Tracing struct {
 	Enabled     bool
 	Address     string
 	ServiceName string
 	InstanceID  string
-	// PerMillion is how many of a million requests are sampled.
+	// PerMillion is the number of requests sampled per million.
 	PerMillion int
 }
 

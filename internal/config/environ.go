@@ -16,7 +16,7 @@ const (
 	keelsonPrefix = "KEELSON_"
 )
 
-// variableName returns the environment variable for a flag in the namespace of prefix.
+// variableName returns the name of a flag's environment variable, using the given prefix.
 func variableName(prefix, flagName string) string {
 	return prefix + strings.ToUpper(strings.ReplaceAll(flagName, "-", "_"))
 }
@@ -90,7 +90,7 @@ func (c *Config) NameVariables(err error, flags ...string) error {
 	return fmt.Errorf("%w (set in the environment: %s)", err, strings.Join(names, ", "))
 }
 
-// namingVariables returns a check whose error names the variables of the flags that it looks at.
+// namingVariables wraps a check so that its error names the environment variables that set the given flags.
 func (c *Config) namingVariables(check func() error, flags ...string) func() error {
 	return func() error { return c.NameVariables(check(), flags...) }
 }

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Whatever an ETCD_* variable that etcd does not know contains, the member starts with the same
-// configuration as without it, and the warning does not show the value.
+// TestForeignVariablesAreIgnored checks that an ETCD_* variable that etcd does not know never changes the
+// configuration, whatever its value, and that the warning does not show the value.
 func TestForeignVariablesAreIgnored(t *testing.T) {
 	want := ok(t, "", nil, "")
 	for _, s := range keelsonSettings(new(Config)) {

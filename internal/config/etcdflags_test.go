@@ -58,13 +58,13 @@ func TestFlagsAreEtcds(t *testing.T) {
 		}
 		theirs[name] = true
 		got, ok := ours[name]
-		// etcd's 0 and our 0 both mean "the default": nothing to compare there.
+		// In both etcd and Keelson, 0 means "use the default", so there is nothing to compare.
 		if !ok || got != def {
 			t.Errorf("--%s: default %q, known %t, want %q", name, got, ok, def)
 		}
 		if bad, ok := badFor[kind]; ok {
 			reason := bad[1]
-			if name == "max-concurrent-streams" { // the one number whose parser speaks for itself
+			if name == "max-concurrent-streams" { // the only numeric flag whose parser has its own error messages
 				reason = `strconv.ParseUint: parsing "-1": invalid syntax`
 			}
 			want := "invalid value \"" + bad[0] + "\" for flag -" + name + ": " + reason

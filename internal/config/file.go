@@ -95,7 +95,7 @@ func (p *parser) takeFile(top object) Outcome {
 	return badURL
 }
 
-// lookup returns the value at a dotted path. null counts as missing.
+// lookup returns the value at a dotted path. A null value counts as missing.
 func lookup(top object, path string) (json.RawMessage, bool, error) {
 	o := top
 	for {
@@ -132,7 +132,7 @@ func fileError(key string, err error) error {
 	return err
 }
 
-// fileDefaults sets defaults for values that may be empty in the file but not as a flag.
+// fileDefaults fills in the defaults of settings that may be empty in the file but not on the command line.
 func (p *parser) fileDefaults() {
 	if p.c.Cluster.State == "" {
 		p.c.Cluster.State = StateNew

@@ -12,17 +12,18 @@ import (
 	"go.uber.org/zap"
 )
 
-// former is a setting from etcd 3.5 or 3.6 that etcd 3.7 renamed or removed. It is accepted with a warning as
-// a flag, a variable or a file key. At most one of flag and gate names its successor. A setting without a
-// successor has no effect.
+// The former type describes a setting from etcd 3.5 or 3.6 that etcd 3.7 renamed or removed. Such a setting is
+// accepted with a warning as a flag, a variable or a file key. Its successor is named by either the flag field
+// or the gate field, never both. A setting without a successor has no effect.
 type former struct {
 	name string
 	flag string // new name, with the same values
 	gate string // the feature gate that replaces it
-	// note says why a setting without a successor has no effect.
+	// The note field explains why a setting without a successor has no effect.
 	note string
-	// harmless lists the values that are always safe to ignore; nil means all of them. Any other value would
-	// change how a member without data bootstraps, so on the command line it prevents such a member from starting.
+	// The harmless field lists the values that are always safe to ignore; nil means that every value is. Any other
+	// value would change how a member without data bootstraps, so giving it on the command line prevents such a
+	// member from starting.
 	harmless []string
 	isBool   bool
 }
@@ -87,7 +88,7 @@ func (f former) needsData(value string) bool {
 	return f.harmless != nil && !slices.Contains(f.harmless, value)
 }
 
-// find returns the setting of a flag.
+// find returns the setting with the given flag name.
 func find(table []setting, flag string) (setting, bool) {
 	i := slices.IndexFunc(table, func(s setting) bool { return s.name == flag })
 	if i < 0 || flag == "" {
@@ -212,9 +213,9 @@ func formerNeedsData(flagName, value string) bool {
 	return slices.ContainsFunc(formers(), func(f former) bool { return f.name == flagName && f.needsData(value) })
 }
 
-// ignoreFormer warns about a variable or file key, spelled as given, whose value is not usable for
-// the former flag. It is not an error, because etcd 3.7 starts with any value. The value is not
-// logged, because a name such as ETCD_PROXY may belong to another program.
+// ignoreFormer warns about a variable or file key whose value is not valid for the former flag. The first
+// argument is the name as the operator spelled it. This is not an error, because etcd 3.7 starts with any value.
+// The value is not logged, because a name such as ETCD_PROXY may belong to another program.
 func (p *parser) ignoreFormer(given, flagName string) {
 	msg := given + " is ignored: etcd 3.7 has no such setting, and the value is not supported for --" + flagName
 	for _, f := range formers() {
@@ -254,7 +255,8 @@ func (p *parser) noteUnknownKeys(top object) {
 	walk("", top)
 }
 
-// cutLast is like strings.Cut, but cuts at the last sep. If there is none, before is empty.
+// cutLast is like strings.Cut, but cuts at the last instance of sep. If sep does not occur, the first result
+// is empty.
 func cutLast(s, sep string) (before, after string, found bool) {
 	if i := strings.LastIndex(s, sep); i >= 0 {
 		return s[:i], s[i+len(sep):], true

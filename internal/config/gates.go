@@ -91,7 +91,7 @@ func (g Gates) String() string {
 	return strings.Join(parts, ",")
 }
 
-// with returns g with the settings of s ("A=true,B=false") on top.
+// The with method returns a copy of g with the settings in s, such as "A=true,B=false", applied on top.
 func (g Gates) with(s string) (Gates, error) {
 	next := Gates{given: maps.Clone(g.given)}
 	if next.given == nil {

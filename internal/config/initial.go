@@ -8,8 +8,8 @@ import (
 // InitialCluster maps the name of each initial member to its peer URLs.
 type InitialCluster map[string]URLs
 
-// ParseInitialCluster parses "name=url,name=url". A repeated name has several URLs. Empty parts are
-// skipped.
+// ParseInitialCluster parses a list of the form "name=url,name=url". A name that is repeated gets several
+// URLs. Empty elements are skipped.
 func ParseInitialCluster(s string) (InitialCluster, error) {
 	texts := map[string][]string{}
 	var order []string

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// option is the value of a setting, and implements flag.Value. set parses a flag or an environment variable,
-// and file parses a value from the configuration file.
+// option is the value of a setting, and implements flag.Value. Its set function parses a flag or an environment
+// variable, and its file function parses a value from the configuration file.
 type option struct {
 	set    func(string) error
 	text   func() string
@@ -56,7 +56,7 @@ func decode[T any](p *T) func(json.RawMessage) error {
 	}
 }
 
-// fileText decodes a string. Numbers and booleans count as their text.
+// fileText decodes a string from the configuration file. Numbers and booleans are converted to their text.
 func fileText(raw json.RawMessage) (string, error) {
 	switch raw[0] {
 	case '"', '{', '[':
@@ -67,7 +67,7 @@ func fileText(raw json.RawMessage) (string, error) {
 	return string(raw), nil
 }
 
-// fromText returns a decoder for the file that uses the setter of the flag.
+// fromText returns a decoder for the configuration file that passes the value to the flag's setter.
 func fromText(set func(string) error) func(json.RawMessage) error {
 	return func(raw json.RawMessage) error {
 		s, err := fileText(raw)
@@ -83,7 +83,8 @@ func text(p *string) option {
 	return option{set: set, text: func() string { return *p }, file: fromText(set)}
 }
 
-// choice is a string flag that accepts only the given words. A value from the file is checked later, by validate.
+// choice returns a string option that accepts only the given words as a flag. A value from the file is checked
+// later, by parser.validate.
 func choice(p *string, words ...string) option {
 	o := text(p)
 	take := o.set
@@ -142,7 +143,7 @@ func unsigned[T uint | uint32 | uint64](p *T, bits int) option {
 	}
 }
 
-// plainUint32 is a number that reports strconv's errors unchanged, as etcd does for this flag.
+// plainUint32 returns a numeric option that reports strconv's errors unchanged, as etcd does for this flag.
 func plainUint32(p *uint32) option {
 	o := unsigned(p, 32)
 	o.set = func(s string) error {
@@ -156,7 +157,7 @@ func plainUint32(p *uint32) option {
 	return o
 }
 
-// duration is Go syntax on the command line and whole nanoseconds in the file.
+// duration returns an option that uses Go's duration syntax on the command line and whole nanoseconds in the file.
 func duration(p *time.Duration) option {
 	return option{
 		set: func(s string) error {
@@ -172,7 +173,8 @@ func duration(p *time.Duration) option {
 	}
 }
 
-// urls is a comma-separated list everywhere; an empty text keeps the default.
+// urls returns an option for a list of URLs, which is comma-separated both on the command line and in the file.
+// An empty value keeps the default.
 func urls(p *URLs) option {
 	set := func(s string) error {
 		if s == "" {
@@ -188,7 +190,7 @@ func urls(p *URLs) option {
 	return option{set: set, text: func() string { return p.String() }, file: fileURLs(set)}
 }
 
-// fileURLs wraps the errors of set in badURLError, because etcd reports an invalid URL differently from a
+// fileURLs wraps the setter's errors in badURLError, because etcd reports an invalid URL differently from a
 // value of the wrong type.
 func fileURLs(set func(string) error) func(json.RawMessage) error {
 	return func(raw json.RawMessage) error {
@@ -208,8 +210,8 @@ type badURLError struct{ cause error }
 func (e *badURLError) Error() string { return e.cause.Error() }
 func (e *badURLError) Unwrap() error { return e.cause }
 
-// origins is a list of URLs, kept as strings, or "*". An empty string is invalid as a flag, but means "*" in
-// the file.
+// origins returns an option that is either "*" or a list of URLs, which are kept as strings. An empty string is
+// invalid as a flag, but means "*" in the file.
 func origins(p *[]string) option {
 	set := func(s string) error {
 		if s == "*" {
@@ -231,7 +233,7 @@ func origins(p *[]string) option {
 	})}
 }
 
-// uniqueWords is a comma-separated list, sorted and without duplicates.
+// uniqueWords returns an option for a comma-separated list, which it sorts and deduplicates.
 func uniqueWords(p *[]string) option {
 	set := func(s string) error {
 		*p = nil
@@ -246,8 +248,7 @@ func uniqueWords(p *[]string) option {
 	return option{set: set, text: func() string { return strings.Join(*p, ",") }, file: fromText(set)}
 }
 
-// words is a comma-separated list on the command line and a YAML list in the
-// file.
+// words returns an option for a list, which is comma-separated on the command line and a YAML list in the file.
 func words(p *[]string) option {
 	return option{
 		set: func(s string) error {
@@ -280,7 +281,7 @@ func words(p *[]string) option {
 	}
 }
 
-// uniqueOutputs is words, sorted and without duplicates on the command line.
+// uniqueOutputs is like the words function, but sorts and deduplicates a list given on the command line.
 func uniqueOutputs(p *[]string) option {
 	o := words(p)
 	o.set = func(s string) error {
@@ -305,7 +306,7 @@ func gates(p *Gates) option {
 	return option{set: set, text: func() string { return p.String() }, file: fromText(set)}
 }
 
-// ignored accepts any value, so that scripts for etcd 0.x and 2.x still work.
+// ignored returns an option that accepts any value, so that scripts written for etcd 0.x and 2.x still work.
 func ignored() option {
 	return option{
 		set:    func(string) error { return nil },

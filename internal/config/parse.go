@@ -60,19 +60,19 @@ type Outcome struct {
 // ErrAdvertiseRequired is an error for which etcd logs an additional line.
 var ErrAdvertiseRequired = errors.New("--advertise-client-urls is required when --listen-client-urls is set explicitly")
 
-// parser is the state of one Parse.
+// parser holds the state of one call to Parse.
 type parser struct {
 	in    Input
 	c     Config
 	table []setting
 	flags *flag.FlagSet
-	// given holds the flag names (or file keys) the operator set.
+	// The given field holds the flag names (or file keys) that the operator set.
 	given map[string]bool
 	// onCommandLine holds the names of the flags that were given as arguments.
 	onCommandLine map[string]bool
 	// fromFile is set if a configuration file is used, in which case messages name file keys rather than flags.
 	fromFile bool
-	// former has the values of renamed settings.
+	// The former field holds the values of renamed settings.
 	former map[string]string
 	notes  []Note
 }
@@ -127,7 +127,7 @@ func Parse(in Input) (Config, Outcome) {
 	return p.c, out
 }
 
-// flagSet registers the table and the two flags that are not settings.
+// flagSet returns a flag set with every setting in the table, plus the two flags that are not settings.
 func (p *parser) flagSet(stderr io.Writer, file *string, version *bool) *flag.FlagSet {
 	fs := flag.NewFlagSet("etcd", flag.ContinueOnError)
 	fs.SetOutput(stderr)
@@ -152,7 +152,7 @@ func getenv(environ []string, key string) string {
 	return ""
 }
 
-// hidden is shown in place of a secret.
+// The hidden constant is shown in place of a secret.
 const hidden = safetext.Hidden
 
 // shownValue returns the value of a flag as it may be logged or shown.
@@ -160,7 +160,7 @@ func shownValue(flag, value string) string {
 	switch flag {
 	case "discovery-password":
 		return hidden
-	case "encryption-key", "backup-url": // they take no secrets, but operators paste one by mistake
+	case "encryption-key", "backup-url": // these flags take no secrets, but operators paste secrets by mistake
 		return hidden
 	case "discovery-user":
 		user, _, hasPassword := strings.Cut(value, ":") // the syntax of etcdctl --user

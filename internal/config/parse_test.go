@@ -10,8 +10,8 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// parse runs Parse on a command line given as one string, variables, and a
-// file called "f" (absent if empty).
+// parse runs Parse on a command line given as one string, a list of environment variables, and the contents
+// of a file called "f". If the contents are empty, the file does not exist.
 func parse(args string, env []string, file string) (Config, Outcome) {
 	return Parse(Input{
 		Args:    strings.Fields(args),
@@ -81,7 +81,7 @@ func TestRefusals(t *testing.T) {
 		args, file string
 		env        []string
 		code       int
-		want       string // start of stderr for 2, whole error for 1
+		want       string // the start of stderr for exit code 2, or the whole error for exit code 1
 	}{
 		{args: "--nope", code: 2, want: "flag provided but not defined: -nope\nUsage:\n"},
 		{args: "--experimental-initial-corrupt-check=maybe", code: 2, want: `invalid boolean value "maybe" for -experimental-initial-corrupt-check: parse error`},
@@ -367,7 +367,7 @@ func TestConflictIsFatal(t *testing.T) {
 			t.Errorf("%s: %+v", env, out)
 		}
 	}
-	// With a file neither counts, and there is no conflict.
+	// With a configuration file, both flags and variables are ignored, so they do not conflict.
 	ok(t, "--name=y --config-file=f", []string{"ETCD_NAME=x"}, "name: z")
 }
 

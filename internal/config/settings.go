@@ -4,12 +4,12 @@ package config
 type support int
 
 const (
-	// works means that the setting behaves as documented.
+	// The value "works" means that the setting behaves as documented.
 	works support = iota
 	// noBackend means that the setting configures etcd's bbolt backend, which Keelson does not have. The setting
 	// is accepted with a warning.
 	noBackend
-	// unused means that the setting is accepted and silently ignored.
+	// The value "unused" means that the setting is accepted and silently ignored.
 	unused
 )
 
@@ -18,14 +18,14 @@ type setting struct {
 	// name is the name of the flag, from which the environment variable is derived. It is empty for a setting that
 	// exists only in the configuration file.
 	name string
-	// key is the dotted path in the configuration file. It defaults to name; noConfigKey means that the file has
-	// no such key.
+	// The key field is the dotted path in the configuration file. It defaults to the flag name; noConfigKey means
+	// that the file has no such key.
 	key   string
 	group string
 	option
 	help    string
 	support support
-	// shown replaces the default in the help text.
+	// The shown field, if set, replaces the default value in the help text.
 	shown string
 }
 

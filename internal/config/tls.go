@@ -61,7 +61,7 @@ type TLSPolicy struct {
 	CipherSuites    []string
 	MinVersion      string
 	MaxVersion      string
-	SelfSignedYears uint // of 365 days
+	SelfSignedYears uint // a year counts as 365 days
 }
 
 // Versions returns the minimum and maximum TLS versions as crypto/tls constants. A maximum of 0 means Go's default.
@@ -81,7 +81,7 @@ func (p TLSPolicy) Versions() (low, high uint16, err error) {
 	return low, high, nil
 }
 
-// tlsVersion returns the version of a flag's value, 0 for "".
+// tlsVersion converts a flag value to a crypto/tls version constant. It returns 0 for "".
 func tlsVersion(word string) (uint16, error) {
 	switch word {
 	case "":
@@ -94,7 +94,7 @@ func tlsVersion(word string) (uint16, error) {
 	return 0, fmt.Errorf("unexpected TLS version %q (must be one of: TLS1.2, TLS1.3)", word)
 }
 
-// Suites returns the IDs of CipherSuites, nil for Go's default. They apply to TLS 1.2 only.
+// Suites returns the IDs of p.CipherSuites, or nil to use Go's default. They apply only to TLS 1.2.
 func (p TLSPolicy) Suites() ([]uint16, error) {
 	if len(p.CipherSuites) == 0 {
 		return nil, nil

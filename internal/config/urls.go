@@ -24,14 +24,14 @@ func (us URLs) Strings() []string {
 // String returns the URLs in the format of the flags.
 func (us URLs) String() string { return strings.Join(us.Strings(), ",") }
 
-// ParseURLs is ParseURLList without duplicates.
+// ParseURLs is like ParseURLList, but removes duplicates.
 func ParseURLs(list []string) (URLs, error) {
 	us, err := ParseURLList(list)
 	return slices.CompactFunc(us, func(a, b url.URL) bool { return a.String() == b.String() }), err
 }
 
-// ParseURLList parses addresses by etcd's rules: http, https, unix or unixs; http(s) with host:port
-// and without a path. The URLs are sorted.
+// ParseURLList parses URLs by etcd's rules and returns them sorted. The scheme must be http, https, unix or
+// unixs, and an http or https URL must have a host:port and no path.
 func ParseURLList(list []string) (URLs, error) {
 	if len(list) == 0 {
 		return nil, errors.New("no valid URLs given")
@@ -76,9 +76,9 @@ func IsUnix(u url.URL) bool { return u.Scheme == "unix" || u.Scheme == "unixs" }
 // IsSecure reports whether u asks for TLS.
 func IsSecure(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
 
-// Address returns the network and address of a listener for u: "tcp" with host:port, or "unix" with
-// the path of the socket. That is host and path together, as in etcd (unix://name:1 is the relative
-// file name:1).
+// Address returns the network and address on which to listen for u: "tcp" with host:port, or "unix" with
+// the socket path. As in etcd, the socket path is the URL's host and path joined together, so unix://name:1
+// refers to the relative file name:1.
 func Address(u url.URL) (network, address string) {
 	if IsUnix(u) {
 		return "unix", u.Host + u.Path

@@ -218,8 +218,8 @@ func (p *parser) checkCompaction() error {
 	return c.Compaction.parse()
 }
 
-// parse parses Retention. A plain number is hours or revisions. Anything else is a duration, in
-// revision mode as its number of nanoseconds.
+// parse parses a.Retention. A plain number means hours in periodic mode and revisions in revision mode. Anything
+// else is parsed as a duration; in revision mode, its number of nanoseconds is used as the revision count.
 func (a *AutoCompaction) parse() error {
 	var d time.Duration
 	n, err := strconv.Atoi(cmp.Or(a.Retention, "0"))
@@ -337,7 +337,7 @@ func checkRotation(l *Log) error {
 	err := json.Unmarshal([]byte(l.RotationJSON), &l.Rotation)
 	switch {
 	case errors.As(err, &wrong):
-		// etcd's type names, for identical texts.
+		// Substitute etcd's type names, so that the error messages are identical.
 		text := strings.NewReplacer("struct field LogRotation.", "struct field logRotationConfig.Logger.",
 			"config.LogRotation", "embed.logRotationConfig").Replace(err.Error())
 		return fmt.Errorf("invalid log rotation config: %s", text)

@@ -6,7 +6,7 @@ import "fmt"
 // /version and the Status RPC, and base their behavior on it.
 const Version = "3.7.5"
 
-// KeelsonVersion is the version of Keelson itself. It is in VersionHeader, which etcd's clients
+// KeelsonVersion is the version of Keelson itself. It is sent in VersionHeader, which etcd's clients
 // ignore.
 const KeelsonVersion = "0.1.0"
 
@@ -35,8 +35,9 @@ func (b Build) VersionText() string {
 		Version, b.GitSHA, b.GoVersion, b.OS, b.Arch, KeelsonVersion)
 }
 
-// CheckArch returns an error line for untested architectures, unless ETCD_UNSUPPORTED_ARCH allows
-// them. Print the line to stdout in any case. ok reports whether the process may continue.
+// CheckArch returns a message for an untested architecture. The caller should print the message to stdout
+// either way. The ok result reports whether the process may continue, which on such an architecture requires
+// ETCD_UNSUPPORTED_ARCH to allow it.
 func CheckArch(arch string, environ []string) (line string, ok bool) {
 	switch arch {
 	case "amd64", "arm64", "ppc64le", "s390x":
@@ -48,7 +49,7 @@ func CheckArch(arch string, environ []string) (line string, ok bool) {
 	return fmt.Sprintf("etcd on unsupported platform without ETCD_UNSUPPORTED_ARCH=%s set\n", arch), false
 }
 
-// SubCommand reports whether the first argument selects another program than the server.
+// SubCommand reports whether the first argument selects a program other than the server.
 func SubCommand(args []string) bool {
 	return len(args) > 0 && (args[0] == "gateway" || args[0] == "grpc-proxy")
 }

@@ -74,7 +74,7 @@ type dataKey struct {
 	Age         string            `json:"-"`
 	Files       int64             `json:"files"`
 	Bytes       int64             `json:"bytes"`
-	Annotations map[string][]byte `json:"annotations,omitempty"` // of the KMS plugin
+	Annotations map[string][]byte `json:"annotations,omitempty"` // set by the KMS plugin
 }
 
 func (u *utl) encryptionStatus(p datadir.Dirs) (s encryptionStatus, err error) {
@@ -127,7 +127,7 @@ func (s encryptionStatus) table() (header, row []string) {
 	return header, []string{s.State, key, fmt.Sprint(len(s.Keys)), newest, encrypted + " of " + total, left}
 }
 
-// lines is the simple format: the table's row, and the data keys.
+// lines returns the status in the simple output format: the table row, followed by the data keys.
 func (s encryptionStatus) lines() string {
 	var b strings.Builder
 	header, row := s.table()

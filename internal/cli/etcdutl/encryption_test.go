@@ -27,8 +27,8 @@ func keyFile(t *testing.T, disk vfs.FS, name string) (id string) {
 	return id
 }
 
-// encryptedMembers returns a disk with two members, r (restored) and a (adopted), that are encrypted with the
-// key in the file "keys". The file "other" holds a different key.
+// encryptedMembers returns a disk with a restored member named "r" and an adopted member named "a". Both are
+// encrypted with the key in the file "keys". The file "other" holds a different key.
 func encryptedMembers(t *testing.T) (disk *memfs.Mem, keyID string) {
 	t.Helper()
 	disk = memfs.NewMem()
@@ -49,7 +49,7 @@ func encryptedMembers(t *testing.T) (disk *memfs.Mem, keyID string) {
 	return disk, keyID
 }
 
-// noPlaintext fails if a file has a key or the data of an entry.
+// noPlaintext fails the test if any file contains a key or an entry's data in plaintext.
 func noPlaintext(t *testing.T, disk vfs.FS, dir string) {
 	t.Helper()
 	for name, content := range adopttest.Files(t, disk, dir) {

@@ -67,7 +67,7 @@ func (u *utl) hashKV(ctx context.Context, name string, rev int64) (sum kvHash, e
 	return sum, err
 }
 
-// readHistory calls use with the history in a snapshot, an etcd database file or a data directory.
+// readHistory passes the history in a snapshot, an etcd database file or a data directory to the given function.
 func (u *utl) readHistory(ctx context.Context, name string, use func(history) error) error {
 	info, err := u.FS.Stat(name)
 	if err != nil {
@@ -99,9 +99,10 @@ func (u *utl) readHistory(ctx context.Context, name string, use func(history) er
 // history gives access to all records of a key space, in revision order.
 type history struct {
 	records func(yield func(rev base.Revision, tombstone bool, payload []byte) error) error
-	walk    func(yield func(r revlog.Record) error) error // like records, but nil for a database file
-	// revision is the current revision. compacted is the revision of the last requested compaction, or -1 if there
-	// was none.
+	// The walk function is like the records function, but is nil for a database file.
+	walk func(yield func(r revlog.Record) error) error
+	// The revision field is the current revision. The compacted field is the revision of the last requested
+	// compaction, or -1 if there was none.
 	revision, compacted int64
 }
 
@@ -179,9 +180,9 @@ var (
 	errCompacted = errors.New("mvcc: required revision has been compacted")
 )
 
-// hash computes the same HashKV as etcd, in two passes over the records. The first pass finds the record of
-// each live key that a compaction would keep, and the second computes the hash. It needs about 40 bytes of
-// memory per key.
+// hash computes the same HashKV as etcd, in two passes over the records. The first pass finds, for each live
+// key, the record that a compaction would keep, and the second pass computes the hash. It needs about 40 bytes
+// of memory per key.
 func (h history) hash(rev int64) (kvHash, error) {
 	switch {
 	case rev > 0 && rev < h.compacted:
@@ -218,8 +219,8 @@ type ordinals []uint64
 
 func (o ordinals) has(i int) bool { return i/64 < len(o) && o[i/64]>>(i%64)&1 == 1 }
 
-// keep returns the newest record up to rev of each key that is live at rev. The result may be
-// empty.
+// keep returns the records that a compaction at rev would keep: for each key that is live at rev, the newest
+// record at or before rev. The result may be empty.
 func (h history) keep(rev int64) (ordinals, error) {
 	keys := newKeySet()
 	newest := map[keyHash]uint32{}

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/storage/encryption/keyring"
 )
 
-// keyVariable is the fallback for --encryption-key. The server reads the same variable, so both programs work
-// in the same environment.
+// keyVariable is the environment variable that is used if --encryption-key is not set. The server reads it too,
+// so both programs work in the same environment.
 const keyVariable = "KEELSON_ENCRYPTION_KEY"
 
 // keySource returns the value of --encryption-key or of keyVariable, or "" if neither is set.
@@ -52,7 +52,7 @@ func (u *utl) unlock(ctx context.Context, p datadir.Dirs) error {
 	return err
 }
 
-// unlockIfGiven is unlock for commands that also work without the key.
+// unlockIfGiven is like u.unlock, but for commands that also work without the key.
 func (u *utl) unlockIfGiven(ctx context.Context, p datadir.Dirs) error {
 	if u.keySource() == "" {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// logger logs to stderr in the console format of etcdutl, because scripts read it:
+// logger returns a logger that writes to stderr. It uses the console format of etcd's etcdutl, because scripts
+// parse that format:
 //
 //	time TAB level TAB caller TAB message TAB {"key": "value"}
 func (u *utl) logger() *zap.Logger {

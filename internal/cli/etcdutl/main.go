@@ -43,9 +43,9 @@ type Outside struct {
 	HoldSignals func(onSignal func()) (release func())
 }
 
-// Main runs one command line (without the program name) and returns the exit code. The caller sets Stdin,
-// Stdout, Stderr, Getenv, RunProgram and HoldSignals in out. Main fills in the other fields with the real
-// operating system.
+// Main runs one command line (without the program name) and returns the exit code. The caller sets the Stdin,
+// Stdout, Stderr, Getenv, RunProgram and HoldSignals fields of the given Outside. Main fills in the other
+// fields from the real operating system.
 func Main(args []string, out Outside) int {
 	out.FS, out.Clock, out.Dial = vfs.OS{}, clock.Real{}, new(net.Dialer).DialContext
 	out.Width, out.Lookup, out.LockDB = terminalWidth(out.Stderr), net.DefaultResolver.LookupHost, etcddb.Lock
@@ -67,7 +67,7 @@ func terminalWidth(w io.Writer) func() int {
 	}
 }
 
-// Run is like Main, but takes every field of out from the caller, so that tests can replace them.
+// Run is like Main, but takes every field of the Outside from the caller, so that tests can replace them.
 func Run(out Outside, args []string) int {
 	u := &utl{Outside: out}
 	root := u.rootCommand()
@@ -111,12 +111,12 @@ func failf(code int, format string, args ...any) error {
 	return &failure{code, fmt.Errorf(format, args...)}
 }
 
-// utl is one run of the program.
+// utl holds the state of one run of the program.
 type utl struct {
 	Outside
 	format  string
-	timeout time.Duration // for locks; 0: no limit
-	began   bool          // the command line was valid
+	timeout time.Duration // how long to wait for locks; 0 means no limit
+	began   bool          // whether the command line was valid
 
 	encryptionKey string           // --encryption-key
 	keys          *encryption.Keys // set by unlock; nil if the directory is not encrypted or no key was given
@@ -175,7 +175,7 @@ func (u *utl) rootCommand() *cobra.Command {
 	return root
 }
 
-// body adapts run to cobra's RunE. The errors of run are printed without the usage message.
+// body adapts the given function to cobra's RunE. That function's errors are printed without the usage message.
 func (u *utl) body(run func(ctx context.Context, args []string) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		cmd.SilenceErrors, u.began = true, true

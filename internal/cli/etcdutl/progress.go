@@ -13,15 +13,15 @@ import (
 //	checking  [###########---------]  54% of 1.1 GB
 //
 // A step that finishes within progressDelay prints nothing, so that programs that capture the output through a
-// pseudo-terminal are not affected. There is no goroutine: add redraws the bar, at most once per
-// progressRedraw.
+// pseudo-terminal are not affected. No goroutine is involved: the add method redraws the bar, at most once
+// per progressRedraw.
 type progress struct {
 	u     *utl
 	what  string
 	total int64
 	done  int64
-	mark  int64     // done at the last read of the clock
-	next  time.Time // time of the next drawing; zero at first
+	mark  int64     // the value of the done field when the clock was last read
+	next  time.Time // when to redraw next; initially zero
 	drawn bool
 }
 
@@ -32,7 +32,7 @@ const (
 	barColumns     = 30
 )
 
-// progress starts a step of total bytes.
+// progress starts reporting on a step that processes the given total number of bytes.
 func (u *utl) progress(what string, total int64) *progress {
 	return &progress{u: u, what: what, total: max(total, 1), mark: -progressStep}
 }

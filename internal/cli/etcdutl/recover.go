@@ -23,7 +23,7 @@ import (
 	"keelson/internal/storage/datadir"
 )
 
-// recovering holds the flags that all `recover` subcommands share.
+// The recovering type holds the flags that all `recover` subcommands share.
 type recovering struct {
 	*utl
 	walDir, certFile, keyFile string
@@ -71,7 +71,7 @@ func (u *utl) printJSON(v any) error {
 	return err
 }
 
-// survivor is a lostquorum.Survivor whose files may be a temporary copy, which close removes.
+// survivor is a lostquorum.Survivor whose files may be a temporary copy, which the close method removes.
 type survivor struct {
 	*lostquorum.Survivor
 	close func() error
@@ -141,7 +141,7 @@ func (u *utl) sizeOfLog(p datadir.Dirs) (bytes int64) {
 type outlook struct {
 	Report  lostquorum.Report `json:"report"`
 	Others  []otherMember     `json:"others"`
-	Missing int               `json:"missing"` // how many more voters a quorum needs; 0 if there is one
+	Missing int               `json:"missing"` // how many more voters a quorum needs; 0 if there is a quorum
 	dir     string
 }
 
@@ -176,8 +176,8 @@ func (r *recovering) look(ctx context.Context, dir string) error {
 	return &failure{exitNotNeeded, &lostquorum.NotNeededError{Start: start}}
 }
 
-// running sets Missing and returns the names of the voters that can run: this member, if its data is intact,
-// and those that responded.
+// The running method sets o.Missing and returns the names of the voters that can run: this member, if its data
+// is intact, and the voters that responded.
 func (o *outlook) running() (names []string) {
 	voters := 0
 	for _, m := range o.Report.Members {
@@ -346,7 +346,7 @@ func (r *recovering) planCommand() *cobra.Command {
 	return cmd
 }
 
-// maxPlanBytes bounds the files of reports and plans.
+// maxPlanBytes limits the size of a report or plan file.
 const maxPlanBytes = 16 << 20
 
 func (u *utl) readJSON(name string, to any) error {
@@ -380,7 +380,7 @@ func (u *utl) newestBackup(ctx context.Context, url, identity, cluster string) (
 type planResult struct {
 	*lostquorum.Plan
 	file  string
-	asked *lostquorum.Backup // of --with-backup
+	asked *lostquorum.Backup // the backup given by --with-backup
 }
 
 func (a planResult) survivors() []lostquorum.Survived {

@@ -52,7 +52,7 @@ func recoverAmong(
 	return rc, out.String(), errOut.String()
 }
 
-// lostMember creates the etcd member a, the only survivor of a, b and c, at revision 11.
+// lostMember creates the etcd member "a" at revision 11. It is the only survivor of members "a", "b" and "c".
 func lostMember(t *testing.T) (dir string) {
 	t.Helper()
 	members := []etcddb.Member{}
@@ -128,7 +128,7 @@ func TestRecoverEtcd(t *testing.T) {
 		!strings.HasPrefix(names[2], "member.before-") {
 		t.Errorf("%q", names)
 	}
-	// The new cluster has its majority, and the plan is about the old one.
+	// The new cluster has a quorum, and the plan refers to the old cluster.
 	if rc, _, stderr := recoverWith("", dir); rc != 3 || !strings.Contains(stderr, "You do not need this. Start a.") {
 		t.Error(rc, stderr)
 	}

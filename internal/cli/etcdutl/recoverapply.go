@@ -66,7 +66,7 @@ If the command is interrupted, run it again with the same plan to resume.`,
 	return cmd
 }
 
-// application is one run of `recover apply`.
+// application holds the state of one run of `recover apply`.
 type application struct {
 	*recovering
 	plan     lostquorum.Plan
@@ -84,11 +84,11 @@ func (a *application) confirm() error {
 	return nil
 }
 
-// formerSuffix marks the old directories.
+// formerSuffix returns the suffix that is appended to the names of the old directories.
 func (a *application) formerSuffix() string { return ".before-" + a.plan.Stamp() }
 
-// run performs the following steps. Each is durable before the next begins, so a second run can tell how far
-// the first one got and resume there.
+// run performs the following steps. Each step is durable before the next begins, so a second run can tell how
+// far the first run got and resume there.
 //
 //	1  build the new member in member.recovering
 //	2  rename the old directories, the raft log first
@@ -96,7 +96,7 @@ func (a *application) formerSuffix() string { return ".before-" + a.plan.Stamp()
 //	4  write RECOVERED
 //
 // Between steps 2 and 3 the directory has no member. If the server is started then, it refuses to bootstrap a
-// new one (see datadir.CutOff).
+// new member (see datadir.CutOff).
 func (a *application) run(ctx context.Context) (err error) {
 	a.FS = vfs.WithOwnerOf(a.FS, a.final.Data)
 	former, building := a.final.WithSuffix(a.formerSuffix()), a.final.WithSuffix(datadir.RecoveringSuffix)
@@ -205,7 +205,7 @@ func (a *application) prepare(ctx context.Context, building datadir.Dirs) (err e
 	return nil
 }
 
-// source imports the survivor's state, or the backup of the plan.
+// source returns an importer for the survivor's state, or for the backup that the plan names.
 func (a *application) source(s survivor) importer {
 	r := restoration{bump: uint64(a.plan.Raise)}
 	return func(ctx context.Context, p datadir.Dirs, plan bootstrap.Plan) (*transfer.Incoming, error) {
@@ -259,7 +259,7 @@ func (a *application) checkOthers(ctx context.Context) error {
 	return nil
 }
 
-// applied is the result of `recover apply`.
+// The applied type is the result of `recover apply`.
 type applied struct {
 	Member     string   `json:"member"`
 	NewCluster string   `json:"new_cluster"`

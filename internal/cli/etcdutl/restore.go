@@ -24,7 +24,7 @@ import (
 	"keelson/internal/storage/etcddb"
 )
 
-// restoration has the flags of `snapshot restore`.
+// restoration holds the flags of `snapshot restore`.
 type restoration struct {
 	dataDir, walDir                  string
 	name, cluster, token, advertised string
@@ -228,7 +228,7 @@ func (u *utl) restoreInto(
 		return err
 	}
 	lg := u.logger()
-	// Use at least 2, because 1 would mean that no state precedes the log, not even users.
+	// Use a revision of at least 2, because 1 would mean that no state, not even users, precedes the log.
 	plan.FirstRevision = max(in.Checkpoint.Revision, 2)
 	if r.bump > 0 {
 		latest := in.Checkpoint.ScheduledCompact
@@ -281,7 +281,7 @@ func (u *utl) checkAndImport(
 		digest <- err
 	}()
 	in, err = u.importSnapshot(ctx, p, file, r, plan)
-	if wrong := <-digest; wrong != nil { // also explains errors of the import
+	if wrong := <-digest; wrong != nil { // a wrong digest also explains any import error
 		if in != nil {
 			wrong = errors.Join(wrong, in.Discard())
 		}
@@ -308,8 +308,8 @@ func (u *utl) importSnapshot(
 	return u.importContent(ctx, p, &f.Content, u.sizeOf(file), r, plan)
 }
 
-// importContent builds the state of a new member from the contents of a database. bytes is the approximate
-// size, for the progress bar.
+// importContent builds the state of a new member from the contents of a database. The bytes argument is the
+// approximate size, which is used for the progress bar.
 func (u *utl) importContent(
 	ctx context.Context,
 	p datadir.Dirs,
@@ -336,8 +336,8 @@ func (u *utl) importContent(
 	}, bar.add)
 }
 
-// hasDigest checks from a snapshot's length that it ends with a digest. If skip is set, a missing digest is
-// not an error.
+// hasDigest uses a snapshot's length to check that the file ends with a digest. If the skip argument is true,
+// a missing digest is not an error.
 func (u *utl) hasDigest(file string, skip bool) error {
 	f, err := u.FS.Open(file)
 	if err != nil {

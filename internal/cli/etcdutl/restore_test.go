@@ -107,7 +107,7 @@ func TestArguments(t *testing.T) {
 	}
 }
 
-// restored restores a snapshot and returns the directory.
+// The restored helper restores a snapshot and returns the new member's directory.
 func restored(t testing.TB, file string, args ...string) (dir, stderr string) {
 	t.Helper()
 	dir = filepath.ToSlash(t.TempDir()) + "/r"
@@ -220,7 +220,7 @@ func TestRestoreCutOff(t *testing.T) {
 			if !strings.Contains(first, "cut off") {
 				break
 			}
-			failed = true // only of the spare segment, which is not required
+			failed = true // only the spare segment failed, and it is optional
 		}
 		if _, err := (vfs.OS{}).Stat(dir + "/member"); err != nil {
 			if rc, _, stderr := onDisk(vfs.OS{}, "snapshot", "restore", file, "--data-dir", dir); rc != 0 {
@@ -332,7 +332,8 @@ func TestDefrag(t *testing.T) {
 	}
 }
 
-// kill marks every second record of a restored member dead, like a compaction. u has its keys.
+// kill marks every second record of a restored member as dead, as a compaction would. It takes the member's
+// encryption keys from u.
 func kill(t testing.TB, u *utl, dir string, last int64) {
 	t.Helper()
 	name := dir + "/member/snap"
@@ -434,7 +435,7 @@ func TestChangedSnapshot(t *testing.T) {
 	}
 	for what, c := range map[string]struct {
 		content []byte
-		want    string // "": no error
+		want    string // empty if no error is expected
 	}{
 		"as saved":              {saved, ""},
 		"a value":               {flipped(value + 2), "expected sha256 "},
@@ -473,7 +474,7 @@ func TestVerifyNoMember(t *testing.T) {
 	}
 }
 
-// TestRestoreAfterKillWithWALDir checks that the raft log of a killed run does not prevent the next one.
+// TestRestoreAfterKillWithWALDir checks that the raft log of a killed run does not block the next run.
 func TestRestoreAfterKillWithWALDir(t *testing.T) {
 	file := snapshotFile(t, adopttest.Etcd{Applied: 9, Term: 2, Records: 20})
 	dir := filepath.ToSlash(t.TempDir())

@@ -14,7 +14,7 @@ type result interface {
 	// table returns the header and the row for -w table. The row also serves as the simple format, unless the
 	// result has a lines method. A result with several rows also has a rows method.
 	table() (header, row []string)
-	// fields returns names and values for the format "fields".
+	// The fields method returns the names and values for -w fields.
 	fields() []field
 }
 

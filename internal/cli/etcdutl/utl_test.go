@@ -41,7 +41,7 @@ func newMember(t *testing.T, withCheckpoint bool) vfs.FS {
 	return memberIn(t, withCheckpoint, "revlog")
 }
 
-// memberIn has its revision log in the directory of a state received from another member.
+// memberIn creates a member whose revision log is in the directory of a snapshot received from another member.
 func memberIn(t *testing.T, withCheckpoint bool, logDir string) *memfs.Mem {
 	t.Helper()
 	fs := memfs.NewMem()
@@ -106,7 +106,7 @@ all files are intact
 	}
 }
 
-// A member without a checkpoint is complete: its log has the first entry.
+// TestVerifyYoungMember checks that a member without a checkpoint is complete if its log has the first entry.
 func TestVerifyYoungMember(t *testing.T) {
 	rc, stdout, _ := command(newMember(t, false), "verify d")
 	if rc != 0 || !strings.Contains(stdout, "checkpoint: none\nall files are intact\n") {
@@ -168,7 +168,7 @@ func flipBit(t *testing.T, fs vfs.FS, name string, offset int64) {
 	}
 }
 
-// complete makes the check that needs several files.
+// TestGapBetweenCheckpointAndLog tests the complete function, which makes the check that involves several files.
 func TestGapBetweenCheckpointAndLog(t *testing.T) {
 	if err := complete(datadir.Dirs{}, wal.Summary{FirstIndex: 2}, nil); err == nil {
 		t.Error("a log without its beginning and without a checkpoint is called complete")

@@ -111,8 +111,8 @@ func (u *utl) verify(ctx context.Context, p datadir.Dirs) error {
 	return nil
 }
 
-// complete checks that the raft log continues where the newest checkpoint ends or, if there is no checkpoint,
-// that it starts at the first entry.
+// The complete function checks that the raft log continues where the newest checkpoint ends or, if there is no
+// checkpoint, that the log starts at the first entry.
 func complete(p datadir.Dirs, log wal.Summary, newest *checkpoint.Checkpoint) error {
 	applied := base.Index(0)
 	if newest != nil {
@@ -173,7 +173,7 @@ func (u *utl) verifyIndex(p datadir.Dirs) {
 
 func indexFile(p datadir.Dirs) string { return path.Join(p.Checkpoints, mvcc.IndexFileName) }
 
-// checkpoints returns the intact checkpoints, newest first. err describes the damaged ones.
+// checkpoints returns the intact checkpoints, newest first. The returned error describes the damaged checkpoints.
 func (u *utl) checkpoints(dir string) (good []*checkpoint.Checkpoint, err error) {
 	indexes, err := checkpoint.List(u.FS, dir)
 	if err != nil {

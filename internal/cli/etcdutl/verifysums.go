@@ -16,8 +16,8 @@ import (
 )
 
 // verifySums verifies the checksums of an encrypted member without its key. It checks every segment, because
-// the checkpoint that lists the current segments may itself be encrypted. keys describes the keyring, and
-// keyErr is the error from reading it.
+// the checkpoint that lists the current segments may itself be encrypted. The keys argument lists the keyring's
+// entries, and keyErr is the error from reading the keyring.
 func (u *utl) verifySums(p datadir.Dirs, keys []keyring.Entry, keyErr error) error {
 	_, walErr := u.verifyWAL(p.WAL)
 	err := errors.Join(keyErr, walErr, u.checkpointSums(p), u.revlogSums(p))
@@ -53,7 +53,7 @@ func (u *utl) checkpointSums(p datadir.Dirs) error {
 	return err
 }
 
-// fileSums calls read, and checks the checksums if the file is encrypted.
+// fileSums calls the given read function, and verifies the file's checksums if the file is encrypted.
 func (u *utl) fileSums(name string, read func() error) error {
 	err := read()
 	if encryption.IsKeyError(err) {

@@ -48,7 +48,7 @@ func (s *Side) checkAddress(ctx context.Context, cert *x509.Certificate, remote 
 }
 
 // resolves reports whether a reverse lookup of ip matches one of dnsNames, or one of dnsNames resolves to ip.
-// The pattern "*.x" matches any name that ends in ".x". err is the last lookup error.
+// The pattern "*.x" matches any name that ends in ".x". The returned error is the last lookup error.
 func (s *Side) resolves(ctx context.Context, ip string, dnsNames []string) (found bool, err error) {
 	names, err := s.o.Resolver.LookupAddr(ctx, ip)
 	for _, name := range names {

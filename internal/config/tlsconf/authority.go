@@ -23,9 +23,9 @@ type Authority struct {
 	Clock clock.Clock
 }
 
-// Issue writes NAME.crt and NAME.key and replaces older ones. With hosts (names or IP addresses)
-// the certificate is for a member, as server and client. Without hosts it is for a client, and name
-// is the user. The first call creates the authority.
+// Issue writes NAME.crt and NAME.key, replacing any existing files. If hosts (names or IP addresses) are
+// given, the certificate is for a member, which can use it as both server and client. Otherwise it is for a
+// client, and the name argument is the user name. The first call creates the authority.
 func (a Authority) Issue(name string, hosts ...string) error {
 	if _, err := a.FS.Stat(path.Join(a.Dir, "ca.crt")); errors.Is(err, fs.ErrNotExist) {
 		authority := &x509.Certificate{

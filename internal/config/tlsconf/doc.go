@@ -8,8 +8,8 @@
 // client's address. [SelfSigned] generates a certificate for --auto-tls. Error messages and log lines
 // match etcd's, because tests and people search for them.
 //
-// Handshakes and their timeouts belong to httpserver, dialing to rafthttp, and the mapping from a
-// common name to a user to package caller.
+// Package httpserver performs the handshakes and enforces their timeouts, package rafthttp does the
+// dialing, and package caller maps a common name to a user.
 //
 // Certificate, key and CA files larger than 1 MiB are rejected. The package starts no goroutines,
 // and a Side is safe for concurrent use.

@@ -26,8 +26,9 @@ func (s *Side) load(certFile, keyFile string) (*tls.Certificate, error) {
 	return &pair, nil
 }
 
-// reload calls load during a handshake. It logs any error, because the handshake would not reveal it. role is
-// the word that etcd's log line uses for the certificate, which is "peer" for any server certificate.
+// reload loads a certificate during a handshake. It logs any error, because the handshake would not reveal it.
+// The role argument is the word that etcd's log line uses for the certificate, which is "peer" for any server
+// certificate.
 func (s *Side) reload(certFile, keyFile, role string) (*tls.Certificate, error) {
 	pair, err := s.load(certFile, keyFile)
 	if err == nil {

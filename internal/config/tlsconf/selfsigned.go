@@ -24,9 +24,9 @@ import (
 
 // SelfSignedOptions describes a self-signed certificate.
 type SelfSignedOptions struct {
-	Dir   string   // of cert.pem and key.pem
-	Hosts []string // "host:port" of the URLs it is for
-	Years uint     // of 365 days
+	Dir   string   // the directory that holds cert.pem and key.pem
+	Hosts []string // the "host:port" of each URL that the certificate is for
+	Years uint     // the validity period; a year counts as 365 days
 	FS    vfs.FS
 	Clock clock.Clock
 	// Logger logs when a certificate was created and when it expires.
@@ -110,7 +110,7 @@ func addHost(template *x509.Certificate, host string) {
 	}
 }
 
-// sign returns a certificate and its new key as PEM. Without a CA it is self-signed.
+// sign returns a certificate and its new key in PEM format. If ca is nil, the certificate is self-signed.
 func sign(template *x509.Certificate, ca *tls.Certificate, curve elliptic.Curve) (certPEM, keyPEM []byte, err error) {
 	if template.SerialNumber, err = rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 128)); err != nil {
 		return nil, nil, err

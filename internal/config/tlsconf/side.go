@@ -32,27 +32,27 @@ type Options struct {
 	ServerName string
 	FS         vfs.FS
 	Logger     *zap.Logger
-	Resolver   Resolver // nil is the system's
+	Resolver   Resolver // if nil, the system resolver is used
 }
 
-// Resolver is for CheckAddress. *net.Resolver implements it.
+// Resolver performs the DNS lookups for CheckAddress. *net.Resolver implements it.
 type Resolver interface {
 	LookupAddr(ctx context.Context, ip string) (names []string, err error)
 	LookupHost(ctx context.Context, name string) (ips []string, err error)
 }
 
-// Side is the TLS configuration of a member for clients or for other members.
+// Side is a member's TLS configuration for either client connections or peer connections.
 type Side struct {
 	o       Options
 	low     uint16
 	high    uint16
 	suites  []uint16
-	caPool  *x509.CertPool // nil: the system's
-	showing bool           // there is a certificate to show
+	caPool  *x509.CertPool // if nil, the system's CAs are used
+	showing bool           // whether there is a certificate to present
 }
 
 // Open reads the CA files and checks that the certificates and keys are currently valid. If no certificate is
-// configured, the Side can only be used through Client.
+// configured, the Side can be used only through its Client method.
 func Open(o Options) (*Side, error) {
 	if o.Resolver == nil {
 		o.Resolver = net.DefaultResolver
@@ -106,7 +106,7 @@ func (s *Side) unusable(err error, names ...string) error {
 // Showing reports whether the Side has a certificate to present, which Server requires.
 func (s *Side) Showing() bool { return s.showing }
 
-// Ends rereads the Side's certificate files, and returns the one that expires first and its expiry time.
+// Ends rereads the Side's certificate files, and returns the file that expires first and its expiry time.
 func (s *Side) Ends() (file string, at time.Time, err error) {
 	f := &s.o.Files
 	for _, pair := range [][2]string{{f.CertFile, f.KeyFile}, {f.ClientCertFile, f.ClientKeyFile}} {
@@ -173,7 +173,7 @@ func (s *Side) base() *tls.Config {
 	if !s.showing {
 		return c
 	}
-	// Without Certificates these functions are called for each handshake.
+	// Because the Certificates field is empty, crypto/tls calls these functions for each handshake.
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return s.reload(s.o.Files.CertFile, s.o.Files.KeyFile, "peer")
 	}
@@ -208,7 +208,7 @@ func (s *Side) loadCAs(file string) (*x509.CertPool, error) {
 		pool.AddCert(cert)
 	}
 	if !found {
-		// Without a certificate all verifications would fail later.
+		// Without a CA certificate, every later verification would fail.
 		return nil, fmt.Errorf("no certificate found in %s", file)
 	}
 	return pool, nil

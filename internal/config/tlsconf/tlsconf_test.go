@@ -27,7 +27,7 @@ import (
 	"keelson/internal/config"
 )
 
-// bench is a disk with a CA and certificates on it.
+// bench is the test fixture: a disk that holds a CA and certificates.
 type bench struct {
 	t      *testing.T
 	fs     *memfs.Mem
@@ -155,7 +155,7 @@ func shake(t *testing.T, server, client *tls.Config) (srv, cli *tls.Conn, srvErr
 	return srv, cli, srvErr, cliErr
 }
 
-// wantErr checks the server's error; "" is none, at both ends.
+// wantErr checks the server's error. If the expected text is empty, neither end may report an error.
 func wantErr(t *testing.T, want string, srvErr, cliErr error) {
 	t.Helper()
 	switch {
@@ -244,7 +244,7 @@ func TestWhoIsLetIn(t *testing.T) {
 	}
 }
 
-// verifyBy lets a client trust b's servers.
+// verifyBy makes a client trust the servers whose certificates b has issued.
 func verifyBy(b *bench, c *tls.Config) *tls.Config {
 	c.RootCAs = x509.NewCertPool()
 	c.RootCAs.AddCert(b.ca)
@@ -309,7 +309,7 @@ func TestRevoked(t *testing.T) {
 	server, client := b.open(files).Server(), b.open(alice).Client()
 	client.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 	_, _, srvErr, cliErr := shake(t, server, client)
-	wantErr(t, "crl", srvErr, cliErr) // without a list all are refused
+	wantErr(t, "crl", srvErr, cliErr) // without a revocation list, all clients are rejected
 	resumed := false
 	for _, row := range []struct {
 		serials []int64
@@ -383,7 +383,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// names is a fake DNS resolver.
+// The names type is a fake DNS resolver.
 type names struct{ ptr, host map[string][]string }
 
 var errNoSuchHost = errors.New("no such host")

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// checkAllowed checks the other end's certificate against the allowed names, also for resumed
+// checkAllowed checks the other end's certificate against the allowed names. It also runs for resumed
 // sessions.
 func (s *Side) checkAllowed(cs tls.ConnectionState) error {
 	f := &s.o.Files
