@@ -13,7 +13,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// minClusterVersion is the oldest cluster that this release joins.
+// minClusterVersion is the oldest cluster version that this release can join.
 const minClusterVersion = "3.0.0"
 
 // compatible reports whether this release can join the cluster: at least one other member has a

@@ -37,8 +37,8 @@ type Plan struct {
 	Discovered bool
 }
 
-// Peers requests data from other members; *peerapi.Client implements it. url is one peer URL.
-// Only one goroutine calls it at a time.
+// Peers requests data from other members; *peerapi.Client implements it. The url argument is a single
+// peer URL. Only one goroutine calls a Peers at a time.
 type Peers interface {
 	Members(ctx context.Context, url string) ([]membership.Member, base.ClusterID, error)
 	Version(ctx context.Context, url string) (peerapi.Versions, error)
@@ -48,7 +48,7 @@ type Peers interface {
 // Deps are the external dependencies.
 type Deps struct {
 	Peers  Peers
-	Lookup config.Lookup // host name to addresses
+	Lookup config.Lookup // resolves a host name to addresses
 	// LookupSRV behaves like net.Resolver.LookupSRV.
 	LookupSRV func(ctx context.Context, service, proto, name string) (cname string, records []*net.SRV, err error)
 	// OpenRegistry connects to the discovery service. In production it is this package's OpenRegistry.
@@ -57,7 +57,7 @@ type Deps struct {
 	Logger       *zap.Logger
 }
 
-// Timeouts, the same as in etcd.
+// These timeouts are the same as etcd's.
 const (
 	// askNewTimeout limits a request to a member that may not be running yet.
 	askNewTimeout = time.Second
@@ -106,8 +106,8 @@ func (s *starter) token() string {
 	return s.cfg.Cluster.Token
 }
 
-// initial returns the initial cluster from the configuration or DNS. With a discovery service
-// it has only this member.
+// initial returns the initial cluster from the configuration or DNS. If a discovery service is used,
+// the result contains only this member.
 func (s *starter) initial(ctx context.Context) (config.InitialCluster, error) {
 	switch {
 	case s.discovers():
@@ -118,7 +118,7 @@ func (s *starter) initial(ctx context.Context) (config.InitialCluster, error) {
 	return config.ParseInitialCluster(s.cfg.Cluster.Initial)
 }
 
-// bootstrap plans a member of a new cluster.
+// bootstrap returns the Plan for a member of a new cluster.
 func (s *starter) bootstrap(ctx context.Context, initial config.InitialCluster) (Plan, error) {
 	if err := s.hasLocal(initial); err != nil {
 		return Plan{}, err

@@ -26,7 +26,7 @@ func TestKnownPlan(t *testing.T) {
 	}
 }
 
-// TestAllDecideAlike checks that all first members compute the same plan, sorted by ID.
+// TestAllDecideAlike checks that all initial members compute the same plan, with members sorted by ID.
 func TestAllDecideAlike(t *testing.T) {
 	const initial = " --initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380,b=http://10.0.1.2:2380,c=http://10.0.0.3:2380"
 	var plans []string

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Errors of the discovery service, with etcd's texts.
+// These errors are reported during discovery. Their texts match etcd's.
 var (
 	ErrInvalidURL   = errors.New("discovery: invalid peer URL")
 	ErrBadSizeKey   = errors.New("discovery: size key is bad")
@@ -104,11 +104,11 @@ type registrar struct {
 	*starter
 	registry  Registry
 	lg        *zap.Logger
-	root, own string // keys
+	root, own string // the key prefix for the token, and this member's key
 
-	size     int            // of the cluster
-	found    []Registration // members by create revision
-	revision int64          // revision of found
+	size     int            // expected number of members
+	found    []Registration // registered members, sorted by create revision
+	revision int64          // revision at which the found field was read
 	failures int            // consecutive failures
 }
 
@@ -145,8 +145,8 @@ func (m *registrar) run(ctx context.Context, self string) (config.InitialCluster
 	return ic, nil
 }
 
-// checkStatus reads size and members. It returns ErrFullCluster if the cluster is complete without
-// this member.
+// checkStatus reads the cluster size and the registered members. It returns ErrFullCluster if the
+// cluster is complete without this member.
 func (m *registrar) checkStatus(ctx context.Context) error {
 	if err := m.retry(ctx, "cluster status check", m.read); err != nil {
 		return err
@@ -223,7 +223,7 @@ func (m *registrar) wait(ctx context.Context) error {
 	return m.checkStatus(ctx)
 }
 
-// retry repeats step until the service responds.
+// retry calls the step function repeatedly until the service responds.
 func (m *registrar) retry(ctx context.Context, what string, step func(context.Context) error) error {
 	for {
 		asking, cancel := withTimeout(ctx, m.Clock, m.cfg.Discovery.RequestTimeout)

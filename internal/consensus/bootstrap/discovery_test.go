@@ -24,8 +24,8 @@ type fakeRegistry struct {
 	changed  chan struct{}  // closed at the next change
 	watches  int
 
-	failures int // number of calls that fail first
-	cutWatch int // number of watches that end at once
+	failures int // number of initial calls that fail
+	cutWatch int // number of watches that end immediately
 }
 
 const root = "/_etcd/registry/tok"
@@ -220,8 +220,8 @@ func TestDiscoveryLate(t *testing.T) {
 	}
 }
 
-// TestDiscoveryAgain checks that a member that was interrupted after its registration starts again and is
-// still part of the cluster, even if that is complete.
+// TestDiscoveryAgain checks that a member that was interrupted after registering can restart and is
+// still part of the cluster, even if the cluster is already full.
 func TestDiscoveryAgain(t *testing.T) {
 	const me = "http://10.0.0.9:1"
 	r := newRegistry("2")
@@ -326,8 +326,8 @@ func TestDiscoveryGivesUpWithContext(t *testing.T) {
 	}
 }
 
-// countingClock ends every pause at once and counts the backoff pauses. The timeouts of
-// requests, 5 s here, never end.
+// countingClock ends every pause immediately and counts the backoff pauses. Request timeouts, which
+// are 5 s here, never expire.
 type countingClock struct {
 	*fakeclock.Clock
 	pauses  []time.Duration

@@ -90,7 +90,7 @@ func records(table map[string][]*net.SRV) func(context.Context, string, string, 
 	}
 }
 
-// deps returns dependencies without other members. All waits end at once.
+// deps returns dependencies with no other members. All waits end immediately.
 func deps() Deps {
 	return Deps{
 		Peers: &fakePeers{}, Lookup: hosts(nil), LookupSRV: records(nil),
@@ -99,8 +99,8 @@ func deps() Deps {
 	}
 }
 
-// impatient is a clock on which short waits end at once, but advance the time. Longer waits end
-// when that time has passed.
+// impatient is a clock on which short waits end immediately and advance the time. Longer waits end
+// once the clock has advanced past their deadline.
 type impatient struct{ *fakeclock.Clock }
 
 func (c impatient) NewTimer(d time.Duration) clock.Timer {

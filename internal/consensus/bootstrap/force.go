@@ -18,15 +18,15 @@ import (
 // LoneLog is the state of a member that is to become a single-member cluster. ForceNewCluster does not modify it.
 type LoneLog struct {
 	MemberID  base.MemberID
-	HardState *raftpb.HardState // nil: none was written yet
+	HardState *raftpb.HardState // nil if none has been written yet
 	// Entries are the contiguous entries after Applied. Earlier entries may be included.
 	Entries []*raftpb.Entry
 	// Applied is the last applied index. It is committed, even if HardState has a lower commit
 	// index.
 	Applied     base.Index
 	AppliedTerm base.Term
-	// Members are the members at Applied. Removed reports whether this member was removed by
-	// then.
+	// Members are the cluster's members as of the Applied index. Removed reports whether this member
+	// had been removed by that index.
 	Members []membership.Member
 	Removed bool
 }
@@ -38,11 +38,10 @@ type ForcedLog struct {
 	// Kept are the unchanged entries of LoneLog: all of them, unless there is an uncommitted
 	// removal of this member.
 	Kept []*raftpb.Entry
-	// Appended are the entries after Kept. They and HardState must be durable before the member
-	// starts. They may override entries of LoneLog.
+	// Appended are the entries that follow Kept. These entries and HardState must be durable before the
+	// member starts. They may overwrite entries of LoneLog.
 	Appended []*raftpb.Entry
-	// Others are the other members, ascending by ID. Votes reports whether this member was a
-	// voter.
+	// Others are the other members, sorted by ID. Votes reports whether this member was a voter.
 	Others []membership.Member
 	Votes  bool
 }
@@ -63,8 +62,8 @@ const defaultPeerURL = "http://localhost:2380"
 // member that is not known to be committed becomes an empty entry.
 //
 // The member becomes a voter before the others are removed, because raft needs at least one
-// voter. A second call appends nothing. A member that was removed from the cluster is an error,
-// as its ID cannot be used again.
+// voter. A second call appends nothing. ForceNewCluster returns an error if the member was removed
+// from the cluster, because its ID cannot be used again.
 func ForceNewCluster(l LoneLog) (ForcedLog, error) {
 	term, commit := max(l.HardState.GetTerm(), uint64(l.AppliedTerm)), max(l.HardState.GetCommit(), uint64(l.Applied))
 	last := uint64(l.Applied)
@@ -116,7 +115,7 @@ func ForceNewCluster(l LoneLog) (ForcedLog, error) {
 	return f, nil
 }
 
-// removes reports whether an entry removes a member.
+// removes reports whether entry e removes the member with the given ID.
 func removes(e *raftpb.Entry, id base.MemberID) bool {
 	var cc raftpb.ConfChange
 	return e.GetType() == raftpb.EntryConfChange && proto.Unmarshal(e.Data, &cc) == nil &&
@@ -145,8 +144,8 @@ const (
 	removed
 )
 
-// membersAfter applies the configuration changes after Applied. It cannot know whether one will
-// be rejected when it is applied; removing a member again does no harm.
+// membersAfter returns the membership that results from the configuration changes after l.Applied. It
+// cannot know whether a change will be rejected when it is applied, but removing a member twice is harmless.
 func membersAfter(l LoneLog, entries []*raftpb.Entry) (others []membership.Member, own memberRole, err error) {
 	ids, urls := map[base.MemberID]memberRole{}, map[base.MemberID][]string{}
 	if l.Removed {

@@ -75,7 +75,7 @@ func TestForceNewCluster(t *testing.T) {
 	for _, row := range []struct {
 		name string
 		in   LoneLog
-		want string // term,vote,commit kept: what is appended
+		want string // "term,vote,commit kept N: appended entries"
 	}{
 		{"three members", LoneLog{MemberID: 1, HardState: hardState(7, 3, 12), Applied: 10, AppliedTerm: 6,
 			Entries: []*raftpb.Entry{entry(11, 7, nil), entry(12, 7, nil), entry(13, 7, nil)},
@@ -185,7 +185,7 @@ func TestCheckLost(t *testing.T) {
 	}
 }
 
-// syncedPeers is a fakePeers for several goroutines.
+// syncedPeers is a fakePeers that is safe for concurrent use.
 type syncedPeers struct {
 	*sync.Mutex
 	*fakePeers
@@ -224,8 +224,8 @@ func printForced(t *testing.T, f ForcedLog) string {
 	)
 }
 
-// checkAlone applies the log like a member: after the first voter there is always one, and at
-// the end this member is the only one.
+// checkAlone applies the log as a member would. It checks that there is always a voter once the first
+// has been added, and that this member is the only voter at the end.
 func checkAlone(t *testing.T, in LoneLog, f ForcedLog) {
 	t.Helper()
 	store := membership.NewStore(1)

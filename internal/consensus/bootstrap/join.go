@@ -15,8 +15,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// join plans a member that was added to a running cluster. The IDs come from the cluster; the
-// configuration only determines which member this one is.
+// join returns the Plan for a member that was added to a running cluster. The IDs come from the cluster;
+// the configuration only determines which of the cluster's members is the local member.
 func (s *starter) join(ctx context.Context, initial config.InitialCluster) (Plan, error) {
 	if err := s.hasLocal(initial); err != nil {
 		return Plan{}, err
@@ -105,8 +105,8 @@ func (s *starter) askMembers(
 	return nil, 0, errors.New("could not retrieve cluster information from the given URLs")
 }
 
-// matchMembers finds the configured member with the same peer URLs for each existing one. It
-// returns their names in the order of existing.
+// matchMembers finds, for each existing member, the configured member with the same peer URLs. It
+// returns the configured names in the order of the existing slice.
 func (s *starter) matchMembers(ctx context.Context, local, existing []membership.Member) ([]string, error) {
 	if len(local) != len(existing) {
 		return nil, errors.New("member count is unequal")
@@ -138,7 +138,7 @@ func (s *starter) matchMembers(ctx context.Context, local, existing []membership
 	return names, nil
 }
 
-// describe formats a cluster like etcd in its errors.
+// describe formats a cluster the way etcd does in its error messages.
 func describe(cluster base.ClusterID, ms []membership.Member) string {
 	parts := make([]string, len(ms))
 	for i, m := range ms {

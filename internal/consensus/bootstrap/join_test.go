@@ -14,7 +14,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// running is a cluster of two to which a third member was added.
+// running returns a two-member cluster to which a third member has been added.
 func running() *fakePeers {
 	ms := []membership.Member{
 		{ID: 1, PeerURLs: []string{"http://10.0.0.1:1"}, Name: "a", ClientURLs: []string{"http://c:1"}},
@@ -134,7 +134,8 @@ func TestCompatible(t *testing.T) {
 	}
 }
 
-// TestResolveRetries checks that a name server that starts late is retried once a second for thirty seconds.
+// TestResolveRetries checks that lookups are retried once a second for thirty seconds, in case the name
+// server starts late.
 func TestResolveRetries(t *testing.T) {
 	for _, row := range []struct {
 		failures int

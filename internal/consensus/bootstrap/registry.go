@@ -14,12 +14,12 @@ import (
 type Registry interface {
 	// Get reads one key. ok is false if it does not exist.
 	Get(ctx context.Context, key string) (value string, ok bool, err error)
-	// List reads the keys with a prefix, and returns the revision of the read.
+	// List reads the keys that have the given prefix, and returns the revision of the read.
 	List(ctx context.Context, prefix string) (entries []Registration, revision int64, err error)
 	// Put writes a key.
 	Put(ctx context.Context, key, value string) error
-	// Watch sends the puts with a prefix after a revision. It closes the channel when ctx ends
-	// or the watch fails.
+	// Watch sends the puts to keys with the given prefix that happen after the given revision. It closes
+	// the channel when ctx ends or the watch fails.
 	Watch(ctx context.Context, prefix string, after int64) <-chan []Registration
 	Close() error
 }

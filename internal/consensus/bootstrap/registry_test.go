@@ -19,10 +19,10 @@ import (
 	"keelson/internal/config"
 )
 
-// service runs the tests below with a running member instead of a fake server.
+// service, if set, makes the tests below use a running member instead of a fake server.
 var service = flag.String("service", "", "client URL of a fresh member to meet at")
 
-// tinyStore is the part of a member that a registry needs.
+// tinyStore implements the subset of the etcd API that a Registry uses.
 type tinyStore struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer

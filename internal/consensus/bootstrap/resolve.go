@@ -16,7 +16,7 @@ import (
 	"keelson/internal/config"
 )
 
-// withTimeout returns a context that ends after d by the given clock.
+// withTimeout returns a context that ends after duration d, as measured by the given clock.
 func withTimeout(ctx context.Context, c clock.Clock, d time.Duration) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	timer := c.NewTimer(d)
@@ -169,7 +169,7 @@ func (s *starter) resolve(ctx context.Context, u *url.URL) error {
 
 var errNoAddress = errors.New("no address")
 
-// lookup is Lookup, but returns an error if there is no address.
+// lookup is like Lookup, but returns an error if the host has no address.
 func (s *starter) lookup(ctx context.Context, host string) ([]string, error) {
 	addresses, err := s.Lookup(ctx, host)
 	if err == nil && len(addresses) == 0 {

@@ -62,8 +62,8 @@ func (s *starter) initialFromSRV(ctx context.Context) (config.InitialCluster, er
 	return initial, nil
 }
 
-// askSRV converts the records of one service to "name=url". next is the name of the next
-// unnamed member. Invalid records are an error only if there is no valid one.
+// askSRV converts the records of one service to "name=url" strings. The next argument points to the number
+// used to name the next unnamed member. Invalid records are an error only if no record is valid.
 func (s *starter) askSRV(ctx context.Context, scheme, service string, next *int) ([]string, error) {
 	own := map[string]url.URL{} // advertised URL by resolved host:port
 	for _, u := range s.cfg.Advertise.Peer {
@@ -114,7 +114,7 @@ func (s *starter) askSRV(ctx context.Context, scheme, service string, next *int)
 	return parts, nil
 }
 
-// addresses returns all resolved host:port of a name.
+// addresses resolves host and returns a host:port string for each of its addresses.
 func (s *starter) addresses(ctx context.Context, host, port string) ([]string, error) {
 	ips := []string{host}
 	if net.ParseIP(host) == nil {

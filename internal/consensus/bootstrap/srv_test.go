@@ -61,7 +61,7 @@ func TestSRV(t *testing.T) {
 	}
 }
 
-// TestSRVPlan checks that the cluster from DNS passes the same checks as a listed one.
+// TestSRVPlan checks that a cluster found in DNS goes through the same checks as --initial-cluster.
 func TestSRVPlan(t *testing.T) {
 	d := deps()
 	d.Lookup = hosts(map[string]string{"a": "10.0.0.1", "b": "10.0.0.2"})

@@ -10,11 +10,11 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Ask calls ask for each of the leader's peer URLs in turn until ask reports a final result, and
-// pauses after each round. If this member leads, ask is called with an empty URL.
+// Ask calls the ask function for each of the leader's peer URLs in turn until it reports a final result,
+// and pauses after each round. If this member is the leader, the function is called with an empty URL.
 //
-// When the leader changes, the context of ask is canceled and the new leader is asked at once,
-// because the old one may never respond.
+// When the leader changes, the context passed to the function is canceled and the new leader is asked
+// immediately, because the old leader may never respond.
 //
 // The errors match etcd's: ErrNoLeader if the request timeout expires while no leader is known,
 // ErrTimeout if it expires otherwise, and ErrCanceled if ctx is canceled.

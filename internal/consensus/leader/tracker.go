@@ -47,7 +47,7 @@ type Tracker struct {
 	end   context.CancelFunc
 	now   base.MemberID // 0 while no leader is known
 	last  base.MemberID // the most recent known leader
-	since time.Time     // when this member began to lead; zero while it does not
+	since time.Time     // when this member became the leader; zero if it is not the leader
 }
 
 // New returns a Tracker that knows of no leader yet.
@@ -105,7 +105,8 @@ func (t *Tracker) StateChanged(st replica.State) (appeared bool) {
 	return appeared
 }
 
-// note records the current leader. If the leadership moved to a different member, before is the previous leader.
+// note records the current leader. If the leadership moved to a different member, the second result is the
+// previous leader.
 func (t *Tracker) note(st replica.State) (appeared bool, before base.MemberID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,16 +132,16 @@ func (t *Tracker) note(st replica.State) (appeared bool, before base.MemberID) {
 const maxProofAge = time.Second
 
 // Confirm returns once a quorum is known to have followed this member at some time t0 that is at
-// most one election timeout before the call. A process that was paused finds its last proof too
-// old and asks again. Confirm does not wait for entries to be applied. It returns
-// ErrNotPrimaryLessor if this member does not lead.
+// most one election timeout before the call. If the process was paused, its last proof of leadership is
+// too old, so it asks the quorum again. Confirm does not wait for entries to be applied. It returns
+// ErrNotPrimaryLessor if this member is not the leader.
 //
-// That is enough to renew leases, no matter how the next leader is chosen. A renewal that was requested
-// before the call promises no more than
+// This guarantee is enough to renew leases, no matter how the next leader is chosen. A renewal that was
+// requested before the call promises that the lease lasts at most until
 //
 //	t0 + election timeout + TTL
 //
-// The next leader is elected after t0, and gives every lease from then on
+// The next leader is elected after t0, and from the time of its election gives every lease
 //
 //	election timeout + TTL            (lease.Lessor.Promote)
 //
@@ -169,7 +170,8 @@ func (t *Tracker) Confirm(ctx context.Context) error {
 	}
 }
 
-// Confirmed reports whether Confirm would succeed without waiting, given that this member leads in term.
+// Confirmed reports whether Confirm would succeed without waiting, assuming that this member is the leader in
+// the given term.
 func (t *Tracker) Confirmed(term base.Term) bool { return t.confirmedSince(term, t.oldestProof()) }
 
 func (t *Tracker) oldestProof() time.Time {
@@ -180,7 +182,7 @@ func (t *Tracker) confirmedSince(term base.Term, oldest time.Time) bool {
 	return t.onlyVoter() || t.Reads.Confirmed(term, oldest)
 }
 
-// onlyVoter reports whether this member leads and no other member can.
+// onlyVoter reports whether this member is the leader and no other member can become the leader.
 func (t *Tracker) onlyVoter() bool { return t.Replica.Alone() != replica.NotAlone }
 
 // Verify returns once this member has applied everything that the cluster had committed at the time
@@ -240,9 +242,9 @@ func (t *Tracker) CatchUp(ctx context.Context) error {
 	}
 }
 
-// TimeoutError returns the error for a proposal that was made at start and has timed out. The error
-// names the likely cause, if there is one: an election shortly after start may have lost the proposal,
-// or the other members were not connected.
+// TimeoutError returns the error for a proposal that was made at the given start time and has timed out.
+// The error names the likely cause, if one is known: an election shortly after the proposal may have
+// dropped it, or the other members were not connected.
 func (t *Tracker) TimeoutError(start time.Time) error {
 	since := t.Since()
 	if !since.IsZero() && start.After(since.Add(-2*t.ElectionTimeout)) && start.Before(since) {

@@ -35,7 +35,7 @@ func TestSince(t *testing.T) {
 	l := New(Config{ID: 9, Clock: clk})
 	for i, step := range []struct {
 		leader base.MemberID
-		since  int64 // 0 while it does not lead
+		since  int64 // 0 if the member is not the leader
 	}{{1, 0}, {9, 1002}, {9, 1002}, {0, 0}, {9, 1005}, {1, 0}} {
 		clk.Advance(time.Second)
 		l.note(replica.State{Leader: step.leader, IsLeader: step.leader == 9})
@@ -49,7 +49,7 @@ func TestSince(t *testing.T) {
 	}
 }
 
-// connections says since when the others are connected.
+// connections maps each of the other members to the time at which it connected.
 type connections map[base.MemberID]time.Time
 
 func (c connections) ActiveSince(id base.MemberID) (time.Time, bool) {

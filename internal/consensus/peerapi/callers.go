@@ -20,9 +20,9 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Without peer certificates, anyone can connect to the peer port. etcd has no request there that
-// simply returns stored data, and our own endpoints must not add one. They therefore verify each
-// request by calling back:
+// Without peer certificates, anyone can connect to the peer port. None of etcd's endpoints on that port
+// simply returns stored data, and Keelson must not expose data there either. Keelson's own endpoints
+// therefore verify each request by calling back:
 //
 //	caller                                            receiver
 //	request with its ID and a new nonce   ------->
@@ -56,7 +56,7 @@ type Calls struct {
 	pending map[string]bool // by callID; one entry for each request in progress
 }
 
-// NewCalls returns Calls that derive their nonces from secret, which must be random.
+// NewCalls returns a Calls that derives its nonces from the given secret, which must be random.
 func NewCalls(secret [32]byte) *Calls { return &Calls{secret: secret, pending: map[string]bool{}} }
 
 // callID identifies a request without revealing its nonce.
@@ -66,7 +66,7 @@ func callID(r *http.Request) string {
 }
 
 // Transport returns a client whose requests to Keelson's own endpoints can be verified as coming
-// from the member id. Other requests pass through unchanged.
+// from the member with the given ID. Other requests pass through unchanged.
 func (c *Calls) Transport(next http.RoundTripper, id base.MemberID) http.RoundTripper {
 	return callTransport{calls: c, next: next, id: id}
 }
@@ -130,7 +130,7 @@ type Verifier struct {
 	nextLog time.Time
 }
 
-// MemberHandler serves a request that is known to come from the member caller.
+// MemberHandler serves a request whose sender has been verified. The caller argument is the sending member.
 type MemberHandler func(w http.ResponseWriter, r *http.Request, caller membership.Member)
 
 // Guard returns a handler that passes on only verified requests.
@@ -147,7 +147,7 @@ func (v *Verifier) Guard(next MemberHandler) http.Handler {
 }
 
 // Hide returns a handler that responds as etcd does, with 404, to requests that were not sent by
-// Calls.Transport. That proves nothing about the other requests: next must call Verify.
+// Calls.Transport. Requests that get through are not yet verified, so the next handler must call Verify.
 func (v *Verifier) Hide(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(headerNonce) == "" {
@@ -159,7 +159,7 @@ func (v *Verifier) Hide(next http.Handler) http.Handler {
 	})
 }
 
-// Verify returns the member id if it is a current member and confirms that it sent r.
+// Verify returns the member with the given ID if it is a current member and confirms that it sent r.
 func (v *Verifier) Verify(r *http.Request, id base.MemberID) (membership.Member, error) {
 	caller, ok := v.Members.Get(id)
 	var err error

@@ -16,7 +16,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// hosts is a network in memory: it passes each request to the handler of its host.
+// hosts is an in-memory network that passes each request to the handler for the request's host.
 type hosts map[string]http.Handler
 
 func (h hosts) RoundTrip(r *http.Request) (*http.Response, error) {

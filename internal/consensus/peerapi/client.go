@@ -206,7 +206,7 @@ func (c *Client) get(ctx context.Context, url string, limit int64) (*reply, erro
 	return r, err
 }
 
-// send makes one request and reads up to limit bytes of the response. It calls the RoundTripper
+// send makes one request and reads the response body, up to the given limit in bytes. It calls the RoundTripper
 // directly, so that redirects are not followed.
 func (c *Client) send(
 	ctx context.Context,

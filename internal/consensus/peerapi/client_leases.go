@@ -33,8 +33,8 @@ func (c *Client) RenewLease(ctx context.Context, url string, id base.LeaseID) (t
 	return resp.TTL, nil
 }
 
-// LeaseTimeToLive asks the leader for the remaining time of a lease, with the
-// keys attached to it if keys is set. It returns the same errors as RenewLease.
+// LeaseTimeToLive asks the leader for the remaining time of a lease. If the keys argument is true, the
+// reply also lists the attached keys. It returns the same errors as RenewLease.
 func (c *Client) LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (LeaseTTLReply, error) {
 	body, err := wrap(&pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: keys})
 	if err != nil {

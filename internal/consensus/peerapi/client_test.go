@@ -18,7 +18,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// serve starts a server for the length of the test and returns a client for it.
+// serve starts a server for the duration of the test and returns a client for it.
 func serve(t *testing.T, h http.Handler) (*Client, string) {
 	t.Helper()
 	server := httptest.NewServer(h)
@@ -215,7 +215,7 @@ func TestNoAnswer(t *testing.T) {
 			c, url := serve(t, host)
 			for what, ask := range asks(c) {
 				if name == "oversized" && (what == "ttl" || what == "record") {
-					continue // 100 MiB and more; the code that bounds it is the same
+					continue // would need over 100 MiB, and the same code enforces the limit
 				}
 				if err := ask(t.Context(), url); err == nil || isPeerError(err) {
 					t.Errorf("%s: %v", what, err)

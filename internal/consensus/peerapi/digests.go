@@ -12,15 +12,15 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// ErrNoDigests means that a member has no digests: it is etcd or an old release, or has turned
-// them off.
+// ErrNoDigests means that a member has no digests, because it runs etcd or an old release, or has
+// digests disabled.
 var ErrNoDigests = errors.New("the member has no digests")
 
-// errOtherRelease means that digests must not be compared: a release may correct how entries are
-// applied.
+// errOtherRelease means that digests must not be compared because the member runs a different release,
+// which may have fixed how entries are applied.
 var errOtherRelease = errors.New("the member runs a different release")
 
-// DigestsHandler sends the latest digests. They are checksums, so requests are not logged.
+// DigestsHandler serves the latest digests. Digests are only checksums, so requests are not logged.
 func DigestsHandler(local Local) MemberHandler { return (&handler{local: local}).digests }
 
 func (h *handler) digests(w http.ResponseWriter, r *http.Request, _ membership.Member) {

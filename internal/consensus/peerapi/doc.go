@@ -4,7 +4,7 @@
 // statuses, headers, texts and encodings match etcd 3.7, because the other member may be etcd.
 //
 //	GET  /version                  versions of this member
-//	GET  /members                  the members as this one knows them
+//	GET  /members                  this member's view of the member list
 //	POST /members/promote/<id>     make a learner a voter (id in decimal)
 //	GET  /members/hashkv           hash of the key space at a revision
 //	POST /leases                   renew a lease (protobuf)

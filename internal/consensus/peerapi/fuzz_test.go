@@ -62,7 +62,7 @@ func FuzzHashKV(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var req hashRequest
-		_ = json.Unmarshal(b, &req) // must not panic; what it is does not matter
+		_ = json.Unmarshal(b, &req) // must not panic; the result does not matter
 		h, err := decodeHash(b)
 		if err != nil {
 			return
@@ -87,7 +87,7 @@ func FuzzLeases(f *testing.F) {
 	f.Add([]byte("\x0b\x0c\x0a\x00"))
 	f.Add([]byte(strings.Repeat("\x0a\x00", 1000)))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		// A message without fields takes every valid encoding.
+		// A message type without fields accepts every valid encoding.
 		if _, ok := unwrap(b); ok && proto.Unmarshal(b, &pb.AuthEnableRequest{}) != nil {
 			t.Fatalf("%x accepted", b)
 		}

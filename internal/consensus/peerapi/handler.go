@@ -17,8 +17,8 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// NewHandler returns the handler for the peer port. It serves this package's endpoints from local, and
-// passes /raft and the paths below it to raft, which may be nil. Other paths get a 404.
+// NewHandler returns the handler for the peer port. It serves this package's endpoints using the given Local,
+// and passes /raft and the paths below it to the raft handler, which may be nil. Other paths get a 404.
 func NewHandler(local Local, raft http.Handler, lg *zap.Logger) http.Handler {
 	h := &handler{local: local, lg: lg}
 	mux := http.NewServeMux()
@@ -64,7 +64,7 @@ func send(w http.ResponseWriter, contentType string, body []byte) {
 	_, _ = w.Write(body)
 }
 
-// encode returns JSON of a value that can always be encoded.
+// encode returns the JSON encoding of v, which must be a value that can always be encoded.
 func encode(v any) []byte {
 	b, err := json.Marshal(v)
 	if err != nil {
@@ -91,7 +91,7 @@ func (h *handler) members(w http.ResponseWriter, _ *http.Request) {
 	sendMembers(w, h.local.Members())
 }
 
-// sendMembers writes a list like etcd: with a newline, and "null" for no members.
+// sendMembers writes a member list as etcd does: with a trailing newline, and as "null" if it is empty.
 func sendMembers(w http.ResponseWriter, ms []membership.Member) {
 	if len(ms) == 0 {
 		ms = nil

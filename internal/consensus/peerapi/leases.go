@@ -14,12 +14,12 @@ import (
 	"keelson/internal/base/wire"
 )
 
-// leaseCall handles an encoded request. errBadRequest means that it cannot be decoded.
+// leaseCall handles an encoded request. It returns errBadRequest if the request cannot be decoded.
 type leaseCall func(ctx context.Context, body []byte) (resp []byte, err error)
 
 var errBadRequest = errors.New("error unmarshalling request")
 
-// lease serves the two lease paths. Like etcd it accepts any method.
+// lease returns the handler for one of the two lease paths. It rejects methods other than POST.
 func (h *handler) lease(call leaseCall) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPost {
@@ -84,8 +84,7 @@ func (h *handler) timeToLive(ctx context.Context, body []byte) ([]byte, error) {
 	})
 }
 
-// LeaseInternalRequest and LeaseInternalResponse of etcd hold one message each,
-// as field 1.
+// etcd's LeaseInternalRequest and LeaseInternalResponse each wrap a single message in field 1:
 //
 //	| 0a | length | LeaseTimeToLive{Request,Response} |
 const wrapped = 1
@@ -108,7 +107,7 @@ func unwrap(b []byte) (inner []byte, ok bool) {
 		case !ok:
 			inner, ok = piece, true
 		default:
-			inner = append(inner, piece...) // never into b: the capacity is cut
+			inner = append(inner, piece...) // never writes into b, because the slice has no spare capacity
 		}
 	})
 	return inner, ok && err == nil

@@ -8,8 +8,9 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// Local is this member, as the handler sees it. Its methods are called concurrently and may block. They must
-// enforce their own time limits, because ctx ends only when the client disconnects. Results are not modified.
+// Local is the handler's interface to the local member. Its methods are called concurrently and may block. They
+// must enforce their own time limits, because ctx ends only when the client disconnects. The handler does not
+// modify the results.
 type Local interface {
 	ClusterID() base.ClusterID
 	// Members returns the known members by ascending ID.
@@ -17,16 +18,16 @@ type Local interface {
 	// Versions returns the versions of the server, the cluster and the storage. The last two are
 	// empty until known.
 	Versions() (server, cluster, storage string)
-	// PromoteMember makes a learner a voter, on the leader or through it. token is the client's,
-	// empty for none. errs.ErrMemberNotFound, ErrMemberNotLearner and ErrLearnerNotReady are passed
-	// to the other member.
+	// PromoteMember makes a learner a voter, forwarding the request to the leader if necessary. The token
+	// argument is the client's auth token, or empty if there is none. errs.ErrMemberNotFound,
+	// ErrMemberNotLearner and ErrLearnerNotReady are passed to the other member.
 	PromoteMember(ctx context.Context, id uint64, token string) ([]membership.Member, error)
 	// HashKV hashes the key space at rev, or at the current revision if rev is 0. errs.ErrCompacted and
 	// ErrFutureRev are passed to the other member.
 	HashKV(ctx context.Context, rev int64) (HashKVReply, error)
 	// RenewLeaseHere renews a lease if this member leads. It never asks another member.
-	// errs.ErrLeaseNotFound, ErrNotPrimaryLessor and ErrTimeoutWaitAppliedIndex (more than a second
-	// behind) are passed on.
+	// errs.ErrLeaseNotFound, ErrNotPrimaryLessor and ErrTimeoutWaitAppliedIndex (this member is more than a
+	// second behind) are passed to the other member.
 	RenewLeaseHere(ctx context.Context, id base.LeaseID) (ttl int64, err error)
 	// RenewLeasesHere renews up to MaxRenewals leases if this member leads. It returns a result for
 	// each: the TTL in seconds, RenewalNotFound or RenewalPending.
@@ -38,7 +39,7 @@ type Local interface {
 	Record(rev base.Revision) ([]byte, error)
 	// Digests returns the latest digests.
 	Digests(ctx context.Context) (DigestReply, error)
-	// DowngradeEnabled reports whether a downgrade is in progress, by a linearizable read.
+	// DowngradeEnabled reports whether a downgrade is in progress, using a linearizable read.
 	DowngradeEnabled(ctx context.Context) (bool, error)
 }
 
@@ -62,7 +63,8 @@ type DigestReply struct {
 	// Outvoted is set while the member has withdrawn because a majority has another digest.
 	Outvoted bool `json:"outvoted,omitempty"`
 	// Copied is set if the member got its data or its digest from another member and has not matched
-	// all members since. Its vote then counts only against the members in Agreed, which it has matched.
+	// all members since. In that case its vote counts only against the members that it has matched, which
+	// are listed in Agreed.
 	Copied bool            `json:"copied,omitempty"`
 	Agreed []base.MemberID `json:"agreed,omitempty"`
 }
@@ -71,7 +73,8 @@ type DigestReply struct {
 type Digest struct {
 	Index base.Index `json:"index"`
 	Sum   uint64     `json:"sum"`
-	// Since is the entry after which Sum was 0. Digests are comparable only if their Since is equal.
+	// Since is the index of the entry after which Sum was 0. Two digests are comparable only if their Since
+	// fields are equal.
 	Since base.Index `json:"since,omitempty"`
 }
 
@@ -88,7 +91,7 @@ type Versions struct {
 	Server  string `json:"etcdserver"`
 	Cluster string `json:"etcdcluster"` // "not_decided" until known
 	Storage string `json:"storage"`     // "unknown" until known
-	// FirstRevision is from HeaderFirstRevision, 0 if not known.
+	// FirstRevision is the value of the HeaderFirstRevision header, or 0 if unknown.
 	FirstRevision int64 `json:"-"`
 }
 
@@ -123,13 +126,13 @@ const HeaderFirstRevision = "X-Keelson-First-Revision"
 
 const headerClusterID = "X-Etcd-Cluster-ID"
 
-// Limits of bodies, in bytes.
+// Size limits for request and response bodies, in bytes.
 const (
 	maxRequestBytes = 64 << 10
 	maxSmallReply   = 64 << 10
-	maxMembersReply = 1 << 20 // thousands of members; decoded some 30 times as large
+	maxMembersReply = 1 << 20 // enough for thousands of members; about 30 times larger once decoded
 	maxRecordReply  = revlog.MaxEncodedBytes
-	maxLeaseReply   = 100 << 20 // etcd's: a lease may have any number of keys
+	maxLeaseReply   = 100 << 20 // etcd's limit; a lease may have any number of keys
 )
 
 // Error texts that etcd members match. They must not change.

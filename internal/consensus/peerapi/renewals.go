@@ -52,8 +52,8 @@ func (h *handler) renewals(w http.ResponseWriter, r *http.Request) {
 	send(w, binaryType, encodeNumbers(ttls))
 }
 
-// RenewLeases asks the leader to renew 1 to MaxRenewals leases. It returns a result for each: the TTL
-// in seconds, RenewalNotFound or RenewalPending. After ErrNoBatches, use RenewLease.
+// RenewLeases asks the leader to renew 1 to MaxRenewals leases. It returns a result for each lease: the TTL
+// in seconds, RenewalNotFound or RenewalPending. If it returns ErrNoBatches, use RenewLease instead.
 func (c *Client) RenewLeases(ctx context.Context, url string, ids []base.LeaseID) ([]int64, error) {
 	r, err := c.postIdempotent(ctx, url+pathRenewals, binaryType, encodeNumbers(ids), maxSmallReply)
 	switch {

@@ -25,9 +25,9 @@ import (
 )
 
 // record makes the test record the expected responses from etcd. It needs a single-member cluster
-// whose peer URL is http://127.0.0.1:21380, client URL http://127.0.0.1:21379,
-// name default, with a lease 7 of 600 s just granted, keys a and b (value 1) on
-// it, compacted at 2.
+// with the peer URL http://127.0.0.1:21380, the client URL http://127.0.0.1:21379 and the name
+// "default". Lease 7 must have just been granted with a TTL of 600 s, the keys "a" and "b" (value "1")
+// must be attached to it, and the store must be compacted at revision 2.
 var record = flag.String("record", "", "host:port of the peer URL of an etcd to record the expected responses from")
 
 // The member that the transcript was recorded from.
@@ -173,7 +173,7 @@ func TestTranscript(t *testing.T) {
 			t.Fatalf("the transcript does not have %q next: record it again", line)
 		}
 		got := fmt.Sprintf("%q", exchange(t, server.Listener.Addr().String(), line))
-		if strings.Contains(line, pathVersion) { // etcd has all but this
+		if strings.Contains(line, pathVersion) { // the only header that etcd does not send
 			got = strings.Replace(got, config.VersionHeader+": "+config.KeelsonVersion+`\r\n`, "", 1)
 		}
 		if got != sc.Text() {

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// activity tracks since when a peer has been reachable. As in etcd, a single failure makes it inactive.
+// activity tracks how long a peer has been reachable. As in etcd, a single failure makes the peer inactive.
 type activity struct {
 	id      base.MemberID
 	clock   clock.Clock
@@ -54,7 +54,7 @@ func (a *activity) failed(err error) {
 		zap.Stringer("peer-id", a.id), zap.String("peer-name", a.name(a.id)), zap.Error(err))
 }
 
-// end makes a removed peer inactive for good.
+// end marks a removed peer as permanently inactive.
 func (a *activity) end() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -64,15 +64,15 @@ func (a *activity) end() {
 	a.mu.active, a.mu.gone = false, true
 }
 
-// activeSince returns since when the peer is active.
+// activeSince returns the time at which the peer became active, and whether it is active now.
 func (a *activity) activeSince() (time.Time, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.mu.since, a.mu.active
 }
 
-// logGate rate-limits log lines to one per text and interval, because a misconfigured peer may repeat
-// the same request ten times a second.
+// logGate allows each distinct log message at most once per logInterval, because a misconfigured peer may
+// repeat the same request ten times a second.
 type logGate struct {
 	clock clock.Clock
 	mu    struct {

@@ -10,8 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// BenchmarkStream sends MsgApp with one entry each from one member to another
-// over the loopback and waits until all have arrived.
+// BenchmarkStream sends single-entry MsgApp messages from one member to another
+// over the loopback interface and waits until all have arrived.
 func BenchmarkStream(b *testing.B) {
 	for _, size := range []int{100, 1 << 10, 64 << 10} {
 		b.Run(fmt.Sprint(size), func(b *testing.B) {
@@ -21,7 +21,7 @@ func BenchmarkStream(b *testing.B) {
 			b.SetBytes(int64(size))
 			b.ReportAllocs()
 			b.ResetTimer()
-			const window = 256 // as raft limits what is under way
+			const window = 256 // raft also limits the number of messages in flight
 			for i := 0; i < b.N; i += window {
 				n := min(window, b.N-i)
 				for j := range n {

@@ -52,7 +52,7 @@ func (t *Transport) check(m *pb.Message) error {
 	case pb.MsgApp:
 		err = checkOrder(m)
 	case pb.MsgHeartbeatResp:
-		// The leader decodes a number from this context, which echoes the one that it sent.
+		// The leader decodes a number from this context, which echoes the context of the leader's heartbeat.
 		if n := len(m.Context); n > 0 && n < 8 {
 			err = fmt.Errorf("%w: a heartbeat response with %d bytes of context", errInvalidMessage, n)
 		}
@@ -67,7 +67,7 @@ func (t *Transport) check(m *pb.Message) error {
 	return err
 }
 
-// addressed checks sender and receiver, and that the transport is not stopped.
+// addressed checks the sender and receiver of m, and that the transport has not been stopped.
 func (t *Transport) addressed(m *pb.Message) error {
 	switch {
 	case t.ctx.Err() != nil:

@@ -14,7 +14,7 @@ import (
 type chunkConn struct {
 	net.Conn
 	timeout time.Duration
-	done    atomic.Bool // closed, from either end
+	done    atomic.Bool // set once either end has closed the connection
 }
 
 const (
@@ -37,7 +37,7 @@ func (c *chunkConn) startResponse(h http.Header, now time.Time) error {
 	return c.writeAll([]byte(b.String()))
 }
 
-// newBatch prepares buf for frames. writeBatch sends what was appended.
+// newBatch resets buf so that frames can be appended to it. Call writeBatch to send them.
 func newBatch(buf []byte) []byte { return append(buf[:0], "00000000\r\n"...) }
 
 // writeBatch sends the frames in buf as one chunk and returns buf.
@@ -51,7 +51,8 @@ func (c *chunkConn) writeBatch(buf []byte) ([]byte, error) {
 	return buf, c.writeAll(buf)
 }
 
-// writeAll writes b in pieces, each with its own deadline, so a large batch may take long as long as it progresses.
+// writeAll writes b in pieces, each with its own deadline, so that a large batch does not time out while it is
+// making progress.
 func (c *chunkConn) writeAll(b []byte) error {
 	for len(b) > 0 {
 		n := min(len(b), pieceBytes)
@@ -66,7 +67,7 @@ func (c *chunkConn) writeAll(b []byte) error {
 	return nil
 }
 
-// shortenDeadline ends a write in progress soon, because a new connection replaces this one.
+// shortenDeadline makes a write in progress time out soon, because this connection is being replaced.
 func (c *chunkConn) shortenDeadline() {
 	// An error means that the connection is closed.
 	_ = c.SetWriteDeadline(deadline(100 * time.Millisecond))

@@ -23,14 +23,15 @@ type Config struct {
 	// restored one, and 0 if unknown. Members with a different value are rejected as if they belonged
 	// to another cluster.
 	FirstRevision int64
-	// Formerly is the lost cluster from which this one was recovered, or 0, and Recovered is the time of the
-	// recovery. Members of the lost cluster are notified and call their own Outlived, which must not block.
+	// Formerly is the ID of the lost cluster from which this cluster was recovered, or 0, and Recovered is the
+	// time of the recovery. Members of the lost cluster are notified and call their own Outlived function, which
+	// must not block.
 	Formerly  base.ClusterID
 	Recovered string
 	Outlived  func(recovered string) // may be nil
 
-	URLs    []string // own advertised peer URLs
-	Version string   // of etcd, as major.minor.patch
+	URLs    []string // this member's advertised peer URLs
+	Version string   // the etcd version, as major.minor.patch
 
 	Raft      Raft
 	Snapshots Snapshots
@@ -46,8 +47,8 @@ type Config struct {
 	ReadTimeout  time.Duration // how long a stream or a body may be silent; default 5s
 	WriteTimeout time.Duration // how long writing up to 256 KiB may take; default 5s
 
-	// TLS is for https peers, nil for http ones. It must not offer ALPN protocols: etcd's listener
-	// negotiates h2 and then does not support it.
+	// TLS is the client configuration for https peers, or nil if peers use http. It must not offer ALPN
+	// protocols, because etcd's listener negotiates h2 but does not support it.
 	TLS *tls.Config
 	// DialContext opens connections. If it is nil, a net.Dialer with keepalives is used.
 	DialContext func(ctx context.Context, network, address string) (net.Conn, error)
@@ -72,9 +73,9 @@ type Raft interface {
 
 // Snapshots stores snapshots from other members.
 type Snapshots interface {
-	// Receive reads body to its end and returns when the snapshot is durable. The caller then steps m
-	// into raft. An incomplete body ends with an error other than io.EOF. ctx ends with the
-	// connection, with Stop, and when the leader of a later term sends a snapshot.
+	// Receive reads the body to its end and returns when the snapshot is durable. The caller then steps m
+	// into raft. An incomplete body ends with an error other than io.EOF. The context is canceled when the
+	// connection closes, when Stop is called, or when the leader of a later term sends a snapshot.
 	Receive(ctx context.Context, m *pb.Message, format string, body io.Reader) error
 }
 
@@ -82,11 +83,11 @@ type Snapshots interface {
 const (
 	// FormatDB is etcd's format, a bbolt file.
 	FormatDB = ""
-	// FormatRecords is a stream of records, for our own members only.
+	// FormatRecords is a stream of records, which only Keelson members understand.
 	FormatRecords = "keelson-records-1"
 )
 
-// Metrics counts for the etcd_network_* metrics. Methods are called from many goroutines and must
+// Metrics records the etcd_network_* metrics. Methods are called from many goroutines and must
 // not block.
 type Metrics interface {
 	// PeerActive reports that the peer became active or inactive.
@@ -99,7 +100,7 @@ type Metrics interface {
 	RoundTrip(to base.MemberID, took time.Duration)
 	// SnapshotSending adds delta to the number of snapshots being sent.
 	SnapshotSending(to base.MemberID, delta int)
-	// SnapshotSent reports the end of one. took is valid if ok.
+	// SnapshotSent reports that sending a snapshot has finished. The duration is valid only if ok is true.
 	SnapshotSent(to base.MemberID, took time.Duration, ok bool)
 	SnapshotReceiving(from base.MemberID, delta int)
 	SnapshotReceived(from base.MemberID, took time.Duration, ok bool)

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/testing/ports"
 )
 
-// shortTimeout replaces the five seconds where a test is about reaching them.
+// shortTimeout replaces the default five-second timeouts in tests that wait for them to expire.
 const shortTimeout = 150 * time.Millisecond
 
 // dialRaw connects to a member without an HTTP client.
@@ -76,8 +76,8 @@ func streamDecoder(kind streamKind, resp *http.Response) *decoder {
 // deadURL is a URL without a listener.
 func deadURL(t testing.TB) string { return "http://" + ports.Address(t) }
 
-// TestReplacedConnection checks that a new GET takes over, the old response ends cleanly, and what follows
-// starts with a full message again.
+// TestReplacedConnection checks that a new GET takes over, that the old response ends cleanly, and that the
+// new connection starts with a full message.
 func TestReplacedConnection(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.AddPeer(1, []string{deadURL(t)})
@@ -109,7 +109,7 @@ func TestReplacedConnection(t *testing.T) {
 		t.Errorf("got %v", m)
 	}
 	n.raft.until(t, "raft to hear of it", func() bool { return len(n.raft.unreachable) > 0 })
-	// Without the MsgApp stream, MsgApp goes to the other one, and then to none.
+	// Without the MsgApp stream, MsgApp uses the message stream. After that, no stream is left.
 	conn, other := rawStream(t, n, messageStream)
 	eventually(t, "the writer", func() bool { return n.peer(1).streams[messageStream].writing.Load() != nil })
 	secondConn.Close()
@@ -167,7 +167,7 @@ func TestPipelineWithoutStreams(t *testing.T) {
 	if since, ok := a.ActiveSince(2); ok && since.IsZero() {
 		t.Error("active since never")
 	}
-	// Unknown members, 0, and a snapshot without its state.
+	// Send to an unknown member and to member 0, and send a snapshot message without its data.
 	a.Send([]*pb.Message{heartbeat(1, 99, 1), heartbeat(1, 0, 1), snapshotMessage(1, 2, 9)})
 	if len(a.raft.snapshots) != 1 || a.raft.snapshots[0] != "2 false" {
 		t.Errorf("snapshots: %v", a.raft.snapshots)
@@ -250,7 +250,7 @@ func silentServer(t testing.TB, version string) (url string, dials *atomic.Int64
 	return s.URL, dials
 }
 
-// TestSilentStream checks that a stream on which nothing arrives is given up and dialed again.
+// TestSilentStream checks that a stream on which nothing arrives is closed and redialed.
 func TestSilentStream(t *testing.T) {
 	url, dials := silentServer(t, "3.7.1")
 	n := newNode(t, 2, func(c *Config) { c.ReadTimeout = shortTimeout })
@@ -259,7 +259,7 @@ func TestSilentStream(t *testing.T) {
 	if !n.logged("lost TCP streaming connection with remote peer") {
 		t.Error("the loss was not logged")
 	}
-	n.RemovePeer(1) // or the server waits for its connections
+	n.RemovePeer(1) // otherwise the server would wait for its connections to close
 }
 
 // TestStrangeVersion checks that a server without a valid version gets no streams, and that this does
@@ -338,7 +338,7 @@ func TestRedialsAreLimited(t *testing.T) {
 		}
 	})
 	n.AddPeer(1, []string{"http://127.0.0.1:1"})
-	// Two writers' beats, two probers with two timers each, two readers.
+	// The timers belong to two writers (heartbeats), two probers (two timers each) and two readers.
 	for range 5 {
 		<-dialled
 		<-dialled

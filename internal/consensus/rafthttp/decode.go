@@ -23,7 +23,7 @@ const (
 	messageLimit = 512 << 20
 	// envelopeLimit is etcd's limit for the message before a snapshot.
 	envelopeLimit = 64 << 20
-	// firstRead is the memory allocated for an announced length before its bytes arrive.
+	// firstRead is how much memory is allocated for a message of an announced length before its bytes arrive.
 	firstRead = 256 << 10
 	// keptBuffer is the largest buffer that a stream keeps.
 	keptBuffer = 1 << 20
@@ -42,15 +42,15 @@ var (
 	errStray      = errors.New("message of a type that this stream does not carry")
 )
 
-// allowance counts the bytes that readers hold before raft has them.
+// allowance counts the bytes that readers have buffered but not yet handed to raft.
 type allowance struct {
 	used atomic.Int64
-	// If others is not 0, a reader gets no more than firstRead while the other readers together hold more
-	// than this many bytes. As a result, only one very large message is read at a time.
+	// If the others field is not 0, a reader gets no more than firstRead bytes while the other readers together
+	// hold more than this many bytes. As a result, only one very large message is read at a time.
 	others int64
 }
 
-// take adds n bytes to taken, which is what one reader holds.
+// take charges n bytes to the allowance and adds them to *taken, the total that one reader holds.
 func (a *allowance) take(n int, taken *int) error {
 	all, mine := a.used.Add(int64(n)), int64(*taken+n)
 	if all > readingLimit || a.others > 0 && mine > firstRead && all-mine > a.others {
@@ -64,7 +64,7 @@ func (a *allowance) take(n int, taken *int) error {
 func (a *allowance) give(n int) { a.used.Add(int64(-n)) }
 
 // readExactly reads n bytes, into buf if that is large enough. It allocates as bytes arrive rather than
-// trusting n. The memory is charged to the allowance and added to taken.
+// trusting n. The memory is charged to the allowance and added to *taken.
 func readExactly(r io.Reader, buf []byte, n uint64, a *allowance, taken *int) ([]byte, error) {
 	buf = buf[:0]
 	for {
@@ -86,8 +86,8 @@ func readExactly(r io.Reader, buf []byte, n uint64, a *allowance, taken *int) ([
 	}
 }
 
-// grown returns a copy of b with a capacity of size. It copies in pieces: the runtime cannot
-// interrupt a copy, and a garbage collection stops all other goroutines until it can.
+// grown returns a copy of b with the given capacity. It copies in pieces because the runtime cannot
+// preempt a copy, and a garbage collection would stall all other goroutines until the copy finished.
 func grown(b []byte, size int) []byte {
 	out := make([]byte, 0, size)
 	for piece := range slices.Chunk(b, keptBuffer) {
@@ -116,7 +116,7 @@ type decoder struct {
 	at     position
 	memory *allowance
 	head   [8]byte // the number being read
-	buf    []byte  // for messages, which copy their bytes
+	buf    []byte  // reused between messages, because unmarshaling copies the bytes
 }
 
 // next returns the next message (nil for a link heartbeat) and the size of its frame. It returns io.EOF
@@ -234,8 +234,8 @@ func (d *decoder) entries() (*pb.Message, int, error) {
 	return m, total, nil
 }
 
-// entry reads a length-prefixed entry, which keeps the bytes that were read. remaining is how many more
-// bytes the message may use.
+// entry reads a length-prefixed entry. The entry retains the buffer that it was read into. The remaining
+// argument is how many more bytes the message may use.
 func (d *decoder) entry(remaining int, taken *int) (*pb.Entry, int, error) {
 	n, err := d.number(false)
 	if err != nil {

@@ -9,18 +9,18 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// idleLimit is how long a connection is kept for its next POST: less than the five seconds after
-// which etcd closes it, more than the four between probes.
+// idleLimit is how long an idle connection is kept for the next POST. It is shorter than the five seconds
+// after which etcd closes the connection, and longer than the four seconds between probes.
 const idleLimit = 4500 * time.Millisecond
 
 // wireBuffer is the buffer size of outgoing connections.
 const wireBuffer = 64 << 10
 
-// guardedConn sets a deadline for each write, and for each read if read is not 0. Deadlines use the
-// real clock.
+// guardedConn sets a deadline for each write, and for each read if the read field is not 0. Deadlines use
+// the real clock.
 type guardedConn struct {
 	net.Conn
-	read, write time.Duration // 0: none
+	read, write time.Duration // 0 means no deadline
 }
 
 func (c guardedConn) Read(b []byte) (int, error) {
@@ -69,8 +69,8 @@ func (t tripper) closeIdle() {
 
 type dialFunc = func(ctx context.Context, network, address string) (net.Conn, error)
 
-// dialUntil makes dial give up when life ends. net/http goes on dialing after the request that asked
-// for the connection has been canceled, so a dial could otherwise outlive the Transport.
+// dialUntil wraps a dial function so that it gives up when the given context ends. net/http keeps dialing after
+// the request that needed the connection has been canceled, so a dial could otherwise outlive the Transport.
 func dialUntil(life context.Context, dial dialFunc) dialFunc {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithCancel(ctx)
@@ -109,8 +109,8 @@ func newRequestTripper(cfg Config) tripper {
 // cannot be repeated when a kept connection turns out to be closed.
 func newSnapshotTripper(cfg Config) tripper { return newTripper(cfg, 0, 0) }
 
-// newTripper returns a client with a deadline for each read, 0 for none, and up to kept idle
-// connections.
+// newTripper returns a client. The read argument is the timeout for each read, or 0 for none, and the kept
+// argument is the maximum number of idle connections per host.
 func newTripper(cfg Config, read time.Duration, kept int) tripper {
 	t := tripper{newTransport(cfg, read, kept), newTransport(cfg, read, kept)}
 	t.unix.Proxy = nil

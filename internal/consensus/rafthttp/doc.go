@@ -6,7 +6,7 @@
 //
 //   - Send never blocks. Messages of one stream arrive in order or not at all. Lost ones are
 //     reported with Raft.Unreachable.
-//   - Each queue is limited in messages and bytes. A silent peer is disconnected after five
+//   - Each queue has a message limit and a byte limit. A silent peer is disconnected after five
 //     seconds.
 //   - If only one of two members can connect to the other, messages still flow both ways.
 //   - A received message is checked before raft gets it: receiver, sender, type, and order of

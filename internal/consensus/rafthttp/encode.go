@@ -19,18 +19,18 @@ const (
 	//	| 01 | BE64 count | { BE64 n | Entry, n }×count | BE64 commit |
 	//	| 02 | BE64 n | Message, n bytes |
 	//
-	// Kind 01 continues where the message before it ended, in the same term:
-	// both sides remember where that was, from the start of the connection.
+	// A frame of kind 01 continues where the previous message ended, in the same term.
+	// Both sides track that position from the start of the connection.
 	msgAppStream streamKind = iota
-	// messageStream carries all other kinds, and MsgApp when there is no
-	// stream for them:
+	// messageStream carries all other message types, and also MsgApp when there is no
+	// MsgApp stream:
 	//
 	//	| BE64 n | Message, n bytes |                a heartbeat is 08 08: the
 	//	                                             type, from and to being zero
 	messageStream
 )
 
-// String returns etcd's name of the stream in logs.
+// String returns the name that etcd uses for the stream in logs.
 func (k streamKind) String() string {
 	if k == msgAppStream {
 		return "stream MsgApp v2"

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/base/lifecycle"
 )
 
-// touchyRaft panics over a message with the commit index 1.
+// touchyRaft panics when it receives a message with commit index 1.
 type touchyRaft struct{ Raft }
 
 func (r touchyRaft) Step(m *pb.Message) bool {

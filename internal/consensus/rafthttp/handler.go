@@ -94,7 +94,7 @@ func (t *Transport) logRejected(text string, r *http.Request, fields ...zap.Fiel
 }
 
 // posted validates a POST from another member, rejects it if necessary, and remembers the sender's URLs.
-// from is 0 if the sender gives no ID.
+// The returned ID is 0 if the sender does not provide an ID.
 func (t *Transport) posted(w http.ResponseWriter, r *http.Request) (from base.MemberID, ok bool) {
 	if !onlyMethod(w, r, http.MethodPost) {
 		return 0, false
@@ -145,8 +145,8 @@ func (t *Transport) serveMessage(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(http.StatusNoContent)
 }
 
-// readAll reads a body of at most messageLimit bytes. claimed is its announced length, or negative.
-// For memory see readExactly.
+// readAll reads a body of at most messageLimit bytes. The claimed argument is the announced length, or negative
+// if the length is unknown. Memory is allocated and charged as in readExactly.
 func readAll(r io.Reader, claimed int64, a *allowance, taken *int) ([]byte, error) {
 	if claimed > messageLimit {
 		return nil, errTooLong
@@ -184,7 +184,7 @@ type deadlineBody struct {
 	body    io.Reader
 	timeout time.Duration
 	n       int64           // bytes read
-	ctx     context.Context // may be nil; ends the reading
+	ctx     context.Context // aborts reading when it ends; may be nil
 }
 
 func (s *deadlineBody) Read(b []byte) (int, error) {
@@ -192,7 +192,7 @@ func (s *deadlineBody) Read(b []byte) (int, error) {
 	if err := s.rc.SetReadDeadline(deadline(s.timeout)); err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return 0, err
 	}
-	// Checked after the deadline was set, because interrupt may have come before.
+	// Check the context after setting the deadline, because the interrupt method may have been called before that.
 	if s.ctx != nil && s.ctx.Err() != nil {
 		return 0, context.Cause(s.ctx)
 	}
@@ -204,7 +204,7 @@ func (s *deadlineBody) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// interrupt ends a waiting read.
+// interrupt unblocks a pending read.
 func (s *deadlineBody) interrupt() { _ = s.rc.SetReadDeadline(deadline(0)) }
 
 // probeReply is the response to a probe.

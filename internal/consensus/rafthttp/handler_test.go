@@ -15,7 +15,7 @@ import (
 	"keelson/internal/base"
 )
 
-// ask sends a request with the headers of member 1, changed by change.
+// ask sends a request with member 1's headers, as modified by the change function.
 func ask(t testing.TB, n *node, method, path string, body io.Reader, change func(http.Header)) *http.Response {
 	t.Helper()
 	req, err := http.NewRequest(method, n.server.URL+path, body)
@@ -98,7 +98,7 @@ func TestStreamRefusals(t *testing.T) {
 	}
 }
 
-// TestNewerMembersAreWelcome checks that 3.6 and a later minor pass the gate.
+// TestNewerMembersAreWelcome checks that 3.6 and later minor versions pass the version check.
 func TestNewerMembersAreWelcome(t *testing.T) {
 	n := newNode(t, 2, nil)
 	for _, version := range []string{"3.6.8", "3.7.0", "3.8.0-rc.1", "3.0.0+git"} {

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// patience limits waits for events that must happen. No test measures anything with it.
+// patience is the timeout for events that must happen. No test uses it to measure anything.
 const patience = time.Minute
 
 const testCluster = base.ClusterID(0xc1a57e2)
@@ -34,7 +34,7 @@ type recorder struct {
 	unreachable []base.MemberID
 	snapshots   []string
 	removed     map[base.MemberID]bool
-	told        int // calls of Removed
+	told        int // number of calls to Removed
 }
 
 func newRecorder() *recorder {
@@ -74,7 +74,7 @@ func (r *recorder) SnapshotSent(id base.MemberID, ok bool) {
 
 func (r *recorder) Removed() { r.note(func() { r.told++ }) }
 
-// until waits until cond, called under the lock, is true.
+// until waits until the cond function, which is called with the lock held, returns true.
 func (r *recorder) until(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -106,8 +106,8 @@ type node struct {
 	stats  *counts
 }
 
-// eventually waits for a condition that no event announces. It yields to the
-// network between looks.
+// eventually polls for a condition that no event announces. It lets the
+// network make progress between checks.
 func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
 	ticker := clock.Real{}.NewTicker(time.Millisecond)
@@ -123,7 +123,7 @@ func eventually(t testing.TB, what string, cond func() bool) {
 	}
 }
 
-// newNode starts a member. The configuration can be changed before that.
+// newNode starts a member. The caller can modify the configuration before the member starts.
 func newNode(t testing.TB, id base.MemberID, change func(*Config)) *node {
 	t.Helper()
 	core, logs := observer.New(zap.DebugLevel)
@@ -149,10 +149,10 @@ func (n *node) close() {
 	n.server.Close()
 }
 
-// logged reports whether a line with the text was written.
+// logged reports whether a log line with the given text was written.
 func (n *node) logged(text string) bool { return n.logs.FilterMessage(text).Len() > 0 }
 
-// connected reports whether both streams of n that lead to other are up.
+// connected reports whether both streams from n to the other node are up.
 func (n *node) connected(other base.MemberID) bool {
 	p := n.peer(other)
 	if p == nil {
@@ -183,7 +183,7 @@ func meet(t testing.TB, nodes ...*node) {
 	}
 }
 
-// Messages as raft makes them.
+// The following functions build messages as raft would.
 
 func heartbeat(from, to base.MemberID, commit uint64) *pb.Message {
 	return &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: proto.Uint64(uint64(from)), To: proto.Uint64(uint64(to)),
@@ -198,7 +198,7 @@ func entry(index, term uint64, data string) *pb.Entry {
 	return e
 }
 
-// appendMessage is a MsgApp with entries behind index prev.
+// appendMessage returns a MsgApp whose entries follow the index prev.
 func appendMessage(from, to base.MemberID, prev, logTerm, term, commit uint64, data ...string) *pb.Message {
 	m := &pb.Message{Type: pb.MsgApp.Enum(), From: proto.Uint64(uint64(from)), To: proto.Uint64(uint64(to)),
 		Term: proto.Uint64(term), LogTerm: proto.Uint64(logTerm), Index: proto.Uint64(prev), Commit: proto.Uint64(commit)}
@@ -225,8 +225,8 @@ type stateKeeper struct {
 	mu      sync.Mutex
 	formats []string
 	bodies  []string
-	errs    []error // of reading
-	fail    error   // returned instead
+	errs    []error // errors from reading the body
+	fail    error   // if set, Receive returns this error
 	hold    chan struct{}
 }
 
@@ -301,7 +301,7 @@ func bodyText(t testing.TB, resp *http.Response) string {
 	return strings.TrimSuffix(string(b), "\n")
 }
 
-// snapshotMessage is a MsgSnap up to an index.
+// snapshotMessage returns a MsgSnap for a snapshot at the given index.
 func snapshotMessage(from, to base.MemberID, index uint64) *pb.Message {
 	return &pb.Message{
 		Type: pb.MsgSnap.Enum(),

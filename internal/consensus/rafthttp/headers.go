@@ -40,7 +40,7 @@ const (
 	textClusterMismatch = "cluster ID mismatch"
 )
 
-// hintRestored explains the usual cause of different clusters.
+// hintRestored explains the usual cause of a cluster mismatch.
 const hintRestored = "the data directories belong to different clusters: " +
 	"restore all members from the same snapshot file, or none"
 
@@ -54,8 +54,8 @@ func (r release) less(o release) bool {
 	return r.major < o.major || r.major == o.major && r.minor < o.minor
 }
 
-// parseRelease parses major.minor.patch with an optional suffix. "" is 2.0.0, which sent no
-// version.
+// parseRelease parses major.minor.patch with an optional suffix. The empty string means 2.0.0, because
+// that release did not send its version.
 func parseRelease(s string) (release, error) {
 	if s == "" {
 		return release{2, 0}, nil
@@ -67,8 +67,8 @@ func parseRelease(s string) (release, error) {
 	return release{v.Major, v.Minor}, nil
 }
 
-// compatible checks the versions of a request: each side must have at least the minimum of the
-// other.
+// compatible checks the versions in a request: each side's version must be at least the minimum that the
+// other side requires.
 func (t *Transport) compatible(h http.Header) error {
 	remote, err := parseRelease(h.Get(headerVersion))
 	if err != nil {
@@ -106,7 +106,7 @@ func (t *Transport) sameFirstRevision(h http.Header) bool {
 	return told == "" || t.cfg.FirstRevision == 0 || told == strconv.FormatInt(t.cfg.FirstRevision, 10)
 }
 
-// parseID parses a member ID of a header or path.
+// parseID parses a member ID from a header or path.
 func parseID(s string) (base.MemberID, error) {
 	id, err := strconv.ParseUint(s, 16, 64)
 	return base.MemberID(id), err

@@ -28,12 +28,12 @@ func (r *remote) send(m *pb.Message) {
 	}
 }
 
-// AddPeer adds a peer and connects to it. An existing one keeps its URLs.
+// AddPeer adds a peer and connects to it. If the peer already exists, it keeps its URLs.
 func (t *Transport) AddPeer(id base.MemberID, urls []string) {
 	t.set(id, urls, false)
 }
 
-// UpdatePeer changes the URLs of a peer. It adds an unknown one.
+// UpdatePeer changes the URLs of a peer. If the peer is unknown, UpdatePeer adds it.
 func (t *Transport) UpdatePeer(id base.MemberID, urls []string) {
 	t.set(id, urls, true)
 }
@@ -55,7 +55,7 @@ func (t *Transport) RemovePeer(id base.MemberID) {
 	}
 }
 
-// SetPeers replaces the set of peers by members, without this one.
+// SetPeers replaces the set of peers with the given members, ignoring the local member.
 func (t *Transport) SetPeers(members map[base.MemberID][]string) {
 	var gone []base.MemberID
 	t.mu.RLock()
@@ -73,7 +73,7 @@ func (t *Transport) SetPeers(members map[base.MemberID][]string) {
 	}
 }
 
-// set adds a peer. With update it replaces the URLs of an existing one.
+// set adds a peer. If the peer already exists and the update argument is true, its URLs are replaced.
 func (t *Transport) set(id base.MemberID, raw []string, update bool) {
 	if id == t.cfg.ID || id == 0 {
 		return
@@ -115,8 +115,8 @@ func (t *Transport) set(id base.MemberID, raw []string, update bool) {
 	}
 }
 
-// AddRemote stores the URLs of a member that this one does not know from the log yet. It ignores
-// peers, removed members and this member.
+// AddRemote stores the URLs of a member that the local member has not seen in the log yet. It ignores
+// peers, removed members and the local member.
 func (t *Transport) AddRemote(id base.MemberID, urls []string) {
 	if id == t.cfg.ID || id == 0 || t.cfg.Raft.IsRemoved(id) {
 		return

@@ -53,7 +53,7 @@ func (p *peer) setUnread(names []string) {
 			zap.Stringer("stream-writer-type", kind), zap.Stringer("remote-peer-id", p.id),
 			zap.String("remote-peer-name", p.t.cfg.Name(p.id)),
 			zap.String("hint", "check that the peer can connect to this member's peer URLs"))
-		p.t.cfg.Raft.Unreachable(p.id) // the messages written since the cut are lost
+		p.t.cfg.Raft.Unreachable(p.id) // the messages written since the link broke are lost
 	}
 }
 
@@ -64,7 +64,7 @@ func (t *Transport) ReachedBy(id base.MemberID) bool {
 }
 
 // limitRetransmission makes the kernel close a TCP connection when data remains unacknowledged for
-// longer than limit. It does nothing for other kinds of connections.
+// longer than the given limit. It does nothing for other kinds of connections.
 func limitRetransmission(conn net.Conn, limit time.Duration) error {
 	if _, isTCP := conn.LocalAddr().(*net.TCPAddr); !isTCP {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestStreamsLimitRetransmission checks the defense against one-way cuts that works with etcd
-// members. Dropping packets would need root, so it reads the socket option instead.
+// TestStreamsLimitRetransmission checks the defense against one-way partitions that works with etcd
+// members. Dropping packets would require root, so the test reads the socket option instead.
 func TestStreamsLimitRetransmission(t *testing.T) {
 	n := newNode(t, 2, nil)
 	n.AddPeer(1, []string{deadURL(t)})

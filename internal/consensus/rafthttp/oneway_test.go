@@ -95,7 +95,7 @@ func TestOneWayCut(t *testing.T) {
 	wall.block(false)
 	eventually(t, "member 2 to use its streams again", bypassed(false))
 
-	// If the cut changes direction, probes fail and only the streams are left.
+	// If the partition reverses direction, probes fail and only the streams still work.
 	p.setUnread([]string{msgAppStream.path(), messageStream.path()})
 	other.UpdatePeer(1, []string{deadURL(t)})
 	eventually(t, "member 2 to use its streams after a failed probe", bypassed(false))

@@ -18,12 +18,12 @@ type peer struct {
 	id       base.MemberID
 	urls     *urlPicker
 	activity *activity
-	records  atomic.Bool // it understands FormatRecords
+	records  atomic.Bool // whether the peer understands FormatRecords
 
 	ctx    context.Context // ends when the peer is stopped
 	cancel context.CancelFunc
 
-	streams [2]*streamWriter // by kind
+	streams [2]*streamWriter // indexed by streamKind
 	pipe    *pipeline
 
 	// See oneway.go. Both are indexed by the kind of stream.
@@ -31,7 +31,7 @@ type peer struct {
 	unread     [2]atomic.Bool // the peer reported the same about this member's stream
 }
 
-// newPeer returns a peer. start starts its goroutines.
+// newPeer returns a peer. Call its start method to start its goroutines.
 func newPeer(t *Transport, id base.MemberID, urls []*url.URL) *peer {
 	p := &peer{t: t, id: id, urls: newPicker(urls)}
 	p.activity = &activity{id: id, clock: t.cfg.Clock, logger: t.logger, metrics: t.cfg.Metrics, name: t.cfg.Name}
@@ -57,8 +57,8 @@ func (p *peer) stop() {
 	p.activity.end()
 }
 
-// send queues a message for the first usable connection: its stream, the message stream, the
-// pipeline.
+// send queues a message on the first usable connection. It tries the MsgApp stream (for MsgApp only), then
+// the message stream, then the pipeline.
 func (p *peer) send(m *pb.Message) {
 	what := closed
 	if m.GetType() == pb.MsgApp && !p.unread[msgAppStream].Load() {

@@ -34,7 +34,7 @@ type pipeline struct {
 // maxPosters limits the concurrent POST requests to one peer.
 const maxPosters = 4
 
-// postAllowance is the time for each mebibyte of a POST, in addition to a dial, a write and a read.
+// postAllowance is the time allowed for each mebibyte of a POST, on top of the dial, write and read timeouts.
 const postAllowance = time.Second
 
 func newPipeline(t *Transport, ctx context.Context, id base.MemberID, urls *urlPicker, a *activity) *pipeline {

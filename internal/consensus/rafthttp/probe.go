@@ -12,8 +12,8 @@ import (
 	"go.uber.org/zap"
 )
 
-// Names of the two probers in the log, as in etcd. The first uses a new connection for each probe,
-// the second a kept one.
+// These are the names of the two probers in the log, as in etcd. The first prober opens a new connection for
+// each probe, and the second reuses its connection.
 const (
 	probeStream   = "ROUND_TRIPPER_RAFT_MESSAGE"
 	probePipeline = "ROUND_TRIPPER_SNAPSHOT"
@@ -23,22 +23,22 @@ const (
 const (
 	probeInterval  = 4 * time.Second
 	sampleInterval = 30 * time.Second // between reports for a healthy peer
-	alertInterval  = 5 * time.Second  // for an unhealthy one, and for the first
+	alertInterval  = 5 * time.Second  // between reports for an unhealthy peer, and before the first report
 	driftLimit     = time.Second
 )
 
-// prober measures the round-trip time to a peer and the difference of the clocks, and only reports
-// them. The pipeline's prober also learns which streams the peer cannot read.
+// prober measures the round-trip time to a peer and the clock drift. It only reports these values and does
+// not act on them. The pipeline's prober also learns which streams the peer cannot read.
 type prober struct {
 	p      *peer
 	name   string
 	client http.RoundTripper
 
-	// Owned by run.
-	rtt    time.Duration // smoothed
-	drift  time.Duration // of the last successful probe
-	health error         // of the last probe; nil is healthy
-	tried  int           // failures; chooses the URL
+	// These fields are owned by the run method.
+	rtt    time.Duration // smoothed round-trip time
+	drift  time.Duration // clock drift measured by the last successful probe
+	health error         // result of the last probe; nil means healthy
+	tried  int           // number of failed probes; selects the URL to try
 }
 
 var errNotProbed = errors.New("not probed yet")

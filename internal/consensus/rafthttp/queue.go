@@ -15,10 +15,10 @@ const (
 	pipelineBytes    = 16 << 20
 )
 
-// entryCost is the memory of an entry without its data.
+// entryCost is the memory used by an entry, excluding its data.
 const entryCost = 160
 
-// messageCost returns the approximate memory of a message.
+// messageCost returns the approximate memory used by a message.
 func messageCost(m *pb.Message) int {
 	n := 256 + len(m.Context)
 	for _, e := range m.Entries {
@@ -45,8 +45,8 @@ type queue struct {
 		sync.Mutex
 		open  bool
 		msgs  []*pb.Message // waiting, oldest first
-		count int           // waiting and taken
-		bytes int           // of both
+		count int           // number of messages that are waiting or taken
+		bytes int           // cost of those messages
 	}
 }
 
@@ -56,7 +56,7 @@ func newQueue(messages, bytes int, open bool) *queue {
 	return q
 }
 
-// put appends a message. An empty queue accepts one larger than its limit.
+// put appends a message. An empty queue accepts a message even if it exceeds the byte limit.
 func (q *queue) put(m *pb.Message) outcome {
 	cost := messageCost(m)
 	q.mu.Lock()
@@ -74,7 +74,7 @@ func (q *queue) put(m *pb.Message) outcome {
 	return queued
 }
 
-// signal wakes the taker.
+// signal wakes the consumer.
 func (q *queue) signal() {
 	select {
 	case q.wake <- struct{}{}:
@@ -82,8 +82,8 @@ func (q *queue) signal() {
 	}
 }
 
-// take appends messages to dst: at least one if there is any, up to limit messages or about
-// maxBytes. If some remain it wakes the taker again.
+// take moves queued messages to dst, stopping at the given message limit or at about maxBytes. It takes at
+// least one message unless the queue is empty. If messages remain, it wakes the consumer again.
 func (q *queue) take(dst []*pb.Message, limit, maxBytes int) []*pb.Message {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -102,7 +102,7 @@ func (q *queue) take(dst []*pb.Message, limit, maxBytes int) []*pb.Message {
 	return dst
 }
 
-// release subtracts messages that were taken.
+// release stops counting the given messages, which were taken earlier, against the queue's limits.
 func (q *queue) release(msgs ...*pb.Message) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

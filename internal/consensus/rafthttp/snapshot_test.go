@@ -52,7 +52,7 @@ func TestSnapshotArrives(t *testing.T) {
 	}
 }
 
-// TestSnapshotAborted checks that a body that fails is never taken for a complete one.
+// TestSnapshotAborted checks that an aborted body is never mistaken for a complete snapshot.
 func TestSnapshotAborted(t *testing.T) {
 	a, b := newNode(t, 1, nil), newNode(t, 2, nil)
 	meet(t, a, b)

@@ -20,9 +20,9 @@ import (
 // A snapshot of a later term cancels the one in progress.
 type incoming struct {
 	mu     sync.Mutex
-	term   uint64                  // of the one being received
-	cancel context.CancelCauseFunc // nil if there is none
-	ended  chan struct{}           // closed when it has ended
+	term   uint64                  // term of the snapshot being received
+	cancel context.CancelCauseFunc // nil if no snapshot is being received
+	ended  chan struct{}           // closed when the transfer has ended
 }
 
 var (
@@ -30,8 +30,8 @@ var (
 	errOvertaken = errors.New("a snapshot of a later term took its place")
 )
 
-// begin starts receiving a snapshot. If one of an earlier term is in progress, begin cancels it and waits
-// for it to end. The caller must call the returned function when it is done.
+// begin starts receiving a snapshot. If a snapshot from an earlier term is in progress, begin cancels it and
+// waits for it to end. The caller must call the returned function when it is done.
 func (in *incoming) begin(ctx context.Context, term uint64) (context.Context, func(), error) {
 	for {
 		in.mu.Lock()
@@ -171,7 +171,7 @@ func (t *Transport) storeSnapshot(r *http.Request, m *pb.Message, body *deadline
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(t.ctx, func() { cancel(errStopped) })()
-	// ctx also ends a waiting read.
+	// Canceling ctx also unblocks a pending read.
 	defer context.AfterFunc(ctx, body.interrupt)()
 	body.ctx = ctx
 	return t.cfg.Snapshots.Receive(ctx, m, r.Header.Get(headerSnapshot), body)

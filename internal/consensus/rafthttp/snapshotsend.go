@@ -25,9 +25,9 @@ var (
 	errEndedByPeer = errors.New("the peer ended the snapshot")
 )
 
-// SendSnapshot sends a snapshot and waits until the peer has stored it. body runs on its own
-// goroutine and may pause for less than five seconds at a time. If it returns an error the request
-// is aborted, so the peer never stores an incomplete snapshot. Raft.SnapshotSent gets the result too.
+// SendSnapshot sends a snapshot and waits until the peer has stored it. The body function runs on its own
+// goroutine and must not pause for five seconds or more. If that function returns an error, the request is
+// aborted, so the peer never stores an incomplete snapshot. The result is also reported to Raft.SnapshotSent.
 func (t *Transport) SendSnapshot(ctx context.Context, m *pb.Message, format string, body func(io.Writer) error) error {
 	id := base.MemberID(m.GetTo())
 	p := t.peer(id)
@@ -61,7 +61,7 @@ func (t *Transport) SendSnapshot(ctx context.Context, m *pb.Message, format stri
 	return nil
 }
 
-// sendSnapshot makes the request and returns the bytes sent of the body.
+// sendSnapshot makes the request and returns the number of body bytes sent.
 func (p *peer) sendSnapshot(
 	ctx context.Context,
 	m *pb.Message,
@@ -133,10 +133,10 @@ type snapshotSource struct {
 	body      func(io.Writer) error
 	responded chan struct{} // closed when the request has ended
 
-	ended chan struct{} // closed when run has ended; the fields below are final then
+	ended chan struct{} // closed when the run method returns; the fields below are then final
 	sent  int64
 	cut   bool  // the request ended before the body
-	err   error // of body
+	err   error // error from writing the body
 }
 
 // Write implements io.Writer and counts bytes.
@@ -157,7 +157,7 @@ func (s *snapshotSource) run(clk clock.Clock, cancel context.CancelCauseFunc) {
 	if s.err == nil {
 		s.err = w.Flush()
 	}
-	// With an error the reader sees no regular end.
+	// If s.err is not nil, the reader gets that error instead of io.EOF.
 	_ = s.pipe.CloseWithError(s.err)
 	if s.err != nil {
 		return

@@ -45,7 +45,7 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 	}
 	p := t.peer(from)
 	if p == nil {
-		// This member may lag behind and not know it yet.
+		// This member may be lagging and may not know the sender yet.
 		t.AddRemote(from, splitURLs(r.Header.Get(headerURLs)))
 		t.logRejected("failed to find remote peer in cluster", r, zap.Stringer("remote-peer-id-from", from))
 		reject(w, http.StatusNotFound, "error sender not found")
@@ -60,7 +60,7 @@ func (t *Transport) serveStream(w http.ResponseWriter, r *http.Request) {
 	t.serveConn(w, p, kind)
 }
 
-// serveConn passes the connection to the peer's stream writer and waits for its end.
+// serveConn passes the connection to the peer's stream writer and waits until the connection ends.
 func (t *Transport) serveConn(w http.ResponseWriter, p *peer, kind streamKind) {
 	if !t.enter() {
 		reject(w, http.StatusServiceUnavailable, errStopped.Error())

@@ -18,7 +18,7 @@ import (
 type streamReader struct {
 	p    *peer
 	kind streamKind
-	last time.Time // of the newest dial
+	last time.Time // time of the most recent dial
 }
 
 // redialInterval is the time between two dials of one stream. There is no backoff: a restarted
@@ -62,10 +62,10 @@ func (r *streamReader) awaitRedial() bool {
 	return r.p.ctx.Err() == nil
 }
 
-// session dials and reads one connection until its end.
+// session dials one connection and reads from it until it ends.
 func (r *streamReader) session() error {
 	t := r.p.t
-	// End the request in any case.
+	// Cancel the request however the session ends.
 	ctx, cancel := context.WithCancel(r.p.ctx)
 	defer cancel()
 	resp, err := r.dial(ctx)

@@ -17,14 +17,14 @@ type streamWriter struct {
 	q    *queue
 	next struct {
 		sync.Mutex
-		conn  *chunkConn // attached, not used by run yet
-		ended bool       // run has ended
+		conn  *chunkConn // attached, but not yet picked up by the run method
+		ended bool       // the run method has returned
 	}
-	// writing is the connection that run writes to. Others only shorten its deadline. While it is
-	// set the queue is open.
+	// writing is the connection that the run method writes to. Other goroutines only shorten its deadline.
+	// The queue is open while this field is set.
 	writing atomic.Pointer[chunkConn]
 
-	// Owned by run.
+	// These fields are owned by the run method.
 	conn  *chunkConn
 	enc   encoder
 	buf   []byte
@@ -44,7 +44,7 @@ func newStreamWriter(p *peer, kind streamKind) *streamWriter {
 	return &streamWriter{p: p, kind: kind, q: newQueue(streamMessages, streamBytes, false)}
 }
 
-// attach replaces the connection by conn. Called by handlers.
+// attach replaces the current connection with conn. It is called by HTTP handlers.
 func (w *streamWriter) attach(conn *chunkConn) {
 	w.next.Lock()
 	overtaken := w.next.conn
@@ -63,7 +63,7 @@ func (w *streamWriter) attach(conn *chunkConn) {
 	w.q.signal()
 }
 
-// closed reports that the peer closed conn. Called by its handler.
+// closed reports that the peer closed conn. It is called by the connection's HTTP handler.
 func (w *streamWriter) closed(conn *chunkConn) {
 	conn.cut()
 	w.q.signal()
@@ -95,7 +95,7 @@ func (w *streamWriter) run() {
 	}
 }
 
-// takeAttached switches to a newly attached connection, or gives up one that the peer has closed.
+// takeAttached switches to a newly attached connection, or drops the current connection if the peer has closed it.
 func (w *streamWriter) takeAttached() {
 	w.next.Lock()
 	conn := w.next.conn
@@ -111,7 +111,7 @@ func (w *streamWriter) takeAttached() {
 	if w.conn != nil {
 		w.conn.finish()
 		t.logger.Warn("closed TCP streaming connection with remote peer", w.fields()...)
-		t.cfg.Raft.Unreachable(w.p.id) // messages on the way may be lost
+		t.cfg.Raft.Unreachable(w.p.id) // messages in flight may be lost
 	}
 	w.conn, w.enc = conn, encoder{kind: w.kind}
 	w.q.setOpen(true)
@@ -123,7 +123,7 @@ func (w *streamWriter) takeAttached() {
 // write sends msgs, or a link heartbeat if msgs is empty.
 func (w *streamWriter) write(msgs []*pb.Message) {
 	t := w.p.t
-	if w.conn == nil { // lost after the messages were queued
+	if w.conn == nil { // the connection was lost after the messages were queued
 		t.cfg.Metrics.SendFailed(w.p.id)
 		t.cfg.Raft.Unreachable(w.p.id)
 		return

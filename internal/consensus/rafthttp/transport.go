@@ -30,7 +30,7 @@ type Transport struct {
 	incoming            incoming  // the snapshot being received
 	removed             sync.Once // for Raft.Removed
 
-	gate logGate // for log lines that peers can cause
+	gate logGate // rate-limits log lines that peers can trigger
 
 	ctx    context.Context // ends with Stop
 	cancel context.CancelFunc
@@ -94,8 +94,8 @@ func (t *Transport) enter() bool {
 	return true
 }
 
-// Send queues messages for their receivers. It never blocks. Messages to 0 (raft's way to cancel
-// one) and to unknown members are dropped. Messages must not change afterwards.
+// Send queues messages for their receivers. It never blocks. Messages to ID 0 (raft's way of canceling
+// a message) and to unknown members are dropped. The caller must not modify the messages afterwards.
 func (t *Transport) Send(ms []*pb.Message) {
 	for _, m := range ms {
 		id := base.MemberID(m.GetTo())
@@ -123,7 +123,7 @@ func (t *Transport) Send(ms []*pb.Message) {
 	}
 }
 
-// peer returns the peer id, nil if there is none.
+// peer returns the peer with the given ID, or nil if there is none.
 func (t *Transport) peer(id base.MemberID) *peer {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -138,8 +138,8 @@ func (t *Transport) ActiveSince(id base.MemberID) (since time.Time, ok bool) {
 	return time.Time{}, false
 }
 
-// SnapshotFormat returns the best snapshot format that the peer is known to understand. That is
-// known after the first stream in either direction.
+// SnapshotFormat returns the best snapshot format that the peer is known to understand. The peer's format is
+// known once a stream has been requested in either direction.
 func (t *Transport) SnapshotFormat(id base.MemberID) string {
 	if p := t.peer(id); p != nil && p.records.Load() {
 		return FormatRecords
@@ -160,7 +160,7 @@ func (t *Transport) reportRemoved(by base.MemberID) {
 	})
 }
 
-// logIgnored logs the reason of a 412.
+// logIgnored logs the reason for a 412 (Precondition Failed) response.
 func (t *Transport) logIgnored(id base.MemberID, reason string, h http.Header) {
 	if reason != textIncompatible && reason != textClusterMismatch {
 		return

@@ -9,7 +9,7 @@ import (
 	"sync"
 )
 
-// urlPicker chooses a URL of a peer: the same until it fails, then the next.
+// urlPicker chooses among a peer's URLs. It returns the same URL until that URL fails, then moves to the next.
 type urlPicker struct {
 	mu struct {
 		sync.Mutex
@@ -77,7 +77,7 @@ func (p *urlPicker) failed(u *url.URL) {
 	}
 }
 
-// at returns u with a path.
+// at returns the URL u with the given path appended.
 func at(u *url.URL, path string) string { return u.Scheme + "://" + u.Host + path }
 
 // nth returns the URL to try after n failures.

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// encodeAll encodes messages, nil for a heartbeat, as one connection would.
+// encodeAll encodes messages as a single connection would. A nil message stands for a heartbeat.
 func encodeAll(t testing.TB, kind streamKind, ms ...*pb.Message) (frames [][]byte) {
 	t.Helper()
 	enc := encoder{kind: kind}
@@ -42,7 +42,7 @@ func newDecoder(kind streamKind, r io.Reader) *decoder {
 	return &decoder{kind: kind, r: bufio.NewReader(r), own: 2, remote: 1, memory: &allowance{}}
 }
 
-// decodeAll decodes until the end, which must be a clean one.
+// decodeAll decodes messages until the end of the stream, which must end cleanly.
 func decodeAll(t testing.TB, kind streamKind, b []byte) (ms []*pb.Message) {
 	t.Helper()
 	d := newDecoder(kind, bytes.NewReader(b))
@@ -74,7 +74,7 @@ func TestMsgAppBytes(t *testing.T) {
 		appendMessage(1, 2, 5, 2, 2, 5),
 		appendMessage(1, 2, 5, 2, 3, 5),          // a new term
 		appendMessage(1, 2, 5, 3, 3, 5, "d"),     // not what the receiver remembers: its log term is 2
-		appendMessage(1, 2, 6, 3, 3, 6, "e"),     // as remembered
+		appendMessage(1, 2, 6, 3, 3, 6, "e"),     // matches what the receiver remembers
 		appendMessage(1, 2, 2, 2, 3, 6, "older"), // probing back
 	}
 	want := []string{
@@ -118,7 +118,7 @@ func TestMessageStreamBytes(t *testing.T) {
 			t.Errorf("frame %d is\n%s\nwant\n%s", i, got, w)
 		}
 	}
-	// 3.6 writes all numbers, also zero ones.
+	// etcd 3.6 encodes all numeric fields, even those that are zero.
 	old, err := hex.DecodeString(
 		"0000000000000014" + "0808" + "1000" + "1800" + "2000" + "2800" + "3000" + "4000" + "5000" + "5800" + "6800",
 	)
@@ -131,7 +131,7 @@ func TestMessageStreamBytes(t *testing.T) {
 	}
 }
 
-// hexFrame reads bytes written as text; spaces are for the reader.
+// hexFrame decodes hexadecimal text. Spaces are only for readability and are ignored.
 func hexFrame(t testing.TB, s string) []byte {
 	t.Helper()
 	b, err := hex.DecodeString(strings.ReplaceAll(s, " ", ""))
@@ -182,8 +182,8 @@ func TestHostileFrames(t *testing.T) {
 	}
 }
 
-// TestMemoryFollowsTheBytes checks that a claimed length of 512 MiB with two bytes behind it takes no more
-// than the first piece.
+// TestMemoryFollowsTheBytes checks that a claimed length of 512 MiB followed by only two bytes allocates no
+// more than the initial buffer.
 func TestMemoryFollowsTheBytes(t *testing.T) {
 	b := hexFrame(t, "0000000020000000 0808")
 	var before, after runtime.MemStats
@@ -216,7 +216,7 @@ func TestCrowd(t *testing.T) {
 }
 
 // TestCrowdOfPosts checks that unfinished requests cause a large request to be rejected, but not a small
-// one, and do not affect the streams. A request that is alone may exceed the limit for the others.
+// request, and do not affect the streams. A request on its own may exceed maxOtherPostBytes.
 func TestCrowdOfPosts(t *testing.T) {
 	tr := New(
 		Config{
@@ -326,8 +326,8 @@ func FuzzSnapshotEnvelope(f *testing.F) {
 	})
 }
 
-// FuzzPost feeds the body of POST /raft: reading, decoding and the checks
-// that stand before raft.
+// FuzzPost fuzzes the body of POST /raft. It covers reading, decoding and the checks
+// that run before a message reaches raft.
 func FuzzPost(f *testing.F) {
 	for _, m := range []*pb.Message{heartbeat(1, 2, 3), appendMessage(1, 2, 2, 1, 2, 2, "x")} {
 		b, err := proto.Marshal(m)

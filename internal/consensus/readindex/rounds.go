@@ -19,7 +19,7 @@ type Config struct {
 	Applied func() base.Index
 	Leads   func() base.Term // the term in which this member leads, or 0
 	Now     func() time.Time
-	// Slow is called when the active round has waited a long time for its index. first is the ID of the
+	// Slow is called when the active round has waited a long time for its index. The argument is the ID of the
 	// round's first ReadIndex request.
 	Slow func(first uint64)
 }
@@ -33,19 +33,19 @@ type Rounds struct {
 	proof atomic.Pointer[proof]
 
 	mu      lockorder.Mutex[lockorder.ReadRounds] // taken with the raft lock held: docs/internals/locks.md
-	round   *Round                                // active
-	waiting *Round                                // the next one; reads join it
+	round   *Round                                // the active round
+	waiting *Round                                // the next round, which new reads join
 	// lagging rounds have their index and wait until it is applied. They are sorted by index.
 	lagging []*Round
 	ended   []Ended
 	proved  chan struct{} // closed with the next proof; nil while nobody waits for one
-	wake    chan struct{} // has a token while ended is not empty
+	wake    chan struct{} // holds a token while the ended field is not empty
 }
 
 // New returns Rounds without an active round.
 func New(cfg Config) *Rounds { return &Rounds{cfg: cfg, wake: make(chan struct{}, 1)} }
 
-// proof says that a quorum followed this member as the leader of term at this time.
+// proof records that, at the given time, a quorum followed this member as the leader of the given term.
 type proof struct {
 	term base.Term
 	at   time.Time
@@ -60,7 +60,7 @@ type Round struct {
 	asked int
 	err   error
 	done  chan struct{}
-	ids   []uint64 // of asynchronous reads
+	ids   []uint64 // IDs of the asynchronous reads
 }
 
 func newRound() *Round { return &Round{done: make(chan struct{})} }
@@ -69,11 +69,11 @@ func newRound() *Round { return &Round{done: make(chan struct{})} }
 // was committed when the read joined has been applied, or Err returns an error.
 func (r *Round) Done() <-chan struct{} { return r.done }
 
-// Err is valid after Done.
+// Err returns the round's error. It is valid only after the Done channel is closed.
 func (r *Round) Err() error { return r.err }
 
 // Term returns the term in which this member led from the start of the round to its end, or 0. It
-// is valid after Done.
+// is valid only after the Done channel is closed.
 func (r *Round) Term() base.Term { return r.term }
 
 // Ended holds the asynchronous reads of a round that has ended.
@@ -110,7 +110,7 @@ func (q *Rounds) Join() *Round {
 	return q.joinLocked()
 }
 
-// JoinAsync is Join for an asynchronous read. TakeEnded returns its ID when the round has ended.
+// JoinAsync is like Join, but for an asynchronous read. TakeEnded returns the read's ID once the round has ended.
 func (q *Rounds) JoinAsync(id uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -174,7 +174,7 @@ func (q *Rounds) Deliver(id uint64, index base.Index) {
 	q.awaitLocked(r, index)
 }
 
-// awaitLocked ends a round when index is applied.
+// awaitLocked ends round r once the given index is applied.
 func (q *Rounds) awaitLocked(r *Round, index base.Index) {
 	r.index = index
 	if q.cfg.Applied() >= index {
@@ -189,7 +189,7 @@ func (q *Rounds) awaitLocked(r *Round, index base.Index) {
 	q.lagging = slices.Insert(q.lagging, at, r)
 }
 
-// Until returns a round that ends when index is applied. It does not ask raft.
+// Until returns a round that ends once the given index is applied. It does not ask raft.
 func (q *Rounds) Until(index base.Index) *Round {
 	r := newRound()
 	q.mu.Lock()
@@ -198,8 +198,8 @@ func (q *Rounds) Until(index base.Index) *Round {
 	return r
 }
 
-// Confirmed reports whether a quorum followed this member as the leader of term at the time oldest
-// or later.
+// Confirmed reports whether a quorum followed this member as the leader of the given term at or after
+// the given time.
 func (q *Rounds) Confirmed(term base.Term, oldest time.Time) bool {
 	p := q.proof.Load()
 	return p != nil && p.term == term && !p.at.Before(oldest)
@@ -216,7 +216,7 @@ func (q *Rounds) Proved() <-chan struct{} {
 	return q.proved
 }
 
-// AppliedTo ends the rounds that waited for an index up to this one.
+// AppliedTo ends the rounds that are waiting for the given index or an earlier index.
 func (q *Rounds) AppliedTo(index base.Index) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

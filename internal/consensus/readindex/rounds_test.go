@@ -10,12 +10,12 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// asker records ReadIndex requests and has the applied index.
+// asker records ReadIndex requests and holds the applied index.
 type asker struct {
 	asked   []uint64
 	applied base.Index
 	slow    int
-	term    base.Term // this member leads in it
+	term    base.Term // the term in which this member is the leader
 	now     time.Time
 }
 
@@ -173,7 +173,7 @@ func TestReadFail(t *testing.T) {
 	if !slices.Equal(a.asked, []uint64{1, 2, 3}) {
 		t.Fatalf("the gathered round was not started: %v", a.asked)
 	}
-	q.Deliver(2, 7) // of the failed round
+	q.Deliver(2, 7) // belongs to the failed round
 	if finished(gathering) {
 		t.Fatal("the old leader's response was used")
 	}
@@ -238,7 +238,8 @@ func TestUntil(t *testing.T) {
 	}
 }
 
-// TestAsyncReadsFail checks that an asynchronous read gets the error of its round, and Ended has a token.
+// TestAsyncReadsFail checks that an asynchronous read gets its round's error, and that the Ended channel is
+// signaled.
 func TestAsyncReadsFail(t *testing.T) {
 	q := newRounds(&asker{})
 	q.JoinAsync(7)

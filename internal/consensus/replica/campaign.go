@@ -19,13 +19,13 @@ import (
 // reject the vote before their own election timeout. A member that cannot win causes only a round of
 // pre-votes.
 
-// absence says how long a follower has not heard from its leader.
+// absence tracks how long a follower has gone without hearing from its leader.
 type absence struct {
-	ticks      int  // since the last message of the leader
-	campaigned bool // this member has campaigned because of it
+	ticks      int  // ticks since the leader's last message
+	campaigned bool // this member has already campaigned during this absence
 }
 
-// heard resets absence after a message that only a leader sends.
+// heard resets r.absence if m is a message that only a leader sends and comes from the current leader.
 func (r *Replica) heard(m *pb.Message) {
 	switch m.GetType() {
 	case pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap:
@@ -35,8 +35,8 @@ func (r *Replica) heard(m *pb.Message) {
 	}
 }
 
-// campaignIfLeaderLost campaigns when the leader is lost and the members before this one had their
-// chance. It runs with each tick.
+// campaignIfLeaderLost campaigns if the leader is lost and the voters with lower IDs have had their
+// chance. It runs on each tick.
 func (r *Replica) campaignIfLeaderLost() {
 	lead := r.state.Leader
 	if lead == 0 || r.state.IsLeader || r.cfg.Connected == nil {

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base"
 )
 
-// absent runs ticks of a follower without its leader, at once. It returns the tick at which the
-// follower campaigned, 0 if it did not.
+// absent ticks a follower repeatedly, without any message from its leader. It returns the tick at which the
+// follower campaigned, or 0 if it did not campaign.
 func absent(t *testing.T, f *node, ticks int) (campaigned int) {
 	t.Helper()
 	f.Do(func(*raft.RawNode) {

@@ -19,16 +19,16 @@ import (
 type cluster struct {
 	t     *testing.T
 	nodes []*node
-	first int // number of first members
+	first int // number of initial members
 
 	mu     sync.Mutex
 	cut    map[base.MemberID]bool
-	filter func(m *pb.Message) bool // false: the message is lost
+	filter func(m *pb.Message) bool // returns false to drop the message
 }
 
 func newCluster(t *testing.T, adjust func(*Config)) *cluster { return newClusterOf(t, 3, 3, adjust) }
 
-// newClusterOf creates n replicas. The given number of them are the first members. The others can
+// newClusterOf creates n replicas, of which the given number are initial members. The others can
 // be added later.
 func newClusterOf(t *testing.T, n, first int, adjust func(*Config)) *cluster {
 	// The test moves the clocks as fast as it can. With several CPUs, it would keep going while the
@@ -58,7 +58,7 @@ func newClusterOf(t *testing.T, n, first int, adjust func(*Config)) *cluster {
 	return c
 }
 
-// carrySnapshots sends the snapshots of a member over the lines.
+// carrySnapshots sends a member's snapshots over the cluster's links.
 func (c *cluster) carrySnapshots(cfg *Config) {
 	from, m := cfg.ID, cfg.Machine.(*memMachine)
 	cfg.Snapshots = m
@@ -83,7 +83,7 @@ func (s memState) message() *pb.Snapshot {
 	}}
 }
 
-// open reports whether the line delivers a message.
+// open reports whether the link delivers a message.
 func (c *cluster) open(from base.MemberID, m *pb.Message) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,8 +119,8 @@ func (c *cluster) isCut(id base.MemberID) bool {
 	return c.cut[id]
 }
 
-// tickUntil moves the clocks until f returns true. They differ a little, so that elections do not
-// tie.
+// tickUntil advances the clocks until f returns true. The clocks differ slightly, so that elections do not
+// end in a tie.
 func (c *cluster) tickUntil(what string, f func() bool) {
 	c.t.Helper()
 	late := time.After(patience)
@@ -168,7 +168,7 @@ func (c *cluster) isMember(n *node) bool {
 
 func (n *node) hasApplied(data string) bool { return slices.Contains(n.machine.data(), data) }
 
-// proposeUntil proposes data at n until all nodes have applied it, because raft may drop a
+// proposeUntil proposes the data on node n until all nodes have applied it, because raft may drop a
 // forwarded proposal.
 func (c *cluster) proposeUntil(n *node, data string, nodes ...*node) {
 	c.t.Helper()
@@ -254,8 +254,8 @@ func TestLaggingFollower(t *testing.T) {
 	c.agree()
 }
 
-// TestPartition checks that a leader that is cut off commits nothing. The others elect another one. After the
-// partition the uncommitted entries of the old leader are replaced.
+// TestPartition checks that a leader that is cut off commits nothing, and that the other members elect a new
+// leader. After the partition heals, the old leader's uncommitted entries are replaced.
 func TestPartition(t *testing.T) {
 	for range 3 {
 		c := newCluster(t, nil)

@@ -75,8 +75,8 @@ func (r *Replica) applyOnLog(m *pb.Message) bool {
 }
 
 // applyConfChange changes raft's configuration and waits for it, because raft must have the change before
-// the next entries are acknowledged. A nil cc is a change that the machine rejected; raft then gets a
-// no-op change.
+// the next entries are acknowledged. A nil cc stands for a change that the machine rejected; raft then gets
+// a no-op change.
 func (r *Replica) applyConfChange(cc *pb.ConfChange) *pb.ConfState {
 	if cc == nil {
 		cc = &pb.ConfChange{NodeId: proto.Uint64(raft.None)}

@@ -11,9 +11,9 @@ import (
 	"keelson/internal/base"
 )
 
-// A member whose storage does not work keeps running, where etcd would exit. It must not hold up
-// the cluster or its clients because of that. So with each tick it determines why it cannot do its
-// job (a Cause), and compares the severity of that with what the other members can offer:
+// A member whose storage does not work keeps running, whereas etcd would exit. Such a member must not
+// hold up the cluster or its clients. On each tick it therefore determines why it cannot do its job
+// (a Cause), and compares the severity of that cause with the severities of the other members:
 //
 //	leader     hands over if a quorum of the other voters is better off (handover.go)
 //	follower   lets healthier members campaign first. If the leader and a quorum are better off, it
@@ -24,8 +24,8 @@ import (
 // stays ready unless its clients would be better off elsewhere (isMerelySlow).
 //
 // Severities travel in the RejectHint field of heartbeats and their responses, which raft ignores
-// in these messages. A follower sends its own, and a leader sends the cluster's. etcd members leave
-// the field empty and so count as healthy, which is right because they exit when they are not.
+// in these messages. A follower sends its own severity, and a leader sends the cluster's. etcd members
+// leave the field empty and so count as healthy, which is correct because an unhealthy etcd member exits.
 
 // Cause is the reason why a member cannot do its job.
 type Cause uint8
@@ -62,7 +62,7 @@ const (
 	working  severity = 0
 	degraded severity = 1 // follows the cluster, and serves reads and deletes
 	disabled severity = 2 // does not follow the cluster
-	stuck    severity = 3 // is sent only for a cluster: its leader cannot commit
+	stuck    severity = 3 // only sent for a whole cluster, whose leader cannot commit
 )
 
 func (c Cause) severity() severity {
@@ -75,10 +75,10 @@ func (c Cause) severity() severity {
 	return disabled
 }
 
-// Condition says whether a member can do its job. A member that is merely slow is Healthy.
+// Condition describes whether a member can do its job. A member that is merely slow is Healthy.
 type Condition struct {
 	Cause Cause
-	// Withdrawn means that other members serve better than this one, so clients should use them.
+	// Withdrawn means that other members can serve clients better than this member, so clients should use them.
 	Withdrawn bool
 }
 
@@ -105,7 +105,7 @@ func (r *Replica) stallTimeoutTicks() int {
 	return 2*r.cfg.ElectionTicks + int(5*time.Second/r.cfg.Tick)
 }
 
-// conditionWatch holds what the condition is derived from. Times are values of Replica.ticks.
+// conditionWatch holds the inputs from which the condition is derived. Times are values of Replica.ticks.
 type conditionWatch struct {
 	// Set by any goroutine.
 	diskFull     atomic.Bool
@@ -114,15 +114,16 @@ type conditionWatch struct {
 	stuckBelow   atomic.Uint64 // applying this index ends SnapshotFailed
 	published    atomic.Pointer[Condition]
 
-	// Guarded by the raft lock.
-	Condition                     // unlike the published one, it has the cause of a member that is merely slow
+	// Guarded by the raft lock. Unlike the published condition, the embedded Condition keeps its cause when
+	// the member is merely slow.
+	Condition
 	shortSince, shortUntil int    // the current shortage of space
 	stallReportedUntil     int    // see stallMemory
 	applied                uint64 // the applied index at appliedAt
 	appliedAt              int    // when applying last advanced or had nothing to do
 	committed              uint64 // the commit index at committedAt
 	committedAt            int    // when committing last advanced, had nothing to do, or had no leader
-	commitStalled          bool   // also if Cause is a more serious one
+	commitStalled          bool   // set even if Cause reports something more serious
 	followers              map[base.MemberID]report
 	cluster                report // from the leader's last heartbeat
 	clusterHealthierFor    int    // consecutive ticks in which the cluster was better off
@@ -146,11 +147,11 @@ func (r *Replica) Condition() Condition {
 	return Condition{}
 }
 
-// SetDiskFull reports whether this member rejects writes for lack of disk space.
+// SetDiskFull records whether this member is rejecting writes for lack of disk space.
 func (r *Replica) SetDiskFull(full bool) { r.condition.diskFull.Store(full) }
 
-// SetDiverged reports whether a majority of the voters has different data. Such a member withdraws with
-// the next tick, however the others are doing, because wrong responses are worse than none.
+// SetDiverged records whether a majority of the voters has different data. A diverged member withdraws on
+// the next tick, regardless of the other members' health, because wrong responses are worse than none.
 func (r *Replica) SetDiverged(diverged bool) { r.condition.diverged.Store(diverged) }
 
 // SnapshotNotReceived reports that the transfer of a snapshot to this member failed. The member
@@ -218,7 +219,7 @@ func (r *Replica) diagnose() Cause {
 	return Healthy
 }
 
-// updateCondition runs with each tick.
+// updateCondition recomputes and publishes this member's condition. It runs on each tick.
 func (r *Replica) updateCondition() {
 	c := &r.condition
 	other := r.diagnose()
@@ -259,8 +260,9 @@ func (r *Replica) updateCondition() {
 	}
 }
 
-// isMerelySlow reports whether a stalled raft log is no reason to turn to another member: nothing else
-// is wrong, the cluster still commits, and it has not been better off than this member for long.
+// isMerelySlow reports whether the raft log is stalled but clients have no reason to switch to another member:
+// nothing else is wrong, the cluster still commits, and the cluster has not been better off than this member
+// for long.
 func (r *Replica) isMerelySlow(other Cause) bool {
 	c := &r.condition
 	return r.logStalled && other == Healthy && !c.Withdrawn && c.clusterHealthierFor <= r.cfg.ElectionTicks
@@ -288,8 +290,8 @@ func (r *Replica) isClusterHealthier() bool {
 
 func (r *Replica) isRecent(rep report) bool { return r.ticks-rep.at <= r.cfg.ElectionTicks }
 
-// defersCampaign reports whether this member leaves the next election to healthier ones. It does
-// campaign in the end, because the others may be no better, or it may have the longest log.
+// defersCampaign reports whether this member leaves the next election to healthier members. It does
+// campaign eventually, because the others may be no healthier, or this member may have the longest log.
 func (r *Replica) defersCampaign() bool {
 	own := r.condition.Cause.severity()
 	if own == working || r.state.IsLeader {
@@ -299,7 +301,7 @@ func (r *Replica) defersCampaign() bool {
 	return r.ticks-r.condition.cluster.at <= timeouts*r.cfg.ElectionTicks
 }
 
-// readSeverity records the severity in a heartbeat or in a response to one.
+// readSeverity records the severity carried by a heartbeat or a heartbeat response.
 func (r *Replica) readSeverity(m *pb.Message) {
 	c := &r.condition
 	if m.GetTerm() < uint64(r.state.Term) {
@@ -321,7 +323,7 @@ func (r *Replica) readSeverity(m *pb.Message) {
 	}
 }
 
-// writeSeverity adds the severity to an outgoing heartbeat or response to one.
+// writeSeverity adds the severity to an outgoing heartbeat or heartbeat response.
 func (r *Replica) writeSeverity(m *pb.Message) {
 	s := working
 	switch m.GetType() {
@@ -341,7 +343,8 @@ func (r *Replica) writeSeverity(m *pb.Message) {
 	}
 }
 
-// severityOf returns what this leader knows of another voter. One that does not respond is disabled.
+// severityOf returns the severity that another voter last reported to this leader. A voter that does not
+// respond counts as disabled.
 func (r *Replica) severityOf(id base.MemberID) severity {
 	rep, ok := r.condition.followers[id]
 	if !ok || !r.isRecent(rep) {
@@ -350,8 +353,8 @@ func (r *Replica) severityOf(id base.MemberID) severity {
 	return rep.severity
 }
 
-// quorumSeverity returns the worst severity in the healthiest quorum of voters, with own standing
-// in for this member's.
+// quorumSeverity returns the worst severity in the healthiest quorum of voters. The argument is used as
+// this member's severity.
 func (r *Replica) quorumSeverity(own severity) severity {
 	voters := r.conf.GetVoters()
 	var count [disabled + 1]int

@@ -19,7 +19,7 @@ func (c *cluster) run(timeouts int) {
 		for _, n := range c.nodes {
 			n.clock.Advance(100 * time.Millisecond)
 			n.settle(c.t)
-			runtime.Gosched() // or the log and apply goroutines would fall behind the clock
+			runtime.Gosched() // otherwise the log and apply goroutines would fall behind the clock
 		}
 	}
 }
@@ -38,7 +38,7 @@ func (c *cluster) within(timeouts int, what string, f func() bool) {
 	}
 }
 
-// warmCluster returns a cluster in which all members have applied an entry, and its leader.
+// warmCluster returns a cluster in which all members have applied an entry, along with the cluster's leader.
 func warmCluster(t *testing.T, adjust func(*Config)) (*cluster, *node) {
 	c := newCluster(t, adjust)
 	c.proposeUntil(c.leader(), "warm", c.nodes...)
@@ -199,7 +199,7 @@ func TestNoHandoverAmongSlowDisks(t *testing.T) {
 	propose(t, leader.Replica, "stalls the followers")
 	c.within(10, "the followers to stall", func() bool { return isStalled(first) && isStalled(second) })
 
-	// The leader's write begins while the followers still wait, and outlasts theirs.
+	// The leader's write begins while the followers are still waiting, and ends after their writes.
 	resumeLeader := leader.stallDisk()
 	propose(t, leader.Replica, "stalls the leader")
 	c.tickUntil("the leader's write to begin", func() bool { return leader.writing.Load() != nil })
@@ -232,7 +232,7 @@ func TestNoHandoverBeforeFollowersReportStall(t *testing.T) {
 	}
 }
 
-// If the first voter does not take over, the leader asks the next one.
+// If the first voter does not take over, the leader asks the next voter.
 func TestHandoverTriesAnotherVoter(t *testing.T) {
 	c, sick := warmCluster(t, nil)
 	var deaf, asked atomic.Uint64
@@ -373,7 +373,7 @@ func TestUnreadableUnappliedEntryStopsMember(t *testing.T) {
 	}
 }
 
-// A member may reject the snapshots of all leaders, so each of them hands over only once.
+// A member may reject every leader's snapshot, so each leader hands over only once.
 func TestLeaderWithRejectedSnapshotHandsOverOnce(t *testing.T) {
 	c, first := warmCluster(t, nil)
 	needy, second := c.others(first)[0], c.others(first)[1]

@@ -25,25 +25,25 @@ var (
 	ErrLastVoter = errors.New("the last voting member cannot be removed")
 	// ErrNoRoom means that the state machine lacks the space to apply the entry. The entry is not in the log.
 	ErrNoRoom = errors.New("the state machine is out of space")
-	// ErrStopped means that the replica stopped first.
+	// ErrStopped means that the replica stopped before it could handle the request.
 	ErrStopped = errors.New("replica stopped")
 )
 
 // Log is the raft log on disk. Only the log goroutine calls Append, SaveSnapshot and AwaitSpace. The other
 // methods may be called from any goroutine.
 type Log interface {
-	// Append stores entries and, unless it is nil, the hard state. With mustSync they are durable
-	// when it returns. It must not change or keep the entries.
+	// Append stores the entries and, unless it is nil, the hard state. If mustSync is true, they are durable
+	// when Append returns. Append must not modify or retain the entries.
 	Append(hs *pb.HardState, ents []*pb.Entry, mustSync bool) error
-	// ReadEntries returns entries of [lo, hi): at least one, and up to about maxBytes.
+	// ReadEntries returns entries in the range [lo, hi): at least one entry, and up to about maxBytes.
 	ReadEntries(lo, hi base.Index, maxBytes uint64) ([]*pb.Entry, error)
 	// Term returns the term of an entry in [FirstIndex()-1, LastIndex()].
 	Term(i base.Index) (base.Term, error)
-	// SaveSnapshot durably records that the state at index is stored outside the log. If the log
+	// SaveSnapshot durably records that the state at the given index is stored outside the log. If the log
 	// does not contain that entry, the record invalidates all existing entries, and the next entry is index+1.
 	SaveSnapshot(index base.Index, term base.Term, conf *pb.ConfState) error
-	// Room returns how many bytes of entries are certain to fit. ahead reports whether the next segment
-	// has been preallocated too. It must not block.
+	// Room returns how many bytes of entries are certain to fit. The second result reports whether the next
+	// segment has been preallocated too. Room must not block.
 	Room() (bytes int64, ahead bool)
 	// AwaitSpace waits while the next segment is being created, and reports whether it exists.
 	AwaitSpace() bool
@@ -52,15 +52,15 @@ type Log interface {
 // Machine is the state machine that applies committed entries.
 type Machine interface {
 	// Apply applies committed entries in log order. It runs on one goroutine at a time: the apply
-	// goroutine or, for a QuickMachine, the log goroutine. So it must not wait for the log. It
-	// passes each configuration change to conf exactly once, in order, and nil for an invalid one.
+	// goroutine or, for a QuickMachine, the log goroutine. It must therefore not wait for the log. It passes
+	// each configuration change to the conf function exactly once, in order, passing nil for an invalid change.
 	// The entries' bytes are immutable and may be kept. An error stops the replica.
 	Apply(ents []*pb.Entry, conf func(*pb.ConfChange) *pb.ConfState) error
 	// Background does a small slice of work, well under a millisecond, on the apply goroutine. It
 	// reports whether there is more. An error stops the replica.
 	Background() (more bool, err error)
-	// ReadIndex delivers the result of Replica.ReadIndex(id): the reads may run once index is applied. Called with
-	// the raft lock held. It must not block.
+	// ReadIndex delivers the result of Replica.ReadIndex(id): the reads may run once the given index is applied.
+	// It is called with the raft lock held and must not block.
 	ReadIndex(id uint64, index base.Index)
 	// StateChanged reports a new leader, term or role. Called with the raft lock held. It must not
 	// block.
@@ -88,7 +88,7 @@ type Snapshots interface {
 	// replica. Install is called on the apply goroutine after all earlier entries are applied. The log
 	// goroutine waits for it, so Install must not wait for Replica.OnLog.
 	Install(s *pb.Snapshot) error
-	// SnapshotIgnored reports that raft does not need s: what was received with it can be deleted.
+	// SnapshotIgnored reports that raft does not need snapshot s, so the data received with it can be deleted.
 	// Called with the raft lock held. It must not block.
 	SnapshotIgnored(s *pb.Snapshot)
 }
@@ -97,8 +97,8 @@ type Snapshots interface {
 type Hooks struct {
 	// HeartbeatLate reports a heartbeat sent more than one interval late. The raft lock is held.
 	HeartbeatLate func()
-	// DiskStalled reports that a write of the log takes longer than the election timeout, and later
-	// that it ended. The raft lock is held.
+	// DiskStalled is called with true when a log write takes longer than the election timeout, and with false
+	// when that write ends. The raft lock is held.
 	DiskStalled func(stalled bool)
 	// ConditionChanged reports that Replica.Condition has a new result. The raft lock is held.
 	ConditionChanged func()
@@ -132,11 +132,11 @@ type Config struct {
 	// hears from its leader nor is connected to it campaigns right after the election timeout. May
 	// be nil. Called with the raft lock held. It must not block.
 	Connected func(id base.MemberID) bool
-	// ReachedBy reports whether another member can connect to this one, rather than only the other
+	// ReachedBy reports whether another member can connect to this member, rather than only the other
 	// way around. It may be nil. It is called with the raft lock held, and must not block.
 	ReachedBy func(id base.MemberID) bool
-	// Advanced is called on each tick if entries were applied since the previous one. May be nil. Called with
-	// the raft lock held. It must not block.
+	// Advanced is called on each tick if entries were applied since the previous tick. It may be nil. It is
+	// called with the raft lock held and must not block.
 	Advanced func()
 	Clock    clock.Clock
 	Logger   *zap.Logger
@@ -155,20 +155,20 @@ type Config struct {
 	Last      base.Index // last index in the log
 	Applied   base.Index // last applied index
 	Entries   []*pb.Entry
-	Bootstrap []Peer // the first members in the order of their IDs; nil for others
+	Bootstrap []Peer // a new cluster's initial members, sorted by ID; nil otherwise
 
-	MaxPendingBytes int // of proposals that wait
-	CacheBytes      int // of entries in memory
-	MaxBatchBytes   int // of entries applied at once
+	MaxPendingBytes int // limit for waiting proposals
+	CacheBytes      int // limit for entries cached in memory
+	MaxBatchBytes   int // limit for entries applied in one batch
 	CatchUpEntries  uint64
 
-	MaxInflightBytes    uint64 // sent to a follower and not acknowledged
-	MaxReceivedMessages int    // of peers, waiting for raft
+	MaxInflightBytes    uint64 // limit for unacknowledged entries sent to a follower
+	MaxReceivedMessages int    // limit for peers' messages that are waiting for raft
 	MaxReceivedBytes    int
-	MaxUnstoredBytes    int64 // of entries that wait for the log
+	MaxUnstoredBytes    int64 // limit for entries waiting to be written to the log
 }
 
-// Peer is one of the first members, with the context of its configuration change.
+// Peer is an initial member of the cluster, with the context of the configuration change that adds it.
 type Peer struct {
 	ID      base.MemberID
 	Context []byte

@@ -6,7 +6,7 @@
 //
 // Start starts three goroutines, and Stop ends them. They are labeled in profiles:
 //
-//	loop    steps raft for ticks and for messages of peers. It never waits for the other two.
+//	loop    steps raft for ticks and for messages from peers. It never waits for the other two.
 //	log     writes everything queued for the log with one write and at most one sync, then steps raft
 //	        with the acknowledgements. It waits for apply only to install a snapshot.
 //	apply   applies everything committed as one batch, then steps raft with the acknowledgement. When
@@ -18,8 +18,8 @@
 // goroutines and the proposing goroutines all run passes (process.go). The log goroutine also
 // applies entries that are quick to apply.
 //
-// This is raft's AsyncStorageWrites: peers get a batch while it is being synced here. An entry
-// counts as stored here when its sync is done.
+// This design uses raft's AsyncStorageWrites: peers receive a batch while it is still being synced locally.
+// An entry counts as stored locally once its sync has completed.
 //
 // # Guarantees
 //

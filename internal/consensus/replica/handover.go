@@ -21,7 +21,7 @@ const stallReportDelay = 3
 // handover is a leader's effort to give up the leadership because of its condition. The leader asks
 // one voter after another, for an election timeout each, and holds proposals meanwhile because raft
 // would drop them. If none takes over, it stops sending entries and heartbeats, so that the others
-// hold an election. publishState resets it when the leadership ends.
+// hold an election. publishState resets the handover when the leadership ends.
 type handover struct {
 	asked  []base.MemberID
 	until  int // the tick at which the current attempt is over
@@ -41,7 +41,7 @@ func (r *Replica) handOverIfWorseOff() {
 	case h.silent:
 		return // the followers' reports age without heartbeats, so they no longer decide
 	case cause == Diverged && r.quorumSeverity(working) < disabled:
-		// Its raft log is sound, so it can be part of the next leader's quorum.
+		// This member's raft log is intact, so the member can be part of the next leader's quorum.
 	case r.quorumSeverity(disabled) >= cause.severity():
 		*h = handover{}
 		return
@@ -81,8 +81,9 @@ func (r *Replica) handOverIfUnreachable() {
 
 func (r *Replica) isHandingOver() bool { return r.ticks < r.handover.until }
 
-// handOver starts a leadership transfer to the healthiest and then most up-to-date voter that is not
-// in except and whose severity is at most worst. It returns false if there is no such voter.
+// handOver starts a leadership transfer to the healthiest voter, preferring the most up-to-date among equals.
+// It skips voters that are listed in the except argument or whose severity exceeds the worst argument. It
+// returns false if no voter qualifies.
 func (r *Replica) handOver(why string, worst severity, except []base.MemberID) bool {
 	progress := r.rn.Status().Progress
 	var to base.MemberID
@@ -106,8 +107,8 @@ func (r *Replica) handOver(why string, worst severity, except []base.MemberID) b
 	return true
 }
 
-// CannotSendSnapshot reports that this member's state is unreadable, so it cannot help the member
-// that needs it. If this member leads, it asks another healthy voter to take over and send its own.
+// CannotSendSnapshot reports that this member's state is unreadable, so it cannot send a snapshot to the given
+// member. If this member is the leader, it asks another healthy voter to take over and send a snapshot instead.
 func (r *Replica) CannotSendSnapshot(to base.MemberID) {
 	r.Do(func(*raft.RawNode) {
 		if r.state.IsLeader && !r.isHandingOver() {
@@ -116,8 +117,8 @@ func (r *Replica) CannotSendSnapshot(to base.MemberID) {
 	})
 }
 
-// rejectionMemory is how many election timeouts a member remembers that another rejected its snapshot.
-// It is much longer than the pause between two transfers.
+// rejectionMemory is how long, in election timeouts, a member remembers that another member rejected its
+// snapshot. It is much longer than the pause between two transfers.
 const rejectionMemory = 600
 
 // SnapshotRejected reports that a member's data contradicts this member's snapshot. Either may be

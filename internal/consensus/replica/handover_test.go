@@ -8,7 +8,7 @@ import (
 )
 
 func TestUnreachableLeaderHandsOver(t *testing.T) {
-	// The member in blocked is reached only by the one in allowed.
+	// The member whose ID is stored in "blocked" can be reached only by the member stored in "allowed".
 	var blocked, allowed atomic.Uint64
 	c, l := warmCluster(t, func(cfg *Config) {
 		self := uint64(cfg.ID)

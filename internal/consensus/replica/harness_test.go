@@ -23,7 +23,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// patience limits waits for things that normally take no time.
+// patience is the timeout for events that normally happen immediately.
 const patience = time.Minute
 
 var errDisk = errors.New("the disk is broken")
@@ -41,9 +41,9 @@ type memMachine struct {
 	failure error
 	batches int
 	block   chan struct{} // if not nil, Apply waits until it is closed
-	reject  bool          // configuration changes are invalid
-	err     error         // of Apply
-	space   int64         // Room returns one less; 0: plenty
+	reject  bool          // treat configuration changes as invalid
+	err     error         // returned by Apply
+	space   int64         // Room returns this value minus one; 0 means plenty of space
 
 	checkpoint memState                  // the state after a restart
 	incoming   map[base.Index][]memState // received, neither installed nor ignored

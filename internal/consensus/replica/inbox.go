@@ -16,9 +16,9 @@ type inbox struct {
 
 	mu            sync.Mutex
 	in            batch
-	pendingBytes  int // of proposals that are queued or held
-	receivedBytes int // of in.messages
-	controls      int // messages without entries, see putMessage
+	pendingBytes  int // size of the proposals that are queued or held
+	receivedBytes int // size of in.messages
+	controls      int // number of messages without entries; see putMessage
 	closed        bool
 }
 
@@ -35,7 +35,7 @@ type batch struct {
 
 func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
 
-// put calls add with the lock held and wakes the loop. It returns false after close.
+// put calls the add function with the lock held and wakes the loop. It returns false if the inbox is closed.
 func (m *inbox) put(add func(*batch)) bool {
 	m.mu.Lock()
 	if m.closed {
@@ -48,7 +48,7 @@ func (m *inbox) put(add func(*batch)) bool {
 	return true
 }
 
-// putProposal adds a proposal if the total stays within limit bytes. It does not wake the loop.
+// putProposal adds a proposal if the pending bytes stay within the given limit. It does not wake the loop.
 func (m *inbox) putProposal(p *Proposal, limit int) error {
 	m.mu.Lock()
 	switch {
@@ -99,7 +99,7 @@ func (m *inbox) putMessage(msg *pb.Message, c *Config) bool {
 // maxControlContext is enough for "CampaignTransfer", which raft sends with votes.
 const maxControlContext = 64
 
-// putAcks adds responses of the storage. It does not wake the loop.
+// putAcks adds acknowledgments from local storage. It does not wake the loop.
 func (m *inbox) putAcks(acks []*pb.Message) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -110,7 +110,7 @@ func (m *inbox) putAcks(acks []*pb.Message) bool {
 	return true
 }
 
-// putUnreachable adds a member that lost messages, once.
+// putUnreachable records that messages to the given member were lost. Each member is listed at most once.
 func (m *inbox) putUnreachable(id base.MemberID) {
 	m.put(func(in *batch) {
 		if !slices.Contains(in.unreachable, id) {
@@ -126,7 +126,8 @@ func (m *inbox) signal() {
 	}
 }
 
-// drain removes and returns the content. It reuses the slices of last, the previous batch.
+// drain removes and returns the inbox's content. It reuses the slices of the previous batch, which the caller
+// passes in.
 func (m *inbox) drain(last batch) batch {
 	clear(last.proposals)
 	clear(last.messages)
@@ -151,7 +152,7 @@ func (m *inbox) release(bytes int) {
 	m.mu.Unlock()
 }
 
-// close returns the content. Nothing is accepted afterwards.
+// close closes the inbox and returns its remaining content. Nothing is accepted afterwards.
 func (m *inbox) close() batch {
 	m.mu.Lock()
 	m.closed = true

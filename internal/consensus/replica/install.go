@@ -61,7 +61,7 @@ func (r *Replica) install(s *pb.Snapshot, to applied) error {
 		zap.Uint64("snapshot-index", uint64(to.index)),
 		zap.Uint64("applied-index", uint64(r.Applied())),
 	)
-	if to.index <= r.Applied() { // raft ignores what is not newer than its commit index
+	if to.index <= r.Applied() { // raft ignores snapshots that are not newer than its commit index
 		return fmt.Errorf("index %d is applied already", r.Applied())
 	}
 	if err := r.cfg.Snapshots.Install(s); err != nil {
@@ -102,8 +102,8 @@ func (r *Replica) onApply(f func() error) error {
 	}
 }
 
-// storeVote makes the term and vote of m durable, but not its commit index: that is only valid with
-// the snapshot.
+// storeVote makes the term and vote of m durable. It does not store the commit index, which is only valid
+// together with the snapshot.
 func (w *logWriter) storeVote(m *pb.Message) error {
 	if m.Term == nil || m.GetTerm() == w.stored.GetTerm() && m.GetVote() == w.stored.GetVote() {
 		return nil

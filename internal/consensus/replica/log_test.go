@@ -17,21 +17,21 @@ import (
 type memLog struct {
 	mu      sync.Mutex
 	before  base.Index // ents[i] has index before+i+1
-	term    base.Term  // of entry before
+	term    base.Term  // term of the entry at index "before"
 	ents    []*pb.Entry
 	hard    *pb.HardState
-	synced  *pb.HardState // the part of hard that a power cut leaves
+	synced  *pb.HardState // the hard state that survives a power cut
 	snaps   []base.Index  // recorded by SaveSnapshot
 	err     error
-	snapErr error // of SaveSnapshot
+	snapErr error // returned by SaveSnapshot
 	full    bool  // whether appends are limited to the free bytes below
 	free    int64 // decreases with each append
 	appends int
 	reads   int
 	damaged base.Index    // ReadEntries fails for ranges with this entry
 	stall   chan struct{} // if not nil, Append waits until it is closed
-	holds   chan struct{} // like stall, only for entries
-	stalled bool          // an Append has met stall
+	holds   chan struct{} // like the stall channel, but only for appends with entries
+	stalled bool          // an Append has blocked on the stall channel
 }
 
 func (l *memLog) Append(hs *pb.HardState, ents []*pb.Entry, mustSync bool) error {
@@ -115,7 +115,7 @@ func (l *memLog) SaveSnapshot(index base.Index, term base.Term, conf *pb.ConfSta
 	return nil
 }
 
-// release deletes entries below first, as ReleaseTo does.
+// release deletes the entries below the given index, as ReleaseTo does.
 func (l *memLog) release(first base.Index) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,7 +130,7 @@ func (l *memLog) release(first base.Index) {
 	l.before, l.term = first-1, t
 }
 
-// Room implements Log. Without a limit there is plenty.
+// Room implements Log. It reports plenty of space unless a limit is set.
 func (l *memLog) Room() (bytes int64, ahead bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -160,7 +160,7 @@ func (l *memLog) ReadEntries(lo, hi base.Index, maxBytes uint64) ([]*pb.Entry, e
 	return append([]*pb.Entry(nil), limit(l.ents[lo-1-l.before:hi-1-l.before], maxBytes)...), nil
 }
 
-// open reads the log from the entry after a state on, like the real one.
+// open reads the log starting at the entry after the given state, as the real log does.
 func (l *memLog) open(index base.Index, term base.Term, c *Config) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

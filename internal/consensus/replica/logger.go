@@ -28,8 +28,8 @@ func (l raftLogger) Errorf(f string, v ...any) { l.s.Errorf(f, v...) }
 func (l raftLogger) Info(v ...any)             { l.s.Info(v...) }
 func (l raftLogger) Warning(v ...any)          { l.s.Warn(v...) }
 
-// Infof demotes one of raft's messages to debug level. It means that several acknowledgments arrived at once
-// and the last one did the work of the others, which is normal with asynchronous storage writes.
+// Infof demotes one of raft's messages to debug level. That message means that several acknowledgments arrived
+// at once and the last did the work of the others, which is normal with asynchronous storage writes.
 func (l raftLogger) Infof(f string, v ...any) {
 	if strings.HasPrefix(f, raftMissingUnstable) {
 		l.s.Debugf(f, v...)

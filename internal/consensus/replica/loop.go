@@ -11,8 +11,8 @@ import (
 	"keelson/internal/base"
 )
 
-// loop processes the inbox for ticks and peers, and whenever the raft lock was held by another
-// goroutine (process.go).
+// loop processes the inbox on ticks, on messages from peers, and on behalf of goroutines that found the
+// raft lock already held (process.go).
 func (r *Replica) loop() {
 	ticker := r.cfg.Clock.NewTicker(r.cfg.Tick)
 	defer ticker.Stop()
@@ -79,7 +79,7 @@ func (r *Replica) tick() {
 	}
 }
 
-// takeAcks steps raft with the responses of the storage.
+// takeAcks steps raft with the acknowledgments from local storage.
 func (r *Replica) takeAcks(acks []*pb.Message) {
 	for _, m := range acks {
 		r.step(m)
@@ -122,7 +122,7 @@ func (r *Replica) step(m *pb.Message) {
 	}
 }
 
-// proposing holds the buffers of propose. They are empty between two calls.
+// proposing holds the buffers that the propose method reuses. They are empty between calls.
 type proposing struct {
 	taken []*Proposal
 	ents  []*pb.Entry
@@ -222,8 +222,8 @@ func (r *Replica) entry(p *Proposal) (*pb.Entry, error) {
 	return e, nil
 }
 
-// hold keeps proposals for a later pass, behind those it already keeps. It drops withdrawn ones,
-// and proposals bound to a term in which this member no longer leads.
+// hold keeps proposals for a later pass, after those that are already held. It drops withdrawn proposals,
+// and proposals bound to a term in which this member is no longer the leader.
 func (r *Replica) hold(ps []*Proposal) {
 	released := 0
 	for _, p := range ps {
@@ -293,10 +293,10 @@ func (r *Replica) route(msgs []*pb.Message) (out []*pb.Message) {
 // queueAppend queues a MsgStorageAppend for the log goroutine.
 func (r *Replica) queueAppend(m *pb.Message) {
 	if m.Snapshot != nil {
-		r.queueCommitted(false) // what was committed before it is applied first
+		r.queueCommitted(false) // entries committed before the snapshot are applied first
 		r.restored++
 		r.installing++
-		r.lastQueued = m.Snapshot.GetMetadata().GetIndex() // it replaces the whole log
+		r.lastQueued = m.Snapshot.GetMetadata().GetIndex() // the snapshot replaces the whole log
 		r.conf = m.Snapshot.GetMetadata().GetConfState()
 	}
 	bytes := entriesBytes(m.Entries)
@@ -315,9 +315,9 @@ func (r *Replica) queueAppend(m *pb.Message) {
 func isWork(m *pb.Message) bool { return len(m.Entries) > 0 || m.Snapshot != nil }
 
 // queueApply queues a MsgStorageApply for applying. A configuration change passes through the log
-// goroutine, which first makes the commit index durable. Otherwise a member could forget in a
-// restart that others were removed, and wait for their votes forever. Later entries take the same
-// way, to stay in order.
+// goroutine, which first makes the commit index durable. Otherwise a member could forget across a
+// restart that other members were removed, and wait for their votes forever. Later entries take the same
+// path so that they stay in order.
 func (r *Replica) queueApply(m *pb.Message) {
 	if r.viaLog.Load() == 0 && !hasConfChange(m.Entries) {
 		r.committed = append(r.committed, m)

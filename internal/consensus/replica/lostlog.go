@@ -12,7 +12,7 @@ import (
 // LostLogError means that this member's log lacks entries that it had acknowledged. The member must
 // not vote or acknowledge under its ID again.
 type LostLogError struct {
-	// Had is the last acknowledged entry, 0 if that is not known.
+	// Had is the index of the last acknowledged entry, or 0 if unknown.
 	Had    base.Index
 	Reason string
 	// Differs means that the leader's committed entries differ from this member's. Either of the two
@@ -32,7 +32,7 @@ func (e *LostLogError) Error() string {
 	return e.Reason + ": the disk of this member was put back to an earlier state, or has lost writes; " + replace
 }
 
-// lostLog returns an error if the format of a raft panic indicates lost entries, and nil otherwise.
+// lostLog returns an error if the format string of a raft panic indicates lost entries, and nil otherwise.
 func lostLog(format string, v []any) *LostLogError {
 	switch {
 	case strings.HasPrefix(format, raftCommitBeyondLog) && len(v) == 2:
@@ -53,14 +53,14 @@ func lostLog(format string, v []any) *LostLogError {
 }
 
 // compareApplied panics with a *LostLogError if the leader's entries differ from those applied
-// here. Raft does not compare these, and the leader would count this member for entries that it
-// does not have.
+// locally. Raft does not compare applied entries, so the leader would otherwise count this member as storing
+// entries that it does not have.
 func (r *Replica) compareApplied(m *pb.Message) {
 	applied := r.applied.Load()
 	if m.GetType() != pb.MsgApp || m.GetIndex() >= uint64(applied) || m.GetTerm() < uint64(r.state.Term) {
 		return
 	}
-	if r.installing > 0 { // applied may be the snapshot's index, while the log still has uncommitted entries
+	if r.installing > 0 { // the applied index may be the snapshot's, while the log still has uncommitted entries
 		return
 	}
 	compare := func(index, term uint64) {

@@ -69,8 +69,8 @@ func (r *Replica) progressOf(rn *raft.RawNode) *Progress {
 }
 
 // AdvanceTicks advances raft's clock by n ticks while no leader is known, but leaves at least one
-// tick of the first election timeout. A member that starts then campaigns soon if it hears from no
-// leader.
+// tick of the first election timeout. This lets a member that has just started campaign soon if it does not
+// hear from a leader.
 func (r *Replica) AdvanceTicks(n int) {
 	r.Do(func(rn *raft.RawNode) {
 		for range min(n, r.cfg.ElectionTicks-1) {
@@ -107,12 +107,12 @@ func (r *Replica) changeConf(cc *pb.ConfChange) *pb.ConfState {
 // It is tried once in a term, for an election timeout. If it fails the leader removes itself, see
 // transferAfterRemoval.
 type transferBeforeRemoval struct {
-	term  base.Term // in which it was started
-	ticks int       // until it is given up
+	term  base.Term // term in which the transfer started
+	ticks int       // ticks until the transfer is abandoned
 }
 
-// transfersFirst reports whether proposals have to wait for the next leader. removal is true if one
-// of them removes this member.
+// transfersFirst reports whether proposals have to wait for the next leader. The removal argument is true
+// if one of the proposals removes this member.
 func (r *Replica) transfersFirst(removal bool) bool {
 	h := &r.beforeRemoval
 	if !r.state.IsLeader {
@@ -162,7 +162,7 @@ type transferAfterRemoval struct {
 	term   base.Term
 	to     base.MemberID
 	commit base.Index
-	ticks  int // left
+	ticks  int // remaining ticks
 }
 
 func (r *Replica) leaveAsLeader(st *raft.Status) {

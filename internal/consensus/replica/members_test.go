@@ -32,7 +32,7 @@ func (n *node) confState(t *testing.T) *pb.ConfState {
 	return await(t, got, "the configuration")
 }
 
-// change proposes a configuration change until nodes have applied it.
+// change proposes a configuration change until the given nodes have applied it.
 func (c *cluster) change(typ pb.ConfChangeType, id base.MemberID, nodes ...*node) {
 	c.t.Helper()
 	cc := &pb.ConfChange{Type: typ.Enum(), NodeId: proto.Uint64(uint64(id))}
@@ -188,8 +188,8 @@ func TestLastVoterStays(t *testing.T) {
 	}
 }
 
-// TestRemovedLeaderHandsOver checks that another member leads without a tick. The removal is applied and
-// writes continue, whichever member got the request.
+// TestRemovedLeaderHandsOver checks that another member becomes the leader without the clock advancing. The
+// removal is applied and writes continue, whichever member got the request.
 func TestRemovedLeaderHandsOver(t *testing.T) {
 	for _, members := range []int{2, 3, 5} {
 		for _, forwarded := range []bool{false, true} {
@@ -241,7 +241,7 @@ func TestRemoveLeader(t *testing.T) {
 			t,
 			l.Propose(&Proposal{Conf: &pb.ConfChange{Type: pb.ConfChangeRemoveNode.Enum(), NodeId: proto.Uint64(uint64(l.id))}}),
 		)
-		// After a transfer the next leader removes it, and it may never learn of the commit.
+		// After a transfer, the next leader removes the old leader, which may never learn of the commit.
 		c.tickUntil("the removal", func() bool { return (!lost || !c.isMember(l)) && !l.State().IsLeader })
 		c.tickUntil("a new leader", func() bool { return rest[0].State().IsLeader || rest[1].State().IsLeader })
 		c.mu.Lock()
@@ -264,7 +264,7 @@ func TestRemoveLeader(t *testing.T) {
 }
 
 // TestRemoveLeaderOfTwo checks that the remaining member learns that the removal is committed. Otherwise
-// it would need the vote of the removed one.
+// it would need the removed member's vote.
 func TestRemoveLeaderOfTwo(t *testing.T) {
 	c := newClusterOf(t, 2, 2, nil)
 	l := c.leader()
@@ -301,8 +301,8 @@ func TestDownToOne(t *testing.T) {
 	l.machine.untilApplied("alone")
 }
 
-// TestReplayDoesNotCampaign checks that while the first entries of a cluster are applied again, the
-// configuration has only this member for a moment.
+// TestReplayDoesNotCampaign checks that a member does not campaign while it replays the cluster's first
+// entries, even though the configuration briefly contains only that member.
 func TestReplayDoesNotCampaign(t *testing.T) {
 	c := newCluster(t, nil)
 	first := c.nodes[0]
@@ -361,7 +361,7 @@ func TestChangeIsNotOvertaken(t *testing.T) {
 	n.machine.until("the change", func() bool { return slices.Contains(n.machine.conf.GetLearners(), 3) })
 }
 
-// TestProposalOfATerm checks that a proposal for a term is never forwarded and never waits.
+// TestProposalOfATerm checks that a proposal bound to a term is never forwarded and never waits.
 func TestProposalOfATerm(t *testing.T) {
 	c := newCluster(t, nil)
 	l := c.leader()
@@ -404,7 +404,7 @@ func TestAdvanceTicks(t *testing.T) {
 	if len(sent) > 0 {
 		t.Errorf("sent %v", <-sent)
 	}
-	for range 10 { // the timeout is at most twice the shortest one
+	for range 10 { // the randomized timeout is at most twice the minimum
 		n.clock.Advance(100 * time.Millisecond)
 		n.settle(t)
 	}

@@ -22,7 +22,7 @@ func TestWaitingProposalsOnce(t *testing.T) {
 			const each = 4
 			size, before := int64(len("2/0")), len(l.machine.capture().ents)
 			l.log.fill(int64(first) * (recordBytes + size))
-			l.raftMu.Lock() // no pass before all are received
+			l.raftMu.Lock() // prevent a pass until all proposals have been received
 			for i := range each {
 				for _, from := range c.others(l) {
 					l.Receive(&pb.Message{Type: pb.MsgProp.Enum(), From: proto.Uint64(uint64(from.id)), To: proto.Uint64(uint64(l.id)),
@@ -38,7 +38,7 @@ func TestWaitingProposalsOnce(t *testing.T) {
 			}
 			l.machine.until("all proposals", func() bool { return len(l.machine.applied) >= before+len(c.nodes)*each })
 			l.log.empty()
-			propose(t, l.Replica, "last") // duplicates would be before it
+			propose(t, l.Replica, "last") // any duplicates would be applied before this entry
 			for _, n := range c.nodes {
 				n.machine.untilApplied("last")
 			}

@@ -6,11 +6,11 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Raft accepts a configuration change only when the one before it is applied, and silently replaces
-// others by empty entries. A member that forwarded one would wait for a timeout. So the leader
-// keeps such a change, and proposes it again when the log of that moment is applied.
+// Raft accepts a configuration change only after the previous change is applied, and otherwise silently
+// replaces it with an empty entry. A member that forwarded such a change would wait until it timed out. The
+// leader therefore keeps the change, and proposes it again once the entries then in its log are applied.
 
-// maxPostponed limits the changes that are kept. Further ones are dropped, like a lost message.
+// maxPostponed limits the number of postponed changes. Further changes are dropped, like a lost message.
 const maxPostponed = 64
 
 // postponed holds forwarded configuration changes that raft did not accept yet.
@@ -19,7 +19,7 @@ type postponed struct {
 	until uint64 // index to apply before the next attempt
 }
 
-// proposeForwarded gives raft a proposal of another member.
+// proposeForwarded passes another member's proposal to raft.
 func (r *Replica) proposeForwarded(m *pb.Message) {
 	if !r.state.IsLeader || !hasConfChange(m.Entries) {
 		r.step(m)
@@ -27,7 +27,7 @@ func (r *Replica) proposeForwarded(m *pb.Message) {
 	}
 	wanted := slices.Clone(m.Entries)
 	r.step(m)
-	r.processReady() // lastQueued now covers the change before
+	r.processReady() // lastQueued now covers the previous change
 	for i, e := range m.Entries {
 		if wanted[i].GetType() == pb.EntryNormal || e.GetType() != pb.EntryNormal {
 			continue
@@ -46,8 +46,7 @@ func (r *Replica) proposeForwarded(m *pb.Message) {
 }
 
 // retryPostponed proposes the postponed changes again once postponed.until is applied, or forwards them if
-// this member no
-// longer leads.
+// this member is no longer the leader.
 func (r *Replica) retryPostponed() {
 	p := &r.postponed
 	if len(p.msgs) == 0 || r.state.IsLeader && r.rn.BasicStatus().Applied < p.until {

@@ -15,9 +15,9 @@ import (
 //	log goroutine    after it stored a batch. It also applies what became committed, if that is
 //	                 quick and nothing else waits to be written.
 //	apply goroutine  after it applied a batch
-//	loop             for ticks, for messages of peers, and if the lock was held by another goroutine
+//	loop             for ticks, for messages from peers, and if the lock was held by another goroutine
 //
-// So a write without concurrent ones wakes one goroutine:
+// As a result, an uncontended write wakes only one goroutine:
 //
 //	proposer  propose, step --wake--> log  write, sync, step, apply, respond
 //
@@ -25,7 +25,7 @@ import (
 // to Machine and Transport under the lock must not block, nor wait for a lock that is held during a
 // proposal: docs/internals/locks.md has the order.
 
-// processOrWake processes the inbox if the raft lock is free, else wakes the loop.
+// processOrWake processes the inbox if the raft lock is free, and otherwise wakes the loop.
 func (r *Replica) processOrWake() {
 	if !r.raftMu.TryLock() {
 		r.inbox.signal()
@@ -48,15 +48,15 @@ func (r *Replica) Submit() {
 		r.inbox.signal()
 	default:
 		// The log goroutine will process the inbox after the current write. It cannot miss the proposals,
-		// because it decrements storing first, and storing was still above zero after they were queued.
+		// because it decrements r.storing first, and r.storing was still above zero after they were queued.
 	}
 }
 
 // Wake is like Submit, but is safe to call while holding any lock or while applying entries.
 func (r *Replica) Wake() { r.inbox.signal() }
 
-// processInbox is one pass. The raft lock is held. On the log goroutine onLog is true, and the
-// result is what that goroutine has to apply after releasing the lock.
+// processInbox runs one pass. The caller must hold the raft lock. The log goroutine passes true for onLog, and
+// must apply the returned message, if any, after releasing the lock.
 func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 	if r.stopped() {
 		return nil
@@ -66,7 +66,7 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 	r.in = r.inbox.drain(r.in)
 	in := &r.in
 	r.measureSpace()
-	r.takeAcks(in.acks) // first: calls rely on what was applied before them
+	r.takeAcks(in.acks) // must come first, because the calls below rely on earlier entries being applied
 	for _, call := range in.calls {
 		call(r.rn)
 	}
@@ -74,7 +74,7 @@ func (r *Replica) processInbox(onLog bool) (own *pb.Message) {
 		r.rn.ReportUnreachable(uint64(id))
 	}
 	r.receive(in.messages)
-	r.processReady() // proposals need the leader that the messages may have brought
+	r.processReady() // the messages may have announced a leader, which the proposals need
 	r.takeForwarded()
 	r.propose(in.proposals)
 	r.readIndex(in.reads)

@@ -53,7 +53,7 @@ func TestAloneAcrossMembership(t *testing.T) {
 	}
 }
 
-// TestAloneWithBrokenDisk checks that a member that cannot store is not Alone.
+// TestAloneWithBrokenDisk checks that a member that cannot store entries is not Alone.
 func TestAloneWithBrokenDisk(t *testing.T) {
 	n := alone(t)
 	propose(t, n.Replica, "x")
@@ -121,7 +121,7 @@ func TestPostponedIsBounded(t *testing.T) {
 		l.settle(t)
 	}
 	mu.Lock()
-	if dropped != 2 { // one is in the log
+	if dropped != 2 { // one change is in the log
 		t.Errorf("%d dropped", dropped)
 	}
 	mu.Unlock()

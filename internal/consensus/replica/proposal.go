@@ -21,13 +21,13 @@ type Proposal struct {
 	Refused func(error)
 
 	state atomic.Int32
-	entry pb.Entry // of Data
+	entry pb.Entry // the entry that holds Data
 }
 
 const (
 	proposalWaiting int32 = iota
-	proposalTaken         // given to raft: it may be committed or not
-	proposalCopied        // as taken, and raft has a copy
+	proposalTaken         // given to raft; it may or may not be committed
+	proposalCopied        // like proposalTaken, but raft has made a copy
 	proposalWithdrawn
 )
 

@@ -16,7 +16,7 @@ type queue struct {
 	tasks   []func()
 	nudged  bool
 	closed  bool
-	busy    bool // the consumer works, or the queue is claimed
+	busy    bool // the consumer is working, or the queue is claimed
 	claimed bool
 }
 
@@ -58,7 +58,7 @@ func (q *queue) release() {
 	}
 }
 
-// do runs f on the consumer, after what is queued before it. It returns false after close.
+// do runs f on the consumer goroutine, after everything queued before it. It returns false if the queue is closed.
 func (q *queue) do(f func()) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -70,7 +70,7 @@ func (q *queue) do(f func()) bool {
 	return true
 }
 
-// nudge makes take return even if nothing is queued.
+// nudge makes the take method return even if nothing is queued.
 func (q *queue) nudge() {
 	q.mu.Lock()
 	q.nudged = true
@@ -78,14 +78,14 @@ func (q *queue) nudge() {
 	q.cond.Signal()
 }
 
-// take returns everything that is queued, reusing the memory of spent, its previous result. If wait is
-// set, take blocks until there is work, a nudge or a close. The caller must run the tasks after handling
-// the items. ok is false after close.
+// take returns everything that is queued. It reuses the memory of the spent slice, which is its previous
+// result. If the wait argument is true, take blocks until there is work or the queue is nudged or closed. The
+// caller must run the tasks after handling the items. ok is false if the queue is closed.
 func (q *queue) take(spent []*pb.Message, wait bool) (items []*pb.Message, tasks []func(), ok bool) {
 	clear(spent)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	// Without wait the consumer stays busy: it was not idle before.
+	// If the wait argument is false, the consumer stays busy, because it never became idle.
 	for q.claimed || wait && len(q.items) == 0 && len(q.tasks) == 0 && !q.nudged && !q.closed {
 		q.busy = q.claimed
 		q.cond.Wait()

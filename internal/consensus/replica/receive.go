@@ -49,7 +49,7 @@ func (r *Replica) checkMessage(m *pb.Message) error {
 	}
 	ownAllowed, wellFormed := false, true
 	switch m.GetType() {
-	case pb.MsgProp: // comes back if the receiver takes this member for the leader
+	case pb.MsgProp: // can come back if its receiver believes that this member is the leader
 		ownAllowed, wellFormed = true, proposable(m.Entries) && m.GetTerm() == 0
 	case pb.MsgReadIndex:
 		ownAllowed, wellFormed = true, len(m.Entries) == 1 && m.GetTerm() == 0
@@ -59,7 +59,7 @@ func (r *Replica) checkMessage(m *pb.Message) error {
 		wellFormed = contiguous(m)
 	case pb.MsgSnap:
 		wellFormed = m.GetSnapshot().GetMetadata().GetIndex() > 0 && m.GetSnapshot().GetMetadata().GetTerm() > 0
-	case pb.MsgHeartbeatResp: // raft reads eight bytes if there is one
+	case pb.MsgHeartbeatResp: // raft reads eight bytes if there is a context
 		wellFormed = len(m.Context) == 0 || len(m.Context) == 8
 	case pb.MsgAppResp, pb.MsgVote, pb.MsgVoteResp, pb.MsgHeartbeat, pb.MsgTimeoutNow,
 		pb.MsgReadIndexResp, pb.MsgPreVote, pb.MsgPreVoteResp:
@@ -110,11 +110,11 @@ func messageBytes(m *pb.Message) int {
 	return n
 }
 
-// Unreachable reports to raft that messages to id were lost.
+// Unreachable reports to raft that messages to the given member were lost.
 func (r *Replica) Unreachable(id base.MemberID) { r.inbox.putUnreachable(id) }
 
-// SnapshotSent reports the result of Snapshots.SendSnapshot. Until then raft sends no entries to
-// id.
+// SnapshotSent reports the result of Snapshots.SendSnapshot. Until it is called, raft sends no entries to
+// the given member.
 func (r *Replica) SnapshotSent(id base.MemberID, ok bool) {
 	status := raft.SnapshotFinish
 	if !ok {
@@ -123,7 +123,7 @@ func (r *Replica) SnapshotSent(id base.MemberID, ok bool) {
 	r.Do(func(rn *raft.RawNode) { rn.ReportSnapshot(uint64(id), status) })
 }
 
-// receive steps raft with messages of peers, except those that have to wait.
+// receive steps raft with messages from peers, except for those that have to wait.
 func (r *Replica) receive(msgs []*pb.Message) {
 	for _, m := range msgs {
 		r.heard(m)
@@ -190,8 +190,8 @@ func (r *Replica) takeForwarded() {
 			verdict = r.fitsMachine(m.Entries...)
 		}
 		if verdict == tooLarge {
-			// The sender would learn nothing until its timeout, so the shortage counts at once, and
-			// the proposal is kept for the next leader if a healthy one can take over.
+			// The sender would learn nothing until it timed out, so the shortage takes effect immediately. The
+			// proposal is kept for the next leader if a healthy voter can take over.
 			r.condition.shortSince = r.ticks - r.cfg.ElectionTicks
 			if r.quorumSeverity(disabled) != working {
 				r.dropped(m.GetType())

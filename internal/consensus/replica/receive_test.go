@@ -105,7 +105,7 @@ func TestReceiveIsBounded(t *testing.T) {
 	close(gate)
 	n.settle(t)
 	n.settle(t)
-	// The loop has taken them and holds them, because there is no leader. The limits include those.
+	// The loop is holding the proposals because there is no leader. They still count against the limits.
 	for range 20 {
 		flood(small)
 		n.settle(t)

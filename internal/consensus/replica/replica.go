@@ -41,9 +41,9 @@ type Replica struct {
 	forwarded     forwarded     // other members' proposals that wait for a leader or for space
 	state         State
 	conf          *pb.ConfState // raft's configuration
-	restored      int           // snapshots that raft accepted
-	installing    int           // of these, not installed yet
-	ticks         int           // since the start
+	restored      int           // number of snapshots that raft has accepted
+	installing    int           // number of accepted snapshots that are not installed yet
+	ticks         int           // ticks since startup
 	logStalled    bool
 	condition     conditionWatch // some fields are atomic
 	handover      handover
@@ -53,7 +53,7 @@ type Replica struct {
 	beforeRemoval transferBeforeRemoval
 	afterRemoval  transferAfterRemoval
 	lastQueued    uint64 // index of the last entry queued for the log
-	// queuedBytes counts the entries ever queued for the log. Compare appliedBytes.
+	// queuedBytes is the total size of all entries ever queued for the log. See also appliedBytes.
 	queuedBytes int64
 	postponed   postponed
 	aloneFrom   uint64 // commit index when the configuration last changed
@@ -70,14 +70,14 @@ type Replica struct {
 	appliedTerm                   atomic.Uint64
 	alone                         atomic.Int32 // VoterMode
 	isLeader                      atomic.Bool
-	// writing is when the current write of the log began, nil if there is none.
+	// writing is the time at which the current log write began, or nil if no write is in progress.
 	writing atomic.Pointer[time.Time]
 
 	// awaitingLogSpace is set while the log goroutine runs Log.AwaitSpace.
 	awaitingLogSpace atomic.Bool
 
-	// Counted up under the raft lock, down by the log goroutine.
-	unstored atomic.Int64 // of entries queued for the log, see entriesBytes
+	// Incremented under the raft lock, and decremented by the log goroutine.
+	unstored atomic.Int64 // size of the entries queued for the log; see entriesBytes
 	storing  atomic.Int32 // batches of entries queued for the log
 	viaLog   atomic.Int32 // batches that pass through the log goroutine before they are applied
 
@@ -89,8 +89,8 @@ type Replica struct {
 	failOnce sync.Once
 }
 
-// New creates a replica from what was read from the log. Start starts it. The error is a
-// *LostLogError if the log does not hold what was committed.
+// New creates a replica from the state that was read from the log. Call Start to run it. The error is a
+// *LostLogError if the log is missing committed entries.
 func New(cfg Config) (_ *Replica, err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -223,8 +223,8 @@ func (r *Replica) ReadIndex(id uint64) {
 	r.inbox.put(func(m *batch) { m.reads = append(m.reads, id) })
 }
 
-// Do runs f with the raft lock held, soon, on any goroutine. f must not block or keep rn. False
-// means that the replica has stopped and f will not run.
+// Do schedules f to run soon, on any goroutine, with the raft lock held. f must not block or retain rn.
+// Do returns false if the replica has stopped, in which case f will not run.
 func (r *Replica) Do(f func(rn *raft.RawNode)) bool {
 	return r.inbox.put(func(in *batch) { in.calls = append(in.calls, f) })
 }
@@ -232,9 +232,9 @@ func (r *Replica) Do(f func(rn *raft.RawNode)) bool {
 // Nudge wakes the apply goroutine, which calls Machine.Background.
 func (r *Replica) Nudge() { r.applyq.nudge() }
 
-// Compact discards the entries below first, all of which must be applied. Once it has returned nil, the
-// log may delete them. It needs the raft lock because raft, before it campaigns, reads any entries that
-// it does not know to be applied.
+// Compact discards the entries below the given index, all of which must be applied. Once Compact has returned
+// nil, the log may delete them. Compact needs the raft lock because raft, before it campaigns, reads any entries
+// that it does not know to be applied.
 func (r *Replica) Compact(first base.Index) error {
 	done := make(chan error, 1)
 	ok := r.Do(func(rn *raft.RawNode) {

@@ -67,8 +67,8 @@ func TestCopiedProposal(t *testing.T) {
 	})
 }
 
-// TestFollowerKeepsProposal checks that a follower sends the memory of the proposal, so it must not be
-// reused.
+// TestFollowerKeepsProposal checks that a follower sends a proposal's data without copying it, so the caller
+// must not reuse that memory.
 func TestFollowerKeepsProposal(t *testing.T) {
 	sent := make(chan *pb.Message, 16)
 	n := newNode(t, 1, func(ms []*pb.Message) {
@@ -131,8 +131,8 @@ func TestStopRefuses(t *testing.T) {
 	n.Stop() // a second call has no effect
 }
 
-// TestHeldAndWithdrawn checks that without a leader proposals wait. One that is withdrawn in time is never in
-// the log, and its bytes are no longer counted.
+// TestHeldAndWithdrawn checks that proposals wait while there is no leader. A proposal that is withdrawn in time
+// never enters the log, and its bytes are no longer counted.
 func TestHeldAndWithdrawn(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) {
 		c.Bootstrap, c.MaxPendingBytes = []Peer{{ID: 1}, {ID: 2}}, 100
@@ -173,7 +173,7 @@ func TestHeldAndWithdrawn(t *testing.T) {
 // settle returns after a pass, or when the replica has stopped.
 func (n *node) settle(t *testing.T) {
 	t.Helper()
-	// Calls run first in a pass. The second runs when the pass of the first is complete.
+	// Calls run at the start of a pass, so the second call runs only after the first call's pass is complete.
 	for range 2 {
 		done := make(chan struct{})
 		if !n.Do(func(*raft.RawNode) { close(done) }) {
@@ -189,7 +189,7 @@ func (n *node) settle(t *testing.T) {
 	}
 }
 
-// TestOneLargeProposal checks that a proposal above the limit is accepted if no other one waits.
+// TestOneLargeProposal checks that a proposal above the limit is accepted if no other proposal is waiting.
 func TestOneLargeProposal(t *testing.T) {
 	n := newNode(t, 1, nil, func(c *Config) { c.Bootstrap, c.MaxPendingBytes = []Peer{{ID: 1}}, 10 })
 	n.Start()

@@ -15,8 +15,8 @@ import (
 // fits together with the entries that are not applied yet. If it would not fit even after those, a local
 // proposal is rejected, and a forwarded one is dropped unless another member can take over.
 //
-// Usually the log is just creating the next segment, and a pass follows. If it cannot,
-// Machine.LogFull is called, and what waits is tried again in each pass, at least once per tick. If
+// Usually the log is just creating the next segment, and another pass follows. If the log cannot create it,
+// Machine.LogFull is called, and the waiting entries are retried in each pass, at least once per tick. If
 // the shortage lasts, the member's condition becomes OutOfSpace (condition.go).
 
 // recordBytes is an upper bound on the log's overhead per entry, with or without encryption.
@@ -33,8 +33,8 @@ type logSpace struct {
 
 // SpaceReporter is an optional interface for a Machine that knows how much more it can store.
 type SpaceReporter interface {
-	// Room returns how many bytes can certainly be stored. plenty means that weighing entries is
-	// not necessary. Called with the raft lock held. It must not block.
+	// Room returns how many bytes can certainly be stored. The second result is true if there is so much space
+	// that calling Weight is unnecessary. Room is called with the raft lock held and must not block.
 	Room() (bytes int64, plenty bool)
 	// Weight estimates the most bytes that applying an entry with this data can store. Called
 	// with the raft lock held.

@@ -39,8 +39,7 @@ func TestFullLogAlone(t *testing.T) {
 }
 
 // TestLargeEntry checks that an entry larger than the known free space is accepted if the next segment exists
-// and no
-// other entry is queued.
+// and no other entry is queued.
 func TestLargeEntry(t *testing.T) {
 	l := logSpace{bytes: 1000, spare: true}
 	if !l.take(5000) || l.take(1) || !l.short {

@@ -36,7 +36,7 @@ type sim struct {
 	t     *testing.T
 	rnd   *rand.Rand // for the main goroutine
 	nodes []*simNode
-	plan  []*pb.ConfChange // the first one is next
+	plan  []*pb.ConfChange // remaining changes, in order
 	next  int              // number of proposals
 
 	mu      sync.Mutex
@@ -49,7 +49,7 @@ type sim struct {
 	reads   int
 }
 
-// envelope is a message that was sent, with the state for a snapshot.
+// envelope is a sent message, together with the machine's state if the message is a snapshot.
 type envelope struct {
 	m  *pb.Message
 	st memState
@@ -174,7 +174,7 @@ func (s *sim) readAnswered(id uint64, index base.Index) {
 	}
 }
 
-// deliver delivers one message, usually an old one.
+// deliver delivers one message, usually one of the oldest.
 func (s *sim) deliver(rough bool) bool {
 	s.mu.Lock()
 	n := len(s.lines)
@@ -282,7 +282,7 @@ func TestRandom(t *testing.T) {
 		seed := *simSeed + uint64(i)
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			s := newSim(t, seed)
-			defer func() { // otherwise they could not stop
+			defer func() { // otherwise the replicas could not stop
 				for _, n := range s.nodes {
 					s.unstall(n)
 				}

@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base"
 )
 
-// step makes one random event at a random member or line.
+// step triggers one random event on a random member or link.
 func (s *sim) step() {
 	n := s.nodes[s.rnd.IntN(len(s.nodes))]
 	switch p := s.rnd.IntN(1000); {
@@ -66,7 +66,7 @@ func (s *sim) propose(n *simNode) {
 	for range 1 + s.rnd.IntN(5) {
 		s.next++
 		data := fmt.Sprintf("%d at %d %0*d", s.next, n.id, s.rnd.IntN(100), 0)
-		_ = n.Propose(&Proposal{Data: []byte(data)}) // a stopped one returns an error
+		_ = n.Propose(&Proposal{Data: []byte(data)}) // a stopped replica returns an error
 	}
 }
 
@@ -84,7 +84,7 @@ func (s *sim) cutOrHeal() {
 	switch s.rnd.IntN(3) {
 	case 0:
 		clear(s.cut)
-	case 1: // one line in one direction
+	case 1: // one link, in one direction
 		s.cut[[2]base.MemberID{base.MemberID(1 + s.rnd.IntN(5)), base.MemberID(1 + s.rnd.IntN(5))}] = true
 	default:
 		alone := base.MemberID(1 + s.rnd.IntN(5))
@@ -156,7 +156,7 @@ func (s *sim) inEffect(cc *pb.ConfChange) bool {
 	return votes
 }
 
-// conf returns the configuration of the member that has applied most entries.
+// conf returns the configuration of the member that has applied the most entries.
 func (s *sim) conf() (conf *pb.ConfState) {
 	var top base.Index
 	for _, n := range s.nodes {

@@ -95,8 +95,8 @@ func TestSnapshotToLaggingFollower(t *testing.T) {
 	c.agree()
 }
 
-// TestEntriesBehindSnapshot checks that entries that come during the installation of a snapshot wait for it.
-// They are not acknowledged before.
+// TestEntriesBehindSnapshot checks that entries that arrive while a snapshot is being installed wait for the
+// installation, and are not acknowledged until it completes.
 func TestEntriesBehindSnapshot(t *testing.T) {
 	c := newCluster(t, nil)
 	l, lagging := c.lag()
@@ -105,7 +105,7 @@ func TestEntriesBehindSnapshot(t *testing.T) {
 	lagging.machine.block = block
 	lagging.machine.mu.Unlock()
 	c.setCut(lagging.id, false)
-	sent := 0 // entries that reached it after the snapshot
+	sent := 0 // entries that reached the follower after the snapshot
 	c.setFilter(func(m *pb.Message) bool {
 		if m.GetType() == pb.MsgApp && base.MemberID(m.GetTo()) == lagging.id {
 			sent += len(m.Entries)

@@ -66,8 +66,8 @@ func (r *Replica) reportStall(stalled bool) {
 	}
 }
 
-// successor returns the voter with the longest log other than the member not, or 0 if there is none.
-// Recently active voters are preferred; with activeOnly, only they qualify.
+// successor returns the voter with the longest log, excluding the member with the given ID, or 0 if there is
+// none. Recently active voters are preferred; if activeOnly is true, only they qualify.
 func successor(st *raft.Status, not base.MemberID, activeOnly bool) (best base.MemberID) {
 	voters := st.Config.Voters.IDs()
 	var b tracker.Progress
@@ -92,7 +92,7 @@ func successor(st *raft.Status, not base.MemberID, activeOnly bool) (best base.M
 	return best
 }
 
-// heartbeats holds when this leader sent the last heartbeat to each member.
+// heartbeats records when this leader last sent a heartbeat to each member.
 type heartbeats struct{ last map[base.MemberID]time.Time }
 
 func (h *heartbeats) reset() { h.last = nil }

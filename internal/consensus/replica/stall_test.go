@@ -22,7 +22,7 @@ func (n *node) stallDisk() (resume func()) {
 		n.log.set(func(l *memLog) { l.stall = nil })
 		close(stall)
 	})
-	n.machine.t.Cleanup(resume) // otherwise it could not stop
+	n.machine.t.Cleanup(resume) // otherwise the replica could not stop
 	return resume
 }
 
@@ -176,7 +176,7 @@ func TestStalledFollower(t *testing.T) {
 	c.agree()
 }
 
-// TestLateHeartbeat checks that a heartbeat long after the last one is reported.
+// TestLateHeartbeat checks that a heartbeat sent long after the previous heartbeat is reported.
 func TestLateHeartbeat(t *testing.T) {
 	var h stallHooks
 	c := newCluster(t, h.adjust)

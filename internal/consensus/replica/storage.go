@@ -62,7 +62,7 @@ func newStorage(c *Config) *storage {
 	s.Append(c.Entries)
 	s.applied = applied{index: c.Applied, conf: s.confState}
 	if c.Applied > 0 {
-		// An unknown term stays 0: no snapshot until something is applied.
+		// If the term is unknown it stays 0, and no snapshot can be sent until an entry is applied.
 		s.applied.term, _ = s.termLocked(c.Applied)
 	}
 	return s
@@ -101,8 +101,8 @@ func (s *storage) Append(ents []*pb.Entry) {
 
 const (
 	maxCachedEntries = 64 << 10
-	// Applied entries are cached only for followers that lag. Half of maxAppliedEntries always
-	// stays, as many as etcd keeps for them. Older ones are read from disk.
+	// Applied entries are cached only for followers that lag. At least half of maxAppliedEntries stay in the
+	// cache, which is as many as etcd keeps for such followers. Older entries are read from disk.
 	maxAppliedEntries = 10_000
 )
 
