@@ -122,7 +122,7 @@ func (s *storage) trimLocked() {
 	s.cached = append(make([]*pb.Entry, 0, max(1024, len(s.cached)-drop)), s.cached[drop:]...)
 }
 
-// Compact makes first the first entry. The log on disk may delete the entries before it.
+// Compact makes the given index the first index of the log. The log on disk may then delete earlier entries.
 func (s *storage) Compact(first base.Index) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -158,7 +158,7 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 		return append([]*pb.Entry(nil), ents...), nil
 	}
 	if len(s.cached) > 0 {
-		hi = min(hi, s.cached[0].GetIndex()) // the copies on disk of cached entries may be damaged
+		hi = min(hi, s.cached[0].GetIndex()) // the on-disk copies of cached entries may be damaged
 	}
 	s.mu.Unlock()
 	if !s.reads.allow(lo) {
@@ -172,22 +172,22 @@ func (s *storage) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	return ents, nil
 }
 
-// A leader reads the entries for a lagging follower from disk, with the raft lock held, and that
-// delays heartbeats. So while raft reads to send, each read is small, there is one per follower and
-// message from it, and there are a few per pass. A pass then takes some milliseconds longer, or
-// some tens of them if the disk has to seek. A follower gets 1 MiB with each of its
-// acknowledgments. One that got nothing is served after its next message.
+// A leader reads the entries for a lagging follower from disk with the raft lock held, which delays
+// heartbeats. Reads of entries that are to be sent are therefore limited: each read is small, there is one
+// read per message from a follower, and there are only a few reads per pass. A pass then takes a few
+// milliseconds longer, or tens of milliseconds if the disk has to seek. A follower gets 1 MiB for each of
+// its acknowledgments. A follower that got nothing is served after its next message.
 const (
 	maxReadBytes    = 1 << 20
 	maxReadsPerPass = 4
 )
 
-// readBudget enforces these limits. A read that begins where another of the same step ended is for the same
-// follower.
+// readBudget enforces these limits. If a read begins where another read in the same step ended, the two reads
+// are for the same follower.
 type readBudget struct {
 	limited bool
 	left    int      // reads left in this pass
-	ends    []uint64 // of the reads of this step
+	ends    []uint64 // end indexes of the reads in this step
 }
 
 func (b *readBudget) reset() { b.left = maxReadsPerPass }
@@ -223,7 +223,7 @@ func raftError(err error) error {
 	return raft.ErrCompacted
 }
 
-// limit returns the first entries of ents up to maxSize bytes, at least one.
+// limit returns the longest prefix of ents that fits in maxSize bytes, but at least one entry.
 func limit(ents []*pb.Entry, maxSize uint64) []*pb.Entry {
 	var size uint64
 	for i, e := range ents {
@@ -288,7 +288,7 @@ func (s *storage) reset(a applied) {
 }
 
 // Snapshot is called by raft when a follower needs entries that are no longer in the log. It
-// returns only metadata of the applied state. Snapshots sends the state.
+// returns only the metadata of the applied state; Config.Snapshots sends the state itself.
 func (s *storage) Snapshot() (*pb.Snapshot, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/base"
 )
 
-// logLoop writes the raft log. What was queued during one sync becomes one write and one sync: that
-// is the group commit.
+// logLoop writes the raft log. It implements group commit: everything that was queued during one sync is
+// stored with a single write and a single sync.
 func (r *Replica) logLoop() {
 	log := watchedLog{Log: r.cfg.Log, r: r}
 	w := logWriter{log: log, storage: r.storage, stored: r.cfg.HardState}
@@ -34,12 +34,12 @@ func (r *Replica) logLoop() {
 	}
 }
 
-// storeAll stores what was taken from the queue in as few writes as possible:
+// storeAll stores the messages taken from the queue in as few writes as possible:
 //
-//	entries, hard states   one write
-//	MsgStorageApply        what is before it is written, then it is queued for applying
-//	a snapshot             what is before it is written, then it is installed, then come its own
-//	                       entries and what follows
+//	entries, hard states   are combined into one write
+//	MsgStorageApply        earlier messages are written, then this message is queued for applying
+//	a snapshot             earlier messages are written, then the snapshot is installed, then its own
+//	                       entries and later messages are written
 //
 // Nothing is acknowledged before everything queued before it is durable.
 func (r *Replica) storeAll(w *logWriter, msgs []*pb.Message, flush bool) error {
@@ -66,8 +66,8 @@ func (r *Replica) storeAll(w *logWriter, msgs []*pb.Message, flush bool) error {
 	return r.storeRun(w, msgs[start:], flush)
 }
 
-// storeRun stores and acknowledges messages. The first may carry a snapshot, which is installed
-// already.
+// storeRun stores and acknowledges messages. The first message may carry a snapshot, which must already be
+// installed.
 func (r *Replica) storeRun(w *logWriter, msgs []*pb.Message, flush bool) error {
 	// A commit index behind the snapshot must not stay on disk: etcd refuses
 	// to start from such a log.
@@ -111,9 +111,9 @@ func (r *Replica) processOnLog() error {
 	}
 }
 
-// OnLog runs f on the log goroutine after everything queued before it, with the newest commit index
-// written, and returns its error. The log is not written meanwhile. An error of f does not stop the
-// replica. Do not call it while applying: the log goroutine may be the one that applies.
+// OnLog runs f on the log goroutine and returns f's error. f runs after everything queued before it, and after
+// the newest commit index has been written. The log is not written while f runs. An error from f does not stop
+// the replica. Do not call OnLog while applying entries, because the log goroutine may be the one applying them.
 func (r *Replica) OnLog(f func() error) error {
 	done := make(chan error, 1)
 	if !r.logq.do(func() { done <- f() }) {
@@ -136,8 +136,8 @@ type logWriter struct {
 	ents    []*pb.Entry
 }
 
-// store makes a batch of MsgStorageAppend durable, then visible to raft. A new commit index alone
-// waits for the next write unless flush is set: raft finds it again after a crash.
+// store makes a batch of MsgStorageAppend durable, then visible to raft. Unless the flush argument is true, a
+// new commit index on its own waits for the next write, because raft can recover it after a crash.
 func (w *logWriter) store(msgs []*pb.Message, flush bool) error {
 	mustSync := false
 	w.ents = w.ents[:0]
@@ -170,8 +170,8 @@ func (w *logWriter) store(msgs []*pb.Message, flush bool) error {
 	return nil
 }
 
-// add adds entries to the batch. Those of a new leader may replace some of it, which then need not
-// be written.
+// add adds entries to the batch. Entries from a new leader may replace some of the batch's entries, which
+// then need not be written.
 func (w *logWriter) add(ents []*pb.Entry) {
 	if len(ents) > 0 && len(w.ents) > 0 {
 		from, at := w.ents[0].GetIndex(), ents[0].GetIndex()
@@ -185,15 +185,15 @@ func (w *logWriter) add(ents []*pb.Entry) {
 	w.ents = append(w.ents, ents...)
 }
 
-// acknowledge delivers the responses attached to msgs and has raft process its own.
+// acknowledge delivers the responses attached to msgs, and has raft process those addressed to this member.
 func (r *Replica) acknowledge(msgs []*pb.Message) {
 	if r.reply(msgs) {
 		r.processOrWake()
 	}
 }
 
-// reply delivers the responses attached to msgs: those for raft to the inbox, the others to their
-// members. It reports whether there were any for raft.
+// reply delivers the responses attached to msgs. Responses for the local raft node go to the inbox, and the
+// others are sent to their members. It reports whether there were any local responses.
 func (r *Replica) reply(msgs []*pb.Message) bool {
 	var own, out []*pb.Message
 	for _, m := range msgs {
@@ -214,8 +214,8 @@ func (r *Replica) reply(msgs []*pb.Message) bool {
 	return r.inbox.putAcks(own)
 }
 
-// appendResponse adds a response. An MsgAppResp replaces the one just before it if that has a lower
-// index: a batch is acknowledged once.
+// appendResponse appends a response. A MsgAppResp replaces the preceding MsgAppResp if that has a lower
+// index, so that a batch is acknowledged only once.
 func appendResponse(out []*pb.Message, m *pb.Message) []*pb.Message {
 	if n := len(out); n > 0 && m.GetType() == pb.MsgAppResp && !m.GetReject() {
 		last := out[n-1]

@@ -18,7 +18,7 @@ func TestHardStateIsSynced(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		first, then []state
-		synced      bool // the last write
+		synced      bool // whether the last write is synced
 	}{
 		{"a vote in a known term", []state{{5, 0, 0}}, []state{{5, 2, 0}}, true},
 		{"another term without a vote", []state{{5, 2, 0}}, []state{{6, 0, 0}}, true},
@@ -52,7 +52,7 @@ func TestHardStateIsSynced(t *testing.T) {
 func TestVoteInKnownTerm(t *testing.T) {
 	granted := make(chan *pb.Message, 16)
 	n := newNode(t, 1, func(ms []*pb.Message) {
-		for _, m := range ms { // newNode compares them with the disk
+		for _, m := range ms { // newNode compares the messages with what is on disk
 			if m.GetType() == pb.MsgVoteResp {
 				granted <- m
 			}

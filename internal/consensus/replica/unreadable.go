@@ -18,7 +18,7 @@ type unreadableError struct{ cause error }
 func (e *unreadableError) Error() string { return "read the raft log: " + e.cause.Error() }
 func (e *unreadableError) Unwrap() error { return e.cause }
 
-// readFailed returns the error for raft after reading the entries from lo on has failed.
+// readFailed returns the error to give raft after a failed read of the entries starting at index lo.
 //
 // The state machine contains everything up to the applied index, so those entries are as good as
 // compacted, and raft sends a snapshot instead. A follower that needs later entries has to wait
@@ -52,7 +52,7 @@ func storageFailure(p any) error {
 	panic(p)
 }
 
-// stopIfUnreadable is stopIfLost for the uses of raft outside a pass.
+// stopIfUnreadable is like stopIfLost, but for code that uses raft outside a pass.
 func (r *Replica) stopIfUnreadable() {
 	if p := recover(); p != nil {
 		r.fail(storageFailure(p))
