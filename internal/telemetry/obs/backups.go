@@ -18,7 +18,7 @@ type Backups struct {
 }
 
 // CollectBackups registers the metrics about automatic backups. Only the member that takes the backups
-// reports values; on the other members, read returns false. Call it once.
+// reports values; on the other members, the read function returns false. Call CollectBackups only once.
 func (m *Metrics) CollectBackups(read func() (Backups, bool)) {
 	m.registry.MustRegister(&backupCollector{
 		read: read,

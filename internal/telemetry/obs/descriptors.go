@@ -37,7 +37,7 @@ func countDescriptors(fs vfs.FS, m *Metrics, lg *zap.Logger) {
 	m.Process.DescriptorsLimit.Set(float64(limit))
 	open, err := fs.List("/proc/self/fd")
 	if err != nil {
-		return // only Linux has the directory; elsewhere there are the process metrics
+		return // only Linux has this directory; other systems rely on the process metrics
 	}
 	m.Process.DescriptorsUsed.Set(float64(len(open)))
 	if uint64(len(open)) >= limit/5*4 {

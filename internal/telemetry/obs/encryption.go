@@ -15,9 +15,9 @@ type Encryption struct {
 	SourceErrors         uint64
 }
 
-// CollectEncryption registers the metrics about encryption at rest, which call state on each scrape.
-// source is the kind of key source that provides the outer key. Members without encryption do not
-// have these metrics. Call it once.
+// CollectEncryption registers the metrics about encryption at rest, which call the state function on each
+// scrape. The source argument is the kind of key source that provides the outer key. Members without encryption
+// do not have these metrics. Call CollectEncryption only once.
 func (m *Metrics) CollectEncryption(source string, state func() Encryption) {
 	for _, g := range []struct {
 		name, help string

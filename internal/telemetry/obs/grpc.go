@@ -19,11 +19,11 @@ import (
 const codeCount = int(codes.Unauthenticated) + 1
 
 // GRPC counts RPCs for the grpc_server_* metrics. All series of the core services exist from startup,
-// because dashboards subtract one from another. The series of other services appear on the first call.
+// because dashboards subtract one series from another. The series of other services appear on the first call.
 // Methods may be called from any goroutine.
 type GRPC struct {
 	started, handled, received, sent *prometheus.CounterVec
-	seconds                          *prometheus.HistogramVec // nil unless extensive
+	seconds                          *prometheus.HistogramVec // nil unless MetricsOptions.Extensive is set
 	clock                            clock.Clock
 
 	sentBytes, receivedBytes prometheus.Counter
@@ -32,23 +32,23 @@ type GRPC struct {
 	streamFailures           *prometheus.CounterVec
 	watch                    *WatchMetrics
 
-	versions boundedLabel // of clientRequests
+	versions boundedLabel // limits the version label of clientRequests
 
 	core map[method]*MethodSeries // never changed after construction
 }
 
 type method struct{ service, name string }
 
-// MethodSeries counts the calls of one method, with an atomic addition each.
+// MethodSeries counts the calls of one method. Each count costs a single atomic addition.
 type MethodSeries struct {
 	grpc *GRPC
 	method
 	typ string
-	// once creates the series below.
+	// The once field guards the creation of the series below.
 	once                    sync.Once
 	started, received, sent prometheus.Counter
 	handled                 [codeCount]prometheus.Counter
-	seconds                 prometheus.Observer // nil unless extensive
+	seconds                 prometheus.Observer // nil unless MetricsOptions.Extensive is set
 }
 
 func newGRPC(f families, n *NetworkMetrics, srv *ServerMetrics, w *WatchMetrics, c clock.Clock, extensive bool) *GRPC {
@@ -127,8 +127,8 @@ func (s *MethodSeries) create() {
 	}
 }
 
-// Started counts an RPC whose headers arrived. Pass the result to Handled. It is the zero time
-// unless durations are measured.
+// Started counts an RPC whose headers have arrived. Pass the result to Handled. The result is the zero time
+// unless durations are being measured.
 func (s *MethodSeries) Started() time.Time {
 	s.once.Do(s.create)
 	s.started.Inc()
@@ -138,7 +138,7 @@ func (s *MethodSeries) Started() time.Time {
 	return s.grpc.clock.Now()
 }
 
-// Received counts a message from the client. Received, Sent and Handled come after Started.
+// Received counts a message from the client. Started must be called before Received, Sent or Handled.
 func (s *MethodSeries) Received() { s.received.Inc() }
 
 // Sent counts a message to the client.
@@ -189,8 +189,8 @@ func (g *GRPC) BytesSent(n int) { g.sentBytes.Add(float64(n)) }
 // BytesReceived counts an encoded message of n bytes received from a client.
 func (g *GRPC) BytesReceived(n int) { g.receivedBytes.Add(float64(n)) }
 
-// ClientRequest counts a request by the client's API version ("" is "unknown"). All kinds except
-// unary count as streams.
+// ClientRequest counts a request by the client's API version. An empty version is counted as "unknown". All
+// kinds except "unary" count as streams.
 func (g *GRPC) ClientRequest(kind, version string) {
 	if version == "" {
 		version = "unknown"
@@ -211,23 +211,24 @@ func (g *GRPC) ClientRequest(kind, version string) {
 // versionBytes is the length of the longest client version that gets a series of its own.
 const versionBytes = 32
 
-// clientSeries is the counter of one client version. The last one is cached, because most clients
-// have the same version and a look-up costs more than counting.
+// clientSeries is the counter for one client version. The most recently used series is cached, because most
+// clients have the same version and a lookup costs more than counting.
 type clientSeries struct {
 	version  string
 	requests prometheus.Counter
 }
 
-// StreamFailed counts a watch or lease-keepalive stream (api) that failed to "send" or "receive".
+// StreamFailed counts a failed stream. The direction is "send" or "receive", and the api argument says whether
+// it was a watch or lease-keepalive stream.
 func (g *GRPC) StreamFailed(direction, api string) {
 	g.streamFailures.WithLabelValues(direction, api).Inc()
 }
 
-// WatchSending returns the time before a watch response is sent, for WatchSent.
+// WatchSending returns the current time. Call it before sending a watch response, and pass the result to WatchSent.
 func (g *GRPC) WatchSending() time.Time { return g.clock.Now() }
 
-// WatchSent records a sent watch response: one with events, one about a watcher (control), or a
-// progress message.
+// WatchSent records that a watch response was sent. The response either carries events, is a control message
+// about a watcher, or is a progress notification.
 func (g *GRPC) WatchSent(started time.Time, events int, control bool) {
 	took := g.clock.Now().Sub(started).Seconds()
 	switch {

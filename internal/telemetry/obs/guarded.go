@@ -15,7 +15,7 @@ import (
 const metricsTask = "metrics"
 
 // guardedRegistry guards every collector that is registered with it. The registry calls collectors
-// on goroutines of its own, where the recovery of an HTTP handler does not reach.
+// on its own goroutines, where an HTTP handler's panic recovery does not apply.
 type guardedRegistry struct {
 	*prometheus.Registry
 	guard *lifecycle.Guard
@@ -33,7 +33,8 @@ type guardedCollector struct {
 	guard     *lifecycle.Guard
 }
 
-// Describe implements prometheus.Collector. A prometheus.CollectorFunc collects to describe itself.
+// Describe implements prometheus.Collector. It needs the guard because a prometheus.CollectorFunc describes
+// itself by collecting its metrics.
 func (c guardedCollector) Describe(to chan<- *prometheus.Desc) {
 	c.guard.Run(metricsTask, func() { c.collector.Describe(to) })
 }

@@ -11,7 +11,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// outcomes is a histogram with the labels kind and success. It looks up each series once, because
+// outcomes is a histogram with the labels "kind" and "success". It looks up each series once, because
 // building label sets costs more than counting.
 type outcomes struct {
 	child func(kind, success string) prometheus.Observer
@@ -21,7 +21,7 @@ type outcomes struct {
 func (o *outcomes) observe(kind string, took time.Duration, ok bool) {
 	pair, found := o.known.Load(kind)
 	if !found {
-		// Only used series are created, as in etcd.
+		// As in etcd, a series is created only when it is first used.
 		pair, _ = o.known.LoadOrStore(kind, new([2]lazyObserver))
 	}
 	i := 0
@@ -54,7 +54,7 @@ func (m *Metrics) ServerHooks() ServerHooks { return ServerHooks{m} }
 // ProposalPending adds delta to the number of waiting proposals.
 func (h ServerHooks) ProposalPending(delta int) { h.m.Server.ProposalsPending.Add(float64(delta)) }
 
-// ProposalFailed counts a proposal without a result.
+// ProposalFailed counts a proposal that ended without a result.
 func (h ServerHooks) ProposalFailed() { h.m.Server.ProposalsFailed.Inc() }
 
 // ReadIndexSlow counts a read-index round that was repeated.
@@ -99,7 +99,7 @@ func add(c prometheus.Counter, n int) {
 	}
 }
 
-// LeaseGranted counts a lease of ttl seconds.
+// LeaseGranted counts a granted lease with the given TTL in seconds.
 func (h ServerHooks) LeaseGranted(ttl int64) {
 	h.m.Lease.Granted.Inc()
 	h.m.Lease.TTL.Observe(float64(ttl))
@@ -117,7 +117,7 @@ func (h ServerHooks) LeaseExpired() { h.m.Lease.Expired.Inc() }
 // LeaderChanged counts a new leader.
 func (h ServerHooks) LeaderChanged() { h.m.Server.LeaderChanges.Inc() }
 
-// CompactionDone records a finished compaction. keys is the number of revisions that it removed.
+// CompactionDone records a finished compaction. The keys argument is the number of revisions that it removed.
 func (h ServerHooks) CompactionDone(keys int64, took time.Duration, at time.Time) {
 	h.m.MVCC.LastCompaction.Set(float64(at.Unix()))
 	h.m.MVCC.CompactedKeys.Add(float64(keys))
@@ -138,32 +138,32 @@ func (h ServerHooks) DefragDone(took time.Duration) { h.m.Disk.BackendDefrag.Obs
 // Defragmenting records whether a defragmentation is in progress.
 func (h ServerHooks) Defragmenting(underWay bool) { SetFlag(h.m.Disk.DefragInflight, underWay) }
 
-// HashTook records the hashing of the whole state.
+// HashTook records how long it took to hash the whole state.
 func (h ServerHooks) HashTook(d time.Duration) { h.m.MVCC.HashDuration.Observe(d.Seconds()) }
 
-// HashKVTook records the hashing of the key space at a revision.
+// HashKVTook records how long it took to hash the key space at a revision.
 func (h ServerHooks) HashKVTook(d time.Duration) { h.m.MVCC.HashRevDuration.Observe(d.Seconds()) }
 
-// SnapshotTook records the streaming of a snapshot to a client.
+// SnapshotTook records how long it took to stream a snapshot to a client.
 func (h ServerHooks) SnapshotTook(d time.Duration) { h.m.Disk.BackendSnapshot.Observe(d.Seconds()) }
 
-// CompactionSliceTook records a slice of a compaction.
+// CompactionSliceTook records the duration of one slice of a compaction.
 func (h ServerHooks) CompactionSliceTook(d time.Duration) {
 	h.m.MVCC.CompactionPause.Observe(milliseconds(d))
 }
 
-// CompactionIndexTook records the longest slice of a compaction.
+// CompactionIndexTook records the duration of the longest slice of a compaction.
 func (h ServerHooks) CompactionIndexTook(d time.Duration) {
 	h.m.MVCC.IndexCompactionPause.Observe(milliseconds(d))
 }
 
-// CheckpointEncodeTook records the encoding of a checkpoint.
+// CheckpointEncodeTook records how long it took to encode a checkpoint.
 func (h ServerHooks) CheckpointEncodeTook(d time.Duration) {
 	h.m.Snap.Marshalling.Observe(d.Seconds())
 	h.m.Disk.CommitSpill.Observe(d.Seconds())
 }
 
-// CheckpointSyncTook records the sync of a checkpoint.
+// CheckpointSyncTook records how long it took to sync a checkpoint.
 func (h ServerHooks) CheckpointSyncTook(d time.Duration) {
 	h.m.Snap.Fsync.Observe(d.Seconds())
 	h.m.Disk.CommitWrite.Observe(d.Seconds())
@@ -180,10 +180,10 @@ func (h ServerHooks) Alarm(member base.MemberID, kind string, raised bool) {
 	SetFlag(h.m.Server.Alarms.WithLabelValues(member.String(), kind), raised)
 }
 
-// AuthRevision sets the revision of users and roles.
+// AuthRevision sets the revision of the auth store, which holds users and roles.
 func (h ServerHooks) AuthRevision(revision uint64) { h.m.Server.AuthRevision.Set(float64(revision)) }
 
-// QuotaWarning sets the last warning about the space quota.
+// QuotaWarning sets the percentage of the space quota that triggered the last warning.
 func (h ServerHooks) QuotaWarning(percent int) { h.m.Server.QuotaWarning.Set(float64(percent)) }
 
 // HealthAnswered counts a response to /health.
@@ -195,7 +195,7 @@ func (m *Metrics) HealthAnswered(healthy bool) {
 	}
 }
 
-// HealthChecked records one check of /livez or /readyz (kind, without slash).
+// HealthChecked records the result of one health check. The kind is "livez" or "readyz".
 func (m *Metrics) HealthChecked(kind, name string, ok bool) {
 	status := "error"
 	if ok {
@@ -221,7 +221,7 @@ func (h ServerHooks) Syncs() (n uint64, took time.Duration) {
 	return now.GetHistogram().GetSampleCount(), time.Duration(now.GetHistogram().GetSampleSum() * float64(time.Second))
 }
 
-// CertificateEnds records when this member's certificate for endpoint ("client" or "peer") expires.
+// CertificateEnds records when this member's certificate for the given endpoint ("client" or "peer") expires.
 func (m *Metrics) CertificateEnds(endpoint string, at time.Time) {
 	m.Server.certificateEnds.WithLabelValues(endpoint).Set(float64(at.Unix()))
 }
@@ -257,5 +257,5 @@ func (h ServerHooks) SnapshotApplying(underWay bool) {
 	SetFlag(h.m.Server.SnapshotApplyInProgress, underWay)
 }
 
-// HeartbeatLate counts a late heartbeat of this leader.
+// HeartbeatLate counts a heartbeat that this leader sent late.
 func (h ServerHooks) HeartbeatLate() { h.m.Server.HeartbeatSendFailures.Inc() }

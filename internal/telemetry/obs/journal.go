@@ -9,7 +9,7 @@ import (
 	"go.uber.org/zap/zapcore"
 )
 
-// journald writes lines of JSON to the journal, with the priority of their level.
+// journald writes JSON log lines to the systemd journal, with a priority that matches each line's level.
 type journald struct{}
 
 // Write implements io.Writer.

@@ -15,7 +15,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// TestJournal logs to a journald of its own, in a process with a /run of its own.
+// TestJournal logs to a private journald, from a process that has a private /run.
 func TestJournal(t *testing.T) {
 	const inside = "KEELSON_TEST_JOURNAL"
 	if os.Getenv(inside) == "" {

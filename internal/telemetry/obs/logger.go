@@ -23,7 +23,7 @@ type LogOptions struct {
 	Level   string // debug, info, warn, error, dpanic, panic, fatal
 	Format  string // json or console
 	Outputs []string
-	// Rotate enables rotation of the one file in Outputs.
+	// Rotate enables rotation of the log file. Outputs must name a single file.
 	Rotate     bool
 	MaxSizeMB  int
 	MaxAgeDays int
@@ -54,7 +54,7 @@ const (
 	outNull    = "/dev/null"
 )
 
-// Log is a logger with its outputs. Logging never waits for an output, see output.
+// Log is a logger together with its outputs. Logging never waits for an output; see the output type.
 type Log struct {
 	*zap.Logger
 	// Text is for libraries that log plain text. It writes to stderr.
@@ -73,7 +73,7 @@ func NewLog(o LogOptions) (*Log, error) {
 		return nil, err
 	}
 	if slices.Contains(o.Outputs, outJournal) {
-		o.Format = "json" // as etcd does; the priority is read from it
+		o.Format = "json" // as in etcd; the journal priority is parsed from the JSON
 	}
 	encoder, err := newEncoder(o.Format)
 	if err != nil {
@@ -139,7 +139,7 @@ func (l *Log) Close() {
 		select {
 		case <-o.ended:
 		case <-limit.C():
-			return // the file is in use
+			return // leave the files open, because one may still be in use
 		}
 	}
 	for _, closeFile := range l.closeFiles {
@@ -208,7 +208,7 @@ func (c cutting) EncodeEntry(e zapcore.Entry, fields []zapcore.Field) (*buffer.B
 	if err != nil || line.Len() <= lineBytes {
 		return line, err
 	}
-	fields = slices.Clone(fields) // line is not freed: the pool would keep its memory
+	fields = slices.Clone(fields) // the long line is not freed, because the pool would retain its memory
 	for i, f := range fields {
 		values := zapcore.NewMapObjectEncoder()
 		f.AddTo(values)
@@ -226,7 +226,7 @@ type sanitizing struct{ zapcore.Encoder }
 func (s sanitizing) Clone() zapcore.Encoder { return sanitizing{s.Encoder.Clone()} }
 
 func (s sanitizing) EncodeEntry(e zapcore.Entry, fields []zapcore.Field) (*buffer.Buffer, error) {
-	// The console format writes the fields as JSON, but the message as it is.
+	// The console format writes the fields as JSON, but writes the message unescaped.
 	e.Message = safetext.Escape(e.Message)
 	line, err := s.Encoder.EncodeEntry(e, fields)
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// fixedClock stamps every line with one moment.
+// fixedClock gives every line the same timestamp.
 type fixedClock struct {
 	clock.Clock
 	now time.Time
@@ -127,7 +127,7 @@ func TestNullDiscardsAll(t *testing.T) {
 	}
 }
 
-// TestRotation: one file is rotated by size, the others stay what they are.
+// TestRotation checks that the log file is rotated by size, and that other outputs are unaffected.
 func TestRotation(t *testing.T) {
 	o, path := fileOptions(t)
 	o.Rotate, o.MaxSizeMB = true, 1
@@ -147,7 +147,7 @@ func TestRotation(t *testing.T) {
 	}
 }
 
-// TestLongLinesAreCut: fields may have what a client has sent.
+// TestLongLinesAreCut checks that long lines are truncated, because fields may contain client input.
 func TestLongLinesAreCut(t *testing.T) {
 	o, path := fileOptions(t)
 	lg, err := NewLog(o)

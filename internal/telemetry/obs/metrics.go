@@ -26,7 +26,7 @@ type MetricsOptions struct {
 	Features  []Feature
 	// Logger gets the panics that Metrics.Guard recovers. If it is nil, panics are not recovered.
 	Logger *zap.Logger
-	// HideKeys is lifecycle.Guard.HideKeys.
+	// HideKeys is copied to lifecycle.Guard.HideKeys.
 	HideKeys bool
 }
 
@@ -36,8 +36,8 @@ type Feature struct {
 	Enabled     bool
 }
 
-// Metrics has all metrics of a member, grouped by the part that sets them. They may be set from any
-// goroutine.
+// Metrics holds all of a member's metrics, grouped by the part of the server that sets them. They may be set
+// from any goroutine.
 type Metrics struct {
 	Server  ServerMetrics
 	MVCC    MVCCMetrics
@@ -58,7 +58,7 @@ type Metrics struct {
 	promoteReasons boundedLabel
 }
 
-// NewMetrics registers all families in registry, which must be empty.
+// NewMetrics registers all metric families in the given registry, which must be empty.
 func NewMetrics(registry *prometheus.Registry, o MetricsOptions) *Metrics {
 	f := families{registry}
 	guarded := guardedRegistry{registry, newGuard(f, o)}
@@ -121,7 +121,8 @@ func (m *Metrics) Handler(onScrape func()) http.Handler {
 	})
 }
 
-// CountDroppedLines registers a counter with the value of count. Call it once.
+// CountDroppedLines registers a counter of dropped log lines, whose value comes from the given function. Call
+// it only once.
 func (m *Metrics) CountDroppedLines(count func() uint64) {
 	m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "keelson_log_dropped_lines_total", Help: "Log lines dropped because an output was too slow or failed.",
@@ -133,7 +134,7 @@ func (m *Metrics) SetMember(id base.MemberID) {
 	m.Server.id.WithLabelValues(id.String()).Set(1)
 }
 
-// SetClusterVersion sets "major.minor". The series of the old version stays at 0.
+// SetClusterVersion sets the cluster version, given as "major.minor". The old version's series is set to 0.
 func (m *Metrics) SetClusterVersion(old, current string) {
 	if old != "" && old != current {
 		m.Server.clusterVersion.WithLabelValues(safetext.Escape(old)).Set(0)
@@ -141,7 +142,7 @@ func (m *Metrics) SetClusterVersion(old, current string) {
 	m.Server.clusterVersion.WithLabelValues(safetext.Escape(current)).Set(1)
 }
 
-// flag returns 1 or 0.
+// flag returns 1 for true and 0 for false.
 func flag(on bool) float64 {
 	if on {
 		return 1
@@ -191,7 +192,7 @@ func (f families) histograms(name, help string, buckets []float64, labels ...str
 	return h
 }
 
-// exp returns n buckets from start, each factor times the one before.
+// exp returns n exponential buckets that begin at the given start value and grow by the given factor.
 func exp(start, factor float64, n int) []float64 {
 	return prometheus.ExponentialBuckets(start, factor, n)
 }

@@ -86,7 +86,7 @@ func parseBuckets(t *testing.T, s string) []float64 {
 	return out
 }
 
-// use makes one series in every labeled family.
+// use creates one series in every labeled family.
 func use(m *Metrics) {
 	h := m.ServerHooks()
 	h.Request("Put", time.Millisecond, true)
@@ -118,7 +118,7 @@ func use(m *Metrics) {
 	n.SnapshotReceiving.WithLabelValues("2").Set(0)
 }
 
-// TestClientRequests: all versions are counted, although only the last series is cached.
+// TestClientRequests checks that all versions are counted, even though only the last series is cached.
 func TestClientRequests(t *testing.T) {
 	m, reg := newTestMetrics(false)
 	g := m.GRPC
@@ -264,7 +264,7 @@ func TestExactLines(t *testing.T) {
 	}
 }
 
-// TestTwoMembers: nothing is global.
+// TestTwoMembers checks that two members in one process share no metrics.
 func TestTwoMembers(t *testing.T) {
 	a, _ := newTestMetrics(false)
 	b, _ := newTestMetrics(false)
@@ -274,7 +274,7 @@ func TestTwoMembers(t *testing.T) {
 	}
 }
 
-// TestHotPathAllocations: counting a request allocates nothing.
+// TestHotPathAllocations checks that counting a request does not allocate.
 func TestHotPathAllocations(t *testing.T) {
 	m, _ := newTestMetrics(true)
 	h := m.ServerHooks()
@@ -330,7 +330,8 @@ func TestOpenReads(t *testing.T) {
 	}
 }
 
-// TestClientVersionsAreBounded: any client chooses the label.
+// TestClientVersionsAreBounded checks that the number of series is limited, because any client can choose the
+// label's value.
 func TestClientVersionsAreBounded(t *testing.T) {
 	m, reg := newTestMetrics(false)
 	m.GRPC.ClientRequest("unary", strings.Repeat("x", 1000))

@@ -31,7 +31,7 @@ type output struct {
 	sink    zapcore.WriteSyncer
 	clock   clock.Clock
 	encode  func(zapcore.Entry, []zapcore.Field) ([]byte, error)
-	errors  io.Writer      // gets the first of several errors as plain text
+	errors  io.Writer      // receives the first error of each run of failures, as plain text
 	dropped *atomic.Uint64 // all lost lines
 	ended   chan struct{}  // closed when the goroutine has written everything
 
@@ -41,15 +41,15 @@ type output struct {
 	closing bool
 }
 
-// batch is the lines that the goroutine takes at once.
+// batch holds the lines that the writer goroutine takes at once.
 type batch struct {
 	lines   [][]byte
-	size    int             // bytes of lines
-	dropped uint64          // lines dropped after them
+	size    int             // total bytes in the lines
+	dropped uint64          // number of lines dropped after these lines
 	synced  []chan struct{} // closed when the lines are written and synced
 }
 
-// start starts the goroutine; it ends after close.
+// start starts the writer goroutine, which exits after the close method is called.
 func (o *output) start() {
 	o.ended = make(chan struct{})
 	o.more = sync.NewCond(&o.mu)
@@ -103,7 +103,7 @@ func (o *output) close() {
 func (o *output) run() {
 	defer close(o.ended)
 	var lost uint64 // lost lines not reported yet
-	var cause error // error of the last one, nil for a full queue
+	var cause error // why the last line was lost; nil if the queue was full
 	for {
 		b, last := o.next()
 		for _, line := range b.lines {
@@ -134,7 +134,7 @@ func (o *output) run() {
 	}
 }
 
-// next waits for lines. last is true after close.
+// next waits for the next batch of lines. The second result is true if the output has been closed.
 func (o *output) next() (b batch, last bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -162,8 +162,8 @@ func (o *output) reportLost(lines uint64, cause error) uint64 {
 	return 0
 }
 
-// namedPipe opens the pipe at the first write, because opening waits for a
-// reader.
+// namedPipe defers opening the pipe until the first write, because opening a named pipe blocks until there
+// is a reader.
 type namedPipe struct {
 	path string
 	sink zapcore.WriteSyncer

@@ -19,7 +19,7 @@ import (
 
 // pipe is an output whose reader a test controls.
 type pipe struct {
-	taken chan struct{} // one for each write that may go on; closed: all of them
+	taken chan struct{} // each value lets one write proceed; closing it lets all writes proceed
 	began chan struct{} // closed at the first write
 
 	mu    sync.Mutex
@@ -48,8 +48,8 @@ func (p *pipe) fail(err error) {
 	p.err = err
 }
 
-// messages returns the field msg of each line, and of reports the number of
-// lines and the error.
+// messages returns the "msg" field of each line. For a report of dropped lines,
+// it returns the number of lines and the error.
 func (p *pipe) messages(t *testing.T) []string {
 	t.Helper()
 	p.mu.Lock()
@@ -84,7 +84,7 @@ func TestStuckOutput(t *testing.T) {
 	p := newPipe()
 	lg := logTo(t, p, fakeclock.New(time.Unix(0, 0)))
 	lg.Info("first")
-	<-p.began // the goroutine is in the middle of it
+	<-p.began // the goroutine is in the middle of the write
 	pad := strings.Repeat("x", queueBytes/8)
 	var want []string
 	for i := range 20 {
@@ -108,7 +108,7 @@ func TestStuckOutput(t *testing.T) {
 	}
 }
 
-// TestCloseIsBounded: a stuck output does not hold up the end of the process.
+// TestCloseIsBounded checks that a stuck output does not keep the process from exiting.
 func TestCloseIsBounded(t *testing.T) {
 	p := newPipe()
 	defer close(p.taken)
@@ -128,8 +128,8 @@ func TestCloseIsBounded(t *testing.T) {
 	<-closed
 }
 
-// TestFailingOutput: a reader that went away costs the lines until another one
-// is there, and nothing else.
+// TestFailingOutput checks that when the reader goes away, the only effect is
+// that lines are lost until a new reader arrives.
 func TestFailingOutput(t *testing.T) {
 	p := newPipe()
 	close(p.taken)
@@ -149,7 +149,7 @@ func TestFailingOutput(t *testing.T) {
 	}
 }
 
-// TestOrder: lines of many goroutines keep the order of each.
+// TestOrder checks that when many goroutines log, each goroutine's lines stay in order.
 func TestOrder(t *testing.T) {
 	p := newPipe()
 	close(p.taken)

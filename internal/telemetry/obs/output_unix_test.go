@@ -14,7 +14,8 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// TestNamedPipeWithoutReader: opening one waits for a reader. The start does not.
+// TestNamedPipeWithoutReader checks that startup does not wait for a named pipe to have a reader, even though
+// opening the pipe does.
 func TestNamedPipeWithoutReader(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "log")
 	must(t, syscall.Mkfifo(path, 0o600))

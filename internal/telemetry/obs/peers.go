@@ -12,7 +12,7 @@ type PeerHooks struct {
 	local string
 }
 
-// PeerHooks returns the hooks of m for member local.
+// PeerHooks returns the hooks of m for the local member with the given ID.
 func (m *Metrics) PeerHooks(local base.MemberID) PeerHooks { return PeerHooks{m, local.String()} }
 
 // PeerActive records whether a peer is active.
@@ -23,7 +23,8 @@ func (h PeerHooks) PeerActive(peer base.MemberID, active bool) {
 	}
 }
 
-// KnownPeers sets the known members, including this one. Those in gone stay at 0.
+// KnownPeers sets the gauge to 1 for the current members, including the local member, and to 0 for the members
+// that are gone.
 func (h PeerHooks) KnownPeers(now, gone []base.MemberID) {
 	for _, id := range now {
 		h.m.Network.KnownPeers.WithLabelValues(h.local, id.String()).Set(1)
@@ -43,7 +44,7 @@ func (h PeerHooks) SendFailed(to base.MemberID) {
 	h.m.Network.PeerSentFailures.WithLabelValues(to.String()).Inc()
 }
 
-// BytesReceived counts bytes read from a peer, 0 for an unknown sender.
+// BytesReceived counts bytes read from a peer. The ID is 0 if the sender is unknown.
 func (h PeerHooks) BytesReceived(from base.MemberID, n int) {
 	h.m.Network.PeerReceivedBytes.WithLabelValues(from.String()).Add(float64(n))
 }

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base"
 )
 
-// TestPeerHooks: each event moves the series etcd would move, with IDs in hex.
+// TestPeerHooks checks that each event updates the same series as in etcd, with member IDs in hexadecimal.
 func TestPeerHooks(t *testing.T) {
 	m, _ := newTestMetrics(false)
 	h := m.PeerHooks(0xabc)

@@ -11,7 +11,7 @@ type Scrub struct {
 	Different        int // members whose data currently differs
 }
 
-// CollectScrub registers the scrubber's metrics, which call state on each scrape. Call it once.
+// CollectScrub registers the scrubber's metrics, which call the state function on each scrape. Call it only once.
 func (m *Metrics) CollectScrub(kinds []string, state func() Scrub) {
 	m.registry.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "keelson_scrub_bytes_total", Help: "Bytes read to find damage on disk.",

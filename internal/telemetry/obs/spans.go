@@ -91,8 +91,8 @@ func describeTxn(r *wire.TxnRequest) []attribute.KeyValue {
 	}
 }
 
-// firstOperation returns the first key, the first kind and the first put's lease
-// (-1 without a put) of a list, which need not be of the same operation.
+// firstOperation returns the first key, the first kind and the first put's lease (-1 if there is no put)
+// in a list of operations. The results need not come from the same operation.
 func firstOperation(ops []wire.RequestOp) (key, kind string, lease int64) {
 	lease = -1
 	for i := range ops {
@@ -133,8 +133,8 @@ func readOnly(r *wire.TxnRequest) bool {
 	return true
 }
 
-// openEnd returns a watcher's range end for a span. A zero byte, which means all keys from the first
-// on, becomes an empty end, as in etcd.
+// openEnd returns a watcher's range end as it appears in a span. A single zero byte, which means that the
+// range has no upper bound, becomes an empty end, as in etcd.
 func openEnd(end []byte) []byte {
 	if len(end) == 1 && end[0] == 0 {
 		return nil
@@ -142,8 +142,8 @@ func openEnd(end []byte) []byte {
 	return end
 }
 
-// keyBytes is how much of a key is in a span: 2048 spans may be queued, and a key may be as large as
-// a request.
+// keyBytes is how many bytes of a key a span includes. The limit is needed because 2048 spans may be queued,
+// and a key may be as large as a request.
 const keyBytes = 1024
 
 // printable truncates a key and makes it valid UTF-8, because invalid text would make the collector

@@ -43,8 +43,8 @@ const (
 	methodLeaseGrant  = "/etcdserverpb.Lease/LeaseGrant"
 )
 
-// Begin starts the span of a call. ctx has the client's metadata, which may name the
-// caller's span, and its peer.
+// Begin starts the span of a call. ctx carries the client's peer information and its metadata, which may
+// identify the caller's span.
 func (t *Tracing) Begin(ctx context.Context, method string) *TracedCall {
 	ctx = t.calls.TagRPC(ctx, &stats.RPCTagInfo{FullMethodName: method})
 	if p, ok := peer.FromContext(ctx); ok && p.LocalAddr != nil {
@@ -71,7 +71,7 @@ func (c *TracedCall) Request(req any) {
 	_, span := c.t.requests.Start(c.ctx, name, trace.WithAttributes(about...))
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.mu.over { // otherwise it would never end
+	if !c.mu.over { // otherwise the span would never end
 		c.mu.waiting = append(c.mu.waiting, span)
 	}
 }
@@ -92,7 +92,7 @@ func (c *TracedCall) Answer(message []byte) {
 	if span == nil {
 		return
 	}
-	if c.method == methodLeaseGrant { // the ID may be the server's choice
+	if c.method == methodLeaseGrant { // the server may have chosen the ID
 		span.SetAttributes(attribute.Int64("id", int64(number(message, leaseID))))
 	}
 	span.End()
@@ -143,7 +143,7 @@ func (c *TracedCall) End(err error) {
 	}
 	c.mu.waiting, c.mu.watchers = nil, nil
 	c.mu.Unlock()
-	if st := status.Convert(err); !utf8.ValidString(st.Message()) { // the span has the message
+	if st := status.Convert(err); !utf8.ValidString(st.Message()) { // the span includes the message
 		err = status.Error(st.Code(), printable([]byte(st.Message())))
 	}
 	c.t.calls.HandleRPC(c.ctx, &stats.End{Error: err})
@@ -157,8 +157,8 @@ const (
 	leaseID       protowire.Number = 2
 )
 
-// number returns a numeric field of a message that this program encoded, 0 if
-// it is not there.
+// number returns a numeric field of a message that this program encoded, or 0 if
+// the field is absent.
 func number(message []byte, field protowire.Number) uint64 {
 	for len(message) > 0 {
 		num, typ, n := protowire.ConsumeTag(message)

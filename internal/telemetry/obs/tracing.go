@@ -23,9 +23,9 @@ import (
 type TracingConfig struct {
 	Address     string // host:port of an OTLP collector that speaks gRPC without TLS
 	ServiceName string
-	InstanceID  string // "" is left out
-	// PerMillion is how many of a million calls are sampled, unless the client traces and decides
-	// itself.
+	InstanceID  string // omitted if empty
+	// PerMillion is the number of calls sampled per million. It does not apply if the client is tracing and
+	// makes the sampling decision itself.
 	PerMillion int
 	Logger     *zap.Logger
 	// HideKeys leaves keys out of the spans.
@@ -44,8 +44,8 @@ type TracingConfig struct {
 type Tracing struct {
 	provider *trace.TracerProvider
 	requests oteltrace.Tracer
-	// calls creates the spans of calls. It is the handler that etcd gives to grpc-go. Here
-	// TracedCall calls it.
+	// The calls handler creates the span of each call. etcd gives this handler to grpc-go, but here
+	// TracedCall invokes it directly.
 	calls    stats.Handler
 	hideKeys bool
 }
@@ -90,7 +90,7 @@ func sampler(perMillion int) trace.Sampler {
 	return trace.TraceIDRatioBased(float64(perMillion) / 1e6)
 }
 
-// flushTimeout limits the time in which Close sends the last spans.
+// flushTimeout limits how long Close spends sending the remaining spans.
 const flushTimeout = time.Second
 
 // Close sends the waiting spans within flushTimeout and ends the goroutines.
@@ -108,7 +108,7 @@ func (t *Tracing) Close() error {
 type loggedExporter struct {
 	trace.SpanExporter
 	logger *zap.Logger
-	lost   atomic.Int64 // since the last success
+	lost   atomic.Int64 // spans lost since the last successful export
 }
 
 func (e *loggedExporter) ExportSpans(ctx context.Context, spans []trace.ReadOnlySpan) error {

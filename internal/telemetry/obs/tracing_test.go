@@ -171,8 +171,8 @@ func TestSpansOfUnaryCalls(t *testing.T) {
 	}
 }
 
-// TestCallerDecides: with a rate of 0 only callers that trace get spans, and
-// theirs hang under the caller's own.
+// TestCallerDecides checks that with a sampling rate of 0, spans are created only for callers that are
+// tracing, and that these spans are children of the caller's span.
 func TestCallerDecides(t *testing.T) {
 	c := newCollector(t)
 	tr, _ := newTracing(t, c.listener.Addr().String(), 0)
@@ -235,7 +235,7 @@ func TestSpansOfStreams(t *testing.T) {
 	}
 }
 
-// TestNoCollector: without a collector calls continue, and Close returns soon.
+// TestNoCollector checks that calls still work without a collector, and that Close returns promptly.
 func TestNoCollector(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0") // accepted by the kernel, never answered
 	must(t, err)

@@ -129,7 +129,7 @@ func FuzzLogLine(f *testing.F) {
 	})
 }
 
-// makeCallsWith makes one call of each kind that has keys. Each fails with errText.
+// makeCallsWith makes one call of each kind that contains keys. Each call fails with errText.
 func makeCallsWith(tr *Tracing, key []byte, errText string) (calls int) {
 	put := &wire.PutRequest{Key: key}
 	requests := []any{
@@ -143,7 +143,7 @@ func makeCallsWith(tr *Tracing, key []byte, errText string) (calls int) {
 	return len(requests)
 }
 
-// exported ends tr and returns the spans that c has received. Unlike Close, it has no timeout.
+// exported shuts down tr and returns the spans that the collector has received. Unlike Close, it has no timeout.
 func exported(t *testing.T, tr *Tracing, c *collector) []string {
 	t.Helper()
 	must(t, tr.provider.Shutdown(t.Context()))

@@ -16,11 +16,11 @@ const (
 	maxGroupBytes = 80
 )
 
-// CollectUsage registers the metrics about the space that keys take. read returns the last count,
-// largest groups first, or nil if there is none yet. Call it once.
+// CollectUsage registers the metrics about the space that keys use. The read function returns the latest count,
+// with the largest groups first, or nil if there is none yet. Call CollectUsage only once.
 //
-// Anyone can read the metrics without logging in, and the names of groups are parts of keys. So the
-// metrics have only the totals, unless byGroup adds the label "group".
+// Anyone can read the metrics without logging in, and group names are parts of keys. The metrics therefore
+// report only the totals, unless byGroup is true, which adds the label "group".
 func (m *Metrics) CollectUsage(read func() *keelsonv1.UsageResponse, byGroup bool) {
 	var group []string
 	if byGroup {
@@ -67,7 +67,7 @@ func (c *usageCollector) Collect(to chan<- prometheus.Metric) {
 		if len(name) > maxGroupBytes {
 			name = strings.ToValidUTF8(name[:maxGroupBytes], "")
 		}
-		if sent[name] { // two names with the same start
+		if sent[name] { // two names are equal after truncation
 			continue
 		}
 		sent[name] = true
@@ -79,7 +79,7 @@ func (c *usageCollector) Collect(to chan<- prometheus.Metric) {
 	c.send(to, rest, otherLabel)
 }
 
-// send sends the series of g. group is the value of the label "group", if there is such a label.
+// send sends the series for g. The last argument is the value of the "group" label, if that label is in use.
 func (c *usageCollector) send(to chan<- prometheus.Metric, g *keelsonv1.UsageGroup, group ...string) {
 	gauge := func(d *prometheus.Desc, value int64, labels ...string) {
 		to <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), append(labels, group...)...)

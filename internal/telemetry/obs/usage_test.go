@@ -10,7 +10,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// TestUsage: whatever the names are, there are at most 51 groups, and they add up to the total.
+// TestUsage checks that, whatever the names are, there are at most 51 groups and they add up to the total.
 func TestUsage(t *testing.T) {
 	m := NewMetrics(prometheus.NewRegistry(), MetricsOptions{})
 	var last *keelsonv1.UsageResponse

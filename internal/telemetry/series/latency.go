@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// buckets is enough for two minutes. There are four buckets for each power of two of microseconds.
+// buckets is the number of buckets, which is enough for durations of up to two minutes. There are four buckets
+// for each power of two of microseconds.
 const buckets = 104
 
 // Latency is a histogram of durations. It exists because etcd's histograms start at one millisecond, and
@@ -38,8 +39,8 @@ func (l *Latency) Counts() (c Counts) {
 	return c
 }
 
-// quantile returns the quantile q, in seconds, of the durations that were counted after before. It
-// is NaN if there are none.
+// quantile returns the quantile q, in seconds, of the durations that were counted since the given earlier
+// counts. It returns NaN if there are no such durations.
 func (c *Counts) quantile(before *Counts, q float64) float64 {
 	total := 0.0
 	for i := range c {

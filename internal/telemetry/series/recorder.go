@@ -13,31 +13,32 @@ import (
 // Step is the time between two calls of Add.
 const Step = 5 * time.Second
 
-// maxEvents is how many events are kept. The oldest is dropped.
+// maxEvents is the number of events that are kept. Beyond that, the oldest event is dropped.
 const maxEvents = 100
 
 // Sample is the state of a member at one moment.
 type Sample struct {
 	Time time.Time
-	// Totals since the start.
+	// Totals since startup.
 	Gets, Puts, Txns, Deletes, Leases, SentBytes, ReceivedBytes float64
 	Reads, Writes, Syncs                                        Counts
 	// Current values.
 	DiskBytes, InUseBytes, Keys, Watchers, SlowWatchers float64
-	Leader                                              base.MemberID   // 0: none
+	Leader                                              base.MemberID   // 0 if there is no leader
 	Disconnected                                        []base.MemberID // other members
 	Members                                             []base.MemberID
 	Alarms                                              []string
 }
 
-// names are the names of the series, in the order of between. operations.proto has their units.
+// names are the names of the series, in the order in which the between function returns their values. Their
+// units are documented in operations.proto.
 var names = [...]string{
 	"gets", "puts", "txns", "deletes", "leases", "sent_bytes", "received_bytes",
 	"read_p50", "read_p99", "write_p50", "write_p99", "sync_p50", "sync_p99",
 	"disk_bytes", "in_use_bytes", "keys", "watchers", "slow_watchers",
 }
 
-// between returns the value of each series for the time from a to b.
+// between returns the value of each series for the interval from sample a to sample b.
 func between(a, b *Sample) (values [len(names)]float32) {
 	t := max(b.Time.Sub(a.Time).Seconds(), 1)
 	for i, v := range [len(names)]float64{
@@ -54,16 +55,16 @@ func between(a, b *Sample) (values [len(names)]float32) {
 	return values
 }
 
-// window has the values of the last steps.
+// window holds the values for the most recent steps.
 type window struct {
 	step   time.Duration
 	length int64   // in steps
-	last   *Sample // the end of the newest row
-	rows   []row   // ascending
+	last   *Sample // the sample at the end of the newest row
+	rows   []row   // oldest first
 }
 
 type row struct {
-	number int64 // of the step, since 1970
+	number int64 // number of steps since the Unix epoch
 	values [len(names)]float32
 }
 
@@ -81,7 +82,7 @@ func (w *window) add(s *Sample) {
 	w.last = s
 }
 
-// Recorder keeps the series and events of a member. Any goroutine may use it.
+// Recorder keeps the series and events of a member. It is safe for concurrent use.
 type Recorder struct {
 	started time.Time
 

@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// Conn counts the requests of one connection. Any goroutine may use it. A nil Conn counts nothing.
+// Conn counts the requests of one connection. It is safe for concurrent use. A nil Conn counts nothing.
 type Conn struct {
 	meter  *Meter
-	client atomic.Pointer[client] // nil: not known yet
+	client atomic.Pointer[client] // nil until Identify is called
 	counts [measures]atomic.Int64 // not yet moved to a window
 	phase  atomic.Uint64          // see requestStep
 
@@ -21,7 +21,7 @@ type client struct{ name, userAgent string }
 // IsKnown reports whether Identify was called.
 func (c *Conn) IsKnown() bool { return c == nil || c.client.Load() != nil }
 
-// Identify names the client. Both texts must be safe to print.
+// Identify sets the client's name and user agent. Both strings must be safe to print.
 func (c *Conn) Identify(name, userAgent string) { c.client.Store(&client{name, userAgent}) }
 
 func (c *Conn) identity() client {
@@ -33,14 +33,14 @@ func (c *Conn) identity() client {
 
 const (
 	sampleEvery = 16
-	// A request that costs more is always sampled.
+	// A request that exceeds either of these limits is always sampled.
 	largeCPU   = time.Millisecond
 	largeBytes = 64 << 10
 
-	// Request n of a kind is sampled if phase + n*requestStep, modulo 2^64, is in the first sixteenth.
-	// Taking every 16th request would miss keys of a client that repeats a sequence; steps of an
-	// irrational fraction spread evenly for any period. The phase moves by phaseStep for each new
-	// connection, and whenever n starts again. So rare requests are sampled evenly, too.
+	// Request n of a kind is sampled if phase + n*requestStep, modulo 2^64, falls in the first sixteenth of
+	// the range. Sampling every 16th request would miss keys if a client repeats a sequence, whereas steps of an
+	// irrational fraction spread evenly for any period. The phase advances by phaseStep for each new
+	// connection and whenever n is reset, so that rare requests are sampled evenly too.
 	requestStep = 0x9e3779b97f4a7c15 // 2^64 / golden ratio
 	phaseStep   = 0xb504f333f9de6484 // 2^64 / √2
 )
@@ -72,7 +72,7 @@ func (c *Conn) Count(r Request) (weight int64) {
 	return 0
 }
 
-// Sample counts a request for its key and the key's group. It does not keep key.
+// Sample counts a request for its key and the key's group. It does not retain the key.
 func (c *Conn) Sample(r Request, key []byte, weight int64) {
 	n := counts{
 		samples:      1,
@@ -87,7 +87,7 @@ func (c *Conn) Sample(r Request, key []byte, weight int64) {
 	c.meter.Guard.Run("traffic", func() { c.meter.sample(key, &n) })
 }
 
-// Sent counts bytes that are not the response to a Request: events and snapshots.
+// Sent counts bytes that are not part of the response to a Request, such as events and snapshots.
 func (c *Conn) Sent(bytes int) {
 	if c != nil {
 		c.counts[readBytes].Add(int64(bytes))
@@ -107,12 +107,12 @@ func (c *Conn) CountWatch(singleKey bool) {
 	}
 }
 
-// Watchers changes the number of watchers.
+// Watchers adds delta to the number of watchers.
 func (c *Conn) Watchers(delta int) {
 	if c != nil {
 		c.watchers.Add(int64(delta))
 	}
 }
 
-// Close ends the connection. Its counts stay until their window is dropped.
+// Close records that the connection has ended. Its counts remain until their window is dropped.
 func (c *Conn) Close() { c.meter.close(c) }

@@ -41,7 +41,7 @@ func Cost(k Kind, bytes int) time.Duration {
 // Request describes the cost of one request.
 type Request struct {
 	Kind    Kind
-	Written int // bytes of the request, if it writes
+	Written int // size of the request, if it is a write
 	Read    int // bytes of the response
 	CPU     time.Duration
 	// Unpaged is the number of keys in the response to a list without a limit.
@@ -84,17 +84,17 @@ func (c *counts) message(name string) *keelsonv1.Work {
 	return w
 }
 
-// rows are counts by name.
+// rows maps names to their counts.
 type rows map[string]*row
 
 type row struct {
 	counts
-	// Only for clients. The watchers are set by Top.
+	// These fields are only set for client rows. The watcher counts are set by Top.
 	userAgent             string
 	watchers, keyWatchers int64
 }
 
-// get adds the row if it is missing.
+// get returns the row with the given name, adding it if it is missing.
 func (r rows) get(name string) *row {
 	if r[name] == nil {
 		r[name] = &row{}

@@ -3,8 +3,8 @@
 //
 //	counts.go   what is counted
 //	conn.go     the exact counts of one connection, without a lock
-//	sketch.go   the busiest groups and keys, from one request in 16 and from all large ones
-//	meter.go    both in two windows, of which the older one is dropped every 30 s
+//	sketch.go   the busiest groups and keys, estimated from one request in 16 and from all large requests
+//	meter.go    keeps these counts in two windows, and drops the older window every 30 s
 //	top.go      the sum of the windows: the last 30 to 60 seconds
 //	slow.go     the last slow requests, and how long each waited for the disk
 //

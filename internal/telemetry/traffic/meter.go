@@ -21,9 +21,9 @@ const (
 	Others = "(others)"
 )
 
-// Meter adds up the requests of all connections. Any goroutine may use it.
+// Meter adds up the requests of all connections. It is safe for concurrent use.
 type Meter struct {
-	// Guard recovers panics of the counting. It may be nil. Set it before the first use.
+	// Guard recovers panics that occur while counting. It may be nil. Set it before the first use.
 	Guard *lifecycle.Guard
 	// HideKeys turns off the counting by key and by group. Set it before the first use.
 	HideKeys bool
@@ -34,11 +34,11 @@ type Meter struct {
 
 	mu                sync.Mutex
 	conns             map[*Conn]struct{}
-	opened            uint64 // connections, ever
+	opened            uint64 // number of connections ever opened
 	current, previous *window
 }
 
-// window has the counts of up to 30 s.
+// window holds the counts for a period of up to 30 s.
 type window struct {
 	start        time.Time
 	clients      rows

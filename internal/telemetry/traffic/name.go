@@ -10,7 +10,8 @@ import (
 	"keelson/internal/base/safetext"
 )
 
-// ClientName returns "user@host". If user is empty, it uses the common name of the client's certificate,
+// ClientName returns "user@host". If the user argument is empty, it uses the common name of the client's
+// certificate,
 // and if there is no common name either, it returns only the host.
 func ClientName(user string, p *peer.Peer) string {
 	name := p.Addr.String()

@@ -4,7 +4,7 @@ import "hash/maphash"
 
 const (
 	sketchSize = 512
-	// maxKeyBytes is how much of a key is kept. Longer keys with the same start count as one.
+	// maxKeyBytes is how many bytes of a key are kept. Longer keys that share this prefix count as one key.
 	maxKeyBytes = 256
 )
 
@@ -18,7 +18,7 @@ type sketch struct {
 	// A counter's rank is the total CPU time, in nanoseconds, of all keys that have used it.
 	ranks    [sketchSize]int64
 	counters [sketchSize]counter
-	// The search for a low rank resumes at next and accepts any rank up to low.
+	// The search for a low rank resumes at index s.next and accepts any rank up to s.low.
 	next int
 	low  int64
 }
@@ -65,7 +65,8 @@ func (s *sketch) lowRank() int {
 	}
 }
 
-// collect adds the counts to rows. It omits keys that inherited most of their rank from other keys.
+// collect adds the sketch's counts to the given rows. It omits keys that inherited most of their rank from
+// other keys.
 func (s *sketch) collect(to rows) {
 	for _, i := range s.byHash {
 		if c := &s.counters[i]; 2*c.counts[cpuNanos] >= s.ranks[i] {

@@ -12,21 +12,22 @@ import (
 type SlowCall struct {
 	Request                     string // without values, and safe to print
 	RequestBytes, ResponseBytes int
-	Keys                        int64 // returned or changed; operations of a transaction
-	Writes                      bool  // it goes through the raft log
+	Keys                        int64 // keys returned or changed, or the number of operations in a transaction
+	Writes                      bool  // whether the request goes through the raft log
 
 	Arrived  time.Time
-	Agreed   time.Time // its wait for raft ended; Arrived if it did not wait
-	Answered time.Time // the response was ready
-	Sent     time.Time // after Answered only for a response that is made while it is sent
+	Agreed   time.Time // when the wait for raft ended; equal to Arrived if the request did not wait
+	Answered time.Time // when the response was ready
+	Sent     time.Time // later than Answered only if the response is generated while it is being sent
 }
 
-// slowLog has a lock of its own, so that applying and syncing never wait for Top.
+// slowLog records slow requests and long syncs. It has its own lock, so that applying and syncing never wait
+// for Top.
 type slowLog struct {
 	mu      sync.Mutex
 	calls   ring[*keelsonv1.SlowCall]
-	syncs   ring[period] // of at least longSync
-	syncing time.Time    // since when; zero between syncs
+	syncs   ring[period] // syncs that took at least longSync
+	syncing time.Time    // when the current sync began; zero between syncs
 }
 
 type period struct{ from, to time.Time }
@@ -83,7 +84,7 @@ func (m *Meter) SyncBegins() {
 	m.slow.syncing = now
 }
 
-// SyncEnds follows each SyncBegins.
+// SyncEnds must be called once after each call to SyncBegins, when the sync has finished.
 func (m *Meter) SyncEnds() {
 	now := m.clock.Now()
 	m.slow.mu.Lock()
@@ -94,7 +95,7 @@ func (m *Meter) SyncEnds() {
 	m.slow.syncing = time.Time{}
 }
 
-// Slow returns up to limit slow requests, the newest first. They are read-only.
+// Slow returns the most recent slow requests, newest first, up to the given limit. The caller must not modify them.
 func (m *Meter) Slow(limit int) (all []*keelsonv1.SlowCall) {
 	m.slow.mu.Lock()
 	defer m.slow.mu.Unlock()
@@ -106,7 +107,7 @@ func (m *Meter) Slow(limit int) (all []*keelsonv1.SlowCall) {
 
 const ringSize = 256
 
-// ring has the last items that were added.
+// ring holds the ringSize most recently added items.
 type ring[T any] struct {
 	items [ringSize]T
 	added int

@@ -8,8 +8,8 @@ import (
 	"keelson/internal/base/safetext"
 )
 
-// Top fills in the response with the activity of the last 30 to 60 seconds. It includes up to limit
-// clients, groups and keys each.
+// Top fills in the response with the activity of the last 30 to 60 seconds. The given limit applies
+// separately to the clients, groups and keys.
 func (m *Meter) Top(limit int, to *keelsonv1.TopResponse) {
 	clients, groups, keys := rows{}, rows{}, rows{}
 	to.Seconds = m.collect(clients, groups, keys)

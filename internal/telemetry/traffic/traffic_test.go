@@ -33,8 +33,8 @@ func (c *Conn) put(key []byte, bytes int) {
 	}
 }
 
-// TestHotKeys: among ten million keys, the ten most frequent are found in order, their numbers are
-// right, and the memory does not grow.
+// TestHotKeys checks that the ten most frequent of ten million keys are found in order, that their counts
+// are correct, and that memory use does not grow.
 func TestHotKeys(t *testing.T) {
 	m, _ := newMeter()
 	c := m.Open()
@@ -75,7 +75,7 @@ func TestNoFalseFacts(t *testing.T) {
 	}
 }
 
-// TestSketchBound: no count is too high, and none misses more than 1/512 of the total.
+// TestSketchBound checks that no count is too high, and that no count is too low by more than 1/512 of the total.
 func TestSketchBound(t *testing.T) {
 	s, r := newSketch(), rand.New(rand.NewPCG(3, 4))
 	zipf := rand.NewZipf(r, 1.1, 1, 10_000_000)
@@ -99,8 +99,8 @@ func TestSketchBound(t *testing.T) {
 	}
 }
 
-// TestShares: of two clients with a prefix each, one is ten times as busy. That shows also if each
-// request has a connection of its own.
+// TestShares uses two clients, each with its own prefix, one of which is ten times as busy as the other. The
+// counts must show that ratio even if each request uses a new connection.
 func TestShares(t *testing.T) {
 	for _, perConn := range []int{1, 16, 2000} {
 		m, _ := newMeter()
@@ -121,12 +121,12 @@ func TestShares(t *testing.T) {
 	}
 }
 
-// TestSpentOn: the disk is blamed for the syncs that a write can have waited for.
+// TestSpentOn checks that the disk is blamed only for the syncs that a write could have waited for.
 func TestSpentOn(t *testing.T) {
 	const ms = time.Millisecond
 	for name, c := range map[string]struct {
-		syncs   []time.Duration // the write arrives 100 ms after the first begins, and waits for 1 s
-		stalled bool            // then one more begins
+		syncs   []time.Duration // the write arrives 100 ms after the first sync begins, and waits for 1 s
+		stalled bool            // whether one more sync begins after these
 		want    time.Duration
 	}{
 		"before":    {syncs: []time.Duration{90 * ms}},
@@ -189,8 +189,8 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// TestBounds: neither clients nor slow requests need more and more memory. A busy client that
-// comes late keeps its name.
+// TestBounds checks that the memory for clients and slow requests is bounded, and that a busy client that
+// arrives late is still listed by name.
 func TestBounds(t *testing.T) {
 	m, clk := newMeter()
 	long := []byte(strings.Repeat("k", 1<<20))
@@ -240,7 +240,7 @@ func TestNoAllocations(t *testing.T) {
 	}
 }
 
-// BenchmarkCount has the worst case: each key is a new one.
+// BenchmarkCount measures the worst case, in which every key is new.
 func BenchmarkCount(b *testing.B) {
 	m, _ := newMeter()
 	c := m.Open()

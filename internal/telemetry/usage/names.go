@@ -33,21 +33,21 @@ func NewGrouping(r *keelsonv1.UsageRequest) Grouping {
 	return g
 }
 
-// Name returns the name of a key's group, which may be part of the key.
+// Name returns the name of a key's group. The result may be a subslice of the key.
 func (g *Grouping) Name(key []byte) []byte {
 	_, name, _ := g.group(key)
 	return name
 }
 
-// Start returns the prefix shared by the keys in key's group. The result is a subslice of key, or nil if
-// nothing follows the group's name in the key.
+// Start returns the prefix shared by the keys in the given key's group. The result is a subslice of the key, or
+// nil if nothing follows the group's name in the key.
 func (g *Grouping) Start(key []byte) []byte {
 	start, _, _ := g.group(key)
 	return start
 }
 
-// group returns the name of key's group and a prefix that the adjacent keys of that group share. start
-// is nil if the very next key may belong to another group.
+// group returns the name of the key's group, and a prefix that the adjacent keys of that group share. The
+// prefix is nil if the very next key may belong to another group.
 func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 	kubernetes := bytes.HasPrefix(key, g.kubernetes)
 	switch {
@@ -80,7 +80,7 @@ func (g *Grouping) group(key []byte) (start, name []byte, kind bool) {
 	return key[:end], key[:end], false
 }
 
-// partEnd returns the end of the key component that begins at from, including its delimiter.
+// partEnd returns the end of the key component that begins at the given offset, including its delimiter.
 func partEnd(key []byte, from int, delimiter []byte) int {
 	if i := bytes.Index(key[from:], delimiter); i >= 0 {
 		return from + i + len(delimiter)
@@ -88,11 +88,11 @@ func partEnd(key []byte, from int, delimiter []byte) int {
 	return len(key)
 }
 
-// resource parses the resource that begins at offset from in a Kubernetes key. It returns the offset of
+// resource parses the resource that begins at the given offset in a Kubernetes key. It returns the offset of
 // the object's name and the name of the resource.
 //
 //	pods/NAMESPACE/NAME
-//	apiregistration.k8s.io/apiservices/NAME    with the group of the API
+//	apiregistration.k8s.io/apiservices/NAME    includes the API group
 //	minions/NAME                               nodes
 //	services/specs/NAMESPACE/NAME              services
 //	services/endpoints/NAMESPACE/NAME          endpoints

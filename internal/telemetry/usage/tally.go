@@ -13,8 +13,8 @@ import (
 const (
 	// maxReported is the maximum number of groups or keys in a response.
 	maxReported = 1000
-	// maxCounted is the maximum number of groups kept while counting, which take about 20 MB. It is so
-	// much higher because the keys of a namespace are not adjacent.
+	// maxCounted is the maximum number of groups kept while counting, which take about 20 MB. It is much
+	// higher than maxReported because the keys of a namespace are not adjacent.
 	maxCounted = 1 << 16
 	// others is the name of the group that combines the smallest groups.
 	others = "(others)"
@@ -22,8 +22,8 @@ const (
 
 // Sizes describes all versions of one key. Sizes are the lengths of the stored records in bytes.
 type Sizes struct {
-	Live     int64 // of the newest version; 0 if the key is deleted
-	History  int64 // of all others, and of deletions
+	Live     int64 // size of the newest version; 0 if the key is deleted
+	History  int64 // size of all other versions, including deletions
 	Versions int64
 }
 
@@ -35,10 +35,10 @@ type Tally struct {
 	total   keelsonv1.UsageGroup
 	others  *keelsonv1.UsageGroup
 	groups  map[string]*keelsonv1.UsageGroup
-	start   []byte // what the keys of current begin with; empty: only one key does
+	start   []byte // prefix of the keys in the current group; empty if it covers only one key
 	current *keelsonv1.UsageGroup
-	keys    []*keelsonv1.UsageGroup // the largest, and up to as many others
-	least   int64                   // a key needs more bytes to be among them
+	keys    []*keelsonv1.UsageGroup // the largest keys, plus up to as many other candidates
+	least   int64                   // a key must exceed this size to become a candidate
 }
 
 // New returns a Tally for a request.
@@ -49,7 +49,7 @@ func New(r *keelsonv1.UsageRequest) *Tally {
 	}
 }
 
-// Add counts a key. It does not keep its bytes.
+// Add counts a key. It does not retain the key's bytes.
 func (t *Tally) Add(key []byte, s Sizes) {
 	add(&t.total, s)
 	if t.largest > 0 {
@@ -72,7 +72,7 @@ func add(g *keelsonv1.UsageGroup, s Sizes) {
 	g.LargestBytes = max(g.LargestBytes, s.Live)
 }
 
-// enter makes the group of key the current one.
+// enter makes the given key's group the current group.
 func (t *Tally) enter(key []byte) {
 	start, name, kind := t.group(key)
 	t.start = append(t.start[:0], start...)
@@ -87,7 +87,7 @@ func (t *Tally) enter(key []byte) {
 	t.groups[t.current.Name] = t.current
 }
 
-// fold keeps the n largest groups, sorts them, and adds the rest to the others.
+// fold sorts the groups, keeps the n largest, and merges the rest into the "(others)" group.
 func (t *Tally) fold(all []*keelsonv1.UsageGroup, n int) []*keelsonv1.UsageGroup {
 	slices.SortFunc(all, bySizeDescending)
 	if len(all) <= n {

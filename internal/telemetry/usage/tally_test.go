@@ -10,7 +10,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// groupsOf returns "NAME=KEYS" for each group, by name.
+// groupsOf returns "NAME=KEYS" for each group, sorted by name.
 func groupsOf(r *keelsonv1.UsageRequest, keys ...string) string {
 	t := New(r)
 	for _, key := range slices.Sorted(slices.Values(keys)) {
@@ -76,7 +76,7 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// TestBounds: with more groups than fit, the largest are exact and the others are one group.
+// TestBounds checks that when there are too many groups, the largest are exact and the rest are merged into one.
 func TestBounds(t *testing.T) {
 	tally := New(&keelsonv1.UsageRequest{})
 	const n = 3 * maxCounted

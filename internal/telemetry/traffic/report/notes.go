@@ -11,8 +11,8 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// In this file, a is a result of Sum and w is one of its rows. A row's note is a phrase that follows the
-// row's name, such as "gets 55 % of the writes". The note is empty if nothing is unusual.
+// In this file, the parameter a is a result of Sum, and the parameter w is one of its rows. A row's note is a
+// phrase that follows the row's name, such as "gets 55 % of the writes". The note is empty if nothing is unusual.
 
 const (
 	// Shares are meaningless in an idle cluster, which is one that serves fewer than busyRequests per
@@ -46,7 +46,7 @@ func KeyNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
 	return join(writeNote(a, w), GroupNote(a, w))
 }
 
-// Notes returns sentences about the cluster, which belong to no row.
+// Notes returns the remarks that apply to the whole cluster rather than to a single row.
 func Notes(a *keelsonv1.TopResponse) (all []string) {
 	if n := Share(a.Total.Leases, a.Total.Requests); n > 50 && frequent(a, a.Total.Requests, busyRequests) {
 		all = append(all, fmt.Sprintf("%d %% of the requests are for leases: use longer TTLs, or fewer leases", n))
@@ -74,7 +74,7 @@ func writeNote(a *keelsonv1.TopResponse, w *keelsonv1.Work) string {
 	return ""
 }
 
-// listNote puts the size and the frequency of large lists into format.
+// listNote formats the size and frequency of large lists using the given format string.
 func listNote(a *keelsonv1.TopResponse, w *keelsonv1.Work, format string) string {
 	if w.LargeLists == 0 {
 		return ""

@@ -49,7 +49,7 @@ func TestSumHasAllFields(t *testing.T) {
 	}
 }
 
-// TestNotes has each rule on both sides of its limit.
+// TestNotes checks each rule on both sides of its threshold.
 func TestNotes(t *testing.T) {
 	busy := &topResponse{
 		Seconds: 60,

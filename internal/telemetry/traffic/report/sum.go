@@ -30,7 +30,7 @@ func Sum(members []*keelsonv1.TopResponse) *keelsonv1.TopResponse {
 	return sum
 }
 
-// Sort sorts clients, groups and keys by a measure, the largest first.
+// Sort sorts clients, groups and keys by the given measure, in descending order.
 func Sort(a *keelsonv1.TopResponse, by func(*keelsonv1.Work) int64) {
 	for _, rows := range [][]*keelsonv1.Work{a.Clients, a.Groups, a.Keys} {
 		slices.SortFunc(rows, func(x, y *keelsonv1.Work) int {
@@ -76,5 +76,6 @@ func add(to, w *keelsonv1.Work, scale float64) {
 	to.KeyWatchers += w.KeyWatchers
 }
 
-// Share returns part as a percentage of all. It is capped at 100, because estimates can exceed the total.
+// Share returns the first argument as a percentage of the second. The result is capped at 100, because estimates
+// can exceed the total.
 func Share(part, all int64) int64 { return min(part*100/max(all, 1), 100) }

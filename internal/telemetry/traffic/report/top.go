@@ -14,18 +14,18 @@ import (
 // Top formats the responses of Operations.Top.
 type Top struct {
 	Members []*keelsonv1.TopResponse
-	Sum     *keelsonv1.TopResponse // of Members
+	Sum     *keelsonv1.TopResponse // the sum of Members
 	Keys    bool                   // show keys instead of clients and groups
 	Rows    int                    // maximum number of rows per table
 }
 
 type noteFunc func(*keelsonv1.TopResponse, *keelsonv1.Work) string
 
-// Text returns all tables and notes, for a terminal of that width.
+// Text returns all tables and notes, formatted for a terminal of the given width.
 func (t Top) Text(width int) string {
 	a, text := t.Sum, t.headline(width)
 	var below []string
-	// unseen adds up to three notes for rows that are in no table.
+	// unseen adds up to three notes for rows that do not appear in any table.
 	unseen := func(rows []*keelsonv1.Work, note noteFunc) {
 		limit := len(below) + 3
 		for _, w := range rows {

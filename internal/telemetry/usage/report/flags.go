@@ -16,7 +16,7 @@ type Flags struct {
 	by, sort, delimiter, kubernetes string
 	depth, rows                     int
 	keys                            bool
-	prefix                          string // of the request, as text; names are shown without it
+	prefix                          string // the request's prefix as text; it is stripped from displayed names
 }
 
 // Register adds the flags to a command's flag set.
@@ -42,7 +42,7 @@ var orders = map[string]func(a, b *keelsonv1.UsageGroup) int{
 
 func size(g *keelsonv1.UsageGroup) int64 { return g.LiveBytes + g.HistoryBytes }
 
-// Request returns the request for the keys with a prefix.
+// Request returns the request for the keys that have the given prefix.
 func (f *Flags) Request(prefix string) (*keelsonv1.UsageRequest, error) {
 	switch {
 	case f.by != "" && f.by != "namespace":

@@ -67,7 +67,8 @@ func (f *Flags) Table(a *keelsonv1.UsageResponse) (header []string, rows [][]str
 	return header, rows
 }
 
-// Text formats a response for a terminal of the given width. now is used to compute the age of the history.
+// Text formats a response for a terminal of the given width. The now argument is used to compute the age of
+// the history.
 func (f *Flags) Text(a *keelsonv1.UsageResponse, now time.Time, width int) string {
 	header, rows := f.Table(a)
 	left := 0
@@ -114,8 +115,8 @@ func (f *Flags) shown(a *keelsonv1.UsageResponse) int {
 	return max(f.rows, 0)
 }
 
-// Note returns a remark if more than 90% of g is history and g holds at least 5% of all bytes in a.
-// Otherwise it returns "".
+// Note returns a remark if more than 90% of group g is history and g holds at least 5% of all bytes in the
+// response. Otherwise it returns "".
 func Note(a *keelsonv1.UsageResponse, g *keelsonv1.UsageGroup) string {
 	if n := size(g); g.HistoryBytes*10 > n*9 && n >= size(a.Total)/20 {
 		return fmt.Sprintf("%d %% is history, which the next compaction frees", g.HistoryBytes*100/n)
@@ -130,7 +131,7 @@ func bytes(n int64) string {
 	return humanize.Bytes(uint64(n))
 }
 
-// Fields calls field for each value of a response, for -w fields.
+// Fields calls the field function for each value in a response. It implements the "-w fields" output format.
 func Fields(a *keelsonv1.UsageResponse, field func(name string, value any)) {
 	field("Revision", a.Revision)
 	field("CompactRevision", a.CompactRevision)
