@@ -22,18 +22,18 @@ import (
 
 // Etcd describes the data of an etcd member. The zero value is a member without entries.
 type Etcd struct {
-	Terms     []uint64 // of entries 1 to n
+	Terms     []uint64 // the terms of entries 1 to n
 	Commit    uint64
-	Snapshot  wal.Snapshot // at the end of the log, if it has an index
+	Snapshot  wal.Snapshot // recorded at the end of the log if its index is not 0
 	Applied   base.Index
 	Term      base.Term
-	Records   int // keys put at revisions 2 and up
+	Records   int // number of keys, which are put at revisions 2 and up
 	Version   string
-	TornBytes int // of an incomplete write at the end of the log
+	TornBytes int // length of an incomplete write at the end of the log
 	AuthOn    bool
-	// ClusterVersion is 3.7.0 if empty.
+	// ClusterVersion defaults to 3.7.0.
 	ClusterVersion string
-	// Members are the members in the database; nil: only this one, a voter.
+	// Members are the members in the database. If it is nil, this member is the only member, and is a voter.
 	Members []etcddb.Member
 }
 

@@ -10,12 +10,12 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// Clock is a clock.Clock whose time changes only by Advance, AdvanceToNext and Set. Timers and
-// tickers fire in the order of their due times. If these are equal, they fire in the order in which
-// they were started. While one fires, Now returns its due time.
+// Clock is a clock.Clock whose time changes only through Advance, AdvanceToNext and Set. Timers and
+// tickers fire in the order of their due times, or, if the due times are equal, in the order in which
+// they were started. While a timer fires, Now returns that timer's due time.
 //
-// The clock sends to the channel of a timer but does not wait until the receiver has done its work.
-// Between two steps a test has to wait for that work, or with BlockUntil for the next timer:
+// The clock sends on a timer's channel but does not wait for the receiver to do its work. Between two
+// steps, a test has to wait for that work, or use BlockUntil to wait for the next timer:
 //
 //	clk := fakeclock.New(start)
 //	go worker(clk)          // starts a timer, works, starts it again
@@ -27,7 +27,7 @@ type Clock struct {
 	mu sync.Mutex
 	// Everything below is guarded by mu.
 	now      time.Time
-	armed    []*timer // in no order; simulations have few
+	armed    []*timer // unordered, because simulations have only a few timers
 	lastArm  uint64
 	blockers []blocker
 }
@@ -40,7 +40,7 @@ type blocker struct {
 	reached chan struct{}
 }
 
-// New returns a clock with the time start.
+// New returns a clock that is set to the given time.
 func New(start time.Time) *Clock { return &Clock{now: start} }
 
 // Now implements clock.Clock.
@@ -87,7 +87,7 @@ func (f *Clock) Set(t time.Time) {
 }
 
 // AdvanceToNext moves the clock to the next due time and fires the timers that are due then.
-// Without timers it returns false.
+// It returns false if no timers are running.
 func (f *Clock) AdvanceToNext() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -112,7 +112,7 @@ func (f *Clock) BlockUntil(n int) {
 	_ = f.BlockUntilContext(context.Background(), n)
 }
 
-// BlockUntilContext is BlockUntil with a context.
+// BlockUntilContext is like BlockUntil, but returns the context's error if ctx ends first.
 func (f *Clock) BlockUntilContext(ctx context.Context, n int) error {
 	f.mu.Lock()
 	if len(f.armed) >= n {
@@ -140,7 +140,7 @@ func (f *Clock) forget(gone blocker) {
 	})
 }
 
-// moveLocked moves the clock to target and stops at each due time.
+// moveLocked moves the clock to the target time, stopping at each due time on the way to fire the timer.
 func (f *Clock) moveLocked(target time.Time) {
 	for {
 		next := f.earliestLocked()
@@ -167,7 +167,7 @@ func (f *Clock) earliestLocked() *timer {
 	})
 }
 
-// armLocked starts t. It fires after d, at once if d is not positive.
+// armLocked starts t, which fires after d, or immediately if d is not positive.
 func (f *Clock) armLocked(t *timer, d time.Duration) {
 	f.lastArm++
 	t.arm = f.lastArm
@@ -195,7 +195,7 @@ func (f *Clock) disarmLocked(t *timer) bool {
 	return active
 }
 
-// fireLocked sends the due time of t. If the last value was not received, this one is dropped.
+// fireLocked sends t's due time on its channel. If the previous value was not received, the new value is dropped.
 func (f *Clock) fireLocked(t *timer) {
 	select {
 	case t.c <- t.due:
@@ -228,7 +228,7 @@ type timer struct {
 
 	// Guarded by clock.mu.
 	due time.Time
-	arm uint64 // order in which they were started
+	arm uint64 // sequence number that orders timers by when they were started
 }
 
 func (t *timer) C() <-chan time.Time { return t.c }

@@ -80,7 +80,7 @@ func TestFakeStopAndResetDropStaleValues(t *testing.T) {
 
 func TestFakeFiresInOrder(t *testing.T) {
 	clk := New(epoch())
-	// The channels of the timers do not show an order, so the clock is checked after each step.
+	// The timers' channels do not reveal the firing order, so check after each step of the clock.
 	late := clk.NewTimer(3 * time.Second)
 	early := clk.NewTimer(time.Second)
 	tick := clk.NewTicker(2 * time.Second)
@@ -165,7 +165,7 @@ func TestFakeBlockUntilGivesUp(t *testing.T) {
 	if err := clk.BlockUntilContext(ctx, 1); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
-	clk.NewTimer(time.Second) // must not use the blocker that has left
+	clk.NewTimer(time.Second) // must not wake the blocker that gave up
 	if err := clk.BlockUntilContext(ctx, 1); err != nil {
 		t.Fatalf("reached already, got %v", err)
 	}

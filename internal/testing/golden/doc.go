@@ -1,3 +1,3 @@
-// Package golden compares the output of tests with files in testdata. go test -update writes the
-// files.
+// Package golden compares the output of tests with files in testdata. Run "go test -update" to rewrite
+// the files.
 package golden

@@ -12,10 +12,11 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files; review the diff afterwards")
 
-// maxBytes is the size of the largest file.
+// maxBytes is the maximum size of a golden file.
 const maxBytes = 16 << 20
 
-// File fails the test if got differs from the contents of the named file. With -update, it rewrites the file.
+// File fails the test if the got string differs from the contents of the named file. With -update, it rewrites
+// the file.
 func File(t *testing.T, name, got string) {
 	t.Helper()
 	if *update {
@@ -45,7 +46,7 @@ func firstDifference(want, got string) string {
 }
 
 // Scripts runs a subtest for each file testdata/*.txt. A script contains commands and their expected
-// output. play runs the script and returns it with the actual output.
+// output. The play function runs a script and returns the script with the actual output filled in.
 func Scripts(t *testing.T, play func(t *testing.T, script string) string) {
 	names, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(names) == 0 {
@@ -69,7 +70,7 @@ func Scripts(t *testing.T, play func(t *testing.T, script string) string) {
 //	----
 //	output
 //
-// run receives the lines of a command and returns its output, which must consist of complete lines.
+// The run function receives the lines of a command and returns its output, which must consist of complete lines.
 func Cases(script string, run func(command []string) string) string {
 	var out []string
 	for _, block := range strings.Split(strings.TrimSpace(script), "\n\n") {

@@ -23,7 +23,7 @@ func Address(t testing.TB) string {
 	return addr
 }
 
-// Reserve returns a host:port that is reserved until reservation is closed, or the process ends.
+// Reserve returns a host:port that is reserved until the returned Closer is closed or the process exits.
 func Reserve() (addr string, reservation io.Closer, err error) {
 	for range 1000 {
 		addr = fmt.Sprintf("127.0.0.1:%d", lowest+rand.IntN(highest-lowest))

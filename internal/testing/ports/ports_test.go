@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// TestReserve: an address is refused while it is reserved, and while a server listens on it.
+// TestReserve checks that an address cannot be reserved while it is already reserved or a server listens on it.
 func TestReserve(t *testing.T) {
 	addr, reservation, err := Reserve()
 	if err != nil {

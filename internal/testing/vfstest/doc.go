@@ -1,3 +1,3 @@
 // Package vfstest tests the contract of vfs.FS. All implementations must pass: the real disk,
-// memfs.Mem and memfs.Faulty. Tests of a loss of power use memfs.Mem directly.
+// memfs.Mem and memfs.Faulty. Tests of power loss use memfs.Mem directly.
 package vfstest

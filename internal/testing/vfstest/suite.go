@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Run tests an FS. It calls open for each test. open returns an FS and an empty directory.
+// Run tests an FS. For each test it calls the open function, which must return an FS and an empty directory.
 func Run(t *testing.T, open func(t *testing.T) (fsys vfs.FS, dir string)) {
 	for _, c := range []struct {
 		name string
@@ -296,8 +296,8 @@ func testRemove(t *testing.T, d disk) {
 	d.wantList()
 }
 
-// A removed file can still be read by handles that are open. Segments are removed while they are
-// read.
+// testRemovedOpen checks that a removed file can still be read through open handles. This matters because
+// segments are removed while they are being read.
 func testRemovedOpen(t *testing.T, d disk) {
 	f := d.create("a", "kept")
 	d.must(d.Remove(d.at("a")))
@@ -475,7 +475,7 @@ func testSpace(t *testing.T, d disk) {
 	d.wantErr(err, fs.ErrNotExist)
 }
 
-// Writes to different ranges, reads and syncs of one file at the same time.
+// testConcurrent writes to different ranges of one file while also reading and syncing it concurrently.
 func testConcurrent(t *testing.T, d disk) {
 	const writers, chunk = 8, 5000
 	f := d.create("a", "")

@@ -12,7 +12,7 @@ import (
 // checkLimit limits how long porcupine may run.
 const checkLimit = 20 * time.Second
 
-// Enough is the number of successful operations that a history needs.
+// Enough is the minimum number of successful operations that a history needs in order to be meaningful.
 const Enough = 100
 
 // Verdict is the result of Check.
@@ -36,8 +36,8 @@ func Check(r *Record, dir string) Verdict {
 	}
 	v.Problems = append(v.Problems, checkLedger(r)...)
 	v.Problems = append(v.Problems, checkWatches(r)...)
-	// A deposed etcd leader keeps renewing leases until it learns of its successor, who may revoke them
-	// in the meantime. That is the only excuse for an early expiry; the mere presence of etcd is none.
+	// A deposed etcd leader keeps renewing leases until it learns of its successor, which may revoke them
+	// in the meantime. That is the only acceptable reason for an early expiry; merely having etcd members is not.
 	leases := checkLeases(r)
 	if r.StaleEtcdLeader {
 		v.Known = leases
@@ -94,7 +94,7 @@ func (r *Record) count(which func(*Operation) bool) (n int) {
 	return n
 }
 
-// String returns the first problems.
+// String returns the first few problems.
 func (v Verdict) String() string {
 	const shown = 12
 	lines := v.Problems[:min(shown, len(v.Problems))]

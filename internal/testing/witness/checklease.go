@@ -49,10 +49,11 @@ func at(t int64) string { return time.Duration(t).Round(time.Millisecond).String
 type endOfLease struct {
 	key      string
 	revision int64
-	seen     int64 // when the first client knew the revision
+	seen     int64 // when a client first saw the revision
 }
 
-// endsOfLeases finds the deletes of keys with a lease. In the tests only leases delete them.
+// endsOfLeases finds the deletions of keys that had a lease. In the tests, such keys are deleted only when
+// their lease ends.
 func endsOfLeases(r *Record) map[int64]endOfLease {
 	re := newReplay(r.Final, r.FinalRev)
 	known := newSightings(r)
@@ -70,8 +71,8 @@ func endsOfLeases(r *Record) map[int64]endOfLease {
 	return ends
 }
 
-// promisedUntil returns the time until which a lease is guaranteed, by the responses received
-// before a time. It is 0 if the lease was, or may have been, revoked by then.
+// promisedUntil returns the time until which a lease is guaranteed to live, based on the responses received
+// before the given time. The result is 0 if the lease was, or may have been, revoked by then.
 func promisedUntil(ops []*Operation, by int64) (*Operation, int64) {
 	var best *Operation
 	until := int64(0)
@@ -87,8 +88,8 @@ func promisedUntil(ops []*Operation, by int64) (*Operation, int64) {
 	return best, until
 }
 
-// sightings store when a client first knew a revision.
-type sightings struct{ seen []sighting } // ascending by both
+// sightings records when a client first saw each revision.
+type sightings struct{ seen []sighting } // ascending by both revision and time
 
 type sighting struct{ revision, at int64 }
 
@@ -116,7 +117,7 @@ func newSightings(r *Record) sightings {
 	return sightings{kept}
 }
 
-// of returns the time at which the first client knew this revision or a newer one.
+// of returns the time at which a client first saw the given revision or a newer revision.
 func (k sightings) of(revision int64) (int64, bool) {
 	i, _ := slices.BinarySearchFunc(
 		k.seen,

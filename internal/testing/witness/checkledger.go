@@ -8,11 +8,11 @@ import (
 
 // checkLedger compares each operation with the final history. Revisions order all writes, so no
 // search is necessary, and operations on several keys are checked as a whole:
-//   - A write has made exactly its changes at exactly its revision, and its compares and reads were
-//     right there.
-//   - A read has returned the state at its revision.
-//   - Each change was made by an operation, a lease, or a delete without a response.
-//   - No response has a revision from before the request.
+//   - A write made exactly its changes at exactly its revision, and its compares and reads were
+//     correct at that revision.
+//   - A read returned the state at its revision.
+//   - Each change was made by an operation, by the end of a lease, or by a delete that got no response.
+//   - No response has a revision that was already outdated when the request was made.
 func checkLedger(r *Record) []string {
 	l := &ledger{replay: newReplay(r.Final, r.FinalRev), claimed: map[int64]*Operation{}, deletes: map[string]int{}}
 	for i := range r.Operations {
@@ -26,7 +26,7 @@ func checkLedger(r *Record) []string {
 type ledger struct {
 	*replay
 	claimed  map[int64]*Operation
-	deletes  map[string]int // deletes of a key with unknown outcome
+	deletes  map[string]int // number of deletes with an unknown outcome, by key
 	problems []string
 }
 
@@ -82,7 +82,7 @@ func (l *ledger) answered(op *Operation) {
 	l.effects(op, op.Revision, before, op.Taken(), op.Results)
 }
 
-// effects compares the steps with the events of the revision. results is nil if there was no
+// effects compares the steps with the events of the revision. The results slice is nil if there was no
 // response.
 func (l *ledger) effects(op *Operation, rev, before int64, steps []Step, results []Result) {
 	var want []Event
@@ -120,7 +120,8 @@ func (l *ledger) effects(op *Operation, rev, before int64, steps []Step, results
 	}
 }
 
-// sameChange ignores previous values. They are checked with the watches.
+// sameChange reports whether two events describe the same change. It ignores previous values, which
+// checkWatches checks.
 func sameChange(a, b Event) bool {
 	return a.Key == b.Key && a.Delete == b.Delete && a.Pair == b.Pair
 }
@@ -146,7 +147,7 @@ func (l *ledger) claim(op *Operation, rev int64) {
 	l.claimed[rev] = op
 }
 
-// open checks an operation without a response. The values that it puts show whether it took effect.
+// open checks an operation that got no response. The values that it puts show whether it took effect.
 func (l *ledger) open(op *Operation) {
 	found, steps := l.find(op)
 	if found == 0 {
@@ -167,7 +168,7 @@ func (l *ledger) open(op *Operation) {
 	if !held {
 		l.problem(op, "done in revision %d, although %+v did not hold", found, op.If)
 	}
-	op.Succeeded = true // only Then puts values
+	op.Succeeded = true // only the Then branch puts values
 	l.effects(op, found, found-1, steps, nil)
 }
 
@@ -188,7 +189,8 @@ func (l *ledger) find(op *Operation) (int64, []Step) {
 	return 0, nil
 }
 
-// unclaimed finds an explanation for revisions that belong to no operation.
+// unclaimed looks for an explanation for each revision that belongs to no operation, and reports a problem if
+// there is none.
 func (l *ledger) unclaimed(r *Record) {
 	leases := map[int64]bool{}
 	for _, op := range r.Operations {

@@ -13,18 +13,18 @@ import (
 // register is the state of one key in the model for porcupine.
 type register struct {
 	value string
-	mod   int64 // 0: the key does not exist
-	last  int64 // newest change, also if it was a delete
+	mod   int64 // modification revision; 0 if the key does not exist
+	last  int64 // revision of the newest change, even if it was a delete
 }
 
 // access is what one operation does to one key. An operation on several keys has one access for
-// each. checkLedger checks that they were atomic.
+// each key. checkLedger checks that these accesses were atomic.
 type access struct {
-	kind  string // Get, Put, Delete, or holds: only a compare
+	kind  string // Get, Put, Delete, or "holds" for an access that is only a compare
 	key   string
 	value string
-	cond  bool  // only if the key has mod
-	mod   int64 // for cond
+	cond  bool  // the access is conditional on the key's modification revision
+	mod   int64 // the revision that the condition expects
 }
 
 // KeyPrefix is the prefix of the keys that checkRegisters checks.
@@ -34,9 +34,9 @@ const holds = "holds"
 
 // sight is the result of an access.
 type sight struct {
-	value   string // get
-	mod     int64  // get
-	rev     int64  // 0: unknown
+	value   string // set for a get
+	mod     int64  // set for a get
+	rev     int64  // 0 if unknown
 	held    bool   // the compare was true
 	deleted bool
 	open    bool // a delete without a response
@@ -95,8 +95,9 @@ func (r register) Step(a access, s sight) (bool, any) {
 	}
 }
 
-// checkRegisters runs after checkLedger, which finds the revisions of operations without a
-// response. undecided means that the time limit was reached: the check has not passed.
+// checkRegisters checks that each key is a linearizable register. It must run after checkLedger, which finds
+// the revisions of operations that got no response. The second result is true if the time limit was reached,
+// in which case the check has not passed.
 func checkRegisters(r *Record, limit time.Duration, dir string) (problem string, undecided bool) {
 	history := accesses(r)
 	result, info := porcupine.CheckOperationsVerbose(registerModel, history, limit)
@@ -127,7 +128,7 @@ func accesses(r *Record) []porcupine.Operation {
 		}
 		p := porcupine.Operation{ClientId: op.Client, Call: op.Call, Return: op.Return}
 		if op.Outcome != OK {
-			// It may take effect until a client has seen its revision.
+			// The operation may take effect at any time until a client has seen its revision.
 			p.Return = math.MaxInt64
 			if t, ok := known.of(op.Revision); ok && op.Revision != 0 {
 				p.Return = max(t, op.Call)

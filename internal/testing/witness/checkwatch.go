@@ -5,10 +5,10 @@ import (
 	"sort"
 )
 
-// checkWatches compares every watch with the final history. A watch must have all its events from
-// the start revision to the end, in order, each event once, each revision in one response, with the
-// right previous values. A progress notification may only have a revision whose events were sent
-// before.
+// checkWatches compares every watch with the final history. A watch must receive all events from its
+// start revision to the end, in order and exactly once, with the correct previous values. The events of one
+// revision must arrive in a single response. A progress notification may only report a revision whose events
+// have already been sent.
 func checkWatches(r *Record) []string {
 	var problems []string
 	re := newReplay(r.Final, r.FinalRev)
@@ -18,7 +18,7 @@ func checkWatches(r *Record) []string {
 	return problems
 }
 
-// compactedBy returns the newest revision that may have been compacted at a time.
+// compactedBy returns the newest revision that may have been compacted by the given time.
 func (r *Record) compactedBy(at int64) (revision int64) {
 	for _, c := range r.Compacted {
 		if c.At <= at {

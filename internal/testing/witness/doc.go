@@ -4,11 +4,11 @@
 //
 //	checkledger.go     each operation is compared with the final history: writes have made
 //	                   exactly their changes, and there are no other changes
-//	checktime.go       no stale results: a response is not older than one that was received
-//	                   before the request
+//	checktime.go       no stale results: a response is never older than a response that was
+//	                   received before the request was sent
 //	checkregisters.go  each key is a linearizable register (porcupine)
-//	checkwatch.go      watches have received the final history without gaps, duplicates and
-//	                   divided revisions
+//	checkwatch.go      watches received the final history without gaps, duplicates or
+//	                   revisions split across responses
 //	checklease.go      no lease has expired before its TTL
 //	check.go           all members have the same state at the end; failed reads can be retried
 //

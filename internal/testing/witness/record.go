@@ -5,7 +5,7 @@ import (
 	"hash/fnv"
 )
 
-// Record has everything that Check needs. It can be stored and checked again later.
+// Record holds everything that Check needs. It can be stored and checked again later.
 type Record struct {
 	Name       string
 	Seed       uint64
@@ -32,10 +32,10 @@ type Compaction struct {
 // Operation is one request of a client. Times are in nanoseconds since the start.
 type Operation struct {
 	Client int
-	Member int   // the only endpoint; -1: any member
-	Life   int64 // number of restarts of that member; 0 if it changed during the request
+	Member int   // the only member that the client used, or -1 for any member
+	Life   int64 // number of restarts of that member; 0 if it restarted during the request
 	Kind   string
-	// Serializable reads may be old. All other operations are linearizable.
+	// Serializable reads may be stale. All other operations are linearizable.
 	Serializable bool
 	Call, Return int64
 	Outcome      string
@@ -46,15 +46,15 @@ type Operation struct {
 	Then      []Step
 	Else      []Step   `json:",omitempty"`
 	Revision  int64    // in the header of the response
-	Succeeded bool     // Then was executed
-	Results   []Result `json:",omitempty"` // of the executed steps
+	Succeeded bool     // whether the Then branch was executed
+	Results   []Result `json:",omitempty"` // one for each executed step
 
 	// Leases.
 	Lease int64 `json:",omitempty"`
 	TTL   int64 `json:",omitempty"` // seconds, in the response
 }
 
-// Kinds of operations. The first three are one step without conditions.
+// Kinds of operations. The first three consist of a single step without conditions.
 const (
 	Put       = "put"
 	Get       = "get"
@@ -74,7 +74,7 @@ const (
 	Refused = "refused" // it has not taken effect and never will
 )
 
-// Compare compares the modification revision of a key, 0 if it does not exist.
+// Compare compares the modification revision of a key, which is 0 if the key does not exist.
 type Compare struct {
 	Key string
 	Mod int64
@@ -88,7 +88,7 @@ type Step struct {
 	Lease int64  `json:",omitempty"`
 }
 
-// Result is the response of a step. For a put it is the previous pair.
+// Result is the response to a step. For a put, it holds the key's previous state.
 type Result struct {
 	KV      *Pair `json:",omitempty"`
 	Deleted int64 `json:",omitempty"`
@@ -105,7 +105,7 @@ type Pair struct {
 type Event struct {
 	Key    string
 	Delete bool `json:",omitempty"`
-	Pair   Pair // only Mod for a delete
+	Pair   Pair // for a delete, only Mod is set
 	// Prev is the previous state, if the watch asks for it.
 	Prev *Pair `json:",omitempty"`
 }
@@ -114,7 +114,7 @@ type Event struct {
 type WatchSession struct {
 	Member  int
 	Start   int64 // start revision
-	Prev    bool  // with previous values
+	Prev    bool  // whether previous values were requested
 	Answers []WatchAnswer
 	Error   string `json:",omitempty"`
 }

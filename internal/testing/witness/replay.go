@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// replay has the final history and returns the state at each revision.
+// replay holds the final history and reconstructs the state at any revision.
 type replay struct {
 	last      int64
 	revisions map[int64][]Event
@@ -21,7 +21,7 @@ func newReplay(final []Event, last int64) *replay {
 	return r
 }
 
-// at returns the state of the key at a revision, nil if it does not exist.
+// at returns the state of the key at the given revision, or nil if the key did not exist then.
 func (r *replay) at(key string, rev int64) *Pair {
 	events := r.keys[key]
 	i, _ := slices.BinarySearchFunc(events, rev+1, func(e Event, rev int64) int { return cmp.Compare(e.Pair.Mod, rev) })
@@ -42,8 +42,8 @@ func (r *replay) attached(lease, rev int64) []string {
 	return keys
 }
 
-// ServingKey is written to find out whether a member serves. These writes are not recorded as
-// operations.
+// ServingKey is the key that tests write to find out whether a member is serving requests. These writes are
+// not recorded as operations.
 const ServingKey = "serving"
 
 // ours reports whether the writes of a key are recorded.

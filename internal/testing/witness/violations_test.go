@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// sec returns a time in seconds.
+// sec converts a number of seconds to a time as stored in a Record.
 func sec(s float64) int64 { return int64(s * float64(time.Second)) }
 
 // goodRecord returns a small correct history, which tests change:
@@ -92,8 +92,8 @@ func verdictOn(r *Record) (problems []string) {
 	return problems
 }
 
-// violations are changes of the good record, each with one error, and the problems that the checks
-// must find.
+// violations lists modifications of the good record. Each introduces one error, and names the problems that
+// the checks must find.
 var violations = []struct {
 	name   string
 	change func(*Record)
@@ -168,7 +168,7 @@ var violations = []struct {
 	}, []string{"revision 7: no operation did"}},
 }
 
-// TestCheckersFind: each check finds its errors, and there are none in a good record.
+// TestCheckersFind checks that each checker finds its violations, and that a good record has none.
 func TestCheckersFind(t *testing.T) {
 	if p := verdictOn(goodRecord()); len(p) > 0 {
 		t.Fatalf("the good history: %s", strings.Join(p, "\n"))
@@ -196,7 +196,7 @@ func TestCheckersFind(t *testing.T) {
 	}
 }
 
-// TestUnknownOutcomes: an operation without a response is checked by its effect.
+// TestUnknownOutcomes checks that an operation without a response is judged by its effect.
 func TestUnknownOutcomes(t *testing.T) {
 	good := map[string]func(*Record){
 		"a put that worked": func(r *Record) { r.Operations[1].Outcome, r.Operations[1].Results = Unknown, nil },
@@ -233,7 +233,7 @@ func TestUnknownOutcomes(t *testing.T) {
 	}
 }
 
-// TestPicture: a picture of a history that is not linearizable is written.
+// TestPicture checks that a visualization is written for a history that is not linearizable.
 func TestPicture(t *testing.T) {
 	r, dir := goodRecord(), t.TempDir()
 	violations[0].change(r)
