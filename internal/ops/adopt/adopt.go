@@ -24,8 +24,8 @@ import (
 // Options configures Run and Undo.
 type Options struct {
 	FS vfs.FS
-	// Keys returns the data keys for the adopted member, whose directory exists. If the function or
-	// its result is nil, the member is plaintext.
+	// Keys returns the data keys for the adopted member. memberDir exists by the time Keys is called. If Keys
+	// is nil or returns nil, the member's files are not encrypted.
 	Keys   func(ctx context.Context, memberDir string) (*encryption.Keys, error)
 	Clock  clock.Clock
 	Logger *zap.Logger
@@ -35,8 +35,8 @@ type Options struct {
 	// it is. If To is empty, the member is adopted in place and the original is moved to a
 	// subdirectory.
 	To string
-	// LockDB prevents etcd from opening its database, see etcddb.Lock. It waits for a running
-	// etcd for at most Patience; 0 is no limit.
+	// LockDB prevents etcd from opening its database; see etcddb.Lock. Patience is the timeout passed to
+	// LockDB, which limits the wait for a running etcd. Zero means no limit.
 	LockDB   func(name string, timeout time.Duration) (io.Closer, error)
 	Patience time.Duration
 	// Step reports the start of a long step that processes about the given number of bytes. The step
@@ -71,14 +71,14 @@ func Due(fsys vfs.FS, d datadir.Dirs) bool {
 	return cutOff(fsys, d) || d.HasDB(fsys) && !d.HasCheckpoint(fsys)
 }
 
-// Interrupted reports whether Run or Undo has left work that one of them must finish before etcd can
-// use the directory.
+// Interrupted reports whether an earlier Run or Undo left unfinished work. If so, etcd cannot use the
+// directory until Run or Undo is called again.
 func Interrupted(fsys vfs.FS, d datadir.Dirs) bool { return cutOff(fsys, d) || d.Fenced(fsys) }
 
 func cutOff(fsys vfs.FS, d datadir.Dirs) bool { return exists(fsys, planFile(d)) }
 
-// Original returns the directories with etcd's files of an adopted member. ok is false if they
-// were removed, or never existed.
+// Original returns the directories in which an adopted member keeps etcd's original files. ok is false if
+// those files were removed or never existed.
 func Original(fsys vfs.FS, d datadir.Dirs) (kept datadir.Dirs, ok bool) {
 	kept = d.Subdir(originalDir)
 	return kept, exists(fsys, kept.Checkpoints) || exists(fsys, kept.WAL)
@@ -92,10 +92,10 @@ func exists(fsys vfs.FS, name string) bool {
 // adoption holds the state of a single call to Run or Undo.
 type adoption struct {
 	Options
-	target   datadir.Dirs // of the adopted member
-	building datadir.Dirs // where it is built
+	target   datadir.Dirs // the directories of the adopted member
+	building datadir.Dirs // where the adopted member is built
 	keys     *encryption.Keys
-	watcher  etcddb.Watcher // of etcd's database while it is locked; may be nil
+	watcher  etcddb.Watcher // watches etcd's database while it is locked; may be nil
 }
 
 // unlock loads the data keys. The target directory must exist.
@@ -106,7 +106,7 @@ func (a *adoption) unlock(ctx context.Context) (err error) {
 	return err
 }
 
-// Run adopts a member, also after an interrupted Run or Undo.
+// Run adopts a member. It may also be called after an interrupted Run or Undo.
 func Run(ctx context.Context, o Options) (Adopted, error) {
 	a := &adoption{Options: o, target: o.Source}
 	if o.To != "" {
@@ -147,8 +147,8 @@ func Run(ctx context.Context, o Options) (Adopted, error) {
 	return Adopted{}, err
 }
 
-// resumeRun completes the moves of an interrupted Run, or reverses those of an interrupted Undo. due
-// is true if there were none, and the member has yet to be converted.
+// resumeRun completes the moves of an interrupted Run, or reverses the moves of an interrupted Undo. The
+// due result is true if there were no such moves and the member has yet to be converted.
 func (a *adoption) resumeRun(ctx context.Context) (due bool, err error) {
 	switch {
 	case cutOff(a.FS, a.target):
@@ -306,9 +306,9 @@ func (a *adoption) busy(err error) error {
 	return fmt.Errorf("%s is in use by a running member: stop it first: %w", a.Source.Data, err)
 }
 
-// Undo restores the directory of an adopted member for etcd, also after an interrupted Run or Undo.
-// If it returns nil, etcd can start with all its data. It fails if the member has voted or appended
-// entries since the adoption, because etcd's files do not have them.
+// Undo returns the directory of an adopted member to etcd. It may also be called after an interrupted Run or
+// Undo. If it returns nil, etcd can start with all its data. It fails if the member has voted or appended
+// entries since the adoption, because etcd's files do not record those changes.
 func Undo(o Options) (err error) {
 	a := &adoption{Options: o, target: o.Source, building: o.Source.Subdir(adoptingDir)}
 	release := a.holdSignals(func() {})

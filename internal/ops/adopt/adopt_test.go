@@ -51,7 +51,7 @@ func options(disk vfs.FS, from datadir.Dirs) Options {
 	}
 }
 
-// good is a member with some data of every kind.
+// good describes a valid member with some data of every kind.
 var good = adopttest.Etcd{Terms: []uint64{1, 1}, Commit: 2, Applied: 2, Term: 1, Records: 3}
 
 // etcd returns a disk with an etcd member.
@@ -394,7 +394,7 @@ func TestFreePages(t *testing.T) {
 	}
 }
 
-// layouts are a member's directories on one disk, and on a disk for each.
+// layouts lists two arrangements of a member's directories: all on one disk, and each on its own disk.
 func layouts(t testing.TB) map[string]*memfs.Mem {
 	all := map[string]*memfs.Mem{}
 	for _, d := range []datadir.Dirs{inside, outside} {
@@ -415,7 +415,7 @@ func dirsOf(layout string) datadir.Dirs {
 	return inside
 }
 
-// TestStuck checks that any failed step but the last leaves the original in its place, and the next run succeeds.
+// TestStuck checks that if any step but the last fails, the original stays in place and the next run succeeds.
 func TestStuck(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

@@ -35,7 +35,7 @@ func (a *adoption) build(ctx context.Context) (err error) {
 			return err
 		}
 	}
-	if a.To != "" { // in place, the guard is created when etcd's database is moved away
+	if a.To != "" { // for an in-place adoption, the guard is created when etcd's database is moved away
 		if err := a.target.Guard(a.FS); err != nil {
 			return err
 		}
@@ -66,7 +66,7 @@ func (a *adoption) build(ctx context.Context) (err error) {
 	return errors.Join(a.markLog(w, max(o.applied.Index, base.Index(replay.HardState.GetCommit()))), w.Close())
 }
 
-// markTarget creates the directory To with the mark that keeps Keelson from starting in it.
+// markTarget creates the directory a.To, with a marker file that keeps Keelson from starting there.
 func (a *adoption) markTarget() error {
 	if err := a.FS.MkdirAll(a.To); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (a *adoption) markTarget() error {
 	return errors.Join(a.FS.SyncDir(a.To), vfs.SyncParents(a.FS, path.Clean(a.To)))
 }
 
-// unmarkTarget removes the mark, once the member in To is complete or deleted.
+// unmarkTarget removes the marker file once the member in a.To is complete or has been deleted.
 func (a *adoption) unmarkTarget() error {
 	if !exists(a.FS, a.target.AdoptingMark()) {
 		return nil
@@ -88,8 +88,8 @@ func (a *adoption) unmarkTarget() error {
 	return errors.Join(a.FS.Remove(a.target.AdoptingMark()), a.FS.SyncDir(a.To))
 }
 
-// markLog writes the mark of the raft log. etcd's own log and copies of it still exist, and the
-// first start must not use one of them.
+// markLog writes the mark that identifies the new raft log. etcd's own log and copies of that log still
+// exist, and the member must not use any of them when it first starts.
 func (a *adoption) markLog(w *wal.WAL, committed base.Index) error {
 	m, ok := w.Mark(committed)
 	if !ok {

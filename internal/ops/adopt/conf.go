@@ -30,8 +30,8 @@ func (c *membershipEntries) add(e *raftpb.Entry, class state.EntryClass) {
 	}
 }
 
-// between yields the entries after one index and up to another. The change is nil unless the entry
-// is a valid configuration change.
+// between yields the entries whose index is in the range (after, last]. The yielded ConfChange is nil unless
+// the entry is a valid configuration change.
 func (c membershipEntries) between(after, last base.Index) iter.Seq2[*raftpb.Entry, *raftpb.ConfChange] {
 	return func(yield func(*raftpb.Entry, *raftpb.ConfChange) bool) {
 		for _, e := range c {
@@ -88,7 +88,7 @@ func usesV2Store(clusterVersion string) bool {
 // entries after it, and corrects the database's content with the result.
 func (o *original) replayMembers(from origin) error {
 	for e, change := range o.entries.between(from.index, o.applied.Index) {
-		// We do not know etcd's limit of learners, but it stored every learner that it accepted.
+		// We do not know etcd's limit on the number of learners, but etcd stored every learner that it accepted.
 		id := base.MemberID(change.GetNodeId())
 		if change.GetType() == raftpb.ConfChangeAddLearnerNode && !o.lists(id) && !slices.Contains(o.db.Removed, id) {
 			continue
@@ -105,9 +105,10 @@ func (o *original) lists(id base.MemberID) bool {
 	return slices.ContainsFunc(o.db.Members, func(m etcddb.Member) bool { return m.ID == id })
 }
 
-// confAt returns raft's configuration at an applied index: a snapshot's, with the changes
-// after it. The result is nil if the log does not have it. A change that adds someone who is not a
-// member at the applied index is skipped, because etcd rejected it or removed the member later.
+// confAt returns raft's configuration at the given applied index, by applying the later changes to the
+// snapshot's configuration. It returns nil if the log does not contain the configuration. A change that adds a
+// node that is not a member at the applied index is skipped, because etcd rejected the change or removed the
+// member later.
 func confAt(
 	applied base.Index, from wal.Snapshot, entries membershipEntries, isMember func(base.MemberID) bool,
 ) *raftpb.ConfState {

@@ -9,8 +9,8 @@
 //     held meanwhile.
 //   - If converting fails, the original is unchanged and etcd can continue.
 //   - Wherever Run or Undo is interrupted, either etcd is kept from starting, or all its files
-//     are in place and there is no plan. The next Run ends with a Keelson member, and the next
-//     Undo with etcd's.
+//     are in place and there is no plan. A later Run produces a Keelson member, and a later Undo
+//     restores the etcd member.
 //   - The fence of package datadir exists from before the copy until the plan is gone. The guard
 //     replaces etcd's database before any other file moves.
 //   - Run yields to an etcd that is waiting for the database lock, if the OS reports such waiters.

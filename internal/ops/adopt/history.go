@@ -77,9 +77,9 @@ func (h *history) originAt(index base.Index) (o origin, ok bool) {
 	return origin{members: membership.NewStore(math.MaxInt)}, h.log.FirstIndex <= 1
 }
 
-// checkVersion returns an error if the cluster was last known to have members of etcd 3.4 or older.
-// The database cannot tell: etcd 3.4 does not store every applied entry there, and a restored
-// database has the version of the cluster that it came from.
+// checkVersion returns an error if the cluster was last known to have members running etcd 3.4 or older.
+// The database is not a reliable source for this, because etcd 3.4 does not store every applied entry there,
+// and a restored database has the version of the cluster that it came from.
 func (h *history) checkVersion() error {
 	o, _ := h.originAt(math.MaxUint64)
 	for _, e := range h.entries {
@@ -97,8 +97,8 @@ func (h *history) checkVersion() error {
 
 const (
 	snapSuffix = ".snap"
-	// maxSnapBytes bounds a .snap file, which is a few kilobytes unless it has v2 keys. A larger one
-	// counts as damaged.
+	// maxSnapBytes is the maximum size of a .snap file, which is a few kilobytes unless it has v2 keys. A
+	// larger file is treated as damaged.
 	maxSnapBytes = 2 << 30
 )
 
@@ -127,7 +127,7 @@ func readSnapFile(fsys vfs.FS, d datadir.Dirs, s wal.Snapshot) (*raftpb.Snapshot
 	return snapshot, proto.Unmarshal(data, snapshot)
 }
 
-// LostDB reports whether d is a directory of etcd that has snapshots but has lost its database. If
+// LostDB reports whether d is an etcd data directory that has snapshots but has lost its database. If
 // so, it returns an error unless the raft log holds the whole history, so that replaying it from
 // the first entry rebuilds the data.
 func LostDB(fsys vfs.FS, d datadir.Dirs) (bool, error) {

@@ -22,8 +22,8 @@ type original struct {
 	*history
 	db     *etcddb.File
 	dbName string
-	// applied is the position of the database in the raft log. Index 0: the member has not
-	// applied anything yet.
+	// applied is the position of the database in the raft log. An index of 0 means that the member
+	// has not applied anything yet.
 	applied wal.Position
 	conf    *raftpb.ConfState // raft's configuration at applied; nil if the log does not have it
 }
@@ -47,7 +47,7 @@ func (a *adoption) read() (*original, error) {
 
 // locate reads the raft log and finds the database's position and members in it.
 func (a *adoption) locate(o *original) (err error) {
-	var logged wal.Position // of the last entry that the database has applied
+	var logged wal.Position // the position of the last entry that the database has applied
 	o.history, err = readHistory(a.FS, o.Dirs, func(e *raftpb.Entry) {
 		if e.GetIndex() == uint64(o.db.Applied) {
 			logged = wal.Position{Index: o.db.Applied, Term: base.Term(e.GetTerm())}
@@ -69,7 +69,7 @@ func (a *adoption) locate(o *original) (err error) {
 			o.applied.Term = s.Term
 		}
 	}
-	if o.applied.Term == 0 && logged.Index == o.applied.Index { // databases before 3.5.0 do not have it
+	if o.applied.Term == 0 && logged.Index == o.applied.Index { // databases before 3.5.0 do not store the term
 		o.applied.Term = logged.Term
 	}
 	if err := o.resolveMembers(); err != nil {
@@ -81,8 +81,8 @@ func (a *adoption) locate(o *original) (err error) {
 	return o.check()
 }
 
-// useReceived switches to the database received with the last snapshot of the log, if the
-// current one is older: etcd stopped before it had renamed it.
+// useReceived switches to the database that etcd received with the last snapshot in the log, if the
+// current database is older. That happens when etcd stopped before renaming the received file.
 func (a *adoption) useReceived(o *original) error {
 	if len(o.log.Snapshots) == 0 {
 		return nil
@@ -126,12 +126,12 @@ func (o *original) check() error {
 	return nil
 }
 
-// catchUpEntries is how many entries before the state are kept for members that are behind,
-// like in a running member.
+// catchUpEntries is the number of already applied entries that are kept for lagging members, as a
+// running member does.
 const catchUpEntries = 5000
 
-// segments returns the segments of the raft log to copy: those with the last catchUpEntries and
-// later ones. The last one ends with its last record.
+// segments returns the raft log segments to copy: the segments that hold the last catchUpEntries applied
+// entries, and all later segments. The size of the final segment is cut to the end of its last record.
 func (o *original) segments() []wal.SegmentInfo {
 	from := o.applied.Index - min(o.applied.Index, catchUpEntries)
 	all := append([]wal.SegmentInfo(nil), o.log.Segments...)

@@ -70,7 +70,7 @@ func (p place) holds(name string, isDir bool) bool {
 	return !isDir
 }
 
-// planFile is the name of the plan once it is complete.
+// planFile returns the path that the plan has once it is completely written.
 func planFile(d datadir.Dirs) string { return path.Join(d.Member, "adopting.plan") }
 
 // tmpSuffix is the suffix of the plan while it is written.
@@ -79,7 +79,7 @@ const tmpSuffix = ".tmp"
 // maxPlanBytes is enough for 100,000 files.
 const maxPlanBytes = 16 << 20
 
-// putInPlace moves the original away and the new member to its place.
+// putInPlace moves the original files aside and moves the new member's files into their place.
 func (a *adoption) putInPlace() error {
 	var all plan
 	for _, p := range places {
@@ -131,8 +131,8 @@ func (a *adoption) fence() error {
 	return a.target.Fence(a.FS)
 }
 
-// checkWaiter returns an error if an etcd got past the fence and is waiting for the database's lock. It
-// has the file open, so neither a move nor the guard would keep it from running when the lock is free.
+// checkWaiter returns an error if an etcd got past the fence and is waiting for the database's lock. That etcd
+// already has the file open, so neither a move nor the guard would stop it once the lock is released.
 func (a *adoption) checkWaiter() error {
 	if a.To != "" || a.watcher == nil || !a.watcher.Awaited() {
 		return nil
@@ -196,8 +196,8 @@ func (a *adoption) addMoves(moves *[]move, p place, from, to string) error {
 
 var errPlanLeft = errors.New("all files are in place, but cleaning up failed; check the disk and start again")
 
-// finish executes the plan, which an earlier run may have executed in part. After any error but
-// errPlanLeft it undoes everything.
+// finish executes the plan, which an earlier run may have executed in part. On any error other than
+// errPlanLeft, finish undoes all the moves.
 func (a *adoption) finish(all plan) error {
 	err := a.FS.SyncDir(a.target.Member) // the run that wrote the plan may have been killed
 	if err == nil {
@@ -222,14 +222,14 @@ func (a *adoption) finish(all plan) error {
 	return nil
 }
 
-// liftFence removes the fence unless it is still needed, which it is while there is a plan, and while
-// neither etcd's database nor the guard exists.
+// liftFence removes the fence unless it is still needed. The fence is needed while there is a plan, and
+// while neither etcd's database nor the guard exists.
 func (a *adoption) liftFence() error {
 	planned, err := a.has(planFile(a.target))
 	if err != nil || planned || !exists(a.FS, a.target.DB()) {
 		return err
 	}
-	if err := a.FS.SyncDir(a.target.Member); err != nil { // the plan must not return after a power failure
+	if err := a.FS.SyncDir(a.target.Member); err != nil { // the plan must not reappear after a power failure
 		return err
 	}
 	if !a.target.Fenced(a.FS) { // a killed run may have removed it without syncing
@@ -238,9 +238,9 @@ func (a *adoption) liftFence() error {
 	return a.target.Unfence(a.FS)
 }
 
-// carryOut does the moves that are not done yet. etcd's database is the first file to leave and the
-// last to return, and the guard takes its place in between. That also stops an etcd that ignores the
-// fence, except in the moment between the two steps.
+// carryOut performs the moves that are not done yet. etcd's database is the first file to be moved away and
+// the last to be moved back, and the guard takes its place in between. The guard also stops an etcd that
+// ignores the fence, except during the brief moment when neither file exists.
 func (a *adoption) carryOut(moves []move) error {
 	var leaving, others, returning []move
 	for _, m := range moves {
@@ -324,7 +324,7 @@ func (a *adoption) undo(all plan) error {
 			return err
 		}
 	}
-	if a.target.Subdir(originalDir).HasDB(a.FS) { // its place was taken right after the guard had gone
+	if a.target.Subdir(originalDir).HasDB(a.FS) { // a new database was created just after the guard was removed
 		return a.newDatabaseError()
 	}
 	if err := a.removePlan(); err != nil {
@@ -383,7 +383,7 @@ func (a *adoption) sweep() error {
 	return errors.Join(all...)
 }
 
-// removeDirs removes the subdirectory of this name in each place.
+// removeDirs removes the subdirectory with the given name from each of the member's directories.
 func (a *adoption) removeDirs(name string) error {
 	for _, p := range places {
 		if err := errors.Join(a.FS.RemoveAll(p.of(a.target.Subdir(name))), a.FS.SyncDir(p.of(a.target))); err != nil {
@@ -413,7 +413,7 @@ func (a *adoption) has(name string) (bool, error) {
 	return err == nil, err
 }
 
-// hasFile is like has, but does not count a directory.
+// hasFile is like the has method, but reports false for a directory.
 func (a *adoption) hasFile(name string) (bool, error) {
 	info, err := a.FS.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -25,7 +25,7 @@ func wantError(t *testing.T, err error, want string) {
 	}
 }
 
-// awaitedLock is a database lock whose function says whether an etcd is waiting.
+// awaitedLock is a database lock that calls a function to find out whether an etcd is waiting for it.
 type awaitedLock func() bool
 
 func (l awaitedLock) Awaited() bool { return l() }

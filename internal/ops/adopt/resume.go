@@ -118,7 +118,8 @@ func (a *adoption) checkDisks(all plan) error {
 	return nil
 }
 
-// locateFile returns the new name of a move if it exists, or else the old name, or else "".
+// locateFile returns the move's destination path if that exists, otherwise its source path if that exists,
+// and otherwise "".
 func (a *adoption) locateFile(m move) (string, error) {
 	for _, name := range []string{m.To, m.From} {
 		name = path.Join(m.In.of(a.target), name)
@@ -133,7 +134,7 @@ func (a *adoption) locateFile(m move) (string, error) {
 const dbHeadBytes = 128 << 10
 
 // fingerprint returns a checksum of the parts of etcd's files that every write changes: the meta
-// pages of the database and the last segment of the raft log. The files may have moved or not.
+// pages of the database and the last segment of the raft log. It works both before and after the moves.
 func (a *adoption) fingerprint(original []move) (uint32, error) {
 	var db, tail move
 	for _, m := range original {
@@ -177,7 +178,7 @@ func (a *adoption) checkUnchanged(all plan) error {
 }
 
 // checkLogUnused returns an error if an etcd has appended to Keelson's raft log, which an undo deletes.
-// That can only happen once the log is in place, and it also changes etcd's database.
+// etcd can only do so once the log is in place, and in doing so it also changes its own database.
 func (a *adoption) checkLogUnused(all plan) error {
 	for _, m := range all.Next {
 		if m.In == inWAL && strings.HasSuffix(m.From, ".wal") && exists(a.FS, path.Join(a.target.WAL, m.From)) {

@@ -25,8 +25,8 @@ type interruption struct {
 
 func (c interruption) clone() *memfs.Mem { return c.disk.CrashClone(memfs.CrashKill, 0) }
 
-// interruptions runs work and returns the results of crashes before each of its disk operations. While
-// the new member is being built nothing else changes, so a sample of those steps is enough.
+// interruptions calls the work function and returns the disks that a crash before each of its disk operations
+// would leave. While the new member is being built nothing else changes, so a sample of those steps is enough.
 func interruptions(disk *memfs.Mem, d datadir.Dirs, what string, work func()) (all []interruption) {
 	var mu sync.Mutex // the new logs have goroutines
 	disk.OnOp(func(n int, op memfs.Op, name string) {

@@ -31,23 +31,25 @@ type Manifest struct {
 	Revision        int64     `json:"revision"`
 	CompactRevision int64     `json:"compact_revision"`
 	Time            time.Time `json:"time"`
-	HashKV          uint32    `json:"hash_kv"`      // of the written file, at Revision
-	Bytes           int64     `json:"bytes"`        // of the database file with its digest
-	StoredBytes     int64     `json:"stored_bytes"` // of the stored object
-	SHA256          string    `json:"sha256"`       // of the stored object, in hexadecimal
-	Verified        []string  `json:"verified"`     // "upload", "content", and "members" if others have the same HashKV
+	HashKV          uint32    `json:"hash_kv"`      // hash of the written file at Revision
+	Bytes           int64     `json:"bytes"`        // size of the database file, including its digest
+	StoredBytes     int64     `json:"stored_bytes"` // size of the stored object
+	SHA256          string    `json:"sha256"`       // checksum of the stored object, in hexadecimal
+	// Verified lists the checks that passed: "upload", "content", and "members" if the other members have
+	// the same HashKV.
+	Verified []string `json:"verified"`
 
 	// Base is the name of the directory in the repository.
 	Base string `json:"-"`
 }
 
-// WriteBase stores a base. write writes etcd's database file without a digest, as etcddb.Plan and
-// transfer.WriteDB do. The HashKV of the result is computed from the written file: compare it with
-// the HashKV of this member and of other members. Then call WriteManifest.
+// WriteBase stores a base. The write function must write etcd's database file without a digest, as
+// etcddb.Plan and transfer.WriteDB do. The HashKV in the returned manifest is computed from the written file.
+// The caller should compare it with the HashKV of this member and of other members, then call WriteManifest.
 //
-// If the repository has later revisions that are more than some minutes old, the cluster was restored
-// from an older state. The base then starts a new history. Log files of the former history are not
-// applied to it.
+// If the repository has later revisions that are more than a few minutes old, the cluster must have been
+// restored from an older state. The base then starts a new history, and log files from the previous
+// history are not applied to it.
 func (r *Repository) WriteBase(ctx context.Context, info BaseInfo, write func(w io.Writer) error) (Manifest, error) {
 	m, err := r.writeBase(ctx, info, write)
 	if err != nil {

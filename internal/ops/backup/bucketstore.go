@@ -181,13 +181,13 @@ func (s *bucketStore) Get(ctx context.Context, name string) (io.ReadCloser, erro
 	return o, o.open()
 }
 
-// bucketObject reads an object. If the connection breaks, it continues on another one.
+// bucketObject reads an object. If the connection breaks, it resumes reading on a new connection.
 type bucketObject struct {
 	s        *bucketStore
 	ctx      context.Context
 	name     string
 	body     io.ReadCloser
-	off, was int64 // the next byte; was is off at the last open
+	off, was int64 // off is the offset of the next byte; was is the value of off at the last open
 	etag     string
 }
 
@@ -223,7 +223,7 @@ func (s *bucketStore) List(ctx context.Context, prefix string) (all []Object, er
 	opts := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
 	for o := range s.client.Client.ListObjects(ctx, s.bucket, opts) {
 		if o.Err != nil {
-			err = o.Err // the list ends with it
+			err = o.Err // an error ends the listing
 			continue
 		}
 		all = append(all, Object{strings.TrimPrefix(o.Key, s.prefix), o.Size})

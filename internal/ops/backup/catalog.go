@@ -11,22 +11,22 @@ import (
 
 // Catalog is the content of a store, derived from the names of its objects.
 type Catalog struct {
-	Bases []Base // complete ones, by time
-	Logs  []Log  // by revision
+	Bases []Base // complete bases, sorted by time
+	Logs  []Log  // sorted by revision
 	// Gaps are the revisions and times whose changes were not saved.
 	Gaps []Gap
 
-	ranges  []reach // by history and revision
+	ranges  []reach // sorted by history and revision
 	objects []Object
-	dirs    []directory // also of incomplete bases, by time
+	dirs    []directory // sorted by time; includes incomplete bases
 }
 
 // Base is a complete base.
 type Base struct {
-	Name     string // of its directory
+	Name     string // name of the base's directory
 	Revision int64
 	Time     time.Time
-	Bytes    int64 // stored
+	Bytes    int64 // stored size
 	history  int
 	object   string
 }
@@ -34,8 +34,8 @@ type Base struct {
 // Log is a stored log file, or the merged files of an hour.
 type Log struct {
 	LogFile
-	Name    string // of the object
-	Bytes   int64  // stored
+	Name    string // object name
+	Bytes   int64  // stored size
 	Merged  bool
 	history int
 }
@@ -154,7 +154,7 @@ func (c *Catalog) findRanges() {
 	}
 }
 
-// after returns the log files that do not follow a range, because others before them are missing.
+// after returns the log files that lie beyond r and are cut off from it by missing log files.
 func (c *Catalog) after(r reach) []Log {
 	i, _ := slices.BinarySearchFunc(c.Logs, r, func(l Log, r reach) int {
 		return cmp.Or(cmp.Compare(l.history, r.history), cmp.Compare(l.From, r.to+2))
@@ -183,7 +183,7 @@ func (c *Catalog) cover(history int, from, to int64) []Log {
 	return cover(c.Logs[find(history):find(history+1)], from, to)
 }
 
-// cover is Catalog.cover for log files of one history, by revision.
+// cover implements Catalog.cover for the log files of a single history, sorted by revision.
 func cover(all []Log, from, to int64) (logs []Log) {
 	var best Log
 	for i := 0; i < len(all) && from < to; i++ {
@@ -206,9 +206,9 @@ func cover(all []Log, from, to int64) (logs []Log) {
 	return logs
 }
 
-// Newest returns the last revision that can be restored, and a time when it was the current one. ok
+// Newest returns the last revision that can be restored, and a time at which that revision was current. ok
 // is false if there is nothing to restore. If the cluster has a lower revision, it was restored from
-// an older state, and needs a new base before log files.
+// an older state, and needs a new base before any more log files are written.
 func (c *Catalog) Newest() (revision int64, at time.Time, ok bool) {
 	if len(c.ranges) == 0 {
 		return 0, at, false
@@ -217,8 +217,8 @@ func (c *Catalog) Newest() (revision int64, at time.Time, ok bool) {
 	return r.to, r.end, true
 }
 
-// Oldest returns the time since which every moment can be restored, except for the gaps. It is that
-// of the newest base if there are no log files.
+// Oldest returns the time since which every moment can be restored, except for the gaps. If there are
+// no log files, it returns the time of the newest base.
 func (c *Catalog) Oldest() (at time.Time) {
 	for _, r := range c.ranges {
 		at = r.start

@@ -109,7 +109,7 @@ func TestGaps(t *testing.T) {
 	}
 }
 
-// TestCover compares the choice of log files with all revisions that any of them has.
+// TestCover checks the chosen log files against the set of revisions that any log file contains.
 func TestCover(t *testing.T) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for range 2000 {

@@ -18,8 +18,8 @@ const cancelGrace = 5 * time.Second
 
 var errHangs = errors.New("the file system is not responding (is its server running?)")
 
-// limited returns the result of call, or errHangs after stalledAfter. In that case call may still be
-// running, so it must not use the caller's memory.
+// limited runs the call function and returns its result, or errHangs if it takes longer than stalledAfter.
+// In that case the function may still be running, so it must not use the caller's memory.
 func limited[T any](ctx context.Context, s *dirStore, call func() (T, error)) (T, error) {
 	var (
 		result, none T
@@ -47,7 +47,7 @@ func limited[T any](ctx context.Context, s *dirStore, call func() (T, error)) (T
 	}
 }
 
-// do is limited for a call without a result.
+// do is like the limited function, for a call that returns only an error.
 func (s *dirStore) do(ctx context.Context, call func() error) error {
 	_, err := limited(ctx, s, func() (struct{}, error) { return struct{}{}, call() })
 	return err
@@ -58,12 +58,12 @@ type limitedFile struct {
 	ctx   context.Context
 	store *dirStore
 	file  io.Closer
-	move  func([]byte) (int, error) // Read or Write of the file
-	buf   []byte                    // for move
-	hung  error                     // errHangs: move may still use buf
+	move  func([]byte) (int, error) // the file's Read or Write method
+	buf   []byte                    // the buffer passed to f.move
+	hung  error                     // set after errHangs, because f.move may still be using buf
 }
 
-// pass calls move with a copy of b.
+// pass calls f.move with a copy of b.
 func (f *limitedFile) pass(b []byte) (int, error) {
 	if f.hung != nil {
 		return 0, f.hung

@@ -19,7 +19,7 @@ type dirStore struct {
 	fs    vfs.FS
 	root  string
 	clock clock.Clock
-	turn  chan struct{} // has a token during a call to fs, see limited
+	turn  chan struct{} // holds a token during a call to fs; see the limited function
 }
 
 func newDirStore(u *url.URL, o Outside) (Store, error) {

@@ -18,7 +18,7 @@
 //     keys only.
 //   - Memory is bounded: three parts of an upload, the largest record, the leases and users, and 16
 //     bytes per key for a base.
-//   - A missing, short or damaged object is an error that names it.
+//   - If an object is missing, truncated or damaged, the error names the object.
 //
 // # Out of scope
 //

@@ -176,7 +176,7 @@ func (c *cluster) base(r *Repository) (Manifest, error) {
 	return m, err
 }
 
-// log backs up the revisions since from.
+// log backs up the revisions starting at the given revision.
 func (c *cluster) log(r *Repository, dir string, from int64) error {
 	to := c.revision()
 	_, err := r.WriteLog(c.t.Context(), LogFile{dir, from, to, timeOf(to)}, func(w *LogWriter) error {

@@ -42,8 +42,8 @@ const (
 // ErrIncomplete means that records of the range are missing: a compaction has removed them.
 var ErrIncomplete = errors.New("the range is incomplete")
 
-// WriteLog stores the changes of a range, and returns the length of the stored object. write must
-// add every record of the range; if one is missing the error is ErrIncomplete.
+// WriteLog stores the changes in a range of revisions and returns the length of the stored object. The write
+// function must add every record in the range; if a record is missing, the error is ErrIncomplete.
 func (r *Repository) WriteLog(ctx context.Context, f LogFile, write func(w *LogWriter) error) (bytes int64, err error) {
 	name := f.object(logSuffix + r.Recipients.suffix())
 	s, err := r.Recipients.seal(ctx, r.Store, name, func(out io.Writer) error {
@@ -125,8 +125,8 @@ func (w *LogWriter) State(ck *checkpoint.Checkpoint) error {
 	return w.part(partState, b)
 }
 
-// Time adds a point: a time, and the revision that was current then. One point per second is enough.
-// The end of the range needs none.
+// Time records a point in time and the revision that was current then. One point per second is enough.
+// No point is needed for the end of the range.
 func (w *LogWriter) Time(p timeline.Point) { w.times.Note(p.Time, p.Revision) }
 
 func (w *LogWriter) end() error {

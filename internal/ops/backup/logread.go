@@ -26,7 +26,7 @@ type logReader struct {
 	times  func(f LogFile, t *timeline.Timeline)
 }
 
-// readLog reads a stored log file, or all log files in a merged one.
+// readLog reads a stored log file, or all the log files contained in a merged file.
 func readLog(ctx context.Context, s Store, ids []age.Identity, l Log, to logReader) error {
 	return fetch(ctx, s, l.Name, func(in io.Reader) error {
 		if !l.Merged {
@@ -52,8 +52,8 @@ func readLog(ctx context.Context, s Store, ids []age.Identity, l Log, to logRead
 	})
 }
 
-// fetch opens an object and passes it to read. An error from read is reported as damage to the object,
-// unless it is an errUse or the store itself has failed.
+// fetch opens an object and passes it to the read function. An error from that function is reported as damage
+// to the object, unless it is an errUse or the store itself has failed.
 func fetch(ctx context.Context, s Store, name string, read func(io.Reader) error) error {
 	object, err := s.Get(ctx, name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -182,7 +182,7 @@ func (to *logReader) records(b []byte) (n uint64, err error) {
 	return n, nil
 }
 
-// short returns a clear error for an unexpected end.
+// short replaces a nil or EOF error with an error saying that the file ends too early.
 func short(err error) error {
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("it ends too early")

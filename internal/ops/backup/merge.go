@@ -19,7 +19,7 @@ const mergeAfter = time.Hour
 func (r *Repository) Merge(ctx context.Context, c *Catalog, now time.Time) (merged int, err error) {
 	hours := map[string][]Log{}
 	var order []string
-	var replaced []string // by an earlier merge, and not deleted then
+	var replaced []string // files that an earlier merge replaced but did not delete
 	for _, l := range c.Logs {
 		switch hour := l.Base + l.Time.Truncate(mergeAfter).String(); {
 		case l.Merged:

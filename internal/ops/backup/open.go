@@ -28,8 +28,8 @@ import (
 // State is a cluster state that was fetched from a repository into temporary files. The files are
 // encrypted with a key that exists only in memory, so they are unreadable after a crash.
 type State struct {
-	// Content has every record from the last compaction before the base on. Leases, members, alarms
-	// and users are those of the last log file before the moment.
+	// Content has every record since the last compaction before the base. Leases, members, alarms and
+	// users come from the last log file before the restored moment.
 	Content etcddb.Content
 	// Hash is the last recorded HashKV that the state can be compared with. Its Revision is 0 if
 	// there is none.
@@ -66,8 +66,8 @@ const (
 	orphanTTL = 60
 )
 
-// Open fetches the state of a moment to a new directory, which Close deletes. A damaged object is a
-// *DamagedError: after Skip, another call may succeed without it.
+// Open fetches the state at the given moment into a new directory, which State.Close deletes. A damaged object
+// is reported as a *DamagedError. After passing its name to Skip, another call to Open may succeed.
 func (r *Reader) Open(ctx context.Context, m Moment, fsys vfs.FS, dir string) (*State, error) {
 	p, err := r.plan(ctx, m)
 	if err != nil {
@@ -195,13 +195,13 @@ func (r *Reader) fetchChanges(ctx context.Context, s *State, l *laterState, logs
 	return err
 }
 
-// laterState collects the state of log files without the records: leases, members, alarms and users.
+// laterState collects everything in the log files other than records: leases, members, alarms and users.
 type laterState struct {
 	upTo     int64                  // the revision that is restored
-	at       int64                  // the revision of latest, or of the base
-	latest   *checkpoint.Checkpoint // the last one at or before upTo; nil means the base's
-	attached map[base.LeaseID]int64 // leases that records have, and the last revision with them
-	ttl      map[base.LeaseID]int64 // of leases in the state after upTo
+	at       int64                  // the revision of the latest field, or of the base if that is nil
+	latest   *checkpoint.Checkpoint // the last checkpoint at or before upTo; nil means the base's state
+	attached map[base.LeaseID]int64 // for each lease used by a record, the last revision that uses it
+	ttl      map[base.LeaseID]int64 // TTLs of the leases in checkpoints after upTo
 }
 
 func (l *laterState) add(f LogFile, b []byte) error {
@@ -260,7 +260,8 @@ func (l *laterState) apply(s *State) error {
 	return nil
 }
 
-// findHash looks for a later recorded hash. It can be used if the records go back to its compaction.
+// findHash looks in ck for a recorded hash that is newer than s.Hash. A hash is only usable if the restored
+// records reach back to its compaction revision.
 func (s *State) findHash(ck *checkpoint.Checkpoint) error {
 	b, _ := ck.Section(state.SectionHashes)
 	all, err := mvcc.DecodeHashes(b)

@@ -44,13 +44,13 @@ func (r *Reader) Skip(name string) {
 // Moment is a state that can be restored.
 type Moment struct {
 	Revision int64
-	Time     time.Time // of its last change, accurate to about a second
+	Time     time.Time // time of the last change, accurate to about a second
 	Newer    int64     // how many later revisions the repository has
 
 	history int
 }
 
-// Latest returns the newest moment. It is zero if everything was skipped.
+// Latest returns the newest moment, or the zero Moment if every backup has been skipped.
 func (r *Reader) Latest() Moment {
 	if len(r.ranges) == 0 {
 		return Moment{}
@@ -167,14 +167,14 @@ func (r *Reader) times(
 
 func clockText(t time.Time) string { return t.UTC().Format("2006-01-02 15:04:05 UTC") }
 
-// plan is what a moment is restored from.
+// plan lists the base and the log files from which a moment is restored.
 type plan struct {
 	base Base
 	logs []Log
 }
 
-// plan returns the last base before a revision with the log files up to it, or a later base that
-// still has the history.
+// plan returns the last base before m's revision, together with the log files up to that revision. Failing
+// that, it returns a later base that still has the revision in its history.
 func (r *Reader) plan(ctx context.Context, m Moment) (plan, error) {
 	for i := len(r.Bases) - 1; i >= 0; i-- {
 		b := r.Bases[i]

@@ -14,9 +14,9 @@ type Retention struct {
 
 // Removal lists the objects that the retention policy allows to be deleted.
 type Removal struct {
-	Names       []string // of objects, in this order
-	Bases, Logs int      // how many
-	// Next is when more can be deleted; zero if that needs another base first.
+	Names       []string // names of the objects, in the order in which to delete them
+	Bases, Logs int      // number of bases and log files to delete
+	// Next is the time at which more objects can be deleted. It is zero if another base is needed first.
 	Next time.Time
 }
 

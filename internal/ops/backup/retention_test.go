@@ -15,8 +15,8 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestRetention checks that every moment of the last week can be restored, and before that one base a day is
-// kept. Incomplete bases do not count: a month of them deletes no complete one.
+// TestRetention checks that every moment of the last week can be restored, and that one base per day is kept
+// for earlier times. Incomplete bases do not count, so even a month of them never displaces a complete base.
 func TestRetention(t *testing.T) {
 	keep := Retention{Every: 7 * 24 * time.Hour, Keep: 3}
 	var l listing

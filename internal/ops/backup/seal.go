@@ -14,7 +14,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Recipients are the age public keys that everything is encrypted for. Nil stores plaintext.
+// Recipients lists the age public keys for which all objects are encrypted. If it is nil, nothing is encrypted.
 type Recipients []age.Recipient
 
 // maxKeyFileBytes limits a file with age keys.
@@ -71,12 +71,12 @@ type stored struct {
 	sha256 string
 }
 
-// seal compresses, encrypts and stores the output of write. If write fails, no object is created.
+// seal compresses, encrypts and stores the output of the write function. If that fails, no object is created.
 func (r Recipients) seal(ctx context.Context, s Store, name string, write func(io.Writer) error) (stored, error) {
 	return upload(ctx, s, name, func(w io.Writer) error { return r.sealTo(w, write) })
 }
 
-// upload stores the output of write. If write fails, no object is created.
+// upload stores the output of the write function. If that fails, no object is created.
 func upload(ctx context.Context, s Store, name string, write func(io.Writer) error) (stored, error) {
 	reader, writer := io.Pipe()
 	sum := sha256.New()
@@ -90,7 +90,7 @@ func upload(ctx context.Context, s Store, name string, write func(io.Writer) err
 	}()
 	err := write(io.MultiWriter(writer, sum))
 	if err != nil {
-		// It must not wrap err: an io.EOF would end the object like a complete one.
+		// Do not wrap err, because an io.EOF would make the truncated object look complete.
 		_ = writer.CloseWithError(fmt.Errorf("%s was not written: %v", name, err))
 	} else {
 		_ = writer.Close() // returns nil
@@ -130,7 +130,7 @@ func (r Recipients) sealTo(w io.Writer, write func(io.Writer) error) error {
 const maxWindowBytes = 128 << 20
 
 // unseal returns the plaintext of a sealed object. Any damage is reported as an error before the
-// reader reaches EOF. Closing the reader frees memory, but does not close in.
+// reader reaches EOF. Closing the returned reader frees memory, but does not close the underlying reader.
 func unseal(in io.Reader, name string, ids []age.Identity) (io.ReadCloser, error) {
 	if isEncrypted(name) {
 		if len(ids) == 0 {

@@ -38,7 +38,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if err == nil && resp.StatusCode < http.StatusBadRequest {
 		return resp, nil
 	}
-	if err == nil { // leave ends the connection, so read the response first
+	if err == nil { // body.leave ends the connection, so read the response first
 		var text []byte
 		text, err = io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
 		err = errors.Join(err, resp.Body.Close())
@@ -51,7 +51,7 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// requestBody is a body that is not read any more after leave.
+// requestBody is a request body whose reads fail once its leave method has been called.
 type requestBody struct {
 	io.ReadCloser
 	mu   sync.Mutex
@@ -92,8 +92,8 @@ func newTransport(c clock.Clock) transport {
 	}}
 }
 
-// progressConn is a connection that fails if no byte has moved for stalledAfter, in any direction:
-// while a large part is sent, nothing is received.
+// progressConn is a connection that fails if no data has been transferred in either direction for
+// stalledAfter. Both directions count, because nothing is received while a large part is being sent.
 type progressConn struct {
 	net.Conn
 	clock clock.Clock

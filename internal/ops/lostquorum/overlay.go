@@ -17,16 +17,16 @@ import (
 // stores as at startup and apply the rest of the raft log without modifying the disk. Missing
 // directories count as empty. Memory use grows with the amount written.
 type overlay struct {
-	vfs.FS // the files below, which are only read
+	vfs.FS // the underlying file system, which is only read
 
 	mu     sync.Mutex
-	files  map[string]*node // files that were opened for writing; nil: removed
+	files  map[string]*node // files that were opened for writing; a nil node means the file was removed
 	opened []vfs.File
 }
 
 func newOverlay(fsys vfs.FS) *overlay { return &overlay{FS: fsys, files: map[string]*node{}} }
 
-// close closes the files below.
+// close closes the underlying files.
 func (o *overlay) close() error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -38,7 +38,7 @@ func (o *overlay) close() error {
 	return errors.Join(all...)
 }
 
-// find returns the file if it was opened for writing. known is true also for a removed one.
+// find returns the file's node if it was opened for writing. For a removed file, n is nil and known is true.
 func (o *overlay) find(name string) (n *node, known bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -156,8 +156,8 @@ func (o *overlay) FreeBytes(string) (int64, error) { return math.MaxInt64, nil }
 // blockBytes is the unit in which changed parts of a file are kept.
 const blockBytes = 64 << 10
 
-// node is a file. Blocks that were not written are read from the file below, up to end, and are
-// zero after that.
+// node holds the content of a file. Blocks that were not written are read from the underlying file up to the
+// offset in the end field, and read as zeros after that.
 type node struct {
 	mu     sync.Mutex
 	below  vfs.File // nil for a new file
@@ -166,7 +166,7 @@ type node struct {
 	blocks map[int64][]byte
 }
 
-// load fills b with a part of the file below.
+// load fills b with the content of the underlying file at offset off.
 func (n *node) load(b []byte, off int64) error {
 	clear(b)
 	if off >= n.end {
@@ -180,7 +180,7 @@ func (n *node) load(b []byte, off int64) error {
 	return err
 }
 
-// each splits a range at block boundaries and calls do for each part.
+// each splits a range at block boundaries and calls the given function for each part.
 func each(p []byte, off int64, do func(part []byte, block, at int64) error) error {
 	for len(p) > 0 {
 		at := off % blockBytes

@@ -19,7 +19,7 @@ import (
 // Options configures Make.
 type Options struct {
 	Now time.Time
-	// Raise is added to the revision, so that clients never see it go back, even if writes were lost.
+	// Raise is added to the revision, so that clients never see the revision decrease, even if writes were lost.
 	Raise int64
 	// Backup, if not nil, is the newest state of the cluster's backups.
 	Backup *Backup
@@ -27,7 +27,7 @@ type Options struct {
 	AcceptOldData bool
 }
 
-// Backup is a state in a repository of backups.
+// Backup identifies a state in a backup repository.
 type Backup struct {
 	URL      string `json:"url"`
 	Revision int64  `json:"revision"`
@@ -37,24 +37,24 @@ type Backup struct {
 type Plan struct {
 	Version int       `json:"version"`
 	Made    time.Time `json:"made"`
-	Cluster string    `json:"cluster"` // the lost one
+	Cluster string    `json:"cluster"` // ID of the lost cluster
 	// Survivor becomes the only member of a new cluster. Its ID there is NewMember.
 	Survivor   Survived   `json:"survivor"`
 	Others     []Survived `json:"others"` // the other survivors, newest first: they join the new cluster without data
 	NewMember  string     `json:"new_member"`
 	NewCluster string     `json:"new_cluster"`
-	// Join has the other members of the lost cluster, which have to be added again.
+	// Join lists the other members of the lost cluster, which have to be added again.
 	Join []membership.Member `json:"join"`
 
 	// NothingLost means that every acknowledged write is kept. Otherwise writes after KeptRevision may
 	// be lost.
 	NothingLost  bool  `json:"nothing_lost"`
 	KeptRevision int64 `json:"kept_revision"`
-	Voters       int   `json:"voters"`       // of the lost cluster
-	LostVoters   int   `json:"lost_voters"`  // without a report, or with a damaged raft log
+	Voters       int   `json:"voters"`       // number of voters in the lost cluster
+	LostVoters   int   `json:"lost_voters"`  // number of voters with no report or with a damaged raft log
 	Raise        int64 `json:"raise"`        // see Options
-	NewRevision  int64 `json:"new_revision"` // the first write gets a higher one
-	// Backup replaces the data of the survivor, because it is newer.
+	NewRevision  int64 `json:"new_revision"` // the first write gets a higher revision than this
+	// Backup, if not nil, is newer than the survivor's data and replaces it.
 	Backup *Backup `json:"backup,omitempty"`
 	// Differ lists the members whose data differs from the survivor's at the same revision.
 	Differ []string `json:"differ,omitempty"`
@@ -63,11 +63,11 @@ type Plan struct {
 // FileName is the name of the file that keeps the applied plan in a data directory.
 const FileName = "RECOVERED"
 
-// maxPlanBytes bounds that file.
+// maxPlanBytes is the maximum size of the plan file.
 const maxPlanBytes = 16 << 20
 
-// Former returns the lost cluster that a member's cluster was recovered from, and when. It is 0 if
-// there was none.
+// Former returns the ID of the lost cluster that a member's cluster was recovered from, and the time of the
+// recovery. The ID is 0 if there was no recovery.
 func Former(fsys vfs.FS, dataDir string, own base.ClusterID) (lost base.ClusterID, at string) {
 	var p Plan
 	b, err := vfs.ReadFile(fsys, path.Join(dataDir, FileName), maxPlanBytes)
@@ -78,7 +78,7 @@ func Former(fsys vfs.FS, dataDir string, own base.ClusterID) (lost base.ClusterI
 	return base.ClusterID(id), p.Made.Format("2006-01-02 15:04:05 UTC")
 }
 
-// Survived is a member with data.
+// Survived describes a member whose data survived.
 type Survived struct {
 	membership.Member
 	Term     base.Term  `json:"term"`
@@ -92,7 +92,7 @@ type Survived struct {
 // CanStart reports whether the member can run as it is, and vote.
 func (s *Survived) CanStart() bool { return s.Data == Whole && s.Log && !s.Removed && !s.IsLearner }
 
-// NotNeededError means that the cluster has its majority.
+// NotNeededError means that no recovery is needed, because a majority of the members can still start.
 type NotNeededError struct{ Start []string }
 
 func (e *NotNeededError) Error() string {
@@ -177,8 +177,8 @@ func Make(reports []Report, o Options) (*Plan, error) {
 	return p, nil
 }
 
-// FirstMember returns the survivor as a member of the new cluster. Its ID depends on the time of the
-// plan, so it is a new one.
+// FirstMember returns the survivor as a member of the new cluster. The member ID is derived from the time of
+// the plan, so it differs from any earlier ID.
 func (p *Plan) FirstMember() membership.Member {
 	urls := p.Survivor.PeerURLs
 	return membership.Member{
@@ -188,7 +188,7 @@ func (p *Plan) FirstMember() membership.Member {
 	}
 }
 
-// Stamp returns the time of the plan, as a part of names.
+// Stamp returns the time of the plan, formatted for use in names.
 func (p *Plan) Stamp() string { return p.Made.Format("20060102T150405Z") }
 
 func (r *Report) title() string { return cmp.Or(r.Name, r.Member) }
@@ -252,8 +252,8 @@ func holding(v Voters, reports []Report) (names []string) {
 	return names
 }
 
-// canRun returns the members that can start if they are a majority, else nil. They need a majority in
-// the last committed configuration, and in those after it.
+// canRun returns the names of the members that can start if they form a majority, and nil otherwise. They
+// must be a majority in the last committed configuration and in every later configuration.
 func canRun(newest Report, reports []Report) (names []string) {
 	startable := slices.DeleteFunc(slices.Clone(reports), func(r Report) bool { return r.Data != Whole || r.Removed })
 	for i, v := range newest.Voters {

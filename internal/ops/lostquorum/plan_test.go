@@ -11,7 +11,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// reportOf returns the report of a whole member of a cluster of n voters, with IDs from 1.
+// reportOf returns the report of an undamaged member of a cluster of n voters, whose IDs start at 1.
 func reportOf(id, n int, term base.Term, index base.Index) Report {
 	r := Report{
 		Version:           ReportVersion,
@@ -135,7 +135,8 @@ func (s Survived) survivorsOf(reports []Report) []membership.Member {
 	return nil
 }
 
-// TestNewIdentity checks that plans of different times have different cluster IDs. Equal plans have equal ones.
+// TestNewIdentity checks that plans made at different times have different cluster IDs, and that equal plans
+// have the same cluster ID.
 func TestNewIdentity(t *testing.T) {
 	seen := map[string]bool{}
 	for second := range 3 {

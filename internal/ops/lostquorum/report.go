@@ -17,10 +17,10 @@ type Report struct {
 	Name    string              `json:"name"`
 	Cluster string              `json:"cluster"`
 	Members []membership.Member `json:"members"` // at the end of the raft log
-	// Voters has the configuration of the last checkpoint, and all later ones in their order.
+	// Voters lists the configuration of the last checkpoint, followed by all later configurations in order.
 	Voters []Voters `json:"voters"`
 
-	// Term and Index are those of the last entry that the member has. Revision is the revision after
+	// Term and Index identify the last entry that the member has. Revision is the revision after
 	// this entry is applied.
 	Term     base.Term  `json:"term"`
 	Index    base.Index `json:"index"`
@@ -35,7 +35,7 @@ type Report struct {
 	Data    string `json:"data"`
 	Log     bool   `json:"raft_log_whole"`
 	Damage  string `json:"damage,omitempty"`
-	Removed bool   `json:"removed,omitempty"` // from the cluster, according to its own raft log
+	Removed bool   `json:"removed,omitempty"` // the member's own raft log shows its removal from the cluster
 }
 
 func (r *Report) id() base.MemberID {
@@ -43,7 +43,7 @@ func (r *Report) id() base.MemberID {
 	return base.MemberID(id)
 }
 
-// Voters is a cluster configuration, in effect from the raft log entry Since.
+// Voters is a cluster configuration that took effect at the raft log index in its Since field.
 type Voters struct {
 	Since base.Index `json:"since"`
 	IDs   []string   `json:"ids"`

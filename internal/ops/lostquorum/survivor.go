@@ -36,11 +36,11 @@ type Source struct {
 	Dirs  datadir.Dirs
 	Keys  *encryption.Keys
 	Clock clock.Clock
-	// Progress, if not nil, is called with the bytes that were read.
+	// Progress, if not nil, is called with the number of bytes read.
 	Progress func(bytes int)
 }
 
-// Survivor is the state of a member after its whole raft log.
+// Survivor is the state of a member after its whole raft log has been applied.
 type Survivor struct {
 	Report  Report
 	files   *overlay
@@ -98,8 +98,8 @@ func Read(ctx context.Context, src Source) (*Survivor, error) {
 	if len(checkpoints) > 0 {
 		r.Data = Rebuilt
 	}
-	// The raft log alone is enough if the cluster began without keys. A restored cluster did not, and
-	// its log has the first revision. A log that was converted from etcd's has no such field.
+	// The raft log alone is enough if the cluster began without keys. A restored cluster began with keys, and
+	// its log records the first revision. A log that was converted from etcd's has no such field.
 	first, _ := wal.ParseFirstRevision(log.Metadata) // read above
 	if log.FirstIndex == 1 && (first == 1 || first == 0 && len(checkpoints) == 0) {
 		s, err := r.try(ctx, src, nil)
@@ -224,8 +224,8 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *checkpoint.Checkp
 	own := r.id()
 	r.CommittedRevision, r.Removed = s.machine.KV.Revision(), members.IsRemoved(own)
 	r.Voters = []Voters{{r.Index, votersOf(members)}}
-	// A log begins with one entry of term 1 for each first member: together they are one configuration.
-	// A checkpoint may be older than some of them.
+	// A log begins with one entry of term 1 for each initial member, and together those entries form one
+	// configuration. A checkpoint may be older than some of them.
 	bootstrap := from.Term <= 1
 	for i, e := range entries {
 		bootstrap = bootstrap && e.GetType() == raftpb.EntryConfChange
@@ -262,8 +262,8 @@ func (s *Survivor) replay(ctx context.Context, src Source, ck *checkpoint.Checkp
 	return nil
 }
 
-// entries returns the raft log after a position, and its commit index. If the log is damaged, it
-// returns the entries before the damage. If it does not belong to the checkpoint, it returns none.
+// entries returns the raft log entries after a position, and the commit index. If the log is damaged, it
+// returns the entries before the damage. If the log does not belong to the checkpoint, it returns no entries.
 func (s *Survivor) entries(
 	src Source,
 	ck *checkpoint.Checkpoint,

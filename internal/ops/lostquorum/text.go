@@ -7,7 +7,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// numberWords are the small numbers in sentences.
+// numberWords spells out small numbers for use in sentences.
 var numberWords = []string{"no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"}
 
 func word(n int) string {

@@ -41,10 +41,10 @@ type Config struct {
 	Clock    clock.Clock
 	Logger   *zap.Logger
 
-	// Reclaim starts to rewrite outdated segments, and does not wait for the end.
+	// Reclaim starts rewriting outdated segments, and does not wait for the rewrite to finish.
 	Reclaim func(context.Context) error
-	// Checkpoint takes a checkpoint, and deletes all but the newest keep checkpoints with the files
-	// that only they needed.
+	// Checkpoint takes a checkpoint, retains the given number of newest checkpoints, and deletes the rest
+	// along with the files that only they needed.
 	Checkpoint func(ctx context.Context, keep int) error
 	// CheckRoot returns an error if authentication is on and the caller does not have the role root.
 	CheckRoot func(context.Context) error

@@ -59,7 +59,7 @@ func newHarness(t *testing.T) *harness {
 	return s
 }
 
-// start starts the member with a value of --encryption-key.
+// start starts the member with the given value for --encryption-key.
 func (s *harness) start(key string) {
 	s.t.Helper()
 	cfg := config.Default()
@@ -122,7 +122,7 @@ func (s *harness) wantMetrics(want ...float64) {
 	}
 }
 
-// await waits until the files are as wanted.
+// await waits until the files reach the expected state.
 func (s *harness) await(want keelsonv1.EncryptionStatusResponse_State) {
 	s.t.Helper()
 	for end := time.Now().Add(time.Hour); ; <-time.After(time.Second) {

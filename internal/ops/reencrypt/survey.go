@@ -18,7 +18,7 @@ import (
 // Survey maps each data key number to its use in a data directory. Number 0 stands for plaintext.
 type Survey map[uint32]Use
 
-// Use is a number of files and their length in bytes, with preallocated space.
+// Use is a count of files and their total size in bytes, including preallocated space.
 type Use struct {
 	Files int64
 	Bytes int64
@@ -29,7 +29,7 @@ func (s Survey) add(number uint32, files, bytes int64) {
 	s[number] = Use{u.Files + files, u.Bytes + bytes}
 }
 
-// Sum adds up the data keys that match.
+// Sum returns the total use of the data keys for which the match function returns true.
 func (s Survey) Sum(match func(number uint32) bool) (sum Use) {
 	for number, u := range s {
 		if match(number) {
@@ -81,7 +81,7 @@ func Look(fsys vfs.FS, dirs datadir.Dirs) (Survey, error) {
 	return s, nil
 }
 
-// whole adds the files with these suffixes. They are files that are written once, from start to end.
+// whole adds the files in dir that have one of the given suffixes. Such files are written once, sequentially.
 func (s Survey) whole(fsys vfs.FS, dir string, suffixes ...string) error {
 	names, err := fsys.List(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

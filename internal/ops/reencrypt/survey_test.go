@@ -11,8 +11,8 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// TestLook checks that files are counted by data key. Those that are damaged, of other programs or deleted
-// meanwhile are not.
+// TestLook checks that files are counted by data key, and that files are not counted if they are damaged,
+// belong to other programs, or are deleted during the survey.
 func TestLook(t *testing.T) {
 	disk, dirs := memfs.NewMem(), datadir.Of("data", "")
 	keys := new(encryption.Keys)

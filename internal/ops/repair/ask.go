@@ -55,7 +55,7 @@ var errNoLeader = errors.New("no leader answers that runs Keelson with --self-re
 // agree asks the leader to approve the repair, checks the free space, and saves the job.
 func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) error {
 	err := m.ask(ctx, j, stepCheck, patience, func(h http.Header, body io.Reader) error {
-		stateBytes, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // 0: the transfer shows it
+		stateBytes, _ := strconv.ParseInt(h.Get(headerBytes), 10, 64) // if 0, the transfer reveals any lack of space
 		if err := m.checkSpace(j.Kind, stateBytes); err != nil {
 			return err
 		}
@@ -68,8 +68,9 @@ func (m *Manager) agree(ctx context.Context, j *job, patience time.Duration) err
 	return m.save(j)
 }
 
-// ask sends a step to all known members in turn, until one of them performs it and use accepts the
-// response. use may be nil. Once patience has elapsed, ask returns the last error from a leader.
+// ask sends a step to all known members in turn, until a member performs the step and the use function, which
+// may be nil, accepts the response. After retrying for the given duration, ask returns the last error from a
+// leader.
 func (m *Manager) ask(
 	ctx context.Context,
 	j *job,
@@ -95,7 +96,8 @@ func (m *Manager) ask(
 	}
 }
 
-// post asks one member. It adds the members that a follower names to j.Peers.
+// post sends the request to a single member. If that member is a follower, post adds the members listed in its
+// response to j.Peers.
 func (m *Manager) post(
 	ctx context.Context,
 	client http.RoundTripper,
@@ -149,7 +151,7 @@ type progressReader struct {
 	body     io.Reader
 	m        *Manager
 	progress func()
-	alive    time.Time // of the last call of Alive
+	alive    time.Time // when Config.Alive was last called
 }
 
 func (a *progressReader) Read(b []byte) (int, error) {

@@ -16,7 +16,7 @@ type view struct {
 	term       base.Term
 	applied    base.Index
 	members    []seen
-	suspects   []base.MemberID // have another digest or the alarm CORRUPT; 0 is an unknown member
+	suspects   []base.MemberID // members with a different digest or a CORRUPT alarm; 0 is an unknown member
 	replaced   scrub.Repairs
 	noLearners bool // --max-learners is 0
 }
@@ -24,9 +24,9 @@ type view struct {
 // seen is a member as the leader sees it.
 type seen struct {
 	membership.Member
-	match   base.Index // it has acknowledged entries up to this one
-	runs    bool       // it responds to raft messages
-	healthy bool       // it runs and is not waiting for a snapshot
+	match   base.Index // the last entry that the member has acknowledged
+	runs    bool       // the member responds to raft messages
+	healthy bool       // the member is running and is not waiting for a snapshot
 }
 
 // checkFirst returns an error unless a repair may begin.

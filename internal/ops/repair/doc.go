@@ -3,7 +3,8 @@
 // describes the steps and their conditions, and explains why no acknowledged write is lost.
 //
 // A Manager runs on the damaged member. Open is called at startup, before raft runs, and Run is called
-// on the caller's goroutine once the member is running. A Leader serves their requests on the peer port.
+// on the caller's goroutine once the member is running. On the leader, a Leader serves the Manager's requests
+// on the peer port.
 //
 // # Files
 //

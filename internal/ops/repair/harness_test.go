@@ -50,7 +50,7 @@ type cluster struct {
 	intercept func(w http.ResponseWriter, r *http.Request) bool
 }
 
-// port is a peer port. It is its server's listener.
+// port is an in-memory peer port. It also acts as the listener for its own server.
 type port struct {
 	conns  chan net.Conn
 	closed chan struct{}

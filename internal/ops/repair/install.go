@@ -96,7 +96,7 @@ func (m *Manager) switchTo(ck *checkpoint.Checkpoint) error {
 }
 
 // createRaftLog creates an empty raft log with the member's new ID. The old raft log has been set
-// aside, so any segment that is there now is the empty one of an interrupted attempt.
+// aside, so any segment that is there now is an empty segment left by an interrupted attempt.
 func (m *Manager) createRaftLog() error {
 	leftovers, err := wal.Segments(m.FS, m.Dirs.WAL)
 	if err != nil {

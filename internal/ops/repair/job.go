@@ -36,8 +36,8 @@ func (r *request) idAfter() base.MemberID {
 	return membership.NewID(nil, "replaces "+r.Member.ID.String(), nil)
 }
 
-// job is a repair that the leader has agreed to: the content of member/repair. Package lostquorum
-// reads its kind and Received.
+// job is a repair that the leader has agreed to. It is stored in the file member/repair. Package lostquorum
+// reads its Kind and Received fields.
 type job struct {
 	request
 	Damage scrub.Damage `json:"damage"`
@@ -58,7 +58,7 @@ const maxJSONBytes = 1 << 20
 
 func (m *Manager) jobFile() string { return path.Join(m.Dirs.Member, "repair") }
 
-// load sets m.job if there is one.
+// load reads the saved job into m.job, if the job file exists.
 func (m *Manager) load() error {
 	b, err := vfs.ReadFile(m.FS, m.jobFile(), maxJSONBytes)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -73,7 +73,7 @@ func (m *Manager) load() error {
 	return nil
 }
 
-// save makes j the job, durably.
+// save durably records j as the current job.
 func (m *Manager) save(j *job) error {
 	b, err := json.Marshal(j)
 	if err != nil {
@@ -101,7 +101,7 @@ const (
 	replacementTime = 24 * time.Hour
 )
 
-// checkReplacements returns an error if there were too many new IDs.
+// checkReplacements returns an error if too many members have recently been given a new ID.
 func checkReplacements(past scrub.Repairs, now time.Time) error {
 	n := 0
 	for _, r := range past.After(now.Add(-replacementTime)) {

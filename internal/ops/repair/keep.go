@@ -140,8 +140,9 @@ func (m *Manager) makeKeptDir(dir string) error {
 	return m.FS.SyncDir(dir)
 }
 
-// moveAway moves the matching files to another directory. If that is on another file system, it
-// moves them to a subdirectory of from instead. from itself stays, because it may be a mount point.
+// moveAway moves the matching files to another directory. If the destination is on another file system, it
+// moves them to a subdirectory of the source instead. The source directory itself is not moved, because it may
+// be a mount point.
 func (m *Manager) moveAway(from, to string, match func(name string) bool) error {
 	if err := m.makeDir(to); err != nil {
 		return err
@@ -232,7 +233,7 @@ func (m *Manager) publishKept() {
 	}
 }
 
-// remindOfKept logs where the files are that repairs have replaced.
+// remindOfKept logs the location of the files that repairs have replaced.
 func (m *Manager) remindOfKept() {
 	if dirs := m.Dirs.Replaced(m.FS); len(dirs) > 0 {
 		m.Logger.Warn("the files that a repair replaced are kept; remove them once you know that the cluster has your data",

@@ -17,8 +17,8 @@ import (
 
 const firstSegment = "0000000000000000-0000000000000000.wal"
 
-// oldFiles are the files of a member before its repair. Each contains its own name. The checkpoint
-// has the name of the new one, and the earlier repairs have the time of this one.
+// oldFiles are the files of a member before its repair. Each contains its own name. The old checkpoint has
+// the same name as the new checkpoint, and the earlier repairs have the same timestamp as this repair.
 var oldFiles = []string{
 	"/data/member/keyring",
 	"/data/member/revlog/1.seg",

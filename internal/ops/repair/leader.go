@@ -27,7 +27,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Leader serves Path on the peer port. It acts only while this member leads.
+// Leader serves the requests under Path on the peer port. It acts only while this member is the leader.
 type Leader struct {
 	Server        *server.Server
 	FirstRevision int64 // 0: not known
@@ -142,7 +142,7 @@ func (l *Leader) confirm(ctx context.Context, w http.ResponseWriter, req *reques
 	})
 }
 
-// whileProcessing calls f, and sends the status 102 at every aliveInterval until it returns.
+// whileProcessing calls f, and sends HTTP status 102 every aliveInterval until f returns.
 func whileProcessing(w http.ResponseWriter, c clock.Clock, f func() error) error {
 	t := c.NewTicker(aliveInterval)
 	defer t.Stop()

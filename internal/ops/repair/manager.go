@@ -26,7 +26,7 @@ type Config struct {
 	Peers     []string // URLs of other members, if no checkpoint can be read
 	FS        vfs.FS
 	Dirs      datadir.Dirs // locked by the caller
-	ScrubFile string       // has the earlier repairs
+	ScrubFile string       // the file that lists earlier repairs
 	WAL       wal.Options
 	Transfer  transfer.Options
 	// Connect returns a client for peer ports, and the function that closes it.
@@ -40,14 +40,14 @@ type Config struct {
 // Manager repairs this member. Call Open, then Run.
 type Manager struct {
 	Config
-	job *job // nil: none
+	job *job // nil if no repair is in progress
 }
 
 // byHand is the advice that we give the operator when a repair fails.
 const byHand = "remove this member from the cluster and add it again with an empty data directory"
 
-// Open calls open, which opens the member's files, and repairs them if that is needed. open may be
-// called again after an error, so it must leave nothing open then.
+// Open calls the given function to open the member's files, and repairs the files if necessary. The function
+// may be called again after an error, so it must leave nothing open when it fails.
 func (m *Manager) Open(ctx context.Context, open func() error) error {
 	if err := m.load(); err != nil {
 		return err

@@ -45,7 +45,7 @@ func newManager(t *testing.T, disk vfs.FS) *Manager {
 	}}
 }
 
-// pipes is a listener in memory.
+// pipes is an in-memory listener.
 type pipes chan net.Conn
 
 func (p pipes) Addr() net.Addr { return &net.TCPAddr{} }
@@ -58,7 +58,7 @@ func (p pipes) Accept() (net.Conn, error) {
 	return nil, net.ErrClosed
 }
 
-// agreeWith calls agree against a leader that has 1 MB of data and takes a while to compare hashes.
+// agreeWith calls Manager.agree against a leader that has 1 MB of data and takes a while to compare hashes.
 func agreeWith(t *testing.T, m *Manager, hashing time.Duration) error {
 	l := make(pipes)
 	s := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

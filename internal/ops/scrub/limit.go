@@ -23,13 +23,14 @@ type Repair struct {
 // Repairs are the recent repairs of a member.
 type Repairs []Repair
 
-// ReadRepairs returns the repairs in Config.File, none if that cannot be read.
+// ReadRepairs returns the repairs recorded in the given file (see Config.File). It returns none if the file
+// cannot be read.
 func ReadRepairs(fsys vfs.FS, file string) Repairs {
 	p, _ := readPosition(fsys, file) // New logs the error
 	return p.Repairs
 }
 
-// After returns a copy with the repairs after a time.
+// After returns a new list of the repairs that were made after t.
 func (all Repairs) After(t time.Time) Repairs {
 	return slices.DeleteFunc(slices.Clone(all), func(r Repair) bool { return !r.Time.After(t) })
 }

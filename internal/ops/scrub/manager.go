@@ -28,11 +28,11 @@ import (
 )
 
 const (
-	// bytesPerS is slow enough for a hard disk that has other work.
+	// bytesPerS is the read rate of a scrub. It is low enough for a hard disk that has other work to do.
 	bytesPerS = 8 << 20
-	// saveInterval limits what a restart reads again to 5 GB.
+	// saveInterval is how often progress is saved. It limits the data that is reread after a restart to 5 GB.
 	saveInterval = 10 * time.Minute
-	// retryInterval is the time after which the files are read again if one could not be repaired.
+	// retryInterval is the delay before the next scrub if a file could not be repaired.
 	retryInterval = 24 * time.Hour
 	// maxDamage is how many findings are kept.
 	maxDamage = 16
@@ -41,10 +41,10 @@ const (
 // Config configures a Manager.
 type Config struct {
 	MemberID base.MemberID
-	Interval time.Duration // between two scrubs; 0 means only on request
-	FS       vfs.FS        // of the raft log and the position
-	Files    vfs.FS        // of the checkpoints: it decrypts them
-	File     string        // name of the file for the position
+	Interval time.Duration // time between two scrubs; 0 means only on request
+	FS       vfs.FS        // used for the raft log and the saved position
+	Files    vfs.FS        // used for the checkpoints, which it decrypts
+	File     string        // name of the file that stores the position
 	// Checkpoints and RaftLog are directories.
 	Checkpoints, RaftLog string
 
@@ -55,13 +55,13 @@ type Config struct {
 	KeyringFile string
 	// Seal seals the active segment of the revision log, so that it is read, too.
 	Seal func(context.Context) error
-	// Records gets damaged records from other members. nil: damage is not repaired.
+	// Records fetches copies of damaged records from other members. If it is nil, damage is not repaired.
 	Records *Records
-	// TakeCheckpoint takes a checkpoint and deletes what only older ones needed.
+	// TakeCheckpoint takes a checkpoint and deletes the files that only older checkpoints needed.
 	TakeCheckpoint func(context.Context) error
 	Applied        func() base.Index // the last applied index
 	Equality       func() hashcheck.Equality
-	// Limiter returns a function that pauses its caller after some bytes.
+	// Limiter returns a function that pauses its caller as needed to stay within the given rate.
 	Limiter func(bytesPerS int) func(bytes int)
 	// CheckRoot returns an error unless the caller has administrator rights.
 	CheckRoot func(context.Context) error
@@ -89,7 +89,7 @@ type Counts struct {
 	Damage map[string]int64 // by kind
 	// Repaired and Failed count the repairs by kind.
 	Repaired, Failed map[string]int64
-	Different        int // members that have other data now
+	Different        int // number of members whose data currently differs
 }
 
 // Kinds of files.
@@ -100,7 +100,7 @@ const (
 	Keyring    = "keyring"
 )
 
-// Kinds of repairs of a whole member, by package repair.
+// Kinds of whole-member repairs, which package repair performs.
 const (
 	State      = "state"      // segments or checkpoints could not be opened
 	Divergence = "divergence" // the data differed from that of the majority
@@ -110,7 +110,7 @@ const (
 // Kinds lists all kinds of files and repairs.
 var Kinds = []string{Values, Checkpoint, RaftLog, Keyring, State, Divergence, Identity}
 
-// New returns a Manager that continues at the position on disk.
+// New returns a Manager that resumes from the position saved on disk.
 func New(cfg Config) *Manager {
 	m := &Manager{Config: cfg, asked: make(chan struct{}, 1), saving: make(chan struct{}, 1), counts: newCounts()}
 	m.load()
@@ -134,7 +134,7 @@ func (m *Manager) Counts() Counts {
 	}
 }
 
-// Run reads the files when it is time, until ctx ends.
+// Run scrubs the files whenever a scrub is due, until ctx is canceled.
 func (m *Manager) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		if !m.position().UnderWay {
@@ -221,7 +221,7 @@ func (m *Manager) files() []file {
 	return all
 }
 
-// errUnavailable is the damage of a file or directory that a startup needs and that is not there.
+// errUnavailable reports that a file or directory needed at startup is missing or unreadable.
 // It differs from fs.ErrNotExist, which means that the member deleted the file during the scrub.
 var errUnavailable = errors.New("it is missing or unreadable")
 
@@ -234,7 +234,7 @@ func (m *Manager) raftLog(name string, limiter func(int)) error {
 }
 
 func (m *Manager) segment(name string, limiter func(int)) error {
-	// The log reads through open files, so it does not notice that one was deleted.
+	// The log reads through open file handles, so it does not notice that a file was deleted.
 	_, err := m.FS.Stat(name)
 	if errors.Is(err, fs.ErrNotExist) && slices.Contains(m.Log().Sealed(), name) {
 		return errUnavailable
@@ -263,7 +263,7 @@ func (m *Manager) readAll(ctx context.Context) {
 		pause(n)
 	}
 	after := m.position().After
-	first := 0 // of those to read
+	first := 0 // index of the first file to read
 	for first < len(all) && all[first].name <= after {
 		first++
 	}
@@ -311,7 +311,7 @@ func (m *Manager) damaged(ctx context.Context, f file, err error) {
 	}
 }
 
-// Describe returns the damage that err reports. file is used if err names none.
+// Describe returns the damage that err reports. The file argument is used if err does not name a file.
 func Describe(now time.Time, file string, err error) Damage {
 	d := Damage{Time: now, File: file, Reason: err.Error()}
 	var (

@@ -106,7 +106,8 @@ func newest(t *testing.T, disk *memfs.Mem, dir, suffix string) (name string) {
 	return name
 }
 
-// TestDamage checks that a changed bit, zeros and a cut are found in each kind of file of a member that runs.
+// TestDamage checks that a flipped bit, zeroed bytes and truncation are detected in each kind of file of a
+// running member.
 func TestDamage(t *testing.T) {
 	for _, key := range []string{"", "env:KEY"} {
 		for _, f := range []struct{ dir, suffix string }{
@@ -162,7 +163,7 @@ func change(t *testing.T, disk *memfs.Mem, name string, how func(file) error) {
 	must(t, f.Close())
 }
 
-// TestInterval checks that a member reads its files in each interval, also if it is started again each minute.
+// TestInterval checks that a member scrubs its files once per interval, even if it is restarted every minute.
 func TestInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := memfs.NewMem()

@@ -12,13 +12,13 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// position is what is kept across restarts, as JSON.
+// position is the scrub state that is saved across restarts, as JSON.
 type position struct {
 	// Next is when the next scheduled scrub begins.
 	Next time.Time `json:"next"`
 	// Complete is when the last scrub finished, or the zero time if none has.
 	Complete time.Time `json:"complete"`
-	// UnderWay is set during a scrub. After is the last file that it has read, or "" if none.
+	// UnderWay is set during a scrub. The After field names the last file that the scrub has read, if any.
 	UnderWay bool     `json:"underWay"`
 	After    string   `json:"after,omitempty"`
 	Damage   []Damage `json:"damage,omitempty"` // the newest last
@@ -54,7 +54,7 @@ func (p *position) hasRepaired(d Damage) bool {
 	})
 }
 
-// unrepaired reports whether damage was found since a time that could not be repaired.
+// unrepaired reports whether any damage found since the given time could not be repaired.
 func (p *position) unrepaired(since time.Time) bool {
 	return slices.ContainsFunc(p.Damage, func(d Damage) bool { return d.Repair == "" && d.Time.After(since) })
 }
@@ -69,7 +69,7 @@ func readPosition(fsys vfs.FS, file string) (p position, err error) {
 	return p, err
 }
 
-// load reads the position. Without one, the files are read after an interval.
+// load reads the saved position. If there is none, the first scrub begins after one interval.
 func (m *Manager) load() {
 	p, err := readPosition(m.FS, m.File)
 	if err == nil {

@@ -24,9 +24,9 @@ const (
 	keptBytes = 16 << 20
 )
 
-// Others has what Records needs to ask other members.
+// Others holds what Records needs in order to query other members.
 type Others struct {
-	ID      base.MemberID // of this member
+	ID      base.MemberID // this member's ID
 	Cluster base.ClusterID
 	Members *membership.Store
 	Peers   Peers
@@ -34,7 +34,8 @@ type Others struct {
 
 // Peers are the connections to the other members.
 type Peers interface {
-	// Record returns the record of a revision at the member with this URL. Its checksum is right.
+	// Record fetches the record for a revision from the member at the given URL. The returned record has a
+	// valid checksum.
 	Record(ctx context.Context, url string, cluster base.ClusterID, rev base.Revision) (revlog.Record, error)
 }
 
@@ -50,7 +51,7 @@ type Records struct {
 	turn    chan struct{}
 	others  *Others
 	kept    map[base.Revision]revlog.Record
-	bytes   int // of kept
+	bytes   int // total size of the records in the kept map
 	failed  time.Time
 	damaged []*revlog.CorruptError // where reads found damage, one in each file
 }

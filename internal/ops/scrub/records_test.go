@@ -41,7 +41,7 @@ func TestChoose(t *testing.T) {
 	}
 }
 
-// peers respond after a delay; 0 means never.
+// peers simulates other members that respond after a delay. A delay of 0 means that they never respond.
 type peers struct {
 	after time.Duration
 	asked int

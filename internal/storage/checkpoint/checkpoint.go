@@ -69,7 +69,7 @@ func (c *Checkpoint) fixed() [stateFields]uint64 {
 // CorruptError means that a checkpoint is damaged.
 type CorruptError struct {
 	File   string // empty if the bytes are not from a file
-	Offset int64  // of the damaged part
+	Offset int64  // offset of the damaged part
 	Reason string
 }
 

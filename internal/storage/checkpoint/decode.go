@@ -63,11 +63,11 @@ type decoder struct {
 	sums []byte // the checksums so far, for the trailer
 }
 
-// offset returns the position of rest in the file.
+// offset returns the position of d.rest in the file.
 func (d *decoder) offset() int { return len(d.all) - crcBytes - len(d.rest) }
 
 func (d *decoder) sections(count uint32) ([]Section, error) {
-	var out []Section // not allocated by count, which may be damaged
+	var out []Section // not preallocated, because count may be damaged
 	names := map[string]bool{}
 	for range count {
 		at := d.offset()

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// The file, in little-endian numbers (docs/reference/format/checkpoint.md draws it):
+// The file has this layout, with little-endian numbers (see the diagram in docs/reference/format/checkpoint.md):
 //
 //	header   magic, version, flags, length, section count, CRC of these
 //	section  name length, data length, name, data, CRC of these
@@ -26,8 +26,8 @@ const (
 	crcBytes           = 4
 	minFileBytes       = headerBytes + crcBytes
 
-	// maxFileBytes bounds the memory for a damaged file. Only leases grow with the number of
-	// clients; a million of them take 50 MB.
+	// maxFileBytes limits the memory used to read a damaged file. Only leases grow with the number of
+	// clients, and a million leases take 50 MB.
 	maxFileBytes = 1 << 30
 	maxNameBytes = 255
 )

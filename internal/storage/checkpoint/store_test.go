@@ -117,7 +117,7 @@ func TestLoadPassesOverADamagedOne(t *testing.T) {
 	if len(entries) != 1 || entries[0].ContextMap()["file"] != dir+"/0000000000000003.ckpt" {
 		t.Fatalf("logged %v", entries)
 	}
-	// It was renamed: Purge keeps two valid ones.
+	// The damaged checkpoint was renamed, so Purge keeps two valid checkpoints.
 	must(t, Purge(m, dir, 2))
 	wantLoad(t, m.CrashClone(memfs.CrashLose, 0), 2, 1)
 	if _, err := m.Stat(dir + "/0000000000000003.ckpt.broken"); err != nil {
@@ -174,7 +174,7 @@ func TestLoadSurvivesAReadError(t *testing.T) {
 	f.Inject(memfs.Rule{Op: memfs.OpRead, Name: FileName(2), Err: errDisk})
 	wantLoad(t, f, 1)
 	f.Clear()
-	wantLoad(t, f, 1) // it is readable again, but that start has deleted its segments
+	wantLoad(t, f, 1) // the newer checkpoint is readable again, but the last startup deleted its segments
 	mustWrite(t, m, 2)
 	f.Inject(memfs.Rule{Op: memfs.OpRead, Name: FileName(2), FlipBit: 999, Times: 1})
 	f.Inject(memfs.Rule{Op: memfs.OpRename, Err: errDisk})

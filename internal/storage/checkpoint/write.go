@@ -61,8 +61,8 @@ func Reserve(fsys vfs.FS, dir string, bytes int64) error {
 	return nil
 }
 
-// Purge deletes all but the newest keep checkpoints, oldest first. keep is at least 1. After it
-// returns, the files that only the deleted ones needed may be deleted.
+// Purge deletes old checkpoints, oldest first. The keep argument is the number of checkpoints to retain, and is
+// treated as at least 1. After Purge returns, files needed only by the deleted checkpoints may be deleted.
 func Purge(fsys vfs.FS, dir string, keep int) error {
 	indexes, err := List(fsys, dir)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// Dirs are the directories of a member. The directory of the revision log is named by its
-// checkpoint.
+// Dirs holds the paths of a member's directories. The revision log's directory is not included, because its
+// name is stored in the checkpoint.
 type Dirs struct{ Data, Member, WAL, Checkpoints string }
 
 // Of returns the directories for the flags --data-dir and --wal-dir. walDir may be empty.

@@ -22,8 +22,8 @@ Keelson, or run "etcdutl adopt --undo" on this data directory to go back to etcd
 // FenceFile is the name of the fence.
 func (d Dirs) FenceFile() string { return path.Join(d.Data, "proxy") }
 
-// Fenced reports whether the fence exists. A file with other content is someone else's, but a crash
-// may have left the text incomplete.
+// Fenced reports whether the fence exists. A file with different content is not ours, but incomplete text is
+// accepted because a crash may have interrupted the write.
 func (d Dirs) Fenced(fsys vfs.FS) bool {
 	info, err := fsys.Stat(d.FenceFile())
 	if err != nil || info.IsDir || info.Size > int64(len(fenceText)) {

@@ -29,11 +29,11 @@ func (d Dirs) CheckFinished(fsys vfs.FS) error {
 }
 
 // CopyMark names an empty file next to a raft log that `etcdutl adopt --to` has copied from a --wal-dir.
-// It tells the copy from the original, which has the same entries.
+// The file distinguishes the copy from the original, which has the same entries.
 func (d Dirs) CopyMark() string { return path.Join(d.WAL, "KEELSON-raft-log") }
 
 // CheckWALDir returns an error if the member's raft log was copied into the data directory and --wal-dir
-// names another one, most likely etcd's original. Any other log in the data directory is ignored, as
+// names a different log, most likely etcd's original. Any other log in the data directory is ignored, as
 // etcd does: it is left over from a move to --wal-dir.
 func (d Dirs) CheckWALDir(fsys vfs.FS) error {
 	inside := Of(d.Data, "")

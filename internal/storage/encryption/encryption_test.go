@@ -40,7 +40,7 @@ func text(n int) []byte {
 	return b
 }
 
-// write writes a file in writes of a random size, as its packages do.
+// write writes a file in chunks of random size, as the packages that use FS do.
 func write(t testing.TB, fsys vfs.FS, name string, b []byte, r *rand.Rand) {
 	t.Helper()
 	f, err := fsys.Create(name + ".tmp")
@@ -244,7 +244,7 @@ func TestOutdated(t *testing.T) {
 	}
 }
 
-// FuzzOpen checks that no content of a file causes a panic, or a text that is longer than the file.
+// FuzzOpen checks that no file content causes a panic or yields a plaintext that is longer than the file.
 func FuzzOpen(f *testing.F) {
 	disk := memfs.NewMem()
 	files := encryption.FS{FS: disk, Keys: keysOf(1, 1)}

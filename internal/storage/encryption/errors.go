@@ -46,8 +46,8 @@ type FormatError struct {
 
 func (e *FormatError) Error() string { return e.Reason }
 
-// IsKeyError reports whether err is about a key and not about the file: a *MissingKeyError or
-// ErrWrongKey. With the right key the file can be read.
+// IsKeyError reports whether err is a *MissingKeyError or ErrWrongKey. In both cases the problem is the key
+// rather than the file, which can be read with the right key.
 func IsKeyError(err error) bool {
 	var missing *MissingKeyError
 	return errors.As(err, &missing) || errors.Is(err, ErrWrongKey)

@@ -15,9 +15,9 @@ import (
 //
 //	data key u32 | algorithm u32 | salt 24 | check 28 | crc u32      little endian
 //
-// check is the encryption of an empty plaintext, with the file header and the preceding fields as
-// associated data. It distinguishes a wrong key from corruption. crc is the CRC-32C of that
-// associated data followed by check.
+// The check field is the encryption of an empty plaintext, with the file header and the preceding fields as
+// associated data. It distinguishes a wrong key from corruption. The crc field is the CRC-32C of that
+// associated data followed by the check field.
 const InfoBytes = 64
 
 const (
@@ -45,8 +45,8 @@ type FileKey struct {
 	aead   cipher.AEAD
 }
 
-// NewFile makes the key for a new file with this header, and its Info, which the caller stores in
-// the file. Both are nil if new files are plaintext.
+// NewFile returns the key and the Info for a new file with the given header. The caller stores the Info in
+// the file. Both results are nil if new files are not encrypted.
 func (k *Keys) NewFile(header []byte) (*FileKey, []byte, error) {
 	key, _ := k.forNewFile()
 	if key == nil {
@@ -128,7 +128,7 @@ func (d *DataKey) derive(salt []byte) (*FileKey, error) {
 	return &FileKey{number: d.Number, aead: aead}, nil
 }
 
-// Number returns the number of the data key; 0 for a nil *FileKey, which stands for plaintext.
+// Number returns the number of the data key. It returns 0 for a nil *FileKey, which stands for plaintext.
 func (f *FileKey) Number() uint32 {
 	if f == nil {
 		return 0

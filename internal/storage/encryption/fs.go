@@ -25,8 +25,8 @@ type FS struct {
 //
 //	magic 8 | version u32 | keyring length u32 | Info 64 | keyring | pieces
 //
-// The header for the Info is everything else before the first piece. A piece has 64 KiB of the
-// plaintext. The last one has the rest:
+// The header that the Info covers consists of all the other fields before the first piece. Each piece holds
+// 64 KiB of plaintext, except the last, which holds the remainder:
 //
 //	crc u32 | encrypted: nonce 12, text, tag 16         associated data: number of the piece u64, last u8
 const (
@@ -44,7 +44,7 @@ func encryptedBytes(text int64) int64 {
 	return text + max(1, (text+pieceBytes-1)/pieceBytes)*pieceOverhead
 }
 
-// associated is the associated data of a piece. Without it, pieces could be exchanged or left out.
+// associated returns the associated data of a piece. Without it, pieces could be swapped or dropped unnoticed.
 func associated(piece int64, last bool) []byte {
 	b := binary.LittleEndian.AppendUint64(make([]byte, 0, 9), uint64(piece))
 	if last {
@@ -97,10 +97,10 @@ func (fs FS) Open(name string) (vfs.File, error) {
 
 // fileInfo is the start of an encrypted file, before the pieces.
 type fileInfo struct {
-	header []byte // for the Info
+	header []byte // the header that the Info covers
 	info   []byte
 	text   []byte // the keyring
-	begin  int64  // of the first piece
+	begin  int64  // offset of the first piece
 }
 
 var errPlaintext = errors.New("the file is not encrypted")
@@ -137,8 +137,8 @@ func readInfo(f vfs.File) (i fileInfo, err error) {
 	return i, nil
 }
 
-// ReadKeyring returns the data key of a file that FS wrote and the keyring in it. Both are zero
-// for a plaintext file. It needs no key.
+// ReadKeyring returns the data key number of a file that FS wrote, and the keyring stored in that file. Both
+// are zero for a plaintext file. ReadKeyring needs no key.
 func ReadKeyring(fsys vfs.FS, name string) (number uint32, keyring []byte, err error) {
 	f, err := fsys.Open(name)
 	if err != nil {

@@ -27,7 +27,7 @@ type result struct {
 	err error
 }
 
-// keepBases is the job that takes a base when one is due, and merges and removes old files.
+// keepBases is the job that takes a base whenever a base is due, and merges and removes old files.
 func (m *Manager) keepBases(ctx context.Context) (time.Duration, error) {
 	now := m.Clock.Now()
 	m.mu.Lock()

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// fileBytes limits the records of one log file. A single revision may have more.
+	// fileBytes limits the total size of the records in one log file. A single revision may exceed it.
 	fileBytes = 64 << 20
 	// followPause is the interval at which a member that is not on duty rereads the repository, so
 	// that it can release the history that has been saved.
@@ -134,7 +134,7 @@ func (m *Manager) saveSince(ctx context.Context, p progress) error {
 		return nil
 	}
 	if _, err := backup.ReadManifest(ctx, m.Store, p.base.Base); errors.Is(err, fs.ErrNotExist) {
-		// Another disk is mounted there, or none, or the repository was emptied.
+		// A different disk is mounted there, no disk is mounted, or the repository was emptied.
 		m.mu.Lock()
 		m.mu.onDuty = false
 		m.mu.Unlock()
@@ -187,8 +187,9 @@ func (m *Manager) saveSince(ctx context.Context, p progress) error {
 	return nil
 }
 
-// nextFile returns the range of the next log file. It ends at the last revision of v, whose time is
-// at. If there are more than fileBytes, it ends at an earlier revision whose time is known.
+// nextFile returns the revision range of the next log file. The range normally ends at the last revision of v,
+// which was current at the given time. If the records exceed fileBytes, the range ends at an earlier revision
+// whose time is known.
 func (m *Manager) nextFile(v *mvcc.View, from int64, at time.Time) (backup.LogFile, error) {
 	f, size := backup.LogFile{From: from, To: v.Revision(), Time: at}, 0
 	err := v.Changes(from, func(r revlog.Record) bool {

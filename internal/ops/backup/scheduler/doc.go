@@ -16,8 +16,8 @@
 //   - Every member keeps compacted changes until they are saved, within the bounds of
 //     space.Manager.KeepHistory. Changes beyond the bounds are missing: the repository has a gap there,
 //     and a new base follows.
-//   - A base is complete only after three checks: the length of the stored object, the HashKV of what
-//     was written, and that no majority of the members has different data.
+//   - A base is complete only after three checks: the stored object has the right length, the written
+//     data has the right HashKV, and no majority of the members has different data.
 //   - An idle cluster stores nothing, but the time up to which changes are saved still advances.
 //
 // # Goroutines

@@ -31,12 +31,12 @@ const (
 type Config struct {
 	MemberID   base.MemberID
 	ClusterID  base.ClusterID
-	Store      backup.Store // nil: there are no backups
+	Store      backup.Store // nil disables backups
 	Recipients backup.Recipients
 
-	Interval    time.Duration // between two bases
-	Schedule    cron.Schedule // of the bases, in UTC; nil: by Interval
-	LogInterval time.Duration // between two log files; 0: only bases
+	Interval    time.Duration // time between two bases
+	Schedule    cron.Schedule // when to take bases, in UTC; if nil, Interval is used
+	LogInterval time.Duration // time between two log files; if 0, only bases are taken
 	Retention   backup.Retention
 
 	// OnDuty reports whether this member makes the backups. It does not block.
@@ -49,20 +49,20 @@ type Config struct {
 // Manager makes the backups of a member. All methods may be called from any goroutine.
 type Manager struct {
 	Config
-	times          timeline.Timeline // by the second
+	times          timeline.Timeline // the current revision at each second
 	changes, bases job
 	stopped        chan struct{} // closed at the end of Run
 
-	looked  time.Time // when this member last read the repository; owned by changes
-	cleaned time.Time // when cleanUp last ran; owned by bases
+	looked  time.Time // when this member last read the repository; owned by the changes job
+	cleaned time.Time // when cleanUp last ran; owned by the bases job
 
 	mu struct {
 		sync.Mutex
 		progress
-		// state is the digest of the state in the last log file. It is zero after a base: the next
-		// file has the state again.
+		// state is the digest of the state in the last log file. It is reset to zero after a base, so
+		// that the next log file includes the state again.
 		state   [sha256.Size]byte
-		waiting []chan<- result  // for the next base
+		waiting []chan<- result  // callers waiting for the next base
 		failed  map[string]error // the last failure of each job, until it succeeds
 		removal error            // why old files could not be merged or removed the last time
 		figures obs.Backups      // excludes the values derived from progress
@@ -84,7 +84,7 @@ type progress struct {
 // newestBase is the last complete base. Its Name is empty if there is none.
 type newestBase struct {
 	backup.Base
-	verified       []string // nil: not known
+	verified       []string // nil if unknown
 	equal, members int      // how many members had the same data, out of how many; 0 if unknown
 }
 
@@ -137,7 +137,7 @@ type job struct {
 
 	mu       sync.Mutex
 	running  bool
-	again    bool // soon was called while it was running
+	again    bool // the soon method was called while the job was running
 	next     time.Time
 	failures int // since the last success
 }
@@ -197,7 +197,7 @@ func (m *Manager) do(ctx context.Context, j *job) {
 	}
 }
 
-// counted counts a failure of a step for the metrics, and returns it.
+// counted returns err, after counting it in the metrics as a failure of the given step.
 func (m *Manager) counted(step string, err error) error {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		m.mu.Lock()

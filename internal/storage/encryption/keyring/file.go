@@ -26,7 +26,7 @@ type Entry struct {
 	Annotations map[string][]byte `json:"annotations,omitempty"`
 	// Rewrite means that files under older data keys are outdated.
 	Rewrite bool `json:"rewrite,omitempty"`
-	// Sum is the CRC-32C (Castagnoli) of the line without it. It is set in the file only.
+	// Sum is the CRC-32C (Castagnoli) of the line with this field omitted. It is only set in the file.
 	Sum uint32 `json:"sum,omitempty"`
 }
 

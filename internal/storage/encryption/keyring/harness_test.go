@@ -133,7 +133,7 @@ func (s *harness) failure(spec string) string {
 	return err.Error()
 }
 
-// logged returns how many log lines have a text.
+// logged returns the number of log lines that contain the given text.
 func (s *harness) logged(text string) (n int) {
 	for _, l := range s.logs.All() {
 		if strings.Contains(l.Message, text) {

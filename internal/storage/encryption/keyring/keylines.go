@@ -16,8 +16,9 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// keyLines are the outer keys of a file, a variable or a command: "ID:BASE64", separated by line
-// ends or commas. The first one wraps data keys. All can unwrap them.
+// keyLines holds the outer keys read from a file, an environment variable or a command. Each key has the form
+// "ID:BASE64", and keys are separated by newlines or commas. The first key wraps data keys, and any of the keys
+// can be used to unwrap them.
 type keyLines []outerKey
 
 type outerKey struct {
@@ -25,7 +26,7 @@ type outerKey struct {
 	aead cipher.AEAD
 }
 
-// maxIDBytes limits the ID of an outer key, in a line or of a KMS.
+// maxIDBytes limits the length of an outer key's ID, whether it comes from a key line or from a KMS.
 const maxIDBytes = 1 << 10
 
 // NewKeyLine makes a new outer key, "ID:BASE64" without a line end. The ID has the date and two

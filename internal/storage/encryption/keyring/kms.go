@@ -38,8 +38,8 @@ const (
 // domainName is a fully qualified domain name (RFC 1123).
 var domainName = regexp.MustCompile(`^([a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.)+[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?\.?$`)
 
-// call uses a new connection. Calls are rare, and an existing connection that failed would wait up
-// to two minutes before it connects again.
+// call runs f on a new connection. Calls are rare, and a reused connection that had failed would wait up
+// to two minutes before reconnecting.
 func (p *plugin) call(ctx context.Context, f func(context.Context, kms.KeyManagementServiceClient) error) error {
 	dial := p.dial
 	if dial == nil {
