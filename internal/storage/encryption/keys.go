@@ -24,9 +24,10 @@ type Keys struct {
 	keyring []byte
 }
 
-// Set replaces the keys. New files use the key numbered current, or are plaintext if current is 0.
-// Plaintext files and files under keys below oldest become outdated. FS stores keyring in its files
-// unencrypted, which is safe because the keys in it are wrapped. Set retains both slices.
+// Set replaces the keys. The current argument is the number of the key for new files, or 0 for plaintext.
+// Plaintext files become outdated, as do files whose key number is lower than the oldest argument. FS stores
+// the keyring text unencrypted in its files, which is safe because the keys in it are wrapped. Set retains
+// both slices.
 func (k *Keys) Set(keys []DataKey, current, oldest uint32, keyring []byte) {
 	byNumber := make(map[uint32]*DataKey, len(keys))
 	for i := range keys {
@@ -40,7 +41,7 @@ func (k *Keys) Set(keys []DataKey, current, oldest uint32, keyring []byte) {
 	k.keys, k.current, k.oldest, k.keyring = byNumber, current, oldest, keyring
 }
 
-// Current returns the number of the data key for new files, 0 if they are plaintext.
+// Current returns the number of the data key for new files, or 0 if new files are plaintext.
 func (k *Keys) Current() uint32 {
 	if k == nil {
 		return 0
@@ -50,7 +51,7 @@ func (k *Keys) Current() uint32 {
 	return k.current
 }
 
-// Keyring returns the text of the keyring that new files of FS get, nil if they are plaintext.
+// Keyring returns the keyring text that FS stores in new files, or nil if new files are plaintext.
 func (k *Keys) Keyring() []byte {
 	if key, keyring := k.forNewFile(); key != nil {
 		return keyring
@@ -78,7 +79,7 @@ func (k *Keys) Outdated(number uint32) bool {
 	return number < k.oldest || number == 0
 }
 
-// forNewFile returns the key for a new file, nil for plaintext, and the text of the keyring.
+// forNewFile returns the key for a new file, which is nil for plaintext, and the text of the keyring.
 func (k *Keys) forNewFile() (*DataKey, []byte) {
 	if k == nil {
 		return nil, nil

@@ -14,13 +14,13 @@ import (
 type reader struct {
 	vfs.File
 	key   *FileKey
-	begin int64 // of the first piece
-	size  int64 // of the plaintext
+	begin int64 // offset of the first piece
+	size  int64 // length of the plaintext
 
 	// last caches the most recent partially read piece for the next read.
 	last struct {
 		sync.Mutex
-		piece int64 // -1: none
+		piece int64 // -1 if no piece is cached
 		text  []byte
 	}
 }
@@ -82,7 +82,7 @@ func (r *reader) ReadAt(b []byte, off int64) (n int, err error) {
 	return n, nil
 }
 
-// part copies plaintext into b, starting at offset from within the piece.
+// part copies plaintext into b, starting at the given offset within the piece.
 func (r *reader) part(b []byte, piece int64, from int, length int64) (n int, err error) {
 	r.last.Lock()
 	defer r.last.Unlock()
@@ -96,7 +96,7 @@ func (r *reader) part(b []byte, piece int64, from int, length int64) (n int, err
 	return copy(b, r.last.text[from:]), nil
 }
 
-// decrypt reads a piece whose plaintext has length bytes and appends that to dst.
+// decrypt reads a piece whose plaintext has the given length, and appends the plaintext to dst.
 func (r *reader) decrypt(dst []byte, piece, length int64) ([]byte, error) {
 	b, err := r.checked(piece, length)
 	if err != nil {

@@ -13,11 +13,11 @@ type writer struct {
 	vfs.File
 	key *FileKey
 
-	text  []byte // of the current piece
-	piece int64  // its number
-	out   []byte // encrypted and not written yet
-	off   int64  // of out in the file
-	begin int64  // of the first piece
+	text  []byte // plaintext of the current piece
+	piece int64  // number of the current piece
+	out   []byte // encrypted data that has not been written yet
+	off   int64  // file offset of the out buffer
+	begin int64  // file offset of the first piece
 	done  bool
 }
 
@@ -38,7 +38,7 @@ func newWriter(f vfs.File, key *DataKey, keyring []byte) (*writer, error) {
 // length returns how much was written.
 func (w *writer) length() int64 { return w.piece*pieceBytes + int64(len(w.text)) }
 
-// WriteAt implements vfs.File. off must be the end.
+// WriteAt implements vfs.File. The offset must equal the number of bytes written so far.
 func (w *writer) WriteAt(b []byte, off int64) (int, error) {
 	if off != w.length() || w.done {
 		return 0, vfs.PathError(
@@ -120,7 +120,7 @@ func (w *writer) Preallocate(size int64) error {
 	return w.File.Preallocate(w.begin + encryptedBytes(size))
 }
 
-// Truncate implements vfs.File. size must be the end.
+// Truncate implements vfs.File. The size must equal the number of bytes written so far.
 func (w *writer) Truncate(size int64) error {
 	if size != w.length() {
 		return vfs.PathError(
@@ -156,7 +156,7 @@ func (w *writer) AwaitWriteback(off, n int64) error {
 	return vfs.AwaitWriteback(w.File, from, w.at(off+n)-from)
 }
 
-// at returns the offset in the file of the piece that has the plaintext's byte off.
+// at returns the file offset of the piece that contains the given plaintext offset.
 func (w *writer) at(off int64) int64 {
 	return min(w.off, w.begin+off/pieceBytes*(pieceBytes+pieceOverhead))
 }

@@ -2,16 +2,16 @@ package etcddb
 
 import "io"
 
-// aheadBytes is the size of one read if pages are read in order, as they usually are: one
-// system call for some 60 pages.
+// aheadBytes is the size of each read when pages are read in order, as they usually are. A single
+// system call then reads about 60 pages.
 const aheadBytes = 256 << 10
 
 // aheadReader reads ahead. Only one goroutine may use it.
 type aheadReader struct {
 	f   io.ReaderAt
-	buf []byte // the last read
-	off int64  // of buf[0]
-	end int64  // of the last request
+	buf []byte // data from the last read of f
+	off int64  // file offset of buf[0]
+	end int64  // end offset of the last request
 }
 
 func (a *aheadReader) ReadAt(b []byte, off int64) (int, error) {

@@ -14,8 +14,8 @@ import (
 	"keelson/internal/base"
 )
 
-// bucket is a bucket to write. each calls put for every entry, with ascending keys, until put
-// returns an error. put keeps nothing.
+// bucket is a bucket to be written. Its each function calls the put callback for every entry, in ascending
+// key order, until the callback returns an error. The callback does not retain its arguments.
 type bucket struct {
 	name string
 	each func(put func(key, value []byte) error) error
@@ -54,7 +54,7 @@ func (c *Content) buckets() ([]bucket, error) {
 	return all, nil
 }
 
-// eachOf yields pairs in key order. Of equal keys the last one is used.
+// eachOf yields pairs in key order. If several pairs have the same key, the last pair is used.
 func eachOf(pairs []pair) func(func(key, value []byte) error) error {
 	slices.SortStableFunc(pairs, func(a, b pair) int { return bytes.Compare(a.key, b.key) })
 	return func(put func(key, value []byte) error) error {

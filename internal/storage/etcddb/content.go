@@ -19,7 +19,7 @@ type Content struct {
 	ScheduledRev   int64
 	StorageVersion string
 	ClusterVersion string // empty if not decided yet
-	Downgrade      []byte // JSON; nil if there never was one
+	Downgrade      []byte // JSON; nil if there has never been a downgrade
 
 	Members []Member
 	Removed []base.MemberID
@@ -27,8 +27,8 @@ type Content struct {
 	Alarms  []Alarm
 	Auth    []AuthEntry
 	// Records calls yield for every record in revision order until yield returns false. The
-	// bytes are valid until then. Each call must yield the same records: one plans the file,
-	// and the next one writes it.
+	// bytes are valid until yield returns. Every call must yield the same records, because one call
+	// plans the file and the next call writes it.
 	Records func(yield func(rev base.Revision, tombstone bool, payload []byte) bool) error
 }
 

@@ -16,13 +16,13 @@ type KVHasher struct {
 	compacted int64
 	seed      maphash.Seed
 	old       []oldRecord
-	changed   map[uint64]bool // keys with a record after the compaction; true: exists
+	changed   map[uint64]bool // keys with a record after the compaction; the value is true if the key exists
 	all, late uint32          // checksum of all records, and of those after the compaction
 	lateBytes int64
 	key       []byte
 }
 
-// oldRecord is the record of a key up to the compaction.
+// oldRecord describes a key's record at or below the compaction revision.
 type oldRecord struct {
 	key   uint64 // hash
 	sum   uint32
@@ -31,7 +31,8 @@ type oldRecord struct {
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// NewKVHasher returns a hasher for a store that was compacted at a revision, negative for never.
+// NewKVHasher returns a hasher for a store that was compacted at the given revision. A negative revision means
+// that the store was never compacted.
 func NewKVHasher(compacted int64) *KVHasher {
 	return &KVHasher{
 		compacted: compacted,
@@ -49,7 +50,7 @@ func (h *KVHasher) Add(rev base.Revision, tombstone bool, payload []byte) {
 	h.key = base.AppendRevision(h.key[:0], rev, tombstone)
 	h.all = crc32.Update(crc32.Update(h.all, castagnoli, h.key), castagnoli, payload)
 	var kv wire.KeyValueView
-	_ = kv.UnmarshalWire(payload) // reading the records finds malformed ones
+	_ = kv.UnmarshalWire(payload) // malformed records are detected when they are read
 	if rev.Main > h.compacted {
 		h.late = crc32.Update(crc32.Update(h.late, castagnoli, h.key), castagnoli, payload)
 		h.lateBytes += int64(len(h.key) + len(payload))
@@ -91,7 +92,7 @@ func joinSums(a, b uint32, bytes int64) uint32 {
 	return a ^ b
 }
 
-// powers has x^(2^i).
+// powers[i] is x^(2^i) modulo the polynomial.
 var powers = func() (p [67]uint32) {
 	p[0] = 1 << 30
 	for i := 1; i < len(p); i++ {

@@ -21,7 +21,7 @@ type change struct {
 	payload   []byte
 }
 
-// randomStore returns the records of a store of which a compaction has left what it must.
+// randomStore returns the records of a random store, as they would be after a compaction.
 func randomStore(t *testing.T, r *rand.Rand, n int) (all []change, compacted int64) {
 	compacted = r.Int64N(int64(n)+3) - 1
 	exists := map[string]bool{}
@@ -74,8 +74,8 @@ func etcdHash(all []change, compacted int64) uint32 {
 	return sum.Sum32()
 }
 
-// TestTapAndHash checks that the tap finds the records of a file while it is written, and the hash in
-// one pass is etcd's. Some stores are so small that their bucket is inside the root page.
+// TestTapAndHash checks that RecordTap finds the records of a file while it is written, and that the one-pass
+// hash equals etcd's. Some stores are so small that their bucket is inside the root page.
 func TestTapAndHash(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {

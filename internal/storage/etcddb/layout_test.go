@@ -18,7 +18,7 @@ import (
 // These tests compare the layout with bbolt: for all sizes its checker finds no error, and
 // bbolt and Read return what was written.
 
-// shaped returns a content whose sizes depend on the seed, and a list of all of it.
+// shaped returns a Content whose sizes depend on the seed, and a listing of everything in it.
 func shaped(seed uint64, records, entries int, maxValue int) (*Content, []string) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	bytesOf := func(limit int) []byte {

@@ -15,9 +15,9 @@ import (
 // ErrBusy means that another process has the database open for writing.
 var ErrBusy = errors.New("a running etcd has it open")
 
-// Lock prevents etcd from opening a database until it is closed. It takes a shared lock with
-// bbolt, and waits for it for at most timeout; 0 is no limit. It writes nothing. name is a path
-// of the operating system.
+// Lock prevents etcd from opening a database until the returned Closer is closed. It takes a shared lock
+// using bbolt, and waits at most timeout for the lock; a timeout of 0 means no limit. Lock writes nothing.
+// The name is a path in the operating system's file system.
 func Lock(name string, timeout time.Duration) (io.Closer, error) {
 	db, err := bolt.Open(name, 0o600, &bolt.Options{ReadOnly: true, Timeout: timeout})
 	if errors.Is(err, bolterrors.ErrTimeout) {

@@ -12,7 +12,7 @@ import (
 // pageWriter assigns page IDs in order and writes the pages.
 type pageWriter struct {
 	ctx  context.Context
-	w    io.Writer // nil: nothing is written
+	w    io.Writer // if nil, nothing is written
 	next uint64    // the next page
 	zero [pageBytes]byte
 }
@@ -47,11 +47,11 @@ func (p *pageWriter) write(pages uint64, head, data []byte) error {
 type leafPage struct {
 	keep  bool // store the entries, not only their size
 	count int
-	size  int64  // of keys and values
-	first []byte // key
-	last  []byte // key
+	size  int64  // total size of the keys and values
+	first []byte // first key
+	last  []byte // last key
 
-	head []byte // page header and entry headers; seal completes the offsets
+	head []byte // page header and entry headers; the seal method completes the offsets
 	data []byte
 }
 
@@ -119,7 +119,7 @@ func (l *leafPage) each(yield func(flags uint32, key, value []byte) error) error
 	return nil
 }
 
-// seal completes the page header and the offsets. The page is head followed by data.
+// seal completes the page header and the offsets. The page is the concatenation of the two results.
 func (l *leafPage) seal(id, pages uint64) (head, data []byte) {
 	if l.count == 0 {
 		l.head = make([]byte, pageHeaderBytes)
@@ -203,15 +203,15 @@ type child struct {
 
 func (c *child) bytes() int64 { return branchEntryBytes + int64(len(c.key)) }
 
-// branchLevel has the children of the open branch page of a level, and up to two more: bbolt
-// needs at least two children in every page, so a written page must leave two for the next one.
+// branchLevel holds the children of a level's open branch page, plus up to two more. bbolt needs at least
+// two children in every page, so writing a page must leave two children for the next page.
 type branchLevel struct {
 	children []child
 	added    int64
 }
 
-// fits returns how many children a page takes. It is at least two, for which the page may need
-// overflow pages.
+// fits returns the number of children that fit in a page. A page always takes two children, even if it
+// then needs overflow pages.
 func (l *branchLevel) fits() int {
 	size := int64(pageHeaderBytes)
 	for i := range l.children {

@@ -19,8 +19,8 @@ import (
 
 // File is an open database file.
 type File struct {
-	// Content has everything but the records in memory. Its Records reads the file from the
-	// start on each call; the bytes are valid until yield returns.
+	// Content holds everything except the records in memory. Its Records function reads the file from
+	// the start on each call; the bytes are valid until yield returns.
 	Content
 	f vfs.File
 }
@@ -32,7 +32,7 @@ func (r *File) Close() error { return r.f.Close() }
 const maxSmallBytes = 1 << 30
 
 // Read opens the database file of an etcd member, or one written by Plan. A digest at its end
-// is ignored. A damaged file is an error that wraps ErrFormat, from Read or from Records.
+// is ignored. If the file is damaged, either Read or Records returns an error that wraps ErrFormat.
 func Read(fsys vfs.FS, name string) (*File, error) {
 	f, err := fsys.Open(name)
 	if err != nil {

@@ -7,9 +7,9 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// Scan yields every entry of every bucket, buckets and keys ascending. start is called before
-// the entries of each bucket, also of an empty one. The bytes are valid until the call returns.
-// An error from start or entry ends the scan.
+// Scan yields every entry of every bucket, with buckets and keys in ascending order. The start callback is
+// called before the entries of each bucket, even if the bucket is empty. The bytes are valid until the
+// callback returns. An error from either callback ends the scan.
 //
 // It returns the size of the database: all used and free pages, without the digest of a
 // snapshot file and without space that etcd has preallocated. Like Read it checks everything:

@@ -66,8 +66,8 @@ type boltFile struct {
 func openBolt(f vfs.File, size int64) (*boltFile, error) {
 	b := &boltFile{f: f}
 	newest, found := uint64(0), false
-	// The position of the second meta page is the page size, which only the first one has. If
-	// that is damaged, the usual sizes are tried.
+	// The offset of the second meta page is the page size, which is recorded in the first meta page. If
+	// the first page is damaged, the usual page sizes are tried.
 	at := []int64{0}
 	for i := 0; i < len(at) && i < 16; i++ {
 		m, err := readMeta(f, at[i], size)
@@ -203,8 +203,8 @@ type page struct {
 	count  int
 	head   []byte // the headers of the entries
 	data   []byte // the loaded part, from the page header on
-	size   int64  // with the overflow
-	off    int64  // in the file
+	size   int64  // size of the page, including its overflow pages
+	off    int64  // offset of the page in the file
 	f      io.ReaderAt
 }
 

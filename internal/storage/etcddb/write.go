@@ -60,9 +60,9 @@ func NewPlan(ctx context.Context, c *Content) (*Plan, error) {
 // Bytes returns the length of the file.
 func (p *Plan) Bytes() int64 { return int64(p.pages) * pageBytes }
 
-// Write reads the content again and writes the file, with writes of any length: w should be
-// buffered. Memory is bounded by a constant and the largest record. After an error, or if ctx
-// is canceled, a part of the file is written.
+// Write reads the content again and writes the file to w. The writes may be of any length, so w should be
+// buffered. Memory use is bounded by a constant plus the largest record. If an error occurs or ctx is
+// canceled, the file is only partly written.
 func (p *Plan) Write(ctx context.Context, w io.Writer) error {
 	if err := p.write(ctx, w); err != nil {
 		return fmt.Errorf("write database file: %w", err)

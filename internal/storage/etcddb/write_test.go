@@ -15,7 +15,7 @@ import (
 	"keelson/internal/base"
 )
 
-// records returns n records of size bytes, every fifth a tombstone.
+// records returns n records of the given size. Every fifth record is a tombstone.
 func records(n, size int) func(func(base.Revision, bool, []byte) bool) error {
 	return func(yield func(base.Revision, bool, []byte) bool) error {
 		payload := make([]byte, size) // reused, as Content.Records allows
@@ -262,7 +262,7 @@ func TestWriteFails(t *testing.T) {
 	}
 }
 
-// fullAfter fails after this many writes.
+// fullAfter is a writer that fails after the given number of writes.
 type fullAfter struct{ left int }
 
 func (f *fullAfter) Write(b []byte) (int, error) {

@@ -12,7 +12,7 @@ import (
 )
 
 // TestAllocations checks that appending and reading allocate nothing but the buffers of records.
-// Decrypting needs one for each batch of GetAll, and one for a whole list.
+// Decryption needs one buffer for each GetAll batch, and one buffer for a whole list.
 func TestAllocations(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { testAllocations(t, nil, 0, 0) })
 	t.Run("encrypted", func(t *testing.T) { testAllocations(t, keysOf(1, 1), 1, 16) })

@@ -16,12 +16,12 @@ import (
 type appender struct {
 	file *segFile
 	tab  table
-	// tail holds the records from file offset tailOff on. A full one is replaced,
-	// not reused: views and watch events may alias it.
+	// tail holds the records starting at file offset tailOff. A full buffer is replaced rather
+	// than reused, because views and watch events may alias it.
 	tail    []byte
 	tailOff int64
 	limit   int64         // preallocated length of the file
-	last    base.Revision // of the log, not only of this segment
+	last    base.Revision // the last revision in the whole log, not only in this segment
 
 	// gap is the number of bytes that encryption adds to each record in the file. The tail leaves
 	// that many bytes unused before each record, so that its offsets match the file's.
@@ -67,7 +67,7 @@ func (a *appender) info(sealed bool) SegmentInfo {
 }
 
 // Append adds a record. m.Rev must be higher than all previous revisions. Append
-// retains neither m nor kv. stored is the log's own heap copy of kv, which never
+// retains neither m nor kv. It returns the log's own heap copy of kv, which never
 // changes and stays valid while it is referenced. The record is visible to views
 // published later, and durable after SyncTo.
 //
@@ -117,11 +117,11 @@ func (l *Log) Append(m *Meta, kv []byte) (stored []byte, err error) {
 	return tail[at:len(tail):len(tail)], nil
 }
 
-// Expect announces n records of about the same size. The table of each segment then grows once for
-// them. Applier only.
+// Expect announces that n records of about the same size will follow, so that each segment's position table
+// only has to grow once for them. Only the applier may call Expect.
 func (l *Log) Expect(n int) { l.app.expected = n }
 
-// ensureSpace makes sure that a record of bound bytes fits into the active segment. A
+// ensureSpace makes sure that a record of the given maximum size fits into the active segment. A
 // record larger than a segment gets a larger segment for itself.
 func (l *Log) ensureSpace(bound int64) error {
 	if len(l.app.tab.pos) > 0 {
@@ -149,7 +149,7 @@ func (l *Log) ensureSpace(bound int64) error {
 	return nil
 }
 
-// newTail writes out the tail buffer and starts a new one that can hold need bytes.
+// newTail writes out the tail buffer and starts a new buffer that can hold the given number of bytes.
 func (l *Log) newTail(need int64) error {
 	a := &l.app
 	if err := l.flush(); err != nil {

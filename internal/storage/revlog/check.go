@@ -13,7 +13,7 @@ type recordReader struct {
 	src    *source
 	chunk  chunkReader
 	memory []byte // the current record, decrypted
-	// limiter is called before each read of the file with its number of bytes.
+	// limiter is called before each read of the file, with the number of bytes to be read.
 	limiter func(bytes int)
 	yielder clock.Yielder
 }
@@ -40,7 +40,7 @@ func (c *recordReader) read(i int, r *Record) (raw []byte, err error) {
 	return raw, s.checked(i, r, err)
 }
 
-// whole is like read, but fetches a damaged record through Options.Repair.
+// whole is like the read method, but fetches a damaged record through Options.Repair.
 func (c *recordReader) whole(i int, r *Record) (raw []byte, err error) {
 	if raw, err = c.read(i, r); err == nil {
 		return raw, nil

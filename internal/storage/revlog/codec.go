@@ -89,7 +89,7 @@ func readMeta(c *decode.Cursor, m *Meta, from int64) (flags byte, keyLen uint64)
 }
 
 // ValidRevision reports whether a record may have the revision. Position tables
-// store Sub in 32 bits. Append panics for invalid ones.
+// store Sub in 32 bits. Append panics on an invalid revision.
 func ValidRevision(r base.Revision) bool {
 	return r.Main > 0 && r.Sub >= 0 && r.Sub <= math.MaxUint32
 }

@@ -139,8 +139,8 @@ func FuzzRecord(f *testing.F) {
 	})
 }
 
-// FuzzSidecar does the same with the sidecar decoder. What it accepts must be a usable
-// table.
+// FuzzSidecar is like FuzzRecord for the sidecar decoder. Any input that the decoder accepts must
+// yield a usable table.
 func FuzzSidecar(f *testing.F) {
 	side := newSidecarBuilder(3, nil)
 	for i := range int64(5) {

@@ -35,7 +35,7 @@ type crashStory struct {
 	dead      map[base.Revision]bool
 	opens     int
 	newestKey uint32
-	// busy: a checkpoint or a rewrite is in progress.
+	// busy is set while a checkpoint or a rewrite is in progress.
 	checkpointing, reclaiming bool
 }
 
@@ -95,7 +95,7 @@ func (s *crashStory) rekey() {
 	setKeys(s.opts.Keys, 1, 1+s.rng.Uint32N(s.newestKey), numbers...)
 }
 
-// meanwhile does what may happen while another goroutine works.
+// meanwhile performs operations that may happen while another goroutine is working.
 func (s *crashStory) meanwhile() {
 	for range s.rng.IntN(3) {
 		s.step()
@@ -122,8 +122,8 @@ func (s *crashStory) reclaim() {
 	}
 }
 
-// checkpoint takes a checkpoint in the order of the server. Neither the applier nor the
-// reclaimer waits for the disk.
+// checkpoint takes a checkpoint, performing the steps in the same order as the server. Neither the
+// applier nor the reclaimer waits for the disk.
 func (s *crashStory) checkpoint() {
 	if s.checkpointing {
 		return
@@ -305,7 +305,7 @@ func (s *crashStory) reopen() {
 		s.last[string(s.all[rev].meta.Key)] = rev
 		s.dead[rev] = !slices.Contains(c.live, rev)
 	}
-	// New records get unused revisions, as all has one version of each.
+	// New records get unused revisions, because the model stores only one record per revision.
 	s.main += 1000
 	man, err := ParseManifest(c.coded)
 	if err != nil {
@@ -316,9 +316,8 @@ func (s *crashStory) reopen() {
 	}
 }
 
-// FuzzCrashAtEveryWrite is one crashStory per seed. A failure prints the seed;
-// add it below to replay it. In half of them the log is converted between plaintext and several
-// data keys.
+// FuzzCrashAtEveryWrite runs one crashStory per seed. A failure prints the seed; add it below to
+// replay it. In half of the runs, the log is converted between plaintext and several data keys.
 func FuzzCrashAtEveryWrite(f *testing.F) {
 	for seed := range uint64(4) {
 		if testing.Short() && seed != 1 {

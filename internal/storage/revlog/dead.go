@@ -20,7 +20,7 @@ func (m *marks) has(i int) bool {
 	return i/64 < len(m.words) && m.words[i/64]&(1<<(i%64)) != 0
 }
 
-// since yields the records that are marked in m but not in the earlier state old.
+// since yields the records that are marked in m but not in the given earlier state.
 func (m *marks) since(old *marks, yield func(i int)) {
 	for w, word := range m.words {
 		if w < len(old.words) {
@@ -91,7 +91,7 @@ func setBits(words []uint64, from, to int) {
 
 // MarkDead marks the record of rev as dead: the index no longer references it.
 // Views can still read it until Reclaim has removed it. The next Capture includes
-// the mark. A revision that the log does not have is ignored. Applier only.
+// the mark. A revision that the log does not have is ignored. Only the applier may call MarkDead.
 func (l *Log) MarkDead(rev base.Revision) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -112,9 +112,9 @@ func markIn(src *source, d *deadSet, rev base.Revision) {
 	}
 }
 
-// deadLocked returns the marks of the segments of v, the active one last. The
-// applier calls it right after Publish, so nothing was marked in between. Reclaim
-// may have replaced a segment of v meanwhile; it has then copied the marks.
+// deadLocked returns the marks of v's segments, with the active segment last. The applier calls it right
+// after Publish, so nothing was marked in between. If Reclaim has replaced a segment of v in the
+// meantime, Reclaim has also copied the marks.
 func (l *Log) deadLocked(v *View) []marks {
 	all := make([]marks, 0, len(v.set.sealed)+1)
 	for _, g := range v.set.sealed {
@@ -123,8 +123,8 @@ func (l *Log) deadLocked(v *View) []marks {
 	return append(all, l.mu.activeDead.snapshot())
 }
 
-// Live returns a function that reports whether the log now has a record of rev that is not dead. It
-// reads no files, and any goroutine may call it. Live is for the applier only.
+// Live returns a function that reports whether the log held a live record for rev when Live was called. The
+// function reads no files, and any goroutine may call it. Only the applier may call Live itself.
 func (l *Log) Live() func(rev base.Revision) bool {
 	v := l.Publish()
 	defer v.Release() // the position tables are on the heap
@@ -144,9 +144,9 @@ func (l *Log) Live() func(rev base.Revision) bool {
 	}
 }
 
-// leadingLive counts the live records at the start of each main revision, up to 255. leading[i] is
-// for revision last-i. A lookup there is one cache miss, and several in the position tables. Old
-// revisions are left out, so that it takes at most four bytes for each record.
+// leadingLive counts the live records at the start of each main revision, up to 255. leading[i] is the count
+// for revision last-i. A lookup in that slice costs one cache miss, whereas a lookup in the position tables
+// costs several. Old revisions are left out, so that the slice takes at most four bytes per record.
 func leadingLive(sources []*source, dead []marks) (last int64, leading []uint8) {
 	var records int64
 	for _, src := range sources {

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestLive has long transactions, gaps, and records that are dead or reclaimed.
+// TestLive covers long transactions, gaps, and records that are dead or reclaimed.
 func TestLive(t *testing.T) {
 	l, err := Create(Options{FS: memfs.NewMem(), Dir: "d", Inline: true})
 	must(t, err)

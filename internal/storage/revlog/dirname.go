@@ -23,7 +23,7 @@ const (
 )
 
 // ReceivedDirName returns the directory name for a log received with the state at
-// an applied index. attempt distinguishes several logs of one index.
+// an applied index. The attempt number distinguishes several logs received for the same index.
 func ReceivedDirName(index uint64, attempt int) string {
 	name := fmt.Sprintf("%s%016x", receivedPrefix, index)
 	if attempt > 0 {
@@ -55,7 +55,7 @@ func manifestDir(dir string) string {
 // Manifest.Dir, and therefore 0 for a log that the member created itself.
 func (l *Log) Origin() uint32 { return crc32.Checksum([]byte(manifestDir(l.opts.Dir)), crcTable) }
 
-// DirName returns the name of the log's directory inside the member's.
+// DirName returns the name of the log's directory within the member's directory.
 func (m Manifest) DirName() string {
 	if m.Dir == "" {
 		return DefaultDirName
@@ -63,9 +63,9 @@ func (m Manifest) DirName() string {
 	return m.Dir
 }
 
-// RemoveOthers deletes the logs in a member's directory whose names are not in keep:
-// incomplete received ones, and replaced ones. None of them may be open. It returns
-// the names of those it deleted.
+// RemoveOthers deletes all logs in a member's directory except those listed in the keep argument. This
+// removes incompletely received logs and replaced logs, none of which may be open. It returns the names of
+// the deleted logs.
 func RemoveOthers(fs vfs.FS, memberDir string, keep ...string) (removed []string, err error) {
 	names, err := fs.List(memberDir)
 	if err != nil {

@@ -28,7 +28,7 @@ func TestUnusualRecords(t *testing.T) {
 			{Meta{Rev: base.Revision{Main: 4}, Key: []byte("big")}, big},
 			{Meta{Rev: base.Revision{Main: 5}, Key: big}, []byte("big key")},
 			{Meta{Rev: base.Revision{Main: 6}, Key: []byte("small"), Tombstone: true}, []byte("small")},
-			// Too far from the last one for its position table.
+			// This revision is too far from the previous revision to fit in the same position table.
 			{Meta{Rev: base.Revision{Main: 6 + 1<<32}, Key: []byte("far")}, []byte("far")},
 			{Meta{Rev: base.Revision{Main: math.MaxInt64}, Prev: base.Revision{Main: 6, Sub: 1}}, []byte("last")},
 		} {

@@ -11,16 +11,16 @@ import (
 //
 //	crc u32 | size u32 | payload length u32 | encrypted: nonce 12, record, tag 16
 //
-// crc is CRC-32C over everything after it, so damage is found without a key. size is the number
-// of bytes after size. The associated data is size and payload length.
+// The crc field is a CRC-32C of everything after it, so damage can be detected without a key. The size field
+// is the number of bytes that follow it. The associated data consists of the size and payload length fields.
 const (
 	encryptedHeadBytes = recordPrefixBytes + 4
 	// encryptedOverhead is the number of bytes that encryption adds to a record.
 	encryptedOverhead = encryptedHeadBytes + encryption.Overhead
 )
 
-// firstRecord returns the offset of the first record in a segment with this key, nil for
-// plaintext.
+// firstRecord returns the offset of the first record in a segment with the given key. A nil key means
+// that the segment is plaintext.
 func firstRecord(key *encryption.FileKey) int64 {
 	if key == nil {
 		return headerBytes
@@ -36,7 +36,8 @@ func overhead(key *encryption.FileKey) int64 {
 	return encryptedOverhead
 }
 
-// encryptRecord appends a record to dst in encrypted form. payload is the length of its payload.
+// encryptRecord appends a record to dst in encrypted form. The payload argument is the length of the
+// record's payload.
 func encryptRecord(dst []byte, key *encryption.FileKey, record []byte, payload int) []byte {
 	at := len(dst)
 	dst = binary.LittleEndian.AppendUint32(dst, 0)
@@ -58,7 +59,7 @@ func checkEncrypted(b []byte) error {
 	return nil
 }
 
-// decryptRecord decrypts the record in b and appends it to memory. The cipher detects any change to
+// decryptRecord decrypts the record in b and appends it to the given buffer. The cipher detects any change to
 // the bytes after the checksum, so the checksum is needed only to tell corruption from tampering.
 func decryptRecord(memory []byte, key *encryption.FileKey, b []byte) ([]byte, error) {
 	if len(b) < encryptedOverhead+minRecordBytes {
@@ -75,7 +76,7 @@ func decryptRecord(memory []byte, key *encryption.FileKey, b []byte) ([]byte, er
 }
 
 // openStored is like openRecord for a record b from a file with the given key. If b is encrypted, r
-// aliases memory, or a new buffer if memory is too small.
+// aliases the memory argument, or a new buffer if that is too small.
 func openStored(b []byte, key *encryption.FileKey, r *Record, memory []byte) error {
 	if key == nil {
 		return openRecord(b, r)

@@ -145,8 +145,8 @@ func TestOldSegmentsCount(t *testing.T) {
 	must(t, l.Close())
 }
 
-// TestKeyErrors checks that missing keys, wrong keys, damage and exchanged files have their own
-// errors. After an error of a key no file was changed.
+// TestKeyErrors checks that missing keys, wrong keys, damage and swapped files produce distinct
+// errors, and that no file is changed after a key error.
 func TestKeyErrors(t *testing.T) {
 	disk := memfs.NewMem()
 	opts := smallOptions(disk)
@@ -229,7 +229,7 @@ func TestKeyErrors(t *testing.T) {
 		}
 	}
 
-	// Damage is found without a key, and matters more.
+	// Damage is detected without a key, and takes precedence over the key error.
 	must(t, disk.Corrupt(two, 300, 1))
 	for what, keys := range map[string]*encryption.Keys{"no": nil, "wrong": other} {
 		if err := walk(disk, keys); !errors.As(err, &damage) || damage.File != two || encryption.IsKeyError(err) {
@@ -238,8 +238,8 @@ func TestKeyErrors(t *testing.T) {
 	}
 }
 
-// TestVerify checks that the segments are checked without manifest and key. Damage of the active one
-// may be an unfinished write.
+// TestVerify checks that the segments are verified without a manifest or a key. Damage in the active
+// segment may be an unfinished write.
 func TestVerify(t *testing.T) {
 	for _, keys := range []*encryption.Keys{nil, keysOf(1, 1)} {
 		disk := memfs.NewMem()
@@ -342,8 +342,8 @@ func TestRotateEmptySegment(t *testing.T) {
 	must(t, l.Close())
 }
 
-// FuzzEncryptedRecord feeds the decoder of encrypted records. Only what encryptRecord made opens,
-// and its head has the length of the payload.
+// FuzzEncryptedRecord fuzzes the decoder for encrypted records. Only the output of encryptRecord may decode
+// successfully, and its header must have the correct payload length.
 func FuzzEncryptedRecord(f *testing.F) {
 	key, _, err := keysOf(1, 1).NewFile(appendHeader(nil, 1, flagEncrypted))
 	must(f, err)

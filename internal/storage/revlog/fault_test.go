@@ -25,7 +25,7 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 	m := newModel(t, mustCreate(t, opts), 7)
 	disk.SetQuota(disk.UsedBytes()) // the first segment and the spares, no more
 
-	// The first segment fills up. Then a spare is used, and no new one can be created.
+	// The first segment fills up. Then a spare is used, and no new spare can be created.
 	for m.log.SpaceOK() == nil {
 		m.write(1, 300)
 	}
@@ -38,8 +38,8 @@ func TestFullDiskIsToldOneSegmentAhead(t *testing.T) {
 	for range 100 { // deletes and compactions still work
 		m.write(1, 100)
 	}
-	// A checkpoint frees space, so it must need none: not even for the sidecar of the
-	// full segment.
+	// A checkpoint frees space, so it must not need any space itself, not even for the sidecar of
+	// the full segment.
 	man := m.log.Capture()
 	if err := m.log.SyncTo(man); err != nil {
 		t.Fatalf("SyncTo on a full disk: %v", err)

@@ -29,8 +29,8 @@ type recordRef struct {
 	i   int
 }
 
-// GetAll appends the payloads of revs to dst, in that order. It is faster than one
-// Get for each. After an error dst has the payloads before the record that failed.
+// GetAll appends the payloads of revs to dst, in that order. It is faster than calling Get for each
+// revision. After an error, the result contains the payloads that precede the record that failed.
 func (v *View) GetAll(dst [][]byte, revs []base.Revision) ([][]byte, error) {
 	var (
 		refs   [aheadRecords]recordRef
@@ -66,7 +66,7 @@ func (v *View) GetAll(dst [][]byte, revs []base.Revision) ([][]byte, error) {
 	return dst, nil
 }
 
-// memoryFor returns memory for decrypting all records, in one piece.
+// memoryFor returns a single buffer that is large enough to decrypt all the given records.
 func memoryFor(refs []recordRef) []byte {
 	n := 0
 	for _, s := range refs {
@@ -77,7 +77,7 @@ func memoryFor(refs []recordRef) []byte {
 	return make([]byte, 0, n)
 }
 
-// mapped returns the mapping that contains the record, nil if it is in the tail or
+// mapped returns the mapping that contains the record, or nil if the record is in the tail or
 // the file is not mapped.
 func (s recordRef) mapped() []byte {
 	if s.src == nil || int64(s.src.tab.pos[s.i].offset) >= s.src.tailOff {
@@ -89,10 +89,9 @@ func (s recordRef) mapped() []byte {
 	return nil
 }
 
-// fetch starts reading all records from disk at once, unless the first one is in the
-// page cache. Without it, each page fault would wait for the disk in turn. Checking
-// only the first keeps the call cheap when everything is cached. It reports whether
-// the first one was cached.
+// fetch starts reading all the records from disk at once, unless the first record is in the page cache.
+// Otherwise each page fault would wait for the disk in turn. Checking only the first record keeps the
+// call cheap when everything is cached. fetch reports whether the first record was cached.
 func fetch(refs []recordRef) (cached bool) {
 	first := true
 	for _, s := range refs {
@@ -111,7 +110,7 @@ func fetch(refs []recordRef) (cached bool) {
 }
 
 // Prefetch reports whether the record of rev can be read without waiting for the disk. If not, it
-// starts that read. It takes a system call.
+// starts reading the record from disk. Prefetch makes a system call.
 func (v *View) Prefetch(rev base.Revision) (cached bool) {
 	src, i, ok := v.find(rev)
 	return !ok || fetch([]recordRef{{src, i}})

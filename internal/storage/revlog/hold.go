@@ -2,10 +2,10 @@ package revlog
 
 import "math"
 
-// holdsNothing is the initial Hold.
+// holdsNothing is the held revision before the first call to Hold.
 const holdsNothing = math.MaxInt64
 
-// Hold makes Reclaim keep dead records whose main revision is at least from, along with any that
+// Hold makes Reclaim keep dead records at or above the given main revision, along with any that
 // share a segment with them, until the next call. A Reclaim that is already running may still remove
 // records that were dead before the call.
 func (l *Log) Hold(from int64) {
@@ -14,7 +14,7 @@ func (l *Log) Hold(from int64) {
 	l.mu.held = from
 }
 
-// HeldBytes returns the size of the dead records that only Hold keeps.
+// HeldBytes returns the size of the dead records that are kept only because of Hold.
 func (l *Log) HeldBytes() (bytes int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,7 +43,7 @@ func KeyUses(fsys vfs.FS, dir string) (map[uint32]KeyUse, error) {
 	return uses, nil
 }
 
-// keyUse returns the data key of a segment file, 0 for plaintext, and its length.
+// keyUse returns a segment file's data key number, which is 0 for plaintext, and the file's length.
 func keyUse(fsys vfs.FS, name string, id uint64) (number uint32, bytes int64, err error) {
 	f, err := fsys.Open(name)
 	if err != nil {

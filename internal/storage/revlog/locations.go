@@ -15,10 +15,10 @@ import (
 //	PayloadReader  touches a few dozen records ahead -> checksum -> the caller copies
 //
 // So each record is loaded from memory once, and copied from the cache right after its
-// checksum was verified. The length is read before that: damage to it is found when the
-// record is read.
+// checksum was verified. The length is read before the checksum is verified, so a damaged length is
+// only detected when the record is read.
 
-// Location is the position of a record in one View. It is not valid in another one.
+// Location is the position of a record in a particular View. It is not valid in any other View.
 type Location struct {
 	segment uint32 // index in the sealed segments, or inActive
 	record  uint32
@@ -62,8 +62,8 @@ type Locator struct {
 func (v *View) Locator() Locator { return Locator{view: v} }
 
 // Find appends the locations of revs to Locations, in that order, and stores the
-// lengths of their payloads in sizes, which is as long as revs. After an error
-// Locations has those before the record that failed.
+// lengths of their payloads in sizes, which must be as long as revs. After an error,
+// Locations contains the locations that precede the record that failed.
 func (l *Locator) Find(revs []base.Revision, sizes []int) error {
 	var refs [aheadRecords]recordRef
 	for len(revs) > 0 {
@@ -96,8 +96,8 @@ func (l *Locator) Find(revs []base.Revision, sizes []int) error {
 // page cache, because each check is a system call that costs as much as copying a dozen records.
 type prefetch struct{ skip, skipped int }
 
-// maxSkipped is the maximum number of batches to skip after a cached one. A batch counts as one
-// more for every skippedBytes of its first record.
+// maxSkipped is the maximum number of batches to skip after a cached batch. A batch counts as one extra
+// batch for every skippedBytes in its first record.
 const (
 	maxSkipped   = 15
 	skippedBytes = 2 << 10
@@ -156,7 +156,7 @@ func payloadSizes(refs []recordRef, sizes []int) (n int, err error) {
 	return n, nil
 }
 
-// bytes returns a record that is mapped as a whole, otherwise nil.
+// bytes returns the record's bytes if the whole record is mapped, and nil otherwise.
 func (s recordRef) bytes() []byte {
 	from, to := s.src.extent(s.i)
 	if data := s.mapped(); to <= int64(len(data)) {
@@ -182,10 +182,10 @@ func (s recordRef) repaired(r *Record, cause error) error {
 type PayloadReader struct {
 	view      *View
 	locations []Location
-	next      int // index of the next one to read
-	touched   int // index of the first one that is not prefetched
+	next      int // index of the next location to read
+	touched   int // index of the first location that has not been prefetched
 	prefetch  prefetch
-	memory    []byte // for decrypting a record, used again for the next one
+	memory    []byte // decryption buffer, reused for each record
 }
 
 // maxBufferBytes is the size of the largest decryption buffer that a PayloadReader reuses.

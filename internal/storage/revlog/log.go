@@ -32,26 +32,26 @@ type Log struct {
 
 	mu struct {
 		sync.Mutex
-		set    *segmentSet // the current one; the log has one reference
-		nextID uint64      // of the next file
+		set    *segmentSet // the current set; the log holds one reference to it
+		nextID uint64      // ID of the next file
 		// activeDead marks the dead records of the active segment.
 		activeDead *deadSet
-		// captured is the view of the last Capture. It keeps the files of the
+		// captured is the view from the last Capture. It pins the files of the
 		// checkpoint that is being written.
 		captured *View
-		// onDisk has every segment file of the directory except the spares, nil for those that are not
-		// open.
+		// onDisk has an entry for every segment file in the directory except the spares. The value is nil
+		// if the file is not open.
 		onDisk   map[uint64]*segFile
-		retained map[uint64]bool // named by checkpoints on disk
-		idle     []*segFile      // in no set; removeUnused closes them
+		retained map[uint64]bool // IDs of the segments that checkpoints on disk refer to
+		idle     []*segFile      // files that are in no set; removeUnused closes them
 		closed   bool
 		retired  bool  // Retire was called
-		dropped  bool  // and the log has dropped its own references
-		removed  bool  // and the directory was deleted
+		dropped  bool  // the retired log has dropped its own references
+		removed  bool  // the retired log's directory was deleted
 		held     int64 // see Hold
 
 		spares     []*segFile // the next segments, preallocated
-		spareErr   error      // why there are not enough of them
+		spareErr   error      // why there are not enough spares
 		spareTried time.Time
 	}
 
@@ -144,8 +144,8 @@ func (l *Log) runHousekeeper() {
 	}
 }
 
-// housekeep does all pending background work. done means that a retired log is
-// deleted and no work will follow.
+// housekeep does all pending background work. It returns true if a retired log has been
+// deleted, so that no more work will follow.
 func (l *Log) housekeep() (done bool) {
 	if l.isRetired() {
 		return l.removeRetired()
@@ -178,7 +178,7 @@ func (l *Log) fail(err error) error {
 	return l.failure.Load().err
 }
 
-// failed returns the error that failed the log, nil if there is none.
+// failed returns the error that caused the log to fail, or nil if the log has not failed.
 func (l *Log) failed() error {
 	if f := l.failure.Load(); f != nil {
 		return f.err

@@ -70,7 +70,7 @@ func (m *model) write(n, maxValue int) {
 	}
 }
 
-// fill appends transactions until there are that many segments.
+// fill appends transactions until the log has the given number of segments.
 func (m *model) fill(segments, maxValue int) {
 	m.t.Helper()
 	for m.log.Stats().Segments < segments {
@@ -122,7 +122,7 @@ func (m *model) append(meta Meta, kv []byte) error {
 	return nil
 }
 
-// killOld marks every record that was superseded up to main revision at as dead.
+// killOld marks as dead every record that was superseded at or before the given main revision.
 func (m *model) killOld(at int64) []base.Revision {
 	var dead []base.Revision
 	for _, rev := range m.revs {
@@ -243,9 +243,9 @@ func onEachFS(t *testing.T, f func(t *testing.T, opts Options)) {
 	}
 }
 
-// keysOf returns data keys with the given numbers. The last one is for new files; 0 stands for
-// plaintext. Files under keys below oldest are outdated. Two members have other secrets under the
-// same numbers.
+// keysOf returns data keys with the given numbers. The last key is used for new files; 0 stands for
+// plaintext. Files whose key number is lower than the oldest argument are outdated. Different members have
+// different secrets for the same key numbers.
 func keysOf(oldest uint32, numbers ...uint32) *encryption.Keys {
 	k := new(encryption.Keys)
 	setKeys(k, 1, oldest, numbers...)

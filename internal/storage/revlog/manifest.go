@@ -15,9 +15,9 @@ type SegmentInfo struct {
 	Bytes   int64 // exact length, header included
 	Records int64
 	Sealed  bool
-	First   base.Revision // of the first and the last record; zero when empty
+	First   base.Revision // First and Last are the revisions of the first and last record; zero when empty
 	Last    base.Revision
-	// Dead is set in manifests only.
+	// Dead is only set in manifests.
 	Dead Dead
 }
 
@@ -35,7 +35,7 @@ type Manifest struct {
 // release, had no dead records.
 const (
 	manifestVersion    = 2
-	manifestVersionDir = 3 // the same, after the name of the directory
+	manifestVersionDir = 3 // like version 2, but preceded by the name of the directory
 )
 
 // AppendTo appends the encoding of m to dst. The encoding has no checksum, because the

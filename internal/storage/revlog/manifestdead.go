@@ -70,7 +70,7 @@ func (d Dead) changes() (n int) {
 
 // appendRuns appends the varints of formRuns. ok is false if dst reaches limit bytes.
 func (d Dead) appendRuns(dst []byte, limit int) ([]byte, bool) {
-	end := 0 // of the last dead run
+	end := 0 // end of the last dead run
 	for from, to := range d.wordRuns() {
 		if len(dst) >= limit {
 			return nil, false
@@ -138,7 +138,7 @@ func skipRuns(c *decode.Cursor, dead, records int64) bool {
 	return !c.Bad
 }
 
-// bitsOf reports whether b has exactly dead bits set, none after the last record.
+// bitsOf reports whether b has exactly one bit set per dead record, and no bits set beyond the last record.
 func bitsOf(b []byte, dead, records int64) bool {
 	n := 0
 	for _, x := range b {
@@ -148,8 +148,8 @@ func bitsOf(b []byte, dead, records int64) bool {
 	return int64(n) == dead && b[len(b)-1]>>(8-unused) == 0
 }
 
-// runs yields the dead records as ranges [from, to), ascending. records is the number
-// of records of the segment.
+// runs yields the dead records as ranges [from, to), in ascending order. The argument is the number
+// of records in the segment.
 func (d Dead) runs(records int) iter.Seq2[int, int] {
 	switch {
 	case d.count == int64(records):

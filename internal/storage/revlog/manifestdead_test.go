@@ -182,9 +182,9 @@ func TestCaptureIsOfItsMoment(t *testing.T) {
 	must(t, m.log.Close())
 }
 
-// BenchmarkCaptureMillion measures the cost of a checkpoint for the applier, with a
-// million records of which every second is dead: the capture, the marks after it that
-// copy the bitmap, and the encoding.
+// BenchmarkCaptureMillion measures what a checkpoint costs the applier when there are a million
+// records and every other record is dead. It covers the capture, the later marks that copy the
+// bitmap, and the encoding.
 func BenchmarkCaptureMillion(b *testing.B) {
 	const records = 1_000_000
 	l, _ := benchLog(b, nil, records, 64)

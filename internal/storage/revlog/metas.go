@@ -18,10 +18,10 @@ const (
 	keySlabBytes = 256 << 10
 )
 
-// Metas yields the Meta of every live record with a revision higher than after, in
-// revision order. It reads several sidecars in parallel, and skips segments that end
-// before after. A batch is valid until yield returns; its keys stay valid. An error
-// from yield ends the call and is returned. Applier only.
+// Metas yields the Meta of every live record above the given revision, in revision order. It reads
+// several sidecars in parallel, and skips segments that end before that revision. A batch is valid until
+// yield returns, but its keys stay valid. If yield returns an error, Metas stops and returns that error.
+// Only the applier may call Metas.
 func (l *Log) Metas(after base.Revision, yield func(batch []Meta) error) error {
 	v := l.Publish()
 	defer v.Release()
@@ -52,7 +52,7 @@ func (l *Log) Metas(after base.Revision, yield func(batch []Meta) error) error {
 	return nil
 }
 
-// metaReader is one call of Metas.
+// metaReader holds the state of a single call to Metas.
 type metaReader struct {
 	log     *Log
 	active  SegmentInfo
@@ -67,8 +67,8 @@ type metaItem struct {
 	err   error
 }
 
-// start reads the segments of v, each into its own channel. They are started in
-// order, so the one being consumed is always being read.
+// start reads the segments of v, each into its own channel. The readers are started in
+// order, so the segment that is being consumed always has a running reader.
 func (r *metaReader) start(v *View, dead []marks) []chan metaItem {
 	sources := v.sources()
 	feeds := make([]chan metaItem, len(sources))
@@ -180,7 +180,7 @@ func (r *metaReader) fromSegment(src *source, dead *marks, feed chan<- metaItem)
 	return nil
 }
 
-// batch returns an empty batch, either a recycled one or a new one for up to want Metas.
+// batch returns an empty batch. It reuses a recycled batch, or allocates room for up to the given number of Metas.
 func (r *metaReader) batch(want int64) []Meta {
 	select {
 	case b := <-r.free:

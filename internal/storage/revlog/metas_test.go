@@ -24,8 +24,8 @@ func (m *model) metasAfter(after base.Revision) (revs []base.Revision) {
 	return revs
 }
 
-// TestMetasAfter runs Metas from any revision, in a segment with a sidecar, in one
-// without, and in the active one.
+// TestMetasAfter runs Metas from revisions in a segment with a sidecar, in a segment without a
+// sidecar, and in the active segment.
 func TestMetasAfter(t *testing.T) {
 	disk := memfs.NewMem()
 	opts := smallOptions(disk)

@@ -21,23 +21,24 @@ import (
 // Only one goroutine may use a MetaWalk.
 type MetaWalk struct {
 	log      *Log
-	next, to base.Revision // the rest of the range: from next up to but not including to
+	next, to base.Revision // the remaining range is [next, to)
 
-	side     *sidecar // of the current segment; nil between segments
+	side     *sidecar // the current segment's sidecar; nil between segments
 	sideLast base.Revision
-	ahead    chan *sidecar // receives the sidecar being read, nil if it is unusable; nil if none is being read
-	aheadOf  uint64        // the segment of ahead
-	plain    uint64        // the last segment without a usable sidecar
+	// ahead is non-nil while a sidecar is being read. It receives the sidecar, or nil if that is unusable.
+	ahead   chan *sidecar
+	aheadOf uint64 // ID of the segment whose sidecar is being read
+	plain   uint64 // the last segment without a usable sidecar
 }
 
-// WalkMetas starts a walk over the revisions from from up to but not including to.
+// WalkMetas starts a walk over the revisions in the range [from, to).
 func (l *Log) WalkMetas(from, to base.Revision) *MetaWalk {
 	return &MetaWalk{log: l, next: from, to: to}
 }
 
 // Slice continues the walk on v, which must not be older than the views of earlier
-// calls. It stops when yield returns false, when a sidecar is still being read, or at
-// the end; then done is true. The Meta and its key are valid until yield returns.
+// calls. It stops when yield returns false, when a sidecar is still being read, or at the end of
+// the range, in which case done is true. The Meta and its key are valid until yield returns.
 func (w *MetaWalk) Slice(v *View, yield func(m *Meta) bool) (done bool, err error) {
 	for {
 		if w.side != nil {
@@ -75,8 +76,8 @@ func (w *MetaWalk) passed(r base.Revision) {
 	}
 }
 
-// visitSidecar visits the rest of a sidecar. more reports whether the walk continues
-// after it.
+// visitSidecar visits the remaining entries of the current sidecar, and reports whether the walk
+// should continue afterward.
 func (w *MetaWalk) visitSidecar(yield func(m *Meta) bool) (more bool) {
 	var m Meta
 	for w.side.left > 0 {
@@ -102,8 +103,8 @@ func (w *MetaWalk) visitSidecar(yield func(m *Meta) bool) (more bool) {
 	return true
 }
 
-// visitRecords visits the records of a segment from next on. done is false if yield
-// ended it.
+// visitRecords visits the records of a segment, starting at w.next. It returns false if yield
+// stopped the visit.
 func (w *MetaWalk) visitRecords(src *source, yield func(m *Meta) bool) (done bool, err error) {
 	return src.scan(src.tab.lowerBound(w.next), w.to, func(r Record) bool {
 		w.passed(r.Rev)

@@ -8,7 +8,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// walkMetas walks in slices of a few until it is done, and checks each Meta.
+// walkMetas completes a walk in slices of a few records each, and checks each Meta.
 func (m *model) walkMetas(w *MetaWalk, slice int) (revs []base.Revision) {
 	m.t.Helper()
 	for {

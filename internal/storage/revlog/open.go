@@ -55,7 +55,7 @@ func Open(opts Options, m Manifest) (*Log, error) {
 	l.run()
 	if err := l.leaveOutdated(); err != nil {
 		_ = l.fail(err)
-		return nil, l.Close() // returns it
+		return nil, l.Close() // Close returns the failure
 	}
 	l.wake() // writes the rebuilt sidecars
 	return l, nil
@@ -213,7 +213,7 @@ func (l *Log) openSealed(info SegmentInfo) (*segment, error) {
 	if err != nil {
 		return nil, err
 	}
-	if size > info.Bytes { // truncating it had not reached the disk
+	if size > info.Bytes { // the truncation had not reached the disk
 		if err := sf.f.Truncate(info.Bytes); err != nil {
 			return nil, err
 		}

@@ -33,19 +33,20 @@ type Options struct {
 	FS  vfs.FS
 	Dir string // holds nothing but the files of this log
 
-	SegmentBytes int64 // largest size of a segment, unless one record is larger; 0 is DefaultSegmentBytes
-	FirstBytes   int64 // smallest size of a segment; 0 is DefaultFirstBytes
-	TailBytes    int   // heap buffer of the newest records; 0 is DefaultTailBytes
+	// SegmentBytes is the maximum size of a segment, unless a single record is larger. Zero means
+	// DefaultSegmentBytes.
+	SegmentBytes int64
+	FirstBytes   int64 // minimum size of a segment; 0 means DefaultFirstBytes
+	TailBytes    int   // size of the heap buffer for the newest records; 0 means DefaultTailBytes
 
-	// Older are the manifests of the other checkpoints on disk. Open deletes all
-	// segments that neither they nor its own manifest name: on a full disk the
-	// space of old spares is needed to replay the raft log. If Older is nil, Open
-	// leaves this to Retain.
+	// Older lists the manifests of the other checkpoints on disk. Open deletes every segment that is named
+	// neither by these manifests nor by the manifest being opened, because on a full disk the space of old
+	// spares is needed to replay the raft log. If Older is nil, Open leaves the deletion to Retain.
 	Older []Manifest
 
-	// Keys encrypt new segments; nil writes plaintext. When Keys.Set makes the key of the active
-	// segment outdated, the next record goes to a new segment. Without new records Rotate does
-	// this. Reclaim rewrites outdated sealed segments.
+	// Keys is used to encrypt new segments; if it is nil, they are plaintext. When Keys.Set makes the active
+	// segment's key outdated, the next record goes to a new segment. If there are no new records, Rotate
+	// switches segments instead. Reclaim rewrites outdated sealed segments.
 	Keys *encryption.Keys
 
 	// Repair fetches another copy of a record that is damaged on disk. It may block. sum is the

@@ -84,8 +84,8 @@ func (l *Log) Rewrite(ctx context.Context, name string, limiter func(bytes int))
 	return err
 }
 
-// run is a range of sealed segments to merge into one, with their dead records when it
-// was chosen.
+// run is a range of sealed segments to merge into a single segment, together with the records that
+// were dead when the range was chosen.
 type run struct {
 	from, n int
 	dead    []marks
@@ -94,7 +94,7 @@ type run struct {
 // layout is the layout of new segments, which depends on Options.Keys.
 type layout struct {
 	first    int64 // offset of the first record
-	overhead int64 // of each record
+	overhead int64 // extra bytes per record
 }
 
 func (l *Log) layout() layout {
@@ -104,7 +104,7 @@ func (l *Log) layout() layout {
 	return layout{headerBytes, 0}
 }
 
-// liveBytes returns the size that the live records of a segment have in a new one.
+// liveBytes returns the size that a segment's live records would have in a new segment.
 func (t layout) liveBytes(g *segment, d *marks) int64 {
 	records := g.info.Records - d.count
 	return g.info.Bytes - firstRecord(g.file.key) - d.bytes + records*(t.overhead-overhead(g.file.key))
@@ -164,7 +164,7 @@ func (l *Log) chooseRun(set *segmentSet, minDeadShare float64) (run, error) {
 func (l *Log) rewriteBudget() int64 {
 	free, err := l.opts.FS.FreeBytes(l.opts.Dir)
 	if err != nil {
-		return math.MaxInt64 // the rewrite will fail if there is none
+		return math.MaxInt64 // the rewrite will fail if there is no free space
 	}
 	budget := free / 4 * 3
 	l.mu.Lock()
@@ -178,7 +178,7 @@ func (l *Log) rewriteBudget() int64 {
 // choice holds the inputs for choosing a run.
 type choice struct {
 	sealed   []*segment
-	live     []int64 // size of the live records of each one in a new segment
+	live     []int64 // for each segment, the size that its live records would have in a new segment
 	first    int64   // offset of the first record in a new segment
 	maxBytes int64   // size of a new segment
 	budget   int64   // disk space that a rewrite may use
@@ -275,7 +275,7 @@ func (l *Log) rewrite(ctx context.Context, run []*segment, dead []marks, limiter
 	}
 	size := c.off
 	sf.write.written, sf.synced = size, size
-	if sf.mapping.Load() == nil { // a spare has one
+	if sf.mapping.Load() == nil { // a spare is already mapped
 		l.mapFile(sf, size)
 	}
 	return &segment{
@@ -322,7 +322,7 @@ type copier struct {
 	file    *segFile
 	limiter func(int)
 	buf     []byte
-	off     int64 // of buf in the file
+	off     int64 // file offset of buf
 	side    *sidecarBuilder
 }
 
@@ -371,8 +371,8 @@ func (c *copier) flush() error {
 	return nil
 }
 
-// replace installs out in place of the run, and copies the marks made since the rewrite
-// began.
+// replace installs the new segment in place of the run, and copies the marks made since the
+// rewrite began.
 func (l *Log) replace(run []*segment, dead []marks, out *segment) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -386,8 +386,8 @@ func (l *Log) replace(run []*segment, dead []marks, out *segment) {
 		return
 	}
 	set := l.mu.set
-	// Segments may have been sealed after the run meanwhile. Those before it only
-	// Reclaim changes, and there is one at a time.
+	// Segments may have been sealed after the run in the meantime. Only Reclaim changes the segments
+	// before the run, and only one Reclaim runs at a time.
 	from := set.lowerBound(run[0].info.First)
 	if set.sealed[from] != run[0] || set.sealed[from+len(run)-1] != run[len(run)-1] {
 		panic("revlog: the segments changed under a rewrite")

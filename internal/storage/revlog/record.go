@@ -14,7 +14,7 @@ import (
 // Meta has the fields of a record that the key index needs.
 type Meta struct {
 	Rev base.Revision
-	// Prev is the previous record of the same key, also if it is a tombstone; zero
+	// Prev is the previous record of the same key, even if that is a tombstone; zero
 	// if there is none. It equals Rev if it is unknown, because the record was
 	// imported from an etcd database.
 	Prev      base.Revision
@@ -36,8 +36,8 @@ type Record struct {
 //
 //	crc u32 | size u32 | meta | key, unless inside the payload | payload
 //
-// crc is CRC-32C over everything after it, size the number of bytes after size. Both are
-// independent of the position, so a rewrite copies them, and the checksum protects the
+// The crc field is a CRC-32C of everything after it, and the size field is the number of bytes that follow
+// it. Neither depends on the record's position, so a rewrite copies them, and the checksum protects the
 // payload from the first append to the last read.
 //
 // Only sealRecord, openRecord and peekRecord know this encoding.
@@ -103,7 +103,7 @@ func openRecord(b []byte, r *Record) error {
 	return decodeRecord(b, r)
 }
 
-// decodeRecord is openRecord for a record that is checked already.
+// decodeRecord is like openRecord for a record whose checksum has already been verified.
 func decodeRecord(b []byte, r *Record) error {
 	c := decode.Cursor{B: b[recordPrefixBytes:]}
 	flags, keyLen := readMeta(&c, &r.Meta, 0)

@@ -10,9 +10,9 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestRepairedReads checks that with Options.Repair all ways of reading return the right payloads,
-// whichever byte of a segment is changed, or if the disk returns an error. Only a length that Find has
-// announced wrongly is an error.
+// TestRepairedReads checks that with Options.Repair, every way of reading returns the right payloads,
+// no matter which byte of a segment is changed, and even if the disk returns an error. A read fails only
+// if Find has already reported a wrong length.
 func TestRepairedReads(t *testing.T) {
 	mem := memfs.NewMem()
 	disk := memfs.NewFaulty(mem)
@@ -102,7 +102,7 @@ func TestRepairedReads(t *testing.T) {
 			}
 		}
 	}
-	if m := g.file.mapping.Load(); m != nil { // of a simulated disk it is on the heap
+	if m := g.file.mapping.Load(); m != nil { // a simulated disk's mapping is on the heap
 		flipAll("mapped", func(off int64, mask byte) { m.data[off] ^= mask })
 	}
 	g.file.mapping.Store(nil)

@@ -94,7 +94,7 @@ func (l *Log) removeUnused() {
 	}
 }
 
-// unneeded returns the IDs of the files to delete. closed are files that were just closed.
+// unneeded returns the IDs of the files to delete. The argument lists the files that were just closed.
 func (l *Log) unneeded(closed []*segFile) []uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,7 +114,7 @@ func (l *Log) unneeded(closed []*segFile) []uint64 {
 	return gone
 }
 
-// removeSegment deletes the files of a segment; a missing one is no error. The sidecar
+// removeSegment deletes the files of a segment; a missing file is not an error. The sidecar
 // may still be open for a MetaWalk.
 func (l *Log) removeSegment(id uint64) error {
 	return errors.Join(

@@ -9,7 +9,8 @@ import (
 // Retire shuts down a log that has been replaced, meaning that the checkpoint on disk names
 // another directory. It does not block. Calls that store anything return ErrRetired, including
 // calls in progress. Views remain readable: their files are deleted when the last reference is
-// released, and all other files immediately. Finally the directory is deleted and gone is closed.
+// released, and all other files immediately. Finally the directory is deleted and the returned channel is
+// closed.
 //
 // If the process exits before that, the directory is deleted at the next startup. Close may be
 // called at any time.
@@ -25,7 +26,7 @@ func (l *Log) Retire() (gone <-chan struct{}) {
 // removeRetired does the housekeeping of a retired log. It reports whether everything is
 // deleted.
 func (l *Log) removeRetired() bool {
-	l.spareMu.Lock() // a spare in progress is finished before, and none follows
+	l.spareMu.Lock() // waits for a spare that is being created; no more are created after that
 	l.mu.Lock()
 	unused, captured := l.mu.spares, l.mu.captured
 	l.mu.spares, l.mu.captured = nil, nil

@@ -21,8 +21,8 @@ func exists(t *testing.T, fsys vfs.FS, name string) bool {
 	return err == nil
 }
 
-// TestRetire checks that views of a retired log stay readable, and the directory is deleted with the
-// last one. Calls that store anything fail.
+// TestRetire checks that views of a retired log stay readable, that the directory is deleted when the
+// last view is released, and that calls that store anything fail.
 func TestRetire(t *testing.T) {
 	for _, inline := range []bool{false, true} {
 		disk := memfs.NewMem()
@@ -138,7 +138,7 @@ func TestDirNames(t *testing.T) {
 }
 
 // TestManifestNamesItsDirectory checks that the manifest of a received log has its directory's name,
-// and cannot be used to open another one.
+// and cannot be used to open a log in another directory.
 func TestManifestNamesItsDirectory(t *testing.T) {
 	disk := memfs.NewMem()
 	must(t, disk.MkdirAll("member"))

@@ -22,7 +22,7 @@ import (
 //
 //	magic 8 | version u32 | flags u32 | id u64 | zero u32 | crc u32
 //
-// In an encrypted one the encryption.Info follows.
+// In an encrypted segment, the header is followed by the encryption.Info.
 const (
 	headerBytes    = 32
 	segmentVersion = 1
@@ -57,7 +57,7 @@ type segFile struct {
 	// repair is Options.Repair. Set once.
 	repair func(base.Revision, uint32, *CorruptError) (Record, error)
 
-	// mapping is nil if the platform has none or it would not show later writes.
+	// mapping is nil if the platform does not support mappings, or if a mapping would not show later writes.
 	// It is set at most once while the file is in use.
 	mapping atomic.Pointer[mapping]
 
@@ -110,7 +110,8 @@ func appendHeader(dst []byte, id uint64, flags uint32) []byte {
 	return binary.LittleEndian.AppendUint32(dst, crc32.Checksum(dst[at:], crcTable))
 }
 
-// newHeader returns a header for segment id and the key for its records, nil for plaintext.
+// newHeader returns a header for the segment with the given ID, and the key for its records. The key is nil
+// for plaintext.
 func (l *Log) newHeader(id uint64) ([]byte, *encryption.FileKey, error) {
 	header := appendHeader(nil, id, flagEncrypted)
 	key, info, err := l.opts.Keys.NewFile(header)
@@ -143,10 +144,11 @@ func readHeader(f vfs.File, id uint64, keys *encryption.Keys) (*encryption.FileK
 	return key, nil
 }
 
-// isEncrypted returns the flag of a valid header.
+// isEncrypted reports whether a valid header has the encryption flag set.
 func isEncrypted(header []byte) bool { return binary.LittleEndian.Uint32(header[12:]) == flagEncrypted }
 
-// checkHeader returns why b does not begin with the header of segment id, "" if it does.
+// checkHeader returns the reason why b does not begin with the header of the segment with the given ID, or ""
+// if it does.
 func checkHeader(b []byte, id uint64) string {
 	switch {
 	case len(b) < headerBytes:

@@ -24,28 +24,28 @@ const (
 // Options configures Open and Unlock.
 type Options struct {
 	FS      vfs.FS
-	Member  string // directory of the member; it exists
+	Member  string // the member's directory, which must exist
 	Sources Sources
 	Clock   clock.Clock
 
-	// What the sources need.
+	// Dependencies of the key sources.
 	Getenv     func(name string) string
 	RunProgram RunFunc
-	Dial       DialFunc // nil: a net.Dialer
+	Dial       DialFunc // if nil, a net.Dialer is used
 
-	// The rest is for Open only.
+	// The remaining fields are only used by Open.
 
-	Refresh  time.Duration // time between two reads of the first source, above 0
-	Rotation time.Duration // age at which a new data key is made; 0: never
-	DataDirs []string      // a key file in one of them causes a warning
+	Refresh  time.Duration // time between two reads of the first source; must be positive
+	Rotation time.Duration // age at which a new data key is generated; 0 means never
+	DataDirs []string      // a key file inside any of these directories causes a warning
 	Logger   *zap.Logger
 	// AskForTime is called each time Open is about to wait, to extend the service manager's startup
 	// timeout.
 	AskForTime func()
 }
 
-// Open reads the keyring and unwraps the data keys, or generates the first one if there are none.
-// It leaves changes to an existing keyring to Run, because startup may still fail. It waits up to
+// Open reads the keyring and unwraps the data keys, or generates the first data key if there are none.
+// Changes to an existing keyring are left to Run, because startup may still fail. Open waits up to
 // five minutes for a KMS. It returns nil for a member without encryption.
 func Open(ctx context.Context, o Options) (*Ring, error) {
 	entries, copyIn, err := read(o.FS, o.Member)
@@ -84,7 +84,7 @@ func Open(ctx context.Context, o Options) (*Ring, error) {
 	}
 }
 
-// start unwraps the data keys, or makes the first one. It writes the keyring if its file is lost.
+// start unwraps the data keys, or generates the first data key. It writes the keyring file if that was lost.
 func (r *Ring) start(ctx context.Context, entries []Entry, lost bool) error {
 	if len(entries) == 0 {
 		return r.update(ctx, false)
@@ -93,7 +93,7 @@ func (r *Ring) start(ctx context.Context, entries []Entry, lost bool) error {
 	if err != nil {
 		return err
 	}
-	if lost { // before a plaintext checkpoint can replace the one with the copy
+	if lost { // write the file before a plaintext checkpoint can replace the checkpoint that holds the copy
 		if err := write(r.o.FS, r.o.Member, entries); err != nil {
 			return err
 		}

@@ -17,10 +17,10 @@ type RunFunc func(ctx context.Context, program string, withheld []string) ([]byt
 
 // RunProgram runs a program without arguments and returns its output. The program is killed when ctx
 // is done. Its standard error is discarded, because it may contain keys. The program inherits the
-// environment of this process, except for the variables that withheld names.
+// environment of this process, except for the variables listed in the withheld argument.
 //
-// In process 1 the caller must make sure that no other code collects the program's exit status: see
-// cmd/etcd.
+// When running as PID 1, the caller must make sure that no other code collects the program's exit status;
+// see cmd/etcd.
 func RunProgram(ctx context.Context, program string, withheld []string) ([]byte, error) {
 	var out output
 	cmd := exec.CommandContext(ctx, program)
@@ -30,7 +30,7 @@ func RunProgram(ctx context.Context, program string, withheld []string) ([]byte,
 		return slices.ContainsFunc(withheld, func(w string) bool { return strings.EqualFold(w, name) })
 	})
 	cmd.Stdout = &out
-	cmd.WaitDelay = time.Second // a process that it started may keep its stdout open
+	cmd.WaitDelay = time.Second // a child of the program may keep its stdout open
 	if err := cmd.Run(); err != nil {
 		return nil, fmt.Errorf("%w; run it as this user to see its messages", err)
 	}

@@ -26,14 +26,14 @@ type Ring struct {
 	o    Options
 	keys encryption.Keys
 
-	// changing is held during a change of the keyring, also while that waits for the first source and
-	// the disk.
+	// The changing mutex is held for the whole of a keyring update, including the waits for the first
+	// source and for the disk.
 	changing sync.Mutex
 
 	state struct {
 		sync.Mutex
-		data     []dataKey // oldest first; replaced as a whole, with changing held
-		err      error     // of the last update
+		data     []dataKey // oldest first; replaced as a whole while the changing mutex is held
+		err      error     // result of the last update
 		failures uint64
 	}
 }
@@ -41,12 +41,12 @@ type Ring struct {
 type dataKey struct {
 	Entry
 	secret [encryption.DataKeyBytes]byte
-	// stale means that the first source has to wrap it again.
+	// stale means that the first source has to wrap this data key again.
 	stale bool
 }
 
-// Keys returns the data keys for the stores, nil without encryption. Later changes of the keyring
-// change the same Keys.
+// Keys returns the data keys for the stores, or nil if there is no encryption. Later changes to the keyring
+// are reflected in the returned Keys.
 func (r *Ring) Keys() *encryption.Keys {
 	if r == nil {
 		return nil
@@ -54,7 +54,7 @@ func (r *Ring) Keys() *encryption.Keys {
 	return &r.keys
 }
 
-// Run updates the keyring, at once and then regularly, until ctx ends.
+// Run updates the keyring immediately and then periodically, until ctx is canceled.
 func (r *Ring) Run(ctx context.Context) {
 	for r != nil && ctx.Err() == nil {
 		r.refresh(ctx)
@@ -89,7 +89,7 @@ func (r *Ring) refresh(ctx context.Context) {
 	}
 }
 
-// Rotate makes a new data key. Files under older ones become outdated: see encryption.Keys.Outdated.
+// Rotate generates a new data key. Files encrypted under older keys become outdated; see encryption.Keys.Outdated.
 func (r *Ring) Rotate(ctx context.Context) error {
 	if r == nil || r.o.Sources.Plain {
 		return errors.New("this member does not encrypt: start it with --encryption-key")
@@ -130,7 +130,7 @@ func (r *Ring) update(ctx context.Context, rotate bool) error {
 	return nil
 }
 
-// next returns all data keys, wrapped with the current outer key. It adds a new one if a rotation is
+// next returns all data keys, wrapped with the current outer key. It adds a new data key if a rotation is
 // due. It returns nil if nothing changes.
 func (r *Ring) next(ctx context.Context, data []dataKey, rotate bool) ([]dataKey, error) {
 	first := r.o.Sources.list[0]
@@ -199,9 +199,9 @@ func (r *Ring) rotationDue(data []dataKey) bool {
 // may still need it, although the file has no header yet.
 const forgetAfter = time.Hour
 
-// Forget removes data keys that no file uses, an hour after the next data key was made. If new files
-// are plaintext, it removes all unused ones at once. used reports whether a file uses the data key with
-// a number.
+// Forget removes each data key that no file uses, once an hour has passed since the next data key was
+// generated. If new files are plaintext, it removes all unused keys immediately. The function argument
+// reports whether any file uses the data key with the given number.
 func (r *Ring) Forget(used func(number uint32) bool) error {
 	if r == nil {
 		return nil
@@ -210,7 +210,7 @@ func (r *Ring) Forget(used func(number uint32) bool) error {
 	defer r.changing.Unlock()
 	data, now := r.data(), r.o.Clock.Now()
 	var kept []dataKey
-	rewrite := false // Rewrite of the removed keys passes to the next one that is kept
+	rewrite := false // the Rewrite flag of a removed key passes to the next key that is kept
 	for i, k := range data {
 		k.Rewrite = k.Rewrite || rewrite
 		rewrite = false
@@ -227,7 +227,7 @@ func (r *Ring) Forget(used func(number uint32) bool) error {
 	return r.replace(kept)
 }
 
-// replace writes the keyring, and then lets new files use it. The caller holds changing.
+// replace writes the keyring, and then lets new files use it. The caller must hold r.changing.
 func (r *Ring) replace(data []dataKey) error {
 	if err := write(r.o.FS, r.o.Member, entriesOf(data)); err != nil {
 		return fmt.Errorf("keyring: %w", err)
@@ -283,9 +283,9 @@ type Status struct {
 	Encrypting bool          // new files are encrypted
 	Key        string        // ID of the outer key that protects the data keys
 	DataKeys   int           // number of data keys
-	Age        time.Duration // of the newest
+	Age        time.Duration // age of the newest data key
 	Source     string        // file, env, command or kms
-	Err        error         // why the last update of the keyring failed; nil: the source works
+	Err        error         // why the last update of the keyring failed; nil if it succeeded
 	Failures   uint64        // number of failed updates
 }
 

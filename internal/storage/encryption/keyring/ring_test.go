@@ -163,8 +163,8 @@ func TestRotation(t *testing.T) {
 	})
 }
 
-// TestRotateAndForget checks that after `etcdctl encryption rotate` all files are outdated. When they
-// were written again, the older data keys are removed.
+// TestRotateAndForget checks that all files are outdated after `etcdctl encryption rotate`, and that the
+// older data keys are removed once the files have been rewritten.
 func TestRotateAndForget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newHarness(t)

@@ -19,7 +19,7 @@ import (
 // Sources is the parsed value of --encryption-key. The zero value stands for no encryption.
 type Sources struct {
 	Plain bool     // new files are plaintext
-	list  []source // the first one wraps data keys, all can unwrap them
+	list  []source // the first source wraps data keys; any source can unwrap them
 }
 
 type source struct {
@@ -36,7 +36,7 @@ const (
 )
 
 const (
-	maxKeyText     = 1 << 20 // bytes of key lines
+	maxKeyText     = 1 << 20 // maximum total size of the key lines, in bytes
 	commandTimeout = 30 * time.Second
 )
 
@@ -104,8 +104,8 @@ func (s source) String() string {
 	return s.kind + ":" + s.shownPlace()
 }
 
-// shownPlace returns the place for messages. Operators sometimes paste a key where a name belongs, or
-// give a program arguments, which may be credentials.
+// shownPlace returns s.place in a form that is safe to show in messages. Operators sometimes paste a key
+// where a name belongs, or add program arguments, which may be credentials.
 func (s source) shownPlace() string {
 	place, rest := s.place, ""
 	space := strings.IndexFunc(place, unicode.IsSpace)
@@ -121,7 +121,7 @@ func (s source) shownPlace() string {
 // pastedKey matches 32 bytes in base64, with or without the padding, and an assignment to a variable.
 var pastedKey = regexp.MustCompile(`=|(^|[:\s"'])[A-Za-z0-9+/]{43}($|[\s"'])`)
 
-// withoutPlace removes the place from an error about reading s, if messages must not show it.
+// withoutPlace removes s.place from an error that occurred while reading s, if messages must not show it.
 func (s source) withoutPlace(err error) error {
 	if s.shownPlace() == s.place {
 		return err
@@ -137,7 +137,7 @@ func (s source) withoutPlace(err error) error {
 
 // outerKeys are the keys that a source has at the moment.
 type outerKeys interface {
-	// current reports whether e is wrapped under the key that wrap uses.
+	// current reports whether e is wrapped under the key that the wrap method uses.
 	current(e Entry) bool
 	// wrap sets Key, Wrapped and Annotations of e.
 	wrap(ctx context.Context, e *Entry, secret []byte) error
