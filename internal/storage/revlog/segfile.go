@@ -172,8 +172,8 @@ func checkHeader(b []byte, id uint64) string {
 	return ""
 }
 
-// newFile creates a segment with its header and preallocates size bytes. After an error
-// the file does not exist.
+// newFile creates a segment with its header and preallocates the given number of bytes. If it
+// returns an error, the file does not exist.
 func (l *Log) newFile(size int64) (_ *segFile, err error) {
 	l.mu.Lock()
 	id := l.mu.nextID
@@ -197,8 +197,8 @@ func (l *Log) initFile(sf *segFile) error {
 	if err := f.Preallocate(sf.capacity); err != nil {
 		return err
 	}
-	// Map before writing the header: this shows whether mappings of this file system
-	// show later writes.
+	// Map the file before writing the header, to find out whether mappings on this file system
+	// reflect later writes.
 	before, unmap, ok, err := f.Map(headerBytes)
 	if err != nil {
 		l.opts.Logger.Warn("segment cannot be mapped, reading with system calls", zapFile(f.Name()), zapError(err))
@@ -253,7 +253,7 @@ func (l *Log) flushTo(src *source, upTo int64) error {
 	}
 	tail := src.tail
 	if sf.key != nil {
-		tail = l.app.encrypted // what is not written is in the newest tail
+		tail = l.app.encrypted // unwritten data is always in the newest tail
 	}
 	if _, err := sf.f.WriteAt(tail[from-src.tailOff:upTo-src.tailOff], from); err != nil {
 		return err

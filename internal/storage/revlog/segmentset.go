@@ -13,8 +13,8 @@ type segment struct {
 	dead *deadSet // guarded by Log.mu
 }
 
-// segmentSet is the list of segments at one moment: the sealed ones in revision order,
-// then the active one. It is immutable except for refs; a change installs a new set. A
+// segmentSet is the list of segments at a given moment: the sealed segments in revision order, followed
+// by the active segment. It is immutable except for the refs field; a change installs a new set. A
 // View references the set it was published with, which keeps the files open.
 //
 //	Log.mu.set --> [sealed 1][sealed 2][sealed 3] active
@@ -22,9 +22,9 @@ type segment struct {
 //	older View --> [sealed 1][  old 2 ][sealed 3] active
 type segmentSet struct {
 	sealed []*segment
-	lasts  []base.Revision // last revision of each sealed one, adjacent in memory for lowerBound
+	lasts  []base.Revision // last revision of each sealed segment, adjacent in memory for lowerBound
 	active *segFile
-	refs   int // the log and the views; guarded by Log.mu
+	refs   int // references held by the log and by views; guarded by Log.mu
 }
 
 // newSet returns a set with one reference and takes references on its files. The caller
@@ -46,8 +46,8 @@ func (l *Log) installLocked(sealed []*segment, active *segFile) {
 	l.dropSetLocked(old)
 }
 
-// dropSetLocked drops one reference. Files that are in no set any more go to idle, for
-// removeUnused.
+// dropSetLocked drops one reference to s. Files that are no longer in any set are added to l.mu.idle,
+// where removeUnused finds them.
 func (l *Log) dropSetLocked(s *segmentSet) {
 	s.refs--
 	if s.refs > 0 {
@@ -81,8 +81,8 @@ func (s *segmentSet) lowerBound(r base.Revision) int {
 	return lo
 }
 
-// replaced returns the sealed segments with out in place of the n segments at from. out
-// may be nil.
+// replaced returns the sealed segments, with the n segments starting at the given index replaced by the
+// given segment. If that segment is nil, they are only removed.
 func (s *segmentSet) replaced(from, n int, out *segment) []*segment {
 	sealed := slices.Clone(s.sealed[:from])
 	if out != nil {

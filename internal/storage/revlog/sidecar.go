@@ -36,15 +36,14 @@ type sidecarBuilder struct {
 	b    []byte // header and entries
 	keys []byte
 	tab  table
-	end  int64 // of the segment so far
+	end  int64 // length of the segment so far
 }
 
 func newSidecarBuilder(id uint64, key *encryption.FileKey) *sidecarBuilder {
 	return &sidecarBuilder{id: id, key: key, b: make([]byte, sidecarHeaderBytes), end: firstRecord(key)}
 }
 
-// add adds the next record of the segment, which has size bytes in plaintext. It keeps nothing of
-// m.
+// add adds the segment's next record, whose plaintext has the given size. It does not retain m.
 func (s *sidecarBuilder) add(m *Meta, size int64) {
 	size += overhead(s.key)
 	s.b = binary.AppendUvarint(s.b, uint64(size))
@@ -81,20 +80,20 @@ func sidecarFlags(key *encryption.FileKey) uint32 {
 	return flagEncrypted
 }
 
-// sidecar is a checked sidecar and the position of reading it. Keys alias its bytes.
+// sidecar is a validated sidecar together with a read position. The keys that it returns alias its bytes.
 type sidecar struct {
 	entries decode.Cursor
 	keys    []byte
 	left    int64 // records left to read
 	end     int64 // offset of the next record in the segment
-	bytes   int64 // of the segment
-	main    int64 // of the last record
+	bytes   int64 // length of the segment
+	main    int64 // main revision of the last record read
 }
 
 var errSidecar = errors.New("entries are malformed behind a valid checksum")
 
-// parseSidecar checks header and checksum of b, and that it belongs to the segment, whose key is
-// key. It changes b.
+// parseSidecar checks the header and checksum of b, and that b belongs to the segment with the given info and
+// key. It modifies b.
 func parseSidecar(b []byte, info SegmentInfo, key *encryption.FileKey) (*sidecar, error) {
 	if len(b) < sidecarHeaderBytes+sidecarCRCBytes {
 		return nil, errors.New("the file is too short")
@@ -191,7 +190,7 @@ func maxSidecarBytes(info SegmentInfo) int64 {
 	return sidecarHeaderBytes + sidecarCRCBytes + info.Bytes + info.Records*binary.MaxVarintLen64
 }
 
-// writeSidecar writes a sidecar, which is durable when it returns.
+// writeSidecar writes a sidecar and makes it durable.
 func (l *Log) writeSidecar(id uint64, b []byte) error {
 	name := sidecarName(l.opts.Dir, id)
 	f, err := l.opts.FS.Create(name + tempSuffix)

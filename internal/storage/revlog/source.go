@@ -19,15 +19,15 @@ import (
 //	                            tail[0]
 //
 // A sealed segment has no tail. The tail is on the heap, so slices of it stay valid after
-// the source is released. It is plaintext, also if the file is encrypted: then each record is
-// behind a gap, see appender.gap.
+// the source is released. The tail is plaintext even if the file is encrypted, in which case each record
+// is preceded by a gap; see appender.gap.
 type source struct {
 	file    *segFile
 	tab     table
 	end     int64
 	tail    []byte
 	tailOff int64
-	local   bool // Options.Repair is not used
+	local   bool // if set, Options.Repair is not used
 }
 
 // extent returns the start and end offset of record i.
@@ -48,9 +48,9 @@ func (s *source) decrypts(i int) int {
 	return int(to - from - encryptedOverhead)
 }
 
-// record reads record i into r, which aliases the tail, the mapping or, without a
-// mapping, new memory. An encrypted one is decrypted into memory, which is empty and has the
-// capacity decrypts(i), or into new memory if it is nil.
+// record reads record i into r, which then aliases the tail, the mapping or, if there is no mapping, a new
+// buffer. An encrypted record is decrypted into the memory argument, which must be empty and have the
+// capacity s.decrypts(i). If that argument is nil, a new buffer is allocated.
 //
 // A damaged record is fetched through Options.Repair.
 func (s *source) record(i int, r *Record, memory []byte) error {
@@ -84,10 +84,10 @@ func (s *source) repaired(i int, r *Record, cause error) error {
 }
 
 // longRecordBytes is the size from which a record is requested from the disk as a whole. Otherwise each
-// of its pages would be a read of its own.
+// of its pages would need a separate read.
 const longRecordBytes = 32 << 10
 
-// stored is record without repair.
+// stored is like the record method, but does not repair a damaged record.
 func (s *source) stored(i int, r *Record, memory []byte) error {
 	from, to := s.extent(i)
 	key := s.file.key
@@ -121,7 +121,7 @@ func (s *source) checked(i int, r *Record, err error) error {
 	return &CorruptError{File: s.file.name, Offset: from, Reason: err.Error()}
 }
 
-// readAt fills b. It is a CorruptError if the file ends before.
+// readAt fills b from the given offset. It returns a *CorruptError if the file ends too early.
 func (s *source) readAt(b []byte, off int64) error {
 	n, err := s.file.f.ReadAt(b, off)
 	switch {
@@ -133,8 +133,8 @@ func (s *source) readAt(b []byte, off int64) error {
 	return err
 }
 
-// scan yields the records from index i on with revisions below to. They are valid until yield
-// returns. scan returns false if yield did.
+// scan yields the records starting at index i, up to but not including the given revision. A record is valid
+// until yield returns. scan returns false if yield returned false.
 func (s *source) scan(i int, to base.Revision, yield func(Record) bool) (bool, error) {
 	var (
 		r      Record
@@ -203,7 +203,7 @@ type chunkReader struct {
 	off int64
 }
 
-// has reports whether next needs no read.
+// has reports whether the range [from, to) is already buffered, so that c.next does not have to read it.
 func (c *chunkReader) has(from, to int64) bool {
 	return c.b != nil && from >= c.off && to <= c.off+int64(len(c.b))
 }

@@ -35,8 +35,8 @@ func TestSegmentsGrowWithTheLog(t *testing.T) {
 	must(t, m.log.Close())
 }
 
-// TestReclaimOnAFullDisk checks that after every second record died, all of their space is freed,
-// although there was almost none for the rewrites.
+// TestReclaimOnAFullDisk checks that when every other record is dead, all of the dead records' space is freed,
+// even though there is almost no free space for the rewrites.
 func TestReclaimOnAFullDisk(t *testing.T) {
 	disk := memfs.NewMem()
 	fake := fakeclock.New(time.Unix(1, 0))

@@ -41,7 +41,7 @@ func (l *Log) segmentBytes() int64 {
 
 // SpaceOK returns an error that wraps vfs.ErrNoSpace while the next segments cannot be
 // preallocated. It retries at most once a second. Right after the last spare was taken it
-// may wait until the next one is created.
+// may wait until the next spare is created.
 func (l *Log) SpaceOK() error {
 	if err := l.failed(); err != nil {
 		return err
@@ -51,7 +51,7 @@ func (l *Log) SpaceOK() error {
 	l.mu.Unlock()
 	switch {
 	case err == nil && have > 0:
-		return nil // the housekeeper creates the other one
+		return nil // the housekeeper creates the other spare
 	case err == nil:
 		// The last spare was just taken. Creating the next one shows whether there is space.
 		return l.makeSpares()
@@ -64,8 +64,8 @@ func (l *Log) SpaceOK() error {
 }
 
 // Room returns how many bytes Append can write even if the disk is full: the rest of the
-// active segment at the last Publish, and the spares. full reports whether creating a spare
-// failed.
+// active segment at the last Publish, and the spares. The second result reports whether creating a
+// spare failed.
 func (l *Log) Room() (bytes int64, full bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,8 +84,8 @@ func (l *Log) MakeSpares() {
 	}
 }
 
-// GiveUpSpare deletes a spare, unless it is the last one, and then calls take. No new spare is
-// created until take returns, so take can claim the freed space.
+// GiveUpSpare deletes a spare, unless it is the last spare, and then calls the given function. No new spare
+// is created until the function returns, so the function can claim the freed space.
 func (l *Log) GiveUpSpare(take func()) error {
 	l.spareMu.Lock()
 	defer l.spareMu.Unlock()
@@ -191,7 +191,7 @@ func (l *Log) takeSpare() (*segFile, error) {
 	return nil, err
 }
 
-// popSpare removes and returns the first spare with at least size bytes, nil if there is
+// popSpare removes and returns the first spare with at least the given capacity, or nil if there is
 // none.
 func (l *Log) popSpare(size int64) *segFile {
 	l.mu.Lock()
@@ -205,8 +205,8 @@ func (l *Log) popSpare(size int64) *segFile {
 	return sf
 }
 
-// rewriteFile creates the file for a rewrite of size bytes. On a full disk it uses a spare, which
-// may be larger: the rewrite frees enough space for a new one.
+// rewriteFile creates the file for a rewrite of the given size. On a full disk it uses a spare, which
+// may be larger than needed. The rewrite frees enough space for a new spare.
 func (l *Log) rewriteFile(size int64) (*segFile, error) {
 	sf, err := l.newFile(size)
 	if !errors.Is(err, vfs.ErrNoSpace) {

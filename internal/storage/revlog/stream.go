@@ -10,13 +10,13 @@ import (
 // A record has the same encoding in a transfer as in a segment. So the receiver verifies
 // the checksum that was computed when the record was appended on the sender.
 
-// AppendRecord appends the encoding of r to dst. It keeps nothing of r.
+// AppendRecord appends the encoding of r to dst. It does not retain r.
 func AppendRecord(dst []byte, r *Record) []byte {
 	dst, _ = sealRecord(dst, &r.Meta, r.KV)
 	return dst
 }
 
-// MinRecordBytes is how many bytes of a record RecordBytes needs.
+// MinRecordBytes is the number of leading bytes that RecordBytes needs to determine a record's length.
 const MinRecordBytes = recordPrefixBytes
 
 // RecordBytes returns the length of the record at the start of b, which has at least
@@ -38,8 +38,8 @@ func DecodeRecord(b []byte, r *Record) error {
 	return nil
 }
 
-// LastRevision returns the revision of the last appended record, zero if there is none.
-// Applier only.
+// LastRevision returns the revision of the last appended record, or zero if there is none.
+// Only the applier may call it.
 func (l *Log) LastRevision() base.Revision { return l.app.last }
 
 // Checksum returns the checksum in the encoding of r.

@@ -8,8 +8,9 @@ import (
 )
 
 // Capture returns the manifest of everything appended and marked dead so far, for a
-// checkpoint. The files it names stay at least until the next Capture, so there can be one
-// checkpoint at a time: Capture, SyncTo, write it, Retain. Applier only, between batches.
+// checkpoint. The files that the manifest names are kept at least until the next Capture, so only one
+// checkpoint can be in progress at a time. The steps are Capture, SyncTo, writing the checkpoint, and
+// Retain. Only the applier may call Capture, and only between batches.
 func (l *Log) Capture() Manifest {
 	if l.opts.Keys != nil && l.failed() == nil {
 		if err := l.leaveOutdated(); err != nil { // there may be no Append that would do it
@@ -59,7 +60,7 @@ func (l *Log) SyncTo(m Manifest) error {
 // are finished. Call it after every WritebackBytes when filling a log quickly, so that SyncTo has
 // little left to write and raft log syncs on the same disk are not delayed. Writeback does not make
 // anything durable. Frequent small syncs would, but each would flush the disk's entire cache,
-// including other writers' data. Applier only.
+// including other writers' data. Only the applier may call Writeback.
 func (l *Log) Writeback() error {
 	if err := l.failed(); err != nil {
 		return err
@@ -77,7 +78,7 @@ func (l *Log) Writeback() error {
 }
 
 // syncSegments makes the files of m durable up to their lengths. v has these files open. The
-// caller holds durable.
+// caller must hold l.durable.
 func (l *Log) syncSegments(v *View, m Manifest) error {
 	sealed := make(map[uint64]*segment, len(v.set.sealed))
 	for _, g := range v.set.sealed {
@@ -97,7 +98,7 @@ func (l *Log) syncSegments(v *View, m Manifest) error {
 		}
 		if info.Sealed {
 			// A checkpoint is what frees space on a full disk, so it must not need any for a
-			// sidecar. Open rebuilds a missing one.
+			// sidecar. Open rebuilds a missing sidecar.
 			if err := l.finish(g); err != nil && !(errors.Is(err, vfs.ErrNoSpace) && g.file.synced == info.Bytes) {
 				return err
 			}
@@ -113,8 +114,8 @@ func (l *Log) syncSegments(v *View, m Manifest) error {
 	return nil
 }
 
-// syncUpTo syncs a segment unless its first n bytes are durable. They must be written. The
-// caller holds durable.
+// syncUpTo syncs a segment unless its first n bytes are already durable. Those bytes must have been
+// written. The caller must hold l.durable.
 func (l *Log) syncUpTo(sf *segFile, n int64) error {
 	if sf.synced >= n {
 		return nil
@@ -131,7 +132,7 @@ func (l *Log) syncUpTo(sf *segFile, n int64) error {
 
 // finish truncates a sealed segment to its length, syncs it and writes its sidecar. It
 // builds the sidecar from the file, not from memory: this detects a disk that lost writes.
-// The caller holds durable.
+// The caller must hold l.durable.
 func (l *Log) finish(g *segment) error {
 	sf := g.file
 	if sf.finished {
@@ -183,8 +184,8 @@ func (l *Log) finishSealed() {
 	}
 }
 
-// storageError fails the log, unless the disk is full: preallocation failed then, and no
-// data was lost.
+// storageError fails the log, unless err reports a full disk. In that case only a preallocation
+// failed, and no data was lost.
 func (l *Log) storageError(err error) error {
 	if err == nil || errors.Is(err, vfs.ErrNoSpace) {
 		return err
@@ -200,7 +201,7 @@ func (l *Log) syncFile(f vfs.File) error {
 }
 
 // syncDir makes new file names durable. It clears the flag first, so that a file created
-// during the sync causes another one.
+// during the sync causes another sync.
 func (l *Log) syncDir() error {
 	if !l.dirDirty.Swap(false) || l.opts.NoSync {
 		return nil

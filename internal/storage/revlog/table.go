@@ -77,7 +77,7 @@ func (t *table) lowerBound(r base.Revision) int {
 // order returns the revision of record i as one number.
 func (t *table) order(i int) uint64 { return uint64(t.pos[i].delta)<<32 | uint64(t.pos[i].sub) }
 
-// nearRecords is the first stride of bracket.
+// nearRecords is the initial stride of the bracket method.
 const nearRecords = 8
 
 // search returns the index of the first record at or after x. A plain binary search would take a
@@ -117,8 +117,8 @@ func (t *table) search(x uint64) int {
 	return hi
 }
 
-// bracket narrows lo and hi around x, starting at guess, which is between them. The record
-// at lo is below x and the one at hi is not, before and after.
+// bracket narrows the range from lo to hi around x, starting at the index guess, which lies inside the range.
+// Both on entry and on return, the record at lo is below x and the record at hi is not.
 func (t *table) bracket(x uint64, lo, hi, guess int) (int, int) {
 	switch at := t.order(guess); {
 	case at == x:

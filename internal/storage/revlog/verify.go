@@ -11,7 +11,7 @@ import (
 
 // Sums summarizes what Verify read.
 type Sums struct {
-	Segments int // with records
+	Segments int // number of segments that contain records
 	Records  int64
 	// Open explains why the active segment's records end before its file does, or is empty. The cause
 	// is either an unfinished write or corruption; only a manifest can tell which.
@@ -51,7 +51,7 @@ func Verify(fsys vfs.FS, dir string) (s Sums, err error) {
 	return s, nil
 }
 
-// verifySegment returns the number of records up to the first zeros, which must reach to the end
+// verifySegment returns the number of records before the first run of zeros, which must extend to the end
 // of the file.
 func verifySegment(fsys vfs.FS, dir string, id uint64) (records int64, err error) {
 	f, err := fsys.Open(segmentName(dir, id))
@@ -88,7 +88,7 @@ func verifySegment(fsys vfs.FS, dir string, id uint64) (records int64, err error
 	return records, err
 }
 
-// zeros returns the end of the zeros at off, or off if a record may begin there.
+// zeros returns the end of the run of zeros that starts at offset off, or off itself if a record may begin there.
 func (w *walker) zeros(off int64) (end int64, err error) {
 	for end = off; end < w.bytes; {
 		b, err := w.at(end, min(recordPrefixBytes, w.bytes-end))

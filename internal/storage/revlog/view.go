@@ -14,12 +14,12 @@ type View struct {
 	log    *Log
 	set    *segmentSet
 	active source
-	info   SegmentInfo // of active
+	info   SegmentInfo // describes the active segment
 	refs   atomic.Int64
 }
 
 // Publish returns a view of everything appended so far. The caller owns one reference.
-// Applier only.
+// Only the applier may call Publish.
 func (l *Log) Publish() *View {
 	v := &View{log: l, active: l.app.source(), info: l.app.info(false)}
 	v.refs.Store(1)
@@ -38,7 +38,7 @@ func (l *Log) report() {
 	l.reported.free.Store(l.app.limit - l.app.end())
 }
 
-// TryRef takes a reference. It returns false if the last one was released already.
+// TryRef takes a reference. It returns false if the last reference has already been released.
 func (v *View) TryRef() bool {
 	for {
 		n := v.refs.Load()
@@ -51,7 +51,7 @@ func (v *View) TryRef() bool {
 	}
 }
 
-// Release drops a reference. After the last one, files that only this view used are closed
+// Release drops a reference. After the last reference is dropped, files that only this view used are closed
 // and may be deleted.
 func (v *View) Release() {
 	n := v.refs.Add(-1)
@@ -64,8 +64,8 @@ func (v *View) Release() {
 	v.log.releaseSet(v.set)
 }
 
-// Get returns the payload of the record of rev. The error is ErrNotFound if the view has
-// none, a *CorruptError if it is damaged.
+// Get returns the payload of the record with the given revision. The error is ErrNotFound if the view
+// has no such record, or a *CorruptError if the record is damaged.
 func (v *View) Get(rev base.Revision) ([]byte, error) {
 	var r Record
 	if err := v.read(rev, &r); err != nil {
@@ -125,7 +125,7 @@ func (v *View) read(rev base.Revision, r *Record) error {
 	return src.record(i, r, nil)
 }
 
-// find returns the segment of the record of rev and its index there.
+// find returns the segment that holds the record with the given revision, and the record's index in it.
 func (v *View) find(rev base.Revision) (src *source, i int, ok bool) {
 	p, ok := v.locate(rev)
 	if !ok {
@@ -135,9 +135,9 @@ func (v *View) find(rev base.Revision) (src *source, i int, ok bool) {
 	return s.src, s.i, true
 }
 
-// Scan yields the records from revision from up to but not including to, in revision order,
-// until yield returns false. A record is valid until yield returns. They include dead records
-// that are not reclaimed yet.
+// Scan yields the records with revisions in the range [from, to), in revision order, until yield
+// returns false. A record is valid until yield returns. The results include dead records that have
+// not been reclaimed yet.
 func (v *View) Scan(from, to base.Revision, yield func(r Record) bool) error {
 	return v.scan(from, to, false, yield)
 }

@@ -17,7 +17,8 @@ import (
 const walkBytes = 256 << 10
 
 // walker reads a segment file from start to end with ordinary reads, checks it, and yields
-// each record. raw is the encoded record in plaintext. raw and r are valid until yield returns.
+// each record. The raw argument of yield is the encoded record in plaintext. Both raw and r are valid until
+// yield returns.
 type walker struct {
 	f         vfs.File
 	encrypted bool
@@ -27,15 +28,15 @@ type walker struct {
 	yield     func(offset int64, raw []byte, r *Record) error
 
 	buf    []byte
-	off    int64  // of buf[0]
+	off    int64  // file offset of buf[0]
 	memory []byte // the current record, decrypted
 	last   base.Revision
-	rec    Record // the current one; here it is allocated once
+	rec    Record // the current record; it is a field so that it is allocated only once
 
 	yielder clock.Yielder
 }
 
-// walkSegment walks over the first n bytes of the file of segment id, whose key is key.
+// walkSegment walks over the first n bytes of the segment file with the given ID and key.
 func walkSegment(
 	f vfs.File,
 	key *encryption.FileKey,
@@ -115,7 +116,7 @@ func (w *walker) record(off int64) (int64, error) {
 	return size, w.yield(off, raw, r)
 }
 
-// at returns n bytes at off. off must not decrease.
+// at returns n bytes starting at the given offset. The offset must not decrease between calls.
 func (w *walker) at(off, n int64) ([]byte, error) {
 	if off+n > w.bytes {
 		return nil, w.corrupt(off, fmt.Sprintf("the segment ends at byte %d", w.bytes))
@@ -219,8 +220,8 @@ func matches(name string, tab *table, info SegmentInfo) error {
 		len(tab.pos), tab.first(), tab.last(), info.Records, info.First, info.Last)}
 }
 
-// WalkLive is Walk without the records that were dead when m was captured. Dead ones may be
-// missing in any order: a newer one may have been reclaimed before an older one of its key.
+// WalkLive is like Walk, but skips the records that were dead when m was captured. Dead records may be reclaimed
+// in any order, so a key's newer dead record may be gone while an older record is still present.
 func WalkLive(
 	fs vfs.FS,
 	keys *encryption.Keys,
@@ -239,7 +240,7 @@ func WalkLive(
 		return walkOne(fs, keys, dir, info, func(file string, offset int64, r Record) error {
 			i := n
 			n++
-			// More records than the manifest counts are an error at the end.
+			// If there are more records than the manifest says, walkOne returns an error at the end.
 			if i/64 < len(dead) && dead[i/64]>>(i%64)&1 == 1 {
 				return nil
 			}

@@ -2,15 +2,15 @@ package revlog
 
 import "keelson/internal/base/vfs"
 
-// WritebackBytes is how much background work writes at once. It then waits until the
-// device has these bytes, so that a sync of the raft log has to wait for one chunk at
-// most. The p99 of such a sync, measured with 4000 syncs per second: 0.3 ms alone, 28
-// ms with megabytes of dirty pages, 10 ms with chunks of 1 MiB, 4 ms with 256 KiB, and
-// 0.8 ms with these at 64 to 128 MB/s. Smaller chunks were no better.
+// WritebackBytes is the chunk size for background writes. The writer waits until each chunk has reached
+// the device, so that a sync of the raft log has to wait for at most one chunk. At 4000 syncs per second,
+// the measured p99 latency of such a sync was 0.3 ms with no background writes, 28 ms with megabytes of
+// dirty pages, 10 ms with 1 MiB chunks, 4 ms with 256 KiB chunks, and 0.8 ms with 256 KiB chunks written
+// at 64 to 128 MB/s. Smaller chunks were no better.
 const WritebackBytes = 256 << 10
 
-// writeChunks writes b at off in chunks and waits for the writeback of each. Nothing
-// is durable after it, but the sync that follows has little left to write.
+// writeChunks writes b at the given offset in chunks, and waits for the writeback of each chunk. This
+// makes nothing durable, but the sync that follows has little left to write.
 func (l *Log) writeChunks(f vfs.File, b []byte, off int64) error {
 	for len(b) > 0 {
 		n := min(len(b), WritebackBytes)

@@ -17,7 +17,7 @@ import (
 const keepBufferBytes = 8 << 20
 
 // Append writes one batch: the entries, then the hard state if hs is not nil
-// and differs from the last one. The batch is one write. One sync follows if
+// and differs from the last hard state. The batch takes a single write. A sync follows if
 // the batch has entries, changes term or vote, or mustSync is set. A batch with
 // only a new commit index needs no sync: raft determines it again after a restart.
 //
@@ -53,7 +53,7 @@ func (w *WAL) Append(hs *raftpb.HardState, ents []*raftpb.Entry, mustSync bool) 
 // that entry, the snapshot came from a leader: it replaces the whole log, and
 // the next entry is index+1.
 //
-// A record equal to the last one is not written again: on a full disk
+// A record equal to the previous snapshot record is not written again, because on a full disk
 // checkpoints are retried, and the retries must not use up the log's space.
 func (w *WAL) SaveSnapshot(index base.Index, term base.Term, conf *raftpb.ConfState) error {
 	if index > 0 && conf == nil {
@@ -125,7 +125,7 @@ func (w *WAL) checkOrder(ents []*raftpb.Entry) error {
 	return nil
 }
 
-// batchBound is an upper bound of the batch's bytes in the file.
+// batchBound returns an upper bound on the size of the batch in the file.
 func (w *WAL) batchBound(ents []*raftpb.Entry) int64 {
 	const stateBound = recordOverhead + 3*11
 	perEntry := recordOverhead + wire.RaftEntryHeadBytes
@@ -139,7 +139,7 @@ func (w *WAL) batchBound(ents []*raftpb.Entry) int64 {
 	return total
 }
 
-// encodeLocked adds one record to the batch. Its data is head followed by body.
+// encodeLocked adds one record to the batch. The record's data is the concatenation of the two slices.
 func (w *WAL) encodeLocked(kind Kind, head, body []byte) {
 	t := &w.tail
 	t.sum = t.sum.add(head).add(body)
@@ -180,7 +180,7 @@ func (w *WAL) encodeStateLocked(hs *raftpb.HardState) (votes bool) {
 	return t.state.term != old.term || t.state.vote != old.vote
 }
 
-// flushLocked writes the batch at the tail, and syncs if sync is set.
+// flushLocked writes the batch at the tail, and syncs it if the sync argument is true.
 func (w *WAL) flushLocked(sync bool) error {
 	t := &w.tail
 	if len(t.buf) > 0 {
@@ -225,7 +225,7 @@ func (w *WAL) syncLocked() error {
 	return nil
 }
 
-// syncTailLocked calls sync, which syncs the last segment. If that fails, it makes a best-effort
+// syncTailLocked calls the given function, which syncs the last segment. If that fails, it makes a best-effort
 // attempt to write the unsynced bytes again. Linux may otherwise keep them in the page cache as clean
 // pages, which the next process would read but its sync would never write to disk.
 func (w *WAL) syncTailLocked(sync func() error) error {

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// renumber gives ents the indexes after last, without allocating.
+// renumber assigns consecutive indexes to ents, starting after the given last index. It does not allocate.
 func renumber(ents []*raftpb.Entry, last uint64) {
 	for i, e := range ents {
 		*e.Index = last + 1 + uint64(i)
@@ -50,7 +50,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 	}
 }
 
-// plainAndEncrypted runs a benchmark twice.
+// plainAndEncrypted runs a benchmark once without encryption and once with it.
 func plainAndEncrypted(b *testing.B, name string, run func(b *testing.B, opts Options)) {
 	for _, keys := range []*encryption.Keys{nil, keysOf(1, 1, 1)} {
 		if keys != nil {

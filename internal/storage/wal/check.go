@@ -12,7 +12,7 @@ import (
 // called after each read with the number of bytes, and may block.
 func (w *WAL) Check(name string, limiter func(bytes int)) (err error) {
 	seq, _, _ := parseSegmentName(name)
-	end := int64(0) // of the last record; if it is 0, the file ends with it
+	end := int64(0) // end of the last record; 0 means that the last record ends at the end of the file
 	w.index.RLock()
 	for _, seg := range w.index.segs {
 		if path.Base(seg.name) == name {
@@ -21,7 +21,7 @@ func (w *WAL) Check(name string, limiter func(bytes int)) (err error) {
 	}
 	made := len(w.index.segs) > 0 && seq > w.index.segs[len(w.index.segs)-1].seq
 	w.index.RUnlock()
-	if made { // it is not in use yet
+	if made { // the segment is not in use yet
 		return nil
 	}
 	file, err := w.opts.FS.Open(w.opts.path(name))
@@ -42,7 +42,7 @@ func (w *WAL) Check(name string, limiter func(bytes int)) (err error) {
 	return s.checkAll(limiter)
 }
 
-// checkAll reads all frames of the segment, which has to end with the last one.
+// checkAll reads all frames of the segment. The segment must end where the last frame ends.
 func (s *scanner) checkAll(limiter func(bytes int)) error {
 	read := int64(-1)
 	var types typeCheck

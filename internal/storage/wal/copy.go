@@ -13,10 +13,10 @@ import (
 // copyBatchBytes is how much Copy collects for one write.
 const copyBatchBytes = 1 << 20
 
-// Copy copies the given segments from the directory from to opts.Dir and syncs them. It copies the
-// first Bytes of each segment, which must end on a record boundary. The source must not be encrypted.
-// With opts.Keys, entry data is encrypted in the copy; otherwise the files are identical. progress is
-// called with the number of bytes read.
+// Copy copies the given segments from the source directory to opts.Dir and syncs them. For each segment it
+// copies the first SegmentInfo.Bytes bytes, which must end on a record boundary. The source must not be
+// encrypted. With opts.Keys, entry data is encrypted in the copy; otherwise the files are identical. The
+// progress function is called with the number of bytes read.
 func Copy(ctx context.Context, opts Options, from string, segments []SegmentInfo, progress func(bytes int)) error {
 	w := &WAL{opts: opts.withDefaults()}
 	s := &scanner{}
@@ -89,7 +89,7 @@ func (w *WAL) copyRecord(rec record) error {
 	t := &w.tail
 	switch rec.kind {
 	case KindCRC:
-		if w.metadata == nil { // the first segment continues one that is not copied
+		if w.metadata == nil { // the first segment continues the checksum of a segment that is not copied
 			t.sum = chain(rec.crc)
 		}
 		t.buf = appendRecord(t.buf, KindCRC, t.sum, nil, nil)

@@ -14,7 +14,7 @@ import (
 )
 
 // TestCopy checks that the copy of a log without its first segment has the same entries, hard state
-// and snapshot records. Without keys its files are equal, with keys they have no data of entries.
+// and snapshot records. Without keys the files are identical; with keys they contain no plaintext entry data.
 func TestCopy(t *testing.T) {
 	disk := newDisk(t)
 	w := mustCreate(t, testOptions(disk))

@@ -15,7 +15,7 @@ import (
 // lost+found. Each segment repeats the metadata, which identifies the member.
 //
 // The first segment is renamed to its final name once it is complete and
-// durable, so a crash leaves no log or a whole one. The directory itself is
+// durable, so a crash leaves either no log or a complete log. The directory itself is
 // never renamed: it may be a mount point.
 func Create(opts Options, metadata []byte) (*WAL, error) {
 	opts = opts.withDefaults()
@@ -68,7 +68,7 @@ func makeSegmentFile(fs vfs.FS, name string, bytes int64) (vfs.File, error) {
 	return file, nil
 }
 
-// writeFirst creates the first segment, with a head and no entries. info describes its key.
+// writeFirst creates the first segment, with a head and no entries. The info argument describes the segment's key.
 func (w *WAL) writeFirst(info []byte) error {
 	t := &w.tail
 	w.encodeHeadLocked(info)

@@ -8,13 +8,13 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// errNoSpare means that the log could not switch segments: there is no next one.
+// errNoSpare means that the log could not switch segments, because there is no next segment.
 var errNoSpare = errors.New("wal: there is no next segment")
 
-// ensureSpaceLocked makes sure that the next bytes bytes go to preallocated space,
-// so that writing them cannot fail on a full disk:
+// ensureSpaceLocked makes sure that the given number of bytes can be written to preallocated space,
+// so that writing them cannot fail on a full disk. One of the following happens:
 //
-//  1. they fit into the current segment, or
+//  1. the bytes fit into the current segment, or
 //  2. the log continues in the spare, or
 //  3. the current segment grows: the batch is larger than a segment, or there
 //     is no spare (the disk is full, or there are no more file descriptors).
@@ -130,7 +130,7 @@ func (w *WAL) encodeHeadLocked(info []byte) {
 	}
 }
 
-// barrier runs sync, unless Options.NoSync is set.
+// barrier calls the given sync function, unless Options.NoSync is set.
 func (w *WAL) barrier(sync func() error) error {
 	if w.opts.NoSync {
 		return nil

@@ -19,8 +19,8 @@ type KeyUse struct {
 	Bytes int64 // length of the files, preallocated zeros included
 }
 
-// KeyUses returns the use of each data key by the segments in dir and by copies of broken ones. Key
-// 0 stands for plaintext. It needs no key and locks nothing: the log may be open.
+// KeyUses returns the use of each data key by the segments in dir and by the copies of broken segments. Key
+// 0 stands for plaintext. KeyUses needs no key and locks nothing, so the log may be open.
 func KeyUses(fsys vfs.FS, dir string) (map[uint32]KeyUse, error) {
 	names, err := fsys.List(dir)
 	if err != nil {
@@ -44,11 +44,11 @@ func KeyUses(fsys vfs.FS, dir string) (map[uint32]KeyUse, error) {
 	return uses, nil
 }
 
-// maxHeadBytes is more than the first three records of a segment take.
+// maxHeadBytes is an upper bound on the size of a segment's first three records.
 const maxHeadBytes = 4096
 
-// keyUse returns the data key of a segment file and its length. The key is 0 for plaintext, and if
-// the head is damaged: there may be plaintext after it.
+// keyUse returns a segment file's data key number and the file's length. The number is 0 for plaintext. It is
+// also 0 if the head is damaged, because plaintext may follow the head.
 func keyUse(fsys vfs.FS, name string) (number uint32, bytes int64, err error) {
 	f, err := fsys.Open(name)
 	if err != nil {

@@ -18,16 +18,16 @@ import (
 //
 // The checksums cover the bytes on disk, so corruption and torn writes are detected without a key.
 
-// renewLocked switches to a new segment if the current one does not use the current data key, so
-// that all new data does. If there is no spare, an encrypted segment stays in use for now, but a
-// plaintext one does not: renewLocked then returns errNoSpare and changes nothing.
+// renewLocked switches to a new segment if the current segment does not use the current data key, so that
+// all new data is written under that key. If there is no spare, an encrypted segment stays in use for now.
+// A plaintext segment must not, so in that case renewLocked returns errNoSpare and changes nothing.
 func (w *WAL) renewLocked() error {
 	old := w.tail.seg.key
 	if w.opts.Keys.Current() == old.Number() {
 		return nil
 	}
 	if _, ahead := w.spare.ready(); !ahead && old != nil {
-		return nil // the next batch looks again
+		return nil // the next batch checks again
 	}
 	err := w.cutLocked()
 	switch {
@@ -39,7 +39,8 @@ func (w *WAL) renewLocked() error {
 	return fmt.Errorf("wal: the log cannot continue in an encrypted file: %w", err)
 }
 
-// encryptLocked adds an encrypted entry to the batch. head is what is before its data.
+// encryptLocked adds an encrypted entry to the batch. The head argument is the part of the encoded entry that
+// precedes its data.
 func (w *WAL) encryptLocked(head, data []byte) {
 	t := &w.tail
 	length := len(head) - uvarintLen(uint64(len(data)))
@@ -53,8 +54,8 @@ func (w *WAL) encryptLocked(head, data []byte) {
 	w.encodeLocked(KindEncryptedEntry, binary.AppendUvarint(head[:length], uint64(len(encrypted))), encrypted)
 }
 
-// parseEntryRecord decodes an entry record of a segment that is encrypted or not. The entry's data
-// aliases the record, and is encrypted if the record is.
+// parseEntryRecord decodes an entry record. The encrypted argument says whether the segment is encrypted. The
+// entry's data aliases the record, and is still encrypted if the record is.
 func parseEntryRecord(rec record, encrypted bool) (e wire.RaftEntry, err error) {
 	e, err = parseEntry(rec.data)
 	switch {
@@ -69,8 +70,9 @@ func parseEntryRecord(rec record, encrypted bool) (e wire.RaftEntry, err error) 
 	return e, err
 }
 
-// message returns a copy of the entry that parseEntryRecord decoded. key is the segment's key. It is
-// nil only for Verify, which gets encrypted entries without Data. The error is encryption.ErrChanged.
+// message returns a copy of the entry that parseEntryRecord decoded, decrypted with the segment's key. For an
+// encrypted entry the key is nil only in Verify, which gets the entry without its Data. The only possible error
+// is encryption.ErrChanged.
 func (rec record) message(e wire.RaftEntry, key *encryption.FileKey) (*raftpb.Entry, error) {
 	switch {
 	case rec.kind == KindEntry:

@@ -16,8 +16,8 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// keysOf returns data keys 1 to n of a member; new files are under current. Files under older keys
-// are outdated.
+// keysOf returns data keys 1 to n of a member. New files use the key given by the current argument, and files
+// under older keys are outdated.
 func keysOf(member byte, n, current uint32) *encryption.Keys {
 	k := new(encryption.Keys)
 	setKeys(k, member, n, current)
@@ -86,7 +86,7 @@ func filesOf(t testing.TB, disk vfs.FS) map[string]string {
 	return files
 }
 
-// wantNoSecret looks for the data of entries in all files, and for a kind of file that must be there.
+// wantNoSecret checks that no file contains entry data in plaintext, and that the given kind of file exists.
 func wantNoSecret(t testing.TB, disk vfs.FS, kind string) {
 	t.Helper()
 	found := false
@@ -113,7 +113,7 @@ func tear(t testing.TB, disk vfs.FS, w *WAL) {
 	must(t, errors.Join(err, f.Close()))
 }
 
-// TestNoPlaintext checks that no file of an encrypted log has data of entries.
+// TestNoPlaintext checks that no file of an encrypted log contains entry data in plaintext.
 func TestNoPlaintext(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -132,8 +132,8 @@ func TestNoPlaintext(t *testing.T) {
 	wantNoSecret(t, disk, spareSuffix)
 }
 
-// TestIdleMemberIsConverted checks that a plaintext log, even with a copy of a broken segment, is
-// replaced without a new entry, and without a bound for the number of files.
+// TestIdleMemberIsConverted checks that a plaintext log, including a copy of a broken segment, is replaced
+// even if no new entry is written and the number of files is unlimited.
 func TestIdleMemberIsConverted(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -175,7 +175,7 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	_, r = mustReopen(t, &w, opts, from)
 	wantEntries(t, r.Entries, marked(41, 42))
 
-	// Another data key while nothing is written but the records of checkpoints.
+	// Switch to another data key while only checkpoint records are being written.
 	must(t, w.SaveSnapshot(42, 1, voters(1)))
 	setKeys(opts.Keys, 1, 2, 2)
 	awaitSpare(w)
@@ -192,8 +192,8 @@ func TestIdleMemberIsConverted(t *testing.T) {
 	}
 }
 
-// TestCrashWhileConverting cuts the power at every step of the start that begins to encrypt, and of the
-// release of the plaintext.
+// TestCrashWhileConverting cuts the power at every step of the first startup with encryption, and at every
+// step of releasing the plaintext segments.
 func TestCrashWhileConverting(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -276,8 +276,8 @@ func TestKeysChangeWhileWriting(t *testing.T) {
 	}
 }
 
-// TestNoRoomForTheNextKey checks that on a full disk an encrypted segment goes on under the old key, a
-// plaintext one does not.
+// TestNoRoomForTheNextKey checks that on a full disk an encrypted segment stays in use under the old key,
+// but a plaintext segment does not stay in use.
 func TestNoRoomForTheNextKey(t *testing.T) {
 	for _, c := range []struct{ before, after uint32 }{{1, 2}, {1, 0}, {0, 1}} {
 		disk := newDisk(t)
@@ -387,7 +387,7 @@ func TestKeyErrors(t *testing.T) {
 	}
 }
 
-// forge changes one encrypted byte of the first entry and makes all checksums right.
+// forge changes one encrypted byte of the first entry and recomputes all checksums.
 func forge(t testing.TB, disk vfs.FS, name string) {
 	t.Helper()
 	f, err := disk.Open(name)

@@ -20,13 +20,13 @@ import (
 	"keelson/internal/testing/k8sdata"
 )
 
-// Member and cluster of a directory that a real kube-apiserver used.
+// The member and cluster IDs of a data directory that a real kube-apiserver used.
 const (
 	k8sMember  = base.MemberID(12328053997652247864)
 	k8sCluster = base.ClusterID(2415596799041264236)
 )
 
-// TestCreateWritesWhatEtcdWrites checks that a new log is the one that etcd creates, byte for byte.
+// TestCreateWritesWhatEtcdWrites checks that a new log is identical, byte for byte, to a log that etcd creates.
 func TestCreateWritesWhatEtcdWrites(t *testing.T) {
 	disk := newDisk(t)
 	w := mustCreate(t, testOptions(disk))

@@ -32,8 +32,8 @@ func flipLog(t testing.TB, disk vfs.FS) []*raftpb.Entry {
 	return all
 }
 
-// TestEveryFlippedBitIsFound inverts every single bit of a log. Each one is
-// reported, or lies in the zeros after the last record and changes nothing.
+// TestEveryFlippedBitIsFound inverts every single bit of a log. Each flip must either be reported,
+// or lie in the zeros after the last record and change nothing.
 func TestEveryFlippedBitIsFound(t *testing.T) {
 	disk := newDisk(t)
 	flipLog(t, disk)

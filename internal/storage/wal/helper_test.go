@@ -19,7 +19,7 @@ import (
 
 const testDir = "member/wal"
 
-// testMetadata has the member and cluster ID of etcd without flags.
+// testMetadata has the member and cluster IDs that etcd uses when it is started without flags.
 func testMetadata() []byte {
 	return AppendMetadata(nil, 0x8e9e05c52164694d, 0xcdf818194e3a8c32)
 }

@@ -13,14 +13,14 @@ import (
 
 // history rebuilds the log from its records, in the order they were written:
 //
-//   - an entry overrides an earlier one with its index, and all after that one,
+//   - an entry overrides any earlier entry with the same or a higher index,
 //   - a snapshot record whose entry the log does not have replaces the log,
 //   - the last hard state counts,
 //   - a gap is allowed only up to the position that the reader starts from.
 type history struct {
 	from Position
 	keys *encryption.Keys
-	// collect keeps the entries after from; Verify does not need them, nor keys.
+	// collect is set to keep the entries after h.from. Verify needs neither the entries nor the keys.
 	collect bool
 
 	metadata []byte
@@ -31,10 +31,10 @@ type history struct {
 
 	// inSegment counts the records read from the current segment.
 	inSegment int
-	encrypted bool // the current segment is
+	encrypted bool // whether the current segment is encrypted
 }
 
-// begin prepares reading from the given segment on.
+// begin prepares to read the log, starting at the given segment.
 func (h *history) begin(s *scanner, info SegmentInfo) {
 	before := max(info.First, 1) - 1
 	h.table.reset(before, 0)
@@ -43,9 +43,9 @@ func (h *history) begin(s *scanner, info SegmentInfo) {
 	s.started = info.Seq == 0
 }
 
-// read applies all records of the segment that s has open. A write torn by a
-// crash at the end of the last segment is returned as torn; other damage is an
-// error. yield, if not nil, is called with each record after it was applied.
+// read applies all records of the segment that s has open. A write that a crash tore at the end of the
+// last segment is returned in the torn result; other damage is an error. If yield is not nil, it is called
+// with each record after the record has been applied.
 func (h *history) read(s *scanner, seg *segment, last bool, yield func(frame) error) (torn *badFrame, err error) {
 	h.inSegment, h.encrypted = 0, false
 	for {

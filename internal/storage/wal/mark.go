@@ -12,12 +12,12 @@ import (
 )
 
 // Mark identifies a log by one applied entry and the checksum of all records
-// before it. An applied entry never leaves its log. So a log with another entry
-// at Index, or none, is not the log that the mark was taken from: it is an older
-// copy, or the log of another member.
+// before it. An applied entry is never overridden. So if a log has a different entry at Index, or no
+// entry at all, it is not the log that the mark was taken from, but an older copy or another
+// member's log.
 type Mark struct {
-	Index base.Index // zero: no mark
-	Term  base.Term  // zero: only the index is known
+	Index base.Index // zero means that there is no mark
+	Term  base.Term  // zero means that only the index is known
 	Sum   uint32     // checksum of all records before the entry
 }
 
@@ -54,8 +54,8 @@ const (
 	markBytes = 32
 )
 
-// WriteMark replaces the mark in a file. With sync the content is durable on
-// return; the file's name is durable after a SyncDir.
+// WriteMark replaces the mark in a file. If the sync argument is true, the content is durable on
+// return. The file's name is only durable after a SyncDir.
 func WriteMark(fsys vfs.FS, name string, m Mark, sync bool) (err error) {
 	f, err := fsys.OpenReadWrite(name)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -79,7 +79,7 @@ func WriteMark(fsys vfs.FS, name string, m Mark, sync bool) (err error) {
 	return nil
 }
 
-// ReadMark reads what WriteMark wrote. A missing file is the zero Mark.
+// ReadMark reads a mark that WriteMark wrote. It returns the zero Mark if the file is missing.
 func ReadMark(fsys vfs.FS, name string) (m Mark, err error) {
 	b, err := vfs.ReadFile(fsys, name, markBytes)
 	switch {
@@ -113,8 +113,8 @@ func (e *ForeignError) Error() string {
 	)
 }
 
-// hintForeign is for a log that was exchanged: acknowledged writes may be
-// missing in it.
+// hintForeign is the hint for a log that was swapped for another log, which may lack
+// acknowledged writes.
 const hintForeign = "bring back the raft log that this member used last (is the right disk mounted there?); " +
 	"if it is gone, remove this member from the cluster " +
 	"and add it again with an empty data directory, or restore a snapshot if it is the only one"

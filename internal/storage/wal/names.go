@@ -79,9 +79,9 @@ func Segments(fs vfs.FS, dir string) ([]SegmentInfo, error) {
 	return infos, nil
 }
 
-// covering returns the position in infos of the segment to start reading at for
-// entries after index: the last one that begins at or before index, or the first
-// one if it begins right after index. No segment may be missing after it.
+// covering returns the position in infos of the first segment to read for the entries after the given index.
+// That is the last segment that begins at or before the index, or the oldest segment if it begins right after
+// the index. It is an error if any later segment is missing.
 func covering(dir string, infos []SegmentInfo, index base.Index) (int, error) {
 	start := len(infos) - 1
 	for start >= 0 && infos[start].First > index {

@@ -8,17 +8,17 @@ import (
 	"go.uber.org/zap"
 )
 
-// Open opens the log in opts.Dir for a state that ends at from, and returns the
-// entries after it. It reads from the segment that contains from; older
+// Open opens the log in opts.Dir for a state that ends at the given position, and returns the
+// entries after that position. It starts reading at the segment that contains the position; older
 // segments count as released.
 //
-//	list -> lock -> replay -> repair the tail -> join with from
+//	list -> lock -> replay -> repair the tail -> join with the position
 //
 // If the last segment does not use the current data key, the log continues in a new segment.
 //
-// If the log does not contain from, the state is newer: it came from a leader as
-// a snapshot. It then replaces the log, and Open writes a snapshot record. If
-// from rules that out, the error is a *ForeignError.
+// If the log does not contain the position, the state is newer than the log, because it came from a leader
+// as a snapshot. The state then replaces the log, and Open writes a snapshot record. If the Position's
+// fields rule that out, the error is a *ForeignError.
 func Open(opts Options, from Position) (*WAL, Replay, error) {
 	w := &WAL{opts: opts.withDefaults()}
 	h := &history{from: from, keys: w.opts.Keys, collect: true}
@@ -114,8 +114,8 @@ func (w *WAL) removeSpares() error {
 	return nil
 }
 
-// join makes the log end at from if it ended before. No other goroutine has w
-// yet, so it needs no lock.
+// join makes the log end at h.from if it ended earlier. No other goroutine has access to w
+// yet, so no lock is needed.
 func (w *WAL) join(h *history) error {
 	before := h.table.last()
 	replaced, err := h.finish()

@@ -15,9 +15,9 @@ import (
 // DefaultSegmentBytes is etcd's segment size.
 const DefaultSegmentBytes = 64_000_000
 
-// DefaultFirstBytes is the size of the first segment. Each one is twice as large
-// as the one before, up to SegmentBytes: a member with few writes takes little
-// disk, and a busy one has large segments after 62 MB.
+// DefaultFirstBytes is the size of the first segment. Each segment is twice as large as the previous
+// segment, up to SegmentBytes. A member with few writes thus uses little disk space, and a busy member
+// reaches full-size segments after 62 MB.
 const DefaultFirstBytes = DefaultSegmentBytes / 32
 
 // slowSync is the duration from which a sync is logged as slow, as in etcd.
@@ -27,23 +27,23 @@ const slowSync = time.Second
 type Options struct {
 	FS  vfs.FS
 	Dir string
-	// SegmentBytes is the largest size preallocated for a segment; 0 is DefaultSegmentBytes.
+	// SegmentBytes is the largest size preallocated for a segment; 0 means DefaultSegmentBytes.
 	SegmentBytes int64
-	// FirstBytes is the smallest; 0 is DefaultFirstBytes.
+	// FirstBytes is the smallest size preallocated for a segment; 0 means DefaultFirstBytes.
 	FirstBytes int64
-	// MaxFiles bounds the number of segment files: the oldest released ones are
-	// deleted while there are more. 0 keeps all, like --max-wals=0.
+	// MaxFiles limits the number of segment files. The oldest released files are deleted while the
+	// limit is exceeded. Zero keeps all files, like --max-wals=0.
 	MaxFiles int
 	// NoSync skips all syncs after Create: a power failure may lose acknowledged entries
 	// (--unsafe-no-fsync).
 	NoSync bool
-	// Keys encrypts the data of entries. nil writes plaintext, as etcd does, and opens no encrypted
-	// log.
+	// Keys is used to encrypt entry data. If it is nil, the log is written in plaintext, as etcd does, and an
+	// encrypted log cannot be opened.
 	Keys   *encryption.Keys
 	Logger *zap.Logger
 	Clock  clock.Clock
-	// OnWrite observes bytes and duration of each write, OnSync the duration
-	// of each sync of a batch. Both may be nil. Append calls them.
+	// OnWrite is called with the size and duration of each write, and OnSync with the duration
+	// of each batch's sync. Both may be nil. Append calls them.
 	OnWrite func(bytes int, d time.Duration)
 	OnSync  func(d time.Duration)
 }
@@ -69,7 +69,7 @@ func (o Options) withDefaults() Options {
 // the log does not fill a small volume.
 const freeShare = 8
 
-// nextBytes is the size of the segment after one of the given size.
+// nextBytes returns the size of the segment that follows a segment of the given size.
 func (o *Options) nextBytes(size int64) int64 {
 	next := min(2*size, o.SegmentBytes)
 	if free, err := o.FS.FreeBytes(o.Dir); err == nil {
@@ -90,7 +90,7 @@ type Position struct {
 	// must hold Index. Otherwise a state newer than the log came from a leader
 	// and replaces the log.
 	Followed bool
-	// Mark, if not zero, is of an applied entry: the log must hold it, unless
+	// Mark, if not zero, identifies an applied entry. The log must hold that entry, unless
 	// the log begins after it.
 	Mark Mark
 }
@@ -98,8 +98,8 @@ type Position struct {
 // Replay is what Open read.
 type Replay struct {
 	Metadata []byte
-	// HardState is the last one stored, nil if there is none. Its commit index
-	// may be lower than the position opened from.
+	// HardState is the last hard state stored, or nil if there is none. Its commit index
+	// may be lower than the position that was passed to Open.
 	HardState *raftpb.HardState
 	// Entries begin after the position, without a gap. Each owns its bytes.
 	Entries []*raftpb.Entry
@@ -107,7 +107,7 @@ type Replay struct {
 	Snapshots []Snapshot
 }
 
-// Snapshot is a record: the state up to Index is durable outside the log.
+// Snapshot is a log record which says that the state up to Index is durable outside the log.
 type Snapshot struct {
 	Index     base.Index
 	Term      base.Term

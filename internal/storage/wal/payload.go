@@ -57,7 +57,7 @@ func (s hardState) message() *raftpb.HardState {
 	return &raftpb.HardState{Term: &s.term, Vote: &s.vote, Commit: &s.commit}
 }
 
-// append encodes all three fields, also zero ones, as etcd does.
+// append encodes all three fields, even if they are zero, as etcd does.
 func (s hardState) append(dst []byte) []byte {
 	dst = append(dst, 0x08)
 	dst = binary.AppendUvarint(dst, s.term)
@@ -160,7 +160,7 @@ func AppendFirstRevision(dst []byte, revision int64) []byte {
 	return protowire.AppendVarint(protowire.AppendTag(dst, firstRevisionField, protowire.VarintType), uint64(revision))
 }
 
-// ParseFirstRevision returns what AppendFirstRevision added, zero if nothing.
+// ParseFirstRevision returns the revision that AppendFirstRevision added, or zero if it added none.
 func ParseFirstRevision(b []byte) (revision int64, err error) {
 	err = wire.EachField(b, func(num int, v uint64, _ []byte) {
 		if num == firstRevisionField {

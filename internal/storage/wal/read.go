@@ -22,8 +22,8 @@ type segmentRead struct {
 	locations []location
 }
 
-// ReadEntries returns the entries from lo up to but not including hi. It returns
-// as many as fit into maxBytes of their size on disk, but at least one if there is
+// ReadEntries returns the entries in the range [lo, hi). It returns as many entries as fit
+// in maxBytes, measured by their size on disk, but at least one entry if there is
 // any. Each entry is checked against its checksum and owns its bytes. Any
 // goroutine may call it; it holds no lock while it reads the disk.
 //
@@ -55,8 +55,8 @@ func appendError(errs []error, err error) []error {
 	return errs
 }
 
-// locate finds the entries and takes a reference on each of their segments. It
-// stops once they surely take maxBytes, so that a long range costs no more than
+// locate finds the entries and takes a reference on each of their segments. It stops once
+// the entries are certain to exceed maxBytes, so that a long range costs no more than
 // the part that is read.
 func (w *WAL) locate(lo, hi base.Index, maxBytes uint64) ([]segmentRead, error) {
 	w.index.RLock()
@@ -89,9 +89,9 @@ func (w *WAL) locate(lo, hi base.Index, maxBytes uint64) ([]segmentRead, error) 
 	return found, nil
 }
 
-// atLeast is a lower bound of the encoded size of the entry at p if the next one
-// is at q. Between them are framing and usually at most one hard state or
-// snapshot record. If there is more, one call returns fewer entries.
+// atLeast returns a lower bound on the encoded size of the entry at p, given that the next entry is at q.
+// Between the two are framing bytes and usually at most one hard state or snapshot record. If there are
+// more such records, ReadEntries just returns fewer entries per call.
 func atLeast(p, q location) uint64 {
 	const between = 2*recordOverhead + 3*11
 	return uint64(max(0, q.offset()-p.offset()-between))
@@ -133,7 +133,7 @@ func (r *entryReader) read(part segmentRead) error {
 	return nil
 }
 
-// record returns the entry record at p. Its checksum is right.
+// record returns the entry record at p, after verifying its checksum.
 func (r *entryReader) record(seg *segment, p location) (rec record, err error) {
 	head, err := r.at(seg, p.offset(), frameHeadBytes)
 	if err != nil {

@@ -156,7 +156,7 @@ func TestReleaseKeepsAllFilesWithoutABound(t *testing.T) {
 	}
 }
 
-// Readers, releases and the writer at the same time, for the race detector.
+// This test runs readers, releases and the writer concurrently, for the race detector.
 func TestReadingWhileAppendingAndReleasing(t *testing.T) {
 	opts := testOptions(newDisk(t))
 	opts.MaxFiles = 1

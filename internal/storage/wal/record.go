@@ -100,8 +100,8 @@ func parseLengthWord(word uint64) (n int64, pad int, ok bool) {
 	return n, pad, n > 0 && back == word
 }
 
-// appendRecord appends the frame of a record whose data is head followed by
-// body. crc is the checksum after that data. Crc records have no data.
+// appendRecord appends the frame of a record whose data is the concatenation of the head and body arguments.
+// crc is the running checksum after that data. Records of kind KindCRC have no data.
 func appendRecord(dst []byte, kind Kind, crc chain, head, body []byte) []byte {
 	dataBytes := len(head) + len(body)
 	n := 3 + uvarintLen(uint64(crc))
@@ -124,8 +124,8 @@ func appendRecord(dst []byte, kind Kind, crc chain, head, body []byte) []byte {
 	return dst
 }
 
-// parseRecord decodes b, which must be one whole record. reason says what is
-// wrong with it, "" if nothing is.
+// parseRecord decodes b, which must be exactly one record. The second result says what is
+// wrong with the record, and is empty if the record is valid.
 func parseRecord(b []byte) (rec record, reason string) {
 	rec, n, reason := parseRecordPrefix(b)
 	if reason == "" && n != len(b) {

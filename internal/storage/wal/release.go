@@ -13,8 +13,8 @@ import (
 
 // ReleaseTo releases the segments whose entries all lie below index: it closes
 // and unlocks them, and their entries can no longer be read. It then deletes the
-// oldest released files while there are more than Options.MaxFiles, or one of
-// them is outdated (Keys.Outdated). The caller has a durable state with all
+// oldest released files while there are more than Options.MaxFiles, or while any of
+// them is outdated (see Keys.Outdated). The caller must have a durable state that includes all
 // entries before index.
 //
 // Any goroutine may call it. If a file cannot be deleted, the error is returned
@@ -43,8 +43,8 @@ func (w *WAL) PurgeReleased() error {
 	return err
 }
 
-// dropTo removes the segments below index from the index. A segment can go if the
-// next one begins at or below index.
+// dropTo removes the segments below the given raft index from w.index. A segment can be dropped if the
+// next segment begins at or below that index.
 func (w *WAL) dropTo(index base.Index) (dropped []*segment, held int) {
 	w.index.Lock()
 	defer w.index.Unlock()
@@ -74,7 +74,7 @@ func (w *WAL) purge(held int) error {
 	return errors.Join(w.purgeTo(min(keep, w.upToDate())), w.removeBroken())
 }
 
-// purgeTo deletes the oldest released files until keep are left.
+// purgeTo deletes the oldest released files until only the given number remain.
 func (w *WAL) purgeTo(keep int) error {
 	files := w.release.files
 	removed := false

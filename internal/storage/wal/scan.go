@@ -20,9 +20,9 @@ const sectorBytes = 512
 
 // frame is one record and its position in the file.
 type frame struct {
-	off   int64 // of the length word
-	bytes int64 // with length word and padding
-	prev  chain // checksum before it
+	off   int64 // offset of the length word
+	bytes int64 // size, including the length word and padding
+	prev  chain // running checksum before this record
 	record
 }
 
@@ -31,7 +31,7 @@ type frame struct {
 type badFrame struct {
 	reason string
 	damage bool  // certainly not a torn write
-	bytes  int64 // of the record, as the length word says
+	bytes  int64 // size of the record according to the length word
 	end    int64 // where the frame claims to end, at most the file's length
 	cut    bool  // the file ends before the frame does
 }
@@ -42,8 +42,8 @@ func (b *badFrame) Error() string { return b.reason }
 type scanner struct {
 	file vfs.File
 	size int64
-	off  int64 // of the next frame: everything before it is good
-	sum  chain // after the last good record
+	off  int64 // offset of the next frame; everything before it is valid
+	sum  chain // running checksum after the last valid record
 	// started is false until the first crc record was read.
 	started bool
 
@@ -102,7 +102,7 @@ func (s *scanner) next() (f frame, ok bool, err error) {
 	return f, true, nil
 }
 
-// check decodes the record and updates the checksum. It returns what is wrong.
+// check decodes the record and updates the checksum. It returns what is wrong with the record, or "".
 func (s *scanner) check(f *frame, body, padding []byte) string {
 	rec, reason := parseRecord(body)
 	if reason != "" {
@@ -176,8 +176,8 @@ func (s *scanner) torn(bad *badFrame) (bool, error) {
 	return false, nil
 }
 
-// lengthWordWrong reports whether the record at the current offset is whole by
-// its own fields, but has another length than its length word says. Then the
+// lengthWordWrong reports whether the record at the current offset is complete according to
+// its own fields, but has a different length than its length word says. In that case the
 // length word is damaged, even if the frame looks like a torn write.
 func (s *scanner) lengthWordWrong(framed int64) (bool, error) {
 	start := s.off + frameHeadBytes

@@ -10,16 +10,16 @@ import (
 )
 
 // segment is an open, locked segment file. The log owns one reference until the
-// segment is released. A read takes another one, so that releasing never closes a
+// segment is released. Each read takes its own reference, so that releasing never closes a
 // file that is being read.
 type segment struct {
 	seq   uint64
 	first base.Index // from the file name
 	name  string     // whole path
 	file  vfs.File
-	key   *encryption.FileKey // nil: plaintext. Set when the head is read or written
+	key   *encryption.FileKey // nil for plaintext; set when the head is read or written
 	refs  atomic.Int32
-	end   atomic.Int64 // of the last record; 0 if nothing was written since the log was opened
+	end   atomic.Int64 // end of the last record; 0 if nothing was written since the log was opened
 }
 
 func newSegment(seq uint64, first base.Index, name string, file vfs.File) *segment {
@@ -29,10 +29,10 @@ func newSegment(seq uint64, first base.Index, name string, file vfs.File) *segme
 }
 
 // acquire takes a reference. The caller holds the lock under which the log drops
-// its own, so the count cannot be zero.
+// its own reference, so the count cannot be zero.
 func (s *segment) acquire() { s.refs.Add(1) }
 
-// release drops a reference. The last one closes the file, which unlocks it.
+// release drops a reference. Dropping the last reference closes the file, which unlocks it.
 func (s *segment) release() error {
 	if s.refs.Add(-1) > 0 {
 		return nil

@@ -78,8 +78,8 @@ func TestFullDiskIsSeenOneSegmentAhead(t *testing.T) {
 	}
 }
 
-// TestSpaceIsKnownOnlyWhenTheSpareIsMade checks that after a switch to the next segment SpaceOK waits
-// until the one after it exists, however long that takes.
+// TestSpaceIsKnownOnlyWhenTheSpareIsMade checks that after a switch to the next segment, SpaceOK waits
+// until the new spare exists, however long that takes.
 func TestSpaceIsKnownOnlyWhenTheSpareIsMade(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
@@ -312,8 +312,8 @@ func TestStorageFaultIsFinal(t *testing.T) {
 	}
 }
 
-// TestLogGrowsWithoutASpare checks that without a next segment the current one grows, so a member that
-// is out of file descriptors for a moment continues.
+// TestLogGrowsWithoutASpare checks that the current segment grows if there is no next segment, so that a
+// member that briefly runs out of file descriptors keeps running.
 func TestLogGrowsWithoutASpare(t *testing.T) {
 	disk := newDisk(t)
 	faulty := memfs.NewFaulty(disk)
@@ -358,7 +358,7 @@ func TestSpareIsFilledAhead(t *testing.T) {
 	wantEntries(t, r.Entries, got)
 }
 
-// With small batches the zeros keep pace with the log: halfway through, half of the spare has them.
+// With small batches, zero-filling keeps pace with the log: halfway through a segment, half of the spare is filled.
 func TestSpareIsFilledOnlyForSmallBatches(t *testing.T) {
 	for bytes, want := range map[int]int64{fillBelowBytes / 2: 4 * fillChunkBytes, 2 * fillBelowBytes: 0} {
 		opts := testOptions(newDisk(t))
@@ -408,8 +408,8 @@ func TestFailedFillIsNotUsed(t *testing.T) {
 	wantEntries(t, r.Entries, entriesOf(1, last, 1, 500))
 }
 
-// TestFailedSyncWritesAgain checks that the batch of a failed sync is dirty again for the next
-// process.
+// TestFailedSyncWritesAgain checks that after a failed sync the batch is written again, so that its pages
+// are dirty when the next process syncs.
 func TestFailedSyncWritesAgain(t *testing.T) {
 	disk := memfs.NewMem()
 	faulty := memfs.NewFaulty(disk)

@@ -35,7 +35,7 @@ const (
 //	                    |                 ^
 //	                    +--> failed --retry (making)
 //
-// fill overwrites the ready spare with zeros in the background. Without it each
+// The fill method overwrites the ready spare with zeros in the background. Without that, each
 // sync of the log also has to write file system metadata, because the blocks are
 // only reserved: on ext4 a sync after 4 to 16 KiB takes 185-205 us instead of
 // 115-120 us. The cost is that each byte of the log is written twice, so it is
@@ -49,24 +49,24 @@ type spare struct {
 
 	state struct {
 		sync.Mutex
-		changed sync.Cond // state.L; signaled at every change of phase, and when filling ends
+		changed sync.Cond // uses the state mutex; signaled at every change of phase, and when filling ends
 		phase   phase
-		file    vfs.File // when ready
-		size    int64    // of the spare when ready, else of the segment before it
-		name    string   // when ready
-		err     error    // when failed
+		file    vfs.File // set in the ready phase
+		size    int64    // size of the spare in the ready phase, otherwise of the segment before it
+		name    string   // set in the ready phase
+		err     error    // set in the failed phase
 		tried   time.Time
-		count   int   // spares made, for the name
-		filling bool  // a fillIt is queued or being served
-		due     int64 // zeros are wanted up to here
-		filled  int64 // and written, or being written, up to here
+		count   int   // number of spares created, which determines the file name
+		filling bool  // a fillIt request is queued or being served
+		due     int64 // offset up to which the spare should be zeroed
+		filled  int64 // offset up to which zeros have been written, or are being written
 	}
 
-	// writing is held by take and while zeros are written. So zeros are never
-	// written to a file that the log uses, and a sync here cannot consume a
-	// write error that belongs to the log. Locked before state.
+	// The writing mutex is held by the take method and while zeros are written. So zeros are never
+	// written to a file that the log uses, and a sync here cannot consume a write error that belongs to
+	// the log. It must be locked before the state mutex.
 	writing sync.Mutex
-	zeros   []byte // guarded by writing
+	zeros   []byte // guarded by the writing mutex
 }
 
 type phase uint8
@@ -85,7 +85,7 @@ const (
 	fillIt
 )
 
-// newSpare starts creating the segment that follows one of the given size.
+// newSpare starts creating the segment that follows a segment of the given size.
 func newSpare(opts Options, size int64) *spare {
 	s := &spare{
 		opts:     opts,
@@ -100,7 +100,7 @@ func newSpare(opts Options, size int64) *spare {
 	return s
 }
 
-// run creates and fills spares until close.
+// run creates and fills spares until the close method is called.
 func (s *spare) run() {
 	defer close(s.stopped)
 	for {
@@ -142,14 +142,14 @@ func (s *spare) makeNext() {
 	s.state.changed.Broadcast()
 }
 
-// requestLocked starts creating a spare. There is at most one such request, as
-// only serving it ends the phase making.
+// requestLocked starts creating a spare. At most one such request is pending, because the
+// "making" phase only ends when that request has been served.
 func (s *spare) requestLocked() {
 	s.state.phase = making
 	s.requests <- makeOne
 }
 
-// take returns the spare and starts creating the next one. It waits while one is
+// take returns the spare and starts creating the next spare. It waits while a spare is
 // being created, and retries once after a failure.
 func (s *spare) take() (file vfs.File, name string, size int64, err error) {
 	for retried := false; ; retried = true {
@@ -173,7 +173,7 @@ func (s *spare) take() (file vfs.File, name string, size int64, err error) {
 			}
 		case closed:
 			err = ErrClosed
-		case making: // check has just started another attempt
+		case making: // the check method has just started another attempt
 			again = true
 		}
 		s.state.Unlock()
@@ -191,9 +191,9 @@ func (s *spare) awaitLocked() {
 	}
 }
 
-// check implements SpaceOK: nil unless creating a spare failed. It waits for the
-// spare after the one just taken, because a whole segment may be written before
-// the next call. While a failed attempt is repeated, it returns the failure.
+// check implements SpaceOK. It returns nil unless creating a spare failed. If a spare was just taken, check
+// waits for its successor, because a whole segment may be written before the next call. While a failed
+// attempt is being retried, check returns the failure.
 func (s *spare) check() error {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -228,7 +228,7 @@ func (s *spare) await() bool {
 	return s.state.phase == ready
 }
 
-// retry creates a failed spare again at once.
+// retry immediately tries again to create the spare, if the last attempt failed.
 func (s *spare) retry() {
 	s.state.Lock()
 	defer s.state.Unlock()
@@ -277,7 +277,7 @@ func (s *spare) fillReady() {
 	}
 }
 
-// nextChunk returns where the next zeros go. file is nil if none are due.
+// nextChunk returns where the next zeros go. The returned file is nil if no zeros are due.
 func (s *spare) nextChunk() (file vfs.File, off, bytes int64) {
 	s.state.Lock()
 	defer s.state.Unlock()

@@ -18,7 +18,7 @@ func newLocation(off int64, prev chain) location { return location{off8: uint32(
 
 func (p location) offset() int64 { return int64(p.off8) * 8 }
 
-// run is a sequence of entries in one segment: entry first+i is at locations[i].
+// run is a sequence of entries in one segment. For a run r, entry r.first+i is at r.locations[i].
 type run struct {
 	seg       *segment
 	first     base.Index
@@ -27,7 +27,7 @@ type run struct {
 
 func (r *run) end() base.Index { return r.first + base.Index(len(r.locations)) }
 
-// termRun: the entries from first up to the next termRun have this term.
+// termRun gives the term of the entries from its first index up to the start of the next termRun.
 type termRun struct {
 	first base.Index
 	term  base.Term
@@ -38,8 +38,8 @@ type termRun struct {
 //	before | run | run      | run   |
 //	       ^first()              ^last()
 //
-// Invariant: runs follow each other without a gap, from before+1 on. The first
-// termRun begins at before if its term is known, else at before+1.
+// Invariant: the runs follow each other without a gap, starting at index t.before+1. The first
+// termRun begins at t.before if the term of that entry is known, and otherwise at t.before+1.
 type table struct {
 	before base.Index // the index before the first entry
 	runs   []run
@@ -66,7 +66,7 @@ func (t *table) last() base.Index {
 	return t.runs[len(t.runs)-1].end() - 1
 }
 
-// term returns the term of an entry in the table or of the one before it.
+// term returns the term of entry i, which may be in the table or immediately precede it.
 func (t *table) term(i base.Index) (base.Term, bool) {
 	if i < t.before || i > t.last() {
 		return 0, false
@@ -78,7 +78,7 @@ func (t *table) term(i base.Index) (base.Term, bool) {
 	return t.terms[n-1].term, true
 }
 
-// add appends entry i. If it exists, it and all after it are overridden. The
+// add appends entry i. If the table already has entry i, that entry and all later entries are overridden. The
 // caller has checked that i <= last()+1.
 func (t *table) add(seg *segment, i base.Index, term base.Term, p location) {
 	switch {
@@ -117,7 +117,7 @@ func (t *table) truncate(i base.Index) {
 
 // snapshot applies a snapshot record. If the log has that entry, nothing changes.
 // Otherwise the snapshot came from a leader and replaces the log, as in raft's
-// own restore. It reports whether it did.
+// own restore. The result reports whether the log was replaced.
 func (t *table) snapshot(index base.Index, term base.Term) (replaced bool) {
 	if index < t.before {
 		return false
@@ -126,7 +126,7 @@ func (t *table) snapshot(index base.Index, term base.Term) (replaced bool) {
 	switch {
 	case ok && known == term:
 		return false
-	case !ok && index == t.before: // only now its term is known
+	case !ok && index == t.before: // the snapshot supplies the term that was unknown
 		t.terms = slices.Insert(t.terms, 0, termRun{index, term})
 		return false
 	}

@@ -12,8 +12,8 @@ import (
 
 // repairTail prepares the last segment for writing at the scanner's offset, the
 // end of the last good record. Anything after it is copied to a .broken file and
-// truncated, and the file is preallocated again. torn is why the scanner
-// stopped, nil if it read zeros.
+// truncated, and the file is preallocated again. The torn argument is the reason why the scanner
+// stopped, or nil if it stopped at zeros.
 //
 // The truncation is synced before the first new record. Otherwise the old bytes
 // could reappear after the new records in another crash.
@@ -59,7 +59,7 @@ func (w *WAL) repairTail(s *scanner, seg *segment, torn *badFrame) error {
 	return w.syncTailLocked(seg.file.Sync)
 }
 
-// keepBroken copies the segment up to end to a .broken file, for diagnosis. It skips the
+// keepBroken copies the segment, up to the given offset, to a .broken file for diagnosis. It skips the
 // copy on a full disk, which is safe because the truncated data was never acknowledged. It
 // also skips the copy if the data key is outdated, because the copy would have to be deleted.
 func (w *WAL) keepBroken(s *scanner, seg *segment, end int64) error {

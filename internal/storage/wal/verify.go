@@ -11,12 +11,12 @@ import (
 	"keelson/internal/storage/encryption"
 )
 
-// Record is one record for offline tools. The message of its Kind is set and owns
-// its bytes. Data is valid during the call only.
+// Record describes one record for offline tools. The field that corresponds to its Kind is set, and owns
+// its bytes. Data is only valid until the callback returns.
 type Record struct {
 	File   string // base name of the segment
-	Offset int64  // of the length word
-	Bytes  int64  // with length word and padding
+	Offset int64  // offset of the length word
+	Bytes  int64  // size, including the length word and padding
 	Kind   Kind
 	CRC    uint32
 	Data   []byte
@@ -73,7 +73,7 @@ func Decrypt(fs vfs.FS, dir string, keys *encryption.Keys, yield func(Record) er
 	return verify(fs, dir, &history{keys: keys}, yield)
 }
 
-// Inspect reads the whole log, like Decrypt, and compares it with its mark. damaged reports that the
+// Inspect reads the whole log, like Decrypt, and compares it with its mark. The damaged result is true if the
 // log is corrupt; the summary then covers the records before the corruption. An error means that an
 // intact log may still exist: files or keys are missing, or this is another log or an older copy.
 func Inspect(opts Options, mark Mark) (sum Summary, damaged bool, err error) {

@@ -32,7 +32,7 @@ type WAL struct {
 		seg      *segment
 		off      int64 // end of the last record
 		capacity int64 // the file is preallocated up to here
-		sum      chain // after the last record
+		sum      chain // running checksum after the last record
 		state    hardState
 		closed   bool
 		// batchBytes is the moving average of the size of a write.
@@ -57,7 +57,7 @@ type WAL struct {
 
 	leaving atomic.Bool // see Leave
 
-	// left is tail.capacity - tail.off, readable without tail's lock.
+	// left holds tail.capacity - tail.off, so that the value can be read without locking w.tail.
 	left atomic.Int64
 
 	// release serializes ReleaseTo.
@@ -67,7 +67,7 @@ type WAL struct {
 	}
 }
 
-// FirstIndex returns the first entry that ReadEntries can return, LastIndex()+1 if
+// FirstIndex returns the index of the first entry that ReadEntries can return, or LastIndex()+1 if
 // there is none.
 func (w *WAL) FirstIndex() base.Index {
 	w.index.RLock()
@@ -111,10 +111,9 @@ func (w *WAL) SpaceOK() error {
 }
 
 // Room returns how many bytes Append can write even if the disk is full: the rest
-// of the current segment and the next one if it is ready. A part is reserved for
-// hard states and snapshot records. ahead reports whether the next segment is
-// ready; a batch larger than both may then still fit, as a segment can grow. It
-// never waits.
+// of the current segment, plus the next segment if that is ready. Some of the space is reserved for
+// hard states and snapshot records. The second result reports whether the next segment is ready; a batch
+// larger than both segments may then still fit, because a segment can grow. Room never waits.
 func (w *WAL) Room() (bytes int64, ahead bool) {
 	bytes = w.left.Load() - w.opts.FirstBytes/reserveShare
 	next, ahead := w.spare.ready()

@@ -80,7 +80,7 @@ func TestLaterEntryOverridesEarlierOnes(t *testing.T) {
 	w := mustCreate(t, opts)
 	must(t, w.Append(state(1, 1, 5), entriesOf(1, 60, 1, 100), true)) // ends in a second segment
 	must(t, w.Append(state(2, 1, 5), entriesOf(61, 90, 1, 100), true))
-	must(t, w.Append(state(3, 2, 9), entriesOf(10, 12, 3, 40), true)) // overrides entries of the first one
+	must(t, w.Append(state(3, 2, 9), entriesOf(10, 12, 3, 40), true)) // overrides entries of the first segment
 	want := append(entriesOf(1, 9, 1, 100), entriesOf(10, 12, 3, 40)...)
 
 	check := func(w *WAL) {
@@ -312,8 +312,8 @@ func (f mountFS) Rename(from, to string) error {
 	return f.FS.Rename(from, to)
 }
 
-// TestCreateInRootOfDisk checks that the log's directory may be a mount point with other files, which
-// stay.
+// TestCreateInRootOfDisk checks that the log's directory may be a mount point that contains other files,
+// and that those files are left alone.
 func TestCreateInRootOfDisk(t *testing.T) {
 	disk := newDisk(t)
 	opts := testOptions(disk)
