@@ -18,7 +18,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// passwordHost is the host m1, where every user has the password "right".
+// passwordHost is a fake Host named m1, on which every user has the password "right".
 type passwordHost struct{}
 
 func (passwordHost) Anonymous(*http.Request) *Login { return nil }
@@ -31,7 +31,7 @@ func (passwordHost) SignIn(_ context.Context, user, password string) (*Login, er
 	return &Login{User: user}, nil
 }
 
-// browser has a console without a cluster: a request that reaches a handler panics.
+// browser sends requests to a console that has no cluster, so a request that reaches a handler panics.
 type browser struct {
 	*Console
 	clock         *fakeclock.Clock

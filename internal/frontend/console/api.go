@@ -25,8 +25,8 @@ type routeKind int
 
 const (
 	reads     routeKind = iota // requires a session
-	readsLong                  // like reads, but limited by longTimeout
-	streams                    // like reads, but runs until the page is closed
+	readsLong                  // like the reads kind, but limited by longTimeout
+	streams                    // like the reads kind, but runs until the page is closed
 	writes                     // requires a session and Config.Write
 	public                     // requires no session
 )
@@ -127,7 +127,7 @@ func (c *Console) serveAPI(w http.ResponseWriter, r *http.Request, name string) 
 	x.finish(c.run(x, name))
 }
 
-// finish sends the response, or the error if there is one.
+// finish sends err if it is not nil, and the response otherwise.
 func (x *call) finish(response any, err error) {
 	if err != nil {
 		e := asAPIError(err)
@@ -139,7 +139,7 @@ func (x *call) finish(response any, err error) {
 	}
 }
 
-// send writes one line of JSON. A browser that does not read it is disconnected.
+// send writes one line of JSON. A browser that does not read the line in time is disconnected.
 func (x *call) send(response any) error {
 	rc := http.NewResponseController(x.w)
 	_ = rc.SetWriteDeadline(x.now().Add(requestTimeout))
@@ -193,7 +193,7 @@ func readBody(x *call, limit int64) ([]byte, error) {
 	return body, err
 }
 
-// apiError is an error as a page receives it. The Failure component in web/ui.js renders each kind.
+// apiError is an error in the form that is sent to a page. The Failure component in web/ui.js renders each kind.
 type apiError struct {
 	status  int
 	Kind    string `json:"kind"`
@@ -227,7 +227,7 @@ func asAPIError(err error) *apiError {
 	return &apiError{http.StatusBadGateway, "failed", s.Message()}
 }
 
-// is reports whether err is the given etcd error. It compares the texts, because etcd 3.5 sends
+// is reports whether err is the given etcd error. It compares the error messages, because etcd 3.5 sends
 // some errors with a different code.
 func is(err, etcdError error) bool {
 	return err != nil && rpctypes.ErrorDesc(err) == rpctypes.ErrorDesc(etcdError)

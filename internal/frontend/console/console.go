@@ -57,7 +57,7 @@ type Config struct {
 	CodeUsed func()
 	Clock    clock.Clock
 	Logger   *zap.Logger
-	// Guard recovers panics of requests and of the goroutines that they start. It may be nil.
+	// Guard recovers from panics in request handlers and in the goroutines that they start. It may be nil.
 	Guard *lifecycle.Guard
 }
 
@@ -83,7 +83,7 @@ type Console struct {
 	failures          failures
 	known             lastKnown
 	requests, streams *slots
-	// decoding serializes the decoding of values, because a malicious value can take 200 MB.
+	// decoding serializes the decoding of values, because a malicious value can take 200 MB to decode.
 	decoding sync.Mutex
 }
 

@@ -22,7 +22,7 @@ import (
 
 const (
 	maxVersions = 999
-	// historyBytes limits the bytes of values that one request compares. Older versions beyond the
+	// historyBytes limits the total size of the values that one request compares. Older versions beyond the
 	// limit get no description of what changed.
 	historyBytes = 8 << 20
 )
@@ -203,7 +203,7 @@ func (d *difference) note(top, name string) {
 	}
 }
 
-// fromTo returns "a → b". If the texts are long, it omits their common prefix up to a separator.
+// fromTo returns "a → b". If the strings are long, it omits their common prefix up to a separator.
 func fromTo(a, b string) string {
 	const width = 24
 	if len(a)+len(b) > 2*width {

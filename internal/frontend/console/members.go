@@ -20,7 +20,7 @@ import (
 
 const operationsPath = "/keelson.v1.Operations/"
 
-// isStatusMethod reports whether a method of Operations only describes a member.
+// isStatusMethod reports whether the named method of the Operations service only reports on a member's state.
 func isStatusMethod(name string) bool {
 	return strings.HasSuffix(name, "Status") || slices.Contains([]string{"Series", "Top", "Slow", "Admission"}, name)
 }
@@ -46,7 +46,7 @@ type memberResult[T any] struct {
 	Error    *apiError `json:"error,omitempty"`
 }
 
-// askEach calls ask for all members concurrently. The results are sorted by member name.
+// askEach calls the ask function for all members concurrently. The results are sorted by member name.
 func askEach[T any](
 	ctx context.Context,
 	x *call,
@@ -145,8 +145,8 @@ func (x *call) leader(ctx context.Context) ([]*pb.Member, grpc.ClientConnInterfa
 	return nil, nil, rpctypes.ErrGRPCNoLeader
 }
 
-// backups returns the backup status. It prefers the leader, which makes the backups and so knows the
-// most, and it queries only one member because the call lists the repository.
+// backups returns the backup status. It prefers to ask the leader, which makes the backups and so has the
+// most complete information. It queries only one member because the call lists the backup repository.
 func backups(ctx context.Context, x *call, _ none) (any, error) { return x.backupStatus(ctx) }
 
 func (x *call) backupStatus(ctx context.Context) (*keelsonv1.BackupStatusResponse, error) {

@@ -47,8 +47,8 @@ type member struct {
 	Responds bool   `json:"answers"`
 	Since    int64  `json:"since"` // when the member stopped responding
 	Behind   uint64 `json:"behind"`
-	// figures holds the last known values if the member is not responding. It is zero if there are
-	// none, which happens with etcd: it shows its status only to root, and not on the peer port.
+	// figures holds the last known values if the member is not responding. It is zero if no values are known.
+	// That can happen with etcd, which shows its status only to root and does not serve it on the peer port.
 	figures
 
 	started  bool
@@ -66,8 +66,8 @@ type figures struct {
 	Term    uint64  `json:"term"`
 	Disk    int64   `json:"disk"`
 	InUse   int64   `json:"in_use"`
-	Quota   int64   `json:"quota"` // 0: none, or not known
-	Sync    float32 `json:"sync"`  // seconds: the median of the p99 values of the last minute
+	Quota   int64   `json:"quota"` // 0 if there is no quota or it is unknown
+	Sync    float32 `json:"sync"`  // the median of the last minute's p99 values, in seconds
 
 	leader, applied uint64
 	revision        int64
@@ -160,7 +160,7 @@ func (x *call) askMember(ctx context.Context, of *pb.Member, conn grpc.ClientCon
 		revision: s.Header.GetRevision(),
 	}
 	if version := trailer.Get(config.VersionHeader); len(version) > 0 {
-		// A member without series has no events and no start time.
+		// If the member keeps no time series, it reports no events and no start time either.
 		request := &keelsonv1.SeriesRequest{Names: []string{"sync_p99"}, FromUnixMs: x.now().Add(-time.Minute).UnixMilli()}
 		recent, _ := keelsonv1.NewOperationsClient(conn).Series(ctx, request)
 		m.Keelson, m.Version, m.Started, m.events = true, version[0], recent.GetStartedUnixMs(), recent.GetEvents()

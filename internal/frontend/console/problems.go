@@ -70,7 +70,7 @@ func (o *overview) problems() []problem {
 	return all
 }
 
-// lasting returns " for 7 minutes", or nothing if the start is not known.
+// lasting returns a phrase such as " for 7 minutes", or "" if the start time is not known.
 func (o *overview) lasting(since int64) string {
 	if since == 0 || o.Now-since < 1000 {
 		return ""
@@ -143,7 +143,7 @@ func (o *overview) alarm(kind string) (members []uint64, since int64) {
 	for _, m := range o.Members {
 		for _, text := range m.errors {
 			if found := alarmText.FindStringSubmatch(text); found != nil && found[2] == kind {
-				id, _ := strconv.ParseUint(found[1], 10, 64) // 0: no member in particular
+				id, _ := strconv.ParseUint(found[1], 10, 64) // 0 if the alarm names no member
 				members = append(members, id)
 			}
 		}
@@ -352,7 +352,7 @@ func (o *overview) behind() (all []problem) {
 func (o *overview) reported() (all []problem) {
 	for _, m := range o.Members {
 		for _, r := range m.reported {
-			if r.Kind != base.ProblemNoMajority { // noLeader and behind already cover this kind
+			if r.Kind != base.ProblemNoMajority { // the noLeader and behind rules already cover this kind
 				all = append(all, m.explain(r))
 			}
 		}
@@ -360,7 +360,7 @@ func (o *overview) reported() (all []problem) {
 	return all
 }
 
-// explain chooses a headline and a remedy by the kind of a problem. The member's own text is shown
+// explain chooses a headline and a remedy based on the problem's kind. The member's own text is shown
 // below the headline, and is never interpreted.
 func (m *member) explain(r base.Problem) problem {
 	p := problem{Level: levelWarning, Short: "Check " + m.Name, Sentence: m.Name + " reports a problem."}

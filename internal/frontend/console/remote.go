@@ -30,7 +30,7 @@ type Remote struct {
 	conns   map[string]*grpc.ClientConn
 }
 
-// NewRemote discovers the members behind a client's endpoints. It fails if none responds before ctx is
+// NewRemote discovers the members behind a client's endpoints. It fails if no member responds before ctx is
 // done. The Remote changes the client's endpoints, and must be closed before the client.
 func NewRemote(ctx context.Context, client *clientv3.Client) (*Remote, error) {
 	list, err := client.MemberList(ctx, clientv3.WithSerializable())
@@ -59,7 +59,7 @@ func (r *Remote) Close() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, conn := range r.conns {
-		_ = conn.Close() // it fails only if it is closed
+		_ = conn.Close() // fails only if the connection is already closed
 	}
 }
 
@@ -102,7 +102,7 @@ func (r *Remote) use(endpoint string, members []*pb.Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.current != endpoint {
-		r.client.SetEndpoints(endpoint) // the client gets new tokens there
+		r.client.SetEndpoints(endpoint) // the client gets new auth tokens from this endpoint
 	}
 	r.current, r.others = endpoint, nil
 	for _, m := range members {

@@ -27,7 +27,7 @@ func (unfitReplica) SetDiskFull(bool)               {}
 func (unfitReplica) Problem(string, bool)           {}
 func (unfitReplica) Syncs() (uint64, time.Duration) { return 0, 0 }
 
-// monitorProblems returns what a real health monitor reports for a cause.
+// monitorProblems returns the problems that a real health monitor reports for the given cause.
 func monitorProblems(cause replica.Cause) []base.Problem {
 	life := lifecycle.New(clock.Real{})
 	r := unfitReplica(cause)

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/base"
 )
 
-// span is the half-open key range [from, to). If to is empty, the range is unbounded.
+// span is the half-open key range [from, to). If the to field is empty, the range is unbounded.
 type span struct{ from, to string }
 
 func spanOf(r base.KeyRange) span {
@@ -28,7 +28,7 @@ func (s span) intersect(o span) span {
 	return span{max(s.from, o.from), min(cmp.Or(s.to, o.to), cmp.Or(o.to, s.to))}
 }
 
-// end returns the range_end of a request.
+// end returns the range_end to use in a request for the span.
 func (s span) end() []byte { return []byte(cmp.Or(s.to, "\x00")) }
 
 // merge sorts spans, and joins those that overlap or touch.
@@ -115,7 +115,7 @@ func (x *call) permittedSpans(ctx context.Context) ([]span, error) {
 	return merge(all), nil
 }
 
-// count returns the number of keys of a span that are in the given parts.
+// count returns the number of keys that lie both in the within span and in one of the given parts.
 func (x *call) count(ctx context.Context, parts []span, within span) (n int64, err error) {
 	for _, s := range parts {
 		s = s.intersect(within)

@@ -18,10 +18,10 @@ type plots struct {
 	Step   int64             `json:"step"`
 	Length int64             `json:"length"`
 	Series map[string]values `json:"series"`
-	Sync   map[string]values `json:"sync"` // sync_p99 by the ID of the member
+	Sync   map[string]values `json:"sync"` // the sync_p99 series, keyed by member ID
 }
 
-// values are NaN where nothing was measured, which is null in JSON.
+// values holds the samples of a time series. A missing sample is NaN, which is encoded as null in JSON.
 type values []float32
 
 // MarshalJSON implements json.Marshaler.
@@ -95,8 +95,8 @@ func combine(all []memberResult[*keelsonv1.SeriesResponse], step, length int64) 
 	return p
 }
 
-// add merges one member's series, which starts at from, into to. It takes the maximum for latencies
-// and for replicated quantities such as the key count, and the sum for everything else.
+// add merges one member's series s, whose start time is the from argument, into the slice named to. It takes
+// the maximum for latencies and for replicated quantities such as the key count, and the sum for everything else.
 func (p *plots) add(to values, s *keelsonv1.TimeSeries, from int64) values {
 	if to == nil {
 		to = slices.Repeat(values{float32(math.NaN())}, int(p.Length))

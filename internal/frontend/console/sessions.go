@@ -42,7 +42,7 @@ func newSessions(c clock.Clock) *sessions {
 
 func newSecret() string {
 	var b [32]byte
-	_, _ = rand.Read(b[:]) // it never fails
+	_, _ = rand.Read(b[:]) // rand.Read never fails
 	return base64.RawURLEncoding.EncodeToString(b[:])
 }
 

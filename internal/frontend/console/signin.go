@@ -55,7 +55,7 @@ type loginResponse struct {
 	Write     bool   `json:"write,omitempty"`
 }
 
-// login signs in with a code or a password. With neither it describes the current session.
+// login signs in with a code or a password. If the request has neither, login describes the current session.
 func (c *Console) login(ctx context.Context, x *call, q loginRequest) (_ any, err error) {
 	a := loginResponse{OnMember: c.cfg.Host != nil, Passwords: c.cfg.Host != nil && c.cfg.Host.TakesPasswords()}
 	var l *Login
@@ -135,7 +135,7 @@ type failure struct {
 	last  time.Time
 }
 
-// add counts a failure. It returns false if the address has had too many.
+// add records a failed attempt. It returns false if the address has had too many failures.
 func (fs *failures) add(address string, now time.Time) bool {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()
@@ -151,7 +151,7 @@ func (fs *failures) add(address string, now time.Time) bool {
 	return true
 }
 
-// remove undoes one call to add.
+// remove undoes one call to the add method.
 func (fs *failures) remove(address string) {
 	fs.mu.Lock()
 	defer fs.mu.Unlock()

@@ -44,7 +44,7 @@ func countKeys(ctx context.Context, x *call, _ none) (any, error) {
 
 type treeRequest struct {
 	Prefix Key
-	From   Key  // Next from the previous response
+	From   Key  // the Next field of the previous response
 	Kinds  bool // group by Kubernetes resource kind
 }
 
@@ -123,7 +123,7 @@ type seeker struct {
 	keys  [][]byte // read ahead
 }
 
-// seek returns the first key at or after from, or nil if there is none.
+// seek returns the first key that is greater than or equal to the given key, or nil if there is none.
 func (s *seeker) seek(ctx context.Context, from string) ([]byte, error) {
 	for {
 		for ; len(s.keys) > 0; s.keys = s.keys[1:] {

@@ -34,7 +34,8 @@ type role struct {
 	Permissions []permission `json:"permissions,omitempty"`
 }
 
-// permission reads as a sentence: "Read keys that start with" Key, and "up to" End if there is one.
+// permission is displayed as a sentence: Words (such as "Read keys that start with"), then Key, and then
+// "up to" and End if End is set.
 type permission struct {
 	Words string `json:"words"`
 	Key   Key    `json:"key,omitempty"`
@@ -58,7 +59,7 @@ func describe(p *authpb.Permission) permission {
 	}
 }
 
-// users returns the users and roles. A user without the root role sees only their own.
+// users returns the users and roles. A user without the root role sees only their own account and roles.
 func users(ctx context.Context, x *call, _ none) (any, error) {
 	auth := pb.NewAuthClient(x.Cluster)
 	a := &usersAnswer{Enabled: true}
@@ -99,7 +100,7 @@ func users(ctx context.Context, x *call, _ none) (any, error) {
 	return a, calls.Wait()
 }
 
-// list returns all names, and sets Enabled.
+// list returns the names of all users and roles, and sets a.Enabled.
 func (a *usersAnswer) list(ctx context.Context, auth pb.AuthClient) (users, roles []string, err error) {
 	u, err := auth.UserList(ctx, &pb.AuthUserListRequest{})
 	if err != nil {

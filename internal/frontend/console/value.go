@@ -32,7 +32,7 @@ type valueOptions struct {
 	Secret  bool   // show the data of a Secret
 }
 
-// shownValue is a value for a page.
+// shownValue is a value formatted for display on a page.
 type shownValue struct {
 	Text    string   `json:"text"`
 	Format  string   `json:"format"`
@@ -40,7 +40,7 @@ type shownValue struct {
 	Note    string   `json:"note,omitempty"`
 	// Editable reports that the "text" format reproduces the value exactly.
 	Editable bool `json:"editable,omitempty"`
-	// What was left out.
+	// These fields describe what was omitted from Text.
 	ManagedFields int  `json:"managed_fields,omitempty"`
 	SecretHidden  bool `json:"secret_hidden,omitempty"`
 
@@ -82,7 +82,7 @@ func decode(kv *mvccpb.KeyValue, o valueOptions) (v shownValue) {
 	return v
 }
 
-// asJSON is json.Marshal without escapes for HTML.
+// asJSON is like json.Marshal, but does not escape HTML characters.
 func asJSON(v any) ([]byte, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
@@ -113,7 +113,7 @@ func fitsIndented(document []byte) bool {
 	return lines <= maxLines && indentation <= maxIndentation
 }
 
-// show returns a value in a format.
+// show renders a value in the format that the options request.
 func show(kv *mvccpb.KeyValue, o valueOptions) (shownValue, error) {
 	v := decode(kv, o)
 	v.Format = o.Format
@@ -143,7 +143,7 @@ func show(kv *mvccpb.KeyValue, o valueOptions) (shownValue, error) {
 	return v, err
 }
 
-// shorten cuts text that is longer than n characters.
+// shorten truncates text that is longer than n characters and appends an ellipsis.
 func shorten(text string, n int) string {
 	for at := range text {
 		n--

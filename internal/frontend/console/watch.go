@@ -15,7 +15,7 @@ import (
 
 const (
 	batchInterval = 250 * time.Millisecond
-	// batchEvents is how many events a batch lists. Older ones are only counted.
+	// batchEvents is the maximum number of events that a batch lists. Older events are only counted.
 	batchEvents = 250
 )
 
@@ -64,7 +64,7 @@ func (c *Console) watch(ctx context.Context, x *call, q watchRequest) (any, erro
 	for _, s := range parts {
 		create := &pb.WatchCreateRequest{Key: []byte(s.from), RangeEnd: s.end(), Fragment: true}
 		request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
-		_ = stream.Send(request) // receive reports the error
+		_ = stream.Send(request) // the receiving goroutine reports any error
 	}
 	t := c.cfg.Clock.NewTicker(batchInterval)
 	defer t.Stop()

@@ -74,7 +74,7 @@ func previewDelete(ctx context.Context, x *call, q deleteRequest) (any, error) {
 	return map[string]any{"count": res.Count, "first": first, "revision": res.Header.Revision}, nil
 }
 
-// deleteKeys deletes the keys of a preview, unless one was added or changed since.
+// deleteKeys deletes the previewed keys, unless a key in the range was added or changed since the preview.
 func deleteKeys(ctx context.Context, x *call, q deleteRequest) (any, error) {
 	key, end := q.keys()
 	return x.change(

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// BenchmarkServer measures the server without a client. The frames of the requests are prepared,
-// and responses are only counted. One operation is one empty call. batch is the number of calls in
-// one read.
+// BenchmarkServer measures the server without a real client. The request frames are prepared in advance,
+// and responses are only counted. One operation is one empty call. The batch parameter is the number of
+// calls that arrive in one read.
 func BenchmarkServer(b *testing.B) {
 	for _, method := range []string{"/test.Inline/Unary", "/test.Inline/Later", "/test.Echo/Unary"} {
 		for _, batch := range []int{1, 16, 256} {
@@ -46,7 +46,8 @@ func BenchmarkLargeAnswers(b *testing.B) {
 	}
 }
 
-// TestInlineCallAllocatesNothing checks the promise of the package comment.
+// TestInlineCallAllocatesNothing checks that an inline unary call does not allocate, as the package comment
+// promises.
 func TestInlineCallAllocatesNothing(t *testing.T) {
 	s := serverOf(t, Config{})
 	defer s.Stop()
@@ -60,7 +61,7 @@ func TestInlineCallAllocatesNothing(t *testing.T) {
 }
 
 // BenchmarkEngines compares this package with grpc-go's server. Both run in this process, over
-// loopback, with grpc-go's client. The client has most of the cost.
+// loopback, with grpc-go's client. The client accounts for most of the cost.
 func BenchmarkEngines(b *testing.B) {
 	for _, conns := range []int{1, 4, 16} {
 		for _, callers := range []int{1, 64, 1000} {

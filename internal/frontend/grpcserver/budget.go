@@ -22,8 +22,8 @@ const (
 	// limit, by up to 1/reserveShare of it.
 	guaranteedShare = 256
 	reserveShare    = 4
-	// guaranteedQueued is how much a connection may still have queued once TotalQueuedBytes is reached. Below
-	// it, calls are started because the client is evidently reading.
+	// guaranteedQueued is how many bytes a connection may still have queued once TotalQueuedBytes is reached.
+	// Below this amount, calls are still started because the client is evidently reading.
 	guaranteedQueued = 64 << 10
 	// guaranteedInflight is how much a connection may still have in flight once TotalInflightBytes is reached.
 	// These bytes are left out of the total, so ordinary calls do not touch a shared counter.
@@ -34,12 +34,12 @@ const (
 
 // callCounts counts a connection's inline unary calls. It is guarded by conn.mu.
 type callCounts struct {
-	inflight int  // calls that a handler has and that have no response yet
-	bytes    int  // sum of their requests
-	deferred bool // calls wait to be started, see Call.halfClosed
+	inflight int  // calls that were passed to a handler and have no response yet
+	bytes    int  // total request size of those calls
+	deferred bool // some calls are waiting to be started; see Call.halfClosed
 }
 
-// addBufferedLocked counts bytes of requests that are incomplete or wait for their handler.
+// addBufferedLocked adjusts the byte count of requests that are incomplete or waiting for their handler.
 func (c *conn) addBufferedLocked(more int) {
 	if more != 0 {
 		c.mu.recv.buffered += more
@@ -53,7 +53,7 @@ func (c *conn) setHeldLocked(s *stream, bytes int) {
 	s.recv.held = bytes
 }
 
-// addQueuedLocked counts bytes of responses that wait for the client.
+// addQueuedLocked adjusts the byte count of responses that are waiting for the client to read them.
 func (c *conn) addQueuedLocked(more int) {
 	if more != 0 {
 		c.mu.out.send.queued += more
@@ -61,7 +61,7 @@ func (c *conn) addQueuedLocked(more int) {
 	}
 }
 
-// addHeaderBytesLocked counts bytes of the header lists of open streams.
+// addHeaderBytesLocked adjusts the byte count of the open streams' header lists.
 func (c *conn) addHeaderBytesLocked(more int) {
 	before := c.mu.streams.headerBytes
 	c.mu.streams.headerBytes += more
@@ -78,7 +78,7 @@ func (c *conn) headerBytesFullLocked() bool {
 		n >= guaranteedHeaderBytes && c.srv.budget.headerBytes.Load() >= int64(l.TotalOpenHeaderBytes)
 }
 
-// addInflightLocked counts bytes of requests that have no response yet.
+// addInflightLocked adjusts the byte count of requests that have no response yet.
 func (c *conn) addInflightLocked(more int) {
 	before := max(0, c.mu.calls.bytes-guaranteedInflight)
 	c.mu.calls.bytes += more
@@ -113,8 +113,8 @@ func (c *conn) resumeCallsLocked() {
 // request may continue.
 func (c *conn) bufferedFullLocked() *status.Status {
 	l := &c.srv.cfg.Limits
-	// A client may fill the initial window of each stream without asking, so a burst of long requests
-	// must not count against it.
+	// A client may fill the initial window of each stream without asking, so a burst of large requests
+	// must not count against the client.
 	if c.mu.recv.buffered > l.MaxPartialBytes+len(c.mu.streams.open)*l.StreamWindowBytes {
 		return status.New(codes.ResourceExhausted, "too many unfinished requests on this connection")
 	}
@@ -145,7 +145,7 @@ func (c *conn) queuedExcessiveLocked() bool {
 
 func (b *budget) full(l *Limits) bool { return b.queued.Load() >= int64(l.TotalQueuedBytes) }
 
-// underPressure reports whether clients that have stopped reading must give up what they hold.
+// underPressure reports whether clients that have stopped reading must give up the resources that they hold.
 func (s *Server) underPressure() bool {
 	return s.budget.full(&s.cfg.Limits) || s.cfg.UnderPressure != nil && s.cfg.UnderPressure()
 }

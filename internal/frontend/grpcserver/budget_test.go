@@ -10,14 +10,14 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// TestTotalPartialBytes checks the limit for all connections. Connections that hold little can
-// continue when others have used it up.
+// TestTotalPartialBytes checks the server-wide limit on incomplete requests. Connections that hold few
+// bytes can continue even after other connections have reached the limit.
 func TestTotalPartialBytes(t *testing.T) {
 	s := serverOf(t, Config{Limits: Limits{TotalPartialBytes: 100_000}})
 	l := listen(t, s)
 	message := framed(strings.Repeat("x", 50_000))
 	var hoarders []*rawClient
-	for range 5 { // 20,000 bytes each: the limit is reached, the reserve is not
+	for range 5 { // 20,000 bytes each, which reaches the limit but does not exhaust the reserve
 		c := raw(t, l)
 		id := c.open(false, "/test.Inline/Unary")
 		c.must(c.fr.WriteData(id, false, message[:10_000]))
@@ -51,7 +51,7 @@ func TestTotalPartialBytes(t *testing.T) {
 	}
 }
 
-// TestMessageWithoutEnd checks that a complete message counts until END_STREAM arrives.
+// TestMessageWithoutEnd checks that a complete message counts toward the limit until END_STREAM arrives.
 func TestMessageWithoutEnd(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{TotalPartialBytes: 50_000}})))
 	message := framed(strings.Repeat("x", 10_000))
@@ -61,8 +61,8 @@ func TestMessageWithoutEnd(t *testing.T) {
 	wantIn(t, client.until("headers 11 end=true"), "too many unfinished requests")
 }
 
-// TestTotalQueuedBytes checks the limit for responses to clients that do not read. The calls of
-// these clients wait, other calls do not. All get their response in the end.
+// TestTotalQueuedBytes checks the limit on responses queued for clients that do not read. Calls from
+// these clients wait, but other calls do not. Every call eventually gets its response.
 func TestTotalQueuedBytes(t *testing.T) {
 	const respBytes, calls = 100_000, 30
 	s := serverOf(t, Config{Limits: Limits{TotalQueuedBytes: 5 * respBytes}})
@@ -91,7 +91,7 @@ func TestTotalQueuedBytes(t *testing.T) {
 		id := other.call("/test.Inline/Large", "")
 		other.until(fmt.Sprintf("headers %d end=true", id))
 	}
-	cs := open(t, dial(t, l), testContext(t), "/test.Echo/Server") // it sends three messages
+	cs := open(t, dial(t, l), testContext(t), "/test.Echo/Server") // the method sends three messages
 	if err := cs.SendMsg(value(strings.Repeat("y", 50_000))); err != nil {
 		t.Fatal(err)
 	}

@@ -29,10 +29,10 @@ type Call struct {
 	pooled *[]byte // the bufpool.Pool buffer that holds msg; nil if msg is in the read buffer
 
 	// Guarded by conn.mu.
-	refs        int  // one each for the handler, the response, and pending notifications
+	refs        int  // reference count: one each for the handler, the response, and pending notifications
 	contextUsed bool // the context of a registered handler refers to the Call, so it is not pooled
 	responded   bool
-	size        int // bytes of the request, and of Charge, while the call is in flight
+	size        int // request size plus any bytes added by Charge, while the call is in flight
 	onAbandon   func(err error)
 	next        *Call // in notifications.freeCalls
 
@@ -53,8 +53,8 @@ func (c *Call) Metadata(key string) (string, bool) { return c.headers.metadataVa
 // AllMetadata returns the metadata of the request. It may be called only in the handler.
 func (c *Call) AllMetadata() metadata.MD { return c.headers.metadata() }
 
-// Context carries metadata, peer and deadline. It ends when the client cancels, the deadline passes
-// or the response is given. The first use must be in the handler.
+// Context returns the call's context, which carries the metadata, peer and deadline. The context is done when
+// the client cancels, the deadline passes or the call gets its response. The first use must be in the handler.
 func (c *Call) Context() context.Context { return c.stream.context() }
 
 // Peer describes the client's end of the connection.
@@ -66,8 +66,8 @@ func (c *Call) Account() Account { return c.conn.account }
 // RemoteAddr returns the client's address.
 func (c *Call) RemoteAddr() net.Addr { return c.conn.peer.Addr }
 
-// Attached returns what Attach has set, possibly for an earlier call in the same pooled Call. It
-// may be called only in the handler.
+// Attached returns the value that was set with Attach, possibly during an earlier call that used the same
+// pooled Call. It may be called only in the handler.
 func (c *Call) Attached() any { return c.attached }
 
 // Attach keeps v with the pooled Call, so that later calls of any method reuse its memory. It may
@@ -108,14 +108,14 @@ func (c *Call) Go(f func(ctx context.Context)) {
 	c.conn.srv.spawn(func() { f(ctx) })
 }
 
-// SetHeader sets the leading metadata, and keeps md. Call it before the response.
+// SetHeader sets the header metadata, and retains md. Call it before responding.
 func (c *Call) SetHeader(md metadata.MD) {
 	c.conn.mu.Lock()
 	c.response.header = md
 	c.conn.mu.Unlock()
 }
 
-// SetTrailer sets the trailing metadata, and keeps md. Call it before the response.
+// SetTrailer sets the trailer metadata, and retains md. Call it before responding.
 func (c *Call) SetTrailer(md metadata.MD) {
 	c.conn.mu.Lock()
 	c.response.trailer = md
@@ -125,11 +125,11 @@ func (c *Call) SetTrailer(md metadata.MD) {
 // Reply responds with a copy of msg.
 func (c *Call) Reply(msg []byte) { c.respond(nil, msg, nil) }
 
-// ReplyBuffer responds with a message and takes over the reference of b.
+// ReplyBuffer responds with the message in b and takes over the caller's reference to b.
 func (c *Call) ReplyBuffer(b mem.Buffer) { c.respond(nil, b.ReadOnlyData(), b) }
 
-// Fail responds with the status of err. A nil error is a bug of the caller and becomes the status
-// Internal.
+// Fail responds with the status of err. Passing a nil error is a bug in the caller and results in
+// status Internal.
 func (c *Call) Fail(err error) { c.fail(nil, err) }
 
 func (c *Call) fail(r *Replies, err error) {
@@ -158,8 +158,8 @@ func (c *Call) respond(r *Replies, msg []byte, buf mem.Buffer) {
 	cn.unlockAndNotify()
 }
 
-// respondLocked ends the response with a status; nil is OK. The Call may be back in the pool when
-// mu is released.
+// respondLocked ends the response with the given status, where nil means OK. The Call may be back in the
+// pool as soon as mu is released.
 func (c *Call) respondLocked(st *status.Status) {
 	if c.responded {
 		panic("grpcserver: " + c.headers.path + " got two responses")
@@ -176,7 +176,7 @@ func (c *Call) respondLocked(st *status.Status) {
 	cn.resumeCallsLocked()
 }
 
-// statusOf converts an error of a handler to a status, as grpc-go does.
+// statusOf converts a handler's error to a status, as grpc-go does.
 func statusOf(err error) *status.Status {
 	if err == nil {
 		return nil

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// unaryMethods respond with their request.
+// unaryMethods lists the unary methods that echo their request.
 var unaryMethods = []string{"/test.Echo/Unary", "/test.Inline/Unary", "/test.Inline/Buffer", "/test.Inline/Later"}
 
 func TestUnary(t *testing.T) {
@@ -33,7 +33,7 @@ func TestUnary(t *testing.T) {
 }
 
 // TestAttached checks that Attach keeps a value with its pooled Call, and that concurrent calls do
-// not share one.
+// not share an attached value.
 func TestAttached(t *testing.T) {
 	s := serverOf(t, Config{})
 	defer s.Stop()
@@ -62,7 +62,7 @@ func TestAttached(t *testing.T) {
 	})
 	const calls = 4000
 	s.ServeConn(newFeed("/test.Inline/Mine", nil, calls, 16))
-	if made < 4 || made > calls/2 { // pools may drop some
+	if made < 4 || made > calls/2 { // the pool may drop some Calls
 		t.Errorf("made %d for %d calls, four at a time", made, calls)
 	}
 }

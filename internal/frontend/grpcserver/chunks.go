@@ -1,37 +1,38 @@
 package grpcserver
 
-// This file implements flow control and bookkeeping for chunks. sendfrom.go builds and writes them.
+// This file implements flow control and bookkeeping for chunks. The code in sendfrom.go builds and writes them.
 
 const (
-	// chunkBytes is the largest window of a chunk. It is a multiple of the frame size and fits into
-	// the cache of one core.
+	// chunkBytes is the most flow-control window that one chunk may use. It is a multiple of the frame size
+	// and fits into the cache of one core.
 	chunkBytes = 32 * maxFrameBytes
 	// maxGranted limits the total window granted to a connection's unwritten chunks.
 	maxGranted = 2 * chunkBytes
 )
 
-// chunk is a part of a message in DATA frames, ready to be written. It belongs to the goroutine
-// that made it. While it is pending or being written, it is guarded by conn.mu.
+// chunk is part of a message, encoded as DATA frames and ready to be written. It belongs to the goroutine
+// that created it. While it is pending or being written, it is guarded by conn.mu.
 type chunk struct {
-	stream  *stream
-	frames  []byte
-	window  int           // bytes of the message in it
-	done    chan struct{} // closed when it is written or dropped; nil: the goroutine that made it writes it
+	stream *stream
+	frames []byte
+	window int // number of message bytes in the chunk
+	// done is closed when the chunk is written or dropped. It is nil if the chunk's creator writes the chunk itself.
+	done    chan struct{}
 	written bool
 }
 
-// chunkWindow is the flow control for a message from a Source. It is guarded by conn.mu.
+// chunkWindow is the flow-control state of a message from a Source. It is guarded by conn.mu.
 type chunkWindow struct {
-	wanted  int    // bytes that the next chunk could have; 0: no chunk waits for window
-	granted int    // window for the next chunk
-	pending *chunk // is in chunkQueue.pending
+	wanted  int    // desired size of the next chunk, or 0 if no chunk is waiting for window
+	granted int    // window granted for the next chunk
+	pending *chunk // the stream's entry in chunkQueue.pending, if any
 }
 
-// chunkQueue has the chunks of a connection. It is guarded by conn.mu.
+// chunkQueue holds the chunks of a connection. It is guarded by conn.mu.
 type chunkQueue struct {
-	ready   streamList // streams that have window to make a chunk
-	pending []*chunk   // wait to be written
-	granted int        // window of chunks that are not written yet
+	ready   streamList // streams that have window available to build a chunk
+	pending []*chunk   // chunks waiting to be written
+	granted int        // window granted to chunks that are not written yet
 }
 
 // take returns the pending chunks and empties the queue.
@@ -46,7 +47,7 @@ func (q *chunkQueue) take() []*chunk {
 	return pending
 }
 
-// tryGrantLocked grants window to s unless other streams are ahead of it or none is available.
+// tryGrantLocked grants window to s unless other streams are ahead of s or no window is available.
 func (c *conn) tryGrantLocked(s *stream, want int) bool {
 	o := &c.mu.out
 	if s.state.closed || s.send.bytes > 0 || o.send.available(s) <= 0 || o.chunks.ready.first != nil ||
@@ -57,7 +58,7 @@ func (c *conn) tryGrantLocked(s *stream, want int) bool {
 	return true
 }
 
-// grantLocked grants window for a chunk and wakes the goroutine that makes it.
+// grantLocked grants window for a chunk and wakes the goroutine that builds the chunk.
 func (c *conn) grantLocked(s *stream, want int) {
 	o := &c.mu.out
 	n := min(want, o.send.available(s))
@@ -72,7 +73,7 @@ func (c *conn) grantLocked(s *stream, want int) {
 	s.waiting.wakeSender()
 }
 
-// returnWindowLocked takes back window that is not used. Other streams may wait for it.
+// returnWindowLocked takes back n bytes of unused window, which other streams may be waiting for.
 func (c *conn) returnWindowLocked(s *stream, n int) {
 	if n == 0 {
 		return
@@ -94,7 +95,7 @@ func (c *conn) releaseGrantLocked(n int) {
 	c.addQueuedLocked(-n)
 }
 
-// chunkWrittenLocked records the end of a chunk's write. ok reports whether the write succeeded.
+// chunkWrittenLocked records that a chunk's write has finished. The ok argument says whether it succeeded.
 func (c *conn) chunkWrittenLocked(p *chunk, ok bool) {
 	c.releaseGrantLocked(p.window)
 	p.written = ok

@@ -43,8 +43,8 @@ func (c *conn) resetLocked(s *stream, code http2.ErrCode, err error) {
 	c.wakeLocked()
 }
 
-// fail ends the connection because of a connection error (RFC 9113, section 5.4.1). GOAWAY has the
-// reason. Further input is discarded until the client closes the connection.
+// fail ends the connection because of a connection error (RFC 9113, section 5.4.1). The GOAWAY frame
+// carries the reason. Further input is discarded until the client closes the connection.
 func (c *conn) fail(err error) {
 	var ce connError
 	if !errors.As(err, &ce) {
@@ -58,7 +58,7 @@ func (c *conn) fail(err error) {
 	c.abortStreams(context.Canceled)
 }
 
-// abortStreams closes all streams. No new ones are opened after it.
+// abortStreams closes all streams. No new streams are opened afterward.
 func (c *conn) abortStreams(err error) {
 	c.mu.Lock()
 	c.mu.closed = true
@@ -69,8 +69,8 @@ func (c *conn) abortStreams(err error) {
 	c.unlockAndNotify()
 }
 
-// abortLocked closes a stream before its response is complete. err is the reason for its context
-// and its receiver.
+// abortLocked closes a stream before its response is complete. The stream's context and receiver are
+// given err as the reason.
 func (c *conn) abortLocked(s *stream, err error) {
 	if s.state.closed {
 		return

@@ -19,8 +19,8 @@ import (
 // maxCompressors limits the concurrent compressors per connection. Each needs about 1 MiB.
 const maxCompressors = 4
 
-// sendLocked sends a message, compressed if the client compresses. If buf is nil, it copies data.
-// Otherwise data is the content of buf, and sendLocked takes over its reference.
+// sendLocked sends a message, compressed if the client uses compression. If buf is nil, sendLocked copies
+// data. Otherwise data is the content of buf, and sendLocked takes over the caller's reference to buf.
 func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
 	if s.compressor != nil && (len(data) > 0 || s.send.uncompressed != nil) {
 		if buf == nil {
@@ -32,8 +32,8 @@ func (c *conn) sendLocked(s *stream, data []byte, buf mem.Buffer) {
 	c.writeMessageLocked(s, 0, data, buf)
 }
 
-// sendSharedLocked queues a message of Replies.SendShared. The result of compression is not shared.
-// If it would exceed the limits, the message is sent uncompressed, which every client accepts.
+// sendSharedLocked queues a message from Replies.SendShared. The compressed form is not shared, so if
+// compressing would exceed the limits, the message is sent uncompressed, which every client accepts.
 func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
 	c.sendHeadersLocked(s)
 	if s.state.closed {
@@ -54,13 +54,13 @@ func (c *conn) sendSharedLocked(s *stream, size int, content io.Reader) {
 	c.queueLocked(s, g)
 }
 
-// compressQueue has the streams that need a compressor. It is guarded by conn.mu.
+// compressQueue holds the streams that need a compressor. It is guarded by conn.mu.
 type compressQueue struct {
-	streams []*stream // have messages to compress
+	streams []*stream // streams that have messages to compress
 	workers int       // running compressors
 }
 
-// compressLocked queues a message without prefix for a compressor.
+// compressLocked queues a message, which has no length prefix yet, for a compressor.
 func (c *conn) compressLocked(s *stream, g segment) {
 	if s.send.uncompressed == nil {
 		s.send.uncompressed = new(uncompressedQueue)
@@ -78,7 +78,7 @@ func (c *conn) compressLocked(s *stream, g segment) {
 	c.addQueuedLocked(g.len())
 }
 
-// compressQueued is one compressor. It ends when the queue is empty.
+// compressQueued runs one compressor. It returns when the queue is empty.
 func (c *conn) compressQueued() {
 	q := &c.mu.compress
 	c.mu.Lock()
@@ -147,7 +147,7 @@ func (c *conn) compressUnlocking(s *stream, g segment) {
 	c.wakeLocked()
 }
 
-// queueCompressedLocked is writeMessageLocked for a compressed message.
+// queueCompressedLocked is like writeMessageLocked, but for a compressed message.
 func (c *conn) queueCompressedLocked(s *stream, p *compressedMessage) {
 	if len(p.parts) == 1 {
 		c.writeMessageLocked(s, p.flag, p.parts[0], mem.SliceBuffer(p.parts[0]))
@@ -201,8 +201,8 @@ func (p *compressedMessage) Write(b []byte) (int, error) {
 	return n, nil
 }
 
-// compress compresses a message of size bytes. next returns the following n bytes of it. Long
-// messages share a limited number of CPUs. An empty message is not compressed.
+// compress compresses a message of the given size. The next function returns the message's next n bytes.
+// Large messages share a limited number of CPUs. An empty message is not compressed.
 func (s *stream) compress(size int, next func(n int) ([]byte, error)) (*compressedMessage, error) {
 	p := new(compressedMessage)
 	if size == 0 {
@@ -250,7 +250,8 @@ func (c *conn) reserveCompression(size int) (held int) {
 	return held
 }
 
-// sendCompressedFrom is sendFrom with compression. held was reserved for it.
+// sendCompressedFrom is like sendFrom, but compresses the message. The held argument is the number of bytes
+// that reserveCompression reserved.
 func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end func()) (sent bool, err error) {
 	c := s.conn
 	p, err := s.compressFrom(size, src)
@@ -278,7 +279,7 @@ func (s *stream) sendCompressedFrom(size int, src Source, held int, onStart, end
 	return true, nil
 }
 
-// compressFrom compresses the message of src.
+// compressFrom compresses the message that it reads from src.
 func (s *stream) compressFrom(size int, src io.Reader) (*compressedMessage, error) {
 	c := s.conn
 	buf := c.srv.getChunk()

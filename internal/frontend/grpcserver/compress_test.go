@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// slowCompressor is gzip. Its writers wait for goOn.
+// slowCompressor is a gzip compressor whose writers block until the test signals goOn.
 type slowCompressor struct{ started, goOn chan struct{} }
 
 var slowly = slowCompressor{make(chan struct{}, 100), make(chan struct{}, 100)}
@@ -49,7 +49,7 @@ func TestCompressionDelaysNoOtherCall(t *testing.T) {
 	for range maxCompressors {
 		<-slowly.started
 	}
-	packing.call("/test.Inline/Unary", "") // other calls of its connection do not wait either
+	packing.call("/test.Inline/Unary", "") // other calls on the same connection do not wait either
 	packing.until("headers 17 end=true")
 	if len(slowly.started) > 0 {
 		t.Errorf("more than %d messages of a connection are compressed at once", maxCompressors)
@@ -72,7 +72,7 @@ func TestCompressionDelaysNoOtherCall(t *testing.T) {
 	}
 }
 
-// TestCompressedStream checks that messages arrive in order, and the trailers after them.
+// TestCompressedStream checks that compressed messages arrive in order, followed by the trailers.
 func TestCompressedStream(t *testing.T) {
 	s, cc := start(t, Config{})
 	for _, method := range []string{"/test.Inline/Bidi", "/test.Echo/Bidi"} {
@@ -133,7 +133,8 @@ func TestCompressedFrom(t *testing.T) {
 	}
 }
 
-// TestCompressedMessageGrowsInParts checks that parts are not moved and not too long.
+// TestCompressedMessageGrowsInParts checks that a compressed message's parts are never moved and stay within
+// the size limit.
 func TestCompressedMessageGrowsInParts(t *testing.T) {
 	p := new(compressedMessage)
 	want := pattern(5 * maxPartBytes)

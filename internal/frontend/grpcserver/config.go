@@ -70,18 +70,18 @@ func AccountOf(ctx context.Context) Account {
 	return a
 }
 
-// Observer gets counts for metrics. Its methods are called from many goroutines and must not block.
+// Observer receives events for metrics. Its methods are called from many goroutines and must not block.
 type Observer interface {
 	ConnOpened()
 	ConnClosed()
-	// BytesRead and BytesWritten get the bytes of one read or write of a socket.
+	// BytesRead and BytesWritten are called with the size of each socket read or write.
 	BytesRead(n int)
 	BytesWritten(n int)
 }
 
-// withDefaults replaces zero fields.
+// withDefaults returns a copy of c in which zero fields are set to their defaults.
 func (c Config) withDefaults() Config {
-	const defaultMessageBytes = 4 << 20 // of grpc-go
+	const defaultMessageBytes = 4 << 20 // grpc-go's default
 	c.Limits = c.Limits.withDefaults()
 	if n := c.MaxConcurrentStreams; n > 0 && int64(n) < int64(c.Limits.MaxStreams) {
 		c.Limits.MaxStreams = int(n)

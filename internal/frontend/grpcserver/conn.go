@@ -14,33 +14,33 @@ import (
 	"keelson/internal/base/lockorder"
 )
 
-// conn is one HTTP/2 connection. The field reader belongs to the reader goroutine. Everything that
-// several goroutines use is in mu.
+// conn is one HTTP/2 connection. The reader field belongs to the reader goroutine. All state that is
+// shared between goroutines is in the mu struct.
 //
 // While mu is held, the socket is neither read nor written, and no handler is called. The name of a
 // method of conn, stream or Call says what it does with mu:
 //
-//	...Locked         the caller holds mu. It stays locked
+//	...Locked         the caller holds mu, which stays locked throughout
 //	...Unlocking      the caller holds mu. The method releases it and locks it again before
 //	                  returning, so anything that was read under mu may have changed
 //	unlockAndNotify   releases mu, then runs the pending notifications (notify.go)
 //
-// A plain mu.Unlock is enough for a critical section that adds no notification. The fields of mu are
-// types with their own methods, which are called with mu held and have no suffix.
+// A plain mu.Unlock is enough for a critical section that adds no notification. The fields of mu have
+// types with their own methods. Those methods are called with mu held, but have no Locked suffix.
 type conn struct {
 	// Set once.
 	srv         *Server
 	nc          net.Conn
 	peer        peer.Peer
-	account     Account         // nil: none
+	account     Account         // may be nil
 	ctx         context.Context // carries peer
 	tls         *tls.ConnectionState
 	nonblocking *nonblockingWriter // nil if nc is not a socket
-	wake        chan struct{}      // the writer goroutine has work
+	wake        chan struct{}      // signals that the writer goroutine has work
 	done        chan struct{}      // closed when the connection has ended
 
 	reader   reader
-	lastRead atomic.Int64 // instant
+	lastRead atomic.Int64 // time of the last read, as an instant
 
 	// The Server's list of connections. Guarded by Server.mu.
 	nextConn, previousConn *conn
@@ -49,7 +49,7 @@ type conn struct {
 
 	mu struct {
 		lockorder.Mutex[lockorder.Conn]
-		closed  bool // no stream is opened and nothing is sent any more
+		closed  bool // if set, no more streams are opened and nothing more is sent
 		streams streamTable
 		// Receiving.
 		recv            connRecv
@@ -60,7 +60,7 @@ type conn struct {
 		out      output
 		headers  headerEncoder
 		compress compressQueue
-		// gatheredBy is the Replies that has the connection on its list. nil: none.
+		// gatheredBy is the Replies that has the connection on its list, or nil if there is none.
 		gatheredBy *Replies
 		// Timers, and the end of the connection.
 		timers    streamHeap // streams with a timer, the earliest first
@@ -93,11 +93,11 @@ func newConn(s *Server, nc net.Conn) *conn {
 	now := s.time.now()
 	c.lastRead.Store(int64(now))
 	c.mu.keepalive.handshakeUntil = now + instant(s.cfg.Limits.HandshakeTimeout)
-	c.appendPreface() // no other goroutine can send before
+	c.appendPreface() // no other goroutine can send anything before the preface
 	return c
 }
 
-// serve reads until the connection has ended. Its goroutine is the reader.
+// serve reads until the connection has ended. The calling goroutine becomes the reader goroutine.
 func (c *conn) serve() {
 	var writer sync.WaitGroup
 	writer.Go(c.writeLoop)

@@ -13,14 +13,14 @@ import (
 // a goroutine.
 type callContext struct {
 	values   context.Context // the connection's context, with the peer
-	deadline time.Time       // zero: none
-	headers  *requestHeaders // has the metadata; nil: none
+	deadline time.Time       // zero if there is no deadline
+	headers  *requestHeaders // source of the metadata; may be nil
 
 	mu struct {
 		sync.Mutex
-		incoming metadata.MD   // made on first use
-		done     chan struct{} // made on first use
-		err      error         // set by end
+		incoming metadata.MD   // created on first use
+		done     chan struct{} // created on first use
+		err      error         // set by the end method
 		after    map[*func()]struct{}
 	}
 }
@@ -56,8 +56,8 @@ func (c *callContext) Err() error {
 	return c.mu.err
 }
 
-// Value implements context.Context. It decodes the metadata of the request on first use, so that
-// long streams need not hold it.
+// Value implements context.Context. It decodes the request metadata on first use, so that
+// long-lived streams need not hold the decoded form.
 func (c *callContext) Value(key any) any {
 	if key != incomingKey || c.headers == nil {
 		return c.values.Value(key)
@@ -70,7 +70,8 @@ func (c *callContext) Value(key any) any {
 	return c.mu.incoming
 }
 
-// incomingKey is the context key of package metadata, which does not export it.
+// incomingKey is the context key under which package metadata stores incoming metadata. That package does not
+// export the key.
 var incomingKey = func() any {
 	var k keyRecorder
 	metadata.FromIncomingContext(&k)
@@ -111,7 +112,7 @@ func (c *callContext) AfterFunc(f func()) (stop func() bool) {
 	}
 }
 
-// end ends the context and those derived from it. The first error stays.
+// end cancels the context and all contexts derived from it. Only the first call's error is kept.
 func (c *callContext) end(err error) {
 	c.mu.Lock()
 	if c.mu.err != nil {

@@ -32,7 +32,7 @@ func (c *conn) settingsFrame(h frameHeader, payload []byte) error {
 			if value > maxWindow {
 				return connError{http2.ErrCodeFlowControl, "INITIAL_WINDOW_SIZE out of range"}
 			}
-			window = int(value) // the last value counts
+			window = int(value) // the last value wins
 		} else if err := c.settingLocked(id, value); err != nil {
 			return err
 		}
@@ -71,7 +71,7 @@ func (c *conn) settingLocked(id http2.SettingID, value uint32) error {
 	return nil
 }
 
-// goAwayFrame ignores GOAWAY. The client opens no more streams, and the open ones go on.
+// goAwayFrame validates a GOAWAY frame and ignores it. The client opens no more streams, and open streams continue.
 func (c *conn) goAwayFrame(h frameHeader, payload []byte) error {
 	if h.stream != 0 {
 		return protocolError("GOAWAY with a stream ID")
@@ -82,7 +82,7 @@ func (c *conn) goAwayFrame(h frameHeader, payload []byte) error {
 	return c.countEmptyFrame()
 }
 
-// priorityFrame checks PRIORITY and ignores it.
+// priorityFrame validates a PRIORITY frame and otherwise ignores it.
 func (c *conn) priorityFrame(h frameHeader, payload []byte) error {
 	if h.stream == 0 {
 		return protocolError("PRIORITY without a stream")
@@ -106,11 +106,11 @@ func (c *conn) resetFrame(h frameHeader, payload []byte) error {
 	}
 	c.mu.Lock()
 	s, idle := c.mu.streams.open[h.stream], h.stream > c.mu.streams.last
-	if s != nil { // without a stream the response was complete
+	if s != nil { // if the stream is gone, its response was already complete
 		c.countCancelLocked(s)
-		s.state.remoteClosed = true // further frames for it are errors
+		s.state.remoteClosed = true // further frames for this stream are errors
 		c.abortLocked(s, errCanceled)
-		if s.ctx != nil { // a handler may wait for it
+		if s.ctx != nil { // a handler may be waiting on the context
 			c.reader.woken++
 		}
 	}
@@ -156,7 +156,7 @@ func (c *conn) windowUpdateFrame(h frameHeader, payload []byte) error {
 	return nil
 }
 
-// connWindowUpdate is windowUpdateFrame for the connection.
+// connWindowUpdate handles a WINDOW_UPDATE frame that applies to the whole connection.
 func (c *conn) connWindowUpdate(increment int) error {
 	if increment == 0 {
 		return protocolError("WINDOW_UPDATE with a zero increment")

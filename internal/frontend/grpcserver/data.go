@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// dataFrame handles DATA: flow control first, then the content.
+// dataFrame handles a DATA frame. It applies flow control first, and then processes the content.
 func (c *conn) dataFrame(h frameHeader, payload []byte) error {
 	if h.stream == 0 {
 		return protocolError("DATA without a stream")
@@ -57,7 +57,7 @@ func (c *conn) handleData(s *stream, data []byte, end, responseEnded bool) error
 	if n := s.headers.contentLength; n >= 0 && (s.request.received > n || end && s.request.received < n) {
 		return c.resetStream(s.id, http2.ErrCodeProtocol)
 	}
-	if responseEnded { // the response is complete without it
+	if responseEnded { // the response is already complete, so the data is not needed
 		return nil
 	}
 	c.reader.requests = true
@@ -96,8 +96,8 @@ func (c *conn) endOfRequest(s *stream) error {
 	return nil
 }
 
-// updateWindow accounts for what a stream holds of its request, and sends WINDOW_UPDATE if the
-// client may go on.
+// updateWindow accounts for the request bytes that a stream holds, and sends WINDOW_UPDATE if the
+// client may send more.
 func (c *conn) updateWindow(s *stream) {
 	held, missing := s.request.partial.len(), max(0, s.request.partial.need-s.request.partial.len())
 	if call, ok := s.receiver.(*Call); ok {

@@ -26,7 +26,7 @@ func (c *conn) handleFrames() error {
 	return nil
 }
 
-// checkPreface checks the client connection preface. ok is false until all of it has arrived.
+// checkPreface checks the client connection preface. The ok result is false until the whole preface has arrived.
 func (r *reader) checkPreface() (ok bool, err error) {
 	for r.prefaceBytes < len(http2.ClientPreface) {
 		if r.buffer.start == r.buffer.end {
@@ -41,7 +41,7 @@ func (r *reader) checkPreface() (ok bool, err error) {
 	return true, nil
 }
 
-// handleFrame handles one frame. payload is valid until it returns.
+// handleFrame handles one frame. The payload is valid only until handleFrame returns.
 func (c *conn) handleFrame(h frameHeader, payload []byte) error {
 	r := &c.reader
 	if open := r.headers.block.stream; open != 0 && (h.kind != http2.FrameContinuation || h.stream != open) {

@@ -44,9 +44,9 @@
 // # Goroutines
 //
 // Each connection has a reader and a writer goroutine. Each Server has one goroutine for timers.
-// Each running registered or HTTP call has one. Batch writers and compressors run when there is
-// work for them. The reader also writes after a batch of frames, if no other goroutine does. All
-// goroutines end with Stop, or with GracefulStop after the last call.
+// Each running registered call or HTTP request has its own goroutine. Batch writers and compressors run when
+// there is work for them. The reader also writes after a batch of frames, if no other goroutine is writing.
+// All goroutines exit on Stop, or on GracefulStop once the last call has finished.
 //
 // # Files
 //
@@ -74,11 +74,11 @@
 //	recvwindow                         flow control for what the client sends
 //	goaway, floods, budget             graceful drain, rate limits, memory limits
 //
-//	stream                             the type stream, and the table of open streams
-//	output, notify, timers             what the methods of conn use below conn.mu
+//	stream                             the stream type, and the table of open streams
+//	output, notify, timers             helpers that the methods of conn use under conn.mu
 //	requestheaders, hpack, metadata,
 //	frames, context                    encodings of HTTP/2 and gRPC
 //	methods, pools, workers            shared by all connections
 //
-// The lock rule is in the comment of the type conn. docs/internals/locks.md has the order of the locks.
+// The locking rules are in the comment on the conn type. See docs/internals/locks.md for the lock order.
 package grpcserver

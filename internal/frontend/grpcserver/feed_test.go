@@ -19,13 +19,13 @@ type feedConn struct {
 	first, call []byte // frames of the first call, and of all others
 	perRead     int    // calls for each read
 	calls       int    // calls that are still to be sent
-	ahead       int    // largest number of calls without response
+	ahead       int    // maximum number of outstanding calls
 	pending     []byte // rest of a call that did not fit into a read
 	id          uint32
 
 	read    atomic.Int64 // bytes of responses since the last WINDOW_UPDATE
 	written chan int     // responses in one write
-	open    int          // calls without response
+	open    int          // calls that have no response yet
 	closed  chan struct{}
 }
 

@@ -2,12 +2,12 @@ package grpcserver
 
 import "time"
 
-// bucket is a token bucket: it allows a burst, and then perSecond events a second. It is for one
-// goroutine.
+// bucket is a token bucket that allows a burst, and then perSecond events per second. It is not safe for
+// concurrent use.
 type bucket struct {
 	burst, perSecond int
 	used             int
-	at               instant // when used was last reduced
+	at               instant // when the used field was last reduced
 }
 
 // take reports whether another event is allowed.
@@ -36,7 +36,7 @@ func (c *conn) countEmptyFrame() error {
 const uncountedAfter = instant(time.Second)
 
 // cancelPause is how long the reader pauses for each cancellation beyond the limit, which allows
-// 20,000 a second. The connection is not closed, because a busy client with short deadlines looks
+// 20,000 cancellations per second. The connection is not closed, because a busy client with short deadlines looks
 // the same as a rapid reset attack.
 const cancelPause = 50 * time.Microsecond
 
@@ -53,8 +53,8 @@ func (c *conn) countCancelLocked(s *stream) {
 	}
 }
 
-// pauseAfterCancels makes the reader wait for the time that the client owes for its cancellations.
-// It waits only for a millisecond or more, because shorter timers are imprecise.
+// pauseAfterCancels makes the reader sleep for the delay that the client's cancellations have accumulated.
+// It sleeps only once the delay reaches a millisecond, because shorter timers are imprecise.
 func (c *conn) pauseAfterCancels() {
 	if c.reader.pause < time.Millisecond {
 		return

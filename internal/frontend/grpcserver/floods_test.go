@@ -32,7 +32,7 @@ func TestResetsAfterStall(t *testing.T) {
 }
 
 // TestBusyIsNoFlood checks that a busy client may send any number of pings between responses, and
-// of window updates for closed streams.
+// any number of window updates for closed streams.
 func TestBusyIsNoFlood(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{ControlBurst: 5}})))
 	for range 50 {
@@ -65,7 +65,7 @@ func TestCancelAfterResponse(t *testing.T) {
 }
 
 // TestPingsBetweenChunks checks that chunks that got their window together may be sent one by one. grpc-go
-// sends a ping after each.
+// sends a ping after each chunk.
 func TestPingsBetweenChunks(t *testing.T) {
 	const calls, size = 6, 100
 	s, sources := serverOf(t, still(fakeclock.New(epoch()))), make(chan *io.PipeWriter)

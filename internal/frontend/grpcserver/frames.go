@@ -58,7 +58,7 @@ func floodError(reason string) error { return connError{http2.ErrCodeEnhanceYour
 
 // unpad removes the padding of a DATA or HEADERS payload.
 func (h frameHeader) unpad(payload []byte) ([]byte, error) {
-	if !h.has(http2.FlagDataPadded) { // HEADERS has the same bit
+	if !h.has(http2.FlagDataPadded) { // HEADERS uses the same flag bit
 		return payload, nil
 	}
 	if len(payload) == 0 {
@@ -112,7 +112,7 @@ func appendGoAway(out []byte, last uint32, code http2.ErrCode, debug string) []b
 	return append(out, debug...)
 }
 
-// appendHeaders appends a header block. A long one continues in CONTINUATION frames.
+// appendHeaders appends a header block. A block that exceeds one frame continues in CONTINUATION frames.
 func appendHeaders(out []byte, stream uint32, block []byte, endStream bool) []byte {
 	kind, flags := http2.FrameHeaders, http2.Flags(0)
 	if endStream {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// scriptConn is a client that sends given bytes in pieces and reads everything.
+// scriptConn is a fake client connection that sends the given bytes in pieces and accepts all output.
 type scriptConn struct {
 	script []byte
 	piece  int
@@ -36,8 +36,8 @@ func (c *scriptConn) SetDeadline(time.Time) error      { return nil }
 func (c *scriptConn) SetReadDeadline(time.Time) error  { return nil }
 func (c *scriptConn) SetWriteDeadline(time.Time) error { return nil }
 
-// FuzzConnection checks that a connection ends with its client and releases everything, whatever
-// the client sends.
+// FuzzConnection checks that, whatever the client sends, the connection ends when the client disconnects
+// and releases all its resources.
 func FuzzConnection(f *testing.F) {
 	var head bytes.Buffer
 	enc := hpack.NewEncoder(&head)

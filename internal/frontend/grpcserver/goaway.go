@@ -16,11 +16,11 @@ const finalGoAwayAfter = instant(5 * time.Second)
 // by conn.mu.
 type drainState struct {
 	firstSent bool    // the first GOAWAY was sent
-	finalAt   instant // the latest time for the second GOAWAY; 0: sent or not due
-	finalSent bool    // the second GOAWAY was sent; last is in it
+	finalAt   instant // deadline for sending the second GOAWAY, or 0 if it was sent or is not due
+	finalSent bool    // the second GOAWAY was sent, with the stream ID in the last field
 	last      uint32
-	// If closing is set, the connection closes after the pending output. closed is set once that output
-	// is written, and the client then has until closeAt to close its side.
+	// If the closing field is set, the connection closes after the pending output. The closed field is set once
+	// that output is written, and the client then has until closeAt to close its side.
 	closing, closed bool
 	closeAt         instant
 }
@@ -34,7 +34,7 @@ func (d *drainState) next() instant {
 	}
 }
 
-// tickLocked handles due timers. expired means that the socket must be closed.
+// tickLocked handles the timers that are due. It reports whether the socket must be closed.
 func (d *drainState) tickLocked(c *conn, now instant) (expired bool) {
 	if d.finalAt != 0 && d.finalAt <= now {
 		c.sendFinalGoAwayLocked()
@@ -84,7 +84,7 @@ func (d *drainState) writtenLocked(c *conn) {
 	c.armLocked(d.closeAt)
 }
 
-// closeWrite closes the sending side of the connection, so that the client closes the other one.
+// closeWrite closes the sending side of the connection, so that the client closes its own side.
 // Closing the socket at once would reset the connection if there is unread input, and the client could
 // lose the last frames. The socket is closed after lingerTime.
 func (c *conn) closeWrite() {

@@ -25,7 +25,7 @@ import (
 // patience is the timeout of tests that wait for an event.
 const patience = time.Minute
 
-// bytesValue is the message of the tests.
+// bytesValue is the message type that the tests use.
 type bytesValue = wrapperspb.BytesValue
 
 func value(s string) *bytesValue { return wrapperspb.Bytes([]byte(s)) }
@@ -56,7 +56,7 @@ func echoUnary(_ any, ctx context.Context, decode func(any) error, ic grpc.Unary
 	return ic(ctx, in, &grpc.UnaryServerInfo{FullMethod: "/test.Echo/Unary"}, run)
 }
 
-// echo responds with its request, after doing what the request says.
+// echo carries out the instructions in the request and then returns the request as its response.
 func echo(ctx context.Context, in *bytesValue) (*bytesValue, error) {
 	switch text := string(in.Value); {
 	case text == "wait":
@@ -156,7 +156,7 @@ func (e *echoStream) Done(err error) {
 	}
 }
 
-// serverOf returns a Server with both services.
+// serverOf returns a Server with both the registered and the inline echo service.
 func serverOf(t testing.TB, cfg Config) *Server {
 	t.Helper()
 	if cfg.Clock == nil {

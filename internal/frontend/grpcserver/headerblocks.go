@@ -12,7 +12,7 @@ import (
 // headerDecoder decodes the header blocks of requests. The reader goroutine owns it.
 type headerDecoder struct {
 	decoder  *hpack.Decoder
-	decoding *requestHeaders // gets the fields
+	decoding *requestHeaders // receives the fields of the block being decoded
 	block    headerBlock
 	cache    headerCache
 	verbose  bool // fields are logged, as golang.org/x/net/http2 does
@@ -20,9 +20,9 @@ type headerDecoder struct {
 
 // headerBlock is a header block that continues in CONTINUATION frames.
 type headerBlock struct {
-	stream        uint32 // 0: none
+	stream        uint32 // 0 if no block is in progress
 	endStream     bool
-	selfDependent bool // its priority names the stream itself as dependency
+	selfDependent bool // the priority field makes the stream depend on itself
 	bytes         []byte
 	frames        int
 }
@@ -133,8 +133,8 @@ func (c *conn) requestTrailers(s *stream, endStream bool) error {
 	return c.endOfRequest(s)
 }
 
-// decode decodes a header block. It returns an error only for invalid HPACK: the dynamic tables of
-// both sides differ then, and the connection has to end.
+// decode decodes a header block. It returns an error only for invalid HPACK. In that case the two sides'
+// dynamic tables are out of sync, and the connection must be closed.
 func (c *conn) decode(block []byte) (*requestHeaders, error) {
 	d := &c.reader.headers
 	repeats := !d.verbose && repeatable(block)

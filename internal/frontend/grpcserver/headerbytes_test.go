@@ -48,7 +48,7 @@ func TestHeaderBytesOfOpenStreams(t *testing.T) {
 	wantIn(t, client.until(fmt.Sprintf("data %d", id)), "6 bytes")
 }
 
-// TestUncachedHeaderBytes checks that a list counts again if the cache was cleared and the same
+// TestUncachedHeaderBytes checks that a header list is counted again if the cache was cleared and the same
 // block is decoded once more.
 func TestUncachedHeaderBytes(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxOpenHeaderBytes: 50_000}})))

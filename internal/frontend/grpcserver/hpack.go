@@ -15,7 +15,7 @@ import (
 const (
 	indexed           = 0x80 // indexed field, with the index
 	insertWithName    = 0x40 // literal field that enters the dynamic table
-	literalField      = 0x00 // literal field that does not
+	literalField      = 0x00 // literal field that does not enter the dynamic table
 	tableOff          = 0x20 // dynamic table size 0
 	staticStatus200   = 8
 	staticStatus      = 8 // the name :status
@@ -36,13 +36,13 @@ const (
 // conn.mu, because blocks must be sent in the order in which they were encoded.
 type headerEncoder struct {
 	inserted int // entries in the client's dynamic table
-	// Number of the entry of each field, counted from 1; 0: not in the table.
+	// These are each field's entry number in the table, counted from 1, or 0 if the field is not in the table.
 	contentType, okStatus, okMessage int
-	// off is set if the client's table is smaller than the default, in which case it is not used.
+	// The off field is set if the client's table is smaller than the default, in which case the table is not used.
 	off, announceOff bool
 
 	scratch      []byte // the last header block
-	maxListBytes uint32 // SETTINGS_MAX_HEADER_LIST_SIZE of the client; 0: none
+	maxListBytes uint32 // the client's SETTINGS_MAX_HEADER_LIST_SIZE, or 0 for no limit
 }
 
 // disable stops using the dynamic table.
@@ -52,7 +52,7 @@ func (e *headerEncoder) disable() {
 	}
 }
 
-// begin starts a header block. It reuses the memory of the last one.
+// begin starts a header block. It reuses the memory of the previous block.
 func (e *headerEncoder) begin() []byte {
 	b := e.scratch[:0]
 	if e.announceOff {
@@ -62,8 +62,8 @@ func (e *headerEncoder) begin() []byte {
 	return b
 }
 
-// appendCached appends a field that enters the dynamic table. entry is its number in the table.
-// nameIndex is the index of the name in the static table; 0: none.
+// appendCached appends a field that enters the dynamic table. The entry argument points to the field's number in
+// that table. nameIndex is the index of the name in the static table, or 0 if the name is not there.
 func (e *headerEncoder) appendCached(b []byte, entry *int, nameIndex int, name, value string) []byte {
 	switch {
 	case *entry > 0:
@@ -104,7 +104,7 @@ func appendHTTPStatus(b []byte, code int) []byte {
 	return appendString(b, strconv.Itoa(code))
 }
 
-// appendStatus appends the status fields of gRPC's Trailers. nil is OK.
+// appendStatus appends the status fields of gRPC's Trailers. A nil status means OK.
 func (e *headerEncoder) appendStatus(b []byte, st *status.Status) []byte {
 	if st == nil || st.Code() == codes.OK {
 		b = e.appendCached(b, &e.okStatus, 0, "grpc-status", "0")
@@ -122,7 +122,7 @@ func (e *headerEncoder) appendStatus(b []byte, st *status.Status) []byte {
 	return b
 }
 
-// appendMetadata appends the application's metadata, skipping reserved names and the key named by without.
+// appendMetadata appends the application's metadata, skipping reserved names and the key in the without argument.
 func appendMetadata(b []byte, md metadata.MD, without string) []byte {
 	for name, values := range md {
 		if name == without || reserved(name) {

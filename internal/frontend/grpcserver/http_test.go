@@ -191,7 +191,7 @@ func TestHTTPOverTLS(t *testing.T) {
 	}
 }
 
-// TestHTTPDeadline checks that a handler waits for its client until the deadline it has set.
+// TestHTTPDeadline checks that a handler waits for its client only until the deadline that the handler has set.
 func TestHTTPDeadline(t *testing.T) {
 	clk := fakeclock.New(time.Unix(100, 0))
 	ended := make(chan error)

@@ -16,23 +16,23 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// httpCall is an HTTP request that is not gRPC. Its body waits for the handler in a buffer. The
-// flow-control window of the stream bounds it.
+// httpCall is an HTTP request that is not gRPC. Its body is buffered until the handler reads it. The
+// stream's flow-control window bounds the size of that buffer.
 type httpCall struct {
 	stream
 
 	// Guarded by conn.mu.
 	body            []byte
-	bodyErr         error         // comes after the body; nil: more may arrive
-	readable        chan struct{} // closed when Read is to look again; nil: it does not wait
+	bodyErr         error         // returned once the body is consumed; nil while more data may arrive
+	readable        chan struct{} // closed to wake a blocked Read; nil if no Read is blocked
 	bodyClosed      bool          // the handler has closed the body
 	expectsContinue bool          // the client waits for status 100 before it sends the body
-	// Deadlines of http.ResponseController; 0: none.
+	// These deadlines are set through http.ResponseController. Zero means no deadline.
 	readDeadline, writeDeadline instant
 
 	run     func()        // runs the handler
-	queued  *list.Element // in httpHandlers.waiting; nil if the call does not wait
-	counted bool          // in httpHandlers.running
+	queued  *list.Element // the call's entry in httpHandlers.waiting, or nil if it is not waiting
+	counted bool          // the call is counted in httpHandlers.running
 }
 
 // httpHandlers enforces Limits.MaxHTTPHandlers for a connection. It is guarded by conn.mu.
@@ -52,7 +52,7 @@ func (c *conn) startHTTPHandlersLocked() {
 	}
 }
 
-// stopCounting gives the call's place among the running handlers to a waiting one. It may be called
+// stopCounting gives the call's slot among the running handlers to a waiting handler. It may be called
 // more than once.
 func (h *httpCall) stopCounting() {
 	c := h.conn
@@ -153,7 +153,7 @@ func (w *responseWriter) serve(h http.Handler, req *http.Request) {
 	}()
 	h.ServeHTTP(w, req)
 	w.finish()
-	_ = (*httpBody)(w.call).Close() // it returns no error
+	_ = (*httpBody)(w.call).Close() // Close never fails
 }
 
 // receiveBody adds the content of a DATA frame to the body.
@@ -161,7 +161,7 @@ func (h *httpCall) receiveBody(b []byte) {
 	c := h.conn
 	c.mu.Lock()
 	defer c.unlockAndNotify()
-	if h.bodyClosed { // the handler reads no more
+	if h.bodyClosed { // the handler has stopped reading
 		c.updateWindowLocked(&h.stream, 0)
 		return
 	}

@@ -19,7 +19,7 @@ type responseWriter struct {
 	headRequest bool // the request method is HEAD: the body is not sent
 	status      int  // 0: not set yet
 	buf         []byte
-	length      int  // of the whole body, sent or not
+	length      int  // length of the whole body, whether sent or not
 	sent        bool // the headers were sent
 }
 
@@ -74,7 +74,7 @@ func (w *responseWriter) FlushError() error {
 	if w.status == 0 {
 		w.status = http.StatusOK
 	}
-	// Otherwise enough watches would make all later requests of the connection wait forever.
+	// Stop counting this handler, or enough open watches would block all later requests on the connection forever.
 	w.call.stopCounting()
 	return w.flush(nil, false)
 }
@@ -85,7 +85,7 @@ func (w *responseWriter) SetReadDeadline(at time.Time) error {
 	return nil
 }
 
-// SetWriteDeadline does the same as SetReadDeadline. The earlier deadline counts.
+// SetWriteDeadline does the same as SetReadDeadline. The earlier of the two deadlines applies.
 func (w *responseWriter) SetWriteDeadline(at time.Time) error {
 	w.call.setDeadline(&w.call.writeDeadline, at)
 	return nil
@@ -106,7 +106,7 @@ func (h *httpCall) setDeadline(which *instant, at time.Time) {
 	c.setTimerLocked(&h.stream)
 }
 
-// detect sets Content-Type from the beginning of the body, if it is not set.
+// detect sets Content-Type from the beginning of the body, unless that header is already set.
 func (w *responseWriter) detect(p []byte) {
 	if _, set := w.header["Content-Type"]; !set && !w.sent {
 		w.header.Set("Content-Type", http.DetectContentType(p))
@@ -118,7 +118,7 @@ func bodyAllowed(status int) bool {
 	return status >= 200 && status != http.StatusNoContent && status != http.StatusNotModified
 }
 
-// flush sends the buffered part of the body, and then p. last ends the response.
+// flush sends the buffered part of the body, and then p. If last is true, it also ends the response.
 func (w *responseWriter) flush(p []byte, last bool) error {
 	s := &w.call.stream
 	c := s.conn

@@ -10,17 +10,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// StreamHandler gets the events of a Stream. Its methods are called one at a time and must not
+// StreamHandler receives the events of a Stream. Its methods are called one at a time and must not
 // block. Message and HalfClosed run on the reader goroutine. Done runs on the goroutine that closes
 // the stream, which may be the caller of Finish. So Finish must not be called with a lock held that
 // Done takes.
 type StreamHandler interface {
-	// Message gets a message of the client. It is valid until Message returns.
+	// Message is called with each message from the client. The bytes are valid only until Message returns.
 	Message(b []byte)
-	// HalfClosed means that the client sends no more messages.
+	// HalfClosed is called when the client has finished sending messages.
 	HalfClosed()
-	// Done is the last call and comes once. err is nil after Finish, context.Canceled if the client
-	// or its connection ended the stream, and context.DeadlineExceeded at its deadline.
+	// Done is called exactly once, after all other methods. The error is nil after Finish, context.Canceled if the
+	// client or its connection ended the stream, and context.DeadlineExceeded if the stream's deadline passed.
 	Done(err error)
 }
 
@@ -130,7 +130,8 @@ func (s *Stream) Metadata(key string) (string, bool) { return s.headers.metadata
 // AllMetadata returns the metadata of the request.
 func (s *Stream) AllMetadata() metadata.MD { return s.headers.metadata() }
 
-// Context carries metadata, peer and deadline. It ends with the stream.
+// Context returns the stream's context, which carries the metadata, peer and deadline. It is done when the
+// stream ends.
 func (s *Stream) Context() context.Context { return s.stream.context() }
 
 // Peer describes the client's end of the connection.
@@ -142,8 +143,8 @@ func (s *Stream) Account() Account { return s.conn.account }
 // RemoteAddr returns the client's address.
 func (s *Stream) RemoteAddr() net.Addr { return s.conn.peer.Addr }
 
-// SendHeader sends the response headers now. Without it they go with the first message, but some
-// clients wait for them.
+// SendHeader sends the response headers immediately. Otherwise they are sent with the first message, but some
+// clients block until the headers arrive.
 func (s *Stream) SendHeader(md metadata.MD) error {
 	if err := validMetadata(md); err != nil {
 		return err
@@ -225,9 +226,9 @@ func (s *Stream) IsBacklogged() bool {
 	return c.mu.out.send.queued > threshold
 }
 
-// OnDrain calls f once when Queued is at most limit. The call may come before OnDrain returns, on
-// any goroutine, and must not block. A second OnDrain replaces the first. The end of the stream
-// cancels it.
+// OnDrain arranges for f to be called once, when Queued is at most limit. The function may run on any
+// goroutine, even before OnDrain returns, and must not block. A second call to OnDrain replaces the first.
+// The callback is canceled when the stream ends.
 func (s *Stream) OnDrain(limit int, f func()) {
 	c := s.conn
 	c.mu.Lock()

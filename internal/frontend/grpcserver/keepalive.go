@@ -6,12 +6,12 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// Defaults of grpc-go.
+// These are grpc-go's defaults.
 const (
 	defaultMinPing      = 5 * time.Minute
 	defaultPingInterval = 2 * time.Hour
 	defaultPingTimeout  = 20 * time.Second
-	// idlePing is the shortest interval of pings from a client without calls.
+	// idlePing is the minimum interval between pings from a client that has no open calls.
 	idlePing = 2 * time.Hour
 	// maxPingStrikes is how many pings may come too early.
 	maxPingStrikes = 2
@@ -22,13 +22,13 @@ const lingerTime = instant(time.Second)
 
 // keepalive tracks a connection's pings and timers. It is guarded by conn.mu.
 type keepalive struct {
-	// disabled means that the server neither sends pings nor counts early ones as strikes.
+	// The disabled field means that the server neither sends pings nor counts a client's early pings as strikes.
 	disabled bool
 
-	armed          instant // the earliest tick that was requested; 0: none
-	handshakeUntil instant // when the first SETTINGS must have arrived; 0: they have
+	armed          instant // the earliest tick that was requested, or 0 if there is none
+	handshakeUntil instant // deadline for the first SETTINGS frame, or 0 once it has arrived
 
-	// Pings of the client.
+	// These fields track the client's pings.
 	lastPing instant
 	strikes  int
 	// dataSent is set if HEADERS or DATA were sent since the last ping. That clears the strikes, because
@@ -41,7 +41,7 @@ type keepalive struct {
 
 func (cfg *Config) pingAfter() instant { return instant(cfg.KeepAliveInterval) }
 
-// A ping of the server carries its purpose in one byte.
+// A ping sent by the server encodes its purpose in one byte.
 const (
 	pingPlain   = 0 // checks that the client is alive
 	pingGoAway  = 1 // follows the first GOAWAY

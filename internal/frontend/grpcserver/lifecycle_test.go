@@ -66,7 +66,7 @@ func TestGracefulStop(t *testing.T) {
 	}
 }
 
-// TestStop checks that the contexts of running calls end.
+// TestStop checks that Stop cancels the contexts of running calls.
 func TestStop(t *testing.T) {
 	s := serverOf(t, Config{})
 	entered, ended := make(chan struct{}), make(chan error, 1)
@@ -200,12 +200,12 @@ func pingData(f http2.Frame) string {
 	return string(data[:])
 }
 
-// TestConnectionThatComesLate checks that a connection during GracefulStop gets SETTINGS before
+// TestConnectionThatComesLate checks that a connection opened during GracefulStop gets SETTINGS before
 // GOAWAY.
 func TestConnectionThatComesLate(t *testing.T) {
 	s := serverOf(t, Config{})
 	l := listen(t, s)
-	open(t, dial(t, l), testContext(t), "/test.Inline/Bidi") // GracefulStop waits for it
+	open(t, dial(t, l), testContext(t), "/test.Inline/Bidi") // GracefulStop waits for this stream
 	early := raw(t, l)
 	early.until("settings ack=true")
 	stopped := make(chan struct{})
@@ -232,7 +232,7 @@ func TestNoTicksDuringHandshake(t *testing.T) {
 	clk.BlockUntil(1)
 	for range 5 {
 		clk.Advance(20 * time.Second)
-		clk.BlockUntil(1) // the goroutine of timers
+		clk.BlockUntil(1) // wait for the timer goroutine
 	}
 	_ = here.Close()
 	<-served

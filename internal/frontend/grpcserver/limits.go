@@ -2,8 +2,8 @@ package grpcserver
 
 import "time"
 
-// Limits bound the memory and the work for one connection. Limits named Total are for all
-// connections of a Server. Zero fields get defaults.
+// Limits bounds the memory and work that one connection may use. Fields whose names start with Total apply to
+// all connections of a Server together. Zero fields get default values.
 type Limits struct {
 	// HandshakeTimeout is how long the client's preface and first SETTINGS may take.
 	HandshakeTimeout time.Duration
@@ -20,8 +20,8 @@ type Limits struct {
 	// is defined in RFC 9113, section 6.5.2. Lists from the same cached header block count once. Calls
 	// beyond the limit end with RESOURCE_EXHAUSTED.
 	MaxOpenHeaderBytes int
-	// TotalOpenHeaderBytes is the same for all connections. It does not affect connections with
-	// less than 64 KiB of header lists.
+	// TotalOpenHeaderBytes is like MaxOpenHeaderBytes, for all connections together. It does not affect
+	// connections with less than 64 KiB of header lists.
 	TotalOpenHeaderBytes int
 	// MaxQueuedBytes limits the responses that wait for the client to read. Calls beyond the limit
 	// are deferred. Beyond four times the limit, inline streams that are not read are reset.
@@ -35,12 +35,12 @@ type Limits struct {
 	// send only if their stream has nothing queued. Clients that read are always served, so each
 	// connection may exceed the limit a little.
 	TotalQueuedBytes int
-	// MaxStreams limits the open streams of a connection if Config.MaxConcurrentStreams is 0 or
-	// higher. SETTINGS announces the limit, so that clients wait for a free stream.
+	// MaxStreams limits the open streams of a connection, unless Config.MaxConcurrentStreams sets a lower
+	// limit. The limit is announced in SETTINGS, so that clients wait for a free stream.
 	MaxStreams int
-	// MaxHTTPHandlers limits the running requests of a connection that are not gRPC. Each takes far
-	// more memory than a stream. More requests wait. A handler that flushes its response is a stream
-	// that may never end, so it stops counting.
+	// MaxHTTPHandlers limits how many non-gRPC requests may run at once on a connection, because each takes far
+	// more memory than a stream. Additional requests wait. A handler that flushes its response is streaming
+	// and may never finish, so it no longer counts toward the limit.
 	MaxHTTPHandlers int
 	// MaxInflight limits a connection's inline unary calls that have no response yet, including
 	// canceled ones. Further calls are deferred.
@@ -48,8 +48,8 @@ type Limits struct {
 	// MaxInflightBytes limits the request bytes of those calls, plus any added with Call.Charge. Further
 	// calls are deferred, so that one client cannot fill the member's queues.
 	MaxInflightBytes int
-	// TotalInflightBytes is the same for all connections. Beyond the limit, calls are deferred on
-	// connections that have more than 64 KiB in flight. It must be less than the size at which the
+	// TotalInflightBytes is like MaxInflightBytes, for all connections together. Beyond the limit, calls are
+	// deferred on connections that have more than 64 KiB in flight. It must be less than the size at which the
 	// member rejects requests.
 	TotalInflightBytes int
 	// ResetBurst and ResetsPerSecond limit the resets that the server sends because of a client's
@@ -60,13 +60,13 @@ type Limits struct {
 	ControlBurst, ControlPerSecond int
 }
 
-// withDefaults replaces zero fields.
+// withDefaults returns a copy of l in which zero fields are set to their defaults.
 func (l Limits) withDefaults() Limits {
 	for _, d := range []struct {
 		field *int
 		value int
 	}{
-		{&l.MaxHeaderBytes, 64 << 10},    // a token may have some KiB
+		{&l.MaxHeaderBytes, 64 << 10},    // an auth token may take a few KiB
 		{&l.StreamWindowBytes, 64 << 10}, // nearly all puts fit
 		{&l.ConnWindowBytes, 1 << 20},
 		{&l.MaxPartialBytes, 256 << 20},
@@ -80,7 +80,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.MaxInflight, 1 << 16},
 		{&l.MaxInflightBytes, 16 << 20},
 		{&l.TotalInflightBytes, 64 << 20}, // at most half of what package replica queues
-		{&l.ResetBurst, 20000},            // as many watches may end at once
+		{&l.ResetBurst, 20000},            // this many watches may end at once
 		{&l.ResetsPerSecond, 1000},
 		{&l.ControlBurst, 10000},
 		{&l.ControlPerSecond, 1000},
@@ -90,7 +90,7 @@ func (l Limits) withDefaults() Limits {
 		}
 	}
 	if l.HandshakeTimeout == 0 {
-		l.HandshakeTimeout = 2 * time.Minute // of grpc-go
+		l.HandshakeTimeout = 2 * time.Minute // grpc-go's default
 	}
 	return l
 }

@@ -116,7 +116,7 @@ func TestDeferredCalls(t *testing.T) {
 type holding struct {
 	*Server
 	arrived chan *Call
-	charge  int // of each call
+	charge  int // bytes charged to each call
 }
 
 func holdingServer(t *testing.T, l Limits) *holding {
@@ -128,7 +128,7 @@ func holdingServer(t *testing.T, l Limits) *holding {
 	return h
 }
 
-// none checks that no call arrives before a frame that was sent is handled.
+// none checks that no call reaches the handler by the time the server has handled a frame sent afterward.
 func (h *holding) none(t *testing.T, client *rawClient) {
 	t.Helper()
 	client.must(client.fr.WritePing(false, [8]byte{1}))
@@ -138,7 +138,7 @@ func (h *holding) none(t *testing.T, client *rawClient) {
 	}
 }
 
-// TestInflightBytes checks the limit for the size of requests in flight, and for what they are charged.
+// TestInflightBytes checks the limit on the size of requests in flight, including bytes added with Charge.
 // One request may exceed it. Deferred calls stay in order and get a response.
 func TestInflightBytes(t *testing.T) {
 	t.Run("requests", func(t *testing.T) { inflightBytes(t, 10000, 0) })
@@ -169,8 +169,8 @@ func inflightBytes(t *testing.T, size, charge int) {
 	}
 }
 
-// TestInflightShare checks the limit for all connections. Calls wait only on connections with more
-// than a little in flight, and continue with the responses of their own connection.
+// TestInflightShare checks the server-wide limit on bytes in flight. Calls wait only on connections that
+// exceed their guaranteed share, and resume when earlier calls on the same connection get responses.
 func TestInflightShare(t *testing.T) {
 	const size, calls, total = 16000, 12, 4 * 16000
 	h := holdingServer(t, Limits{TotalInflightBytes: total})
@@ -288,7 +288,7 @@ func TestReplies(t *testing.T) {
 	b.until("headers 1 end=true")
 }
 
-// TestClientThatTakesFewHeaders checks that a response with too long headers is reset, and that
+// TestClientThatTakesFewHeaders checks that a stream is reset if its response headers are too large, and that
 // later responses can still be decoded.
 func TestClientThatTakesFewHeaders(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{})), http2.Setting{ID: http2.SettingMaxHeaderListSize, Val: 20})

@@ -13,8 +13,8 @@ import (
 
 // partialMessage is a Length-Prefixed-Message that has not arrived completely.
 type partialMessage struct {
-	buf  *[]byte // prefix and content so far, from the pool; nil: nothing
-	need int     // length with prefix; 0: the prefix is incomplete
+	buf  *[]byte // pooled buffer with the prefix and content so far, or nil if nothing has arrived
+	need int     // total length including the prefix, or 0 while the prefix is incomplete
 }
 
 func (p *partialMessage) len() int {
@@ -113,7 +113,8 @@ func (s *stream) collectMessage(b []byte) (rest []byte, st *status.Status) {
 	return b, st
 }
 
-// deliverMessage passes one message to the receiver, decompressed. flag is the Compressed-Flag.
+// deliverMessage decompresses one message if necessary and passes it to the receiver. The flag argument is
+// gRPC's Compressed-Flag.
 func (s *stream) deliverMessage(flag byte, b []byte) *status.Status {
 	switch flag {
 	case 0:

@@ -56,7 +56,7 @@ func encodeValue(name, value string) string {
 	return value
 }
 
-// reserved reports field names of the protocol. They are not metadata of the application.
+// reserved reports whether a field name belongs to the protocol rather than to the application's metadata.
 func reserved(name string) bool {
 	switch name {
 	case "content-type", "user-agent", "te", "grpc-message-type", "grpc-encoding",
@@ -66,7 +66,7 @@ func reserved(name string) bool {
 	return strings.HasPrefix(name, ":")
 }
 
-// validMetadata checks metadata of a handler, with the rules and error texts of grpc-go.
+// validMetadata checks a handler's metadata, using grpc-go's rules and error messages.
 func validMetadata(md metadata.MD) error {
 	for name, values := range md {
 		if name == "" {

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// methods has the methods of a Server. It does not change after the first connection.
+// methods is the method table of a Server. It does not change after the first connection.
 type methods struct {
 	byName   map[string]*target
 	services map[string]struct{}
@@ -21,11 +21,12 @@ func newMethods() methods {
 // target is a method and its handler.
 type target struct {
 	name string
-	// If single is set, the client sends one message and unary is the handler. Otherwise open is the handler.
+	// If the single field is set, the client sends one message and the handler is the unary field. Otherwise the
+	// handler is the open field.
 	single     bool
 	unary      func(*Call)
 	open       func(*Stream) (StreamHandler, error)
-	registered *registration // from RegisterService; nil: an inline handler
+	registered *registration // set by RegisterService; nil for an inline handler
 }
 
 func (m *methods) add(t *target) {
@@ -37,16 +38,16 @@ func (m *methods) add(t *target) {
 	}
 }
 
-// HandleUnary sets the handler of a method, "/package.Service/Method". h runs on the reader
-// goroutine of the connection and must not block, because all further input waits for it. Each Call
-// gets exactly one response, from h or later.
+// HandleUnary sets the handler of a method, "/package.Service/Method". The handler h runs on the
+// connection's reader goroutine and must not block, because all further input waits for it. Each Call
+// must get exactly one response, either from h or later.
 func (s *Server) HandleUnary(fullMethod string, h func(*Call)) {
 	s.methods.add(&target{name: fullMethod, unary: h, single: true})
 }
 
-// HandleStream sets the handler of a method whose client may send any number of messages. open runs
-// on the reader goroutine when the headers have arrived. If it returns an error, the stream ends
-// with its status.
+// HandleStream sets the handler of a method whose client may send any number of messages. The open function
+// runs on the reader goroutine when the headers have arrived. If it returns an error, the stream ends
+// with that error's status.
 func (s *Server) HandleStream(fullMethod string, open func(*Stream) (StreamHandler, error)) {
 	s.methods.add(&target{name: fullMethod, open: open})
 }

@@ -71,7 +71,7 @@ func (c *conn) newStream(id uint32, h *requestHeaders, endStream bool) error {
 	return nil
 }
 
-// streamFor makes the stream type that handles a method.
+// streamFor creates a stream of the type that handles the given method.
 func (s *Server) streamFor(t *target) *stream {
 	switch {
 	case t.single:

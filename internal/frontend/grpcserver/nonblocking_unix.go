@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// nonblockingWriter writes to a socket without blocking. It is for one goroutine at a time.
+// nonblockingWriter writes to a socket without blocking. It is not safe for concurrent use.
 type nonblockingWriter struct {
 	raw   syscall.RawConn
 	b     []byte
@@ -33,8 +33,8 @@ func newNonblockingWriter(nc net.Conn) *nonblockingWriter {
 	return p
 }
 
-// now writes what the socket takes at once, and returns the number of bytes. After an error it
-// returns 0. The next blocking write reports the error.
+// now writes as much of b as the socket accepts immediately, and returns the number of bytes written. On error
+// it returns 0, and leaves the error for the next blocking write to report.
 func (p *nonblockingWriter) now(b []byte) int {
 	p.b, p.n = b, 0
 	err := p.raw.Write(p.write)

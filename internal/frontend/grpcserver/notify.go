@@ -13,14 +13,14 @@ type notifications struct {
 	freeCalls *Call // a list of Calls to put into the pool
 }
 
-// closedNotice is for a stream that was closed. err is nil if its response was complete.
+// closedNotice records that a stream was closed. The err field is nil if the stream's response was complete.
 type closedNotice struct {
 	s   *stream
 	err error
 }
 
-// unlockAndNotify releases mu and then runs the notifications: ends of streams, and OnDrain. The
-// caller may hold locks of package rpc meanwhile, see docs/internals/locks.md.
+// unlockAndNotify releases mu and then runs the pending notifications, such as stream closures and OnDrain
+// callbacks. The caller may hold locks of package rpc during the call; see docs/internals/locks.md.
 func (c *conn) unlockAndNotify() {
 	d := &c.mu.notify
 	free := d.freeCalls

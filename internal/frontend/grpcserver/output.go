@@ -9,15 +9,15 @@ import "sync"
 //	send queues of streams -- flow control --> bytes ---+--> socket
 //	messages from a Source -- flow control --> chunks --+
 //
-// One write takes the bytes first, then the chunks.
+// Each write sends the contents of the bytes field first, then the chunks.
 type output struct {
 	bytes []byte  // complete frames
-	buf   *[]byte // the pool's handle of bytes; nil: bytes is nil
-	// writing is set while a goroutine writes. Other goroutines leave their output to that goroutine.
+	buf   *[]byte // the pooled buffer behind the bytes field, or nil if that field is nil
+	// The writing field is set while a goroutine is writing. Other goroutines leave their output to that goroutine.
 	writing bool
-	writeAt instant   // when a blocking write has started; 0: none runs
+	writeAt instant   // when the current blocking write started, or 0 if there is none
 	woken   bool      // the writer goroutine or a batch writer was woken and has not started
-	batch   bool      // the reader handles frames and flushes afterwards
+	batch   bool      // the reader is handling frames and will flush afterward
 	failed  bool      // a write has failed
 	written sync.Cond // the reader waits here until bytes are written
 
@@ -34,8 +34,8 @@ const (
 	// inlineWriteBytes is the longest output that the reader writes after a batch. The socket
 	// buffer usually takes that without blocking.
 	inlineWriteBytes = 32 << 10
-	// tryWriteBytes is the longest output that Replies.Flush writes itself. batchWriteBytes is the
-	// same for a batch writer.
+	// tryWriteBytes is the largest output that Replies.Flush writes itself, and batchWriteBytes is the
+	// largest output that a batch writer writes.
 	tryWriteBytes   = 4 << 10
 	batchWriteBytes = 16 << 10
 	// pauseReadBytes is the amount of pending output at which the reader blocks until the client reads.
@@ -67,8 +67,8 @@ func (o *output) release(s *Server) {
 	}
 }
 
-// wakeLocked ensures that the output is written. If the reader is in a batch, it flushes
-// afterwards. If a goroutine writes, it continues. Otherwise the writer goroutine is woken.
+// wakeLocked ensures that the output will be written. If the reader is in a batch, the reader flushes
+// afterward. If a goroutine is already writing, that goroutine continues. Otherwise the writer goroutine is woken.
 func (c *conn) wakeLocked() {
 	o := &c.mu.out
 	if o.woken || o.writing || o.batch && len(o.bytes) < fillBytes {

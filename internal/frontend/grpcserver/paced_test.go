@@ -11,7 +11,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// pacedSource has to wait for each turn.
+// pacedSource is a PacedSource that always has to wait for its turn.
 type pacedSource struct {
 	*testSource
 	wait, done func()

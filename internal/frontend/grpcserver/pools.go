@@ -9,8 +9,8 @@ func (s *Server) newCall() *Call {
 	return new(Call)
 }
 
-// releaseCallLocked drops a reference of a Call. The last one returns it to the pool, if it has a
-// response. A Call that never reached its handler is left to the garbage collector, because the
+// releaseCallLocked drops a reference to a Call. Dropping the last reference returns the Call to the pool, if
+// the Call has a response. A Call that never reached its handler is left to the garbage collector, because the
 // reader may still use it.
 func (c *conn) releaseCallLocked(call *Call) {
 	call.refs--
@@ -60,7 +60,8 @@ func (s *Server) getBuffer() *[]byte {
 	return &b
 }
 
-// putBuffer returns an output buffer to the pool. b is buf after growing.
+// putBuffer returns the output buffer buf to the pool. The slice b is the buffer's content, which may have
+// been reallocated as it grew.
 func (s *Server) putBuffer(b []byte, buf *[]byte) {
 	if cap(b) <= pooledBytes {
 		*buf = b[:0]

@@ -22,8 +22,8 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// With serveVariable set, this test binary is the server process of BenchmarkProcess. The value is
-// the engine.
+// If the environment variable named by serveVariable is set, this test binary acts as the server process for
+// BenchmarkProcess. The variable's value selects the server implementation.
 const serveVariable = "KEELSON_TRANSPORT_SERVE"
 
 func TestMain(m *testing.M) {

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 )
 
-// rawClient sends single frames, also invalid ones.
+// rawClient sends individual frames, including invalid ones.
 type rawClient struct {
 	t    testing.TB
 	nc   net.Conn
@@ -24,7 +24,7 @@ type rawClient struct {
 	head bytes.Buffer
 	next uint32 // stream identifier
 
-	mayBeCut bool // a write to a closed connection is no failure
+	mayBeCut bool // if set, a write to a closed connection does not fail the test
 }
 
 // raw connects and sends the client's preface and SETTINGS.
@@ -68,7 +68,7 @@ func (c *rawClient) write(b []byte) {
 	c.must(err)
 }
 
-// block encodes the headers of a gRPC request with changes. An empty value removes a field.
+// block encodes the headers of a gRPC request, with the given overrides. An empty value removes a field.
 func (c *rawClient) block(path string, changes ...string) []byte {
 	fields := []string{":method", "POST", ":scheme", "http", ":path", path, ":authority", "there",
 		"content-type", "application/grpc", "te", "trailers"}
@@ -120,7 +120,8 @@ func framed(msg string) []byte {
 	return append(b, msg...)
 }
 
-// until reads frames, with one line for each, until a line begins with text or the connection ends.
+// until reads frames and describes each in one line, until a line begins with the given text or the connection
+// ends.
 func (c *rawClient) until(text string) string {
 	c.t.Helper()
 	var all []string
@@ -253,7 +254,7 @@ func TestClientErrors(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			client := raw(t, listen(t, serverOf(t, Config{})))
 			client.mayBeCut = true
-			go func() { // it blocks if the server does not read
+			go func() { // sending blocks if the server does not read
 				c.send(client)
 				_ = client.fr.WritePing(false, [8]byte{0: 1})
 			}()

@@ -38,18 +38,18 @@ type reader struct {
 	window       int // flow-control window of the connection: bytes that the client may still send
 	// These bound the rate of resets by the server, of cancellations, and of frames without content.
 	resets, cancels, controls bucket
-	pause                     time.Duration // owed for cancellations beyond the limit
+	pause                     time.Duration // accumulated delay for cancellations beyond the limit
 
-	requests bool    // this read brought requests
-	deferred []*Call // wait to be started
-	woken    int     // handlers of this read that were started or canceled, see yieldToHandlers
+	requests bool    // the current read contained requests
+	deferred []*Call // calls waiting to be started
+	woken    int     // handlers that the current read started or canceled; see yieldToHandlers
 }
 
-// readBuffer has what was read from the socket. bytes[start:end] is not handled yet.
+// readBuffer holds data read from the socket. The range bytes[start:end] has not been handled yet.
 type readBuffer struct {
 	bytes      []byte
 	start, end int
-	smallReads int // in a row
+	smallReads int // number of consecutive small reads
 }
 
 func (r *reader) init(c *conn) {
@@ -84,7 +84,7 @@ func (c *conn) readLoop() {
 		switch {
 		case err == nil:
 		case timedOut(err):
-			// A deferred call may start now, or the buffers are to shrink.
+			// The read was interrupted because a deferred call may start now, or because the buffers should shrink.
 			if err := c.nc.SetReadDeadline(time.Time{}); err != nil {
 				return
 			}
@@ -136,9 +136,9 @@ func (c *conn) handleRead(n int) {
 	c.awaitWritten()
 }
 
-// yieldToHandlers lets other goroutines run after each handler beyond maxWokenPerRead. One read may have a
-// thousand requests. With all their goroutines in the run queue, each step of another client's
-// request would wait for them.
+// yieldToHandlers lets other goroutines run after each handler beyond maxWokenPerRead. One read may contain a
+// thousand requests. If the goroutines for all of them were in the run queue, each step of another client's
+// request would have to wait behind those goroutines.
 func (r *reader) yieldToHandlers() {
 	if r.woken > maxWokenPerRead {
 		r.woken--
@@ -146,7 +146,7 @@ func (r *reader) yieldToHandlers() {
 	}
 }
 
-// scheduleShrinkLocked arms a timer for shrink.
+// scheduleShrinkLocked arms a timer that leads to a call of the shrink method.
 func (c *conn) scheduleShrinkLocked() {
 	c.mu.readBufferGrown = true
 	c.armLocked(instant(c.lastRead.Load()) + shrinkAfter)
@@ -188,7 +188,7 @@ func (b *readBuffer) compact(n int) (resized bool) {
 }
 
 // resize moves the unhandled bytes to the beginning of a buffer of the given size. The buffer is
-// larger where an incomplete frame needs more.
+// larger than that if an incomplete frame needs more space.
 func (b *readBuffer) resize(size int) (resized bool) {
 	rest := b.end - b.start
 	if rest >= frameHeaderBytes {

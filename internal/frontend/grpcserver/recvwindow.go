@@ -4,19 +4,19 @@ package grpcserver
 //
 //	connection    gets new window at once, so that no stream delays another. The
 //	              exception is a connection with deferred calls
-//	stream        gets a fixed window, less the bytes that wait for the handler. A
-//	              longer message gets window for its missing bytes
-//	long messages share a part of MaxPartialBytes, and on all connections a part of
-//	              TotalPartialBytes. More of them wait until others are complete.
-//	              One is always admitted on each connection
+//	stream        gets a fixed window, minus the bytes waiting for the handler. A
+//	              message longer than that gets window for its missing bytes
+//	long messages share a fraction of MaxPartialBytes and, across all connections, a
+//	              fraction of TotalPartialBytes. Further long messages wait until earlier
+//	              ones are complete. Each connection may always send one long message
 //
-// So incomplete requests of a connection are bounded by the windows of its streams plus that part.
+// A connection's incomplete requests are therefore bounded by its streams' windows plus that fraction.
 // TotalPartialBytes bounds them across all connections (budget.go).
 
-// 1/longShare of MaxPartialBytes and of TotalPartialBytes is for long messages.
+// Long messages may use 1/longShare of MaxPartialBytes and of TotalPartialBytes.
 const longShare = 4
 
-// connRecv is what a connection holds of requests. It is guarded by conn.mu.
+// connRecv tracks the request data that a connection holds. It is guarded by conn.mu.
 type connRecv struct {
 	buffered int       // bytes of incomplete messages, and of those that wait for a handler
 	admitted int       // bytes of long messages that the client may send
@@ -30,7 +30,7 @@ type streamRecv struct {
 	held      int  // share of connRecv.buffered
 	missing   int  // bytes of an incomplete message that have not arrived
 	admitted  int  // share of connRecv.admitted
-	deferred  bool // is in connRecv.deferred
+	deferred  bool // the stream is in connRecv.deferred
 	throttled bool // the handler has a backlog, see Stream.Throttle
 }
 
@@ -120,8 +120,8 @@ func (c *conn) releaseAdmittedLocked(s *stream) {
 	s.recv.admitted = 0
 }
 
-// requestEndedLocked is called at the END_STREAM of a request. Only messages that wait for the handler
-// still count.
+// requestEndedLocked is called when a request's END_STREAM arrives. From then on, only messages that are
+// waiting for the handler count toward the limits.
 func (c *conn) requestEndedLocked(s *stream) {
 	c.setHeldLocked(s, min(s.recv.held, s.recv.unread))
 	c.releaseAdmittedLocked(s)

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// TestConnectionWindowIsExact checks that WINDOW_UPDATE returns exactly what was used. One byte
-// less each time would stop a busy connection after some hours.
+// TestConnectionWindowIsExact checks that WINDOW_UPDATE returns exactly the window that was used. Returning one
+// byte too few each time would stall a busy connection after a few hours.
 func TestConnectionWindowIsExact(t *testing.T) {
 	s := serverOf(t, Config{})
 	s.HandleUnary("/test.Inline/Take", func(c *Call) { c.Reply(nil) })
@@ -36,7 +36,7 @@ func TestConnectionWindowIsExact(t *testing.T) {
 }
 
 // TestGivenUpMessagesLeaveRoom checks that resetting the stream of a long message admits a deferred
-// one.
+// long message.
 func TestGivenUpMessagesLeaveRoom(t *testing.T) {
 	const size = 100_000
 	client := raw(t, listen(t, serverOf(t, Config{Limits: Limits{MaxPartialBytes: longShare * size * 3 / 2}})))

@@ -15,8 +15,8 @@ type registration struct {
 	stream *grpc.StreamDesc
 }
 
-// RegisterService adds a service with grpc-go handlers. Methods of HandleUnary and HandleStream
-// take precedence, in any order of the calls.
+// RegisterService adds a service with grpc-go handlers. Methods added with HandleUnary and HandleStream
+// take precedence, regardless of the order of registration.
 func (s *Server) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	s.methods.services[desc.ServiceName] = struct{}{}
 	prefix := "/" + desc.ServiceName + "/"
@@ -42,7 +42,7 @@ func (s *Server) runSingle(c *Call) {
 	c.conn.reader.woken++
 	s.spawn(func() {
 		st := statusOf(ss.run(c.headers.target.registered))
-		bufpool.Pool.Put(c.pooled) // codecs keep no reference to it
+		bufpool.Pool.Put(c.pooled) // codecs keep no reference to the buffer
 		c.pooled, c.msg = nil, nil
 		cn := c.conn
 		cn.mu.Lock()

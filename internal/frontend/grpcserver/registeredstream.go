@@ -11,15 +11,15 @@ import (
 	"keelson/internal/base/bufpool"
 )
 
-// registeredStream is a registered call whose client sends any number of messages. They wait for
-// the handler in a queue. The flow-control window of the stream bounds it.
+// registeredStream is a registered call whose client sends any number of messages. The messages are queued
+// until the handler reads them. The stream's flow-control window bounds the size of that queue.
 type registeredStream struct {
 	stream
 
 	// Guarded by conn.mu.
 	messages []mem.Buffer
-	endErr   error         // comes after the last message; nil: more may arrive
-	readable chan struct{} // closed when the handler is to look again; nil: it does not wait
+	endErr   error         // returned after the last message; nil while more messages may arrive
+	readable chan struct{} // closed to wake the blocked handler; nil if the handler is not blocked
 }
 
 // message implements messageReceiver.
@@ -109,7 +109,7 @@ func (r *registeredStream) receive() (mem.Buffer, error) {
 	}
 }
 
-// recvError converts the end of the messages to the error of RecvMsg.
+// recvError converts the error that ended the message queue to the error that RecvMsg returns.
 func recvError(err error) error {
 	if errors.Is(err, io.EOF) {
 		return io.EOF

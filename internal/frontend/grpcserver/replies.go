@@ -11,7 +11,7 @@ import (
 // connection once. The zero value is ready to use, and a Replies can be reused after Flush. It is not
 // safe for concurrent use.
 type Replies struct {
-	conns []*conn // have new output; a connection may be in it twice
+	conns []*conn // connections with new output; a connection may appear twice
 }
 
 // Reply is like Call.Reply, but leaves waking the connection to Flush.
@@ -26,7 +26,7 @@ func (r *Replies) Fail(c *Call, err error) { c.fail(r, err) }
 // Send is like Stream.Send, but leaves waking the connection to Flush.
 func (r *Replies) Send(s *Stream, b []byte) error { return s.sendMessage(r, b) }
 
-// SendShared queues a message that other streams send too, without copying it. content is read as flow
+// SendShared queues a message that other streams send too, without copying it. The content reader is read as flow
 // control allows, with the connection's lock held. It must yield exactly size bytes, and must neither block
 // nor fail. These bytes count toward Stream.Queued but not toward Limits, so their owner has to limit them.
 func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
@@ -44,9 +44,9 @@ func (r *Replies) SendShared(s *Stream, size int, content io.Reader) error {
 // Finish is like Stream.Finish, but leaves waking the connection to Flush.
 func (r *Replies) Finish(s *Stream, err error) { s.finish(r, err) }
 
-// Flush starts writing the collected output. If there is one connection, Flush writes a small output itself as
-// far as the socket takes it without blocking. That is faster than waking the writer goroutine. The
-// output of several connections goes to the batch writers.
+// Flush starts writing the collected output. If there is only one connection and its output is small, Flush
+// itself writes as much as the socket accepts without blocking, which is faster than waking the writer
+// goroutine. The output of several connections goes to the batch writers.
 func (r *Replies) Flush() {
 	alone := len(r.conns) == 1
 	for i, c := range r.conns {
@@ -72,7 +72,7 @@ func (r *Replies) Flush() {
 //	                     |  socket buffer is full, output is large, or TLS
 //	                     +--> writer goroutine
 //
-// So a client that does not read delays no other connection.
+// As a result, a client that does not read delays no other connection.
 
 // batchWriterShare is how many connections must be waiting before another batch writer starts. That many
 // writes take a few tenths of a millisecond.
@@ -86,8 +86,8 @@ type batchWriters struct {
 
 	mu struct {
 		sync.Mutex
-		// waiting[head:] are the connections to write. Each is in it at most once, and has
-		// output.woken set meanwhile.
+		// waiting[head:] holds the connections to write to. Each connection appears at most once, and has
+		// output.woken set while it is in the list.
 		waiting []*conn
 		head    int
 		running int
@@ -99,7 +99,7 @@ func (q *batchWriters) init(w *workers, limit int) {
 	q.runFunc = q.run
 }
 
-// wakeInBatchLocked is wakeLocked for one connection of many. A batch writer writes small outputs.
+// wakeInBatchLocked is like wakeLocked, but for one of many connections. It hands small outputs to a batch writer.
 func (c *conn) wakeInBatchLocked() {
 	o := &c.mu.out
 	if c.nonblocking == nil || len(o.bytes) > batchWriteBytes || o.woken || o.writing || o.batch {

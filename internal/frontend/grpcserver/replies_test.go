@@ -144,7 +144,7 @@ func TestFlushToMany(t *testing.T) {
 	}
 }
 
-// TestNonblockingWriteIsNoStall checks that a nonblocking write does not count as one that blocks
+// TestNonblockingWriteIsNoStall checks that a nonblocking write is not mistaken for a write that has blocked
 // for too long.
 func TestNonblockingWriteIsNoStall(t *testing.T) {
 	s := serverOf(t, Config{UnderPressure: func() bool { return true }})
@@ -165,7 +165,7 @@ func TestNonblockingWriteIsNoStall(t *testing.T) {
 	}
 }
 
-// TestNonblockingWriter checks that a socket takes a part, and then nothing.
+// TestNonblockingWriter checks that a socket accepts part of a write, and nothing more once it is full.
 func TestNonblockingWriter(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("Windows has no nonblocking writer")

@@ -17,7 +17,7 @@ import (
 // requestHeaders are the decoded headers of a request. If they are in the headerCache, many calls
 // share them and they do not change.
 type requestHeaders struct {
-	// fields has all fields in the order of the header list.
+	// fields holds all header fields, in the order of the header list.
 	fields []hpack.HeaderField
 	// openStreams is how many open streams have these headers. It is guarded by conn.mu.
 	openStreams int32
@@ -29,7 +29,7 @@ type requestHeaders struct {
 	cachedMetadata func() metadata.MD
 
 	method, scheme, path, authority string
-	contentLength                   int64 // -1: none
+	contentLength                   int64 // -1 if absent
 	// grpc is set if the content type is gRPC's. subtype is the part that follows "application/grpc".
 	grpc             bool
 	subtype          string
@@ -37,7 +37,7 @@ type requestHeaders struct {
 	acceptedEncoding string // grpc-accept-encoding
 	timeout          time.Duration
 	hasTimeout       bool
-	target           *target // nil: no such method
+	target           *target // nil if there is no such method
 
 	// malformed is the reason to reset the stream with PROTOCOL_ERROR, or empty.
 	malformed string
@@ -161,7 +161,7 @@ func (h *requestHeaders) parse(methods *methods) {
 	h.target = methods.byName[h.path]
 }
 
-// validate checks the request as a whole, in the order of grpc-go.
+// validate checks the request as a whole. It makes its checks in the same order as grpc-go.
 func (h *requestHeaders) validate(hosts int, contentType string) {
 	if h.malformed != "" {
 		return

@@ -13,9 +13,9 @@ import (
 type response struct {
 	header      metadata.MD
 	trailer     metadata.MD
-	status      *status.Status // nil: OK
+	status      *status.Status // nil means OK
 	headersSent bool
-	ended       bool // complete; queued data may still wait
+	ended       bool // the response is complete, although some of its data may still be queued
 	http        bool // plain HTTP, without a gRPC status
 	headersOnly bool // the HEADERS frame had END_STREAM
 }
@@ -53,7 +53,7 @@ func (c *conn) sendHeadersLocked(s *stream) {
 }
 
 // writeMessageLocked puts a message into the output, or into the send queue if flow control
-// requires it. flag is the Compressed-Flag. The other arguments are as for sendLocked.
+// requires it. The flag argument is gRPC's Compressed-Flag. The other arguments are as for sendLocked.
 func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buffer) {
 	o := &c.mu.out
 	c.sendHeadersLocked(s)
@@ -87,7 +87,7 @@ func (c *conn) writeMessageLocked(s *stream, flag byte, data []byte, buf mem.Buf
 	c.queueLocked(s, g)
 }
 
-// writeBodyLocked does the same for a part of an HTTP body. It copies data.
+// writeBodyLocked is like writeMessageLocked, but for part of an HTTP body. It copies data.
 func (c *conn) writeBodyLocked(s *stream, data []byte) {
 	o := &c.mu.out
 	n := len(data)
@@ -104,7 +104,7 @@ func (c *conn) writeBodyLocked(s *stream, data []byte) {
 	}
 }
 
-// appendWhole appends a message in DATA frames.
+// appendWhole appends a complete message, encoded as DATA frames.
 func appendWhole(out []byte, id uint32, flag byte, data []byte) []byte {
 	first := min(len(data), maxFrameBytes-prefixBytes)
 	out = appendFrameHeader(out, prefixBytes+first, http2.FrameData, 0, id)
@@ -120,7 +120,7 @@ func appendWhole(out []byte, id uint32, flag byte, data []byte) []byte {
 	return out
 }
 
-// endResponseLocked ends the response with a status, after the queued data. nil is OK.
+// endResponseLocked ends the response with the given status, after any queued data. A nil status means OK.
 func (c *conn) endResponseLocked(s *stream, st *status.Status) {
 	if s.response.ended || s.state.closed {
 		return
@@ -132,7 +132,7 @@ func (c *conn) endResponseLocked(s *stream, st *status.Status) {
 }
 
 // completeResponseLocked closes a stream whose data has been sent. It first writes the trailers, unless
-// written is set, which means that the last frame already had END_STREAM.
+// the written argument is true, which means that the last frame already had END_STREAM.
 func (c *conn) completeResponseLocked(s *stream, written bool) {
 	if !written {
 		c.writeTrailersLocked(s)

@@ -20,10 +20,10 @@ import (
 // message has one chunk at a time and a connection has only a few, so the memory for large responses
 // does not depend on their number or length.
 //
-// A short response is read as a whole and queued like any message. Its bytes are counted before
-// that. If the limits do not allow it, it is sent in chunks too.
+// A short response is read in full and queued like any other message. Its bytes are counted toward the
+// limits before it is read. If the limits do not allow that, the short response is sent in chunks too.
 //
-// The Source may hold resources, so a client that grants no window must not hold it up for long.
+// The Source may hold resources, so a client that grants no window must not keep the Source open for long.
 // After slowAfter without window, a short remainder of the message is read as a whole and queued like
 // any message if the limits allow it, and the Source is closed. A stream with a longer remainder is
 // reset after stalledAfter, but only under pressure (Config.UnderPressure).
@@ -46,8 +46,8 @@ type Source interface {
 
 // PacedSource is a Source that takes turns on the CPUs with other sources.
 type PacedSource interface {
-	// AwaitTurn is called before a chunk is read, and done afterwards. Nothing waits for the client in
-	// between. If AwaitTurn has to wait, it first calls beforeWait once.
+	// AwaitTurn is called before a chunk is read, and the returned done function is called afterward. The server
+	// never waits for the client between the two calls. If AwaitTurn has to wait, it first calls beforeWait once.
 	AwaitTurn(bytes int, beforeWait func()) (done func())
 }
 
@@ -56,11 +56,10 @@ type PacedSource interface {
 // bytes are written or queued, or the call has ended, so it should be called from Call.Go. It closes src
 // before it returns. It calls onStart before it sends the first bytes.
 //
-// If it returns an error, the error came from src and nothing was sent, so the call still needs a response. If
-// src fails
-// later, or ends early, ReplyFrom resets the stream with INTERNAL_ERROR, because the client already
-// knows the length of the message. Under pressure, a client that grants less than a chunk of window
-// in a minute is reset with ENHANCE_YOUR_CALM, which it sees as RESOURCE_EXHAUSTED.
+// If ReplyFrom returns an error, the error came from src and nothing was sent, so the call still needs a
+// response. If src fails later, or ends early, ReplyFrom resets the stream with INTERNAL_ERROR, because the
+// client already knows the length of the message. Under pressure, if a client grants less than a chunk of window
+// in a minute, its stream is reset with ENHANCE_YOUR_CALM, which the client sees as RESOURCE_EXHAUSTED.
 func (c *Call) ReplyFrom(size int, src Source, onStart func()) error {
 	sent, err := c.sendFrom(size, src, onStart, func() { c.respondLocked(nil) })
 	switch {
@@ -81,9 +80,9 @@ func (c *Call) ReplyFrom(size int, src Source, onStart func()) error {
 	return nil
 }
 
-// SendFrom is SendMsg for a message of size bytes that src produces while it is sent. It closes src
-// before it returns. An error of src is returned as it is. If part of the message was sent before,
-// the stream is reset.
+// SendFrom is like SendMsg, for a message of the given size that src produces while it is being sent. It closes
+// src before it returns. An error from src is returned unchanged. If part of the message was already sent when
+// the error occurred, the stream is reset.
 func (ss *serverStream) SendFrom(size int, src Source) error {
 	s := ss.s
 	sent, err := s.sendFrom(size, src, nil, nil)
@@ -103,23 +102,23 @@ func (ss *serverStream) SendFrom(size int, src Source) error {
 // sourceSender sends one message from a Source. Only the handler's goroutine uses it.
 type sourceSender struct {
 	s         *stream
-	src       Source // nil: it is closed
+	src       Source // nil once closed
 	prefixBuf [prefixBytes]byte
 	// prefix is the part of prefixBuf that is not sent yet.
 	prefix   []byte
-	left     int  // bytes that are not sent yet, with the prefix
+	left     int  // bytes that are not sent yet, including the prefix
 	started  bool // the client may have received part of the message
 	p        chunk
-	turnDone func() // from AwaitTurn; nil: it has no turn
+	turnDone func() // returned by AwaitTurn; nil if the sender does not hold a turn
 
-	granted int     // window that the client has granted; it starts at 0 again after a whole chunk
-	waited  instant // for that window
+	granted int     // window that the client has granted; reset to 0 when it adds up to a whole chunk
+	waited  instant // time spent waiting for that window
 }
 
-// sendFrom sends a message of size bytes and closes src. It calls onStart before it sends the first
-// bytes, and end, with mu held, after the last bytes are written or queued. Both may be nil.
-// errStreamClosed means that the stream was closed. Any other error comes from src. sent reports
-// that the client may have received part of the message.
+// sendFrom sends a message of the given size and closes src. It calls onStart before it sends the first
+// bytes. It calls the end function, with mu held, after the last bytes are written or queued. Both functions
+// may be nil. It returns errStreamClosed if the stream was closed; any other error comes from src. The sent
+// result reports whether the client may have received part of the message.
 func (s *stream) sendFrom(size int, src Source, onStart, end func()) (sent bool, err error) {
 	if s.compressor != nil {
 		if end == nil && s.awaitQueueEmpty() != nil {
@@ -186,12 +185,12 @@ type grantResult int
 
 const (
 	grantOK      grantResult = iota
-	grantStalled             // no window for long: the rest is read as a whole
+	grantStalled             // the client granted no window for too long, so the remainder is read in full
 	grantClosed
 )
 
-// grantInTurn waits for window and for the turn of a PacedSource. It holds neither while it waits
-// for the other. If the window is gone after a wait for the turn, the chunk is read outside of it.
+// grantInTurn waits for window and for the turn of a PacedSource. It holds neither while it waits for the
+// other. If the window is gone after waiting for the turn, the chunk is read without holding a turn.
 func (m *sourceSender) grantInTurn() (int, grantResult) {
 	n, st := m.grant()
 	paced, ok := m.src.(PacedSource)
@@ -250,7 +249,7 @@ func (m *sourceSender) grant() (n int, st grantResult) {
 }
 
 // awaitWindowUnlocking waits until the stream has window or is closed. It also returns if the
-// client is slow and the rest is short. The stream is reset at resetAt.
+// client is slow and the remainder of the message is short. The stream is reset at resetAt.
 func (m *sourceSender) awaitWindowUnlocking(resetAt instant) {
 	s := m.s
 	c := s.conn
@@ -277,13 +276,13 @@ func (c *conn) requestWindowLocked(s *stream, want int) {
 	s.chunks.wanted = want
 	c.setStallTimerLocked(s, c.srv.time.now()+slowAfter, false)
 	c.markReadyLocked(s)
-	if s.send.list != nil || len(c.mu.out.bytes) > 0 { // such as its response headers
+	if s.send.list != nil || len(c.mu.out.bytes) > 0 { // the output may hold the stream's response headers
 		c.wakeLocked()
 	}
 }
 
-// setStallTimerLocked sets when a stream has waited too long for window. The stream is reset then
-// if resets is true. Otherwise the goroutine that sends the message is woken.
+// setStallTimerLocked sets the time at which a stream has waited too long for window. If the resets argument is
+// true, the stream is reset at that time. Otherwise the goroutine that sends the message is woken.
 func (c *conn) setStallTimerLocked(s *stream, at instant, resets bool) {
 	s.timer.stalled, s.timer.stallAt, s.timer.stallResets = false, at, resets
 	c.setTimerLocked(s)
@@ -344,8 +343,8 @@ func (m *sourceSender) readFrames(dst []byte, n int) ([]byte, error) {
 	return dst, nil
 }
 
-// sendRest reads the rest of the message, closes the Source and queues the rest. addQueuedLocked
-// has counted it already.
+// sendRest reads the remainder of the message, closes the Source and queues the remainder. Those bytes
+// have already been counted with addQueuedLocked.
 func (m *sourceSender) sendRest(onStart, end func()) error {
 	s := m.s
 	pool := bufpool.Pool
@@ -382,8 +381,8 @@ func (m *sourceSender) sendRest(onStart, end func()) error {
 	return nil
 }
 
-// writeChunk writes a chunk and waits until it is written. end may be nil. It is called with mu
-// held and ends the response. writeChunk reports that the stream was still open, or that end was
+// writeChunk writes a chunk and waits until it is written. The end function, if not nil, is called with mu
+// held and ends the response. writeChunk returns true if the stream was still open, or if the end function was
 // called.
 func (c *conn) writeChunk(p *chunk, end func()) bool {
 	c.mu.Lock()
@@ -417,10 +416,11 @@ func (c *conn) writeChunk(p *chunk, end func()) bool {
 	if c.mayWriteLocked() {
 		c.wakeLocked()
 	}
-	return end != nil || p.written && !s.state.closed // after end, s may be back in the pool
+	return end != nil || p.written && !s.state.closed // after end() is called, s may be back in the pool
 }
 
-// awaitWriterUnlocking leaves a chunk to the goroutine that writes, and waits for it.
+// awaitWriterUnlocking hands a chunk to the goroutine that is currently writing, and waits until the chunk is
+// written or dropped.
 func (c *conn) awaitWriterUnlocking(p *chunk, end func()) bool {
 	s := p.stream
 	p.done = make(chan struct{})
@@ -439,8 +439,8 @@ func (c *conn) awaitWriterUnlocking(p *chunk, end func()) bool {
 	return true
 }
 
-// requeueChunkLocked moves a chunk to the send queue of its stream. SETTINGS has reduced the
-// window, so it must not be sent now.
+// requeueChunkLocked moves a chunk to its stream's send queue. It is used when SETTINGS has reduced the
+// window, so that the chunk must not be sent yet.
 func (c *conn) requeueChunkLocked(p *chunk) {
 	c.returnWindowLocked(p.stream, p.window)
 	data := make([]byte, 0, p.window)

@@ -22,7 +22,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// still returns a Config with clk and without keepalive pings.
+// still returns a Config that uses the clock clk and sends no keepalive pings.
 func still(clk *fakeclock.Clock) Config {
 	const never = 100_000 * time.Hour
 	return Config{
@@ -33,7 +33,7 @@ func still(clk *fakeclock.Clock) Config {
 	}
 }
 
-// fromOn is fromServer with a Config and one source.
+// fromOn is like fromServer, but takes a Config and a single source.
 func fromOn(t *testing.T, cfg Config, size int, src Source) *Server {
 	s := serverOf(t, cfg)
 	s.HandleUnary("/test.Inline/From", func(c *Call) {
@@ -46,7 +46,7 @@ func fromOn(t *testing.T, cfg Config, size int, src Source) *Server {
 	return s
 }
 
-// body reads the data of a stream to its end. It grants step bytes of window after each frame.
+// body reads a stream's data to the end. After each frame it grants as much window as the step argument says.
 func (c *rawClient) body(id uint32, step uint32) (data []byte, end string) {
 	c.t.Helper()
 	for {
@@ -87,7 +87,7 @@ func TestReplyFromOneByteAtATime(t *testing.T) {
 	}
 }
 
-// If the client grants no window for a while, a short rest is read as a whole and the source is
+// If the client grants no window for a while, a short remainder is read in full and the source is
 // closed. The client still gets the complete message.
 func TestReplyFromSlowClient(t *testing.T) {
 	clk := fakeclock.New(epoch())
@@ -107,8 +107,8 @@ func TestReplyFromSlowClient(t *testing.T) {
 	}
 }
 
-// Short responses, and rests, are read as a whole only as far as MaxQueuedBytes allows. The other
-// sources wait. All responses arrive in the end.
+// Short responses and short remainders are read in full only as far as MaxQueuedBytes allows. The other
+// sources wait. All responses eventually arrive.
 func TestReplyFromManySlow(t *testing.T) {
 	for _, size := range []int{3 * restBytes / 4, shortBytes / 2} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) { replyFromManySlow(t, size) })
@@ -177,7 +177,7 @@ func replyFromManySlow(t *testing.T, size int) {
 	}
 }
 
-// gated is a source that waits before its first byte.
+// gated is a source that blocks before it returns its first byte.
 type gated struct {
 	*testSource
 	started, gate chan struct{}
@@ -301,8 +301,8 @@ func TestReplyFromManyAtOnce(t *testing.T) {
 	all.Wait()
 }
 
-// madeStream sends messages from sources. Each byte of the request is a length in units of 50,000
-// bytes. 255 is a source that fails at once, 254 one that fails later.
+// madeStream sends messages from sources. Each byte of the request is a message length in units of 50,000
+// bytes. The value 255 selects a source that fails at once, and 254 selects a source that fails later.
 func madeStream(_ any, ss grpc.ServerStream) error {
 	in := new(bytesValue)
 	if err := ss.RecvMsg(in); err != nil {

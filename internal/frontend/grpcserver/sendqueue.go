@@ -8,17 +8,17 @@ import (
 	"google.golang.org/grpc/mem"
 )
 
-// sendQueue has the data that waits for flow control. It is guarded by conn.mu.
+// sendQueue holds a stream's data that is waiting for flow control. It is guarded by conn.mu.
 type sendQueue struct {
 	// windowDelta is the difference between this stream's window and a new stream's.
 	windowDelta  int
 	segments     []segment
 	bytes        int
-	shared       int                // the part of bytes that belongs to shared messages
-	first        int32              // the first segment that is not sent
-	blockedIndex int32              // place in connSend.blocked, counted from 1; 0: not there
-	uncompressed *uncompressedQueue // nil: none
-	// list is the list that the stream is in; nil: none.
+	shared       int                // how much of the bytes field belongs to shared messages
+	first        int32              // index of the first unsent segment
+	blockedIndex int32              // position in connSend.blocked, counted from 1, or 0 if not blocked
+	uncompressed *uncompressedQueue // nil if nothing is waiting for compression
+	// list is the list that the stream is in, or nil if there is none.
 	list           *streamList
 	next, previous *stream
 }
@@ -28,8 +28,8 @@ type segment struct {
 	prefix     [prefixBytes]byte
 	prefixLeft int // bytes of prefix that are not sent yet
 	data       []byte
-	buf        mem.Buffer        // owns data; nil: data is ordinary memory
-	shared     *io.LimitedReader // has the content instead of data, see Replies.SendShared; nil: none
+	buf        mem.Buffer        // owns the data slice; nil if the slice is ordinary memory
+	shared     *io.LimitedReader // if not nil, supplies the content in place of data; see Replies.SendShared
 }
 
 const prefixBytes = 5 // Compressed-Flag and Message-Length
@@ -130,7 +130,7 @@ func (q *sendQueue) free() {
 	}
 }
 
-// uncompressedQueue has messages of a stream that are to be compressed.
+// uncompressedQueue holds a stream's messages that are waiting to be compressed.
 type uncompressedQueue struct {
 	messages []segment
 	bytes    int // also counts the message that is being compressed
@@ -162,11 +162,12 @@ func (s *stream) queuedBytes() int {
 	return s.send.bytes + s.send.uncompressed.bytes + s.send.uncompressed.bypassBytes
 }
 
-// sendWaiters wait until the send queue is short. They are guarded by conn.mu.
+// sendWaiters holds the callback and the sender that are waiting for the send queue to drain. It is guarded by
+// conn.mu.
 type sendWaiters struct {
 	drainLimit int
-	onDrain    func()        // called once at most drainLimit bytes are queued
-	sender     chan struct{} // closed when a blocking sender is to check again
+	onDrain    func()        // called when no more than drainLimit bytes are queued
+	sender     chan struct{} // closed to make a blocked sender check the queue again
 }
 
 // wakeSender makes a blocking sender check again.
@@ -191,7 +192,7 @@ func (c *conn) notifyDrainedLocked(s *stream) {
 // sendAheadBytes is how much a blocking sender may queue before it waits.
 const sendAheadBytes = 64 << 10
 
-// awaitQueueSpace blocks until the stream has little in its queue.
+// awaitQueueSpace blocks until the stream's queue is short enough to accept more data.
 func (s *stream) awaitQueueSpace() error {
 	return s.awaitQueue(func() bool {
 		return s.queuedBytes() == 0 || s.queuedBytes() <= sendAheadBytes && !s.conn.srv.budget.full(&s.conn.srv.cfg.Limits)
@@ -203,8 +204,8 @@ func (s *stream) awaitQueueEmpty() error {
 	return s.awaitQueue(func() bool { return s.queuedBytes() == 0 && s.send.uncompressed == nil })
 }
 
-// awaitQueue blocks until holds returns true. holds is called with mu held, each time the queue
-// gets short.
+// awaitQueue blocks until the holds function returns true. That function is called with mu held, each time
+// the queue becomes short.
 func (s *stream) awaitQueue(holds func() bool) error {
 	c := s.conn
 	for {

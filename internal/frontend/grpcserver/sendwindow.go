@@ -3,8 +3,8 @@ package grpcserver
 // connSend is the flow control for what a connection sends (RFC 9113, section 5.2). It is
 // guarded by conn.mu.
 type connSend struct {
-	window        int        // of the connection
-	initialWindow int        // of a new stream
+	window        int        // the connection's window
+	initialWindow int        // the window of a new stream
 	queued        int        // bytes in the send queues of streams, and in chunks
 	ready         streamList // streams that have data and window
 	blocked       streamHeap // streams that have data and no window, the largest window first
@@ -12,7 +12,7 @@ type connSend struct {
 
 // windowOf returns the flow-control window of a stream. It may be negative (RFC 9113, section
 // 6.9.2). SETTINGS changes the windows of all streams by the same amount, so a stream keeps only
-// its difference.
+// its difference from the initial window.
 func (w *connSend) windowOf(s *stream) int { return w.initialWindow + s.send.windowDelta }
 
 // available returns how much a stream may send now. It may be negative.
@@ -35,8 +35,8 @@ func (c *conn) setInitialWindowLocked(window int) {
 	}
 }
 
-// markReadyLocked puts a stream that has something to send into the ready list. Without window it
-// goes into blocked.
+// markReadyLocked puts a stream that has something to send into the ready list. If the stream has no window,
+// it goes into the blocked heap instead.
 func (c *conn) markReadyLocked(s *stream) {
 	o := &c.mu.out
 	switch {
@@ -48,7 +48,7 @@ func (c *conn) markReadyLocked(s *stream) {
 	}
 }
 
-// streamList has streams in the order in which they send. A stream is in one list at most.
+// streamList holds streams in the order in which they will send. A stream is in at most one list.
 type streamList struct{ first, last *stream }
 
 func (t *streamList) push(s *stream) {

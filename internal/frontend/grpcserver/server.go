@@ -21,25 +21,24 @@ type Server struct {
 	workers      workers
 	budget       budget
 	batchWriters batchWriters
-	// batchEnd is set before the first connection; nil: none.
+	// batchEnd is set by OnBatchEnd before the first connection. It may be nil.
 	batchEnd func()
 	calls    sync.Pool // of *Call
 	headers  sync.Pool // of *requestHeaders
 	buffers  sync.Pool // of *[]byte, output of connections
 	chunks   sync.Pool // of *[]byte, see getChunk
-	// longCompressions has an entry for each long message that is being compressed. Its capacity
-	// limits them.
+	// longCompressions is a semaphore that limits how many large messages are compressed at once.
 	longCompressions chan struct{}
 
 	ctx  context.Context // ends when Stop or GracefulStop is called
 	quit context.CancelFunc
-	// accepting counts the goroutines of Serve and those that open a connection. handlers counts
-	// the running registered and HTTP calls.
+	// The accepting group counts the goroutines that run Serve or are opening a connection. The handlers group
+	// counts the running registered and HTTP calls.
 	accepting, handlers sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
-		changed   sync.Cond // conns or stopped has changed
+		changed   sync.Cond // signaled when the conns or stopped field changes
 		listeners map[net.Listener]struct{}
 		conns     *conn // a linked list needs no allocation under mu
 		draining  bool
@@ -63,8 +62,8 @@ func New(cfg Config) *Server {
 // run. f runs on the reader goroutine and must not block.
 func (s *Server) OnBatchEnd(f func()) { s.batchEnd = f }
 
-// Serve accepts connections until l fails or the Server is stopped. It returns nil in the second
-// case. It closes l.
+// Serve accepts connections until the listener l fails or the Server is stopped. It returns nil if the
+// Server was stopped. It always closes l.
 func (s *Server) Serve(l net.Listener) error { return s.serveListener(l, true) }
 
 // ServeWithoutKeepAlive is like Serve, but clients of l may ping as often as the limit on control
@@ -76,14 +75,14 @@ func (s *Server) serveListener(l net.Listener, keepAlive bool) error {
 	s.mu.Lock()
 	if s.ctx.Err() != nil {
 		s.mu.Unlock()
-		_ = l.Close() // it was never used
+		_ = l.Close() // the listener was never used
 		return grpc.ErrServerStopped
 	}
 	s.accepting.Add(1)
 	s.mu.listeners[l] = struct{}{}
 	s.mu.Unlock()
 	err := s.accept(l, keepAlive)
-	_ = l.Close() // err has the reason
+	_ = l.Close() // err already says why accepting stopped
 	s.mu.Lock()
 	delete(s.mu.listeners, l)
 	s.mu.Unlock()
@@ -223,7 +222,7 @@ func (s *Server) stop(graceful bool) {
 	s.mu.Lock()
 	s.mu.draining = s.mu.draining || graceful
 	for l := range s.mu.listeners {
-		_ = l.Close() // accept reports an error
+		_ = l.Close() // makes the accept loop return an error
 	}
 	s.mu.Unlock()
 	s.accepting.Wait() // no connection is added after this

@@ -17,10 +17,11 @@ type serverStream struct {
 	s   *stream
 	srv *Server
 	ctx context.Context
-	// msg is the request of a method whose client sends one message. read is set once RecvMsg has returned it.
+	// msg is the request of a method whose client sends one message. The read field is set once RecvMsg has
+	// returned msg.
 	msg  []byte
 	read bool
-	// in holds the messages of client-streaming methods. If it is nil, msg is used.
+	// The in field holds the messages of client-streaming methods. If it is nil, msg is used.
 	in *registeredStream
 }
 
@@ -83,7 +84,7 @@ func (ss *serverStream) SendMsg(m any) error {
 	return ss.send(buf)
 }
 
-// send queues a message and takes over the reference of buf.
+// send queues a message and takes over the caller's reference to buf.
 func (ss *serverStream) send(buf mem.Buffer) error {
 	if err := ss.s.awaitQueueSpace(); err != nil {
 		buf.Free()

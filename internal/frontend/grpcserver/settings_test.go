@@ -29,7 +29,7 @@ func TestSettingsVisitNoStream(t *testing.T) {
 	s.mu.Unlock()
 	c.mu.Lock()
 	streams := c.mu.streams.open
-	c.mu.streams.open = map[uint32]*stream{1: nil} // visiting it panics
+	c.mu.streams.open = map[uint32]*stream{1: nil} // visiting this nil stream would panic
 	c.mu.Unlock()
 	for i := range 10 {
 		client.must(client.fr.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: uint32(i)},
@@ -51,9 +51,9 @@ func TestTooManySettings(t *testing.T) {
 	wantIn(t, client.until("goaway"), "settings ack=true\ngoaway 0 ENHANCE_YOUR_CALM too many settings")
 }
 
-// TestInitialWindowChanges checks that SETTINGS changes the windows of open streams, also below
-// zero, and that WINDOW_UPDATE adds to them. Each stream sends as much as its window allows. All
-// complete in the end.
+// TestInitialWindowChanges checks that SETTINGS changes the windows of open streams, even to below
+// zero, and that WINDOW_UPDATE adds to those windows. Each stream sends as much as its window allows. All
+// streams eventually complete.
 func TestInitialWindowChanges(t *testing.T) {
 	client := raw(t, listen(t, serverOf(t, Config{})), http2.Setting{ID: http2.SettingInitialWindowSize, Val: 1000})
 	const size = 5000
@@ -100,7 +100,7 @@ func TestInitialWindowChanges(t *testing.T) {
 	read(size+prefixBytes, 2700, size+prefixBytes)
 }
 
-// TestDeadlinesVisitNoOther checks that an expired deadline visits no stream without one.
+// TestDeadlinesVisitNoOther checks that handling an expired deadline does not visit streams that have no deadline.
 func TestDeadlinesVisitNoOther(t *testing.T) {
 	clk := fakeclock.New(time.Unix(100, 0))
 	s := serverOf(t, Config{Clock: clk})
@@ -115,7 +115,7 @@ func TestDeadlinesVisitNoOther(t *testing.T) {
 	s.mu.Unlock()
 	c.mu.Lock()
 	others := c.mu.streams.open[1]
-	c.mu.streams.open[1] = nil // visiting it panics
+	c.mu.streams.open[1] = nil // visiting this nil stream would panic
 	c.mu.Unlock()
 	stop := make(chan struct{})
 	var advancing sync.WaitGroup

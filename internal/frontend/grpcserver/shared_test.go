@@ -35,7 +35,7 @@ func sendShared(t *testing.T, s *Stream, message []byte) {
 
 var noWindow = http2.Setting{ID: http2.SettingInitialWindowSize}
 
-// TestSharedKeepsOrder mixes shared and copied messages. With gzip, the second shared one is beyond
+// TestSharedKeepsOrder mixes shared and copied messages. With gzip, the second shared message exceeds
 // the limit and is not compressed.
 func TestSharedKeepsOrder(t *testing.T) {
 	for _, options := range [][]grpc.CallOption{nil, {grpc.UseCompressor(grpcgzip.Name)}} {
@@ -99,7 +99,7 @@ func TestUnreadStreamsAreReset(t *testing.T) {
 		client.open(false, "/test.Inline/Held")
 		last = <-opened
 		for range 100 {
-			_ = last.Send(make([]byte, 95)) // it fails after the reset
+			_ = last.Send(make([]byte, 95)) // Send fails once the stream has been reset
 		}
 	}
 	wantIn(t, client.until("reset"), "reset 9 INTERNAL_ERROR")

@@ -45,7 +45,7 @@ func (c *conn) startCall(call *Call) {
 		c.mu.Unlock()
 		return
 	}
-	if call.recv.held > 0 { // it was deferred
+	if call.recv.held > 0 { // the call was deferred
 		c.setHeldLocked(&call.stream, 0)
 	}
 	call.refs += 2

@@ -19,15 +19,15 @@ type stream struct {
 	state    streamState // guarded by conn.mu
 	headers  *requestHeaders
 	receiver messageReceiver
-	// compressor is for messages of both directions. nil: the client does not compress.
+	// compressor is used for messages in both directions. It is nil if the client does not use compression.
 	compressor encoding.Compressor
 
 	request requestData // owned by the reader goroutine
 
-	// All below are guarded by conn.mu.
+	// All fields below are guarded by conn.mu.
 
-	ctx      *callContext // made on first use
-	err      error        // why the stream was aborted; nil: it was not
+	ctx      *callContext // created on first use
+	err      error        // why the stream was aborted, or nil if it was not
 	timer    streamTimer
 	recv     streamRecv
 	response response
@@ -36,7 +36,7 @@ type stream struct {
 	chunks   chunkWindow
 }
 
-// streamState is the state of RFC 9113, section 5.1. The zero value is "open".
+// streamState is the stream's state as defined in RFC 9113, section 5.1. The zero value is "open".
 type streamState struct {
 	remoteClosed bool // half-closed (remote): the client sends no more
 	closed       bool // closed: not in the table, and nothing more is sent
@@ -49,19 +49,19 @@ type requestData struct {
 	partial  partialMessage
 }
 
-// messageReceiver handles the request of a stream. All methods but closed run on the reader
-// goroutine. None is called with mu held.
+// messageReceiver handles the request of a stream. All methods except the closed method run on the reader
+// goroutine. No method is called with mu held.
 type messageReceiver interface {
-	// message gets a message. The bytes are valid until message returns. If END_STREAM is in the
+	// message is called with each message. The bytes are valid until the method returns. If END_STREAM is in the
 	// same frame, they are valid until halfClosed returns.
 	message(b []byte) *status.Status
 	// retain is called before the memory of the last message is reused, if that happens before the
 	// request has ended.
 	retain()
-	// halfClosed means that the client has sent the whole request.
+	// halfClosed is called when the client has sent the whole request.
 	halfClosed() *status.Status
-	// closed means that the stream is closed. err is nil if the response was complete. Only the
-	// first call counts.
+	// closed is called when the stream is closed, with a nil error if the response was complete. Only the
+	// first call has an effect.
 	closed(err error)
 }
 
@@ -71,12 +71,12 @@ var errCanceled = context.Canceled
 // errStreamClosed is the error for sending on a closed stream.
 var errStreamClosed = errors.New("grpcserver: the stream is closed")
 
-// streamTable has the open streams of a connection. It is guarded by conn.mu.
+// streamTable holds the open streams of a connection. It is guarded by conn.mu.
 type streamTable struct {
 	open map[uint32]*stream
 	last uint32 // the highest stream identifier that the client used
-	// recent are streams that were closed lately. A frame for one of them is an error only if
-	// the client had ended the stream before.
+	// recent lists recently closed streams. A frame for one of these streams is an error only if
+	// the client had already ended the stream.
 	recent     [16]closedStream
 	recentNext int
 	// headerBytes is the size of the open streams' header lists. A cached list counts once.
@@ -89,13 +89,13 @@ type closedStream struct {
 	remoteClosed bool
 }
 
-// remember notes a stream that was closed.
+// remember records that a stream was closed.
 func (t *streamTable) remember(id uint32, remoteClosed bool) {
 	t.recent[t.recentNext%len(t.recent)] = closedStream{id, remoteClosed}
 	t.recentNext++
 }
 
-// recentlyClosed returns the entry of a stream. The zero value means that there is none.
+// recentlyClosed returns the entry for the stream with the given ID, or the zero value if there is none.
 func (t *streamTable) recentlyClosed(id uint32) closedStream {
 	for _, r := range t.recent {
 		if r.id == id {
@@ -129,7 +129,7 @@ func (c *conn) addStream(s *stream, id uint32, h *requestHeaders, endStream bool
 	c.mu.Unlock()
 }
 
-// context returns the context of the stream, and makes it on first use.
+// context returns the stream's context, creating it on first use.
 func (s *stream) context() context.Context {
 	c := s.conn
 	c.mu.Lock()
@@ -142,7 +142,7 @@ func (s *stream) context() context.Context {
 	return s.ctx
 }
 
-// contextLocked makes a context without metadata.
+// contextLocked creates a context without metadata.
 func (s *stream) contextLocked() context.Context {
 	c := s.conn
 	s.ctx = &callContext{values: c.ctx}

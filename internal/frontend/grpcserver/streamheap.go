@@ -2,16 +2,16 @@ package grpcserver
 
 import "container/heap"
 
-// streamHeap is a heap of streams. Each stream knows its place, so it can be removed.
+// streamHeap is a heap of streams. Each stream records its position in the heap, so that it can be removed.
 type streamHeap struct {
 	streams []*stream
 	before  func(a, b *stream) bool
-	place   func(s *stream) *int32 // place in the heap, counted from 1; 0: not in it
+	place   func(s *stream) *int32 // the stream's position, counted from 1, or 0 if it is not in the heap
 }
 
 func (h *streamHeap) has(s *stream) bool { return *h.place(s) > 0 }
 
-// top returns the first stream; nil: the heap is empty.
+// top returns the first stream, or nil if the heap is empty.
 func (h *streamHeap) top() *stream {
 	if len(h.streams) == 0 {
 		return nil

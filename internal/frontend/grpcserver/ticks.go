@@ -7,7 +7,7 @@ import (
 )
 
 // tick runs the timers of a connection that are due: deadlines of streams, keepalive, write
-// timeout, handshake timeout and graceful drain. It runs on the goroutine of timers.
+// timeout, handshake timeout and graceful drain. It runs on the timer goroutine.
 func (c *conn) tick(now instant) {
 	timeout := instant(c.srv.cfg.KeepAliveTimeout)
 	c.mu.Lock()
@@ -79,8 +79,8 @@ func (c *conn) armNextLocked(lastRead instant) {
 	}
 }
 
-// expireTimersLocked resets streams whose deadline has passed, and handles those that have waited
-// long for window.
+// expireTimersLocked resets streams whose deadline has passed, and handles streams that have waited
+// too long for window.
 func (c *conn) expireTimersLocked(now instant) {
 	s := c.mu.timers.top()
 	if s == nil || s.timer.at > now {

@@ -11,20 +11,20 @@ import (
 // instant is the time since the Server was made, from a monotonic clock.
 type instant time.Duration
 
-// timers calls tick for each connection that has requested it, for example for a deadline or a
+// timers calls the tick function for each connection that has requested a tick, for example for a deadline or a
 // ping. One goroutine and one runtime timer serve all connections of a Server.
 type timers struct {
 	clock clock.Clock
 	tick  func(c *conn, now instant) // conn.tick
 	start time.Time
-	wake  chan struct{} // an earlier tick was requested
+	wake  chan struct{} // signals that an earlier tick was requested
 	stop  chan struct{}
 	ended sync.WaitGroup
 
 	mu struct {
 		sync.Mutex
 		heap    timerHeap
-		next    instant // the next tick; 0: none
+		next    instant // time of the next tick, or 0 if there is none
 		running bool
 	}
 }
@@ -36,7 +36,7 @@ func newTimers(c clock.Clock, tick func(*conn, instant)) *timers {
 // now returns the time since start. It is never 0, so 0 can mean "none".
 func (k *timers) now() instant { return instant(k.clock.Now().Sub(k.start)) + 1 }
 
-// granularity is the resolution of timers. One tick may serve several.
+// granularity is the timer resolution. One tick may serve several timers.
 const granularity = instant(5 * time.Millisecond)
 
 // arm requests a tick for c. If an earlier tick is already requested, that one is kept.
@@ -75,7 +75,7 @@ func (k *timers) remove(c *conn) {
 	}
 }
 
-// run is the goroutine of timers. close ends it.
+// run is the timer goroutine. It exits when the close method is called.
 func (k *timers) run() {
 	timer := k.clock.NewTimer(time.Hour)
 	defer timer.Stop()
@@ -122,7 +122,7 @@ func (k *timers) close() {
 
 // connTimer is the entry of a connection in timers. It is guarded by timers.mu.
 type connTimer struct {
-	index int // in the heap; -1: not there
+	index int // position in the heap, or -1 if not in the heap
 	at    instant
 }
 
@@ -161,13 +161,13 @@ func (c *conn) armLocked(at instant) {
 	}
 }
 
-// streamTimer is for the deadline of a stream, and for a stream that has waited long for window. It
+// streamTimer tracks a stream's deadline, and how long the stream may wait for window. It
 // is guarded by conn.mu.
 type streamTimer struct {
 	at          instant // the earlier of deadline and stallAt
-	deadline    instant // 0: none
-	stallAt     instant // 0: none
-	index       int32   // place in conn.mu.timers, counted from 1; 0: not there
+	deadline    instant // 0 if there is no deadline
+	stallAt     instant // when the stream will have waited too long for window, or 0 if unset
+	index       int32   // position in conn.mu.timers, counted from 1, or 0 if not in the heap
 	stallResets bool    // the stream is reset at stallAt
 	stalled     bool    // stallAt has passed
 }

@@ -1,7 +1,7 @@
 package grpcserver
 
-// idleWorkers is how many goroutines wait for more work. They are reused because their stacks have
-// grown already.
+// idleWorkers is the maximum number of goroutines that are kept waiting for more work. They are reused because
+// their stacks have already grown.
 const idleWorkers = 64
 
 // workers run functions that may block, each on its own goroutine.
@@ -41,7 +41,7 @@ func (w *workers) loop(f func()) {
 	}
 }
 
-// close ends the idle goroutines. The others end after their function.
+// close stops the idle goroutines. Busy goroutines exit when their current function returns.
 func (w *workers) close() { close(w.stop) }
 
 // spawn runs a handler on its own goroutine. GracefulStop waits for it.

@@ -44,8 +44,8 @@ func (c *conn) flush() {
 }
 
 // tryWriteUnlocking writes up to limit bytes without blocking. It does nothing if another goroutine
-// writes or was woken for it. done reports that no output is left. Otherwise the caller wakes the
-// writer goroutine.
+// is writing or has been woken to write. It reports whether no output is left. If some is, the caller must
+// wake the writer goroutine.
 func (c *conn) tryWriteUnlocking(limit int) (done bool) {
 	o := &c.mu.out
 	if c.nonblocking == nil || o.woken || o.batch {
@@ -70,8 +70,8 @@ func (c *conn) awaitWritten() {
 	c.unlockAndNotify()
 }
 
-// mayWriteLocked moves data that flow control allows to the output. It reports that there is
-// something to write and that no goroutine writes.
+// mayWriteLocked moves as much data to the output as flow control allows. It reports whether there is
+// something to write and no other goroutine is writing.
 func (c *conn) mayWriteLocked() bool {
 	o := &c.mu.out
 	if o.writing || o.failed {
@@ -136,7 +136,7 @@ func (c *conn) writeBytesUnlocking(b []byte) error {
 	return err
 }
 
-// writeNonblockingUnlocking writes as much of the output as the socket takes without blocking.
+// writeNonblockingUnlocking writes as much of the output as the socket accepts without blocking.
 func (c *conn) writeNonblockingUnlocking() {
 	o := &c.mu.out
 	b, buf := o.take()

@@ -14,10 +14,10 @@ import (
 
 // access checks requests before they reach the client handler. It rejects plain HTTP with an unexpected
 // Host header, sets the CORS headers, and rewrites the gateway's old /v3beta/ paths. It also rejects
-// gateway requests whose client certificate has a common name, because the gateway would ignore it.
+// gateway requests whose client certificate has a common name, because the gateway would ignore that name.
 type access struct {
-	hosts   []string // all are allowed if it is empty or contains "*"
-	origins []string // all are allowed if it is empty or contains "*"
+	hosts   []string // an empty list or "*" allows all hosts
+	origins []string // an empty list or "*" allows all origins
 	// ignoresNames is Config.IgnoresNames.
 	ignoresNames func() bool
 
@@ -74,7 +74,7 @@ func (a *access) maySocket(r *http.Request) bool {
 	return err == nil && strings.EqualFold(u.Host, r.Host) // this member's own page
 }
 
-// hasName reports whether a verified certificate of the client has a common name.
+// hasName reports whether any of the client's verified certificates has a common name.
 func hasName(r *http.Request) bool {
 	if r.TLS == nil {
 		return false
@@ -88,7 +88,7 @@ func allowed(list []string, s string) bool {
 	return len(list) == 0 || slices.Contains(list, "*") || slices.Contains(list, s)
 }
 
-// hostname returns the Host header without port.
+// hostname returns the Host header without the port.
 func hostname(r *http.Request) string {
 	if host, _, err := net.SplitHostPort(r.Host); err == nil {
 		return host

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 )
 
-// unread is the response writer of a client that does not read.
+// unread is a response writer that simulates a client that does not read.
 type unread struct {
 	*httptest.ResponseRecorder
 	gone chan struct{}

@@ -30,7 +30,7 @@ const (
 )
 
 // FrontConfig configures a Front. If both HTTP and GRPC are set, each connection's protocol determines
-// which one serves it.
+// which of the two serves it.
 type FrontConfig struct {
 	HTTP http.Handler
 	// GRPC serves gRPC connections until the listener is closed, like (*grpc.Server).Serve. Stop
@@ -38,18 +38,18 @@ type FrontConfig struct {
 	GRPC func(net.Listener) error
 	// AllHTTP2 passes all HTTP/2 connections to GRPC, even from clients that also support HTTP/1.1.
 	AllHTTP2 bool
-	// RejectGRPC reports whether new connections of gRPC clients are to be closed at once. Clients
-	// that offer HTTP/1.1, such as probes, are still served. It may be nil.
+	// RejectGRPC reports whether new connections from gRPC clients should be closed immediately. Clients
+	// that offer HTTP/1.1, such as probes, are still served. RejectGRPC may be nil.
 	RejectGRPC func() bool
 	// Secure is nil for a listener without TLS.
 	Secure           *Secure
-	HandshakeTimeout time.Duration // 0 is DefaultHandshakeTimeout
-	HeaderTimeout    time.Duration // 0 is DefaultHeaderTimeout
-	// MaxConcurrentStreams limits the requests on one HTTP/2 connection of the HTTP server. 0 is
+	HandshakeTimeout time.Duration // 0 means DefaultHandshakeTimeout
+	HeaderTimeout    time.Duration // 0 means DefaultHeaderTimeout
+	// MaxConcurrentStreams limits the requests on one HTTP/2 connection of the HTTP server. Zero means
 	// net/http's default.
 	MaxConcurrentStreams int
 	// IdleTimeout closes connections that send no request for this long, including new connections.
-	// If it is 0, they stay open.
+	// If IdleTimeout is 0, idle connections stay open.
 	IdleTimeout time.Duration
 	Clock       clock.Clock
 	Logger      *zap.Logger
@@ -68,9 +68,9 @@ type FrontConfig struct {
 type Front struct {
 	cfg      FrontConfig
 	listener net.Listener
-	// handshake is the TLS configuration, nil without TLS.
+	// handshake is the TLS configuration, or nil if the listener does not use TLS.
 	handshake *tls.Config
-	http      *http.Server // nil without HTTP
+	http      *http.Server // nil if HTTP is not served
 	httpConn  *queue
 	grpcConn  *queue
 	routines  sync.WaitGroup
@@ -86,7 +86,7 @@ type Front struct {
 	}
 }
 
-// Serve starts serving l, which the Front closes.
+// Serve starts serving the listener l. The returned Front takes ownership of l and closes it.
 func Serve(l net.Listener, cfg FrontConfig) *Front {
 	if cfg.HandshakeTimeout == 0 {
 		cfg.HandshakeTimeout = DefaultHandshakeTimeout
@@ -115,8 +115,8 @@ func Serve(l net.Listener, cfg FrontConfig) *Front {
 
 func (f *Front) start() {
 	httpFrom := net.Listener(f.httpConn)
-	// net/http starts HeaderTimeout when it gets a connection, so one that may stay idle is held back
-	// until its first byte.
+	// net/http starts HeaderTimeout as soon as it gets a connection, so a connection that is allowed to stay idle
+	// is held back until its first byte arrives.
 	if f.cfg.Secure != nil || f.cfg.GRPC != nil || f.cfg.IdleTimeout == 0 {
 		f.run(f.acceptLoop)
 	} else {
@@ -129,7 +129,7 @@ func (f *Front) start() {
 			IdleTimeout:       f.cfg.IdleTimeout,
 			ConnContext:       withPeer,
 			HTTP2:             f.http2Config(),
-			ErrorLog:          log.New(io.Discard, "", 0), // do not log errors of clients
+			ErrorLog:          log.New(io.Discard, "", 0), // do not log errors caused by clients
 		}
 		f.run(func() error { return f.http.Serve(httpFrom) })
 	}
@@ -154,7 +154,7 @@ func withPeer(ctx context.Context, c net.Conn) context.Context {
 	return peer.NewContext(withLimited(ctx, c), &peer.Peer{Addr: c.RemoteAddr(), LocalAddr: c.LocalAddr()})
 }
 
-// run runs serve in a goroutine. If serve fails, the Front stops and Err returns the error.
+// run calls the serve function in a goroutine. If that function fails, the Front stops and Err returns the error.
 func (f *Front) run(serve func() error) {
 	f.routines.Go(func() {
 		err := serve()
@@ -173,7 +173,7 @@ func (f *Front) run(serve func() error) {
 // Addr returns the listener's address.
 func (f *Front) Addr() net.Addr { return f.listener.Addr() }
 
-// Done is closed after Shutdown or a failure, when all goroutines have ended.
+// Done returns a channel that is closed after Shutdown or a failure, once all goroutines have exited.
 func (f *Front) Done() <-chan struct{} { return f.done }
 
 // Err returns the error that made serving fail. It returns nil while serving and after a clean Shutdown.
@@ -184,13 +184,13 @@ func (f *Front) Err() error {
 }
 
 // Shutdown closes the listener and all connections without a known protocol. It waits for HTTP
-// requests until ctx ends, and for the goroutines of the Front.
+// requests until ctx is done, and then for the Front's goroutines.
 func (f *Front) Shutdown(ctx context.Context) error {
-	f.stop() // first: errors from now on are not reported
+	f.stop() // stop first, so that errors from now on are not reported
 	f.mu.Lock()
 	f.mu.closing = true
 	for c := range f.mu.unknown {
-		_ = c.Close() // its goroutine sees the error
+		_ = c.Close() // the connection's goroutine sees the error
 	}
 	f.mu.Unlock()
 	err := f.listener.Close()
@@ -305,7 +305,7 @@ func (f *Front) untrack(c net.Conn) {
 	delete(f.mu.unknown, c)
 }
 
-// sniff reads until the protocol is known and returns how many bytes of head are filled.
+// sniff reads into the head buffer until the protocol is known, and returns the number of bytes read.
 func (f *Front) sniff(c net.Conn, head []byte) (n int, p protocol, err error) {
 	if f.cfg.IdleTimeout > 0 {
 		if err := c.SetReadDeadline(f.cfg.Clock.Now().Add(f.cfg.IdleTimeout)); err != nil {
@@ -322,7 +322,7 @@ func (f *Front) sniff(c net.Conn, head []byte) (n int, p protocol, err error) {
 	return n, p, c.SetReadDeadline(time.Time{})
 }
 
-// classify is like the function classify, but also detects TLS if the listener accepts it.
+// classify is like the package-level classify function, but also detects TLS if the listener accepts TLS.
 func (f *Front) classify(head []byte) protocol {
 	if f.cfg.Secure != nil && beginsTLS(head) {
 		return protocolTLS

@@ -32,7 +32,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// hello responds to every path.
+// hello is an HTTP handler that responds to every path.
 func hello() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "hello %s", r.URL.Path) })
 }
@@ -55,7 +55,7 @@ func listen(t *testing.T) net.Listener {
 	return l
 }
 
-// within is a generous timeout for waits that should end. It does not measure speed.
+// within is a generous timeout for events that are expected to happen. It is not meant to measure speed.
 func within(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
@@ -224,7 +224,7 @@ func TestShutdownEndsHalfOpen(t *testing.T) {
 	for range 50 {
 		conns = append(conns, dial(t, f))
 	}
-	fetch(t, dial(t, f), "/") // all before it were accepted
+	fetch(t, dial(t, f), "/") // once this returns, all earlier connections have been accepted
 	srv.Stop()
 	shutdown(t, f)
 	select {
@@ -243,7 +243,7 @@ func TestShutdownEndsHalfOpen(t *testing.T) {
 	shutdown(t, f) // a second call is harmless
 }
 
-// counted counts what a listener handed out.
+// counted is a listener that counts the connections that it has accepted.
 type counted struct {
 	net.Listener
 	mu       sync.Mutex
@@ -298,7 +298,7 @@ func TestOneProtocolOnly(t *testing.T) {
 	shutdown(t, f)
 }
 
-// failing is a listener that is out of descriptors, then broken.
+// failing is a listener that first runs out of file descriptors and then fails permanently.
 type failing struct {
 	net.Listener
 	errs chan error
@@ -315,7 +315,7 @@ func TestAcceptFails(t *testing.T) {
 	l.errs <- &net.OpError{Op: "accept", Err: syscall.EMFILE}
 	l.errs <- broken
 	f := Serve(l, cfg)
-	clk.BlockUntil(1) // it waits before it tries again
+	clk.BlockUntil(1) // the accept loop backs off before it retries
 	if f.Err() != nil {
 		t.Errorf("gave up: %v", f.Err())
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // GRPCCredentials returns credentials for a gRPC server behind a Front. Handlers find the client's
-// certificate in the peer of their context. The Front has done the handshake.
+// certificate in the peer of their context. The Front has already performed the TLS handshake.
 func GRPCCredentials() credentials.TransportCredentials { return frontCredentials{} }
 
 type frontCredentials struct{}

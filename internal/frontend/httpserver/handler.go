@@ -90,7 +90,7 @@ func (c *Config) installHealth(mux *http.ServeMux, costly *costlyPages) {
 	})
 }
 
-// versionResponse is the body of /version, in this order.
+// versionResponse is the body of /version. The fields are encoded in the order listed.
 type versionResponse struct {
 	Server  string `json:"etcdserver"`
 	Cluster string `json:"etcdcluster"`

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/state/alarm"
 )
 
-// Health is the state of the server for the health pages. Methods may be called from any goroutine.
+// Health provides the server state that the health pages report. Its methods may be called from any goroutine.
 // Only Read blocks.
 type Health interface {
 	// Alarms returns the active alarms of all members.
@@ -41,7 +41,7 @@ type HealthObserver interface {
 	HealthChecked(kind, name string, ok bool)
 }
 
-// healthResponse is the body of /health, in this order.
+// healthResponse is the body of /health. The fields are encoded in the order listed.
 type healthResponse struct {
 	Health string `json:"health"`
 	Reason string `json:"reason"`
@@ -112,7 +112,7 @@ func (p *healthPage) whyUnhealthy(ctx context.Context, excluded []string, serial
 
 // storageProblem returns why the member cannot do its job, or "". Liveness probes exclude NOSPACE or
 // ask for a serializable check, and should not restart a member that is still its clients' best
-// choice. For them only a member that has withdrawn is unhealthy.
+// choice. For those probes, only a member that has withdrawn is unhealthy.
 func (p *healthPage) storageProblem(excluded []string, serializable bool) string {
 	if p.storage == nil {
 		return ""
@@ -124,7 +124,7 @@ func (p *healthPage) storageProblem(excluded []string, serializable bool) string
 	return p.storage.Unfit()
 }
 
-// isAuthError reports whether a read failed only for lack of permissions, which is healthy.
+// isAuthError reports whether a read failed only for lack of permissions, which counts as healthy.
 func isAuthError(err error) bool {
 	return errors.Is(err, errs.ErrUserEmpty) || errors.Is(err, errs.ErrPermissionDenied)
 }

@@ -22,7 +22,7 @@ type Conns struct {
 	mu struct {
 		sync.Mutex
 		open    int
-		changed chan struct{} // closed when a connection is closed, or is the first to be idle
+		changed chan struct{} // closed when a connection closes or the idle list becomes non-empty
 		idle    list.List     // the idle *limited connections, longest idle first; used only with EvictIdle
 	}
 }
@@ -55,7 +55,7 @@ func (c *Conns) Limit(l net.Listener) net.Listener {
 	return &limit{Listener: l, conns: c, closed: make(chan struct{})}
 }
 
-// acquire waits until another connection is allowed. It returns false if closed is closed first.
+// acquire waits until another connection is allowed. It returns false if the given channel is closed first.
 func (c *Conns) acquire(closed <-chan struct{}) bool {
 	for {
 		c.mu.Lock()
@@ -71,7 +71,7 @@ func (c *Conns) acquire(closed <-chan struct{}) bool {
 		}
 		c.mu.Unlock()
 		if oldest != nil && due <= 0 {
-			_ = oldest.Value.(*limited).Close() // its server notices
+			_ = oldest.Value.(*limited).Close() // the server that owns the connection will notice
 			continue
 		}
 		var timer clock.Timer
@@ -117,7 +117,7 @@ func (c *Conns) release(l *limited) {
 	}
 }
 
-// limit is a listener with a limit.
+// limit is a listener whose connections count toward a Conns limit.
 type limit struct {
 	net.Listener
 	conns  *Conns
@@ -160,8 +160,8 @@ func (l *limit) Close() error {
 	return l.Listener.Close()
 }
 
-// limited is a connection that counts until it is closed. Unlike the type of x/net/netutil it keeps
-// the connection's other methods.
+// limited is a connection that counts toward the limit until it is closed. Unlike the wrapper in
+// x/net/netutil, it preserves the underlying connection's other methods.
 type limited struct {
 	net.Conn
 	conns *Conns
@@ -170,7 +170,7 @@ type limited struct {
 	// Guarded by conns.mu.
 	closed   bool
 	requests int
-	since    time.Time     // the last request ended
+	since    time.Time     // when the last request ended
 	idle     *list.Element // in conns.idle; nil during a request, after Close, and without EvictIdle
 }
 
@@ -241,7 +241,7 @@ func limitedBelow(c net.Conn) *limited {
 	}
 }
 
-// countRequests reports requests to their connections.
+// countRequests wraps a handler so that the start and end of each request are reported to its connection.
 func countRequests(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if l, ok := r.Context().Value(limitedKey{}).(*limited); ok {
@@ -267,7 +267,8 @@ func (c *limited) CloseWrite() error { return closeWrite(c.Conn) }
 // SyscallConn implements syscall.Conn.
 func (c *limited) SyscallConn() (syscall.RawConn, error) { return syscallConn(c.Conn) }
 
-// SyscallConn implements syscall.Conn. Bytes read by sniff are not available there.
+// SyscallConn implements syscall.Conn. Bytes that sniff has already read are not available through the raw
+// connection.
 func (s *sniffed) SyscallConn() (syscall.RawConn, error) { return syscallConn(s.Conn) }
 
 func closeWrite(c net.Conn) error {

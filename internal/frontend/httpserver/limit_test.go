@@ -34,14 +34,14 @@ func TestEvictIdle(t *testing.T) {
 	go func() { response <- fetch(t, long, "/long") }()
 	<-arrived
 	silent, served := dial(t, f), dial(t, f)
-	fetch(t, served, "/1") // it was accepted last, so silent is older
+	fetch(t, served, "/1") // this connection was accepted last, so the silent connection is older
 	clk.Advance(minIdle / 2)
 	newest := dial(t, f)
 	clk.BlockUntil(1)
 	if n := l.count(); n != 4 {
 		t.Errorf("%d accepted, want the new one, too", n)
 	}
-	fetch(t, served, "/2") // silent stays the oldest
+	fetch(t, served, "/2") // the silent connection remains the oldest
 	clk.Advance(minIdle / 2)
 	if _, err := silent.Read(make([]byte, 1)); err == nil {
 		t.Error("the idle connection is still open")
@@ -60,7 +60,7 @@ func TestEvictIdle(t *testing.T) {
 
 // TestSharedLimit checks that connections on one listener count against the limit of another.
 func TestSharedLimit(t *testing.T) {
-	conns := NewConns(func() int { return 2 }) // each listener has a place for its next one
+	conns := NewConns(func() int { return 2 }) // each listener reserves a slot for its next connection
 	one, two := &counted{Listener: listen(t)}, &counted{Listener: listen(t)}
 	f := Serve(conns.Limit(one), frontConfig(nil))
 	first := dial(t, f)
@@ -128,7 +128,7 @@ func TestClosedDuringRequest(t *testing.T) {
 	}
 }
 
-// A new connection that found all others busy gets the place of the first one to become idle.
+// If all other connections are busy, a new connection takes the slot of the first connection to become idle.
 func TestEvictIdleAfterRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewConns(func() int { return 1 }).EvictIdle(clock.Real{})

@@ -11,7 +11,7 @@ import (
 	"keelson/internal/base/vfs"
 )
 
-// tcpKeepAlive detects lost connections.
+// tcpKeepAlive is the TCP keepalive interval, which is used to detect lost connections.
 const tcpKeepAlive = 30 * time.Second
 
 // ListenOptions are options for listeners.
@@ -22,7 +22,7 @@ type ListenOptions struct {
 	FS vfs.FS
 }
 
-// Listen opens a listener. network is "tcp" or "unix".
+// Listen opens a listener. The network must be "tcp" or "unix".
 func Listen(ctx context.Context, network, address string, o ListenOptions) (net.Listener, error) {
 	if network == "unix" {
 		if err := removeSocket(o.FS, address); err != nil {

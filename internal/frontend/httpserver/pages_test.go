@@ -36,7 +36,7 @@ func (m *member) Read(_ context.Context, linearizable bool) error {
 	return m.local
 }
 
-// tally counts results.
+// tally counts health check results.
 type tally struct{ lines []string }
 
 func (t *tally) HealthAnswered(healthy bool) { t.note("health", "", healthy) }

@@ -57,8 +57,8 @@ type probe struct {
 	lg      *zap.Logger
 }
 
-// storageCheck names the check of StorageHealth. etcd does not have it, so it has a line only when
-// it fails.
+// storageCheck is the name of the StorageHealth check. Because etcd has no such check, it appears in the
+// output only when it fails.
 const storageCheck = "storage"
 
 // installProbe registers the path of p's kind, and one path below it for each check.

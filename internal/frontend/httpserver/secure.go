@@ -17,19 +17,19 @@ const (
 
 // Secure is the TLS configuration of a Front.
 type Secure struct {
-	// Config is for handshakes. It determines the ALPN protocols.
+	// Config is used for TLS handshakes. It determines the ALPN protocols.
 	Config *tls.Config
 	// Check runs after a handshake and must return when ctx is done. If it returns an error, the
 	// connection is closed. It may be nil. Check and Rejected are called concurrently.
 	Check func(ctx context.Context, c *tls.Conn) error
-	// Rejected reports failed connections.
+	// Rejected is called for each connection that fails the handshake or Check.
 	Rejected func(c *tls.Conn, err error)
 	// Only restricts the listener to TLS connections. Otherwise plain HTTP is served too.
 	Only bool
 }
 
-// offering records the ALPN protocols that a client offered. crypto/tls reports only the chosen
-// one.
+// offering is a connection that records the ALPN protocols that the client offered, because crypto/tls reports
+// only the protocol that was chosen.
 type offering struct {
 	net.Conn
 	protocols []string // set during the handshake
@@ -38,7 +38,7 @@ type offering struct {
 // errNoH2 is grpc-go's text for a gRPC client without ALPN.
 var errNoH2 = errors.New("credentials: cannot check peer: missing selected ALPN property")
 
-// secure performs the TLS handshake within HandshakeTimeout. Check then gets the same amount of time
+// secure performs the TLS handshake within HandshakeTimeout. Secure.Check then gets the same amount of time
 // again, because it may use DNS.
 //
 // If both HTTP and gRPC are served, secure also chooses the server. Clients that offer only h2 are gRPC
@@ -87,7 +87,7 @@ func noteOffers(s *Secure) *tls.Config {
 		if raw, ok := hello.Conn.(*offering); ok {
 			raw.protocols = slices.Clone(hello.SupportedProtos)
 		}
-		return nil, nil // the same configuration
+		return nil, nil // keep using the same configuration
 	}
 	return c
 }

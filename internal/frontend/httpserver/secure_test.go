@@ -27,18 +27,18 @@ type rejection struct {
 	err  error
 }
 
-// secureFront serves plain and TLS connections; adjust may change that.
+// secureFront starts a Front that serves plain and TLS connections, unless the adjust function changes that.
 type secureFront struct {
 	*Front
 	client   *tls.Config
 	rejected chan rejection
-	// seen gets the certificate count and the way of every gRPC request.
+	// The seen field receives the number of certificates of each gRPC request, and the path by which it arrived.
 	seen chan string
 }
 
 func newSecureFront(t *testing.T, adjust func(*FrontConfig)) *secureFront {
 	t.Helper()
-	lent := httptest.NewTLSServer(nil) // its certificate is all we want
+	lent := httptest.NewTLSServer(nil) // we only need this server's certificate
 	defer lent.Close()
 	f := &secureFront{
 		client:   lent.Client().Transport.(*http.Transport).TLSClientConfig.Clone(),
@@ -82,14 +82,14 @@ func newSecureFront(t *testing.T, adjust func(*FrontConfig)) *secureFront {
 	return f
 }
 
-// tls is a client configuration that offers these protocols.
+// tls returns a client configuration that offers the given protocols.
 func (f *secureFront) tls(offers ...string) *tls.Config {
 	c := f.client.Clone()
 	c.NextProtos = offers
 	return c
 }
 
-// check calls gRPC and returns how it arrived.
+// check makes a gRPC call and returns a description of how the call reached the server.
 func (f *secureFront) check(t *testing.T, creds credentials.TransportCredentials) string {
 	t.Helper()
 	c, err := grpc.NewClient(f.Addr().String(), grpc.WithTransportCredentials(creds))

@@ -30,8 +30,8 @@ func beginsTLS(head []byte) bool {
 	return lower < 'a' || lower > 'z'
 }
 
-// classify returns the protocol by the first bytes: HTTP/2 after the whole preface, HTTP/1 after
-// the first byte that differs from it.
+// classify determines the protocol from a connection's first bytes. The result is HTTP/2 once the whole preface
+// has arrived, and HTTP/1 as soon as a byte differs from the preface.
 func classify(head []byte) protocol {
 	switch {
 	case !strings.HasPrefix(preface, string(head[:min(len(head), len(preface))])):
@@ -42,7 +42,7 @@ func classify(head []byte) protocol {
 	return protocolHTTP2
 }
 
-// sniffed is a connection that returns the bytes read by sniff first.
+// sniffed is a connection whose Read first returns the bytes that the sniff method consumed.
 type sniffed struct {
 	net.Conn
 	head []byte
@@ -65,7 +65,7 @@ func (s *sniffed) CloseWrite() error {
 	return errors.ErrUnsupported
 }
 
-// queue is a net.Listener for connections of a known protocol. put waits for Accept.
+// queue is a net.Listener for connections of a known protocol. Its put method blocks until Accept is called.
 type queue struct {
 	addr   net.Addr
 	conns  chan net.Conn
@@ -77,7 +77,7 @@ func newQueue(addr net.Addr) *queue {
 	return &queue{addr: addr, conns: make(chan net.Conn), closed: make(chan struct{})}
 }
 
-// put passes c to Accept, or closes it after Close.
+// put passes c to Accept, or closes c if the queue has been closed.
 func (q *queue) put(c net.Conn) {
 	select {
 	case q.conns <- c:

@@ -18,7 +18,7 @@ func LimitStalls(next http.Handler, c clock.Clock, limit time.Duration) http.Han
 			r.Body = &stallingBody{ReadCloser: r.Body, rc: rc, clock: c, limit: limit}
 		}
 		sw := &stallingWriter{ResponseWriter: w, rc: rc, clock: c, limit: limit}
-		defer sw.extend() // for the end of the response
+		defer sw.extend() // allow time to write the end of the response
 		next.ServeHTTP(sw, r)
 	})
 }
@@ -35,7 +35,7 @@ func (b *stallingBody) Read(p []byte) (n int, err error) {
 	// Test recorders do not support deadlines.
 	_ = b.rc.SetReadDeadline(b.clock.Now().Add(b.limit))
 	if n, err = b.ReadCloser.Read(p); err != nil {
-		// After the end the server's idle timeout applies.
+		// Once the body has ended, the server's idle timeout applies instead.
 		_ = b.rc.SetReadDeadline(time.Time{})
 	}
 	return n, err

@@ -73,7 +73,7 @@ func TestNextRequest(t *testing.T) {
 		}
 		_, _ = w.Write(b)
 		w.(http.Flusher).Flush()
-		select { // a stream stays although its client sends nothing
+		select { // a streaming response stays open even though its client sends nothing
 		case <-r.Context().Done():
 			t.Error("the request ended before its handler")
 		case <-time.After(120 * time.Millisecond):

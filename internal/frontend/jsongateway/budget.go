@@ -11,14 +11,14 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// budget limits the memory of JSON outside of the gRPC server, counted in encoded bytes. A request
-// counts until its call ends, and a response until the client has read it. What does not fit waits.
+// budget limits the memory used by JSON outside of the gRPC server, counted in encoded bytes. A request counts
+// until its call ends, and a response until the client has read it. Objects that do not fit have to wait.
 //
-// Requests and responses each have one pool for objects up to the size of a gRPC message and one for
-// longer ones, so that a few huge objects do not hold up ordinary ones. Small objects never wait.
+// Requests and responses each have one pool for objects up to the size of a gRPC message and another pool for
+// larger objects, so that a few huge objects do not hold up ordinary ones. Small objects never wait.
 type budget struct {
 	free       int64 // objects up to this size need no grant
-	large      int64 // longer objects are huge
+	large      int64 // objects above this size are considered huge
 	maxRequest int64 // limit for one request, including the cost of its nested objects
 	perClient  int64 // size of connection.responses
 
@@ -53,14 +53,14 @@ func newBudget(c clock.Clock, messageLimit int) *budget {
 	}
 }
 
-// body is the part of the budget that a request or a WebSocket uses.
+// body wraps the body of a request or WebSocket, and tracks its share of the budget.
 type body struct {
 	io.ReadCloser
-	ctx    context.Context // ends the waits for memory
-	length int64           // of the whole body; negative if unknown
+	ctx    context.Context // cancels any wait for memory
+	length int64           // length of the whole body, or negative if unknown
 	from   *connection
 	budget *budget
-	// disconnect makes all reads and writes fail. Any goroutine may call it until end returns.
+	// disconnect makes all reads and writes fail. Any goroutine may call it until the end method returns.
 	disconnect func()
 
 	// Owned by the goroutine that sends the response.
@@ -69,7 +69,7 @@ type body struct {
 	// mu guards the request, because a stream reads it on a goroutine that may outlive the handler.
 	mu          sync.Mutex
 	object      int64 // size of the object that is being read or whose call is running
-	allowed     int64 // how far object may grow with the grants that it has
+	allowed     int64 // the size to which the object may grow with its current grants
 	grant, huge *grant
 	decoded     bool // the object is complete; whatever follows it is discarded or starts the next one
 	over        bool
@@ -108,7 +108,7 @@ func (b *body) finishObject() {
 	b.huge.keep(b.object)
 }
 
-// Read reads a piece of an object, or of a form. It waits if the object needs more memory.
+// Read reads part of a JSON object or form. It blocks if the object needs more memory than is available.
 func (b *body) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err := b.count(p[:n]); err != nil {
@@ -206,7 +206,7 @@ func (b *body) end() {
 	b.over = true
 }
 
-// disconnectHTTP returns body.disconnect for an HTTP request.
+// disconnectHTTP returns the function to use as body.disconnect for an HTTP request.
 func disconnectHTTP(w http.ResponseWriter) func() {
 	return func() {
 		control, past := http.NewResponseController(w), time.Unix(1, 0)
@@ -216,7 +216,7 @@ func disconnectHTTP(w http.ResponseWriter) func() {
 	}
 }
 
-// writer tells the budget when a response begins to depend on the client.
+// writer is a ResponseWriter that tells the budget when a response starts waiting for the client to read it.
 type writer struct {
 	http.ResponseWriter
 	body *body

@@ -74,7 +74,7 @@ func TestSlowClientIsEvictedOnlyWhenOthersWait(t *testing.T) {
 		wait := func(d time.Duration) {
 			ctx, cancel := context.WithTimeout(t.Context(), d)
 			defer cancel()
-			_, _ = p.acquire(ctx, 1) // it times out
+			_, _ = p.acquire(ctx, 1) // this call times out
 		}
 		wait(stallTime - time.Second)
 		<-time.After(time.Hour) // virtual time

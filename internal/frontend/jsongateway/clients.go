@@ -24,14 +24,14 @@ import (
 type clients struct {
 	dial          func() (*grpc.ClientConn, error)
 	clock         clock.Clock
-	responseBytes int64 // of connection.responses
+	responseBytes int64 // size of each connection.responses pool
 
 	mu struct {
 		sync.Mutex
 		closed bool
 		active map[*connection]struct{}
-		byPeer map[*peer.Peer]*connection // active ones with a peer
-		idle   []*connection              // to be used again
+		byPeer map[*peer.Peer]*connection // active connections that have a peer
+		idle   []*connection              // connections kept for reuse
 	}
 }
 
@@ -46,7 +46,7 @@ type connection struct {
 	spoiled atomic.Bool
 	// responses is the client's share of the memory for responses, see budget.
 	responses *pool
-	// receiving is held while a response of unknown size is received and waits for memory. Meanwhile
+	// The receiving semaphore is held while a response of unknown size is received and waits for memory. Meanwhile
 	// other responses stay in the gRPC server, where its limits apply to them.
 	receiving *semaphore.Weighted
 
@@ -57,9 +57,9 @@ type connection struct {
 
 var errClosed = errors.New("the gateway is closed")
 
-// take returns the gRPC connection for a request. The caller must return it with give. Requests that
-// arrive on the same client connection have the same peer in their contexts, and share a connection. A
-// request without a peer gets its own.
+// take returns the gRPC connection for a request. The caller must return it with the give method. Requests that
+// arrive on the same client connection have the same peer in their contexts, and share a gRPC connection. A
+// request without a peer gets a connection of its own.
 func (c *clients) take(ctx context.Context) (*connection, error) {
 	p, _ := peer.FromContext(ctx)
 	c.mu.Lock()
@@ -95,7 +95,7 @@ func (c *clients) take(ctx context.Context) (*connection, error) {
 	return one, nil
 }
 
-// give returns a connection obtained from take. After its last request, the connection is kept for
+// give returns a connection obtained from the take method. After its last request, the connection is kept for
 // reuse or closed.
 func (c *clients) give(one *connection) {
 	c.mu.Lock()
@@ -111,7 +111,7 @@ func (c *clients) give(one *connection) {
 		c.mu.idle = append(c.mu.idle, one)
 		return
 	}
-	_ = one.Close() // no call needs it
+	_ = one.Close() // no call is using the connection
 }
 
 // close closes all connections and cancels their calls.
@@ -164,8 +164,8 @@ func (calls) Invoke(ctx context.Context, method string, args, reply any, opts ..
 	return err
 }
 
-// receive receives the response of a unary call when there is memory for it. The server announces the
-// size of a large range, which then stays with the server. Other responses wait before they are decoded.
+// receive receives the response of a unary call once there is memory for it. The server announces the size of
+// a large range response, so that response can wait at the server. Other responses wait before they are decoded.
 func receive(ctx context.Context, s grpc.ClientStream, codec *responseCodec, reply any) error {
 	b := ctx.Value(bodyKey{}).(*body)
 	header, _ := s.Header() // RecvMsg returns the error
@@ -185,11 +185,12 @@ func receive(ctx context.Context, s grpc.ClientStream, codec *responseCodec, rep
 // responseCodec decodes a response only if there is memory for it.
 type responseCodec struct {
 	encoding.CodecV2
-	await func(size int64) error // waits for memory; nil if that was done before
-	err   error                  // why there is no memory
+	await func(size int64) error // waits for memory; nil if the wait has already happened
+	err   error                  // why memory could not be reserved
 }
 
-// Name implements encoding.CodecV2. A name would be added to the content type, which clients see.
+// Name implements encoding.CodecV2. It returns "" because a name would be added to the content type, which
+// clients see.
 func (*responseCodec) Name() string { return "" }
 
 // Unmarshal implements encoding.CodecV2.

@@ -54,11 +54,11 @@ type Gateway struct {
 
 	mu struct {
 		sync.Mutex
-		closing bool // no more goroutines may be added to serving
+		closing bool // no more goroutines may be added to the serving group
 	}
 }
 
-// New returns a Gateway. Close ends its goroutines.
+// New returns a Gateway. Call Close to stop its goroutines.
 func New(c Config) (*Gateway, error) {
 	if c.Clock == nil {
 		c.Clock = clock.Real{}
@@ -91,11 +91,11 @@ func New(c Config) (*Gateway, error) {
 
 // dial opens a connection for one client.
 func (g *Gateway) dial() (*grpc.ClientConn, error) {
-	const bufferBytes = 4 << 10 // large messages are not copied there
+	const bufferBytes = 4 << 10 // large messages bypass these buffers
 	return grpc.NewClient(
 		"passthrough:///gateway",
 		grpc.WithContextDialer(g.link.dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // it never leaves the process
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the connection never leaves the process
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithStaticStreamWindowSize(caller.AnnouncedFrom), // a stream reads only a little ahead

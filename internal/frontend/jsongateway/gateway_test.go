@@ -129,7 +129,7 @@ func TestCloseEndsStreams(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer resp.Body.Close()
-	c, _ := openSocket(t, url, "/v3/kv/range", nil) // says nothing
+	c, _ := openSocket(t, url, "/v3/kv/range", nil) // this client never sends anything
 	if err := g.Close(); err != nil {
 		t.Error(err)
 	}

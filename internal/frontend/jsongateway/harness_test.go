@@ -24,11 +24,11 @@ type fakeMember struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
 	keelsonv1.UnimplementedOperationsServer
-	metadata chan metadata.MD // of each Range
+	metadata chan metadata.MD // receives the metadata of each Range call
 	ended    chan error       // why each Watch ended
 }
 
-// Range notes the metadata; the key "denied" has no permission.
+// Range records the call's metadata. It returns a permission error for the key "denied".
 func (f *fakeMember) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	md, _ := metadata.FromIncomingContext(ctx)
 	select {
@@ -121,7 +121,7 @@ func openSocket(t *testing.T, url, path string, header http.Header) (*websocket.
 	return c, resp
 }
 
-// Bits of the first byte of a frame, and the opcode of all frames of a message but the first.
+// These are bits in a frame's first byte, and the opcode used by every frame of a message except the first.
 const (
 	final     = 0x80
 	continued = 0

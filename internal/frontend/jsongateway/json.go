@@ -36,7 +36,7 @@ func newMarshaler(limit int) *marshaler {
 // Marshal implements runtime.Marshaler.
 func (m *marshaler) Marshal(v any) ([]byte, error) {
 	response, unary := v.(proto.Message)
-	if chunk, ok := v.(map[string]any); ok { // of a stream
+	if chunk, ok := v.(map[string]any); ok { // one message of a streamed response
 		response, _ = chunk["result"].(proto.Message)
 	}
 	size := proto.Size(response)
@@ -69,7 +69,7 @@ func (m *marshaler) NewDecoder(r io.Reader) runtime.Decoder {
 type objectReader struct {
 	from io.Reader
 	of   *marshaler
-	read int // bytes of the object
+	read int // bytes of the current object read so far
 	slot slot
 }
 

@@ -8,8 +8,8 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// link is an in-memory listener. dial and Accept return the two ends of a connection, and dial blocks
-// until Accept is called.
+// link is an in-memory listener. Its dial and Accept methods return the two ends of a connection, and dial
+// blocks until Accept is called.
 type link struct {
 	conns  chan net.Conn
 	once   sync.Once

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// While others wait for its memory, a client has stallTime, plus a second for each minRate bytes,
+	// While others are waiting for its memory, a client has stallTime, plus one second for every minRate bytes,
 	// to send its request or to read its response.
 	stallTime = 30 * time.Second
 	minRate   = 1 << 20
@@ -20,8 +20,8 @@ const (
 	evictInterval = 5 * time.Second
 )
 
-// pool is a limited amount of memory, granted in order of arrival. A client may hold its part for
-// any length of time as long as nobody waits.
+// pool is a limited amount of memory, granted in order of arrival. A client may hold its share for
+// any length of time as long as nobody else is waiting.
 type pool struct {
 	clock clock.Clock
 	size  int64

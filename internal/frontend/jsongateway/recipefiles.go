@@ -15,10 +15,10 @@ import (
 // Descriptors for the messages of etcd's v3lock.proto and v3election.proto. They are not
 // registered, because another package may register the originals.
 
-// field is a field of a message. Its number is its position.
+// field describes a field of a message. Its field number is its position in the message.
 type field struct {
 	name string
-	// of is "bytes", "int64" or the full name of a message.
+	// The of field is the type: "bytes", "int64" or the full name of a message.
 	of string
 }
 

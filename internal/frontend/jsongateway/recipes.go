@@ -90,7 +90,7 @@ func (t *route) serve(w http.ResponseWriter, r *http.Request, _ map[string]strin
 	runtime.ForwardResponseMessage(call, t.mux, out, w, r, response)
 }
 
-// read decodes the request from the body. An empty body is an empty request. It discards the rest,
+// read decodes the request from the body. An empty body is an empty request. The rest of the body is discarded,
 // so that the connection can be reused.
 func (t *route) read(in runtime.Marshaler, r *http.Request) (proto.Message, error) {
 	request := dynamicpb.NewMessage(t.request)

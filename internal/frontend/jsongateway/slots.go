@@ -36,7 +36,7 @@ func (s slots) take(bytes int) slot {
 	return slot{of}
 }
 
-// release may be called more than once.
+// release frees the slot. It may be called more than once.
 func (s *slot) release() {
 	if s.of != nil {
 		<-s.of

@@ -60,8 +60,8 @@ func (g *Gateway) serveSocket(w http.ResponseWriter, r *http.Request, b *body) {
 	s.finish()
 }
 
-// innerRequest returns the request for the gateway. Browsers cannot set headers of WebSockets, so a
-// token comes as a subprotocol or a cookie.
+// innerRequest returns the HTTP request to pass to the gateway's handlers. Browsers cannot set headers on a
+// WebSocket, so an auth token arrives as a subprotocol or a cookie.
 func innerRequest(ctx context.Context, r *http.Request, body io.ReadCloser) *http.Request {
 	request := r.WithContext(ctx)
 	request.Method, request.Body, request.ContentLength = http.MethodPost, body, -1
@@ -95,7 +95,7 @@ type socket struct {
 	line   []byte // incomplete line
 }
 
-// copyTo writes each message of the client to w as a line, until one of them is closed.
+// copyTo writes each of the client's messages to w as a line, until either the WebSocket or w is closed.
 func (s *socket) copyTo(w io.Writer) {
 	for {
 		_, message, err := s.NextReader()
@@ -138,7 +138,7 @@ func (s *socket) Write(p []byte) (int, error) {
 	}
 }
 
-// send sends a message. It ignores an empty one.
+// send sends a line as one message. It ignores empty lines.
 func (s *socket) send(line []byte) error {
 	if len(line) == 0 {
 		return nil

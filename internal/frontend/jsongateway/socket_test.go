@@ -129,7 +129,8 @@ func TestSocketBounds(t *testing.T) {
 	half := strings.Repeat("a", g.messageLimit*2/3)
 	c, _ := openSocket(t, url, "/v3/kv/put", nil)
 	write(t, c, frame(websocket.TextMessage, `{"key":"`+half))
-	write(t, c, frame(final|continued, half)[:8]) // what was not read when the server closes would reset the connection
+	// Send only the frame header, because input that is unread when the server closes would reset the connection.
+	write(t, c, frame(final|continued, half)[:8])
 	if _, _, err := c.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseMessageTooBig) {
 		t.Errorf("two frames that are too long together: %v", err)
 	}

@@ -12,9 +12,9 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// The server shares a large event between its watchers, but each JSON stream needs copies. So the
+// The server shares a large event between its watchers, but each JSON stream needs its own copies. So the
 // server announces the size of a large message, and the stream waits for memory before it receives
-// the message. Until then flow control keeps it at the server.
+// the message. Until then, flow control keeps the message at the server.
 
 // NewStream implements grpc.ClientConnInterface.
 func (calls) NewStream(
@@ -57,7 +57,7 @@ func (s *stream) RecvMsg(m any) error {
 	}
 }
 
-// sizeCodec notes announcements instead of decoding them.
+// sizeCodec is a codec that records size announcements instead of decoding them as messages.
 type sizeCodec struct {
 	encoding.CodecV2
 	announced int // the size that the last message announced, or 0 if it was an ordinary message

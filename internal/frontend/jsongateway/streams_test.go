@@ -12,7 +12,7 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// announcing announces each message.
+// announcing is a server stream that announces the size of each message before sending it.
 type announcing struct {
 	grpc.ServerStream
 	size int

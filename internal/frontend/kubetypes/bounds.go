@@ -10,7 +10,7 @@ const (
 	maxBytes     = 4 << 20 // the API server takes requests of up to 3 MiB
 	maxValues    = 100_000 // the YAML library holds about 2 kB per value until the document ends
 	maxDepth     = 200
-	maxNameBytes = 2048 // sorting names for YAML copies both in each comparison
+	maxNameBytes = 2048 // sorting names for YAML copies both names in each comparison
 	maxYAMLBytes = 16 << 20
 )
 
@@ -50,7 +50,7 @@ func set(m map[string]any, name string, v any) error {
 	return nil
 }
 
-// text replaces each byte that is not UTF-8, as encoding/json does.
+// text converts b to a string, replacing each byte that is not valid UTF-8, as encoding/json does.
 func text(b []byte) string {
 	if utf8.Valid(b) {
 		return string(b)

@@ -127,7 +127,7 @@ func cborSimpleValue(info byte, n uint64) (any, error) {
 	return nil, errDamaged
 }
 
-// float16 converts a number of half precision: a sign, 5 bits of exponent, 10 of fraction.
+// float16 converts a half-precision number, which has a sign bit, a 5-bit exponent and a 10-bit fraction.
 func float16(bits uint16) float64 {
 	sign, exponent, fraction := 1-2*float64(bits>>15), int(bits>>10&31), float64(bits&1023)
 	switch exponent {

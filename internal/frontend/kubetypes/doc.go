@@ -7,8 +7,8 @@
 //	k8s:enc: ...   encrypted by the API server
 //
 // Protobuf does not encode field names, so they come from kubernetes.schema, which is generated from
-// Kubernetes' Go types by gen and parsed on first use. Protobuf descriptors would not be enough, because
-// they do not say which zero values are shown (replicas: 0) and which are omitted.
+// Kubernetes' Go types by the gen command and parsed on first use. Protobuf descriptors would not be enough,
+// because they do not say which zero values are shown (replicas: 0) and which are omitted.
 //
 // Values are untrusted, because any client can write them. Decode returns an error if a value exceeds
 // the limits on size, depth or number of fields. It is safe for concurrent use.

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// The files in testdata are written by the libraries of Kubernetes: make generate NAME=kubetypes.
+// The files in testdata are generated with Kubernetes' own libraries by `make generate NAME=kubetypes`.
 var examples = []string{"deployment", "secret", "lease", "definition"}
 
 func must[T any](v T, err error) T {

@@ -21,7 +21,7 @@ type Options struct {
 type Object struct {
 	APIVersion, Kind string
 	Encoding         string // "protobuf", "json" or "cbor"
-	// Fields is the whole object as JSON has it. Values are nil, bool, int64, float64, string, []any
+	// Fields is the whole object in its JSON form. Values are nil, bool, int64, float64, string, []any
 	// and map[string]any.
 	Fields        map[string]any
 	ManagedFields int  // entries of metadata.managedFields that were left out
@@ -100,7 +100,7 @@ func (o *Object) SetResourceVersion(modRevision int64) {
 	}
 }
 
-// metadata returns nil if there is none.
+// metadata returns the object's metadata, or nil if it has none.
 func (o *Object) metadata() map[string]any {
 	m, _ := o.Fields["metadata"].(map[string]any)
 	return m

@@ -21,7 +21,7 @@ type encoded struct {
 
 func (e encoded) isZero() bool { return e.number == 0 && len(e.bytes) == 0 }
 
-// message has the occurrences of each field.
+// message maps each field number to the occurrences of that field.
 type message map[protowire.Number][]encoded
 
 // last returns the last occurrence of a field, which is the one that counts unless the field is repeated.
@@ -32,7 +32,7 @@ func (m message) last(n protowire.Number) encoded {
 	return encoded{}
 }
 
-// split finds the fields of a message. They point into b.
+// split finds the fields of an encoded message. The returned fields alias b.
 func split(b []byte) (message, error) {
 	m := message{}
 	for fields := 0; len(b) > 0; fields++ {
@@ -161,7 +161,7 @@ func (d *decoder) dictionary(typ string, all []encoded, depth int) (any, error) 
 	return out, nil
 }
 
-// value decodes one value of a type of the schema.
+// value decodes one value of the given schema type.
 func (d *decoder) value(typ string, e encoded, depth int) (any, error) {
 	if err := d.count(depth); err != nil {
 		return nil, err
@@ -189,7 +189,7 @@ func (d *decoder) value(typ string, e encoded, depth int) (any, error) {
 	return d.message(typ, m, depth)
 }
 
-// message decodes a message. The cases are the types with a JSON form of their own.
+// message decodes a message. The switch handles the types that have a custom JSON form.
 func (d *decoder) message(typ string, m message, depth int) (any, error) {
 	first, second := m.last(1), m.last(2)
 	pkg, name, _ := strings.Cut(typ, ":")
@@ -237,7 +237,7 @@ func timestamp(m message, layout string) any {
 	return time.Unix(int64(m.last(1).number), int64(m.last(2).number)).UTC().Format(layout)
 }
 
-// embedded decodes a document in a field of bytes.
+// embedded decodes a JSON or CBOR document that is stored in a bytes field.
 func (d *decoder) embedded(b []byte, depth int) (any, error) {
 	switch {
 	case len(b) == 0:

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// schemaText has a line for each message, and an indented one for each of its fields:
+// schemaText has a line for each message, followed by an indented line for each of its fields:
 //
 //	NAME [APIVERSION KIND]
 //		NUMBER JSONNAME [*|[]|map:]TYPE [omitempty|inline]
@@ -31,7 +31,7 @@ type field struct {
 	shape     string // pointer, list, dictionary, or "" for one value
 	typ       string
 	omitEmpty bool
-	inline    bool // its fields belong to the enclosing message
+	inline    bool // the field's own fields belong to the enclosing message
 }
 
 const (

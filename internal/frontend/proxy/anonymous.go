@@ -9,7 +9,7 @@ import (
 
 // anonymous checks whether the cluster accepts requests without a token, that is, whether
 // authentication is off. The cluster does not announce changes to that setting, so each check needs a
-// small read. Callers that arrive while a read is in flight share the next one.
+// small read. Callers that arrive while a read is in flight share the next read.
 type anonymous struct {
 	ctx context.Context // ends with the proxy
 	kv  pb.KVClient
@@ -22,7 +22,7 @@ type anonymous struct {
 // authProbe is one read and its result.
 type authProbe struct {
 	done chan struct{}
-	err  error // read after done
+	err  error // valid once the done channel is closed
 }
 
 // allowed returns nil if a read that started after the call succeeded.

@@ -20,26 +20,26 @@ const (
 //
 // A write through this proxy evicts the responses that it may change. A response that was requested
 // before a write can arrive after it, and must not be cached. Each request is therefore registered with
-// begin, and a write removes the affected registrations too.
+// the begin method, and a write removes the affected registrations too.
 type cache struct {
 	mu struct {
 		sync.Mutex
 		entries   map[string]*cacheEntry // by request
-		recent    *list.List             // of *cacheEntry, the latest used first
+		recent    *list.List             // of *cacheEntry, most recently used first
 		bytes     int
-		single    map[string]map[*cacheEntry]struct{} // by key: requests for one key
-		ranges    map[*cacheEntry]struct{}            // all others
+		single    map[string]map[*cacheEntry]struct{} // single-key requests, by key
+		ranges    map[*cacheEntry]struct{}            // all other requests
 		compacted int64
 	}
 	changed func(entries int) // called after each change with the mutex held
 }
 
-// cacheEntry is a cached response, or a registered request that has none yet, in which case place
-// is nil.
+// cacheEntry is a cached response, or a registered request that has no response yet, in which case the
+// place field is nil.
 type cacheEntry struct {
 	request  string
 	key, end []byte
-	pinned   bool // at a fixed revision: writes do not change it
+	pinned   bool // the request is for a fixed revision, so writes do not affect it
 	response *pb.RangeResponse
 	bytes    int
 	place    *list.Element
@@ -54,7 +54,7 @@ func newCache(changed func(int)) *cache {
 	return c
 }
 
-// cacheKey returns the key of a request. It does not depend on serializable.
+// cacheKey returns the cache key for a request. The key does not depend on the Serializable field.
 func cacheKey(r *pb.RangeRequest) string {
 	if !r.Serializable {
 		r = proto.CloneOf(r)
@@ -85,7 +85,7 @@ func (c *cache) get(r *pb.RangeRequest) *pb.RangeResponse {
 	return e.response
 }
 
-// begin registers a request. Call end afterwards.
+// begin registers a request. The caller must call the end method afterward.
 func (c *cache) begin(r *pb.RangeRequest) *cacheEntry {
 	e := &cacheEntry{request: cacheKey(r), key: r.Key, end: r.RangeEnd, pinned: r.Revision > 0}
 	c.mu.Lock()
@@ -118,7 +118,7 @@ func (c *cache) end(e *cacheEntry, response *pb.RangeResponse) {
 	c.changed(len(c.mu.entries))
 }
 
-// compact sets the compaction revision, after which get ignores responses at older revisions.
+// compact sets the compaction revision. From then on, the get method ignores responses at older revisions.
 func (c *cache) compact(rev int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -155,7 +155,8 @@ func within(k, key, end []byte) bool {
 	return bytes.Compare(k, key) >= 0 && (bytes.Equal(end, []byte{0}) || bytes.Compare(k, end) < 0)
 }
 
-// overlap reports whether a and b have a key in common. a must be a range; b may be a single key.
+// overlap reports whether [aKey, aEnd) and [bKey, bEnd) have a key in common. The first must be a range; the
+// second may be a single key.
 func overlap(aKey, aEnd, bKey, bEnd []byte) bool {
 	if len(bEnd) == 0 {
 		return within(bKey, aKey, aEnd)

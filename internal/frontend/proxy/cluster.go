@@ -22,9 +22,9 @@ import (
 type clusterService struct {
 	pb.UnsafeClusterServer
 	direct    pb.ClusterClient
-	advertise string // "": return the members themselves
+	advertise string // if empty, MemberList returns the real members
 	hostname  string
-	// registered has the proxies under the resolver prefix. nil without a prefix.
+	// registered tracks the proxies under the resolver prefix. It is nil if no prefix is set.
 	registered *registry
 }
 
@@ -54,7 +54,8 @@ func (s *clusterService) MemberPromote(context.Context, *pb.MemberPromoteRequest
 	return nil, errors.New("not implemented")
 }
 
-// MemberList returns the registered proxies, or this one, or the members.
+// MemberList returns the registered proxies, or just this proxy if none are registered. If the proxy
+// advertises no address, it returns the cluster's members.
 func (s *clusterService) MemberList(ctx context.Context, r *pb.MemberListRequest) (*pb.MemberListResponse, error) {
 	if s.advertise == "" {
 		return s.direct.MemberList(forCluster(ctx), r)
@@ -85,7 +86,7 @@ type registry struct {
 	}
 }
 
-// registryPause is the time between two attempts.
+// registryPause is the delay between attempts to register or to watch the registrations.
 const registryPause = time.Second
 
 func newRegistry(c *clientv3.Client, o proxyOptions, hostname string, sys System, lg *zap.Logger) (*registry, error) {
@@ -130,7 +131,7 @@ func (r *registry) members() []*pb.Member {
 	return members
 }
 
-// follow updates known until ctx ends.
+// follow keeps r.mu.known up to date until ctx is done.
 func (r *registry) follow(ctx context.Context) {
 	for {
 		updates, err := r.manager.NewWatchChannel(ctx)

@@ -16,14 +16,14 @@ import (
 	"keelson/internal/config/tlsconf"
 )
 
-// discovery has the settings for SRV records of the members.
+// discovery holds the settings for finding the members through SRV records.
 type discovery struct {
 	domain, name string // no discovery without a domain
 	insecure     bool
 	caFile       string // verifies https endpoints
 }
 
-// found is an endpoint with its record.
+// found is a discovered endpoint and its SRV record.
 type found struct {
 	endpoint string // with scheme
 	srv      net.SRV
@@ -84,7 +84,7 @@ func endpointsOf(all []found) []string {
 	return out
 }
 
-// validationTimeout limits a connection that checks a certificate.
+// validationTimeout is the time limit for a connection that is made to check a certificate.
 const validationTimeout = 5 * time.Second
 
 // validate returns the endpoints that present a valid certificate.

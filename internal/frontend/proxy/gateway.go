@@ -44,7 +44,7 @@ func (o *gatewayOptions) register(f *pflag.FlagSet) {
 	f.DurationVar(&o.retryDelay, "retry-delay", time.Minute, "how long to wait before retrying a failed member")
 }
 
-// defaultRetryDelay replaces a delay of 0.
+// defaultRetryDelay is used when the configured delay is 0.
 const defaultRetryDelay = 5 * time.Minute
 
 // startGateway serves until ctx is done or the listener fails. Startup errors are printed to standard
@@ -96,7 +96,7 @@ func startGateway(ctx context.Context, sys System, o gatewayOptions) (code int) 
 // errBadEndpoint is the error for an endpoint without a port, with etcd's text.
 var errBadEndpoint = errors.New("error parsing endpoint")
 
-// backends returns the discovered endpoints, or else the given ones.
+// backends returns the discovered endpoints, or the configured endpoints if discovery found none.
 func (o *gatewayOptions) backends(ctx context.Context, sys System, lg *zap.Logger) ([]net.SRV, error) {
 	all, err := discover(ctx, sys, o.discovery, lg)
 	if err != nil {

@@ -38,13 +38,13 @@ type grpcProxy struct {
 	client *clientv3.Client
 	// uncached is client.KV without the cache of --experimental-leasing-prefix, which ignores permissions.
 	uncached clientv3.KV
-	// self is a client of the proxy itself, for /proxy/health. nil if the proxy has no address.
+	// self is a client of the proxy itself, used for /proxy/health. It is nil if the proxy advertises no address.
 	self   *clientv3.Client
 	server *grpc.Server
 	fronts []*httpserver.Front
 
 	ctx      context.Context // ends with the proxy
-	routines sync.WaitGroup  // the registration's
+	routines sync.WaitGroup  // the registry's goroutines
 	feeds    *feeds
 }
 
@@ -140,7 +140,7 @@ func (p *grpcProxy) connect() error {
 	}
 	p.uncached = p.client.KV
 	if p.o.leasingPrefix != "" {
-		// The client ends it. The returned function would only wait.
+		// Closing the client stops the leasing KV. The returned function would only wait for that.
 		if p.client.KV, _, err = leasing.NewKV(p.client, p.o.leasingPrefix); err != nil {
 			return err
 		}
@@ -213,7 +213,7 @@ func (p *grpcProxy) buildServer() error {
 	p.feeds = newFeeds(p.ctx, p.client.Watcher, newReplayPool(p.dialForReplays), p.metrics, p.lg)
 	hostname, err := p.sys.Hostname()
 	if err != nil {
-		hostname = "" // only informative
+		hostname = "" // the host name is only informational
 	}
 	cluster := &clusterService{direct: pb.NewClusterClient(conn), advertise: p.o.advertise, hostname: hostname}
 	if p.o.resolverPrefix != "" {
@@ -330,7 +330,7 @@ func (p *grpcProxy) wait() error {
 	}
 }
 
-// close stops everything, in an order without deadlocks.
+// close stops everything, in an order that avoids deadlocks.
 func (p *grpcProxy) close(cancel context.CancelFunc) {
 	cancel()
 	if p.server != nil {
@@ -345,7 +345,7 @@ func (p *grpcProxy) close(cancel context.CancelFunc) {
 	}
 	for _, c := range []*clientv3.Client{p.self, p.client} {
 		if c != nil {
-			_ = c.Close() // its context has ended before
+			_ = c.Close() // the client's context is already canceled
 		}
 	}
 	p.routines.Wait()
@@ -364,7 +364,8 @@ func pick(endpoints []string) string {
 	return endpoints[rand.IntN(len(endpoints))]
 }
 
-// grpcFirst passes gRPC requests of the HTTP server to s. They need HTTP/2, and so TLS.
+// grpcFirst returns a handler that passes gRPC requests to s and all other requests to the pages handler. gRPC
+// requests need HTTP/2, and therefore TLS.
 func grpcFirst(s *grpc.Server, pages http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && isGRPC(r) {

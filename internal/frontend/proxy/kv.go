@@ -61,8 +61,8 @@ func (s *kvService) RangeStream(*pb.RangeRequest, pb.KV_RangeStreamServer) error
 	return status.Error(codes.Unimplemented, "RangeStream is not supported by the gRPC proxy")
 }
 
-// Put invalidates the key before the write, for readers that wait for its result, and after it, for
-// concurrent readers.
+// Put invalidates the cached key twice: before the write, for readers that wait for the write's result, and
+// after the write, for concurrent readers.
 func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
 	if len(r.Key) == 0 {
 		return nil, rpctypes.ErrGRPCEmptyKey
@@ -73,7 +73,7 @@ func (s *kvService) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse,
 	return (*pb.PutResponse)(resp.Put()), toStatus(err)
 }
 
-// DeleteRange is like Put.
+// DeleteRange invalidates the cache before and after the write, as Put does.
 func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	if len(r.Key) == 0 {
 		return nil, rpctypes.ErrGRPCEmptyKey
@@ -85,7 +85,7 @@ func (s *kvService) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (
 }
 
 // Txn invalidates the compared keys, because the client's cached values may be wrong, and the keys
-// it may have written.
+// that the transaction may have written.
 func (s *kvService) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
 	op, err := txnOp(r)
 	if err != nil {

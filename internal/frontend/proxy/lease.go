@@ -12,9 +12,9 @@ import (
 // leaseService implements etcdserverpb.Lease.
 type leaseService struct {
 	pb.UnsafeLeaseServer
-	// direct is for grants, because the client library cannot request an ID, and for renewals.
+	// The direct client is used for renewals, and for grants because the client library cannot request a lease ID.
 	direct pb.LeaseClient
-	// lease may have a namespace, for attached keys.
+	// The lease client may apply a namespace, which matters for attached keys.
 	lease clientv3.Lease
 }
 
@@ -52,7 +52,7 @@ func (s *leaseService) LeaseLeases(ctx context.Context, r *pb.LeaseLeasesRequest
 	return s.direct.LeaseLeases(forCluster(ctx), r)
 }
 
-// maxRenewalBatch limits the renewals of one client stream that are forwarded together. Further ones
+// maxRenewalBatch limits the renewals of one client stream that are forwarded together. Further renewals
 // wait in the client. A batch fits into the smallest HTTP/2 flow control window, so sending it never
 // waits for responses to be read.
 const maxRenewalBatch = 1024
@@ -61,7 +61,7 @@ const maxRenewalBatch = 1024
 //
 // Clients never share a stream to the cluster, because a member handles the renewals of a stream
 // one after another and ends the stream at the first error. Each batch gets a new stream, so an idle
-// client holds none and does not notice when a member restarts.
+// client holds no stream and does not notice when a member restarts.
 func (s *leaseService) LeaseKeepAlive(client pb.Lease_LeaseKeepAliveServer) error {
 	ctx, cancel := context.WithCancel(forCluster(client.Context()))
 	defer cancel()

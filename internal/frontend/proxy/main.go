@@ -18,7 +18,7 @@ import (
 
 // System holds the command's operating system dependencies.
 type System struct {
-	Args           []string // with the program's name
+	Args           []string // including the program name
 	Stdout, Stderr io.Writer
 	// Notify reports to the init daemon, if there is one.
 	Notify     func(state string) error
@@ -63,7 +63,7 @@ func Main(ctx context.Context, sys System) int {
 	root.SetArgs(sys.Args[1:])
 	root.SetOut(sys.Stdout)
 	root.SetErr(sys.Stderr)
-	root.SilenceUsage = true // cobra would print it to the output that help goes to
+	root.SilenceUsage = true // cobra would print the usage to the same output as the help text
 	if cmd, err := root.ExecuteContextC(ctx); err != nil {
 		if cmd != root {
 			fmt.Fprintln(sys.Stderr, cmd.UsageString())
@@ -99,7 +99,7 @@ func notifyReady(sys System, lg *zap.Logger) {
 }
 
 // maxConnections returns how many client connections fit within the file descriptor limit, given that
-// each one needs a second connection to a member.
+// each client connection needs a second connection to a member.
 func maxConnections() (int, error) {
 	const reserved = 32 // standard streams, listeners, name services
 	limit, err := obs.DescriptorLimit()

@@ -84,7 +84,7 @@ func branchOp(o *pb.RequestOp) (clientv3.Op, error) {
 	case *pb.RequestOp_RequestTxn:
 		return txnOp(q.RequestTxn)
 	default:
-		return op, rpctypes.ErrGRPCKeyNotFound // what a member says about an empty operation
+		return op, rpctypes.ErrGRPCKeyNotFound // the error that a member returns for an empty operation
 	}
 	if len(key) == 0 {
 		return op, rpctypes.ErrGRPCEmptyKey

@@ -31,10 +31,10 @@ type proxyOptions struct {
 	keepAliveTimeout                 time.Duration
 	maxStreams                       uint32
 
-	// Towards the cluster.
+	// TLS settings for connections to the cluster.
 	cert, key, ca string
 	insecure      bool
-	// Towards clients.
+	// TLS settings for connections from clients.
 	files           config.TLSFiles
 	policy          config.TLSPolicy
 	selfSignedYears uint

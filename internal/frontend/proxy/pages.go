@@ -38,10 +38,10 @@ func (p *grpcProxy) pages(withPprof bool) http.Handler {
 	return mux
 }
 
-// maxMetricsBytes limits a member's metrics.
+// maxMetricsBytes limits the size of a member's metrics page.
 const maxMetricsBytes = 64 << 20
 
-// memberMetrics serves the metrics of one member, which is the same for every request.
+// memberMetrics serves the metrics of one member. The same member is used for every request.
 func (p *grpcProxy) memberMetrics() http.Handler {
 	endpoint := pick(p.client.Endpoints())
 	transport := &http.Transport{TLSClientConfig: p.tls.cluster}
@@ -78,13 +78,13 @@ func fetch(ctx context.Context, t http.RoundTripper, target string) ([]byte, err
 	return body, errors.Join(err, response.Body.Close())
 }
 
-// healthResponse is the body of the health pages, in this order.
+// healthResponse is the body of the health pages. The fields are encoded in the order listed.
 type healthResponse struct {
 	Health string `json:"health"`
 	Reason string `json:"reason"`
 }
 
-// health responds with the result of why, where "" means healthy.
+// health returns a handler that responds with the result of the why function, where "" means healthy.
 func (p *grpcProxy) health(why func(context.Context) string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {

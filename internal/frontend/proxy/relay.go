@@ -18,7 +18,7 @@ import (
 // bytesMessage is an encoded message.
 type bytesMessage struct{ b []byte }
 
-// codec is protobuf, except for forwarded messages.
+// codec encodes messages as protobuf, except for forwarded messages, which it passes through as bytes.
 type codec struct{}
 
 // Name is the content subtype.
@@ -37,7 +37,7 @@ func (codec) Marshal(v any) ([]byte, error) {
 func (codec) Unmarshal(b []byte, v any) error {
 	switch m := v.(type) {
 	case *bytesMessage:
-		m.b = append([]byte(nil), b...) // b is used again
+		m.b = append([]byte(nil), b...) // copy, because the caller reuses b
 		return nil
 	case proto.Message:
 		return proto.Unmarshal(b, m)
@@ -67,7 +67,7 @@ func identify(ctx context.Context) identity {
 	}
 }
 
-// isUser reports whether the client has a token or an authorization.
+// isUser reports whether the client sent a token or an authorization header.
 func (id identity) isUser() bool { return id.token != "" || id.authorization != "" }
 
 // outgoing returns ctx with the metadata of id for a request to the cluster.
@@ -85,10 +85,10 @@ func (id identity) outgoing(ctx context.Context) context.Context {
 	return metadata.NewOutgoingContext(ctx, metadata.Pairs(pairs...))
 }
 
-// forCluster returns a client's context for a request to the cluster.
+// forCluster derives the context for a request to the cluster from a client's context.
 func forCluster(ctx context.Context) context.Context { return identify(ctx).outgoing(ctx) }
 
-// toStatus returns an error of the client library with its original gRPC code.
+// toStatus converts an error from the client library back to a status with its original gRPC code.
 func toStatus(err error) error {
 	var known rpctypes.EtcdError
 	switch {
@@ -183,5 +183,5 @@ func registerRelays(s grpc.ServiceRegistrar, conn grpc.ClientConnInterface) {
 	r.register(s, "v3electionpb.Election", []string{"Campaign", "Proclaim", "Leader", "Resign"}, []string{"Observe"})
 }
 
-// errClosing is the error of streams when the proxy stops.
+// errClosing returns the error with which streams end when the proxy stops.
 func errClosing() error { return status.Error(codes.Canceled, "the client connection is closing") }

@@ -35,7 +35,7 @@ type forwarder struct {
 	mu struct {
 		sync.Mutex
 		backends []*backend
-		turn     int // of the backends without weight
+		turn     int // round-robin position among the unweighted backends
 	}
 }
 
@@ -95,7 +95,8 @@ func (f *forwarder) serve(ctx context.Context, in net.Conn) {
 	responses.Wait()
 }
 
-// copyHalf copies until the end of from, and then closes the sending direction of to.
+// copyHalf copies one direction of a connection until the source ends, and then closes the destination's
+// sending side.
 func copyHalf(to, from net.Conn) {
 	_, err := io.Copy(to, from)
 	if half, ok := to.(interface{ CloseWrite() error }); ok && err == nil {
@@ -218,7 +219,7 @@ func (f *forwarder) revive(ctx context.Context, b *backend) {
 			zap.String("address", b.address), zap.Duration("interval", f.delay), zap.Error(err))
 		return
 	}
-	_ = c.Close() // only a test
+	_ = c.Close() // the connection was only a probe
 	f.activate(b)
 }
 

@@ -119,7 +119,7 @@ func TestForward(t *testing.T) {
 	<-done
 }
 
-// A connection that found every backend down must not lock out the next one.
+// A connection that found every backend down must not lock out the next connection.
 func TestDeactivatedBackendsAreTheLastResort(t *testing.T) {
 	f, l := newTestForwarder(t, net.SRV{Target: "a"}, net.SRV{Target: "b"})
 	defer l.Close()
@@ -168,7 +168,7 @@ func TestCommands(t *testing.T) {
 	for _, row := range []struct {
 		args           string
 		code           int
-		stdout, stderr string // parts
+		stdout, stderr string // expected substrings
 	}{
 		{"gateway", 0, "gateway related command", ""},
 		{"grpc-proxy", 0, "grpc-proxy related command", ""},

@@ -17,8 +17,8 @@ import (
 
 // proxyTLS holds the TLS configurations of a gRPC proxy. Each may be nil.
 type proxyTLS struct {
-	cluster *tls.Config        // towards the members
-	clients *httpserver.Secure // towards clients
+	cluster *tls.Config        // for connections to the members
+	clients *httpserver.Secure // for connections from clients
 	self    *tls.Config        // for the proxy's connection to itself
 }
 
@@ -102,8 +102,8 @@ func missingHalf(files config.TLSFiles) error {
 // maxCertificateBytes limits a certificate file.
 const maxCertificateBytes = 1 << 20
 
-// rejectCommonName returns an error for a common name in the proxy's certificate: members would use
-// it as the user of all its clients.
+// rejectCommonName returns an error if the proxy's certificate has a common name, because members would treat
+// that name as the user for all of the proxy's clients.
 func rejectCommonName(fs vfs.FS, file string) error {
 	data, err := vfs.ReadFile(fs, file, maxCertificateBytes)
 	if err != nil {

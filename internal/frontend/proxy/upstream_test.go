@@ -37,7 +37,7 @@ type fakeMember struct {
 	stuck    chan struct{} // receives when a renewal of stuckLease arrives
 }
 
-// The member never responds to a renewal of stuckLease, and ends the stream at one of deniedLease.
+// The member never responds to a renewal of stuckLease, and ends the stream on a renewal of deniedLease.
 const (
 	stuckLease  = -1
 	deniedLease = -2
@@ -131,7 +131,7 @@ func TestErrorsAreReturnedWithoutRetries(t *testing.T) {
 	for _, want := range []error{
 		rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCNoLeader,
 		rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCRequestTooManyRequests,
-		// A write that ends with one of these may have been applied.
+		// A write that fails with one of these errors may have been applied.
 		rpctypes.ErrGRPCDeadlineExceeded, rpctypes.ErrGRPCCanceled, status.Error(codes.Canceled, "context canceled"),
 	} {
 		m.err.Store(want)

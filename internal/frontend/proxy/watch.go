@@ -39,13 +39,13 @@ type watchService struct {
 type watchStream struct {
 	*watchService
 	number  uint64
-	address string // of the client's connection
+	address string // remote address of the client's connection
 	ctx     context.Context
 	stop    context.CancelCauseFunc // ends the stream with an error
 	id      identity
 	queue   *streamQueue
 
-	// Used only by serve.
+	// These fields are used only by the serve method.
 	watchers map[int64]*watcher
 	nextID   int64
 }
@@ -106,7 +106,7 @@ const fragmentBytes = 3 << 19
 const pieceBytes = 128 << 10
 
 // sendWatchResponse sends a response, in pieces if it is large. A revision is split only if the
-// watcher authProbe for fragments.
+// watcher asked for fragments.
 func sendWatchResponse(client pb.Watch_WatchServer, q queuedResponse) error {
 	r := q.response
 	if r.Created || r.Canceled {
@@ -134,7 +134,7 @@ func sendWatchResponse(client pb.Watch_WatchServer, q queuedResponse) error {
 }
 
 // serve handles requests and resumes paused watchers until the stream ends. It does neither while
-// the client is not reading.
+// the client is not reading responses.
 func (s *watchStream) serve(requests <-chan *pb.WatchRequest) {
 	for s.ctx.Err() == nil {
 		accepted := requests
@@ -175,8 +175,8 @@ func rejection(header *pb.ResponseHeader, reason string) *pb.WatchResponse {
 	}
 }
 
-// create handles a create request. It makes a member's checks in a member's order, and rejects with
-// a member's texts.
+// create handles a create request. It makes the same checks as a member, in the same order, and rejects
+// requests with the same messages.
 func (s *watchStream) create(r *pb.WatchCreateRequest) {
 	key, end := r.GetKey(), r.GetRangeEnd()
 	if len(key) == 0 {
@@ -240,7 +240,7 @@ func (s *watchStream) chooseID(wanted int64) int64 {
 	return s.nextID - 1
 }
 
-// cancel cancels a watcher. An unknown one is ignored.
+// cancel cancels a watcher. It ignores unknown IDs.
 func (s *watchStream) cancel(id int64) {
 	w := s.watchers[id]
 	if w == nil {

@@ -40,8 +40,8 @@ func (k feedKey) options(start int64) []clientv3.OpOption {
 	return opts
 }
 
-// watcher is one watcher of a client. It gets its events from its replay if it has one, and
-// otherwise from its feed. With neither, it is waiting to be resumed or has been canceled.
+// watcher is one watcher of a client. It gets its events from its replay if it has a replay, and
+// otherwise from its feed. A watcher that has neither is waiting to be resumed or has been canceled.
 type watcher struct {
 	id       int64 // unique on its stream
 	key      feedKey
@@ -50,10 +50,10 @@ type watcher struct {
 	fragment bool
 
 	// Guarded by feeds.mu.
-	next     int64 // first revision not yet queued; 0 means "from now on" until it is created
+	next     int64 // first revision not yet queued; until the watcher is created, 0 means "from now on"
 	feed     *feed
 	replay   *replay
-	header   *pb.ResponseHeader // of the last response queued; nil until the watcher is created
+	header   *pb.ResponseHeader // header of the last queued response; nil until the watcher is created
 	resuming bool               // the watcher is on its stream's list of watchers to resume
 	canceled bool
 }
@@ -86,7 +86,7 @@ type replay struct {
 //     is resumed with a replay when the queue has drained.
 //   - A feed's error is not passed on, because it may be due to another client's token or to another
 //     watch on the same gRPC stream. Each watcher is resumed with a replay, which uses its own token.
-//     Only an error from there reaches the client.
+//     Only an error from that replay reaches the client.
 //
 // A watcher neither misses nor repeats a revision, because it only takes events from a feed that is
 // not ahead of it and skips the events that it already has.
@@ -111,7 +111,7 @@ func newFeeds(ctx context.Context, live clientv3.Watcher, history *replayPool, m
 var errInterrupted = status.Error(codes.Unavailable, "the gRPC proxy could not resume a watch in the cluster")
 
 // add starts a new watcher whose permissions have been checked, and queues its "created" response.
-// now is the header of a read made after the request arrived. After an error, w is not watching.
+// The now argument is the header of a read made after the request arrived. After an error, w is not watching.
 func (f *feeds) add(w *watcher, now *pb.ResponseHeader) error {
 	needsHistory := w.next != 0 && w.next <= now.GetRevision()
 	f.mu.Lock()
@@ -127,7 +127,7 @@ func (f *feeds) add(w *watcher, now *pb.ResponseHeader) error {
 }
 
 // resume moves a watcher toward a feed: it starts a replay for a watcher that is behind, and a feed
-// for one whose replay has reached the present. If a replay fails, resume ends the watcher's stream.
+// for a watcher whose replay has caught up. If a replay fails, resume ends the watcher's stream.
 func (f *feeds) resume(w *watcher) {
 	f.mu.Lock()
 	w.resuming = false
@@ -165,7 +165,7 @@ func streamError(err error) error {
 }
 
 // joinLocked makes w take its events from the feed for its key, and ends its replay. It returns
-// false if there is no feed, or if the feed is ahead of w. now is needed only for a new watcher.
+// false if there is no feed, or if the feed is ahead of w. The now header is needed only for a new watcher.
 func (f *feeds) joinLocked(w *watcher, now *pb.ResponseHeader) bool {
 	d := f.shared[w.key]
 	if d == nil || w.next != 0 && w.next < d.next {
@@ -211,8 +211,8 @@ func (f *feeds) watch(ctx context.Context, cluster clientv3.Watcher, w *watcher,
 	return upstreamWatch{responses: responses, createdAt: first.Header.GetRevision(), stop: cancel}, nil
 }
 
-// follow calls deliver for each response of a watch, and then end with the response that ended the
-// watch, or with the zero value if there was none. It holds f.mu during both calls.
+// follow calls the deliver function for each response of a watch. It then calls the end function with the
+// response that ended the watch, or with the zero value if there was none. It holds f.mu during both calls.
 func (f *feeds) follow(u upstreamWatch, deliver, end func(*clientv3.WatchResponse)) {
 	for ended := false; !ended; {
 		r, open := <-u.responses
@@ -228,7 +228,7 @@ func (f *feeds) follow(u upstreamWatch, deliver, end func(*clientv3.WatchRespons
 }
 
 // openFeed starts the feed for w's key with the identity of w's client, and reports whether w has
-// joined it. If w is still replaying, it keeps the feed open until it has caught up with it.
+// joined the feed. If w is still replaying, w keeps the feed open until it has caught up with the feed.
 func (f *feeds) openFeed(w *watcher, now *pb.ResponseHeader) (joined bool) {
 	u, err := f.watch(w.stream.id.outgoing(f.ctx), f.live, w, 0)
 	f.mu.Lock()
@@ -336,8 +336,8 @@ func (f *feeds) feedEndedLocked(d *feed, err error) {
 	}
 }
 
-// openReplay starts a replay for a watcher that has neither a feed nor a replay. now is needed only
-// for a new watcher.
+// openReplay starts a replay for a watcher that has neither a feed nor a replay. The now header is needed
+// only for a new watcher.
 func (f *feeds) openReplay(w *watcher, now *pb.ResponseHeader) error {
 	cluster, release, err := f.history.acquire(w.stream.address)
 	if err != nil {
@@ -376,8 +376,8 @@ func (f *feeds) openReplay(w *watcher, now *pb.ResponseHeader) error {
 	return nil
 }
 
-// catchUpLocked moves a replaying watcher to its feed if it can. If the watcher has left the history
-// behind and there is no feed yet, it asks for one.
+// catchUpLocked moves a replaying watcher to its feed if possible. If the watcher has received all of the
+// history and there is no feed yet, catchUpLocked requests a feed.
 func (f *feeds) catchUpLocked(w *watcher) {
 	if f.joinLocked(w, nil) || w.next <= w.replay.openedAt {
 		return
@@ -387,7 +387,7 @@ func (f *feeds) catchUpLocked(w *watcher) {
 	}
 }
 
-// replayEndedLocked handles the end of a replay's watch. r is its last response.
+// replayEndedLocked handles the end of a replay's watch, whose last response was r.
 func (f *feeds) replayEndedLocked(w *watcher, r *clientv3.WatchResponse) {
 	f.cancelLocked(w)
 	switch {

@@ -35,7 +35,7 @@ type fakeCluster struct {
 	mu       sync.Mutex
 	revision int64
 	expired  string // a token that the cluster rejects
-	rejected int    // watches with that token
+	rejected int    // number of watches that were opened with the expired token
 	watches  []*clusterWatch
 }
 
@@ -79,7 +79,7 @@ func (c *fakeCluster) Watch(ctx context.Context, key string, opts ...clientv3.Op
 	return w.out
 }
 
-// change changes the fields of the cluster.
+// change modifies the fake cluster's fields.
 func (c *fakeCluster) change(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -172,7 +172,8 @@ func (w *watchClient) Send(r *pb.WatchResponse) error {
 	}
 }
 
-// watch opens a stream with one watcher and reads its "created" response. md is pairs of metadata.
+// watch opens a stream with one watcher and reads its "created" response. The md arguments are metadata
+// key-value pairs.
 func (c *fakeCluster) watch(r *pb.WatchCreateRequest, md ...string) *watchClient {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(metadata.NewIncomingContext(c.t.Context(), metadata.Pairs(md...)))

@@ -23,7 +23,7 @@ const (
 
 // queuedResponse is a response that waits to be sent.
 type queuedResponse struct {
-	// A response with events or progress is shared by the watchers of a feed. It is sent with watchID.
+	// A response with events or progress is shared by the watchers of a feed. It is sent with this entry's watchID.
 	response    *pb.WatchResponse
 	watchID     int64
 	bytes       int32 // what the entry counts toward the queue's size
@@ -39,7 +39,7 @@ type streamQueue struct {
 	mu      sync.Mutex
 	waiting []queuedResponse
 	paused  []*watcher
-	bytes   int           // of the waiting responses and the one being sent
+	bytes   int           // total size of the waiting responses and the response being sent
 	gate    chan struct{} // see replayGate
 }
 
@@ -115,7 +115,7 @@ func (q *streamQueue) takePaused() *watcher {
 	return w
 }
 
-// next waits for a response. Its error is the reason why ctx ended.
+// next waits for a response. If ctx is done first, it returns the context's cause.
 func (q *streamQueue) next(ctx context.Context) (queuedResponse, error) {
 	for ctx.Err() == nil {
 		r, ok := q.pop()
@@ -142,7 +142,7 @@ func (q *streamQueue) pop() (queuedResponse, bool) {
 	return r, true
 }
 
-// sent releases the bytes of a response that next returned.
+// sent releases the bytes of a response that was returned by the next method.
 func (q *streamQueue) sent(r queuedResponse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

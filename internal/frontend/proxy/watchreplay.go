@@ -22,8 +22,8 @@ const replayConnections = 16
 
 // replayPool holds the connections for replays. They are separate from the connection that carries
 // feeds and calls, which would otherwise wait behind history. A member divides its memory and its
-// bandwidth by connection, so each client connection that is catching up gets one of its own. When
-// all are in use, the one with the fewest clients is shared.
+// bandwidth by connection, so each client connection that is catching up gets its own replay connection.
+// When all replay connections are in use, the connection with the fewest clients is shared.
 type replayPool struct {
 	dial func() (clientv3.Watcher, io.Closer, error) // must not wait for the network
 
@@ -59,8 +59,8 @@ func clientAddress(ctx context.Context) string {
 	return p.Addr.String()
 }
 
-// acquire returns the connection for a replay of the client at address. The caller calls release
-// when the replay has ended.
+// acquire returns the connection to use for a replay of the client at the given address. The caller must call
+// the returned release function when the replay has ended.
 func (p *replayPool) acquire(address string) (_ clientv3.Watcher, release func(), err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -150,7 +150,7 @@ func replayOptions(c clock.Clock) []grpc.DialOption {
 			return open(ctx, desc, conn, method, opts...)
 		}
 		streamCtx, cancel := context.WithCancel(ctx)
-		// clientv3 does not always close a stream after its last watch, so end it with the client's.
+		// clientv3 does not always close a stream after its last watch, so end it when the client's stream ends.
 		forget := context.AfterFunc(reader.ctx, cancel)
 		context.AfterFunc(streamCtx, func() { forget() })
 		stream, err := open(streamCtx, desc, conn, method, opts...)
@@ -176,7 +176,7 @@ var errReplayStalled = status.Error(codes.Unavailable, "the stream was closed wh
 // reads eagerly and buffers without a limit, so back-pressure has to be applied underneath it.
 type pacedStream struct {
 	grpc.ClientStream
-	ctx    context.Context    // clientv3's, which outlives cancel
+	ctx    context.Context    // clientv3's context, which the cancel field does not cancel
 	cancel context.CancelFunc // closes the stream
 	reader *watchStream
 	clock  clock.Clock
@@ -194,8 +194,8 @@ func (s *pacedStream) RecvMsg(m any) error {
 	return err
 }
 
-// awaitReader waits until the client's queue has space. If that takes long it closes the stream, so
-// that the member does not hold memory for it that the replays of other clients may need.
+// awaitReader waits until the client's queue has space. If that takes too long, it closes the stream, so
+// that the member does not hold memory for this stream that other clients' replays may need.
 func (s *pacedStream) awaitReader() (err error) {
 	gate := s.reader.queue.replayGate()
 	if gate == nil {

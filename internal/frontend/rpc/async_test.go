@@ -91,7 +91,7 @@ func (a *fakeAsync) RangeAsync(r *wire.RangeRequest, c caller.Completion) (uint6
 	}
 	return a.begin(c, r.Raw, func(ctx context.Context, raw []byte) (*wire.Frame, error) {
 		var r wire.RangeRequest
-		_ = r.UnmarshalWire(raw) // it was decoded before
+		_ = r.UnmarshalWire(raw) // these bytes were decoded successfully before
 		return caller.Whole(a.Range(ctx, &r))
 	}), true, nil
 }
@@ -142,7 +142,7 @@ func (a *fakeAsync) LeaseRevokeAsync(r *wire.LeaseRevokeRequest, c caller.Comple
 	}), nil
 }
 
-// costlyMember holds writes until the test responds to them. Each reads 8 MiB.
+// costlyMember holds writes until the test responds to them. Each write reads 8 MiB of stored values.
 type costlyMember struct {
 	*fakeAsync
 	running atomic.Int64

@@ -10,7 +10,7 @@ import (
 	"keelson/internal/state"
 )
 
-// registerAuth adds the methods of etcdserverpb.Auth. All but Authenticate only differ in their
+// registerAuth adds the methods of etcdserverpb.Auth. Apart from Authenticate, the methods differ only in their
 // kind and in the fields of the response.
 func registerAuth(s *service, a Auth, lists *lists) {
 	unary(s, "Authenticate", a.Authenticate)

@@ -49,7 +49,7 @@ func (m *promptMember) ReadNow(_ *wire.RangeRequest, _ caller.Client, dst []byte
 	return wire.AppendRangeResponse(dst, m.Header(), m.kvs, false, 1), nil, true, nil
 }
 
-// calls is a connection on which the client has already sent all calls.
+// calls is a fake connection on which the client has already sent all of its calls.
 type calls struct {
 	net.Conn
 	frames    *bytes.Reader
@@ -141,7 +141,7 @@ func TestHotCallsAllocateNothing(t *testing.T) {
 		meter := traffic.New(clock.Real{})
 		srv := promptServer(func() grpcserver.Account { return meter.Open() })
 		conns := []*calls{}
-		for range 4 { // one to warm up
+		for range 4 { // the first round is a warm-up
 			conns = append(conns, newCalls(t, "/etcdserverpb.KV/"+method, request, n))
 		}
 		got := testing.AllocsPerRun(len(conns)-1, func() {
@@ -155,7 +155,7 @@ func TestHotCallsAllocateNothing(t *testing.T) {
 	}
 }
 
-// poolsLose reports whether the race detector is on. It makes sync.Pool drop some values.
+// poolsLose reports whether the race detector is on, which makes sync.Pool drop some values.
 func poolsLose() bool {
 	var p sync.Pool
 	lost := 0

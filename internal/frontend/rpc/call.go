@@ -64,8 +64,8 @@ type hotMethod struct {
 	blocking func(ctx context.Context, raw []byte) (*wire.Frame, caller.RangeSource, error)
 }
 
-// handle adds a method. serve runs on the connection's reader. blocking does the same on a
-// goroutine and may block.
+// handle adds a hot method. The serve function runs on the connection's reader. The blocking function serves
+// the same method on a separate goroutine, where it may block.
 func handle[R any, P interface {
 	*R
 	wireRequest
@@ -107,8 +107,8 @@ type scratch struct {
 // keepScratchBytes is the size of the largest buffer that is kept for reuse.
 const keepScratchBytes = 64 << 10
 
-// lane collects responses until Flush. Several goroutines may add responses at the same time. One
-// of them may hold the raft lock: a goroutine that holds mu must not propose (docs/internals/locks.md).
+// lane collects responses until Flush. Several goroutines may add responses at the same time. One of them may
+// hold the raft lock, so a goroutine that holds mu must not propose (docs/internals/locks.md).
 type lane struct {
 	mu      lockorder.Mutex[lockorder.Responses]
 	replies grpcserver.Replies
@@ -137,21 +137,21 @@ func (l *lane) Flush() {
 	l.mu.Unlock()
 }
 
-// call is a unary call, and the Completion of an asynchronous one. It is attached to a
-// grpcserver.Call and reused with it.
+// call is a unary call. For an asynchronous call it also serves as the Completion. It is attached to a
+// grpcserver.Call and reused with that Call.
 type call struct {
 	*grpcserver.Call
 	hot     *hotMethods
-	abandon func(cause error) // Abandon of the asynchronous request; allocated once
+	abandon func(cause error) // calls Abandon for the asynchronous request; allocated once
 	method  *hotMethod
 	trace   Trace
-	started time.Time // by the clock of the observer
+	started time.Time // according to the observer's clock
 	arrived time.Time
 	agreed  time.Time // see caller.Timed
-	kept    []byte    // the request; nil: Message has it
-	id      uint64    // of the asynchronous request
+	kept    []byte    // the encoded request, or nil if Message still holds it
+	id      uint64    // ID of the asynchronous request
 	kind    traffic.Kind
-	account *traffic.Conn // nil: nothing is counted
+	account *traffic.Conn // nil if traffic is not counted
 }
 
 // callOf returns the call that is attached to c.
@@ -297,7 +297,7 @@ func (x *call) sent(bytes int) {
 	x.trace.End(nil)
 }
 
-// RespondFrom implements caller.Completion. The duration ends when the response begins to be sent.
+// RespondFrom implements caller.Completion. The call's logged duration ends when sending of the response begins.
 func (x *call) RespondFrom(src caller.RangeSource) {
 	size, count := src.Size(), src.Count()
 	if from := x.RemoteAddr(); from != nil && from.Network() == caller.PipeNetwork {

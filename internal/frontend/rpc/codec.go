@@ -25,7 +25,7 @@ func NewCodec(o Observer) Codec { return Codec{observer: orDiscard(o)} }
 // Name is the content subtype.
 func (Codec) Name() string { return "proto" }
 
-// wireRequest is a request with its own decoder. It keeps the bytes.
+// wireRequest is a request with its own decoder. The request retains the bytes that it was decoded from.
 type wireRequest interface {
 	UnmarshalWire(b []byte) error
 }
@@ -37,8 +37,8 @@ type unaryRequest struct {
 	err  error
 }
 
-// Unmarshal decodes data into v. The memory of data is reused afterwards, so a request that keeps
-// its bytes gets a copy. It is the only copy between the socket and the raft entry.
+// Unmarshal decodes data into v. The memory of data is reused afterward, so a request that retains its
+// bytes gets a copy. That is the only copy made between the socket and the raft entry.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	c.observer.BytesReceived(data.Len())
 	if unary, ok := v.(*unaryRequest); ok {

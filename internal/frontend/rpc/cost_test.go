@@ -25,8 +25,8 @@ func inField(num protowire.Number, b []byte) []byte {
 	return protowire.AppendBytes(protowire.AppendTag(nil, num, protowire.BytesType), b)
 }
 
-// TestLongListsAreNotDecoded checks that a list above --max-txn-ops is rejected without memory for its
-// elements.
+// TestLongListsAreNotDecoded checks that a list longer than --max-txn-ops is rejected without allocating
+// memory for its elements.
 func TestLongListsAreNotDecoded(t *testing.T) {
 	kv := pb.NewKVClient(serve(t, &fakeMember{}).conn)
 	compares := bytes.Repeat(inField(1, nil), 500_000)

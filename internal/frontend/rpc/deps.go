@@ -37,21 +37,22 @@ type Deps struct {
 	Info        Info
 	Quota       Quota
 	Health      Health
-	Observer    Observer // nil: no metrics
-	Tracer      Tracer   // nil: no spans
+	Observer    Observer // nil disables metrics
+	Tracer      Tracer   // nil disables tracing
 	Slow        SlowLog
 	// Guard recovers panics in read-only reporting methods and in the logging of slow calls. It may be nil.
 	Guard *lifecycle.Guard
-	// User returns the name of the user of a call, "" if it has none. It is asked once for each
+	// User returns the name of a call's user, or "" if there is none. It is called once for each
 	// connection whose grpcserver.Account is a *traffic.Conn.
 	User      func(caller.Client) string
-	MaxTxnOps int // operations in one list of a transaction
-	// LimitWatch counts a new watcher against the limits, or returns the reason to reject it. If release is
-	// not nil, it is called when the watcher ends. Neither may block. If LimitWatch is nil, there are no limits.
+	MaxTxnOps int // maximum number of operations in one list of a transaction
+	// LimitWatch counts a new watcher against the limits, or returns the reason to reject it. If the release
+	// function is not nil, it is called when the watcher ends. Neither function may block. If LimitWatch is nil,
+	// there are no limits.
 	LimitWatch func(c caller.Client, keys base.KeyRange) (release func(), reason string)
 }
 
-// Async serves hot requests without a goroutine for each. Its methods do not block and do not keep
+// Async serves hot requests without starting a goroutine for each request. Its methods do not block and do not keep
 // the request. Package server has the details in async.go.
 type Async interface {
 	ReadNow(r *wire.RangeRequest, c caller.Client, dst []byte) (msg []byte, large *wire.Frame, ok bool, err error)
@@ -78,8 +79,8 @@ type KV interface {
 	Put(context.Context, *wire.PutRequest) (*wire.Frame, caller.RangeSource, error)
 	DeleteRange(context.Context, *wire.DeleteRangeRequest) (*wire.Frame, caller.RangeSource, error)
 	Txn(context.Context, *wire.TxnRequest) (*wire.Frame, caller.RangeSource, error)
-	// RangeStream calls send for each message, from one goroutine. An error of send ends the stream
-	// with that error. send closes the message.
+	// RangeStream calls the send function for each message, from one goroutine. If that function returns an
+	// error, the stream ends with the error. The send function closes the message.
 	RangeStream(ctx context.Context, r *wire.RangeRequest, send func(caller.RangeSource) error) error
 	Compact(context.Context, *wire.CompactionRequest) (*wire.Frame, error)
 }
@@ -88,11 +89,11 @@ type KV interface {
 type Lease interface {
 	LeaseGrant(context.Context, *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error)
 	LeaseRevoke(context.Context, *wire.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error)
-	// LeaseRenewAll renews leases and calls respond for each in order, with the granted TTL in seconds
-	// or 0 if the lease does not exist. An error ends the client's stream.
+	// LeaseRenewAll renews leases and calls the respond function for each lease in order, with the granted TTL in
+	// seconds or 0 if the lease does not exist. An error ends the client's stream.
 	LeaseRenewAll(ctx context.Context, ids []base.LeaseID, respond func(id base.LeaseID, ttl int64)) error
 	// RenewNow renews one lease without waiting. If ok is false, use LeaseRenewAll.
-	// errs.ErrLeaseNotFound is a response (TTL 0).
+	// errs.ErrLeaseNotFound does not end the stream; the client gets a response with TTL 0.
 	RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool, err error)
 	LeaseTimeToLive(context.Context, *wire.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error)
 	LeaseLeases(context.Context) (*pb.LeaseLeasesResponse, error)
@@ -100,19 +101,19 @@ type Lease interface {
 
 // Watch serves etcdserverpb.Watch. Locks and elections also use it, to wait for one key.
 type Watch interface {
-	// NewServedStream opens a Watch stream. l gets the stream when it has something to send.
+	// NewServedStream opens a Watch stream. The stream is added to the list l whenever it has something to send.
 	NewServedStream(l *watch.ReadyList, owner watch.Owner, client any) *watch.Stream
 	// NewStream opens a stream whose responses are read with Next, for the client of ctx.
 	NewStream(ctx context.Context) WatchStream
 	// Refusal returns why the client may not watch the keys, or "" if it may.
 	Refusal(ctx context.Context, keys base.KeyRange) (reason string)
-	// RejectionNow is Refusal without waiting. If ok is false, use Refusal.
+	// RejectionNow is like Refusal, but never waits. If ok is false, use Refusal.
 	RejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool)
 }
 
 // WatchStream is one Watch stream of package watch. Create, Refuse, Cancel and Progress are called
-// from one goroutine, Next from another one. Close is called once. It may run at the same time as
-// the others, and they may be called after it.
+// from one goroutine, and Next from another. Close is called once. It may run concurrently with
+// the other methods, and those methods may still be called after Close.
 type WatchStream interface {
 	Create(watch.CreateRequest)
 	Refuse(reason string)
@@ -123,7 +124,7 @@ type WatchStream interface {
 	Close()
 }
 
-// Cluster serves etcdserverpb.Cluster. It has to check the peer URLs.
+// Cluster serves etcdserverpb.Cluster. The implementation must validate the peer URLs.
 type Cluster interface {
 	MemberAdd(context.Context, *pb.MemberAddRequest) (*pb.MemberAddResponse, error)
 	MemberRemove(context.Context, *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error)
@@ -139,8 +140,8 @@ type Maintenance interface {
 	Defragment(context.Context, *pb.DefragmentRequest) (*pb.DefragmentResponse, error)
 	Hash(context.Context, *pb.HashRequest) (*pb.HashResponse, error)
 	HashKV(context.Context, *pb.HashKVRequest) (*pb.HashKVResponse, error)
-	// Snapshot calls send for each message, from one goroutine. The message may be reused when send
-	// has returned.
+	// Snapshot calls the send function for each message, from one goroutine. The message may be reused once
+	// that function has returned.
 	Snapshot(ctx context.Context, r *pb.SnapshotRequest, send func(*pb.SnapshotResponse) error) error
 	MoveLeader(context.Context, *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error)
 }
@@ -176,9 +177,9 @@ type Auth interface {
 	AuthRequest(ctx context.Context, kind wire.Kind, r proto.Message) (*pb.ResponseHeader, *state.AuthResult, error)
 }
 
-// Info is the state of this member. The methods never block.
+// Info reports the state of this member. Its methods never block.
 type Info interface {
-	// Header returns all four fields, with the current revision of the store.
+	// Header returns a response header with all four fields set, including the store's current revision.
 	Header() wire.ResponseHeader
 	HasLeader() bool
 	IsLearner() bool
@@ -186,8 +187,8 @@ type Info interface {
 	IsCapable() bool
 }
 
-// Quota is the space quota. CheckQuota is called first, with the bytes that the request may cost
-// (more than 0). It raises the alarm when it rejects a request.
+// Quota enforces the space quota. CheckQuota is called before a request is served, with the number of bytes that
+// the request may cost, which is always positive. CheckQuota raises the alarm when it rejects a request.
 type Quota interface {
 	CheckQuota(ctx context.Context, cost int64) error
 	// HasSpace reports whether CheckQuota would let a request through without waiting.
@@ -202,8 +203,8 @@ type Health interface {
 	Withdrawn() bool
 	// Diverged reports whether the member has withdrawn because its data is wrong. It never blocks.
 	Diverged() bool
-	// Register arranges for lost to be called once, after no leader has been known for three
-	// election timeouts. unregister may be called at any time.
+	// Register arranges for the lost function to be called once, after no leader has been known for three
+	// election timeouts. The returned unregister function may be called at any time.
 	Register(lost func()) (unregister func())
 }
 
@@ -211,52 +212,52 @@ type Health interface {
 // registered. The other methods are called from many goroutines.
 type Observer interface {
 	Method(service, method string, kind MethodKind) MethodObserver
-	// ClientRequest counts a request by the API version that the client sent, "unknown" if it sent
-	// none.
+	// ClientRequest counts a request by the API version that the client sent, or as "unknown" if the client sent
+	// no version.
 	ClientRequest(kind MethodKind, clientAPIVersion string)
 	// BytesReceived and BytesSent count encoded messages, without framing.
 	BytesReceived(n int)
 	BytesSent(n int)
-	// StreamFailed counts a watch or lease-keepalive stream (api) that failed at "send" or
-	// "receive", unless the client canceled it.
+	// StreamFailed counts a stream that failed, unless the client canceled it. The direction is "send" or
+	// "receive", and api is "watch" or "lease-keepalive".
 	StreamFailed(direction, api string)
-	// WatchSending is called before a watch response is sent. WatchSent gets its result afterwards.
-	// events is 0 for responses without events. For those, control is true if the response creates or
-	// cancels a watcher, and false if it reports progress.
+	// WatchSending is called before a watch response is sent, and its result is passed to WatchSent afterward.
+	// The events argument is 0 for responses without events. For those responses, control is true if the response
+	// creates or cancels a watcher, and false if it reports progress.
 	WatchSending() time.Time
 	WatchSent(started time.Time, events int, control bool)
 }
 
 // Tracer creates a span for each call.
 type Tracer interface {
-	// Begin is called before the first message. ctx has the client's metadata and peer.
+	// Begin is called before the first message. The context carries the client's metadata and peer.
 	Begin(ctx context.Context, method string) Trace
 }
 
 // Trace is the span of one call. Request and Answer may be called at the same time.
 type Trace interface {
-	// Request is called for each decoded request. req is valid until it returns.
+	// Request is called for each decoded request. The request is valid only until the method returns.
 	Request(req any)
 	// Answer is called with the encoded responses of hot methods before they are sent. It is not
 	// called for a response that is encoded while it is sent.
 	Answer(msg []byte)
-	// End is the last call. err is the status that the client gets, nil for OK.
+	// End is called last, with the status that the client gets, or nil for OK.
 	End(err error)
 }
 
-// MethodObserver counts the calls of one method, without calls that are rejected at the gate.
+// MethodObserver counts the calls of one method, excluding calls that are rejected at the gate.
 type MethodObserver interface {
 	// Started returns the start time for Handled. It may be zero if durations are not measured.
 	Started() time.Time
-	Received() // one message
-	Sent()     // one message
+	Received() // counts one received message
+	Sent()     // counts one sent message
 	Handled(code codes.Code, started time.Time)
 }
 
-// MethodKind is the kind of a method: a value of a metric label.
+// MethodKind is the kind of a method. It is used as the value of a metric label.
 type MethodKind string
 
-// The kinds of methods. No method of etcd streams only from the client.
+// These are the kinds of methods. etcd has no method in which only the client streams.
 const (
 	Unary        MethodKind = "unary"
 	ServerStream MethodKind = "server_stream"

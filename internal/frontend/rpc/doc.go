@@ -22,6 +22,6 @@
 // Package server handles authentication, permissions, consistency and proposals. Package watch
 // produces events, and package jsongateway translates JSON.
 //
-// Goroutines: the pumps for Watch streams; one for a LeaseKeepAlive stream while a renewal has to
-// wait; one for each call that may block. The package writes nothing to disk.
+// The package runs these goroutines: the pumps for Watch streams, one goroutine for each LeaseKeepAlive stream
+// while a renewal has to wait, and one goroutine for each call that may block. It writes nothing to disk.
 package rpc

@@ -10,14 +10,14 @@ import (
 )
 
 // A transaction has one revision, and a key can change only once in a revision. So no branch may
-// put a key twice, or put and delete the same key, also not in nested transactions. Deletes may
+// put a key twice, or put and delete the same key, not even in nested transactions. Deletes may
 // overlap. The two branches of a transaction may change the same keys, because only one of them is
-// executed. Two exceptions are etcd's, and clients may rely on them:
+// executed. There are two exceptions, which come from etcd and which clients may rely on:
 //
 //   - A delete whose range end is the byte 0x00 ("from key on") conflicts with nothing: as an
 //     interval it is empty.
-//   - Nested transactions are checked in order. A put in one conflicts with the deletes of earlier
-//     ones, but not with the deletes of later ones.
+//   - Nested transactions are checked in order. A put in a nested transaction conflicts with the deletes
+//     of earlier nested transactions, but not with the deletes of later ones.
 
 // checkDuplicates checks one branch of a transaction.
 func checkDuplicates(ops []wire.RequestOp) error {
@@ -65,7 +65,7 @@ type changes struct {
 }
 
 // changesOf collects the changes of ops and of their nested transactions. It returns an error if
-// two conflict. The order decides what is a conflict: first the deletes of this level, then the
+// two changes conflict. The order decides what is a conflict: first the deletes of this level, then the
 // nested transactions one by one, then the puts of this level.
 func changesOf(ops []wire.RequestOp) (changes, error) {
 	all := changes{puts: map[string]struct{}{}}
@@ -138,8 +138,8 @@ type span struct {
 	reach string
 }
 
-// spanOf returns the keys of a delete as etcd compares them. "From key on" has an end below every
-// key and covers nothing.
+// spanOf returns the keys of a delete as etcd compares them. An open-ended range ("from key on") has an end
+// that sorts below every key, so it covers nothing.
 func spanOf(r base.KeyRange) span {
 	if r.IsSingle() {
 		return span{lo: string(r.Key), hi: string(r.Key) + "\x00"}
@@ -149,8 +149,8 @@ func spanOf(r base.KeyRange) span {
 
 func (s span) contains(key []byte) bool { return s.lo <= string(key) && string(key) < s.hi }
 
-// spanSet finds out whether a key is in any of many spans. The spans are in runs, each sorted by
-// lo. A new run is merged with the runs before it that are not much longer, so there are O(log n)
+// spanSet determines whether a key is in any of many spans. The spans are stored in runs, each sorted by the
+// lo field. A new run is merged with the runs before it that are not much longer, so there are O(log n)
 // runs. A malicious request with 100,000 nested deletes costs milliseconds.
 type spanSet struct {
 	runs [][]span

@@ -43,8 +43,8 @@ func (s *recipe) campaign(ctx context.Context, r *wire.CampaignRequest) (*wire.F
 	return wire.NewCampaignResponse(headerOf(header), me), nil
 }
 
-// enter creates the contender's key and returns its create revision in me. If the key exists, it
-// gets the new value. As in acquire, the transaction is not canceled.
+// enter creates the contender's key and stores the key's create revision in me.Rev. If the key already exists,
+// it gets the new value. As in the acquire method, the transaction is not canceled with the call.
 func (s *recipe) enter(ctx context.Context, me *wire.LeaderKey, value []byte) (*pb.ResponseHeader, error) {
 	txn, err := s.transact(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(me.Key, 0)},
@@ -94,7 +94,7 @@ func (s *recipe) withdraw(ctx context.Context, me *wire.LeaderKey) (*pb.Response
 	return txn.Header, nil
 }
 
-// proclaim is Election.Proclaim.
+// proclaim implements Election.Proclaim.
 func (s *recipe) proclaim(ctx context.Context, r *wire.ProclaimRequest) (*wire.Frame, error) {
 	if r.Leader == nil {
 		return nil, recipeError(errNoLeaderField)
@@ -111,7 +111,7 @@ func (s *recipe) proclaim(ctx context.Context, r *wire.ProclaimRequest) (*wire.F
 	return wire.NewHeaderResponse(headerOf(header)), nil
 }
 
-// resign is Election.Resign.
+// resign implements Election.Resign.
 func (s *recipe) resign(ctx context.Context, r *wire.ResignRequest) (*wire.Frame, error) {
 	if r.Leader == nil {
 		return nil, recipeError(errNoLeaderField)
@@ -123,7 +123,7 @@ func (s *recipe) resign(ctx context.Context, r *wire.ResignRequest) (*wire.Frame
 	return wire.NewHeaderResponse(headerOf(header)), nil
 }
 
-// leader is Election.Leader.
+// leader implements Election.Leader.
 func (s *recipe) leader(ctx context.Context, r *wire.LeaderRequest) (*wire.Frame, error) {
 	header, kv, err := s.readLeader(ctx, contenderPrefix(r.Name))
 	if err == nil && kv == nil {
@@ -135,7 +135,7 @@ func (s *recipe) leader(ctx context.Context, r *wire.LeaderRequest) (*wire.Frame
 	return wire.NewLeaderResponse(header, kv), nil
 }
 
-// readLeader returns the encoded KeyValue of the leader, nil if there is none.
+// readLeader returns the leader's encoded KeyValue, or nil if there is no leader.
 func (s *recipe) readLeader(ctx context.Context, prefix []byte) (header wire.ResponseHeader, kv []byte, err error) {
 	resp, err := s.read(ctx, oldest(prefix))
 	if err == nil && len(resp.Kvs) > 0 {
@@ -144,7 +144,7 @@ func (s *recipe) readLeader(ctx context.Context, prefix []byte) (header wire.Res
 	return headerOf(resp.GetHeader()), kv, err
 }
 
-// observe is Election.Observe. It sends the leader's value, then each new value, then the next
+// observe implements Election.Observe. It sends the leader's value, then each new value, then the next
 // leader, until the client cancels.
 func (s *recipe) observe(r *wire.LeaderRequest, ss grpc.ServerStream) error {
 	prefix := contenderPrefix(r.Name)
@@ -155,7 +155,7 @@ func (s *recipe) observe(r *wire.LeaderRequest, ss grpc.ServerStream) error {
 		case ss.Context().Err() != nil:
 			return ss.Context().Err()
 		default:
-			// Without an error, like etcd. The client has to start again.
+			// End the stream without an error, as etcd does. The client has to start again.
 			return nil
 		}
 	}
@@ -176,7 +176,7 @@ func (s *recipe) observeOne(ss grpc.ServerStream, prefix []byte) error {
 		})
 }
 
-// sendFirst sends the current leader, or waits for the first contender. It returns its key and the
+// sendFirst sends the current leader, or waits for the first contender. It returns the leader's key and the
 // revision of the response.
 func (s *recipe) sendFirst(ss grpc.ServerStream, prefix []byte) (key []byte, revision int64, err error) {
 	var header wire.ResponseHeader

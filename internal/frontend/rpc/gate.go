@@ -16,7 +16,7 @@ import (
 
 // Request metadata that the gate reads.
 const (
-	metaHasLeader     = "hasleader" // "true": refuse the request while there is no leader
+	metaHasLeader     = "hasleader" // if "true", the request is rejected while there is no leader
 	metaClientVersion = "client-api-version"
 	unknownVersion    = "unknown" // if the client sends no version
 )
@@ -26,14 +26,14 @@ type gate struct {
 	info     Info
 	health   Health
 	observer Observer
-	tracer   Tracer // nil: no spans
+	tracer   Tracer // nil if tracing is disabled
 	user     func(caller.Client) string
 	guard    *lifecycle.Guard // may be nil
 
 	limitWatch func(caller.Client, base.KeyRange) (func(), string) // see Deps
 }
 
-// trace starts the span of a call. ctx is only called if there are spans, because creating a
+// trace starts the span of a call. The ctx function is called only if tracing is enabled, because creating a
 // context allocates.
 func (g *gate) trace(ctx func() context.Context, method string) Trace {
 	if g.tracer == nil {
@@ -42,8 +42,8 @@ func (g *gate) trace(ctx func() context.Context, method string) Trace {
 	return g.tracer.Begin(ctx(), method)
 }
 
-// admit checks a call: a unary one after its request is decoded, a stream before its first message.
-// serves is true if a member that may be behind, such as a learner, may serve the call.
+// admit checks a unary call after its request is decoded, or a stream before its first message. The serves
+// argument is true if a member that may be behind, such as a learner, is allowed to serve the call.
 func (g *gate) admit(c caller.Client, kind MethodKind, serves bool) (wantsLeader bool, err error) {
 	if !g.info.IsCapable() {
 		return false, errs.ErrNotCapable
@@ -72,8 +72,8 @@ func (g *gate) admit(c caller.Client, kind MethodKind, serves bool) (wantsLeader
 	return wantsLeader, nil
 }
 
-// learnerServes reports whether a learner may serve a unary call. It serves its own status, and
-// serializable reads unless its data is known to be wrong. So does a member that has withdrawn.
+// learnerServes reports whether a learner may serve a unary call. A learner serves its own status, and
+// serializable reads unless its data is known to be wrong. The same applies to a member that has withdrawn.
 func (g *gate) learnerServes(req any) bool {
 	switch r := req.(type) {
 	case *pb.StatusRequest:
@@ -86,9 +86,9 @@ func (g *gate) learnerServes(req any) bool {
 	return false
 }
 
-// admitStream is admit for a stream. The returned context is canceled with the cause
-// errs.ErrNoLeader if the client requires a leader and there is none for three election timeouts.
-// end must be called when the stream has ended.
+// admitStream is like admit, but for a stream. The returned context is canceled with the cause
+// errs.ErrNoLeader if the client requires a leader and there has been no leader for three election timeouts.
+// The caller must call the returned end function when the stream has ended.
 func (g *gate) admitStream(
 	ctx context.Context,
 	c caller.Client,

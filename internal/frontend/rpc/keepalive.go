@@ -37,12 +37,12 @@ func newKeepAlives(g *gate, l Lease) *keepAlives {
 	return &keepAlives{gate: g, lease: l, observer: g.observer.Method("etcdserverpb.Lease", "LeaseKeepAlive", BidiStream)}
 }
 
-// keepAliveStream is one stream.
+// keepAliveStream is the state of one LeaseKeepAlive stream.
 type keepAliveStream struct {
 	*keepAlives
 	stream  *grpcserver.Stream
 	ctx     context.Context
-	end     func()      // of admitStream
+	end     func()      // returned by admitStream
 	stop    func() bool // stops the AfterFunc of ctx
 	handle  func(codes.Code)
 	trace   Trace
@@ -51,9 +51,9 @@ type keepAliveStream struct {
 
 	mu         lockorder.Mutex[lockorder.KeepAlive]
 	waiting    []base.LeaseID
-	running    bool // catchUp runs
+	running    bool // the catchUp goroutine is running
 	halfClosed bool
-	broken     error          // an invalid request came; sent after the responses to those before it
+	broken     error          // error for an invalid request; sent after the responses to earlier requests
 	ended      *status.Status // what Finish was called with
 	buf        []byte
 }
@@ -126,7 +126,7 @@ func (k *keepAliveStream) renewNowLocked(id base.LeaseID) bool {
 	if k.stream.Queued() > maxKeepAliveQueued {
 		return false
 	}
-	header := k.gate.info.Header() // it shows the revision before the renewal
+	header := k.gate.info.Header() // the header shows the revision before the renewal
 	ttl, ok, err := k.lease.RenewNow(k.stream, id)
 	if ok {
 		k.sendLocked(header, id, ttl, err)
@@ -134,7 +134,7 @@ func (k *keepAliveStream) renewNowLocked(id base.LeaseID) bool {
 	return ok
 }
 
-// catchUp responds to the renewals that wait.
+// catchUp responds to the waiting renewals.
 func (k *keepAliveStream) catchUp() {
 	for ids := k.takeWaiting(); len(ids) > 0; ids = k.takeWaiting() {
 		k.awaitReader()
@@ -152,7 +152,7 @@ func (k *keepAliveStream) catchUp() {
 	}
 }
 
-// takeWaiting returns the renewals that wait. If it returns none, catchUp must return.
+// takeWaiting removes and returns the waiting renewals. If there are none, catchUp must return.
 func (k *keepAliveStream) takeWaiting() []base.LeaseID {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -71,7 +71,7 @@ func TestKeepAlive(t *testing.T) {
 	_, err := renew(open(), 3)
 	wantError(t, err, errs.ErrTimeoutWaitAppliedIndex)
 
-	// An invalid request ends the stream after the responses to those before it.
+	// An invalid request ends the stream, after the responses to earlier requests.
 	raw, err := r.conn.NewStream(t.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true},
 		"/etcdserverpb.Lease/LeaseKeepAlive", grpc.ForceCodecV2(rawCodec{}))
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// kvService is etcdserverpb.KV. It checks the quota first, then the rules that need no state. The
-// Blocking methods also serve locks and elections.
+// kvService implements etcdserverpb.KV. It checks the quota first, then the rules that need no state. The
+// methods whose names end in Blocking also serve locks and elections.
 type kvService struct {
 	kv        KV
 	async     Async

@@ -11,7 +11,7 @@ import (
 	"keelson/internal/state"
 )
 
-// leaseService is etcdserverpb.Lease without LeaseKeepAlive (keepalive.go).
+// leaseService implements etcdserverpb.Lease, except for LeaseKeepAlive, which is in keepalive.go.
 type leaseService struct {
 	lists *lists
 	lease Lease
@@ -42,7 +42,7 @@ func (s *leaseService) grantBlocking(
 	return wire.NewLeaseGrantResponse(headerOf(resp.Header), base.LeaseID(resp.ID), resp.TTL), nil, nil
 }
 
-// grantTo grants a lease. The user is in ctx.
+// grantTo grants a lease on behalf of the user in ctx.
 func (s *leaseService) grantTo(ctx context.Context, r *wire.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	if err := s.quota.CheckQuota(ctx, state.LeaseCost); err != nil {
 		return nil, err

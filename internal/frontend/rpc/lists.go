@@ -14,7 +14,7 @@ import (
 // lists limits the memory of responses that are built as a whole and may be large even though the
 // request is small: leases, users, roles and election leaders. Their size is not known in advance.
 //
-// Each connection has a fixed number of turns, and a call needs one. It keeps the turn until a large
+// Each connection has a fixed number of turns, and each call needs a turn. The call keeps its turn until a large
 // response has been sent, so a client that does not read delays only its own calls.
 type lists struct {
 	building chan struct{} // a token for each response that is being built
@@ -34,8 +34,8 @@ type listTurns struct {
 const (
 	maxListsPerConn  = 8
 	maxListsBuilding = 64
-	// A response of at least largeListBytes is large. A response of more than hugeListBytes waits if it would
-	// exceed totalListBytes, unless it is the only one.
+	// A response of at least largeListBytes is large. A response of more than hugeListBytes waits if it would push
+	// the total over totalListBytes, unless it is the only huge response.
 	largeListBytes = 16 << 10
 	hugeListBytes  = 4 << 20
 	totalListBytes = 256 << 20
@@ -49,9 +49,9 @@ func newLists() *lists {
 	}
 }
 
-// build runs f, which builds a response and returns its size, in a turn. If the response has to wait
-// for memory, build calls discard, which must drop it, and runs f again after the wait. Without an
-// error, the caller must call sent when the response is sent.
+// build takes a turn and runs f, which builds a response and returns its size. If the response has to wait for
+// memory, build calls the discard function, which must drop the response, and runs f again after the wait. If
+// build succeeds, the caller must call the returned sent function once the response has been sent.
 func (l *lists) build(ctx context.Context, f func() (bytes int, err error), discard func()) (sent func(), err error) {
 	from, _ := peer.FromContext(ctx)
 	turns := l.enter(from)
@@ -86,7 +86,7 @@ func (l *lists) build(ctx context.Context, f func() (bytes int, err error), disc
 	return sent, nil
 }
 
-// run calls f when few enough other responses are being built.
+// run calls f once fewer than maxListsBuilding other responses are being built.
 func (l *lists) run(ctx context.Context, f func() (int, error)) (bytes int, err error) {
 	if err := takeToken(ctx, l.building); err != nil {
 		return 0, err
@@ -142,7 +142,7 @@ func listing[Req, Resp any](
 			return proto.Size(any(resp).(proto.Message)), nil
 		}, func() { resp = *new(Resp) })
 		if err == nil {
-			context.AfterFunc(ctx, sent) // it ends when the response is sent
+			context.AfterFunc(ctx, sent) // ctx is canceled once the response has been sent
 		}
 		return resp, err
 	}

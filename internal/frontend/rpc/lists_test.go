@@ -24,9 +24,9 @@ func TestListsLimits(t *testing.T) {
 			return sent
 		}
 		greedy, other := client(), client()
-		unread := []func(){build(greedy, 2*totalListBytes, nil)} // the only one
+		unread := []func(){build(greedy, 2*totalListBytes, nil)} // allowed because it is the only huge response
 		for len(unread) < maxListsPerConn {
-			build(greedy, 10, nil) // it keeps no turn
+			build(greedy, 10, nil) // a small response does not keep its turn
 			unread = append(unread, build(greedy, largeListBytes, nil))
 		}
 		canceled, cancel := context.WithCancel(greedy)

@@ -13,7 +13,7 @@ import (
 // errSessionExpired means that the lease expired while the client waited for the lock.
 var errSessionExpired = errors.New("mutex: session is expired")
 
-// lock is v3lockpb.Lock.Lock. It returns when the caller has the lock.
+// lock implements v3lockpb.Lock.Lock. It returns when the caller has the lock.
 func (s *recipe) lock(ctx context.Context, r *wire.LockRequest) (*wire.Frame, error) {
 	lease, err := s.leaseOf(ctx, r.Lease)
 	if err != nil {
@@ -27,10 +27,11 @@ func (s *recipe) lock(ctx context.Context, r *wire.LockRequest) (*wire.Frame, er
 	return wire.NewLockResponse(headerOf(header), key), nil
 }
 
-// acquire creates key and waits until it is the oldest one. If key exists, the same lease created it,
-// and it keeps its place. The transaction mentions nothing but the key, because names may be long and the
-// whole transaction is written to the raft log. The transaction is not canceled with the call: a key that
-// it created must be deleted again, or that key would get the lock without a client.
+// acquire creates the given key and waits until it is the oldest key under the prefix. If the key already exists,
+// the same lease created it, and the key keeps its place in line. The transaction mentions nothing but the key,
+// because names may be long and the whole transaction is written to the raft log. The transaction is not canceled
+// with the call, because a key that it created must be deleted again, or else that key would get the lock
+// without a client.
 func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.RequestOp) (*pb.ResponseHeader, error) {
 	txn, err := s.transact(context.WithoutCancel(ctx), &pb.TxnRequest{
 		Compare: []*pb.Compare{createdAt(key, 0)},
@@ -63,8 +64,9 @@ func (s *recipe) acquire(ctx context.Context, prefix, key []byte, enter *pb.Requ
 	return still.Header, nil
 }
 
-// wasAlone reports whether prefix is known to have had one key at a revision. If not, an owner may have
-// left since then, and the header of the response must not be older than that.
+// wasAlone reports whether the prefix is known to have had exactly one key at the given revision. If not, a
+// previous owner may have released the lock since then, and the response header must not be older than that
+// release.
 func (s *recipe) wasAlone(ctx context.Context, prefix []byte, revision int64) bool {
 	resp, err := s.read(
 		ctx,
@@ -79,8 +81,8 @@ func (s *recipe) wasAlone(ctx context.Context, prefix []byte, revision int64) bo
 	return err == nil && resp.Count == 1
 }
 
-// createRevision returns the create revision of the contender's key. txn has created the key, or
-// read it because it existed.
+// createRevision returns the create revision of the contender's key. The given transaction either created the
+// key or, if the key already existed, read it.
 func createRevision(txn *pb.TxnResponse) (int64, error) {
 	if txn.Succeeded {
 		return txn.Header.GetRevision(), nil
@@ -91,14 +93,14 @@ func createRevision(txn *pb.TxnResponse) (int64, error) {
 	return txn.Responses[0].GetResponseRange().Kvs[0].CreateRevision, nil
 }
 
-// giveUp deletes a contender's key after the wait failed, mostly because the client canceled. The
+// giveUp deletes a contender's key after the wait failed, usually because the client canceled. The
 // request needs the caller's identity but not the canceled context. The server has its own timeout.
 // If the delete fails, the key is deleted with its lease.
 func (s *recipe) giveUp(ctx context.Context, key []byte) {
 	_, _ = s.remove(context.WithoutCancel(ctx), key)
 }
 
-// unlock is v3lockpb.Lock.Unlock: it deletes the key. It does not check that the caller has the
+// unlock implements v3lockpb.Lock.Unlock by deleting the key. It does not check that the caller has the
 // lock.
 func (s *recipe) unlock(ctx context.Context, r *wire.UnlockRequest) (*wire.Frame, error) {
 	resp, err := s.remove(ctx, r.Key)

@@ -10,8 +10,8 @@ import (
 	"keelson/internal/config"
 )
 
-// maintenanceService has the methods of etcdserverpb.Maintenance that need more than a call of the
-// server.
+// maintenanceService implements those methods of etcdserverpb.Maintenance that do more than forward the call
+// to the server.
 type maintenanceService struct {
 	maintenance Maintenance
 	health      Health

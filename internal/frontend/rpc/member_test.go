@@ -33,7 +33,7 @@ import (
 	"keelson/internal/state"
 )
 
-// maxRequestBytes is the default of a member.
+// maxRequestBytes is a member's default request size limit.
 const maxRequestBytes = 1572864
 
 // fakeMember is a server that records the calls and returns what the test has set. It is healthy by
@@ -52,14 +52,14 @@ type fakeMember struct {
 	err      error // returned by every method
 	quotaErr error
 	ttl      func(base.LeaseID) (int64, error)
-	kv       *memKV // serves the KV methods if it is set
+	kv       *memKV // if set, serves the KV methods
 	slow     SlowLog
 	tracer   Tracer
 	guard    *lifecycle.Guard
 	during   func() // called by every method
-	async    Async  // nil: a fakeAsync
+	async    Async  // if nil, a fakeAsync is used
 	watch    Watch
-	frames   []*wire.Frame // of RangeStream
+	frames   []*wire.Frame // the responses that RangeStream sends
 }
 
 func (m *fakeMember) called(what string) error {
@@ -72,7 +72,7 @@ func (m *fakeMember) called(what string) error {
 	return m.err
 }
 
-// took returns the calls since it was last called.
+// took returns the calls that were recorded since the previous call to this method.
 func (m *fakeMember) took() []string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -462,7 +462,7 @@ func serve(t *testing.T, m *fakeMember) *running {
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		_ = srv.Serve(listener) // ends by Stop
+		_ = srv.Serve(listener) // returns when Stop is called
 	}()
 	t.Cleanup(func() { srv.Stop(); <-served })
 

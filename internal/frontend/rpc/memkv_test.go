@@ -17,7 +17,7 @@ import (
 // need.
 type memKV struct {
 	onRange  func(*wire.RangeRequest) *wire.Frame // called before each range; may supply the response
-	afterTxn func(context.Context) error          // called when a transaction is applied, which it may fail
+	afterTxn func(context.Context) error          // called after a transaction is applied; an error fails the call
 
 	mu      sync.Mutex
 	rev     int64
@@ -109,7 +109,7 @@ func (s *memKV) DeleteRange(_ context.Context, r *wire.DeleteRangeRequest) (*wir
 	return wire.NewDeleteRangeResponse(s.header(), 1, nil), nil
 }
 
-// Txn compares create revisions only.
+// Txn supports comparisons of create revisions only.
 func (s *memKV) Txn(ctx context.Context, r *wire.TxnRequest) (*wire.Frame, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,7 +157,7 @@ type memStream struct {
 	store   *memKV
 	req     watch.CreateRequest
 	created bool
-	next    int // in store.events
+	next    int // index into store.events
 }
 
 func (w *memStream) Create(r watch.CreateRequest) {

@@ -39,7 +39,7 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 		if _, err := s.gate.admit(caller.FromContext(ctx), Unary, s.gate.learnerServes(req)); err != nil {
 			return nil, toStatus(err).Err()
 		}
-		if name != "Authenticate" { // the connection has no user before it
+		if name != "Authenticate" { // the connection has no user until Authenticate has run
 			s.gate.accountOf(ctx, name)
 		}
 		started := observer.Started()
@@ -64,7 +64,7 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 		})
 		in.into = &in.req
 		if err := dec(&in.unaryRequest); err != nil {
-			return nil, err // an error of the transport: too large, canceled
+			return nil, err // a transport error, such as an oversized message or a canceled call
 		}
 		if in.err != nil {
 			return nil, unaryDecodeError(in.err)
@@ -82,7 +82,7 @@ func unary[Req, Resp any](s *service, name string, call func(context.Context, *R
 	s.desc.Methods = append(s.desc.Methods, grpc.MethodDesc{MethodName: name, Handler: handler})
 }
 
-// guardedUnary is unary for a method that changes nothing. If it panics, only the call fails.
+// guardedUnary is like unary, for a method that changes nothing. If the method panics, only the call fails.
 func guardedUnary[Req, Resp any](s *service, name string, call func(context.Context, *Req) (Resp, error)) {
 	unary(s, name, func(ctx context.Context, req *Req) (resp Resp, err error) {
 		err = s.gate.guard.Do(name, func() (err error) {
@@ -148,15 +148,15 @@ func (s *observedStream) SendMsg(m any) error {
 	err := s.ServerStream.SendMsg(m)
 	if err == nil {
 		s.observer.Sent()
-		if part, ok := m.(*pb.SnapshotResponse); ok { // others are small
+		if part, ok := m.(*pb.SnapshotResponse); ok { // other messages are small
 			s.account.Sent(len(part.Blob))
 		}
 	}
 	return err
 }
 
-// sourceSender is a stream that can send a message while it is encoded. All streams of package
-// grpcserver can. SendFrom closes the source.
+// sourceSender is a stream that can send a message while the message is still being encoded. All streams of
+// package grpcserver implement it. SendFrom closes the source.
 type sourceSender interface {
 	SendFrom(size int, src grpcserver.Source) error
 }

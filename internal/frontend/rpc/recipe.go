@@ -17,9 +17,9 @@ import (
 	"keelson/internal/state/watch"
 )
 
-// recipe serves Lock and Election like package concurrency of etcd's client: with transactions,
-// ranges and watches. They run as the user of the caller and pass the same checks as other
-// requests.
+// recipe implements Lock and Election with transactions, ranges and watches, as the concurrency package of
+// etcd's client does. Those requests run as the caller's user and pass the same checks as any other
+// request.
 //
 // Each contender creates a key: name + "/" + its lease. The contender with the oldest key has the
 // lock or is the leader. The others wait until all older keys are deleted.
@@ -31,8 +31,8 @@ type recipe struct {
 	lists *lists
 }
 
-// recipeLeaseTTL is the TTL, in seconds, of the lease for a caller without one. Only the caller can
-// renew it.
+// recipeLeaseTTL is the TTL, in seconds, of the lease that is granted to a caller that supplies no lease. Only
+// the caller can renew that lease.
 const recipeLeaseTTL = 60
 
 // recipeError returns the error that the client gets. Rejections have the code Unknown, as in etcd, where
@@ -45,7 +45,7 @@ func recipeError(err error) error {
 	return status.Error(codes.Unknown, st.Message())
 }
 
-// leaseOf returns the caller's lease, or a new one if there is none.
+// leaseOf returns the caller's lease, or grants a new lease if id is 0.
 func (s *recipe) leaseOf(ctx context.Context, id base.LeaseID) (base.LeaseID, error) {
 	if id != 0 {
 		return id, nil
@@ -64,7 +64,7 @@ func (s *recipe) leaseOf(ctx context.Context, id base.LeaseID) (base.LeaseID, er
 // contenderPrefix is the prefix of the keys of all contenders.
 func contenderPrefix(name []byte) []byte { return fmt.Appendf(nil, "%s/", name) }
 
-// contenderKey is the key of the contender that holds lease.
+// contenderKey returns the key of the contender that holds the given lease.
 func contenderKey(name []byte, lease base.LeaseID) []byte {
 	return fmt.Appendf(contenderPrefix(name), "%x", int64(lease))
 }
@@ -75,10 +75,10 @@ func oldest(prefix []byte) *pb.RangeRequest {
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND}
 }
 
-// awaitTurn waits until no key under prefix was created at or before revision last. It watches the
-// newest of them and then looks again. Serializable reads are enough: this member has applied the
-// transaction that created the caller's key, and the others are older. free is the revision at which
-// there was none.
+// awaitTurn waits until no key under the prefix has a create revision less than or equal to the last argument.
+// It watches the newest such key and then checks again. Serializable reads are enough, because this member has
+// applied the transaction that created the caller's key, and the other keys are older. The free result is the
+// revision at which no such key remained.
 func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (waited bool, free int64, err error) {
 	for ; ; waited = true {
 		resp, err := s.read(ctx, &pb.RangeRequest{Key: prefix, RangeEnd: base.PrefixRange(prefix).End, Limit: 1,
@@ -92,14 +92,14 @@ func (s *recipe) awaitTurn(ctx context.Context, prefix []byte, last int64) (wait
 	}
 }
 
-// awaitDelete waits for the deletion of key at or after revision from.
+// awaitDelete waits until the key is deleted at or after the given revision.
 func (s *recipe) awaitDelete(ctx context.Context, key []byte, from int64) error {
 	return s.follow(ctx, watch.CreateRequest{KeyRange: base.KeyRange{Key: key}, StartRev: from},
 		func(_ wire.ResponseHeader, isDelete bool, _ []byte) (bool, error) { return isDelete, nil })
 }
 
-// follow calls visit with the events of one watcher until that returns true or an error. kv is an
-// encoded KeyValue that other watchers share.
+// follow calls the visit function with each event of one watcher, until that function returns true or an error.
+// Its kv argument is an encoded KeyValue that is shared with other watchers.
 func (s *recipe) follow(
 	ctx context.Context,
 	req watch.CreateRequest,
@@ -185,7 +185,7 @@ func (s *recipe) remove(ctx context.Context, key []byte) (*pb.DeleteRangeRespons
 	return decodeResponse(frame, err, new(pb.DeleteRangeResponse))
 }
 
-// asWire converts a request that was made here to one that looks received, with its raw bytes.
+// asWire converts a locally built request to the form of a request received from a client, including its raw bytes.
 func asWire(m proto.Message, into wireRequest) error {
 	b, err := proto.Marshal(m)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 	"keelson/internal/state/watch"
 )
 
-// message encodes fields numbered from 1: byte strings and integers. nil is an absent field.
+// message encodes byte strings and integers as protobuf fields numbered from 1. A nil value omits the field.
 func message(fields ...any) (b []byte) {
 	for i, f := range fields {
 		num := protowire.Number(i + 1)
@@ -210,7 +210,7 @@ func TestLockRefusals(t *testing.T) {
 	if _, err = r.invokeRaw(ctx, methodUnlock, message("absent")); err != nil {
 		t.Errorf("unlocking what is not locked: %v", err)
 	}
-	// Without a lease the server takes one (the fake's is 77).
+	// If the caller has no lease, the server grants a new lease, to which the fake gives ID 77.
 	resp, err := r.invokeRaw(ctx, methodLock, message("other"))
 	if err != nil || string(fieldOf(t, resp, 2)) != "other/4d" {
 		t.Fatalf("Lock = %x, %v; want key other/4d", resp, err)
@@ -280,7 +280,7 @@ func TestElection(t *testing.T) {
 		t.Fatalf("observer follows %q", key)
 	}
 
-	// A second campaign of the leader with another value sets the value and returns at once.
+	// If the leader campaigns again with another value, the call sets the value and returns at once.
 	if _, err := r.invokeRaw(ctx, methodCampaign, message("e", 1, "uno")); err != nil {
 		t.Fatal(err)
 	}
@@ -411,7 +411,7 @@ func TestCancelWhileEntering(t *testing.T) {
 			return server.Err()
 		}
 		store.mu.Unlock()
-		_, _ = r.invokeRaw(ctx, method, message("name", 2)) // it is canceled
+		_, _ = r.invokeRaw(ctx, method, message("name", 2)) // the call is canceled
 		<-r.counters.finished
 		store.mu.Lock()
 		if _, left := store.keys["name/2"]; left {

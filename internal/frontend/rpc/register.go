@@ -14,16 +14,16 @@ import (
 // requests does not include the envelope.
 const recvOverheadBytes = 512 << 10
 
-// maxHealthRequestBytes limits a request of Health.Watch. It needs no login, and is kept while the
-// call runs.
+// maxHealthRequestBytes limits the size of a Health.Watch request, because that method needs no login and the
+// request stays in memory while the call runs.
 const maxHealthRequestBytes = 1 << 10
 
 // MaxMessageBytes returns the size of the largest message that a client may send, for a given limit
 // on raft requests.
 func MaxMessageBytes(maxRequestBytes int) int { return maxRequestBytes + recvOverheadBytes }
 
-// Register adds all services to t, whose codec must be a Codec. hs reports whether the member
-// serves. Its owner updates it.
+// Register adds all services to the server t, whose codec must be a Codec. The health server hs reports whether
+// the member is serving. The owner of hs keeps it up to date.
 func Register(t *grpcserver.Server, d Deps, hs *health.Server) {
 	g := &gate{
 		info:       d.Info,

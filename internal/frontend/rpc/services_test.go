@@ -202,8 +202,8 @@ func TestMessageSizeLimit(t *testing.T) {
 	)
 }
 
-// TestOrderOfChecks checks that a request with two errors gets the one that is checked first. Each row
-// adds one more error to the previous rows.
+// TestOrderOfChecks checks that a request with two problems gets the error for the problem that is checked
+// first. Each row adds one more error to the previous rows.
 func TestOrderOfChecks(t *testing.T) {
 	m := &fakeMember{err: errs.ErrLeaseNotFound}
 	r := serve(t, m)
@@ -382,7 +382,7 @@ func TestAuthService(t *testing.T) {
 	for _, row := range []struct {
 		call func() (proto.Message, error)
 		did  string
-		want string // of the response, without the header
+		want string // the expected response, without the header
 	}{
 		{func() (proto.Message, error) { return c.AuthEnable(ctx, &pb.AuthEnableRequest{}) }, "1000 AuthEnableRequest", ""},
 		{func() (proto.Message, error) { return c.AuthDisable(ctx, &pb.AuthDisableRequest{}) }, "1011 AuthDisableRequest",

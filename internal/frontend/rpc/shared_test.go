@@ -70,7 +70,8 @@ func (o owners) NewServedStream(l *watch.ReadyList, owner watch.Owner, client an
 	return o.hubStore.NewServedStream(l, owner, client)
 }
 
-// TestStalledWatch checks that a stream is reset only if its client has read little since the last time.
+// TestStalledWatch checks that a stream is reset only if its client has read little since the previous call to
+// Stalled.
 func TestStalledWatch(t *testing.T) {
 	store := owners{newHubStore(t, watch.Config{}), make(chan *watchCall, 1)}
 	stream, err := pb.NewWatchClient(serve(t, &fakeMember{watch: store}).conn).Watch(t.Context())
@@ -93,14 +94,14 @@ func TestStalledWatch(t *testing.T) {
 	}
 }
 
-// TestEmptyRequestsCount checks that requests that wait take memory whatever their length is.
+// TestEmptyRequestsCount checks that waiting requests count toward the memory limit even if they are empty.
 func TestEmptyRequestsCount(t *testing.T) {
 	m := serveWatch(t, &fakeMember{}, newHubStore(t, watch.Config{ClientsBytes: 4000}))
 	defer close(m.known)
 	stream := m.open(t, t.Context())
 	ask(t, stream, createWatch(&pb.WatchCreateRequest{Key: []byte("later")}))
 	for range 100 {
-		_ = stream.Send(&pb.WatchRequest{}) // it fails after the end
+		_ = stream.Send(&pb.WatchRequest{}) // Send fails once the stream has ended
 	}
 	_, err := stream.Recv()
 	wantStatus(t, err, codes.ResourceExhausted, status.Convert(errUnreadResponses).Message())

@@ -29,7 +29,7 @@ type slowLog struct {
 
 func newSlowLog(l SlowLog) slowLog { return slowLog{l, l.Logger.Core().Enabled(zap.DebugLevel)} }
 
-// check returns the log entry for a call of that duration, nil if it is not logged.
+// check returns the log entry for a call of the given duration, or nil if the call is not to be logged.
 func (l *slowLog) check(took time.Duration) *zapcore.CheckedEntry {
 	level := zap.DebugLevel
 	switch {
@@ -42,7 +42,7 @@ func (l *slowLog) check(took time.Duration) *zapcore.CheckedEntry {
 	return l.Logger.Check(level, "request stats")
 }
 
-// fields returns the fields that etcd's line has. Counts and sizes are -1 for methods that are
+// fields returns the same fields as etcd's log line. Counts and sizes are -1 for methods that are
 // not hot.
 func (l *slowLog) fields(
 	remote net.Addr,
@@ -71,7 +71,7 @@ type callStats struct {
 	content                     interface{ Describe() string } // the request; nil for methods that are not hot
 }
 
-// undecoded is a request of which only the size is logged.
+// undecoded is a request for which only the size is logged.
 type undecoded []byte
 
 func measure(req any, resp []byte) callStats {

@@ -16,7 +16,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// logged makes a call that takes a while and returns the log lines.
+// logged makes a slow call and returns the resulting log lines.
 func logged(
 	t *testing.T,
 	level zapcore.Level,

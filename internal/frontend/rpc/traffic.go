@@ -15,8 +15,8 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// account returns the counters of a client's connection, nil if nothing is counted. It may be called
-// only where the metadata can be read.
+// account returns the counters of a client's connection, or nil if nothing is counted. It may be called
+// only where the call's metadata can be read.
 func (g *gate) account(a grpcserver.Account, c caller.Client) *traffic.Conn {
 	conn, _ := a.(*traffic.Conn)
 	if conn.IsKnown() {
@@ -27,7 +27,7 @@ func (g *gate) account(a grpcserver.Account, c caller.Client) *traffic.Conn {
 	return conn
 }
 
-// accountOf is account for a method that is not hot. It counts the call, except a RangeStream,
+// accountOf is like account, for a method that is not hot. It also counts the call, except for a RangeStream,
 // which is counted when it ends.
 func (g *gate) accountOf(ctx context.Context, method string) *traffic.Conn {
 	conn := g.account(grpcserver.AccountOf(ctx), caller.FromContext(ctx))
@@ -59,15 +59,15 @@ const (
 	countField     = 4
 )
 
-// count records a finished call whose response has the given number of bytes. found is the count field of
-// a list response, and took is the time since the call arrived. l is the same as in respond.
+// count records a finished call whose response has the given number of bytes. The found argument is the count
+// field of a list response, took is the time since the call arrived, and l is the lane passed to respond.
 func (x *call) count(l *lane, bytes int, found int64, took time.Duration) {
 	if x.account == nil {
 		return
 	}
 	raw := x.raw()
 	r := traffic.Request{Kind: x.kind, Read: bytes, CPU: took + traffic.Overhead}
-	if l != nil || x.kept != nil { // took includes waiting, so estimate the CPU time instead
+	if l != nil || x.kept != nil { // the elapsed time includes waiting, so estimate the CPU time instead
 		r.CPU = traffic.Cost(x.kind, len(raw)+bytes)
 	}
 	if x.kind != traffic.Get && x.kind != traffic.List {
@@ -81,7 +81,7 @@ func (x *call) count(l *lane, bytes int, found int64, took time.Duration) {
 	}
 }
 
-// found returns the count in msg if that is the response to a list.
+// found returns the count field of msg if msg is the response to a list request, and 0 otherwise.
 func (x *call) found(msg []byte) int64 {
 	if x.kind != traffic.List || x.account == nil {
 		return 0
@@ -100,8 +100,8 @@ func countStream(account *traffic.Conn, key []byte, bytes int) {
 // Agreed implements caller.Timed.
 func (x *call) Agreed(at time.Time) { x.agreed = at }
 
-// keepSlow keeps the call for Operations.Slow if it was slow. sending is the part of took in which a
-// large response was sent.
+// keepSlow records the call for Operations.Slow if it was slow. The took argument is the call's total duration,
+// and sending is the part of that duration spent sending a large response.
 func (x *call) keepSlow(measured func(req any) callStats, took, sending time.Duration) {
 	if x.account == nil || took <= x.hot.slow.Limit {
 		return

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// TestCounted checks that every request is counted for its client, and the key is found.
+// TestCounted checks that every request is counted for its client, and that the request's key is recorded.
 func TestCounted(t *testing.T) {
 	key := []byte("/registry/pods/a")
 	for _, c := range []struct {
@@ -78,7 +78,7 @@ func TestOutline(t *testing.T) {
 	}
 }
 
-// TestSlowKept checks that a call above the limit is kept with its client.
+// TestSlowKept checks that a call that exceeds the time limit is recorded together with its client.
 func TestSlowKept(t *testing.T) {
 	meter := traffic.New(clock.Real{})
 	conn := meter.Open()

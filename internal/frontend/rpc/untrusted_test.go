@@ -19,7 +19,7 @@ import (
 	"keelson/internal/base/safetext"
 )
 
-// fill sets every string field of m to text, at any depth.
+// fill sets every string field of m, at any depth, to the given text.
 func fill(m protoreflect.Message, text string) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

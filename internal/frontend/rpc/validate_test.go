@@ -123,7 +123,7 @@ func TestDuplicateKeys(t *testing.T) {
 		{ops: "txn(get x | del a c); txn(put b)", dup: true},
 		{ops: "txn(put a); txn(del a)"},
 		{ops: "txn(put b); txn(get x | del a c)"},
-		// From a key on: conflicts with nothing.
+		// An open-ended delete conflicts with nothing.
 		{ops: "del a 0; put b"},
 		{ops: "put b; del a 0"},
 		{ops: "del a 0; txn(put b)"},
@@ -146,7 +146,7 @@ func TestDuplicateKeys(t *testing.T) {
 	}
 }
 
-// listedChanges is the same rule with lists instead of sets.
+// listedChanges implements the same rule with lists instead of sets, as a reference.
 func listedChanges(ops []wire.RequestOp) (puts []string, dels []span, ok bool) {
 	conflicts := func(key string, puts []string) bool {
 		for _, p := range puts {
@@ -236,8 +236,8 @@ func TestDuplicatesAgainstLists(t *testing.T) {
 	}
 }
 
-// TestHostileDuplicates checks that the check of a request full of nested deletes and puts must not take
-// long. Quadratic work would exceed the time limit of the test.
+// TestHostileDuplicates checks that a request full of nested deletes and puts is validated quickly.
+// Quadratic work would exceed the test's time limit.
 func TestHostileDuplicates(t *testing.T) {
 	var ops []wire.RequestOp
 	for i := range 100 {

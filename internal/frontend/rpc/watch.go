@@ -25,8 +25,8 @@ import (
 //
 //	requests   the connection's reader decodes them and passes them to the watch hub, which
 //	           queues the responses of the stream
-//	responses  a pump (watch_pump.go) sends for all streams of some connections that have
-//	           queued responses
+//	responses  a pump (watch_pump.go) serves a group of connections, and sends the queued
+//	           responses of all their streams
 //
 // When the client half-closes the stream, its watchers stay. An error of one watcher is sent as a
 // response and does not end the stream.
@@ -58,8 +58,8 @@ type watchCall struct {
 	account *traffic.Conn
 	// Owned by the pump.
 	sent       int64 // bytes passed to the transport
-	checked    int64 // of these, before the send queue was last found short
-	drainFirst bool  // the next response is taken when that queue is empty
+	checked    int64 // value of the sent field when the send queue was last found to be short
+	drainFirst bool  // the next response is taken only once the send queue is empty
 
 	waiting atomic.Bool // backlog is not empty; written with mu held
 
@@ -69,20 +69,20 @@ type watchCall struct {
 	trace     Trace
 	started   time.Time
 	announces bool // see caller.MetaAnnounceSizes
-	// ended is the status that the member ended the stream with. Only the first one counts.
+	// ended is the status with which the member ended the stream. Only the first status is kept.
 	ended atomic.Pointer[status.Status]
 
-	sentAtCheck     atomic.Int64 // sent, when the pump last looked at the send queue
+	sentAtCheck     atomic.Int64 // value of the sent field when the pump last looked at the send queue
 	readWhenStalled int64        // what the client had read at the last call of Stalled
 
 	mu lockorder.Mutex[lockorder.WatchStream]
 	// Guarded by mu.
-	asking       bool     // createAsync runs; requests have to wait for it
+	asking       bool     // createAsync is running, and further requests must wait for it
 	backlog      [][]byte // requests that wait until the stream can queue their responses
 	backlogBytes int
-	unregister   func() // from Health.Register; nil: the client does not require a leader
+	unregister   func() // from Health.Register; nil if the client does not require a leader
 	over         bool
-	watchers     int // that the client knows of
+	watchers     int // number of watchers that the client knows about
 	limited      limitedWatchers
 }
 
@@ -91,7 +91,7 @@ type watchCall struct {
 // It allows a client to send as many create requests at once as a connection may have watchers.
 const backlogBytes = 64 << 20
 
-// requestBytes is the memory of a request in the backlog.
+// requestBytes returns the memory that a request uses in the backlog.
 func requestBytes(b []byte) int { return len(b) + 32 }
 
 var errUnreadResponses = status.Error(
@@ -131,7 +131,7 @@ func (s *watchService) open(call *grpcserver.Stream) (grpcserver.StreamHandler, 
 	return f, nil
 }
 
-// Message receives a request of the client. It does not keep b.
+// Message handles a request from the client. It does not retain b.
 func (f *watchCall) Message(b []byte) {
 	f.service.gate.observer.BytesReceived(len(b))
 	f.mu.Lock()
@@ -155,7 +155,7 @@ func (f *watchCall) Message(b []byte) {
 	}
 }
 
-// request passes a request to the hub. mu is held.
+// request passes a request to the hub. The caller must hold mu.
 func (f *watchCall) request(b []byte) error {
 	var req wire.WatchRequest
 	if err := req.UnmarshalWire(b); err != nil {
@@ -176,7 +176,7 @@ func (f *watchCall) request(b []byte) error {
 	return nil
 }
 
-// create adds a watcher if the client has the permission. mu is held.
+// create adds a watcher if the client has permission. The caller must hold mu.
 func (f *watchCall) create(r watch.CreateRequest) {
 	reason, ok := "", true
 	if r.StartRev >= 0 {
@@ -191,8 +191,8 @@ func (f *watchCall) create(r watch.CreateRequest) {
 	go f.createAsync(f.call.Context(), r)
 }
 
-// createAsync is create for a client whose login is not applied here yet. It ends with the stream
-// at the latest.
+// createAsync is like create, for a client whose login this member has not applied yet. It returns when the
+// stream ends, at the latest.
 func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
 	reason := f.service.watch.Refusal(ctx, r.KeyRange)
 	f.mu.Lock()
@@ -205,7 +205,7 @@ func (f *watchCall) createAsync(ctx context.Context, r watch.CreateRequest) {
 }
 
 // catchUpRequests processes waiting requests for as long as the stream can queue their responses. The
-// pump calls it after it took responses.
+// pump calls it after taking responses from the stream.
 func (f *watchCall) catchUpRequests() error {
 	if !f.waiting.Load() {
 		return nil
@@ -229,7 +229,7 @@ func (f *watchCall) catchUpRequests() error {
 	return nil
 }
 
-// watches counts a watcher that was created or canceled. If both are set, the request was rejected.
+// watches counts a watcher that was created or canceled. If both flags are set, the request was rejected.
 func (f *watchCall) watches(id int64, created, canceled bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -260,7 +260,7 @@ func (f *watchCall) Stalled() {
 // HalfClosed does nothing: the watchers stay.
 func (f *watchCall) HalfClosed() {}
 
-// end ends the stream with err. mu must not be held.
+// end ends the stream with err. The caller must not hold mu.
 func (f *watchCall) end(err error) {
 	st := toStatus(watchEndError(context.Background(), err))
 	if f.ended.CompareAndSwap(nil, st) {

@@ -25,15 +25,15 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// hubStore is the history for a real watch hub: puts only. It also is the Watch of the member.
+// hubStore provides a history of puts to a real watch hub. It also implements the member's Watch interface.
 type hubStore struct {
 	hub *watch.Hub
 	// known is closed when the permission for keys with the prefix "later" is known.
 	known chan struct{}
 
 	mu     sync.Mutex
-	events []base.Event // one a revision, from 2 on
-	// compacted is the compact revision; -1: never.
+	events []base.Event // one event per revision, starting at revision 2
+	// compacted is the compaction revision, or -1 if there has been no compaction.
 	compacted int64
 }
 
@@ -52,7 +52,8 @@ func (s *hubStore) NewServedStream(l *watch.ReadyList, owner watch.Owner, client
 	return s.hub.NewServedStream(l, owner, client)
 }
 
-// Refusal refuses keys with the suffix "secret". It waits for known if the prefix is "later".
+// Refusal rejects keys with the suffix "secret". For keys with the prefix "later", it first waits until the
+// known channel is closed.
 func (s *hubStore) Refusal(_ context.Context, keys base.KeyRange) string {
 	if strings.HasPrefix(string(keys.Key), "later") {
 		<-s.known
@@ -137,7 +138,7 @@ func serveWatch(t *testing.T, fake *fakeMember, store *hubStore) *watchMember {
 	served := make(chan struct{})
 	go func() {
 		defer close(served)
-		_ = srv.Serve(listener) // ends by Stop
+		_ = srv.Serve(listener) // returns when Stop is called
 	}()
 	t.Cleanup(func() { srv.Stop(); <-served })
 	conn, err := grpc.NewClient(

@@ -9,11 +9,11 @@ import (
 // ID. It responds to create requests in order, so the nth response carries the ID for the nth request.
 type limitedWatchers struct {
 	asked, responded int64
-	byRequest, byID  map[int64]func() // release
+	byRequest, byID  map[int64]func() // release functions, by request number and by watcher ID
 }
 
-// createOrReject passes a create request to the hub. reason is why the client has no permission, or
-// "". mu is held.
+// createOrReject passes a create request to the hub. The reason argument says why the client lacks
+// permission, or is "" if the client has permission. The caller must hold mu.
 func (f *watchCall) createOrReject(c caller.Client, r watch.CreateRequest, reason string) {
 	var release func()
 	if limit := f.service.gate.limitWatch; reason == "" && limit != nil && !f.over {

@@ -11,12 +11,12 @@ import (
 	"keelson/internal/state/watch"
 )
 
-// watchPump sends the queued responses of the streams of some connections. Its goroutine runs while
-// there are such streams. It takes the responses of all ready streams first and then lets the
+// watchPump sends the queued responses for the streams of a group of connections. Its goroutine runs as long as
+// the pump has streams. It first takes the responses of all ready streams and then lets the
 // connections write, so that each connection writes once.
 //
-// A client that does not read does not delay others. Its stream is skipped while the send queue of
-// the stream is long. Its events stay in the watch hub, which limits their memory. The stream is
+// A client that does not read does not delay others. Its stream is skipped while the stream's send queue
+// is long, and its events stay in the watch hub, which limits their memory. The stream is
 // ready again when the queue has drained. Large responses, and all responses for a backlogged
 // connection, are not copied; they count toward the hub's limits until they are sent.
 type watchPump struct {
@@ -27,18 +27,18 @@ type watchPump struct {
 
 	mu      sync.Mutex
 	streams int              // guarded by mu
-	list    *watch.ReadyList // guarded by mu; nil: there are no streams and no goroutine
+	list    *watch.ReadyList // guarded by mu; nil while the pump has no streams and no goroutine
 }
 
 const (
-	// turnResponses and turnBytes limit what one stream sends before the next one.
+	// turnResponses and turnBytes limit how much one stream sends before the next stream gets its turn.
 	turnResponses = 64
 	turnBytes     = 32 << 10
 	// The connections write after flushBytes, even if more streams are ready.
 	flushBytes = 128 << 10
-	// A stream with more than queueHighBytes in its send queue is skipped until it has
-	// queueLowBytes. With turnBytes and one response this is the memory that a client that does not
-	// read costs in addition to the hub's limits. It is about as much as with grpc-go.
+	// A stream with more than queueHighBytes in its send queue is skipped until the queue has drained to
+	// queueLowBytes. Together with turnBytes and one response, this bounds the memory that a client that does not
+	// read can use beyond the hub's limits. That is about the same amount as with grpc-go.
 	queueHighBytes = 32 << 10
 	queueLowBytes  = 16 << 10
 	// keepMessageBytes is the size of the largest buffer that is kept for the next round.
@@ -69,14 +69,14 @@ func (p *watchPump) leave() {
 	}
 }
 
-// pumpRun is the goroutine of a pump and its data.
+// pumpRun is the state of a pump's goroutine.
 type pumpRun struct {
 	*watchPump
 	list      *watch.ReadyList
 	out       grpcserver.Replies
 	responses [turnResponses]watch.Response
 	head      []byte // encoded header of the last response
-	revision  int64  // the revision in head
+	revision  int64  // the revision encoded in the head field
 	header    wire.ResponseHeader
 	message   []byte
 	// For the current round:
@@ -196,7 +196,7 @@ func (p *pumpRun) send(f *watchCall, r *watch.Response) {
 
 // appendControl completes the message of a response without events.
 func (p *pumpRun) appendControl(f *watchCall, r *watch.Response) {
-	if r.Created || r.Canceled { // before the client knows of it
+	if r.Created || r.Canceled { // count the watcher before the client learns of the change
 		f.watches(r.WatchID, r.Created, r.Canceled)
 	}
 	p.observer.WatchSent(p.observer.WatchSending(), 0, r.Created || r.Canceled)

@@ -314,7 +314,8 @@ func TestWatchIsTheHubs(t *testing.T) {
 		}
 		return resp
 	}
-	// Both have created all watchers before the next write, because some watchers start now.
+	// Both streams create all their watchers before the next write, because some watchers start at the current
+	// revision.
 	got, want := map[int64]string{}, map[int64]string{}
 	live := collectEvents(fromClient, got, func(r *pb.WatchResponse) bool { return r.Created }, watchers)
 	if n := collectEvents(fromHub, want, func(r *pb.WatchResponse) bool { return r.Created }, watchers); n != live {
@@ -339,8 +340,8 @@ func TestWatchIsTheHubs(t *testing.T) {
 	}
 }
 
-// collectEvents records the events of each watcher until there were n responses of a kind. It
-// returns how many of these were not rejections.
+// collectEvents records the events of each watcher until n responses of the given kind have arrived. It
+// returns how many of those responses were not rejections.
 func collectEvents(
 	next func() *pb.WatchResponse,
 	into map[int64]string,

@@ -30,7 +30,7 @@ type Calls struct {
 	ClusterID base.ClusterID
 	Members   func() []membership.Member
 	Auth      *auth.Store
-	// Serve serves a Conn with the member's gRPC server, until it is closed.
+	// Serve serves a Conn with the member's gRPC server until the Conn is closed.
 	Serve func(net.Conn)
 	// Peers sends requests to peer URLs.
 	Peers  http.RoundTripper
@@ -74,7 +74,7 @@ func (c *Calls) connOf(user string) (*grpc.ClientConn, error) {
 			go c.Serve(&Conn{far, caller.InProcess{User: user}})
 			return near, nil
 		}),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), // it never leaves the process
+		grpc.WithTransportCredentials(insecure.NewCredentials()), // the connection never leaves the process
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
 	)
 	if err == nil {
@@ -87,7 +87,7 @@ func (c *Calls) connOf(user string) (*grpc.ClientConn, error) {
 func (c *Calls) keepLocked(n int) {
 	for user, conn := range c.conns {
 		if len(c.conns) > n {
-			_ = conn.Close() // it fails only if it is closed
+			_ = conn.Close() // fails only if the connection is already closed
 			delete(c.conns, user)
 		}
 	}

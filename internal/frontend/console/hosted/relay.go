@@ -77,7 +77,7 @@ func (c *Calls) ServeRelay(w http.ResponseWriter, r *http.Request, from membersh
 	_ = json.NewEncoder(w).Encode(a) // fails only if the other member has disconnected
 }
 
-// isPolled reports whether a method only returns the figures that open pages keep requesting. Such
+// isPolled reports whether a method only returns the statistics that open pages poll for. Such
 // calls reveal no keys or leases and change nothing, so they are not logged.
 func isPolled(method string) bool {
 	return strings.HasSuffix(method, "Status") || strings.HasSuffix(method, "/Series")
@@ -125,7 +125,8 @@ func (r relay) post(ctx context.Context, url string, q relayRequest) (a relayRes
 		return a, err
 	}
 	request.Header.Set(headerClusterID, r.calls.ClusterID.String())
-	request.Header["Idempotency-Key"] = nil // net/http may send it again if an idle connection was closed
+	// This allows net/http to resend the request if an idle connection was closed.
+	request.Header["Idempotency-Key"] = nil
 	response, err := r.calls.Peers.RoundTrip(request)
 	if err != nil {
 		return a, err

@@ -28,7 +28,7 @@ import (
 
 var snapshot = flag.String("snapshot", "", "a snapshot of the etcd of a Kubernetes cluster")
 
-// compare fails unless a value is printed with the bytes that kubectl prints for an object.
+// compare fails the test unless the decoded value prints exactly as kubectl prints the object.
 func compare(t *testing.T, what string, value []byte, object any) {
 	t.Helper()
 	o, err := kubetypes.Decode(value, kubetypes.Options{ManagedFields: true, SecretData: true})

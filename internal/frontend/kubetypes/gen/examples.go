@@ -14,8 +14,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// writeExamples rewrites each NAME.yaml of testdata as kubectl prints it. NAME.base64 gets the object
-// as the API server stores it, a line for each encoding.
+// writeExamples rewrites each NAME.yaml in testdata as kubectl would print it. It also writes NAME.base64, which
+// holds the object as the API server stores it, with one line for each encoding.
 func writeExamples(s *runtime.Scheme) {
 	for _, name := range must(filepath.Glob("../testdata/*.yaml")) {
 		object := must(runtime.Decode(serializer.NewCodecFactory(s).UniversalDeserializer(), must(os.ReadFile(name))))

@@ -1,5 +1,5 @@
-// Gen writes kubernetes.schema of package kubetypes, from the Go types of Kubernetes. Its tests compare
-// that package with the libraries of Kubernetes. `make generate NAME=kubetypes` runs both.
+// Gen generates kubernetes.schema for package kubetypes from Kubernetes' Go types. Its tests compare
+// that package with Kubernetes' own libraries. `make generate NAME=kubetypes` runs the generator and the tests.
 //
 // For a new release of Kubernetes, raise the versions in go.mod first.
 package main
@@ -57,12 +57,12 @@ func newScheme() *runtime.Scheme {
 	return s
 }
 
-// isObject is false for lists and options, which are never stored.
+// isObject reports whether t is a stored object, as opposed to a list or options type, which is never stored.
 func isObject(t reflect.Type) bool {
 	return reflect.PointerTo(t).Implements(reflect.TypeFor[metav1.Object]())
 }
 
-// messages has the lines for the fields of each message.
+// messages maps each message name to the schema lines for its fields.
 type messages map[string]string
 
 // typeName returns the name of a type in the schema, and adds the messages that it needs.
@@ -94,7 +94,7 @@ func (all messages) typeName(t reflect.Type) string {
 	if _, ok := all[name]; !ok {
 		all[name] = "" // a message may contain itself
 		for f := range t.Fields() {
-			if f.Type != reflect.TypeFor[metav1.TypeMeta]() { // it is in the envelope
+			if f.Type != reflect.TypeFor[metav1.TypeMeta]() { // TypeMeta is stored in the envelope
 				line := all.field(f)
 				all[name] += line
 			}
@@ -103,7 +103,7 @@ func (all messages) typeName(t reflect.Type) string {
 	return name
 }
 
-// field returns the line for a field, by the rules of encoding/json.
+// field returns the schema line for a field, following the rules of encoding/json.
 func (all messages) field(f reflect.StructField) string {
 	protobuf, tag := strings.Split(f.Tag.Get("protobuf"), ","), strings.Split(f.Tag.Get("json"), ",")
 	if len(protobuf) < 2 {
