@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// method is an RPC with constructors of its messages.
+// method describes an RPC and provides constructors for its messages.
 type method struct {
 	path     string
 	request  func() proto.Message
@@ -39,7 +39,7 @@ func rpc[Q, A any, PQ interface {
 	return method{path, func() proto.Message { return PQ(new(Q)) }, func() proto.Message { return PA(new(A)) }}
 }
 
-// unaryMethod returns the RPC of a command.
+// unaryMethod returns the RPC that the given command word calls.
 func unaryMethod(word string) (method, bool) {
 	switch word {
 	case "range":
@@ -80,7 +80,7 @@ func unaryMethod(word string) (method, bool) {
 	return lockingMethod(word)
 }
 
-// streamMethod returns the RPC of a stream's name.
+// streamMethod returns the RPC for the stream with the given name.
 func streamMethod(name string) (method, bool) {
 	switch name {
 	case "watch", "watch2":
@@ -182,7 +182,7 @@ func (byteCodec) Unmarshal(data mem.BufferSlice, v any) error {
 	return nil
 }
 
-// raw sends bytes, which may be an invalid message.
+// raw sends raw bytes as a request. The bytes need not be a valid message.
 func (s *scene) raw(text string) (string, error) {
 	path, quoted, _ := strings.Cut(text, " ")
 	body, err := strconv.Unquote(quoted)
@@ -207,8 +207,8 @@ func (s *scene) raw(text string) (string, error) {
 	return "ok", nil
 }
 
-// rawStream opens a stream, sends bytes as its only message, or no message, and returns its status.
-// Use it for streams that end after a half-close, or fail.
+// rawStream opens a stream, sends either one message of raw bytes or nothing, and returns the stream's status.
+// Use it for streams that fail or that end after a half-close.
 func (s *scene) rawStream(text string) (string, error) {
 	path, quoted, some := strings.Cut(text, " ")
 	ctx, cancel := context.WithTimeout(s.outgoing(), patience)
@@ -293,7 +293,8 @@ func (st *stream) pump(ctx context.Context) {
 	}
 }
 
-// receive waits for n messages. sorted is for messages of several watchers, which have no order.
+// receive waits for n messages. Set sorted when the messages come from several watchers, whose relative order
+// is undefined.
 func (s *scene) receive(name string, n int, sorted bool) ([]string, error) {
 	st := s.streams[name]
 	if st == nil {

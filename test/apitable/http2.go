@@ -125,7 +125,7 @@ func (s *scene) readStatus(framer *http2.Framer) (string, error) {
 	}
 }
 
-// quotedPairs reads key="value" pairs. The key body has the message.
+// quotedPairs parses key="value" pairs. The "body" key holds the message, and all other keys are headers.
 func quotedPairs(text string) (headers [][2]string, body []byte, err error) {
 	for text = strings.TrimSpace(text); text != ""; text = strings.TrimSpace(text) {
 		key, rest, _ := strings.Cut(text, "=")

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// The generated code of Lock and Election is in etcd's server module, which this module must not
-// import, so their schema is here. It is not registered, so there is no conflict with the generated
-// code in test/compat.
+// The generated code for Lock and Election is in etcd's server module, which this module must not import, so
+// the schemas of both services are repeated here. The schemas are not registered, so they do not conflict with
+// the generated code in test/compat.
 const (
 	lockSchema = `
 message_type { name:"LockRequest"    field{name:"name" number:1 type:TYPE_BYTES} ` +
@@ -52,7 +52,7 @@ message_type { name:"ResignResponse" ` +
 `
 )
 
-// lockingMethod returns the RPC of a command for Lock or Election.
+// lockingMethod returns the Lock or Election RPC that the given command word calls.
 func lockingMethod(word string) (method, bool) {
 	switch word {
 	case "lock":

@@ -30,7 +30,7 @@ func (s *scene) message(m proto.Message) string {
 
 func (s *scene) owns(lease int64) bool { return lease > s.lease && lease < s.lease+16 }
 
-// fields prints all fields that are set, and unknown ones.
+// fields prints all fields that are set, including unknown fields.
 func (s *scene) fields(m protoreflect.Message) string {
 	var out []string
 	all := m.Descriptor().Fields()
@@ -104,14 +104,14 @@ func (s *scene) mask(in protoreflect.Name, name string, value protoreflect.Value
 	case in == "StatusResponse" && (strings.HasPrefix(name, "raft") || name == "dbSize" || name == "dbSizeInUse"):
 		return "<number>", true
 	case in == "StatusResponse" && name == "errors":
-		// The text format of protobuf has one space or two at random, on purpose.
+		// The protobuf text format deliberately uses one or two spaces at random.
 		text := strings.ReplaceAll(value.String(), "  ", " ")
 		return strconv.Quote(strings.ReplaceAll(text, strconv.FormatUint(s.memberID, 10), "<self>")), true
 	}
 	return "", false
 }
 
-// header prints a header: with all four fields, only the revision, or empty.
+// header prints a response header, which has all four fields, only the revision, or no fields.
 func (s *scene) header(m protoreflect.Message) string {
 	h := &pb.ResponseHeader{}
 	proto.Merge(h, m.Interface())
@@ -165,10 +165,10 @@ func (s *scene) relative(n int64) string {
 	return fmt.Sprintf("R%+d", n-s.revision)
 }
 
-// chosenLease matches a lease ID from the server at the end of a lock's key.
+// chosenLease matches a server-assigned lease ID at the end of a lock's key.
 var chosenLease = regexp.MustCompile(`/[0-9a-f]{12,16}$`)
 
-// quote prints bytes. It replaces the key prefix and the lease IDs of the row by their names.
+// quote formats bytes, replacing the row's key prefix and lease IDs with their placeholders.
 func (s *scene) quote(b []byte) string {
 	text := strings.ReplaceAll(string(b), s.prefix, "~")
 	for i := int64(1); i < 16; i++ {

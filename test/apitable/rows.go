@@ -12,14 +12,14 @@ import (
 //go:embed rows/*.txt
 var files embed.FS
 
-// file is a file with rows, in the order in which they run.
+// file is a file of rows, which are kept in the order in which they run.
 type file struct {
 	name  string // without directory and extension
 	lines []string
 	rows  []*row
 }
 
-// row is a case of the table.
+// row is one test case in the table.
 type row struct {
 	name  string
 	steps []*step
@@ -32,7 +32,7 @@ type step struct {
 	want    []string
 	first   int // lines [first, last) hold the responses
 	last    int
-	got     []string // after the run
+	got     []string // actual responses, set when the step runs
 }
 
 // load reads all files. fresh.txt comes first, because it needs an empty key space.
@@ -116,7 +116,7 @@ func parse(name, text string) (*file, error) {
 	return f, nil
 }
 
-// rewritten returns the text of the file with the received responses.
+// rewritten returns the text of the file with the expected responses replaced by the actual ones.
 func (f *file) rewritten() string {
 	var out []string
 	next := 0

@@ -19,7 +19,7 @@ import (
 // patience is how long to wait for a response. It should expire only if the response never comes.
 const patience = 30 * time.Second
 
-// leaseBase is the first lease ID for rows. Each row has 16.
+// leaseBase is the start of the lease IDs that rows use. Each row gets a block of 16 IDs.
 const leaseBase = 0x7e0000000000
 
 // target is the server under test.
@@ -40,7 +40,7 @@ type scene struct {
 	background map[string]call
 }
 
-// call is a command in the background.
+// call is a command that is running in the background.
 type call struct {
 	done   chan string
 	cancel context.CancelFunc
@@ -215,7 +215,7 @@ func (s *scene) expand(text string) (string, error) {
 	return strings.ReplaceAll(text, "~", s.prefix), nil
 }
 
-// untilBrace splits text after the opening brace at the matching closing brace.
+// untilBrace takes the text that follows an opening brace and splits it at the matching closing brace.
 func untilBrace(text string) (body, rest string, err error) {
 	depth := 1
 	for i := range len(text) {
@@ -232,7 +232,7 @@ func untilBrace(text string) (body, rest string, err error) {
 	return "", "", fmt.Errorf("a repetition without a closing brace: %s", short(text))
 }
 
-// with adds metadata.
+// with implements the "with" command, which adds metadata to the row's later calls.
 func (s *scene) with(text string) error {
 	key, quoted, _ := strings.Cut(text, "=")
 	value, err := strconv.Unquote(quoted)

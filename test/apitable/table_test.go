@@ -13,8 +13,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	// The binary is built from this package. The import makes `go test` run again after a change
-	// there, instead of using a cached result.
+	// The server binary is built from the package below. Importing it makes `go test` rerun the tests after
+	// the package changes, instead of using a cached result.
 	_ "keelson/internal/app"
 	"keelson/internal/testing/ports"
 )

@@ -12,8 +12,9 @@ import (
 	"testing"
 )
 
-// floors lists the subsystems, lowest first. A subsystem may import only those on lower floors, so two on
-// one floor never import each other. The doc.go of each subsystem says the same in words.
+// floors lists the subsystems by layer, lowest first. A subsystem may import only subsystems on lower floors,
+// so two subsystems on the same floor never import each other. Each subsystem's doc.go states the same rule in
+// prose.
 var floors = [][]string{
 	{"base"},
 	{"config", "telemetry", "storage"},
@@ -30,7 +31,8 @@ const (
 	internalDir = "../../internal"
 )
 
-// floorOf returns the subsystem of a package below internal and its floor, or -1 if it is not listed.
+// floorOf returns the subsystem and floor of a package below internal. The floor is -1 if the subsystem is not
+// listed.
 func floorOf(pkg string) (subsystem string, floor int) {
 	subsystem, _, _ = strings.Cut(pkg, "/")
 	floor = slices.IndexFunc(floors, func(names []string) bool { return slices.Contains(names, subsystem) })
@@ -90,8 +92,8 @@ func TestProductImports(t *testing.T) {
 
 // banned lists the calls that only certain packages may make.
 var banned = []struct {
-	pkg, name string   // what is called
-	in        []string // packages that may
+	pkg, name string   // the function being called
+	in        []string // packages that may call it
 	why       string
 }{
 	{"time", "Now", []string{"base/clock", "cli/etcdctl"}, "take a clock.Clock"},

@@ -29,7 +29,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// bucket is an S3 server in memory with the bucket "backups".
+// bucket is an in-memory S3 server with a bucket named "backups".
 type bucket struct {
 	s3 http.Handler
 	// fault either handles a request in place of the server and returns nil, or returns the writer
@@ -132,10 +132,11 @@ func content(t *testing.T, records, valueBytes int) *etcddb.Content {
 	}
 }
 
-// begin is the time of revision 0. Each second has one more revision.
+// begin is the time of revision 0. The revision advances by one every second.
 var begin = time.Date(2026, 12, 18, 2, 0, 0, 0, time.UTC)
 
-// back writes a base with the revisions up to upTo, and log files of 10 revisions up to last.
+// back writes a base backup that covers the revisions through upTo, followed by log files of 10 revisions
+// each, ending at the given last revision.
 func back(t *testing.T, r *backup.Repository, c *etcddb.Content, upTo, last int64) backup.Manifest {
 	t.Helper()
 	must(t, r.Claim(t.Context()))

@@ -13,8 +13,8 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// compareMembers waits until the states of all members are equal, and records them. If they stay
-// different, witness.CheckEnd reports the details.
+// compareMembers waits until all members have the same state, and records each member's state. If the members
+// never converge, witness.CheckEnd reports the details.
 func (c *cluster) compareMembers(rec *witness.Record, problem func(string, ...any)) {
 	err := c.eventually(func(ctx context.Context) error {
 		var ends []witness.MemberEnd

@@ -26,7 +26,7 @@ const (
 	patience = 60 * time.Second
 	// oneTry is the timeout for one attempt of a call that is retried.
 	oneTry = 3 * time.Second
-	// pollInterval is the time between two checks of a condition that has no event.
+	// pollInterval is how often to check a condition when there is no event to wait for.
 	pollInterval = 50 * time.Millisecond
 )
 
@@ -36,7 +36,7 @@ type settings struct {
 	snapshotCount, catchUpEntries   int
 	disks                           bool                    // one disk per member
 	quickReconfig                   bool                    // do not wait five seconds between membership changes
-	binary                          func(number int) string // of a new member
+	binary                          func(number int) string // returns the binary for a new member
 }
 
 func defaults() settings {
@@ -47,7 +47,7 @@ func defaults() settings {
 	}
 }
 
-// cluster has the members of a history, their network, and the clock.
+// cluster holds the members, the network and the clock of one history.
 type cluster struct {
 	t     testing.TB
 	dir   string
@@ -60,7 +60,7 @@ type cluster struct {
 	// joined is called for members that join later, on the nemesis's goroutine.
 	joined func(*member)
 
-	// latest is the common deadline of all waits at the end of a history. It is zero before.
+	// latest is the deadline shared by all waits at the end of a history. It is zero until then.
 	latest time.Time
 
 	// mayHaveStaleLeader is set once a member has been paused or cut off from the others.
@@ -93,7 +93,7 @@ func newCluster(t testing.TB, seed uint64, s settings) *cluster {
 // now returns the time in nanoseconds since the cluster was made.
 func (c *cluster) now() int64 { return int64(time.Since(c.epoch)) }
 
-// note writes into the journal.
+// note appends a line to the journal.
 func (c *cluster) note(format string, args ...any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -128,7 +128,7 @@ func (c *cluster) add(binary string) *member {
 	return m
 }
 
-// boot starts n members of a new cluster and waits until each serves.
+// boot starts n members of a new cluster and waits until all of them serve requests.
 func (c *cluster) boot(n int) {
 	c.t.Helper()
 	var peers []string
@@ -157,7 +157,7 @@ func (c *cluster) start(m *member) {
 	}
 }
 
-// present returns the members that belong to the cluster.
+// present returns the members that currently belong to the cluster.
 func (c *cluster) present() []*member {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -200,7 +200,7 @@ func (c *cluster) repair() {
 	c.note("everything repaired")
 }
 
-// client returns a client of the given members. The caller closes it.
+// client returns a client that connects to the given members. The caller must close it.
 func (c *cluster) client(ms ...*member) *clientv3.Client {
 	var endpoints []string
 	for _, m := range ms {
@@ -214,7 +214,7 @@ func (c *cluster) client(ms ...*member) *clientv3.Client {
 		},
 	})
 	if err != nil {
-		panic(err) // it does not connect yet: only an invalid configuration fails
+		panic(err) // nothing is dialed yet, so only an invalid configuration can fail
 	}
 	return cli
 }
@@ -229,7 +229,7 @@ func (c *cluster) awaitServing(m *member) error {
 	})
 }
 
-// eventually calls try until it succeeds. On timeout it returns the last error.
+// eventually calls the given function until it succeeds. On timeout it returns the last error.
 func (c *cluster) eventually(try func(context.Context) error) error {
 	end := time.Now().Add(patience)
 	if !c.latest.IsZero() && c.latest.Before(end) {
@@ -252,7 +252,7 @@ func (c *cluster) eventually(try func(context.Context) error) error {
 	}
 }
 
-// wait waits for d or the end of the context.
+// wait sleeps for the duration d or until the context is done.
 func wait(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -26,14 +26,14 @@ type disk struct {
 }
 
 const (
-	// diskBytes is twice what members of both kinds preallocate, which is about 300 MB.
+	// diskBytes is twice the space that an etcd or Keelson member preallocates, which is about 300 MB.
 	diskBytes = 700 << 20
-	// throttleFile sets the limit of write operations per second of a device.
+	// throttleFile is the cgroup file that limits a device's write operations per second.
 	throttleFile = "/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device"
 )
 
-// The guard is a process that thaws and unmounts the disk when the test ends, even if the test was
-// killed. Otherwise processes that wait for a frozen file system could never end.
+// guardScript is run by the guard, a process that thaws and unmounts the disk when the test ends, even if the
+// test was killed. Without the guard, processes blocked on a frozen file system could never exit.
 const guardScript = `cat >/dev/null; fsfreeze -u "$0" 2>/dev/null; echo "$1 0" 2>/dev/null >"$2"; umount -l "$0"; rm -f "$3"`
 
 // disksMissing returns an error if this machine cannot create a disk for each member.
@@ -88,7 +88,7 @@ func (d *disk) close() error {
 	return errors.Join(err, d.guard.Wait())
 }
 
-// freeze makes every write wait until thaw.
+// freeze blocks every write until thaw is called.
 func (d *disk) freeze() error { return d.set(true, fiFreeze) }
 
 func (d *disk) thaw() error { return d.set(false, fiThaw) }
@@ -124,7 +124,7 @@ func (d *disk) slow(writesPerSecond int) error {
 
 func (d *disk) filler() string { return filepath.Join(d.dir, "filler") }
 
-// fill fills the disk, so that at most leave bytes are free.
+// fill fills the disk, leaving at most the given number of bytes free.
 func (d *disk) fill(leave int64) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(d.dir, &st); err != nil {
@@ -139,7 +139,7 @@ func (d *disk) fill(leave int64) error {
 		return err
 	}
 	defer f.Close()
-	// The member may have taken space since Statfs. Then the disk is full, too.
+	// The member may have used more space since the Statfs call, but in that case the disk is full anyway.
 	if err := unix.Fallocate(int(f.Fd()), 0, 0, size); !errors.Is(err, unix.ENOSPC) {
 		return err
 	}

@@ -23,7 +23,7 @@ var histories = []history{
 	{name: "medley-of-five", members: 5, set: shortLog, nemesis: medley},
 }
 
-// bySnapshot is logged by a member that has received a snapshot.
+// bySnapshot is the message that a member logs after it has received a snapshot.
 const bySnapshot = "applied snapshot"
 
 func withDisks(s *settings) { s.disks = true }
@@ -46,7 +46,7 @@ func TestHistories(t *testing.T) {
 func TestMixed(t *testing.T) {
 	skipIfShort(t)
 	etcd := etcdBinary(t, "3.7")
-	// Member i is etcd if letter i is e. The pattern repeats for later members.
+	// Member i runs etcd if the pattern has an "e" at index i. The pattern repeats for later members.
 	kinds := func(letters string) func(*settings) {
 		return func(s *settings) {
 			shortLog(s)

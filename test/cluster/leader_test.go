@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// leader returns the member that reports itself as leader in the newest term, nil if there is none.
+// leader returns the member that reports itself as leader in the newest term, or nil if there is none.
 func (c *cluster) leader(ctx context.Context) *member {
 	var best *member
 	term := uint64(0)
@@ -52,7 +52,7 @@ func (c *cluster) moveLeader(ctx context.Context, from, to *member) error {
 	return err
 }
 
-// victim returns the leader in half of the calls, otherwise any member.
+// victim returns the leader half of the time, and a random member otherwise.
 func (c *cluster) victim(ctx context.Context) *member {
 	ms := c.present()
 	m := ms[c.rng.IntN(len(ms))]
@@ -64,7 +64,7 @@ func (c *cluster) victim(ctx context.Context) *member {
 	return m
 }
 
-// millis returns a random duration.
+// millis returns a random duration between the two bounds, which are in milliseconds.
 func (c *cluster) millis(from, to int) time.Duration {
 	return time.Duration(from+c.rng.IntN(to-from)) * time.Millisecond
 }

@@ -48,10 +48,10 @@ func (w *worker) runLeases(ctx context.Context) {
 }
 
 const (
-	// heldSeconds is the TTL of the leases of holdLeases. It is long enough that a leader which grants
-	// only the unused part of a lease cuts it by more than the extension after an election.
+	// heldSeconds is the TTL of the leases that holdLeases grants. It is long enough that, if a leader grants
+	// only the unused part of a lease, the lease loses more time than the extension after an election adds.
 	heldSeconds = 7
-	// heldMargin is how long before the end of its lease a holder stops relying on it.
+	// heldMargin is how long before a lease expires its holder stops relying on it.
 	heldMargin = time.Second
 )
 

@@ -7,17 +7,17 @@ import (
 	"time"
 )
 
-// A link is the connection from one member to another, by their numbers.
+// A link is the connection from one member to another. Members are identified by number.
 type link struct{ from, to int }
 
-// linkFaults has the faults of a link.
+// linkFaults describes the faults in effect on a link.
 type linkFaults struct {
 	cut         bool          // nothing arrives, and the sender gets no error
 	delay       time.Duration // one way
 	dropPercent int
 }
 
-// links has the faults of all links. The nemesis changes them, and the network applies them.
+// links holds the faults of all links. The nemesis changes the faults, and the network applies them.
 type links struct {
 	mu      sync.Mutex
 	byLink  map[link]linkFaults
@@ -54,7 +54,7 @@ func (l *links) change(f func(map[link]linkFaults)) {
 	l.changed = make(chan struct{})
 }
 
-// cut cuts one direction. The other one still works.
+// cut cuts one direction of a link. The opposite direction still works.
 func (l *links) cut(from, to int) {
 	l.change(func(m map[link]linkFaults) {
 		w := m[link{from, to}]
@@ -63,7 +63,7 @@ func (l *links) cut(from, to int) {
 	})
 }
 
-// restore ends the cut of one direction.
+// restore undoes cut for one direction of a link.
 func (l *links) restore(from, to int) {
 	l.change(func(m map[link]linkFaults) {
 		w := m[link{from, to}]
@@ -82,7 +82,7 @@ func (l *links) split(a, b []int) {
 	}
 }
 
-// degrade sets the delay and loss of a link. It does not change a cut.
+// degrade sets the delay and loss rate of a link. A link that is cut stays cut.
 func (l *links) degrade(from, to int, delay time.Duration, dropPercent int) {
 	l.change(func(m map[link]linkFaults) {
 		w := m[link{from, to}]

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	// The binary is built from this package. The import makes `go test` run again after a change
-	// there, instead of using a cached result.
+	// The server binary is built from the package below. Importing it makes `go test` rerun the tests after
+	// the package changes, instead of using a cached result.
 	_ "keelson/internal/app"
 )
 
-// serverBinary is the member under test. Set once by TestMain.
+// serverBinary is the path of the server under test. TestMain sets it once.
 var serverBinary string
 
 // minutes is how long to repeat the histories; 0 runs a short version of each history once. seed is
@@ -65,14 +65,14 @@ func runTests(m *testing.M) int {
 		}
 		serverBinary = filepath.Join(dir, "etcd")
 	}
-	// Three clusters at the same time use two cores.
+	// Running three clusters at the same time takes two cores.
 	if err := flag.Set("test.parallel", "3"); err != nil {
 		return refuse(err)
 	}
 	return m.Run()
 }
 
-// build builds the server like the Makefile.
+// build builds the server in the same way as the Makefile.
 func build(dir string) error {
 	cmd := exec.Command("go", "build", "-trimpath", "-o", dir+string(filepath.Separator), "./cmd/etcd")
 	cmd.Dir = "../.."

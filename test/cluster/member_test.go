@@ -13,12 +13,12 @@ import (
 
 // member is one server of a cluster, with its addresses, data and process.
 type member struct {
-	number int    // also for the network; never used twice
+	number int    // also identifies the member in the network; never reused
 	name   string // "m3"
 	binary string
 	home   string // directory of the configuration and log, and of the data if disk is nil
 	at     place
-	disk   *disk // nil: the data is on a disk of the machine
+	disk   *disk // nil if the data is on the machine's own disk
 
 	// life counts how often the member has started. Some guarantees hold only until the next restart.
 	life atomic.Int64
@@ -26,7 +26,7 @@ type member struct {
 	mu      sync.Mutex
 	proc    *process
 	paused  bool
-	removed bool // from the cluster
+	removed bool // whether the member was removed from the cluster
 }
 
 // process is one run of a member, from startup to exit.
@@ -101,7 +101,7 @@ func (m *member) start(n network) error {
 	return nil
 }
 
-// setBinary chooses the program for the next start.
+// setBinary sets the program to run the next time the member starts.
 func (m *member) setBinary(binary string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -154,7 +154,7 @@ func (m *member) signal(s syscall.Signal) {
 	}
 }
 
-// exitState returns how the last process exited, nil while it runs.
+// exitState returns how the most recent process exited, or nil if it is still running.
 func (m *member) exitState() *os.ProcessState {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -30,7 +30,7 @@ func (c *cluster) replace(old *member, binary string) error {
 	return c.remove(old)
 }
 
-// grow adds a learner and makes it a voter.
+// grow adds a learner and promotes it to a voter.
 func (c *cluster) grow(binary string) error {
 	m := c.add(binary)
 	// Use all members, because any of them may be down.

@@ -42,8 +42,8 @@ func TestMigration(t *testing.T) {
 	skipIfShort(t)
 	for _, test := range []struct {
 		name, version string
-		// With a short log, members catch up from snapshots. With a long one, a new member replays
-		// every entry since the cluster was bootstrapped, including those of an older etcd.
+		// With a short log, members catch up from snapshots. With a long log, a new member replays every entry
+		// since the cluster was bootstrapped, including entries written by an older etcd.
 		shortLog bool
 	}{
 		{"3.5-long-log", "3.5", false},
@@ -74,10 +74,10 @@ func TestMigration(t *testing.T) {
 	}
 }
 
-// migrate starts a migration from the original etcd release and abandons it, then completes one, and
-// finally goes back to the newest release. The first way back starts while an original member is
-// left, because that member holds the cluster version down. Once it is gone the version rises, and
-// only the newest etcd can join.
+// migrate starts a migration from the original etcd release and abandons it, then completes a migration, and
+// finally rolls back to the newest etcd release. The first rollback starts while an original member remains,
+// because that member holds the cluster version down. Once the last original member is gone, the cluster
+// version rises and only the newest etcd can join.
 func (c *cluster) migrate(original, newest string) error {
 	phases := []struct {
 		from, to string
@@ -127,9 +127,10 @@ func (c *cluster) migrateOne(from, to string) error {
 	return nil
 }
 
-// handOver lets a member of one binary lead while the leases age, restarts it gracefully, and then
-// lets a member of the other binary lead while they are renewed. Random faults alone follow each other
-// too quickly to show what one kind of leader leaves behind for the other.
+// handOver makes a member that runs the first binary the leader while the leases age, and restarts that member
+// gracefully. It then makes a member that runs the second binary the leader while the leases are renewed.
+// Random faults alone follow each other too quickly to expose the state that one kind of leader leaves behind
+// for the other.
 func (c *cluster) handOver(from, to string) error {
 	const calm = 3 * time.Second
 	leader := c.running(from)[0]
@@ -197,9 +198,9 @@ func (c *cluster) replaceWithFaults(old *member, binary string) error {
 	return c.awaitAllServing()
 }
 
-// disturb causes one random fault of those that happen during a migration, and waits until every
-// member serves again. It neither pauses nor isolates members, because an etcd leader that is paused
-// or isolated can renew a lease that its successor revokes, which would hide a bug of ours.
+// disturb injects one random fault of a kind that occurs during migrations, and waits until every member
+// serves again. It neither pauses nor isolates members, because a paused or isolated etcd leader can renew a
+// lease that its successor revokes, which would hide a bug in Keelson.
 func (c *cluster) disturb() error {
 	ctx := context.Background()
 	var err error

@@ -9,8 +9,8 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// replaceAndBack replaces all members with ones that run the first binary, and then with ones that run
-// the second.
+// replaceAndBack returns a nemesis that replaces all members with members that run the first binary, and then
+// with members that run the second.
 func replaceAndBack(first, second string) func(context.Context, *cluster) {
 	return func(_ context.Context, c *cluster) {
 		c.must(c.rollBinaries(first))
@@ -18,9 +18,9 @@ func replaceAndBack(first, second string) func(context.Context, *cluster) {
 	}
 }
 
-// rollBinaries replaces all members with ones that run another binary, one at a time. After each step
-// the newest member becomes the leader, so that it sends the snapshot to the next one, and the
-// hashes of all members are compared.
+// rollBinaries replaces the members, one at a time, with members that run the given binary. After each step it
+// makes the newest member the leader, so that this member sends the snapshot to the next new member, and it
+// compares the hashes of all members.
 func (c *cluster) rollBinaries(binary string) error {
 	for _, old := range c.present() {
 		if err := c.replace(old, binary); err != nil {

@@ -43,7 +43,7 @@ type port struct {
 const (
 	// mtu is large because every packet is copied through this process.
 	mtu = 32 << 10
-	// delayedLimit limits the delayed packets to one member. Others are dropped.
+	// delayedLimit is the maximum number of delayed packets bound for one member. Further packets are dropped.
 	delayedLimit = 2000
 )
 
@@ -85,7 +85,7 @@ func (n *namespaces) place(i int) (place, error) {
 	return at, nil
 }
 
-// setUp makes the namespace and its devices. The thread stays in it until it ends.
+// setUp creates the namespace and its devices. The calling thread stays in the namespace until it exits.
 func (p *port) setUp(i int) error {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("unshare: %w", err)
@@ -107,7 +107,7 @@ func (p *port) setUp(i int) error {
 		unix.Close(fd)
 		return fmt.Errorf("TUNSETIFF: %w", err)
 	}
-	// The device can be polled only after its configuration.
+	// The device cannot be polled until it has been configured.
 	if err := unix.SetNonblock(fd, true); err != nil {
 		return err
 	}
@@ -166,7 +166,7 @@ func (n *namespaces) carry(i int, p *port) {
 	}
 }
 
-// deliver delivers one packet, perhaps later. It does not keep the bytes.
+// deliver delivers one packet, possibly after a delay. It does not retain the packet slice.
 func (n *namespaces) deliver(from, to int, packet []byte) {
 	n.mu.Lock()
 	p := n.ports[to]
@@ -202,7 +202,7 @@ func (n *namespaces) start(i int, cmd *exec.Cmd) error {
 	return p.home.do(cmd.Start)
 }
 
-// dial connects from the namespace of the member that has the address.
+// dial connects to addr from inside the namespace of the member that owns that address.
 func (n *namespaces) dial(ctx context.Context, addr string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {

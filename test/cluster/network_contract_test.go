@@ -34,7 +34,7 @@ func obeysLinks(t *testing.T, n network, l *links) {
 	b.await("received", 1)
 	a.await("echoes", 1)
 
-	// In one direction: b receives from a, but its response does not arrive.
+	// Cut one direction: talker b receives from talker a, but b's response does not arrive.
 	l.cut(1, 0)
 	a.send(b)
 	b.await("received", 2)
@@ -48,7 +48,7 @@ func obeysLinks(t *testing.T, n network, l *links) {
 	l.restore(1, 0)
 	a.await("echoes", 2)
 
-	// In the other direction: b receives nothing from a, even on new connections.
+	// Cut the other direction: talker b receives nothing from talker a, even on new connections.
 	l.cut(0, 1)
 	a.send(b)
 	b.stays("received", 3)

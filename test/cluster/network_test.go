@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// A network connects the members and applies the faults of its links. Connections of clients have
-// no faults.
+// A network connects the members and applies the faults of its links. Client connections are never affected by
+// faults.
 type network interface {
 	// place returns the addresses of member number i.
 	place(i int) (place, error)
@@ -22,15 +22,15 @@ type network interface {
 	close()
 }
 
-// place has the addresses of a member.
+// place holds the addresses of a member.
 type place struct {
 	clientAddr string // host:port, for clients
 	peerListen string // host:port the member listens on
 	peerAddr   string // host:port the other members use
 }
 
-// newNetwork returns a network of namespaces if this is root on Linux, otherwise one of relays.
-// KEELSON_CLUSTER_NET=relays selects relays.
+// newNetwork returns a namespace-based network when running as root on Linux, and a relay-based network
+// otherwise. Setting KEELSON_CLUSTER_NET=relays forces the use of relays.
 func newNetwork(t testing.TB, l *links) network {
 	t.Helper()
 	var n network

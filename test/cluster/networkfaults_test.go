@@ -31,7 +31,7 @@ func numbers(ms []*member) []int {
 	return ns
 }
 
-// others returns the numbers of all members but one, in random order.
+// others returns the numbers of all members except m, in random order.
 func (c *cluster) others(m *member) []int {
 	var ns []int
 	for _, x := range c.present() {
@@ -65,7 +65,7 @@ func isolation(ctx context.Context, c *cluster) {
 	wait(ctx, c.millis(500, 3000))
 }
 
-// bridge splits the members into two halves. Only one member is connected to both.
+// bridge splits the members into two halves, with only one member connected to both.
 func bridge(ctx context.Context, c *cluster) {
 	m := c.victim(ctx)
 	others := c.others(m)
@@ -195,7 +195,7 @@ func (c *cluster) transferOnce(ctx context.Context) {
 	c.note("leadership from %s to %s: %v", l.name, to.name, err)
 }
 
-// quiet injects no faults, to expose bugs that do not depend on any.
+// quiet injects no faults, in order to expose bugs that occur even in a healthy cluster.
 func quiet(ctx context.Context, c *cluster) { <-ctx.Done() }
 
 // medley injects faults of every kind in turn.

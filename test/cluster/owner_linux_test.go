@@ -19,7 +19,7 @@ func dieWithParent() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
-// socketOwner returns the key in procs of the process that has the socket with these addresses.
+// socketOwner finds the process that owns the socket with the given addresses, and returns its key in procs.
 func socketOwner(local, remote string, procs map[int]int) (int, error) {
 	number, err := socketInode(local, remote)
 	if err != nil {

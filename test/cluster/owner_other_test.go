@@ -6,6 +6,6 @@ import "syscall"
 
 func dieWithParent() *syscall.SysProcAttr { return nil }
 
-// socketOwner works only on Linux. On other systems relays apply no faults, and only faults of
-// processes are tested.
+// socketOwner works only on Linux. On other systems, relays apply no faults and only process faults are
+// tested.
 func socketOwner(string, string, map[int]int) (int, error) { return 0, errNoOwner }

@@ -22,7 +22,7 @@ func (c *cluster) killOne(ctx context.Context) {
 	c.start(m)
 }
 
-// pauses suspends one process or a majority.
+// pauses suspends either a single member or a majority of the members.
 func pauses(ctx context.Context, c *cluster) {
 	for ctx.Err() == nil {
 		c.pauseSome(ctx)
@@ -49,7 +49,7 @@ func (c *cluster) pauseSome(ctx context.Context) {
 	}
 }
 
-// restarts ends all members at once, with SIGTERM or SIGKILL, and starts them again.
+// restarts stops all members at once, with SIGTERM or SIGKILL, and starts them again.
 func restarts(ctx context.Context, c *cluster) {
 	for ctx.Err() == nil {
 		c.restartAll(ctx)

@@ -13,9 +13,10 @@ import (
 	"keelson/internal/testing/ports"
 )
 
-// relays is a network of TCP relays on loopback, one for every peer URL. A relay finds the member
-// that connects by the owner of the socket. While a direction is cut, no bytes are forwarded on any
-// connection. They arrive when the link is restored, as with TCP's retransmissions.
+// relays is a network of TCP relays on loopback, with one relay per peer URL. A relay identifies the
+// connecting member by looking up which process owns the socket. While a direction is cut, no bytes are
+// forwarded in that direction on any connection. The bytes arrive when the link is restored, as they would
+// with TCP retransmission.
 type relays struct {
 	links *links
 
@@ -98,7 +99,8 @@ func (r *relays) close() {
 	}
 }
 
-// keep registers a connection that close has to close. It returns false after close.
+// keep registers a connection to be closed by the close method. It returns false if the network is already
+// closed.
 func (r *relays) keep(c net.Conn) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,14 +167,14 @@ type chunk struct {
 	due   time.Time
 }
 
-// pump forwards one direction of a connection. At its end it closes the connection.
+// pump forwards one direction of a connection, and closes the connection when it is done.
 func (r *relays) pump(way link, from, to net.Conn) {
 	queue := make(chan chunk, chunksUnderway)
 	stop := make(chan struct{})
 	go func() {
 		defer close(queue)
-		// Most reads are a few bytes. A new buffer for each would keep the garbage collector running,
-		// and on a busy machine its pauses outlast the members' timeouts.
+		// Most reads return only a few bytes. Allocating a buffer for each read would keep the garbage
+		// collector running, and on a busy machine its pauses outlast the members' timeouts.
 		buf := make([]byte, chunkBytes)
 		for {
 			n, err := from.Read(buf)
@@ -205,7 +207,7 @@ func (r *relays) pump(way link, from, to net.Conn) {
 	to.Close()
 }
 
-// await waits until due, and until the link is not cut or the network is closed.
+// await waits until the due time, and then until the link is no longer cut or the network is closed.
 func (r *relays) await(way link, due time.Time) {
 	if d := time.Until(due); !due.IsZero() && d > 0 {
 		<-time.After(d)

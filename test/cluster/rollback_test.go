@@ -80,7 +80,7 @@ func TestMigrationRollback(t *testing.T) {
 	}
 }
 
-// TestMigrationDowngrade follows the documented way from a cluster at version 3.7 back to etcd 3.6.
+// TestMigrationDowngrade follows the documented procedure for downgrading a version 3.7 cluster to etcd 3.6.
 func TestMigrationDowngrade(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// history is one kind of fault on a new cluster under load.
+// history describes a test that injects one kind of fault into a new cluster under load.
 type history struct {
 	name    string
 	members int
@@ -28,10 +28,10 @@ type history struct {
 	load    func(*load)     // nil: the default
 	nemesis func(context.Context, *cluster)
 	atLeast time.Duration // shortest duration that the nemesis needs
-	proof   string        // a log line of some member that shows the effect of the fault
+	proof   string        // text that some member must log to show that the fault took effect
 }
 
-// load has the number and kind of the clients.
+// load specifies how many clients of each kind to run.
 type load struct {
 	workers, leaseWorkers int
 	leaseHolders          int // see holdLeases
@@ -63,7 +63,8 @@ func (h history) play(t *testing.T, seed uint64, length time.Duration) {
 		h.load(&l)
 	}
 	r.begin(l)
-	// On a busy machine the clients need more time for enough operations, and the fault for its effect.
+	// On a busy machine, the clients need longer to complete enough operations and the fault needs longer to
+	// take effect.
 	for end := time.Now().Add(patience); ; {
 		faultCtx, over := context.WithTimeout(context.Background(), max(length, h.atLeast))
 		h.nemesis(faultCtx, c)
@@ -90,7 +91,7 @@ func (c *cluster) logged(text string) bool {
 	return false
 }
 
-// run has the clients of one history.
+// run holds the clients of one history.
 type run struct {
 	c        *cluster
 	seed     uint64
@@ -104,8 +105,8 @@ type run struct {
 
 func (r *run) rng(stream int) *rand.Rand { return rand.New(rand.NewPCG(r.seed, uint64(100+stream))) }
 
-// begin starts clients that each use one member, one client that uses any, and two watchers of
-// every member.
+// begin starts the clients that are each pinned to one member, one client that uses any member, and two
+// watchers per member.
 func (r *run) begin(l load) {
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stopClients = cancel
@@ -147,8 +148,8 @@ func (r *run) begin(l load) {
 	r.c.joined = follow
 }
 
-// finish ends all faults, lets the clients run for another moment, ends them, and records the state
-// of the members.
+// finish ends all faults, lets the clients run a little longer, stops the clients, and records the state of
+// the members.
 func (r *run) finish(name string) *witness.Record {
 	c, rec := r.c, &witness.Record{Name: name, Seed: r.seed, Network: r.c.net.kind()}
 	problem := func(format string, args ...any) {
@@ -194,7 +195,7 @@ func (r *run) finish(name string) *witness.Record {
 	return rec
 }
 
-// settle waits until every watcher has reached the last revision, and returns it.
+// settle waits until every watcher has reached the last revision, and returns that revision.
 func (r *run) settle(problem func(string, ...any)) (last int64) {
 	c := r.c
 	for _, m := range c.present() {
@@ -226,7 +227,7 @@ func (r *run) settle(problem func(string, ...any)) (last int64) {
 	return last
 }
 
-// readBack reads the whole history from every member, and parts of it from random revisions on.
+// readBack reads the whole history from every member, and also reads parts of it starting at random revisions.
 func (r *run) readBack(rec *witness.Record, problem func(string, ...any)) {
 	rng := r.rng(2000)
 	for i, m := range r.c.present() {
@@ -283,7 +284,7 @@ func (c *cluster) awaitNoLeases(m *member) error {
 	})
 }
 
-// judge checks the record. If there are errors, it keeps the record with the logs of the members.
+// judge checks the record. If it finds errors, it saves the record along with the members' logs.
 func (r *run) judge(t *testing.T, rec *witness.Record) {
 	t.Helper()
 	dir := filepath.Join(keepDir(), strings.ReplaceAll(t.Name(), "/", "-")) // two tests have histories of the same name
@@ -319,7 +320,7 @@ func (r *run) judge(t *testing.T, rec *witness.Record) {
 	)
 }
 
-// keepDir returns the directory for histories with errors.
+// keepDir returns the directory in which failed histories are saved.
 func keepDir() string {
 	if dir := os.Getenv("KEELSON_CLUSTER_KEEP"); dir != "" {
 		return dir

@@ -2,7 +2,7 @@ package cluster
 
 import "syscall"
 
-// Windows cannot suspend a process: there a pause has no effect.
+// Windows cannot suspend a process, so pausing a member has no effect there.
 const (
 	pauseSignal  = syscall.Signal(0)
 	resumeSignal = syscall.Signal(0)

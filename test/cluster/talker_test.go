@@ -16,9 +16,9 @@ import (
 	"time"
 )
 
-// A talker is a process of this test binary that stands for a member in tests of the network. The
-// variable has its addresses for peers and for the test. From the test it accepts one command per
-// line:
+// A talker is a child process of this test binary that stands in for a member in network tests. The
+// talkerVariable environment variable holds the addresses on which it listens for peers and for the test. The
+// test sends it one command per line:
 //
 //	send ADDRESS   sends one byte on a connection it keeps; prints ok or the error
 //	received       prints how many bytes have come from peers
@@ -84,7 +84,7 @@ func send(kept map[string]net.Conn, addr string, echoes *atomic.Int64) error {
 	return err
 }
 
-// count adds the bytes that arrive until the end.
+// count reads r to the end, adding the number of bytes read to n.
 func count(r io.Reader, n *atomic.Int64) {
 	buf := make([]byte, 100)
 	for {
@@ -163,7 +163,7 @@ func (w *talker) send(to *talker) {
 	}
 }
 
-// await waits until the response to a command is a number.
+// await waits until the talker responds to the command with the wanted number.
 func (w *talker) await(command string, want int) {
 	w.t.Helper()
 	c := &cluster{}

@@ -26,5 +26,5 @@ func (h *thread) do(f func() error) error {
 	return <-done
 }
 
-// end ends the thread, and so all processes that it has started.
+// end terminates the thread, and with it every process that the thread started.
 func (h *thread) end() { close(h.work) }

@@ -25,7 +25,7 @@ func (c *cluster) conn(m *member) *grpc.ClientConn {
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return c.net.dial(ctx, addr) }),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: quickBackoff(), MinConnectTimeout: patience}))
 	if err != nil {
-		panic(err) // it does not connect yet: only an invalid configuration fails
+		panic(err) // nothing is dialed yet, so only an invalid configuration can fail
 	}
 	return conn
 }
@@ -39,7 +39,7 @@ type watcher struct {
 	rng  *rand.Rand
 	prev bool
 
-	next     int64        // all revisions before have arrived
+	next     int64        // all earlier revisions have arrived
 	reached  atomic.Int64 // next-1, for other goroutines
 	mu       sync.Mutex
 	sessions []witness.WatchSession
@@ -59,7 +59,7 @@ func (w *watcher) run(ctx context.Context) {
 				w.next = max(w.next, a.Revision+1)
 			}
 			w.reached.Store(w.next - 1)
-			// Sometimes it ends a watch and resumes it.
+			// Occasionally end the watch so that it has to be resumed.
 			return w.rng.IntN(60) != 0
 		}, w.c.now)
 		if err != nil {
@@ -75,8 +75,8 @@ func (w *watcher) run(ctx context.Context) {
 // progressEvery is the time between two progress requests.
 const progressEvery = 300 * time.Millisecond
 
-// watch watches all keys from s.Start on and records the responses in s. It ends when more returns
-// false or the stream ends.
+// watch watches all keys starting at revision s.Start and records the responses in s. It returns when the
+// "more" callback returns false or the stream ends.
 func watch(
 	ctx context.Context,
 	conn *grpc.ClientConn,
@@ -114,7 +114,8 @@ func watch(
 		case r.Canceled:
 			return fmt.Errorf("canceled: %s (compact revision %d)", r.CancelReason, r.CompactRevision)
 		case r.Created:
-			// Progress must not be requested earlier: until etcd has sent this response, it holds back events but not progress.
+			// Do not request progress any earlier, because until etcd has sent this response, it holds back
+			// events but not progress notifications.
 			asking.Go(func() { askProgress(ctx, stream) })
 			continue
 		}
@@ -126,7 +127,7 @@ func watch(
 	}
 }
 
-// askProgress requests progress. It is the only sender after the creation of the watch.
+// askProgress sends progress requests. Once the watch has been created, it is the only sender on the stream.
 func askProgress(ctx context.Context, stream pb.Watch_WatchClient) {
 	for {
 		wait(ctx, progressEvery)

@@ -35,17 +35,17 @@ func quickBackoff() backoff.Config {
 type worker struct {
 	c         *cluster
 	id        int
-	pinned    *member // nil: it uses any member
+	pinned    *member // nil if the worker uses any member
 	cli       *clientv3.Client
 	rng       *rand.Rand
-	think     time.Duration // between calls, on average
-	valueSize int           // of runBulk
+	think     time.Duration // average pause between calls
+	valueSize int           // size of the values that runBulk writes
 	seen      map[string]int64
 	worked    *atomic.Int64 // run.worked
 	ops       []witness.Operation
 }
 
-// run makes calls until the context ends. It finishes the last one.
+// run makes calls until the context is done. It lets the call in progress finish.
 func (w *worker) run(ctx context.Context) {
 	defer func() { w.cli.Close() }()
 	for n := 0; ctx.Err() == nil; n++ {
@@ -56,13 +56,13 @@ func (w *worker) run(ctx context.Context) {
 		w.do(&op)
 		pause := time.Duration(w.rng.Int64N(int64(2 * w.think)))
 		if op.Outcome != witness.OK {
-			pause += 30 * time.Millisecond // calls of a stopped member fail at once
+			pause += 30 * time.Millisecond // calls to a stopped member fail immediately
 		}
 		wait(ctx, pause)
 	}
 }
 
-// move selects another member if the worker's own was removed.
+// move selects another member if the worker's current member has been removed.
 func (w *worker) move() {
 	w.cli.Close()
 	ms := w.c.present()
@@ -148,7 +148,7 @@ func (w *worker) do(op *witness.Operation) {
 			w.seen[s.Key] = 0
 		}
 	}
-	// The record has digests of large values.
+	// The record stores digests in place of large values.
 	for _, steps := range [][]witness.Step{op.Then, op.Else} {
 		for i := range steps {
 			steps[i].Value = witness.Digest([]byte(steps[i].Value))
@@ -296,9 +296,8 @@ func pairOf(kv *mvccpb.KeyValue) *witness.Pair {
 // the size of the final history.
 const bulkKeys = 4
 
-// runBulk fills the members' logs, for histories with full disks. Most requests are txns whose
-// condition is false. They are logged completely, but change nothing, so watches do not have to
-// transfer the data.
+// runBulk fills the members' logs, for histories with full disks. Most requests are txns whose condition is
+// false. Such txns are logged in full but change nothing, so watches do not have to transfer the data.
 func (w *worker) runBulk(ctx context.Context) {
 	defer func() { w.cli.Close() }()
 	for n := 0; ctx.Err() == nil; n++ {

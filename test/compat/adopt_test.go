@@ -239,7 +239,7 @@ func startTogether(t *testing.T, kinds []string, opts func(int) serverOptions) [
 	return all
 }
 
-// write makes a few writes. They depend on round.
+// write makes a few writes that vary with the given round number.
 func write(t *testing.T, s *server, round int) {
 	t.Helper()
 	client, ctx := newClient(t, s.clientURL), testContext(t)
@@ -261,7 +261,7 @@ func write(t *testing.T, s *server, round int) {
 	}
 }
 
-// sameHashes waits until all members are at the same revision, and compares.
+// sameHashes waits until all members are at the same revision, and then compares their hashes.
 func sameHashes(t *testing.T, members []*server) {
 	t.Helper()
 	ctx := testContext(t)

@@ -49,8 +49,8 @@ var (
 	)
 )
 
-// opAuth changes and reads users and roles. No user gets the role root, so authentication stays off
-// unless another test has switched it on.
+// opAuth changes and reads users and roles. No user is granted the root role, so authentication stays disabled
+// unless another test has enabled it.
 func opAuth(r *run, g *gen) error {
 	user, guest := pick(g, "ann", "bob", "cy", "cy", "root", ""), pick(g, "ann", "bob", "cy") // root keeps its password
 	role := pick(g, "reader", "writer", "writer", "root", "")
@@ -120,7 +120,7 @@ func TestAuth(t *testing.T) {
 	}
 }
 
-// jwtOption returns an --auth-token with a new key for both servers.
+// jwtOption generates a key and returns an --auth-token value that both servers can use.
 func jwtOption(t *testing.T) string {
 	t.Helper()
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
@@ -131,7 +131,7 @@ func jwtOption(t *testing.T) string {
 	return "jwt,sign-method=RS256,priv-key=" + name
 }
 
-// authRun is a pair of servers with the tokens of the users.
+// authRun is a pair of servers together with the users' tokens.
 type authRun struct {
 	*run
 	tokens map[string][2]string
@@ -161,7 +161,7 @@ func (a *authRun) play(seed uint64) error {
 	return a.compareState()
 }
 
-// become sets the user of the next requests. A user who never logged in has an invalid token.
+// become sets the user that sends subsequent requests. A user who never logged in has an invalid token.
 func (a *authRun) become(who string) {
 	tokens, ok := a.tokens[who]
 	if !ok && who != "" {
@@ -227,7 +227,7 @@ func (a *authRun) prepare() error {
 	return nil
 }
 
-// login logs a user in and keeps both tokens, which differ.
+// login logs a user in to both servers and stores both tokens, because each server issues its own.
 func (a *authRun) login(name, password string) error {
 	q := &pb.AuthenticateRequest{Name: name, Password: password}
 	body, err := proto.Marshal(q)

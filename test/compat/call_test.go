@@ -100,7 +100,7 @@ type response struct {
 	err     error
 }
 
-// interpret decodes a response and removes values that may differ.
+// interpret decodes a response and removes the values that may legitimately differ between servers.
 func interpret(m method, body []byte, err error) response {
 	if err != nil {
 		return response{err: err}
@@ -142,8 +142,8 @@ func messageText(m proto.Message) string {
 	return strings.ReplaceAll(text, "  ", " ")
 }
 
-// normalize replaces values that depend on the member and not on its data: each value that is set
-// becomes 1. The revision is not changed.
+// normalize masks the values that depend on the member rather than on its data, by replacing each such value
+// that is set with 1. It leaves the revision unchanged.
 func normalize(m proto.Message) {
 	if h, ok := m.(interface{ GetHeader() *pb.ResponseHeader }); ok {
 		normaliseHeader(h.GetHeader())

@@ -15,19 +15,19 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// question is a call to both clusters.
+// question is a call that is sent to both clusters.
 type question struct {
 	at      string // name of the member
 	m       method
 	request func(c *cluster) proto.Message
 	limit   time.Duration // timeout of the client; 0: callLimit
-	leader  bool          // send the metadata hasleader
+	leader  bool          // whether to send the "hasleader" metadata
 	stream  bool          // the RPC is a stream
 	// removesItself means that the member removes itself. etcd then stops immediately, so it may
 	// return an error.
 	removesItself bool
-	// changesVersion means that the leader changes the cluster version at its next check. The
-	// response has the version before or after that.
+	// changesVersion means that the leader changes the cluster version at its next check. The response may
+	// contain either the old or the new version.
 	changesVersion bool
 	note           string
 }
@@ -118,7 +118,7 @@ func (c *cluster) say(response proto.Message, err error) string {
 	}
 	switch m := response.(type) {
 	case interface{ GetMembers() []*pb.Member }:
-		// They are sorted by ID, so the order differs between the clusters.
+		// Members are sorted by ID, so their order differs between the clusters.
 		if !slices.IsSortedFunc(m.GetMembers(), func(a, b *pb.Member) int { return cmp.Compare(a.ID, b.ID) }) {
 			return "members out of order: " + messageText(response)
 		}
@@ -135,7 +135,7 @@ func (c *cluster) say(response proto.Message, err error) string {
 	case *pb.SnapshotResponse:
 		m.RemainingBytes, m.Blob = 0, nil // row S4 of docs/reference/compat.md
 	case *pb.LeaseTimeToLiveResponse:
-		m.TTL = min(m.TTL, 1) // same compares it
+		m.TTL = min(m.TTL, 1) // pair.same compares the TTL separately
 		sortBytes(m.Keys)
 	case *pb.LeaseLeasesResponse:
 		sortLeases(m.Leases)
@@ -189,8 +189,8 @@ func (p *pair) same(t *testing.T, q question) (responses [2]proto.Message) {
 	return responses
 }
 
-// settle waits before a change of the membership until the leader has applied the last one.
-// Otherwise etcd ignores the change without an error (row C6 of docs/reference/compat.md).
+// settle is called before a membership change and waits until the leader has applied the previous change.
+// Otherwise etcd would silently ignore the new change (row C6 of docs/reference/compat.md).
 func (c *cluster) settle(q question) {
 	switch q.m.path {
 	case rpcMemberAdd.path, rpcMemberRemove.path, rpcMemberUpdate.path, rpcMemberPromote.path:
@@ -217,7 +217,7 @@ func (p *pair) allSame(t *testing.T, questions []question) {
 	all.Wait()
 }
 
-// learnAdded keeps the ID of a member that was added to both clusters.
+// learnAdded records the ID of a member that was added to both clusters.
 func (p *pair) learnAdded(t *testing.T, name string, responses [2]proto.Message) {
 	t.Helper()
 	for i, response := range responses {

@@ -33,8 +33,8 @@ func watchOf(key string) *pb.WatchRequest {
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
 }
 
-// everyCall returns a call of each RPC. If the request decides how the server handles an RPC, there
-// is a call for each case.
+// everyCall returns one call for each RPC. If the server handles an RPC differently depending on the request,
+// there is one call for each case.
 func everyCall(at string) []question {
 	key, name := []byte("every"), []byte("every")
 	leaderKey := &v3electionpb.LeaderKey{Name: name, Key: []byte("every/1"), Rev: 1, Lease: 1}
@@ -130,7 +130,7 @@ func everyCall(at string) []question {
 	return out
 }
 
-// asked returns the questions, all with the same change.
+// asked returns the questions with the given change applied to each of them.
 func asked(questions []question, change func(q *question)) []question {
 	out := make([]question, len(questions))
 	for i, q := range questions {

@@ -52,7 +52,8 @@ func TestClusterFailover(t *testing.T) {
 	}
 }
 
-// underLoad sends many kinds of requests to a member while happens runs. It returns the errors.
+// underLoad sends many kinds of requests to a member while the given function runs. It returns the set of
+// errors seen.
 func (c *cluster) underLoad(at string, happens func()) map[string]bool {
 	done := make(chan struct{})
 	var mu sync.Mutex
@@ -89,7 +90,7 @@ func (c *cluster) underLoad(at string, happens func()) map[string]bool {
 	return seen
 }
 
-// onlyKnown checks that etcd has the same errors for the loss of a leader.
+// onlyKnown checks that every error seen is one that etcd also returns when it loses its leader.
 func (c *cluster) onlyKnown(seen map[string]bool) error {
 	for text := range seen {
 		switch text {

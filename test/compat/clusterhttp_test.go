@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// get reads a page of one cluster. It returns the status, content type and text.
+// get fetches an HTTP page from one cluster. It returns the status, content type and body.
 func (c *cluster) get(url string) string {
 	client := http.Client{Timeout: callLimit}
 	defer client.CloseIdleConnections()
@@ -28,8 +28,8 @@ func (c *cluster) get(url string) string {
 	return fmt.Sprintf("%s (%s)\n%s", resp.Status, resp.Header.Get("Content-Type"), c.plain(string(body)))
 }
 
-// samePage compares a page of both clusters. The lines of a failed check have no order, and Keelson
-// may have more of them (row O7 of docs/reference/compat.md).
+// samePage compares an HTTP page between the two clusters. The lines of a failed check are unordered, and
+// Keelson may print additional lines (row O7 of docs/reference/compat.md).
 func (p *pair) samePage(t *testing.T, at, path string, url func(n *node) string) {
 	t.Helper()
 	var said [2]string
@@ -52,7 +52,7 @@ func (p *pair) samePage(t *testing.T, at, path string, url func(n *node) string)
 func clientPort(n *node) string { return n.clientURL }
 func peerPort(n *node) string   { return n.peerURL }
 
-// healthPages are the pages for probes.
+// healthPages lists the HTTP paths that health probes use.
 var healthPages = []string{
 	"/health",
 	"/health?serializable=true",
@@ -73,7 +73,7 @@ var healthPages = []string{
 	"/readyz/unknown",
 }
 
-// samePages compares all pages with short texts, at the same time.
+// samePages concurrently compares all pages that have short bodies.
 func (p *pair) samePages(t *testing.T, at string) {
 	t.Helper()
 	var all sync.WaitGroup
@@ -124,7 +124,7 @@ func (c *cluster) series(at string) []string {
 func (p *pair) sameSeries(t *testing.T, at string) {
 	t.Helper()
 	var only []string
-	// Some appear only after the first probe of a peer.
+	// Some series appear only after a peer has been probed for the first time.
 	if waitFor("the same metrics", func() bool { only = p.oneSided(at); return len(only) == 0 }) != nil {
 		t.Errorf("%s: %s", at, strings.Join(only, "\n"))
 	}

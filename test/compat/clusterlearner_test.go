@@ -68,12 +68,12 @@ func (p *pair) exits(t *testing.T, name, why string) {
 	}
 }
 
-// sameLines checks that both clusters have logged the same of these lines.
+// sameLines checks that each of the given lines was logged either by both clusters or by neither.
 func (p *pair) sameLines(t *testing.T, name string, lines ...string) {
 	t.Helper()
 	for _, line := range lines {
 		var has [2]bool
-		// One cluster may be a little later than the other.
+		// One cluster may lag slightly behind the other.
 		if waitFor("the same lines", func() bool {
 			for i, c := range p.sides {
 				has[i] = c.node(name).life().logged(line)
@@ -86,7 +86,8 @@ func (p *pair) sameLines(t *testing.T, name string, lines ...string) {
 	}
 }
 
-// removals removes voters until one is left, also the leader and the member that gets the request.
+// removals removes voters until only one is left. This includes removing the leader, and removing the member
+// that receives the request.
 func removals(t *testing.T, p *pair) {
 	p.same(t, question{at: "m1", m: rpcMemberRemove, request: remove("new"), note: "a follower"})
 	p.exits(t, "new", "removed")
@@ -112,7 +113,7 @@ func removals(t *testing.T, p *pair) {
 		`"serving client traffic insecurely; this is strongly discouraged!"`,
 	)
 	p.must(t, func(c *cluster) error {
-		// It may end before it serves.
+		// The member may exit before it starts serving.
 		c.again(t, "new", "no line is like this")
 		return nil
 	})

@@ -81,7 +81,7 @@ func TestClusterMembers(t *testing.T) {
 	unhealthy(t, p)
 	<-time.After(healthInterval + time.Second)
 	learner(t, p)
-	<-time.After(healthInterval + time.Second) // then the promoted member also counts as healthy
+	<-time.After(healthInterval + time.Second) // after this, the promoted member also counts as healthy
 	notEnoughStarted(t, p)
 	removals(t, p)
 }
@@ -136,7 +136,7 @@ func goodURLs(t *testing.T, p *pair) {
 			return nil
 		})
 		p.same(t, question{at: "m1", m: rpcMemberList, request: listLinear})
-		// An invalid URL would end all members of etcd: row C7 of docs/reference/compat.md.
+		// An invalid URL would make all etcd members exit (row C7 of docs/reference/compat.md).
 		p.same(
 			t,
 			question{at: "m1", m: rpcMemberUpdate, request: updateTo("strange", "http://y:1", "http://x:1", "http://y:1")},
@@ -145,7 +145,7 @@ func goodURLs(t *testing.T, p *pair) {
 	}
 }
 
-// unhealthy changes the membership at a member that was started less than healthInterval ago.
+// unhealthy sends membership changes to a member that started less than healthInterval ago.
 func unhealthy(t *testing.T, p *pair) {
 	p.must(t, func(c *cluster) error { return c.node("m3").stop() })
 	started := time.Now()
@@ -162,7 +162,7 @@ func unhealthy(t *testing.T, p *pair) {
 	if since := time.Since(started); since > healthInterval {
 		t.Logf("the start took %v; whether the members are healthy by then is random", since)
 	}
-	// One after the other: etcd ignores a change during another one (row C6).
+	// Send the changes sequentially, because etcd ignores a change while another is in progress (row C6).
 	for _, q := range []question{
 		{at: "m3", m: rpcMemberUpdate, request: updateToPlaceOf("m3", "m2")},
 		{at: "m3", m: rpcMemberPromote, request: promote("m2")},
@@ -210,7 +210,7 @@ func learner(t *testing.T, p *pair) {
 	p.lead(t, "m1", "m1", "m2", "m3", "new")
 }
 
-// notEnoughStarted adds members that do not run until no more may be added.
+// notEnoughStarted keeps adding members without starting them, until the cluster rejects further additions.
 func notEnoughStarted(t *testing.T, p *pair) {
 	for _, name := range []string{"a", "b", "c", "d"} {
 		responses := p.same(

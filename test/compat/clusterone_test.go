@@ -11,7 +11,7 @@ func downgrade(action pb.DowngradeRequest_DowngradeAction, version string) func(
 	return equally(&pb.DowngradeRequest{Action: action, Version: version})
 }
 
-// TestClusterOfOne makes the calls for the membership on clusters of one member.
+// TestClusterOfOne compares the membership RPCs on single-member clusters.
 func TestClusterOfOne(t *testing.T) {
 	t.Parallel()
 	p := newPair(t, clusterSettings{names: []string{"m1"}})
@@ -39,7 +39,7 @@ func TestClusterOfOne(t *testing.T) {
 	p.sameSeries(t, "m1")
 }
 
-// storageIs waits until a member has a storage version.
+// storageIs waits until a member reports the given storage version.
 func storageIs(c *cluster, at, version string) error {
 	return waitFor("storage version "+version, func() bool {
 		out, err := ask[pb.StatusResponse](c, at, rpcStatus, &pb.StatusRequest{})

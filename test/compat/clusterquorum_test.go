@@ -72,8 +72,8 @@ func harmless(at string) (out []question) {
 	return out
 }
 
-// noQuorum sends questions to a member without a leader. Members wait 7 s for one. In etcd a read
-// also waits for the end of an earlier read.
+// noQuorum sends questions to a member that has no leader. Members wait 7 s for a leader. In etcd, a read also
+// waits for any earlier read to finish.
 func noQuorum(t *testing.T, p *pair, at string) {
 	calls := everyCall(at)
 	const long = 18 * time.Second

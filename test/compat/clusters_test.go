@@ -58,8 +58,8 @@ type pair struct {
 // pairs limits how many pairs of clusters run at the same time.
 var pairs = make(chan struct{}, 2)
 
-// newPair starts both clusters and returns when all members serve. It may wait for the end of
-// another pair.
+// newPair starts both clusters and returns when all members are serving. It may first have to wait for another
+// pair to finish.
 func newPair(t *testing.T, settings clusterSettings) *pair {
 	t.Helper()
 	pairs <- struct{}{}
@@ -77,7 +77,7 @@ func newPair(t *testing.T, settings clusterSettings) *pair {
 	return p
 }
 
-// each calls do for both clusters concurrently.
+// each calls the given function for both clusters concurrently.
 func (p *pair) each(do func(i int, kind string)) {
 	var both sync.WaitGroup
 	for i, kind := range []string{"etcd", keelsonKind()} {
@@ -86,7 +86,7 @@ func (p *pair) each(do func(i int, kind string)) {
 	both.Wait()
 }
 
-// must calls do for both clusters concurrently. An error ends the test.
+// must calls the given function for both clusters concurrently, and fails the test on any error.
 func (p *pair) must(t *testing.T, do func(c *cluster) error) {
 	t.Helper()
 	var errs [2]error
@@ -116,12 +116,12 @@ func foundCluster(t *testing.T, kind string, settings clusterSettings) (*cluster
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	for _, name := range settings.names { // after this read, each knows the names of all
+	for _, name := range settings.names { // after this read, each member knows all the names
 		if err := c.learn(name); err != nil {
 			return nil, err
 		}
 	}
-	// etcd sets the storage version some seconds after the start.
+	// etcd sets the storage version a few seconds after startup.
 	for _, name := range settings.names {
 		if err := storageIs(c, name, "3.7.0"); err != nil {
 			return nil, err
@@ -172,7 +172,7 @@ func (c *cluster) setID(name string, id uint64) {
 	c.ids[name] = id
 }
 
-// learn reads the IDs of all members from one of them.
+// learn fetches the IDs of all members from the named member.
 func (c *cluster) learn(from string) error {
 	out, err := ask[pb.MemberListResponse](c, from, rpcMemberList, &pb.MemberListRequest{Linearizable: true})
 	if err != nil {
@@ -187,8 +187,8 @@ func (c *cluster) learn(from string) error {
 	return nil
 }
 
-// start starts a member and returns when it has logged a line or has ended. A member with data
-// ignores state and initial.
+// start starts a member and returns once the member has logged the given line or exited. A member that already
+// has data ignores the "state" and "initial" arguments.
 func (c *cluster) start(t *testing.T, name, line, state, initial string) error {
 	n := c.node(name)
 	config, err := c.writeConfig(n, state, initial)
@@ -206,7 +206,7 @@ func (c *cluster) start(t *testing.T, name, line, state, initial string) error {
 	return s.start(line)
 }
 
-// again starts a member that has data.
+// again restarts a member that already has data.
 func (c *cluster) again(t *testing.T, name, line string) error {
 	return c.start(t, name, line, "new", name+"="+c.node(name).peerURL)
 }
@@ -270,7 +270,7 @@ func (n *node) life() *server {
 	return n.server
 }
 
-// waitFor polls until right returns true. After a timeout it returns an error.
+// waitFor polls until the given condition is true. It returns an error on timeout.
 func waitFor(what string, right func() bool) error {
 	deadline := time.Now().Add(startLimit)
 	for !right() {
@@ -282,7 +282,7 @@ func waitFor(what string, right func() bool) error {
 	return nil
 }
 
-// leader returns the name of the leader that a member knows, empty if there is none.
+// leader returns the name of the leader according to the named member, or "" if there is none.
 func (c *cluster) leader(at string) string {
 	out, err := ask[pb.StatusResponse](c, at, rpcStatus, &pb.StatusRequest{})
 	if err != nil {
@@ -317,7 +317,7 @@ func (p *pair) lead(t *testing.T, name string, members ...string) {
 	})
 }
 
-// plain replaces the IDs and addresses of the cluster in a text by names.
+// plain replaces the cluster's IDs and addresses in the given text with names.
 func (c *cluster) plain(text string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

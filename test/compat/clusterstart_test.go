@@ -124,7 +124,8 @@ func TestClusterStart(t *testing.T) {
 	reusedData(t, p)
 }
 
-// sameStart starts both members, waits for their end, and compares the exit codes and errors.
+// sameStart starts the member in both clusters, waits for both processes to exit, and compares the exit codes
+// and errors.
 func (p *pair) sameStart(t *testing.T, s failingStart) {
 	t.Helper()
 	var said [2]string
@@ -172,7 +173,7 @@ func (p *pair) sameStart(t *testing.T, s failingStart) {
 // failed comparison.
 var memberDump = regexp.MustCompile(`\{ClusterID:.*RemovedMemberIDs:\[[^]]*\]\}|last resolver error.*`)
 
-// reasonOf returns the error of a failed start from the log.
+// reasonOf extracts the startup error from the server's log.
 func reasonOf(s *server) string {
 	lines := strings.Split(strings.TrimSpace(s.said()), "\n")
 	for _, line := range slices.Backward(lines) {
@@ -202,7 +203,7 @@ func reusedData(t *testing.T, p *pair) {
 	p.same(t, question{at: "m3", m: rpcMemberList, request: listLinear, note: "started with another initial cluster"})
 	p.same(t, question{at: "m3", m: rpcStatus, request: statusOf, note: "started with another initial cluster"})
 	p.sameLines(t, "m3", `"restarting local member"`, `"starting local member"`)
-	// A member of another cluster has the address of a member of this one.
+	// A member of another cluster uses the address of one of this cluster's members.
 	p.must(t, func(c *cluster) error {
 		if err := c.node("m3").stop(); err != nil {
 			return err

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 )
 
-// openedStream is a stream to each cluster. It stays open during the next events.
+// openedStream holds one stream to each cluster. The streams stay open while the test continues.
 type openedStream struct {
 	question
 	sides [2]grpc.ClientStream
@@ -132,7 +132,7 @@ func (l *longStreams) found(t *testing.T, p *pair, at string) {
 	l.watch.next(t, p, "with a leader again")
 }
 
-// leases makes lease calls at the given members. The IDs of the leases begin with first.
+// leases makes lease calls on the given members. Lease IDs are numbered from the "first" argument.
 func leases(t *testing.T, p *pair, first int64, members ...string) {
 	for i, at := range members {
 		id := first + int64(i)

@@ -19,11 +19,11 @@ const (
 	// pairLife is how many sequences run on one pair of servers. Startup takes about a second, and
 	// the state left by earlier sequences improves coverage.
 	pairLife = 20
-	// sliceLength is how many sequences each lane runs in an ordinary test run. They are always the
-	// same.
+	// sliceLength is how many sequences each lane runs in an ordinary test run. Every such run uses the same
+	// sequences.
 	sliceLength = 60
-	// lanes is how many pairs run at the same time. While one waits for etcd's watch loop of 100
-	// ms, the others can use the CPU.
+	// lanes is how many pairs run at the same time. While one pair waits for etcd's 100 ms watch loop, the
+	// others can use the CPU.
 	lanes = 2
 	// differenceLimit is the number of differences after which a run ends.
 	differenceLimit = 4
@@ -138,7 +138,7 @@ func (c *campaign) lane(t *testing.T, first uint64) {
 	}
 }
 
-// sequence returns the steps of a seed.
+// sequence returns the steps generated from the given seed.
 func sequence(seed uint64) []step {
 	out := make([]step, sequenceLength)
 	for i := range out {
@@ -147,8 +147,8 @@ func sequence(seed uint64) []step {
 	return out
 }
 
-// play performs the steps and the final comparison. It returns the number of steps, including the
-// one with a difference.
+// play performs the steps and the final comparison. It returns the number of steps performed, including the
+// step that revealed a difference, if any.
 func (r *run) play(steps []step) (int, error) {
 	r.trace = nil
 	defer r.closeStreams()
@@ -177,7 +177,7 @@ func (r *run) endSequence() error {
 	return r.compareState()
 }
 
-// report shrinks a difference and prints it.
+// report shrinks the sequence that revealed a difference, and prints the result.
 func report(t *testing.T, steps, history []step, err error) {
 	t.Helper()
 	shortest, trace, found := shrink(t, steps, history)

@@ -42,7 +42,7 @@ func TestLogAfterStop(t *testing.T) {
 		t.Errorf("the log is of member %x in cluster %x, the status has %x and %x",
 			log.metadata.GetNodeID(), log.metadata.GetClusterID(), status.Header.MemberId, status.Header.ClusterId)
 	}
-	// The checkpoint at the stop has no record in the log.
+	// The checkpoint taken at shutdown has no record in the log.
 	if last := log.snapshots[len(log.snapshots)-1]; last.GetIndex() < puts-100 || last.GetTerm() != status.RaftTerm {
 		t.Errorf("the last checkpoint in the log is %v, one was due every 100 entries", last)
 	}
@@ -110,7 +110,7 @@ func readLog(t *testing.T, dir string) logContent {
 		t.Fatalf("etcd cannot read the log: %v", err)
 	}
 	content.snapshots = snapshots
-	// A member of etcd starts with the newest snapshot record.
+	// An etcd member starts from the newest snapshot record.
 	if _, err := wal.Verify(zap.NewNop(), dir, snapshots[len(snapshots)-1]); err != nil {
 		t.Errorf("etcd's verification of the log: %v", err)
 	}
@@ -295,7 +295,7 @@ func sameStores(t *testing.T, keelson, etcd *server, compacted int64) {
 	}
 }
 
-// sameHistory compares the events of both since the compaction.
+// sameHistory compares the two servers' events since the compaction.
 func sameHistory(r *run, compacted int64) error {
 	p := r.stream(0)
 	defer r.closeStreams()

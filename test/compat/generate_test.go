@@ -72,7 +72,8 @@ func (g *gen) value() []byte {
 	return pick(g, nil, []byte("1"), []byte("2"), []byte("22"), []byte{0}, []byte{0xff, 0xfe})
 }
 
-// revision returns a revision. Most exist, or are next to the first or last one.
+// revision returns a random revision. It is usually an existing revision, or adjacent to the first or last
+// one.
 func (g *gen) revision() int64 {
 	switch n := g.IntN(100); {
 	case n < 35:
@@ -89,7 +90,7 @@ func (g *gen) revision() int64 {
 	return pick[int64](g, math.MaxInt64, 1, 2, math.MaxInt32)
 }
 
-// filter returns a limit for revisions. For most requests it is 0.
+// filter returns a bound for a revision filter. For most requests the bound is 0.
 func (g *gen) filter() int64 {
 	if g.IntN(4) > 0 {
 		return 0
@@ -234,7 +235,7 @@ func (g *gen) requestOp(depth int, readOnly bool) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: g.deleteRequest()}}
 }
 
-// inflate makes one list of a transaction as long as the limit of 128, or longer.
+// inflate grows one of a transaction's lists to the limit of 128 elements, or beyond.
 func (g *gen) inflate(q *pb.TxnRequest) {
 	count := pick(g, 126, 127, 128, 129, 200)
 	switch g.IntN(3) {

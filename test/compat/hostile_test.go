@@ -152,8 +152,8 @@ func opUnknownMethod(r *run, g *gen) error {
 	return r.bytes(m, nil)
 }
 
-// opOversize tests both limits: 1.5 MiB for the raft entry, and 2 MiB for the message. A raft entry
-// has a random request ID, so sizes just below its limit are left out.
+// opOversize tests both size limits: 1.5 MiB for the raft entry and 2 MiB for the message. It avoids sizes
+// just below the entry limit, because a raft entry contains a random request ID.
 func opOversize(r *run, g *gen) error {
 	const request, message = 1_572_864, 2_097_152
 	request1 := &pb.PutRequest{Key: []byte("big")}

@@ -78,8 +78,8 @@ func openGzippedBolt(t *testing.T, path string) *bolt.DB {
 // source. They are deleted before the source's compaction.
 const scratch = "scratch/"
 
-// plan returns the operations of each revision. First come the records of the source, at their
-// sub-revisions. Then come puts that give other records their creation revision and version.
+// plan returns the operations for each revision. The source's records come first, at their original
+// sub-revisions. They are followed by puts that give other records the right creation revision and version.
 //
 //	revision   ... c ............. m-2  m-1   m
 //	             create  (scratch)  v=2  v=3   the surviving record, version 4
@@ -165,7 +165,7 @@ func (s *k8sSource) replay(t *testing.T, client *clientv3.Client) {
 	}
 }
 
-// at returns the keys of the source at a revision, in their order.
+// at returns the source's keys at the given revision, in key order.
 func (s *k8sSource) at(revision int64) []*mvccpb.KeyValue {
 	live := map[string]*mvccpb.KeyValue{}
 	for _, r := range s.records {

@@ -111,8 +111,8 @@ func (r *run) exchange(m method, requests [][]byte) error {
 	return nil
 }
 
-// timeTolerance is the greatest difference of remaining TTLs, in seconds. The two servers do not grant or
-// restart at the same moment. No pair of servers runs longer than this.
+// timeTolerance is the maximum allowed difference between remaining TTLs, in seconds. TTLs differ because the
+// two servers do not grant leases or restart at the same moment. No pair of servers runs longer than this.
 const timeTolerance = 300
 
 func opTimeToLive(r *run, g *gen) error {

@@ -19,7 +19,7 @@ type operation struct {
 	do     func(r *run, g *gen) error
 }
 
-// operations returns all kinds with their weights. The sum is about 1000.
+// operations returns every kind of operation with its weight. The weights add up to about 1000.
 func operations() []operation {
 	return []operation{
 		{"range", 140, opRange},
@@ -97,8 +97,8 @@ func opTxn(r *run, g *gen) error {
 	return err
 }
 
-// opExpensiveTxn creates more keys than a leaf of the index has, and more bytes than are read while a
-// request is applied. A transaction then compares, reads and changes them many times.
+// opExpensiveTxn creates more keys than fit in one index leaf, and more bytes than the server reads while it
+// applies a request. A transaction then compares, reads and changes those keys many times.
 func opExpensiveTxn(r *run, g *gen) error {
 	const keys = 300
 	key := func(i int) []byte { return fmt.Appendf(nil, "b/%03d", i) }
@@ -224,9 +224,8 @@ func (r *run) compact(request *pb.CompactionRequest) error {
 	return err
 }
 
-// finishCompaction waits for a compaction in the background. It requests a physical compaction of a
-// revision that is already compacted: the servers reject it only after the running one has
-// finished.
+// finishCompaction waits for a background compaction to finish. It does so by requesting a physical compaction
+// of an already compacted revision, which the servers reject only after the running compaction has finished.
 func (r *run) finishCompaction() error {
 	if !r.compacting {
 		return nil

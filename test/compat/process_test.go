@@ -28,7 +28,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// roleVariable has the role of a process of the test binary. It is empty for the test itself.
+// roleVariable is the environment variable that tells a child process of the test binary which role to play.
+// It is empty in the test process itself.
 const roleVariable = "KEELSON_COMPAT_ROLE"
 
 // startLimit is the timeout for startup. On two busy cores startup took three seconds.
@@ -103,8 +104,8 @@ func runEtcd() {
 			fmt.Fprintln(os.Stderr, "etcd:", err)
 			os.Exit(1)
 		case <-member.Server.StopNotify():
-			// A member that was removed before it is ready also ends with an error. Which of the
-			// two etcd reports first is random.
+			// A member that is removed before it is ready also exits with an error. Whether etcd reports the
+			// removal or the error first is random.
 			if ready != nil {
 				select {
 				case <-member.Err():
@@ -151,7 +152,8 @@ func etcdConfig() *embed.Config {
 	return cfg
 }
 
-// runKeeper runs the command after the role. It ends the command when the test requests it or ends.
+// runKeeper runs the command given in the arguments that follow the role. It stops the command when the test
+// asks it to, or when the test exits.
 func runKeeper() {
 	cmd := exec.Command(os.Args[1], os.Args[2:]...)
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
@@ -241,7 +243,8 @@ func launch(t testing.TB, kind string, opts serverOptions) (*server, error) {
 	return s, nil
 }
 
-// start starts the child with its output in a file, and returns when a line contains ready.
+// start starts the child process with its output redirected to a file, and returns once a line contains the
+// given text.
 func (s *server) start(ready string) error {
 	s.stdin, _ = s.cmd.StdinPipe()
 	if s.stdin == nil {
@@ -288,8 +291,8 @@ func (s *server) stop() error {
 	}
 }
 
-// kill ends the server without a graceful shutdown. The keeper kills Keelson when its standard input is
-// closed. The process of etcd exits at once.
+// kill stops the server without a graceful shutdown. The keeper kills Keelson when the keeper's standard input
+// is closed, and an etcd process exits immediately.
 func (s *server) kill() {
 	s.stdin.Close()
 	<-s.done
@@ -308,7 +311,8 @@ func (s *server) logged(line string) bool {
 	return strings.Contains(string(text), line)
 }
 
-// lastWords returns how a server has exited on its own. It is empty while the server runs.
+// lastWords describes how the server exited, if it did so on its own. It returns "" while the server is
+// running.
 func (s *server) lastWords() string {
 	select {
 	case <-s.done:
@@ -322,7 +326,8 @@ func (s *server) lastWords() string {
 	return s.cmd.ProcessState.String() + ": " + said
 }
 
-// lineWatcher copies the output of a child to a file, and closes seen when a line contains want.
+// lineWatcher copies a child's output to a file, and closes the seen channel when a line contains the wanted
+// text.
 type lineWatcher struct {
 	mu   sync.Mutex
 	file *os.File
@@ -380,8 +385,8 @@ func keelsonBinary(t testing.TB) string {
 	return built.path
 }
 
-// keelsonKind returns the kind of server that is compared with etcd. It can be etcd: then the
-// comparison must find no difference.
+// keelsonKind returns the kind of server that is compared with etcd. This may be etcd itself, in which case
+// the comparison must find no differences.
 func keelsonKind() string {
 	if os.Getenv("KEELSON_COMPAT_BIN") == "etcd" {
 		return "etcd"
@@ -400,8 +405,9 @@ func cleanEnvironment() []string {
 	return out
 }
 
-// freeURL returns a URL whose port is reserved until the end of the test, in the way of
-// internal/testing/ports. This module does not import Keelson's, so that etcd keeps its dependencies.
+// freeURL returns a URL whose port is reserved until the end of the test, using the same technique as
+// internal/testing/ports. This module does not import Keelson's module, so that etcd keeps its own
+// dependencies.
 func freeURL(t testing.TB) string {
 	t.Helper()
 	for range 1000 {

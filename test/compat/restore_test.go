@@ -215,8 +215,8 @@ func hashOf(t testing.TB, s *server) *pb.HashKVResponse {
 	return response
 }
 
-// sameLogs checks that etcd's code reads the same from both raft logs. Keelson's metadata has one
-// more field.
+// sameLogs checks that etcd's code reads the same content from both raft logs. Keelson's metadata has one
+// extra field.
 func sameLogs(t *testing.T, a, b string) {
 	t.Helper()
 	read := func(dir string) string {
@@ -421,8 +421,7 @@ func unpack(t *testing.T, from, to string) {
 	must(t, out.Close())
 }
 
-// eventually repeats a check until it succeeds. If the context ends before, the test fails with the
-// last error.
+// eventually repeats a check until it succeeds. If the context ends first, the test fails with the last error.
 func eventually(ctx context.Context, t *testing.T, check func() error) {
 	t.Helper()
 	for {
@@ -485,8 +484,8 @@ func TestEtcdGoesOn(t *testing.T) {
 	sameHash(t, startKeelson(t, serverOptions{dir: again}), etcd)
 }
 
-// putSizes makes transactions with many puts and some deletions. The sizes of the values depend
-// only on the numbers.
+// putSizes runs transactions with many puts and some deletions. The value sizes are deterministic: they depend
+// only on the numbers in the given range.
 func putSizes(t *testing.T, client *clientv3.Client, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {

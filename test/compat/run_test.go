@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// A step is one operation of a random sequence. It depends only on its two numbers and the current
-// state, so steps can be removed without changing the others.
+// A step is one operation in a random sequence. It depends only on its two numeric fields and the current
+// state, so steps can be removed without changing the other steps.
 type step struct {
 	seed  uint64
 	index int
@@ -45,7 +45,7 @@ func clip(text string) string {
 	return fmt.Sprintf("%s ... (%d bytes)", text[:limit], len(text))
 }
 
-// side is one of the two servers with a connection.
+// side is one of the two servers, together with a connection to it.
 type side struct {
 	server *server
 	conn   *grpc.ClientConn
@@ -82,18 +82,18 @@ func (s *side) dial() (err error) {
 	return err
 }
 
-// run is a pair of servers with equal histories. One goroutine makes all requests. It sends each to
-// both servers at the same time, and waits for both responses before the next request.
+// run is a pair of servers with identical histories. A single goroutine makes all requests. It sends each
+// request to both servers at the same time, and waits for both responses before it sends the next request.
 type run struct {
 	t     testing.TB
-	sides [2]*side // first etcd
+	sides [2]*side // the first side is etcd
 	dir   string
 	set   func(*serverOptions) // if not nil, changes the default options
 
 	current    int64 // revision, from the responses of etcd
 	compacted  int64 // highest accepted compaction, -1 before the first
 	compacting bool  // a compaction may still run in the background
-	// forgotten is the last compaction before a restart. etcd no longer has its hash.
+	// forgotten is the last compaction before a restart. etcd no longer has the hash of that compaction.
 	forgotten int64
 	// compactedZero means that a compaction at revision 0 was accepted.
 	compactedZero bool
@@ -147,7 +147,7 @@ func (r *run) close() {
 	os.RemoveAll(r.dir)
 }
 
-// each calls do for both servers concurrently.
+// each calls the given function for both servers concurrently.
 func (r *run) each(do func(i int, s *side)) {
 	var wg sync.WaitGroup
 	for i, s := range r.sides {
@@ -224,7 +224,7 @@ func (r *run) equal(what string, out [2]response) error {
 	return d
 }
 
-// note adds a request to the trace. It shortens very long ones.
+// note adds a request to the trace, shortening it if it is very long.
 func (r *run) note(m method, request string, out [2]response) {
 	r.trace = append(r.trace, fmt.Sprintf("%s {%s}\n      etcd:    %s\n      keelson: %s",
 		strings.TrimPrefix(m.path, "/etcdserverpb."), short(request), short(out[0].text()), short(out[1].text())))

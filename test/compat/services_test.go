@@ -27,7 +27,7 @@ var (
 	)
 )
 
-// one is a request with its method.
+// The type "one" is a single request together with its method.
 type one struct {
 	m       method
 	request proto.Message
@@ -83,8 +83,8 @@ func opElection(r *run, g *gen) error {
 	return nil
 }
 
-// opCluster makes calls that concern the member and not its keys. It does not change the membership
-// and does not downgrade: TestClusterMembers and TestClusterOfOne do that with other clusters.
+// opCluster makes calls that concern the member rather than its keys. It neither changes the membership nor
+// downgrades; TestClusterMembers and TestClusterOfOne cover those on separate clusters.
 func opCluster(r *run, g *gen) error {
 	q := pick(g,
 		one{rpcMoveLeader, &pb.MoveLeaderRequest{TargetID: pick[uint64](g, 0, 12345)}},

@@ -11,9 +11,9 @@ const (
 	shrinkTime = 2 * time.Minute
 )
 
-// shrink finds a short list of steps that shows a difference on new servers. It first tries steps
-// of the failed sequence. If that is not enough, it tries all steps since the start of the pair,
-// because the sequence may need the state of earlier ones.
+// shrink finds a short list of steps that reproduces a difference on new servers. It first tries the steps of
+// the failed sequence. If those are not enough, it tries all steps since the pair was started, because the
+// failure may depend on state left by earlier sequences.
 func shrink(t *testing.T, steps, history []step) (best []step, trace []string, found error) {
 	until := time.Now().Add(shrinkTime)
 	try := func(candidate []step) bool {

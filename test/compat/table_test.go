@@ -29,8 +29,9 @@ func TestTable(t *testing.T) {
 	}
 	out, err := ask()
 	if err != nil {
-		// etcd starts a watcher before it has stored its options and sent "created". Events from
-		// history that come first then lack fragments or previous values. A wrong row fails twice.
+		// etcd starts a watcher before it has stored the watcher's options and sent "created". Historical
+		// events that arrive in that window lack fragments or previous values. So run the table again; a row
+		// that is really wrong fails both times.
 		t.Logf("etcd is asked again:\n%s", failures(string(out)))
 		out, err = ask()
 	}

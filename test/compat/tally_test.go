@@ -17,8 +17,8 @@ type tally struct {
 
 func newTally() *tally { return &tally{counts: map[string]int{}} }
 
-// numbers matches numbers in error texts. They are replaced, so that errors with different numbers
-// are one kind.
+// numbers matches the numbers in error messages. They are replaced so that errors that differ only in their
+// numbers count as one kind.
 var numbers = regexp.MustCompile(`[0-9]+`)
 
 func (c *tally) add(method string, a response) {

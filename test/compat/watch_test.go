@@ -13,8 +13,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// streamCount is the number of watch streams in a sequence. On the last one no watcher starts at an
-// old revision.
+// streamCount is the number of watch streams in a sequence. On the last stream, no watcher starts at an old
+// revision.
 const (
 	streamCount  = 3
 	futureStream = streamCount - 1
@@ -26,14 +26,14 @@ const patience = 30 * time.Second
 // broadcast is the watch ID of responses to progress requests.
 const broadcast = -1
 
-// watchPair is a stream on both servers.
+// watchPair is a watch stream that is open on both servers.
 type watchPair struct {
 	sides  [2]*watchSide
 	live   map[int64]watcher
 	closed bool // half-closed by us
 }
 
-// watcher has the request of a watcher.
+// watcher holds the request that created a watcher.
 type watcher struct {
 	start    int64
 	fragment bool
@@ -71,8 +71,8 @@ func (r *run) send(p *watchPair, request *pb.WatchRequest) {
 	r.each(func(i int, _ *side) { p.sides[i].send(request) })
 }
 
-// watchRequest returns any request for the first streams. For the last one, it returns requests
-// that need no history.
+// watchRequest returns a random create request for the given stream. For the last stream, it only returns
+// requests that need no history.
 func (g *gen) watchRequest(stream int) *pb.WatchCreateRequest {
 	q := &pb.WatchCreateRequest{
 		Key:            g.key(),
@@ -202,8 +202,9 @@ func (r *run) cancelWatcher(p *watchPair, id int64) error {
 	return r.waitCanceled(p, id, before)
 }
 
-// opWatchCancel cancels a watcher, or an unknown one, which has no response. First it waits for
-// pending events: otherwise it would be random whether they arrive before the cancel response.
+// opWatchCancel cancels either an existing watcher or an unknown watch ID; the latter gets no response. It
+// first waits for pending events, because otherwise they could arrive either before or after the cancel
+// response.
 func opWatchCancel(r *run, g *gen) error {
 	p := r.stream(g.IntN(streamCount))
 	if p.closed {
@@ -262,8 +263,8 @@ func (r *run) settle() error {
 	return nil
 }
 
-// answersProgress reports whether the stream responds to progress requests. It does not if there is no
-// watcher, or one that starts at a future revision.
+// answersProgress reports whether the stream responds to progress requests. A stream does not respond if it
+// has no watchers, or if it has a watcher that starts at a future revision.
 func (p *watchPair) answersProgress(current int64) bool {
 	for _, w := range p.live {
 		if w.start > current {
@@ -379,6 +380,6 @@ func opWatchMalformed(r *run, g *gen) error {
 		}
 		return nil
 	}
-	// Do not send a valid request before: whether etcd still responds to it is a matter of chance.
+	// Do not send a valid request first, because whether etcd still responds to it is a matter of chance.
 	return r.exchange(rpcWatch, [][]byte{pick(g, []byte{0x0a, 0x05}, []byte{0xff}, []byte{0x0b}, []byte{0x07, 0x00})})
 }

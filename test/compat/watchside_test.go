@@ -20,9 +20,9 @@ type watchSide struct {
 	cancel context.CancelFunc
 
 	mu sync.Mutex // guards what follows
-	// items has the events of each watcher as text, in their order.
+	// items holds each watcher's events as text, in order.
 	items     map[int64][]string
-	responses []*pb.WatchResponse // to create requests
+	responses []*pb.WatchResponse // responses to create requests
 	canceled  map[int64]int       // cancel responses by watcher
 	progress  []int64             // header revisions of progress responses
 	open      map[int64]bool      // a fragmented response is being received
@@ -77,8 +77,8 @@ func (w *watchSide) take(m *pb.WatchResponse) {
 	}
 }
 
-// takeEvents also checks the rules of the protocol: revisions increase, a revision is only split in
-// fragments, and the header's revision is never below an event's.
+// takeEvents records a watcher's events and checks the rules of the protocol: revisions increase, only
+// fragments may split a revision, and the header's revision is never below an event's.
 func (w *watchSide) takeEvents(id int64, m *pb.WatchResponse) {
 	for i, event := range m.Events {
 		revision := event.GetKv().GetModRevision()
@@ -109,7 +109,8 @@ func eventText(e *mvccpb.Event) string {
 	return text
 }
 
-// wait waits until done returns true, or until a timeout. It calls done with mu held.
+// wait waits until the done function returns true or the time limit expires. It calls the function with mu
+// held.
 func (w *watchSide) wait(limit time.Duration, done func() bool) bool {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()

@@ -20,14 +20,14 @@ import (
 	"keelson/internal/testing/ports"
 )
 
-// visitor makes the requests of a page without a browser.
+// visitor sends the requests that a console page would send, without using a browser.
 type visitor struct {
 	t             testing.TB
 	client        *http.Client
 	origin, proof string
 }
 
-// newVisitor signs in if the link has a code.
+// newVisitor returns a visitor, which is signed in if the link contains a code.
 func newVisitor(t testing.TB, link string) *visitor {
 	origin, code, _ := strings.Cut(link, "/#c=")
 	v := &visitor{t: t, origin: origin, client: &http.Client{
@@ -92,7 +92,7 @@ func (v *visitor) expect(path, body string, status int) string {
 	return a.line
 }
 
-// TestRights requests every path on both hosts to check what ann must not see or do.
+// TestRights requests every path on both hosts to check what the user "ann" must not see or do.
 func TestRights(t *testing.T) {
 	m := startCluster(t, plan{settings: settings{"console-write": true, "warning-unary-request-duration": 1}})[0]
 	for _, key := range []string{"a-vault", "motd", "motd-vault", "shop/color", "shop0vault", "vault/key"} {
@@ -174,7 +174,8 @@ func TestRights(t *testing.T) {
 	}
 }
 
-// TestCertificates checks that if clients need a certificate, neither loopback nor a password opens the console.
+// TestCertificates checks that, when client certificates are required, neither a loopback connection nor a
+// password grants access to the console.
 func TestCertificates(t *testing.T) {
 	files := must(
 		transport.SelfCert(zap.NewNop(), t.TempDir()+"/tls", []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth),
@@ -243,7 +244,8 @@ func TestUnprotectedConsoleIsRefused(t *testing.T) {
 	}
 }
 
-// TestHistory checks that versions before a delete are found, and compacted ones are not.
+// TestHistory checks that a key's versions from before a delete are found, and that compacted versions are
+// not.
 func TestHistory(t *testing.T) {
 	m := startCluster(t, plan{})[0]
 	v := newVisitor(t, m.console)

@@ -18,7 +18,7 @@ import (
 
 var millions = flag.Int("millions", 10, "keys of BenchmarkLargeStore")
 
-// every calls work at an interval until the returned function is called.
+// every calls the work function at the given interval until the returned function is called.
 func every(t testing.TB, interval time.Duration, work func(i int)) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var running sync.WaitGroup
@@ -67,7 +67,7 @@ func BenchmarkLargeStore(b *testing.B) {
 			b.Error(err)
 		}
 	}
-	consoles := func(i int) { // five tabs on the page Cluster
+	consoles := func(i int) { // five tabs showing the Cluster page
 		v.post("overview", `{}`)
 		v.post([]string{"series", "count", "series", "checks"}[i%4], `{}`)
 	}
@@ -97,8 +97,8 @@ func BenchmarkLargeStore(b *testing.B) {
 	}
 }
 
-// BenchmarkReadmePictures is `make -C test screenshots`. Three members with the data of a real control plane
-// serve requests for three minutes, so that the plots have something to show.
+// BenchmarkReadmePictures implements `make -C test screenshots`. Three members with the data of a real control
+// plane serve requests for three minutes, so that the plots have something to show.
 func BenchmarkReadmePictures(b *testing.B) {
 	ms, ctx := startCluster(
 		b,

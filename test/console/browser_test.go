@@ -67,7 +67,7 @@ func openTab(t testing.TB, link string, expected ...string) *tab {
 	messages, requests := chromedp.Console(ctx), chromedp.Events(ctx, network.RequestWillBeSent)
 	listening.Go(func() {
 		for m := range messages {
-			// The servers end with the context of the test.
+			// The servers exit when the test's context is canceled.
 			if (m.Type == chromedp.ConsoleError || m.IsException()) && t.Context().Err() == nil &&
 				(m.Source != "network" || !allowed.MatchString(m.Text)) {
 				t.Errorf("the page logged %.500s (%.200s:%d)", m, m.URL, m.Line+1)
@@ -102,7 +102,7 @@ func (b *tab) do(steps ...chromedp.Action[chromedp.Void]) {
 	check(b.t, chromedp.Do(ctx, steps...))
 }
 
-// until evaluates an expression until it is true. Arguments are put in as JSON.
+// until evaluates an expression repeatedly until it is true. The arguments are substituted into it as JSON.
 func (b *tab) until(expression string, args ...any) {
 	b.t.Helper()
 	for i := range args {
@@ -126,7 +126,7 @@ func (b *tab) until(expression string, args ...any) {
 	})
 }
 
-// shows waits for texts. Any white space counts as one blank.
+// shows waits until the page shows the given texts. Any run of white space counts as a single space.
 func (b *tab) shows(texts ...string) {
 	b.t.Helper()
 	for _, text := range texts {
@@ -139,7 +139,7 @@ func (b *tab) lacks(text string) {
 	b.until(`!document.body.innerHTML.includes(%s)`, text)
 }
 
-// visit opens an address such as keys?key=a, and waits for texts.
+// visit opens an address such as keys?key=a, and waits until the page shows the given texts.
 func (b *tab) visit(address string, texts ...string) {
 	b.t.Helper()
 	page, _, _ := strings.Cut(address, "?")

@@ -69,7 +69,7 @@ func must[T any](v T, err error) func(testing.TB) T {
 	}
 }
 
-// eventually calls try until it succeeds.
+// eventually calls the given function until it succeeds.
 func eventually(t testing.TB, try func(context.Context) error) {
 	t.Helper()
 	start := time.Now()
@@ -86,7 +86,8 @@ func eventually(t testing.TB, try func(context.Context) error) {
 	}
 }
 
-// command returns a program of binDir, or one with a path. It ends with the test.
+// command returns a command for the program, which is either a name in binDir or a path. The process is
+// stopped when the test ends.
 func command(t testing.TB, program string, args ...string) *exec.Cmd {
 	if !filepath.IsAbs(program) {
 		program = filepath.Join(binDir, program)
@@ -119,7 +120,7 @@ type plan struct {
 }
 
 type member struct {
-	*clientv3.Client // without TLS and user
+	*clientv3.Client // uses neither TLS nor authentication
 	t                testing.TB
 	url, console     string
 	ctlFlags         []string
@@ -202,7 +203,7 @@ func (m *member) kill() {
 	_ = m.process.Wait()
 }
 
-// ctl runs lines of etcdctl, and returns the output of the last one.
+// ctl runs the given etcdctl command lines and returns the output of the last command.
 func (m *member) ctl(lines ...string) (out string) {
 	m.t.Helper()
 	for _, line := range lines {
@@ -216,7 +217,8 @@ func (m *member) put(key, value string, options ...clientv3.OpOption) (revision 
 	return must(m.Put(m.t.Context(), key, value, options...))(m.t).Header.Revision
 }
 
-// enableAuth adds root, and ann who may read shop/ and the key motd. Both have the password pw.
+// enableAuth adds the users "root" and "ann", both with the password "pw". User ann may read the prefix
+// "shop/" and the key "motd".
 func (m *member) enableAuth() {
 	m.ctl(
 		"user add root:pw",

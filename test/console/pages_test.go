@@ -225,7 +225,7 @@ func TestChanges(t *testing.T) {
 	b.lacks("No writes")
 }
 
-// TestMembersFail stops one member after the other. Both hosts of the console go on.
+// TestMembersFail stops the members one at a time, and checks that both console hosts keep working.
 func TestMembersFail(t *testing.T) {
 	ms := startCluster(t, plan{members: 3, settings: settings{"console-write": true}})
 	eventually(t, func(ctx context.Context) error { _, err := ms[0].Put(ctx, "greeting", "hello"); return err })

@@ -58,7 +58,7 @@ func (a *authority) write(name, kind string, der []byte) {
 	}
 }
 
-// pair is a certificate and its key, as files.
+// pair holds the file names of a certificate and its key.
 type pair struct{ certFile, keyFile string }
 
 // issue signs a certificate for clients and servers, valid for 127.0.0.1. A second call with the
@@ -87,8 +87,8 @@ func (a *authority) client(shown ...pair) *tls.Config {
 	c.RootCAs.AddCert(a.cert)
 	for _, p := range shown {
 		cert := must(tls.LoadX509KeyPair(p.certFile, p.keyFile))(a.t)
-		// Without this function, the client sends no certificate to a server that does not know its
-		// CA.
+		// Without this callback, the client would send no certificate to a server that does not know the
+		// certificate's CA.
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &cert, nil }
 	}
 	return c

@@ -16,11 +16,11 @@ import (
 // These tests start members with the exact settings that major etcd deployments use. Only addresses
 // and paths are changed.
 
-// site has the addresses, certificates and directory of a member.
+// site holds the addresses, certificates and directory of a member.
 type site struct {
 	t              *testing.T
 	dir            string
-	client, local  string // host:port for clients on other machines, and on this one
+	client, local  string // host:port for remote clients and for local clients
 	peer, metrics  string
 	server, member pair // certificates for clients and for members
 	ca             *authority
@@ -125,7 +125,7 @@ func TestKubeadm(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-p.exited
-	first.start(flags, "") // on data: the initial check of kubeadm's feature gate runs
+	first.start(flags, "") // with existing data, the initial check from kubeadm's feature gate runs
 	if got := first.etcdctl("https://"+first.local, "get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("after the restart: %q", got)
 	}
@@ -140,7 +140,7 @@ func TestKubeadm(t *testing.T) {
 		_, err := first.tryEtcdctl("https://"+first.client, "member", "promote", id)
 		return err == nil
 	})
-	// It still behaves as a learner until it has applied its promotion.
+	// The second node still behaves as a learner until it has applied its promotion.
 	eventually(t, "the second node serves", func() bool {
 		got, err := second.tryEtcdctl("https://"+second.client, "get", "k", "--print-value-only")
 		return err == nil && got == "v\n"

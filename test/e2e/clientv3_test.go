@@ -342,7 +342,7 @@ func clientLeasing(t *testing.T, m *member) {
 	}
 	defer closeKV()
 	must(other.Put(ctx, "leased-key", "1"))(t)
-	for range 3 { // the first read gets the lease of the key, the others are served from the client's cache
+	for range 3 { // the first read acquires the key's lease; later reads are served from the client's cache
 		if r := must(kv.Get(ctx, "leased-key"))(t); string(r.Kvs[0].Value) != "1" {
 			t.Errorf("read: %v", r.Kvs)
 		}
@@ -354,7 +354,7 @@ func clientLeasing(t *testing.T, m *member) {
 	if r := must(kv.Get(ctx, "leased-key"))(t); string(r.Kvs[0].Value) != "2" {
 		t.Errorf("read of its own write: %v", r.Kvs)
 	}
-	// A second leasing client must revoke the lease of the first one.
+	// A second leasing client must revoke the first client's lease.
 	second, closeSecond, err := leasing.NewKV(m.client(), "leasing/")
 	if err != nil {
 		t.Fatal(err)
@@ -394,7 +394,7 @@ func clientOrdering(t *testing.T, m *member) {
 	}
 }
 
-// clientSnapshot saves a snapshot and checks the content: it is a bbolt file with every revision.
+// clientSnapshot saves a snapshot and checks that it is a bbolt file that contains every revision.
 func clientSnapshot(t *testing.T, m *member) {
 	ctx, cli := testContext(t), m.client()
 	must(cli.Put(ctx, "snapshot/a", "in the snapshot"))(t)

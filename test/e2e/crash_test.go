@@ -79,7 +79,7 @@ func crashRound(t *testing.T, m *member, led *ledger, rng *rand.Rand, round int)
 	case <-ctx.Done():
 		t.Fatalf("round %d: the writers hang", round)
 	}
-	// Vary the time between the last acknowledgement and the end.
+	// Vary the time between the last acknowledgment and the member's exit.
 	<-time.After(time.Duration(rng.IntN(20_000)) * time.Microsecond)
 	if round%3 == 2 {
 		m.terminate()
@@ -124,7 +124,7 @@ func (w *crashWriter) step(ctx context.Context) error {
 	case n < 55:
 		return w.change(ctx, clientv3.OpPut(key, w.value()))
 	case n < 70:
-		// Two keys in one revision: both are written, or none.
+		// Write two keys in one revision, so that either both are written or neither is.
 		return w.change(ctx, clientv3.OpTxn(nil, []clientv3.Op{
 			clientv3.OpPut(key, w.value()), clientv3.OpPut(key+"/twin", w.value()),
 		}, nil))
@@ -144,7 +144,7 @@ func (w *crashWriter) step(ctx context.Context) error {
 	}
 }
 
-// value returns a unique value. One in forty is large, so that new segments are needed.
+// value returns a unique value. One value in forty is large, which forces the member to create new segments.
 func (w *crashWriter) value() string {
 	w.seq++
 	v := fmt.Sprintf("%s-%d", w.name, w.seq)
@@ -154,7 +154,7 @@ func (w *crashWriter) value() string {
 	return v
 }
 
-// change sends puts and deletes that make at most one revision.
+// change sends puts and deletes that together create at most one revision.
 func (w *crashWriter) change(ctx context.Context, op clientv3.Op) error {
 	a := w.led.attempt(op)
 	r, err := w.cli.Do(ctx, op)

@@ -40,7 +40,7 @@ func TestDiskFull(t *testing.T) {
 	})
 	ballast := filepath.Join(disk, "ballast")
 	writeBallast(t, ballast)
-	// Start the member after the cleanup of the mount is registered: so the member is killed first.
+	// Start the member after registering the mount's cleanup, so that the member is killed before the unmount.
 	m := startMemberIn(t, filepath.Join(disk, "data"))
 	ctx, cli := testContext(t), m.client()
 
@@ -98,7 +98,7 @@ func TestDiskFull(t *testing.T) {
 	m.start()
 	checkValues(t, cli, 1, more, "full again, killed")
 
-	// After a deletion of every second value and a compaction, new values fit.
+	// After every second value is deleted and the history is compacted, new values fit again.
 	for i := 0; i < more; i += 2 {
 		must(cli.Delete(ctx, valueKey(i)))(t)
 	}
@@ -126,8 +126,8 @@ func valueKey(i int) string { return fmt.Sprintf("value/%04d", i) }
 
 func bigValue(i int) string { return strings.Repeat(fmt.Sprintf("%08d", i), 125_000) }
 
-// fillDisk writes values of 1 MB, beginning with number from, until the member rejects one. It
-// returns the number of that one.
+// fillDisk writes 1 MB values, numbered from the given start, until the member rejects a write. It returns the
+// number of the rejected value.
 func fillDisk(t *testing.T, cli *clientv3.Client, from int) int {
 	t.Helper()
 	ctx := testContext(t)

@@ -165,7 +165,7 @@ func commandsOf(block string) (commands []string) {
 	return commands
 }
 
-// wantLines checks that printed has these lines, in this order.
+// wantLines checks that the printed output contains the given lines, in order.
 func wantLines(t *testing.T, printed string, lines []string) {
 	t.Helper()
 	if !hasLines(printed, lines) {
@@ -207,7 +207,7 @@ func (s *docSession) openShell() *shell {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 		_ = cmd.Wait()
 	})
-	// If the test is killed, bash ends with its standard input, and then ends its jobs.
+	// If the test is killed, bash exits when its standard input is closed, and kills its jobs on the way out.
 	fmt.Fprintln(sh.in, "trap 'kill $(jobs -p)' EXIT")
 	return sh
 }
@@ -263,8 +263,8 @@ func (sh *shell) run(command string) (printed, code string) {
 	return printed, strings.TrimPrefix(line, end)
 }
 
-// docSession has a directory with the programs in bin, variables for all commands, and the servers
-// in other terminals.
+// docSession holds a directory with the programs in bin, the environment variables for all commands, and the
+// servers that the page runs in other terminals.
 type docSession struct {
 	t       *testing.T
 	home    string

@@ -18,8 +18,7 @@ import (
 	"time"
 )
 
-// debianCtl runs Debian's etcdctl (3.4, package etcd-client) with one member. It is the oldest
-// supported client.
+// debianCtl runs Debian's etcdctl (3.4, package etcd-client), the oldest supported client, against one member.
 type debianCtl struct {
 	t    *testing.T
 	path string
@@ -49,7 +48,7 @@ func (c debianCtl) command(args ...string) *exec.Cmd {
 	return cmd
 }
 
-// try runs a command with a standard input.
+// try runs a command with the given standard input.
 func (c debianCtl) try(in string, args ...string) (stdout, stderr string, err error) {
 	cmd := c.command(args...)
 	var out, errs bytes.Buffer
@@ -89,7 +88,7 @@ func (c debianCtl) match(pattern string, args ...string) []string {
 	return groups
 }
 
-// refused runs a command that must fail with an error text.
+// refused runs a command that must fail with the given error text.
 func (c debianCtl) refused(want string, args ...string) {
 	c.t.Helper()
 	stdout, stderr, err := c.try("", args...)
@@ -98,7 +97,7 @@ func (c debianCtl) refused(want string, args ...string) {
 	}
 }
 
-// running is a command in the background: watch, lock or elect.
+// running is a watch, lock or elect command that is running in the background.
 type running struct {
 	t     *testing.T
 	cmd   *exec.Cmd
@@ -163,7 +162,7 @@ func TestDebianEtcdctl(t *testing.T) {
 	t.Parallel()
 	m := startMember(t)
 	c := newDebianCtl(t, m)
-	// The order matters: each part uses keys of the parts before.
+	// The order matters, because each part uses keys written by earlier parts.
 	t.Run("keys", c.in(debianKeys))
 	t.Run("txn", c.in(debianTxn))
 	t.Run("watch", c.in(debianWatch))
@@ -174,7 +173,7 @@ func TestDebianEtcdctl(t *testing.T) {
 	t.Run("maintenance", c.in(debianMaintenance))
 }
 
-// in returns a part as a subtest.
+// in wraps one part of the test as a subtest function.
 func (c debianCtl) in(part func(t *testing.T, c debianCtl)) func(*testing.T) {
 	return func(t *testing.T) {
 		c.t = t
@@ -322,7 +321,7 @@ func debianLock(t *testing.T, c debianCtl) {
 		t.Fatalf("lock printed %q", key)
 	}
 	second := c.background("lock", "mutex", "echo", "it is mine")
-	// The second client waits when both keys exist.
+	// Once both keys exist, the second client is waiting for the lock.
 	eventually(t, "two keys wait for the lock", func() bool {
 		return strings.Count(c.run("get", "--prefix", "mutex/", "--keys-only"), "mutex/") == 2
 	})

@@ -67,8 +67,8 @@ func TestFlippedBits(t *testing.T) {
 	}
 }
 
-// TestFlippedBitsAnywhere damages random bytes of random files, and the last bytes of the raft log:
-// there, damage looks like a write that a crash has interrupted.
+// TestFlippedBitsAnywhere damages random bytes of random files. It also damages the last bytes of the raft
+// log, where damage looks like a write that was interrupted by a crash.
 func TestFlippedBitsAnywhere(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -104,7 +104,7 @@ func flipAnywhere(t *testing.T, rng *rand.Rand, st *stopped) {
 	}
 }
 
-// place returns the offset of the byte to damage, -1 if the file has none.
+// A place returns the offset of the byte to damage, or -1 if the file has no such byte.
 type place func(file []byte) int
 
 // share returns the place at the given fraction of the used bytes.
@@ -112,12 +112,12 @@ func share(s float64) place {
 	return func(file []byte) int { return int(s * float64(len(bytes.TrimRight(file, "\x00")))) }
 }
 
-// valueOf returns a place inside the value of put i of newStopped.
+// valueOf returns a place inside the value written by newStopped's i'th put.
 func valueOf(i int) place {
 	return func(file []byte) int { return bytes.Index(file, value(i, 10)) }
 }
 
-// value returns the value of put i.
+// value returns the value written by the i'th put.
 func value(i, size int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%010d", i), size/10) }
 
 // stopped is the data directory of a killed member, with its expected content.
@@ -130,8 +130,8 @@ type stopped struct {
 	revision int64
 }
 
-// newStopped fills a member with values of a size. Each key is written twice, and checkpoints are
-// taken. Then it kills the member.
+// newStopped fills a member with values of the given size and then kills the member. Each key is written
+// twice, and checkpoints are taken along the way.
 func newStopped(t *testing.T, values, size int, args ...string) *stopped {
 	t.Helper()
 	m := startMember(t, append(args, "--snapshot-count=25", "--snapshot-catchup-entries=5")...)
@@ -258,7 +258,7 @@ func (st *stopped) compare(t *testing.T, m *member, cli *clientv3.Client, damage
 	return "served"
 }
 
-// wantStop checks that a member has stopped after it found damage, with an error.
+// wantStop checks that the member has exited with an error after finding the damage.
 func (st *stopped) wantStop(t *testing.T, m *member, damaged []string) string {
 	t.Helper()
 	m.awaitExit()
@@ -346,7 +346,7 @@ func dataFiles(t *testing.T, dir string) (names []string) {
 	return names
 }
 
-// used returns the length of a file without the zeros at its end.
+// used returns the length of a file, excluding trailing zeros.
 func used(t *testing.T, name string) int64 {
 	t.Helper()
 	b := must(os.ReadFile(name))(t)

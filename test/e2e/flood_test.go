@@ -86,7 +86,7 @@ func (m *member) usage() usage {
 	return u
 }
 
-// parallel calls f n times, eight at the same time.
+// parallel calls f n times, with up to eight calls running concurrently.
 func parallel(n int, f func(i int)) {
 	next := make(chan int)
 	var wg sync.WaitGroup
@@ -106,9 +106,9 @@ func parallel(n int, f func(i int)) {
 
 func floodOversized(t *testing.T, m *member) {
 	ctx, conn := testContext(t), m.conn()
-	// Above the limit of a message: rejected because of its length, before it is read.
+	// This exceeds the message size limit, so it is rejected by its length alone, before it is read.
 	tooLong := fields{}.text(1, "k").bytes(2, make([]byte, 4<<20))
-	// Below that limit, but above the limit of a request.
+	// This is within the message size limit, but exceeds the request size limit.
 	tooLarge := fields{}.text(1, "k").bytes(2, make([]byte, 1_700_000))
 	parallel(32, func(i int) {
 		if i%2 == 0 {
@@ -196,8 +196,8 @@ func floodMalformed(t *testing.T, m *member) {
 	for _, method := range []string{
 		"/etcdserverpb.Watch/Watch", "/etcdserverpb.Lease/LeaseKeepAlive", "/etcdserverpb.KV/RangeStream",
 	} {
-		// If a method has only one request, the client must half-close the stream: the server may
-		// wait for that.
+		// If a method takes only one request, the client must half-close the stream, because the server may
+		// wait for the half-close.
 		single := method == "/etcdserverpb.KV/RangeStream"
 		s := must(
 			conn.NewStream(
@@ -355,7 +355,7 @@ func floodSlowReader(t *testing.T, m *member) {
 			t.Fatal(err)
 		}
 	}
-	// Other clients do not wait for them.
+	// Other clients are not held up by the unread responses.
 	must(cli.Put(ctx, "flood/meanwhile", "1"))(t)
 	r := must(cli.Get(ctx, "flood/list/", clientv3.WithPrefix()))(t)
 	if len(r.Kvs) != 40 {

@@ -19,8 +19,8 @@ import (
 	"testing"
 )
 
-// recordGateway is an etcd with an empty data directory and the flags of identity(), whose responses are recorded as
-// the expected ones.
+// recordGateway names an etcd server whose responses are recorded as the expected responses. That server must
+// have an empty data directory and run with the flags from identity().
 var recordGateway = flag.String(
 	"record-gateway",
 	"",
@@ -144,8 +144,8 @@ func gatewayResponse(t *testing.T, addr, line string) string {
 	return printResponse(t, line, resp, lines)
 }
 
-// printResponse prints the status, the sorted headers, and the first lines of the body. 0 means all
-// lines.
+// printResponse prints the status, the sorted headers, and the given number of body lines. A count of 0 means
+// all lines.
 func printResponse(t *testing.T, line string, r *http.Response, lines int) string {
 	t.Helper()
 	var out strings.Builder
@@ -175,7 +175,7 @@ func printResponse(t *testing.T, line string, r *http.Response, lines int) strin
 	return out.String()
 }
 
-// commonHeaders are the headers of a usual response. They are not printed.
+// commonHeaders are the headers of a typical response. They are left out of the transcript.
 var commonHeaders = map[string]string{
 	"Access-Control-Allow-Headers": "accept, content-type, authorization",
 	"Access-Control-Allow-Methods": "POST, GET, OPTIONS, PUT, DELETE",

@@ -9,7 +9,7 @@ import (
 	"github.com/gorilla/websocket"
 )
 
-// gatewayPost sends a request with headers "Name: value", also Host.
+// gatewayPost sends a request with the given headers, which have the form "Name: value" and may include Host.
 func gatewayPost(t *testing.T, url, body string, headers ...string) (*http.Response, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(testContext(t), http.MethodPost, url, strings.NewReader(body))
@@ -106,7 +106,7 @@ func gatewayGet(t *testing.T, url string) (int, string) {
 	return r.StatusCode, string(b)
 }
 
-// TestGatewayStop checks that streams of the gateway do not delay the stop of a member.
+// TestGatewayStop checks that open gateway streams do not delay a member's shutdown.
 func TestGatewayStop(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -126,8 +126,8 @@ func TestGatewayStop(t *testing.T) {
 	}
 }
 
-// TestGatewaySocket checks that a watch over a WebSocket returns one event per message, and ends with the
-// member.
+// TestGatewaySocket checks that a watch over a WebSocket returns one event per message, and ends when the
+// member stops.
 func TestGatewaySocket(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -23,7 +23,7 @@ type ledger struct {
 	deletes []*attempt
 	leases  map[clientv3.LeaseID]leaseState
 
-	asked, compacted int64 // highest compaction that was requested, and acknowledged
+	asked, compacted int64 // highest compaction revision requested, and highest acknowledged
 
 	acked, unknown int
 	history        map[int64][]event
@@ -33,12 +33,12 @@ type ledger struct {
 // attempt is a requested change.
 type attempt struct {
 	puts   map[string]string // key to value
-	key    string            // of a delete
+	key    string            // the key to delete, if this is a delete
 	prefix bool
 	revoke bool // the delete is the revocation of a lease with this key
 
 	outcome outcome
-	rev     int64 // of an acknowledged change; 0 for a delete that found nothing
+	rev     int64 // revision of an acknowledged change; 0 for a delete that found nothing
 	seenAt  int64 // its revision in the history
 }
 
@@ -48,7 +48,7 @@ const (
 	pending outcome = iota
 	acknowledged
 	unknown // the connection ended before the response
-	never   // unknown before, and not in the history after the next start
+	never   // was unknown, and turned out not to be in the history after the restart
 )
 
 type leaseState int
@@ -78,7 +78,7 @@ func newLedger() *ledger {
 	return &ledger{byValue: map[string]*attempt{}, leases: map[clientv3.LeaseID]leaseState{}, history: map[int64][]event{}}
 }
 
-// attempt adds a change before it is sent.
+// attempt records a change that is about to be sent.
 func (l *ledger) attempt(op clientv3.Op) *attempt {
 	a := &attempt{puts: map[string]string{}}
 	switch {
@@ -125,7 +125,7 @@ func (l *ledger) setLease(id clientv3.LeaseID, s leaseState) {
 func (l *ledger) leaseGranted(id clientv3.LeaseID) { l.setLease(id, leaseThere) }
 func (l *ledger) leaseRevoked(id clientv3.LeaseID) { l.setLease(id, leaseGone) }
 
-// leaseRevoking adds a revocation before it is sent.
+// leaseRevoking records a revocation that is about to be sent.
 func (l *ledger) leaseRevoking(id clientv3.LeaseID, key string) *attempt {
 	l.setLease(id, leaseGoing)
 	l.mu.Lock()
@@ -177,9 +177,9 @@ func newEvent(e *clientv3.Event) event {
 	}
 }
 
-// follow watches from the first new revision on and adds the events to the history: a change that a
-// watcher has received must not be lost. It returns when the watch is created. The watch ends with
-// the context.
+// follow starts a watch at the first new revision and adds its events to the history, because a change that a
+// watcher has received must not be lost. It returns once the watch is created. The watch runs until the
+// context is done.
 func (l *ledger) follow(ctx context.Context, t *testing.T, cli *clientv3.Client, wg *sync.WaitGroup) {
 	w := cli.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(l.last+1), clientv3.WithCreatedNotify())
 	if r := <-w; !r.Created {
@@ -253,8 +253,8 @@ func (l *ledger) compactRevision(ctx context.Context, t *testing.T, cli *clientv
 	return max(1, c)
 }
 
-// readHistory watches all revisions since the compaction, and checks that each is there once and in
-// order. Only the first one may be incomplete, because of the compaction.
+// readHistory watches all revisions since the compaction, and checks that each revision appears exactly once
+// and in order. Only the first revision may be incomplete, because of the compaction.
 func (l *ledger) readHistory(ctx context.Context, t *testing.T, cli *clientv3.Client, from, to int64, when string) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -288,7 +288,7 @@ func (l *ledger) readHistory(ctx context.Context, t *testing.T, cli *clientv3.Cl
 	t.Fatalf("%s: the watch from %d ended at %d: %v", when, from, next, ctx.Err())
 }
 
-// explain finds the attempt that has made a revision.
+// explain finds the attempt that created the given revision.
 func (l *ledger) explain(rev int64) error {
 	events := l.history[rev]
 	if len(events) == 0 {
@@ -324,9 +324,9 @@ func (a *attempt) happened(rev int64) error {
 	return nil
 }
 
-// explainDelete finds the delete or revocation that has made a revision: one that was acknowledged
-// with this revision, or one with an unknown outcome. Each client has at most one of the latter,
-// its last change.
+// explainDelete finds the delete or revocation that created the given revision. The attempt was either
+// acknowledged with this revision or has an unknown outcome. Only a client's last change can have an unknown
+// outcome.
 func (l *ledger) explainDelete(rev int64, events []event) error {
 	var candidate *attempt
 	for _, a := range l.deletes {
@@ -371,8 +371,8 @@ func (l *ledger) checkAcknowledged(t *testing.T, from int64, when string) {
 	}
 }
 
-// checkState applies the history to the first state, and compares the result with the last state
-// and one in between.
+// checkState applies the history to the initial state, and compares the result with the final state and with
+// one intermediate state.
 func (l *ledger) checkState(ctx context.Context, t *testing.T, cli *clientv3.Client, from, to int64, when string) {
 	state := stateAt(ctx, t, cli, from)
 	for _, at := range []int64{from + (to-from)/2, to} {

@@ -26,7 +26,7 @@ func TestLockService(t *testing.T) {
 	if !strings.HasPrefix(key, "job/") || must(cli.Get(ctx, key))(t).Kvs[0].Lease != int64(lease) {
 		t.Fatalf("locked as %q", key)
 	}
-	// A second lock of the owner succeeds at once.
+	// A second Lock call by the owner succeeds immediately.
 	if again := field(t, must(rawCall(ctx, m.conn(), "/v3lockpb.Lock/Lock", lock(lease)))(t), 2); string(again) != key {
 		t.Errorf("the owner's second lock is %q, want %q", again, key)
 	}
@@ -70,7 +70,7 @@ func TestElectionService(t *testing.T) {
 	_, err := rawCall(ctx, m.conn(), service+"Leader", ask)
 	wantStatus(t, "leader before the election", err, codes.Unknown, "election: no leader")
 
-	// The observer gets each leader.
+	// The observer sees every leader.
 	observed := make(chan string, 10)
 	stream := must(
 		m.conn().NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, service+"Observe", grpc.ForceCodec(rawCodec{})),

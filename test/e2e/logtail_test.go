@@ -42,8 +42,8 @@ func (l *logTail) end() {
 	l.mu.changed = make(chan struct{})
 }
 
-// await waits for the first complete line with the text. ok is false if the process has exited
-// without one.
+// await waits for the first complete line that contains the given text. The ok result is false if the process
+// exited without printing such a line.
 func (l *logTail) await(t testing.TB, text string) (line string, ok bool) {
 	t.Helper()
 	end := time.After(patience)

@@ -10,15 +10,15 @@ import (
 	"sync"
 	"testing"
 
-	// The binaries are built from these packages. The imports make `go test` run again after a
-	// change there, instead of using a cached result.
+	// The binaries are built from the packages below. Importing them makes `go test` rerun the tests after the
+	// packages change, instead of using a cached result.
 	_ "keelson/internal/app"
 )
 
 // repoRoot is the top of the repository, relative to the directory of this package.
 const repoRoot = "../.."
 
-// binDir has the binaries of this run. TestMain sets it.
+// binDir is the directory that holds the binaries built for this run. TestMain sets it.
 var binDir string
 
 // etcdBinary is the server under test.
@@ -26,8 +26,8 @@ func etcdBinary() string { return filepath.Join(binDir, "etcd") }
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	// A background job of a script ignores SIGINT, and its children would, too. They do not inherit a
-	// handler.
+	// A script's background job ignores SIGINT, and its children would inherit that setting. A signal handler,
+	// by contrast, is not inherited.
 	if signal.Ignored(os.Interrupt) {
 		signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 	}
@@ -60,8 +60,8 @@ func build(pkg string) error {
 	return once.(func() error)()
 }
 
-// builds has a function for each package that compiles it once. A second build could write a program
-// while another test runs it.
+// builds maps each package to a function that compiles it only once. A second build could overwrite a program
+// while another test is running it.
 var builds sync.Map
 
 func compile(pkg string) error {

@@ -13,7 +13,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
 
-// awaitLine waits until a member's log has a line.
+// awaitLine waits until the member has logged a line that contains the given text.
 func (m *member) awaitLine(text string) string {
 	m.t.Helper()
 	line, ok := m.log.await(m.t, text)
@@ -23,7 +23,7 @@ func (m *member) awaitLine(text string) string {
 	return line
 }
 
-// backup returns a snapshot of a new member with a key.
+// backup starts a new member, writes one key with the given value, and returns the path of a snapshot.
 func backup(t *testing.T, value string) (file string) {
 	t.Helper()
 	m := startMember(t)

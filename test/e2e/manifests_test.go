@@ -14,7 +14,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// commandIn returns the command of the container in a manifest's object of a kind.
+// commandIn returns the container's command from the manifest's object of the given kind.
 func commandIn(t *testing.T, file, kind string) []string {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repoRoot, "packaging", "kubernetes", file))
@@ -46,8 +46,8 @@ func commandIn(t *testing.T, file, kind string) []string {
 	return nil
 }
 
-// startCommand runs the command of a manifest. replace has pairs of a text and its replacement,
-// such as addresses and directories.
+// startCommand runs the command of a manifest. The trailing arguments are pairs of old and new strings, which
+// replace things such as addresses and directories.
 func startCommand(t *testing.T, command []string, replace ...string) *process {
 	t.Helper()
 	replacer := strings.NewReplacer(replace...)
@@ -68,7 +68,7 @@ func startCommand(t *testing.T, command []string, replace ...string) *process {
 	return p
 }
 
-// healthy checks the pages that the probes of the manifests use.
+// healthy checks the HTTP endpoints that the manifests' probes use.
 func healthy(t *testing.T, addr string) {
 	t.Helper()
 	for _, path := range []string{"/livez", "/readyz"} {

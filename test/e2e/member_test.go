@@ -36,9 +36,9 @@ type member struct {
 	dir        string
 	clientAddr string // host:port
 	peerAddr   string
-	args       []string // more flags than the addresses and the data directory
+	args       []string // flags in addition to the addresses and the data directory
 	env        []string
-	wrap       []string // a command that runs the server: its arguments are the server's command line
+	wrap       []string // wrapper command, which gets the server's command line as its arguments
 
 	*process
 }
@@ -50,7 +50,7 @@ type process struct {
 	exited chan struct{} // closed when cmd.ProcessState is set
 }
 
-// startProcess starts a program and collects its output. The program ends with the test's process.
+// startProcess starts a program and collects its output. The program is killed when the test process exits.
 func startProcess(t testing.TB, cmd *exec.Cmd) *process {
 	t.Helper()
 	p := &process{cmd: cmd, log: newLogTail(), exited: make(chan struct{})}
@@ -215,7 +215,7 @@ func (m *member) conn() *grpc.ClientConn {
 	return c
 }
 
-// get fetches a page of the client URL.
+// get fetches the given path from the member's client URL.
 func (m *member) get(path string) (code int, body string) {
 	m.t.Helper()
 	r, err := http.Get(m.clientURL() + path)
@@ -230,14 +230,14 @@ func (m *member) get(path string) (code int, body string) {
 	return r.StatusCode, string(b)
 }
 
-// testContext returns a context with the timeout of all waits.
+// testContext returns a context whose timeout covers all of a test's waits.
 func testContext(t testing.TB) context.Context {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*patience) // a test has many waits
 	t.Cleanup(cancel)
 	return ctx
 }
 
-// eventually polls until ok returns true. Use it only if there is no event to wait for.
+// eventually polls until the given condition is true. Use it only when there is no event to wait for.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(20 * time.Millisecond)

@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// startThree starts a cluster of three without TLS. extra has more flags for all members.
+// startThree starts a three-member cluster without TLS. Every member gets the extra flags.
 func startThree(t *testing.T, extra ...string) []*member {
 	t.Helper()
 	members := make([]*member, 3)
@@ -36,13 +36,13 @@ func startThree(t *testing.T, extra ...string) []*member {
 	return members
 }
 
-// sample has the sum and the number of all series of a metric.
+// sample holds the sum of all series of a metric, and the number of those series.
 type sample struct {
 	series int
 	sum    float64
 }
 
-// samples has the metrics of a member by name. A histogram has the names with _bucket, _sum and
+// samples holds a member's metrics by name. A histogram appears under three names, ending in _bucket, _sum and
 // _count.
 type samples map[string]sample
 
@@ -70,7 +70,7 @@ func (m *member) metrics() samples {
 	return all
 }
 
-// facts reads a list. It returns the words of each line.
+// facts reads a list from a file and returns the words of each line.
 func facts(t *testing.T, file string) (lines [][]string) {
 	t.Helper()
 	f, err := os.Open(file)
@@ -283,7 +283,7 @@ func changes(ctx context.Context, t *testing.T, members []*member) {
 	c := members[0].client()
 	members[2].kill()
 	for i := range 60 {
-		// The stopped member may have been the leader: then requests to it are lost.
+		// The stopped member may have been the leader, in which case requests forwarded to it are lost.
 		eventually(t, "a key is deleted", func() bool {
 			_, err := c.Delete(ctx, fmt.Sprintf("k%d", i))
 			return err == nil

@@ -185,7 +185,7 @@ func TestTakenPort(t *testing.T) {
 	}
 }
 
-// TestUnusableDataDir checks that the error names the unusable directory and the reason.
+// TestUnusableDataDir checks that the error names the unusable directory and gives the reason.
 func TestUnusableDataDir(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

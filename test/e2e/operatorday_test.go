@@ -20,9 +20,9 @@ func TestOperatorsDay(t *testing.T) {
 	playScript(t, "operators-day.txt")
 }
 
-// TestDisasterDay loses first keys, then most members, then all members of a loaded cluster that uses TLS,
-// encryption and backups. Afterwards no acknowledged write may be missing, except for exactly the ones
-// that the tools reported as lost.
+// TestDisasterDay takes a cluster that is under load and uses TLS, encryption and backups, and makes it lose
+// some keys, then most members, and then all members. Afterwards, the only acknowledged writes missing must be
+// exactly those that the tools reported as lost.
 func TestDisasterDay(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestConsoleRelayRejectsStrangers checks the one endpoint of the peer port that only a complete
-// process has. Package repair tests the others.
+// TestConsoleRelayRejectsStrangers checks the only peer endpoint that exists solely in a complete server
+// process. Package repair tests the other peer endpoints.
 func TestConsoleRelayRejectsStrangers(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -44,7 +44,7 @@ func TestFirstProcess(t *testing.T) {
 	}
 }
 
-// children returns the child processes of pid, with zombies.
+// children returns the child processes of pid, including zombies.
 func children(t *testing.T, pid int) []string {
 	t.Helper()
 	return strings.Fields(string(must(os.ReadFile(fmt.Sprintf("/proc/%[1]d/task/%[1]d/children", pid)))(t)))

@@ -88,7 +88,7 @@ func TestPrometheus(t *testing.T) {
 		for _, target := range panel.Targets {
 			query := strings.ReplaceAll(target.Expr, "$__rate_interval", "10s")
 			eventually(t, query, func() bool {
-				_, _ = client.Get(t.Context(), "") // it is rejected: a panel shows failed requests
+				_, _ = client.Get(t.Context(), "") // this is rejected, so the panel for failed requests has data
 				var resp struct{ Data struct{ Result []any } }
 				return ask("/api/v1/query?query="+url.QueryEscape(query), &resp) && len(resp.Data.Result) > 0
 			})

@@ -52,8 +52,9 @@ func eventsThrough(t *testing.T, s pb.Watch_WatchClient, revision int64) (events
 	return events
 }
 
-// TestGRPCProxyRandomWatchers creates watchers with random options between random writes, among
-// clients that leave or ask for compacted revisions. Each must see what a direct watcher sees.
+// TestGRPCProxyRandomWatchers creates watchers with random options between random writes, while other clients
+// disconnect or ask for compacted revisions. Each proxied watcher must see the same events as a direct
+// watcher.
 func TestGRPCProxyRandomWatchers(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -134,8 +135,8 @@ func TestGRPCProxyRandomWatchers(t *testing.T) {
 	}
 }
 
-// A response above --max-recv-bytes breaks a gRPC stream to the member. Only the client that asked
-// for it may notice. Responses are split for clients that ask for fragments.
+// A response larger than --max-recv-bytes breaks the proxy's gRPC stream to the member. Only the client that
+// requested that response may be affected. Responses are split for clients that ask for fragments.
 func TestGRPCProxyLargeWatchResponses(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -166,7 +167,7 @@ func TestGRPCProxyLargeWatchResponses(t *testing.T) {
 	}
 }
 
-// A client that does not read leaves its history in the cluster, and gets all of it later.
+// If a client does not read, its history stays in the cluster, and the client receives all of it later.
 func TestGRPCProxyUnreadHistory(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -169,7 +169,7 @@ func TestGRPCProxyKeys(t *testing.T) {
 	}
 }
 
-// fromClient returns an error of clientv3 as a status.
+// fromClient converts a clientv3 error to a gRPC status error.
 func fromClient(err error) error {
 	var known interface{ Code() codes.Code }
 	if k, ok := err.(interface{ Code() codes.Code }); ok {
@@ -362,7 +362,7 @@ func TestGRPCProxyTLS(t *testing.T) {
 	for _, http2 := range []bool{false, true} {
 		transport := &http.Transport{TLSClientConfig: trustAll.Clone(), ForceAttemptHTTP2: http2}
 		defer transport.CloseIdleConnections()
-		eventually(t, "the proxy is healthy", func() bool { // it is not while a read takes a second
+		eventually(t, "the proxy is healthy", func() bool { // the proxy is unhealthy while a read takes a second
 			r := must((&http.Client{Transport: transport}).Get("https://" + addr + "/proxy/health"))(t)
 			defer r.Body.Close()
 			if (r.ProtoMajor == 2) != http2 {

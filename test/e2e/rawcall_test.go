@@ -33,7 +33,7 @@ func (rawCodec) Unmarshal(data []byte, v any) error {
 	return nil
 }
 
-// rawCall makes a call with a message as bytes.
+// rawCall makes a call whose request and response are raw bytes.
 func rawCall(ctx context.Context, c *grpc.ClientConn, method string, request []byte) (resp []byte, err error) {
 	err = c.Invoke(ctx, method, &request, &resp, grpc.ForceCodec(rawCodec{}))
 	return resp, err

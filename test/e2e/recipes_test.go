@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/client/v3/concurrency"
 )
 
-// TestServiceRegistry tests the recipe for service discovery. Instances register with a lease and
-// renew it. Clients list the instances, and watch from the revision of the list on. Some instances
-// revoke their lease, others stop without that.
+// TestServiceRegistry tests the recipe for service discovery. Instances register with a lease and keep
+// renewing it. Clients list the instances and then watch from the revision of that list. Some instances revoke
+// their lease, while others stop without revoking it.
 func TestServiceRegistry(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -46,7 +46,7 @@ func TestServiceRegistry(t *testing.T) {
 	d.next(ctx)
 	d.expect("10.0.0.1:80 10.0.0.3:80")
 
-	// The same after a kill of the member.
+	// The same holds after the member is killed.
 	m.kill()
 	m.start()
 	must(again.cli.Revoke(ctx, again.lease))(t)
@@ -175,7 +175,8 @@ func TestLeaderElection(t *testing.T) {
 	for i := 1; i < 3; i++ {
 		won[i] = make(chan error, 1)
 		go func() { won[i] <- candidates[i].Campaign(ctx, fmt.Sprintf("candidate %d", i)) }()
-		// Candidates lead in the order of their keys, so start the next one when this one waits.
+		// Candidates lead in the order of their keys, so start the next candidate only when this one is
+		// waiting.
 		eventually(t, "the candidate waits", func() bool {
 			r, err := m.client().Get(ctx, "election/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 			return err == nil && r.Count == int64(i+1)

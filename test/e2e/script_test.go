@@ -57,12 +57,12 @@ type script struct {
 	commands map[string]string // commands of servers, by name
 	out      string            // output of the last command
 	writer   *writer
-	lost     map[string]int64 // what lost writers have written, and should be there
+	lost     map[string]int64 // writes by lost writers that are expected to be present
 	chapter  string
 	start    time.Time
 }
 
-// playScript plays a file of testdata, with these variables.
+// playScript runs a script from testdata with the given variables.
 func playScript(t *testing.T, name string, variables ...string) {
 	t.Helper()
 	text := string(must(os.ReadFile(filepath.Join("testdata", name)))(t))
@@ -87,7 +87,7 @@ func playScript(t *testing.T, name string, variables ...string) {
 	s.endChapter("")
 }
 
-// step runs one line. where is its position for error messages.
+// step runs one line of the script. The "where" argument is the line's position, for error messages.
 func (s *script) step(where, line string) {
 	s.t.Helper()
 	verb, rest, _ := strings.Cut(line, " ")
@@ -141,7 +141,7 @@ func (s *script) expand(text string) string {
 	})
 }
 
-// server runs the steps for servers.
+// server runs the steps that control servers.
 func (s *script) server(where, verb, rest string) {
 	s.t.Helper()
 	name, text, _ := strings.Cut(rest, " ")
@@ -294,7 +294,7 @@ func (s *script) write(where, rest string) {
 	}
 }
 
-// client returns a client with the certificates of etcdctl.
+// client returns a client that uses etcdctl's certificates.
 func (s *script) client(urls string) *clientv3.Client {
 	s.t.Helper()
 	cfg := clientv3.Config{Endpoints: strings.Split(urls, ","), Logger: zap.NewNop(), DialTimeout: patience}
@@ -309,8 +309,8 @@ func (s *script) client(urls string) *clientv3.Client {
 	return must(clientv3.New(cfg))(s.t)
 }
 
-// checkKept compares the lost writers' writes with the cluster's data. A write that is missing, and is
-// allowed to be, is not expected in later checks.
+// checkKept compares the lost writers' writes with the cluster's data. If a write is legitimately missing,
+// later checks no longer expect it.
 func (s *script) checkKept(where, urls string, exactly bool) {
 	s.t.Helper()
 	revision := must(strconv.ParseInt(strings.TrimSpace(s.out), 10, 64))(s.t)

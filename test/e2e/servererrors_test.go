@@ -16,8 +16,8 @@ import (
 	"testing"
 )
 
-// TestServerErrors runs the server with invalid settings. It compares the exit code and the error
-// with testdata/server-errors.txt, which has the errors of etcd.
+// TestServerErrors runs the server with invalid settings. It compares the exit code and the error with
+// testdata/server-errors.txt, which records etcd's errors.
 func TestServerErrors(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -55,7 +55,7 @@ func TestServerErrors(t *testing.T) {
 	}
 }
 
-// matches compares two texts. "..." in want stands for any text.
+// matches reports whether the actual text matches the wanted text, in which "..." stands for any text.
 func matches(want, got string) bool {
 	parts := strings.Split(want, "...")
 	for i := range parts {

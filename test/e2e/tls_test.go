@@ -21,8 +21,8 @@ type secureMember struct {
 	*process
 }
 
-// startSecure starts a cluster with TLS for clients and peers, and waits until all members serve.
-// extra returns more flags for a member.
+// startSecure starts a cluster with TLS for clients and peers, and waits until all members serve. The extra
+// function returns additional flags for the named member.
 func startSecure(t *testing.T, n int, extra func(name string) []string) []*secureMember {
 	t.Helper()
 	members := make([]*secureMember, n)
@@ -146,7 +146,7 @@ func TestTLSCluster(t *testing.T) {
 		c := newDebianCtl(t, &member{clientAddr: members[1].clientAddr})
 		flags := []string{"--endpoints=https://" + members[1].clientAddr + ",https://" + members[2].clientAddr,
 			"--cacert=" + ca.caFile, "--cert=" + alice.certFile, "--key=" + alice.keyFile}
-		// Give all flags, because the helper sets a variable for the certificates.
+		// Pass all flags explicitly, because the helper sets an environment variable for the certificates.
 		run := func(args ...string) string {
 			cmd := exec.Command(c.path, append(flags, args...)...)
 			cmd.Env = append(cleanEnviron(), "ETCDCTL_API=3")
@@ -230,7 +230,8 @@ func rejectStrangers(t *testing.T, m *secureMember, ca, peerCA, stranger *author
 	}
 }
 
-// TestAutoTLS checks that members generate their own certificates. One also serves plain HTTP on the same port.
+// TestAutoTLS checks that members generate their own certificates. One member also serves plain HTTP on the
+// same port.
 func TestAutoTLS(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

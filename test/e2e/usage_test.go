@@ -20,7 +20,7 @@ import (
 	keelsonv1 "keelson/api/keelson/v1"
 )
 
-// allSlow makes every request a slow one.
+// allSlow is a flag that makes every request count as slow.
 const allSlow = "--warning-unary-request-duration=1ns"
 
 var buildEtcdctl = sync.OnceValue(func() error { return build("./cmd/etcdctl") })
@@ -33,7 +33,8 @@ func withEtcdctl(t *testing.T) {
 	t.Parallel()
 }
 
-// inspect returns the output of du, top or slow. It must contain want, and be safe on a terminal.
+// inspect returns the output of the du, top or slow command. The output must contain the wanted text and be
+// safe to print on a terminal.
 func (m *member) inspect(command, want string) string {
 	m.t.Helper()
 	args := append(strings.Fields(command), "--endpoints="+m.clientAddr, "--command-timeout=1m", "--dial-timeout=1m")
@@ -58,7 +59,8 @@ func succeeds(t *testing.T) func(any, error) {
 	}
 }
 
-// TestUsageInTrouble checks that du, top and slow work during alarms, on a learner, and without a leader.
+// TestUsageInTrouble checks that the du, top and slow commands work during alarms, on a learner, and without a
+// leader.
 func TestUsageInTrouble(t *testing.T) {
 	skipIfShort(t)
 	withEtcdctl(t)

@@ -39,7 +39,7 @@ func (m *member) withPassword(name, password string) *clientv3.Client {
 	return c
 }
 
-// enableAuth adds the users root and ann, and enables authentication. ann may read and write keys
+// enableAuth adds the users "root" and "ann", and enables authentication. User ann may read and write keys
 // below "ann/".
 func enableAuth(t *testing.T, c *clientv3.Client) {
 	t.Helper()
@@ -99,7 +99,7 @@ func TestUsersOfClientv3(t *testing.T) {
 	}
 	denied("a lock outside", concurrency.NewMutex(session, "lock").Lock(ctx))
 
-	// An existing watch continues after the permission was revoked. A new one is rejected.
+	// An existing watch continues after the permission is revoked, but a new watch is rejected.
 	must(root.RoleRevokePermission(ctx, "own", "ann/", "ann0"))(t)
 	_, err = ann.Get(ctx, "ann/1")
 	denied("a read after the role has changed", err)

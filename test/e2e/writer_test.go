@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// writeTimeout is the timeout for one attempt. It ends the wait for a member that has stopped
-	// during the request.
+	// writeTimeout is the timeout for one attempt. It keeps the writer from waiting forever for a member that
+	// stopped during the request.
 	writeTimeout = 3 * time.Second
 	// writePause is the pause between two writes.
 	writePause = 5 * time.Millisecond
@@ -23,13 +23,13 @@ const (
 // with the same key and value. Every other error is a failed write.
 type writer struct {
 	client  *clientv3.Client
-	prefix  string // of its keys
+	prefix  string // prefix of the writer's keys
 	cancel  context.CancelFunc
 	stopped chan struct{}
 
-	// These are read after stopped is closed.
+	// These fields are read only after the stopped channel is closed.
 	written, retried int
-	longest          time.Duration // between two acknowledged writes
+	longest          time.Duration // longest gap between two acknowledged writes
 	failed           error
 	acknowledged     map[string]int64 // revisions by key
 }
@@ -57,7 +57,7 @@ func (w *writer) loop(ctx context.Context) {
 			w.longest, last = max(w.longest, time.Since(last)), time.Now()
 			w.written++
 			w.acknowledged[key] = r.Header.Revision
-			if r.PrevKv != nil { // an attempt without a response has written it before
+			if r.PrevKv != nil { // an earlier attempt wrote the key but got no response
 				w.acknowledged[key] = r.PrevKv.CreateRevision
 			}
 		case ctx.Err() != nil:
@@ -78,7 +78,7 @@ func (w *writer) halt() {
 	w.client.Close()
 }
 
-// stop checks that no write failed and that each acknowledged one is there.
+// stop stops the writer, and checks that no write failed and that every acknowledged write is present.
 func (w *writer) stop(t *testing.T) {
 	t.Helper()
 	w.cancel()
@@ -91,7 +91,7 @@ func (w *writer) stop(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// There may be one more key than acknowledged ones, because stop does not wait for the last
+	// There may be one more key than was acknowledged, because this method does not wait for the last
 	// response.
 	if r.Count < int64(w.written) || r.Count > int64(w.written)+1 || w.written == 0 {
 		t.Fatalf("%d writes were acknowledged, %d are there", w.written, r.Count)

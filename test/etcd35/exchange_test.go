@@ -142,7 +142,7 @@ func (c *mixed) join(name, program string, via *member) *member {
 	return m
 }
 
-// agreeOnCount waits until the running members list n members, because a joining member may ask any.
+// agreeOnCount waits until every running member lists n members, because a joining member may ask any of them.
 func (c *mixed) agreeOnCount(n int) {
 	c.Helper()
 	for _, m := range c.members[:n-1] {

@@ -99,7 +99,7 @@ func dial(t *testing.T, urls ...string) *clientv3.Client {
 	return c
 }
 
-// eventually retries until try succeeds.
+// eventually calls the given function until it succeeds.
 func eventually(ctx context.Context, t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
 	for tick := time.NewTicker(100 * time.Millisecond); ; {

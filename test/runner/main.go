@@ -29,7 +29,8 @@ const (
 	parallelSuites = 2
 	// progressInterval is the time between two lines that name the packages still running.
 	progressInterval = 30 * time.Second
-	// packageTimeout only ends a hang: a busy machine can take ten times as long as an idle one.
+	// packageTimeout is only meant to end a hang. It is generous because a busy machine can take ten times as
+	// long as an idle one.
 	packageTimeout = "40m"
 )
 
@@ -73,8 +74,8 @@ func main() {
 	}
 }
 
-// run runs the suite and adds its results to r. It returns only errors that r does not have yet,
-// such as a module that could not be downloaded.
+// run runs the suite and adds its results to the report r. It returns only errors that are not already in the
+// report, such as a failure to download a module.
 func (s suite) run(r *report, pattern string) error {
 	// Vet is left to "make lint", because it would analyze every dependency first.
 	args := append([]string{"test", "-json", "-vet=off", "-timeout=" + packageTimeout}, s.args...)

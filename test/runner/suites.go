@@ -83,8 +83,9 @@ func selectSuites(names []string) ([]suite, error) {
 	return selected, nil
 }
 
-// withPackages selects the root module's packages that have a short mode, or those that have none.
-// The latter can run with -short at no loss, which lets Go reuse the cached results of "make test".
+// withPackages selects either the root module's packages that have a short mode, or those that do not.
+// Packages without a short mode lose nothing by running with -short, which lets Go reuse the cached results of
+// "make test".
 func withPackages(shortMode bool) func(*exec.Cmd) error {
 	return func(cmd *exec.Cmd) error {
 		list, err := goCommand("", "list", "-f={{.Dir}}", "./...")

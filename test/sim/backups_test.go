@@ -25,17 +25,17 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// bucket is the store of the backups, outside of all members.
+// bucket is the backup store, which is outside all members.
 type bucket struct {
 	backup.Store
 	disk     *memfs.Mem
 	mu       sync.Mutex
 	away     bool
-	rng      *rand.Rand    // every fifth request fails; nil: none
-	puts     int           // so far
-	stopAt   int           // number of the Put that does not return; 0: none
-	finished bool          // it stores the object before
-	reached  chan struct{} // closed by it
+	rng      *rand.Rand    // makes one request in five fail; nil means no failures
+	puts     int           // number of Put calls so far
+	stopAt   int           // number of the Put call that hangs; 0 means none
+	finished bool          // whether the hanging Put stores its object first
+	reached  chan struct{} // closed by the hanging Put
 }
 
 var errAway = errors.New("the bucket is not reachable")
@@ -128,7 +128,7 @@ func (s *scene) canRestore(b *bucket, revision int64, acked []int64) {
 	}
 }
 
-// compact compacts everything.
+// compact compacts the history up to the given revision.
 func (s *scene) compact(revision int64) {
 	s.t.Helper()
 	s.c.must("a compaction", func() bool {

@@ -25,7 +25,7 @@ import (
 // asynchronous, or blocking. As on a real connection, the memory of an asynchronous request is
 // overwritten as soon as the method returns.
 
-// clientCall is one request. It is the Completion of an asynchronous one, and its Flusher.
+// clientCall is one request. For an asynchronous request, it also acts as the Completion and the Flusher.
 type clientCall struct {
 	ctx  context.Context // with the metadata of identity
 	life *life
@@ -44,14 +44,14 @@ type callResponse struct {
 	err error
 }
 
-// identity is the token, certificate and address of a client. The zero value has none. Only requests
-// with an address pass package admission.
+// identity is the token, certificate and address of a client. The zero value has none of them. Only requests
+// that have an address go through package admission.
 type identity struct {
 	token string
 	peer  *peer.Peer
 }
 
-// operator has a certificate for root.
+// operator is an identity with a certificate for the root user.
 var operator = identity{peer: &peer.Peer{AuthInfo: credentials.TLSInfo{State: tls.ConnectionState{
 	VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: auth.Root}}}}}}}}
 
@@ -81,7 +81,7 @@ func (c *clientCall) Keep(raw []byte) {
 	c.kept = raw
 }
 
-// Flusher implements server.Completion. Each call has its own, so a response that is never flushed is
+// Flusher implements server.Completion. Each call has its own Flusher, so a response that is never flushed is
 // never received.
 func (c *clientCall) Flusher() server.Flusher { return c }
 
@@ -135,7 +135,7 @@ func (l *life) carry(ctx context.Context, as identity, request, resp proto.Messa
 	return proto.Unmarshal(msg, resp)
 }
 
-// serve sends the request on the path for its kind. It overwrites raw.
+// serve sends the request along the path used for its kind of request. It overwrites the raw slice.
 func (c *clientCall) serve(request proto.Message, raw []byte) ([]byte, error) {
 	s := c.life.Server
 	if r, ok := request.(*pb.RangeRequest); s.IsLearner() && !(ok && r.Serializable) {
@@ -246,8 +246,8 @@ func begin[Q interface{ UnmarshalWire([]byte) error }](c *clientCall, raw []byte
 	return blocking(c.ctx, q)
 }
 
-// await waits for the response to an asynchronous request. If the client cancels, it calls Abandon
-// as soon as its machine runs. The server must still respond.
+// await waits for the response to an asynchronous request. If the client cancels, await calls Abandon as soon
+// as the member's machine is running. The server must still respond.
 func (c *clientCall) await(id uint64) ([]byte, error) {
 	select {
 	case a := <-c.done:
@@ -262,7 +262,7 @@ func (c *clientCall) await(id uint64) ([]byte, error) {
 	}
 }
 
-// inFrame returns the method with the response as bytes instead of a frame.
+// inFrame wraps a method so that it returns its response as bytes instead of as a frame.
 func inFrame[Q any](
 	method func(context.Context, Q) (*wire.Frame, caller.RangeSource, error),
 ) func(context.Context, Q) ([]byte, error) {
@@ -276,7 +276,7 @@ func inFrame[Q any](
 	}
 }
 
-// encoded returns the method with an encoded response.
+// encoded wraps a method so that it returns its response in encoded form.
 func encoded[Q any, A proto.Message](
 	method func(context.Context, Q) (A, error),
 ) func(context.Context, Q) ([]byte, error) {

@@ -20,7 +20,7 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// load is the clients of a cluster.
+// load is the set of clients that use a cluster.
 type load struct {
 	c       *cluster
 	hurried bool // clients do not pause
@@ -76,7 +76,7 @@ type client struct {
 	id   int
 	as   identity
 	rng  *rand.Rand
-	n    int              // calls
+	n    int              // number of calls made
 	seen map[string]int64 // modification revisions, for compares
 	ops  []witness.Operation
 }
@@ -211,7 +211,7 @@ var (
 	errGone = errs.New(errs.Unavailable, "sim: connection lost")
 )
 
-// ask calls f with the running member of a box. It returns the number of that life.
+// ask calls f with the box's running member, and returns the number of that member's current life.
 func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err error) {
 	passTime(ctx, time.Duration(b.place%3)*100*time.Microsecond) // latency of the request
 	if !b.pause.pass(ctx) {
@@ -231,7 +231,7 @@ func (b *box) ask(ctx context.Context, f func(*life) error) (number int64, err e
 	return l.number, err
 }
 
-// isDark reports whether a machine has lost power without noticing it yet.
+// isDark reports whether the machine has lost power but has not noticed yet.
 func (b *box) isDark() bool {
 	b.c.mu.Lock()
 	disk := b.disk

@@ -13,13 +13,13 @@ import (
 // it is frozen, and all overdue timers fire when it resumes.
 type machineClock struct {
 	mu     sync.Mutex
-	origin time.Time     // of the bubble, when rate was set
+	origin time.Time     // the bubble's time when the rate was last set
 	base   time.Duration // time of the bubble when rate was set
-	rate   float64       // seconds of this clock in one of the bubble
+	rate   float64       // seconds on this clock per second of bubble time
 	jumped time.Duration // sum of all jumps of the wall clock
 	frozen bool
-	late   []func() // timers that were due while it was frozen
-	// wallOnly is a planted fault: times have no monotonic reading, so that differences of times
+	late   []func() // timers that came due while the clock was frozen
+	// wallOnly is a planted fault that removes the monotonic reading from times, so that time differences
 	// depend on the wall clock.
 	wallOnly bool
 }
@@ -54,7 +54,7 @@ func (c *machineClock) jump(d time.Duration) {
 	c.jumped += d
 }
 
-// run sets the rate. Running timers keep their due time.
+// run sets the clock's rate. Timers that are already running keep their due time.
 func (c *machineClock) run(rate float64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,7 +78,7 @@ func (c *machineClock) thaw() {
 	}
 }
 
-// fire calls f now, or when the machine continues.
+// fire calls f immediately or, if the machine is frozen, when it resumes.
 func (c *machineClock) fire(f func()) {
 	c.mu.Lock()
 	if c.frozen {
@@ -114,15 +114,15 @@ func (c *machineClock) NewTicker(d time.Duration) clock.Ticker {
 	return machineTicker{t}
 }
 
-// machineTimer is a timer, or with a period a ticker.
+// machineTimer is a timer, or a ticker if it has a period.
 type machineTimer struct {
 	clock  *machineClock
 	c      chan time.Time // holds one value
 	period time.Duration
 
 	mu    sync.Mutex
-	inner *time.Timer // a timer of the bubble; nil: not running
-	arm   int         // number of starts
+	inner *time.Timer // the underlying bubble timer; nil if not running
+	arm   int         // number of times the timer has been started
 }
 
 func (t *machineTimer) C() <-chan time.Time { return t.c }
@@ -183,9 +183,9 @@ type machineTicker struct{ t *machineTimer }
 func (t machineTicker) C() <-chan time.Time { return t.t.c }
 func (t machineTicker) Stop()               { t.t.Stop() }
 
-// stamp returns a time as the system's clock would: a wall time with a monotonic reading. Package
-// time has no function for that, and times in a bubble have no monotonic reading. So the struct is
-// written directly. TestStampedTimes checks the result.
+// stamp returns a time like those from the system clock: a wall time with a monotonic reading. It writes the
+// struct directly, because package time cannot construct such a value and times in a bubble have no monotonic
+// reading. TestStampedTimes checks the result.
 func stamp(wall time.Time, monotonic time.Duration) time.Time {
 	const (
 		hasMonotonic = 1 << 63

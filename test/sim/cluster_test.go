@@ -17,8 +17,8 @@ import (
 	"keelson/internal/ops/backup"
 )
 
-// patience is the time limit for things that a cluster without faults does within seconds. It is
-// time of the bubble, so it does not depend on the speed of the machine.
+// patience is the time limit for things that a fault-free cluster does within seconds. It is measured in
+// bubble time, so it does not depend on the speed of the machine.
 const patience = 90 * time.Second
 
 // cluster is a cluster in one bubble.
@@ -35,7 +35,7 @@ type cluster struct {
 	locked  bool           // authentication is enabled
 	crowded bool           // see script
 	aim     aim
-	backups backup.Store // of all members; nil: no backups
+	backups backup.Store // shared by all members; nil means no backups
 
 	scrubInterval time.Duration // --scrub-interval; 0 is the default
 
@@ -93,7 +93,7 @@ func (c *cluster) addBox(state string) *box {
 		keyAge: 20 * time.Second,
 	}
 	b.clock.wallOnly = c.planted == leasesByTheWall
-	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 { // one of four has none
+	if isEncrypted(c.seed) && (c.seed/4+uint64(n))%4 > 0 { // one member in four has no key
 		b.addKey()
 	}
 	c.boxes = append(c.boxes, b)
@@ -121,7 +121,7 @@ func (c *cluster) some(rng *rand.Rand, n int) (picked []*box) {
 	return picked
 }
 
-// aim is which members get the faults of TestWritesGoOn.
+// aim selects which members receive the faults in TestWritesGoOn.
 type aim int
 
 const (
@@ -130,7 +130,7 @@ const (
 	followers
 )
 
-// either returns a member for a fault.
+// either returns the member that a fault should target.
 func (c *cluster) either(rng *rand.Rand) *box {
 	l := c.leader()
 	if l != nil && (c.aim == leaders || c.aim == anyone && rng.IntN(2) == 0) {
@@ -174,7 +174,7 @@ func (c *cluster) until(within time.Duration, f func() bool) bool {
 	return true
 }
 
-// must is like until, for a condition that a healthy cluster always reaches.
+// must is like the until method, but for a condition that a healthy cluster always reaches.
 func (c *cluster) must(what string, f func() bool) bool {
 	ok := c.until(patience, f)
 	if !ok {
@@ -206,7 +206,7 @@ func (c *cluster) calm() {
 	}
 }
 
-// revive starts a member that is down with its disk, unless the old life is still stopping.
+// revive restarts a stopped member on its existing disk, unless its previous life is still shutting down.
 func (b *box) revive() {
 	if !b.hasEnded() {
 		return

@@ -41,10 +41,10 @@ type outcome int
 const (
 	whole   outcome = iota // it has every acknowledged write
 	refused                // an error says what to do next
-	either                 // either of both
-	// A single member cannot detect that all of its files are older.
-	earlier          // it has the writes that were acknowledged by then
-	earlierOrRefused // either of both
+	either                 // either of the two outcomes above
+	// A single member cannot detect that all of its files were replaced with older copies.
+	earlier          // it has the writes that had been acknowledged when the copy was made
+	earlierOrRefused // either the earlier or the refused outcome
 )
 
 const (
@@ -59,14 +59,14 @@ const (
 	mountedWAL = "fast"
 )
 
-// damage is a row of the table.
+// damage is one row of the damages table.
 type damage struct {
 	// checkpoints is how many checkpoints to take before the member stops; each has a copy of the newest data key.
 	checkpoints int
 
 	name           string
 	ownDisk        bool     // the raft log is at --wal-dir
-	keyring        bool     // it is one of the keyring, so the members encrypt
+	keyring        bool     // the damage affects the keyring, so the members use encryption
 	copied         []string // these directories are copied while the member runs
 	do             func(s *scene)
 	alone, ofThree outcome
@@ -200,8 +200,8 @@ var endings = []struct {
 	{"power cut", func(b *box) { b.powerCut(memfs.CrashLose) }},
 }
 
-// TestDamage tests all damages with a single member and with one of three. The members encrypt in
-// half of the cases.
+// TestDamage tests every kind of damage, both on a single member and on one member of three. The members use
+// encryption in half of the cases.
 func TestDamage(t *testing.T) {
 	skipIfShort(t)
 	for _, members := range []int{1, 3} {
@@ -219,8 +219,8 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// play makes writes, half of them while another member is down. Then it damages the files of the
-// member and starts all.
+// play makes writes, half of them while another member is down. It then damages the member's files and starts
+// all members.
 func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 	s := newScene(t, seed, members, d.ownDisk)
 	defer s.end()
@@ -254,7 +254,7 @@ func (d *damage) play(t *testing.T, seed uint64, members int, end func(*box)) {
 		copyTree(t, s.b.disk, s.copied, memberDir+"/"+dir)
 		s.write(20)
 	}
-	// The member stores its progress with each tick. When it is idle, this is durable.
+	// The member stores its progress on every tick. Once the member is idle, that progress is durable.
 	passTime(context.Background(), 2*time.Second)
 	end(s.b)
 	s.c.must("its end", s.b.hasEnded)
@@ -393,7 +393,8 @@ func TestOldDiskElects(t *testing.T) {
 	})
 }
 
-// only waits until a member serves as the only one of its cluster, with all acknowledged writes.
+// only waits until the given member is serving as the sole member of its cluster, with all acknowledged
+// writes.
 func (s *scene) only(b *box) {
 	s.t.Helper()
 	s.c.must("a cluster of one", func() bool {
@@ -417,13 +418,13 @@ type scene struct {
 	t     *testing.T
 	c     *cluster
 	b     *box
-	acked int // writes; their keys are k0 and up
-	had   int // writes in old
+	acked int // number of acknowledged writes; their keys are k0 and up
+	had   int // number of writes on the disk in the old field
 
 	disk, old, copied, other *memfs.Mem
 }
 
-// Seeds of clusters of up to three members. The next seed has the same encryption.
+// These are seeds for clusters of up to three members. Adding one to a seed gives the same encryption setting.
 const (
 	plainSeed     uint64 = 2
 	encryptedSeed uint64 = 4
@@ -478,7 +479,7 @@ func (s *scene) follower() *box {
 	return all[(l.box.place+1)%len(all)]
 }
 
-// write puts n more keys. It retries each until it is acknowledged.
+// write puts n more keys, retrying each put until it is acknowledged.
 func (s *scene) write(n int) {
 	s.t.Helper()
 	for range n {

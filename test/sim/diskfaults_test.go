@@ -137,7 +137,8 @@ func (c *cluster) damagedBox() *box {
 	return nil
 }
 
-// damageable has the endings of the file names that get damaged. Repetition adds weight.
+// damageable lists the suffixes of the files that get damaged. Repeating a suffix makes it more likely to be
+// chosen.
 var damageable = []string{".wal", ".wal", ".wal", ".seg", ".seg", ".seg", ".ckpt", ".ckpt", ".idx", ".index",
 	"/scrub", "/keyring"}
 
@@ -257,7 +258,7 @@ func (h *history) resolveDamage() {
 	}
 }
 
-// replace does what an operator does about a member with a bad disk.
+// replace replaces a member that has a bad disk, as an operator would.
 func (h *history) replace(old *box) {
 	old.powerCut(memfs.CrashLose)
 	h.c.remove(old)

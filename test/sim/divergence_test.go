@@ -75,7 +75,7 @@ func (s *scene) wantWithdrawn(want ...base.MemberID) {
 	s.write(1)
 }
 
-// diverge makes a write that each of these followers applies with another key.
+// diverge makes a write that each of the given followers applies with a different key.
 func (s *scene) diverge(victims ...base.MemberID) {
 	key := fmt.Append(nil, "k", s.acked)
 	tamper := func(f func(*raftpb.Message)) {
@@ -196,7 +196,8 @@ func TestDivergenceStays(t *testing.T) {
 	}
 }
 
-// allEqual waits until each member has found, within the time, that it is equal to the others.
+// allEqual waits, up to the given time limit, until each member has confirmed that its data matches the other
+// members'.
 func (s *scene) allEqual(within time.Duration) {
 	s.t.Helper()
 	start := map[*box]time.Time{}

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// syncTime is the longest sync of the raft log without faults.
+// syncTime is the longest that a sync of the raft log takes when there are no faults.
 const syncTime = 2 * time.Millisecond
 
 var errBroken = errors.New("sim: input/output error")
@@ -23,7 +23,7 @@ var errBroken = errors.New("sim: input/output error")
 // goroutine waits for a mutex, so a call that takes time must not hold a lock that other goroutines need.
 type drive struct {
 	vfs.FS
-	fault *memfs.Faulty // FS uses it
+	fault *memfs.Faulty // used by the FS field
 	held  gate
 
 	mu   sync.Mutex
@@ -59,7 +59,7 @@ func (d *drive) OpenReadWrite(name string) (vfs.File, error) {
 
 func inLog(name string) bool { return strings.Contains(name, "/wal/") }
 
-// logFile is a file of the raft log. A spare is in use from the sync of its header on.
+// logFile is a file of the raft log. A spare file counts as in use once its header has been synced.
 type logFile struct {
 	vfs.File
 	drive *drive
@@ -95,7 +95,7 @@ func (d *drive) setSlow(by time.Duration) {
 func (d *drive) hold() { d.held.shut() }
 func (d *drive) goOn() { d.held.open() }
 
-// letGo ends all waiting calls.
+// letGo releases all blocked calls.
 func (d *drive) letGo() {
 	d.setSlow(0)
 	d.held.open()
@@ -108,10 +108,10 @@ func (d *drive) breakLog(op memfs.Op) {
 	}
 }
 
-// gate is open or shut.
+// A gate blocks callers of its pass method while it is shut.
 type gate struct {
 	mu   sync.Mutex
-	held chan struct{} // closed by open; nil while it is open
+	held chan struct{} // closed when the gate opens; nil while the gate is open
 }
 
 func (g *gate) shut() {

@@ -21,12 +21,12 @@ import (
 // In half of the histories most members encrypt their files. Faults change their keys, and switch
 // encryption on and off.
 
-// isEncrypted reports whether members of this seed may have a key. Seeds in a row have all
-// combinations with the number of members.
+// isEncrypted reports whether members may have a key in the history with this seed. Consecutive seeds cover
+// every combination of encryption and cluster size.
 func isEncrypted(seed uint64) bool { return seed%4 < 2 }
 
-// keyIn is the environment of all members. Each variable holds one key, with its name as the ID, except
-// for the KEELSON_ variables, which the programs would read as settings.
+// keyIn looks up an environment variable for any member. Each variable holds one key, whose ID is the
+// variable's name. The exceptions are the KEELSON_ variables, which the programs would read as settings.
 func keyIn(variable string) string {
 	if strings.HasPrefix(variable, "KEELSON_") {
 		return ""
@@ -37,8 +37,8 @@ func keyIn(variable string) string {
 
 const plain = "plain"
 
-// addKey makes the next startup encrypt under a new outer key. The older ones are kept: the keyring
-// may be under any of them.
+// addKey makes the next startup encrypt under a new outer key. The older outer keys are kept, because the
+// keyring may be encrypted under any of them.
 func (b *box) addKey() {
 	older := strings.TrimPrefix(strings.TrimPrefix(b.keys, plain), ",")
 	b.keys = strings.TrimSuffix(fmt.Sprintf("env:K%d,%s", strings.Count(b.keys, "env:")+1, older), ",")
@@ -67,7 +67,7 @@ func changeKey(h *history, rng *rand.Rand) (end func()) {
 	return end
 }
 
-// rotateKeys makes a member write all files again under a new data key.
+// rotateKeys makes a member rewrite all of its files under a new data key.
 func rotateKeys(h *history, rng *rand.Rand) (end func()) {
 	b := h.c.either(rng)
 	h.job(func() {
@@ -82,8 +82,9 @@ func rotateKeys(h *history, rng *rand.Rand) (end func()) {
 	return nil
 }
 
-// searchLocked reports a problem if a member that encrypts writes plaintext. A segment that was begun
-// without a key may get a plaintext sidecar: its keys are in the segment as well.
+// searchLocked reports a problem if a member with encryption enabled writes plaintext. A segment that was
+// started without encryption may get a plaintext sidecar, because the sidecar's keys are in the segment
+// anyway.
 func (b *box) searchLocked() {
 	if !b.encrypts() {
 		b.disk.OnWrite(nil)
@@ -96,8 +97,8 @@ func (b *box) searchLocked() {
 	})
 }
 
-// converted waits until the members have written again every file whose encryption is outdated, while
-// nothing else happens. Then no file of a member that encrypts has a key.
+// converted waits until the otherwise idle members have rewritten every file whose encryption is outdated.
+// After that, no file of a member with encryption enabled may contain a plaintext key.
 func (c *cluster) converted() {
 	if !isEncrypted(c.seed) {
 		return

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// fault is one kind of fault. It starts at once and returns a function that ends it, or nil if calm
-// does that. Several faults may be active at the same time.
+// fault is one kind of fault. Starting a fault takes effect immediately and returns a function that ends it,
+// or nil if cluster.calm ends it. Several faults may be active at the same time.
 type fault struct {
 	name   string
 	weight int
@@ -20,7 +20,7 @@ type fault struct {
 	begin  func(h *history, rng *rand.Rand) (end func())
 }
 
-// writes is whether a majority can still acknowledge writes.
+// The writes type says whether a majority can still acknowledge writes during a fault.
 type writes bool
 
 const (
@@ -87,7 +87,7 @@ var faults = []fault{
 		return end
 	}},
 	{"power cut, and the wall clock starts over", 2, goOn, func(h *history, rng *rand.Rand) func() {
-		// Like a machine whose clock does not run while it is off.
+		// This simulates a machine whose clock stops while it is powered off.
 		b := h.c.either(rng)
 		end := cut(rng, b)
 		h.c.mu.Lock()
@@ -205,7 +205,7 @@ var faults = []fault{
 		return nil
 	}},
 	{"a clock runs slow", 2, goOn, func(h *history, rng *rand.Rand) func() {
-		// Never faster: then leases would expire early, as seen by the other members.
+		// The clock never runs faster, because the other members would then see leases expire early.
 		b := h.c.either(rng)
 		b.clock.run(0.5 + rng.Float64()/2)
 		return func() { b.clock.run(1) }
@@ -225,7 +225,7 @@ var faults = []fault{
 	{"new member for old", 3, goOn, replaceMember},
 }
 
-// cutAtStep cuts the power before a later call of the disk.
+// cutAtStep arranges for the power to be cut just before some later disk operation.
 func cutAtStep(h *history, rng *rand.Rand) (end func()) {
 	b := h.c.either(rng)
 	h.c.mu.Lock()
@@ -300,7 +300,7 @@ func (h *history) driveOf(b *box) *drive {
 	return b.drive
 }
 
-// on changes roads for a while.
+// on applies the faults in w to the given roads until the returned function is called.
 func (h *history) on(w weather, roads ...road) (end func()) {
 	h.c.net.change(w, roads...)
 	return func() { h.c.net.heal(roads...) }

@@ -38,23 +38,24 @@ type script struct {
 	members int
 	steps   int
 	planted plant
-	only    []string // names of faults; empty: all
-	// aim replaces the rounds. Each fault that leaves a majority runs once, with no other one.
-	// Writes must be acknowledged meanwhile.
+	only    []string // names of the faults to use; empty means all
+	// The aim field, if set, replaces the rounds. Each fault that leaves a majority intact then runs once, on
+	// its own, and writes must be acknowledged while it lasts.
 	aim aim
-	// hurried is for how long clients send requests without a pause.
+	// hurried is how long clients send requests without pausing.
 	hurried time.Duration
-	// crowded members propose one write at a time. The others wait, and some are rejected.
+	// crowded makes members propose one write at a time. Other writes wait, and some are rejected.
 	crowded bool
-	// backups gets backups, which are compared with the history at the end. nil: there are none.
+	// backups is the bucket that receives backups, which are compared with the history at the end. If it is
+	// nil, no backups are taken.
 	backups *bucket
 	// damage allows the faults that damage files. Histories without them keep the stricter checks
 	// that no member exits or finds damage.
 	damage bool
-	// outages are the permanent faults that follow the rounds, each on a different member. aim
+	// outages lists the permanent faults that follow the rounds, each on a different member. The aim field
 	// chooses the first member.
 	outages []outage
-	// twice makes a build that can replay play the history again and compare the two runs.
+	// twice plays the history a second time and compares the two runs, if the build supports exact replay.
 	twice bool
 }
 
@@ -163,8 +164,8 @@ func (h *history) round(choose func(*rand.Rand) fault) {
 	h.c.must("writes after a round", func() bool { return h.load.wrote.Load() >= before+5 })
 }
 
-// singly runs the faults of one member, one at a time. The other members must acknowledge
-// writes meanwhile.
+// singly runs the single-member faults one at a time. The other members must keep acknowledging writes during
+// each fault.
 func (h *history) singly(s script) {
 	if s.aim == anyone || len(s.outages) > 0 {
 		return
@@ -190,7 +191,7 @@ func (h *history) singly(s script) {
 	}
 }
 
-// job runs f on a goroutine. The channel is closed at its end.
+// job runs f on a new goroutine and returns a channel that is closed when f returns.
 func (h *history) job(f func()) <-chan struct{} {
 	done := make(chan struct{})
 	h.jobs.Go(func() {

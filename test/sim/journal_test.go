@@ -13,7 +13,7 @@ import (
 	"keelson/internal/base/clock"
 )
 
-// journal has the newest log lines of the members. It checks that no term has two leaders.
+// journal holds the members' most recent log lines. It also checks that no term has two leaders.
 type journal struct {
 	start time.Time
 	enc   zapcore.Encoder
@@ -42,7 +42,7 @@ func newJournal() *journal {
 	}
 }
 
-// note adds a line of the simulator.
+// note adds a line from the simulator itself.
 func (j *journal) note(format string, args ...any) {
 	line := j.add("------", fmt.Sprintf(format, args...))
 	j.mu.Lock()
@@ -50,7 +50,7 @@ func (j *journal) note(format string, args ...any) {
 	j.plan = append(j.plan, line)
 }
 
-// error adds a problem. It takes no lock of the cluster.
+// error records a problem. It does not acquire any of the cluster's locks.
 func (j *journal) error(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
 	j.note("PROBLEM: %s", text)
@@ -59,7 +59,7 @@ func (j *journal) error(format string, args ...any) {
 	j.wrong = append(j.wrong, text)
 }
 
-// add adds a line with the time of the bubble. The clocks of the members may differ.
+// add appends a line stamped with bubble time, because the members' clocks may differ.
 func (j *journal) add(who, text string) string {
 	line := fmt.Sprintf("%9.3f %s %s", clock.Real{}.Now().Sub(j.start).Seconds(), who, text)
 	j.mu.Lock()
@@ -94,7 +94,7 @@ func (j *journal) newestTerm() (term uint64) {
 	return term
 }
 
-// anotherCluster resets the terms: a forced new cluster has its own.
+// anotherCluster forgets the recorded terms, because a forced new cluster has its own terms.
 func (j *journal) anotherCluster() {
 	j.mu.Lock()
 	defer j.mu.Unlock()

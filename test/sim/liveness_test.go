@@ -44,10 +44,11 @@ const (
 // An outage is a fault of one member that does not end until liveness has been checked.
 type outage struct {
 	name string
-	// begin starts the fault. Where the fault needs a second member, it uses other. end may be nil if
-	// cluster.calm is enough.
+	// begin starts the fault on member b. If the fault needs a second member, it uses the "other" argument.
+	// The returned function may be nil if cluster.calm is enough to end the fault.
 	begin func(h *history, rng *rand.Rand, b, other *box) (end func())
-	// excused is the number of members, of b and other in that order, that need not serve.
+	// excused is the number of members that need not serve: 1 excuses member b, and 2 also excuses the other
+	// member.
 	excused int
 }
 
@@ -126,8 +127,8 @@ func damageForever(h *history, rng *rand.Rand, b, _ *box) (end func()) {
 	})
 }
 
-// damageNeededEntry damages an entry that b has only on disk and that the other member lacks. If b
-// was the leader, it leads again when the other member asks for the entry.
+// damageNeededEntry damages an entry that member b has only on disk and that the other member lacks. If b was
+// the leader, it is the leader again by the time the other member asks for the entry.
 func damageNeededEntry(h *history, _ *rand.Rand, b, other *box) (end func()) {
 	if !b.allowDamage() {
 		return nil
@@ -188,8 +189,8 @@ func (h *history) endure(s script) {
 	order := slices.DeleteFunc(c.some(c.rng, len(c.present())), func(b *box) bool { return b == first })
 	order = slices.Insert(order, 0, first)
 
-	// The outages that take a while to set up need a healthy cluster for that. They are at the end of
-	// the table, so the later of two outages begins first.
+	// Some outages take a while to set up and need a healthy cluster during that time. They are at the end of
+	// the table, so of two outages, the one listed later begins first.
 	planned := slices.Clone(s.outages)
 	slices.SortStableFunc(planned, func(a, b outage) int { return b.position() - a.position() })
 	var names []string
@@ -235,7 +236,7 @@ type visitor struct {
 	badDisk bool
 
 	lastError string
-	revision  int64 // of the last write
+	revision  int64 // revision of the last write
 	downtime  time.Duration
 }
 

@@ -25,7 +25,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// smallSizes are so small that a few hundred writes need new segments and checkpoints.
+// smallSizes holds sizes so small that a few hundred writes require new segments and checkpoints.
 var smallSizes = app.Sizes{
 	WALSegmentBytes:    16 << 10,
 	RevlogSegmentBytes: 8 << 10,
@@ -44,7 +44,7 @@ type box struct {
 	c       *cluster
 	place   int
 	name    string
-	initial string // cluster
+	initial string // the initial cluster
 	state   string
 	walDir  string        // --wal-dir
 	force   bool          // --force-new-cluster
@@ -65,7 +65,7 @@ type box struct {
 	id     uint64
 	ended  chan struct{} // closed at the end of a graceful shutdown or a background start; nil: there was none
 	booted time.Time     // wall time of the last start
-	again  bool          // the next startup has the same wall time
+	again  bool          // whether the next startup reuses that wall time
 
 	abort    context.CancelFunc // cancels the background start; nil if none is running
 	capacity int64              // size of the disk in bytes; 0 is unlimited
@@ -73,7 +73,7 @@ type box struct {
 
 	damaged bool  // its files were damaged, so the member may exit
 	failure error // why it last exited or refused to start
-	exits   int   // how often it did
+	exits   int   // how often it has exited or refused to start
 
 	life atomic.Pointer[life] // nil while the member is down
 }
@@ -82,8 +82,8 @@ type box struct {
 type life struct {
 	*app.Member
 	box    *box
-	disk   *memfs.Mem    // after a power cut the box has another one
-	number int64         // counted from 1, for all members together
+	disk   *memfs.Mem    // the box gets a different disk after a power cut
+	number int64         // counted from 1 across all members
 	gone   chan struct{} // closed when the member has left the network
 	host   *host
 	server *http.Server
@@ -128,7 +128,8 @@ func (b *box) config() (*config.Config, error) {
 	return &cfg, err
 }
 
-// start starts the member with its disk. A new member asks the others first, until ctx ends.
+// start starts the member on its disk. A new member first contacts the other members, and gives up when ctx is
+// done.
 func (b *box) start(ctx context.Context) error {
 	b.c.mu.Lock()
 	cfg, err := b.config()
@@ -248,7 +249,7 @@ func (b *box) isDamaged() bool {
 	return b.damaged
 }
 
-// watch stops a member that reports an error that it cannot recover from, as its process would.
+// watch stops the member if it reports an unrecoverable error, just as a real process would exit.
 func (b *box) watch(l *life) {
 	select {
 	case <-l.gone:
@@ -308,7 +309,7 @@ func (b *box) powerCut(mode memfs.CrashMode) {
 	b.goOn()
 }
 
-// crashLocked replaces the disk with the one after a power cut.
+// crashLocked replaces the disk with the state that it would have after a power cut.
 func (b *box) crashLocked(mode memfs.CrashMode) {
 	b.drive.letGo()
 	b.c.cuts++
@@ -382,7 +383,7 @@ func (b *box) halt() {
 	b.c.mu.Unlock()
 }
 
-// goOn ends halt.
+// goOn resumes a machine that the halt method froze.
 func (b *box) goOn() {
 	b.c.mu.Lock()
 	b.drive.goOn()

@@ -15,8 +15,8 @@ import (
 // most is the maximum number of members in a history, including removed ones.
 const most = 9
 
-// replaceMember adds a learner, promotes it, and removes another member. This may continue after
-// the end of the fault, until the round is over. Only one runs at a time.
+// replaceMember adds a learner, promotes it, and removes another member. The replacement may continue after
+// the fault has ended, until the round is over. Only one replacement runs at a time.
 func replaceMember(h *history, rng *rand.Rand) (end func()) {
 	// The repair of a damaged member changes the membership too, and needs the only learner slot.
 	if h.c.damagedBox() != nil || len(h.c.boxes) >= most || !h.changing.CompareAndSwap(false, true) {
@@ -49,7 +49,7 @@ func (c *cluster) promote(b *box) {
 	})
 }
 
-// expect adds a new learner to the cluster. It does not start it.
+// expect adds a new learner to the cluster without starting it.
 func (c *cluster) expect() *box {
 	b := c.addBox(config.StateExisting)
 	c.mu.Lock()
@@ -73,7 +73,7 @@ func (c *cluster) expect() *box {
 	return b
 }
 
-// joined makes a box one of the members.
+// joined marks the box as a member of the cluster.
 func (b *box) joined() {
 	b.c.mu.Lock()
 	defer b.c.mu.Unlock()
@@ -163,7 +163,7 @@ func withURL(ms []*pb.Member, url string) *pb.Member {
 	return nil
 }
 
-// nameAt returns the name of the member with a peer URL.
+// nameAt returns the name of the member with the given peer URL.
 func (c *cluster) nameAt(url string) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -16,24 +16,24 @@ import (
 type chaos struct {
 	mu   sync.Mutex
 	rng  *rand.Rand
-	drop float64 // share of all messages
+	drop float64 // fraction of messages to drop
 	twin float64
 	late float64
 	by   time.Duration // the longest delay
 
-	second   int64 // the second in which sent is counted
+	second   int64 // the second that the sent field is counting
 	sent     int
-	storming bool // no messages are sent any more
+	storming bool // once set, no more messages are sent
 
-	tamper func(*raftpb.Message) // changes messages; nil: none
+	tamper func(*raftpb.Message) // modifies messages; may be nil
 
 	proposalsToo bool                          // a planted fault: proposals are repeated, too; set once
 	problem      func(format string, a ...any) // set once
 	now          func() time.Duration          // time since the start; set once
 }
 
-// stormy is the number of messages in a second at which something must be wrong. A history with
-// that many would take too long.
+// stormy is the message rate, per second, above which the test reports a message storm. A history with that
+// many messages would take too long to run.
 const stormy = 100_000
 
 func newChaos(seed uint64, p plant) *chaos {
@@ -63,7 +63,7 @@ func (c *chaos) set(drop, twin, late float64, by time.Duration) {
 	c.drop, c.twin, c.late, c.by = drop, twin, late, by
 }
 
-// wrap is app.Outside's WrapTransport.
+// wrap is used as the WrapTransport function of app.Outside.
 func (c *chaos) wrap(next replica.Transport) replica.Transport { return chaotic{c, next} }
 
 type chaotic struct {
@@ -96,7 +96,8 @@ func (t chaotic) Send(ms []*raftpb.Message) {
 	}
 }
 
-// tampered returns a changed copy, because m shares its entries with the sender's log.
+// tampered returns a modified copy of the message. It must copy because m shares its entries with the sender's
+// log.
 func (c *chaos) tampered(m *raftpb.Message) *raftpb.Message {
 	c.mu.Lock()
 	defer c.mu.Unlock()

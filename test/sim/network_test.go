@@ -23,8 +23,8 @@ type weather struct {
 	shut      bool          // connections are closed and new ones are refused
 	swallowed bool          // all bytes are lost
 	filtered  bool          // connections dialed along the road lose all bytes, in both directions
-	delay     time.Duration // least delay of each piece
-	jitter    time.Duration // a random part of it is added to delay
+	delay     time.Duration // minimum delay of each piece
+	jitter    time.Duration // maximum random addition to the delay
 }
 
 // network connects the members in memory. Each direction of a connection keeps the order of its
@@ -95,7 +95,7 @@ func (h *host) Close() error {
 	return nil
 }
 
-// refuse closes the connections that were not accepted.
+// refuse closes the connections that have not been accepted yet.
 func (h *host) refuse() {
 	for {
 		select {
@@ -114,7 +114,7 @@ type addr string
 func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
-// on returns the faults of a road.
+// on returns the faults in effect on the given road.
 func (n *network) on(r road) weather {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -183,7 +183,7 @@ func (n *network) dial(ctx context.Context, from int, to string, gone func() boo
 	}
 }
 
-// change sets the faults of roads and closes the connections that are not possible any more.
+// change sets the faults of the given roads and closes the connections that those faults rule out.
 func (n *network) change(w weather, roads ...road) {
 	n.mu.Lock()
 	for _, r := range roads {
@@ -195,8 +195,8 @@ func (n *network) change(w weather, roads ...road) {
 	}
 }
 
-// heal removes the faults of roads, of all roads without arguments. Connections that lost bytes are
-// closed, because TCP has no gaps.
+// heal removes the faults from the given roads, or from all roads if none are given. Connections that lost
+// bytes are closed, because a TCP stream cannot have gaps.
 func (n *network) heal(roads ...road) {
 	n.mu.Lock()
 	if len(roads) == 0 {
@@ -225,7 +225,7 @@ func (n *network) cutWhere(which func(*conn) bool) {
 	}
 }
 
-// freeze stops or continues all that a box sends and receives.
+// freeze suspends or resumes all traffic to and from a box.
 func (n *network) freeze(place int, frozen bool) {
 	n.mu.Lock()
 	n.frozen[place] = frozen
@@ -287,19 +287,19 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 type half struct {
 	net    *network
 	road   road
-	dialed road // along which the connection was opened
+	dialed road // the road along which the connection was opened
 
 	mu      sync.Mutex
 	news    chan struct{} // closed and replaced when something changes
 	queue   []piece
-	bytes   int // in the queue, and lost
+	bytes   int // counts both queued and lost bytes
 	lost    bool
-	ended   error // the error for the reader after the queue, and for the writer at once
+	ended   error // returned to the reader once the queue is drained, and to the writer immediately
 	readBy  time.Time
 	writeBy time.Time
 }
 
-// piece is bytes that were sent together.
+// piece is a run of bytes that were sent together.
 type piece struct {
 	bytes []byte
 	at    time.Time // when they arrive
@@ -355,7 +355,7 @@ func (h *half) read(b []byte) (int, error) {
 			h.mu.Unlock()
 			return 0, os.ErrDeadlineExceeded
 		case h.ended != nil && len(h.queue) == 0:
-			// Also for a frozen box, because nothing would wake the reader later.
+			// Return the error even if the box is frozen, because nothing would wake the reader later.
 			err := h.ended
 			h.mu.Unlock()
 			return 0, err
@@ -426,7 +426,7 @@ func (h *half) nextNews() <-chan struct{} {
 	return h.news
 }
 
-// waitUnlock waits for a change, or for the first of the given times that are not zero.
+// waitUnlock waits for a change, or until the earliest of the given nonzero times.
 func (h *half) waitUnlock(news <-chan struct{}, now time.Time, moments ...time.Time) {
 	h.mu.Unlock()
 	var first time.Time
@@ -447,7 +447,7 @@ func (h *half) waitUnlock(news <-chan struct{}, now time.Time, moments ...time.T
 	}
 }
 
-// passTime sleeps in the time of the bubble. It returns false if ctx ends first.
+// passTime sleeps for d in bubble time. It returns false if ctx is done first.
 func passTime(ctx context.Context, d time.Duration) bool {
 	t := time.NewTimer(d)
 	defer t.Stop()

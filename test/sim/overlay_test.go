@@ -20,7 +20,8 @@ import (
 
 var simOrder = flag.Uint64("sim.order", 0, "keep the seed's faults, but choose another order of goroutines")
 
-// lockOdds makes one in so many calls of Mutex.Lock let another goroutine run first.
+// lockOdds sets how often Mutex.Lock lets another goroutine run first: once in every lockOdds calls, on
+// average.
 const lockOdds = 8
 
 //go:linkname replayStart runtime.replayStart

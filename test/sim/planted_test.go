@@ -8,7 +8,8 @@ import (
 	"keelson/internal/testing/witness"
 )
 
-// plant is a fault in the member or in the simulation that the checks must find.
+// plant is a fault that is deliberately planted in the member or the simulation, and that the checks must
+// find.
 type plant string
 
 const (
@@ -29,7 +30,7 @@ func (p plant) disk(fs vfs.FS) vfs.FS {
 	return fs
 }
 
-// lyingFS does not sync the raft log but returns no error.
+// lyingFS skips syncs of the raft log but reports that they succeeded.
 type lyingFS struct{ vfs.FS }
 
 func (f lyingFS) Create(name string) (vfs.File, error) {

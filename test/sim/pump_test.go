@@ -6,8 +6,8 @@ import (
 	"keelson/internal/state/watch"
 )
 
-// pumped is a watch stream that is served as in internal/frontend/rpc (watch_pump.go). When it is in a
-// ReadyList, some of its events are taken.
+// pumped is a watch stream that is served the same way as in internal/frontend/rpc (watch_pump.go): whenever
+// the stream appears in a ReadyList, some of its events are taken.
 type pumped struct {
 	*watch.Stream
 	list      *watch.ReadyList

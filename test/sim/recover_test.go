@@ -27,9 +27,9 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// TestRecover loses members at random and recovers with `etcdutl recover` from every number of
-// survivors. What the plan says must be true for each acknowledged write, and no client may see a
-// lower revision than before.
+// TestRecover loses random members and then runs `etcdutl recover` with every possible number of survivors.
+// The recovery plan's claims must hold for every acknowledged write, and no client may see a lower revision
+// than before.
 func TestRecover(t *testing.T) {
 	skipIfShort(t)
 	lost := 0
@@ -74,7 +74,8 @@ func recoverSome(t *testing.T, members, survivors, writes int) (lost int) {
 		write(rng.IntN(writes))
 		s.revive(b)
 	}
-	// Members that are offline at the end miss the last writes. They survive if there are few enough of them.
+	// Members that are offline at the end miss the last writes. Those members survive if there are few enough
+	// of them.
 	order := s.c.some(rng, members)
 	away := members - membership.Quorum(members)
 	for _, b := range order[:away] {
@@ -177,8 +178,8 @@ func TestRecoverYoung(t *testing.T) {
 	})
 }
 
-// joinsRecovered adds a member to the new cluster of b. It must get the data from before the recovery,
-// which are not in the raft log.
+// joinsRecovered adds a member to the new cluster that member b belongs to. The added member must receive the
+// data from before the recovery, which is not in the raft log.
 func (s *scene) joinsRecovered(b *box) {
 	joining := s.c.expect()
 	joining.joined()
@@ -207,7 +208,7 @@ func (s *scene) takePlan(from *memfs.Mem, b *box) {
 	s.takeFile(from, "plan")
 }
 
-// etcdutl runs the program on the machine.
+// etcdutl runs the etcdutl program on this machine.
 func (b *box) etcdutl(disk vfs.FS, args ...string) (rc int, stdout, stderr string) {
 	var out, errOut bytes.Buffer
 	if b.keys != "" {

@@ -63,7 +63,7 @@ func (s *scene) spoil(kind string) {
 	s.disk = s.b.disk
 }
 
-// named returns the paths in a directory of the damaged member whose names contain part.
+// named returns the paths in one of the damaged member's directories whose names contain the given substring.
 func (s *scene) named(dir, part string) (all []string) {
 	s.t.Helper()
 	names, err := s.b.disk.List(dir)
@@ -76,7 +76,7 @@ func (s *scene) named(dir, part string) (all []string) {
 	return all
 }
 
-// allVote waits until each box is one voter, and the repair is over.
+// allVote waits until each box corresponds to exactly one voter and the repair has finished.
 func (s *scene) allVote() {
 	s.t.Helper()
 	s.c.must("every member to vote", func() bool {
@@ -86,7 +86,7 @@ func (s *scene) allVote() {
 	})
 }
 
-// isRenewed checks a member that was repaired once. old is its ID before.
+// isRenewed checks a member that has been repaired once. The "old" argument is its ID before the repair.
 func (s *scene) isRenewed(kind string, old base.MemberID) {
 	s.t.Helper()
 	s.allVote()
@@ -100,7 +100,7 @@ func (s *scene) isRenewed(kind string, old base.MemberID) {
 	if kept := s.named(dataDir, datadir.ReplacedPrefix); len(kept) != 1 {
 		s.t.Errorf("kept: %v", kept)
 	}
-	// It starts again, and is the only one that has the last writes when the leader is lost.
+	// The member can restart, and it is the only member that has the last writes when the leader is lost.
 	s.b.powerCut(memfs.CrashLose)
 	s.b.damaged = false
 	s.write(1)
@@ -113,7 +113,7 @@ func (s *scene) isRenewed(kind string, old base.MemberID) {
 	s.readsAll(others[0])
 }
 
-// whileWriting runs f while the cluster gets writes.
+// whileWriting runs f while clients write to the cluster.
 func (s *scene) whileWriting(f func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- f() }()
@@ -149,7 +149,7 @@ func TestRenewal(t *testing.T) {
 						t.Fatal("there is no such file")
 					}
 					if v.suffix == ".seg" {
-						files = files[:2] // each is a repair of its own
+						files = files[:2] // each file needs a separate repair
 					}
 					for _, name := range files {
 						f, err := s.disk.OpenReadWrite(name)
@@ -172,8 +172,8 @@ func TestRenewal(t *testing.T) {
 
 var renewals = []string{scrub.State, scrub.Identity}
 
-// TestRenewalPowerCuts cuts the power before calls that change the disk, from the start to the end
-// of a repair. Every other time the leader is lost, too.
+// TestRenewalPowerCuts cuts the power before calls that modify the disk, at points from the start of a repair
+// to its end. In every other case the leader is lost, too.
 func TestRenewalPowerCuts(t *testing.T) {
 	skipIfShort(t)
 	modes := []memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom, memfs.CrashKill}
@@ -183,7 +183,7 @@ func TestRenewalPowerCuts(t *testing.T) {
 	}
 	for _, kind := range renewals {
 		for n, cut := stride, true; cut && !t.Failed(); n += stride {
-			cut = false // if -run leaves the case out
+			cut = false // in case -run filters this subtest out
 			t.Run(fmt.Sprint(kind, " ", n), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					s := newScene(t, []uint64{plainSeed, encryptedSeed}[n/2%2], 3, false)
@@ -213,8 +213,8 @@ func TestRenewalPowerCuts(t *testing.T) {
 	}
 }
 
-// startUntil starts the member, and loses power before the n-th change of its disk. It returns false
-// if the repair is over before that.
+// startUntil starts the member and cuts its power before the n'th modification of its disk. It returns false
+// if the repair finishes first.
 func (s *scene) startUntil(n int) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// harms change bytes of a file of a running member.
+// harms lists ways to damage a running member's file.
 var harms = []struct {
 	name string
 	do   func(f vfs.File, size int64) error
@@ -39,7 +39,8 @@ var harms = []struct {
 			b[0] ^= 1 // they may have been equal
 		})
 	}},
-	// An odd length is inside a record of the raft log. The length of a file that the log has released is not known.
+	// An odd length cuts the raft log in the middle of a record. The length of a file that the log has
+	// released is not known.
 	{"a cut", func(f vfs.File, size int64) error { return f.Truncate(size/2 | 1) }},
 }
 
@@ -53,7 +54,7 @@ func rewrite(f vfs.File, off, n int64, change func([]byte)) error {
 	return err
 }
 
-// victims are files of a running member.
+// victims lists the files to damage while a member is running.
 var victims = []struct {
 	name, dir, suffix string
 	newest            bool // the file that the member writes to
@@ -119,7 +120,7 @@ func TestRepair(t *testing.T) {
 	}
 }
 
-// unmapped copies a disk to one without mappings.
+// unmapped copies a disk to a new disk that does not support memory mapping.
 func unmapped(t *testing.T, disk *memfs.Mem) *memfs.Mem {
 	t.Helper()
 	to := memfs.NewMemWithoutMap()
@@ -127,7 +128,7 @@ func unmapped(t *testing.T, disk *memfs.Mem) *memfs.Mem {
 	return to
 }
 
-// harm changes the file before the newest, or the written part of the newest.
+// harm damages either the second-newest file or the written part of the newest file.
 func (s *scene) harm(b *box, dir, suffix string, newest bool, do func(vfs.File, int64) error) (name string) {
 	s.t.Helper()
 	names, err := b.disk.List(dir)
@@ -146,7 +147,7 @@ func (s *scene) harm(b *box, dir, suffix string, newest bool, do func(vfs.File, 
 	return name
 }
 
-// writtenBytes returns the length of a file without zeros at its end.
+// writtenBytes returns the length of a file, excluding trailing zeros.
 func writtenBytes(t *testing.T, disk vfs.FS, name string) int64 {
 	t.Helper()
 	b, err := vfs.ReadFile(disk, name, 1<<20)
@@ -179,8 +180,8 @@ func (s *scene) readsAll(b *box) {
 	}
 }
 
-// repairs waits until the member has read all its files twice, with damage only in the first reading.
-// The damaged file may have been replaced before.
+// repairs waits until the member has read all its files twice and found damage only in the first pass. The
+// damaged file may already have been replaced by then.
 func (s *scene) repairs(b *box, name string) {
 	s.t.Helper()
 	first := s.scrub(b)
@@ -218,7 +219,7 @@ func (s *scene) scrub(b *box) []*keelsonv1.Damage {
 	return status().Damage
 }
 
-// equal compares the hashes of all members, when they have every write.
+// equal waits until all members have every write, and compares their hashes.
 func (s *scene) equal() {
 	s.t.Helper()
 	must(s.t, s.settles(whole))

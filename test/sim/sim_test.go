@@ -59,7 +59,7 @@ func scriptOf(seed uint64, steps int) script {
 	return s
 }
 
-// TestSim runs a few histories, or as many as the flags say.
+// TestSim runs a few histories, or as many as the flags specify.
 func TestSim(t *testing.T) {
 	start := clock.Real{}.Now()
 	elapsed := func() time.Duration { return clock.Real{}.Now().Sub(start) }

@@ -31,8 +31,8 @@ func TestPowerCutsWhileJoining(t *testing.T) {
 	})
 }
 
-// TestPowerCutsWhileInstalling cuts the power at each step of a member that needs the leader's
-// snapshot, because its next entries are no longer in any log.
+// TestPowerCutsWhileInstalling cuts a member's power at each step of installing the leader's snapshot. The
+// member needs the snapshot because its next entries are no longer in any log.
 func TestPowerCutsWhileInstalling(t *testing.T) {
 	skipIfShort(t)
 	everyStep(t, 3, func(s *scene, step int) (reached bool) {
@@ -45,7 +45,7 @@ func TestPowerCutsWhileInstalling(t *testing.T) {
 		s.revive(old)
 		s.overwrite()
 		s.b = b
-		before := s.named(memberDir, "revlog") // each state has its own directory
+		before := s.named(memberDir, "revlog") // each snapshot has its own directory
 		reached = s.cutWhileStarting(b, step)
 		s.revive(b)
 		s.put("after")
@@ -60,7 +60,8 @@ func TestPowerCutsWhileInstalling(t *testing.T) {
 	})
 }
 
-// everyStep runs cut in a new cluster for each step of a disk, until cut returns false.
+// everyStep calls the cut function once for each disk operation, each time in a new cluster, until the
+// function returns false.
 func everyStep(t *testing.T, members int, cut func(s *scene, step int) (reached bool)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScene(t, encryptedSeed, members, false)
@@ -91,8 +92,8 @@ func (s *scene) overwrite() {
 	})
 }
 
-// cutWhileStarting starts a member and cuts its power before a step of its disk. It returns false
-// if the member caught up before that step.
+// cutWhileStarting starts a member and cuts its power before the given disk operation. It returns false if the
+// member caught up before reaching that operation.
 func (s *scene) cutWhileStarting(b *box, step int) (reached bool) {
 	s.t.Helper()
 	disk, end := b.disk, b.disk.Ops()+step

@@ -34,7 +34,7 @@ type authRequest struct {
 // clientRole returns the name of the n-th role of the clients.
 func clientRole(n int) string { return fmt.Sprint("clients", n) }
 
-// rightsOf returns the requests for the n-th role of the clients, which has all permissions.
+// rightsOf returns the requests that set up the clients' n'th role, which has all permissions.
 func rightsOf(n int) []authRequest {
 	all := &authpb.Permission{PermType: authpb.READWRITE, Key: []byte{0}, RangeEnd: []byte{0}}
 	return []authRequest{
@@ -87,13 +87,13 @@ func wantsLogIn(err error) bool {
 		errors.Is(err, errs.ErrAuthOldRevision)
 }
 
-// period is a time without permissions: certainly between from and to, possibly between begin and
-// end.
+// period is a time span during which clients have no permissions. They certainly have none in [from, to], and
+// may have none in [begin, end].
 type period struct{ begin, from, to, end int64 }
 
-// takeRights revokes the permissions of all clients for a while. If clients are served meanwhile,
-// denied reports it. The role is deleted, and the next role has another name, so a request that is
-// applied late changes nothing.
+// takeRights revokes the permissions of all clients for a while. The denied method reports any client that is
+// served during that time. The role is deleted and the next role gets a different name, so a request that is
+// applied late has no effect.
 func takeRights(h *history, rng *rand.Rand) (end func()) {
 	c := h.c
 	if !c.locked || !h.taking.CompareAndSwap(false, true) {
@@ -123,8 +123,8 @@ func takeRights(h *history, rng *rand.Rand) (end func()) {
 	return nil
 }
 
-// users sends a request to the auth store until it is applied. done is the error after a repeated
-// success.
+// users retries a request to the auth store until it is applied. The "done" argument is the error that a retry
+// returns if an earlier attempt succeeded.
 func (h *history) users(rng *rand.Rand, r authRequest, done error) bool {
 	ok := h.c.until(2*patience, func() bool {
 		err := h.c.askForUsers(rng, r)
@@ -137,8 +137,8 @@ func (h *history) users(rng *rand.Rand, r authRequest, done error) bool {
 	return ok
 }
 
-// denied finds requests that were served without permissions and requests that were rejected with
-// permissions. Serializable reads are not checked, because the member may lag.
+// denied reports requests that were served although the client had no permissions, and requests that were
+// rejected although it had them. Serializable reads are not checked, because the member may lag.
 func (h *history) denied(ops []witness.Operation) {
 	for _, op := range ops {
 		if op.Serializable || len(op.Then) == 0 {

@@ -65,8 +65,8 @@ func (ws *watchers) follow(b *box) {
 	})
 }
 
-// farthest returns the newest revision that some watcher has received. The history before it may be
-// compacted.
+// farthest returns the newest revision that any watcher has received. The history before that revision is safe
+// to compact.
 func (ws *watchers) farthest() (revision int64) {
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
@@ -167,7 +167,7 @@ func (w *watcher) answer(r watch.Response) (a witness.WatchAnswer, err error) {
 	return a, nil
 }
 
-// end waits until all watchers have received a revision. It returns all watches.
+// end waits until all watchers have received the given revision, and returns all watch sessions.
 func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
 	for _, w := range ws.all {
 		if w.box.life.Load() != nil {
@@ -185,8 +185,8 @@ func (ws *watchers) end(revision int64) (all []witness.WatchSession) {
 	return all
 }
 
-// final returns the whole history, combined from all watches, because a single one may have missed
-// compacted revisions. If two differ, witness finds the wrong one.
+// final returns the whole history. It combines all watches, because any single watch may have missed compacted
+// revisions. If two watches disagree, package witness determines which is wrong.
 func final(sessions []witness.WatchSession, last int64) (all []witness.Event) {
 	told := map[int64][]witness.Event{}
 	for _, s := range sessions {

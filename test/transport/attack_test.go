@@ -17,8 +17,8 @@ import (
 // attack is a fixed number of hostile requests.
 type attack struct {
 	name string
-	// growth limits how much the peak RSS of the server may increase, in MiB. The limit is only for
-	// Keelson's engine.
+	// growth limits how much the server's peak RSS may increase, in MiB. The limit applies only to Keelson's
+	// engine.
 	growth int64
 	run    func(a *attacker)
 }
@@ -64,7 +64,7 @@ func TestAttacks(t *testing.T) {
 	t.Log("\n" + table.String())
 }
 
-// against runs the attack and returns the figures as text.
+// against runs the attack against the given engine and returns the measurements as text.
 func (c attack) against(t *testing.T, engine string) string {
 	t.Helper()
 	s := start(t, serverConfig{Engine: engine, Streams: math.MaxUint32, Pages: true})
@@ -121,7 +121,8 @@ func gone(t *testing.T, s *server, before measure) measure {
 	}
 }
 
-// attacker has the connections of an attack, and counts how they ended. They stay open until leave.
+// attacker holds the connections of an attack and counts how they ended. The connections stay open until the
+// leave method is called.
 type attacker struct {
 	server  *server
 	victim  *victim
@@ -155,7 +156,7 @@ func (a *attacker) cuts() string {
 	return strings.Join(all, ", ")
 }
 
-// connect opens a connection, which leave closes.
+// connect opens a connection, which the leave method closes later.
 func (a *attacker) connect() (*wire, bool) {
 	w, err := dialWire(a.server.Plain, nil)
 	if err != nil {
@@ -182,7 +183,7 @@ func (a *attacker) hold() { a.victim.wait(holdCalls) }
 
 const holdCalls = 20
 
-// parallel runs f n times at the same time.
+// parallel runs n concurrent calls of f.
 func parallel(n int, f func(i int)) {
 	var all sync.WaitGroup
 	for i := range n {

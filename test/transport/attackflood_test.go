@@ -9,16 +9,16 @@ import (
 // connection, the attacker opens a new one.
 type flood struct {
 	connections int
-	rounds      int  // of each attacker, on all its connections together
+	rounds      int  // rounds per attacker, across all its connections
 	reads       bool // the attacker reads the responses, and waits until the server has handled all frames
-	readsLate   bool // the same, but it reads only after some calls of the other client
+	readsLate   bool // like reads, but only after the other client has made some calls
 	unfinished  bool // a round ends inside a header block, so no PING can follow
 	settings    settings
 	begin       func(w *wire) // frames after the preface; may be nil
 	round       func(w *wire) // frames of one round
 }
 
-// comebacks limits the connections of an attacker.
+// comebacks is the maximum number of connections that one attacker opens.
 const comebacks = 100
 
 func (f flood) run(a *attacker) {
@@ -81,8 +81,8 @@ func (f flood) live(a *attacker, rounds int) (done int, alive bool) {
 	return done, a.await(w, e)
 }
 
-// unmarkedLimit is how long a flooder without a PING waits for the end of the connection. It has an
-// effect only on the table.
+// unmarkedLimit is how long a flooder that cannot send a PING waits for the connection to end. It affects only
+// the results table.
 const unmarkedLimit = 300 * time.Millisecond
 
 // await waits until the server has handled all frames, or has ended the connection.
@@ -101,8 +101,8 @@ func (a *attacker) await(w *wire, e *ear) (alive bool) {
 	return true
 }
 
-// late waits for some calls of the other client, then reads for the first time, and checks whether
-// the connection still works.
+// late waits until the other client has made some calls, then reads for the first time and checks whether the
+// connection still works.
 func (a *attacker) late(w *wire) {
 	a.hold()
 	e := w.listen()
@@ -112,8 +112,8 @@ func (a *attacker) late(w *wire) {
 // markLimit is how long a flooder waits until the server has handled all frames.
 const markLimit = 2 * time.Second
 
-// end counts a connection after a failed write. It returns true if the connection is still open,
-// but the server does not read it.
+// end records the outcome of a connection after a failed write. It returns true if the connection is still
+// open but the server has stopped reading from it.
 func (a *attacker) end(err error, e *ear) (alive bool) {
 	if isTimeout(err) {
 		a.heldUp.Add(1)

@@ -9,8 +9,8 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
 
-// headerAttacks returns attacks with endless header blocks, and with small ones that are large
-// after decompression.
+// headerAttacks returns attacks that send endless header blocks, or small header blocks that become large when
+// decompressed.
 func headerAttacks() []attack {
 	piece := make([]byte, 16<<10) // an invalid header, which the server may notice or not
 	for i := range piece {
@@ -117,8 +117,8 @@ func messageAttacks() []attack {
 				w.to.WriteData(id, false, b[:min(len(b), 16384)])
 			}
 		}}.run},
-		// 128 MiB of valid messages without their ends. Keelson keeps the received parts. grpc-go
-		// refuses them, because the attacker ignores its windows.
+		// This sends 128 MiB of valid but unfinished messages. Keelson keeps the parts it has received.
+		// grpc-go rejects them, because the attacker ignores grpc-go's flow control windows.
 		{"large halves of messages", 256, flood{connections: 4, rounds: 20, reads: true, round: func(w *wire) {
 			m := []string{ordinaryUnary, inlineUnary}[int(w.next/2)%2]
 			id := w.open(false, grpcFields(m)...)

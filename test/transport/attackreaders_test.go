@@ -8,7 +8,7 @@ import (
 // wideOpen sets the largest window.
 var wideOpen = settings{{ID: http2.SettingInitialWindowSize, Val: 1<<31 - 1}}
 
-// shut sets a window of 0: the server may send no messages.
+// shut sets a window of 0, so the server cannot send any messages.
 var shut = settings{{ID: http2.SettingInitialWindowSize, Val: 0}}
 
 // readerAttacks returns attacks that request large responses and read little or nothing

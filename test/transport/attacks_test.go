@@ -20,9 +20,9 @@ func attacks() []attack {
 	return all
 }
 
-// resetAttacks returns attacks that start calls and reset them at once, so that the limit of open
-// streams has no effect (CVE-2023-44487). In others the server resets the streams because of an
-// invalid frame (CVE-2025-8671).
+// resetAttacks returns attacks that start calls and reset them immediately, so that the limit on open streams
+// has no effect (CVE-2023-44487). In some of the attacks, an invalid frame makes the server reset the streams
+// instead (CVE-2025-8671).
 func resetAttacks() []attack {
 	work := body(&testpb.SimpleRequest{ResponseSize: 1000})
 	turn := func(w *wire, methods ...string) string { return methods[int(w.next/2)%len(methods)] }
@@ -135,7 +135,7 @@ func frameFloods() []attack {
 	}
 }
 
-// waiting starts n calls that wait.
+// waiting returns a function that starts n calls that block in their handlers.
 func waiting(n int) func(*wire) {
 	return func(w *wire) {
 		for i := range n {
@@ -144,7 +144,7 @@ func waiting(n int) func(*wire) {
 	}
 }
 
-// opened opens a stream with each method.
+// opened returns a function that opens one stream for each of the given methods.
 func opened(methods ...string) func(*wire) {
 	return func(w *wire) {
 		for _, m := range methods {

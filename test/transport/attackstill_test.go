@@ -104,7 +104,8 @@ func standstills() []attack {
 	}
 }
 
-// stand opens n connections that send the frames of begin, and then nothing.
+// stand opens n connections, each of which sends the frames written by the begin function and then goes
+// silent.
 func stand(a *attacker, n int, begin func(*wire)) {
 	ears := make([]*ear, 0, n)
 	for range n {

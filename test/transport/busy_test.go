@@ -2,9 +2,9 @@ package transport
 
 import "testing"
 
-// TestBusyClient checks that the server does not end the connection of a busy client. Like grpc-go's client,
-// it sends a window update after each large response, which arrives after the end of the stream, and
-// pings after responses.
+// TestBusyClient checks that the server does not close a busy client's connection. Like grpc-go's client, the
+// test client sends pings after responses, and follows each large response with a window update that arrives
+// after the stream has ended.
 func TestBusyClient(t *testing.T) {
 	const batches, calls = 60, 500
 	for _, engine := range engines(t) {

@@ -40,8 +40,8 @@ func listenTLS(config *tls.Config) (net.Listener, error) {
 	return tls.Listen("tcp", "127.0.0.1:0", config)
 }
 
-// authInfo returns the AuthInfo of a connection, which handlers can read. It completes the
-// handshake: a member does that before it passes the connection to an engine.
+// authInfo returns a connection's AuthInfo, which handlers can read. It completes the TLS handshake first, as
+// a member does before it passes the connection to an engine.
 func authInfo(c net.Conn) (credentials.AuthInfo, error) {
 	conn, ok := c.(*tls.Conn)
 	if !ok {
@@ -68,7 +68,7 @@ func (grpcCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthIn
 
 func (g grpcCredentials) Clone() credentials.TransportCredentials { return g }
 
-// clientTLS returns a configuration that trusts only the server at a.
+// clientTLS returns a TLS configuration that trusts only the server at address a.
 func (a address) clientTLS() (*tls.Config, error) {
 	certificate, err := x509.ParseCertificate(a.Certificate)
 	if err != nil {

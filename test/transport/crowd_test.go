@@ -16,10 +16,10 @@ import (
 // within loadTime.
 type load struct {
 	name     string
-	memory   int64                // limit of the peak of resident memory, MiB
+	memory   int64                // limit on peak resident memory, in MiB
 	short    bool                 // part of TestCrowd
 	json     bool                 // the other client calls over JSON
-	restarts bool                 // run restarts the member
+	restarts bool                 // whether the run function restarts the member
 	files    int                  // limit of the member's file descriptors, if not 0
 	fill     func(c *crowd) error // runs before the measurement; may be nil
 	run      func(c *crowd)
@@ -31,7 +31,7 @@ const (
 	loadLimit   = 90 * time.Second       // timeout of a load
 )
 
-// etcd is the member to compare with.
+// etcd is the engine name of the etcd member that Keelson is compared with.
 const etcd = "etcd"
 
 func loads() []load {
@@ -111,7 +111,7 @@ func BenchmarkCrowd(b *testing.B) {
 	}
 }
 
-// outcome has the latency of the other client, and the memory and CPU time of the member.
+// outcome holds the other client's latency and the member's memory use and CPU time.
 type outcome struct {
 	slowest, p99 time.Duration // latency of the other client's puts and gets, which run one at a time
 	peak         int64         // resident memory, MiB
@@ -188,7 +188,7 @@ func (l load) against(t testing.TB, engine string) outcome {
 	return o
 }
 
-// quickly makes a client reconnect without the usual pause of a second.
+// quickly is a dial option that makes a client reconnect without the usual one-second pause.
 var quickly = grpc.WithConnectParams(
 	grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1, MaxDelay: 10 * time.Millisecond},

@@ -38,20 +38,20 @@ const (
 	authRoles   = "/etcdserverpb.Auth/RoleList"
 	authRole    = "/etcdserverpb.Auth/RoleGet"
 	members     = "/etcdserverpb.Cluster/MemberList"
-	upkeep      = "/etcdserverpb.Maintenance/" // and the method
+	upkeep      = "/etcdserverpb.Maintenance/" // the method name is appended
 )
 
-// crowd has the clients of a load.
+// crowd holds the clients that generate a load.
 type crowd struct {
 	*attacker // raw connections; it also counts the responses
 	member    *member
 	ctx       context.Context // ends after loadLimit, or at the end of the load
 	conn      *grpc.ClientConn
 	kv        pb.KVClient
-	token     string // of root, if fill has enabled authentication
+	token     string // root's token, if the fill function has enabled authentication
 }
 
-// newCrowd connects to a starting member, and returns when it serves.
+// newCrowd connects to a member that is starting up, and returns once the member serves requests.
 func newCrowd(t testing.TB, m *member) (c *crowd, leave func()) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), loadLimit)
@@ -74,7 +74,7 @@ func newCrowd(t testing.TB, m *member) (c *crowd, leave func()) {
 	}
 }
 
-// maxResponseBytes limits the memory of the clients: they reject longer responses without reading them.
+// maxResponseBytes limits the clients' memory use. Clients reject longer responses without reading them.
 const maxResponseBytes = 256 << 20
 
 // dial opens another connection.
@@ -110,7 +110,7 @@ func (c *crowd) send(conn *grpc.ClientConn, method string, body []byte, options 
 		append(options, grpc.ForceCodec(discard{}))...)
 }
 
-// discard sends messages as bytes and discards the responses.
+// discard is a codec that sends messages as raw bytes and discards the responses.
 type discard struct{}
 
 func (discard) Name() string                  { return "proto" }
@@ -167,7 +167,7 @@ func text(n int) []byte {
 	return b
 }
 
-// filled returns a fill with n keys below a prefix, with values of size bytes.
+// filled returns a fill function that writes n keys below the prefix, with values of the given size in bytes.
 func filled(prefix string, n, size int) func(*crowd) error {
 	return func(c *crowd) error { return c.putMany(prefix, n, size, 0) }
 }
@@ -217,7 +217,7 @@ func nested(t *pb.TxnRequest) *pb.RequestOp {
 // everything returns a request for all keys.
 func everything() *pb.RangeRequest { return &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}} }
 
-// below returns the range of keys with a prefix that ends with a slash.
+// below returns the range of keys that have the given prefix, which must end with a slash.
 func below(prefix string) (from, to []byte) {
 	return []byte(prefix), []byte(strings.TrimSuffix(prefix, "/") + "0")
 }

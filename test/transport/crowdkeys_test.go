@@ -36,8 +36,8 @@ func txnLoads() []load {
 	)
 	none := ranged(&pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, MinModRevision: 1 << 60})
 
-	// compares returns a transaction with n compares over all keys. Each nested transaction has 60,
-	// because of the limit.
+	// compares returns a transaction with n compares over all keys. Each nested transaction holds 60 compares,
+	// to stay within the limit.
 	compares := func(n int, one *pb.Compare) *pb.TxnRequest {
 		one.Key, one.RangeEnd = []byte{0}, []byte{0}
 		var some []*pb.Compare
@@ -416,7 +416,8 @@ func upkeepLoads() []load {
 			run:    again(64, members, func() message { return &pb.MemberListRequest{Linearizable: true} }),
 		},
 		{name: "alarms on and off, 8 clients", memory: 512, run: func(c *crowd) {
-			// CORRUPT would stop the member, and NOSPACE all writes: these alarms are only listed.
+			// A CORRUPT alarm would stop the member and a NOSPACE alarm would stop all writes, so this load
+			// only lists alarms.
 			c.repeat(8, func(conn *grpc.ClientConn) {
 				c.call(conn, upkeep+"Alarm", &pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, Alarm: pb.AlarmType_NOSPACE})
 			})

@@ -21,8 +21,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// other is the ordinary client that runs during a load. It has its own process, because otherwise it
-// would be delayed by the goroutines and garbage collections of the load's clients.
+// The "other" type is the ordinary client that runs during a load. It has its own process, because otherwise
+// it would be delayed by the goroutines and garbage collections of the load's clients.
 type other struct {
 	Address, Token string
 	JSON           bool
@@ -41,7 +41,8 @@ type otherCall struct {
 // otherPause is the time between two calls. There is a put and a get every 10 ms.
 const otherPause = 5 * time.Millisecond
 
-// start starts the process and returns after its first calls. machine is valid after v.finish.
+// start starts the process and returns after its first calls. The machine result is valid only after v.finish
+// has been called.
 func (o other) start(t testing.TB) (v *victim, machine *time.Duration) {
 	t.Helper()
 	o.Probe = filepath.Join(t.TempDir(), "probe")
@@ -120,8 +121,9 @@ func callAsOther() error {
 	}
 }
 
-// probe measures what the machine alone adds to a put: it sleeps, writes a byte and syncs it, again
-// and again. longest is the longest time beyond the sleep, in nanoseconds.
+// probe measures the latency that the machine itself adds to a put, by repeatedly sleeping, writing a byte and
+// syncing it. It stores the longest time taken in excess of the sleep, in nanoseconds, in the "longest"
+// argument.
 func probe(name string, longest *atomic.Int64) error {
 	const pause = 2 * otherPause
 	f, err := os.OpenFile(name, os.O_CREATE|os.O_WRONLY|syscall.O_DSYNC, 0o600)
@@ -135,8 +137,8 @@ func probe(name string, longest *atomic.Int64) error {
 	return err
 }
 
-// grpcCalls returns the put and the get. Like etcd's client, they try again if users or roles have
-// changed during the call.
+// grpcCalls returns functions that perform the put and the get. Like etcd's client, they retry if users or
+// roles changed during the call.
 func (o other) grpcCalls(c *crowd) []func(context.Context) error {
 	kv, wait := pb.NewKVClient(c.dial()), grpc.WaitForReady(o.Restarts)
 	retried := func(call func(context.Context) error) func(context.Context) error {

@@ -31,8 +31,8 @@ func (c *crowd) ended(err error) {
 	c.answered(err)
 }
 
-// watch creates a watcher. With reads it reads the events, otherwise nothing after the creation. It
-// does not decode the events, because that would use CPU time.
+// watch creates a watcher. If the reads argument is set, it reads the events; otherwise it reads nothing after
+// the creation response. It does not decode the events, because that would use CPU time.
 func (c *crowd) watch(conn *grpc.ClientConn, r *pb.WatchCreateRequest, reads bool, options ...grpc.CallOption) {
 	s, err := conn.NewStream(
 		c.ctx,
@@ -232,8 +232,8 @@ func leaseLoads() []load {
 	}
 }
 
-// enableAuth enables authentication, with root and a user that may read and write a range of keys.
-// The passwords are the names.
+// enableAuth enables authentication, with root and one user who may read and write the given range of keys.
+// Each password is the same as the user name.
 func (c *crowd) enableAuth(user string, from, to []byte) error {
 	auth := pb.NewAuthClient(c.conn)
 	for _, name := range []string{"root", user} {

@@ -44,7 +44,7 @@ func jsonLoads() []load {
 			until := time.Now().Add(2 * loadTime)
 			parallel(4, func(int) {
 				for time.Now().Before(until) && c.member.died() == nil {
-					// The number of resets is below the limit of a connection.
+					// The number of resets stays below the per-connection limit.
 					flood{connections: 1, rounds: 60, reads: true, round: func(w *wire) {
 						var ids []uint32
 						for range 250 {
@@ -163,8 +163,8 @@ func jsonLoads() []load {
 	}
 }
 
-// jsonWatch starts a watch through the gateway that must not end. still returns an error if it has
-// ended.
+// jsonWatch starts a watch through the gateway that is expected to stay open. The returned function returns an
+// error if the watch has ended.
 func (c *crowd) jsonWatch() (still func() error) {
 	ctx, cancel := context.WithCancel(c.ctx)
 	r, err := http.NewRequestWithContext(
@@ -220,8 +220,9 @@ func (c *crowd) jsonWatchers(n int, create string) {
 	}
 }
 
-// push opens n connections. Each sends begin and size bytes, and then nothing, and does not read.
-// If there are more bytes, it sends them after the server responds to begin.
+// push opens n connections. Each connection sends the begin string followed by the given number of bytes, and
+// then neither writes nor reads. If the "more" argument has bytes, they are sent after the server responds to
+// the begin string.
 func (c *crowd) push(n int, address, begin string, size int, more ...byte) {
 	rest := append(more, strings.Repeat("a", size)...)
 	conns := make([]net.Conn, n)
@@ -258,8 +259,8 @@ func (c *crowd) push(n int, address, begin string, size int, more ...byte) {
 	}
 }
 
-// fromPeer returns the start of a request with raft messages, as from another member. Without TLS
-// any client can send it.
+// fromPeer returns the start of a request that carries raft messages, as another member would send it. Without
+// TLS, any client can send such a request.
 func (c *crowd) fromPeer(size int) string {
 	r, err := c.kv.Range(c.ctx, &pb.RangeRequest{Key: []byte("k")})
 	if err != nil {
@@ -337,8 +338,8 @@ func frameLoads() []load {
 	}
 }
 
-// connectionLoads returns loads with many connections. The member has few file descriptors, and
-// needs some for new files, because another client writes.
+// connectionLoads returns loads with many connections. The member has a low file descriptor limit, and it
+// needs descriptors for new files because another client is writing.
 func connectionLoads() []load {
 	const descriptors = 500
 	idle := func(address func(m *member) string, begin string) func(*crowd) {

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// The echo services return the payloads of requests. In Keelson's engine the second one has inline
-// handlers. Both have the methods
+// The two echo services return the payload of each request. In Keelson's engine, the second service uses
+// inline handlers. Both services have these methods:
 //
 //	Unary   responds immediately
 //	Later   the same; an inline handler responds from another goroutine, many calls at once
@@ -105,8 +105,8 @@ func tell(ctx context.Context, in *testpb.Payload) (*testpb.Payload, error) {
 	return &testpb.Payload{Body: []byte(knows(ctx, method, p, md))}, nil
 }
 
-// knows returns a description of a call for its handler. It leaves out the address of the peer,
-// which changes in each run.
+// knows describes what a handler can learn about a call. It omits the peer's address, which changes in each
+// run.
 func knows(ctx context.Context, method string, p *peer.Peer, md metadata.MD) string {
 	security := "none"
 	if p.AuthInfo != nil {

@@ -39,13 +39,13 @@ type engine struct {
 	serve func(c serverConfig, plain, secure net.Listener) running
 }
 
-// running is a running engine.
+// The running interface represents an engine that has been started.
 type running interface {
 	GracefulStop()
 	Stop()
 }
 
-// serverConfig has the settings of a server for a test.
+// serverConfig holds the settings of a test server.
 type serverConfig struct {
 	Engine   string
 	Streams  uint32 // limit of open streams per connection
@@ -54,7 +54,7 @@ type serverConfig struct {
 	counts   *counters
 }
 
-// counters has the counters of the handlers.
+// counters holds the counters that the handlers update.
 type counters struct {
 	waiting atomic.Int64 // running calls of Wait
 }
@@ -93,7 +93,7 @@ func serveGRPCGo(c serverConfig, plain, secure net.Listener) running {
 	return s
 }
 
-// keepAlive returns the interval of the server's pings, and the timeout of their responses.
+// keepAlive returns the interval between the server's pings and the timeout for each ping's response.
 func (c serverConfig) keepAlive() (every, timeout time.Duration) {
 	if c.Restless {
 		return time.Second, time.Second

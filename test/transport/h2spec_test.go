@@ -19,15 +19,15 @@ import (
 	"github.com/summerwind/h2spec/spec"
 )
 
-// The timeouts of h2spec. It waits until the timeout only if an engine does not do what it should,
-// so the baseline takes longest. Failed cases of Keelson's engine are repeated with a longer
-// timeout, because the machine may be busy.
+// These are h2spec's timeouts. h2spec waits out a timeout only when an engine misbehaves, so the baseline
+// takes the longest. Cases that fail on Keelson's engine are retried with a longer timeout, because the
+// machine may be busy.
 const (
 	specPatience     = time.Second
 	specLongPatience = 5 * time.Second
 )
 
-// specParts are the parts of h2spec that run at the same time. Most of the time they wait.
+// specParts lists the parts of h2spec that run concurrently. They spend most of their time waiting.
 var specParts = [][]string{
 	{"generic"},
 	{"http2/3", "http2/4"},
@@ -37,7 +37,8 @@ var specParts = [][]string{
 	{"hpack"},
 }
 
-// specStreams is the server's limit of streams. Without a limit h2spec skips its cases for it.
+// specStreams is the server's limit on concurrent streams. Without a limit, h2spec would skip the cases that
+// test it.
 const specStreams = 100
 
 // verdict is the result of a case of h2spec.
@@ -170,7 +171,7 @@ func TestH2spec(t *testing.T) {
 	}
 }
 
-// again repeats the failed cases of Keelson's engine: the machine may have been busy.
+// again retries the cases that failed on Keelson's engine, because the machine may have been busy.
 func again(t *testing.T, s *server, secure bool, verdicts []verdict) []verdict {
 	if s.engine != keelson {
 		return verdicts

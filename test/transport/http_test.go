@@ -159,7 +159,7 @@ func httpCases() []httpCase {
 	return cases
 }
 
-// converseWith sends each word after the response to the last one.
+// converseWith sends words one at a time, each after the response to the previous word.
 func converseWith(t *testing.T, b browser) string {
 	r, w := io.Pipe()
 	request, err := http.NewRequestWithContext(t.Context(), "POST", b.base+"/converse", r)
@@ -203,7 +203,7 @@ func giveUp(t *testing.T, b browser) string {
 	return "given up, then " + b.request(t, "GET", "/health", nil)
 }
 
-// TestPagesAndCallsTogether sends pages and calls over one connection.
+// TestPagesAndCallsTogether sends HTTP page requests and gRPC calls over one connection.
 func TestPagesAndCallsTogether(t *testing.T) {
 	if !slices.Contains(engines(t), keelson) {
 		return

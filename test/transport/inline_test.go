@@ -17,7 +17,7 @@ func badProto(err error) error {
 	return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 }
 
-// wanted returns the status in a request as an error, nil if there is none.
+// wanted returns the status that a request asks for as an error, or nil if there is none.
 func wanted(s *testpb.EchoStatus) error {
 	if s.GetCode() == 0 {
 		return nil
@@ -55,8 +55,8 @@ type inlineOutput struct {
 
 	mu      sync.Mutex
 	sizes   []int32 // sizes of the next responses
-	waiting bool    // for OnDrain
-	ended   bool    // the client sends no more, or err is set
+	waiting bool    // whether the stream is waiting for OnDrain
+	ended   bool    // the client has finished sending, or err is set
 	err     error   // ends the stream after the responses
 	over    bool
 }

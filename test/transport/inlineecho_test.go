@@ -40,10 +40,10 @@ func (e *inlineEcho) Message(b []byte) { e.stream.Send(b) }
 func (e *inlineEcho) HalfClosed()      { e.stream.Finish(nil) }
 func (e *inlineEcho) Done(error)       {}
 
-// laterEcho responds to calls from all connections from one goroutine, many at once, like the applier of
-// a member.
+// laterEcho uses a single goroutine to respond to calls from all connections in batches, like a member's
+// applier.
 type laterEcho struct {
-	wake chan struct{} // has a value if waiting is not empty; its capacity is 1
+	wake chan struct{} // capacity 1; holds a value while the waiting list is not empty
 
 	mu      sync.Mutex
 	waiting []laterCall

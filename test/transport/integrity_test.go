@@ -15,9 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// TestIntegrity sends random bytes through many calls and streams at the same time. Some are
-// canceled or have short deadlines. The same bytes must come back: an engine that reuses buffers
-// must never mix them up.
+// TestIntegrity sends random bytes through many concurrent calls and streams, some of which are canceled or
+// have short deadlines. The same bytes must come back, which checks that an engine that reuses buffers never
+// mixes them up.
 func TestIntegrity(t *testing.T) {
 	const clients, rounds = 8, 30
 	for _, engine := range engines(t) {

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// interopCases are the cases of gRPC's interop client that work without authentication. For the
-// inline service, renamed changes the names of the methods.
+// interopCases lists the cases of gRPC's interop client that work without authentication. To run them against
+// the inline service, the "renamed" type rewrites the method names.
 var interopCases = []struct {
 	name string
 	// ordinary means that the case needs response metadata, which inline handlers do not set.
@@ -64,8 +64,8 @@ func interopOver(t *testing.T, conn *grpc.ClientConn) {
 				continue
 			}
 			err := caught(func() { c.do(ctx, client) })
-			// The client half-closes the stream right after the cancellation. A fast server responds to
-			// that, and a slow client accepts the response.
+			// The client half-closes the stream right after the cancellation. A fast server responds to the
+			// half-close, and a slow client accepts that response.
 			for tries := 1; err != nil && c.name == "cancel_after_begin" && tries < 10; tries++ {
 				err = caught(func() { c.do(ctx, client) })
 			}
@@ -160,7 +160,7 @@ func (c renamed) NewStream(
 	return c.ClientConn.NewStream(ctx, d, c.method(method), opts...)
 }
 
-// caught runs a case, which reports a failure as a fatal log line.
+// caught runs an interop case and returns its failure as an error. Cases report failure with a fatal log line.
 func caught(f func()) (err error) {
 	defer func() {
 		if r := recover(); r != nil {
@@ -179,8 +179,8 @@ type fatal struct{ text string }
 
 func (f fatal) Error() string { return f.text }
 
-// fatalPanics is gRPC's logger in the tests. It drops all lines but fatal ones, which caught
-// converts to errors.
+// fatalPanics is gRPC's logger in these tests. It drops everything except fatal lines, which the caught
+// function converts to errors.
 type fatalPanics struct{}
 
 func (fatalPanics) Info(...any)                   {}

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/frontend/grpcserver"
 )
 
-// serveKeelson sets the limits that a member configures. All others are the engine's defaults, as
-// in production.
+// serveKeelson starts Keelson's engine with the limits that a member configures. All other limits keep the
+// engine's defaults, as in production.
 func serveKeelson(c serverConfig, plain, secure net.Listener) running {
 	every, timeout := c.keepAlive()
 	config := grpcserver.Config{

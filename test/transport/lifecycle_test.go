@@ -55,7 +55,7 @@ func TestShutdown(t *testing.T) {
 	}
 }
 
-// until polls the measures of a server until ok returns true.
+// until polls the server's measurements until the given condition is true.
 func until(t *testing.T, s *server, what string, ok func(measure) bool) {
 	t.Helper()
 	tick := time.NewTicker(5 * time.Millisecond)

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 )
 
-// Variables for other processes of the test binary.
+// These environment variables configure child processes of the test binary.
 const (
 	roleVariable   = "KEELSON_TRANSPORT_ROLE"   // "server", "h2spec", "other" or nothing: the tests
 	serverVariable = "KEELSON_TRANSPORT_SERVER" // serverConfig, JSON

@@ -19,10 +19,10 @@ import (
 	"keelson/internal/testing/ports"
 )
 
-// etcdVariable names an etcd 3.7 to compare with.
+// etcdVariable is the environment variable that names an etcd 3.7 binary to compare with.
 const etcdVariable = "KEELSON_ETCD_BIN"
 
-// maxMemory is the memory at which a member is killed in any case, to protect the machine.
+// maxMemory is the memory use at which a member is always killed, to protect the machine.
 const maxMemory = 6 << 30
 
 // member is a process of cmd/etcd, or of etcd.
@@ -33,8 +33,8 @@ type member struct {
 	peer, metrics string // addresses
 	ended         chan struct{}
 	files         int                     // limit of file descriptors, if not 0
-	last          atomic.Pointer[measure] // last measure of the guard
-	excessive     bool                    // it was killed because of its memory; read after ended
+	last          atomic.Pointer[measure] // most recent measurement taken by the guard method
+	excessive     bool                    // killed for using too much memory; read only after the process has ended
 	anonymous     atomic.Int64            // highest measure.Anonymous since resetPeak
 }
 
@@ -89,7 +89,7 @@ func startMember(t testing.TB, engine string, files int) *member {
 	return m
 }
 
-// start starts the process. It has the configuration and data of the last one.
+// start starts the process, reusing the configuration and data of the previous process.
 func (m *member) start() error {
 	m.said, m.ended = new(tail), make(chan struct{})
 	limit := ""
@@ -142,7 +142,7 @@ func (m *member) kill() {
 	<-m.ended
 }
 
-// died returns the reason if a member has exited on its own or was killed by guard.
+// died returns an error with the reason if the member has exited on its own or was killed by the guard method.
 func (m *member) died() error {
 	select {
 	case <-m.ended:
@@ -176,7 +176,7 @@ func (m *member) usage() (measure, error) {
 	return u, nil
 }
 
-// resetPeak resets the peak of the memory.
+// resetPeak resets the recorded peak memory use.
 func (m *member) resetPeak() error {
 	m.anonymous.Store(0)
 	return os.WriteFile(fmt.Sprintf("/proc/%d/clear_refs", m.cmd.Process.Pid), []byte("5"), 0)

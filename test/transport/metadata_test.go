@@ -12,9 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 )
 
-// TestMetadata sends metadata that repeats sometimes, while the header blocks change the
-// compression table all the time. Handlers must always get the right metadata, even if the server
-// caches header blocks.
+// TestMetadata sends metadata that sometimes repeats, while the header blocks constantly change the
+// compression table. Handlers must always get the right metadata, even if the server caches header blocks.
 func TestMetadata(t *testing.T) {
 	const clients, calls = 4, 400
 	for _, engine := range engines(t) {
@@ -34,7 +33,7 @@ func TestMetadata(t *testing.T) {
 					} else {
 						name = ""
 					}
-					if r.IntN(8) == 0 { // a deadline has another value each time, so its header block never repeats
+					if r.IntN(8) == 0 { // deadlines always differ, so this header block never repeats
 						var cancel context.CancelFunc
 						ctx, cancel = context.WithTimeout(ctx, responseTimeout)
 						defer cancel()

@@ -62,8 +62,8 @@ func pages() http.Handler {
 	return m
 }
 
-// converse responds to each part of the request's body before it reads the next one, like a watch
-// through the JSON gateway. It ends with the request.
+// converse responds to each part of the request body before it reads the next part, like a watch through the
+// JSON gateway. It returns when the request ends.
 func converse(w http.ResponseWriter, r *http.Request) {
 	control := http.NewResponseController(w)
 	control.EnableFullDuplex()

@@ -10,8 +10,8 @@ import (
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 )
 
-// TestBackPressure requests more responses than a server keeps for one connection, and reads them
-// late. All must arrive completely, and other clients must be served meanwhile.
+// TestBackPressure requests more responses than a server buffers for one connection, and delays reading them.
+// Every response must arrive intact, and other clients must be served in the meantime.
 func TestBackPressure(t *testing.T) {
 	const calls, size = 400, 256 << 10
 	for _, engine := range engines(t) {

@@ -28,7 +28,7 @@ type server struct {
 	responses *json.Decoder
 }
 
-// start runs an engine until the end of the test. The test fails if the engine has ended before.
+// start runs an engine until the end of the test. The test fails if the engine exits earlier.
 func start(t testing.TB, c serverConfig) *server {
 	t.Helper()
 	config, err := json.Marshal(c)
@@ -81,7 +81,7 @@ func (s *server) decode(v any) error {
 	}
 }
 
-// tell sends a command to the server and returns its measure.
+// tell sends a command to the server and returns the measurements that the server responds with.
 func (s *server) tell(t testing.TB, word string) measure {
 	t.Helper()
 	s.mu.Lock()

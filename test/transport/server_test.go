@@ -13,14 +13,14 @@ import (
 	"syscall"
 )
 
-// address is the first line of a server's output. It has the addresses, and the certificate of the
-// second port (DER).
+// address is the first line of a server's output. It holds the server's addresses and the DER-encoded
+// certificate of its second port.
 type address struct {
 	Plain, TLS  string
 	Certificate []byte
 }
 
-// measure is the response of a server to a command.
+// measure holds the measurements that a server returns in response to a command.
 type measure struct {
 	CPUMicros  int64 // user and system, since the process began
 	RSS        int64 // bytes, now

@@ -14,7 +14,7 @@ import (
 // call must get a response.
 type victim struct {
 	calls []func(context.Context) error
-	every time.Duration // at most one call in this time
+	every time.Duration // minimum interval between calls
 	stop  chan struct{}
 	done  chan struct{}
 
@@ -85,7 +85,7 @@ func (v *victim) record(took time.Duration, err error) {
 	v.served.Broadcast()
 }
 
-// start makes calls until finish.
+// start starts making calls, and continues until the finish method is called.
 func (v *victim) start() {
 	go func() {
 		defer close(v.done)
@@ -102,7 +102,7 @@ func (v *victim) start() {
 	}()
 }
 
-// wait waits for the end of more calls.
+// wait waits until the given number of additional calls have completed.
 func (v *victim) wait(calls int64) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -111,8 +111,8 @@ func (v *victim) wait(calls int64) {
 	}
 }
 
-// finish makes some more calls after the attack, ends the client, and returns the first error of a
-// call.
+// finish makes a few more calls after the attack, stops the client, and returns the first error that any call
+// returned.
 func (v *victim) finish() error {
 	v.wait(holdCalls)
 	close(v.stop)

@@ -12,20 +12,20 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// wire is an HTTP/2 connection that can send any frames, including invalid ones. flush writes the
-// collected frames. One goroutine writes, and at most one other reads.
+// wire is an HTTP/2 connection that can send arbitrary frames, including invalid ones. Frames are buffered
+// until flush is called. One goroutine may write while at most one other goroutine reads.
 type wire struct {
 	net.Conn
 	out     bytes.Buffer
-	to      *http2.Framer // writes to out
+	to      *http2.Framer // writes to the out buffer
 	from    *http2.Framer // reads from Conn
 	block   bytes.Buffer
 	encoder *hpack.Encoder
 	next    uint32        // next stream
-	limit   time.Duration // of a write
+	limit   time.Duration // timeout for a write
 }
 
-// dialWire connects without sending anything. hello starts HTTP/2.
+// dialWire connects without sending anything. Call the hello method to start HTTP/2.
 func dialWire(addr string, config *tls.Config) (*wire, error) {
 	conn, err := (&net.Dialer{Timeout: responseTimeout}).Dial("tcp", addr)
 	if err != nil {
@@ -43,15 +43,14 @@ func dialWire(addr string, config *tls.Config) (*wire, error) {
 	return w, nil
 }
 
-// hello sends the preface and the settings. It does not wait for the server's.
+// hello sends the preface and the settings. It does not wait for the server's settings.
 func (w *wire) hello(settings ...http2.Setting) error {
 	w.out.WriteString(http2.ClientPreface)
 	w.to.WriteSettings(settings...)
 	return w.flush()
 }
 
-// flush writes the collected frames. It returns an error after w.limit: a server may stop
-// reading.
+// flush writes the buffered frames. It times out after w.limit, because a server may stop reading.
 func (w *wire) flush() error {
 	w.SetWriteDeadline(time.Now().Add(w.limit))
 	_, err := w.Conn.Write(w.out.Bytes())
@@ -62,7 +61,7 @@ func (w *wire) flush() error {
 // stallLimit is how long an attacker waits for a server that does not read.
 const stallLimit = 500 * time.Millisecond
 
-// headers encodes fields, which are names and values in turn.
+// headers encodes header fields, which are given as alternating names and values.
 func (w *wire) headers(fields ...string) []byte {
 	w.block.Reset()
 	for i := 0; i < len(fields); i += 2 {
@@ -105,14 +104,15 @@ func prefix(compressed byte, length int) []byte {
 	return binary.BigEndian.AppendUint32([]byte{compressed}, uint32(length))
 }
 
-// mark is the data of a PING. Its response shows that the server has handled all frames before it.
+// mark is the payload of a PING. The PING's acknowledgment shows that the server has handled all earlier
+// frames.
 var mark = [8]byte{'t', 'h', 'e', ' ', 'e', 'n', 'd', '!'}
 
 // ear reads a connection in the background.
 type ear struct {
 	marked chan struct{} // closed when mark is acknowledged
 	ended  chan struct{} // closed when the connection has ended
-	why    string        // after ended: the code of a GOAWAY, or "cut"
+	why    string        // set when the connection ends: the GOAWAY code, or "cut"
 }
 
 // listen reads the connection until it ends. It only looks at the headers of frames, to use less

@@ -21,14 +21,14 @@ const (
 	inlineWait        = "/conformance.Inline/Wait"
 )
 
-// wireCase is a request. send writes its frames, on stream 1.
+// wireCase is a single request. Its send function writes the request's frames on stream 1.
 type wireCase struct {
 	name string
 	send func(w *wire)
-	// also is another valid response: after a deadline, either the status of the handler or the end
-	// of the stream comes first, also in grpc-go.
+	// The "also" field is an alternative valid response. After a deadline, either the handler's status or the
+	// end of the stream may come first, even in grpc-go.
 	also string
-	// ours is the response of Keelson's engine, if it differs on purpose.
+	// The "ours" field is the response from Keelson's engine, if it intentionally differs from the baseline.
 	ours string
 }
 

@@ -94,7 +94,7 @@ func exchange(t *testing.T, s *server, c wireCase) string {
 	}
 }
 
-// shownBytes is the size up to which the text has the bytes of a response.
+// shownBytes is the size of the largest response whose bytes are included in the text.
 const shownBytes = 400
 
 func fieldsText(fields []hpack.HeaderField) string {
