@@ -40,7 +40,7 @@ func Main() {
 	}))
 }
 
-// bench is one run.
+// bench holds the state of one benchmark run.
 type bench struct {
 	m      *proc.Member
 	c      *clientv3.Client
@@ -48,7 +48,7 @@ type bench struct {
 	dir    string
 	keys   int
 	size   int
-	random string // values are parts of it
+	random string // values are substrings of this string
 }
 
 func run(ctx context.Context, dir, bin string, keys, size int, join bool) error {
@@ -95,7 +95,7 @@ func (b *bench) du(ctx context.Context) error {
 		"du",
 	).CombinedOutput()
 	if err != nil {
-		fmt.Printf("du failed: %v: %s\n", err, out) // etcd has none
+		fmt.Printf("du failed: %v: %s\n", err, out) // etcd does not support du
 		return nil
 	}
 	fmt.Printf("du                      %8.2f s\n", time.Since(begin).Seconds())
@@ -132,8 +132,8 @@ func (b *bench) join(ctx context.Context) error {
 	return nil
 }
 
-// key returns the key of a number. Adjacent keys have distant numbers, so they are
-// written at different times.
+// key returns the key for number i. Adjacent keys come from distant numbers, so they are written at different
+// times.
 func (b *bench) key(i int) string {
 	return fmt.Sprintf("/registry/bench/%012d", uint64(i)*2654435761%1_000_000_000_000)
 }
@@ -180,7 +180,7 @@ func (b *bench) gets(ctx context.Context) error {
 	})
 }
 
-// lists measures reads of 500 keys from a random key on, and counts of all keys.
+// lists measures reads of 500 keys starting at a random key, and counts of all keys.
 func (b *bench) lists(ctx context.Context) error {
 	err := b.measure(ctx, "list limit=500", 2, 5*time.Second, func(ctx context.Context) error {
 		_, err := b.c.Get(ctx, b.key(rand.IntN(b.keys)), clientv3.WithRange("/registry/bench0"), clientv3.WithLimit(500))

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	perTxn  = 100 // puts of a transaction, 200 KB of values
+	perTxn  = 100 // puts per transaction, or 200 KB of values
 	clients = 8
 )
 
-// fill puts all keys by transactions of 100 puts from 8 clients, and prints the
-// rate of each tenth.
+// fill writes all keys from 8 clients, in transactions of 100 puts, and prints the rate for each tenth of the
+// keys.
 func (b *bench) fill(ctx context.Context) error {
 	tenth := max(b.keys/10/perTxn*perTxn, perTxn)
 	begin, all := time.Now(), time.Duration(0)
@@ -86,8 +86,8 @@ func (b *bench) put(ctx context.Context, from, to int) error {
 	})
 }
 
-// compaction overwrites the oldest twentieth of the keys, compacts, and measures
-// single puts before it and until the files have been rewritten.
+// compaction overwrites the oldest twentieth of the keys and compacts. It measures single puts before the
+// compaction, and again until the files have been rewritten.
 func (b *bench) compaction(ctx context.Context) error {
 	quiet, err := b.singles(ctx, nil)
 	if err != nil {
@@ -126,7 +126,7 @@ func (b *bench) compaction(ctx context.Context) error {
 	return nil
 }
 
-// singles measures puts from four clients, for five seconds and until during returns.
+// singles measures puts from four clients, for at least five seconds and until the given function returns.
 func (b *bench) singles(ctx context.Context, during func() error) (took []time.Duration, err error) {
 	var (
 		done  atomic.Bool
@@ -162,7 +162,7 @@ func (b *bench) singles(ctx context.Context, during func() error) (took []time.D
 	return took, errors.Join(err, <-other)
 }
 
-// parallel runs f n times at once and returns the first error.
+// parallel runs n concurrent calls of f and returns the first error.
 func parallel(n int, f func() error) error {
 	errs := make(chan error, n)
 	for range n {

@@ -12,8 +12,8 @@ import (
 	"keelson/bench/internal/proc"
 )
 
-// interrupt kills the receiver or the sender during a transfer, and starts it again at
-// once. It does so several times. Each time a new transfer must begin by itself.
+// interrupt repeatedly kills the receiver or the sender during a transfer, and restarts it immediately. Each
+// time, a new transfer must begin automatically.
 func (t *trial) interrupt(ctx context.Context) error {
 	for i := range t.o.kills {
 		if err := t.awaitMiddle(ctx); err != nil {
@@ -99,8 +99,8 @@ func (t *trial) stateDir() string {
 	return filepath.Join(t.cluster.Members[away].Dir, "data", "member")
 }
 
-// rubbish checks that only one of the received snapshots remains on disk. Deleting the old one
-// may take a moment.
+// rubbish checks that only one of the received snapshots remains on disk. Deleting the old snapshot may take a
+// moment.
 func (t *trial) rubbish(ctx context.Context, name string) error {
 	if name != "keelson" {
 		return nil // the check is for Keelson's files only

@@ -107,8 +107,8 @@ func (o *options) run(ctx context.Context, dir string) error {
 	return nil
 }
 
-// checkSpace returns an error if the disk is too small. Two members are filled, and the
-// third keeps its old state until it has the new one.
+// checkSpace returns an error if the disk is too small. Two members are filled with data, and the third keeps
+// its old data until it has received the snapshot.
 func (o *options) checkSpace(dir string) error {
 	var fs syscall.Statfs_t
 	if err := syscall.Statfs(dir, &fs); err != nil {

@@ -20,11 +20,11 @@ import (
 type trial struct {
 	o        *options
 	cluster  *proc.Cluster
-	leader   int // when the member is started again
+	leader   int // the leader at the time the member is restarted
 	fillTook time.Duration
 }
 
-// away is the member that is stopped and catches up.
+// away is the index of the member that is stopped and later catches up.
 const away = 2
 
 // measure runs one system from start to end and removes its data.
@@ -83,7 +83,7 @@ func (t *trial) goAway(ctx context.Context) error {
 	return t.cluster.Members[away].Stop()
 }
 
-// fill writes the gigabytes through the leader.
+// fill writes the requested amount of data through the leader.
 func (t *trial) fill(ctx context.Context) error {
 	leader, _, err := t.cluster.Leader(ctx)
 	if err != nil {
@@ -109,7 +109,7 @@ func (t *trial) fill(ctx context.Context) error {
 	return err
 }
 
-// filler is one client with a connection of its own.
+// filler runs one client with its own connection.
 func (t *trial) filler(ctx context.Context, leader int, next *atomic.Int64, total int64) error {
 	client, err := proc.Dial(t.cluster.Members[leader].ClientURL)
 	if err != nil {

@@ -7,11 +7,11 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// promisedRatio is the target for the p99 put latency while a member catches up, as a
-// multiple of the p99 latency before.
+// promisedRatio is the target for the p99 put latency while a member catches up, as a multiple of the p99
+// latency before the catch-up.
 const promisedRatio = 2
 
-// report has the results of one system.
+// report holds the results for one system. Its timestamps divide the run into three phases:
 //
 //	start ------ before ------ back ------ during ------ caughtUp ------ after ------ end
 type report struct {

@@ -8,7 +8,7 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// row has the results of all turns of one system with one load.
+// row holds the results of all turns for one system under one load.
 type row struct {
 	rates     []float64 // requests per second, by turn
 	completed int
@@ -43,7 +43,7 @@ func (r *row) add(res *load.Result, u *usage, moved bool) {
 	r.peakResident, r.anonymous = max(r.peakResident, u.peakResident), max(r.anonymous, u.anonymous)
 }
 
-// rate returns the median of the turns.
+// rate returns the median request rate over all turns.
 func (r *row) rate() float64 {
 	slices.Sort(r.rates)
 	n := len(r.rates)

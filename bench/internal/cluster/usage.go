@@ -7,7 +7,7 @@ import (
 	"keelson/bench/internal/proc"
 )
 
-// usage has the CPU time and memory of the members and clients during a turn.
+// usage holds the CPU time and memory use of the members and clients during a turn.
 type usage struct {
 	cluster *proc.Cluster
 	leader  int

@@ -111,8 +111,8 @@ func (s *system) measure(ctx context.Context, w workload, r *row) error {
 	return nil
 }
 
-// warmUp is the time before the measurement. 200 ms are dozens of round trips of the
-// slowest load on a machine with two cores.
+// warmUp is how long a load runs before measurement begins. On a machine with two cores, 200 ms is enough for
+// dozens of round trips of the slowest load.
 const warmUp = 200 * time.Millisecond
 
 // request returns the request that the clients of a load repeat.

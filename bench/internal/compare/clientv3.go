@@ -40,7 +40,7 @@ func withClientv3(works []work) []work {
 	return all
 }
 
-// clients have one connection each.
+// clients is a set of clients, each with its own connection.
 type clients []*clientv3.Client
 
 // dialClients connects n clients, spread over the addresses.
@@ -88,8 +88,8 @@ func messagesOf(m lean.Method) (request, response proto.Message) {
 // anySize lifts grpc-go's limit on response size, as clientv3 does.
 var anySize = grpc.MaxCallRecvMsgSize(math.MaxInt32)
 
-// caller sends the requests of one client of a load. They pass clientv3's interceptors and balancer,
-// grpc-go and the protobuf library.
+// caller sends the requests of one client in a load. The requests go through clientv3's interceptors and
+// balancer, grpc-go and the protobuf library.
 type caller struct {
 	conn    *grpc.ClientConn
 	streams bool // all requests use one stream
@@ -120,8 +120,8 @@ func (c *caller) call(ctx context.Context, m lean.Method, msg []byte) (response 
 	return response, c.stream.RecvMsg(response)
 }
 
-// drainer returns a function that sends one request and reads all its responses, with the client of
-// the turn. It returns their bytes. The connection ends with ctx.
+// drainer returns a function that sends one request, reads all its responses, and returns their total size in
+// bytes. The function uses the current turn's kind of client. The connection is closed when ctx is done.
 func (s *system) drainer(ctx context.Context) (func(m lean.Method, msg []byte) (int, error), error) {
 	if !s.clientv3 {
 		c, err := lean.Dial(ctx, s.addrs()[0])
@@ -158,7 +158,7 @@ func (s *system) drainer(ctx context.Context) (func(m lean.Method, msg []byte) (
 	}, nil
 }
 
-// run runs a load with the client of the turn.
+// run runs a load using the current turn's kind of client.
 func (s *system) run(ctx context.Context, l *lean.Closed) (*lean.Result, error) {
 	if !s.clientv3 {
 		return l.Run(ctx)
@@ -173,7 +173,7 @@ func (s *system) run(ctx context.Context, l *lean.Closed) (*lean.Result, error) 
 	return (&closedRun{Closed: l}).run(ctx, all)
 }
 
-// stuckLimit ends a turn whose server does not respond.
+// stuckLimit is the timeout that ends a turn if the server stops responding.
 const stuckLimit = 15 * time.Minute
 
 // closedRun is a load through clientv3, with a goroutine for each client.
@@ -183,7 +183,7 @@ type closedRun struct {
 
 	mu     sync.Mutex
 	result lean.Result
-	wrong  error // of a failed Check
+	wrong  error // the error from a failed Check
 }
 
 func (r *closedRun) run(ctx context.Context, all clients) (*lean.Result, error) {

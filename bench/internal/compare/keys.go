@@ -11,8 +11,8 @@ import (
 
 const keyPrefix = "/registry/bench/"
 
-// keyStages returns stages with puts of several value sizes. The first one also has all other workloads
-// with single keys.
+// keyStages returns stages that put values of several sizes. The first stage also includes all other
+// single-key workloads.
 func keyStages(o *options) []stage {
 	var all []stage
 	for i, size := range o.sizes() {
@@ -80,7 +80,7 @@ func (s *system) closed(clients int) *lean.Closed {
 	return &lean.Closed{Addrs: s.addrs(), Conns: s.o.conns, Clients: clients, WarmUp: s.o.warmUp(), Length: s.o.duration}
 }
 
-// nextPut returns a Next that puts random keys.
+// nextPut returns a function for lean.Closed.Next that puts random keys.
 func (s *system) nextPut(keys, size int) func(client int, b []byte) (lean.Method, int, []byte, bool) {
 	return func(_ int, b []byte) (lean.Method, int, []byte, bool) {
 		var key [keyBytes]byte
@@ -113,8 +113,8 @@ func getWork(name string, clients, keys int, serializable bool) work {
 	}}
 }
 
-// swapWork returns a workload with transactions. Each client puts its own key if the key has the
-// version of the client's last put.
+// swapWork returns a compare-and-swap workload. Each client puts its own key, provided that the key's version
+// is still the version from the client's last put.
 func swapWork(name string, clients, size int) work {
 	return work{name: name, run: func(ctx context.Context, s *system) (turn, error) {
 		s.turns++

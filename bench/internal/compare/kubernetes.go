@@ -14,7 +14,8 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// The cluster at -scale 1: with as many nodes as Kubernetes supports.
+// These constants describe the cluster at -scale 1, which has the maximum number of nodes that Kubernetes
+// supports.
 const (
 	fullPods, podBytes    = 100_000, 10_000
 	fullNodes, leaseBytes = 5000, 500
@@ -26,8 +27,8 @@ const (
 	creators   = 32
 )
 
-// kubernetes is the load of an API server, through clientv3. A smaller scale has fewer objects and a
-// shorter turn. The rates of requests stay, and so does the number of lists and compactions in a turn.
+// kubernetes simulates the load of an API server, through clientv3. A smaller scale has fewer objects and a
+// shorter turn, but the same request rates and the same number of lists and compactions per turn.
 type kubernetes struct {
 	pods, nodes int
 	length      time.Duration
@@ -38,7 +39,7 @@ func kubernetesStage(o *options) stage {
 		pods: max(1, int(fullPods*o.scale)), nodes: max(1, int(fullNodes*o.scale)),
 		length: time.Duration(float64(fullLength) * min(o.scale, 1)),
 	}
-	// If the first workload was not selected, the next one loads the cluster.
+	// If the first workload was not selected, the next selected workload loads the cluster.
 	loaded := func(run func(context.Context, *system) (turn, error)) func(context.Context, *system) (turn, error) {
 		return func(ctx context.Context, s *system) (turn, error) {
 			have, err := s.count(ctx, podPrefix)
@@ -73,8 +74,8 @@ type resource struct {
 	values    *values
 	prefix    string
 	bytes     int
-	revisions []atomic.Int64   // of each object, as far as known
-	writing   [1024]sync.Mutex // by object; writers that are late must not conflict with each other
+	revisions []atomic.Int64   // last known revision of each object
+	writing   [1024]sync.Mutex // by object, so that delayed writers do not conflict with each other
 	writes    atomic.Int64
 }
 
@@ -97,7 +98,8 @@ func (k kubernetes) resources(all clients, s *system) (pods, nodes *resource) {
 
 func (r *resource) key(i int) string { return string(appendKey(nil, r.prefix, i)) }
 
-// write creates or updates object i if it has the known revision. After a conflict it tries again.
+// write creates or updates object i, provided that the object is still at its last known revision. It retries
+// after a conflict.
 func (r *resource) write(ctx context.Context, i int) error {
 	mu := &r.writing[i%len(r.writing)]
 	mu.Lock()
@@ -131,7 +133,8 @@ func (r *resource) get(ctx context.Context) error {
 	return err
 }
 
-// list reads all objects in pages, at one revision, which it returns. It learns unknown revisions.
+// list reads all objects in pages at a single revision, and returns that revision. It also records the
+// revisions of objects whose revision was unknown.
 func (r *resource) list(ctx context.Context) (rev int64, err error) {
 	for i := 0; i < len(r.revisions); {
 		res, err := r.client.Get(
@@ -158,7 +161,8 @@ func (r *resource) list(ctx context.Context) (rev int64, err error) {
 	return rev, nil
 }
 
-// watch reads the events after a revision, with previous values, until enough returns true.
+// watch reads the events after the given revision, with previous values, until the "enough" callback returns
+// true.
 func (r *resource) watch(ctx context.Context, after int64, enough func(events int, rev int64) bool) error {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	defer cancel()
@@ -237,7 +241,7 @@ func (k kubernetes) running(ctx context.Context, s *system) (turn, error) {
 	renewals := load.StartPaced(ctx, 10*time.Second/fullNodes, time.Minute, nodes.update)
 	updates := load.StartPaced(ctx, time.Second/50, time.Minute, pods.update)
 	gets := load.StartPaced(ctx, time.Second/100, time.Minute, pods.get)
-	// A server that is late with its lists gets no more requests than the other.
+	// A server that falls behind on its lists must not get more requests than the other server.
 	var stopped sync.WaitGroup
 	paced := []*load.Paced{renewals, updates, gets}
 	for _, p := range paced {
@@ -277,15 +281,15 @@ func (k kubernetes) running(ctx context.Context, s *system) (turn, error) {
 	return t, err
 }
 
-// history does the heavy requests of a turn.
+// history sends the expensive requests of a turn.
 type history struct {
 	pods  *resource
-	old   int64 // revision of the list before
+	old   int64 // revision of the previous list
 	lists load.Histogram
 }
 
-// run has five periods. In each it lists all pods, has three watchers read the events since the list
-// before, and compacts at that list's revision.
+// run divides the turn into five periods. In each period it lists all pods, has three watchers read the events
+// since the previous list, and compacts at the previous list's revision.
 func (h *history) run(ctx context.Context, length time.Duration) error {
 	const periods, watchers = 5, 3
 	begin := time.Now()

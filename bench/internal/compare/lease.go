@@ -29,7 +29,7 @@ func leaseStage(o *options) stage {
 			work{name: fmt.Sprintf("keepalive-%d-streams", n), run: keepAlives(n), goals: []goal{{of: cpu, bound: 1. / 4}}},
 		)
 	}
-	// Both revoke at most 1000 leases a second: 100,000 take them 100 s each.
+	// Both servers revoke at most 1000 leases per second, so 100,000 leases take each server 100 s.
 	n, ttlSeconds := 30_000, int64(15)
 	switch {
 	case o.quick:
@@ -44,7 +44,8 @@ func leaseStage(o *options) stage {
 	return st
 }
 
-// grant grants n leases with IDs from first on. LeaseGrantRequest has the fields TTL 1 and ID 2.
+// grant grants n leases with consecutive IDs, starting at the given ID. In LeaseGrantRequest, TTL is field 1
+// and ID is field 2.
 func (s *system) grant(ctx context.Context, first, n int, ttlSeconds int64) (turn, error) {
 	var next atomic.Int64
 	l := &lean.Closed{Addrs: s.addrs(), Conns: s.o.conns, Clients: min(n, 1000)}
@@ -55,8 +56,7 @@ func (s *system) grant(ctx context.Context, first, n int, ttlSeconds int64) (tur
 	return s.loaded(ctx, l)
 }
 
-// keepAlives renews leases, every client on its own stream. LeaseKeepAliveRequest has the field ID
-// 1.
+// keepAlives renews leases, with each client on its own stream. In LeaseKeepAliveRequest, ID is field 1.
 func keepAlives(clients int) func(ctx context.Context, s *system) (turn, error) {
 	return func(ctx context.Context, s *system) (turn, error) {
 		l := s.closed(clients)
@@ -69,8 +69,9 @@ func keepAlives(clients int) func(ctx context.Context, s *system) (turn, error) 
 	}
 }
 
-// expiring grants leases that expire at about the same time. Every tenth has a key. It waits until
-// all keys are deleted. The time counts from the first expiry, CPU from the last grant.
+// expiring grants leases that expire at about the same time, attaches a key to every tenth lease, and waits
+// until all keys are deleted. Elapsed time is measured from the first expiry, and CPU time from the last
+// grant.
 func expiring(n int, ttlSeconds int64) func(ctx context.Context, s *system) (turn, error) {
 	const (
 		nth   = 10

@@ -14,7 +14,7 @@ import (
 // listClients is small, so that the measured latency does not include waiting for other lists.
 const listClients = 4
 
-// listStage is 50,000 keys of 1 KiB, all of them written twice.
+// listStage returns a stage with 50,000 keys of 1 KiB, each written twice.
 func listStage(o *options) stage {
 	keys := pick(o.quick, 10_000, 50_000)
 	const size = 1024
@@ -62,7 +62,7 @@ func listStage(o *options) stage {
 	}
 }
 
-// listed repeats the same range request. Each client does it at least once.
+// listed returns a workload that repeats the same range request. Each client sends the request at least once.
 func listed(of func(s *system) rangeOf, keys int) func(ctx context.Context, s *system) (turn, error) {
 	return func(ctx context.Context, s *system) (turn, error) {
 		msg := appendRange(nil, of(s))
@@ -80,9 +80,9 @@ func listed(of func(s *system) rangeOf, keys int) func(ctx context.Context, s *s
 	}
 }
 
-// listedAll lists all keys with one client for the length of a turn, at least three times. It also
-// measures how much memory the lists add. Before that the server is restarted and reads values from
-// all its files, so that the pages of mapped files do not count.
+// listedAll lists all keys with one client for the length of a turn, and at least three times. It also
+// measures how much memory the lists add. Beforehand, it restarts the server and makes it read values from all
+// its files, so that the pages of mapped files do not count as added memory.
 func listedAll(m lean.Method, keys int) func(ctx context.Context, s *system) (turn, error) {
 	return func(ctx context.Context, s *system) (turn, error) {
 		if !s.profiled {

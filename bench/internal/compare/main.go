@@ -88,8 +88,8 @@ func pick[T any](first bool, a, b T) T {
 	return b
 }
 
-// warmUp returns the time before a measurement: dozens of round trips of the slowest load on two
-// CPUs.
+// warmUp returns how long a load runs before measurement begins. This is enough for dozens of round trips of
+// the slowest load on two CPUs.
 func (o *options) warmUp() time.Duration { return min(o.duration/4, 300*time.Millisecond) }
 
 func (o *options) run(ctx context.Context, dir string) error {
@@ -186,7 +186,7 @@ func (o *options) stage(ctx context.Context, st stage, systems []*system, r *rep
 			return err
 		}
 		if err != nil {
-			// The other workloads do not depend on it.
+			// Keep going, because the other workloads do not depend on this workload.
 			fmt.Printf("\n%s failed: %v\n", res.Name, err)
 			r.Failed = append(r.Failed, fmt.Sprintf("%s: %v", res.Name, err))
 			continue

@@ -38,7 +38,7 @@ func appendInt(b []byte, field int, v int64) []byte {
 	return binary.AppendUvarint(binary.AppendUvarint(b, uint64(field)<<3), uint64(v))
 }
 
-// sizeOfBytes returns the length that appendBytes adds for fields below 16.
+// sizeOfBytes returns the number of bytes that appendBytes adds for a field whose number is below 16.
 func sizeOfBytes(n int) int { return 1 + sizeOfUvarint(uint64(n)) + n }
 
 func sizeOfUvarint(v uint64) (n int) {
@@ -53,7 +53,7 @@ func appendPut(b, key, value []byte, lease int64) []byte {
 	return appendInt(appendBytes(appendBytes(b, 1, key), 2, value), 3, lease)
 }
 
-// rangeOf has the fields of a RangeRequest.
+// rangeOf holds the fields of a RangeRequest.
 type rangeOf struct {
 	key, end     string
 	limit, rev   int64
@@ -83,7 +83,8 @@ func appendRange(b []byte, r rangeOf) []byte {
 	return b
 }
 
-// appendPutOp appends a put to a TxnRequest: success 2 with RequestOp.request_put 2.
+// appendPutOp appends a put to a TxnRequest, as a success operation (field 2) that holds a request_put (field
+// 2).
 func appendPutOp(b, key, value []byte) []byte {
 	put := sizeOfBytes(len(key)) + sizeOfBytes(len(value))
 	b = binary.AppendUvarint(append(b, 2<<3|2), uint64(sizeOfBytes(put)))
@@ -91,9 +92,9 @@ func appendPutOp(b, key, value []byte) []byte {
 	return appendPut(b, key, value, 0)
 }
 
-// appendSwap appends a TxnRequest. It puts a value if the key has the given version, 0 for a
-// missing key, and otherwise reads the key. Compare (1) has key 3 and version 4; its result EQUAL
-// and its target VERSION are zero. failure is 3, with RequestOp.request_range 1.
+// appendSwap appends a TxnRequest that puts a value if the key has the given version (0 for a missing key),
+// and reads the key otherwise. The compare (field 1) has a key (field 3) and a version (field 4); its result
+// EQUAL and its target VERSION are both zero. The failure operation (field 3) holds a request_range (field 1).
 func appendSwap(b, key, value []byte, version int64) []byte {
 	compare := sizeOfBytes(len(key))
 	if version != 0 {
@@ -108,7 +109,8 @@ func appendSwap(b, key, value []byte, version int64) []byte {
 	return appendBytes(b, 1, key)
 }
 
-// appendWatch appends a WatchRequest with create_request 1: key 1, range_end 2.
+// appendWatch appends a WatchRequest whose create_request (field 1) has a key (field 1) and a range_end (field
+// 2).
 func appendWatch(b []byte, key, end string) []byte {
 	create := appendBytes(nil, 1, key)
 	if end != "" {
@@ -117,7 +119,8 @@ func appendWatch(b []byte, key, end string) []byte {
 	return appendBytes(b, 1, create)
 }
 
-// fields calls f with the number of every field of a message, and its value or its bytes.
+// fields calls f for every field of a message, passing the field number and either its integer value or its
+// bytes.
 func fields(b []byte, f func(field int, v uint64, bytes []byte) error) error {
 	for len(b) > 0 {
 		tag, n := binary.Uvarint(b)

@@ -36,7 +36,7 @@ func bigStage(n int, name string) stage {
 		t[disk], err = s.diskUse()
 		return t, err
 	}
-	// If the first workload was not selected, the next one fills the cluster.
+	// If the first workload was not selected, the next selected workload fills the cluster.
 	filled := func(
 		run func(ctx context.Context, s *system) (turn, error),
 	) func(ctx context.Context, s *system) (turn, error) {

@@ -21,8 +21,8 @@ const (
 	overviewWidth  = 760
 	overviewRow    = 30
 	overviewTop    = 64
-	overviewLeft   = 250 // of the bars
-	overviewRight  = 70  // for the figures
+	overviewLeft   = 250 // left edge of the bars
+	overviewRight  = 70  // space reserved for the figures
 	overviewStyles = `<style>
 text{font:14px system-ui,-apple-system,"Segoe UI",sans-serif;fill:#1f2328}
 .title{font-weight:600;font-size:16px}

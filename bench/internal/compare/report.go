@@ -15,7 +15,7 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// report has all results of a run. It is written as JSON.
+// report holds all results of a run. It is written as JSON.
 type report struct {
 	Label    string    `json:"label"`
 	Begin    time.Time `json:"begin"`
@@ -32,11 +32,11 @@ type report struct {
 	Failed     []string     `json:"failed,omitempty"` // workloads that could not be measured, and why
 }
 
-// workResult has the results of one workload, first Keelson's, then etcd's.
+// workResult holds the results of one workload, with Keelson's first and etcd's second.
 type workResult struct {
 	Name    string                 `json:"name"`
 	Per     string                 `json:"per"`
-	Took    string                 `json:"took"` // all rounds of both
+	Took    string                 `json:"took"` // total time for all rounds of both systems
 	Systems []systemResult         `json:"systems"`
 	Ratios  map[metric]load.Spread `json:"ratios"`
 
@@ -58,7 +58,8 @@ func (r *systemResult) values(m metric) []float64 {
 	return v
 }
 
-// metrics returns the metrics that any turn has: first the columns, then others by name.
+// metrics returns every metric that appears in any turn: first the table's columns, then the rest sorted by
+// name.
 func (w *workResult) metrics() []metric {
 	found := map[metric]bool{}
 	for _, s := range w.Systems {
@@ -161,7 +162,7 @@ func short(x float64) string {
 	return fmt.Sprintf("%.2g", x)
 }
 
-// printSummary prints one row per work, as Markdown.
+// printSummary prints a Markdown table with one row per workload.
 func (r *report) printSummary(out io.Writer) {
 	fmt.Fprintf(
 		out,

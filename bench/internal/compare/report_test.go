@@ -48,7 +48,7 @@ func TestReport(t *testing.T) {
 	if err := json.Unmarshal(b, &back); err != nil {
 		t.Fatal(err)
 	}
-	// 400 over 150; 200/100 and 600/200.
+	// The ratio of the medians is 400/150, and the ratios of the rounds are 200/100 and 600/200.
 	if got := back.Works[0].Ratios[rate]; got.Median < 2.66 || got.Median > 2.67 || got.Min != 2 || got.Max != 3 {
 		t.Errorf("ratio of rates %+v", got)
 	}

@@ -32,7 +32,7 @@ type system struct {
 	oldRev  int64 // an old revision, from the fill of the stage
 
 	clientv3 bool // this turn uses clientv3 instead of the lean client
-	profiled bool // this turn is for a profile: the server must not be restarted
+	profiled bool // this turn is being profiled, so the server must not be restarted
 }
 
 // fresh replaces the cluster by a new one and fills it for the stage.
@@ -112,7 +112,7 @@ func (s *system) call(ctx context.Context, m lean.Method, msg []byte) ([]byte, e
 	return c.Call(m, msg)
 }
 
-// revision returns the current revision: ResponseHeader 1 of a response has revision 3.
+// revision returns the current revision, which is field 3 of a response's header (field 1).
 func (s *system) revision(ctx context.Context) (rev int64, err error) {
 	b, err := s.call(ctx, rangeMethod, appendRange(nil, rangeOf{key: "x"}))
 	if err != nil {
@@ -227,7 +227,7 @@ func (m *meter) turn(operations int64) (turn, error) {
 	return t, m.s.memory(t)
 }
 
-// totals is turn with the sums of CPU time and written bytes.
+// totals is like the turn method, but also reports total CPU time and bytes written.
 func (m *meter) totals(operations int64) (turn, error) {
 	t, err := m.turn(operations)
 	t[cpuSeconds] = m.members.CPU.Seconds()
@@ -237,7 +237,7 @@ func (m *meter) totals(operations int64) (turn, error) {
 	return t, err
 }
 
-// memory adds the memory of the largest member.
+// memory adds the memory use of the largest member to the turn's results.
 func (s *system) memory(t turn) error {
 	for _, member := range s.cluster.Members {
 		u, err := member.Sample()

@@ -54,8 +54,8 @@ func threeStage(o *options) stage {
 	}
 }
 
-// failOver kills the leader, and measures the time to the first successful write that began
-// afterwards. It tries a write at each other member every 10 ms.
+// failOver kills the leader and measures the time until the first successful write that began after the kill.
+// It attempts a write on each remaining member every 10 ms.
 func failOver(ctx context.Context, s *system) (turn, error) {
 	const every, limit, wait = 10 * time.Millisecond, 5 * time.Second, time.Minute
 	place, _, err := s.cluster.Leader(ctx)

@@ -28,8 +28,8 @@ func deleteStage(o *options) stage {
 	}}
 }
 
-// deleteRange fills a prefix and deletes it with one request. DeleteRangeRequest has key 1 and
-// range_end 2; the response has deleted 2.
+// deleteRange fills a prefix and deletes it with one request. In DeleteRangeRequest, key is field 1 and
+// range_end is field 2. In the response, the deleted count is field 2.
 func (s *system) deleteRange(ctx context.Context, n int) (turn, error) {
 	const under = "/delete/"
 	if _, err := s.fill(ctx, under, n, 64); err != nil {
@@ -103,7 +103,7 @@ func upkeepStage(o *options) stage {
 	}
 }
 
-// download fetches snapshots, at least one, for half the length of a turn.
+// download fetches snapshots for half the length of a turn, and always fetches at least one.
 func (s *system) download(ctx context.Context, t turn) error {
 	ctx, cancel := context.WithTimeout(ctx, stuckLimit)
 	defer cancel()
@@ -125,8 +125,9 @@ func (s *system) download(ctx context.Context, t turn) error {
 	return nil
 }
 
-// disturbed measures puts alone for a turn. Then it measures puts while do runs, for at least half
-// a turn. The result has the second measurement, and the quantiles of the first.
+// disturbed first measures puts on their own for one turn. It then measures puts while the given function
+// runs, for at least half a turn. The result holds the second measurement, plus the latency quantiles of the
+// first.
 func (s *system) disturbed(
 	ctx context.Context,
 	keys, size int,

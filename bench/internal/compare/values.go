@@ -2,7 +2,7 @@ package compare
 
 import "math/rand/v2"
 
-// values has random bytes, which do not compress. They are made once.
+// values holds incompressible random bytes, which are generated once.
 type values struct{ slab []byte }
 
 const slabBytes = 1 << 20

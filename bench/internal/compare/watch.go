@@ -38,21 +38,21 @@ func watchStage(o *options) stage {
 type watchers struct {
 	conns []*watchConn
 	wg    sync.WaitGroup
-	errs  chan error // has space for one error of each connection
+	errs  chan error // buffered to hold one error per connection
 
-	// Instead of conns, through clientv3.
+	// The clients field is used instead of conns when the turn uses clientv3.
 	clients clients
 	mu      sync.Mutex
 	took    load.Histogram // guarded by mu
 
-	responses atomic.Int64 // with events
+	responses atomic.Int64 // number of responses that contained events
 	created   atomic.Int64
-	all       chan struct{} // closed when all are created
+	all       chan struct{} // closed when all watchers have been created
 
-	// For the events of one put. began is set before the put.
+	// These fields track the events of one put. The began field is set before the put is sent.
 	began     atomic.Int64 // ns since base
 	missing   atomic.Int64
-	complete  chan struct{} // receives a value when missing becomes 0
+	complete  chan struct{} // receives a value when the missing count reaches 0
 	base      time.Time
 	measuring atomic.Bool
 	byValue   bool // the time of the put is in the event's value
@@ -62,13 +62,13 @@ type watchers struct {
 type watchConn struct {
 	of     *watchers
 	conn   *lean.Conn
-	want   int64 // number of watchers of all connections
+	want   int64 // number of watchers across all connections
 	took   load.Histogram
 	broken error
 }
 
-// watch opens streams with several watchers of the prefix each. It waits until the server has
-// created all of them.
+// watch opens streams that each have several watchers on the prefix. It waits until the server has created all
+// the watchers.
 func (s *system) watch(ctx context.Context, conns, streams, each int, under string, byValue bool) (*watchers, error) {
 	w := &watchers{
 		byValue:  byValue,
@@ -121,7 +121,7 @@ func (w *watchers) close() {
 	w.wg.Wait()
 }
 
-// wait waits for a value of c, or for an error of a connection.
+// wait waits until channel c delivers a value or a connection fails.
 func (w *watchers) wait(ctx context.Context, c <-chan struct{}) error {
 	limit := time.NewTimer(time.Minute)
 	defer limit.Stop()
@@ -137,7 +137,7 @@ func (w *watchers) wait(ctx context.Context, c <-chan struct{}) error {
 	}
 }
 
-// Message handles a WatchResponse: created 3, canceled 4, events 11.
+// Message handles a WatchResponse, in which created is field 3, canceled is field 4 and events is field 11.
 func (c *watchConn) Message(_ *lean.Stream, b []byte) {
 	events := int64(0)
 	err := fields(b, func(field int, v uint64, event []byte) error {
@@ -171,7 +171,7 @@ func (w *watchers) arrived(events int64) {
 	}
 }
 
-// event handles an Event: kv 2, with its value 5.
+// event handles an Event, in which kv is field 2. The value is field 5 of kv.
 func (c *watchConn) event(b []byte) error {
 	if !c.of.measuring.Load() {
 		return nil
@@ -232,8 +232,8 @@ func fanOut(conns, streams, each int) func(ctx context.Context, s *system) (turn
 	}
 }
 
-// putInTurn starts each put when all events of the last one have arrived. It returns the number of
-// puts in the measured time.
+// putInTurn starts each put once all events from the previous put have arrived. It returns the number of puts
+// made during the measured time.
 func (w *watchers) putInTurn(ctx context.Context, s *system, m *meter, events int64) (puts int64, err error) {
 	c, err := lean.Dial(ctx, s.addrs()[0])
 	if err != nil {
@@ -343,7 +343,7 @@ func watchLatency(clients int) func(ctx context.Context, s *system) (turn, error
 	}
 }
 
-// idleWatchers measures the cost of watchers without events, on a new server.
+// idleWatchers measures the cost of watchers that receive no events, on a new server.
 func idleWatchers(streams, each int) func(ctx context.Context, s *system) (turn, error) {
 	return func(ctx context.Context, s *system) (turn, error) {
 		if !s.profiled {

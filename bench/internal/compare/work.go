@@ -2,7 +2,7 @@ package compare
 
 import "context"
 
-// metric is the name of a figure with its unit. For all but rates, less is better.
+// metric is the name of a measurement, including its unit. Lower is better for every metric except rates.
 type metric string
 
 const (
@@ -43,14 +43,14 @@ var columns = []metric{rate, p50, p99, p999, cpu, client, anonymous, resident, w
 // moreIsBetter reports whether a metric is a rate.
 func (m metric) moreIsBetter() bool { return m == rate || m == megabytes }
 
-// turn has the results of one turn of one system.
+// turn holds the results of one turn of one system.
 type turn map[metric]float64
 
 // work is one workload.
 type work struct {
 	name   string
-	per    string // name of an operation; empty: request
-	rounds int    // greatest number of rounds; 0: no limit
+	per    string // what one operation is called; empty means "request"
+	rounds int    // maximum number of rounds; 0 means no limit
 	run    func(ctx context.Context, s *system) (turn, error)
 	goals  []goal
 	// oneClient means that the workload is not repeated through clientv3, either because it already
@@ -83,7 +83,7 @@ func stages(o *options) []stage {
 	return append(all, threeStage(o), tlsStage(o))
 }
 
-// counts returns the client counts of loads that run with several.
+// counts returns the numbers of clients to use for loads that run at several concurrency levels.
 func (o *options) counts() []int {
 	if o.clients > 0 {
 		return []int{o.clients}
@@ -91,7 +91,7 @@ func (o *options) counts() []int {
 	return []int{1, 64, 1000}
 }
 
-// sizes returns the value sizes of loads that run with several.
+// sizes returns the value sizes to use for loads that run with several sizes.
 func (o *options) sizes() []int {
 	if o.value > 0 {
 		return []int{o.value}

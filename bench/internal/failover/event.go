@@ -15,7 +15,8 @@ import (
 type event struct {
 	title string
 	gone  bool // the leader's process ends
-	// cause starts the event and does not wait for its end. Later errors go to failed.
+	// The cause function starts the event without waiting for it to finish. Later errors are sent on the
+	// "failed" channel.
 	cause func(ctx context.Context, c *proc.Cluster, leader int, failed chan<- error) error
 }
 

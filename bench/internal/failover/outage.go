@@ -12,17 +12,17 @@ import (
 // outage is the result of one event.
 type outage struct {
 	probes, client view
-	leader         time.Duration // until a remaining member knew the new leader
+	leader         time.Duration // time until a remaining member learned of the new leader
 }
 
-// view is the result of one client.
+// view is the outage as seen by one client.
 type view struct {
 	next   time.Duration // from the event to the end of the first successful write that began after it
-	gap    time.Duration // the longest time without the end of a successful write, from the event on
+	gap    time.Duration // longest time after the event without a successful write completing
 	failed int           // writes that failed
 }
 
-// see returns the view of samples, which are in the order of their ends.
+// see computes a view from the samples, which must be ordered by end time.
 func see(samples []load.Sample, begin time.Time) view {
 	var v view
 	v.next, _ = next(samples, begin)
@@ -38,8 +38,8 @@ func see(samples []load.Sample, begin time.Time) view {
 	return v
 }
 
-// next returns the time from begin to the end of the first successful write that began
-// after it. Writes that began earlier do not count.
+// next returns the time from the given start time until the completion of the first successful write that
+// began after that time. Writes that began earlier do not count.
 func next(samples []load.Sample, begin time.Time) (time.Duration, bool) {
 	for _, s := range samples {
 		if s.Err == nil && !s.Begin.Before(begin) {
@@ -95,7 +95,7 @@ func printTimes(title string, d []time.Duration) {
 		load.Ms(load.Quantile(d, 0.9)), load.Ms(load.Quantile(d, 1)))
 }
 
-// printKills prints the time of every kill, and compares the median with the promise.
+// printKills prints the failover time after every kill, and compares the median with the promised time.
 func printKills(systems []*system) {
 	for _, s := range systems {
 		d := collect(s.seen["kill"], func(o outage) time.Duration { return o.probes.next })
@@ -126,9 +126,9 @@ func printKills(systems []*system) {
 	}
 }
 
-// medianBounds returns the 95 % confidence interval of the median, for any distribution.
-// The number of values below the true median has a binomial distribution: its mean is n/2
-// and its standard deviation is half the square root of n. d is sorted.
+// medianBounds returns the 95% confidence interval of the median, for any distribution. The number of values
+// below the true median follows a binomial distribution with mean n/2 and a standard deviation of half the
+// square root of n. The slice d must be sorted.
 func medianBounds(d []time.Duration) (low, high time.Duration) {
 	if len(d) == 0 {
 		return 0, 0

@@ -8,8 +8,8 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// TestSee checks that next counts only writes that began after the event. The gap counts every
-// successful write.
+// TestSee checks that the next field counts only writes that began after the event, whereas the gap field
+// counts every successful write.
 func TestSee(t *testing.T) {
 	begin := time.Now()
 	at := func(ms int) time.Time { return begin.Add(time.Duration(ms) * time.Millisecond) }

@@ -60,7 +60,7 @@ func startWriters(ctx context.Context, c *proc.Cluster, interval time.Duration) 
 	return w, nil
 }
 
-// stop stops new writes, waits for those that run, and disconnects.
+// stop stops issuing writes, waits for the writes in flight, and disconnects.
 func (w *writers) stop() {
 	if w.stopped {
 		return

@@ -1,8 +1,9 @@
-// Package fairness measures what a greedy client does to a modest one (docs/operate/fairness.md). Client A
-// sends 500 puts and 1000 lease renewals a second from 127.0.0.2. Client B keeps many requests in
-// flight from 127.0.0.1, in a process of its own. Keelson with and without --fair-queueing, and etcd,
-// take turns. In the turn "apart" B has another member, so only the machine is shared. Figures are
-// medians of the rounds; errors are sums. The benchmark enforces no thresholds.
+// Package fairness measures how a greedy client affects a modest client (docs/operate/fairness.md). Client A
+// sends 500 puts and 1000 lease renewals per second from 127.0.0.2. Client B runs in its own process and keeps
+// many requests in flight from 127.0.0.1. Three servers take turns: Keelson with --fair-queueing, Keelson
+// without it, and etcd. In the turn named "apart", client B uses a different member, so the clients share only
+// the machine. Figures are medians over the rounds, and error counts are sums. The benchmark enforces no
+// thresholds.
 package fairness
 
 import (
@@ -39,7 +40,7 @@ type options struct {
 	length              time.Duration
 }
 
-// row is the load of B.
+// row describes the load that client B generates.
 type row struct {
 	name               string
 	puts, bytes, lists int // puts and lists in flight
@@ -261,7 +262,7 @@ func renew(ctx context.Context, leases pb.LeaseClient, id int64) error {
 		return err
 	}
 	if _, err = s.Recv(); err == nil {
-		_, _ = s.Recv() // the end of the stream, which would be reset otherwise
+		_, _ = s.Recv() // read to the end of the stream, which would otherwise be reset
 	}
 	return err
 }
@@ -293,7 +294,7 @@ func (o *options) fill(ctx context.Context, m *proc.Member) error {
 
 const warmUp = 500 * time.Millisecond
 
-// greedy runs the load of B and sets its columns.
+// greedy runs client B's load and fills in B's columns.
 func (o *options) greedy(ctx context.Context, m *proc.Member, r row, got *[columns]float64) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -319,7 +320,7 @@ func (o *options) greedy(ctx context.Context, m *proc.Member, r row, got *[colum
 	return err
 }
 
-// clientB is the process of B. It prints its columns as JSON.
+// clientB is the main function of client B's process. It prints its columns as JSON.
 func (o *options) clientB(ctx context.Context, addr string) error {
 	i := slices.IndexFunc(rows, func(r row) bool { return r.name == o.only })
 	if i < 0 {
@@ -352,7 +353,7 @@ func (o *options) clientB(ctx context.Context, addr string) error {
 			failed = errors.Join(failed, err)
 			if err == nil {
 				got[column] = float64(res.Completed()) / res.Elapsed.Seconds()
-				if column == listRate { // one may take longer than the round
+				if column == listRate { // a single list may take longer than the round
 					got[column] = float64(sent.Load()-int64(res.Errors)) / time.Since(start).Seconds()
 				}
 				got[errorsB] += float64(res.Errors)

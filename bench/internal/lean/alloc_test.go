@@ -57,7 +57,7 @@ func (c *canned) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// again is a Handler that sends a new request when one ends.
+// again is a Handler that sends a new request whenever the previous request ends.
 type again struct {
 	c     *Conn
 	ended int
@@ -128,7 +128,7 @@ func BenchmarkRequest(b *testing.B) {
 	}
 }
 
-// TestSender checks that a decoder reads the header blocks of a sender.
+// TestSender checks that an HPACK decoder can read the header blocks that a sender produces.
 func TestSender(t *testing.T) {
 	s, got := newSender("a:1", 4096), ""
 	dec := hpack.NewDecoder(4096, func(f hpack.HeaderField) {

@@ -16,14 +16,14 @@ const Kinds = 2
 
 // Closed is a closed-loop load: each client sends its next request when it has the response.
 type Closed struct {
-	Addrs   []string // the connections are spread over them
-	Conns   int      // the clients are spread over them
+	Addrs   []string // connections are spread over these addresses
+	Conns   int      // number of connections that the clients are spread over
 	Clients int
 	WarmUp  time.Duration
-	Length  time.Duration // 0: until Next has ended all clients
+	Length  time.Duration // 0 means to run until Next has stopped every client
 
-	// Next appends the client's next request to b. ok false ends the client. Each
-	// connection has one goroutine, which calls Next for all of its clients.
+	// Next appends the client's next request to b. Returning false for ok stops the client. Each connection
+	// has one goroutine, which calls Next for all of that connection's clients.
 	Next func(client int, b []byte) (m Method, kind int, msg []byte, ok bool)
 	// Check, if not nil, is called with the first response of every connection and then with
 	// one in a thousand. The bodies of other responses are discarded.
@@ -31,15 +31,15 @@ type Closed struct {
 	// Streams means that every client uses one stream for all requests. Each message has one
 	// response.
 	Streams bool
-	// Edge, if not nil, is called at the start and at the end of the measured time. With a
-	// Length the clients run meanwhile.
+	// Edge, if not nil, is called at the start and at the end of the measured time. If Length is set, the
+	// clients keep running during both calls.
 	Edge func() error
 }
 
-// Result has the results of the measured time.
+// Result holds the results for the measured time.
 type Result struct {
 	Took      [Kinds]load.Histogram // latency of successful requests
-	Bytes     int64                 // of those responses
+	Bytes     int64                 // total size of the successful responses
 	Errors    int
 	LastError error
 	Checked   int // number of responses that Check has seen
@@ -62,7 +62,7 @@ const (
 	after
 )
 
-// drainLimit bounds the wait for the last responses of a load. They may be 100 lists of a gigabyte.
+// drainLimit bounds the wait for a load's last responses, which may be 100 lists of a gigabyte each.
 const drainLimit = 5 * time.Minute
 
 // stuckLimit bounds loads without a length, in case the server never responds.

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// The flow control windows. etcd's client starts with 64 KiB and increases them by its
-// measurements. These are the values that it reaches on a fast network.
+// These are the flow control windows. etcd's client starts with 64 KiB and grows its windows based on
+// measurements of the connection. These are the sizes that it reaches on a fast network.
 const (
 	streamWindow = 1 << 20
 	connWindow   = 4 << 20
-	readBytes    = 64 << 10 // of one read
+	readBytes    = 64 << 10 // size of one read
 )
 
 // Conn is a connection to a server. It belongs to one goroutine.
@@ -22,9 +22,9 @@ type Conn struct {
 	Now time.Time // when the last read returned
 
 	nc        net.Conn
-	in        []byte // in[:held] was read and is not handled yet
+	in        []byte // in[:held] has been read but not yet handled
 	held      int
-	out       []byte // not written yet
+	out       []byte // bytes not yet written
 	headers   *sender
 	responses *receiver
 
@@ -32,19 +32,19 @@ type Conn struct {
 	nextID   uint32
 	free     []*Stream
 	block    []byte // a header block that continues in CONTINUATION frames
-	blockEnd bool   // the stream ends with it
+	blockEnd bool   // whether that header block ends the stream
 	settled  bool   // the server's first SETTINGS have arrived
 
 	window       int64 // bytes that the connection may send
 	streamWindow int64 // bytes that a new stream may send
 	waiting      []*Stream
 	tableBytes   uint32
-	received     int // since the last update of the connection's window
+	received     int // bytes received since the connection's last window update
 }
 
 // Handler receives the events of a stream, on the goroutine that calls Step.
 type Handler interface {
-	// Message is called with every complete message. b is valid until Message returns. It is
+	// Message is called with every complete message. The slice b is valid only until Message returns, and is
 	// nil if the stream discards messages.
 	Message(s *Stream, b []byte)
 	// End is called once, after all messages. err is nil for the status OK. The stream must not be

@@ -30,7 +30,7 @@ const (
 
 const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
-// appendFrameHead appends the nine bytes before a payload of n bytes.
+// appendFrameHead appends the nine-byte frame header for a payload of n bytes.
 func appendFrameHead(b []byte, n int, kind, flags byte, stream uint32) []byte {
 	b = append(b, byte(n>>16), byte(n>>8), byte(n), kind, flags)
 	return binary.BigEndian.AppendUint32(b, stream)
@@ -44,8 +44,8 @@ func appendWindowUpdate(b []byte, stream uint32, n int) []byte {
 	return binary.BigEndian.AppendUint32(appendFrameHead(b, 4, frameWindowUpdate, 0, stream), uint32(n))
 }
 
-// body returns a frame's payload without padding and priority. ok is false if those are
-// longer than the payload.
+// body returns a frame's payload without the padding and priority fields. The ok result is false if those
+// fields are longer than the payload.
 func body(kind, flags byte, p []byte) (_ []byte, ok bool) {
 	if kind != frameData && kind != frameHeaders {
 		return p, true

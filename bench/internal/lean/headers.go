@@ -12,9 +12,9 @@ import (
 // Method is a full method name, such as "/etcdserverpb.KV/Put".
 type Method string
 
-// sender compresses request headers. The first block of a method changes the dynamic table.
-// Later blocks are equal until the first block of another method changes the table, so they
-// are cached.
+// sender compresses request headers. The first header block for a method changes the dynamic table. Later
+// blocks for that method are identical until another method's first block changes the table, so the sender
+// caches them.
 type sender struct {
 	enc       *hpack.Encoder
 	buf       bytes.Buffer
@@ -115,7 +115,7 @@ func readInt(b []byte, bits uint) (n uint64, rest []byte, ok bool) {
 	return 0, nil, false
 }
 
-// outcome has the status fields of a response's headers or trailers.
+// outcome holds the status fields from a response's headers or trailers.
 type outcome struct {
 	http    int // :status, 0 in trailers
 	grpc    int // grpc-status, -1 when absent
@@ -133,7 +133,7 @@ type receiver struct {
 		block   []byte
 		outcome outcome
 	}
-	next int // index in kept that is replaced next
+	next int // index of the entry in the kept field to replace next
 }
 
 func newReceiver() *receiver {

@@ -96,7 +96,7 @@ func encode(t *testing.T, m proto.Message) []byte {
 	return b
 }
 
-// TestCalls alternates between methods, so that each changes the dynamic table of the others.
+// TestCalls alternates between methods, so that each method changes the dynamic table that the others use.
 func TestCalls(t *testing.T) {
 	c := dial(t, serve(t))
 	for i := range 50 {
@@ -121,7 +121,7 @@ func TestCalls(t *testing.T) {
 	}
 }
 
-// TestLongMessages checks that messages in both directions are longer than frames and windows.
+// TestLongMessages checks messages that are longer than a frame and a window, in both directions.
 func TestLongMessages(t *testing.T) {
 	c := dial(t, serve(t, grpc.MaxRecvMsgSize(8<<20)))
 	for _, n := range []int{16<<10 - 5, 16 << 10, 65535, 1 << 20, 6 << 20} {

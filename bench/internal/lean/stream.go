@@ -18,26 +18,26 @@ type Stream struct {
 	skip    bool // message bodies are discarded
 
 	window  int64
-	pending []byte // waits for the windows
-	endNext bool   // the request ends with pending
-	queued  bool   // among c.waiting
+	pending []byte // data waiting for the flow control windows to open
+	endNext bool   // whether the pending data ends the request
+	queued  bool   // whether the stream is in c.waiting
 
-	received int // since the last update of the stream's window
+	received int // bytes received since the stream's last window update
 	head     [5]byte
 	headLen  int
 	need     int    // missing bytes of the current message
-	part     []byte // of a message that comes in several frames
+	part     []byte // received part of a message that spans several frames
 	messages int
-	bytes    int // of messages
+	bytes    int // total size of the messages
 }
 
 // Messages returns how many complete messages have arrived.
 func (s *Stream) Messages() int { return s.messages }
 
-// Bytes returns the total length of those messages.
+// Bytes returns the total length of the complete messages that have arrived.
 func (s *Stream) Bytes() int { return s.bytes }
 
-// Open starts a call. With skip the bodies of its messages are discarded.
+// Open starts a call. If skip is set, the bodies of the call's response messages are discarded.
 func (c *Conn) Open(m Method, h Handler, skip bool) *Stream {
 	var s *Stream
 	if n := len(c.free); n > 0 {
@@ -61,7 +61,8 @@ func (c *Conn) Open(m Method, h Handler, skip bool) *Stream {
 	return s
 }
 
-// Send queues a message. end marks the last one of the request. Flush or Step writes it.
+// Send queues a message, which a later Flush or Step writes. Set the end argument for the last message of the
+// request.
 func (s *Stream) Send(msg []byte, end bool) {
 	c, n := s.c, 5+len(msg)
 	if n <= maxFrame && int64(n) <= min(s.window, c.window) && len(s.pending) == 0 {
@@ -84,7 +85,7 @@ func (s *Stream) Send(msg []byte, end bool) {
 	c.pump()
 }
 
-// appendMessageHead appends gRPC's prefix of a message that is not compressed.
+// appendMessageHead appends the gRPC prefix for an uncompressed message of n bytes.
 func appendMessageHead(b []byte, n int) []byte {
 	return binary.BigEndian.AppendUint32(append(b, 0), uint32(n))
 }
@@ -140,7 +141,8 @@ func (c *Conn) end(s *Stream, err error) {
 	c.free = append(c.free, s)
 }
 
-// data handles a DATA frame. size is its length with padding, which counts for flow control.
+// data handles a DATA frame. The size argument is the frame's length including padding, which counts toward
+// flow control.
 func (c *Conn) data(id uint32, p []byte, size int, last bool) error {
 	c.received += size
 	if c.received >= connWindow/2 {
@@ -170,7 +172,7 @@ func (c *Conn) data(id uint32, p []byte, size int, last bool) error {
 
 func (s *Stream) partial() bool { return s.headLen > 0 }
 
-// take reads the rest of the current message, or as much of it as p has.
+// take consumes the rest of the current message from p, or all of p if the message is longer.
 func (s *Stream) take(p []byte) (rest []byte, err error) {
 	if s.headLen < len(s.head) {
 		n := copy(s.head[s.headLen:], p)

@@ -14,7 +14,7 @@ type Request func(ctx context.Context, client int) (kind int, err error)
 // Kinds is how many kinds of request one load may mix.
 const Kinds = 2
 
-// Result has the results of the measured time.
+// Result holds the results for the measured time.
 type Result struct {
 	Took      [Kinds][]time.Duration // latency of every successful request
 	Errors    int
@@ -31,9 +31,9 @@ func (r *Result) Completed() int {
 	return n
 }
 
-// Closed runs a closed-loop load with a number of clients. After the warm-up it calls edge,
-// measures for the given length, and calls edge again while all clients still run. All clients
-// have ended when it returns.
+// Closed runs a closed-loop load with the given number of clients. After the warm-up it calls the edge
+// function, measures for the given length of time, and calls the edge function again while all clients are
+// still running. All clients have stopped by the time it returns.
 func Closed(
 	ctx context.Context,
 	clients int,
@@ -98,7 +98,7 @@ func (r *Result) add(o *Result) {
 	}
 }
 
-// wait waits for a time. If ctx ends earlier, it returns the error of ctx.
+// wait sleeps for the duration d. If ctx is done first, it returns the context's error.
 func wait(ctx context.Context, d time.Duration) error {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// The buckets of a Histogram. They are exact up to 2*fine nanoseconds. Then each doubling has
-// fine buckets, so the relative error of a quantile is below 1/fine. The last bucket ends at
-// 2^octaves ns, some 18 minutes.
+// These constants define the buckets of a Histogram. Buckets are exact up to 2*fine nanoseconds. Above that,
+// the constant "fine" is the number of buckets per doubling, so the relative error of a quantile is below
+// 1/fine. The last bucket ends at 2^octaves ns, which is about 18 minutes.
 const (
 	fineBits = 7
 	fine     = 1 << fineBits
@@ -58,7 +58,7 @@ func (h *Histogram) Merge(o *Histogram) {
 // N returns how many durations were counted.
 func (h *Histogram) N() int64 { return h.n }
 
-// Quantile returns a quantile, such as 0.99. It is 0 if there are no values.
+// Quantile returns the q-quantile, for example with q = 0.99. It returns 0 if the histogram is empty.
 func (h *Histogram) Quantile(q float64) time.Duration {
 	rank := min(int64(float64(h.n)*q), h.n-1)
 	for i, c := range h.counts {

@@ -45,8 +45,8 @@ func TestClosed(t *testing.T) {
 		if err != nil || edges != 2 {
 			t.Fatalf("%d edges, %v", edges, err)
 		}
-		// Requests end after 3, 6, ... 24 ms. Those of the client whose requests are rejected
-		// end after 3 and 16 ms, because it pauses for 10 ms. Those from 5 to 25 ms count.
+		// Requests complete after 3, 6, ... 24 ms. The rejected client's requests complete after 3 and 16 ms,
+		// because that client pauses for 10 ms. Only requests that complete between 5 and 25 ms count.
 		if len(res.Took[0]) != 2*7 || len(res.Took[1]) != 7 || res.Errors != 1 || res.LastError == nil {
 			t.Errorf("responses %d and %d, errors %d (%v)", len(res.Took[0]), len(res.Took[1]), res.Errors, res.LastError)
 		}
@@ -113,7 +113,8 @@ func TestPaced(t *testing.T) {
 	}
 }
 
-// TestHistogram checks that the value of each bucket is inside it, and the error of quantiles is below 1 %.
+// TestHistogram checks that each bucket's representative value lies inside the bucket, and that the error of
+// quantiles is below 1%.
 func TestHistogram(t *testing.T) {
 	for _, d := range []time.Duration{0, 1, 127, 128, 255, 256, 257, 1000, 123_456, time.Second, 10 * time.Minute} {
 		if got := valueOf(bucketOf(d)); bucketOf(got) != bucketOf(d) || got < d-d/100 || got > d+d/100 {

@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Quantile returns a quantile, such as 0.99. It is 0 if there are no values. It sorts d.
+// Quantile returns the q-quantile of d, for example with q = 0.99, or 0 if d is empty. It sorts d in place.
 func Quantile(d []time.Duration, q float64) time.Duration {
 	if len(d) == 0 {
 		return 0
@@ -14,7 +14,7 @@ func Quantile(d []time.Duration, q float64) time.Duration {
 	return d[min(int(float64(len(d))*q), len(d)-1)]
 }
 
-// Median returns the median. It is 0 if there are no values. It sorts the values.
+// Median returns the median of d, or 0 if d is empty. It sorts d in place.
 func Median(d []time.Duration) time.Duration {
 	if len(d) == 0 {
 		return 0

@@ -32,7 +32,7 @@ type Paced struct {
 	}
 }
 
-// StartPaced starts a load. limit is the timeout of each request.
+// StartPaced starts a load. The limit argument is the timeout for each request.
 func StartPaced(ctx context.Context, interval, limit time.Duration, request func(context.Context) error) *Paced {
 	pacing, cancel := context.WithCancel(ctx)
 	p := &Paced{cancel: cancel}
@@ -60,7 +60,7 @@ func (p *Paced) pace(ctx, pacing context.Context, interval, limit time.Duration,
 	}
 }
 
-// Since returns a copy of the samples that ended at or after t, in the order of their ends.
+// Since returns a copy of the samples that ended at or after t, ordered by end time.
 func (p *Paced) Since(t time.Time) []Sample {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -71,8 +71,7 @@ func (p *Paced) Since(t time.Time) []Sample {
 	return slices.Clone(p.mu.samples[from:])
 }
 
-// Stop stops new requests and waits for those that run. Their samples are complete when it
-// returns.
+// Stop stops issuing requests and waits for the requests in flight. All samples are complete when it returns.
 func (p *Paced) Stop() {
 	p.cancel()
 	p.wg.Wait()

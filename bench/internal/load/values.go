@@ -9,7 +9,7 @@ import (
 // places, which is faster than generating random bytes. It is not safe for concurrent use.
 type Values struct{ block []byte }
 
-// NewValues returns Values of size bytes, at least 8.
+// NewValues returns a generator of values of the given size, which must be at least 8 bytes.
 func NewValues(size int) *Values {
 	v := &Values{block: make([]byte, max(size, 8))}
 	for i := 0; i+8 <= len(v.block); i += 8 {

@@ -12,7 +12,8 @@ import (
 	"keelson/bench/internal/load"
 )
 
-// du measures a count of all keys, and 500 puts a second with and without one, in turns.
+// du measures how long it takes to count all keys. It also measures 500 puts per second, alternately with and
+// without a count running.
 func (b *bench) du(ctx context.Context) error {
 	var quiet, busy, walls, cpus []time.Duration
 	for range 15 {
@@ -54,7 +55,8 @@ func (b *bench) du(ctx context.Context) error {
 	return nil
 }
 
-// pacedPuts starts a put every 2 ms, one at a time, until during returns. It appends their latencies.
+// pacedPuts sends a put every 2 ms, one at a time, until the given function returns. It appends each put's
+// latency to the slice.
 func (b *bench) pacedPuts(ctx context.Context, latencies *[]time.Duration, during func() error) error {
 	done := make(chan error, 1)
 	go func() { done <- during() }()

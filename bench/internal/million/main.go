@@ -75,7 +75,7 @@ func (b *bench) value() string {
 	return string(v)
 }
 
-// fill puts all keys by transactions of 100 puts from 8 clients.
+// fill writes all keys from 8 clients, in transactions of 100 puts.
 func (b *bench) fill(ctx context.Context) error {
 	const perTxn, clients = 100, 8
 	begin := time.Now()
@@ -123,7 +123,7 @@ func (b *bench) memory(context.Context) error {
 	return err
 }
 
-// lists measures the server CPU of requests with small responses on many keys.
+// lists measures the server CPU time of requests that cover many keys but return small responses.
 func (b *bench) lists(ctx context.Context) error {
 	for _, w := range []struct {
 		name string
@@ -244,8 +244,8 @@ func (b *bench) overwrite(ctx context.Context, n int) error {
 	})
 }
 
-// puts measures the latency of single puts from a few clients, for at least five seconds and until
-// during returns.
+// puts measures the latency of single puts from a few clients, for at least five seconds and until the given
+// function returns.
 func (b *bench) puts(ctx context.Context, during func(rev int64) error) ([]time.Duration, error) {
 	const clients = 4
 	first, err := b.c.Get(ctx, "x")

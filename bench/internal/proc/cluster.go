@@ -20,13 +20,13 @@ type Cluster struct {
 	admin   []*clientv3.Client // one for each member, connected to it only; created on demand
 }
 
-// NewCluster prepares n members of the given binary, with data under dir. more is added to each
-// configuration file.
+// NewCluster prepares n members of the given binary, with their data under dir. The given settings are added
+// to each member's configuration file.
 func NewCluster(bin, dir string, n int, more Settings) (*Cluster, error) {
 	return newCluster(bin, dir, n, more, nil)
 }
 
-// newCluster uses TLS if config, which is for clients, is not nil.
+// newCluster prepares a cluster, which uses TLS if the given client TLS configuration is not nil.
 func newCluster(bin, dir string, n int, more Settings, config *tls.Config) (*Cluster, error) {
 	scheme := "http"
 	if config != nil {
@@ -99,7 +99,7 @@ func (c *Cluster) Restart(ctx context.Context, i int) error {
 	return c.Members[i].WaitHealthy(ctx)
 }
 
-// Close kills all members. Their data stays.
+// Close kills all members but leaves their data in place.
 func (c *Cluster) Close() {
 	for _, client := range c.admin {
 		if client != nil {
@@ -223,7 +223,7 @@ func (c *Cluster) MakeLeader(ctx context.Context, i int) error {
 	return err
 }
 
-// Others returns the indexes of all members but one.
+// Others returns the indexes of all members except the given one.
 func (c *Cluster) Others(place int) []int {
 	var others []int
 	for i := range c.Members {

@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// cpuTime returns the CPU time of a process, user and system, with all its threads, also those that
-// have ended. The scheduler counts it in nanoseconds. /proc/PID/stat only has hundredths of a
-// second, and /proc/PID/schedstat is for one thread.
+// cpuTime returns the user and system CPU time of a process, including threads that have exited. It uses the
+// scheduler's count, which is in nanoseconds, because /proc/PID/stat only has hundredths of a second and
+// /proc/PID/schedstat covers only one thread.
 func cpuTime(pid int) (time.Duration, error) {
 	// The clock ID is MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED) of the kernel.
 	const scheduler = 2

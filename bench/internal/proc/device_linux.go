@@ -10,7 +10,7 @@ import (
 // DeviceWritten syncs the file system of dir and returns the bytes that its block device has written
 // so far, for all processes. ok is false if the file system has no single device, like tmpfs.
 //
-// The counter of a process is no substitute: it counts a whole folio for each small write.
+// The per-process counter is no substitute, because it counts a whole folio for each small write.
 func DeviceWritten(dir string) (bytes int64, ok bool) {
 	f, err := os.Open(dir)
 	if err != nil {
@@ -25,7 +25,7 @@ func DeviceWritten(dir string) (bytes int64, ok bool) {
 	if err != nil {
 		return 0, false
 	}
-	var other, sectors int64 // of 512 bytes, on every device
+	var other, sectors int64 // a sector is 512 bytes on every device
 	_, err = fmt.Sscan(string(b), &other, &other, &other, &other, &other, &other, &sectors)
 	return sectors * 512, err == nil
 }

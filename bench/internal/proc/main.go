@@ -9,9 +9,9 @@ import (
 	"syscall"
 )
 
-// Main runs a benchmark that starts members, and returns the exit code. It calls run with a context that
-// an interrupt cancels, and with a directory for all files, which it removes afterward unless keep is
-// set. A second interrupt exits the program immediately.
+// Main runs a benchmark that starts members, and returns the exit code. It calls the run function with a
+// context that is canceled on interrupt, and with a directory for all files. It removes the directory
+// afterward unless the keep argument is set. A second interrupt exits the program immediately.
 func Main(name string, keep bool, run func(ctx context.Context, dir string) error) (code int) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -38,8 +38,8 @@ func Main(name string, keep bool, run func(ctx context.Context, dir string) erro
 	return 0
 }
 
-// Progress shows a line on a terminal, which replaces the line before. An empty format clears it. It
-// writes nothing to files and pipes.
+// Progress prints a status line on the terminal, replacing the previous status line. An empty format string
+// clears the line. Progress prints nothing if the output is a file or a pipe.
 func Progress(format string, args ...any) {
 	if i, err := os.Stderr.Stat(); err != nil || i.Mode()&os.ModeCharDevice == 0 {
 		return

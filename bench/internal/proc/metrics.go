@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// Metric returns the sum of all series of a metric, 0 if there are none.
+// Metric returns the sum of all series of the named metric, or 0 if there are none.
 func (m *Member) Metric(ctx context.Context, name string) (float64, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, m.ClientURL+"/metrics", nil)
 	if err != nil {
@@ -30,7 +30,7 @@ func (m *Member) Metric(ctx context.Context, name string) (float64, error) {
 	return sumOf(string(b), name)
 }
 
-// sumOf adds up the series of a name in Prometheus' text format.
+// sumOf adds up the series of the named metric in text, which is in the Prometheus text format.
 func sumOf(text, name string) (sum float64, err error) {
 	for line := range strings.Lines(text) {
 		rest, ok := strings.CutPrefix(line, name)

@@ -7,10 +7,10 @@ import (
 	"net"
 )
 
-// Ports are below the ephemeral ports (from 32768 on Linux). While a member is down, its clients
-// dial its port again and again. If it were an ephemeral port, the kernel could choose it as the
-// local port of such a connection, and the member could not listen on it again.
-// Those from 15000 on belong to the tests of other modules, which may run at the same time.
+// Members use ports below the ephemeral range, which starts at 32768 on Linux. While a member is down, its
+// clients keep dialing its port. If that port were ephemeral, the kernel could choose it as the local port of
+// such a connection, and the member could not listen on it again. Ports from 15000 up belong to the tests of
+// other modules, which may run at the same time.
 const lowestPort, highestPort = 10_000, 15_000
 
 func freePorts(n int) ([]int, error) {

@@ -29,7 +29,7 @@ type Member struct {
 	cmd      *exec.Cmd
 	logFile  *os.File
 	ended    chan struct{} // closed when the process is gone
-	signaled bool          // a signal to end was sent
+	signaled bool          // whether the process has been signaled to exit
 }
 
 // New prepares a cluster of one member with the given binary and its data under dir.
@@ -51,7 +51,8 @@ func (m *Member) NewJoiner(dir string) (*Member, error) {
 	return j, j.configure(m.Name+"="+m.PeerURL+","+j.Name+"="+j.PeerURL, "", Settings{"initial-cluster-state": "existing"})
 }
 
-// PutDataUnder makes the data directory a link to one below dir. Call it before the first start.
+// PutDataUnder makes the member's data directory a link to a directory below dir. Call it before the first
+// start.
 func (m *Member) PutDataUnder(dir string) error {
 	dir = filepath.Join(dir, "data")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -86,7 +87,7 @@ func (m *Member) configFile() string { return filepath.Join(m.Dir, "config.json"
 func (m *Member) dataDir() string    { return filepath.Join(m.Dir, "data") }
 func (m *Member) logPath() string    { return filepath.Join(m.Dir, "log") }
 
-// Start starts the process and returns how long it took to be healthy.
+// Start starts the process and returns how long it took to become healthy.
 func (m *Member) Start(ctx context.Context) (time.Duration, error) {
 	begin := time.Now()
 	if err := m.Launch(); err != nil {
@@ -115,7 +116,7 @@ func (m *Member) Launch() error {
 	}
 	ended := make(chan struct{})
 	go func() {
-		_ = cmd.Wait() // an end by a signal is an error
+		_ = cmd.Wait() // termination by a signal is reported as an error
 		close(ended)
 	}()
 	m.cmd, m.logFile, m.ended, m.signaled = cmd, f, ended, false
@@ -162,7 +163,7 @@ func (m *Member) logTail() string {
 	return string(b[max(0, len(b)-most):])
 }
 
-// Signal sends a signal that ends the process. It does not wait for the end.
+// Signal sends a signal that terminates the process. It does not wait for the process to exit.
 func (m *Member) Signal(sig syscall.Signal) error {
 	if m.cmd == nil {
 		return fmt.Errorf("%s is not running", m.Name)
@@ -174,7 +175,7 @@ func (m *Member) Signal(sig syscall.Signal) error {
 // Kill ends the process at once, as a crash would.
 func (m *Member) Kill() error { return m.end(syscall.SIGKILL) }
 
-// Stop stops the process gracefully, and kills it after a minute.
+// Stop stops the process gracefully, and kills it if it has not exited after a minute.
 func (m *Member) Stop() error { return m.end(syscall.SIGTERM) }
 
 func (m *Member) end(sig syscall.Signal) error {
@@ -185,7 +186,7 @@ func (m *Member) end(sig syscall.Signal) error {
 	return m.WaitEnded()
 }
 
-// WaitEnded waits for the end of a process after Signal.
+// WaitEnded waits for the process to exit after a call to Signal.
 func (m *Member) WaitEnded() error {
 	if m.cmd == nil {
 		return nil
@@ -200,8 +201,8 @@ func (m *Member) WaitEnded() error {
 	return m.logFile.Close()
 }
 
-// Pid returns the process ID, 0 if the member is not running. Another goroutine may use it to
-// measure.
+// Pid returns the process ID, or 0 if the member is not running. Another goroutine may use the ID to take
+// measurements.
 func (m *Member) Pid() int {
 	if m.cmd == nil {
 		return 0

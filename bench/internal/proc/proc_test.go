@@ -64,7 +64,8 @@ func TestNewCluster(t *testing.T) {
 	c.Close()
 }
 
-// TestMemberThatEnds checks that a program that ends by itself is an error, and nothing waits for it.
+// TestMemberThatEnds checks that a program that exits on its own is reported as an error, and that nothing
+// keeps waiting for it.
 func TestMemberThatEnds(t *testing.T) {
 	c, err := NewCluster("/bin/false", t.TempDir(), 1, nil)
 	if err != nil {

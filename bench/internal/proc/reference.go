@@ -10,8 +10,8 @@ import (
 // BuildPeer is the flag value that asks for etcd to be built from source.
 const BuildPeer = "build"
 
-// Peer returns the etcd binary to compare with. If name is BuildPeer, it builds one from module
-// into dir.
+// Peer returns the etcd binary to compare with. If name is BuildPeer, Peer builds the binary from the given
+// module and puts it in dir.
 func Peer(ctx context.Context, name, module, dir string) (string, error) {
 	if name != BuildPeer {
 		return name, nil

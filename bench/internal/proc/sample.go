@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// Sample has the CPU time and the memory of a process, or the sum of several processes.
+// Sample holds the CPU time and memory use of one process, or the sum over several processes.
 type Sample struct {
 	CPU       time.Duration // user and system, since the start
 	Anonymous int64         // bytes of anonymous memory
@@ -30,8 +30,8 @@ func (m *Member) Used() (Sample, error) {
 	return Sample{CPU: cpu}, nil
 }
 
-// Sample returns Used and the exact memory. It is slower: the kernel walks the page tables of the
-// process.
+// Sample returns the member's CPU time and exact memory use. It is slower than Used, because the kernel has to
+// walk the process's page tables.
 func (m *Member) Sample() (Sample, error) {
 	s, err := m.Used()
 	if err != nil {
@@ -80,8 +80,7 @@ func OwnCPU() time.Duration {
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
 }
 
-// LoadAverage returns the machine's load average over 1, 5 and 15 minutes, "unknown" if it cannot
-// be read.
+// LoadAverage returns the machine's load average over 1, 5 and 15 minutes, or "unknown" if it cannot be read.
 func LoadAverage() string {
 	b, err := os.ReadFile("/proc/loadavg")
 	fields := strings.Fields(string(b))

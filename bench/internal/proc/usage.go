@@ -47,7 +47,7 @@ func (m *Member) PeakResident() (int64, error) {
 	return f[0], err
 }
 
-// statusOf reads fields of /proc/PID/status. They are in kB there; the result is in bytes.
+// statusOf reads the named fields of /proc/PID/status and converts them from kB to bytes.
 func statusOf(pid int, names ...string) ([]int64, error) {
 	values := make([]int64, len(names))
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
@@ -73,7 +73,7 @@ func statusOf(pid int, names ...string) ([]int64, error) {
 // sampling and returns the peak. The kernel tracks only peak resident memory, which includes mapped files.
 func (m *Member) Watch() (peakAnonymous func() int64) { return WatchAnonymous(m.Pid()) }
 
-// WatchAnonymous is Member.Watch for any process of this user.
+// WatchAnonymous is like Member.Watch, but works for any process that belongs to the current user.
 func WatchAnonymous(pid int) (peakAnonymous func() int64) {
 	const every = 10 * time.Millisecond
 	stop := make(chan struct{})

@@ -105,7 +105,8 @@ func (o *options) build(ctx context.Context, dir, name string) (string, error) {
 	return bin, nil
 }
 
-// makeData fills a member of etcd. It returns a snapshot and the data directory, with the same state.
+// makeData fills an etcd member with data. It returns the paths of a snapshot and of the data directory, which
+// hold the same state.
 func (o *options) makeData(ctx context.Context, dir string) (snapshot, data string, err error) {
 	bin, err := proc.Peer(ctx, proc.BuildPeer, o.module, dir)
 	if err != nil {

@@ -16,10 +16,10 @@ import (
 	"keelson/bench/internal/proc"
 )
 
-// fetchCommand is the argument that makes this program the client that downloads.
+// fetchCommand is the argument that makes this program act as the downloading client.
 const fetchCommand = "fetch-snapshot-of"
 
-// download runs the client and returns the bytes of the file.
+// download runs the downloading client and returns the snapshot's size in bytes.
 func download(ctx context.Context, url string) (int64, error) {
 	self, err := os.Executable()
 	if err != nil {
@@ -60,7 +60,7 @@ func fetchAndCheck(url string) (int64, error) {
 		return 0, err
 	}
 	defer body.Close()
-	// The last bytes are the SHA-256 of all bytes before.
+	// The snapshot ends with the SHA-256 of all preceding bytes.
 	var (
 		digest = sha256.New()
 		tail   []byte

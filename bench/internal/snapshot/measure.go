@@ -21,15 +21,15 @@ type system struct {
 	next    atomic.Int64 // number of the next measured put
 
 	rounds []round
-	bytes  int64 // of the last snapshot
+	bytes  int64 // size of the last snapshot
 }
 
-// round is one measurement. before and during have the latencies of puts.
+// round is one measurement. The before and during fields hold put latencies.
 type round struct {
 	before, during []time.Duration
 	took           time.Duration
-	cpu, quietCPU  float64 // of the server, seconds per second
-	own, ownBefore int64   // its anonymous memory
+	cpu, quietCPU  float64 // server CPU seconds per second
+	own, ownBefore int64   // the server's anonymous memory
 	failed         int     // number of failed puts; their time also counts
 }
 
@@ -139,7 +139,7 @@ func (s *system) measure(ctx context.Context) error {
 	return nil
 }
 
-// now is the time and the CPU time that the server has used.
+// now returns the current time and the CPU time that the server has used so far.
 func now(m *proc.Member) (time.Time, time.Duration, error) {
 	cpu, err := m.CPU()
 	return time.Now(), cpu, err
