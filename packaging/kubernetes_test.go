@@ -10,7 +10,7 @@ import (
 	"keelson/internal/config"
 )
 
-// The parts of Kubernetes objects that the manifests use. Parsing is strict: an unknown
+// These types model the parts of Kubernetes objects that the manifests use. Parsing is strict, so an unknown
 // key is an error.
 type (
 	object struct {
@@ -60,7 +60,7 @@ func objects(t *testing.T, name string) map[string]object {
 	return found
 }
 
-// into decodes a part of an object to a value. Unknown keys are errors.
+// into decodes part of an object into the value that the last argument points to. Unknown keys are errors.
 func into(t *testing.T, part any, to any) {
 	t.Helper()
 	text, err := yaml.Marshal(part)
@@ -72,14 +72,14 @@ func into(t *testing.T, part any, to any) {
 	}
 }
 
-// checkContainer parses the flags with the server's parser, and compares the probes
-// with them. vars are the variables that Kubernetes replaces.
+// checkContainer parses the container's flags with the server's parser and checks that the probes match the
+// flags. The vars map holds the variables that Kubernetes substitutes.
 func checkContainer(t *testing.T, c container, vars map[string]string) []string {
 	t.Helper()
 	if len(c.Command) == 0 || c.Command[0] != "etcd" {
 		t.Fatalf("the command is %q", c.Command)
 	}
-	// This is the tag of `make release`.
+	// This is the image tag that `make release` produces.
 	if want := "keelson/etcd:" + config.Version + "-" + config.KeelsonVersion; c.Image != want {
 		t.Errorf("the image is %s, want %s", c.Image, want)
 	}
@@ -178,7 +178,7 @@ func TestStatefulSet(t *testing.T) {
 		}
 	}
 	into(t, set.Spec, &spec)
-	// No member is ready before two of three run, so all pods must start in parallel.
+	// No member is ready until two of the three are running, so all pods must start in parallel.
 	if spec.Replicas != 3 || spec.PodManagementPolicy != "Parallel" || len(spec.Template.Spec.Containers) != 1 {
 		t.Fatalf("%+v", spec)
 	}

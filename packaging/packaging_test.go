@@ -36,7 +36,7 @@ func read(t *testing.T, name string) string {
 	return string(b)
 }
 
-// unit parses a systemd unit. It returns the values by "Section/Key".
+// unit parses a systemd unit file and returns its values, keyed by "Section/Key".
 func unit(t *testing.T, name string) map[string][]string {
 	t.Helper()
 	settings, section := map[string][]string{}, ""
@@ -123,14 +123,14 @@ func TestUnit(t *testing.T) {
 	}
 }
 
-// TestUnitVerified runs systemd-analyze if it is installed. TestUnit has the most
-// important checks without it.
+// TestUnitVerified runs systemd-analyze if it is installed. TestUnit covers the most important checks on
+// machines that lack the tool.
 func TestUnitVerified(t *testing.T) {
 	tool, err := exec.LookPath("systemd-analyze")
 	if err != nil {
 		t.Skip("systemd-analyze is not installed here")
 	}
-	// ExecStart must exist: take this program.
+	// The ExecStart program must exist, so use the test binary.
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)

@@ -158,8 +158,7 @@ func commands(help string) []string {
 	return found
 }
 
-// say runs a program and returns its output: stderr, where etcd prints its usage, and
-// then stdout.
+// say runs a program and returns its stderr followed by its stdout. etcd prints its usage to stderr.
 func say(bin, name string, args ...string) (string, error) {
 	cmd := exec.Command(filepath.Join(bin, name), args...)
 	var out, errs bytes.Buffer
@@ -170,12 +169,12 @@ func say(bin, name string, args ...string) (string, error) {
 	return errs.String() + out.String(), nil
 }
 
-// section adds a text with its line breaks.
+// section appends a titled section to b, preserving the line breaks in the text.
 func section(b *strings.Builder, title, text string) {
 	fmt.Fprintf(b, "%s\n.nf\n%s\n.fi\n", title, escape(strings.Trim(text, "\n")))
 }
 
-// escape escapes characters that are commands for the formatter.
+// escape escapes the characters that the man page formatter would interpret as commands.
 func escape(text string) string {
 	text = strings.NewReplacer(`\`, `\e`, "-", `\-`).Replace(text)
 	lines := strings.Split(text, "\n")

@@ -89,8 +89,7 @@ func checkHelp(t *testing.T, bin, name string, words []string) {
 	}
 	for line := range strings.Lines(text) {
 		line = strings.TrimRight(line, "\n")
-		// A default value cannot be broken. etcdutl prints its flags like etcd's etcdutl:
-		// one line each.
+		// A default value cannot be wrapped. etcdutl prints one line per flag, as etcd's etcdutl does.
 		if utf8.RuneCountInString(line) > columns && name != "etcdutl" &&
 			!strings.HasPrefix(line, "  --log-rotation-config-json '") {
 			t.Errorf("%s --help is too wide: %s", command, line)

@@ -21,8 +21,8 @@ type file struct {
 	mode fs.FileMode
 }
 
-// documents have the same paths in the archives as in the repository, so that their
-// links and commands work in both.
+// documents lists the documentation to include. The paths in the archives are the same as in the repository,
+// so that links and commands work in both places.
 var documents = []string{"LICENSE", "README.md", "CHANGELOG.md", "docs", "packaging/systemd", "packaging/kubernetes"}
 
 // archive packs the programs of a platform with documents, manual pages and
@@ -53,7 +53,7 @@ func (r release) archive(p platform) (string, error) {
 	return name, create(filepath.Join(r.dist, name), func(w io.Writer) error { return write(w, files, r.time) })
 }
 
-// tree lists the files under the directory from, or just from itself if it is a regular file.
+// tree lists the files under the given source path, or only that path if it is a regular file.
 func tree(name, from string) ([]file, error) {
 	var files []file
 	err := filepath.WalkDir(from, func(at string, d fs.DirEntry, err error) error {

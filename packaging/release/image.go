@@ -22,9 +22,8 @@ import (
 // tags as semantic versions and expects an upgrade to increase the version.
 func (r release) tag() string { return "keelson/etcd:" + r.etcd + "-" + r.version }
 
-// images writes a file for `docker load` for each architecture. It also writes an OCI
-// image layout with all of them, for containerd and registries. It returns the names of
-// the files.
+// images writes one `docker load` archive per architecture. It also writes an OCI image layout that contains
+// all architectures, for containerd and registries. It returns the names of the files it wrote.
 func (r release) images(platforms []platform) ([]string, error) {
 	ref, err := name.NewTag(r.tag())
 	if err != nil {
@@ -84,10 +83,10 @@ func (r release) images(platforms []platform) ([]string, error) {
 	return append(made, file), err
 }
 
-// image returns an image with the programs at the same paths as in etcd's image, and no
-// shell. The default user is root, as in etcd's: the data directory and the keys of
-// kubeadm belong to root, and its manifest names no user. All users may write to the two
-// directories, so the image also works with any other user.
+// image returns an image that has the programs at the same paths as etcd's image does, and no shell. The
+// default user is root, as in etcd's image, because kubeadm's data directory and keys belong to root and its
+// manifest does not specify a user. The two directories are world-writable, so the image also works with any
+// other user.
 func (r release) image(p platform, certificates string) (v1.Image, error) {
 	anyone := 0o777 | fs.ModeSticky
 	files := []file{

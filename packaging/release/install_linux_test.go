@@ -64,7 +64,7 @@ func TestInstalled(t *testing.T) {
 	}
 }
 
-// build makes what `make release` makes before it packs, for this machine.
+// build builds, for this machine only, the inputs that `make release` packages.
 func build(t *testing.T, r release) {
 	t.Helper()
 	bin := filepath.Join(r.dist, "programs", "linux-"+runtime.GOARCH)
@@ -94,8 +94,7 @@ func build(t *testing.T, r release) {
 	}
 }
 
-// ownNetwork switches the loopback interface on, and mounts a tmpfs at /mnt that only
-// this process sees.
+// ownNetwork brings the loopback interface up and mounts a tmpfs at /mnt that is visible only to this process.
 func ownNetwork(t *testing.T) {
 	t.Helper()
 	mount(t, "", "/", "", unix.MS_REC|unix.MS_PRIVATE, "")
@@ -125,14 +124,14 @@ func mount(t *testing.T, source, target, kind string, flags uintptr, options str
 	}
 }
 
-// system is a root directory with a whole system.
+// system is a root directory that contains a complete system.
 type system struct {
 	root string
-	uid  uint32 // user of the programs
+	uid  uint32 // user ID that the programs run as
 	env  []string
 }
 
-// command returns a command with that root directory. The working directory is /var/lib.
+// command returns a command that runs in the system's root directory, with /var/lib as its working directory.
 func (s system) command(path string, args ...string) *exec.Cmd {
 	return &exec.Cmd{Path: path, Args: append([]string{path}, args...), Env: s.env, Dir: "/var/lib",
 		SysProcAttr: &syscall.SysProcAttr{Chroot: s.root, Credential: &syscall.Credential{Uid: s.uid, Gid: s.uid}}}
@@ -147,8 +146,8 @@ func (s system) run(t *testing.T, path string, args ...string) string {
 	return string(out)
 }
 
-// serves starts the member, waits until it reports to systemd that it is ready, and
-// writes and reads with the tools in the same directory.
+// serves starts the member, waits for its systemd readiness notification, and then writes and reads using the
+// tools installed in the same directory.
 func (s system) serves(t *testing.T, dir string, command ...string) {
 	t.Helper()
 	notify := listen(t, filepath.Join(s.root, "run/notify"))
@@ -210,8 +209,8 @@ func receive(conn *net.UnixConn) string {
 	return string(message[:n])
 }
 
-// installDebian installs the package with dpkg on a copy of this machine in memory. So
-// dpkg runs the scripts and checks the conflicts.
+// installDebian installs the package with dpkg on an in-memory copy of this machine, so that dpkg really runs
+// the package's scripts and checks for conflicts.
 func installDebian(t *testing.T, r release) {
 	dpkg, err := exec.LookPath("dpkg")
 	if err != nil {
@@ -238,8 +237,8 @@ func installDebian(t *testing.T, r release) {
 		t.Fatal(err)
 	}
 
-	// Triggers of other packages, such as the index of manual pages, and syncs would take
-	// most of the time.
+	// Skip syncs and other packages' triggers, such as indexing manual pages, which would take most of the
+	// time.
 	install := []string{"--no-triggers", "--force-unsafe-io", "--install", "/keelson.deb"}
 	s.run(t, dpkg, install...)
 	for line := range strings.Lines(s.run(t, "/usr/bin/dpkg-query", "-W", "-f", "${db:Status-Abbrev} ${Package}\n")) {
@@ -283,7 +282,7 @@ func installDebian(t *testing.T, r release) {
 		t.Errorf("the journal gets %q", text)
 	}
 
-	// A changed configuration file stays, and so does the data.
+	// A modified configuration file must be preserved, and so must the data.
 	changed := append(settings, "ETCD_QUOTA_BACKEND_BYTES=4294967296\n"...)
 	if err := os.WriteFile(s.root+"/etc/etcd/etcd.env", changed, 0o640); err != nil {
 		t.Fatal(err)

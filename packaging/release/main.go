@@ -23,9 +23,9 @@ import (
 type release struct {
 	root    string    // the repository
 	dist    string    // has programs/OS-ARCH/, man/ and completions/; the packages go here
-	version string    // Keelson's
+	version string    // Keelson's version
 	etcd    string    // the compatible version of etcd
-	time    time.Time // of every file in every package
+	time    time.Time // timestamp of every file in every package
 }
 
 func main() {
@@ -111,7 +111,7 @@ func (r release) writeSums(names []string) error {
 	return os.WriteFile(filepath.Join(r.dist, "SHA256SUMS"), []byte(sums.String()), 0o644)
 }
 
-// programs are the names of the three programs on a platform.
+// programs returns the file names of the three programs on the given platform.
 func programs(p platform) []string {
 	names := []string{"etcd", "etcdctl", "etcdutl"}
 	if p.os == "windows" {
