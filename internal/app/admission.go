@@ -19,7 +19,7 @@ import (
 
 const (
 	maxLimitsBytes = 1 << 20
-	// sizeShare limits measuring key ranges for size limits to 1/sizeShare of one CPU.
+	// sizeShare limits the time spent measuring key ranges that have a size limit to 1/sizeShare of one CPU.
 	sizeShare = 50
 )
 
@@ -44,7 +44,7 @@ func (m *Member) runAdmission(ctx context.Context) {
 	})
 }
 
-// answerBytes returns server.Config.ResponseBudget.
+// answerBytes returns the value for server.Config.ResponseBudget.
 func (m *Member) answerBytes() int64 {
 	if !m.cfg.Admission.Fair {
 		return server.DefaultResponseBudget
@@ -52,8 +52,8 @@ func (m *Member) answerBytes() int64 {
 	return min(m.out.MemoryLimit/4, server.DefaultResponseBudget)
 }
 
-// pendingBytes returns replica.Config.MaxPendingBytes. Each connection may have a large write in
-// flight whatever the others do, so the limit has to allow for hundreds of them where memory permits.
+// pendingBytes returns the value for replica.Config.MaxPendingBytes. Every connection may have one large write in
+// flight regardless of other connections, so the limit has to allow for hundreds of such writes if memory permits.
 func (m *Member) pendingBytes() int {
 	const minBytes, maxBytes = 128 << 20, 1 << 30
 	if m.out.MemoryLimit == 0 {
@@ -77,7 +77,7 @@ func (m *Member) eachSecond(ctx context.Context, f func()) {
 	})
 }
 
-// readLimits loads the limits file if it has changed. before is the value that the previous call returned.
+// readLimits loads the limits file if it has changed. The before argument is the result of the previous call.
 func (m *Member) readLimits(before string) (seen string) {
 	file := m.cfg.Admission.LimitsFile
 	data, err := vfs.ReadFile(m.out.FS, file, maxLimitsBytes)
@@ -108,7 +108,7 @@ func (m *Member) readLimits(before string) (seen string) {
 // memoryLimit returns the lowest of GOMEMLIMIT and the limits of the process's cgroup and its
 // parents, in bytes. It returns 0 if there is no limit.
 func memoryLimit(readFile func(string) ([]byte, error)) int64 {
-	if readFile == nil { // inside another program, whose heap says nothing about the member
+	if readFile == nil { // embedded in another program, whose heap size says nothing about the member
 		return 0
 	}
 	const root = "/sys/fs/cgroup"
@@ -128,7 +128,7 @@ func memoryLimit(readFile func(string) ([]byte, error)) int64 {
 			limit = min(limit, n)
 		}
 	}
-	if limit > math.MaxInt64/2 { // how Go and cgroup v1 say "none"
+	if limit > math.MaxInt64/2 { // Go and cgroup v1 use a huge value to mean "no limit"
 		return 0
 	}
 	return limit

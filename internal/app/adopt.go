@@ -16,7 +16,7 @@ import (
 const (
 	// etcdExitTimeout is how long startup waits for an etcd process that is still shutting down.
 	etcdExitTimeout = 10 * time.Second
-	// adoptionReport is the interval of log lines during an adoption.
+	// adoptionReport is the interval between progress log lines during an adoption.
 	adoptionReport = 10 * time.Second
 	// adoptionLookBytes is how many bytes are processed between two reads of the clock.
 	adoptionLookBytes = 1 << 20

@@ -66,8 +66,8 @@ func TestStartOnEtcd(t *testing.T) {
 	stopMember(t, m)
 }
 
-// TestPowerCutsWhileAdopting stops the power at each step of the first startup on etcd's files. The
-// next startup has the same member with the same state.
+// TestPowerCutsWhileAdopting cuts the power at each step of the first startup on etcd's files. The
+// next startup must recover the same member with the same state.
 func TestPowerCutsWhileAdopting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -163,13 +163,13 @@ func TestLongAdoption(t *testing.T) {
 	}
 }
 
-// TestKillWhileAdopting kills the first startup before each sync of the member's directory. The power is
-// cut during the second one.
+// TestKillWhileAdopting kills the first startup before each sync of the member's directory, and then cuts the
+// power during the second startup.
 func TestKillWhileAdopting(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
 	}
-	// start returns the state, and the disks of crashes before these syncs.
+	// start returns the member's state, and the disk images that a crash before each of these syncs would leave.
 	start := func(disk *memfs.Mem, mode memfs.CrashMode) (state string, crashed []*memfs.Mem) {
 		disk.OnOp(func(_ int, op memfs.Op, name string) {
 			if op == memfs.OpSyncDir && name == dataDir+"/member" {
@@ -213,7 +213,7 @@ func TestStartOnUnfinished(t *testing.T) {
 	}
 }
 
-// TestUnreadableParent starts a member whose directories are in one that it may not open.
+// TestUnreadableParent starts a member that has no permission to open the parent of its directories.
 func TestUnreadableParent(t *testing.T) {
 	disk := memfs.NewFaulty(memfs.NewMem())
 	disk.Inject(memfs.Rule{Op: memfs.OpSyncDir, Name: "closed", Err: fs.ErrPermission})

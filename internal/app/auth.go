@@ -13,7 +13,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// newTokens returns the tokens for --auth-token.
+// newTokens returns the token provider that --auth-token selects.
 func newTokens(cfg *config.Config, out Outside) (auth.Tokens, error) {
 	c, lg, secret := cfg.Auth, out.Logger, out.Secret
 	if secret == nil {

@@ -56,8 +56,9 @@ func (m *Member) makesBackups() bool {
 	})
 }
 
-// isOnDuty reports whether the member own is responsible for backups. Normally the leader is. If the leader
-// runs etcd, the connected Keelson voter with the lowest ID takes over. voters must be sorted by ID.
+// isOnDuty reports whether the member whose ID is own is responsible for backups. Normally that is the
+// leader's job. If the leader runs etcd, the connected Keelson voter with the lowest ID takes over. The voters
+// must be sorted by ID.
 func isOnDuty(own, leader base.MemberID, voters []membership.Member, isKeelson func(base.MemberID) bool) bool {
 	if leader == own || leader == 0 || isKeelson(leader) {
 		return leader == own

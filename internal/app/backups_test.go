@@ -13,7 +13,7 @@ func TestOnDuty(t *testing.T) {
 	for _, c := range []struct {
 		name         string
 		leader, want base.MemberID
-		keelson      []base.MemberID // that are connected
+		keelson      []base.MemberID // the connected Keelson members
 	}{
 		{"a member of Keelson leads", 3, 3, []base.MemberID{1, 2, 3}},
 		{"etcd leads", 1, 2, []base.MemberID{2, 3}},

@@ -25,7 +25,7 @@ import (
 // LookupSRV is the type of net.Resolver.LookupSRV.
 type LookupSRV func(ctx context.Context, service, proto, name string) (cname string, records []*net.SRV, err error)
 
-// plan determines the IDs and the first members for a member without a raft log.
+// plan determines the member ID, the cluster ID and the initial membership for a member that has no raft log.
 func (rc *recoverer) plan(ctx context.Context) (p bootstrap.Plan, err error) {
 	rc.withDeps(func(d bootstrap.Deps) { p, err = bootstrap.Decide(ctx, rc.cfg, d) })
 	return p, err
@@ -51,7 +51,7 @@ func (rc *recoverer) withDeps(f func(bootstrap.Deps)) {
 	})
 }
 
-// createLog creates an empty raft log with the IDs of the plan.
+// createLog creates an empty raft log with the member and cluster IDs from r.plan.
 func (rc *recoverer) createLog(r *recovered) error {
 	if err := rc.keepEtcdOut(); err != nil {
 		return err
@@ -112,7 +112,7 @@ func (rc *recoverer) repeatJoin(ctx context.Context, r *recovered) {
 	}
 }
 
-// forceNewCluster turns a member of a lost cluster into a cluster of one: its whole raft log counts
+// forceNewCluster turns a member of a lost cluster into a single-member cluster. Its whole raft log is treated
 // as committed, and the other members are removed.
 func (rc *recoverer) forceNewCluster(ctx context.Context, r *recovered) error {
 	members := r.machine.Members
@@ -141,8 +141,7 @@ func (rc *recoverer) forceNewCluster(ctx context.Context, r *recovered) error {
 	return nil
 }
 
-// firstPeers returns the configuration changes with which the raft log of each member of a new
-// cluster begins.
+// firstPeers returns the configuration changes that start the raft log of every member of a new cluster.
 func firstPeers(p bootstrap.Plan) ([]replica.Peer, error) {
 	contexts, err := p.FirstContexts()
 	if err != nil {
@@ -155,7 +154,7 @@ func firstPeers(p bootstrap.Plan) ([]replica.Peer, error) {
 	return first, nil
 }
 
-// others returns the peer URLs of all members except own.
+// others returns the peer URLs of all members except the member whose ID is own.
 func others(all []membership.Member, own base.MemberID) map[base.MemberID][]string {
 	urls := map[base.MemberID][]string{}
 	for _, m := range all {

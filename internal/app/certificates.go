@@ -17,7 +17,7 @@ const (
 )
 
 // watchCertificates periodically checks the expiry of the member's certificates until ctx is done. It rereads
-// them each time because they can be replaced while the member runs.
+// the certificates each time because they can be replaced while the member runs.
 func (n *Node) watchCertificates(ctx context.Context) {
 	t := n.out.Clock.NewTicker(certificateCheck)
 	defer t.Stop()
@@ -52,7 +52,7 @@ func (s sides) ending(now time.Time, m *obs.Metrics) string {
 		}
 		file, at, err := own.side.Ends()
 		if err != nil {
-			continue // each handshake logs it
+			continue // every handshake already logs this error
 		}
 		m.CertificateEnds(own.endpoint, at)
 		left := at.Sub(now)

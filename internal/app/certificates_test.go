@@ -11,8 +11,8 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// TestCertificatesThatEnd checks that a certificate is reported from 30 days before it expires, and after
-// that.
+// TestCertificatesThatEnd checks that a certificate is reported during the 30 days before it expires and after it
+// has expired.
 func TestCertificatesThatEnd(t *testing.T) {
 	cfg := tlsConfig(t, "http://127.0.0.1:1", "https://127.0.0.1:2")
 	cfg.PeerTLS.Auto = true // valid for a year

@@ -107,8 +107,8 @@ func pollUntil(ctx context.Context, t *testing.T, what string, f func() bool) {
 	}
 }
 
-// When one disk of three stays full, the clients of that member move to the others as if it had
-// exited, and the member serves again when there is space.
+// When the disk of one of three members stays full, that member's clients move to the other members as if it had
+// exited. The member serves again once there is free space.
 func TestClientsLeaveFullMember(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")

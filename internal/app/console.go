@@ -93,8 +93,8 @@ func (n *Node) serveConsole() error {
 	return nil
 }
 
-// serveRelay serves the calls of other members' consoles. One member's console shows the whole
-// cluster, so this does not depend on --listen-console-urls here.
+// serveRelay serves calls from other members' consoles. Each console shows the whole cluster, so these calls are
+// served even if this member runs without --listen-console-urls.
 func (c *webConsole) serveRelay(w http.ResponseWriter, r *http.Request, from membership.Member) {
 	select {
 	case <-c.server.Ready():

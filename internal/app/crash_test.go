@@ -18,22 +18,22 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// found is a disk after a power cut, and what the client knew at that time.
+// found holds the disk image left by a power cut, and what the client knew at the time of the cut.
 type found struct {
 	disk   *memfs.Mem
-	step   int    // of the disk
-	call   string // the call that did not take place
-	acked  int    // requests with a response
-	issued int    // requests that were sent, at most one more
+	step   int    // the disk's step counter
+	call   string // the disk call that the power cut prevented
+	acked  int    // number of requests that got a response
+	issued int    // number of requests sent, at most acked+1
 	adjust func(*config.Config)
 }
 
-// cutter copies the disk before every stride-th step.
+// cutter copies the disk at regular intervals. The stride field is the number of disk steps between copies.
 type cutter struct {
 	disk          *memfs.Mem
 	stride        int
 	seed          uint64
-	adjust        func(*config.Config) // for starts on the copies; may be nil
+	adjust        func(*config.Config) // adjusts the configuration of members started on the copies; may be nil
 	acked, issued atomic.Int64
 
 	mu    sync.Mutex
@@ -45,8 +45,7 @@ func (c *cutter) cut(n int, op memfs.Op, name string) {
 		return
 	}
 	mode := [...]memfs.CrashMode{memfs.CrashLose, memfs.CrashRandom, memfs.CrashKeep, memfs.CrashRandom}[n/c.stride%4]
-	// Requests that are acknowledged by now must be in the copy. Those that are sent later must
-	// not.
+	// Requests that have been acknowledged by now must be in the copy. Requests that are sent later must not be.
 	f := found{step: n, call: fmt.Sprintf("%v %s, %v", op, name, mode), acked: int(c.acked.Load()), adjust: c.adjust}
 	f.disk = c.disk.CrashClone(mode, c.seed*1_000_003+uint64(n))
 	f.issued = int(c.issued.Load())
@@ -55,9 +54,9 @@ func (c *cutter) cut(n int, op memfs.Op, name string) {
 	c.mu.Unlock()
 }
 
-// TestPowerCuts runs random requests. Before each n-th step of the disk it copies what a power cut
-// would leave, and later starts a member on each copy. The member must have all acknowledged
-// requests and no others, with the same hash of the history. Half of the members encrypt.
+// TestPowerCuts runs random requests. Every few disk steps it copies the disk as a power cut would leave it, and
+// later starts a member on each copy. That member must have all acknowledged requests and no others, and the same
+// history hash. Half of the members use encryption.
 func TestPowerCuts(t *testing.T) {
 	seeds := uint64(6)
 	if testing.Short() {
@@ -142,7 +141,7 @@ func checkFound(t *testing.T, seed uint64, f found, states []string) {
 	if !ok {
 		t.Fatalf("%s: the state is of no moment between:\n%s", at, diff(got, states[f.acked]))
 	}
-	// The member accepts a write, and a second start finds the same state.
+	// The member accepts a write, and a second startup finds the same state.
 	if m.Server.Space.CheckQuota(t.Context(), 1) == nil && len(m.Server.Alarms()) == 0 {
 		put(t, m, "after the cut", "x")
 	}
@@ -190,8 +189,8 @@ func diff(got, want string) string {
 	return b.String()
 }
 
-// TestPowerCutsWhileFounding stops the power at each step of the first startup of a new member. The
-// next startup must create or complete the same member.
+// TestPowerCutsWhileFounding cuts the power at each step of the first startup of a new member. The
+// next startup must create the same member, or finish creating it.
 func TestPowerCutsWhileFounding(t *testing.T) {
 	disk := memfs.NewMem()
 	c := &cutter{disk: disk, stride: 1, seed: 5}
@@ -219,8 +218,8 @@ func TestPowerCutsWhileFounding(t *testing.T) {
 	t.Logf("%d power cuts", len(c.found))
 }
 
-// TestKillThenPowerCut kills the member before each sync of a directory. The next process sees names that
-// are not durable, and acknowledges a write. Then the power is cut.
+// TestKillThenPowerCut kills the member before each directory sync. The next process sees directory entries that
+// are not durable yet, and acknowledges a write. Then the power is cut.
 func TestKillThenPowerCut(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -261,7 +260,7 @@ func TestKillThenPowerCut(t *testing.T) {
 		for _, f := range kills {
 			t.Run(fmt.Sprint(c.name, ", step ", f.step, ", ", f.call), func(t *testing.T) {
 				m := startSized(t, f.disk, smallSizes, c.adjust)
-				for _, a := range m.Server.Alarms() { // etcd's files have one
+				for _, a := range m.Server.Alarms() { // etcd's files have an active alarm
 					_, err := m.Server.Alarm(
 						t.Context(),
 						&pb.AlarmRequest{Action: pb.AlarmRequest_DEACTIVATE, MemberID: uint64(a.Member), Alarm: pb.AlarmType_NOSPACE},

@@ -12,8 +12,8 @@ import (
 )
 
 // These constants divide the file descriptor limit so that some descriptors always remain for files.
-// Connections beyond their share wait, or replace idle connections. With a typical server limit, nearly all
-// descriptors go to clients.
+// Connections that exceed their share either wait or replace idle connections. With a limit typical for servers,
+// nearly all descriptors go to clients.
 const (
 	// reservedDescriptors are set aside for files, peers and monitoring. Clients get the rest.
 	reservedDescriptors = 150
@@ -55,7 +55,7 @@ type descriptorWaiter struct {
 	logged  atomic.Int64 // time of the last log line
 }
 
-// again implements vfs.Retrying.Retry.
+// again is the Retry function of the vfs.Retrying file system.
 func (s *descriptorWaiter) again(err error) bool {
 	if !s.running.Load() {
 		return false

@@ -76,7 +76,7 @@ func (m *Member) reclaimOutdated(ctx context.Context) error {
 	return err
 }
 
-// getenv returns a function like os.Getenv for an environment.
+// getenv returns a function that works like os.Getenv but looks names up in the given environment.
 func getenv(environ []string) func(string) string {
 	return func(name string) string {
 		for _, v := range environ {

@@ -33,10 +33,10 @@ import (
 	"keelson/internal/testing/adopttest"
 )
 
-// marker is in every key, value, user, role and lease-bound key of these tests.
+// marker is a string that appears in every key, value, user, role and lease-bound key in these tests.
 const marker = "MARKED-SECRET"
 
-// leaks collects the files into which the marker is written, also temporary ones.
+// leaks records every file that the marker is written to, including temporary files.
 type leaks struct {
 	mu    sync.Mutex
 	names map[string]int
@@ -64,15 +64,14 @@ func (l *leaks) check(t *testing.T, when string) {
 	}
 }
 
-// pass lets time pass in a bubble.
+// pass advances time in a synctest bubble.
 func pass(d time.Duration) { <-time.After(d) }
 
 func withKey(source string) func(*config.Config) {
 	return func(c *config.Config) { c.Encryption.Key, c.Auth.BcryptCost = source, 4 }
 }
 
-// useEverything sends requests of all kinds that store something, with the marker in each field that
-// can have it.
+// useEverything sends every kind of request that stores data, with the marker in every field that can hold it.
 func useEverything(t *testing.T, m *Member, life int) {
 	t.Helper()
 	do := func(kind wire.Kind, msg proto.Message) {
@@ -118,8 +117,8 @@ func useEverything(t *testing.T, m *Member, life int) {
 	must(t, m.Server.Snapshot(t.Context(), &pb.SnapshotRequest{}, func(*pb.SnapshotResponse) error { return nil }))
 }
 
-// TestNothingIsPlaintext checks that no file gets a key, a value or the name of a user or role in
-// plaintext, whatever the member does and however it ends.
+// TestNothingIsPlaintext checks that no key, value, user name or role name is ever written to a file in
+// plaintext, whatever the member does and however it exits.
 func TestNothingIsPlaintext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk, found := memfs.NewMem(), leaks{}
@@ -153,7 +152,7 @@ func TestNothingIsPlaintext(t *testing.T) {
 	})
 }
 
-// convertingMember starts a member that writes its files again, and returns its log.
+// convertingMember starts a member that rewrites its files, and returns its log output.
 func convertingMember(t *testing.T, disk *memfs.Mem, source string) (*Member, *observer.ObservedLogs) {
 	t.Helper()
 	core, lines := observer.New(zap.InfoLevel)
@@ -198,7 +197,7 @@ func isConverted(t *testing.T, m *Member, disk *memfs.Mem, to string) {
 	noPlaintext(t, disk, marker)
 }
 
-// noPlaintext searches all files but those that an adoption keeps.
+// noPlaintext searches all files for plaintext, except for the files that an adoption keeps.
 func noPlaintext(t *testing.T, disk *memfs.Mem, text string) {
 	t.Helper()
 	disk = disk.CrashClone(memfs.CrashKeep, 0) // the member may change it
@@ -209,9 +208,9 @@ func noPlaintext(t *testing.T, disk *memfs.Mem, text string) {
 	}
 }
 
-// TestConversion checks that a member with data is encrypted, gets other keys, and is decrypted again,
-// while it serves or while it is idle. It has the same data all the time. A power cut at any step loses
-// nothing, and the next startup completes the conversion.
+// TestConversion encrypts a member that has data, changes its keys, and decrypts it again, both while it serves
+// requests and while it is idle. The data must stay the same throughout. A power cut at any step must lose
+// nothing, and the next startup must complete the conversion.
 func TestConversion(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -292,7 +291,7 @@ func TestStartErrors(t *testing.T) {
 			slices.Max(slices.DeleteFunc(names, func(n string) bool { return !strings.HasSuffix(n, suffix) })),
 		)
 	}
-	// exchange replaces a file by one of the other member.
+	// exchange replaces a file with a file from the other member.
 	exchange := func(disk *memfs.Mem, dir, suffix string) {
 		b, err := vfs.ReadFile(other, newest(other, dir, suffix), 1<<30)
 		must(t, err)
@@ -393,8 +392,9 @@ func TestRotateWhileIdle(t *testing.T) {
 	})
 }
 
-// TestLostKeyring checks that soon after each change of the keyring a checkpoint has a copy of it, even if
-// the member is idle. So a member whose keyring is lost does not need an outer key that was replaced.
+// TestLostKeyring checks that a checkpoint holds a copy of the keyring soon after each keyring change, even if
+// the member is idle. As a result, a member that loses its keyring does not need an outer key that has been
+// replaced.
 func TestLostKeyring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := memfs.NewMem()
@@ -457,8 +457,8 @@ func TestLeftOverPlaintext(t *testing.T) {
 	})
 }
 
-// TestAdoptionWithKey checks that the files of an etcd member are adopted into encrypted ones, except its
-// raft log, which is replaced soon. A failed startup leaves no keyring.
+// TestAdoptionWithKey checks that adoption converts an etcd member's files into encrypted files, except for the
+// raft log, which is replaced soon afterward. A failed startup leaves no keyring behind.
 func TestAdoptionWithKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := stoppedEtcd(t, "")
@@ -489,7 +489,7 @@ func TestAdoptionWithKey(t *testing.T) {
 		})
 		m, lines := convertingMember(t, disk, "env:A")
 		awaitConverted(t, m, disk, lines, "encrypted")
-		for _, text := range []string{"key1", "data"} { // of the database and the raft log
+		for _, text := range []string{"key1", "data"} { // text from the database and from the raft log
 			noPlaintext(t, disk, text)
 		}
 		written.Range(func(name, _ any) bool { t.Errorf("plaintext was written to %s", name); return true })

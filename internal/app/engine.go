@@ -100,7 +100,7 @@ type backups interface {
 	BackupCheck(context.Context, *keelsonv1.BackupCheckRequest) (*keelsonv1.BackupCheckResponse, error)
 }
 
-// scrubbing has the methods of *scrub.Manager.
+// scrubbing is the subset of *scrub.Manager that the Operations service uses.
 type scrubbing interface {
 	ScrubStatus(context.Context, *keelsonv1.ScrubStatusRequest) (*keelsonv1.ScrubStatusResponse, error)
 	ScrubNow(context.Context, *keelsonv1.ScrubNowRequest) (*keelsonv1.ScrubNowResponse, error)

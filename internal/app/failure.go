@@ -45,14 +45,14 @@ func failureLine(err error, dataDir string) string {
 	return line + "\n"
 }
 
-// Windows uses these error numbers for sockets. Package syscall has others.
+// These are the error numbers that Windows uses for sockets. They differ from the constants in package syscall.
 const (
 	wsaAccess      = syscall.Errno(10013)
 	wsaInUse       = syscall.Errno(10048)
 	wsaNoSuchLocal = syscall.Errno(10049)
 )
 
-// cannotListen explains why listening on u, a URL given in flag, failed. It looks up the process that holds
+// cannotListen explains why listening on the URL u, from the given flag, failed. It looks up the process that holds
 // the port, so it must be called before the member's own listeners are closed.
 func cannotListen(err error, flag string, u url.URL) error {
 	var failed *net.OpError

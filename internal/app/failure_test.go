@@ -33,7 +33,7 @@ func TestFailedStart(t *testing.T) {
 	broken := filepath.Join(t.TempDir(), "broken.crt")
 	must(t, os.WriteFile(broken, []byte("no certificate"), 0o600))
 	free := "http://127.0.0.1:0"
-	self := "" // the process that uses the port and the lock: this one
+	self := "" // describes this process, which holds the port and the lock
 	if runtime.GOOS == "linux" {
 		name, err := os.ReadFile("/proc/self/comm")
 		must(t, err)
@@ -86,7 +86,7 @@ func TestFailedStart(t *testing.T) {
 		must(t, err)
 		err = cannotListen(listenError(t, taken.Addr().String()), "--listen-peer-urls", urls[0])
 		want := "port " + port + " is taken by another process: stop it, or choose other --listen-peer-urls"
-		if self != "" { // this process uses it
+		if self != "" { // this process holds the port
 			want = "port " + port + " is configured for two listeners: choose another one for --listen-peer-urls"
 		}
 		if got := failureLine(err, "d"); got != "etcd: "+want+"\n" {

@@ -24,7 +24,7 @@ import (
 var errBroken = errors.New("the drive is broken")
 
 // TestRaftLogFails checks that a failed write or sync of the raft log stops the member. No request is
-// acknowledged after that. Those that were acknowledged before are there after a restart.
+// acknowledged after the failure, and requests that were acknowledged before it survive a restart.
 func TestRaftLogFails(t *testing.T) {
 	for _, op := range []memfs.Op{memfs.OpSync, memfs.OpWrite} {
 		t.Run(op.String(), func(t *testing.T) {
@@ -73,8 +73,8 @@ func TestRaftLogFails(t *testing.T) {
 	}
 }
 
-// TestNothingIsStoredAfterAFailure checks that if the machine has stopped in the middle of an entry, the
-// stop must not take a checkpoint. Its applied index would not fit the state.
+// TestNothingIsStoredAfterAFailure checks that shutdown takes no checkpoint if the state machine has stopped in the
+// middle of an entry. The applied index of such a checkpoint would not match the state.
 func TestNothingIsStoredAfterAFailure(t *testing.T) {
 	disk := memfs.NewMem()
 	m := startMember(t, disk)
@@ -101,8 +101,8 @@ func checkpoints(t testing.TB, fs vfs.FS) (names []string) {
 	return names
 }
 
-// TestBrokenCheckpoint checks that if the newest checkpoint is damaged, the one before and the raft log
-// result in the same state.
+// TestBrokenCheckpoint checks that if the newest checkpoint is damaged, the member recovers the same state from the
+// previous checkpoint and the raft log.
 func TestBrokenCheckpoint(t *testing.T) {
 	disk := memfs.NewMem()
 	adjust := func(c *config.Config) { c.Raft.SnapshotCount = 20 }
@@ -154,8 +154,8 @@ func startsWithoutNewest(t *testing.T, disk *memfs.Mem, adjust func(*config.Conf
 	}
 }
 
-// TestBrokenCheckpointAfterRewrite checks that while the older of two checkpoints is kept, the segments
-// that were rewritten since then are kept, too, and the raft log from there on.
+// TestBrokenCheckpointAfterRewrite checks that as long as the older of two checkpoints is kept, the member
+// also keeps the segments that were rewritten after that checkpoint and the raft log that follows it.
 func TestBrokenCheckpointAfterRewrite(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -192,7 +192,7 @@ func breakAfterRewrite(t *testing.T, source string) {
 		m,
 	)
 	must(t, err)
-	// A rewrite ends with a checkpoint. The old files are deleted when the oldest checkpoint is.
+	// A rewrite ends with a checkpoint. The old files are deleted together with the oldest checkpoint.
 	late := time.After(patience)
 	for slices.Contains(checkpoints(t, disk), before[len(before)-2]) {
 		select {
@@ -351,8 +351,8 @@ func TestLongFullDisk(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
 	}
-	// As with real sizes, there are many checkpoints for each file of the raft log. So a late one
-	// on a busy machine does not matter.
+	// As with production sizes, there are many checkpoints per raft log file, so it does not matter if a checkpoint is
+	// late on a busy machine.
 	sizes := Sizes{
 		WALSegmentBytes:    256 << 10,
 		RevlogSegmentBytes: 32 << 10,
@@ -425,7 +425,7 @@ func TestWayOutOfAFullDisk(t *testing.T) {
 	full.Remove()
 	deadline, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	insist := func(what string, r request) { // released space is noticed a little later
+	insist := func(what string, r request) { // the member notices freed space only after a short delay
 		t.Helper()
 		var err error = errs.ErrNoSpace
 		for errors.Is(err, errs.ErrNoSpace) && deadline.Err() == nil {
@@ -484,8 +484,8 @@ func failureOf(m *Member) error {
 	}
 }
 
-// TestQuotaOfCompactedHistory checks that the quota counts only needed data, however much is written. The
-// size of the segments stays near the quota.
+// TestQuotaOfCompactedHistory checks that the quota counts only data that is still needed, no matter how much is
+// written. The total size of the segments stays close to the quota.
 func TestQuotaOfCompactedHistory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow test; run make test-all SUITE=long")
@@ -493,7 +493,7 @@ func TestQuotaOfCompactedHistory(t *testing.T) {
 	const quota, value = 400 << 10, 1000
 	for _, c := range []struct {
 		name              string
-		keys, busy, every int // number of keys; some are updated; compaction after this many updates
+		keys, busy, every int // total number of keys, number of keys that are updated, and updates per compaction
 	}{
 		{"few keys", 10, 10, 50},
 		{"70 percent", 270, 120, 10},

@@ -40,7 +40,7 @@ var smallSizes = Sizes{
 	IndexBytes:         1,
 }
 
-// patience limits waits for things that normally take no time.
+// patience is the timeout for operations that normally complete immediately.
 const patience = time.Minute
 
 // openMember starts a member without waiting until it is ready.
@@ -64,7 +64,7 @@ func openLogged(fs vfs.FS, sizes Sizes, logger *zap.Logger, adjust func(*config.
 	})
 }
 
-// keyIn is an environment for --encryption-key: each variable has one key, with its name as ID.
+// keyIn is an environment for --encryption-key. Each variable holds one key, whose ID is the name of the variable.
 func keyIn(variable string) string {
 	secret := sha256.Sum256([]byte(variable))
 	return variable + ":" + base64.StdEncoding.EncodeToString(secret[:])
@@ -102,7 +102,7 @@ func stopMember(t testing.TB, m *Member) {
 	must(t, m.Stop())
 }
 
-// request is the kind and the encoded request of a client.
+// request is an encoded client request together with its kind.
 type request struct {
 	kind wire.Kind
 	msg  proto.Message
@@ -192,7 +192,7 @@ func get(t testing.TB, m *Member, key string) *pb.RangeResponse {
 	return &res
 }
 
-// everything returns all that clients can see of a state as text, to compare two states.
+// everything renders all client-visible state as text, so that two states can be compared.
 func everything(t testing.TB, m *state.Machine) string {
 	t.Helper()
 	var b bytes.Buffer

@@ -53,7 +53,7 @@ func holder(targets ...string) process {
 		if err != nil || !slices.ContainsFunc(open, func(t string) bool { return slices.Contains(targets, t) }) {
 			continue
 		}
-		name, _ := p.Comm() // the process may have ended
+		name, _ := p.Comm() // the process may have exited
 		return process{pid: p.PID, name: name}
 	}
 	return process{}

@@ -49,11 +49,11 @@ type Outside struct {
 	Logger    *zap.Logger
 	Metrics   *obs.Metrics
 	Rand      *rand.Rand
-	Secret    io.Reader     // secure random bytes; nil: the system's
+	Secret    io.Reader     // source of secure random bytes; nil means the system's source
 	Lookup    config.Lookup // resolves host names
 	LookupSRV LookupSRV
-	DialPeer  DialFunc      // connects to other members; nil is the network
-	PeerTLS   *tlsconf.Side // for https members; nil: no certificate and the system's CAs
+	DialPeer  DialFunc      // connects to other members; nil means the real network
+	PeerTLS   *tlsconf.Side // for https peers; nil means no certificate and the system's CAs
 	LockDB    LockDB        // locks etcd's database during an adoption
 	Args      []string      // command line of the process, for /debug/vars
 	GitSHA    string        // commit that the binary was built from, for the log
@@ -63,9 +63,9 @@ type Outside struct {
 	Notify func(state string) error
 	// HoldSignals delays signals during an adoption, see lifecycle.HoldSignals. May be nil.
 	HoldSignals func(onSignal func()) (release func())
-	// Repairing is called, at most once, when startup needs data from other members to repair this one.
-	// They call back to verify its requests, so the caller must serve the handler on the peer URLs
-	// until StartMember returns. May be nil.
+	// Repairing is called, at most once, when startup needs data from other members to repair this member.
+	// The other members call back to verify this member's requests, so the caller must serve the given handler on
+	// the peer URLs until StartMember returns. May be nil.
 	Repairing func(peers http.Handler)
 	// Restarts is set if the caller starts the member again after repair.ErrRestart.
 	Restarts bool
@@ -76,9 +76,9 @@ type Outside struct {
 	// MemoryLimit is the process's memory limit in bytes, or 0 for none. If it is set, LiveHeap must be set too.
 	MemoryLimit int64
 	LiveHeap    func() uint64
-	// OnContention is admission.Config.OnContention. May be nil.
+	// OnContention is passed on as admission.Config.OnContention. May be nil.
 	OnContention func(bool)
-	// BackupStore is where backups go instead of --backup-url. May be nil.
+	// BackupStore, if not nil, receives the backups instead of the store that --backup-url names.
 	BackupStore backup.Store
 	// WrapTransport wraps the transport of raft messages, for the simulation. May be nil.
 	WrapTransport func(replica.Transport) replica.Transport
@@ -93,7 +93,7 @@ type Sizes struct {
 	RevlogSegmentBytes int64
 	RevlogTailBytes    int
 	CheckpointBytes    int64 // bytes of raft log between checkpoints
-	IndexRecords       int64 // number of records from which an index file is written
+	IndexRecords       int64 // minimum number of records for which an index file is written
 	IndexBytes         int64 // bytes of raft log between rewrites of the index file
 	WindowWrites       int64 // admission.Config.Writes
 }
@@ -339,8 +339,7 @@ func hashedBytes(cfg *config.Config) int64 {
 	return maxHashedBytes
 }
 
-// compactHashCheck returns the interval at which hashes of compactions are compared, 0 if that is
-// off.
+// compactHashCheck returns the interval at which compaction hashes are compared, or 0 if the check is disabled.
 func compactHashCheck(cfg *config.Config) time.Duration {
 	if !cfg.Gates.Enabled(config.GateCompactHashCheck) {
 		return 0
@@ -355,11 +354,11 @@ const (
 	// puts. It is well below the size of a revision log segment, because a restart on a full disk can write only
 	// to the active segment and the spare.
 	checkpointBytes = 16 << 20
-	// indexRecords is the number of records from which an index file pays off. Without one, this many records add
-	// about 20 ms to startup.
+	// indexRecords is the number of records at which an index file starts to pay off. Without an index file, this
+	// many records add about 20 ms to startup.
 	indexRecords = 50_000
-	// indexBytes is how much raft log triggers a new index file. It holds up to 40,000 small puts, and merging
-	// those adds about the same time to startup.
+	// indexBytes is how much raft log triggers a new index file. That much log holds up to 40,000 small puts, and
+	// merging them also adds about 20 ms to startup.
 	indexBytes = 4 << 20
 )
 
@@ -468,7 +467,7 @@ func (m *Member) PeerHandler() http.Handler {
 	})
 }
 
-// ID is the member's ID.
+// ID returns the member's ID.
 func (m *Member) ID() base.MemberID { return m.r.memberID }
 
 // Hub returns the watch hub.

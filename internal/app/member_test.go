@@ -7,8 +7,8 @@ import (
 	"keelson/internal/base/vfs/memfs"
 )
 
-// TestRestart checks that acknowledged writes are there after a graceful stop and after a crash, with the
-// same revisions. The IDs match an etcd member started without flags.
+// TestRestart checks that acknowledged writes survive a graceful shutdown and a crash, and keep their revisions.
+// The IDs match those of an etcd member started without flags.
 func TestRestart(t *testing.T) {
 	fs := memfs.NewMem()
 	m := startMember(t, fs)

@@ -4,7 +4,7 @@ package app
 
 import "errors"
 
-// lockMemory returns an error, so that operators do not rely on it.
+// lockMemory always returns an error, so that operators do not assume that memory is locked.
 func lockMemory() error {
 	return errors.New("memory-mlock: locking memory is only supported on Linux")
 }

@@ -44,14 +44,14 @@ type Node struct {
 	peerFronts              []*httpserver.Front
 
 	ready, done, closing chan struct{}
-	err                  error          // why it stopped; read after done
-	running              sync.WaitGroup // only run adds to fronts
+	err                  error          // why the node stopped; valid once done is closed
+	running              sync.WaitGroup // tracks the run method, the only goroutine that adds to fronts
 	ended                sync.WaitGroup // the other goroutines
 	closeOnce            sync.Once
 	closeLog             func() // may be nil
 }
 
-// Start is the StartFunc of etcd.
+// Start is the StartFunc that the etcd binary uses.
 func Start(ctx context.Context, cfg *config.Config, out Outside) (Running, error) {
 	logStart(cfg, out)
 	if cfg.Storage.MemoryLock {
@@ -64,12 +64,12 @@ func Start(ctx context.Context, cfg *config.Config, out Outside) (Running, error
 		out.Logger.Error("bootstrap failed", zap.Error(err))
 		return nil, err
 	}
-	// Rebuilding the index needs twice its memory. Return the rest to the system.
+	// Rebuilding the index temporarily takes twice the memory of the index. Return the excess to the operating system.
 	n.ended.Go(debug.FreeOSMemory)
 	return n, nil
 }
 
-// bound is a listener and its URL. If two URLs share the address, url is the first one.
+// bound is a listener and its URL. If two URLs share the address, the url field holds the first URL.
 type bound struct {
 	url url.URL
 	net.Listener
@@ -204,7 +204,7 @@ func (n *Node) bind(ctx context.Context) error {
 	return nil
 }
 
-// serveEarly serves peers and metrics, which need no ready member.
+// serveEarly starts serving peers and metrics, which does not require the member to be ready.
 func (n *Node) serveEarly() {
 	pages := n.pages()
 	relay := n.member.verifier.Guard(n.console.serveRelay)
@@ -230,7 +230,8 @@ func (n *Node) servePeers(handler http.Handler) (fronts []*httpserver.Front) {
 	return fronts
 }
 
-// peerTimeout is how long another member's connection may be idle, during a request or between two.
+// peerTimeout is how long a connection from another member may be idle, either during a request or between
+// requests.
 const peerTimeout = 5 * time.Second
 
 // peerHandshakeTimeout is how long the TLS handshake of another member may take, as in etcd.
@@ -329,7 +330,7 @@ type listenerError struct{ error }
 
 func (e listenerError) Unwrap() error { return e.error }
 
-// listenerFailed returns the error of a listener that failed.
+// listenerFailed returns a channel that receives the error of any listener that fails.
 func (n *Node) listenerFailed() <-chan error {
 	all := slices.Concat(n.fronts, n.peerFronts)
 	failed := make(chan error, len(all))

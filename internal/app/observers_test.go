@@ -19,7 +19,7 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// brokenClock panics when one of some functions asks it for the time.
+// brokenClock panics when certain functions ask it for the time.
 type brokenClock struct {
 	clock.Real
 	callers []string

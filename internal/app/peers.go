@@ -40,7 +40,7 @@ type DialFunc func(ctx context.Context, network, address string) (net.Conn, erro
 // dialTimeout returns the timeout for dialing a member, as in etcd.
 func dialTimeout(cfg *config.Config) time.Duration { return time.Second + cfg.Raft.ElectionTimeout() }
 
-// dialFrom returns a DialFunc with a local address, nil without one.
+// dialFrom returns a DialFunc that dials from the given local address, or nil if the address is empty.
 func dialFrom(address string) DialFunc {
 	if address == "" {
 		return nil
@@ -49,7 +49,7 @@ func dialFrom(address string) DialFunc {
 	return d.DialContext
 }
 
-// newPeers returns the connections of a member. They start when members are added.
+// newPeers returns the member's peer transport. Connections are opened as members are added.
 func (m *Member) newPeers() peers {
 	dial := m.out.DialPeer
 	if dial == nil {
@@ -113,7 +113,7 @@ func (m *Member) withExtensions(h http.Handler) http.Handler {
 	return h
 }
 
-// route sends the requests whose path begins with prefix to h, and all others to rest.
+// route sends requests whose path begins with prefix to the handler h, and all other requests to the handler rest.
 func route(prefix string, h, rest http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, prefix) {
@@ -128,7 +128,7 @@ func route(prefix string, h, rest http.Handler) http.Handler {
 // or because it needs a repair (repair.ErrRestart).
 func (m *Member) Ended() <-chan error { return m.ended }
 
-// end sends err to Ended. It returns false if an error is already pending.
+// end sends err on the Ended channel. It returns false if an error is already pending.
 func (m *Member) end(err error) bool {
 	select {
 	case m.ended <- err:

@@ -60,7 +60,7 @@ type System struct {
 	RunProgram keyring.RunFunc
 	// Proxy runs `etcd gateway` or `etcd grpc-proxy` and returns the exit code.
 	Proxy func(ctx context.Context) int
-	// OnContention is admission.Config.OnContention. May be nil.
+	// OnContention is passed on as admission.Config.OnContention. May be nil.
 	OnContention func(bool)
 }
 
@@ -68,11 +68,11 @@ type System struct {
 type Running interface {
 	// Ready is closed when the member serves clients.
 	Ready() <-chan struct{}
-	// Done is closed when it has stopped without Close.
+	// Done is closed when the member has stopped without a call to Close.
 	Done() <-chan struct{}
-	// Err returns the reason after Done. nil means that it was removed from the cluster.
+	// Err returns why the member stopped, once Done is closed. A nil error means that it was removed from the cluster.
 	Err() error
-	// Close stops it and waits for the end.
+	// Close stops the member and waits until it has stopped.
 	Close()
 }
 
@@ -80,7 +80,7 @@ type Running interface {
 // is ready.
 type StartFunc func(ctx context.Context, cfg *config.Config, out Outside) (Running, error)
 
-// Exit is how the process should end.
+// Exit describes how the process should exit.
 type Exit struct {
 	Code int
 	// Signal, if not 0, should be raised again with its default action, so that the parent process
@@ -88,7 +88,7 @@ type Exit struct {
 	Signal syscall.Signal
 }
 
-// Main runs the process and returns how it should end.
+// Main runs the process and returns how it should exit.
 func Main(ctx context.Context, sys System, start StartFunc) Exit {
 	line, ok := config.CheckArch(sys.Build.Arch, sys.Environ)
 	fmt.Fprint(sys.Stdout, line)
@@ -123,7 +123,7 @@ func Main(ctx context.Context, sys System, start StartFunc) Exit {
 	defer logs.Close()
 	exit, err := run(ctx, sys, cfg, out, logs, start)
 	if err != nil {
-		// In the queue of the log, because stderr may block.
+		// Write through the log's queue, because writing to stderr directly may block.
 		_, _ = io.WriteString(logs.Text, safetext.HideSecrets(failureLine(err, cfg.DataDir)))
 	}
 	return exit
@@ -183,7 +183,7 @@ func run(
 	switch {
 	case err != nil:
 		return Exit{Code: 1}, err
-	case errors.As(context.Cause(ctx), &got) && sys.PID != 1: // the kernel ignores default actions there
+	case errors.As(context.Cause(ctx), &got) && sys.PID != 1: // the kernel ignores default signal actions for PID 1
 		return Exit{Signal: got.Signal}, nil
 	}
 	return Exit{}, nil
@@ -231,7 +231,8 @@ func awaitSignal(ctx context.Context, signals <-chan syscall.Signal, stop contex
 	}
 }
 
-// runMember starts the member, calls ready once it serves clients, and waits until it stops or ctx is done.
+// runMember starts the member, calls the ready function once the member serves clients, and waits until the member
+// stops or ctx is done.
 func runMember(ctx context.Context, cfg config.Config, out Outside, start StartFunc, ready func()) error {
 	lg := out.Logger
 	m, err := start(ctx, &cfg, out)
@@ -260,8 +261,8 @@ func runMember(ctx context.Context, cfg config.Config, out Outside, start StartF
 	}
 }
 
-// welcome returns a short introduction for first-time users. program is the path of the etcd binary; etcdctl
-// is expected in the same directory.
+// welcome returns a short introduction for first-time users. The program argument is the path of the etcd binary;
+// etcdctl is expected in the same directory.
 func welcome(cfg config.Config, program string) string {
 	ctl := "etcdctl"
 	if program != filepath.Base(program) { // started by path
@@ -306,8 +307,8 @@ func outside(sys System, lg *zap.Logger, metrics *obs.Metrics) Outside {
 	}
 }
 
-// Embed starts a member in another program, which handles signals and configures the logs of the
-// libraries. With a nil lg the configuration determines the log, and Close closes it.
+// Embed starts a member inside another program. That program handles signals and configures logging for
+// libraries. If lg is nil, Embed opens the log that the configuration describes, and Node.Close closes it.
 func Embed(ctx context.Context, cfg config.Config, notes []config.Note, lg *zap.Logger, sys System) (*Node, error) {
 	closeLog := func() {}
 	var dropped func() uint64
@@ -360,7 +361,7 @@ func notifyReady(notify func(state string) error, lg *zap.Logger) {
 	lg.Info("successfully notified init daemon")
 }
 
-// noExit keeps zap from ending the process after a fatal line.
+// noExit keeps zap from exiting the process after it logs a fatal message.
 type noExit struct{}
 
 func (noExit) OnWrite(*zapcore.CheckedEntry, []zapcore.Field) {}

@@ -29,7 +29,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// fakeMember is a Running whose end the test decides.
+// fakeMember implements Running. The test decides when it stops.
 type fakeMember struct {
 	ready, done chan struct{}
 	err         error
@@ -43,7 +43,7 @@ func (m *fakeMember) Close()                 { m.closed = true }
 
 func closedChan() chan struct{} { c := make(chan struct{}); close(c); return c }
 
-// lockedBuffer is stdout or stderr.
+// lockedBuffer stands in for stdout or stderr.
 type lockedBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -216,7 +216,7 @@ func TestSignalDuringRepair(t *testing.T) {
 	}
 }
 
-// An existing member outlasts a full disk, whether that fails its recovery or the replay afterward.
+// An existing member waits out a full disk, whether the lack of space fails its recovery or the replay afterward.
 func TestStartWaitsForSpace(t *testing.T) {
 	const segment = "member/wal/0000000000000000-0000000000000000.wal"
 	for _, row := range []struct {
@@ -325,7 +325,7 @@ func TestSignal(t *testing.T) {
 	}
 }
 
-// TestWelcome checks that the first startup prints a short help and no warnings.
+// TestWelcome checks that the first startup prints a short introduction and no warnings.
 func TestWelcome(t *testing.T) {
 	p := newProc(
 		"--welcome",

@@ -69,7 +69,7 @@ type recovered struct {
 	repair    *repair.Manager
 	memberID  base.MemberID
 	clusterID base.ClusterID
-	// firstRevision is the revision of the keys before the raft log, 0 if not known.
+	// firstRevision is the revision of the key space before the first raft log entry, or 0 if it is unknown.
 	firstRevision int64
 
 	machine     *state.Machine
@@ -235,8 +235,8 @@ func (rc *recoverer) open(ctx context.Context, r *recovered) error {
 	return nil
 }
 
-// checkNew returns an error if a member without a raft log has other files. The raft log is created
-// first, so in that case it was either lost or is on a disk that is not mounted.
+// checkNew returns an error if a member has other files but no raft log. The raft log is always created first, so
+// such a member has either lost its log or keeps it on a disk that is not mounted.
 func (rc *recoverer) checkNew(r *recovered, ck *checkpoint.Checkpoint) error {
 	names, err := rc.fs.List(r.memberDir)
 	if err != nil {
@@ -294,7 +294,7 @@ func (rc *recoverer) keepEtcdOut() error {
 	if err != nil {
 		return err
 	}
-	return dirs.Unfence(rc.fs) // left if an adoption was interrupted at its very end
+	return dirs.Unfence(rc.fs) // the fence is left behind if an adoption was interrupted at its very end
 }
 
 // checkOwner returns an error if the directory contains etcd's database. That happens if etcd was started here
@@ -456,7 +456,7 @@ func (rc *recoverer) walOptions(r *recovered) wal.Options {
 	}
 }
 
-// openLog opens the raft log from the checkpoint on.
+// openLog opens the raft log, starting at the checkpoint.
 func (rc *recoverer) openLog(r *recovered, ck *checkpoint.Checkpoint) (err error) {
 	from := wal.Position{Index: r.applied, Term: r.appliedTerm}
 	if ck != nil {

@@ -49,7 +49,7 @@ func newReference(t testing.TB) *reference {
 	return r
 }
 
-// apply applies a request. It returns the error if the request is refused.
+// apply applies a request. It returns the error if the request is rejected.
 func (r *reference) apply(q request) error {
 	r.t.Helper()
 	r.index++
@@ -65,7 +65,7 @@ func (r *reference) apply(q request) error {
 	return res.Err
 }
 
-// play makes random requests for a few keys.
+// play generates random requests for a few keys.
 type play struct {
 	rng *rand.Rand
 	rev func() int64 // returns the newest revision, for compactions

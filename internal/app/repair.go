@@ -90,8 +90,8 @@ func (n *Node) startMember(ctx context.Context, out Outside) (err error) {
 	return err
 }
 
-// serveRepairing responds to probes, serves peers on the peer URLs, and rejects gRPC clients, which then get
-// Unavailable or use another endpoint.
+// serveRepairing responds to probes, serves the given handler on the peer URLs, and rejects gRPC clients,
+// which then get Unavailable or use another endpoint.
 func (n *Node) serveRepairing(peers http.Handler) {
 	for _, b := range n.consoles {
 		_ = b.Close() // if it stays open, the next bind fails

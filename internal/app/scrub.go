@@ -22,15 +22,15 @@ func recordSource(r *scrub.Records) func(base.Revision, uint32, *revlog.CorruptE
 	return r.Get
 }
 
-// fetchRecordsFrom sets where damaged records come from.
+// fetchRecordsFrom sets the peers from which intact copies of damaged records are fetched.
 func (m *Member) fetchRecordsFrom(peers scrub.Peers) {
 	if m.records != nil {
 		m.records.Connect(&scrub.Others{ID: m.r.memberID, Cluster: m.r.clusterID, Members: m.r.machine.Members, Peers: peers})
 	}
 }
 
-// checkAtStart runs the initial corruption check. It reads every record while the peer port is not
-// served yet, so it calls repairing before it fetches a damaged one.
+// checkAtStart runs the initial corruption check. The check reads every record before the peer port is served, so
+// it calls the repairing function before it fetches a copy of a damaged record.
 func (m *Member) checkAtStart(ctx context.Context, repairing func()) error {
 	m.fetchRecordsFrom(announcedPeers{m.peers, repairing})
 	defer m.fetchRecordsFrom(m.peers)

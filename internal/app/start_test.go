@@ -27,7 +27,7 @@ func TestTooManyLearners(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "membership: too many learner members in cluster") {
 		t.Fatalf("started: %v", err)
 	}
-	m = startMember(t, fs) // the refused start has released its locks
+	m = startMember(t, fs) // the failed startup has released its locks
 	stopMember(t, m)
 }
 
@@ -37,7 +37,7 @@ func TestDefragmentAtStart(t *testing.T) {
 	fs := memfs.NewMem()
 	value := strings.Repeat("v", 64<<10)
 	m := startMember(t, fs)
-	for range 27 { // all in the first segment: a full one is rewritten in the background
+	for range 27 { // stay within the first segment, because a full segment is rewritten in the background
 		put(t, m, "k", value)
 	}
 	rev := put(t, m, "k", value)

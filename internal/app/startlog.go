@@ -35,7 +35,7 @@ func logStart(cfg *config.Config, out Outside) {
 		zap.String("quota-size", humanize.Bytes(uint64(max(quota, 0)))),
 	}
 	switch {
-	case !limited: // the configuration has logged it
+	case !limited: // already logged with the configuration
 	case cfg.Storage.QuotaBytes == 0:
 		out.Logger.Info("enabled backend quota with default value", fields...)
 	default:

@@ -36,7 +36,7 @@ func openSides(cfg *config.Config, out Outside) (s sides, err error) {
 	return s, err
 }
 
-// openSide reads or creates one certificate. urls supplies the host names for a self-signed certificate.
+// openSide reads or creates one certificate. A self-signed certificate takes its host names from the given URLs.
 func openSide(
 	cfg *config.Config,
 	out Outside,
@@ -74,7 +74,7 @@ func openSide(
 	}
 	warnIgnored(out.Logger, endpoint, o.Files, urls)
 	if endpoint == "peer" && cfg.Discovery.SRVDomain != "" && o.Files.TrustedCAFile == "" {
-		o.ServerName = cfg.Discovery.SRVDomain // the SRV records are for it
+		o.ServerName = cfg.Discovery.SRVDomain // the SRV records belong to this domain
 	}
 	return tlsconf.Open(o)
 }

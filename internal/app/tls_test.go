@@ -14,7 +14,7 @@ import (
 	"keelson/internal/config"
 )
 
-// tlsConfig returns a configuration with these URLs.
+// tlsConfig returns a configuration with the given URLs.
 func tlsConfig(t *testing.T, client, peer string) *config.Config {
 	t.Helper()
 	cfg := config.Default()
@@ -29,7 +29,7 @@ func tlsConfig(t *testing.T, client, peer string) *config.Config {
 	return &cfg
 }
 
-// opened calls openSides. lines are the messages of the log with the URLs in their fields.
+// opened calls openSides. The lines result holds the logged messages, each with the URLs from its fields.
 func opened(fs vfs.FS, cfg *config.Config) (s sides, lines string, err error) {
 	core, log := observer.New(zapcore.InfoLevel)
 	s, err = openSides(cfg, Outside{FS: fs, Clock: clock.Real{}, Logger: zap.New(core)})
@@ -97,7 +97,7 @@ scheme is http or unix while key and cert files are present; ignoring key and ce
 		t.Errorf("members are offered %v", got)
 	}
 
-	// Given files are used instead of generated ones. Here they are the generated ones.
+	// Explicitly configured files take precedence over generated files. Here we configure the files generated above.
 	cfg.ClientTLS.CertFile, cfg.ClientTLS.KeyFile = dataDir+"/fixtures/client/cert.pem", dataDir+"/fixtures/client/key.pem"
 	_, lines, err = opened(fs, cfg)
 	if err != nil || !strings.Contains(lines, "ignoring client auto TLS since certs given\nstarting with client TLS\n") {

@@ -12,7 +12,7 @@ import (
 	"keelson/internal/telemetry/traffic"
 )
 
-// activity serves Top and Slow of keelson.v1.Operations.
+// activity implements the Top and Slow methods of keelson.v1.Operations.
 type activity struct{ m *Member }
 
 const defaultTop = 100

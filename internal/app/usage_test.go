@@ -19,8 +19,8 @@ import (
 	"keelson/internal/telemetry/obs"
 )
 
-// TestUsageMetrics checks that the metrics come some time after startup, and requests are counted, unless
-// that is off.
+// TestUsageMetrics checks that the usage metrics appear some time after startup and that requests are counted,
+// unless usage metrics are disabled.
 func TestUsageMetrics(t *testing.T) { synctest.Test(t, usageMetrics) }
 
 func usageMetrics(t *testing.T) {
