@@ -58,7 +58,7 @@ func (s *Server) wakeIf(wrote bool) {
 // withReason returns an error that reaches the client as err, with the *admission.Refusal in a trailer.
 func withReason(err *errs.Error, refusal error) error { return fmt.Errorf("%w: %w", err, refusal) }
 
-// firstKey returns the first key of a write, nil if it has none.
+// firstKey returns the first key of a write, or nil if the write has no keys.
 func firstKey(kind wire.Kind, body []byte) []byte {
 	if kind == wire.KindPut || kind == wire.KindDeleteRange || kind == wire.KindTxn {
 		return wire.FirstKey(body, kind == wire.KindTxn)
@@ -66,7 +66,8 @@ func firstKey(kind wire.Kind, body []byte) []byte {
 	return nil
 }
 
-// setTicket gives a write its ticket, unless it is never queued. body is part of its proposal.
+// setTicket gives a write its admission ticket, unless the write is never queued. The body argument is a slice of
+// the write's proposal.
 func (s *Server) setTicket(w *waiter, body []byte) {
 	if !s.Queues.Queues(w.from) {
 		return
@@ -149,7 +150,7 @@ type reader struct {
 	beforeWait func() // called if no slot is free; may be nil
 }
 
-// readStep is a part of a read that needs a slot.
+// readStep is one step of a read. Each step needs a read slot.
 type readStep struct {
 	reader
 	ticket admission.Ticket
@@ -238,7 +239,7 @@ func (v *queuedView) ListDeferred(ctx context.Context, l *mvcc.DeferredRange, ke
 	return v.View.ListDeferred(ctx, l, keep)
 }
 
-// beginRange is beginRead for a range. It also returns an estimate of its keys.
+// beginRange is beginRead for a range. It also returns an estimate of the number of keys in the range.
 func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reader, keys int, err error) {
 	v := s.kv.View()
 	keys = int(v.MaxKeys(o))
@@ -248,7 +249,7 @@ func (s *Server) beginRange(from admission.Origin, o mvcc.RangeOptions) (r reade
 }
 
 // beginRead returns r with its lane set. It rejects a bulk read if memory is short and other responses are
-// going to release some.
+// holding memory that they will release.
 func (s *Server) beginRead(r reader, keys int) (_ reader, err error) {
 	r.bulk = keys > bulkKeys
 	if r.bulk && !r.begun && s.responseBytes.underPressure() {

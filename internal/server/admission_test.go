@@ -26,7 +26,7 @@ import (
 
 var _ grpcserver.PacedSource = (*rangeSource)(nil)
 
-// peerAt returns a new connection of a host.
+// peerAt returns a new connection from the given host.
 func peerAt(host byte) *peer.Peer {
 	return &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, 0, host)}}
 }
@@ -137,7 +137,7 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-// send sends a request of the KV service like package rpc, and reads its response. A RangeRequest is streamed.
+// send sends a KV request as package rpc would, and reads the response. A RangeRequest is streamed.
 func (f *fixture) send(ctx context.Context, m proto.Message) (err error) {
 	switch m := m.(type) {
 	case *pb.PutRequest:
@@ -219,7 +219,7 @@ func TestLanesOfWrites(t *testing.T) {
 	}
 }
 
-// withBulkKeys returns a member whose keys k... are a bulk read.
+// withBulkKeys returns a member with so many keys starting with "k" that reading them all is a bulk read.
 func withBulkKeys(t *testing.T) *fixture {
 	f := newFixture(t, true, nil)
 	for i := range bulkKeys/100 + 1 {

@@ -35,8 +35,8 @@ func (c *quietCompletion) Flusher() Flusher { return c }
 func (c *quietCompletion) Flush()           {}
 func (c *quietCompletion) Peer() *peer.Peer { return c.from }
 
-// TestPutAllocations limits what a put allocates from PutAsync over raft, a log on a simulated
-// disk, and the machine to the response.
+// TestPutAllocations limits the allocations of a put along its whole path: PutAsync, raft, a log on a simulated
+// disk, the state machine and the response.
 func TestPutAllocations(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.SnapshotCount = 1 << 40 })
 	const keys = 1024

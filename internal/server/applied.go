@@ -114,7 +114,7 @@ func (s *Server) respondFailed() {
 // keepEncoded is the capacity of the largest response buffer that is kept between batches.
 const keepEncoded = 1 << 20
 
-// follow notifies the parts of the server of what an entry changed.
+// follow tells the server's components what an entry has changed.
 func (s *Server) follow(e *pb.Entry, res *state.Result) error {
 	switch {
 	case res.Granted.ID != 0, res.Revoked != 0, res.Checkpoints != nil:
@@ -241,7 +241,7 @@ func (s *Server) encode(res *state.Result) *wire.Frame {
 	return nil
 }
 
-// Background runs on the apply goroutine between batches: tasks of OnApply, and slices of a
+// Background runs on the apply goroutine between batches. It runs a task queued by OnApply, or the next step of a
 // compaction.
 func (s *Server) Background() (more bool, err error) {
 	select {

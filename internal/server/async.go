@@ -39,9 +39,9 @@ type (
 // frame, so that its bytes are not copied again.
 const smallMessage = 4 << 10
 
-// PutAsync is the non-blocking form of Put. It does not retain r. If it returns an error, c gets no response;
-// auth.ErrAhead means that the request would have to wait, and the caller should use Put instead. The returned
-// ID can be passed to Abandon.
+// PutAsync is the non-blocking form of Put. It does not retain r. If it returns an error, the Completion c gets no
+// response. The error auth.ErrAhead means that the request would have to wait, and the caller should use Put
+// instead. The returned ID can be passed to Abandon.
 func (s *Server) PutAsync(r *wire.PutRequest, c Completion) (id uint64, err error) {
 	return s.proposeAsync(wire.KindPut, r.Raw, c)
 }
@@ -99,7 +99,7 @@ func (s *Server) proposeAsync(kind wire.Kind, body []byte, c Completion) (id uin
 	return id, nil
 }
 
-// proposerNow is the non-blocking form of admit followed by proposer.
+// proposerNow is the non-blocking equivalent of calling the admit method and then the proposer method.
 func (s *Server) proposerNow(kind wire.Kind, body []byte, c Completion) (who auth.Caller, err error) {
 	if err := s.admit(kind); err != nil {
 		return who, err
@@ -112,7 +112,7 @@ func (s *Server) proposerNow(kind wire.Kind, body []byte, c Completion) (who aut
 	}
 	err = s.cfg.Machine.Refusal(who, kind, body)
 	if err != nil && !s.linearNow() {
-		err = auth.ErrAhead // a grant of rights may not be applied here yet
+		err = auth.ErrAhead // this member may not have applied a permission grant yet
 	}
 	return who, err
 }
@@ -245,8 +245,7 @@ const (
 	txnNowBytes = 64 << 10
 )
 
-// linearNow reports whether the published view has every write that was acknowledged, see
-// replica.Alone.
+// linearNow reports whether the published view contains every acknowledged write. See replica.Alone.
 func (s *Server) linearNow() bool {
 	switch s.rep.Alone() {
 	case replica.Alone:
@@ -265,7 +264,7 @@ func (s *Server) RangeAsync(r *wire.RangeRequest, c Completion) (id uint64, ok b
 	}
 	who, err := s.callers.Now(c)
 	if err != nil || who.CheckRead(r.Range()) != nil {
-		return 0, false, nil // a grant of rights may not be applied here yet
+		return 0, false, nil // this member may not have applied a permission grant yet
 	}
 	kept := append([]byte(nil), r.Raw...)
 	rd := &read{who: who}

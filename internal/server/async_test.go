@@ -22,7 +22,7 @@ import (
 	"keelson/internal/state/lease"
 )
 
-// told is a Completion and its Flusher. It counts responses and flushes.
+// told implements both Completion and Flusher. It counts responses and flushes.
 type told struct {
 	caller.Client
 	got     chan reply
@@ -111,8 +111,8 @@ func txnRequest(t testing.TB, p *pb.TxnRequest) *wire.TxnRequest {
 	return &r
 }
 
-// TestAsyncBatch checks that asynchronous requests get their responses after Submit, that these equal the
-// blocking methods' responses, and that they are flushed.
+// TestAsyncBatch checks that asynchronous requests get their responses after Submit, that the responses equal those
+// of the blocking methods, and that they are flushed.
 func TestAsyncBatch(t *testing.T) {
 	f := newFixture(t, true, nil)
 	flusher := &flushes{}
@@ -340,8 +340,8 @@ func TestReadsNow(t *testing.T) {
 	}
 }
 
-// TestAsyncReadsShareARound checks that in a cluster asynchronous reads wait for a round without a
-// goroutine for each, on the leader and on followers.
+// TestAsyncReadsShareARound checks that asynchronous reads in a cluster wait for a read-index round without using a
+// goroutine per read, both on the leader and on followers.
 func TestAsyncReadsShareARound(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -397,7 +397,7 @@ func TestRenewNow(t *testing.T) {
 	}
 }
 
-// TestReadAllocations limits what a read of one key allocates in the server.
+// TestReadAllocations limits the server's allocations for a single-key read.
 func TestReadAllocations(t *testing.T) {
 	f := newFixture(t, true, nil)
 	must(t, f.put(&pb.PutRequest{Key: []byte("k"), Value: make([]byte, 100)}))

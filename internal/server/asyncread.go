@@ -17,11 +17,11 @@ import (
 // read is an asynchronous range that waits for a read-index round.
 type read struct {
 	req wire.RangeRequest
-	who auth.Caller // at the time of the request; may read the range
+	who auth.Caller // the caller at the time of the request, who had permission to read the range
 }
 
 // readLoop serves the asynchronous reads whose read-index round has ended. It reads small ranges one after
-// another, and starts a goroutine for each large one.
+// another, and starts a goroutine for each large range.
 func (s *Server) readLoop() {
 	var dst []byte
 	var out flushers
@@ -94,7 +94,7 @@ func (s *Server) readFor(w *waiter, err error, dst []byte, budget *int, out *flu
 	return dst
 }
 
-// readLarge reads on a goroutine of its own.
+// readLarge serves a read on a separate goroutine.
 func (s *Server) readLarge(w *waiter, agreed time.Time) {
 	read := func() {
 		src, how, err := s.rangeFor(s.life.Context(), w.from, w.read.who, &w.read.req, readSteps{agreed: agreed})
@@ -161,7 +161,7 @@ func (s *Server) readSmall(
 	return dst, wire.NewRangeResponse(h, res.KVs, res.More, res.Count), how, nil
 }
 
-// readList is readSmall for several keys. Their size is known before they are read.
+// readList is readSmall for a range of several keys. The size of the response is known before the keys are read.
 func (s *Server) readList(
 	r *wire.RangeRequest,
 	v *mvcc.View,

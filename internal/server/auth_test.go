@@ -68,7 +68,7 @@ func withMeta(pairs ...string) context.Context {
 	return metadata.NewIncomingContext(context.Background(), metadata.Pairs(pairs...))
 }
 
-// toldAs returns a Completion of a client with a token.
+// toldAs returns a Completion for a client that sends the given token.
 func toldAs(token string) *told {
 	c := newTold()
 	c.Client = caller.FromContext(withMeta("token", token))
@@ -288,7 +288,7 @@ func TestLeaseEndsUnderAuth(t *testing.T) {
 	advanceUntil(f, 500*time.Millisecond, gone, "the lease to end")
 }
 
-// TestTokenEnds checks that each use of a simple token extends it. Without use it expires.
+// TestTokenEnds checks that each use of a simple token extends its lifetime, and that an unused token expires.
 func TestTokenEnds(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
@@ -301,8 +301,8 @@ func TestTokenEnds(t *testing.T) {
 	wantErr(t, "after six minutes", f.callers.CheckKnown(ann), errs.ErrInvalidAuthToken)
 }
 
-// TestCommonName checks that without a token the verified certificate identifies the user. This is not so
-// for requests of the gateway, which would have the certificate of the gateway.
+// TestCommonName checks that the verified certificate identifies the user if there is no token. Requests from the
+// gateway are an exception, because they carry the gateway's certificate.
 func TestCommonName(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c); c.ClientCertAuth = true })
 	enableAuth(t, f.Server)
@@ -325,8 +325,8 @@ func TestCommonName(t *testing.T) {
 	wantErr(t, "without the flag", put(as("ann")), errs.ErrUserEmpty)
 }
 
-// TestTokenIsAhead checks that if the login of an unknown token may still be in the log, the request waits
-// until that is applied. Otherwise the token is invalid.
+// TestTokenIsAhead checks that a request with an unknown token waits if the token's login may be in the log but not
+// applied yet. Otherwise the token is invalid.
 func TestTokenIsAhead(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { withUsers(t, c) })
 	enableAuth(t, f.Server)
@@ -351,8 +351,8 @@ func TestTokenIsAhead(t *testing.T) {
 	wantErr(t, "an unknown token", err, errs.ErrInvalidAuthToken)
 }
 
-// TestTokensOfMembers checks that after a login on one member all members know the token. A member that
-// lags waits until it has applied the login. Logins from before startup have no valid tokens.
+// TestTokensOfMembers checks that all members know a token after a login on one member. A member that
+// lags waits until it has applied the login. Tokens from logins before startup are invalid.
 func TestTokensOfMembers(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { withUsers(t, cfg) })
 	l := c.leader()
@@ -374,8 +374,8 @@ func TestTokensOfMembers(t *testing.T) {
 	}
 }
 
-// TestRightsChangeWhileReading checks that the permissions for a read that had to wait are those at its
-// end.
+// TestRightsChangeWhileReading checks that a read that had to wait is checked against the permissions in effect
+// when the read ends.
 func TestRightsChangeWhileReading(t *testing.T) {
 	s := auth.NewStore()
 	r := &read{req: wire.RangeRequest{Key: []byte("k")}}
@@ -473,8 +473,8 @@ func TestRefusedCallersCostNothing(t *testing.T) {
 	}
 }
 
-// TestOpenPeerPortIsWarnedOf checks that the warning is logged when authentication is enabled, and only
-// then.
+// TestOpenPeerPortIsWarnedOf checks that the warning about an open peer port is logged when authentication is
+// enabled, and at no other time.
 func TestOpenPeerPortIsWarnedOf(t *testing.T) {
 	const start = "authentication does not protect the peer port"
 	for _, urls := range [][]string{nil, {"http://10.0.0.1:2380"}} {

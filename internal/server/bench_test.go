@@ -114,7 +114,7 @@ func processCPU() time.Duration {
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }
 
-// BenchmarkPutBlocking has one goroutine for each client, as grpc-go does.
+// BenchmarkPutBlocking uses one goroutine per client, as grpc-go does.
 func BenchmarkPutBlocking(b *testing.B) {
 	for _, clients := range []int{1, 64, 1000} {
 		b.Run(fmt.Sprint("clients=", clients), func(b *testing.B) {

@@ -21,11 +21,11 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Time passes between a decision of the member and its effect. These tests change permissions,
-// terms and views in between.
+// Time passes between the moment a member makes a decision and the moment the decision takes effect. These tests
+// change permissions, terms and views in that interval.
 
-// turningContext and turningClient call turn after the member has read the auth store, when it asks
-// for the token of the client.
+// turningContext and turningClient call their turn function when the member asks for the client's token, which
+// happens after it has read the auth store.
 type turningContext struct {
 	context.Context
 	turn func()
@@ -178,7 +178,7 @@ func TestRightsChangeMeanwhile(t *testing.T) {
 	}
 }
 
-// turningTokens call turn between the check of a password and the proposal of the login.
+// turningTokens calls its turn function between the password check and the proposal of the login.
 type turningTokens struct {
 	auth.Tokens
 	turn func()
@@ -223,7 +223,8 @@ func TestLoginChangesMeanwhile(t *testing.T) {
 	}
 }
 
-// expiring are metrics that stop the revocation of an expired lease after it was decided.
+// expiring is a metrics implementation that stalls the revocation of an expired lease after the leader decided
+// on it.
 type expiring struct {
 	quiet
 	expired func()
@@ -231,8 +232,8 @@ type expiring struct {
 
 func (m expiring) LeaseExpired() { m.expired() }
 
-// TestRevocationOfThePast checks that a lease survives if a leader decides to revoke it but loses the
-// leadership before proposing that, and the client renews it at the next leader.
+// TestRevocationOfThePast checks that a lease survives if a leader decides to revoke it but loses
+// leadership before proposing the revocation, and the client renews the lease with the next leader.
 func TestRevocationOfThePast(t *testing.T) {
 	var armed atomic.Uint64 // the ID of the member that is stopped
 	decided, goOn := make(chan struct{}), make(chan struct{})
@@ -265,11 +266,11 @@ func TestRevocationOfThePast(t *testing.T) {
 	}
 }
 
-// replace makes another member the leader and waits until the old one has noticed.
+// replace makes another member the leader and waits until the old leader has noticed.
 func (c *testCluster) replace(old *node) (l *node) {
 	c.t.Helper()
 	c.cutOff(old.id, true)
-	c.leader() // there is another one
+	c.leader() // wait for the new leader
 	c.cutOff(old.id, false)
 	l = c.leader()
 	if l == old {
@@ -300,7 +301,7 @@ func TestRemainingTimeOfThePast(t *testing.T) {
 	}
 }
 
-// versionMetrics have a callback for the cluster version.
+// versionMetrics is a metrics implementation with a callback for the cluster version.
 type versionMetrics struct {
 	noClusterMetrics
 	told chan string

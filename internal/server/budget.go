@@ -12,9 +12,9 @@ import (
 
 // responseBudget limits the memory used by streamed responses, which hold the locations of their records until
 // they are sent. Each client has a share of the total. A client that exceeds its share waits until its own
-// earlier responses are sent. If all clients together exceed the total, so does every client that holds more
-// than a small guaranteed amount. A client that does not read its responses therefore cannot affect the
-// others.
+// earlier responses are sent. If all clients together exceed the total, every client that holds more than a
+// small guaranteed amount has to wait as well. A client that does not read its responses therefore cannot affect
+// other clients.
 type responseBudget struct {
 	total, client, little int64
 
@@ -27,17 +27,17 @@ type responseBudget struct {
 // clientPart is the memory for the responses of one client.
 type clientPart struct {
 	sem *semaphore.Weighted
-	// turn is held by the one request of the client that may wait for the total.
+	// turn is held by a request while it waits for the total budget, so only one request per client waits at a time.
 	turn  chan struct{}
-	held  int64 // guarded by responseBudget.mu, as is users
+	held  int64 // held and users are guarded by responseBudget.mu
 	users int   // responses that hold memory or wait
 }
 
 const (
 	// DefaultResponseBudget is the total if Config.ResponseBudget is 0.
 	DefaultResponseBudget = 1 << 30
-	// One client may hold 1/clientShare of the total, 128 MiB by default. It is guaranteed 1/guaranteedShare of
-	// that, 4 MiB by default.
+	// One client may hold 1/clientShare of the total, 128 MiB by default. Each client is guaranteed
+	// 1/guaranteedShare of that share, 4 MiB by default.
 	clientShare     = 8
 	guaranteedShare = 32
 	// minHeld is the minimum charge for a response, which covers its goroutine and its view.
@@ -52,8 +52,8 @@ func newResponseBudget(total int64) *responseBudget {
 	return &responseBudget{total: total, client: client, little: client / guaranteedShare, by: map[net.Addr]*clientPart{}}
 }
 
-// acquire waits until a client may hold more bytes. The caller must call release when the response
-// is sent. from is nil for reads of the member itself.
+// acquire waits until a client may hold the given number of additional bytes. The caller must call release once the
+// response has been sent. The from argument is nil for the member's own reads.
 func (u *responseBudget) acquire(ctx context.Context, from net.Addr, bytes int64) (release func(), err error) {
 	if from == nil {
 		return func() {}, nil
@@ -87,7 +87,7 @@ func (u *responseBudget) enter(from net.Addr) *clientPart {
 	return p
 }
 
-// take waits until the total allows the client n more bytes, and counts them.
+// take waits until the total budget has n more bytes for the client, and then charges them to the client.
 func (u *responseBudget) take(ctx context.Context, p *clientPart, n int64) error {
 	select {
 	case p.turn <- struct{}{}:

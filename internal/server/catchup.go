@@ -87,8 +87,7 @@ func (s *Server) Capture(ctx context.Context) (checkpoint.Checkpoint, *mvcc.View
 	return ck, v, failed
 }
 
-// Describe returns a checkpoint of what is applied, without its Log. It runs on the apply
-// goroutine.
+// Describe returns a checkpoint of the applied state, with its Log field unset. It runs on the apply goroutine.
 func (s *Server) Describe(pos mvcc.Position, conf *pb.ConfState) (ck checkpoint.Checkpoint, err error) {
 	ck = checkpoint.Checkpoint{
 		Applied: s.Applied(), AppliedTerm: s.appliedTerm,

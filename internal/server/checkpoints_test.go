@@ -15,7 +15,7 @@ import (
 	"keelson/internal/storage/wal"
 )
 
-// newest returns the applied index of the newest checkpoint, 0 if there is none.
+// newest returns the applied index of the newest checkpoint, or 0 if there is none.
 func (f *fixture) newest() (applied uint64) {
 	f.t.Helper()
 	indexes, err := checkpoint.List(f.disk, "m/snap")
@@ -26,7 +26,7 @@ func (f *fixture) newest() (applied uint64) {
 	return applied
 }
 
-// index reads the head of the index file; zero is none.
+// index reads the header of the index file. It returns the zero value if there is no file.
 func (f *fixture) index() mvcc.IndexInfo {
 	info, err := mvcc.WalkIndexFile(
 		f.disk,
@@ -39,7 +39,7 @@ func (f *fixture) index() mvcc.IndexInfo {
 	return info
 }
 
-// until moves the clock in steps until so returns true.
+// until advances the clock in steps until the given condition is true.
 func (f *fixture) until(step time.Duration, what string, so func() bool) {
 	f.t.Helper()
 	limit := time.After(patience)
@@ -54,8 +54,8 @@ func (f *fixture) until(step time.Duration, what string, so func() bool) {
 	}
 }
 
-// TestPauseIsUsed checks that after the last write a checkpoint and an index file are written. After that
-// there are no more until the next write.
+// TestPauseIsUsed checks that a checkpoint and an index file are written after the last write, and that no further
+// checkpoints or index files are written until the next write.
 func TestPauseIsUsed(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.IndexRecords, c.IndexBytes = 2, 100 })
 	value := []byte(strings.Repeat("x", 400<<10))
@@ -92,7 +92,7 @@ func TestPauseIsUsed(t *testing.T) {
 // TestCommitIsStoredInAPause checks that soon after the last write, the raft log on disk has the last
 // commit index. Then nothing more is written.
 func TestCommitIsStoredInAPause(t *testing.T) {
-	// A checkpoint or an index file would store it, too.
+	// A checkpoint or an index file would also store the commit index.
 	f := newFixture(t, true, func(c *Config) { c.IndexRecords, c.IndexBytes = 1<<40, 1<<40 })
 	must(t, f.put(&pb.PutRequest{Key: []byte("a"), Value: []byte("1")}))
 	stored := func() wal.Summary {

@@ -23,9 +23,9 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// testCluster is several members in one process. Messages are delivered at once. Those of a member
-// that is cut off are lost. Those of a paused member wait, and its clock stops, as for a stopped
-// process.
+// testCluster runs several members in one process. Messages are delivered immediately, except that a member that is
+// cut off loses its messages. A paused member behaves like a stopped process: its messages wait and its clock
+// stops.
 type testCluster struct {
 	t     *testing.T
 	nodes []*node
@@ -35,10 +35,10 @@ type testCluster struct {
 	cut      map[base.MemberID]bool
 	paused   map[base.MemberID]bool
 	held     map[base.MemberID][]*raftpb.Message
-	since    map[base.MemberID]time.Time // when a member became active; without an entry: at the start
-	versions map[base.MemberID]string    // other responses of /version
+	since    map[base.MemberID]time.Time // when each member became active; no entry means since the start
+	versions map[base.MemberID]string    // overrides of the /version response
 	calls    map[string]int              // number of requests to members, by kind
-	sent     int                         // number of sent states
+	sent     int                         // number of snapshots sent
 }
 
 // node is one member.
@@ -80,7 +80,7 @@ func newCluster(t *testing.T, n int, adjust func(base.MemberID, *Config)) *testC
 	return c
 }
 
-// add creates a member. It joins the cluster if first is nil.
+// add creates a member. If no initial peers are given, the member joins the existing cluster.
 func (c *testCluster) add(id base.MemberID, first []replica.Peer, adjust func(base.MemberID, *Config)) *node {
 	nd := &node{c: c, id: id, known: map[base.MemberID][]string{}}
 	nd.fixture = buildFixture(c.t, plan{id: id, bootstrap: first, transport: nd, adjust: func(cfg *Config) {
@@ -97,8 +97,8 @@ func (c *testCluster) add(id base.MemberID, first []replica.Peer, adjust func(ba
 	return nd
 }
 
-// quiet makes all members leave before the end. Otherwise their stop would wait for a leadership
-// transfer, with a clock that is stopped.
+// quiet makes all members leave the cluster before the test ends. Otherwise their shutdown would wait for a
+// leadership transfer while the clock stands still.
 func (c *testCluster) quiet() {
 	for _, nd := range c.nodes {
 		done := make(chan struct{})
@@ -154,7 +154,7 @@ func (nd *node) settle() {
 	}
 }
 
-// result waits for the result of a request on another goroutine, and moves the clocks.
+// result advances the clocks while it waits for the result of a request that runs on another goroutine.
 func result[T any](c *testCluster, what string, resp <-chan T) (v T) {
 	c.t.Helper()
 	c.until(what, func() bool {
@@ -185,8 +185,8 @@ func (c *testCluster) cutOff(id base.MemberID, cut bool) { c.set(func() { c.cut[
 
 func (c *testCluster) pause(id base.MemberID) { c.set(func() { c.paused[id] = true }) }
 
-// resume continues a paused member. First its clock jumps by slept. Messages arrive only when
-// deliver is called.
+// resume resumes a paused member after advancing its clock by the given duration. Messages arrive only once the
+// returned function is called.
 func (c *testCluster) resume(nd *node, slept time.Duration) (deliver func()) {
 	nd.clock.Advance(slept)
 	return func() {
@@ -284,7 +284,7 @@ func (c *testCluster) findLocked(id base.MemberID) *node {
 	return nil
 }
 
-// lines are the Peers of a member.
+// lines implements Peers for one member.
 type lines struct{ *node }
 
 func (nd lines) AddPeer(id base.MemberID, urls []string)    { nd.c.set(func() { nd.known[id] = urls }) }
@@ -304,7 +304,7 @@ func (nd lines) ActiveSince(id base.MemberID) (time.Time, bool) {
 
 func (nd lines) SnapshotFormat(base.MemberID) string { return transfer.FormatRecords }
 
-// SendSnapshot copies a state to the other member and passes the message to its raft.
+// SendSnapshot copies a snapshot to the other member and passes the message to that member's raft.
 func (nd lines) SendSnapshot(ctx context.Context, m *raftpb.Message, format string, body func(io.Writer) error) error {
 	c, to := nd.c, base.MemberID(m.GetTo())
 	c.mu.Lock()
@@ -330,7 +330,7 @@ func (nd lines) SendSnapshot(ctx context.Context, m *raftpb.Message, format stri
 	return err
 }
 
-// ask returns the member with a URL and counts the request.
+// ask returns the member with the given URL and counts the request.
 func (nd *node) ask(kind, url string) (peerapi.Local, error) {
 	c := nd.c
 	c.mu.Lock()
@@ -432,7 +432,7 @@ func (nd lines) Digests(ctx context.Context, url string, _ base.ClusterID) (peer
 	return l.Digests(ctx)
 }
 
-// describe returns members as text: name and learner, by ID.
+// describe renders the members as text, ordered by ID, with the name and learner status of each.
 func describe(ms []membership.Member) string {
 	var b strings.Builder
 	for _, m := range ms {

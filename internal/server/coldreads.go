@@ -13,21 +13,23 @@ import (
 // otherwise the requests behind it would wait for the disk too. Asking the kernel costs a system call, so we
 // only ask for a while after a slow get.
 type coldReads struct {
-	checks  atomic.Int32  // gets that are still to be checked
-	waiting chan struct{} // a semaphore of diskWaits
+	checks  atomic.Int32  // number of upcoming gets to check
+	waiting chan struct{} // a semaphore with diskWaits slots
 }
 
 const (
-	// slowGet is faster than a read from a fast disk, but many times slower than a get from memory.
+	// slowGet is the duration above which a get counts as slow. It is less than a read from a fast disk takes, but
+	// many times more than a get from memory.
 	slowGet = 50 * time.Microsecond
-	// How many gets to check after a slow get, which may only have been preempted, and after a cold one.
+	// These are the numbers of gets to check after a slow get, which may only have been preempted, and after a
+	// cold get.
 	checksAfterSlow = 16
 	checksAfterCold = 1024
 	// diskWaits is how many gets may wait for the disk at once. Each occupies a thread; the rest queue behind them.
 	diskWaits = 16
 )
 
-// cachedValues is a part of *mvcc.View.
+// cachedValues is the subset of *mvcc.View that coldReads uses.
 type cachedValues interface {
 	Prefetch(key []byte) bool
 	Await(key []byte)
@@ -54,7 +56,7 @@ func (c *coldReads) isCold(v cachedValues, key []byte) bool {
 	return true
 }
 
-// await waits on the goroutine of a get until its value is in the page cache.
+// await waits until the value of key is in the page cache. It runs on the get's own goroutine.
 func (c *coldReads) await(ctx context.Context, v cachedValues, key []byte) error {
 	if c.checks.Load() <= 0 || v.Prefetch(key) {
 		return nil

@@ -7,7 +7,7 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// pageCache has all keys but "cold". It counts the questions.
+// pageCache is a fake page cache that holds every key except "cold". It counts how often it is queried.
 type pageCache struct{ asked int }
 
 func (p *pageCache) Prefetch(key []byte) bool {
@@ -17,7 +17,7 @@ func (p *pageCache) Prefetch(key []byte) bool {
 
 func (*pageCache) Await([]byte) {}
 
-// TestColdReadIsCanceled checks that a get that waits for other cold gets ends with its call.
+// TestColdReadIsCanceled checks that a get that is queued behind other cold gets returns when its call is canceled.
 func TestColdReadIsCanceled(t *testing.T) {
 	c := coldReads{waiting: make(chan struct{}, 1)}
 	c.took(2 * slowGet)

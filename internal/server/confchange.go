@@ -24,9 +24,9 @@ const changeAgain = 2 * time.Second
 // members. It assigns cc an ID, and has no timeout other than ctx. It returns replica.ErrConfPending while
 // another change is in progress.
 //
-// All proposals have the same ID. The first one in the log produces the response, and the others are rejected
-// when they are applied, because the member already exists or no longer does. Only an update could take effect
-// twice, and so undo another update, so an update is proposed only once.
+// All proposals have the same ID. The first proposal in the log produces the response, and the others are rejected
+// when they are applied, because the member has already been added or removed. Only an update could take effect
+// twice and thereby undo another update, so an update is proposed only once.
 func (s *Server) ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error) {
 	id, log, repeated := s.ids.next(), s.revlog.Load(), false
 	cc.Id = proto.Uint64(id)

@@ -48,13 +48,13 @@ type Config struct {
 	WAL     *wal.WAL
 	Hub     *watch.Hub
 	FS      vfs.FS
-	Keys    *encryption.Keys // for all files; nil is plaintext
-	SnapDir string           // checkpoints
+	Keys    *encryption.Keys // used for all files; nil means no encryption
+	SnapDir string           // directory of the checkpoints
 
 	// The state after recovery.
 	Applied     base.Index
 	AppliedTerm base.Term
-	Checkpoints []checkpointer.Kept  // checkpoints on disk, oldest first, all of this Log
+	Checkpoints []checkpointer.Kept  // checkpoints on disk, oldest first; all refer to Log
 	Sections    []checkpoint.Section // from the newest checkpoint
 
 	// Peers provides the connections to the other members. If it is nil, the member runs alone and rejects
@@ -62,38 +62,38 @@ type Config struct {
 	Peers Peers
 	// LaxReconfig disables the checks of membersvc.Config.Strict.
 	LaxReconfig bool
-	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete; 0
-	// is never.
+	// DowngradeCheck is the interval at which the leader checks whether a downgrade is complete. Zero disables the
+	// check.
 	DowngradeCheck time.Duration
-	// CorruptCheck and CompactHashCheck are the intervals at which the leader compares the data of
-	// the members; 0 is never. See package hashcheck.
+	// CorruptCheck and CompactHashCheck are the intervals at which the leader compares the members' data. Zero
+	// disables the check. See package hashcheck.
 	CorruptCheck     time.Duration
 	CompactHashCheck time.Duration
-	DigestInterval   time.Duration // at which members compare their digests; 0 is never
+	DigestInterval   time.Duration // how often members compare their digests; 0 means never
 	// Retention is the history that automatic compaction keeps.
 	Retention retention.Policy
 
 	Clock          clock.Clock
 	Logger         *zap.Logger
 	Metrics        Metrics
-	ClusterMetrics ClusterMetrics // nil: not counted
-	Start          time.Time      // of the process; used for request IDs
+	ClusterMetrics ClusterMetrics // may be nil
+	Start          time.Time      // start time of the process, used for request IDs
 
 	Version         string // "3.7.1"
 	StorageVersion  string // "3.7.0"
 	ElectionTimeout time.Duration
-	QuotaBytes      int64 // negative: none
+	QuotaBytes      int64 // negative means no quota
 	MaxRequestBytes int
 	ResponseBudget  int64
 	SnapshotCount   uint64
 	SnapshotBytes   int64
-	// IndexRecords is the number of records in the revision log from which an index file is useful.
-	// IndexBytes is how many bytes of the raft log are between two index files.
+	// IndexRecords is the minimum number of revision log records for which an index file is worthwhile.
+	// IndexBytes is how many bytes of raft log are written between two index files.
 	IndexRecords   int64
 	IndexBytes     int64
 	CatchUpEntries uint64
 	SlowApply      time.Duration
-	HideKeys       bool // log lines about requests have no keys
+	HideKeys       bool // omit keys from log lines about requests
 	// Guard recovers panics of work that only observes the member. It may be nil.
 	Guard *lifecycle.Guard
 	// PriorityRequests keeps accepting lease revocations up to a higher apply lag than other requests.
@@ -109,7 +109,7 @@ type Config struct {
 	// already in the log at startup, and their simple tokens were lost with the previous process.
 	Tokens     auth.Tokens
 	Logged     base.Index
-	LoggedTerm base.Term // of the entry at Logged; 0 if there is none to replay
+	LoggedTerm base.Term // term of the entry at index Logged, or 0 if there is nothing to replay
 	// BcryptCost is the cost of password hashes.
 	BcryptCost int
 	// ClientCertAuth uses the common name of a client certificate as the user.
@@ -142,12 +142,12 @@ type Metrics interface {
 	compactor.Metrics
 	checkpointer.Metrics
 	space.Metrics
-	HashTook(d time.Duration)   // of the whole state
-	HashKVTook(d time.Duration) // of the key space at a revision
+	HashTook(d time.Duration)   // time to hash the whole state
+	HashKVTook(d time.Duration) // time to hash the key space at a revision
 
-	InstallSyncTook(d time.Duration) // to sync a received snapshot
+	InstallSyncTook(d time.Duration) // time to sync a received snapshot
 	Alarm(member base.MemberID, kind string, raised bool)
 }
 
-// requestTimeout is the longest wait for consensus.
+// requestTimeout returns how long a request may wait for consensus.
 func (c *Config) requestTimeout() time.Duration { return 5*time.Second + 2*c.ElectionTimeout }

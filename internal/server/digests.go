@@ -11,7 +11,7 @@ import (
 // SectionDigest names the optional checkpoint section that holds the digest of the state. See hashcheck.Digests.
 const SectionDigest = "digest"
 
-// restoreDigests resets the digests to the one stored in a checkpoint.
+// restoreDigests resets the member's digests to the digest stored in a checkpoint.
 func (s *Server) restoreDigests(sections []checkpoint.Section, applied base.Index) {
 	ck := checkpoint.Checkpoint{Sections: sections}
 	data, _ := ck.Section(SectionDigest)

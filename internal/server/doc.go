@@ -24,8 +24,8 @@
 //
 // # Permissions
 //
-// Package caller finds the user of a request. The permissions for writes are checked when they are
-// applied. Those for reads are checked before and after the read.
+// Package caller identifies the user of a request. Write permissions are checked when the write is
+// applied. Read permissions are checked both before and after the read.
 //
 // # Limits
 //

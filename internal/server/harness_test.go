@@ -30,10 +30,10 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// patience limits waits for things that normally take no time.
+// patience is the timeout for operations that normally complete immediately.
 const patience = time.Minute
 
-// quiet is the Metrics of tests that do not read them.
+// quiet is a no-op Metrics for tests that do not check metrics.
 type quiet struct{}
 
 func (quiet) ProposalPending(int)                 {}
@@ -76,7 +76,8 @@ func (noTransport) Send([]*raftpb.Message) {}
 
 const ownID = 0x1234
 
-// fixture is a server with real parts, a simulated disk, and a clock that moves only by calls.
+// fixture is a server with real components, a simulated disk, and a clock that moves only when the test
+// advances it.
 type fixture struct {
 	*Server
 	t     *testing.T
@@ -89,13 +90,13 @@ type fixture struct {
 // plan has the parameters of a fixture.
 type plan struct {
 	id        base.MemberID
-	bootstrap []replica.Peer // nil: it joins a cluster
+	bootstrap []replica.Peer // nil means that the member joins a cluster
 	transport replica.Transport
 	adjust    func(*Config)
 }
 
-// newFixture starts a server. With alone it is the only member and becomes the leader. Otherwise it
-// waits for another member that never starts.
+// newFixture starts a server. If the alone argument is true, the server is the only member and becomes the leader.
+// Otherwise it waits for another member that never starts.
 func newFixture(t *testing.T, alone bool, adjust func(*Config)) *fixture {
 	t.Helper()
 	peers := []replica.Peer{{ID: ownID, Context: []byte(`{"id":4660,"peerURLs":["http://a"],"name":"m"}`)}}
@@ -111,7 +112,7 @@ func newFixture(t *testing.T, alone bool, adjust func(*Config)) *fixture {
 	return f
 }
 
-// awaitVersion waits for the last entry that a new cluster of one member proposes by itself.
+// awaitVersion waits for the last entry that a new single-member cluster proposes on its own.
 func (f *fixture) awaitVersion() {
 	limit := time.After(patience)
 	for f.cfg.Machine.Members.Version() == "" {
@@ -185,7 +186,7 @@ func buildFixture(t *testing.T, p plan) *fixture {
 		kv.Close()
 		must(t, f.Log().Close())
 		if f.Log() != log {
-			must(t, log.Close()) // it may be replaced, but still read
+			must(t, log.Close()) // the log may have been replaced while it is still being read
 		}
 		must(t, w.Close())
 	}
@@ -240,7 +241,7 @@ func (f *fixture) put(p *pb.PutRequest) error {
 	return err
 }
 
-// compact makes a compaction like package retention.
+// compact requests a compaction, as package retention does.
 func (f *fixture) compact(to int64) error {
 	_, err := f.ProposeAsLeader(f.t.Context(), f.leader.Term(), wire.KindCompaction, &pb.CompactionRequest{Revision: to})
 	return err

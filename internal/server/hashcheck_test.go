@@ -19,8 +19,8 @@ import (
 	"keelson/internal/state/alarm"
 )
 
-// differ writes a key without raft. All members have the same key and revision, but the wrong
-// members have another value.
+// differ writes a key without going through raft. All members get the same key and revision, but the members
+// listed as wrong get a different value.
 func (c *testCluster) differ(wrong ...base.MemberID) {
 	c.t.Helper()
 	c.until("all to have applied the same", func() bool {
@@ -79,7 +79,7 @@ func (c *testCluster) compact(nd *node, rev int64) {
 	}
 }
 
-// awaitAlarms waits until all members have these alarms.
+// awaitAlarms waits until all members have the given alarms.
 func (c *testCluster) awaitAlarms(want string) {
 	c.t.Helper()
 	for _, nd := range c.all() {
@@ -87,8 +87,8 @@ func (c *testCluster) awaitAlarms(want string) {
 	}
 }
 
-// TestPeriodicCheckFindsOtherData checks that the leader finds a follower with other data. There is no
-// alarm while all are equal.
+// TestPeriodicCheckFindsOtherData checks that the leader detects a follower with different data, and that
+// there is no alarm while all members have the same data.
 func TestPeriodicCheckFindsOtherData(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.CorruptCheck = time.Minute })
 	l := c.leader()
@@ -173,8 +173,8 @@ func encoded(t testing.TB, m proto.Message) []byte {
 	return b
 }
 
-// TestCompactHashCheck checks that hashes of compactions show which member differs from the majority.
-// Without a majority the alarm has no member.
+// TestCompactHashCheck checks that compaction hashes show which member differs from the majority.
+// If there is no majority, the alarm does not name a member.
 func TestCompactHashCheck(t *testing.T) {
 	for _, others := range []int{1, 2} {
 		t.Run(fmt.Sprintf("%d differ", others), func(t *testing.T) {
@@ -240,7 +240,7 @@ func TestCompactHashCheckGoesBack(t *testing.T) {
 	}
 }
 
-// TestInitialCheck checks that a member does not start if another member has other data at the same
+// TestInitialCheck checks that a member does not start if another member has different data at the same
 // revision. Members that cannot be compared are ignored.
 func TestInitialCheck(t *testing.T) {
 	c := newCluster(t, 3, nil)
@@ -274,7 +274,7 @@ func TestInitialCheck(t *testing.T) {
 	}
 }
 
-// TestAutomaticCompaction checks that only the leader starts compactions, and all members make them.
+// TestAutomaticCompaction checks that only the leader starts compactions, and that all members carry them out.
 func TestAutomaticCompaction(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.Retention = retention.Policy{Revisions: 2} })
 	l := c.leader()

@@ -7,7 +7,7 @@ import (
 	"keelson/internal/base"
 )
 
-// ids generates request IDs like etcd. They are unique in a log, also for members that restart:
+// ids generates request IDs as etcd does. The IDs are unique within a log, even across member restarts:
 //
 //	| 16 bits of the member ID | 40 bits of start time, ms | 8 bits counter |
 //

@@ -76,8 +76,8 @@ func (s *Server) switchState(r *catchup.Received) error {
 				return errors.Join(err, r.Incoming.Close())
 			}
 			s.cfg.Metrics.InstallSyncTook(s.cfg.Clock.Now().Sub(start))
-			// Restore permissions first, so that the old ones never apply to the new keys. Leases come with
-			// their keys.
+			// Restore permissions first, so that the old permissions never apply to the new keys. Leases are replaced
+			// later, together with their keys.
 			isLeases := func(s checkpoint.Section) bool { return s.Name == state.SectionLeases }
 			if _, err := m.Restore(slices.DeleteFunc(slices.Clone(ck.Sections), isLeases)); err != nil {
 				return err

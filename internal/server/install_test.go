@@ -24,12 +24,12 @@ import (
 	"keelson/internal/storage/checkpoint"
 )
 
-// lagging is a cluster of three. The third member, which does not lead, is cut off while the others
-// write and compact their logs.
+// lagging is a three-member cluster in which one follower is cut off while the other members write and compact
+// their logs.
 type lagging struct {
 	*testCluster
 	l, behind *node
-	cutAt     int64 // its revision when it was cut off
+	cutAt     int64 // the follower's revision when it was cut off
 }
 
 func forgetful(_ base.MemberID, cfg *Config) { cfg.CatchUpEntries, cfg.SnapshotCount = 2, 10 }
@@ -133,7 +133,7 @@ func watchFrom(ctx context.Context, nd *node, start int64) (*watcher, *watch.Str
 	return w, st
 }
 
-// check checks that the watcher has each revision from start to end once and in order.
+// check verifies that the watcher received each revision in the given range exactly once and in order.
 func (w *watcher) check(t *testing.T, start, end int64) {
 	t.Helper()
 	w.mu.Lock()
@@ -247,7 +247,7 @@ func TestInstall(t *testing.T) {
 	must(t, g.run("a read", func() error { return g.behind.Linearize(context.Background()) }))
 }
 
-// catchUp2 is catchUp while a writer runs, which it stops first.
+// catchUp2 is like catchUp for use while a writer is running. It stops the writer once a snapshot is installed.
 func (g *lagging) catchUp2(stop *atomic.Bool, wg *sync.WaitGroup) {
 	g.t.Helper()
 	old := g.behind.Log()
@@ -260,8 +260,8 @@ func (g *lagging) catchUp2(stop *atomic.Bool, wg *sync.WaitGroup) {
 	g.catchUp()
 }
 
-// TestInstallCompacted checks that a watcher that needs history which the snapshot does not have is
-// canceled. One that is up to date continues.
+// TestInstallCompacted checks that a watcher is canceled if it needs history that the snapshot does not have, and
+// that an up-to-date watcher continues.
 func TestInstallCompacted(t *testing.T) {
 	g := newLagging(t)
 	ctx, cancel := context.WithCancel(t.Context())
@@ -349,8 +349,8 @@ func TestInstallPermissionsFirst(t *testing.T) {
 	}
 }
 
-// TestJoinBySnapshot checks that a new member gets the state if the log does not have the first entries any
-// more. It is ready without waiting for a timeout.
+// TestJoinBySnapshot checks that a new member gets a snapshot if the log no longer has the first entries, and that
+// the member becomes ready without waiting for a timeout.
 func TestJoinBySnapshot(t *testing.T) {
 	c := newCluster(t, 1, forgetful)
 	g := &lagging{testCluster: c, l: c.leader()}
@@ -387,7 +387,7 @@ func TestSendFails(t *testing.T) {
 			logs++
 		}
 	}
-	if logs > 2 { // the current one, and maybe one that is being deleted
+	if logs > 2 { // the current log, and perhaps a log that is being deleted
 		t.Errorf("attempts that failed were left behind: %v", names)
 	}
 }

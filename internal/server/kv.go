@@ -26,7 +26,7 @@ func (s *Server) Range(ctx context.Context, r *wire.RangeRequest) (*wire.Frame, 
 	return out.made()
 }
 
-// rangeDone reports a range to the metrics and, if it was slow, to the log. size is the size of the response.
+// rangeDone reports a range to the metrics and, if it was slow, to the log. The size argument is the response size.
 func (s *Server) rangeDone(r *wire.RangeRequest, start time.Time, how readSteps, size int, err error) {
 	end := s.cfg.Clock.Now()
 	took := end.Sub(start)
@@ -42,23 +42,23 @@ func (s *Server) rangeDone(r *wire.RangeRequest, start time.Time, how readSteps,
 
 // readSteps records the timing and the result size of a read.
 type readSteps struct {
-	agreed, read    time.Time // ends of the steps; zero when not reached
-	asked           bool      // the range was executed: the metrics count it
+	agreed, read    time.Time // when each step ended; zero if the step was not reached
+	asked           bool      // the range was executed, so the metrics count it
 	count, revision int64
 	keys            int
 }
 
-// Size of the messages of a RangeStream. The first ones are small, so that the client gets keys
-// at once. They grow to the limit of a request, as in etcd, but not above the size of pooled
-// buffers.
+// These constants size the messages of a RangeStream. The first messages are small, so that the client gets keys
+// immediately. Later messages grow up to the request size limit, as in etcd, but never beyond the size of the
+// pooled buffers.
 const (
 	firstChunkKeys  = 10
 	maxChunkKeys    = 64 << 10
 	maxStreamTarget = 1000 << 10
 )
 
-// RangeStream reads a range in messages, all at one revision. Each message is sent before the next
-// one is read. send must close its source, which releases the view.
+// RangeStream reads a range as a series of messages, all at one revision. Each message is sent before the next
+// is read. The send function must close its source, which releases the view.
 func (s *Server) RangeStream(ctx context.Context, r *wire.RangeRequest, send func(RangeSource) error) error {
 	if !r.Serializable {
 		if err := s.Linearize(ctx); err != nil {
@@ -122,7 +122,7 @@ func (s *Server) stream(
 			return s.readError(err)
 		}
 		if head == nil {
-			h := s.header(c.Revision) // of the start of the stream
+			h := s.header(c.Revision) // the revision at the start of the stream
 			head = &h
 		}
 		if c.Last {
@@ -153,8 +153,8 @@ func (s *Server) pieceServed(start time.Time, err error) {
 	s.cfg.Metrics.RangeServed(s.cfg.Clock.Now().Sub(start), err == nil)
 }
 
-// nextChunk returns how many keys to read next so that the message is about target bytes, assuming that the
-// keys resemble the previous ones. In case they do not, the count at most doubles.
+// nextChunk returns how many keys to read next so that the message size is close to the target, assuming that the
+// keys resemble the previous keys. In case they do not, the count at most doubles.
 func nextChunk(keys, size, target int) int {
 	like := int64(keys) * int64(target) / int64(max(size, 1))
 	return int(min(max(like, 1), int64(keys)*2, maxChunkKeys))

@@ -155,8 +155,8 @@ func TestDeposedLeaderEndsNoLease(t *testing.T) {
 	}
 }
 
-// TestDeposedLeaderKnowsNoNewLease checks that a leader that was deposed a moment ago, and whose proof is
-// still recent, does not deny a lease that its successor has granted.
+// TestDeposedLeaderKnowsNoNewLease checks that a leader that was just deposed, and whose proof of leadership is
+// still recent, does not report a lease as missing if its successor has granted that lease.
 func TestDeposedLeaderKnowsNoNewLease(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
@@ -214,7 +214,7 @@ func TestPausedLeaderAsksAgain(t *testing.T) {
 	if !l.reads.Confirmed(l.leader.Term(), l.clock.Now().Add(-l.cfg.ElectionTimeout)) {
 		t.Fatal("no proof of a renewal just made")
 	}
-	must(t, l.leader.Confirm(t.Context())) // at once, because of the last round
+	must(t, l.leader.Confirm(t.Context())) // returns immediately, thanks to the last round
 	c.pause(l.id)
 	deliver := c.resume(l, 1100*time.Millisecond)
 	asked := later(func() error { return l.leader.Confirm(context.Background()) })
@@ -266,8 +266,8 @@ func TestMoveLeader(t *testing.T) {
 	}
 }
 
-// TestStopHandsOver checks that a leader that stops transfers the leadership to the member with the longest
-// connection, which gives leases their full TTL.
+// TestStopHandsOver checks that a stopping leader transfers leadership to the member that has been connected the
+// longest, and that the new leader gives leases their full TTL.
 func TestStopHandsOver(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -361,7 +361,7 @@ func TestFirstOfTermOnce(t *testing.T) {
 	}
 }
 
-// elections counts the leaders in the metrics.
+// elections counts the leader changes that are reported to the metrics.
 type elections struct {
 	quiet
 	seen atomic.Int32
@@ -377,8 +377,8 @@ func TestFirstLeaderIsCounted(t *testing.T) {
 	}
 }
 
-// TestForwardToNewMember checks that a member that was disconnected may follow a leader that it does not
-// know yet. Requests for the leader wait until the entry that added it is applied.
+// TestForwardToNewMember covers a member that was disconnected and now follows a leader that it does not
+// know yet. Requests for the leader must wait until the entry that added the leader is applied.
 func TestForwardToNewMember(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()

@@ -28,7 +28,7 @@ func (s *Server) charge(from admission.Origin, kind wire.Kind, ops ...admission.
 	return nil
 }
 
-// limitWrite charges a write whose permission was checked.
+// limitWrite counts a write against the limits. The write's permissions must already have been checked.
 func (s *Server) limitWrite(from admission.Origin, kind wire.Kind, body []byte) error {
 	if !s.hasLimits() {
 		return nil
@@ -87,7 +87,7 @@ func (s *Server) txnOps(ops []admission.Op, r *wire.TxnRequest) []admission.Op {
 	return ops
 }
 
-// limitRange charges a range.
+// limitRange counts a range against the limits.
 func (s *Server) limitRange(c caller.Client, r *wire.RangeRequest) error {
 	if !s.hasLimits() {
 		return nil
@@ -98,7 +98,7 @@ func (s *Server) limitRange(c caller.Client, r *wire.RangeRequest) error {
 	return nil
 }
 
-// limitReadTxn charges a transaction that only reads.
+// limitReadTxn counts a read-only transaction against the limits.
 func (s *Server) limitReadTxn(c caller.Client, r *wire.TxnRequest) error {
 	if !s.hasLimits() {
 		return nil
@@ -121,7 +121,7 @@ func (s *Server) LimitWatch(c caller.Client, keys base.KeyRange) (release func()
 	return release, ""
 }
 
-// storedBytes returns the length of a key and its value, 0 if it does not exist or cannot be read.
+// storedBytes returns the combined length of a key and its value, or 0 if the key does not exist or cannot be read.
 func (s *Server) storedBytes(key []byte) int {
 	v := s.kv.View()
 	defer v.Release()
@@ -142,11 +142,11 @@ func (s *Server) CountLimitedSizes(ctx context.Context) {
 	}
 }
 
-// liveBytes returns the size of the newest versions of the keys with a prefix.
+// liveBytes returns the total size of the newest versions of the keys that have the given prefix.
 func (s *Server) liveBytes(ctx context.Context, prefix []byte) (live int64) {
 	v := s.kv.View()
 	defer v.Release()
-	// After an error the sum is too low, which rejects nothing.
+	// After an error the sum is too low, which cannot cause a rejection.
 	_ = v.Sizes(ctx, base.PrefixRange(prefix), func(_ []byte, k mvcc.KeySizes) { live += k.Live })
 	return live
 }

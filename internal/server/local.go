@@ -12,7 +12,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Local returns the handler for requests of other members.
+// Local returns the handler for requests from other members.
 func (s *Server) Local() peerapi.Local { return local{s.Leases, s} }
 
 type local struct {
@@ -48,8 +48,8 @@ func (l local) Record(rev base.Revision) ([]byte, error) {
 
 func (l local) Digests(ctx context.Context) (peerapi.DigestReply, error) { return l.s.Digests(ctx) }
 
-// DowngradeEnabled reports whether a downgrade is enabled. New members ask for it, because it
-// decides which versions may join.
+// DowngradeEnabled reports whether a downgrade is enabled. New members ask this because the result
+// determines which versions may join.
 func (l local) DowngradeEnabled(ctx context.Context) (bool, error) {
 	return l.s.Versions.IsDowngrading(ctx)
 }

@@ -40,7 +40,7 @@ func (s *Server) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusRes
 	if st.Leader == 0 {
 		res.Errors = append(res.Errors, errs.ErrNoLeader.Text)
 	}
-	// Tools treat any error as a member that is down, so problems that do not reject requests are omitted.
+	// Tools take any error to mean that the member is down, so problems that do not reject requests are omitted.
 	if reason := s.Health.Unfit(); reason != "" {
 		res.Errors = append(res.Errors, reason)
 	}
@@ -99,7 +99,7 @@ func (s *Server) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.HashResponse,
 	return &pb.HashResponse{Header: s.pbHeader(rev), Hash: h}, nil
 }
 
-// HashKV returns a hash of the key space at a revision, equal on all members.
+// HashKV returns a hash of the key space at a revision. The hash is the same on all members.
 func (s *Server) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
 	if err := s.callers.CheckRoot(ctx); err != nil {
 		return nil, err
@@ -124,7 +124,7 @@ func (s *Server) hashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVRes
 // Alarms lists the raised alarms.
 func (s *Server) Alarms() []alarm.Alarm { return s.cfg.Machine.Alarms.List(alarm.None) }
 
-// Read reads one key like a client, for health checks. It counts as a request.
+// Read reads one key as a client would, for health checks. It counts as a request.
 func (s *Server) Read(ctx context.Context, linearizable bool) error {
 	r := &wire.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1, KeysOnly: true, Serializable: !linearizable}
 	_, src, err := s.Range(caller.AsRoot(ctx), r)
@@ -140,7 +140,8 @@ func (s *Server) Machine() *state.Machine { return s.cfg.Machine }
 // CheckRoot returns an error unless authentication is disabled or the caller has the root role.
 func (s *Server) CheckRoot(ctx context.Context) error { return s.callers.CheckRoot(ctx) }
 
-// KnownCaller returns the user of a call. While authentication is on, a call without one is an error.
+// KnownCaller returns the user of a call. If authentication is enabled, it returns an error for a call without
+// a user.
 func (s *Server) KnownCaller(ctx context.Context) (auth.Caller, error) {
 	who, err := s.callers.Of(ctx)
 	if err == nil {
@@ -149,7 +150,8 @@ func (s *Server) KnownCaller(ctx context.Context) (auth.Caller, error) {
 	return who, err
 }
 
-// User returns the name that a client has logged in with, "" if it has not, or authentication is off.
+// User returns the name that a client has logged in with. It returns "" if the client has not logged in or
+// authentication is disabled.
 func (s *Server) User(c caller.Client) string {
 	who, err := s.callers.Now(c)
 	if err != nil {
@@ -158,8 +160,8 @@ func (s *Server) User(c caller.Client) string {
 	return who.Name()
 }
 
-// TakeCheckpoint takes a checkpoint, keeps the newest keep checkpoints, and deletes the files that only older
-// ones needed.
+// TakeCheckpoint takes a checkpoint, keeps the given number of the newest checkpoints, and deletes the files
+// that only older checkpoints needed.
 func (s *Server) TakeCheckpoint(ctx context.Context, keep int) error {
 	return s.checkpoints.Take(ctx, keep)
 }

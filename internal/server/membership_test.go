@@ -157,8 +157,8 @@ func (c *testCluster) join(learner bool) *node {
 	return nd
 }
 
-// TestPromote checks that a learner that lags is not promoted. One that is ready is promoted, even if a
-// follower gets the request, which forwards it with the token. Only a voter serves all requests.
+// TestPromote checks that a lagging learner is not promoted. A learner that is ready is promoted even if the
+// request goes to a follower, which forwards it with the token. Only a voter serves every kind of request.
 func TestPromote(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	l := c.leader()
@@ -223,7 +223,8 @@ func TestPromoteStrict(t *testing.T) {
 	}
 }
 
-// TestConcurrentChanges checks that one change runs at a time. The others wait and are not lost.
+// TestConcurrentChanges checks that only one change runs at a time, and that the other changes wait and are
+// not lost.
 func TestConcurrentChanges(t *testing.T) {
 	c := newCluster(t, 3, func(_ base.MemberID, cfg *Config) { cfg.LaxReconfig = true })
 	var all []<-chan error
@@ -276,7 +277,7 @@ func TestConfigureWaits(t *testing.T) {
 	}
 }
 
-// proposals counts the changes that a member sends to its leader, by changed member.
+// proposals counts the changes that a member sends to its leader, keyed by the member that they affect.
 type proposals struct {
 	mu sync.Mutex
 	n  map[uint64]int
@@ -302,7 +303,7 @@ func (p *proposals) of(id uint64) int {
 }
 
 // TestProposedAgain checks that a removal that the leader silently dropped is proposed again, and that an
-// update is not, because it could undo a later one.
+// update is not, because it could undo a later update.
 func TestProposedAgain(t *testing.T) {
 	sent := &proposals{n: map[uint64]int{}}
 	first := []replica.Peer{

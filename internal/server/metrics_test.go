@@ -76,7 +76,7 @@ func TestOperationsAreCounted(t *testing.T) {
 	read := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a")}}}
 	compare := &pb.Compare{Target: pb.Compare_VERSION, Key: []byte("a"), TargetUnion: &pb.Compare_Version{Version: 1}}
 	for _, step := range []struct {
-		txn  *pb.TxnRequest // nil: a put
+		txn  *pb.TxnRequest // nil means a put
 		want string         // puts, deletes, transactions, ranges; bytes put; removed revisions
 	}{
 		{nil, "[1 0 0 0] 6 0"},
@@ -116,7 +116,7 @@ func TestOperationsAreCounted(t *testing.T) {
 	fr.Free()
 	y.mu.Lock()
 	defer y.mu.Unlock()
-	if y.removed != 3 { // a with its tombstone, and the first b
+	if y.removed != 3 { // key "a" and its tombstone, and the first version of key "b"
 		t.Errorf("%d revisions removed", y.removed)
 	}
 	if y.applied["Put true"] != 2 || y.applied["Txn true"] != 3 || y.slices == 0 {
@@ -169,8 +169,8 @@ func (r *rangeTally) Request(kind string, _ time.Duration, _ bool) {
 	}
 }
 
-// TestReadsOfProbesAreCounted checks that reads of health checks are counted like client reads. A read that
-// fails before the range is executed is a request but no range.
+// TestReadsOfProbesAreCounted checks that health check reads are counted like client reads. A read that
+// fails before the range is executed counts as a request but not as a range.
 func TestReadsOfProbesAreCounted(t *testing.T) {
 	var y rangeTally
 	f := newFixture(t, true, func(c *Config) { c.Metrics = &y })

@@ -16,8 +16,8 @@ func (s *Server) mayFailOnlyHere(r *wire.TxnRequest) bool {
 	return state.ReadsAtRevision(r) && s.Versions.Before37()
 }
 
-// checkRevisions keeps such a transaction out of the raft log if it would fail now. A compaction
-// that is committed between this check and the transaction can still cause the difference.
+// checkRevisions keeps a transaction that matches mayFailOnlyHere out of the raft log if it would fail now. A
+// compaction that is committed between this check and the transaction can still make the members disagree.
 func (s *Server) checkRevisions(ctx context.Context, r *wire.TxnRequest) error {
 	if err := s.Linearize(ctx); err != nil {
 		return err

@@ -24,13 +24,13 @@ import (
 	"keelson/internal/server/versionsvc"
 )
 
-// Parts holds the components of a member other than the request path. Other packages use the exported ones.
-// New sets callers, Queues and Users; Bind sets the rest.
+// Parts holds the components of a member other than the request path. Other packages use the exported fields.
+// New sets the callers, Queues and Users fields; Bind sets the rest.
 type Parts struct {
 	reads       *readindex.Rounds     // combines linearizable reads
 	leader      *leader.Tracker       // knows which member leads
 	callers     *caller.Resolver      // finds the user of a request
-	Queues      *admission.Controller // orders requests under a backlog, and has the limits
+	Queues      *admission.Controller // orders requests under a backlog, and enforces the limits
 	Users       *authsvc.Manager      // changes users and logs them in
 	Leases      *leasesvc.Manager     // serves leases and revokes them when they expire
 	Cluster     *membersvc.Manager    // changes the members of the cluster

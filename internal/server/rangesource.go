@@ -23,12 +23,13 @@ import (
 // The checksum of a record is verified when it is copied into a piece. So damage may be found
 // after the first pieces were sent: see grpcserver.Call.ReplyFrom for what the client gets.
 
-// sourceBytes is the size from which a response is never built on a goroutine that other requests wait for.
+// sourceBytes is a size threshold. A response of at least this size is never built on a goroutine that other
+// requests are waiting for.
 const sourceBytes = 128 << 10
 
 // made returns the outcome in the form that the services expect.
 func (o *outcome) made() (*wire.Frame, RangeSource, error) {
-	if o.src == nil { // an interface that holds a nil is not nil
+	if o.src == nil { // an interface that holds a nil pointer is not nil
 		return o.frame, nil, o.err
 	}
 	return nil, o.src, nil
@@ -45,7 +46,7 @@ func (o *outcome) size() int {
 	return len(o.msg)
 }
 
-// rangeAgreed returns the source of a range at a view that is new enough.
+// rangeAgreed returns the source of a range, read from a view that is recent enough for the request.
 func (s *Server) rangeAgreed(
 	ctx context.Context,
 	r *wire.RangeRequest,
@@ -65,8 +66,8 @@ func (s *Server) rangeAgreed(
 	return s.rangeFor(ctx, originOf(ctx, who), who, r, how)
 }
 
-// rangeFor returns the source of a range for a user. Its rights are checked before the view is
-// taken and again after that.
+// rangeFor returns the source of a range for a user. The user's permissions are checked both before and after the
+// view is taken.
 func (s *Server) rangeFor(
 	ctx context.Context,
 	from admission.Origin,
@@ -137,7 +138,7 @@ func (s *Server) list(
 	return l, v, nil
 }
 
-// listHolding is list for a result that is expected to hold the given number of bytes.
+// listHolding is like the list method, for a result that is expected to hold the given number of bytes.
 func (s *Server) listHolding(
 	ctx context.Context,
 	from admission.Origin,

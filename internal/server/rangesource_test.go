@@ -42,8 +42,8 @@ func (f *fixture) whole(r *wire.RangeRequest, piece int) (resp []byte, pieces bo
 	return resp, true
 }
 
-// TestRangeFrom checks that large responses are read in pieces. Their bytes are the same as in a response
-// in one message.
+// TestRangeFrom checks that large responses are read in pieces, and that the pieces add up to the same bytes as a
+// response that is built all at once.
 func TestRangeFrom(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
 	rng := rand.New(rand.NewPCG(3, 4))
@@ -91,7 +91,7 @@ func TestRangeFrom(t *testing.T) {
 // sourced is a Completion that records how it got its response.
 type sourced struct {
 	*told
-	size chan int // of the source
+	size chan int // receives the size of the source
 }
 
 func (c sourced) RespondFrom(src RangeSource) {
@@ -255,7 +255,8 @@ func TestRangeFromDamaged(t *testing.T) {
 	await(t, f.Failure(), "the member's failure")
 }
 
-// TestLongKeysCount checks that a list of keys counts with their length, and a stream holds a part of them.
+// TestLongKeysCount checks that a list of keys is charged according to the length of the keys, and that a stream
+// holds only some of the keys at a time.
 func TestLongKeysCount(t *testing.T) {
 	f := newFixture(t, true, func(c *Config) { c.ResponseBudget = 64 << 20 })
 	const keys, size = 8, 600_000

@@ -18,7 +18,7 @@ func (s *Server) Linearize(ctx context.Context) error {
 		return nil
 	}
 	r := s.reads.Join()
-	select { // it is applied already, or soon
+	select { // the round may already be done
 	case <-r.Done():
 		return r.Err()
 	default:
@@ -39,7 +39,7 @@ func (s *Server) Linearize(ctx context.Context) error {
 	}
 }
 
-// readIsSlow is called when a read-index request is repeated, at most once in readRetry.
+// readIsSlow is called when a read-index request is repeated, which happens at most once per readRetry.
 func (s *Server) readIsSlow(first uint64) {
 	s.cfg.Metrics.ReadIndexSlow()
 	s.log.Warn("waiting for ReadIndex response took too long, retrying",

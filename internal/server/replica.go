@@ -15,8 +15,8 @@ const (
 )
 
 // Quick reports whether a batch consists of a few small entries of kinds that take microseconds to apply.
-// Range deletes are not quick, because they may take seconds. A transaction that contains one may still count
-// as quick, which delays the next write once.
+// Range deletes are not quick, because they may take seconds. A transaction that contains a range delete may still
+// count as quick, which delays the next write once.
 func (s *Server) Quick(ents []*pb.Entry) bool {
 	if len(ents) > quickEntries {
 		return false
@@ -45,7 +45,7 @@ func (s *Server) LogFull() { s.checkpoints.MakeSpace() }
 // ConditionChanged is called with the raft lock held when the replica's condition has changed.
 func (s *Server) ConditionChanged() { s.Health.ConditionChanged() }
 
-// Advanced is called with a raft tick when entries were applied since the last one.
+// Advanced is called on a raft tick if entries were applied since the previous tick.
 func (s *Server) Advanced() { s.checkpoints.Advanced() }
 
 var _ replica.SpaceReporter = (*Server)(nil)

@@ -48,12 +48,12 @@ type Server struct {
 	largest       largest
 	usage         usageCount
 
-	// Any goroutine.
+	// These fields may be used from any goroutine.
 	applied    atomic.Uint64
 	fault      fault
 	cold       coldReads
 	revlog     atomic.Pointer[revlog.Log] // replaced by Install
-	retiredLog atomic.Pointer[revlog.Log] // the one that the last snapshot replaced; may be nil
+	retiredLog atomic.Pointer[revlog.Log] // the log that the last snapshot replaced; may be nil
 
 	// Owned by the goroutine that runs Apply: see "A write" in doc.go.
 	appliedTerm base.Term
@@ -61,7 +61,7 @@ type Server struct {
 	encoded     []byte             // the batch's small responses
 	deferred    []deferredResponse // the batch's large responses, which are read later
 	flushers    flushers           // to flush after the batch
-	slowEntries int                // in the batch
+	slowEntries int                // number of slow entries in the batch
 	alarms      shownAlarms
 	digests     hashcheck.Digests
 	v2Warned    time.Time // when a skipped v2 write was last logged
@@ -71,7 +71,7 @@ type Server struct {
 	stopOnce sync.Once
 	failed   chan error    // buffered (1); receives the fatal error
 	broken   atomic.Bool   // set after a fatal error; the in-memory state may reflect half an entry
-	had      atomic.Uint64 // the raft log has lost entries up to this one
+	had      atomic.Uint64 // the raft log has lost entries up to this index
 }
 
 // New returns a server for opened logs and stores. Bind must be called before Start.
@@ -196,7 +196,7 @@ func (s *Server) IsCapable() bool { return s.Versions.IsCapable() }
 // store after Stop.
 func (s *Server) Log() *revlog.Log { return s.revlog.Load() }
 
-// Header returns the header for a response now.
+// Header returns a response header for the current revision.
 func (s *Server) Header() wire.ResponseHeader { return s.header(s.revision()) }
 
 func (s *Server) revision() int64 {

@@ -19,8 +19,8 @@ import (
 	"keelson/internal/state/alarm"
 )
 
-// TestWaitEnds checks that the error of an ended wait says whether the request may have been executed.
-// Errors of the context mean that it certainly was not.
+// TestWaitEnds checks that when a wait ends early, its error tells whether the request may have been executed.
+// A context error means that the request was certainly not executed.
 func TestWaitEnds(t *testing.T) {
 	t.Run("no leader, client gone", func(t *testing.T) {
 		f := newFixture(t, false, nil)
@@ -73,7 +73,7 @@ func TestWaitEnds(t *testing.T) {
 	})
 }
 
-// TestAbandoned tests all combinations of the end of a wait and the state of the proposal.
+// TestAbandoned tests every combination of the reason why a wait ends and the state of the proposal.
 func TestAbandoned(t *testing.T) {
 	f := newFixture(t, true, nil)
 	now := f.clock.Now()
@@ -98,7 +98,7 @@ func TestAbandoned(t *testing.T) {
 		w := f.waiters.new()
 		w.id, w.start = 99, c.start
 		if c.taken {
-			w.prop.Withdraw() // a second call returns that it does not wait any more
+			w.prop.Withdraw() // a second call reports that the proposal is no longer waiting
 		}
 		f.waiters.put(w)
 		if err := f.abandon(w, c.cause); !errors.Is(err, c.want) {
@@ -129,8 +129,8 @@ func (f *fixture) grant(id base.LeaseID, ttl int64) {
 	must(f.t, err)
 }
 
-// TestLeaseEnds checks that an expired lease is revoked with its keys, not earlier than its TTL. A renewal
-// after the revocation returns that the lease does not exist.
+// TestLeaseEnds checks that an expired lease is revoked together with its keys, but not before its TTL has
+// passed. A renewal after the revocation reports that the lease does not exist.
 func TestLeaseEnds(t *testing.T) {
 	f := newFixture(t, true, nil)
 	f.grant(7, 10)
@@ -265,8 +265,8 @@ func TestQuotaAtApply(t *testing.T) {
 	must(t, f.Space.CheckQuota(t.Context(), 0)) // a request without cost is accepted
 }
 
-// TestNoLeaderEndsStreams checks that streams that require a leader end once, after three election timeouts
-// without one.
+// TestNoLeaderEndsStreams checks that streams that require a leader are ended exactly once, after three election
+// timeouts without a leader.
 func TestNoLeaderEndsStreams(t *testing.T) {
 	f := newFixture(t, false, nil)
 	lost := make(chan struct{}, 10)

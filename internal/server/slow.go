@@ -21,8 +21,8 @@ type span struct{ from, to time.Time }
 
 func (s span) took() time.Duration { return s.to.Sub(s.from) }
 
-// entryApplied reports an applied entry to the metrics and, if it was slow or rejected, to the log. size is
-// the size of the response, or 0 if this member sends none.
+// entryApplied reports an applied entry to the metrics and, if it was slow or rejected, to the log. The size
+// argument is the size of the response, or 0 if this member sends no response.
 func (s *Server) entryApplied(e *pb.Entry, res *state.Result, took time.Duration, size int) {
 	if res.Kind == 0 {
 		return // no request
@@ -78,8 +78,8 @@ func (s *Server) tookTooLong(
 	line.Write(fields...)
 }
 
-// batchApplied logs a slow batch without slow entries: publishing it, or passing its events to
-// watchers, took long.
+// batchApplied logs a batch that was slow although none of its entries was. In that case the time went into
+// publishing the batch or passing its events to watchers.
 func (s *Server) batchApplied(start time.Time, entries int) {
 	slow := s.slowEntries
 	s.slowEntries = 0
@@ -89,11 +89,11 @@ func (s *Server) batchApplied(start time.Time, entries int) {
 	}
 }
 
-// traceLimit is the time from which a request is traced, as in etcd.
+// traceLimit is the duration above which a request is traced, as in etcd.
 const traceLimit = 100 * time.Millisecond
 
-// trace has the steps of one request in order. A step lasts from the end of the previous one. A
-// step whose end is the zero time is left out.
+// trace holds the steps of one request in order. Each step begins when the previous step ends. A
+// step whose end is the zero time is omitted.
 type trace struct {
 	operation, detail string
 	start             time.Time
@@ -132,7 +132,7 @@ func (s *Server) logTrace(t trace, end time.Time) {
 		zap.Strings("steps", shown), zap.Int("step_count", len(shown)))
 }
 
-// traceWrite traces a slow proposal: the time through raft, to apply the entry, and to wait for
+// traceWrite traces a slow proposal in three steps: going through raft, applying the entry, and waiting for
 // the rest of the batch.
 func (s *Server) traceWrite(kind wire.Kind, body []byte, start, end time.Time, applied span) {
 	t := trace{start: start, steps: []step{

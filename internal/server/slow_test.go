@@ -37,7 +37,7 @@ func one(t *testing.T, lines *observer.ObservedLogs, msg string) map[string]any 
 	return all[0].ContextMap()
 }
 
-// TestSlowEntryIsLogged checks that each slow request has a line, without its value.
+// TestSlowEntryIsLogged checks that each slow request gets a log line, which does not include the request's value.
 func TestSlowEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, func(c *Config) { c.SlowApply = -1 }) // everything is slow
 	must(t, f.put(&pb.PutRequest{Key: []byte("foo"), Value: []byte("secret")}))
@@ -70,8 +70,8 @@ func TestSlowEntryIsLogged(t *testing.T) {
 	}
 }
 
-// TestRefusedEntryIsLogged checks that rejected requests are logged, but not a compaction that was made
-// before.
+// TestRefusedEntryIsLogged checks that rejected requests are logged, except for a compaction to a revision that is
+// already compacted.
 func TestRefusedEntryIsLogged(t *testing.T) {
 	f, lines := observed(t, nil)
 	if _, err := f.Leases.LeaseRevoke(

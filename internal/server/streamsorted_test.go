@@ -13,7 +13,7 @@ import (
 	"keelson/internal/server/caller"
 )
 
-// streamed returns all messages of a streamed range as one response, and their number.
+// streamed merges all messages of a streamed range into one response, and also returns the number of messages.
 func (f *fixture) streamed(p *pb.RangeRequest) (all *pb.RangeResponse, pieces int, err error) {
 	f.t.Helper()
 	all = &pb.RangeResponse{}
@@ -38,7 +38,7 @@ func TestStreamsSortAsRangesDo(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const keys = 3 * firstChunkKeys
 	for i := range keys {
-		for range 1 + i*7%4 { // several versions, and revisions in another order than the keys
+		for range 1 + i*7%4 { // several versions, so that revision order differs from key order
 			must(
 				t,
 				f.put(&pb.PutRequest{Key: fmt.Appendf(nil, "k%02d", i*11%keys), Value: fmt.Appendf(nil, "%03d", 999-i*13%keys)}),

@@ -7,11 +7,11 @@ import (
 	"keelson/internal/base/errs"
 )
 
-// sweeps is how many times per request timeout the asynchronous requests are scanned for expired ones. A timer
+// sweeps is how many times per request timeout we scan for asynchronous requests that have expired. A timer
 // for each request would cost more than the request itself.
 const sweeps = 64
 
-// sweepLoop fails asynchronous requests that exceed the request timeout, and all remaining ones when the
+// sweepLoop fails asynchronous requests that exceed the request timeout, and fails all remaining requests when the
 // member stops.
 func (s *Server) sweepLoop() {
 	timeout := s.cfg.requestTimeout()

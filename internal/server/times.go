@@ -33,7 +33,8 @@ func (s *Server) noteRevisions() {
 	}
 }
 
-// restoreTimes loads the Timeline from a checkpoint. It is only informational, so a malformed one is ignored.
+// restoreTimes loads the Timeline from a checkpoint. The Timeline is only informational, so malformed data is
+// ignored.
 func (s *Server) restoreTimes(sections []checkpoint.Section) {
 	for _, sec := range sections {
 		if sec.Name == SectionTimes {
@@ -69,7 +70,7 @@ func (s *Server) RevisionAt(
 	return out, nil
 }
 
-// maxHistory is the most versions that History returns.
+// maxHistory is the maximum number of versions that History returns.
 const maxHistory = 1000
 
 // History implements rpc.Operations.

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// TestTimelineBeginsWhenReady checks that until a member is ready its revision may be old, so it is not
-// noted.
+// TestTimelineBeginsWhenReady checks that the revision is not recorded until the member is ready, because it may be
+// stale before that.
 func TestTimelineBeginsWhenReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, false, nil)

@@ -33,7 +33,7 @@ func (s *Server) PutReads(r *wire.PutRequest) int {
 	return state.PutReads(v, r, s.largest.get())
 }
 
-// TxnReads returns about how many bytes of stored values a transaction reads while it is applied.
+// TxnReads estimates how many bytes of stored values a transaction reads while it is applied.
 func (s *Server) TxnReads(r *wire.TxnRequest) int {
 	if !state.ReadsValues(r) {
 		return 0
@@ -43,7 +43,7 @@ func (s *Server) TxnReads(r *wire.TxnRequest) int {
 	return state.TxnReads(v, r, s.largest.get())
 }
 
-// largest is the size of the largest recent request. A stored value may have become that large when
+// largest tracks the size of the largest recent request. Any stored value may have grown to that size by the time
 // the next request is applied.
 type largest struct{ now, before atomic.Int64 }
 

@@ -11,8 +11,8 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Large responses, and any beyond the first few MB of a batch, are not read while their entry is applied (see
-// state.Unread). Each is read afterward on its own goroutine, from the batch's view:
+// Large responses, and all responses beyond the first few MB of a batch, are not read while their entry is applied
+// (see state.Unread). Each such response is read afterward on its own goroutine, from the batch's view:
 //
 //	apply goroutine                          goroutine
 //	---------------                          ---------
@@ -59,7 +59,7 @@ func (s *Server) readDeferred(u deferredResponse, v *mvcc.View) {
 	}
 }
 
-// source returns the source of a deferred response. Closing the source releases v. If source returns an error,
+// source returns the source of a deferred response. Closing the source releases v. If this method returns an error,
 // it has already released v.
 func (s *Server) source(
 	ctx context.Context,

@@ -27,7 +27,7 @@ func putOp(key string) *pb.RequestOp {
 	}
 }
 
-// fill puts the keys k000, k001 ... with values of some size.
+// fill puts the keys k000, k001, ... with values of the given size.
 func (f *fixture) fill(keys, size int) {
 	f.t.Helper()
 	for i := range keys {
@@ -120,8 +120,8 @@ func TestManyLargeAnswers(t *testing.T) {
 	}
 }
 
-// TestStoredBytes checks that a request that stores a value again costs what the value has, and what it may
-// have when its turn comes.
+// TestStoredBytes checks that the cost of a request that stores an existing value again reflects the value's
+// current size, and the size that the value may have by the time the request is applied.
 func TestStoredBytes(t *testing.T) {
 	f := newFixture(t, true, nil)
 	const size = 100 << 10

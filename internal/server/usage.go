@@ -59,7 +59,7 @@ func (s *Server) CountKeys(ctx context.Context, r *keelsonv1.UsageRequest) (*kee
 	case ctx.Err() != nil:
 		return nil, lifecycle.ContextError(lifecycle.Cause(ctx))
 	case err != nil:
-		return nil, err // it does not stop the member: no client gets wrong data
+		return nil, err // the error does not stop the member, because no client gets wrong data
 	}
 	last = lastUsage{r, resp, s.cfg.Clock.Now()}
 	return resp, nil

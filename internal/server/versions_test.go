@@ -108,7 +108,7 @@ func (c *testCluster) downgrade(
 	return r, err
 }
 
-// TestDowngrade makes a complete downgrade, requested from a follower.
+// TestDowngrade performs a complete downgrade, requested through a follower.
 func TestDowngrade(t *testing.T) {
 	const validate, enable, cancel = pb.DowngradeRequest_VALIDATE, pb.DowngradeRequest_ENABLE, pb.DowngradeRequest_CANCEL
 	c := newCluster(t, 3, nil)
@@ -186,7 +186,7 @@ func TestDowngrade(t *testing.T) {
 			t.Errorf("status = %v, %v; want a downgrade to 3.6.0", st, err)
 		}
 	}
-	// The programs are replaced. The leader uses its own version, so it is the last one.
+	// Replace the binaries. The leader uses its own version, so it is replaced last.
 	l := c.leader()
 	c.set(func() {
 		for _, nd := range c.nodes {
@@ -203,8 +203,8 @@ func TestDowngrade(t *testing.T) {
 	c.until("the end", func() bool { return f.cfg.Machine.Members.DowngradeJob() == (membership.Downgrade{}) })
 }
 
-// TestCancelDowngrade checks that a downgrade can be canceled before the programs are replaced. Then the
-// version rises again.
+// TestCancelDowngrade checks that a downgrade can be canceled before the binaries are replaced, and that the
+// version then rises again.
 func TestCancelDowngrade(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	nd := c.nodes[0]

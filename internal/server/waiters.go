@@ -32,15 +32,15 @@ func (o *outcome) drop() {
 	}
 }
 
-// waiter represents a request that waits for its outcome. A blocking request receives the outcome from done;
-// an asynchronous request receives it through to (see async.go).
+// waiter represents a request that waits for its outcome. A blocking request receives the outcome from the done
+// channel; an asynchronous request receives it through the Completion in the "to" field (see async.go).
 type waiter struct {
 	id    uint64
 	kind  wire.Kind
 	start time.Time
 	from  admission.Origin
 	prop  replica.Proposal
-	read  *read // in place of prop
+	read  *read // set instead of prop for an asynchronous read
 	to    Completion
 	done  chan outcome // buffered (1), so that responding never blocks
 	// cancel aborts the reading of a deferred response, if one is in progress. It is guarded by the shard's lock.
@@ -49,7 +49,7 @@ type waiter struct {
 	// For writes, see admission.go.
 	rep    *replica.Replica
 	ticket admission.Ticket
-	key    []byte // the first one, in prop.Data
+	key    []byte // the request's first key; points into prop.Data
 }
 
 // waiters maps request IDs to their waiters. It is sharded so that thousands of requests do not contend for
@@ -129,7 +129,7 @@ func (w *waiters) takeAsync(before time.Time) (late []*waiter) {
 // has reports whether the ID has a waiter.
 func (w *waiters) has(id uint64) bool { return w.find(id) != nil }
 
-// find returns the waiter of an ID, or nil. It stays in the table.
+// find returns the waiter with the given ID, or nil if there is none. The waiter stays in the table.
 func (w *waiters) find(id uint64) *waiter {
 	s := &w.shards[id%uint64(len(w.shards))]
 	s.Lock()

@@ -13,8 +13,8 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Permissions are checked when a watcher is created. As in etcd, the watcher stays when they are
-// revoked.
+// Permissions are checked when a watcher is created. As in etcd, the watcher keeps running if the permissions are
+// revoked later.
 
 // WatchRejection returns the cancel_reason for a client that may not watch a range, or "" if the client may.
 func (s *Server) WatchRejection(ctx context.Context, keys base.KeyRange) (reason string) {
@@ -22,7 +22,7 @@ func (s *Server) WatchRejection(ctx context.Context, keys base.KeyRange) (reason
 	return watchRejection(who, err, keys)
 }
 
-// WatchRejectionNow is WatchRejection without waiting. ok is false if it has to wait.
+// WatchRejectionNow is the non-blocking form of WatchRejection. The ok result is false if it would have to wait.
 func (s *Server) WatchRejectionNow(c caller.Client, keys base.KeyRange) (reason string, ok bool) {
 	who, err := s.callers.Now(c)
 	if errors.Is(err, auth.ErrAhead) {

@@ -21,7 +21,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Put stores a key-value pair. A small response is returned as a frame, and a large one as a source that reads
+// Put stores a key-value pair. A small response is returned as a frame, and a large response as a source that reads
 // the values while they are sent. The caller must free the frame or close the source.
 func (s *Server) Put(ctx context.Context, r *wire.PutRequest) (*wire.Frame, RangeSource, error) {
 	return s.write(ctx, wire.KindPut, r.Raw)
@@ -61,8 +61,8 @@ func (s *Server) txn(ctx context.Context, r *wire.TxnRequest) (outcome, error) {
 	return s.propose(ctx, 0, wire.KindTxn, r.Raw)
 }
 
-// Compact discards history below a revision. With Physical it returns when this member has
-// removed it, however long that takes.
+// Compact discards history below a revision. If r.Physical is set, it returns only once this member has
+// removed the history, however long that takes.
 func (s *Server) Compact(ctx context.Context, r *wire.CompactionRequest) (*wire.Frame, error) {
 	if err := s.callers.CheckRoot(ctx); err != nil {
 		return nil, err
@@ -86,8 +86,8 @@ func (s *Server) write(ctx context.Context, kind wire.Kind, body []byte) (*wire.
 	return out.made()
 }
 
-// propose proposes a request and waits until it is applied. body is the encoded request; it is
-// copied. With a term, the request is proposed only while this member leads in that term.
+// propose proposes a request and waits until it is applied. The body argument is the encoded request, which is
+// copied. If the term is not 0, the request is proposed only while this member is the leader in that term.
 func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, body []byte) (outcome, error) {
 	start := s.cfg.Clock.Now()
 	err := s.admit(kind)
@@ -115,7 +115,7 @@ func (s *Server) propose(ctx context.Context, term base.Term, kind wire.Kind, bo
 }
 
 // enqueue wraps a request in an entry, registers its waiter, and queues the proposal for the replica's next
-// Submit. If to is not nil, the waiter may already have received its response and been reused by the time
+// Submit. If a Completion is given, the waiter may already have received its response and been reused by the time
 // enqueue returns.
 func (s *Server) enqueue(
 	id uint64,
@@ -215,8 +215,8 @@ func (c *Config) admits(kind wire.Kind, committed, applied base.Index) bool {
 	return committed <= applied+limit
 }
 
-// await waits for the outcome of a proposal, at most the request timeout. received is false
-// when it may still arrive.
+// await waits up to the request timeout for the outcome of a proposal. The received result is false
+// if the outcome may still arrive.
 func (s *Server) await(ctx context.Context, w *waiter) (out outcome, received bool) {
 	timeout := s.life.Timer(s.cfg.requestTimeout())
 	defer s.life.Release(timeout)
@@ -252,8 +252,8 @@ func (s *Server) givenUp(p *replica.Proposal, cause error, start time.Time) erro
 	case errors.Is(cause, context.Canceled):
 		return errs.ErrCanceled
 	case unproposed && !s.leader.Known():
-		// etcd holds a proposal back only while it has no leader. A write that times out in one of our
-		// queues would have been proposed there, so it gets the usual timeout error.
+		// etcd holds a proposal back only while it has no leader. etcd would already have proposed a write that
+		// times out in one of our queues, so such a write gets the usual timeout error.
 		return errs.ErrRawDeadline
 	}
 	return s.leader.TimeoutError(start)
@@ -288,7 +288,7 @@ func proposalError(err error) error {
 	return err
 }
 
-// Propose proposes a request of the member itself, or one that is not encoded, and waits until it
+// Propose proposes a request that comes from the member itself or is not yet encoded, and waits until it
 // is applied.
 func (s *Server) Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error) {
 	return s.ProposeAsLeader(ctx, 0, kind, m)
@@ -316,7 +316,7 @@ func (s *Server) ProposeAsLeader(
 	return out.res, err
 }
 
-// ended reports the end of a proposal, to the metrics and, when it took long, to the log.
+// ended reports the end of a proposal to the metrics and, if the proposal was slow, to the log.
 func (s *Server) ended(w *waiter, out *outcome, now time.Time) {
 	s.cfg.Metrics.ProposalPending(-1)
 	if out.at.to.IsZero() && w.hasTicket() {

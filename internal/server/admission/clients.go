@@ -45,9 +45,9 @@ const (
 type conn struct {
 	client   *client
 	lines    [gates]line
-	applying time.Duration // moving average of the time to apply its writes
-	tickets  int           // waiting or running
-	used     bool          // since the last sweep
+	applying time.Duration // moving average of the time it takes to apply the connection's writes
+	tickets  int           // number of waiting or running tickets
+	used     bool          // whether there has been a request since the last sweep
 }
 
 type client struct {
@@ -84,7 +84,7 @@ func (c *Controller) connLocked(from Origin) *conn {
 	return cn
 }
 
-// forgetLocked drops idle connections, old counts, and clients that have neither.
+// forgetLocked drops idle connections and old counters, and then clients that have no connections or counters left.
 func (c *Controller) forgetLocked(now time.Time) {
 	if now.Sub(c.swept) >= idleAfter {
 		c.swept = now
@@ -116,7 +116,7 @@ func (c *Controller) waitedLocked(t *Ticket, now time.Time) {
 // Reason is the kind of a Refusal.
 type Reason uint8
 
-// The reasons. docs/operate/fairness.md explains them.
+// The reasons for rejecting a request. docs/operate/fairness.md explains them.
 const (
 	QueueFull Reason = iota
 	Timeout
@@ -166,7 +166,7 @@ func (c *Controller) refuseLocked(
 	return why
 }
 
-// Notice describes a rejection for the log. Each client causes at most one per minute.
+// Notice describes a rejection for the log. Each client causes at most one notice per minute.
 type Notice struct{ Client, Text string }
 
 // TakeNotices returns the notices since the last call.

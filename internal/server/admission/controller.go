@@ -30,9 +30,9 @@ const (
 )
 
 const (
-	// maxQueuedBytes is how many bytes of writes may wait. Beyond it, clients that hold at least an equal share of
-	// the queue are rejected; beyond twice as much, all clients are. tightQueuedBytes replaces it when memory is
-	// short.
+	// maxQueuedBytes is how many bytes of writes may wait. Above this limit, clients that hold at least an equal share
+	// of the queue are rejected; above twice the limit, all clients are rejected. When memory is short,
+	// tightQueuedBytes is used instead.
 	maxQueuedBytes   = 1 << 30
 	tightQueuedBytes = 128 << 20
 	// The periods of the gates.
@@ -46,10 +46,10 @@ const (
 	memoryFull  = 0.9
 )
 
-// Controller admits the requests of one member. Any goroutine may call its methods. None blocks.
+// Controller admits the requests of one member. Its methods are safe for concurrent use and never block.
 type Controller struct {
 	cfg   Config
-	rules atomic.Pointer[[]*Rule] // nil: there are none
+	rules atomic.Pointer[[]*Rule] // nil if there are no rules
 
 	mu        sync.Mutex
 	gates     [gates]gate
@@ -119,12 +119,12 @@ func (c *Controller) CheckMemory(from Origin, r Request, now time.Time) error {
 	return c.refuseLocked(c.connLocked(from).client, Bulk, r.Describe(), 0, why, now)
 }
 
-// Queues reports whether requests of an origin need tickets.
+// Queues reports whether requests from the given origin need tickets.
 func (c *Controller) Queues(from Origin) bool { return c.cfg.Fair && from.Addr() != nil }
 
-// Write submits the ticket of a write. If start is true, the caller must start the write. If there is an
-// error, it is a *Refusal. Otherwise the ticket is waiting or has already left. The caller must later call
-// Applied or Leave.
+// Write submits the ticket of a write. If the start result is true, the caller must start the write. A non-nil
+// error is always a *Refusal. In all other cases the ticket is waiting or has already left the queue. The caller
+// must later call Applied or Leave.
 func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -145,8 +145,8 @@ func (c *Controller) Write(t *Ticket, from Origin, now time.Time) (start bool, e
 	return c.enterLocked(t, now), nil
 }
 
-// Read submits the ticket of one step of a read. If start is true, the caller must start the step; otherwise
-// the ticket waits. The caller must later call Leave.
+// Read submits the ticket for one step of a read. If the start result is true, the caller must start the step;
+// otherwise the ticket waits. The caller must later call Leave.
 func (c *Controller) Read(t *Ticket, from Origin, now time.Time) (start bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -165,7 +165,7 @@ func (c *Controller) bindLocked(t *Ticket, gate int, from Origin, now time.Time)
 	c.users.see(cn.client, now)
 }
 
-// resizeLocked sets the windows. Small ones cost throughput, so a single client gets large ones.
+// resizeLocked sets the window sizes. Small windows cost throughput, so they are large if there is only one client.
 func (c *Controller) resizeLocked() {
 	w, r, b := &c.gates[writes], &c.gates[reads], &c.gates[bulkReads]
 	cpus := int64(max(c.cfg.Processors, 2))
@@ -208,7 +208,8 @@ func (c *Controller) startLocked(t *Ticket, now time.Time) {
 	counts.cost += t.cost
 }
 
-// Applied ends the ticket of a write, given how long it took to apply. Call Dispatch after the batch.
+// Applied ends the ticket of a write. The took argument is how long the write took to apply. Call Dispatch after
+// the batch.
 func (c *Controller) Applied(t *Ticket, took time.Duration, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -253,7 +254,7 @@ func (c *Controller) LeaderChanged(now time.Time) {
 	c.gates[writes].nextPeriod(now)
 }
 
-// failure is a call of Request.Refuse that is due.
+// failure is a pending call to Request.Refuse.
 type failure struct {
 	request Request
 	err     error
@@ -296,7 +297,7 @@ func (c *Controller) Tick(now time.Time) (wrote bool) {
 		}
 	}
 	var failed []failure
-	// A wait during an outage does not count. The request timeout ends it, as in etcd.
+	// Time spent waiting during an outage does not count. The request timeout ends such a wait, as in etcd.
 	if now.Sub(c.applied) <= outageAfter && now.Sub(c.resumed) >= c.cfg.MaxQueueTime {
 		failed = c.expireLocked(&c.gates[writes], failed, now)
 	}

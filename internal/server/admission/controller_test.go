@@ -9,7 +9,7 @@ import (
 	"keelson/internal/base"
 )
 
-// request records what became of it.
+// request is a Request that records whether it was started or rejected.
 type request struct {
 	Ticket
 	started       bool
@@ -40,7 +40,7 @@ func (c *Controller) list(from Origin, lane Lane) *request {
 	return r
 }
 
-// fill puts until one waits, and returns that and how many have started.
+// fill submits puts until a put has to wait. It returns the waiting put and the number of puts that started.
 func (c *Controller) fill(from Origin) (*request, int) {
 	for n := 0; ; n++ {
 		if r := c.put(from, 100); !r.started {

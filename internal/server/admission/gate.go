@@ -17,22 +17,22 @@ type Request interface {
 	Describe() string
 }
 
-// Ticket is one write, or one step of a read. The caller sets the exported fields. It may overwrite
-// a ticket that has started and left.
+// Ticket represents one write, or one step of a read. The caller sets the exported fields. The caller may reuse
+// a ticket once it has started and left.
 type Ticket struct {
 	Request  Request
 	Lane     Lane
-	Bytes    int  // written or copied
+	Bytes    int  // number of bytes written or copied
 	Keys     int  // number of keys that a read locates
 	NoExpiry bool // exempt from Config.MaxQueueTime, as all tickets in the vital lane are
 
 	// Guarded by Controller.mu.
 	state    ticketState
-	reserved bool // it runs on the reserve
+	reserved bool // whether the ticket runs on the gate's reserve
 	cost     time.Duration
-	weight   int64     // in the window: the cost of a write, 1 for a read
-	since    time.Time // when it entered its current state
-	period   uint64    // the gate's period when it started
+	weight   int64     // how much of the window the ticket takes: its cost for a write, 1 for a read
+	since    time.Time // when the ticket entered its current state
+	period   uint64    // the gate's period when the ticket started
 	gate     *gate
 	conn     *conn
 	flow     *flow
@@ -61,7 +61,7 @@ const maxRunning = 4096
 type gate struct {
 	queue
 	window  int64
-	most    int64 // tickets in the window
+	most    int64 // maximum number of tickets in the window
 	reserve int64 // extra weight for flows far below their share
 
 	period uint64
@@ -77,8 +77,8 @@ func (g *gate) hasCapacity() bool {
 	return g.weight() < g.window && g.loads[0].tickets+g.loads[1].tickets < g.most
 }
 
-// fitsReserve reports whether t may overtake the waiting tickets, which it may if its flow stays below half of
-// an equal share or if this is the flow's only read.
+// fitsReserve reports whether t may overtake the waiting tickets. That is allowed if t's flow stays below half of
+// an equal share, or if t is the flow's only read.
 func (g *gate) fitsReserve(t *Ticket) bool {
 	share := max(g.weight()/int64(2*(g.flows()+1)), 1)
 	return t.line.tickets.Len() == 0 && t.flow.lines.Len() == 0 && t.flow.running+t.weight <= share &&
@@ -93,7 +93,7 @@ func (g *gate) start(t *Ticket, now time.Time) {
 func (g *gate) add(t *Ticket, n int64) {
 	t.flow.running += n * t.weight
 	switch l := &g.loads[t.period%2]; {
-	case t.period+1 < g.period: // it no longer counts
+	case t.period+1 < g.period: // the ticket is too old to count
 	case t.reserved:
 		l.reserved += n * t.weight
 	default:

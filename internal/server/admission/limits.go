@@ -42,8 +42,8 @@ type match struct {
 	text     string // for operators
 }
 
-// overlaps reports whether a key with the prefix can be among keys. An empty range counts as its first
-// key.
+// overlaps reports whether the given range can contain a key that has the prefix. An empty range is treated as its
+// first key.
 func (m *match) overlaps(keys base.KeyRange) bool {
 	if hasPrefix(keys.Key, m.prefix) {
 		return true
@@ -52,7 +52,7 @@ func (m *match) overlaps(keys base.KeyRange) bool {
 	return string(keys.Key) < m.prefix && (keys.IsFromKey() || m.prefix < string(keys.End))
 }
 
-// covers reports whether all keys of a range that overlaps the prefix have the prefix.
+// covers reports whether every key in the range has the prefix. The range must overlap the prefix.
 func (m *match) covers(keys base.KeyRange) bool {
 	switch {
 	case !hasPrefix(keys.Key, m.prefix):
@@ -125,10 +125,10 @@ func (c *Controller) Rules() []*Rule {
 	return nil
 }
 
-// SizedPrefix returns the prefix whose size the rule limits, if it does.
+// SizedPrefix returns the rule's prefix and reports whether the rule limits the size of the keys under that prefix.
 func (r *Rule) SizedPrefix() (prefix []byte, ok bool) { return []byte(r.match.prefix), r.size > 0 }
 
-// SetSize sets the bytes that were counted below the prefix of a rule.
+// SetSize records the number of bytes that were counted under a rule's prefix.
 func (c *Controller) SetSize(r *Rule, bytes int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -136,8 +136,9 @@ func (c *Controller) SetSize(r *Rule, bytes int64) {
 }
 
 // rulesFor returns each rule that is the first to match some key of the range, so that a client
-// cannot avoid a rule by widening its range. covered reports whether one of them matches the whole
-// range. No rule matches the member itself. dst is an empty slice whose memory is reused.
+// cannot avoid a rule by widening its range. The covered result reports whether any of these rules matches the
+// whole range. No rule matches the member's own requests. The dst argument is an empty slice whose memory is
+// reused.
 func (c *Controller) rulesFor(dst []*Rule, from Origin, keys base.KeyRange) (rules []*Rule, covered bool) {
 	if from.Addr() == nil {
 		return dst, false
@@ -157,11 +158,11 @@ func (c *Controller) rulesFor(dst []*Rule, from Origin, keys base.KeyRange) (rul
 	return dst, false
 }
 
-// usualRules is how many rules of one range fit on the stack.
+// usualRules is how many matching rules can be collected for a range without a heap allocation.
 const usualRules = 4
 
 // LaneOf returns the lowest-priority lane of any key in the range. A key is in the lane that its rule
-// specifies, or in usual if no rule specifies one.
+// specifies. If no rule specifies a lane, the key is in the lane given by the usual argument.
 func (c *Controller) LaneOf(from Origin, keys base.KeyRange, usual Lane) Lane {
 	rules, covered := c.rulesFor(make([]*Rule, 0, usualRules), from, keys)
 	lane := usual
@@ -198,27 +199,27 @@ func Describe(kind string, key []byte) string {
 type Op struct {
 	Key      []byte
 	End      []byte // of a range, as in base.KeyRange
-	Written  int    // bytes of key and value of a put
+	Written  int    // for a put, the size of the key and value in bytes
 	SameSize bool   // the put stores the present value again
 }
 
-// charge is what one request takes from one rule.
+// charge is how much of one rule's limits a request uses.
 type charge struct {
 	rule           *Rule
 	key            []byte // the first key that matched
 	written, grown int64
 }
 
-// sizedPut is a put below a size limit.
+// sizedPut is a put to which a size limit applies.
 type sizedPut struct {
 	Op
-	charge int // index
+	charge int // index into the request's charges
 }
 
 // Charge counts a request against the rules that match its operations. If the request would exceed any of
-// them, it is counted against none and Charge returns a *Refusal. stored returns the current size in bytes of
-// a key and its value, or 0 if the key does not exist. It is called without the lock, and only if the rate
-// limits allow the request.
+// these rules, it is not counted at all and Charge returns a *Refusal. The stored function returns the current size
+// in bytes of a key and its value, or 0 if the key does not exist. That function is called without the lock,
+// and only if the rate limits allow the request.
 func (c *Controller) Charge(from Origin, kind string, ops []Op, stored func(key []byte) int, now time.Time) error {
 	charges := make([]charge, 0, 4)
 	var sized []sizedPut
@@ -286,8 +287,8 @@ func (ch charge) exceeds(now time.Time) string {
 	return ""
 }
 
-// Watch counts a new watcher. Call release once when it ends; it is nil if no rule counts the
-// watcher. An error is a *Refusal.
+// Watch counts a new watcher. The caller must call release once when the watcher ends. The release function is nil
+// if no rule counts the watcher. A non-nil error is always a *Refusal.
 func (c *Controller) Watch(from Origin, keys base.KeyRange, now time.Time) (release func(), err error) {
 	matching, _ := c.rulesFor(nil, from, keys)
 	rules := slices.DeleteFunc(matching, func(r *Rule) bool { return r.watchers == 0 })

@@ -147,7 +147,7 @@ func TestCharge(t *testing.T) {
 		keys, want string
 	}{
 		{0, 0, "r r r", "nil"},
-		{0, 200, "r s", `limit "s": size of 100 B`}, // does not count for r
+		{0, 200, "r s", `limit "s": size of 100 B`}, // not counted against rule r
 		{0, 0, "r", "nil"},
 		{0, 0, "r", `limit "r": 2 requests/s`},
 		{500, 0, "r", "nil"},
@@ -160,7 +160,7 @@ func TestCharge(t *testing.T) {
 		{3000, 11, "s", "size"},
 		{3000, 10, "s", "nil"},
 	} {
-		c.SetRules(ParseLimits(file)) // keeps what was used
+		c.SetRules(ParseLimits(file)) // keeps the usage counted so far
 		c.SetRules(ParseLimits(nil))  // keeps the rules
 		var ops []Op
 		for key := range strings.FieldsSeq(step.keys) {

@@ -14,10 +14,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxRules bounds the search that each request makes.
+// maxRules limits the number of rules, because every request searches them.
 const maxRules = 1000
 
-// ParseLimits parses a limits file. An error names the line.
+// ParseLimits parses a limits file. Errors include the line number.
 func ParseLimits(data []byte) (rules []*Rule, err error) {
 	var doc yaml.Node
 	if err := yaml.Unmarshal(data, &doc); err != nil {
@@ -56,7 +56,7 @@ type lineError struct {
 
 func (e *lineError) Error() string { return fmt.Sprintf("line %d: %s", e.line, e.text) }
 
-// eachField calls set for the fields of a mapping, and adds the line to its error.
+// eachField calls the set function for each field of a mapping, and adds the line number to any error.
 func eachField(n *yaml.Node, set func(name string, value *yaml.Node) error) error {
 	if n.Kind != yaml.MappingNode {
 		return &lineError{n.Line, "expected fields of the form 'name: value'"}
@@ -123,7 +123,7 @@ func amount(text string, parse func(string) (uint64, error), example, suffix str
 }
 
 func (m *match) set(name string, n *yaml.Node) (err error) {
-	if n.Value == "" { // it would match all
+	if n.Value == "" { // an empty value would match everything
 		return errors.New("expected one text")
 	}
 	m.text = strings.TrimSpace(m.text + " " + name + "=" + n.Value)

@@ -9,7 +9,7 @@ import (
 // Lane is the priority of a request.
 type Lane uint8
 
-// The lanes, the most important first.
+// The lanes, in order of decreasing priority.
 const (
 	Vital Lane = iota
 	Normal
@@ -23,14 +23,14 @@ func (l Lane) String() string { return [lanes]string{"vital", "normal", "bulk"}[
 func (l Lane) stride() time.Duration { return [lanes]time.Duration{2, 2, 9}[l] }
 
 // queue orders tickets by start-time fair queueing, first among lanes and then among the clients of a lane.
-// Each lane and client has a virtual time, which advances by the cost of the tickets served for it, and the
-// earliest goes next. After being idle it resumes at the virtual time of the last one served, so it cannot
-// accumulate credit.
+// Each lane and each client has a virtual time, which advances by the cost of the tickets served for it. The
+// lane or client with the earliest virtual time goes next. An idle lane or client resumes at the virtual time
+// of whichever was served last, so it cannot accumulate credit.
 type queue struct {
-	now   time.Duration // virtual, among lanes
+	now   time.Duration // current virtual time for choosing among lanes
 	lanes [lanes]struct {
-		start   time.Duration // virtual, among lanes
-		now     time.Duration // virtual, among its flows
+		start   time.Duration // the lane's virtual start time
+		now     time.Duration // current virtual time for choosing among the lane's flows
 		flows   flowHeap
 		tickets int
 	}
@@ -39,8 +39,8 @@ type queue struct {
 
 // flow is one client in one lane of a gate.
 type flow struct {
-	start   time.Duration // virtual
-	index   int           // in the heap, while it has lines
+	start   time.Duration // virtual start time
+	index   int           // position in the heap, valid while the flow has lines
 	lines   list.List     // of *line, served round-robin: the lines whose first ticket belongs to this flow
 	running int64         // weight of its tickets that have started and not left
 }
@@ -69,7 +69,7 @@ func (q *queue) count(t *Ticket, n int) {
 	t.conn.client.queuedBytes += n * t.Bytes
 }
 
-// schedule adds the line of t, which is its first ticket, to the flow of t.
+// schedule adds t's line to t's flow. The ticket t must be the first in its line.
 func (q *queue) schedule(t *Ticket) {
 	f, lane := t.flow, &q.lanes[t.Lane]
 	t.line.place = f.lines.PushBack(t.line)
@@ -114,7 +114,7 @@ func (q *queue) pop() *Ticket {
 	return t
 }
 
-// flows returns how many flows wait.
+// flows returns the number of flows that have waiting tickets.
 func (q *queue) flows() int {
 	return len(q.lanes[Vital].flows) + len(q.lanes[Normal].flows) + len(q.lanes[Bulk].flows)
 }

@@ -40,7 +40,7 @@ func (cl *client) waited(percent int64) time.Duration {
 
 // LaneTotals holds a lane's statistics since startup.
 type LaneTotals struct {
-	Queued  int // now
+	Queued  int // number of tickets currently waiting
 	Waits   Histogram
 	Refused [reasons]int64 // by Reason
 }
@@ -81,7 +81,7 @@ func (c *Controller) Report(now time.Time) *keelsonv1.AdmissionResponse {
 	return out
 }
 
-// reportClients adds the clients and their limits to out.
+// reportClients adds the clients and the limits to the given response.
 func (c *Controller) reportClients(out *keelsonv1.AdmissionResponse, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

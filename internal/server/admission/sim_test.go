@@ -11,13 +11,13 @@ import (
 
 var epoch = time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 
-// connect returns a new connection of a host.
+// connect returns a new connection from the given host.
 func connect(host int) Origin {
 	return Origin{Peer: &peer.Peer{Addr: &net.TCPAddr{IP: net.IPv4(10, 0, byte(host>>8), byte(host))}}}
 }
 
-// world is a member in simulated time. A write takes its cost on one CPU, then a fixed delay.
-// Clients send a new write for each one that ends. It checks the contract of doc.go.
+// world models a member in simulated time. Each write occupies a single CPU for its cost, and then takes a fixed
+// delay. Clients send a new write whenever a write ends. The model checks the contract described in doc.go.
 type world struct {
 	*Controller
 	t               *testing.T
@@ -31,7 +31,7 @@ type sender struct {
 	sent          int
 	started       map[Origin]int // number of the last write
 	bytes         int
-	lanes         []Lane // in turn
+	lanes         []Lane // used in rotation
 	served, worst time.Duration
 	refused       int
 }
@@ -111,7 +111,7 @@ func later(a, b time.Time) time.Time {
 	return b
 }
 
-// run resets the figures of the senders and runs for a time.
+// run resets the senders' statistics and runs the simulation for the given duration.
 func (w *world) run(d time.Duration, senders ...*sender) {
 	for _, s := range senders {
 		s.served, s.worst = 0, 0
@@ -143,7 +143,7 @@ func TestShares(t *testing.T) {
 			lane := []Lane{Vital, Normal, Normal, Normal, Bulk}[host%5]
 			all = append(all, w.join(host, 1+random.IntN(20), 20<<random.IntN(4), random.IntN(40_000), lane))
 		}
-		flood := w.join(4, 1, 3000, 100, Bulk) // more than is served in the longest wait
+		flood := w.join(4, 1, 3000, 100, Bulk) // more than can be served within the maximum queue time
 		w.run(time.Second)
 		least := 1.0
 		for second := range 10 {

@@ -5,7 +5,7 @@ import "time"
 // Costs are estimates of CPU time, taken from bench/NOTES.md. It is mostly their ratios that matter, because
 // the window adapts to the measured latency.
 const (
-	writeCost     = 12 * time.Microsecond // without applying
+	writeCost     = 12 * time.Microsecond // excluding the time to apply the write
 	writeByteCost = 2 * time.Nanosecond
 	readCost      = 10 * time.Microsecond
 	readKeyCost   = 100 * time.Nanosecond
@@ -34,7 +34,7 @@ const (
 type window struct {
 	size time.Duration
 	base time.Duration
-	age  int // of base, in rounds
+	age  int // number of rounds since the base latency was measured
 
 	began        time.Time     // when the round began
 	sum          time.Duration // total latency of the round's writes

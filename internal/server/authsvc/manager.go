@@ -16,7 +16,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
 	Store  *auth.Store
 	Tokens auth.Tokens
@@ -35,7 +35,7 @@ type Config struct {
 	Logger  *zap.Logger
 }
 
-// Member is what a Manager needs from the member that it belongs to.
+// Member is the interface through which a Manager uses the member that it belongs to.
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
@@ -54,10 +54,10 @@ type Metrics interface {
 type Manager struct {
 	Config
 	hashing chan struct{} // holds a token for each password being hashed
-	enabled bool          // authentication, as last logged
+	enabled bool          // whether authentication was enabled when its state was last logged
 }
 
-// New returns a Manager of the recovered store.
+// New returns a Manager for the recovered auth store.
 func New(cfg Config) *Manager {
 	m := &Manager{Config: cfg, hashing: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
 	m.report()
@@ -118,8 +118,8 @@ func (m *Manager) limited(ctx context.Context, f func() error) error {
 	}
 }
 
-// Authenticate checks a password and returns a new token. When users or roles changed
-// between the check and the login, it checks again.
+// Authenticate checks a password and returns a new token. If users or roles change between the check and the login,
+// it checks the password again.
 func (m *Manager) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	if err := m.Member.Linearize(ctx); err != nil {
 		return nil, err

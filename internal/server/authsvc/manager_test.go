@@ -20,7 +20,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// fake is a member whose log is a function.
+// fake is a Member that passes proposals to a function instead of a raft log.
 type fake struct {
 	apply func(m proto.Message) *state.AuthResult
 }
@@ -67,8 +67,8 @@ func TestPasswordsStayHere(t *testing.T) {
 		name   string
 		kind   wire.Kind
 		m      proto.Message
-		hashed string // the password that the hash in the log is of
-		hash   string // in the log, when it is no new one
+		hashed string // the password whose hash must be in the log
+		hash   string // the hash that must be in the log, if no new hash is computed
 	}{
 		{"new user", wire.KindAuthUserAdd, &pb.AuthUserAddRequest{Password: "a", HashedPassword: "x"}, "a", ""},
 		{"new user without a password", wire.KindAuthUserAdd,
@@ -106,8 +106,8 @@ func TestPasswordsStayHere(t *testing.T) {
 	}
 }
 
-// TestStaleCheckIsRepeated checks that a user whose password changed while it was checked does not get in
-// with the old one.
+// TestStaleCheckIsRepeated checks that a user cannot log in with the old password if the password changes while it
+// is being checked.
 func TestStaleCheckIsRepeated(t *testing.T) {
 	old, err := auth.HashPassword("old", 4)
 	must(t, err)
@@ -161,7 +161,7 @@ func TestTokensEnd(t *testing.T) {
 	}
 }
 
-// TestHashingIsBounded checks that a client that leaves does not wait until a password can be hashed.
+// TestHashingIsBounded checks that a canceled request does not keep waiting for a hashing slot.
 func TestHashingIsBounded(t *testing.T) {
 	m := newManager(t, &fake{})
 	for range cap(m.hashing) {

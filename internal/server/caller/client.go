@@ -40,8 +40,8 @@ func (c contextClient) Peer() *peer.Peer {
 	return p
 }
 
-// TokenOf returns the token that a client sent, to pass it to another member. It is empty if
-// there is none.
+// TokenOf returns the token that a client sent, so that it can be passed on to another member. It returns "" if
+// there is no token.
 func TokenOf(ctx context.Context) string {
 	token, _ := token(FromContext(ctx))
 	return token
@@ -54,7 +54,8 @@ func token(c Client) (string, bool) {
 	return c.Metadata(metaAuthorization)
 }
 
-// WithToken returns a context that looks as if its client had sent token. If token is empty, it returns ctx.
+// WithToken returns a context that looks as if its client had sent the given token. If the token is empty, it
+// returns ctx.
 func WithToken(ctx context.Context, token string) context.Context {
 	if token == "" {
 		return ctx
@@ -62,14 +63,14 @@ func WithToken(ctx context.Context, token string) context.Context {
 	return metadata.NewIncomingContext(ctx, metadata.Pairs(MetaToken, token))
 }
 
-// rootKey marks contexts of AsRoot.
+// rootKey marks the contexts that AsRoot returns.
 type rootKey struct{}
 
 // AsRoot returns a context with root's permissions, for requests that the member makes on its own behalf.
 func AsRoot(ctx context.Context) context.Context { return context.WithValue(ctx, rootKey{}, true) }
 
-// InProcess is the credentials.AuthInfo of a connection that the member makes to itself, for a user
-// whom it has authenticated. No connection from the network has it.
+// InProcess is the credentials.AuthInfo of a connection that the member makes to itself on behalf of a user
+// whom it has authenticated. Network connections never have this AuthInfo.
 type InProcess struct {
 	User string // empty if there is no user
 }
@@ -94,7 +95,7 @@ const (
 	announcementTag   = "\xc5\x3e" // field 1000, fixed32
 )
 
-// Announcement returns the message that announces one of size bytes.
+// Announcement returns the message that announces a message of the given size in bytes.
 func Announcement(size int) []byte {
 	return binary.LittleEndian.AppendUint32([]byte(announcementTag), uint32(size))
 }

@@ -6,14 +6,14 @@ import "keelson/internal/base/wire"
 type Completion interface {
 	// Client's methods are called only while the request is being admitted.
 	Client
-	// Answer delivers the response. It is the last call, is made once on any goroutine, and must not block. The
-	// response is err if that is not nil; otherwise large, a frame that the Completion now owns; otherwise msg,
-	// the encoded response, which is valid only during the call.
+	// Answer delivers the response. It is the last call on the Completion, is made once on any goroutine, and must not
+	// block. If err is not nil, the response is that error. Otherwise, if large is not nil, the response is that frame,
+	// which the Completion now owns. Otherwise msg holds the encoded response and is valid only during the call.
 	Answer(msg []byte, large *wire.Frame, err error)
 	// RespondFrom is like Answer for a response that is encoded while it is sent. It blocks until the response is
 	// sent, and closes src.
 	RespondFrom(src RangeSource)
-	// Keep is called while the request is being admitted. raw is a copy of the request's bytes that stays
+	// Keep is called while the request is being admitted. The raw argument is a copy of the request's bytes that stays
 	// unchanged until Answer returns.
 	Keep(raw []byte)
 	// Flusher returns what to flush after all responses of a batch have been delivered.
@@ -26,8 +26,8 @@ type Flusher interface{ Flush() }
 // RangeSource is a response that is encoded while it is sent. It is not safe for concurrent use, and Close
 // must be called exactly once.
 type RangeSource interface {
-	Size() int    // bytes of the message
-	Count() int64 // as in the message
+	Size() int    // size of the message in bytes
+	Count() int64 // value of the message's Count field
 	Read(dst []byte) (int, error)
 	Close()
 }

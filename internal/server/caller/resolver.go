@@ -25,8 +25,8 @@ type Resolver struct {
 	Logger    *zap.Logger
 }
 
-// Now returns the user of a call without waiting. auth.ErrAhead means that the login of the
-// token is not applied here yet: use Of.
+// Now returns the user of a call without waiting. It returns auth.ErrAhead if this member has not applied the
+// token's login yet, in which case the caller should use the Of method.
 func (r *Resolver) Now(c Client) (auth.Caller, error) {
 	v := r.Store.View()
 	if !v.Enabled() {
@@ -36,7 +36,7 @@ func (r *Resolver) Now(c Client) (auth.Caller, error) {
 	return v.For(who), err
 }
 
-// identify returns the user, or nil for none.
+// identify returns the user, or nil if there is none.
 func (r *Resolver) identify(c Client, revision uint64) (*auth.Identity, error) {
 	token, ok := token(c)
 	if !ok {
@@ -75,8 +75,8 @@ func (r *Resolver) certified(c Client, revision uint64) *auth.Identity {
 	return nil
 }
 
-// Of returns the user of the call that ctx belongs to. If the token's login has not been applied here yet, Of
-// waits until everything committed so far is applied.
+// Of returns the user of the call that ctx belongs to. If this member has not applied the token's login yet, the
+// method waits until everything committed so far is applied.
 func (r *Resolver) Of(ctx context.Context) (auth.Caller, error) {
 	v := r.Store.View()
 	if !v.Enabled() {

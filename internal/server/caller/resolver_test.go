@@ -18,7 +18,7 @@ import (
 	"keelson/internal/state/auth"
 )
 
-// log is what the member has applied. One token, "t", is of a login in the log.
+// log models what the member has applied. The log contains one login, whose token is "t".
 type log struct {
 	auth.Nobody
 	applied, login base.Index
@@ -40,8 +40,8 @@ func (l *log) Identify(token string, revision uint64) (*auth.Identity, bool) {
 	return &auth.Identity{Name: "ann", Revision: revision}, known
 }
 
-// newResolver returns the Resolver of a member with authentication on. Linearize applies
-// what is in the log up to committed.
+// newResolver returns the Resolver of a member with authentication enabled. Its Linearize function applies
+// the log up to the committed index.
 func newResolver(t *testing.T, l *log, committed base.Index) *Resolver {
 	t.Helper()
 	s := auth.NewStore()
@@ -60,8 +60,8 @@ func newResolver(t *testing.T, l *log, committed base.Index) *Resolver {
 	}
 }
 
-// call is the context of a call with some metadata, from a client with the certificate of a
-// user; "-" is none.
+// call returns the context of a call with the given metadata, from a client that has the given user's certificate.
+// The user "-" means no certificate.
 func call(ctx context.Context, user string, md ...string) context.Context {
 	p := &peer.Peer{}
 	if user != "-" {
@@ -74,7 +74,7 @@ func call(ctx context.Context, user string, md ...string) context.Context {
 	return metadata.NewIncomingContext(peer.NewContext(ctx, p), metadata.Pairs(md...))
 }
 
-// TestWho is the table of the package comment.
+// TestWho checks the table in the package comment.
 func TestWho(t *testing.T) {
 	r := newResolver(t, &log{applied: 5, login: 5}, 5)
 	for _, c := range []struct {
@@ -137,8 +137,8 @@ func TestChecks(t *testing.T) {
 	}
 }
 
-// TestLoginAhead checks that an unknown token is checked again after the entries that were committed are
-// applied. Only then it is invalid.
+// TestLoginAhead checks that an unknown token is checked again once all committed entries have been applied. Only
+// then is the token reported as invalid.
 func TestLoginAhead(t *testing.T) {
 	ctx := call(t.Context(), "-", MetaToken, "t")
 	l := &log{applied: 4, login: 5}
@@ -156,7 +156,7 @@ func TestLoginAhead(t *testing.T) {
 		t.Errorf("applied meanwhile: %v", err)
 	}
 
-	*l = log{applied: 4, login: 100} // made up
+	*l = log{applied: 4, login: 100} // a made-up token
 	if _, err := r.Of(ctx); !errors.Is(err, errs.ErrInvalidAuthToken) {
 		t.Errorf("a login that never came: %v", err)
 	}

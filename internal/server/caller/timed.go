@@ -14,12 +14,13 @@ type Timed interface {
 
 type timedKey struct{}
 
-// WithTimed returns a context that carries t, for a blocking request. It must not be used after the response.
+// WithTimed returns a context that carries t, for a blocking request. The context must not be used after the
+// response.
 func WithTimed(ctx context.Context, t Timed) context.Context {
 	return context.WithValue(ctx, timedKey{}, t)
 }
 
-// Agreed calls the Timed of ctx, if it has one.
+// Agreed calls the Agreed method of the Timed that ctx carries, if any.
 func Agreed(ctx context.Context, at time.Time) {
 	if t, ok := ctx.Value(timedKey{}).(Timed); ok {
 		t.Agreed(at)

@@ -14,9 +14,9 @@
 //
 // # Bounds
 //
-// At most sendsAtOnce snapshots are sent at a time, and only one to each member. One is received at a time,
-// and at most maxPending wait for raft's decision. Package transfer bounds the memory. A snapshot's files stay
-// on disk while it is being sent.
+// At most sendsAtOnce snapshots are sent at a time, and only one to each member. Only one snapshot is received at a
+// time, and at most maxPending snapshots wait for raft's decision. Package transfer bounds the memory. A snapshot's
+// files stay on disk while it is being sent.
 //
 // # Goroutines
 //

@@ -20,7 +20,7 @@ import (
 const exportChunk = 28 << 10
 
 // For pacing, this many exported bytes count as one byte sent to a member. Bytes sent to a member weigh more
-// because it must also write them to its disk, which is often the same device as ours.
+// because that member must also write them to its disk, which is often the same device as ours.
 const (
 	// backupWeight is for automatic backups, which are not urgent. It allows at least 64 MiB/s.
 	backupWeight = 4
@@ -30,8 +30,8 @@ const (
 )
 
 // Export streams the state to a client as an etcd database file, followed by its SHA-256. Writes continue in
-// the meantime, and the state's files stay on disk until Export returns. It returns the errors of send and
-// ctx, and *revlog.CorruptError for damaged storage.
+// the meantime, and the state's files stay on disk until Export returns. It returns any error from the send
+// function or from ctx, and a *revlog.CorruptError if storage is damaged.
 //
 // Computing the file's layout requires a pass over all records before the client receives a byte, so only one
 // layout is computed at a time and other calls wait their turn. No call ever waits for another call's client.
@@ -86,7 +86,7 @@ func (m *Manager) writePaced(
 	return transfer.WriteDB(ctx, w, o, st, func(bytes int) { m.awaitPace(bytes / weight) })
 }
 
-// chunks cuts a file into messages.
+// chunks splits a file into messages.
 type chunks struct {
 	send    func(*pb.SnapshotResponse) error
 	version string
@@ -110,8 +110,8 @@ func (c *chunks) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// flush sends the buffer. The message is encoded when send returns, so the buffer can be
-// used again.
+// flush sends the buffer. The send function has encoded the message by the time it returns, so the buffer can be
+// reused.
 func (c *chunks) flush() error {
 	c.left -= int64(len(c.buf))
 	err := c.send(&pb.SnapshotResponse{RemainingBytes: uint64(c.left), Blob: c.buf, Version: c.version})
@@ -119,7 +119,7 @@ func (c *chunks) flush() error {
 	return err
 }
 
-// finish sends the rest and the digest.
+// finish sends the remaining bytes, followed by the digest.
 func (c *chunks) finish() error {
 	if len(c.buf) > 0 {
 		if err := c.flush(); err != nil {

@@ -10,7 +10,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// TestExportsAtOnce checks that a snapshot waits for the layout of another one, and not for its client.
+// TestExportsAtOnce checks that an export waits while another export computes its layout, but does not wait for the
+// other export's client.
 func TestExportsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)

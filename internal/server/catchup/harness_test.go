@@ -36,7 +36,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// fixture is a Manager of a member with real stores on a simulated disk. It is its own
+// fixture is a Manager for a member with real stores on a simulated disk. The fixture itself implements
 // Member, Replica, Peers and Metrics.
 type fixture struct {
 	*Manager
@@ -44,8 +44,8 @@ type fixture struct {
 	disk    *memfs.Mem
 	machine *state.Machine
 	applied base.Index
-	tooOld  error        // of CheckVersion
-	to      *fixture     // what the Peers reach; nil: no connection
+	tooOld  error        // returned by CheckVersion
+	to      *fixture     // the member that receives snapshots, or nil if there is no connection
 	sent    chan outcome // reported to raft
 	held    atomic.Int32 // states that were captured and not released
 

@@ -9,12 +9,12 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// textOtherHistory is how the sender of a snapshot recognizes the rejection in the response.
+// textOtherHistory is the text by which the sender of a snapshot recognizes this rejection in the response.
 const textOtherHistory = "the snapshot does not continue this member's data"
 
 // checkHistory rejects a snapshot that does not continue this member's data. Installing a snapshot
-// deletes the old files, which is harmless only if the snapshot contains all their writes. It does
-// not if, for example, the other members lost their disks and bootstrapped the cluster again.
+// deletes the old files, which is harmless only if the snapshot contains every write in those files. That is not
+// the case if, for example, the other members lost their disks and bootstrapped the cluster again.
 func (m *Manager) checkHistory(received *mvcc.Store) error {
 	own, theirs := m.Machine.KV.View(), received.View()
 	defer own.Release()

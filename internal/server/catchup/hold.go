@@ -16,7 +16,8 @@ import (
 //	then, until the member has those entries         as long as it makes progress
 //	never                                            when the disk is nearly full
 //
-// In the last case the member needs another snapshot, because it can wait and this member's writes cannot.
+// In the last case the lagging member needs another snapshot. It can afford to wait, whereas this member's writes
+// cannot.
 const (
 	// holdLog is how long the log is held for a member that makes no progress.
 	holdLog = 30 * time.Second
@@ -61,15 +62,15 @@ type recipients struct {
 
 // progress is how far a member has caught up.
 type progress struct {
-	match base.Index // when it was last looked at
-	until time.Time  // the log is held for it, unless match grows
+	match base.Index // the member's match index at the last check
+	until time.Time  // when the hold on the log ends, unless the match index grows
 }
 
 func newRecipients() recipients {
 	return recipients{sending: map[base.MemberID]bool{}, catchingUp: map[base.MemberID]progress{}}
 }
 
-// begin records that a snapshot is being sent to a member. It returns false if one already is.
+// begin records that a snapshot is being sent to a member. It returns false if a transfer is already in progress.
 func (r *recipients) begin(to base.MemberID) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -96,8 +97,8 @@ func (r *recipients) any() bool {
 	return len(r.sending)+len(r.catchingUp) > 0
 }
 
-// needLog reports whether any recipient needs the log below the given index. matches holds each member's last
-// entry, as far as this member knows.
+// needLog reports whether any recipient needs the log below the given index. The matches map holds the index
+// of each member's last entry, as far as this member knows.
 func (r *recipients) needLog(now time.Time, below base.Index, matches map[base.MemberID]base.Index) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -105,7 +106,7 @@ func (r *recipients) needLog(now time.Time, below base.Index, matches map[base.M
 		match := matches[id]
 		switch {
 		case match+1 >= below:
-			delete(r.catchingUp, id) // what it needs next stays anyway
+			delete(r.catchingUp, id) // the entries that the member needs next are kept anyway
 		case match > p.match:
 			r.catchingUp[id] = progress{match, now.Add(holdLog)}
 		case !now.Before(p.until):

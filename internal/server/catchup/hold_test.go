@@ -25,10 +25,10 @@ func TestLogHeld(t *testing.T) {
 	}
 	expect(true, 100, nil)
 	r.end(1, false, now)
-	expect(true, 100, nil) // the other one is still being sent
+	expect(true, 100, nil) // the other snapshot is still being sent
 	r.end(2, true, now)
 	expect(true, 100, matches{2: 50})
-	for match := base.Index(51); match < 60; match++ { // slowly, for long
+	for match := base.Index(51); match < 60; match++ { // slow progress over a long time
 		now = now.Add(holdLog - 1)
 		expect(true, 100, matches{2: match})
 	}
@@ -45,14 +45,14 @@ func TestLogHeld(t *testing.T) {
 	now = now.Add(1)
 	expect(false, 200, matches{2: 100})
 
-	r.begin(3) // nothing is known of it: this member leads no more
+	r.begin(3) // its progress is unknown, because this member is no longer the leader
 	r.end(3, true, now)
 	expect(true, 300, nil)
 	now = now.Add(holdLog)
 	expect(false, 300, nil)
 }
 
-// TestLogHeldOnFullDisk checks that this member's writes come before another's transfer.
+// TestLogHeldOnFullDisk checks that this member's writes take priority over a transfer to another member.
 func TestLogHeldOnFullDisk(t *testing.T) {
 	f := newFixture(t)
 	expect := func(want bool, when string) {

@@ -18,10 +18,10 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
 	Member  Member
-	Machine *state.Machine // the stores in use; received ones get their settings
+	Machine *state.Machine // the stores in use, whose settings are copied to received stores
 	Replica Replica
 	Peers   Peers
 	Metrics Metrics
@@ -29,7 +29,7 @@ type Config struct {
 	Clock   clock.Clock
 	Logger  *zap.Logger
 	FS      vfs.FS
-	SnapDir string // checkpoints
+	SnapDir string // directory of the checkpoints
 	// Diverged is called when a snapshot is rejected because it does not continue this member's data.
 	// It must not block, and may be nil.
 	Diverged func()
@@ -45,7 +45,7 @@ type Config struct {
 	FreeSpace func()
 }
 
-// Member is what a Manager needs of the member it belongs to.
+// Member is the interface through which a Manager uses the member that it belongs to.
 type Member interface {
 	// Applied returns the last applied index.
 	Applied() base.Index
@@ -58,9 +58,9 @@ type Member interface {
 	CheckVersion(cluster string) error
 }
 
-// Replica is the member's part in raft.
+// Replica is the subset of the member's raft replica that a Manager uses.
 type Replica interface {
-	// Progress returns how far the members' logs are; false if this member does not lead.
+	// Progress returns the progress of each member's log. It returns false if this member is not the leader.
 	Progress(ctx context.Context) (replica.Progress, bool)
 	// SnapshotSent reports the end of a transfer to raft.
 	SnapshotSent(to base.MemberID, ok bool)
@@ -81,7 +81,7 @@ type Peers interface {
 	SendSnapshot(ctx context.Context, m *pb.Message, format string, body func(io.Writer) error) error
 }
 
-// Metrics are called from many goroutines.
+// Metrics receives a Manager's measurements. Its methods are called from many goroutines.
 type Metrics interface {
 	SnapshotTook(d time.Duration) // time to stream a snapshot to a client
 }
@@ -111,7 +111,8 @@ func New(cfg Config) *Manager {
 	}
 }
 
-// Close deletes the snapshots that were received but not taken. Any that arrive later are deleted immediately.
+// Close deletes the snapshots that were received but not taken. Snapshots that arrive later are deleted
+// immediately.
 func (m *Manager) Close() {
 	for _, r := range m.pending.close() {
 		_ = r.Incoming.Discard() // the next startup removes any leftovers

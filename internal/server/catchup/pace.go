@@ -67,8 +67,8 @@ type pacer struct {
 	n      int
 	window [latencyBuckets]uint32
 
-	// The baseline. Windows have the same weight, however many writes they had.
-	baseline            [latencyBuckets]float64 // sum over the windows of the share of their writes
+	// The baseline. All windows have the same weight, regardless of how many writes they contained.
+	baseline            [latencyBuckets]float64 // each bucket's share of a window's writes, summed over the windows
 	windows, badWindows float64
 }
 
@@ -145,7 +145,7 @@ func (p *pacer) isBad() bool {
 	return slow > 1 && float64(slow) > slowShare*float64(p.n)
 }
 
-// slowFrom returns the first bucket that is slow.
+// slowFrom returns the first latency bucket that counts as slow.
 func (p *pacer) slowFrom() int {
 	if p.windows < minBaselineWindows {
 		return latencyBuckets

@@ -13,8 +13,8 @@ type paced struct {
 
 func newPaced() *paced { return &paced{pacer: &pacer{}, now: time.Unix(0, 0)} }
 
-// write has 200 writes a second for a time, each of which takes what the
-// function says.
+// write simulates 200 writes per second for the given duration. The given function returns the latency of each
+// write.
 func (p *paced) write(d time.Duration, took func(i int) time.Duration) {
 	const interval = 5 * time.Millisecond
 	for i := range int(d / interval) {
@@ -25,7 +25,7 @@ func (p *paced) write(d time.Duration, took func(i int) time.Duration) {
 
 func steadily(d time.Duration) func(int) time.Duration { return func(int) time.Duration { return d } }
 
-// mixed is 4 ms, and for one write in n 50 ms.
+// mixed returns a latency of 50 ms for one write in n, and 4 ms for all other writes.
 func mixed(n int) func(int) time.Duration {
 	return func(i int) time.Duration {
 		if i%n == 0 {
@@ -63,7 +63,7 @@ func TestPaceFollowsWrites(t *testing.T) {
 // TestPaceNaturalStalls checks that windows that are bad without any sending do not bring the pace down to
 // the floor.
 func TestPaceNaturalStalls(t *testing.T) {
-	stalls := func(i int) time.Duration { // 20 ms of each two seconds
+	stalls := func(i int) time.Duration { // stalls for 20 ms every two seconds
 		if i%400 < 4 {
 			return 60 * time.Millisecond
 		}
@@ -109,7 +109,7 @@ func TestPaceNewMeasure(t *testing.T) {
 	p := newPaced()
 	p.write(10*time.Second, steadily(time.Millisecond))
 	p.begin(p.now)
-	p.write(time.Second, steadily(30*time.Millisecond)) // others have come
+	p.write(time.Second, steadily(30*time.Millisecond)) // other load has arrived
 	p.expect(t, "slow for another reason", paceFloor, paceStart)
 	p.write(time.Minute, steadily(30*time.Millisecond))
 	p.expect(t, "a minute later", paceFloor*2, paceCeiling)

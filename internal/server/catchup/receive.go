@@ -27,7 +27,7 @@ type Received struct {
 	Position
 	Incoming *transfer.Incoming
 	Store    *mvcc.Store  // opened on Incoming.Log
-	Leases   *lease.Store // with their keys
+	Leases   *lease.Store // with their keys already attached
 }
 
 // Position is the last entry that a snapshot contains.
@@ -54,7 +54,7 @@ func (m *Manager) Receive(ctx context.Context, msg *pb.Message, format string, b
 	}
 	at := positionOf(msg.GetSnapshot())
 	if at.Index <= m.Member.Applied() {
-		_, err := io.Copy(io.Discard, body) // raft will ignore it
+		_, err := io.Copy(io.Discard, body) // raft will ignore this snapshot
 		return err
 	}
 	err := m.store(ctx, msg, format, body)
@@ -110,8 +110,8 @@ func (m *Manager) prepare(r *Received) (err error) {
 	return nil
 }
 
-// Take returns the data received for s so that it can be installed, or nil if there is none. It deletes other
-// pending snapshots that are not newer.
+// Take returns the data received for snapshot s so that it can be installed, or nil if there is none. It
+// deletes other pending snapshots that are not newer than s.
 func (m *Manager) Take(s *pb.Snapshot) *Received {
 	r := m.pending.take(positionOf(s))
 	for _, old := range m.pending.takeUpTo(positionOf(s).Index) {
@@ -120,7 +120,8 @@ func (m *Manager) Take(s *pb.Snapshot) *Received {
 	return r
 }
 
-// Ignore deletes the data received for s, which raft does not need. It works in the background and does not block.
+// Ignore deletes the data received for snapshot s, which raft does not need. It works in the background and
+// does not block.
 func (m *Manager) Ignore(s *pb.Snapshot) {
 	if r := m.pending.take(positionOf(s)); r != nil {
 		m.discardLater(r)
@@ -193,7 +194,7 @@ func (p *pending) takeUpTo(index base.Index) (taken []*Received) {
 	return taken
 }
 
-// close removes and returns all snapshots. None can be added afterward.
+// close removes and returns all snapshots. No snapshots can be added afterward.
 func (p *pending) close() []*Received {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// logs returns the directories of revision logs, of which one is in use.
+// logs returns the revision log directories, including the directory that is in use.
 func (f *fixture) logs() (names []string) {
 	f.t.Helper()
 	all, err := f.disk.List("m")
@@ -40,7 +40,7 @@ func TestSendAndReceive(t *testing.T) {
 	id := uint64(1)
 	send := func(ok bool) {
 		t.Helper()
-		id++ // the transfer before may not have ended yet
+		id++ // the previous transfer may not have ended yet
 		from.Send(&pb.Message{To: &id, Snapshot: snapshotAt(10, 1)})
 		from.awaitSent(outcome{base.MemberID(id), ok})
 	}
@@ -67,7 +67,7 @@ func TestSendAndReceive(t *testing.T) {
 
 	send(true)
 	to.Ignore(snapshotAt(20, 1))
-	to.Life.Stop() // and what it does in the background
+	to.Life.Stop() // also waits for its background work
 	if got := to.logs(); len(got) != 1 {
 		t.Errorf("a state was ignored and left %q", got)
 	}
@@ -91,14 +91,14 @@ func TestReceiveRefused(t *testing.T) {
 		t.Errorf("left behind: %q", got)
 	}
 	f.Life.Stop()
-	f.receives <- struct{}{} // another one is being received
+	f.receives <- struct{}{} // another snapshot is being received
 	if err := receive(1000, transfer.FormatRecords, ""); !errors.Is(err, errs.ErrStopped) {
 		t.Errorf("received after the end: %v", err)
 	}
 }
 
-// TestPending checks that the states that wait for raft's decision are bounded, and none is kept after the
-// end.
+// TestPending checks that the number of snapshots waiting for raft's decision is bounded, and that no snapshot is
+// kept after closing.
 func TestPending(t *testing.T) {
 	var p pending
 	mk := func(i base.Index) *Received { return &Received{Position: Position{i, 1}} }

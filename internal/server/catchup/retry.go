@@ -28,7 +28,8 @@ type retry struct {
 	notBefore time.Time
 }
 
-// begin returns how long a transfer has to wait. It returns false if one is already under way.
+// begin returns how long a transfer has to wait. It returns false if a transfer to that member is already
+// under way.
 func (r *retries) begin(to base.MemberID, now time.Time) (delay time.Duration, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,7 +51,7 @@ func (r *retries) begin(to base.MemberID, now time.Time) (delay time.Duration, o
 	return max(m.notBefore.Sub(now), 0), true
 }
 
-// end records the result of a transfer that ran from start until now.
+// end records the result of a transfer that ran between the times start and now.
 func (r *retries) end(to base.MemberID, ok bool, start, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -22,7 +22,8 @@ import (
 const sendsAtOnce = 2
 
 // Send sends a snapshot to msg.To in the background, as replica.Snapshots.SendSnapshot requires. It does not
-// block. After a failed transfer, the next one to that member is delayed, which raft sees as a slow transfer.
+// block. After a failed transfer, the next transfer to that member is delayed, which looks like a slow transfer to
+// raft.
 func (m *Manager) Send(msg *pb.Message) {
 	to := base.MemberID(msg.GetTo())
 	delay, ok := m.retries.begin(to, m.Clock.Now())
@@ -89,8 +90,8 @@ func (m *Manager) captureForMember(ctx context.Context) (st *transfer.State, rel
 	return m.Member.Capture(ctx)
 }
 
-// Write writes a snapshot in the records format for a member that has requested one. It first calls begin with
-// the message for transfer.Receive. It paces the transfer and holds the log as Send does.
+// Write writes a snapshot in the records format for a member that has requested it. It first calls the begin
+// function with the message for transfer.Receive. It paces the transfer and holds the log as Send does.
 func (m *Manager) Write(ctx context.Context, w io.Writer, to base.MemberID, begin func(*pb.Message) error) (err error) {
 	if !m.recipients.begin(to) {
 		return fmt.Errorf("the state is being sent to %s already", to)
@@ -160,7 +161,7 @@ func (m *Manager) write(ctx context.Context, w io.Writer, format string, st *tra
 	return transfer.WriteDB(ctx, w, transfer.DBOptions{StorageVersion: m.Member.StorageVersion()}, st, m.awaitPace)
 }
 
-// startPacing registers a transfer with the pacer until end is called.
+// startPacing registers a transfer with the pacer until the returned function is called.
 func (m *Manager) startPacing() (end func()) {
 	m.pace.begin(m.Clock.Now())
 	return func() { m.pace.end(m.Clock.Now()) }

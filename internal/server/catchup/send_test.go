@@ -10,7 +10,8 @@ import (
 	"keelson/internal/state/transfer"
 )
 
-// TestDescribe checks that the message says what is sent, which is never older than what raft asked for.
+// TestDescribe checks that the message describes the snapshot that is actually sent, which is never older than the
+// snapshot that raft asked for.
 func TestDescribe(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 20
@@ -42,7 +43,7 @@ func TestOldStateIsNotSent(t *testing.T) {
 	f.awaitSent(outcome{2, false})
 }
 
-// TestSendOnce checks that a member is sent one snapshot at a time, and that raft is told when a second is
+// TestSendOnce checks that a member is sent one snapshot at a time, and that raft is told when a second snapshot is
 // rejected.
 func TestSendOnce(t *testing.T) {
 	f := newFixture(t)

@@ -22,7 +22,7 @@ type capture struct {
 	ck       checkpoint.Checkpoint
 	conf     *pb.ConfState
 	manifest revlog.Manifest
-	bytes    int64 // of raft log since the previous checkpoint
+	bytes    int64 // bytes of raft log since the previous checkpoint
 	image    mvcc.Image
 	whole    bool // whether image is valid
 	err      error
@@ -65,7 +65,7 @@ func (m *Manager) store(c *capture, keep int) error {
 		c.err = m.makeDurable(c)
 	}
 	if errors.Is(c.err, errReplaced) {
-		return nil // there is a newer one
+		return nil // there is a newer checkpoint
 	}
 	if c.err != nil {
 		if !errors.Is(c.err, vfs.ErrNoSpace) {
@@ -96,7 +96,7 @@ func (m *Manager) store(c *capture, keep int) error {
 
 // makeDurable syncs the segments and the raft log mark, and then writes the checkpoint file.
 func (m *Manager) makeDurable(c *capture) error {
-	// The longest part needs no lock: the captured part of a log does not change.
+	// The slowest step needs no lock, because the captured part of a log does not change.
 	if err := c.log.SyncTo(c.manifest); err != nil && !errors.Is(err, revlog.ErrRetired) {
 		return err
 	}
@@ -146,9 +146,9 @@ func (m *Manager) markLog(sync bool) error {
 	return err
 }
 
-// Fence makes the member refuse to start unless its raft log reaches index had. It is used when the log has
-// lost entries that this member acknowledged, because the member must not vote without them. It must be called
-// after all goroutines have ended.
+// Fence makes the member refuse to start unless its raft log reaches the given index. It is used when the log has
+// lost entries that this member acknowledged, because the member must not vote without those entries. It must be
+// called after all goroutines have ended.
 func (m *Manager) Fence(had base.Index) {
 	if err := wal.WriteMark(m.FS, path.Join(m.Dir, wal.MarkName), wal.Mark{Index: had}, true); err != nil {
 		m.Logger.Warn("the next startup may not immediately notice that the raft log has lost entries", zap.Error(err))
@@ -171,7 +171,7 @@ func (m *Manager) reserveLocked() error {
 		err = checkpoint.Reserve(m.files, m.Dir, 16<<10+m.size)
 	}
 	if errors.Is(err, vfs.ErrNoSpace) {
-		return nil // there may be space by the time it is written
+		return nil // there may be space by the time the checkpoint is written
 	}
 	return err
 }
@@ -188,7 +188,7 @@ func (m *Manager) release(c *capture, keep int) error {
 	catchUp := base.Index(m.CatchUpEntries)
 	if m.Space.OK() == nil {
 		if newest > catchUp && m.HoldsLog(min(oldest, newest-catchUp)) {
-			return nil // the next checkpoint looks again
+			return nil // the next checkpoint tries again
 		}
 		return m.releaseLog(oldest, newest, catchUp)
 	}
@@ -214,8 +214,8 @@ func (m *Manager) release(c *capture, keep int) error {
 	return nil
 }
 
-// releaseFiles deletes older checkpoints and the segments that only they needed. It
-// returns the oldest and the newest index left; zeroes when c was replaced.
+// releaseFiles deletes older checkpoints and the segments that only those checkpoints needed. It returns the
+// indexes of the oldest and the newest remaining checkpoint, or zeros if the captured state has been replaced.
 func (m *Manager) releaseFiles(c *capture, keep int) (oldest, newest base.Index, err error) {
 	left, err := m.purge(c, keep)
 	if err != nil || len(left) == 0 {
@@ -231,7 +231,8 @@ func (m *Manager) releaseFiles(c *capture, keep int) (oldest, newest base.Index,
 	return left[0].Applied, left[len(left)-1].Applied, nil
 }
 
-// purge deletes all but the newest keep checkpoints and returns the remaining ones.
+// purge deletes old checkpoints and returns those that remain. The keep argument is the number of checkpoints
+// to keep.
 func (m *Manager) purge(c *capture, keep int) ([]Kept, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -247,8 +248,8 @@ func (m *Manager) purge(c *capture, keep int) ([]Kept, error) {
 	return slices.Clone(m.kept), m.reserveLocked()
 }
 
-// releaseLog releases the raft log before the oldest checkpoint, but keeps catchUp entries before the newest
-// one for lagging members. It does not keep them in files whose encryption is outdated.
+// releaseLog releases the raft log before the oldest checkpoint. For the sake of lagging members it keeps catchUp
+// entries before the newest checkpoint, unless those entries are in files whose encryption is outdated.
 func (m *Manager) releaseLog(oldest, newest, catchUp base.Index) error {
 	var first base.Index
 	if newest > catchUp {

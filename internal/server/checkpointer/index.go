@@ -21,8 +21,8 @@ import (
 //	time since the last file        the file's size divided by a rate, which is higher
 //	                                while there are few writes
 //
-// A finished compaction also makes a new file due, because the old one is slower to load and contains the
-// names of deleted keys. So does a received snapshot, which makes the old file unusable.
+// A finished compaction also makes a new file due, because the old file is slower to load and contains the
+// names of deleted keys. Receiving a snapshot has the same effect, because it makes the old file unusable.
 const (
 	// indexPerSecond and indexPerSecondQuiet are the long-term disk bandwidth, in bytes per second, that index
 	// files may use under load and while the member is quiet.
@@ -38,8 +38,8 @@ const (
 
 // index describes the last index file, to decide when the next one is due.
 type index struct {
-	bytes     int64         // of raft log since it was written
-	compacted int64         // its compaction revision
+	bytes     int64         // bytes of raft log since the file was written
+	compacted int64         // the file's compaction revision
 	origin    uint32        // origin of its revision log
 	size      int64         // its length, or 0 if there is no file
 	next      time.Time     // earliest time for the next file
@@ -75,7 +75,7 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	switch {
 	case now.Before(i.next), m.Compactor.UnderWay(), m.Space.OK() != nil:
 		return false
-	case i.settled != nil && i.settled.size == 0: // the last one has failed
+	case i.settled != nil && i.settled.size == 0: // the last write failed
 		return true
 	case i.size == 0: // the threshold applies only to the first file; a store that has shrunk still replaces its file
 		return m.Member.Log().Stats().Records >= m.IndexRecords
@@ -88,7 +88,7 @@ func (m *Manager) indexDue(bytes int64, now time.Time) bool {
 	return m.Compactor.Finished() != i.compacted || i.bytes+bytes >= max(m.IndexBytes, i.size/2)
 }
 
-// atPace returns how long it takes to write bytes at the given rate.
+// atPace returns how long it takes to write the given number of bytes at the given rate.
 func atPace(bytes, perSecond int64) time.Duration {
 	return time.Duration(bytes / 1024 * int64(time.Second) / (perSecond / 1024))
 }
@@ -100,14 +100,14 @@ func (m *Manager) offerIndex(c *capture) {
 	if err := m.dropOutdated(); err != nil {
 		m.Logger.Warn("failed to delete files whose encryption is outdated", zap.Error(err))
 	}
-	if !m.indexDue(0, now) || !c.whole { // it is not whole if a compaction ended since
+	if !m.indexDue(0, now) || !c.whole { // the image is not valid if a compaction has ended since
 		return
 	}
 	i.next = now.Add(indexRetry)
 	select {
 	case m.images <- c.image:
 		i.bytes, i.compacted, i.origin = 0, c.ck.CompactRev, c.image.Origin()
-	default: // the one before is still being written
+	default: // the previous index file is still being written
 	}
 }
 
@@ -123,7 +123,7 @@ func (m *Manager) dropOutdated() error {
 			continue
 		}
 		number, _, rerr := encryption.ReadKeyring(m.FS, path.Join(m.Dir, name))
-		if rerr != nil || !m.Keys.Outdated(number) { // a damaged one is not plaintext
+		if rerr != nil || !m.Keys.Outdated(number) { // a damaged file does not count as plaintext
 			continue
 		}
 		err = errors.Join(err, m.FS.RemoveAll(path.Join(m.Dir, name)))
@@ -142,7 +142,7 @@ func (i *index) settle(w *writtenIndex) {
 	}
 }
 
-// RunIndex writes the index files. It ends with Config.Life.
+// RunIndex writes the index files. It returns when Config.Life stops.
 func (m *Manager) RunIndex() {
 	for {
 		select {

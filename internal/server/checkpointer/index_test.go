@@ -2,15 +2,15 @@ package checkpointer
 
 import "testing"
 
-// TestIndexOfShrunkenStore checks that a store that is too small for a first index file still replaces the
-// one that it has.
+// TestIndexOfShrunkenStore checks that a store that is too small to get a first index file still replaces an
+// existing index file.
 func TestIndexOfShrunkenStore(t *testing.T) {
 	f := newFixture(t)
 	f.IndexRecords, f.IndexBytes = 1000, 1<<30
 	if f.indexDue(0, f.Clock.Now()) {
 		t.Error("a first file is due for a small store")
 	}
-	f.index.size, f.index.compacted = 1<<20, f.Finished() // a file from when it was large
+	f.index.size, f.index.compacted = 1<<20, f.Finished() // a file from when the store was large
 	if f.indexDue(0, f.Clock.Now()) {
 		t.Error("a file is due without a change")
 	}

@@ -28,7 +28,7 @@ const Keep = 2
 // retryPause is how long to wait, while the disk stays full, before retrying a checkpoint that released nothing.
 const retryPause = 5 * time.Second
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
 	Member    Member
 	Machine   *state.Machine
@@ -42,16 +42,16 @@ type Config struct {
 	FS   vfs.FS
 	Keys *encryption.Keys // for the files in Dir
 	Dir  string
-	Kept []Kept // on disk, oldest first, all of the revision log in use
+	Kept []Kept // checkpoints on disk, oldest first; all refer to the revision log in use
 
-	// A checkpoint is due after Entries entries, as in etcd, or after Bytes bytes of entries, which bounds the
-	// restart time.
+	// A checkpoint is due once the number of applied entries reaches the Entries field, as in etcd, or their total
+	// size reaches the Bytes field, which bounds the restart time.
 	Entries uint64
 	Bytes   int64
 	// CatchUpEntries is how many raft entries before a checkpoint are kept for lagging members.
 	CatchUpEntries uint64
 	// IndexRecords is how many revision log records make a first index file worthwhile. IndexBytes is how many
-	// bytes of raft log make the next one due.
+	// bytes of raft log make the next index file due.
 	IndexRecords int64
 	IndexBytes   int64
 
@@ -61,14 +61,14 @@ type Config struct {
 	Metrics Metrics
 }
 
-// Member is what a Manager needs of the member it belongs to.
+// Member is the interface through which a Manager uses the member that it belongs to.
 type Member interface {
 	// Applied returns the last applied index.
 	Applied() base.Index
 	// OnApply runs f on the apply goroutine, between batches, and returns when it has run.
 	OnApply(ctx context.Context, f func()) error
-	// Describe returns a checkpoint of what is applied, without its Log. It is called on
-	// the apply goroutine.
+	// Describe returns a checkpoint of the applied state, with its Log field unset. It is called on the apply
+	// goroutine.
 	Describe(pos mvcc.Position, conf *pb.ConfState) (checkpoint.Checkpoint, error)
 	// Log returns the revision log in use.
 	Log() *revlog.Log
@@ -76,17 +76,17 @@ type Member interface {
 	Failed(err error)
 }
 
-// Replica is the member's part in raft.
+// Replica is the subset of the member's raft replica that a Manager uses.
 type Replica interface {
 	// OnLog runs f on the goroutine that writes the raft log.
 	OnLog(f func() error) error
-	// Compact makes raft forget the entries below first.
+	// Compact makes raft discard the entries below the given index.
 	Compact(first base.Index) error
 }
 
 // Space reports on the free space on the disk.
 type Space interface {
-	// OK returns an error while there is no space for the next files of a log.
+	// OK returns an error while there is no space to create the next files of a log.
 	OK() error
 	// Measure is called after files were deleted.
 	Measure()
@@ -95,13 +95,13 @@ type Space interface {
 // Compactor carries out compactions.
 type Compactor interface {
 	UnderWay() bool
-	Finished() int64 // revision of the last one
+	Finished() int64 // revision of the last finished compaction
 }
 
-// Metrics are the hooks of a Manager.
+// Metrics receives a Manager's measurements.
 type Metrics interface {
 	CheckpointTaken(took time.Duration)
-	CheckpointEncodeTook(d time.Duration) // writes wait for it
+	CheckpointEncodeTook(d time.Duration) // writes are blocked during this time
 	CheckpointSyncTook(d time.Duration)
 }
 
@@ -114,7 +114,7 @@ type Kept struct {
 // Manager takes the checkpoints of a member.
 type Manager struct {
 	Config
-	files vfs.FS // FS, encrypted with Keys
+	files vfs.FS // Config.FS, encrypted with Config.Keys
 
 	requests chan struct{} // asks for a checkpoint soon
 	now      chan request  // asks for a checkpoint immediately
@@ -125,12 +125,12 @@ type Manager struct {
 
 	pending atomic.Bool // the last capture is not on disk yet; a shutdown or a full disk may drop it
 
-	images  chan mvcc.Image // to RunIndex
+	images  chan mvcc.Image // read by RunIndex
 	written atomic.Pointer[writtenIndex]
 
 	pace  pace  // owned by Run
 	index index // owned by Run
-	since since // owned by the apply goroutine, as is total
+	since since // since and total are owned by the apply goroutine
 	total int64 // bytes of raft log that were applied
 
 	mu   sync.Mutex // held while a checkpoint is written or a snapshot is installed
@@ -144,7 +144,7 @@ type since struct {
 	bytes   int64
 }
 
-// New returns a Manager of the recovered state.
+// New returns a Manager for the recovered state.
 func New(cfg Config) *Manager {
 	m := &Manager{
 		Config: cfg, files: encryption.FS{FS: cfg.FS, Keys: cfg.Keys}, kept: cfg.Kept,
@@ -176,7 +176,7 @@ func (m *Manager) BatchApplied() {
 // Request asks for a checkpoint soon. It does not block.
 func (m *Manager) Request() { lifecycle.Signal(m.requests) }
 
-// Advanced asks for a new mark of how far the raft log is applied. It does not block.
+// Advanced requests an update of the mark that records how far the raft log has been applied. It does not block.
 func (m *Manager) Advanced() { lifecycle.Signal(m.advanced) }
 
 // MakeSpace asks for a checkpoint that releases as much as it can, because the disk is
@@ -192,7 +192,7 @@ func (m *Manager) AwaitSpace(ctx context.Context, d time.Duration) {
 
 // request asks for a checkpoint.
 type request struct {
-	keep int  // checkpoints to keep afterward
+	keep int  // number of checkpoints to keep afterward
 	full bool // requested because the disk is full
 	done chan error
 }
@@ -211,7 +211,7 @@ func (m *Manager) Take(ctx context.Context, keep int) error {
 	return <-done
 }
 
-// Run takes the checkpoints. It ends with Config.Life.
+// Run takes the checkpoints. It returns when Config.Life stops.
 func (m *Manager) Run() {
 	look := m.Clock.NewTicker(paceLook)
 	defer look.Stop()
@@ -270,8 +270,8 @@ func (m *Manager) Run() {
 }
 
 // mayMakeSpace reports whether a checkpoint could release some of the raft log. A checkpoint at the same index
-// as the last one can only help if the last one was not taken to free space, or if files have been deleted
-// since.
+// as the previous checkpoint can only help if the previous checkpoint was not taken to free space, or if files have
+// been deleted since.
 func (m *Manager) mayMakeSpace() bool {
 	return !m.pace.full || m.Member.Applied() != m.pace.applied || m.Clock.Now().Sub(m.pace.last) >= retryPause
 }
@@ -310,9 +310,10 @@ func (m *Manager) Last() {
 	}
 }
 
-// Replace calls install, which switches to a received snapshot. ck is the snapshot's checkpoint, which is
-// already on disk, and kept describes it. No checkpoint is written during the switch, and older ones are
-// deleted afterward because they refer to another revision log. Replace must be called on the apply goroutine.
+// Replace calls the install function, which switches to a received snapshot. The ck argument is the snapshot's
+// checkpoint, which is already on disk, and the kept argument describes that checkpoint. No checkpoint is written
+// during the switch, and older checkpoints are deleted afterward because they refer to another revision log.
+// Replace must be called on the apply goroutine.
 func (m *Manager) Replace(ck *checkpoint.Checkpoint, kept Kept, install func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

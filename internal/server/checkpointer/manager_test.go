@@ -29,17 +29,17 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// fixture is a Manager with real logs on a simulated disk. It stands for the member and
-// everything else around the Manager; the test is the apply goroutine.
+// fixture is a Manager with real logs on a simulated disk. It stands in for the member and all other
+// dependencies of the Manager. The test itself acts as the apply goroutine.
 type fixture struct {
 	*Manager
 	t       *testing.T
 	disk    *memfs.Mem
 	applied base.Index
 	log     *revlog.Log
-	held    bool       // the raft log, for a member that catches up
-	full    error      // the disk
-	first   base.Index // entry that raft has not forgotten
+	held    bool       // whether the raft log is held for a member that is catching up
+	full    error      // set while the disk is full
+	first   base.Index // the first entry that raft has not discarded
 	onLog   func()     // called when something is to run on the log goroutine
 }
 
@@ -142,8 +142,8 @@ func (f *fixture) onDisk() []base.Index {
 	return indexes
 }
 
-// TestSameCheckpointAgain checks that a checkpoint of the same entry as the newest replaces it, and what
-// the older one needs stays.
+// TestSameCheckpointAgain checks that a checkpoint at the same entry as the newest checkpoint replaces it, and that
+// the files needed by the older checkpoint are kept.
 func TestSameCheckpointAgain(t *testing.T) {
 	f := newFixture(t)
 	for _, f.applied = range []base.Index{1, 2, 2} {
@@ -193,7 +193,7 @@ func TestReplacedWhileRecorded(t *testing.T) {
 	}
 }
 
-// rewrite makes all that was written before dead, and lets the revision log rewrite it.
+// rewrite turns everything written so far into dead data, and lets the revision log rewrite its segments.
 func (f *fixture) rewrite() {
 	kv := f.Machine.KV
 	for range 100 {
@@ -215,8 +215,8 @@ func (f *fixture) rewrite() {
 	}
 }
 
-// TestAllKeptAreWhole checks that after a power cut each checkpoint on the disk has its segments, even if
-// they were rewritten since, and the raft log from there on.
+// TestAllKeptAreWhole checks that after a power cut each checkpoint on disk still has its segments, even if
+// they have been rewritten since, and the raft log that follows it.
 func TestAllKeptAreWhole(t *testing.T) {
 	f := newFixture(t)
 	for _, f.applied = range []base.Index{1, 2, 3} {
@@ -242,8 +242,8 @@ func TestAllKeptAreWhole(t *testing.T) {
 	}
 }
 
-// TestNewestStaysWhole checks that the segments of a checkpoint stay until the next one is on the disk,
-// even if it was received, or the raft log has not recorded it.
+// TestNewestStaysWhole checks that a checkpoint's segments are kept until the next checkpoint is on disk, even
+// if the checkpoint came from a received snapshot or the raft log has not recorded it.
 func TestNewestStaysWhole(t *testing.T) {
 	for _, received := range []bool{true, false} {
 		t.Run(fmt.Sprint("received ", received), func(t *testing.T) {
@@ -274,7 +274,7 @@ func TestNewestStaysWhole(t *testing.T) {
 	}
 }
 
-// TestRaftLogHeld checks that the raft log stays for members that catch up, unless the disk is full.
+// TestRaftLogHeld checks that the raft log is kept for members that are catching up, unless the disk is full.
 func TestRaftLogHeld(t *testing.T) {
 	f := newFixture(t)
 	f.CatchUpEntries = 50
@@ -295,8 +295,8 @@ func TestRaftLogHeld(t *testing.T) {
 	}
 }
 
-// TestMayMakeRoom checks that a checkpoint that was taken because the disk is full is taken again when
-// entries were applied, or after a while: files may have been deleted.
+// TestMayMakeRoom checks that a checkpoint taken because the disk is full is repeated once entries have been
+// applied, or after a while because files may have been deleted.
 func TestMayMakeRoom(t *testing.T) {
 	f := newFixture(t)
 	f.applied = 5
@@ -318,15 +318,15 @@ func TestMayMakeRoom(t *testing.T) {
 	}
 }
 
-// TestAwaitRoom checks that a caller that needs free space waits for the checkpoint that frees it, not for one
-// that is already in progress.
+// TestAwaitRoom checks that a caller that needs free space waits for the checkpoint that frees the space, not for a
+// checkpoint that is already in progress.
 func TestAwaitRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		f.applied = 1
 		goOn := make(chan struct{})
 		defer close(goOn)
-		f.onLog = func() { <-goOn } // each checkpoint
+		f.onLog = func() { <-goOn } // blocks each checkpoint
 		f.Life.Go("checkpointer", f.Run)
 		f.Request()
 		synctest.Wait()
@@ -350,8 +350,8 @@ func TestAwaitRoom(t *testing.T) {
 	})
 }
 
-// TestRaftLogGetsASpare checks that on a full disk a full raft log gets the space of a spare of the
-// revision log.
+// TestRaftLogGetsASpare checks that when both the disk and the raft log are full, the raft log gets the space
+// of one of the revision log's spare files.
 func TestRaftLogGetsASpare(t *testing.T) {
 	f := newFixture(t)
 	w, err := wal.Create(wal.Options{FS: f.disk, Dir: "m/small", Clock: f.Clock, SegmentBytes: 32 << 10}, []byte("meta"))

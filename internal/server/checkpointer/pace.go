@@ -14,31 +14,31 @@ const (
 	paceLook = time.Second
 	// Less than quietBytes of raft log per second counts as a pause.
 	quietBytes = 64 << 10
-	// pauseBytes of raft log justify a checkpoint during a pause, and lightBytes at any time. Replaying them takes
-	// about 10 ms and 50 ms if they are all small puts.
+	// A checkpoint is worthwhile after pauseBytes of raft log during a pause, and after lightBytes at any time.
+	// Replaying these amounts takes about 10 ms and 50 ms respectively if all entries are small puts.
 	pauseBytes = 1 << 20
 	lightBytes = 4 << 20
 	// lightEvery is the minimum time between these checkpoints under load. A put that coincides with a
-	// checkpoint's syncs has to wait for them, which should happen to at most one put in lightShare.
+	// checkpoint's syncs has to wait for them, which should happen to at most one in every lightShare puts.
 	lightEvery = 5 * time.Second
 	lightShare = 250
 )
 
-// pace is what Run remembers.
+// pace is the state that Run keeps to decide when a checkpoint is due.
 type pace struct {
 	last    time.Time     // when the last checkpoint was finished
-	took    time.Duration // how long it took
-	taken   int64         // Manager.logged when it was taken
-	applied base.Index    // its applied index
+	took    time.Duration // how long the last checkpoint took
+	taken   int64         // Manager.logged when the last checkpoint was taken
+	applied base.Index    // applied index of the last checkpoint
 	seen    int64         // Manager.logged at the last check
 	quiet   bool          // almost nothing was written between the last two checks
-	full    bool          // it was taken because the disk was full
+	full    bool          // the last checkpoint was taken because the disk was full
 
 	idleAt    base.Index // applied index at the last check
 	committed base.Index // commit index in the raft log on disk
 }
 
-// due reports whether a checkpoint is due, given the bytes of raft log since the last one.
+// due reports whether a checkpoint is due, given the bytes of raft log since the last checkpoint.
 func (p *pace) due(bytes int64, now time.Time) bool {
 	if p.quiet {
 		return bytes >= pauseBytes
@@ -46,8 +46,8 @@ func (p *pace) due(bytes int64, now time.Time) bool {
 	return bytes >= lightBytes && now.Sub(p.last) >= max(lightEvery, lightShare*p.took)
 }
 
-// dueInPause reports whether a checkpoint is to be taken now, for itself or for an index
-// file.
+// dueInPause reports whether a checkpoint should be taken now, either for its own sake or so that an index file can
+// be written.
 func (m *Manager) dueInPause() bool {
 	p, logged, now := &m.pace, m.logged.Load(), m.Clock.Now()
 	p.quiet = logged-p.seen < quietBytes

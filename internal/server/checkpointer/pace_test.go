@@ -37,7 +37,7 @@ func TestCheckpointPace(t *testing.T) {
 func TestDue(t *testing.T) {
 	for _, c := range []struct {
 		entries int
-		bytes   int // of each
+		bytes   int // size of each entry
 		want    bool
 	}{{2, 49, false}, {3, 0, true}, {1, 100, true}} {
 		m := &Manager{Config: Config{Entries: 3, Bytes: 100}, requests: make(chan struct{}, 1)}

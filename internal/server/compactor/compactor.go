@@ -18,11 +18,11 @@ const (
 	defaultPause = time.Millisecond
 )
 
-// Config is what a Compactor is built from.
+// Config is the configuration of a Compactor.
 type Config struct {
 	KV *mvcc.Store
-	// A compaction visits Batch records and then pauses for Pause, or uses smaller steps at the same rate. Zero
-	// selects the default.
+	// Batch is how many records a compaction visits between pauses, and Pause is the length of each pause. The
+	// compaction may use smaller steps at the same rate. Zero selects the default.
 	Batch int
 	Pause time.Duration
 
@@ -38,7 +38,7 @@ type Config struct {
 	Sizes func() []zap.Field
 }
 
-// Metrics are the hooks of a Compactor.
+// Metrics receives a Compactor's measurements.
 type Metrics interface {
 	CompactionDone(keys int64, took time.Duration, at time.Time)
 	CompactionSliceTook(d time.Duration) // writes wait for a slice
@@ -58,7 +58,7 @@ type Compactor struct {
 	began         time.Time // zero while there is nothing to do
 	next          time.Time // when the next slice may begin
 	longest       time.Duration
-	removedBefore int64 // by earlier compactions
+	removedBefore int64 // number of keys removed by earlier compactions
 }
 
 // New returns a Compactor. It continues a compaction that the last run did not complete.
@@ -92,7 +92,7 @@ func (c *Compactor) Begin() {
 }
 
 // Restart is called on the apply goroutine after the key space was replaced, which ends any compaction of the
-// old one.
+// old key space.
 func (c *Compactor) Restart() {
 	c.began = time.Time{}
 	c.removedBefore = c.cfg.KV.RemovedByCompaction()
@@ -103,7 +103,7 @@ func (c *Compactor) Restart() {
 	}
 }
 
-// Finished is the revision of the last compaction that was carried out.
+// Finished returns the revision of the last completed compaction.
 func (c *Compactor) Finished() int64 { return c.finished.Load() }
 
 // UnderWay reports whether a compaction is being carried out.
@@ -151,8 +151,8 @@ func (c *Compactor) finish(now time.Time) {
 	c.cfg.Finished()
 }
 
-// Run nudges the apply goroutine after each pause while a compaction is under way. It
-// ends with Config.Life.
+// Run nudges the apply goroutine after each pause while a compaction is under way. It returns when Config.Life
+// stops.
 func (c *Compactor) Run() {
 	for {
 		select {

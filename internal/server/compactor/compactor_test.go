@@ -13,7 +13,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// fixture is a Compactor of a key space with one key. The test is the apply goroutine.
+// fixture is a Compactor for a key space with one key. The test itself acts as the apply goroutine.
 type fixture struct {
 	*Compactor
 	t        *testing.T
@@ -53,7 +53,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// compact overwrites the key so many times and begins a compaction to the present revision.
+// compact overwrites the key the given number of times and starts a compaction at the current revision.
 func (f *fixture) compact(versions int) {
 	for range versions {
 		tx := f.kv.Begin()
@@ -65,8 +65,8 @@ func (f *fixture) compact(versions int) {
 	f.Begin()
 }
 
-// TestSlices checks that there is a pause after each slice, and a request that waits for the compaction
-// returns after the last one.
+// TestSlices checks that there is a pause after each slice, and that a request that waits for the compaction
+// returns after the last slice.
 func TestSlices(t *testing.T) {
 	f := newFixture(t)
 	for range 2 {
@@ -94,10 +94,10 @@ func TestSlices(t *testing.T) {
 	}
 }
 
-// TestRestart checks that a compaction ends with the key space that it was of.
+// TestRestart checks that a compaction ends when its key space is replaced.
 func TestRestart(t *testing.T) {
 	f := newFixture(t)
-	f.Begin() // of a key space that is replaced
+	f.Begin() // a compaction of the key space that is then replaced
 	f.Restart()
 	if f.UnderWay() {
 		t.Fatal("it waits for a compaction that does not run")

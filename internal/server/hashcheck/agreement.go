@@ -13,8 +13,8 @@ import (
 
 // Agreement describes how this member's data compares with the other members'.
 type Agreement struct {
-	Equal, Members int  // members with the same hash, this one included, and all members
-	Minority       bool // more than half of all members have another hash: the data here is wrong
+	Equal, Members int  // number of members with this member's hash (including itself), and of all members
+	Minority       bool // more than half of all members have another hash, so this member's data is wrong
 }
 
 // Another member may apply a revision slightly later than this one, so it is asked up to askTimes times.

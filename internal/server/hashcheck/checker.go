@@ -26,7 +26,7 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Config is what a Checker is built from.
+// Config is the configuration of a Checker.
 type Config struct {
 	ID        base.MemberID
 	ClusterID base.ClusterID
@@ -34,7 +34,7 @@ type Config struct {
 	// CompareCompactions. If an interval is 0, its method returns immediately.
 	Interval           time.Duration
 	CompactionInterval time.Duration
-	DigestInterval     time.Duration // between two calls of CompareDigests by RunDigests; 0: none
+	DigestInterval     time.Duration // how often RunDigests calls CompareDigests; 0 means never
 	RequestTimeout     time.Duration // for each request to another member
 
 	KV      *mvcc.Store
@@ -45,7 +45,7 @@ type Config struct {
 	Ready   <-chan struct{} // closed when the member has caught up after startup
 	// SetDiverged withdraws this member from its clients, or lets it return. It must not block.
 	SetDiverged func(bool)
-	// ReadError turns an error of KV into the one to return. It stops the member when
+	// ReadError converts an error from the KV store into the error to return. It stops the member if
 	// the storage is broken.
 	ReadError func(error) error
 	Clock     clock.Clock
@@ -58,12 +58,12 @@ type Peers interface {
 	// HashKV asks the member at url for its hash at a revision. An *errs.Error is the member's response; any other
 	// error means that it did not respond.
 	HashKV(ctx context.Context, url string, cluster base.ClusterID, rev int64) (peerapi.HashKVReply, error)
-	// Digests asks the member at url for its digests. peerapi.ErrNoDigests means that it never has
-	// any.
+	// Digests asks the member at url for its digests. The error peerapi.ErrNoDigests means that the member does not
+	// support digests.
 	Digests(ctx context.Context, url string, cluster base.ClusterID) (peerapi.DigestReply, error)
 }
 
-// Member is what the checks need of the member they belong to.
+// Member is the interface through which the checks use the member that they belong to.
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
@@ -88,7 +88,7 @@ type Checker struct {
 	verdict verdict
 }
 
-// New returns a Checker. Nothing runs yet.
+// New returns a Checker. It starts no goroutines.
 func New(cfg Config) *Checker {
 	c := &Checker{Config: cfg, outvoted: make(chan struct{}, 1)}
 	c.equality.Store(&Equality{})
@@ -130,7 +130,7 @@ func (c *Checker) AtStart(ctx context.Context) error {
 	return nil
 }
 
-// fields are the log fields about this member and another one.
+// fields returns the log fields that describe this member and a peer.
 func (c *Checker) fields(own mvcc.KVHash, p peerHash) []zap.Field {
 	fields := []zap.Field{
 		zap.Stringer("local-member-id", c.ID), zap.Int64("local-member-revision", own.Revision),
@@ -181,8 +181,7 @@ func (c *Checker) askMember(ctx context.Context, m membership.Member, rev int64,
 
 var errNoURL = errors.New("the member has no peer URL")
 
-// Run calls Compare at every Interval while this member leads. It returns when the
-// member stops.
+// Run calls Compare once per Config.Interval while this member is the leader. It returns when the member stops.
 func (c *Checker) Run() {
 	if c.Interval <= 0 {
 		return
@@ -199,7 +198,7 @@ func (c *Checker) Run() {
 	})
 }
 
-// whileLeading calls f at every interval at which this member leads.
+// whileLeading calls f once per interval while this member is the leader.
 func (c *Checker) whileLeading(interval time.Duration, f func()) {
 	t := c.Clock.NewTicker(interval)
 	defer t.Stop()
@@ -265,8 +264,8 @@ func (c *Checker) Compare(ctx context.Context) error {
 	return nil
 }
 
-// RunCompactions calls CompareCompactions at every CompactionInterval while this member
-// leads. It returns when the member stops.
+// RunCompactions calls CompareCompactions once per Config.CompactionInterval while this member
+// is the leader. It returns when the member stops.
 func (c *Checker) RunCompactions() {
 	if c.CompactionInterval <= 0 {
 		return
@@ -275,8 +274,9 @@ func (c *Checker) RunCompactions() {
 	c.whileLeading(c.CompactionInterval, func() { checked = c.CompareCompactions(c.Life.Context(), checked) })
 }
 
-// CompareCompactions compares the hashes of the compactions after revision checked, newest first, and stops at
-// the first conclusive one. It returns that compaction's revision, or checked if none was conclusive.
+// CompareCompactions compares the hashes of the compactions after the given revision, newest first, and stops at
+// the first conclusive comparison. It returns that compaction's revision, or the given revision if no
+// comparison was conclusive.
 func (c *Checker) CompareCompactions(ctx context.Context, checked int64) int64 {
 	c.Logger.Info("starting compact hash check",
 		zap.Stringer("local-member-id", c.ID), zap.Duration("timeout", c.RequestTimeout))

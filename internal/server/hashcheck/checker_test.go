@@ -36,7 +36,8 @@ func (urls) Digests(context.Context, string, base.ClusterID) (peerapi.DigestRepl
 	return peerapi.DigestReply{}, peerapi.ErrNoDigests
 }
 
-// TestAsk checks that all others are asked, at one URL after the other until there is a hash.
+// TestAsk checks that all other members are asked, and that each member's URLs are tried in turn until a hash
+// arrives.
 func TestAsk(t *testing.T) {
 	members := membership.NewStore(1)
 	for id, urls := range map[base.MemberID][]string{1: {"own"}, 2: {"a", "b", "c"}, 3: {"d"}, 4: nil} {
@@ -56,7 +57,7 @@ func TestAsk(t *testing.T) {
 	}
 }
 
-// namedPeers respond according to the first word of the URL.
+// namedPeers chooses its response based on the first word of the URL.
 type namedPeers struct{ urls }
 
 func (namedPeers) HashKV(ctx context.Context, url string, _ base.ClusterID, _ int64) (peerapi.HashKVReply, error) {

@@ -22,14 +22,14 @@ type peerHash struct {
 // mismatch is a difference between the leader and a member.
 type mismatch struct {
 	member base.MemberID
-	text   string    // of the log line
-	peer   *peerHash // nil: the hash of the leader itself changed
+	text   string    // message of the log line
+	peer   *peerHash // nil if the leader's own hash changed
 }
 
-// compareWithLeader compares the leader's hash with the other members'. The leader computed before ahead of
-// asking them. It computed after, at revision now, once it had applied everything that was committed when they
-// responded. No member may therefore be ahead of now, and hashes of the same revision after the same
-// compaction must be equal.
+// compareWithLeader compares the leader's hash with the other members' hashes. The before argument is the hash that
+// the leader computed before asking them. The after argument is the hash that it computed once it had applied
+// everything that was committed when they responded, and the now argument is its revision at that point. No member
+// may therefore be ahead of that revision, and hashes of the same revision after the same compaction must be equal.
 func compareWithLeader(
 	leader base.MemberID,
 	before, after mvcc.KVHash,
@@ -62,21 +62,21 @@ type comparison struct {
 	// conclusive means that earlier compactions need not be compared, because all members have the same hash or a
 	// difference was found.
 	conclusive bool
-	// different are the members without the hash of the majority, grouped by hash. Without a
-	// majority it is all members.
+	// different lists the members that do not have the majority's hash, grouped by hash. If there is no
+	// majority, it lists all members.
 	different []hashGroup
 	// majority reports whether more than half of all members have the same hash. It is
-	// set only when there are different ones.
+	// only set if some members differ.
 	majority bool
 }
 
-// hashGroup is members with the same hash.
+// hashGroup is a group of members that have the same hash.
 type hashGroup struct {
 	hash    uint64
 	members []base.MemberID // ascending
 }
 
-// compareAll compares the hashes of one compaction at all members.
+// compareAll compares all members' hashes for one compaction.
 func compareAll(leader base.MemberID, own mvcc.KVHash, peers []peerHash) comparison {
 	by := map[uint64][]base.MemberID{uint64(own.Hash): {leader}}
 	responded := 0
@@ -95,7 +95,7 @@ func compareAll(leader base.MemberID, own mvcc.KVHash, peers []peerHash) compari
 	return r
 }
 
-// split separates the majority, if there is one, from the other members. by groups the members by hash.
+// split separates the majority, if there is one, from the other members. The given map groups the members by hash.
 func split(by map[uint64][]base.MemberID, members int) (r comparison) {
 	for hash, ids := range by {
 		if len(ids) >= membership.Quorum(members) {

@@ -8,9 +8,9 @@ import (
 	"keelson/internal/consensus/peerapi"
 )
 
-// Digests keeps the state's digest after selected raft entries: each of the most recent ones, and every
-// stepEntries-th of the last 65,536. Two members that have applied different numbers of entries then still
-// have an index in common. It is owned by the apply goroutine.
+// Digests keeps the state's digest after selected raft entries: after each of the most recent entries, and after
+// one in every stepEntries of the last 65,536 entries. Two members that have applied different numbers of entries
+// then still have an index in common. It is owned by the apply goroutine.
 type Digests struct {
 	provenance
 	owner  base.MemberID
@@ -26,7 +26,7 @@ const (
 	stepEntries = 1024
 )
 
-// Note records the digest after an entry. sum is the store's digest.
+// Note records the digest after an entry. The sum argument is the store's digest.
 func (d *Digests) Note(index base.Index, sum uint64) {
 	p := peerapi.Digest{Index: index, Sum: sum}
 	d.recent[index%keptDigests] = p
@@ -49,8 +49,8 @@ func (d *Digests) Reply() peerapi.DigestReply {
 	return r
 }
 
-// Agree adopts at, the other members' digest after an entry, which makes this member's digests known. It does
-// nothing if that entry is no longer kept.
+// Agree adopts the given digest, which is the other members' digest after some entry. This makes this member's
+// digests known. It does nothing if that entry is no longer kept.
 func (d *Digests) Agree(at peerapi.Digest) {
 	for _, p := range slices.Concat(d.recent[:], d.steps[:]) {
 		if p.Index == at.Index {
@@ -61,7 +61,8 @@ func (d *Digests) Agree(at peerapi.Digest) {
 	}
 }
 
-// digestVersion is the format that AppendTo writes. Version 1 has no provenance, and omits since if it is 0.
+// digestVersion is the version of the format that AppendTo writes. Version 1 has no provenance, and omits the since
+// field if it is 0.
 const digestVersion = 2
 
 // AppendTo appends the digest of a state for its checkpoint: version u8, sum u64, since u64, and the
@@ -75,8 +76,8 @@ func (d *Digests) AppendTo(dst []byte, sum uint64) []byte {
 	return d.appendTo(dst, d.owner)
 }
 
-// Restore resets d to the state at index of the member owner. b is the digest section of the checkpoint, or
-// empty if there is none, and sum is the store's digest. The digest of an empty state is 0.
+// Restore resets d to the state that the given member has at the given index. The slice b is the digest section of
+// the checkpoint, or empty if there is none, and sum is the store's digest. The digest of an empty state is 0.
 func (d *Digests) Restore(owner base.MemberID, b []byte, index base.Index, sum uint64) {
 	*d = Digests{owner: owner, known: index == 0, shift: -sum, provenance: provenance{copied: index != 0}}
 	if len(b) >= 9 && (b[0] == 1 || b[0] == digestVersion) {

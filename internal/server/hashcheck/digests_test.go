@@ -18,7 +18,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// digestMember has only digests. Its URL is its ID.
+// digestMember is a fake member that has only digests. Its URL is its ID.
 type digestMember struct {
 	Member
 	Digests
@@ -66,14 +66,14 @@ func (p digestPeers) Digests(_ context.Context, url string, _ base.ClusterID) (p
 	return m.Reply(), nil
 }
 
-// TestAgree checks that members whose states came without a digest agree on one. They ignore etcd members, but
-// wait for an unresponsive member because it may know a digest.
+// TestAgree checks that members whose states came without a digest agree on a common digest. They ignore etcd
+// members, but wait for an unresponsive member because it may know a digest.
 func TestAgree(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		known int // a member whose state has a digest, or 0
 		etcd  bool
-		began int // a member that has begun its digest among members of etcd, or 0
+		began int // a member that started its digest while the other members ran etcd, or 0
 		away  int // a member that does not respond, or 0
 		equal bool
 	}{
@@ -101,7 +101,7 @@ func TestAgree(t *testing.T) {
 					peers[url] = nil
 					break
 				}
-				m := &digestMember{applied: 5000, sum: uint64(id) * 77} // each has other changes since its start
+				m := &digestMember{applied: 5000, sum: uint64(id) * 77} // each has seen different changes since startup
 				var stored []byte
 				if id == c.known {
 					stored = []byte{1, 1, 2, 3, 4, 5, 6, 7, 8}
@@ -138,7 +138,8 @@ func TestAgree(t *testing.T) {
 	}
 }
 
-// TestStored checks that a state continues with the digest of its checkpoint, and Note does not allocate.
+// TestStored checks that a restored state continues from the digest in its checkpoint, and that Note does not
+// allocate.
 func TestStored(t *testing.T) {
 	a, b := &digestMember{}, &digestMember{sum: 9, applied: 3000}
 	a.Restore(1, nil, 0, 0)
@@ -158,7 +159,7 @@ func TestStored(t *testing.T) {
 	}
 }
 
-// A copy votes only against the members that it has been equal to, and restarts do not change that.
+// A member with copied data votes only against members whose digests it has matched. Restarts do not change that.
 func TestCopyBecomesWitness(t *testing.T) {
 	good, bad := &digestMember{}, &digestMember{}
 	good.Restore(1, nil, 0, 0)

@@ -21,7 +21,7 @@ type Equality struct {
 	// are zero if there has been none.
 	Index base.Index
 	Time  time.Time
-	// Different are the members that differed from this one in the last comparison.
+	// Different lists the members that differed from this member in the last comparison.
 	Different []base.MemberID
 	// Outvoted means that a majority of the voters has another digest, so this member has withdrawn.
 	Outvoted bool
@@ -35,8 +35,8 @@ func (c *Checker) Equality() Equality { return *c.equality.Load() }
 // Outvoted returns a channel that is signaled after each comparison that leaves this member outvoted.
 func (c *Checker) Outvoted() <-chan struct{} { return c.outvoted }
 
-// SignalOutvoted makes Outvoted ready, for a difference from the leader that was found by other means
-// than digests. A repair compares the leader's data with the majority's before it begins.
+// SignalOutvoted signals the Outvoted channel. It is used when a difference from the leader was found by some means
+// other than digests. A repair compares the leader's data with the majority's before it begins.
 func (c *Checker) SignalOutvoted() { lifecycle.Signal(c.outvoted) }
 
 // RunDigests calls CompareDigests at every DigestInterval, and as soon as the member is ready, because
@@ -71,7 +71,7 @@ type peerDigests struct {
 // while it is outvoted. It never raises an alarm, because that would stop the healthy members too.
 func (c *Checker) CompareDigests(ctx context.Context) {
 	peers := c.askDigests(ctx)
-	own, err := c.Member.Digests(ctx) // after the others, which may be behind
+	own, err := c.Member.Digests(ctx) // read ours last, because the other members may be behind
 	if err != nil {
 		return // the member is stopping
 	}
@@ -81,7 +81,7 @@ func (c *Checker) CompareDigests(ctx context.Context) {
 	}
 	for _, p := range peers {
 		theirs, ours, ok := common(p.reply, own)
-		if ok && theirs.Since > ours.Since { // it took over etcd's data, and this member has replayed the log
+		if ok && theirs.Since > ours.Since { // the peer took over etcd's data, while this member replayed the log
 			_ = c.Member.AgreeDigest(ctx, theirs) // fails only if the member stops
 			return
 		}
@@ -140,9 +140,10 @@ func (c *Checker) conclude(own peerapi.DigestReply, peers []peerDigests) {
 	}
 }
 
-// ConfirmData returns an error unless a majority of the voters, excluding the member without, has the same
-// HashKV as this one. It reads every record on every member, because digests cover only the changes made since
-// they began. bytes is the size of the store, which determines the other members' timeout.
+// ConfirmData returns an error unless a majority of the voters has the same HashKV as this member. The member whose
+// ID is passed in the without argument is not counted. ConfirmData reads every record on every member, because
+// digests cover only the changes made since the digests began. The bytes argument is the size of the store, which
+// determines the timeout for the other members.
 func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes int64) error {
 	own, _, err := c.KV.HashKV(ctx, 0)
 	if err != nil {
@@ -153,7 +154,7 @@ func (c *Checker) ConfirmData(ctx context.Context, without base.MemberID, bytes 
 	return c.confirm(ctx, own, without, bytes)
 }
 
-// slowestHash is the lowest speed of HashKV that ConfirmData waits for, in bytes per second.
+// slowestHash is the lowest HashKV throughput, in bytes per second, that ConfirmData's timeout allows for.
 const slowestHash = 4 << 20
 
 // confirm returns as soon as a majority has the hash, so a frozen member does not delay it.
@@ -190,7 +191,7 @@ func (c *Checker) areQuorum(ids []base.MemberID) bool {
 }
 
 // beginDigests agrees with the other members on where digests begin, after starting from a state that has no
-// digest. If no member knows one, the member with the lowest ID decides once all others have responded.
+// digest. If no member knows a digest, the member with the lowest ID decides once all others have responded.
 func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, peers []peerDigests) {
 	first := true
 	for _, p := range peers {
@@ -206,8 +207,8 @@ func (c *Checker) beginDigests(ctx context.Context, own peerapi.DigestReply, pee
 	}
 }
 
-// common returns two members' digests at the last entry for which both have one. ok is false if there is no
-// such entry, or if a's digests are unknown.
+// common returns two members' digests at the last entry for which both have a digest. The ok result is false
+// if there is no such entry, or if the digests in reply a are unknown.
 func common(a, b peerapi.DigestReply) (ofA, ofB peerapi.Digest, ok bool) {
 	if !a.Known {
 		return ofA, ofB, false

@@ -15,11 +15,11 @@ type verdict struct {
 	index    base.Index // the entry whose digests decided
 }
 
-// revise returns the verdict after a comparison. The newest entry whose digests are conclusive decides:
-// either a majority shares another digest, or it would not even if all missing voters joined it. If no
-// entry is conclusive, the verdict stands, so an outvoted member does not return just because the others
-// are unreachable. Entries before the one that decided last are ignored, because they may predate the
-// divergence.
+// revise returns the verdict after a comparison. The newest entry whose digests are conclusive decides. Digests are
+// conclusive if a majority shares a different digest, or if no such majority could form even with all missing
+// voters. If no entry is conclusive, the verdict stands, so an outvoted member does not return to service just
+// because the others are unreachable. Entries before the last deciding entry are ignored, because they may
+// predate the divergence.
 func (v verdict) revise(
 	id base.MemberID,
 	own peerapi.DigestReply,
@@ -44,9 +44,10 @@ func (v verdict) revise(
 	return v
 }
 
-// tally returns the size of the largest group of voters that share a digest other than own, and the
-// number of voters that have no digest for that entry. Outvoted members outvote nobody, so a member
-// withdraws only if a majority has not. A copy that disagrees counts as missing; see witness.go.
+// tally returns the size of the largest group of voters that share a digest different from this member's, and the
+// number of voters that have no digest for that entry. The votes of outvoted members do not count, so a member
+// withdraws only if a majority is still serving. A member with copied data that disagrees counts as missing; see
+// witness.go.
 func tally(
 	id base.MemberID,
 	own peerapi.Digest,

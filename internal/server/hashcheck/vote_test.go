@@ -9,8 +9,9 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// parseDigests reads one letter for the digest after each entry from 1 on, or "." if the member does not
-// have it. A leading "!" marks an outvoted member, "+" a copy, and "~" digests with another beginning.
+// parseDigests parses a string with one letter for the digest after each entry, starting at entry 1, or "." if the
+// member does not have that digest. A leading "!" marks an outvoted member, "+" a member with copied data, and "~"
+// digests that began at a different entry.
 func parseDigests(text string) peerapi.DigestReply {
 	reply := peerapi.DigestReply{Known: true, Outvoted: text[0] == '!', Copied: text[0] == '+'}
 	var since base.Index
@@ -29,8 +30,8 @@ func TestVerdict(t *testing.T) {
 	outvoted := verdict{outvoted: true, index: 2}
 	for _, c := range []struct {
 		name    string
-		digests string // this member's come first
-		learner int    // the position of a learner, from 1
+		digests string // this member's digests come first
+		learner int    // the 1-based position of a learner
 		before  verdict
 		want    bool
 	}{

@@ -10,27 +10,27 @@ import (
 	"keelson/internal/consensus/peerapi"
 )
 
-// A copy is not a witness. A member that got its data or its digest from another member repeats
-// whatever was wrong there, so its vote counts against a member only after the two have had equal
-// digests. Any later difference arose in entries that both applied themselves. Once a copy has been
-// equal to all other members, its vote also counts against those that join later.
+// A member that got its data or its digest from another member is called a copy. A copy is not an independent
+// witness, because it repeats whatever was wrong at its source. Its vote therefore counts against a member
+// only after the two have had equal digests. Any later difference arose in entries that both applied
+// themselves. Once a copy has matched all other members, its vote also counts against members that join later.
 //
-// The copy keeps this record itself, in its checkpoints. A record that is lost, or that another
-// member wrote, leaves it a copy without a vote.
+// The copy records this history in its own checkpoints. If the record is lost, or was written by another
+// member, the member remains a copy without a vote.
 
-// provenance says against which members a member's vote counts.
+// provenance determines which members a member may vote against.
 type provenance struct {
 	copied bool
-	agreed []base.MemberID // if copied: the members that it has been equal to since
+	agreed []base.MemberID // for a copy, the members whose digests it has matched since it was copied
 }
 
-// isWitness reports whether the vote of the member that sent reply counts against another member.
+// isWitness reports whether the vote of the member that sent the reply counts against the given member.
 func isWitness(reply peerapi.DigestReply, against base.MemberID) bool {
 	return reply.Known && (!reply.Copied || slices.Contains(reply.Agreed, against))
 }
 
-// Confirm records which members a copy has been equal to, and reports whether that changed anything.
-// others has the digests of all other members, which are empty for those that did not respond.
+// Confirm records which members a copy has matched, and reports whether that changed anything. The given map
+// holds the digests of all other members, with an empty value for members that did not respond.
 func (d *Digests) Confirm(others map[base.MemberID]peerapi.DigestReply) bool {
 	if !d.known || !d.copied {
 		return false
@@ -66,7 +66,7 @@ func (p provenance) appendTo(dst []byte, owner base.MemberID) []byte {
 	return dst
 }
 
-// parseProvenance is the inverse of appendTo. Anything that owner did not write describes a new copy.
+// parseProvenance is the inverse of appendTo. Data that the given owner did not write is treated as a new copy.
 func parseProvenance(b []byte, owner base.MemberID) provenance {
 	if len(b) < 9 || len(b)%8 != 1 || binary.LittleEndian.Uint64(b) != uint64(owner) {
 		return provenance{copied: true}

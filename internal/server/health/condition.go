@@ -115,7 +115,7 @@ func (m *Monitor) updateDiskFull() {
 	} else if m.SpaceOK() == nil {
 		m.SetProblem(base.ProblemDiskFull, "")
 		m.Logger.Info("the disk has free space again")
-		m.ConditionChanged() // Unfit may have reported it without the replica ever noticing
+		m.ConditionChanged() // Unfit may have reported the full disk without the replica ever noticing
 	}
 	m.Replica.SetDiskFull(m.Problem(base.ProblemDiskFull) != "")
 }

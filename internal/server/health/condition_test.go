@@ -17,7 +17,7 @@ type fakeReplica struct{ full bool }
 func (r *fakeReplica) Condition() replica.Condition { return replica.Condition{} }
 func (r *fakeReplica) SetDiskFull(full bool)        { r.full = full }
 
-// The monitor notices a full disk, and its end, without any write.
+// The monitor notices when the disk fills up and when it has space again, even without any writes.
 func TestDiskIsCheckedWithoutWrites(t *testing.T) {
 	var space error
 	r, metrics := &fakeReplica{}, &disk{problems: map[string]bool{}}

@@ -5,7 +5,7 @@
 // SetProblem; the monitor itself detects a missing leader, a slow disk and process pauses.
 //
 // After three election timeouts without a leader, the monitor also ends the streams whose clients
-// require one.
+// require a leader.
 //
 // Package replica decides whether the member can do its job at all. The monitor tells it when the
 // disk is full, and passes its verdict on to the probes and listeners (condition.go).

@@ -75,7 +75,7 @@ func New(cfg Config) *Monitor {
 	}
 }
 
-// Register makes the monitor call lost, once, when no leader has been known for three
+// Register arranges for the given function to be called once when no leader has been known for three
 // election timeouts.
 func (m *Monitor) Register(lost func()) (unregister func()) {
 	key := &lost

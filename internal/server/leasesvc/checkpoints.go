@@ -13,7 +13,7 @@ import (
 	"keelson/internal/state/lease"
 )
 
-// checkpointsAtOnce is the number of checkpoints in one entry, which then has less than 10 KB.
+// checkpointsAtOnce is the maximum number of checkpoints in one entry, which keeps the entry below 10 KB.
 const checkpointsAtOnce = 500
 
 // usesCheckpoints reports whether the leader writes lease checkpoints and acts on them. Besides the
@@ -46,9 +46,9 @@ func (m *Manager) maintainCheckpoints(term base.Term) {
 	}
 }
 
-// ClearInherited clears the checkpoints that exist when the member starts with the gate off, whoever
-// leads. Older releases checkpoint every lease when they shut down for an upgrade, and an etcd member
-// that takes over would never clear those. It returns when that is done or the member stops.
+// ClearInherited clears the checkpoints that exist when the member starts with the gate off, no matter which member
+// is the leader. Older releases checkpoint every lease when they shut down for an upgrade, and an etcd member
+// that takes over would never clear those checkpoints. It returns once they are cleared or the member stops.
 func (m *Manager) ClearInherited() {
 	if m.Checkpoints {
 		return
@@ -85,8 +85,8 @@ func (m *Manager) writeCheckpoints(ctx context.Context, term base.Term) error {
 	}
 }
 
-// clearCheckpoints removes the checkpoints of leases through the log. A term of 0 lets a follower do
-// that. The leader must pass its term, because the next leader may already have acted on the
+// clearCheckpoints removes the checkpoints of the given leases through the raft log. A follower passes a term of 0.
+// The leader must pass its own term, because the next leader may already have acted on the
 // checkpoints by the time it would get the proposal.
 func (m *Manager) clearCheckpoints(ctx context.Context, term base.Term, ids []base.LeaseID) error {
 	if len(ids) == 0 {

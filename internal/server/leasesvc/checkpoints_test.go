@@ -16,7 +16,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// withGate turns lease checkpoints on, in a cluster of the members 1 to 3.
+// withGate enables lease checkpoints in a cluster that consists of members 1 to 3.
 func withGate(c *Config) {
 	c.Checkpoints = true
 	for id := range base.MemberID(3) {
@@ -31,8 +31,8 @@ func withCheckpoints(c *Config) {
 	}
 }
 
-// commitCheckpoints checks that the next proposal sets n checkpoints to remaining and is tied to term,
-// and applies it.
+// commitCheckpoints checks that the next proposal sets n checkpoints to the given remaining TTL and is tied to the
+// given term, and then applies the proposal.
 func (f *fake) commitCheckpoints(t *testing.T, term base.Term, n int, remaining int64) {
 	t.Helper()
 	synctest.Wait()
@@ -107,7 +107,7 @@ func TestCheckpointsNeedGateAndKeelson(t *testing.T) {
 }
 
 // TestRenewalsClearCheckpointsTogether checks that renewals respond only after their checkpoints are
-// cleared in the leader's term, and that they share entries for that.
+// cleared in the leader's term, and that one entry clears the checkpoints of several renewals.
 func TestRenewalsClearCheckpointsTogether(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 2 * checkpointsAtOnce

@@ -41,8 +41,8 @@ func (m *Manager) Run() {
 	}
 }
 
-// revokeExpired proposes to revoke the leases that have expired. Each revocation holds one
-// of the slots.
+// revokeExpired proposes revoking the leases that have expired. Each revocation holds a slot in the given
+// semaphore while it runs.
 func (m *Manager) revokeExpired(term base.Term, slots chan struct{}) {
 	for _, id := range m.lessor.Due(revokesPerRound) {
 		select {

@@ -16,9 +16,9 @@ import (
 const (
 	forwardTask = "forward renewals"
 
-	// batchPatience is how long a batch waits for the response to the one before it. Renewals that
-	// arrive meanwhile share a request, and a lone renewal is sent at once. The limit keeps a stuck
-	// request or a long round trip from delaying everybody else.
+	// batchPatience is how long a batch waits for the response to the previous batch. Renewals that
+	// arrive in the meantime share a request, and a lone renewal is sent immediately. The limit keeps a stuck
+	// request or a long round trip from delaying all other renewals.
 	batchPatience = 20 * time.Millisecond
 
 	// A leader that does not accept batches gets up to singlesPerRound renewals of one stream before
@@ -32,10 +32,10 @@ const (
 // forwarding is the state of the renewals that this member sends to the leader.
 type forwarding struct {
 	mu sync.Mutex
-	// newest has the last batch for each URL, until that batch is done.
+	// newest holds the most recent batch for each URL, until that batch is done.
 	newest map[string]*batch
-	// noBatches is the result of Leader.Changed from when the leader last rejected a batch. It stays
-	// the current one until the next election, and a member cannot change its software without one.
+	// noBatches is the channel that Leader.Changed returned when the leader last rejected a batch. That channel stays
+	// current until the next election, and the leader cannot change its software without an election.
 	noBatches <-chan struct{}
 }
 
@@ -46,7 +46,7 @@ type batch struct {
 
 	// Guarded by forwarding.mu.
 	ids     []base.LeaseID
-	callers int  // how many wait for the results
+	callers int  // number of callers waiting for the results
 	closed  bool // no more renewals may be added
 
 	// Valid once done is closed.
@@ -55,7 +55,7 @@ type batch struct {
 }
 
 // forward renews up to peerapi.MaxRenewals leases at the leader that has the given URL. It returns the
-// results for a prefix of ids, which may be empty, and nil if there is an error.
+// results for a possibly empty prefix of ids. If there is an error, the results are nil.
 func (m *Manager) forward(ctx context.Context, url string, ids []base.LeaseID) ([]int64, error) {
 	f := &m.forwarding
 	election := m.Leader.Changed()
@@ -118,7 +118,7 @@ func (m *Manager) joinBatch(url string, ids []base.LeaseID) (b *batch, offset in
 	return b, offset
 }
 
-// leaveBatch is called by a caller that gives up. The last one cancels the request.
+// leaveBatch is called by a caller that gives up. The last caller to leave cancels the request.
 func (m *Manager) leaveBatch(b *batch) {
 	m.forwarding.mu.Lock()
 	defer m.forwarding.mu.Unlock()
@@ -173,8 +173,8 @@ func (m *Manager) clearForLeader(ctx context.Context, ids []base.LeaseID) error 
 	return m.clearCheckpoints(ctx, 0, checkpointed)
 }
 
-// forwardSingly renews leases with a request for each. A renewal that fails, and those that are not
-// attempted after it, are pending.
+// forwardSingly renews leases with one request per lease. A renewal that fails is reported as pending, as are the
+// later renewals that are not attempted.
 func (m *Manager) forwardSingly(ctx context.Context, url string, ids []base.LeaseID) []int64 {
 	start := m.Clock.Now()
 	ttls := make([]int64, len(ids))
@@ -207,7 +207,7 @@ func (m *Manager) forwardSingly(ctx context.Context, url string, ids []base.Leas
 	return ttls
 }
 
-// withoutStale cuts results off at the first TTL that follows a missing lease. etcd responds for an
+// withoutStale truncates the results at the first TTL that follows a missing lease. etcd responds for an
 // expired lease only after revoking it, so such a TTL may be much older than the client would assume.
 func withoutStale(ttls []int64) []int64 {
 	for i := 1; i < len(ttls); i++ {

@@ -166,8 +166,8 @@ func TestForwardToEtcd(t *testing.T) {
 	})
 }
 
-// TestExpiredLeaseAtEtcd checks that a lease behind an expired one is renewed at once, and again before
-// its delayed response.
+// TestExpiredLeaseAtEtcd checks that a lease queued behind an expired lease is renewed immediately, and again
+// before its delayed response is sent.
 func TestExpiredLeaseAtEtcd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		leader := &remote{revoked: make(chan struct{})}

@@ -20,11 +20,11 @@ import (
 	"keelson/internal/state/lease"
 )
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
-	Machine         *state.Machine // has the leases, and knows who may read and write them
+	Machine         *state.Machine // holds the leases and the permissions to read and write them
 	ElectionTimeout time.Duration
-	RequestTimeout  time.Duration // of each call
+	RequestTimeout  time.Duration // timeout for each call
 	// Checkpoints is the feature gate LeaseCheckpoint. IsKeelson reports whether a member is known
 	// to run Keelson; it is only called if Checkpoints is set, and must not block.
 	Checkpoints bool
@@ -39,8 +39,7 @@ type Config struct {
 	Member  Member
 	// NextID returns a number that was not used before in the cluster.
 	NextID func() uint64
-	// Revision returns the revision of the key space now, Header the header of a response
-	// at a revision.
+	// Revision returns the current revision of the key space. Header returns the response header for a given revision.
 	Revision func() int64
 	Header   func(revision int64) *pb.ResponseHeader
 
@@ -48,11 +47,11 @@ type Config struct {
 	Life    *lifecycle.Group
 	Logger  *zap.Logger
 	Metrics Metrics
-	// Guard recovers panics while a response of the leader is read. May be nil.
+	// Guard recovers panics that occur while a response from the leader is read. May be nil.
 	Guard *lifecycle.Guard
 }
 
-// Leader is what leases need of a leader.Tracker, which describes the methods.
+// Leader is the subset of leader.Tracker that this package uses. The methods are documented there.
 type Leader interface {
 	Term() base.Term
 	Changed() <-chan struct{}
@@ -72,11 +71,11 @@ type Peers interface {
 	LeaseTimeToLive(ctx context.Context, url string, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error)
 }
 
-// Member is what leases need of the member they belong to.
+// Member is the interface through which this package uses the member that it belongs to.
 type Member interface {
 	// Propose puts a request into the log and waits until it is applied.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
-	// ProposeAsLeader does so only while this member leads in the given term.
+	// ProposeAsLeader is like Propose, but proposes only while this member is the leader in the given term.
 	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
 }
 
@@ -101,7 +100,7 @@ type Manager struct {
 	forwarding forwarding
 }
 
-// New returns a Manager. Nothing runs yet.
+// New returns a Manager. It starts no goroutines.
 func New(cfg Config) *Manager {
 	return &Manager{
 		Config:        cfg,

@@ -27,23 +27,24 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// fake is a Manager's member. It leads in term, with a proof unless unproven is set.
+// fake is the member that a Manager belongs to. It is the leader in the term given by its term field, and can prove
+// its leadership unless the unproven field is set.
 type fake struct {
 	*Manager
 	clock      *fakeclock.Clock
 	term       base.Term
 	unproven   error
 	proposals  chan proposal
-	behind     func() // what is left to be applied; Verify and Verified find it applied
+	behind     func() // applies the outstanding entries; Verify and Verified see them as applied
 	unverified error  // the result of Verify
-	url        string // of the leader; empty while this member leads
+	url        string // the leader's URL; empty while this member leads
 	changed    chan struct{}
 	etcd       base.MemberID // the member that runs etcd, if any
 }
 
-// proposal waits until its outcome is sent on result.
+// proposal is a proposal that blocks until its outcome is sent on the result channel.
 type proposal struct {
-	term    base.Term // 0: not bound to one
+	term    base.Term // 0 if the proposal is not tied to a term
 	request proto.Message
 	result  chan error
 }
@@ -194,8 +195,8 @@ func newFake(t *testing.T, n int, options ...func(*Config)) *fake {
 	return f
 }
 
-// TestRevocations checks that expired leases are revoked 16 at a time, as the leader of the term, and again
-// when that failed.
+// TestRevocations checks that expired leases are revoked 16 at a time, that the proposals are tied to the leader's
+// term, and that failed revocations are retried.
 func TestRevocations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 20
@@ -203,7 +204,7 @@ func TestRevocations(t *testing.T) {
 		f.Life.Go("leases", f.Run)
 		defer f.Life.Stop()
 		synctest.Wait()
-		f.clock.Advance(100 * time.Second) // and the election timeout is left
+		f.clock.Advance(100 * time.Second) // the extra election timeout has not passed yet
 		synctest.Wait()
 		if len(f.proposals) > 0 {
 			t.Fatalf("proposed %v before any lease expired, want nothing", (<-f.proposals).request)
@@ -275,7 +276,7 @@ func TestGrantedMeanwhile(t *testing.T) {
 	}
 }
 
-// deposed is a leader whose term ends after the first look at it.
+// deposed is a leader whose term ends right after it is first queried.
 type deposed struct {
 	*fake
 	looks int
@@ -289,8 +290,8 @@ func (d *deposed) Term() base.Term {
 	return d.term
 }
 
-// TestFirstOfTerm checks that the lessor starts once in a term, or leases would live longer. It does not
-// stay started when the term ends meanwhile.
+// TestFirstOfTerm checks that the lessor starts only once per term, because a restart would extend the leases. It
+// also checks that the lessor does not stay active if the term ends while it is starting.
 func TestFirstOfTerm(t *testing.T) {
 	f := newFake(t, 1)
 	defer f.Life.Stop()

@@ -22,9 +22,9 @@ func (m *Manager) LeaseRenew(ctx context.Context, id base.LeaseID) (ttl int64, e
 	return ttl, err
 }
 
-// LeaseRenewAll gives leases their full TTL again. It calls respond for each lease in order, with the
+// LeaseRenewAll gives leases their full TTL again. It calls the respond function for each lease in order, with the
 // TTL in seconds, or with 0 if there is no such lease. The response for an expired lease waits until
-// that lease is revoked. An error belongs to the first lease without a response.
+// that lease is revoked. A returned error applies to the first lease that got no response.
 func (m *Manager) LeaseRenewAll(ctx context.Context, ids []base.LeaseID, respond func(base.LeaseID, int64)) error {
 	for len(ids) > 0 {
 		permitted, err := m.permitted(ctx, ids[:min(len(ids), peerapi.MaxRenewals)])
@@ -43,7 +43,7 @@ func (m *Manager) LeaseRenewAll(ctx context.Context, ids []base.LeaseID, respond
 	return nil
 }
 
-// permitted returns the longest prefix of ids that the caller may renew, or an error if that is empty.
+// permitted returns the longest prefix of ids that the caller may renew, or an error if that prefix is empty.
 // As in etcd, the member that has the client's connection checks permissions, not the leader.
 func (m *Manager) permitted(ctx context.Context, ids []base.LeaseID) ([]base.LeaseID, error) {
 	who, err := m.caller(ctx)
@@ -62,9 +62,9 @@ func (m *Manager) permitted(ctx context.Context, ids []base.LeaseID) ([]base.Lea
 	return ids, nil
 }
 
-// renewAtLeader returns the results for a prefix of ids, at least for the first one. The prefix ends
-// before the first pending renewal. The leases behind a pending one are renewed with each attempt, so
-// they do not expire meanwhile, and their TTL is fresh when the client finally gets it.
+// renewAtLeader returns the results for a non-empty prefix of ids. The prefix ends before the first pending
+// renewal. The leases that follow a pending renewal are renewed with each attempt, so they do not expire in
+// the meantime, and their TTL is fresh when the client finally gets it.
 func (m *Manager) renewAtLeader(ctx context.Context, ids []base.LeaseID) (ttls []int64, err error) {
 	unproven := false
 	err = m.Leader.Ask(ctx, forwardPause, func(ctx context.Context, url string) (final bool, err error) {
@@ -83,7 +83,7 @@ func (m *Manager) renewAtLeader(ctx context.Context, ids []base.LeaseID) (ttls [
 	return ttls, err
 }
 
-// decided returns the results before the first pending one.
+// decided returns the results that precede the first pending renewal.
 func decided(ttls []int64) []int64 {
 	for i, ttl := range ttls {
 		if ttl == peerapi.RenewalPending {
@@ -114,9 +114,9 @@ func (m *Manager) RenewNow(c caller.Client, id base.LeaseID) (ttl int64, ok bool
 	return r.TTL, true, nil
 }
 
-// RenewLeasesHere serves a batch of renewals from a member that takes this one for the leader. It
+// RenewLeasesHere serves a batch of renewals from a member that believes this member to be the leader. It
 // returns the same results as peerapi.Client.RenewLeases, or ErrNotPrimaryLessor if this member
-// cannot prove that it leads.
+// cannot prove its leadership.
 func (m *Manager) RenewLeasesHere(ctx context.Context, ids []base.LeaseID) ([]int64, error) {
 	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
 	defer cancel()

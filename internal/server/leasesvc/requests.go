@@ -29,7 +29,7 @@ func (m *Manager) LeaseGrant(ctx context.Context, r *wire.LeaseGrantRequest) (*p
 	return &pb.LeaseGrantResponse{Header: m.Header(res.Revision), ID: int64(res.Granted.ID), TTL: res.Granted.TTL}, nil
 }
 
-// GrantedID returns the ID for a new lease: the requested ID, or a new positive one if that is 0.
+// GrantedID returns the ID for a new lease: the requested ID, or a new positive ID if the requested ID is 0.
 func (m *Manager) GrantedID(r *wire.LeaseGrantRequest) base.LeaseID {
 	id := r.ID
 	for id == 0 {
@@ -47,7 +47,7 @@ func (m *Manager) LeaseRevoke(ctx context.Context, r *wire.LeaseRevokeRequest) (
 	return &pb.LeaseRevokeResponse{Header: m.Header(res.Revision)}, nil
 }
 
-// LeaseTimeToLive returns the remaining TTL of a lease, -1 when there is no such lease.
+// LeaseTimeToLive returns the remaining TTL of a lease. The TTL is -1 if there is no such lease.
 func (m *Manager) LeaseTimeToLive(
 	ctx context.Context,
 	r *wire.LeaseTimeToLiveRequest,
@@ -135,8 +135,8 @@ func (m *Manager) timeToLiveHere(ctx context.Context, id base.LeaseID, keys bool
 	return res, nil
 }
 
-// LeaseTimeToLiveHere serves a member that believes this one to be the leader. It returns ErrNotPrimaryLessor
-// if this member cannot prove its leadership.
+// LeaseTimeToLiveHere serves a request from a member that believes this member to be the leader. It returns
+// ErrNotPrimaryLessor if this member cannot prove its leadership.
 func (m *Manager) LeaseTimeToLiveHere(ctx context.Context, id base.LeaseID, keys bool) (peerapi.LeaseTTLReply, error) {
 	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
 	defer cancel()

@@ -40,7 +40,7 @@ var errAlone = errs.New(errs.Unimplemented, "etcdserver: this member runs alone,
 const maxPeerURLs = 1024
 
 // MemberAdd adds a voter or a learner. Like etcd, it keeps duplicate URLs, because the new member's ID depends
-// on them.
+// on the exact list of URLs.
 func (m *Manager) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
 	if len(r.PeerURLs) > maxPeerURLs {
 		return nil, errs.ErrMemberBadURLs
@@ -83,8 +83,8 @@ func (m *Manager) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (
 	return &pb.MemberRemoveResponse{Header: m.header(), Members: pbMembers(all)}, nil
 }
 
-// MemberUpdate changes the peer URLs of a member. It validates them because etcd members do not, and then
-// panic at every startup if one is malformed.
+// MemberUpdate changes the peer URLs of a member. It validates the URLs because etcd members accept a malformed URL
+// and then panic at every startup.
 func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
 	if err := m.Callers.CheckRoot(ctx); err != nil {
 		return nil, err
@@ -112,14 +112,15 @@ func (m *Manager) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (
 }
 
 // Replace removes a member and adds a learner. It makes two separate changes because etcd does not support
-// joint ones. It does nothing if both are already done, and fails if only the removal is, because an operator
-// may have removed the member. The caller must have checked that the cluster can do without the old member.
+// joint changes. It does nothing if both changes are already done. It fails if only the removal is done, because an
+// operator may have removed the member. The caller must have checked that the cluster can do without the old
+// member.
 func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner membership.Member) (err error) {
 	if _, bad := config.ParseURLList(learner.PeerURLs); bad != nil {
 		return errs.ErrMemberBadURLs
 	}
 	voters := len(m.Members.Voters())
-	unchanged := func() error { // by another change that this one had to wait for
+	unchanged := func() error { // detects another change that this change had to wait for
 		if len(m.Members.Voters()) != voters {
 			return errs.ErrUnhealthy
 		}
@@ -145,11 +146,11 @@ func (m *Manager) Replace(ctx context.Context, old base.MemberID, learner member
 	return err
 }
 
-// changePause is how long to wait before retrying a change that collided with another one.
+// changePause is how long to wait before retrying a change that collided with another change.
 const changePause = 50 * time.Millisecond
 
-// change proposes a membership change if check allows it, and returns the resulting members. Only one change
-// can be in progress at a time, so it waits for any other change and then calls check again.
+// change proposes a membership change if the check function allows it, and returns the resulting members. Only one
+// change can be in progress at a time, so it waits for any other change and then calls the check function again.
 func (m *Manager) change(
 	ctx context.Context,
 	check func() error,

@@ -17,7 +17,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// busy is a Member where another change is under way.
+// busy is a Member on which another change is in progress.
 type busy struct {
 	Member
 	proposed chan struct{}
@@ -28,8 +28,8 @@ func (b busy) ProposeChange(context.Context, *raftpb.ConfChange) ([]membership.M
 	return nil, replica.ErrConfPending
 }
 
-// TestChangeWaits checks that a change that met another one is checked again before it is proposed again.
-// The wait ends with the client and with the member.
+// TestChangeWaits checks that a change that collided with another change is checked again before it is retried.
+// The wait ends if the client cancels or the member stops.
 func TestChangeWaits(t *testing.T) {
 	clk := fakeclock.New(time.Unix(1e9, 0))
 	for _, c := range []struct {

@@ -5,5 +5,5 @@
 // (membership.Store). A change has no timeout: without a quorum it waits as long as the client does.
 //
 // A Manager also publishes its member's name and client URLs, and stops the member once it has been removed.
-// Its goroutines are Publish, which returns when it has succeeded, and Run. Both end with Config.Life.
+// It has two goroutines: Publish, which returns once it has succeeded, and Run. Both return when Config.Life stops.
 package membersvc

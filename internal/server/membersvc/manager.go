@@ -20,7 +20,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
 	ID         base.MemberID
 	ClusterID  base.ClusterID
@@ -38,8 +38,8 @@ type Config struct {
 	Callers *caller.Resolver
 	Peers   Peers
 	Member  Member
-	// Progress reports how much of the log each member has; false when this member does
-	// not lead or ctx has ended.
+	// Progress reports how much of the log each member has. It returns false if this member is not the leader or ctx
+	// is done.
 	Progress func(ctx context.Context) (replica.Progress, bool)
 	Metrics  Metrics
 	Clock    clock.Clock
@@ -61,7 +61,7 @@ type Peers interface {
 	Promote(ctx context.Context, url string, id base.MemberID, token string) ([]membership.Member, error)
 }
 
-// Member is what the membership needs of the member it belongs to.
+// Member is the interface through which this package uses the member that it belongs to.
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
@@ -72,13 +72,13 @@ type Member interface {
 	ProposeChange(ctx context.Context, cc *raftpb.ConfChange) ([]membership.Member, error)
 }
 
-// Metrics are called from many goroutines.
+// Metrics counts promotions. Its methods are called from many goroutines.
 type Metrics interface {
 	PromoteSucceeded()
 	PromoteFailed(reason string)
 }
 
-// Manager changes and follows the membership. All methods may be called from any goroutine.
+// Manager changes the membership and reacts to applied changes. It is safe for concurrent use.
 type Manager struct {
 	Config
 	installed chan struct{} // wakes Publish
@@ -86,7 +86,7 @@ type Manager struct {
 	removed   chan struct{}
 }
 
-// New returns a Manager. It does nothing yet.
+// New returns a Manager. It starts no goroutines.
 func New(cfg Config) *Manager {
 	return &Manager{
 		Config: cfg, installed: make(chan struct{}, 1), leaving: make(chan bool, 1), removed: make(chan struct{}),
@@ -113,7 +113,7 @@ func (m *Manager) Installed() {
 	}
 }
 
-// Changed is called when a change of the membership was applied. Raft knows of it already.
+// Changed is called after a membership change was applied. Raft already knows about the change.
 func (m *Manager) Changed(res *state.Result) {
 	local := []zap.Field{zap.Stringer("cluster-id", m.ClusterID), zap.Stringer("local-member-id", m.ID)}
 	if res.Err != nil {
@@ -152,7 +152,8 @@ func (m *Manager) Changed(res *state.Result) {
 // deleted.
 func (m *Manager) Removed() <-chan struct{} { return m.removed }
 
-// Leave closes Removed soon: another member reported that this one was removed.
+// Leave is called when another member reports that this member was removed. The Removed channel is closed soon
+// after.
 func (m *Manager) Leave() { m.leave(true) }
 
 func (m *Manager) leave(atOnce bool) {
@@ -169,7 +170,7 @@ var errRemoved = errors.New("the member has been permanently removed from the cl
 // client gets its response.
 const leaveDelay = time.Second
 
-// Run closes Removed when this member was removed.
+// Run closes the Removed channel once this member has been removed.
 func (m *Manager) Run() {
 	select {
 	case atOnce := <-m.leaving:

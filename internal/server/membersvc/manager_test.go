@@ -46,7 +46,7 @@ func newFollower(members *membership.Store) (*Manager, *peers, *fakeclock.Clock)
 	), p, clk
 }
 
-// TestPeersFollow checks that connections follow the applied changes. None is made to this member itself.
+// TestPeersFollow checks that connections follow the applied changes, and that the member never connects to itself.
 func TestPeersFollow(t *testing.T) {
 	members := membership.NewStore(1)
 	m, p, _ := newFollower(members)
@@ -97,7 +97,7 @@ func TestRemoved(t *testing.T) {
 				m, _, clk := newFollower(members)
 				defer m.Life.Stop()
 				m.Life.Go("leaver", m.Run)
-				m.Installed() // it is a member still
+				m.Installed() // it is still a member
 				members.Apply(raftpb.ConfChangeRemoveNode, membership.Change{Member: membership.Member{ID: ownID}})
 				removed := func() bool {
 					synctest.Wait()

@@ -27,8 +27,8 @@ func (m *Manager) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest)
 	return &pb.MemberPromoteResponse{Header: m.header(), Members: pbMembers(all)}, nil
 }
 
-// Promote makes a learner a voter and returns the members after it. Only the leader knows
-// how much of the log a learner has, so another member asks the leader to do it.
+// Promote makes a learner a voter and returns the resulting members. Only the leader knows
+// how much of the log a learner has, so any other member forwards the request to the leader.
 func (m *Manager) Promote(ctx context.Context, id base.MemberID) ([]membership.Member, error) {
 	token := caller.TokenOf(ctx)
 	all, err := m.promoteAsLeader(ctx, id)

@@ -16,8 +16,8 @@ import (
 // publishPause is how long to wait before retrying a failed publication.
 const publishPause = 100 * time.Millisecond
 
-// Publish writes the name and the client URLs of this member into the log. It returns true
-// once they are applied, and false if Life ends first.
+// Publish writes this member's name and client URLs to the raft log. It returns true
+// once they are applied, and false if Config.Life stops first.
 func (m *Manager) Publish() bool {
 	req := &membershippb.ClusterMemberAttrSetRequest{
 		Member_ID:        uint64(m.ID),

@@ -14,7 +14,7 @@ import (
 // without a quorum. They use what this member knows before anything is proposed, so they protect against
 // operator errors but guarantee nothing.
 
-// healthInterval is how long members must have been connected to count.
+// healthInterval is how long a member must have been connected before it counts as healthy.
 const healthInterval = 5 * time.Second
 
 // started counts the members that ever published a name.
@@ -50,13 +50,13 @@ func (m *Manager) checkAdd(learner bool) error {
 	return nil
 }
 
-// startedEnough reports whether it is acceptable for only started of size voters to have started. One of two
-// is allowed, because that is how a cluster grows from a single member.
+// startedEnough reports whether enough voters have started, given the number that have started and the total
+// number. One out of two is allowed, because that is how a cluster grows from a single member.
 func startedEnough(started, size int) bool {
 	return started == 1 && size == 2 || started >= membership.Quorum(size)
 }
 
-// checkPromote checks that with the vote of a learner there is a quorum of started members.
+// checkPromote checks that the started members form a quorum once the learner has a vote.
 // The learner itself counts as started.
 func (m *Manager) checkPromote() error {
 	if !m.Strict {

@@ -19,13 +19,13 @@ import (
 
 const ownID = 1
 
-// link is what a member knows of another one.
+// link is what one member knows about another member.
 type link struct {
 	nodeState string // "v" voter, "l" learner; upper case: never started
 	active    time.Duration
 }
 
-// connections says since when the others are connected.
+// connections records since when each of the other members has been connected.
 type connections map[base.MemberID]time.Time
 
 func (c connections) ActiveSince(id base.MemberID) (time.Time, bool) {
@@ -33,7 +33,8 @@ func (c connections) ActiveSince(id base.MemberID) (time.Time, bool) {
 	return t, ok
 }
 
-// newStrict makes member 1 of a cluster with others; active 0 is not connected.
+// newStrict creates member 1 of a cluster with the given other members. A link whose active field is 0 is not
+// connected.
 func newStrict(others []link) *Manager {
 	now := time.Unix(1e9, 0)
 	clk, members, peers := fakeclock.New(now), membership.NewStore(9), connections{}
@@ -61,7 +62,7 @@ func newStrict(others []link) *Manager {
 	})
 }
 
-// TestStrictReconfig is the table of what a cluster allows.
+// TestStrictReconfig is a table-driven test of which membership changes a cluster allows.
 func TestStrictReconfig(t *testing.T) {
 	const old, young = 5 * time.Second, 4999 * time.Millisecond
 	v, down, fresh, unstarted := link{"v", old}, link{"v", 0}, link{"v", young}, link{"V", old}
@@ -70,20 +71,20 @@ func TestStrictReconfig(t *testing.T) {
 	for _, c := range []struct {
 		others []link
 		do     string
-		id     base.MemberID // to remove
+		id     base.MemberID // the member to remove
 		want   error
 	}{
 		{nil, add, 0, nil},
 		{nil, addLearner, 0, nil},
 		{nil, promote, 0, nil},
 		{nil, "remove", ownID, errs.ErrMemberNotEnoughStarted},
-		{nil, "remove", 77, nil}, // found out when applied
+		{nil, "remove", 77, nil}, // the unknown ID is only detected when the change is applied
 		{[]link{learner}, add, 0, nil},
 		{[]link{learner}, "remove", 2, nil},
 		{[]link{v}, add, 0, nil},
 		{[]link{down}, add, 0, errs.ErrUnhealthy},
 		{[]link{fresh}, add, 0, errs.ErrUnhealthy},
-		{[]link{unstarted}, add, 0, errs.ErrMemberNotEnoughStarted}, // before unhealthy
+		{[]link{unstarted}, add, 0, errs.ErrMemberNotEnoughStarted}, // takes precedence over ErrUnhealthy
 		{[]link{{"V", 0}}, add, 0, errs.ErrMemberNotEnoughStarted},
 		{[]link{unstarted}, addLearner, 0, nil},
 		{[]link{down}, addLearner, 0, errs.ErrUnhealthy},
@@ -96,7 +97,7 @@ func TestStrictReconfig(t *testing.T) {
 		{[]link{v, v, unstarted}, add, 0, nil},
 		{[]link{v}, "remove", 2, nil},
 		{[]link{fresh}, "remove", 2, errs.ErrUnhealthy},
-		{[]link{down}, "remove", 2, nil}, // it was no help
+		{[]link{down}, "remove", 2, nil}, // the member did not contribute to the quorum
 		{[]link{down}, "remove", ownID, errs.ErrUnhealthy},
 		{[]link{unstarted}, "remove", ownID, errs.ErrMemberNotEnoughStarted},
 		{[]link{v, v}, "remove", 2, nil},
@@ -109,7 +110,7 @@ func TestStrictReconfig(t *testing.T) {
 		{[]link{learner, v, fresh}, "remove", 3, errs.ErrUnhealthy},
 	} {
 		t.Run(fmt.Sprintf("%v %s %d", c.others, c.do, c.id), func(t *testing.T) {
-			// Learners change nothing, in whatever state they are.
+			// Learners make no difference, whatever their state.
 			for _, learners := range [][]link{
 				nil,
 				{learner},

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/state/mvcc"
 )
 
-// Config is what a Compactor is built from.
+// Config is the configuration of a Compactor.
 type Config struct {
 	Policy Policy
 	KV     *mvcc.Store
@@ -29,17 +29,17 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// Member is what automatic compaction needs of the member it belongs to.
+// Member is the interface through which a Compactor uses the member that it belongs to.
 type Member interface {
-	// ProposeAsLeader proposes a request, provided that this member is the leader of term, and waits until it is
-	// applied.
+	// ProposeAsLeader proposes a request, provided that this member is the leader in the given term, and waits until
+	// the request is applied.
 	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
 }
 
 // Compactor compacts automatically.
 type Compactor struct{ Config }
 
-// New returns a Compactor. Nothing runs yet.
+// New returns a Compactor. It starts no goroutines.
 func New(cfg Config) *Compactor { return &Compactor{cfg} }
 
 // Run compacts until the member stops. It returns at once when the policy keeps all
@@ -62,7 +62,7 @@ func (c *Compactor) Run() {
 	}
 }
 
-// compact compacts if that is due and this member leads.
+// compact runs a compaction if one is due and this member is the leader.
 func (c *Compactor) compact(s schedule) {
 	start := c.Clock.Now()
 	to, due := s.due(start, c.revision())

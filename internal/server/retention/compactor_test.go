@@ -26,8 +26,8 @@ func (a *always) due(_ time.Time, revision int64) (int64, bool) {
 	return revision, true
 }
 
-// TestFollowerFollows checks that a member that does not lead compacts nothing, but knows how old each
-// revision is, for when it leads. A proposal would panic: there is no Member.
+// TestFollowerFollows checks that a follower compacts nothing but still tracks the age of each revision, in case it
+// becomes the leader. A proposal would panic, because the Compactor has no Member.
 func TestFollowerFollows(t *testing.T) {
 	must := func(err error) {
 		t.Helper()

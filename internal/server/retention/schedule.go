@@ -12,17 +12,17 @@ type Policy struct {
 // schedule decides when to compact, and to which revision. It has no clock: the caller
 // passes the time.
 type schedule interface {
-	// tick is the time between two calls of due.
+	// tick returns the interval between calls to the due method.
 	tick() time.Duration
-	// due records the current revision and returns the one to compact to, if any.
+	// due records the current revision and returns the revision to compact to, if any.
 	due(now time.Time, revision int64) (to int64, ok bool)
-	// compacted is called when the revision that due returned has been compacted.
+	// compacted is called once the revision that the due method returned has been compacted.
 	compacted(now time.Time, to int64)
-	// name is the mode, for log lines.
+	// name returns the name of the compaction mode, for log lines.
 	name() string
 }
 
-// schedule returns nil when all history is kept.
+// schedule returns the policy's schedule, or nil if all history is kept.
 func (p Policy) schedule(start time.Time) schedule {
 	switch {
 	case p.Period > 0:
@@ -39,19 +39,19 @@ func (p Policy) schedule(start time.Time) schedule {
 //	samples     r0 r1 r2 ... rn        n * tick = period
 //	            ^ compact to this      ^ now
 //
-// The first compaction is due after one period, the others after every hour or period.
-// One that fails is due again at the next tick.
+// The first compaction is due after one period. Later compactions are due every hour, or every period if that is
+// shorter. A failed compaction is due again at the next tick.
 type periodSchedule struct {
-	every time.Duration // between samples
-	pause time.Duration // between compactions
-	keep  int           // samples that reach back a whole period
+	every time.Duration // interval between samples
+	pause time.Duration // interval between compactions
+	keep  int           // number of samples needed to cover a whole period
 
-	samples []int64 // ascending in time, the last is the newest
+	samples []int64 // oldest first
 	next    time.Time
 	last    int64 // the last compacted revision; 0 if none
 }
 
-// Ticks of periodic compaction, the same as etcd's.
+// These constants time periodic compaction. They have the same values as in etcd.
 const (
 	longestPause    = time.Hour
 	samplesPerPause = 10
@@ -89,7 +89,7 @@ type revisionSchedule struct {
 	keep, last int64
 }
 
-// revisionTick is the same as etcd's.
+// revisionTick is the interval between revision-based compactions, as in etcd.
 const revisionTick = 5 * time.Minute
 
 func (r *revisionSchedule) name() string        { return "revision" }

@@ -9,8 +9,8 @@ import (
 // start is when the schedules of these tests begin.
 var start = time.Date(2026, 3, 1, 0, 0, 0, 0, time.UTC)
 
-// drive calls due at each tick; the revision grows by perTick.
-// It returns when, counted in ticks from the start, and to what was compacted.
+// drive calls the schedule's due method at each tick, while the revision grows by perTick. It returns the time of
+// each compaction, in ticks since the start, and the revision that it compacted to.
 func drive(r schedule, ticks int, perTick int64) (at []int, to []int64) {
 	r.due(start, 1)
 	for i := 1; i <= ticks; i++ {
@@ -59,8 +59,8 @@ func TestPeriodicRetentionWithoutWrites(t *testing.T) {
 	}
 }
 
-// What could not be compacted is due again at the next tick, to the sample
-// that is a period old by then.
+// A failed compaction is due again at the next tick, and then targets the sample that is one period old by
+// that time.
 func TestPeriodicRetentionTriesAgain(t *testing.T) {
 	r := newPeriodSchedule(10*time.Second, start)
 	r.due(start, 1)

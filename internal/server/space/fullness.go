@@ -20,7 +20,7 @@ const (
 	slackPercent      = 5
 )
 
-// next returns the level that follows f when used bytes of the quota are in use.
+// next returns the level that follows f, given the number of bytes in use and the quota.
 func (f fullness) next(used, quota int64) fullness {
 	if quota <= 0 {
 		return belowWarning

@@ -10,19 +10,19 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// maxHistoryBytes is how many bytes compacted history may take on disk until a backup has it.
+// maxHistoryBytes is how much disk space compacted history may take while it waits to be backed up.
 const maxHistoryBytes = 1 << 30
 
-// history is what is kept of compacted history.
+// history tracks the compacted history that is being kept.
 type history struct {
 	mu   sync.Mutex
-	log  *revlog.Log // that holds it; nil: none
+	log  *revlog.Log // the log that holds the history, or nil if none is kept
 	from int64       // the log has every change since this revision
 }
 
-// KeepHistory keeps all changes from revision from onward, even compacted ones, until the next call. It
-// returns the revision from which the history is complete, which is later than from if some changes were
-// already removed.
+// KeepHistory keeps all changes from the given revision onward, even compacted changes, until the next call. It
+// returns the revision from which the history is complete, which is later than the given revision if some
+// changes were already removed.
 //
 // The history is dropped when compacted changes take more than 1 GiB or a tenth of the free disk, or
 // when the segments come near the quota: writes are more important.
@@ -52,7 +52,7 @@ func (m *Manager) keepHistory(from int64) int64 {
 	defer h.mu.Unlock()
 	complete := m.KV.CompactRevision() + 1 // only what is compacted can be missing
 	if log := m.Member.Log(); log != h.log {
-		h.log = log // the first one, or the state was replaced, or the history was dropped
+		h.log = log // this is the first call, or the state was replaced, or the history was dropped
 	} else {
 		complete = min(complete, h.from)
 	}

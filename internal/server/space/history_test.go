@@ -19,8 +19,8 @@ func (m *member) OnApply(_ context.Context, f func()) error {
 	return nil
 }
 
-// TestKeepHistory checks that a compaction removes only what is not kept. History that takes too much space
-// is dropped, and what the compaction has removed then is missing.
+// TestKeepHistory checks that a compaction removes only history that is not being kept. History that takes too much
+// space is dropped, after which the changes that the compaction removed are missing.
 func TestKeepHistory(t *testing.T) {
 	must := func(err error) {
 		t.Helper()
@@ -81,7 +81,7 @@ func TestKeepHistory(t *testing.T) {
 	keep(2, 2)
 	churn()
 	keep(50, 50)
-	keep(10, 50) // it was given up
+	keep(10, 50) // the history was dropped
 	churn()
 	keep(50, 50)
 	if m.HistoryBytes() < 50_000 {

@@ -36,10 +36,10 @@ const (
 	fullDiskPause = 5 * time.Second
 )
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
 	ID          base.MemberID
-	Quota       int64 // bytes; 0 or less: no quota
+	Quota       int64 // in bytes; 0 or less means no quota
 	Member      Member
 	KV          *mvcc.Store
 	Alarms      *alarm.Store
@@ -59,11 +59,11 @@ type Config struct {
 	Metrics Metrics
 }
 
-// Member has the functions of the member that a Manager needs.
+// Member is the interface through which a Manager uses the member that it belongs to.
 type Member interface {
 	// Applied returns the last applied index.
 	Applied() base.Index
-	// OnApply runs f on the apply goroutine, between two batches, and returns after that.
+	// OnApply runs f on the apply goroutine, between two batches, and returns once f has run.
 	OnApply(ctx context.Context, f func()) error
 	// Propose proposes a request and waits until it is applied.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
@@ -75,9 +75,9 @@ type Member interface {
 
 // Checkpoints takes checkpoints. Old files are deleted only after a checkpoint.
 type Checkpoints interface {
-	// Take takes one now and keeps the newest keep checkpoints.
+	// Take takes a checkpoint now, and keeps the given number of the newest checkpoints.
 	Take(ctx context.Context, keep int) error
-	// Request asks for one soon.
+	// Request asks for a checkpoint soon.
 	Request()
 	// AwaitSpace takes a checkpoint that releases as much space as possible, and waits for it.
 	AwaitSpace(ctx context.Context, d time.Duration)
@@ -92,8 +92,8 @@ type Compactor interface {
 
 // Metrics has callbacks for the metrics of a Manager.
 type Metrics interface {
-	// QuotaWarning is called when a warning begins or ends, with the share of the quota: 95 or 80
-	// percent, 0 for less.
+	// QuotaWarning is called when a warning begins or ends. The argument is the level of quota use that was reached:
+	// 95 or 80 percent, or 0 if less is in use.
 	QuotaWarning(percent int)
 	Defragmenting(underWay bool)
 	DefragDone(took time.Duration)
@@ -107,14 +107,14 @@ type Manager struct {
 	overfull  chan struct{} // wakes RunAlarm
 	reclaimed lifecycle.Gate
 
-	rewriting chan struct{} // has a token during rewriteOne
-	oldFiles  bool          // a checkpoint may delete some; guarded by rewriting
+	rewriting chan struct{} // holds a token while rewriteOne runs
+	oldFiles  bool          // whether a checkpoint could delete old files; guarded by the rewriting token
 
 	used, live    atomic.Int64              // bytes of the segments, and of the needed records
-	free          atomic.Int64              // free bytes of the disk, see look
+	free          atomic.Int64              // free bytes on the disk, updated by the look method
 	refusedWrites atomic.Pointer[time.Time] // when a rejected write was last logged
 	refusedDelete atomic.Int64              // the same for deletes, in ns
-	lookedAt      time.Time                 // last call of look that read the disk; owned by the apply goroutine
+	lookedAt      time.Time                 // when the look method last checked the disk; owned by the apply goroutine
 
 	mu     sync.Mutex
 	warned fullness
@@ -140,10 +140,10 @@ func (m *Manager) BatchApplied(now time.Time) {
 	m.look(now)
 }
 
-// exceeds reports whether the needed data and cost more bytes exceed the quota.
+// exceeds reports whether adding the given number of bytes to the live data would exceed the quota.
 func (m *Manager) exceeds(cost int64) bool { return m.Quota > 0 && m.live.Load()+cost >= m.Quota }
 
-// crowded reports whether the segments and cost more bytes exceed the quota.
+// crowded reports whether adding the given number of bytes to the segments would exceed the quota.
 func (m *Manager) crowded(cost int64) bool { return m.Quota > 0 && m.used.Load()+cost >= m.Quota }
 
 // OK returns an error while there is no space for the next file of either log.
@@ -166,8 +166,9 @@ func (m *Manager) CheckDisk(ctx context.Context) error {
 	return nil
 }
 
-// CheckQuota rejects a request of cost bytes if the quota is used up or the disk is full. If the quota is used
-// up, it also raises the alarm. It waits a few seconds for space to be freed before it gives up.
+// CheckQuota rejects a request with the given cost in bytes if the quota is used up or the disk is full. If
+// the quota is used up, it also raises the alarm. It waits a few seconds for space to be freed before it gives
+// up.
 func (m *Manager) CheckQuota(ctx context.Context, cost int64) error {
 	if cost <= 0 {
 		return nil
@@ -212,8 +213,8 @@ func (m *Manager) Outgrown(res *state.Result) bool {
 	return true
 }
 
-// RunAlarm raises the alarms for Outgrown, which cannot wait for a proposal. It ends with
-// Config.Life.
+// RunAlarm raises alarms on behalf of Outgrown, which cannot wait for a proposal. It returns when Config.Life
+// stops.
 func (m *Manager) RunAlarm() {
 	for {
 		select {

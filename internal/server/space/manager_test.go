@@ -18,7 +18,7 @@ import (
 	"keelson/internal/testing/fakeclock"
 )
 
-// compaction is a Compactor. It is true while a compaction runs.
+// compaction is a fake Compactor. Its value is true while a compaction is running.
 type compaction struct {
 	Compactor
 	underWay bool

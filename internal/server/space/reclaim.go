@@ -17,7 +17,7 @@ import (
 
 const (
 	reclaimDeadShare = 0.5 // rewrite a segment when half of it is dead
-	// minDeadShare is the required share when the quota is reached.
+	// minDeadShare is the share of dead bytes that a segment needs to be rewritten once the quota is reached.
 	minDeadShare = 1.0 / 32
 	// anyDeadShare makes Defragment rewrite a segment for a single dead record.
 	anyDeadShare = 1e-9
@@ -37,7 +37,7 @@ const (
 	limiterIdle = time.Second
 )
 
-// Reclaim starts a run of RunReclaim. It does not block.
+// Reclaim triggers a pass of RunReclaim. It does not block.
 func (m *Manager) Reclaim() { lifecycle.Signal(m.reclaims) }
 
 // crowding returns a number from 0, if the segments use three quarters of the quota or less, to 1,
@@ -50,25 +50,26 @@ func crowding(used, quota int64) float64 {
 	return min(float64(used-from)/float64(quota-from), 1)
 }
 
-// wasteful reports whether a rewrite would help once the quota is reached. If the segments together have
-// minDeadShare of dead bytes, at least one of them does.
+// wasteful reports whether a rewrite would help once the quota is reached. If the share of dead bytes across all
+// segments exceeds minDeadShare, the same must be true of at least one segment.
 func (m *Manager) wasteful() bool {
 	used := m.used.Load()
 	return float64(used-m.live.Load()) > minDeadShare*float64(used)
 }
 
-// background returns the required dead share and the limiter for the next segment of RunReclaim.
+// background returns the required share of dead bytes and the limiter for the next segment that RunReclaim
+// rewrites.
 func (m *Manager) background() (share float64, limit func(int)) {
 	m.dropHistory()
 	free := 1 - crowding(m.used.Load(), m.Quota)
 	if free == 0 {
-		return minDeadShare, nil // writes wait for it
+		return minDeadShare, nil // no limiter, because writes are waiting for the rewrite
 	}
 	return max(reclaimDeadShare*free, minDeadShare), m.Limiter(int(reclaimBytesPerS / free))
 }
 
-// RunReclaim rewrites segments with many dead records, after each compaction and at intervals. It
-// ends with Config.Life.
+// RunReclaim rewrites segments with many dead records, both after each compaction and periodically. It
+// returns when Config.Life stops.
 func (m *Manager) RunReclaim() {
 	t := m.Clock.NewTicker(reclaimCheck)
 	defer t.Stop()
@@ -96,8 +97,8 @@ func (m *Manager) RunReclaim() {
 	}
 }
 
-// rewriteActive seals the active segment first. A quota may be hardly larger than that segment,
-// which can be rewritten only when it is sealed.
+// rewriteActive seals the active segment and then rewrites segments. This is needed because the quota may be barely
+// larger than the active segment, which cannot be rewritten until it is sealed.
 func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
 	var rotated error
 	err = m.Member.OnApply(m.Life.Context(), func() { rotated = m.Member.Log().Rotate() })
@@ -108,9 +109,9 @@ func (m *Manager) rewriteActive(before bool) (rewrote bool, err error) {
 	return rewrote || before, err
 }
 
-// rewrite rewrites all segments with at least share dead bytes. It calls how before each segment.
-// The old files are deleted after the next checkpoint. On a full disk rewrite takes that checkpoint
-// itself.
+// rewrite rewrites all segments that have enough dead bytes. Before each segment it calls the given function to get
+// the required share of dead bytes and the limiter. The old files are deleted after the next checkpoint. On a full
+// disk rewrite takes that checkpoint itself.
 func (m *Manager) rewrite(ctx context.Context, how func() (share float64, limit func(int))) (rewrote bool, err error) {
 	for {
 		share, limit := how()
@@ -127,8 +128,8 @@ func (m *Manager) rewrite(ctx context.Context, how func() (share float64, limit 
 	}
 }
 
-// rewriteOne is one step of rewrite. RunReclaim and Defragment take turns. Otherwise one could use the
-// space that the other has just freed, and that one would give up.
+// rewriteOne is one step of rewrite. RunReclaim and Defragment take turns, because otherwise either of them
+// could use up the space that the other has just freed, which would make the other give up.
 func (m *Manager) rewriteOne(ctx context.Context, share float64, limit func(int)) (rewrote bool, err error) {
 	select {
 	case m.rewriting <- struct{}{}:
@@ -219,9 +220,9 @@ func Sizes(st revlog.Stats) []zap.Field {
 	}
 }
 
-// Limiter returns a function that background work calls with the bytes it has processed. It pauses
-// the work, so that it stays below bytesPerS. On a slower disk the pauses are as long as the work
-// between them.
+// Limiter returns a function that background work calls with the number of bytes it has processed. The function
+// pauses the work to keep its rate below bytesPerS. On a disk that is slower than that, each pause is as long
+// as the work that preceded it.
 func (m *Manager) Limiter(bytesPerS int) func(int) {
 	owed, resumed := 0, m.Clock.Now()
 	return func(n int) {
@@ -251,7 +252,7 @@ func (m *Manager) limiterWhileWritten(bytesPerS int) func(int) {
 // would not be enough, because clients may be connected to other members.
 type writes struct {
 	seen base.Index
-	last time.Time // when it last changed
+	last time.Time // when the applied index last changed
 }
 
 func (w *writes) goOn(now time.Time, applied base.Index) bool {

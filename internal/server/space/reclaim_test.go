@@ -35,7 +35,7 @@ func newLimited() (*Manager, *fakeclock.Clock) {
 	return &Manager{Config: Config{Clock: clk, Life: lifecycle.New(clk)}}, clk
 }
 
-// rests runs f, moves the clock until it returns, and returns how long that took.
+// rests runs f, advances the clock until f returns, and returns how long that took.
 func rests(clk *fakeclock.Clock, f func()) time.Duration {
 	start, done := clk.Now(), make(chan struct{})
 	go func() { f(); close(done) }()
@@ -50,7 +50,7 @@ func rests(clk *fakeclock.Clock, f func()) time.Duration {
 	}
 }
 
-// TestLimiterLeavesHalf checks that on a disk that is slower than the pace, pauses are as long as the work.
+// TestLimiterLeavesHalf checks that on a disk that is slower than the rate limit, pauses are as long as the work.
 func TestLimiterLeavesHalf(t *testing.T) {
 	m, clk := newLimited()
 	limit := m.Limiter(defragBytesPerS)
@@ -61,7 +61,7 @@ func TestLimiterLeavesHalf(t *testing.T) {
 	}
 }
 
-// TestLimiter checks that pauses keep the work below the pace. They end with the member.
+// TestLimiter checks that pauses keep the work below the rate limit, and that they end when the member stops.
 func TestLimiter(t *testing.T) {
 	m, clk := newLimited()
 	limit := m.Limiter(reclaimBytesPerS)

@@ -18,7 +18,7 @@ import (
 	"keelson/internal/storage/revlog"
 )
 
-// releasing has the effect of checkpoints on the files of a store.
+// releasing simulates the effect that checkpoints have on a store's files.
 type releasing struct {
 	Checkpoints
 	kv  *mvcc.Store
@@ -32,8 +32,8 @@ func (r releasing) Take(context.Context, int) error {
 	return nil
 }
 
-// TestRewriteOnAFullDisk checks that half of a full disk is freed by two rewrites at once, although the
-// hash of the compaction takes long.
+// TestRewriteOnAFullDisk checks that two concurrent rewrites free half of a full disk, even though computing the
+// compaction's hash takes a long time.
 func TestRewriteOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {

@@ -33,7 +33,7 @@ const (
 	recordBytes = 128
 )
 
-// look updates the free space of the disk.
+// look updates the measurement of free disk space, unless there is plenty and the measurement is recent.
 func (m *Manager) look(now time.Time) {
 	if m.free.Load() >= plentyBytes && now.Sub(m.lookedAt) < lookEvery {
 		return
@@ -42,8 +42,8 @@ func (m *Manager) look(now time.Time) {
 	m.measureDisk()
 }
 
-// Measure updates the sizes and the free space after a checkpoint or an installation. A member whose
-// next entry does not fit applies nothing, so only its checkpoints notice that space was freed.
+// Measure updates the sizes and the free space after a checkpoint or after a snapshot is installed. A member whose
+// next entry does not fit applies nothing, so it can only notice freed space when it takes a checkpoint.
 func (m *Manager) Measure() {
 	m.measureLog()
 	m.measureDisk()
@@ -55,15 +55,15 @@ func (m *Manager) measureDisk() {
 	if err != nil {
 		free = math.MaxInt64 // unknown; the logs report a full disk
 	}
-	for !m.free.CompareAndSwap(before, free) { // of two readings at the same time, the lower one counts
+	for !m.free.CompareAndSwap(before, free) { // if two readings race, keep the lower one
 		before = m.free.Load()
 		free = min(free, before)
 	}
 }
 
 // Room returns how many bytes the entries in progress may use. Because weights are estimates, this is half of
-// the space that the revision log is sure to have. plenty is true if there is more space than the entries
-// could need.
+// the space that the revision log is sure to have. The plenty result is true if there is more space than the
+// entries could need.
 func (m *Manager) Room() (bytes int64, plenty bool) {
 	bytes, full := m.Member.Log().Room()
 	free := m.free.Load()
@@ -92,7 +92,7 @@ func (m *Manager) Weight(data []byte) int64 {
 	return bytes
 }
 
-// tombstones returns how many keys the ranges have now.
+// tombstones returns the number of keys that are currently in the ranges.
 func (m *Manager) tombstones(ranges ...base.KeyRange) (keys int64) {
 	v := m.KV.View()
 	defer v.Release()

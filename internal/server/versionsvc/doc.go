@@ -16,5 +16,5 @@
 //  5. The leader ends the downgrade once all members run the target version.
 //
 // A Manager has three goroutines: Run, RunStorage and RunDowngrade. They check the versions every few seconds
-// and whenever one changes, and end with Config.Life.
+// and whenever a version changes, and return when Config.Life stops.
 package versionsvc

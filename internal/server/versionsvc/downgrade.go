@@ -97,7 +97,7 @@ func (m *Manager) cancel(ctx context.Context) error {
 	return err
 }
 
-// target returns the target of the downgrade under way, nil when there is none.
+// target returns the target version of the downgrade in progress, or nil if there is none.
 func (m *Manager) target() *semver.Version {
 	job := m.Members.DowngradeJob()
 	if !job.Enabled {

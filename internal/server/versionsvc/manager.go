@@ -25,7 +25,7 @@ import (
 	"keelson/internal/state/membership"
 )
 
-// Config is what a Manager is built from.
+// Config is the configuration of a Manager.
 type Config struct {
 	ID        base.MemberID
 	ClusterID base.ClusterID
@@ -40,11 +40,11 @@ type Config struct {
 	Callers *caller.Resolver
 	Peers   Peers
 	Member  Member
-	// Checkpoint takes a checkpoint and returns when it is on disk. RequestCheckpoint has
-	// one taken in the background.
+	// Checkpoint takes a checkpoint and returns when it is on disk. RequestCheckpoint asks for a checkpoint to be
+	// taken in the background.
 	Checkpoint        func(context.Context) error
 	RequestCheckpoint func()
-	// CompactLog stops offering other members the raft entries below first.
+	// CompactLog stops offering other members the raft entries below the given index.
 	CompactLog func(first base.Index) error
 	Metrics    Metrics
 	Clock      clock.Clock
@@ -58,21 +58,21 @@ type Peers interface {
 	Version(ctx context.Context, url string) (peerapi.Versions, error)
 }
 
-// Member is what the versions need of the member they belong to.
+// Member is the interface through which this package uses the member that it belongs to.
 type Member interface {
 	// Linearize waits until everything that is committed now is applied here.
 	Linearize(ctx context.Context) error
-	// Propose puts a request into the log and waits until it is applied. ProposeAsLeader does the same only while
-	// this member is the leader of term.
+	// Propose puts a request into the log and waits until it is applied. ProposeAsLeader does the same, but only while
+	// this member is the leader in the given term.
 	Propose(ctx context.Context, kind wire.Kind, m proto.Message) (*state.Result, error)
 	ProposeAsLeader(ctx context.Context, term base.Term, kind wire.Kind, m proto.Message) (*state.Result, error)
-	// Header returns the header of a response at the present revision.
+	// Header returns a response header for the current revision.
 	Header() wire.ResponseHeader
 }
 
-// Metrics are called from many goroutines.
+// Metrics receives the cluster version. Its method is called from many goroutines.
 type Metrics interface {
-	// ClusterVersion reports "major.minor" before and now; before is empty at first.
+	// ClusterVersion reports the previous and the new version as "major.minor". The previous version is empty at first.
 	ClusterVersion(before, now string)
 }
 
@@ -83,14 +83,14 @@ const checkInterval = 4 * time.Second
 // from any goroutine.
 type Manager struct {
 	Config
-	own     *semver.Version // of this program
+	own     *semver.Version // the version of this binary
 	storage atomic.Pointer[string]
 	capable atomic.Pointer[capability]
 	elected chan struct{} // wakes Run
 	changed chan struct{} // wakes RunStorage
 }
 
-// New returns a Manager for a member whose Members are recovered.
+// New returns a Manager. The membership store in cfg.Members must already be recovered.
 func New(cfg Config) *Manager {
 	own, err := parse(cfg.Server)
 	if err != nil {
@@ -119,7 +119,7 @@ func (m *Manager) All() (server, cluster, storage string) {
 // Storage returns the storage version.
 func (m *Manager) Storage() string { return *m.storage.Load() }
 
-// cluster returns the cluster version, nil until it is decided.
+// cluster returns the cluster version, or nil if it has not been decided yet.
 func (m *Manager) cluster() *semver.Version {
 	v, err := parse(m.Members.Version())
 	if err != nil {
@@ -153,8 +153,8 @@ type capability struct {
 	capable bool
 }
 
-// Understands reports whether this program can apply the log of a cluster version: one
-// that is not above its own, or not decided yet.
+// Understands reports whether this binary can apply the log of a cluster with the given version. It can if that
+// version is not higher than its own, or has not been decided yet.
 func (m *Manager) Understands(cluster string) bool {
 	v, err := parse(cluster)
 	return err != nil || !m.own.LessThan(*v)
@@ -172,9 +172,9 @@ func (m *Manager) Restored() {
 // to be decided.
 func (m *Manager) Elected() { lifecycle.Signal(m.elected) }
 
-// Changed is called when a cluster version was applied; before is empty for the first one. It returns an error
-// if the version is higher than this binary's. The member must then stop, because it may not understand the
-// rest of the log.
+// Changed is called when a cluster version was applied. The before argument is empty for the first version. Changed
+// returns an error if the new version is higher than this binary's. The member must then stop, because it may not
+// understand the rest of the log.
 func (m *Manager) Changed(before, now string) error {
 	v, err := parse(now)
 	if err != nil {
@@ -263,7 +263,7 @@ type serverVersion struct {
 	version string
 }
 
-// servers asks all members at the same time, learners too.
+// servers concurrently asks all members, including learners, for their server versions.
 func (m *Manager) servers(ctx context.Context) []serverVersion {
 	ctx, cancel := m.Life.WithTimeout(ctx, m.RequestTimeout)
 	defer cancel()
@@ -299,7 +299,7 @@ func (m *Manager) ask(ctx context.Context, other membership.Member) string {
 	return ""
 }
 
-// lowest returns the lowest version, nil when one is unknown.
+// lowest returns the lowest version, or nil if any member's version is unknown.
 func (m *Manager) lowest(all []serverVersion) (lowest *semver.Version) {
 	for _, s := range all {
 		if s.version == "" {

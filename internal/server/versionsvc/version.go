@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 )
 
-// parse reads a version and drops its patch: members of one minor version understand each
+// parse parses a version and drops its patch number, because members with the same minor version understand each
 // other.
 func parse(s string) (*semver.Version, error) {
 	v, err := semver.NewVersion(s)
@@ -18,7 +18,7 @@ func parse(s string) (*semver.Version, error) {
 	return &semver.Version{Major: v.Major, Minor: v.Minor}, nil
 }
 
-// parseTarget reads the target of a downgrade: major.minor, with a patch or without.
+// parseTarget parses the target of a downgrade, which is major.minor with an optional patch number.
 func parseTarget(s string) (*semver.Version, error) {
 	v, err := parse(s)
 	if err != nil {
@@ -37,9 +37,9 @@ func below(v *semver.Version) semver.Version {
 
 var errTarget = errors.New("invalid downgrade target")
 
-// decide returns the next cluster version, or nil to keep the current one. lowest is the lowest version among
-// the servers, or nil if any is unknown. target is the target of the downgrade in progress, or nil if there is
-// none.
+// decide returns the next cluster version, or nil to keep the current version. The lowest argument is the lowest
+// version among the servers, or nil if any version is unknown. The target argument is the target of the
+// downgrade in progress, or nil if there is none.
 func decide(present, lowest, target *semver.Version) (*semver.Version, error) {
 	switch {
 	case present == nil && lowest != nil:

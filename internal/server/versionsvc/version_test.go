@@ -38,7 +38,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestDecide is the table of the leader's decisions.
+// TestDecide is a table-driven test of the leader's version decisions.
 func TestDecide(t *testing.T) {
 	version := func(s string) *semver.Version {
 		v, err := parse(s)
@@ -99,7 +99,7 @@ func TestStorageFollows(t *testing.T) {
 		{"3.7.0", nil, "3.7.0", 0},
 		{"3.6.0", fails, "3.7.0", 1},
 		{"3.6.0", nil, "3.6.0", 2},
-		{"3.7.0", fails, "3.7.0", 2}, // it rises without
+		{"3.7.0", fails, "3.7.0", 2}, // the version rises without a checkpoint
 		{"3.0.0", nil, "3.7.0", 2},   // some member is not known yet
 	} {
 		members.SetVersion(step.cluster)
@@ -111,8 +111,8 @@ func TestStorageFollows(t *testing.T) {
 	}
 }
 
-// TestChanged checks that a cluster version above the binary's stops the member. A lower one than before
-// has a checkpoint taken.
+// TestChanged checks that a cluster version above the binary's stops the member, and that lowering the version
+// triggers a checkpoint.
 func TestChanged(t *testing.T) {
 	members := membership.NewStore(1)
 	requested := 0
